@@ -16,8 +16,8 @@ import (
 )
 
 // accept does what `moldau streams accept` does.
-func (s *testApp) accept() {
-	s.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept(o.Metadata) })
+func (ta *testApp) accept() {
+	ta.cluster.EditOffsets(application, func(o *cluster.Offset) { o.Metadata = offsetmeta.Accept(o.Metadata) })
 }
 
 var countsChangelog = moldau.TopicPartition{Topic: "app-counts-changelog"}
@@ -37,21 +37,21 @@ func seek(topic string, by moldau.Offset, keepMetadata bool) func(*testApp) {
 	}
 }
 
-func (s *testApp) must(err error) {
-	s.t.Helper()
+func (ta *testApp) must(err error) {
+	ta.t.Helper()
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 }
 
-func (s *testApp) recreate(topic string) {
-	s.cluster.DeleteTopic(topic)
-	s.must(s.cluster.CreateTopics(s.t.Context(), []cluster.Topic{{Name: topic, Partitions: 1}}))
+func (ta *testApp) recreate(topic string) {
+	ta.cluster.DeleteTopic(topic)
+	ta.must(ta.cluster.CreateTopics(ta.t.Context(), []cluster.Topic{{Name: topic, Partitions: 1}}))
 }
 
-func (s *testApp) countWords(words string) error {
-	s.send("lines", 0, record.Record{Value: []byte(words)})
-	return s.app.RunUntilIdle(s.now)
+func (ta *testApp) countWords(words string) error {
+	ta.send("lines", 0, record.Record{Value: []byte(words)})
+	return ta.app.RunUntilIdle(ta.now)
 }
 
 // TestMismatchStopsTheApplication damages a word count whose input passes a repartition topic. It
@@ -257,8 +257,8 @@ func TestResetIsNoMismatch(t *testing.T) {
 // startCounter counts in a store how often its task was opened.
 type startCounter struct{ starts KeyValueStore[string, int64] }
 
-func (p *startCounter) Init(c *ProcessorContext[string, string]) error {
-	starts := p.starts.Open(c)
+func (s *startCounter) Init(c *ProcessorContext[string, string]) error {
+	starts := s.starts.Open(c)
 	n, _, err := starts.Get("starts")
 	if err != nil {
 		return err
@@ -266,7 +266,7 @@ func (p *startCounter) Init(c *ProcessorContext[string, string]) error {
 	return starts.Put("starts", n+1)
 }
 
-func (p *startCounter) Process(*ProcessorContext[string, string], Record[string, string]) error {
+func (s *startCounter) Process(*ProcessorContext[string, string], Record[string, string]) error {
 	return nil
 }
 
@@ -289,8 +289,8 @@ func TestWriteInInitIsNoMismatch(t *testing.T) {
 // slowReader gets no further than the first batch of topic "lines".
 type slowReader struct{ cluster.Cluster }
 
-func (c slowReader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
-	fetched, err := c.Cluster.Fetch(ctx, from, wait)
+func (r slowReader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+	fetched, err := r.Cluster.Fetch(ctx, from, wait)
 	for n := range fetched {
 		f := &fetched[n]
 		switch {

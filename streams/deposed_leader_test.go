@@ -28,53 +28,53 @@ type deposedLeader struct {
 }
 
 // deposeLeader elects a new leader for partition 0 of a topic, without losing records.
-func (s *testApp) deposeLeader(topic string) *deposedLeader {
-	s.t.Helper()
+func (ta *testApp) deposeLeader(topic string) *deposedLeader {
+	ta.t.Helper()
 	p := moldau.TopicPartition{Topic: topic}
-	bounds, err := s.cluster.Bounds(s.t.Context(), []moldau.TopicPartition{p})
+	bounds, err := ta.cluster.Bounds(ta.t.Context(), []moldau.TopicPartition{p})
 	if err == nil {
-		err = s.cluster.Truncate(p, bounds[0].HighWatermark)
+		err = ta.cluster.Truncate(p, bounds[0].HighWatermark)
 	}
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
-	return &deposedLeader{Cluster: s.client, log: bounds[0]}
+	return &deposedLeader{Cluster: ta.client, log: bounds[0]}
 }
 
-func (c *deposedLeader) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
-	if slices.Contains(topics, c.log.Topic) {
-		c.inUse.Store(c.nextLookup.Load())
+func (l *deposedLeader) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
+	if slices.Contains(topics, l.log.Topic) {
+		l.inUse.Store(l.nextLookup.Load())
 	}
-	return c.Cluster.Partitions(ctx, topics)
+	return l.Cluster.Partitions(ctx, topics)
 }
 
-func (c *deposedLeader) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
-	all, err := c.Cluster.Bounds(ctx, partitions)
+func (l *deposedLeader) Bounds(ctx context.Context, partitions []moldau.TopicPartition) ([]cluster.Bounds, error) {
+	all, err := l.Cluster.Bounds(ctx, partitions)
 	for i := range all {
-		if all[i].TopicPartition == c.log.TopicPartition && c.inUse.Load() {
-			all[i] = c.log
+		if all[i].TopicPartition == l.log.TopicPartition && l.inUse.Load() {
+			all[i] = l.log
 		}
 	}
 	return all, err
 }
 
-func (c *deposedLeader) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
-	return c.Bounds(ctx, cluster.PartitionsOf(known))
+func (l *deposedLeader) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]cluster.Bounds, error) {
+	return l.Bounds(ctx, cluster.PartitionsOf(known))
 }
 
-func (c *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
-	if c.beforeFetch != nil {
-		c.beforeFetch()
+func (l *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+	if l.beforeFetch != nil {
+		l.beforeFetch()
 	}
-	all, err := c.Cluster.Fetch(ctx, from, wait)
+	all, err := l.Cluster.Fetch(ctx, from, wait)
 	for i := range all {
 		f := &all[i]
-		if f.TopicPartition != c.log.TopicPartition || !c.inUse.Load() {
+		if f.TopicPartition != l.log.TopicPartition || !l.inUse.Load() {
 			continue
 		}
 		rest := f.Records
-		f.Records, f.LastStable = nil, c.log.LastStable
-		if from[i].Epoch > c.log.LeaderEpoch || from[i].Offset > c.log.HighWatermark {
+		f.Records, f.LastStable = nil, l.log.LastStable
+		if from[i].Epoch > l.log.LeaderEpoch || from[i].Offset > l.log.HighWatermark {
 			f.Code, rest = errcode.OffsetOutOfRange, nil
 		}
 		for len(rest) > 0 {
@@ -92,12 +92,12 @@ func (c *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait
 
 // restartAt starts an instance that finds only the deposed leader until the returned function is
 // called.
-func (s *testApp) restartAt(old *deposedLeader) (reconnect func()) {
-	s.t.Helper()
+func (ta *testApp) restartAt(old *deposedLeader) (reconnect func()) {
+	ta.t.Helper()
 	old.inUse.Store(true)
 	old.nextLookup.Store(true)
-	s.client = old
-	s.restart()
+	ta.client = old
+	ta.restart()
 	return func() {
 		old.inUse.Store(false)
 		old.nextLookup.Store(false)

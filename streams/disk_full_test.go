@@ -14,11 +14,11 @@ type diskFullEngine struct {
 	full int // number of writes that will fail
 }
 
-func (c *diskFullEngine) Apply(b *state.Batch) error {
-	if c.full--; c.full >= 0 {
+func (e *diskFullEngine) Apply(b *state.Batch) error {
+	if e.full--; e.full >= 0 {
 		return state.ErrNoSpace
 	}
-	return c.Engine.Apply(b)
+	return e.Engine.Apply(b)
 }
 
 // TestDiskFull checks that the application waits while the state disk is full, logs the start and

@@ -50,31 +50,31 @@ func (c *timedCluster) EndTransaction(ctx context.Context, t cluster.Transaction
 }
 
 // runTimed runs the application with the default commit intervals.
-func (s *testApp) runTimed(c *timedCluster, minInterval time.Duration) (stop func()) {
-	s.kill()
-	c.Cluster = s.cluster
-	config := s.config
+func (ta *testApp) runTimed(c *timedCluster, minInterval time.Duration) (stop func()) {
+	ta.kill()
+	c.Cluster = ta.cluster
+	config := ta.config
 	config.Workers = 2
 	config.SessionTimeout = 10 * time.Second
 	config.CommitInterval = defaultCommitInterval
 	config.MinCommitInterval = minInterval
-	ctx, cancel := context.WithCancel(s.t.Context())
+	ctx, cancel := context.WithCancel(ta.t.Context())
 	result := make(chan error)
-	go func() { result <- taskrunner.New(c, s.plan, config).Run(ctx) }()
+	go func() { result <- taskrunner.New(c, ta.plan, config).Run(ctx) }()
 	return func() {
 		cancel()
 		if err := <-result; err != nil {
-			s.t.Error(err)
+			ta.t.Error(err)
 		}
 	}
 }
 
 // sendFor sends a record to partition 0 of "in" every 5 ms, and calls tick every millisecond.
-func (s *testApp) sendFor(d time.Duration, tick func()) {
+func (ta *testApp) sendFor(d time.Duration, tick func()) {
 	for ms := range int(d.Milliseconds()) {
 		if ms%5 == 0 {
 			now := moldau.Timestamp(time.Now().UnixMilli())
-			s.send("in", 0, record.Record{Key: []byte(strconv.Itoa(ms / 5 % 10)), Value: []byte("x"), Timestamp: now})
+			ta.send("in", 0, record.Record{Key: []byte(strconv.Itoa(ms / 5 % 10)), Value: []byte("x"), Timestamp: now})
 		}
 		time.Sleep(time.Millisecond)
 		tick()

@@ -16,20 +16,20 @@ type consumption struct {
 	last *streams.KeyValueHandle[string, int64]
 }
 
-func (p *consumption) Init(c *streams.ProcessorContext[string, int64]) error {
-	p.last = lastReadings.Open(c)
+func (con *consumption) Init(c *streams.ProcessorContext[string, int64]) error {
+	con.last = lastReadings.Open(c)
 	return nil
 }
 
-func (p *consumption) Process(c *streams.ProcessorContext[string, int64], r streams.Record[string, int64]) error {
-	previous, ok, err := p.last.Get(r.Key)
+func (con *consumption) Process(c *streams.ProcessorContext[string, int64], r streams.Record[string, int64]) error {
+	previous, ok, err := con.last.Get(r.Key)
 	if err != nil {
 		return err
 	}
 	if ok {
 		c.Forward(streams.Record[string, int64]{Key: r.Key, Value: r.Value - previous, Timestamp: r.Timestamp})
 	}
-	return p.last.Put(r.Key, r.Value)
+	return con.last.Put(r.Key, r.Value)
 }
 
 var silenceTimers = streams.NewTimers("silence", serde.String)
@@ -39,8 +39,8 @@ type silenceAlarm struct {
 	timers *streams.TimersHandle[string]
 }
 
-func (p *silenceAlarm) Init(c *streams.ProcessorContext[string, string]) error {
-	p.timers = silenceTimers.Open(c, func(meter string, at time.Time) error {
+func (a *silenceAlarm) Init(c *streams.ProcessorContext[string, string]) error {
+	a.timers = silenceTimers.Open(c, func(meter string, at time.Time) error {
 		alarm := streams.Record[string, string]{Key: meter, Value: "is silent"}
 		alarm.SetTime(at)
 		c.Forward(alarm)
@@ -49,8 +49,8 @@ func (p *silenceAlarm) Init(c *streams.ProcessorContext[string, string]) error {
 	return nil
 }
 
-func (p *silenceAlarm) Process(_ *streams.ProcessorContext[string, string], r streams.Record[string, int64]) error {
-	return p.timers.Set(r.Key, r.Time().Add(time.Hour)) // replaces the meter's previous timer
+func (a *silenceAlarm) Process(_ *streams.ProcessorContext[string, string], r streams.Record[string, int64]) error {
+	return a.timers.Set(r.Key, r.Time().Add(time.Hour)) // replaces the meter's previous timer
 }
 
 // This example has one processor with a state store and one with timers.

@@ -96,16 +96,16 @@ type dailyChange struct {
 	prices *streams.VersionedHandle[string, int64]
 }
 
-func (p *dailyChange) Init(c *streams.ProcessorContext[string, int64]) error {
-	p.prices = priceHistory.Open(c)
+func (d *dailyChange) Init(c *streams.ProcessorContext[string, int64]) error {
+	d.prices = priceHistory.Open(c)
 	return nil
 }
 
-func (p *dailyChange) Process(c *streams.ProcessorContext[string, int64], r streams.Record[string, int64]) error {
-	if _, err := p.prices.Put(r.Key, r.Time(), r.Value); err != nil {
+func (d *dailyChange) Process(c *streams.ProcessorContext[string, int64], r streams.Record[string, int64]) error {
+	if _, err := d.prices.Put(r.Key, r.Time(), r.Value); err != nil {
 		return err
 	}
-	yesterday, ok, err := p.prices.GetAsOf(r.Key, r.Time().Add(-24*time.Hour))
+	yesterday, ok, err := d.prices.GetAsOf(r.Key, r.Time().Add(-24*time.Hour))
 	if ok {
 		r.Value -= yesterday.Value
 		c.Forward(r)

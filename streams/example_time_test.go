@@ -118,8 +118,8 @@ func ExampleTopNWindows() {
 // latestOrder forwards the highest order key of the customer that a record names.
 type latestOrder struct{ orders streams.Table[string, string] }
 
-func (p latestOrder) Process(c *streams.ProcessorContext[string, string], r textRecord) error {
-	for order, err := range p.orders.Open(c).Prefix(r.Key+"/", streams.Reverse()) {
+func (o latestOrder) Process(c *streams.ProcessorContext[string, string], r textRecord) error {
+	for order, err := range o.orders.Open(c).Prefix(r.Key+"/", streams.Reverse()) {
 		if err == nil {
 			c.Forward(textRecord{Key: order.Key, Value: order.Value})
 		}

@@ -29,26 +29,26 @@ func shopTopology() *Builder {
 }
 
 // joinOrder sends an order for shop and returns the result of the left join.
-func (s *testApp) joinOrder(shop string) string {
-	s.t.Helper()
-	before := len(s.read("known"))
-	s.send("orders", 0, record.Record{Key: []byte("k"), Value: []byte(shop)})
-	s.processAll()
-	all := s.read("countries")
+func (ta *testApp) joinOrder(shop string) string {
+	ta.t.Helper()
+	before := len(ta.read("known"))
+	ta.send("orders", 0, record.Record{Key: []byte("k"), Value: []byte(shop)})
+	ta.processAll()
+	all := ta.read("countries")
 	got := string(all[len(all)-1].Value)
-	if inner := len(s.read("known")) > before; inner != (got != "~") {
-		s.t.Errorf("%s: left join returned %s, but inner join matched: %v", shop, got, inner)
+	if inner := len(ta.read("known")) > before; inner != (got != "~") {
+		ta.t.Errorf("%s: left join returned %s, but inner join matched: %v", shop, got, inner)
 	}
 	return got
 }
 
-func (s *testApp) sendShop(partition int32, shop, country string) {
-	s.t.Helper()
+func (ta *testApp) sendShop(partition int32, shop, country string) {
+	ta.t.Helper()
 	r := record.Record{Key: []byte(shop)}
 	if country != "" {
 		r.Value = []byte(country)
 	}
-	s.send("shops", partition, r)
+	ta.send("shops", partition, r)
 }
 
 // TestGlobalTable checks that every task sees the whole table, that the table follows its topic,

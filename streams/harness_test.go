@@ -74,21 +74,21 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 }
 
 // restart starts a new instance on the current engine, as after a crash.
-func (s *testApp) restart() {
-	s.t.Helper()
-	ctx, kill := context.WithCancel(s.t.Context())
-	s.app, s.kill = taskrunner.New(s.client, s.plan, s.config), kill
-	if err := s.app.StartManual(ctx); err != nil {
-		s.t.Fatal(err)
+func (ta *testApp) restart() {
+	ta.t.Helper()
+	ctx, kill := context.WithCancel(ta.t.Context())
+	ta.app, ta.kill = taskrunner.New(ta.client, ta.plan, ta.config), kill
+	if err := ta.app.StartManual(ctx); err != nil {
+		ta.t.Fatal(err)
 	}
 }
 
 // failRequest calls inject for the request with the given index, until stop is called. It locks
 // because restoration sends requests concurrently with the worker and may outlast processAll.
-func (s *testApp) failRequest(index int, inject func(request string, done bool) error) (stop func()) {
+func (ta *testApp) failRequest(index int, inject func(request string, done bool) error) (stop func()) {
 	var mu sync.Mutex
 	n := 0
-	s.cluster.Fail = func(request string, done bool) error {
+	ta.cluster.Fail = func(request string, done bool) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if n++; n != index+1 {
@@ -104,44 +104,44 @@ func (s *testApp) failRequest(index int, inject func(request string, done bool) 
 }
 
 // send produces one record to a partition.
-func (s *testApp) send(topic string, partition int32, r record.Record) {
-	s.t.Helper()
+func (ta *testApp) send(topic string, partition int32, r record.Record) {
+	ta.t.Helper()
 	b := record.NewBuilder(0)
 	b.Add(r)
 	batch, err := b.Build(nil)
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
-	responses, err := s.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
+	responses, err := ta.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
 	if err != nil || responses[0].Code != errcode.None {
-		s.t.Fatal(err, responses)
+		ta.t.Fatal(err, responses)
 	}
 }
 
 // processAll processes all available input and commits.
-func (s *testApp) processAll() {
-	s.t.Helper()
-	if err := s.app.RunUntilIdle(s.now); err != nil {
-		s.t.Fatal(err)
+func (ta *testApp) processAll() {
+	ta.t.Helper()
+	if err := ta.app.RunUntilIdle(ta.now); err != nil {
+		ta.t.Fatal(err)
 	}
 }
 
 // checkStores verifies that every store's contents match its changelog (E2).
-func (s *testApp) checkStores() {
-	s.t.Helper()
-	s.opened.Range(func(changelog, store any) bool {
-		s.checkStore(changelog.(moldau.TopicPartition), store.(openedStore))
+func (ta *testApp) checkStores() {
+	ta.t.Helper()
+	ta.opened.Range(func(changelog, store any) bool {
+		ta.checkStore(changelog.(moldau.TopicPartition), store.(openedStore))
 		return true
 	})
 }
 
 // checkStore verifies one store. For a windowed store it ignores changelog entries older than the
 // store's oldest entry, since those have expired.
-func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore) {
-	s.t.Helper()
-	records, _, err := s.cluster.Committed(changelog, 0)
+func (ta *testApp) checkStore(changelog moldau.TopicPartition, store openedStore) {
+	ta.t.Helper()
+	records, _, err := ta.cluster.Committed(changelog, 0)
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	logged, stored, oldest := make(map[string]string), make(map[string]string), strings.Repeat("\xff", store.TimeSuffixLen)
 	row := func(value []byte, at moldau.Timestamp) string {
@@ -156,7 +156,7 @@ func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore)
 		return true, nil
 	})
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	for _, r := range records {
 		if delete(logged, string(r.Key)); r.Value != nil && times(r.Key) >= oldest {
@@ -164,21 +164,21 @@ func (s *testApp) checkStore(changelog moldau.TopicPartition, store openedStore)
 		}
 	}
 	if !maps.Equal(stored, logged) {
-		s.t.Fatalf("changelog %v has %v, but the engine has %v", changelog, logged, stored)
+		ta.t.Fatalf("changelog %v has %v, but the engine has %v", changelog, logged, stored)
 	}
 }
 
 // read returns the committed records of a topic, partition by partition.
-func (s *testApp) read(topic string) (all []record.Record) {
-	s.t.Helper()
-	counts, err := s.cluster.Partitions(context.Background(), []string{topic})
+func (ta *testApp) read(topic string) (all []record.Record) {
+	ta.t.Helper()
+	counts, err := ta.cluster.Partitions(context.Background(), []string{topic})
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	for p := range counts[topic] {
-		records, _, err := s.cluster.Committed(moldau.TopicPartition{Topic: topic, Partition: p}, 0)
+		records, _, err := ta.cluster.Committed(moldau.TopicPartition{Topic: topic, Partition: p}, 0)
 		if err != nil {
-			s.t.Fatal(err)
+			ta.t.Fatal(err)
 		}
 		for _, r := range records {
 			r.Headers = taskrunner.WithoutWatermarkHeader(r.Headers)

@@ -93,19 +93,19 @@ type recentCounter struct {
 	recent *WindowHandle[string, string]
 }
 
-func (p *recentCounter) Init(c *ProcessorContext[string, string]) error {
-	p.recent = p.store.Open(c)
+func (rc *recentCounter) Init(c *ProcessorContext[string, string]) error {
+	rc.recent = rc.store.Open(c)
 	return nil
 }
 
-func (p *recentCounter) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
+func (rc *recentCounter) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
 	n := 0
-	for _, err := range p.recent.Fetch(r.Key, r.Time().Add(-millis(50)), r.Time()) {
+	for _, err := range rc.recent.Fetch(r.Key, r.Time().Add(-millis(50)), r.Time()) {
 		if n++; err != nil {
 			return err
 		}
 	}
-	err := p.recent.Put(r.Key, r.Time(), r.Value)
+	err := rc.recent.Put(r.Key, r.Time(), r.Value)
 	r.Value = strconv.Itoa(n)
 	c.Forward(r)
 	return err

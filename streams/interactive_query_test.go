@@ -38,26 +38,26 @@ func newQueriedApp(t *testing.T, b *Builder, topics ...string) queriedApp {
 }
 
 // sendKeyed sends records in the form key=value@timestamp to the partitions of their keys.
-func (s queriedApp) sendKeyed(topic string, records ...string) {
+func (a queriedApp) sendKeyed(topic string, records ...string) {
 	for _, text := range records {
 		r := parseRecord(text)
-		s.send(topic, taskrunner.PartitionOf(r.Key, 3), r)
+		a.send(topic, taskrunner.PartitionOf(r.Key, 3), r)
 	}
 }
 
 // crashBeforeCommit processes the input and kills the instance with an open transaction.
-func (s *testApp) crashBeforeCommit() {
-	s.cluster.Fail = func(request string, _ bool) error {
+func (ta *testApp) crashBeforeCommit() {
+	ta.cluster.Fail = func(request string, _ bool) error {
 		if request == "EndTxn" {
-			s.kill()
+			ta.kill()
 			return context.Canceled
 		}
 		return nil
 	}
-	if err := s.app.RunUntilIdle(s.now); err == nil {
-		s.t.Fatal("the instance did not try to commit")
+	if err := ta.app.RunUntilIdle(ta.now); err == nil {
+		ta.t.Fatal("the instance did not try to commit")
 	}
-	s.cluster.Fail = nil
+	ta.cluster.Fail = nil
 }
 
 func mustQuery[Q any](q Q, err error) Q {

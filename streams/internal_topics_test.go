@@ -100,9 +100,9 @@ func TestRepartitionTopicIsPurged(t *testing.T) {
 // slowFetches lets the clock of a synctest bubble advance while an instance fetches.
 type slowFetches struct{ cluster.Cluster }
 
-func (c slowFetches) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (f slowFetches) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	<-time.After(10 * time.Millisecond)
-	return c.Cluster.Fetch(ctx, from, wait)
+	return f.Cluster.Fetch(ctx, from, wait)
 }
 
 // TestUncommittedRecordsAreNotPurged makes a purge due while each commit fails.
@@ -121,15 +121,15 @@ func TestUncommittedRecordsAreNotPurged(t *testing.T) {
 }
 
 // retained returns the number of records that partition 0 of a topic still has.
-func (s *testApp) retained(topic string) int {
+func (ta *testApp) retained(topic string) int {
 	p := moldau.TopicPartition{Topic: topic}
-	bounds, err := s.cluster.Bounds(s.t.Context(), []moldau.TopicPartition{p})
+	bounds, err := ta.cluster.Bounds(ta.t.Context(), []moldau.TopicPartition{p})
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
-	records, _, err := s.cluster.Committed(p, bounds[0].LogStart)
+	records, _, err := ta.cluster.Committed(p, bounds[0].LogStart)
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	return len(records)
 }

@@ -119,12 +119,12 @@ type checkedTopic struct {
 }
 
 // takeTurn reports whether the next key is to be checked.
-func (t *checkedTopic) takeTurn() bool {
-	if !t.source.internal {
+func (c *checkedTopic) takeTurn() bool {
+	if !c.source.internal {
 		return true
 	}
-	t.checked++
-	return t.checked <= checkedInternalKeys
+	c.checked++
+	return c.checked <= checkedInternalKeys
 }
 
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.

@@ -48,13 +48,13 @@ func byGrownTopic(key []byte, n int) int32 {
 func plainName(n int) []byte { return fmt.Append(nil, "k", n) }
 
 // fill sends the keys to a topic. The value of key n is "kn".
-func (s *testApp) fill(topic string, key func(n int) []byte, place placement) {
+func (ta *testApp) fill(topic string, key func(n int) []byte, place placement) {
 	for n := range keyCount {
 		r := record.Record{Key: key(n), Value: plainName(n), Timestamp: 2}
 		if topic == "b" {
 			r.Timestamp = 1
 		}
-		s.send(topic, place(r.Key, n), r)
+		ta.send(topic, place(r.Key, n), r)
 	}
 }
 
@@ -69,27 +69,27 @@ func newKeyApp(t *testing.T, b *Builder) queriedApp {
 	return s
 }
 
-func (s queriedApp) restartQueried() {
-	s.kill()
-	s.restart()
-	s.queried.instance.Store(s.app)
+func (a queriedApp) restartQueried() {
+	a.kill()
+	a.restart()
+	a.queried.instance.Store(a.app)
 }
 
 // expectOutcome checks that the application stops with an error that contains want, also after a
 // restart. If want is empty, it must write a result for each key.
-func (s queriedApp) expectOutcome(want string) {
-	s.t.Helper()
-	err := s.app.RunUntilIdle(s.now)
+func (a queriedApp) expectOutcome(want string) {
+	a.t.Helper()
+	err := a.app.RunUntilIdle(a.now)
 	if want == "" {
-		if n := len(latestValues(s.read("out"))); err != nil || n != keyCount {
-			s.t.Errorf("got %d rows and the error %v", n, err)
+		if n := len(latestValues(a.read("out"))); err != nil || n != keyCount {
+			a.t.Errorf("got %d rows and the error %v", n, err)
 		}
 		return
 	}
-	s.t.Log(err)
-	s.restartQueried()
-	if again := s.app.RunUntilIdle(s.now); !strings.Contains(fmt.Sprint(err), want) || again == nil {
-		s.t.Errorf("got the error %v, and %v after a restart; want %q", err, again, want)
+	a.t.Log(err)
+	a.restartQueried()
+	if again := a.app.RunUntilIdle(a.now); !strings.Contains(fmt.Sprint(err), want) || again == nil {
+		a.t.Errorf("got the error %v, and %v after a restart; want %q", err, again, want)
 	}
 }
 

@@ -17,9 +17,9 @@ import (
 
 // metrics returns the instance's metrics, keyed by the unprefixed name followed by the label
 // values.
-func (s *testApp) metrics() map[string]float64 {
+func (ta *testApp) metrics() map[string]float64 {
 	all := make(map[string]float64)
-	for _, m := range s.app.Metrics() {
+	for _, m := range ta.app.Metrics() {
 		name := strings.TrimPrefix(m.Name, "moldau_streams_")
 		for _, l := range m.Labels {
 			name += " " + l[1]
@@ -29,16 +29,16 @@ func (s *testApp) metrics() map[string]float64 {
 	return all
 }
 
-func (s *testApp) expectMetrics(want map[string]float64) {
-	s.t.Helper()
-	metrics := s.metrics()
+func (ta *testApp) expectMetrics(want map[string]float64) {
+	ta.t.Helper()
+	metrics := ta.metrics()
 	for name, value := range want {
 		if got, ok := metrics[name]; got != value || !ok {
-			s.t.Errorf("%s is %v (%t), want %v", name, got, ok, value)
+			ta.t.Errorf("%s is %v (%t), want %v", name, got, ok, value)
 		}
 	}
-	if s.t.Failed() {
-		s.t.Log(metrics)
+	if ta.t.Failed() {
+		ta.t.Log(metrics)
 	}
 }
 

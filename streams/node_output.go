@@ -12,37 +12,37 @@ type nodeOutput[K, V any] struct {
 // addChild makes n a consumer of this output. open is called once per task, allocates the handler's
 // state and returns the handler. The handler must neither retain nor modify its record, which
 // sibling nodes also receive.
-func (f *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*Record[K, V])) {
-	connect(f.node, n)
-	f.children = append(f.children, open)
+func (o *nodeOutput[K, V]) addChild(n *node, open func(*taskrunner.Task) func(*Record[K, V])) {
+	connect(o.node, n)
+	o.children = append(o.children, open)
 }
 
 // open returns a handler that forwards a record to all children in task t, and traces it if tracing
 // is enabled.
-func (f *nodeOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
-	next := f.openChildren(t)
-	if f.node.keyCheck != nil {
-		next = checkKeys(t, f.node, next)
+func (o *nodeOutput[K, V]) open(t *taskrunner.Task) func(*Record[K, V]) {
+	next := o.openChildren(t)
+	if o.node.keyCheck != nil {
+		next = checkKeys(t, o.node, next)
 	}
 	trace := t.Trace()
 	if trace == nil {
 		return next
 	}
 	return func(r *Record[K, V]) {
-		trace(f.node.name, r)
+		trace(o.node.name, r)
 		next(r)
 	}
 }
 
-func (f *nodeOutput[K, V]) openChildren(t *taskrunner.Task) func(*Record[K, V]) {
-	switch len(f.children) {
+func (o *nodeOutput[K, V]) openChildren(t *taskrunner.Task) func(*Record[K, V]) {
+	switch len(o.children) {
 	case 0:
 		return func(*Record[K, V]) {}
 	case 1:
-		return f.children[0](t)
+		return o.children[0](t)
 	}
-	all := make([]func(*Record[K, V]), len(f.children))
-	for i, open := range f.children {
+	all := make([]func(*Record[K, V]), len(o.children))
+	for i, open := range o.children {
 		all[i] = open(t)
 	}
 	return func(r *Record[K, V]) {

@@ -16,14 +16,14 @@ import (
 
 // numbered sends n records with the values and timestamps 0, 1, … and keys that cycle through
 // numKeys.
-func (s *testApp) numbered(topic string, partition int32, n, numKeys int) {
+func (ta *testApp) numbered(topic string, partition int32, n, numKeys int) {
 	for i := range n {
-		s.send(topic, partition, parseRecord(fmt.Sprintf("k%d=%d@%d", i%numKeys, i, i)))
+		ta.send(topic, partition, parseRecord(fmt.Sprintf("k%d=%d@%d", i%numKeys, i, i)))
 	}
 }
 
-func (s *testApp) values(topic string) (values []string) {
-	for _, r := range s.read(topic) {
+func (ta *testApp) values(topic string) (values []string) {
+	for _, r := range ta.read(topic) {
 		values = append(values, string(r.Value))
 	}
 	return values

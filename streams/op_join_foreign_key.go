@@ -293,20 +293,20 @@ type responder[F, R any] struct {
 }
 
 // subscribe stores or deletes a subscription, and responds to it.
-func (s *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
+func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 	if r.NullValue {
 		return errInvalidSubscription
 	}
 	var row Opt[R]
 	ts := r.Timestamp
-	if s.prefix = s.prefix[:0]; !r.NullKey {
-		if s.prefix, err = appendSubscriptionPrefix(s.prefix, s.keys, r.Key); err != nil {
+	if res.prefix = res.prefix[:0]; !r.NullKey {
+		if res.prefix, err = appendSubscriptionPrefix(res.prefix, res.keys, r.Key); err != nil {
 			return err
 		}
-		if s.subscriptions.apply(s.prefix, r.Value, ts); r.Value.instruction == unsubscribe {
+		if res.subscriptions.apply(res.prefix, r.Value, ts); r.Value.instruction == unsubscribe {
 			return nil
 		}
-		found, rowTime, err := s.rows.get(r.Key, true)
+		found, rowTime, err := res.rows.get(r.Key, true)
 		if err != nil {
 			return err
 		}
@@ -317,44 +317,44 @@ func (s *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		}
 	}
 	if r.Value.instruction == unsubscribeAndRespond {
-		row, s.prefix = None[R](), s.prefix[:0]
+		row, res.prefix = None[R](), res.prefix[:0]
 	}
-	if err := s.prepareResponse(row, r.Headers); err != nil {
+	if err := res.prepareResponse(row, r.Headers); err != nil {
 		return err
 	}
-	s.out.Timestamp = ts
-	s.respond(r.Value)
+	res.out.Timestamp = ts
+	res.respond(r.Value)
 	return nil
 }
 
 // notifySubscribers sends a change of a right row to all of its subscribers.
-func (s *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err error) {
-	if s.prefix, err = appendSubscriptionPrefix(s.prefix[:0], s.keys, r.Key); err != nil {
+func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err error) {
+	if res.prefix, err = appendSubscriptionPrefix(res.prefix[:0], res.keys, r.Key); err != nil {
 		return err
 	}
-	if err := s.prepareResponse(r.Value.New, r.Headers); err != nil {
+	if err := res.prepareResponse(r.Value.New, r.Headers); err != nil {
 		return err
 	}
-	s.out.Timestamp = r.Timestamp
-	return s.subscriptions.each(s.prefix, s.respond)
+	res.out.Timestamp = r.Timestamp
+	return res.subscriptions.each(res.prefix, res.respond)
 }
 
-// prepareResponse sets the value and the headers of s.out for the foreign key in s.prefix.
-func (s *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err error) {
-	s.out.Headers = append(append(s.out.Headers[:0], headers...), Header{Key: foreignKeyHeader, Value: s.prefix})
-	if s.value = s.value[:0]; row.ok {
-		s.value, err = s.values.Append(s.value, row.value)
+// prepareResponse sets the value and the headers of res.out for the foreign key in res.prefix.
+func (res *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err error) {
+	res.out.Headers = append(append(res.out.Headers[:0], headers...), Header{Key: foreignKeyHeader, Value: res.prefix})
+	if res.value = res.value[:0]; row.ok {
+		res.value, err = res.values.Append(res.value, row.value)
 	}
-	s.out.Value.value = s.value
-	if row.ok && len(s.value) == 0 {
-		s.out.Headers[len(headers)].Key = foreignKeyHeaderEmptyValue
+	res.out.Value.value = res.value
+	if row.ok && len(res.value) == 0 {
+		res.out.Headers[len(headers)].Key = foreignKeyHeaderEmptyValue
 	}
 	return err
 }
 
-func (s *responder[F, R]) respond(to subscription) {
-	s.out.Key, s.out.Value.hash, s.out.Value.partition = to.primaryKey, to.hash, to.partition
-	s.next(&s.out)
+func (res *responder[F, R]) respond(to subscription) {
+	res.out.Key, res.out.Value.hash, res.out.Value.partition = to.primaryKey, to.hash, to.partition
+	res.next(&res.out)
 }
 
 // routeResponse sends a response to the partition that the subscription came from.
@@ -402,49 +402,49 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(t *taskrunner.Task, source 
 	return s
 }
 
-func (s *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptionResponse]) error {
-	key, err := s.primaryKeys.Decode(r.Key)
+func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptionResponse]) error {
+	key, err := rr.primaryKeys.Decode(r.Key)
 	if err != nil {
 		return err
 	}
-	left, err := s.leftRow(key, r.Timestamp)
+	left, err := rr.leftRow(key, r.Timestamp)
 	if err != nil {
 		return err
 	}
 	headers, prefix, hasValue := splitResponseHeaders(r)
-	if current, err := s.isCurrent(key, left, prefix, r.Value.hash); !current {
+	if current, err := rr.isCurrent(key, left, prefix, r.Value.hash); !current {
 		return err
 	}
 	var result Opt[O]
 	if left.ok {
 		right := Opt[R]{ok: hasValue}
 		if hasValue {
-			if right.value, err = s.rightValues.Decode(r.Value.value); err != nil {
+			if right.value, err = rr.rightValues.Decode(r.Value.value); err != nil {
 				return err
 			}
 		}
-		result = s.join(left.value, right)
+		result = rr.join(left.value, right)
 	}
-	if !result.ok && s.results != nil {
-		if previous, _, err := s.results.get(key, false); !previous.ok {
+	if !result.ok && rr.results != nil {
+		if previous, _, err := rr.results.get(key, false); !previous.ok {
 			return err
 		}
 	}
-	s.out = Record[K, O]{Key: key, Value: result.value, NullValue: !result.ok, Timestamp: r.Timestamp, Headers: headers}
-	s.next(&s.out)
+	rr.out = Record[K, O]{Key: key, Value: result.value, NullValue: !result.ok, Timestamp: r.Timestamp, Headers: headers}
+	rr.next(&rr.out)
 	return nil
 }
 
 // isCurrent reports whether a response is for the current foreign key of the left row. Kafka
 // Streams does not send the prefix, so its responses are recognized by the hash of the left value.
-func (s *responseResolver[K, L, F, R, O]) isCurrent(key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash]) (_ bool, err error) {
+func (rr *responseResolver[K, L, F, R, O]) isCurrent(key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash]) (_ bool, err error) {
 	switch {
 	case prefix.ok:
-		_, err = s.foreignKeyOf(key, left, &s.buf)
-		return err == nil && bytes.Equal(s.buf, prefix.value), err
+		_, err = rr.foreignKeyOf(key, left, &rr.buf)
+		return err == nil && bytes.Equal(rr.buf, prefix.value), err
 	case left.ok:
-		s.buf, err = s.leftValues.Append(s.buf[:0], left.value)
-		return err == nil && hashValue(s.buf) == hash, err
+		rr.buf, err = rr.leftValues.Append(rr.buf[:0], left.value)
+		return err == nil && hashValue(rr.buf) == hash, err
 	}
 	return !hash.ok, nil
 }

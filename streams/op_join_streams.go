@@ -29,8 +29,8 @@ func Between(before, after time.Duration, opts ...WindowOption) JoinWindows {
 }
 
 // spansBySide returns, for each side, how far its join window extends past a record's timestamp.
-func (r JoinWindows) spansBySide() joinLookAhead {
-	return joinLookAhead{rightSide: r.before, leftSide: r.after}
+func (w JoinWindows) spansBySide() joinLookAhead {
+	return joinLookAhead{rightSide: w.before, leftSide: w.after}
 }
 
 // Join is a windowed inner join: it calls f for each pair of records that have the same key and are

@@ -24,9 +24,9 @@ type joinOutput[K, O any] struct {
 	node       string
 }
 
-func (m *joinOutput[K, O]) emit(key K, nullKey bool, value O, ts moldau.Timestamp, headers []Header) {
-	m.out = Record[K, O]{Key: key, NullKey: nullKey, Value: value, Timestamp: ts, Headers: headers}
-	m.next(&m.out)
+func (o *joinOutput[K, O]) emit(key K, nullKey bool, value O, ts moldau.Timestamp, headers []Header) {
+	o.out = Record[K, O]{Key: key, NullKey: nullKey, Value: value, Timestamp: ts, Headers: headers}
+	o.next(&o.out)
 }
 
 // The join sides, numbered as in Kafka Streams' store format.
@@ -50,98 +50,98 @@ type joinMatcher[K, A, B, O any] struct {
 // process joins r with the buffered records of the other side and buffers r for future matches. A
 // record whose own window has closed still matches buffered records but is not buffered. No record
 // is therefore emitted as both matched and unmatched (S-70).
-func (s *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
+func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
 		return err
 	}
-	closeTime := s.closeTime.Observe(ts)
+	closeTime := m.closeTime.Observe(ts)
 	late := false
-	if s.streamTime != nil {
-		late = ts+s.lookAhead < s.streamTime.Observe(ts)
+	if m.streamTime != nil {
+		late = ts+m.lookAhead < m.streamTime.Observe(ts)
 	}
-	if s.unmatched != nil {
-		if err := s.unmatched.emitExpired(closeTime); err != nil {
+	if m.unmatched != nil {
+		if err := m.unmatched.emitExpired(closeTime); err != nil {
 			return err
 		}
 	}
 	switch {
-	case r.NullValue, r.NullKey && s.joinUnmatched == nil:
-		s.dropped.Null(r.NullKey)
+	case r.NullValue, r.NullKey && m.joinUnmatched == nil:
+		m.dropped.Null(r.NullKey)
 		return nil
 	case r.NullKey:
-		s.emit(r.Key, true, s.joinUnmatched(r.Value), ts, r.Headers)
+		m.emit(r.Key, true, m.joinUnmatched(r.Value), ts, r.Headers)
 		return nil
 	}
-	own, err := s.own.spansFor(r.Key, ts, ts)
+	own, err := m.own.spansFor(r.Key, ts, ts)
 	if err != nil {
 		return err
 	}
 	matched := false
-	others, err := s.other.lookupRaw(own.rawKey, r.Key, ts-s.lookBack, ts+s.lookAhead)
+	others, err := m.other.lookupRaw(own.rawKey, r.Key, ts-m.lookBack, ts+m.lookAhead)
 	if err != nil {
 		return err
 	}
 	if others != nil {
-		for _, o := range others.list[others.search(ts-s.lookBack):others.search(ts+s.lookAhead+1)] {
-			if o.start+s.lookBack < closeTime {
+		for _, o := range others.list[others.search(ts-m.lookBack):others.search(ts+m.lookAhead+1)] {
+			if o.start+m.lookBack < closeTime {
 				continue
 			}
 			matched = true
-			value := s.joiner(r.Value, o.value) // if this panics, the other record stays unmatched
-			if s.unmatched != nil {
-				if err := s.unmatched.markMatched(1-s.side, o.start, own.rawKey, ts); err != nil {
+			value := m.joiner(r.Value, o.value) // if this panics, the other record stays unmatched
+			if m.unmatched != nil {
+				if err := m.unmatched.markMatched(1-m.side, o.start, own.rawKey, ts); err != nil {
 					return err
 				}
 			}
-			s.emit(r.Key, false, value, max(ts, o.start), r.Headers)
+			m.emit(r.Key, false, value, max(ts, o.start), r.Headers)
 		}
 	}
-	windowOpen := ts+s.lookAhead >= closeTime
-	if !windowOpen && !matched && s.joinUnmatched == nil {
-		s.dropped.Late()
+	windowOpen := ts+m.lookAhead >= closeTime
+	if !windowOpen && !matched && m.joinUnmatched == nil {
+		m.dropped.Late()
 	} else if ts < closeTime { // records that it matches may have expired
-		s.dropped.PartlyLate()
+		m.dropped.PartlyLate()
 	}
 	if windowOpen {
-		s.bufferRecord(own, r)
+		m.bufferRecord(own, r)
 	} else {
-		s.late(r)
+		m.late(r)
 	}
 	switch {
-	case matched || s.joinUnmatched == nil:
+	case matched || m.joinUnmatched == nil:
 	case windowOpen && !late:
-		value, err := s.own.values.Append(nil, r.Value)
+		value, err := m.own.values.Append(nil, r.Value)
 		if err != nil {
 			return err
 		}
-		return s.unmatched.add(s.side, ts, own.rawKey, value)
+		return m.unmatched.add(m.side, ts, own.rawKey, value)
 	default:
-		s.emit(r.Key, false, s.joinUnmatched(r.Value), ts, r.Headers)
+		m.emit(r.Key, false, m.joinUnmatched(r.Value), ts, r.Headers)
 	}
 	return nil
 }
 
-func (s *joinMatcher[K, A, B, O]) bufferRecord(spans *keySpans[K, A], r *Record[K, A]) {
+func (m *joinMatcher[K, A, B, O]) bufferRecord(spans *keySpans[K, A], r *Record[K, A]) {
 	sp := &span[K, A]{start: r.Timestamp, end: r.Timestamp, time: r.Timestamp, value: r.Value, seq: 1}
 	if i := spans.search(sp.start + 1); i > 0 && spans.list[i-1].start == sp.start {
 		sp.seq = spans.list[i-1].seq + 1
 	}
-	s.own.insert(spans, sp)
-	s.own.store.TrackWriteOnce(int(sp.size))
-	s.own.markDirty(sp)
+	m.own.insert(spans, sp)
+	m.own.store.TrackWriteOnce(int(sp.size))
+	m.own.markDirty(sp)
 }
 
 // emitUnmatched emits the result for an unmatched record whose window has closed.
-func (s *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Timestamp) {
-	s.task.RunIsolated(s.node, func() {
-		k, err1 := s.own.keys.Decode(key)
-		v, err2 := s.own.values.Decode(value)
+func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Timestamp) {
+	m.task.RunIsolated(m.node, func() {
+		k, err1 := m.own.keys.Decode(key)
+		v, err2 := m.own.values.Decode(value)
 		if err := errors.Join(err1, err2); err != nil {
-			s.task.Fail(s.node, err)
+			m.task.Fail(m.node, err)
 			return
 		}
-		s.emit(k, false, s.joinUnmatched(v), ts, nil)
+		m.emit(k, false, m.joinUnmatched(v), ts, nil)
 	})
 }
 

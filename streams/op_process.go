@@ -124,7 +124,7 @@ func (c *ProcessorContext[K, V]) Now() time.Time { return timeOf(c.task.Now()) }
 type Punctuation struct{ timer *taskrunner.Timer }
 
 // Cancel stops further calls.
-func (t *Punctuation) Cancel() { t.timer.Stop() }
+func (p *Punctuation) Cancel() { p.timer.Stop() }
 
 // ScheduleStreamTime calls f whenever the Watermark passes a multiple of d. If it jumps over
 // several multiples, f is called once (S-84).

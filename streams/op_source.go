@@ -108,32 +108,32 @@ type sourceDecoder[K, V any] struct {
 	record      Record[K, V]
 }
 
-func (in *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, error) {
-	r := &in.record
+func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, error) {
+	r := &d.record
 	r.Timestamp, r.Headers = raw.Timestamp, raw.Headers
 	r.NullKey, r.NullValue = raw.Key == nil, raw.Value == nil
 	var err error
 	if r.NullKey {
 		var none K
 		r.Key = none
-	} else if r.Key, err = in.keys.Decode(raw.Key); err != nil {
+	} else if r.Key, err = d.keys.Decode(raw.Key); err != nil {
 		return 0, fmt.Errorf("deserialize key: %w", err)
 	}
 	if r.NullValue {
 		var none V
 		r.Value = none
-	} else if r.Value, err = in.values.Decode(raw.Value); err != nil {
+	} else if r.Value, err = d.values.Decode(raw.Value); err != nil {
 		return 0, fmt.Errorf("deserialize value: %w", err)
 	}
-	if in.extractTime != nil {
-		r.Timestamp = in.extractTime(r, max(0, in.task.In.PartitionTime()))
+	if d.extractTime != nil {
+		r.Timestamp = d.extractTime(r, max(0, d.task.In.PartitionTime()))
 	}
 	return r.Timestamp, nil
 }
 
-func (in *sourceDecoder[K, V]) Process() { in.next(&in.record) }
+func (d *sourceDecoder[K, V]) Process() { d.next(&d.record) }
 
-func (in *sourceDecoder[K, V]) Prefetcher() func([][]byte) error { return in.prefetch }
+func (d *sourceDecoder[K, V]) Prefetcher() func([][]byte) error { return d.prefetch }
 
 // prefetchKey is the key under which a task holds the prefetch function of a source.
 type prefetchKey struct{ source *node }

@@ -16,11 +16,11 @@ import (
 )
 
 // outputs verifies the stores and returns the records of a topic, formatted by formatRecord.
-func (s *testApp) outputs(topic string) string {
-	s.t.Helper()
-	s.checkStores()
+func (ta *testApp) outputs(topic string) string {
+	ta.t.Helper()
+	ta.checkStores()
 	var all []string
-	for _, r := range s.read(topic) {
+	for _, r := range ta.read(topic) {
 		all = append(all, formatRecord(r))
 	}
 	return strings.Join(all, " ")

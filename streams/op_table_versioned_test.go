@@ -57,23 +57,23 @@ type versionClient struct {
 	versions *streams.VersionedHandle[string, string]
 }
 
-func (p *versionClient) Init(c *streams.ProcessorContext[string, string]) error {
-	p.versions = p.store.Open(c)
+func (vc *versionClient) Init(c *streams.ProcessorContext[string, string]) error {
+	vc.versions = vc.store.Open(c)
 	return nil
 }
 
-func (p *versionClient) Process(c *streams.ProcessorContext[string, string], r textRecord) (err error) {
+func (vc *versionClient) Process(c *streams.ProcessorContext[string, string], r textRecord) (err error) {
 	var ok bool
 	var v streams.Version[string]
 	switch {
 	case r.NullValue:
-		ok, err = p.versions.Delete(r.Key, r.Time())
+		ok, err = vc.versions.Delete(r.Key, r.Time())
 	case r.Value == "?":
-		v, ok, err = p.versions.GetAsOf(r.Key, r.Time())
+		v, ok, err = vc.versions.GetAsOf(r.Key, r.Time())
 	case r.Value == "latest":
-		v, ok, err = p.versions.Get(r.Key)
+		v, ok, err = vc.versions.Get(r.Key)
 	default:
-		ok, err = p.versions.Put(r.Key, r.Time(), r.Value)
+		ok, err = vc.versions.Put(r.Key, r.Time(), r.Value)
 	}
 	if r.Value, r.NullValue = fmt.Sprint(ok), false; v.Value != "" {
 		r.Value = fmt.Sprint(v.Value, " ", v.ValidFrom.UnixMilli(), max(-1, v.ValidTo.UnixMilli()))

@@ -17,11 +17,11 @@ import (
 func byLength(key string, partitions int) int { return len(key) % partitions }
 
 // keysByPartition returns the distinct keys of a topic's first three partitions, as "partition:key".
-func (s *testApp) keysByPartition(topic string) (all []string) {
+func (ta *testApp) keysByPartition(topic string) (all []string) {
 	for p := range int32(3) {
-		records, _, err := s.cluster.Committed(moldau.TopicPartition{Topic: topic, Partition: p}, 0)
+		records, _, err := ta.cluster.Committed(moldau.TopicPartition{Topic: topic, Partition: p}, 0)
 		if err != nil {
-			s.t.Fatal(err)
+			ta.t.Fatal(err)
 		}
 		for _, r := range records {
 			all = append(all, fmt.Sprintf("%d:%s", p, strings.TrimRight(string(r.Key), "\x00")))

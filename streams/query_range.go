@@ -25,84 +25,84 @@ type KeyValue[K, V any] struct {
 //		}
 //		…
 //	}
-func (s *KeyValueHandle[K, V]) All(opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
-	return s.scan(allKeys[K](opts))
+func (h *KeyValueHandle[K, V]) All(opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
+	return h.scan(allKeys[K](opts))
 }
 
 // Range is like All for the keys in [low, high). The key serde must preserve order, as
 // serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
-func (s *KeyValueHandle[K, V]) Range(low, high K, opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
-	return s.scan(keysBetween(low, high, opts))
+func (h *KeyValueHandle[K, V]) Range(low, high K, opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
+	return h.scan(keysBetween(low, high, opts))
 }
 
 // Prefix is like Range for the keys whose encoding starts with that of prefix (KIP-614). It suits
 // serde.String and serde.Bytes.
-func (s *KeyValueHandle[K, V]) Prefix(prefix K, opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
-	return s.scan(keysWithPrefix(prefix, opts))
+func (h *KeyValueHandle[K, V]) Prefix(prefix K, opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
+	return h.scan(keysWithPrefix(prefix, opts))
 }
 
-func (s *KeyValueHandle[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error] {
+func (h *KeyValueHandle[K, V]) scan(keys keyRange[K]) iter.Seq2[KeyValue[K, V], error] {
 	return isolateRows(func(yield func(KeyValue[K, V], error) bool) {
-		s.setReadTime()
-		s.cache.scanRange(keys, yield)
+		h.setReadTime()
+		h.cache.scanRange(keys, yield)
 	})
 }
 
-func (s *entryCache[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
-	raw, err := keys.encode(s.keys)
+func (c *entryCache[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {
+	raw, err := keys.encode(c.keys)
 	if err != nil {
 		yield(KeyValue[K, V]{}, err)
 		return
 	}
-	s.scan(raw, yield)
+	c.scan(raw, yield)
 }
 
 // scan yields the entries in a range, merging the store's entries with the uncommitted ones.
-func (s *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error) bool) {
+func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error) bool) {
 	if keys.high != nil && bytes.Compare(keys.low, keys.high) >= 0 {
 		return
 	}
-	changed := s.dirtyInRange(string(keys.low), string(keys.high))
+	changed := c.dirtyInRange(string(keys.low), string(keys.high))
 	if keys.reverse {
 		slices.Reverse(changed)
 	}
-	readTime := s.currentReadTime()
+	readTime := c.currentReadTime()
 	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
-		r := &s.slots[slot]
+		r := &c.slots[slot]
 		r.referenced = true
-		if r.present && !s.timeToLive.hasExpired(r.time, readTime) {
+		if r.present && !c.timeToLive.hasExpired(r.time, readTime) {
 			more = yield(KeyValue[K, V]{r.key, r.value}, nil)
 		}
 	}
 	visit := func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
-		for more && len(changed) > 0 && comesBefore(s.slots[changed[0]].rawKey, string(key), keys.reverse) {
+		for more && len(changed) > 0 && comesBefore(c.slots[changed[0]].rawKey, string(key), keys.reverse) {
 			yieldSlot(changed[0])
 			changed = changed[1:]
 		}
 		if !more {
 			return false, nil
 		}
-		if slot, ok := s.index[string(key)]; ok {
+		if slot, ok := c.index[string(key)]; ok {
 			if len(changed) > 0 && changed[0] == slot {
 				changed = changed[1:]
 			}
 			yieldSlot(slot)
 			return more, nil
 		}
-		if s.timeToLive.hasExpired(ts, readTime) {
+		if c.timeToLive.hasExpired(ts, readTime) {
 			return true, nil
 		}
 		var r KeyValue[K, V]
-		if r.Key, err = s.keys.Decode(key); err == nil {
-			r.Value, err = s.values.Decode(value)
+		if r.Key, err = c.keys.Decode(key); err == nil {
+			r.Value, err = c.values.Decode(value)
 		}
 		if err == nil {
 			more = yield(r, nil)
 		}
 		return more, err
 	}
-	err := s.store.EachInDirection(keys.low, keys.high, keys.reverse, visit)
+	err := c.store.EachInDirection(keys.low, keys.high, keys.reverse, visit)
 	for ; more && err == nil && len(changed) > 0; changed = changed[1:] {
 		yieldSlot(changed[0])
 	}
@@ -114,29 +114,29 @@ func (s *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 // dirtyInRange returns a new slice with the slots of the dirty entries in [low, high), in key
 // order. The sorted list is maintained incrementally, so a call sorts only the entries that became
 // dirty since the previous call.
-func (s *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
+func (c *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 	find := func(key string) int {
-		n, _ := slices.BinarySearchFunc(s.sorted, key, func(at int32, key string) int { return strings.Compare(s.slots[at].rawKey, key) })
+		n, _ := slices.BinarySearchFunc(c.sorted, key, func(at int32, key string) int { return strings.Compare(c.slots[at].rawKey, key) })
 		return n
 	}
-	if added := slices.Clone(s.dirty[len(s.sorted):]); len(added) > 0 {
-		slices.SortFunc(added, s.compareKeys)
-		unmoved := len(s.sorted)
-		s.sorted = append(s.sorted, added...)
+	if added := slices.Clone(c.dirty[len(c.sorted):]); len(added) > 0 {
+		slices.SortFunc(added, c.compareKeys)
+		unmoved := len(c.sorted)
+		c.sorted = append(c.sorted, added...)
 		for i, slot := range slices.Backward(added) { // merge from the back, moving each slot once
-			at, _ := slices.BinarySearchFunc(s.sorted[:unmoved], slot, s.compareKeys)
-			copy(s.sorted[at+i+1:], s.sorted[at:unmoved])
-			s.sorted[at+i], unmoved = slot, at
+			at, _ := slices.BinarySearchFunc(c.sorted[:unmoved], slot, c.compareKeys)
+			copy(c.sorted[at+i+1:], c.sorted[at:unmoved])
+			c.sorted[at+i], unmoved = slot, at
 		}
 	}
-	from, to := find(low), len(s.sorted)
+	from, to := find(low), len(c.sorted)
 	if high != "" {
 		to = find(high)
 	}
-	return slices.Clone(s.sorted[from:to])
+	return slices.Clone(c.sorted[from:to])
 }
 
 // compareKeys orders two slots by their serialized keys.
-func (s *entryCache[K, V]) compareKeys(a, b int32) int {
-	return strings.Compare(s.slots[a].rawKey, s.slots[b].rawKey)
+func (c *entryCache[K, V]) compareKeys(a, b int32) int {
+	return strings.Compare(c.slots[a].rawKey, c.slots[b].rawKey)
 }

@@ -134,21 +134,21 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 	return t.openCache(task)
 }
 
-func (s *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
-	r, err := s.find(key)
+func (c *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+	r, err := c.find(key)
 	if err != nil {
 		return value, 0, err
 	}
 	if emitted {
-		return s.emittedValue(r), r.time, nil
+		return c.emittedValue(r), r.time, nil
 	}
-	if s.timeToLive.hasExpired(r.time, s.currentReadTime()) {
+	if c.timeToLive.hasExpired(r.time, c.currentReadTime()) {
 		return None[V](), r.time, nil
 	}
 	return Opt[V]{r.value, r.present}, r.time, nil
 }
 
-func (s *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { s.scan(rawRange{}, yield) }
+func (c *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { c.scan(rawRange{}, yield) }
 
 // mappedSupplier returns the supplier of a table whose values f computes from those of parent.
 func mappedSupplier[K, V, W any](parent *readerSupplier[K, V], f func(K, Opt[V]) Opt[W]) *readerSupplier[K, W] {

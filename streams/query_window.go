@@ -49,31 +49,31 @@ func taskSpanCache[K, V any](task *taskrunner.Task, s *storeSpec) *spanCache[K, 
 }
 
 // oldestRetained returns the earliest window start that is within retention.
-func (s *windowCache[K, V]) oldestRetained() moldau.Timestamp {
-	return s.firstStartContaining(s.closeTime.Now() - s.retention)
+func (c *windowCache[K, V]) oldestRetained() moldau.Timestamp {
+	return c.firstStartContaining(c.closeTime.Now() - c.retention)
 }
 
 // visibleFrom returns the earliest window start that readers can see. Updates emitted during a
 // commit cover the whole commit interval, so their lookups see the windows that were visible at its
 // start.
-func (s *windowCache[K, V]) visibleFrom() moldau.Timestamp {
-	if s.task.EmittingBuffered() {
-		return s.deletedBefore
+func (c *windowCache[K, V]) visibleFrom() moldau.Timestamp {
+	if c.task.EmittingBuffered() {
+		return c.deletedBefore
 	}
-	return s.oldestRetained()
+	return c.oldestRetained()
 }
 
-func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
+func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
 	start := key.start()
-	if start < s.visibleFrom() {
+	if start < c.visibleFrom() {
 		return value, 0, nil
 	}
-	if s.readKey, err = s.keys.Append(s.readKey[:0], key.Key); err != nil {
+	if c.readKey, err = c.keys.Append(c.readKey[:0], key.Key); err != nil {
 		return value, 0, err
 	}
-	if i, found := s.search(start); found {
-		w := s.open[i]
-		r, err := s.lookupIn(w, s.readKey, key.Key)
+	if i, found := c.search(start); found {
+		w := c.open[i]
+		r, err := c.lookupIn(w, c.readKey, key.Key)
 		if err != nil {
 			return value, 0, err
 		}
@@ -82,41 +82,41 @@ func (s *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 		}
 		return Opt[V]{r.value, r.present}, r.time, nil
 	}
-	if s.endOf(start) > s.closeTime.Now() {
+	if c.endOf(start) > c.closeTime.Now() {
 		return value, 0, nil // an open window that is not cached is empty
 	}
-	s.readKey = appendWindowSuffix(s.readKey, start)
+	c.readKey = appendWindowSuffix(c.readKey, start)
 	var found bool
-	if s.value, ts, found, err = s.store.Get(s.readKey, s.value[:0]); err != nil || !found {
+	if c.value, ts, found, err = c.store.Get(c.readKey, c.value[:0]); err != nil || !found {
 		return value, 0, err
 	}
-	v, err := s.values.Decode(s.value)
+	v, err := c.values.Decode(c.value)
 	if err != nil {
-		return value, 0, s.store.DecodeError(err)
+		return value, 0, c.store.DecodeError(err)
 	}
 	return Some(v), ts, nil
 }
 
-func (s *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
-	from, more := s.visibleFrom(), true
+func (c *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) {
+	from, more := c.visibleFrom(), true
 	var end []byte // upper bound of the windows that are only in the store
-	open := slices.Clone(s.open)
+	open := slices.Clone(c.open)
 	if len(open) > 0 {
 		end = appendWindowSuffix(nil, open[0].start)
 	}
 	yieldRow := func(key K, start moldau.Timestamp, value V) bool {
-		more = yield(KeyValue[Windowed[K], V]{newWindowed(key, start, s.endOf(start)), value}, nil)
+		more = yield(KeyValue[Windowed[K], V]{newWindowed(key, start, c.endOf(start)), value}, nil)
 		return more
 	}
-	err := s.store.Each(appendWindowSuffix(nil, from), end, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
+	err := c.store.Each(appendWindowSuffix(nil, from), end, func(key, value []byte, _ moldau.Timestamp) (bool, error) {
 		inner := len(key) - windowSuffixSize
-		k, err := s.keys.Decode(key[:inner])
+		k, err := c.keys.Decode(key[:inner])
 		if err != nil {
 			return false, err
 		}
-		v, err := s.values.Decode(value)
+		v, err := c.values.Decode(value)
 		if err != nil {
-			return false, s.store.DecodeError(err)
+			return false, c.store.DecodeError(err)
 		}
 		return yieldRow(k, moldau.Timestamp(binary.BigEndian.Uint64(key[inner:])), v), nil
 	})
@@ -130,18 +130,18 @@ func (s *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 	}
 }
 
-func (s *windowCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
-	last := s.firstStartContaining(s.closeTime.Now()) - 1 // of the closed windows
-	if n := len(s.open); n > 0 {
-		last = max(last, s.open[n-1].start)
+func (c *windowCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
+	last := c.firstStartContaining(c.closeTime.Now()) - 1 // of the closed windows
+	if n := len(c.open); n > 0 {
+		last = max(last, c.open[n-1].start)
 	}
-	from, last = max(from, s.visibleFrom()), min(to, last)
+	from, last = max(from, c.visibleFrom()), min(to, last)
 	if from > last {
 		return
 	}
-	for start := s.firstStartFrom(from); start <= last; start = s.nextStart(start) {
-		key = newWindowed(key.Key, start, s.endOf(start))
-		value, _, err := s.get(key, false)
+	for start := c.firstStartFrom(from); start <= last; start = c.nextStart(start) {
+		key = newWindowed(key.Key, start, c.endOf(start))
+		value, _, err := c.get(key, false)
 		if (value.ok || err != nil) && (!yield(KeyValue[Windowed[K], V]{key, value.value}, err) || err != nil) {
 			return
 		}

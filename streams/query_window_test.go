@@ -137,9 +137,9 @@ func expectedJoin(lefts, rights map[string]int64, joinType string) map[string]in
 }
 
 // lastNumbers returns the last int64 value of each key in a topic.
-func (s *testApp) lastNumbers(topic string) map[string]int64 {
+func (ta *testApp) lastNumbers(topic string) map[string]int64 {
 	all := make(map[string]int64)
-	for key, value := range latestValues(s.read(topic)) {
+	for key, value := range latestValues(ta.read(topic)) {
 		all[key], _ = serde.Int64.Decode([]byte(value))
 	}
 	return all

@@ -23,10 +23,10 @@ func storedTable() *Builder {
 }
 
 // rows returns the content of the running store.
-func (s *testApp) rows() map[string]string {
-	opened, _ := s.opened.Load(rowsChangelog)
+func (ta *testApp) rows() map[string]string {
+	opened, _ := ta.opened.Load(rowsChangelog)
 	rows := make(map[string]string)
-	s.must(opened.(openedStore).Each(nil, nil, func(key, value []byte, at moldau.Timestamp) (bool, error) {
+	ta.must(opened.(openedStore).Each(nil, nil, func(key, value []byte, at moldau.Timestamp) (bool, error) {
 		rows[string(key)] = fmt.Sprintf("%q@%d", value, at)
 		return true, nil
 	}))
@@ -34,14 +34,14 @@ func (s *testApp) rows() map[string]string {
 }
 
 // expectRestored checks the rows of an instance that has only the changelog.
-func (s *testApp) expectRestored(want map[string]string) {
-	s.t.Helper()
-	s.kill()
-	s.config.Engine = state.NewMemory()
-	s.restart()
-	s.processAll()
-	if got := s.rows(); len(want) == 0 || !maps.Equal(got, want) {
-		s.t.Errorf("restored %d rows that differ from the %d original ones", len(got), len(want))
+func (ta *testApp) expectRestored(want map[string]string) {
+	ta.t.Helper()
+	ta.kill()
+	ta.config.Engine = state.NewMemory()
+	ta.restart()
+	ta.processAll()
+	if got := ta.rows(); len(want) == 0 || !maps.Equal(got, want) {
+		ta.t.Errorf("restored %d rows that differ from the %d original ones", len(got), len(want))
 	}
 }
 

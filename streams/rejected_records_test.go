@@ -46,11 +46,11 @@ func (c rejectingCluster) Produce(ctx context.Context, id string, batches []clus
 }
 
 // restartWith starts a new instance that uses the cluster c.
-func (s *testApp) restartWith(c cluster.Cluster) {
-	s.t.Helper()
-	s.app = taskrunner.New(c, s.plan, s.config)
-	if err := s.app.StartManual(s.t.Context()); err != nil {
-		s.t.Fatal(err)
+func (ta *testApp) restartWith(c cluster.Cluster) {
+	ta.t.Helper()
+	ta.app = taskrunner.New(c, ta.plan, ta.config)
+	if err := ta.app.StartManual(ta.t.Context()); err != nil {
+		ta.t.Fatal(err)
 	}
 }
 

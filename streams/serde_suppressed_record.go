@@ -103,26 +103,26 @@ type fieldDecoder struct {
 	truncated bool
 }
 
-func (in *fieldDecoder) readBytes(n int) []byte {
-	if n < 0 || n > len(in.rest) {
-		in.truncated, in.rest = true, nil
+func (d *fieldDecoder) readBytes(n int) []byte {
+	if n < 0 || n > len(d.rest) {
+		d.truncated, d.rest = true, nil
 		return make([]byte, 8)[:max(0, min(n, 8))]
 	}
-	b := in.rest[:n:n]
-	in.rest = in.rest[n:]
+	b := d.rest[:n:n]
+	d.rest = d.rest[n:]
 	return b
 }
 
-func (in *fieldDecoder) readInt32() int32 { return int32(binary.BigEndian.Uint32(in.readBytes(4))) }
-func (in *fieldDecoder) readInt64() int64 { return int64(binary.BigEndian.Uint64(in.readBytes(8))) }
+func (d *fieldDecoder) readInt32() int32 { return int32(binary.BigEndian.Uint32(d.readBytes(4))) }
+func (d *fieldDecoder) readInt64() int64 { return int64(binary.BigEndian.Uint64(d.readBytes(8))) }
 
-func (in *fieldDecoder) readValue() (v []byte, sameAsPrior bool) {
-	switch n := in.readInt32(); n {
+func (d *fieldDecoder) readValue() (v []byte, sameAsPrior bool) {
+	switch n := d.readInt32(); n {
 	case nullValueLength:
 		return nil, false
 	case sameAsPriorLength:
 		return nil, true
 	default:
-		return bytes.Clone(notNull(in.readBytes(int(n)))), false
+		return bytes.Clone(notNull(d.readBytes(int(n)))), false
 	}
 }

@@ -35,17 +35,17 @@ type liveApp struct {
 	commits  []time.Time
 }
 
-func (s *testApp) runLive() *liveApp {
-	s.kill()
-	a, config := &liveApp{Cluster: s.cluster}, s.config
+func (ta *testApp) runLive() *liveApp {
+	ta.kill()
+	a, config := &liveApp{Cluster: ta.cluster}, ta.config
 	config.Workers, config.SessionTimeout, config.CommitInterval = 1, 10*time.Second, 100*time.Millisecond
 	config.Logger = logtest.To(func(msg string, err error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
 		a.logged += fmt.Sprintln(msg, err)
 	})
-	a.instance = taskrunner.New(a, s.plan, config)
-	ctx, cancel := context.WithCancel(s.t.Context())
+	a.instance = taskrunner.New(a, ta.plan, config)
+	ctx, cancel := context.WithCancel(ta.t.Context())
 	result := make(chan error, 1)
 	go func() { result <- a.instance.Run(ctx) }()
 	a.stop = func() error {

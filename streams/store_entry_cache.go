@@ -96,80 +96,80 @@ func newEntryCache[K, V any](store *taskrunner.Store, keys serde.Serde[K], value
 
 // find returns the entry for key, with present unset if the key is absent. The pointer is valid
 // until the next lookup.
-func (s *entryCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
+func (c *entryCache[K, V]) find(key K) (*cacheEntry[K, V], error) {
 	var err error
-	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
+	if c.key, err = c.keys.Append(c.key[:0], key); err != nil {
 		return nil, err
 	}
-	return s.lookup(key)
+	return c.lookup(key)
 }
 
 // currentReadTime returns the time by which readers decide whether an entry has expired.
-func (s *entryCache[K, V]) currentReadTime() moldau.Timestamp {
-	if s.readTime == nil {
+func (c *entryCache[K, V]) currentReadTime() moldau.Timestamp {
+	if c.readTime == nil {
 		return moldau.NoTimestamp
 	}
-	return *s.readTime
+	return *c.readTime
 }
 
-// lookup is like find, but s.key must already hold the serialized key.
-func (s *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
-	if slot, ok := s.index[string(s.key)]; ok {
-		r := &s.slots[slot]
+// lookup is like find, but c.key must already hold the serialized key.
+func (c *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
+	if slot, ok := c.index[string(c.key)]; ok {
+		r := &c.slots[slot]
 		r.referenced = true
 		return r, nil
 	}
-	return s.load(key)
+	return c.load(key)
 }
 
 // lookupBytes is like find for a serialized key.
-func (s *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
-	s.key = append(s.key[:0], b...)
-	if _, ok := s.index[string(s.key)]; ok {
+func (c *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
+	c.key = append(c.key[:0], b...)
+	if _, ok := c.index[string(c.key)]; ok {
 		var none K
-		return s.lookup(none)
+		return c.lookup(none)
 	}
-	key, err := s.keys.Decode(b)
+	key, err := c.keys.Decode(b)
 	if err != nil {
 		return nil, err
 	}
-	return s.load(key)
+	return c.load(key)
 }
 
-func (s *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
-	r := cacheEntry[K, V]{rawKey: string(s.key), key: key}
-	if s.complete {
-		s.value = s.value[:0]
-		return s.add(r), nil
+func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
+	r := cacheEntry[K, V]{rawKey: string(c.key), key: key}
+	if c.complete {
+		c.value = c.value[:0]
+		return c.add(r), nil
 	}
 	var err error
-	s.key = append(s.key, s.keySuffix...)
-	if s.value, r.time, r.present, err = s.store.Get(s.key, s.value[:0]); err != nil {
+	c.key = append(c.key, c.keySuffix...)
+	if c.value, r.time, r.present, err = c.store.Get(c.key, c.value[:0]); err != nil {
 		return nil, err
 	}
 	r.stored = r.present
 	if r.present {
-		if r.value, err = s.values.Decode(s.value); err != nil {
-			return nil, s.store.DecodeError(fmt.Errorf("key %.100q: %w", r.rawKey, err))
+		if r.value, err = c.values.Decode(c.value); err != nil {
+			return nil, c.store.DecodeError(fmt.Errorf("key %.100q: %w", r.rawKey, err))
 		}
 	}
-	return s.add(r), nil
+	return c.add(r), nil
 }
 
 // enablePrefetch arranges for the keys of source's records to be loaded in batches before the
 // records are processed. It does nothing unless source is a source node (P-1).
-func (s *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
+func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	if source.kind == sourceNode {
-		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return s.prefetch })
+		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return c.prefetch })
 	}
 }
 
-func (s *entryCache[K, V]) prefetch(keys [][]byte) error {
-	if s.complete {
+func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
+	if c.complete {
 		return nil
 	}
 	keys = slices.DeleteFunc(keys, func(key []byte) bool {
-		_, ok := s.index[string(key)]
+		_, ok := c.index[string(key)]
 		return ok || key == nil
 	})
 	slices.SortFunc(keys, bytes.Compare)
@@ -178,16 +178,16 @@ func (s *entryCache[K, V]) prefetch(keys [][]byte) error {
 	insert := func(n int, value []byte, ts moldau.Timestamp, present bool) {
 		r := cacheEntry[K, V]{rawKey: string(keys[n]), time: ts, present: present, stored: present}
 		var err error
-		if r.key, err = s.keys.Decode(keys[n]); err == nil && present {
-			r.value, err = s.values.Decode(value)
+		if r.key, err = c.keys.Decode(keys[n]); err == nil && present {
+			r.value, err = c.values.Decode(value)
 		}
 		if err == nil { // otherwise the error is reported when the record is processed
-			s.value = append(s.value[:0], value...)
-			s.add(r)
+			c.value = append(c.value[:0], value...)
+			c.add(r)
 		}
 		loaded = n + 1
 	}
-	err := s.store.GetMany(keys, func(n int, value []byte, ts moldau.Timestamp) {
+	err := c.store.GetMany(keys, func(n int, value []byte, ts moldau.Timestamp) {
 		for loaded < n {
 			insert(loaded, nil, 0, false)
 		}
@@ -201,126 +201,126 @@ func (s *entryCache[K, V]) prefetch(keys [][]byte) error {
 
 // preload loads entries until half of the cache is used. If the whole store fits, the cache is
 // complete and misses need no store lookup.
-func (s *entryCache[K, V]) preload() error {
-	s.complete = true
-	return s.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
-		if s.complete = s.size <= s.maxSize/2; !s.complete {
+func (c *entryCache[K, V]) preload() error {
+	c.complete = true
+	return c.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
+		if c.complete = c.size <= c.maxSize/2; !c.complete {
 			return false, nil
 		}
 		r := cacheEntry[K, V]{rawKey: string(key), time: ts, present: true, stored: true}
-		if r.key, err = s.keys.Decode(key); err == nil {
-			r.value, err = s.values.Decode(value)
+		if r.key, err = c.keys.Decode(key); err == nil {
+			r.value, err = c.values.Decode(value)
 		}
 		if err != nil {
-			return false, s.store.DecodeError(fmt.Errorf("key %.100q: %w", key, err))
+			return false, c.store.DecodeError(fmt.Errorf("key %.100q: %w", key, err))
 		}
-		s.value = append(s.value[:0], value...)
-		s.add(r)
+		c.value = append(c.value[:0], value...)
+		c.add(r)
 		return true, nil
 	})
 }
 
-// add inserts r. s.value must hold its serialized value.
-func (s *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
-	if n := len(s.free); n > 0 {
-		r.slot, s.free = s.free[n-1], s.free[:n-1]
+// add inserts r. c.value must hold its serialized value.
+func (c *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
+	if n := len(c.free); n > 0 {
+		r.slot, c.free = c.free[n-1], c.free[:n-1]
 	} else {
-		r.slot = int32(len(s.slots))
-		s.slots = append(s.slots, r)
+		r.slot = int32(len(c.slots))
+		c.slots = append(c.slots, r)
 	}
-	s.index[r.rawKey] = r.slot
-	s.slots[r.slot] = r
-	s.updateSize(&s.slots[r.slot])
-	if s.size > 2*s.maxSize {
-		s.store.RequestCommit() // dirty entries can be evicted only after a commit
+	c.index[r.rawKey] = r.slot
+	c.slots[r.slot] = r
+	c.updateSize(&c.slots[r.slot])
+	if c.size > 2*c.maxSize {
+		c.store.RequestCommit() // dirty entries can be evicted only after a commit
 	}
-	return &s.slots[r.slot]
+	return &c.slots[r.slot]
 }
 
 // indexOverhead estimates the bytes per entry for its index slot and allocation headers.
 const indexOverhead = 48
 
-// updateSize recomputes the size of r. s.value must hold its serialized value.
-func (s *entryCache[K, V]) updateSize(r *cacheEntry[K, V]) {
-	size := int32(s.entryOverhead + 2*len(r.rawKey) + len(s.value))
-	s.size += int(size - r.size)
+// updateSize recomputes the size of r. c.value must hold its serialized value.
+func (c *entryCache[K, V]) updateSize(r *cacheEntry[K, V]) {
+	size := int32(c.entryOverhead + 2*len(r.rawKey) + len(c.value))
+	c.size += int(size - r.size)
 	r.size = size
 }
 
 // evictToSize evicts clean entries with the CLOCK algorithm until the cache fits in maxSize or only
 // dirty entries remain.
-func (s *entryCache[K, V]) evictToSize(maxSize int) {
-	s.maxSize = maxSize
-	for n := 2 * len(s.slots); s.size > s.maxSize && n > 0; n-- {
-		s.clockHand = (s.clockHand + 1) % len(s.slots)
-		r := &s.slots[s.clockHand]
+func (c *entryCache[K, V]) evictToSize(maxSize int) {
+	c.maxSize = maxSize
+	for n := 2 * len(c.slots); c.size > c.maxSize && n > 0; n-- {
+		c.clockHand = (c.clockHand + 1) % len(c.slots)
+		r := &c.slots[c.clockHand]
 		if r.size == 0 || r.dirty || r.referenced {
 			r.referenced = false
 			continue
 		}
-		s.evict(r)
+		c.evict(r)
 	}
 }
 
 // evict removes a clean entry from the cache.
-func (s *entryCache[K, V]) evict(r *cacheEntry[K, V]) {
-	s.complete = s.complete && !r.present
-	s.freeSlot(r)
+func (c *entryCache[K, V]) evict(r *cacheEntry[K, V]) {
+	c.complete = c.complete && !r.present
+	c.freeSlot(r)
 }
 
-func (s *entryCache[K, V]) freeSlot(r *cacheEntry[K, V]) {
-	delete(s.index, r.rawKey)
-	delete(s.oldValues, r.slot)
-	s.size -= int(r.size)
-	s.free = append(s.free, r.slot)
+func (c *entryCache[K, V]) freeSlot(r *cacheEntry[K, V]) {
+	delete(c.index, r.rawKey)
+	delete(c.oldValues, r.slot)
+	c.size -= int(r.size)
+	c.free = append(c.free, r.slot)
 	*r = cacheEntry[K, V]{}
 }
 
 // replace sets the value of key and returns the previous one. It stores a copy, because value
 // may be an aggregate that another table updates InPlace.
-func (s *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (previous Opt[V], err error) {
-	r, err := s.find(key)
+func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (previous Opt[V], err error) {
+	r, err := c.find(key)
 	if err != nil {
 		return previous, err
 	}
 	previous = Opt[V]{r.value, r.present}
 	if value.ok {
-		value.value = s.copyValue(value.value)
+		value.value = c.copyValue(value.value)
 	}
-	s.markDirty(r)
+	c.markDirty(r)
 	r.value, r.present, r.time = value.value, value.ok, ts
 	return previous, nil
 }
 
 // markDirty must be called before r is modified.
-func (s *entryCache[K, V]) markDirty(r *cacheEntry[K, V]) {
-	s.saveOldValue(r)
+func (c *entryCache[K, V]) markDirty(r *cacheEntry[K, V]) {
+	c.saveOldValue(r)
 	if !r.dirty {
 		r.dirty = true
-		s.dirty = append(s.dirty, r.slot)
+		c.dirty = append(c.dirty, r.slot)
 	}
 }
 
 // saveOldValue copies r's value for the next emitted change, if old values are needed. It must run
 // before user functions, which may modify the value in place. It does not mark r dirty, so a panic
 // in such a function leaves r clean.
-func (s *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
-	if s.oldValues == nil {
+func (c *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
+	if c.oldValues == nil {
 		return
 	}
-	if _, ok := s.oldValues[r.slot]; ok {
+	if _, ok := c.oldValues[r.slot]; ok {
 		return
 	}
-	if s.oldValues[r.slot] = None[V](); r.present {
-		s.oldValues[r.slot] = Some(s.copyValue(r.value))
+	if c.oldValues[r.slot] = None[V](); r.present {
+		c.oldValues[r.slot] = Some(c.copyValue(r.value))
 	}
 }
 
 // emittedValue returns the value of r that downstream operators last received. Tables emit one
 // after another during a commit, so a join must use the other side's emitted value. Otherwise it
 // would report an old result that it never emitted (KAFKA-4609).
-func (s *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
-	if old, ok := s.oldValues[r.slot]; ok {
+func (c *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
+	if old, ok := c.oldValues[r.slot]; ok {
 		return old
 	}
 	return Opt[V]{r.value, r.present}
@@ -328,44 +328,44 @@ func (s *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
 
 // popOldValue returns and clears the saved old value of r. It returns None if old values are not
 // tracked.
-func (s *entryCache[K, V]) popOldValue(r *cacheEntry[K, V]) Opt[V] {
-	if s.oldValues == nil {
+func (c *entryCache[K, V]) popOldValue(r *cacheEntry[K, V]) Opt[V] {
+	if c.oldValues == nil {
 		return None[V]()
 	}
-	old := s.oldValues[r.slot]
-	delete(s.oldValues, r.slot)
+	old := c.oldValues[r.slot]
+	delete(c.oldValues, r.slot)
 	return old
 }
 
-func (s *entryCache[K, V]) Emit() {
-	if s.emit == nil {
+func (c *entryCache[K, V]) Emit() {
+	if c.emit == nil {
 		return
 	}
-	for _, slot := range s.dirty {
-		s.store.NameRow(s.slots[slot].rawKey)
-		s.emit(&s.slots[slot])
+	for _, slot := range c.dirty {
+		c.store.NameRow(c.slots[slot].rawKey)
+		c.emit(&c.slots[slot])
 	}
 }
 
-func (s *entryCache[K, V]) Save() error {
-	slices.SortFunc(s.dirty, s.compareKeys)
-	for _, slot := range s.dirty {
-		r := &s.slots[slot]
-		s.key = append(append(s.key[:0], r.rawKey...), s.keySuffix...)
+func (c *entryCache[K, V]) Save() error {
+	slices.SortFunc(c.dirty, c.compareKeys)
+	for _, slot := range c.dirty {
+		r := &c.slots[slot]
+		c.key = append(append(c.key[:0], r.rawKey...), c.keySuffix...)
 		if !r.present {
 			if r.stored {
-				s.store.Delete(s.key, r.time)
+				c.store.Delete(c.key, r.time)
 			}
-			s.value = s.value[:0]
-			s.updateSize(r)
+			c.value = c.value[:0]
+			c.updateSize(r)
 			continue
 		}
 		var err error
-		if s.value, err = s.values.Append(s.value[:0], r.value); err != nil {
+		if c.value, err = c.values.Append(c.value[:0], r.value); err != nil {
 			return serializeError(r.rawKey, err)
 		}
-		s.store.Set(s.key, s.value, r.time)
-		s.updateSize(r)
+		c.store.Set(c.key, c.value, r.time)
+		c.updateSize(r)
 	}
 	return nil
 }
@@ -375,17 +375,17 @@ func serializeError(key string, err error) error {
 	return fmt.Errorf("serialize value of key %.100q: %w", key, err)
 }
 
-func (s *entryCache[K, V]) Committed() {
-	s.markClean()
-	s.evictToSize(s.store.CacheLimit(s.size))
+func (c *entryCache[K, V]) Committed() {
+	c.markClean()
+	c.evictToSize(c.store.CacheLimit(c.size))
 }
 
-func (s *entryCache[K, V]) markClean() {
-	for _, slot := range s.dirty {
-		r := &s.slots[slot]
+func (c *entryCache[K, V]) markClean() {
+	for _, slot := range c.dirty {
+		r := &c.slots[slot]
 		if r.dirty, r.stored = false, r.present; !r.present {
-			s.freeSlot(r)
+			c.freeSlot(r)
 		}
 	}
-	s.dirty, s.sorted = s.dirty[:0], s.sorted[:0]
+	c.dirty, c.sorted = c.dirty[:0], c.sorted[:0]
 }

@@ -50,96 +50,96 @@ func expiryTime(expiryKey string) moldau.Timestamp {
 }
 
 // add inserts an expiry key in memory. The store derives its own copy when the entry is written.
-func (a *expiryIndex) add(key string) {
-	heap.Push(&a.keys, key)
-	a.size += expiryKeyOverhead + len(key)
+func (e *expiryIndex) add(key string) {
+	heap.Push(&e.keys, key)
+	e.size += expiryKeyOverhead + len(key)
 }
 
 // peek returns the earliest expiry key without removing it.
-func (a *expiryIndex) peek() (key string, ok bool, err error) {
-	for a.hasUnloaded && (len(a.keys) == 0 || a.keys[0] >= a.unloadedFrom) {
-		if err := a.loadMore(); err != nil {
+func (e *expiryIndex) peek() (key string, ok bool, err error) {
+	for e.hasUnloaded && (len(e.keys) == 0 || e.keys[0] >= e.unloadedFrom) {
+		if err := e.loadMore(); err != nil {
 			return "", false, err
 		}
 	}
-	if len(a.keys) == 0 {
+	if len(e.keys) == 0 {
 		return "", false, nil
 	}
-	return a.keys[0], true, nil
+	return e.keys[0], true, nil
 }
 
 // popBefore removes and returns the earliest expiry key if it is below limit.
-func (a *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
-	if a.hasUnloaded && a.unloadedFrom >= limit && len(a.keys) == 0 {
+func (e *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
+	if e.hasUnloaded && e.unloadedFrom >= limit && len(e.keys) == 0 {
 		return "", false, nil
 	}
-	if key, ok, err = a.peek(); !ok || key >= limit {
+	if key, ok, err = e.peek(); !ok || key >= limit {
 		return "", false, err
 	}
-	key = heap.Pop(&a.keys).(string)
-	a.size -= expiryKeyOverhead + len(key)
-	a.popped, a.lastPopped = a.popped+1, max(a.lastPopped, key)
+	key = heap.Pop(&e.keys).(string)
+	e.size -= expiryKeyOverhead + len(key)
+	e.popped, e.lastPopped = e.popped+1, max(e.lastPopped, key)
 	return key, true, nil
 }
 
 // loadMore reads further expiry keys from the store, up to half of the memory limit.
-func (a *expiryIndex) loadMore() error {
-	budget := a.maxBytes() / 2
-	a.hasUnloaded = false
+func (e *expiryIndex) loadMore() error {
+	budget := e.maxBytes() / 2
+	e.hasUnloaded = false
 	var parseErr error
-	err := a.store.ScanExpiryIndex([]byte(a.unloadedFrom), func(key []byte) bool {
+	err := e.store.ScanExpiryIndex([]byte(e.unloadedFrom), func(key []byte) bool {
 		if len(key) < 8 {
 			parseErr = errors.New("corrupt expiry index key: shorter than its 8-byte timestamp")
 			return false
 		}
 		if budget < 0 {
-			a.unloadedFrom, a.hasUnloaded = string(key), true
+			e.unloadedFrom, e.hasUnloaded = string(key), true
 			return false
 		}
 		budget -= expiryKeyOverhead + len(key)
-		a.add(string(key))
+		e.add(string(key))
 		return true
 	})
 	return errors.Join(err, parseErr)
 }
 
 // maxBytes returns the memory limit of the index, a quarter of the store's cache size.
-func (a *expiryIndex) maxBytes() int { return a.store.CacheBytes() / 4 }
+func (e *expiryIndex) maxBytes() int { return e.store.CacheBytes() / 4 }
 
 // Save deletes popped keys from the store once enough have accumulated.
-func (a *expiryIndex) Save() {
-	if a.popped < expiryPurgeThreshold {
+func (e *expiryIndex) Save() {
+	if e.popped < expiryPurgeThreshold {
 		return
 	}
-	until := a.lastPopped + "\x00"
-	if len(a.keys) > 0 {
-		until = min(until, a.keys[0])
+	until := e.lastPopped + "\x00"
+	if len(e.keys) > 0 {
+		until = min(until, e.keys[0])
 	}
-	if a.hasUnloaded {
-		until = min(until, a.unloadedFrom)
+	if e.hasUnloaded {
+		until = min(until, e.unloadedFrom)
 	}
-	a.store.TrimExpiryIndex([]byte(until))
-	a.popped = 0
+	e.store.TrimExpiryIndex([]byte(until))
+	e.popped = 0
 }
 
 // Committed evicts the latest keys if the index exceeds its memory limit. After a commit they can
 // be reloaded from the store.
-func (a *expiryIndex) Committed() {
-	if a.size <= a.maxBytes() {
+func (e *expiryIndex) Committed() {
+	if e.size <= e.maxBytes() {
 		return
 	}
-	slices.Sort(a.keys)
-	a.size = 0
-	for i, key := range a.keys {
-		if a.hasUnloaded && key >= a.unloadedFrom || a.size > a.maxBytes()/2 {
-			if !a.hasUnloaded || key < a.unloadedFrom {
-				a.unloadedFrom, a.hasUnloaded = key, true
+	slices.Sort(e.keys)
+	e.size = 0
+	for i, key := range e.keys {
+		if e.hasUnloaded && key >= e.unloadedFrom || e.size > e.maxBytes()/2 {
+			if !e.hasUnloaded || key < e.unloadedFrom {
+				e.unloadedFrom, e.hasUnloaded = key, true
 			}
-			clear(a.keys[i:])
-			a.keys = a.keys[:i]
+			clear(e.keys[i:])
+			e.keys = e.keys[:i]
 			return
 		}
-		a.size += expiryKeyOverhead + len(key)
+		e.size += expiryKeyOverhead + len(key)
 	}
 }
 

@@ -13,19 +13,19 @@ import (
 )
 
 // upgrade replaces the instance with one that runs the topology of b, and processes all input.
-func (s *testApp) upgrade(b *Builder) error {
-	s.t.Helper()
+func (ta *testApp) upgrade(b *Builder) error {
+	ta.t.Helper()
 	topology, err := b.Build()
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
-	s.kill()
-	s.plan = topology.Plan()
-	s.app = taskrunner.New(s.client, s.plan, s.config)
-	if err := s.app.StartManual(s.t.Context()); err != nil {
+	ta.kill()
+	ta.plan = topology.Plan()
+	ta.app = taskrunner.New(ta.client, ta.plan, ta.config)
+	if err := ta.app.StartManual(ta.t.Context()); err != nil {
 		return err
 	}
-	return s.app.RunUntilIdle(s.now)
+	return ta.app.RunUntilIdle(ta.now)
 }
 
 // storing returns a topology that stores value under the key that key returns.

@@ -70,54 +70,54 @@ type KeyValueHandle[K, V any] struct {
 	expiry  *rowExpiry[K, V] // nil without a time to live
 }
 
-func (s *KeyValueHandle[K, V]) setReadTime() {
-	if s.expiry != nil {
-		*s.cache.readTime = s.context.eventTime()
+func (h *KeyValueHandle[K, V]) setReadTime() {
+	if h.expiry != nil {
+		*h.cache.readTime = h.context.eventTime()
 	}
 }
 
 // Get returns a copy of the value of key. ok is false if the key is absent.
-func (s *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
-	s.setReadTime()
-	found, _, err := s.cache.get(s.cache.copyKey(key), false)
+func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
+	h.setReadTime()
+	found, _, err := h.cache.get(h.cache.copyKey(key), false)
 	if err != nil || !found.ok {
 		return value, false, err
 	}
-	return s.cache.copyValue(found.value), true, nil
+	return h.cache.copyValue(found.value), true, nil
 }
 
 // Put sets the value of key to a copy of value.
-func (s *KeyValueHandle[K, V]) Put(key K, value V) error {
-	return s.set(key, s.cache.copyValue(value), true)
+func (h *KeyValueHandle[K, V]) Put(key K, value V) error {
+	return h.set(key, h.cache.copyValue(value), true)
 }
 
 // Delete removes a key.
-func (s *KeyValueHandle[K, V]) Delete(key K) error {
+func (h *KeyValueHandle[K, V]) Delete(key K) error {
 	var none V
-	return s.set(key, none, false)
+	return h.set(key, none, false)
 }
 
-func (s *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
-	r, err := s.cache.find(s.cache.copyKey(key))
+func (h *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
+	r, err := h.cache.find(h.cache.copyKey(key))
 	if err != nil {
 		return err
 	}
-	ts := changelogTimestamp(s.task)
-	expires := s.expiry != nil && has
+	ts := changelogTimestamp(h.task)
+	expires := h.expiry != nil && has
 	if expires {
-		ts = s.context.eventTime()
+		ts = h.context.eventTime()
 		if r.present {
 			ts = max(ts, r.time)
 		}
-		s.expiry.beforeWrite(r, ts)
+		h.expiry.beforeWrite(r, ts)
 	}
-	s.cache.markDirty(r)
+	h.cache.markDirty(r)
 	r.value, r.present, r.time = value, has, ts
 	if !expires {
 		return nil
 	}
-	s.expiry.clock.Observe(s.context.eventTime())
-	return s.expiry.removeDue()
+	h.expiry.clock.Observe(h.context.eventTime())
+	return h.expiry.removeDue()
 }
 
 // changelogTimestamp returns the timestamp for a processor's store write: that of the current

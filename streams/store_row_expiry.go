@@ -153,9 +153,9 @@ func (e *rowExpiry[K, V]) Committed() {
 }
 
 // remove deletes an entry without emitting anything. The cache must not emit at commit.
-func (s *entryCache[K, V]) remove(r *cacheEntry[K, V]) {
+func (c *entryCache[K, V]) remove(r *cacheEntry[K, V]) {
 	var none V
-	s.markDirty(r)
+	c.markDirty(r)
 	r.value = none
 	r.present = false
 }

@@ -37,10 +37,10 @@ func expiringStores(ttl time.Duration) *Builder {
 }
 
 // changeTopology restarts the application with another topology and the same state.
-func (s *testApp) changeTopology(b *Builder) {
-	s.kill()
-	s.plan = mustQuery(b.Build()).Plan()
-	s.restart()
+func (ta *testApp) changeTopology(b *Builder) {
+	ta.kill()
+	ta.plan = mustQuery(b.Build()).Plan()
+	ta.restart()
 }
 
 // TestChangingTimeToLive adds, extends, shortens and removes the time to live of existing stores.

@@ -86,8 +86,8 @@ type spanLayout struct {
 
 // appendExpiryKey appends the expiry key of a store entry: its suffix, then its key. Entries thus
 // expire in order of their ends.
-func (t spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
-	inner := max(0, len(key)-t.size)
+func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
+	inner := max(0, len(key)-l.size)
 	return append(append(dst, key[inner:]...), key[:inner]...)
 }
 

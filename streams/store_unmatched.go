@@ -24,11 +24,11 @@ type unmatchedStore struct {
 type joinLookAhead [2]moldau.Timestamp
 
 // appendExpiryKey appends the expiry key of an entry: the end of its join window, then its key.
-func (r joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
+func (a joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
 	if len(key) < unmatchedPrefixSize || key[8] > leftSide {
 		return dst // malformed entry
 	}
-	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + r[key[8]]
+	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + a[key[8]]
 	return append(append(dst, expiryPrefix(at)...), key...)
 }
 

@@ -61,43 +61,43 @@ type VersionedHandle[K, V any] struct {
 }
 
 // Get returns the latest version of key. ok is false if the key is absent or was deleted last.
-func (s *VersionedHandle[K, V]) Get(key K) (v Version[V], ok bool, err error) {
-	return s.GetAsOf(key, timeOf(maxEventTime))
+func (h *VersionedHandle[K, V]) Get(key K) (v Version[V], ok bool, err error) {
+	return h.GetAsOf(key, timeOf(maxEventTime))
 }
 
 // GetAsOf returns the version of key that was valid at the given time. For a time before the
 // history retention, it finds only the latest version.
-func (s *VersionedHandle[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
-	found, err := s.cache.getAsOf(s.copyKey(key), timestamp(at))
-	return found.export(s.copyValue), found.value.ok, err
+func (h *VersionedHandle[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
+	found, err := h.cache.getAsOf(h.copyKey(key), timestamp(at))
+	return found.export(h.copyValue), found.value.ok, err
 }
 
 // Put adds a version of key that is valid from the given time, or replaces the one with that time.
 // ok is false if the time is before the history retention; the version is then dropped as late.
-func (s *VersionedHandle[K, V]) Put(key K, at time.Time, value V) (ok bool, err error) {
-	return s.put(key, Some(s.copyValue(value)), timestamp(at))
+func (h *VersionedHandle[K, V]) Put(key K, at time.Time, value V) (ok bool, err error) {
+	return h.put(key, Some(h.copyValue(value)), timestamp(at))
 }
 
 // Delete is like Put for a version in which the key is absent.
-func (s *VersionedHandle[K, V]) Delete(key K, at time.Time) (ok bool, err error) {
-	return s.put(key, None[V](), timestamp(at))
+func (h *VersionedHandle[K, V]) Delete(key K, at time.Time) (ok bool, err error) {
+	return h.put(key, None[V](), timestamp(at))
 }
 
-func (s *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (ok bool, err error) {
-	s.task.AssertOpen()
-	if ok, err = s.cache.admit(ts); err != nil {
+func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (ok bool, err error) {
+	h.task.AssertOpen()
+	if ok, err = h.cache.admit(ts); err != nil {
 		return false, err
 	} else if !ok {
-		s.task.DropCounters(s.node.name).Late()
+		h.task.DropCounters(h.node.name).Late()
 		return false, nil
 	}
-	row, err := s.cache.latest.find(s.copyKey(key))
+	row, err := h.cache.latest.find(h.copyKey(key))
 	if err != nil {
 		return false, err
 	}
-	isLatest, err := s.cache.updateHistory(row, value, ts)
+	isLatest, err := h.cache.updateHistory(row, value, ts)
 	if isLatest {
-		s.cache.latest.markDirty(row)
+		h.cache.latest.markDirty(row)
 		row.value, row.present, row.time = value.value, value.ok, ts
 	}
 	return err == nil, err

@@ -71,28 +71,28 @@ type WindowHandle[K, V any] struct {
 }
 
 // Get returns the value of key in the window that begins at start.
-func (s *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
-	return s.store.lookup(Windowed[K]{Key: key, Start: start})
+func (h *WindowHandle[K, V]) Get(key K, start time.Time) (value V, ok bool, err error) {
+	return h.store.lookup(Windowed[K]{Key: key, Start: start})
 }
 
 // Put sets the value of key in the window that begins at start. It does nothing if that window has
 // expired.
-func (s *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
-	return s.store.put(key, timestamp(start), timestamp(start), value)
+func (h *WindowHandle[K, V]) Put(key K, start time.Time, value V) error {
+	return h.store.put(key, timestamp(start), timestamp(start), value)
 }
 
 // Delete removes key from the window that begins at start.
-func (s *WindowHandle[K, V]) Delete(key K, start time.Time) error {
-	return s.store.remove(key, timestamp(start), timestamp(start))
+func (h *WindowHandle[K, V]) Delete(key K, start time.Time) error {
+	return h.store.remove(key, timestamp(start), timestamp(start))
 }
 
 // Fetch iterates over the windows of key that start in [from, to], ordered by start. Iteration
 // stops after the first error.
-func (s *WindowHandle[K, V]) Fetch(
+func (h *WindowHandle[K, V]) Fetch(
 	key K, from, to time.Time, opts ...ScanOption,
 ) iter.Seq2[KeyValue[Windowed[K], V], error] {
 	rows := isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) {
-		s.store.fetch(Windowed[K]{Key: s.store.copyKey(key)}, timestamp(from), timestamp(to), s.withWindowEnd(yield))
+		h.store.fetch(Windowed[K]{Key: h.store.copyKey(key)}, timestamp(from), timestamp(to), h.withWindowEnd(yield))
 	})
 	return inScanOrder(rows, opts)
 }
@@ -100,14 +100,14 @@ func (s *WindowHandle[K, V]) Fetch(
 // All iterates over the windows of all keys in the task. The windows of a key are in time order;
 // the order of keys is unspecified. A window that is modified during the iteration is yielded with
 // its value at that point; one that is added may be missed. Iteration stops after the first error.
-func (s *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
-	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) { s.store.all(s.withWindowEnd(yield)) })
+func (h *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
+	return isolateRows(func(yield func(KeyValue[Windowed[K], V], error) bool) { h.store.all(h.withWindowEnd(yield)) })
 }
 
 // withWindowEnd wraps yield to fill in each window's end, which is not stored.
-func (s *WindowHandle[K, V]) withWindowEnd(yield func(KeyValue[Windowed[K], V], error) bool) func(KeyValue[Windowed[K], V], error) bool {
+func (h *WindowHandle[K, V]) withWindowEnd(yield func(KeyValue[Windowed[K], V], error) bool) func(KeyValue[Windowed[K], V], error) bool {
 	return func(r KeyValue[Windowed[K], V], err error) bool {
-		r.Key.End = r.Key.Start.Add(duration(s.size))
+		r.Key.End = r.Key.Start.Add(duration(h.size))
 		return yield(r, err)
 	}
 }

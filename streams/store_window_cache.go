@@ -54,11 +54,11 @@ func appendWindowSuffix(dst []byte, start moldau.Timestamp) []byte {
 }
 
 // loadOpenWindows creates a window for each open window that has entries in the store.
-func (s *windowCache[K, V]) loadOpenWindows() error {
-	from := s.firstStartContaining(s.closeTime.Now())
+func (c *windowCache[K, V]) loadOpenWindows() error {
+	from := c.firstStartContaining(c.closeTime.Now())
 	for {
 		found := false
-		err := s.store.Each(appendWindowSuffix(nil, from), nil, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
+		err := c.store.Each(appendWindowSuffix(nil, from), nil, func(key, _ []byte, _ moldau.Timestamp) (bool, error) {
 			from = moldau.Timestamp(binary.BigEndian.Uint64(key[len(key)-windowSuffixSize:]))
 			found = true
 			return false, nil
@@ -66,69 +66,69 @@ func (s *windowCache[K, V]) loadOpenWindows() error {
 		if err != nil || !found {
 			return err
 		}
-		s.windowAt(from).complete = false
+		c.windowAt(from).complete = false
 		from++
 	}
 }
 
 // windowAt returns the window that begins at start, creating it if necessary.
-func (s *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
-	if n := len(s.open); n > 0 && s.open[n-1].start == start {
-		return s.open[n-1]
+func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
+	if n := len(c.open); n > 0 && c.open[n-1].start == start {
+		return c.open[n-1]
 	}
-	i, found := s.search(start)
+	i, found := c.search(start)
 	if found {
-		return s.open[i]
+		return c.open[i]
 	}
-	w := &window[K, V]{start: start, end: s.endOf(start), entryCache: newEntryCache(s.store, s.keys, s.values, s.sendOldValues)}
+	w := &window[K, V]{start: start, end: c.endOf(start), entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues)}
 	w.keySuffix, w.complete = appendWindowSuffix(nil, start), true
-	if s.emit != nil {
-		w.emit = func(r *cacheEntry[K, V]) { s.emit(w, r) }
+	if c.emit != nil {
+		w.emit = func(r *cacheEntry[K, V]) { c.emit(w, r) }
 	}
-	s.open = slices.Insert(s.open, i, w)
+	c.open = slices.Insert(c.open, i, w)
 	return w
 }
 
-// search returns the position of start in s.open and whether that window exists.
-func (s *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
-	return slices.BinarySearchFunc(s.open, start, func(w *window[K, V], start moldau.Timestamp) int { return cmp.Compare(w.start, start) })
+// search returns the position of start in c.open and whether that window exists.
+func (c *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
+	return slices.BinarySearchFunc(c.open, start, func(w *window[K, V], start moldau.Timestamp) int { return cmp.Compare(w.start, start) })
 }
 
-// findEntry returns the window that begins at start and its entry for key. s.key must hold the
+// findEntry returns the window that begins at start and its entry for key. c.key must hold the
 // serialized key.
-func (s *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K, V], *cacheEntry[K, V], error) {
-	w := s.windowAt(start)
-	r, err := s.lookupIn(w, s.key, key)
+func (c *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K, V], *cacheEntry[K, V], error) {
+	w := c.windowAt(start)
+	r, err := c.lookupIn(w, c.key, key)
 	return w, r, err
 }
 
 // lookupIn returns the entry of w for key, whose serialized form is rawKey.
-func (s *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*cacheEntry[K, V], error) {
+func (c *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*cacheEntry[K, V], error) {
 	if !w.used {
-		w.used, s.used = true, append(s.used, w)
+		w.used, c.used = true, append(c.used, w)
 	}
 	w.key = append(w.key[:0], rawKey...)
 	r, err := w.lookup(key)
 	if w.size != w.counted {
-		if s.recount(w); s.memBytes > 2*s.store.CacheBytes() {
-			s.store.RequestCommit() // dirty entries can be evicted only after a commit
+		if c.recount(w); c.memBytes > 2*c.store.CacheBytes() {
+			c.store.RequestCommit() // dirty entries can be evicted only after a commit
 		}
 	}
 	return r, err
 }
 
 // recount updates memBytes after the size of w has changed.
-func (s *windowCache[K, V]) recount(w *window[K, V]) {
-	s.memBytes += w.size - w.counted
+func (c *windowCache[K, V]) recount(w *window[K, V]) {
+	c.memBytes += w.size - w.counted
 	w.counted = w.size
 }
 
 // closeWindows marks the windows that have closed, oldest first, and calls f, if not nil, once for
 // each.
-func (s *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
-	for s.numClosed < len(s.open) && s.open[s.numClosed].end <= s.closeTime.Now() {
-		w := s.open[s.numClosed]
-		s.numClosed++
+func (c *windowCache[K, V]) closeWindows(f func(*window[K, V]) error) error {
+	for c.numClosed < len(c.open) && c.open[c.numClosed].end <= c.closeTime.Now() {
+		w := c.open[c.numClosed]
+		c.numClosed++
 		if f != nil {
 			if err := f(w); err != nil {
 				return err
@@ -178,55 +178,55 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 
 // sortedUsed returns the windows that were used since the last commit, ordered by start. A commit
 // visits only these, because a long grace period can keep very many windows open.
-func (s *windowCache[K, V]) sortedUsed() []*window[K, V] {
-	slices.SortFunc(s.used, func(a, b *window[K, V]) int { return cmp.Compare(a.start, b.start) })
-	return s.used
+func (c *windowCache[K, V]) sortedUsed() []*window[K, V] {
+	slices.SortFunc(c.used, func(a, b *window[K, V]) int { return cmp.Compare(a.start, b.start) })
+	return c.used
 }
 
-func (s *windowCache[K, V]) Emit() {
-	for _, w := range s.sortedUsed() {
+func (c *windowCache[K, V]) Emit() {
+	for _, w := range c.sortedUsed() {
 		w.Emit()
 	}
 }
 
-func (s *windowCache[K, V]) Save() error {
-	for _, w := range s.sortedUsed() {
+func (c *windowCache[K, V]) Save() error {
+	for _, w := range c.sortedUsed() {
 		if err := w.Save(); err != nil {
 			return err
 		}
 	}
-	if err := s.closeWindows(nil); err != nil {
+	if err := c.closeWindows(nil); err != nil {
 		return err
 	}
-	if until := s.oldestRetained(); until > s.deletedBefore && (s.numClosed > 0 || s.deletedBefore == 0) {
-		s.store.Expire(appendWindowSuffix(nil, s.deletedBefore), appendWindowSuffix(nil, until))
-		s.deletedBefore = until
+	if until := c.oldestRetained(); until > c.deletedBefore && (c.numClosed > 0 || c.deletedBefore == 0) {
+		c.store.Expire(appendWindowSuffix(nil, c.deletedBefore), appendWindowSuffix(nil, until))
+		c.deletedBefore = until
 	}
 	return nil
 }
 
-func (s *windowCache[K, V]) Committed() {
-	for _, w := range s.used {
+func (c *windowCache[K, V]) Committed() {
+	for _, w := range c.used {
 		w.markClean()
 		w.used = false
-		s.recount(w)
+		c.recount(w)
 	}
-	for _, w := range s.open[:s.numClosed] {
-		s.memBytes -= w.counted
+	for _, w := range c.open[:c.numClosed] {
+		c.memBytes -= w.counted
 	}
-	clear(s.used)
-	clear(s.open[:s.numClosed])
-	s.used, s.open, s.numClosed = s.used[:0], s.open[s.numClosed:], 0
-	s.evict()
+	clear(c.used)
+	clear(c.open[:c.numClosed])
+	c.used, c.open, c.numClosed = c.used[:0], c.open[c.numClosed:], 0
+	c.evict()
 }
 
 // evict shrinks the windows in turn, each by at most half, until all fit in the cache.
-func (s *windowCache[K, V]) evict() {
-	for limit := s.store.CacheBytes(); s.memBytes > limit; {
-		s.clockHand = (s.clockHand + 1) % len(s.open)
-		w := s.open[s.clockHand]
-		w.evictToSize(max(w.size/2, w.size-(s.memBytes-limit)))
+func (c *windowCache[K, V]) evict() {
+	for limit := c.store.CacheBytes(); c.memBytes > limit; {
+		c.clockHand = (c.clockHand + 1) % len(c.open)
+		w := c.open[c.clockHand]
+		w.evictToSize(max(w.size/2, w.size-(c.memBytes-limit)))
 		w.maxSize = limit
-		s.recount(w)
+		c.recount(w)
 	}
 }

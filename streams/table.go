@@ -236,29 +236,29 @@ func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[
 
 // beginUpdate returns the entry for key with its old value saved, ready for user functions. On
 // error it fails the task and returns nil.
-func (u *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
-	r, err := u.cache.find(key)
+func (w *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
+	r, err := w.cache.find(key)
 	if err != nil {
-		u.task.Fail(u.node.name, err)
+		w.task.Fail(w.node.name, err)
 		return nil
 	}
-	u.cache.saveOldValue(r)
+	w.cache.saveOldValue(r)
 	return r
 }
 
 // set stores the new value of r and, with EmitEach, emits it.
-func (u *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
-	expires := u.expiry != nil && value.ok
+func (w *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
+	expires := w.expiry != nil && value.ok
 	if expires {
-		u.expiry.beforeWrite(r, ts)
+		w.expiry.beforeWrite(r, ts)
 	}
-	u.cache.markDirty(r)
+	w.cache.markDirty(r)
 	r.value, r.present, r.time = value.value, value.ok, ts
-	if u.emit != nil {
-		u.emit(r)
+	if w.emit != nil {
+		w.emit(r)
 	}
 	if expires { // an old update may have expired already
-		u.removeDueRows()
+		w.removeDueRows()
 	}
 }
 

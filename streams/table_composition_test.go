@@ -329,17 +329,17 @@ type rowCopier[K comparable] struct {
 	rows  map[string]int64
 }
 
-func (p *rowCopier[K]) Init(c *streams.ProcessorContext[string, int64]) error {
-	p.view = p.table.Open(c)
+func (r *rowCopier[K]) Init(c *streams.ProcessorContext[string, int64]) error {
+	r.view = r.table.Open(c)
 	return nil
 }
 
-func (p *rowCopier[K]) Process(*streams.ProcessorContext[string, int64], numberRecord) error {
-	for row, err := range p.view.All() {
+func (r *rowCopier[K]) Process(*streams.ProcessorContext[string, int64], numberRecord) error {
+	for row, err := range r.view.All() {
 		if err != nil {
 			return err
 		}
-		p.rows[fmt.Sprint(row.Key)] = row.Value
+		r.rows[fmt.Sprint(row.Key)] = row.Value
 	}
 	return nil
 }

@@ -78,38 +78,38 @@ func (t Table[K, V]) applyTimeToLive(o *options) {
 }
 
 // openExpiry makes the writer delete the rows of a table with a time to live.
-func (u *tableWriter[K, V]) openExpiry(spec *storeSpec) {
+func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 	ttl := spec.timeToLive
-	clock := u.task.Clock(u.node.name, spec.name, ttl.grace)
-	u.expiry = openRowExpiry(u.task, u.node, u.cache, ttl, clock, u.expire)
-	clock.OnAdvance(u.expiry.removeDue)
+	clock := w.task.Clock(w.node.name, spec.name, ttl.grace)
+	w.expiry = openRowExpiry(w.task, w.node, w.cache, ttl, clock, w.expire)
+	clock.OnAdvance(w.expiry.removeDue)
 }
 
 // expire deletes a row and emits its tombstone.
-func (u *tableWriter[K, V]) expire(r *cacheEntry[K, V]) {
-	u.cache.store.NameRow(r.rawKey)
-	u.task.RunIsolated(u.node.name, func() { u.set(r, None[V](), u.expiry.ttl.expiryOf(r.time)) })
+func (w *tableWriter[K, V]) expire(r *cacheEntry[K, V]) {
+	w.cache.store.NameRow(r.rawKey)
+	w.task.RunIsolated(w.node.name, func() { w.set(r, None[V](), w.expiry.ttl.expiryOf(r.time)) })
 }
 
 // beginUpdateAt is like beginUpdate for a record with timestamp ts. If the row has expired by then,
 // it is deleted first, even if the watermark has not got that far.
-func (u *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntry[K, V] {
-	if u.expiry == nil {
-		return u.beginUpdate(key)
+func (w *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntry[K, V] {
+	if w.expiry == nil {
+		return w.beginUpdate(key)
 	}
-	u.expiry.clock.Observe(ts)
-	u.removeDueRows()
-	r := u.beginUpdate(key)
-	if r == nil || !r.present || !u.expiry.ttl.hasExpired(r.time, ts) {
+	w.expiry.clock.Observe(ts)
+	w.removeDueRows()
+	r := w.beginUpdate(key)
+	if r == nil || !r.present || !w.expiry.ttl.hasExpired(r.time, ts) {
 		return r
 	}
-	u.expire(r)
-	return u.beginUpdate(key)
+	w.expire(r)
+	return w.beginUpdate(key)
 }
 
-func (u *tableWriter[K, V]) removeDueRows() {
-	if err := u.expiry.removeDue(); err != nil {
-		u.task.Fail(u.node.name, err)
+func (w *tableWriter[K, V]) removeDueRows() {
+	if err := w.expiry.removeDue(); err != nil {
+		w.task.Fail(w.node.name, err)
 	}
 }
 

@@ -46,25 +46,25 @@ func newExpiringRows(ttl int) *expiringRows {
 	return &expiringRows{ttl: ttl, values: make(map[string]string), times: make(map[string]int)}
 }
 
-func (m *expiringRows) advance(now int) {
-	for key := range m.values {
-		if m.times[key]+m.ttl <= now {
-			m.set(key, "~", m.times[key]+m.ttl)
+func (r *expiringRows) advance(now int) {
+	for key := range r.values {
+		if r.times[key]+r.ttl <= now {
+			r.set(key, "~", r.times[key]+r.ttl)
 		}
 	}
 }
 
-func (m *expiringRows) set(key, value string, at int) {
-	m.changes = append(m.changes, fmt.Sprintf("%s=%s@%d", key, value, at))
-	m.values[key] = value
-	m.times[key] = at
+func (r *expiringRows) set(key, value string, at int) {
+	r.changes = append(r.changes, fmt.Sprintf("%s=%s@%d", key, value, at))
+	r.values[key] = value
+	r.times[key] = at
 	if value == "~" {
-		delete(m.values, key)
+		delete(r.values, key)
 	}
 }
 
-func (m *expiringRows) get(key string) string {
-	if value, ok := m.values[key]; ok {
+func (r *expiringRows) get(key string) string {
+	if value, ok := r.values[key]; ok {
 		return value
 	}
 	return "~"

@@ -184,7 +184,7 @@ type timerIndexCommitter struct{ *expiryIndex }
 
 func (timerIndexCommitter) Emit() {}
 
-func (k timerIndexCommitter) Save() error {
-	k.expiryIndex.Save()
+func (c timerIndexCommitter) Save() error {
+	c.expiryIndex.Save()
 	return nil
 }

@@ -62,14 +62,14 @@ func extractFromRecords[K, V any](f func(Record[K, V], time.Time) time.Time) tim
 	}
 }
 
-// install makes f the extractor of n, which must be the source of an input topic.
-func (f timestampExtractor[K, V]) install(b *Builder, n *node) {
+// install makes e the extractor of n, which must be the source of an input topic.
+func (e timestampExtractor[K, V]) install(b *Builder, n *node) {
 	switch {
 	case n == nil || n.source == nil || n.internal:
 		b.addError("a timestamp extractor must directly follow Source, SourcePattern or TableSource")
 	case n.source.extractTime != nil:
 		b.addError("the source of topic %s already has a timestamp extractor", n.topic)
 	default:
-		n.source.extractTime = f
+		n.source.extractTime = e
 	}
 }

@@ -14,31 +14,31 @@ import (
 )
 
 // sendAll sends records in the format of parseRecord, separated by spaces, to partition 0.
-func (s *testApp) sendAll(topic, records string) {
+func (ta *testApp) sendAll(topic, records string) {
 	for r := range strings.FieldsSeq(records) {
-		s.send(topic, 0, parseRecord(r))
+		ta.send(topic, 0, parseRecord(r))
 	}
 }
 
-func (s *testApp) formatted(topic string) string {
+func (ta *testApp) formatted(topic string) string {
 	var all []string
-	for _, r := range s.read(topic) {
+	for _, r := range ta.read(topic) {
 		all = append(all, formatRecord(r))
 	}
 	return strings.Join(all, " ")
 }
 
 // captureLog restarts the instance and returns its log.
-func (s *testApp) captureLog() *strings.Builder {
+func (ta *testApp) captureLog() *strings.Builder {
 	log := new(strings.Builder)
-	s.config.Logger = logtest.To(func(msg string, err error) { fmt.Fprintln(log, msg, err) })
-	s.restart()
+	ta.config.Logger = logtest.To(func(msg string, err error) { fmt.Fprintln(log, msg, err) })
+	ta.restart()
 	return log
 }
 
 // dropped returns the number of records that all operators have dropped for a reason.
-func (s *testApp) dropped(reason string) (n int) {
-	for _, m := range s.app.Metrics() {
+func (ta *testApp) dropped(reason string) (n int) {
+	for _, m := range ta.app.Metrics() {
 		if m.Name == "moldau_streams_dropped_records_total" && m.Labels[1][1] == reason {
 			n += int(m.Value)
 		}

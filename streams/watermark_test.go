@@ -23,35 +23,35 @@ type memberView struct {
 	owns       func(partition int32) bool
 }
 
-func (c *memberView) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joined, error) {
+func (v *memberView) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joined, error) {
 	r.ID = "partner"
-	c.generation++
-	r.Generation = c.generation
+	v.generation++
+	r.Generation = v.generation
 	return cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID}}}, nil
 }
 
-func (c *memberView) Sync(_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
-	return cluster.Assignment{Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool { return !c.owns(p.Partition) })}, nil
+func (v *memberView) Sync(_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
+	return cluster.Assignment{Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool { return !v.owns(p.Partition) })}, nil
 }
 
-func (c *memberView) Heartbeat(context.Context, cluster.Member) error { return nil }
+func (v *memberView) Heartbeat(context.Context, cluster.Member) error { return nil }
 
-func (c *memberView) CommitOffsets(ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset) error {
-	return c.Cluster.CommitOffsets(ctx, t, c.member, offsets)
+func (v *memberView) CommitOffsets(ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset) error {
+	return v.Cluster.CommitOffsets(ctx, t, v.member, offsets)
 }
 
 // startInstances starts n instances of the topology. owner maps a partition to its instance and may
 // change over time.
-func (s *testApp) startInstances(n int, owner func(partition int32) int) (all []*testApp) {
-	s.t.Helper()
-	joined, err := s.cluster.Join(s.t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: application}})
+func (ta *testApp) startInstances(n int, owner func(partition int32) int) (all []*testApp) {
+	ta.t.Helper()
+	joined, err := ta.cluster.Join(ta.t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: application}})
 	if err != nil {
-		s.t.Fatal(err)
+		ta.t.Fatal(err)
 	}
 	for i := range n {
-		instance := *s
+		instance := *ta
 		instance.config.InstanceID, instance.config.Engine = fmt.Sprint("partner-", i), state.NewMemory()
-		instance.client = &memberView{Cluster: s.cluster, member: joined.Member, owns: func(p int32) bool { return owner(p) == i }}
+		instance.client = &memberView{Cluster: ta.cluster, member: joined.Member, owns: func(p int32) bool { return owner(p) == i }}
 		instance.restart()
 		all = append(all, &instance)
 	}

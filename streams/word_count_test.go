@@ -46,9 +46,9 @@ func expectedCounts(n int64) map[string]string {
 	return values
 }
 
-func (s *testApp) sendText() {
+func (ta *testApp) sendText() {
 	for i, line := range text {
-		s.send("lines", int32(i%2), record.Record{Value: []byte(line), Timestamp: moldau.Timestamp(i)})
+		ta.send("lines", int32(i%2), record.Record{Value: []byte(line), Timestamp: moldau.Timestamp(i)})
 	}
 }
 

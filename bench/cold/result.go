@@ -105,9 +105,9 @@ func (r *result) checkTargets() {
 	}
 }
 
-func (x *row) checkTarget(v, target float64) {
+func (r *row) checkTarget(v, target float64) {
 	pass := v <= target
-	x.Target, x.Pass = target, &pass
+	r.Target, r.Pass = target, &pass
 }
 
 // Failed reports whether a target was missed.
@@ -132,20 +132,20 @@ func (r *result) WriteTable(out io.Writer) error {
 	return w.Flush()
 }
 
-func (x *row) cell(subjectName string) string {
-	text := subject.FormatNumber(x.Median[subjectName])
-	if x.TimesAlone != nil {
-		text += " (" + subject.FormatNumber(x.TimesAlone[subjectName]) + " times alone)"
+func (r *row) cell(subjectName string) string {
+	text := subject.FormatNumber(r.Median[subjectName])
+	if r.TimesAlone != nil {
+		text += " (" + subject.FormatNumber(r.TimesAlone[subjectName]) + " times alone)"
 	}
 	return text
 }
 
-func (x *row) verdict() string {
+func (r *row) verdict() string {
 	switch {
-	case x.Pass == nil:
+	case r.Pass == nil:
 		return ""
-	case *x.Pass:
-		return fmt.Sprintf("PASS ≤ %g", x.Target)
+	case *r.Pass:
+		return fmt.Sprintf("PASS ≤ %g", r.Target)
 	}
-	return fmt.Sprintf("FAIL ≤ %g", x.Target)
+	return fmt.Sprintf("FAIL ≤ %g", r.Target)
 }

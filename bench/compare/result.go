@@ -19,7 +19,7 @@ type target struct {
 }
 
 // atLeast reports whether higher values of the metric are better.
-func (b target) atLeast() bool { return b.metric == "rate" }
+func (t target) atLeast() bool { return t.metric == "rate" }
 
 // memory is the pseudo-workload for peak memory, which is measured over the whole run.
 const memory = "memory"
@@ -104,20 +104,20 @@ func (r *result) addSample(workload, title, metric, unit, subjectName string, v 
 }
 
 // checkTargets compares the medians with the targets.
-func (x *row) checkTargets() {
-	x.Targets = nil
-	ours, ok := x.Median["moldau"]
+func (r *row) checkTargets() {
+	r.Targets = nil
+	ours, ok := r.Median["moldau"]
 	if !ok {
 		return
 	}
 	for _, b := range targets {
-		other, ok := x.Median[b.against]
-		if b.workload != x.Workload || b.metric != x.Metric || !ok || other == 0 {
+		other, ok := r.Median[b.against]
+		if b.workload != r.Workload || b.metric != r.Metric || !ok || other == 0 {
 			continue
 		}
 		v := verdict{Against: b.against, Ratio: ours / other, Target: b.factor, AtLeast: b.atLeast()}
 		v.Pass = v.AtLeast && v.Ratio >= v.Target || !v.AtLeast && v.Ratio <= v.Target
-		x.Targets = append(x.Targets, v)
+		r.Targets = append(r.Targets, v)
 	}
 }
 

@@ -78,26 +78,26 @@ func newAssignmentTracker(members int) *assignmentTracker {
 	return g
 }
 
-func (g *assignmentTracker) addPartitions(member, delta int) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (t *assignmentTracker) addPartitions(member, delta int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
 	one := func() int {
-		if g.mu.assigned[member] == 1 {
+		if t.mu.assigned[member] == 1 {
 			return 1
 		}
 		return 0
 	}
-	g.mu.withOne -= one()
-	g.mu.assigned[member] += delta
-	g.mu.withOne += one()
-	if g.mu.withOne == len(g.mu.assigned) && !g.mu.done {
-		g.mu.done = true
-		close(g.complete)
+	t.mu.withOne -= one()
+	t.mu.assigned[member] += delta
+	t.mu.withOne += one()
+	if t.mu.withOne == len(t.mu.assigned) && !t.mu.done {
+		t.mu.done = true
+		close(t.complete)
 	}
 }
 
-func (g *assignmentTracker) balancedMembers() int {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.mu.withOne
+func (t *assignmentTracker) balancedMembers() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.mu.withOne
 }

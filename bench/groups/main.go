@@ -169,17 +169,17 @@ type row struct {
 	Target float64 `json:"bar,omitempty"` // maximum ratio of Moldau's median to Kafka's; 0 if none
 }
 
-func (x *row) ratio() float64 { return x.Ratio("moldau", "kafka") }
+func (r *row) ratio() float64 { return r.Ratio("moldau", "kafka") }
 
 // verdict returns PASS or FAIL, or "" if there is no target or no ratio.
-func (x *row) verdict() string {
-	switch ratio := x.ratio(); {
-	case x.Target == 0 || ratio == 0:
+func (r *row) verdict() string {
+	switch ratio := r.ratio(); {
+	case r.Target == 0 || ratio == 0:
 		return ""
-	case ratio <= x.Target:
-		return fmt.Sprintf("PASS ≤ %g", x.Target)
+	case ratio <= r.Target:
+		return fmt.Sprintf("PASS ≤ %g", r.Target)
 	}
-	return fmt.Sprintf("FAIL ≤ %g", x.Target)
+	return fmt.Sprintf("FAIL ≤ %g", r.Target)
 }
 
 // result holds all measurements.

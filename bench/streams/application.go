@@ -29,16 +29,16 @@ type appConfig struct {
 	CacheBytes int64 `json:"cache_bytes"` // 0 is the library's default
 }
 
-func (s appConfig) String() string {
-	if s == (appConfig{}) {
+func (c appConfig) String() string {
+	if c == (appConfig{}) {
 		return "default settings"
 	}
 	text := "1 thread"
-	if s.Threads > 1 {
-		text = fmt.Sprintf("%d threads", s.Threads)
+	if c.Threads > 1 {
+		text = fmt.Sprintf("%d threads", c.Threads)
 	}
-	if s.CacheBytes > 0 {
-		text += fmt.Sprintf(", cache of %d MiB", s.CacheBytes>>20)
+	if c.CacheBytes > 0 {
+		text += fmt.Sprintf(", cache of %d MiB", c.CacheBytes>>20)
 	}
 	return text
 }

@@ -131,21 +131,21 @@ func (r *result) row(workload, title string, m metric) *row {
 }
 
 // checkTarget compares the medians with the target.
-func (x *row) checkTarget(b target, absolute bool) {
-	v, unit := x.Median[libMoldau], ""
+func (r *row) checkTarget(b target, absolute bool) {
+	v, unit := r.Median[libMoldau], ""
 	if !absolute {
-		kafka := x.Median[libKafka]
+		kafka := r.Median[libKafka]
 		if v == 0 || kafka == 0 {
 			return
 		}
-		x.Ratio = v / kafka
-		v, unit = x.Ratio, " times"
+		r.Ratio = v / kafka
+		v, unit = r.Ratio, " times"
 	}
 	pass, sign := v <= b.value, "≤"
 	if b.atLeast {
 		pass, sign = v >= b.value, "≥"
 	}
-	x.Pass, x.Target = &pass, fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
+	r.Pass, r.Target = &pass, fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
 }
 
 // Failed reports whether a target was missed.
@@ -153,7 +153,7 @@ func (r *result) Failed() bool {
 	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass || x.isBelowBaseline() })
 }
 
-func (x *row) isBelowBaseline() bool { return x.BaselineRatio > 0 && x.BaselineRatio < baselineTarget }
+func (r *row) isBelowBaseline() bool { return r.BaselineRatio > 0 && r.BaselineRatio < baselineTarget }
 
 // WriteTable prints the medians and the targets.
 func (r *result) WriteTable(out io.Writer) error {

@@ -113,9 +113,9 @@ func commitInitialOffsets(ctx context.Context, t *trial) error {
 // fillRecords is the number of records encoded at a time.
 const fillRecords = 200_000
 
-func (f generator) fill(ctx context.Context, t *trial, topic string, records int) error {
+func (g generator) fill(ctx context.Context, t *trial, topic string, records int) error {
 	for from := 0; from < records; from += fillRecords {
-		if err := t.cluster.Fill(ctx, topic, f.batches(from, min(from+fillRecords, records))); err != nil {
+		if err := t.cluster.Fill(ctx, topic, g.batches(from, min(from+fillRecords, records))); err != nil {
 			return err
 		}
 	}

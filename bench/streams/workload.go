@@ -143,19 +143,19 @@ func withTimestamps(f generator, perSecond int) generator {
 const batchRecords = 1000
 
 // records yields the partition and record for each number in [from, end). It is deterministic.
-func (f generator) records(from, end int) iter.Seq2[int, loadgen.Record] {
+func (g generator) records(from, end int) iter.Seq2[int, loadgen.Record] {
 	return func(yield func(int, loadgen.Record) bool) {
 		r := rand.New(rand.NewPCG(1, uint64(from)))
-		for n := from; n < end && yield(f(r, n)); n++ {
+		for n := from; n < end && yield(g(r, n)); n++ {
 		}
 	}
 }
 
 // batches returns the records in [from, end), encoded as batches and grouped by partition.
-func (f generator) batches(from, end int) [][]loadgen.Batch {
+func (g generator) batches(from, end int) [][]loadgen.Batch {
 	var waiting [][]loadgen.Record
 	var all [][]loadgen.Batch
-	for p, record := range f.records(from, end) {
+	for p, record := range g.records(from, end) {
 		for len(all) <= p {
 			waiting, all = append(waiting, nil), append(all, nil)
 		}

@@ -21,47 +21,47 @@ type Metric struct {
 }
 
 // Add records a metric without a target.
-func (f *Metrics) Add(name string, v float64, unit string) {
-	*f = append(*f, Metric{Name: name, Value: v, Unit: unit})
+func (m *Metrics) Add(name string, v float64, unit string) {
+	*m = append(*m, Metric{Name: name, Value: v, Unit: unit})
 }
 
 // AtMost records a metric that must not exceed target.
-func (f *Metrics) AtMost(target float64, name string, v float64, unit string) {
+func (m *Metrics) AtMost(target float64, name string, v float64, unit string) {
 	pass := v <= target
-	*f = append(*f, Metric{Name: name, Value: v, Unit: unit, Target: target, Pass: &pass})
+	*m = append(*m, Metric{Name: name, Value: v, Unit: unit, Target: target, Pass: &pass})
 }
 
 // AtLeast records a metric that must reach target.
-func (f *Metrics) AtLeast(target float64, name string, v float64, unit string) {
+func (m *Metrics) AtLeast(target float64, name string, v float64, unit string) {
 	pass := v >= target
-	*f = append(*f, Metric{Name: name, Value: v, Unit: unit, Target: target, AtLeast: true, Pass: &pass})
+	*m = append(*m, Metric{Name: name, Value: v, Unit: unit, Target: target, AtLeast: true, Pass: &pass})
 }
 
 // Failed implements Result.
-func (f *Metrics) Failed() bool {
-	return slices.ContainsFunc(*f, func(x Metric) bool { return x.Pass != nil && !*x.Pass })
+func (m *Metrics) Failed() bool {
+	return slices.ContainsFunc(*m, func(x Metric) bool { return x.Pass != nil && !*x.Pass })
 }
 
 // WriteTable implements Result.
-func (f *Metrics) WriteTable(out io.Writer) error {
+func (m *Metrics) WriteTable(out io.Writer) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, "metric\tmeasured\ttarget")
-	for _, x := range *f {
+	for _, x := range *m {
 		fmt.Fprintf(w, "%s\t%s %s\t%s\n", x.Name, FormatNumber(x.Value), x.Unit, x.verdict())
 	}
 	return w.Flush()
 }
 
-func (x *Metric) verdict() string {
-	if x.Pass == nil {
+func (m *Metric) verdict() string {
+	if m.Pass == nil {
 		return ""
 	}
 	word, side := "FAIL", "≤"
-	if *x.Pass {
+	if *m.Pass {
 		word = "PASS"
 	}
-	if x.AtLeast {
+	if m.AtLeast {
 		side = "≥"
 	}
-	return fmt.Sprintf("%s %s %g %s", word, side, x.Target, x.Unit)
+	return fmt.Sprintf("%s %s %g %s", word, side, m.Target, m.Unit)
 }

@@ -42,20 +42,20 @@ type fraudDetector struct {
 	expiry *streams.TimersHandle[string]
 }
 
-func (r *fraudDetector) Init(c *streams.ProcessorContext[string, suspicion]) error {
-	r.trials = trials.Open(c)
-	r.expiry = expiry.Open(c, func(card string, _ time.Time) error { return r.trials.Delete(card) })
+func (d *fraudDetector) Init(c *streams.ProcessorContext[string, suspicion]) error {
+	d.trials = trials.Open(c)
+	d.expiry = expiry.Open(c, func(card string, _ time.Time) error { return d.trials.Delete(card) })
 	return nil
 }
 
-func (r *fraudDetector) Process(c *streams.ProcessorContext[string, suspicion], p streams.Record[string, payment]) error {
+func (d *fraudDetector) Process(c *streams.ProcessorContext[string, suspicion], p streams.Record[string, payment]) error {
 	if p.Value.Amount <= maxTrialAmount {
-		if err := r.expiry.Set(p.Key, p.Time().Add(trialWindow)); err != nil {
+		if err := d.expiry.Set(p.Key, p.Time().Add(trialWindow)); err != nil {
 			return err
 		}
-		return r.trials.Put(p.Key, p.Value)
+		return d.trials.Put(p.Key, p.Value)
 	}
-	trial, tried, err := r.trials.Get(p.Key)
+	trial, tried, err := d.trials.Get(p.Key)
 	if tried && p.Value.Amount >= minLargeAmount {
 		c.Forward(streams.Record[string, suspicion]{Key: p.Key, Value: suspicion{p.Value, trial}, Timestamp: p.Timestamp})
 	}

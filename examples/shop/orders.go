@@ -29,15 +29,15 @@ type deduplicator struct {
 	seen *streams.WindowHandle[string, bool]
 }
 
-func (o *deduplicator) Init(c *streams.ProcessorContext[string, order]) error {
-	o.seen = seen.Open(c)
+func (d *deduplicator) Init(c *streams.ProcessorContext[string, order]) error {
+	d.seen = seen.Open(c)
 	return nil
 }
 
-func (o *deduplicator) Process(c *streams.ProcessorContext[string, order], r streams.Record[string, order]) error {
-	for _, err := range o.seen.Fetch(r.Key, r.Time().Add(-retryWindow), r.Time().Add(retryWindow)) {
+func (d *deduplicator) Process(c *streams.ProcessorContext[string, order], r streams.Record[string, order]) error {
+	for _, err := range d.seen.Fetch(r.Key, r.Time().Add(-retryWindow), r.Time().Add(retryWindow)) {
 		return err // a nil error means that the order is a duplicate, so drop it
 	}
 	c.Forward(r)
-	return o.seen.Put(r.Key, r.Time(), true)
+	return d.seen.Put(r.Key, r.Time(), true)
 }

@@ -235,7 +235,7 @@ func checkMovable(s *survey, draining []int32) error {
 
 // plan turns the result of package placement into a Plan. With electAll, partitions that do not move
 // also return to their preferred leader.
-func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, error) {
+func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, error) {
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		return nil, &Error{
 			Message: e.Error(), Err: err,
@@ -244,17 +244,17 @@ func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 	}
 	plan := &Plan{Moves: []Move{}}
 	before, after := loads{}, loads{}
-	for i, p := range s.partitions {
+	for i, p := range a.partitions {
 		m := Move{Topic: p.Topic, Partition: p.Index, From: p.Replicas, To: targets[i]}
-		if r, ok := s.running[m.topicPartition()]; ok {
+		if r, ok := a.running[m.topicPartition()]; ok {
 			m.From, m.Running = without(r.Replicas, r.Adding), slices.Equal(p.Replicas, m.To)
 		}
 		m.Bytes = p.Bytes * int64(len(without(m.To, m.From)))
-		leader := s.topics[p.Topic].Partitions[p.Index].Leader
+		leader := a.topics[p.Topic].Partitions[p.Index].Leader
 		before.add(m.From, leader, p.Bytes)
 		switch {
 		case m.Running || !slices.Equal(p.Replicas, m.To):
-			if leader < 0 || s.down[leader] != "" {
+			if leader < 0 || a.down[leader] != "" {
 				return nil, &Error{
 					Message: fmt.Sprintf("cannot move %v, because it has no leader to copy from", m.topicPartition()),
 					Hint:    "start one of its brokers, or delete the topic; see: moldau cluster health",
@@ -268,8 +268,8 @@ func (s *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 		}
 		after.add(m.To, leader, p.Bytes)
 	}
-	for _, b := range s.brokers {
-		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, s.down[b.ID] != "", before[b.ID], after[b.ID]})
+	for _, b := range a.brokers {
+		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, a.down[b.ID] != "", before[b.ID], after[b.ID]})
 	}
 	return plan, nil
 }

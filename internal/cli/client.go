@@ -196,24 +196,24 @@ type connectWarner struct {
 }
 
 // OnBrokerConnect implements kgo.HookBrokerConnect.
-func (h *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
+func (w *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration, _ net.Conn, err error) {
 	if meta.NodeID < 0 || errors.Is(err, context.Canceled) || errors.Is(err, kgo.ErrClientClosed) {
 		return // seed brokers have negative IDs and need not all be reachable
 	}
-	h.mu.Lock()
-	warned := h.mu.warned[meta.NodeID]
-	if h.mu.warned == nil {
-		h.mu.warned = make(map[int32]bool)
+	w.mu.Lock()
+	warned := w.mu.warned[meta.NodeID]
+	if w.mu.warned == nil {
+		w.mu.warned = make(map[int32]bool)
 	}
-	h.mu.warned[meta.NodeID] = err != nil
-	h.mu.Unlock()
+	w.mu.warned[meta.NodeID] = err != nil
+	w.mu.Unlock()
 	if warned == (err != nil) {
 		return
 	}
 	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
-		fmt.Fprintf(h.w, "moldau: %s: %v; retrying\n", label, admin.TranslateError(err, "", ""))
+		fmt.Fprintf(w.w, "moldau: %s: %v; retrying\n", label, admin.TranslateError(err, "", ""))
 		return
 	}
-	fmt.Fprintf(h.w, "moldau: %s: reconnected\n", label)
+	fmt.Fprintf(w.w, "moldau: %s: reconnected\n", label)
 }

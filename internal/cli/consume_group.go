@@ -114,26 +114,26 @@ type groupConsumer struct {
 	line    []byte // reused
 }
 
-func (m *groupConsumer) run(ctx context.Context) error {
-	for m.max == 0 || m.printed < m.max {
-		if m.drained() {
-			return m.client.admin.CheckEnds(ctx, m.drain.toEnd)
+func (c *groupConsumer) run(ctx context.Context) error {
+	for c.max == 0 || c.printed < c.max {
+		if c.drained() {
+			return c.client.admin.CheckEnds(ctx, c.drain.toEnd)
 		}
-		records, fetchErr := m.poll(ctx)
+		records, fetchErr := c.poll(ctx)
 		if ctx.Err() != nil {
 			return ctx.Err() // all printed records are already committed
 		}
-		err := m.print(records)
+		err := c.print(records)
 		if errors.Is(err, syscall.EPIPE) {
 			// the pipe was closed; commit nothing, since it is unknown which records were read
 			return nil
 		}
 		if err == nil {
-			err = errors.Join(m.commit(ctx, records), fetchErr)
+			err = errors.Join(c.commit(ctx, records), fetchErr)
 		}
-		m.client.AllowRebalance()
-		if err == nil && m.drain != nil && len(records) == 0 {
-			err = m.drain.checkProgress(ctx, m.client)
+		c.client.AllowRebalance()
+		if err == nil && c.drain != nil && len(records) == 0 {
+			err = c.drain.checkProgress(ctx, c.client)
 		}
 		if err != nil {
 			return err
@@ -142,53 +142,53 @@ func (m *groupConsumer) run(ctx context.Context) error {
 	return nil
 }
 
-func (m *groupConsumer) drained() bool { return m.drain != nil && len(m.drain.until) == 0 }
+func (c *groupConsumer) drained() bool { return c.drain != nil && len(c.drain.until) == 0 }
 
 // poll returns the next records to print and the first fetch error. Rebalances are blocked until
 // the caller calls AllowRebalance.
-func (m *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
+func (c *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
 	limit := 10_000
-	if m.max > 0 {
-		limit = int(min(m.max-m.printed, int64(limit)))
+	if c.max > 0 {
+		limit = int(min(c.max-c.printed, int64(limit)))
 	}
-	if m.drain == nil {
-		fetches := m.client.PollRecords(ctx, limit)
-		return fetches.Records(), m.firstFetchError(fetches)
+	if c.drain == nil {
+		fetches := c.client.PollRecords(ctx, limit)
+		return fetches.Records(), c.firstFetchError(fetches)
 	}
 	ctx, cancel := context.WithTimeout(ctx, drainPollTimeout)
 	defer cancel()
-	fetches := m.client.PollRecords(ctx, limit)
+	fetches := c.client.PollRecords(ctx, limit)
 	if errors.Is(fetches.Err0(), context.DeadlineExceeded) && fetches.NumRecords() == 0 {
 		return nil, nil
 	}
-	return m.drain.filterRecords(m.client, fetches), m.firstFetchError(fetches)
+	return c.drain.filterRecords(c.client, fetches), c.firstFetchError(fetches)
 }
 
-func (m *groupConsumer) print(records []*kgo.Record) error {
+func (c *groupConsumer) print(records []*kgo.Record) error {
 	for _, r := range records {
 		var err error
-		if m.line, err = m.write(m.line[:0], r); err != nil {
+		if c.line, err = c.write(c.line[:0], r); err != nil {
 			return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)
 		}
-		if _, err = m.out.Write(m.line); err != nil {
+		if _, err = c.out.Write(c.line); err != nil {
 			return err
 		}
-		m.printed++
+		c.printed++
 	}
-	return m.out.Flush()
+	return c.out.Flush()
 }
 
 // firstFetchError returns the first error in fetches as an admin.Error, or nil.
-func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
+func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 	fetches.EachError(func(topic string, partition int32, err error) {
 		switch {
 		case firstErr != nil:
 		case topic == "":
-			firstErr = admin.GroupError(m.group, err)
-		case admin.IsHarmlessRewind(err, m.client.CommittedOffsets()[topic][partition].Offset): // earlier polls are committed
+			firstErr = admin.GroupError(c.group, err)
+		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset): // earlier polls are committed
 		default:
-			at := m.position(topic, partition)
-			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, m.group))
+			at := c.position(topic, partition)
+			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, c.group))
 		}
 	})
 	return firstErr
@@ -196,8 +196,8 @@ func (m *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 
 // position returns the next offset to consume, or -1 if nothing has been consumed or committed in
 // the partition.
-func (m *groupConsumer) position(topic string, partition int32) int64 {
-	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{m.client.UncommittedOffsets(), m.client.CommittedOffsets()} {
+func (c *groupConsumer) position(topic string, partition int32) int64 {
+	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{c.client.UncommittedOffsets(), c.client.CommittedOffsets()} {
 		if at, ok := offsets[topic][partition]; ok {
 			return at.Offset
 		}
@@ -206,13 +206,13 @@ func (m *groupConsumer) position(topic string, partition int32) int64 {
 }
 
 // commit commits the offsets of the printed records, even if ctx is cancelled.
-func (m *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error {
+func (c *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error {
 	if len(printed) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
-	if err := m.client.CommitRecords(ctx, printed...); err != nil {
+	if err := c.client.CommitRecords(ctx, printed...); err != nil {
 		return fmt.Errorf("records were printed, but committing their offsets failed: %w", admin.TranslateError(err, "", ""))
 	}
 	return nil

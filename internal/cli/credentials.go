@@ -39,52 +39,52 @@ type credentials struct {
 var credentialFlags = []string{"command-config", "tls", "tls-ca", "tls-cert", "tls-key", "tls-skip-hostname",
 	"sasl-mechanism", "sasl-username", "sasl-password-file", "sasl-token-file"}
 
-func (s *credentials) register(root *cobra.Command) {
+func (cs *credentials) register(root *cobra.Command) {
 	f := root.PersistentFlags()
-	f.StringVar(&s.CommandConfig, "command-config", "", "Kafka client properties file with TLS and SASL settings (env MOLDAU_COMMAND_CONFIG)")
-	f.BoolVar(&s.TLS, "tls", false, "connect with TLS; implied by the other --tls flags")
-	f.StringVar(&s.CA, "tls-ca", "", "file with the trusted certificate authorities (default: the system's)")
-	f.StringVar(&s.Cert, "tls-cert", "", "PEM file with the client certificate, and its key unless --tls-key is given")
-	f.StringVar(&s.Key, "tls-key", "", "PEM file with the client's private key (password: env MOLDAU_TLS_KEY_PASSWORD)")
-	f.BoolVar(&s.SkipHostname, "tls-skip-hostname", false, "accept a trusted broker certificate that names another host")
-	f.StringVar(&s.Mechanism, "sasl-mechanism", "", "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user) or OAUTHBEARER")
-	f.StringVar(&s.Username, "sasl-username", "", "user name for the SASL login")
-	f.StringVar(&s.PasswordFile, "sasl-password-file", "", "file with the SASL password (or env MOLDAU_SASL_PASSWORD)")
-	f.StringVar(&s.TokenFile, "sasl-token-file", "", "file with an OAUTHBEARER token")
+	f.StringVar(&cs.CommandConfig, "command-config", "", "Kafka client properties file with TLS and SASL settings (env MOLDAU_COMMAND_CONFIG)")
+	f.BoolVar(&cs.TLS, "tls", false, "connect with TLS; implied by the other --tls flags")
+	f.StringVar(&cs.CA, "tls-ca", "", "file with the trusted certificate authorities (default: the system's)")
+	f.StringVar(&cs.Cert, "tls-cert", "", "PEM file with the client certificate, and its key unless --tls-key is given")
+	f.StringVar(&cs.Key, "tls-key", "", "PEM file with the client's private key (password: env MOLDAU_TLS_KEY_PASSWORD)")
+	f.BoolVar(&cs.SkipHostname, "tls-skip-hostname", false, "accept a trusted broker certificate that names another host")
+	f.StringVar(&cs.Mechanism, "sasl-mechanism", "", "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user) or OAUTHBEARER")
+	f.StringVar(&cs.Username, "sasl-username", "", "user name for the SASL login")
+	f.StringVar(&cs.PasswordFile, "sasl-password-file", "", "file with the SASL password (or env MOLDAU_SASL_PASSWORD)")
+	f.StringVar(&cs.TokenFile, "sasl-token-file", "", "file with an OAUTHBEARER token")
 }
 
-// over returns s, with the values of base where s has none.
-func (s credentials) over(base credentials) credentials {
-	if s.Cert != "" {
+// over returns cs, with the values of base where cs has none.
+func (cs credentials) over(base credentials) credentials {
+	if cs.Cert != "" {
 		base.Key = ""
 	}
-	if s.Username != "" || s.TokenFile != "" { // another identity
+	if cs.Username != "" || cs.TokenFile != "" { // another identity
 		base.Username, base.PasswordFile, base.TokenFile = "", "", ""
 	}
 	return credentials{
-		CommandConfig: cmp.Or(s.CommandConfig, base.CommandConfig),
-		TLS:           s.TLS || base.TLS, SkipHostname: s.SkipHostname || base.SkipHostname,
-		CA: cmp.Or(s.CA, base.CA), Cert: cmp.Or(s.Cert, base.Cert), Key: cmp.Or(s.Key, base.Key),
-		Mechanism: cmp.Or(s.Mechanism, base.Mechanism), Username: cmp.Or(s.Username, base.Username),
-		PasswordFile: cmp.Or(s.PasswordFile, base.PasswordFile), TokenFile: cmp.Or(s.TokenFile, base.TokenFile),
+		CommandConfig: cmp.Or(cs.CommandConfig, base.CommandConfig),
+		TLS:           cs.TLS || base.TLS, SkipHostname: cs.SkipHostname || base.SkipHostname,
+		CA: cmp.Or(cs.CA, base.CA), Cert: cmp.Or(cs.Cert, base.Cert), Key: cmp.Or(cs.Key, base.Key),
+		Mechanism: cmp.Or(cs.Mechanism, base.Mechanism), Username: cmp.Or(cs.Username, base.Username),
+		PasswordFile: cmp.Or(cs.PasswordFile, base.PasswordFile), TokenFile: cmp.Or(cs.TokenFile, base.TokenFile),
 	}
 }
 
-// absolute returns s with absolute paths, so that a context works in every directory.
-func (s credentials) absolute() (_ credentials, err error) {
-	for _, path := range []*string{&s.CommandConfig, &s.CA, &s.Cert, &s.Key, &s.PasswordFile, &s.TokenFile} {
+// absolute returns cs with absolute paths, so that a context works in every directory.
+func (cs credentials) absolute() (_ credentials, err error) {
+	for _, path := range []*string{&cs.CommandConfig, &cs.CA, &cs.Cert, &cs.Key, &cs.PasswordFile, &cs.TokenFile} {
 		if *path != "" && err == nil {
 			if *path, err = filepath.Abs(*path); err == nil {
 				_, err = os.Stat(*path)
 			}
 		}
 	}
-	return s, err
+	return cs, err
 }
 
 // readProperties returns the content of the client properties file, which is empty without one.
-func (s credentials) readProperties(env environ) (map[string]string, error) {
-	sources, err := (&configFlags{file: s.CommandConfig}).sources(env)
+func (cs credentials) readProperties(env environ) (map[string]string, error) {
+	sources, err := (&configFlags{file: cs.CommandConfig}).sources(env)
 	if err != nil {
 		return nil, fmt.Errorf("--command-config: %w", err)
 	}
@@ -93,26 +93,26 @@ func (s credentials) readProperties(env environ) (map[string]string, error) {
 
 // connector combines the flags with the properties of a Java or librdkafka client, which it changes.
 // The flags take precedence, and add TLS or SASL to security.protocol.
-func (s credentials) connector(properties map[string]string, env environ) (c admin.Connector, err error) {
+func (cs credentials) connector(properties map[string]string, env environ) (c admin.Connector, err error) {
 	protocol := config.Security{Protocol: strings.ToUpper(cmp.Or(properties["security.protocol"], config.PLAINTEXT))}
 	if protocol.Protocol != config.PLAINTEXT && !protocol.UsesTLS() && !protocol.UsesSASL() {
-		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", s.CommandConfig, protocol.Protocol)
+		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", cs.CommandConfig, protocol.Protocol)
 	}
-	if protocol.UsesTLS() || s.TLS || s.SkipHostname || s.CA+s.Cert+s.Key != "" {
-		if c.TLS, err = s.tlsContext(properties, env); err != nil {
+	if protocol.UsesTLS() || cs.TLS || cs.SkipHostname || cs.CA+cs.Cert+cs.Key != "" {
+		if c.TLS, err = cs.tlsContext(properties, env); err != nil {
 			return c, fmt.Errorf("invalid TLS settings: %w", err)
 		}
 	}
-	if protocol.UsesSASL() || s.Mechanism+s.Username+s.PasswordFile+s.TokenFile != "" {
-		if c.SASL, err = s.saslMechanism(properties, env); err != nil {
+	if protocol.UsesSASL() || cs.Mechanism+cs.Username+cs.PasswordFile+cs.TokenFile != "" {
+		if c.SASL, err = cs.saslMechanism(properties, env); err != nil {
 			return c, fmt.Errorf("invalid SASL settings: %w", err)
 		}
 	}
 	return c, nil
 }
 
-func (s credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
-	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || s.SkipHostname { // librdkafka writes none
+func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
+	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname { // librdkafka writes none
 		p["ssl.endpoint.identification.algorithm"] = ""
 	}
 	t, err := config.ResolveClientTLS(p)
@@ -122,12 +122,12 @@ func (s credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Co
 	t.KeyPassword = cmp.Or(env.get("MOLDAU_TLS_KEY_PASSWORD"), t.KeyPassword)
 	t.TrustedCertificates = cmp.Or(t.TrustedCertificates, p["ssl.ca.pem"])
 	t.Key, t.CertificateChain = cmp.Or(t.Key, p["ssl.key.pem"]), cmp.Or(t.CertificateChain, p["ssl.certificate.pem"])
-	if ca := cmp.Or(s.CA, p["ssl.ca.location"]); ca != "" && ca != "probe" { // librdkafka's word for the system's
+	if ca := cmp.Or(cs.CA, p["ssl.ca.location"]); ca != "" && ca != "probe" { // librdkafka's word for the system's
 		t.TrustStoreLocation, t.TrustedCertificates = ca, ""
 	}
-	cert, key := p["ssl.certificate.location"], cmp.Or(s.Key, p["ssl.key.location"])
-	if s.Cert != "" {
-		cert, key = s.Cert, s.Key
+	cert, key := p["ssl.certificate.location"], cmp.Or(cs.Key, p["ssl.key.location"])
+	if cs.Cert != "" {
+		cert, key = cs.Cert, cs.Key
 	}
 	switch {
 	case cert == "" && key != "":
@@ -153,23 +153,23 @@ func (s credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Co
 	return ctx, ctx.CheckValidity()
 }
 
-func (s credentials) saslMechanism(p map[string]string, env environ) (saslclient.Mechanism, error) {
+func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclient.Mechanism, error) {
 	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
-	if s.TokenFile != "" {
+	if cs.TokenFile != "" {
 		delete(p, "sasl.jaas.config")
-		mechanism, p["sasl.oauthbearer.token.endpoint.url"] = config.OAuthBearer, "file:"+s.TokenFile
+		mechanism, p["sasl.oauthbearer.token.endpoint.url"] = config.OAuthBearer, "file:"+cs.TokenFile
 	}
-	if line := p["sasl.jaas.config"]; line != "" && (s.Username != "" || s.PasswordFile != "") {
+	if line := p["sasl.jaas.config"]; line != "" && (cs.Username != "" || cs.PasswordFile != "") {
 		jaas, _ := config.ParseJAAS(line) // the flags replace the line, so only its user name matters
 		p["sasl.username"] = jaas.Options["username"]
 		delete(p, "sasl.jaas.config")
 	}
-	if s.Username != "" {
-		p["sasl.username"], p["sasl.password"] = s.Username, ""
+	if cs.Username != "" {
+		p["sasl.username"], p["sasl.password"] = cs.Username, ""
 	}
 	p["sasl.password"] = cmp.Or(p["sasl.password"], env.get("MOLDAU_SASL_PASSWORD"))
-	if s.PasswordFile != "" {
-		content, err := readLimited(s.PasswordFile)
+	if cs.PasswordFile != "" {
+		content, err := readLimited(cs.PasswordFile)
 		if err != nil {
 			return nil, err
 		}
@@ -179,7 +179,7 @@ func (s credentials) saslMechanism(p map[string]string, env environ) (saslclient
 	if p["sasl.username"] != "" {
 		mechanism = cmp.Or(mechanism, config.ScramSHA512)
 	}
-	p["sasl.mechanism"] = cmp.Or(s.Mechanism, mechanism)
+	p["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
 	if p["sasl.jaas.config"] == "" && !strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer) &&
 		!strings.EqualFold(p["sasl.mechanism"], "GSSAPI") && (p["sasl.username"] == "" || p["sasl.password"] == "") {
 		return nil, errors.New("a login needs --sasl-username, and a password in --sasl-password-file or MOLDAU_SASL_PASSWORD")

@@ -186,26 +186,26 @@ func withCreateTopicHint(err error, topic string) error {
 // otherwise.
 type explicitPartitioner struct{ fallback kgo.Partitioner }
 
-func (c explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
-	return explicitTopicPartitioner{c.fallback.ForTopic(topic)}
+func (p explicitPartitioner) ForTopic(topic string) kgo.TopicPartitioner {
+	return explicitTopicPartitioner{p.fallback.ForTopic(topic)}
 }
 
 type explicitTopicPartitioner struct{ fallback kgo.TopicPartitioner }
 
-func (c explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
-	return r.Partition != anyPartition || c.fallback.RequiresConsistency(r)
+func (p explicitTopicPartitioner) RequiresConsistency(r *kgo.Record) bool {
+	return r.Partition != anyPartition || p.fallback.RequiresConsistency(r)
 }
 
-func (c explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
+func (p explicitTopicPartitioner) Partition(r *kgo.Record, n int) int {
 	if r.Partition != anyPartition {
 		return int(r.Partition)
 	}
-	return c.fallback.Partition(r, n)
+	return p.fallback.Partition(r, n)
 }
 
 // OnNewBatch lets the sticky partitioner switch partitions for records without a key.
-func (c explicitTopicPartitioner) OnNewBatch() {
-	if fallback, ok := c.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
+func (p explicitTopicPartitioner) OnNewBatch() {
+	if fallback, ok := p.fallback.(kgo.TopicPartitionerOnNewBatch); ok {
 		fallback.OnNewBatch()
 	}
 }

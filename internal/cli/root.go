@@ -303,14 +303,14 @@ func newEnumFlag(value *string, def string, allowed ...string) *enumFlag {
 	return &enumFlag{value, allowed}
 }
 
-func (c *enumFlag) String() string { return *c.value }
-func (c *enumFlag) Type() string   { return strings.Join(c.allowed, "|") }
+func (f *enumFlag) String() string { return *f.value }
+func (f *enumFlag) Type() string   { return strings.Join(f.allowed, "|") }
 
-func (c *enumFlag) Set(s string) error {
-	if !slices.Contains(c.allowed, s) {
-		return fmt.Errorf("must be one of %s", strings.Join(c.allowed, ", "))
+func (f *enumFlag) Set(s string) error {
+	if !slices.Contains(f.allowed, s) {
+		return fmt.Errorf("must be one of %s", strings.Join(f.allowed, ", "))
 	}
-	*c.value = s
+	*f.value = s
 	return nil
 }
 
@@ -325,16 +325,16 @@ func newEnumListFlag(values *[]string, allowed ...string) *enumListFlag {
 	return &enumListFlag{values, allowed}
 }
 
-func (c *enumListFlag) String() string { return strings.Join(*c.values, ",") }
-func (c *enumListFlag) Type() string   { return "strings" }
+func (f *enumListFlag) String() string { return strings.Join(*f.values, ",") }
+func (f *enumListFlag) Type() string   { return "strings" }
 
-func (c *enumListFlag) Set(s string) error {
+func (f *enumListFlag) Set(s string) error {
 	for _, word := range strings.Split(s, ",") {
-		i := slices.IndexFunc(c.allowed, func(a string) bool { return strings.EqualFold(a, strings.TrimSpace(word)) })
+		i := slices.IndexFunc(f.allowed, func(a string) bool { return strings.EqualFold(a, strings.TrimSpace(word)) })
 		if i < 0 {
-			return fmt.Errorf("%q is not one of %s", word, strings.Join(c.allowed, ", "))
+			return fmt.Errorf("%q is not one of %s", word, strings.Join(f.allowed, ", "))
 		}
-		*c.values = append(*c.values, c.allowed[i])
+		*f.values = append(*f.values, f.allowed[i])
 	}
 	return nil
 }

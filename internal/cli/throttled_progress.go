@@ -17,15 +17,15 @@ func (c *cli) newThrottledProgress() *throttledProgress {
 	return &throttledProgress{newProgress(c.stderr), c.now, c.now()}
 }
 
-func (e *throttledProgress) show(line func() string) {
-	if now := e.now(); now.Sub(e.last) >= time.Second {
-		e.last = now
-		e.p.show(line())
+func (p *throttledProgress) show(line func() string) {
+	if now := p.now(); now.Sub(p.last) >= time.Second {
+		p.last = now
+		p.p.show(line())
 	}
 }
 
-func (e *throttledProgress) showBytes(done, total int64) {
-	e.show(func() string { return fmt.Sprintf("%s of %s", formatBytes(float64(done)), formatBytes(float64(total))) })
+func (p *throttledProgress) showBytes(done, total int64) {
+	p.show(func() string { return fmt.Sprintf("%s of %s", formatBytes(float64(done)), formatBytes(float64(total))) })
 }
 
-func (e *throttledProgress) clear() { e.p.clear() }
+func (p *throttledProgress) clear() { p.p.clear() }

@@ -205,21 +205,21 @@ func (s *sharedBucket) permit(b *tenantBroker, listedAt time.Duration) {
 	}
 }
 
-func (c *tenant) image() *metadata.Image { return c.history[len(c.history)-1] }
+func (t *tenant) image() *metadata.Image { return t.history[len(t.history)-1] }
 
-func (c *tenant) commit(recs ...schema.Record) {
+func (t *tenant) commit(recs ...schema.Record) {
 	if len(recs) == 0 {
 		return
 	}
-	im, _ := c.image().Apply(0, 0, recs)
-	if c.image().Owns(c.s.topic) && !im.Owns(c.s.topic) {
-		c.s.operator.tracef("%s becomes read-only", c.name)
-		c.s.coverage[ownersGivingUp]++
+	im, _ := t.image().Apply(0, 0, recs)
+	if t.image().Owns(t.s.topic) && !im.Owns(t.s.topic) {
+		t.s.operator.tracef("%s becomes read-only", t.name)
+		t.s.coverage[ownersGivingUp]++
 	}
-	c.history = append(c.history, im)
-	index := len(c.history) - 1
-	for _, b := range c.brokers {
-		b.after(c.s.latency(), func() { b.apply(index) })
+	t.history = append(t.history, im)
+	index := len(t.history) - 1
+	for _, b := range t.brokers {
+		b.after(t.s.latency(), func() { b.apply(index) })
 	}
 }
 
@@ -230,24 +230,24 @@ func (s *sharedBucket) latency() time.Duration {
 	return s.between(0, sharedLatencyMax)
 }
 
-func (c *tenant) stop() {
-	for _, b := range c.brokers {
+func (t *tenant) stop() {
+	for _, b := range t.brokers {
 		if b != nil {
 			b.dead = true
 		}
 	}
 }
 
-func (c *tenant) restart(delay time.Duration) {
-	c.stop()
-	c.gapAt = c.s.now + delay
-	c.inherits = c.image().HasRemoteLogs(c.s.topic)
-	for i := range c.brokers {
-		b := &tenantBroker{process: &process{s: c.s.scheduler, name: fmt.Sprint(c.name, "/", i)}, cluster: c}
-		b.skew = c.s.between(0, 48*time.Hour)
-		c.brokers[i] = b
+func (t *tenant) restart(delay time.Duration) {
+	t.stop()
+	t.gapAt = t.s.now + delay
+	t.inherits = t.image().HasRemoteLogs(t.s.topic)
+	for i := range t.brokers {
+		b := &tenantBroker{process: &process{s: t.s.scheduler, name: fmt.Sprint(t.name, "/", i)}, cluster: t}
+		b.skew = t.s.between(0, 48*time.Hour)
+		t.brokers[i] = b
 		b.after(delay, func() {
-			b.applied = len(c.history) - 1
+			b.applied = len(t.history) - 1
 			b.keeper = tier.NewKeeper(b.image(), b.Now(), sharedHeartbeatInterval)
 			b.keepOwnership()
 			b.every(500*time.Millisecond, b.tryToDelete)
@@ -256,12 +256,12 @@ func (c *tenant) restart(delay time.Duration) {
 }
 
 // takeOver does the work of `moldau tier take-ownership`.
-func (c *tenant) takeOver() {
-	s := c.s
-	if c.image().Owns(s.topic) {
+func (t *tenant) takeOver() {
+	s := t.s
+	if t.image().Owns(s.topic) {
 		return
 	}
-	o, isObservable := tier.Takeover(s.listOwners(), s.topic, c.image().Heartbeat().Owner)
+	o, isObservable := tier.Takeover(s.listOwners(), s.topic, t.image().Heartbeat().Owner)
 	if !isObservable && s.isCalm { // otherwise the operator forces it
 		return
 	}
@@ -271,10 +271,10 @@ func (c *tenant) takeOver() {
 			return
 		}
 		s.operator.after(s.latency(), func() {
-			s.operator.tracef("%s takes over in generation %d", c.name, o.Generation)
-			c.commit(metadata.SetOwnership(s.topic, o), controller.RestartGrace(c.image()))
-			c.gapAt = s.now
-			c.inherits = true
+			s.operator.tracef("%s takes over in generation %d", t.name, o.Generation)
+			t.commit(metadata.SetOwnership(s.topic, o), controller.RestartGrace(t.image()))
+			t.gapAt = s.now
+			t.inherits = true
 		})
 	})
 }

@@ -39,8 +39,8 @@ type funcSerde[T any] struct {
 	decode   func([]byte) (T, error)
 }
 
-func (p funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return p.appendTo(dst, v) }
-func (p funcSerde[T]) Decode(b []byte) (T, error)             { return p.decode(b) }
+func (s funcSerde[T]) Append(dst []byte, v T) ([]byte, error) { return s.appendTo(dst, v) }
+func (s funcSerde[T]) Decode(b []byte) (T, error)             { return s.decode(b) }
 
 // For returns the default serde for T. Defaults exist for string, []byte, int, int16, int32,
 // int64, float32, float64 and bool (D-3).

@@ -33,20 +33,20 @@ type workload struct {
 }
 
 // run produces increasing numbers round-robin to the partitions until ctx is done.
-func (l *workload) run(ctx context.Context, client *kgo.Client) {
+func (w *workload) run(ctx context.Context, client *kgo.Client) {
 	pad := make([]byte, 2000)
 	for n := 0; ctx.Err() == nil; n++ {
 		p := int32(n % partitions)
-		client.Produce(context.Background(), &kgo.Record{Topic: l.topic, Partition: p, Value: append(strconv.AppendInt(nil, int64(n), 10), pad...)},
+		client.Produce(context.Background(), &kgo.Record{Topic: w.topic, Partition: p, Value: append(strconv.AppendInt(nil, int64(n), 10), pad...)},
 			func(r *kgo.Record, err error) {
-				l.mu.Lock()
-				defer l.mu.Unlock()
+				w.mu.Lock()
+				defer w.mu.Unlock()
 				if err != nil {
-					l.err = err
+					w.err = err
 					return
 				}
-				l.value[p][r.Offset] = n
-				l.end[p] = max(l.end[p], r.Offset+1)
+				w.value[p][r.Offset] = n
+				w.end[p] = max(w.end[p], r.Offset+1)
 			})
 		if n%50 == 0 {
 			time.Sleep(5 * time.Millisecond) // throttle for busy machines
@@ -55,9 +55,9 @@ func (l *workload) run(ctx context.Context, client *kgo.Client) {
 }
 
 // commitLoop calls commit until ctx is done.
-func (l *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Client) {
+func (w *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Client) {
 	for ctx.Err() == nil {
-		if err := l.commit(ctx, client); err != nil && ctx.Err() == nil {
+		if err := w.commit(ctx, client); err != nil && ctx.Err() == nil {
 			t.Errorf("commit offsets: %v", err)
 			return
 		}
@@ -65,10 +65,10 @@ func (l *workload) commitLoop(ctx context.Context, t *testing.T, client *kgo.Cli
 }
 
 // commit commits the acknowledged end offsets for the group.
-func (l *workload) commit(ctx context.Context, client *kgo.Client) error {
+func (w *workload) commit(ctx context.Context, client *kgo.Client) error {
 	var offsets kadm.Offsets
-	for p, end := range l.ends() {
-		offsets.Add(kadm.Offset{Topic: l.topic, Partition: int32(p), At: end, LeaderEpoch: -1})
+	for p, end := range w.ends() {
+		offsets.Add(kadm.Offset{Topic: w.topic, Partition: int32(p), At: end, LeaderEpoch: -1})
 	}
 	_, err := kadm.NewClient(client).CommitOffsets(ctx, group, offsets)
 	return err
@@ -77,10 +77,10 @@ func (l *workload) commit(ctx context.Context, client *kgo.Client) error {
 // group is the consumer group for which offsets are committed.
 const group = "readers"
 
-func (l *workload) ends() [partitions]int64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.end
+func (w *workload) ends() [partitions]int64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.end
 }
 
 // backupInfo describes a backup: its ID, the acknowledged end offsets before it began, and the log
@@ -220,24 +220,24 @@ func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 
 // checkRestored reads a partition of a restored broker and compares it with the acknowledged
 // records.
-func (l *workload) checkRestored(t *testing.T, address string, p int32, backup backupInfo) {
+func (w *workload) checkRestored(t *testing.T, address string, p int32, backup backupInfo) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{l.topic: {p: kgo.NewOffset().AtStart()}}))
+	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{w.topic: {p: kgo.NewOffset().AtStart()}}))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	starts, err := kadm.NewClient(c).ListStartOffsets(ctx, l.topic)
+	starts, err := kadm.NewClient(c).ListStartOffsets(ctx, w.topic)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, l.topic)
+	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, w.topic)
 	if err != nil {
 		t.Fatal(err)
 	}
-	start, end := starts[l.topic][p].Offset, ends[l.topic][p].Offset
+	start, end := starts[w.topic][p].Offset, ends[w.topic][p].Offset
 	if end < backup.ackedBefore[p] || start > backup.startsAfter[p] {
 		t.Errorf("backup %s, partition %d: has offsets %d to %d; acknowledged end before the backup was %d, "+
 			"log start offset after it was %d", backup.id, p, start, end, backup.ackedBefore[p], backup.startsAfter[p])
@@ -246,7 +246,7 @@ func (l *workload) checkRestored(t *testing.T, address string, p int32, backup b
 	if err != nil {
 		t.Fatal(err)
 	}
-	if o, ok := committed.Lookup(l.topic, p); !ok || o.At > end {
+	if o, ok := committed.Lookup(w.topic, p); !ok || o.At > end {
 		t.Errorf("backup %s, partition %d: the group has committed %d (%t), and the log ends at %d", backup.id, p, o.At, ok, end)
 	}
 	for at := start; at < end; {
@@ -256,7 +256,7 @@ func (l *workload) checkRestored(t *testing.T, address string, p int32, backup b
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			digits, _, _ := strings.Cut(string(r.Value), "\x00")
-			n, known := l.value[p][r.Offset]
+			n, known := w.value[p][r.Offset]
 			if !known || digits != strconv.Itoa(n) || r.Offset != at {
 				t.Errorf("backup %s, partition %d: offset %d has %.10q, want offset %d with %d (acknowledged: %t)", backup.id, p, r.Offset, digits, at, n, known)
 			}

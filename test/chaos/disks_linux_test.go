@@ -114,51 +114,51 @@ func pickOne[T any](random *rand.Rand, from []T) T { return from[random.IntN(len
 
 // damageDuringOutage stops all nodes, damages the disk of node a, and starts them again. The order is
 // usually the worst: node c lacks the last records, and the only intact copy, on node b, returns last.
-func (f *injection) damageDuringOutage(damage func()) {
-	f.awaitHealthy()
-	stops, starts := []*node{f.c, f.a, f.b}, []*node{f.a, f.c, f.b}
-	if f.rand.IntN(4) == 0 {
-		f.shuffle(stops)
-		f.shuffle(starts)
+func (inj *injection) damageDuringOutage(damage func()) {
+	inj.awaitHealthy()
+	stops, starts := []*node{inj.c, inj.a, inj.b}, []*node{inj.a, inj.c, inj.b}
+	if inj.rand.IntN(4) == 0 {
+		inj.shuffle(stops)
+		inj.shuffle(starts)
 	}
 	for _, n := range stops {
-		f.takeDown(n)
+		inj.takeDown(n)
 		time.Sleep(time.Second)
 	}
 	damage()
-	f.a.isDamaged = true
+	inj.a.isDamaged = true
 	starts[0].start()
 	starts[1].start()
-	time.Sleep(3*time.Second + f.duration/2)
+	time.Sleep(3*time.Second + inj.duration/2)
 	starts[2].start()
-	f.awaitRepair()
+	inj.awaitRepair()
 }
 
 // damageAlone damages the disk of node a while the other nodes run.
-func (f *injection) damageAlone(damage func()) {
-	f.awaitHealthy()
-	f.takeDown(f.a)
+func (inj *injection) damageAlone(damage func()) {
+	inj.awaitHealthy()
+	inj.takeDown(inj.a)
 	time.Sleep(time.Second)
 	damage()
-	f.a.isDamaged = true
-	f.a.start()
-	f.awaitRepair()
+	inj.a.isDamaged = true
+	inj.a.start()
+	inj.awaitRepair()
 }
 
 // awaitRepair waits until the damaged node is in sync and stays so. Only then may another disk fail.
-func (f *injection) awaitRepair() {
-	f.awaitHealthy()
+func (inj *injection) awaitRepair() {
+	inj.awaitHealthy()
 	time.Sleep(time.Second)
-	f.awaitHealthy()
-	f.a.isDamaged = false
+	inj.awaitHealthy()
+	inj.a.isDamaged = false
 }
 
-func (f *injection) shuffle(nodes []*node) {
-	f.rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
+func (inj *injection) shuffle(nodes []*node) {
+	inj.rand.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 }
 
-func (f *injection) takeDown(n *node) {
-	if f.rand.IntN(3) == 0 {
+func (inj *injection) takeDown(n *node) {
+	if inj.rand.IntN(3) == 0 {
 		n.stop()
 	} else {
 		n.kill()
@@ -167,74 +167,74 @@ func (f *injection) takeDown(n *node) {
 
 // copyDisk copies the data directory of node a, which is paused or down meanwhile, and returns the
 // path of the copy.
-func (f *injection) copyDisk() string {
-	f.awaitHealthy()
-	path := filepath.Join(f.dir, "copy")
-	must(f.t, os.RemoveAll(path))
-	if f.rand.IntN(2) == 0 {
-		f.a.signal(syscall.SIGSTOP)
-		defer f.a.signal(syscall.SIGCONT)
+func (inj *injection) copyDisk() string {
+	inj.awaitHealthy()
+	path := filepath.Join(inj.dir, "copy")
+	must(inj.t, os.RemoveAll(path))
+	if inj.rand.IntN(2) == 0 {
+		inj.a.signal(syscall.SIGSTOP)
+		defer inj.a.signal(syscall.SIGCONT)
 		time.Sleep(50 * time.Millisecond) // until its threads have stopped
 	} else {
-		f.takeDown(f.a)
-		defer f.a.start()
+		inj.takeDown(inj.a)
+		defer inj.a.start()
 	}
-	must(f.t, os.CopyFS(path, os.DirFS(f.a.dataDir())))
+	must(inj.t, os.CopyFS(path, os.DirFS(inj.a.dataDir())))
 	return path
 }
 
 // restore replaces the data directory of node a with a copy, except for the given entries. Half the
 // time it leaves out the file with the broker epoch.
-func (f *injection) restore(copyPath string, except ...string) {
+func (inj *injection) restore(copyPath string, except ...string) {
 	for _, name := range except {
-		must(f.t, os.RemoveAll(filepath.Join(copyPath, name)))
+		must(inj.t, os.RemoveAll(filepath.Join(copyPath, name)))
 	}
-	if f.rand.IntN(2) == 0 {
-		must(f.t, os.RemoveAll(filepath.Join(copyPath, "moldau.epoch")))
+	if inj.rand.IntN(2) == 0 {
+		must(inj.t, os.RemoveAll(filepath.Join(copyPath, "moldau.epoch")))
 	}
-	for _, name := range f.glob("*") {
+	for _, name := range inj.glob("*") {
 		if !slices.Contains(except, filepath.Base(name)) {
-			must(f.t, os.RemoveAll(name))
+			must(inj.t, os.RemoveAll(name))
 		}
 	}
-	must(f.t, os.CopyFS(f.a.dataDir(), os.DirFS(copyPath)))
+	must(inj.t, os.CopyFS(inj.a.dataDir(), os.DirFS(copyPath)))
 }
 
 // glob returns the sorted paths that match a pattern in the data directory of node a.
-func (f *injection) glob(pattern string) []string {
-	names, err := filepath.Glob(filepath.Join(f.a.dataDir(), pattern))
-	must(f.t, err)
+func (inj *injection) glob(pattern string) []string {
+	names, err := filepath.Glob(filepath.Join(inj.a.dataDir(), pattern))
+	must(inj.t, err)
 	return names
 }
 
 // lastSegments returns the last segment of each partition of node a.
-func (f *injection) lastSegments() (last []string) {
-	for _, dir := range f.glob("*-[0-9]") {
-		if segments := f.glob(filepath.Base(dir) + "/*.log"); len(segments) > 0 {
+func (inj *injection) lastSegments() (last []string) {
+	for _, dir := range inj.glob("*-[0-9]") {
+		if segments := inj.glob(filepath.Base(dir) + "/*.log"); len(segments) > 0 {
 			last = append(last, segments[len(segments)-1])
 		}
 	}
 	return last
 }
 
-func (f *injection) removeOne(names []string) {
-	name := pickOne(f.rand, names)
-	f.t.Log("remove", name)
-	must(f.t, os.RemoveAll(name))
+func (inj *injection) removeOne(names []string) {
+	name := pickOne(inj.rand, names)
+	inj.t.Log("remove", name)
+	must(inj.t, os.RemoveAll(name))
 }
 
-func (f *injection) read(file string) []byte {
+func (inj *injection) read(file string) []byte {
 	content, err := os.ReadFile(file)
-	must(f.t, err)
+	must(inj.t, err)
 	return content
 }
 
-func (f *injection) corrupt(file string) {
-	content := f.read(file)
+func (inj *injection) corrupt(file string) {
+	content := inj.read(file)
 	if len(content) > 0 {
-		content[f.rand.IntN(len(content))] ^= 1
+		content[inj.rand.IntN(len(content))] ^= 1
 	}
-	must(f.t, os.WriteFile(file, content, 0o600))
+	must(inj.t, os.WriteFile(file, content, 0o600))
 }
 
 // runCommand runs a moldau command and logs the beginning of its output.

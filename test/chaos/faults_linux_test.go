@@ -36,42 +36,42 @@ func newInjection(r *round, random *rand.Rand) *injection {
 	}
 }
 
-func (f *injection) wait() { time.Sleep(f.duration) }
+func (inj *injection) wait() { time.Sleep(inj.duration) }
 
 // crash kills the nodes and restarts them later.
-func (f *injection) crash(nodes ...*node) {
+func (inj *injection) crash(nodes ...*node) {
 	for _, n := range nodes {
 		n.kill()
 	}
-	time.Sleep(f.duration / 3)
+	time.Sleep(inj.duration / 3)
 	for _, n := range nodes {
 		n.start()
 	}
 }
 
 // emptyDisk kills the node and restarts it without its data.
-func (f *injection) emptyDisk(n *node) {
+func (inj *injection) emptyDisk(n *node) {
 	n.kill()
-	must(f.t, os.RemoveAll(n.dataDir()))
+	must(inj.t, os.RemoveAll(n.dataDir()))
 	n.start()
 }
 
 // partition waits while the network is blocked, and heals it.
-func (f *injection) partition(block func()) {
+func (inj *injection) partition(block func()) {
 	block()
-	f.wait()
-	f.network.heal()
+	inj.wait()
+	inj.network.heal()
 }
 
 // controller waits until the cluster is healthy and returns the active controller.
-func (f *injection) controller() (n *node) {
-	f.awaitHealthy()
-	f.await("there is an active controller", func(ctx context.Context) error {
-		client := f.newClient()
+func (inj *injection) controller() (n *node) {
+	inj.awaitHealthy()
+	inj.await("there is an active controller", func(ctx context.Context) error {
+		client := inj.newClient()
 		defer client.Close()
 		id, err := activeController(ctx, client)
 		if err == nil {
-			n = f.nodes[id-1]
+			n = inj.nodes[id-1]
 		}
 		return err
 	})
@@ -142,10 +142,10 @@ var faults = []fault{
 	{"elect preferred leaders", (*injection).electPreferredLeaders},
 }
 
-func (f *injection) electPreferredLeaders() {
-	ctx, cancel := context.WithTimeout(f.t.Context(), 5*time.Second)
+func (inj *injection) electPreferredLeaders() {
+	ctx, cancel := context.WithTimeout(inj.t.Context(), 5*time.Second)
 	defer cancel()
-	_, _ = f.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, nil) // fails if the cluster is still recovering
+	_, _ = inj.admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, nil) // fails if the cluster is still recovering
 }
 
 // shortRunFaults are the faults of diskFaults and sickFaults that a run of a single round injects.

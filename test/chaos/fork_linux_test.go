@@ -16,32 +16,32 @@ const forkName = "let a rolled-back voter form a majority"
 
 // forkMetadata makes the cluster forget a topic, and checks that the last copy of its records is set
 // aside and reported. The clients' guarantees do not survive this, so it is the last fault of a run.
-func (f *injection) forkMetadata() {
+func (inj *injection) forkMetadata() {
 	const topic = "forgotten"
-	f.t.Logf("%s (nodes %d, %d)", forkName, f.a.id, f.b.id)
-	old := f.copyDisk()
-	f.awaitHealthy()
-	f.c.stop()
-	values := f.fillNewTopic(topic)
-	f.a.kill()
-	f.b.kill()
-	f.restore(old)
-	f.a.start()
-	f.c.start()
-	f.await("the two voters elect a controller", func(ctx context.Context) error {
-		return f.createTopic(ctx, "after-the-fork")
+	inj.t.Logf("%s (nodes %d, %d)", forkName, inj.a.id, inj.b.id)
+	old := inj.copyDisk()
+	inj.awaitHealthy()
+	inj.c.stop()
+	values := inj.fillNewTopic(topic)
+	inj.a.kill()
+	inj.b.kill()
+	inj.restore(old)
+	inj.a.start()
+	inj.c.start()
+	inj.await("the two voters elect a controller", func(ctx context.Context) error {
+		return inj.createTopic(ctx, "after-the-fork")
 	})
-	f.b.start()
-	f.awaitHealthy()
+	inj.b.start()
+	inj.awaitHealthy()
 
-	exported := f.exportSetAside(topic)
+	exported := inj.exportSetAside(topic)
 	for _, value := range values {
 		if !strings.Contains(exported, value) {
-			f.t.Fatalf("the acknowledged record %q was not set aside", value)
+			inj.t.Fatalf("the acknowledged record %q was not set aside", value)
 		}
 	}
-	if f.runCommand("cluster", "health") == nil {
-		f.t.Error("the cluster is reported as healthy although records are set aside")
+	if inj.runCommand("cluster", "health") == nil {
+		inj.t.Error("the cluster is reported as healthy although records are set aside")
 	}
 }
 

@@ -64,8 +64,8 @@ func runFranzGo(args []string) (exitCode int) {
 	return 0
 }
 
-func (c franzGo) newClient(opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(clientOptions(c.bootstrap, clientUser), opts...)...)
+func (g franzGo) newClient(opts ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(append(clientOptions(g.bootstrap, clientUser), opts...)...)
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -76,20 +76,20 @@ func locationOf(r *kgo.Record) history.Location {
 	return history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 }
 
-func (c franzGo) produce(ctx context.Context) {
-	client := c.newClient(kgo.UnknownTopicRetries(-1))
+func (g franzGo) produce(ctx context.Context) {
+	client := g.newClient(kgo.UnknownTopicRetries(-1))
 	defer client.Close()
 	padding := strings.Repeat(".", 200) // so that segments roll
 	for n := 0; ctx.Err() == nil; n++ {
-		sent := history.Event{Kind: history.Send, Client: c.name, From: history.Now(), Value: fmt.Sprintf("%s/%d", c.name, n)}
-		record := &kgo.Record{Topic: c.name + "-in", Partition: int32(n % partitions), Key: []byte(padding), Value: []byte(sent.Value)}
+		sent := history.Event{Kind: history.Send, Client: g.name, From: history.Now(), Value: fmt.Sprintf("%s/%d", g.name, n)}
+		record := &kgo.Record{Topic: g.name + "-in", Partition: int32(n % partitions), Key: []byte(padding), Value: []byte(sent.Value)}
 		client.Produce(context.Background(), record, func(r *kgo.Record, err error) {
 			if sent.Location = locationOf(r); err == nil {
 				sent.Result = history.OK
 			} else {
 				log.Println("produce:", err)
 			}
-			c.Record(sent)
+			g.Record(sent)
 		})
 		time.Sleep(5 * time.Millisecond)
 	}
@@ -98,27 +98,27 @@ func (c franzGo) produce(ctx context.Context) {
 }
 
 // read runs one member of the readers' group, with the consumer protocol (KIP-848).
-func (c franzGo) read(ctx context.Context, member string) {
-	group := c.name + "-readers"
+func (g franzGo) read(ctx context.Context, member string) {
+	group := g.name + "-readers"
 	onChange := func(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, changed map[string][]int32) {
 			for topic, list := range changed {
 				for _, p := range list {
 					// A member that is cut off learns late that it has lost a partition, so it certainly owned
 					// it only until its last commit.
-					c.Record(history.Event{Kind: kind, Client: member, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
+					g.Record(history.Event{Kind: kind, Client: member, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
 				}
 			}
 		}
 	}
-	client := c.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(c.name+"-in"), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+	client := g.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(g.name+"-in"), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(), kgo.OnPartitionsAssigned(onChange(history.Assign, history.OK)),
 		kgo.OnPartitionsRevoked(onChange(history.Revoke, history.Unknown)), kgo.OnPartitionsLost(onChange(history.Revoke, history.Unknown)))
 	defer client.CloseAllowingRebalance()
 	for ctx.Err() == nil {
 		poll, cancel := context.WithTimeout(ctx, time.Second)
 		client.PollFetches(poll).EachRecord(func(r *kgo.Record) {
-			c.Record(history.Event{Kind: history.Read, Client: member, Location: locationOf(r), Value: string(r.Value)})
+			g.Record(history.Event{Kind: history.Read, Client: member, Location: locationOf(r), Value: string(r.Value)})
 		})
 		cancel()
 		offsets, commit := client.UncommittedOffsets(), history.Event{Kind: history.Commit, Client: member, Group: group, From: history.Now()}
@@ -128,7 +128,7 @@ func (c franzGo) read(ctx context.Context, member string) {
 		for topic, list := range offsets {
 			for p, o := range list {
 				commit.Location = history.Location{Topic: topic, Partition: p, Offset: o.Offset}
-				c.Record(commit)
+				g.Record(commit)
 			}
 		}
 		client.AllowRebalance()
@@ -137,10 +137,10 @@ func (c franzGo) read(ctx context.Context, member string) {
 }
 
 // copy copies records until ctx ends or an error makes the session unusable.
-func (c franzGo) copy(ctx context.Context) error {
-	id := c.name + "-copier"
-	session, err := kgo.NewGroupTransactSession(append(clientOptions(c.bootstrap, clientUser), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
-		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(c.name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+func (g franzGo) copy(ctx context.Context) error {
+	id := g.name + "-copier"
+	session, err := kgo.NewGroupTransactSession(append(clientOptions(g.bootstrap, clientUser), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
+		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(g.name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second))...)
 	if err != nil {
 		log.Fatal(err)
@@ -159,7 +159,7 @@ func (c franzGo) copy(ctx context.Context) error {
 		}
 		var copies []*kgo.Record
 		for _, r := range records {
-			copies = append(copies, &kgo.Record{Topic: c.name + "-out", Partition: r.Partition, Value: append([]byte(copyPrefix), r.Value...)})
+			copies = append(copies, &kgo.Record{Topic: g.name + "-out", Partition: r.Partition, Value: append([]byte(copyPrefix), r.Value...)})
 		}
 		produced := session.ProduceSync(context.Background(), copies...).FirstErr() == nil
 		if _, err := session.End(context.Background(), kgo.TransactionEndTry(produced && n%5 != 0)); err != nil {

@@ -63,35 +63,35 @@ func buildSickBinary(t *testing.T) string {
 
 // sicken restarts a node with the binary of buildSickBinary. For a while, it then skews the node's
 // clock and delays its writes.
-func (f *injection) sicken(skew, diskDelay time.Duration) {
+func (inj *injection) sicken(skew, diskDelay time.Duration) {
 	binary := os.Getenv(sickBinaryEnv)
 	if binary == "" {
-		f.t.Log("SKIPPED, NOT TESTED: the clock and the disk of MOLDAU_TEST_BINARY cannot be controlled")
+		inj.t.Log("SKIPPED, NOT TESTED: the clock and the disk of MOLDAU_TEST_BINARY cannot be controlled")
 		return
 	}
-	control := filepath.Join(f.dir, fmt.Sprint("sickness", f.a.id))
+	control := filepath.Join(inj.dir, fmt.Sprint("sickness", inj.a.id))
 	set := func(skew, diskDelay time.Duration) {
-		must(f.t, os.WriteFile(control, fmt.Appendf(nil, "%d %d\n", skew, diskDelay), 0o600))
+		must(inj.t, os.WriteFile(control, fmt.Appendf(nil, "%d %d\n", skew, diskDelay), 0o600))
 	}
 	set(0, 0)
-	f.a.kill()
-	f.a.startBinary(binary, "CHAOS_SICKNESS="+control)
-	f.awaitHealthy()
-	f.electPreferredLeaders()
+	inj.a.kill()
+	inj.a.startBinary(binary, "CHAOS_SICKNESS="+control)
+	inj.awaitHealthy()
+	inj.electPreferredLeaders()
 	set(skew, diskDelay)
-	time.Sleep(2*time.Second + f.duration)
+	time.Sleep(2*time.Second + inj.duration)
 	set(0, 0)
 }
 
 // filterPeers applies a verdict of nft(8) to the packets that other nodes send to a node's listeners.
 // The node's own connections and those of the clients keep working.
-func (f *injection) filterPeers(verdict string, duration time.Duration) {
+func (inj *injection) filterPeers(verdict string, duration time.Duration) {
 	if _, err := exec.LookPath("nft"); err != nil {
-		f.t.Logf("SKIPPED, NOT TESTED: %v", err)
+		inj.t.Logf("SKIPPED, NOT TESTED: %v", err)
 		return
 	}
-	rule := fmt.Sprintf("ip saddr { %s, %s } tcp dport 9092-9099 %s", hostIP(f.b.id), hostIP(f.c.id), verdict)
-	f.network.run(f.a.host, "nft 'table ip chaos { chain input { type filter hook input priority 0; "+rule+"; }; }'")
+	rule := fmt.Sprintf("ip saddr { %s, %s } tcp dport 9092-9099 %s", hostIP(inj.b.id), hostIP(inj.c.id), verdict)
+	inj.network.run(inj.a.host, "nft 'table ip chaos { chain input { type filter hook input priority 0; "+rule+"; }; }'")
 	time.Sleep(duration)
-	f.network.run(f.a.host, "nft delete table ip chaos")
+	inj.network.run(inj.a.host, "nft delete table ip chaos")
 }

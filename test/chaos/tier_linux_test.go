@@ -56,10 +56,10 @@ func (s *objectStore) nodeConfig(id int) string {
 }
 
 // disrupt applies an outage, such as (*peers.HTTPProxy).SetDown, to the nodes while during runs.
-func (f *injection) disrupt(set func(*peers.HTTPProxy, bool), during func(), nodes ...*node) {
+func (inj *injection) disrupt(set func(*peers.HTTPProxy, bool), during func(), nodes ...*node) {
 	for _, n := range nodes {
-		set(f.store.proxies[n.id-1], true)
-		defer set(f.store.proxies[n.id-1], false)
+		set(inj.store.proxies[n.id-1], true)
+		defer set(inj.store.proxies[n.id-1], false)
 	}
 	during()
 }

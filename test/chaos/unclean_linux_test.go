@@ -178,20 +178,20 @@ func (w *uncleanWorkload) check() {
 
 // electUncleanLeader lets node a upload records that its follower b lacks, and then makes b the
 // leader.
-func (f *injection) electUncleanLeader() {
-	f.awaitHealthy()
-	a, b := int32(f.a.id), int32(f.b.id)
+func (inj *injection) electUncleanLeader() {
+	inj.awaitHealthy()
+	a, b := int32(inj.a.id), int32(inj.b.id)
 	isShared := func(p kadm.PartitionDetail) bool {
 		return strings.HasPrefix(p.Topic, "unclean-") && slices.Contains(p.Replicas, a) && slices.Contains(p.Replicas, b)
 	}
-	f.network.cut(f.b.id, f.a.id, f.c.id, clientHost)
-	f.awaitMetadata(f.a, "one replica is in sync", func(p kadm.PartitionDetail) bool { return !isShared(p) || slices.Equal(p.ISR, []int32{a}) })
-	time.Sleep(5*time.Second + f.duration) // a seals and uploads segments
-	f.a.kill()
-	f.network.heal()
-	f.awaitMetadata(f.c, "the other replica leads", func(p kadm.PartitionDetail) bool { return !isShared(p) || p.Leader == b })
-	f.wait()
-	f.a.start()
+	inj.network.cut(inj.b.id, inj.a.id, inj.c.id, clientHost)
+	inj.awaitMetadata(inj.a, "one replica is in sync", func(p kadm.PartitionDetail) bool { return !isShared(p) || slices.Equal(p.ISR, []int32{a}) })
+	time.Sleep(5*time.Second + inj.duration) // a seals and uploads segments
+	inj.a.kill()
+	inj.network.heal()
+	inj.awaitMetadata(inj.c, "the other replica leads", func(p kadm.PartitionDetail) bool { return !isShared(p) || p.Leader == b })
+	inj.wait()
+	inj.a.start()
 }
 
 // awaitMetadata waits until all partitions satisfy ok in the view of node n.

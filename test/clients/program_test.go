@@ -88,7 +88,7 @@ type commandError struct {
 	err     error
 }
 
-func (f *commandError) Error() string { return f.command + ": " + f.err.Error() + "\n" + string(f.out) }
+func (e *commandError) Error() string { return e.command + ": " + e.err.Error() + "\n" + string(e.out) }
 
 func pythonClient(name, file string, groupArgs ...string) client {
 	return programClient(name, func(t *testing.T) []string { return []string{python(t), filepath.Join("testdata", file)} }, groupArgs...)

@@ -59,39 +59,39 @@ func testRebalances(t *testing.T, assignorOpts ...kgo.Opt) {
 
 // join starts member m, which consumes until leave is called. It commits when its partitions are
 // revoked.
-func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
-	c := franzClient(s.t, s.address, append([]kgo.Opt{kgo.ConsumerGroup("shared-" + s.topic), kgo.ConsumeTopics(s.topic), kgo.DisableAutoCommit(),
+func (rt *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
+	c := franzClient(rt.t, rt.address, append([]kgo.Opt{kgo.ConsumerGroup("shared-" + rt.topic), kgo.ConsumeTopics(rt.topic), kgo.DisableAutoCommit(),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(), kgo.HeartbeatInterval(100 * time.Millisecond),
 		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			for _, p := range got[s.topic] {
-				if other, taken := s.mu.owner[p]; taken {
-					s.t.Errorf("partition %d was assigned to member %d while member %d owns it", p, m, other)
+			rt.mu.Lock()
+			defer rt.mu.Unlock()
+			for _, p := range got[rt.topic] {
+				if other, taken := rt.mu.owner[p]; taken {
+					rt.t.Errorf("partition %d was assigned to member %d while member %d owns it", p, m, other)
 				}
-				s.mu.owner[p] = m
+				rt.mu.owner[p] = m
 			}
 		}),
 		kgo.OnPartitionsRevoked(func(ctx context.Context, c *kgo.Client, revoked map[string][]int32) {
-			if len(revoked[s.topic]) == 0 {
+			if len(revoked[rt.topic]) == 0 {
 				return
 			}
 			if err := c.CommitUncommittedOffsets(ctx); err != nil {
-				s.t.Error(err)
+				rt.t.Error(err)
 			}
-			s.mu.Lock()
-			defer s.mu.Unlock()
-			for _, p := range revoked[s.topic] {
-				delete(s.mu.owner, p)
-				delete(s.mu.reader, p)
+			rt.mu.Lock()
+			defer rt.mu.Unlock()
+			for _, p := range revoked[rt.topic] {
+				delete(rt.mu.owner, p)
+				delete(rt.mu.reader, p)
 			}
 		})}, assignorOpts...)...)
-	ctx, cancel := context.WithCancel(s.t.Context())
+	ctx, cancel := context.WithCancel(rt.t.Context())
 	var polling sync.WaitGroup
 	polling.Go(func() {
 		defer c.CloseAllowingRebalance()
 		for ctx.Err() == nil {
-			c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { s.recordRead(m, r) })
+			c.PollFetches(ctx).EachRecord(func(r *kgo.Record) { rt.recordRead(m, r) })
 			c.AllowRebalance()
 		}
 	})
@@ -99,37 +99,37 @@ func (s *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
 }
 
 // recordRead checks and records that member m has read r.
-func (s *rebalanceTest) recordRead(m int, r *kgo.Record) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if owner, ok := s.mu.owner[r.Partition]; !ok || owner != m {
-		s.t.Errorf("member %d reads partition %d, and the owners are %v", m, r.Partition, s.mu.owner)
+func (rt *rebalanceTest) recordRead(m int, r *kgo.Record) {
+	rt.mu.Lock()
+	defer rt.mu.Unlock()
+	if owner, ok := rt.mu.owner[r.Partition]; !ok || owner != m {
+		rt.t.Errorf("member %d reads partition %d, and the owners are %v", m, r.Partition, rt.mu.owner)
 	}
-	if s.mu.read[string(r.Key)] {
-		s.t.Errorf("member %d reads offset %d of partition %d, which was read before", m, r.Offset, r.Partition)
+	if rt.mu.read[string(r.Key)] {
+		rt.t.Errorf("member %d reads offset %d of partition %d, which was read before", m, r.Offset, r.Partition)
 	}
-	s.mu.read[string(r.Key)], s.mu.reader[r.Partition] = true, m
+	rt.mu.read[string(r.Key)], rt.mu.reader[r.Partition] = true, m
 }
 
 // write sends a record to each partition.
-func (s *rebalanceTest) write() {
+func (rt *rebalanceTest) write() {
 	var list []*kgo.Record
 	for p := range int32(sharedPartitions) {
-		list = append(list, &kgo.Record{Topic: s.topic, Partition: p, Key: fmt.Append(nil, s.written)})
-		s.written++
+		list = append(list, &kgo.Record{Topic: rt.topic, Partition: p, Key: fmt.Append(nil, rt.written)})
+		rt.written++
 	}
-	if err := s.writer.ProduceSync(s.t.Context(), list...).FirstErr(); err != nil {
-		s.t.Fatal(err)
+	if err := rt.writer.ProduceSync(rt.t.Context(), list...).FirstErr(); err != nil {
+		rt.t.Fatal(err)
 	}
 }
 
 // awaitReaders produces until n members own balanced shares and have read from all of their
 // partitions, which means that the rebalance is complete.
-func (s *rebalanceTest) awaitReaders(n int) {
-	s.t.Helper()
-	s.await(fmt.Sprint(n, " members share all partitions"), s.write, func() bool {
+func (rt *rebalanceTest) awaitReaders(n int) {
+	rt.t.Helper()
+	rt.await(fmt.Sprint(n, " members share all partitions"), rt.write, func() bool {
 		shares := map[int]int{}
-		for _, m := range s.mu.reader {
+		for _, m := range rt.mu.reader {
 			shares[m]++
 		}
 		for _, share := range shares {
@@ -137,24 +137,24 @@ func (s *rebalanceTest) awaitReaders(n int) {
 				return false
 			}
 		}
-		return len(s.mu.reader) == sharedPartitions && len(shares) == n
+		return len(rt.mu.reader) == sharedPartitions && len(shares) == n
 	})
 }
 
 // await calls onPoll repeatedly until holdsLocked, which runs with mu held, returns true.
-func (s *rebalanceTest) await(condition string, onPoll func(), holdsLocked func() bool) {
-	s.t.Helper()
+func (rt *rebalanceTest) await(condition string, onPoll func(), holdsLocked func() bool) {
+	rt.t.Helper()
 	tick := time.Tick(10 * time.Millisecond)
 	for deadline := time.Now().Add(time.Minute); ; <-tick {
 		onPoll()
-		s.mu.Lock()
-		holds, state := holdsLocked(), fmt.Sprintf("owners %v, readers %v, %d of %d records read", s.mu.owner, s.mu.reader, len(s.mu.read), s.written)
-		s.mu.Unlock()
+		rt.mu.Lock()
+		holds, state := holdsLocked(), fmt.Sprintf("owners %v, readers %v, %d of %d records read", rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
+		rt.mu.Unlock()
 		if holds {
 			return
 		}
 		if time.Now().After(deadline) {
-			s.t.Fatalf("timed out waiting until %s: %s", condition, state)
+			rt.t.Fatalf("timed out waiting until %s: %s", condition, state)
 		}
 	}
 }

@@ -146,24 +146,24 @@ func compress(codec int16, plain []byte) []byte {
 
 // addBatches flattens fetched record batches into their header fields, a checksum of the payload
 // and a summary of the records.
-func (r *flattener) addBatches(path, parent, name string, raw []byte) {
+func (fl *flattener) addBatches(path, parent, name string, raw []byte) {
 	if raw == nil {
-		r.fields = append(r.fields, field{parent, name, "null"})
+		fl.fields = append(fl.fields, field{parent, name, "null"})
 		return
 	}
 	if len(raw) == 0 {
-		r.fields = append(r.fields, field{parent, name, "[]"})
+		fl.fields = append(fl.fields, field{parent, name, "[]"})
 	}
 	for i := 0; len(raw) > 0; i++ {
 		at := fmt.Sprintf("%s[%d]", path, i)
 		if len(raw) < 61 || len(raw) < 12+int(int32(binary.BigEndian.Uint32(raw[8:]))) {
-			r.fields = append(r.fields, field{at, "Truncated", "true"})
+			fl.fields = append(fl.fields, field{at, "Truncated", "true"})
 			return
 		}
 		var b kmsg.RecordBatch
 		size := 12 + int(binary.BigEndian.Uint32(raw[8:]))
 		if err := b.ReadFrom(raw[:size]); err != nil {
-			r.fields = append(r.fields, field{at, "Error", err.Error()})
+			fl.fields = append(fl.fields, field{at, "Error", err.Error()})
 			return
 		}
 		sum := crc32.Checksum(raw[21:size], castagnoli)
@@ -173,12 +173,12 @@ func (r *flattener) addBatches(path, parent, name string, raw []byte) {
 		}{
 			{"Base", b.FirstOffset}, {"Bytes", size}, {"Epoch", b.PartitionLeaderEpoch}, {"Magic", b.Magic},
 			{"CRC", map[bool]string{true: "good", false: "bad"}[sum == uint32(b.CRC)]}, {"Attributes", b.Attributes},
-			{"Last", b.LastOffsetDelta}, {"FirstTime", r.formatNumber("FirstTime", b.FirstTimestamp)},
-			{"MaxTime", r.formatNumber("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch}, {"Sequence", b.FirstSequence},
+			{"Last", b.LastOffsetDelta}, {"FirstTime", fl.formatNumber("FirstTime", b.FirstTimestamp)},
+			{"MaxTime", fl.formatNumber("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch}, {"Sequence", b.FirstSequence},
 			{"Count", b.NumRecords}, {"Payload", fmt.Sprintf("%08x", crc32.Checksum(b.Records, castagnoli))},
 			{"Holds", summarizeRecords(b)},
 		} {
-			r.fields = append(r.fields, field{at, f.name, fmt.Sprint(f.value)})
+			fl.fields = append(fl.fields, field{at, f.name, fmt.Sprint(f.value)})
 		}
 		raw = raw[size:]
 	}

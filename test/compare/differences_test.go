@@ -18,8 +18,8 @@ type difference struct {
 	reason string
 }
 
-func (i difference) covers(d deviation) bool {
-	return int16(i.key) == d.key && matches(i.step, d.step) && matches(i.field, d.path) && matches(i.kafka, d.kafka) && matches(i.moldau, d.moldau)
+func (diff difference) covers(d deviation) bool {
+	return int16(diff.key) == d.key && matches(diff.step, d.step) && matches(diff.field, d.path) && matches(diff.kafka, d.kafka) && matches(diff.moldau, d.moldau)
 }
 
 func matches(expression, s string) bool {

@@ -24,39 +24,39 @@ func scriptTransactionDowngrade(r *runner) {
 }
 
 // runAtLevel commits one transaction, aborts a second and fences the producer of a third.
-func (x txnScript) runAtLevel(level int16) {
+func (s txnScript) runAtLevel(level int16) {
 	const id = "downgraded"
 	produceVersion, offsetsVersion, endVersion := int16(11), int16(4), int16(4)
 	if level == 2 {
 		produceVersion, offsetsVersion, endVersion = 13, 6, 5
 	}
-	p := x.initProducer(id)
+	p := s.initProducer(id)
 	for partition, outcome := range []string{"commit", "abort", "fence"} {
 		if level < 2 {
-			x.recordOne(outcome+": add the partition", 3, newAddPartitions(id, p, "x", int32(partition)))
-			x.recordOne(outcome+": add the group", 3,
+			s.recordOne(outcome+": add the partition", 3, newAddPartitions(id, p, "x", int32(partition)))
+			s.recordOne(outcome+": add the group", 3,
 				&kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"})
 		}
-		x.recordOne(outcome+": produce", produceVersion, x.newTxnProduce(id, int32(partition), p, 0, "v"))
-		x.recordOne(outcome+": offsets", offsetsVersion, x.newTxnOffsetCommit(id, "g", p, -1, "x", 0))
+		s.recordOne(outcome+": produce", produceVersion, s.newTxnProduce(id, int32(partition), p, 0, "v"))
+		s.recordOne(outcome+": offsets", offsetsVersion, s.newTxnOffsetCommit(id, "g", p, -1, "x", 0))
 		if outcome == "fence" {
-			x.fence(id)
+			s.fence(id)
 		}
-		x.recordOne(outcome+": end", endVersion, newEndTxn(id, p, outcome != "abort"))
-		x.awaitMarkers(id)
+		s.recordOne(outcome+": end", endVersion, newEndTxn(id, p, outcome != "abort"))
+		s.awaitMarkers(id)
 		if level == 2 {
 			p = p.nextEpoch()
 		}
 	}
-	x.fetchCommitted("at the end")
+	s.fetchCommitted("at the end")
 }
 
 // fence starts a new producer for an id with an open transaction. Kafka aborts the transaction and
 // returns CONCURRENT_TRANSACTIONS, so it needs a second request. Moldau waits for the abort.
-func (x txnScript) fence(id string) {
-	if x.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse).ErrorCode != 0 {
-		x.awaitMarkers(id)
-		x.initProducer(id)
+func (s txnScript) fence(id string) {
+	if s.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse).ErrorCode != 0 {
+		s.awaitMarkers(id)
+		s.initProducer(id)
 	}
 }
 

@@ -51,7 +51,7 @@ func flatten(k *placeholders, resp kmsg.Response) []field {
 // skipped lists the fields that are not compared: the throttle time and kmsg's bookkeeping fields.
 var skipped = map[string]bool{"Version": true, "ThrottleMillis": true, "UnknownTags": true}
 
-func (r *flattener) addStruct(parent string, v reflect.Value) {
+func (fl *flattener) addStruct(parent string, v reflect.Value) {
 	defaults := reflect.New(v.Type())
 	if d, ok := defaults.Interface().(interface{ Default() }); ok {
 		d.Default()
@@ -70,33 +70,33 @@ func (r *flattener) addStruct(parent string, v reflect.Value) {
 			lists = append(lists, i)
 		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0: // an empty message counts as none
 		case !reflect.DeepEqual(f.Interface(), defaults.Field(i).Interface()):
-			r.fields = append(r.fields, field{parent, name, r.formatScalar(name, f)})
+			fl.fields = append(fl.fields, field{parent, name, fl.formatScalar(name, f)})
 		}
 	}
 	for _, i := range lists { // nested values follow the struct's own fields
-		r.addNested(parent, v.Type().Field(i).Name, v.Field(i), defaults.Field(i))
+		fl.addNested(parent, v.Type().Field(i).Name, v.Field(i), defaults.Field(i))
 	}
 }
 
-func (r *flattener) addNested(parent, name string, v, defaults reflect.Value) {
+func (fl *flattener) addNested(parent, name string, v, defaults reflect.Value) {
 	path := strings.TrimPrefix(parent+"."+name, ".")
 	switch v.Kind() {
 	case reflect.Struct:
-		r.addStruct(path, v)
+		fl.addStruct(path, v)
 	case reflect.Pointer:
 		if !v.IsNil() {
-			r.fields = append(r.fields, field{parent, name, "there"})
-			r.addStruct(path, v.Elem())
+			fl.fields = append(fl.fields, field{parent, name, "there"})
+			fl.addStruct(path, v.Elem())
 		}
 	default:
 		if b, ok := v.Interface().([]byte); ok {
-			r.addBatches(path, parent, name, b)
+			fl.addBatches(path, parent, name, b)
 			return
 		}
 		if v.Len() == 0 && v.IsNil() != defaults.IsNil() {
-			r.fields = append(r.fields, field{parent, name, map[bool]string{true: "null", false: "[]"}[v.IsNil()]})
+			fl.fields = append(fl.fields, field{parent, name, map[bool]string{true: "null", false: "[]"}[v.IsNil()]})
 		}
-		r.addList(path, name, v)
+		fl.addList(path, name, v)
 	}
 }
 
@@ -104,16 +104,16 @@ func (r *flattener) addNested(parent, name string, v, defaults reflect.Value) {
 var ordered = map[string]bool{"ConfigSynonyms": true,
 	"DescribeTopicPartitions.Topics": true, "DescribeTopicPartitions.Partitions": true, "ErrorRecords": true}
 
-func (r *flattener) addList(path, name string, v reflect.Value) {
+func (fl *flattener) addList(path, name string, v reflect.Value) {
 	type element struct {
 		label string
 		v     reflect.Value
 	}
 	var es []element
 	for i := range v.Len() {
-		es = append(es, element{r.elementLabel(v.Index(i), i), v.Index(i)})
+		es = append(es, element{fl.elementLabel(v.Index(i), i), v.Index(i)})
 	}
-	if ordered[name] || ordered[kmsg.NameForKey(r.key)+"."+name] {
+	if ordered[name] || ordered[kmsg.NameForKey(fl.key)+"."+name] {
 		for i := range es {
 			es[i].label = fmt.Sprintf("%d:%s", i, es[i].label)
 		}
@@ -125,10 +125,10 @@ func (r *flattener) addList(path, name string, v reflect.Value) {
 		if times[e.label]++; times[e.label] > 1 {
 			e.label += "#" + strconv.Itoa(times[e.label])
 		}
-		before := len(r.fields)
-		r.addStruct(path+"["+e.label+"]", e.v)
-		if len(r.fields) == before { // record the element even if all its fields have default values
-			r.fields = append(r.fields, field{path + "[" + e.label + "]", "-", "-"})
+		before := len(fl.fields)
+		fl.addStruct(path+"["+e.label+"]", e.v)
+		if len(fl.fields) == before { // record the element even if all its fields have default values
+			fl.fields = append(fl.fields, field{path + "[" + e.label + "]", "-", "-"})
 		}
 	}
 }
@@ -143,12 +143,12 @@ var identityFields = [][]string{
 // labelEscaper makes a name safe to use between the brackets of a one-line path.
 var labelEscaper = strings.NewReplacer("\n", "\\n", "[", "(", "]", ")")
 
-func (r *flattener) elementLabel(v reflect.Value, index int) string {
+func (fl *flattener) elementLabel(v reflect.Value, index int) string {
 	for _, names := range identityFields {
 		var parts []string
 		for _, n := range names {
 			if f := v.FieldByName(n); f.IsValid() {
-				parts = append(parts, r.formatScalar(n, f))
+				parts = append(parts, fl.formatScalar(n, f))
 			}
 		}
 		if len(parts) != len(names) {
@@ -167,7 +167,7 @@ func (r *flattener) elementLabel(v reflect.Value, index int) string {
 }
 
 // formatScalar formats a value, replacing broker-specific values with placeholders.
-func (r *flattener) formatScalar(name string, v reflect.Value) string {
+func (fl *flattener) formatScalar(name string, v reflect.Value) string {
 	if v.Kind() == reflect.Pointer {
 		if v.IsNil() {
 			return "null"
@@ -176,11 +176,11 @@ func (r *flattener) formatScalar(name string, v reflect.Value) string {
 	}
 	switch x := v.Interface().(type) {
 	case [16]byte:
-		return r.placeholders.formatTopicID(x)
+		return fl.placeholders.formatTopicID(x)
 	case int32, int64:
-		return r.formatNumber(name, v.Int())
+		return fl.formatNumber(name, v.Int())
 	case string:
-		return r.formatString(name, x)
+		return fl.formatString(name, x)
 	case []byte:
 		return strconv.Itoa(len(x)) + " bytes"
 	}
@@ -193,8 +193,8 @@ func (r *flattener) formatScalar(name string, v reflect.Value) string {
 	return fmt.Sprint(v.Interface())
 }
 
-func (k *placeholders) formatTopicID(id [16]byte) string {
-	switch name, ok := k.ids[id]; {
+func (p *placeholders) formatTopicID(id [16]byte) string {
+	switch name, ok := p.ids[id]; {
 	case ok:
 		return "id(" + name + ")"
 	case id == [16]byte{}:
@@ -210,48 +210,48 @@ var signOnly = map[string]bool{
 	"DescribeQuorum.LogEndOffset": true, "DescribeQuorum.LeaderEpoch": true, "DescribeQuorum.LastFetchTimestamp": true, "DescribeQuorum.LastCaughtUpTimestamp": true,
 }
 
-func (r *flattener) formatNumber(name string, n int64) string {
+func (fl *flattener) formatNumber(name string, n int64) string {
 	at := time.UnixMilli(n)
 	switch {
-	case name == "Port" && n == int64(r.placeholders.port):
+	case name == "Port" && n == int64(fl.placeholders.port):
 		return "<port>"
-	case at.After(r.placeholders.start.Add(-time.Minute)) && at.Before(time.Now().Add(2*time.Hour)):
+	case at.After(fl.placeholders.start.Add(-time.Minute)) && at.Before(time.Now().Add(2*time.Hour)):
 		return "<now>"
-	case signOnly[kmsg.NameForKey(r.key)+"."+name]:
+	case signOnly[kmsg.NameForKey(fl.key)+"."+name]:
 		return [...]string{"<negative>", "<zero>", "<positive>"}[cmp.Compare(n, 0)+1]
 	}
 	return strconv.FormatInt(n, 10)
 }
 
-func (r *flattener) formatString(name, s string) string {
+func (fl *flattener) formatString(name, s string) string {
 	switch {
 	case name == "ErrorMessage" || name == "Documentation":
 		return "<text>" // the wording differs between brokers
-	case s == r.placeholders.cluster && s != "":
+	case s == fl.placeholders.cluster && s != "":
 		return "<cluster>"
 	}
 	if len(s) > 40 && strings.Trim(s, s[:1]) == "" {
 		return fmt.Sprintf("%s*%d", s[:1], len(s))
 	}
-	if name, ok := r.placeholders.names[s]; ok {
+	if name, ok := fl.placeholders.names[s]; ok {
 		return "<" + name + ">"
 	}
-	s = strings.ReplaceAll(s, r.placeholders.dir, "<dir>")
-	return strings.ReplaceAll(s, ":"+strconv.Itoa(int(r.placeholders.port)), ":<port>")
+	s = strings.ReplaceAll(s, fl.placeholders.dir, "<dir>")
+	return strings.ReplaceAll(s, ":"+strconv.Itoa(int(fl.placeholders.port)), ":<port>")
 }
 
 // learnTopicIDs remembers the topic IDs in a response that has both names and IDs.
-func (k *placeholders) learnTopicIDs(resp kmsg.Response) {
+func (p *placeholders) learnTopicIDs(resp kmsg.Response) {
 	remember := func(id [16]byte, name string) {
-		if _, ok := k.ids[id]; ok || id == [16]byte{} {
+		if _, ok := p.ids[id]; ok || id == [16]byte{} {
 			return
 		}
-		for _, other := range k.ids {
+		for _, other := range p.ids {
 			if other == name {
 				name += "'" // a recreated topic with the same name
 			}
 		}
-		k.ids[id] = name
+		p.ids[id] = name
 	}
 	switch resp := resp.(type) {
 	case *kmsg.CreateTopicsResponse:

@@ -5,21 +5,21 @@ package compare
 // Kafka remembers the lowest sequence of every batch that started a verification, even if the
 // verification fails, and rejects higher sequences until the next marker. That prevents a gap when
 // the rejected batch was the next one in order. It also rejects batches that are in order.
-func (x txnScript) sequences() {
+func (s txnScript) sequences() {
 	begin := func(id string) producer { // each case has a topic named after its transactional id
-		x.w.addTopic(id, 1)
-		return x.initProducer(id)
+		s.w.addTopic(id, 1)
+		return s.initProducer(id)
 	}
 	produce := func(step, id string, version int16, p producer, sequence int32) {
 		batch := newBatch("v").withAttributes(transactional).withProducer(p.id, p.epoch, sequence)
-		req := x.w.newProduce(id, -1, toPartition(0, batch.bytes()))
+		req := s.w.newProduce(id, -1, toPartition(0, batch.bytes()))
 		req.TransactionID = &id
-		x.recordAll(id+": "+step, req, version)
+		s.recordAll(id+": "+step, req, version)
 	}
-	add := func(id string, p producer) { x.sendUnrecorded(3, newAddPartitions(id, p, id, 0)) }
+	add := func(id string, p producer) { s.sendUnrecorded(3, newAddPartitions(id, p, id, 0)) }
 	commit := func(id string, version int16, p producer) {
-		x.sendUnrecorded(version, newEndTxn(id, p, true))
-		x.awaitMarkers(id)
+		s.sendUnrecorded(version, newEndTxn(id, p, true))
+		s.awaitMarkers(id)
 	}
 
 	id := "overtaking"

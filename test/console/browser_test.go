@@ -99,36 +99,36 @@ func must(t *testing.T, err error) {
 }
 
 // visit opens a path and waits for the texts.
-func (b *tab) visit(path string, texts ...string) {
-	b.t.Helper()
-	must(b.t, b.page.Navigate(b.base+path))
-	b.see(texts...)
+func (tb *tab) visit(path string, texts ...string) {
+	tb.t.Helper()
+	must(tb.t, tb.page.Navigate(tb.base+path))
+	tb.see(texts...)
 }
 
 // await waits until a JavaScript function returns true.
-func (b *tab) await(function string, args ...any) {
-	b.t.Helper()
-	if err := b.page.Timeout(patience).Sleeper(sleeper).Wait(rod.Eval(function, args...)); err != nil {
-		b.t.Fatalf("waiting for %s with %q: %v\nthe page shows: %s", function, args, err, strings.Join(strings.Fields(b.text()), " "))
+func (tb *tab) await(function string, args ...any) {
+	tb.t.Helper()
+	if err := tb.page.Timeout(patience).Sleeper(sleeper).Wait(rod.Eval(function, args...)); err != nil {
+		tb.t.Fatalf("waiting for %s with %q: %v\nthe page shows: %s", function, args, err, strings.Join(strings.Fields(tb.text()), " "))
 	}
 }
 
-func (b *tab) text() string { return b.page.MustEval(`() => document.body.innerText`).Str() }
+func (tb *tab) text() string { return tb.page.MustEval(`() => document.body.innerText`).Str() }
 
 // see waits until all texts are visible. Any white space matches one space.
-func (b *tab) see(texts ...string) {
-	b.t.Helper()
-	b.await(`(texts) => (texts ?? []).every((text) => document.body?.innerText.replace(/\s+/g, ' ').includes(text))`, texts)
+func (tb *tab) see(texts ...string) {
+	tb.t.Helper()
+	tb.await(`(texts) => (texts ?? []).every((text) => document.body?.innerText.replace(/\s+/g, ' ').includes(text))`, texts)
 }
 
-func (b *tab) awaitGone(text string) {
-	b.t.Helper()
-	b.await(`(text) => !document.body.innerText.includes(text)`, text)
+func (tb *tab) awaitGone(text string) {
+	tb.t.Helper()
+	tb.await(`(text) => !document.body.innerText.includes(text)`, text)
 }
 
-func (b *tab) awaitCount(selector string, n int) {
-	b.t.Helper()
-	b.await(`(selector, n) => document.querySelectorAll(selector).length === n`, selector, n)
+func (tb *tab) awaitCount(selector string, n int) {
+	tb.t.Helper()
+	tb.await(`(selector, n) => document.querySelectorAll(selector).length === n`, selector, n)
 }
 
 // find is a JavaScript function that returns the first match in the open dialog, or else in the page.
@@ -136,19 +136,19 @@ const find = `(selector, text) => [...(document.querySelector('dialog[open]') ??
 	.find((e) => !e.disabled && e.checkVisibility() && (!text || e.textContent === text))`
 
 // click clicks the button or link with a text.
-func (b *tab) click(text string) { b.t.Helper(); b.clickOn("button, a", text) }
+func (tb *tab) click(text string) { tb.t.Helper(); tb.clickOn("button, a", text) }
 
 // clickOn finds and clicks in one step, because a refresh may replace the element.
-func (b *tab) clickOn(selector, text string) {
-	b.t.Helper()
-	b.await(`(selector, text) => !!(`+find+`)(selector, text)?.dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true})).toString()`, selector, text)
+func (tb *tab) clickOn(selector, text string) {
+	tb.t.Helper()
+	tb.await(`(selector, text) => !!(`+find+`)(selector, text)?.dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true})).toString()`, selector, text)
 }
 
 // fill sets form controls, given as pairs of a selector or name, and a value.
-func (b *tab) fill(pairs ...string) {
-	b.t.Helper()
+func (tb *tab) fill(pairs ...string) {
+	tb.t.Helper()
 	for i := 0; i < len(pairs); i += 2 {
-		b.await(`(name, value) => {
+		tb.await(`(name, value) => {
 			const control = (`+find+`)(name.includes('[') ? name : '[name=' + name + ']');
 			if (!control) return false;
 			control.value = value;
@@ -158,12 +158,12 @@ func (b *tab) fill(pairs ...string) {
 	}
 }
 
-func (b *tab) screenshot(name string) {
+func (tb *tab) screenshot(name string) {
 	if dir := os.Getenv("MOLDAU_TEST_SCREENSHOTS"); dir != "" {
 		if name != "failed" {
-			b.await(`() => [...document.querySelectorAll('.loading, .collecting, .plot > div:first-child:empty')].every((e) => !e.checkVisibility())`)
+			tb.await(`() => [...document.querySelectorAll('.loading, .collecting, .plot > div:first-child:empty')].every((e) => !e.checkVisibility())`)
 		}
-		b.page.MustScreenshot(filepath.Join(dir, strings.TrimPrefix(b.t.Name(), "Test")+"-"+name+".png"))
+		tb.page.MustScreenshot(filepath.Join(dir, strings.TrimPrefix(tb.t.Name(), "Test")+"-"+name+".png"))
 	}
 }
 

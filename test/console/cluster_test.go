@@ -19,12 +19,12 @@ import (
 )
 
 // visitAll opens pages, given as a path followed by the texts that it must show, separated by "|".
-func (b *tab) visitAll(prefix string, pages ...string) {
-	b.t.Helper()
+func (tb *tab) visitAll(prefix string, pages ...string) {
+	tb.t.Helper()
 	for _, page := range pages {
 		parts := strings.Split(page, "|")
-		b.visit("/"+parts[0], parts[1:]...)
-		b.screenshot(prefix + strings.NewReplacer("?", "-", "=", "-", "&", "-").Replace(parts[0]))
+		tb.visit("/"+parts[0], parts[1:]...)
+		tb.screenshot(prefix + strings.NewReplacer("?", "-", "=", "-", "&", "-").Replace(parts[0]))
 	}
 }
 

@@ -8,10 +8,10 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-func (b *tab) logIn(user, password string) {
-	b.t.Helper()
-	b.fill("username", user, "password", password)
-	b.click("Log in")
+func (tb *tab) logIn(user, password string) {
+	tb.t.Helper()
+	tb.fill("username", user, "password", password)
+	tb.click("Log in")
 }
 
 // TestLogin has a listener on which anonymous clients, and the node itself, are super users. The

@@ -35,19 +35,19 @@ type recordingProducer struct {
 }
 
 // run sends until ctx is done.
-func (h *recordingProducer) run(ctx context.Context, client *kgo.Client) {
+func (p *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 	pad := strings.Repeat(" ", 200)
 	for n := 0; ctx.Err() == nil; n++ {
 		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n) + pad}
 		// Produce blocks when too many records are unacknowledged, as while the broker is down.
-		client.Produce(context.Background(), &kgo.Record{Topic: h.topic, Partition: int32(n % partitions), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
+		client.Produce(context.Background(), &kgo.Record{Topic: p.topic, Partition: int32(n % partitions), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
 			if err != nil {
-				h.failed.Store(&err)
+				p.failed.Store(&err)
 				return
 			}
 			sent.Location, sent.Result = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, history.OK
-			h.Record(sent)
-			h.acked.Add(1)
+			p.Record(sent)
+			p.acked.Add(1)
 		})
 	}
 }

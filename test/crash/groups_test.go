@@ -37,39 +37,39 @@ type groupWorkload struct {
 
 // progress returns the number of distinct records read. It returns 0 until the given number of
 // members have read something, unless all records have been read.
-func (r *groupWorkload) progress(members int) (read int) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if read = len(r.read); len(r.active) < members && read < groupRecords {
+func (w *groupWorkload) progress(members int) (read int) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if read = len(w.read); len(w.active) < members && read < groupRecords {
 		return 0
 	}
 	return read
 }
 
 // rebalanceCallback returns a kgo callback that records a change of a member's assignment.
-func (r *groupWorkload) rebalanceCallback(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+func (w *groupWorkload) rebalanceCallback(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		for _, p := range all[r.topic] {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		for _, p := range all[w.topic] {
 			if kind == history.Assign {
-				r.owner[p] = member
-			} else if r.owner[p] == member {
-				delete(r.owner, p)
+				w.owner[p] = member
+			} else if w.owner[p] == member {
+				delete(w.owner, p)
 			}
-			r.Record(history.Event{Kind: kind, Client: member, Group: r.group, Location: history.Location{Topic: r.topic, Partition: p}, Result: result})
+			w.Record(history.Event{Kind: kind, Client: member, Group: w.group, Location: history.Location{Topic: w.topic, Partition: p}, Result: result})
 		}
 	}
 }
 
 // runMember consumes and commits a few records at a time until ctx is done, then leaves the group.
-func (r *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
-	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(r.group), kgo.ConsumeTopics(r.topic), kgo.DisableAutoCommit(),
+func (w *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
+	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(w.group), kgo.ConsumeTopics(w.topic), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.AlwaysRetryEOF(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(100*time.Millisecond), kgo.MetadataMinAge(20*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.OnPartitionsAssigned(r.rebalanceCallback(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(r.rebalanceCallback(name, history.Revoke, history.OK)),
-		kgo.OnPartitionsLost(r.rebalanceCallback(name, history.Revoke, history.Unknown)))...)
+		kgo.OnPartitionsAssigned(w.rebalanceCallback(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(w.rebalanceCallback(name, history.Revoke, history.OK)),
+		kgo.OnPartitionsLost(w.rebalanceCallback(name, history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
 	}
@@ -77,8 +77,8 @@ func (r *groupWorkload) runMember(ctx context.Context, address, name string, pro
 	for ctx.Err() == nil {
 		fetches := c.PollRecords(ctx, 20)
 		if records := fetches.Records(); len(records) > 0 {
-			r.recordReads(name, records)
-			r.commit(ctx, c, name, records)
+			w.recordReads(name, records)
+			w.commit(ctx, c, name, records)
 		}
 		c.AllowRebalance()
 		time.Sleep(2 * time.Millisecond) // make the input last through all kills
@@ -87,19 +87,19 @@ func (r *groupWorkload) runMember(ctx context.Context, address, name string, pro
 }
 
 // recordReads records that a member received records.
-func (r *groupWorkload) recordReads(member string, records []*kgo.Record) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.active[member] = true
+func (w *groupWorkload) recordReads(member string, records []*kgo.Record) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.active[member] = true
 	for _, rec := range records {
-		r.read[string(rec.Value)]++
-		r.Record(history.Event{Kind: history.Read, Client: member, Location: history.Location{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset}, Value: string(rec.Value)})
+		w.read[string(rec.Value)]++
+		w.Record(history.Event{Kind: history.Read, Client: member, Location: history.Location{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset}, Value: string(rec.Value)})
 	}
 }
 
 // commit commits the offsets of records and adds the outcome to the history. After an error the
 // group resumes from the committed offsets.
-func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string, records []*kgo.Record) {
+func (w *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string, records []*kgo.Record) {
 	next := map[int32]int64{}
 	for _, rec := range records {
 		next[rec.Partition] = rec.Offset + 1
@@ -109,12 +109,12 @@ func (r *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 	if err := c.CommitRecords(ctx, records...); err == nil {
 		result = history.OK
 	}
-	if _, after := c.GroupMetadata(); !r.classic || after != generation { // the commit waits for a rebalance in progress
+	if _, after := c.GroupMetadata(); !w.classic || after != generation { // the commit waits for a rebalance in progress
 		generation = 0
 	}
 	for p, offset := range next {
-		r.Record(history.Event{
-			Kind: history.Commit, Client: member, Group: r.group, Generation: generation, From: from, Location: history.Location{Topic: r.topic, Partition: p, Offset: offset}, Result: result,
+		w.Record(history.Event{
+			Kind: history.Commit, Client: member, Group: w.group, Generation: generation, From: from, Location: history.Location{Topic: w.topic, Partition: p, Offset: offset}, Result: result,
 		})
 	}
 }

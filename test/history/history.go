@@ -62,10 +62,10 @@ type Location struct {
 	Offset    int64  `json:"offset"`
 }
 
-func (p Location) String() string { return fmt.Sprintf("%s-%d@%d", p.Topic, p.Partition, p.Offset) }
+func (l Location) String() string { return fmt.Sprintf("%s-%d@%d", l.Topic, l.Partition, l.Offset) }
 
-// partition returns p with a zero offset, for use as a per-partition map key.
-func (p Location) partition() Location { p.Offset = 0; return p }
+// partition returns l with a zero offset, for use as a per-partition map key.
+func (l Location) partition() Location { l.Offset = 0; return l }
 
 // Event is one observation by a client. Record values must be unique, because the rules identify a
 // record by its value.
@@ -271,18 +271,18 @@ func buildIndex(events []*Event) *index {
 
 // commitPoint returns the event at which e takes effect: e itself, or the commit of its
 // transaction. It returns nil if the transaction was aborted or its commit was never requested.
-func (s *index) commitPoint(e *Event) *Event {
+func (ix *index) commitPoint(e *Event) *Event {
 	if e.Txn == 0 {
 		return e
 	}
-	if end := s.ends[txn{e.Client, e.Txn}]; end != nil && !end.Abort {
+	if end := ix.ends[txn{e.Client, e.Txn}]; end != nil && !end.Abort {
 		return end
 	}
 	return nil
 }
 
 // tookEffect reports whether e and its commit point were both acknowledged.
-func (s *index) tookEffect(e *Event) bool {
-	end := s.commitPoint(e)
+func (ix *index) tookEffect(e *Event) bool {
+	end := ix.commitPoint(e)
 	return e.Result == OK && end != nil && end.Result == OK
 }

@@ -135,30 +135,30 @@ var mutations = []struct {
 type editableHistory struct{ events []Event }
 
 // add appends an event that happens after all others.
-func (s *editableHistory) add(e Event) {
-	e.From, e.To = s.events[len(s.events)-1].To+1, s.events[len(s.events)-1].To+5
-	s.events = append(s.events, e)
+func (h *editableHistory) add(e Event) {
+	e.From, e.To = h.events[len(h.events)-1].To+1, h.events[len(h.events)-1].To+5
+	h.events = append(h.events, e)
 }
 
-func (s *editableHistory) find(kind Kind, value string) *Event {
-	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == kind && e.Value == value })]
+func (h *editableHistory) find(kind Kind, value string) *Event {
+	return &h.events[slices.IndexFunc(h.events, func(e Event) bool { return e.Kind == kind && e.Value == value })]
 }
 
 // batch returns the Batch event with the given base offset.
-func (s *editableHistory) batch(at int64) *Event {
-	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == Batch && e.Offset == at })]
+func (h *editableHistory) batch(at int64) *Event {
+	return &h.events[slices.IndexFunc(h.events, func(e Event) bool { return e.Kind == Batch && e.Offset == at })]
 }
 
-func (s *editableHistory) end(client string, n int) *Event {
-	return &s.events[slices.IndexFunc(s.events, func(e Event) bool { return e.Kind == End && e.Client == client && e.Txn == n })]
+func (h *editableHistory) end(client string, n int) *Event {
+	return &h.events[slices.IndexFunc(h.events, func(e Event) bool { return e.Kind == End && e.Client == client && e.Txn == n })]
 }
 
-func (s *editableHistory) drop(kind Kind, value string) {
-	s.events = slices.DeleteFunc(s.events, func(e Event) bool { return e.Kind == kind && e.Value == value })
+func (h *editableHistory) drop(kind Kind, value string) {
+	h.events = slices.DeleteFunc(h.events, func(e Event) bool { return e.Kind == kind && e.Value == value })
 }
 
-func (s *editableHistory) swap(kind Kind, a, b string) {
-	x, y := s.find(kind, a), s.find(kind, b)
+func (h *editableHistory) swap(kind Kind, a, b string) {
+	x, y := h.find(kind, a), h.find(kind, b)
 	x.Value, y.Value = y.Value, x.Value
 }
 

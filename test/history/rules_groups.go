@@ -114,8 +114,8 @@ var groupRules = []Rule{
 }
 
 // commitsOf returns the commits that may be visible to the offset fetch p.
-func (s *index) commitsOf(p *Event) (list []*Event) {
-	for _, c := range s.byKind[Commit] {
+func (ix *index) commitsOf(p *Event) (list []*Event) {
+	for _, c := range ix.byKind[Commit] {
 		if c.groupPartition() == p.groupPartition() && c.Result != Failed {
 			list = append(list, c)
 		}
@@ -124,8 +124,8 @@ func (s *index) commitsOf(p *Event) (list []*Event) {
 }
 
 // revokedBefore reports whether the assignment was revoked before the event at.
-func (s *index) revokedBefore(assignment, at *Event) bool {
-	return slices.ContainsFunc(s.byKind[Revoke], func(r *Event) bool {
+func (ix *index) revokedBefore(assignment, at *Event) bool {
+	return slices.ContainsFunc(ix.byKind[Revoke], func(r *Event) bool {
 		return r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition() && r.From > assignment.To && r.From < at.From
 	})
 }
@@ -135,19 +135,19 @@ func (s *index) revokedBefore(assignment, at *Event) bool {
 type ownership struct{ from, until *Event }
 
 // ownerships returns the ownership intervals per group and partition. No list is empty.
-func (s *index) ownerships() map[groupPartition][]ownership {
+func (ix *index) ownerships() map[groupPartition][]ownership {
 	lists := map[groupPartition][]ownership{}
-	for _, a := range s.byKind[Assign] {
+	for _, a := range ix.byKind[Assign] {
 		isLaterBySameMember := func(e *Event) bool {
 			return e.Client == a.Client && e.groupPartition() == a.groupPartition() && e.From > a.To
 		}
 		t := ownership{a, a}
-		end := slices.IndexFunc(s.byKind[Revoke], isLaterBySameMember)
-		if end >= 0 && s.byKind[Revoke][end].Result == OK {
-			t.until = s.byKind[Revoke][end]
+		end := slices.IndexFunc(ix.byKind[Revoke], isLaterBySameMember)
+		if end >= 0 && ix.byKind[Revoke][end].Result == OK {
+			t.until = ix.byKind[Revoke][end]
 		} else {
-			for _, c := range s.byKind[Commit] {
-				if isLaterBySameMember(c) && c.Result == OK && (end < 0 || c.From < s.byKind[Revoke][end].From) {
+			for _, c := range ix.byKind[Commit] {
+				if isLaterBySameMember(c) && c.Result == OK && (end < 0 || c.From < ix.byKind[Revoke][end].From) {
 					t.until = c
 				}
 			}

@@ -110,13 +110,13 @@ func checkHighWatermarkCoversAcks(s *index, report reportFunc) {
 
 // forEachReadPair calls fn for each pair of consecutive reads of a partition by one consumer,
 // unless the consumer was reassigned the partition or rewound in between.
-func (s *index) forEachReadPair(fn func(before, e *Event)) {
+func (ix *index) forEachReadPair(fn func(before, e *Event)) {
 	type reader struct {
 		client    string
 		partition Location
 	}
 	resetTimes := map[reader][]int64{} // assignments and rewinds, ascending
-	for _, e := range slices.Concat(s.byKind[Assign], s.byKind[Rewind]) {
+	for _, e := range slices.Concat(ix.byKind[Assign], ix.byKind[Rewind]) {
 		k := reader{e.Client, e.partition()}
 		resetTimes[k] = append(resetTimes[k], e.To)
 	}
@@ -124,7 +124,7 @@ func (s *index) forEachReadPair(fn func(before, e *Event)) {
 		slices.Sort(times)
 	}
 	last := map[reader]*Event{}
-	for _, e := range s.byKind[Read] {
+	for _, e := range ix.byKind[Read] {
 		k := reader{e.Client, e.partition()}
 		wasReset := false
 		for len(resetTimes[k]) > 0 && resetTimes[k][0] <= e.From {

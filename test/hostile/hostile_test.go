@@ -39,9 +39,9 @@ func newTarget(t *testing.T) *target {
 	return &target{address: b.Address, broker: b}
 }
 
-func (x *target) dial(t *testing.T) net.Conn {
+func (tg *target) dial(t *testing.T) net.Conn {
 	t.Helper()
-	c, err := net.DialTimeout("tcp", x.address, 10*time.Second)
+	c, err := net.DialTimeout("tcp", tg.address, 10*time.Second)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,11 +51,11 @@ func (x *target) dial(t *testing.T) net.Conn {
 
 // checkHealthy fails the test unless a well-behaved client can create a topic, produce and consume
 // within 15 seconds.
-func (x *target) checkHealthy(t *testing.T) {
+func (tg *target) checkHealthy(t *testing.T) {
 	t.Helper()
 	start := time.Now()
-	topic := subject.CreateTopic(t, x.address, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(x.address), kgo.ConsumeTopics(topic))
+	topic := subject.CreateTopic(t, tg.address, 1)
+	client, err := kgo.NewClient(kgo.SeedBrokers(tg.address), kgo.ConsumeTopics(topic))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,12 +75,12 @@ func (x *target) checkHealthy(t *testing.T) {
 }
 
 // checkPeakMemory fails the test if the broker's peak RSS exceeds mib MiB.
-func (x *target) checkPeakMemory(t *testing.T, mib int64) {
+func (tg *target) checkPeakMemory(t *testing.T, mib int64) {
 	t.Helper()
-	if x.broker == nil {
+	if tg.broker == nil {
 		return
 	}
-	if _, peak, err := x.broker.RSS(); err != nil {
+	if _, peak, err := tg.broker.RSS(); err != nil {
 		t.Logf("memory not checked: %v", err)
 	} else if peak > mib<<20 {
 		t.Errorf("peak RSS is %d MiB, want at most %d", peak>>20, mib)

@@ -60,7 +60,7 @@ func accessLog(t *testing.T) (path string, views map[string]int) {
 
 type notInstalledError string
 
-func (m notInstalledError) Error() string { return "there is no " + string(m) + " on this machine" }
+func (e notInstalledError) Error() string { return "there is no " + string(e) + " on this machine" }
 
 func lookPath(t *testing.T, name string) string {
 	t.Helper()

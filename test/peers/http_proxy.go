@@ -63,48 +63,48 @@ func StartHTTPProxyOn(t Owner, host, target string) *HTTPProxy {
 }
 
 // SetLatency delays each request by d.
-func (p *HTTPProxy) SetLatency(d time.Duration) { p.latency.Store(int64(d)) }
+func (h *HTTPProxy) SetLatency(d time.Duration) { h.latency.Store(int64(d)) }
 
 // SetDown starts or ends an outage in which the proxy closes all connections.
-func (p *HTTPProxy) SetDown(down bool) {
-	if p.down.Store(down); down {
-		p.server.CloseClientConnections()
+func (h *HTTPProxy) SetDown(down bool) {
+	if h.down.Store(down); down {
+		h.server.CloseClientConnections()
 	}
 }
 
 // SetHung starts or ends an outage in which new requests wait. They are forwarded when it ends.
-func (p *HTTPProxy) SetHung(hung bool) { p.hung.Store(hung) }
+func (h *HTTPProxy) SetHung(hung bool) { h.hung.Store(hung) }
 
 // Requests returns the number of requests that have arrived.
-func (p *HTTPProxy) Requests() int64 { return p.requests.Load() }
+func (h *HTTPProxy) Requests() int64 { return h.requests.Load() }
 
 // stop ends all requests and closes the port.
-func (p *HTTPProxy) stop() {
-	close(p.closed)
-	p.SetDown(true)
-	p.server.Close()
-	p.transport.CloseIdleConnections()
+func (h *HTTPProxy) stop() {
+	close(h.closed)
+	h.SetDown(true)
+	h.server.Close()
+	h.transport.CloseIdleConnections()
 }
 
-func (p *HTTPProxy) serve(w http.ResponseWriter, r *http.Request) {
-	p.requests.Add(1)
-	p.wait(r, time.Duration(p.latency.Load()))
-	for p.hung.Load() {
-		p.wait(r, 10*time.Millisecond)
+func (h *HTTPProxy) serve(w http.ResponseWriter, r *http.Request) {
+	h.requests.Add(1)
+	h.wait(r, time.Duration(h.latency.Load()))
+	for h.hung.Load() {
+		h.wait(r, 10*time.Millisecond)
 	}
-	if p.down.Load() {
+	if h.down.Load() {
 		panic(http.ErrAbortHandler) // closes the connection without a response
 	}
-	p.forward.ServeHTTP(w, r)
+	h.forward.ServeHTTP(w, r)
 }
 
 // wait pauses a request for d. It aborts the request if the client or the proxy closes.
-func (p *HTTPProxy) wait(r *http.Request, d time.Duration) {
+func (h *HTTPProxy) wait(r *http.Request, d time.Duration) {
 	select {
 	case <-time.After(d):
 		return
 	case <-r.Context().Done():
-	case <-p.closed:
+	case <-h.closed:
 	}
 	panic(http.ErrAbortHandler)
 }

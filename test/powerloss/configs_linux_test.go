@@ -16,51 +16,51 @@ type configWorkload struct {
 }
 
 // run increments the value until the broker is killed.
-func (s *configWorkload) run(ctx context.Context, w *harness) {
+func (cw *configWorkload) run(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	for ctx.Err() == nil {
-		s.attempted++
-		value := strconv.Itoa(s.attempted)
-		set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: s.key, Value: &value}}
+		cw.attempted++
+		value := strconv.Itoa(cw.attempted)
+		set := []kadm.AlterConfig{{Op: kadm.SetConfig, Name: cw.key, Value: &value}}
 		var resps kadm.AlterConfigsResponses
 		var err error
-		if s.topic != "" {
-			resps, err = admin.AlterTopicConfigs(ctx, set, s.topic)
+		if cw.topic != "" {
+			resps, err = admin.AlterTopicConfigs(ctx, set, cw.topic)
 		} else {
 			resps, err = admin.AlterBrokerConfigs(ctx, set)
 		}
 		if err != nil || resps[0].Err != nil {
 			return // the outcome is unknown
 		}
-		s.acknowledged = s.attempted
+		cw.acknowledged = cw.attempted
 	}
 }
 
 // check verifies that the value is the last acknowledged one or one sent later.
-func (s *configWorkload) check(w *harness, fail func(string, ...any)) {
+func (cw *configWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	cl := w.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	var resps kadm.ResourceConfigs
 	var err error
-	if s.topic != "" {
-		resps, err = admin.DescribeTopicConfigs(w.t.Context(), s.topic)
+	if cw.topic != "" {
+		resps, err = admin.DescribeTopicConfigs(w.t.Context(), cw.topic)
 	} else {
 		resps, err = admin.DescribeBrokerConfigs(w.t.Context())
 	}
 	if err != nil || resps[0].Err != nil {
-		fail("%s of %q: %v %v", s.key, s.topic, err, resps)
+		fail("%s of %q: %v %v", cw.key, cw.topic, err, resps)
 	}
 	value := 0
 	for _, c := range resps[0].Configs {
-		if c.Key == s.key && c.Value != nil {
+		if c.Key == cw.key && c.Value != nil {
 			value, _ = strconv.Atoi(*c.Value)
 		}
 	}
-	if value < s.acknowledged || value > s.attempted {
-		fail("%s of %q is %d; last acknowledged %d, last sent %d", s.key, s.topic, value, s.acknowledged, s.attempted)
+	if value < cw.acknowledged || value > cw.attempted {
+		fail("%s of %q is %d; last acknowledged %d, last sent %d", cw.key, cw.topic, value, cw.acknowledged, cw.attempted)
 	}
 }

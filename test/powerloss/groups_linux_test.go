@@ -21,29 +21,29 @@ type offsetWorkload struct {
 const readersGroup = "readers"
 
 // commit commits offsets until the broker is killed.
-func (p *offsetWorkload) commit(ctx context.Context, w *harness) {
+func (o *offsetWorkload) commit(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	for ctx.Err() == nil {
-		p.attempted++
+		o.attempted++
 		var offsets kadm.Offsets
-		offsets.AddOffset("pageviews", 0, p.attempted, -1)
+		offsets.AddOffset("pageviews", 0, o.attempted, -1)
 		if resps, err := admin.CommitOffsets(ctx, readersGroup, offsets); errors.Join(err, resps.Error()) != nil {
 			return // the outcome is unknown
 		}
-		p.acknowledged = p.attempted
+		o.acknowledged = o.attempted
 	}
 }
 
 // check verifies that the committed offset is the last acknowledged one or one sent later.
-func (p *offsetWorkload) check(w *harness, fail func(string, ...any)) {
+func (o *offsetWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	cl := w.client()
 	defer cl.Close()
 	at, err := committedOffset(w.t.Context(), cl, readersGroup, "pageviews")
-	if err != nil || at < p.acknowledged || at > p.attempted {
-		fail("the group's offset is %d (%v); last acknowledged %d, last sent %d", at, err, p.acknowledged, p.attempted)
+	if err != nil || at < o.acknowledged || at > o.attempted {
+		fail("the group's offset is %d (%v); last acknowledged %d, last sent %d", at, err, o.acknowledged, o.attempted)
 	}
 }
 
@@ -68,28 +68,28 @@ const transfersTopic, transfersGroup = "transfers", "tellers"
 
 // client returns a client with the workload's transactional ID. Initializing it ends any open
 // transaction of that ID.
-func (x *txnWorkload) client(w *harness) *kgo.Client {
+func (tw *txnWorkload) client(w *harness) *kgo.Client {
 	w.t.Helper()
 	return w.client(kgo.TransactionalID("teller"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 }
 
 // run executes transactions until the broker is killed.
-func (x *txnWorkload) run(ctx context.Context, w *harness) {
-	cl := x.client(w)
+func (tw *txnWorkload) run(ctx context.Context, w *harness) {
+	cl := tw.client(w)
 	defer cl.Close()
 	for n := 1; ctx.Err() == nil; n++ {
-		if err := x.runTransaction(ctx, cl, n%4 != 0); err != nil {
+		if err := tw.runTransaction(ctx, cl, n%4 != 0); err != nil {
 			return
 		}
 	}
 }
 
 // runTransaction executes one transaction. After an error its outcome is unknown.
-func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit bool) error {
+func (tw *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit bool) error {
 	if err := cl.BeginTransaction(); err != nil {
 		return err
 	}
-	n, value := x.committed+1, "taken back"
+	n, value := tw.committed+1, "taken back"
 	if commit {
 		value = fmt.Sprint(n)
 	}
@@ -113,10 +113,10 @@ func (x *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commit
 	if !commit {
 		return cl.EndTransaction(ctx, kgo.TryAbort)
 	}
-	x.attempted = n
+	tw.attempted = n
 	err := cl.EndTransaction(ctx, kgo.TryCommit)
 	if err == nil {
-		x.committed = n
+		tw.committed = n
 	}
 	return err
 }
@@ -145,30 +145,30 @@ func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error 
 
 // check verifies that every transaction is atomic, that acknowledged commits survived, and that a
 // new transaction succeeds.
-func (x *txnWorkload) check(w *harness, fail func(string, ...any)) {
+func (tw *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 	defer cancel()
-	cl := x.client(w)
+	cl := tw.client(w)
 	defer cl.Close()
 	if _, _, err := cl.ProducerID(ctx); err != nil { // resolves the last transaction
 		fail("cannot reinitialize the transactional producer: %v", err)
 	}
 	at, err := committedOffset(ctx, cl, transfersGroup, transfersTopic)
-	if n := int(at); err != nil || n < x.committed || n > x.attempted {
-		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted", n, err, x.committed, x.attempted)
+	if n := int(at); err != nil || n < tw.committed || n > tw.attempted {
+		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted", n, err, tw.committed, tw.attempted)
 	}
-	x.committed = int(at)
-	if err := x.runTransaction(ctx, cl, true); err != nil {
+	tw.committed = int(at)
+	if err := tw.runTransaction(ctx, cl, true); err != nil {
 		fail("first transaction after the restart: %v", err)
 	}
 	reader := w.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond),
 		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{transfersTopic: {0: kgo.NewOffset().AtStart(), 1: kgo.NewOffset().AtStart()}}))
 	defer reader.Close()
-	for read := [2]int{}; min(read[0], read[1]) < x.committed; {
+	for read := [2]int{}; min(read[0], read[1]) < tw.committed; {
 		fetches := reader.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			fail("want %d transactions, read %v from the two partitions: %v", x.committed, read, err)
+			fail("want %d transactions, read %v from the two partitions: %v", tw.committed, read, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			read[r.Partition]++

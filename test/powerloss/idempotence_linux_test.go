@@ -38,12 +38,12 @@ const maxRecentBatches = 4
 const sequencedTopic = "sequences"
 
 // initIDs fetches the topic ID and obtains a producer ID.
-func (s *idempotentProducer) initIDs(ctx context.Context, cl *kgo.Client) error {
+func (ip *idempotentProducer) initIDs(ctx context.Context, cl *kgo.Client) error {
 	topics, err := kadm.NewClient(cl).ListTopics(ctx, sequencedTopic)
 	if err != nil {
 		return err
 	}
-	s.topic = topics[sequencedTopic].ID
+	ip.topic = topics[sequencedTopic].ID
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionTimeoutMillis = 60_000
 	resp, err := req.RequestWith(ctx, cl)
@@ -51,27 +51,27 @@ func (s *idempotentProducer) initIDs(ctx context.Context, cl *kgo.Client) error 
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err == nil {
-		s.id, s.epoch = resp.ProducerID, resp.ProducerEpoch
+		ip.id, ip.epoch = resp.ProducerID, resp.ProducerEpoch
 	}
 	return err
 }
 
 // produce sends batches until the broker is killed.
-func (s *idempotentProducer) produce(ctx context.Context, w *harness) {
+func (ip *idempotentProducer) produce(ctx context.Context, w *harness) {
 	cl := w.client()
 	defer cl.Close()
 	for ctx.Err() == nil {
-		if _, err := s.send(ctx, cl, s.next); err != nil {
+		if _, err := ip.send(ctx, cl, ip.next); err != nil {
 			return
 		}
 	}
 }
 
 // send makes one attempt to produce the record with the given sequence and returns its offset.
-func (s *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence int32) (offset int64, err error) {
+func (ip *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence int32) (offset int64, err error) {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: sequencedTopic, TopicID: s.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: s.encodeBatch(sequence)}}}}
+	req.Topics = []kmsg.ProduceRequestTopic{{Topic: sequencedTopic, TopicID: ip.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: ip.encodeBatch(sequence)}}}}
 	resp, err := cl.Broker(1).Request(ctx, req) // does not retry
 	if err != nil {
 		return 0, err
@@ -80,23 +80,23 @@ func (s *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence 
 	if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
 		return 0, err
 	}
-	if sequence == s.next {
-		s.next++
-		s.count++
-		s.recent = append(s.recent, ackedBatch{sequence, p.BaseOffset})
-		s.recent = s.recent[max(len(s.recent)-maxRecentBatches, 0):]
+	if sequence == ip.next {
+		ip.next++
+		ip.count++
+		ip.recent = append(ip.recent, ackedBatch{sequence, p.BaseOffset})
+		ip.recent = ip.recent[max(len(ip.recent)-maxRecentBatches, 0):]
 	}
 	return p.BaseOffset, nil
 }
 
 // encodeBatch returns a single-record batch with the given sequence.
-func (s *idempotentProducer) encodeBatch(sequence int32) []byte {
+func (ip *idempotentProducer) encodeBatch(sequence int32) []byte {
 	r := kmsg.Record{Value: fmt.Append(nil, sequence)}
 	r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
 	records := r.AppendTo(nil)
 	now := time.Now().UnixMilli()
 	b := kmsg.RecordBatch{Length: int32(49 + len(records)), PartitionLeaderEpoch: -1, Magic: 2, FirstTimestamp: now, MaxTimestamp: now,
-		ProducerID: s.id, ProducerEpoch: s.epoch, FirstSequence: sequence, NumRecords: 1, Records: records}
+		ProducerID: ip.id, ProducerEpoch: ip.epoch, FirstSequence: sequence, NumRecords: 1, Records: records}
 	raw := b.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return raw
@@ -105,26 +105,26 @@ func (s *idempotentProducer) encodeBatch(sequence int32) []byte {
 // check verifies that the producer state survived a power loss. Resent batches must get their
 // original offsets, and the next sequence must be accepted whether or not an earlier attempt was
 // written. The log must then hold each record once, in order.
-func (s *idempotentProducer) check(w *harness, fail func(string, ...any)) {
+func (ip *idempotentProducer) check(w *harness, fail func(string, ...any)) {
 	w.t.Helper()
 	ctx, cancel := context.WithTimeout(w.t.Context(), 30*time.Second)
 	defer cancel()
 	cl := w.client()
 	defer cl.Close()
-	for _, b := range s.recent {
-		if offset, err := s.send(ctx, cl, b.sequence); err != nil || offset != b.offset {
+	for _, b := range ip.recent {
+		if offset, err := ip.send(ctx, cl, b.sequence); err != nil || offset != b.offset {
 			fail("the batch with sequence %d was acknowledged at offset %d; sent again: offset %d, %v", b.sequence, b.offset, offset, err)
 		}
 	}
-	if _, err := s.send(ctx, cl, s.next); err != nil {
-		fail("the batch with the next sequence %d failed: %v", s.next, err)
+	if _, err := ip.send(ctx, cl, ip.next); err != nil {
+		fail("the batch with the next sequence %d failed: %v", ip.next, err)
 	}
 	reader := w.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{sequencedTopic: {0: kgo.NewOffset().AtStart()}}))
 	defer reader.Close()
-	for n := int32(0); n < s.next; {
+	for n := int32(0); n < ip.next; {
 		fetches := reader.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			fail("read %d of %d records of the idempotent producer: %v", n, s.next, err)
+			fail("read %d of %d records of the idempotent producer: %v", n, ip.next, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			if string(r.Value) != fmt.Sprint(n) {

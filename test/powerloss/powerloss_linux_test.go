@@ -63,11 +63,11 @@ func TestPowerLoss(t *testing.T) {
 
 // hasIdleWorkload reports whether a workload has had no acknowledgement yet. On a slow machine, a
 // round can end before the first one.
-func (w *harness) hasIdleWorkload() bool {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	txns := w.txns.committed - w.rounds // each check commits a transaction itself
-	return min(w.acked, w.ackedDurable, w.sequence.count, int(w.offsets.acknowledged), txns, w.configs[0].acknowledged, w.configs[1].acknowledged) <= 0
+func (h *harness) hasIdleWorkload() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	txns := h.txns.committed - h.rounds // each check commits a transaction itself
+	return min(h.acked, h.ackedDurable, h.sequence.count, int(h.offsets.acknowledged), txns, h.configs[0].acknowledged, h.configs[1].acknowledged) <= 0
 }
 
 // topics lists a durable topic (flush.messages=1), a durable topic with many partitions, and a
@@ -147,13 +147,13 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 	return w
 }
 
-func (w *harness) mount() {
-	w.t.Helper()
-	umount, err := w.disk.mount(w.dir)
+func (h *harness) mount() {
+	h.t.Helper()
+	umount, err := h.disk.mount(h.dir)
 	if err != nil {
-		w.t.Fatal(err)
+		h.t.Fatal(err)
 	}
-	w.umount = umount
+	h.umount = umount
 }
 
 // requireFUSE skips the test if a FUSE file system cannot be mounted, which no package installation
@@ -177,54 +177,54 @@ func requireFUSE(t *testing.T) {
 	}
 }
 
-func (w *harness) client(options ...kgo.Opt) *kgo.Client {
-	w.t.Helper()
+func (h *harness) client(options ...kgo.Opt) *kgo.Client {
+	h.t.Helper()
 	// The first request after a restart is retried until the broker has started.
-	cl, err := kgo.NewClient(append(options, kgo.SeedBrokers(w.broker.Address), kgo.RetryTimeout(2*time.Minute))...)
+	cl, err := kgo.NewClient(append(options, kgo.SeedBrokers(h.broker.Address), kgo.RetryTimeout(2*time.Minute))...)
 	if err != nil {
-		w.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	return cl
 }
 
 // runRound applies load, simulates a power loss, restarts the broker and checks the result.
-func (w *harness) runRound() {
-	w.t.Helper()
-	if w.rounds%agingInterval == 0 {
-		w.ageRecords()
+func (h *harness) runRound() {
+	h.t.Helper()
+	if h.rounds%agingInterval == 0 {
+		h.ageRecords()
 	}
-	w.rounds++
-	w.runLoadAndKill()
-	m := lossMode(w.rand.IntN(int(numLossModes)))
-	if w.powerLosses < int(numLossModes) {
-		m = lossMode(w.powerLosses) // use each mode at least once
+	h.rounds++
+	h.runLoadAndKill()
+	m := lossMode(h.rand.IntN(int(numLossModes)))
+	if h.powerLosses < int(numLossModes) {
+		m = lossMode(h.powerLosses) // use each mode at least once
 	}
-	w.losePower(m)
-	for w.rand.IntN(3) == 0 { // sometimes lose power again during recovery
-		w.broker.Restart(w.t)
-		time.Sleep(time.Duration(w.rand.IntN(40)) * time.Millisecond)
-		w.broker.Kill()
-		m = lossMode(w.rand.IntN(int(numLossModes)))
-		w.losePower(m)
+	h.losePower(m)
+	for h.rand.IntN(3) == 0 { // sometimes lose power again during recovery
+		h.broker.Restart(h.t)
+		time.Sleep(time.Duration(h.rand.IntN(40)) * time.Millisecond)
+		h.broker.Kill()
+		m = lossMode(h.rand.IntN(int(numLossModes)))
+		h.losePower(m)
 	}
-	w.broker.Restart(w.t)
-	w.check(m)
+	h.broker.Restart(h.t)
+	h.check(m)
 }
 
 // losePower discards the unsynced data of a broker that has been killed.
-func (w *harness) losePower(m lossMode) {
-	w.t.Helper()
-	if err := w.umount(); err != nil {
-		w.t.Fatal(err)
+func (h *harness) losePower(m lossMode) {
+	h.t.Helper()
+	if err := h.umount(); err != nil {
+		h.t.Fatal(err)
 	}
-	w.disk.losePower(m, w.rand)
-	w.powerLosses++
-	w.mount()
+	h.disk.losePower(m, h.rand)
+	h.powerLosses++
+	h.mount()
 }
 
 // runLoadAndKill runs all workloads for a random time and kills the broker while they are active.
-func (w *harness) runLoadAndKill() {
-	ctx, cancel := context.WithTimeout(w.t.Context(), time.Duration(500+w.rand.IntN(1500))*time.Millisecond)
+func (h *harness) runLoadAndKill() {
+	ctx, cancel := context.WithTimeout(h.t.Context(), time.Duration(500+h.rand.IntN(1500))*time.Millisecond)
 	defer cancel()
 	var running sync.WaitGroup
 	run := func(fn func(context.Context)) {
@@ -235,33 +235,33 @@ func (w *harness) runLoadAndKill() {
 		}()
 	}
 	for _, topic := range topics {
-		run(func(ctx context.Context) { w.produce(ctx, topic.name, topic.partitions, topic.durable) })
+		run(func(ctx context.Context) { h.produce(ctx, topic.name, topic.partitions, topic.durable) })
 	}
-	run(w.consumeDurable)
-	run(w.churnTopics)
-	run(func(ctx context.Context) { w.sequence.produce(ctx, w) })
-	run(func(ctx context.Context) { w.offsets.commit(ctx, w) })
-	run(func(ctx context.Context) { w.txns.run(ctx, w) })
-	for _, s := range w.configs {
-		run(func(ctx context.Context) { s.run(ctx, w) })
+	run(h.consumeDurable)
+	run(h.churnTopics)
+	run(func(ctx context.Context) { h.sequence.produce(ctx, h) })
+	run(func(ctx context.Context) { h.offsets.commit(ctx, h) })
+	run(func(ctx context.Context) { h.txns.run(ctx, h) })
+	for _, s := range h.configs {
+		run(func(ctx context.Context) { s.run(ctx, h) })
 	}
 	<-ctx.Done()
-	w.broker.Kill()
+	h.broker.Kill()
 	running.Wait()
 }
 
 // produce writes unique values with acks=all and tracks the acknowledgements.
-func (w *harness) produce(ctx context.Context, topic string, partitions int32, durable bool) {
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(20_000))
+func (h *harness) produce(ctx context.Context, topic string, partitions int32, durable bool) {
+	cl := h.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(20_000))
 	defer cl.Close() // no flush: the broker is dead
 	acknowledged := func(r *kgo.Record, err error) {
 		if err != nil {
 			return // the outcome is unknown
 		}
-		w.recordAck(r, durable)
+		h.recordAck(r, durable)
 	}
 	for n := int32(0); ctx.Err() == nil; n++ {
-		cl.Produce(ctx, w.nextRecord(topic, n%partitions), acknowledged)
+		cl.Produce(ctx, h.nextRecord(topic, n%partitions), acknowledged)
 		if n%200 == 199 {
 			time.Sleep(time.Millisecond)
 		}
@@ -269,23 +269,23 @@ func (w *harness) produce(ctx context.Context, topic string, partitions int32, d
 }
 
 // nextRecord returns a record with a new unique value.
-func (w *harness) nextRecord(topic string, partition int32) *kgo.Record {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.sent++
-	value := fmt.Sprintf("%s %d %0*d", topic, w.sent, 1+w.sent%300, 0)
-	w.sentValues[value] = struct{}{}
+func (h *harness) nextRecord(topic string, partition int32) *kgo.Record {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.sent++
+	value := fmt.Sprintf("%s %d %0*d", topic, h.sent, 1+h.sent%300, 0)
+	h.sentValues[value] = struct{}{}
 	return &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}
 }
 
-func (w *harness) recordAck(r *kgo.Record, durable bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.acked++
+func (h *harness) recordAck(r *kgo.Record, durable bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.acked++
 	if durable {
-		w.ackedDurable++
+		h.ackedDurable++
 	}
-	w.ackedValues[location{r.Topic, r.Partition, r.Offset}] = string(r.Value)
+	h.ackedValues[location{r.Topic, r.Partition, r.Offset}] = string(r.Value)
 }
 
 const (
@@ -298,20 +298,20 @@ const (
 
 // ageRecords writes to the non-durable topic until the first records reach durableAge. It writes
 // continuously, to check that a log is flushed on time even if it is never idle.
-func (w *harness) ageRecords() {
-	w.t.Helper()
-	cl := w.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+func (h *harness) ageRecords() {
+	h.t.Helper()
+	cl := h.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 	defer cl.Close()
 	topic, age := topics[2], time.Duration(0)
 	for n := int32(0); age < durableAge; n++ {
 		start := time.Now()
-		r := w.nextRecord(topic.name, n%topic.partitions)
-		if err := cl.ProduceSync(w.t.Context(), r).FirstErr(); err != nil {
-			w.t.Fatal(err)
+		r := h.nextRecord(topic.name, n%topic.partitions)
+		if err := cl.ProduceSync(h.t.Context(), r).FirstErr(); err != nil {
+			h.t.Fatal(err)
 		}
-		w.recordAck(r, false)
+		h.recordAck(r, false)
 		if n < topic.partitions {
-			w.minEndOffsets[r.Partition] = r.Offset + 1
+			h.minEndOffsets[r.Partition] = r.Offset + 1
 		}
 		time.Sleep(5 * time.Millisecond)
 		if n >= topic.partitions {
@@ -322,106 +322,106 @@ func (w *harness) ageRecords() {
 
 // consumeDurable tails the durable topics and tracks what it reads. A consumer must never see a
 // record that a power loss can remove.
-func (w *harness) consumeDurable(ctx context.Context) {
-	cl := w.client(kgo.ConsumeTopics("ledger", "accounts"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
+func (h *harness) consumeDurable(ctx context.Context) {
+	cl := h.client(kgo.ConsumeTopics("ledger", "accounts"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
 	for ctx.Err() == nil {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			w.readValues[location{r.Topic, r.Partition, r.Offset}] = string(r.Value)
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.readValues[location{r.Topic, r.Partition, r.Offset}] = string(r.Value)
 		})
 	}
 }
 
 // churnTopics creates and deletes topics and tracks the acknowledged changes.
-func (w *harness) churnTopics(ctx context.Context) {
-	cl := w.client()
+func (h *harness) churnTopics(ctx context.Context) {
+	cl := h.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	for n := 0; ctx.Err() == nil; n++ {
-		name := fmt.Sprintf("made-%d-%d", w.powerLosses, n)
+		name := fmt.Sprintf("made-%d-%d", h.powerLosses, n)
 		if _, err := admin.CreateTopic(ctx, 2, 1, nil, name); err != nil {
 			return
 		}
-		w.setTopicExists(name, true)
+		h.setTopicExists(name, true)
 		if n%3 == 2 {
-			w.mu.Lock()
-			delete(w.topicExists, name) // unknown until the deletion is acknowledged
-			w.mu.Unlock()
+			h.mu.Lock()
+			delete(h.topicExists, name) // unknown until the deletion is acknowledged
+			h.mu.Unlock()
 			if _, err := admin.DeleteTopic(ctx, name); err != nil {
 				return
 			}
-			w.setTopicExists(name, false)
+			h.setTopicExists(name, false)
 		}
 	}
 }
 
-func (w *harness) setTopicExists(topic string, exists bool) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.topicExists[topic] = exists
+func (h *harness) setTopicExists(topic string, exists bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.topicExists[topic] = exists
 }
 
 // check reads everything back and verifies the durability guarantees.
-func (w *harness) check(m lossMode) {
-	w.t.Helper()
-	cl := w.client()
+func (h *harness) check(m lossMode) {
+	h.t.Helper()
+	cl := h.client()
 	defer cl.Close()
 	admin := kadm.NewClient(cl)
 	fail := func(format string, args ...any) {
-		w.t.Helper()
-		w.t.Fatalf("after power loss %d (%v): %s", w.powerLosses, m, fmt.Sprintf(format, args...))
+		h.t.Helper()
+		h.t.Fatalf("after power loss %d (%v): %s", h.powerLosses, m, fmt.Sprintf(format, args...))
 	}
-	details, err := admin.ListTopics(w.t.Context())
+	details, err := admin.ListTopics(h.t.Context())
 	if err != nil {
 		fail("%v", err)
 	}
-	for name, exists := range w.topicExists {
+	for name, exists := range h.topicExists {
 		if details.Has(name) != exists {
 			fail("topic %s: want exists=%t, got %t", name, exists, details.Has(name))
 		}
 	}
-	if epoch := details["ledger"].Partitions[0].LeaderEpoch; epoch <= w.epoch {
-		fail("the leader epoch is %d, and was %d before the power loss", epoch, w.epoch)
+	if epoch := details["ledger"].Partitions[0].LeaderEpoch; epoch <= h.epoch {
+		fail("the leader epoch is %d, and was %d before the power loss", epoch, h.epoch)
 	} else {
-		w.epoch = epoch
+		h.epoch = epoch
 	}
-	ends, err := w.endOffsets(admin)
+	ends, err := h.endOffsets(admin)
 	if err != nil {
 		fail("%v", err)
 	}
-	stored, err := w.readAll(ends)
+	stored, err := h.readAll(ends)
 	if err != nil {
 		fail("%v", err)
 	}
 	for loc, value := range stored {
-		if _, ok := w.sentValues[value]; !ok {
+		if _, ok := h.sentValues[value]; !ok {
 			fail("%+v has %q, which was never sent", loc, value)
 		}
 	}
-	w.sequence.check(w, fail)
-	w.offsets.check(w, fail)
-	w.txns.check(w, fail)
-	for _, s := range w.configs {
-		s.check(w, fail)
+	h.sequence.check(h, fail)
+	h.offsets.check(h, fail)
+	h.txns.check(h, fail)
+	for _, s := range h.configs {
+		s.check(h, fail)
 	}
 	for _, topic := range topics {
 		if topic.durable {
-			w.checkDurableTopic(topic.name, stored, fail)
+			h.checkDurableTopic(topic.name, stored, fail)
 		} else {
-			w.checkNonDurableTopic(topic.name, stored, ends, fail)
+			h.checkNonDurableTopic(topic.name, stored, ends, fail)
 		}
 	}
 }
 
 // checkDurableTopic verifies that every acknowledged or consumed record is present and unchanged.
-func (w *harness) checkDurableTopic(topic string, stored map[location]string, fail func(string, ...any)) {
-	w.t.Helper()
+func (h *harness) checkDurableTopic(topic string, stored map[location]string, fail func(string, ...any)) {
+	h.t.Helper()
 	for _, claims := range []struct {
 		what string
 		list map[location]string
-	}{{"acknowledged", w.ackedValues}, {"read", w.readValues}} {
+	}{{"acknowledged", h.ackedValues}, {"read", h.readValues}} {
 		for place, value := range claims.list {
 			if place.topic == topic && stored[place] != value {
 				fail("%+v was %s as %.60q and is %.60q", place, claims.what, value, stored[place])
@@ -432,21 +432,21 @@ func (w *harness) checkDurableTopic(topic string, stored map[location]string, fa
 
 // checkNonDurableTopic verifies that at most a tail of each log was lost and that the rest is
 // unchanged. Records that reached durableAge or survived an earlier power loss must be present.
-func (w *harness) checkNonDurableTopic(topic string, stored map[location]string, ends map[string]map[int32]int64, fail func(string, ...any)) {
-	w.t.Helper()
-	for p, safe := range w.minEndOffsets {
+func (h *harness) checkNonDurableTopic(topic string, stored map[location]string, ends map[string]map[int32]int64, fail func(string, ...any)) {
+	h.t.Helper()
+	for p, safe := range h.minEndOffsets {
 		if ends[topic][p] < safe {
 			fail("%s-%d ends at %d, but the records below %d were acknowledged at least %v ago or survived "+
 				"the previous power loss", topic, p, ends[topic][p], safe, durableAge)
 		}
 	}
-	maps.Copy(w.minEndOffsets, ends[topic])
-	for place, value := range w.ackedValues {
+	maps.Copy(h.minEndOffsets, ends[topic])
+	for place, value := range h.ackedValues {
 		switch {
 		case place.topic != topic:
 		case place.offset >= ends[topic][place.partition]:
-			delete(w.ackedValues, place)
-			w.lost++
+			delete(h.ackedValues, place)
+			h.lost++
 		case stored[place] != value:
 			fail("%+v was acknowledged as %.60q and is %.60q", place, value, stored[place])
 		}
@@ -454,10 +454,10 @@ func (w *harness) checkNonDurableTopic(topic string, stored map[location]string,
 }
 
 // endOffsets returns the end offsets of all partitions, retrying until every log is loaded.
-func (w *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, error) {
+func (h *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, error) {
 	var last error
 	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(20 * time.Millisecond) {
-		listed, err := admin.ListEndOffsets(w.t.Context(), "ledger", "accounts", "pageviews")
+		listed, err := admin.ListEndOffsets(h.t.Context(), "ledger", "accounts", "pageviews")
 		if last = errors.Join(err, listed.Error()); last != nil {
 			continue
 		}
@@ -474,7 +474,7 @@ func (w *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, er
 }
 
 // readAll reads every partition from its start to its end.
-func (w *harness) readAll(ends map[string]map[int32]int64) (map[location]string, error) {
+func (h *harness) readAll(ends map[string]map[int32]int64) (map[location]string, error) {
 	from := map[string]map[int32]kgo.Offset{}
 	total := 0
 	for topic, partitions := range ends {
@@ -486,9 +486,9 @@ func (w *harness) readAll(ends map[string]map[int32]int64) (map[location]string,
 			}
 		}
 	}
-	cl := w.client(kgo.ConsumePartitions(from), kgo.FetchMaxWait(100*time.Millisecond))
+	cl := h.client(kgo.ConsumePartitions(from), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
-	ctx, cancel := context.WithTimeout(w.t.Context(), 60*time.Second)
+	ctx, cancel := context.WithTimeout(h.t.Context(), 60*time.Second)
 	defer cancel()
 	stored := map[location]string{}
 	for len(stored) < total {

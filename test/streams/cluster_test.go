@@ -101,8 +101,8 @@ func awaitProcessed(t *testing.T, instances []*instance, records int) {
 }
 
 // metric returns the sum of the samples of a metric.
-func (w *instance) metric(name string) (sum float64) {
-	for _, m := range w.app.Metrics() {
+func (inst *instance) metric(name string) (sum float64) {
+	for _, m := range inst.app.Metrics() {
 		if m.Name == "moldau_streams_"+name {
 			sum += m.Value
 		}

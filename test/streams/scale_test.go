@@ -30,11 +30,11 @@ func startInstance(t *testing.T, topology *streams.Topology, config streams.Conf
 }
 
 // shutdown stops the instance cleanly and waits for it.
-func (w *instance) shutdown(t *testing.T) {
+func (inst *instance) shutdown(t *testing.T) {
 	t.Helper()
-	w.stop()
+	inst.stop()
 	select {
-	case err := <-w.done:
+	case err := <-inst.done:
 		if err != nil {
 			t.Errorf("Run returned %v after a clean stop", err)
 		}

@@ -57,40 +57,40 @@ type workload struct {
 
 // write produces the lines of a round. Half of their marks follow in the next round, so join state
 // must survive the fault in between.
-func (b *workload) write(round int) {
-	lines := produceLines(b.t, b.address, b.topics.lines, round, b.rounds)
-	b.lines = append(b.lines, lines...)
-	end := len(b.lines)
-	if round < b.rounds-1 {
+func (w *workload) write(round int) {
+	lines := produceLines(w.t, w.address, w.topics.lines, round, w.rounds)
+	w.lines = append(w.lines, lines...)
+	end := len(w.lines)
+	if round < w.rounds-1 {
 		end -= len(lines) / 2
 	}
-	produceMarks(b.t, b.address, b.topics.marks, b.lines[b.marked:end])
-	b.marked = end
+	produceMarks(w.t, w.address, w.topics.marks, w.lines[w.marked:end])
+	w.marked = end
 }
 
 // check waits for the output of all rounds and verifies it, along with the changelogs of the counts
 // (E1).
-func (b *workload) check(id string) {
+func (w *workload) check(id string) {
 	counts, minutes := make(map[string]int64), make(map[string]int64)
 	for i := range distinctWords {
 		counts[word(i)] = perWord
 	}
-	countWords(minutes, b.lines)
+	countWords(minutes, w.lines)
 	for topic, want := range map[string]map[string]int64{
-		b.topics.counts: counts, id + "-counts-changelog": counts, b.topics.minutes: minutes, id + "-minutes-changelog": withStoreKeys(minutes),
+		w.topics.counts: counts, id + "-counts-changelog": counts, w.topics.minutes: minutes, id + "-minutes-changelog": withStoreKeys(minutes),
 	} {
-		r := newReader(b.t, b.address, topic)
+		r := newReader(w.t, w.address, topic)
 		r.readUntilTotal(distinctWords * perWord)
 		if !maps.Equal(r.counts, want) {
-			b.t.Errorf("%s has %d counts, which differ from the batch computation: %v", topic, len(r.counts), r.counts)
+			w.t.Errorf("%s has %d counts, which differ from the batch computation: %v", topic, len(r.counts), r.counts)
 		}
 	}
-	pairs, lookups, rows := b.joined(b.topics.pairs), b.joined(b.topics.lookups), b.joined(b.topics.rows)
-	for _, line := range b.lines {
+	pairs, lookups, rows := w.joined(w.topics.pairs), w.joined(w.topics.lookups), w.joined(w.topics.rows)
+	for _, line := range w.lines {
 		key, pair := string(line.Key), joinValues(string(line.Value), markOf(line))
 		expectOneResult := func(join string, got []string, want string) {
 			if !slices.Equal(got, []string{want}) {
-				b.t.Fatalf("the %s join produced %q for line %s, want %q", join, got, key, want)
+				w.t.Fatalf("the %s join produced %q for line %s, want %q", join, got, key, want)
 			}
 		}
 		expectOneResult("streams", pairs[key], pair)
@@ -100,13 +100,13 @@ func (b *workload) check(id string) {
 }
 
 // joined returns a join's output values by line key.
-func (b *workload) joined(topic string) map[string][]string {
+func (w *workload) joined(topic string) map[string][]string {
 	values := make(map[string][]string)
-	for _, r := range readAll(b.t, b.address, topic, len(b.lines)) {
+	for _, r := range readAll(w.t, w.address, topic, len(w.lines)) {
 		values[string(r.Key)] = append(values[string(r.Key)], string(r.Value))
 	}
-	if len(values) != len(b.lines) {
-		b.t.Errorf("%s has %d keys for %d lines", topic, len(values), len(b.lines))
+	if len(values) != len(w.lines) {
+		w.t.Errorf("%s has %d keys for %d lines", topic, len(values), len(w.lines))
 	}
 	return values
 }

@@ -447,15 +447,15 @@ type outputBuffer struct {
 	text bytes.Buffer
 }
 
-func (l *outputBuffer) Write(p []byte) (int, error) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.text.Write(p)
+func (o *outputBuffer) Write(p []byte) (int, error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.text.Write(p)
 }
 
-func (l *outputBuffer) tail() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	b := l.text.Bytes()
+func (o *outputBuffer) tail() string {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	b := o.text.Bytes()
 	return string(b[max(0, len(b)-6000):])
 }

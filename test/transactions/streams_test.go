@@ -88,56 +88,56 @@ func newWordCounts(t *testing.T, address, from, to string) *wordCounts {
 }
 
 // write sends each of the words with the given stem to every partition.
-func (r *wordCounts) write(stem string) {
+func (w *wordCounts) write(stem string) {
 	var list []*kgo.Record
 	for i := range words * partitions {
 		word := fmt.Sprint(stem, "-", i/partitions)
-		list = append(list, &kgo.Record{Topic: r.from, Partition: int32(i % partitions), Value: []byte(word)})
-		r.written[word]++
+		list = append(list, &kgo.Record{Topic: w.from, Partition: int32(i % partitions), Value: []byte(word)})
+		w.written[word]++
 	}
-	if err := r.writer.ProduceSync(r.t.Context(), list...).FirstErr(); err != nil {
-		r.t.Fatal(err)
+	if err := w.writer.ProduceSync(w.t.Context(), list...).FirstErr(); err != nil {
+		w.t.Fatal(err)
 	}
 }
 
 // stopInTransaction feeds the application until it has uncommitted counts, and leaves it suspended
 // with SIGSTOP.
-func (r *wordCounts) stopInTransaction(c *copier) {
-	r.t.Helper()
+func (w *wordCounts) stopInTransaction(c *copier) {
+	w.t.Helper()
 	tick := time.Tick(20 * time.Millisecond)
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); <-tick {
-		r.write("word")
+		w.write("word")
 		c.signal(syscall.SIGSTOP)
-		all, err := kadm.NewClient(r.writer).DescribeTransactions(r.t.Context())
+		all, err := kadm.NewClient(w.writer).DescribeTransactions(w.t.Context())
 		if err != nil {
-			r.t.Fatal(err)
+			w.t.Fatal(err)
 		}
 		for _, d := range all {
-			if d.State == "Ongoing" && len(d.Topics[r.to]) > 0 {
+			if d.State == "Ongoing" && len(d.Topics[w.to]) > 0 {
 				return
 			}
 		}
 		c.signal(syscall.SIGCONT)
 	}
-	r.t.Fatal("never caught the application in an open transaction")
+	w.t.Fatal("never caught the application in an open transaction")
 }
 
 // catchUp consumes until all written words are counted. onPoll is called before every poll.
-func (r *wordCounts) catchUp(onPoll func()) {
-	r.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !maps.Equal(r.counted, r.written); {
+func (w *wordCounts) catchUp(onPoll func()) {
+	w.t.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !maps.Equal(w.counted, w.written); {
 		if time.Now().After(deadline) {
-			r.t.Fatalf("timed out waiting for counts:\ncounted %v\nwritten %v", r.counted, r.written)
+			w.t.Fatalf("timed out waiting for counts:\ncounted %v\nwritten %v", w.counted, w.written)
 		}
 		onPoll()
-		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
-		r.reader.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
+		ctx, cancel := context.WithTimeout(w.t.Context(), time.Second)
+		w.reader.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
 			word := string(rec.Key)
 			count, err := strconv.Atoi(string(rec.Value))
-			if err != nil || count != r.counted[word]+1 || count > r.written[word] {
-				r.t.Fatalf("the count of %s went from %d to %q, but it was written %d times", word, r.counted[word], rec.Value, r.written[word])
+			if err != nil || count != w.counted[word]+1 || count > w.written[word] {
+				w.t.Fatalf("the count of %s went from %d to %q, but it was written %d times", word, w.counted[word], rec.Value, w.written[word])
 			}
-			r.counted[word] = count
+			w.counted[word] = count
 		})
 		cancel()
 	}

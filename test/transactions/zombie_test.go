@@ -79,17 +79,17 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 // pause point.
 type pauseNotifier chan struct{}
 
-func (w pauseNotifier) Write(p []byte) (int, error) {
-	w <- struct{}{}
+func (n pauseNotifier) Write(p []byte) (int, error) {
+	n <- struct{}{}
 	return len(p), nil
 }
 
 // suspendWhenPaused waits for the copier to reach a pause point and sends SIGSTOP, which also stops
 // its heartbeats.
-func (w pauseNotifier) suspendWhenPaused(c *copier) {
+func (n pauseNotifier) suspendWhenPaused(c *copier) {
 	c.t.Helper()
 	select {
-	case <-w:
+	case <-n:
 		c.signal(syscall.SIGSTOP)
 	case <-c.exited:
 		c.t.Fatal("a copier exited without having been fenced")
@@ -120,17 +120,17 @@ type pauser struct {
 	transaction atomic.Int32 // current transaction number; 0 after its pause
 }
 
-func (s *pauser) shouldPause(at pausePoint) bool {
-	n := s.transaction.Load()
-	return s.zombiePoint != "" && (n == 1 && at == amidRecords || n == 2 && at == s.zombiePoint)
+func (p *pauser) shouldPause(at pausePoint) bool {
+	n := p.transaction.Load()
+	return p.zombiePoint != "" && (n == 1 && at == amidRecords || n == 2 && at == p.zombiePoint)
 }
 
 // maybePause blocks until SIGCONT if the copier should pause at this point.
-func (s *pauser) maybePause(at pausePoint) {
-	if !s.shouldPause(at) {
+func (p *pauser) maybePause(at pausePoint) {
+	if !p.shouldPause(at) {
 		return
 	}
-	s.transaction.Store(0)
+	p.transaction.Store(0)
 	woken := make(chan os.Signal, 1)
 	signal.Notify(woken, syscall.SIGCONT)
 	defer signal.Stop(woken)
@@ -138,12 +138,12 @@ func (s *pauser) maybePause(at pausePoint) {
 	<-woken
 }
 
-func (s *pauser) dial(ctx context.Context, network, address string) (net.Conn, error) {
+func (p *pauser) dial(ctx context.Context, network, address string) (net.Conn, error) {
 	c, err := new(net.Dialer).DialContext(ctx, network, address)
 	if err != nil {
 		return nil, err
 	}
-	return pausingConn{c, s}, nil
+	return pausingConn{c, p}, nil
 }
 
 // pausingConn pauses just before a request is written, when the client can no longer cancel it.

@@ -95,11 +95,11 @@ type fuzzClient struct {
 }
 
 // chance returns true with a probability of n percent.
-func (h *fuzzClient) chance(n int) bool { return h.IntN(100) < n }
+func (fc *fuzzClient) chance(n int) bool { return fc.IntN(100) < n }
 
 // converse sends requests on one connection and returns the number of responses. It fails if
 // responses are out of order, or if the broker neither responds nor closes the connection.
-func (h *fuzzClient) converse(address string) (responses int, err error) {
+func (fc *fuzzClient) converse(address string) (responses int, err error) {
 	c, err := net.DialTimeout("tcp", address, responseTimeout)
 	if err != nil {
 		return 0, err
@@ -108,12 +108,12 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 	format := kmsg.NewRequestFormatter(kmsg.FormatterClientID("hostile"))
 	wellFormed := true // no frame has been corrupted, so responses must be in order
 	var pending []kmsg.Request
-	base := h.Int32()
-	for range 1 + h.IntN(12) {
-		req := h.request()
+	base := fc.Int32()
+	for range 1 + fc.IntN(12) {
+		req := fc.request()
 		frame := format.AppendRequest(nil, req, base+int32(len(pending)))
-		if h.chance(15) {
-			frame, wellFormed = h.corruptFrame(frame), false
+		if fc.chance(15) {
+			frame, wellFormed = fc.corruptFrame(frame), false
 		}
 		if err := c.SetWriteDeadline(time.Now().Add(responseTimeout)); err != nil {
 			return 0, err
@@ -128,14 +128,14 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 			break
 		}
 	}
-	if h.chance(10) {
+	if fc.chance(10) {
 		return responses, nil // disconnect without reading
 	}
 	if tcp, ok := c.(*net.TCPConn); ok && !wellFormed {
 		_ = tcp.CloseWrite() // a truncated frame will not be completed
 	}
 	for i, req := range pending {
-		body, err := h.read(c)
+		body, err := fc.read(c)
 		if err != nil {
 			return responses, fmt.Errorf("%s: %w", kmsg.NameForKey(req.Key()), err)
 		}
@@ -146,13 +146,13 @@ func (h *fuzzClient) converse(address string) (responses int, err error) {
 			return responses, errors.New("the response to " + kmsg.NameForKey(req.Key()) + " is out of order")
 		}
 		responses++
-		h.trackSession(req, body[4:])
+		fc.trackSession(req, body[4:])
 	}
 	return responses, nil
 }
 
 // read reads one response. It returns nil if the connection was closed.
-func (h *fuzzClient) read(c net.Conn) ([]byte, error) {
+func (fc *fuzzClient) read(c net.Conn) ([]byte, error) {
 	if err := c.SetReadDeadline(time.Now().Add(responseTimeout)); err != nil {
 		return nil, err
 	}
@@ -175,7 +175,7 @@ func (h *fuzzClient) read(c net.Conn) ([]byte, error) {
 }
 
 // trackSession remembers the fetch session of a response, so that later requests can continue it.
-func (h *fuzzClient) trackSession(req kmsg.Request, body []byte) {
+func (fc *fuzzClient) trackSession(req kmsg.Request, body []byte) {
 	resp, ok := req.ResponseKind().(*kmsg.FetchResponse)
 	if !ok {
 		return
@@ -184,36 +184,36 @@ func (h *fuzzClient) trackSession(req kmsg.Request, body []byte) {
 		body = body[1:]
 	}
 	if resp.ReadFrom(body) == nil && resp.SessionID != 0 {
-		h.session, h.epoch = resp.SessionID, h.epoch+1
+		fc.session, fc.epoch = resp.SessionID, fc.epoch+1
 	}
 }
 
 // request returns a randomly filled request of an advertised API key, occasionally in an
 // unsupported version.
-func (h *fuzzClient) request() kmsg.Request {
-	k := h.keys[h.IntN(len(h.keys))]
-	if h.chance(25) { // favor Produce and Fetch, which have the most state
-		k = h.keys[h.IntN(2)]
+func (fc *fuzzClient) request() kmsg.Request {
+	k := fc.keys[fc.IntN(len(fc.keys))]
+	if fc.chance(25) { // favor Produce and Fetch, which have the most state
+		k = fc.keys[fc.IntN(2)]
 	}
 	req := kmsg.RequestForKey(k.ApiKey)
-	version := k.MinVersion + int16(h.IntN(int(k.MaxVersion-k.MinVersion)+1))
-	if h.chance(3) {
+	version := k.MinVersion + int16(fc.IntN(int(k.MaxVersion-k.MinVersion)+1))
+	if fc.chance(3) {
 		version = k.MaxVersion + 1
 	}
 	req.SetVersion(min(version, req.MaxVersion()))
-	h.fill(reflect.ValueOf(req).Elem(), "", 0)
+	fc.fill(reflect.ValueOf(req).Elem(), "", 0)
 	switch req := req.(type) {
 	case *kmsg.ApiVersionsRequest:
-		if h.chance(80) {
+		if fc.chance(80) {
 			req.ClientSoftwareName, req.ClientSoftwareVersion = "hostile", "1"
 		}
 	case *kmsg.ProduceRequest:
-		req.Acks = int16(h.IntN(4)) - 2
-		req.TimeoutMillis = int32(h.IntN(200))
+		req.Acks = int16(fc.IntN(4)) - 2
+		req.TimeoutMillis = int32(fc.IntN(200))
 	case *kmsg.FetchRequest:
-		req.ReplicaID, req.MaxWaitMillis = -1, int32(h.IntN(50))
-		if h.chance(60) {
-			req.SessionID, req.SessionEpoch = h.session, h.epoch
+		req.ReplicaID, req.MaxWaitMillis = -1, int32(fc.IntN(50))
+		if fc.chance(60) {
+			req.SessionID, req.SessionEpoch = fc.session, fc.epoch
 		}
 	case *kmsg.AddRaftVoterRequest:
 		req.TimeoutMillis = 1 // it waits this long for the unknown node
@@ -230,61 +230,61 @@ func (h *fuzzClient) request() kmsg.Request {
 }
 
 // fill recursively sets v to random values: a mix of existing, plausible and invalid ones.
-func (h *fuzzClient) fill(v reflect.Value, name string, depth int) {
+func (fc *fuzzClient) fill(v reflect.Value, name string, depth int) {
 	switch v.Kind() {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			f := v.Type().Field(i)
 			if f.IsExported() && f.Name != "Version" && f.Name != "UnknownTags" {
-				h.fill(v.Field(i), f.Name, depth)
+				fc.fill(v.Field(i), f.Name, depth)
 			}
 		}
 	case reflect.Pointer:
-		if h.chance(80) {
+		if fc.chance(80) {
 			v.Set(reflect.New(v.Type().Elem()))
-			h.fill(v.Elem(), name, depth)
+			fc.fill(v.Elem(), name, depth)
 		}
 	case reflect.Slice:
 		if v.Type().Elem().Kind() == reflect.Uint8 {
-			v.SetBytes(h.blob(name))
+			v.SetBytes(fc.blob(name))
 			return
 		}
-		if h.chance(10) || depth > 4 {
+		if fc.chance(10) || depth > 4 {
 			return // null
 		}
-		n := h.IntN(4)
+		n := fc.IntN(4)
 		v.Set(reflect.MakeSlice(v.Type(), n, n))
 		for i := range n {
-			h.fill(v.Index(i), name, depth+1)
+			fc.fill(v.Index(i), name, depth+1)
 		}
 	case reflect.Array:
-		if h.chance(60) {
-			v.Set(reflect.ValueOf(h.topicID).Convert(v.Type()))
+		if fc.chance(60) {
+			v.Set(reflect.ValueOf(fc.topicID).Convert(v.Type()))
 		} else {
 			for i := range v.Len() {
-				v.Index(i).SetUint(uint64(h.IntN(256)))
+				v.Index(i).SetUint(uint64(fc.IntN(256)))
 			}
 		}
 	case reflect.String:
-		v.SetString(h.name())
+		v.SetString(fc.name())
 	case reflect.Bool:
-		v.SetBool(h.chance(50))
+		v.SetBool(fc.chance(50))
 	case reflect.Int8, reflect.Int16, reflect.Int32, reflect.Int64:
-		v.SetInt(truncated(h.number(), v.Type().Bits()))
+		v.SetInt(truncated(fc.number(), v.Type().Bits()))
 	case reflect.Uint8, reflect.Uint16, reflect.Uint32, reflect.Uint64:
-		v.SetUint(uint64(h.number()) & (1<<v.Type().Bits() - 1))
+		v.SetUint(uint64(fc.number()) & (1<<v.Type().Bits() - 1))
 	case reflect.Float64:
-		v.SetFloat(h.NormFloat64() * 1e6)
+		v.SetFloat(fc.NormFloat64() * 1e6)
 	}
 }
 
 func truncated(n int64, bits int) int64 { return n << (64 - bits) >> (64 - bits) }
 
 // number returns a random integer, usually a small one and sometimes a boundary value.
-func (h *fuzzClient) number() int64 {
-	switch h.IntN(10) {
+func (fc *fuzzClient) number() int64 {
+	switch fc.IntN(10) {
 	case 0:
-		return h.Int64() - h.Int64()
+		return fc.Int64() - fc.Int64()
 	case 1:
 		return 1<<63 - 1
 	case 2:
@@ -296,62 +296,62 @@ func (h *fuzzClient) number() int64 {
 	case 5, 6, 7:
 		return 0
 	default:
-		return int64(h.IntN(300)) - 6
+		return int64(fc.IntN(300)) - 6
 	}
 }
 
 // name returns the existing topic's name or another valid or invalid name.
-func (h *fuzzClient) name() string {
-	switch h.IntN(8) {
+func (fc *fuzzClient) name() string {
+	switch fc.IntN(8) {
 	case 0, 1, 2, 3:
-		return h.topic
+		return fc.topic
 	case 4:
 		return ""
 	case 5:
-		return strings.Repeat("ä/\x00", h.IntN(200))
+		return strings.Repeat("ä/\x00", fc.IntN(200))
 	case 6:
-		return []string{"0", "1", "__consumer_offsets", "__cluster_metadata", "retention.ms", "cleanup.policy", "..", "user", "PLAIN"}[h.IntN(9)]
+		return []string{"0", "1", "__consumer_offsets", "__cluster_metadata", "retention.ms", "cleanup.policy", "..", "user", "PLAIN"}[fc.IntN(9)]
 	default:
-		return "t" + string(rune('a'+h.IntN(26)))
+		return "t" + string(rune('a'+fc.IntN(26)))
 	}
 }
 
 // blob returns random bytes or, for a Records field, usually a record batch that may be corrupt.
-func (h *fuzzClient) blob(name string) []byte {
-	if name != "Records" || h.chance(10) {
-		b := make([]byte, h.IntN(100))
+func (fc *fuzzClient) blob(name string) []byte {
+	if name != "Records" || fc.chance(10) {
+		b := make([]byte, fc.IntN(100))
 		for i := range b {
-			b[i] = byte(h.Uint32())
+			b[i] = byte(fc.Uint32())
 		}
 		return b
 	}
-	raw := batch{values: []string{"a", "b"}, idempotent: h.chance(50), producer: int64(h.IntN(5)), epoch: int16(h.IntN(2)), sequence: int32(h.IntN(6))}.bytes()
-	if h.chance(60) {
+	raw := batch{values: []string{"a", "b"}, idempotent: fc.chance(50), producer: int64(fc.IntN(5)), epoch: int16(fc.IntN(2)), sequence: int32(fc.IntN(6))}.bytes()
+	if fc.chance(60) {
 		return raw
 	}
-	for range 1 + h.IntN(3) {
-		raw[h.IntN(len(raw))] ^= byte(1 << h.IntN(8))
+	for range 1 + fc.IntN(3) {
+		raw[fc.IntN(len(raw))] ^= byte(1 << fc.IntN(8))
 	}
-	if h.chance(70) {
+	if fc.chance(70) {
 		setCRC(raw) // get the corruption past the CRC check
 	}
 	return raw
 }
 
 // corruptFrame truncates a frame or changes its length, API key, version or random bytes.
-func (h *fuzzClient) corruptFrame(frame []byte) []byte {
-	switch h.IntN(6) {
+func (fc *fuzzClient) corruptFrame(frame []byte) []byte {
+	switch fc.IntN(6) {
 	case 0:
-		return frame[:h.IntN(len(frame))]
+		return frame[:fc.IntN(len(frame))]
 	case 1:
-		binary.BigEndian.PutUint32(frame, uint32(int(binary.BigEndian.Uint32(frame))+h.IntN(40)-20))
+		binary.BigEndian.PutUint32(frame, uint32(int(binary.BigEndian.Uint32(frame))+fc.IntN(40)-20))
 	case 2:
-		binary.BigEndian.PutUint16(frame[4:], uint16(h.IntN(120)))
+		binary.BigEndian.PutUint16(frame[4:], uint16(fc.IntN(120)))
 	case 3:
-		binary.BigEndian.PutUint16(frame[6:], uint16(h.IntN(20)))
+		binary.BigEndian.PutUint16(frame[6:], uint16(fc.IntN(20)))
 	default:
-		for range 1 + h.IntN(8) {
-			frame[4+h.IntN(len(frame)-4)] = byte(h.Uint32())
+		for range 1 + fc.IntN(8) {
+			frame[4+fc.IntN(len(frame)-4)] = byte(fc.Uint32())
 		}
 	}
 	return frame

@@ -39,7 +39,7 @@ type results struct {
 	best  map[int64]nexmark.Bid // of each auction
 }
 
-func (a *results) add(query int, key, value any) {
+func (r *results) add(query int, key, value any) {
 	k, err := json.Marshal(key)
 	if err != nil {
 		panic(err) // all result types can be marshaled
@@ -48,37 +48,37 @@ func (a *results) add(query int, key, value any) {
 	if err != nil {
 		panic(err)
 	}
-	a.lines[query] = append(a.lines[query], fmt.Sprintf("%s %s", k, v))
+	r.lines[query] = append(r.lines[query], fmt.Sprintf("%s %s", k, v))
 }
 
 // perEvent computes the stateless queries and the joins.
-func (a *results) perEvent() {
-	for _, b := range a.Bids {
-		a.add(0, b.Auction, b)
+func (r *results) perEvent() {
+	for _, b := range r.Bids {
+		r.add(0, b.Auction, b)
 		if b.Auction%123 == 0 {
-			a.add(2, b.Auction, b.Price)
+			r.add(2, b.Auction, b.Price)
 		}
 		b.Price = b.Price * 908 / 1000
-		a.add(1, b.Auction, b)
+		r.add(1, b.Auction, b)
 	}
-	for _, sold := range a.Auctions {
-		seller := a.Persons[sold.Seller]
+	for _, sold := range r.Auctions {
+		seller := r.Persons[sold.Seller]
 		if sold.Category == 10 && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
-			a.add(3, seller.ID, nexmark.Offer{Auction: sold.ID, Name: seller.Name, City: seller.City, State: seller.State})
+			r.add(3, seller.ID, nexmark.Offer{Auction: sold.ID, Name: seller.Name, City: seller.City, State: seller.State})
 		}
 		if sold.At/10_000 == seller.At/10_000 {
-			a.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: sold.ID})
+			r.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: sold.ID})
 		}
 	}
 }
 
-func (a *results) averages() {
+func (r *results) averages() {
 	byCategory, bySeller := make(map[int64][]int64), make(map[int64][]int64)
-	sold := slices.SortedFunc(maps.Keys(a.best), func(i, j int64) int {
-		return cmp.Or(cmp.Compare(a.Auctions[j].Expires, a.Auctions[i].Expires), cmp.Compare(i, j))
+	sold := slices.SortedFunc(maps.Keys(r.best), func(i, j int64) int {
+		return cmp.Or(cmp.Compare(r.Auctions[j].Expires, r.Auctions[i].Expires), cmp.Compare(i, j))
 	})
 	for _, id := range sold {
-		price, auction := a.best[id].Price, a.Auctions[id]
+		price, auction := r.best[id].Price, r.Auctions[id]
 		byCategory[auction.Category] = append(byCategory[auction.Category], price)
 		if last := bySeller[auction.Seller]; len(last) < 10 {
 			bySeller[auction.Seller] = append(last, price)
@@ -90,15 +90,15 @@ func (a *results) averages() {
 			for _, p := range all {
 				sum += p
 			}
-			a.add(query, key, nexmark.Average{Price: float64(sum) / float64(len(all))})
+			r.add(query, key, nexmark.Average{Price: float64(sum) / float64(len(all))})
 		}
 	}
 }
 
-func (a *results) windows() {
+func (r *results) windows() {
 	highest := make(map[int64]nexmark.Bid)
 	counts := make(map[int64]map[int64]int64) // by the start of the window and the auction
-	for _, b := range a.Bids {
+	for _, b := range r.Bids {
 		start := b.At / 10_000 * 10_000
 		if b.Price > highest[start].Price {
 			highest[start] = b
@@ -111,7 +111,7 @@ func (a *results) windows() {
 		}
 	}
 	for start, b := range highest {
-		a.add(7, start, b)
+		r.add(7, start, b)
 	}
 	for start, auctions := range counts {
 		var hot nexmark.Hot
@@ -120,17 +120,17 @@ func (a *results) windows() {
 				hot = nexmark.Hot{Auction: id, Bids: n}
 			}
 		}
-		a.add(5, start, hot)
+		r.add(5, start, hot)
 	}
 }
 
 // span is a time interval of one bidder.
 type span struct{ Key, Start, End int64 }
 
-func (a *results) bidders() {
+func (r *results) bidders() {
 	visits, open := make(map[int64][]span), make(map[span]int64)
 	perWindow := make(map[span]int64)
-	for _, b := range a.Bids {
+	for _, b := range r.Bids {
 		start := b.At / 10_000 * 10_000
 		perWindow[span{b.Bidder, start, start + 10_000}]++
 		all := visits[b.Bidder]
@@ -147,10 +147,10 @@ func (a *results) bidders() {
 		visits[b.Bidder] = all
 	}
 	for visit, n := range open {
-		a.add(11, visit, n)
+		r.add(11, visit, n)
 	}
 	for window, n := range perWindow {
-		a.add(12, window, n)
+		r.add(12, window, n)
 	}
 }
 

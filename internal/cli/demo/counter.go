@@ -59,21 +59,21 @@ func newCountsReader(brokers []string) (*countsReader, error) {
 }
 
 // poll waits for more counts and applies them.
-func (t *countsReader) poll(ctx context.Context) error {
-	fetches := t.client.PollFetches(ctx)
+func (c *countsReader) poll(ctx context.Context) error {
+	fetches := c.client.PollFetches(ctx)
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 	for _, e := range fetches.Errors() {
-		if !admin.IsHarmlessRewind(e.Err, t.next[e.Partition]) {
+		if !admin.IsHarmlessRewind(e.Err, c.next[e.Partition]) {
 			return fmt.Errorf("read %s: %w", countsTopic, e.Err)
 		}
 	}
 	fetches.EachRecord(func(r *kgo.Record) {
-		t.next[r.Partition] = r.Offset + 1
+		c.next[r.Partition] = r.Offset + 1
 		n := int(binary.BigEndian.Uint64(r.Value))
-		t.total += n - t.views[string(r.Key)]
-		t.views[string(r.Key)] = n
+		c.total += n - c.views[string(r.Key)]
+		c.views[string(r.Key)] = n
 	})
 	return nil
 }

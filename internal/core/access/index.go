@@ -33,8 +33,8 @@ type entry struct {
 }
 
 // Add returns an index that also contains a, whose resource type must be known.
-func (x Index) Add(a ACL) Index {
-	return x.update(a, func(list []*entry, i int, found bool) []*entry {
+func (ix Index) Add(a ACL) Index {
+	return ix.update(a, func(list []*entry, i int, found bool) []*entry {
 		if found {
 			return list
 		}
@@ -43,8 +43,8 @@ func (x Index) Add(a ACL) Index {
 }
 
 // Remove returns an index that does not contain a, whose resource type must be known.
-func (x Index) Remove(a ACL) Index {
-	return x.update(a, func(list []*entry, i int, found bool) []*entry {
+func (ix Index) Remove(a ACL) Index {
+	return ix.update(a, func(list []*entry, i int, found bool) []*entry {
 		if !found {
 			return list
 		}
@@ -53,12 +53,12 @@ func (x Index) Remove(a ACL) Index {
 }
 
 // update replaces the list to which a belongs with the result of change. i is a's position in it.
-func (x Index) update(a ACL, change func(list []*entry, i int, found bool) []*entry) Index {
-	root := x.roots[a.Resource]
+func (ix Index) update(a ACL, change func(list []*entry, i int, found bool) []*entry) Index {
+	root := ix.roots[a.Resource]
 	if root == nil {
 		root = new(node)
 	}
-	x.roots[a.Resource] = root.update(a.Name, func(n *node) {
+	ix.roots[a.Resource] = root.update(a.Name, func(n *node) {
 		list := &n.literal
 		if a.Pattern == Prefixed {
 			list = &n.prefixed
@@ -66,7 +66,7 @@ func (x Index) update(a ACL, change func(list []*entry, i int, found bool) []*en
 		i, found := search(*list, a)
 		*list = change(*list, i, found)
 	})
-	return x
+	return ix
 }
 
 func search(list []*entry, a ACL) (int, bool) {
@@ -144,9 +144,9 @@ func (n *node) find(path string) *node {
 
 // applicable iterates over the lists of ACLs that apply to a resource, from the least to the most
 // specific pattern. A list may be empty.
-func (x *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
+func (ix *Index) applicable(r Resource, name string) iter.Seq[[]*entry] {
 	return func(yield func([]*entry) bool) {
-		n := x.roots[r]
+		n := ix.roots[r]
 		if wildcard := n.find(Wildcard); wildcard != nil && !yield(wildcard.literal) {
 			return
 		}
@@ -170,14 +170,14 @@ func (n *node) walk(yield func(*entry) bool) bool {
 }
 
 // Select returns the ACLs that f matches, in the order of Compare.
-func (x *Index) Select(f Filter) (acls []ACL) {
+func (ix *Index) Select(f Filter) (acls []ACL) {
 	add := func(e *entry) bool {
 		if f.Matches(e.ACL) {
 			acls = append(acls, e.ACL)
 		}
 		return true
 	}
-	for _, n := range x.roots {
+	for _, n := range ix.roots {
 		if f.Name == nil || f.Pattern == Match {
 			n.walk(add)
 		} else if n = n.find(*f.Name); n != nil {

@@ -60,13 +60,13 @@ func apiErrorf(code errcode.Code, format string, args ...any) *apiError {
 	return &apiError{code, fmt.Sprintf(format, args...)}
 }
 
-// writeTo stores r in the error fields of a response. r may be nil.
-func (r *apiError) writeTo(code *int16, message **string) {
-	if r == nil {
+// writeTo stores e in the error fields of a response. e may be nil.
+func (e *apiError) writeTo(code *int16, message **string) {
+	if e == nil {
 		*code, *message = int16(errcode.None), nil
 		return
 	}
-	*code, *message = int16(r.code), &r.message
+	*code, *message = int16(e.code), &e.message
 }
 
 // tooLarge rejects a request that exceeds operationRecordsMax.

@@ -29,25 +29,25 @@ func newLifecycleTest(t *testing.T, clusterID string) *lifecycleTest {
 }
 
 // exchange serves requests until the lifecycle has none, and checks their number and its state.
-func (x *lifecycleTest) exchange(wantRequests int, wantState LifecycleState) {
-	x.t.Helper()
+func (l *lifecycleTest) exchange(wantRequests int, wantState LifecycleState) {
+	l.t.Helper()
 	n := 0
-	for req := x.l.Poll(x.now, x.status); req != nil && n < 10; req = x.l.Poll(x.now, x.status) {
-		must(x.t, x.l.Poll(x.now, x.status) == nil, "two requests are in flight")
+	for req := l.l.Poll(l.now, l.status); req != nil && n < 10; req = l.l.Poll(l.now, l.status) {
+		must(l.t, l.l.Poll(l.now, l.status) == nil, "two requests are in flight")
 		var resp kmsg.Response
 		var recs []schema.Record
 		switch req := req.(type) {
 		case *kmsg.BrokerRegistrationRequest:
-			resp, recs = RegisterBroker(x.im, req, x.sessions, x.now, x.env)
+			resp, recs = RegisterBroker(l.im, req, l.sessions, l.now, l.env)
 		case *kmsg.BrokerHeartbeatRequest:
-			resp, recs = BrokerHeartbeat(x.im, req, x.sessions, x.now)
+			resp, recs = BrokerHeartbeat(l.im, req, l.sessions, l.now)
 		}
-		x.apply(recs)
-		x.l.HandleResponse(x.now, resp)
+		l.apply(recs)
+		l.l.HandleResponse(l.now, resp)
 		n++
 	}
-	if n != wantRequests || x.l.State() != wantState {
-		x.t.Fatalf("%d requests and state %d (%v), want %d and %d", n, x.l.State(), x.l.Err(), wantRequests, wantState)
+	if n != wantRequests || l.l.State() != wantState {
+		l.t.Fatalf("%d requests and state %d (%v), want %d and %d", n, l.l.State(), l.l.Err(), wantRequests, wantState)
 	}
 }
 

@@ -71,9 +71,9 @@ func rackOf(b *metadata.Broker) string {
 }
 
 // checkReplicationFactor rejects a replication factor that the usable brokers cannot satisfy.
-func (s replicaPlacer) checkReplicationFactor(factor int) *apiError {
-	switch all := len(s.active) + len(s.fenced); {
-	case len(s.active) == 0:
+func (p replicaPlacer) checkReplicationFactor(factor int) *apiError {
+	switch all := len(p.active) + len(p.fenced); {
+	case len(p.active) == 0:
 		return apiErrorf(errcode.InvalidReplicationFactor, "no broker can take a replica: all are fenced, shutting down or have cordoned their log directories")
 	case factor > all:
 		return apiErrorf(errcode.InvalidReplicationFactor, "a replication factor of %d needs as many brokers, and only %d can take replicas", factor, all)
@@ -83,8 +83,8 @@ func (s replicaPlacer) checkReplicationFactor(factor int) *apiError {
 
 // place returns the replicas for the n-th new partition, leader first. Callers offset n by a random
 // seed. factor must have passed checkReplicationFactor.
-func (s replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
-	count := uint64(len(s.active))
+func (p replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
+	count := uint64(len(p.active))
 	lead := n % count
 	// Shift the followers by one on each rotation, so that a leader does not always get the same
 	// ones.
@@ -92,11 +92,11 @@ func (s replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 	if count > 1 {
 		shift = n / count % (count - 1)
 	}
-	replicas := []ident.BrokerID{s.active[lead].ID}
-	racks := []string{rackOf(s.active[lead])}
+	replicas := []ident.BrokerID{p.active[lead].ID}
+	racks := []string{rackOf(p.active[lead])}
 	for pass := 0; pass < 2; pass++ { // the first pass accepts only unused racks
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
-			b := s.active[(lead+1+(shift+i)%(count-1))%count]
+			b := p.active[(lead+1+(shift+i)%(count-1))%count]
 			newRack := !slices.Contains(racks, rackOf(b))
 			if slices.Contains(replicas, b.ID) || pass == 0 && !newRack {
 				continue
@@ -108,22 +108,22 @@ func (s replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 		}
 	}
 	for i := uint64(0); len(replicas) < factor; i++ {
-		fenced := uint64(len(s.fenced))
-		replicas = append(replicas, s.fenced[(n%fenced+i)%fenced].ID) // n+i could wrap
+		fenced := uint64(len(p.fenced))
+		replicas = append(replicas, p.fenced[(n%fenced+i)%fenced].ID) // n+i could wrap
 	}
 	return replicas
 }
 
 // extend returns a copy of the replicas of the n-th partition of a topic, with active brokers added
 // until there are factor replicas or no brokers are left. It prefers racks that are not used yet.
-func (s replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) []ident.BrokerID {
+func (p replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) []ident.BrokerID {
 	replicas = slices.Clone(replicas)
 	usesRack := func(rack string) bool {
-		return slices.ContainsFunc(slices.Concat(s.active, s.fenced), func(b *metadata.Broker) bool {
+		return slices.ContainsFunc(slices.Concat(p.active, p.fenced), func(b *metadata.Broker) bool {
 			return rackOf(b) == rack && slices.Contains(replicas, b.ID)
 		})
 	}
-	candidates := slices.DeleteFunc(slices.Clone(s.active), func(b *metadata.Broker) bool { return slices.Contains(replicas, b.ID) })
+	candidates := slices.DeleteFunc(slices.Clone(p.active), func(b *metadata.Broker) bool { return slices.Contains(replicas, b.ID) })
 	for pass := range 2 { // the first pass accepts only unused racks
 		for i := range candidates {
 			b := candidates[(n+uint64(i))%uint64(len(candidates))]

@@ -95,22 +95,22 @@ func deleteTargetByName(im *metadata.Image, name string) deleteTarget {
 	return v
 }
 
-func (v deleteTarget) check(im *metadata.Image, occurrences int, version int16, env Env) *apiError {
+func (t deleteTarget) check(im *metadata.Image, occurrences int, version int16, env Env) *apiError {
 	switch {
 	case !env.Config.DeleteTopicEnable && version >= 3:
 		return apiErrorf(errcode.TopicDeletionDisabled, "topics cannot be deleted while delete.topic.enable=false")
 	case !env.Config.DeleteTopicEnable:
 		return apiErrorf(errcode.InvalidRequest, "topics cannot be deleted while delete.topic.enable=false")
-	case v.malformed > 0 && v.named:
+	case t.malformed > 0 && t.named:
 		return apiErrorf(errcode.InvalidRequest, "the topic is named by both name and id: name it by one of them")
-	case v.malformed > 0:
+	case t.malformed > 0:
 		return apiErrorf(errcode.InvalidRequest, "the topic is named by neither name nor id")
 	case occurrences > 1:
 		return apiErrorf(errcode.InvalidRequest, "the topic is in the request %d times", occurrences)
-	case !v.named:
-		return apiErrorf(errcode.UnknownTopicID, "there is no topic with the id %s", v.id)
-	case im.TopicByID(v.id) == nil:
-		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", v.name)
+	case !t.named:
+		return apiErrorf(errcode.UnknownTopicID, "there is no topic with the id %s", t.id)
+	case im.TopicByID(t.id) == nil:
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", t.name)
 	}
 	return nil
 }

@@ -14,9 +14,9 @@ import (
 )
 
 // sorted returns the groups ordered by ID.
-func (s *Groups) sorted() []*group {
-	list := make([]*group, 0, len(s.byID))
-	for _, g := range s.byID { // order does not matter: they are sorted below
+func (gs *Groups) sorted() []*group {
+	list := make([]*group, 0, len(gs.byID))
+	for _, g := range gs.byID { // order does not matter: they are sorted below
 		list = append(list, g)
 	}
 	slices.SortFunc(list, func(a, b *group) int { return cmp.Compare(a.id, b.id) })
@@ -25,8 +25,8 @@ func (s *Groups) sorted() []*group {
 
 // Describe handles DescribeGroups for one classic group, from the committed state. The reply is a
 // kmsg.DescribeGroupsResponseGroup.
-func (s *Groups) Describe(_ time.Time, to rsm.Ticket, id string, version int16) Output {
-	return replyNow(to, s.committedGroup(id).describe(version))
+func (gs *Groups) Describe(_ time.Time, to rsm.Ticket, id string, version int16) Output {
+	return replyNow(to, gs.committedGroup(id).describe(version))
 }
 
 func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
@@ -68,12 +68,12 @@ const (
 
 // List handles ListGroups, from the committed state. The reply is a []kmsg.ListGroupsResponseGroup
 // ordered by group ID.
-func (s *Groups) List(to rsm.Ticket, f Filter) Output {
+func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	matches := func(list []string, value string) bool {
 		return len(list) == 0 || slices.ContainsFunc(list, func(w string) bool { return strings.EqualFold(w, value) })
 	}
 	list := []kmsg.ListGroupsResponseGroup{}
-	for _, g := range s.committedGroups() {
+	for _, g := range gs.committedGroups() {
 		l := kmsg.NewListGroupsResponseGroup()
 		l.Group, l.GroupState = g.id, string(g.membership().groupState())
 		l.GroupType, l.ProtocolType = g.membership().types()
@@ -86,8 +86,8 @@ func (s *Groups) List(to rsm.Ticket, f Filter) Output {
 }
 
 // Delete deletes an empty group and its offsets. The reply is a errcode.Code.
-func (s *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
-	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
+func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
+	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
 		code := errcode.None
 		switch {
 		case !t.exists():
@@ -113,9 +113,9 @@ type Counts struct {
 }
 
 // Count counts the groups, for metrics.
-func (s *Groups) Count() Counts {
+func (gs *Groups) Count() Counts {
 	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}}
-	for _, g := range s.byID { // order does not matter: they are counted
+	for _, g := range gs.byID { // order does not matter: they are counted
 		states := c.ByState
 		if g.consumerGroup != nil {
 			states = c.Consumers
@@ -135,9 +135,9 @@ type Position struct {
 
 // AppendPositions appends the committed offsets of all groups to dst, in any order. It omits negative
 // offsets, which clients commit to mean that there is none.
-func (s *Groups) AppendPositions(dst []Position) []Position {
-	replaced := s.undo.offsets.Replaced(func(offsetKey) bool { return true })
-	for id, g := range s.byID { // order does not matter: the caller sorts them
+func (gs *Groups) AppendPositions(dst []Position) []Position {
+	replaced := gs.undo.offsets.Replaced(func(offsetKey) bool { return true })
+	for id, g := range gs.byID { // order does not matter: the caller sorts them
 		for tp, o := range g.offsets.byPartition { // order does not matter: the caller sorts them
 			if _, uncommitted := replaced[offsetKey{id, tp}]; !uncommitted && o.Next >= 0 {
 				dst = append(dst, Position{id, tp, o.Next})

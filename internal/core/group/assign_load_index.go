@@ -22,66 +22,66 @@ type loadIndex struct {
 }
 
 // imbalance returns the difference between the highest and the lowest load among members.
-func (s *loadIndex) imbalance(members []int32) int32 {
-	least, most := s.load[members[0]], s.load[members[0]]
+func (l *loadIndex) imbalance(members []int32) int32 {
+	least, most := l.load[members[0]], l.load[members[0]]
 	for _, m := range members {
-		least, most = min(least, s.load[m]), max(most, s.load[m])
+		least, most = min(least, l.load[m]), max(most, l.load[m])
 	}
 	return most - least
 }
 
 // reset rebuilds the index for members, which must be ascending.
-func (s *loadIndex) reset(members []int32) {
-	s.keys = s.keys[:0]
+func (l *loadIndex) reset(members []int32) {
+	l.keys = l.keys[:0]
 	for _, m := range members {
-		s.keys = append(s.keys, int64(s.load[m])<<32|int64(m))
+		l.keys = append(l.keys, int64(l.load[m])<<32|int64(m))
 	}
-	slices.Sort(s.keys)
-	s.sorted = s.sorted[:0]
-	for _, k := range s.keys {
-		s.sorted = append(s.sorted, int32(k))
+	slices.Sort(l.keys)
+	l.sorted = l.sorted[:0]
+	for _, k := range l.keys {
+		l.sorted = append(l.sorted, int32(k))
 	}
-	n := len(s.sorted)
-	s.minLoad, s.nextReceiver, s.receiverEnd = s.load[s.sorted[0]]-1, 0, 0
-	s.maxLoad, s.nextDonor, s.donorStart, s.donorEnd = s.load[s.sorted[n-1]]+1, n-1, n, n
+	n := len(l.sorted)
+	l.minLoad, l.nextReceiver, l.receiverEnd = l.load[l.sorted[0]]-1, 0, 0
+	l.maxLoad, l.nextDonor, l.donorStart, l.donorEnd = l.load[l.sorted[n-1]]+1, n-1, n, n
 }
 
 // nextLeastLoaded returns the member that should receive the next partition.
-func (s *loadIndex) nextLeastLoaded() int32 {
-	if s.nextReceiver == s.receiverEnd {
-		s.minLoad++
-		for s.receiverEnd < len(s.sorted) && s.load[s.sorted[s.receiverEnd]] == s.minLoad {
-			s.receiverEnd++
+func (l *loadIndex) nextLeastLoaded() int32 {
+	if l.nextReceiver == l.receiverEnd {
+		l.minLoad++
+		for l.receiverEnd < len(l.sorted) && l.load[l.sorted[l.receiverEnd]] == l.minLoad {
+			l.receiverEnd++
 		}
-		s.nextReceiver = 0
+		l.nextReceiver = 0
 	}
-	s.nextReceiver++
-	return s.sorted[s.nextReceiver-1]
+	l.nextReceiver++
+	return l.sorted[l.nextReceiver-1]
 }
 
 // nextMostLoaded returns the member that should give up the next partition, or noMember.
-func (s *loadIndex) nextMostLoaded() int32 {
-	if s.nextDonor < s.donorStart {
-		if s.donorStart == s.donorEnd && s.donorStart > 0 { // every donor so far was excluded
-			s.maxLoad = s.load[s.sorted[s.donorStart-1]]
+func (l *loadIndex) nextMostLoaded() int32 {
+	if l.nextDonor < l.donorStart {
+		if l.donorStart == l.donorEnd && l.donorStart > 0 { // every donor so far was excluded
+			l.maxLoad = l.load[l.sorted[l.donorStart-1]]
 		} else {
-			s.maxLoad--
+			l.maxLoad--
 		}
-		for s.donorStart > 0 && s.load[s.sorted[s.donorStart-1]] == s.maxLoad {
-			s.donorStart--
+		for l.donorStart > 0 && l.load[l.sorted[l.donorStart-1]] == l.maxLoad {
+			l.donorStart--
 		}
-		s.nextDonor = s.donorEnd - 1
+		l.nextDonor = l.donorEnd - 1
 	}
-	if s.nextDonor < 0 {
+	if l.nextDonor < 0 {
 		return noMember
 	}
-	s.nextDonor--
-	return s.sorted[s.nextDonor+1]
+	l.nextDonor--
+	return l.sorted[l.nextDonor+1]
 }
 
 // excludeLastDonor removes the member that nextMostLoaded last returned from the donors, because it
 // owns no partition of this topic.
-func (s *loadIndex) excludeLastDonor() {
-	s.donorEnd--
-	s.sorted[s.nextDonor+1], s.sorted[s.donorEnd] = s.sorted[s.donorEnd], s.sorted[s.nextDonor+1]
+func (l *loadIndex) excludeLastDonor() {
+	l.donorEnd--
+	l.sorted[l.nextDonor+1], l.sorted[l.donorEnd] = l.sorted[l.donorEnd], l.sorted[l.nextDonor+1]
 }

@@ -156,30 +156,30 @@ func newRandomGroup(seed uint64) *randomGroup {
 	return w
 }
 
-func (w *randomGroup) step() {
-	topics := slices.SortedFunc(maps.Keys(w.partitions), compareTopics)
-	changed := topics[w.random.IntN(len(topics))]
-	switch n := w.random.IntN(10); {
-	case n < 5 || len(w.members) == 0:
-		m := subscriber{id: fmt.Sprint(w.random.Uint32()), topics: topics}
-		if w.random.IntN(3) == 0 {
-			m.instance = fmt.Sprint("i", w.random.Uint32())
+func (g *randomGroup) step() {
+	topics := slices.SortedFunc(maps.Keys(g.partitions), compareTopics)
+	changed := topics[g.random.IntN(len(topics))]
+	switch n := g.random.IntN(10); {
+	case n < 5 || len(g.members) == 0:
+		m := subscriber{id: fmt.Sprint(g.random.Uint32()), topics: topics}
+		if g.random.IntN(3) == 0 {
+			m.instance = fmt.Sprint("i", g.random.Uint32())
 		}
-		if w.homogeneous && len(w.members) > 0 {
-			m.topics = w.members[0].topics
-		} else if !w.homogeneous {
-			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool { return w.random.IntN(3) == 0 })
+		if g.homogeneous && len(g.members) > 0 {
+			m.topics = g.members[0].topics
+		} else if !g.homogeneous {
+			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool { return g.random.IntN(3) == 0 })
 		}
-		w.members = append(w.members, m)
-		slices.SortFunc(w.members, func(a, b subscriber) int { return strings.Compare(a.id, b.id) })
-	case n < 7 && len(w.members) > 1:
-		at := w.random.IntN(len(w.members))
-		w.members = slices.Delete(w.members, at, at+1)
+		g.members = append(g.members, m)
+		slices.SortFunc(g.members, func(a, b subscriber) int { return strings.Compare(a.id, b.id) })
+	case n < 7 && len(g.members) > 1:
+		at := g.random.IntN(len(g.members))
+		g.members = slices.Delete(g.members, at, at+1)
 	case n < 8:
-		w.partitions[changed] += w.random.Int32N(10)
+		g.partitions[changed] += g.random.Int32N(10)
 	default:
-		for i := range w.members {
-			if m := &w.members[i]; w.homogeneous || w.random.IntN(2) == 0 {
+		for i := range g.members {
+			if m := &g.members[i]; g.homogeneous || g.random.IntN(2) == 0 {
 				m.topics = slices.Clone(m.topics)
 				if at, found := slices.BinarySearchFunc(m.topics, changed, compareTopics); found {
 					m.topics = slices.Delete(m.topics, at, at+1)
@@ -191,8 +191,8 @@ func (w *randomGroup) step() {
 	}
 }
 
-func (w *randomGroup) subscribers(topic ident.TopicID) (n int) {
-	for _, m := range w.members {
+func (g *randomGroup) subscribers(topic ident.TopicID) (n int) {
+	for _, m := range g.members {
 		if slices.Contains(m.topics, topic) {
 			n++
 		}
@@ -202,25 +202,25 @@ func (w *randomGroup) subscribers(topic ident.TopicID) (n int) {
 
 // checkOwners verifies that each partition of a subscribed topic is assigned once, to a subscriber.
 // It returns each member's partition count.
-func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
+func (g *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 	t.Helper()
-	for topic, n := range w.partitions {
+	for topic, n := range g.partitions {
 		var given []int32
 		for i, a := range got {
-			if len(a[topic]) > 0 && !slices.Contains(w.members[i].topics, topic) {
-				t.Fatalf("seed %d: %s has a topic that it does not subscribe to", w.seed, w.members[i].id)
+			if len(a[topic]) > 0 && !slices.Contains(g.members[i].topics, topic) {
+				t.Fatalf("seed %d: %s has a topic that it does not subscribe to", g.seed, g.members[i].id)
 			}
 			if !slices.IsSorted(a[topic]) {
-				t.Fatalf("seed %d: not ascending: %v", w.seed, a[topic])
+				t.Fatalf("seed %d: not ascending: %v", g.seed, a[topic])
 			}
 			given = append(given, a[topic]...)
 		}
 		slices.Sort(given)
-		if w.subscribers(topic) == 0 {
+		if g.subscribers(topic) == 0 {
 			n = 0
 		}
 		if !slices.Equal(given, indexes(int(n))) {
-			t.Fatalf("seed %d: the topic has %d partitions, but the assigned ones are %v", w.seed, n, given)
+			t.Fatalf("seed %d: the topic has %d partitions, but the assigned ones are %v", g.seed, n, given)
 		}
 	}
 	for _, a := range got {
@@ -235,13 +235,13 @@ func (w *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 
 // checkBalance verifies that no partition could move to a subscriber that has at least two fewer
 // partitions than its owner.
-func (w *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
+func (g *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	for i, a := range got {
 		for topic := range a {
-			for j, m := range w.members {
+			for j, m := range g.members {
 				if load[i]-load[j] > 1 && slices.Contains(m.topics, topic) {
-					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v", w.seed, load[i], load[j], got)
+					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v", g.seed, load[i], load[j], got)
 				}
 			}
 		}
@@ -249,7 +249,7 @@ func (w *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 }
 
 // checkMoves verifies that no more partitions moved than an even balance requires.
-func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
+func (g *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	t.Helper()
 	total := 0
 	for _, n := range load {
@@ -257,7 +257,7 @@ func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	}
 	share, larger := total/len(load), total%len(load)
 	moved, need := 0, 0
-	for i, m := range w.members {
+	for i, m := range g.members {
 		had := 0
 		for topic, list := range m.owned {
 			if slices.Contains(m.topics, topic) {
@@ -277,7 +277,7 @@ func (w *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 		need += max(0, had-share)
 	}
 	if moved != need {
-		t.Fatalf("seed %d: %d partitions moved, want %d", w.seed, moved, need)
+		t.Fatalf("seed %d: %d partitions moved, want %d", g.seed, moved, need)
 	}
 }
 

@@ -63,22 +63,22 @@ func newAssignmentBuilder(members []subscriber, partitions map[ident.TopicID]int
 	return d
 }
 
-func (d *assignmentBuilder) assign(topic int, partition, to int32) {
-	owner := &d.owners[topic][partition]
+func (ab *assignmentBuilder) assign(topic int, partition, to int32) {
+	owner := &ab.owners[topic][partition]
 	if *owner != noMember {
-		d.load[*owner]--
+		ab.load[*owner]--
 	}
 	*owner = to
-	d.load[to]++
+	ab.load[to]++
 }
 
-func (d *assignmentBuilder) assignments() []assignment {
-	out := make([]assignment, len(d.load))
+func (ab *assignmentBuilder) assignments() []assignment {
+	out := make([]assignment, len(ab.load))
 	for m := range out {
 		out[m] = assignment{}
 	}
-	for t, owners := range d.owners {
-		id := d.topics[t].topic
+	for t, owners := range ab.owners {
+		id := ab.topics[t].topic
 		for p, m := range owners {
 			out[m][id] = append(out[m][id], int32(p))
 		}
@@ -95,10 +95,10 @@ type partitionRef struct {
 // assignHomogeneous balances members that all have the same subscription. Each member keeps its
 // partitions up to its quota, and the rest go to members below quota. If the partitions do not
 // divide evenly, the larger quotas go first to members that already own that many.
-func (d *assignmentBuilder) assignHomogeneous() {
+func (ab *assignmentBuilder) assignHomogeneous() {
 	var free []partitionRef
-	ownedBy := make([][]partitionRef, len(d.load))
-	for t, owners := range d.owners {
+	ownedBy := make([][]partitionRef, len(ab.load))
+	for t, owners := range ab.owners {
 		for p, m := range owners {
 			if m == noMember {
 				free = append(free, partitionRef{t, int32(p)})
@@ -127,7 +127,7 @@ func (d *assignmentBuilder) assignHomogeneous() {
 	}
 	for m, n := range deficit {
 		for _, p := range free[:n] {
-			d.assign(p.topic, p.partition, int32(m))
+			ab.assign(p.topic, p.partition, int32(m))
 		}
 		free = free[n:]
 	}
@@ -135,30 +135,30 @@ func (d *assignmentBuilder) assignHomogeneous() {
 
 // assignUnowned gives each unassigned partition to the least loaded subscriber. Topics with many
 // partitions per subscriber go first, so that the more flexible topics can even out the imbalance.
-func (d *assignmentBuilder) assignUnowned() {
-	s := loadIndex{load: d.load}
-	for _, t := range d.topicsByPartitionsPerSubscriber() {
+func (ab *assignmentBuilder) assignUnowned() {
+	s := loadIndex{load: ab.load}
+	for _, t := range ab.topicsByPartitionsPerSubscriber() {
 		indexed := false
-		for p, owner := range d.owners[t] {
+		for p, owner := range ab.owners[t] {
 			if owner != noMember {
 				continue
 			}
 			if !indexed {
-				s.reset(d.topics[t].members)
+				s.reset(ab.topics[t].members)
 				indexed = true
 			}
-			d.assign(t, int32(p), s.nextLeastLoaded())
+			ab.assign(t, int32(p), s.nextLeastLoaded())
 		}
 	}
 }
 
-func (d *assignmentBuilder) topicsByPartitionsPerSubscriber() []int {
-	order := make([]int, len(d.topics))
+func (ab *assignmentBuilder) topicsByPartitionsPerSubscriber() []int {
+	order := make([]int, len(ab.topics))
 	for i := range order {
 		order[i] = i
 	}
 	slices.SortStableFunc(order, func(a, b int) int {
-		x, y := &d.topics[a], &d.topics[b]
+		x, y := &ab.topics[a], &ab.topics[b]
 		return cmp.Or(
 			cmp.Compare(int64(y.partitions)*int64(len(x.members)), int64(x.partitions)*int64(len(y.members))),
 			cmp.Compare(len(x.members), len(y.members)))
@@ -173,24 +173,24 @@ const balanceRoundsMax = 16
 
 // balance moves partitions, topic by topic, from the most to the least loaded subscribers until no
 // topic allows an improvement.
-func (d *assignmentBuilder) balance() {
-	order := slices.DeleteFunc(d.topicsByPartitionsPerSubscriber(), func(t int) bool { return len(d.topics[t].members) < 2 })
-	s := loadIndex{load: d.load}
+func (ab *assignmentBuilder) balance() {
+	order := slices.DeleteFunc(ab.topicsByPartitionsPerSubscriber(), func(t int) bool { return len(ab.topics[t].members) < 2 })
+	s := loadIndex{load: ab.load}
 	for i, balanced := 0, 0; i < balanceRoundsMax*len(order) && balanced < len(order); i++ {
 		balanced++
-		if d.balanceTopic(order[i%len(order)], &s) {
+		if ab.balanceTopic(order[i%len(order)], &s) {
 			balanced = 1
 		}
 	}
 }
 
-func (d *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
-	if s.imbalance(d.topics[t].members) <= 1 {
+func (ab *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
+	if s.imbalance(ab.topics[t].members) <= 1 {
 		return false
 	}
-	s.reset(d.topics[t].members)
+	s.reset(ab.topics[t].members)
 	ownedBy := map[int32][]int32{} // partitions of this topic, by member
-	for p, m := range d.owners[t] {
+	for p, m := range ab.owners[t] {
 		ownedBy[m] = append(ownedBy[m], int32(p))
 	}
 	for {
@@ -207,7 +207,7 @@ func (d *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
 			return moved
 		}
 		last := len(ownedBy[from]) - 1
-		d.assign(t, ownedBy[from][last], to)
+		ab.assign(t, ownedBy[from][last], to)
 		ownedBy[from] = ownedBy[from][:last]
 		moved = true
 	}

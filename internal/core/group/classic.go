@@ -64,7 +64,7 @@ type classicOp struct {
 	*classicGroup
 }
 
-func (t *groupOp) classicOp() classicOp { return classicOp{t, &t.group.classicGroup} }
+func (op *groupOp) classicOp() classicOp { return classicOp{op, &op.group.classicGroup} }
 
 func (c *classicGroup) groupState() State { return c.state }
 
@@ -124,17 +124,17 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 
 // persistGroup writes a record of the current generation with the given assignments, which are
 // keyed by member ID.
-func (t classicOp) persistGroup(assignments map[string][]byte) {
+func (op classicOp) persistGroup(assignments map[string][]byte) {
 	v := kmsg.NewGroupMetadataValue()
-	v.Version, v.ProtocolType, v.Generation = groupValueVersion, t.protocolType, t.generation
-	v.CurrentStateTimestamp = t.now.UnixMilli()
-	if len(t.members) > 0 {
-		v.Protocol, v.Leader = &t.protocol, &t.leader
+	v.Version, v.ProtocolType, v.Generation = groupValueVersion, op.protocolType, op.generation
+	v.CurrentStateTimestamp = op.now.UnixMilli()
+	if len(op.members) > 0 {
+		v.Protocol, v.Leader = &op.protocol, &op.leader
 	}
-	for _, m := range t.members {
-		v.Members = append(v.Members, m.toRecord(t.protocol, assignments[m.id]))
+	for _, m := range op.members {
+		v.Members = append(v.Members, m.toRecord(op.protocol, assignments[m.id]))
 	}
-	t.appendRecord(&GroupMetadataRecord{ID: t.id, Value: &v})
+	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})
 }
 
 func (c *classicGroup) validateFetch(*Fetch) errcode.Code { return errcode.None }
@@ -232,20 +232,20 @@ func (c *classicGroup) selectProtocol() string {
 
 // removeMember removes m, fails its waiting requests with code, and picks another leader if m was
 // the leader.
-func (t classicOp) removeMember(m *member, code errcode.Code) {
-	t.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: m.id, Generation: -1})
-	t.failSync(m, code)
-	t.members = slices.DeleteFunc(t.members, func(o *member) bool { return o == m })
-	if t.leader == m.id {
-		t.leader = ""
-		if len(t.members) > 0 {
-			t.leader = t.members[0].id
+func (op classicOp) removeMember(m *member, code errcode.Code) {
+	op.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: m.id, Generation: -1})
+	op.failSync(m, code)
+	op.members = slices.DeleteFunc(op.members, func(o *member) bool { return o == m })
+	if op.leader == m.id {
+		op.leader = ""
+		if len(op.members) > 0 {
+			op.leader = op.members[0].id
 		}
 	}
 }
 
-func (t classicOp) respondToJoin(m *member, r *kmsg.JoinGroupResponse) {
+func (op classicOp) respondToJoin(m *member, r *kmsg.JoinGroupResponse) {
 	to := m.pendingJoin
 	m.pendingJoin = rsm.NoTicket
-	t.reply(to, r)
+	op.reply(to, r)
 }

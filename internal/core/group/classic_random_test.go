@@ -65,62 +65,62 @@ func simulateClassic(t rapid.TB, c simParams) (appends int) {
 	return appends
 }
 
-func (w *classicSim) randomStep() {
-	if len(w.clients) == 0 || len(w.clients) < 5 && w.rand.IntN(15) == 0 {
-		w.clients = append(w.clients, &classicClient{generation: -1})
+func (s *classicSim) randomStep() {
+	if len(s.clients) == 0 || len(s.clients) < 5 && s.rand.IntN(15) == 0 {
+		s.clients = append(s.clients, &classicClient{generation: -1})
 	}
-	w.advanceClock(time.Duration(w.rand.IntN(300)) * time.Millisecond)
-	i := w.rand.IntN(len(w.clients))
-	switch r := w.clients[i]; w.rand.IntN(50) {
+	s.advanceClock(time.Duration(s.rand.IntN(300)) * time.Millisecond)
+	i := s.rand.IntN(len(s.clients))
+	switch r := s.clients[i]; s.rand.IntN(50) {
 	case 0:
-		w.clients = slices.Delete(w.clients, i, i+1) // the client crashes without leaving
+		s.clients = slices.Delete(s.clients, i, i+1) // the client crashes without leaving
 	case 1:
-		w.call(func(to rsm.Ticket) Output {
-			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: r.id})
+		s.call(func(to rsm.Ticket) Output {
+			return s.m.Leave(s.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: r.id})
 		})
-		w.clients = slices.Delete(w.clients, i, i+1)
+		s.clients = slices.Delete(s.clients, i, i+1)
 	case 2:
-		w.m = w.loadAll()
+		s.m = s.loadAll()
 	case 3:
-		w.advanceClock(time.Duration(w.rand.IntN(20)) * time.Second)
+		s.advanceClock(time.Duration(s.rand.IntN(20)) * time.Second)
 	case 4, 5:
-		w.resendStaleCommit()
+		s.resendStaleCommit()
 	default:
-		w.stepClient(r, true)
+		s.stepClient(r, true)
 	}
 }
 
 // stepClient sends the client's next request. faults enables fault injection.
-func (w *classicSim) stepClient(r *classicClient, faults bool) {
+func (s *classicSim) stepClient(r *classicClient, faults bool) {
 	switch {
 	case r.generation < 0:
-		w.join(r, faults)
+		s.join(r, faults)
 	case !r.synced:
-		w.sync(r, faults)
-	case len(r.owned) > 0 && w.rand.IntN(3) > 0:
-		w.consumeAndCommit(r, faults)
+		s.sync(r, faults)
+	case len(r.owned) > 0 && s.rand.IntN(3) > 0:
+		s.consumeAndCommit(r, faults)
 	default:
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: r.id, Generation: r.generation}
-		if a, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse); a != nil {
-			w.handleError(r, a.ErrorCode)
+		if a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse); a != nil {
+			s.handleError(r, a.ErrorCode)
 		}
 	}
 }
 
-func (w *classicSim) join(r *classicClient, faults bool) {
+func (s *classicSim) join(r *classicClient, faults bool) {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.MemberID, req.ProtocolType = 5, "g", r.id, consumerProtocolType
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 15_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
-	a, _ := w.send(faults, func(to rsm.Ticket) Output {
-		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(to))
+	a, _ := s.send(faults, func(to rsm.Ticket) Output {
+		return s.m.Join(s.now, to, Client{"c", "/host"}, req, fmt.Sprint(to))
 	}).(*kmsg.JoinGroupResponse)
 	switch {
 	case a == nil: // no response yet; the client will retry
 	case errcode.Code(a.ErrorCode) == errcode.MemberIDRequired:
 		r.id = a.MemberID
 	default:
-		if w.handleError(r, a.ErrorCode); a.ErrorCode == 0 {
+		if s.handleError(r, a.ErrorCode); a.ErrorCode == 0 {
 			r.id, r.generation, r.synced, r.members = a.MemberID, a.Generation, false, nil
 			for _, m := range a.Members {
 				r.members = append(r.members, m.MemberID)
@@ -130,7 +130,7 @@ func (w *classicSim) join(r *classicClient, faults bool) {
 }
 
 // sync sends SyncGroup. The leader includes a round-robin assignment.
-func (w *classicSim) sync(r *classicClient, faults bool) {
+func (s *classicSim) sync(r *classicClient, faults bool) {
 	req := &kmsg.SyncGroupRequest{Group: "g", MemberID: r.id, Generation: r.generation}
 	for i, id := range r.members {
 		var list []string
@@ -139,12 +139,12 @@ func (w *classicSim) sync(r *classicClient, faults bool) {
 		}
 		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(strings.Join(list, " "))})
 	}
-	w.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // a retry sends a different assignment
-	a, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
+	s.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // a retry sends a different assignment
+	a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Sync(s.now, to, req) }).(*kmsg.SyncGroupResponse)
 	if a == nil {
 		return // no response yet; the client will retry
 	}
-	if w.handleError(r, a.ErrorCode); a.ErrorCode != 0 {
+	if s.handleError(r, a.ErrorCode); a.ErrorCode != 0 {
 		return
 	}
 	r.synced, r.owned = true, nil
@@ -152,54 +152,54 @@ func (w *classicSim) sync(r *classicClient, faults bool) {
 		p, _ := strconv.Atoi(word) // always valid: this test encoded it
 		r.owned = append(r.owned, p)
 		at := fmt.Sprint(r.generation, " ", p)
-		if owner, ok := w.owners[at]; ok && owner != r.id {
-			w.t.Fatalf("G1: in generation %d partition %d is given to %s and %s", r.generation, p, owner, r.id)
+		if owner, ok := s.owners[at]; ok && owner != r.id {
+			s.t.Fatalf("G1: in generation %d partition %d is given to %s and %s", r.generation, p, owner, r.id)
 		}
-		w.owners[at] = r.id
+		s.owners[at] = r.id
 	}
 }
 
 // consumeAndCommit fetches the committed offset of an owned partition and commits the next one.
-func (w *classicSim) consumeAndCommit(r *classicClient, faults bool) {
-	p := r.owned[w.rand.IntN(len(r.owned))]
+func (s *classicSim) consumeAndCommit(r *classicClient, faults bool) {
+	p := r.owned[s.rand.IntN(len(r.owned))]
 	at := moldau.TopicPartition{Topic: "t", Partition: int32(p)}
-	f := w.call(func(to rsm.Ticket) Output {
-		return w.m.FetchOffsets(w.now, to, &Fetch{Group: "g", Partitions: []moldau.TopicPartition{at}})
+	f := s.call(func(to rsm.Ticket) Output {
+		return s.m.FetchOffsets(s.now, to, &Fetch{Group: "g", Partitions: []moldau.TopicPartition{at}})
 	}).(FetchResult)
 	next := max(int(f.Offsets[0].Next), 0)
-	if next < w.committed[p] {
-		w.t.Fatalf("O1: the position of partition %d is %d, and %d was committed", p, next, w.committed[p])
+	if next < s.committed[p] {
+		s.t.Fatalf("O1: the position of partition %d is %d, and %d was committed", p, next, s.committed[p])
 	}
 	c := &Commit{Group: "g", Member: r.id, Generation: r.generation, Version: 7, Retention: -1, Offsets: []CommitOffset{{Partition: at, Next: moldau.Offset(next + 1)}}}
-	w.sent = append(w.sent, c)
-	codes, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]errcode.Code)
+	s.sent = append(s.sent, c)
+	codes, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code)
 	if codes == nil {
 		return
 	}
 	if codes[0] != errcode.None {
-		w.handleError(r, int16(codes[0]))
+		s.handleError(r, int16(codes[0]))
 		return
 	}
-	if r.generation < w.lastCommitGeneration {
-		w.t.Fatalf("G3: %s commits in generation %d, and %d has begun", r.id, r.generation, w.lastCommitGeneration)
+	if r.generation < s.lastCommitGeneration {
+		s.t.Fatalf("G3: %s commits in generation %d, and %d has begun", r.id, r.generation, s.lastCommitGeneration)
 	}
-	w.committed[p], w.lastCommitGeneration = next+1, r.generation
+	s.committed[p], s.lastCommitGeneration = next+1, r.generation
 }
 
 // resendStaleCommit redelivers a commit from an earlier generation and checks that it is rejected.
-func (w *classicSim) resendStaleCommit() {
-	old := slices.DeleteFunc(slices.Clone(w.sent), func(c *Commit) bool { return c.Generation >= w.lastCommitGeneration })
+func (s *classicSim) resendStaleCommit() {
+	old := slices.DeleteFunc(slices.Clone(s.sent), func(c *Commit) bool { return c.Generation >= s.lastCommitGeneration })
 	if len(old) == 0 {
 		return
 	}
-	c := old[w.rand.IntN(len(old))]
-	if codes := w.call(func(to rsm.Ticket) Output { return w.m.CommitOffsets(w.now, to, c) }).([]errcode.Code); codes[0] == errcode.None {
-		w.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, w.lastCommitGeneration)
+	c := old[s.rand.IntN(len(old))]
+	if codes := s.call(func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code); codes[0] == errcode.None {
+		s.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, s.lastCommitGeneration)
 	}
 }
 
 // handleError updates the client's state for an error code.
-func (w *classicSim) handleError(r *classicClient, code int16) {
+func (s *classicSim) handleError(r *classicClient, code int16) {
 	switch errcode.Code(code) {
 	case errcode.None:
 	case errcode.RebalanceInProgress:
@@ -209,25 +209,25 @@ func (w *classicSim) handleError(r *classicClient, code int16) {
 	case errcode.IllegalGeneration:
 		r.generation, r.owned = -1, nil
 	default:
-		w.t.Fatalf("%s: %v", r.id, errcode.Code(code))
+		s.t.Fatalf("%s: %v", r.id, errcode.Code(code))
 	}
 }
 
 // checkConverges runs without faults and checks that every partition ends up with exactly one
 // owner.
-func (w *classicSim) checkConverges() {
-	w.clients = append(w.clients, &classicClient{generation: -1})
-	w.checkStopsRebalancing(60, func() {
-		for _, r := range w.clients {
-			w.stepClient(r, false)
+func (s *classicSim) checkConverges() {
+	s.clients = append(s.clients, &classicClient{generation: -1})
+	s.checkStopsRebalancing(60, func() {
+		for _, r := range s.clients {
+			s.stepClient(r, false)
 		}
-		w.advanceClock(time.Second)
+		s.advanceClock(time.Second)
 	})
 	var owned []int
-	for _, r := range w.clients {
+	for _, r := range s.clients {
 		owned = append(owned, r.owned...)
 	}
 	if slices.Sort(owned); len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
-		w.t.Errorf("G2: the owned partitions are %v of %d; the group is %s", owned, classicPartitions, w.m.getOrNew("g").classicGroup.state)
+		s.t.Errorf("G2: the owned partitions are %v of %d; the group is %s", owned, classicPartitions, s.m.getOrNew("g").classicGroup.state)
 	}
 }

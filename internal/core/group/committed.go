@@ -70,50 +70,50 @@ func (v groupView) membership() membership {
 }
 
 // Committed implements rsm.Machine.
-func (s *Groups) Committed(end moldau.Offset) {
-	s.undo.groups.Commit(end)
-	s.undo.offsets.Commit(end)
+func (gs *Groups) Committed(end moldau.Offset) {
+	gs.undo.groups.Commit(end)
+	gs.undo.offsets.Commit(end)
 }
 
 // saveMembership must be called before a record changes the membership of g. It copies the group
 // once for all records of an operation, because they are committed together.
-func (s *Groups) saveMembership(at moldau.Offset, g *group) {
+func (gs *Groups) saveMembership(at moldau.Offset, g *group) {
 	g.lastMembershipRecord = at
-	if s.undo.groups.IsActive() && !g.membershipSaved {
-		s.undo.groups.Add(at, g.id, g.view().clone())
+	if gs.undo.groups.IsActive() && !g.membershipSaved {
+		gs.undo.groups.Add(at, g.id, g.view().clone())
 		g.membershipSaved = true
 	}
 }
 
 // saveExistence must be called after a record has changed the offsets of a group, with the view from
 // before. A group without members exists only while it has offsets.
-func (s *Groups) saveExistence(at moldau.Offset, g *group, before groupView) {
-	if s.undo.groups.IsActive() && before.exists != g.view().exists {
-		s.undo.groups.Add(at, g.id, before.clone())
+func (gs *Groups) saveExistence(at moldau.Offset, g *group, before groupView) {
+	if gs.undo.groups.IsActive() && before.exists != g.view().exists {
+		gs.undo.groups.Add(at, g.id, before.clone())
 	}
 }
 
 // saveOffset must be called before a record changes the offset of g in a partition.
-func (s *Groups) saveOffset(at moldau.Offset, g *group, tp moldau.TopicPartition) {
-	if s.undo.offsets.IsActive() {
+func (gs *Groups) saveOffset(at moldau.Offset, g *group, tp moldau.TopicPartition) {
+	if gs.undo.offsets.IsActive() {
 		o, exists := g.offsets.byPartition[tp]
-		s.undo.offsets.Add(at, offsetKey{g.id, tp}, optionalOffset{o, exists})
+		gs.undo.offsets.Add(at, offsetKey{g.id, tp}, optionalOffset{o, exists})
 	}
 }
 
 // committedGroup returns the committed membership of a group.
-func (s *Groups) committedGroup(id string) groupView {
-	replaced := s.undo.groups.Replaced(func(key string) bool { return key == id })
+func (gs *Groups) committedGroup(id string) groupView {
+	replaced := gs.undo.groups.Replaced(func(key string) bool { return key == id })
 	if v, ok := replaced[id]; ok {
 		return v
 	}
-	return s.getOrNew(id).view()
+	return gs.getOrNew(id).view()
 }
 
 // committedGroups returns the committed membership of the groups that exist, ordered by ID.
-func (s *Groups) committedGroups() []groupView {
-	views := s.undo.groups.Replaced(func(string) bool { return true })
-	for id, g := range s.byID { // order does not matter: into a map
+func (gs *Groups) committedGroups() []groupView {
+	views := gs.undo.groups.Replaced(func(string) bool { return true })
+	for id, g := range gs.byID { // order does not matter: into a map
 		if _, ok := views[id]; !ok {
 			views[id] = g.view()
 		}
@@ -130,9 +130,9 @@ func (s *Groups) committedGroups() []groupView {
 
 // committedOffsets returns the offsets of a group whose records are committed. The result must not be
 // modified, and has no pending offsets.
-func (s *Groups) committedOffsets(id string) offsets {
-	committed := offsets{byPartition: s.getOrNew(id).offsets.byPartition}
-	replaced := s.undo.offsets.Replaced(func(key offsetKey) bool { return key.group == id })
+func (gs *Groups) committedOffsets(id string) offsets {
+	committed := offsets{byPartition: gs.getOrNew(id).offsets.byPartition}
+	replaced := gs.undo.offsets.Replaced(func(key offsetKey) bool { return key.group == id })
 	if len(replaced) > 0 {
 		committed.byPartition = maps.Clone(committed.byPartition)
 	}

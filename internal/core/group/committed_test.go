@@ -52,18 +52,18 @@ func TestReadsReturnTheCommittedState(t *testing.T) {
 }
 
 // readAll returns the replies to all reads of the group g.
-func (s *harness) readAll(t *testing.T) string {
+func (h *harness) readAll(t *testing.T) string {
 	var replies []string
 	for _, out := range []Output{
-		s.m.List(1, Filter{}),
-		s.m.Describe(s.now, 1, "g", 6),
-		s.m.DescribeConsumerGroup(s.now, 1, "g"),
-		s.m.FetchOffsets(s.now, 1, &Fetch{Group: "g", All: true, Epoch: -1}),
+		h.m.List(1, Filter{}),
+		h.m.Describe(h.now, 1, "g", 6),
+		h.m.DescribeConsumerGroup(h.now, 1, "g"),
+		h.m.FetchOffsets(h.now, 1, &Fetch{Group: "g", All: true, Epoch: -1}),
 	} {
 		if out.After != noOffset {
 			t.Errorf("a read waits for offset %d", out.After)
 		}
-		replies = append(replies, s.formatReply(out.Replies[0].Response))
+		replies = append(replies, h.formatReply(out.Replies[0].Response))
 	}
-	return fmt.Sprint(strings.Join(replies, "\n"), len(s.m.AppendPositions(nil)))
+	return fmt.Sprint(strings.Join(replies, "\n"), len(h.m.AppendPositions(nil)))
 }

@@ -100,12 +100,12 @@ func (c *consumerGroup) member(id string) *consumer {
 }
 
 // isReconciledTo reports whether the member has reached its target assignment for the given epoch.
-func (m *consumer) isReconciledTo(epoch int32) bool {
-	return m.state == schema.MemberStable && m.epoch == epoch
+func (c *consumer) isReconciledTo(epoch int32) bool {
+	return c.state == schema.MemberStable && c.epoch == epoch
 }
 
 // isClassic reports whether the member uses the classic protocol.
-func (m *consumer) isClassic() bool { return m.Classic != nil }
+func (c *consumer) isClassic() bool { return c.Classic != nil }
 
 // sortedMembers returns the members ordered by ID.
 func (c *consumerGroup) sortedMembers() []*consumer {
@@ -305,28 +305,28 @@ func partitionEpochsOf(list []schema.OwnedPartitions, epoch int32) partitionEpoc
 	return h
 }
 
-func (h partitionEpochs) toRecord() (list []schema.OwnedPartitions) {
-	for _, topic := range sortedTopics(h) {
-		t := schema.OwnedPartitions{Topic: topic, Partitions: slices.Sorted(maps.Keys(h[topic]))}
+func (e partitionEpochs) toRecord() (list []schema.OwnedPartitions) {
+	for _, topic := range sortedTopics(e) {
+		t := schema.OwnedPartitions{Topic: topic, Partitions: slices.Sorted(maps.Keys(e[topic]))}
 		for _, p := range t.Partitions {
-			t.AssignmentEpochs = append(t.AssignmentEpochs, h[topic][p])
+			t.AssignmentEpochs = append(t.AssignmentEpochs, e[topic][p])
 		}
 		list = append(list, t)
 	}
 	return list
 }
 
-// partitions returns the partitions of h without their epochs.
-func (h partitionEpochs) partitions() assignment {
-	a := make(assignment, len(h))
-	for topic, partitions := range h { // order does not matter: they go into a map
+// partitions returns the partitions of e without their epochs.
+func (e partitionEpochs) partitions() assignment {
+	a := make(assignment, len(e))
+	for topic, partitions := range e { // order does not matter: they go into a map
 		a[topic] = slices.Sorted(maps.Keys(partitions))
 	}
 	return a
 }
 
-// epochOf returns the epoch in which the partition was assigned, or false if h does not contain it.
-func (h partitionEpochs) epochOf(topic ident.TopicID, partition int32) (int32, bool) {
-	epoch, ok := h[topic][partition]
+// epochOf returns the epoch in which the partition was assigned, or false if e does not contain it.
+func (e partitionEpochs) epochOf(topic ident.TopicID, partition int32) (int32, bool) {
+	epoch, ok := e[topic][partition]
 	return epoch, ok
 }

@@ -57,8 +57,8 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 }
 
 // staleEpochCode returns the error code for a stale epoch in the member's protocol.
-func (m *consumer) staleEpochCode() errcode.Code {
-	if m.isClassic() {
+func (c *consumer) staleEpochCode() errcode.Code {
+	if c.isClassic() {
 		return errcode.IllegalGeneration
 	}
 	return errcode.StaleMemberEpoch
@@ -81,11 +81,11 @@ func (c *consumerGroup) validateFetch(f *Fetch) errcode.Code {
 
 // DescribeConsumerGroup handles ConsumerGroupDescribe for one group, from the committed state. The
 // reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
-func (s *Groups) DescribeConsumerGroup(_ time.Time, to rsm.Ticket, id string) Output {
-	return replyNow(to, s.describeConsumerGroup(id, s.committedGroup(id).consumer))
+func (gs *Groups) DescribeConsumerGroup(_ time.Time, to rsm.Ticket, id string) Output {
+	return replyNow(to, gs.describeConsumerGroup(id, gs.committedGroup(id).consumer))
 }
 
-func (s *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.ConsumerGroupDescribeResponseGroup {
+func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.ConsumerGroupDescribeResponseGroup {
 	r := kmsg.NewConsumerGroupDescribeResponseGroup()
 	r.Group = id
 	if c == nil {
@@ -94,7 +94,7 @@ func (s *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consume
 		return r
 	}
 	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch
-	r.AssignorName = c.preferredAssignor(s.cfg.Consumers.Assignors)
+	r.AssignorName = c.preferredAssignor(gs.cfg.Consumers.Assignors)
 	for _, m := range c.sortedMembers() {
 		d := kmsg.NewConsumerGroupDescribeResponseGroupMember()
 		d.MemberID, d.InstanceID, d.RackID, d.MemberEpoch = m.id, m.Instance, m.Rack, m.epoch
@@ -103,7 +103,7 @@ func (s *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consume
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
 			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // owned until the revocation is acknowledged
 		}
-		d.Assignment, d.TargetAssignment = describeAssignment(owned, s.cluster), describeAssignment(m.target, s.cluster)
+		d.Assignment, d.TargetAssignment = describeAssignment(owned, gs.cluster), describeAssignment(m.target, gs.cluster)
 		if d.MemberType = 1; m.isClassic() {
 			d.MemberType = 0
 		}

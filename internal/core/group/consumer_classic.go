@@ -89,35 +89,35 @@ func (c *consumerGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg
 	t.reply(to, r)
 }
 
-func (d *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix string) (*kmsg.JoinGroupResponse, *rejection) {
+func (op *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix string) (*kmsg.JoinGroupResponse, *rejection) {
 	id := req.MemberID
 	if id == "" {
 		id = client.ID + "-" + idSuffix
 	}
-	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return d.c.supportsProtocol(p.Name) }
+	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return op.c.supportsProtocol(p.Name) }
 	switch {
-	case !d.cfg.Consumers.Upgrade && !d.cfg.Consumers.Downgrade:
+	case !op.cfg.Consumers.Upgrade && !op.cfg.Consumers.Downgrade:
 		return nil, rejectf(errcode.InconsistentGroupProtocol, "group.consumer.migration.policy does not allow classic members")
-	case len(d.c.members) >= d.cfg.Consumers.MembersMax && d.c.members[id] == nil:
+	case len(op.c.members) >= op.cfg.Consumers.MembersMax && op.c.members[id] == nil:
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
 		return nil, rejectf(errcode.InconsistentGroupProtocol, "the member's protocols are incompatible with the group's")
 	case req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion:
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1}, nil
 	}
-	if old := d.c.staticMember(req.InstanceID); old != nil && old.id != id {
+	if old := op.c.staticMember(req.InstanceID); old != nil && old.id != id {
 		if req.MemberID != "" {
 			return nil, rejectf(errcode.FencedInstanceID, "the instance ID now belongs to member %s", old.id)
 		}
-		d.replaceStaticMember(old, id)
+		op.replaceStaticMember(old, id)
 	} else if old == nil && req.InstanceID != nil && req.MemberID != "" {
 		return nil, rejectf(errcode.UnknownMemberID, "the instance ID is unknown")
 	}
-	return d.joinClassicMember(id, client, req)
+	return op.joinClassicMember(id, client, req)
 }
 
 // joinClassicMember adds or updates a classic member, and reconciles it by one step.
-func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, *rejection) {
+func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, *rejection) {
 	classic := &schema.ClassicMember{SessionTimeoutMs: req.SessionTimeoutMillis}
 	for _, p := range req.Protocols {
 		classic.Protocols = append(classic.Protocols, schema.ClassicProtocol{Name: p.Name, Metadata: p.Metadata})
@@ -131,30 +131,30 @@ func (d *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinG
 		updated.RebalanceTimeoutMs = req.SessionTimeoutMillis // version 0 has no rebalance timeout (G-2)
 	}
 	before := &schema.ConsumerMember{}
-	if m := d.c.members[id]; m != nil {
+	if m := op.c.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
 	if updated.Instance == nil {
 		updated.Instance = before.Instance // an omitted instance ID keeps its value
 	}
-	changed := d.writeMember(id, before, updated)
-	d.maybeBumpEpoch(changed || !d.c.persisted)
-	if d.c.target.Epoch < d.c.epoch {
-		d.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
+	changed := op.writeMember(id, before, updated)
+	op.maybeBumpEpoch(changed || !op.c.persisted)
+	if op.c.target.Epoch < op.c.epoch {
+		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}
 	reported := assignment{}
 	for _, t := range owned {
-		if topic := d.cluster.Topic(t.Topic); topic != nil {
+		if topic := op.cluster.Topic(t.Topic); topic != nil {
 			reported[topic.ID] = append(reported[topic.ID], t.Partitions...)
 		}
 	}
-	d.reconcile(id, reported, changed)
-	d.updateDeadlines(id, func(p *memberDeadlines) {
-		*p = memberDeadlines{session: d.now.Add(millis(req.SessionTimeoutMillis)), sync: d.now.Add(millis(updated.RebalanceTimeoutMs))}
+	op.reconcile(id, reported, changed)
+	op.updateDeadlines(id, func(p *memberDeadlines) {
+		*p = memberDeadlines{session: op.now.Add(millis(req.SessionTimeoutMillis)), sync: op.now.Add(millis(updated.RebalanceTimeoutMs))}
 	})
-	m, protocolType, protocol := d.c.members[id], consumerProtocolType, classic.Protocols[0].Name
-	if d.shouldDowngrade() { // m replaced the last consumer protocol member
-		d.downgradeToClassic()
+	m, protocolType, protocol := op.c.members[id], consumerProtocolType, classic.Protocols[0].Name
+	if op.shouldDowngrade() { // m replaced the last consumer protocol member
+		op.downgradeToClassic()
 	}
 	return &kmsg.JoinGroupResponse{Generation: m.epoch, ProtocolType: &protocolType, Protocol: &protocol, MemberID: id}, nil
 }
@@ -194,10 +194,10 @@ func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 
 // requestRejoin starts m's rejoin deadline, unless it is already running, and returns
 // REBALANCE_IN_PROGRESS.
-func (t *groupOp) requestRejoin(m *consumer) errcode.Code {
-	t.updateDeadlines(m.id, func(p *memberDeadlines) {
+func (op *groupOp) requestRejoin(m *consumer) errcode.Code {
+	op.updateDeadlines(m.id, func(p *memberDeadlines) {
 		if p.join.IsZero() {
-			p.join = t.now.Add(millis(m.RebalanceTimeoutMs))
+			p.join = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})
 	return errcode.RebalanceInProgress

@@ -16,38 +16,38 @@ import (
 
 // upgradeFromClassic converts a non-empty classic group into a consumer group, or rejects the
 // request if that is not possible.
-func (d *consumerOp) upgradeFromClassic() *rejection {
-	before := &d.classicGroup
+func (op *consumerOp) upgradeFromClassic() *rejection {
+	before := &op.classicGroup
 	members := before.members
 	switch {
-	case !d.cfg.Consumers.Upgrade:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", d.id)
+	case !op.cfg.Consumers.Upgrade:
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", op.id)
 	case before.protocolType != consumerProtocolType:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", d.id, before.protocolType)
-	case len(members) > d.cfg.Consumers.MembersMax:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", d.id, len(members), d.cfg.Consumers.MembersMax)
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", op.id, before.protocolType)
+	case len(members) > op.cfg.Consumers.MembersMax:
+		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", op.id, len(members), op.cfg.Consumers.MembersMax)
 	}
-	d.deleteClassicGroup()
+	op.deleteClassicGroup()
 	for _, m := range members {
-		info, assigned, err := m.toConsumerMember(before.protocol, d.cluster)
+		info, assigned, err := m.toConsumerMember(before.protocol, op.cluster)
 		if err != nil {
-			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", d.id, m.id, err)
+			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", op.id, m.id, err)
 		}
-		d.write(schema.ConsumerMemberKind, m.id, info)
-		d.write(schema.TargetAssignmentKind, m.id, assigned.toRecord())
+		op.write(schema.ConsumerMemberKind, m.id, info)
+		op.write(schema.TargetAssignmentKind, m.id, assigned.toRecord())
 		current := &schema.CurrentAssignment{Epoch: before.generation, Previous: before.generation}
 		for _, t := range assigned.toRecord().Topics {
 			since := slices.Repeat([]int32{before.generation}, len(t.Partitions))
 			current.Assigned = append(current.Assigned, schema.OwnedPartitions{Topic: t.Topic, Partitions: t.Partitions, AssignmentEpochs: since})
 		}
-		d.write(schema.CurrentAssignmentKind, m.id, current)
-		d.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = d.now.Add(m.sessionTimeout) })
+		op.write(schema.CurrentAssignmentKind, m.id, current)
+		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = op.now.Add(m.sessionTimeout) })
 	}
 	for _, m := range members {
-		d.awaitRevocation(d.c.members[m.id])
+		op.awaitRevocation(op.c.members[m.id])
 	}
-	d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
-	d.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
+	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
+	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
 	return nil
 }
 
@@ -56,19 +56,19 @@ func (d *consumerOp) upgradeFromClassic() *rejection {
 //  1. A cooperative leader revokes a partition from A by assigning it to no member (KIP-429).
 //  2. A keeps consuming until it receives the assignment, and acknowledges it by rejoining.
 //  3. Before A rejoins, B upgrades the group. B must not get the partition yet.
-func (d *consumerOp) awaitRevocation(m *consumer) {
+func (op *consumerOp) awaitRevocation(m *consumer) {
 	_, owned, _ := decodeClassicMember(m.Classic, Client{}) // already decoded successfully by the caller
 	revoking := partitionEpochs{}
 	for _, t := range owned {
-		topic := d.cluster.Topic(t.Topic)
+		topic := op.cluster.Topic(t.Topic)
 		for _, p := range t.Partitions {
-			if topic != nil && p >= 0 && int(p) < len(topic.Partitions) && d.c.owners[topic.ID][p] == "" {
+			if topic != nil && p >= 0 && int(p) < len(topic.Partitions) && op.c.owners[topic.ID][p] == "" {
 				revoking.put(topic.ID, p, m.epoch)
 			}
 		}
 	}
 	if len(revoking) > 0 {
-		d.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
+		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
 			Epoch: m.epoch, Previous: m.previousEpoch, State: schema.MemberRevoking, Assigned: m.assigned.toRecord(), Revoking: revoking.toRecord(),
 		})
 	}
@@ -76,33 +76,33 @@ func (d *consumerOp) awaitRevocation(m *consumer) {
 
 // deleteClassicGroup writes the classic group's tombstone. Members that are blocked in JoinGroup or
 // SyncGroup are told to rejoin, and then find the consumer group.
-func (d *consumerOp) deleteClassicGroup() {
-	r := d.classicOp()
+func (op *consumerOp) deleteClassicGroup() {
+	r := op.classicOp()
 	for _, m := range r.members {
 		r.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.RebalanceInProgress), MemberID: m.id, Generation: -1})
 		r.failSync(m, errcode.RebalanceInProgress)
 	}
 	r.pendingMembers = nil
 	if r.exists() || r.state == Preparing { // the initial delay can outlast the last member
-		d.appendRecord(&GroupMetadataRecord{ID: d.id})
+		op.appendRecord(&GroupMetadataRecord{ID: op.id})
 	}
 }
 
 // shouldDowngrade reports whether all remaining members are classic and a downgrade is allowed and
 // possible.
-func (d *consumerOp) shouldDowngrade() bool {
-	n := len(d.c.members)
-	return n > 0 && d.c.countMembers((*consumer).isClassic) == n && d.cfg.Consumers.Downgrade && n <= d.cfg.MembersMax && d.hasMetadata()
+func (op *consumerOp) shouldDowngrade() bool {
+	n := len(op.c.members)
+	return n > 0 && op.c.countMembers((*consumer).isClassic) == n && op.cfg.Consumers.Downgrade && n <= op.cfg.MembersMax && op.hasMetadata()
 }
 
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader
 // triggers an immediate rebalance; see isLeaderless.
-func (d *consumerOp) downgradeToClassic() {
-	members := d.c.sortedMembers()
-	protocol := d.c.commonProtocol()
+func (op *consumerOp) downgradeToClassic() {
+	members := op.c.sortedMembers()
+	protocol := op.c.commonProtocol()
 	v := kmsg.NewGroupMetadataValue()
-	v.Version, v.ProtocolType, v.Generation, v.Protocol = groupValueVersion, consumerProtocolType, d.c.epoch, &protocol
-	v.CurrentStateTimestamp = d.now.UnixMilli()
+	v.Version, v.ProtocolType, v.Generation, v.Protocol = groupValueVersion, consumerProtocolType, op.c.epoch, &protocol
+	v.CurrentStateTimestamp = op.now.UnixMilli()
 	for _, m := range members {
 		s := kmsg.NewGroupMetadataValueMember()
 		s.MemberID, s.InstanceID, s.ClientID, s.ClientHost = m.id, m.Instance, m.ClientID, m.ClientHost
@@ -112,11 +112,11 @@ func (d *consumerOp) downgradeToClassic() {
 				s.Subscription = p.Metadata
 			}
 		}
-		s.Assignment = encodeClassicAssignment(m, d.cluster)
+		s.Assignment = encodeClassicAssignment(m, op.cluster)
 		v.Members = append(v.Members, s)
 	}
-	d.deleteGroup()
-	d.appendRecord(&GroupMetadataRecord{ID: d.id, Value: &v})
+	op.deleteGroup()
+	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})
 }
 
 // commonProtocol returns the first protocol of the first classic member that all classic members
@@ -149,13 +149,13 @@ func (c *classicGroup) isLeaderless() bool {
 }
 
 // rebalanceAfterDowngrade picks a leader for a leaderless group and starts a rebalance.
-func (t classicOp) rebalanceAfterDowngrade() {
-	for _, m := range t.members {
-		m.renewSession(t.now)
+func (op classicOp) rebalanceAfterDowngrade() {
+	for _, m := range op.members {
+		m.renewSession(op.now)
 	}
-	t.leader = t.members[0].id
-	t.recordTrigger(CauseProtocol, t.members[0], nil)
-	t.startOrAdvanceRebalance()
+	op.leader = op.members[0].id
+	op.recordTrigger(CauseProtocol, op.members[0], nil)
+	op.startOrAdvanceRebalance()
 }
 
 // toConsumerMember converts a classic member's metadata and assignment to their consumer group

@@ -31,8 +31,8 @@ func (g *group) updateDeadlines(id string, change func(*memberDeadlines)) {
 }
 
 // earliest returns the first deadline that is set, or the zero time.
-func (p *memberDeadlines) earliest() (end time.Time) {
-	for _, t := range [...]time.Time{p.session, p.revoke, p.join, p.sync} {
+func (d *memberDeadlines) earliest() (end time.Time) {
+	for _, t := range [...]time.Time{d.session, d.revoke, d.join, d.sync} {
 		if !t.IsZero() && (end.IsZero() || t.Before(end)) {
 			end = t
 		}
@@ -41,39 +41,39 @@ func (p *memberDeadlines) earliest() (end time.Time) {
 }
 
 // expireConsumers removes the members whose deadline has passed, and recomputes earliestDeadline.
-func (t *groupOp) expireConsumers() {
-	if t.earliestDeadline.IsZero() || t.now.Before(t.earliestDeadline) {
+func (op *groupOp) expireConsumers() {
+	if op.earliestDeadline.IsZero() || op.now.Before(op.earliestDeadline) {
 		return
 	}
-	t.earliestDeadline = time.Time{}
+	op.earliestDeadline = time.Time{}
 	var timedOut []*consumer
-	t.expired = map[string]memberExpiry{}
-	for id, p := range t.deadlines { // order does not matter: they are sorted below
-		if end := p.earliest(); t.now.Before(end) {
-			if t.earliestDeadline.IsZero() || end.Before(t.earliestDeadline) {
-				t.earliestDeadline = end
+	op.expired = map[string]memberExpiry{}
+	for id, p := range op.deadlines { // order does not matter: they are sorted below
+		if end := p.earliest(); op.now.Before(end) {
+			if op.earliestDeadline.IsZero() || end.Before(op.earliestDeadline) {
+				op.earliestDeadline = end
 			}
 			continue
 		}
-		if m := t.consumerGroup.member(id); m != nil {
+		if m := op.consumerGroup.member(id); m != nil {
 			timedOut = append(timedOut, m)
-			t.expired[id] = memberExpiry{CauseRebalanceTimeout, t.now}
+			op.expired[id] = memberExpiry{CauseRebalanceTimeout, op.now}
 			if p.session.Equal(p.earliest()) {
-				t.expired[id] = memberExpiry{CauseSessionTimeout, p.session.Add(-t.sessionTimeout(m))}
+				op.expired[id] = memberExpiry{CauseSessionTimeout, p.session.Add(-op.sessionTimeout(m))}
 			}
 		} else {
-			delete(t.deadlines, id) // the member's record was never written
+			delete(op.deadlines, id) // the member's record was never written
 		}
 	}
 	slices.SortFunc(timedOut, compareConsumers)
 	if len(timedOut) > 0 {
-		t.consumerOp().removeMembers(timedOut)
+		op.consumerOp().removeMembers(timedOut)
 	}
 }
 
-func (t *groupOp) sessionTimeout(m *consumer) time.Duration {
+func (op *groupOp) sessionTimeout(m *consumer) time.Duration {
 	if m.isClassic() {
 		return millis(m.Classic.SessionTimeoutMs)
 	}
-	return t.groupConfig().SessionTimeout
+	return op.groupConfig().SessionTimeout
 }

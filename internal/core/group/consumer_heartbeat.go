@@ -44,8 +44,8 @@ const (
 // ConsumerHeartbeat handles ConsumerGroupHeartbeat, with which a member joins, leaves, or reports
 // its owned partitions and receives its assignment (G-20 to G-26). The reply is a
 // *kmsg.ConsumerGroupHeartbeatResponse.
-func (s *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) Output {
-	return s.runOp(s.getOrNew(b.Request.Group), now, func(t *groupOp) {
+func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) Output {
+	return gs.runOp(gs.getOrNew(b.Request.Group), now, func(t *groupOp) {
 		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
 		d := t.consumerOp()
 		r, rej := d.handleHeartbeat(b)
@@ -58,60 +58,60 @@ func (s *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) O
 	})
 }
 
-func (d *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
+func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	req := b.Request
 	if req.MemberEpoch < JoinEpoch {
-		return d.handleLeave(req)
+		return op.handleLeave(req)
 	}
-	if rej := d.ensureConsumerGroup(req.MemberEpoch == JoinEpoch); rej != nil {
+	if rej := op.ensureConsumerGroup(req.MemberEpoch == JoinEpoch); rej != nil {
 		return nil, rej
 	}
 	id := req.MemberID
 	if id == "" {
 		id = b.NewMemberID
 	}
-	if limit := d.cfg.Consumers.MembersMax; len(d.c.members) >= limit && d.c.members[id] == nil {
+	if limit := op.cfg.Consumers.MembersMax; len(op.c.members) >= limit && op.c.members[id] == nil {
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
-	if rej := d.validateMember(id, req); rej != nil {
+	if rej := op.validateMember(id, req); rej != nil {
 		return nil, rej
 	}
-	changed, rej := d.updateMemberFromHeartbeat(id, b)
+	changed, rej := op.updateMemberFromHeartbeat(id, b)
 	if rej != nil {
 		return nil, rej
 	}
-	d.maybeBumpEpoch(changed || !d.c.persisted)
-	d.maybeUpdateTarget()
-	before := d.c.members[id].assigned
-	d.reconcile(id, reportedPartitions(req.Topics), changed)
-	d.updateDeadlines(id, func(p *memberDeadlines) { p.session = d.now.Add(d.groupConfig().SessionTimeout) })
-	d.requestStaleRegexes(d.c.members[id], b.CanDescribe)
-	return d.heartbeatResponse(d.c.members[id], before, b), nil
+	op.maybeBumpEpoch(changed || !op.c.persisted)
+	op.maybeUpdateTarget()
+	before := op.c.members[id].assigned
+	op.reconcile(id, reportedPartitions(req.Topics), changed)
+	op.updateDeadlines(id, func(p *memberDeadlines) { p.session = op.now.Add(op.groupConfig().SessionTimeout) })
+	op.requestStaleRegexes(op.c.members[id], b.CanDescribe)
+	return op.heartbeatResponse(op.c.members[id], before, b), nil
 }
 
 // ensureConsumerGroup checks that the consumer group exists. A joining member creates it, or
 // upgrades a classic group (G-12, G-29).
-func (d *consumerOp) ensureConsumerGroup(joins bool) *rejection {
+func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
-	case d.consumerGroup.exists():
+	case op.consumerGroup.exists():
 		return nil
 	case !joins:
-		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", d.id)
-	case len(d.classicGroup.members) > 0:
-		return d.upgradeFromClassic()
+		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
+	case len(op.classicGroup.members) > 0:
+		return op.upgradeFromClassic()
 	}
-	d.deleteClassicGroup()
+	op.deleteClassicGroup()
 	return nil
 }
 
 // validateMember checks the member ID, instance ID and epoch of a heartbeat. A joining static
 // member replaces the previous member with its instance ID, provided that one has left or is a
 // classic member.
-func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *rejection {
+func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *rejection {
 	joins := req.MemberEpoch == JoinEpoch
-	m := d.c.members[id]
+	m := op.c.members[id]
 	if req.InstanceID != nil {
-		old := d.c.staticMember(req.InstanceID)
+		old := op.c.staticMember(req.InstanceID)
 		switch {
 		case old == nil && !joins:
 			return rejectf(errcode.UnknownMemberID, "instance ID %s is unknown", *req.InstanceID)
@@ -121,9 +121,9 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 			if old.epoch != StaticLeaveEpoch && !old.isClassic() {
 				return rejectf(errcode.UnreleasedInstanceID, "instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
 			}
-			d.replaceStaticMember(old, id)
+			op.replaceStaticMember(old, id)
 		}
-		m = d.c.members[id]
+		m = op.c.members[id]
 	}
 	switch {
 	case joins:
@@ -140,17 +140,17 @@ func (d *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatR
 
 // replaceStaticMember moves the subscription and assignments of old to the member ID id. If id is
 // already a member, its previous state is overwritten and the group epoch is bumped.
-func (d *consumerOp) replaceStaticMember(old *consumer, id string) {
-	overwritten := d.c.members[id]
-	d.removeRecords(old) // the successor inherits the expression, so its result stays
+func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
+	overwritten := op.c.members[id]
+	op.removeRecords(old) // the successor inherits the expression, so its result stays
 	inherited := *old.ConsumerMember
-	d.write(schema.ConsumerMemberKind, id, &inherited)
-	d.write(schema.TargetAssignmentKind, id, old.target.toRecord())
-	d.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{State: old.state, Assigned: old.assigned.toRecord()})
+	op.write(schema.ConsumerMemberKind, id, &inherited)
+	op.write(schema.TargetAssignmentKind, id, old.target.toRecord())
+	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{State: old.state, Assigned: old.assigned.toRecord()})
 	if overwritten != nil {
-		d.maybeDeleteRegex(deref(overwritten.Expression))
-		d.maybeBumpEpoch(true)
-		d.topicsHashedAt = noOffset // force a rehash, because the request may still be rejected
+		op.maybeDeleteRegex(deref(overwritten.Expression))
+		op.maybeBumpEpoch(true)
+		op.topicsHashedAt = noOffset // force a rehash, because the request may still be rejected
 	}
 }
 
@@ -183,10 +183,10 @@ func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assign
 
 // updateMemberFromHeartbeat merges a heartbeat into the member's metadata; omitted fields keep
 // their values (G-21). It reports whether the subscription changed.
-func (d *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed bool, rej *rejection) {
+func (op *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed bool, rej *rejection) {
 	req := b.Request
 	before := &schema.ConsumerMember{RebalanceTimeoutMs: -1, Expression: new(string)}
-	if m := d.c.members[id]; m != nil {
+	if m := op.c.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
 	updated := *before
@@ -201,20 +201,20 @@ func (d *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed
 	if req.SubscribedTopicNames != nil {
 		updated.Topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
-	changed = d.writeMember(id, before, &updated)
-	topicsChanged, rej := d.acceptRegex(b.Regex)
+	changed = op.writeMember(id, before, &updated)
+	topicsChanged, rej := op.acceptRegex(b.Regex)
 	return changed || topicsChanged, rej
 }
 
 // writeMember writes the member's record if it is new or modified, and deletes a regex that has
 // lost its last subscriber. It reports whether the subscription changed.
-func (d *consumerOp) writeMember(id string, before, updated *schema.ConsumerMember) (changed bool) {
-	if d.c.members[id] == nil || !reflect.DeepEqual(before, updated) {
-		d.write(schema.ConsumerMemberKind, id, updated)
+func (op *consumerOp) writeMember(id string, before, updated *schema.ConsumerMember) (changed bool) {
+	if op.c.members[id] == nil || !reflect.DeepEqual(before, updated) {
+		op.write(schema.ConsumerMemberKind, id, updated)
 	}
 	old, current := deref(before.Expression), deref(updated.Expression)
 	if old != current {
-		d.maybeDeleteRegex(old)
+		op.maybeDeleteRegex(old)
 	}
 	return old != current || !slices.Equal(before.Topics, updated.Topics)
 }
@@ -227,47 +227,47 @@ func setIfPresent(into **string, value *string) {
 
 // maybeUpdateTarget recomputes the target assignment if it is older than the group epoch, at most
 // once per assignment interval.
-func (d *consumerOp) maybeUpdateTarget() {
-	last := time.UnixMilli(int64(d.c.target.ComputedAt))
-	due := d.c.target.ComputedAt == 0 || d.now.Before(last) || !d.now.Before(last.Add(d.groupConfig().AssignmentInterval))
-	if d.c.target.Epoch < d.c.epoch && due {
-		d.updateTarget()
+func (op *consumerOp) maybeUpdateTarget() {
+	last := time.UnixMilli(int64(op.c.target.ComputedAt))
+	due := op.c.target.ComputedAt == 0 || op.now.Before(last) || !op.now.Before(last.Add(op.groupConfig().AssignmentInterval))
+	if op.c.target.Epoch < op.c.epoch && due {
+		op.updateTarget()
 	}
 }
 
 // reconcile moves a member one step towards its target assignment and writes a record if its state
 // changed. reported holds the partitions that the member claims to own, or is nil.
-func (d *consumerOp) reconcile(id string, reported assignment, subscriptionChanged bool) {
-	m := d.c.members[id]
-	r := &reconciler{target: m.target, epoch: d.c.target.Epoch, reported: reported, subscriptionChanged: subscriptionChanged}
+func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChanged bool) {
+	m := op.c.members[id]
+	r := &reconciler{target: m.target, epoch: op.c.target.Epoch, reported: reported, subscriptionChanged: subscriptionChanged}
 	r.subscribed = func() topicSet {
 		set := topicSet{}
-		for _, topic := range topicIDs(d.cluster, d.c.subscription(m)) {
+		for _, topic := range topicIDs(op.cluster, op.c.subscription(m)) {
 			set[topic] = true
 		}
 		return set
 	}
-	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return d.c.isOwnedByOther(topic, p, id) }
+	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return op.c.isOwnedByOther(topic, p, id) }
 	next := r.step(*m)
 	if m.assigned != nil && reflect.DeepEqual(&next, m) {
 		return
 	}
-	d.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
+	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
 		Epoch: next.epoch, Previous: next.previousEpoch, State: next.state, Assigned: next.assigned.toRecord(), Revoking: next.revoking.toRecord(),
 	})
-	d.updateDeadlines(id, func(p *memberDeadlines) {
+	op.updateDeadlines(id, func(p *memberDeadlines) {
 		if p.revoke = (time.Time{}); next.state == schema.MemberRevoking && !m.isClassic() {
-			p.revoke = d.now.Add(millis(m.RebalanceTimeoutMs))
+			p.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})
 }
 
 // heartbeatResponse builds the response for m. It includes the assignment only if that differs from
 // before, the member is joining, or the request is a full heartbeat with all fields set (G-21).
-func (d *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *Heartbeat) *kmsg.ConsumerGroupHeartbeatResponse {
+func (op *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *Heartbeat) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
-	r.HeartbeatIntervalMillis = int32(d.heartbeatInterval(m).Milliseconds())
+	r.HeartbeatIntervalMillis = int32(op.heartbeatInterval(m).Milliseconds())
 	req := b.Request
 	full := req.RebalanceTimeoutMillis != -1 && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil) && req.Topics != nil
 	assigned := m.assigned.partitions()
@@ -287,22 +287,22 @@ func (d *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *H
 // does not take several full intervals. The short interval grows with the group to cap the load at
 // 500 heartbeats per second. All members get it briefly after a new target assignment, because
 // members tend to start together and the next one will need partitions from the others.
-func (d *consumerOp) heartbeatInterval(m *consumer) time.Duration {
-	cfg := d.groupConfig()
-	computedAt := time.UnixMilli(int64(d.c.target.ComputedAt))
-	if m.isReconciledTo(d.c.epoch) && !d.isRegexStale(deref(m.Expression)) && !d.now.Before(computedAt.Add(fastIntervalWindow)) {
+func (op *consumerOp) heartbeatInterval(m *consumer) time.Duration {
+	cfg := op.groupConfig()
+	computedAt := time.UnixMilli(int64(op.c.target.ComputedAt))
+	if m.isReconciledTo(op.c.epoch) && !op.isRegexStale(deref(m.Expression)) && !op.now.Before(computedAt.Add(fastIntervalWindow)) {
 		return cfg.HeartbeatInterval
 	}
-	return min(cfg.HeartbeatInterval, max(fastIntervalMin, time.Duration(len(d.c.members))*fastIntervalPerMember))
+	return min(cfg.HeartbeatInterval, max(fastIntervalMin, time.Duration(len(op.c.members))*fastIntervalPerMember))
 }
 
 // handleLeave removes a member. A static member that leaves with StaticLeaveEpoch instead keeps its
 // assignment until its session expires (G-24).
-func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
-	if !d.consumerGroup.exists() {
-		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", d.id)
+func (op *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
+	if !op.consumerGroup.exists() {
+		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	}
-	m, rej := d.c.findMember(req.MemberID, req.InstanceID)
+	m, rej := op.c.findMember(req.MemberID, req.InstanceID)
 	if rej != nil {
 		return nil, rej
 	}
@@ -311,10 +311,10 @@ func (d *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg
 		for _, t := range kept {
 			clear(t.AssignmentEpochs) // the departed member must no longer be able to commit
 		}
-		d.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{Epoch: StaticLeaveEpoch, Previous: m.previousEpoch, Assigned: kept})
-		d.updateDeadlines(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
+		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{Epoch: StaticLeaveEpoch, Previous: m.previousEpoch, Assigned: kept})
+		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
 	} else {
-		d.removeMembers([]*consumer{m})
+		op.removeMembers([]*consumer{m})
 	}
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &req.MemberID, req.MemberEpoch

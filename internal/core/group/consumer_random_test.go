@@ -48,8 +48,8 @@ type simPartition struct {
 
 // sortedOwned returns the owned partitions in a deterministic order. A different order would change
 // a classic member's metadata and cause an extra record.
-func (m *simClient) sortedOwned() []simPartition {
-	return slices.SortedFunc(maps.Keys(m.owned), func(a, b simPartition) int {
+func (c *simClient) sortedOwned() []simPartition {
+	return slices.SortedFunc(maps.Keys(c.owned), func(a, b simPartition) int {
 		return cmp.Or(compareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
 }
@@ -91,75 +91,75 @@ func runWithSeeds(t *testing.T, simulate func(t rapid.TB, seed uint64)) {
 	rapid.Check(t, func(t *rapid.T) { simulate(t, rapid.Uint64().Draw(t, "seed")) })
 }
 
-func (w *consumerSim) step() {
-	if len(w.members) == 0 || len(w.members) < 6 && w.rand.IntN(12) == 0 {
-		w.clientsCreated++
-		w.members = append(w.members, &simClient{
-			id: fmt.Sprint("m", w.clientsCreated), classic: w.rand.IntN(3) == 0, owned: map[simPartition]bool{}, topics: [][]string{{"t"}, {"t", "u"}}[w.rand.IntN(2)],
+func (s *consumerSim) step() {
+	if len(s.members) == 0 || len(s.members) < 6 && s.rand.IntN(12) == 0 {
+		s.clientsCreated++
+		s.members = append(s.members, &simClient{
+			id: fmt.Sprint("m", s.clientsCreated), classic: s.rand.IntN(3) == 0, owned: map[simPartition]bool{}, topics: [][]string{{"t"}, {"t", "u"}}[s.rand.IntN(2)],
 		})
 	}
-	i := w.rand.IntN(len(w.members))
-	switch m := w.members[i]; w.rand.IntN(40) {
+	i := s.rand.IntN(len(s.members))
+	switch m := s.members[i]; s.rand.IntN(40) {
 	case 0:
-		w.members = slices.Delete(w.members, i, i+1) // the client crashes without leaving
+		s.members = slices.Delete(s.members, i, i+1) // the client crashes without leaving
 	case 1:
-		w.leave(m)
-		w.members = slices.Delete(w.members, i, i+1)
+		s.leave(m)
+		s.members = slices.Delete(s.members, i, i+1)
 	case 2:
-		w.m = w.loadAll()
+		s.m = s.loadAll()
 	case 3:
-		w.advanceClock(time.Duration(w.rand.IntN(20)) * time.Second)
+		s.advanceClock(time.Duration(s.rand.IntN(20)) * time.Second)
 	case 4:
-		if n := len(w.cluster.Topic("t").Partitions); n < 9 {
-			w.setTopic("t", n+1)
+		if n := len(s.cluster.Topic("t").Partitions); n < 9 {
+			s.setTopic("t", n+1)
 		}
 	case 5:
-		w.setTopic("u", 0)
-		w.setTopic("u", 1+w.rand.IntN(3))
+		s.setTopic("u", 0)
+		s.setTopic("u", 1+s.rand.IntN(3))
 	case 6:
-		w.expireSession(m)
+		s.expireSession(m)
 	default:
-		w.stepClient(m, true)
+		s.stepClient(m, true)
 	}
-	w.checkOwnership()
+	s.checkOwnership()
 }
 
 // expireSession keeps one member silent for longer than its session timeout while the others
 // continue. This rarely happens by chance, because every load restarts the sessions.
-func (w *consumerSim) expireSession(silent *simClient) {
+func (s *consumerSim) expireSession(silent *simClient) {
 	for range 3 {
-		for _, m := range w.members {
+		for _, m := range s.members {
 			if m != silent {
-				w.stepClient(m, false)
-				w.checkOwnership()
+				s.stepClient(m, false)
+				s.checkOwnership()
 			}
 		}
-		w.advanceClock(16 * time.Second)
-		w.checkOwnership()
+		s.advanceClock(16 * time.Second)
+		s.checkOwnership()
 	}
 }
 
 // advanceClock advances the clock by d, calling Tick at each deadline.
-func (w *consumerSim) advanceClock(d time.Duration) {
-	for end := w.now.Add(d); ; {
-		at, ok := w.m.Deadline()
+func (s *consumerSim) advanceClock(d time.Duration) {
+	for end := s.now.Add(d); ; {
+		at, ok := s.m.Deadline()
 		if !ok || at.After(end) {
-			w.now = end
+			s.now = end
 			return
 		}
-		w.now = later(w.now, at)
-		w.applyOrCrash(w.m.Tick(w.now))
+		s.now = later(s.now, at)
+		s.applyOrCrash(s.m.Tick(s.now))
 	}
 }
 
 // call runs a request and returns its response, or nil if there is none yet.
-func (w *consumerSim) call(request func(to rsm.Ticket) Output) any {
-	o := w.execute(request)
-	if !w.applyOrCrash(o) {
+func (s *consumerSim) call(request func(to rsm.Ticket) Output) any {
+	o := s.execute(request)
+	if !s.applyOrCrash(o) {
 		return nil
 	}
 	for _, r := range o.Replies {
-		if r.To == w.tickets {
+		if r.To == s.tickets {
 			return r.Response
 		}
 	}
@@ -168,63 +168,63 @@ func (w *consumerSim) call(request func(to rsm.Ticket) Output) any {
 
 // send is like call. If faults is true, the coordinator may crash before or after writing the
 // request's records, or the response may be lost.
-func (w *consumerSim) send(faults bool, request func(to rsm.Ticket) Output) any {
-	if faults && w.rand.IntN(20) == 0 {
-		w.crashAndReload(w.execute(request), w.rand.IntN(2) == 0)
+func (s *consumerSim) send(faults bool, request func(to rsm.Ticket) Output) any {
+	if faults && s.rand.IntN(20) == 0 {
+		s.crashAndReload(s.execute(request), s.rand.IntN(2) == 0)
 		return nil
 	}
-	response := w.call(request)
-	if faults && w.rand.IntN(15) == 0 {
+	response := s.call(request)
+	if faults && s.rand.IntN(15) == 0 {
 		return nil
 	}
 	return response
 }
 
-func (w *consumerSim) execute(request func(to rsm.Ticket) Output) Output {
-	w.tickets++
-	w.m.OnMetadataUpdate(w.now, w.cluster)
-	return request(w.tickets)
+func (s *consumerSim) execute(request func(to rsm.Ticket) Output) Output {
+	s.tickets++
+	s.m.OnMetadataUpdate(s.now, s.cluster)
+	return request(s.tickets)
 }
 
 // applyOrCrash applies o and returns true, unless o is the append at which the parameters force a
 // crash.
-func (w *consumerSim) applyOrCrash(o Output) bool {
+func (s *consumerSim) applyOrCrash(o Output) bool {
 	if len(o.Records) > 0 {
-		if w.appends++; w.appends == w.params.crashAt {
-			w.crashAndReload(o, w.params.written)
+		if s.appends++; s.appends == s.params.crashAt {
+			s.crashAndReload(o, s.params.written)
 			return false
 		}
 	}
-	w.applyOutput(o)
+	s.applyOutput(o)
 	return true
 }
 
 // crashAndReload crashes the coordinator before it replies, with or without the records of o
 // written, and loads a new one.
-func (w *consumerSim) crashAndReload(o Output, written bool) {
+func (s *consumerSim) crashAndReload(o Output, written bool) {
 	if written {
-		w.applyOutput(o)
+		s.applyOutput(o)
 	}
-	w.m = w.loadAll()
+	s.m = s.loadAll()
 }
 
 // stepClient sends the client's next request. faults enables fault injection.
-func (w *consumerSim) stepClient(m *simClient, faults bool) {
+func (s *consumerSim) stepClient(m *simClient, faults bool) {
 	if m.classic {
-		w.stepClassicClient(m, faults)
+		s.stepClassicClient(m, faults)
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, m.epoch
-	if m.epoch == 0 || m.needsReport || w.rand.IntN(5) == 0 {
+	if m.epoch == 0 || m.needsReport || s.rand.IntN(5) == 0 {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		for _, at := range m.sortedOwned() {
 			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: at.topic, Partitions: []int32{at.partition}})
 		}
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 30_000, m.topics
 	}
-	r, _ := w.send(faults, func(to rsm.Ticket) Output {
-		return w.m.ConsumerHeartbeat(w.now, to, &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: func(string) bool { return true }})
+	r, _ := s.send(faults, func(to rsm.Ticket) Output {
+		return s.m.ConsumerHeartbeat(s.now, to, &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: func(string) bool { return true }})
 	}).(*kmsg.ConsumerGroupHeartbeatResponse)
 	if r == nil {
 		m.needsReport = true
@@ -237,7 +237,7 @@ func (w *consumerSim) stepClient(m *simClient, faults bool) {
 		m.epoch, m.owned = 0, map[simPartition]bool{}
 		return
 	default:
-		w.t.Fatalf("%s: %v: %s", m.id, errcode.Code(r.ErrorCode), deref(r.ErrorMessage))
+		s.t.Fatalf("%s: %v: %s", m.id, errcode.Code(r.ErrorCode), deref(r.ErrorMessage))
 	}
 	if r.Assignment != nil {
 		assigned := map[simPartition]bool{}
@@ -252,26 +252,26 @@ func (w *consumerSim) stepClient(m *simClient, faults bool) {
 
 // stepClassicClient is stepClient for a classic member, which immediately revokes any partition
 // missing from its assignment.
-func (w *consumerSim) stepClassicClient(m *simClient, faults bool) {
+func (s *consumerSim) stepClassicClient(m *simClient, faults bool) {
 	if m.epoch > 0 && m.synced {
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
-		r, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Heartbeat(w.now, to, req) }).(*kmsg.HeartbeatResponse)
+		r, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
 		if r != nil {
-			w.handleClassicError(m, r.ErrorCode)
+			s.handleClassicError(m, r.ErrorCode)
 		}
 		return
 	}
 	if m.epoch > 0 {
 		req := &kmsg.SyncGroupRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
-		r, _ := w.send(faults, func(to rsm.Ticket) Output { return w.m.Sync(w.now, to, req) }).(*kmsg.SyncGroupResponse)
+		r, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Sync(s.now, to, req) }).(*kmsg.SyncGroupResponse)
 		if r == nil {
 			return // no response yet; the client will retry
 		}
-		if w.handleClassicError(m, r.ErrorCode); r.ErrorCode != 0 {
+		if s.handleClassicError(m, r.ErrorCode); r.ErrorCode != 0 {
 			return
 		}
 		m.synced, m.owned = true, map[simPartition]bool{}
-		if has, err := decodeClassicAssignment(r.MemberAssignment, w.cluster); err == nil {
+		if has, err := decodeClassicAssignment(r.MemberAssignment, s.cluster); err == nil {
 			for topic, partitions := range has {
 				for _, p := range partitions {
 					m.owned[simPartition{topic, p}] = true
@@ -280,14 +280,14 @@ func (w *consumerSim) stepClassicClient(m *simClient, faults bool) {
 		}
 		return
 	}
-	w.join(m, faults)
+	s.join(m, faults)
 }
 
-func (w *consumerSim) join(m *simClient, faults bool) {
+func (s *consumerSim) join(m *simClient, faults bool) {
 	subscription := kmsg.NewConsumerMemberMetadata()
 	subscription.Version, subscription.Topics = 1, m.topics
 	for _, at := range m.sortedOwned() {
-		if t := w.cluster.TopicByID(at.topic); t != nil {
+		if t := s.cluster.TopicByID(at.topic); t != nil {
 			subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Name, Partitions: []int32{at.partition}})
 		}
 	}
@@ -298,20 +298,20 @@ func (w *consumerSim) join(m *simClient, faults bool) {
 	if m.epoch < 0 {
 		req.MemberID = ""
 	}
-	r, _ := w.send(faults, func(to rsm.Ticket) Output {
-		return w.m.Join(w.now, to, Client{"c", "/host"}, req, fmt.Sprint(w.tickets))
+	r, _ := s.send(faults, func(to rsm.Ticket) Output {
+		return s.m.Join(s.now, to, Client{"c", "/host"}, req, fmt.Sprint(s.tickets))
 	}).(*kmsg.JoinGroupResponse)
 	if r == nil {
 		return // no response yet; the client will retry
 	}
-	if w.handleClassicError(m, r.ErrorCode); r.ErrorCode == 0 {
+	if s.handleClassicError(m, r.ErrorCode); r.ErrorCode == 0 {
 		m.id, m.epoch, m.synced = r.MemberID, r.Generation, false
 	}
 }
 
 // handleClassicError makes a classic client rejoin after an error. An evicted client drops its
 // partitions and its member ID.
-func (w *consumerSim) handleClassicError(m *simClient, code int16) {
+func (s *consumerSim) handleClassicError(m *simClient, code int16) {
 	switch errcode.Code(code) {
 	case errcode.None:
 	case errcode.RebalanceInProgress:
@@ -319,46 +319,46 @@ func (w *consumerSim) handleClassicError(m *simClient, code int16) {
 	case errcode.UnknownMemberID, errcode.IllegalGeneration:
 		m.epoch, m.owned = -1, map[simPartition]bool{}
 	default:
-		w.t.Fatalf("%s: %v", m.id, errcode.Code(code))
+		s.t.Fatalf("%s: %v", m.id, errcode.Code(code))
 	}
 }
 
-func (w *consumerSim) leave(m *simClient) {
+func (s *consumerSim) leave(m *simClient) {
 	if m.classic {
-		w.send(true, func(to rsm.Ticket) Output {
-			return w.m.Leave(w.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: m.id})
+		s.send(true, func(to rsm.Ticket) Output {
+			return s.m.Leave(s.now, to, &kmsg.LeaveGroupRequest{Group: "g", MemberID: m.id})
 		})
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, -1
-	w.send(true, func(to rsm.Ticket) Output { return w.m.ConsumerHeartbeat(w.now, to, &Heartbeat{Request: req}) })
+	s.send(true, func(to rsm.Ticket) Output { return s.m.ConsumerHeartbeat(s.now, to, &Heartbeat{Request: req}) })
 }
 
 // checkOwnership verifies that clients consume only partitions that the group records as theirs.
-func (w *consumerSim) checkOwnership() {
-	c := w.m.getOrNew("g").consumerGroup
+func (s *consumerSim) checkOwnership() {
+	c := s.m.getOrNew("g").consumerGroup
 	if c == nil {
 		return
 	}
 	if len(c.members) == 0 && c.target.Epoch != c.epoch {
-		w.t.Fatalf("KAFKA-20442: the empty group has epoch %d but target assignment epoch %d", c.epoch, c.target.Epoch)
+		s.t.Fatalf("KAFKA-20442: the empty group has epoch %d but target assignment epoch %d", c.epoch, c.target.Epoch)
 	}
-	for _, m := range w.members {
+	for _, m := range s.members {
 		known := c.member(m.id)
 		m.evicted = known == nil || m.evicted && m.classic && !m.synced
 		if m.evicted || m.epoch != known.epoch && m.epoch != known.previousEpoch {
 			continue // evicted; the client will find out
 		}
 		for at := range m.owned {
-			if w.cluster.TopicByID(at.topic) == nil {
+			if s.cluster.TopicByID(at.topic) == nil {
 				continue // the topic was deleted
 			}
 			if _, has := known.assigned.epochOf(at.topic, at.partition); has {
 				continue
 			}
 			if _, has := known.revoking.epochOf(at.topic, at.partition); !has {
-				w.t.Fatalf("%s reads %s-%d, which the group has given to %q", m.id, w.topicName(at.topic), at.partition, c.owners[at.topic][at.partition])
+				s.t.Fatalf("%s reads %s-%d, which the group has given to %q", m.id, s.topicName(at.topic), at.partition, c.owners[at.topic][at.partition])
 			}
 		}
 	}
@@ -366,35 +366,35 @@ func (w *consumerSim) checkOwnership() {
 
 // checkConverges runs without faults and checks that the group becomes stable with one owner per
 // partition.
-func (w *consumerSim) checkConverges() {
-	w.members = append(w.members, &simClient{id: "last", owned: map[simPartition]bool{}, topics: []string{"t", "u"}})
-	w.checkStopsRebalancing(40, func() {
-		for _, m := range w.members {
-			w.stepClient(m, false)
-			w.checkOwnership()
+func (s *consumerSim) checkConverges() {
+	s.members = append(s.members, &simClient{id: "last", owned: map[simPartition]bool{}, topics: []string{"t", "u"}})
+	s.checkStopsRebalancing(40, func() {
+		for _, m := range s.members {
+			s.stepClient(m, false)
+			s.checkOwnership()
 		}
-		w.advanceClock(2 * time.Second)
+		s.advanceClock(2 * time.Second)
 	})
 	readers := map[simPartition]string{}
-	for _, m := range w.members {
+	for _, m := range s.members {
 		for at := range m.owned {
 			if by, taken := readers[at]; taken {
-				w.t.Errorf("%s-%d is read by %s and %s", w.topicName(at.topic), at.partition, by, m.id)
+				s.t.Errorf("%s-%d is read by %s and %s", s.topicName(at.topic), at.partition, by, m.id)
 			}
 			readers[at] = m.id
 		}
 	}
-	g := w.m.getOrNew("g")
-	if want := len(w.cluster.Topic("t").Partitions) + len(w.cluster.Topic("u").Partitions); len(readers) != want || g.membership().groupState() != Stable {
-		w.t.Errorf("%d of %d partitions are read, and the group is %s", len(readers), want, g.membership().groupState())
+	g := s.m.getOrNew("g")
+	if want := len(s.cluster.Topic("t").Partitions) + len(s.cluster.Topic("u").Partitions); len(readers) != want || g.membership().groupState() != Stable {
+		s.t.Errorf("%d of %d partitions are read, and the group is %s", len(readers), want, g.membership().groupState())
 	}
 }
 
 // checkStopsRebalancing runs the given number of rounds, and then verifies that further rounds
 // start no new epoch or generation.
-func (w *consumerSim) checkStopsRebalancing(rounds int, round func()) {
+func (s *consumerSim) checkStopsRebalancing(rounds int, round func()) {
 	epoch := func() int32 {
-		g := w.m.getOrNew("g")
+		g := s.m.getOrNew("g")
 		if g.consumerGroup == nil {
 			return g.classicGroup.generation
 		}
@@ -408,6 +408,6 @@ func (w *consumerSim) checkStopsRebalancing(rounds int, round func()) {
 		round()
 	}
 	if now := epoch(); now != settled {
-		w.t.Errorf("the epoch advanced from %d to %d without any change to the group", settled, now)
+		s.t.Errorf("the epoch advanced from %d to %d without any change to the group", settled, now)
 	}
 }

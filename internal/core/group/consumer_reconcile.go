@@ -120,9 +120,9 @@ func (r *reconciler) advance(m consumer) consumer {
 	return m
 }
 
-func (h partitionEpochs) put(topic ident.TopicID, partition, epoch int32) {
-	if h[topic] == nil {
-		h[topic] = map[int32]int32{}
+func (e partitionEpochs) put(topic ident.TopicID, partition, epoch int32) {
+	if e[topic] == nil {
+		e[topic] = map[int32]int32{}
 	}
-	h[topic][partition] = epoch
+	e[topic][partition] = epoch
 }

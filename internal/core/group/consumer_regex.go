@@ -40,8 +40,8 @@ type RegexResult struct {
 
 // UpdateRegex stores the result of a background resolution, and bumps the group epoch if the topics
 // changed. The reply is a bool: false if no member subscribes to the expression any more.
-func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
-	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
+func (gs *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
+	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
 		d := t.consumerOp()
 		subscribed := d.c.hasRegexSubscriber(r.Expression)
 		if subscribed && !d.hasNewerRegex(r) {
@@ -53,15 +53,15 @@ func (s *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexRe
 
 // hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was
 // being matched. An offset beyond the current metadata comes from an import and does not count.
-func (d *consumerOp) hasNewerRegex(r *RegexResult) bool {
-	stored := d.c.regexes[r.Expression]
-	return stored != nil && r.AsOf < stored.MetadataOffset && stored.MetadataOffset <= d.cluster.Offset()
+func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
+	stored := op.c.regexes[r.Expression]
+	return stored != nil && r.AsOf < stored.MetadataOffset && stored.MetadataOffset <= op.cluster.Offset()
 }
 
 // HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the
 // expression.
-func (s *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
-	c := s.getOrNew(id).consumerGroup
+func (gs *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
+	c := gs.getOrNew(id).consumerGroup
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}}}
 }
 
@@ -71,61 +71,61 @@ func (c *consumerGroup) hasRegexSubscriber(expression string) bool {
 
 // acceptRegex stores the result that came with a heartbeat, unless the group has a current one. It
 // reports whether the matching topics changed.
-func (d *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection) {
+func (op *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection) {
 	if r == nil {
 		return false, nil
 	}
-	stored := d.c.regexes[r.Expression]
+	stored := op.c.regexes[r.Expression]
 	switch {
 	case stored == nil && r.Err != nil:
 		return false, rejectf(errcode.InvalidRegularExpression, "%v", r.Err)
-	case stored == nil || stored.MetadataOffset < min(r.AsOf, d.cluster.LastTopicCreation()):
-		return d.storeRegex(r), nil
+	case stored == nil || stored.MetadataOffset < min(r.AsOf, op.cluster.LastTopicCreation()):
+		return op.storeRegex(r), nil
 	}
 	return false, nil
 }
 
 // storeRegex writes a result and reports whether the matching topics changed. An expression that
 // does not compile keeps its topics; it can only come from data imported from Apache Kafka.
-func (d *consumerOp) storeRegex(r *RegexResult) (changed bool) {
+func (op *consumerOp) storeRegex(r *RegexResult) (changed bool) {
 	var before []string
-	if stored := d.c.regexes[r.Expression]; stored != nil {
+	if stored := op.c.regexes[r.Expression]; stored != nil {
 		before = stored.Topics
 	}
-	next := &schema.RegularExpression{Topics: r.Topics, MetadataOffset: r.AsOf, ResolvedAt: moldau.Timestamp(d.now.UnixMilli())}
+	next := &schema.RegularExpression{Topics: r.Topics, MetadataOffset: r.AsOf, ResolvedAt: moldau.Timestamp(op.now.UnixMilli())}
 	if r.Err != nil {
 		next.Topics = before
 	}
-	d.write(schema.RegularExpressionKind, r.Expression, next)
+	op.write(schema.RegularExpressionKind, r.Expression, next)
 	return !slices.Equal(before, next.Topics)
 }
 
 // requestStaleRegexes requests the resolution of m's expression if it has no result, and of every
 // outdated expression of the group, so that one assignment usually covers a new topic.
-func (d *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) bool) {
+func (op *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) bool) {
 	own := deref(m.Expression)
 	if own == "" {
 		return
 	}
-	expressions := slices.Sorted(maps.Keys(d.c.regexes))
-	if d.c.regexes[own] == nil {
+	expressions := slices.Sorted(maps.Keys(op.c.regexes))
+	if op.c.regexes[own] == nil {
 		expressions = append(expressions, own)
 	}
 	for _, expression := range expressions {
-		if d.isRegexStale(expression) {
-			d.out.Effects = append(d.out.Effects, &StaleRegex{d.id, expression, canDescribe})
+		if op.isRegexStale(expression) {
+			op.out.Effects = append(op.out.Effects, &StaleRegex{op.id, expression, canDescribe})
 		}
 	}
 }
 
 // isRegexStale reports whether an expression has no result, or one that predates a topic. Results
 // also expire after a while, because permissions can change.
-func (d *consumerOp) isRegexStale(expression string) bool {
-	e := d.c.regexes[expression]
+func (op *consumerOp) isRegexStale(expression string) bool {
+	e := op.c.regexes[expression]
 	if e == nil {
 		return expression != ""
 	}
 	at := time.UnixMilli(int64(e.ResolvedAt))
-	newTopics := e.MetadataOffset < d.cluster.LastTopicCreation() && !d.now.Before(at.Add(regexRefreshMin))
-	return newTopics || !d.now.Before(at.Add(d.cfg.Consumers.RegexRefreshInterval))
+	newTopics := e.MetadataOffset < op.cluster.LastTopicCreation() && !op.now.Before(at.Add(regexRefreshMin))
+	return newTopics || !op.now.Before(at.Add(op.cfg.Consumers.RegexRefreshInterval))
 }

@@ -20,12 +20,12 @@ import (
 // This file holds the script commands and output formatting for consumer groups.
 
 // setTopic creates or expands a topic in the cluster metadata, or deletes it if partitions is 0.
-func (s *harness) setTopic(name string, partitions int) {
+func (h *harness) setTopic(name string, partitions int) {
 	var recs []schema.Record
-	t := s.cluster.Topic(name)
+	t := h.cluster.Topic(name)
 	switch {
 	case t == nil:
-		id := ident.TopicID{15: byte(s.cluster.Offset() + 2)}
+		id := ident.TopicID{15: byte(h.cluster.Offset() + 2)}
 		recs = append(recs, &schema.Topic{Name: name, ID: id})
 		for p := range partitions {
 			recs = append(recs, &schema.Partition{Partition: int32(p), TopicID: id})
@@ -37,17 +37,17 @@ func (s *harness) setTopic(name string, partitions int) {
 			recs = append(recs, &schema.Partition{Partition: int32(p), TopicID: t.ID})
 		}
 	}
-	s.cluster, _ = s.cluster.Apply(s.cluster.Offset()+1, 1, recs)
+	h.cluster, _ = h.cluster.Apply(h.cluster.Offset()+1, 1, recs)
 }
 
-func (s *harness) topicID(name string) ident.TopicID {
-	if t := s.cluster.Topic(name); t != nil {
+func (h *harness) topicID(name string) ident.TopicID {
+	if t := h.cluster.Topic(name); t != nil {
 		return t.ID
 	}
 	return ident.TopicID{}
 }
 
-func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
+func (h *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group, req.MemberID, req.MemberEpoch, req.InstanceID = w.positional[1], memberID(w.positional[2]), int32(w.number(w.positional[3])), w.instance()
 	text := func(key string) *string {
@@ -67,31 +67,31 @@ func (s *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		for _, word := range strings.FieldsFunc(deref(owned), func(c rune) bool { return c == ',' }) {
 			at := w.partition(word)
-			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: s.topicID(at.Topic), Partitions: []int32{at.Partition}})
+			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: h.topicID(at.Topic), Partitions: []int32{at.Partition}})
 		}
 	}
 	if req.MemberEpoch == 0 || w.keys["rebalance"] != "" {
 		req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	}
-	s.ids++
-	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "generated-" + strconv.Itoa(s.ids)}
+	h.ids++
+	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "generated-" + strconv.Itoa(h.ids)}
 	if expression := deref(req.SubscribedTopicRegex); expression != "" && w.keys["slow"] == "" {
-		b.Regex = s.resolveRegex(expression)
+		b.Regex = h.resolveRegex(expression)
 	}
-	return s.m.ConsumerHeartbeat(s.now, to, b)
+	return h.m.ConsumerHeartbeat(h.now, to, b)
 }
 
 func canDescribe(topic string) bool { return !strings.HasPrefix(topic, "secret") }
 
 // resolveRegex matches an expression against the topics, as the broker would.
-func (s *harness) resolveRegex(expression string) *RegexResult {
-	r := &RegexResult{Expression: expression, AsOf: s.cluster.Offset()}
+func (h *harness) resolveRegex(expression string) *RegexResult {
+	r := &RegexResult{Expression: expression, AsOf: h.cluster.Offset()}
 	re, err := regexp.Compile(expression)
 	if r.Err = err; err != nil {
 		return r
 	}
 	re.Longest()
-	for t := range s.cluster.Topics() {
+	for t := range h.cluster.Topics() {
 		if re.FindString(t.Name) == t.Name && canDescribe(t.Name) {
 			r.Topics = append(r.Topics, t.Name)
 		}
@@ -101,7 +101,7 @@ func (s *harness) resolveRegex(expression string) *RegexResult {
 
 // subscription encodes text that starts with "@" as consumer protocol metadata. Other text is used
 // verbatim.
-func (w commandArgs) subscription(text string) []byte {
+func (ca commandArgs) subscription(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
 		return []byte(text)
@@ -110,7 +110,7 @@ func (w commandArgs) subscription(text string) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
 	m.Version, m.Topics = 1, strings.Split(topics, "+")
 	for _, word := range strings.FieldsFunc(owned, func(c rune) bool { return c == '+' }) {
-		at := w.partition(word)
+		at := ca.partition(word)
 		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: at.Topic, Partitions: []int32{at.Partition}})
 	}
 	return m.AppendTo(nil)
@@ -118,32 +118,32 @@ func (w commandArgs) subscription(text string) []byte {
 
 // assignment encodes text that starts with "@" as a consumer protocol assignment. Other text is
 // used verbatim.
-func (w commandArgs) assignment(text string) []byte {
+func (ca commandArgs) assignment(text string) []byte {
 	list, consumer := strings.CutPrefix(text, "@")
 	if !consumer {
 		return []byte(text)
 	}
 	a := kmsg.NewConsumerMemberAssignment()
 	for _, word := range strings.Split(list, "+") {
-		at := w.partition(word)
+		at := ca.partition(word)
 		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: at.Topic, Partitions: []int32{at.Partition}})
 	}
 	return a.AppendTo(nil)
 }
 
 // topicName returns the name of a topic, or "deleted" if it was deleted.
-func (s *harness) topicName(id ident.TopicID) string {
-	if t := s.cluster.TopicByID(id); t != nil {
+func (h *harness) topicName(id ident.TopicID) string {
+	if t := h.cluster.TopicByID(id); t != nil {
 		return t.Name
 	}
 	return "deleted"
 }
 
-func (s *harness) formatAssignment(a assignment) string {
+func (h *harness) formatAssignment(a assignment) string {
 	var out []string
 	for _, id := range sortedTopics(a) {
 		for _, p := range a[id] {
-			out = append(out, fmt.Sprintf("%s-%d", s.topicName(id), p))
+			out = append(out, fmt.Sprintf("%s-%d", h.topicName(id), p))
 		}
 	}
 	if len(out) == 0 {
@@ -152,11 +152,11 @@ func (s *harness) formatAssignment(a assignment) string {
 	return strings.Join(out, ",")
 }
 
-func (s *harness) formatOwned(list []schema.OwnedPartitions) string {
+func (h *harness) formatOwned(list []schema.OwnedPartitions) string {
 	var out []string
 	for _, t := range list {
 		for i, p := range t.Partitions {
-			out = append(out, fmt.Sprintf("%s-%d(%d)", s.topicName(t.Topic), p, t.AssignmentEpochs[i]))
+			out = append(out, fmt.Sprintf("%s-%d(%d)", h.topicName(t.Topic), p, t.AssignmentEpochs[i]))
 		}
 	}
 	if len(out) == 0 {
@@ -170,7 +170,7 @@ var recordKindNames = map[int]string{
 	3: "group metadata", 5: "member metadata", 6: "target assignment epoch", 7: "target assignment", 8: "current assignment", 16: "regex",
 }
 
-func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
+func (h *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 	switch v := r.Value.(type) {
 	case nil:
 		return fmt.Sprintf("%s %s deleted", r.ID, strings.TrimSpace(r.Name+" "+recordKindNames[int(r.Kind)]))
@@ -181,12 +181,12 @@ func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 	case *schema.TargetEpoch:
 		return fmt.Sprintf("%s target assignment epoch %d", r.ID, v.Epoch)
 	case *schema.TargetAssignment:
-		return fmt.Sprintf("%s %s target %s", r.ID, r.Name, s.formatAssignment(assignmentOf(v)))
+		return fmt.Sprintf("%s %s target %s", r.ID, r.Name, h.formatAssignment(assignmentOf(v)))
 	case *schema.CurrentAssignment:
-		out := fmt.Sprintf("%s %s epoch %d assigned %s", r.ID, r.Name, v.Epoch, s.formatOwned(v.Assigned))
+		out := fmt.Sprintf("%s %s epoch %d assigned %s", r.ID, r.Name, v.Epoch, h.formatOwned(v.Assigned))
 		switch v.State {
 		case schema.MemberRevoking:
-			out += " revoking " + s.formatOwned(v.Revoking)
+			out += " revoking " + h.formatOwned(v.Revoking)
 		case schema.MemberAwaiting:
 			out += " awaiting release"
 		}
@@ -197,7 +197,7 @@ func (s *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
 	return "?"
 }
 
-func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse) string {
+func (h *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse) string {
 	if r.ErrorCode != 0 {
 		return errcode.Code(r.ErrorCode).String()
 	}
@@ -210,12 +210,12 @@ func (s *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse
 		for _, t := range r.Assignment.Topics {
 			a[t.TopicID] = t.Partitions
 		}
-		out += " assigned " + s.formatAssignment(a)
+		out += " assigned " + h.formatAssignment(a)
 	}
 	return out
 }
 
-func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGroup) string {
+func (h *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGroup) string {
 	if r.ErrorCode != 0 {
 		return errcode.Code(r.ErrorCode).String()
 	}
@@ -225,7 +225,7 @@ func (s *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 		for _, t := range a.TopicPartitions {
 			list[t.TopicID] = t.Partitions
 		}
-		return s.formatAssignment(list)
+		return h.formatAssignment(list)
 	}
 	for _, m := range r.Members {
 		out += fmt.Sprintf("\n    %s type %d epoch %d assigned %s target %s", m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
@@ -251,7 +251,7 @@ func formatClassicAssignment(bytes []byte) string {
 }
 
 // formatConsumerGroup formats all persistent state of a consumer group.
-func (s *harness) formatConsumerGroup(c *consumerGroup) string {
+func (h *harness) formatConsumerGroup(c *consumerGroup) string {
 	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
 	for _, m := range c.sortedMembers() {
 		out += fmt.Sprintf("%s %x target %v assigned %v revoking %v epoch %d previous %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch, m.previousEpoch, m.state)

@@ -79,34 +79,34 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 
 // updateTarget runs the assignor and writes the target assignments that changed, followed by the
 // target epoch.
-func (d *consumerOp) updateTarget() {
-	members := d.c.sortedMembers()
+func (op *consumerOp) updateTarget() {
+	members := op.c.sortedMembers()
 	list := make([]subscriber, len(members))
 	partitions := map[ident.TopicID]int32{}
 	idsBySubscription := map[string][]ident.TopicID{} // most members have the same subscription
 	for i, m := range members {
-		names := d.c.subscription(m)
+		names := op.c.subscription(m)
 		key := strings.Join(names, "/") // a topic name cannot contain a slash
 		ids, ok := idsBySubscription[key]
 		if !ok {
-			ids = topicIDs(d.cluster, names)
+			ids = topicIDs(op.cluster, names)
 			idsBySubscription[key] = ids
 			for _, id := range ids {
-				partitions[id] = int32(len(d.cluster.TopicByID(id).Partitions))
+				partitions[id] = int32(len(op.cluster.TopicByID(id).Partitions))
 			}
 		}
 		list[i] = subscriber{id: m.id, instance: deref(m.Instance), topics: ids, owned: m.target}
 	}
 	assignor := assignUniform
-	if d.c.preferredAssignor(d.cfg.Consumers.Assignors) == rangeAssignor {
+	if op.c.preferredAssignor(op.cfg.Consumers.Assignors) == rangeAssignor {
 		assignor = assignRange
 	}
 	for i, a := range assignor(list, partitions) {
 		if m := members[i]; m.target == nil || !maps.EqualFunc(a, m.target, slices.Equal) {
-			d.write(schema.TargetAssignmentKind, m.id, a.toRecord())
+			op.write(schema.TargetAssignmentKind, m.id, a.toRecord())
 		}
 	}
-	d.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: d.c.epoch, ComputedAt: moldau.Timestamp(d.now.UnixMilli())})
+	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: op.c.epoch, ComputedAt: moldau.Timestamp(op.now.UnixMilli())})
 }
 
 // The server-side assignors, named as in Kafka (G-25).

@@ -20,32 +20,32 @@ import (
 
 // OnTopicsDeleted installs an image in which topics were deleted, and schedules the deletion of
 // their offsets. Subsequent ticks delete them one group at a time. The reply is errcode.None.
-func (s *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
-	s.OnMetadataUpdate(now, im)
-	s.scheduleTopicCleanup(now)
+func (gs *Groups) OnTopicsDeleted(now time.Time, to rsm.Ticket, im *metadata.Image) Output {
+	gs.OnMetadataUpdate(now, im)
+	gs.scheduleTopicCleanup(now)
 	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: errcode.None}}}
 }
 
 // scheduleTopicCleanup makes each group that has offsets of deleted topics delete them on its next
 // tick.
-func (s *Groups) scheduleTopicCleanup(now time.Time) {
-	for _, g := range s.sorted() {
-		if g.offsets.hasDeletedTopic(s.cluster) {
+func (gs *Groups) scheduleTopicCleanup(now time.Time) {
+	for _, g := range gs.sorted() {
+		if g.offsets.hasDeletedTopic(gs.cluster) {
 			g.sweepAt = now
-			s.timers.Schedule(g)
+			gs.timers.Schedule(g)
 		}
 	}
 }
 
 // adoptTopics gives the loaded offsets that have no topic ID the one from the current image.
-func (s *Groups) adoptTopics() {
+func (gs *Groups) adoptTopics() {
 	adopt := func(list map[moldau.TopicPartition]Offset) {
 		for tp, o := range list { // order does not matter: offsets are independent
-			o.adoptTopic(s.cluster, tp.Topic)
+			o.adoptTopic(gs.cluster, tp.Topic)
 			list[tp] = o
 		}
 	}
-	for _, g := range s.byID { // order does not matter: groups are independent
+	for _, g := range gs.byID { // order does not matter: groups are independent
 		adopt(g.offsets.byPartition)
 		for _, list := range g.offsets.pending { // order does not matter: producers are independent
 			adopt(list)

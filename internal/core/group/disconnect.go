@@ -21,17 +21,17 @@ type Watch struct {
 }
 
 // HeartbeatWithWatch is like Heartbeat, and makes w replace the member's earlier watch.
-func (s *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest, w Watch) Output {
-	if m, code := s.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID); code == errcode.None {
+func (gs *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest, w Watch) Output {
+	if m, code := gs.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID); code == errcode.None {
 		m.connection = w.Connection
 	}
-	return s.Heartbeat(now, to, req)
+	return gs.Heartbeat(now, to, req)
 }
 
 // Disconnect shortens the session of the member whose watched connection has closed. It does nothing
 // if the member has since sent a heartbeat on another connection. The reply is an empty struct.
-func (s *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
-	return s.runOp(s.getOrNew(w.Group), now, func(t *groupOp) {
+func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
+	return gs.runOp(gs.getOrNew(w.Group), now, func(t *groupOp) {
 		m, code := t.group.classicGroup.validateMember(w.Member, nil)
 		expires := now.Add(w.Timeout)
 		if code == errcode.None && m.connection == w.Connection && expires.Before(m.expires) {
@@ -44,11 +44,11 @@ func (s *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
 }
 
 // recordExpiry records the departure of a member whose session has ended.
-func (t classicOp) recordExpiry(m *member) {
+func (op classicOp) recordExpiry(m *member) {
 	if m.disconnectedAt.IsZero() {
-		t.recordDeparture(m, CauseSessionTimeout, nil, m.expires.Add(-m.sessionTimeout))
+		op.recordDeparture(m, CauseSessionTimeout, nil, m.expires.Add(-m.sessionTimeout))
 		return
 	}
 	reason := "its connection closed"
-	t.recordDeparture(m, CauseSessionTimeout, &reason, m.disconnectedAt)
+	op.recordDeparture(m, CauseSessionTimeout, &reason, m.disconnectedAt)
 }

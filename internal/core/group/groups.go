@@ -51,14 +51,14 @@ func New(cfg config.Groups, lookupConfig ConfigLookup) *Groups {
 //
 // The first image after a load must include the election of this coordinator, and so every topic
 // that an earlier coordinator knew. It schedules the deletion of the offsets of deleted topics.
-func (s *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
-	if s.cluster.Offset() >= im.Offset() {
+func (gs *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
+	if gs.cluster.Offset() >= im.Offset() {
 		return
 	}
-	first := s.cluster.Offset() == noOffset
-	if s.cluster = im; first {
-		s.adoptTopics()
-		s.scheduleTopicCleanup(now)
+	first := gs.cluster.Offset() == noOffset
+	if gs.cluster = im; first {
+		gs.adoptTopics()
+		gs.scheduleTopicCleanup(now)
 	}
 }
 
@@ -67,81 +67,81 @@ func (s *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
-func (s *Groups) Replay(at moldau.Offset, r Record) {
+func (gs *Groups) Replay(at moldau.Offset, r Record) {
 	if e, ok := r.(*TxnMarker); ok {
-		s.replayTxnMarker(at, e)
+		gs.replayTxnMarker(at, e)
 		return
 	}
 	if c, ok := r.(*OffsetCommitRecord); ok && *c == leadershipProof() {
 		return // it removes nothing, so no other reply has to wait for it
 	}
-	g := s.byID[r.Group()]
+	g := gs.byID[r.Group()]
 	if g == nil {
-		g = s.getOrNew(r.Group())
-		s.byID[g.id] = g
+		g = gs.getOrNew(r.Group())
+		gs.byID[g.id] = g
 	}
 	switch r := r.(type) {
 	case *GroupMetadataRecord:
-		s.saveMembership(at, g)
+		gs.saveMembership(at, g)
 		g.replayGroupMetadata(r.Value)
 		if g.classicGroup.isLeaderless() {
-			s.timers.Schedule(g)
+			gs.timers.Schedule(g)
 		}
 	case *ConsumerGroupRecord:
-		s.saveMembership(at, g)
+		gs.saveMembership(at, g)
 		g.replayConsumerRecord(r)
 	case *OffsetCommitRecord:
 		before := g.view()
 		switch {
 		case r.Value == nil:
-			s.saveOffset(at, g, r.Partition)
+			gs.saveOffset(at, g, r.Partition)
 			g.offsets.remove(r.Partition)
 		case r.TxnProducer != nil:
-			s.replayTxnOffset(g, at, r)
+			gs.replayTxnOffset(g, at, r)
 		default:
-			s.saveOffset(at, g, r.Partition)
-			g.offsets.set(r.Partition, s.offsetOf(r, at))
+			gs.saveOffset(at, g, r.Partition)
+			g.offsets.set(r.Partition, gs.offsetOf(r, at))
 		}
-		s.saveExistence(at, g, before)
+		gs.saveExistence(at, g, before)
 	}
 	g.lastRecord = at
 	if !g.exists() {
-		s.removeGroup(g)
+		gs.removeGroup(g)
 	}
 }
 
 // Loaded implements rsm.Machine.
-func (s *Groups) Loaded(now time.Time) {
-	s.nextExpiryCheck = now.Add(s.cfg.OffsetRetentionCheck)
-	for _, g := range s.sorted() {
+func (gs *Groups) Loaded(now time.Time) {
+	gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
+	for _, g := range gs.sorted() {
 		for _, m := range g.classicGroup.members {
 			m.renewSession(now)
 		}
-		g.resetMemberDeadlines(now, s.lookupConfig(s.cluster, g.id))
-		s.timers.Schedule(g)
+		g.resetMemberDeadlines(now, gs.lookupConfig(gs.cluster, g.id))
+		gs.timers.Schedule(g)
 	}
 }
 
 // Deadline implements rsm.Machine.
-func (s *Groups) Deadline() (time.Time, bool) {
-	if at, ok := s.timers.Next(); ok && at.Before(s.nextExpiryCheck) {
+func (gs *Groups) Deadline() (time.Time, bool) {
+	if at, ok := gs.timers.Next(); ok && at.Before(gs.nextExpiryCheck) {
 		return at, true
 	}
-	return s.nextExpiryCheck, !s.nextExpiryCheck.IsZero()
+	return gs.nextExpiryCheck, !gs.nextExpiryCheck.IsZero()
 }
 
 // Tick implements rsm.Machine. It handles the timeouts of at most one group, to keep the output
 // small. The caller checks Deadline for remaining work.
-func (s *Groups) Tick(now time.Time) Output {
-	if g, ok := s.timers.PopExpired(now); ok {
-		return s.runOp(g, now, (*groupOp).handleTimeouts)
+func (gs *Groups) Tick(now time.Time) Output {
+	if g, ok := gs.timers.PopExpired(now); ok {
+		return gs.runOp(g, now, (*groupOp).handleTimeouts)
 	}
-	if !s.nextExpiryCheck.IsZero() && !now.Before(s.nextExpiryCheck) {
-		s.nextExpiryCheck = now.Add(s.cfg.OffsetRetentionCheck)
-		for _, g := range s.sorted() {
-			if at, ok := g.earliestExpiry(s.cfg.OffsetRetention); ok && !now.Before(at) || g.offsets.hasDeletedTopic(s.cluster) {
+	if !gs.nextExpiryCheck.IsZero() && !now.Before(gs.nextExpiryCheck) {
+		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
+		for _, g := range gs.sorted() {
+			if at, ok := g.earliestExpiry(gs.cfg.OffsetRetention); ok && !now.Before(at) || g.offsets.hasDeletedTopic(gs.cluster) {
 				g.sweepAt = now
-				s.timers.Schedule(g)
+				gs.timers.Schedule(g)
 			}
 		}
 	}
@@ -150,44 +150,44 @@ func (s *Groups) Tick(now time.Time) Output {
 
 // runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
 // group, or removes it if it has no state left.
-func (s *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
+func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	t := &groupOp{
-		cfg:          &s.cfg,
-		lookupConfig: s.lookupConfig,
-		cluster:      s.cluster,
+		cfg:          &gs.cfg,
+		lookupConfig: gs.lookupConfig,
+		cluster:      gs.cluster,
 		group:        g,
 		now:          now,
-		confirms:     s.Confirms,
+		confirms:     gs.Confirms,
 		out:          Output{After: g.lastRecord},
 	}
 	g.membershipSaved = false
 	fn(t)
 	t.updateConsumerJournal()
 	if g.exists() {
-		s.byID[g.id] = g
-		s.timers.Schedule(g)
+		gs.byID[g.id] = g
+		gs.timers.Schedule(g)
 	} else if len(t.out.Records) == 0 {
 		t.classicOp().finishJournalEntry((*member).currentAssignment)
-		s.removeGroup(g)
+		gs.removeGroup(g)
 	}
 	return t.out
 }
 
 // getOrNew returns the group with the given ID, or a new group that is not yet registered in byID.
-func (s *Groups) getOrNew(id string) *group {
-	if g := s.byID[id]; g != nil {
+func (gs *Groups) getOrNew(id string) *group {
+	if g := gs.byID[id]; g != nil {
 		return g
 	}
 	g := newGroup(id)
-	g.lastRecord = s.lastRemoval
-	g.lastMembershipRecord = s.lastRemoval
+	g.lastRecord = gs.lastRemoval
+	g.lastMembershipRecord = gs.lastRemoval
 	return g
 }
 
-func (s *Groups) removeGroup(g *group) {
-	s.lastRemoval = max(s.lastRemoval, g.lastRecord)
-	delete(s.byID, g.id)
-	s.timers.Cancel(g)
+func (gs *Groups) removeGroup(g *group) {
+	gs.lastRemoval = max(gs.lastRemoval, g.lastRecord)
+	delete(gs.byID, g.id)
+	gs.timers.Cancel(g)
 }
 
 // groupOp is the context of one operation (a request or a timeout) on one group. It accumulates the
@@ -208,22 +208,22 @@ type groupOp struct {
 }
 
 // handleTimeouts processes all of the group's deadlines that have passed.
-func (t *groupOp) handleTimeouts() {
-	t.expireConsumers()
-	t.classicOp().handleTimeouts()
-	if !t.sweepAt.IsZero() && !t.now.Before(t.sweepAt) {
-		t.sweepAt = time.Time{}
-		t.deleteExpiredOffsets()
+func (op *groupOp) handleTimeouts() {
+	op.expireConsumers()
+	op.classicOp().handleTimeouts()
+	if !op.sweepAt.IsZero() && !op.now.Before(op.sweepAt) {
+		op.sweepAt = time.Time{}
+		op.deleteExpiredOffsets()
 	}
 }
 
-func (t *groupOp) groupConfig() config.Group { return t.lookupConfig(t.cluster, t.id) }
+func (op *groupOp) groupConfig() config.Group { return op.lookupConfig(op.cluster, op.id) }
 
 // appendRecord adds r to the output. The record takes effect when it is replayed.
-func (t *groupOp) appendRecord(r Record) { t.out.Records = append(t.out.Records, r) }
+func (op *groupOp) appendRecord(r Record) { op.out.Records = append(op.out.Records, r) }
 
-func (t *groupOp) reply(to rsm.Ticket, response any) {
+func (op *groupOp) reply(to rsm.Ticket, response any) {
 	if to != rsm.NoTicket {
-		t.out.Replies = append(t.out.Replies, rsm.Reply{To: to, Response: response})
+		op.out.Replies = append(op.out.Replies, rsm.Reply{To: to, Response: response})
 	}
 }

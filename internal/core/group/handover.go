@@ -29,8 +29,8 @@ type handover struct {
 
 // detectHandover returns the handover that an assignment starts, or the zero value. A handover
 // starts if a member owns a partition that the assignment gives to no member.
-func (t classicOp) detectHandover(assignment func(*member) []byte) handover {
-	after := t.decodeOwners(assignment)
+func (op classicOp) detectHandover(assignment func(*member) []byte) handover {
+	after := op.decodeOwners(assignment)
 	if after == nil {
 		return handover{}
 	}
@@ -39,8 +39,8 @@ func (t classicOp) detectHandover(assignment func(*member) []byte) handover {
 		hasPartitions[name] = true
 	}
 	unassigned, revoked := map[*member]bool{}, false
-	for _, m := range t.members {
-		s, ownedCount := t.decodeSubscription(m.protocols)
+	for _, m := range op.members {
+		s, ownedCount := op.decodeSubscription(m.protocols)
 		unassigned[m] = ownedCount == 0 && !hasPartitions[m.identity().name()]
 		for _, topic := range s.OwnedPartitions {
 			for _, p := range topic.Partitions {
@@ -51,5 +51,5 @@ func (t classicOp) detectHandover(assignment func(*member) []byte) handover {
 	if !revoked {
 		return handover{}
 	}
-	return handover{unassigned, t.now.Add(handoverWait)}
+	return handover{unassigned, op.now.Add(handoverWait)}
 }

@@ -28,20 +28,20 @@ const (
 
 // Join handles JoinGroup (G-1 to G-4). The reply is a *kmsg.JoinGroupResponse and may come from a
 // later operation. idSuffix must be unique; it is used to build the ID of a new member.
-func (s *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
+func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
 	session := millis(req.SessionTimeoutMillis)
 	reject := func(code errcode.Code) Output {
 		return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: &kmsg.JoinGroupResponse{
 			ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}}}}
 	}
-	if session < s.cfg.SessionTimeoutMin || session > s.cfg.SessionTimeoutMax {
+	if session < gs.cfg.SessionTimeoutMin || session > gs.cfg.SessionTimeoutMax {
 		return reject(errcode.InvalidSessionTimeout)
 	}
 	// The generated member id is longer than the string from the request that it starts with.
 	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(idSuffix) > StringBytesMax {
 		return reject(errcode.InvalidRequest)
 	}
-	return s.runOp(s.getOrNew(req.Group), now, func(t *groupOp) {
+	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
 		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
 		t.membership().join(t, to, c, req, idSuffix)
 	})
@@ -217,114 +217,114 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 
 // joinResponse builds m's response for the current generation. The leader's response also lists the
 // members and their metadata.
-func (t classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupResponse {
-	protocolType, protocol := t.protocolType, t.protocol // copies: the group may change before the response is encoded
-	r := &kmsg.JoinGroupResponse{Generation: t.generation, ProtocolType: &protocolType, Protocol: &protocol, LeaderID: t.leader, MemberID: m.id}
+func (op classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupResponse {
+	protocolType, protocol := op.protocolType, op.protocol // copies: the group may change before the response is encoded
+	r := &kmsg.JoinGroupResponse{Generation: op.generation, ProtocolType: &protocolType, Protocol: &protocol, LeaderID: op.leader, MemberID: m.id}
 	if asLeader {
-		for _, o := range t.members {
-			r.Members = append(r.Members, kmsg.JoinGroupResponseMember{MemberID: o.id, InstanceID: o.instance, ProtocolMetadata: o.metadata(t.protocol)})
+		for _, o := range op.members {
+			r.Members = append(r.Members, kmsg.JoinGroupResponseMember{MemberID: o.id, InstanceID: o.instance, ProtocolMetadata: o.metadata(op.protocol)})
 		}
 	}
 	return r
 }
 
 // removePendingMember removes a pending member ID and reports whether it existed.
-func (t classicOp) removePendingMember(id string) bool {
-	n := len(t.pendingMembers)
-	t.pendingMembers = slices.DeleteFunc(t.pendingMembers, func(p pendingMember) bool { return p.id == id })
-	return len(t.pendingMembers) < n
+func (op classicOp) removePendingMember(id string) bool {
+	n := len(op.pendingMembers)
+	op.pendingMembers = slices.DeleteFunc(op.pendingMembers, func(p pendingMember) bool { return p.id == id })
+	return len(op.pendingMembers) < n
 }
 
 // startOrAdvanceRebalance starts a rebalance unless the group is already in the join phase, and
 // completes the join phase if it can.
-func (t classicOp) startOrAdvanceRebalance() {
-	if t.state == Preparing {
-		t.maybeCompleteJoin()
+func (op classicOp) startOrAdvanceRebalance() {
+	if op.state == Preparing {
+		op.maybeCompleteJoin()
 		return
 	}
-	for _, m := range t.members {
+	for _, m := range op.members {
 		if m.pendingSync != rsm.NoTicket {
-			m.renewSession(t.now) // it could not heartbeat while blocked
+			m.renewSession(op.now) // it could not heartbeat while blocked
 		}
-		t.failSync(m, errcode.RebalanceInProgress)
+		op.failSync(m, errcode.RebalanceInProgress)
 		m.needsSync = false
 	}
-	t.syncDeadline, t.delayedAssignment, t.delayedUntil, t.handover = time.Time{}, nil, time.Time{}, handover{}
-	t.initialRebalance = t.state == Empty
-	t.state = Preparing
-	t.joinDeadline = t.now.Add(t.rebalanceTimeout())
-	if t.initialRebalance {
-		t.maxJoinDeadline = t.joinDeadline
-		t.extendInitialDelay()
+	op.syncDeadline, op.delayedAssignment, op.delayedUntil, op.handover = time.Time{}, nil, time.Time{}, handover{}
+	op.initialRebalance = op.state == Empty
+	op.state = Preparing
+	op.joinDeadline = op.now.Add(op.rebalanceTimeout())
+	if op.initialRebalance {
+		op.maxJoinDeadline = op.joinDeadline
+		op.extendInitialDelay()
 	}
-	t.maybeCompleteJoin()
+	op.maybeCompleteJoin()
 }
 
 // extendInitialDelay moves the end of an initial rebalance to the initial delay after the latest
 // join, up to maxJoinDeadline. Kafka instead waits out the delay and repeats it if any member
 // joined meanwhile (G-2).
-func (t classicOp) extendInitialDelay() {
-	if t.joinDeadline = t.now.Add(t.cfg.InitialDelay); t.joinDeadline.After(t.maxJoinDeadline) {
-		t.joinDeadline = t.maxJoinDeadline
+func (op classicOp) extendInitialDelay() {
+	if op.joinDeadline = op.now.Add(op.cfg.InitialDelay); op.joinDeadline.After(op.maxJoinDeadline) {
+		op.joinDeadline = op.maxJoinDeadline
 	}
 }
 
 // maybeCompleteJoin ends the join phase if all members have rejoined and no pending member is
 // awaited. An initial rebalance always waits for its deadline, because the number of members to
 // expect is unknown.
-func (t classicOp) maybeCompleteJoin() {
-	if t.initialRebalance && t.now.Before(t.joinDeadline) || t.awaitsPendingMember() {
+func (op classicOp) maybeCompleteJoin() {
+	if op.initialRebalance && op.now.Before(op.joinDeadline) || op.awaitsPendingMember() {
 		return
 	}
-	for _, m := range t.members {
+	for _, m := range op.members {
 		if m.pendingJoin == rsm.NoTicket {
 			return
 		}
 	}
-	t.completeJoin()
+	op.completeJoin()
 }
 
 // completeJoin starts the next generation and sends the JoinGroup responses. Dynamic members that
 // have not rejoined are removed; static members stay.
-func (t classicOp) completeJoin() {
-	for _, m := range slices.Clone(t.members) {
+func (op classicOp) completeJoin() {
+	for _, m := range slices.Clone(op.members) {
 		if m.pendingJoin == rsm.NoTicket && !m.isStatic() {
-			t.recordDeparture(m, CauseRebalanceTimeout, nil, t.now)
-			t.removeMember(m, errcode.UnknownMemberID)
+			op.recordDeparture(m, CauseRebalanceTimeout, nil, op.now)
+			op.removeMember(m, errcode.UnknownMemberID)
 		}
 	}
-	if !t.ensureLeaderJoined() {
-		t.joinDeadline = t.now.Add(max(t.rebalanceTimeout(), minJoinExtension)) // only absent static members remain
-		t.initialRebalance = false
+	if !op.ensureLeaderJoined() {
+		op.joinDeadline = op.now.Add(max(op.rebalanceTimeout(), minJoinExtension)) // only absent static members remain
+		op.initialRebalance = false
 		return
 	}
-	t.joinDeadline, t.initialRebalance, t.maxJoinDeadline = time.Time{}, false, time.Time{}
-	t.generation++
-	if len(t.members) == 0 {
-		t.state, t.protocol, t.leader, t.emptySince = Empty, "", "", t.now
-		t.finishJournalEntry((*member).currentAssignment)
-		t.persistGroup(nil)
+	op.joinDeadline, op.initialRebalance, op.maxJoinDeadline = time.Time{}, false, time.Time{}
+	op.generation++
+	if len(op.members) == 0 {
+		op.state, op.protocol, op.leader, op.emptySince = Empty, "", "", op.now
+		op.finishJournalEntry((*member).currentAssignment)
+		op.persistGroup(nil)
 		return
 	}
-	t.state, t.protocol = Completing, t.selectProtocol()
-	t.syncDeadline = t.now.Add(t.rebalanceTimeout())
-	for _, m := range t.members {
+	op.state, op.protocol = Completing, op.selectProtocol()
+	op.syncDeadline = op.now.Add(op.rebalanceTimeout())
+	for _, m := range op.members {
 		m.needsSync = true
 		m.isNew = false
-		m.renewSession(t.now)
-		t.respondToJoin(m, t.joinResponse(m, m.id == t.leader))
+		m.renewSession(op.now)
+		op.respondToJoin(m, op.joinResponse(m, m.id == op.leader))
 	}
 }
 
 // ensureLeaderJoined makes a member that has rejoined the leader, if the current leader has not. It
 // returns false if the group has members but none has rejoined.
-func (t classicOp) ensureLeaderJoined() bool {
-	if m := t.member(t.leader); len(t.members) == 0 || m != nil && m.pendingJoin != rsm.NoTicket {
+func (op classicOp) ensureLeaderJoined() bool {
+	if m := op.member(op.leader); len(op.members) == 0 || m != nil && m.pendingJoin != rsm.NoTicket {
 		return true
 	}
-	for _, m := range t.members {
+	for _, m := range op.members {
 		if m.pendingJoin != rsm.NoTicket {
-			t.leader = m.id
+			op.leader = m.id
 			return true
 		}
 	}

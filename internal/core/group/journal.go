@@ -111,11 +111,11 @@ type pausedPartitions struct {
 type owners map[moldau.TopicPartition]string
 
 // name returns the instance ID, which is stable across client restarts, or else the member ID.
-func (w MemberIdentity) name() string {
-	if w.Instance != "" {
-		return w.Instance
+func (m MemberIdentity) name() string {
+	if m.Instance != "" {
+		return m.Instance
 	}
-	return w.Member
+	return m.Member
 }
 
 // newActiveRebalance starts a journal entry. paused lists the partitions that are already not being
@@ -128,43 +128,43 @@ func newActiveRebalance(group string, now time.Time, before owners, paused []pau
 	return u
 }
 
-func (u *activeRebalance) addTrigger(t Trigger) {
-	if len(u.entry.Triggers) < triggersMax {
+func (r *activeRebalance) addTrigger(t Trigger) {
+	if len(r.entry.Triggers) < triggersMax {
 		t.Reason = t.Reason[:min(len(t.Reason), reasonBytesMax)]
-		u.entry.Triggers = append(u.entry.Triggers, t)
+		r.entry.Triggers = append(r.entry.Triggers, t)
 	}
 }
 
 // recordJoin records that a member has rejoined and still owns stillOwned partitions. Its other
 // partitions are paused from now on.
-func (u *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
-	u.entry.LastToJoin, u.entry.LastJoined = member, now.Sub(u.entry.Began)
-	u.startPause(member, u.ownedBefore[member.name()]-stillOwned, now)
+func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
+	r.entry.LastToJoin, r.entry.LastJoined = member, now.Sub(r.entry.Began)
+	r.startPause(member, r.ownedBefore[member.name()]-stillOwned, now)
 }
 
 // startPause records that some of a member's partitions are no longer consumed. Only the first call
 // for a member counts.
-func (u *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
-	if partitions > 0 && !slices.ContainsFunc(u.paused, func(i pausedPartitions) bool { return i.owner.name() == member.name() }) {
-		u.paused = append(u.paused, pausedPartitions{member, partitions, since})
+func (r *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
+	if partitions > 0 && !slices.ContainsFunc(r.paused, func(i pausedPartitions) bool { return i.owner.name() == member.name() }) {
+		r.paused = append(r.paused, pausedPartitions{member, partitions, since})
 	}
 }
 
 // finish returns the completed entry. after holds the new owners, or is nil if they are unknown.
-func (u *activeRebalance) finish(now time.Time, after owners) Rebalance {
-	e := u.entry
+func (r *activeRebalance) finish(now time.Time, after owners) Rebalance {
+	e := r.entry
 	e.Ended = now
 	if after == nil {
 		e.Partitions, e.Moved = -1, -1
 	} else {
-		moves := diffOwners(u.before, after)
+		moves := diffOwners(r.before, after)
 		e.Partitions, e.Moved = len(after), len(moves)
 		e.Moves = slices.Clone(moves[:min(len(moves), movesMax)])
 	}
 	if e.Members == 0 { // an empty group never resumes consuming
 		return e
 	}
-	for _, i := range u.paused {
+	for _, i := range r.paused {
 		s := Pause{i.owner, i.partitions, now.Sub(i.since)}
 		e.Pauses = append(e.Pauses, s)
 		e.TotalPause = saturate.Add(e.TotalPause, saturate.Mul(int64(s.Duration), time.Duration(s.Partitions)))

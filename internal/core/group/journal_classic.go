@@ -13,44 +13,44 @@ func (m *member) identity() MemberIdentity { return MemberIdentity{m.id, deref(m
 
 // recordTrigger adds a trigger to the journal, starting an entry if necessary. The caller must call
 // it before modifying the group, so that the entry captures the previous owners.
-func (t classicOp) recordTrigger(cause Cause, m *member, reason *string) {
-	began := t.rebalance == nil
+func (op classicOp) recordTrigger(cause Cause, m *member, reason *string) {
+	began := op.rebalance == nil
 	if began {
-		t.rebalance = newActiveRebalance(t.id, t.now, t.decodeOwners((*member).currentAssignment), t.unowned)
-		t.unowned = nil
+		op.rebalance = newActiveRebalance(op.id, op.now, op.decodeOwners((*member).currentAssignment), op.unowned)
+		op.unowned = nil
 	}
-	t.rebalance.addTrigger(Trigger{t.now, cause, m.identity(), deref(reason)})
+	op.rebalance.addTrigger(Trigger{op.now, cause, m.identity(), deref(reason)})
 	if began {
-		t.out.Effects = append(t.out.Effects, t.rebalance.entry)
+		op.out.Effects = append(op.out.Effects, op.rebalance.entry)
 	}
 }
 
 // recordJoin records that m has joined, and so has revoked the partitions that its subscription
 // does not list as owned.
-func (t classicOp) recordJoin(m *member) {
-	if t.rebalance != nil {
-		_, ownedCount := t.decodeSubscription(m.protocols)
-		t.rebalance.recordJoin(t.now, m.identity(), ownedCount)
+func (op classicOp) recordJoin(m *member) {
+	if op.rebalance != nil {
+		_, ownedCount := op.decodeSubscription(m.protocols)
+		op.rebalance.recordJoin(op.now, m.identity(), ownedCount)
 	}
 }
 
 // recordDeparture is recordTrigger for a member that is being removed. Its partitions count as
 // paused from since.
-func (t classicOp) recordDeparture(m *member, cause Cause, reason *string, since time.Time) {
-	t.recordTrigger(cause, m, reason)
-	t.rebalance.startPause(m.identity(), t.rebalance.ownedBefore[m.identity().name()], since)
+func (op classicOp) recordDeparture(m *member, cause Cause, reason *string, since time.Time) {
+	op.recordTrigger(cause, m, reason)
+	op.rebalance.startPause(m.identity(), op.rebalance.ownedBefore[m.identity().name()], since)
 }
 
 // finishJournalEntry completes and emits the journal entry. assignment returns each member's new
 // assignment.
-func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
-	if t.rebalance == nil {
+func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {
+	if op.rebalance == nil {
 		return // the group was loaded during the rebalance
 	}
-	u, after := t.rebalance, t.decodeOwners(assignment)
-	t.rebalance = nil
-	u.entry.Generation, u.entry.Members = t.generation, len(t.members)
-	t.out.Effects = append(t.out.Effects, u.finish(t.now, after))
+	u, after := op.rebalance, op.decodeOwners(assignment)
+	op.rebalance = nil
+	u.entry.Generation, u.entry.Members = op.generation, len(op.members)
+	op.out.Effects = append(op.out.Effects, u.finish(op.now, after))
 	if after == nil {
 		return
 	}
@@ -62,9 +62,9 @@ func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
 			revoked[name]++
 		}
 	}
-	for _, m := range t.members {
+	for _, m := range op.members {
 		if n := revoked[m.identity().name()]; n > 0 {
-			t.unowned = append(t.unowned, pausedPartitions{m.identity(), n, t.now})
+			op.unowned = append(op.unowned, pausedPartitions{m.identity(), n, op.now})
 		}
 	}
 }
@@ -72,12 +72,12 @@ func (t classicOp) finishJournalEntry(assignment func(*member) []byte) {
 // decodeOwners returns the owner of each partition, or nil if the assignments cannot be decoded.
 // The coordinator decodes them only for the journal and to detect a handover; it always forwards
 // them unchanged (G-6).
-func (t classicOp) decodeOwners(assignment func(*member) []byte) owners {
-	if t.protocolType != consumerProtocolType {
+func (op classicOp) decodeOwners(assignment func(*member) []byte) owners {
+	if op.protocolType != consumerProtocolType {
 		return nil
 	}
 	o := owners{}
-	for _, m := range t.members {
+	for _, m := range op.members {
 		name, a := m.identity().name(), kmsg.ConsumerMemberAssignment{}
 		if raw := assignment(m); len(raw) == 0 {
 			continue
@@ -95,8 +95,8 @@ func (t classicOp) decodeOwners(assignment func(*member) []byte) owners {
 
 // decodeSubscription decodes the metadata of the first protocol and counts the partitions that it
 // lists as owned. It returns zero values if decoding fails.
-func (t classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMetadata, ownedCount int) {
-	if t.protocolType != consumerProtocolType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
+func (op classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMetadata, ownedCount int) {
+	if op.protocolType != consumerProtocolType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
 		return kmsg.ConsumerMemberMetadata{}, 0
 	}
 	for _, topic := range s.OwnedPartitions {
@@ -106,12 +106,12 @@ func (t classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMet
 }
 
 // rejoinCause infers why a member rejoined by comparing its old and new protocols.
-func (t classicOp) rejoinCause(before, after []protocol) Cause {
+func (op classicOp) rejoinCause(before, after []protocol) Cause {
 	if !slices.EqualFunc(before, after, func(a, b protocol) bool { return a.name == b.name }) {
 		return CauseAssignor
 	}
-	oldSub, oldOwned := t.decodeSubscription(before)
-	newSub, newOwned := t.decodeSubscription(after)
+	oldSub, oldOwned := op.decodeSubscription(before)
+	newSub, newOwned := op.decodeSubscription(after)
 	slices.Sort(oldSub.Topics)
 	slices.Sort(newSub.Topics)
 	switch {

@@ -6,9 +6,9 @@ import (
 )
 
 // formatJournal formats the group's rebalances that began or ended since the last call.
-func (s *harness) formatJournal(group string) string {
+func (h *harness) formatJournal(group string) string {
 	var out strings.Builder
-	for _, r := range s.journal {
+	for _, r := range h.journal {
 		if r.Group != group {
 			continue
 		}
@@ -30,6 +30,6 @@ func (s *harness) formatJournal(group string) string {
 			fmt.Fprintf(&out, "  %s paused %d partitions for %v\n", stop.Member.name(), stop.Partitions, stop.Duration)
 		}
 	}
-	s.journal = nil
+	h.journal = nil
 	return out.String()
 }

@@ -45,13 +45,13 @@ func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 }
 
 // offsetOf converts an offset commit record, which is not a tombstone, at the given log offset.
-func (s *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
+func (gs *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 	v := r.Value
 	c := Offset{
 		Next: moldau.Offset(v.Offset), Epoch: ident.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata,
 		CommitTime: time.UnixMilli(v.CommitTimestamp), topic: v.TopicID, recordOffset: at,
 	}
-	c.adoptTopic(s.cluster, r.Partition.Topic)
+	c.adoptTopic(gs.cluster, r.Partition.Topic)
 	if v.Version < offsetEpochVersion {
 		c.Epoch = ident.NoEpoch
 	}
@@ -129,8 +129,8 @@ func (c *Commit) checkSize() errcode.Code {
 
 // CommitOffsets handles OffsetCommit and TxnOffsetCommit. The reply is a []errcode.Code with one
 // code per element of c.Offsets (G-8, G-9).
-func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
-	return s.runOp(s.getOrNew(c.Group), now, func(t *groupOp) {
+func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
+	return gs.runOp(gs.getOrNew(c.Group), now, func(t *groupOp) {
 		t.out.NonAtomic = true
 		codes := make([]errcode.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
@@ -152,16 +152,16 @@ func (s *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
 	})
 }
 
-func (t *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
+func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version, v.TopicID = offsetValueVersion, o.Topic
-	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, t.now.UnixMilli()
+	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, op.now.UnixMilli()
 	if o.Timestamp > 0 {
 		// An offset with a future timestamp would outlive its retention.
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
 	if c.Retention >= 0 {
-		v.Version, v.LeaderEpoch, v.ExpireTimestamp = offsetExpiryVersion, -1, t.now.Add(c.Retention).UnixMilli()
+		v.Version, v.LeaderEpoch, v.ExpireTimestamp = offsetExpiryVersion, -1, op.now.Add(c.Retention).UnixMilli()
 	}
 	return v
 }
@@ -172,8 +172,8 @@ func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) errcode.Code {
 	return t.classicOp().checkCommit(commit)
 }
 
-func (t classicOp) checkCommit(c *Commit) errcode.Code {
-	if !t.group.exists() {
+func (op classicOp) checkCommit(c *Commit) errcode.Code {
+	if !op.group.exists() {
 		switch {
 		case c.Generation < 0:
 			return errcode.None // creates a group that only stores offsets
@@ -183,24 +183,24 @@ func (t classicOp) checkCommit(c *Commit) errcode.Code {
 		return errcode.IllegalGeneration
 	}
 	if c.Transactional {
-		return t.checkTxnCommit(c)
+		return op.checkTxnCommit(c)
 	}
-	if c.Generation < 0 && t.state == Empty {
+	if c.Generation < 0 && op.state == Empty {
 		return errcode.None
 	}
 	if c.Generation < 0 && c.Member == "" && c.Instance == nil {
 		return errcode.UnknownMemberID // only members may commit to a non-empty group
 	}
-	m, code := t.validateMember(c.Member, c.Instance)
+	m, code := op.validateMember(c.Member, c.Instance)
 	switch {
 	case code != errcode.None:
 		return code
-	case c.Generation != t.generation:
+	case c.Generation != op.generation:
 		return errcode.IllegalGeneration
-	case t.state == Completing:
+	case op.state == Completing:
 		return errcode.RebalanceInProgress
 	}
-	m.renewSession(t.now)
+	m.renewSession(op.now)
 	return errcode.None
 }
 
@@ -237,12 +237,12 @@ type FetchResult struct {
 // FetchOffsets handles OffsetFetch for one group. The reply is a [FetchResult]. An unknown group is
 // treated as having no offsets. A stable fetch waits for the group's records, and any other returns
 // the committed state at once.
-func (s *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
+func (gs *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 	if !f.Stable {
-		return replyNow(to, s.fetch(f, s.committedGroup(f.Group), s.committedOffsets(f.Group)))
+		return replyNow(to, gs.fetch(f, gs.committedGroup(f.Group), gs.committedOffsets(f.Group)))
 	}
-	g := s.getOrNew(f.Group)
-	out := Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: s.fetch(f, g.view(), g.offsets)}}}
+	g := gs.getOrNew(f.Group)
+	out := Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: gs.fetch(f, g.view(), g.offsets)}}}
 	if f.ProveLeadership {
 		proof := leadershipProof()
 		out.Records, out.ProofOnly = []Record{&proof}, true
@@ -250,19 +250,19 @@ func (s *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 	return out
 }
 
-func (s *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
+func (gs *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
 	if code := g.membership().validateFetch(f); code != errcode.None {
 		return FetchResult{Code: code}
 	}
 	r := FetchResult{Partitions: f.Partitions}
 	if f.All {
 		r.Partitions = slices.DeleteFunc(stored.committedPartitions(), func(tp moldau.TopicPartition) bool {
-			return stored.byPartition[tp].isOfDeletedTopic(s.cluster, tp.Topic)
+			return stored.byPartition[tp].isOfDeletedTopic(gs.cluster, tp.Topic)
 		})
 	}
 	for _, tp := range r.Partitions {
 		o, ok := stored.byPartition[tp]
-		ok = ok && !o.isOfDeletedTopic(s.cluster, tp.Topic)
+		ok = ok && !o.isOfDeletedTopic(gs.cluster, tp.Topic)
 		code := errcode.None
 		if f.Stable && stored.hasPending(tp) {
 			ok, code = false, errcode.UnstableOffsetCommit
@@ -285,8 +285,8 @@ type DeleteOffsetsResult struct {
 
 // DeleteOffsets handles OffsetDelete for one group. It rejects partitions of subscribed topics, and
 // all partitions if the subscriptions cannot be decoded.
-func (s *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
-	return s.runOp(s.getOrNew(id), now, func(t *groupOp) {
+func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
+	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
 		subscribed, all := t.membership().subscribedTopics()
 		_, protocol := t.membership().types()
 		switch {
@@ -392,20 +392,20 @@ func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok boo
 
 // deleteExpiredOffsets writes tombstones for offsets that have expired or whose topic was deleted.
 // An empty group is deleted with its last offset.
-func (t *groupOp) deleteExpiredOffsets() {
-	expires := t.expiryFunc(t.cfg.OffsetRetention)
-	all := t.offsets.allPartitions()
+func (op *groupOp) deleteExpiredOffsets() {
+	expires := op.expiryFunc(op.cfg.OffsetRetention)
+	all := op.offsets.allPartitions()
 	remaining := len(all)
-	confirmed := t.confirms == nil || t.confirms(t.now)
+	confirmed := op.confirms == nil || op.confirms(op.now)
 	for _, tp := range all {
-		e, canExpire := expires(tp, t.offsets.byPartition[tp])
-		expired := confirmed && canExpire && !t.now.Before(e)
-		if expired || t.offsets.areOfDeletedTopic(t.cluster, tp) {
-			t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
+		e, canExpire := expires(tp, op.offsets.byPartition[tp])
+		expired := confirmed && canExpire && !op.now.Before(e)
+		if expired || op.offsets.areOfDeletedTopic(op.cluster, tp) {
+			op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
 			remaining--
 		}
 	}
-	if remaining == 0 && t.isPersistedAndEmpty() && len(t.classicGroup.pendingMembers) == 0 {
-		t.membership().writeTombstones(t)
+	if remaining == 0 && op.isPersistedAndEmpty() && len(op.classicGroup.pendingMembers) == 0 {
+		op.membership().writeTombstones(op)
 	}
 }

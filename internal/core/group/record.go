@@ -70,23 +70,23 @@ const (
 const StringBytesMax = 1<<15 - 1
 
 // Group implements Record.
-func (s *GroupMetadataRecord) Group() string { return s.ID }
+func (r *GroupMetadataRecord) Group() string { return r.ID }
 
 // Group implements Record.
-func (k *ConsumerGroupRecord) Group() string { return k.ID }
+func (r *ConsumerGroupRecord) Group() string { return r.ID }
 
 // Group implements Record.
 func (c *OffsetCommitRecord) Group() string { return c.ID }
 
 // Group implements Record. It returns "", because a marker applies to every group in which the
 // transaction has offsets.
-func (e *TxnMarker) Group() string { return "" }
+func (m *TxnMarker) Group() string { return "" }
 
 // AppendKey implements rsm.Record.
-func (e *TxnMarker) AppendKey(dst []byte) []byte { return dst }
+func (m *TxnMarker) AppendKey(dst []byte) []byte { return dst }
 
 // AppendValue implements rsm.Record.
-func (e *TxnMarker) AppendValue(dst []byte) []byte { return dst }
+func (m *TxnMarker) AppendValue(dst []byte) []byte { return dst }
 
 // InTransaction returns a copy of an offset commit record that belongs to the producer's
 // transaction. Other records are returned unchanged.
@@ -103,30 +103,30 @@ func InTransaction(r Record, producer rsm.Producer) Record {
 func NewTxnMarker(producer rsm.Producer, commit bool) Record { return &TxnMarker{producer, commit} }
 
 // AppendKey implements rsm.Record.
-func (s *GroupMetadataRecord) AppendKey(dst []byte) []byte {
-	k := kmsg.GroupMetadataKey{Version: groupKeyVersion, Group: s.ID}
+func (r *GroupMetadataRecord) AppendKey(dst []byte) []byte {
+	k := kmsg.GroupMetadataKey{Version: groupKeyVersion, Group: r.ID}
 	return k.AppendTo(dst)
 }
 
 // AppendValue implements rsm.Record.
-func (s *GroupMetadataRecord) AppendValue(dst []byte) []byte {
-	if s.Value == nil {
+func (r *GroupMetadataRecord) AppendValue(dst []byte) []byte {
+	if r.Value == nil {
 		return dst
 	}
-	return s.Value.AppendTo(dst)
+	return r.Value.AppendTo(dst)
 }
 
 // AppendKey implements rsm.Record.
-func (k *ConsumerGroupRecord) AppendKey(dst []byte) []byte {
-	return schema.AppendGroupKey(dst, k.Kind, k.ID, k.Name)
+func (r *ConsumerGroupRecord) AppendKey(dst []byte) []byte {
+	return schema.AppendGroupKey(dst, r.Kind, r.ID, r.Name)
 }
 
 // AppendValue implements rsm.Record.
-func (k *ConsumerGroupRecord) AppendValue(dst []byte) []byte {
-	if k.Value == nil {
+func (r *ConsumerGroupRecord) AppendValue(dst []byte) []byte {
+	if r.Value == nil {
 		return dst
 	}
-	return schema.AppendGroupValue(dst, k.Value)
+	return schema.AppendGroupValue(dst, r.Value)
 }
 
 // AppendKey implements rsm.Record.

@@ -121,7 +121,7 @@ func newHarness(t rapid.TB) *harness {
 	return s
 }
 
-func (s *harness) lookupConfig(*metadata.Image, string) config.Group { return s.groupConfig }
+func (h *harness) lookupConfig(*metadata.Image, string) config.Group { return h.groupConfig }
 
 // commandArgs is a parsed script command: positional words and KEY=VALUE options.
 type commandArgs struct {
@@ -130,8 +130,8 @@ type commandArgs struct {
 	keys       map[string]string
 }
 
-func (s *harness) parse(command string, keys ...string) commandArgs {
-	w := commandArgs{t: s.t, keys: map[string]string{}}
+func (h *harness) parse(command string, keys ...string) commandArgs {
+	w := commandArgs{t: h.t, keys: map[string]string{}}
 	for _, word := range strings.Fields(command) {
 		if k, v, ok := strings.Cut(word, "="); ok && slices.Contains(keys, k) {
 			w.keys[k] = v
@@ -142,34 +142,34 @@ func (s *harness) parse(command string, keys ...string) commandArgs {
 	return w
 }
 
-func (w commandArgs) number(text string) int64 {
+func (ca commandArgs) number(text string) int64 {
 	n, err := strconv.ParseInt(text, 10, 64)
 	if err != nil {
-		w.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	return n
 }
 
-func (w commandArgs) int(key string, fallback int64) int64 {
-	if text, ok := w.keys[key]; ok {
-		return w.number(text)
+func (ca commandArgs) int(key string, fallback int64) int64 {
+	if text, ok := ca.keys[key]; ok {
+		return ca.number(text)
 	}
 	return fallback
 }
 
-func (w commandArgs) millis(key string, fallback time.Duration) int32 {
-	if text, ok := w.keys[key]; ok {
+func (ca commandArgs) millis(key string, fallback time.Duration) int32 {
+	if text, ok := ca.keys[key]; ok {
 		d, err := time.ParseDuration(text)
 		if err != nil {
-			w.t.Fatal(err)
+			ca.t.Fatal(err)
 		}
 		fallback = d
 	}
 	return int32(fallback.Milliseconds())
 }
 
-func (w commandArgs) instance() *string {
-	if id, ok := w.keys["instance"]; ok {
+func (ca commandArgs) instance() *string {
+	if id, ok := ca.keys["instance"]; ok {
 		return &id
 	}
 	return nil
@@ -182,68 +182,68 @@ func memberID(word string) string {
 	return word
 }
 
-func (w commandArgs) partition(text string) moldau.TopicPartition {
+func (ca commandArgs) partition(text string) moldau.TopicPartition {
 	at, err := ident.ParseTopicPartition(text)
 	if err != nil {
-		w.t.Fatal(err)
+		ca.t.Fatal(err)
 	}
 	return at
 }
 
-func (s *harness) run(command string) string {
-	w := s.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client", "v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check", "producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
+func (h *harness) run(command string) string {
+	w := h.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client", "v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check", "producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
 	name := w.positional[0]
 	switch name {
 	case "set":
-		s.set(w)
+		h.set(w)
 		return ""
 	case "wait":
-		return s.wait(w.positional[1])
+		return h.wait(w.positional[1])
 	case "journal":
-		return s.formatJournal(w.positional[1])
+		return h.formatJournal(w.positional[1])
 	case "reload":
-		s.m = s.loadAll()
+		h.m = h.loadAll()
 		return ""
 	case "topic":
-		s.setTopic(w.positional[1], int(w.number(w.positional[2])))
+		h.setTopic(w.positional[1], int(w.number(w.positional[2])))
 		return ""
 	case "write-marker":
 		e := &TxnMarker{Producer: rsm.Producer{ID: ident.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
-		s.replay(e, e)
-		s.checkReload()
+		h.replay(e, e)
+		h.checkReload()
 		return ""
 	}
-	if s.txnProducer = nil; w.keys["producer"] != "" {
-		s.txnProducer = &rsm.Producer{ID: ident.ProducerID(w.int("producer", 0))}
+	if h.txnProducer = nil; w.keys["producer"] != "" {
+		h.txnProducer = &rsm.Producer{ID: ident.ProducerID(w.int("producer", 0))}
 	}
-	s.tickets++
-	return fmt.Sprintf("%d %s\n", s.tickets, name) + s.applyOutput(s.request(w, s.tickets))
+	h.tickets++
+	return fmt.Sprintf("%d %s\n", h.tickets, name) + h.applyOutput(h.request(w, h.tickets))
 }
 
-func (s *harness) set(w commandArgs) {
+func (h *harness) set(w commandArgs) {
 	duration := func(key string, into *time.Duration) { *into = time.Duration(w.millis(key, *into)) * time.Millisecond }
-	duration("delay", &s.cfg.InitialDelay)
-	duration("retention", &s.cfg.OffsetRetention)
-	duration("retention-check", &s.cfg.OffsetRetentionCheck)
-	duration("assignment-interval", &s.groupConfig.AssignmentInterval)
+	duration("delay", &h.cfg.InitialDelay)
+	duration("retention", &h.cfg.OffsetRetention)
+	duration("retention-check", &h.cfg.OffsetRetentionCheck)
+	duration("assignment-interval", &h.groupConfig.AssignmentInterval)
 	if policy, ok := w.keys["policy"]; ok {
-		s.cfg.Consumers.Upgrade, s.cfg.Consumers.Downgrade = policy == "both", policy == "both"
+		h.cfg.Consumers.Upgrade, h.cfg.Consumers.Downgrade = policy == "both", policy == "both"
 	}
-	s.cfg.MembersMax = int(w.int("max-size", int64(s.cfg.MembersMax)))
-	s.m = s.loadAll()
+	h.cfg.MembersMax = int(w.int("max-size", int64(h.cfg.MembersMax)))
+	h.m = h.loadAll()
 }
 
-func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
-	s.m.OnMetadataUpdate(s.now, s.cluster)
+func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
+	h.m.OnMetadataUpdate(h.now, h.cluster)
 	switch group := w.positional[min(1, len(w.positional)-1)]; w.positional[0] {
 	case "join":
-		return s.join(w, to)
+		return h.join(w, to)
 	case "resolve-regex":
-		r := s.resolveRegex(w.positional[2])
+		r := h.resolveRegex(w.positional[2])
 		if asOf := w.keys["as-of"]; asOf != "" { // the result of another metadata image
 			r.AsOf, r.Topics = moldau.Offset(w.number(asOf)), strings.Split(w.keys["topics"], ",")
 		}
-		return s.m.UpdateRegex(s.now, to, group, r)
+		return h.m.UpdateRegex(h.now, to, group, r)
 	case "sync":
 		req := kmsg.NewPtrSyncGroupRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
@@ -251,24 +251,24 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 			m, a, _ := strings.Cut(word, "=")
 			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
 		}
-		return s.m.Sync(s.now, to, req)
+		return h.m.Sync(h.now, to, req)
 	case "heartbeat":
 		req := kmsg.NewPtrHeartbeatRequest()
 		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
 		if connection := w.keys["watch"]; connection != "" {
-			return s.m.HeartbeatWithWatch(s.now, to, req, Watch{Connection: connection})
+			return h.m.HeartbeatWithWatch(h.now, to, req, Watch{Connection: connection})
 		}
-		return s.m.Heartbeat(s.now, to, req)
+		return h.m.Heartbeat(h.now, to, req)
 	case "disconnect":
 		watch := Watch{Group: group, Member: w.positional[2], Connection: w.keys["watch"], Timeout: time.Second}
-		return s.m.Disconnect(s.now, to, watch)
+		return h.m.Disconnect(h.now, to, watch)
 	case "leave":
 		req := kmsg.NewPtrLeaveGroupRequest()
 		req.Version, req.Group = 5, group
 		req.Members = []kmsg.LeaveGroupRequestMember{{MemberID: memberID(w.positional[2]), InstanceID: w.instance()}}
-		return s.m.Leave(s.now, to, req)
+		return h.m.Leave(h.now, to, req)
 	case "commit":
-		return s.commit(w, to)
+		return h.commit(w, to)
 	case "fetch":
 		f := &Fetch{Group: group, All: len(w.positional) == 2, Stable: w.keys["stable"] != "", Epoch: int32(w.int("epoch", -1))}
 		if member, ok := w.keys["member"]; ok {
@@ -277,31 +277,31 @@ func (s *harness) request(w commandArgs, to rsm.Ticket) Output {
 		for _, word := range w.positional[2:] {
 			f.Partitions = append(f.Partitions, w.partition(word))
 		}
-		return s.m.FetchOffsets(s.now, to, f)
+		return h.m.FetchOffsets(h.now, to, f)
 	case "delete-offsets":
 		var list []moldau.TopicPartition
 		for _, word := range w.positional[2:] {
 			list = append(list, w.partition(word))
 		}
-		return s.m.DeleteOffsets(s.now, to, group, list)
+		return h.m.DeleteOffsets(h.now, to, group, list)
 	case "topics-deleted":
-		return s.m.OnTopicsDeleted(s.now, to, s.cluster)
+		return h.m.OnTopicsDeleted(h.now, to, h.cluster)
 	case "describe":
-		return s.m.Describe(s.now, to, group, int16(w.int("v", 6)))
+		return h.m.Describe(h.now, to, group, int16(w.int("v", 6)))
 	case "list":
-		return s.m.List(to, Filter{States: w.positional[1:]})
+		return h.m.List(to, Filter{States: w.positional[1:]})
 	case "delete":
-		return s.m.Delete(s.now, to, group)
+		return h.m.Delete(h.now, to, group)
 	case "consumer-heartbeat":
-		return s.consumerHeartbeat(w, to)
+		return h.consumerHeartbeat(w, to)
 	case "consumer-describe":
-		return s.m.DescribeConsumerGroup(s.now, to, group)
+		return h.m.DescribeConsumerGroup(h.now, to, group)
 	}
-	s.t.Fatalf("no command %q", w.positional)
+	h.t.Fatalf("no command %q", w.positional)
 	return Output{}
 }
 
-func (s *harness) join(w commandArgs, to rsm.Ticket) Output {
+func (h *harness) join(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrJoinGroupRequest()
 	req.Version, req.Group, req.MemberID, req.InstanceID = int16(w.int("v", 9)), w.positional[1], memberID(w.positional[2]), w.instance()
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = w.millis("session", 10*time.Second), w.millis("rebalance", time.Minute)
@@ -317,138 +317,138 @@ func (s *harness) join(w commandArgs, to rsm.Ticket) Output {
 	if c, ok := w.keys["client"]; ok {
 		client = c
 	}
-	s.ids++
-	return s.m.Join(s.now, to, Client{client, "/host"}, req, strconv.Itoa(s.ids))
+	h.ids++
+	return h.m.Join(h.now, to, Client{client, "/host"}, req, strconv.Itoa(h.ids))
 }
 
-func (s *harness) commit(w commandArgs, to rsm.Ticket) Output {
+func (h *harness) commit(w commandArgs, to rsm.Ticket) Output {
 	version := int64(9) // of OffsetCommit
-	if s.txnProducer != nil {
+	if h.txnProducer != nil {
 		version = 5 // of TxnOffsetCommit
 	}
-	c := &Commit{Group: w.positional[1], Member: memberID(w.positional[2]), Generation: int32(w.number(w.positional[3])), Version: int16(w.int("v", version)), Retention: -1, Transactional: s.txnProducer != nil}
+	c := &Commit{Group: w.positional[1], Member: memberID(w.positional[2]), Generation: int32(w.number(w.positional[3])), Version: int16(w.int("v", version)), Retention: -1, Transactional: h.txnProducer != nil}
 	if _, ok := w.keys["retention"]; ok {
 		c.Retention = time.Duration(w.millis("retention", 0)) * time.Millisecond
 	}
 	for _, word := range w.positional[4:] {
 		at, position, _ := strings.Cut(word, "=")
 		next, metadata, _ := strings.Cut(position, "/")
-		c.Offsets = append(c.Offsets, CommitOffset{Partition: w.partition(at), Topic: s.topicID(w.partition(at).Topic), Next: moldau.Offset(w.number(next)), Epoch: 7, Metadata: metadata})
+		c.Offsets = append(c.Offsets, CommitOffset{Partition: w.partition(at), Topic: h.topicID(w.partition(at).Topic), Next: moldau.Offset(w.number(next)), Epoch: 7, Metadata: metadata})
 	}
-	return s.m.CommitOffsets(s.now, to, c)
+	return h.m.CommitOffsets(h.now, to, c)
 }
 
 // wait advances the clock by the given duration, calling Tick at each deadline.
-func (s *harness) wait(text string) string {
+func (h *harness) wait(text string) string {
 	d, err := time.ParseDuration(text)
 	if err != nil {
-		s.t.Fatal(err)
+		h.t.Fatal(err)
 	}
 	var out strings.Builder
-	end := s.now.Add(d)
+	end := h.now.Add(d)
 	for range 10_000 {
-		at, ok := s.m.Deadline()
+		at, ok := h.m.Deadline()
 		if !ok || at.After(end) {
-			s.now = end
+			h.now = end
 			return out.String()
 		}
-		if at.After(s.now) {
-			s.now = at
+		if at.After(h.now) {
+			h.now = at
 		}
-		out.WriteString(s.applyOutput(s.m.Tick(s.now)))
+		out.WriteString(h.applyOutput(h.m.Tick(h.now)))
 	}
-	s.t.Fatal("the deadline never advances: Tick is in a busy loop")
+	h.t.Fatal("the deadline never advances: Tick is in a busy loop")
 	return ""
 }
 
 // applyOutput acts as the coordinator runtime: it replays the records and collects the effects and
 // replies. It returns the script output.
-func (s *harness) applyOutput(o Output) string {
+func (h *harness) applyOutput(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
 		key, value := rsm.Encode(r)
 		decoded, known, err := Decode(key, value)
 		if err != nil || !known {
-			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
+			h.t.Fatalf("record %+v cannot be read back: %v", r, err)
 		}
-		if s.txnProducer != nil {
-			r, decoded = InTransaction(r, *s.txnProducer), InTransaction(decoded, *s.txnProducer)
+		if h.txnProducer != nil {
+			r, decoded = InTransaction(r, *h.txnProducer), InTransaction(decoded, *h.txnProducer)
 		}
-		s.replay(r, decoded)
-		out.WriteString("+ " + s.formatRecord(r) + "\n")
+		h.replay(r, decoded)
+		out.WriteString("+ " + h.formatRecord(r) + "\n")
 	}
-	if o.After >= moldau.Offset(len(s.log)) {
-		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
+	if o.After >= moldau.Offset(len(h.log)) {
+		h.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(h.log))
 	}
 	for _, e := range o.Effects {
 		if stale, ok := e.(*StaleRegex); ok {
 			fmt.Fprintf(&out, "! %s resolve %q\n", stale.Group, stale.Expression)
 			continue
 		}
-		s.journal = append(s.journal, e.(Rebalance))
+		h.journal = append(h.journal, e.(Rebalance))
 	}
 	for _, r := range o.Replies {
-		fmt.Fprintf(&out, "%d ← %s\n", r.To, s.formatReply(r.Response))
+		fmt.Fprintf(&out, "%d ← %s\n", r.To, h.formatReply(r.Response))
 		if response, ok := r.Response.(kmsg.Response); ok {
 			response.SetVersion(response.MaxVersion())
-			s.sentResponses[response] = response.AppendTo(nil)
+			h.sentResponses[response] = response.AppendTo(nil)
 		}
 	}
-	s.checkReload()
+	h.checkReload()
 	return out.String()
 }
 
 // checkResponsesUnchanged verifies that no response aliases group state that changed later. In the
 // broker, another goroutine encodes the response.
-func (s *harness) checkResponsesUnchanged() {
-	for response, encoded := range s.sentResponses {
+func (h *harness) checkResponsesUnchanged() {
+	for response, encoded := range h.sentResponses {
 		if !bytes.Equal(response.AppendTo(nil), encoded) {
-			s.t.Errorf("a response changed after it was returned: %+v", response)
+			h.t.Errorf("a response changed after it was returned: %+v", response)
 		}
 	}
 }
 
 // replay applies r to the state machine and appends its decoded form to the log.
-func (s *harness) replay(r, decoded Record) {
-	s.m.Replay(moldau.Offset(len(s.log)), r)
-	s.log, s.keys = append(s.log, decoded), append(s.keys, string(decoded.AppendKey(nil)))
+func (h *harness) replay(r, decoded Record) {
+	h.m.Replay(moldau.Offset(len(h.log)), r)
+	h.log, h.keys = append(h.log, decoded), append(h.keys, string(decoded.AppendKey(nil)))
 }
 
 // loadAll returns a new state machine loaded from the whole log.
-func (s *harness) loadAll() *Groups { return s.load(func(int) bool { return true }) }
+func (h *harness) loadAll() *Groups { return h.load(func(int) bool { return true }) }
 
 // load returns a new state machine loaded from the records whose index satisfies keep.
-func (s *harness) load(keep func(i int) bool) *Groups {
-	m := New(s.cfg, s.lookupConfig)
-	for i, r := range s.log {
+func (h *harness) load(keep func(i int) bool) *Groups {
+	m := New(h.cfg, h.lookupConfig)
+	for i, r := range h.log {
 		if keep(i) {
 			m.Replay(moldau.Offset(i), r)
 		}
 	}
-	m.Loaded(s.now)
+	m.Loaded(h.now)
 	return m
 }
 
 // survivesCompaction reports whether compaction keeps record i. Below the last stable offset it
 // keeps the latest non-aborted record of each key, and from there on everything (KAFKA-5247,
 // KAFKA-14505).
-func (s *harness) survivesCompaction(i int) bool {
-	return s.survivesCompactionTo(i, s.lastStableOffset())
+func (h *harness) survivesCompaction(i int) bool {
+	return h.survivesCompactionTo(i, h.lastStableOffset())
 }
 
 // survivesCompactionTo is survivesCompaction for a log cleaner that has reached offset end.
-func (s *harness) survivesCompactionTo(i, end int) bool {
+func (h *harness) survivesCompactionTo(i, end int) bool {
 	if i >= end {
 		return true
 	}
-	c, ok := s.log[i].(*OffsetCommitRecord)
+	c, ok := h.log[i].(*OffsetCommitRecord)
 	if !ok {
-		return s.keys[i] == "" || !slices.Contains(s.keys[i+1:end], s.keys[i])
+		return h.keys[i] == "" || !slices.Contains(h.keys[i+1:end], h.keys[i])
 	}
 	aborted := func(c *OffsetCommitRecord, i int) bool {
-		return c.TxnProducer != nil && !s.findMarker(c.TxnProducer.ID, i).Commit
+		return c.TxnProducer != nil && !h.findMarker(c.TxnProducer.ID, i).Commit
 	}
-	for j, r := range s.log[i+1 : end] {
+	for j, r := range h.log[i+1 : end] {
 		if later, ok := r.(*OffsetCommitRecord); ok && later.ID == c.ID && later.Partition == c.Partition && !aborted(later, i+1+j) {
 			return false
 		}
@@ -458,18 +458,18 @@ func (s *harness) survivesCompactionTo(i, end int) bool {
 
 // lastStableOffset returns the offset of the first record of an open transaction, or the log end
 // offset.
-func (s *harness) lastStableOffset() int {
-	for i, r := range s.log {
-		if c, ok := r.(*OffsetCommitRecord); ok && c.TxnProducer != nil && s.findMarker(c.TxnProducer.ID, i) == nil {
+func (h *harness) lastStableOffset() int {
+	for i, r := range h.log {
+		if c, ok := r.(*OffsetCommitRecord); ok && c.TxnProducer != nil && h.findMarker(c.TxnProducer.ID, i) == nil {
 			return i
 		}
 	}
-	return len(s.log)
+	return len(h.log)
 }
 
 // findMarker returns the producer's first marker at or after index i, or nil.
-func (s *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
-	for _, r := range s.log[i:] {
+func (h *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
+	for _, r := range h.log[i:] {
 		if e, ok := r.(*TxnMarker); ok && e.Producer.ID == id {
 			return e
 		}
@@ -479,38 +479,38 @@ func (s *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
 
 // checkReload verifies that a restart would recover the current state, from the full log and from
 // several stages of compaction (O4).
-func (s *harness) checkReload() {
-	if s.steps++; s.compareEvery > 0 && s.steps%s.compareEvery != 0 {
+func (h *harness) checkReload() {
+	if h.steps++; h.compareEvery > 0 && h.steps%h.compareEvery != 0 {
 		return
 	}
-	s.compareWith(s.loadAll())
-	s.compareWith(s.load(s.survivesCompaction))
-	s.compareWith(s.load(func(i int) bool { return s.survivesCompactionTo(i, s.lastStableOffset()/2) }))
-	s.compareWith(s.load(func(i int) bool { // with tombstones removed as well
-		_, value := rsm.Encode(s.log[i])
-		return s.survivesCompaction(i) && (value != nil || i >= s.lastStableOffset() || s.log[i].Group() == "")
+	h.compareWith(h.loadAll())
+	h.compareWith(h.load(h.survivesCompaction))
+	h.compareWith(h.load(func(i int) bool { return h.survivesCompactionTo(i, h.lastStableOffset()/2) }))
+	h.compareWith(h.load(func(i int) bool { // with tombstones removed as well
+		_, value := rsm.Encode(h.log[i])
+		return h.survivesCompaction(i) && (value != nil || i >= h.lastStableOffset() || h.log[i].Group() == "")
 	}))
-	s.compareWith(s.load(func(i int) bool { return i < s.lastStableOffset()/2 || s.survivesCompaction(i) })) // a compaction finished halfway through the load
+	h.compareWith(h.load(func(i int) bool { return i < h.lastStableOffset()/2 || h.survivesCompaction(i) })) // a compaction finished halfway through the load
 }
 
-func (s *harness) compareWith(reloaded *Groups) {
-	for _, g := range s.m.sorted() {
+func (h *harness) compareWith(reloaded *Groups) {
+	for _, g := range h.m.sorted() {
 		other := reloaded.getOrNew(g.id)
 		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation is not persisted during a rebalance
-		if live, loaded := s.formatPersistentState(g, persisted), s.formatPersistentState(other, persisted); live != loaded {
-			s.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, loaded)
+		if live, loaded := h.formatPersistentState(g, persisted), h.formatPersistentState(other, persisted); live != loaded {
+			h.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, loaded)
 		}
 	}
 	for _, g := range reloaded.sorted() {
-		if s.m.byID[g.id] == nil {
-			s.t.Fatalf("deleted group %s reappears after a load", g.id)
+		if h.m.byID[g.id] == nil {
+			h.t.Fatalf("deleted group %s reappears after a load", g.id)
 		}
 	}
 }
 
 // formatPersistentState formats the state of g that must survive a load. It includes the classic
 // generation only if generation is true.
-func (s *harness) formatPersistentState(g *group, generation bool) string {
+func (h *harness) formatPersistentState(g *group, generation bool) string {
 	var out strings.Builder
 	for _, at := range g.offsets.committedPartitions() {
 		o := g.offsets.byPartition[at]
@@ -524,7 +524,7 @@ func (s *harness) formatPersistentState(g *group, generation bool) string {
 		}
 	}
 	if g.consumerGroup != nil {
-		out.WriteString(s.formatConsumerGroup(g.consumerGroup))
+		out.WriteString(h.formatConsumerGroup(g.consumerGroup))
 	}
 	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)
@@ -535,10 +535,10 @@ func (s *harness) formatPersistentState(g *group, generation bool) string {
 	return out.String()
 }
 
-func (s *harness) formatRecord(r Record) string {
+func (h *harness) formatRecord(r Record) string {
 	switch r := r.(type) {
 	case *ConsumerGroupRecord:
-		return s.formatConsumerRecord(r)
+		return h.formatConsumerRecord(r)
 	case *OffsetCommitRecord:
 		if r.Value == nil {
 			return fmt.Sprintf("%s %v deleted", r.ID, r.Partition)
@@ -560,14 +560,14 @@ func (s *harness) formatRecord(r Record) string {
 	return "?"
 }
 
-func (s *harness) formatReply(response any) string {
+func (h *harness) formatReply(response any) string {
 	switch r := response.(type) {
 	case bool:
 		return fmt.Sprint(r)
 	case *kmsg.ConsumerGroupHeartbeatResponse:
-		return s.formatHeartbeatResponse(r)
+		return h.formatHeartbeatResponse(r)
 	case kmsg.ConsumerGroupDescribeResponseGroup:
-		return s.formatConsumerDescribe(r)
+		return h.formatConsumerDescribe(r)
 	case *kmsg.JoinGroupResponse:
 		return formatJoinResponse(r)
 	case *kmsg.SyncGroupResponse:

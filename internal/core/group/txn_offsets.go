@@ -12,7 +12,7 @@ import (
 // but stay pending until the transaction's marker is replayed.
 
 // replayTxnOffset stores an offset of an open transaction as pending.
-func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitRecord) {
+func (gs *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitRecord) {
 	id := c.TxnProducer.ID
 	if g.offsets.pending == nil {
 		g.offsets.pending = map[ident.ProducerID]map[moldau.TopicPartition]Offset{}
@@ -20,16 +20,16 @@ func (s *Groups) replayTxnOffset(g *group, at moldau.Offset, c *OffsetCommitReco
 	if g.offsets.pending[id] == nil {
 		g.offsets.pending[id] = map[moldau.TopicPartition]Offset{}
 	}
-	g.offsets.pending[id][c.Partition] = s.offsetOf(c, at)
-	if !slices.Contains(s.txnGroups[id], g.id) {
-		s.txnGroups[id] = append(s.txnGroups[id], g.id)
+	g.offsets.pending[id][c.Partition] = gs.offsetOf(c, at)
+	if !slices.Contains(gs.txnGroups[id], g.id) {
+		gs.txnGroups[id] = append(gs.txnGroups[id], g.id)
 	}
 }
 
 // replayTxnMarker applies a producer's pending offsets on commit, and discards them on abort.
-func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
-	for _, id := range s.txnGroups[e.Producer.ID] {
-		g := s.byID[id]
+func (gs *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
+	for _, id := range gs.txnGroups[e.Producer.ID] {
+		g := gs.byID[id]
 		if g == nil {
 			continue // the group was deleted during the transaction
 		}
@@ -38,18 +38,18 @@ func (s *Groups) replayTxnMarker(at moldau.Offset, e *TxnMarker) {
 			// Transactions may end in a different order than they wrote their offsets. The offset
 			// whose record is later in the log wins.
 			if before, ok := g.offsets.byPartition[p]; e.Commit && (!ok || before.recordOffset < o.recordOffset) {
-				s.saveOffset(at, g, p)
+				gs.saveOffset(at, g, p)
 				g.offsets.set(p, o)
 			}
 		}
 		delete(g.offsets.pending, e.Producer.ID)
-		s.saveExistence(at, g, view)
+		gs.saveExistence(at, g, view)
 		g.lastRecord = at
 		if !g.exists() {
-			s.removeGroup(g)
+			gs.removeGroup(g)
 		}
 	}
-	delete(s.txnGroups, e.Producer.ID)
+	delete(gs.txnGroups, e.Producer.ID)
 }
 
 // dropPending discards the pending offsets of a partition whose offset was deleted.
@@ -87,14 +87,14 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 // checkTxnCommit validates the sender of a TxnOffsetCommit (T-11). Old clients send only the group
 // ID. Unlike a plain commit, it does not renew the session, and it is accepted during a rebalance
 // so that a member can finish the work of its generation.
-func (t classicOp) checkTxnCommit(c *Commit) errcode.Code {
-	if c.Generation < 0 && (t.state == Empty || c.Member == "" && c.Instance == nil) {
+func (op classicOp) checkTxnCommit(c *Commit) errcode.Code {
+	if c.Generation < 0 && (op.state == Empty || c.Member == "" && c.Instance == nil) {
 		return errcode.None
 	}
-	if _, code := t.validateMember(c.Member, c.Instance); code != errcode.None {
+	if _, code := op.validateMember(c.Member, c.Instance); code != errcode.None {
 		return code
 	}
-	if c.Generation != t.generation {
+	if c.Generation != op.generation {
 		return errcode.IllegalGeneration
 	}
 	return errcode.None

@@ -23,23 +23,23 @@ func emptyACLs() *acls {
 	}
 }
 
-// add returns s with the ACL of r. It ignores a record whose ID or ACL exists, or whose resource
+// add returns ac with the ACL of r. It ignores a record whose ID or ACL exists, or whose resource
 // type is unknown.
-func (s *acls) add(r *schema.AccessControl) *acls {
+func (ac *acls) add(r *schema.AccessControl) *acls {
 	a := ACLOf(r)
-	_, hasID := s.byID.get(r.ID)
-	if _, hasACL := s.ids.get(a); hasID || hasACL || a.Resource.Operations() == nil {
-		return s
+	_, hasID := ac.byID.get(r.ID)
+	if _, hasACL := ac.ids.get(a); hasID || hasACL || a.Resource.Operations() == nil {
+		return ac
 	}
-	return &acls{s.byID.set(r.ID, r), s.ids.set(a, r.ID), s.index.Add(a)}
+	return &acls{ac.byID.set(r.ID, r), ac.ids.set(a, r.ID), ac.index.Add(a)}
 }
 
-func (s *acls) remove(id ident.UUID) *acls {
-	r, ok := s.byID.get(id)
+func (ac *acls) remove(id ident.UUID) *acls {
+	r, ok := ac.byID.get(id)
 	if !ok {
-		return s
+		return ac
 	}
-	return &acls{s.byID.remove(id), s.ids.remove(ACLOf(r)), s.index.Remove(ACLOf(r))}
+	return &acls{ac.byID.remove(id), ac.ids.remove(ACLOf(r)), ac.index.Remove(ACLOf(r))}
 }
 
 // ACLOf returns the ACL that r creates.

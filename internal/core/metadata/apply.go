@@ -38,52 +38,52 @@ type imageBuilder struct {
 	remoteLogs  []partitionKey                 // changed remote logs, with duplicates
 }
 
-func (e *imageBuilder) apply(r schema.Record) {
+func (ib *imageBuilder) apply(r schema.Record) {
 	switch r := r.(type) {
 	case *schema.RegisterBroker:
-		e.registerBroker(r)
+		ib.registerBroker(r)
 	case *schema.UnregisterBroker:
-		if b := e.im.Broker(r.Broker); b != nil && b.Epoch == r.Epoch {
-			e.im.brokers = e.im.brokers.remove(r.Broker)
+		if b := ib.im.Broker(r.Broker); b != nil && b.Epoch == r.Epoch {
+			ib.im.brokers = ib.im.brokers.remove(r.Broker)
 		}
 	case *schema.FenceBroker:
-		e.changeBroker(r.Broker, r.Epoch, func(b *Broker) { b.Fenced = true })
+		ib.changeBroker(r.Broker, r.Epoch, func(b *Broker) { b.Fenced = true })
 	case *schema.UnfenceBroker:
-		e.changeBroker(r.Broker, r.Epoch, func(b *Broker) { b.Fenced = false })
+		ib.changeBroker(r.Broker, r.Epoch, func(b *Broker) { b.Fenced = false })
 	case *schema.BrokerRegistrationChange:
-		e.changeBroker(r.Broker, r.Epoch, func(b *Broker) { changeRegistration(b, r) })
+		ib.changeBroker(r.Broker, r.Epoch, func(b *Broker) { changeRegistration(b, r) })
 	case *schema.Topic:
-		e.createTopic(r)
+		ib.createTopic(r)
 	case *schema.RemoveTopic:
-		e.removeTopic(r.TopicID)
+		ib.removeTopic(r.TopicID)
 	case *schema.Partition:
-		e.addPartition(r)
+		ib.addPartition(r)
 	case *schema.PartitionChange:
-		e.changePartition(r)
+		ib.changePartition(r)
 	case *schema.Config:
-		e.setConfig(Resource{r.ResourceType, r.ResourceName}, r.Name, r.Value)
+		ib.setConfig(Resource{r.ResourceType, r.ResourceName}, r.Name, r.Value)
 	case *schema.ScramCredential:
-		e.im.credentials = e.im.credentials.set(credentialKey{r.User, r.Mechanism}, r)
+		ib.im.credentials = ib.im.credentials.set(credentialKey{r.User, r.Mechanism}, r)
 	case *schema.RemoveScramCredential:
-		e.im.credentials = e.im.credentials.remove(credentialKey{r.User, r.Mechanism})
+		ib.im.credentials = ib.im.credentials.remove(credentialKey{r.User, r.Mechanism})
 	case *schema.ClientQuota:
-		e.setQuota(r)
+		ib.setQuota(r)
 	case *schema.AccessControl:
-		e.im.acls = e.im.acls.add(r)
+		ib.im.acls = ib.im.acls.add(r)
 	case *schema.RemoveAccessControl:
-		e.im.acls = e.im.acls.remove(r.ID)
+		ib.im.acls = ib.im.acls.remove(r.ID)
 	case *schema.FeatureLevel:
-		e.im.features = e.im.features.set(r.Name, max(r.Level, 0))
+		ib.im.features = ib.im.features.set(r.Name, max(r.Level, 0))
 	case *schema.ProducerIDs:
-		e.im.nextProducerID = max(e.im.nextProducerID, r.Next)
+		ib.im.nextProducerID = max(ib.im.nextProducerID, r.Next)
 	case *schema.RemoteLog:
-		e.changeRemoteLog(r)
+		ib.changeRemoteLog(r)
 	case *schema.AttachRemoteLogs:
-		e.attachRemoteLogs(r)
+		ib.attachRemoteLogs(r)
 	case *schema.RemoteTombstone:
-		e.im.tombstones = e.im.tombstones.set(r.TopicID, r)
+		ib.im.tombstones = ib.im.tombstones.set(r.TopicID, r)
 	case *schema.RemoveRemoteTombstone:
-		e.im.tombstones = e.im.tombstones.remove(r.TopicID)
+		ib.im.tombstones = ib.im.tombstones.remove(r.TopicID)
 	}
 }
 
@@ -91,9 +91,9 @@ func (e *imageBuilder) apply(r schema.Record) {
 // partition it leads. The restarted broker may have lost unflushed records, and clients detect that
 // only through a higher leader epoch (KIP-320). Bumping here takes one record per broker instead of
 // one per partition.
-func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
-	before := e.im.Broker(r.Broker)
-	e.im.brokers = e.im.brokers.set(r.Broker, &Broker{
+func (ib *imageBuilder) registerBroker(r *schema.RegisterBroker) {
+	before := ib.im.Broker(r.Broker)
+	ib.im.brokers = ib.im.brokers.set(r.Broker, &Broker{
 		ID: r.Broker, Incarnation: r.Incarnation, Epoch: r.Epoch, Endpoints: nilIfEmpty(r.Endpoints), Features: nilIfEmpty(r.Features),
 		Rack: r.Rack, Fenced: r.Fenced, ShuttingDown: r.ShuttingDown, LogDirs: nilIfEmpty(r.LogDirs), CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
 		Settings: nilIfEmpty(r.Settings),
@@ -101,7 +101,7 @@ func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	if before != nil && before.Incarnation == r.Incarnation {
 		return
 	}
-	for id, t := range e.im.topicsByID.all() {
+	for id, t := range ib.im.topicsByID.all() {
 		for i, p := range t.Partitions {
 			if p.Leader != r.Broker {
 				continue
@@ -109,20 +109,20 @@ func (e *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 			bumped := *p
 			bumped.LeaderEpoch++
 			bumped.PartitionEpoch++
-			e.mutableTopic(id).Partitions[i] = &bumped
+			ib.mutableTopic(id).Partitions[i] = &bumped
 		}
 	}
 }
 
 // changeBroker applies change to a copy of the broker's registration, unless epoch is stale.
-func (e *imageBuilder) changeBroker(id ident.BrokerID, epoch ident.BrokerEpoch, change func(*Broker)) {
-	b := e.im.Broker(id)
+func (ib *imageBuilder) changeBroker(id ident.BrokerID, epoch ident.BrokerEpoch, change func(*Broker)) {
+	b := ib.im.Broker(id)
 	if b == nil || b.Epoch != epoch {
 		return
 	}
 	changed := *b
 	change(&changed)
-	e.im.brokers = e.im.brokers.set(id, &changed)
+	ib.im.brokers = ib.im.brokers.set(id, &changed)
 }
 
 func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
@@ -144,63 +144,63 @@ func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
 }
 
 // mutableTopic returns the builder's own copy of a topic, or nil if the topic does not exist.
-func (e *imageBuilder) mutableTopic(id ident.TopicID) *Topic {
-	if t, ok := e.topics[id]; ok {
+func (ib *imageBuilder) mutableTopic(id ident.TopicID) *Topic {
+	if t, ok := ib.topics[id]; ok {
 		return t
 	}
-	t := e.im.TopicByID(id)
+	t := ib.im.TopicByID(id)
 	if t == nil {
 		return nil
 	}
 	clone := &Topic{t.Name, t.ID, slices.Clone(t.Partitions)}
-	e.setTopic(clone)
+	ib.setTopic(clone)
 	return clone
 }
 
-func (e *imageBuilder) setTopic(t *Topic) {
-	e.touchTopic(t.ID, t)
-	e.im.topics = e.im.topics.set(t.Name, t)
-	e.im.topicsByID = e.im.topicsByID.set(t.ID, t)
+func (ib *imageBuilder) setTopic(t *Topic) {
+	ib.touchTopic(t.ID, t)
+	ib.im.topics = ib.im.topics.set(t.Name, t)
+	ib.im.topicsByID = ib.im.topicsByID.set(t.ID, t)
 }
 
-func (e *imageBuilder) touchTopic(id ident.TopicID, t *Topic) {
-	if _, ok := e.topics[id]; !ok {
-		e.topicOrder = append(e.topicOrder, id)
+func (ib *imageBuilder) touchTopic(id ident.TopicID, t *Topic) {
+	if _, ok := ib.topics[id]; !ok {
+		ib.topicOrder = append(ib.topicOrder, id)
 	}
-	e.topics[id] = t
+	ib.topics[id] = t
 }
 
-func (e *imageBuilder) createTopic(r *schema.Topic) {
-	if e.im.Topic(r.Name) != nil || e.im.TopicByID(r.ID) != nil {
+func (ib *imageBuilder) createTopic(r *schema.Topic) {
+	if ib.im.Topic(r.Name) != nil || ib.im.TopicByID(r.ID) != nil {
 		return
 	}
-	e.setTopic(&Topic{Name: r.Name, ID: r.ID})
-	e.im.lastTopicCreation = e.im.offset
+	ib.setTopic(&Topic{Name: r.Name, ID: r.ID})
+	ib.im.lastTopicCreation = ib.im.offset
 }
 
-func (e *imageBuilder) removeTopic(id ident.TopicID) {
-	t := e.im.TopicByID(id)
+func (ib *imageBuilder) removeTopic(id ident.TopicID) {
+	t := ib.im.TopicByID(id)
 	if t == nil {
 		return
 	}
-	e.touchTopic(id, nil)
-	e.im.partitions -= len(t.Partitions)
+	ib.touchTopic(id, nil)
+	ib.im.partitions -= len(t.Partitions)
 	for _, p := range t.Partitions {
-		e.countLeaderless(p, -1)
+		ib.countLeaderless(p, -1)
 	}
-	e.im.topics = e.im.topics.remove(t.Name)
-	e.im.topicsByID = e.im.topicsByID.remove(id)
-	e.im.remoteLogs, e.im.stagedLogs = withoutTopic(e.im.remoteLogs, id), withoutTopic(e.im.stagedLogs, id)
-	if r := (Resource{schema.TopicResource, t.Name}); e.im.Config(r) != nil {
-		e.touchConfig(r, nil)
-		e.im.configs = e.im.configs.remove(r)
+	ib.im.topics = ib.im.topics.remove(t.Name)
+	ib.im.topicsByID = ib.im.topicsByID.remove(id)
+	ib.im.remoteLogs, ib.im.stagedLogs = withoutTopic(ib.im.remoteLogs, id), withoutTopic(ib.im.stagedLogs, id)
+	if r := (Resource{schema.TopicResource, t.Name}); ib.im.Config(r) != nil {
+		ib.touchConfig(r, nil)
+		ib.im.configs = ib.im.configs.remove(r)
 	}
 }
 
 // addPartition appends a partition to its topic. It ignores the record unless the partition index
 // is the next in sequence.
-func (e *imageBuilder) addPartition(r *schema.Partition) {
-	t := e.mutableTopic(r.TopicID)
+func (ib *imageBuilder) addPartition(r *schema.Partition) {
+	t := ib.mutableTopic(r.TopicID)
 	if t == nil || int(r.Partition) != len(t.Partitions) {
 		return
 	}
@@ -210,21 +210,21 @@ func (e *imageBuilder) addPartition(r *schema.Partition) {
 	}
 	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
 	t.Partitions = append(t.Partitions, p)
-	e.im.partitions++
-	e.countLeaderless(p, 1)
+	ib.im.partitions++
+	ib.countLeaderless(p, 1)
 }
 
-func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
-	t := e.im.TopicByID(r.TopicID)
+func (ib *imageBuilder) changePartition(r *schema.PartitionChange) {
+	t := ib.im.TopicByID(r.TopicID)
 	if t == nil || r.Partition < 0 || int(r.Partition) >= len(t.Partitions) {
 		return
 	}
 	p := *t.Partitions[r.Partition]
 	p.PartitionEpoch++
 	if r.Leader != schema.NoLeaderChange {
-		e.countLeaderless(&p, -1)
+		ib.countLeaderless(&p, -1)
 		p.Leader = r.Leader
-		e.countLeaderless(&p, 1)
+		ib.countLeaderless(&p, 1)
 		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0)
 	}
 	if r.Recovering != schema.NoRecoveryChange {
@@ -241,13 +241,13 @@ func (e *imageBuilder) changePartition(r *schema.PartitionChange) {
 	replace(&extra.LastKnownELR, r.LastKnownELR)
 	replace(&extra.Original, r.Original)
 	p.setReassignmentAndELR(extra)
-	e.mutableTopic(r.TopicID).Partitions[r.Partition] = &p
+	ib.mutableTopic(r.TopicID).Partitions[r.Partition] = &p
 }
 
 // countLeaderless adds n to the number of leaderless partitions if p is one.
-func (e *imageBuilder) countLeaderless(p *Partition, n int) {
+func (ib *imageBuilder) countLeaderless(p *Partition, n int) {
 	if p.Leader == ident.NoBroker {
-		e.im.leaderless += n
+		ib.im.leaderless += n
 	}
 }
 
@@ -267,10 +267,10 @@ func nilIfEmpty[T any](s []T) []T {
 }
 
 // setConfig sets key to *value, or deletes it if value is nil.
-func (e *imageBuilder) setConfig(r Resource, key string, value *string) {
-	entries := e.configs[r]
+func (ib *imageBuilder) setConfig(r Resource, key string, value *string) {
+	entries := ib.configs[r]
 	if entries == nil {
-		before := e.im.Config(r)
+		before := ib.im.Config(r)
 		if _, ok := before[key]; !ok && value == nil {
 			return
 		}
@@ -278,8 +278,8 @@ func (e *imageBuilder) setConfig(r Resource, key string, value *string) {
 		if entries == nil {
 			entries = map[string]string{}
 		}
-		e.touchConfig(r, entries)
-		e.im.configs = e.im.configs.set(r, entries)
+		ib.touchConfig(r, entries)
+		ib.im.configs = ib.im.configs.set(r, entries)
 	}
 	if value != nil {
 		entries[key] = *value
@@ -287,14 +287,14 @@ func (e *imageBuilder) setConfig(r Resource, key string, value *string) {
 	}
 	delete(entries, key)
 	if len(entries) == 0 {
-		e.touchConfig(r, nil)
-		e.im.configs = e.im.configs.remove(r)
+		ib.touchConfig(r, nil)
+		ib.im.configs = ib.im.configs.remove(r)
 	}
 }
 
-func (e *imageBuilder) touchConfig(r Resource, m map[string]string) {
-	if _, ok := e.configs[r]; !ok {
-		e.configOrder = append(e.configOrder, r)
+func (ib *imageBuilder) touchConfig(r Resource, m map[string]string) {
+	if _, ok := ib.configs[r]; !ok {
+		ib.configOrder = append(ib.configOrder, r)
 	}
-	e.configs[r] = m
+	ib.configs[r] = m
 }

@@ -140,19 +140,19 @@ func (im *Image) QuotaRecords() iter.Seq[*schema.ClientQuota] {
 	}
 }
 
-func (e *imageBuilder) setQuota(r *schema.ClientQuota) {
+func (ib *imageBuilder) setQuota(r *schema.ClientQuota) {
 	entity, err := NewQuotaEntity(r.Entity)
 	if err != nil {
 		return
 	}
 	quotas := map[string]float64{}
-	maps.Copy(quotas, e.im.Quotas(entity))
+	maps.Copy(quotas, ib.im.Quotas(entity))
 	if quotas[r.Key] = r.Value; r.Remove {
 		delete(quotas, r.Key)
 	}
 	if len(quotas) == 0 {
-		e.im.quotas = e.im.quotas.remove(entity)
+		ib.im.quotas = ib.im.quotas.remove(entity)
 		return
 	}
-	e.im.quotas = e.im.quotas.set(entity, quotas)
+	ib.im.quotas = ib.im.quotas.set(entity, quotas)
 }

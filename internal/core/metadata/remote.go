@@ -77,36 +77,36 @@ func (im *Image) RemoteTombstones() iter.Seq[*schema.RemoteTombstone] {
 	return values(im.tombstones.all())
 }
 
-func (e *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
+func (ib *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
 	key := partitionKey{r.Topic, r.Partition}
 	switch {
 	case r.Staged:
-		e.im.stagedLogs = e.im.stagedLogs.set(key, e.im.StagedRemoteLog(r.Topic, r.Partition).apply(r))
-	case e.im.hasPartition(key):
-		e.setRemoteLog(key, e.im.RemoteLog(r.Topic, r.Partition).apply(r))
+		ib.im.stagedLogs = ib.im.stagedLogs.set(key, ib.im.StagedRemoteLog(r.Topic, r.Partition).apply(r))
+	case ib.im.hasPartition(key):
+		ib.setRemoteLog(key, ib.im.RemoteLog(r.Topic, r.Partition).apply(r))
 	}
 }
 
-func (e *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
+func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 	for _, attached := range r.Partitions {
 		key := partitionKey{r.TopicID, attached.Partition}
-		if !e.im.hasPartition(key) {
+		if !ib.im.hasPartition(key) {
 			continue
 		}
 		// The log start offset never decreases.
-		keepStart := RemoteLogChange{Start: e.im.RemoteLog(key.topic, key.partition).Start()}
-		e.setRemoteLog(key, e.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
-		t := e.mutableTopic(key.topic)
+		keepStart := RemoteLogChange{Start: ib.im.RemoteLog(key.topic, key.partition).Start()}
+		ib.setRemoteLog(key, ib.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
+		t := ib.mutableTopic(key.topic)
 		p := *t.Partitions[key.partition]
 		p.LeaderEpoch, p.PartitionEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch), p.PartitionEpoch+1
 		t.Partitions[key.partition] = &p
 	}
-	e.im.stagedLogs = withoutTopic(e.im.stagedLogs, r.TopicID)
+	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, r.TopicID)
 }
 
-func (e *imageBuilder) setRemoteLog(key partitionKey, log *RemoteLog) {
-	e.im.remoteLogs = e.im.remoteLogs.set(key, log)
-	e.remoteLogs = append(e.remoteLogs, key)
+func (ib *imageBuilder) setRemoteLog(key partitionKey, log *RemoteLog) {
+	ib.im.remoteLogs = ib.im.remoteLogs.set(key, log)
+	ib.remoteLogs = append(ib.remoteLogs, key)
 }
 
 func (im *Image) hasPartition(key partitionKey) bool {

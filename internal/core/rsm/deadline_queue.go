@@ -25,7 +25,7 @@ type QueueEntry struct {
 type DeadlineQueue[S Scheduled] struct{ queue queue[S] }
 
 // Schedule ensures that s is queued for its current deadline or earlier.
-func (w *DeadlineQueue[S]) Schedule(s S) {
+func (q *DeadlineQueue[S]) Schedule(s S) {
 	at, ok := s.Due()
 	entry := s.QueueEntry()
 	switch {
@@ -33,36 +33,36 @@ func (w *DeadlineQueue[S]) Schedule(s S) {
 		return // a stale entry is dropped when it is popped
 	case entry.position == 0:
 		entry.at = at
-		heap.Push(&w.queue, s)
+		heap.Push(&q.queue, s)
 	case at.Before(entry.at):
 		entry.at = at
-		heap.Fix(&w.queue, entry.position-1)
+		heap.Fix(&q.queue, entry.position-1)
 	}
 }
 
 // Cancel removes s from the queue.
-func (w *DeadlineQueue[S]) Cancel(s S) {
+func (q *DeadlineQueue[S]) Cancel(s S) {
 	if position := s.QueueEntry().position; position > 0 {
-		heap.Remove(&w.queue, position-1)
+		heap.Remove(&q.queue, position-1)
 	}
 }
 
 // Next returns the earliest queued time, which may precede the item's actual deadline.
-func (w *DeadlineQueue[S]) Next() (time.Time, bool) {
-	if len(w.queue) == 0 {
+func (q *DeadlineQueue[S]) Next() (time.Time, bool) {
+	if len(q.queue) == 0 {
 		return time.Time{}, false
 	}
-	return w.queue[0].QueueEntry().at, true
+	return q.queue[0].QueueEntry().at, true
 }
 
 // PopExpired removes and returns an item whose deadline has expired by now, if there is one.
-func (w *DeadlineQueue[S]) PopExpired(now time.Time) (s S, ok bool) {
-	for len(w.queue) > 0 && !now.Before(w.queue[0].QueueEntry().at) {
-		s := heap.Pop(&w.queue).(S)
+func (q *DeadlineQueue[S]) PopExpired(now time.Time) (s S, ok bool) {
+	for len(q.queue) > 0 && !now.Before(q.queue[0].QueueEntry().at) {
+		s := heap.Pop(&q.queue).(S)
 		if at, ok := s.Due(); ok && !now.Before(at) {
 			return s, true
 		}
-		w.Schedule(s)
+		q.Schedule(s)
 	}
 	return s, false
 }

@@ -25,8 +25,8 @@ type Add struct {
 
 // AddPartitions handles an Add request. The reply is a []errcode.Code with one code per partition
 // (T-4).
-func (s *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
-	return s.step(s.find(req.ID), now, func(t *txnOp) {
+func (ts *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
+	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		t.add(ticket, req)
 		// Every version 1 transaction is verified, so success must stay free of writes. An outdated
 		// success can admit a late batch, which only version 2 rules out.

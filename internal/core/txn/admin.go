@@ -14,27 +14,27 @@ import (
 
 // Describe handles DescribeTransactions for one transactional ID, from the committed state. The reply
 // is a kmsg.DescribeTransactionsResponseTransactionState (T-14).
-func (s *Transactions) Describe(_ time.Time, ticket rsm.Ticket, id string) Output {
-	return Output{After: noOffset, Replies: []rsm.Reply{{To: ticket, Response: s.findCommitted(id).describe()}}}
+func (ts *Transactions) Describe(_ time.Time, ticket rsm.Ticket, id string) Output {
+	return Output{After: noOffset, Replies: []rsm.Reply{{To: ticket, Response: ts.findCommitted(id).describe()}}}
 }
 
-func (x *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
+func (tx *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	r := kmsg.NewDescribeTransactionsResponseTransactionState()
-	r.TransactionalID = x.id
-	if !x.stored {
+	r.TransactionalID = tx.id
+	if !tx.stored {
 		r.ErrorCode = int16(errcode.TransactionalIDNotFound)
 		return r
 	}
-	r.State = x.state.String()
-	r.TimeoutMillis = int32(x.timeout.Milliseconds())
+	r.State = tx.state.String()
+	r.TimeoutMillis = int32(tx.timeout.Milliseconds())
 	r.StartTimestamp = -1
-	r.ProducerID, r.ProducerEpoch = int64(x.producer.ID), int16(x.producer.Epoch)
-	if !x.started.IsZero() {
-		r.StartTimestamp = x.started.UnixMilli()
+	r.ProducerID, r.ProducerEpoch = int64(tx.producer.ID), int16(tx.producer.Epoch)
+	if !tx.started.IsZero() {
+		r.StartTimestamp = tx.started.UnixMilli()
 	}
-	pending := x.partitions
-	if x.isPreparing() {
-		pending = x.unmarked
+	pending := tx.partitions
+	if tx.isPreparing() {
+		pending = tx.unmarked
 	}
 	for _, topic := range groupByTopic(pending) {
 		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: topic.Topic, Partitions: topic.Partitions})
@@ -51,10 +51,10 @@ type Filter struct {
 
 // List handles ListTransactions, from the committed state. The reply is a
 // []kmsg.ListTransactionsResponseTransactionState (T-14).
-func (s *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
+func (ts *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
 	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
-	for _, x := range s.allCommitted() {
+	for _, x := range ts.allCommitted() {
 		if !f.matches(x, now) {
 			continue
 		}
@@ -83,10 +83,10 @@ type Participant struct {
 //
 // A coordinator that has been replaced, and does not know it yet, would miss the transactions of
 // its successor. The reply therefore waits for a leadershipProof.
-func (s *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
+func (ts *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset, Records: []Record{leadershipProof()}, ProofOnly: true}
 	known := make([]bool, len(list))
-	for _, x := range s.byID { // order does not matter: each ID is checked independently
+	for _, x := range ts.byID { // order does not matter: each ID is checked independently
 		if x.state != Ongoing && !x.isPreparing() {
 			continue
 		}
@@ -106,9 +106,9 @@ type Counts struct {
 }
 
 // Count returns the counts that are exported as metrics.
-func (s *Transactions) Count() Counts {
+func (ts *Transactions) Count() Counts {
 	c := Counts{ByState: map[State]int{}}
-	for _, x := range s.byID { // order does not matter: they are counted
+	for _, x := range ts.byID { // order does not matter: they are counted
 		c.ByState[x.state]++
 		c.Deferred += len(x.deferred)
 	}

@@ -8,30 +8,30 @@ import (
 )
 
 // Committed implements rsm.Machine.
-func (s *Transactions) Committed(end moldau.Offset) { s.undo.Commit(end) }
+func (ts *Transactions) Committed(end moldau.Offset) { ts.undo.Commit(end) }
 
 // saveState keeps the state of x until the record at an offset, which changes it, is committed. A
 // shallow copy is enough, because replaying a record replaces the slices.
-func (s *Transactions) saveState(at moldau.Offset, x *txn) {
-	if s.undo.IsActive() {
-		s.undo.Add(at, x.id, *x)
+func (ts *Transactions) saveState(at moldau.Offset, x *txn) {
+	if ts.undo.IsActive() {
+		ts.undo.Add(at, x.id, *x)
 	}
 }
 
 // findCommitted returns the committed state of a transactional ID, which must not be modified.
-func (s *Transactions) findCommitted(id string) *txn {
-	replaced := s.undo.Replaced(func(key string) bool { return key == id })
+func (ts *Transactions) findCommitted(id string) *txn {
+	replaced := ts.undo.Replaced(func(key string) bool { return key == id })
 	if x, ok := replaced[id]; ok {
 		return &x
 	}
-	return s.find(id)
+	return ts.find(id)
 }
 
 // allCommitted returns the committed state of all transactional IDs, ordered by ID.
-func (s *Transactions) allCommitted() []*txn {
-	replaced := s.undo.Replaced(func(string) bool { return true })
+func (ts *Transactions) allCommitted() []*txn {
+	replaced := ts.undo.Replaced(func(string) bool { return true })
 	var list []*txn
-	for id, x := range s.byID { // order does not matter: they are sorted below
+	for id, x := range ts.byID { // order does not matter: they are sorted below
 		if _, ok := replaced[id]; !ok {
 			list = append(list, x)
 		}

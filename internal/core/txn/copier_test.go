@@ -25,10 +25,10 @@ type copier struct {
 }
 
 // spawn starts a copier, which fences the earlier copiers of the same input.
-func (w *simulation) spawn(input int32) {
-	c := &copier{simulation: w, input: input, name: fmt.Sprint("copier ", len(w.copiers)), version: int16(2 * w.rand.IntN(2)), producer: rsm.NoProducer()}
-	w.copiers = append(w.copiers, c)
-	w.tracef("%s of input %d starts, transaction version %d", c.name, input, c.version)
+func (sim *simulation) spawn(input int32) {
+	c := &copier{simulation: sim, input: input, name: fmt.Sprint("copier ", len(sim.copiers)), version: int16(2 * sim.rand.IntN(2)), producer: rsm.NoProducer()}
+	sim.copiers = append(sim.copiers, c)
+	sim.tracef("%s of input %d starts, transaction version %d", c.name, input, c.version)
 	c.initProducer(rsm.NoProducer())
 }
 
@@ -112,15 +112,15 @@ func (c *copier) initProducer(expected rsm.Producer) {
 
 // submitWithProducerID submits a command, and resubmits it with a new producer ID if the
 // coordinator needs one.
-func (w *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, ident.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
+func (sim *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, ident.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
 	var submit func(newID ident.ProducerID)
 	submit = func(newID ident.ProducerID) {
-		w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) }, func(r any, ok bool) {
+		sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) }, func(r any, ok bool) {
 			switch {
 			case !ok:
 				respond(txn.ProducerReply{Code: errcode.CoordinatorNotAvailable})
 			case r.(txn.ProducerReply).NeedsProducerID:
-				submit(w.newProducerID())
+				submit(sim.newProducerID())
 			default:
 				respond(r.(txn.ProducerReply))
 			}

@@ -51,17 +51,17 @@ type Recovered struct {
 //  3. The commit is acknowledged without these records.
 //
 // A decision to commit always stands, and its markers are still written.
-func (s *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss) Output {
-	out := Output{After: s.lastOffset(), Sync: true, NonAtomic: true}
+func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss) Output {
+	out := Output{After: ts.lastOffset(), Sync: true, NonAtomic: true}
 	if ticket != rsm.NoTicket {
 		out.Replies = []rsm.Reply{{To: ticket, Response: errcode.None}}
 	}
-	if s.recovered[loss.ID] {
+	if ts.recovered[loss.ID] {
 		return out
 	}
-	s.recovered[loss.ID] = !loss.ID.IsZero()
+	ts.recovered[loss.ID] = !loss.ID.IsZero()
 	open, unreadable := loss.openProducers()
-	for _, x := range s.sorted() {
+	for _, x := range ts.sorted() {
 		commitLost := x.confirmsCommit() && loss.affectsCommit(x, now)
 		// An earlier transaction that lost its marker would become part of the producer's next one.
 		// That is not a reason to abort an intact transaction unless such a transaction is known.
@@ -151,8 +151,8 @@ func (c commit) dataEpoch() ident.ProducerEpoch {
 
 // confirmsCommit reports whether the last transaction was committed and a repeated commit may
 // succeed. Recover withdraws the confirmation by removing the start time from the record.
-func (x *txn) confirmsCommit() bool {
-	return x.isCommitted() && !(x.needsNewProducerID() && x.started.IsZero())
+func (tx *txn) confirmsCommit() bool {
+	return tx.isCommitted() && !(tx.needsNewProducerID() && tx.started.IsZero())
 }
 
-func (x *txn) isCommitted() bool { return x.state == PrepareCommit || x.state == CompleteCommit }
+func (tx *txn) isCommitted() bool { return tx.state == PrepareCommit || tx.state == CompleteCommit }

@@ -23,8 +23,8 @@ type End struct {
 
 // EndTransaction commits or aborts a transaction. The reply is a ProducerReply. Once it is sent,
 // the outcome is final; the markers are written afterwards (T-5, T-6, T-9).
-func (s *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End) Output {
-	return s.step(s.find(req.ID), now, func(t *txnOp) {
+func (ts *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *End) Output {
+	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		switch {
 		case !t.stored:
 			t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))

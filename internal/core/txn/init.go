@@ -39,8 +39,8 @@ func needsProducerIDReply() ProducerReply {
 
 // InitProducer assigns the transactional ID to the requesting client. It fences the previous
 // producer and aborts its ongoing transaction (T-3). The reply is a ProducerReply.
-func (s *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init) Output {
-	return s.step(s.find(req.ID), now, func(t *txnOp) {
+func (ts *Transactions) InitProducer(now time.Time, ticket rsm.Ticket, req *Init) Output {
+	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		if req.Timeout <= 0 || req.Timeout > t.cfg.TimeoutMax {
 			t.reply(ticket, errorReply(errcode.InvalidTransactionTimeout))
 			return

@@ -100,8 +100,8 @@ func (t *txnOp) complete() {
 //
 // m must be the pointer that this state machine emitted last. Any other result is ignored: if it
 // completed the transaction, a marker that is still in flight could end the next one.
-func (s *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
-	return s.step(s.find(m.ID), now, func(t *txnOp) {
+func (ts *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
+	return ts.step(ts.find(m.ID), now, func(t *txnOp) {
 		t.reply(ticket, errcode.None)
 		if t.inFlight != m {
 			return

@@ -77,7 +77,7 @@ func newHarness(t rapid.TB) *harness {
 	return s
 }
 
-func (s *harness) run(command string) string {
+func (h *harness) run(command string) string {
 	keys := map[string]string{}
 	var words []string
 	for _, word := range strings.Fields(command) {
@@ -89,90 +89,90 @@ func (s *harness) run(command string) string {
 	}
 	switch words[0] {
 	case "wait":
-		return s.wait(duration(s.t, words[1]))
+		return h.wait(duration(h.t, words[1]))
 	case "crash":
-		s.m = s.reload()
-		return s.apply(s.m.Recover(s.now, rsm.NoTicket, s.parseDataLoss(words[1:], keys))) + s.wait(0)
+		h.m = h.reload()
+		return h.apply(h.m.Recover(h.now, rsm.NoTicket, h.parseDataLoss(words[1:], keys))) + h.wait(0)
 	case "reload":
-		s.m = s.reload()
-		return s.wait(0)
+		h.m = h.reload()
+		return h.wait(0)
 	case "exhaust-epoch":
-		v := *s.log[s.m.byID[words[1]].lastOffset].Value
+		v := *h.log[h.m.byID[words[1]].lastOffset].Value
 		v.ProducerEpoch = int16(maxClientEpoch)
-		return s.apply(Output{Records: []Record{{words[1], &v}}, After: noOffset})
+		return h.apply(Output{Records: []Record{{words[1], &v}}, After: noOffset})
 	}
-	s.tickets++
-	out := fmt.Sprintf("%d %s\n", s.tickets, words[0])
-	o := s.request(words, keys, s.tickets)
+	h.tickets++
+	out := fmt.Sprintf("%d %s\n", h.tickets, words[0])
+	o := h.request(words, keys, h.tickets)
 	if len(o.Replies) == 1 {
 		if reply, ok := o.Replies[0].Response.(ProducerReply); ok && reply.NeedsProducerID {
-			s.lastProducerID++
-			keys["fresh"] = strconv.Itoa(int(s.lastProducerID))
-			o = s.request(words, keys, s.tickets)
+			h.lastProducerID++
+			keys["fresh"] = strconv.Itoa(int(h.lastProducerID))
+			o = h.request(words, keys, h.tickets)
 		}
 	}
-	return out + s.apply(o) + s.wait(0)
+	return out + h.apply(o) + h.wait(0)
 }
 
-func (s *harness) request(words []string, keys map[string]string, ticket rsm.Ticket) Output {
+func (h *harness) request(words []string, keys map[string]string, ticket rsm.Ticket) Output {
 	id := ""
 	if len(words) > 1 {
 		id = words[1]
 	}
 	newID := ident.NoProducer
 	if text, ok := keys["fresh"]; ok {
-		newID = ident.ProducerID(number(s.t, text))
+		newID = ident.ProducerID(number(h.t, text))
 	}
 	version := int16(2)
 	if text, ok := keys["v"]; ok {
-		version = int16(number(s.t, text))
+		version = int16(number(h.t, text))
 	}
 	switch words[0] {
 	case "init":
 		q := &Init{ID: id, Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: newID}
 		if text, ok := keys["timeout"]; ok {
-			q.Timeout = duration(s.t, text)
+			q.Timeout = duration(h.t, text)
 		}
 		if text, ok := keys["current"]; ok {
-			q.Expected = producer(s.t, text)
+			q.Expected = producer(h.t, text)
 		}
-		return s.m.InitProducer(s.now, ticket, q)
+		return h.m.InitProducer(h.now, ticket, q)
 	case "add", "verify":
-		return s.m.AddPartitions(s.now, ticket, &Add{
-			ID: id, Producer: producer(s.t, words[2]), Partitions: partitions(s.t, words[3:]), VerifyOnly: words[0] == "verify", Version: version,
+		return h.m.AddPartitions(h.now, ticket, &Add{
+			ID: id, Producer: producer(h.t, words[2]), Partitions: partitions(h.t, words[3:]), VerifyOnly: words[0] == "verify", Version: version,
 		})
 	case "commit", "abort":
-		return s.m.EndTransaction(s.now, ticket, &End{ID: id, Producer: producer(s.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: newID})
+		return h.m.EndTransaction(h.now, ticket, &End{ID: id, Producer: producer(h.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: newID})
 	case "markers-written":
-		m := s.lastMarkers[id]
+		m := h.lastMarkers[id]
 		written := m.Partitions
 		if len(words) > 2 {
-			written = partitions(s.t, words[2:])
+			written = partitions(h.t, words[2:])
 		}
-		return s.m.OnMarkersWritten(s.now, ticket, m, written)
+		return h.m.OnMarkersWritten(h.now, ticket, m, written)
 	case "describe":
-		return s.m.Describe(s.now, ticket, id)
+		return h.m.Describe(h.now, ticket, id)
 	case "check-participants":
 		var open []Participant
-		for _, tp := range partitions(s.t, words[2:]) {
-			open = append(open, Participant{ident.ProducerID(number(s.t, id)), tp})
+		for _, tp := range partitions(h.t, words[2:]) {
+			open = append(open, Participant{ident.ProducerID(number(h.t, id)), tp})
 		}
-		return s.m.CheckParticipants(s.now, ticket, open)
+		return h.m.CheckParticipants(h.now, ticket, open)
 	case "list":
 		f := &Filter{States: words[1:], MinDuration: -1}
 		if text, ok := keys["min-duration"]; ok {
-			f.MinDuration = duration(s.t, text)
+			f.MinDuration = duration(h.t, text)
 		}
-		return s.m.List(s.now, ticket, f)
+		return h.m.List(h.now, ticket, f)
 	}
-	s.t.Fatalf("unknown command %q", words)
+	h.t.Fatalf("unknown command %q", words)
 	return Output{}
 }
 
 // parseDataLoss reads the partitions that are not intact: PARTITION is empty, PARTITION:offline
 // cannot be read, and PARTITION:PRODUCER/EPOCH:HOW knows one producer, whose transaction is "open",
 // was "ended" just now, or ended "earlier".
-func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
+func (h *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
 	loss := &DataLoss{
 		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
 		Partitions: map[moldau.TopicPartition]map[ident.ProducerID]ProducerState{},
@@ -184,14 +184,14 @@ func (s *harness) parseDataLoss(words []string, keys map[string]string) *DataLos
 		case 2:
 			producers = nil
 		case 3:
-			p := producer(s.t, parts[1])
+			p := producer(h.t, parts[1])
 			state := ProducerState{Epoch: p.Epoch, Open: parts[2] == "open"}
 			if parts[2] != "earlier" {
-				state.Timestamp = moldau.Timestamp(s.now.UnixMilli())
+				state.Timestamp = moldau.Timestamp(h.now.UnixMilli())
 			}
 			producers[p.ID] = state
 		}
-		loss.Partitions[partitions(s.t, parts[:1])[0]] = producers
+		loss.Partitions[partitions(h.t, parts[:1])[0]] = producers
 	}
 	return loss
 }
@@ -229,43 +229,43 @@ func partitions(t rapid.TB, words []string) (list []moldau.TopicPartition) {
 }
 
 // wait advances time by d and handles each deadline on the way.
-func (s *harness) wait(d time.Duration) string {
+func (h *harness) wait(d time.Duration) string {
 	var out strings.Builder
-	end := s.now.Add(d)
+	end := h.now.Add(d)
 	for range 10_000 {
-		at, ok := s.m.Deadline()
+		at, ok := h.m.Deadline()
 		if !ok || at.After(end) {
-			s.now = end
+			h.now = end
 			return out.String()
 		}
-		if at.After(s.now) {
-			s.now = at
+		if at.After(h.now) {
+			h.now = at
 		}
-		out.WriteString(s.apply(s.m.Tick(s.now)))
+		out.WriteString(h.apply(h.m.Tick(h.now)))
 	}
-	s.t.Fatal("deadlines do not stop firing")
+	h.t.Fatal("deadlines do not stop firing")
 	return ""
 }
 
 // apply processes an output as the coordinator does: it replays the records and then delivers the
 // replies and effects. It returns a transcript.
-func (s *harness) apply(o Output) string {
+func (h *harness) apply(o Output) string {
 	var out strings.Builder
 	for _, r := range o.Records {
 		decoded, known, err := Decode(rsm.Encode(r))
 		if err != nil || !known {
-			s.t.Fatalf("record %+v cannot be read back: %v", r, err)
+			h.t.Fatalf("record %+v cannot be read back: %v", r, err)
 		}
-		s.m.Replay(moldau.Offset(len(s.log)), r)
-		s.log = append(s.log, decoded)
+		h.m.Replay(moldau.Offset(len(h.log)), r)
+		h.log = append(h.log, decoded)
 		out.WriteString("+ " + formatRecord(r) + "\n")
-		s.checkEpoch(r)
+		h.checkEpoch(r)
 	}
 	if o.Sync && len(o.Effects) == 0 {
 		out.WriteString("synced\n")
 	}
-	if o.After >= moldau.Offset(len(s.log)) {
-		s.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(s.log))
+	if o.After >= moldau.Offset(len(h.log)) {
+		h.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(h.log))
 	}
 	for _, r := range o.Replies {
 		fmt.Fprintf(&out, "%d ← %s\n", r.To, formatReply(r.Response))
@@ -275,53 +275,53 @@ func (s *harness) apply(o Output) string {
 		if !ok {
 			continue
 		}
-		s.lastMarkers[m.ID] = m
+		h.lastMarkers[m.ID] = m
 		fmt.Fprintf(&out, "! %s %d/%d commit=%t v%d %v\n", m.ID, m.Producer.ID, m.Producer.Epoch, m.Commit, m.Version, m.Partitions)
 	}
-	s.checkReplay()
+	h.checkReplay()
 	return out.String()
 }
 
 // checkEpoch checks that the epoch of a producer ID never decreases (T7).
-func (s *harness) checkEpoch(r Record) {
+func (h *harness) checkEpoch(r Record) {
 	if r.Value == nil {
 		return
 	}
 	id, epoch := ident.ProducerID(r.Value.ProducerID), ident.ProducerEpoch(r.Value.ProducerEpoch)
-	if before, ok := s.epochs[id]; ok && epoch < before {
-		s.t.Fatalf("the epoch of producer %d decreased from %d to %d", id, before, epoch)
+	if before, ok := h.epochs[id]; ok && epoch < before {
+		h.t.Fatalf("the epoch of producer %d decreased from %d to %d", id, before, epoch)
 	}
-	s.epochs[id] = epoch
+	h.epochs[id] = epoch
 }
 
 // reload returns a new state machine built from the log.
-func (s *harness) reload() *Transactions {
-	m := New(s.cfg)
-	for i, r := range s.log {
+func (h *harness) reload() *Transactions {
+	m := New(h.cfg)
+	for i, r := range h.log {
 		m.Replay(moldau.Offset(i), r)
 	}
-	m.Loaded(s.now)
+	m.Loaded(h.now)
 	return m
 }
 
 // checkReplay checks that the live state equals the state rebuilt from the log, with and without
 // compaction (O4).
-func (s *harness) checkReplay() {
-	reloaded := s.reload()
-	compacted := New(s.cfg)
+func (h *harness) checkReplay() {
+	reloaded := h.reload()
+	compacted := New(h.cfg)
 	newest := map[string]int{}
-	for i, r := range s.log {
+	for i, r := range h.log {
 		newest[r.ID] = i
 	}
-	for i, r := range s.log {
+	for i, r := range h.log {
 		if newest[r.ID] == i {
 			compacted.Replay(moldau.Offset(i), r)
 		}
 	}
-	live := persistentState(s.m)
+	live := persistentState(h.m)
 	for _, m := range []*Transactions{reloaded, compacted} {
 		if replayed := persistentState(m); replayed != live {
-			s.t.Fatalf("live state:\n%s\ndiffers from the reloaded state:\n%s", live, replayed)
+			h.t.Fatalf("live state:\n%s\ndiffers from the reloaded state:\n%s", live, replayed)
 		}
 	}
 }

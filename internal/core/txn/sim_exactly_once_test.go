@@ -112,13 +112,13 @@ func inputPartition(input int32) moldau.TopicPartition {
 }
 
 // checkInvariants checks the final state of the output partitions and the coordinator.
-func (w *simulation) checkInvariants() {
+func (sim *simulation) checkInvariants() {
 	last := map[string]int{}
 	copied := map[string]bool{}
-	for _, p := range w.outputs {
+	for _, p := range sim.outputs {
 		values, open := p.committed()
 		if len(open) > 0 {
-			w.fail("T6: %v has open transactions of producers %v", p.tp, open)
+			sim.fail("T6: %v has open transactions of producers %v", p.tp, open)
 		}
 		for _, v := range values {
 			input, number, _ := strings.Cut(v, "/")
@@ -126,22 +126,22 @@ func (w *simulation) checkInvariants() {
 			_, _ = fmt.Sscan(number, &n) // the test wrote it
 			route := fmt.Sprint(input, " to ", p.tp)
 			if before, ok := last[route]; copied[v] || ok && n <= before {
-				w.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
+				sim.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
 			}
 			copied[v], last[route] = true, n
 		}
 	}
-	if len(copied) != inputs*w.scenario.records {
-		w.fail("T5: only %d of %d records were copied", len(copied), inputs*w.scenario.records)
+	if len(copied) != inputs*sim.scenario.records {
+		sim.fail("T5: only %d of %d records were copied", len(copied), inputs*sim.scenario.records)
 	}
-	if states := w.describeTransactions(w.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
-		w.fail("T6: a transaction hangs:\n%s", states)
+	if states := sim.describeTransactions(sim.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
+		sim.fail("T6: a transaction hangs:\n%s", states)
 	}
 }
 
 // position returns the group's committed offset for an input, from the live state machine.
-func (w *simulation) position(input int32) int {
-	return int(positions(w.groups.m, false).Offsets[input].Next)
+func (sim *simulation) position(input int32) int {
+	return int(positions(sim.groups.m, false).Offsets[input].Next)
 }
 
 func positions(m *group.Groups, stable bool) group.FetchResult {
@@ -163,10 +163,10 @@ func describePositions(m *group.Groups) string {
 	return out.String()
 }
 
-func (w *simulation) describeTransactions(m *txn.Transactions) string {
+func (sim *simulation) describeTransactions(m *txn.Transactions) string {
 	var out strings.Builder
 	for input := range int32(inputs) {
-		d := m.Describe(w.now, 1, transactionalIDOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
+		d := m.Describe(sim.now, 1, transactionalIDOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
 		if strings.HasPrefix(d.State, "Prepare") {
 			d.Topics = nil // the set of partitions without a marker is not persisted
 		}
@@ -216,22 +216,22 @@ func compactOffsets(log []logged[group.Record]) []logged[group.Record] {
 
 // writeMarkers performs a Markers effect. Some writes fail, and the result is reported with a
 // delay.
-func (w *simulation) writeMarkers(effect any) {
+func (sim *simulation) writeMarkers(effect any) {
 	m := effect.(*txn.Markers)
-	epoch := w.txns.epoch
+	epoch := sim.txns.epoch
 	var written []moldau.TopicPartition
 	remaining := len(m.Partitions)
 	finishOne := func() {
 		if remaining--; remaining == 0 {
-			w.after(w.randomDelay(time.Second), func() {
-				w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
-					return s.OnMarkersWritten(w.now, ticket, m, written)
+			sim.after(sim.randomDelay(time.Second), func() {
+				sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
+					return s.OnMarkersWritten(sim.now, ticket, m, written)
 				}, func(any, bool) {})
 			})
 		}
 	}
 	for _, tp := range m.Partitions {
-		w.writeMarker(m, tp, epoch, func(code errcode.Code) {
+		sim.writeMarker(m, tp, epoch, func(code errcode.Code) {
 			if code == errcode.None || code == errcode.InvalidProducerEpoch { // the partition already has the marker
 				written = append(written, tp)
 			}
@@ -240,26 +240,26 @@ func (w *simulation) writeMarkers(effect any) {
 	}
 }
 
-func (w *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch int32, done func(errcode.Code)) {
+func (sim *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epoch int32, done func(errcode.Code)) {
 	bumped := m.Version >= 2
-	if w.injectFault(5) {
+	if sim.injectFault(5) {
 		done(errcode.NotLeaderOrFollower)
 		return
 	}
 	if tp.Topic == "out" {
-		code := w.outputs[tp.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
-		w.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, tp, code)
-		if code == errcode.None && w.injectFault(10) {
+		code := sim.outputs[tp.Partition].appendMarker(m.Producer, m.Commit, bumped, epoch)
+		sim.tracef("marker %v commit=%t in %v: %v", m.Producer, m.Commit, tp, code)
+		if code == errcode.None && sim.injectFault(10) {
 			code = errcode.NotLeaderOrFollower // written, but the response is lost (KAFKA-19999)
 		}
 		done(code)
 		return
 	}
-	if code := w.offsets.appendMarker(m.Producer, m.Commit, bumped, epoch); code != errcode.None {
+	if code := sim.offsets.appendMarker(m.Producer, m.Commit, bumped, epoch); code != errcode.None {
 		done(code)
 		return
 	}
-	w.groups.submit(func(_ *group.Groups, ticket rsm.Ticket) group.Output {
+	sim.groups.submit(func(_ *group.Groups, ticket rsm.Ticket) group.Output {
 		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: ticket}}}
 	}, func(_ any, ok bool) {
 		if ok {

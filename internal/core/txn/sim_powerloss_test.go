@@ -17,30 +17,30 @@ const maxLostRecords = 30
 // losePower removes the unsynced tail of the transaction log and leaves all other logs intact. It
 // first waits for pending markers, because a commit whose markers are only partly written is not
 // guaranteed to survive a power loss atomically.
-func (w *simulation) losePower() {
-	if w.faultsDisabled {
+func (sim *simulation) losePower() {
+	if sim.faultsDisabled {
 		return
 	}
-	if strings.Contains(w.describeTransactions(w.txns.m), "Prepare") {
-		w.after(w.randomDelay(time.Second), w.losePower)
+	if strings.Contains(sim.describeTransactions(sim.txns.m), "Prepare") {
+		sim.after(sim.randomDelay(time.Second), sim.losePower)
 		return
 	}
-	log := w.txns.log
-	lost := min(w.rand.IntN(maxLostRecords), len(log))
-	for lost > 0 && log[len(log)-lost].offset < w.txns.synced {
+	log := sim.txns.log
+	lost := min(sim.rand.IntN(maxLostRecords), len(log))
+	for lost > 0 && log[len(log)-lost].offset < sim.txns.synced {
 		lost--
 	}
-	w.tracef("power loss removes %d records", lost)
-	w.txns.log = slices.Clone(log[:len(log)-lost])
-	for _, r := range w.txns.replayed().Recover(w.now, rsm.NoTicket, &txn.DataLoss{}).Records {
-		w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, r})
-		w.txns.next++
+	sim.tracef("power loss removes %d records", lost)
+	sim.txns.log = slices.Clone(log[:len(log)-lost])
+	for _, r := range sim.txns.replayed().Recover(sim.now, rsm.NoTicket, &txn.DataLoss{}).Records {
+		sim.txns.log = append(sim.txns.log, logged[txn.Record]{sim.txns.next, r})
+		sim.txns.next++
 	}
-	w.txns.synced = w.txns.next
-	w.groups.load()
-	w.txns.load()
+	sim.txns.synced = sim.txns.next
+	sim.groups.load()
+	sim.txns.load()
 	var openTxns []openTxn
-	for _, p := range append(slices.Clone(w.outputs), w.offsets) {
+	for _, p := range append(slices.Clone(sim.outputs), sim.offsets) {
 		p.guards = map[rsm.Producer]int{}
 		for id, state := range p.producers { // order does not matter: they are sorted below
 			if state.open {
@@ -51,8 +51,8 @@ func (w *simulation) losePower() {
 	slices.SortFunc(openTxns, func(a, b openTxn) int {
 		return cmp.Or(cmp.Compare(a.partition.tp.Topic, b.partition.tp.Topic), cmp.Compare(a.partition.tp.Partition, b.partition.tp.Partition), cmp.Compare(a.producer.ID, b.producer.ID))
 	})
-	w.abortOrphans(openTxns)
-	w.after(w.randomDelay(10*time.Minute), w.losePower)
+	sim.abortOrphans(openTxns)
+	sim.after(sim.randomDelay(10*time.Minute), sim.losePower)
 }
 
 // openTxn is a transaction that was open in a partition at the power loss.
@@ -63,7 +63,7 @@ type openTxn struct {
 
 // abortOrphans aborts the transactions that the coordinator does not know, as the broker does after
 // a crash. It retries until none remains.
-func (w *simulation) abortOrphans(openTxns []openTxn) {
+func (sim *simulation) abortOrphans(openTxns []openTxn) {
 	if len(openTxns) == 0 {
 		return
 	}
@@ -71,8 +71,8 @@ func (w *simulation) abortOrphans(openTxns []openTxn) {
 	for _, o := range openTxns {
 		list = append(list, txn.Participant{Producer: o.producer.ID, Partition: o.partition.tp})
 	}
-	w.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
-		return s.CheckParticipants(w.now, ticket, list)
+	sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
+		return s.CheckParticipants(sim.now, ticket, list)
 	}, func(r any, ok bool) {
 		var retry []openTxn
 		for i, o := range openTxns {
@@ -80,12 +80,12 @@ func (w *simulation) abortOrphans(openTxns []openTxn) {
 				retry = append(retry, o)
 				continue
 			}
-			w.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code errcode.Code) {
+			sim.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code errcode.Code) {
 				if code != errcode.None && code != errcode.InvalidProducerEpoch {
-					w.after(w.randomDelay(time.Second), func() { w.abortOrphans([]openTxn{o}) })
+					sim.after(sim.randomDelay(time.Second), func() { sim.abortOrphans([]openTxn{o}) })
 				}
 			})
 		}
-		w.after(w.randomDelay(time.Second), func() { w.abortOrphans(retry) })
+		sim.after(sim.randomDelay(time.Second), func() { sim.abortOrphans(retry) })
 	})
 }

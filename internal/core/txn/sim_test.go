@@ -64,16 +64,16 @@ func (q *queue) Pop() any {
 }
 
 // after schedules fn to run after d.
-func (w *simulation) after(d time.Duration, fn func()) {
-	w.order++
-	heap.Push(&w.queue, event{w.now.Add(d), w.order, fn})
+func (sim *simulation) after(d time.Duration, fn func()) {
+	sim.order++
+	heap.Push(&sim.queue, event{sim.now.Add(d), sim.order, fn})
 }
 
 // run processes events until done returns true or limit has passed, and reports whether done did.
-func (w *simulation) run(limit time.Duration, done func() bool) bool {
-	for end := w.now.Add(limit); len(w.queue) > 0 && !w.queue[0].at.After(end); {
-		e := heap.Pop(&w.queue).(event)
-		w.now = e.at
+func (sim *simulation) run(limit time.Duration, done func() bool) bool {
+	for end := sim.now.Add(limit); len(sim.queue) > 0 && !sim.queue[0].at.After(end); {
+		e := heap.Pop(&sim.queue).(event)
+		sim.now = e.at
 		e.do()
 		if done() {
 			return true
@@ -83,26 +83,26 @@ func (w *simulation) run(limit time.Duration, done func() bool) bool {
 }
 
 // injectFault returns true with probability 1/n, unless faults are disabled.
-func (w *simulation) injectFault(n int) bool { return !w.faultsDisabled && w.rand.IntN(n) == 0 }
+func (sim *simulation) injectFault(n int) bool { return !sim.faultsDisabled && sim.rand.IntN(n) == 0 }
 
-func (w *simulation) randomDelay(d time.Duration) time.Duration {
-	return time.Duration(w.rand.Int64N(int64(d)))
+func (sim *simulation) randomDelay(d time.Duration) time.Duration {
+	return time.Duration(sim.rand.Int64N(int64(d)))
 }
 
-func (w *simulation) tracef(format string, args ...any) {
-	if len(w.trace) >= 400 {
-		w.trace = slices.Delete(w.trace, 0, 200)
+func (sim *simulation) tracef(format string, args ...any) {
+	if len(sim.trace) >= 400 {
+		sim.trace = slices.Delete(sim.trace, 0, 200)
 	}
-	w.trace = append(w.trace, w.now.Format("04:05.000 ")+fmt.Sprintf(format, args...))
+	sim.trace = append(sim.trace, sim.now.Format("04:05.000 ")+fmt.Sprintf(format, args...))
 }
 
-func (w *simulation) fail(format string, args ...any) {
-	w.t.Fatalf("%s\n%s", fmt.Sprintf(format, args...), strings.Join(w.trace, "\n"))
+func (sim *simulation) fail(format string, args ...any) {
+	sim.t.Fatalf("%s\n%s", fmt.Sprintf(format, args...), strings.Join(sim.trace, "\n"))
 }
 
-func (w *simulation) newProducerID() ident.ProducerID {
-	w.lastProducerID++
-	return w.lastProducerID
+func (sim *simulation) newProducerID() ident.ProducerID {
+	sim.lastProducerID++
+	return sim.lastProducerID
 }
 
 // coordinator runs a state machine as package node/coordinator does.

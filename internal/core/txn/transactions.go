@@ -53,81 +53,81 @@ func New(cfg Config) *Transactions {
 const noOffset moldau.Offset = -1
 
 // Replay implements rsm.Machine.
-func (s *Transactions) Replay(offset moldau.Offset, r Record) {
+func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
 	if r == leadershipProof() {
 		return // it removes nothing, so no other reply has to wait for it
 	}
-	x := s.find(r.ID)
-	s.saveState(offset, x)
+	x := ts.find(r.ID)
+	ts.saveState(offset, x)
 	if r.Value == nil {
-		s.lastRemoval = offset
-		delete(s.byID, r.ID)
-		s.deadlines.Cancel(s.scheduled(x))
+		ts.lastRemoval = offset
+		delete(ts.byID, r.ID)
+		ts.deadlines.Cancel(ts.scheduled(x))
 		return
 	}
-	s.byID[r.ID] = x
+	ts.byID[r.ID] = x
 	x.replay(r.Value)
 	x.lastOffset = offset
-	s.deadlines.Schedule(s.scheduled(x))
+	ts.deadlines.Schedule(ts.scheduled(x))
 }
 
 // Loaded implements rsm.Machine. Replay has already scheduled the markers of every prepared
 // transaction. A transaction that a wrong clock has dated in the future times out from now.
-func (s *Transactions) Loaded(now time.Time) {
-	for _, id := range slices.Sorted(maps.Keys(s.byID)) {
-		if x := s.byID[id]; x.state == Ongoing && x.started.After(now) {
+func (ts *Transactions) Loaded(now time.Time) {
+	for _, id := range slices.Sorted(maps.Keys(ts.byID)) {
+		if x := ts.byID[id]; x.state == Ongoing && x.started.After(now) {
 			x.loadedAt = now
-			s.deadlines.Schedule(s.scheduled(x))
+			ts.deadlines.Schedule(ts.scheduled(x))
 		}
 	}
 }
 
 // Deadline implements rsm.Machine.
-func (s *Transactions) Deadline() (time.Time, bool) { return s.deadlines.Next() }
+func (ts *Transactions) Deadline() (time.Time, bool) { return ts.deadlines.Next() }
 
 // Tick implements rsm.Machine. It handles at most one transactional ID whose deadline has passed.
-func (s *Transactions) Tick(now time.Time) Output {
-	if x, ok := s.deadlines.PopExpired(now); ok {
-		return s.step(x.txn, now, (*txnOp).handleDeadline)
+func (ts *Transactions) Tick(now time.Time) Output {
+	if x, ok := ts.deadlines.PopExpired(now); ok {
+		return ts.step(x.txn, now, (*txnOp).handleDeadline)
 	}
 	return Output{After: noOffset}
 }
 
 // step runs the command fn on x and reschedules x's deadline.
-func (s *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
-	t := &txnOp{txn: x, cfg: &s.cfg, now: now, out: Output{After: x.lastOffset}}
+func (ts *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
+	t := &txnOp{txn: x, cfg: &ts.cfg, now: now, out: Output{After: x.lastOffset}}
 	fn(t)
 	if x.stored {
-		s.deadlines.Schedule(s.scheduled(x))
+		ts.deadlines.Schedule(ts.scheduled(x))
 	}
 	return t.out
 }
 
-func (s *Transactions) scheduled(x *txn) scheduledTxn { return scheduledTxn{x, &s.cfg} }
+func (ts *Transactions) scheduled(x *txn) scheduledTxn { return scheduledTxn{x, &ts.cfg} }
 
 // find returns the state of a transactional ID, or a new, unregistered state if the ID is unknown.
-func (s *Transactions) find(id string) *txn {
-	if x := s.byID[id]; x != nil {
+func (ts *Transactions) find(id string) *txn {
+	if x := ts.byID[id]; x != nil {
 		return x
 	}
 	x := newTxn(id)
-	x.lastOffset = s.lastRemoval
+	x.lastOffset = ts.lastRemoval
 	return x
 }
 
 // lastOffset returns the offset of the latest record.
-func (s *Transactions) lastOffset() moldau.Offset {
-	last := s.lastRemoval
-	for _, x := range s.byID { // order does not matter: this computes a maximum
+func (ts *Transactions) lastOffset() moldau.Offset {
+	last := ts.lastRemoval
+	for _, x := range ts.byID { // order does not matter: this computes a maximum
 		last = max(last, x.lastOffset)
 	}
 	return last
 }
 
 // sorted returns all transactional IDs in order, so that output is deterministic.
-func (s *Transactions) sorted() []*txn {
-	list := make([]*txn, 0, len(s.byID))
-	for _, x := range s.byID { // order does not matter: they are sorted below
+func (ts *Transactions) sorted() []*txn {
+	list := make([]*txn, 0, len(ts.byID))
+	for _, x := range ts.byID { // order does not matter: they are sorted below
 		list = append(list, x)
 	}
 	slices.SortFunc(list, func(a, b *txn) int { return cmp.Compare(a.id, b.id) })

@@ -138,46 +138,46 @@ func newTxn(id string) *txn {
 }
 
 // isPreparing reports whether the outcome is decided and markers are still to be written.
-func (x *txn) isPreparing() bool { return x.state == PrepareCommit || x.state == PrepareAbort }
+func (tx *txn) isPreparing() bool { return tx.state == PrepareCommit || tx.state == PrepareAbort }
 
-func (x *txn) isEpochExhausted() bool { return x.producer.Epoch >= maxClientEpoch }
+func (tx *txn) isEpochExhausted() bool { return tx.producer.Epoch >= maxClientEpoch }
 
 // needsNewProducerID reports whether [Transactions.Recover] has fenced the transactional ID, which
 // it records by clearing the previous producer ID. No client may continue with the current producer
 // ID, because it may have a transaction whose state records were lost.
-func (x *txn) needsNewProducerID() bool { return x.stored && x.previous == ident.NoProducer }
+func (tx *txn) needsNewProducerID() bool { return tx.stored && tx.previous == ident.NoProducer }
 
 // isFencedByRecovery reports whether p may be the producer that [Transactions.Recover] fenced. Its
 // epoch can be higher than the recorded one, because the record of a bump may have been lost.
-func (x *txn) isFencedByRecovery(p rsm.Producer) bool {
-	return x.needsNewProducerID() && p.ID == x.producer.ID && p.Epoch >= x.producer.Epoch
+func (tx *txn) isFencedByRecovery(p rsm.Producer) bool {
+	return tx.needsNewProducerID() && p.ID == tx.producer.ID && p.Epoch >= tx.producer.Epoch
 }
 
 // isCurrentProducer reports whether p is the current producer ID and epoch, and a client may use
 // it.
-func (x *txn) isCurrentProducer(p rsm.Producer) bool {
-	return x.stored && !x.needsNewProducerID() && p == x.producer && p.Epoch <= maxClientEpoch
+func (tx *txn) isCurrentProducer(p rsm.Producer) bool {
+	return tx.stored && !tx.needsNewProducerID() && p == tx.producer && p.Epoch <= maxClientEpoch
 }
 
 // isRetryOfEpochBump reports whether p is the previous producer ID and epoch: the client may have
 // missed the response.
-func (x *txn) isRetryOfEpochBump(p rsm.Producer) bool {
-	return p != rsm.NoProducer() && p == x.bumpedFrom && x.bumpedTo == x.producer
+func (tx *txn) isRetryOfEpochBump(p rsm.Producer) bool {
+	return p != rsm.NoProducer() && p == tx.bumpedFrom && tx.bumpedTo == tx.producer
 }
 
 // isNextProducer reports whether markers are pending and p is the producer ID and epoch for the
 // next transaction. The client may already have received p in the EndTxn response.
-func (x *txn) isNextProducer(p rsm.Producer) bool {
-	if x.next != ident.NoProducer {
-		return x.isPreparing() && p == rsm.Producer{ID: x.next}
+func (tx *txn) isNextProducer(p rsm.Producer) bool {
+	if tx.next != ident.NoProducer {
+		return tx.isPreparing() && p == rsm.Producer{ID: tx.next}
 	}
-	return x.isPreparing() && x.isCurrentProducer(p)
+	return tx.isPreparing() && tx.isCurrentProducer(p)
 }
 
 // hasPartitions reports whether all of the partitions are in the transaction.
-func (x *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
+func (tx *txn) hasPartitions(partitions ...moldau.TopicPartition) bool {
 	for _, tp := range partitions {
-		if _, ok := slices.BinarySearchFunc(x.partitions, tp, comparePartitions); !ok {
+		if _, ok := slices.BinarySearchFunc(tx.partitions, tp, comparePartitions); !ok {
 			return false
 		}
 	}
@@ -189,7 +189,7 @@ func comparePartitions(a, b moldau.TopicPartition) int {
 }
 
 // QueueEntry implements rsm.Scheduled.
-func (x *txn) QueueEntry() *rsm.QueueEntry { return &x.queueEntry }
+func (tx *txn) QueueEntry() *rsm.QueueEntry { return &tx.queueEntry }
 
 // scheduledTxn pairs a transactional ID with the config that determines its deadlines.
 type scheduledTxn struct {
@@ -225,75 +225,75 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 }
 
 // timeoutAt returns when the ongoing transaction is aborted.
-func (x *txn) timeoutAt() time.Time {
-	if !x.loadedAt.IsZero() {
-		return x.loadedAt.Add(x.timeout)
+func (tx *txn) timeoutAt() time.Time {
+	if !tx.loadedAt.IsZero() {
+		return tx.loadedAt.Add(tx.timeout)
 	}
-	return x.started.Add(x.timeout)
+	return tx.started.Add(tx.timeout)
 }
 
 // expiryAt returns when the transactional ID is removed if it stays unused.
-func (x *txn) expiryAt(expiration time.Duration) time.Time {
-	at := x.updated.Add(expiration)
-	if at.Before(x.expiryRetryAt) {
-		return x.expiryRetryAt
+func (tx *txn) expiryAt(expiration time.Duration) time.Time {
+	at := tx.updated.Add(expiration)
+	if at.Before(tx.expiryRetryAt) {
+		return tx.expiryRetryAt
 	}
 	return at
 }
 
 // replay sets the state from a record.
-func (x *txn) replay(v *kmsg.TxnMetadataValue) {
-	if v.StartTimestamp != x.started.UnixMilli() {
-		x.loadedAt = time.Time{}
+func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
+	if v.StartTimestamp != tx.started.UnixMilli() {
+		tx.loadedAt = time.Time{}
 	}
-	x.stored = true
-	x.producer = rsm.Producer{ID: ident.ProducerID(v.ProducerID), Epoch: ident.ProducerEpoch(v.ProducerEpoch)}
-	x.previous, x.next = ident.ProducerID(v.PreviousProducerID), ident.ProducerID(v.NextProducerID)
-	x.timeout, x.state = time.Duration(v.TimeoutMillis)*time.Millisecond, v.State
-	x.updated, x.started, x.version = time.UnixMilli(v.LastUpdateTimestamp), time.Time{}, v.ClientTransactionVersion
+	tx.stored = true
+	tx.producer = rsm.Producer{ID: ident.ProducerID(v.ProducerID), Epoch: ident.ProducerEpoch(v.ProducerEpoch)}
+	tx.previous, tx.next = ident.ProducerID(v.PreviousProducerID), ident.ProducerID(v.NextProducerID)
+	tx.timeout, tx.state = time.Duration(v.TimeoutMillis)*time.Millisecond, v.State
+	tx.updated, tx.started, tx.version = time.UnixMilli(v.LastUpdateTimestamp), time.Time{}, v.ClientTransactionVersion
 	if v.StartTimestamp >= 0 {
-		x.started = time.UnixMilli(v.StartTimestamp)
+		tx.started = time.UnixMilli(v.StartTimestamp)
 	}
-	x.partitions = nil
+	tx.partitions = nil
 	for _, t := range v.Topics {
 		for _, p := range t.Partitions {
-			x.partitions = append(x.partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p})
+			tx.partitions = append(tx.partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p})
 		}
 	}
-	slices.SortFunc(x.partitions, comparePartitions)
-	x.unmarked, x.inFlight, x.attempts, x.retryAt = nil, nil, 0, time.Time{}
-	if x.isPreparing() {
-		x.unmarked = slices.Clone(x.partitions)
+	slices.SortFunc(tx.partitions, comparePartitions)
+	tx.unmarked, tx.inFlight, tx.attempts, tx.retryAt = nil, nil, 0, time.Time{}
+	if tx.isPreparing() {
+		tx.unmarked = slices.Clone(tx.partitions)
 	}
-	if x.state == PrepareCommit {
-		x.commit = commit{x.producer, x.version >= transactionV2, x.partitions}
-	} else if x.state != CompleteCommit {
-		x.commit = commit{}
+	if tx.state == PrepareCommit {
+		tx.commit = commit{tx.producer, tx.version >= transactionV2, tx.partitions}
+	} else if tx.state != CompleteCommit {
+		tx.commit = commit{}
 	}
 	switch {
-	case x.state == Ongoing:
-		x.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
-	case x.state == Empty || x.version < transactionV2:
-	case x.producer.Epoch > 0:
-		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.producer.ID, Epoch: x.producer.Epoch - 1}, x.producer
-	case x.bumpedTo != x.producer: // otherwise bumpedFrom is already set
-		x.bumpedFrom, x.bumpedTo = rsm.Producer{ID: x.previous, Epoch: maxClientEpoch}, x.producer
+	case tx.state == Ongoing:
+		tx.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
+	case tx.state == Empty || tx.version < transactionV2:
+	case tx.producer.Epoch > 0:
+		tx.bumpedFrom, tx.bumpedTo = rsm.Producer{ID: tx.producer.ID, Epoch: tx.producer.Epoch - 1}, tx.producer
+	case tx.bumpedTo != tx.producer: // otherwise bumpedFrom is already set
+		tx.bumpedFrom, tx.bumpedTo = rsm.Producer{ID: tx.previous, Epoch: maxClientEpoch}, tx.producer
 	}
 }
 
 // value encodes the current state as a record value.
-func (x *txn) value(now time.Time) *kmsg.TxnMetadataValue {
+func (tx *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 	v := kmsg.NewTxnMetadataValue()
 	v.Version = valueVersion
-	v.ProducerID, v.ProducerEpoch = int64(x.producer.ID), int16(x.producer.Epoch)
-	v.PreviousProducerID, v.NextProducerID = int64(x.previous), int64(x.next)
-	v.TimeoutMillis, v.State = int32(x.timeout.Milliseconds()), x.state
-	v.LastUpdateTimestamp, v.StartTimestamp, v.ClientTransactionVersion = now.UnixMilli(), -1, x.version
-	if !x.started.IsZero() {
-		v.StartTimestamp = x.started.UnixMilli()
+	v.ProducerID, v.ProducerEpoch = int64(tx.producer.ID), int16(tx.producer.Epoch)
+	v.PreviousProducerID, v.NextProducerID = int64(tx.previous), int64(tx.next)
+	v.TimeoutMillis, v.State = int32(tx.timeout.Milliseconds()), tx.state
+	v.LastUpdateTimestamp, v.StartTimestamp, v.ClientTransactionVersion = now.UnixMilli(), -1, tx.version
+	if !tx.started.IsZero() {
+		v.StartTimestamp = tx.started.UnixMilli()
 	}
-	if x.state != Empty {
-		v.Topics = groupByTopic(x.partitions)
+	if tx.state != Empty {
+		v.Topics = groupByTopic(tx.partitions)
 	}
 	return &v
 }

@@ -54,18 +54,18 @@ type directFile struct {
 	buffered bool // O_DIRECT failed, so reads use the page cache
 }
 
-func (c *directFile) ReadAt(p []byte, off int64) (int, error) {
-	if c.buffered {
-		return c.file.ReadAt(p, off)
+func (f *directFile) ReadAt(p []byte, off int64) (int, error) {
+	if f.buffered {
+		return f.file.ReadAt(p, off)
 	}
-	if need := len(p) + 2*directAlign; len(c.buf) < need {
-		c.buf = allocAligned(need, directAlign)
+	if need := len(p) + 2*directAlign; len(f.buf) < need {
+		f.buf = allocAligned(need, directAlign)
 	}
-	b, err := readDirect(int(c.file.Fd()), c.buf, off, len(p))
+	b, err := readDirect(int(f.file.Fd()), f.buf, off, len(p))
 	if errors.Is(err, unix.EINVAL) { // fcntl accepted O_DIRECT but the file system does not
-		_, _ = unix.FcntlInt(c.file.Fd(), unix.F_SETFL, c.flags)
-		c.buffered = true
-		return c.file.ReadAt(p, off)
+		_, _ = unix.FcntlInt(f.file.Fd(), unix.F_SETFL, f.flags)
+		f.buffered = true
+		return f.file.ReadAt(p, off)
 	}
 	return copy(p, b), err
 }
@@ -114,15 +114,15 @@ type DirectBuffer struct{ page []byte }
 // Load reads n bytes of f at off, or as many as fit in the buffer. The result is valid until the
 // next call. Load returns io.EOF if the file is too short, and other errors if direct I/O is
 // unsupported or no file descriptor is available.
-func (c *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
+func (d *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 	of, ok := osFile(f)
 	if !ok {
 		return nil, errors.ErrUnsupported
 	}
-	if c.page == nil {
-		c.page = allocAligned(hugePage, hugePage)
-		_ = unix.Madvise(c.page, unix.MADV_HUGEPAGE) // a hint
-		_ = unix.Madvise(c.page, unix.MADV_DONTNEED) // the heap may have had small pages there
+	if d.page == nil {
+		d.page = allocAligned(hugePage, hugePage)
+		_ = unix.Madvise(d.page, unix.MADV_HUGEPAGE) // a hint
+		_ = unix.Madvise(d.page, unix.MADV_DONTNEED) // the heap may have had small pages there
 	}
 	// A goroutine woken by the network poller runs on the polling thread. If that thread blocks on
 	// the disk, all connections stall. Yielding makes the runtime start another thread.
@@ -135,7 +135,7 @@ func (c *DirectBuffer) Load(f File, off int64, n int) (b []byte, err error) {
 			return err
 		}
 		defer unix.Close(fd)
-		b, err = readDirect(fd, c.page, off, min(n, hugePage-2*directAlign))
+		b, err = readDirect(fd, d.page, off, min(n, hugePage-2*directAlign))
 		return err
 	})
 	return b, err

@@ -39,54 +39,54 @@ type fsFixture struct {
 	dir string
 }
 
-func (w *fsFixture) path(name string) string { return filepath.Join(w.dir, name) }
+func (ff *fsFixture) path(name string) string { return filepath.Join(ff.dir, name) }
 
-func (w *fsFixture) requireNoError(err error) {
-	w.Helper()
+func (ff *fsFixture) requireNoError(err error) {
+	ff.Helper()
 	if err != nil {
-		w.Fatal(err)
+		ff.Fatal(err)
 	}
 }
 
-func (w *fsFixture) wantError(err, want error) {
-	w.Helper()
+func (ff *fsFixture) wantError(err, want error) {
+	ff.Helper()
 	if !errors.Is(err, want) {
-		w.Errorf("got %v, want %v", err, want)
+		ff.Errorf("got %v, want %v", err, want)
 	}
 }
 
 // createFile creates a file with the given content.
-func (w *fsFixture) createFile(name, content string) env.File {
-	w.Helper()
-	f, err := w.Create(w.path(name))
-	w.requireNoError(err)
-	w.Cleanup(func() { _ = f.Close() }) // some tests close it themselves
+func (ff *fsFixture) createFile(name, content string) env.File {
+	ff.Helper()
+	f, err := ff.Create(ff.path(name))
+	ff.requireNoError(err)
+	ff.Cleanup(func() { _ = f.Close() }) // some tests close it themselves
 	if _, err := f.WriteAt([]byte(content), 0); err != nil {
-		w.Fatal(err)
+		ff.Fatal(err)
 	}
 	return f
 }
 
 // wantContent checks the content of a file.
-func (w *fsFixture) wantContent(name, want string) {
-	w.Helper()
-	got, err := env.ReadFile(w.FS, w.path(name), 1<<20)
+func (ff *fsFixture) wantContent(name, want string) {
+	ff.Helper()
+	got, err := env.ReadFile(ff.FS, ff.path(name), 1<<20)
 	if err != nil || string(got) != want {
-		w.Errorf("%s holds %q, %v; want %q", name, got, err, want)
+		ff.Errorf("%s holds %q, %v; want %q", name, got, err, want)
 	}
 }
 
 // wantEntries checks the entries of a directory.
-func (w *fsFixture) wantEntries(dir string, want ...string) {
-	w.Helper()
-	list, err := w.ReadDir(w.path(dir))
-	w.requireNoError(err)
+func (ff *fsFixture) wantEntries(dir string, want ...string) {
+	ff.Helper()
+	list, err := ff.ReadDir(ff.path(dir))
+	ff.requireNoError(err)
 	var got []string
 	for _, e := range list {
 		got = append(got, e.Name())
 	}
 	if !slices.Equal(got, want) {
-		w.Errorf("%q lists %q, want %q", dir, got, want)
+		ff.Errorf("%q lists %q, want %q", dir, got, want)
 	}
 }
 

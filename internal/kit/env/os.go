@@ -84,10 +84,10 @@ func (OS) Lock(name string) (io.Closer, error) {
 type OSFile struct{ *os.File }
 
 // Sync makes the content durable, along with the metadata needed to read it.
-func (f OSFile) Sync() error { return syncContent(f.File) }
+func (o OSFile) Sync() error { return syncContent(o.File) }
 
-func (f OSFile) Size() (int64, error) {
-	info, err := f.Stat()
+func (o OSFile) Size() (int64, error) {
+	info, err := o.Stat()
 	if err != nil {
 		return 0, err
 	}

@@ -136,61 +136,61 @@ type offsetLookup struct {
 }
 
 // open finds the partition and validates the request.
-func (q *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code errcode.Code) {
-	if q.part, code = q.b.Partitions.Hosted(topic, q.req.Partition); code != errcode.None {
+func (ol *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code errcode.Code) {
+	if ol.part, code = ol.b.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
 		return code
 	}
-	if since, special := timestampMinVersion[q.req.Timestamp]; special && q.version < since || !special && q.req.Timestamp < 0 {
+	if since, special := timestampMinVersion[ol.req.Timestamp]; special && ol.version < since || !special && ol.req.Timestamp < 0 {
 		return errcode.UnsupportedVersion
 	}
-	replica, deadline := ident.BrokerID(whole.ReplicaID), c.Arrived.Add(q.b.Config.RequestTimeout)
-	log, l, code := q.b.openLog(c, q.part, ident.LeaderEpoch(q.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
+	replica, deadline := ident.BrokerID(whole.ReplicaID), c.Arrived.Add(ol.b.Config.RequestTimeout)
+	log, l, code := ol.b.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
 	if code != errcode.None {
 		return code
 	}
-	q.leadership, q.caughtUp = l, q.part.HighWatermarkCaughtUp() // first, so that it applies to end
-	q.end = q.part.HighWatermark()
+	ol.leadership, ol.caughtUp = l, ol.part.HighWatermarkCaughtUp() // first, so that it applies to end
+	ol.end = ol.part.HighWatermark()
 	switch {
 	case replica != ident.NoBroker:
-		q.caughtUp, q.end = true, log.End()
+		ol.caughtUp, ol.end = true, log.End()
 	case whole.IsolationLevel == 1:
-		q.end = q.part.LastStableOffset()
+		ol.end = ol.part.LastStableOffset()
 	}
 	return errcode.None
 }
 
 // run returns the result. It has REQUEST_TIMED_OUT if ctx ends during a wait for remote storage.
-func (q *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPartition {
-	p, timestamp := q.part, q.req.Timestamp
+func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPartition {
+	p, timestamp := ol.part, ol.req.Timestamp
 	for {
 		log := p.Log()
 		if log == nil {
-			return offsetsError(q.req.Partition, errcode.NotLeaderOrFollower)
+			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		}
-		out, tiers := offsetsError(q.req.Partition, errcode.None), p.Tiers(log)
+		out, tiers := offsetsError(ol.req.Partition, errcode.None), p.Tiers(log)
 		var match commitlog.TimestampAndOffset
 		var found bool
 		var err error
-		if q.version == 0 {
-			out.OldStyleOffsets, err = q.offsetsBefore(ctx, tiers)
+		if ol.version == 0 {
+			out.OldStyleOffsets, err = ol.offsetsBefore(ctx, tiers)
 		} else {
-			match, found, err = q.findOffset(ctx, tiers)
+			match, found, err = ol.findOffset(ctx, tiers)
 		}
 		switch {
-		case !p.InEpoch(q.leadership):
-			return offsetsError(q.req.Partition, errcode.NotLeaderOrFollower)
+		case !p.InEpoch(ol.leadership):
+			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		case tiers.Changed() || p.LogStart() != tiers.Start || err != nil && p.Log() != log:
 			continue // records were deleted or have moved during the lookup
 		case err != nil && errors.Is(err, ctx.Err()):
-			return offsetsError(q.req.Partition, errcode.RequestTimedOut)
+			return offsetsError(ol.req.Partition, errcode.RequestTimedOut)
 		case err != nil:
-			return offsetsError(q.req.Partition, errcode.KafkaStorageError)
-		case !q.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || timestamp >= 0 && !found),
+			return offsetsError(ol.req.Partition, errcode.KafkaStorageError)
+		case !ol.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || timestamp >= 0 && !found),
 			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
-			if q.version < 5 {
-				return offsetsError(q.req.Partition, errcode.LeaderNotAvailable) // W-11
+			if ol.version < 5 {
+				return offsetsError(ol.req.Partition, errcode.LeaderNotAvailable) // W-11
 			}
-			return offsetsError(q.req.Partition, errcode.OffsetNotAvailable)
+			return offsetsError(ol.req.Partition, errcode.OffsetNotAvailable)
 		case found:
 			out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
 		}
@@ -198,14 +198,14 @@ func (q *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPar
 	}
 }
 
-// findOffset looks up the timestamp among the records below q.end.
-func (q *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (commitlog.TimestampAndOffset, bool, error) {
+// findOffset looks up the timestamp among the records below ol.end.
+func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (commitlog.TimestampAndOffset, bool, error) {
 	resultAt := func(o moldau.Offset, exists bool) (commitlog.TimestampAndOffset, bool, error) {
 		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: t.EpochAt(o)}, exists, nil
 	}
-	switch q.req.Timestamp {
+	switch ol.req.Timestamp {
 	case latestTimestamp:
-		return commitlog.TimestampAndOffset{Offset: q.end, Timestamp: moldau.NoTimestamp, Epoch: q.leadership.Epoch}, true, nil
+		return commitlog.TimestampAndOffset{Offset: ol.end, Timestamp: moldau.NoTimestamp, Epoch: ol.leadership.Epoch}, true, nil
 	case earliestTimestamp:
 		return resultAt(t.Start, true)
 	case earliestLocalTimestamp:
@@ -213,50 +213,50 @@ func (q *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (commi
 	case latestTieredTimestamp:
 		return resultAt(t.Remote.End()-1, t.Remote.Len() > 0)
 	case earliestPendingUpload:
-		return resultAt(max(t.Start, t.Remote.End()), q.part.Settings().Tier.Enabled)
+		return resultAt(max(t.Start, t.Remote.End()), ol.part.Settings().Tier.Enabled)
 	case maxTimestamp:
 		match, found, err := t.Local.MaxTimestamp()
 		if err != nil {
-			return match, false, q.logLocalError(err)
+			return match, false, ol.logLocalError(err)
 		}
 		if !found {
 			match.Timestamp = moldau.NoTimestamp
 		}
 		if t.Start < t.LocalStart {
-			match, err = q.b.Remote.MaxTimestamp(ctx, remoteLog(q.part, t), match)
+			match, err = ol.b.Remote.MaxTimestamp(ctx, remoteLog(ol.part, t), match)
 		}
-		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < q.end, err // not readable yet means no match; there is no fallback
+		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err // not readable yet means no match; there is no fallback
 	default:
-		return q.offsetForTimestamp(ctx, t, moldau.Timestamp(q.req.Timestamp))
+		return ol.offsetForTimestamp(ctx, t, moldau.Timestamp(ol.req.Timestamp))
 	}
 }
 
-// offsetForTimestamp returns the first record below q.end whose timestamp is at least ts.
-func (q *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tiers, ts moldau.Timestamp) (commitlog.TimestampAndOffset, bool, error) {
+// offsetForTimestamp returns the first record below ol.end whose timestamp is at least ts.
+func (ol *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tiers, ts moldau.Timestamp) (commitlog.TimestampAndOffset, bool, error) {
 	if t.Start < t.LocalStart {
-		if match, found, err := q.b.Remote.OffsetForTimestamp(ctx, remoteLog(q.part, t), ts, q.end); found || err != nil {
+		if match, found, err := ol.b.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end); found || err != nil {
 			return match, found, err
 		}
 	}
-	match, found, err := t.Local.OffsetForTimestamp(ts, q.end)
-	return match, found, q.logLocalError(err)
+	match, found, err := t.Local.OffsetForTimestamp(ts, ol.end)
+	return match, found, ol.logLocalError(err)
 }
 
 // logLocalError logs and returns an error of the local log. The remote reader logs its own.
-func (q *offsetLookup) logLocalError(err error) error {
-	if err != nil && q.part.InEpoch(q.leadership) {
-		q.b.Logger.Error("cannot look up an offset by time", "partition", q.part.Name.String(), "timestamp", q.req.Timestamp, "error", err)
+func (ol *offsetLookup) logLocalError(err error) error {
+	if err != nil && ol.part.InEpoch(ol.leadership) {
+		ol.b.Logger.Error("cannot look up an offset by time", "partition", ol.part.Name.String(), "timestamp", ol.req.Timestamp, "error", err)
 	}
 	return err
 }
 
 // offsetsBefore implements ListOffsets v0. The candidates are the first offset of each segment and
-// q.end, the high watermark, whose timestamp is taken to be now. A segment qualifies if no record up
+// ol.end, the high watermark, whose timestamp is taken to be now. A segment qualifies if no record up
 // to its end is newer than the timestamp, so a consumer that starts at a returned offset misses no
 // newer record.
-func (q *offsetLookup) offsetsBefore(ctx context.Context, t partition.Tiers) ([]int64, error) {
-	limit := max(int(q.req.MaxNumOffsets), 0)
-	timestamp := moldau.Timestamp(q.req.Timestamp)
+func (ol *offsetLookup) offsetsBefore(ctx context.Context, t partition.Tiers) ([]int64, error) {
+	limit := max(int(ol.req.MaxNumOffsets), 0)
+	timestamp := moldau.Timestamp(ol.req.Timestamp)
 	switch timestamp {
 	case earliestTimestamp:
 		return []int64{int64(t.Start)}[:min(1, limit)], nil
@@ -267,16 +267,16 @@ func (q *offsetLookup) offsetsBefore(ctx context.Context, t partition.Tiers) ([]
 	var hasNewer bool
 	if timestamp < math.MaxInt64 {
 		var err error
-		if newer, hasNewer, err = q.offsetForTimestamp(ctx, t, timestamp+1); err != nil {
+		if newer, hasNewer, err = ol.offsetForTimestamp(ctx, t, timestamp+1); err != nil {
 			return nil, err
 		}
 	}
 	var offsets []int64
-	if !hasNewer && int64(timestamp) >= q.arrived.UnixMilli() {
-		offsets = append(offsets, int64(q.end))
+	if !hasNewer && int64(timestamp) >= ol.arrived.UnixMilli() {
+		offsets = append(offsets, int64(ol.end))
 	}
 	add := func(base, end moldau.Offset) {
-		if base < q.end && (!hasNewer || end <= newer.Offset) {
+		if base < ol.end && (!hasNewer || end <= newer.Offset) {
 			offsets = append(offsets, int64(max(base, t.Start)))
 		}
 	}

@@ -44,20 +44,20 @@ func normalizeEpochs(p wire.FetchPartition) wire.FetchPartition {
 	return p
 }
 
-func (e *cachedPartition) sameTopic(o *cachedPartition) bool {
-	return e.id == o.id && bytes.Equal(e.name, o.name)
+func (p *cachedPartition) sameTopic(o *cachedPartition) bool {
+	return p.id == o.id && bytes.Equal(p.name, o.name)
 }
 
-func (e *cachedPartition) offsetsChanged(res *partition.ReadResult) bool {
-	return res.HighWatermark != e.sentHighWatermark || res.LogStartOffset != e.sentLogStart
+func (p *cachedPartition) offsetsChanged(res *partition.ReadResult) bool {
+	return res.HighWatermark != p.sentHighWatermark || res.LogStartOffset != p.sentLogStart
 }
 
 // recordSent remembers the offsets in the response. An error resets them, so that the partition is
 // included again once it recovers (W-41).
-func (e *cachedPartition) recordSent(res *partition.ReadResult) {
-	e.sentHighWatermark, e.sentLogStart = res.HighWatermark, res.LogStartOffset
+func (p *cachedPartition) recordSent(res *partition.ReadResult) {
+	p.sentHighWatermark, p.sentLogStart = res.HighWatermark, res.LogStartOffset
 	if res.Code != errcode.None {
-		e.sentHighWatermark, e.sentLogStart = -1, -1
+		p.sentHighWatermark, p.sentLogStart = -1, -1
 	}
 }
 
@@ -76,68 +76,68 @@ type fetchPartitionKey struct {
 	index int32
 }
 
-func (s *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedPartition {
+func (f *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedPartition {
 	e := &cachedPartition{FetchPartition: normalizeEpochs(p), name: bytes.Clone(t.Name), id: t.ID, sentHighWatermark: -1, sentLogStart: -1}
-	e.watch = partition.NewWatch(&s.ready, e)
-	e.slot, s.order = len(s.order), append(s.order, e)
+	e.watch = partition.NewWatch(&f.ready, e)
+	e.slot, f.order = len(f.order), append(f.order, e)
 	return e
 }
 
 // mayHaveDuplicates returns false only if all partitions are distinct. It spares sessionless
 // fetches the cost of buildIndex, and does not allocate for up to 128 partitions.
-func (s *fetchPartitions) mayHaveDuplicates() bool {
-	if len(s.order) < 2 {
+func (f *fetchPartitions) mayHaveDuplicates() bool {
+	if len(f.order) < 2 {
 		return false
 	}
 	hashes := make([]uint64, 0, 128)
 	var topic uint32
-	for i, e := range s.order {
-		if i == 0 || !e.sameTopic(s.order[i-1]) {
+	for i, e := range f.order {
+		if i == 0 || !e.sameTopic(f.order[i-1]) {
 			topic = crc32.ChecksumIEEE(e.name) ^ crc32.ChecksumIEEE(e.id[:])
 		}
 		hashes = append(hashes, uint64(topic)<<32|uint64(uint32(e.Index)))
 	}
 	slices.Sort(hashes)
-	return len(slices.Compact(hashes)) < len(s.order)
+	return len(slices.Compact(hashes)) < len(f.order)
 }
 
 // buildIndex fills byKey and merges duplicates. As in Kafka, a repeated partition keeps its first
 // position and takes the parameters of its last occurrence.
-func (s *fetchPartitions) buildIndex() {
-	s.byKey = make(map[fetchPartitionKey]*cachedPartition, len(s.order))
-	kept := s.order[:0]
-	for _, e := range s.order {
+func (f *fetchPartitions) buildIndex() {
+	f.byKey = make(map[fetchPartitionKey]*cachedPartition, len(f.order))
+	kept := f.order[:0]
+	for _, e := range f.order {
 		k := fetchPartitionKey{string(e.name), e.id, e.Index}
-		if first := s.byKey[k]; first != nil {
+		if first := f.byKey[k]; first != nil {
 			first.FetchPartition = e.FetchPartition
 			continue
 		}
-		s.byKey[k] = e
+		f.byKey[k] = e
 		e.slot, kept = len(kept), append(kept, e)
 	}
-	clear(s.order[len(kept):])
-	s.order = kept
+	clear(f.order[len(kept):])
+	f.order = kept
 }
 
 // watch registers with every resolved partition, so that later changes add it to the ready list.
-func (s *fetchPartitions) watch() {
-	if s.watching {
+func (f *fetchPartitions) watch() {
+	if f.watching {
 		return
 	}
-	s.watching = true
-	for _, e := range s.order {
+	f.watching = true
+	for _, e := range f.order {
 		if e.part != nil {
 			e.part.Watch(e.watch)
 		}
 	}
 }
 
-func (s *fetchPartitions) unwatch() {
-	if !s.watching {
+func (f *fetchPartitions) unwatch() {
+	if !f.watching {
 		return
 	}
-	s.watching = false
-	for _, e := range s.order {
+	f.watching = false
+	for _, e := range f.order {
 		if e.part != nil {
 			e.part.Unwatch(e.watch)
 		}
@@ -200,11 +200,11 @@ func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPart
 
 // missingTopicCode returns the error for a topic ID that does not resolve. It distinguishes an ID
 // that never resolved, a deleted topic and a recreated topic.
-func (e *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
+func (p *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
 	switch {
-	case e.topic == "":
+	case p.topic == "":
 		return errcode.UnknownTopicID
-	case im.Topic(e.topic) == nil:
+	case im.Topic(p.topic) == nil:
 		return errcode.UnknownTopicOrPartition
 	}
 	return errcode.InconsistentTopicID
@@ -360,32 +360,32 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 
 // create adds a session and marks it busy. It returns nil if the cache is full and no session can
 // be evicted.
-func (t *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs bool, owner sessionOwner, now int64) *fetchSession {
-	t.mu.Lock()
-	defer t.mu.Unlock()
+func (c *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs bool, owner sessionOwner, now int64) *fetchSession {
+	c.mu.Lock()
+	defer c.mu.Unlock()
 	if owner.isFollower() {
-		t.removeAbandonedLocked(owner, now)
+		c.removeAbandonedLocked(owner, now)
 	}
-	if len(t.byID) >= t.slots && !t.evictLocked(len(set.order), owner, now) {
+	if len(c.byID) >= c.slots && !c.evictLocked(len(set.order), owner, now) {
 		return nil
 	}
-	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: t, epoch: 1, busy: true, usedAt: now, createdAt: now, owner: owner}
+	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: c, epoch: 1, busy: true, usedAt: now, createdAt: now, owner: owner}
 	s.size = len(set.order)
-	for s.id == 0 || t.byID[s.id] != nil {
+	for s.id == 0 || c.byID[s.id] != nil {
 		var raw [4]byte
 		random(raw[:])
 		s.id = int32(raw[0])<<23 | int32(raw[1])<<15 | int32(raw[2])<<7 | int32(raw[3])>>1
 	}
-	t.byID[s.id] = s
+	c.byID[s.id] = s
 	return s
 }
 
 // removeAbandonedLocked removes the sessions that a follower left behind when it restarted or lost
 // a connection. They are large, and nothing evicts them unless the cache is full.
-func (t *fetchSessionCache) removeAbandonedLocked(owner sessionOwner, now int64) {
-	for _, s := range t.byID {
+func (c *fetchSessionCache) removeAbandonedLocked(owner sessionOwner, now int64) {
+	for _, s := range c.byID {
 		if s.owner.replica == owner.replica && (s.owner.epoch < owner.epoch || now-s.usedAt > evictionAge) {
-			t.removeLocked(s)
+			c.removeLocked(s)
 		}
 	}
 }
@@ -396,15 +396,15 @@ func (t *fetchSessionCache) removeAbandonedLocked(owner sessionOwner, now int64)
 //
 // One principal cannot take the cache from the others: its size does not count against a principal with
 // fewer sessions, and as a last resort the principal with the most sessions gives one up.
-func (t *fetchSessionCache) evictLocked(size int, owner sessionOwner, now int64) bool {
+func (c *fetchSessionCache) evictLocked(size int, owner sessionOwner, now int64) bool {
 	held := make(map[string]int) // sessions of consumers, by principal
-	for _, s := range t.byID {
+	for _, s := range c.byID {
 		if !s.owner.isFollower() {
 			held[s.owner.principal]++
 		}
 	}
 	var idle, small, surplus *fetchSession
-	for _, s := range t.byID {
+	for _, s := range c.byID {
 		if s.owner.isFollower() && !owner.isFollower() {
 			continue
 		}
@@ -426,17 +426,17 @@ func (t *fetchSessionCache) evictLocked(size int, owner sessionOwner, now int64)
 	if victim == nil {
 		return false
 	}
-	t.evictions++
-	t.removeLocked(victim)
+	c.evictions++
+	c.removeLocked(victim)
 	return true
 }
 
 // acquire validates an incremental request against its session, advances the epoch and marks the
 // session busy until release.
-func (t *fetchSessionCache) acquire(id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, errcode.Code) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	s := t.byID[id]
+func (c *fetchSessionCache) acquire(id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, errcode.Code) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.byID[id]
 	switch {
 	case s == nil || max(s.owner.replica, ident.NoBroker) != max(replica, ident.NoBroker):
 		return nil, errcode.FetchSessionIDNotFound
@@ -464,16 +464,16 @@ func (s *fetchSession) release() {
 }
 
 // close removes the session if it exists.
-func (t *fetchSessionCache) close(id int32) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if s := t.byID[id]; s != nil {
-		t.removeLocked(s)
+func (c *fetchSessionCache) close(id int32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.byID[id]; s != nil {
+		c.removeLocked(s)
 	}
 }
 
-func (t *fetchSessionCache) removeLocked(s *fetchSession) {
-	delete(t.byID, s.id)
+func (c *fetchSessionCache) removeLocked(s *fetchSession) {
+	delete(c.byID, s.id)
 	s.removed = true
 	if !s.busy {
 		s.partitions.unwatch()

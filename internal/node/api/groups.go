@@ -79,28 +79,28 @@ func startFanOut(n int, start func(i int, done func()) (cancel func())) *fanOut 
 }
 
 // respond sends the response that build returns once all operations are complete.
-func (q *fanOut) respond(c *server.Call, build func() kmsg.Response) server.Pending {
+func (o *fanOut) respond(c *server.Call, build func() kmsg.Response) server.Pending {
 	version := c.Version
-	return server.Later(q.ready, func(r *server.Reply) {
+	return server.Later(o.ready, func(r *server.Reply) {
 		resp := build()
 		resp.SetVersion(version)
 		encodeResponse(r, resp)
-	}, q.cancel)
+	}, o.cancel)
 }
 
 // wait reports whether all operations completed before closed was closed. If not, it cancels them.
-func (q *fanOut) wait(closed <-chan struct{}) bool {
+func (o *fanOut) wait(closed <-chan struct{}) bool {
 	select {
-	case <-q.ready:
+	case <-o.ready:
 		return true
 	case <-closed:
-		q.cancel()
+		o.cancel()
 		return false
 	}
 }
 
-func (q *fanOut) cancel() {
-	for _, cancel := range q.cancels {
+func (o *fanOut) cancel() {
+	for _, cancel := range o.cancels {
 		cancel()
 	}
 }

@@ -34,13 +34,13 @@ func newUnverifiedClient(t *testing.T) *transactionalClient {
 
 // checkAbortHanging idles for one second, runs AbortHanging and checks the total number of aborted
 // transactions.
-func (x *transactionalClient) checkAbortHanging(step string, aborted int) {
-	x.t.Helper()
+func (c *transactionalClient) checkAbortHanging(step string, aborted int) {
+	c.t.Helper()
 	time.Sleep(time.Second)
-	x.Markers.AbortHanging(time.Now())
+	c.Markers.AbortHanging(time.Now())
 	synctest.Wait() // the group coordinator's loop writes markers too
-	if n := x.Markers.HangingAborted(); n != aborted {
-		x.t.Errorf("%s: %d transactions are aborted, want %d", step, n, aborted)
+	if n := c.Markers.HangingAborted(); n != aborted {
+		c.t.Errorf("%s: %d transactions are aborted, want %d", step, n, aborted)
 	}
 }
 
@@ -157,8 +157,8 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 }
 
 // runOnCoordinator runs fn on the coordinator loop of a __transaction_state partition.
-func (x *transactionalClient) runOnCoordinator(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
-	x.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+func (c *transactionalClient) runOnCoordinator(index int32, fn func(*txn.Transactions, time.Time) txn.Output) {
+	c.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Execute: func(s *txn.Transactions, now time.Time, _ rsm.Ticket) txn.Output { return fn(s, now) },
 		Done:    func(any, error) {},
 	})

@@ -43,138 +43,138 @@ func (h *harness) runFlusher() {
 }
 
 // findCoordinators creates the coordinators' topics and waits until they are loaded.
-func (x *transactionalClient) findCoordinators(kinds ...int8) {
-	x.t.Helper()
+func (c *transactionalClient) findCoordinators(kinds ...int8) {
+	c.t.Helper()
 	for _, kind := range kinds {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.CoordinatorType, req.CoordinatorKeys = kind, []string{"x"}
-		if r := call[*kmsg.FindCoordinatorResponse](x.harness, req, 4); r.Coordinators[0].ErrorCode != 0 || r.Coordinators[0].NodeID != 1 {
-			x.t.Fatalf("the coordinator of kind %d is %+v", kind, r.Coordinators[0])
+		if r := call[*kmsg.FindCoordinatorResponse](c.harness, req, 4); r.Coordinators[0].ErrorCode != 0 || r.Coordinators[0].NodeID != 1 {
+			c.t.Fatalf("the coordinator of kind %d is %+v", kind, r.Coordinators[0])
 		}
 	}
-	for x.Groups.Stats().Loading+x.Transactions.Stats().Loading > 0 {
+	for c.Groups.Stats().Loading+c.Transactions.Stats().Loading > 0 {
 	}
 }
 
 // initProducer sends InitProducerId. expected is the current producer, or NoProducer for a new
 // session.
-func (x *transactionalClient) initProducer(expected rsm.Producer) errcode.Code {
-	x.t.Helper()
+func (c *transactionalClient) initProducer(expected rsm.Producer) errcode.Code {
+	c.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
 	req.TransactionalID, req.TransactionTimeoutMillis = kmsg.StringPtr("x"), 60_000
 	req.ProducerID, req.ProducerEpoch = int64(expected.ID), int16(expected.Epoch)
-	r := retry(x.harness, req, 5, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
+	r := retry(c.harness, req, 5, func(r *kmsg.InitProducerIDResponse) int16 { return r.ErrorCode })
 	if r.ErrorCode == 0 {
-		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
+		c.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
 	return errcode.Code(r.ErrorCode)
 }
 
-func (x *transactionalClient) setProducer(p rsm.Producer) {
-	if p != x.Producer {
-		x.sequences = map[moldau.TopicPartition]ident.Sequence{}
+func (c *transactionalClient) setProducer(p rsm.Producer) {
+	if p != c.Producer {
+		c.sequences = map[moldau.TopicPartition]ident.Sequence{}
 	}
-	x.Producer = p
+	c.Producer = p
 }
 
-func (x *transactionalClient) batch(index int32, value string) []byte {
-	x.t.Helper()
+func (c *transactionalClient) batch(index int32, value string) []byte {
+	c.t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.Transactional = x.ID, x.Epoch, true
-	b.BaseSequence = x.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]
-	b.Add(record.Record{Timestamp: moldau.Timestamp(x.Env.Clock.Now().UnixMilli()), Value: []byte(value)})
+	b.ProducerID, b.ProducerEpoch, b.Transactional = c.ID, c.Epoch, true
+	b.BaseSequence = c.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]
+	b.Add(record.Record{Timestamp: moldau.Timestamp(c.Env.Clock.Now().UnixMilli()), Value: []byte(value)})
 	batch, err := b.Build(nil)
 	if err != nil {
-		x.t.Fatal(err)
+		c.t.Fatal(err)
 	}
 	return batch
 }
 
 // send produces a record to a partition of t.
-func (x *transactionalClient) send(index int32, value string, version int16) errcode.Code {
-	x.t.Helper()
-	req := produceRequest("t", index, -1, x.batch(index, value))
+func (c *transactionalClient) send(index int32, value string, version int16) errcode.Code {
+	c.t.Helper()
+	req := produceRequest("t", index, -1, c.batch(index, value))
 	req.TransactionID = kmsg.StringPtr("x")
-	p := call[*kmsg.ProduceResponse](x.harness, req, version).Topics[0].Partitions[0]
+	p := call[*kmsg.ProduceResponse](c.harness, req, version).Topics[0].Partitions[0]
 	if p.ErrorCode == 0 {
-		x.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]++
+		c.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]++
 	}
 	return errcode.Code(p.ErrorCode)
 }
 
 // addPartitions sends AddPartitionsToTxn.
-func (x *transactionalClient) addPartitions(version int16, partitions ...int32) []errcode.Code {
-	x.t.Helper()
+func (c *transactionalClient) addPartitions(version int16, partitions ...int32) []errcode.Code {
+	c.t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
+	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(c.ID), int16(c.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: partitions}}
 	var codes []errcode.Code
-	for _, p := range call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, version).Topics[0].Partitions {
+	for _, p := range call[*kmsg.AddPartitionsToTxnResponse](c.harness, req, version).Topics[0].Partitions {
 		codes = append(codes, errcode.Code(p.ErrorCode))
 	}
 	return codes
 }
 
 // endTxn commits or aborts, and adopts the producer ID and epoch from the response.
-func (x *transactionalClient) endTxn(commit bool, version int16) errcode.Code {
-	x.t.Helper()
+func (c *transactionalClient) endTxn(commit bool, version int16) errcode.Code {
+	c.t.Helper()
 	req := kmsg.NewPtrEndTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = "x", int64(x.ID), int16(x.Epoch), commit
-	r := call[*kmsg.EndTxnResponse](x.harness, req, version)
+	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = "x", int64(c.ID), int16(c.Epoch), commit
+	r := call[*kmsg.EndTxnResponse](c.harness, req, version)
 	if r.ErrorCode == 0 && version >= 5 {
-		x.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
+		c.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
 	}
 	return errcode.Code(r.ErrorCode)
 }
 
 // addOffsets sends AddOffsetsToTxn for group g, as transaction v1 clients do.
-func (x *transactionalClient) addOffsets() errcode.Code {
-	x.t.Helper()
+func (c *transactionalClient) addOffsets() errcode.Code {
+	c.t.Helper()
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "x", "g", int64(x.ID), int16(x.Epoch)
-	return errcode.Code(call[*kmsg.AddOffsetsToTxnResponse](x.harness, req, 3).ErrorCode)
+	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "x", "g", int64(c.ID), int16(c.Epoch)
+	return errcode.Code(call[*kmsg.AddOffsetsToTxnResponse](c.harness, req, 3).ErrorCode)
 }
 
 // commit sends TxnOffsetCommit with offset next for group g and partition t-0. It commits as a
 // non-member unless modify changes the request.
-func (x *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) errcode.Code {
-	x.t.Helper()
+func (c *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) errcode.Code {
+	c.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(x.ID), int16(x.Epoch), -1
+	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(c.ID), int16(c.Epoch), -1
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = next
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: x.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: c.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
 	for _, fn := range modify {
 		fn(req)
 	}
 	code := func(r *kmsg.TxnOffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode }
-	return errcode.Code(code(retry(x.harness, req, version, code)))
+	return errcode.Code(code(retry(c.harness, req, version, code)))
 }
 
 // committedOffset returns group g's committed offset for t-0.
-func (x *transactionalClient) committedOffset(stable bool) (int64, errcode.Code) {
-	x.t.Helper()
+func (c *transactionalClient) committedOffset(stable bool) (int64, errcode.Code) {
+	c.t.Helper()
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.RequireStable = stable
 	g := kmsg.NewOffsetFetchRequestGroup()
 	g.Group, g.Topics = "g", []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}}
 	req.Groups = []kmsg.OffsetFetchRequestGroup{g}
-	p := call[*kmsg.OffsetFetchResponse](x.harness, req, 9).Groups[0].Topics[0].Partitions[0]
+	p := call[*kmsg.OffsetFetchResponse](c.harness, req, 9).Groups[0].Topics[0].Partitions[0]
 	return p.Offset, errcode.Code(p.ErrorCode)
 }
 
 // readCommitted returns the values that a read_committed consumer sees in a partition, and its last
 // stable offset.
-func (x *transactionalClient) readCommitted(index int32) (values []string, stable int64) {
-	x.t.Helper()
+func (c *transactionalClient) readCommitted(index int32) (values []string, stable int64) {
+	c.t.Helper()
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1<<20, 1, -1
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.PartitionMaxBytes = index, 1<<20
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
-	r := call[*kmsg.FetchResponse](x.harness, req, 11).Topics[0].Partitions[0]
+	r := call[*kmsg.FetchResponse](c.harness, req, 11).Topics[0].Partitions[0]
 	if r.ErrorCode != 0 || r.AbortedTransactions == nil {
-		x.t.Fatalf("unexpected fetch response %+v", r)
+		c.t.Fatalf("unexpected fetch response %+v", r)
 	}
 	abortedFrom := map[int64]int64{} // first offsets of aborted transactions
 	for _, a := range r.AbortedTransactions {
@@ -184,7 +184,7 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 	for len(rest) > 0 {
 		b, after, err := record.Split(rest)
 		if err != nil {
-			x.t.Fatal(err)
+			c.t.Fatal(err)
 		}
 		rest = after
 		first, aborted := abortedFrom[int64(b.ProducerID())]
@@ -197,9 +197,9 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 		if aborted && int64(b.BaseOffset()) >= first {
 			continue
 		}
-		for rec, err := range b.Records(&x.codecs) {
+		for rec, err := range b.Records(&c.codecs) {
 			if err != nil {
-				x.t.Fatal(err)
+				c.t.Fatal(err)
 			}
 			values = append(values, string(rec.Value))
 		}
@@ -207,17 +207,17 @@ func (x *transactionalClient) readCommitted(index int32) (values []string, stabl
 	return values, r.LastStableOffset
 }
 
-func (x *transactionalClient) describeTxn() kmsg.DescribeTransactionsResponseTransactionState {
-	x.t.Helper()
+func (c *transactionalClient) describeTxn() kmsg.DescribeTransactionsResponseTransactionState {
+	c.t.Helper()
 	req := kmsg.NewPtrDescribeTransactionsRequest()
 	req.TransactionalIDs = []string{"x"}
-	return call[*kmsg.DescribeTransactionsResponse](x.harness, req, 0).TransactionStates[0]
+	return call[*kmsg.DescribeTransactionsResponse](c.harness, req, 0).TransactionStates[0]
 }
 
-func (x *transactionalClient) expectCode(step string, got, want errcode.Code) {
-	x.t.Helper()
+func (c *transactionalClient) expectCode(step string, got, want errcode.Code) {
+	c.t.Helper()
 	if got != want {
-		x.t.Errorf("%s: %s, want %s", step, got, want)
+		c.t.Errorf("%s: %s, want %s", step, got, want)
 	}
 }
 

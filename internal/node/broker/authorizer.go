@@ -37,21 +37,21 @@ type aclAuthorizer struct {
 }
 
 // Authorize implements access.Authorizer.
-func (z *aclAuthorizer) Authorize(a access.Action) access.Decision {
-	if !z.loaded.Load() {
-		if !z.metadata.IsActive() { // the active controller has applied the whole log
-			return z.policy.Decide(nil, a)
+func (aa *aclAuthorizer) Authorize(a access.Action) access.Decision {
+	if !aa.loaded.Load() {
+		if !aa.metadata.IsActive() { // the active controller has applied the whole log
+			return aa.policy.Decide(nil, a)
 		}
-		z.loaded.Store(true)
+		aa.loaded.Store(true)
 	}
-	return z.cacheFor(z.metadata.Committed().ACLs()).decide(&a)
+	return aa.cacheFor(aa.metadata.Committed().ACLs()).decide(&a)
 }
 
-func (z *aclAuthorizer) cacheFor(acls *access.Index) *decisionCache {
-	cache := z.cache.Load()
+func (aa *aclAuthorizer) cacheFor(acls *access.Index) *decisionCache {
+	cache := aa.cache.Load()
 	if cache == nil || cache.acls != *acls {
-		cache = newDecisionCache(&z.policy, acls)
-		z.cache.Store(cache)
+		cache = newDecisionCache(&aa.policy, acls)
+		aa.cache.Store(cache)
 	}
 	return cache
 }

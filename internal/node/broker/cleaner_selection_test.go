@@ -82,16 +82,16 @@ type logBuffer struct {
 	text strings.Builder
 }
 
-func (j *logBuffer) Write(b []byte) (int, error) {
-	j.Lock()
-	defer j.Unlock()
-	return j.text.Write(b)
+func (l *logBuffer) Write(b []byte) (int, error) {
+	l.Lock()
+	defer l.Unlock()
+	return l.text.Write(b)
 }
 
-func (j *logBuffer) String() string {
-	j.Lock()
-	defer j.Unlock()
-	return j.text.String()
+func (l *logBuffer) String() string {
+	l.Lock()
+	defer l.Unlock()
+	return l.text.String()
 }
 
 // An uncleanable log is reported once in the log and in the metrics, and is left unchanged. Other

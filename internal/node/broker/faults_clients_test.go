@@ -97,24 +97,24 @@ func startFaultClients(r *faultRun) *faultClients {
 	return w
 }
 
-func (w *faultClients) stopAdmin() { w.admin.stop() }
+func (c *faultClients) stopAdmin() { c.admin.stop() }
 
 // finish stops the writers and waits until the groups have committed all records.
-func (w *faultClients) finish() {
-	defer time.AfterFunc(5*clusterDeadline, w.cancel).Stop()
-	w.writers.stop()
-	if w.ctx.Err() != nil {
-		w.r.t.Fatal("the writers did not finish")
+func (c *faultClients) finish() {
+	defer time.AfterFunc(5*clusterDeadline, c.cancel).Stop()
+	c.writers.stop()
+	if c.ctx.Err() != nil {
+		c.r.t.Fatal("the writers did not finish")
 	}
-	admin := kadm.NewClient(w.newClient())
+	admin := kadm.NewClient(c.newClient())
 	defer admin.Close()
-	w.r.eventually(func() error {
-		ends, err := admin.ListEndOffsets(w.ctx, plainTopic)
+	c.r.eventually(func() error {
+		ends, err := admin.ListEndOffsets(c.ctx, plainTopic)
 		if err = errors.Join(err, ends.Error()); err != nil {
 			return err
 		}
 		for _, group := range []string{"members", "copier"} {
-			committed, err := admin.FetchOffsets(w.ctx, group)
+			committed, err := admin.FetchOffsets(c.ctx, group)
 			for p, end := range ends[plainTopic] {
 				if at := committed[plainTopic][p].At; err != nil || at != end.Offset {
 					return fmt.Errorf("group %s is at offset %d of %d in partition %d (error: %v)", group, at, end.Offset, p, err)
@@ -123,19 +123,19 @@ func (w *faultClients) finish() {
 		}
 		return nil
 	})
-	w.readers.stop()
+	c.readers.stop()
 }
 
-func (w *faultClients) close() {
-	w.cancel()
-	w.admin.stop()
-	w.writers.stop()
-	w.readers.stop()
+func (c *faultClients) close() {
+	c.cancel()
+	c.admin.stop()
+	c.writers.stop()
+	c.readers.stop()
 }
 
-func (w *faultClients) options(opts ...kgo.Opt) []kgo.Opt {
+func (c *faultClients) options(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.SeedBrokers(w.seeds...), kgo.Dialer(w.r.dial), kgo.WithContext(w.ctx), kgo.MetadataMinAge(250 * time.Millisecond),
+		kgo.SeedBrokers(c.seeds...), kgo.Dialer(c.r.dial), kgo.WithContext(c.ctx), kgo.MetadataMinAge(250 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }), kgo.RequestTimeoutOverhead(3 * time.Second),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProduceRequestTimeout(3 * time.Second), kgo.UnknownTopicRetries(-1),
 		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DisableClientMetrics(),
@@ -143,17 +143,17 @@ func (w *faultClients) options(opts ...kgo.Opt) []kgo.Opt {
 	}, opts...)
 }
 
-func (w *faultClients) groupOptions(group string, opts ...kgo.Opt) []kgo.Opt {
+func (c *faultClients) groupOptions(group string, opts ...kgo.Opt) []kgo.Opt {
 	opts = append(opts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(plainTopic), kgo.DisableAutoCommit(),
 		kgo.SessionTimeout(6*time.Second), kgo.RebalanceTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second))
-	if w.r.seed%3 == 0 {
+	if c.r.seed%3 == 0 {
 		opts = append(opts, kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer())
 	}
 	return opts
 }
 
-func (w *faultClients) newClient(opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(w.options(opts...)...)
+func (c *faultClients) newClient(opts ...kgo.Opt) *kgo.Client {
+	client, err := kgo.NewClient(c.options(opts...)...)
 	if err != nil {
 		panic(err) // the options are constant
 	}
@@ -161,15 +161,15 @@ func (w *faultClients) newClient(opts ...kgo.Opt) *kgo.Client {
 }
 
 // produce writes increasing numbers with an idempotent producer that retries for ever.
-func (w *faultClients) produce(rng *rand.Rand) {
-	h := w.history
-	client := w.newClient(kgo.ProducerOnDataLossDetected(func(topic string, partition int32) {
+func (c *faultClients) produce(rng *rand.Rand) {
+	h := c.history
+	client := c.newClient(kgo.ProducerOnDataLossDetected(func(topic string, partition int32) {
 		if topic == plainTopic {
 			h.reportf("the sequence numbers of %s-%d have a gap", topic, partition)
 		}
 	}))
 	defer client.Close()
-	for n := 0; w.writers.next(rng, 200*time.Millisecond); n++ {
+	for n := 0; c.writers.next(rng, 200*time.Millisecond); n++ {
 		topic := pickOne(rng, []string{plainTopic, trimmedTopic, compactedTopic})
 		record := &kgo.Record{Topic: topic, Partition: rng.Int32N(faultPartitions), Value: []byte(strconv.Itoa(n))}
 		if topic == compactedTopic {
@@ -179,7 +179,7 @@ func (w *faultClients) produce(rng *rand.Rand) {
 				record.Value = nil
 			}
 		}
-		client.Produce(w.ctx, record, func(record *kgo.Record, err error) {
+		client.Produce(c.ctx, record, func(record *kgo.Record, err error) {
 			if err != nil {
 				h.reportf("produce to %s-%d failed: %v", record.Topic, record.Partition, err)
 				return
@@ -187,19 +187,19 @@ func (w *faultClients) produce(rng *rand.Rand) {
 			h.update(func() { h.acked.add(record) })
 		})
 	}
-	_ = client.Flush(w.ctx) // finish reports a timeout
+	_ = client.Flush(c.ctx) // finish reports a timeout
 }
 
 // fillNewTopic tries for a few seconds to create a topic and to write some records to it.
-func (w *faultClients) fillNewTopic(topic string) {
-	ctx, cancel := context.WithTimeout(w.ctx, 3*time.Second)
+func (c *faultClients) fillNewTopic(topic string) {
+	ctx, cancel := context.WithTimeout(c.ctx, 3*time.Second)
 	defer cancel()
-	client := w.newClient()
+	client := c.newClient()
 	defer client.Close()
-	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, 3, w.lateTopicConfigs(), topic); err != nil {
+	if _, err := kadm.NewClient(client).CreateTopic(ctx, 1, 3, c.lateTopicConfigs(), topic); err != nil {
 		return
 	}
-	h := w.history
+	h := c.history
 	h.update(func() { h.topicExists[topic] = true })
 	done := make(chan struct{}, 3)
 	for n := range cap(done) {
@@ -218,8 +218,8 @@ func (w *faultClients) fillNewTopic(topic string) {
 	}
 }
 
-func (w *faultClients) lateTopicConfigs() map[string]*string {
-	if w.r.synced {
+func (c *faultClients) lateTopicConfigs() map[string]*string {
+	if c.r.synced {
 		return map[string]*string{"flush.messages": kadm.StringPtr("1")}
 	}
 	return nil
@@ -227,11 +227,11 @@ func (w *faultClients) lateTopicConfigs() map[string]*string {
 
 // transact commits and aborts transactions. After an error it starts a new producer, which fences the
 // previous one. It ends with a transaction that succeeded.
-func (w *faultClients) transact(rng *rand.Rand) {
+func (c *faultClients) transact(rng *rand.Rand) {
 	var client *kgo.Client
-	for n := 0; (w.writers.next(rng, time.Second) || client == nil) && w.ctx.Err() == nil; n++ {
+	for n := 0; (c.writers.next(rng, time.Second) || client == nil) && c.ctx.Err() == nil; n++ {
 		if client == nil {
-			client = w.newClient(kgo.TransactionalID("writer"), kgo.TransactionTimeout(10*time.Second))
+			client = c.newClient(kgo.TransactionalID("writer"), kgo.TransactionTimeout(10*time.Second))
 		}
 		txn := faultTxn{outcome: txnAborted}
 		var records []*kgo.Record
@@ -242,19 +242,19 @@ func (w *faultClients) transact(rng *rand.Rand) {
 		}
 		err := client.BeginTransaction()
 		if err == nil {
-			err = client.ProduceSync(w.ctx, records...).FirstErr()
+			err = client.ProduceSync(c.ctx, records...).FirstErr()
 		}
 		if err == nil {
-			w.writers.next(rng, 500*time.Millisecond)
+			c.writers.next(rng, 500*time.Millisecond)
 			commit := rng.IntN(3) > 0
-			switch err = client.EndTransaction(w.ctx, kgo.TransactionEndTry(commit)); {
+			switch err = client.EndTransaction(c.ctx, kgo.TransactionEndTry(commit)); {
 			case commit && err == nil:
 				txn.outcome = txnCommitted
 			case commit:
 				txn.outcome = txnUnknown
 			}
 		}
-		w.history.update(func() { w.history.txns = append(w.history.txns, txn) })
+		c.history.update(func() { c.history.txns = append(c.history.txns, txn) })
 		if err != nil {
 			client.Close()
 			client = nil
@@ -268,80 +268,80 @@ func (w *faultClients) transact(rng *rand.Rand) {
 
 // commitOffsets commits increasing offsets without retries and reads them back as a consumer does.
 // Without RequireStable, a deposed coordinator may return an older offset (ADR 0042).
-func (w *faultClients) commitOffsets(rng *rand.Rand) {
-	admin := kadm.NewClient(w.newClient(kgo.RequestRetries(0)))
+func (c *faultClients) commitOffsets(rng *rand.Rand) {
+	admin := kadm.NewClient(c.newClient(kgo.RequestRetries(0)))
 	defer admin.Close()
-	h := w.history
-	for n := int64(1); w.writers.next(rng, time.Second); n++ {
-		if fetched, err := admin.FetchOffsets(kadm.RequireStable(w.ctx), "offsets"); errors.Is(err, kerr.GroupIDNotFound) || err == nil && fetched.Error() == nil {
+	h := c.history
+	for n := int64(1); c.writers.next(rng, time.Second); n++ {
+		if fetched, err := admin.FetchOffsets(kadm.RequireStable(c.ctx), "offsets"); errors.Is(err, kerr.GroupIDNotFound) || err == nil && fetched.Error() == nil {
 			event := offsetEvent{fetched: true, offset: fetched[plainTopic][0].At, at: time.Now()}
 			h.update(func() { h.offsets = append(h.offsets, event) })
 		}
 		var offsets kadm.Offsets
 		offsets.AddOffset(plainTopic, 0, n, -1)
-		err := admin.CommitAllOffsets(w.ctx, "offsets", offsets)
+		err := admin.CommitAllOffsets(c.ctx, "offsets", offsets)
 		h.update(func() { h.offsets = append(h.offsets, offsetEvent{offset: n, unknown: err != nil, at: time.Now()}) })
 	}
 }
 
 // poll returns the next records and reports a log truncation (KIP-320). franz-go reports false
 // truncations after it has skipped markers, so the transactional topics rely on the final comparison.
-func (w *faultClients) poll(client *kgo.Client) []*kgo.Record {
-	fetches := client.PollFetches(w.readers.ctx)
+func (c *faultClients) poll(client *kgo.Client) []*kgo.Record {
+	fetches := client.PollFetches(c.readers.ctx)
 	fetches.EachError(func(topic string, _ int32, err error) {
 		if lost := (*kgo.ErrDataLoss)(nil); errors.As(err, &lost) && topic != txnTopic && topic != copyTopic {
-			w.history.reportf("a consumer saw a truncation: %v", err)
+			c.history.reportf("a consumer saw a truncation: %v", err)
 		}
 	})
 	return fetches.Records()
 }
 
 // read follows all topics without a group. It prefers the replicas in the rack of node 5, if any.
-func (w *faultClients) read(rng *rand.Rand) {
-	client := w.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic), kgo.Rack("r5"))
+func (c *faultClients) read(rng *rand.Rand) {
+	client := c.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic), kgo.Rack("r5"))
 	defer client.Close()
-	for w.readers.next(rng, 500*time.Millisecond) {
-		records := w.poll(client)
-		w.history.update(func() { w.history.read.add(records...) })
+	for c.readers.next(rng, 500*time.Millisecond) {
+		records := c.poll(client)
+		c.history.update(func() { c.history.read.add(records...) })
 	}
 }
 
-func (w *faultClients) consumeInGroup(rng *rand.Rand) {
-	client := w.newClient(w.groupOptions("members")...)
+func (c *faultClients) consumeInGroup(rng *rand.Rand) {
+	client := c.newClient(c.groupOptions("members")...)
 	defer client.Close()
 	var uncommitted []*kgo.Record
-	for w.readers.next(rng, time.Second) {
+	for c.readers.next(rng, time.Second) {
 		if len(uncommitted) == 0 {
-			uncommitted = w.poll(client)
-			w.history.update(func() { w.history.consumed.add(uncommitted...) })
+			uncommitted = c.poll(client)
+			c.history.update(func() { c.history.consumed.add(uncommitted...) })
 		}
-		if client.CommitUncommittedOffsets(w.readers.ctx) == nil {
+		if client.CommitUncommittedOffsets(c.readers.ctx) == nil {
 			uncommitted = nil
 		}
 	}
 }
 
 // copyRecords copies plainTopic exactly once. After an error it starts a new session.
-func (w *faultClients) copyRecords(rng *rand.Rand) {
-	for w.readers.next(rng, time.Second) {
-		session, err := kgo.NewGroupTransactSession(w.options(
-			w.groupOptions("copier", kgo.TransactionalID("copier"), kgo.TransactionTimeout(10*time.Second))...)...)
+func (c *faultClients) copyRecords(rng *rand.Rand) {
+	for c.readers.next(rng, time.Second) {
+		session, err := kgo.NewGroupTransactSession(c.options(
+			c.groupOptions("copier", kgo.TransactionalID("copier"), kgo.TransactionTimeout(10*time.Second))...)...)
 		if err != nil {
 			panic(err) // the options are constant
 		}
-		for err == nil && w.readers.next(rng, time.Second) {
+		for err == nil && c.readers.next(rng, time.Second) {
 			var copies []*kgo.Record
-			for _, record := range w.poll(session.Client()) {
+			for _, record := range c.poll(session.Client()) {
 				copies = append(copies, &kgo.Record{Topic: copyTopic, Partition: record.Partition, Value: record.Value})
 			}
 			if len(copies) == 0 {
 				continue
 			}
 			if err = session.Begin(); err == nil {
-				err = session.ProduceSync(w.ctx, copies...).FirstErr()
+				err = session.ProduceSync(c.ctx, copies...).FirstErr()
 			}
 			if err == nil {
-				_, err = session.End(w.ctx, rng.IntN(5) > 0)
+				_, err = session.End(c.ctx, rng.IntN(5) > 0)
 			}
 		}
 		session.Close()
@@ -349,13 +349,13 @@ func (w *faultClients) copyRecords(rng *rand.Rand) {
 }
 
 // administer sends random admin requests. Any of them may fail.
-func (w *faultClients) administer(rng *rand.Rand) {
-	admin := kadm.NewClient(w.newClient())
+func (c *faultClients) administer(rng *rand.Rand) {
+	admin := kadm.NewClient(c.newClient())
 	defer admin.Close()
-	h := w.history
+	h := c.history
 	var created []string
-	for n := 0; w.admin.next(rng, 2*time.Second); n++ {
-		ctx, cancel := context.WithTimeout(w.admin.ctx, 5*time.Second)
+	for n := 0; c.admin.next(rng, 2*time.Second); n++ {
+		ctx, cancel := context.WithTimeout(c.admin.ctx, 5*time.Second)
 		topic := pickOne(rng, []string{plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic, "__consumer_offsets", "__transaction_state"})
 		partition := rng.Int32N(faultPartitions)
 		switch choice := rng.IntN(6); {
@@ -374,14 +374,14 @@ func (w *faultClients) administer(rng *rand.Rand) {
 			}
 		case choice == 2:
 			var req kadm.AlterPartitionAssignmentsReq
-			req.Assign(topic, partition, w.randomReplicas(rng))
+			req.Assign(topic, partition, c.randomReplicas(rng))
 			_, _ = admin.AlterPartitionAssignments(ctx, req)
 		case choice == 3:
 			_, _ = admin.ElectLeaders(ctx, kadm.ElectPreferredReplica, nil)
 		case choice == 4:
 			var req kadm.AlterReplicaLogDirsReq
-			req.Add(pickOne(rng, w.r.logDirs), kadm.TopicsSet{topic: {partition: {}}})
-			_, _ = admin.AlterBrokerReplicaLogDirs(ctx, int32(pickOne(rng, w.r.brokers)), req)
+			req.Add(pickOne(rng, c.r.logDirs), kadm.TopicsSet{topic: {partition: {}}})
+			_, _ = admin.AlterBrokerReplicaLogDirs(ctx, int32(pickOne(rng, c.r.brokers)), req)
 		case choice == 5:
 			var before kadm.Offsets
 			h.update(func() {
@@ -398,9 +398,9 @@ func (w *faultClients) administer(rng *rand.Rand) {
 }
 
 // randomReplicas returns three brokers, or nil, which cancels a reassignment.
-func (w *faultClients) randomReplicas(rng *rand.Rand) (replicas []int32) {
-	for _, i := range rng.Perm(len(w.r.brokers))[:3] {
-		replicas = append(replicas, int32(w.r.brokers[i]))
+func (c *faultClients) randomReplicas(rng *rand.Rand) (replicas []int32) {
+	for _, i := range rng.Perm(len(c.r.brokers))[:3] {
+		replicas = append(replicas, int32(c.r.brokers[i]))
 	}
 	if rng.IntN(4) == 0 {
 		return nil

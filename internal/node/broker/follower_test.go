@@ -56,18 +56,18 @@ func configureAll(configs ...string) func(*testCluster) {
 }
 
 // replica returns the partition on a node.
-func (c *replicatedTopic) replica(id ident.BrokerID) *partition.Partition {
-	return partition0(c.t, c.broker(id), "t")
+func (rt *replicatedTopic) replica(id ident.BrokerID) *partition.Partition {
+	return partition0(rt.t, rt.broker(id), "t")
 }
 
 // state returns the partition as the active controller knows it.
-func (c *replicatedTopic) state() *metadata.Partition {
-	return c.activeController().cluster.Image().Topic("t").Partitions[0]
+func (rt *replicatedTopic) state() *metadata.Partition {
+	return rt.activeController().cluster.Image().Topic("t").Partitions[0]
 }
 
 // batches returns the committed batches of a replica, or nil if they are unreadable.
-func (c *replicatedTopic) batches(id ident.BrokerID) (all []byte) {
-	p := c.replica(id)
+func (rt *replicatedTopic) batches(id ident.BrokerID) (all []byte) {
+	p := rt.replica(id)
 	log := p.Log()
 	if log == nil {
 		return nil
@@ -86,35 +86,35 @@ func (c *replicatedTopic) batches(id ident.BrokerID) (all []byte) {
 }
 
 // awaitIdentical waits until all replicas are in sync and have the same batches.
-func (c *replicatedTopic) awaitIdentical() {
-	c.t.Helper()
-	c.await("the replicas are in sync and identical", func() bool {
-		want := c.batches(1)
-		return len(c.state().ISR) == 3 && want != nil && bytes.Equal(c.batches(2), want) && bytes.Equal(c.batches(3), want)
+func (rt *replicatedTopic) awaitIdentical() {
+	rt.t.Helper()
+	rt.await("the replicas are in sync and identical", func() bool {
+		want := rt.batches(1)
+		return len(rt.state().ISR) == 3 && want != nil && bytes.Equal(rt.batches(2), want) && bytes.Equal(rt.batches(3), want)
 	})
 }
 
 // write produces a record with a key, and a tombstone if value is empty.
-func (c *replicatedTopic) write(client *kgo.Client, key, value string) {
-	c.t.Helper()
+func (rt *replicatedTopic) write(client *kgo.Client, key, value string) {
+	rt.t.Helper()
 	r := &kgo.Record{Topic: "t", Key: []byte(key)}
 	if value != "" {
 		r.Value = []byte(value)
 	}
-	if err := client.ProduceSync(c.context(), r).FirstErr(); err != nil {
-		c.t.Fatal(err)
+	if err := client.ProduceSync(rt.context(), r).FirstErr(); err != nil {
+		rt.t.Fatal(err)
 	}
 }
 
 // uncompressedClient returns a client whose values can be found in the batches.
-func (c *replicatedTopic) uncompressedClient(opts ...kgo.Opt) *kgo.Client {
-	return c.client(append(opts, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))...)
+func (rt *replicatedTopic) uncompressedClient(opts ...kgo.Opt) *kgo.Client {
+	return rt.client(append(opts, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))...)
 }
 
-func (c *replicatedTopic) check(err error) {
-	c.t.Helper()
+func (rt *replicatedTopic) check(err error) {
+	rt.t.Helper()
 	if err != nil {
-		c.t.Fatal(err)
+		rt.t.Fatal(err)
 	}
 }
 
@@ -314,14 +314,14 @@ func compactionConfigs(extra ...string) []string {
 }
 
 // compactAway writes to the topic until the nodes have no record that contains text.
-func (c *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...ident.BrokerID) {
-	c.t.Helper()
-	contains := func(id ident.BrokerID) bool { return bytes.Contains(c.batches(id), []byte(text)) }
+func (rt *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...ident.BrokerID) {
+	rt.t.Helper()
+	contains := func(id ident.BrokerID) bool { return bytes.Contains(rt.batches(id), []byte(text)) }
 	for i := 0; slices.ContainsFunc(ids, contains); i++ {
 		if <-time.After(2 * time.Second); i == 20 {
-			c.t.Fatalf("%q was not removed", text)
+			rt.t.Fatalf("%q was not removed", text)
 		}
-		c.write(client, "filler", "rolls a segment")
+		rt.write(client, "filler", "rolls a segment")
 	}
 }
 

@@ -23,22 +23,22 @@ import (
 const firstSegment = "/data/t-0/00000000000000000000.log"
 
 // corrupt flips a bit of a value in the first segment of a node.
-func (c *replicatedTopic) corrupt(id ident.BrokerID, value string) {
-	c.t.Helper()
-	disk := c.node(id).disk
+func (rt *replicatedTopic) corrupt(id ident.BrokerID, value string) {
+	rt.t.Helper()
+	disk := rt.node(id).disk
 	content, err := env.ReadFile(disk, firstSegment, 1<<20)
-	c.check(err)
+	rt.check(err)
 	at := bytes.Index(content, []byte(value))
 	f, err := disk.Open(firstSegment)
-	c.check(err)
+	rt.check(err)
 	_, err = f.WriteAt([]byte{content[at] ^ 1}, int64(at))
-	c.check(errors.Join(err, f.Sync(), f.Close()))
+	rt.check(errors.Join(err, f.Sync(), f.Close()))
 }
 
 // entries returns the names in a directory of a node that begin with prefix.
-func (c *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names []string) {
-	all, err := c.node(id).disk.ReadDir(dir)
-	c.check(err)
+func (rt *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names []string) {
+	all, err := rt.node(id).disk.ReadDir(dir)
+	rt.check(err)
 	for _, e := range all {
 		if strings.HasPrefix(e.Name(), prefix) {
 			names = append(names, e.Name())
@@ -48,11 +48,11 @@ func (c *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names 
 }
 
 // awaitRepaired waits until the replicas are identical and the node has deleted its damaged copy.
-func (c *replicatedTopic) awaitRepaired(id ident.BrokerID) {
-	c.t.Helper()
-	c.awaitIdentical()
-	c.await("the damaged copy is removed", func() bool { return slices.Equal(c.entries(id, "/data", "t-0"), []string{"t-0"}) })
-	c.check(c.replica(id).Fault())
+func (rt *replicatedTopic) awaitRepaired(id ident.BrokerID) {
+	rt.t.Helper()
+	rt.awaitIdentical()
+	rt.await("the damaged copy is removed", func() bool { return slices.Equal(rt.entries(id, "/data", "t-0"), []string{"t-0"}) })
+	rt.check(rt.replica(id).Fault())
 }
 
 func TestRepairAfterRestart(t *testing.T) {

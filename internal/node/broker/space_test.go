@@ -27,7 +27,7 @@ type fakeSpaceFS struct {
 	free *atomic.Int64
 }
 
-func (v fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 30, v.free.Load(), nil }
+func (f fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 30, f.free.Load(), nil }
 
 // As a disk fills and is freed again, Produce responses go through each space level and back,
 // without a restart.

@@ -139,8 +139,8 @@ func firstBatch(recs []schema.Record) []schema.Record {
 }
 
 // changeAndWait calls Change and waits for the result.
-func (c *Metadata) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
+func (md *Metadata) changeAndWait(decide func(head *metadata.Image) []schema.Record) error {
 	done := make(chan error, 1)
-	c.Change(decide, func(err error) { done <- err })
+	md.Change(decide, func(err error) { done <- err })
 	return <-done
 }

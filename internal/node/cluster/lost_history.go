@@ -59,8 +59,8 @@ func (d *deletions) add(recs []schema.Record) {
 
 // TakeDeletedTopics returns the topics whose deletion the node has applied since it started, except
 // through a snapshot. Later calls return none.
-func (c *Metadata) TakeDeletedTopics() map[ident.TopicID]bool {
-	d := &c.deletions
+func (md *Metadata) TakeDeletedTopics() map[ident.TopicID]bool {
+	d := &md.deletions
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	topics := d.mu.topics
@@ -70,9 +70,9 @@ func (c *Metadata) TakeDeletedTopics() map[ident.TopicID]bool {
 }
 
 // Position implements quorum.History.
-func (c *Metadata) Position() schema.Position { return c.Committed().Position() }
+func (md *Metadata) Position() schema.Position { return md.Committed().Position() }
 
 // Contradicts implements quorum.History.
-func (c *Metadata) Contradicts(p schema.Position) bool {
-	return c.Committed().Lineage(p) == metadata.Contradicts
+func (md *Metadata) Contradicts(p schema.Position) bool {
+	return md.Committed().Lineage(p) == metadata.Contradicts
 }

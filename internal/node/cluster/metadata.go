@@ -66,23 +66,23 @@ func NewMetadata() *Metadata {
 	return c
 }
 
-// Open opens a replica of the metadata quorum with c as its state machine. The caller must run it.
-func (c *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
-	o.Machine, c.self, c.publisher.spawn = c, o.Self, o.Env.Go
-	o.History = c
-	c.rand = o.Env.Rand
+// Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
+func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
+	o.Machine, md.self, md.publisher.spawn = md, o.Self, o.Env.Go
+	o.History = md
+	md.rand = o.Env.Rand
 	q, err := quorum.Open(o)
 	if err != nil {
 		return nil, fmt.Errorf("metadata log %s: %w", o.Dir, err)
 	}
-	c.quorum.Store(q)
+	md.quorum.Store(q)
 	return q, nil
 }
 
 // Start opens the replica and runs it until stop is called. It does not wait for a leader. If the
 // replica exits with an error, the error is passed to onFailure.
-func (c *Metadata) Start(o quorum.Options, onFailure func(error)) (stop func(), err error) {
-	q, err := c.Open(o)
+func (md *Metadata) Start(o quorum.Options, onFailure func(error)) (stop func(), err error) {
+	q, err := md.Open(o)
 	if err != nil {
 		return nil, err
 	}
@@ -99,34 +99,34 @@ func (c *Metadata) Start(o quorum.Options, onFailure func(error)) (stop func(), 
 
 // Image returns the latest committed metadata that the subscriber has processed. A reader that sees
 // a topic in it therefore also finds the topic's partitions.
-func (c *Metadata) Image() *metadata.Image { return c.publisher.published.load() }
+func (md *Metadata) Image() *metadata.Image { return md.publisher.published.load() }
 
 // Committed returns the latest committed metadata that this node has. It may be newer than Image.
-func (c *Metadata) Committed() *metadata.Image { return c.committed.load() }
+func (md *Metadata) Committed() *metadata.Image { return md.committed.load() }
 
 // Await waits until Image satisfies reached. It returns the cause of ctx if ctx ends first.
-func (c *Metadata) Await(ctx context.Context, reached func(*metadata.Image) bool) error {
-	return c.publisher.published.await(ctx, reached)
+func (md *Metadata) Await(ctx context.Context, reached func(*metadata.Image) bool) error {
+	return md.publisher.published.await(ctx, reached)
 }
 
 // AwaitActive waits until this node is the active controller, or returns the cause of ctx.
-func (c *Metadata) AwaitActive(ctx context.Context) error {
-	return c.activeEpoch.await(ctx, func(epoch ident.LeaderEpoch) bool { return epoch != notActive })
+func (md *Metadata) AwaitActive(ctx context.Context) error {
+	return md.activeEpoch.await(ctx, func(epoch ident.LeaderEpoch) bool { return epoch != notActive })
 }
 
 // IsActive reports whether this node is the active controller, as far as it knows.
-func (c *Metadata) IsActive() bool { return c.activeEpoch.load() != notActive }
+func (md *Metadata) IsActive() bool { return md.activeEpoch.load() != notActive }
 
 // ControllerEpoch returns the quorum epoch of the active controller, or 0 if this node knows none.
-func (c *Metadata) ControllerEpoch() ident.LeaderEpoch {
-	if status := c.Quorum(); status.Leader != nil {
+func (md *Metadata) ControllerEpoch() ident.LeaderEpoch {
+	if status := md.Quorum(); status.Leader != nil {
 		return status.Epoch
 	}
 	return 0
 }
 
 // IsEmpty reports whether the metadata log lacks the bootstrap records, as in a new cluster.
-func (c *Metadata) IsEmpty() bool { return isEmpty(c.Committed()) }
+func (md *Metadata) IsEmpty() bool { return isEmpty(md.Committed()) }
 
 func isEmpty(im *metadata.Image) bool { return im.Feature(controller.MetadataVersionFeature) == 0 }
 
@@ -134,34 +134,34 @@ func isEmpty(im *metadata.Image) bool { return im.Feature(controller.MetadataVer
 // committed changes on another goroutine, one call at a time. It may block without delaying the
 // quorum; the changes that are committed meanwhile are combined into one delta. unsubscribe waits
 // for a call in progress. There can be only one subscriber.
-func (c *Metadata) Subscribe(fn func(*metadata.Delta)) (unsubscribe func()) {
-	c.publisher.subscribe(fn)
-	return c.publisher.unsubscribe
+func (md *Metadata) Subscribe(fn func(*metadata.Delta)) (unsubscribe func()) {
+	md.publisher.subscribe(fn)
+	return md.publisher.unsubscribe
 }
 
 // Quorum returns the status of the metadata quorum.
-func (c *Metadata) Quorum() quorum.Status { return c.Raft().Status() }
+func (md *Metadata) Quorum() quorum.Status { return md.Raft().Status() }
 
 // Raft returns this node's replica of the metadata quorum, or nil before Open.
-func (c *Metadata) Raft() *quorum.Quorum { return c.quorum.Load() }
+func (md *Metadata) Raft() *quorum.Quorum { return md.quorum.Load() }
 
 // Change runs decide on the head image and proposes the records that it returns. It does not block.
 // done is called once the records are part of Committed, or with an error of quorum.Command, which
 // is quorum.ErrNotLeader unless this node is the active controller. Neither function may block.
-func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, done func(error)) {
+func (md *Metadata) Change(decide func(head *metadata.Image) []schema.Record, done func(error)) {
 	var recs []schema.Record
 	var offset moldau.Offset
 	var epoch ident.LeaderEpoch
-	err := c.Raft().Submit(quorum.Command{
+	err := md.Raft().Submit(quorum.Command{
 		Decide: func(o moldau.Offset, e ident.LeaderEpoch) []byte {
 			offset, epoch = o, e
-			if c.head.Offset() < offset-1 {
-				c.head, _ = c.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
+			if md.head.Offset() < offset-1 {
+				md.head, _ = md.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
-			recs = c.head.WithSpan(decide(c.head), epoch, c.random)
+			recs = md.head.WithSpan(decide(md.head), epoch, md.random)
 			return EncodeRecords(slices.Values(recs))
 		},
-		Adopt: func() { c.head, _ = c.head.Apply(offset, epoch, recs) },
+		Adopt: func() { md.head, _ = md.head.Apply(offset, epoch, recs) },
 		Done:  func(_ moldau.Offset, err error) { done(err) },
 	})
 	if err != nil {
@@ -169,56 +169,56 @@ func (c *Metadata) Change(decide func(head *metadata.Image) []schema.Record, don
 	}
 }
 
-func (c *Metadata) random() uint64 {
+func (md *Metadata) random() uint64 {
 	var b [8]byte
-	c.rand(b[:])
+	md.rand(b[:])
 	return binary.BigEndian.Uint64(b[:])
 }
 
 // Restore implements quorum.StateMachine.
-func (c *Metadata) Restore(s quorum.Snapshot) error {
+func (md *Metadata) Restore(s quorum.Snapshot) error {
 	im, err := loadImage(s)
 	if err != nil {
 		return fmt.Errorf("metadata snapshot below offset %d: %w", s.End, err)
 	}
-	c.commit(metadata.Diff(c.Committed(), im))
+	md.commit(metadata.Diff(md.Committed(), im))
 	return nil
 }
 
 // Apply implements quorum.StateMachine.
-func (c *Metadata) Apply(e quorum.Entry) error {
+func (md *Metadata) Apply(e quorum.Entry) error {
 	recs, err := DecodeRecords(e.Data)
 	if err != nil {
 		return fmt.Errorf("metadata entry at offset %d: %w", e.Offset, err)
 	}
-	if !c.Committed().CanFollow(recs) {
+	if !md.Committed().CanFollow(recs) {
 		return fmt.Errorf("%w: the entry at offset %d follows other changes", quorum.ErrDiverged, e.Offset)
 	}
-	c.deletions.add(recs)
-	_, delta := c.Committed().Apply(e.Offset, e.Epoch, recs)
-	c.commit(delta)
+	md.deletions.add(recs)
+	_, delta := md.Committed().Apply(e.Offset, e.Epoch, recs)
+	md.commit(delta)
 	return nil
 }
 
-func (c *Metadata) commit(delta *metadata.Delta) {
-	if c.head != nil && c.head.Offset() == delta.New.Offset() {
-		c.head = delta.New // the images are equal; keep only one in memory
+func (md *Metadata) commit(delta *metadata.Delta) {
+	if md.head != nil && md.head.Offset() == delta.New.Offset() {
+		md.head = delta.New // the images are equal; keep only one in memory
 	}
-	c.committed.store(delta.New)
-	c.publisher.offer(delta)
+	md.committed.store(delta.New)
+	md.publisher.offer(delta)
 }
 
 // Snapshot implements quorum.StateMachine.
-func (c *Metadata) Snapshot() iter.Seq[[]byte] { return EncodeEach(c.Committed().Records()) }
+func (md *Metadata) Snapshot() iter.Seq[[]byte] { return EncodeEach(md.Committed().Records()) }
 
 // BecomeLeader implements quorum.StateMachine.
-func (c *Metadata) BecomeLeader(epoch ident.LeaderEpoch) {
-	c.head = c.Committed()
-	c.activeEpoch.store(epoch)
+func (md *Metadata) BecomeLeader(epoch ident.LeaderEpoch) {
+	md.head = md.Committed()
+	md.activeEpoch.store(epoch)
 }
 
 // BecomeFollower implements quorum.StateMachine.
-func (c *Metadata) BecomeFollower() {
-	c.head = nil
-	c.activeEpoch.store(notActive)
+func (md *Metadata) BecomeFollower() {
+	md.head = nil
+	md.activeEpoch.store(notActive)
 }

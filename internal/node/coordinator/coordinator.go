@@ -234,9 +234,9 @@ type AppendError struct {
 	Err  error
 }
 
-func (r *AppendError) Error() string { return fmt.Sprintf("%v: %v", r.Code, r.Err) }
+func (e *AppendError) Error() string { return fmt.Sprintf("%v: %v", e.Code, e.Err) }
 
-func (r *AppendError) Unwrap() error { return r.Err }
+func (e *AppendError) Unwrap() error { return e.Err }
 
 // Do submits a command to the machine of a partition. Calling cancel suppresses a Done call that
 // has not started; the command may still take effect.

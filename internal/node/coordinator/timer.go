@@ -19,13 +19,13 @@ type wakeupTimer struct {
 }
 
 // fireBy ensures that the timer fires no later than at.
-func (a *wakeupTimer) fireBy(at time.Time) {
-	if a.timer != nil && !at.Before(a.at) {
+func (t *wakeupTimer) fireBy(at time.Time) {
+	if t.timer != nil && !at.Before(t.at) {
 		return
 	}
-	a.stop()
-	a.at = at
-	a.timer = a.clock.AfterFunc(min(at.Sub(a.clock.Now()), sleepMax), a.fire)
+	t.stop()
+	t.at = at
+	t.timer = t.clock.AfterFunc(min(at.Sub(t.clock.Now()), sleepMax), t.fire)
 }
 
 // sleepMax limits how late a deadline read from a log is noticed if the wall clock jumps forward.
@@ -48,10 +48,10 @@ func (l *loop[M, R]) reloadIfClockWentBack() {
 	}
 }
 
-func (a *wakeupTimer) stop() {
-	if a.timer != nil {
-		a.timer.Stop()
-		a.timer = nil
+func (t *wakeupTimer) stop() {
+	if t.timer != nil {
+		t.timer.Stop()
+		t.timer = nil
 	}
 }
 

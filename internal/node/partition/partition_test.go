@@ -160,7 +160,7 @@ func TestFlusher(t *testing.T) {
 
 type chanWaiter chan errcode.Code
 
-func (s chanWaiter) Committed(_ int, code errcode.Code) { s <- code }
+func (w chanWaiter) Committed(_ int, code errcode.Code) { w <- code }
 
 // An append with acks=all requires min.insync.replicas (L-12).
 func TestTooFewInSync(t *testing.T) {

@@ -15,32 +15,32 @@ type waiter struct {
 // except for duplicate batches, which wait for an earlier offset.
 type waitlist struct{ queue []waiter }
 
-func (l *waitlist) add(w waiter) {
-	l.queue = append(l.queue, w)
-	for i := len(l.queue) - 1; i > 0 && l.queue[i-1].end > w.end; i-- {
-		l.queue[i-1], l.queue[i] = l.queue[i], l.queue[i-1]
+func (wl *waitlist) add(w waiter) {
+	wl.queue = append(wl.queue, w)
+	for i := len(wl.queue) - 1; i > 0 && wl.queue[i-1].end > w.end; i-- {
+		wl.queue[i-1], wl.queue[i] = wl.queue[i], wl.queue[i-1]
 	}
 }
 
 // popCommitted removes and returns the waiters whose end is at most highWatermark.
-func (l *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
+func (wl *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
 	n := 0
-	for n < len(l.queue) && l.queue[n].end <= highWatermark {
+	for n < len(wl.queue) && wl.queue[n].end <= highWatermark {
 		n++
 	}
 	if n == 0 {
 		return nil
 	}
-	done := l.queue[:n:n]
-	if l.queue = l.queue[n:]; len(l.queue) == 0 {
-		l.queue = nil
+	done := wl.queue[:n:n]
+	if wl.queue = wl.queue[n:]; len(wl.queue) == 0 {
+		wl.queue = nil
 	}
 	return done
 }
 
 // popAll removes and returns all waiters.
-func (l *waitlist) popAll() []waiter {
-	all := l.queue
-	l.queue = nil
+func (wl *waitlist) popAll() []waiter {
+	all := wl.queue
+	wl.queue = nil
 	return all
 }

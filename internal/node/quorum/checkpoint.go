@@ -26,7 +26,7 @@ const (
 type entryID struct{ index, term uint64 }
 
 // end returns the log offset after the entry. An entry's offset is its index minus one.
-func (p entryID) end() moldau.Offset { return moldau.Offset(p.index) }
+func (e entryID) end() moldau.Offset { return moldau.Offset(e.index) }
 
 // checkpoint is the content of a snapshot file: the state and the voters as of one entry.
 type checkpoint struct {
@@ -36,8 +36,8 @@ type checkpoint struct {
 }
 
 // name returns the checkpoint's file name in Kafka's format, <end offset>-<epoch>.checkpoint (C-4).
-func (p entryID) name() string {
-	return fmt.Sprintf("%020d-%010d%s", p.index, p.term, checkpointSuffix)
+func (e entryID) name() string {
+	return fmt.Sprintf("%020d-%010d%s", e.index, e.term, checkpointSuffix)
 }
 
 func parseCheckpointName(name string) (entryID, bool) {

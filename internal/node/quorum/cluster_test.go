@@ -41,15 +41,15 @@ type testTransport struct {
 	dir  string
 }
 
-func (p testTransport) checkDurable(m *pb.Message) {
-	b, err := os.ReadFile(filepath.Join(p.dir, StateFile))
+func (tt testTransport) checkDurable(m *pb.Message) {
+	b, err := os.ReadFile(filepath.Join(tt.dir, StateFile))
 	if err != nil {
-		p.t.Error(err)
+		tt.t.Error(err)
 		return
 	}
 	st, err := decodeState(b)
 	if err != nil {
-		p.t.Error(err)
+		tt.t.Error(err)
 		return
 	}
 	switch m.GetType() {
@@ -57,15 +57,15 @@ func (p testTransport) checkDurable(m *pb.Message) {
 		return
 	case pb.MsgVoteResp:
 		if !m.GetReject() && st.vote != m.GetTo() {
-			p.t.Errorf("sent %v, but quorum-state has a vote for %x", m, st.vote)
+			tt.t.Errorf("sent %v, but quorum-state has a vote for %x", m, st.vote)
 		}
 	case pb.MsgAppResp:
-		if !m.GetReject() && m.GetIndex() > uint64(p.log.durable) {
-			p.t.Errorf("sent %v, but the log is durable only to %d", m, p.log.durable)
+		if !m.GetReject() && m.GetIndex() > uint64(tt.log.durable) {
+			tt.t.Errorf("sent %v, but the log is durable only to %d", m, tt.log.durable)
 		}
 	}
 	if m.GetTerm() > st.term {
-		p.t.Errorf("sent %v, but quorum-state has term %d", m, st.term)
+		tt.t.Errorf("sent %v, but quorum-state has term %d", m, st.term)
 	}
 }
 
@@ -73,48 +73,48 @@ var errUnreachable = errors.New("replica is unreachable")
 
 // route returns the replica at an address. A message to an isolated replica is lost; a stopped one
 // refuses it.
-func (p testTransport) route(to Voter) (r *replica, refused bool) {
-	p.n.mu.Lock()
-	defer p.n.mu.Unlock()
-	p.n.mu.sent++
-	if p.n.mu.isolated[p.from] || p.n.mu.isolated[to.Address] {
+func (tt testTransport) route(to Voter) (r *replica, refused bool) {
+	tt.n.mu.Lock()
+	defer tt.n.mu.Unlock()
+	tt.n.mu.sent++
+	if tt.n.mu.isolated[tt.from] || tt.n.mu.isolated[to.Address] {
 		return nil, false
 	}
-	r = p.n.mu.replicas[to.Address]
+	r = tt.n.mu.replicas[to.Address]
 	return r, r == nil
 }
 
-func (p testTransport) Send(to Voter, encoded []byte) {
+func (tt testTransport) Send(to Voter, encoded []byte) {
 	m, err := decodeMessage(encoded)
 	if err != nil {
-		p.t.Error(err)
+		tt.t.Error(err)
 		return
 	}
-	p.checkDurable(m.raft)
-	if r, _ := p.route(to); r != nil {
-		go p.deliver(r, encoded, nil) // asynchronous, so messages can be reordered
+	tt.checkDurable(m.raft)
+	if r, _ := tt.route(to); r != nil {
+		go tt.deliver(r, encoded, nil) // asynchronous, so messages can be reordered
 	}
 }
 
-func (p testTransport) deliver(r *replica, encoded []byte, respond func([]byte)) {
+func (tt testTransport) deliver(r *replica, encoded []byte, respond func([]byte)) {
 	if err := r.Receive(encoded, respond); err != nil {
-		p.t.Error(err)
+		tt.t.Error(err)
 	}
 }
 
-func (p testTransport) Call(to Voter, request []byte, done func([]byte, error)) func() {
-	r, refused := p.route(to)
+func (tt testTransport) Call(to Voter, request []byte, done func([]byte, error)) func() {
+	r, refused := tt.route(to)
 	if refused {
 		done(nil, errUnreachable)
 	} else if r != nil {
-		p.deliver(r, request, func(response []byte) {
-			if r, _ := p.route(to); r == nil {
+		tt.deliver(r, request, func(response []byte) {
+			if r, _ := tt.route(to); r == nil {
 				return
 			}
 			if len(response) > 0 && messageKind(response[0]) == chunkResponse {
-				p.n.mu.Lock()
-				p.n.mu.chunks++
-				p.n.mu.Unlock()
+				tt.n.mu.Lock()
+				tt.n.mu.chunks++
+				tt.n.mu.Unlock()
 			}
 			done(response, nil)
 		})
@@ -472,10 +472,10 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 // recordingTransport is a Transport that captures the messages sent.
 type recordingTransport chan *pb.Message
 
-func (w recordingTransport) Send(_ Voter, encoded []byte) {
+func (r recordingTransport) Send(_ Voter, encoded []byte) {
 	m, _ := decodeMessage(encoded)
 	select {
-	case w <- m.raft:
+	case r <- m.raft:
 	default:
 	}
 }

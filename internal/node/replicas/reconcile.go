@@ -65,55 +65,55 @@ func (m *Manager) newReconciler(im *metadata.Image) *reconciler {
 }
 
 // brokerConfig returns the broker config with the delta's dynamic overrides applied.
-func (c *reconciler) brokerConfig() *config.Broker {
-	if c.live == nil {
-		c.live = c.m.config.Broker(c.im)
+func (rec *reconciler) brokerConfig() *config.Broker {
+	if rec.live == nil {
+		rec.live = rec.m.config.Broker(rec.im)
 	}
-	return c.live
+	return rec.live
 }
 
-func (c *reconciler) becomeLeader(s metadata.BecomeLeader) {
-	c.lead(c.replica(s.TopicID, s.Topic, s.Partition, s.Directory))
+func (rec *reconciler) becomeLeader(s metadata.BecomeLeader) {
+	rec.lead(rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory))
 }
 
-func (c *reconciler) lead(p *partition.Partition) {
-	c.m.fetchers.Unfollow(p)
-	c.maybeScheduleRepair(p)
-	if err := p.BecomeLeader(c.leadership(p), c.topicSettings(p.Name.Topic)); err != nil {
-		c.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
+func (rec *reconciler) lead(p *partition.Partition) {
+	rec.m.fetchers.Unfollow(p)
+	rec.maybeScheduleRepair(p)
+	if err := p.BecomeLeader(rec.leadership(p), rec.topicSettings(p.Name.Topic)); err != nil {
+		rec.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
 		return
 	}
 	if p.Leadership().Recovering {
-		c.m.isr.Schedule(p)
+		rec.m.isr.Schedule(p)
 	}
-	c.m.listener.OnLeader(p)
+	rec.m.listener.OnLeader(p)
 }
 
-func (c *reconciler) becomeFollower(s metadata.BecomeFollower) {
-	p := c.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
-	p.BecomeFollower(c.leadership(p))
-	c.m.listener.OnFollower(p)
-	c.maybeScheduleRepair(p)
-	if c.isOnline(p) {
-		c.m.fetchers.Follow(p)
+func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
+	p := rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
+	p.BecomeFollower(rec.leadership(p))
+	rec.m.listener.OnFollower(p)
+	rec.maybeScheduleRepair(p)
+	if rec.isOnline(p) {
+		rec.m.fetchers.Follow(p)
 	} else {
-		c.m.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
+		rec.m.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
 	}
 }
 
 // replica returns this broker's replica of a partition, and adds it in dir if it is new.
-func (c *reconciler) replica(id ident.TopicID, topic string, index int32, dir ident.DirectoryID) *partition.Partition {
-	if p := c.m.partitions.Get(id, index); p != nil {
+func (rec *reconciler) replica(id ident.TopicID, topic string, index int32, dir ident.DirectoryID) *partition.Partition {
+	if p := rec.m.partitions.Get(id, index); p != nil {
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	sole := len(c.im.TopicByID(id).Partitions[index].Replicas) == 1
-	p := c.logs.AddPartition(tp, id, dir, sole, c.m.stats.forTopic(topic), c.topicSettings(topic))
-	p.SetRemoteLog(c.im.RemoteLog(id, index))
+	sole := len(rec.im.TopicByID(id).Partitions[index].Replicas) == 1
+	p := rec.logs.AddPartition(tp, id, dir, sole, rec.m.stats.forTopic(topic), rec.topicSettings(topic))
+	p.SetRemoteLog(rec.im.RemoteLog(id, index))
 	return p
 }
 
 // leadership returns the state of p in the new metadata.
-func (c *reconciler) leadership(p *partition.Partition) partition.Leadership {
-	return partition.LeadershipOf(c.m.self, c.im.TopicByID(p.ID).Partitions[p.Name.Partition])
+func (rec *reconciler) leadership(p *partition.Partition) partition.Leadership {
+	return partition.LeadershipOf(rec.m.self, rec.im.TopicByID(p.ID).Partitions[p.Name.Partition])
 }

@@ -265,13 +265,13 @@ func (m *Manager) endCopy(p *partition.Partition) {
 }
 
 // maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
-func (c *reconciler) maybeScheduleRepair(p *partition.Partition) {
-	if !c.isOnline(p) || p.Fault() != nil || c.m.repairs.copying[p] || c.m.logs.HasDamagedCopy(p) {
-		c.m.ScheduleRepair(p)
+func (rec *reconciler) maybeScheduleRepair(p *partition.Partition) {
+	if !rec.isOnline(p) || p.Fault() != nil || rec.m.repairs.copying[p] || rec.m.logs.HasDamagedCopy(p) {
+		rec.m.ScheduleRepair(p)
 	}
 }
 
 // isOnline reports whether the metadata assigns p to an online log directory.
-func (c *reconciler) isOnline(p *partition.Partition) bool {
-	return c.im.ReplicaOnline(c.im.TopicByID(p.ID).Partitions[p.Name.Partition], c.m.self)
+func (rec *reconciler) isOnline(p *partition.Partition) bool {
+	return rec.im.ReplicaOnline(rec.im.TopicByID(p.ID).Partitions[p.Name.Partition], rec.m.self)
 }

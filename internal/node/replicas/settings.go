@@ -12,19 +12,19 @@ import (
 )
 
 // topicSettings returns the partition settings of a topic.
-func (c *reconciler) topicSettings(topic string) *partition.Settings {
-	if s := c.settings[topic]; s != nil {
+func (rec *reconciler) topicSettings(topic string) *partition.Settings {
+	if s := rec.settings[topic]; s != nil {
 		return s
 	}
-	s := c.m.resolveSettings(c.im, topic, c.brokerConfig())
-	if ident.IsInternalTopic(topic) && len(c.m.flushingTopics) > 0 &&
-		c.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
+	s := rec.m.resolveSettings(rec.im, topic, rec.brokerConfig())
+	if ident.IsInternalTopic(topic) && len(rec.m.flushingTopics) > 0 &&
+		rec.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
 		s.FlushMessages = 1
 	}
-	if t := c.im.Topic(topic); t != nil {
-		s = c.logs.ConfigureTopic(t.ID, s)
+	if t := rec.im.Topic(topic); t != nil {
+		s = rec.logs.ConfigureTopic(t.ID, s)
 	}
-	c.settings[topic] = s
+	rec.settings[topic] = s
 	return s
 }
 
@@ -54,31 +54,31 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 // reconfigureInternal recomputes the settings of the internal topics, which flush every write as
 // long as any user topic does. A transaction on such a topic is only as durable as its outcome and
 // its committed offsets.
-func (c *reconciler) reconfigureInternal() {
-	clear(c.settings)
-	for _, p := range c.m.partitions.All() {
+func (rec *reconciler) reconfigureInternal() {
+	clear(rec.settings)
+	for _, p := range rec.m.partitions.All() {
 		if ident.IsInternalTopic(p.Name.Topic) {
-			p.Reconfigure(c.topicSettings(p.Name.Topic))
+			p.Reconfigure(rec.topicSettings(p.Name.Topic))
 		}
 	}
 }
 
 // reconfigure applies the changed config of a topic or broker to the affected partitions.
-func (c *reconciler) reconfigure(r metadata.Resource) {
+func (rec *reconciler) reconfigure(r metadata.Resource) {
 	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
 		return
 	}
-	defer c.m.logs.WakeCleaner()
+	defer rec.m.logs.WakeCleaner()
 	if r.Type == schema.BrokerResource {
-		c.m.LeaderThrottle.SetRate(c.brokerConfig().Replication.LeaderThrottledRate)
-		c.m.fetchers.Reconfigure(c.brokerConfig().Replication)
-		c.m.listener.OnBrokerConfig(c.brokerConfig())
+		rec.m.LeaderThrottle.SetRate(rec.brokerConfig().Replication.LeaderThrottledRate)
+		rec.m.fetchers.Reconfigure(rec.brokerConfig().Replication)
+		rec.m.listener.OnBrokerConfig(rec.brokerConfig())
 	}
-	for _, p := range c.m.partitions.All() {
+	for _, p := range rec.m.partitions.All() {
 		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
-			p.Reconfigure(c.topicSettings(topic))
+			p.Reconfigure(rec.topicSettings(topic))
 			if conditionOf(p) == replica.OnlyRemote {
-				c.m.ScheduleRepair(p)
+				rec.m.ScheduleRepair(p)
 			}
 		}
 	}

@@ -96,25 +96,25 @@ type coldBuffers struct {
 }
 
 // get returns a buffer, or nil if all are in use.
-func (p *coldBuffers) get() *env.DirectBuffer {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.used.Load() == ColdBuffersMax {
+func (c *coldBuffers) get() *env.DirectBuffer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.used.Load() == ColdBuffersMax {
 		return nil
 	}
-	p.used.Add(1)
-	last := len(p.mu.idle) - 1
+	c.used.Add(1)
+	last := len(c.mu.idle) - 1
 	if last < 0 {
 		return new(env.DirectBuffer)
 	}
-	b := p.mu.idle[last]
-	p.mu.idle = p.mu.idle[:last]
+	b := c.mu.idle[last]
+	c.mu.idle = c.mu.idle[:last]
 	return b
 }
 
-func (p *coldBuffers) put(b *env.DirectBuffer) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.used.Add(-1)
-	p.mu.idle = append(p.mu.idle, b)
+func (c *coldBuffers) put(b *env.DirectBuffer) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.used.Add(-1)
+	c.mu.idle = append(c.mu.idle, b)
 }

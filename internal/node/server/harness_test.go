@@ -145,7 +145,7 @@ type remoteAddrConn struct {
 	addr net.Addr
 }
 
-func (f remoteAddrConn) RemoteAddr() net.Addr { return f.addr }
+func (c remoteAddrConn) RemoteAddr() net.Addr { return c.addr }
 
 // request returns a request frame with a version 1 header.
 func request(key wire.Key, correlation int32, body []byte) []byte {

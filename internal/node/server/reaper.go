@@ -98,16 +98,16 @@ type ioDeadline struct {
 
 // arm sets or resets the deadline for transferring n bytes. It allows the base timeout plus the
 // transfer time at 1 MB/s.
-func (p *ioDeadline) arm(n int) { p.until.Store(-1 - int64(n)*int64(time.Microsecond)) }
+func (d *ioDeadline) arm(n int) { d.until.Store(-1 - int64(n)*int64(time.Microsecond)) }
 
-func (p *ioDeadline) disarm() { p.until.Store(0) }
+func (d *ioDeadline) disarm() { d.until.Store(0) }
 
-func (p *ioDeadline) isArmed() bool { return p.until.Load() != 0 }
+func (d *ioDeadline) isArmed() bool { return d.until.Load() != 0 }
 
-func (p *ioDeadline) expired(now int64, timeout time.Duration) bool {
-	until := p.until.Load()
+func (d *ioDeadline) expired(now int64, timeout time.Duration) bool {
+	until := d.until.Load()
 	if until < 0 {
-		p.until.CompareAndSwap(until, now+int64(timeout)-until-1)
+		d.until.CompareAndSwap(until, now+int64(timeout)-until-1)
 		return false
 	}
 	return until != 0 && now > until

@@ -205,15 +205,15 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	return append(body, r.Buf[from:]...), nil
 }
 
-func (g Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
-	if g.Source != nil {
-		err := g.Source.Send(ContextUntil(closed), func(b []byte) error {
+func (r Region) appendTo(dst []byte, closed <-chan struct{}) ([]byte, error) {
+	if r.Source != nil {
+		err := r.Source.Send(ContextUntil(closed), func(b []byte) error {
 			dst = append(dst, b...)
 			return nil
 		})
 		return dst, err
 	}
-	b := make([]byte, g.Len)
-	err := g.read(b, 0)
+	b := make([]byte, r.Len)
+	err := r.read(b, 0)
 	return append(dst, b...), err
 }

@@ -20,21 +20,21 @@ const (
 var errUnreadable = errors.New("unreadable file")
 
 // read fills b with the bytes of the region that start at its byte at.
-func (g Region) read(b []byte, at int) error {
-	n, err := g.File.ReadAt(b, g.Pos+int64(at))
+func (r Region) read(b []byte, at int) error {
+	n, err := r.File.ReadAt(b, r.Pos+int64(at))
 	if n == len(b) {
 		return nil
 	}
 	if err == nil || err == io.EOF {
 		err = io.ErrUnexpectedEOF
 	}
-	return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, g.File.Name(), g.Pos+int64(at), err)
+	return fmt.Errorf("%w: read %s at %d: %w", errUnreadable, r.File.Name(), r.Pos+int64(at), err)
 }
 
 // reportIfUnreadable tells the region's owner if err is due to the file. It returns err.
-func (g Region) reportIfUnreadable(err error) error {
-	if errors.Is(err, errUnreadable) && g.Owner != nil {
-		g.Owner.ReportCorruption(err)
+func (r Region) reportIfUnreadable(err error) error {
+	if errors.Is(err, errUnreadable) && r.Owner != nil {
+		r.Owner.ReportCorruption(err)
 	}
 	return err
 }
@@ -46,13 +46,13 @@ type writeBatch struct {
 	size   int      // bytes in copies
 }
 
-func (g *writeBatch) recycle() {
-	for _, b := range g.copies {
+func (w *writeBatch) recycle() {
+	for _, b := range w.copies {
 		buffers.put(b)
 	}
-	clear(g.copies)
-	clear(g.pieces)
-	g.pieces, g.copies, g.size = g.pieces[:0], g.copies[:0], 0
+	clear(w.copies)
+	clear(w.pieces)
+	w.pieces, w.copies, w.size = w.pieces[:0], w.copies[:0], 0
 }
 
 // send writes a reply, using writev for bytes and small regions and sendfile for large regions. A

@@ -201,7 +201,7 @@ func TestSlowReader(t *testing.T) {
 // slowReadConn reads at most 5000 bytes at a time.
 type slowReadConn struct{ net.Conn }
 
-func (d slowReadConn) Read(b []byte) (int, error) { return d.Conn.Read(b[:min(len(b), 5000)]) }
+func (c slowReadConn) Read(b []byte) (int, error) { return c.Conn.Read(b[:min(len(b), 5000)]) }
 
 // A region that extends past the end of its file closes the connection, and all regions are
 // released.

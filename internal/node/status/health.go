@@ -13,17 +13,17 @@ import (
 
 // health fails only for problems of this node. Warnings do not change the status code, so that the
 // failure of one node does not make a probe restart the others.
-func (p *endpoints) health(w http.ResponseWriter, _ *http.Request) {
-	warnings := append(diskWarnings(p.Source), clusterWarnings(p.Source, p.Now())...)
-	if p.Source.Stage() == Starting {
-		warnings = append(warnings, waitingWarnings(p.Waiting)...)
+func (e *endpoints) health(w http.ResponseWriter, _ *http.Request) {
+	warnings := append(diskWarnings(e.Source), clusterWarnings(e.Source, e.Now())...)
+	if e.Source.Stage() == Starting {
+		warnings = append(warnings, waitingWarnings(e.Waiting)...)
 	}
-	warnings = append(warnings, strayWarnings(p.undecidedStrays())...)
-	if p.Warnings != nil {
-		warnings = append(warnings, p.Warnings()...)
+	warnings = append(warnings, strayWarnings(e.undecidedStrays())...)
+	if e.Warnings != nil {
+		warnings = append(warnings, e.Warnings()...)
 	}
-	warnings = append(warnings, p.suspectWarnings()...)
-	writeHealth(w, append(p.hungDiskProblems(), healthProblems(p.Source)...), warnings)
+	warnings = append(warnings, e.suspectWarnings()...)
+	writeHealth(w, append(e.hungDiskProblems(), healthProblems(e.Source)...), warnings)
 }
 
 func writeHealth(w http.ResponseWriter, problems, warnings []string) {

@@ -87,8 +87,8 @@ type journalPause struct {
 	Seconds    float64       `json:"seconds"`
 }
 
-func (p *endpoints) journal(w http.ResponseWriter, r *http.Request) {
-	writeResponse(w, http.StatusOK, "application/json", EncodeJournal(p.Source, p.StartedAt, r.PathValue("group")))
+func (e *endpoints) journal(w http.ResponseWriter, r *http.Request) {
+	writeResponse(w, http.StatusOK, "application/json", EncodeJournal(e.Source, e.StartedAt, r.PathValue("group")))
 }
 
 // EncodeJournal returns the rebalances of one group as JSON, oldest first. startedAt is the time at

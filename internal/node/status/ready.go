@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func (p *endpoints) ready(w http.ResponseWriter, _ *http.Request) {
-	writeCheckResult(w, "ready", p.notReadyReasons())
+func (e *endpoints) ready(w http.ResponseWriter, _ *http.Request) {
+	writeCheckResult(w, "ready", e.notReadyReasons())
 }
 
 // notReadyReasons returns the reasons why the node is not ready.
@@ -19,11 +19,11 @@ func (p *endpoints) ready(w http.ResponseWriter, _ *http.Request) {
 // A restarted broker is ready once it has rejoined its ISRs, so that a rolling restart may stop the
 // next node. After it has been reported as ready, a follower that falls behind no longer counts:
 // the broker still leads other partitions, and clients must be able to reach it.
-func (p *endpoints) notReadyReasons() []string {
-	src := p.Source
+func (e *endpoints) notReadyReasons() []string {
+	src := e.Source
 	switch src.Stage() {
 	case Starting:
-		return startingReasons(p.Waiting)
+		return startingReasons(e.Waiting)
 	case Stopping:
 		return []string{"stopping"}
 	}
@@ -40,16 +40,16 @@ func (p *endpoints) notReadyReasons() []string {
 	if self := src.Image().Broker(src.Self()); self != nil && self.Fenced {
 		return []string{"fenced: the active controller has not received this broker's heartbeats"}
 	}
-	if reason := p.sicknessReason(); reason != "" {
+	if reason := e.sicknessReason(); reason != "" {
 		return []string{reason}
 	}
-	if p.caughtUp.Load() {
+	if e.caughtUp.Load() {
 		return nil
 	}
 	if n, example := countCatchingUp(src); n > 0 {
 		return []string{fmt.Sprintf("catching up: %d of %d replicas are not in sync yet, for example %s", n, len(all), example)}
 	}
-	p.caughtUp.Store(true)
+	e.caughtUp.Store(true)
 	return nil
 }
 

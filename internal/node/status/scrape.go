@@ -38,8 +38,8 @@ type partitionInfo struct {
 	unwritten bool           // the log was never written; its metrics are omitted
 }
 
-func (r partitionInfo) labels() []string {
-	return []string{"topic", r.Name.Topic, "partition", strconv.Itoa(int(r.Name.Partition))}
+func (p partitionInfo) labels() []string {
+	return []string{"topic", p.Name.Topic, "partition", strconv.Itoa(int(p.Name.Partition))}
 }
 
 func newScrape(w *metric.Writer, src Source) *scrape {

@@ -9,11 +9,11 @@ import (
 )
 
 // undecidedStrays returns the records that were set aside and wait for an operator.
-func (p *endpoints) undecidedStrays() []logdir.Stray {
-	if p.Strays == nil {
+func (e *endpoints) undecidedStrays() []logdir.Stray {
+	if e.Strays == nil {
 		return nil
 	}
-	return slices.DeleteFunc(p.Strays(), func(s logdir.Stray) bool { return !replica.Cause(s.Cause).NeedsOperator() })
+	return slices.DeleteFunc(e.Strays(), func(s logdir.Stray) bool { return !replica.Cause(s.Cause).NeedsOperator() })
 }
 
 // strayWarnings returns the lines for /healthz. They fail no probe, because a restart would not help.

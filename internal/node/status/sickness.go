@@ -15,17 +15,17 @@ const blockedScrapeAfter = 2 * time.Second
 
 // hungDiskProblems returns the problem of a hung disk. A slow one is only a warning unless it has cost
 // the broker its work, so that a probe does not restart all brokers when shared storage is slow.
-func (p *endpoints) hungDiskProblems() []string {
-	s, self := p.Health(), p.Source.Self()
-	if s.Report.Disk.Latency >= hungDiskMax || s.HasGivenUpDisk(self, p.Source.Image()) {
+func (e *endpoints) hungDiskProblems() []string {
+	s, self := e.Health(), e.Source.Self()
+	if s.Report.Disk.Latency >= hungDiskMax || s.HasGivenUpDisk(self, e.Source.Image()) {
 		return []string{s.Report.Disk.String()}
 	}
 	return nil
 }
 
 // suspectWarnings names the brokers that the active controller suspects, which may include this one.
-func (p *endpoints) suspectWarnings() (all []string) {
-	for _, s := range p.Health().Verdict.Suspects {
+func (e *endpoints) suspectWarnings() (all []string) {
+	for _, s := range e.Health().Verdict.Suspects {
 		all = append(all, s.String())
 	}
 	return all
@@ -33,10 +33,10 @@ func (p *endpoints) suspectWarnings() (all []string) {
 
 // sicknessReason returns why clients should avoid a broker that its own metadata shows as unfenced,
 // or "".
-func (p *endpoints) sicknessReason() string {
-	s := p.Health()
-	self := p.Source.Self()
-	im := p.Source.Image()
+func (e *endpoints) sicknessReason() string {
+	s := e.Health()
+	self := e.Source.Self()
+	im := e.Source.Image()
 	switch {
 	case s.HasGivenUpDisk(self, im):
 		return s.Report.Disk.String()

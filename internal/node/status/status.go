@@ -236,11 +236,11 @@ type endpoints struct {
 	caughtUp atomic.Bool // see notReadyReasons
 }
 
-func (p *endpoints) index(w http.ResponseWriter, _ *http.Request) {
+func (e *endpoints) index(w http.ResponseWriter, _ *http.Request) {
 	writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
 }
 
-func (p *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
+func (e *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Vary", "Accept-Encoding")
 	var dst io.Writer = w
 	if acceptsGzip(r.Header.Values("Accept-Encoding")) {
@@ -251,7 +251,7 @@ func (p *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 	}
 	writeHeader(w, http.StatusOK, "text/plain; version=0.0.4; charset=utf-8")
 	out := bufio.NewWriterSize(dst, 64<<10) // stream the response: 100,000 partitions produce 65 MB
-	p.writeMetrics(out)
+	e.writeMetrics(out)
 	_ = out.Flush() // fails only if the client has disconnected
 }
 
@@ -271,19 +271,19 @@ func acceptsGzip(lines []string) bool {
 }
 
 // writeMetrics writes all metrics to w. Output stops at the first write error.
-func (p *endpoints) writeMetrics(w io.Writer) {
+func (e *endpoints) writeMetrics(w io.Writer) {
 	out := metric.NewWriter(w)
-	out.Now = p.Now()
-	s := newScrape(out, p.Source)
-	s.diskBlocked = p.Health().Report.Disk.For >= blockedScrapeAfter
-	isBroker, isController := p.Source.Roles()
+	out.Now = e.Now()
+	s := newScrape(out, e.Source)
+	s.diskBlocked = e.Health().Report.Disk.For >= blockedScrapeAfter
+	isBroker, isController := e.Source.Roles()
 	if isBroker {
 		s.writeTopics()
 		s.writeReplicaManager()
 		s.writeLeaders()
 		s.writePartitionReplicas()
 		s.writeReplication()
-		s.writeSickness(p.Health())
+		s.writeSickness(e.Health())
 		s.writeLogs()
 		s.writeLogDirs()
 	}
@@ -292,34 +292,34 @@ func (p *endpoints) writeMetrics(w io.Writer) {
 		s.writeGroups()
 		s.writeTransactions()
 	}
-	s.writeStrays(p.undecidedStrays())
-	if p.Tier != nil {
-		s.writeTier(p.Tier.Status())
-		s.writeRemoteReads(p.RemoteReader)
+	s.writeStrays(e.undecidedStrays())
+	if e.Tier != nil {
+		s.writeTier(e.Tier.Status())
+		s.writeRemoteReads(e.RemoteReader)
 	}
-	if p.Quotas != nil {
-		s.writeQuotas(p.Quotas())
+	if e.Quotas != nil {
+		s.writeQuotas(e.Quotas())
 	}
-	if p.Logins != nil {
-		s.writeLogins(p.Logins())
+	if e.Logins != nil {
+		s.writeLogins(e.Logins())
 	}
 	if isController {
 		s.writeController()
-		s.writeQuorumReplicas(p.Now())
+		s.writeQuorumReplicas(e.Now())
 	}
 	s.writeOffline(isController)
 	s.writeQuorum()
 	s.writeRequests()
 	s.writeSecurity()
 	s.writeResourceUsage()
-	if p.Prelogin != nil {
-		s.writePrelogin(p.Prelogin.Stats())
+	if e.Prelogin != nil {
+		s.writePrelogin(e.Prelogin.Stats())
 	}
-	if p.Certificates != nil {
-		s.writeTLS(p.Certificates())
+	if e.Certificates != nil {
+		s.writeTLS(e.Certificates())
 	}
-	s.writeIdleRatio(p.Options, &p.idle)
-	s.writeProcess(p.Options)
+	s.writeIdleRatio(e.Options, &e.idle)
+	s.writeProcess(e.Options)
 }
 
 // writeCheckResult responds with 200 and okText if reasons is empty, and otherwise with 503 and one

@@ -95,20 +95,20 @@ type directBuffers struct {
 	idle []*env.DirectBuffer
 }
 
-func (p *directBuffers) get() *env.DirectBuffer {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	last := len(p.idle) - 1
+func (d *directBuffers) get() *env.DirectBuffer {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	last := len(d.idle) - 1
 	if last < 0 {
 		return new(env.DirectBuffer)
 	}
-	b := p.idle[last]
-	p.idle = p.idle[:last]
+	b := d.idle[last]
+	d.idle = d.idle[:last]
 	return b
 }
 
-func (p *directBuffers) put(b *env.DirectBuffer) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.idle = append(p.idle, b)
+func (d *directBuffers) put(b *env.DirectBuffer) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.idle = append(d.idle, b)
 }

@@ -31,63 +31,63 @@ func newMarkerBarrier() *markerBarrier { return &markerBarrier{closer: make(chan
 
 // enter calls write immediately, or queues it until the barrier opens. The caller must call leave
 // once the write is complete.
-func (g *markerBarrier) enter(write func()) {
-	g.mu.Lock()
-	if g.mu.drained != nil {
-		g.mu.queued = append(g.mu.queued, write)
-		g.mu.Unlock()
+func (b *markerBarrier) enter(write func()) {
+	b.mu.Lock()
+	if b.mu.drained != nil {
+		b.mu.queued = append(b.mu.queued, write)
+		b.mu.Unlock()
 		return
 	}
-	g.mu.inFlight++
-	g.mu.Unlock()
+	b.mu.inFlight++
+	b.mu.Unlock()
 	write()
 }
 
-func (g *markerBarrier) leave() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.mu.inFlight--; g.mu.inFlight == 0 && g.mu.drained != nil {
-		close(g.mu.drained)
+func (b *markerBarrier) leave() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.mu.inFlight--; b.mu.inFlight == 0 && b.mu.drained != nil {
+		close(b.mu.drained)
 	}
 }
 
 // acquire closes the barrier and waits for in-flight writes. The caller must then call unblock. If
 // timeout fires first, acquire leaves the barrier open and returns false.
-func (g *markerBarrier) acquire(timeout <-chan time.Time) bool {
+func (b *markerBarrier) acquire(timeout <-chan time.Time) bool {
 	select {
-	case g.closer <- struct{}{}:
+	case b.closer <- struct{}{}:
 	case <-timeout:
 		return false
 	}
 	select {
-	case <-g.block():
+	case <-b.block():
 		return true
 	case <-timeout:
-		g.unblock()
+		b.unblock()
 		return false
 	}
 }
 
 // block closes the barrier and returns a channel that is closed once no write is in flight.
-func (g *markerBarrier) block() (drained <-chan struct{}) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.drained = make(chan struct{})
-	if g.mu.inFlight == 0 {
-		close(g.mu.drained)
+func (b *markerBarrier) block() (drained <-chan struct{}) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.mu.drained = make(chan struct{})
+	if b.mu.inFlight == 0 {
+		close(b.mu.drained)
 	}
-	return g.mu.drained
+	return b.mu.drained
 }
 
 // unblock opens the barrier and starts the queued writes.
-func (g *markerBarrier) unblock() {
-	g.mu.Lock()
-	queued := g.mu.queued
-	g.mu.drained, g.mu.queued = nil, nil
-	g.mu.inFlight += len(queued)
-	g.mu.Unlock()
+func (b *markerBarrier) unblock() {
+	b.mu.Lock()
+	queued := b.mu.queued
+	b.mu.drained, b.mu.queued = nil, nil
+	b.mu.inFlight += len(queued)
+	b.mu.Unlock()
 	for _, write := range queued {
 		write()
 	}
-	<-g.closer
+	<-b.closer
 }

@@ -194,9 +194,9 @@ func findServerEntry(entries map[string]JAASEntry, listener string) (JAASEntry, 
 // moduleFor merges the modules of a mechanism into one, in which the first value of an option wins.
 // As in Kafka, the node's own login is the first in the entry, whichever module has it. If no module
 // belongs to the mechanism, the result names another one, and so admits nobody.
-func (e JAASEntry) moduleFor(mechanism string) (JAAS, error) {
-	merged := JAAS{Module: e.Modules[0].Module, Options: map[string]string{}}
-	for _, module := range slices.Backward(e.Modules) {
+func (j JAASEntry) moduleFor(mechanism string) (JAAS, error) {
+	merged := JAAS{Module: j.Modules[0].Module, Options: map[string]string{}}
+	for _, module := range slices.Backward(j.Modules) {
 		if err := checkModule(module); err != nil {
 			return JAAS{}, err
 		}

@@ -45,21 +45,21 @@ func (r *reader) hasKafkaLine(listener, mechanism string) bool {
 var errAdmitsNobody = errors.New("nobody can log in")
 
 // readAccounts decides which users a mechanism admits, from the JAAS line that applies to it.
-func (m *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning string, err error) {
+func (s *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning string, err error) {
 	var listed map[string]string
 	switch {
-	case jaas.Module == moduleOf(m.Name):
+	case jaas.Module == moduleOf(s.Name):
 		listed = optionsWithPrefix(jaas, "user_")
 	case isKafkaLine:
-		return "", fmt.Errorf("%w, because its JAAS configuration lacks %s", errAdmitsNobody, moduleOf(m.Name))
+		return "", fmt.Errorf("%w, because its JAAS configuration lacks %s", errAdmitsNobody, moduleOf(s.Name))
 	}
 	switch {
-	case m.Name == OAuthBearer:
+	case s.Name == OAuthBearer:
 		return "", nil
-	case m.Name != Plain && isKafkaLine && len(listed) > 0:
-		m.StoredUsers = true
+	case s.Name != Plain && isKafkaLine && len(listed) > 0:
+		s.StoredUsers = true
 		return "the user_NAME options are ignored, as in Kafka; create the users with `moldau user create`", nil
-	case m.Name == Plain && isKafkaLine && len(listed) == 0:
+	case s.Name == Plain && isKafkaLine && len(listed) == 0:
 		return "", fmt.Errorf("%w, because its JAAS configuration has no user_NAME option; "+
 			"add one, or remove that configuration to admit the SCRAM users", errAdmitsNobody)
 	}
@@ -67,24 +67,24 @@ func (m *SASLMechanism) readAccounts(jaas JAAS, isKafkaLine bool) (warning strin
 		if user == "" || password == "" {
 			return "", errors.New(jaasKey + ": a user_NAME option has an empty name or password")
 		}
-		m.Users[user] = password
+		s.Users[user] = password
 	}
-	m.StoredUsers = m.Name != Plain || len(listed) == 0
+	s.StoredUsers = s.Name != Plain || len(listed) == 0
 	return "", nil
 }
 
 // admitNodeLogin makes a mechanism accept from other nodes the login that this node uses with it, so
 // that nodes with the same line reach each other before any metadata exists. For SCRAM that takes the
 // place of Kafka's format step. A PLAIN list can name the user, so Kafka's line is not extended.
-func (m *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error {
-	_, isListed := m.Users[login.Username]
+func (s *SASLMechanism) admitNodeLogin(login SASLLogin, isKafkaLine bool) error {
+	_, isListed := s.Users[login.Username]
 	switch {
 	case login.Username == "" || isListed:
-	case m.Name == Plain && isKafkaLine:
+	case s.Name == Plain && isKafkaLine:
 		return fmt.Errorf("the PLAIN users do not include the node's own; add the option user_%.100s", login.Username)
 	default:
-		m.Users[login.Username] = login.Password
-		m.NodeUser = login.Username
+		s.Users[login.Username] = login.Password
+		s.NodeUser = login.Username
 	}
 	return nil
 }

@@ -80,16 +80,16 @@ func ParseUUID(s string) (UUID, error) {
 }
 
 // IsZero reports whether the id is the zero UUID, which stands for "none" on the wire.
-func (id UUID) IsZero() bool { return id == UUID{} }
+func (u UUID) IsZero() bool { return u == UUID{} }
 
-func (id UUID) String() string { return base64.RawURLEncoding.EncodeToString(id[:]) }
+func (u UUID) String() string { return base64.RawURLEncoding.EncodeToString(u[:]) }
 
 // MarshalText implements encoding.TextMarshaler.
-func (id UUID) MarshalText() ([]byte, error) { return []byte(id.String()), nil }
+func (u UUID) MarshalText() ([]byte, error) { return []byte(u.String()), nil }
 
 // UnmarshalText parses the output of MarshalText.
-func (id *UUID) UnmarshalText(text []byte) (err error) {
-	*id, err = ParseUUID(string(text))
+func (u *UUID) UnmarshalText(text []byte) (err error) {
+	*u, err = ParseUUID(string(text))
 	return err
 }
 

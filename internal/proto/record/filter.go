@@ -38,11 +38,11 @@ type FilterResult struct {
 
 // Each calls fn for every record of b until fn returns false. It returns ErrUnreadable, without
 // having called fn, if any part of b is unreadable: such a batch must not supersede other records.
-func (s *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
-	if _, err := b.CheckRecords(s.codecs); err != nil {
+func (f *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
+	if _, err := b.CheckRecords(f.codecs); err != nil {
 		return err
 	}
-	return b.forEach(s.codecs, false, func(it rawRecord) bool {
+	return b.forEach(f.codecs, false, func(it rawRecord) bool {
 		return fn(KeyInfo{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil})
 	})
 }
@@ -65,16 +65,16 @@ type FilterOptions struct {
 //
 // Filter returns ErrUnreadable if b is unreadable, and ErrTooLarge if the result exceeds
 // o.MaxBytes.
-func (s *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool) (FilterResult, error) {
+func (f *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool) (FilterResult, error) {
 	var result FilterResult
-	s.kept = s.kept[:0]
+	f.kept = f.kept[:0]
 	seen, highest, tombstones := 0, moldau.NoTimestamp, false
-	err := b.forEachOrdered(s.codecs, func(r Record) {
+	err := b.forEachOrdered(f.codecs, func(r Record) {
 		if seen%64 == 0 {
-			s.kept = append(s.kept, 0)
+			f.kept = append(f.kept, 0)
 		}
 		if keep(KeyInfo{r.Offset, r.Key, r.Value == nil}) {
-			s.kept[seen/64] |= 1 << (seen % 64)
+			f.kept[seen/64] |= 1 << (seen % 64)
 			result.Kept++
 			highest = max(highest, r.Timestamp)
 			tombstones = tombstones || r.Value == nil
@@ -92,24 +92,24 @@ func (s *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool)
 		result.Batch = b
 		return result, nil
 	}
-	if result.Batch, err = s.rebuild(b, o, highest, setHorizon); err != nil {
+	if result.Batch, err = f.rebuild(b, o, highest, setHorizon); err != nil {
 		return FilterResult{}, fmt.Errorf("rebuild %v: %w", b, err)
 	}
 	return result, nil
 }
 
 // rebuild returns a copy of b with only the kept records. highest is their max timestamp.
-func (s *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestamp, setHorizon bool) (Batch, error) {
-	batch, err := b.rewrite(s.out, s.codecs, Compression{Codec: b.Codec()}, o.MaxBytes, func(i int32, h *recordHead) bool {
+func (f *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestamp, setHorizon bool) (Batch, error) {
+	batch, err := b.rewrite(f.out, f.codecs, Compression{Codec: b.Codec()}, o.MaxBytes, func(i int32, h *recordHead) bool {
 		if setHorizon {
 			h.timestampDelta += int64(b.BaseTimestamp() - o.Horizon)
 		}
-		return s.kept[i/64]&(1<<(i%64)) != 0
+		return f.kept[i/64]&(1<<(i%64)) != 0
 	})
 	if err != nil {
 		return nil, err
 	}
-	s.out = batch
+	f.out = batch
 	batch.setMaxTimestamp(highest)
 	if setHorizon {
 		binary.BigEndian.PutUint16(batch[attributesAt:], uint16(b.attributes()|deleteHorizonBit))
@@ -121,9 +121,9 @@ func (s *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestam
 
 // Empty returns a copy of b without its records. The header remains, because it preserves the
 // producer's state and the log end offset (L-64). The result is valid until the filter's next use.
-func (s *RecordFilter) Empty(b Batch) Batch {
-	s.out = append(s.out[:0], b[:HeaderLen]...)
-	out := Batch(s.out)
+func (f *RecordFilter) Empty(b Batch) Batch {
+	f.out = append(f.out[:0], b[:HeaderLen]...)
+	out := Batch(f.out)
 	binary.BigEndian.PutUint32(out[lengthAt:], HeaderLen-Overhead)
 	binary.BigEndian.PutUint16(out[attributesAt:], uint16(b.attributes()&^(codecMask|deleteHorizonBit)))
 	none := int64(moldau.NoTimestamp)

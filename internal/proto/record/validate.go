@@ -258,15 +258,15 @@ func (p *Policy) bounds(now moldau.Timestamp) timestampBounds {
 }
 
 // contains reports whether at is a valid timestamp. NoTimestamp is always valid.
-func (in timestampBounds) contains(at moldau.Timestamp) bool {
-	return at >= in.first && at <= in.last || at == moldau.NoTimestamp
+func (b timestampBounds) contains(at moldau.Timestamp) bool {
+	return at >= b.first && at <= b.last || at == moldau.NoTimestamp
 }
 
 // describeViolation explains why at, which is outside the bounds, is rejected.
-func (in timestampBounds) describeViolation(at moldau.Timestamp) string {
-	side, limit, key := "later", in.last, "message.timestamp.after.max.ms"
-	if at < in.first {
-		side, limit, key = "earlier", in.first, "message.timestamp.before.max.ms"
+func (b timestampBounds) describeViolation(at moldau.Timestamp) string {
+	side, limit, key := "later", b.last, "message.timestamp.after.max.ms"
+	if at < b.first {
+		side, limit, key = "earlier", b.first, "message.timestamp.before.max.ms"
 	}
 	date := func(t moldau.Timestamp) string { return time.UnixMilli(int64(t)).UTC().Format(time.RFC3339Nano) }
 	return fmt.Sprintf("timestamp %d (%s) is out of range: it is %s than %s, the limit that the topic's %s sets",
@@ -291,21 +291,21 @@ type recordValidator struct {
 const maxRecordErrors = 1000
 
 // checkAll validates count records, which must use up the stream. It returns encoding errors, and
-// collects policy violations in w.failures. It allocates only for violations.
-func (w *recordValidator) checkAll(s *stream, count int32) error {
-	w.inOrder = true
-	w.max = moldau.NoTimestamp
+// collects policy violations in v.failures. It allocates only for violations.
+func (v *recordValidator) checkAll(s *stream, count int32) error {
+	v.inOrder = true
+	v.max = moldau.NoTimestamp
 	var it rawRecord
 	for i := range count {
-		w.count = i
+		v.count = i
 		if err := s.skim(&it); err != nil {
 			return err
 		}
-		at := w.base + moldau.Timestamp(it.timestampDelta)
-		w.max = max(w.max, at)
-		w.inOrder = w.inOrder && it.offsetDelta == i
-		if w.requireKey && it.key == nil || !w.bounds.contains(at) {
-			w.addFailure(i, at, it.key)
+		at := v.base + moldau.Timestamp(it.timestampDelta)
+		v.max = max(v.max, at)
+		v.inOrder = v.inOrder && it.offsetDelta == i
+		if v.requireKey && it.key == nil || !v.bounds.contains(at) {
+			v.addFailure(i, at, it.key)
 		}
 	}
 	return s.end()
@@ -313,27 +313,27 @@ func (w *recordValidator) checkAll(s *stream, count int32) error {
 
 // addFailure records that record i violates the policy. A missing key takes precedence over an
 // invalid timestamp.
-func (w *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
-	w.failed++
-	keyless := w.requireKey && key == nil
-	w.badTimestamp = w.badTimestamp || !keyless
-	if len(w.failures) == maxRecordErrors {
+func (v *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
+	v.failed++
+	keyless := v.requireKey && key == nil
+	v.badTimestamp = v.badTimestamp || !keyless
+	if len(v.failures) == maxRecordErrors {
 		return
 	}
 	message := "the topic is compacted: a record needs a key"
 	if !keyless {
-		message = w.bounds.describeViolation(at)
+		message = v.bounds.describeViolation(at)
 	}
-	w.failures = append(w.failures, RecordError{Index: i, Message: message})
+	v.failures = append(v.failures, RecordError{Index: i, Message: message})
 }
 
 // rejection returns the result for a batch with invalid records. One invalid timestamp makes the
 // code INVALID_TIMESTAMP (L-5).
-func (w *recordValidator) rejection() *Rejection {
-	r := reject(errcode.InvalidRecord, "%d of the batch's records were rejected, so none was stored", w.failed)
-	if w.badTimestamp {
+func (v *recordValidator) rejection() *Rejection {
+	r := reject(errcode.InvalidRecord, "%d of the batch's records were rejected, so none was stored", v.failed)
+	if v.badTimestamp {
 		r.Code = errcode.InvalidTimestamp
 	}
-	r.Records = w.failures
+	r.Records = v.failures
 	return r
 }

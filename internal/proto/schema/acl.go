@@ -17,15 +17,15 @@ type AccessControl struct {
 // Type is AccessControlType.
 func (*AccessControl) Type() Type { return AccessControlType }
 
-func (r *AccessControl) fields(c *codec) {
-	c.uuid(&r.ID)
-	c.int8(&r.ResourceType)
-	c.string(&r.Resource)
-	c.int8(&r.Pattern)
-	c.string(&r.Principal)
-	c.string(&r.Host)
-	c.int8(&r.Operation)
-	c.int8(&r.Permission)
+func (a *AccessControl) fields(c *codec) {
+	c.uuid(&a.ID)
+	c.int8(&a.ResourceType)
+	c.string(&a.Resource)
+	c.int8(&a.Pattern)
+	c.string(&a.Principal)
+	c.string(&a.Host)
+	c.int8(&a.Operation)
+	c.int8(&a.Permission)
 	c.tags()
 }
 

@@ -75,8 +75,8 @@ type DelegationToken struct {
 // Type is DelegationTokenType.
 func (*DelegationToken) Type() Type { return DelegationTokenType }
 
-func (r *DelegationToken) fields(c *codec) {
-	c.string(&r.Owner)
+func (t *DelegationToken) fields(c *codec) {
+	c.string(&t.Owner)
 	var requester string
 	c.string(&requester)
 	var renewers []string
@@ -85,7 +85,7 @@ func (r *DelegationToken) fields(c *codec) {
 	for i := range times {
 		int64Field(c, &times[i])
 	}
-	c.string(&r.ID)
+	c.string(&t.ID)
 }
 
 // RemoveDelegationToken deletes a delegation token.

@@ -50,25 +50,25 @@ type NoOp struct {
 // Type is NoOpType.
 func (*NoOp) Type() Type { return NoOpType }
 
-func (r *NoOp) fields(c *codec) {
+func (o *NoOp) fields(c *codec) {
 	c.tags(
-		tag{newSpanTag, r.NewSpan != nil, r.newSpanField},
-		tag{historyTag, r.History != nil, r.historyField},
+		tag{newSpanTag, o.NewSpan != nil, o.newSpanField},
+		tag{historyTag, o.History != nil, o.historyField},
 	)
 }
 
-func (r *NoOp) newSpanField(c *codec) {
-	if r.NewSpan == nil {
-		r.NewSpan = new(NewSpan)
+func (o *NoOp) newSpanField(c *codec) {
+	if o.NewSpan == nil {
+		o.NewSpan = new(NewSpan)
 	}
-	int64Field(c, &r.NewSpan.ID)
-	int64Field(c, &r.NewSpan.After.Span)
-	int32Field(c, &r.NewSpan.After.Epoch)
-	int64Field(c, &r.NewSpan.After.Offset)
+	int64Field(c, &o.NewSpan.ID)
+	int64Field(c, &o.NewSpan.After.Span)
+	int32Field(c, &o.NewSpan.After.Epoch)
+	int64Field(c, &o.NewSpan.After.Offset)
 }
 
-func (r *NoOp) historyField(c *codec) {
-	array(c, &r.History, 28, func(s *HistorySpan) {
+func (o *NoOp) historyField(c *codec) {
+	array(c, &o.History, 28, func(s *HistorySpan) {
 		int64Field(c, &s.ID)
 		int32Field(c, &s.Epoch)
 		int64Field(c, &s.First)

@@ -24,25 +24,25 @@ type ClientQuota struct {
 // Type is ClientQuotaType.
 func (*ClientQuota) Type() Type { return ClientQuotaType }
 
-func (r *ClientQuota) fields(c *codec) {
-	array(c, &r.Entity, 3, func(e *QuotaEntity) {
+func (q *ClientQuota) fields(c *codec) {
+	array(c, &q.Entity, 3, func(e *QuotaEntity) {
 		c.string(&e.Type)
 		c.nullableString(&e.Name)
 		c.tags()
 	})
-	c.string(&r.Key)
-	bits := int64(math.Float64bits(r.Value))
+	c.string(&q.Key)
+	bits := int64(math.Float64bits(q.Value))
 	if int64Field(c, &bits); !c.writing {
-		r.Value = math.Float64frombits(uint64(bits))
+		q.Value = math.Float64frombits(uint64(bits))
 	}
-	c.bool(&r.Remove)
+	c.bool(&q.Remove)
 	c.tags()
 }
 
 // EntityName formats the entity, for example "user=alice,client-id=<default>".
-func (r *ClientQuota) EntityName() string {
+func (q *ClientQuota) EntityName() string {
 	var parts []string
-	for _, e := range r.Entity {
+	for _, e := range q.Entity {
 		name := "<default>"
 		if e.Name != nil {
 			name = *e.Name
@@ -53,6 +53,6 @@ func (r *ClientQuota) EntityName() string {
 }
 
 // Setting formats the key and the value, for example "producer_byte_rate=1024".
-func (r *ClientQuota) Setting() string {
-	return r.Key + "=" + strconv.FormatFloat(r.Value, 'f', -1, 64)
+func (q *ClientQuota) Setting() string {
+	return q.Key + "=" + strconv.FormatFloat(q.Value, 'f', -1, 64)
 }

@@ -97,9 +97,9 @@ type UnregisterBroker struct {
 // Type is UnregisterBrokerType.
 func (*UnregisterBroker) Type() Type { return UnregisterBrokerType }
 
-func (r *UnregisterBroker) fields(c *codec) {
-	int32Field(c, &r.Broker)
-	int64Field(c, &r.Epoch)
+func (b *UnregisterBroker) fields(c *codec) {
+	int32Field(c, &b.Broker)
+	int64Field(c, &b.Epoch)
 	c.tags()
 }
 
@@ -112,9 +112,9 @@ type Topic struct {
 // Type is TopicType.
 func (*Topic) Type() Type { return TopicType }
 
-func (r *Topic) fields(c *codec) {
-	c.string(&r.Name)
-	c.uuid(&r.ID)
+func (t *Topic) fields(c *codec) {
+	c.string(&t.Name)
+	c.uuid(&t.ID)
 	c.tags()
 }
 
@@ -140,26 +140,26 @@ type Partition struct {
 // Type is PartitionType.
 func (*Partition) Type() Type { return PartitionType }
 
-func (r *Partition) fields(c *codec) {
-	int32Field(c, &r.Partition)
-	c.uuid(&r.TopicID)
-	c.brokers(&r.Replicas)
-	c.brokers(&r.ISR)
-	c.brokers(&r.Removing)
-	c.brokers(&r.Adding)
-	int32Field(c, &r.Leader)
-	int32Field(c, &r.LeaderEpoch)
-	int32Field(c, &r.PartitionEpoch)
+func (p *Partition) fields(c *codec) {
+	int32Field(c, &p.Partition)
+	c.uuid(&p.TopicID)
+	c.brokers(&p.Replicas)
+	c.brokers(&p.ISR)
+	c.brokers(&p.Removing)
+	c.brokers(&p.Adding)
+	int32Field(c, &p.Leader)
+	int32Field(c, &p.LeaderEpoch)
+	int32Field(c, &p.PartitionEpoch)
 	if c.version >= 1 {
-		c.uuids(&r.Directories)
+		c.uuids(&p.Directories)
 	}
-	tagged := []tag{{0, r.Recovering != 0, func(c *codec) { c.int8(&r.Recovering) }}}
+	tagged := []tag{{0, p.Recovering != 0, func(c *codec) { c.int8(&p.Recovering) }}}
 	if c.version >= 2 {
 		tagged = append(tagged,
-			tag{1, r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
-			tag{2, r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
-			tag{moldauTag, r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
-			tag{electionsTag, r.Elections != Elections{}, r.Elections.fields})
+			tag{1, p.ELR != nil, func(c *codec) { c.nullableBrokers(&p.ELR) }},
+			tag{2, p.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&p.LastKnownELR) }},
+			tag{moldauTag, p.Original != nil, func(c *codec) { c.nullableBrokers(&p.Original) }},
+			tag{electionsTag, p.Elections != Elections{}, p.Elections.fields})
 	}
 	c.tags(tagged...)
 }
@@ -196,11 +196,11 @@ type Config struct {
 // Type is ConfigType.
 func (*Config) Type() Type { return ConfigType }
 
-func (r *Config) fields(c *codec) {
-	c.int8((*int8)(&r.ResourceType))
-	c.string(&r.ResourceName)
-	c.string(&r.Name)
-	c.nullableString(&r.Value)
+func (cfg *Config) fields(c *codec) {
+	c.int8((*int8)(&cfg.ResourceType))
+	c.string(&cfg.ResourceName)
+	c.string(&cfg.Name)
+	c.nullableString(&cfg.Value)
 	c.tags()
 }
 
@@ -239,24 +239,24 @@ func NewPartitionChange() *PartitionChange {
 // Type is PartitionChangeType.
 func (*PartitionChange) Type() Type { return PartitionChangeType }
 
-func (r *PartitionChange) fields(c *codec) {
-	int32Field(c, &r.Partition)
-	c.uuid(&r.TopicID)
+func (p *PartitionChange) fields(c *codec) {
+	int32Field(c, &p.Partition)
+	c.uuid(&p.TopicID)
 	// Unlike a list built with append, a literal does not allocate. A failover writes many of these.
 	v1, v2 := c.version >= 1, c.version >= 2
 	c.tags(
-		tag{0, r.ISR != nil, func(c *codec) { c.nullableBrokers(&r.ISR) }},
-		tag{1, r.Leader != NoLeaderChange, func(c *codec) { int32Field(c, &r.Leader) }},
-		tag{2, r.Replicas != nil, func(c *codec) { c.nullableBrokers(&r.Replicas) }},
-		tag{3, r.Removing != nil, func(c *codec) { c.nullableBrokers(&r.Removing) }},
-		tag{4, r.Adding != nil, func(c *codec) { c.nullableBrokers(&r.Adding) }},
-		tag{5, r.Recovering != NoRecoveryChange, func(c *codec) { c.int8(&r.Recovering) }},
-		tag{6, v2 && r.ELR != nil, func(c *codec) { c.nullableBrokers(&r.ELR) }},
-		tag{7, v2 && r.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&r.LastKnownELR) }},
-		tag{8, v1 && r.Directories != nil, func(c *codec) { c.nullableUUIDs(&r.Directories) }},
-		tag{moldauTag, v2 && r.Original != nil, func(c *codec) { c.nullableBrokers(&r.Original) }},
-		tag{uncleanTag, v2 && r.Unclean, func(c *codec) { c.bool(&r.Unclean) }},
-		tag{ownerTag, v2 && r.SkippedEpochs != 0, func(c *codec) { int32Field(c, &r.SkippedEpochs) }},
+		tag{0, p.ISR != nil, func(c *codec) { c.nullableBrokers(&p.ISR) }},
+		tag{1, p.Leader != NoLeaderChange, func(c *codec) { int32Field(c, &p.Leader) }},
+		tag{2, p.Replicas != nil, func(c *codec) { c.nullableBrokers(&p.Replicas) }},
+		tag{3, p.Removing != nil, func(c *codec) { c.nullableBrokers(&p.Removing) }},
+		tag{4, p.Adding != nil, func(c *codec) { c.nullableBrokers(&p.Adding) }},
+		tag{5, p.Recovering != NoRecoveryChange, func(c *codec) { c.int8(&p.Recovering) }},
+		tag{6, v2 && p.ELR != nil, func(c *codec) { c.nullableBrokers(&p.ELR) }},
+		tag{7, v2 && p.LastKnownELR != nil, func(c *codec) { c.nullableBrokers(&p.LastKnownELR) }},
+		tag{8, v1 && p.Directories != nil, func(c *codec) { c.nullableUUIDs(&p.Directories) }},
+		tag{moldauTag, v2 && p.Original != nil, func(c *codec) { c.nullableBrokers(&p.Original) }},
+		tag{uncleanTag, v2 && p.Unclean, func(c *codec) { c.bool(&p.Unclean) }},
+		tag{ownerTag, v2 && p.SkippedEpochs != 0, func(c *codec) { int32Field(c, &p.SkippedEpochs) }},
 	)
 }
 
@@ -269,9 +269,9 @@ type FenceBroker struct {
 // Type is FenceBrokerType.
 func (*FenceBroker) Type() Type { return FenceBrokerType }
 
-func (r *FenceBroker) fields(c *codec) {
-	int32Field(c, &r.Broker)
-	int64Field(c, &r.Epoch)
+func (b *FenceBroker) fields(c *codec) {
+	int32Field(c, &b.Broker)
+	int64Field(c, &b.Epoch)
 	c.tags()
 }
 
@@ -284,9 +284,9 @@ type UnfenceBroker struct {
 // Type is UnfenceBrokerType.
 func (*UnfenceBroker) Type() Type { return UnfenceBrokerType }
 
-func (r *UnfenceBroker) fields(c *codec) {
-	int32Field(c, &r.Broker)
-	int64Field(c, &r.Epoch)
+func (b *UnfenceBroker) fields(c *codec) {
+	int32Field(c, &b.Broker)
+	int64Field(c, &b.Epoch)
 	c.tags()
 }
 
@@ -312,9 +312,9 @@ type FeatureLevel struct {
 // Type is FeatureLevelType.
 func (*FeatureLevel) Type() Type { return FeatureLevelType }
 
-func (r *FeatureLevel) fields(c *codec) {
-	c.string(&r.Name)
-	c.int16(&r.Level)
+func (l *FeatureLevel) fields(c *codec) {
+	c.string(&l.Name)
+	c.int16(&l.Level)
 	c.tags()
 }
 
@@ -329,10 +329,10 @@ type ProducerIDs struct {
 // Type is ProducerIDsType.
 func (*ProducerIDs) Type() Type { return ProducerIDsType }
 
-func (r *ProducerIDs) fields(c *codec) {
-	int32Field(c, &r.Broker)
-	int64Field(c, &r.Epoch)
-	int64Field(c, &r.Next)
+func (p *ProducerIDs) fields(c *codec) {
+	int32Field(c, &p.Broker)
+	int64Field(c, &p.Epoch)
+	int64Field(c, &p.Next)
 	c.tags()
 }
 

@@ -40,14 +40,14 @@ type RemoteCommit struct {
 	Owner   *OwnerChange    // may be nil
 }
 
-func (m *RemoteCommit) fields(c *codec) {
-	changes(c, &m.Changes)
-	c.uuids(&m.Cleaned)
-	c.tags(tag{ownerTag, m.Owner != nil, func(c *codec) {
-		if m.Owner == nil {
-			m.Owner = new(OwnerChange)
+func (r *RemoteCommit) fields(c *codec) {
+	changes(c, &r.Changes)
+	c.uuids(&r.Cleaned)
+	c.tags(tag{ownerTag, r.Owner != nil, func(c *codec) {
+		if r.Owner == nil {
+			r.Owner = new(OwnerChange)
 		}
-		m.Owner.fields(c)
+		r.Owner.fields(c)
 	}})
 }
 
@@ -71,12 +71,12 @@ type RemoteCommitResult struct {
 	Version int64 // of a remote log that includes the change; 0 after an error
 }
 
-func (m *RemoteCommitResponse) fields(c *codec) {
-	array(c, &m.Results, 10, func(r *RemoteCommitResult) {
+func (rcr *RemoteCommitResponse) fields(c *codec) {
+	array(c, &rcr.Results, 10, func(r *RemoteCommitResult) {
 		c.int16((*int16)(&r.Code))
 		int64Field(c, &r.Version)
 	})
-	c.tags(tag{ownerTag, m.KnowsOwners, func(c *codec) { c.bool(&m.KnowsOwners) }})
+	c.tags(tag{ownerTag, rcr.KnowsOwners, func(c *codec) { c.bool(&rcr.KnowsOwners) }})
 }
 
 // RemoteAttach is the part of a CreateTopics request that gives its only topic the remote logs that
@@ -106,22 +106,22 @@ type RemoteAttachPartition struct {
 	End      moldau.Offset
 }
 
-func (m *RemoteAttach) fields(c *codec) {
-	c.uuid(&m.TopicID)
-	c.bool(&m.Replace)
-	c.bool(&m.Restart)
-	changes(c, &m.Pages)
-	array(c, &m.Partitions, 24, func(p *RemoteAttachPartition) {
+func (a *RemoteAttach) fields(c *codec) {
+	c.uuid(&a.TopicID)
+	c.bool(&a.Replace)
+	c.bool(&a.Restart)
+	changes(c, &a.Pages)
+	array(c, &a.Partitions, 24, func(p *RemoteAttachPartition) {
 		int32Field(c, &p.LeaderEpoch)
 		int64Field(c, &p.Version)
 		int32Field(c, &p.Segments)
 		int64Field(c, &p.End)
 	})
-	int64Field(c, &m.NextProducerID)
+	int64Field(c, &a.NextProducerID)
 	c.tags()
 	// A release that knows no read-only topics must reject the request, so these fields are not tagged.
-	m.Takeover.fields(c)
-	c.bool(&m.DryRun)
+	a.Takeover.fields(c)
+	c.bool(&a.DryRun)
 }
 
 // RemoteDescribe is the part of a DescribeTopicPartitions request that asks for remote logs.
@@ -138,16 +138,16 @@ type RemoteCursor struct {
 	Segment   int32 // an index into the version of the remote log that the last response described
 }
 
-func (m *RemoteCursor) fields(c *codec) {
-	c.string(&m.Topic)
-	int32Field(c, &m.Partition)
-	int32Field(c, &m.Segment)
+func (r *RemoteCursor) fields(c *codec) {
+	c.string(&r.Topic)
+	int32Field(c, &r.Partition)
+	int32Field(c, &r.Segment)
 }
 
-func (m *RemoteDescribe) fields(c *codec) {
-	c.string(&m.Topic)
-	c.bool(&m.WithSegments)
-	m.From.fields(c)
+func (d *RemoteDescribe) fields(c *codec) {
+	c.string(&d.Topic)
+	c.bool(&d.WithSegments)
+	d.From.fields(c)
 	c.tags()
 }
 
@@ -175,9 +175,9 @@ type RemoteLogDescription struct {
 	Original                      ident.UUID // the owner ID to watch if a read-only topic has no claim
 }
 
-func (m *RemoteDescribeResponse) fields(c *codec) {
-	c.int16((*int16)(&m.Code))
-	array(c, &m.Logs, 81, func(d *RemoteLogDescription) {
+func (r *RemoteDescribeResponse) fields(c *codec) {
+	c.int16((*int16)(&r.Code))
+	array(c, &r.Logs, 81, func(d *RemoteLogDescription) {
 		d.Page.fields(c)
 		c.string(&d.Name)
 		c.bool(&d.Tiered)
@@ -193,6 +193,6 @@ func (m *RemoteDescribeResponse) fields(c *codec) {
 			c.uuid(&d.Original)
 		}})
 	})
-	m.Next.fields(c)
+	r.Next.fields(c)
 	c.tags()
 }

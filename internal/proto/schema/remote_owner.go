@@ -89,17 +89,17 @@ type OwnerChange struct {
 	Grace GraceStep // applies together with Next
 }
 
-func (m *OwnerChange) fields(c *codec) {
-	c.uuid(&m.Owner)
-	m.Next.fields(c)
-	m.Rival.fields(c)
-	c.bool(&m.RivalAppeared)
-	array(c, &m.Lost, 40, func(l *Claim) {
+func (o *OwnerChange) fields(c *codec) {
+	c.uuid(&o.Owner)
+	o.Next.fields(c)
+	o.Rival.fields(c)
+	c.bool(&o.RivalAppeared)
+	array(c, &o.Lost, 40, func(l *Claim) {
 		c.uuid(&l.Topic)
 		int64Field(c, &l.Generation)
 		c.uuid(&l.Owner)
 	})
-	c.tags(tag{0, m.Grace != GraceStep{}, m.Grace.fields})
+	c.tags(tag{0, o.Grace != GraceStep{}, o.Grace.fields})
 }
 
 // ownerTag is the tagged field with which messages and records carry what ownership has added.

@@ -20,13 +20,13 @@ type ScramCredential struct {
 // Type is ScramCredentialType.
 func (*ScramCredential) Type() Type { return ScramCredentialType }
 
-func (r *ScramCredential) fields(c *codec) {
-	c.string(&r.User)
-	c.int8(&r.Mechanism)
-	c.bytes(&r.Salt)
-	c.bytes(&r.StoredKey)
-	c.bytes(&r.ServerKey)
-	int32Field(c, &r.Iterations)
+func (s *ScramCredential) fields(c *codec) {
+	c.string(&s.User)
+	c.int8(&s.Mechanism)
+	c.bytes(&s.Salt)
+	c.bytes(&s.StoredKey)
+	c.bytes(&s.ServerKey)
+	int32Field(c, &s.Iterations)
 	c.tags()
 }
 

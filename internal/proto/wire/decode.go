@@ -65,56 +65,56 @@ type validator struct {
 }
 
 // err returns the validation failure with its field path and byte position.
-func (w *validator) err(key Key) error {
+func (v *validator) err(key Key) error {
 	kind := ErrMalformed
-	if w.overBudget {
+	if v.overBudget {
 		kind = ErrBudget
 	}
-	slices.Reverse(w.path)
-	where := strings.TrimSpace(strings.Join(w.path, ".") + " at byte")
-	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, w.version, where, w.pos, w.failure)
+	slices.Reverse(v.path)
+	where := strings.TrimSpace(strings.Join(v.path, ".") + " at byte")
+	return fmt.Errorf("%w: %s v%d: %s %d of the body: %s", kind, key, v.version, where, v.pos, v.failure)
 }
 
 // charge subtracts size bytes from the budget and fails if it is exceeded.
-func (w *validator) charge(size int64) {
-	if w.budget -= size; w.budget < 0 && w.ok() {
-		w.overBudget = true
-		w.fail("memory budget exceeded by %d bytes", -w.budget)
+func (v *validator) charge(size int64) {
+	if v.budget -= size; v.budget < 0 && v.ok() {
+		v.overBudget = true
+		v.fail("memory budget exceeded by %d bytes", -v.budget)
 	}
 }
 
-func (w *validator) checkStruct(s *structLayout) {
+func (v *validator) checkStruct(s *structLayout) {
 	for i := range s.fields {
 		f := &s.fields[i]
-		if w.version < f.min || w.version > f.max {
+		if v.version < f.min || v.version > f.max {
 			continue
 		}
-		if w.checkValue(f); !w.ok() {
-			w.path = append(w.path, f.name)
+		if v.checkValue(f); !v.ok() {
+			v.path = append(v.path, f.name)
 			return
 		}
 	}
-	if w.flexible {
-		w.checkTaggedFields(s)
+	if v.flexible {
+		v.checkTaggedFields(s)
 	}
 }
 
-func (w *validator) checkTaggedFields(s *structLayout) {
+func (v *validator) checkTaggedFields(s *structLayout) {
 	unknown := int64(0)
-	for n := w.uvarint(); n > 0 && w.ok(); n-- {
-		tag, outer := w.openTag()
+	for n := v.uvarint(); n > 0 && v.ok(); n-- {
+		tag, outer := v.openTag()
 		f := s.byTag(tag)
 		if f != nil {
-			if w.checkValue(f); !w.ok() {
-				w.path = append(w.path, f.name)
+			if v.checkValue(f); !v.ok() {
+				v.path = append(v.path, f.name)
 			}
 		} else {
 			unknown++
 		}
-		w.closeTag(outer, f != nil)
+		v.closeTag(outer, f != nil)
 	}
 	if unknown > 0 {
-		w.charge(unknownTagsSize + unknown*unknownTagSize)
+		v.charge(unknownTagsSize + unknown*unknownTagSize)
 	}
 }
 
@@ -128,44 +128,44 @@ func (s *structLayout) byTag(tag uint32) *field {
 	return nil
 }
 
-func (w *validator) checkValue(f *field) {
-	nullable := w.version >= f.nullable
+func (v *validator) checkValue(f *field) {
+	nullable := v.version >= f.nullable
 	switch f.kind {
 	case kindFixed:
-		w.readBytes(f.width)
+		v.readBytes(f.width)
 	case kindString:
-		if b := w.readSized(w.stringLen(), nullable); b != nil {
-			w.charge(f.size + stringSize(len(b)))
+		if b := v.readSized(v.stringLen(), nullable); b != nil {
+			v.charge(f.size + stringSize(len(b)))
 		}
 	case kindBytes:
-		w.readSized(w.count(), nullable)
+		v.readSized(v.count(), nullable)
 	case kindStruct:
-		if f.nullable != never && w.int8() == -1 {
+		if f.nullable != never && v.int8() == -1 {
 			return
 		}
-		w.charge(f.size)
-		w.checkStruct(f.layout)
+		v.charge(f.size)
+		v.checkStruct(f.layout)
 	default:
-		n := max(0, w.reader.arrayLen(nullable))
-		w.charge(int64(n) * f.size)
-		w.checkElements(f, n)
+		n := max(0, v.reader.arrayLen(nullable))
+		v.charge(int64(n) * f.size)
+		v.checkElements(f, n)
 	}
 }
 
 // checkElements validates the n elements of an array.
-func (w *validator) checkElements(f *field, n int) {
+func (v *validator) checkElements(f *field, n int) {
 	if f.kind == kindFixedArray {
-		w.readSized(n*f.width, false)
+		v.readSized(n*f.width, false)
 		return
 	}
 	for range n {
-		if !w.ok() {
+		if !v.ok() {
 			return
 		}
 		if f.kind == kindStructArray {
-			w.checkStruct(f.layout)
+			v.checkStruct(f.layout)
 		} else {
-			w.charge(stringSize(len(w.string())))
+			v.charge(stringSize(len(v.string())))
 		}
 	}
 }

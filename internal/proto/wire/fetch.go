@@ -98,37 +98,37 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	return q, nil
 }
 
-func (q *FetchRequest) readTopics(r *reader) {
-	q.TopicCount = r.arrayLen(false)
+func (f *FetchRequest) readTopics(r *reader) {
+	f.TopicCount = r.arrayLen(false)
 	from := r.pos
-	for n := q.TopicCount; n > 0 && r.ok(); n-- {
-		t := readFetchTopic(r, q.version)
-		q.PartitionCount += t.PartitionCount
+	for n := f.TopicCount; n > 0 && r.ok(); n-- {
+		t := readFetchTopic(r, f.version)
+		f.PartitionCount += t.PartitionCount
 	}
 	if r.ok() {
-		q.topics = r.src[from:r.pos:r.pos]
+		f.topics = r.src[from:r.pos:r.pos]
 	}
 }
 
-func (q *FetchRequest) readForgotten(r *reader) {
-	q.ForgottenCount = r.arrayLen(false)
+func (f *FetchRequest) readForgotten(r *reader) {
+	f.ForgottenCount = r.arrayLen(false)
 	from := r.pos
-	for n := q.ForgottenCount; n > 0 && r.ok(); n-- {
-		readForgottenTopic(r, q.version)
+	for n := f.ForgottenCount; n > 0 && r.ok(); n-- {
+		readForgottenTopic(r, f.version)
 	}
 	if r.ok() {
-		q.forgotten = r.src[from:r.pos:r.pos]
+		f.forgotten = r.src[from:r.pos:r.pos]
 	}
 }
 
-func (q *FetchRequest) readTags(r *reader) {
+func (f *FetchRequest) readTags(r *reader) {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag()
 		switch tag {
 		case 0:
-			q.ClusterID = r.nullableString()
+			f.ClusterID = r.nullableString()
 		case 1:
-			q.Replica, q.ReplicaEpoch = ident.BrokerID(r.int32()), ident.BrokerEpoch(r.int64())
+			f.Replica, f.ReplicaEpoch = ident.BrokerID(r.int32()), ident.BrokerEpoch(r.int64())
 			r.skipTags()
 		}
 		r.closeTag(outer, tag <= 1)
@@ -199,8 +199,8 @@ func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 
 // Topics yields the topics in request order, which is the order in which the byte limit applies. A
 // topic may be repeated.
-func (q *FetchRequest) Topics() iter.Seq[FetchTopic] {
-	return decodeEach(q.topics, Fetch, q.version, readFetchTopic)
+func (f *FetchRequest) Topics() iter.Seq[FetchTopic] {
+	return decodeEach(f.topics, Fetch, f.version, readFetchTopic)
 }
 
 // Partitions yields the topic's partitions in request order. A partition may be repeated.
@@ -210,8 +210,8 @@ func (t FetchTopic) Partitions() iter.Seq[FetchPartition] {
 
 // Forgotten yields the topics with partitions to remove from the session. A topic ID may be zero,
 // which matches no topic in the session.
-func (q *FetchRequest) Forgotten() iter.Seq[ForgottenTopic] {
-	return decodeEach(q.forgotten, Fetch, q.version, readForgottenTopic)
+func (f *FetchRequest) Forgotten() iter.Seq[ForgottenTopic] {
+	return decodeEach(f.forgotten, Fetch, f.version, readForgottenTopic)
 }
 
 // Partitions yields the indexes of the partitions to remove.

@@ -78,99 +78,99 @@ type FetchResponse struct {
 
 // Begin starts a response with the given number of topics at the end of dst. version must be in
 // FetchVersions. code and session are encoded since v7.
-func (w *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code errcode.Code, session int32,
+func (r *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code errcode.Code, session int32,
 	topics int) {
 	must.True(FetchVersions.Contains(version), "unsupported Fetch response version %d", version)
-	w.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
-	w.nesting = nesting{topics: topics}
-	w.Splices, w.Omitted = w.Splices[:0], 0
-	w.int32(throttleMs)
+	r.appender = appender{buf: dst, version: version, flexible: Fetch.Flexible(version)}
+	r.nesting = nesting{topics: topics}
+	r.Splices, r.Omitted = r.Splices[:0], 0
+	r.int32(throttleMs)
 	if version >= 7 {
-		w.int16(int16(code))
-		w.int32(session)
+		r.int16(int16(code))
+		r.int32(session)
 	}
-	w.count(topics)
+	r.count(topics)
 }
 
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
-func (w *FetchResponse) Topic(name []byte, id ident.TopicID, partitions int) {
-	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
+func (r *FetchResponse) Topic(name []byte, id ident.TopicID, partitions int) {
+	r.beginTopic(&r.appender, r.version >= 13, name, id, partitions)
 }
 
 // Partition appends the next partition's result, with a splice for recordBytes bytes of record
 // data.
-func (w *FetchResponse) Partition(p FetchResult, recordBytes int) {
-	w.int32(p.Index)
-	w.int16(int16(p.Code))
-	w.int64(int64(p.HighWatermark))
-	w.int64(int64(p.LastStable))
-	if w.version >= 5 {
-		w.int64(int64(p.LogStart))
+func (r *FetchResponse) Partition(p FetchResult, recordBytes int) {
+	r.int32(p.Index)
+	r.int16(int16(p.Code))
+	r.int64(int64(p.HighWatermark))
+	r.int64(int64(p.LastStable))
+	if r.version >= 5 {
+		r.int64(int64(p.LogStart))
 	}
-	w.aborted(p.Aborted)
-	if w.version >= 11 {
-		w.int32(int32(p.PreferredReplica))
+	r.aborted(p.Aborted)
+	if r.version >= 11 {
+		r.int32(int32(p.PreferredReplica))
 	}
-	w.count(recordBytes)
+	r.count(recordBytes)
 	if recordBytes > 0 {
-		w.Splices = append(w.Splices, Splice{At: len(w.buf), Len: recordBytes})
-		w.Omitted += recordBytes
+		r.Splices = append(r.Splices, Splice{At: len(r.buf), Len: recordBytes})
+		r.Omitted += recordBytes
 	}
-	if w.flexible {
-		w.partitionTags(&p)
+	if r.flexible {
+		r.partitionTags(&p)
 	}
-	w.endPartition(&w.appender)
+	r.endPartition(&r.appender)
 }
 
-func (w *FetchResponse) aborted(list []AbortedTransaction) {
+func (r *FetchResponse) aborted(list []AbortedTransaction) {
 	if list == nil {
-		w.count(-1)
+		r.count(-1)
 		return
 	}
-	w.count(len(list))
+	r.count(len(list))
 	for _, t := range list {
-		w.int64(int64(t.ProducerID))
-		w.int64(int64(t.FirstOffset))
-		w.tagCount(0)
+		r.int64(int64(t.ProducerID))
+		r.int64(int64(t.FirstOffset))
+		r.tagCount(0)
 	}
 }
 
-func (w *FetchResponse) partitionTags(p *FetchResult) {
+func (r *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
 	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != (Removals{})} {
 		if set {
 			n++
 		}
 	}
-	w.tagCount(n)
+	r.tagCount(n)
 	if d := p.Diverging; d != nil {
-		w.tag(0, 4+8+1)
-		w.int32(int32(d.Epoch))
-		w.int64(int64(d.EndOffset))
-		w.tagCount(0)
+		r.tag(0, 4+8+1)
+		r.int32(int32(d.Epoch))
+		r.int64(int64(d.EndOffset))
+		r.tagCount(0)
 	}
 	if p.Leader != nil {
-		w.leader(1, *p.Leader)
+		r.leader(1, *p.Leader)
 	}
 	if s := p.Snapshot; s != nil {
-		w.tag(2, 8+4+1)
-		w.int64(int64(s.EndOffset))
-		w.int32(int32(s.Epoch))
-		w.tagCount(0)
+		r.tag(2, 8+4+1)
+		r.int64(int64(s.EndOffset))
+		r.int32(int32(s.Epoch))
+		r.tagCount(0)
 	}
 	if p.Removals != (Removals{}) {
-		w.tag(removalsTag, 8+8)
-		w.int64(p.Removals.Count)
-		w.int64(int64(p.Removals.End))
+		r.tag(removalsTag, 8+8)
+		r.int64(p.Removals.Count)
+		r.int64(int64(p.Removals.End))
 	}
 }
 
 // End finishes the response and returns the buffer, which excludes the spliced data. nodes are the
 // endpoints of the leaders named in the results, and are encoded since v16.
-func (w *FetchResponse) End(nodes []NodeEndpoint) []byte {
-	must.True(w.topics == 0 && w.partitions == 0, "a Fetch response lacks %d topics and %d partitions", w.topics,
-		w.partitions)
-	w.endpoints(w.version >= 16, nodes)
-	return w.buf
+func (r *FetchResponse) End(nodes []NodeEndpoint) []byte {
+	must.True(r.topics == 0 && r.partitions == 0, "a Fetch response lacks %d topics and %d partitions", r.topics,
+		r.partitions)
+	r.endpoints(r.version >= 16, nodes)
+	return r.buf
 }

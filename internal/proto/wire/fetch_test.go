@@ -14,16 +14,16 @@ import (
 
 // toKmsg converts the view to the struct that kmsg decodes from the same bytes, without unknown
 // tags.
-func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
+func (f *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 	out := kmsg.NewPtrFetchRequest()
-	out.Version, out.ClusterID, out.Rack = version, stringPtr(q.ClusterID), string(q.Rack)
-	out.MaxWaitMillis, out.MinBytes, out.MaxBytes = q.MaxWaitMs, q.MinBytes, q.MaxBytes
-	out.IsolationLevel, out.SessionID, out.SessionEpoch = q.Isolation, q.SessionID, q.SessionEpoch
-	out.ReplicaID = int32(q.Replica)
-	if q.ReplicaEpoch != -1 || version >= 15 {
-		out.ReplicaState.ID, out.ReplicaState.Epoch = int32(q.Replica), int64(q.ReplicaEpoch)
+	out.Version, out.ClusterID, out.Rack = version, stringPtr(f.ClusterID), string(f.Rack)
+	out.MaxWaitMillis, out.MinBytes, out.MaxBytes = f.MaxWaitMs, f.MinBytes, f.MaxBytes
+	out.IsolationLevel, out.SessionID, out.SessionEpoch = f.Isolation, f.SessionID, f.SessionEpoch
+	out.ReplicaID = int32(f.Replica)
+	if f.ReplicaEpoch != -1 || version >= 15 {
+		out.ReplicaState.ID, out.ReplicaState.Epoch = int32(f.Replica), int64(f.ReplicaEpoch)
 	}
-	for topic := range q.Topics() {
+	for topic := range f.Topics() {
 		t := kmsg.FetchRequestTopic{Topic: string(topic.Name), TopicID: topic.ID}
 		for p := range topic.Partitions() {
 			t.Partitions = append(t.Partitions, kmsg.FetchRequestTopicPartition{
@@ -34,7 +34,7 @@ func (q *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 		}
 		out.Topics = append(out.Topics, t)
 	}
-	for topic := range q.Forgotten() {
+	for topic := range f.Forgotten() {
 		t := kmsg.FetchRequestForgottenTopic{Topic: string(topic.Name), TopicID: topic.ID}
 		for p := range topic.Partitions() {
 			t.Partitions = append(t.Partitions, p)

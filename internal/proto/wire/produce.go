@@ -99,8 +99,8 @@ func readProducePartition(r *reader, _ int16) ProducePartition {
 }
 
 // Topics yields the topics in request order. A topic may be repeated.
-func (q *ProduceRequest) Topics() iter.Seq[ProduceTopic] {
-	return decodeEach(q.topics, Produce, q.version, readProduceTopic)
+func (r *ProduceRequest) Topics() iter.Seq[ProduceTopic] {
+	return decodeEach(r.topics, Produce, r.version, readProduceTopic)
 }
 
 // Partitions yields the topic's partitions in request order. A partition may be repeated.

@@ -97,35 +97,35 @@ func (n *nesting) endPartition(a *appender) {
 
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
-func (w *ProduceResponse) Topic(name []byte, id ident.TopicID, partitions int) {
-	w.beginTopic(&w.appender, w.version >= 13, name, id, partitions)
+func (r *ProduceResponse) Topic(name []byte, id ident.TopicID, partitions int) {
+	r.beginTopic(&r.appender, r.version >= 13, name, id, partitions)
 }
 
 // Partition appends the next partition's result.
-func (w *ProduceResponse) Partition(p ProduceResult) {
-	w.int32(p.Index)
-	w.int16(int16(p.Code))
-	w.int64(int64(p.BaseOffset))
-	w.int64(int64(p.LogAppendTime))
-	if w.version >= 5 {
-		w.int64(int64(p.LogStart))
+func (r *ProduceResponse) Partition(p ProduceResult) {
+	r.int32(p.Index)
+	r.int16(int16(p.Code))
+	r.int64(int64(p.BaseOffset))
+	r.int64(int64(p.LogAppendTime))
+	if r.version >= 5 {
+		r.int64(int64(p.LogStart))
 	}
-	if w.version >= 8 {
-		w.count(len(p.RecordErrors))
+	if r.version >= 8 {
+		r.count(len(p.RecordErrors))
 		for _, e := range p.RecordErrors {
-			w.int32(e.BatchIndex)
-			w.nullableString(e.Message)
-			w.tagCount(0)
+			r.int32(e.BatchIndex)
+			r.nullableString(e.Message)
+			r.tagCount(0)
 		}
-		w.nullableString(p.ErrorMessage)
+		r.nullableString(p.ErrorMessage)
 	}
-	if w.version >= 10 && p.Leader != nil {
-		w.tagCount(1)
-		w.leader(0, *p.Leader)
+	if r.version >= 10 && p.Leader != nil {
+		r.tagCount(1)
+		r.leader(0, *p.Leader)
 	} else {
-		w.tagCount(0)
+		r.tagCount(0)
 	}
-	w.endPartition(&w.appender)
+	r.endPartition(&r.appender)
 }
 
 // leader appends a tagged CurrentLeader.
@@ -161,10 +161,10 @@ func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
 
 // End finishes the response and returns the buffer. nodes are the endpoints of the leaders named in
 // the results, and are encoded since v10.
-func (w *ProduceResponse) End(throttleMs int32, nodes []NodeEndpoint) []byte {
-	must.True(w.topics == 0 && w.partitions == 0, "a Produce response lacks %d topics and %d partitions", w.topics,
-		w.partitions)
-	w.int32(throttleMs)
-	w.endpoints(w.version >= 10, nodes)
-	return w.buf
+func (r *ProduceResponse) End(throttleMs int32, nodes []NodeEndpoint) []byte {
+	must.True(r.topics == 0 && r.partitions == 0, "a Produce response lacks %d topics and %d partitions", r.topics,
+		r.partitions)
+	r.int32(throttleMs)
+	r.endpoints(r.version >= 10, nodes)
+	return r.buf
 }

@@ -14,11 +14,11 @@ import (
 
 // toKmsg converts the view to the struct that kmsg decodes from the same bytes, without unknown
 // tags.
-func (q *ProduceRequest) toKmsg(version int16) *kmsg.ProduceRequest {
+func (r *ProduceRequest) toKmsg(version int16) *kmsg.ProduceRequest {
 	out := kmsg.NewPtrProduceRequest()
-	out.Version, out.Acks, out.TimeoutMillis = version, q.Acks, q.TimeoutMs
-	out.TransactionID = stringPtr(q.TransactionalID)
-	for topic := range q.Topics() {
+	out.Version, out.Acks, out.TimeoutMillis = version, r.Acks, r.TimeoutMs
+	out.TransactionID = stringPtr(r.TransactionalID)
+	for topic := range r.Topics() {
 		t := kmsg.ProduceRequestTopic{Topic: string(topic.Name), TopicID: topic.ID}
 		for p := range topic.Partitions() {
 			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p.Index, Records: p.Records})

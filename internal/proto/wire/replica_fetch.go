@@ -30,21 +30,21 @@ type ReplicaFetchPartition struct {
 }
 
 // AppendTo appends the request body to dst.
-func (q *ReplicaFetch) AppendTo(dst []byte) []byte {
+func (f *ReplicaFetch) AppendTo(dst []byte) []byte {
 	a := appender{buf: dst, version: ReplicaFetchVersion, flexible: true}
-	a.int32(q.MaxWaitMs)
-	a.int32(q.MinBytes)
-	a.int32(q.MaxBytes)
+	a.int32(f.MaxWaitMs)
+	a.int32(f.MinBytes)
+	a.int32(f.MaxBytes)
 	a.buf = append(a.buf, 0) // read_uncommitted
-	a.int32(q.SessionID)
-	a.int32(q.SessionEpoch)
-	a.fetchTopics(q.Partitions, true)
-	a.fetchTopics(q.Forgotten, false)
+	a.int32(f.SessionID)
+	a.int32(f.SessionEpoch)
+	a.fetchTopics(f.Partitions, true)
+	a.fetchTopics(f.Forgotten, false)
 	a.string("") // rack
 	a.tagCount(1)
 	a.tag(1, 4+8+1)
-	a.int32(int32(q.Replica))
-	a.int64(int64(q.ReplicaEpoch))
+	a.int32(int32(f.Replica))
+	a.int64(int64(f.ReplicaEpoch))
 	a.tagCount(0)
 	return a.buf
 }
@@ -110,16 +110,16 @@ type FetchedPartition struct {
 	Records                 []byte
 }
 
-// Parse decodes a response body into p, reusing the capacity of p.Partitions. The records alias
+// Parse decodes a response body into rfr, reusing the capacity of rfr.Partitions. The records alias
 // body. It returns ErrMalformed for an invalid body.
-func (p *ReplicaFetchResponse) Parse(body []byte) error {
+func (rfr *ReplicaFetchResponse) Parse(body []byte) error {
 	r := reader{src: body, flexible: true}
 	r.int32() // throttle time
-	p.Code, p.SessionID, p.Partitions = errcode.Code(r.int16()), r.int32(), p.Partitions[:0]
+	rfr.Code, rfr.SessionID, rfr.Partitions = errcode.Code(r.int16()), r.int32(), rfr.Partitions[:0]
 	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
 		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
-			p.Partitions = append(p.Partitions, readFetchedPartition(&r, topic))
+			rfr.Partitions = append(rfr.Partitions, readFetchedPartition(&r, topic))
 		}
 		r.skipTags()
 	}
@@ -158,8 +158,8 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 type WakeFetchRequest struct{ SessionID, SessionEpoch int32 }
 
 // AppendTo appends the request body to dst.
-func (q WakeFetchRequest) AppendTo(dst []byte) []byte {
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(q.SessionID)), uint32(q.SessionEpoch))
+func (r WakeFetchRequest) AppendTo(dst []byte) []byte {
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(r.SessionID)), uint32(r.SessionEpoch))
 }
 
 // ParseWakeFetch decodes a request body. It returns ErrMalformed if the body is too short.
@@ -182,12 +182,12 @@ type VerifyLogRequest struct {
 }
 
 // AppendTo appends the request body to dst.
-func (q VerifyLogRequest) AppendTo(dst []byte) []byte {
+func (r VerifyLogRequest) AppendTo(dst []byte) []byte {
 	a := appender{buf: dst}
-	a.uuid(q.Topic)
-	a.int32(q.Index)
-	a.int64(int64(q.Offset))
-	a.int32(q.MaxBytes)
+	a.uuid(r.Topic)
+	a.int32(r.Index)
+	a.int64(int64(r.Offset))
+	a.int32(r.MaxBytes)
 	return a.buf
 }
 

@@ -18,32 +18,32 @@ type batchValidator struct {
 
 // checkOrder returns an invalidBatchError if the batch with header h cannot follow the preceding
 // batch. Offsets may have gaps, which compaction leaves, but never repeat.
-func (c batchValidator) checkOrder(h record.Batch) error {
+func (v batchValidator) checkOrder(h record.Batch) error {
 	switch {
-	case h.BaseOffset() < c.next:
-		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), c.next)}
-	case h.LastOffset()-c.base > MaxRelativeOffset:
+	case h.BaseOffset() < v.next:
+		return invalidBatchError{fmt.Sprintf("offset %d is below the expected minimum %d", h.BaseOffset(), v.next)}
+	case h.LastOffset()-v.base > MaxRelativeOffset:
 		return invalidBatchError{fmt.Sprintf("offset %d is too far from the segment's base offset", h.LastOffset())}
-	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < c.epoch:
-		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), c.epoch)}
+	case h.LeaderEpoch() >= 0 && h.LeaderEpoch() < v.epoch:
+		return invalidBatchError{fmt.Sprintf("leader epoch %d follows higher epoch %d", h.LeaderEpoch(), v.epoch)}
 	}
 	return nil
 }
 
 // isImplausible is a cheap filter for byte-by-byte searches. It never rejects a valid header.
-func (c batchValidator) isImplausible(h record.Batch) bool {
-	return h.BaseOffset() < c.next || h.BaseOffset()-c.base > MaxRelativeOffset || h.Size() < record.HeaderLen
+func (v batchValidator) isImplausible(h record.Batch) bool {
+	return h.BaseOffset() < v.next || h.BaseOffset()-v.base > MaxRelativeOffset || h.Size() < record.HeaderLen
 }
 
 // check validates and returns the batch at the scanner's position. If the batch reaches offset
 // crcFrom, check reads it completely and verifies its CRC; otherwise it returns only the header.
 // The result is valid until the scanner is used again. check returns io.EOF at the end and an
 // invalidBatchError for invalid data. Recovery, Scrub and the log tools all use this check.
-func (c batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch, error) {
-	sc.needRecords = c.next >= crcFrom
+func (v batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch, error) {
+	sc.needRecords = v.next >= crcFrom
 	h, err := sc.header()
 	if err == nil {
-		err = c.checkOrder(h)
+		err = v.checkOrder(h)
 	}
 	if err != nil || h.LastOffset() < crcFrom {
 		return h, err
@@ -56,6 +56,6 @@ func (c batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch,
 }
 
 // advance makes b the preceding batch.
-func (c *batchValidator) advance(b record.Batch) {
-	c.next, c.epoch = b.LastOffset()+1, max(c.epoch, b.LeaderEpoch())
+func (v *batchValidator) advance(b record.Batch) {
+	v.next, v.epoch = b.LastOffset()+1, max(v.epoch, b.LeaderEpoch())
 }

@@ -23,16 +23,16 @@ type CleanableRange struct {
 }
 
 // Ratio returns the dirty ratio, for comparison with min.cleanable.dirty.ratio.
-func (d CleanableRange) Ratio() float64 {
-	if d.DirtyBytes == 0 {
+func (r CleanableRange) Ratio() float64 {
+	if r.DirtyBytes == 0 {
 		return 0
 	}
-	return float64(d.DirtyBytes) / float64(d.CleanBytes+d.DirtyBytes)
+	return float64(r.DirtyBytes) / float64(r.CleanBytes+r.DirtyBytes)
 }
 
 // Overdue reports whether a dirty record is older than maxLagMs (max.compaction.lag.ms).
-func (d CleanableRange) Overdue(now time.Time, maxLagMs int64) bool {
-	return d.Oldest > 0 && now.UnixMilli()-int64(d.Oldest) > maxLagMs
+func (r CleanableRange) Overdue(now time.Time, maxLagMs int64) bool {
+	return r.Oldest > 0 && now.UnixMilli()-int64(r.Oldest) > maxLagMs
 }
 
 // isActiveSegmentOverdue reports whether the active segment, which is never compacted, begins with

@@ -46,58 +46,58 @@ func newCleanedSegment(l *Log, old []*segment, buffer int, yield func()) *cleane
 }
 
 // isUnchanged reports whether the output is identical to its single input segment.
-func (w *cleanedSegment) isUnchanged() bool {
-	return !w.created && w.size == w.old[0].size && len(w.old) == 1
+func (c *cleanedSegment) isUnchanged() bool {
+	return !c.created && c.size == c.old[0].size && len(c.old) == 1
 }
 
 // add appends kept, the retained part of original. kept may be nil.
-func (w *cleanedSegment) add(kept, original record.Batch) error {
-	if !w.created && !(len(w.old) == 1 && len(kept) == len(original) && &kept[0] == &original[0]) {
-		if err := w.create(); err != nil {
+func (c *cleanedSegment) add(kept, original record.Batch) error {
+	if !c.created && !(len(c.old) == 1 && len(kept) == len(original) && &kept[0] == &original[0]) {
+		if err := c.create(); err != nil {
 			return err
 		}
 	}
 	if len(kept) == 0 {
 		return nil
 	}
-	w.seg.indexBatch(kept, w.size, w.l.cfg.Load().IndexIntervalBytes)
-	w.size += int64(len(kept))
-	if !w.created {
+	c.seg.indexBatch(kept, c.size, c.l.cfg.Load().IndexIntervalBytes)
+	c.size += int64(len(kept))
+	if !c.created {
 		return nil
 	}
-	w.buf = append(w.buf, kept...)
-	if len(w.buf) < w.bufferBytes {
+	c.buf = append(c.buf, kept...)
+	if len(c.buf) < c.bufferBytes {
 		return nil
 	}
-	if aligned := len(w.buf) - int(w.size%yieldBytes); aligned > 0 {
-		return w.flush(aligned) // aligned writes are cheaper for the page cache
+	if aligned := len(c.buf) - int(c.size%yieldBytes); aligned > 0 {
+		return c.flush(aligned) // aligned writes are cheaper for the page cache
 	}
-	return w.flush(len(w.buf))
+	return c.flush(len(c.buf))
 }
 
 // create creates the log file and copies the unchanged batches added so far.
-func (w *cleanedSegment) create() error {
-	name := w.seg.path + logExt + cleanedExt
-	if err := w.l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (c *cleanedSegment) create() error {
+	name := c.seg.path + logExt + cleanedExt
+	if err := c.l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	w.seg.file.Drop()
-	w.seg.file = w.l.fsys.File(name)
-	if err := w.seg.file.Create(); err != nil {
+	c.seg.file.Drop()
+	c.seg.file = c.l.fsys.File(name)
+	if err := c.seg.file.Create(); err != nil {
 		return err
 	}
-	w.created = true
+	c.created = true
 	var inputBytes int64
-	for _, s := range w.old {
+	for _, s := range c.old {
 		inputBytes += s.size
 	}
-	w.buf = make([]byte, 0, min(inputBytes, int64(w.bufferBytes)+64<<10))
-	for w.written < w.size {
-		w.buf = w.buf[:min(w.size-w.written, int64(cap(w.buf)))]
-		if n, err := w.old[0].file.ReadAt(w.buf, w.written); n < len(w.buf) {
-			return fmt.Errorf("read segment %d at byte %d: %w", w.seg.base, w.written, err)
+	c.buf = make([]byte, 0, min(inputBytes, int64(c.bufferBytes)+64<<10))
+	for c.written < c.size {
+		c.buf = c.buf[:min(c.size-c.written, int64(cap(c.buf)))]
+		if n, err := c.old[0].file.ReadAt(c.buf, c.written); n < len(c.buf) {
+			return fmt.Errorf("read segment %d at byte %d: %w", c.seg.base, c.written, err)
 		}
-		if err := w.flush(len(w.buf)); err != nil {
+		if err := c.flush(len(c.buf)); err != nil {
 			return err
 		}
 	}
@@ -105,66 +105,66 @@ func (w *cleanedSegment) create() error {
 }
 
 // flush writes the first n buffered bytes to the file.
-func (w *cleanedSegment) flush(n int) error {
-	for piece := range slices.Chunk(w.buf[:n], yieldBytes) {
-		w.yield()
-		if _, err := w.seg.file.WriteAt(piece, w.written); err != nil {
-			return fmt.Errorf("write segment %d: %w", w.seg.base, err)
+func (c *cleanedSegment) flush(n int) error {
+	for piece := range slices.Chunk(c.buf[:n], yieldBytes) {
+		c.yield()
+		if _, err := c.seg.file.WriteAt(piece, c.written); err != nil {
+			return fmt.Errorf("write segment %d: %w", c.seg.base, err)
 		}
-		w.written += int64(len(piece))
+		c.written += int64(len(piece))
 	}
-	w.buf = append(w.buf[:0], w.buf[n:]...)
-	w.yield()
-	if w.written-w.synced < cleanedSyncBytes {
-		w.seg.writeBack() // spreads the CPU cost that the sync would incur at once
+	c.buf = append(c.buf[:0], c.buf[n:]...)
+	c.yield()
+	if c.written-c.synced < cleanedSyncBytes {
+		c.seg.writeBack() // spreads the CPU cost that the sync would incur at once
 		return nil
 	}
-	w.synced = w.written
-	return w.seg.file.Sync()
+	c.synced = c.written
+	return c.seg.file.Sync()
 }
 
 // finish writes and syncs all files, and seals the segment.
-func (w *cleanedSegment) finish() error {
-	if !w.created { // the input segments contained no batches
-		if err := w.create(); err != nil {
+func (c *cleanedSegment) finish() error {
+	if !c.created { // the input segments contained no batches
+		if err := c.create(); err != nil {
 			return err
 		}
 	}
-	if err := w.flush(len(w.buf)); err != nil {
+	if err := c.flush(len(c.buf)); err != nil {
 		return err
 	}
-	if err := w.seg.file.Sync(); err != nil {
+	if err := c.seg.file.Sync(); err != nil {
 		return err
 	}
-	w.buf = nil
-	s := w.seg
+	c.buf = nil
+	s := c.seg
 	s.maybeAddTimeEntry()
 	var err error
-	if err = s.offsets.saveAs(w.l.fsys, s.offsets.name()+cleanedExt); err == nil {
-		err = s.times.saveAs(w.l.fsys, s.times.name()+cleanedExt)
+	if err = s.offsets.saveAs(c.l.fsys, s.offsets.name()+cleanedExt); err == nil {
+		err = s.times.saveAs(c.l.fsys, s.times.name()+cleanedExt)
 	}
 	if err != nil {
 		return fmt.Errorf("write the indexes of segment %d: %w", s.base, err)
 	}
 	s.indexSaved = true
 	s.indexSynced.Store(true)
-	s.aborted.Store(&w.aborted)
-	if len(w.aborted) > 0 {
-		if err := writeAborted(w.l.fsys, s.path+txnExt+cleanedExt, w.aborted); err != nil {
+	s.aborted.Store(&c.aborted)
+	if len(c.aborted) > 0 {
+		if err := writeAborted(c.l.fsys, s.path+txnExt+cleanedExt, c.aborted); err != nil {
 			return fmt.Errorf("write the transaction index of segment %d: %w", s.base, err)
 		}
 	}
-	s.markSealed(w.old[len(w.old)-1].next, w.size)
-	return w.pin()
+	s.markSealed(c.old[len(c.old)-1].next, c.size)
+	return c.pin()
 }
 
 // saveAs writes the in-memory entries to the named file and syncs it. It is used while the index's
 // regular name still belongs to the segment being replaced.
-func (x *index[E]) saveAs(fsys *filecache.FS, name string) error {
+func (ix *index[E]) saveAs(fsys *filecache.FS, name string) error {
 	if err := fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	b := x.encode()
+	b := ix.encode()
 	f := fsys.File(name)
 	err := f.Create()
 	if err == nil && len(b) > 0 {
@@ -177,7 +177,7 @@ func (x *index[E]) saveAs(fsys *filecache.FS, name string) error {
 		f.Drop()
 		return err
 	}
-	x.file.Store(&indexFile{f, int64(len(b))})
+	ix.file.Store(&indexFile{f, int64(len(b))})
 	return nil
 }
 
@@ -201,13 +201,13 @@ func writeAborted(fsys env.FS, name string, list []AbortedTxn) error {
 }
 
 // files returns the files of the new segment that the file cache reopens by name.
-func (w *cleanedSegment) files() [3]*filecache.File {
-	return [...]*filecache.File{w.seg.file, w.seg.offsets.file.Load().File, w.seg.times.file.Load().File}
+func (c *cleanedSegment) files() [3]*filecache.File {
+	return [...]*filecache.File{c.seg.file, c.seg.offsets.file.Load().File, c.seg.times.file.Load().File}
 }
 
 // pin keeps the files open until swapFiles has given them their final names.
-func (w *cleanedSegment) pin() error {
-	files := w.files()
+func (c *cleanedSegment) pin() error {
+	files := c.files()
 	for i, f := range files {
 		if err := f.Acquire(); err != nil {
 			for _, held := range files[:i] {
@@ -216,31 +216,31 @@ func (w *cleanedSegment) pin() error {
 			return err
 		}
 	}
-	w.pinned = true
+	c.pinned = true
 	return nil
 }
 
-func (w *cleanedSegment) unpin() {
-	if !w.pinned {
+func (c *cleanedSegment) unpin() {
+	if !c.pinned {
 		return
 	}
-	w.pinned = false
-	for _, f := range w.files() {
-		if f.Release() && f == w.seg.file {
-			w.seg.closeIndexes()
+	c.pinned = false
+	for _, f := range c.files() {
+		if f.Release() && f == c.seg.file {
+			c.seg.closeIndexes()
 		}
 	}
 }
 
 // discard deletes a segment that was never committed. The next Open removes any files that remain.
-func (w *cleanedSegment) discard() {
-	w.unpin()
-	w.seg.drop()
-	if !w.created {
+func (c *cleanedSegment) discard() {
+	c.unpin()
+	c.seg.drop()
+	if !c.created {
 		return
 	}
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
-		_ = w.l.fsys.Remove(w.seg.path + ext + cleanedExt)
+		_ = c.l.fsys.Remove(c.seg.path + ext + cleanedExt)
 	}
 }
 
@@ -260,7 +260,7 @@ func (l *Log) replaceSegments(w *cleanedSegment) bool {
 	return true
 }
 
-// swapFiles durably gives the files of w their final names and deletes the segments it replaces:
+// swapFiles durably gives the files of c their final names and deletes the segments it replaces:
 //
 //  1. Rename .log.cleaned to .log.swap. From here on, recovery uses the new segment.
 //  2. Rename the old files to *.deleted, and the new indexes to their final names.
@@ -268,53 +268,53 @@ func (l *Log) replaceSegments(w *cleanedSegment) bool {
 //
 // After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
 // may be retried after an error. The caller must hold flushMu.
-func (w *cleanedSegment) swapFiles() error {
-	fsys, path := w.l.fsys, w.seg.path
-	if w.swapStep == 0 {
-		if err := w.rename(logExt+cleanedExt, logExt+swapExt); err != nil {
+func (c *cleanedSegment) swapFiles() error {
+	fsys, path := c.l.fsys, c.seg.path
+	if c.swapStep == 0 {
+		if err := c.rename(logExt+cleanedExt, logExt+swapExt); err != nil {
 			return err
 		}
-		w.swapStep++
+		c.swapStep++
 	}
-	if w.swapStep == 1 {
-		for _, s := range w.old {
-			if err := w.l.renameFiles(s); err != nil {
+	if c.swapStep == 1 {
+		for _, s := range c.old {
+			if err := c.l.renameFiles(s); err != nil {
 				return err
 			}
 		}
-		w.swapStep++
+		c.swapStep++
 	}
-	if w.swapStep == 2 {
+	if c.swapStep == 2 {
 		for _, ext := range [...]string{indexExt, timeExt, txnExt} {
 			if err := fsys.Rename(path+ext+cleanedExt, path+ext); err != nil && !errors.Is(err, fs.ErrNotExist) {
 				return WrapTransient(err)
 			}
 		}
-		if err := fsys.SyncDir(w.l.dir); err != nil {
+		if err := fsys.SyncDir(c.l.dir); err != nil {
 			return wrapNoFiles(err)
 		}
-		w.swapStep++
+		c.swapStep++
 	}
-	if w.swapStep == 3 {
-		if err := w.rename(logExt+swapExt, logExt); err != nil {
+	if c.swapStep == 3 {
+		if err := c.rename(logExt+swapExt, logExt); err != nil {
 			return err
 		}
-		w.swapStep++
+		c.swapStep++
 	}
-	for i, f := range w.files() {
+	for i, f := range c.files() {
 		f.SetName(path + [...]string{logExt, indexExt, timeExt}[i])
 	}
-	w.unpin()
-	for _, s := range w.old {
+	c.unpin()
+	for _, s := range c.old {
 		s.drop()
 	}
-	w.old = nil
+	c.old = nil
 	return nil
 }
 
-func (w *cleanedSegment) rename(from, to string) error {
-	if err := w.l.fsys.Rename(w.seg.path+from, w.seg.path+to); err != nil {
+func (c *cleanedSegment) rename(from, to string) error {
+	if err := c.l.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
 		return WrapTransient(err)
 	}
-	return wrapNoFiles(w.l.fsys.SyncDir(w.l.dir))
+	return wrapNoFiles(c.l.fsys.SyncDir(c.l.dir))
 }

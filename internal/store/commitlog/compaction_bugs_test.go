@@ -17,20 +17,20 @@ import (
 
 // appendKeyed appends a batch with one record at offset base or the log end, whichever is higher.
 // Size 0 appends a tombstone.
-func (w *harness) appendKeyed(t *testing.T, base moldau.Offset, key string, size int) {
+func (h *harness) appendKeyed(t *testing.T, base moldau.Offset, key string, size int) {
 	t.Helper()
-	w.appendKeyedFrom(t, -1, base, key, size)
+	h.appendKeyedFrom(t, -1, base, key, size)
 }
 
 // appendKeyedFrom is like appendKeyed for producer id, or -1 for none. IDs from 100 are
 // transactional.
-func (w *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau.Offset, key string, size int) {
+func (h *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau.Offset, key string, size int) {
 	t.Helper()
 	b := record.NewBuilder(0)
 	if id >= 0 {
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = id, 0, w.seq[id], id >= 100
+		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = id, 0, h.seq[id], id >= 100
 	}
-	r := record.Record{Timestamp: moldau.Timestamp(w.now.UnixMilli()), Key: []byte(key)}
+	r := record.Record{Timestamp: moldau.Timestamp(h.now.UnixMilli()), Key: []byte(key)}
 	if size > 0 {
 		r.Value = make([]byte, size)
 	}
@@ -40,12 +40,12 @@ func (w *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau
 		t.Fatal(err)
 	}
 	e := modelBatch{raw: raw}
-	e.records, _ = decodeRecords(w.codecs, raw)
-	raw.SetBaseOffset(max(base, w.end()))
-	raw.SetLeaderEpoch(w.epoch)
-	a, err := w.log.AppendAsFollower(raw)
+	e.records, _ = decodeRecords(h.codecs, raw)
+	raw.SetBaseOffset(max(base, h.end()))
+	raw.SetLeaderEpoch(h.epoch)
+	a, err := h.log.AppendAsFollower(raw)
 	if err == nil {
-		err = w.recordAppend(e, a, id)
+		err = h.recordAppend(e, a, id)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -64,19 +64,19 @@ func newCompactionHarness(t *testing.T, segmentBytes int64) *harness {
 }
 
 // compactAll flushes and compacts the log, and compares it with the model.
-func (w *harness) compactAll(t *testing.T) {
+func (h *harness) compactAll(t *testing.T) {
 	t.Helper()
-	err := w.flushAndCompact(seeded(1))
+	err := h.flushAndCompact(seeded(1))
 	if err == nil {
-		err = w.check(seeded(1))
+		err = h.check(seeded(1))
 	}
 	if err != nil {
 		t.Fatal(err)
 	}
 }
 
-func (w *harness) countRecords(key string) (n int) {
-	for _, e := range w.entries {
+func (h *harness) countRecords(key string) (n int) {
+	for _, e := range h.entries {
 		for _, f := range e.records {
 			if f.key == key {
 				n++

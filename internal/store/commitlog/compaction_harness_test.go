@@ -17,42 +17,42 @@ import (
 func offsetMapBytes(n int64) int64 { return (512 + n) * 24 }
 
 // compact runs a pass with random operations between its steps.
-func (w *harness) compact(pick chooser) error {
-	w.now = w.now.Add(time.Duration(pick("wait", 200)) * time.Millisecond)
+func (h *harness) compact(pick chooser) error {
+	h.now = h.now.Add(time.Duration(pick("wait", 200)) * time.Millisecond)
 	for _, id := range producers[4:] { // otherwise the last stable offset would stay low
-		if w.open[id] && pick("end", 3) > 0 {
-			if err := w.endTransaction(id, pick("commit", 2) == 0); err != nil {
+		if h.open[id] && pick("end", 3) > 0 {
+			if err := h.endTransaction(id, pick("commit", 2) == 0); err != nil {
 				return err
 			}
 		}
 	}
 	if pick("flush first", 4) > 0 {
-		if err := w.flush(nil); err != nil {
+		if err := h.flush(nil); err != nil {
 			return err
 		}
-		w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
+		h.checkpointedRecoveryPoint = h.log.RecoveryPoint()
 	}
-	limit := w.checkpointedRecoveryPoint
-	if first, open := w.log.FirstUnstable(w.end()); open {
-		first = max(first, w.log.Start())
+	limit := h.checkpointedRecoveryPoint
+	if first, open := h.log.FirstUnstable(h.end()); open {
+		first = max(first, h.log.Start())
 		limit = min(limit, first)
 	}
 	slots := []int64{2, 5, 1000}[pick("places", 3)]
-	return w.runPass(limit, slots, func() error {
+	return h.runPass(limit, slots, func() error {
 		switch pick("meanwhile", 8) {
 		case 0:
-			return w.append(pick)
+			return h.append(pick)
 		case 1:
-			return w.applyRetention(pick)
+			return h.applyRetention(pick)
 		case 2:
-			if w.noTruncation {
+			if h.noTruncation {
 				return nil
 			}
-			return w.truncate(pick)
+			return h.truncate(pick)
 		case 3:
-			return w.advanceStart(pick)
+			return h.advanceStart(pick)
 		case 4:
-			return w.flush(nil)
+			return h.flush(nil)
 		}
 		return nil
 	})
@@ -60,24 +60,24 @@ func (w *harness) compact(pick chooser) error {
 
 // runPass runs a complete pass up to limit with an offset map of the given number of slots. It
 // calls betweenSteps before each step and commit.
-func (w *harness) runPass(limit moldau.Offset, slots int64, betweenSteps func() error) error {
-	c, err := w.log.BeginCompaction(CompactionOptions{Limit: limit, Now: w.now, MapBytes: offsetMapBytes(slots), MapLoad: 0.9, Secret: [16]byte{7}})
+func (h *harness) runPass(limit moldau.Offset, slots int64, betweenSteps func() error) error {
+	c, err := h.log.BeginCompaction(CompactionOptions{Limit: limit, Now: h.now, MapBytes: offsetMapBytes(slots), MapLoad: 0.9, Secret: [16]byte{7}})
 	if err != nil || c == nil {
 		return err
 	}
 	defer c.Abandon()
-	w.limit = limit
-	w.compacted = true
-	w.beforePass = slices.Clone(w.entries)
-	if err := w.stepAll(c, limit, betweenSteps); err != nil {
+	h.limit = limit
+	h.compacted = true
+	h.beforePass = slices.Clone(h.entries)
+	if err := h.stepAll(c, limit, betweenSteps); err != nil {
 		return err
 	}
-	w.beforePass = nil
+	h.beforePass = nil
 	return nil
 }
 
-func (w *harness) stepAll(c *Compaction, limit moldau.Offset, betweenSteps func() error) error {
-	first := w.log.FirstDirty()
+func (h *harness) stepAll(c *Compaction, limit moldau.Offset, betweenSteps func() error) error {
+	first := h.log.FirstDirty()
 	for {
 		if err := betweenSteps(); err != nil {
 			return err
@@ -101,60 +101,60 @@ func (w *harness) stepAll(c *Compaction, limit moldau.Offset, betweenSteps func(
 			if err != nil {
 				return err
 			}
-			if err := w.adoptCompacted(limit); err != nil {
+			if err := h.adoptCompacted(limit); err != nil {
 				return fmt.Errorf("compacted below %d: %w", limit, err)
 			}
 		case Done:
 			done := c.Stats()
-			w.stats.RecordsDropped += done.RecordsDropped
-			w.stats.SegmentsBefore += done.SegmentsBefore
-			w.stats.SegmentsAfter += done.SegmentsAfter
-			w.firstDirty = w.log.FirstDirty()
-			if w.firstDirty <= first || done.SegmentsSkipped > 0 {
+			h.stats.RecordsDropped += done.RecordsDropped
+			h.stats.SegmentsBefore += done.SegmentsBefore
+			h.stats.SegmentsAfter += done.SegmentsAfter
+			h.firstDirty = h.log.FirstDirty()
+			if h.firstDirty <= first || done.SegmentsSkipped > 0 {
 				return nil // retention deleted part of the range, or the log was truncated
 			}
-			return w.checkClean(w.firstDirty)
+			return h.checkClean(h.firstDirty)
 		}
 	}
 }
 
 // adoptCompacted checks that the batches on disk are a valid compaction of the model below limit
 // (invariants C1, C2 and C3), and then copies them into the model.
-func (w *harness) adoptCompacted(limit moldau.Offset) error {
-	batches, err := w.log.Batches()
+func (h *harness) adoptCompacted(limit moldau.Offset) error {
+	batches, err := h.log.Batches()
 	if err != nil {
 		return err
 	}
-	first := w.log.Segments()[0].Base
-	i, _ := slices.BinarySearchFunc(w.entries, first, func(e modelBatch, at moldau.Offset) int { return cmp.Compare(e.last(), at-1) })
-	for i < len(w.entries) && w.entries[i].base() < first {
+	first := h.log.Segments()[0].Base
+	i, _ := slices.BinarySearchFunc(h.entries, first, func(e modelBatch, at moldau.Offset) int { return cmp.Compare(e.last(), at-1) })
+	for i < len(h.entries) && h.entries[i].base() < first {
 		i++
 	}
-	before := w.entries[i:]
+	before := h.entries[i:]
 	after := make([]modelBatch, 0, len(before))
 	for _, b := range batches {
 		e := modelBatch{raw: b}
-		if e.records, err = decodeRecords(w.codecs, b); err != nil {
+		if e.records, err = decodeRecords(h.codecs, b); err != nil {
 			return err
 		}
 		j := slices.IndexFunc(before, func(o modelBatch) bool { return o.base() == e.base() })
 		if j < 0 {
 			return fmt.Errorf("%v was never appended", b)
 		}
-		if err := w.checkDerivedFrom(before[j], e, limit); err != nil {
+		if err := h.checkDerivedFrom(before[j], e, limit); err != nil {
 			return fmt.Errorf("%v became %v: %w", before[j].raw, b, err)
 		}
 		after = append(after, e)
 	}
-	if err := errors.Join(w.checkLatestValues(before, after), w.checkRetainedBatches(before, after, limit)); err != nil {
+	if err := errors.Join(h.checkLatestValues(before, after), h.checkRetainedBatches(before, after, limit)); err != nil {
 		return err
 	}
-	w.entries = append(w.entries[:i:i], after...)
+	h.entries = append(h.entries[:i:i], after...)
 	return nil
 }
 
 // checkDerivedFrom returns an error unless compaction may turn original into got.
-func (w *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset) error {
+func (h *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset) error {
 	a, b := original.raw, got.raw
 	if bytes.Equal(a, b) {
 		return nil
@@ -224,7 +224,7 @@ func txnOutcomes(list []modelBatch) []txnOutcome {
 
 // latestByKey returns the last committed record of each key at or above the log start offset, and
 // its batch.
-func (w *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[string]modelBatch) {
+func (h *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[string]modelBatch) {
 	records, batches := map[string]modelRecord{}, map[string]modelBatch{}
 	ends := txnOutcomes(list)
 	for i, e := range list {
@@ -232,7 +232,7 @@ func (w *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[st
 			continue
 		}
 		for _, f := range e.records {
-			if f.keyless || e.base()+f.delta < w.start {
+			if f.keyless || e.base()+f.delta < h.start {
 				continue
 			}
 			records[f.key], batches[f.key] = f, e
@@ -243,9 +243,9 @@ func (w *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[st
 
 // checkLatestValues checks C1: every key keeps its latest value. A tombstone may be dropped after
 // its delete horizon (C3).
-func (w *harness) checkLatestValues(before, after []modelBatch) error {
-	want, batches := w.latestByKey(before)
-	got, _ := w.latestByKey(after)
+func (h *harness) checkLatestValues(before, after []modelBatch) error {
+	want, batches := h.latestByKey(before)
+	got, _ := h.latestByKey(after)
 	for key, f := range want {
 		g, ok := got[key]
 		switch {
@@ -254,7 +254,7 @@ func (w *harness) checkLatestValues(before, after []modelBatch) error {
 			return fmt.Errorf("C1: the last value of %q was %d bytes at %d, it is %d bytes", key, len(f.value), batches[key].base()+f.delta, len(g.value))
 		case ok:
 			return fmt.Errorf("C1: key %q was deleted at %d, and has a value of %d bytes", key, batches[key].base()+f.delta, len(g.value))
-		case !batches[key].raw.HasDeleteHorizon() || int64(batches[key].raw.BaseTimestamp()) > w.now.UnixMilli():
+		case !batches[key].raw.HasDeleteHorizon() || int64(batches[key].raw.BaseTimestamp()) > h.now.UnixMilli():
 			return fmt.Errorf("C3: the tombstone of %q at %d is gone too early, %v", key, batches[key].base()+f.delta, batches[key].raw)
 		}
 	}
@@ -268,7 +268,7 @@ func (w *harness) checkLatestValues(before, after []modelBatch) error {
 
 // checkRetainedBatches checks C2: all batches that must be retained are present, and all remaining
 // transactional data has its marker.
-func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.Offset) error {
+func (h *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.Offset) error {
 	if len(before) == 0 {
 		return nil
 	}
@@ -289,7 +289,7 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 		}
 	}
 	for id, e := range last {
-		if !has[e.base()] && !w.truncatedAfterCompaction {
+		if !has[e.base()] && !h.truncatedAfterCompaction {
 			return fmt.Errorf("C2: the last batch of producer %d is gone, %v", id, e.raw)
 		}
 	}
@@ -301,7 +301,7 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 			return fmt.Errorf("C2: %v has lost its marker", e.raw)
 		}
 	}
-	for _, s := range w.log.Segments()[:len(w.log.Segments())-1] {
+	for _, s := range h.log.Segments()[:len(h.log.Segments())-1] {
 		if i := slices.IndexFunc(after, func(e modelBatch) bool { return e.last() == s.Next-1 }); i < 0 && slices.ContainsFunc(before, func(e modelBatch) bool { return e.last() == s.Next-1 }) {
 			return fmt.Errorf("no batch is at the end of segment %d, before %d", s.Base, s.Next)
 		}
@@ -310,18 +310,18 @@ func (w *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 }
 
 // checkClean checks that a pass up to end left no record that it should have removed.
-func (w *harness) checkClean(end moldau.Offset) error {
+func (h *harness) checkClean(end moldau.Offset) error {
 	newest := map[string]moldau.Offset{}
-	ends := txnOutcomes(w.entries)
-	first := w.log.Start()
-	for i, e := range w.entries {
+	ends := txnOutcomes(h.entries)
+	first := h.log.Start()
+	for i, e := range h.entries {
 		for _, f := range e.records {
 			if o := e.base() + f.delta; o < end && o >= first && !e.raw.IsControl() && ends[i] == txnCommitted {
 				newest[f.key] = o
 			}
 		}
 	}
-	for i, e := range w.entries {
+	for i, e := range h.entries {
 		for _, f := range e.records {
 			o := e.base() + f.delta
 			if o >= end || o < first || e.raw.IsControl() || ends[i] == txnOpen {
@@ -337,11 +337,11 @@ func (w *harness) checkClean(end moldau.Offset) error {
 
 // checkAbortedData checks that got covers all remaining aborted data of a compacted log, and no
 // committed data.
-func (w *harness) checkAbortedData(got []AbortedTxn) error {
-	first := w.log.Segments()[0].Base
-	for i, end := range txnOutcomes(w.entries) {
-		e := w.entries[i]
-		if end != txnAborted || e.base() < first || e.last() < w.start || len(e.records) == 0 {
+func (h *harness) checkAbortedData(got []AbortedTxn) error {
+	first := h.log.Segments()[0].Base
+	for i, end := range txnOutcomes(h.entries) {
+		e := h.entries[i]
+		if end != txnAborted || e.base() < first || e.last() < h.start || len(e.records) == 0 {
 			continue
 		}
 		if !slices.ContainsFunc(got, func(a AbortedTxn) bool {
@@ -351,8 +351,8 @@ func (w *harness) checkAbortedData(got []AbortedTxn) error {
 		}
 	}
 	for _, a := range got {
-		for i, end := range txnOutcomes(w.entries) {
-			e := w.entries[i]
+		for i, end := range txnOutcomes(h.entries) {
+			e := h.entries[i]
 			if end == txnCommitted && e.raw.IsTransactional() && !e.raw.IsControl() && e.raw.ProducerID() == a.Producer &&
 				e.base() >= a.First && e.last() < a.Last {
 				return fmt.Errorf("%v was committed, and %+v says that it was not", e.raw, a)

@@ -12,18 +12,18 @@ import (
 )
 
 // fill appends a record that takes most of a segment of 1 MiB.
-func (w *harness) fill(t *testing.T) {
+func (h *harness) fill(t *testing.T) {
 	t.Helper()
-	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
+	h.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
 }
 
 // runPassWithHook compacts the log an hour later than before, and calls after with the result of
 // each step.
-func (w *harness) runPassWithHook(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
+func (h *harness) runPassWithHook(t *testing.T, after func(*Compaction, Stage)) (CompactionStats, error) {
 	t.Helper()
-	must(t, w.sync(false))
-	w.now = w.now.Add(time.Hour)
-	c, err := w.log.BeginCompaction(CompactionOptions{Limit: w.log.End(), Now: w.now, MapBytes: 1 << 20, MapLoad: 0.9})
+	must(t, h.sync(false))
+	h.now = h.now.Add(time.Hour)
+	c, err := h.log.BeginCompaction(CompactionOptions{Limit: h.log.End(), Now: h.now, MapBytes: 1 << 20, MapLoad: 0.9})
 	must(t, err)
 	defer c.Abandon()
 	for stage := Working; err == nil && stage != Done; {
@@ -101,12 +101,12 @@ func TestRewrittenBatchThatDoesNotFit(t *testing.T) {
 	}
 }
 
-func (w *harness) offsetsOf(t *testing.T, key string) (offsets []int) {
+func (h *harness) offsetsOf(t *testing.T, key string) (offsets []int) {
 	t.Helper()
-	batches, err := w.log.Batches()
+	batches, err := h.log.Batches()
 	must(t, err)
 	for _, b := range batches {
-		for r := range b.Records(w.codecs) {
+		for r := range b.Records(h.codecs) {
 			if string(r.Key) == key {
 				offsets = append(offsets, int(r.Offset))
 			}

@@ -134,30 +134,30 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 }
 
 // checkAndCompact checks a recovered log, compacts it and checks it again.
-func (w *harness) checkAndCompact(s crashOutcome) error {
+func (h *harness) checkAndCompact(s crashOutcome) error {
 	pick := seeded(s.seed)
-	if err := w.check(pick); err != nil {
+	if err := h.check(pick); err != nil {
 		return fmt.Errorf("after the recovery: %w", err)
 	}
-	if err := w.flushAndCompact(pick); err != nil {
+	if err := h.flushAndCompact(pick); err != nil {
 		return fmt.Errorf("the pass after the recovery: %w", err)
 	}
-	return w.check(pick)
+	return h.check(pick)
 }
 
 // flushAndCompact ends all transactions, flushes the log and runs a pass without concurrent
 // operations.
-func (w *harness) flushAndCompact(pick chooser) error {
+func (h *harness) flushAndCompact(pick chooser) error {
 	for _, id := range producers[4:] {
-		if w.open[id] {
-			if err := w.endTransaction(id, pick("commit", 2) == 0); err != nil {
+		if h.open[id] {
+			if err := h.endTransaction(id, pick("commit", 2) == 0); err != nil {
 				return err
 			}
 		}
 	}
-	if err := w.flush(nil); err != nil {
+	if err := h.flush(nil); err != nil {
 		return err
 	}
-	w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
-	return w.runPass(w.checkpointedRecoveryPoint, 1000, func() error { return nil })
+	h.checkpointedRecoveryPoint = h.log.RecoveryPoint()
+	return h.runPass(h.checkpointedRecoveryPoint, 1000, func() error { return nil })
 }

@@ -49,13 +49,13 @@ type Corruption struct {
 }
 
 // Error describes the corruption and how to repair it.
-func (d *Corruption) Error() string {
+func (c *Corruption) Error() string {
 	return fmt.Sprintf("corrupt from offset %d, %s at byte %d: %s; earlier records are served, appends are "+
-		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s", d.Offset, d.File, d.Byte, d.Reason, filepath.Dir(d.File))
+		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s", c.Offset, c.File, c.Byte, c.Reason, filepath.Dir(c.File))
 }
 
 // Unwrap returns ErrCorrupt.
-func (d *Corruption) Unwrap() error { return ErrCorrupt }
+func (c *Corruption) Unwrap() error { return ErrCorrupt }
 
 // Corruption returns the corruption that Open found, or nil. A corrupt log serves the records
 // before the corruption and rejects all changes. It may be called from any goroutine.

@@ -17,20 +17,20 @@ import (
 )
 
 // sizeOf returns the size in bytes of the first n batches.
-func (w *harness) sizeOf(n int) (size int) {
-	for _, e := range w.entries[:n] {
+func (h *harness) sizeOf(n int) (size int) {
+	for _, e := range h.entries[:n] {
 		size += len(e.raw)
 	}
 	return size
 }
 
 // logFiles returns the content of every .log file, by name.
-func (w *harness) logFiles() map[string]string {
+func (h *harness) logFiles() map[string]string {
 	all := map[string]string{}
-	entries, _ := w.fs.ReadDir(dir)
+	entries, _ := h.fs.ReadDir(dir)
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), ".log") {
-			b, _ := env.ReadFile(w.fs, dir+e.Name(), 1<<20)
+			b, _ := env.ReadFile(h.fs, dir+e.Name(), 1<<20)
 			all[e.Name()] = string(b)
 		}
 	}
@@ -138,9 +138,9 @@ func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 }
 
 // checkCorrupt checks the behavior of a log that is corrupt after its first n batches.
-func (w *harness) checkCorrupt(t *testing.T, n int) {
+func (h *harness) checkCorrupt(t *testing.T, n int) {
 	t.Helper()
-	l, end := w.log, w.entries[n-1].last()+1
+	l, end := h.log, h.entries[n-1].last()+1
 	d := l.Corruption()
 	if d == nil || d.Offset != end || l.End() != end || !strings.HasSuffix(d.File, ".log") {
 		t.Fatalf("corruption %+v, the log ends at %d; want %d", d, l.End(), end)
@@ -154,14 +154,14 @@ func (w *harness) checkCorrupt(t *testing.T, n int) {
 	if !errors.Is(err, ErrCorrupt) {
 		t.Errorf("an append: %v", err)
 	}
-	if _, err := l.ApplyRetention(w.now, end); !errors.Is(err, ErrCorrupt) {
+	if _, err := l.ApplyRetention(h.now, end); !errors.Is(err, ErrCorrupt) {
 		t.Errorf("retention: %v", err)
 	}
 	if err := l.AssignEpoch(9); err != nil {
 		t.Errorf("AssignEpoch: %v", err)
 	}
-	if _, err := l.Flush(); err != nil || l.RecoveryPoint() != w.checkpointedRecoveryPoint {
-		t.Errorf("flush: %v, recovery point %d, want %d", err, l.RecoveryPoint(), w.checkpointedRecoveryPoint)
+	if _, err := l.Flush(); err != nil || l.RecoveryPoint() != h.checkpointedRecoveryPoint {
+		t.Errorf("flush: %v, recovery point %d, want %d", err, l.RecoveryPoint(), h.checkpointedRecoveryPoint)
 	}
 	var got []byte
 	for at := l.Start(); at < end; {
@@ -176,7 +176,7 @@ func (w *harness) checkCorrupt(t *testing.T, n int) {
 		}
 	}
 	var want []byte
-	for _, e := range w.entries[:n] {
+	for _, e := range h.entries[:n] {
 		want = append(want, e.raw...)
 	}
 	if !bytes.Equal(got, want) {

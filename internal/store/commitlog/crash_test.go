@@ -33,7 +33,7 @@ type crashOutcome struct {
 	seed uint64
 }
 
-func (s crashOutcome) String() string { return fmt.Sprintf("%v %d", s.keep, s.seed) }
+func (o crashOutcome) String() string { return fmt.Sprintf("%v %d", o.keep, o.seed) }
 
 // crashOutcomes returns the outcomes tried at each crash point: every kind, with extra seeds for
 // the most variable ones.
@@ -103,17 +103,17 @@ func TestCrashAtEveryChange(t *testing.T) {
 }
 
 // checkAndContinue checks a recovered log, runs more operations and checks it again.
-func (w *harness) checkAndContinue(s crashOutcome) error {
+func (h *harness) checkAndContinue(s crashOutcome) error {
 	pick := seeded(s.seed + 100)
-	if err := w.check(pick); err != nil {
+	if err := h.check(pick); err != nil {
 		return fmt.Errorf("after the recovery: %w", err)
 	}
 	for range 6 {
-		if name, err := w.step(pick); err != nil {
+		if name, err := h.step(pick); err != nil {
 			return fmt.Errorf("%s after the recovery: %w", name, err)
 		}
 	}
-	return w.check(pick)
+	return h.check(pick)
 }
 
 // doubleCrash injects a second power loss during the recovery from the first.
@@ -167,8 +167,8 @@ func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome,
 
 // recoveredState describes the result of recovery. It omits the producers of a log that lost all
 // its records, because their survival is arbitrary.
-func (w *harness) recoveredState() string {
-	l := w.log
+func (h *harness) recoveredState() string {
+	l := h.log
 	aborted, err := l.AbortedIn(l.Start(), l.End())
 	state := fmt.Sprintf("[%d, %d) segments %v epoch %d aborted %+v %v", l.Start(), l.End(), l.Segments(), l.LatestEpoch(), aborted, err)
 	if l.Start() < l.End() {

@@ -42,13 +42,13 @@ type obsoleteSegment struct {
 }
 
 // drop releases the log's references to the segments when the log is closed.
-func (d obsoleteSegment) drop() {
-	if d.replacedBy == nil {
-		d.seg.drop()
+func (o obsoleteSegment) drop() {
+	if o.replacedBy == nil {
+		o.seg.drop()
 		return
 	}
-	d.replacedBy.unpin()
-	for _, s := range d.replacedBy.old {
+	o.replacedBy.unpin()
+	for _, s := range o.replacedBy.old {
 		s.drop()
 	}
 }
@@ -60,11 +60,11 @@ type obsoleteFile struct {
 }
 
 // retire queues segments that retention deleted until the new log start offset is checkpointed.
-func (g *deletionQueue) retire(segs []*segment) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.retired = append(g.mu.retired, segs...)
-	g.mu.onDisk = cmp.Or(g.mu.onDisk, segs[0])
+func (q *deletionQueue) retire(segs []*segment) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.retired = append(q.mu.retired, segs...)
+	q.mu.onDisk = cmp.Or(q.mu.onDisk, segs[0])
 }
 
 // firstBaseOnDisk returns the base offset of the segment from which recovery would start.
@@ -81,38 +81,38 @@ func (l *Log) firstBaseOnDisk() moldau.Offset {
 }
 
 // noteObsoleteRenamed records that only the segments in stage 1 have their files.
-func (g *deletionQueue) noteObsoleteRenamed() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.mu.onDisk = nil; len(g.mu.retired) > 0 {
-		g.mu.onDisk = g.mu.retired[0]
+func (q *deletionQueue) noteObsoleteRenamed() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if q.mu.onDisk = nil; len(q.mu.retired) > 0 {
+		q.mu.onDisk = q.mu.retired[0]
 	}
 }
 
 // markObsolete queues d for the next renameObsoleteLocked.
-func (g *deletionQueue) markObsolete(d obsoleteSegment) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.obsolete = append(g.mu.obsolete, d)
+func (q *deletionQueue) markObsolete(d obsoleteSegment) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.obsolete = append(q.mu.obsolete, d)
 }
 
 // markRetiredObsolete marks the retired segments that end at or below start as obsolete, unless
 // they are pinned.
-func (g *deletionQueue) markRetiredObsolete(start moldau.Offset) {
-	if g == nil {
+func (q *deletionQueue) markRetiredObsolete(start moldau.Offset) {
+	if q == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, p := range g.mu.pins {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, p := range q.mu.pins {
 		start = min(start, p.Start)
 	}
-	for len(g.mu.retired) > 0 && g.mu.retired[0].next <= start {
-		g.mu.obsolete = append(g.mu.obsolete, obsoleteSegment{seg: g.mu.retired[0]})
-		g.mu.retired = g.mu.retired[1:]
+	for len(q.mu.retired) > 0 && q.mu.retired[0].next <= start {
+		q.mu.obsolete = append(q.mu.obsolete, obsoleteSegment{seg: q.mu.retired[0]})
+		q.mu.retired = q.mu.retired[1:]
 	}
-	if len(g.mu.retired) == 0 {
-		g.mu.retired = nil
+	if len(q.mu.retired) == 0 {
+		q.mu.retired = nil
 	}
 }
 
@@ -124,22 +124,22 @@ func (l *Log) deletionQueue() *deletionQueue {
 	return l.deletions.Load()
 }
 
-func (g *deletionQueue) takeObsolete() []obsoleteSegment {
-	if g == nil {
+func (q *deletionQueue) takeObsolete() []obsoleteSegment {
+	if q == nil {
 		return nil
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	segs := g.mu.obsolete
-	g.mu.obsolete = nil
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	segs := q.mu.obsolete
+	q.mu.obsolete = nil
 	return segs
 }
 
 // requeue puts segs back at the front of the obsolete list.
-func (g *deletionQueue) requeue(segs []obsoleteSegment) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.obsolete = append(segs, g.mu.obsolete...)
+func (q *deletionQueue) requeue(segs []obsoleteSegment) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.obsolete = append(segs, q.mu.obsolete...)
 }
 
 // DeleteObsoleteFiles renames the files of deleted segments to *.deleted, and removes those renamed

@@ -32,39 +32,39 @@ func newVolumeLogs(t *testing.T, n int) *volumeLogs {
 	return s
 }
 
-func (s *volumeLogs) open(n int) {
-	s.t.Helper()
+func (v *volumeLogs) open(n int) {
+	v.t.Helper()
 	var err error
-	if s.volume, err = s.fs.OpenVolume("/data"); err != nil {
-		s.t.Fatal(err)
+	if v.volume, err = v.fs.OpenVolume("/data"); err != nil {
+		v.t.Fatal(err)
 	}
-	s.logs = nil
+	v.logs = nil
 	for i := range n {
 		l, err := Open(Options{
-			FS: s.fs, Now: time.Now, Dir: fmt.Sprintf("/data/t-%d", i), Partition: moldau.TopicPartition{Topic: "t", Partition: int32(i)},
+			FS: v.fs, Now: time.Now, Dir: fmt.Sprintf("/data/t-%d", i), Partition: moldau.TopicPartition{Topic: "t", Partition: int32(i)},
 			Config: Config{SegmentBytes: 1000, SegmentMs: 1 << 40, IndexBytesMax: 1 << 20},
 		})
 		if err != nil {
-			s.t.Fatal(err)
+			v.t.Fatal(err)
 		}
-		s.t.Cleanup(func() { _ = l.Close() }) // fails for a poisoned log
-		s.logs = append(s.logs, l)
+		v.t.Cleanup(func() { _ = l.Close() }) // fails for a poisoned log
+		v.logs = append(v.logs, l)
 	}
 }
 
-func (s *volumeLogs) append(i, n int) {
-	s.t.Helper()
+func (v *volumeLogs) append(i, n int) {
+	v.t.Helper()
 	for range n {
-		if _, err := s.logs[i].Append(batch(s.t, 1, 1000, 300), ident.LeaderEpoch(i)); err != nil {
-			s.t.Fatal(err)
+		if _, err := v.logs[i].Append(batch(v.t, 1, 1000, 300), ident.LeaderEpoch(i)); err != nil {
+			v.t.Fatal(err)
 		}
 	}
 }
 
 // countCalls installs a hook that counts file system calls of one kind.
-func (s *volumeLogs) countCalls(kind string) *int {
+func (v *volumeLogs) countCalls(kind string) *int {
 	n := new(int)
-	s.fs.Hook = func(op memfs.Op) error {
+	v.fs.Hook = func(op memfs.Op) error {
 		if op.Kind == kind {
 			*n++
 		}

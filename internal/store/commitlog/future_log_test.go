@@ -12,39 +12,39 @@ import (
 
 // moveTo copies the log to dir, interleaved with other operations, and then switches the harness to
 // the copy.
-func (w *harness) moveTo(dir string, pick chooser) error {
-	o := w.opt
-	o.FS, o.Dir = w.fs, dir
+func (h *harness) moveTo(dir string, pick chooser) error {
+	o := h.opt
+	o.FS, o.Dir = h.fs, dir
 	future, err := Open(o)
 	if err != nil {
 		return err
 	}
 	for range pick("rounds", 4) {
-		if _, err := future.CopyFrom(w.log, 1+pick("bytes", 2000)); err != nil {
+		if _, err := future.CopyFrom(h.log, 1+pick("bytes", 2000)); err != nil {
 			return fmt.Errorf("follow: %w", err)
 		}
-		for _, step := range []func(chooser) error{w.append, w.appendMarker, w.append, w.advanceStart, w.applyRetention} {
+		for _, step := range []func(chooser) error{h.append, h.appendMarker, h.append, h.advanceStart, h.applyRetention} {
 			if err := step(pick); err != nil {
 				return err
 			}
 		}
 	}
 	for n := 1; n > 0; {
-		if n, err = future.CopyFrom(w.log, 1000); err != nil {
+		if n, err = future.CopyFrom(h.log, 1000); err != nil {
 			return fmt.Errorf("follow to the end: %w", err)
 		}
 	}
-	if err := future.FinishCopy(w.log); err != nil {
+	if err := future.FinishCopy(h.log); err != nil {
 		return err
 	}
-	if err := errors.Join(future.Close(), w.log.Close()); err != nil {
+	if err := errors.Join(future.Close(), h.log.Close()); err != nil {
 		return err
 	}
-	w.opt.Dir, w.checkpointedRecoveryPoint, w.durable = dir, future.End(), future.End()
-	if err := w.openLog(true); err != nil {
+	h.opt.Dir, h.checkpointedRecoveryPoint, h.durable = dir, future.End(), future.End()
+	if err := h.openLog(true); err != nil {
 		return err
 	}
-	if r := w.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
+	if r := h.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
 		return fmt.Errorf("recovery ran when the copy was opened: %+v", r)
 	}
 	return nil

@@ -34,8 +34,8 @@ type modelRecord struct {
 	tombstone  bool
 }
 
-func (e modelBatch) base() moldau.Offset { return e.raw.BaseOffset() }
-func (e modelBatch) last() moldau.Offset { return e.raw.LastOffset() }
+func (b modelBatch) base() moldau.Offset { return b.raw.BaseOffset() }
+func (b modelBatch) last() moldau.Offset { return b.raw.LastOffset() }
 
 // harness runs a Log on an in-memory file system alongside a model, which is a slice of batches.
 type harness struct {
@@ -78,37 +78,37 @@ func newHarness(c Config) *harness {
 	return w
 }
 
-// installClock makes the log and the file system use w.now.
-func (w *harness) installClock() {
-	w.opt.Now = func() time.Time { return w.now }
-	w.fs.Now = w.opt.Now
+// installClock makes the log and the file system use h.now.
+func (h *harness) installClock() {
+	h.opt.Now = func() time.Time { return h.now }
+	h.fs.Now = h.opt.Now
 }
 
-// crashedCopy returns a copy of w after a crash, before the log is reopened.
-func (w *harness) crashedCopy(s crashOutcome) *harness {
-	c := *w
-	c.fs = w.fs.Crash(s.keep, s.seed)
-	c.entries, c.beforePass, c.producersAtReset = slices.Clone(w.entries), slices.Clone(w.beforePass), slices.Clone(w.producersAtReset)
-	c.seq, c.open = maps.Clone(w.seq), maps.Clone(w.open)
+// crashedCopy returns a copy of h after a crash, before the log is reopened.
+func (h *harness) crashedCopy(s crashOutcome) *harness {
+	c := *h
+	c.fs = h.fs.Crash(s.keep, s.seed)
+	c.entries, c.beforePass, c.producersAtReset = slices.Clone(h.entries), slices.Clone(h.beforePass), slices.Clone(h.producersAtReset)
+	c.seq, c.open = maps.Clone(h.seq), maps.Clone(h.open)
 	c.installClock()
 	return &c
 }
 
 // openLog opens the log with the checkpointed offsets.
-func (w *harness) openLog(clean bool) error {
-	if err := w.fs.MkdirAll("/data"); err != nil {
+func (h *harness) openLog(clean bool) error {
+	if err := h.fs.MkdirAll("/data"); err != nil {
 		return err
 	}
-	if err := w.fs.SyncDir("/"); err != nil {
+	if err := h.fs.SyncDir("/"); err != nil {
 		return err
 	}
-	o := w.opt
-	o.FS, o.Clean, o.RecoveryPoint, o.LogStart, o.FirstDirty = w.fs, clean, w.checkpointedRecoveryPoint, w.start, w.firstDirty
-	w.openCount++
-	o.Files = filecache.New([]int{1, 0, 3}[w.openCount%3]) // behavior must not depend on the file cache size
+	o := h.opt
+	o.FS, o.Clean, o.RecoveryPoint, o.LogStart, o.FirstDirty = h.fs, clean, h.checkpointedRecoveryPoint, h.start, h.firstDirty
+	h.openCount++
+	o.Files = filecache.New([]int{1, 0, 3}[h.openCount%3]) // behavior must not depend on the file cache size
 	var l *Log
-	_, err := w.fs.Stat(o.Dir)
-	if fresh := errors.Is(err, fs.ErrNotExist); fresh && w.openCount%2 == 1 {
+	_, err := h.fs.Stat(o.Dir)
+	if fresh := errors.Is(err, fs.ErrNotExist); fresh && h.openCount%2 == 1 {
 		l = New(o)
 		err = l.Create(o.TopicID)
 	} else {
@@ -117,8 +117,8 @@ func (w *harness) openLog(clean bool) error {
 	if err != nil {
 		return err
 	}
-	w.log = l
-	w.epoch = max(w.epoch, l.LatestEpoch())
+	h.log = l
+	h.epoch = max(h.epoch, l.LatestEpoch())
 	return nil
 }
 
@@ -126,11 +126,11 @@ func (w *harness) openLog(clean bool) error {
 type chooser func(label string, n int) int
 
 // end returns the model's log end offset.
-func (w *harness) end() moldau.Offset {
-	if n := len(w.entries); n > 0 && w.entries[n-1].last() >= w.resetOffset {
-		return w.entries[n-1].last() + 1
+func (h *harness) end() moldau.Offset {
+	if n := len(h.entries); n > 0 && h.entries[n-1].last() >= h.resetOffset {
+		return h.entries[n-1].last() + 1
 	}
-	return w.resetOffset
+	return h.resetOffset
 }
 
 var ops = []struct {
@@ -156,7 +156,7 @@ var ops = []struct {
 	{"kill", 1, func(w *harness, _ chooser) error { return w.crash(memfs.All, 0) }},
 }
 
-func (w *harness) step(pick chooser) (string, error) {
+func (h *harness) step(pick chooser) (string, error) {
 	total := 0
 	for _, op := range ops {
 		total += op.weight
@@ -164,36 +164,36 @@ func (w *harness) step(pick chooser) (string, error) {
 	n := pick("op", total)
 	for _, op := range ops {
 		if n -= op.weight; n < 0 {
-			return op.name, op.run(w, pick)
+			return op.name, op.run(h, pick)
 		}
 	}
 	panic("unreachable")
 }
 
 // buildBatch builds the next batch of producer id, or -1 for none.
-func (w *harness) buildBatch(pick chooser, id ident.ProducerID) modelBatch {
+func (h *harness) buildBatch(pick chooser, id ident.ProducerID) modelBatch {
 	b := record.NewBuilder(0)
 	b.Compression.Codec = record.Codec(pick("codec", codecCount))
 	n := 1 + pick("records", 4)
 	e := modelBatch{}
 	for range n {
-		ts := moldau.Timestamp(w.now.UnixMilli()) + moldau.Timestamp(pick("ts", 50))
-		b.Add(w.randomRecord(pick, ts))
+		ts := moldau.Timestamp(h.now.UnixMilli()) + moldau.Timestamp(pick("ts", 50))
+		b.Add(h.randomRecord(pick, ts))
 	}
-	if w.truncatedAfterCompaction {
-		for _, p := range w.log.Producers() {
-			w.seq[p.ID], w.open[p.ID] = p.LastSequence+1, p.TxnStart >= 0
+	if h.truncatedAfterCompaction {
+		for _, p := range h.log.Producers() {
+			h.seq[p.ID], h.open[p.ID] = p.LastSequence+1, p.TxnStart >= 0
 		}
 	}
 	if id >= 0 {
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, 0, w.seq[id]
+		b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, 0, h.seq[id]
 		b.Transactional = id >= 100
 	}
 	var err error
-	if e.raw, err = b.Build(w.codecs); err != nil {
+	if e.raw, err = b.Build(h.codecs); err != nil {
 		panic(err)
 	}
-	e.records, err = decodeRecords(w.codecs, e.raw)
+	e.records, err = decodeRecords(h.codecs, e.raw)
 	if err != nil {
 		panic(err)
 	}
@@ -201,7 +201,7 @@ func (w *harness) buildBatch(pick chooser, id ident.ProducerID) modelBatch {
 }
 
 // randomRecord returns a record with one of a few keys, occasionally without a key or value.
-func (w *harness) randomRecord(pick chooser, ts moldau.Timestamp) record.Record {
+func (h *harness) randomRecord(pick chooser, ts moldau.Timestamp) record.Record {
 	r := record.Record{Timestamp: ts, Key: []byte{byte('a' + pick("key", 6))}}
 	if r.Key[0] == 'f' && pick("keyless", 3) == 0 {
 		r.Key = nil
@@ -226,323 +226,323 @@ func decodeRecords(c *record.Codecs, b record.Batch) (list []modelRecord, err er
 // producers holds -1 for no producer, three idempotent and three transactional producer IDs.
 var producers = []ident.ProducerID{-1, 1, 2, 3, 100, 101, 102}
 
-func (w *harness) append(pick chooser) error {
-	w.now = w.now.Add(time.Duration(pick("wait", 30)) * time.Millisecond)
+func (h *harness) append(pick chooser) error {
+	h.now = h.now.Add(time.Duration(pick("wait", 30)) * time.Millisecond)
 	id := producers[pick("producer", len(producers))]
-	e := w.buildBatch(pick, id)
-	if dup, err := w.log.CheckProducer(e.raw); err != nil || dup != nil {
+	e := h.buildBatch(pick, id)
+	if dup, err := h.log.CheckProducer(e.raw); err != nil || dup != nil {
 		return fmt.Errorf("producer %d was rejected: %v %w", id, dup, err)
 	}
-	w.pending = &e
-	a, err := w.log.Append(e.raw, w.epoch)
+	h.pending = &e
+	a, err := h.log.Append(e.raw, h.epoch)
 	if err != nil {
 		return err
 	}
-	return w.recordAppend(e, a, id)
+	return h.recordAppend(e, a, id)
 }
 
-func (w *harness) recordAppend(e modelBatch, a AppendInfo, id ident.ProducerID) error {
-	w.pending = nil
-	want := w.end()
-	if a.Base < want || a.Base != e.base() || a.Last != e.last() || w.log.End() != a.Last+1 {
-		return fmt.Errorf("appended at %+v, end %d, want %d", a, w.log.End(), want)
+func (h *harness) recordAppend(e modelBatch, a AppendInfo, id ident.ProducerID) error {
+	h.pending = nil
+	want := h.end()
+	if a.Base < want || a.Base != e.base() || a.Last != e.last() || h.log.End() != a.Last+1 {
+		return fmt.Errorf("appended at %+v, end %d, want %d", a, h.log.End(), want)
 	}
-	w.entries = append(w.entries, e)
+	h.entries = append(h.entries, e)
 	if id >= 0 {
-		w.seq[id] += ident.Sequence(e.raw.Count())
-		w.open[id] = id >= 100
+		h.seq[id] += ident.Sequence(e.raw.Count())
+		h.open[id] = id >= 100
 	}
 	return nil
 }
 
 // appendAsFollower appends a batch with preassigned offsets, occasionally after a gap.
-func (w *harness) appendAsFollower(pick chooser) error {
-	e := w.buildBatch(pick, -1)
-	e.raw.SetBaseOffset(w.end() + moldau.Offset(pick("gap", 3)*pick("far", 20)))
-	e.raw.SetLeaderEpoch(w.epoch)
-	w.pending = &e
-	a, err := w.log.AppendAsFollower(e.raw)
+func (h *harness) appendAsFollower(pick chooser) error {
+	e := h.buildBatch(pick, -1)
+	e.raw.SetBaseOffset(h.end() + moldau.Offset(pick("gap", 3)*pick("far", 20)))
+	e.raw.SetLeaderEpoch(h.epoch)
+	h.pending = &e
+	a, err := h.log.AppendAsFollower(e.raw)
 	if err != nil {
 		return err
 	}
-	return w.recordAppend(e, a, -1)
+	return h.recordAppend(e, a, -1)
 }
 
-func (w *harness) appendMarker(pick chooser) error {
-	return w.endTransaction(producers[4+pick("producer", 3)], pick("commit", 2) == 0)
+func (h *harness) appendMarker(pick chooser) error {
+	return h.endTransaction(producers[4+pick("producer", 3)], pick("commit", 2) == 0)
 }
 
-func (w *harness) endTransaction(id ident.ProducerID, commit bool) error {
+func (h *harness) endTransaction(id ident.ProducerID, commit bool) error {
 	m := record.Marker{Commit: commit}
-	e := modelBatch{raw: record.BuildMarker(0, moldau.Timestamp(w.now.UnixMilli()), id, 0, m)}
+	e := modelBatch{raw: record.BuildMarker(0, moldau.Timestamp(h.now.UnixMilli()), id, 0, m)}
 	var err error
-	if e.records, err = decodeRecords(w.codecs, e.raw); err != nil {
+	if e.records, err = decodeRecords(h.codecs, e.raw); err != nil {
 		return err
 	}
-	w.pending = &e
-	a, err := w.log.Append(e.raw, w.epoch)
+	h.pending = &e
+	a, err := h.log.Append(e.raw, h.epoch)
 	if err != nil {
 		return err
 	}
-	if err := w.recordAppend(e, a, -1); err != nil {
+	if err := h.recordAppend(e, a, -1); err != nil {
 		return err
 	}
-	w.open[id] = false
+	h.open[id] = false
 	return nil
 }
 
-func (w *harness) flush(pick chooser) error {
-	before := w.log.End()
-	if err := w.sync(pick != nil && pick("together", 2) == 1); err != nil {
+func (h *harness) flush(pick chooser) error {
+	before := h.log.End()
+	if err := h.sync(pick != nil && pick("together", 2) == 1); err != nil {
 		return err
 	}
-	if w.log.RecoveryPoint() != before || w.log.UnsyncedBytes() != 0 {
-		return fmt.Errorf("recovery point %d, want %d; %d bytes are not synced", w.log.RecoveryPoint(), before, w.log.UnsyncedBytes())
+	if h.log.RecoveryPoint() != before || h.log.UnsyncedBytes() != 0 {
+		return fmt.Errorf("recovery point %d, want %d; %d bytes are not synced", h.log.RecoveryPoint(), before, h.log.UnsyncedBytes())
 	}
-	w.durable = before
+	h.durable = before
 	return nil
 }
 
 // sync flushes the log with Flush or FlushTogether.
-func (w *harness) sync(together bool) error {
+func (h *harness) sync(together bool) error {
 	if !together {
-		_, err := w.log.Flush()
+		_, err := h.log.Flush()
 		return err
 	}
-	v, err := w.fs.OpenVolume("/")
+	v, err := h.fs.OpenVolume("/")
 	if err != nil {
 		return err
 	}
-	err = FlushTogether(v, []*Log{w.log})[0]
+	err = FlushTogether(v, []*Log{h.log})[0]
 	return errors.Join(err, v.Close())
 }
 
 // saveResumePoint captures and saves a resume point. Like a broker, it sometimes appends in
 // between.
-func (w *harness) saveResumePoint(pick chooser) error {
-	p := w.log.ResumePoint(1)
+func (h *harness) saveResumePoint(pick chooser) error {
+	p := h.log.ResumePoint(1)
 	if p == nil {
 		return nil
 	}
 	if pick("append", 2) == 1 {
-		if err := w.append(pick); err != nil {
+		if err := h.append(pick); err != nil {
 			return err
 		}
 	}
-	return w.log.SaveResumePoint(p)
+	return h.log.SaveResumePoint(p)
 }
 
-func (w *harness) checkpoint() error {
-	w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
+func (h *harness) checkpoint() error {
+	h.checkpointedRecoveryPoint = h.log.RecoveryPoint()
 	return nil
 }
 
-func (w *harness) advanceStart(pick chooser) error {
-	to := w.start + moldau.Offset(pick("to", int(w.end()-w.start)/3+1))
-	w.start = max(w.start, to) // checkpoint before advancing, as a broker does
-	return w.log.AdvanceStart(to)
+func (h *harness) advanceStart(pick chooser) error {
+	to := h.start + moldau.Offset(pick("to", int(h.end()-h.start)/3+1))
+	h.start = max(h.start, to) // checkpoint before advancing, as a broker does
+	return h.log.AdvanceStart(to)
 }
 
-func (w *harness) applyRetention(pick chooser) error {
-	hw := w.end()
-	if n := len(w.entries); n > 0 && pick("hw", 2) == 0 {
-		hw = max(w.entries[pick("hw at", n)].base(), w.start)
+func (h *harness) applyRetention(pick chooser) error {
+	hw := h.end()
+	if n := len(h.entries); n > 0 && pick("hw", 2) == 0 {
+		hw = max(h.entries[pick("hw at", n)].base(), h.start)
 	}
-	r, err := w.log.ApplyRetention(w.now, hw)
+	r, err := h.log.ApplyRetention(h.now, hw)
 	if err != nil {
 		return err
 	}
-	if r.Start < w.start || r.Start > max(hw, w.start) {
-		return fmt.Errorf("retention moved the start from %d to %d, high watermark %d", w.start, r.Start, hw)
+	if r.Start < h.start || r.Start > max(hw, h.start) {
+		return fmt.Errorf("retention moved the start from %d to %d, high watermark %d", h.start, r.Start, hw)
 	}
-	w.start = r.Start
-	return w.log.DeleteObsoleteFiles(w.now, w.log.Start())
+	h.start = r.Start
+	return h.log.DeleteObsoleteFiles(h.now, h.log.Start())
 }
 
 // truncate truncates at a random offset at or above the log start offset, and lowers the durable
 // offset accordingly.
-func (w *harness) truncate(pick chooser) error {
-	to := w.end() - moldau.Offset(pick("back", int(w.end()-w.start)+1))
-	w.durable = min(w.durable, to)
-	if i := slices.IndexFunc(w.entries, func(e modelBatch) bool { return e.last() >= to }); i > 0 {
-		w.durable = min(w.durable, w.entries[i-1].last()+1)
+func (h *harness) truncate(pick chooser) error {
+	to := h.end() - moldau.Offset(pick("back", int(h.end()-h.start)+1))
+	h.durable = min(h.durable, to)
+	if i := slices.IndexFunc(h.entries, func(e modelBatch) bool { return e.last() >= to }); i > 0 {
+		h.durable = min(h.durable, h.entries[i-1].last()+1)
 	} else if i == 0 {
-		w.durable = min(w.durable, w.resetOffset)
+		h.durable = min(h.durable, h.resetOffset)
 	}
-	w.truncatedAfterCompaction = w.truncatedAfterCompaction || w.compacted
-	w.truncating = true
-	end, err := w.log.TruncateTo(to, w.checkpoint)
+	h.truncatedAfterCompaction = h.truncatedAfterCompaction || h.compacted
+	h.truncating = true
+	end, err := h.log.TruncateTo(to, h.checkpoint)
 	if err != nil {
 		return err
 	}
-	w.truncating = false
-	w.firstDirty = min(w.firstDirty, w.log.FirstDirty())
-	w.truncateModel(to)
-	if end != w.log.End() || end > to || end != w.end() {
-		return fmt.Errorf("truncated to %d: the end is %d, want %d", to, end, w.end())
+	h.truncating = false
+	h.firstDirty = min(h.firstDirty, h.log.FirstDirty())
+	h.truncateModel(to)
+	if end != h.log.End() || end > to || end != h.end() {
+		return fmt.Errorf("truncated to %d: the end is %d, want %d", to, end, h.end())
 	}
-	w.durable = min(w.durable, end)
-	w.start = w.log.Start()
-	w.maxStart = min(w.maxStart, w.start) // the truncation may have removed the batch that contained the log start offset
+	h.durable = min(h.durable, end)
+	h.start = h.log.Start()
+	h.maxStart = min(h.maxStart, h.start) // the truncation may have removed the batch that contained the log start offset
 	return nil
 }
 
 // truncateModel removes the batches that end at or above offset to from the model.
-func (w *harness) truncateModel(to moldau.Offset) {
-	i := slices.IndexFunc(w.entries, func(e modelBatch) bool { return e.last() >= to })
+func (h *harness) truncateModel(to moldau.Offset) {
+	i := slices.IndexFunc(h.entries, func(e modelBatch) bool { return e.last() >= to })
 	if i >= 0 {
-		w.entries = w.entries[:i]
+		h.entries = h.entries[:i]
 	}
-	if i := slices.IndexFunc(w.beforePass, func(e modelBatch) bool { return e.last() >= to }); i >= 0 {
-		w.beforePass = w.beforePass[:i]
+	if i := slices.IndexFunc(h.beforePass, func(e modelBatch) bool { return e.last() >= to }); i >= 0 {
+		h.beforePass = h.beforePass[:i]
 	}
-	w.rebuildProducerModel()
+	h.rebuildProducerModel()
 }
 
 // rebuildProducerModel derives the expected producer state from the model's batches.
-func (w *harness) rebuildProducerModel() {
-	clear(w.seq)
-	clear(w.open)
-	for _, p := range w.producersAtReset {
-		w.seq[p.ID], w.open[p.ID] = p.LastSequence+1, p.TxnStart >= 0
+func (h *harness) rebuildProducerModel() {
+	clear(h.seq)
+	clear(h.open)
+	for _, p := range h.producersAtReset {
+		h.seq[p.ID], h.open[p.ID] = p.LastSequence+1, p.TxnStart >= 0
 	}
-	for _, e := range w.entries {
+	for _, e := range h.entries {
 		if id := e.raw.ProducerID(); id >= 0 && !e.raw.IsControl() {
-			w.seq[id] = e.raw.LastSequence() + 1
-			w.open[id] = id >= 100 && e.raw.Count() > 0 // an emptied batch belongs to an ended transaction, whose marker may be gone
+			h.seq[id] = e.raw.LastSequence() + 1
+			h.open[id] = id >= 100 && e.raw.Count() > 0 // an emptied batch belongs to an ended transaction, whose marker may be gone
 		} else if id >= 0 {
-			w.open[id] = false
+			h.open[id] = false
 		}
 	}
-	if n := len(w.entries); n == 0 || w.entries[n-1].last() < w.resetOffset {
-		w.resetOffset = w.log.Segments()[0].Base
+	if n := len(h.entries); n == 0 || h.entries[n-1].last() < h.resetOffset {
+		h.resetOffset = h.log.Segments()[0].Base
 	}
-	if w.lostProducerState {
-		w.adoptProducerState(w.log.Segments()[0].Base)
+	if h.lostProducerState {
+		h.adoptProducerState(h.log.Segments()[0].Base)
 	}
 }
 
-func (w *harness) reopen(chooser) error {
-	if err := w.log.Close(); err != nil {
+func (h *harness) reopen(chooser) error {
+	if err := h.log.Close(); err != nil {
 		return err
 	}
-	w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
-	if n := w.fs.Opened(); n != 0 {
+	h.checkpointedRecoveryPoint = h.log.RecoveryPoint()
+	if n := h.fs.Opened(); n != 0 {
 		return fmt.Errorf("%d files are open after Close", n)
 	}
-	if err := w.openLog(true); err != nil {
+	if err := h.openLog(true); err != nil {
 		return err
 	}
-	if r := w.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
+	if r := h.log.Recovery(); r.Scanned > 0 || len(r.Notes) > 0 {
 		return fmt.Errorf("recovery ran after a clean shutdown: %+v", r)
 	}
 	return nil
 }
 
 // crash simulates a crash and recovers the log. memfs.All simulates a process kill.
-func (w *harness) crash(keep memfs.Keep, seed uint64) error {
-	w.fs = w.fs.Crash(keep, seed)
-	return w.recover(keep == memfs.All)
+func (h *harness) crash(keep memfs.Keep, seed uint64) error {
+	h.fs = h.fs.Crash(keep, seed)
+	return h.recover(keep == memfs.All)
 }
 
 // recover opens the log after a crash and checks that it is a prefix of the model that includes all
 // durable records.
-func (w *harness) recover(killed bool) error {
+func (h *harness) recover(killed bool) error {
 	var first moldau.Offset
-	if w.log != nil {
-		first = w.log.Segments()[0].Base
+	if h.log != nil {
+		first = h.log.Segments()[0].Base
 	}
-	w.opt.ShutdownKind = ShutdownRebooted
+	h.opt.ShutdownKind = ShutdownRebooted
 	if killed {
-		w.opt.ShutdownKind = ShutdownKilled
+		h.opt.ShutdownKind = ShutdownKilled
 	}
-	if err := w.openLog(false); err != nil {
+	if err := h.openLog(false); err != nil {
 		return err
 	}
-	end := w.log.End()
-	if p := w.pending; p != nil && end == p.last()+1 && end > w.end() {
-		w.entries = append(w.entries, *p) // written but not acknowledged
+	end := h.log.End()
+	if p := h.pending; p != nil && end == p.last()+1 && end > h.end() {
+		h.entries = append(h.entries, *p) // written but not acknowledged
 	}
-	w.pending = nil
-	if end < w.durable {
-		return fmt.Errorf("the log ends at %d, and %d was durable: %+v", end, w.durable, w.log.Recovery())
+	h.pending = nil
+	if end < h.durable {
+		return fmt.Errorf("the log ends at %d, and %d was durable: %+v", end, h.durable, h.log.Recovery())
 	}
-	if killed && end != w.end() && end >= w.durable && !w.truncating {
-		return fmt.Errorf("the log ends at %d after a kill, want %d: %+v", end, w.end(), w.log.Recovery())
+	if killed && end != h.end() && end >= h.durable && !h.truncating {
+		return fmt.Errorf("the log ends at %d after a kill, want %d: %+v", end, h.end(), h.log.Recovery())
 	}
-	if segs := w.log.Segments(); len(segs) == 1 && segs[0].Bytes == 0 && end == w.start {
+	if segs := h.log.Segments(); len(segs) == 1 && segs[0].Bytes == 0 && end == h.start {
 		// All undeleted records were lost, so the log restarts at its log start offset.
-		w.entries, w.resetOffset = nil, end
-		w.producersAtReset = w.log.Producers() // a snapshot may have preserved their state
+		h.entries, h.resetOffset = nil, end
+		h.producersAtReset = h.log.Producers() // a snapshot may have preserved their state
 	}
-	w.truncating = false
-	w.start = w.log.Start()
-	w.truncateModel(end)
-	if n := len(w.beforePass); n > 0 { // a committed swap that was not durable may be undone
-		tail := slices.DeleteFunc(slices.Clone(w.entries), func(e modelBatch) bool { return e.base() <= w.beforePass[n-1].base() })
-		w.entries, w.beforePass = append(w.beforePass, tail...), nil
+	h.truncating = false
+	h.start = h.log.Start()
+	h.truncateModel(end)
+	if n := len(h.beforePass); n > 0 { // a committed swap that was not durable may be undone
+		tail := slices.DeleteFunc(slices.Clone(h.entries), func(e modelBatch) bool { return e.base() <= h.beforePass[n-1].base() })
+		h.entries, h.beforePass = append(h.beforePass, tail...), nil
 	}
-	if err := w.adoptCompacted(w.limit); err != nil {
+	if err := h.adoptCompacted(h.limit); err != nil {
 		return fmt.Errorf("a compaction before the crash: %w", err)
 	}
-	if w.log.Segments()[0].Base > first { // leading segments were lost along with their producer state
-		w.lostProducerState = true
+	if h.log.Segments()[0].Base > first { // leading segments were lost along with their producer state
+		h.lostProducerState = true
 	}
-	w.rebuildProducerModel()
-	if w.end() != end {
-		return fmt.Errorf("the log ends at %d, inside a batch; the previous batch ends at %d", end, w.end())
+	h.rebuildProducerModel()
+	if h.end() != end {
+		return fmt.Errorf("the log ends at %d, inside a batch; the previous batch ends at %d", end, h.end())
 	}
 	return nil
 }
 
 // adoptProducerState copies the log's state of producers without data at or above first into the
 // model.
-func (w *harness) adoptProducerState(first moldau.Offset) {
-	for id := range w.seq {
-		if slices.ContainsFunc(w.entries, func(e modelBatch) bool {
+func (h *harness) adoptProducerState(first moldau.Offset) {
+	for id := range h.seq {
+		if slices.ContainsFunc(h.entries, func(e modelBatch) bool {
 			return e.base() >= first && e.raw.ProducerID() == id && !e.raw.IsControl()
 		}) {
 			continue
 		}
-		delete(w.seq, id)
-		delete(w.open, id)
-		for _, p := range w.log.Producers() {
+		delete(h.seq, id)
+		delete(h.open, id)
+		for _, p := range h.log.Producers() {
 			if p.ID == id {
-				w.seq[id], w.open[id] = p.LastSequence+1, p.TxnStart >= 0
+				h.seq[id], h.open[id] = p.LastSequence+1, p.TxnStart >= 0
 			}
 		}
 	}
 }
 
 // check compares all observable state of the log with the model.
-func (w *harness) check(pick chooser) error {
-	return errors.Join(w.checkBounds(), w.checkReads(pick), w.checkTimes(pick), w.checkEpochs(), w.checkProducers())
+func (h *harness) check(pick chooser) error {
+	return errors.Join(h.checkBounds(), h.checkReads(pick), h.checkTimes(pick), h.checkEpochs(), h.checkProducers())
 }
 
 // checkBounds checks the log's part of R8: log start offset ≤ last stable offset ≤ log end offset,
 // and the log start offset never decreases.
-func (w *harness) checkBounds() error {
-	start, end := w.log.Start(), w.log.End()
+func (h *harness) checkBounds() error {
+	start, end := h.log.Start(), h.log.End()
 	// use the lowest possible high watermark, since the call discards state below it
-	stable, open := w.log.FirstUnstable(w.start)
+	stable, open := h.log.FirstUnstable(h.start)
 	if !open {
 		stable = end
 	}
-	if start < w.maxStart || start > end || stable > end {
-		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d", start, w.maxStart, stable, end)
+	if start < h.maxStart || start > end || stable > end {
+		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d", start, h.maxStart, stable, end)
 	}
-	w.maxStart = start
+	h.maxStart = start
 	return nil
 }
 
 // closeAndVerify closes the log and checks that Verify finds no problem.
-func (w *harness) closeAndVerify() error {
-	point := w.log.RecoveryPoint()
-	if err := w.log.Close(); err != nil {
+func (h *harness) closeAndVerify() error {
+	point := h.log.RecoveryPoint()
+	if err := h.log.Close(); err != nil {
 		return err
 	}
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: w.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: point, Clean: true, LogStart: w.start, LogStartKnown: true, Compacted: w.compacted,
+		FS: h.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: point, Clean: true, LogStart: h.start, LogStartKnown: true, Compacted: h.compacted,
 	})
 	for _, f := range report.Findings {
 		if f.Kind != logtool.TemporaryFile {
@@ -553,9 +553,9 @@ func (w *harness) closeAndVerify() error {
 }
 
 // batchesInRange returns the batches whose last offset is in [at, upTo).
-func (w *harness) batchesInRange(at, upTo moldau.Offset) []modelBatch {
+func (h *harness) batchesInRange(at, upTo moldau.Offset) []modelBatch {
 	var list []modelBatch
-	for _, e := range w.entries {
+	for _, e := range h.entries {
 		if e.last() >= at && e.last() < upTo {
 			list = append(list, e)
 		}
@@ -563,26 +563,26 @@ func (w *harness) batchesInRange(at, upTo moldau.Offset) []modelBatch {
 	return list
 }
 
-func (w *harness) checkReads(pick chooser) error {
-	l := w.log
-	if l.Start() != w.start || l.End() != w.end() {
-		return fmt.Errorf("the log is [%d, %d), want [%d, %d)", l.Start(), l.End(), w.start, w.end())
+func (h *harness) checkReads(pick chooser) error {
+	l := h.log
+	if l.Start() != h.start || l.End() != h.end() {
+		return fmt.Errorf("the log is [%d, %d), want [%d, %d)", l.Start(), l.End(), h.start, h.end())
 	}
-	if _, err := l.Read(w.end()+1, 1000, w.end()+1, true); !errors.Is(err, ErrOutOfRange) {
+	if _, err := l.Read(h.end()+1, 1000, h.end()+1, true); !errors.Is(err, ErrOutOfRange) {
 		return fmt.Errorf("a read above the end: %w", err)
 	}
-	if _, err := l.Read(w.start-1, 1000, w.end(), true); !errors.Is(err, ErrOutOfRange) {
+	if _, err := l.Read(h.start-1, 1000, h.end(), true); !errors.Is(err, ErrOutOfRange) {
 		return fmt.Errorf("a read below the start: %w", err)
 	}
 	maxBytes := []int{1, 150, 400, 2000, 1 << 20}[pick("max", 5)]
-	upTo := w.end() - moldau.Offset(pick("up to", 4))
-	at := w.start + moldau.Offset(pick("from", int(w.end()-w.start)/2+1))
+	upTo := h.end() - moldau.Offset(pick("up to", 4))
+	at := h.start + moldau.Offset(pick("from", int(h.end()-h.start)/2+1))
 	for at < upTo {
 		r, err := l.Read(at, maxBytes, upTo, true)
 		if err != nil {
 			return err
 		}
-		if err := w.checkRegion(r, at, maxBytes, upTo); err != nil {
+		if err := h.checkRegion(r, at, maxBytes, upTo); err != nil {
 			return fmt.Errorf("read %d (max %d, up to %d): %+v: %w", at, maxBytes, upTo, r, err)
 		}
 		r.Release()
@@ -594,8 +594,8 @@ func (w *harness) checkReads(pick chooser) error {
 	return nil
 }
 
-func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo moldau.Offset) error {
-	want := w.batchesInRange(at, upTo)
+func (h *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo moldau.Offset) error {
+	want := h.batchesInRange(at, upTo)
 	got, err := r.Append(nil)
 	if err != nil {
 		return err
@@ -608,7 +608,7 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 	}
 	n := 0
 	for _, e := range want {
-		if len(got) == n && n > 0 && (n+len(e.raw) > maxBytes || w.startsSegment(e)) {
+		if len(got) == n && n > 0 && (n+len(e.raw) > maxBytes || h.startsSegment(e)) {
 			break
 		}
 		if len(got) < n+len(e.raw) || !bytes.Equal(got[n:n+len(e.raw)], e.raw) {
@@ -629,60 +629,60 @@ func (w *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 }
 
 // startsSegment reports whether e is the first batch of a segment.
-func (w *harness) startsSegment(e modelBatch) bool {
-	for _, s := range w.log.Segments() {
-		i := slices.IndexFunc(w.entries, func(x modelBatch) bool { return x.last() >= s.Base })
-		if i >= 0 && w.entries[i].base() == e.base() {
+func (h *harness) startsSegment(e modelBatch) bool {
+	for _, s := range h.log.Segments() {
+		i := slices.IndexFunc(h.entries, func(x modelBatch) bool { return x.last() >= s.Base })
+		if i >= 0 && h.entries[i].base() == e.base() {
 			return true
 		}
 	}
 	return false
 }
 
-func (w *harness) checkTimes(pick chooser) error {
-	ts := moldau.Timestamp(w.now.UnixMilli()) - moldau.Timestamp(pick("time", 500)) + 60
-	upTo := w.end() - moldau.Offset(pick("upTo", 3))
+func (h *harness) checkTimes(pick chooser) error {
+	ts := moldau.Timestamp(h.now.UnixMilli()) - moldau.Timestamp(pick("time", 500)) + 60
+	upTo := h.end() - moldau.Offset(pick("upTo", 3))
 	want := TimestampAndOffset{Offset: -1, Timestamp: -1, Epoch: -1}
 	highest := want
-	for _, e := range w.entries {
+	for _, e := range h.entries {
 		for _, f := range e.records {
 			st := TimestampAndOffset{e.base() + f.delta, f.time, e.raw.LeaderEpoch()}
-			if st.Offset >= w.start && st.Offset < upTo && f.time >= ts && want.Offset < 0 {
+			if st.Offset >= h.start && st.Offset < upTo && f.time >= ts && want.Offset < 0 {
 				want = st
 			}
-			if st.Offset >= w.start && f.time > highest.Timestamp {
+			if st.Offset >= h.start && f.time > highest.Timestamp {
 				highest = st
 			}
 		}
 	}
-	st, ok, err := w.log.OffsetForTimestamp(ts, upTo)
+	st, ok, err := h.log.OffsetForTimestamp(ts, upTo)
 	if err != nil || ok != (want.Offset >= 0) || ok && st != want {
 		return fmt.Errorf("the first record since %d below %d: %+v %v %w, want %+v", ts, upTo, st, ok, err, want)
 	}
-	st, ok, err = w.log.MaxTimestamp()
+	st, ok, err = h.log.MaxTimestamp()
 	if err != nil {
 		return err
 	}
-	if ok && w.start == w.log.Segments()[0].Base && st != highest {
+	if ok && h.start == h.log.Segments()[0].Base && st != highest {
 		return fmt.Errorf("the highest timestamp: %+v, want %+v", st, highest)
 	}
 	return nil
 }
 
-func (w *harness) checkEpochs() error {
-	for _, e := range w.entries {
-		if e.base() >= w.start && w.log.EpochAt(e.base()) != e.raw.LeaderEpoch() {
-			return fmt.Errorf("offset %d has leader epoch %d, want %d", e.base(), w.log.EpochAt(e.base()), e.raw.LeaderEpoch())
+func (h *harness) checkEpochs() error {
+	for _, e := range h.entries {
+		if e.base() >= h.start && h.log.EpochAt(e.base()) != e.raw.LeaderEpoch() {
+			return fmt.Errorf("offset %d has leader epoch %d, want %d", e.base(), h.log.EpochAt(e.base()), e.raw.LeaderEpoch())
 		}
 	}
-	if n := len(w.entries); n > 0 && w.entries[n-1].base() >= w.start {
-		last := w.entries[n-1].raw.LeaderEpoch()
-		if w.log.LatestEpoch() == last {
-			if e, end := w.log.EpochEnd(last); e != last || end != w.end() {
-				return fmt.Errorf("epoch %d ends at %d, want %d", e, end, w.end())
+	if n := len(h.entries); n > 0 && h.entries[n-1].base() >= h.start {
+		last := h.entries[n-1].raw.LeaderEpoch()
+		if h.log.LatestEpoch() == last {
+			if e, end := h.log.EpochEnd(last); e != last || end != h.end() {
+				return fmt.Errorf("epoch %d ends at %d, want %d", e, end, h.end())
 			}
 		}
-		if e, end := w.log.EpochEnd(w.log.LatestEpoch() + 1); e != -1 || end != -1 {
+		if e, end := h.log.EpochEnd(h.log.LatestEpoch() + 1); e != -1 || end != -1 {
 			return fmt.Errorf("an unknown epoch: %d ends at %d", e, end)
 		}
 	}
@@ -690,23 +690,23 @@ func (w *harness) checkEpochs() error {
 }
 
 // checkProducers checks the state of the producers whose batches are still in the log.
-func (w *harness) checkProducers() error {
-	first := w.log.Segments()[0].Base
+func (h *harness) checkProducers() error {
+	first := h.log.Segments()[0].Base
 	known := map[ident.ProducerID]Producer{}
-	for _, p := range w.log.Producers() {
+	for _, p := range h.log.Producers() {
 		known[p.ID] = p
 	}
-	for id, seq := range w.seq {
-		if w.truncatedAfterCompaction {
+	for id, seq := range h.seq {
+		if h.truncatedAfterCompaction {
 			break
 		}
 		var batches []modelBatch
-		for _, e := range w.entries {
+		for _, e := range h.entries {
 			if e.raw.ProducerID() == id && !e.raw.IsControl() {
 				batches = append(batches, e)
 			}
 		}
-		if w.compacted {
+		if h.compacted {
 			batches = batches[max(len(batches)-1, 0):] // compaction guarantees only the last batch (L-64)
 		}
 		batches = batches[max(len(batches)-5, 0):]
@@ -716,27 +716,27 @@ func (w *harness) checkProducers() error {
 		if p := known[id]; p.LastSequence != seq-1 {
 			return fmt.Errorf("producer %d: last sequence %d, want %d", id, p.LastSequence, seq-1)
 		}
-		if p := known[id]; batches[0].base() >= first && (p.TxnStart >= 0) != w.open[id] {
-			return fmt.Errorf("producer %d: transaction from %d, open: %v", id, p.TxnStart, w.open[id])
+		if p := known[id]; batches[0].base() >= first && (p.TxnStart >= 0) != h.open[id] {
+			return fmt.Errorf("producer %d: transaction from %d, open: %v", id, p.TxnStart, h.open[id])
 		}
 		for _, e := range batches {
 			if e.base() < first {
 				continue
 			}
-			dup, err := w.log.CheckProducer(e.raw)
+			dup, err := h.log.CheckProducer(e.raw)
 			if err != nil || dup == nil || dup.Base != e.base() || dup.Last != e.last() {
 				return fmt.Errorf("duplicate of batch [%d, %d] of producer %d: %+v %w", e.base(), e.last(), id, dup, err)
 			}
 		}
 	}
-	return w.checkAborted(first)
+	return h.checkAborted(first)
 }
 
-func (w *harness) checkAborted(first moldau.Offset) error {
+func (h *harness) checkAborted(first moldau.Offset) error {
 	txnStarts := map[ident.ProducerID]moldau.Offset{}
 	var want []AbortedTxn
-	from, upTo := w.start, w.end()
-	for _, e := range w.entries {
+	from, upTo := h.start, h.end()
+	for _, e := range h.entries {
 		id := e.raw.ProducerID()
 		if !e.raw.IsTransactional() {
 			continue
@@ -756,7 +756,7 @@ func (w *harness) checkAborted(first moldau.Offset) error {
 			want = append(want, AbortedTxn{Producer: id, First: at, Last: e.last()})
 		}
 	}
-	got, err := w.log.AbortedIn(from, upTo)
+	got, err := h.log.AbortedIn(from, upTo)
 	if err != nil {
 		return err
 	}
@@ -764,15 +764,15 @@ func (w *harness) checkAborted(first moldau.Offset) error {
 	for i := range got {
 		got[i].LastStable = 0
 	}
-	if w.compacted {
-		return w.checkAbortedData(got)
+	if h.compacted {
+		return h.checkAbortedData(got)
 	}
 	if got = slices.DeleteFunc(got, func(a AbortedTxn) bool { return a.First < first }); !slices.Equal(got, want) {
 		return fmt.Errorf("aborted transactions %+v, want %+v", got, want)
 	}
-	unstable, ok := w.log.FirstUnstable(w.end())
+	unstable, ok := h.log.FirstUnstable(h.end())
 	for id, at := range txnStarts {
-		if at >= w.start && (!ok || unstable > at) {
+		if at >= h.start && (!ok || unstable > at) {
 			return fmt.Errorf("producer %d has an open transaction from offset %d, but FirstUnstable returned %d, %v", id, at, unstable, ok)
 		}
 	}

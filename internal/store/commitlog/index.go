@@ -75,32 +75,32 @@ type entryList[E any] struct {
 	n      atomic.Int64
 }
 
-func (c *entryList[E]) len() int { return int(c.n.Load()) }
+func (l *entryList[E]) len() int { return int(l.n.Load()) }
 
 // at returns entry i, which must be below a value that len returned.
-func (c *entryList[E]) at(i int) E { return (*c.blocks.Load())[i/entryBlockLen][i%entryBlockLen] }
+func (l *entryList[E]) at(i int) E { return (*l.blocks.Load())[i/entryBlockLen][i%entryBlockLen] }
 
-func (c *entryList[E]) add(e E) {
-	n := int(c.n.Load())
+func (l *entryList[E]) add(e E) {
+	n := int(l.n.Load())
 	var blocks [][]E
-	if p := c.blocks.Load(); p != nil {
+	if p := l.blocks.Load(); p != nil {
 		blocks = *p
 	}
 	switch {
 	case n == 0:
 		blocks = [][]E{make([]E, 1)}
-		c.blocks.Store(&blocks)
+		l.blocks.Store(&blocks)
 	case n < entryBlockLen && n == len(blocks[0]):
 		first := make([]E, 2*n)
 		copy(first, blocks[0])
 		blocks = [][]E{first} // the old block stays valid for concurrent readers
-		c.blocks.Store(&blocks)
+		l.blocks.Store(&blocks)
 	case n%entryBlockLen == 0:
 		blocks = append(blocks, make([]E, entryBlockLen))
-		c.blocks.Store(&blocks)
+		l.blocks.Store(&blocks)
 	}
 	blocks[n/entryBlockLen][n%entryBlockLen] = e
-	c.n.Store(int64(n + 1))
+	l.n.Store(int64(n + 1))
 }
 
 // index is a segment's offset or time index. It is in memory while the segment is active and in a
@@ -112,9 +112,9 @@ type index[E entry[E]] struct {
 	file atomic.Pointer[indexFile]
 }
 
-func (x *index[E]) name() string {
+func (ix *index[E]) name() string {
 	var e E
-	return x.seg.path + e.ext()
+	return ix.seg.path + e.ext()
 }
 
 // indexFile is an immutable index file.
@@ -124,31 +124,31 @@ type indexFile struct {
 }
 
 // open returns the file of a sealed index and caches it with its size. A missing file is an error.
-func (x *index[E]) open(fsys *filecache.FS) (*indexFile, error) {
-	if f := x.file.Load(); f != nil {
+func (ix *index[E]) open(fsys *filecache.FS) (*indexFile, error) {
+	if f := ix.file.Load(); f != nil {
 		return f, nil
 	}
-	file := fsys.File(x.name())
+	file := fsys.File(ix.name())
 	size, err := file.Size()
 	f := &indexFile{file, size}
-	if err == nil && x.file.CompareAndSwap(nil, f) {
+	if err == nil && ix.file.CompareAndSwap(nil, f) {
 		return f, nil
 	}
 	file.Drop() // the file is missing, or another reader won the race
-	return x.file.Load(), err
+	return ix.file.Load(), err
 }
 
 // keepOpen keeps the file of a sealed index open until close.
-func (x *index[E]) keepOpen(fsys *filecache.FS) error {
-	f, err := x.open(fsys)
+func (ix *index[E]) keepOpen(fsys *filecache.FS) error {
+	f, err := ix.open(fsys)
 	if err == nil {
 		err = f.Pin()
 	}
 	return err
 }
 
-func (x *index[E]) close() {
-	if f := x.file.Swap(nil); f != nil {
+func (ix *index[E]) close() {
+	if f := ix.file.Swap(nil); f != nil {
 		f.Drop()
 	}
 }
@@ -156,8 +156,8 @@ func (x *index[E]) close() {
 // search returns the last entry that satisfies atMost, which must hold for a prefix of the index.
 // guess estimates the entry's position as a fraction of the index, to save reads of a sealed index.
 // scratch must hold at least indexPage bytes.
-func (x *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
-	if mem := x.mem.Load(); mem != nil {
+func (ix *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
+	if mem := ix.mem.Load(); mem != nil {
 		lo, hi := 0, mem.len()
 		for lo < hi {
 			if mid := int(uint(lo+hi) >> 1); atMost(mem.at(mid)) {
@@ -171,7 +171,7 @@ func (x *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atM
 		}
 		return mem.at(lo - 1), true, nil
 	}
-	f, err := x.open(fsys)
+	f, err := ix.open(fsys)
 	if err != nil {
 		return e, false, err
 	}
@@ -227,14 +227,14 @@ func readUpTo(f io.ReaderAt, p []byte, off int64) ([]byte, error) {
 }
 
 // last returns the final entry.
-func (x *index[E]) last(fsys *filecache.FS) (e E, ok bool, err error) {
-	if mem := x.mem.Load(); mem != nil {
+func (ix *index[E]) last(fsys *filecache.FS) (e E, ok bool, err error) {
+	if mem := ix.mem.Load(); mem != nil {
 		if n := mem.len(); n > 0 {
 			return mem.at(n - 1), true, nil
 		}
 		return e, false, nil
 	}
-	f, err := x.open(fsys)
+	f, err := ix.open(fsys)
 	if err != nil {
 		return e, false, err
 	}
@@ -256,37 +256,37 @@ func lastEntry[E entry[E]](f env.File, size int64) (e E, ok bool, err error) {
 }
 
 // save writes the in-memory entries to a new index file without syncing it.
-func (x *index[E]) save(fsys *filecache.FS) error {
-	if err := fsys.Remove(x.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func (ix *index[E]) save(fsys *filecache.FS) error {
+	if err := fsys.Remove(ix.name()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	f := fsys.File(x.name())
+	f := fsys.File(ix.name())
 	if err := f.Create(); err != nil {
 		f.Drop()
 		return err
 	}
-	b := x.encode()
+	b := ix.encode()
 	if len(b) > 0 {
 		if _, err := f.WriteAt(b, 0); err != nil {
 			f.Drop()
-			_ = fsys.Remove(x.name()) // a partial index is useless and wastes disk space
+			_ = fsys.Remove(ix.name()) // a partial index is useless and wastes disk space
 			return err
 		}
 	}
-	if old := x.file.Swap(&indexFile{f, int64(len(b))}); old != nil {
+	if old := ix.file.Swap(&indexFile{f, int64(len(b))}); old != nil {
 		old.Drop()
 	}
 	return nil
 }
 
 // replace atomically and durably replaces the index file with the in-memory entries.
-func (x *index[E]) replace(fsys env.FS) error {
-	return env.WriteFile(fsys, filepath.Dir(x.name()), filepath.Base(x.name()), x.encode())
+func (ix *index[E]) replace(fsys env.FS) error {
+	return env.WriteFile(fsys, filepath.Dir(ix.name()), filepath.Base(ix.name()), ix.encode())
 }
 
 // encode returns the in-memory entries in the file format.
-func (x *index[E]) encode() []byte {
-	mem := x.mem.Load()
+func (ix *index[E]) encode() []byte {
+	mem := ix.mem.Load()
 	n := mem.len()
 	var e E
 	b := make([]byte, 0, n*e.size())
@@ -298,20 +298,20 @@ func (x *index[E]) encode() []byte {
 
 // load reads the index file of the active segment into memory. It calls valid with each entry and
 // its predecessor.
-func (x *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*entryList[E], error) {
-	b, err := env.ReadFile(fsys, x.name(), limit)
+func (ix *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*entryList[E], error) {
+	b, err := env.ReadFile(fsys, ix.name(), limit)
 	if err != nil {
 		return nil, err
 	}
 	var e, before E
 	if len(b)%e.size() != 0 {
-		return nil, fmt.Errorf("index %s has %d bytes, not a multiple of %d", x.name(), len(b), e.size())
+		return nil, fmt.Errorf("index %s has %d bytes, not a multiple of %d", ix.name(), len(b), e.size())
 	}
 	c := new(entryList[E])
 	for i := 0; i < len(b); i += e.size() {
 		e = e.parse(b[i:])
 		if !valid(before, e, i == 0) {
-			return nil, fmt.Errorf("index %s has invalid entry %d", x.name(), i/e.size())
+			return nil, fmt.Errorf("index %s has invalid entry %d", ix.name(), i/e.size())
 		}
 		c.add(e)
 		before = e

@@ -31,8 +31,8 @@ func must(t *testing.T, errs ...error) {
 func always(n int) chooser { return func(string, int) int { return n } }
 
 // exists reports whether the log's directory contains the named file.
-func (w *harness) exists(name string) bool {
-	_, err := w.fs.Stat(dir + name)
+func (h *harness) exists(name string) bool {
+	_, err := h.fs.Stat(dir + name)
 	return err == nil
 }
 

@@ -19,11 +19,11 @@ import (
 // package, to check that offline verification and repair agree with recovery.
 
 // verify runs VerifyLog with the offsets that the next Open would get.
-func (w *harness) verify(t *testing.T, clean bool) logtool.LogReport {
+func (h *harness) verify(t *testing.T, clean bool) logtool.LogReport {
 	t.Helper()
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: w.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: w.checkpointedRecoveryPoint, Clean: clean, LogStart: w.start, LogStartKnown: w.opt.LogStartKnown,
-		ShutdownKind: w.opt.ShutdownKind,
+		FS: h.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: h.checkpointedRecoveryPoint, Clean: clean, LogStart: h.start, LogStartKnown: h.opt.LogStartKnown,
+		ShutdownKind: h.opt.ShutdownKind,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -32,26 +32,26 @@ func (w *harness) verify(t *testing.T, clean bool) logtool.LogReport {
 }
 
 // repair plans and applies a repair, and checkpoints the offsets that the plan requires.
-func (w *harness) repair(t *testing.T, report logtool.LogReport, mode logtool.RepairMode) *logtool.RepairPlan {
+func (h *harness) repair(t *testing.T, report logtool.LogReport, mode logtool.RepairMode) *logtool.RepairPlan {
 	t.Helper()
-	plan := logtool.PlanLogRepair(w.fs, report, mode)
+	plan := logtool.PlanLogRepair(h.fs, report, mode)
 	if err := plan.Apply(); err != nil {
 		t.Fatalf("%v; findings: %+v", err, report.Findings)
 	}
 	if plan.RecoveryPoint != nil {
-		w.checkpointedRecoveryPoint = *plan.RecoveryPoint
+		h.checkpointedRecoveryPoint = *plan.RecoveryPoint
 	}
 	if plan.LogStart != nil {
-		w.start = *plan.LogStart
+		h.start = *plan.LogStart
 	}
 	return plan
 }
 
 // readBatches returns the non-empty batches that the log serves.
-func (w *harness) readBatches(t *testing.T) (list []record.Batch) {
+func (h *harness) readBatches(t *testing.T) (list []record.Batch) {
 	t.Helper()
-	for at := w.log.Start(); at < w.log.End(); {
-		r, err := w.log.Read(at, 1<<20, w.log.End(), true)
+	for at := h.log.Start(); at < h.log.End(); {
+		r, err := h.log.Read(at, 1<<20, h.log.End(), true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -250,20 +250,20 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 }
 
 // repairCopy repairs a copy of the log, opens it and appends to it.
-func (w *harness) repairCopy(t *testing.T, name string, mode logtool.RepairMode) {
+func (h *harness) repairCopy(t *testing.T, name string, mode logtool.RepairMode) {
 	t.Helper()
-	original, point := w.fs, w.checkpointedRecoveryPoint
-	defer func() { w.fs, w.checkpointedRecoveryPoint = original, point }()
-	w.fs = w.fs.Crash(memfs.All, 0)
-	w.repair(t, w.verify(t, false), mode)
-	if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
-		t.Errorf("%s: Open after repair %s: %v, %v", name, mode, err, w.log.Corruption())
+	original, point := h.fs, h.checkpointedRecoveryPoint
+	defer func() { h.fs, h.checkpointedRecoveryPoint = original, point }()
+	h.fs = h.fs.Crash(memfs.All, 0)
+	h.repair(t, h.verify(t, false), mode)
+	if err := h.openLog(false); err != nil || h.log.Corruption() != nil {
+		t.Errorf("%s: Open after repair %s: %v, %v", name, mode, err, h.log.Corruption())
 		return
 	}
-	if _, err := w.log.Append(batch(t, 1, 1000, 10), 9); err != nil {
+	if _, err := h.log.Append(batch(t, 1, 1000, 10), 9); err != nil {
 		t.Errorf("%s: after %s: %v", name, mode, err)
 	}
-	_ = w.log.Close()
+	_ = h.log.Close()
 }
 
 // allBytes dumps the names and content of all files in the log's directory, for comparison.
@@ -321,22 +321,22 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 }
 
 // appendAbortedTxn opens the log, appends an aborted transaction and closes the log.
-func (w *harness) appendAbortedTxn(t *testing.T) {
+func (h *harness) appendAbortedTxn(t *testing.T) {
 	t.Helper()
-	if err := w.openLog(true); err != nil {
+	if err := h.openLog(true); err != nil {
 		t.Fatal(err)
 	}
 	zero := func(string, int) int { return 0 }
-	e := w.buildBatch(zero, 100)
-	a, err := w.log.Append(e.raw, w.epoch)
+	e := h.buildBatch(zero, 100)
+	a, err := h.log.Append(e.raw, h.epoch)
 	if err == nil {
-		err = w.recordAppend(e, a, 100)
+		err = h.recordAppend(e, a, 100)
 	}
 	if err == nil {
-		err = w.appendMarker(func(label string, _ int) int { return map[string]int{"commit": 1}[label] })
+		err = h.appendMarker(func(label string, _ int) int { return map[string]int{"commit": 1}[label] })
 	}
 	if err == nil {
-		err = w.log.Close()
+		err = h.log.Close()
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -344,8 +344,8 @@ func (w *harness) appendAbortedTxn(t *testing.T) {
 }
 
 // firstFileWithExt returns the name of the first file with the given extension.
-func (w *harness) firstFileWithExt(ext string) string {
-	entries, _ := w.fs.ReadDir(dir)
+func (h *harness) firstFileWithExt(ext string) string {
+	entries, _ := h.fs.ReadDir(dir)
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), ext) {
 			return e.Name()

@@ -79,41 +79,41 @@ func runHistory(t *testing.T, history uint64, v variant) []string {
 }
 
 // applyVisibleChange applies a random change that readers can observe.
-func (w *harness) applyVisibleChange(pick chooser) (string, error) {
+func (h *harness) applyVisibleChange(pick chooser) (string, error) {
 	switch pick("change", 20) {
 	case 0, 1:
-		return "marker", w.appendMarker(pick)
+		return "marker", h.appendMarker(pick)
 	case 2:
-		w.epoch++ // append at once, because a kill loses an epoch without records
-		return "epoch", errors.Join(w.log.AssignEpoch(w.epoch), w.append(pick))
+		h.epoch++ // append at once, because a kill loses an epoch without records
+		return "epoch", errors.Join(h.log.AssignEpoch(h.epoch), h.append(pick))
 	case 3:
-		return "appendAs", w.appendAsFollower(pick)
+		return "appendAs", h.appendAsFollower(pick)
 	case 4:
-		return "truncate", w.truncate(func(label string, n int) int { return pick(label, min(n, 12)) })
+		return "truncate", h.truncate(func(label string, n int) int { return pick(label, min(n, 12)) })
 	case 5:
-		return "advanceStart", w.advanceStart(func(label string, n int) int { return pick(label, min(n, 4)) })
+		return "advanceStart", h.advanceStart(func(label string, n int) int { return pick(label, min(n, 4)) })
 	}
-	return "append", w.append(pick)
+	return "append", h.append(pick)
 }
 
 // maybeRunMaintenance occasionally runs an operation that readers must not notice.
-func (w *harness) maybeRunMaintenance(pick chooser) error {
+func (h *harness) maybeRunMaintenance(pick chooser) error {
 	switch pick("maintenance", 12) {
 	case 0:
-		return w.flush(pick)
+		return h.flush(pick)
 	case 1:
-		w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
+		h.checkpointedRecoveryPoint = h.log.RecoveryPoint()
 	case 2:
-		return w.reopen(pick)
+		return h.reopen(pick)
 	case 3:
-		return w.crash(memfs.All, 0)
+		return h.crash(memfs.All, 0)
 	}
 	return nil
 }
 
 // queryAll runs every query on the log and returns the results as text.
-func (w *harness) queryAll(t *testing.T) (list []string) {
-	l := w.log
+func (h *harness) queryAll(t *testing.T) (list []string) {
+	l := h.log
 	addResult := func(err error, format string, args ...any) {
 		if err != nil {
 			t.Fatalf("%s: %v", fmt.Sprintf(format, args...), err)
@@ -122,10 +122,10 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 	}
 	addResult(nil, "the log is [%d, %d)", l.Start(), l.End())
 	for at := l.Start(); at < l.End(); at++ {
-		read, err := w.describeBatchAt(at)
+		read, err := h.describeBatchAt(at)
 		addResult(err, "offset %d is in %s, of epoch %d", at, read, l.EpochAt(at))
 	}
-	for ts := int64(999_990); ts <= w.now.UnixMilli()+60; ts += 7 {
+	for ts := int64(999_990); ts <= h.now.UnixMilli()+60; ts += 7 {
 		st, ok, err := l.OffsetForTimestamp(moldau.Timestamp(ts), l.End())
 		addResult(err, "the first record since %d is %+v %v", ts, st, ok)
 	}
@@ -133,7 +133,7 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 		st, ok, err := l.MaxTimestamp()
 		addResult(err, "the highest timestamp is %+v %v", st, ok)
 	}
-	for epoch := range w.epoch + 2 {
+	for epoch := range h.epoch + 2 {
 		e, end := l.EpochEnd(epoch)
 		addResult(nil, "epoch %d: %d ends at %d", epoch, e, end)
 	}
@@ -148,8 +148,8 @@ func (w *harness) queryAll(t *testing.T) (list []string) {
 }
 
 // describeBatchAt reads the batch that contains offset at and describes its offsets and records.
-func (w *harness) describeBatchAt(at moldau.Offset) (string, error) {
-	r, err := w.log.Read(at, 1, w.log.End(), true)
+func (h *harness) describeBatchAt(at moldau.Offset) (string, error) {
+	r, err := h.log.Read(at, 1, h.log.End(), true)
 	if err != nil {
 		return "", err
 	}
@@ -158,10 +158,10 @@ func (w *harness) describeBatchAt(at moldau.Offset) (string, error) {
 	if err != nil || len(b) == 0 {
 		return "no batch", err
 	}
-	i := slices.IndexFunc(w.entries, func(e modelBatch) bool { return e.last() >= at })
-	if i < 0 || string(w.entries[i].raw) != string(b) {
+	i := slices.IndexFunc(h.entries, func(e modelBatch) bool { return e.last() >= at })
+	if i < 0 || string(h.entries[i].raw) != string(b) {
 		return "", fmt.Errorf("the batch that was read differs from the one that was appended")
 	}
-	e := w.entries[i]
+	e := h.entries[i]
 	return fmt.Sprintf("[%d, %d] of producer %d: %v", e.base(), e.last(), e.raw.ProducerID(), e.records), nil
 }

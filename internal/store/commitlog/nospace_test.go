@@ -34,33 +34,33 @@ func fullAt(n, calls int) func(memfs.Op) error {
 
 // handleNoSpace continues after the named step failed with ENOSPC, and checks that the step was
 // rolled back if it has to be.
-func (w *harness) handleNoSpace(name string, stepErr error) error {
-	w.pending = nil
+func (h *harness) handleNoSpace(name string, stepErr error) error {
+	h.pending = nil
 	switch name {
 	case "truncate": // a truncation cannot be rolled back
-		return w.crash(memfs.All, 0)
+		return h.crash(memfs.All, 0)
 	case "reopen", "kill":
-		w.fs = w.fs.Crash(memfs.All, 0) // Open failed, so retry it
-		return w.openLog(false)
+		h.fs = h.fs.Crash(memfs.All, 0) // Open failed, so retry it
+		return h.openLog(false)
 	case "compact":
 		// The pass has ended. Complete the renames of its committed groups.
 		for range 5 { // the volume is full for at most four calls
-			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err == nil {
+			if err := h.log.DeleteObsoleteFiles(h.now, h.log.Start()); err == nil {
 				break
 			}
 		}
-		w.beforePass = nil
+		h.beforePass = nil
 	}
 	if !errors.Is(stepErr, ErrNoSpace) {
 		return fmt.Errorf("the error does not wrap ErrNoSpace: %w", stepErr)
 	}
-	segs := w.log.Segments()
+	segs := h.log.Segments()
 	active := segs[len(segs)-1]
-	info, err := w.fs.Stat(fmt.Sprintf("%s/%020d.log", w.log.Dir(), active.Base))
+	info, err := h.fs.Stat(fmt.Sprintf("%s/%020d.log", h.log.Dir(), active.Base))
 	if err != nil || info.Size() != active.Bytes {
 		return fmt.Errorf("the file of the active segment has %d bytes, want %d: %w", info.Size(), active.Bytes, err)
 	}
-	return w.log.Poisoned()
+	return h.log.Poisoned()
 }
 
 // TestNoSpaceAtEveryCall injects ENOSPC at every call that needs disk space, for one or several

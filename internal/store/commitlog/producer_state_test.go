@@ -29,12 +29,12 @@ func producerBatch(t *testing.T, id ident.ProducerID, epoch ident.ProducerEpoch,
 	return bt
 }
 
-func (w *harness) mustAppend(t *testing.T, b record.Batch) AppendInfo {
+func (h *harness) mustAppend(t *testing.T, b record.Batch) AppendInfo {
 	t.Helper()
-	if dup, err := w.log.CheckProducer(b); dup != nil || err != nil {
+	if dup, err := h.log.CheckProducer(b); dup != nil || err != nil {
 		t.Fatal(dup, err)
 	}
-	a, err := w.log.Append(b, 0)
+	a, err := h.log.Append(b, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

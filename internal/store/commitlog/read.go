@@ -283,12 +283,12 @@ type readBuffer struct {
 
 // walkHeaders calls fn with each batch header of s from pos to end, until fn returns false. The
 // caller must have acquired s.
-func (p *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
+func (r *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(pos int64, h record.Batch) bool) error {
 	var window []byte
 	at := pos
 	for pos < end.pos {
 		if off := pos - at; off < 0 || off+record.HeaderLen > int64(len(window)) {
-			b, err := readUpTo(s.file.Underlying(), p.batch[:min(headerWindowBytes, end.pos-pos)], pos)
+			b, err := readUpTo(s.file.Underlying(), r.batch[:min(headerWindowBytes, end.pos-pos)], pos)
 			if err != nil {
 				return err
 			}

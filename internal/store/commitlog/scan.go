@@ -67,7 +67,7 @@ func (s *scanner) peek(n int) ([]byte, error) {
 // may be a torn write or corruption.
 type invalidBatchError struct{ reason string }
 
-func (t invalidBatchError) Error() string { return t.reason }
+func (e invalidBatchError) Error() string { return e.reason }
 
 // header returns the header of the next batch after checking that the batch ends within the scanned
 // range. It returns io.EOF at the end and an invalidBatchError for invalid data. The bytes are

@@ -32,8 +32,8 @@ func (s *segment) checkIndexes() (offsetEntry, error) {
 }
 
 // lastOnDisk returns the last entry of the index file after checking the file size.
-func (x *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
-	f, err := fsys.Open(x.name())
+func (ix *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
+	f, err := fsys.Open(ix.name())
 	if err != nil {
 		return e, false, err
 	}
@@ -43,7 +43,7 @@ func (x *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
 		return e, false, err
 	}
 	if size%int64(e.size()) != 0 {
-		return e, false, fmt.Errorf("index %s has %d bytes, not a multiple of %d", x.name(), size, e.size())
+		return e, false, fmt.Errorf("index %s has %d bytes, not a multiple of %d", ix.name(), size, e.size())
 	}
 	return lastEntry[E](f, size)
 }

@@ -34,9 +34,9 @@ func closedLogWithAborts(t *testing.T) (w *harness, aborted []AbortedTxn, indexe
 	return w, aborted, indexes
 }
 
-func (w *harness) expectAborted(t *testing.T, what string, want []AbortedTxn) {
+func (h *harness) expectAborted(t *testing.T, what string, want []AbortedTxn) {
 	t.Helper()
-	if got, err := w.log.AbortedIn(0, w.log.End()); err != nil || !slices.Equal(got, want) {
+	if got, err := h.log.AbortedIn(0, h.log.End()); err != nil || !slices.Equal(got, want) {
 		t.Fatalf("%s: aborted transactions are %v, %v; want %v", what, got, err, want)
 	}
 }

@@ -13,14 +13,14 @@ import (
 )
 
 // store appends one batch without validating it. change, unless nil, may alter the batch.
-func (w *harness) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
+func (h *harness) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
 	t.Helper()
-	b := record.NewBuilder(w.log.End())
-	b.Compression.Codec, b.LeaderEpoch = codec, w.epoch
+	b := record.NewBuilder(h.log.End())
+	b.Compression.Codec, b.LeaderEpoch = codec, h.epoch
 	for _, r := range records {
 		b.Add(r)
 	}
-	batch, err := b.Build(w.codecs)
+	batch, err := b.Build(h.codecs)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -28,23 +28,23 @@ func (w *harness) store(t *testing.T, codec record.Codec, change func(record.Bat
 		change(batch)
 		batch.SetMaxTimestamp(batch.MaxTimestamp()) // stamps the CRC
 	}
-	if _, err := w.log.AppendAsFollower(batch); err != nil {
+	if _, err := h.log.AppendAsFollower(batch); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // compactTwice runs two passes, so that the second can remove the tombstones that the first saw.
-func (w *harness) compactTwice(t *testing.T) (done CompactionStats) {
+func (h *harness) compactTwice(t *testing.T) (done CompactionStats) {
 	t.Helper()
 	for range 2 {
 		for range 2 { // each of them starts a segment
-			w.store(t, record.Uncompressed, nil, record.Record{Key: []byte("filler"), Value: make([]byte, 900_000)})
+			h.store(t, record.Uncompressed, nil, record.Record{Key: []byte("filler"), Value: make([]byte, 900_000)})
 		}
-		if err := w.sync(false); err != nil {
+		if err := h.sync(false); err != nil {
 			t.Fatal(err)
 		}
-		w.now = w.now.Add(time.Hour)
-		c, err := w.log.BeginCompaction(CompactionOptions{Limit: w.log.End(), Now: w.now, MapBytes: 1 << 20, MapLoad: 0.9})
+		h.now = h.now.Add(time.Hour)
+		c, err := h.log.BeginCompaction(CompactionOptions{Limit: h.log.End(), Now: h.now, MapBytes: 1 << 20, MapLoad: 0.9})
 		for stage := Working; err == nil && stage != Done; {
 			if _, stage, err = c.Step(); err == nil && stage == ReadyToCommit {
 				err = c.Commit()
@@ -60,20 +60,20 @@ func (w *harness) compactTwice(t *testing.T) (done CompactionStats) {
 }
 
 // storedOffsets returns the offsets of the records in readable batches, except fillers.
-func (w *harness) storedOffsets(t *testing.T) (offsets []moldau.Offset) {
+func (h *harness) storedOffsets(t *testing.T) (offsets []moldau.Offset) {
 	t.Helper()
-	segments, _, err := SegmentFiles(w.fs, w.opt.Dir)
+	segments, _, err := SegmentFiles(h.fs, h.opt.Dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range segments {
-		f, err := w.fs.Open(s.Path)
+		f, err := h.fs.Open(s.Path)
 		if err != nil {
 			t.Fatal(err)
 		}
 		_, err = Walk(f, 0, s.Size, func(_ int64, b record.Batch) error {
-			if _, err := b.CheckRecords(w.codecs); err == nil {
-				for r := range b.Records(w.codecs) {
+			if _, err := b.CheckRecords(h.codecs); err == nil {
+				for r := range b.Records(h.codecs) {
 					if string(r.Key) != "filler" {
 						offsets = append(offsets, r.Offset)
 					}

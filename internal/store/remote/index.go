@@ -46,14 +46,14 @@ const (
 
 // FindChunk returns the index of the first chunk that has a batch at or after offset at, or
 // len(x.Chunks) if there is none.
-func (x *Index) FindChunk(at moldau.Offset) int {
-	return sort.Search(len(x.Chunks), func(i int) bool { return x.Chunks[i].End > at })
+func (ix *Index) FindChunk(at moldau.Offset) int {
+	return sort.Search(len(ix.Chunks), func(i int) bool { return ix.Chunks[i].End > at })
 }
 
 // AppendAborted appends the aborted transactions that overlap the offsets [from, upTo) to dst.
-func (x *Index) AppendAborted(dst []commitlog.AbortedTxn, from, upTo moldau.Offset) []commitlog.AbortedTxn {
-	first := sort.Search(len(x.Aborted), func(i int) bool { return x.Aborted[i].Last >= from })
-	for _, a := range x.Aborted[first:] {
+func (ix *Index) AppendAborted(dst []commitlog.AbortedTxn, from, upTo moldau.Offset) []commitlog.AbortedTxn {
+	first := sort.Search(len(ix.Aborted), func(i int) bool { return ix.Aborted[i].Last >= from })
+	for _, a := range ix.Aborted[first:] {
 		if a.First < upTo {
 			dst = append(dst, a)
 		}
@@ -64,26 +64,26 @@ func (x *Index) AppendAborted(dst []commitlog.AbortedTxn, from, upTo moldau.Offs
 	return dst
 }
 
-func (x *Index) encode() []byte {
+func (ix *Index) encode() []byte {
 	be := binary.BigEndian
-	b := make([]byte, 0, len(x.Chunks)*chunkEntryLen+len(x.Aborted)*abortedEntryLen+len(x.Snapshot)+trailerLen)
-	for _, c := range x.Chunks {
+	b := make([]byte, 0, len(ix.Chunks)*chunkEntryLen+len(ix.Aborted)*abortedEntryLen+len(ix.Snapshot)+trailerLen)
+	for _, c := range ix.Chunks {
 		b = be.AppendUint32(b, c.Len)
 		b = be.AppendUint64(b, uint64(c.End))
 		b = be.AppendUint64(b, uint64(c.MaxTimestamp))
 		b = be.AppendUint32(b, c.CRC)
 	}
-	for _, a := range x.Aborted {
+	for _, a := range ix.Aborted {
 		b = be.AppendUint64(b, uint64(a.Producer))
 		b = be.AppendUint64(b, uint64(a.First))
 		b = be.AppendUint64(b, uint64(a.Last))
 		b = be.AppendUint64(b, uint64(a.LastStable))
 	}
-	b = append(b, x.Snapshot...)
-	b = be.AppendUint64(b, uint64(x.FirstOpen))
-	b = be.AppendUint32(b, uint32(len(x.Chunks)))
-	b = be.AppendUint32(b, uint32(len(x.Aborted)))
-	b = be.AppendUint32(b, uint32(len(x.Snapshot)))
+	b = append(b, ix.Snapshot...)
+	b = be.AppendUint64(b, uint64(ix.FirstOpen))
+	b = be.AppendUint32(b, uint32(len(ix.Chunks)))
+	b = be.AppendUint32(b, uint32(len(ix.Aborted)))
+	b = be.AppendUint32(b, uint32(len(ix.Snapshot)))
 	b = be.AppendUint16(b, indexVersion)
 	return append(b, indexMagic...)
 }
@@ -129,20 +129,20 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 }
 
 // check returns an error if the index is unordered or contradicts s.
-func (x *Index) check(s schema.RemoteSegment) error {
+func (ix *Index) check(s schema.RemoteSegment) error {
 	bytes, end, maxTimestamp := int64(0), s.Base, moldau.NoTimestamp
-	for _, c := range x.Chunks {
+	for _, c := range ix.Chunks {
 		if c.Len < record.HeaderLen || c.End <= end || c.End > s.End {
 			return fmt.Errorf("invalid chunk of %d bytes that ends at offset %d", c.Len, c.End)
 		}
 		bytes, end, maxTimestamp = bytes+int64(c.Len), c.End, max(maxTimestamp, c.MaxTimestamp)
 	}
-	if bytes != int64(s.Bytes) || maxTimestamp != s.MaxTimestamp || x.FirstOpen != s.FirstOpen {
+	if bytes != int64(s.Bytes) || maxTimestamp != s.MaxTimestamp || ix.FirstOpen != s.FirstOpen {
 		return fmt.Errorf("the index has %d bytes of batches, max timestamp %d and first open offset %d, but the segment has %d, %d and %d",
-			bytes, maxTimestamp, x.FirstOpen, s.Bytes, s.MaxTimestamp, s.FirstOpen)
+			bytes, maxTimestamp, ix.FirstOpen, s.Bytes, s.MaxTimestamp, s.FirstOpen)
 	}
 	next := s.Base
-	for _, a := range x.Aborted {
+	for _, a := range ix.Aborted {
 		if a.First > a.Last || a.Last < next || a.Last >= s.End {
 			return fmt.Errorf("invalid aborted transaction with offsets %d to %d", a.First, a.Last)
 		}

@@ -104,11 +104,11 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 	}
 }
 
-func (w *harness) topic(name string) kadm.TopicDetail {
-	w.Helper()
-	topics, err := kadm.NewClient(w.cl).ListTopics(w.Context(), name)
+func (h *harness) topic(name string) kadm.TopicDetail {
+	h.Helper()
+	topics, err := kadm.NewClient(h.cl).ListTopics(h.Context(), name)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	return topics[name]
 }

@@ -198,8 +198,8 @@ func newLoadedCluster(t *testing.T, transactionVersion int16) *loadedCluster {
 }
 
 // startCluster starts a node for each ID on the directory prefix+ID, and waits for the voters.
-func (w *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Broker) {
-	w.Helper()
+func (h *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Broker) {
+	h.Helper()
 	for _, id := range ids {
 		settings := []string{
 			fmt.Sprint("node.id=", id), "group.initial.rebalance.delay.ms=0", "min.insync.replicas=2", "controlled.shutdown.enable=false",
@@ -209,14 +209,14 @@ func (w *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Brok
 		if len(nodes) > 0 {
 			settings = append(settings, "moldau.join="+nodes[0].Info().Bootstrap)
 		}
-		nodes = append(nodes, w.start(fmt.Sprint(prefix, id), settings...))
+		nodes = append(nodes, h.start(fmt.Sprint(prefix, id), settings...))
 	}
-	cl := w.clusterClient(nodes)
+	cl := h.clusterClient(nodes)
 	defer cl.Close()
-	w.await("the quorum has three voters", func() bool {
+	h.await("the quorum has three voters", func() bool {
 		req := kmsg.NewPtrDescribeQuorumRequest()
 		req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
-		resp, err := req.RequestWith(w.Context(), cl)
+		resp, err := req.RequestWith(h.Context(), cl)
 		return len(ids) < 3 || err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3
 	})
 	return nodes
@@ -234,8 +234,8 @@ func fastRetries() kgo.Opt {
 	return kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond })
 }
 
-func (w *harness) clusterClient(nodes []*broker.Broker, opts ...kgo.Opt) *kgo.Client {
-	return w.client(nodes[0], append(opts, seeds(nodes), fastRetries())...)
+func (h *harness) clusterClient(nodes []*broker.Broker, opts ...kgo.Opt) *kgo.Client {
+	return h.client(nodes[0], append(opts, seeds(nodes), fastRetries())...)
 }
 
 // stop stops the load and the nodes.
@@ -405,10 +405,10 @@ func (c *loadedCluster) restoreCluster(m *Manifest, brokers []int32) []*broker.B
 	return c.startCluster(prefix, ids)
 }
 
-func (w *harness) restore(m *Manifest, to string, layout Layout) {
-	w.Helper()
-	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: to, Layout: layout, Command: "restore it"}
-	if err := m.Restore(w.Context(), o); err != nil {
-		w.Fatal(err)
+func (h *harness) restore(m *Manifest, to string, layout Layout) {
+	h.Helper()
+	o := RestoreOptions{Env: h.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{h.env.FS, "/repo"}, To: to, Layout: layout, Command: "restore it"}
+	if err := m.Restore(h.Context(), o); err != nil {
+		h.Fatal(err)
 	}
 }

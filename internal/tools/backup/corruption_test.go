@@ -96,20 +96,20 @@ func TestTornWriteIsNotCorruption(t *testing.T) {
 }
 
 // segmentChecksums returns the SHA-256 of each segment in dir, by file name.
-func (w *harness) segmentChecksums(dir string) map[string]string {
-	w.Helper()
-	files, err := commitlog.LogFiles(w.fs, dir)
+func (h *harness) segmentChecksums(dir string) map[string]string {
+	h.Helper()
+	files, err := commitlog.LogFiles(h.fs, dir)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	sums := make(map[string]string)
 	for _, f := range files {
 		if f.Ext != commitlog.SegmentExt {
 			continue
 		}
-		b, err := env.ReadFile(w.fs, dir+"/"+f.Name, 1<<30)
+		b, err := env.ReadFile(h.fs, dir+"/"+f.Name, 1<<30)
 		if err != nil {
-			w.Fatal(err)
+			h.Fatal(err)
 		}
 		sums[f.Name] = sha256Hex(b)
 	}

@@ -165,55 +165,55 @@ type creator struct {
 	done, reportedMiB int   // partitions finished; MiB copied at the last progress report
 }
 
-func (t *creator) create(ctx context.Context) error {
-	ids, err := List(ctx, t.o.Repo)
+func (c *creator) create(ctx context.Context) error {
+	ids, err := List(ctx, c.o.Repo)
 	if err != nil {
 		return err
 	}
-	if err := t.beginDraft(ctx, ids); err != nil {
+	if err := c.beginDraft(ctx, ids); err != nil {
 		return err
 	}
-	t.loadPreviousBackup(ctx, ids)
-	if err := t.copyPartitions(ctx); err != nil {
+	c.loadPreviousBackup(ctx, ids)
+	if err := c.copyPartitions(ctx); err != nil {
 		return err
 	}
-	if err := t.removeUnlistedDirs(ctx); err != nil {
+	if err := c.removeUnlistedDirs(ctx); err != nil {
 		return err
 	}
-	if t.manifest.Metadata, err = writeFile(ctx, t.draft, recordsName, cluster.EncodeRecords(t.snapshot.image.Records())); err != nil {
+	if c.manifest.Metadata, err = writeFile(ctx, c.draft, recordsName, cluster.EncodeRecords(c.snapshot.image.Records())); err != nil {
 		return err
 	}
-	return t.draft.commit(ctx, &t.manifest)
+	return c.draft.commit(ctx, &c.manifest)
 }
 
 // beginDraft starts the manifest. In the first attempt it also starts the draft, with an ID that is
 // based on the current time and sorts after the existing ids.
-func (t *creator) beginDraft(ctx context.Context, ids []string) (err error) {
-	now := t.o.Env.Clock.Now().UTC()
-	t.started = now
+func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
+	now := c.o.Env.Clock.Now().UTC()
+	c.started = now
 	id := now.Format(idLayout)
 	if n := len(ids); n > 0 && isAssignedID(ids[n-1]) && ids[n-1] >= id {
 		id = nextID(ids[n-1])
 	}
-	t.manifest = Manifest{
+	c.manifest = Manifest{
 		Magic: manifestMagic, Version: manifestVersion, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
-		ClusterID: t.snapshot.clusterID, NodeID: t.snapshot.brokers[0], Brokers: t.snapshot.brokers, MetadataEnd: t.snapshot.image.Offset() + 1,
+		ClusterID: c.snapshot.clusterID, NodeID: c.snapshot.brokers[0], Brokers: c.snapshot.brokers, MetadataEnd: c.snapshot.image.Offset() + 1,
 	}
-	t.manifest.StoppedMember = t.snapshot.member
-	if t.draft == nil {
-		t.draft, t.id, err = t.o.Repo.begin(ctx, id)
+	c.manifest.StoppedMember = c.snapshot.member
+	if c.draft == nil {
+		c.draft, c.id, err = c.o.Repo.begin(ctx, id)
 	}
-	t.manifest.ID = t.id
+	c.manifest.ID = c.id
 	return err
 }
 
 // removeUnlistedDirs removes the files of the partitions whose topics were deleted during the backup.
-func (t *creator) removeUnlistedDirs(ctx context.Context) error {
-	for _, p := range t.manifest.Partitions {
-		delete(t.sealed, p.topicPartition().String())
+func (c *creator) removeUnlistedDirs(ctx context.Context) error {
+	for _, p := range c.manifest.Partitions {
+		delete(c.sealed, p.topicPartition().String())
 	}
-	for dir := range t.sealed {
-		if err := t.draft.removeDir(ctx, dir, nil); err != nil {
+	for dir := range c.sealed {
+		if err := c.draft.removeDir(ctx, dir, nil); err != nil {
 			return err
 		}
 	}
@@ -222,17 +222,17 @@ func (t *creator) removeUnlistedDirs(ctx context.Context) error {
 
 // loadPreviousBackup finds the latest backup of the same cluster, whose sealed segments can be
 // reused.
-func (t *creator) loadPreviousBackup(ctx context.Context, ids []string) {
+func (c *creator) loadPreviousBackup(ctx context.Context, ids []string) {
 	for _, id := range slices.Backward(ids) {
-		m, err := ReadManifest(ctx, t.o.Repo, id)
-		if err != nil || m.ClusterID != t.manifest.ClusterID {
+		m, err := ReadManifest(ctx, c.o.Repo, id)
+		if err != nil || m.ClusterID != c.manifest.ClusterID {
 			continue // unusable here; Verify reports corrupt backups
 		}
-		t.previousID = id
+		c.previousID = id
 		for _, p := range m.Partitions {
 			for _, f := range p.Files {
 				if f.Source != nil {
-					t.reuse[p.TopicID+" "+f.Name] = f
+					c.reuse[p.TopicID+" "+f.Name] = f
 				}
 			}
 		}
@@ -242,35 +242,35 @@ func (t *creator) loadPreviousBackup(ctx context.Context, ids []string) {
 
 // copyPartitions copies every partition in the snapshot. The compacted ones come first, because
 // their compaction is suspended until they are copied.
-func (t *creator) copyPartitions(ctx context.Context) error {
+func (c *creator) copyPartitions(ctx context.Context) error {
 	for _, compacted := range []bool{true, false} {
-		for _, l := range t.snapshot.logs {
+		for _, l := range c.snapshot.logs {
 			if l.Compacted != compacted {
 				continue
 			}
-			if err := t.addPartition(ctx, l); err != nil {
+			if err := c.addPartition(ctx, l); err != nil {
 				return err
 			}
-			t.done++
-			t.reportProgress()
+			c.done++
+			c.reportProgress()
 		}
 	}
-	slices.SortFunc(t.manifest.Partitions, func(a, b Partition) int {
+	slices.SortFunc(c.manifest.Partitions, func(a, b Partition) int {
 		return cmp.Or(strings.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
-	if len(t.manifest.Missing) == 0 {
+	if len(c.manifest.Missing) == 0 {
 		return nil
 	}
-	return t.dropDeletedTopics(ctx)
+	return c.dropDeletedTopics(ctx)
 }
 
 // addPartition copies a partition or lists it as missing. It returns an error if the backup cannot
 // continue.
-func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
-	if t.snapshot.image.TopicByID(l.ID.Topic) == nil {
+func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
+	if c.snapshot.image.TopicByID(l.ID.Topic) == nil {
 		return nil // see dropDeletedTopics
 	}
-	p, err := t.copyPartition(ctx, l)
+	p, err := c.copyPartition(ctx, l)
 	var fatal *fatalError
 	switch {
 	case ctx.Err() != nil:
@@ -278,47 +278,47 @@ func (t *creator) addPartition(ctx context.Context, l sourceLog) error {
 	case errors.As(err, &fatal):
 		return err
 	case isInterrupted(err):
-		if t.dropDeletedTopics(ctx) != nil || t.snapshot.image.TopicByID(l.ID.Topic) != nil {
+		if c.dropDeletedTopics(ctx) != nil || c.snapshot.image.TopicByID(l.ID.Topic) != nil {
 			return fmt.Errorf("copy partition %v: %w", l.name, err)
 		}
 		return nil
 	}
-	t.src.release(ctx, l, p.Corruption)
+	c.src.release(ctx, l, p.Corruption)
 	if err != nil {
-		t.manifest.Missing = append(t.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
-		delete(t.sealed, l.name.String())
-		return t.draft.removeDir(ctx, l.name.String(), nil)
+		c.manifest.Missing = append(c.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
+		delete(c.sealed, l.name.String())
+		return c.draft.removeDir(ctx, l.name.String(), nil)
 	}
-	t.manifest.Partitions = append(t.manifest.Partitions, p)
+	c.manifest.Partitions = append(c.manifest.Partitions, p)
 	return nil
 }
 
-func (t *creator) reportProgress() {
-	if t.o.Progress != nil {
-		t.o.Progress(t.done, len(t.snapshot.logs), t.copied+t.copiedBefore)
+func (c *creator) reportProgress() {
+	if c.o.Progress != nil {
+		c.o.Progress(c.done, len(c.snapshot.logs), c.copied+c.copiedBefore)
 	}
 }
 
 // dropDeletedTopics removes the topics that were deleted since the snapshot from the backup, so that
 // they are not reported as missing. It keeps those that it has copied completely.
-func (t *creator) dropDeletedTopics(ctx context.Context) error {
-	current, err := t.src.currentMetadata(ctx)
+func (c *creator) dropDeletedTopics(ctx context.Context) error {
+	current, err := c.src.currentMetadata(ctx)
 	if err != nil {
 		return err
 	}
 	gone, copied := make(map[string]bool), make(map[string]int)
-	for _, p := range t.manifest.Partitions {
+	for _, p := range c.manifest.Partitions {
 		copied[p.TopicID]++
 	}
-	for topic := range t.snapshot.image.Topics() {
+	for topic := range c.snapshot.image.Topics() {
 		if current.TopicByID(topic.ID) != nil || copied[topic.ID.String()] == len(topic.Partitions) {
 			continue
 		}
-		im := t.snapshot.image
-		t.snapshot.image, _ = im.Apply(im.Offset(), im.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
+		im := c.snapshot.image
+		c.snapshot.image, _ = im.Apply(im.Offset(), im.Epoch(), []schema.Record{&schema.RemoveTopic{TopicID: topic.ID}})
 		gone[topic.ID.String()] = true
 	}
-	t.manifest.Missing = slices.DeleteFunc(t.manifest.Missing, func(m Missing) bool { return gone[m.TopicID] })
-	t.manifest.Partitions = slices.DeleteFunc(t.manifest.Partitions, func(p Partition) bool { return gone[p.TopicID] })
+	c.manifest.Missing = slices.DeleteFunc(c.manifest.Missing, func(m Missing) bool { return gone[m.TopicID] })
+	c.manifest.Partitions = slices.DeleteFunc(c.manifest.Partitions, func(p Partition) bool { return gone[p.TopicID] })
 	return nil
 }

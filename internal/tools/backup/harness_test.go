@@ -48,23 +48,23 @@ func newHarness(t *testing.T, settings ...string) *harness {
 	return w
 }
 
-func (w *harness) start(dir string, settings ...string) *broker.Broker {
-	w.Helper()
-	b, err := w.tryStart(dir, settings...)
+func (h *harness) start(dir string, settings ...string) *broker.Broker {
+	h.Helper()
+	b, err := h.tryStart(dir, settings...)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	return b
 }
 
-func (w *harness) tryStart(dir string, settings ...string) (*broker.Broker, error) {
+func (h *harness) tryStart(dir string, settings ...string) (*broker.Broker, error) {
 	merged, err := config.Merge(nil, nil, append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, settings...))
 	if err != nil {
 		return nil, err
 	}
-	b, err := broker.Start(broker.Options{Env: w.env, Logger: slog.New(slog.DiscardHandler), Static: merged.Static()})
+	b, err := broker.Start(broker.Options{Env: h.env, Logger: slog.New(slog.DiscardHandler), Static: merged.Static()})
 	if err == nil {
-		w.Cleanup(func() { _ = b.Stop() }) // some tests stop it themselves
+		h.Cleanup(func() { _ = b.Stop() }) // some tests stop it themselves
 	}
 	return b, err
 }
@@ -82,58 +82,58 @@ func poll(timeout time.Duration, reached func() bool) bool {
 }
 
 // await may be called from any goroutine.
-func (w *harness) await(goal string, reached func() bool) {
-	w.Helper()
+func (h *harness) await(goal string, reached func() bool) {
+	h.Helper()
 	if !poll(time.Minute, reached) {
-		w.Errorf("timed out waiting until %s", goal)
+		h.Errorf("timed out waiting until %s", goal)
 	}
 }
 
-func (w *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
-	w.Helper()
+func (h *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
+	h.Helper()
 	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.Info().Bootstrap), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.AlwaysRetryEOF()}, opts...)...)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
-	w.Cleanup(c.Close)
+	h.Cleanup(c.Close)
 	return c
 }
 
-func (w *harness) createTopic(topic string, partitions int32, set ...string) {
-	w.Helper()
+func (h *harness) createTopic(topic string, partitions int32, set ...string) {
+	h.Helper()
 	configs := map[string]*string{}
 	for i := 0; i < len(set); i += 2 {
 		configs[set[i]] = &set[i+1]
 	}
-	if resp, err := kadm.NewClient(w.cl).CreateTopic(w.Context(), partitions, 1, configs, topic); err != nil || resp.Err != nil {
-		w.Fatal(err, resp.Err)
+	if resp, err := kadm.NewClient(h.cl).CreateTopic(h.Context(), partitions, 1, configs, topic); err != nil || resp.Err != nil {
+		h.Fatal(err, resp.Err)
 	}
 }
 
 // produce appends n records of about 100 kB. Each value starts with the record's number.
-func (w *harness) produce(topic string, partition int32, from, n int) {
-	w.Helper()
+func (h *harness) produce(topic string, partition int32, from, n int) {
+	h.Helper()
 	for i := from; i < from+n; i++ {
 		value := append(strconv.AppendInt(nil, int64(i), 10), ' ')
 		r := &kgo.Record{Topic: topic, Partition: partition, Key: []byte("k"), Value: append(value, make([]byte, 100_000)...)}
-		if err := w.cl.ProduceSync(w.Context(), r).FirstErr(); err != nil {
-			w.Fatal(err)
+		if err := h.cl.ProduceSync(h.Context(), r).FirstErr(); err != nil {
+			h.Fatal(err)
 		}
 	}
 }
 
 // transport implements Options.Transport in the same way as the CLI.
-func (w *harness) transport(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
+func (h *harness) transport(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 	if broker == ident.NoBroker {
-		return w.cl.Request(ctx, req)
+		return h.cl.Request(ctx, req)
 	}
-	return w.cl.Broker(int(broker)).Request(ctx, req)
+	return h.cl.Broker(int(broker)).Request(ctx, req)
 }
 
-func (w *harness) options() Options {
-	return Options{Env: w.env, Repo: directory{w.env.FS, "/repo"}, From: []string{"/data"}, Transport: w.transport, Wait: time.Minute}
+func (h *harness) options() Options {
+	return Options{Env: h.env, Repo: directory{h.env.FS, "/repo"}, From: []string{"/data"}, Transport: h.transport, Wait: time.Minute}
 }
 
 // requestHook handles a request of a backup session. It calls send to pass it to the broker.
@@ -144,20 +144,20 @@ type (
 
 // interceptedOptions returns options for a backup without log directories, whose session requests
 // pass through hook.
-func (w *harness) interceptedOptions(hook requestHook) Options {
-	o := w.options()
+func (h *harness) interceptedOptions(hook requestHook) Options {
+	o := h.options()
 	o.From = nil
 	o.Transport = func(ctx context.Context, broker ident.BrokerID, req kmsg.Request) (kmsg.Response, error) {
 		carrier, ok := req.(*kmsg.DescribeLogDirsRequest)
 		if !ok {
-			return w.transport(ctx, broker, req)
+			return h.transport(ctx, broker, req)
 		}
 		op, err := backupsession.ParseRequest(carrier)
 		if err != nil {
 			return nil, err
 		}
 		resp, err := hook(op, func() (backupsession.Response, error) {
-			resp, err := w.transport(ctx, broker, req)
+			resp, err := h.transport(ctx, broker, req)
 			if err != nil {
 				return backupsession.Response{}, err
 			}
@@ -200,62 +200,62 @@ func editLogs(edit func(*backupsession.Log)) requestHook {
 }
 
 // backup creates a backup and requires it to have no missing or corrupt partitions.
-func (w *harness) backup(o Options) CreateResult {
-	w.Helper()
-	result, err := Create(w.Context(), o)
+func (h *harness) backup(o Options) CreateResult {
+	h.Helper()
+	result, err := Create(h.Context(), o)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	if len(result.Missing)+len(result.CorruptPartitions()) > 0 {
-		w.Fatalf("missing: %+v, corrupt: %q", result.Missing, result.CorruptPartitions())
+		h.Fatalf("missing: %+v, corrupt: %q", result.Missing, result.CorruptPartitions())
 	}
-	w.checkNoUnlistedDirs(result.Manifest)
+	h.checkNoUnlistedDirs(result.Manifest)
 	return result
 }
 
 // checkNoUnlistedDirs fails if a backup has a directory for a partition that it does not contain.
-func (w *harness) checkNoUnlistedDirs(m *Manifest) {
-	w.Helper()
+func (h *harness) checkNoUnlistedDirs(m *Manifest) {
+	h.Helper()
 	listed := map[string]bool{}
 	for _, p := range m.Partitions {
 		listed[fmt.Sprintf("%s-%d", p.Topic, p.Partition)] = true
 	}
-	entries, err := w.env.FS.ReadDir(filepath.Join("/repo", m.ID))
+	entries, err := h.env.FS.ReadDir(filepath.Join("/repo", m.ID))
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	for _, e := range entries {
 		if e.IsDir() && !listed[e.Name()] {
-			w.Errorf("backup %s has the directory %s, which its manifest does not list", m.ID, e.Name())
+			h.Errorf("backup %s has the directory %s, which its manifest does not list", m.ID, e.Name())
 		}
 	}
 }
 
 // restoreAndStart restores a backup to a directory and starts a broker on it.
-func (w *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
-	w.Helper()
-	w.restore(m, to, Layout{})
-	return w.start(to)
+func (h *harness) restoreAndStart(m *Manifest, to string) *broker.Broker {
+	h.Helper()
+	h.restore(m, to, Layout{})
+	return h.start(to)
 }
 
 // readNumbers consumes a partition and returns "offset:number" for each record.
-func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (list []string) {
-	w.Helper()
-	ctx, cancel := context.WithTimeout(w.Context(), time.Minute)
+func (h *harness) readNumbers(b *broker.Broker, topic string, partition int32) (list []string) {
+	h.Helper()
+	ctx, cancel := context.WithTimeout(h.Context(), time.Minute)
 	defer cancel()
-	c := w.client(b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
+	c := h.client(b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
 	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, topic)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	starts, err := kadm.NewClient(c).ListStartOffsets(ctx, topic)
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 	for at := starts[topic][partition].Offset; at < ends[topic][partition].Offset; {
 		fetches := c.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {
-			w.Fatalf("read %s-%d at %d: %v", topic, partition, at, err)
+			h.Fatalf("read %s-%d at %d: %v", topic, partition, at, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			n := 0
@@ -268,14 +268,14 @@ func (w *harness) readNumbers(b *broker.Broker, topic string, partition int32) (
 }
 
 // rewrite changes the bytes of a file.
-func (w *harness) rewrite(name string, change func([]byte) []byte) {
-	w.Helper()
-	b, err := env.ReadFile(w.fs, name, 1<<30)
+func (h *harness) rewrite(name string, change func([]byte) []byte) {
+	h.Helper()
+	b, err := env.ReadFile(h.fs, name, 1<<30)
 	if err == nil {
-		err = replaceFile(w.fs, name, change(b))
+		err = replaceFile(h.fs, name, change(b))
 	}
 	if err != nil {
-		w.Fatal(err)
+		h.Fatal(err)
 	}
 }
 

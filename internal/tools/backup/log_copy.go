@@ -39,29 +39,29 @@ func wrapRepoError(err error) error {
 }
 
 // copyPartition copies one log batch by batch or, if it is corrupt, verbatim.
-func (t *creator) copyPartition(ctx context.Context, from sourceLog) (Partition, error) {
-	listing, err := t.src.list(ctx, from)
+func (c *creator) copyPartition(ctx context.Context, from sourceLog) (Partition, error) {
+	listing, err := c.src.list(ctx, from)
 	if err != nil {
 		return Partition{}, err
 	}
 	if listing.Corruption == "" {
-		p, err := t.copyLog(ctx, from, listing, (*logCopy).copyValidated)
+		p, err := c.copyLog(ctx, from, listing, (*logCopy).copyValidated)
 		var corruption *corruptionError
 		if !errors.As(err, &corruption) {
 			return p, err
 		}
 		listing.Corruption = corruption.description
 	}
-	return t.copyLog(ctx, from, listing, (*logCopy).copyVerbatim)
+	return c.copyLog(ctx, from, listing, (*logCopy).copyVerbatim)
 }
 
 // copyLog runs copyFiles on a directory that has only the segments that copySealed can keep.
-func (t *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
-	l := logCopy{t: t, from: from, listing: listing, p: Partition{
+func (c *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
+	l := logCopy{t: c, from: from, listing: listing, p: Partition{
 		Topic: from.name.Topic, Partition: from.name.Partition, TopicID: from.ID.Topic.String(), Start: from.Start, End: from.End,
 		Files: []File{}, Corruption: listing.Corruption,
 	}}
-	l.stopped, _ = t.src.(*stoppedBroker)
+	l.stopped, _ = c.src.(*stoppedBroker)
 	if err := wrapRepoError(l.removeOutdatedFiles(ctx)); err != nil {
 		return l.p, err
 	}
@@ -69,7 +69,7 @@ func (t *creator) copyLog(ctx context.Context, from sourceLog, listing backupses
 		return l.p, err
 	}
 	slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
-	return l.p, wrapRepoError(t.draft.finishDir(from.name.String()))
+	return l.p, wrapRepoError(c.draft.finishDir(from.name.String()))
 }
 
 // logCopy is one attempt to copy a log.
@@ -298,18 +298,18 @@ func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte,
 }
 
 // throttle counts n copied bytes, reports progress, and sleeps to enforce BytesPerSecond.
-func (t *creator) throttle(ctx context.Context, n int64) error {
-	t.copied += n
-	if mib := int(t.copied >> 20); mib > t.reportedMiB {
-		t.reportedMiB = mib
-		t.reportProgress()
+func (c *creator) throttle(ctx context.Context, n int64) error {
+	c.copied += n
+	if mib := int(c.copied >> 20); mib > c.reportedMiB {
+		c.reportedMiB = mib
+		c.reportProgress()
 	}
-	if t.o.BytesPerSecond <= 0 {
+	if c.o.BytesPerSecond <= 0 {
 		return ctx.Err()
 	}
-	due := t.started.Add(time.Duration(float64(t.copied) / float64(t.o.BytesPerSecond) * float64(time.Second)))
-	if ahead := due.Sub(t.o.Env.Clock.Now()); ahead > 10*time.Millisecond {
-		return env.Sleep(ctx, t.o.Env.Clock, ahead)
+	due := c.started.Add(time.Duration(float64(c.copied) / float64(c.o.BytesPerSecond) * float64(time.Second)))
+	if ahead := due.Sub(c.o.Env.Clock.Now()); ahead > 10*time.Millisecond {
+		return env.Sleep(ctx, c.o.Env.Clock, ahead)
 	}
 	return ctx.Err()
 }

@@ -110,11 +110,11 @@ func newReplicatedTopic(t *testing.T) (w *harness, nodes []*broker.Broker) {
 }
 
 // ordersPartition returns the uncached state of orders-0, once a broker knows it.
-func (w *harness) ordersPartition() (p kmsg.MetadataResponseTopicPartition) {
+func (h *harness) ordersPartition() (p kmsg.MetadataResponseTopicPartition) {
 	req := kmsg.NewPtrMetadataRequest()
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: new("orders")}}
-	w.await("a broker knows the topic", func() bool {
-		resp, err := req.RequestWith(w.Context(), w.cl)
+	h.await("a broker knows the topic", func() bool {
+		resp, err := req.RequestWith(h.Context(), h.cl)
 		if err != nil || len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 			return false
 		}

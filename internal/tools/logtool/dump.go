@@ -120,12 +120,12 @@ type Content []byte
 
 // Dump calls emit for each item in the target, which may be a file, a partition or a whole log
 // directory.
-func (p *Target) Dump(o DumpOptions, emit func(Item) error) error {
-	d := &dumper{Target: p, o: o, emit: emit}
-	if p.File {
-		return d.dumpFile(p.Path, true)
+func (t *Target) Dump(o DumpOptions, emit func(Item) error) error {
+	d := &dumper{Target: t, o: o, emit: emit}
+	if t.File {
+		return d.dumpFile(t.Path, true)
 	}
-	return d.dumpDir(p.Path)
+	return d.dumpDir(t.Path)
 }
 
 type dumper struct {

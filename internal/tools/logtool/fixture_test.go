@@ -68,19 +68,19 @@ func newClosedLog(t *testing.T, c commitlog.Config) *fixture {
 	return w
 }
 
-func (w *fixture) openLog(clean bool) (err error) {
-	w.opt.FS, w.opt.Clean = w.fs, clean
-	w.log, err = commitlog.Open(w.opt)
+func (f *fixture) openLog(clean bool) (err error) {
+	f.opt.FS, f.opt.Clean = f.fs, clean
+	f.log, err = commitlog.Open(f.opt)
 	return err
 }
 
 // sizeOf returns the size in bytes of the first n batches.
-func (w *fixture) sizeOf(n int) int { return n * w.batchSize }
+func (f *fixture) sizeOf(n int) int { return n * f.batchSize }
 
 // store appends one batch without validating it. change may alter the batch.
-func (w *fixture) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
+func (f *fixture) store(t *testing.T, codec record.Codec, change func(record.Batch), records ...record.Record) {
 	t.Helper()
-	b := record.NewBuilder(w.log.End())
+	b := record.NewBuilder(f.log.End())
 	b.Compression.Codec, b.LeaderEpoch = codec, 0
 	for _, r := range records {
 		b.Add(r)
@@ -91,36 +91,36 @@ func (w *fixture) store(t *testing.T, codec record.Codec, change func(record.Bat
 	}
 	change(batch)
 	batch.SetMaxTimestamp(batch.MaxTimestamp()) // updates the CRC
-	if _, err := w.log.AppendAsFollower(batch); err != nil {
+	if _, err := f.log.AppendAsFollower(batch); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // appendAbortedTxn opens the log, appends an aborted transaction and closes the log.
-func (w *fixture) appendAbortedTxn(t *testing.T) {
+func (f *fixture) appendAbortedTxn(t *testing.T) {
 	t.Helper()
-	if err := w.openLog(true); err != nil {
+	if err := f.openLog(true); err != nil {
 		t.Fatal(err)
 	}
-	b := record.NewBuilder(w.log.End())
-	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = w.log.LatestEpoch(), 100, 0, 0, true
+	b := record.NewBuilder(f.log.End())
+	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = f.log.LatestEpoch(), 100, 0, 0, true
 	b.Add(record.Record{Timestamp: 5000})
 	batch, err := b.Build(nil)
 	if err == nil {
-		_, err = w.log.AppendAsFollower(batch)
+		_, err = f.log.AppendAsFollower(batch)
 	}
 	if err == nil {
-		_, err = w.log.Append(record.BuildMarker(0, 5000, 100, 0, record.Marker{}), w.log.LatestEpoch())
+		_, err = f.log.Append(record.BuildMarker(0, 5000, 100, 0, record.Marker{}), f.log.LatestEpoch())
 	}
-	if err := errors.Join(err, w.log.Close()); err != nil {
+	if err := errors.Join(err, f.log.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
 // verify runs VerifyLog with the options that the next openLog would use.
-func (w *fixture) verify(t *testing.T, clean bool) LogReport {
+func (f *fixture) verify(t *testing.T, clean bool) LogReport {
 	t.Helper()
-	report, err := VerifyLog(VerifyOptions{FS: w.fs, Dir: w.opt.Dir, RecoveryPoint: w.opt.RecoveryPoint, Clean: clean, ShutdownKind: w.opt.ShutdownKind})
+	report, err := VerifyLog(VerifyOptions{FS: f.fs, Dir: f.opt.Dir, RecoveryPoint: f.opt.RecoveryPoint, Clean: clean, ShutdownKind: f.opt.ShutdownKind})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,23 +128,23 @@ func (w *fixture) verify(t *testing.T, clean bool) LogReport {
 }
 
 // repair plans and applies a repair, and adopts the recovery point that the plan requires.
-func (w *fixture) repair(t *testing.T, report LogReport, mode RepairMode) *RepairPlan {
+func (f *fixture) repair(t *testing.T, report LogReport, mode RepairMode) *RepairPlan {
 	t.Helper()
-	plan := PlanLogRepair(w.fs, report, mode)
+	plan := PlanLogRepair(f.fs, report, mode)
 	if err := plan.Apply(); err != nil {
 		t.Fatalf("%v; findings: %+v", err, report.Findings)
 	}
 	if plan.RecoveryPoint != nil {
-		w.opt.RecoveryPoint = *plan.RecoveryPoint
+		f.opt.RecoveryPoint = *plan.RecoveryPoint
 	}
 	return plan
 }
 
 // servedBatches returns the base offsets of the non-empty batches that the open log serves.
-func (w *fixture) servedBatches(t *testing.T) (bases []moldau.Offset) {
+func (f *fixture) servedBatches(t *testing.T) (bases []moldau.Offset) {
 	t.Helper()
-	for at := w.log.Start(); at < w.log.End(); {
-		r, err := w.log.Read(at, 1<<20, w.log.End(), true)
+	for at := f.log.Start(); at < f.log.End(); {
+		r, err := f.log.Read(at, 1<<20, f.log.End(), true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -168,15 +168,15 @@ func (w *fixture) servedBatches(t *testing.T) (bases []moldau.Offset) {
 }
 
 // concatFiles returns the concatenated content of the log's files whose names end in suffix.
-func (w *fixture) concatFiles(t *testing.T, suffix string) (content string) {
+func (f *fixture) concatFiles(t *testing.T, suffix string) (content string) {
 	t.Helper()
-	entries, err := w.fs.ReadDir(dir)
+	entries, err := f.fs.ReadDir(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, e := range entries {
 		if strings.HasSuffix(e.Name(), suffix) {
-			b, err := env.ReadFile(w.fs, dir+e.Name(), 1<<20)
+			b, err := env.ReadFile(f.fs, dir+e.Name(), 1<<20)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -187,11 +187,11 @@ func (w *fixture) concatFiles(t *testing.T, suffix string) (content string) {
 }
 
 // editFile replaces the content of one of the log's files.
-func (w *fixture) editFile(t *testing.T, name string, change func(b []byte) []byte) {
+func (f *fixture) editFile(t *testing.T, name string, change func(b []byte) []byte) {
 	t.Helper()
-	b, err := env.ReadFile(w.fs, dir+name, 1<<20)
+	b, err := env.ReadFile(f.fs, dir+name, 1<<20)
 	if err == nil {
-		err = env.WriteFile(w.fs, dir, name, change(b))
+		err = env.WriteFile(f.fs, dir, name, change(b))
 	}
 	if err != nil {
 		t.Fatal(err)

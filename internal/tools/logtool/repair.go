@@ -35,11 +35,11 @@ type LogRepair struct {
 
 // PlanRepair plans the repair of a report's findings without modifying anything. If mode is empty,
 // it plans only the steps that lose no records.
-func (p *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
+func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 	if report.Apache {
-		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", p.Root)
+		return nil, fmt.Errorf("log directory %s was formatted by Apache Kafka, and Moldau does not change it", t.Root)
 	}
-	r := &Repair{target: p}
+	r := &Repair{target: t}
 	for _, f := range report.Findings {
 		if SeverityOf(f.Kind) != Harmless {
 			r.Unrepairable = append(r.Unrepairable, f)
@@ -54,13 +54,13 @@ func (p *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 				}
 			}
 		}
-		plan := PlanLogRepair(p.fsys, l, mode)
+		plan := PlanLogRepair(t.fsys, l, mode)
 		for _, f := range l.Findings {
 			switch {
 			case f.Kind.IsDataLoss() && plan.NeedsMode:
 				r.Undecided = append(r.Undecided, f)
 			case f.Kind == BadTopicID:
-				p.planTopicID(plan, f, r)
+				t.planTopicID(plan, f, r)
 			}
 		}
 		if len(plan.Steps) == 0 {
@@ -77,16 +77,16 @@ func (p *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 }
 
 // planTopicID adds a step that rewrites partition.metadata from the manifest.
-func (p *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
+func (t *Target) planTopicID(plan *RepairPlan, f Finding, r *Repair) {
 	tp, _ := partitionOf(filepath.Dir(f.File))
-	listed, _, err := logdir.ReadManifest(p.fsys, p.Root)
+	listed, _, err := logdir.ReadManifest(t.fsys, t.Root)
 	id, ok := listed[tp]
 	if err != nil || !ok {
 		r.Unrepairable = append(r.Unrepairable, f)
 		return
 	}
 	plan.Add(fmt.Sprintf("rewrite partition.metadata with topic id %v from %s", id, manifestName), func() error {
-		return commitlog.WriteTopicID(p.fsys, filepath.Dir(f.File), id)
+		return commitlog.WriteTopicID(t.fsys, filepath.Dir(f.File), id)
 	})
 }
 

@@ -56,21 +56,21 @@ type RepairStep struct {
 }
 
 // Add appends a step to the plan.
-func (m *RepairPlan) Add(description string, do func() error) {
-	m.Steps = append(m.Steps, RepairStep{description, do})
+func (p *RepairPlan) Add(description string, do func() error) {
+	p.Steps = append(p.Steps, RepairStep{description, do})
 }
 
 // Apply runs the steps in order, each durable before the next begins. If the plan resolves all
 // findings, it also removes the corruption marker. After a crash the log can be verified and
 // repaired again.
-func (m *RepairPlan) Apply() error {
-	if len(m.Steps) == 0 {
+func (p *RepairPlan) Apply() error {
+	if len(p.Steps) == 0 {
 		return nil
 	}
-	if err := m.prepare(); err != nil {
+	if err := p.prepare(); err != nil {
 		return err
 	}
-	for _, s := range m.Steps {
+	for _, s := range p.Steps {
 		if err := s.do(); err != nil {
 			return fmt.Errorf("%s: %w", s.Description, err)
 		}
@@ -121,16 +121,16 @@ type repairPlanner struct {
 	epochs []commitlog.Epoch // empty if the checkpoint cannot be trusted
 }
 
-func (m *repairPlanner) addStep(do func() error, format string, args ...any) {
-	m.plan.Steps = append(m.plan.Steps, RepairStep{fmt.Sprintf(format, args...), do})
+func (p *repairPlanner) addStep(do func() error, format string, args ...any) {
+	p.plan.Steps = append(p.plan.Steps, RepairStep{fmt.Sprintf(format, args...), do})
 }
 
 // planTruncate plans to truncate the log at the first corruption.
-func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
+func (p *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	first := lost[0]
 	for _, f := range lost {
 		if f.Kind == MissingStart {
-			m.planNewLogStart(f)
+			p.planNewLogStart(f)
 			continue
 		}
 		if first.Kind == MissingStart || f.Offset < first.Offset {
@@ -140,61 +140,61 @@ func (m *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	if first.Kind == MissingStart {
 		return
 	}
-	m.plan.RecoveryPoint = &first.Offset
-	m.plan.Lost += int64(max(report.End, first.Next) - first.Offset)
+	p.plan.RecoveryPoint = &first.Offset
+	p.plan.Lost += int64(max(report.End, first.Next) - first.Offset)
 	if first.Kind == MissingEnd {
-		m.addStep(func() error { return nil }, "accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
+		p.addStep(func() error { return nil }, "accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
 		return
 	}
-	segments, others, err := commitlog.SegmentFiles(m.fsys, m.dir)
+	segments, others, err := commitlog.SegmentFiles(p.fsys, p.dir)
 	if err != nil {
-		m.addStep(func() error { return err }, "list %s", m.dir)
+		p.addStep(func() error { return err }, "list %s", p.dir)
 		return
 	}
 	for _, s := range slices.Backward(segments) {
 		if s.Path > first.File {
-			m.addStep(func() error { return m.setAside(s.Base) }, "set aside segment %s, %d bytes", filepath.Base(s.Path), s.Size)
+			p.addStep(func() error { return p.setAside(s.Base) }, "set aside segment %s, %d bytes", filepath.Base(s.Path), s.Size)
 		}
 	}
 	for _, name := range others {
 		if at, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt && at > first.Offset {
-			m.addStep(func() error { return m.renameAside(name) }, "set aside %s, a producer snapshot after the truncation point", name)
+			p.addStep(func() error { return p.renameAside(name) }, "set aside %s, a producer snapshot after the truncation point", name)
 		}
 	}
-	m.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
+	p.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
 }
 
 // planSkipCorrupt plans to replace the corrupt ranges with empty batches.
-func (m *repairPlanner) planSkipCorrupt(lost []Finding) {
+func (p *repairPlanner) planSkipCorrupt(lost []Finding) {
 	edits := map[string][]edit{}
 	for _, f := range lost {
 		if f.Kind == MissingStart {
-			m.planNewLogStart(f)
+			p.planNewLogStart(f)
 			continue
 		}
-		m.plan.Lost += max(int64(f.Next-f.Offset), 0)
+		p.plan.Lost += max(int64(f.Next-f.Offset), 0)
 		file := f.File
 		if !strings.HasSuffix(file, commitlog.SegmentExt) { // the log has no segments left
-			file = filepath.Join(m.dir, commitlog.FileName(f.Offset, commitlog.SegmentExt))
+			file = filepath.Join(p.dir, commitlog.FileName(f.Offset, commitlog.SegmentExt))
 			f.From, f.To = 0, 0
 		}
-		edits[file] = append(edits[file], edit{f.From, f.To, m.buildFillerBatches(f)})
+		edits[file] = append(edits[file], edit{f.From, f.To, p.buildFillerBatches(f)})
 	}
 	for _, file := range slices.Sorted(maps.Keys(edits)) {
 		var removedBytes int64
 		for _, e := range edits[file] {
 			removedBytes += e.to - e.from
 		}
-		m.planRewrite(file, edits[file], "remove %d bytes from %s and fill the lost offsets with empty batches", removedBytes, filepath.Base(file))
+		p.planRewrite(file, edits[file], "remove %d bytes from %s and fill the lost offsets with empty batches", removedBytes, filepath.Base(file))
 	}
 }
 
 // buildFillerBatches returns empty batches that cover the offsets lost in f, with their original
 // leader epochs.
-func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
+func (p *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	for base := f.Offset; base < f.Next; {
 		last, epoch := min(f.Next-1, base+commitlog.MaxRelativeOffset), f.epoch
-		for _, e := range m.epochs {
+		for _, e := range p.epochs {
 			if e.Start <= base {
 				epoch = max(epoch, e.Epoch)
 			} else {
@@ -207,10 +207,10 @@ func (m *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	return b
 }
 
-func (m *repairPlanner) planNewLogStart(f Finding) {
-	m.plan.LogStart = &f.Next
-	m.plan.Lost += int64(f.Next - f.Offset)
-	m.addStep(func() error { return nil }, "accept offset %d as the log start offset; it was %d", f.Next, f.Offset)
+func (p *repairPlanner) planNewLogStart(f Finding) {
+	p.plan.LogStart = &f.Next
+	p.plan.Lost += int64(f.Next - f.Offset)
+	p.addStep(func() error { return nil }, "accept offset %d as the log start offset; it was %d", f.Next, f.Offset)
 }
 
 // edit replaces the byte range [from, to) of a file.
@@ -221,19 +221,19 @@ type edit struct {
 
 // planRewrite plans to replace a segment file with an edited copy and to rebuild its indexes. The
 // removed bytes are first saved durably in a backup file.
-func (m *repairPlanner) planRewrite(file string, edits []edit, format string, args ...any) {
-	m.addStep(func() error {
-		if err := m.editFile(file, edits); err != nil {
+func (p *repairPlanner) planRewrite(file string, edits []edit, format string, args ...any) {
+	p.addStep(func() error {
+		if err := p.editFile(file, edits); err != nil {
 			return err
 		}
-		return commitlog.RebuildIndexes(m.fsys, file)
+		return commitlog.RebuildIndexes(p.fsys, file)
 	}, format, args...)
 }
 
-func (m *repairPlanner) editFile(file string, edits []edit) error {
-	old, err := m.fsys.Open(file)
+func (p *repairPlanner) editFile(file string, edits []edit) error {
+	old, err := p.fsys.Open(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		old, err = m.fsys.Create(file)
+		old, err = p.fsys.Create(file)
 	}
 	if err != nil {
 		return err
@@ -244,12 +244,12 @@ func (m *repairPlanner) editFile(file string, edits []edit) error {
 		return err
 	}
 	name := filepath.Base(file)
-	w := newCopier(m.fsys, m.dir, name)
+	w := newCopier(p.fsys, p.dir, name)
 	at := int64(0)
 	for _, e := range edits {
 		e.from, e.to = min(e.from, size), min(e.to, size)
 		if e.to > e.from {
-			err = errors.Join(err, m.saveAside(old, fmt.Sprintf("%s.%d-%d", name, e.from, e.to), e.from, e.to))
+			err = errors.Join(err, p.saveAside(old, fmt.Sprintf("%s.%d-%d", name, e.from, e.to), e.from, e.to))
 		}
 		w.copy(old, at, e.from)
 		w.write(e.replacement)
@@ -260,46 +260,46 @@ func (m *repairPlanner) editFile(file string, edits []edit) error {
 }
 
 // saveAside copies the byte range [from, to) of f to a backup file.
-func (m *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) error {
-	name, err := m.unusedAsideName(name)
+func (p *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) error {
+	name, err := p.unusedAsideName(name)
 	if err != nil {
 		return err
 	}
-	w := newCopier(m.fsys, m.dir, name)
+	w := newCopier(p.fsys, p.dir, name)
 	w.copy(f, from, to)
 	return w.finish(true)
 }
 
 // setAside renames the files of the segment at base to backup names.
-func (m *repairPlanner) setAside(base moldau.Offset) error {
+func (p *repairPlanner) setAside(base moldau.Offset) error {
 	for _, ext := range [...]string{commitlog.SegmentExt, commitlog.IndexExt, commitlog.TimeIndexExt, commitlog.TxnIndexExt} {
-		if err := m.renameAside(commitlog.FileName(base, ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := p.renameAside(commitlog.FileName(base, ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
 	}
 	return nil
 }
 
-func (m *repairPlanner) renameAside(name string) error {
-	path := filepath.Join(m.dir, name)
-	if _, err := m.fsys.Stat(path); err != nil {
+func (p *repairPlanner) renameAside(name string) error {
+	path := filepath.Join(p.dir, name)
+	if _, err := p.fsys.Stat(path); err != nil {
 		return err
 	}
-	to, err := m.unusedAsideName(name)
+	to, err := p.unusedAsideName(name)
 	if err == nil {
-		err = m.fsys.Rename(path, filepath.Join(m.dir, to))
+		err = p.fsys.Rename(path, filepath.Join(p.dir, to))
 	}
-	return errors.Join(err, m.fsys.SyncDir(m.dir))
+	return errors.Join(err, p.fsys.SyncDir(p.dir))
 }
 
 // unusedAsideName returns a backup file name that no earlier repair has used.
-func (m *repairPlanner) unusedAsideName(name string) (string, error) {
+func (p *repairPlanner) unusedAsideName(name string) (string, error) {
 	for n := 1; ; n++ {
 		aside := name + asideExt
 		if n > 1 {
 			aside = fmt.Sprintf("%s.%d%s", name, n, asideExt)
 		}
-		if _, err := m.fsys.Stat(filepath.Join(m.dir, aside)); errors.Is(err, fs.ErrNotExist) {
+		if _, err := p.fsys.Stat(filepath.Join(p.dir, aside)); errors.Is(err, fs.ErrNotExist) {
 			return aside, nil
 		} else if err != nil {
 			return "", err
@@ -309,7 +309,7 @@ func (m *repairPlanner) unusedAsideName(name string) (string, error) {
 
 // planRebuild plans the repairs that lose no records. intact means that the log has no lost
 // records.
-func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
+func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 	var segments []string
 	aborted := false
 	for _, f := range findings {
@@ -317,29 +317,29 @@ func (m *repairPlanner) planRebuild(findings []Finding, intact bool) {
 		switch f.Kind {
 		case BadIndex:
 			base, _, _ := commitlog.BaseOf(name)
-			if file := filepath.Join(m.dir, commitlog.FileName(base, commitlog.SegmentExt)); !slices.Contains(segments, file) {
+			if file := filepath.Join(p.dir, commitlog.FileName(base, commitlog.SegmentExt)); !slices.Contains(segments, file) {
 				segments = append(segments, file)
-				m.addStep(func() error { return commitlog.RebuildIndexes(m.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
+				p.addStep(func() error { return commitlog.RebuildIndexes(p.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
 			}
 		case BadMaxTimestamp:
 			if intact { // otherwise a second repair corrects them, once the segment is readable
-				m.addStep(func() error { return m.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
+				p.addStep(func() error { return p.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
 			}
 		case BadTxnIndex:
 			if !aborted {
 				aborted = true
-				m.addStep(func() error { return commitlog.RebuildTxnIndexes(m.fsys, m.dir) }, "rebuild the transaction indexes from the batches")
+				p.addStep(func() error { return commitlog.RebuildTxnIndexes(p.fsys, p.dir) }, "rebuild the transaction indexes from the batches")
 			}
 		case BadSnapshot, BadEpochs:
-			m.addStep(func() error { return m.renameAside(name) }, "set aside %s; the broker rebuilds it from the batches at startup", name)
+			p.addStep(func() error { return p.renameAside(name) }, "set aside %s; the broker rebuilds it from the batches at startup", name)
 		}
 	}
 }
 
 // correctMaxTimestamps replaces a segment by a copy in which the header of each batch has the
 // highest timestamp of its records, and rebuilds the indexes.
-func (m *repairPlanner) correctMaxTimestamps(file string) error {
-	old, err := m.fsys.Open(file)
+func (p *repairPlanner) correctMaxTimestamps(file string) error {
+	old, err := p.fsys.Open(file)
 	if err != nil {
 		return err
 	}
@@ -349,7 +349,7 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 		return err
 	}
 	var codecs record.Codecs
-	w := newCopier(m.fsys, m.dir, filepath.Base(file))
+	w := newCopier(p.fsys, p.dir, filepath.Base(file))
 	base, _, _ := commitlog.BaseOf(file)
 	copied := int64(0)
 	_, _, err = new(commitlog.Inspector).Segment(old, size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
@@ -368,14 +368,14 @@ func (m *repairPlanner) correctMaxTimestamps(file string) error {
 	if err := errors.Join(err, w.finish(err == nil)); err != nil {
 		return err
 	}
-	return commitlog.RebuildIndexes(m.fsys, file)
+	return commitlog.RebuildIndexes(p.fsys, file)
 }
 
 // planRemoveMarker plans to remove the corruption marker file, if it exists.
-func (m *repairPlanner) planRemoveMarker() {
-	path := filepath.Join(m.dir, commitlog.CorruptionMarkerName)
-	if _, err := m.fsys.Stat(path); err != nil {
+func (p *repairPlanner) planRemoveMarker() {
+	path := filepath.Join(p.dir, commitlog.CorruptionMarkerName)
+	if _, err := p.fsys.Stat(path); err != nil {
 		return
 	}
-	m.addStep(func() error { return errors.Join(m.fsys.Remove(path), m.fsys.SyncDir(m.dir)) }, "remove the corruption marker %s", commitlog.CorruptionMarkerName)
+	p.addStep(func() error { return errors.Join(p.fsys.Remove(path), p.fsys.SyncDir(p.dir)) }, "remove the corruption marker %s", commitlog.CorruptionMarkerName)
 }

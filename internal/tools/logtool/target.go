@@ -100,11 +100,11 @@ func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 }
 
 // Close unlocks the log directory.
-func (p *Target) Close() error {
-	if p.lock == nil {
+func (t *Target) Close() error {
+	if t.lock == nil {
 		return nil
 	}
-	return p.lock.Close()
+	return t.lock.Close()
 }
 
 // isRoot reports whether dir is a log directory.

@@ -54,16 +54,16 @@ type Progress func(done, total int64) error
 
 // Verify reads all files of the target and checks that they are valid and consistent with each
 // other. progress may be nil; an error from it aborts the verification.
-func (p *Target) Verify(progress Progress) (*Report, error) {
-	v := &dirVerifier{Target: p, report: &Report{Path: p.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
-	if p.File {
-		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", p.Path, filepath.Dir(p.Path))
+func (t *Target) Verify(progress Progress) (*Report, error) {
+	v := &dirVerifier{Target: t, report: &Report{Path: t.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
+	if t.File {
+		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", t.Path, filepath.Dir(t.Path))
 	}
 	dirs, err := v.listLogs()
 	if err != nil {
 		return nil, err
 	}
-	if p.Root != "" {
+	if t.Root != "" {
 		v.checkRoot(dirs)
 	}
 	v.trackProgress(dirs, progress)
@@ -184,13 +184,13 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 
 // readOffsets reads a checkpoint file. An empty file is valid only in an Apache Kafka directory,
 // because Kafka creates its checkpoints empty and Moldau never does.
-func (p *Target) readOffsets(dir string, c logdir.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
-	if info, err := p.fsys.Stat(filepath.Join(dir, string(c))); err == nil && info.Size() == 0 {
-		if props, err := logdir.ReadProperties(p.fsys, dir); err == nil && props["moldau.version"] == "" {
+func (t *Target) readOffsets(dir string, c logdir.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
+	if info, err := t.fsys.Stat(filepath.Join(dir, string(c))); err == nil && info.Size() == 0 {
+		if props, err := logdir.ReadProperties(t.fsys, dir); err == nil && props["moldau.version"] == "" {
 			return nil, nil
 		}
 	}
-	return logdir.ReadOffsets(p.fsys, dir, c)
+	return logdir.ReadOffsets(t.fsys, dir, c)
 }
 
 // verifyLog verifies one log and adds it to the report.

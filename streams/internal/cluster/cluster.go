@@ -97,7 +97,7 @@ type BrokerError struct {
 	Op   string // describes the rejected request
 }
 
-func (r BrokerError) Error() string { return fmt.Sprintf("%s: %v", r.Op, r.Code) }
+func (e BrokerError) Error() string { return fmt.Sprintf("%s: %v", e.Op, e.Code) }
 
 // ErrorFor returns a BrokerError for code, or nil if code is None.
 func ErrorFor(code errcode.Code, format string, args ...any) error {

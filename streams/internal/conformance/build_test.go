@@ -35,7 +35,7 @@ type output struct {
 // unsupportedError names an operator that the library does not implement.
 type unsupportedError string
 
-func (m unsupportedError) Error() string { return "the library has no " + string(m) }
+func (e unsupportedError) Error() string { return "the library has no " + string(e) }
 
 func buildPlan(p *plan) (*builder, error) { return buildPlanWith(p, false) }
 
@@ -329,22 +329,22 @@ type windowReader[V any] struct {
 	view      *streams.TableView[streams.Windowed[string], V]
 }
 
-func (p *windowReader[V]) Init(c *streams.ProcessorContext[string, string]) error {
-	p.view = p.table.Open(c)
+func (w *windowReader[V]) Init(c *streams.ProcessorContext[string, string]) error {
+	w.view = w.table.Open(c)
 	return nil
 }
 
-func (p *windowReader[V]) Process(c *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
+func (w *windowReader[V]) Process(c *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
 	if r.NullKey {
 		return nil
 	}
 	var found []string
-	for row, err := range streams.FetchWindows(p.view, r.Key, r.Time().Add(-p.timeRange[0]), r.Time().Add(p.timeRange[1])) {
+	for row, err := range streams.FetchWindows(w.view, r.Key, r.Time().Add(-w.timeRange[0]), r.Time().Add(w.timeRange[1])) {
 		if err != nil {
 			return err
 		}
 		at := fmt.Sprint(row.Key.Start.UnixMilli())
-		if p.keys == 'x' {
+		if w.keys == 'x' {
 			at += fmt.Sprint("/", row.Key.End.UnixMilli())
 		}
 		found = append(found, at+"="+text(row.Value))

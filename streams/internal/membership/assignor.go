@@ -99,11 +99,11 @@ func (a *assignor) findOwners() {
 	}
 }
 
-func (m *candidate) position(t *placement) moldau.Offset {
-	if m.state == nil {
+func (c *candidate) position(t *placement) moldau.Offset {
+	if c.state == nil {
 		return 0
 	}
-	return m.state.Positions[t.id]
+	return c.state.Positions[t.id]
 }
 
 // lag returns the number of offsets that m would restore for t, or 0 if that is acceptable. A
@@ -115,15 +115,15 @@ func (a *assignor) lag(m *candidate, t *placement) moldau.Offset {
 	return 0
 }
 
-// setTarget makes m the target of t.
-func (t *placement) setTarget(m *candidate) {
-	if old := t.target; old != nil {
+// setTarget makes m the target of p.
+func (p *placement) setTarget(m *candidate) {
+	if old := p.target; old != nil {
 		old.active--
-		old.activeBySub[t.id.Sub]--
+		old.activeBySub[p.id.Sub]--
 	}
-	t.target = m
+	p.target = m
 	m.active++
-	m.activeBySub[t.id.Sub]++
+	m.activeBySub[p.id.Sub]++
 }
 
 func (a *assignor) placeOnCaughtUpMembers() {

@@ -79,24 +79,24 @@ func newFetcher(i *Instance) *Fetcher {
 	return r
 }
 
-func (r *Fetcher) add(q *queue, w *Worker) {
-	q.drained = r.wake
-	r.mu.Lock()
-	r.mu.queues = append(r.mu.queues, q)
-	r.mu.owners[q] = w
-	r.mu.Unlock()
-	signal(r.wake)
+func (ft *Fetcher) add(q *queue, w *Worker) {
+	q.drained = ft.wake
+	ft.mu.Lock()
+	ft.mu.queues = append(ft.mu.queues, q)
+	ft.mu.owners[q] = w
+	ft.mu.Unlock()
+	signal(ft.wake)
 }
 
-func (r *Fetcher) remove(q *queue) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.mu.queues = slices.DeleteFunc(r.mu.queues, func(one *queue) bool { return one == q })
-	delete(r.mu.owners, q)
+func (ft *Fetcher) remove(q *queue) {
+	ft.mu.Lock()
+	defer ft.mu.Unlock()
+	ft.mu.queues = slices.DeleteFunc(ft.mu.queues, func(one *queue) bool { return one == q })
+	delete(ft.mu.owners, q)
 }
 
 // run fetches until ctx ends.
-func (r *Fetcher) run(ctx context.Context) error {
+func (ft *Fetcher) run(ctx context.Context) error {
 	var senders sync.WaitGroup
 	defer senders.Wait()
 	ctx, cancel := context.WithCancel(ctx)
@@ -105,19 +105,19 @@ func (r *Fetcher) run(ctx context.Context) error {
 	tick := time.NewTimer(retryDelay) // ends the backoff of partitions and brokers
 	defer tick.Stop()
 	for {
-		isIdle := r.instance.now().Sub(r.activeAt) >= idleAfter
+		isIdle := ft.instance.now().Sub(ft.activeAt) >= idleAfter
 		if isIdle {
 			tick.Reset(idleFetchWait)
 		} else {
 			tick.Reset(retryDelay)
 		}
-		for _, request := range r.planFetches(r.instance.now()) {
+		for _, request := range ft.planFetches(ft.instance.now()) {
 			if isIdle && request.wait == fetchWait {
 				request.wait = idleFetchWait
 			}
-			r.setInFlight(request, true)
+			ft.setInFlight(request, true)
 			senders.Go(func() {
-				r.send(ctx, request)
+				ft.send(ctx, request)
 				select {
 				case responses <- request:
 				case <-ctx.Done():
@@ -127,48 +127,48 @@ func (r *Fetcher) run(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-r.wake:
-			r.activeAt = r.instance.now()
+		case <-ft.wake:
+			ft.activeAt = ft.instance.now()
 		case <-tick.C:
 		case request := <-responses:
-			r.setInFlight(request, false)
+			ft.setInFlight(request, false)
 			if !request.foundNothing() {
-				r.activeAt = r.instance.now()
+				ft.activeAt = ft.instance.now()
 			}
-			err := r.handleResponse(ctx, request)
+			err := ft.handleResponse(ctx, request)
 			if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil {
 				return err
 			}
-			r.recordOutcome(request.leader, err)
+			ft.recordOutcome(request.leader, err)
 		}
 	}
 }
 
 // fetchNow fetches from all leaders, one after the other, without waiting for new records.
-func (r *Fetcher) fetchNow(ctx context.Context) error {
-	for _, b := range r.brokers {
+func (ft *Fetcher) fetchNow(ctx context.Context) error {
+	for _, b := range ft.brokers {
 		b.globalsAt = time.Time{}
 	}
-	for _, request := range r.planFetches(r.instance.now()) {
+	for _, request := range ft.planFetches(ft.instance.now()) {
 		request.wait = 0
-		r.send(ctx, request)
-		if err := r.handleResponse(ctx, request); err != nil {
+		ft.send(ctx, request)
+		if err := ft.handleResponse(ctx, request); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
-	r.brokers[request.leader].inFlight = inFlight
+func (ft *Fetcher) setInFlight(request *fetchRequest, inFlight bool) {
+	ft.brokers[request.leader].inFlight = inFlight
 	for _, p := range request.from {
-		r.inFlight[p.TopicPartition] = inFlight
+		ft.inFlight[p.TopicPartition] = inFlight
 	}
 }
 
 // recordOutcome backs off from a leader after an error, and logs the end of a long outage.
-func (r *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
-	b, now := r.brokers[leader], r.instance.now()
+func (ft *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
+	b, now := ft.brokers[leader], ft.instance.now()
 	if err != nil || leader == ident.NoBroker {
 		b.retryAt = now.Add(retryDelay)
 	}
@@ -177,7 +177,7 @@ func (r *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
 		b.failingSince = now
 	case err == nil && !b.failingSince.IsZero():
 		if d := now.Sub(b.failingSince); d > time.Second && leader != ident.NoBroker {
-			r.instance.log("broker is reachable again", nil, "broker", leader, "outage", d.Round(time.Second))
+			ft.instance.log("broker is reachable again", nil, "broker", leader, "outage", d.Round(time.Second))
 		}
 		b.failingSince = time.Time{}
 	}
@@ -185,11 +185,11 @@ func (r *Fetcher) recordOutcome(leader ident.BrokerID, err error) {
 
 // planFetches returns a request for each leader that has none in flight and whose partitions need
 // data. A partition is in at most one request, even if its leader changes.
-func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
+func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 	byLeader := make(map[ident.BrokerID]*fetchRequest)
 	requestFor := func(p moldau.TopicPartition) *fetchRequest { // nil if p cannot be fetched now
-		leader := r.instance.cluster.Leader(p)
-		if b := getOrCreate(&r.brokers, leader); b.inFlight || now.Before(b.retryAt) || r.inFlight[p] {
+		leader := ft.instance.cluster.Leader(p)
+		if b := getOrCreate(&ft.brokers, leader); b.inFlight || now.Before(b.retryAt) || ft.inFlight[p] {
 			return nil
 		}
 		if byLeader[leader] == nil {
@@ -198,12 +198,12 @@ func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 		}
 		return byLeader[leader]
 	}
-	r.mu.Lock()
+	ft.mu.Lock()
 	queuedBytes := 0
-	for _, q := range r.mu.queues {
+	for _, q := range ft.mu.queues {
 		queuedBytes += q.sampleSize()
 	}
-	for _, q := range r.mu.queues {
+	for _, q := range ft.mu.queues {
 		request := requestFor(q.TopicPartition)
 		if request == nil {
 			continue
@@ -214,13 +214,13 @@ func (r *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 			request.skipped = true
 		}
 	}
-	r.mu.Unlock()
-	for _, at := range r.instance.globals.positions() {
+	ft.mu.Unlock()
+	for _, at := range ft.instance.globals.positions() {
 		if request := requestFor(at.TopicPartition); request != nil {
 			request.from = append(request.from, at)
 		}
 	}
-	return slices.DeleteFunc(requests, func(request *fetchRequest) bool { return !r.brokers[request.leader].prepare(request, now) })
+	return slices.DeleteFunc(requests, func(request *fetchRequest) bool { return !ft.brokers[request.leader].prepare(request, now) })
 }
 
 // prepare sets the wait time and partition order of a request and reports whether to send it.
@@ -243,12 +243,12 @@ func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
 }
 
 // send sends a request and stores the response in it.
-func (r *Fetcher) send(ctx context.Context, request *fetchRequest) {
+func (ft *Fetcher) send(ctx context.Context, request *fetchRequest) {
 	if request.leader == ident.NoBroker {
-		request.err = r.instance.findLeaders(ctx, request.from)
+		request.err = ft.instance.findLeaders(ctx, request.from)
 		return
 	}
-	request.fetched, request.err = r.instance.cluster.Fetch(ctx, request.from, request.wait)
+	request.fetched, request.err = ft.instance.cluster.Fetch(ctx, request.from, request.wait)
 }
 
 // findLeaders refreshes the leaders of the partitions.
@@ -263,7 +263,7 @@ func (i *Instance) findLeaders(ctx context.Context, of []cluster.Position) error
 }
 
 // handleResponse passes the fetched records to the queues and global tables.
-func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) error {
+func (ft *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) error {
 	from, queues, fetched, err := request.from, request.queues, request.fetched, request.err
 	if err != nil {
 		return err
@@ -276,9 +276,9 @@ func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) err
 		}
 		var failed error // does not stop the handling of other partitions
 		if at < len(queues) {
-			failed = r.handleFetch(ctx, queues[at], from[at], f)
+			failed = ft.handleFetch(ctx, queues[at], from[at], f)
 		} else {
-			failed = r.instance.globals.handleFetch(ctx, f)
+			failed = ft.instance.globals.handleFetch(ctx, f)
 		}
 		if err == nil || cluster.IsRetriable(err) && failed != nil {
 			err = failed
@@ -287,25 +287,25 @@ func (r *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) err
 	return err
 }
 
-func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
+func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Position, f *cluster.Fetched) error {
 	if recreated := q.isRecreated(f); recreated || f.Diverged != nil || f.Code == errcode.OffsetOutOfRange {
-		to, reason, err := r.resetPosition(ctx, from, f, recreated)
+		to, reason, err := ft.resetPosition(ctx, from, f, recreated)
 		if errors.Is(err, errDeposedLeader) {
-			return r.awaitLeader(ctx, q, from, err)
+			return ft.awaitLeader(ctx, q, from, err)
 		}
 		if err == nil && !q.guard.allowsReset(from.Offset, to.Offset, recreated) {
-			return r.refuseReset(ctx, q, from, reason)
+			return ft.refuseReset(ctx, q, from, reason)
 		}
 		if err == nil {
 			q.seek(to, f.ID)
-			r.instance.log("fetch position was reset", errors.New(reason),
+			ft.instance.log("fetch position was reset", errors.New(reason),
 				"partition", q.TopicPartition, "from", from.Offset, "to", to.Offset)
 		}
 		return err
 	}
 	err := cluster.ErrorFor(f.Code, "read %v", q.TopicPartition)
 	if cluster.IsRetriable(err) {
-		q.delayFetch(r.instance.now())
+		q.delayFetch(ft.instance.now())
 		return nil
 	}
 	if err != nil {
@@ -314,9 +314,9 @@ func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Positi
 	q.guard.isArmed = q.guard.feedsState
 	added, err := q.push(from, f)
 	if added || len(f.Records) > 0 { // transaction markers advance the position too
-		r.mu.Lock()
-		w := r.mu.owners[q]
-		r.mu.Unlock()
+		ft.mu.Lock()
+		w := ft.mu.owners[q]
+		ft.mu.Unlock()
 		if w != nil {
 			w.wakeUp()
 		}
@@ -329,27 +329,27 @@ func (r *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Positi
 var errDeposedLeader = errors.New("the broker has been replaced as the leader and does not know it yet")
 
 // awaitLeader keeps the fetch position of q and looks up its leader again.
-func (r *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Position, cause error) error {
+func (ft *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Position, cause error) error {
 	if q.awaitedEpoch != from.Epoch {
 		q.awaitedEpoch = from.Epoch
-		r.instance.log("waiting for the current leader", cause, "partition", q.TopicPartition)
+		ft.instance.log("waiting for the current leader", cause, "partition", q.TopicPartition)
 	}
-	q.delayFetch(r.instance.now())
-	return r.instance.findLeaders(ctx, []cluster.Position{from})
+	q.delayFetch(ft.instance.now())
+	return ft.instance.findLeaders(ctx, []cluster.Position{from})
 }
 
 // resetPosition returns where to resume a partition that cannot be read at from, and the reason.
 // After log truncation it resumes at the truncation point; records that were already processed are
 // not undone (P-16). It returns errDeposedLeader if the log is only outdated, because the records
 // after its end would be processed twice.
-func (r *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool) (to cluster.Position, reason string, err error) {
+func (ft *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool) (to cluster.Position, reason string, err error) {
 	const truncated = "the log was truncated below the consumed offset, for example by an unclean leader election"
 	if f.Diverged != nil && !recreated {
 		to = *f.Diverged
 		to.Offset = min(to.Offset, from.Offset)
 		return to, truncated, nil
 	}
-	bounds, err := r.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
+	bounds, err := ft.instance.cluster.Bounds(ctx, []moldau.TopicPartition{f.TopicPartition})
 	if err != nil {
 		return to, "", err
 	}

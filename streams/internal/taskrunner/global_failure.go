@@ -102,9 +102,9 @@ func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *reco
 }
 
 // firstFailure returns the fatal failure with the lowest offset that no record has replaced, or nil.
-func (t *GlobalTable) firstFailure() error {
+func (g *GlobalTable) firstFailure() error {
 	var first *globalRecordError
-	for _, e := range t.failed {
+	for _, e := range g.failed {
 		if first == nil || e.at.Offset < first.at.Offset {
 			first = e
 		}
@@ -117,8 +117,8 @@ func (t *GlobalTable) firstFailure() error {
 
 // resumeOffset returns where the next run must read p, which has been read up to next. That run
 // must find the fatal failures again.
-func (t *GlobalTable) resumeOffset(p moldau.TopicPartition, next moldau.Offset) moldau.Offset {
-	for _, e := range t.failed {
+func (g *GlobalTable) resumeOffset(p moldau.TopicPartition, next moldau.Offset) moldau.Offset {
+	for _, e := range g.failed {
 		if e.at.TopicPartition == p {
 			next = min(next, e.at.Offset)
 		}

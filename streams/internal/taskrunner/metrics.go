@@ -59,27 +59,27 @@ func (i *Instance) Metrics() []Metric {
 	return all
 }
 
-func (m *stats) collect(all *metrics) {
-	all.add("commits_total", "Number of non-empty commits.", true, float64(m.commits.Count()))
-	all.add("commit_seconds_total", "Time that workers spent in commits.", true, m.commits.Sum().Seconds())
+func (s *stats) collect(all *metrics) {
+	all.add("commits_total", "Number of non-empty commits.", true, float64(s.commits.Count()))
+	all.add("commit_seconds_total", "Time that workers spent in commits.", true, s.commits.Sum().Seconds())
 	for _, q := range []float64{0.5, 0.99, 1} {
-		all.gauge("commit_seconds", "Commit latency since startup.", m.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
+		all.gauge("commit_seconds", "Commit latency since startup.", s.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
-	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &m.rollbacks)
-	all.counter("retries_total", "Number of times a failed call or record was tried again.", &m.retries)
+	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &s.rollbacks)
+	all.counter("retries_total", "Number of times a failed call or record was tried again.", &s.retries)
 
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	ids := slices.SortedFunc(maps.Keys(m.mu.processed), TaskID.Compare)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ids := slices.SortedFunc(maps.Keys(s.mu.processed), TaskID.Compare)
 	for _, id := range ids {
-		all.counter("processed_records_total", "Records that a task has processed.", m.mu.processed[id], "task", id.String())
+		all.counter("processed_records_total", "Records that a task has processed.", s.mu.processed[id], "task", id.String())
 	}
-	for _, topic := range slices.Sorted(maps.Keys(m.mu.written)) {
-		all.counter("produced_records_total", "Records that were produced to a topic, changelogs included.", m.mu.written[topic], "topic", topic)
+	for _, topic := range slices.Sorted(maps.Keys(s.mu.written)) {
+		all.counter("produced_records_total", "Records that were produced to a topic, changelogs included.", s.mu.written[topic], "topic", topic)
 	}
 	const dropped = "Records dropped by an operator, by reason."
-	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
-		l := m.mu.drops[operator]
+	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
+		l := s.mu.drops[operator]
 		all.counter("dropped_records_total", dropped, &l.late, "operator", operator, "reason", "late")
 		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null_key")
 		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null_value")
@@ -89,8 +89,8 @@ func (m *stats) collect(all *metrics) {
 		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
 	}
 	const late = "Records that came too late for some or all of their results, by cause."
-	for _, operator := range slices.Sorted(maps.Keys(m.mu.drops)) {
-		l := m.mu.drops[operator]
+	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
+		l := s.mu.drops[operator]
 		all.counter("late_records_total", late, &l.lateAfterJump, "operator", operator, "cause", "watermark_jump")
 		all.counter("late_records_total", late, &l.lateOtherwise, "operator", operator, "cause", "other")
 	}
@@ -107,10 +107,10 @@ func collectStores(all *metrics, stores *store.Manager) {
 }
 
 // collect adds the metrics of each input partition, and the number of tasks.
-func (r *Fetcher) collect(all *metrics) {
-	r.mu.Lock()
-	queues := slices.Clone(r.mu.queues)
-	r.mu.Unlock()
+func (ft *Fetcher) collect(all *metrics) {
+	ft.mu.Lock()
+	queues := slices.Clone(ft.mu.queues)
+	ft.mu.Unlock()
 	slices.SortFunc(queues, func(a, b *queue) int { return comparePartitions(a.TopicPartition, b.TopicPartition) })
 	tasks := make(map[TaskID]bool)
 	for _, q := range queues {

@@ -170,9 +170,9 @@ func (g *positionGuard) allowsReset(from, to moldau.Offset, recreated bool) bool
 }
 
 // refuseReset returns the error for a guarded input that cannot continue at from.
-func (r *Fetcher) refuseReset(ctx context.Context, q *queue, from cluster.Position, reason string) error {
-	i := r.instance
-	q.delayFetch(r.instance.now())
+func (ft *Fetcher) refuseReset(ctx context.Context, q *queue, from cluster.Position, reason string) error {
+	i := ft.instance
+	q.delayFetch(ft.instance.now())
 	offsets, err := i.cluster.Offsets(ctx, i.config.Application, []moldau.TopicPartition{q.TopicPartition})
 	if err != nil {
 		return err

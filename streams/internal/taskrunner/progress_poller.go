@@ -47,29 +47,29 @@ type progressPoller struct {
 	loggedUpstream bool
 }
 
-func (s *progressPoller) init(i *Instance) {
-	s.instance = i
-	s.wake = make(chan struct{}, 1)
-	s.committed = make(chan struct{}, 1)
+func (pp *progressPoller) init(i *Instance) {
+	pp.instance = i
+	pp.wake = make(chan struct{}, 1)
+	pp.committed = make(chan struct{}, 1)
 }
 
 // run polls until ctx is done, or until a bounded run is complete.
-func (s *progressPoller) run(ctx context.Context) error {
-	i := s.instance
+func (pp *progressPoller) run(ctx context.Context) error {
+	i := pp.instance
 	logged := false
 	reporter := runReporter{instance: i}
 	for {
-		begun := s.instance.now()
-		err := s.poll(ctx, s.instance.now)
+		begun := pp.instance.now()
+		err := pp.poll(ctx, pp.instance.now)
 		if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !logged {
 			logged = true
 			i.log("cannot determine the progress of other tasks; joins and windows wait until it is known", err)
 		}
-		minDelay := max(minPollInterval, min(s.instance.now().Sub(begun), s.busyInterval()))
+		minDelay := max(minPollInterval, min(pp.instance.now().Sub(begun), pp.busyInterval()))
 		if err != nil {
-			minDelay = max(minDelay, s.busyInterval())
+			minDelay = max(minDelay, pp.busyInterval())
 		} else {
-			latest := s.latest.Load()
+			latest := pp.latest.Load()
 			reporter.report(latest)
 			if latest.isComplete() {
 				return nil
@@ -78,39 +78,39 @@ func (s *progressPoller) run(ctx context.Context) error {
 				w.wakeUp()
 			}
 		}
-		if !s.awaitNextPoll(ctx, minDelay) {
+		if !pp.awaitNextPoll(ctx, minDelay) {
 			return nil
 		}
 	}
 }
 
-func (s *progressPoller) busyInterval() time.Duration {
-	return min(s.instance.config.CommitInterval/2, maxBusyPollInterval)
+func (pp *progressPoller) busyInterval() time.Duration {
+	return min(pp.instance.config.CommitInterval/2, maxBusyPollInterval)
 }
 
 // awaitNextPoll waits for at least minDelay. It returns false if ctx is done.
-func (s *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Duration) bool {
-	begun := s.instance.now()
-	urgent := s.instance.config.Bounded
+func (pp *progressPoller) awaitNextPoll(ctx context.Context, minDelay time.Duration) bool {
+	begun := pp.instance.now()
+	urgent := pp.instance.config.Bounded
 	timer := time.NewTimer(idlePollInterval)
 	defer timer.Stop()
 	for {
-		delay := begun.Sub(s.changedAt) / 4
+		delay := begun.Sub(pp.changedAt) / 4
 		if urgent {
-			delay = min(delay, s.busyInterval())
+			delay = min(delay, pp.busyInterval())
 		} else {
-			delay = min(max(delay, s.busyInterval()), idlePollInterval)
+			delay = min(max(delay, pp.busyInterval()), idlePollInterval)
 		}
-		timer.Reset(max(delay, minDelay) - s.instance.now().Sub(begun))
+		timer.Reset(max(delay, minDelay) - pp.instance.now().Sub(begun))
 		select {
 		case <-ctx.Done():
 			return false
 		case <-timer.C:
 			return true
-		case <-s.wake:
+		case <-pp.wake:
 			urgent = true
-		case <-s.committed:
-			s.changedAt = s.instance.now()
+		case <-pp.committed:
+			pp.changedAt = pp.instance.now()
 		}
 	}
 }
@@ -137,45 +137,45 @@ func (i *Instance) logTurnTaking() {
 }
 
 // poll takes a snapshot and publishes it.
-func (s *progressPoller) poll(ctx context.Context, now func() time.Time) error {
-	config := &s.instance.config
-	snapshot, err := s.fetchSnapshot(ctx, now())
+func (pp *progressPoller) poll(ctx context.Context, now func() time.Time) error {
+	config := &pp.instance.config
+	snapshot, err := pp.fetchSnapshot(ctx, now())
 	if err != nil {
-		s.interrupted = true
+		pp.interrupted = true
 		return err
 	}
-	previous := s.latest.Load()
+	previous := pp.latest.Load()
 	if previous == nil || !snapshot.hasSameProgress(previous) {
-		s.changedAt = snapshot.at
+		pp.changedAt = snapshot.at
 	}
 	if previous != nil && snapshot.run != previous.run {
-		s.cuts = [cutLevels]*cutTracker{}
+		pp.cuts = [cutLevels]*cutTracker{}
 	}
 	if !snapshot.hasOlderWriter() {
-		s.advanceCuts(snapshot)
+		pp.advanceCuts(snapshot)
 		snapshot.deriveLaneFloors()
-	} else if !s.loggedOlder {
-		s.loggedOlder = true
-		s.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+
+	} else if !pp.loggedOlder {
+		pp.loggedOlder = true
+		pp.instance.log("some offsets were committed by an older version or by Kafka Streams; tasks that read a "+
 			"repartition topic in timestamp order wait until all tasks run on this version", nil)
 	}
-	snapshot.observedSince = s.observedSince(previous, snapshot, now())
+	snapshot.observedSince = pp.observedSince(previous, snapshot, now())
 	snapshot.markIdlePartitions(previous, config)
 	snapshot.deriveWatermarks(config)
-	snapshot.collectSinkWatermarks(s.instance.plan)
-	s.latest.Store(snapshot)
+	snapshot.collectSinkWatermarks(pp.instance.plan)
+	pp.latest.Store(snapshot)
 	return nil
 }
 
 // observedSince returns next.observedSince. A producer that cannot reach one leader soon stops writing
 // to the others, so a partition without a leader interrupts the observation of all.
-func (s *progressPoller) observedSince(previous, next *progressSnapshot, now time.Time) time.Time {
-	wasInterrupted := s.interrupted || previous == nil
-	s.interrupted = !next.hasAllEnds()
-	if wasInterrupted || s.interrupted {
+func (pp *progressPoller) observedSince(previous, next *progressSnapshot, now time.Time) time.Time {
+	wasInterrupted := pp.interrupted || previous == nil
+	pp.interrupted = !next.hasAllEnds()
+	if wasInterrupted || pp.interrupted {
 		return now
 	}
-	if !s.instance.manual && now.Sub(previous.at) > maxObservationGap {
+	if !pp.instance.manual && now.Sub(previous.at) > maxObservationGap {
 		return now
 	}
 	return previous.observedSince
@@ -183,41 +183,41 @@ func (s *progressPoller) observedSince(previous, next *progressSnapshot, now tim
 
 // fetchSnapshot fetches the offsets before the partition bounds, so that the bounds cover all output
 // of the commits that it saw.
-func (s *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*progressSnapshot, error) {
-	i := s.instance
-	s.countInputPartitions(ctx, now)
-	sources, partitions := i.trackedSources(s.counts)
-	offsets, err := s.fetchOffsets(ctx, partitions)
+func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*progressSnapshot, error) {
+	i := pp.instance
+	pp.countInputPartitions(ctx, now)
+	sources, partitions := i.trackedSources(pp.counts)
+	offsets, err := pp.fetchOffsets(ctx, partitions)
 	if err != nil {
 		return nil, err
 	}
-	present := s.instance.config.present(moldau.Timestamp(now.UnixMilli()))
-	upstream := s.fetchUpstreamProgress(ctx, offsets, present)
-	previous := s.latest.Load()
-	if now.Sub(s.logStartsAt) >= logStartInterval {
+	present := pp.instance.config.present(moldau.Timestamp(now.UnixMilli()))
+	upstream := pp.fetchUpstreamProgress(ctx, offsets, present)
+	previous := pp.latest.Load()
+	if now.Sub(pp.logStartsAt) >= logStartInterval {
 		previous = nil
 	}
-	bounds, err := s.fetchBounds(ctx, partitions, previous)
+	bounds, err := pp.fetchBounds(ctx, partitions, previous)
 	if err != nil {
 		return nil, err
 	}
 	if previous == nil {
-		s.logStartsAt = now
+		pp.logStartsAt = now
 	}
 	snapshot := newProgressSnapshot(now, sources, offsets, bounds)
 	snapshot.present = present
 	snapshot.upstream = upstream
 	if i.config.Bounded {
-		snapshot.chooseRun(s.latest.Load(), offsets)
+		snapshot.chooseRun(pp.latest.Load(), offsets)
 	}
 	return snapshot, nil
 }
 
 // fetchOffsets returns the committed offsets of the partitions. It ignores pending transactions, except
 // before it starts a bounded run: the last commit of an interrupted run may not be visible yet.
-func (s *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.TopicPartition) (
+func (pp *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.TopicPartition) (
 	[]committedOffset, error) {
-	i := s.instance
+	i := pp.instance
 	all, err := i.cluster.AllOffsets(ctx, i.config.Application)
 	if err != nil {
 		return nil, err
@@ -227,7 +227,7 @@ func (s *progressPoller) fetchOffsets(ctx context.Context, partitions []moldau.T
 		isInput[p] = true
 	}
 	offsets := decodeOffsets(slices.DeleteFunc(all, func(o cluster.Offset) bool { return !isInput[o.TopicPartition] }))
-	if _, unfinished := newestRun(offsets); !i.config.Bounded || s.latest.Load() != nil || unfinished {
+	if _, unfinished := newestRun(offsets); !i.config.Bounded || pp.latest.Load() != nil || unfinished {
 		return offsets, nil
 	}
 	stable, err := i.cluster.Offsets(ctx, i.config.Application, partitions)
@@ -240,9 +240,9 @@ const boundsTimeout = 2 * time.Second
 // fetchBounds returns the bounds of the partitions. Those of a leader that does not respond have no
 // end, so only the tasks that depend on them wait. The log starts may be those of previous, unless it
 // is nil.
-func (s *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
+func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.TopicPartition,
 	previous *progressSnapshot) ([]cluster.Bounds, error) {
-	c := s.instance.cluster
+	c := pp.instance.cluster
 	byLeader := make(map[ident.BrokerID][]moldau.TopicPartition)
 	for _, p := range partitions {
 		leader := c.Leader(p)
@@ -306,20 +306,20 @@ func updateBounds(ctx context.Context, c cluster.Cluster, partitions []moldau.To
 }
 
 // advanceCuts replaces the cuts that have served their time, and evaluates all of them.
-func (s *progressPoller) advanceCuts(snapshot *progressSnapshot) {
-	s.sequence++
+func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
+	pp.sequence++
 	var fresh *cutTracker
-	for level, c := range s.cuts {
+	for level, c := range pp.cuts {
 		if c == nil || c.polls >= 1<<(2*level) {
 			if fresh == nil {
-				fresh = newCutTracker(snapshot, s.sequence)
+				fresh = newCutTracker(snapshot, pp.sequence)
 			}
-			s.cuts[level] = fresh
+			pp.cuts[level] = fresh
 		}
 	}
-	for level, c := range s.cuts {
-		if !slices.Contains(s.cuts[:level], c) {
-			snapshot.cuts = append(snapshot.cuts, c.evaluate(snapshot, s.instance.config.MaxTaskIdle))
+	for level, c := range pp.cuts {
+		if !slices.Contains(pp.cuts[:level], c) {
+			snapshot.cuts = append(snapshot.cuts, c.evaluate(snapshot, pp.instance.config.MaxTaskIdle))
 		}
 	}
 	slices.SortFunc(snapshot.cuts, func(a, b cutProgress) int { return int(b.sequence - a.sequence) })
@@ -330,12 +330,12 @@ const countInterval = time.Second
 
 // countInputPartitions looks for added partitions that tasks are going to read, so that they hold the
 // watermark back until the group has assigned them.
-func (s *progressPoller) countInputPartitions(ctx context.Context, now time.Time) {
-	i := s.instance
-	if i.config.Bounded || now.Sub(s.countedAt) < countInterval {
+func (pp *progressPoller) countInputPartitions(ctx context.Context, now time.Time) {
+	i := pp.instance
+	if i.config.Bounded || now.Sub(pp.countedAt) < countInterval {
 		return
 	}
-	s.countedAt = now
+	pp.countedAt = now
 	var topics []string
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
@@ -351,7 +351,7 @@ func (s *progressPoller) countInputPartitions(ctx context.Context, now time.Time
 	ctx, cancel := context.WithTimeout(ctx, countInterval)
 	defer cancel()
 	if counts, err := i.cluster.Partitions(ctx, topics); err == nil { // otherwise the next call tries again
-		s.counts = counts
+		pp.counts = counts
 		i.requestRefreshIfChanged(topics, counts)
 	}
 }

@@ -47,50 +47,50 @@ type dropCounters struct {
 }
 
 // Late counts a record that is dropped because its window has closed.
-func (l *DropCounters) Late() {
-	l.countLate()
-	if l.late.Add(1) == 1 {
-		l.logFirst("late", l.describeLate())
+func (d *DropCounters) Late() {
+	d.countLate()
+	if d.late.Add(1) == 1 {
+		d.logFirst("late", d.describeLate())
 	}
 }
 
 // PartlyLate counts a record that is processed although it is behind the watermark by more than the
 // grace period. Closed windows or expired join partners may have missed it.
-func (l *DropCounters) PartlyLate() {
-	l.countLate()
-	if l.partlyLate.Add(1) == 1 {
-		l.task.worker.instance.log("results may be incomplete because records are late", l.describeLate(),
-			"operator", l.node)
+func (d *DropCounters) PartlyLate() {
+	d.countLate()
+	if d.partlyLate.Add(1) == 1 {
+		d.task.worker.instance.log("results may be incomplete because records are late", d.describeLate(),
+			"operator", d.node)
 	}
 }
 
-func (l *DropCounters) countLate() {
-	c := l.clock()
-	if in := l.task.In; c == nil || in == nil || !c.jump.covers(in.Time) {
-		l.lateOtherwise.Add(1)
+func (d *DropCounters) countLate() {
+	c := d.clock()
+	if in := d.task.In; c == nil || in == nil || !c.jump.covers(in.Time) {
+		d.lateOtherwise.Add(1)
 		return
 	}
-	l.lateAfterJump.Add(1)
-	l.logJump(c)
+	d.lateAfterJump.Add(1)
+	d.logJump(c)
 }
 
 // clock returns the operator's first clock, or nil.
-func (l *DropCounters) clock() *Clock {
-	at := slices.IndexFunc(l.task.clocks, func(c *Clock) bool { return c.node == l.node })
+func (d *DropCounters) clock() *Clock {
+	at := slices.IndexFunc(d.task.clocks, func(c *Clock) bool { return c.node == d.node })
 	if at < 0 {
 		return nil
 	}
-	return l.task.clocks[at]
+	return d.task.clocks[at]
 }
 
 // describeLate names the current record and the operator's watermark.
-func (l *DropCounters) describeLate() error {
-	t := l.task
+func (d *DropCounters) describeLate() error {
+	t := d.task
 	which := "the first is a deferred update"
 	if in := t.In; in != nil {
 		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s", in.Offset, in.Topic, in.Partition, formatTime(in.Time))
 	}
-	if c := l.clock(); c != nil {
+	if c := d.clock(); c != nil {
 		which += fmt.Sprintf("; the watermark in task %v is %s", t.ID, formatTime(c.reportedWatermark()))
 	}
 	return fmt.Errorf("%s: %w", which, errLate)
@@ -109,11 +109,11 @@ func NoMatch[K any](l *DropCounters, key K, timestamp moldau.Timestamp) {
 }
 
 // Null counts a record with a null key if key is true, and one with a null value otherwise.
-func (l *dropCounters) Null(key bool) {
+func (c *dropCounters) Null(key bool) {
 	if key {
-		l.NullKey.Add(1)
+		c.NullKey.Add(1)
 	} else {
-		l.NullValue.Add(1)
+		c.NullValue.Add(1)
 	}
 }
 
@@ -154,14 +154,14 @@ func getOrCreate[K comparable, V any](m *map[K]*V, key K) *V {
 	return (*m)[key]
 }
 
-func (m *stats) writtenTo(topic string) *atomic.Int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return getOrCreate(&m.mu.written, topic)
+func (s *stats) writtenTo(topic string) *atomic.Int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return getOrCreate(&s.mu.written, topic)
 }
 
-func (m *stats) processedBy(t TaskID) *atomic.Int64 {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return getOrCreate(&m.mu.processed, t)
+func (s *stats) processedBy(t TaskID) *atomic.Int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return getOrCreate(&s.mu.processed, t)
 }

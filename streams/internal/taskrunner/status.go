@@ -55,11 +55,11 @@ func (i *Instance) setAssigned(joined bool, a membership.Assignment) {
 }
 
 // waitsByTask returns how long each open task has been waiting for earlier records.
-func (r *Fetcher) waitsByTask() map[TaskID]time.Duration {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+func (ft *Fetcher) waitsByTask() map[TaskID]time.Duration {
+	ft.mu.Lock()
+	defer ft.mu.Unlock()
 	waits := make(map[TaskID]time.Duration)
-	for _, q := range r.mu.queues {
+	for _, q := range ft.mu.queues {
 		waits[q.task] = max(waits[q.task], time.Duration(q.waited.Load()))
 	}
 	return waits

@@ -22,7 +22,7 @@ type upstreamProgress struct {
 const upstreamTimeout = time.Second
 
 // fetchUpstreamProgress returns the progress of the upstream sinks that the given offsets name.
-func (s *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
+func (pp *progressPoller) fetchUpstreamProgress(ctx context.Context, own []committedOffset,
 	now moldau.Timestamp) map[string]upstreamProgress {
 	type response struct {
 		offsets []committedOffset
@@ -38,12 +38,12 @@ func (s *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commit
 			}
 			r, fetched := byApplication[sink.application]
 			if !fetched {
-				r.offsets, r.ok = s.fetchUpstreamOffsets(ctx, sink.application)
+				r.offsets, r.ok = pp.fetchUpstreamOffsets(ctx, sink.application)
 				byApplication[sink.application] = r
 			}
 			progress := upstreamProgress{watermark: sink.watermarkIn(r.offsets), pending: true}
 			if r.ok && progress.watermark <= reached { // otherwise the reader is not quiet anyway
-				progress.pending = s.hasPendingOutput(ctx, sink.inputsIn(r.offsets), progress.watermark, now)
+				progress.pending = pp.hasPendingOutput(ctx, sink.inputsIn(r.offsets), progress.watermark, now)
 			}
 			all[name] = progress
 		}
@@ -52,13 +52,13 @@ func (s *progressPoller) fetchUpstreamProgress(ctx context.Context, own []commit
 }
 
 // fetchUpstreamOffsets returns false after an error.
-func (s *progressPoller) fetchUpstreamOffsets(ctx context.Context, application string) ([]committedOffset, bool) {
+func (pp *progressPoller) fetchUpstreamOffsets(ctx context.Context, application string) ([]committedOffset, bool) {
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	offsets, err := s.instance.cluster.AllOffsets(limited, application)
-	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !s.loggedUpstream {
-		s.loggedUpstream = true
-		s.instance.log("cannot read the offsets of an upstream application, so its watermark advances only with "+
+	offsets, err := pp.instance.cluster.AllOffsets(limited, application)
+	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !pp.loggedUpstream {
+		pp.loggedUpstream = true
+		pp.instance.log("cannot read the offsets of an upstream application, so its watermark advances only with "+
 			"its records; allow this application to describe that group", err, "upstream", application)
 	}
 	return decodeOffsets(offsets), err == nil
@@ -66,7 +66,7 @@ func (s *progressPoller) fetchUpstreamOffsets(ctx context.Context, application s
 
 // hasPendingOutput reports whether an upstream sink with the given inputs and watermark may still
 // write results of the records that exist. A sink without inputs has been removed or reset.
-func (s *progressPoller) hasPendingOutput(ctx context.Context, inputs []committedOffset,
+func (pp *progressPoller) hasPendingOutput(ctx context.Context, inputs []committedOffset,
 	watermark moldau.Timestamp, now moldau.Timestamp) bool {
 	if len(inputs) == 0 {
 		return false
@@ -84,10 +84,10 @@ func (s *progressPoller) hasPendingOutput(ctx context.Context, inputs []committe
 	}
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
-	bounds, err := s.instance.cluster.Bounds(limited, partitions)
-	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !s.loggedUpstream {
-		s.loggedUpstream = true
-		s.instance.log("cannot read the end offsets of an upstream application's input, so its output never counts "+
+	bounds, err := pp.instance.cluster.Bounds(limited, partitions)
+	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !pp.loggedUpstream {
+		pp.loggedUpstream = true
+		pp.instance.log("cannot read the end offsets of an upstream application's input, so its output never counts "+
 			"as idle; allow this application to describe those topics", err)
 	}
 	return err != nil || slices.ContainsFunc(bounds, func(b cluster.Bounds) bool {

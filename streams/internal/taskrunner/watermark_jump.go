@@ -38,16 +38,16 @@ var errWatermarkJump = errors.New("if timestamps that are too far ahead caused t
 	"increase Config.IdleTimeout; if RunToEnd closed the windows, use App.CatchUp; the option Late keeps such records")
 
 // logJump reports that the current record is late because c has jumped over its timestamp.
-func (l *DropCounters) logJump(c *Clock) {
-	t := l.task
-	next := l.nextJumpLog.Load()
+func (d *DropCounters) logJump(c *Clock) {
+	t := d.task
+	next := d.nextJumpLog.Load()
 	if int64(t.worker.now) < next {
 		return
 	}
-	if !l.nextJumpLog.CompareAndSwap(next, int64(t.worker.now+jumpLogInterval)) {
+	if !d.nextJumpLog.CompareAndSwap(next, int64(t.worker.now+jumpLogInterval)) {
 		return
 	}
 	t.worker.instance.log("records are late because the watermark jumped over them", errWatermarkJump,
-		"operator", l.node, "task", t.ID, "watermark_before", formatTime(c.jump.from+c.lag),
+		"operator", d.node, "task", t.ID, "watermark_before", formatTime(c.jump.from+c.lag),
 		"watermark_after", formatTime(c.jump.to+c.lag), "timestamp", formatTime(t.In.Time))
 }

@@ -114,8 +114,8 @@ func (e *Engine) recoverFatal(err *error) {
 }
 
 // Lock implements vfs.FS. It explains the operating system's error.
-func (f *walFS) Lock(name string) (io.Closer, error) {
-	lock, err := f.FS.Lock(name)
+func (fs *walFS) Lock(name string) (io.Closer, error) {
+	lock, err := fs.FS.Lock(name)
 	if err != nil {
 		return nil, fmt.Errorf("directory is already in use; each process needs its own directory: %w", err)
 	}
