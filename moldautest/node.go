@@ -87,7 +87,9 @@ func (n *node) launch(processes *sync.WaitGroup) *process {
 	p := &process{id: n.id, sockets: newSockets(e.Net), cancel: cancel, ready: make(chan struct{}), ended: make(chan struct{})}
 	n.mu.process = p
 	// A constant boot ID tells the broker that a kill has not lost the page cache.
-	e.FS, e.Net, e.BootID = n.mu.disk, p.sockets, func() string { return "moldautest" }
+	e.FS = n.mu.disk
+	e.Net = p.sockets
+	e.BootID = func() string { return "moldautest" }
 	logger := slog.New(slog.NewTextHandler(processLog{&n.log, p.sockets}, nil))
 	processes.Go(func() {
 		defer close(p.ended)

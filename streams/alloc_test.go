@@ -94,7 +94,8 @@ func TestClosedWindowAllocations(t *testing.T) {
 		s.processAll()
 	}
 	s.send("ask", 0, record.Record{Key: number(1), Value: number(1), Timestamp: 101})
-	if s.processAll(); p.allocations != 0 {
+	s.processAll()
+	if p.allocations != 0 {
 		t.Errorf("%v allocations, want 0", p.allocations)
 	}
 }

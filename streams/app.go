@@ -169,7 +169,8 @@ func New(t *Topology, c Config) (*App, error) {
 	if c.StandbyReplicas < 0 || c.AcceptableRecoveryLag < 0 {
 		return nil, errors.New("invalid config: StandbyReplicas and AcceptableRecoveryLag must not be negative")
 	}
-	if u, err := url.Parse(c.QueryEndpoint); c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Hostname() == "") {
+	u, err := url.Parse(c.QueryEndpoint)
+	if c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Hostname() == "") {
 		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path", c.QueryEndpoint)
 	}
 	if t == nil {

@@ -168,7 +168,8 @@ func TestDeposedRepartitionLeader(t *testing.T) {
 		reconnect()
 		writer.processAll()
 		reader.processAll()
-		if got, want := s.values("out"), []string{"x", "xx", "xxx", "xxxx"}; !slices.Equal(got, want) {
+		got, want := s.values("out"), []string{"x", "xx", "xxx", "xxxx"}
+		if !slices.Equal(got, want) {
 			t.Errorf("the output is %q, want %q", got, want)
 		}
 	})
@@ -204,7 +205,9 @@ func TestDeposedChangelogLeader(t *testing.T) {
 				}
 				s.send("lines", 0, parseRecord("k=a@1"))
 				s.processAll()
-				if got, want := latestValues(s.read("app-counts-changelog")), map[string]string{"a": "\x00\x00\x00\x00\x00\x00\x00\x04"}; !maps.Equal(got, want) {
+				got := latestValues(s.read("app-counts-changelog"))
+				want := map[string]string{"a": "\x00\x00\x00\x00\x00\x00\x00\x04"}
+				if !maps.Equal(got, want) {
 					t.Errorf("the counts are %q, want %q", got, want)
 				}
 			})

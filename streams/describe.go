@@ -63,7 +63,8 @@ func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successor
 	for _, nodes := range t.subs {
 		for _, n := range javaHashOrder(nodes, func(n *node) string { return n.name }) {
 			for _, p := range n.parents {
-				predecessors[n], successors[p] = insert(predecessors[n], p), insert(successors[p], n)
+				predecessors[n] = insert(predecessors[n], p)
+				successors[p] = insert(successors[p], n)
 				grow(p, sizes[n])
 			}
 		}

@@ -63,7 +63,9 @@ var describedTopologies = map[string]func(*Builder){
 	},
 	"split": func(b *Builder) {
 		parts := stringSource(b, "in").Split(Named("x-"))
-		first, second, rest := parts.Branch("a", matchAll), parts.Branch("", matchAll), parts.DefaultBranch("")
+		first := parts.Branch("a", matchAll)
+		second := parts.Branch("", matchAll)
+		rest := parts.DefaultBranch("")
 		first.To("o-a")
 		second.To("o-2")
 		rest.To("o-0")

@@ -15,7 +15,8 @@ type diskFullEngine struct {
 }
 
 func (e *diskFullEngine) Apply(b *state.Batch) error {
-	if e.full--; e.full >= 0 {
+	e.full--
+	if e.full >= 0 {
 		return state.ErrNoSpace
 	}
 	return e.Engine.Apply(b)

@@ -51,11 +51,14 @@ func TestDrain(t *testing.T) {
 			s.send("in", 1, parseRecord("a=x@1"))
 			c.Cluster = s.cluster
 			config := s.config
-			config.Workers, config.SessionTimeout, config.DrainTimeout = 2, time.Second, time.Second
+			config.Workers = 2
+			config.SessionTimeout = time.Second
+			config.DrainTimeout = time.Second
 			var warned atomic.Bool
 			config.Logger = logtest.To(func(msg string, _ error) { warned.CompareAndSwap(false, strings.Contains(msg, "shutdown timed out")) })
 			start := time.Now()
-			if err := taskrunner.New(c, s.plan, config).Run(ctx); err != nil || time.Since(start) > 2*config.DrainTimeout {
+			err := taskrunner.New(c, s.plan, config).Run(ctx)
+			if err != nil || time.Since(start) > 2*config.DrainTimeout {
 				t.Errorf("%s: Run returned after %v with %v", name, time.Since(start), err)
 			}
 			if n := len(s.read("out")); (n == 1) != test.drains || warned.Load() == test.drains {

@@ -24,7 +24,8 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 	for sub, nodes := range subs {
 		for _, n := range nodes {
 			if !n.global {
-				g.nodes, g.subOf[n] = append(g.nodes, n), sub
+				g.nodes = append(g.nodes, n)
+				g.subOf[n] = sub
 			}
 		}
 	}
@@ -174,7 +175,8 @@ func (g *flowGraph) rankSources() {
 		for _, other := range before[n] {
 			visit(other)
 		}
-		g.flows[n].Rank, ranked = len(ranked), append(ranked, n)
+		g.flows[n].Rank = len(ranked)
+		ranked = append(ranked, n)
 	}
 	for _, n := range g.sources {
 		visit(n)

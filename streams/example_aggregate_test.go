@@ -77,7 +77,8 @@ func ExampleGroupTable() {
 	streams.GroupTable(homes, func(user, city string) (string, string) { return city, user }).Count().ToStream().To("residents")
 
 	d := drive(b)
-	in, residents := streamtest.Input(d, "homes", serde.String, serde.String), streamtest.Output(d, "residents", serde.String, serde.Int64)
+	in := streamtest.Input(d, "homes", serde.String, serde.String)
+	residents := streamtest.Output(d, "residents", serde.String, serde.Int64)
 	in.Send("ada", "London")
 	in.Send("bob", "London")
 	fmt.Println(streamtest.Latest(residents))

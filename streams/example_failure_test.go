@@ -53,7 +53,8 @@ func ExampleRetry() {
 	calls := 0
 	b := streams.NewBuilder()
 	streams.Source(b, "mails", serde.String, serde.String).TryForEach(func(_ context.Context, to, _ string) error {
-		if calls++; calls < 3 {
+		calls++
+		if calls < 3 {
 			return errBusy
 		}
 		fmt.Println("sent to", to)

@@ -56,7 +56,8 @@ func ExampleJoinTable() {
 	streams.JoinTable(orders, prices, func(quantity, price int64) int64 { return quantity * price }).To("totals")
 
 	d := drive(b)
-	price, order := streamtest.Input(d, "prices", serde.String, serde.Int64), streamtest.Input(d, "orders", serde.String, serde.Int64)
+	price := streamtest.Input(d, "prices", serde.String, serde.Int64)
+	order := streamtest.Input(d, "orders", serde.String, serde.Int64)
 	price.SendAt(noon, "lamp", 10)
 	price.SendAt(noon.Add(time.Hour), "lamp", 12)
 	order.SendAt(noon.Add(time.Minute), "lamp", 2)
@@ -74,7 +75,8 @@ func ExampleJoinTables() {
 	streams.JoinTables(names, cities, func(name, city string) string { return name + " of " + city }).ToStream().To("users")
 
 	d := drive(b)
-	city, users := streamtest.Input(d, "cities", serde.String, serde.String), streamtest.Output(d, "users", serde.String, serde.String)
+	city := streamtest.Input(d, "cities", serde.String, serde.String)
+	users := streamtest.Output(d, "users", serde.String, serde.String)
 	streamtest.Input(d, "names", serde.String, serde.String).Send("u1", "Ada")
 	city.Send("u1", "London")
 	fmt.Println(streamtest.Latest(users))

@@ -24,7 +24,8 @@ func ExampleJoinForeignKey() {
 	streams.JoinForeignKey(orders, cities, buyerOf, func(order, city string) string { return order + " to " + city }).ToStream().To("shipments")
 
 	d := drive(b)
-	customers, out := streamtest.Input(d, "cities", serde.String, serde.String), streamtest.Output(d, "shipments", serde.String, serde.String)
+	customers := streamtest.Input(d, "cities", serde.String, serde.String)
+	out := streamtest.Output(d, "shipments", serde.String, serde.String)
 	customers.Send("c1", "Prague")
 	streamtest.Input(d, "orders", serde.String, serde.String).Send("o1", "tea for c1")
 	printRecords(out)

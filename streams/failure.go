@@ -79,15 +79,23 @@ func adaptFailureHandler(f func(Failure) FailureAction) func(taskrunner.Failure)
 	return func(r taskrunner.Failure) taskrunner.FailureAction {
 		failure := Failure{Err: r.Err, Operator: r.Node, Attempt: r.Attempt}
 		if r.In != nil {
-			failure.Topic, failure.Partition, failure.Offset = r.In.Topic, r.In.Partition, r.In.Offset
+			failure.Topic = r.In.Topic
+			failure.Partition = r.In.Partition
+			failure.Offset = r.In.Offset
 		} else if r.Raw != nil {
-			failure.Rejected, failure.Topic, failure.Partition, failure.Offset = true, r.To.Topic, r.To.Partition, -1
+			failure.Rejected = true
+			failure.Topic = r.To.Topic
+			failure.Partition = r.To.Partition
+			failure.Offset = -1
 		}
 		if r.Row != "" {
 			failure.Key = []byte(r.Row)
 		}
 		if r.Raw != nil {
-			failure.Key, failure.Value, failure.Timestamp, failure.Headers = r.Raw.Key, r.Raw.Value, r.Raw.Timestamp, r.Raw.Headers
+			failure.Key = r.Raw.Key
+			failure.Value = r.Raw.Value
+			failure.Timestamp = r.Raw.Timestamp
+			failure.Headers = r.Raw.Headers
 		}
 		return f(failure).action
 	}

@@ -107,7 +107,9 @@ func TestFailureIncludesRecord(t *testing.T) {
 		s.send("in", 0, r)
 	}
 	s.processAll()
-	if got, want := strings.Join(failures, ", "), "in 0 a=worse@5 [{from a}], out -1 b=bad@7 [{from b}]"; got != want {
+	got := strings.Join(failures, ", ")
+	want := "in 0 a=worse@5 [{from a}], out -1 b=bad@7 [{from b}]"
+	if got != want {
 		t.Errorf("got failures %s, want %s", got, want)
 	}
 	if !strings.Contains(descriptions[0], " at offset 0 of in-0: ") || !strings.Contains(descriptions[1], "a record for out-0: ") {
@@ -272,7 +274,8 @@ func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	for _, input := range []string{"a=1@1", "a=2@15", "a=3@16"} {
 		s.send("in", 0, parseRecord(input))
 	}
-	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "to continue after such a failure") || seen != 2 {
+	err := s.app.RunUntilIdle(s.now)
+	if err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "to continue after such a failure") || seen != 2 {
 		t.Errorf("after %d records: got error %v", seen, err)
 	}
 }

@@ -25,7 +25,8 @@ func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], 
 	o := parseOptions(opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
 	b.registerSource(source, topic)
-	keys, values = requireSerde(b, keys, "keys"), requireSerde(b, values, "values")
+	keys = requireSerde(b, keys, "keys")
+	values = requireSerde(b, values, "values")
 	spec := &storeSpec{name: name, convertRow: globalRowConverter(topic, keys, values)}
 	source.global, table.global = true, true
 	connect(source, table)

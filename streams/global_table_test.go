@@ -69,7 +69,8 @@ func TestGlobalTable(t *testing.T) {
 		{func() { s.sendShop(0, "north", "SE") }, "north", "SE"},
 		{func() { s.sendShop(2, "south", "") }, "south", "~"},
 		{func() { // local rows survive the deletion
-			if err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2}}); err != nil {
+			err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2}})
+			if err != nil {
 				t.Fatal(err)
 			}
 			s.restart()
@@ -100,7 +101,11 @@ func TestGlobalTableConcurrentUpdates(t *testing.T) {
 	s.kill()
 	s.sendShop(1, "north", "0")
 	config := s.config
-	config.Workers, config.CommitInterval, config.SessionTimeout, config.RebalanceTimeout, config.InstanceID = 2, time.Millisecond, time.Hour, time.Second, "running"
+	config.Workers = 2
+	config.CommitInterval = time.Millisecond
+	config.SessionTimeout = time.Hour
+	config.RebalanceTimeout = time.Second
+	config.InstanceID = "running"
 	ctx, stop := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- taskrunner.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx

@@ -65,7 +65,8 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 		}
 	}
 	for _, name := range topics {
-		if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: partitions}}); err != nil {
+		err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: partitions}})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -91,7 +92,8 @@ func (ta *testApp) failRequest(index int, inject func(request string, done bool)
 	ta.cluster.Fail = func(request string, done bool) error {
 		mu.Lock()
 		defer mu.Unlock()
-		if n++; n != index+1 {
+		n++
+		if n != index+1 {
 			return nil
 		}
 		return inject(request, done)
@@ -143,7 +145,9 @@ func (ta *testApp) checkStore(changelog moldau.TopicPartition, store openedStore
 	if err != nil {
 		ta.t.Fatal(err)
 	}
-	logged, stored, oldest := make(map[string]string), make(map[string]string), strings.Repeat("\xff", store.TimeSuffixLen)
+	logged := make(map[string]string)
+	stored := make(map[string]string)
+	oldest := strings.Repeat("\xff", store.TimeSuffixLen)
 	row := func(value []byte, at moldau.Timestamp) string {
 		if !store.Timestamped {
 			at = 0
@@ -159,7 +163,8 @@ func (ta *testApp) checkStore(changelog moldau.TopicPartition, store openedStore
 		ta.t.Fatal(err)
 	}
 	for _, r := range records {
-		if delete(logged, string(r.Key)); r.Value != nil && times(r.Key) >= oldest {
+		delete(logged, string(r.Key))
+		if r.Value != nil && times(r.Key) >= oldest {
 			logged[string(r.Key)] = row(r.Value, r.Timestamp)
 		}
 	}

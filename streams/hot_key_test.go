@@ -101,7 +101,8 @@ func (rc *recentCounter) Init(c *ProcessorContext[string, string]) error {
 func (rc *recentCounter) Process(c *ProcessorContext[string, string], r Record[string, string]) error {
 	n := 0
 	for _, err := range rc.recent.Fetch(r.Key, r.Time().Add(-millis(50)), r.Time()) {
-		if n++; err != nil {
+		n++
+		if err != nil {
 			return err
 		}
 	}
@@ -116,7 +117,8 @@ func (rc *recentCounter) Process(c *ProcessorContext[string, string], r Record[s
 func runHotKeys(t *testing.T, build func(in, other Stream[string, string]), n int, cacheBytes int64) (*countingEngine, []string) {
 	b := NewBuilder()
 	build(stringSource(b, "in"), stringSource(b, "other"))
-	s, engine := newTestApp(t, b, 1, "in", "other", "out"), &countingEngine{Engine: state.NewMemory()}
+	s := newTestApp(t, b, 1, "in", "other", "out")
+	engine := &countingEngine{Engine: state.NewMemory()}
 	s.config.Engine, s.config.CacheBytes = engine, cacheBytes
 	s.restart()
 	r := rand.New(rand.NewPCG(1, 0))
@@ -158,7 +160,8 @@ func TestHotKeysTakeLinearWork(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			_, got := runHotKeys(t, build, short, cacheBytes/4)
-			if _, want := runHotKeys(t, build, short, 1<<30); name != "foreign key" && !slices.Equal(got, want) || len(want) < short/4 {
+			_, want := runHotKeys(t, build, short, 1<<30)
+			if name != "foreign key" && !slices.Equal(got, want) || len(want) < short/4 {
 				t.Errorf("a small cache gives %d records that differ from the %d of a large one", len(got), len(want))
 			}
 			engine, _ := runHotKeys(t, build, long, cacheBytes)

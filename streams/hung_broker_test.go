@@ -61,7 +61,9 @@ func (c threeBrokerCluster) Produce(ctx context.Context, id string, batches []cl
 func runOnThreeBrokers(t *testing.T, s *testApp, hungRequest string) {
 	s.kill()
 	config := s.config
-	config.Workers, config.CommitInterval, config.SessionTimeout = 1, 10*time.Millisecond, 10*time.Second
+	config.Workers = 1
+	config.CommitInterval = 10 * time.Millisecond
+	config.SessionTimeout = 10 * time.Second
 	runErr := make(chan error, 1)
 	go func() {
 		runErr <- taskrunner.New(threeBrokerCluster{s.cluster, hungRequest}, s.plan, config).Run(t.Context())

@@ -105,12 +105,14 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 	contextOf := func(s *storeSpec, key bool) serde.Context {
 		return serde.Context{Topic: taskrunner.ChangelogName(app.config.ApplicationID, s.name), Key: key, Usage: serde.Store}
 	}
-	q.keys, q.values = f.keys.bind(contextOf(spec, true)), f.values.bind(contextOf(spec, false))
+	q.keys = f.keys.bind(contextOf(spec, true))
+	q.values = f.values.bind(contextOf(spec, false))
 	if spec.history != nil {
 		q.versions = optSerde{f.values.bind(contextOf(spec.history, false))}
 	}
 	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool { return slices.Contains(n.stores, spec) })]
-	q.global, q.source = owner.global, findKeySource(owner, f.keys.valueType())
+	q.global = owner.global
+	q.source = findKeySource(owner, f.keys.valueType())
 	return q
 }
 
@@ -359,12 +361,14 @@ func (q *storeQuery) read(snapshot *taskrunner.Snapshot, r storeRequest, selecti
 // readHistory yields the earlier version that r asks for, if there is one.
 func (q *storeQuery) readHistory(snapshot *taskrunner.Snapshot, r storeRequest, key []byte, yield func(storeRow, error) bool) {
 	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{Key: key, First: min(r.asOf.value, maxEventTime) + 1, Last: math.MaxInt64}) {
-		row, value := storeRow{key: r.key.value}, None[any]()
+		row := storeRow{key: r.key.value}
+		value := None[any]()
 		if err == nil {
 			row.start, row.end, _ = sessionLayout.parse(e.Suffix)
 			value, err = q.versions.Decode(e.Value)
 		}
-		if row.value, row.timestamp = value.value, row.start; err != nil || value.ok && row.start <= r.asOf.value {
+		row.value, row.timestamp = value.value, row.start
+		if err != nil || value.ok && row.start <= r.asOf.value {
 			yield(row, q.wrapReadError(err))
 		}
 		return

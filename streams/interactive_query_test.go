@@ -95,7 +95,8 @@ func TestQueryKeyValue(t *testing.T) {
 	last := Partitioner(func(_ string, n int) int { return n - 1 })
 	in.Repartition(last).GroupByKey().Count(Materialized("custom"))
 	GlobalTableSource(b, "global", serde.String, serde.String, Materialized("everywhere"))
-	left, right := TableSource(b, "left", serde.String, serde.String), TableSource(b, "right", serde.String, serde.String)
+	left := TableSource(b, "left", serde.String, serde.String)
+	right := TableSource(b, "right", serde.String, serde.String)
 	JoinForeignKey(left, right, func(_, v string) (string, bool) { return v, true }, func(l, r string) string { return l + r }, Materialized("joined"))
 	s := newQueriedApp(t, b, "in", "global", "left", "right")
 	byKey := mustQuery(QueryKeyValue[string, int64](s.queried, "by-key"))
@@ -111,8 +112,10 @@ func TestQueryKeyValue(t *testing.T) {
 	checkText(t, "All", queryText(byKey.All()), "a=2 b=1 c=1 d=1 e=1 f=1")
 	checkText(t, "Range", queryText(byKey.Range("b", "e")), "b=1 c=1 d=1")
 	checkText(t, "an inverted Range", queryText(byKey.Range("e", "")), "")
-	custom, joined := mustQuery(QueryKeyValue[string, int64](s.queried, "custom")), mustQuery(QueryKeyValue[string, string](s.queried, "joined"))
-	global, byLength := mustQuery(QueryKeyValue[string, string](s.queried, "everywhere")), mustQuery(QueryKeyValue[int64, int64](s.queried, "by-length"))
+	custom := mustQuery(QueryKeyValue[string, int64](s.queried, "custom"))
+	joined := mustQuery(QueryKeyValue[string, string](s.queried, "joined"))
+	global := mustQuery(QueryKeyValue[string, string](s.queried, "everywhere"))
+	byLength := mustQuery(QueryKeyValue[int64, int64](s.queried, "by-length"))
 	for key, want := range map[string]string{"a": "2 2 r! 1", "e": "1 1 r! 3", "": "0 0  "} {
 		n, _, err1 := byKey.Get(key)
 		m, _, err2 := custom.Get(key)
@@ -143,7 +146,8 @@ func TestQueriesSeeOnlyCommittedState(t *testing.T) {
 	var during func()
 	stringSource(b, "in").GroupByKey().Count(Materialized("counts"), EmitEach()).ToStream().ForEach(func(string, int64) { during() })
 	s := newQueriedApp(t, b, "in")
-	counts, stale := mustQuery(QueryKeyValue[string, int64](s.queried, "counts")), mustQuery(QueryKeyValue[string, int64](s.queried, "counts", AllowStale()))
+	counts := mustQuery(QueryKeyValue[string, int64](s.queried, "counts"))
+	stale := mustQuery(QueryKeyValue[string, int64](s.queried, "counts", AllowStale()))
 	during = func() { checkText(t, "the uncommitted count", fmt.Sprint(counts.Get("a")), "0 false <nil>") }
 	s.sendKeyed("in", "a=x@1")
 	s.processAll()
@@ -176,7 +180,8 @@ func TestQueryAfterSessionTimeout(t *testing.T) {
 	s.restart()
 	s.queried.instance.Store(s.app)
 	s.processAll()
-	if _, _, err := mustQuery(QueryKeyValue[string, int64](s.queried, "counts")).Get("a"); !errors.Is(err, ErrStoreUnavailable) {
+	_, _, err := mustQuery(QueryKeyValue[string, int64](s.queried, "counts")).Get("a")
+	if !errors.Is(err, ErrStoreUnavailable) {
 		t.Errorf("Get returned %v", err)
 	}
 }
@@ -186,7 +191,9 @@ func TestQueryAfterSessionTimeout(t *testing.T) {
 func TestQueryWindows(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	grouped, grace, keep := stringSource(b, "in").GroupByKey(), Grace(5*time.Millisecond), Retention(time.Hour)
+	grouped := stringSource(b, "in").GroupByKey()
+	grace := Grace(5 * time.Millisecond)
+	keep := Retention(time.Hour)
 	emitted := make(map[string]map[Windowed[string]]int64)
 	for name, table := range map[string]Table[Windowed[string], int64]{
 		"hopping":  CountWindows(grouped, Hopping(30*time.Millisecond, 10*time.Millisecond, grace), Materialized("hopping"), keep),
@@ -202,9 +209,11 @@ func TestQueryWindows(t *testing.T) {
 		})
 	}
 	s := newQueriedApp(t, b, "in")
-	r, keys := rand.New(rand.NewPCG(1, 2)), []string{"a", "ab", "a\x00", "a\x00\x00\x00\x00\x00\x00\x00", "b", "c", "d", "e"}
+	r := rand.New(rand.NewPCG(1, 2))
+	keys := []string{"a", "ab", "a\x00", "a\x00\x00\x00\x00\x00\x00\x00", "b", "c", "d", "e"}
 	for at := range 300 {
-		if s.sendKeyed("in", fmt.Sprintf("%s=x@%d", keys[r.IntN(len(keys))], 3*at+1)); at%50 == 49 {
+		s.sendKeyed("in", fmt.Sprintf("%s=x@%d", keys[r.IntN(len(keys))], 3*at+1))
+		if at%50 == 49 {
 			s.processAll()
 		}
 	}

@@ -40,7 +40,9 @@ func isolate2[A, B, R any](f func(A, B) R) func(A, B) R {
 	if isImmutable[A]() && isImmutable[B]() && isImmutable[R]() {
 		return f
 	}
-	copyA, copyB, copyR := copier[A](), copier[B](), copier[R]()
+	copyA := copier[A]()
+	copyB := copier[B]()
+	copyR := copier[R]()
 	return func(a A, b B) R { return copyR(f(copyA(a), copyB(b))) }
 }
 
@@ -49,7 +51,10 @@ func isolate3[A, B, C, R any](f func(A, B, C) R) func(A, B, C) R {
 	if isImmutable[A]() && isImmutable[B]() && isImmutable[C]() && isImmutable[R]() {
 		return f
 	}
-	copyA, copyB, copyC, copyR := copier[A](), copier[B](), copier[C](), copier[R]()
+	copyA := copier[A]()
+	copyB := copier[B]()
+	copyC := copier[C]()
+	copyR := copier[R]()
 	return func(a A, b B, c C) R { return copyR(f(copyA(a), copyB(b), copyC(c))) }
 }
 
@@ -58,7 +63,10 @@ func isolatePair[K, V, L, W any](f func(K, V) (L, W)) func(K, V) (L, W) {
 	if isImmutable[KeyValue[K, V]]() && isImmutable[KeyValue[L, W]]() {
 		return f
 	}
-	copyK, copyV, copyL, copyW := copier[K](), copier[V](), copier[L](), copier[W]()
+	copyK := copier[K]()
+	copyV := copier[V]()
+	copyL := copier[L]()
+	copyW := copier[W]()
 	return func(k K, v V) (L, W) {
 		l, w := f(copyK(k), copyV(v))
 		return copyL(l), copyW(w)

@@ -87,7 +87,9 @@ func scribbledTopology(s *scribbler) *streams.Builder {
 	in := streams.Source(b, "in", serde.String, lists).WithTimestampExtractor(func(_ string, v intList) time.Time {
 		return time.UnixMilli(int64(s.concat(v)[0]))
 	})
-	byKey, table, initial := in.GroupByKey(), in.ToTable(), func() intList { return s.concat(intList{0}) }
+	byKey := in.GroupByKey()
+	table := in.ToTable()
+	initial := func() intList { return s.concat(intList{0}) }
 	windowed := func(t streams.Table[streams.Windowed[string], intList]) listStream {
 		return streams.MapKeys(t.ToStream(), func(w streams.Windowed[string]) string { return fmt.Sprint(w) })
 	}
@@ -95,7 +97,11 @@ func scribbledTopology(s *scribbler) *streams.Builder {
 	windows := streams.NewWindowStore("windows", serde.String, lists, time.Hour, time.Hour)
 	processed := streams.ProcessValues(in, func() streams.Processor[string, intList, string, intList] {
 		p := &scribblingProcessor{scribbler: s}
-		p.open = func(c *listContext) { p.values, p.windows, p.view = values.Open(c), windows.Open(c), table.Open(c) }
+		p.open = func(c *listContext) {
+			p.values = values.Open(c)
+			p.windows = windows.Open(c)
+			p.view = table.Open(c)
+		}
 		return p
 	}, streams.WithStores(values, windows, table))
 	global := streams.GlobalTableSource(b, "global", serde.String, lists)
@@ -136,12 +142,15 @@ func newDriver(t *testing.T, b *streams.Builder, opts ...streamtest.Option) *str
 // results produce the same output as functions that do not.
 func TestUserCodeCannotChangeState(t *testing.T) {
 	run := func(scribble bool) (all []string) {
-		d, lists := newDriver(t, scribbledTopology(&scribbler{enabled: scribble})), serde.JSON[intList]()
-		in, out := streamtest.Input(d, "in", serde.String, lists), streamtest.Output(d, "out", serde.String, lists)
+		d := newDriver(t, scribbledTopology(&scribbler{enabled: scribble}))
+		lists := serde.JSON[intList]()
+		in := streamtest.Input(d, "in", serde.String, lists)
+		out := streamtest.Output(d, "out", serde.String, lists)
 		streamtest.Input(d, "global", serde.String, lists).Send("k", intList{100})
 		d.Advance(0)
 		for n := 1; n <= 6; n++ {
-			if in.Send("k", intList{n}); n == 4 {
+			in.Send("k", intList{n})
+			if n == 4 {
 				d.Restart()
 			} else if n%2 == 0 {
 				d.Advance(0)

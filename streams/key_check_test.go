@@ -469,7 +469,8 @@ func TestQueryBeforeTheProducerStarts(t *testing.T) {
 	TableSource(b, "b", mustQuery(avro.Serde[string](client, `"string"`)), serde.String, Materialized("b"))
 	s := newKeyApp(t, b)
 	s.processAll()
-	if _, _, err := mustQuery(QueryKeyValue[string, string](s.queried, "b")).Get("k1"); !errors.Is(err, ErrStoreUnavailable) {
+	_, _, err := mustQuery(QueryKeyValue[string, string](s.queried, "b")).Get("k1")
+	if !errors.Is(err, ErrStoreUnavailable) {
 		t.Errorf("Get returned %v", err)
 	}
 	theirs := mustQuery(avro.Serde[string](client, `{"type":"string","connect.name":"Key"}`))

@@ -84,7 +84,8 @@ func TestEvictionPreservesResults(t *testing.T) {
 						if mode == "in one commit" && i < 59 {
 							continue
 						}
-						if s.processAll(); mode == "small cache with kills" && killRoll < 2 {
+						s.processAll()
+						if mode == "small cache with kills" && killRoll < 2 {
 							s.kill()
 							if killRoll == 0 {
 								s.config.Engine = state.NewMemory()
@@ -185,7 +186,9 @@ func TestExpiredKeysAreEvicted(t *testing.T) {
 	b := NewBuilder()
 	Join(stringSource(b, "in"), stringSource(b, "other"), Within(millis(20)), func(a, b string) string { return "" }).To("out")
 	s := newTestApp(t, b, 1, "in", "other", "out")
-	r, keys, early := rand.New(rand.NewPCG(1, 0)), 0, 0
+	r := rand.New(rand.NewPCG(1, 0))
+	keys := 0
+	early := 0
 	for i := range rounds {
 		for range []int{10, 400}[r.IntN(2)] { // commits differ in size
 			one := record.Record{Key: fmt.Append(nil, "key", keys), Value: []byte("v"), Timestamp: moldau.Timestamp(10 * i)}

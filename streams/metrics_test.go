@@ -157,7 +157,8 @@ func TestDuplicatesAreCounted(t *testing.T) {
 	stringSource(b, "in").DeduplicateByKey(time.Second).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.sendAll("in", "a=1@1 a=2@2 b=3@3 a=4@4")
-	if s.processAll(); s.dropped("duplicate") != 2 {
+	s.processAll()
+	if s.dropped("duplicate") != 2 {
 		t.Errorf("%d duplicates were counted, want 2", s.dropped("duplicate"))
 	}
 }

@@ -61,7 +61,8 @@ func TestForwardWithoutTimestamp(t *testing.T) {
 	t.Parallel()
 	s := processing(t, rebuilderWithTimer{})
 	s.sendAll("in", "k=v@2000 k=w@1500")
-	if s.processAll(); s.formatted("out") != "k=v@2000 tick=t@2000 k=w@1500" {
+	s.processAll()
+	if s.formatted("out") != "k=v@2000 tick=t@2000 k=w@1500" {
 		t.Error(s.formatted("out"))
 	}
 }
@@ -72,7 +73,8 @@ func TestDefaultSerdeOfInt(t *testing.T) {
 		MapValues(stringSource(b, "in"), func(v string) int { return len(v) }).To("out")
 		s := newTestApp(t, b, 1, "in", "out")
 		s.sendAll("in", "k=ab@1")
-		if s.processAll(); s.values("out")[0] != want {
+		s.processAll()
+		if s.values("out")[0] != want {
 			t.Errorf("got %q, want %q", s.values("out"), want)
 		}
 	}

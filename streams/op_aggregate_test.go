@@ -20,7 +20,9 @@ func TestEmitEach(t *testing.T) {
 		}
 		want, windows := "a=xyz@3 b=x@1", 2
 		if each {
-			emit, want, windows = EmitEach(), "a=x@1 b=x@1 a=xy@2 a=xyz@3", 4
+			emit = EmitEach()
+			want = "a=x@1 b=x@1 a=xy@2 a=xyz@3"
+			windows = 4
 		}
 		g := stringSource(b, "in").GroupByKey()
 		join := func(a, b string) string { return a + b }
@@ -59,7 +61,8 @@ func TestAggregateInPlace(t *testing.T) {
 		s.send("in", 0, parseRecord(input))
 		s.processAll()
 	}
-	if got, want := s.outputs("out"), "c=c@1 c=-@2 b=bc@2 b=-@3 a=abc@3"; got != want {
+	got, want := s.outputs("out"), "c=c@1 c=-@2 b=bc@2 b=-@3 a=abc@3"
+	if got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }
@@ -76,7 +79,8 @@ func TestAggregateOpt(t *testing.T) {
 		return Some(sum + v)
 	}
 	subtract := func(_, v, sum string) Opt[string] {
-		if sum = strings.Replace(sum, v, "", 1); sum == "i" {
+		sum = strings.Replace(sum, v, "", 1)
+		if sum == "i" {
 			return None[string]()
 		}
 		return Some(sum)

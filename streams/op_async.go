@@ -20,7 +20,8 @@ import (
 // both.
 func AsyncMapValues[K, V, W any](s Stream[K, V], concurrency int, f func(ctx context.Context, key K, value V) (W, error), opts ...CallOption) Stream[K, W] {
 	o := parseOptions(opts)
-	n, call := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", o), newFallibleCall(s.b, f, o)
+	n := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", o)
+	call := newFallibleCall(s.b, f, o)
 	if concurrency < 1 {
 		s.b.addError("the concurrency of AsyncMapValues must be at least 1, got %d", concurrency)
 	}
@@ -92,7 +93,8 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	default:
 		m.start(c, r.Value)
 	}
-	if m.pending = append(m.pending, c); m.node.synchronous {
+	m.pending = append(m.pending, c)
+	if m.node.synchronous {
 		m.drain()
 	}
 }
@@ -116,11 +118,13 @@ func (m *asyncMapper[K, V, W]) start(c *asyncCall[K, W], value V) {
 		}
 		m.byKey[key] = append(calls, c)
 	}
-	ctx, retrier := m.task.Context(), m.task.RetrierFor(c.SuspendedRecord, m.node.name, m.retries)
+	ctx := m.task.Context()
+	retrier := m.task.RetrierFor(c.SuspendedRecord, m.node.name, m.retries)
 	m.task.Go(func() {
 		defer close(c.done)
 		if previous != nil {
-			if <-previous.done; previous.err != nil && !taskrunner.IsSkipped(previous.err) {
+			<-previous.done
+			if previous.err != nil && !taskrunner.IsSkipped(previous.err) {
 				c.err = errPredecessorFailed
 				return
 			}
@@ -135,12 +139,14 @@ func (m *asyncMapper[K, V, W]) forwardOldest() {
 	c := m.pending[0]
 	m.pending[0], m.pending = nil, m.pending[1:]
 	if key, ok := c.rawKey.Get(); ok {
-		if m.byKey[key] = slices.Delete(m.byKey[key], 0, 1); len(m.byKey[key]) == 0 {
+		m.byKey[key] = slices.Delete(m.byKey[key], 0, 1)
+		if len(m.byKey[key]) == 0 {
 			delete(m.byKey, key)
 		}
 	}
 	m.task.Resume(c.SuspendedRecord, m.node.name, func() error {
-		if <-c.done; c.err == nil {
+		<-c.done
+		if c.err == nil {
 			m.next(&c.out)
 		}
 		return c.err

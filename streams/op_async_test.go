@@ -41,7 +41,10 @@ func TestAsyncOrderAndConcurrency(t *testing.T) {
 	for _, numKeys := range []int{100, 3} {
 		synctest.Test(t, func(t *testing.T) {
 			var mu sync.Mutex
-			running, most, last, busy := 0, 0, map[string]int{}, map[string]bool{}
+			running := 0
+			most := 0
+			last := map[string]int{}
+			busy := map[string]bool{}
 			b := NewBuilder()
 			AsyncMapValues(stringSource(b, "in"), 10, func(_ context.Context, key, value string) (string, error) {
 				n, _ := strconv.Atoi(value)
@@ -50,7 +53,9 @@ func TestAsyncOrderAndConcurrency(t *testing.T) {
 					t.Errorf("call for %s=%d overlaps or follows that for %d", key, n, last[key])
 				}
 				running++
-				most, last[key], busy[key] = max(most, running), n, true
+				most = max(most, running)
+				last[key] = n
+				busy[key] = true
 				mu.Unlock()
 				time.Sleep(time.Duration(100-n%7*10) * time.Millisecond) // calls finish out of order
 				mu.Lock()
@@ -60,7 +65,8 @@ func TestAsyncOrderAndConcurrency(t *testing.T) {
 			}).To("out")
 			s := newTestApp(t, b, 1, "in", "out")
 			s.numbered("in", 0, 100, numKeys)
-			if s.processAll(); most != min(10, numKeys) || !slices.Equal(s.values("out"), sequence(100)) {
+			s.processAll()
+			if most != min(10, numKeys) || !slices.Equal(s.values("out"), sequence(100)) {
 				t.Errorf("%d keys: %d concurrent calls, output %v", numKeys, most, s.values("out"))
 			}
 		})
@@ -100,7 +106,8 @@ func TestAsyncExactlyOnce(t *testing.T) {
 		killed = hit.Load()
 		s.restart()
 		s.processAll()
-		if got := fmt.Sprint(s.values("out"), s.values("failed"), latestValues(s.read("joined"))); got != "[0 1 2 4 5 6 8 9] [3 7] map[k0:02468 k1:159]" {
+		got := fmt.Sprint(s.values("out"), s.values("failed"), latestValues(s.read("joined")))
+		if got != "[0 1 2 4 5 6 8 9] [3 7] map[k0:02468 k1:159]" {
 			t.Fatalf("killed at request %d: %s", request, got)
 		}
 	}
@@ -125,7 +132,8 @@ func TestAsyncBeforeJoin(t *testing.T) {
 			for i := range 7 {
 				s.send([]string{"table", "in"}[i%2], 0, parseRecord(fmt.Sprintf("k=%d@%[1]d", i)))
 			}
-			if s.processAll(); fmt.Sprint(s.values("out")) != want {
+			s.processAll()
+			if fmt.Sprint(s.values("out")) != want {
 				t.Errorf("table of %s: got %v, want %s", tableTopic, s.values("out"), want)
 			}
 		})
@@ -135,7 +143,8 @@ func TestAsyncBeforeJoin(t *testing.T) {
 func TestAsyncBuildErrors(t *testing.T) {
 	b := NewBuilder()
 	AsyncMapValues(stringSource(b, "in"), 0, func(context.Context, string, string) (string, error) { return "", nil }, Retries(-1))
-	if _, err := b.Build(); err == nil || !strings.Contains(err.Error(), "at least 1") || !strings.Contains(err.Error(), "negative") {
+	_, err := b.Build()
+	if err == nil || !strings.Contains(err.Error(), "at least 1") || !strings.Contains(err.Error(), "negative") {
 		t.Errorf("Build returned %v", err)
 	}
 }

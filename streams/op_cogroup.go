@@ -65,7 +65,8 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 	to := &nodeOutput[K, boundAggregator[K, A]]{node: s.out.node}
 	s.out.children = append(s.out.children, func(t *taskrunner.Task) func(*Record[K, V]) {
 		var value V // of the current record
-		next, out := to.openChildren(t), new(Record[K, boundAggregator[K, A]])
+		next := to.openChildren(t)
+		out := new(Record[K, boundAggregator[K, A]])
 		copyValue := copier[V]()
 		bound := func(k K, a A) A { return f(k, copyValue(value), a) }
 		return func(r *Record[K, V]) {

@@ -43,8 +43,10 @@ func TestCogroup(t *testing.T) {
 	b := streams.NewBuilder()
 	activityCogroup(b).Aggregate(emptyString, streams.Materialized("users")).ToStream().To("users")
 	d := streamtest.New(t, mustBuild(t, b), streamtest.Partitions(3))
-	clicks, orders := streamtest.Input(d, "clicks", serde.String, serde.String), streamtest.Input(d, "orders", serde.Int64, serde.Int64)
-	returns, users := streamtest.Input(d, "returns", serde.Int64, serde.String), streamtest.Output(d, "users", serde.String, serde.String)
+	clicks := streamtest.Input(d, "clicks", serde.String, serde.String)
+	orders := streamtest.Input(d, "orders", serde.Int64, serde.Int64)
+	returns := streamtest.Input(d, "returns", serde.Int64, serde.String)
+	users := streamtest.Output(d, "users", serde.String, serde.String)
 	for n, step := range []func(){
 		func() { clicks.Send("user1", "home"); clicks.Send("user2", "help") },
 		func() { orders.Send(1, 10) },
@@ -79,7 +81,8 @@ func TestCogroupInWindows(t *testing.T) {
 	merge := func(_, a, b string) string { return a + b }
 	all.AggregateSessions(streams.Session(5*time.Millisecond), emptyString, merge, streams.EmitFinal()).ToStream().To("sessions")
 	d := streamtest.New(t, mustBuild(t, b))
-	clicks, orders := streamtest.Input(d, "clicks", serde.String, serde.String), streamtest.Input(d, "orders", serde.Int64, serde.Int64)
+	clicks := streamtest.Input(d, "clicks", serde.String, serde.String)
+	orders := streamtest.Input(d, "orders", serde.Int64, serde.Int64)
 	at := func(ms int64) time.Time { return time.UnixMilli(ms) }
 	clicks.SendAt(at(1), "user1", "home")
 	d.Advance(0)

@@ -36,7 +36,8 @@ func Deduplicate[K, V, I any](s Stream[K, V], id func(K, V) I, within time.Durat
 	b := s.b
 	o := parseOptions(opts)
 	name, generated := b.deduplicateName(o)
-	id, ids := isolate2(id), requireSerde[I](b, nil, "IDs")
+	id = isolate2(id)
+	ids := requireSerde[I](b, nil, "IDs")
 	s = s.repartition(name, generated, o.partitions)
 	s.out.node.keepNullKeys, s.repartitionRequired = true, true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
@@ -80,7 +81,8 @@ func (b *Builder) sinkOf(source *node) *node {
 // which idOf returns None are forwarded.
 func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], idOf func(*Record[K, V]) Opt[I], interval time.Duration, o *options) Stream[K, V] {
 	b := s.b
-	within, grace := milliseconds(interval), milliseconds(o.grace.value)
+	within := milliseconds(interval)
+	grace := milliseconds(o.grace.value)
 	if within < 0 || grace < 0 {
 		b.addError("the interval and the grace period of a deduplication must not be negative")
 	}
@@ -92,9 +94,12 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		closeTime := t.Clock(n.name, spec.name, grace)
 		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime) // by encoded ID
-		ids, encoded := storeKeys(seen.store, ids), []byte(nil)
+		ids := storeKeys(seen.store, ids)
+		encoded := []byte(nil)
 		seen.register(t, n)
-		next, late, dropped := to.out.open(t), lateOutput.open(t), t.DropCounters(n.name)
+		next := to.out.open(t)
+		late := lateOutput.open(t)
+		dropped := t.DropCounters(n.name)
 		return failOnError(t, n, func(r *Record[K, V]) (err error) {
 			id, ts := idOf(r), r.Timestamp
 			if !id.ok {

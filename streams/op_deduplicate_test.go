@@ -15,7 +15,9 @@ import (
 func TestDeduplicateByKeyEqualsModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {
-		r, b, within := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), 4*int(seed)
+		r := rand.New(rand.NewPCG(seed, 0))
+		b := streams.NewBuilder()
+		within := 4 * int(seed)
 		textSource(b, "in").DeduplicateByKey(ms(within), streams.Grace(ms(20))).To("out")
 		d := startDriver(t, b, streamtest.Partitions(1+int(seed)%3))
 		in, forwarded := textInput(d, "in"), map[string][]int{}

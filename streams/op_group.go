@@ -74,11 +74,13 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 	if !generated {
 		names = [3]string{topic + "-sink", topic + "-filter", topic + "-source"}
 	}
-	s.keys, s.values = requireSerde(b, s.keys, "keys"), requireSerde(b, s.values, "values")
+	s.keys = requireSerde(b, s.keys, "keys")
+	s.values = requireSerde(b, s.values, "values")
 	var source *node
 	withKey := newStream(b, b.addNamedNode(processorNode, names[1]), s.keys, s.values, true)
 	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {
-		next, dropped := withKey.out.open(t), t.DropCounters(names[1])
+		next := withKey.out.open(t)
+		dropped := t.DropCounters(names[1])
 		if source.keepNullKeys {
 			return next
 		}

@@ -93,7 +93,8 @@ func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], initializer func() A, 
 func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values serde.Serde[A], add, subtract func(K, V, Opt[A]) Opt[A], opts []TableAggregateOption) Table[K, A] {
 	b := g.b
 	o := parseOptions(opts)
-	add, subtract = isolateAggregator(add, o), isolateAggregator(subtract, o)
+	add = isolateAggregator(add, o)
+	subtract = isolateAggregator(subtract, o)
 	name := o.store
 	if name == "" {
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
@@ -108,7 +109,8 @@ func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values ser
 			if row == nil {
 				return
 			}
-			agg, ts := Opt[A]{row.value, row.present}, r.Timestamp
+			agg := Opt[A]{row.value, row.present}
+			ts := r.Timestamp
 			if agg.ok {
 				ts = max(ts, row.time)
 			}
@@ -129,7 +131,8 @@ func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values ser
 func (g GroupedTable[K, V]) repartition(name string) (*nodeOutput[K, Change[V]], serde.Serde[K]) {
 	b := g.b
 	topic := name + "-repartition"
-	keys, changes := requireSerde(b, g.keys, "keys"), changeSerde[V]{requireSerde(b, g.values, "values")}
+	keys := requireSerde(b, g.keys, "keys")
+	changes := changeSerde[V]{requireSerde(b, g.values, "values")}
 	sink := b.addNamedNode(sinkNode, b.generateName("KSTREAM-SINK-"))
 	sink.internal = true
 	addSink(b, g.changes, sink, topic, keys, changes)

@@ -71,8 +71,10 @@ func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], left
 		b.addError("cannot join a windowed table by foreign key, because its rows expire: use ToStream and " +
 			"ToTable, which keep the rows indefinitely")
 	}
-	left.keys, *left.values = requireSerde(b, left.keys, "keys"), requireSerde(b, *left.values, "values")
-	right.keys, *right.values = requireSerde(b, right.keys, "keys"), requireSerde(b, *right.values, "values")
+	left.keys = requireSerde(b, left.keys, "keys")
+	*left.values = requireSerde(b, *left.values, "values")
+	right.keys = requireSerde(b, right.keys, "keys")
+	*right.values = requireSerde(b, *right.values, "values")
 	left.requireExactOldValues()
 	right.enableOldValues(true)
 	j := &foreignKeyJoin[K, L, F, R, O]{left: left, right: right, leftJoin: leftJoin, join: join, name: o.name,
@@ -156,7 +158,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received *nodeOutput[F, su
 				keys: storeKeys(t.Store(j.subscriptions.name), j.right.keys), values: j.responseValues(t), next: sent.open(t)}
 		}
 	}
-	openLookup, openFanOut := addResponder(lookup), addResponder(fanOut)
+	openLookup := addResponder(lookup)
+	openFanOut := addResponder(fanOut)
 	forwarded := &nodeOutput[F, subscription]{node: receive} // lookup also does the work of receive
 	received.addChild(receive, forwarded.open)
 	forwarded.addChild(lookup, func(t *taskrunner.Task) func(*Record[F, subscription]) {
@@ -299,18 +302,21 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 	}
 	var row Opt[R]
 	ts := r.Timestamp
-	if res.prefix = res.prefix[:0]; !r.NullKey {
+	res.prefix = res.prefix[:0]
+	if !r.NullKey {
 		if res.prefix, err = appendSubscriptionPrefix(res.prefix, res.keys, r.Key); err != nil {
 			return err
 		}
-		if res.subscriptions.apply(res.prefix, r.Value, ts); r.Value.instruction == unsubscribe {
+		res.subscriptions.apply(res.prefix, r.Value, ts)
+		if r.Value.instruction == unsubscribe {
 			return nil
 		}
 		found, rowTime, err := res.rows.get(r.Key, true)
 		if err != nil {
 			return err
 		}
-		if row = found; row.ok {
+		row = found
+		if row.ok {
 			ts = max(ts, rowTime)
 		} else if r.Value.instruction == subscribeIfPresent {
 			return nil
@@ -342,7 +348,8 @@ func (res *responder[F, R]) notifySubscribers(r *Record[F, Change[R]]) (err erro
 // prepareResponse sets the value and the headers of res.out for the foreign key in res.prefix.
 func (res *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err error) {
 	res.out.Headers = append(append(res.out.Headers[:0], headers...), Header{Key: foreignKeyHeader, Value: res.prefix})
-	if res.value = res.value[:0]; row.ok {
+	res.value = res.value[:0]
+	if row.ok {
 		res.value, err = res.values.Append(res.value, row.value)
 	}
 	res.out.Value.value = res.value
@@ -353,7 +360,9 @@ func (res *responder[F, R]) prepareResponse(row Opt[R], headers []Header) (err e
 }
 
 func (res *responder[F, R]) respond(to subscription) {
-	res.out.Key, res.out.Value.hash, res.out.Value.partition = to.primaryKey, to.hash, to.partition
+	res.out.Key = to.primaryKey
+	res.out.Value.hash = to.hash
+	res.out.Value.partition = to.partition
 	res.next(&res.out)
 }
 

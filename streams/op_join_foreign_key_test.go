@@ -135,7 +135,8 @@ func (r *foreignKeyRun) start(t *testing.T, b *Builder, instances int, different
 		r.partitions["r"] = 2
 		fresh := memory.New()
 		fresh.Now, r.cluster = r.cluster.Now, fresh
-		if err := fresh.CreateTopics(t.Context(), []cluster.Topic{{Name: "l", Partitions: 3}, {Name: "r", Partitions: 2}, {Name: "out", Partitions: 3}}); err != nil {
+		err := fresh.CreateTopics(t.Context(), []cluster.Topic{{Name: "l", Partitions: 3}, {Name: "r", Partitions: 2}, {Name: "out", Partitions: 3}})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -151,7 +152,8 @@ func (r *foreignKeyRun) update(batches int) {
 		for range r.IntN(6) {
 			topic, key := []string{"l", "l", "r"}[r.IntN(3)], string("abcde"[r.IntN(5)])
 			update := record.Record{Key: []byte(key), Timestamp: moldau.Timestamp(r.IntN(1000))}
-			if delete(r.tables[topic], key); r.IntN(4) > 0 {
+			delete(r.tables[topic], key)
+			if r.IntN(4) > 0 {
 				r.tables[topic][key] = string("abcd-"[r.IntN(5)]) + []string{"1", "2", "33"}[r.IntN(3)]
 				update.Value = []byte(r.tables[topic][key])
 			}
@@ -168,7 +170,8 @@ func (r *foreignKeyRun) update(batches int) {
 		})
 		_ = instance.app.RunUntilIdle(r.now) // fails if the instance was killed
 		stop()
-		if instance.kill(); r.IntN(2) == 0 {
+		instance.kill()
+		if r.IntN(2) == 0 {
 			instance.config.Engine = state.NewMemory()
 		}
 		instance.restart()
@@ -183,7 +186,8 @@ func (r *foreignKeyRun) settle(want tableRows) (got tableRows) {
 		for _, instance := range r.instances {
 			instance.processAll()
 		}
-		if got, stable = latestValues(r.read("out")), stable+1; !maps.Equal(got, want) {
+		got, stable = latestValues(r.read("out")), stable+1
+		if !maps.Equal(got, want) {
 			stable = 0
 		}
 	}
@@ -260,7 +264,8 @@ func FuzzSubscriptionSerde(f *testing.F) {
 	f.Add(subscription{instruction: subscribe, hash: hashValue(nil), primaryKey: []byte("k"), partition: 3}.appendTo(nil))
 	f.Add([]byte{noHashFlag, 0, 'k'})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if s, err := (subscriptionSerde{}).Decode(b); err == nil && b[0]&^noHashFlag == subscriptionVersion && string(s.appendTo(nil)) != string(b) {
+		s, err := (subscriptionSerde{}).Decode(b)
+		if err == nil && b[0]&^noHashFlag == subscriptionVersion && string(s.appendTo(nil)) != string(b) {
 			t.Errorf("%x is encoded as %x", b, s.appendTo(nil))
 		}
 		if r, err := (responseSerde{}).Decode(b); err == nil {

@@ -24,7 +24,10 @@ func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts)) // Kafka Streams' prefix for inner joins too
 	to := newStream[K, R](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
-		rows, next, out, dropped := t.open(task), to.out.open(task), new(Record[K, R]), task.DropCounters(n.name)
+		rows := t.open(task)
+		next := to.out.open(task)
+		out := new(Record[K, R])
+		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
 				dropped.NullValue.Add(1)

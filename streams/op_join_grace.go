@@ -20,7 +20,8 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 	case period < 0 || grace > t.versions.retention:
 		b.addError("the grace period %v must be between zero and the table's history retention, %v", period, duration(t.versions.retention))
 	}
-	keys, values := requireSerde(b, s.keys, "keys"), requireSerde(b, s.values, "values")
+	keys := requireSerde(b, s.keys, "keys")
+	values := requireSerde(b, s.values, "values")
 	spec := &storeSpec{name: n.name + "-Buffer", changelog: true, appendExpiryKey: joinLookAhead{}.appendExpiryKey}
 	b.addStore(n, spec)
 	n.maxDelay = grace

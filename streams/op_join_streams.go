@@ -70,19 +70,24 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 	if o.name != "" {
 		names = [2]string{o.name + "-left", o.name + "-right"}
 	}
-	left, right = left.repartitionForJoin(names[0], leftOnly != nil), right.repartitionForJoin(names[1], rightOnly != nil)
+	left = left.repartitionForJoin(names[0], leftOnly != nil)
+	right = right.repartitionForJoin(names[1], rightOnly != nil)
 	p.addNodes(b, o, windows)
-	keys, leftValues, rightValues := requireSerde(b, left.keys, "keys"), requireSerde(b, left.values, "values"), requireSerde(b, right.values, "values")
+	keys := requireSerde(b, left.keys, "keys")
+	leftValues := requireSerde(b, left.values, "values")
+	rightValues := requireSerde(b, right.values, "values")
 	setStoreFormat(p.stores[0], joinLayoutName, keys, leftValues)
 	setStoreFormat(p.stores[1], joinLayoutName, keys, rightValues)
 	p.stores[0].joinKeys = boxSerde(keys)
 	p.stores[1].joinKeys = boxSerde(keys)
 	to := newStream[K, O](b, p.merge, keys, nil, repartitionRequired)
-	lateLeft, lateRight := addLateOutput(p.joins[0], left, o.late[leftSide]), addLateOutput(p.joins[1], right, o.late[rightSide])
+	lateLeft := addLateOutput(p.joins[0], left, o.late[leftSide])
+	lateRight := addLateOutput(p.joins[1], right, o.late[rightSide])
 	open := func(t *taskrunner.Task) *streamJoin[K, L, R, O] {
 		return taskrunner.Once(t, p.merge, func() *streamJoin[K, L, R, O] {
 			closeTime := t.Clock(p.merge.name, p.stores[0].name, windows.grace)
-			l, r := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime), openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
+			l := openJoinBuffer(t, p.stores[0], keys, leftValues, windows.after, closeTime)
+			r := openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0])
 			r.register(t, p.windowed[1])
 			m := &joinOutput[K, O]{closeTime: closeTime, next: to.out.open(t), dropped: t.DropCounters(p.merge.name), task: t, node: p.merge.name}

@@ -190,7 +190,8 @@ func TestJoinOutOfOrder(t *testing.T) {
 			at    int
 			value string
 		}
-		before, after := rapid.IntRange(0, 6).Draw(rt, "before"), rapid.IntRange(1, 6).Draw(rt, "after")
+		before := rapid.IntRange(0, 6).Draw(rt, "before")
+		after := rapid.IntRange(1, 6).Draw(rt, "after")
 		var records []input
 		for i := range rapid.IntRange(0, 15).Draw(rt, "records") {
 			records = append(records, input{rapid.Bool().Draw(rt, "left"), rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "key"),

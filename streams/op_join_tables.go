@@ -62,7 +62,9 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch 
 	f = isolate2(f)
 	b := left.b
 	o := parseOptions(opts)
-	if l, r := isSessionSerde(left.keys), isSessionSerde(right.keys); l.ok && r.ok && l != r {
+	l := isSessionSerde(left.keys)
+	r := isSessionSerde(right.keys)
+	if l.ok && r.ok && l != r {
 		b.addError("cannot join a time-windowed table with a session table: use the same windows or sessions on both sides")
 	}
 	validateJoinSide(left, right)
@@ -133,9 +135,12 @@ func addTableJoinSide[K, V, W, O any](side Table[K, V], otherSide Table[K, W], m
 	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]])) {
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
-	sharedUpstream, exact := shareUpstreamTable(side.out.node, otherSide.out.node, nil), side.hasExactOldValues()
+	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil)
+	exact := side.hasExactOldValues()
 	side.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
-		rows, next, out := otherSide.openReader(t), openOutput(t), new(Record[K, Change[O]])
+		rows := otherSide.openReader(t)
+		next := openOutput(t)
+		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
 			other, otherTime, err := rows.get(r.Key, true)
 			if err != nil {

@@ -43,9 +43,11 @@ func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 			random := rand.New(rand.NewPCG(1, 2))
 			rows := map[string]map[string]int64{"left": {}, "right": {}}
 			for n := range 2000 {
-				topic, key := []string{"left", "right"}[random.IntN(2)], strconv.Itoa(random.IntN(5))
+				topic := []string{"left", "right"}[random.IntN(2)]
+				key := strconv.Itoa(random.IntN(5))
 				r := record.Record{Key: []byte(key), Timestamp: moldau.Timestamp(n)}
-				if delete(rows[topic], key); random.IntN(3) > 0 {
+				delete(rows[topic], key)
+				if random.IntN(3) > 0 {
 					v := random.Int64N(50)
 					r.Value, _ = serde.Int64.Append(nil, v)
 					rows[topic][key] = v
@@ -106,7 +108,8 @@ func TestOldValuesSurviveInPlaceUpdates(t *testing.T) {
 func TestBothSidesDeleted(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	left, right := TableSource(b, "left", serde.String, serde.String), TableSource(b, "right", serde.String, serde.String)
+	left := TableSource(b, "left", serde.String, serde.String)
+	right := TableSource(b, "right", serde.String, serde.String)
 	JoinTables(left, right, func(l, r string) string { return l + r }).ToStream().To("out")
 	s := newTestApp(t, b, 1, "left", "right", "out")
 	for _, value := range []string{"x", "-"} {
@@ -148,7 +151,8 @@ func TestDerivedTableOfEarlierRows(t *testing.T) {
 	t.Parallel()
 	topology := func(joined bool) *Builder {
 		b := NewBuilder()
-		users, clicks := TableSource(b, "users", serde.String, serde.String, Materialized("users")), stringSource(b, "clicks")
+		users := TableSource(b, "users", serde.String, serde.String, Materialized("users"))
+		clicks := stringSource(b, "clicks")
 		if joined {
 			JoinTable(clicks, users.Filter(func(_, v string) bool { return v != "gone" }), func(click, user string) string { return click + user }).To("out")
 		}
@@ -288,7 +292,8 @@ func TestSelfJoinRetractsExtendedSession(t *testing.T) {
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("a=x@2"))
 	s.processAll()
-	if got := latestValues(s.read("out")); len(got) != 1 || got[string(appendSessionSuffix([]byte("a"), 1, 2))] != "2 2" {
+	got := latestValues(s.read("out"))
+	if len(got) != 1 || got[string(appendSessionSuffix([]byte("a"), 1, 2))] != "2 2" {
 		t.Errorf("the rows are %q, want the session from 1 to 2", got)
 	}
 }

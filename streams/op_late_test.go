@@ -53,7 +53,8 @@ func TestLateRecords(t *testing.T) {
 		for n := range 200 {
 			at := 100 + n + r.IntN(35)
 			one := textAt(fmt.Sprint("k", n), fmt.Sprint(n), at)
-			if newest = max(newest, at); c.isLate(at, newest-5) {
+			newest = max(newest, at)
+			if c.isLate(at, newest-5) {
 				want = append(want, one.String())
 			}
 			in.SendRecord(one)

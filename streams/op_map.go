@@ -54,7 +54,9 @@ func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) St
 // FlatMap replaces each record with zero or more key/value pairs. Records with a null value are
 // dropped.
 func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts ...Option) Stream[L, W] {
-	f, copyKey, copyValue := isolate2(f), copier[L](), copier[W]()
+	f = isolate2(f)
+	copyKey := copier[L]()
+	copyValue := copier[W]()
 	n := s.b.addNode(processorNode, "KSTREAM-FLATMAP-", parseOptions(opts))
 	to := newStream[L, W](s.b, n, nil, nil, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {

@@ -145,7 +145,8 @@ func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, 
 	to := newStream[L, W](s.b, n, nil, nil, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
-		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
+		p := initProcessor(c, supplier)
+		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			if err := fireTimersOfKey(c.keyTimers, r); err != nil {
 				t.Fail(n.name, err)
@@ -168,13 +169,16 @@ func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, 
 	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[K, W](), fixedKey: true}
-		p, copyRecord := initProcessor(c, supplier), recordCopier[K, V]()
+		p := initProcessor(c, supplier)
+		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
 			if err := fireTimersOfKey(c.keyTimers, r); err != nil {
 				t.Fail(n.name, err)
 				return
 			}
-			c.key, c.nullKey, c.timestamp = r.Key, r.NullKey, r.Timestamp
+			c.key = r.Key
+			c.nullKey = r.NullKey
+			c.timestamp = r.Timestamp
 			if err := p.Process(c, copyRecord(r)); err != nil {
 				t.Fail(n.name, err)
 			}
@@ -232,7 +236,8 @@ func checkMethod[I any](processor any) error {
 	if _, ok := processor.(I); ok || processor == nil {
 		return nil
 	}
-	want, t := reflect.TypeFor[I]().Method(0), reflect.TypeOf(processor)
+	want := reflect.TypeFor[I]().Method(0)
+	t := reflect.TypeOf(processor)
 	if _, ok := t.MethodByName(want.Name); ok {
 		return fmt.Errorf("method %s of processor %v has the wrong signature: it must be %v", want.Name, t, want.Type)
 	}

@@ -71,7 +71,10 @@ func TestProcessorInitAndCloseFailures(t *testing.T) {
 			"when the application is stopped": func(s *testApp, seen <-chan struct{}) error {
 				s.kill()
 				config := s.config
-				config.Workers, config.SessionTimeout, config.RebalanceTimeout, config.InstanceID = 1, time.Hour, time.Second, "running"
+				config.Workers = 1
+				config.SessionTimeout = time.Hour
+				config.RebalanceTimeout = time.Second
+				config.InstanceID = "running"
 				ctx, stop := context.WithCancel(t.Context())
 				done := make(chan error, 1)
 				go func() { done <- taskrunner.New(s.cluster, s.plan, config).Run(ctx) }() // ends with ctx

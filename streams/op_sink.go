@@ -22,9 +22,11 @@ func (s Stream[K, V]) To(topic string, opts ...SinkOption) {
 // exist. The record passed to f is borrowed and may have a null key or value (S-27).
 func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) {
 	n := s.addSinkNode(opts)
-	keys, values := requireSerde(s.b, s.keys, "keys"), requireSerde(s.b, s.values, "values")
+	keys := requireSerde(s.b, s.keys, "keys")
+	values := requireSerde(s.b, s.values, "values")
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		copyRecord, copied := recordCopier[K, V](), new(Record[K, V])
+		copyRecord := recordCopier[K, V]()
+		copied := new(Record[K, V])
 		writers := make(map[string]*sinkWriter[K, V])
 		return func(r *Record[K, V]) {
 			*copied = copyRecord(r)

@@ -33,7 +33,8 @@ func TestToFunc(t *testing.T) {
 	for value, want := range map[string]string{"nowhere": "topic nowhere does not exist: create it first", "a/b": `"a/b"`} {
 		s := newTestApp(t, b, 1, "in")
 		s.send("in", 0, parseRecord("a="+value+"@5"))
-		if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "offset 0 of in-0") {
+		err := s.app.RunUntilIdle(s.now)
+		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "offset 0 of in-0") {
 			t.Errorf("a record for %s: %v", value, err)
 		}
 	}

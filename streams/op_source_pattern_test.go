@@ -28,7 +28,8 @@ func TestSourcePattern(t *testing.T) {
 	s.config.Logger = logtest.To(func(msg string, _ error) { logs = append(logs, msg) })
 	s.restart()
 	createTopic := func(name string, partitions int32) {
-		if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: partitions}}); err != nil {
+		err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: name, Partitions: partitions}})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -66,7 +67,8 @@ func TestSourcePattern(t *testing.T) {
 	if len(logs) != 1 || !strings.Contains(logs[0], "matches a pattern topic=orders-wide partitions=3") {
 		t.Errorf("unexpected logs: %q", logs)
 	}
-	if err := taskrunner.New(s.cluster, s.plan, s.config).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "orders-wide of one source are not co-partitioned: they have 2 and 3 partitions") {
+	err := taskrunner.New(s.cluster, s.plan, s.config).StartManual(t.Context())
+	if err == nil || !strings.Contains(err.Error(), "orders-wide of one source are not co-partitioned: they have 2 and 3 partitions") {
 		t.Errorf("unexpected result of restart: %v", err)
 	}
 }

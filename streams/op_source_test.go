@@ -129,7 +129,8 @@ func TestFromLatest(t *testing.T) {
 	s.send("in", 0, parseRecord("a=meanwhile@3"))
 	s.restart()
 	s.processAll()
-	if got, want := s.outputs("out"), "a=away@1 a=then@2 a=meanwhile@3"; got != want {
+	got, want := s.outputs("out"), "a=away@1 a=then@2 a=meanwhile@3"
+	if got != want {
 		t.Errorf("%s, want %s", got, want)
 	}
 }

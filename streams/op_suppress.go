@@ -65,7 +65,8 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 		if g == neverCloses {
 			return g, 0
 		}
-		grace, open = max(grace, g), max(open, o)
+		grace = max(grace, g)
+		open = max(open, o)
 	}
 	return grace, open
 }
@@ -114,11 +115,14 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	n.maxDelay, n.awaitsWindows = maxDelay, windowEnd != nil
 	spec := &storeSpec{name: storeName, changelog: !o.loggingDisabled, appendExpiryKey: appendSuppressExpiryKey, headers: []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}}
 	b.addStore(n, spec)
-	keys, values := requireSerde(b, t.keys, "keys"), requireSerde(b, *t.values, "values")
+	keys := requireSerde(b, t.keys, "keys")
+	values := requireSerde(b, *t.values, "values")
 	to := newTable(b, n, keys, values, &storeSpec{name: name + "-STATE-STORE", changelog: !o.loggingDisabled, timestamped: true})
 	to.supplier = suppressedSupplier(t, to, spec)
 	t.enableOldValues(true)
-	to.enableParentOldValues, to.enableParentEmitEach = func(bool) bool { return true }, func() {} // always has old values; never emits early for readers
+	// always has old values; never emits early for readers
+	to.enableParentOldValues = func(bool) bool { return true }
+	to.enableParentEmitEach = func() {}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
 		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
@@ -300,7 +304,8 @@ func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield fun
 }
 
 func (s *suppressBuffer[K, V]) preload() (err error) {
-	if err = s.cache.preload(); err != nil || s.maxRecords == 0 {
+	err = s.cache.preload()
+	if err != nil || s.maxRecords == 0 {
 		return err
 	}
 	return s.cache.store.Each(nil, nil, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
@@ -352,9 +357,14 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		s.expiry.add(expiryPrefix(buffered.bufferTime) + row.rawKey)
 		s.count++
 	}
-	buffered.new, buffered.old, buffered.time, row.time = updated, old, r.Timestamp, r.Timestamp
+	buffered.new = updated
+	buffered.old = old
+	buffered.time = r.Timestamp
+	row.time = r.Timestamp
 	if in := s.task.In; in != nil {
-		buffered.topic, buffered.partition, buffered.offset = in.Topic, in.Partition, in.Offset
+		buffered.topic = in.Topic
+		buffered.partition = in.Partition
+		buffered.offset = in.Offset
 	}
 	s.cache.markDirty(row)
 	return s.emitExpired()

@@ -42,7 +42,8 @@ func TestSuppress(t *testing.T) {
 		log, out := s.read("app-KTABLE-SUPPRESS-STATE-STORE-0000000003-changelog"), s.read("out")
 		var have, sent []string
 		for _, r := range log[logs:] {
-			if have = append(have, fmt.Sprintf("%s %x", r.Key, r.Value)); r.Value != nil && (len(r.Headers) != 1 || string(r.Headers[0].Key) != "v" || r.Headers[0].Value[0] != 3) {
+			have = append(have, fmt.Sprintf("%s %x", r.Key, r.Value))
+			if r.Value != nil && (len(r.Headers) != 1 || string(r.Headers[0].Key) != "v" || r.Headers[0].Value[0] != 3) {
 				t.Errorf("the changelog has the headers %v", r.Headers)
 			}
 		}
@@ -50,7 +51,8 @@ func TestSuppress(t *testing.T) {
 			sent = append(sent, fmt.Sprintf("%s=%s@%d", r.Key, r.Value, r.Timestamp))
 		}
 		logs, outs = len(log), len(out)
-		if slices.Sort(have); !slices.Equal(have, step.log) || strings.Join(sent, " ") != step.out {
+		slices.Sort(have)
+		if !slices.Equal(have, step.log) || strings.Join(sent, " ") != step.out {
 			t.Errorf("after %s %s: changelog has %q and output has %q, want %q and %q", step.key, step.value, have, sent, step.log, step.out)
 		}
 	}
@@ -82,11 +84,13 @@ func TestSuppressUntilWindowCloses(t *testing.T) {
 		out int
 	}{{1, 0}, {9, 0}, {14, 0}, {2, 0}, {15, 1}, {24, 1}} {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v"), Timestamp: step.at})
-		if s.processAll(); len(s.read("out")) != step.out {
+		s.processAll()
+		if len(s.read("out")) != step.out {
 			t.Fatalf("at %d: %d windows emitted, want %d", step.at, len(s.read("out")), step.out)
 		}
 	}
-	if have := formatLines("out", s.read("out")); have[0] != "out 6b0000000000000000 '\x00\x00\x00\x00\x00\x00\x00\x03' 9" {
+	have := formatLines("out", s.read("out"))
+	if have[0] != "out 6b0000000000000000 '\x00\x00\x00\x00\x00\x00\x00\x03' 9" {
 		t.Errorf("unexpected output %q", have)
 	}
 }

@@ -67,7 +67,8 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out := to.openForwarder(task, filter && sendOldValues && to.versions == nil && (to.isMaterialized() || t.hasExactOldValues())), new(Record[K, Change[W]])
+		next := to.openForwarder(task, filter && sendOldValues && to.versions == nil && (to.isMaterialized() || t.hasExactOldValues()))
+		out := new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {
 			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: transform(r.Key, r.Value.New)}, Timestamp: r.Timestamp, Headers: r.Headers}

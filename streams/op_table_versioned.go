@@ -61,10 +61,13 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 		}}
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
-		u, versions := t.openWriter(task, o), openVersionCache(task, n, spec, t.keys, *t.values)
+		u := t.openWriter(task, o)
+		versions := openVersionCache(task, n, spec, t.keys, *t.values)
 		u.cache.enablePrefetch(task, s.out.node)
-		outOfOrder, out := t.versions.outOfOrder.open(task), new(Record[K, Change[V]])
-		late, dropped := lateOutput.open(task), task.DropCounters(n.name)
+		outOfOrder := t.versions.outOfOrder.open(task)
+		out := new(Record[K, Change[V]])
+		late := lateOutput.open(task)
+		dropped := task.DropCounters(n.name)
 		return failOnError(task, n, func(r *Record[K, V]) error {
 			if r.NullKey {
 				dropped.NullKey.Add(1)
@@ -77,7 +80,8 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 				late(r)
 				return nil
 			}
-			row, value := u.beginUpdate(r.Key), Opt[V]{r.Value, !r.NullValue}
+			row := u.beginUpdate(r.Key)
+			value := Opt[V]{r.Value, !r.NullValue}
 			if row == nil {
 				return nil
 			}

@@ -25,7 +25,8 @@ func newVersionModel(retention int) *versionModel {
 }
 
 func (m *versionModel) put(key, value string, at int) bool {
-	if m.newest = max(m.newest, at); at < m.newest-m.retention {
+	m.newest = max(m.newest, at)
+	if at < m.newest-m.retention {
 		return false
 	}
 	m.versions[key][at] = value
@@ -45,7 +46,8 @@ func (m *versionModel) asOf(key string, at int) (value string, from, to int) {
 }
 
 func randomUpdate(r *rand.Rand, n int) (key, value string) {
-	if key = string("abc"[r.IntN(3)]); r.IntN(3) == 0 {
+	key = string("abc"[r.IntN(3)])
+	if r.IntN(3) == 0 {
 		return key, "~"
 	}
 	return key, fmt.Sprint("v", n)
@@ -75,7 +77,8 @@ func (vc *versionClient) Process(c *streams.ProcessorContext[string, string], r 
 	default:
 		ok, err = vc.versions.Put(r.Key, r.Time(), r.Value)
 	}
-	if r.Value, r.NullValue = fmt.Sprint(ok), false; v.Value != "" {
+	r.Value, r.NullValue = fmt.Sprint(ok), false
+	if v.Value != "" {
 		r.Value = fmt.Sprint(v.Value, " ", v.ValidFrom.UnixMilli(), max(-1, v.ValidTo.UnixMilli()))
 	}
 	c.Forward(r)
@@ -87,7 +90,9 @@ func (vc *versionClient) Process(c *streams.ProcessorContext[string, string], r 
 func TestVersionedStoreEqualsModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(10) {
-		r, b, model := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), newVersionModel(int(seed)*5)
+		r := rand.New(rand.NewPCG(seed, 0))
+		b := streams.NewBuilder()
+		model := newVersionModel(int(seed) * 5)
 		store := streams.NewVersionedStore("versions", serde.String, serde.String, ms(model.retention))
 		streams.ProcessValues(textSource(b, "in"), func() streams.Processor[string, string, string, string] { return &versionClient{store: store} },
 			streams.WithStores(store)).To("out")
@@ -101,10 +106,12 @@ func TestVersionedStoreEqualsModel(t *testing.T) {
 				result = fmt.Sprint(model.put(key, value, at))
 			} else {
 				asOf := at
-				if value = "?"; r.IntN(5) == 0 {
+				value = "?"
+				if r.IntN(5) == 0 {
 					value, asOf = "latest", 1<<30
 				}
-				if found, from, to := model.asOf(key, asOf); found != "~" && (to < 0 || asOf >= model.newest-model.retention) {
+				found, from, to := model.asOf(key, asOf)
+				if found != "~" && (to < 0 || asOf >= model.newest-model.retention) {
 					result = fmt.Sprint(found, " ", from, to)
 				}
 			}
@@ -120,7 +127,9 @@ func TestVersionedStoreEqualsModel(t *testing.T) {
 // S-80).
 func TestVersionedTableUpdates(t *testing.T) {
 	t.Parallel()
-	r, b, model := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder(), newVersionModel(20)
+	r := rand.New(rand.NewPCG(1, 0))
+	b := streams.NewBuilder()
+	model := newVersionModel(20)
 	var late stringStream
 	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Versioned(ms(20)), streams.Late(&late))
 	late.To("late")
@@ -155,7 +164,8 @@ func TestVersionedTableUpdates(t *testing.T) {
 			continue
 		}
 		got := streamtest.Latest(streamtest.Output(d, "joined", serde.String, serde.String))
-		if count := streamtest.Latest(streamtest.Output(d, "count", serde.String, serde.Int64))["rows"]; !maps.Equal(got, joined) || int(count) != len(joined) {
+		count := streamtest.Latest(streamtest.Output(d, "count", serde.String, serde.Int64))["rows"]
+		if !maps.Equal(got, joined) || int(count) != len(joined) {
 			t.Fatalf("update %d: the join is %v and the count %d, want %v", n, got, count, joined)
 		}
 	}
@@ -171,7 +181,9 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 	t.Parallel()
 	const disorder = 15
 	for seed := range uint64(8) {
-		r, b, model := rand.New(rand.NewPCG(seed, 0)), streams.NewBuilder(), newVersionModel(1<<30)
+		r := rand.New(rand.NewPCG(seed, 0))
+		b := streams.NewBuilder()
+		model := newVersionModel(1 << 30)
 		table := textSource(b, "table").ToTable(streams.Versioned(ms(2 * disorder)))
 		events := textSource(b, "stream")
 		if seed >= 4 {
@@ -205,7 +217,8 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 		}
 		checkRecords(t, seed, sortedCopy(textOutput(d, "out")), sortedCopy(want))
 		for _, one := range streamtest.Output(d, "out", serde.String, serde.String).All() {
-			if h := one.Headers; len(h) != 2 || !strings.HasPrefix(one.Value, string(h[0].Value)+"|") || h[1].Value != nil {
+			h := one.Headers
+			if len(h) != 2 || !strings.HasPrefix(one.Value, string(h[0].Value)+"|") || h[1].Value != nil {
 				t.Fatalf("%v has the headers %q", &one, h)
 			}
 		}

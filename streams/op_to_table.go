@@ -62,7 +62,9 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 // openPassThrough returns the handler of a table that is not materialized. It forwards each record
 // as a change.
 func (t Table[K, V]) openPassThrough(task *taskrunner.Task) func(*Record[K, V]) {
-	next, out, dropped := t.out.open(task), new(Record[K, Change[V]]), task.DropCounters(t.out.node.name)
+	next := t.out.open(task)
+	out := new(Record[K, Change[V]])
+	dropped := task.DropCounters(t.out.node.name)
 	return func(r *Record[K, V]) {
 		if r.NullKey {
 			dropped.NullKey.Add(1)

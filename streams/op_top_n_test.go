@@ -69,7 +69,8 @@ func testTopN[S streams.Score](t *testing.T, rank func(string, int64) (string, S
 		if r.IntN(5) > 0 {
 			continue
 		}
-		if got, want := streamtest.Latest(out), batchTop(rows, rank); !maps.EqualFunc(got, want, slices.Equal) {
+		got, want := streamtest.Latest(out), batchTop(rows, rank)
+		if !maps.EqualFunc(got, want, slices.Equal) {
 			t.Fatalf("after %d updates the top is %v, want %v", i+1, got, want)
 		}
 	}

@@ -37,7 +37,8 @@ func Timeout(d time.Duration) CallOption {
 
 func tryMapValues[K, V, W any](s Stream[K, V], prefix string, f func(context.Context, K, V) (W, error), opts []CallOption) Stream[K, W] {
 	o := parseOptions(opts)
-	n, call := s.b.addNode(processorNode, prefix, o), newFallibleCall(s.b, f, o)
+	n := s.b.addNode(processorNode, prefix, o)
+	call := newFallibleCall(s.b, f, o)
 	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[K, W])
@@ -67,7 +68,9 @@ func newFallibleCall[K, V, W any](b *Builder, f func(context.Context, K, V) (W, 
 	if o.retries < 0 || o.timeout < 0 {
 		b.addError("Retries and Timeout must not be negative")
 	}
-	copyKey, copyValue, copyResult := copier[K](), copier[V](), copier[W]()
+	copyKey := copier[K]()
+	copyValue := copier[V]()
+	copyResult := copier[W]()
 	return func(ctx context.Context, key K, value V, result *W) error {
 		if o.timeout > 0 {
 			var cancel context.CancelFunc

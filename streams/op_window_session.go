@@ -49,13 +49,15 @@ func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K
 func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix string, values serde.Serde[A], countNulls bool,
 	f func(K, V, Opt[A]) Opt[A], merge func(K, Opt[A], Opt[A]) Opt[A], o *options) Table[Windowed[K], A] {
 	b := g.builder()
-	f, merge = isolateAggregator(f, o), isolateMerger(merge, o)
+	f = isolateAggregator(f, o)
+	merge = isolateMerger(merge, o)
 	countNulls = countNulls && !o.skipNullValues
 	if w.err != "" {
 		b.addError("%s", w.err)
 	}
 	in := g.addAggregation(prefix, o)
-	n, inner := in.node, requireSerde(b, in.keys, "keys")
+	n := in.node
+	inner := requireSerde(b, in.keys, "keys")
 	spec := &storeSpec{name: in.store, changelog: !o.loggingDisabled, keySuffixSize: sessionLayout.size, segmentInterval: max(w.gap+w.grace, 1)}
 	if o.emitFinal {
 		spec.appendExpiryKey = sessionLayout.appendExpiryKey
@@ -71,7 +73,9 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 		setStoreFormat(spec, sessionLayoutName, inner, values)
 	})
 	grace := w.gap + w.grace
-	n.grace, n.openFor, n.hasInclusiveEnd = &grace, grace, true
+	n.grace = &grace
+	n.openFor = grace
+	n.hasInclusiveEnd = true
 	if o.emitFinal {
 		n.maxDelay, n.awaitsWindows = n.openFor, true
 	}
@@ -130,7 +134,8 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	n := i
 	start, end := ts, ts
 	for n < len(sessions.list) && sessions.list[n].start <= ts+a.gap {
-		start, end = min(start, sessions.list[n].start), max(end, sessions.list[n].end)
+		start = min(start, sessions.list[n].start)
+		end = max(end, sessions.list[n].end)
 		n++
 	}
 	if end < closeTime {
@@ -167,7 +172,10 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	}
 	merged := sessions.list[i]
 	boundsChanged := len(overlapping) == 0 || merged.start != start || merged.end != end
-	merged.start, merged.end, merged.time, merged.value = start, end, ts, value
+	merged.start = start
+	merged.end = end
+	merged.time = ts
+	merged.value = value
 	if boundsChanged {
 		a.scheduleFinalEmit(merged)
 	}

@@ -140,7 +140,8 @@ func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], con
 		last = containing[len(containing)-1]
 	}
 	if last != nil && last.time > ts {
-		found.value, found.time = Some(a.copyValue(last.value)), last.time
+		found.value = Some(a.copyValue(last.value))
+		found.time = last.time
 	}
 	return found
 }

@@ -30,7 +30,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	f = isolateAggregator(f, o)
 	countNulls = countNulls && !o.skipNullValues && w.advance > 0
 	a := g.addAggregation(prefix, o)
-	n, inner := a.node, requireSerde(b, a.keys, "keys")
+	n := a.node
+	inner := requireSerde(b, a.keys, "keys")
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
 	if w.advance == 0 {
 		spec.segmentInterval = 2*w.size + w.grace // (S-48)
@@ -57,7 +58,8 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 		if w.advance == 0 {
 			open = openSlidingAggregator
 		}
-		process, dropped := open(task, t, w, inner, f, late.open(task), o), task.DropCounters(n.name)
+		process := open(task, t, w, inner, f, late.open(task), o)
+		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey || r.NullValue && !countNulls {
 				dropped.Null(r.NullKey)
@@ -164,7 +166,9 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 		win.saveOldValue(row)
 		agg := a.f(r.Key, r.Value, Opt[A]{row.value, row.present})
 		win.markDirty(row)
-		row.value, row.present, row.time = agg.value, agg.ok, max(row.time, r.Timestamp)
+		row.value = agg.value
+		row.present = agg.ok
+		row.time = max(row.time, r.Timestamp)
 		if a.emitEach && !a.emitFinal {
 			a.emit(win, row)
 		}
@@ -190,7 +194,8 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 // openWindowEmitter opens the operators downstream of t and returns a function that emits one row
 // of a window.
 func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *taskrunner.Task) func(*window[K, V], *cacheEntry[K, V]) {
-	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
+	next := t.out.open(task)
+	out := new(Record[Windowed[K], Change[V]])
 	return func(w *window[K, V], r *cacheEntry[K, V]) {
 		*out = Record[Windowed[K], Change[V]]{Key: newWindowed(r.key, w.start, w.end), Timestamp: r.time}
 		out.Value = Change[V]{New: Opt[V]{r.value, r.present}, Old: w.popOldValue(r)}

@@ -130,7 +130,8 @@ func TestWindowsEmitOnCommit(t *testing.T) {
 				if _, ok := have[f[1]]; f[2] == "-" && !ok {
 					t.Fatalf("%s: tombstone for %s, which was never emitted", head, f[1])
 				}
-				if have[f[1]] = f[2] + f[3]; f[2] == "-" {
+				have[f[1]] = f[2] + f[3]
+				if f[2] == "-" {
 					delete(have, f[1])
 				}
 			}
@@ -409,7 +410,8 @@ func TestCountSessions(t *testing.T) {
 		s.send("in", 0, r)
 	}
 	s.processAll()
-	if have := formatLines("out", s.read("counts")); !slices.Equal(have, []string{"out 6b0000000000000013000000000000000a '\x00\x00\x00\x00\x00\x00\x00\x04' 19"}) {
+	have := formatLines("out", s.read("counts"))
+	if !slices.Equal(have, []string{"out 6b0000000000000013000000000000000a '\x00\x00\x00\x00\x00\x00\x00\x04' 19"}) {
 		t.Errorf("counted %q", have)
 	}
 	if have := formatLines("out", s.read("texts")); !slices.Equal(have, []string{"out 6b0000000000000012000000000000000a 'abc' 18"}) {

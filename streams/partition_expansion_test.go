@@ -32,7 +32,9 @@ func TestPartitionsAdded(t *testing.T) {
 	s.processAll()
 	s.send("ids", 0, parseRecord("7=x@2"))
 	s.processAll()
-	if got, want := fmt.Sprint(sortedOutput(s)), `["7"="seven" "a"="added to a task" "b"="of a new task"]`; got != want {
+	got := fmt.Sprint(sortedOutput(s))
+	want := `["7"="seven" "a"="added to a task" "b"="of a new task"]`
+	if got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}
 }

@@ -29,7 +29,8 @@ func Partitioner[K any](f func(key K, partitions int) int) interface {
 } {
 	p := &partitioner{id: reflect.ValueOf(f).Pointer(), keyType: reflect.TypeFor[K]()}
 	f = isolate2(f)
-	p.typed, p.untyped = f, func(key any, partitions int) (int, bool) {
+	p.typed = f
+	p.untyped = func(key any, partitions int) (int, bool) {
 		k, ok := key.(K)
 		if !ok {
 			return 0, false

@@ -61,7 +61,8 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 func TestCustomPartitioningEqualsBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	custom, hashed := Source(b, "custom", serde.String, serde.String, Partitioner(byLength)), stringSource(b, "in").Repartition()
+	custom := Source(b, "custom", serde.String, serde.String, Partitioner(byLength))
+	hashed := stringSource(b, "in").Repartition()
 	LeftJoinTable(SelectKey(hashed, valueAsKey), custom.ToTable(), leftJoinWithBar).To("joined")
 	MapValues(custom.Merge(hashed).GroupByKey().Count().ToStream(), func(n int64) string { return fmt.Sprint(n) }).To("counts")
 	s, r := newTestApp(t, b, 3, "in", "custom", "joined", "counts"), rand.New(rand.NewPCG(1, 0))
@@ -101,7 +102,8 @@ func TestPartitionerErrors(t *testing.T) {
 	stringSource(b, "in").To("out", Partitioner(func(_ string, n int) int { return n }))
 	s := newTestApp(t, b, 2, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: []byte("v")})
-	if err := s.app.RunUntilIdle(s.now); !strings.Contains(fmt.Sprint(err), "returned partition 2, but topic out has 2 partitions") {
+	err := s.app.RunUntilIdle(s.now)
+	if !strings.Contains(fmt.Sprint(err), "returned partition 2, but topic out has 2 partitions") {
 		t.Errorf("the error is %v", err)
 	}
 }

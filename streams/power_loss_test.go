@@ -22,7 +22,8 @@ type powerLossEngine struct {
 var errPowerLoss = errors.New("simulated power loss")
 
 func (e *powerLossEngine) Apply(b *state.Batch) error {
-	if e.countdown--; e.countdown < 0 {
+	e.countdown--
+	if e.countdown < 0 {
 		return errPowerLoss
 	}
 	clone := &state.Batch{}
@@ -40,7 +41,8 @@ func (e *powerLossEngine) Apply(b *state.Batch) error {
 	if err := e.Memory.Apply(b); err != nil {
 		return err
 	}
-	if e.countdown--; e.countdown < 0 {
+	e.countdown--
+	if e.countdown < 0 {
 		return errPowerLoss
 	}
 	return nil

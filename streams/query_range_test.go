@@ -63,7 +63,9 @@ func TestRanges(t *testing.T) {
 	letter := func() string { return string(rune('a' + random.IntN(26))) }
 	var want []string
 	for n := range 3000 {
-		key, high, all := letter(), letter(), false
+		key := letter()
+		high := letter()
+		all := false
 		switch random.IntN(8) {
 		case 0, 1:
 			delete(model, key)
@@ -74,7 +76,9 @@ func TestRanges(t *testing.T) {
 		case 5:
 			s.processAll()
 		case 6:
-			key, high, all = "", "all", true
+			key = ""
+			high = "all"
+			all = true
 			fallthrough
 		default:
 			s.send("in", 0, parseRecord(key+"=<"+high+"@1"))

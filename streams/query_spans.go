@@ -27,7 +27,8 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 	if sp == nil {
 		return value, 0, nil
 	}
-	if ts = end; s.layout.timestamped {
+	ts = end
+	if s.layout.timestamped {
 		ts = sp.time
 	}
 	if emitted && !s.emitFinal && (!sp.emitted || sp.old.ok) {
@@ -67,7 +68,8 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
 	last := latestEnd         // a session that starts by to can end at any time
 	if s.layout.timestamped { // time windows are selected by their start
-		from, last = saturate.Add(from, s.layout.endOffset), min(last, saturate.Add(to, s.layout.endOffset))
+		from = saturate.Add(from, s.layout.endOffset)
+		last = min(last, saturate.Add(to, s.layout.endOffset))
 	}
 	from = max(from, s.visibleFrom())
 	ks, err := s.spansFor(key.Key, from, last)

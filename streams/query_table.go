@@ -115,7 +115,8 @@ func (t Table[K, V]) backingStores() []*storeSpec {
 
 // requireCurrentRows makes the table readable and up to date between commits.
 func (t Table[K, V]) requireCurrentRows() {
-	if t.materialize(); t.supplier == nil && t.enableParentEmitEach != nil {
+	t.materialize()
+	if t.supplier == nil && t.enableParentEmitEach != nil {
 		t.enableParentEmitEach()
 	}
 	if t.computed != nil {
@@ -263,7 +264,8 @@ func (j mergeJoinReader[K, L, R, O]) merge(
 	var err error
 	more := true
 	advanceRight := func() {
-		if right, err, more = next(); more && err == nil {
+		right, err, more = next()
+		if more && err == nil {
 			rightKey, err = j.keys.Append(rightKey[:0], right.Key)
 		}
 	}

@@ -87,7 +87,8 @@ func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 	}
 	c.readKey = appendWindowSuffix(c.readKey, start)
 	var found bool
-	if c.value, ts, found, err = c.store.Get(c.readKey, c.value[:0]); err != nil || !found {
+	c.value, ts, found, err = c.store.Get(c.readKey, c.value[:0])
+	if err != nil || !found {
 		return value, 0, err
 	}
 	v, err := c.values.Decode(c.value)
@@ -135,7 +136,8 @@ func (c *windowCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yi
 	if n := len(c.open); n > 0 {
 		last = max(last, c.open[n-1].start)
 	}
-	from, last = max(from, c.visibleFrom()), min(to, last)
+	from = max(from, c.visibleFrom())
+	last = min(to, last)
 	if from > last {
 		return
 	}

@@ -53,7 +53,8 @@ func TestJoinedWindows(t *testing.T) {
 
 func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) {
 	b := NewBuilder()
-	l, r := counts(stringSource(b, "left").GroupByKey(), Materialized("l")), counts(stringSource(b, "right").GroupByKey(), Materialized("r"))
+	l := counts(stringSource(b, "left").GroupByKey(), Materialized("l"))
+	r := counts(stringSource(b, "right").GroupByKey(), Materialized("r"))
 	l.ToStream().To("lefts")
 	r.ToStream().To("rights")
 	r = MapTable(r, func(n int64) int64 { return 2 * n })
@@ -67,7 +68,8 @@ func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) 
 		joined = OuterJoinTables(l, r, joinedCount)
 	}
 	joined.ToStream().To("joined")
-	add, subtract := func(sum, v int64) int64 { return sum + v }, func(sum, v int64) int64 { return sum - v }
+	add := func(sum, v int64) int64 { return sum + v }
+	subtract := func(sum, v int64) int64 { return sum - v }
 	GroupTable(joined, func(_ Windowed[string], v int64) (string, int64) { return "sum", v }).Reduce(add, subtract).ToStream().To("sum")
 	s := newTestApp(t, b, 1, "left", "right", "lefts", "rights", "joined", "sum")
 
@@ -188,7 +190,8 @@ func TestWindowedSelfJoin(t *testing.T) {
 			JoinTables(table, MapTable(table, func(n int64) int64 { return 100 * n }), func(l, r int64) int64 { return l + r }).ToStream().To("joined")
 			s := newTestApp(t, b, 1, "in", "counts", "joined")
 			for at := range 12 {
-				if s.send("in", 0, parseRecord(fmt.Sprint("a=x@", at))); at%3 == 0 {
+				s.send("in", 0, parseRecord(fmt.Sprint("a=x@", at)))
+				if at%3 == 0 {
 					s.processAll()
 				}
 			}
@@ -313,7 +316,8 @@ func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
 	for range 60 {
 		for range random.IntN(12) {
 			now += random.IntN(3)
-			topic, at := []string{"left", "right"}[random.IntN(2)], moldau.Timestamp(now-random.IntN(5))
+			topic := []string{"left", "right"}[random.IntN(2)]
+			at := moldau.Timestamp(now - random.IntN(5))
 			s.send(topic, 0, record.Record{Key: []byte(fmt.Sprint(random.IntN(3))), Value: []byte("x"), Timestamp: at})
 			confirmed[topic] = max(confirmed[topic], min(last[topic], at))
 			last[topic] = at
@@ -332,7 +336,8 @@ func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
 		l, r := rows("left"), rows("right")
 		derived, joined := make(map[Windowed[string]]int64), maps.Clone(r)
 		for w, n := range l {
-			if joined[w] += 100 * n; n > 1 {
+			joined[w] += 100 * n
+			if n > 1 {
 				derived[w] = -n
 			}
 		}
@@ -447,7 +452,9 @@ func TestFetchWindowsWithSuppressedDeletion(t *testing.T) {
 	}
 	s.send("ask", 0, parseRecord("k=x@22"))
 	s.processAll()
-	if got, want := latestValues(s.read("out"))["windows"], fmt.Sprint(map[Windowed[string]]int64{newWindowed("0", 0, 100): 1}); got != want {
+	got := latestValues(s.read("out"))["windows"]
+	want := fmt.Sprint(map[Windowed[string]]int64{newWindowed("0", 0, 100): 1})
+	if got != want {
 		t.Errorf("the windows are %s, want %s", got, want)
 	}
 }

@@ -69,7 +69,8 @@ func runWhileProcessing(t *testing.T, partition int32, times int, f func(*twoMem
 	b := NewBuilder()
 	stringSource(b, "in").Peek(func(string, string) {
 		f(c)
-		if times--; times == 0 {
+		times--
+		if times == 0 {
 			close(done)
 		}
 	}).To("out")
@@ -78,7 +79,10 @@ func runWhileProcessing(t *testing.T, partition int32, times int, f func(*twoMem
 	s.send("in", partition, parseRecord("a=x@1"))
 	c.Cluster = s.cluster
 	config := s.config
-	config.Workers, config.CommitInterval, config.SessionTimeout, config.InstanceID = 2, time.Millisecond, 10*time.Millisecond, "running"
+	config.Workers = 2
+	config.CommitInterval = time.Millisecond
+	config.SessionTimeout = 10 * time.Millisecond
+	config.InstanceID = "running"
 	ctx, stop := context.WithCancel(t.Context())
 	runErr := make(chan error, 1)
 	go func() { runErr <- taskrunner.New(c, s.plan, config).Run(ctx) }() // ends with ctx

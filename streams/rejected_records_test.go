@@ -27,7 +27,8 @@ func (c rejectingCluster) Produce(ctx context.Context, id string, batches []clus
 		n := int32(0)
 		for r := range b.Records.Records(nil) {
 			if string(r.Value) == "bad" && b.Topic != "dead" && responses[i].RecordErrors == nil {
-				responses[i].Code, responses[i].RecordErrors = errcode.InvalidRecord, []cluster.RecordError{{Index: n, Message: "it is bad"}}
+				responses[i].Code = errcode.InvalidRecord
+				responses[i].RecordErrors = []cluster.RecordError{{Index: n, Message: "it is bad"}}
 			}
 			n++
 		}
@@ -114,7 +115,8 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the dead lette
 			slices.Sort(failures)
 			slices.Sort(dead)
 			counts, n := latestValues(s.read("counts")), len(dead)
-			if where := fmt.Sprintf("exactly once: %t, request %d fails", exactlyOnce, at); !slices.Equal(out, slices.Concat(want, want)) {
+			where := fmt.Sprintf("exactly once: %t, request %d fails", exactlyOnce, at)
+			if !slices.Equal(out, slices.Concat(want, want)) {
 				t.Fatalf("%s: got %d output records, want %d", where, len(out), 2*len(want))
 			} else if counts["a"] != string(encodeInt64(24)) || counts["k0"] != string(encodeInt64(24)) {
 				t.Fatalf("%s: unexpected counts %q", where, counts)

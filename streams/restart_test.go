@@ -97,7 +97,8 @@ func TestFewerWorkers(t *testing.T) {
 		}
 		for _, workers := range []int{2, 1} {
 			var err error
-			if config.InstanceID, config.PreviousWorkers, err = taskrunner.LoadIdentity(config.Engine, workers, func([]byte) {}); err != nil {
+			config.InstanceID, config.PreviousWorkers, err = taskrunner.LoadIdentity(config.Engine, workers, func([]byte) {})
+			if err != nil {
 				t.Fatal(err)
 			}
 			config.Workers = workers

@@ -133,7 +133,8 @@ func TestOperatorsBindSerdes(t *testing.T) {
 			b := streams.NewBuilder()
 			c.build(b, streams.Source(b, "left", strictKeys, strictValues)).WithKeySerde(strictKeys).WithValueSerde(strictValues).To("out")
 			d := streamtest.New(t, mustBuild(t, b))
-			left, right := streamtest.Input(d, "left", strictKeys, strictValues), streamtest.Input(d, "right", strictKeys, strictValues)
+			left := streamtest.Input(d, "left", strictKeys, strictValues)
+			right := streamtest.Input(d, "right", strictKeys, strictValues)
 			right.Send("k", newText("r"))
 			for _, word := range []string{"a", "b"} {
 				d.Restart()
@@ -144,7 +145,8 @@ func TestOperatorsBindSerdes(t *testing.T) {
 			d.Advance(time.Hour)
 			left.Send("later", newText("x"))
 			right.Send("later", newText("x"))
-			if got := streamtest.Latest(streamtest.Output(d, "out", strictKeys, strictValues))["k"].String(); got != c.want {
+			got := streamtest.Latest(streamtest.Output(d, "out", strictKeys, strictValues))["k"].String()
+			if got != c.want {
 				t.Errorf("the last result is %q, want %q", got, c.want)
 			}
 		})
@@ -162,7 +164,8 @@ func TestSerdeContexts(t *testing.T) {
 		}
 	}
 	spy := serde.OfContext(func(c serde.Context, dst []byte, v string) ([]byte, error) {
-		if note(c); c.Headers != nil && !c.Key {
+		note(c)
+		if c.Headers != nil && !c.Key {
 			c.Headers.Set("by", []byte(c.Topic))
 		}
 		return append(dst, v...), nil
@@ -179,7 +182,8 @@ func TestSerdeContexts(t *testing.T) {
 	streamtest.Input(d, "in1", serde.String, serde.String).SendRecord(streams.Record[string, string]{
 		Key: "k", Value: "out", Headers: []streams.Header{{Key: []byte("by"), Value: []byte("producer")}}})
 	for topic, want := range map[string]string{"out": "[{by out}]", "plain": "[{by producer}]"} {
-		if got := fmt.Sprintf("%s", streamtest.Output(d, topic, serde.String, serde.String).All()[0].Headers); got != want {
+		got := fmt.Sprintf("%s", streamtest.Output(d, topic, serde.String, serde.String).All()[0].Headers)
+		if got != want {
 			t.Errorf("the headers in %s are %s, want %s", topic, got, want)
 		}
 	}
@@ -203,7 +207,8 @@ func TestGlobalTableKeyErrors(t *testing.T) {
 			if string(b) == "bad" {
 				return "", errors.New("invalid key")
 			}
-			if failures--; failures >= 0 {
+			failures--
+			if failures >= 0 {
 				return "", serde.ErrTemporary
 			}
 			return string(b), nil

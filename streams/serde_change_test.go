@@ -30,7 +30,8 @@ func TestChangeSerde(t *testing.T) {
 			t.Errorf("%x decodes as %v, %v", b, back, err)
 		}
 	}
-	if got, err := s.Decode([]byte{6, 'n', 'e', 'w', 'o', 1, 5}); err != nil || got != (Change[string]{New: Some("new"), Old: Some("o")}) {
+	got, err := s.Decode([]byte{6, 'n', 'e', 'w', 'o', 1, 5})
+	if err != nil || got != (Change[string]{New: Some("new"), Old: Some("o")}) {
 		t.Errorf("decoding a versioned table's change: %v, %v", got, err)
 	}
 }

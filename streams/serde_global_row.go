@@ -103,14 +103,16 @@ func cutHeaders(b []byte) (headers serde.Headers, rest []byte, ok bool) {
 	if n <= 0 || count < 0 || count > int64(len(b)) {
 		return nil, nil, false
 	}
-	headers, b = make(serde.Headers, count), b[n:]
+	headers = make(serde.Headers, count)
+	b = b[n:]
 	for i := range headers {
 		for _, field := range []*[]byte{&headers[i].Key, &headers[i].Value} {
 			size, n := binary.Varint(b)
 			if n <= 0 || size > int64(len(b)-n) {
 				return nil, nil, false
 			}
-			if b = b[n:]; size >= 0 {
+			b = b[n:]
+			if size >= 0 {
 				*field, b = b[:size:size], b[size:]
 			}
 		}

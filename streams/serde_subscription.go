@@ -50,7 +50,8 @@ var foreignKeyHeader, foreignKeyHeaderEmptyValue = []byte("__fk"), []byte("__fk0
 // and whether the right row exists.
 func splitResponseHeaders(r *Record[[]byte, subscriptionResponse]) (headers []Header, prefix Opt[[]byte], hasValue bool) {
 	if last := len(r.Headers) - 1; last >= 0 {
-		if h := r.Headers[last]; bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
+		h := r.Headers[last]
+		if bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
 			return r.Headers[:last], Some(h.Value), len(r.Value.value) > 0 || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
 		}
 	}
@@ -106,8 +107,10 @@ func (subscriptionSerde) Decode(b []byte) (s subscription, err error) {
 	if len(b) < 2 || b[0]&^noHashFlag > subscriptionVersion || instruction(b[1]) > subscribeIfPresent {
 		return s, errInvalidSubscription
 	}
-	s.instruction, s.partition = instruction(b[1]), unknownPartition
-	if s.hash, s.primaryKey, err = cutHash(b[0], b[2:]); err != nil || b[0]&^noHashFlag == 0 {
+	s.instruction = instruction(b[1])
+	s.partition = unknownPartition
+	s.hash, s.primaryKey, err = cutHash(b[0], b[2:])
+	if err != nil || b[0]&^noHashFlag == 0 {
 		return s, err
 	}
 	end := len(s.primaryKey) - 4

@@ -78,15 +78,18 @@ func appendValue(b, v []byte) []byte {
 
 func (r *suppressedRecord) parse(b []byte) error {
 	in := fieldDecoder{rest: b}
-	r.time, r.offset = moldau.Timestamp(in.readInt64()), moldau.Offset(in.readInt64())
-	r.topic, r.partition = string(in.readBytes(int(in.readInt32()))), in.readInt32()
+	r.time = moldau.Timestamp(in.readInt64())
+	r.offset = moldau.Offset(in.readInt64())
+	r.topic = string(in.readBytes(int(in.readInt32())))
+	r.partition = in.readInt32()
 	for n := in.readInt32(); n > 0 && !in.truncated; n-- {
 		in.readValue() // header key
 		in.readValue()
 	}
 	r.prior, _ = in.readValue()
 	same := false
-	if r.old, same = in.readValue(); same {
+	r.old, same = in.readValue()
+	if same {
 		r.old = r.prior
 	}
 	r.new, _ = in.readValue()

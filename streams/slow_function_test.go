@@ -38,7 +38,9 @@ type liveApp struct {
 func (ta *testApp) runLive() *liveApp {
 	ta.kill()
 	a, config := &liveApp{Cluster: ta.cluster}, ta.config
-	config.Workers, config.SessionTimeout, config.CommitInterval = 1, 10*time.Second, 100*time.Millisecond
+	config.Workers = 1
+	config.SessionTimeout = 10 * time.Second
+	config.CommitInterval = 100 * time.Millisecond
 	config.Logger = logtest.To(func(msg string, err error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -98,7 +100,8 @@ func (a *liveApp) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	if commit && !a.openedAt.IsZero() && time.Since(a.openedAt) > a.timeout {
 		return cluster.Identity{}, cluster.ErrorFor(errcode.InvalidProducerEpoch, "commit")
 	}
-	if a.openedAt = (time.Time{}); commit {
+	a.openedAt = (time.Time{})
+	if commit {
 		a.commits = append(a.commits, time.Now())
 	}
 	return a.Cluster.EndTransaction(ctx, t, commit)
@@ -131,7 +134,8 @@ func TestCommitsStayOnTimeWhenFunctionTurnsSlow(t *testing.T) {
 		if err := a.stop(); err != nil || time.Since(begun) > time.Second {
 			t.Errorf("Run returned %v after %v", err, time.Since(begun))
 		}
-		if gap, n := a.longestCommitGap(), len(s.read("out")); gap > 300*time.Millisecond || calls.Load() < 250 || n != 4*1100+int(calls.Load()) {
+		gap, n := a.longestCommitGap(), len(s.read("out"))
+		if gap > 300*time.Millisecond || calls.Load() < 250 || n != 4*1100+int(calls.Load()) {
 			t.Errorf("%d slow calls and %d results, with commits up to %v apart", calls.Load(), n, gap)
 		}
 	})
@@ -148,7 +152,8 @@ func TestSlowFunctionDownstreamOfTable(t *testing.T) {
 		s.numbered("in", 0, 400, 400)
 		a := s.runLive()
 		time.Sleep(time.Minute)
-		if err := a.stop(); err != nil || !slices.Equal(s.values("out"), sequence(400)) || a.longestCommitGap() > 2*time.Second || !strings.Contains(a.log(), "too slow") {
+		err := a.stop()
+		if err != nil || !slices.Equal(s.values("out"), sequence(400)) || a.longestCommitGap() > 2*time.Second || !strings.Contains(a.log(), "too slow") {
 			t.Errorf("Run returned %v with %d results and commits up to %v apart; log:\n%s", err, len(s.read("out")), a.longestCommitGap(), a.log())
 		}
 	})
@@ -166,7 +171,8 @@ func TestCallLongerThanTransactionTimeout(t *testing.T) {
 		s.config.TransactionTimeout = 3 * time.Second
 		a := s.runLive()
 		time.Sleep(time.Minute)
-		if err := a.stop(); err != nil || len(s.read("out")) != 100 || calls.Load() != 2 || !strings.Contains(a.log(), "the transaction timed out after 5") {
+		err := a.stop()
+		if err != nil || len(s.read("out")) != 100 || calls.Load() != 2 || !strings.Contains(a.log(), "the transaction timed out after 5") {
 			t.Errorf("Run returned %v with %d results after %d slow calls; log:\n%s", err, len(s.read("out")), calls.Load(), a.log())
 		}
 	})
@@ -202,18 +208,21 @@ func TestStuckFunction(t *testing.T) {
 				s.numbered("in", 1, 5, 5)
 				a := s.runLive()
 				time.Sleep(15 * time.Second)
-				if stuck := fmt.Sprint(a.instance.Status().Stuck); stuck != "[0_1]" || !strings.Contains(a.log(), "task is stuck task=0_1 at=offset 2 of in-1") {
+				stuck := fmt.Sprint(a.instance.Status().Stuck)
+				if stuck != "[0_1]" || !strings.Contains(a.log(), "task is stuck task=0_1 at=offset 2 of in-1") {
 					t.Errorf("stuck tasks: %s; log:\n%s", stuck, a.log())
 				}
 				if ending == "returns" {
 					release <- struct{}{}
-					if time.Sleep(5 * time.Second); len(a.instance.Status().Stuck) > 0 || len(s.read("out")) != 5 {
+					time.Sleep(5 * time.Second)
+					if len(a.instance.Status().Stuck) > 0 || len(s.read("out")) != 5 {
 						t.Errorf("the task has not recovered; log:\n%s", a.log())
 					}
 				}
 				begun := time.Now()
 				err := a.stop()
-				if abandoned := err != nil && strings.Contains(err.Error(), "offset 2 of in-1"); abandoned != (ending == "never returns") || !abandoned && err != nil || time.Since(begun) > 12*time.Second {
+				abandoned := err != nil && strings.Contains(err.Error(), "offset 2 of in-1")
+				if abandoned != (ending == "never returns") || !abandoned && err != nil || time.Since(begun) > 12*time.Second {
 					t.Errorf("a function that %s: Run returned %v after %v", ending, err, time.Since(begun))
 				}
 			})
@@ -280,7 +289,8 @@ func TestRetry(t *testing.T) {
 					}).To("out")
 					s, attempts := newTestApp(t, b, 2, "in", "out", "joined"), atomic.Int64{}
 					s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
-						if n := attempts.Add(1); int64(f.Attempt) != n || f.Offset != 3 || !errors.Is(f.Err, cause) || errors.Is(cause, serde.ErrTemporary) {
+						n := attempts.Add(1)
+						if int64(f.Attempt) != n || f.Offset != 3 || !errors.Is(f.Err, cause) || errors.Is(cause, serde.ErrTemporary) {
 							t.Errorf("%s: call %d of OnFailure is for attempt %d: %v", name, n, f.Attempt, f)
 						}
 						return Retry()
@@ -289,7 +299,8 @@ func TestRetry(t *testing.T) {
 					a := s.runLive()
 					time.Sleep(outage / 2)
 					s.send("in", 1, parseRecord("other=x@1"))
-					if time.Sleep(outage / 3); outage == time.Minute && !slices.Contains(s.values("out"), "x") {
+					time.Sleep(outage / 3)
+					if outage == time.Minute && !slices.Contains(s.values("out"), "x") {
 						t.Errorf("%s: the other task is blocked", name)
 					}
 					time.Sleep(30 * time.Second)
@@ -306,7 +317,9 @@ func TestRetry(t *testing.T) {
 func TestRetriesAndTimeout(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		b, upstream, calls := NewBuilder(), 0, 0
+		b := NewBuilder()
+		upstream := 0
+		calls := 0
 		stringSource(b, "in").Peek(func(string, string) { upstream++ }).TryForEach(func(ctx context.Context, _, _ string) error {
 			calls++
 			<-ctx.Done()
@@ -314,7 +327,8 @@ func TestRetriesAndTimeout(t *testing.T) {
 		}, Retries(2), Timeout(time.Second))
 		s := newTestApp(t, b, 1, "in")
 		s.numbered("in", 0, 1, 1)
-		if err := s.app.RunUntilIdle(s.now); !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "offset 0 of in-0") || upstream != 1 || calls != 3 {
+		err := s.app.RunUntilIdle(s.now)
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "offset 0 of in-0") || upstream != 1 || calls != 3 {
 			t.Errorf("%d upstream calls, %d attempts, error %v", upstream, calls, err)
 		}
 	})
@@ -330,7 +344,8 @@ func TestFunctionReturnsCanceled(t *testing.T) {
 		s := newTestApp(t, b, 1, "in")
 		s.numbered("in", 0, 1, 1)
 		a := s.runLive()
-		if time.Sleep(time.Second); !errors.Is(a.stop(), context.Canceled) {
+		time.Sleep(time.Second)
+		if !errors.Is(a.stop(), context.Canceled) {
 			t.Error("Run did not return the failure")
 		}
 	})

@@ -32,7 +32,10 @@ func (standbyView) Leave(context.Context, cluster.Member) error     { return nil
 // startStandby runs a standby of the application of s on engine.
 func startStandby(t *testing.T, s *testApp, engine state.Engine) (stop func()) {
 	config := s.config
-	config.Engine, config.InstanceID, config.Workers, config.SessionTimeout = engine, "standby", 1, 10*time.Second
+	config.Engine = engine
+	config.InstanceID = "standby"
+	config.Workers = 1
+	config.SessionTimeout = 10 * time.Second
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
 	go func() { done <- taskrunner.New(standbyView{s.cluster}, s.plan, config).Run(ctx) }()
@@ -87,7 +90,8 @@ func TestStandbyExpiresAndTakesOver(t *testing.T) {
 				if index := engineRows(t, standby, 'd'); len(copied) > len(active)+30 || len(index) > 30 {
 					t.Fatalf("round %d: the standby has %d entries and %d expiry keys; the active task has %d entries", round, len(copied), len(index), len(active))
 				}
-				if maps.DeleteFunc(active, func(k, v string) bool { return copied[k] == v }); len(active) > 0 {
+				maps.DeleteFunc(active, func(k, v string) bool { return copied[k] == v })
+				if len(active) > 0 {
 					t.Fatalf("round %d: the standby lacks %q", round, active)
 				}
 			}

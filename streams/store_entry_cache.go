@@ -178,7 +178,8 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 	insert := func(n int, value []byte, ts moldau.Timestamp, present bool) {
 		r := cacheEntry[K, V]{rawKey: string(keys[n]), time: ts, present: present, stored: present}
 		var err error
-		if r.key, err = c.keys.Decode(keys[n]); err == nil && present {
+		r.key, err = c.keys.Decode(keys[n])
+		if err == nil && present {
 			r.value, err = c.values.Decode(value)
 		}
 		if err == nil { // otherwise the error is reported when the record is processed
@@ -204,7 +205,8 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 func (c *entryCache[K, V]) preload() error {
 	c.complete = true
 	return c.store.Each(nil, nil, func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
-		if c.complete = c.size <= c.maxSize/2; !c.complete {
+		c.complete = c.size <= c.maxSize/2
+		if !c.complete {
 			return false, nil
 		}
 		r := cacheEntry[K, V]{rawKey: string(key), time: ts, present: true, stored: true}
@@ -288,7 +290,9 @@ func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (pr
 		value.value = c.copyValue(value.value)
 	}
 	c.markDirty(r)
-	r.value, r.present, r.time = value.value, value.ok, ts
+	r.value = value.value
+	r.present = value.ok
+	r.time = ts
 	return previous, nil
 }
 
@@ -311,7 +315,8 @@ func (c *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
 	if _, ok := c.oldValues[r.slot]; ok {
 		return
 	}
-	if c.oldValues[r.slot] = None[V](); r.present {
+	c.oldValues[r.slot] = None[V]()
+	if r.present {
 		c.oldValues[r.slot] = Some(c.copyValue(r.value))
 	}
 }
@@ -383,7 +388,8 @@ func (c *entryCache[K, V]) Committed() {
 func (c *entryCache[K, V]) markClean() {
 	for _, slot := range c.dirty {
 		r := &c.slots[slot]
-		if r.dirty, r.stored = false, r.present; !r.present {
+		r.dirty, r.stored = false, r.present
+		if !r.present {
 			c.freeSlot(r)
 		}
 	}

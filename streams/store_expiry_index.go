@@ -73,12 +73,14 @@ func (e *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
 	if e.hasUnloaded && e.unloadedFrom >= limit && len(e.keys) == 0 {
 		return "", false, nil
 	}
-	if key, ok, err = e.peek(); !ok || key >= limit {
+	key, ok, err = e.peek()
+	if !ok || key >= limit {
 		return "", false, err
 	}
 	key = heap.Pop(&e.keys).(string)
 	e.size -= expiryKeyOverhead + len(key)
-	e.popped, e.lastPopped = e.popped+1, max(e.lastPopped, key)
+	e.popped = e.popped + 1
+	e.lastPopped = max(e.lastPopped, key)
 	return key, true, nil
 }
 

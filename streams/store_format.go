@@ -128,7 +128,8 @@ func checkStoredFields[V any](store *taskrunner.Store, values serde.Serde[V], st
 	if err != nil {
 		return err
 	}
-	before, after := jsonFields(stored, ""), jsonFields(encoded, "")
+	before := jsonFields(stored, "")
+	after := jsonFields(encoded, "")
 	var lost []string
 	anyKept := false
 	for _, path := range slices.Sorted(maps.Keys(before)) {

@@ -62,7 +62,8 @@ func TestMissingChangelog(t *testing.T) {
 		s.cluster.DeleteTopic(changelog)
 		s.numbered("in", 0, 3, 1)
 		if when == "running" {
-			if err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: changelog, Partitions: 1}}); err != nil {
+			err := s.cluster.CreateTopics(t.Context(), []cluster.Topic{{Name: changelog, Partitions: 1}})
+			if err != nil {
 				t.Fatal(err)
 			}
 			if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "has lost state") {
@@ -71,7 +72,8 @@ func TestMissingChangelog(t *testing.T) {
 		}
 		s.config.Engine = state.NewMemory() // local rows would refill the changelog
 		for range 2 {                       // the first start creates the topic again
-			if err := s.upgrade(counting(Tumbling(time.Hour))); err == nil || !strings.Contains(err.Error(), "app-rows-changelog-0 was deleted or truncated; it was committed up to offset 10") {
+			err := s.upgrade(counting(Tumbling(time.Hour)))
+			if err == nil || !strings.Contains(err.Error(), "app-rows-changelog-0 was deleted or truncated; it was committed up to offset 10") {
 				t.Errorf("deleted while %s: %v", when, err)
 			}
 		}
@@ -113,10 +115,12 @@ func TestTopologyChanges(t *testing.T) {
 		s.sendAll("in", "k=v@1")
 		s.processAll()
 		s.config.Engine = state.NewMemory()
-		if err := s.upgrade(c.after); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		err := s.upgrade(c.after)
+		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s: got error %v, want %q", name, err, c.err)
 		}
-		if warned := strings.Contains(log.String(), "discarded"); warned != (c.warning != "") || !strings.Contains(log.String(), c.warning) {
+		warned := strings.Contains(log.String(), "discarded")
+		if warned != (c.warning != "") || !strings.Contains(log.String(), c.warning) {
 			t.Errorf("%s: log:\n%s", name, log)
 		}
 	}
@@ -158,7 +162,8 @@ func TestBuildRejectsLossyJSON(t *testing.T) {
 		"processor": {processor, "unexported field n"},
 		"tagged":    {storing(serde.JSON[tagged](), tagged{n: 1}, serde.JSON[tagged](), tagged{}), ""},
 	} {
-		if _, err := c.b.Build(); (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		_, err := c.b.Build()
+		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: Build returned %v", name, err)
 		}
 	}
@@ -185,7 +190,8 @@ func TestLossySerdeIsReported(t *testing.T) {
 		s := newTestApp(t, b, 1, "in")
 		log := s.captureLog()
 		s.sendAll("in", "k=v@1")
-		if s.processAll(); strings.Contains(log.String(), "loses data") != (want != "") || !strings.Contains(log.String(), want) {
+		s.processAll()
+		if strings.Contains(log.String(), "loses data") != (want != "") || !strings.Contains(log.String(), want) {
 			t.Errorf("want %q in the log:\n%s", want, log)
 		}
 		s = newTestApp(t, b, 1, "in")

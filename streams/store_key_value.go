@@ -55,7 +55,8 @@ func (s KeyValueStore[K, V]) open(t *taskrunner.Task, n *node) *KeyValueHandle[K
 // the task has no such store.
 func (s *storeSpec) resolve(c AnyContext) (t *taskrunner.Task, n *node, ok bool) {
 	t, n = c.taskAndNode()
-	if ok = t.Store(s.name) != nil; !ok {
+	ok = t.Store(s.name) != nil
+	if !ok {
 		t.Fail(n.name, fmt.Errorf("state store %s is not connected to this processor: pass it to WithStores", s.name))
 	}
 	return t, n, ok
@@ -112,7 +113,9 @@ func (h *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
 		h.expiry.beforeWrite(r, ts)
 	}
 	h.cache.markDirty(r)
-	r.value, r.present, r.time = value, has, ts
+	r.value = value
+	r.present = has
+	r.time = ts
 	if !expires {
 		return nil
 	}

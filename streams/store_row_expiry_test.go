@@ -68,7 +68,8 @@ func TestChangingTimeToLive(t *testing.T) {
 					t.Fatalf("with %d ms and %q, %s has %q, want %q", step.ttl, step.input, topic, got, step.want)
 				}
 			}
-			if got, want := len(engineRows(t, s.config.Engine, 'r')), 2*len(strings.Fields(step.want)); got != want {
+			got, want := len(engineRows(t, s.config.Engine, 'r')), 2*len(strings.Fields(step.want))
+			if got != want {
 				t.Fatalf("with %d ms, the engine has %d rows, want %d", step.ttl, got, want)
 			}
 		}

@@ -94,7 +94,8 @@ func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 // openSpanCache initializes the span cache of table t in task and opens its downstream operators. A
 // span closes grace after its end.
 func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], keys serde.Serde[K], layout spanLayout, grace moldau.Timestamp, o *options) *spanCache[K, V] {
-	next, out := t.out.open(task), new(Record[Windowed[K], Change[V]])
+	next := t.out.open(task)
+	out := new(Record[Windowed[K], Change[V]])
 	emitOnCommit := !o.emitEach && !t.store.emitEach && !o.emitFinal
 	if emitOnCommit || o.emitFinal {
 		direct := next
@@ -397,7 +398,9 @@ func (s *spanCache[K, V]) Save() (err error) {
 
 func (s *spanCache[K, V]) Committed() {
 	for _, sp := range s.dirty {
-		sp.stored.start, sp.stored.end, sp.stored.exists = sp.start, sp.end, true
+		sp.stored.start = sp.start
+		sp.stored.end = sp.end
+		sp.stored.exists = true
 		sp.dirty = false
 	}
 	// Evicting a key moves the newest key into its ring position, and that key uses up a step too.

@@ -121,7 +121,8 @@ func (s *spanCache[K, V]) read(ks *keySpans[K, V], gap timeRange, last moldau.Ti
 		err := s.store.ScanKey(segment, []byte(ks.rawKey), from, func(key, value []byte, ts moldau.Timestamp) (bool, error) {
 			_, spanEnd, _ := s.layout.parse(key[len(ks.rawKey):])
 			if spanEnd > last && (len(spans) == 0 || spans[len(spans)-1].end < spanEnd) {
-				if readAhead--; readAhead < 0 {
+				readAhead--
+				if readAhead < 0 {
 					end = min(end, spanEnd)
 				}
 			}
@@ -144,7 +145,9 @@ func (s *spanCache[K, V]) decodeSpan(ks *keySpans[K, V], key, value []byte, time
 	sp = &span[K, V]{owner: ks, time: time, emitted: true}
 	sp.size = sp.sizeWith(len(value))
 	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])
-	sp.stored.start, sp.stored.end, sp.stored.exists = sp.start, sp.end, true
+	sp.stored.start = sp.start
+	sp.stored.end = sp.end
+	sp.stored.exists = true
 	if sp.value, err = s.values.Decode(value); err != nil {
 		return nil, s.store.DecodeError(err)
 	}

@@ -24,7 +24,8 @@ func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, order int) *subs
 // apply stores or deletes a subscription to the foreign key with the given prefix.
 func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau.Timestamp) {
 	present := message.instruction >= subscribe
-	if s.value = s.value[:0]; present {
+	s.value = s.value[:0]
+	if present {
 		s.value = message.appendTo(s.value)
 	}
 	s.key = append(append(s.key[:0], prefix...), message.primaryKey...)
@@ -35,14 +36,17 @@ func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau
 	}
 	row := &s.slots[slot]
 	s.markDirty(row)
-	row.value, row.present, row.time = string(s.value), present, ts
+	row.value = string(s.value)
+	row.present = present
+	row.time = ts
 }
 
 // each calls f for the subscriptions to the foreign key with the given prefix. The subscription is
 // valid only during the call.
 func (s *subscriptionStore) each(prefix []byte, f func(subscription)) (failed error) {
 	s.scan(prefixRange(prefix), func(row KeyValue[string, string], err error) bool {
-		if failed = err; err != nil {
+		failed = err
+		if err != nil {
 			return false
 		}
 		s.value = append(s.value[:0], row.Value...)
@@ -61,5 +65,9 @@ func (s *subscriptionStore) each(prefix []byte, f func(subscription)) (failed er
 func (s *subscriptionStore) Committed() {
 	clear(s.index)
 	clear(s.slots)
-	s.slots, s.dirty, s.sorted, s.size, s.maxSize = s.slots[:0], s.dirty[:0], s.sorted[:0], 0, s.store.CacheLimit(0)
+	s.slots = s.slots[:0]
+	s.dirty = s.dirty[:0]
+	s.sorted = s.sorted[:0]
+	s.size = 0
+	s.maxSize = s.store.CacheLimit(0)
 }

@@ -51,7 +51,8 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 	}
 	sp := ks.list[i]
 	s.markDirty(sp)
-	sp.value, sp.time = s.copyValue(value), changelogTimestamp(s.task)
+	sp.value = s.copyValue(value)
+	sp.time = changelogTimestamp(s.task)
 	return nil
 }
 

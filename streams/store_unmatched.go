@@ -73,7 +73,9 @@ func (u *unmatchedStore) markMatched(side byte, ts moldau.Timestamp, key string,
 
 func (u *unmatchedStore) remove(row *cacheEntry[string, [][]byte], now moldau.Timestamp) {
 	u.markDirty(row)
-	row.present, row.value, row.time = false, nil, now
+	row.present = false
+	row.value = nil
+	row.time = now
 }
 
 // emitExpired emits and removes the records whose join window ended before closeTime, ordered by

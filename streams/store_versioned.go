@@ -98,7 +98,9 @@ func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (o
 	isLatest, err := h.cache.updateHistory(row, value, ts)
 	if isLatest {
 		h.cache.latest.markDirty(row)
-		row.value, row.present, row.time = value.value, value.ok, ts
+		row.value = value.value
+		row.present = value.ok
+		row.time = ts
 	}
 	return err == nil, err
 }
@@ -212,7 +214,8 @@ func (c *versionCache[K, V]) updateHistory(row *cacheEntry[K, V], value Opt[V], 
 	case i < len(ks.list) && ks.list[i].start <= ts: // the version shortens or replaces an earlier one
 		sp := ks.list[i]
 		c.history.markDirty(sp)
-		if end, sp.end = sp.end, ts; sp.start == ts {
+		end, sp.end = sp.end, ts
+		if sp.start == ts {
 			sp.removed = true
 			c.history.releaseSize(sp)
 			ks.remove(i, i+1)
@@ -274,7 +277,8 @@ func (s optSerde) Decode(b []byte) (v Opt[any], err error) {
 	if len(b) == 0 || b[0] > 1 {
 		return v, errors.New("invalid encoding of a version")
 	}
-	if v.ok = b[0] == 1; v.ok {
+	v.ok = b[0] == 1
+	if v.ok {
 		v.value, err = s.values.Decode(b[1:])
 	}
 	return v, err

@@ -81,7 +81,8 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 		return c.open[i]
 	}
 	w := &window[K, V]{start: start, end: c.endOf(start), entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues)}
-	w.keySuffix, w.complete = appendWindowSuffix(nil, start), true
+	w.keySuffix = appendWindowSuffix(nil, start)
+	w.complete = true
 	if c.emit != nil {
 		w.emit = func(r *cacheEntry[K, V]) { c.emit(w, r) }
 	}
@@ -110,7 +111,8 @@ func (c *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*ca
 	w.key = append(w.key[:0], rawKey...)
 	r, err := w.lookup(key)
 	if w.size != w.counted {
-		if c.recount(w); c.memBytes > 2*c.store.CacheBytes() {
+		c.recount(w)
+		if c.memBytes > 2*c.store.CacheBytes() {
 			c.store.RequestCommit() // dirty entries can be evicted only after a commit
 		}
 	}
@@ -216,7 +218,9 @@ func (c *windowCache[K, V]) Committed() {
 	}
 	clear(c.used)
 	clear(c.open[:c.numClosed])
-	c.used, c.open, c.numClosed = c.used[:0], c.open[c.numClosed:], 0
+	c.used = c.used[:0]
+	c.open = c.open[c.numClosed:]
+	c.numClosed = 0
 	c.evict()
 }
 

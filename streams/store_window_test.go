@@ -41,7 +41,10 @@ type storeCommandProcessor struct {
 func (p *storeCommandProcessor) Init(c *ProcessorContext[string, string]) error {
 	if p.sessions {
 		s := testSessionStore.Open(c)
-		p.store, p.get, p.put, p.remove = s, s.Get, s.Put, s.Delete
+		p.store = s
+		p.get = s.Get
+		p.put = s.Put
+		p.remove = s.Delete
 		return nil
 	}
 	s := testWindowStore.Open(c)
@@ -66,7 +69,8 @@ func (p *storeCommandProcessor) Process(c *ProcessorContext[string, string], r R
 		return p.remove(w)
 	case "get":
 		var ok bool
-		if value, ok, err = p.get(w); !ok {
+		value, ok, err = p.get(w)
+		if !ok {
 			value = "none"
 		}
 	case "between":
@@ -189,7 +193,8 @@ func (m *windowStoreModel) next(r *rand.Rand, now moldau.Timestamp) record.Recor
 		end = start + moldau.Timestamp(r.IntN(30))
 	}
 	w := newWindowed(key, start, end)
-	if rows := m.find(func(other Windowed[string]) bool { return other.Key == w.Key }); len(rows) > 0 && r.IntN(2) == 0 {
+	rows := m.find(func(other Windowed[string]) bool { return other.Key == w.Key })
+	if len(rows) > 0 && r.IntN(2) == 0 {
 		w = rows[r.IntN(len(rows))].Key
 	}
 	value := fmt.Sprint(r.IntN(9))
@@ -265,7 +270,8 @@ func TestWindowStoreBytes(t *testing.T) {
 		"windows":  "k\x00\x00\x00\x00\x00\x00\x00\x01\x00\x00\x00\x00",
 		"sessions": "k\x00\x00\x00\x00\x00\x00\x00\x03\x00\x00\x00\x00\x00\x00\x00\x01",
 	} {
-		if got, want := s.outputs("app-"+store+"-changelog"), want+"=v@5 "+want+"=-@6"; got != want {
+		got, want := s.outputs("app-"+store+"-changelog"), want+"=v@5 "+want+"=-@6"
+		if got != want {
 			t.Errorf("%s: %q, want %q", store, got, want)
 		}
 	}

@@ -53,7 +53,8 @@ type storeSpec struct {
 
 func newTable[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], s *storeSpec) Table[K, V] {
 	n.table = true
-	keys, values = serdeOrDefault(b, keys), serdeOrDefault(b, values)
+	keys = serdeOrDefault(b, keys)
+	values = serdeOrDefault(b, values)
 	return Table[K, V]{b: b, out: &nodeOutput[K, Change[V]]{node: n}, keys: keys, values: &values, store: s}
 }
 
@@ -192,7 +193,9 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n.toStream = true
 	to := newStream(t.b, n, t.keys, *t.values, false)
 	open := oncePerTask(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next, out, copyValue := to.out.open(task), new(Record[K, V]), copier[V]()
+		next := to.out.open(task)
+		out := new(Record[K, V])
+		copyValue := copier[V]()
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
 			*out = Record[K, V]{Key: r.Key, Value: copyValue(value), NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
@@ -216,7 +219,9 @@ type tableWriter[K, V any] struct {
 
 // openWriter opens the table's cache and its downstream operators in task.
 func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[K, V] {
-	cache, next, out := t.openCache(task), t.out.open(task), new(Record[K, Change[V]])
+	cache := t.openCache(task)
+	next := t.out.open(task)
+	out := new(Record[K, Change[V]])
 	u := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache}
 	emit := func(r *cacheEntry[K, V]) {
 		*out = Record[K, Change[V]]{Key: r.key, Timestamp: r.time}
@@ -253,7 +258,9 @@ func (w *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Tim
 		w.expiry.beforeWrite(r, ts)
 	}
 	w.cache.markDirty(r)
-	r.value, r.present, r.time = value.value, value.ok, ts
+	r.value = value.value
+	r.present = value.ok
+	r.time = ts
 	if w.emit != nil {
 		w.emit(r)
 	}

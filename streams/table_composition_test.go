@@ -25,7 +25,8 @@ func TestComposedTables(t *testing.T) {
 			return modeledTable[string]{streams.TableSource(c.b, topic, serde.String, serde.Int64, maybe(c.rt, "each", streams.EmitEach())), func() map[string]int64 {
 				rows := make(map[string]int64)
 				for _, r := range c.sent[topic] {
-					if rows[r.Key] = r.Value; r.NullValue {
+					rows[r.Key] = r.Value
+					if r.NullValue {
 						delete(rows, r.Key)
 					}
 				}
@@ -43,7 +44,8 @@ func TestComposedWindows(t *testing.T) {
 		kind := c.choose("windows", "hopping", "sessions", "sliding", "unlimited")
 		var retain streams.WindowCountOption
 		if kind != "unlimited" {
-			c.untilClose, retain = streams.SuppressUntilWindowCloses[string, int64], maybe(c.rt, "retain", streams.Retention(time.Hour))
+			c.untilClose = streams.SuppressUntilWindowCloses[string, int64]
+			retain = maybe(c.rt, "retain", streams.Retention(time.Hour))
 		}
 		c.check(func(topic string) modeledTable[windowKey] {
 			opts := []streams.WindowCountOption{retain}
@@ -78,7 +80,8 @@ type (
 // no test record is late.
 func windowedCount(b *streams.Builder, topic, kind string, opts ...streams.WindowCountOption) streams.Table[windowKey, int64] {
 	const ms = time.Millisecond
-	g, grace := streams.Source(b, topic, serde.String, serde.Int64).GroupByKey(), streams.Grace(10*ms)
+	g := streams.Source(b, topic, serde.String, serde.Int64).GroupByKey()
+	grace := streams.Grace(10 * ms)
 	switch kind {
 	case "hopping":
 		return streams.CountWindows(g, streams.Hopping(10*ms, 5*ms, grace), opts...)
@@ -160,7 +163,8 @@ func (c *composition[K]) maybeMaterialize() streams.DerivedTableOption {
 
 // addOperator applies a random operator to existing tables.
 func (c *composition[K]) addOperator() modeledTable[K] {
-	operator, parent := c.choose("operator", "inner", "suppress", "filter", "left", "outer", "map", "stream"), c.operand()
+	operator := c.choose("operator", "inner", "suppress", "filter", "left", "outer", "map", "stream")
+	parent := c.operand()
 	switch operator {
 	case "filter":
 		even := func(key K, n int64) bool { return n%2 == 0 && !isTick(key) }
@@ -206,7 +210,9 @@ func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to mode
 		to.Table = streams.OuterJoinTables(left.Table, right.Table, func(l, r opt) int64 { return mix(orZero(l), orZero(r)) }, c.maybeMaterialize())
 	}
 	to.rows = func() map[K]int64 {
-		lefts, rights, rows := left.rows(), right.rows(), make(map[K]int64)
+		lefts := left.rows()
+		rights := right.rows()
+		rows := make(map[K]int64)
 		for key, l := range lefts {
 			if r, ok := rights[key]; ok || kind != "inner" {
 				rows[key] = mix(l, r)
@@ -234,7 +240,8 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	last := c.tables[len(c.tables)-1]
 	streams.MapKeys(last.ToStream(), func(key K) string { return fmt.Sprint(key) }).To("out")
 	// The sum and the view each change what tables store and emit, so both are optional.
-	summed, viewed := rapid.Bool().Draw(c.rt, "summed"), !c.final && rapid.Bool().Draw(c.rt, "viewed")
+	summed := rapid.Bool().Draw(c.rt, "summed")
+	viewed := !c.final && rapid.Bool().Draw(c.rt, "viewed")
 	if summed {
 		streams.GroupTable(last.Table, func(key K, n int64) (string, int64) {
 			if isTick(key) {
@@ -267,7 +274,9 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 		}
 	}
 	c.drain(d, now)
-	got, want, sum := streamtest.Latest(out), make(map[string]int64), int64(0)
+	got := streamtest.Latest(out)
+	want := make(map[string]int64)
+	sum := int64(0)
 	maps.DeleteFunc(got, func(key string, _ int64) bool { return isTick(key) })
 	for key, n := range last.rows() {
 		want[fmt.Sprint(key)], sum = n, sum+n
@@ -293,8 +302,10 @@ func (c *composition[K]) feed(d *streamtest.Driver) moldau.Timestamp {
 	now := moldau.Timestamp(100)
 	for range rapid.IntRange(4, 20).Draw(c.rt, "records") {
 		now = min(now+moldau.Timestamp(rapid.IntRange(0, 4).Draw(c.rt, "step")), 119)
-		topic, r := c.choose("topic", c.topics...), numberRecord{Key: c.choose("key", "a", "b"), Value: rapid.Int64Range(0, 3).Draw(c.rt, "value")}
-		r.NullValue, r.Timestamp = r.Value == 0 && !c.windows, now-moldau.Timestamp(rapid.IntRange(0, 4).Draw(c.rt, "late"))
+		topic := c.choose("topic", c.topics...)
+		r := numberRecord{Key: c.choose("key", "a", "b"), Value: rapid.Int64Range(0, 3).Draw(c.rt, "value")}
+		r.NullValue = r.Value == 0 && !c.windows
+		r.Timestamp = now - moldau.Timestamp(rapid.IntRange(0, 4).Draw(c.rt, "late"))
 		c.sent[topic] = append(c.sent[topic], r)
 		inputs[topic].SendRecord(r)
 		switch c.choose("then", "go on", "commit", "go on", "commit", "go on", "restart", "crash") {

@@ -86,12 +86,15 @@ func (l *ledger) random(topic, value string, dayIndex int) *kgo.Record {
 // nextDay returns a day's updates of the orders and customers, and its payments.
 func (l *ledger) nextDay(index int) (records []*kgo.Record) {
 	for n := range 300 {
-		topic, key, value := "orders", fmt.Sprint("o", l.IntN(60)), fmt.Sprint(string("cccx"[l.IntN(4)]), l.IntN(10), "#", index, ".", n)
+		topic := "orders"
+		key := fmt.Sprint("o", l.IntN(60))
+		value := fmt.Sprint(string("cccx"[l.IntN(4)]), l.IntN(10), "#", index, ".", n)
 		if l.IntN(5) == 0 {
 			topic, key = "customers", fmt.Sprint("c", l.IntN(10))
 		}
 		update := ledgerRecord(topic, key, value, l.start.Add(time.Duration(index)*day+ms(n)))
-		if l.tables[topic][key] = value; l.IntN(4) == 0 {
+		l.tables[topic][key] = value
+		if l.IntN(4) == 0 {
 			update.Value = nil
 			delete(l.tables[topic], key)
 		}
@@ -107,7 +110,9 @@ func (l *ledger) nextDay(index int) (records []*kgo.Record) {
 
 // evaluate returns the expected rows of each output as key=value, in no order.
 func (l *ledger) evaluate() map[string][]string {
-	want, counts, seen := map[string][]string{}, map[string]int{}, map[string]bool{}
+	want := map[string][]string{}
+	counts := map[string]int{}
+	seen := map[string]bool{}
 	for key, order := range l.tables["orders"] {
 		customer, ok := l.tables["customers"][order[:2]]
 		if ok {

@@ -179,7 +179,8 @@ func TestProcessValuesCannotForwardFromTimer(t *testing.T) {
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("b=x@20"))
-	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "use Process to forward from a timer") {
+	err := s.app.RunUntilIdle(s.now)
+	if err == nil || !strings.Contains(err.Error(), "use Process to forward from a timer") {
 		t.Errorf("forwarding without an input record: got error %v", err)
 	}
 }

@@ -71,7 +71,8 @@ func TestPredicatesDecideOnTombstones(t *testing.T) {
 		c.build(stringSource(b, "in")).To("out")
 		s := newTestApp(t, b, 1, "in", "out")
 		s.sendAll("in", "eu=x@1 us=x@2 eu=-@3 us=-@4")
-		if s.processAll(); s.formatted("out") != c.want {
+		s.processAll()
+		if s.formatted("out") != c.want {
 			t.Errorf("%s: got %s, want %s", name, s.formatted("out"), c.want)
 		}
 	}
@@ -91,7 +92,8 @@ func TestDroppedTombstonesAreCounted(t *testing.T) {
 	in.Split().Branch("", func(string, string) bool { return false })
 	s := newTestApp(t, b, 1, "in")
 	s.sendAll("in", "k=-@1")
-	if s.processAll(); s.dropped("null_value") != 7 || s.dropped("no_branch") != 1 {
+	s.processAll()
+	if s.dropped("null_value") != 7 || s.dropped("no_branch") != 1 {
 		t.Errorf("%d null values and %d records without a branch", s.dropped("null_value"), s.dropped("no_branch"))
 	}
 }
@@ -134,7 +136,8 @@ func TestTombstoneDoesNotAdvanceTime(t *testing.T) {
 	}
 
 	_, log := run("k=10@9000 x=-@5000 k=20@9000", true)
-	if want := "offset 2 of in-0 and has timestamp 1970-01-01T00:00:00.02Z; the watermark in task 0_0 is 1970-01-01T00:00:05Z"; !strings.Contains(log, want) {
+	want := "offset 2 of in-0 and has timestamp 1970-01-01T00:00:00.02Z; the watermark in task 0_0 is 1970-01-01T00:00:05Z"
+	if !strings.Contains(log, want) {
 		t.Errorf("the log does not name the record:\n%s", log)
 	}
 }
@@ -156,7 +159,8 @@ func TestTombstoneTimestamps(t *testing.T) {
 		s.processAll()
 		s.restart()
 		s.sendAll("in", "x=-@9000")
-		if s.processAll(); s.formatted("out") != want {
+		s.processAll()
+		if s.formatted("out") != want {
 			t.Errorf("got %s, want %s", s.formatted("out"), want)
 		}
 	}

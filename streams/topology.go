@@ -112,7 +112,8 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				}
 			}
 		}
-		sub.CopartitionGroups, sub.Names = copartitionGroups(nodes), t.numberedNames(nodes)
+		sub.CopartitionGroups = copartitionGroups(nodes)
+		sub.Names = t.numberedNames(nodes)
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
 			heads := make([]func(topic string) taskrunner.SourceHandler, len(sources))
 			for i, s := range sources {

@@ -110,7 +110,8 @@ func TestUnusedChangelogIsLogged(t *testing.T) {
 		return b
 	}
 	s := newTestApp(t, counts(true), 1, "in", "app-own-changelog", "app-too-rows-changelog", "apple-changelog")
-	if _, err := s.cluster.Join(t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: "app-too"}}); err != nil {
+	_, err := s.cluster.Join(t.Context(), cluster.JoinRequest{Member: cluster.Member{Group: "app-too"}})
+	if err != nil {
 		t.Fatal(err)
 	}
 	s.send("in", 0, parseRecord("a=x@1"))
@@ -128,10 +129,13 @@ func TestUnusedChangelogIsLogged(t *testing.T) {
 			t.Fatal(err)
 		}
 		s.kill()
-		s.plan, s.config.Engine, logs = topology.Plan(), state.NewMemory(), nil
+		s.plan = topology.Plan()
+		s.config.Engine = state.NewMemory()
+		logs = nil
 		s.restart()
 	}
-	if redeploy(counts(true)); len(logs) != 0 {
+	redeploy(counts(true))
+	if len(logs) != 0 {
 		t.Errorf("all topics are in use, but logged %q", logs)
 	}
 	redeploy(counts(false))

@@ -87,7 +87,8 @@ type timeoutLimitCluster struct {
 }
 
 func (c *timeoutLimitCluster) InitProducer(ctx context.Context, id string, timeout time.Duration) (cluster.Identity, error) {
-	if c.requested = timeout; timeout > 15*time.Minute {
+	c.requested = timeout
+	if timeout > 15*time.Minute {
 		return cluster.Identity{}, cluster.ErrorFor(errcode.InvalidTransactionTimeout, "get a producer id")
 	}
 	return c.Cluster.InitProducer(ctx, id, timeout)

@@ -50,7 +50,8 @@ func (ta *testApp) startInstances(n int, owner func(partition int32) int) (all [
 	}
 	for i := range n {
 		instance := *ta
-		instance.config.InstanceID, instance.config.Engine = fmt.Sprint("partner-", i), state.NewMemory()
+		instance.config.InstanceID = fmt.Sprint("partner-", i)
+		instance.config.Engine = state.NewMemory()
 		instance.client = &memberView{Cluster: ta.cluster, member: joined.Member, owns: func(p int32) bool { return owner(p) == i }}
 		instance.restart()
 		all = append(all, &instance)

@@ -31,7 +31,8 @@ func (w *Windows) align(offset moldau.Timestamp, zone *time.Location) {
 		offset -= utcOffset(zone, timestamp(time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)))
 		zone = nil
 	}
-	w.offset, w.zone = floorMod(offset, w.advance), zone
+	w.offset = floorMod(offset, w.advance)
+	w.zone = zone
 }
 
 // isEpochAligned reports whether all windows start at multiples of the advance.
@@ -105,7 +106,8 @@ func (w Windows) boundaryAfter(ts, d moldau.Timestamp) moldau.Timestamp {
 // firstTimestampAt returns the first timestamp at which the clock of zone shows local or a later
 // time. time.Date does not specify its result for a time that is repeated or skipped.
 func firstTimestampAt(zone *time.Location, local moldau.Timestamp) moldau.Timestamp {
-	before, after := utcOffset(zone, local-dayMillis), utcOffset(zone, local+dayMillis)
+	before := utcOffset(zone, local-dayMillis)
+	after := utcOffset(zone, local+dayMillis)
 	switch {
 	case before == after, utcOffset(zone, local-before) == before:
 		return local - before

@@ -58,7 +58,8 @@ func TestWordCount(t *testing.T) {
 	for n := range int64(3) {
 		s.sendText()
 		s.processAll()
-		if got, want := latestValues(s.read("words")), expectedCounts(n+1); !maps.Equal(got, want) {
+		got, want := latestValues(s.read("words")), expectedCounts(n+1)
+		if !maps.Equal(got, want) {
 			t.Fatalf("after %d texts: %q, want %q", n+1, got, want)
 		}
 	}
@@ -108,7 +109,8 @@ func TestPurge(t *testing.T) {
 	if n := len(s.read("app-counts-repartition")); n != 15 {
 		t.Errorf("repartition topic has %d records, want only those of the last text", n)
 	}
-	if got, want := latestValues(s.read("words")), expectedCounts(3); !maps.Equal(got, want) {
+	got, want := latestValues(s.read("words")), expectedCounts(3)
+	if !maps.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }
@@ -204,7 +206,8 @@ func TestFailures(t *testing.T) {
 			s.sendText()
 			where, failed := "", false
 			stop := s.failRequest(failAt, func(request string, done bool) error {
-				where, failed = fmt.Sprintf("request %d, %s (done: %t, killed: %t)", failAt, request, done, kill), true
+				where = fmt.Sprintf("request %d, %s (done: %t, killed: %t)", failAt, request, done, kill)
+				failed = true
 				if kill {
 					s.kill()
 				}
@@ -237,7 +240,8 @@ func checkCounts(t *testing.T, s *testApp, where string) {
 	if got, want := latestValues(out), expectedCounts(2); !maps.Equal(got, want) {
 		t.Fatalf("%s: %q, want %q", where, got, want)
 	}
-	if got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(2); !maps.Equal(got, want) {
+	got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(2)
+	if !maps.Equal(got, want) {
 		t.Fatalf("%s: the changelog has %q, want %q", where, got, want)
 	}
 	s.checkStores()
@@ -268,7 +272,8 @@ func TestTakeOver(t *testing.T) {
 	s.restart()
 	s.sendText()
 	s.processAll()
-	if got, want := latestValues(s.read("words")), expectedCounts(2); !maps.Equal(got, want) {
+	got, want := latestValues(s.read("words")), expectedCounts(2)
+	if !maps.Equal(got, want) {
 		t.Fatalf("%q, want %q", got, want)
 	}
 }
@@ -288,7 +293,8 @@ func TestStateOnDisk(t *testing.T) {
 		s.restart()
 		s.sendText()
 		s.processAll()
-		if got, want := latestValues(s.read("words")), expectedCounts(n+1); !maps.Equal(got, want) {
+		got, want := latestValues(s.read("words")), expectedCounts(n+1)
+		if !maps.Equal(got, want) {
 			t.Fatalf("after %d texts: %q, want %q", n+1, got, want)
 		}
 		s.kill()
@@ -309,7 +315,8 @@ func TestStaleStateWithoutChangelog(t *testing.T) {
 		s.restart()
 		s.sendText()
 		s.processAll()
-		if got, want := latestValues(s.read("words")), expectedCounts(int64(max(n-1, 1))); !maps.Equal(got, want) {
+		got, want := latestValues(s.read("words")), expectedCounts(int64(max(n-1, 1)))
+		if !maps.Equal(got, want) {
 			t.Errorf("text %d: %q, want %q", n, got, want)
 		}
 	}
@@ -337,7 +344,8 @@ func TestRecreatedChangelog(t *testing.T) {
 		s.restart()
 		s.sendText()
 		s.processAll()
-		if got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(texts); !maps.Equal(got, want) {
+		got, want := latestValues(s.read("app-counts-changelog")), expectedCounts(texts)
+		if !maps.Equal(got, want) {
 			t.Errorf("%d texts: %q, want %q", texts, got, want)
 		}
 	}
@@ -389,13 +397,15 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 				s.kill()
 			}
 			changelog := moldau.TopicPartition{Topic: "app-rows-changelog"}
-			if s.now = s.now.Add(c.offline); c.offline >= 24*time.Hour {
+			s.now = s.now.Add(c.offline)
+			if c.offline >= 24*time.Hour {
 				if err := s.cluster.Compact(changelog.Topic); err != nil {
 					t.Fatal(err)
 				}
 			}
 			if c.deleted {
-				if err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: changelog, Offset: 5}}); err != nil {
+				err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: changelog, Offset: 5}})
+				if err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -438,7 +448,8 @@ func TestLostOffsets(t *testing.T) {
 	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "would be processed twice") {
 		t.Errorf("unexpected result: %v", err)
 	}
-	if got, want := latestValues(s.read("words")), expectedCounts(1); !maps.Equal(got, want) {
+	got, want := latestValues(s.read("words")), expectedCounts(1)
+	if !maps.Equal(got, want) {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

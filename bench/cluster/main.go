@@ -88,7 +88,8 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 func run(args []string, stdout, stderr io.Writer) int {
 	help, names := usage, []string{}
 	for _, w := range workloads {
-		help, names = help+fmt.Sprintf("  %-12s %s\n", w.name, w.title), append(names, w.name)
+		help = help + fmt.Sprintf("  %-12s %s\n", w.name, w.title)
+		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr}
 	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka", "short run: one repetition, small workloads, Kafka not warmed up")
@@ -111,8 +112,11 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return code
 	}
 	if b.Quick {
-		b.Reps, b.mib, b.partitions = 1, min(b.mib, 128), min(b.partitions, 1000)
-		b.warmup, b.saturation = min(b.warmup, 3*time.Second), min(b.saturation, 5*time.Second)
+		b.Reps = 1
+		b.mib = min(b.mib, 128)
+		b.partitions = min(b.partitions, 1000)
+		b.warmup = min(b.warmup, 3*time.Second)
+		b.saturation = min(b.saturation, 5*time.Second)
 		b.idle = min(b.idle, 4*time.Second)
 		b.busy = min(b.busy, 4)
 		b.restarts = min(b.restarts, 3)

@@ -82,7 +82,8 @@ func TestUsage(t *testing.T) {
 	}{{"--help", 0}, {"-reps 0", 2}, {"-pace 0", 2}, {"-gib 1 stray", 2}, {"-o yaml", 2}, {"stray", 1}, {"stray 0 file", 1}, {"plain fast file", 1},
 		{"plain 0 /nonexistent/file", 1}, {"-only nobody", 1}, {"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
-		if code := run(strings.Fields(c.args), &out, &errs); code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
+		code := run(strings.Fields(c.args), &out, &errs)
+		if code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
 	}

@@ -84,12 +84,16 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.Float64Var(&o.pace, "pace", 250, "MB/s of the rate-limited reader")
 	o.IntVar(&o.seconds, "seconds", 5, "seconds to measure the tail alone before each run with a reader")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-seconds must be at least 1, -gib, -rate and -pace must be positive",
-		func() bool { return o.gib > 0 && o.rate > 0 && o.pace > 0 && o.seconds >= 1 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "-seconds must be at least 1, -gib, -rate and -pace must be positive",
+		func() bool { return o.gib > 0 && o.rate > 0 && o.pace > 0 && o.seconds >= 1 })
+	if !ok {
 		return nil, code
 	}
 	if o.Quick {
-		o.Reps, o.gib, o.seconds, o.warmup = 1, min(o.gib, 2), min(o.seconds, 4), min(o.warmup, 3*time.Second)
+		o.Reps = 1
+		o.gib = min(o.gib, 2)
+		o.seconds = min(o.seconds, 4)
+		o.warmup = min(o.warmup, 3*time.Second)
 	}
 	return o, 0
 }

@@ -51,11 +51,13 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.IntVar(&o.keys, "keys", 10_000_000, "number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
 	o.IntVar(&o.size, "size", 1024, "size of each random value, in bytes")
 	o.IntVar(&o.rate, "rate", 10_000, "1 KiB records per second sent by the producer")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 })
+	if !ok {
 		return code
 	}
 	if o.Quick {
-		o.Reps, o.keys = 1, min(o.keys, 1_000_000)
+		o.Reps = 1
+		o.keys = min(o.keys, 1_000_000)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -158,7 +160,8 @@ func (r *runner) sampleUsage() (t brokerUsage, err error) {
 // overwrites.
 func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 	compact, never := "compact", strconv.Itoa(1<<40)
-	if _, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{"cleanup.policy": &compact, "min.compaction.lag.ms": &never}, topic); err != nil {
+	_, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{"cleanup.policy": &compact, "min.compaction.lag.ms": &never}, topic)
+	if err != nil {
 		return err
 	}
 	random := rand.New(rand.NewPCG(1, 2))

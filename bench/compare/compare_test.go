@@ -32,7 +32,8 @@ func TestBatchesCompressLikeText(t *testing.T) {
 			t.Fatal(err)
 		}
 		ratio := float64(b.UncompressedBytes) / float64(len(b.Bytes))
-		if t.Logf("%s: %d records, ratio %.1f", codec, b.Records, ratio); ratio < 2 || ratio > 10 {
+		t.Logf("%s: %d records, ratio %.1f", codec, b.Records, ratio)
+		if ratio < 2 || ratio > 10 {
 			t.Errorf("%s compresses %d bytes to %d", codec, b.UncompressedBytes, len(b.Bytes))
 		}
 	}
@@ -85,7 +86,8 @@ func TestUsage(t *testing.T) {
 	}{{"--help", 0}, {"-reps 0", 2}, {"stray", 2}, {"-o yaml", 2}, {"-workloads nonsense", 1}, {"-only nobody", 1},
 		{"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
-		if code := run(strings.Fields(c.args), &out, &errs); code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
+		code := run(strings.Fields(c.args), &out, &errs)
+		if code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
 	}

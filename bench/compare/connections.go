@@ -24,12 +24,14 @@ func (l connectionsLoad) measure(ctx context.Context, s *subject.Subject, topic 
 	if err != nil {
 		return nil, err
 	}
-	conns, errs := make([]*loadgen.Conn, l.count), make([]error, connectingClients)
+	conns := make([]*loadgen.Conn, l.count)
+	errs := make([]error, connectingClients)
 	var wg sync.WaitGroup
 	for first := range connectingClients {
 		wg.Go(func() {
 			for i := first; i < l.count && errs[first] == nil; i += connectingClients {
-				if conns[i], errs[first] = s.Cluster.Connect(ctx, s.Cluster.Address); errs[first] == nil {
+				conns[i], errs[first] = s.Cluster.Connect(ctx, s.Cluster.Address)
+				if errs[first] == nil {
 					errs[first] = produceOnce(conns[i], topic, batch)
 				}
 			}

@@ -85,14 +85,18 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool { return o.mib >= 1 && o.seconds >= 2 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool { return o.mib >= 1 && o.seconds >= 2 })
+	if !ok {
 		return nil, code
 	}
 	if o.tls {
 		o.Only = strings.TrimSuffix(o.Only, ",floor") // the baseline server has no TLS
 	}
 	if o.Quick {
-		o.Reps, o.mib, o.seconds, o.warmup = 1, min(o.mib, 256), 3, min(o.warmup, 3*time.Second)
+		o.Reps = 1
+		o.mib = min(o.mib, 256)
+		o.seconds = 3
+		o.warmup = min(o.warmup, 3*time.Second)
 	}
 	return o, 0
 }

@@ -139,7 +139,9 @@ func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r 
 
 // measure runs the workload once on a new topic of s: for d, or as the options say if d is 0.
 func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
-	partitions, config := 1, map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"} // no background work
+	// no background work
+	partitions := 1
+	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
 	switch l := w.spec.(type) {
 	case produceLoad:
 		partitions = l.partitions

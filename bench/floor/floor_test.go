@@ -65,7 +65,10 @@ func TestLoadAgainstFloor(t *testing.T) {
 				t.Fatal(err)
 			}
 			var meter loadgen.Meter
-			run.spec.Topic, run.spec.Requests, run.spec.Acks, run.spec.Meter = run.name, run.requests, -1, &meter
+			run.spec.Topic = run.name
+			run.spec.Requests = run.requests
+			run.spec.Acks = -1
+			run.spec.Meter = &meter
 			p, err := c.Produce(ctx, run.spec)
 			if err != nil {
 				t.Fatal(err)

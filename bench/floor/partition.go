@@ -120,7 +120,8 @@ type key struct {
 
 func newTopics(dir string) *topics {
 	t := &topics{dir: dir}
-	t.mu.count, t.mu.open = map[string]int32{}, map[key]*partition{}
+	t.mu.count = map[string]int32{}
+	t.mu.open = map[key]*partition{}
 	return t
 }
 

@@ -138,7 +138,9 @@ func (c *conn) handle(frame []byte) error {
 	if len(frame) < 10 {
 		return fmt.Errorf("request of %d bytes is too short", len(frame))
 	}
-	k, version, id := int16(be.Uint16(frame)), int16(be.Uint16(frame[2:])), be.Uint32(frame[4:])
+	k := int16(be.Uint16(frame))
+	version := int16(be.Uint16(frame[2:]))
+	id := be.Uint32(frame[4:])
 	var request kmsg.Request
 	flexible := version >= 9 // correct for Produce; other requests override it below
 	if k != 0 {
@@ -237,7 +239,10 @@ func (c *conn) handleFetch(f *kmsg.FetchRequest, at int) error {
 		}
 		pos, n, end := part.region(p.FetchOffset, int64(p.PartitionMaxBytes), deadline)
 		a := kmsg.NewFetchResponseTopicPartition()
-		a.Partition, a.HighWatermark, a.LastStableOffset, a.LogStartOffset = p.Partition, end, end, 0
+		a.Partition = p.Partition
+		a.HighWatermark = end
+		a.LastStableOffset = end
+		a.LogStartOffset = 0
 		resp.Topics[0].Partitions = append(resp.Topics[0].Partitions, a)
 		regions = append(regions, region{part, pos, n})
 		more += n
@@ -281,7 +286,9 @@ func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 		for _, t := range r.Topics {
 			s.topics.create(t.Topic, t.NumPartitions)
 			n := kmsg.NewCreateTopicsResponseTopic()
-			n.Topic, n.NumPartitions, n.ReplicationFactor = t.Topic, t.NumPartitions, 1
+			n.Topic = t.Topic
+			n.NumPartitions = t.NumPartitions
+			n.ReplicationFactor = 1
 			a.Topics = append(a.Topics, n)
 		}
 		return a, nil
@@ -307,15 +314,22 @@ func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 func (s *server) metadata(r *kmsg.MetadataRequest) kmsg.Response {
 	a := kmsg.NewPtrMetadataResponse()
 	b := kmsg.NewMetadataResponseBroker()
-	b.NodeID, b.Host, b.Port = 1, s.host, s.port
-	a.Brokers, a.ControllerID = append(a.Brokers, b), 1
+	b.NodeID = 1
+	b.Host = s.host
+	b.Port = s.port
+	a.Brokers = append(a.Brokers, b)
+	a.ControllerID = 1
 	for _, t := range r.Topics {
 		n := kmsg.NewMetadataResponseTopic()
 		n.Topic = t.Topic
 		if t.Topic != nil {
 			for i := range s.topics.partitions(*t.Topic) {
 				p := kmsg.NewMetadataResponseTopicPartition()
-				p.Partition, p.Leader, p.LeaderEpoch, p.Replicas, p.ISR = i, 1, 0, []int32{1}, []int32{1}
+				p.Partition = i
+				p.Leader = 1
+				p.LeaderEpoch = 0
+				p.Replicas = []int32{1}
+				p.ISR = []int32{1}
 				n.Partitions = append(n.Partitions, p)
 			}
 		}
@@ -336,7 +350,8 @@ func (s *server) listOffsets(r *kmsg.ListOffsetsRequest) (kmsg.Response, error) 
 			}
 			np := kmsg.NewListOffsetsResponseTopicPartition()
 			np.Partition, np.Timestamp = p.Partition, -1
-			if np.Offset = 0; p.Timestamp == -1 {
+			np.Offset = 0
+			if p.Timestamp == -1 {
 				np.Offset = part.end()
 			}
 			n.Partitions = append(n.Partitions, np)

@@ -106,7 +106,8 @@ func (p *produceRequest) appendResponse(dst []byte, version int16) []byte {
 	}
 	t.Partitions = t.Partitions[:len(p.batches)]
 	for i, b := range p.batches {
-		t.Partitions[i].Partition, t.Partitions[i].BaseOffset = b.partition, b.base
+		t.Partitions[i].Partition = b.partition
+		t.Partitions[i].BaseOffset = b.base
 	}
 	return a.AppendTo(dst)
 }

@@ -55,7 +55,9 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return code
 	}
 	if o.Quick {
-		o.Reps, o.duration, o.warmup = 1, min(o.duration, 3*time.Second), min(o.warmup, 3*time.Second)
+		o.Reps = 1
+		o.duration = min(o.duration, 3*time.Second)
+		o.warmup = min(o.warmup, 3*time.Second)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -90,7 +92,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	newJoinRow := func(protocol string) *row {
 		return &row{Metric: fmt.Sprintf("%d members join, %s protocol", o.members, protocol), Unit: "s"}
 	}
-	classic, consumer := newJoinRow("classic"), newJoinRow("consumer")
+	classic := newJoinRow("classic")
+	consumer := newJoinRow("consumer")
 	consumer.Target = targetRatio
 	rate := &row{Metric: "commits per second", Unit: "1/s"}
 	cpu := &row{Metric: "broker CPU for 1,000 commits of 10 offsets", Unit: "ms"}

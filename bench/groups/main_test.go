@@ -19,7 +19,8 @@ func TestTargets(t *testing.T) {
 	if r.Failed() {
 		t.Error("reported a failure although all targets are met")
 	}
-	if add("slow", targetRatio, 3, 4); !r.Failed() {
+	add("slow", targetRatio, 3, 4)
+	if !r.Failed() {
 		t.Error("a missed target was not reported")
 	}
 	var table strings.Builder

@@ -48,7 +48,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("segments", usage, "", "short run: 100,000 segments")}
 	o.IntVar(&o.segments, "segments", 1_000_000, "remote segments in total")
 	o.IntVar(&o.partitions, "partitions", 100, "partitions that share them")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "each partition needs a segment", func() bool { return o.segments >= o.partitions && o.partitions >= 1 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "each partition needs a segment", func() bool { return o.segments >= o.partitions && o.partitions >= 1 })
+	if !ok {
 		return code
 	}
 	if o.Quick {
@@ -156,7 +157,8 @@ func (o *options) awaitSnapshot(ctx context.Context, dir string) error {
 		}
 		paths, _ := filepath.Glob(filepath.Join(dir, "data", "moldau-metadata", "*.checkpoint"))
 		for _, path := range paths {
-			if info, err := os.Stat(path); err == nil && info.Size() >= int64(o.segments/o.partitions*o.partitions*segmentBytes) {
+			info, err := os.Stat(path)
+			if err == nil && info.Size() >= int64(o.segments/o.partitions*o.partitions*segmentBytes) {
 				return nil
 			}
 		}

@@ -44,14 +44,16 @@ func measureConsole(ctx context.Context, dir string, f *subject.Metrics) error {
 	if err := errors.Join(withErr, withoutErr); err != nil {
 		return err
 	}
-	resident, anonymous := map[string][]float64{}, map[string][]float64{}
+	resident := map[string][]float64{}
+	anonymous := map[string][]float64{}
 	for i := range consoleStarts {
 		for _, binary := range []string{with, without} {
 			r, a, err := idleMemory(ctx, binary, binary+"-"+strconv.Itoa(i))
 			if err != nil {
 				return err
 			}
-			resident[binary], anonymous[binary] = append(resident[binary], mib(r)), append(anonymous[binary], mib(a))
+			resident[binary] = append(resident[binary], mib(r))
+			anonymous[binary] = append(anonymous[binary], mib(a))
 		}
 	}
 	f.Add("idle memory without the console", subject.Median(resident[without]), "MiB")
@@ -81,7 +83,8 @@ func writeOverlay(dir string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	source, overlay := filepath.Join(dir, "console.go"), filepath.Join(dir, "overlay.json")
+	source := filepath.Join(dir, "console.go")
+	overlay := filepath.Join(dir, "overlay.json")
 	text, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, "internal/cli/console.go"): source}})
 	return overlay, errors.Join(err, os.WriteFile(source, []byte(noConsole), 0o644), os.WriteFile(overlay, text, 0o644))
 }

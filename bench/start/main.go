@@ -54,11 +54,14 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
 	o.BoolVar(&o.console, "console", false, "measure only the memory of an unused web console")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 })
+	if !ok {
 		return code
 	}
 	if o.Quick {
-		o.Reps, o.gib, o.idle = 1, min(o.gib, 1), min(o.idle, 10_000)
+		o.Reps = 1
+		o.gib = min(o.gib, 1)
+		o.idle = min(o.idle, 10_000)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -109,7 +112,8 @@ func measureEmptyStart(_ context.Context, o *options, dir string, f *subject.Met
 		if err != nil {
 			return err
 		}
-		opened, idle = append(opened, ms(b.Opened)), append(idle, mib(memory))
+		opened = append(opened, ms(b.Opened))
+		idle = append(idle, mib(memory))
 	}
 	f.AtMost(50, "start to open port, empty directory", subject.Median(opened), "ms")
 	f.AtMost(40, "idle memory", subject.Median(idle), "MiB")
@@ -142,7 +146,8 @@ func measureRecovery(ctx context.Context, o *options, dir string, f *subject.Met
 			return err
 		}
 		err = b.AwaitReady(ctx)
-		opened, served = append(opened, ms(b.Opened)), append(served, time.Since(b.Started).Seconds())
+		opened = append(opened, ms(b.Opened))
+		served = append(served, time.Since(b.Started).Seconds())
 		b.Kill()
 		if err != nil {
 			return err

@@ -64,7 +64,8 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 	for _, library := range libraries {
 		switch library {
 		case libMoldau:
-			if p.goBinaries[library], err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app"); err != nil {
+			p.goBinaries[library], err = subject.Build(filepath.Join(dir, "app"), ".", "./bench/streams/app")
+			if err != nil {
 				return nil, err
 			}
 		case libBaseline:

@@ -20,7 +20,8 @@ func buildBaseline(ctx context.Context, revision, dir string) (root, binary stri
 	if err != nil {
 		return "", "", err
 	}
-	root, binary = filepath.Join(dir, "baseline"), filepath.Join(dir, "baseline-app")
+	root = filepath.Join(dir, "baseline")
+	binary = filepath.Join(dir, "baseline-app")
 	if err := os.Mkdir(root, 0o755); err != nil {
 		return "", "", err
 	}

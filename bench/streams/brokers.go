@@ -21,7 +21,8 @@ type brokers struct {
 
 // startBrokers starts one broker, or three that replicate every topic. The caller must stop them.
 func startBrokers(ctx context.Context, binary, dir string, replicated bool) (_ *brokers, err error) {
-	b, o := new(brokers), subject.Options{Moldau: binary, Settings: []string{"group.initial.rebalance.delay.ms=0"}}
+	b := new(brokers)
+	o := subject.Options{Moldau: binary, Settings: []string{"group.initial.rebalance.delay.ms=0"}}
 	if replicated {
 		b.nodes, err = subject.StartCluster(ctx, "moldau", o, dir)
 	} else {
@@ -67,7 +68,8 @@ func newAdmin(address string) (*kadm.Client, error) {
 func (t *trial) createTopics(ctx context.Context, count int) (inputs []string, err error) {
 	for _, suffix := range []string{".in", ".with", ".out"} {
 		// The timestamps of some workloads are older than the default retention.
-		if err := t.cluster.CreateTopic(ctx, t.name+suffix, count, map[string]string{"retention.ms": "-1"}); err != nil {
+		err := t.cluster.CreateTopic(ctx, t.name+suffix, count, map[string]string{"retention.ms": "-1"})
+		if err != nil {
 			return nil, err
 		}
 	}

@@ -89,7 +89,8 @@ func countRecords(_ map[string]int64, records int) int64 { return int64(records)
 func (f flow) check(ctx context.Context, t *trial, want int) error {
 	last, records := make(map[string]int64), 0
 	err := t.readOutput(ctx, func(r *kgo.Record) {
-		if records++; len(r.Value) == 8 {
+		records++
+		if len(r.Value) == 8 {
 			last[string(r.Key)] = int64(binary.BigEndian.Uint64(r.Value))
 		}
 	})

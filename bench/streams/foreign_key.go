@@ -26,7 +26,8 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	if err != nil {
 		return nil, err
 	}
-	rows, warmup := min(tableRows, t.records), t.records/4
+	rows := min(tableRows, t.records)
+	warmup := t.records / 4
 	tables := newShop(rows)
 	if err := errors.Join(t.cluster.Fill(ctx, topics[1], tables.customerUpdates(sequence, 0, rows)),
 		t.cluster.Fill(ctx, topics[0], tables.orderUpdates(0, warmup))); err != nil {

@@ -44,8 +44,10 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 	if err != nil {
 		return 0, err
 	}
-	length, partitionOf := time.Duration(months)*month, keyPartitioner(hotKeyPartitions)
-	start, records := baseTime.Add(-length-time.Hour), min(t.records, hotRecordsPerYear)*months/12
+	length := time.Duration(months) * month
+	partitionOf := keyPartitioner(hotKeyPartitions)
+	start := baseTime.Add(-length - time.Hour)
+	records := min(t.records, hotRecordsPerYear) * months / 12
 	left := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
 		at := (length / time.Duration(records) * time.Duration(n)).Truncate(time.Second) + time.Millisecond // never a full hour
 		return n % hotKeyPartitions, loadgen.Record{Value: numbered("key-", r.IntN(hotKeyCount)), Time: start.Add(at)}

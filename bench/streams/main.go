@@ -73,11 +73,14 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	o.StringVar(&o.baseline, "baseline", "", "Git revision of an older streams library to compare with")
 	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
 	o.IntVar(&o.seconds, "seconds", 240, "duration of the soak workload, in seconds; each phase of latency takes as long, up to 15")
-	if code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool { return o.records >= 1000 && o.seconds >= 4 }); !ok {
+	code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool { return o.records >= 1000 && o.seconds >= 4 })
+	if !ok {
 		return nil, code
 	}
 	if o.Quick {
-		o.Reps, o.records, o.seconds = 1, min(o.records, 1_000_000), min(o.seconds, 60)
+		o.Reps = 1
+		o.records = min(o.records, 1_000_000)
+		o.seconds = min(o.seconds, 60)
 	}
 	return o, 0
 }

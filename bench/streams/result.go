@@ -145,7 +145,8 @@ func (r *row) checkTarget(b target, absolute bool) {
 	if b.atLeast {
 		pass, sign = v >= b.value, "≥"
 	}
-	r.Pass, r.Target = &pass, fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
+	r.Pass = &pass
+	r.Target = fmt.Sprintf("%s %s%s", sign, subject.FormatNumber(b.value), unit)
 }
 
 // Failed reports whether a target was missed.

@@ -36,7 +36,8 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	defer func() { err = errors.Join(err, a.cleanUp(ctx)) }()
 
 	started, records := time.Now(), 0
-	words, from := zipf(100_000), started.Add(-soakSpeedup*length)
+	words := zipf(100_000)
+	from := started.Add(-soakSpeedup * length)
 	f := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
 		at := from.Add(time.Duration(n) * time.Second * soakSpeedup / soakRate)
 		return n % partitions, loadgen.Record{Key: numbered("key-", n), Value: numbered("word-", words(r, n)), Time: at}

@@ -52,7 +52,8 @@ func TestBaselineVerdict(t *testing.T) {
 		r.addRun(workloads[0], libMoldau, appConfig{}, measurement{rate: c.rate})
 		r.addRun(workloads[0], libBaseline, appConfig{}, measurement{rate: 1000})
 		var table bytes.Buffer
-		if err := r.WriteTable(&table); err != nil || !strings.Contains(table.String(), c.want) || r.Failed() != strings.Contains(c.want, "FAIL") {
+		err := r.WriteTable(&table)
+		if err != nil || !strings.Contains(table.String(), c.want) || r.Failed() != strings.Contains(c.want, "FAIL") {
 			t.Errorf("Failed is %v and the error %v; the table should have %q:\n%s", r.Failed(), err, c.want, table.String())
 		}
 	}
@@ -64,7 +65,8 @@ func TestUsage(t *testing.T) {
 		code int
 	}{{"--help", 0}, {"-reps 0", 2}, {"-seconds 3", 2}, {"stray", 2}, {"-o yaml", 2}, {"-workloads nonsense", 1}, {"-only nobody", 1}} {
 		var out, errs bytes.Buffer
-		if code := run(strings.Fields(c.args), &out, &errs); code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
+		code := run(strings.Fields(c.args), &out, &errs)
+		if code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
 	}
@@ -79,7 +81,8 @@ func TestMoldauAlone(t *testing.T) {
 		t.Skip("CPU times come from /proc")
 	}
 	var out, progress bytes.Buffer
-	if code := run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()), &out, &progress); code != 0 {
+	code := run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()), &out, &progress)
+	if code != 0 {
 		t.Fatalf("code %d: %s", code, progress.String())
 	}
 	var r result

@@ -103,7 +103,8 @@ func zipf(keys int) keyChooser {
 	var from *rand.Rand
 	return func(r *rand.Rand, _ int) int {
 		if from != r {
-			from, z = r, rand.NewZipf(r, 1.05, 1, uint64(keys-1))
+			from = r
+			z = rand.NewZipf(r, 1.05, 1, uint64(keys-1))
 		}
 		return int(z.Uint64())
 	}
@@ -157,9 +158,11 @@ func (g generator) batches(from, end int) [][]loadgen.Batch {
 	var all [][]loadgen.Batch
 	for p, record := range g.records(from, end) {
 		for len(all) <= p {
-			waiting, all = append(waiting, nil), append(all, nil)
+			waiting = append(waiting, nil)
+			all = append(all, nil)
 		}
-		if waiting[p] = append(waiting[p], record); len(waiting[p]) == batchRecords {
+		waiting[p] = append(waiting[p], record)
+		if len(waiting[p]) == batchRecords {
 			all[p] = append(all[p], loadgen.Encode(waiting[p]))
 			waiting[p] = waiting[p][:0]
 		}

@@ -50,7 +50,8 @@ func (c *Cluster) AwaitInSync(ctx context.Context) error {
 				return fmt.Errorf("only %d brokers are live", len(m.Brokers))
 			}
 			for _, t := range m.Topics {
-				if i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) }); i >= 0 {
+				i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) })
+				if i >= 0 {
 					return fmt.Errorf("partition %d of %s has the ISR %v", t.Partitions[i].Partition, *t.Topic, t.Partitions[i].ISR)
 				}
 			}

@@ -31,7 +31,8 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 		return nil, err
 	}
 	m := &Moldau{Address: "127.0.0.1:" + ports[0], status: "127.0.0.1:" + ports[1]}
-	if m.command, err = serveCommand(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...)); err != nil {
+	m.command, err = serveCommand(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...))
+	if err != nil {
 		return nil, err
 	}
 	m.command.Stderr = os.Stderr

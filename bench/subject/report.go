@@ -16,7 +16,8 @@ type Runs struct {
 // Add records a sample and updates the median.
 func (r *Runs) Add(subject string, v float64) {
 	if r.Samples == nil {
-		r.Samples, r.Median = make(map[string][]float64), make(map[string]float64)
+		r.Samples = make(map[string][]float64)
+		r.Median = make(map[string]float64)
 	}
 	r.Samples[subject] = append(r.Samples[subject], v)
 	r.Median[subject] = Median(r.Samples[subject])

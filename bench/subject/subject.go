@@ -84,7 +84,8 @@ func buildSubject(name string, o Options, dir string) (string, error) {
 
 // newSubject returns a broker that is not running yet.
 func newSubject(name, binary, port string, o Options, dir string) *Subject {
-	address, data := "127.0.0.1:"+port, filepath.Join(dir, "data")
+	address := "127.0.0.1:" + port
+	data := filepath.Join(dir, "data")
 	return &Subject{Name: name, Cluster: loadgen.Cluster{Address: address}, Dir: dir, newCommand: func() (*exec.Cmd, error) {
 		switch name {
 		case "moldau":

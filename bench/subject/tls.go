@@ -26,7 +26,8 @@ func prepareTLS(dir string) (settings []string, dial func(context.Context, strin
 	if err != nil {
 		return nil, nil, err
 	}
-	keyStore, trustStore := filepath.Join(dir, "keystore.pem"), filepath.Join(dir, "ca.pem")
+	keyStore := filepath.Join(dir, "keystore.pem")
+	trustStore := filepath.Join(dir, "ca.pem")
 	err = errors.Join(os.MkdirAll(dir, 0o755), os.WriteFile(keyStore, cert.KeyStore(), 0o600), os.WriteFile(trustStore, ca.CertPEM, 0o600))
 	// By default, crypto/tls begins with small records. Java and OpenSSL, as most clients, do not.
 	dialer := tls.Dialer{Config: &tls.Config{RootCAs: x509.NewCertPool(), DynamicRecordSizingDisabled: true}}

@@ -45,14 +45,16 @@ type WarmupSpec struct {
 // Run warms s up. Kafka runs rounds until its cost is stable or the limit is reached, and the
 // outcome is appended to ws. The other subjects have no JIT compiler and run one round.
 func (ws *Warmups) Run(s *Subject, spec WarmupSpec) error {
-	w, start := Warmup{Workload: spec.Workload, Unit: spec.Unit}, time.Now()
+	w := Warmup{Workload: spec.Workload, Unit: spec.Unit}
+	start := time.Now()
 	for more := spec.Limit > 0; more; more = !w.Stable && time.Since(start) < spec.Limit {
 		cost, err := spec.Round(min(warmupRound, spec.Limit))
 		if err != nil {
 			return fmt.Errorf("warm up: %w", err)
 		}
 		w.Costs = append(w.Costs, cost)
-		w.Seconds, w.Stable = time.Since(start).Seconds(), isStable(w.Costs)
+		w.Seconds = time.Since(start).Seconds()
+		w.Stable = isStable(w.Costs)
 		fmt.Fprintf(spec.Progress, "warming up %s for %s, round %d, %.0f s: %s %s\n",
 			s.Name, w.Workload, len(w.Costs), w.Seconds, w.Unit, FormatNumber(cost))
 		if s.Name != "kafka" {
@@ -71,7 +73,8 @@ func isStable(costs []float64) bool {
 	if n < 2*warmupWindow {
 		return false
 	}
-	earlier, recent := Median(costs[n-2*warmupWindow:n-warmupWindow]), Median(costs[n-warmupWindow:])
+	earlier := Median(costs[n-2*warmupWindow : n-warmupWindow])
+	recent := Median(costs[n-warmupWindow:])
 	return earlier > 0 && math.Abs(recent-earlier) <= warmupTolerance*earlier
 }
 

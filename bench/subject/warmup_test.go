@@ -28,7 +28,8 @@ func TestWarmup(t *testing.T) {
 				rounds := 0
 				err := ws.Run(&Subject{Name: c.subject}, WarmupSpec{Limit: c.limit, Progress: io.Discard, Round: func(d time.Duration) (float64, error) {
 					time.Sleep(d)
-					if rounds++; rounds > len(c.costs) {
+					rounds++
+					if rounds > len(c.costs) {
 						return 0, io.EOF
 					}
 					return c.costs[rounds-1], nil

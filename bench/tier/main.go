@@ -74,7 +74,8 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 func run(args []string, stdout, stderr io.Writer) int {
 	help, names := usage, []string{}
 	for _, w := range workloads {
-		help, names = help+fmt.Sprintf("  %-9s %s\n", w.name, w.title), append(names, w.name)
+		help = help + fmt.Sprintf("  %-9s %s\n", w.name, w.title)
+		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr, readMiB: 2048, duration: 15 * time.Second}
 	b.Flags = subject.NewFlags("tier", help, "", "short run: one repetition and small workloads")
@@ -88,11 +89,15 @@ func run(args []string, stdout, stderr io.Writer) int {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }
 		return b.mib >= 256 && !slices.ContainsFunc(strings.Split(b.workloads, ","), unknown)
 	}
-	if code, ok := b.ParseArgs(args, stdout, stderr, "-mib must be at least 256, -workloads must be known", valid); !ok {
+	code, ok := b.ParseArgs(args, stdout, stderr, "-mib must be at least 256, -workloads must be known", valid)
+	if !ok {
 		return code
 	}
 	if b.Quick {
-		b.Reps, b.mib, b.readMiB, b.duration = 1, min(b.mib, 512), 512, 8*time.Second
+		b.Reps = 1
+		b.mib = min(b.mib, 512)
+		b.readMiB = 512
+		b.duration = 8 * time.Second
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()

@@ -94,7 +94,8 @@ func (s *store) segments(ctx context.Context) (objects []minio.ObjectInfo, bytes
 			return nil, 0, fmt.Errorf("list the bucket: %w", o.Err)
 		}
 		if strings.Contains(o.Key, "/segments/") {
-			objects, bytes = append(objects, o), bytes+o.Size
+			objects = append(objects, o)
+			bytes = bytes + o.Size
 		}
 	}
 	return objects, bytes, ctx.Err()

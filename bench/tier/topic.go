@@ -93,7 +93,8 @@ func (b *benchmark) awaitLocalBytes(ctx context.Context, topic string, limit int
 			largest, total = 0, 0
 			for _, n := range b.cluster.Nodes {
 				bytes := localBytes(n, topic)
-				largest, total = max(largest, bytes), total+bytes
+				largest = max(largest, bytes)
+				total = total + bytes
 			}
 			if largest > limit && total == previous {
 				return fmt.Errorf("a node still has %d bytes of %s", largest, topic)

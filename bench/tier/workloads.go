@@ -118,7 +118,8 @@ func (b *benchmark) replace(ctx context.Context) error {
 	// Local retention keeps less than one segment more than its limit, so at most 5% stay local.
 	localMax := int64(b.mib) << 20 / 20
 	segmentBytes := localMax / partitions / 6
-	if err := b.createTopic(ctx, topic, [][]int32{{1, 3}, {2, 3}}, "min.insync.replicas=1", fmt.Sprint("segment.bytes=", segmentBytes)); err != nil {
+	err := b.createTopic(ctx, topic, [][]int32{{1, 3}, {2, 3}}, "min.insync.replicas=1", fmt.Sprint("segment.bytes=", segmentBytes))
+	if err != nil {
 		return err
 	}
 	if err := b.fill(ctx, topic, b.mib); err != nil {

@@ -27,7 +27,8 @@ func Parse(s string) (Line, error) {
 	rest := strings.TrimRight(s, "\r\n")
 	cut := func(sep string) (before string) {
 		var ok bool
-		if before, rest, ok = strings.Cut(rest, sep); !ok {
+		before, rest, ok = strings.Cut(rest, sep)
+		if !ok {
 			rest = "" // makes the check below fail
 		}
 		return before
@@ -100,7 +101,8 @@ func (r *Reader) Next() bool {
 	}
 	r.number++
 	r.text = r.scanner.Text()
-	if r.line, r.err = Parse(r.text); r.err != nil {
+	r.line, r.err = Parse(r.text)
+	if r.err != nil {
 		r.err = fmt.Errorf("line %d: %w", r.number, r.err)
 	}
 	return r.err == nil

@@ -43,8 +43,12 @@ func TestSameSeedSameBytes(t *testing.T) {
 func TestLinesAreRealistic(t *testing.T) {
 	const lines = 50_000
 	r := NewReader(bytes.NewReader(generate(t, 1, lines)))
-	views, status, hosts := map[string]int{}, map[int]int{}, map[string]bool{}
-	n, internal, last := 0, 0, time.Time{}
+	views := map[string]int{}
+	status := map[int]int{}
+	hosts := map[string]bool{}
+	n := 0
+	internal := 0
+	last := time.Time{}
 	for r.Next() {
 		l := r.Line()
 		if text, err := l.MarshalText(); err != nil || string(text) != r.Text() {

@@ -106,7 +106,8 @@ func countReplicas(brokers []BrokerInfo, topics kadm.TopicDetails) {
 		}
 	})
 	for i := range brokers {
-		brokers[i].Leaders, brokers[i].Replicas = leaders[brokers[i].ID], replicas[brokers[i].ID]
+		brokers[i].Leaders = leaders[brokers[i].ID]
+		brokers[i].Replicas = replicas[brokers[i].ID]
 	}
 }
 

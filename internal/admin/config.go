@@ -28,7 +28,9 @@ type ConfigEntry struct {
 func (cl *Client) DescribeConfigs(ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool) ([]ConfigEntry, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	resource := kmsg.NewDescribeConfigsRequestResource()
-	resource.ResourceType, resource.ResourceName, resource.ConfigNames = kind, name, keys
+	resource.ResourceType = kind
+	resource.ResourceName = name
+	resource.ConfigNames = keys
 	req.Resources = append(req.Resources, resource)
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {

@@ -160,7 +160,8 @@ func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code errco
 // response. If ctx ends first, the connection becomes unusable.
 func Request(ctx context.Context, conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
-	if _, err := conn.Write(kmsg.NewRequestFormatter(kmsg.FormatterClientID("moldau-cli")).AppendRequest(nil, req, 0)); err != nil {
+	_, err := conn.Write(kmsg.NewRequestFormatter(kmsg.FormatterClientID("moldau-cli")).AppendRequest(nil, req, 0))
+	if err != nil {
 		return nil, tlsconfig.Explain(err)
 	}
 	var header [8]byte // the size and the correlation ID

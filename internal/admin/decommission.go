@@ -87,12 +87,15 @@ const votersMin = 3
 // choose those in unwanted.
 func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, err error) {
 	add, remove = []int32{}, []int32{}
-	before, after, live := 0, 0, 0
+	before := 0
+	after := 0
+	live := 0
 	for _, m := range q.Members { // voters come first
 		leaves := slices.Contains(leaving, m.Node)
 		switch {
 		case m.IsVoter() && leaves:
-			before, remove = before+1, append(remove, m.Node)
+			before = before + 1
+			remove = append(remove, m.Node)
 		case m.IsVoter():
 			before, after = before+1, after+1
 			if m.isLive() {
@@ -105,7 +108,8 @@ func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, er
 	if len(remove) == 0 {
 		return []int32{}, remove, nil
 	}
-	switch after, live = after+len(add), live+len(add); {
+	after, live = after+len(add), live+len(add)
+	switch {
 	case after < min(before, votersMin):
 		return nil, nil, &Error{
 			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, and no running observer can take the place of node %d", before, plural(int64(after), "voter"), remove[0]),
@@ -150,7 +154,8 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 	}
 	for _, id := range d.Unregister {
 		// The broker that is asked may not yet know that the last moves have finished.
-		if err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false) }); err != nil {
+		err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false) })
+		if err != nil {
 			return err
 		}
 	}

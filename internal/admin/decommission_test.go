@@ -43,7 +43,8 @@ func TestReplaceVoters(t *testing.T) {
 		{"VVvvv", []int32{4, 5}, nil, "only 1 of the 3 remaining voters"},
 	} {
 		add, remove, err := replaceVoters(quorumOf(c.members), c.leaving, c.unwanted)
-		if got := fmt.Sprintf("add %v, remove %v", add, remove); err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
+		got := fmt.Sprintf("add %v, remove %v", add, remove)
+		if err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%+v: %s, %v", c, got, err)
 		}
 	}

@@ -60,7 +60,8 @@ func TranslateError(err error, topic, message string) error {
 	default:
 		text = topicPrefix(topic) + strings.TrimSuffix(ke.Description, ".")
 	}
-	if message = strings.TrimSuffix(message, "."); message != "" && message != strings.TrimSuffix(ke.Description, ".") {
+	message = strings.TrimSuffix(message, ".")
+	if message != "" && message != strings.TrimSuffix(ke.Description, ".") {
 		text += ": " + message
 	}
 	return &Error{

@@ -92,7 +92,9 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 	t := kmsg.NewFetchRequestTopic()
 	t.Topic, t.TopicID = q.topic, details[q.topic].ID
 	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = q.partition, q.offset, q.bytesMax
+	p.Partition = q.partition
+	p.FetchOffset = q.offset
+	p.PartitionMaxBytes = q.bytesMax
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(leader))})

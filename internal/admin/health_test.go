@@ -37,7 +37,8 @@ func TestDiagnose(t *testing.T) {
 			down[id] = "is down"
 		}
 		p := kadm.PartitionDetail{Leader: tc.leader, Replicas: []int32{3, 1, 2}, ISR: tc.isr, OfflineReplicas: tc.offline}
-		if got, ok := diagnose(p, down, nil, tc.adding, 2); ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
+		got, ok := diagnose(p, down, nil, tc.adding, 2)
+		if ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
 			t.Errorf("%s: got %q because %q, want %q because %q", tc.name, got.Condition, got.Cause, tc.condition, tc.cause)
 		}
 	}
@@ -56,7 +57,8 @@ func TestTopicCounts(t *testing.T) {
 		t.Errorf("the replication is %s, want 1-3", got)
 	}
 	var got ProblemCounts
-	if got.add(partlyReassigned(), map[int32]string{1: "is down"}, nil, nil); got != (ProblemCounts{Offline: 1, UnderReplicated: 1}) {
+	got.add(partlyReassigned(), map[int32]string{1: "is down"}, nil, nil)
+	if got != (ProblemCounts{Offline: 1, UnderReplicated: 1}) {
 		t.Errorf("got %+v, want one offline and one under-replicated partition", got)
 	}
 }

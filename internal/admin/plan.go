@@ -247,7 +247,8 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 	for i, p := range a.partitions {
 		m := Move{Topic: p.Topic, Partition: p.Index, From: p.Replicas, To: targets[i]}
 		if r, ok := a.running[m.topicPartition()]; ok {
-			m.From, m.Running = without(r.Replicas, r.Adding), slices.Equal(p.Replicas, m.To)
+			m.From = without(r.Replicas, r.Adding)
+			m.Running = slices.Equal(p.Replicas, m.To)
 		}
 		m.Bytes = p.Bytes * int64(len(without(m.To, m.From)))
 		leader := a.topics[p.Topic].Partitions[p.Index].Leader
@@ -260,7 +261,9 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 					Hint:    "start one of its brokers, or delete the topic; see: moldau cluster health",
 				}
 			}
-			plan.Moves, plan.Bytes, leader = append(plan.Moves, m), plan.Bytes+m.Bytes, m.To[0]
+			plan.Moves = append(plan.Moves, m)
+			plan.Bytes = plan.Bytes + m.Bytes
+			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)
 		case electAll && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
 			plan.Elections, leader = plan.Elections+1, m.To[0]

@@ -71,7 +71,9 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 			return err
 		}
 	}
-	last, advanced, succeeded := a.progress(), time.Now(), time.Now()
+	last := a.progress()
+	advanced := time.Now()
+	succeeded := time.Now()
 	for len(a.pending)+len(a.running) > 0 {
 		err := a.step(ctx)
 		if err == nil {
@@ -83,7 +85,8 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		if p.MovesDone > last.MovesDone || p.Bytes-p.BytesDone < last.Bytes-last.BytesDone {
 			last, advanced = p, time.Now()
 		}
-		if p.Stalled, p.Err = time.Since(advanced), err; o.OnProgress != nil {
+		p.Stalled, p.Err = time.Since(advanced), err
+		if o.OnProgress != nil {
 			o.OnProgress(p)
 		}
 		select {
@@ -92,7 +95,8 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		case <-time.After(applyInterval):
 		}
 	}
-	if err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect)); err != nil || len(plan.drain) == 0 {
+	err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect))
+	if err != nil || len(plan.drain) == 0 {
 		return err
 	}
 	return cl.checkDrained(ctx, plan.drain)
@@ -285,7 +289,8 @@ func (a *applier) recordStarts(resp *kmsg.AlterPartitionAssignmentsResponse, sub
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
 			switch err := kerr.ErrorForCode(p.ErrorCode); {
 			case err == nil:
-				a.running[tp], accepted[tp] = &runningMove{Move: submitted[tp]}, true
+				a.running[tp] = &runningMove{Move: submitted[tp]}
+				accepted[tp] = true
 			case errors.Is(err, kerr.UnknownTopicOrPartition): // deleted since the plan was made
 				a.finish(submitted[tp])
 				accepted[tp] = true

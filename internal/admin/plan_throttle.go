@@ -36,7 +36,8 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 	wanted := throttleLists(moves)
 	if len(wanted) > 0 && !a.rateIsSet {
 		rate := new(strconv.FormatInt(a.rate, 10))
-		if err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{Name: followerRateKey, Value: rate}); err != nil {
+		err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{Name: followerRateKey, Value: rate})
+		if err != nil {
 			return err
 		}
 		a.rateIsSet = true
@@ -58,7 +59,8 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 
 // throttleLists returns, by topic, the replicas that send and that receive the copies for moves.
 func throttleLists(moves []Move) map[string]throttledReplicas {
-	leaders, followers := map[string][]string{}, map[string][]string{}
+	leaders := map[string][]string{}
+	followers := map[string][]string{}
 	for _, m := range moves {
 		added := without(m.To, m.From)
 		if len(added) == 0 {

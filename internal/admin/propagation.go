@@ -29,7 +29,8 @@ func (cl *Client) AwaitPropagation(ctx context.Context) {
 	for _, id := range brokers.NodeIDs() {
 		wg.Go(func() {
 			req := kmsg.NewPtrCreateTopicsRequest()
-			req.ValidateOnly, req.TimeoutMillis = true, int32(PropagationTimeout.Milliseconds())
+			req.ValidateOnly = true
+			req.TimeoutMillis = int32(PropagationTimeout.Milliseconds())
 			_, _ = cl.kafka.Broker(int(id)).Request(ctx, req) // a broker that is down catches up before it serves clients
 		})
 	}

@@ -133,7 +133,8 @@ func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
 				m.Role = "leader"
 			}
 			if s.LastFetchTimestamp >= 0 {
-				m.Lag, m.SilentMs = new(max(q.HighWatermark-s.LogEndOffset, 0)), new(max(now-s.LastFetchTimestamp, 0))
+				m.Lag = new(max(q.HighWatermark-s.LogEndOffset, 0))
+				m.SilentMs = new(max(now-s.LastFetchTimestamp, 0))
 			}
 			q.Members = append(q.Members, m)
 		}

@@ -37,7 +37,8 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 	filter := newAbortFilter(rp.AbortedTransactions)
 	for rest := rp.RecordBatches; ; {
 		var batch record.Batch
-		if batch, rest, err = record.Split(rest); errors.Is(err, record.ErrShort) { // a response may end within a batch
+		batch, rest, err = record.Split(rest)
+		if errors.Is(err, record.ErrShort) { // a response may end within a batch
 			return next, nil
 		} else if err != nil {
 			return next, fmt.Errorf("cannot read offset %d: %w", next, err)
@@ -46,7 +47,8 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 		}
 		if filter.isVisible(batch) {
 			for r, err := range batch.Excerpts(&cl.codecs, record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax}) {
-				switch err = cmp.Or(err, ctx.Err()); {
+				err = cmp.Or(err, ctx.Err())
+				switch {
 				case err != nil:
 					return next, err
 				case int64(r.Offset) < next:

@@ -53,7 +53,8 @@ const remoteLogRereadsMax = 20
 // lag the active controller a little.
 func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments bool) ([]RemoteLogInfo, error) {
 	var logs []RemoteLogInfo
-	describe, rereads := schema.RemoteDescribe{Topic: topic, WithSegments: withSegments}, 0
+	describe := schema.RemoteDescribe{Topic: topic, WithSegments: withSegments}
+	rereads := 0
 	for {
 		page, err := cl.describeRemoteLogs(ctx, &describe)
 		if err != nil {
@@ -62,7 +63,8 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 		if describe.From.Segment > 0 { // the page continues the last log
 			last := &logs[len(logs)-1]
 			if len(page.Logs) == 0 || !last.extend(page.Logs[0]) {
-				if rereads++; rereads > remoteLogRereadsMax {
+				rereads++
+				if rereads > remoteLogRereadsMax {
 					return nil, &Error{Message: fmt.Sprintf("the remote log of %s-%d changes faster than it can be read; try again", last.Topic, last.Partition)}
 				}
 				logs, describe.From.Segment = logs[:len(logs)-1], 0
@@ -78,7 +80,8 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 				ReadOnly: d.ReadOnly, Owner: d.Owner, Original: d.Original,
 			})
 		}
-		if describe.From = page.Next; page.Next.Topic == "" {
+		describe.From = page.Next
+		if page.Next.Topic == "" {
 			return logs, nil
 		}
 	}
@@ -89,7 +92,8 @@ func (l *RemoteLogInfo) extend(d schema.RemoteLogDescription) bool {
 	if d.Page.Topic != l.TopicID || d.Page.Partition != l.Partition || d.Version != l.Version {
 		return false
 	}
-	l.Segments, l.Epochs = append(l.Segments, d.Page.Append...), slices.Compact(append(l.Epochs, d.Page.Epochs...))
+	l.Segments = append(l.Segments, d.Page.Append...)
+	l.Epochs = slices.Compact(append(l.Epochs, d.Page.Epochs...))
 	return true
 }
 
@@ -175,25 +179,29 @@ func (cl *Client) ValidateAttach(ctx context.Context, a AttachRequest) error {
 // steps splits the remote logs into the messages of consecutive requests.
 func (a AttachRequest) steps() []*schema.RemoteAttach {
 	step := &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace, Restart: true}
-	steps, room := []*schema.RemoteAttach{step}, attachPageLen
+	steps := []*schema.RemoteAttach{step}
+	room := attachPageLen
 	var partitions []schema.RemoteAttachPartition
 	for i, p := range a.Partitions {
 		end := p.Start
 		for rest, first := p.Segments, true; first || len(rest) > 0; first = false {
 			if room == 0 {
 				step = &schema.RemoteAttach{TopicID: a.TopicID, Replace: a.Replace}
-				steps, room = append(steps, step), attachPageLen
+				steps = append(steps, step)
+				room = attachPageLen
 			}
 			n := min(len(rest), room)
 			step.Pages = append(step.Pages, schema.RemoteLogChange{Partition: int32(i), Start: p.Start, Append: rest[:n], Epochs: p.Epochs})
 			if n > 0 {
 				end = rest[n-1].End
 			}
-			rest, room = rest[n:], room-max(n, 1)
+			rest = rest[n:]
+			room = room - max(n, 1)
 		}
 		partitions = append(partitions, schema.RemoteAttachPartition{LeaderEpoch: p.LeaderEpoch, Version: p.Version, Segments: int32(len(p.Segments)), End: end})
 	}
-	step.Partitions, step.NextProducerID = partitions, a.NextProducerID
+	step.Partitions = partitions
+	step.NextProducerID = a.NextProducerID
 	for _, step := range steps {
 		step.Takeover = a.Takeover
 	}
@@ -206,7 +214,8 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: new(a.Configs[key])})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
-	req.Topics, req.TimeoutMillis = append(req.Topics, topic), int32(attachTimeout.Milliseconds())
+	req.Topics = append(req.Topics, topic)
+	req.TimeoutMillis = int32(attachTimeout.Milliseconds())
 	req.ValidateOnly = true // for a broker that does not know the tag
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(step))
 	resp, err := req.RequestWith(ctx, cl.kafka)

@@ -58,7 +58,9 @@ func (cl *Client) CheckRestart(ctx context.Context, node int32) (RestartCheck, e
 }
 
 func (c *RestartCheck) checkQuorum(q Quorum, down map[int32]string) {
-	voters, others, isVoter := 0, 0, false
+	voters := 0
+	others := 0
+	isVoter := false
 	for _, m := range q.Members {
 		if !m.IsVoter() {
 			continue

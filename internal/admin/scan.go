@@ -68,7 +68,8 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 	go func() {
 		defer close(finished)
 		var wg sync.WaitGroup
-		slots, deadline := make(chan struct{}, scanConcurrency), time.Now().Add(s.Budget)
+		slots := make(chan struct{}, scanConcurrency)
+		deadline := time.Now().Add(s.Budget)
 		for partition, r := range s.Ranges {
 			slots <- struct{}{}
 			wg.Go(func() {
@@ -81,7 +82,8 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		wg.Wait()
 	}()
 	for p := range finished {
-		result.Scanned, result.Remaining[p.partition] = result.Scanned+p.scanned, p.rest
+		result.Scanned = result.Scanned + p.scanned
+		result.Remaining[p.partition] = p.rest
 		if p.err != nil {
 			result.Errors[p.partition] = p.err
 		}
@@ -109,9 +111,11 @@ func mergeMatches[T any](a, b []match[T], backward bool) []match[T] {
 	merged := make([]match[T], 0, len(a)+len(b))
 	for len(a) > 0 && len(b) > 0 {
 		if (a[0].timestamp < b[0].timestamp) != backward {
-			merged, a = append(merged, a[0]), a[1:]
+			merged = append(merged, a[0])
+			a = a[1:]
 		} else {
-			merged, b = append(merged, b[0]), b[1:]
+			merged = append(merged, b[0])
+			b = b[1:]
 		}
 	}
 	return append(append(merged, a...), b...)
@@ -169,7 +173,8 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 	var found []match[T]
 	for window.Start < window.End {
 		err := p.fetch(ctx, &window, func(r Record) bool {
-			if found = p.appendIfMatch(found, r); len(found) > wanted {
+			found = p.appendIfMatch(found, r)
+			if len(found) > wanted {
 				end, found = found[0].offset+1, found[1:]
 			}
 			return true
@@ -179,7 +184,8 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 		}
 	}
 	slices.Reverse(found)
-	p.matches, p.rest.End = append(p.matches, found...), end
+	p.matches = append(p.matches, found...)
+	p.rest.End = end
 	return nil
 }
 
@@ -199,7 +205,8 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 	noData := retryFor(ctx, time.Until(p.deadline), func() error {
 		var next int64
 		next, err = p.client.visitRecords(ctx, q, func(record Record) bool { return int64(record.Offset) < r.End && visit(record) })
-		if r.Start = min(next, r.End); err != nil || next > q.offset {
+		r.Start = min(next, r.End)
+		if err != nil || next > q.offset {
 			return nil
 		}
 		p.metadata, q.metadata = nil, nil

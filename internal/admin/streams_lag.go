@@ -93,7 +93,8 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
-		start, end := starts.Lookup(p.Topic, p.Partition), ends.Lookup(p.Topic, p.Partition)
+		start := starts.Lookup(p.Topic, p.Partition)
+		end := ends.Lookup(p.Topic, p.Partition)
 		if start == nil || end == nil {
 			continue
 		}
@@ -108,7 +109,9 @@ func (cl *Client) measureUncommittedLag(ctx context.Context, a *Application, now
 // addUnassignedPartitions adds the partitions of input and repartition topics that have neither a
 // member nor a committed offset.
 func (cl *Client) addUnassignedPartitions(ctx context.Context, a *Application) error {
-	g, known, topics := &a.Group, make(Offsets), make(map[string]bool)
+	g := &a.Group
+	known := make(Offsets)
+	topics := make(map[string]bool)
 	for _, p := range g.Partitions {
 		known.Set(p.Topic, p.Partition, 0)
 		topics[p.Topic] = true

@@ -97,7 +97,8 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 	req.Group = g.Name
 	for _, m := range g.Members {
 		member := kmsg.NewLeaveGroupRequestMember()
-		if member.MemberID = m.ID; m.Instance != "" { // a static member is identified by its instance ID alone (KIP-345)
+		member.MemberID = m.ID
+		if m.Instance != "" { // a static member is identified by its instance ID alone (KIP-345)
 			member.MemberID, member.InstanceID = "", &m.Instance
 		}
 		member.Reason = kmsg.StringPtr("moldau streams reset --force")
@@ -111,7 +112,8 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 		return GroupError(g.Name, err)
 	}
 	for _, m := range resp.Members {
-		if err := kerr.ErrorForCode(m.ErrorCode); err != nil && !errors.Is(err, kerr.UnknownMemberID) { // the member has already left
+		err := kerr.ErrorForCode(m.ErrorCode)
+		if err != nil && !errors.Is(err, kerr.UnknownMemberID) { // the member has already left
 			return GroupError(g.Name, err)
 		}
 	}

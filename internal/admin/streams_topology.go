@@ -114,7 +114,9 @@ func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 		b = b[4:]
 		return int(n)
 	}
-	version, _, count := next(), next(), next()
+	version := next()
+	_ = next()
+	count := next()
 	if count != len(partitions) {
 		return // unknown format: the tasks remain unknown
 	}

@@ -35,7 +35,8 @@ type Replication struct {
 func replicationOf(d kadm.TopicDetail) (r Replication) {
 	r.Min = d.Partitions.NumReplicas() // of any partition
 	for _, p := range d.Partitions {
-		r.Min, r.Max = min(r.Min, len(p.Replicas)), max(r.Max, len(p.Replicas))
+		r.Min = min(r.Min, len(p.Replicas))
+		r.Max = max(r.Max, len(p.Replicas))
 	}
 	if r.Max == r.Min {
 		r.Max = 0

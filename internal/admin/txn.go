@@ -99,7 +99,8 @@ func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration
 // (T-3).
 func (cl *Client) fenceProducer(ctx context.Context, d TxnDescription) error {
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.TransactionalID, req.TransactionTimeoutMillis = &d.ID, int32(math.Round(d.TimeoutSeconds*1000))
+	req.TransactionalID = &d.ID
+	req.TransactionTimeoutMillis = int32(math.Round(d.TimeoutSeconds * 1000))
 	for {
 		resp, err := req.RequestWith(ctx, cl.kafka)
 		if err == nil {

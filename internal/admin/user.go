@@ -80,7 +80,8 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 		if slices.ContainsFunc(after, func(kept Credential) bool { return kept.Mechanism == c.Mechanism }) {
 			continue
 		}
-		if err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]}}, nil); err != nil {
+		err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]}}, nil)
+		if err != nil {
 			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
 	}

@@ -59,7 +59,8 @@ func (f *aclFlags) parse() (s aclSelection, err error) {
 		if p == "" || p == "User:" {
 			return s, usagef("--principal is empty")
 		}
-		if kind, _, ok := strings.Cut(p, ":"); !ok || strings.Contains(kind, "=") { // a distinguished name may contain a colon
+		kind, _, ok := strings.Cut(p, ":")
+		if !ok || strings.Contains(kind, "=") { // a distinguished name may contain a colon
 			p = "User:" + p
 		}
 		s.principals = append(s.principals, p)

@@ -64,7 +64,8 @@ func TestACLCommands(t *testing.T) {
 	_, suggested, _ := strings.Cut(s.mustRun("", explain...), "missing: moldau ")
 	s.expect(suggested, exitOK, "added 1 ACL")
 	var explained []admin.Explanation
-	if err := json.Unmarshal([]byte(s.mustRun("", append(explain, "-o", "json")...)), &explained); err != nil || len(explained) != 1 || !explained[0].Allowed {
+	err := json.Unmarshal([]byte(s.mustRun("", append(explain, "-o", "json")...)), &explained)
+	if err != nil || len(explained) != 1 || !explained[0].Allowed {
 		t.Errorf("explained %+v, %v", explained, err)
 	}
 
@@ -97,7 +98,9 @@ func TestACLCommandsRejectMistakes(t *testing.T) {
 }
 
 func TestBackupCarriesUsersACLsAndQuotas(t *testing.T) {
-	s, repo, to := aclShell(t, t.TempDir(), "User:ANONYMOUS"), t.TempDir(), filepath.Join(t.TempDir(), "restored")
+	s := aclShell(t, t.TempDir(), "User:ANONYMOUS")
+	repo := t.TempDir()
+	to := filepath.Join(t.TempDir(), "restored")
 	for _, topic := range []string{"orders", "hidden"} {
 		s.mustRun("", "topic", "create", topic)
 		s.mustRun("a\n", "produce", topic)
@@ -111,7 +114,9 @@ func TestBackupCarriesUsersACLsAndQuotas(t *testing.T) {
 
 	restored := aclShell(t, to, "User:root")
 	for _, kind := range []string{"acl", "user", "quota"} {
-		if got, want := restored.mustRun("", kind, "list", "-o", "json"), s.mustRun("", kind, "list", "-o", "json"); got != want || !strings.Contains(got, "{") {
+		got := restored.mustRun("", kind, "list", "-o", "json")
+		want := s.mustRun("", kind, "list", "-o", "json")
+		if got != want || !strings.Contains(got, "{") {
 			t.Errorf("%s list prints %s, want %s", kind, got, want)
 		}
 	}

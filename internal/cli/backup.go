@@ -421,7 +421,9 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 		if err != nil {
 			return err
 		}
-		o.Env, o.Logger, o.Repo = env.Real(), newLogger(c.stderr, "text", "warn"), repo
+		o.Env = env.Real()
+		o.Logger = newLogger(c.stderr, "text", "warn")
+		o.Repo = repo
 		if cmd.Flags().Changed("node-id") {
 			o.Layout.Node = &node
 		}

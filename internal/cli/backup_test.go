@@ -15,11 +15,13 @@ func TestBackupCommands(t *testing.T) {
 	repo, to := filepath.Join(t.TempDir(), "repo"), filepath.Join(t.TempDir(), "restored")
 	s.mustRun("", "topic", "create", "orders", "-p", "2")
 	s.mustRun("a\nb\n", "produce", "orders")
-	if out := s.mustRun("", "backup", "create", repo); !strings.Contains(out, "2 partitions") || !strings.Contains(out, "0 B shared") {
+	out := s.mustRun("", "backup", "create", repo)
+	if !strings.Contains(out, "2 partitions") || !strings.Contains(out, "0 B shared") {
 		t.Errorf("created: %s", out)
 	}
 	var created createdBackup
-	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "create", repo, "-o", "json")), &created); err != nil || created.Partitions != 2 || created.ID == "" {
+	err := json.Unmarshal([]byte(s.mustRun("", "backup", "create", repo, "-o", "json")), &created)
+	if err != nil || created.Partitions != 2 || created.ID == "" {
 		t.Errorf("created: %+v, %v", created, err)
 	}
 	var list []listedBackup
@@ -38,7 +40,8 @@ func TestBackupCommands(t *testing.T) {
 	if out := s.mustRun("", "backup", "restore", repo, list[0].ID, "--to", to); !strings.Contains(out, "serve --set log.dirs="+to) {
 		t.Errorf("restored: %s", out)
 	}
-	if r := s.run("", "backup", "restore", repo, "--to", to); r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
+	r := s.run("", "backup", "restore", repo, "--to", to)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
 		t.Errorf("restored twice: exit code %d, %s", r.code, r.stderr)
 	}
 	records := filepath.Join(repo, created.ID, "metadata.records")
@@ -88,7 +91,8 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.mustRun("", "backup", "create", repo)
-	if out := s.mustRun("", "backup", "restore", repo, "--to", t.TempDir()); !strings.Contains(out, "completes these transactions at startup") {
+	out := s.mustRun("", "backup", "restore", repo, "--to", t.TempDir())
+	if !strings.Contains(out, "completes these transactions at startup") {
 		t.Errorf("restored: %s", out)
 	}
 }

@@ -101,13 +101,15 @@ func (o *benchOptions) validate() error {
 // ensureBenchTopic creates the benchmark topic if needed. discard, which is never nil, deletes the
 // topic if it is temporary.
 func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
-	name, discard = o.topic, func() error { return nil }
+	name = o.topic
+	discard = func() error { return nil }
 	if name != "" {
 		details, err := cl.kadm.ListTopicsWithInternal(ctx, name)
 		if err != nil {
 			return name, discard, admin.TranslateError(err, name, "")
 		}
-		if o.existed = details.Has(name); o.existed {
+		o.existed = details.Has(name)
+		if o.existed {
 			return name, discard, nil
 		}
 	} else {

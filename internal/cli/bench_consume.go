@@ -79,6 +79,7 @@ stall counts against every record that it delays (no coordinated omission).`,
 func benchE2E(ctx context.Context, b benchmark) (benchReport, error) {
 	r, err := b.cluster.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: b.topic, Rate: b.rate, ValueLen: b.size, Duration: b.duration, Meter: b.meter})
 	report := newReport("e2e", r)
-	report.TargetRate, report.EndToEnd = b.rate, summarizeLatency(&r.Latency)
+	report.TargetRate = b.rate
+	report.EndToEnd = summarizeLatency(&r.Latency)
 	return report, err
 }

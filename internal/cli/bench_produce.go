@@ -62,8 +62,10 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 	}
 	r, err := b.cluster.Produce(ctx, spec)
 	report := newReport("produce", r)
-	report.TargetRate, report.Ack = b.rate, summarizeLatency(&r.Latency)
-	report.Batches, report.BatchBytes = r.Requests, r.Requests*int64(len(batch.Bytes))
+	report.TargetRate = b.rate
+	report.Ack = summarizeLatency(&r.Latency)
+	report.Batches = r.Requests
+	report.BatchBytes = r.Requests * int64(len(batch.Bytes))
 	return report, err
 }
 

@@ -104,10 +104,13 @@ func showThroughput(ctx context.Context, p *progress, meter *loadgen.Meter) {
 			return
 		case now := <-tick.C:
 			seconds := now.Sub(previous).Seconds()
-			newRecords, newBytes := meter.Records()-records, meter.Bytes()-size
+			newRecords := meter.Records() - records
+			newBytes := meter.Bytes() - size
 			p.show(fmt.Sprintf("%3.0f s  %s records/s  %.1f MiB/s", now.Sub(start).Seconds(),
 				formatCount(int64(float64(newRecords)/seconds)), float64(newBytes)/seconds/(1<<20)))
-			records, size, previous = records+newRecords, size+newBytes, now
+			records = records + newRecords
+			size = size + newBytes
+			previous = now
 		}
 	}
 }

@@ -82,7 +82,8 @@ func (c *cli) chooseContext() (namedContext, error) {
 		name = c.env.get("MOLDAU_CONTEXT")
 	}
 	contexts, err := c.readContexts()
-	if name = cmp.Or(name, contexts.Current); err != nil || name == "" {
+	name = cmp.Or(name, contexts.Current)
+	if err != nil || name == "" {
 		return namedContext{}, err
 	}
 	chosen, ok := contexts.Contexts[name]
@@ -167,7 +168,8 @@ func (c *cli) respondingAddresses(ctx context.Context, t target) (responding []s
 	var wg sync.WaitGroup
 	for i, address := range addresses {
 		wg.Go(func() {
-			if errs[i] = probe(probing, t.connector, address, min(c.timeout, probeTimeout)); errs[i] == nil {
+			errs[i] = probe(probing, t.connector, address, min(c.timeout, probeTimeout))
+			if errs[i] == nil {
 				time.AfterFunc(probeGrace, cancel)
 			}
 		})

@@ -41,7 +41,8 @@ func TestClientRetriesEOFOnNewConnection(t *testing.T) {
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("a")}).FirstErr(); err != nil {
 		t.Fatal("produce: ", err)
 	}
-	if ends, err := producer.admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest, admin.ReadCommitted); err != nil || ends[topic][0] != 1 {
+	ends, err := producer.admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest, admin.ReadCommitted)
+	if err != nil || ends[topic][0] != 1 {
 		t.Errorf("the end offsets are %v, %v; want 1", ends, err)
 	}
 	fetches := connectWith(t, s, consuming.Dial, kgo.ConsumeTopics(topic)).PollFetches(ctx)
@@ -76,7 +77,8 @@ func TestPersistentEOFIsExplained(t *testing.T) {
 		return loginRequiredConn{conn.(*net.TCPConn)}, nil
 	})
 	_, err := cl.admin.TopicDetails(t.Context(), topic)
-	if e, ok := errors.AsType[*admin.Error](err); !ok || !strings.Contains(e.Message, "connection closed") || !strings.Contains(e.Hint, "TLS and SASL") {
+	e, ok := errors.AsType[*admin.Error](err)
+	if !ok || !strings.Contains(e.Message, "connection closed") || !strings.Contains(e.Hint, "TLS and SASL") {
 		t.Errorf("got %#v", err)
 	}
 }

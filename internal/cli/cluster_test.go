@@ -99,7 +99,8 @@ func TestHealthReportsAFaultyOnlyReplica(t *testing.T) {
 			r = s.run("", "cluster", "health")
 			return r.code != exitOK
 		})
-		if want := c.condition + ` +1 +the replica on broker 1 is .* orders-0\n\norders-0 on broker 1: .*` + c.detail; r.code != exitFailed ||
+		want := c.condition + ` +1 +the replica on broker 1 is .* orders-0\n\norders-0 on broker 1: .*` + c.detail
+		if r.code != exitFailed ||
 			!regexp.MustCompile(want).MatchString(r.stdout) {
 			t.Errorf("cluster health: exit code %d, want %q in\n%s%s", r.code, want, r.stdout, r.stderr)
 		}

@@ -74,7 +74,8 @@ func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 		t.Cleanup(func() { s.deleteTopic(topic + string(c)) })
 	}
 	var created []createdTopic
-	if err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)), &created); err != nil {
+	err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)), &created)
+	if err != nil {
 		t.Fatal(err)
 	}
 	var deleted struct{ Deleted []string }
@@ -93,7 +94,8 @@ func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 func TestTopicLifecycle(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic, "-p", "2", "-c", "retention.ms=86400000")
-	if r := s.run("", "topic", "create", topic); r.code != exitFailed || !strings.Contains(r.stderr, "--if-not-exists") {
+	r := s.run("", "topic", "create", topic)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "--if-not-exists") {
 		t.Errorf("created twice: %d %s", r.code, r.stderr)
 	}
 	s.mustRun("", "topic", "create", topic, "--if-not-exists")
@@ -136,7 +138,9 @@ func TestProduceAndConsume(t *testing.T) {
 	for i, codec := range []string{"none", "gzip", "snappy", "lz4", "zstd"} {
 		s.mustRun(fmt.Sprintf("line %d\n", i), "produce", topic, "-z", codec)
 	}
-	if got, want := s.mustRun("", "consume", topic, "--until", "end", "-f", `%o %v\n`), "0 line 0\n1 line 1\n2 line 2\n3 line 3\n4 line 4\n"; got != want {
+	got := s.mustRun("", "consume", topic, "--until", "end", "-f", `%o %v\n`)
+	want := "0 line 0\n1 line 1\n2 line 2\n3 line 3\n4 line 4\n"
+	if got != want {
 		t.Errorf("consumed %q, want %q", got, want)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "-2", "--max", "1"); got != "line 3\n" {
@@ -151,7 +155,8 @@ func TestProduceAndConsume(t *testing.T) {
 	if got := s.mustRun("", "consume", topic, "--from", "end", "--until", "end"); got != "" {
 		t.Errorf("from the end to the end: %q", got)
 	}
-	if r := s.run("", "consume", topic, "--from", "6"); r.code != exitFailed || !strings.Contains(r.stderr, "valid range: 0 to 5") {
+	r := s.run("", "consume", topic, "--from", "6")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "valid range: 0 to 5") {
 		t.Errorf("beyond the end: %d %s", r.code, r.stderr)
 	}
 
@@ -210,7 +215,8 @@ func TestBenchConsumeDoesNotWriteToAnExistingTopic(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic)
 	s.mustRun("a\n", "produce", topic)
-	if r := s.run("", "bench", "consume", "--topic", topic, "-n", "10"); r.code != exitFailed || !strings.Contains(r.stderr, "has only 1 record") {
+	r := s.run("", "bench", "consume", "--topic", topic, "-n", "10")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "has only 1 record") {
 		t.Errorf("bench consume: %+v", r)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "start", "--until", "end"); got != "a\n" {

@@ -75,7 +75,8 @@ func TestConfigProviders(t *testing.T) {
 		if (err == nil) != (c.err == "") || err != nil && (!strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), "hunt")) {
 			t.Errorf("%s: got error %v, want %q and no secret", c.value, err, c.err)
 		}
-		if got := strings.TrimSpace(settings.Static()["broker.rack"]); got != c.want || len(settings.UnknownKeys()) > 0 {
+		got := strings.TrimSpace(settings.Static()["broker.rack"])
+		if got != c.want || len(settings.UnknownKeys()) > 0 {
 			t.Errorf("%s: got %q, want %q; unknown keys: %q", c.value, got, c.want, settings.UnknownKeys())
 		}
 	}
@@ -92,7 +93,8 @@ custom.password=hunter2`)
 	s := newShell(t, "APP_SECRET=hunter2")
 	for _, command := range []string{"config check", "config check -o json", "serve"} {
 		r := s.run("", append(strings.Fields(command), "--config", file)...)
-		if out := r.stdout + r.stderr; r.code == exitOK || strings.Contains(out, "hunter2") || !strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
+		out := r.stdout + r.stderr
+		if r.code == exitOK || strings.Contains(out, "hunter2") || !strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
 			t.Errorf("%s: exit code %d:\n%s", command, r.code, out)
 		}
 	}
@@ -117,7 +119,8 @@ ssl.keystore.location=${dir:ROOT/allowed:tls.key}`
 
 func TestConfigCheck(t *testing.T) {
 	file := writeConfigFile(t, t.TempDir()+"/server.properties", "log.dirs=/data\nnum.io.threads=4\n")
-	if out := newShell(t).mustRun("", "config", "check", "--config", file); !strings.Contains(out, "warning: "+file+":2: num.io.threads") ||
+	out := newShell(t).mustRun("", "config", "check", "--config", file)
+	if !strings.Contains(out, "warning: "+file+":2: num.io.threads") ||
 		!strings.HasSuffix(out, "the configuration is valid\n") {
 		t.Errorf("a valid configuration:\n%s", out)
 	}
@@ -174,7 +177,8 @@ func TestServeInContainerEnvironment(t *testing.T) {
 			t.Fatalf("CLUSTER_ID=%s: %+v", clusterID, r)
 		}
 	}
-	if r := serve("second"); r.code != exitFailed || !strings.Contains(r.stderr, "belongs to cluster first, but CLUSTER_ID") {
+	r := serve("second")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "belongs to cluster first, but CLUSTER_ID") {
 		t.Errorf("another cluster id: %+v", r)
 	}
 }

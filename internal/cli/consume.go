@@ -169,7 +169,8 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	}
 	level := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		co.isolation, level = admin.ReadCommitted, kgo.ReadCommitted()
+		co.isolation = admin.ReadCommitted
+		level = kgo.ReadCommitted()
 	}
 	// Keep control records because they advance the position: a partition may end with one.
 	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))

@@ -40,7 +40,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return err
 	}
-	level, isolation := admin.ReadUncommitted, kgo.ReadUncommitted()
+	level := admin.ReadUncommitted
+	isolation := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
 		level, isolation = admin.ReadCommitted, kgo.ReadCommitted()
 	}

@@ -59,7 +59,9 @@ func (cs credentials) over(base credentials) credentials {
 		base.Key = ""
 	}
 	if cs.Username != "" || cs.TokenFile != "" { // another identity
-		base.Username, base.PasswordFile, base.TokenFile = "", "", ""
+		base.Username = ""
+		base.PasswordFile = ""
+		base.TokenFile = ""
 	}
 	return credentials{
 		CommandConfig: cmp.Or(cs.CommandConfig, base.CommandConfig),
@@ -121,11 +123,13 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 	}
 	t.KeyPassword = cmp.Or(env.get("MOLDAU_TLS_KEY_PASSWORD"), t.KeyPassword)
 	t.TrustedCertificates = cmp.Or(t.TrustedCertificates, p["ssl.ca.pem"])
-	t.Key, t.CertificateChain = cmp.Or(t.Key, p["ssl.key.pem"]), cmp.Or(t.CertificateChain, p["ssl.certificate.pem"])
+	t.Key = cmp.Or(t.Key, p["ssl.key.pem"])
+	t.CertificateChain = cmp.Or(t.CertificateChain, p["ssl.certificate.pem"])
 	if ca := cmp.Or(cs.CA, p["ssl.ca.location"]); ca != "" && ca != "probe" { // librdkafka's word for the system's
 		t.TrustStoreLocation, t.TrustedCertificates = ca, ""
 	}
-	cert, key := p["ssl.certificate.location"], cmp.Or(cs.Key, p["ssl.key.location"])
+	cert := p["ssl.certificate.location"]
+	key := cmp.Or(cs.Key, p["ssl.key.location"])
 	if cs.Cert != "" {
 		cert, key = cs.Cert, cs.Key
 	}
@@ -138,9 +142,13 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 		if err := cmp.Or(certErr, keyErr); err != nil {
 			return nil, err
 		}
-		t.KeyStoreLocation, t.CertificateChain, t.Key = "", string(certPEM), string(keyPEM)
+		t.KeyStoreLocation = ""
+		t.CertificateChain = string(certPEM)
+		t.Key = string(keyPEM)
 	case cert != "":
-		t.KeyStoreLocation, t.CertificateChain, t.Key = cert, "", ""
+		t.KeyStoreLocation = cert
+		t.CertificateChain = ""
+		t.Key = ""
 	}
 	stores, err := tlsconfig.ReadStores(t, readLimited)
 	if err != nil {
@@ -157,7 +165,8 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
 	if cs.TokenFile != "" {
 		delete(p, "sasl.jaas.config")
-		mechanism, p["sasl.oauthbearer.token.endpoint.url"] = config.OAuthBearer, "file:"+cs.TokenFile
+		mechanism = config.OAuthBearer
+		p["sasl.oauthbearer.token.endpoint.url"] = "file:" + cs.TokenFile
 	}
 	if line := p["sasl.jaas.config"]; line != "" && (cs.Username != "" || cs.PasswordFile != "") {
 		jaas, _ := config.ParseJAAS(line) // the flags replace the line, so only its user name matters

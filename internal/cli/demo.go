@@ -76,7 +76,8 @@ func demoSettings(ctx context.Context, dir string) ([][]string, error) {
 func listenFrom(ctx context.Context, n, firstPort int) (listeners []net.Listener, err error) {
 	const attempts = 100
 	for i := range attempts {
-		if listeners, err = listenLocally(ctx, n, firstPort+i*n); !isAddressInUse(err) {
+		listeners, err = listenLocally(ctx, n, firstPort+i*n)
+		if !isAddressInUse(err) {
 			break
 		}
 	}

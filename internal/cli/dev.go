@@ -97,7 +97,8 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	c.tuneGC(ctx)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	ready, ended := make(chan broker.Info, o.brokers), make(chan error, o.brokers)
+	ready := make(chan broker.Info, o.brokers)
+	ended := make(chan error, o.brokers)
 	for _, opt := range options {
 		go func() { ended <- broker.Run(ctx, opt, func(b *broker.Broker) { ready <- b.Info() }) }()
 	}
@@ -105,11 +106,13 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	for running := o.brokers; running > 0; {
 		select {
 		case info := <-ready:
-			if infos = append(infos, info); len(infos) == o.brokers {
+			infos = append(infos, info)
+			if len(infos) == o.brokers {
 				c.printDevReady(infos, o.dir, temporary)
 			}
 		case failure := <-ended:
-			running, err = running-1, errors.Join(err, failure)
+			running = running - 1
+			err = errors.Join(err, failure)
 			cancel()
 		}
 	}
@@ -156,7 +159,9 @@ func closeListeners(listeners []net.Listener) {
 // localClusterSettings returns the key=value settings of one broker per listener, with its data in a
 // subdirectory of dir. The first three brokers are the voters, or the first one if there are fewer.
 func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]string) {
-	replicas, minISR, numVoters := strconv.Itoa(min(len(listeners), 3)), "1", 1
+	replicas := strconv.Itoa(min(len(listeners), 3))
+	minISR := "1"
+	numVoters := 1
 	if len(listeners) >= 3 {
 		minISR, numVoters = "2", 3
 	}
@@ -208,7 +213,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		}
 		e := env.Real()
 		files := e.FilesMax() / o.brokers
-		e.Net, e.FilesMax = boundNet{e.Net, ln}, func() int { return files }
+		e.Net = boundNet{e.Net, ln}
+		e.FilesMax = func() int { return files }
 		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
 		all = append(all, broker.Options{
 			Env:        e,
@@ -253,7 +259,9 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	var addresses, pages []string
 	var took time.Duration
 	for _, info := range infos {
-		addresses, pages, took = append(addresses, info.Bootstrap), append(pages, info.HTTP), max(took, info.StartupTime)
+		addresses = append(addresses, info.Bootstrap)
+		pages = append(pages, info.HTTP)
+		took = max(took, info.StartupTime)
 	}
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails

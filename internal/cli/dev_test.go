@@ -47,7 +47,8 @@ func TestDevCluster(t *testing.T) {
 		t.Helper()
 		var stdout, stderr bytes.Buffer
 		args = append(args, "-b", broker, "--timeout", "1m")
-		if code := Run(t.Context(), "", args, []string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, strings.NewReader(stdin), &stdout, &stderr); code != exitOK {
+		code := Run(t.Context(), "", args, []string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, strings.NewReader(stdin), &stdout, &stderr)
+		if code != exitOK {
 			t.Fatalf("%v: exit code %d: %s", args, code, &stderr)
 		}
 		return stdout.String()
@@ -63,7 +64,8 @@ func TestDevCluster(t *testing.T) {
 		}
 	}
 	withDev(t, func(r devReady) { // on other ports
-		if got := run(r.Bootstrap[2], "", "consume", "greetings", "--from", "start", "-n", "1"); got != "hello\n" || r.ClusterID != clusterID {
+		got := run(r.Bootstrap[2], "", "consume", "greetings", "--from", "start", "-n", "1")
+		if got != "hello\n" || r.ClusterID != clusterID {
 			t.Errorf("read %q from cluster %s after a restart of %s", got, r.ClusterID, clusterID)
 		}
 	}, "--dir", dir)

@@ -58,7 +58,8 @@ connections.`,
 				return fmt.Errorf("cannot decode the rebalance journal: %w", err)
 			}
 			if len(j.Rebalances) == 0 { // the journal is also empty for an unknown group
-				if _, err := cl.admin.DescribeGroup(cmd.Context(), args[0], c.now()); errors.Is(err, kerr.GroupIDNotFound) {
+				_, err := cl.admin.DescribeGroup(cmd.Context(), args[0], c.now())
+				if errors.Is(err, kerr.GroupIDNotFound) {
 					return err
 				}
 			}
@@ -180,13 +181,16 @@ func rebalanceRow(r admin.Rebalance) []string {
 	if r.Seconds == nil {
 		return row
 	}
-	row[1], row[2], row[3] = formatSecondsAsDuration(*r.Seconds), strconv.Itoa(int(r.Generation)), strconv.Itoa(r.Members)
+	row[1] = formatSecondsAsDuration(*r.Seconds)
+	row[2] = strconv.Itoa(int(r.Generation))
+	row[3] = strconv.Itoa(r.Members)
 	if r.Moved != nil {
 		row[4] = strconv.Itoa(*r.Moved)
 	}
 	stopped, longest := 0, 0.0
 	for _, s := range r.Stops {
-		stopped, longest = stopped+s.Partitions, max(longest, s.Seconds)
+		stopped = stopped + s.Partitions
+		longest = max(longest, s.Seconds)
 	}
 	if stopped > 0 {
 		row[5] = fmt.Sprintf("%d for %s", stopped, formatSecondsAsDuration(longest))

@@ -35,7 +35,8 @@ func TestGroupLifecycle(t *testing.T) {
 		t.Errorf("listed:\n%s", got)
 	}
 
-	if r := s.run("", "group", "journal", group); r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
+	r := s.run("", "group", "journal", group)
+	if r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
 		t.Errorf("journal after two consecutive members: %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {
@@ -46,11 +47,13 @@ func TestGroupLifecycle(t *testing.T) {
 	if err := os.WriteFile(saved, []byte(s.mustRun("", "group", "offsets", group)), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := s.mustRun("", "group", "seek", group, "--to", "-2", "--dry-run"); !strings.Contains(got, "no offsets were committed") {
+	got := s.mustRun("", "group", "seek", group, "--to", "-2", "--dry-run")
+	if !strings.Contains(got, "no offsets were committed") {
 		t.Errorf("dry run:\n%s", got)
 	}
 	s.mustRun("", "group", "seek", group, "--to", "+1")
-	if g := s.describeGroup(group); g.State != "Empty" || g.LagRecords != 3 || *g.Partitions[0].Lag != 3 || g.Partitions[0].LagSeconds == nil {
+	g := s.describeGroup(group)
+	if g.State != "Empty" || g.LagRecords != 3 || *g.Partitions[0].Lag != 3 || g.Partitions[0].LagSeconds == nil {
 		t.Errorf("after the seek: %+v", g)
 	}
 	s.mustRun("", "group", "seek", group, "--file", saved)
@@ -58,7 +61,8 @@ func TestGroupLifecycle(t *testing.T) {
 		t.Errorf("after seeking to the saved offsets: %+v", g)
 	}
 	for line, want := range map[string]string{topic + ",0,99": "is out of range for partition 0", topic + ",9,0": "has no partition 9", "nosuch-" + topic + ",0,0": "does not exist"} {
-		if r := s.run(line, "group", "seek", group, "--file", "-"); r.code != exitFailed || !strings.Contains(r.stderr, want) {
+		r := s.run(line, "group", "seek", group, "--file", "-")
+		if r.code != exitFailed || !strings.Contains(r.stderr, want) {
 			t.Errorf("seek to %s: %d %s", line, r.code, r.stderr)
 		}
 	}
@@ -131,13 +135,15 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	}
 	defer member.Close()
 	for begun := time.Now(); ; {
-		if r := s.run("", "group", "describe", group, "-o", "json"); r.code == 0 && strings.Contains(r.stdout, `"partitions": 3`) {
+		r := s.run("", "group", "describe", group, "-o", "json")
+		if r.code == 0 && strings.Contains(r.stdout, `"partitions": 3`) {
 			break
 		} else if time.Since(begun) > time.Minute {
 			t.Fatalf("the member has no partitions: %s%s", r.stdout, r.stderr)
 		}
 	}
-	if g := s.describeGroup(group); g.Type != "consumer" || g.State != "Stable" || g.Protocol != "range" || len(g.Members) != 1 || len(g.Partitions) != 3 {
+	g := s.describeGroup(group)
+	if g.Type != "consumer" || g.State != "Stable" || g.Protocol != "range" || len(g.Members) != 1 || len(g.Partitions) != 3 {
 		t.Errorf("described: %+v", g)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer", "--state", "Stable"); !strings.Contains(got, group) {
@@ -226,7 +232,8 @@ func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 
 func TestJournalOfUnknownOrIdleGroup(t *testing.T) {
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
-	if r := s.run("", "group", "journal", "g"); r.code != exitFailed || !strings.Contains(r.stderr, "group g does not exist") {
+	r := s.run("", "group", "journal", "g")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "group g does not exist") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 	s.mustRun("", "topic", "create", "orders")
@@ -263,7 +270,8 @@ func TestLagReportsUncommittedPartitions(t *testing.T) {
 
 func TestDeleteMissingOffsetsFails(t *testing.T) {
 	s, name := setUpPartiallyCommittedGroup(t)
-	if r := s.run("", "group", "delete", name, "--topic", "typo"); r.code != exitFailed || !strings.Contains(r.stderr, "no offsets for topic typo") {
+	r := s.run("", "group", "delete", name, "--topic", "typo")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "no offsets for topic typo") {
 		t.Errorf("%d %s", r.code, r.stderr)
 	}
 }
@@ -284,7 +292,8 @@ func TestLagExcludesDeletedRecords(t *testing.T) {
 			t.Errorf("trimmed before %s: %+v", tc.before, g)
 		}
 	}
-	if got := s.mustRun("", "group", "describe", group); !strings.Contains(got, "0 records; 15 records deleted unread") {
+	got := s.mustRun("", "group", "describe", group)
+	if !strings.Contains(got, "0 records; 15 records deleted unread") {
 		t.Errorf("described:\n%s", got)
 	}
 }

@@ -133,7 +133,8 @@ func hintWord(args []string, i int) string {
 		name, _, _ := strings.Cut(arg, "=")
 		return name
 	case strings.HasPrefix(arg, "-") && len(arg) > 1:
-		name, value := arg[:2], strings.TrimPrefix(arg[2:], "=")
+		name := arg[:2]
+		value := strings.TrimPrefix(arg[2:], "=")
 		if value == "" && i+1 < len(args) {
 			value = args[i+1]
 		}

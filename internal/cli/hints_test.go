@@ -54,7 +54,8 @@ func TestHintsMatchCommands(t *testing.T) {
 		return cmd
 	}
 	s := newShell(t, "MOLDAU_BOOTSTRAP="+deadAddress)
-	advisedCommand, advisedFlag := regexp.MustCompile(`moldau((?: [a-z][a-z-]*)+)`), regexp.MustCompile(`--([a-z-]+)`)
+	advisedCommand := regexp.MustCompile(`moldau((?: [a-z][a-z-]*)+)`)
+	advisedFlag := regexp.MustCompile(`--([a-z-]+)`)
 	for _, h := range hints {
 		for path := range strings.SplitSeq(strings.Replace(h.commands, "*", "topic list", 1), ",") {
 			for word := range strings.FieldsSeq(h.words) {

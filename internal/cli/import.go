@@ -40,7 +40,8 @@ delegation tokens, is listed and skipped.`,
 			if o.To == "" {
 				return usagef("--to is required: the directory to create, for use as log.dirs of 'moldau serve'")
 			}
-			o.Env, o.Logger = env.Real(), newLogger(c.stderr, "text", "warn")
+			o.Env = env.Real()
+			o.Logger = newLogger(c.stderr, "text", "warn")
 			o.Command = "moldau import " + strings.Join(dirs, " ") + " --to " + o.To
 			plan, err := importer.NewPlan(o.Env.FS, dirs)
 			if err != nil {

@@ -48,7 +48,9 @@ func snapshotDir(t *testing.T, dir string) (list []string) {
 }
 
 func TestImport(t *testing.T) {
-	s, from, to := newShell(t), copyKafkaLogDir(t), filepath.Join(t.TempDir(), "moldau")
+	s := newShell(t)
+	from := copyKafkaLogDir(t)
+	to := filepath.Join(t.TempDir(), "moldau")
 	before := snapshotDir(t, from)
 	out := s.mustRun("", "import", from, "--to", to, "--dry-run")
 	for _, want := range []string{"node 1 of cluster bW9sZGF1LXRlc3QtcGVlcg, stopped cleanly", "orders", "retention.ms=-1", "acl", "server.properties",
@@ -64,7 +66,8 @@ func TestImport(t *testing.T) {
 		DryRun bool `json:"dry_run"`
 		Report struct{ Partitions int }
 	}
-	if err := json.Unmarshal([]byte(s.mustRun("", "import", from, "--to", to, "-o", "json")), &result); err != nil || result.DryRun || result.Report.Partitions != 5 {
+	err := json.Unmarshal([]byte(s.mustRun("", "import", from, "--to", to, "-o", "json")), &result)
+	if err != nil || result.DryRun || result.Report.Partitions != 5 {
 		t.Errorf("%+v, %v", result, err)
 	}
 	if r := s.run("", "import", from, "--to", to); r.code != exitFailed || !strings.Contains(r.stderr, "not empty") {
@@ -76,7 +79,8 @@ func TestImport(t *testing.T) {
 	if err := os.Remove(filepath.Join(from, ".kafka_cleanshutdown")); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.run("", "import", from, "--to", to+"2"); r.code != exitFailed || !strings.Contains(r.stderr, "--recover") {
+	r := s.run("", "import", from, "--to", to+"2")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "--recover") {
 		t.Errorf("after an unclean shutdown: exit code %d, %s", r.code, r.stderr)
 	}
 	s.mustRun("", "import", from, "--to", to+"2", "--recover")

@@ -46,8 +46,11 @@ func (c slowConn) Read(p []byte) (int, error) {
 func startLaggingCluster(t *testing.T) (current, lagging string) {
 	t.Helper()
 	start := func(e env.Env, static map[string]string) string {
-		static["log.dirs"], static["listeners"], static["moldau.http.listener"] = t.TempDir(), "PLAINTEXT://127.0.0.1:0", ""
-		static["authorizer.class.name"], static["super.users"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer", "User:ANONYMOUS"
+		static["log.dirs"] = t.TempDir()
+		static["listeners"] = "PLAINTEXT://127.0.0.1:0"
+		static["moldau.http.listener"] = ""
+		static["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
+		static["super.users"] = "User:ANONYMOUS"
 		static["broker.session.timeout.ms"] = "60000"
 		b, err := broker.Start(broker.Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: static})
 		if err != nil {

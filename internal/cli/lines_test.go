@@ -91,7 +91,8 @@ func TestTextParser(t *testing.T) {
 			t.Errorf("%q: key %q, value %q, partition %d, want %q, %q, any", c.line, r.Key, r.Value, r.Partition, c.key, c.value)
 		}
 	}
-	if _, err := (textParser{separator: "\t"}).parse([]byte("no tab")); err == nil || !strings.Contains(err.Error(), `"\t"`) {
+	_, err := (textParser{separator: "\t"}).parse([]byte("no tab"))
+	if err == nil || !strings.Contains(err.Error(), `"\t"`) {
 		t.Errorf("a line without separator: error %v, want one that names it", err)
 	}
 }
@@ -137,7 +138,8 @@ func TestParseJSONRecord(t *testing.T) {
 			t.Errorf("%s: %+v, %v, want %+v", c.line, got, err, c.want)
 		}
 	}
-	if r, err := parseJSONRecord([]byte(`{"timestamp":"2026-01-01T00:00:00Z"}`)); err != nil || r.Timestamp.UnixMilli() != 1767225600000 {
+	r, err := parseJSONRecord([]byte(`{"timestamp":"2026-01-01T00:00:00Z"}`))
+	if err != nil || r.Timestamp.UnixMilli() != 1767225600000 {
 		t.Errorf("a time in RFC 3339: %v, %v", r, err)
 	}
 	for line, want := range map[string]string{
@@ -154,7 +156,8 @@ func TestParseJSONRecord(t *testing.T) {
 		`{"headers":"a"}`:                    "headers",
 		`{"headers":[{"name":1}]}`:           "",
 	} {
-		if _, err := parseJSONRecord([]byte(line)); err == nil && want != "" || err != nil && !strings.Contains(err.Error(), want) {
+		_, err := parseJSONRecord([]byte(line))
+		if err == nil && want != "" || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: error %v, want %q in it", line, err, want)
 		}
 	}

@@ -9,7 +9,8 @@ import (
 
 func TestFormatBatchPrintsAttributesInFixedOrder(t *testing.T) {
 	for range 200 { // repeated to detect a dependency on map order
-		if got := formatBatch(logtool.BatchItem{Transactional: true, Control: true}); !strings.HasSuffix(got, "  transactional  control") {
+		got := formatBatch(logtool.BatchItem{Transactional: true, Control: true})
+		if !strings.HasSuffix(got, "  transactional  control") {
 			t.Fatalf("got %q", got)
 		}
 	}

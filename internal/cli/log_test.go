@@ -92,7 +92,8 @@ func corruptSecondBatch(t *testing.T, file string, at int) int {
 
 func TestLogVerify(t *testing.T) {
 	s, dir := setUpLogDir(t)
-	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") || !strings.Contains(out, "2 logs") {
+	out := s.mustRun("", "log", "verify", dir)
+	if !strings.Contains(out, "no problems found") || !strings.Contains(out, "2 logs") {
 		t.Errorf("verify of an intact directory: %s", out)
 	}
 	log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
@@ -114,7 +115,8 @@ func TestLogVerify(t *testing.T) {
 		}
 	}
 	r := s.run("", "log", "verify", dir, "-o", "json")
-	if err := json.Unmarshal([]byte(r.stdout), &report); err != nil || len(report.Logs) != 2 || len(report.Logs[1].Findings) != 1 || report.Logs[1].Findings[0].Next != 20 {
+	err := json.Unmarshal([]byte(r.stdout), &report)
+	if err != nil || len(report.Logs) != 2 || len(report.Logs[1].Findings) != 1 || report.Logs[1].Findings[0].Next != 20 {
 		t.Errorf("%v: %s", err, r.stdout)
 	}
 	deleted := filepath.Join(dir, "orders-0."+strings.Repeat("0a", 16)+"-delete")
@@ -140,7 +142,8 @@ func TestLogRepair(t *testing.T) {
 		log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
 		corruptSecondBatch(t, log, 100)
 		before, _ := os.ReadFile(log)
-		if r := s.run("", "log", "repair", dir); r.code != exitFailed || !strings.Contains(r.stdout, "choose --truncate or --skip-corrupt") {
+		r := s.run("", "log", "repair", dir)
+		if r.code != exitFailed || !strings.Contains(r.stdout, "choose --truncate or --skip-corrupt") {
 			t.Errorf("without a repair mode: %d %s%s", r.code, r.stdout, r.stderr)
 		}
 		if out := s.mustRun("", "log", "repair", dir, mode); !strings.Contains(out, "nothing was changed") {
@@ -149,7 +152,8 @@ func TestLogRepair(t *testing.T) {
 		if after, _ := os.ReadFile(log); string(after) != string(before) {
 			t.Fatal("the dry run modified the file")
 		}
-		if out := s.mustRun("", "log", "repair", dir, mode, "--apply", "-o", "json"); !strings.Contains(out, `"applied": true`) {
+		out := s.mustRun("", "log", "repair", dir, mode, "--apply", "-o", "json")
+		if !strings.Contains(out, `"applied": true`) {
 			t.Errorf("with --apply: %s", out)
 		}
 		if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") {
@@ -197,7 +201,8 @@ func TestLogDump(t *testing.T) {
 		}
 	}
 	log := filepath.Join(dir, "orders-0", "00000000000000000000.log")
-	if out := s.mustRun("", "log", "dump", log, "--records"); !strings.Contains(out, `offset 10  `) || !strings.Contains(out, `key "k0"  value "bbbbbbbbbbbbbbbbbbbb"`) {
+	out := s.mustRun("", "log", "dump", log, "--records")
+	if !strings.Contains(out, `offset 10  `) || !strings.Contains(out, `key "k0"  value "bbbbbbbbbbbbbbbbbbbb"`) {
 		t.Errorf("the records: %s", out)
 	}
 	if out := s.mustRun("", "log", "dump", log, "--keys"); !strings.Contains(out, `key "k0"  value of 20 bytes`) {
@@ -214,7 +219,8 @@ func TestLogDumpWhileBrokerRuns(t *testing.T) {
 	s, _ := startBrokerInDir(t, dir)
 	s.mustRun("", "topic", "create", "orders")
 	s.mustRun("a\n", "produce", "orders")
-	if r := s.run("", "log", "dump", dir, "--records"); r.code != exitOK || !strings.Contains(r.stdout, `value "a"`) || !strings.Contains(r.stderr, "is in use") {
+	r := s.run("", "log", "dump", dir, "--records")
+	if r.code != exitOK || !strings.Contains(r.stdout, `value "a"`) || !strings.Contains(r.stderr, "is in use") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 }
@@ -258,10 +264,12 @@ func TestLogVerifyRejectsUnrelatedDirectory(t *testing.T) {
 	s, root := setUpLogDir(t)
 	for _, parent := range []string{t.TempDir(), root} {
 		dir := filepath.Join(parent, "notes")
-		if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "broker.log"), nil, 0o600)); err != nil {
+		err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, "broker.log"), nil, 0o600))
+		if err != nil {
 			t.Fatal(err)
 		}
-		if r := s.run("", "log", "verify", dir); r.code != exitFailed || !strings.Contains(r.stderr, "neither a log directory") {
+		r := s.run("", "log", "verify", dir)
+		if r.code != exitFailed || !strings.Contains(r.stderr, "neither a log directory") {
 			t.Errorf("%s: %d %s%s", dir, r.code, r.stdout, r.stderr)
 		}
 	}
@@ -305,7 +313,8 @@ func TestConsumeUntilReportsCorruption(t *testing.T) {
 // shutdown.
 func TestLogVerifyIgnoresDeletedSegments(t *testing.T) {
 	s, dir := setUpLogDir(t)
-	if err := os.WriteFile(filepath.Join(dir, "orders-0", "00000000000000000000.log.1.deleted"), nil, 0o600); err != nil {
+	err := os.WriteFile(filepath.Join(dir, "orders-0", "00000000000000000000.log.1.deleted"), nil, 0o600)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if out := s.mustRun("", "log", "verify", dir); !strings.Contains(out, "no problems found") {
@@ -317,7 +326,8 @@ func TestLogRepairInPartitionDirHonorsLock(t *testing.T) {
 	dir := t.TempDir()
 	s, _ := startBrokerInDir(t, dir)
 	t.Chdir(filepath.Join(dir, "moldau-metadata"))
-	if r := s.run("", "log", "repair", ".", "--truncate", "--apply"); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
+	r := s.run("", "log", "repair", ".", "--truncate", "--apply")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 		t.Errorf("%d %s%s", r.code, r.stdout, r.stderr)
 	}
 }

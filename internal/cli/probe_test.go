@@ -180,7 +180,8 @@ func TestProbeDetectsTLSServerThatClosesWithoutAlert(t *testing.T) {
 
 func TestOnlyRespondingAddressesAreSeeds(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
-	broker, web := fakeServer(t, respondWithAPIKeys(kmsg.Metadata)), fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
+	broker := fakeServer(t, respondWithAPIKeys(kmsg.Metadata))
+	web := fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
 	if got, err := c.respondingAddresses(context.Background(), target{addresses: []string{web, broker}}); len(got) != 1 || got[0] != broker {
 		t.Errorf("one address is a broker, but got: %v", err)
 	}

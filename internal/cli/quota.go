@@ -105,7 +105,8 @@ var byteUnits = map[string]float64{"B": 1, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB"
 // parseQuota parses KEY=VALUE. The broker validates the key and the range of the value.
 func parseQuota(arg string) (key string, value float64, err error) {
 	key, text, _ := strings.Cut(arg, "=")
-	number, unit := strings.TrimRight(text, "kKMGiB"), 1.0
+	number := strings.TrimRight(text, "kKMGiB")
+	unit := 1.0
 	if number != text {
 		unit = byteUnits[text[len(number):]]
 	}
@@ -183,7 +184,8 @@ func newQuotaDelete(c *cli) *cobra.Command {
 		deleted := admin.Quotas{Entity: entity, Values: map[string]float64{}}
 		for _, key := range keys {
 			var set bool
-			if deleted.Values[key], set = found[0].Values[key]; !set {
+			deleted.Values[key], set = found[0].Values[key]
+			if !set {
 				return &admin.Error{Message: fmt.Sprintf("%s has no quota %s", entity, key), Hint: hint}
 			}
 		}

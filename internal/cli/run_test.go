@@ -208,14 +208,17 @@ func TestContexts(t *testing.T) {
 	}
 	s.mustRun("", "context", "set", "dev", "-b", "127.0.0.1:2,kafka")
 	s.mustRun("", "context", "set", "prod", "-b", "127.0.0.1:3")
-	if got, want := s.mustRun("", "context", "list"), "NAME  CURRENT  BOOTSTRAP\ndev   *        127.0.0.1:2,kafka:9092\nprod           127.0.0.1:3\n"; got != want {
+	got := s.mustRun("", "context", "list")
+	want := "NAME  CURRENT  BOOTSTRAP\ndev   *        127.0.0.1:2,kafka:9092\nprod           127.0.0.1:3\n"
+	if got != want {
 		t.Errorf("two contexts, the first current:\n%s\nwant\n%s", got, want)
 	}
 	s.mustRun("", "context", "use", "prod")
 	if r := s.run("", "topic", "list"); r.code != exitFailed || !strings.Contains(r.stderr, "127.0.0.1:3") {
 		t.Errorf("the current context was ignored: %s", r.stderr)
 	}
-	if r := s.run("", "context", "use", "staging"); r.code != exitFailed || !strings.Contains(r.stderr, `context "staging" does not exist`) {
+	r := s.run("", "context", "use", "staging")
+	if r.code != exitFailed || !strings.Contains(r.stderr, `context "staging" does not exist`) {
 		t.Errorf("use of an absent context: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "context", "set", "x"); r.code != exitUsage {
@@ -275,7 +278,8 @@ func TestBootstrapAddressPrecedence(t *testing.T) {
 
 func TestVersionAsJSON(t *testing.T) {
 	var v buildVersion
-	if err := json.Unmarshal([]byte(newShell(t).mustRun("", "version", "-o", "json")), &v); err != nil || v.Version == "" || v.Go == "" {
+	err := json.Unmarshal([]byte(newShell(t).mustRun("", "version", "-o", "json")), &v)
+	if err != nil || v.Version == "" || v.Go == "" {
 		t.Errorf("%+v, %v", v, err)
 	}
 }
@@ -285,7 +289,8 @@ func TestInterruptedConsumeExitsWithZero(t *testing.T) {
 	cancel()
 	address := fakeServer(t, respondWith(""))
 	var stdout, stderr bytes.Buffer
-	if code := Run(ctx, "", []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr); code != exitOK {
+	code := Run(ctx, "", []string{"consume", "t", "-b", address}, newShell(t).env, nil, &stdout, &stderr)
+	if code != exitOK {
 		t.Errorf("exit code %d: %s", code, stderr.String())
 	}
 }
@@ -308,7 +313,8 @@ func TestFetchErrorIncludesLocation(t *testing.T) {
 func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	var b strings.Builder
 	printError(&b, errors.Join(&admin.Error{Message: "one", Hint: "this"}, errors.New("two"), errors.Join(&admin.Error{Message: "three"})))
-	if got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"; got != want {
+	got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"
+	if got != want {
 		t.Errorf("%q, want %q", got, want)
 	}
 }

@@ -76,7 +76,8 @@ func (a *authority) issue(name string, hosts []string) (issuedCertificate, error
 	if err != nil {
 		return issuedCertificate{}, err
 	}
-	dir, configFile := filepath.Join(a.dir, name), clientFile
+	dir := filepath.Join(a.dir, name)
+	configFile := clientFile
 	if len(hosts) > 0 {
 		configFile = serverFile
 	}
@@ -166,7 +167,8 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 			return issued, err
 		}
 	}
-	if issued, err = a.issue(name, hosts); err != nil || len(hosts) > 0 {
+	issued, err = a.issue(name, hosts)
+	if err != nil || len(hosts) > 0 {
 		return issued, err
 	}
 	if _, err := os.Stat(issued.Config); err == nil {

@@ -151,10 +151,12 @@ func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, er
 			}
 		}
 	}
-	if a.ca, err = pki.NewCA(pki.Request{Name: "Moldau cluster CA", NotBefore: a.now.Add(-clockSkew), NotAfter: a.now.Add(caValidity)}); err != nil {
+	a.ca, err = pki.NewCA(pki.Request{Name: "Moldau cluster CA", NotBefore: a.now.Add(-clockSkew), NotAfter: a.now.Add(caValidity)})
+	if err != nil {
 		return cluster, err
 	}
-	cluster.CA, cluster.ClientConfig = filepath.Join(a.dir, caCertFile), filepath.Join(a.dir, clientFile)
+	cluster.CA = filepath.Join(a.dir, caCertFile)
+	cluster.ClientConfig = filepath.Join(a.dir, clientFile)
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return cluster, err
 	}
@@ -190,14 +192,16 @@ func addressesOf(nodes []securedNode, port int) string {
 
 // serverProperties returns the configuration of node n. The first three nodes are controllers.
 func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte {
-	replicas, roles := min(len(nodes), 3), "broker,controller"
+	replicas := min(len(nodes), 3)
+	roles := "broker,controller"
 	if n.id > replicas {
 		roles = "broker"
 	}
 	var voters []string
 	superUsers := []string{"User:" + adminName}
 	for _, node := range nodes {
-		if superUsers = append(superUsers, "User:"+node.name()); node.id <= replicas {
+		superUsers = append(superUsers, "User:"+node.name())
+		if node.id <= replicas {
 			voters = append(voters, fmt.Sprintf("%d@%s", node.id, node.address(internalPort)))
 		}
 	}

@@ -42,10 +42,13 @@ func startSecuredBroker(t *testing.T) securedBroker {
 	static := settings.Static()
 	delete(static, "advertised.listeners")
 	delete(static, "controller.quorum.voters")
-	static["listeners"], static["moldau.http.listener"] = "CLIENT://127.0.0.1:0,INTERNAL://127.0.0.1:0,OPEN://127.0.0.1:0", "127.0.0.1:0"
+	static["listeners"] = "CLIENT://127.0.0.1:0,INTERNAL://127.0.0.1:0,OPEN://127.0.0.1:0"
+	static["moldau.http.listener"] = "127.0.0.1:0"
 	static["listener.security.protocol.map"] += ",OPEN:PLAINTEXT"
 	static["super.users"] += ";User:alice"
-	static["group.initial.rebalance.delay.ms"], static["offsets.topic.num.partitions"], static["transaction.state.log.num.partitions"] = "0", "1", "1"
+	static["group.initial.rebalance.delay.ms"] = "0"
+	static["offsets.topic.num.partitions"] = "1"
+	static["transaction.state.log.num.partitions"] = "1"
 	node, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: static})
 	if err != nil {
 		t.Fatal(err)
@@ -104,10 +107,12 @@ func TestSourcesOfCredentials(t *testing.T) {
 		}
 	}
 	_, dir, _ := strings.Cut(b.env[0], "=")
-	if stored, err := os.ReadFile(filepath.Join(dir, "contexts.json")); err != nil || strings.Contains(string(stored), "alice-secret") {
+	stored, err := os.ReadFile(filepath.Join(dir, "contexts.json"))
+	if err != nil || strings.Contains(string(stored), "alice-secret") {
 		t.Errorf("the contexts contain the password: %v", err)
 	}
-	if r := b.run("", b.args("topic list -b WITH_SASL --tls-ca DIR/ca.pem")...); !strings.Contains(r.stderr, "no credentials") {
+	r := b.run("", b.args("topic list -b WITH_SASL --tls-ca DIR/ca.pem")...)
+	if !strings.Contains(r.stderr, "no credentials") {
 		t.Errorf("the credentials of the current context were sent to an address from a flag: %s%s", r.stdout, r.stderr)
 	}
 }
@@ -160,7 +165,8 @@ func TestSecurityMistakesAreExplained(t *testing.T) {
 		"config check --config DIR/node-1/server.properties --set ssl.keystore.location=/x": "ssl.keystore.location",
 	} {
 		r := b.run("", b.args(line)...)
-		if output := r.stdout + r.stderr; r.code == exitOK || !strings.Contains(output, want) || strings.Contains(output, "-secret") {
+		output := r.stdout + r.stderr
+		if r.code == exitOK || !strings.Contains(output, want) || strings.Contains(output, "-secret") {
 			t.Errorf("%s: exit code %d, want %q in:\n%s", line, r.code, want, output)
 		}
 	}

@@ -53,7 +53,8 @@ func TestPortInUseHintNamesConfigKey(t *testing.T) {
 	} {
 		var b strings.Builder
 		err := withPortInUseHint(fmt.Errorf("%s: cannot listen on x: %w", where, syscall.EADDRINUSE))
-		if printError(&b, err); !strings.Contains(b.String(), "  hint: use another port with "+want+"\n") || !isAddressInUse(err) {
+		printError(&b, err)
+		if !strings.Contains(b.String(), "  hint: use another port with "+want+"\n") || !isAddressInUse(err) {
 			t.Errorf("%s: %s", where, b.String())
 		}
 	}

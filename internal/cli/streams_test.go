@@ -67,7 +67,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Fatalf("no changelog records were written: %+v", lag())
 		}
 	}
-	if l := lag(); len(l.Partitions) != 4 || l.Partitions[1].Task != "0_1" || l.Partitions[1].Kind != "input" || l.Partitions[2].Task != "1_0" || l.Changelogs[1].Task != "1_1" {
+	l := lag()
+	if len(l.Partitions) != 4 || l.Partitions[1].Task != "0_1" || l.Partitions[1].Kind != "input" || l.Partitions[2].Task != "1_0" || l.Changelogs[1].Task != "1_1" {
 		t.Errorf("the lag: %+v", l)
 	}
 	for _, p := range lag().Partitions {
@@ -93,12 +94,14 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 	for args, want := range map[string]string{"": wantTopology, "--dot": wantDOT, "--mermaid": wantMermaid} {
 		want = strings.NewReplacer("APP", name, "IN", topic).Replace(want)
-		if got := s.mustRun("", append([]string{"streams", "topology", name}, strings.Fields(args)...)...); got != want {
+		got := s.mustRun("", append([]string{"streams", "topology", name}, strings.Fields(args)...)...)
+		if got != want {
 			t.Errorf("the topology %s:\n%s", args, got)
 		}
 	}
 	// A reset must fail while the application runs.
-	if r := s.run("", "streams", "reset", name); r.code != exitFailed || !strings.Contains(r.stderr, "is running (1 member)") {
+	r := s.run("", "streams", "reset", name)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "is running (1 member)") {
 		t.Errorf("reset while it runs: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	stop()
@@ -111,7 +114,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		t.Errorf("want one warning about the unused topic, got:\n%s", logged)
 	}
 
-	if got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run"); !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") || len(lag().Changelogs) != 3 {
+	got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run")
+	if !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") || len(lag().Changelogs) != 3 {
 		t.Errorf("dry run:\n%s", got)
 	}
 	if app, err = streams.New(topology, config); err != nil {

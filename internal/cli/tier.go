@@ -76,11 +76,14 @@ func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
 		sum, n := statuses[0], 1
 		for ; n < len(statuses) && statuses[n].Topic == sum.Topic; n++ {
 			s := statuses[n]
-			sum.RemoteSegments, sum.RemoteBytes = sum.RemoteSegments+s.RemoteSegments, sum.RemoteBytes+s.RemoteBytes
-			sum.LocalBytes, sum.Unuploaded = addOptional(sum.LocalBytes, s.LocalBytes), addOptional(sum.Unuploaded, s.Unuploaded)
+			sum.RemoteSegments = sum.RemoteSegments + s.RemoteSegments
+			sum.RemoteBytes = sum.RemoteBytes + s.RemoteBytes
+			sum.LocalBytes = addOptional(sum.LocalBytes, s.LocalBytes)
+			sum.Unuploaded = addOptional(sum.Unuploaded, s.Unuploaded)
 			sum.NewestRemoteTimestamp = max(sum.NewestRemoteTimestamp, s.NewestRemoteTimestamp)
 		}
-		rows, statuses = append(rows, append([]string{sum.Topic, strconv.Itoa(n)}, tierSizes(sum)...)), statuses[n:]
+		rows = append(rows, append([]string{sum.Topic, strconv.Itoa(n)}, tierSizes(sum)...))
+		statuses = statuses[n:]
 	}
 	writeTable(w, []string{"TOPIC", "PARTITIONS", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD"}, rows)
 }

@@ -185,7 +185,8 @@ func newTopicList(c *cli) *cobra.Command {
 			if err != nil {
 				return admin.TranslateError(err, "", "")
 			}
-			topics, faults := []admin.TopicSummary{}, cl.admin.Faults(cmd.Context(), details)
+			topics := []admin.TopicSummary{}
+			faults := cl.admin.Faults(cmd.Context(), details)
 			for _, d := range details.Sorted() {
 				t := admin.SummarizeTopic(d, faults)
 				if t.Internal && !internal || underReplicated && t.UnderReplicated == 0 || offline && t.Offline == 0 {

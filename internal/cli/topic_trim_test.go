@@ -43,7 +43,8 @@ func TestTrimPrefix(t *testing.T) {
 		}
 	}
 	var got []admin.TrimmedPartition
-	if err := json.Unmarshal([]byte(s.mustRun("", "topic", "trim-prefix", topic, "--before", "end", "-o", "json")), &got); err != nil {
+	err := json.Unmarshal([]byte(s.mustRun("", "topic", "trim-prefix", topic, "--before", "end", "-o", "json")), &got)
+	if err != nil {
 		t.Fatal(err)
 	}
 	if want := []admin.TrimmedPartition{

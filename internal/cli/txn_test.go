@@ -41,13 +41,15 @@ func TestTransactionLifecycle(t *testing.T) {
 	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 || d.Partitions[0] != (admin.TxnPartition{Topic: topic, Partition: 1}) {
 		t.Errorf("described as %+v", d)
 	}
-	if got := s.mustRun("", "txn", "describe", id); !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
+	got := s.mustRun("", "txn", "describe", id)
+	if !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
 		t.Errorf("described:\n%s", got)
 	}
 	if got := s.mustRun("", "txn", "find-hanging", topic, "--older-than", "0s"); !strings.Contains(got, "no hanging transactions") {
 		t.Errorf("a transaction tracked by its coordinator was reported as hanging:\n%s", got)
 	}
-	if r := s.run("", "txn", "abort", topic, "0"); r.code != exitFailed || !strings.Contains(r.stderr, "no matching transaction") {
+	r := s.run("", "txn", "abort", topic, "0")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "no matching transaction") {
 		t.Errorf("abort without an open transaction: %d %s", r.code, r.stderr)
 	}
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed || !strings.Contains(r.stderr, id) || !strings.Contains(r.stderr, "--force") {
@@ -110,7 +112,8 @@ func TestConsumeLastRecordsSkipsMarkersAndAborted(t *testing.T) {
 			t.Errorf("from %s: %q, want %q", from, got, want)
 		}
 	}
-	if got := s.mustRun("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted"); got != "f\ng\n" {
+	got := s.mustRun("", "consume", topic, "--from", "-2", "--until", "end", "--isolation", "read_uncommitted")
+	if got != "f\ng\n" {
 		t.Errorf("last two records with read_uncommitted: %q", got)
 	}
 }
@@ -165,7 +168,8 @@ func (s shell) beginTransaction(topic, value string, partitions ...int32) *kgo.C
 		s.t.Fatal(err)
 	}
 	for _, p := range partitions {
-		if err := cl.ProduceSync(s.t.Context(), &kgo.Record{Topic: topic, Partition: p, Value: []byte(value)}).FirstErr(); err != nil {
+		err := cl.ProduceSync(s.t.Context(), &kgo.Record{Topic: topic, Partition: p, Value: []byte(value)}).FirstErr()
+		if err != nil {
 			s.t.Fatal(err)
 		}
 	}
@@ -187,7 +191,8 @@ func TestAbortByTransactionalID(t *testing.T) {
 	}
 	before := s.describeTxn(name)
 	var aborted admin.AbortedTxn
-	if err := json.Unmarshal([]byte(s.mustRun("", "txn", "abort", name, "-o", "json")), &aborted); err != nil || len(aborted.Partitions) != 2 {
+	err := json.Unmarshal([]byte(s.mustRun("", "txn", "abort", name, "-o", "json")), &aborted)
+	if err != nil || len(aborted.Partitions) != 2 {
 		t.Errorf("aborted %+v, %v", aborted, err)
 	}
 	if err := producer.EndTransaction(t.Context(), kgo.TryCommit); err == nil {
@@ -197,7 +202,8 @@ func TestAbortByTransactionalID(t *testing.T) {
 		t.Errorf("read %q", got)
 	}
 	epoch := s.describeTxn(name).Epoch
-	if r := s.run("", "txn", "abort", name); r.code != exitFailed || !strings.Contains(r.stderr, "no open transaction") {
+	r := s.run("", "txn", "abort", name)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "no open transaction") {
 		t.Errorf("again: %d %s", r.code, r.stderr)
 	}
 	if d := s.describeTxn(name); d.Epoch != epoch || d.TimeoutSeconds != before.TimeoutSeconds {

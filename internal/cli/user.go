@@ -201,7 +201,8 @@ func (c *cli) promptPassword(ctx context.Context, fd int) (string, error) {
 	}{c.stdin, c.stderr}, "")
 	var entered [2]string
 	for i, prompt := range []string{"New password: ", "Repeat the password: "} {
-		if entered[i], err = terminal.ReadPassword(prompt); err != nil || entered[i] == "" || ctx.Err() != nil {
+		entered[i], err = terminal.ReadPassword(prompt)
+		if err != nil || entered[i] == "" || ctx.Err() != nil {
 			return "", errors.New("no password was entered")
 		}
 	}
@@ -267,7 +268,8 @@ authenticated until connections.max.reauth.ms has passed.`,
 				if err == nil {
 					err = cl.admin.ReplaceCredentials(cmd.Context(), user, nil, "")
 				}
-				if errs = append(errs, err); err == nil {
+				errs = append(errs, err)
+				if err == nil {
 					deleted = append(deleted, name)
 				}
 			}

@@ -16,7 +16,8 @@ func (s shell) runSteps(stdin string, steps ...commandStep) {
 	s.t.Helper()
 	for _, step := range steps {
 		r := s.run(stdin, strings.Fields(step.line)...)
-		if out := strings.Join(strings.Fields(r.stdout+r.stderr), " "); r.code != step.code || !strings.Contains(out, step.want) {
+		out := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
+		if r.code != step.code || !strings.Contains(out, step.want) {
 			s.t.Errorf("moldau %s: exit code %d and output %q, want %d and %q", step.line, r.code, out, step.code, step.want)
 		}
 	}

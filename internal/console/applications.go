@@ -73,14 +73,16 @@ func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
 	var consumed []string
 	for _, p := range lag.Partitions {
 		if kinds[p.Topic] == "" {
-			kinds[p.Topic], consumed = p.Kind, append(consumed, p.Topic)
+			kinds[p.Topic] = p.Kind
+			consumed = append(consumed, p.Topic)
 		}
 		lags[p.Topic] = addLag(lags[p.Topic], p.Lag)
 	}
 	indexes := map[graphNode]int{}
 	node := func(n graphNode) int {
 		if _, ok := indexes[n]; !ok {
-			indexes[n], g.Nodes = len(g.Nodes), append(g.Nodes, n)
+			indexes[n] = len(g.Nodes)
+			g.Nodes = append(g.Nodes, n)
 		}
 		return indexes[n]
 	}
@@ -132,15 +134,22 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges", len(g.Nodes), len(g.Edges))
 	}
 	in := dagro.DefaultLayoutInput()
-	in.RankDir, in.RankSep, in.NodeSep, in.MarginX, in.MarginY = "LR", 36, 24, 8, 8
+	in.RankDir = "LR"
+	in.RankSep = 36
+	in.NodeSep = 24
+	in.MarginX = 8
+	in.MarginY = 8
 	for i, n := range g.Nodes {
 		in.Nodes = append(in.Nodes, dagro.LayoutNode{ID: fmt.Sprint("n", i), Parent: -1, Width: 24 + 7.5*float64(min(max(len(n.Name), 15), 24)), Height: 54})
 	}
 	for i, e := range g.Edges {
 		edge := dagro.NewLayoutEdge(e.from, e.to)
-		edge.Name, edge.HasName = fmt.Sprint("e", i), true
+		edge.Name = fmt.Sprint("e", i)
+		edge.HasName = true
 		if e.Lag != nil {
-			edge.Width, edge.Height, edge.LabelPos = 64, 22, "c"
+			edge.Width = 64
+			edge.Height = 22
+			edge.LabelPos = "c"
 		}
 		in.Edges = append(in.Edges, edge)
 	}
@@ -151,10 +160,14 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 	g.Width, g.Height = out.Width, out.Height
 	for i, at := range out.Nodes {
 		n := &g.Nodes[i]
-		n.X, n.Y, n.Width, n.Height = at.X, at.Y, at.Width, at.Height
+		n.X = at.X
+		n.Y = at.Y
+		n.Width = at.Width
+		n.Height = at.Height
 	}
 	for i, at := range out.Edges {
-		g.Edges[i].Points, g.Edges[i].Label = at.Points, dagro.Point{X: at.X, Y: at.Y}
+		g.Edges[i].Points = at.Points
+		g.Edges[i].Label = dagro.Point{X: at.X, Y: at.Y}
 	}
 	return g, nil
 }

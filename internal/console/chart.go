@@ -59,7 +59,8 @@ func renderChart(times []time.Time, series [][]float32, width int, zone *time.Lo
 		known := make([]*float32, len(values))
 		for j, v := range values {
 			if !math.IsNaN(float64(v)) {
-				known[j], highest = &values[j], max(highest, float64(v))
+				known[j] = &values[j]
+				highest = max(highest, float64(v))
 			}
 		}
 		data.Series = append(data.Series, known)
@@ -98,7 +99,8 @@ func splitAtGaps(times []int64, values []*float32, class string) (lines []chartd
 	line := chartdraw.ContinuousSeries{Style: style}
 	for i, v := range append(slices.Clip(values), nil) {
 		if v != nil {
-			line.XValues, line.YValues = append(line.XValues, float64(times[i])), append(line.YValues, float64(*v))
+			line.XValues = append(line.XValues, float64(times[i]))
+			line.YValues = append(line.YValues, float64(*v))
 			continue
 		}
 		if len(line.XValues) > 1 {
@@ -139,7 +141,8 @@ func valueTicks(highest float64) (ticks []chartdraw.Tick) {
 		}
 	}
 	for value := 0.0; value < highest+step; value += step {
-		scaled, prefixes := value, []string{"", "k", "M", "G", "T", "P", "E"}
+		scaled := value
+		prefixes := []string{"", "k", "M", "G", "T", "P", "E"}
 		for ; scaled >= 1000 && len(prefixes) > 1; prefixes = prefixes[1:] {
 			scaled /= 1000
 		}

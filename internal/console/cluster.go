@@ -47,7 +47,8 @@ func describeCluster(s *session, r *http.Request) (any, error) {
 			page.InternalTopics++
 		}
 	}
-	page.Bytes, page.Conditions = map[int32]int64{}, map[string]int{}
+	page.Bytes = map[int32]int64{}
+	page.Conditions = map[string]int{}
 	for broker, topics := range latest.Sizes {
 		page.Bytes[broker] = 0
 		for _, partitions := range topics {

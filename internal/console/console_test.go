@@ -138,7 +138,8 @@ func TestCrossSiteRequests(t *testing.T) {
 
 func TestPagesCannotRunForeignCode(t *testing.T) {
 	_, header := startBroker(t).expect(200, "GET /", "")
-	if policy := header.Get("Content-Security-Policy"); !strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
+	policy := header.Get("Content-Security-Policy")
+	if !strings.Contains(policy, "default-src 'none'") || strings.Contains(policy, "unsafe") {
 		t.Errorf("the policy is %q", policy)
 	}
 	forbidden := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|\beval\(|https?://`)
@@ -147,7 +148,8 @@ func TestPagesCannotRunForeignCode(t *testing.T) {
 	for _, name := range files {
 		content, err := assets.ReadFile(name)
 		must(t, err)
-		if found := forbidden.FindString(strings.ReplaceAll(string(content), "http://www.w3.org/2000/svg", "")); found != "" {
+		found := forbidden.FindString(strings.ReplaceAll(string(content), "http://www.w3.org/2000/svg", ""))
+		if found != "" {
 			t.Errorf("%s contains %s", name, found)
 		}
 	}

@@ -78,9 +78,14 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 		!slices.ContainsFunc(r.Headers, func(h moldau.Header) bool { return d.filter.matches(h.Key) || d.filter.matches(h.Value) }) {
 		return record{}, false
 	}
-	limit, headerLimit, headersMax := previewBytes, previewBytes/16, previewHeaders
+	limit := previewBytes
+	headerLimit := previewBytes / 16
+	headersMax := previewHeaders
 	if d.full {
-		limit, headerLimit, headersMax = fullBytes, fullBytes, admin.RecordHeadersMax-1 // so that omitted ones are noticed
+		// so that omitted ones are noticed
+		limit = fullBytes
+		headerLimit = fullBytes
+		headersMax = admin.RecordHeadersMax - 1
 	}
 	show := func(c content, limit int) *field {
 		f := c.toField(limit)
@@ -88,7 +93,8 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 		return f
 	}
 	out.Truncated = len(r.Headers) > headersMax
-	out.Key, out.Value = show(key, limit), show(value, limit)
+	out.Key = show(key, limit)
+	out.Value = show(value, limit)
 	for _, h := range r.Headers[:min(len(r.Headers), headersMax)] {
 		out.Headers = append(out.Headers, header{show(plainContent(h.Key), headerLimit).Text, show(plainContent(h.Value), headerLimit)})
 	}
@@ -151,13 +157,15 @@ func (d *decoder) noteOutcome(id string, loaded bool, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.mu.failed == nil {
-		d.mu.failed, d.mu.loaded = map[string]error{}, map[string]bool{}
+		d.mu.failed = map[string]error{}
+		d.mu.loaded = map[string]bool{}
 	}
 	if loaded {
 		d.mu.loaded[id] = true
 		return
 	}
-	if d.mu.failed[id] = err; errors.Is(err, serde.ErrTemporary) {
+	d.mu.failed[id] = err
+	if errors.Is(err, serde.ErrTemporary) {
 		d.mu.fatal = err
 	} else if len(d.mu.failed) >= schemaFailuresMax {
 		d.mu.fatal = errors.New("the schema was not looked up, because too many other lookups have failed")

@@ -65,7 +65,8 @@ func (h *history) sample(ctx context.Context, cl *admin.Client) time.Duration {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.recordLocked(start, activity)
-	if h.mu.attempts++; h.mu.attempts == 1 {
+	h.mu.attempts++
+	if h.mu.attempts == 1 {
 		close(h.ready)
 	}
 	if h.mu.attempts < 4 {
@@ -120,7 +121,9 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 		}
 	}
 	addRate := func(m metric, topic string, partition int32, before, after admin.Offsets) {
-		if from, to := before.Lookup(topic, partition), after.Lookup(topic, partition); from != nil && to != nil {
+		from := before.Lookup(topic, partition)
+		to := after.Lookup(topic, partition)
+		if from != nil && to != nil {
 			add(m, topic, float64(*to-*from)/seconds)
 		}
 	}

@@ -37,7 +37,9 @@ func TestHistory(t *testing.T) {
 	}
 	_, rates := h.view("t", []metric{produced, consumed})
 	_, lags := h.view("g", []metric{lag})
-	if got, want := fmt.Sprint(rates, lags), "[[NaN 0 10 NaN NaN 5 0] [NaN 0 3 NaN NaN 0 0]] [[0 0 70 NaN 0 250 NaN]]"; got != want {
+	got := fmt.Sprint(rates, lags)
+	want := "[[NaN 0 10 NaN NaN 5 0] [NaN 0 3 NaN NaN 0 0]] [[0 0 70 NaN 0 250 NaN]]"
+	if got != want {
 		t.Errorf("got  %s\nwant %s", got, want)
 	}
 	for range samplesMax {
@@ -46,7 +48,8 @@ func TestHistory(t *testing.T) {
 	for i := range seriesMax {
 		h.view(fmt.Sprint(i), []metric{lag})
 	}
-	if times, series := h.view("", []metric{lag}); len(times) != samplesMax || len(series[0]) != samplesMax || len(h.mu.series) != seriesMax {
+	times, series := h.view("", []metric{lag})
+	if len(times) != samplesMax || len(series[0]) != samplesMax || len(h.mu.series) != seriesMax {
 		t.Errorf("the history has %d times, %d values and %d series", len(times), len(series[0]), len(h.mu.series))
 	}
 }

@@ -106,7 +106,9 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		}
 		page.Warnings = append(page.Warnings, fmt.Sprintf("Partition %d: %v", partition, err))
 	}
-	page.Records, page.Remaining, page.Scanned = result.Matches, result.Remaining, result.Scanned
+	page.Records = result.Matches
+	page.Remaining = result.Remaining
+	page.Scanned = result.Scanned
 	return page, nil
 }
 
@@ -186,7 +188,8 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2), kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
 	r := &kgo.Record{Topic: req.Name}
 	if req.Partition != nil {
-		r.Partition, options = *req.Partition, append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		r.Partition = *req.Partition
+		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	}
 	var keyErr, valueErr error
 	r.Key, keyErr = c.encode(ctx, req.Key, req.Name+"-key")

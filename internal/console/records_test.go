@@ -27,7 +27,8 @@ func (b *browser) readAll(q recordQuery) map[int32][]int64 {
 	found := map[int32][]int64{}
 	for q.Remaining == nil || len(q.Remaining) > 0 {
 		var page recordPage
-		if b.post("topic/records", q, &page); len(page.Warnings) > 0 || len(page.Records) > pageRecords {
+		b.post("topic/records", q, &page)
+		if len(page.Warnings) > 0 || len(page.Records) > pageRecords {
 			b.t.Fatalf("a page has %d records and the warnings %q", len(page.Records), page.Warnings)
 		}
 		for _, r := range page.Records {
@@ -61,7 +62,8 @@ func TestPaging(t *testing.T) {
 				slices.Reverse(offsets)
 			}
 		}
-		if q.Name = "t"; !maps.EqualFunc(b.readAll(q), want, slices.Equal) {
+		q.Name = "t"
+		if !maps.EqualFunc(b.readAll(q), want, slices.Equal) {
 			t.Errorf("%+v found\n%v, want\n%v", q, b.readAll(q), want)
 		}
 	}

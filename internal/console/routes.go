@@ -160,7 +160,8 @@ func describeError(err error) *problem {
 	}
 	err = admin.TranslateError(err, "", "")
 	p := &problem{Message: err.Error()}
-	if e, ok := errors.AsType[*admin.Error](err); ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {
+	e, ok := errors.AsType[*admin.Error](err)
+	if ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {
 		p.Hint = e.Hint // the others are about the command line
 	}
 	return p

@@ -125,7 +125,8 @@ func TestIsolation(t *testing.T) {
 		for i := range 60 {
 			r := &kgo.Record{Topic: "t"}
 			must(t, producers[i%2].ProduceSync(t.Context(), r).FirstErr())
-			if all = append(all, r.Offset); round < 3 && (round+i)%2 == 0 {
+			all = append(all, r.Offset)
+			if round < 3 && (round+i)%2 == 0 {
 				committed = append(committed, r.Offset)
 			}
 		}
@@ -136,7 +137,8 @@ func TestIsolation(t *testing.T) {
 	for uncommitted, want := range map[bool][]int64{false: committed, true: all} {
 		for _, from := range []string{"start", "end"} {
 			got := b.readAll(recordQuery{Name: "t", From: from, Uncommitted: uncommitted})[0]
-			if slices.Sort(got); !slices.Equal(got, want) {
+			slices.Sort(got)
+			if !slices.Equal(got, want) {
 				t.Errorf("from the %s, uncommitted=%v: got %v, want %v", from, uncommitted, got, want)
 			}
 		}

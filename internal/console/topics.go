@@ -49,7 +49,8 @@ func listTopics(s *session, r *http.Request) (any, error) {
 			row.Rate = latest.value(produced, d.Topic)
 		}
 		for number, p := range d.Partitions {
-			start, end := latest.Start.Lookup(d.Topic, number), latest.End.Lookup(d.Topic, number)
+			start := latest.Start.Lookup(d.Topic, number)
+			end := latest.End.Lookup(d.Topic, number)
 			if row.Records != nil && start != nil && end != nil {
 				*row.Records += max(*end-*start, 0)
 			} else {
@@ -82,7 +83,8 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 
 // listTopicGroups returns the groups that have committed offsets in a topic, with their lag in it.
 func listTopicGroups(s *session, r *http.Request) (any, error) {
-	topic, activity := r.FormValue("name"), s.history.latest(r.Context()).Activity
+	topic := r.FormValue("name")
+	activity := s.history.latest(r.Context()).Activity
 	all := activity.Committed
 	rows := []groupRow{}
 	for _, group := range slices.Sorted(maps.Keys(all)) {
@@ -109,7 +111,8 @@ func createTopic(ctx context.Context, s *session, req newTopic) (any, error) {
 	// The browser opens the topic next, and may ask a broker that does not know it yet.
 	s.admin.AwaitPropagation(ctx)
 	for range 20 { // the client may have cached that the topic does not exist
-		if _, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted); statusOf(err) != http.StatusNotFound {
+		_, err := s.admin.FetchOffsetBounds(ctx, map[string][]int32{req.Name: {0}}, admin.ReadUncommitted)
+		if statusOf(err) != http.StatusNotFound {
 			break
 		}
 		time.Sleep(100 * time.Millisecond)

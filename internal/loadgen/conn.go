@@ -197,7 +197,9 @@ func (c Cluster) Await(ctx context.Context) error {
 // CreateTopic creates a topic and waits until the leader of every partition serves requests.
 func (c Cluster) CreateTopic(ctx context.Context, name string, partitions int, config map[string]string) error {
 	t := kmsg.NewCreateTopicsRequestTopic()
-	t.Topic, t.NumPartitions, t.ReplicationFactor = name, int32(partitions), -1
+	t.Topic = name
+	t.NumPartitions = int32(partitions)
+	t.ReplicationFactor = -1
 	for k, v := range config {
 		kv := kmsg.NewCreateTopicsRequestTopicConfig()
 		kv.Name, kv.Value = k, &v
@@ -268,7 +270,8 @@ func (c Cluster) DeleteTopic(ctx context.Context, name string) error {
 	r.TimeoutMillis = 30_000
 	t := kmsg.NewDeleteTopicsRequestTopic()
 	t.Topic = &name
-	r.Topics, r.TopicNames = append(r.Topics, t), []string{name}
+	r.Topics = append(r.Topics, t)
+	r.TopicNames = []string{name}
 	resp, err := c.roundTrip(ctx, r)
 	if err != nil {
 		return err

@@ -144,7 +144,10 @@ type fetcher struct {
 func newFetcher(conn *Conn, topic string, from, end map[int32]int64, partitionBytes int32) *fetcher {
 	r := kmsg.NewPtrFetchRequest()
 	r.Version = conn.version(r.Key(), fetchVersionMax)
-	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.SessionEpoch = fetchWaitMs, 1, fetchResponseMax, -1
+	r.MaxWaitMillis = fetchWaitMs
+	r.MinBytes = 1
+	r.MaxBytes = fetchResponseMax
+	r.SessionEpoch = -1
 	t := kmsg.NewFetchRequestTopic()
 	t.Topic = topic
 	for n := range from {

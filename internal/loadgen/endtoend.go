@@ -190,7 +190,9 @@ func (e *endToEnd) request(version int16, n int64) *kmsg.ProduceRequest {
 	batch := append(appendHeader(nil, e.recordsPerBatch, 0, time.Now().UnixMilli(), len(body)), body...)
 	stampCRC(batch)
 	r := kmsg.NewPtrProduceRequest()
-	r.Version, r.Acks, r.TimeoutMillis = version, -1, 30_000
+	r.Version = version
+	r.Acks = -1
+	r.TimeoutMillis = 30_000
 	t := kmsg.NewProduceRequestTopic()
 	t.Topic = e.spec.Topic
 	p := kmsg.NewProduceRequestTopicPartition()

@@ -171,7 +171,8 @@ func TestEveryLeaderGetsAClient(t *testing.T) {
 			}
 			covered = append(covered, c.partitions...)
 		}
-		if slices.Sort(covered); !slices.Equal(covered, []int32{0, 1, 2, 3, 4, 5}) {
+		slices.Sort(covered)
+		if !slices.Equal(covered, []int32{0, 1, 2, 3, 4, 5}) {
 			t.Errorf("%d clients cover the partitions %v", clients, covered)
 		}
 	}

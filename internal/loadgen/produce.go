@@ -133,7 +133,9 @@ func (p *producer) initProducerID() error {
 
 func (p *producer) encode(version int16, partitions []int32) frame {
 	r := kmsg.NewPtrProduceRequest()
-	r.Version, r.Acks, r.TimeoutMillis = version, p.spec.Acks, 30_000
+	r.Version = version
+	r.Acks = p.spec.Acks
+	r.TimeoutMillis = 30_000
 	t := kmsg.NewProduceRequestTopic()
 	t.Topic = p.spec.Topic
 	for _, n := range partitions {

@@ -79,7 +79,8 @@ func (b *broker) settle() {
 	if b.dead {
 		return
 	}
-	if epoch := b.lifecycle.Epoch(); b.image == nil && epoch >= 0 && b.metadata.Image().Offset() >= moldau.Offset(epoch) {
+	epoch := b.lifecycle.Epoch()
+	if b.image == nil && epoch >= 0 && b.metadata.Image().Offset() >= moldau.Offset(epoch) {
 		b.metadata.Subscribe(b.reconcile)
 	}
 	b.stepCoordinators()

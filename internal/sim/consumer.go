@@ -63,7 +63,8 @@ func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, r
 			continue
 		}
 		for len(result.aborted) > 0 && result.aborted[0].First <= b.LastOffset() {
-			aborting, result.aborted = append(aborting, result.aborted[0].Producer), result.aborted[1:]
+			aborting = append(aborting, result.aborted[0].Producer)
+			result.aborted = result.aborted[1:]
 		}
 		if b.IsControl() {
 			aborting = slices.DeleteFunc(aborting, func(id ident.ProducerID) bool { return id == b.ProducerID() })
@@ -93,7 +94,8 @@ func batches(data []byte) func(func(record.Batch) bool) {
 // last acknowledged one (O1, O2). A commit without a response may take effect at any later time.
 func runOffsetCommitter(c *client) {
 	tp := coordinatorPartition(ident.OffsetsTopic)
-	acknowledged, unknown := moldau.Offset(-1), []moldau.Offset(nil)
+	acknowledged := moldau.Offset(-1)
+	unknown := []moldau.Offset(nil)
 	for next, last := moldau.Offset(1), false; !last; next++ {
 		last = c.sim.finishing
 		commit := offsetCommit{group: c.name, next: next}

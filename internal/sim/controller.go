@@ -33,7 +33,8 @@ func (n *node) maybeStartTicking() {
 }
 
 func (n *node) tickController() {
-	if n.ticking = n.metadata.IsActive(); n.ticking {
+	n.ticking = n.metadata.IsActive()
+	if n.ticking {
 		n.controller.Tick(func(next time.Time) { n.after(next.Sub(n.Now()), n.tickController) })
 		n.wakeQuorum()
 	}
@@ -55,7 +56,8 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 		return
 	}
 	var delay time.Duration
-	if _, ok := request.(*kmsg.AlterPartitionRequest); ok && n.sim.injecting && n.s.chance(n.sim.plan.proposalDelayRate) {
+	_, ok := request.(*kmsg.AlterPartitionRequest)
+	if ok && n.sim.injecting && n.s.chance(n.sim.plan.proposalDelayRate) {
 		delay = n.s.between(0, n.sim.plan.timeouts.request*3/2)
 	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{

@@ -40,7 +40,8 @@ func (sim *simulation) awaitConvergence() {
 		leader := sim.machines[p.Leader].broker().replica(tp)
 		for _, id := range p.Replicas {
 			r := sim.machines[id].broker().replica(tp)
-			if sim.compareReplicas(r, leader); sim.plan.tiering.enabled && tp.Topic == dataTopic {
+			sim.compareReplicas(r, leader)
+			if sim.plan.tiering.enabled && tp.Topic == dataTopic {
 				sim.auditTiers(r)
 			}
 		}
@@ -51,7 +52,8 @@ func (sim *simulation) awaitConvergence() {
 // compareReplicas checks that r has the same bytes as the leader. Replicas are compacted
 // independently, so for a compacted topic it checks the latest value of each key (C1).
 func (sim *simulation) compareReplicas(r, leader *localReplica) {
-	from, end := max(r.log.Start(), leader.log.Start()), r.log.End()
+	from := max(r.log.Start(), leader.log.Start())
+	end := r.log.End()
 	if r.Name.Topic != compactedTopic {
 		if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
 			sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d", r.Name, r.b.id, leader.b.id)

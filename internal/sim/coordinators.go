@@ -119,7 +119,8 @@ func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, e
 			respond(rsm.NoProducer(), code)
 		case reply.NeedsProducerID:
 			b.allocateProducerID(func(id ident.ProducerID, code errcode.Code) {
-				if request.NewProducerID = id; code == errcode.None {
+				request.NewProducerID = id
+				if code == errcode.None {
 					b.initTransactions(request, respond)
 				} else {
 					respond(rsm.NoProducer(), code)
@@ -167,7 +168,8 @@ func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Marker
 	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= transactionVersion}
 	pending := 1
 	finishOne := func() {
-		if pending--; pending == 0 {
+		pending--
+		if pending == 0 {
 			b.reportMarkers(index, m, written)
 		}
 	}
@@ -224,7 +226,8 @@ type offsetCommit struct {
 
 func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.Code)) {
 	respond := func(code errcode.Code) { done(struct{}{}, code) }
-	r, im := b.replica(coordinatorPartition(ident.OffsetsTopic)), b.image
+	r := b.replica(coordinatorPartition(ident.OffsetsTopic))
+	im := b.image
 	if r == nil || !r.IsLeader() || im.Topic(dataTopic) == nil {
 		respond(errcode.NotCoordinator)
 		return

@@ -122,7 +122,8 @@ func (sim *simulation) createOneTopic() {
 func (sim *simulation) measureBrokerFailure(name string, m *machine, announced bool) cost {
 	c := sim.measure(name, func() {
 		n := m.node
-		if n.exit(); announced {
+		n.exit()
+		if announced {
 			n.announceExit()
 		}
 		m.powered = announced

@@ -76,7 +76,8 @@ func (sim *simulation) maybeTriggerFault(m *machine) {
 }
 
 func (sim *simulation) injectFault(m *machine) {
-	if f := pick(sim.scheduler, sim.plan.faults...); sim.injecting && m.node != nil && m.node.onCrash == nil && f.inject(sim, m) {
+	f := pick(sim.scheduler, sim.plan.faults...)
+	if sim.injecting && m.node != nil && m.node.onCrash == nil && f.inject(sim, m) {
 		sim.operator.tracef("fault at node %d: %v", m.id, f.name)
 		sim.count(f.name)
 	}
@@ -169,7 +170,8 @@ func (sim *simulation) emptyDisk(m *machine) bool {
 		return false
 	}
 	n := m.node
-	m.degraded, sim.replacingVoter = m.isBroker, sim.replacingVoter || int(m.id) < sim.plan.seeds()
+	m.degraded = m.isBroker
+	sim.replacingVoter = sim.replacingVoter || int(m.id) < sim.plan.seeds()
 	m.crash(func() {
 		m.lossUnreported = m.isBroker
 		m.installDisk()
@@ -205,7 +207,8 @@ func (sim *simulation) pause(m *machine) bool {
 // partitionNetwork separates m, and perhaps a second machine, from the others. Clients reach both
 // sides, so that deposed leaders keep getting requests.
 func (sim *simulation) partitionNetwork(m *machine) bool {
-	side, outage := slices.Compact([]*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))}), sim.outage()
+	side := slices.Compact([]*machine{m, pick(sim.scheduler, m, pick(sim.scheduler, sim.machines...))})
+	outage := sim.outage()
 	sim.operator.tracef("separates nodes %d and %d from the others for %v", m.id, side[len(side)-1].id, outage)
 	for _, other := range sim.machines {
 		for _, inside := range side {
@@ -220,7 +223,9 @@ func (sim *simulation) partitionNetwork(m *machine) bool {
 
 // cutOneWay drops the messages in one direction between m and some of the other machines.
 func (sim *simulation) cutOneWay(m *machine) bool {
-	outbound, share, outage := sim.chance(0.5), pick(sim.scheduler, 0.4, 1), sim.outage()
+	outbound := sim.chance(0.5)
+	share := pick(sim.scheduler, 0.4, 1)
+	outage := sim.outage()
 	for _, other := range sim.machines {
 		from, to := other, m
 		if outbound {

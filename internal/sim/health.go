@@ -49,7 +49,8 @@ func (sim *simulation) slowDownDisk(m *machine) bool {
 }
 
 func (sim *simulation) slowDownAllDisks(*machine) bool {
-	latency, d := sim.between(0, 3*time.Second), sim.sicknessTime()
+	latency := sim.between(0, 3*time.Second)
+	d := sim.sicknessTime()
 	for _, m := range sim.brokers {
 		m.slowDownDisk(latency, d)
 	}

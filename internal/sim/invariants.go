@@ -33,7 +33,8 @@ func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 			if before == nil {
 				sim.ledgers[tp] = newLedger(tp)
 			}
-			if sim.checkRemoteLog(old, t, tp); before != nil && before.PartitionEpoch == p.PartitionEpoch && before.LeaderEpoch == p.LeaderEpoch {
+			sim.checkRemoteLog(old, t, tp)
+			if before != nil && before.PartitionEpoch == p.PartitionEpoch && before.LeaderEpoch == p.LeaderEpoch {
 				continue
 			}
 			if sim.trace != nil {
@@ -131,7 +132,8 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 }
 
 func (sim *simulation) countTransition(before, p *metadata.Partition) {
-	previous, extra := before.ReassignmentAndELR(), p.ReassignmentAndELR()
+	previous := before.ReassignmentAndELR()
+	extra := p.ReassignmentAndELR()
 	if p.Leader != before.Leader && p.Leader != ident.NoBroker {
 		sim.count(leaderElections)
 		sim.maybeTriggerFault(sim.machines[p.Leader])
@@ -200,7 +202,8 @@ func (sim *simulation) verifyCommitted(r *localReplica) {
 	for b := range batches(r.readLog(max(r.verified, r.log.Start()), hw)) {
 		sim.recordCommitted(r.ledger, r.b.id, b)
 	}
-	if r.verified = hw; hw > r.ledger.end {
+	r.verified = hw
+	if hw > r.ledger.end {
 		sim.failf("R8: broker %d has the high watermark %d in %v, but only %d is committed", r.b.id, hw, r.Name, r.ledger.end)
 	}
 }
@@ -227,7 +230,8 @@ func (sim *simulation) checkCandidates(l *ledger) {
 	if l.end == 0 {
 		return
 	}
-	p, last := sim.committed.Partition(l.name), l.batches[len(l.batches)-1]
+	p := sim.committed.Partition(l.name)
+	last := l.batches[len(l.batches)-1]
 	for _, ids := range [][]ident.BrokerID{p.ISR, p.ReassignmentAndELR().ELR} {
 		for _, id := range ids {
 			m := sim.machines[id]

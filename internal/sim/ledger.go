@@ -92,14 +92,16 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 		sim.failf("R6: broker %d has committed %v in %v, which leaves a gap after offset %d", broker, b, l.name, l.end)
 	}
 	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), size: len(b)}
-	l.batches, l.end = append(l.batches, c), c.last+1
+	l.batches = append(l.batches, c)
+	l.end = c.last + 1
 	if b.IsControl() {
 		sim.recordMarker(l, b)
 		return
 	}
 	if b.IsTransactional() {
 		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
-		if c.transaction = sim.transactions[producer]; c.transaction == nil {
+		c.transaction = sim.transactions[producer]
+		if c.transaction == nil {
 			sim.failf("R3: %v has a batch of producer %v, which began no transaction", l.name, producer)
 			return
 		}

@@ -111,7 +111,8 @@ func (m *machine) crash(after func()) {
 			if !op.Changes() {
 				return nil
 			}
-			if writesLeft--; writesLeft >= 0 {
+			writesLeft--
+			if writesLeft >= 0 {
 				return nil
 			}
 			if !n.dead {
@@ -158,7 +159,8 @@ func (m *machine) losePower() {
 	keep := pick(m.sim.scheduler, memfs.None, pick(m.sim.scheduler, memfs.Keeps...))
 	m.kernel.tracef("loses power and keeps %v of the unsynced writes", keep)
 	d := m.disk
-	m.powered, d.fs = false, d.fs.Crash(keep, m.sim.rand.Uint64())
+	m.powered = false
+	d.fs = d.fs.Crash(keep, m.sim.rand.Uint64())
 	d.lastShutdown = commitlog.ShutdownRebooted
 	for _, stored := range d.logs {
 		stored.shutdown = commitlog.ShutdownRebooted

@@ -56,7 +56,9 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 		return
 	}
 	n.measure(kind, size)
-	s, l, e := n.s, &n.links[from.address][to.address], &event{owner: to, run: deliver}
+	s := n.s
+	l := &n.links[from.address][to.address]
+	e := &event{owner: to, run: deliver}
 	switch {
 	case l.cuts > 0:
 		if s.chance(0.5) { // TCP retransmits it when the partition ends
@@ -91,7 +93,8 @@ func (n *network) cut(from, to int) (restore func()) {
 	l := &n.links[from][to]
 	l.cuts++
 	return func() {
-		if l.cuts--; l.cuts > 0 {
+		l.cuts--
+		if l.cuts > 0 {
 			return
 		}
 		late := n.s.chance(0.3) // the retransmission timer has backed off

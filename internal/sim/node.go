@@ -66,7 +66,8 @@ func newNode(m *machine) *node {
 	if m.isBroker {
 		n.broker = newBroker(n)
 	}
-	m.disk.clean, m.disk.lastShutdown = false, commitlog.ShutdownKilled
+	m.disk.clean = false
+	m.disk.lastShutdown = commitlog.ShutdownKilled
 	n.afterEvent = n.settle
 	n.wakeQuorum()
 	return n

@@ -19,7 +19,8 @@ type produceRequest struct {
 
 // produce appends a batch. The first batch of a transaction is verified with the coordinator first.
 func (b *broker) produce(request produceRequest, respond func(moldau.Offset, errcode.Code)) {
-	r, batch := b.replica(request.partition), slices.Clone(request.batch)
+	r := b.replica(request.partition)
+	batch := slices.Clone(request.batch)
 	if r == nil || !r.IsLeader() || b.abandons(r.Name) {
 		respond(-1, errcode.NotLeaderOrFollower)
 		return

@@ -51,7 +51,8 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 		p.setIdentity(rsm.Producer{ID: id})
 		for code == errcode.None && !c.sim.finishing {
 			tp := pick(c.s, partitions...)
-			if code = p.produce(tp); code != errcode.None && p.keepsSequence(tp) {
+			code = p.produce(tp)
+			if code != errcode.None && p.keepsSequence(tp) {
 				c.s.failf("%s got %v from %v", c.name, code, tp)
 			}
 			c.sleep(thinkTime)
@@ -71,7 +72,8 @@ func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 		}
 		b := record.NewBuilder(0)
 		b.Add(r)
-		batch, tp := mustBuild(b), pick(c.s, partitions...)
+		batch := mustBuild(b)
+		tp := pick(c.s, partitions...)
 		for _, m := range c.sim.brokers {
 			if n := m.node; n != nil && n.broker.leads(tp) {
 				c.sim.net.send(c.process, n.process, "", nil, func() { n.broker.produceWithoutAck(tp, batch) })
@@ -88,7 +90,8 @@ func mustBuild(b *record.Builder) record.Batch {
 }
 
 func (p *producer) setIdentity(identity rsm.Producer) {
-	p.identity, p.sequences = identity, make(map[moldau.TopicPartition]ident.Sequence)
+	p.identity = identity
+	p.sequences = make(map[moldau.TopicPartition]ident.Sequence)
 }
 
 // outgoingBatch is a batch that has not been acknowledged.
@@ -112,7 +115,8 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 	for i := range window {
 		for retried := false; window[i].code != errcode.None; retried = true {
 			// A deposed leader may lack the preceding batch.
-			if code := window[i].code; isRetriable(code) || code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
+			code := window[i].code
+			if isRetriable(code) || code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
 				p.refreshMetadata()
 			} else if retried {
 				return window[i].code
@@ -138,10 +142,12 @@ func (p *producer) sendWindow(tp moldau.TopicPartition, window []outgoingBatch) 
 		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, errcode.Code)) { b.produce(request, respond) },
 			func(base moldau.Offset, code errcode.Code) {
 				p.tracef("batch %d to %v on broker %d: offset %d, %v", out.id.serial, tp, leader, base, code)
-				if out.code = code; code == errcode.None {
+				out.code = code
+				if code == errcode.None {
 					p.sim.checkAcknowledged(tp, out.id, base)
 				}
-				if pending--; pending == 0 {
+				pending--
+				if pending == 0 {
 					p.wake()
 				}
 			})
@@ -153,7 +159,9 @@ func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
 	p.serial++
 	id := batchID{uint32(p.id), p.serial}
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence = p.identity.ID, p.identity.Epoch, p.sequences[tp]
+	b.ProducerID = p.identity.ID
+	b.ProducerEpoch = p.identity.Epoch
+	b.BaseSequence = p.sequences[tp]
 	b.Transactional = p.transactionalID != ""
 	for range pick(p.s, 1, 1, 3) {
 		b.Add(record.Record{Timestamp: moldau.Timestamp(p.Now().UnixMilli()), Key: id.encode(), Value: make([]byte, p.s.rand.IntN(100))})

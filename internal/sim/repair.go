@@ -27,7 +27,8 @@ func (r *localReplica) scheduleRepair() {
 func (r *localReplica) repair() {
 	b := r.b
 	again := func() {
-		if r.repairing = false; !r.IsGone() {
+		r.repairing = false
+		if !r.IsGone() {
 			r.scheduleRepair()
 		}
 	}

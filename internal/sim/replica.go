@@ -83,15 +83,20 @@ func (b *broker) settings(topic string) *partition.Settings {
 		Checks: record.Policy{MessageBytesMax: 1 << 20},
 	}
 	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
-	s.Log.SegmentBytes, s.Log.FileDeleteDelayMs = int64(p.segmentBytes), 0
+	s.Log.SegmentBytes = int64(p.segmentBytes)
+	s.Log.FileDeleteDelayMs = 0
 	if p.tiering.enabled {
 		s.Tier = b.sim.topicConfig(b.image, topic).Tier
 	}
 	switch topic {
 	case trimmedTopic:
-		s.Log.SegmentBytes, s.Log.RetentionBytes = 512, p.trimmedRetentionBytes()
+		s.Log.SegmentBytes = 512
+		s.Log.RetentionBytes = p.trimmedRetentionBytes()
 	case compactedTopic:
-		s.Log.SegmentBytes, s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.DeleteRetentionMs = 256, !s.Tier.Enabled, false, 100
+		s.Log.SegmentBytes = 256
+		s.Log.CompactEnabled = !s.Tier.Enabled
+		s.Log.DeleteEnabled = false
+		s.Log.DeleteRetentionMs = 100
 	}
 	if p.synced {
 		s.FlushMessages = 1
@@ -126,7 +131,9 @@ func (r *localReplica) open() {
 		return
 	}
 	if err == nil {
-		r.log, r.synced, stored.shutdown = log, log.End(), commitlog.ShutdownKilled
+		r.log = log
+		r.synced = log.End()
+		stored.shutdown = commitlog.ShutdownKilled
 		err = r.FinishLoading(log, stored.highWatermark)
 	}
 	if r.failOn(err, "open") {
@@ -230,7 +237,8 @@ func (b *broker) maintainLogs() {
 
 func (r *localReplica) compact() {
 	r.failOn(r.FlushIfDirty(), "sync")
-	if r.checkpoint(); r.b.dead {
+	r.checkpoint()
+	if r.b.dead {
 		return
 	}
 	r.b.sim.checkReplicas(r.b) // before it removes records that the sync has just committed
@@ -249,7 +257,9 @@ func (r *localReplica) checkpoint() {
 		return
 	}
 	s := r.stored
-	s.recoveryPoint, s.highWatermark, s.logStart = r.log.RecoveryPoint(), r.HighWatermark(), r.log.Start()
+	s.recoveryPoint = r.log.RecoveryPoint()
+	s.highWatermark = r.HighWatermark()
+	s.logStart = r.log.Start()
 	request := r.CheckpointRequest()
 	if request == nil {
 		return

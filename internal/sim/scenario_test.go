@@ -30,7 +30,9 @@ func runScenario(t *testing.T, p plan, script func(sim *simulation)) {
 
 func scenarioPlan() plan {
 	p := costPlan(3)
-	p.dedicated, p.partitions, p.timeouts.fetchWait = false, 1, 500*time.Millisecond
+	p.dedicated = false
+	p.partitions = 1
+	p.timeouts.fetchWait = 500 * time.Millisecond
 	return p
 }
 

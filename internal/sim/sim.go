@@ -112,7 +112,8 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	}
 	static, err := config.ResolveBroker(nil)
 	must.True(err == nil, "resolve the default config: %v", err)
-	static.Membership.SessionTimeout, static.Elections.ImbalanceCheckInterval = p.timeouts.session, p.timeouts.imbalanceCheck
+	static.Membership.SessionTimeout = p.timeouts.session
+	static.Elections.ImbalanceCheckInterval = p.timeouts.imbalanceCheck
 	sim.config = controller.Env{ClusterID: clusterID, Config: &static, NewTopicID: sim.newUUID, Seed: s.rand.Uint64()}
 
 	firstBroker := 0
@@ -128,7 +129,8 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	}
 	sim.brokers = sim.machines[firstBroker:]
 	sim.net = newNetwork(s, len(sim.machines)+clientsMax)
-	sim.net.latencyMin, sim.net.latencyMax = p.latencyMin, p.latencyMax
+	sim.net.latencyMin = p.latencyMin
+	sim.net.latencyMax = p.latencyMax
 	sim.operator = sim.newProcess("operator", -1)
 	return sim
 }
@@ -173,12 +175,16 @@ func (sim *simulation) runWithFaults() {
 	if !sim.plan.faultsAtStartup {
 		sim.runUntil(convergenceTimeout, func() bool { return len(sim.clients) > 0 })
 	}
-	sim.injecting, sim.net.lossRate, sim.net.delayRate = true, sim.plan.lossRate, sim.plan.delayRate
+	sim.injecting = true
+	sim.net.lossRate = sim.plan.lossRate
+	sim.net.delayRate = sim.plan.delayRate
 	sim.injectFaults()
 	sim.runFor(sim.plan.duration)
 
 	sim.operator.tracef("no more faults")
-	sim.injecting, sim.net.lossRate, sim.net.delayRate = false, 0, 0
+	sim.injecting = false
+	sim.net.lossRate = 0
+	sim.net.delayRate = 0
 	sim.runFor(sim.plan.outageMax)
 	sim.finishing = true
 	sim.finishingSince = sim.now

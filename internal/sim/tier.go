@@ -286,7 +286,8 @@ func (r *localReplica) readRemote(store objectstore.Store, t *partition.Tiers, r
 		if !found {
 			continue
 		}
-		if c.aborted = index.AppendAborted(c.aborted, request.Offset, next); !request.Committed || s.FirstOpen >= next {
+		c.aborted = index.AppendAborted(c.aborted, request.Offset, next)
+		if !request.Committed || s.FirstOpen >= next {
 			return c, true, nil
 		}
 	}

@@ -36,9 +36,12 @@ func (p *plan) addTiering(s *scheduler) {
 		enabled: true, late: s.chance(0.2), localRetentionBytes: pick(s, 0, 256, 1024), localRetentionMs: pick(s, -2, -2, 500),
 		copyLagBytes: pick(s, 0, 0, 0, -1), latencyMax: pick(s, 5*time.Millisecond, 100*time.Millisecond), errorRate: pick(s, 0, 0.02, 0.2),
 	}
-	p.segmentBytes, p.retention = pick(s, 256, 512, 2048), s.chance(0.6)
+	p.segmentBytes = pick(s, 256, 512, 2048)
+	p.retention = s.chance(0.6)
 	if s.chance(0.25) {
-		p.lossy, p.coordinators, p.compaction = true, false, false
+		p.lossy = true
+		p.coordinators = false
+		p.compaction = false
 		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk}, fault{blackoutFault, (*simulation).crashAll})
 	}
 	for _, f := range []fault{

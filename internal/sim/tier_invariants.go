@@ -29,7 +29,8 @@ type archive struct {
 
 // checkRemoteLog checks the changes of a remote log from the image old to sim.committed.
 func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp moldau.TopicPartition) {
-	before, log := old.RemoteLog(t.ID, tp.Partition), sim.committed.RemoteLog(t.ID, tp.Partition)
+	before := old.RemoteLog(t.ID, tp.Partition)
+	log := sim.committed.RemoteLog(t.ID, tp.Partition)
 	if before.Version() == log.Version() {
 		return
 	}
@@ -40,7 +41,8 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	case log.Start() > before.Start():
 		sim.count(remoteStartsRaised)
 	}
-	oldEpoch, epoch := ident.LeaderEpoch(0), t.Partitions[tp.Partition].LeaderEpoch
+	oldEpoch := ident.LeaderEpoch(0)
+	epoch := t.Partitions[tp.Partition].LeaderEpoch
 	if p := old.Partition(tp); p != nil {
 		oldEpoch = p.LeaderEpoch
 	}
@@ -49,7 +51,8 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 		if s.Base < end || end >= 0 && s.Base > end && !sim.mayHaveGaps(tp) {
 			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d", tp, end, s.Base)
 		}
-		if end = s.End; before.Contains(s) {
+		end = s.End
+		if before.Contains(s) {
 			continue
 		}
 		if s.Epoch < oldEpoch || s.Epoch > epoch {
@@ -77,7 +80,8 @@ func (sim *simulation) checkObject(l *ledger, keys remote.Partition, log *metada
 	for _, c := range index.Chunks {
 		chunk, _ := remote.ReadChunk(ctx, sim.bucket, keys, s, c) // verified above
 		for b := range batches(chunk) {
-			if known := l.at(b.BaseOffset()); !sim.plan.lossy && (known == nil || !known.matches(b) && l.name.Topic != compactedTopic) {
+			known := l.at(b.BaseOffset())
+			if !sim.plan.lossy && (known == nil || !known.matches(b) && l.name.Topic != compactedTopic) {
 				sim.failf("S1: the remote log of %v has %v, which is not committed", l.name, b)
 			}
 			if b.LastOffset() >= log.Start() && log.EpochAt(b.LastOffset()) != b.LeaderEpoch() {
@@ -145,7 +149,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 			sim.failf("S4: the log start offset of %v went back from %d to %d on the leader %d", r.Name, a.start, r.LogStart(), id)
 		}
 		if start := r.RemoteLog().Start(); start > a.start {
-			a.start, a.startEpoch = start, max(r.Epoch(), sim.committed.Partition(r.Name).LeaderEpoch)
+			a.start = start
+			a.startEpoch = max(r.Epoch(), sim.committed.Partition(r.Name).LeaderEpoch)
 		}
 	}
 	if r.Name.Topic != dataTopic {
@@ -240,7 +245,8 @@ func (sim *simulation) auditTiers(r *localReplica) {
 			if b.BaseOffset() != offset {
 				sim.failf("S1: broker %d returns %v for offset %d of %v", r.b.id, b, offset, r.Name)
 			}
-			if offset = b.LastOffset() + 1; b.HasProducer() {
+			offset = b.LastOffset() + 1
+			if b.HasProducer() {
 				last[b.ProducerID()] = b
 			}
 		}

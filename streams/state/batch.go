@@ -61,7 +61,11 @@ func (b *Batch) add(op Op, key, value []byte) {
 }
 
 // Reset empties the batch and keeps its memory.
-func (b *Batch) Reset() { b.changes, b.bytes, b.ranges = b.changes[:0], b.bytes[:0], false }
+func (b *Batch) Reset() {
+	b.changes = b.changes[:0]
+	b.bytes = b.bytes[:0]
+	b.ranges = false
+}
 
 // Len is the number of changes.
 func (b *Batch) Len() int { return len(b.changes) }
@@ -158,7 +162,8 @@ func (b *Batch) sortKeys(from, end int) (order []sortKey, sorted bool) {
 		}
 		common = common[:n]
 	}
-	order, sorted = make([]sortKey, end-from), true
+	order = make([]sortKey, end-from)
+	sorted = true
 	for i := range order {
 		key := b.key(from + i)
 		sorted = sorted && (i == 0 || bytes.Compare(b.key(from+i-1), key) <= 0)

@@ -33,7 +33,8 @@ func (n *node) mergeRows(changes []Change, w *leafWriter) []*node {
 	for _, c := range changes {
 		at, found := n.search(c.Key)
 		w.copy(n, i, at)
-		if i = at; found {
+		i = at
+		if found {
 			i++
 		}
 		if c.Op == Set {
@@ -108,7 +109,8 @@ func (s *siblings) add(n *node, key []byte) {
 			return
 		}
 	}
-	s.nodes, s.keys = append(s.nodes, n), append(s.keys, key)
+	s.nodes = append(s.nodes, n)
+	s.keys = append(s.keys, key)
 }
 
 // parents distributes the nodes evenly over new parents.

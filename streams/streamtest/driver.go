@@ -132,7 +132,8 @@ const forever = 1000 * time.Hour
 func (d *Driver) startInstance() {
 	d.t.Helper()
 	ctx, kill := context.WithCancel(d.t.Context())
-	d.instance, d.kill = taskrunner.New(d.cluster, d.plan, d.config), kill
+	d.instance = taskrunner.New(d.cluster, d.plan, d.config)
+	d.kill = kill
 	if err := d.instance.StartManual(ctx); err != nil {
 		d.t.Fatal(err)
 	}

@@ -161,7 +161,8 @@ func TestRunReturnsFailure(t *testing.T) {
 	numbers.To("copy")
 	d := streamtest.New(t, build(t, b))
 	streamtest.Input(d, "numbers", serde.String, serde.String).Send("a", "no number")
-	if err := d.Run(); err == nil || errors.Unwrap(err) == nil || !strings.Contains(err.Error(), "offset 0 of numbers-0") {
+	err := d.Run()
+	if err == nil || errors.Unwrap(err) == nil || !strings.Contains(err.Error(), "offset 0 of numbers-0") {
 		t.Errorf("undecodable value: %v", err)
 	}
 }
@@ -259,7 +260,8 @@ func BenchmarkStateless(b *testing.B) {
 	lines := streams.Source(builder, "in", serde.String, serde.String)
 	streams.MapValues(lines, strings.ToUpper).To("out")
 	d := streamtest.New(b, build(b, builder))
-	in, out := streamtest.Input(d, "in", serde.String, serde.String), streamtest.Output(d, "out", serde.String, serde.String)
+	in := streamtest.Input(d, "in", serde.String, serde.String)
+	out := streamtest.Output(d, "out", serde.String, serde.String)
 	n := 0
 	for b.Loop() {
 		for range recordsPerRead {

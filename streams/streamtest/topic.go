@@ -66,7 +66,8 @@ func Input[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde.
 
 // Send writes a record timestamped with the driver's clock.
 func (in *InputTopic[K, V]) Send(key K, value V) {
-	if err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(in.d.now.UnixMilli())}); err != nil {
+	err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(in.d.now.UnixMilli())})
+	if err != nil {
 		in.d.t.Helper() // only on failure, because Helper is expensive
 		in.d.t.Fatal(err)
 	}
@@ -74,7 +75,8 @@ func (in *InputTopic[K, V]) Send(key K, value V) {
 
 // SendAt writes a record with the given timestamp.
 func (in *InputTopic[K, V]) SendAt(at time.Time, key K, value V) {
-	if err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(at.UnixMilli())}); err != nil {
+	err := in.add(&streams.Record[K, V]{Key: key, Value: value, Timestamp: moldau.Timestamp(at.UnixMilli())})
+	if err != nil {
 		in.d.t.Helper()
 		in.d.t.Fatal(err)
 	}
@@ -176,7 +178,8 @@ func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde
 	var writes []string
 	dynamic := false
 	for _, sub := range d.plan.Subs {
-		writes, dynamic = append(writes, sub.Sinks...), dynamic || sub.HasDynamicSink
+		writes = append(writes, sub.Sinks...)
+		dynamic = dynamic || sub.HasDynamicSink
 	}
 	if !dynamic {
 		d.checkTopic(topic, "write", writes)
@@ -225,7 +228,8 @@ func (out *OutputTopic[K, V]) readFrom(next []moldau.Offset, all []streams.Recor
 			all = append(all, r)
 			return err
 		})
-		if next[p] = end; err != nil {
+		next[p] = end
+		if err != nil {
 			out.d.t.Fatalf("read %s: %v", out.topic, err)
 		}
 	}

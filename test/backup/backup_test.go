@@ -200,7 +200,8 @@ func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 		t.Fatal(err)
 	}
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
-		if copied, err := filepath.Glob(filepath.Join(repo, "*.unfinished", "*", "*.log")); err == nil && len(copied) > 0 {
+		copied, err := filepath.Glob(filepath.Join(repo, "*.unfinished", "*", "*.log"))
+		if err == nil && len(copied) > 0 {
 			break
 		}
 		if time.Since(start) > time.Minute {
@@ -273,7 +274,9 @@ func checkCorruptionDetected(t *testing.T, dir, topic string) {
 	if err != nil || len(segments) == 0 {
 		t.Fatalf("no segments in %s, %v", dir, err)
 	}
-	segment, repo, id := segments[0], filepath.Dir(dir), filepath.Base(dir)
+	segment := segments[0]
+	repo := filepath.Dir(dir)
+	id := filepath.Base(dir)
 	b, err := os.ReadFile(segment)
 	if err != nil {
 		t.Fatal(err)
@@ -282,7 +285,8 @@ func checkCorruptionDetected(t *testing.T, dir, topic string) {
 	if err := os.WriteFile(segment, b, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, _, code := subject.RunCommand(t, "backup", "verify", repo, id); code != 1 || !strings.Contains(out, segment) {
+	out, _, code := subject.RunCommand(t, "backup", "verify", repo, id)
+	if code != 1 || !strings.Contains(out, segment) {
 		t.Errorf("verify: exit code %d, want 1 and a mention of %s in\n%s", code, segment, out)
 	}
 	if out, _, code := subject.RunCommand(t, "backup", "restore", repo, id, "--to", filepath.Join(t.TempDir(), "x")); code != 1 {

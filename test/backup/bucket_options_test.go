@@ -81,7 +81,8 @@ func TestEncryptedBucket(t *testing.T) {
 			t.Fatalf("the segments were not uploaded:\n%s%s", stdout, b.Output())
 		}
 	}
-	if err := client.RemoveObject(t.Context(), server.Bucket, list("/segments/")[0], minio.RemoveObjectOptions{}); err != nil {
+	err := client.RemoveObject(t.Context(), server.Bucket, list("/segments/")[0], minio.RemoveObjectOptions{})
+	if err != nil {
 		t.Fatal(err)
 	}
 	expect(1, "tier verify --repair", "tier", "verify")

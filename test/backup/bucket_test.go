@@ -42,7 +42,8 @@ func testBucket(t *testing.T, server *peers.S3) {
 	const recordsPerBackup = 25
 	for i := range backups {
 		produceNumbered(t, b.Address, topic, i*recordsPerBackup, recordsPerBackup)
-		if out := run(0, "create", "-b", b.Address, "-o", "json"); json.NewDecoder(strings.NewReader(out)).Decode(&backups[i]) != nil {
+		out := run(0, "create", "-b", b.Address, "-o", "json")
+		if json.NewDecoder(strings.NewReader(out)).Decode(&backups[i]) != nil {
 			t.Fatalf("invalid JSON: %s", out)
 		}
 	}
@@ -87,7 +88,8 @@ func produceNumbered(t *testing.T, address, topic string, from, n int) {
 	t.Helper()
 	client := connect(t, address, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	for i := from; i < from+n; i++ {
-		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: numberedValue(i)}).FirstErr(); err != nil {
+		err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Value: numberedValue(i)}).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -26,7 +26,8 @@ func TestClusterRecoversFromABackup(t *testing.T) {
 		"group.initial.rebalance.delay.ms=0")
 	client := connect(t, nodes[0].Address)
 	for topic, n := range map[string]int32{"in": 1, "out": partitions} {
-		if resp, err := kadm.NewClient(client).CreateTopic(t.Context(), n, 3, nil, topic); err != nil || resp.Err != nil {
+		resp, err := kadm.NewClient(client).CreateTopic(t.Context(), n, 3, nil, topic)
+		if err != nil || resp.Err != nil {
 			t.Fatal(err, resp.Err)
 		}
 	}
@@ -79,11 +80,13 @@ func TestClusterRecoversFromABackup(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if _, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[0].Dir); code != 2 || !strings.Contains(errs, "--node-id") {
+	_, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[0].Dir)
+	if code != 2 || !strings.Contains(errs, "--node-id") {
 		t.Errorf("restore without a node ID: exit code %d\n%s", code, errs)
 	}
 	for i := len(nodes) - 1; i >= 0; i-- { // the node with the metadata starts last
-		if _, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[i].Dir, "--node-id", fmt.Sprint(i+1)); code != 0 {
+		_, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[i].Dir, "--node-id", fmt.Sprint(i+1))
+		if code != 0 {
 			t.Fatalf("restore: exit code %d\n%s", code, errs)
 		}
 		nodes[i].Restart(t)

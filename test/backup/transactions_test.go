@@ -32,7 +32,8 @@ func TestTransactionsAreAtomic(t *testing.T) {
 			if version == 1 {
 				b.UseTransactionsV1(t)
 			}
-			in, out := subject.CreateTopic(t, b.Address, 1), subject.CreateTopic(t, b.Address, partitions)
+			in := subject.CreateTopic(t, b.Address, 1)
+			out := subject.CreateTopic(t, b.Address, partitions)
 			input := make([]*kgo.Record, 50_000)
 			for i := range input {
 				input[i] = &kgo.Record{Topic: in}
@@ -131,7 +132,8 @@ func checkCopies(t *testing.T, address, in, out string) {
 	var written [partitions]map[string]int64
 	for p := range written { // a sentinel, readable once all open transactions have ended
 		written[p] = make(map[string]int64)
-		if err := c.ProduceSync(ctx, &kgo.Record{Topic: out, Partition: int32(p), Key: []byte("last")}).FirstErr(); err != nil {
+		err := c.ProduceSync(ctx, &kgo.Record{Topic: out, Partition: int32(p), Key: []byte("last")}).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -63,7 +63,8 @@ func TestGeneratedBatches(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			config := append(c.config, "retention.ms=-1", "max.message.bytes=4000000")
-			kafka, moldau := newPartition(t, address, config), newPartition(t, subject.Address(t), config)
+			kafka := newPartition(t, address, config)
+			moldau := newPartition(t, subject.Address(t), config)
 			g := generator{rand.New(rand.NewPCG(*seed, uint64(i))), time.Now().UnixMilli()}
 			var stored []batch
 			for n := range *rounds * len(variants) {

@@ -83,7 +83,9 @@ func (g generator) batch(frame frame, allowMisnumbered bool) batch {
 
 // withLength gives r a value such that its length field is n, which must be about recordLimit.
 func withLength(r kmsg.Record, n int32) kmsg.Record {
-	r.Length, r.Key, r.Value = 0, []byte("k"), make([]byte, n/2)
+	r.Length = 0
+	r.Key = []byte("k")
+	r.Value = make([]byte, n/2)
 	r.Value = make([]byte, len(r.Value)+int(n)-(len(r.AppendTo(nil))-1))
 	r.Length = n
 	return r

@@ -217,7 +217,8 @@ func (r *round) startClients() {
 		c := &client{name: fmt.Sprintf("%s-%d", library, r.number)}
 		for _, topic := range []string{c.input(), c.output()} {
 			r.await("the topics exist", func(ctx context.Context) error {
-				if _, err := r.admin.CreateTopic(ctx, partitions, nodeCount, config, topic); !errors.Is(err, kerr.TopicAlreadyExists) {
+				_, err := r.admin.CreateTopic(ctx, partitions, nodeCount, config, topic)
+				if !errors.Is(err, kerr.TopicAlreadyExists) {
 					return err
 				}
 				return nil
@@ -253,7 +254,9 @@ func (r *round) awaitProgress() {
 			if err != nil {
 				return err
 			}
-			progress, started, c.copied = progress || sum > c.copied, started && sum > 0, sum
+			progress = progress || sum > c.copied
+			started = started && sum > 0
+			c.copied = sum
 		}
 		if !progress || !started {
 			return errors.New("no transaction was committed")

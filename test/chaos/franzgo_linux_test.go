@@ -84,7 +84,8 @@ func (g franzGo) produce(ctx context.Context) {
 		sent := history.Event{Kind: history.Send, Client: g.name, From: history.Now(), Value: fmt.Sprintf("%s/%d", g.name, n)}
 		record := &kgo.Record{Topic: g.name + "-in", Partition: int32(n % partitions), Key: []byte(padding), Value: []byte(sent.Value)}
 		client.Produce(context.Background(), record, func(r *kgo.Record, err error) {
-			if sent.Location = locationOf(r); err == nil {
+			sent.Location = locationOf(r)
+			if err == nil {
 				sent.Result = history.OK
 			} else {
 				log.Println("produce:", err)
@@ -121,7 +122,8 @@ func (g franzGo) read(ctx context.Context, member string) {
 			g.Record(history.Event{Kind: history.Read, Client: member, Location: locationOf(r), Value: string(r.Value)})
 		})
 		cancel()
-		offsets, commit := client.UncommittedOffsets(), history.Event{Kind: history.Commit, Client: member, Group: group, From: history.Now()}
+		offsets := client.UncommittedOffsets()
+		commit := history.Event{Kind: history.Commit, Client: member, Group: group, From: history.Now()}
 		if len(offsets) > 0 && client.CommitUncommittedOffsets(context.Background()) == nil {
 			commit.Result = history.OK
 		}

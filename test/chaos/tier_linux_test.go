@@ -127,7 +127,8 @@ func (r *round) reread() (stop func()) {
 			for reading.Err() == nil {
 				consumer.PollFetches(reading).EachRecord(func(rec *kgo.Record) {
 					if rec.Topic == c.input() && !started[rec.Partition] {
-						if started[rec.Partition] = true; rec.Offset != 0 {
+						started[rec.Partition] = true
+						if rec.Offset != 0 {
 							r.t.Errorf("a consumer started at %v", locationOf(rec))
 						}
 					}

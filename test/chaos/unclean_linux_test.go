@@ -53,7 +53,9 @@ func (w *uncleanWorkload) createTopic(name, retentionMs string) {
 		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: nodes})
 	}
 	config := tieredTopicConfig()
-	config["unclean.leader.election.enable"], config["min.insync.replicas"], config["retention.ms"] = new("true"), new("1"), &retentionMs
+	config["unclean.leader.election.enable"] = new("true")
+	config["min.insync.replicas"] = new("1")
+	config["retention.ms"] = &retentionMs
 	for key, value := range config {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: value})
 	}
@@ -153,7 +155,10 @@ func remoteEnd(ctx context.Context, leader *kgo.Broker, p kadm.PartitionDetail) 
 
 func fetch(ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail, offset int64) ([]*kgo.Record, error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
-	wanted.Partition, wanted.CurrentLeaderEpoch, wanted.FetchOffset, wanted.PartitionMaxBytes = p.Partition, p.LeaderEpoch, offset, 1<<20
+	wanted.Partition = p.Partition
+	wanted.CurrentLeaderEpoch = p.LeaderEpoch
+	wanted.FetchOffset = offset
+	wanted.PartitionMaxBytes = 1 << 20
 	req := kmsg.NewPtrFetchRequest()
 	req.MaxWaitMillis, req.MinBytes = 500, 1
 	req.Topics = []kmsg.FetchRequestTopic{{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{wanted}}}
@@ -205,7 +210,8 @@ func (c *cluster) awaitMetadata(n *node, condition string, ok func(kadm.Partitio
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if d := (kadm.PartitionDetail{Topic: *t.Topic, Partition: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR}); !ok(d) {
+				d := (kadm.PartitionDetail{Topic: *t.Topic, Partition: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR})
+				if !ok(d) {
 					return fmt.Errorf("%+v", d)
 				}
 			}

@@ -44,7 +44,9 @@ func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	defer franz.CloseAllowingRebalance()
 	otherRecords := make(chan []record, 1)
-	read, written, left := map[string]int{}, 0, false
+	read := map[string]int{}
+	written := 0
+	left := false
 	for joined := false; !left || len(read) < written; {
 		if !left && len(read) > written-1000 { // keep producing until the other member has left
 			var more []record

@@ -89,7 +89,8 @@ func TestReassignPartitions(t *testing.T) {
 		t.Fatal(out)
 	}
 	for start, out := time.Now(), ""; strings.Count(out, "completed successfully") < 2; {
-		if out = run(to, "1", "--verify"); time.Since(start) > time.Minute {
+		out = run(to, "1", "--verify")
+		if time.Since(start) > time.Minute {
 			t.Fatal(out)
 		}
 	}

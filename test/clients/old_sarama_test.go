@@ -27,7 +27,8 @@ func TestOldSaramaKeepsItsOffsets(t *testing.T) {
 	}
 	defer producer.Close()
 	for i := range 5 {
-		if _, _, err := producer.SendMessage(&shopify.ProducerMessage{Topic: topic, Value: shopify.StringEncoder(fmt.Sprint(i))}); err != nil {
+		_, _, err := producer.SendMessage(&shopify.ProducerMessage{Topic: topic, Value: shopify.StringEncoder(fmt.Sprint(i))})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -64,7 +65,8 @@ func (*oldSaramaHandler) Cleanup(shopify.ConsumerGroupSession) error { return ni
 func (h *oldSaramaHandler) ConsumeClaim(session shopify.ConsumerGroupSession, claim shopify.ConsumerGroupClaim) error {
 	for m := range claim.Messages() {
 		session.MarkMessage(m, "")
-		if h.values = append(h.values, string(m.Value)); len(h.values) == h.limit {
+		h.values = append(h.values, string(m.Value))
+		if len(h.values) == h.limit {
 			break
 		}
 	}
@@ -94,7 +96,8 @@ func TestOldSaramaAdmin(t *testing.T) {
 	topics, err := admin.ListTopics()
 	check("ListTopics", err)
 	got := topics[topic]
-	if retention := got.ConfigEntries["retention.ms"]; got.NumPartitions != 3 || retention == nil || *retention != day || got.ConfigEntries["segment.ms"] != nil {
+	retention := got.ConfigEntries["retention.ms"]
+	if got.NumPartitions != 3 || retention == nil || *retention != day || got.ConfigEntries["segment.ms"] != nil {
 		t.Errorf("ListTopics: %+v, want 3 partitions, the new retention.ms and no default values", got)
 	}
 

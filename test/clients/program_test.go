@@ -30,7 +30,9 @@ func runProgram(t *testing.T, in io.Reader, name string, args ...string) string 
 	defer cancel()
 	c := exec.CommandContext(ctx, name, args...)
 	var stdout, stderr bytes.Buffer
-	c.Stdin, c.Stdout, c.Stderr = in, &stdout, &stderr
+	c.Stdin = in
+	c.Stdout = &stdout
+	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
 		errs, out := stderr.String(), stdout.String()
 		t.Fatalf("%s: %v\n%s\n%s", strings.Join(c.Args, " "), err, errs[max(0, len(errs)-4000):], out[max(0, len(out)-1000):])

@@ -43,7 +43,9 @@ func testRebalances(t *testing.T, assignorOpts ...kgo.Opt) {
 	s := &rebalanceTest{t: t, address: subject.Address(t)}
 	s.topic = subject.CreateTopic(t, s.address, sharedPartitions)
 	s.writer = franzClient(t, s.address, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	s.mu.owner, s.mu.reader, s.mu.read = map[int32]int{}, map[int32]int{}, map[string]bool{}
+	s.mu.owner = map[int32]int{}
+	s.mu.reader = map[int32]int{}
+	s.mu.read = map[string]bool{}
 	var leave [4]func()
 	for m := range leave {
 		leave[m] = s.join(m, assignorOpts)
@@ -148,7 +150,8 @@ func (rt *rebalanceTest) await(condition string, onPoll func(), holdsLocked func
 	for deadline := time.Now().Add(time.Minute); ; <-tick {
 		onPoll()
 		rt.mu.Lock()
-		holds, state := holdsLocked(), fmt.Sprintf("owners %v, readers %v, %d of %d records read", rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
+		holds := holdsLocked()
+		state := fmt.Sprintf("owners %v, readers %v, %d of %d records read", rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
 		rt.mu.Unlock()
 		if holds {
 			return

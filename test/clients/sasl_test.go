@@ -144,7 +144,10 @@ func saramaSASL(t *testing.T, s saslTarget) string {
 			config.Metadata.Retry.Max = 0
 		}
 		login := &config.Net.SASL
-		login.Enable, login.Mechanism, login.User, login.Password = true, sarama.SASLMechanism(mechanism), "alice", password
+		login.Enable = true
+		login.Mechanism = sarama.SASLMechanism(mechanism)
+		login.User = "alice"
+		login.Password = password
 		login.TokenProvider = saramaToken(s.token)
 		login.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient {
 			return &saramaSCRAM{hash: map[string]scram.HashGeneratorFcn{"SCRAM-SHA-256": scram.SHA256, "SCRAM-SHA-512": scram.SHA512}[mechanism]}

@@ -87,7 +87,8 @@ func TestKafkaConfigs(t *testing.T) {
 	runTool(t, "kafka-configs", append(entity, "--alter", "--add-config", "retention.ms=123456,cleanup.policy=[compact,delete]")...)
 	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe")...), "retention.ms=123456", "cleanup.policy=compact,delete", "DYNAMIC_TOPIC_CONFIG")
 	runTool(t, "kafka-configs", append(entity, "--alter", "--delete-config", "retention.ms")...)
-	if out := runTool(t, "kafka-configs", append(entity, "--describe")...); strings.Contains(out, "retention.ms=123456") {
+	out := runTool(t, "kafka-configs", append(entity, "--describe")...)
+	if strings.Contains(out, "retention.ms=123456") {
 		t.Errorf("the deleted config is still set:\n%s", out)
 	}
 	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe", "--all")...), "segment.bytes=1073741824", "DEFAULT_CONFIG")

@@ -240,7 +240,8 @@ func (c *cluster) produce(client *kgo.Client, topic string, values ...string) {
 // expectRecords checks that the committed records of a topic are exactly want.
 func (c *cluster) expectRecords(topic string, want ...string) {
 	c.t.Helper()
-	client, ctx := c.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted())), c.context()
+	client := c.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	ctx := c.context()
 	defer client.Close()
 	var got []string
 	for len(got) < len(want) && ctx.Err() == nil {

@@ -224,7 +224,9 @@ func (c *cluster) expectEven(before []map[string]float64) {
 		topics, err := client.ListTopicsWithInternal(c.context())
 		c.check(err)
 		n := len(c.nodes)
-		bytes, replicas, leaders := make([]float64, n), make([]float64, n), make([]float64, n)
+		bytes := make([]float64, n)
+		replicas := make([]float64, n)
+		leaders := make([]float64, n)
 		topics.EachPartition(func(p kadm.PartitionDetail) {
 			leaders[p.Leader-1]++
 			for _, id := range p.Replicas {

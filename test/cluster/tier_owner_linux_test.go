@@ -123,7 +123,9 @@ func (c *cluster) awaitReadOnly() {
 // Each kind of copy reads the idle topic of a running cluster, cannot take it over, and deletes it.
 func TestRehearsalBesideARunningCluster(t *testing.T) {
 	b := startSharedBucket(t)
-	dir, repository, clone := t.TempDir(), t.TempDir(), t.TempDir()
+	dir := t.TempDir()
+	repository := t.TempDir()
+	clone := t.TempDir()
 	owner := b.startArchive(dir, "a", "b")
 	owner.expect(owner.moldau("backup create "+repository), "exit 0")
 	owner.node(1).Stop(t)

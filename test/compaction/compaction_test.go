@@ -136,12 +136,15 @@ func TestRetainsSameRecordsAsKafka(t *testing.T) {
 	kafka := peers.Start(t, t.TempDir(), "log.cleaner.backoff.ms=200")
 	dir := t.TempDir()
 	moldau := subject.Start(t, dir, "log.cleaner.backoff.ms=200")
-	kafkaTopic, moldauTopic := createFilledTopic(t, kafka.Address), createFilledTopic(t, moldau.Address)
+	kafkaTopic := createFilledTopic(t, kafka.Address)
+	moldauTopic := createFilledTopic(t, moldau.Address)
 	var want, got []string
 	for range 100 {
-		want, got = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadUncommitted()), readRetained(t, moldau.Address, moldauTopic, kgo.ReadUncommitted())
+		want = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadUncommitted())
+		got = readRetained(t, moldau.Address, moldauTopic, kgo.ReadUncommitted())
 		if len(want) < batches*perBatch/3 && slices.Equal(want, got) {
-			want, got = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadCommitted()), readRetained(t, moldau.Address, moldauTopic, kgo.ReadCommitted())
+			want = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadCommitted())
+			got = readRetained(t, moldau.Address, moldauTopic, kgo.ReadCommitted())
 			if !slices.Equal(want, got) {
 				t.Fatalf("read_committed: Apache Kafka retains %d records, the broker under test %d", len(want), len(got))
 			}

@@ -27,9 +27,17 @@ func scriptACLs(r *runner) {
 		{"literal", func(*acl) {}},
 		{"prefixed", func(a *acl) { a.ResourceName, a.ResourcePatternType = "ord", prefixed }},
 		{"prefixed with the same name", func(a *acl) { a.ResourcePatternType = prefixed }},
-		{"wildcard", func(a *acl) { a.ResourceName, a.Principal, a.Operation = "*", "User:*", 4 }},
+		{"wildcard", func(a *acl) {
+			a.ResourceName = "*"
+			a.Principal = "User:*"
+			a.Operation = 4
+		}},
 		{"prefixed wildcard", func(a *acl) { a.ResourceName, a.ResourcePatternType = "*", prefixed }},
-		{"denial", func(a *acl) { a.PermissionType, a.Operation, a.Host = deny, opAll, "10.0.0.1" }},
+		{"denial", func(a *acl) {
+			a.PermissionType = deny
+			a.Operation = opAll
+			a.Host = "10.0.0.1"
+		}},
 		{"group", func(a *acl) { a.ResourceType = aclGroup }},
 		{"token", func(a *acl) { a.ResourceType, a.Operation = 6, 8 }},
 		{"user", func(a *acl) { a.ResourceType, a.Operation = 7, 13 }},

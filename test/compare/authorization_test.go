@@ -156,7 +156,8 @@ func (r *runner) saslAddress() string {
 func (m *matrix) exchangeAs(user string, v int16, req kmsg.Request) []field {
 	admin := m.conn
 	defer func() { m.conn = admin }()
-	if m.conn = m.conns[user]; m.conn == nil {
+	m.conn = m.conns[user]
+	if m.conn == nil {
 		var err error
 		if m.conn, err = dial(m.address); err != nil {
 			m.Fatal(err)

@@ -57,7 +57,9 @@ func (b batch) withAttributes(attributes int16) batch { b.attributes |= attribut
 
 // withProducer sets the producer ID, epoch and base sequence.
 func (b batch) withProducer(producer int64, epoch int16, sequence int32) batch {
-	b.producer, b.epoch, b.sequence = producer, epoch, sequence
+	b.producer = producer
+	b.epoch = epoch
+	b.sequence = sequence
 	return b
 }
 

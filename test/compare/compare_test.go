@@ -233,7 +233,8 @@ func diffResponses(kafka, moldau response) []deviation {
 	values := func(a response) (map[string]string, map[string]bool) {
 		m, structs := map[string]string{}, map[string]bool{"": true}
 		for _, f := range a.fields {
-			if structs[f.parent] = true; f.name != "-" {
+			structs[f.parent] = true
+			if f.name != "-" {
 				m[f.path()] = f.value
 			}
 		}
@@ -278,7 +279,8 @@ func missingStruct(path string, present map[string]bool) string {
 		case '[':
 			depth++
 		case ']':
-			if depth--; depth == 0 {
+			depth--
+			if depth == 0 {
 				if outer := path[:i+1]; !hasStruct(outer, present) {
 					return outer
 				}

@@ -31,9 +31,13 @@ type heartbeatOption = func(*kmsg.ConsumerGroupHeartbeatRequest)
 // the topic "grouped".
 func newHeartbeat(id, member string, epoch int32, opts ...heartbeatOption) *kmsg.ConsumerGroupHeartbeatRequest {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch = id, member, epoch
+	req.Group = id
+	req.MemberID = member
+	req.MemberEpoch = epoch
 	if epoch == 0 {
-		req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 300_000, []string{"grouped"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+		req.RebalanceTimeoutMillis = 300_000
+		req.SubscribedTopicNames = []string{"grouped"}
+		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	}
 	for _, change := range opts {
 		change(req)
@@ -196,7 +200,8 @@ func (c consumerScript) staleEpochCommits() {
 	x.awaitCoordinator()
 	p := x.initProducer(id)
 	for _, partitions := range [][]int32{{0}, {2}, {0, 2}} {
-		req, txnReq := c.newOffsetCommit(id, "a", 2, 0, 5), x.newTxnOffsetCommit(id, id, p, 2, "grouped", 0)
+		req := c.newOffsetCommit(id, "a", 2, 0, 5)
+		txnReq := x.newTxnOffsetCommit(id, id, p, 2, "grouped", 0)
 		txnReq.MemberID = "a"
 		one, oneInTxn := req.Topics[0].Partitions[0], txnReq.Topics[0].Partitions[0]
 		req.Topics[0].Partitions, txnReq.Topics[0].Partitions = nil, nil

@@ -26,9 +26,13 @@ func scriptTransactionDowngrade(r *runner) {
 // runAtLevel commits one transaction, aborts a second and fences the producer of a third.
 func (s txnScript) runAtLevel(level int16) {
 	const id = "downgraded"
-	produceVersion, offsetsVersion, endVersion := int16(11), int16(4), int16(4)
+	produceVersion := int16(11)
+	offsetsVersion := int16(4)
+	endVersion := int16(4)
 	if level == 2 {
-		produceVersion, offsetsVersion, endVersion = 13, 6, 5
+		produceVersion = 13
+		offsetsVersion = 6
+		endVersion = 5
 	}
 	p := s.initProducer(id)
 	for partition, outcome := range []string{"commit", "abort", "fence"} {

@@ -20,7 +20,9 @@ const unendingWaitMs = 60_000
 // fetchFrom returns a fetch entry for a partition and offset, with the given changes applied.
 func fetchFrom(partition int32, offset int64, change ...func(*fetchPartition)) fetchPartition {
 	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = partition, offset, 1<<20
+	p.Partition = partition
+	p.FetchOffset = offset
+	p.PartitionMaxBytes = 1 << 20
 	for _, c := range change {
 		c(&p)
 	}
@@ -30,7 +32,9 @@ func fetchFrom(partition int32, offset int64, change ...func(*fetchPartition)) f
 // newFetch returns a sessionless fetch request that does not wait.
 func newFetch(ts ...fetchTopic) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.Topics, req.SessionEpoch = 1<<20, ts, -1
+	req.MaxBytes = 1 << 20
+	req.Topics = ts
+	req.SessionEpoch = -1
 	return req
 }
 
@@ -94,7 +98,11 @@ func scriptFetchOptions(r *runner, f, b [16]byte) {
 	with("several partitions with a limit of 0", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = 0 })
 	with("several partitions with a negative limit", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = -1 })
 	with("min bytes already available", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
-	with("min bytes above the limit", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis, q.MaxBytes = 1<<20, 50, 100 })
+	with("min bytes above the limit", both(), func(q *kmsg.FetchRequest) {
+		q.MinBytes = 1 << 20
+		q.MaxWaitMillis = 50
+		q.MaxBytes = 100
+	})
 	with("max wait expires", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 20 })
 	with("an error does not wait", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 99)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
 	with("an absent partition does not wait", []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
@@ -153,7 +161,9 @@ func scriptFetchSession(w writer, v int16) {
 	var session int32
 	fetch := func(step string, id, epoch int32, ts []fetchTopic, forget ...forgottenTopic) int32 {
 		req := newFetch(ts...)
-		req.SessionID, req.SessionEpoch, req.ForgottenTopics = id, epoch, forget
+		req.SessionID = id
+		req.SessionEpoch = epoch
+		req.ForgottenTopics = forget
 		resp := w.recordOne(step, v, req)
 		if resp == nil {
 			return 0

@@ -122,7 +122,8 @@ func (fl *flattener) addList(path, name string, v reflect.Value) {
 	}
 	times := map[string]int{}
 	for _, e := range es {
-		if times[e.label]++; times[e.label] > 1 {
+		times[e.label]++
+		if times[e.label] > 1 {
 			e.label += "#" + strconv.Itoa(times[e.label])
 		}
 		before := len(fl.fields)
@@ -155,7 +156,8 @@ func (fl *flattener) elementLabel(v reflect.Value, index int) string {
 			continue
 		}
 		if names[0] == "Topic" && len(parts) == 2 { // prefer the topic name to the ID
-			if f := v.FieldByName("Topic"); f.Kind() == reflect.Pointer && !f.IsNil() || f.Kind() == reflect.String && f.Len() > 0 {
+			f := v.FieldByName("Topic")
+			if f.Kind() == reflect.Pointer && !f.IsNil() || f.Kind() == reflect.String && f.Len() > 0 {
 				parts = parts[:1]
 			} else {
 				parts = parts[1:]

@@ -48,7 +48,9 @@ func (g groupScript) awaitCoordinator() {
 
 func newJoin(id, member string, opts ...func(*kmsg.JoinGroupRequest)) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Group, req.MemberID, req.ProtocolType = id, member, "consumer"
+	req.Group = id
+	req.MemberID = member
+	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 300_000, 300_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("one")}, {Name: "roundrobin", Metadata: []byte("two")}}
 	for _, change := range opts {
@@ -87,7 +89,10 @@ func (g groupScript) joinNewMember(step, id string, v int16, opts ...func(*kmsg.
 
 func newSync(id, member string, generation int32, instance *string, assign ...string) *kmsg.SyncGroupRequest {
 	req := kmsg.NewPtrSyncGroupRequest()
-	req.Group, req.MemberID, req.Generation, req.InstanceID = id, member, generation, instance
+	req.Group = id
+	req.MemberID = member
+	req.Generation = generation
+	req.InstanceID = instance
 	req.ProtocolType, req.Protocol = ptr("consumer"), ptr("range")
 	for _, a := range assign {
 		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: a, MemberAssignment: []byte("assigned")})
@@ -253,11 +258,16 @@ func (g groupScript) staticMembers() {
 
 func (g groupScript) newOffsetCommit(id, member string, generation int32, partition int32, offset int64) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.MemberID, req.Generation = id, member, generation
+	req.Group = id
+	req.MemberID = member
+	req.Generation = generation
 	t := kmsg.NewOffsetCommitRequestTopic()
 	t.Topic, t.TopicID = "grouped", g.topic
 	p := kmsg.NewOffsetCommitRequestTopicPartition()
-	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = partition, offset, 0, ptr("metadata")
+	p.Partition = partition
+	p.Offset = offset
+	p.LeaderEpoch = 0
+	p.Metadata = ptr("metadata")
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	return req

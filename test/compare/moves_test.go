@@ -79,7 +79,8 @@ func (r *runner) awaitMoved(to dirMove) {
 				}
 			}
 		}
-		if slices.Sort(arrived); elsewhere == 0 && slices.Equal(arrived, to.partitions) {
+		slices.Sort(arrived)
+		if elsewhere == 0 && slices.Equal(arrived, to.partitions) {
 			return
 		}
 		if time.Since(start) > setupTimeout {

@@ -189,7 +189,9 @@ func (r *runner) sendUnrecorded(v int16, req kmsg.Request) kmsg.Response {
 func (r *runner) createTopic(name string, partitions int32, config ...string) [16]byte {
 	r.Helper()
 	t := kmsg.NewCreateTopicsRequestTopic()
-	t.Topic, t.NumPartitions, t.ReplicationFactor = name, partitions, 1
+	t.Topic = name
+	t.NumPartitions = partitions
+	t.ReplicationFactor = 1
 	for i := 0; i < len(config); i += 2 {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: config[i], Value: &config[i+1]})
 	}

@@ -264,9 +264,15 @@ func (s txnScript) listMaxTimestamp(when string) {
 
 func (s txnScript) newTxnOffsetCommit(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = id, group, p.id, p.epoch, generation
+	req.TransactionalID = id
+	req.Group = group
+	req.ProducerID = p.id
+	req.ProducerEpoch = p.epoch
+	req.Generation = generation
 	o := kmsg.NewTxnOffsetCommitRequestTopicPartition()
-	o.Partition, o.Offset, o.Metadata = partition, 5, ptr("note")
+	o.Partition = partition
+	o.Offset = 5
+	o.Metadata = ptr("note")
 	topicID, ok := s.w.ids[topic]
 	if !ok {
 		topicID = absentID
@@ -302,7 +308,8 @@ func (s txnScript) groupOffsets() {
 			req.RequireStable, req.Group = v%2 == 1, "xg"
 			req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "x", Partitions: []int32{0, 1}}}
 			g := kmsg.NewOffsetFetchRequestGroup()
-			g.Group, g.Topics = "xg", []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x", Partitions: []int32{0, 1}}}
+			g.Group = "xg"
+			g.Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "x", Partitions: []int32{0, 1}}}
 			req.Groups = []kmsg.OffsetFetchRequestGroup{g}
 			return req
 		}, 6, 7, 8, 9)
@@ -391,7 +398,10 @@ func (s txnScript) describeAndList() {
 	list("list transactions open for an hour", func(r *kmsg.ListTransactionsRequest) {
 		r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 3_600_000
 	})
-	list("list transactions open for 0 ms", func(r *kmsg.ListTransactionsRequest) { r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 0 })
+	list("list transactions open for 0 ms", func(r *kmsg.ListTransactionsRequest) {
+		r.StateFilters = []string{"Ongoing"}
+		r.DurationFilterMillis = 0
+	})
 	for _, pattern := range []string{"looked.*", "looked", "", "("} {
 		list(fmt.Sprintf("list by the pattern %q", pattern), func(r *kmsg.ListTransactionsRequest) {
 			r.StateFilters, r.TransactionalIDPattern = []string{"Ongoing"}, &pattern

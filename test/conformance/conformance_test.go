@@ -44,7 +44,8 @@ func TestRecordedPlans(t *testing.T) {
 			for seed := range uint64(plansPerCategory) {
 				all.WriteString(generate(i, seed) + "\n")
 			}
-			if err := os.WriteFile(filepath.Join(plansDir, "generated-"+subject.name+".txt"), []byte(all.String()), 0o644); err != nil {
+			err := os.WriteFile(filepath.Join(plansDir, "generated-"+subject.name+".txt"), []byte(all.String()), 0o644)
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

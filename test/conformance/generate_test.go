@@ -151,7 +151,8 @@ func (g *generator) stream(nonNull bool) *handle {
 func (g *generator) stateless() {
 	for range 1 + g.IntN(3) {
 		s := g.pickHandle(func(h *handle) bool { return h.kind == "stream" }, func() *handle { return g.source(g.chance(2)) })
-		switch op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge", "split", "repartition", "text"); {
+		op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge", "split", "repartition", "text")
+		switch {
 		case s.value == 'l' || op == "text":
 			g.addOperator(handle{kind: "stream", key: s.key, value: 's', nulls: s.nulls}, "mapvalues %s text", s)
 		case s.key != 's' && op == "selectkey":
@@ -204,7 +205,8 @@ func (g *generator) split(s *handle) {
 // group returns a grouped stream, without null values if nonNull is set.
 func (g *generator) group(nonNull bool) *handle {
 	s, name := g.stream(nonNull), ""
-	if g.groups++; g.groups > 1 || g.chance(3) { // avoids clashing repartition topic names
+	g.groups++
+	if g.groups > 1 || g.chance(3) { // avoids clashing repartition topic names
 		name = fmt.Sprintf(" name=g%d", g.groups)
 	}
 	if g.chance(2) && !s.nulls {
@@ -285,7 +287,9 @@ func (g *generator) onTable() {
 
 func (g *generator) windowed(kinds ...string) {
 	s := g.group(true)
-	kind, size, grace := pick(g, kinds...), 1+g.IntN(10), pick(g, 0, 0, 1, 5, 12)
+	kind := pick(g, kinds...)
+	size := 1 + g.IntN(10)
+	grace := pick(g, 0, 0, 1, 5, 12)
 	spec := fmt.Sprintf("%s:%d:%d", kind, size*g.unit, grace*g.unit)
 	if kind == "hopping" {
 		spec = fmt.Sprintf("%s:%d:%d:%d", kind, size*g.unit, (1+g.IntN(size))*g.unit, grace*g.unit)
@@ -322,7 +326,9 @@ func (g *generator) windowed(kinds ...string) {
 
 func (g *generator) joinStreams() {
 	l, r := g.stream(false), g.stream(false)
-	before, after, grace := g.IntN(8), g.IntN(8), pick(g, 0, 0, 3, 10)
+	before := g.IntN(8)
+	after := g.IntN(8)
+	grace := pick(g, 0, 0, 3, 10)
 	g.span = max(g.span, before+after+grace)
 	// Kafka Streams has no defined result for records later than the grace period: it depends on
 	// each side's progress (J6).
@@ -359,7 +365,9 @@ func (g *generator) mixed() {
 
 // joinWindows adds tables with identical windows, and joins or lookups on them.
 func (g *generator) joinWindows() {
-	kind, size, grace := pick(g, "tumbling", "tumbling", "hopping", "sliding", "session"), 2+g.IntN(9), pick(g, 0, 0, 1, 5, 12)
+	kind := pick(g, "tumbling", "tumbling", "hopping", "sliding", "session")
+	size := 2 + g.IntN(9)
+	grace := pick(g, 0, 0, 1, 5, 12)
 	g.span = max(g.span, size+grace)
 	spec := fmt.Sprintf("%s:%d:%d", kind, size*g.unit, grace*g.unit)
 	if kind == "hopping" {
@@ -390,7 +398,8 @@ func (g *generator) joinWindows() {
 	}
 	maybeTransform := func(t *handle) *handle {
 		h := *t
-		switch h.nulls = true; {
+		h.nulls = true
+		switch {
 		case g.chance(4) && t.value == 's':
 			return g.addOperator(h, "%s %s %s", pick(g, "filter", "filternot"), t, pick(g, "short", "early", "keya"))
 		case g.chance(4):

@@ -125,10 +125,12 @@ func TestCorruptionAfterKill(t *testing.T) {
 			if !errors.Is(err, kerr.KafkaStorageError) && !errors.Is(err, kgo.ErrRecordRetries) {
 				t.Errorf("produce returned %v, want a storage error", err)
 			}
-			if out := b.Output(); !strings.Contains(out, "log is corrupt") || !strings.Contains(out, "moldau log repair "+dir) {
+			out := b.Output()
+			if !strings.Contains(out, "log is corrupt") || !strings.Contains(out, "moldau log repair "+dir) {
 				t.Errorf("the broker log does not report the corruption:\n%s", out)
 			}
-			if _, errs, code := subject.RunCommand(t, "log", "repair", b.Dir, "--skip-corrupt", "--apply"); code != 1 || !strings.Contains(errs, "stop the broker") {
+			_, errs, code := subject.RunCommand(t, "log", "repair", b.Dir, "--skip-corrupt", "--apply")
+			if code != 1 || !strings.Contains(errs, "stop the broker") {
 				t.Errorf("repair while the broker is running: exit code %d, %s", code, errs)
 			}
 			b.Stop(t)
@@ -244,7 +246,9 @@ func TestApacheDirectory(t *testing.T) {
 	if code != 0 {
 		t.Fatalf("dump: exit code %d %s", code, errs)
 	}
-	records, segments, entries := 0, 0, 0
+	records := 0
+	segments := 0
+	entries := 0
 	for line := range strings.Lines(out) {
 		var it struct {
 			Kind       string

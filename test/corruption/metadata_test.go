@@ -78,7 +78,8 @@ func TestRepairTruncatesMetadataLog(t *testing.T) {
 	if got, err := readBatches(t, b.Address, topics[1], 10); err != nil || !slices.Equal(got, []int{7}) {
 		t.Errorf("the recreated topic has batches %v, %v", got, err)
 	}
-	if straySegments, _ := filepath.Glob(filepath.Join(b.Dir, topics[1]+"-0.*-stray", "*.log")); len(straySegments) != 1 {
+	straySegments, _ := filepath.Glob(filepath.Join(b.Dir, topics[1]+"-0.*-stray", "*.log"))
+	if len(straySegments) != 1 {
 		t.Errorf("want one stray segment of the old topic, got %v", straySegments)
 	}
 }

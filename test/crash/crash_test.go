@@ -45,7 +45,8 @@ func (p *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 				p.failed.Store(&err)
 				return
 			}
-			sent.Location, sent.Result = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, history.OK
+			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
+			sent.Result = history.OK
 			p.Record(sent)
 			p.acked.Add(1)
 		})

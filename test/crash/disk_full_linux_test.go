@@ -114,7 +114,8 @@ func TestFullDisk(t *testing.T) {
 	old, topic := subject.CreateTopic(t, b.Address, 1), subject.CreateTopic(t, b.Address, 1)
 	ballast := newDiskFiller(t, b.Address)
 	for range 20 {
-		if err := ballast.client.ProduceSync(t.Context(), &kgo.Record{Topic: old, Value: ballast.value}).FirstErr(); err != nil {
+		err := ballast.client.ProduceSync(t.Context(), &kgo.Record{Topic: old, Value: ballast.value}).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

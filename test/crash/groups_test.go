@@ -40,7 +40,8 @@ type groupWorkload struct {
 func (w *groupWorkload) progress(members int) (read int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if read = len(w.read); len(w.active) < members && read < groupRecords {
+	read = len(w.read)
+	if len(w.active) < members && read < groupRecords {
 		return 0
 	}
 	return read
@@ -109,7 +110,8 @@ func (w *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 	if err := c.CommitRecords(ctx, records...); err == nil {
 		result = history.OK
 	}
-	if _, after := c.GroupMetadata(); !w.classic || after != generation { // the commit waits for a rebalance in progress
+	_, after := c.GroupMetadata()
+	if !w.classic || after != generation { // the commit waits for a rebalance in progress
 		generation = 0
 	}
 	for p, offset := range next {
@@ -191,7 +193,8 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	t.Logf("%d kills, %d members, %d records, %d of them read again", kills, len(r.active), len(r.read), duplicates)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := errors.Join(r.RecordPositions(ctx, b.Address, r.group, topic, groupPartitions), r.RecordFinalState(ctx, b.Address, nil, topic)); err != nil {
+	err := errors.Join(r.RecordPositions(ctx, b.Address, r.group, topic, groupPartitions), r.RecordFinalState(ctx, b.Address, nil, topic))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, violation := range r.Check() {

@@ -109,7 +109,8 @@ type pod struct {
 
 // renderChart lints, renders and validates the chart as the release "moldau".
 func renderChart(t *testing.T, values string) (p pod) {
-	helm, python := peers.Conda(t, "kubernetes-helm=4.2.0", "helm"), peers.Python(t, "testdata/requirements.txt")
+	helm := peers.Conda(t, "kubernetes-helm=4.2.0", "helm")
+	python := peers.Python(t, "testdata/requirements.txt")
 	chart := []string{repositoryFile(t, "deploy/helm/moldau"), "--set", "image.repository=moldau,image.tag=test," + values}
 	run(t, helm, append([]string{"lint", "--strict"}, chart...)...)
 	manifests := filepath.Join(t.TempDir(), "manifests.yaml")

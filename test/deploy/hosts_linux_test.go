@@ -90,7 +90,9 @@ func (h *host) start(args, env []string) {
 	cmd := h.command(append([]string{
 		"ip", "netns", "exec", h.namespace, "sh", "-c", `mount --bind "$0" /var/lib/moldau && cd /var/lib/moldau && exec moldau "$@"`, h.volume,
 	}, args...)...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = append(cmd.Env, env...), &output, &output
+	cmd.Env = append(cmd.Env, env...)
+	cmd.Stdout = &output
+	cmd.Stderr = &output
 	must(h.t, cmd.Start())
 	h.process = cmd
 	h.t.Cleanup(func() {

@@ -112,7 +112,8 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 		line = strings.TrimSpace(line)
 		switch {
 		case strings.HasPrefix(line, "| offset: "):
-			if want := "| offset: " + strconv.Itoa(next) + " "; !strings.HasPrefix(line, want) || !strings.Contains(line, " key: "+strconv.Itoa(next)+" ") {
+			want := "| offset: " + strconv.Itoa(next) + " "
+			if !strings.HasPrefix(line, want) || !strings.Contains(line, " key: "+strconv.Itoa(next)+" ") {
 				report("record " + strconv.Itoa(next) + " reads: " + line[:min(len(line), 200)])
 			}
 			next++

@@ -162,7 +162,8 @@ func (d *deployment) await(what string, done func(context.Context) bool) {
 	ctx, cancel := context.WithTimeout(d.t.Context(), 10*time.Minute)
 	defer cancel()
 	for ; !done(ctx); time.Sleep(20 * time.Millisecond) {
-		if d.isRunning(); ctx.Err() != nil {
+		d.isRunning()
+		if ctx.Err() != nil {
 			d.t.Fatalf("timed out waiting for %s", what)
 		}
 	}

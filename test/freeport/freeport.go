@@ -41,7 +41,9 @@ func reserveFrom(start, n int) (ports []int, err error) {
 		address := fmt.Sprint("127.0.0.1:", port)
 		var socket net.PacketConn
 		if socket, err = net.ListenPacket("udp", address); err == nil {
-			sockets, ports, err = append(sockets, socket), append(ports, port), checkUnused(address)
+			sockets = append(sockets, socket)
+			ports = append(ports, port)
+			err = checkUnused(address)
 		}
 	}
 	if err != nil {

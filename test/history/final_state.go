@@ -70,7 +70,8 @@ func (h *History) recordBatches(ctx context.Context, address string, topics []st
 		t := metadata.Topics[end.Topic]
 		for at := (Location{end.Topic, end.Partition, 0}); at.Offset < end.Offset && failed == nil; {
 			var batches []byte
-			if batches, failed = fetch(ctx, client.Broker(int(t.Partitions[end.Partition].Leader)), t.ID, at); failed == nil {
+			batches, failed = fetch(ctx, client.Broker(int(t.Partitions[end.Partition].Leader)), t.ID, at)
+			if failed == nil {
 				at.Offset, failed = h.recordBatchHeaders(at, batches)
 			}
 		}
@@ -82,10 +83,15 @@ func (h *History) recordBatches(ctx context.Context, address string, topics []st
 // be incomplete.
 func fetch(ctx context.Context, leader *kgo.Broker, topic [16]byte, at Location) ([]byte, error) {
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxWaitMillis, req.MinBytes, req.MaxBytes = 1000, 1, 1<<20
-	t, p := kmsg.NewFetchRequestTopic(), kmsg.NewFetchRequestTopicPartition()
+	req.MaxWaitMillis = 1000
+	req.MinBytes = 1
+	req.MaxBytes = 1 << 20
+	t := kmsg.NewFetchRequestTopic()
+	p := kmsg.NewFetchRequestTopicPartition()
 	t.Topic, t.TopicID = at.Topic, topic
-	p.Partition, p.FetchOffset, p.PartitionMaxBytes = at.Partition, at.Offset, 1<<20
+	p.Partition = at.Partition
+	p.FetchOffset = at.Offset
+	p.PartitionMaxBytes = 1 << 20
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	resp, err := req.RequestWith(ctx, leader)
@@ -112,7 +118,9 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 		if err := b.ReadFrom(batches[:size]); err != nil {
 			return 0, fmt.Errorf("batch at %v: %w", at, err)
 		}
-		at.Offset, next, batches = b.FirstOffset, b.FirstOffset+int64(b.LastOffsetDelta)+1, batches[size:]
+		at.Offset = b.FirstOffset
+		next = b.FirstOffset + int64(b.LastOffsetDelta) + 1
+		batches = batches[size:]
 		if b.ProducerID >= 0 {
 			stamp := &ProducerInfo{ID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence, Marker: b.Attributes&control != 0}
 			if stamp.Marker {

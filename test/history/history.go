@@ -219,7 +219,8 @@ func (h *History) Check() (violations []string) {
 	for _, r := range Rules() {
 		n := 0
 		r.check(s, func(message string, evidence ...*Event) {
-			if n++; n > maxViolationsPerRule {
+			n++
+			if n > maxViolationsPerRule {
 				return
 			}
 			text := r.Name + " (" + r.Description + "): " + message

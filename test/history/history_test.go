@@ -183,7 +183,8 @@ func TestRulesDetectViolations(t *testing.T) {
 			found = true
 			s := &editableHistory{validHistory()}
 			p.apply(s)
-			if violations := check(s.events); !slices.ContainsFunc(violations, func(line string) bool { return strings.HasPrefix(line, r.Name+" ") }) {
+			violations := check(s.events)
+			if !slices.ContainsFunc(violations, func(line string) bool { return strings.HasPrefix(line, r.Name+" ") }) {
 				t.Errorf("%s does not detect that %s; violations:\n%s", r.Name, p.name, strings.Join(violations, "\n"))
 			}
 		}

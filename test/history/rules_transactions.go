@@ -75,7 +75,9 @@ var transactionRules = []Rule{
 			if before := last[route]; before != nil && source.Offset < before.Offset {
 				report("copied in the wrong order", before, source)
 			}
-			copies[e.Source], sources[source.Topic], last[route] = e, true, source
+			copies[e.Source] = e
+			sources[source.Topic] = true
+			last[route] = source
 		}
 		positions := map[Location]*Event{}
 		for _, e := range s.byKind[Position] {
@@ -109,7 +111,10 @@ var transactionRules = []Rule{
 			id        int64
 			partition Location
 		}
-		last, marker, data := map[writer]*Event{}, map[writer]*Event{}, map[writer]*Event{} // data: last non-marker batch
+		// data: last non-marker batch
+		last := map[writer]*Event{}
+		marker := map[writer]*Event{}
+		data := map[writer]*Event{}
 		for _, e := range s.byKind[Batch] {
 			w := writer{e.Producer.ID, e.partition()}
 			if before := last[w]; before != nil && e.Producer.Epoch < before.Producer.Epoch {
@@ -117,7 +122,8 @@ var transactionRules = []Rule{
 			}
 			last[w] = e
 			if e.Producer.Marker {
-				if before := marker[w]; before != nil && e.Producer.CoordinatorEpoch < before.Producer.CoordinatorEpoch {
+				before := marker[w]
+				if before != nil && e.Producer.CoordinatorEpoch < before.Producer.CoordinatorEpoch {
 					report("the coordinator epoch decreased", before, e)
 				}
 				marker[w] = e

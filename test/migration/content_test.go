@@ -89,7 +89,8 @@ func awaitLeaders(t *testing.T, address string) {
 	for _, topic := range topics {
 		for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
 			ends, err := admin.ListEndOffsets(t.Context(), topic.name)
-			if err = errors.Join(err, ends.Error()); err == nil && len(ends[topic.name]) == int(topic.partitions) {
+			err = errors.Join(err, ends.Error())
+			if err == nil && len(ends[topic.name]) == int(topic.partitions) {
 				break
 			}
 			if time.Since(start) > time.Minute {

@@ -49,11 +49,14 @@ func TestRoundTrip(t *testing.T) {
 	writeRecords(t, k.Address, 1, true)
 	deleteRecords(t, k.Address, 7)
 	awaitCleaner(t, k)
-	if _, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir); code != 1 || !strings.Contains(errs, "Apache Kafka is running on") {
+	_, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir)
+	if code != 1 || !strings.Contains(errs, "Apache Kafka is running on") {
 		t.Errorf("import while Apache Kafka is running: exit code %d, %s", code, errs)
 	}
 	commitOffset(t, k.Address, 11)
-	raw, committed, wantProducers := readAll(t, k.Address, false), readAll(t, k.Address, true), activeProducers(t, k.Address, "plain", 0)
+	raw := readAll(t, k.Address, false)
+	committed := readAll(t, k.Address, true)
+	wantProducers := activeProducers(t, k.Address, "plain", 0)
 	k.Stop()
 
 	before := listFiles(t, k.DataDir)
@@ -113,7 +116,8 @@ func TestImportAfterUncleanShutdown(t *testing.T) {
 	raw, committed := readAll(t, k.Address, false), readAll(t, k.Address, true)
 	k.Kill()
 	before := listFiles(t, k.DataDir)
-	if _, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir); code != 1 || !strings.Contains(errs, "--recover") {
+	_, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir)
+	if code != 1 || !strings.Contains(errs, "--recover") {
 		t.Errorf("import without --recover: exit code %d, %s", code, errs)
 	}
 	if out, errs, code := subject.RunCommand(t, "import", k.DataDir, "--to", moldauDir, "--recover"); code != 0 {
@@ -147,7 +151,8 @@ func importDir(t *testing.T, from, to string) {
 	if _, err := os.Stat(to); err == nil {
 		t.Error("the dry run created the target directory")
 	}
-	if want := 3 + 2 + 1 + 1 + 2 + 2 + 2; plan.Partitions != want { // including __transaction_state and __consumer_offsets
+	want := 3 + 2 + 1 + 1 + 2 + 2 + 2
+	if plan.Partitions != want { // including __transaction_state and __consumer_offsets
 		t.Errorf("the plan has %d partitions, want %d", plan.Partitions, want)
 	}
 	for _, l := range plan.Skipped {
@@ -164,7 +169,9 @@ func importDir(t *testing.T, from, to string) {
 // workload on the result, and checks that the source is unchanged.
 func checkLinkedImport(t *testing.T, from string) {
 	t.Helper()
-	before, to := listFiles(t, from), filepath.Join(filepath.Dir(from), "linked") // on the same volume
+	// on the same volume
+	before := listFiles(t, from)
+	to := filepath.Join(filepath.Dir(from), "linked")
 	if out, errs, code := subject.RunCommand(t, "import", from, "--to", to, "--link"); code != 0 {
 		t.Fatalf("import --link: exit code %d\n%s%s", code, out, errs)
 	}

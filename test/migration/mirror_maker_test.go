@@ -48,7 +48,8 @@ func TestMirrorMaker(t *testing.T) {
 		check(client.CommitUncommittedOffsets(ctx))
 		return values
 	}
-	kafka, moldau := peers.Start(t, t.TempDir()).Address, subject.StartCluster(t, 3, "group.initial.rebalance.delay.ms=0")[0].Address
+	kafka := peers.Start(t, t.TempDir()).Address
+	moldau := subject.StartCluster(t, 3, "group.initial.rebalance.delay.ms=0")[0].Address
 	source, target := kadm.NewClient(connect(kafka)), kadm.NewClient(connect(moldau))
 	_, err := source.CreateTopic(ctx, 1, 1, map[string]*string{"retention.ms": new("123456789")}, "orders")
 	check(err)

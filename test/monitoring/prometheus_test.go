@@ -145,7 +145,8 @@ func generateLoad(t *testing.T, nodes []*subject.Node) {
 	}
 	must(t, behind.CommitUncommittedOffsets(t.Context()))
 
-	producer, consumer := newClient(t, nodes, kgo.TransactionalID("load")), newClient(t, nodes, kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("busy"))
+	producer := newClient(t, nodes, kgo.TransactionalID("load"))
+	consumer := newClient(t, nodes, kgo.ConsumerGroup("reader"), kgo.ConsumeTopics("busy"))
 	done := make(chan struct{})
 	t.Cleanup(func() { <-done })
 	go func() {

@@ -119,7 +119,8 @@ func writeOverlay(tree *sourceTree, m mutant, dir string) (env []string, err err
 	if err != nil {
 		return nil, err
 	}
-	mutated, overlay := filepath.Join(dir, filepath.Base(original)), filepath.Join(dir, "overlay.json")
+	mutated := filepath.Join(dir, filepath.Base(original))
+	overlay := filepath.Join(dir, "overlay.json")
 	config, err := json.Marshal(map[string]map[string]string{"Replace": {original: mutated}})
 	if err != nil {
 		return nil, err

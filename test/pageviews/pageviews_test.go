@@ -125,7 +125,9 @@ func TestKcatWritesGoReads(t *testing.T) {
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	got, at, last := map[string]int{}, map[string]int32{}, map[string]time.Time{}
+	got := map[string]int{}
+	at := map[string]int32{}
+	last := map[string]time.Time{}
 	for n := 0; n < lines; {
 		fetches := client.PollFetches(ctx)
 		if err := fetches.Err(); err != nil {

@@ -25,7 +25,8 @@ func StartCluster(t testing.TB, n int, properties ...string) []*Broker {
 	for i := range n {
 		voters = append(voters, fmt.Sprintf("%d@127.0.0.1:%d", i+1, ports[n+i]))
 	}
-	brokers, errs := make([]*Broker, n), make([]error, n)
+	brokers := make([]*Broker, n)
+	errs := make([]error, n)
 	var starting sync.WaitGroup // no node is ready before a majority runs
 	for i := range n {
 		options := Options{Dir: t.TempDir(), Port: ports[i], Heap: "512m", Properties: append([]string{
@@ -37,7 +38,8 @@ func StartCluster(t testing.TB, n int, properties ...string) []*Broker {
 			fmt.Sprint("transaction.state.log.min.isr=", n/2+1),
 		}, properties...)}
 		starting.Go(func() {
-			if brokers[i], errs[i] = Run(t.Context(), options); errs[i] == nil {
+			brokers[i], errs[i] = Run(t.Context(), options)
+			if errs[i] == nil {
 				t.Cleanup(brokers[i].Kill) // the last node cannot shut down cleanly without a quorum
 			}
 		})

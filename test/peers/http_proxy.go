@@ -67,7 +67,8 @@ func (h *HTTPProxy) SetLatency(d time.Duration) { h.latency.Store(int64(d)) }
 
 // SetDown starts or ends an outage in which the proxy closes all connections.
 func (h *HTTPProxy) SetDown(down bool) {
-	if h.down.Store(down); down {
+	h.down.Store(down)
+	if down {
 		h.server.CloseClientConnections()
 	}
 }

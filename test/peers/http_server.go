@@ -19,7 +19,9 @@ const httpStartTimeout = 15 * time.Minute
 func runHTTPServer(t Owner, name string, command *exec.Cmd, readyURL string) {
 	t.Helper()
 	var output bytes.Buffer // read only after the process has exited
-	command.Dir, command.Stdout, command.Stderr = t.TempDir(), &output, &output
+	command.Dir = t.TempDir()
+	command.Stdout = &output
+	command.Stderr = &output
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	if err := command.Start(); err != nil {
 		t.Fatal(err)
@@ -31,7 +33,8 @@ func runHTTPServer(t Owner, name string, command *exec.Cmd, readyURL string) {
 	}()
 	t.Cleanup(func() {
 		_ = syscall.Kill(-command.Process.Pid, syscall.SIGKILL) // fails only if already exited
-		if <-exited; t.Failed() {
+		<-exited
+		if t.Failed() {
 			t.Logf("output of %s:\n%s", name, tail(output.Bytes()))
 		}
 	})

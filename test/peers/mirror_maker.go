@@ -54,7 +54,8 @@ func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 		_ = cmd.Wait()                          // a JVM reports the signal as its status
 	})
 	t.Cleanup(func() {
-		if stop(); t.Failed() {
+		stop()
+		if t.Failed() {
 			text, _ := os.ReadFile(log.Name())
 			t.Logf("MirrorMaker's log ends with:\n%s", tail(text))
 		}

@@ -16,7 +16,8 @@ func TestStartAndTools(t *testing.T) {
 		t.Skip("starts Apache Kafka")
 	}
 	b := Start(t, t.TempDir(), "num.partitions=3")
-	if out := RunTool(t, "kafka-topics", "--bootstrap-server", b.Address, "--create", "--topic", "t"); !strings.Contains(out, "Created topic t.") {
+	out := RunTool(t, "kafka-topics", "--bootstrap-server", b.Address, "--create", "--topic", "t")
+	if !strings.Contains(out, "Created topic t.") {
 		t.Errorf("create topic: %s", out)
 	}
 	if out := RunTool(t, "kafka-get-offsets", "--bootstrap-server", b.Address); strings.Count(out, "t:") != 3 {

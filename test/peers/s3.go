@@ -69,7 +69,8 @@ func StartMinIO(t Owner) *S3 {
 // StartSeaweedFS installs SeaweedFS if necessary and runs it until the test ends.
 func StartSeaweedFS(t Owner) *S3 {
 	t.Helper()
-	program, dir := Conda(t, seaweedFSPackage, "weed"), t.TempDir()
+	program := Conda(t, seaweedFSPackage, "weed")
+	dir := t.TempDir()
 	services := []string{"s3", "master", "volume", "filer"}
 	ports := freePorts(t, 2*len(services))
 	s := newS3(ports[0])
@@ -146,7 +147,8 @@ func (s *S3) createBucket(t Owner) {
 	}
 	for range 2 { // a new SeaweedFS can accept one write and then block the next for 20 seconds
 		for err := attempt(); err != nil; err = attempt() {
-			if time.Sleep(100 * time.Millisecond); ctx.Err() != nil {
+			time.Sleep(100 * time.Millisecond)
+			if ctx.Err() != nil {
 				t.Fatalf("%s accepts no writes after %v: %v", s.Endpoint, s3StartTimeout, err)
 			}
 		}

@@ -60,7 +60,9 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 	defer cancel()
 	c := javaCommand(ctx, classPath, args...)
 	var stdout, stderr bytes.Buffer
-	c.Stdin, c.Stdout, c.Stderr = in, &stdout, &stderr
+	c.Stdin = in
+	c.Stdout = &stdout
+	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
 		return stdout.String(), stderr.String(), fmt.Errorf("java %s: %w\n%s\n%s", strings.Join(args, " "), err, tail(stderr.Bytes()), tail(stdout.Bytes()))
 	}

@@ -68,7 +68,8 @@ func (d *disk) newNode(dir bool) *node {
 	d.lastID++
 	n := &node{id: d.lastID, dir: dir, modified: time.Now()}
 	if dir {
-		n.entries, n.syncedEntries = map[string]*node{}, map[string]*node{}
+		n.entries = map[string]*node{}
+		n.syncedEntries = map[string]*node{}
 	}
 	return n
 }
@@ -77,7 +78,9 @@ func (d *disk) newNode(dir bool) *node {
 // durable. If syncs overlap, the one that started last wins.
 func (n *node) beginSync() (complete func()) {
 	n.syncsStarted++
-	seq, names, data := n.syncsStarted, maps.Clone(n.entries), slices.Clone(n.data)
+	seq := n.syncsStarted
+	names := maps.Clone(n.entries)
+	data := slices.Clone(n.data)
 	return func() {
 		if seq < n.lastSyncDone {
 			return

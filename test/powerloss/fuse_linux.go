@@ -202,7 +202,12 @@ func (i *inode) Setattr(_ context.Context, _ fs.FileHandle, in *fuse.SetAttrIn, 
 
 // Statfs reports ample free space, because the broker checks it before accepting records.
 func (i *inode) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
-	out.Bsize, out.Frsize, out.NameLen = blockLen, blockLen, 255
-	out.Blocks, out.Bfree, out.Bavail = 64<<20, 60<<20, 60<<20 // 256 GiB
+	out.Bsize = blockLen
+	out.Frsize = blockLen
+	out.NameLen = 255
+	// 256 GiB
+	out.Blocks = 64 << 20
+	out.Bfree = 60 << 20
+	out.Bavail = 60 << 20
 	return 0
 }

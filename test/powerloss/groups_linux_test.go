@@ -132,7 +132,10 @@ func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error 
 		return err
 	}
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "teller", transfersGroup, id, epoch
+	req.TransactionalID = "teller"
+	req.Group = transfersGroup
+	req.ProducerID = id
+	req.ProducerEpoch = epoch
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}

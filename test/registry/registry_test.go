@@ -98,7 +98,9 @@ func exchangeWithPython(t *testing.T, url, framing string) {
 	cluster := moldautest.Start(t, moldautest.Topics(1, "avro-in", "avro-out", "json-in", "json-out", "protobuf-in", "protobuf-out"))
 	python := func(action string) string {
 		command := exec.CommandContext(t.Context(), peers.Python(t, "testdata/requirements.txt"), "confluent.py", action, cluster.Bootstrap(), url, framing)
-		command.Dir, command.Stderr, command.Env = "testdata", t.Output(), append(os.Environ(), "PYTHONUTF8=1")
+		command.Dir = "testdata"
+		command.Stderr = t.Output()
+		command.Env = append(os.Environ(), "PYTHONUTF8=1")
 		out, err := command.Output()
 		if err != nil {
 			t.Fatalf("confluent.py %s: %v", action, err)

@@ -60,7 +60,8 @@ func testConfiguration(t *testing.T, server *peers.S3) {
 				}
 				s := open(t, c.url, c.endpoint)
 				err := objectstore.Check(t.Context(), s, "1")
-				if t.Log(err); !errors.Is(err, c.want) || objectstore.IsConfigError(err) != (c.want != nil) {
+				t.Log(err)
+				if !errors.Is(err, c.want) || objectstore.IsConfigError(err) != (c.want != nil) {
 					t.Errorf("Check: want %v", c.want)
 				}
 				if _, err := s.Stat(t.Context(), "key"); c.want != nil && !errors.Is(err, c.want) {
@@ -112,7 +113,8 @@ func (r *changingReader) ReadAt(p []byte, offset int64) (int, error) {
 func testChangedContent(t *testing.T, server *peers.S3) {
 	s := open(t, server.URL("changed"), server.Endpoint)
 	err := s.Put(t.Context(), "key", &changingReader{}, 1<<20)
-	if t.Log(err); err == nil || objectstore.IsConfigError(err) {
+	t.Log(err)
+	if err == nil || objectstore.IsConfigError(err) {
 		t.Error("want a checksum error")
 	}
 	if _, err := s.Stat(t.Context(), "key"); !errors.Is(err, objectstore.ErrNotFound) {
@@ -131,7 +133,8 @@ func testPages(t *testing.T, server *peers.S3) {
 	for folder := range folders {
 		group.Go(func() {
 			for i := range objectsPerFolder {
-				if err := objectstore.PutBytes(t.Context(), s, fmt.Sprintf("%010d/segments/%020d", folder, i), []byte("x")); err != nil {
+				err := objectstore.PutBytes(t.Context(), s, fmt.Sprintf("%010d/segments/%020d", folder, i), []byte("x"))
+				if err != nil {
 					t.Error(err)
 				}
 			}

@@ -46,7 +46,8 @@ func TestCatchUpTogether(t *testing.T) {
 		t.Skip("it kills processes")
 	}
 	address := subject.Address(t)
-	from, to := subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions)
+	from := subject.CreateTopic(t, address, partitions)
+	to := subject.CreateTopic(t, address, partitions)
 	var counters []*counter
 	for range 3 { // with two, one process would read the whole backlog
 		counters = append(counters, startProcess(t, address, t.TempDir(), from, to))

@@ -94,7 +94,8 @@ func awaitProcessed(t *testing.T, instances []*instance, records int) {
 			if !w.app.Status().Ready {
 				return false
 			}
-			processed, lag = processed+w.metric("processed_records_total"), lag+w.metric("lag_records")
+			processed = processed + w.metric("processed_records_total")
+			lag = lag + w.metric("lag_records")
 		}
 		return int(processed) >= records && lag == 0
 	})

@@ -42,7 +42,8 @@ func TestFullDisk(t *testing.T) {
 			seen := 0
 			b := streams.NewBuilder()
 			source := streams.Source(b, in, serde.String, serde.String).Peek(func(string, string) {
-				if seen++; seen == keys*perKey/2 {
+				seen++
+				if seen == keys*perKey/2 {
 					close(half)
 					<-resume
 				}

@@ -145,7 +145,8 @@ func TestShiftedNames(t *testing.T) {
 			t.Fatalf("version %d: Run returned: %v", version, err)
 		}
 		app.shutdown(t)
-		if err := <-start(version + 1).done; err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {
+		err := <-start(version + 1).done
+		if err == nil || !strings.Contains(err.Error(), "moldau streams reset "+t.Name()) {
 			t.Errorf("with an extra operator, Run returned: %v", err)
 		}
 		if _, stderr, code := subject.RunCommand(t, "streams", "reset", t.Name(), "-b", address); code != 0 {

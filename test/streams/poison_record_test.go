@@ -21,7 +21,9 @@ func TestPoisonRecord(t *testing.T) {
 		t.Skip("slow: isolates one poison record among 50,000")
 	}
 	address := subject.Address(t)
-	in, out, dead := subject.CreateTopic(t, address, 2), subject.CreateTopic(t, address, 2), subject.CreateTopic(t, address, 1)
+	in := subject.CreateTopic(t, address, 2)
+	out := subject.CreateTopic(t, address, 2)
+	dead := subject.CreateTopic(t, address, 1)
 	const keys, perKey = 10, 5000
 	var records []*kgo.Record
 	for i := range keys * perKey {

@@ -99,7 +99,8 @@ type queryServer struct {
 
 func startQueryServer(t *testing.T, address, topic, id string) *queryServer {
 	s, stderr := &queryServer{command: exec.Command(os.Args[0], "-test.run=^$")}, &strings.Builder{}
-	s.command.Env, s.command.Stderr = append(os.Environ(), queryServerEnv+"="+address+" "+topic+" "+id), stderr
+	s.command.Env = append(os.Environ(), queryServerEnv+"="+address+" "+topic+" "+id)
+	s.command.Stderr = stderr
 	stdout, err := s.command.StdoutPipe()
 	if err == nil {
 		err = s.command.Start()
@@ -108,7 +109,8 @@ func startQueryServer(t *testing.T, address, topic, id string) *queryServer {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() {
-		if s.kill(); t.Failed() {
+		s.kill()
+		if t.Failed() {
 			t.Logf("output of instance %s:\n%s", id, stderr)
 		}
 	})
@@ -137,7 +139,8 @@ func (s *queryServer) get(path string, result any) error {
 		return err
 	}
 	body, err := io.ReadAll(response.Body)
-	switch err = errors.Join(err, response.Body.Close()); {
+	err = errors.Join(err, response.Body.Close())
+	switch {
 	case err != nil:
 		return err
 	case response.StatusCode == http.StatusServiceUnavailable:
@@ -173,7 +176,8 @@ func (s *queryServer) counts(params string) (counts map[string]int, stale bool, 
 		for _, row := range page.Rows {
 			counts[row.Key] += row.Value
 		}
-		if stale, after = stale || page.Stale, "&after="+page.Next; page.Next == "" {
+		stale, after = stale || page.Stale, "&after="+page.Next
+		if page.Next == "" {
 			return counts, stale, nil
 		}
 	}

@@ -27,7 +27,9 @@ func TestTakeOver(t *testing.T) {
 		peers.SkipOrFail(t, err)
 	}
 	address := subject.Address(t)
-	from, to, toMinutes := subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions), subject.CreateTopic(t, address, partitions)
+	from := subject.CreateTopic(t, address, partitions)
+	to := subject.CreateTopic(t, address, partitions)
+	toMinutes := subject.CreateTopic(t, address, partitions)
 	r, minuteReader := newReader(t, address, to), newReader(t, address, toMinutes)
 	minutes := make(map[string]int64)
 	count := func(part int) {

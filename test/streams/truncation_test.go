@@ -66,7 +66,8 @@ func testInputTruncated(t *testing.T, address, dir string, server broker) {
 	server.Restart(t)
 	write("d", "e", "f", "g")
 	for _, command := range [][]string{{"delete", topic}, {"create", topic, "-p", "1"}} {
-		if _, stderr, code := subject.RunCommand(t, append([]string{"topic", "-b", address}, command...)...); code != 0 {
+		_, stderr, code := subject.RunCommand(t, append([]string{"topic", "-b", address}, command...)...)
+		if code != 0 {
 			t.Fatalf("topic %v: %s", command, stderr)
 		}
 	}

@@ -85,7 +85,9 @@ func (w *workload) check(id string) {
 			w.t.Errorf("%s has %d counts, which differ from the batch computation: %v", topic, len(r.counts), r.counts)
 		}
 	}
-	pairs, lookups, rows := w.joined(w.topics.pairs), w.joined(w.topics.lookups), w.joined(w.topics.rows)
+	pairs := w.joined(w.topics.pairs)
+	lookups := w.joined(w.topics.lookups)
+	rows := w.joined(w.topics.rows)
 	for _, line := range w.lines {
 		key, pair := string(line.Key), joinValues(string(line.Value), markOf(line))
 		expectOneResult := func(join string, got []string, want string) {
@@ -142,7 +144,8 @@ func readAll(t *testing.T, address, topic string, keys int) (all []*kgo.Record) 
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
-				if next[rec.Partition] = rec.Offset + 1; !rec.Attrs.IsControl() {
+				next[rec.Partition] = rec.Offset + 1
+				if !rec.Attrs.IsControl() {
 					seen[string(rec.Key)], all = true, append(all, rec)
 				}
 			})

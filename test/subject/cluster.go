@@ -35,7 +35,9 @@ func StartClusterOf(t testing.TB, binary string, n int, configs ...string) []*No
 	}
 	nodes := make([]*Node, n)
 	for i := range nodes {
-		client, controller, pages := addresses[3*i], addresses[3*i+1], addresses[3*i+2]
+		client := addresses[3*i]
+		controller := addresses[3*i+1]
+		pages := addresses[3*i+2]
 		nodes[i] = startNode(t, binary, client, pages, append([]string{
 			fmt.Sprint("node.id=", i+1), "listeners=PLAINTEXT://" + client + ",CONTROLLER://" + controller,
 			"controller.listener.names=CONTROLLER", "controller.quorum.voters=" + strings.Join(voters, ","),

@@ -16,7 +16,8 @@ func AwaitServing(t testing.TB, address string) {
 	t.Helper()
 	deadline := time.Now().Add(startTimeout)
 	for err := probe(address, deadline); err != nil; err = probe(address, deadline) {
-		if time.Sleep(10 * time.Millisecond); time.Now().After(deadline) {
+		time.Sleep(10 * time.Millisecond)
+		if time.Now().After(deadline) {
 			t.Fatalf("the broker at %s does not respond: %v", address, err)
 		}
 	}

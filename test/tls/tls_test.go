@@ -52,8 +52,12 @@ func runScript(t *testing.T, dir, script string) string {
 	}
 	sh := exec.CommandContext(ctx, "sh", "-ec", script)
 	sh.Env = append(moldau.Env, "PATH="+bin+":"+os.Getenv("PATH"), "MOLDAU_CONFIG_DIR="+dir)
-	sh.Dir, sh.Stdout, sh.Stderr, sh.SysProcAttr = dir, output, output, &syscall.SysProcAttr{Setpgid: true}
-	if err = sh.Run(); sh.Process != nil && strings.Contains(script, "&\n") {
+	sh.Dir = dir
+	sh.Stdout = output
+	sh.Stderr = output
+	sh.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	err = sh.Run()
+	if sh.Process != nil && strings.Contains(script, "&\n") {
 		t.Cleanup(func() { killGroup(sh.Process.Pid, dir) })
 	}
 	text, _ := os.ReadFile(output.Name())
@@ -116,7 +120,8 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 	}
 	write := func(lines ...string) string {
 		path := filepath.Join(t.TempDir(), "client.properties")
-		if err := os.WriteFile(path, []byte(strings.ReplaceAll(strings.Join(lines, "\n"), "=STORES", "="+stores)), 0o600); err != nil {
+		err := os.WriteFile(path, []byte(strings.ReplaceAll(strings.Join(lines, "\n"), "=STORES", "="+stores)), 0o600)
+		if err != nil {
 			t.Fatal(err)
 		}
 		return path
@@ -152,7 +157,8 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 		t.Errorf("Java has read %d bytes, want %d: %.200s", len(got), len(records), got)
 	}
 	for _, properties := range []string{jks, pkcs12} {
-		if out, errs, code := subject.RunCommand(t, "topic", "describe", "t", "-b", address, "--command-config", properties); code != 0 {
+		out, errs, code := subject.RunCommand(t, "topic", "describe", "t", "-b", address, "--command-config", properties)
+		if code != 0 {
 			t.Errorf("moldau with a Java client's properties: %s%s", out, errs)
 		}
 	}

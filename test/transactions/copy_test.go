@@ -199,7 +199,8 @@ func TestVersion1(t *testing.T) {
 			}
 			defer client.Close()
 			ended, err := kadm.NewClient(client).DescribeTransactions(t.Context(), "copier")
-			if epoch := ended["copier"].ProducerEpoch; err != nil || epoch > 30 { // version 2 would bump it in each of 90 or more transactions
+			epoch := ended["copier"].ProducerEpoch
+			if err != nil || epoch > 30 { // version 2 would bump it in each of 90 or more transactions
 				t.Errorf("the producer epoch is %d, which suggests transaction version 2: %v", epoch, err)
 			}
 		})
@@ -262,7 +263,8 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 				}
 			}, func(_ int, _ *copier) {
 				b.Kill()
-				if err := os.WriteFile(filepath.Join(b.Dir, "moldau.boot"), []byte("version: 0\nboot: another\n"), 0o600); err != nil {
+				err := os.WriteFile(filepath.Join(b.Dir, "moldau.boot"), []byte("version: 0\nboot: another\n"), 0o600)
+				if err != nil {
 					t.Fatal(err)
 				}
 				b.Restart(t)
@@ -276,7 +278,8 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 // others, the check compares the input and output topics.
 func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCommand, onPoll func(*copier), injectFault func(i int, c *copier)) {
 	h, dir := history.New(nil), t.TempDir()
-	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	from := subject.CreateTopic(t, b.Address, partitions)
+	to := subject.CreateTopic(t, b.Address, partitions)
 	produceInput(t, h, b.Address, from)
 	c := &copier{t: t}
 	c.args, c.env = program(t, b.Address, from, to, dir)

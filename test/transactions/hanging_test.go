@@ -48,7 +48,9 @@ func createHangingTransaction(t *testing.T, address, topic string, partition int
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli)))
 
 	req := kmsg.NewPtrProduceRequest()
-	req.TransactionID, req.Acks, req.TimeoutMillis = &id, -1, 10_000
+	req.TransactionID = &id
+	req.Acks = -1
+	req.TimeoutMillis = 10_000
 	req.Topics = []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: raw}}}}
 	resp, err := req.RequestWith(t.Context(), client)
 	if err != nil {
@@ -109,11 +111,13 @@ func TestHangingTransactions(t *testing.T) {
 		t.Helper()
 		return peers.RunTool(t, "kafka-transactions", append([]string{"--bootstrap-server", address}, args...)...)
 	}
-	first, second := createHangingTransaction(t, address, topic, 0), createHangingTransaction(t, address, topic, 1)
+	first := createHangingTransaction(t, address, topic, 0)
+	second := createHangingTransaction(t, address, topic, 1)
 	if got := findHanging(); len(got) != 2 || got[0] != first || got[1] != second {
 		t.Errorf("hanging transactions: %v, want producers %d and %d", got, first, second)
 	}
-	if out := kafka("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0"); !strings.Contains(out, fmt.Sprint(first)) ||
+	out := kafka("find-hanging", "--broker-id", "1", "--max-transaction-timeout", "0")
+	if !strings.Contains(out, fmt.Sprint(first)) ||
 		!strings.Contains(out, fmt.Sprint(second)) || strings.Count(out, topic) != 2 {
 		t.Errorf("kafka-transactions printed\n%s\nwant producers %d and %d", out, first, second)
 	}
@@ -158,7 +162,8 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	}
 	send := func(client *kgo.Client, partition int32, value string) {
 		t.Helper()
-		if err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}).FirstErr(); err != nil {
+		err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -37,7 +37,8 @@ func TestKafkaStreams(t *testing.T) {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
-	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	from := subject.CreateTopic(t, b.Address, partitions)
+	to := subject.CreateTopic(t, b.Address, partitions)
 	c := &copier{t: t, args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
 		b.Address, from, to, t.TempDir()}}
 	c.start()

@@ -38,7 +38,8 @@ func TestZombies(t *testing.T) {
 
 func copyAmongZombies(t *testing.T, b *subject.Broker) {
 	h, dir := history.New(nil), t.TempDir()
-	from, to := subject.CreateTopic(t, b.Address, partitions), subject.CreateTopic(t, b.Address, partitions)
+	from := subject.CreateTopic(t, b.Address, partitions)
+	to := subject.CreateTopic(t, b.Address, partitions)
 	produceInput(t, h, b.Address, from)
 	var zombie *copier
 	for _, at := range []pausePoint{beforeRecords, amidRecords, beforeOffsets, beforeEnd, never} {
@@ -69,7 +70,8 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 		zombie = c
 	}
 	newReader(t, h, b.Address, to).readUntil(partitions*records, func() {})
-	if err := errors.Join(h.RecordPositions(t.Context(), b.Address, group, from, partitions), h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to)); err != nil {
+	err := errors.Join(h.RecordPositions(t.Context(), b.Address, group, from, partitions), h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to))
+	if err != nil {
 		t.Fatal(err)
 	}
 	checkHistory(t, h, dir)

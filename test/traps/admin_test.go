@@ -91,7 +91,11 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 		}
 	}
 	acls := kmsg.NewPtrDescribeACLsRequest()
-	acls.ResourceType, acls.ResourcePatternType, acls.Operation, acls.PermissionType = 1, 1, 1, 1 // any
+	// any
+	acls.ResourceType = 1
+	acls.ResourcePatternType = 1
+	acls.Operation = 1
+	acls.PermissionType = 1
 	for v := int16(1); v <= 3; v++ {
 		expectEqual(t, fmt.Sprintf("error of DescribeAcls v%d", v), roundTrip[*kmsg.DescribeACLsResponse](c, v, acls).ErrorCode, securityDisabled)
 	}
@@ -101,7 +105,8 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 // must report the default source, because tools compare sources.
 func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 	address := subject.Address(t)
-	unset, set := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1, "cleanup.policy=compact")
+	unset := subject.CreateTopic(t, address, 1)
+	set := subject.CreateTopic(t, address, 1, "cleanup.policy=compact")
 	c := dialShared(t)
 	for name, k := range describeConfigs(c, kmsg.ConfigResourceTypeTopic, unset) {
 		if name != minISRKey {
@@ -208,7 +213,8 @@ func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}}}}
 		req.ValidateOnly = true
 		expectEqual(t, "error with ValidateOnly", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
-		if now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]; stringOrEmpty(now.Value) == value {
+		now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]
+		if stringOrEmpty(now.Value) == value {
 			t.Errorf("AlterConfigs v%d that only validates changed retention.ms", v)
 		}
 		req.ValidateOnly = false
@@ -346,8 +352,9 @@ func TestX58FeaturesAreServed(t *testing.T) {
 			if f.MaxVersionLevel == 0 {
 				t.Errorf("v%d: %s is finalized at level 0 and should be omitted", v, f.Name)
 			}
-			if needs := map[string]kmsg.Key{"transaction.version": kmsg.EndTxn, "group.version": kmsg.ConsumerGroupHeartbeat,
-				"share.version": kmsg.ShareFetch, "streams.version": kmsg.StreamsGroupHeartbeat}; needs[f.Name] != 0 && !served[int16(needs[f.Name])] {
+			needs := map[string]kmsg.Key{"transaction.version": kmsg.EndTxn, "group.version": kmsg.ConsumerGroupHeartbeat,
+				"share.version": kmsg.ShareFetch, "streams.version": kmsg.StreamsGroupHeartbeat}
+			if needs[f.Name] != 0 && !served[int16(needs[f.Name])] {
 				t.Errorf("v%d: %s is finalized at %d, and its requests are not served", v, f.Name, f.MaxVersionLevel)
 			}
 		}

@@ -66,7 +66,9 @@ func (b batch) bytes() []byte {
 		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(len(b.values)), Records: records,
 	}
 	if b.idempotent {
-		rb.ProducerID, rb.ProducerEpoch, rb.FirstSequence = b.producer, b.epoch, b.sequence
+		rb.ProducerID = b.producer
+		rb.ProducerEpoch = b.epoch
+		rb.FirstSequence = b.sequence
 	}
 	raw := rb.AppendTo(nil)
 	setCRC(raw)
@@ -111,9 +113,13 @@ func stringOrEmpty(s *string) string {
 // newFetchRequest returns a sessionless, non-blocking fetch of partition 0 of the named topic.
 func newFetchRequest(topic string, offset int64) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.ReplicaID, req.MaxBytes, req.SessionEpoch = -1, 50<<20, -1
+	req.ReplicaID = -1
+	req.MaxBytes = 50 << 20
+	req.SessionEpoch = -1
 	p := kmsg.NewFetchRequestTopicPartition()
-	p.FetchOffset, p.PartitionMaxBytes, p.CurrentLeaderEpoch = offset, 1<<20, -1
+	p.FetchOffset = offset
+	p.PartitionMaxBytes = 1 << 20
+	p.CurrentLeaderEpoch = -1
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: topic, Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	return req
 }

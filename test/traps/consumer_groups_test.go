@@ -17,9 +17,13 @@ func TestGroupSettings(t *testing.T) {
 	id := newGroupID(t, c)
 	heartbeat := func(epoch int32) *kmsg.ConsumerGroupHeartbeatResponse {
 		req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-		req.Group, req.MemberID, req.MemberEpoch = id, "m", epoch
+		req.Group = id
+		req.MemberID = "m"
+		req.MemberEpoch = epoch
 		if epoch == 0 {
-			req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 10_000, []string{topic}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+			req.RebalanceTimeoutMillis = 10_000
+			req.SubscribedTopicNames = []string{topic}
+			req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		}
 		return retryWhileLoading(c, 1, req, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 	}

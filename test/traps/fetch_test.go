@@ -20,21 +20,29 @@ import (
 // newSessionFetch returns a full fetch that creates a fetch session.
 func newSessionFetch(partitions ...kmsg.FetchRequestTopic) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.ReplicaID, req.MaxBytes, req.SessionEpoch, req.Topics = -1, 50<<20, 0, partitions
+	req.ReplicaID = -1
+	req.MaxBytes = 50 << 20
+	req.SessionEpoch = 0
+	req.Topics = partitions
 	return req
 }
 
 // fetchTopicByID returns a fetch entry for partition 0 of a topic, starting at offset.
 func fetchTopicByID(id [16]byte, offset int64) kmsg.FetchRequestTopic {
 	p := kmsg.NewFetchRequestTopicPartition()
-	p.FetchOffset, p.PartitionMaxBytes, p.CurrentLeaderEpoch = offset, 1<<20, -1
+	p.FetchOffset = offset
+	p.PartitionMaxBytes = 1 << 20
+	p.CurrentLeaderEpoch = -1
 	return kmsg.FetchRequestTopic{TopicID: id, Partitions: []kmsg.FetchRequestTopicPartition{p}}
 }
 
 // newIncrementalFetch returns an incremental fetch in the given session.
 func newIncrementalFetch(session *kmsg.FetchResponse, epoch int32) *kmsg.FetchRequest {
 	req := kmsg.NewPtrFetchRequest()
-	req.ReplicaID, req.MaxBytes, req.SessionID, req.SessionEpoch = -1, 50<<20, session.SessionID, epoch
+	req.ReplicaID = -1
+	req.MaxBytes = 50 << 20
+	req.SessionID = session.SessionID
+	req.SessionEpoch = epoch
 	return req
 }
 
@@ -168,7 +176,9 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 			for _, epoch := range []int32{-1, 0} {
 				for _, isolation := range []int8{0, 1} {
 					req := newSessionFetch(fetchTopicByID(id, int64(records)))
-					req.Topics[0].Topic, req.SessionEpoch, req.IsolationLevel = topic, epoch, isolation
+					req.Topics[0].Topic = topic
+					req.SessionEpoch = epoch
+					req.IsolationLevel = isolation
 					resp := roundTrip[*kmsg.FetchResponse](c, v, req)
 					if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 {
 						t.Fatalf("v%d: a full response omits a partition: %+v", v, resp)

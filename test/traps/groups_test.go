@@ -35,7 +35,10 @@ func retryWhileLoading[R kmsg.Response](c *client, v int16, req kmsg.Request, co
 
 func newJoinRequest(id, member string, instance *string) *kmsg.JoinGroupRequest {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Group, req.MemberID, req.InstanceID, req.ProtocolType = id, member, instance, "consumer"
+	req.Group = id
+	req.MemberID = member
+	req.InstanceID = instance
+	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 10_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("subscription")}}
 	return req
@@ -53,10 +56,14 @@ func joinAndSync(c *client, id string, instance *string) string {
 		c.t.Fatalf("JoinGroup: error %d", joined.ErrorCode)
 	}
 	req := kmsg.NewPtrSyncGroupRequest()
-	req.Group, req.MemberID, req.InstanceID, req.Generation = id, joined.MemberID, instance, joined.Generation
+	req.Group = id
+	req.MemberID = joined.MemberID
+	req.InstanceID = instance
+	req.Generation = joined.Generation
 	req.ProtocolType, req.Protocol = joined.ProtocolType, joined.Protocol
 	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("assignment")}}
-	if r := roundTrip[*kmsg.SyncGroupResponse](c, 5, req); r.ErrorCode != 0 || string(r.MemberAssignment) != "assignment" {
+	r := roundTrip[*kmsg.SyncGroupResponse](c, 5, req)
+	if r.ErrorCode != 0 || string(r.MemberAssignment) != "assignment" {
 		c.t.Fatalf("SyncGroup: %+v", r)
 	}
 	return joined.MemberID

@@ -21,9 +21,12 @@ func TestX10ResponsesComeInRequestOrder(t *testing.T) {
 	list := kmsg.NewPtrListOffsetsRequest()
 	part := kmsg.NewListOffsetsRequestTopicPartition()
 	part.Timestamp = -1
-	list.ReplicaID, list.Topics = -1, []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
+	list.ReplicaID = -1
+	list.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
 	init := kmsg.NewPtrInitProducerIDRequest()
-	init.ProducerID, init.ProducerEpoch, init.TransactionTimeoutMillis = -1, -1, 60_000
+	init.ProducerID = -1
+	init.ProducerEpoch = -1
+	init.TransactionTimeoutMillis = 60_000
 	create := kmsg.NewPtrCreateTopicsRequest()
 	create.TimeoutMillis = 10_000
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: uniqueName(t), NumPartitions: 3, ReplicationFactor: 1}}
@@ -117,7 +120,8 @@ func TestX10QueuedResponsesMatchTheirRequests(t *testing.T) {
 		if i%10 == 0 {
 			name := uniqueName(t)
 			meta := kmsg.NewPtrMetadataRequest()
-			meta.AllowAutoTopicCreation, meta.Topics = true, []kmsg.MetadataRequestTopic{{Topic: &name}}
+			meta.AllowAutoTopicCreation = true
+			meta.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 			pipeline = append(pipeline, sent{c.send(int16(4+i%9), meta), meta})
 		}
 	}
@@ -206,7 +210,8 @@ func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsRespon
 	part := kmsg.NewListOffsetsRequestTopicPartition()
 	part.Timestamp, part.CurrentLeaderEpoch = timestamp, -1
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.ReplicaID, req.Topics = -1, []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
+	req.ReplicaID = -1
+	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
 	return roundTrip[*kmsg.ListOffsetsResponse](c, 8, req).Topics[0].Partitions[0]
 }
 
@@ -236,7 +241,8 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 	round := 0
 	checkAcrossRestarts(t, b, func(c *client, _ bool) {
 		now := leaderEpoch(c, topic)
-		if round++; round != 3 { // one epoch stays without records
+		round++
+		if round != 3 { // one epoch stays without records
 			end = mustProduce(c, topic, batch{values: []string{"a", "b", "c"}}) + 3
 			if n := len(ranges); n > 0 && ranges[n-1].epoch == now {
 				ranges = ranges[:n-1]

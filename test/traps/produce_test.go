@@ -41,7 +41,9 @@ func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 func newProducer(c *client) int64 {
 	c.t.Helper()
 	req := kmsg.NewPtrInitProducerIDRequest()
-	req.ProducerID, req.ProducerEpoch, req.TransactionTimeoutMillis = -1, -1, 60_000
+	req.ProducerID = -1
+	req.ProducerEpoch = -1
+	req.TransactionTimeoutMillis = 60_000
 	resp := roundTrip[*kmsg.InitProducerIDResponse](c, 4, req)
 	if resp.ErrorCode != 0 || resp.ProducerID < 0 || resp.ProducerEpoch != 0 {
 		c.t.Fatalf("InitProducerId: %+v", resp)
@@ -173,7 +175,9 @@ func TestX24ProducerIDsAreNeverReused(t *testing.T) {
 	checkAcrossRestarts(t, b, func(c *client, _ bool) {
 		for v := range int16(6) {
 			req := kmsg.NewPtrInitProducerIDRequest()
-			req.ProducerID, req.ProducerEpoch, req.TransactionTimeoutMillis = -1, -1, 60_000
+			req.ProducerID = -1
+			req.ProducerEpoch = -1
+			req.TransactionTimeoutMillis = 60_000
 			resp := roundTrip[*kmsg.InitProducerIDResponse](c, v, req)
 			if resp.ErrorCode != 0 || resp.ProducerID < 0 || resp.ProducerEpoch != 0 || seen[resp.ProducerID] {
 				t.Errorf("InitProducerId v%d: %+v, ID already issued: %v", v, resp, seen[resp.ProducerID])

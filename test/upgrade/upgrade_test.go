@@ -73,7 +73,8 @@ func TestBeforeTransactions(t *testing.T) {
 		b.Stop(t)
 		b.Restart(t)
 	}
-	if got, want := readCommitted(t, b.Address, 5), []string{"one", "two", "three", "first", "second"}; !slices.Equal(got, want) {
+	got, want := readCommitted(t, b.Address, 5), []string{"one", "two", "three", "first", "second"}
+	if !slices.Equal(got, want) {
 		t.Errorf("the topic has %q, want %q", got, want)
 	}
 	client := connect(t, b.Address)

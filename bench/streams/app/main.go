@@ -46,7 +46,9 @@ func main() {
 }
 
 func run(ctx context.Context, args []string) (err error) {
-	address, name, directory := args[0], args[1], args[3]
+	address := args[0]
+	name := args[1]
+	directory := args[3]
 	workers, err1 := strconv.Atoi(args[4])
 	cache, err2 := strconv.ParseInt(args[5], 10, 64)
 	topology, err3 := build(args[2], name)
@@ -89,7 +91,9 @@ func run(ctx context.Context, args []string) (err error) {
 
 func build(topology, name string) (*streams.Topology, error) {
 	b := streams.NewBuilder()
-	in, with, out := name+".in", name+".with", name+".out"
+	in := name + ".in"
+	with := name + ".with"
+	out := name + ".out"
 	switch topology {
 	case "count":
 		words(b, in).Count(streams.Materialized("counts")).ToStream().To(out)
@@ -100,7 +104,8 @@ func build(topology, name string) (*streams.Topology, error) {
 		views := streams.Source(b, in, serde.String, serde.String)
 		streams.JoinTable(views, users, func(view, user string) string { return view + " " + user }).To(out)
 	case "stream-join":
-		orders, payments := streams.Source(b, in, serde.String, serde.String), streams.Source(b, with, serde.String, serde.String)
+		orders := streams.Source(b, in, serde.String, serde.String)
+		payments := streams.Source(b, with, serde.String, serde.String)
 		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })
 		both.To(out)
 	case "foreign-key":
@@ -115,7 +120,8 @@ func build(topology, name string) (*streams.Topology, error) {
 			streams.Within(time.Hour, streams.Grace(24*time.Hour)),
 			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
 	case "soak":
-		orders, payments := streams.Source(b, in, serde.String, serde.String), streams.Source(b, with, serde.String, serde.String)
+		orders := streams.Source(b, in, serde.String, serde.String)
+		payments := streams.Source(b, with, serde.String, serde.String)
 		articles := streams.GroupBy(orders, func(_, article string) string { return article })
 		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)), streams.Materialized("counts")).ToStream().To(name + ".counts")
 		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })

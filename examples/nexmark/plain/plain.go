@@ -73,7 +73,8 @@ func (r *results) perEvent() {
 }
 
 func (r *results) averages() {
-	byCategory, bySeller := make(map[int64][]int64), make(map[int64][]int64)
+	byCategory := make(map[int64][]int64)
+	bySeller := make(map[int64][]int64)
 	sold := slices.SortedFunc(maps.Keys(r.best), func(i, j int64) int {
 		return cmp.Or(cmp.Compare(r.Auctions[j].Expires, r.Auctions[i].Expires), cmp.Compare(i, j))
 	})
@@ -177,7 +178,8 @@ func lines(query int, records []Record) (lines []string) {
 	for _, r := range records {
 		key, line := text(r.Key), text(r.Key)+" "+text(r.Value)
 		lines = append(lines, line)
-		if table[key] = line; r.Value == nil {
+		table[key] = line
+		if r.Value == nil {
 			delete(table, key)
 		}
 	}

@@ -49,7 +49,10 @@ func measure(t *testing.T, brokers []Broker, partitions []Partition, plan [][]in
 	racks := map[string]bool{}
 	for _, b := range brokers {
 		if !b.Draining {
-			o.bytes[b.ID], o.replicas[b.ID], o.leaders[b.ID], racks[b.Rack] = 0, 0, 0, true
+			o.bytes[b.ID] = 0
+			o.replicas[b.ID] = 0
+			o.leaders[b.ID] = 0
+			racks[b.Rack] = true
 		}
 	}
 	before, total := map[int32]float64{}, 0.0
@@ -102,7 +105,8 @@ func TestBalanceIsEvenAndCopiesLittle(t *testing.T) {
 		{"abcabc", 3, 3}, {"abcabcabc", 6, 3}, {"abcabc", 3, 2}, {"------------", 10, 3},
 	} {
 		for seed := range uint64(10) {
-			brokers, partitions := brokersIn(c.racks), randomPartitions(rand.New(rand.NewPCG(seed, 0)), 20, c.holders, c.size)
+			brokers := brokersIn(c.racks)
+			partitions := randomPartitions(rand.New(rand.NewPCG(seed, 0)), 20, c.holders, c.size)
 			plan, err := Balance(brokers, partitions, 0.05)
 			if err != nil {
 				t.Fatal(err)
@@ -192,7 +196,8 @@ func TestRandomAssignments(t *testing.T) {
 }
 
 func BenchmarkBalance30000Partitions(b *testing.B) {
-	brokers, partitions := brokersIn(strings.Repeat("abc", 12)), randomPartitions(rand.New(rand.NewPCG(1, 0)), 1500, 30, 3)
+	brokers := brokersIn(strings.Repeat("abc", 12))
+	partitions := randomPartitions(rand.New(rand.NewPCG(1, 0)), 1500, 30, 3)
 	for b.Loop() {
 		if _, err := Balance(brokers, partitions, 0.05); err != nil {
 			b.Fatal(err)

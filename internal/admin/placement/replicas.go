@@ -39,7 +39,8 @@ func (c *cluster) setTargets(tolerance float64) {
 // cost is the imbalance of a broker with this load. It is convex, so brokers that cannot all reach
 // the target range still become equal.
 func (c *cluster) cost(bytes int64, replicas int) float64 {
-	b, r := c.bytes.excess(float64(bytes)), c.replicas.excess(float64(replicas))
+	b := c.bytes.excess(float64(bytes))
+	r := c.replicas.excess(float64(replicas))
 	return b*b + r*r
 }
 
@@ -84,7 +85,9 @@ func (c *cluster) moveReplicas(partitions []*partition, allowed func(p *partitio
 		for _, from := range p.replicas {
 			for _, to := range c.brokers {
 				if gain := c.gain(from, to, p.Bytes, 1); gain > best && p.canMove(from, to) && allowed(p, from, to) {
-					bestFrom, bestTo, best = from, to, gain
+					bestFrom = from
+					bestTo = to
+					best = gain
 				}
 			}
 		}
@@ -120,7 +123,10 @@ func (c *cluster) swapReplicas() (swapped bool) {
 			}
 			large, small := held[full.index], held[empty.index]
 			if c.swap(full, empty, large[:min(len(large), swapCandidates)], small[max(len(small)-swapCandidates, 0):]) {
-				held[full.index], held[empty.index], swapped = nil, nil, true // outdated until the next call
+				// outdated until the next call
+				held[full.index] = nil
+				held[empty.index] = nil
+				swapped = true
 			}
 		}
 	}
@@ -141,8 +147,11 @@ func (c *cluster) swap(full, empty *broker, large, small []*partition) bool {
 			if difference <= 0 || copied > swapWasteMax*difference || !s.canMove(empty, full) {
 				continue
 			}
-			if gain := c.gain(full, empty, difference, 0); gain > gainMin && gain/float64(max(copied, difference)) > best {
-				bestLarge, bestSmall, best = l, s, gain/float64(max(copied, difference))
+			gain := c.gain(full, empty, difference, 0)
+			if gain > gainMin && gain/float64(max(copied, difference)) > best {
+				bestLarge = l
+				bestSmall = s
+				best = gain / float64(max(copied, difference))
 			}
 		}
 	}

@@ -61,7 +61,8 @@ func (l accessLog) eachView(fn func(page, line string)) (skipped int, err error)
 	for err == nil {
 		var raw []byte
 		raw, err = lines.ReadSlice('\n')
-		empty, line := len(raw) == 0, strings.TrimRight(string(raw), "\r\n")
+		empty := len(raw) == 0
+		line := strings.TrimRight(string(raw), "\r\n")
 		for errors.Is(err, bufio.ErrBufferFull) {
 			line = ""
 			_, err = lines.ReadSlice('\n')
@@ -87,7 +88,8 @@ func requestedPage(line string) (page string, ok bool) {
 	method, target, _ := strings.Cut(request, " ")
 	target, _, _ = strings.Cut(target, " ")
 	page, _, _ = strings.Cut(target, "?")
-	if scheme, rest, absolute := strings.Cut(page, "://"); absolute && !strings.Contains(scheme, "/") { // as sent to a proxy
+	scheme, rest, absolute := strings.Cut(page, "://")
+	if absolute && !strings.Contains(scheme, "/") { // as sent to a proxy
 		_, path, _ := strings.Cut(rest, "/")
 		page = "/" + path
 	}

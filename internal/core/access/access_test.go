@@ -61,7 +61,8 @@ func TestDecide(t *testing.T) {
 func TestOnlySuperUsersBeforeLoading(t *testing.T) {
 	p := Policy{SuperUsers: []string{"User:admin"}, AllowIfNoACL: true}
 	for principal, want := range map[string]bool{"User:admin": true, "User:Admin": false, "User:alice": false} {
-		if d := p.Decide(nil, Action{Principal: principal, Operation: Read, Resource: Topic, Name: "t"}); d.Allowed != want {
+		d := p.Decide(nil, Action{Principal: principal, Operation: Read, Resource: Topic, Name: "t"})
+		if d.Allowed != want {
 			t.Errorf("%s: %+v", principal, d)
 		}
 	}
@@ -117,7 +118,8 @@ func TestIndexMatchesList(t *testing.T) {
 					rapid.SampledFrom(append(ops, All)).Draw(t, "op"), rapid.SampledFrom([]Permission{Allow, Allow, Deny}).Draw(t, "permission"),
 				}
 				old, oldList := x, slices.Clone(list)
-				x, list = x.Add(a), slices.Compact(slices.SortedFunc(slices.Values(append(list, a)), Compare))
+				x = x.Add(a)
+				list = slices.Compact(slices.SortedFunc(slices.Values(append(list, a)), Compare))
 				if !slices.Equal(old.Select(everything), oldList) {
 					t.Fatal("Add changed its receiver")
 				}
@@ -133,7 +135,9 @@ func TestIndexMatchesList(t *testing.T) {
 			"select": func(t *rapid.T) {
 				f, name := everything, names.Draw(t, "name")
 				f.Name, f.Pattern = &name, Pattern(rapid.IntRange(1, 4).Draw(t, "pattern"))
-				if got, want := x.Select(f), slices.DeleteFunc(slices.Clone(list), func(a ACL) bool { return !f.Matches(a) }); !slices.Equal(got, want) {
+				got := x.Select(f)
+				want := slices.DeleteFunc(slices.Clone(list), func(a ACL) bool { return !f.Matches(a) })
+				if !slices.Equal(got, want) {
 					t.Fatalf("Select returned %v, want %v", got, want)
 				}
 			},
@@ -174,7 +178,8 @@ func TestIndexMatchesList(t *testing.T) {
 func manyACLs() (*Index, Action) {
 	var acls []ACL
 	for i := range 10_000 {
-		pattern, name := [...]Pattern{Literal, Prefixed, Literal}[i%3], fmt.Sprintf("team-%d.events", i)
+		pattern := [...]Pattern{Literal, Prefixed, Literal}[i%3]
+		name := fmt.Sprintf("team-%d.events", i)
 		if i%3 == 2 {
 			name = Wildcard
 		}

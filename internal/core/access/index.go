@@ -82,7 +82,8 @@ func (n *node) update(path string, change func(*node)) *node {
 		return &next
 	}
 	i, found := slices.BinarySearch([]byte(n.initials), path[0])
-	child, end := &node{label: path}, i
+	child := &node{label: path}
+	end := i
 	if found {
 		child, end = n.children[i].split(path), i+1
 	}

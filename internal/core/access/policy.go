@@ -79,7 +79,8 @@ func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
 				if !e.covers(a) {
 					continue
 				}
-				if d = (Decision{Allowed: e.Permission == Allow, Reason: MatchingACL, ACL: &e.ACL}); !d.Allowed {
+				d = (Decision{Allowed: e.Permission == Allow, Reason: MatchingACL, ACL: &e.ACL})
+				if !d.Allowed {
 					return d
 				}
 			}

@@ -87,7 +87,8 @@ func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
 		return nil, apiErrorf(errcode.InvalidRequest, "the request has too many broad filters: split it into smaller requests")
 	}
 	matches := d.im.ACLs().Select(f)
-	if d.scanned += len(matches); f.Name == nil || f.Pattern == access.Match {
+	d.scanned += len(matches)
+	if f.Name == nil || f.Pattern == access.Match {
 		d.scanned += d.im.ACLCount()
 	}
 	if d.listed+len(matches) > operationRecordsMax {

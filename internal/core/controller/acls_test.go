@@ -39,7 +39,8 @@ func TestACLsWaitForAllBrokers(t *testing.T) {
 		t.Errorf("with an older broker, the result is %v and %d ACLs", code, im.ACLCount())
 	}
 	im, code = createTopicACLs(applyEntry(im, []schema.Record{&schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}}), "a", 1)
-	if level := im.Feature(moldauVersionFeature); code != errcode.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
+	level := im.Feature(moldauVersionFeature)
+	if code != errcode.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
 		t.Errorf("after its upgrade, the result is %v and %d ACLs at level %d", code, im.ACLCount(), level)
 	}
 }

@@ -45,9 +45,13 @@ func AlterPartition(
 			if code == errcode.None {
 				code = c.alterISR(sender.ID, proposal)
 			}
-			if rp.ErrorCode = int16(code); code == errcode.None {
-				rp.LeaderID, rp.LeaderEpoch, rp.PartitionEpoch = int32(c.leader), int32(c.old.LeaderEpoch), c.old.PartitionEpoch+1
-				rp.ISR, rp.LeaderRecoveryState = toInt32s(c.isr), recoveryState(c.recovering)
+			rp.ErrorCode = int16(code)
+			if code == errcode.None {
+				rp.LeaderID = int32(c.leader)
+				rp.LeaderEpoch = int32(c.old.LeaderEpoch)
+				rp.PartitionEpoch = c.old.PartitionEpoch + 1
+				rp.ISR = toInt32s(c.isr)
+				rp.LeaderRecoveryState = recoveryState(c.recovering)
 			}
 			rt.Partitions = append(rt.Partitions, rp)
 		}
@@ -110,7 +114,9 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 	case !eligible:
 		return errcode.IneligibleReplica
 	}
-	c.isr, c.recovering, c.bumpPartitionEpoch = isr, recovering, true
+	c.isr = isr
+	c.recovering = recovering
+	c.bumpPartitionEpoch = true
 	c.commit()
 	if c.changesLeaderEpoch() {
 		return errcode.NewLeaderElected

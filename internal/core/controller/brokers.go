@@ -202,6 +202,7 @@ func AllocateProducerIDs(
 	case first < producerIDRange && hasRemoteStorage(b.Settings):
 		first = producerIDRange * (1 + ident.ProducerID(binary.BigEndian.Uint32(b.Incarnation[:])%producerIDRanges))
 	}
-	resp.ProducerIDStart, resp.ProducerIDLen = int64(first), producerIDBlockSize
+	resp.ProducerIDStart = int64(first)
+	resp.ProducerIDLen = producerIDBlockSize
 	return resp, []schema.Record{&schema.ProducerIDs{Broker: b.ID, Epoch: b.Epoch, Next: first + producerIDBlockSize}}
 }

@@ -61,7 +61,9 @@ func TestResponsesMatchAppliedRecords(t *testing.T) {
 				req := kmsg.NewPtrCreateTopicsRequest()
 				for range rapid.IntRange(0, 3).Draw(t, "topics") {
 					rt := kmsg.NewCreateTopicsRequestTopic()
-					rt.Topic, rt.NumPartitions, rt.ReplicationFactor = name(), int32(rapid.IntRange(-2, 3).Draw(t, "partitions")), int16(rapid.IntRange(-1, 2).Draw(t, "replicas"))
+					rt.Topic = name()
+					rt.NumPartitions = int32(rapid.IntRange(-2, 3).Draw(t, "partitions"))
+					rt.ReplicationFactor = int16(rapid.IntRange(-1, 2).Draw(t, "replicas"))
 					req.Topics = append(req.Topics, rt)
 				}
 				req.ValidateOnly = rapid.Bool().Draw(t, "validate")
@@ -86,7 +88,8 @@ func checkTopics(t *rapid.T, before, after *metadata.Image, deleted map[string]b
 		t.Fatalf("%d topics, want %d", after.TopicCount(), count)
 	}
 	for topic, partitions := range created {
-		if got := after.Topic(topic); got == nil || int32(len(got.Partitions)) != partitions || before.Topic(topic) != nil {
+		got := after.Topic(topic)
+		if got == nil || int32(len(got.Partitions)) != partitions || before.Topic(topic) != nil {
 			t.Fatalf("%q with %d partitions: %+v", topic, partitions, got)
 		}
 	}
@@ -103,7 +106,9 @@ func TestOperationsAreBounded(t *testing.T) {
 	create := kmsg.NewPtrCreateTopicsRequest()
 	for i := range 4000 {
 		rt := kmsg.NewCreateTopicsRequestTopic()
-		rt.Topic, rt.NumPartitions, rt.ReplicationFactor = fmt.Sprint("t", i), 2, 1
+		rt.Topic = fmt.Sprint("t", i)
+		rt.NumPartitions = 2
+		rt.ReplicationFactor = 1
 		create.Topics = append(create.Topics, rt)
 	}
 	resp, recs := CreateTopics(im, create, env)
@@ -131,7 +136,9 @@ func TestHideConfigs(t *testing.T) {
 	req := kmsg.NewPtrCreateTopicsRequest()
 	for _, topic := range []string{"a", ""} {
 		rt := kmsg.NewCreateTopicsRequestTopic()
-		rt.Topic, rt.NumPartitions, rt.ReplicationFactor = topic, -1, -1
+		rt.Topic = topic
+		rt.NumPartitions = -1
+		rt.ReplicationFactor = -1
 		req.Topics = append(req.Topics, rt)
 	}
 	resp, _ := CreateTopics(im, req, env)
@@ -153,13 +160,17 @@ func TestDescribeListsAllTopicConfigs(t *testing.T) {
 	im, env := oneBroker(t)
 	create := kmsg.NewPtrCreateTopicsRequest()
 	rt := kmsg.NewCreateTopicsRequestTopic()
-	rt.Topic, rt.NumPartitions, rt.ReplicationFactor = "a", -1, -1
+	rt.Topic = "a"
+	rt.NumPartitions = -1
+	rt.ReplicationFactor = -1
 	create.Topics = append(create.Topics, rt)
 	created, recs := CreateTopics(im, create, env)
 	im, _ = im.Apply(9, 1, recs)
 
 	req := kmsg.NewPtrDescribeConfigsRequest()
-	req.Version, req.IncludeDocumentation, req.IncludeSynonyms = 4, true, true
+	req.Version = 4
+	req.IncludeDocumentation = true
+	req.IncludeSynonyms = true
 	r := kmsg.NewDescribeConfigsRequestResource()
 	r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeTopic, "a"
 	req.Resources = append(req.Resources, r)

@@ -26,7 +26,8 @@ func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfi
 	errs, recs := b.run(req.ValidateOnly)
 	for i, r := range req.Resources {
 		rr := kmsg.NewIncrementalAlterConfigsResponseResource()
-		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
+		rr.ResourceType = r.ResourceType
+		rr.ResourceName = r.ResourceName
 		errs[i].writeTo(&rr.ErrorCode, &rr.ErrorMessage)
 		resp.Resources = append(resp.Resources, rr)
 	}
@@ -44,7 +45,8 @@ func AlterConfigs(im *metadata.Image, req *kmsg.AlterConfigsRequest, env Env) (*
 	errs, recs := b.run(req.ValidateOnly)
 	for i, r := range req.Resources {
 		rr := kmsg.NewAlterConfigsResponseResource()
-		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
+		rr.ResourceType = r.ResourceType
+		rr.ResourceName = r.ResourceName
 		errs[i].writeTo(&rr.ErrorCode, &rr.ErrorMessage)
 		resp.Resources = append(resp.Resources, rr)
 	}
@@ -114,7 +116,8 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 		return nil, true
 	}
 	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
-	before, after := newChangeBatch(im, nil), newChangeBatch(next, nil)
+	before := newChangeBatch(im, nil)
+	after := newChangeBatch(next, nil)
 	for t, n := range after.partitions() {
 		p := t.Partitions[n]
 		if extra := p.ReassignmentAndELR(); p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
@@ -267,7 +270,8 @@ func (a *alteration) layers(overrides map[string]string) config.Layers {
 func splitList(list string) []string {
 	var elements []string
 	for e := range strings.SplitSeq(list, ",") {
-		if e = strings.TrimSpace(e); e != "" {
+		e = strings.TrimSpace(e)
+		if e != "" {
 			elements = append(elements, e)
 		}
 	}

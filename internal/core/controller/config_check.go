@@ -70,7 +70,8 @@ func (a *alteration) checkBrokerEntries() *apiError {
 	if _, err := config.ResolveBrokerLayers(a.layers(a.after)); err != nil && len(a.set) > 0 {
 		return apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
-	if err := config.CheckLocalRetentionDefaults(a.layers(a.after)); err != nil && config.CheckLocalRetentionDefaults(a.layers(a.before)) == nil {
+	err := config.CheckLocalRetentionDefaults(a.layers(a.after))
+	if err != nil && config.CheckLocalRetentionDefaults(a.layers(a.before)) == nil {
 		return apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	return a.checkTieredTopics()
@@ -136,8 +137,10 @@ func (a *alteration) checkGroup() *apiError {
 		}
 	}
 	for _, protocol := range []string{"consumer", "share", "streams"} {
-		session, heartbeat := protocol+".session.timeout.ms", protocol+".heartbeat.interval.ms"
-		s, b := intValue(layers, config.ScopeGroup, session), intValue(layers, config.ScopeGroup, heartbeat)
+		session := protocol + ".session.timeout.ms"
+		heartbeat := protocol + ".heartbeat.interval.ms"
+		s := intValue(layers, config.ScopeGroup, session)
+		b := intValue(layers, config.ScopeGroup, heartbeat)
 		if s <= b && (slices.Contains(a.set, session) || slices.Contains(a.set, heartbeat)) {
 			return apiErrorf(errcode.InvalidConfig, "%s=%d must be more than %s=%d", session, s, heartbeat, b)
 		}

@@ -26,7 +26,8 @@ func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env E
 	}
 	for _, r := range req.Resources {
 		rr := kmsg.NewDescribeConfigsResponseResource()
-		rr.ResourceType, rr.ResourceName = r.ResourceType, r.ResourceName
+		rr.ResourceType = r.ResourceType
+		rr.ResourceName = r.ResourceName
 		apiErr := unknown
 		if apiErr == nil {
 			rr.Configs, apiErr = d.describe(resource(r.ResourceType, r.ResourceName), r.ConfigNames)
@@ -95,7 +96,8 @@ func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 		return nil, apiErrorf(errcode.InvalidRequest, "the %s resource has no name", scope)
 	}
 	if d.im.Config(res) == nil {
-		if d.unconfigured++; d.unconfigured > maxUnconfiguredResources {
+		d.unconfigured++
+		if d.unconfigured > maxUnconfiguredResources {
 			return nil, apiErrorf(errcode.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
 		}
 	}
@@ -169,7 +171,9 @@ func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsR
 		}
 		level := d.loggers[name]
 		e := kmsg.NewDescribeConfigsResponseResourceConfig()
-		e.Name, e.Value, e.Source = name, &level, kmsg.ConfigSourceDynamicBrokerLoggerConfig
+		e.Name = name
+		e.Value = &level
+		e.Source = kmsg.ConfigSourceDynamicBrokerLoggerConfig
 		if d.synonyms {
 			e.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: name, Value: &level, Source: e.Source}}
 		}
@@ -180,7 +184,9 @@ func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsR
 
 func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConfigsResponseResourceConfig {
 	c := kmsg.NewDescribeConfigsResponseResourceConfig()
-	c.Name, c.ReadOnly, c.IsSensitive = k.Name, k.ReadOnly(), k.Sensitive()
+	c.Name = k.Name
+	c.ReadOnly = k.ReadOnly()
+	c.IsSensitive = k.Sensitive()
 	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault
 	if !e.Null {
 		c.Value = &e.Value

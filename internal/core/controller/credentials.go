@@ -32,7 +32,8 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 	add := func(user string, record schema.Record, err *apiError) {
 		switch before, repeated := changes[user]; {
 		case !repeated:
-			users, changes[user] = append(users, user), change{record, err}
+			users = append(users, user)
+			changes[user] = change{record, err}
 		case before.err == nil:
 			changes[user] = change{err: apiErrorf(errcode.DuplicateResource, "the user is in the request more than once; send one request for each mechanism")}
 		}
@@ -74,11 +75,13 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 	resp := req.ResponseKind().(*kmsg.AlterUserSCRAMCredentialsResponse)
 	var recs []schema.Record
 	for _, user := range users {
-		c, result := changes[user], kmsg.AlterUserSCRAMCredentialsResponseResult{User: user}
+		c := changes[user]
+		result := kmsg.AlterUserSCRAMCredentialsResponseResult{User: user}
 		if requestErr != nil {
 			c.err = requestErr
 		}
-		if c.err.writeTo(&result.ErrorCode, &result.ErrorMessage); c.err == nil {
+		c.err.writeTo(&result.ErrorCode, &result.ErrorMessage)
+		if c.err == nil {
 			recs = append(recs, c.record)
 		}
 		resp.Results = append(resp.Results, result)

@@ -61,7 +61,8 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.Director
 	case c.directory(b.ID) == dir:
 		return errcode.None
 	}
-	wasOnline, online := c.isOnline(b.ID), b.DirectoryOnline(dir)
+	wasOnline := c.isOnline(b.ID)
+	online := b.DirectoryOnline(dir)
 	if !wasOnline {
 		c.settle() // in case a full batch has left the replica in the ISR or ELR
 	}
@@ -70,11 +71,13 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.Director
 	}
 	dirs := make([]ident.DirectoryID, len(c.replicas))
 	for i, id := range c.replicas {
-		if dirs[i] = c.directory(id); id == b.ID {
+		dirs[i] = c.directory(id)
+		if id == b.ID {
 			dirs[i] = dir
 		}
 	}
-	c.directories, c.bumpLeaderEpoch = dirs, c.bumpLeaderEpoch || !wasOnline || !online
+	c.directories = dirs
+	c.bumpLeaderEpoch = c.bumpLeaderEpoch || !wasOnline || !online
 	if wasOnline {
 		c.settle()
 	}

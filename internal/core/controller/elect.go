@@ -71,7 +71,8 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	case p == nil:
 		return apiErrorf(errcode.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", tp.Topic, len(t.Partitions), tp.Partition)
 	}
-	c, leader := batch.change(t, tp.Partition), batch.im.Leader(p)
+	c := batch.change(t, tp.Partition)
+	leader := batch.im.Leader(p)
 	switch {
 	case kind == electPreferred && leader == p.Replicas[0]:
 		return apiErrorf(errcode.ElectionNotNeeded, "preferred leader %d is already the leader", leader)

@@ -93,7 +93,8 @@ func tieringLevel() schema.Record {
 // checkSecurityRecords returns an error while a registered broker cannot read ACLs, SCRAM
 // credentials and quotas.
 func checkSecurityRecords(im *metadata.Image) *apiError {
-	if b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion); b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
+	b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion)
+	if b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
 		return apiErrorf(errcode.UnsupportedVersion, "broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
 	}
 	return nil

@@ -44,7 +44,8 @@ func TestUpgradeWaitsForAllBrokers(t *testing.T) {
 		{schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}, moldauVersion},
 	} {
 		im = applyEntry(im, []schema.Record{&step.registration})
-		if im = applyEntry(im, Upgrade(im)); im.Feature(moldauVersionFeature) != step.want {
+		im = applyEntry(im, Upgrade(im))
+		if im.Feature(moldauVersionFeature) != step.want {
 			t.Errorf("step %d: the level is %d, want %d", i, im.Feature(moldauVersionFeature), step.want)
 		}
 	}

@@ -28,7 +28,8 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
 	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if b == nil {
-		resp.ErrorCode, resp.IsFenced = int16(errcode.StaleBrokerEpoch), true
+		resp.ErrorCode = int16(errcode.StaleBrokerEpoch)
+		resp.IsFenced = true
 		return resp, nil
 	}
 	hasNews := s.detector.Reported(b.ID, b.Epoch, wire.TaggedField(&req.UnknownTags, healthTag), s.clock)
@@ -68,7 +69,8 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 // updateLogDirs records the directories that a heartbeat reports as offline or cordoned. It returns
 // false if the broker has no online directory left.
 func updateLogDirs(batch *changeBatch, b *metadata.Broker, req *kmsg.BrokerHeartbeatRequest) bool {
-	online, cordoned := []ident.DirectoryID{}, []ident.DirectoryID{}
+	online := []ident.DirectoryID{}
+	cordoned := []ident.DirectoryID{}
 	for _, dir := range b.LogDirs {
 		if !slices.Contains(req.OfflineLogDirs, [16]byte(dir)) {
 			online = append(online, dir)

@@ -212,10 +212,13 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest {
 	req := kmsg.NewPtrBrokerHeartbeatRequest()
 	req.Version = 2
-	req.BrokerID, req.BrokerEpoch = int32(l.registration.Broker), int64(l.epoch)
+	req.BrokerID = int32(l.registration.Broker)
+	req.BrokerEpoch = int64(l.epoch)
 	req.CurrentMetadataOffset = int64(status.Image.Offset())
-	req.WantFence, req.WantShutdown = !status.Ready, l.state == ShuttingDown
-	req.OfflineLogDirs, req.CordonedLogDirs = toArrays(status.OfflineDirs), toArrays(status.CordonedDirs)
+	req.WantFence = !status.Ready
+	req.WantShutdown = l.state == ShuttingDown
+	req.OfflineLogDirs = toArrays(status.OfflineDirs)
+	req.CordonedLogDirs = toArrays(status.CordonedDirs)
 	req.UnknownTags.Set(healthTag, health.Encode(status.Health))
 	l.incomplete = false
 	if l.sent.wantUnfence && status.Image.LeaderlessCount() > 0 {
@@ -251,15 +254,18 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	if l.state >= Stopped {
 		return
 	}
-	if r, ok := resp.(*kmsg.BrokerRegistrationResponse); !ok || r.ErrorCode != int16(errcode.DuplicateBrokerRegistration) {
+	r, ok := resp.(*kmsg.BrokerRegistrationResponse)
+	if !ok || r.ErrorCode != int16(errcode.DuplicateBrokerRegistration) {
 		l.duplicateSince = time.Time{} // a new controller gives the other process a new session
 	}
 	accepted := false
 	switch resp := resp.(type) {
 	case *kmsg.BrokerRegistrationResponse:
-		accepted, l.deadline = l.handleRegistration(now, resp), now
+		accepted = l.handleRegistration(now, resp)
+		l.deadline = now
 	case *kmsg.BrokerHeartbeatResponse:
-		accepted, l.deadline = l.handleHeartbeat(resp), now.Add(l.interval)
+		accepted = l.handleHeartbeat(resp)
+		l.deadline = now.Add(l.interval)
 		if v, _ := HeartbeatVerdict(resp); len(v.Suspects) > 0 || l.reported.Disk.IsStuck() {
 			l.deadline = now.Add(min(l.interval, suspicionInterval))
 		}
@@ -304,7 +310,8 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 	cause := "retrying"
 	switch code {
 	case errcode.None:
-		l.state, l.epoch = CatchingUp, ident.BrokerEpoch(resp.BrokerEpoch)
+		l.state = CatchingUp
+		l.epoch = ident.BrokerEpoch(resp.BrokerEpoch)
 		return true
 	case errcode.DuplicateBrokerRegistration:
 		cause = "another process with this node.id still has a session; stop it, or give this broker another node.id"
@@ -315,13 +322,17 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 			l.state = Failed // the session of a dead process would have expired
 		}
 	case errcode.InconsistentClusterID:
-		l.state, cause = Failed, "its log directories belong to another cluster; check log.dirs and the controller addresses"
+		l.state = Failed
+		cause = "its log directories belong to another cluster; check log.dirs and the controller addresses"
 	case errcode.InvalidRegistration:
-		l.state, cause = Failed, "it has no usable log directory, or one is a copy of another broker's; check log.dirs"
+		l.state = Failed
+		cause = "it has no usable log directory, or one is a copy of another broker's; check log.dirs"
 	case errcode.UnsupportedVersion:
-		l.state, cause = Failed, "the cluster uses a feature level that this release does not support; upgrade this broker"
+		l.state = Failed
+		cause = "the cluster uses a feature level that this release does not support; upgrade this broker"
 	case errcode.InvalidConfig:
-		l.state, cause = Failed, "the cluster has tiered topics, but this broker has no remote storage; set "+config.RemoteStorageURLKey+" to the location of their objects"
+		l.state = Failed
+		cause = "the cluster has tiered topics, but this broker has no remote storage; set " + config.RemoteStorageURLKey + " to the location of their objects"
 	default:
 	}
 	l.err = fmt.Errorf("the controller rejected the registration of broker %d with %s: %s", l.registration.Broker, code, cause)
@@ -343,8 +354,11 @@ func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 	req := kmsg.NewPtrBrokerRegistrationRequest()
 	req.Version = 4
-	req.BrokerID, req.ClusterID, req.IncarnationID = int32(r.Broker), r.ClusterID, r.Incarnation
-	req.PreviousBrokerEpoch, req.LogDirs = int64(r.PreviousEpoch), toArrays(r.LogDirs)
+	req.BrokerID = int32(r.Broker)
+	req.ClusterID = r.ClusterID
+	req.IncarnationID = r.Incarnation
+	req.PreviousBrokerEpoch = int64(r.PreviousEpoch)
+	req.LogDirs = toArrays(r.LogDirs)
 	if r.Rack != "" {
 		req.Rack = &r.Rack
 	}

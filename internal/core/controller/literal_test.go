@@ -19,7 +19,8 @@ import (
 func parseLiteral(s string, v reflect.Value) error {
 	p := literalParser{rest: s}
 	err := p.value(v)
-	if p.skip(); err == nil && p.rest != "" {
+	p.skip()
+	if err == nil && p.rest != "" {
 		err = fmt.Errorf("%q follows the literal", p.rest)
 	}
 	return err
@@ -127,7 +128,8 @@ func (p *literalParser) fields(v reflect.Value) error {
 }
 
 func (p *literalParser) elements(v reflect.Value) error {
-	if p.skip(); strings.HasPrefix(p.rest, "null") {
+	p.skip()
+	if strings.HasPrefix(p.rest, "null") {
 		p.rest = p.rest[4:]
 		v.SetZero()
 		return nil

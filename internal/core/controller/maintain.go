@@ -27,7 +27,8 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 		return recs
 	}
 	batch := newChangeBatch(im, s)
-	if batch.reconcile(); len(batch.recs) > 0 {
+	batch.reconcile()
+	if len(batch.recs) > 0 {
 		return batch.recs
 	}
 	growInternalTopic(batch, im.Topic(ident.OffsetsTopic), env.Config.OffsetsTopic)

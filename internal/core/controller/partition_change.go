@@ -110,7 +110,8 @@ func (c *partitionChange) trimELR() {
 		return
 	}
 	outside := without(c.replicas, c.isr)
-	c.ELR, c.LastKnownELR = intersect(c.ELR, outside), intersect(c.LastKnownELR, outside)
+	c.ELR = intersect(c.ELR, outside)
+	c.LastKnownELR = intersect(c.LastKnownELR, outside)
 	if len(c.isr)+len(c.ELR) > 0 {
 		// A later recovery must not wait for a directory that failed while a complete replica existed.
 		c.LastKnownELR = filter(c.LastKnownELR, c.isOnline)
@@ -205,7 +206,8 @@ func (c *partitionChange) addRecord() {
 		r.Recovering = recoveryState(c.recovering)
 	}
 	const fixedBytes = 40
-	c.batch.recs, c.batch.bytes = append(c.batch.recs, &r), c.batch.bytes+fixedBytes+size
+	c.batch.recs = append(c.batch.recs, &r)
+	c.batch.bytes = c.batch.bytes + fixedBytes + size
 }
 
 // recoveryState returns the leader recovery state as records and requests encode it.

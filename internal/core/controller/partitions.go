@@ -79,7 +79,8 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 			replicas = placer.place(env.Seed+uint64(n), factor)
 		} else {
 			var apiErr *apiError
-			if replicas, apiErr = checkAssignment(im, int32(n), req.Assignment[n-have].Replicas, factor); apiErr != nil {
+			replicas, apiErr = checkAssignment(im, int32(n), req.Assignment[n-have].Replicas, factor)
+			if apiErr != nil {
 				return nil, apiErr
 			}
 		}

@@ -39,7 +39,9 @@ func AlterClientQuotas(im *metadata.Image, req *kmsg.AlterClientQuotasRequest) (
 			seen[entity] = len(changes)
 			c.recs, c.err = alterQuotas(im, entity, entry.Ops)
 		}
-		changes, resp.Entries, operations = append(changes, c), append(resp.Entries, result), operations+len(c.recs)
+		changes = append(changes, c)
+		resp.Entries = append(resp.Entries, result)
+		operations = operations + len(c.recs)
 	}
 	requestErr := checkSecurityRecords(im)
 	if operations > operationRecordsMax {
@@ -48,7 +50,8 @@ func AlterClientQuotas(im *metadata.Image, req *kmsg.AlterClientQuotasRequest) (
 	var recs []schema.Record
 	for i, c := range changes {
 		err := cmp.Or(requestErr, c.err)
-		if err.writeTo(&resp.Entries[i].ErrorCode, &resp.Entries[i].ErrorMessage); err == nil && !req.ValidateOnly {
+		err.writeTo(&resp.Entries[i].ErrorCode, &resp.Entries[i].ErrorMessage)
+		if err == nil && !req.ValidateOnly {
 			recs = append(recs, c.recs...)
 		}
 	}

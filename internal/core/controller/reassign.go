@@ -72,7 +72,8 @@ func (c *partitionChange) reassign(target []ident.BrokerID) {
 	if c.Original == nil {
 		c.Original = c.replicas
 	}
-	c.Adding, c.Removing = without(target, c.Original), without(c.replicas, target)
+	c.Adding = without(target, c.Original)
+	c.Removing = without(c.replicas, target)
 	c.setReplicas(union(target, c.Removing))
 	if len(c.Adding)+len(c.Removing) == 0 {
 		c.Original = nil // only the order changes
@@ -129,7 +130,10 @@ func (c *partitionChange) completeReassignment() bool {
 func (c *partitionChange) endReassignment(replicas []ident.BrokerID) {
 	c.setReplicas(replicas)
 	c.isr = intersect(c.isr, replicas)
-	c.Adding, c.Removing, c.Original, c.bumpLeaderEpoch = nil, nil, nil, true
+	c.Adding = nil
+	c.Removing = nil
+	c.Original = nil
+	c.bumpLeaderEpoch = true
 }
 
 // ListPartitionReassignments returns the reassignments in progress for the requested partitions, or
@@ -153,7 +157,10 @@ func ListPartitionReassignments(im *metadata.Image, req *kmsg.ListPartitionReass
 				continue
 			}
 			rp := kmsg.NewListPartitionReassignmentsResponseTopicPartition()
-			rp.Partition, rp.Replicas, rp.AddingReplicas, rp.RemovingReplicas = n, toInt32s(p.Replicas), toInt32s(p.ReassignmentAndELR().Adding), toInt32s(p.ReassignmentAndELR().Removing)
+			rp.Partition = n
+			rp.Replicas = toInt32s(p.Replicas)
+			rp.AddingReplicas = toInt32s(p.ReassignmentAndELR().Adding)
+			rp.RemovingReplicas = toInt32s(p.ReassignmentAndELR().Removing)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		if len(rt.Partitions) > 0 {

@@ -136,7 +136,9 @@ func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
 // addPartitions adds the partitions that the topic lacks.
 func (a *attacher) addPartitions() *apiError {
 	t := a.im.TopicByID(a.req.TopicID)
-	have, want, factor := len(t.Partitions), len(a.req.Partitions), int(a.topic.ReplicationFactor)
+	have := len(t.Partitions)
+	want := len(a.req.Partitions)
+	factor := int(a.topic.ReplicationFactor)
 	switch {
 	case want != int(a.topic.NumPartitions):
 		return apiErrorf(errcode.InvalidRequest, "the topic has %d partitions, but %d are described", a.topic.NumPartitions, want)
@@ -165,7 +167,8 @@ func (a *attacher) attach() *apiError {
 	rec := &schema.AttachRemoteLogs{TopicID: a.req.TopicID}
 	for i, p := range a.req.Partitions {
 		n := int32(i)
-		staged, current := a.im.StagedRemoteLog(rec.TopicID, n), a.im.RemoteLog(rec.TopicID, n)
+		staged := a.im.StagedRemoteLog(rec.TopicID, n)
+		current := a.im.RemoteLog(rec.TopicID, n)
 		switch {
 		case staged.Len() != int(p.Segments) || staged.End() != p.End:
 			return apiErrorf(errcode.InvalidRequest, "partition %d has %d staged segments instead of %d: is another restore of this topic running?",

@@ -155,7 +155,9 @@ func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]
 // RemoteCommitRequest returns the request with which a broker sends commit to the active controller.
 func RemoteCommitRequest(broker ident.BrokerID, epoch ident.BrokerEpoch, commit *schema.RemoteCommit) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
-	req.Version, req.BrokerID, req.BrokerEpoch = 3, int32(broker), int64(epoch)
+	req.Version = 3
+	req.BrokerID = int32(broker)
+	req.BrokerEpoch = int64(epoch)
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(commit))
 	return req
 }

@@ -18,7 +18,8 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 	case req.Topic != "" && im.Topic(req.Topic) == nil:
 		return &schema.RemoteDescribeResponse{Code: errcode.UnknownTopicOrPartition}
 	}
-	resp, segmentsLeft := new(schema.RemoteDescribeResponse), limit
+	resp := new(schema.RemoteDescribeResponse)
+	segmentsLeft := limit
 	for t := range im.TopicsFrom(max(req.Topic, req.From.Topic)) {
 		if req.Topic != "" && t.Name != req.Topic {
 			break
@@ -40,8 +41,10 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 				n = segmentsLeft
 			}
 			d := describeRemoteLog(im, t, at, n)
-			resp.Logs, segmentsLeft = append(resp.Logs, d), segmentsLeft-len(d.Page.Append)
-			if at.Segment += int32(len(d.Page.Append)); req.WithSegments && at.Segment < d.Segments {
+			resp.Logs = append(resp.Logs, d)
+			segmentsLeft = segmentsLeft - len(d.Page.Append)
+			at.Segment += int32(len(d.Page.Append))
+			if req.WithSegments && at.Segment < d.Segments {
 				resp.Next = at
 				return resp
 			}
@@ -64,7 +67,8 @@ func describeRemoteLog(im *metadata.Image, t *metadata.Topic, at schema.RemoteCu
 	}
 	d.Owner = im.Heartbeat().Owner
 	if log.Len() > 0 {
-		d.FirstTimestamp, d.LastTimestamp = log.At(0).MaxTimestamp, log.At(log.Len()-1).MaxTimestamp
+		d.FirstTimestamp = log.At(0).MaxTimestamp
+		d.LastTimestamp = log.At(log.Len() - 1).MaxTimestamp
 	}
 	return d
 }

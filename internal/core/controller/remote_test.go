@@ -58,7 +58,8 @@ func (c *tieredCluster) alter(name, configs, want string) {
 		r.Configs = append(r.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: key, Value: &value})
 	}
 	resp, recs := AlterConfigs(c.im, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{r}}, c.env)
-	if got := resp.Resources[0].ErrorMessage; (got == nil) != (want == "") || got != nil && !strings.Contains(*got, want) {
+	got := resp.Resources[0].ErrorMessage
+	if (got == nil) != (want == "") || got != nil && !strings.Contains(*got, want) {
 		c.Fatalf("%s %s: got %s, want %q", name, configs, formatMessage(got), want)
 	}
 	c.apply(recs...)
@@ -141,7 +142,8 @@ func TestTieringPreconditions(t *testing.T) {
 		resp, _ := RegisterBroker(c.im, r.Request(), NewSessions(time.Second, time.Time{}), time.Time{}, c.env)
 		return errcode.Code(resp.ErrorCode)
 	}
-	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != errcode.None || level >= moldauTieringVersion {
+	code, level := register(nil), c.im.Feature(moldauVersionFeature)
+	if code != errcode.None || level >= moldauTieringVersion {
 		t.Errorf("before the first tiered topic: registration %v, level %d", code, level)
 	}
 	c.alter("t", tiered, "")
@@ -166,14 +168,16 @@ func TestRemoteTombstones(t *testing.T) {
 			c.alter("t", step, "")
 		}
 		_, recs := DeleteTopics(c.im, &kmsg.DeleteTopicsRequest{TopicNames: []string{"t"}}, c.env)
-		if c.apply(recs...); (c.im.RemoteTombstone(tieredID) != nil) != want {
+		c.apply(recs...)
+		if (c.im.RemoteTombstone(tieredID) != nil) != want {
 			t.Errorf("%q: the tombstone is %v", configs, c.im.RemoteTombstone(tieredID))
 		}
 		if want {
 			c.attach("t", errcode.InvalidRequest, schema.RemoteAttach{Pages: []metadata.RemoteLogChange{upload(0, 0, 1)}})
 		}
 		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []ident.TopicID{tieredID}})
-		if c.apply(recs...); c.im.RemoteTombstone(tieredID) != nil {
+		c.apply(recs...)
+		if c.im.RemoteTombstone(tieredID) != nil {
 			t.Errorf("%q: the tombstone stays", configs)
 		}
 	}

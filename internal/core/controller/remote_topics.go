@@ -16,7 +16,9 @@ func checkTopicConfig(im *metadata.Image, env Env, name string, before map[strin
 	if err := config.CheckTopic(after); err != nil {
 		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
-	switch was, is := config.Tiered(before), config.Tiered(after.Resource); {
+	was := config.Tiered(before)
+	is := config.Tiered(after.Resource)
+	switch {
 	case is && !was:
 		return checkTieringPossible(im, env, name)
 	case was && !is:
@@ -99,7 +101,8 @@ func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record 
 func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema.Record, complete bool) {
 	var candidates []string
 	for _, r := range recs {
-		if c, ok := r.(*schema.Config); ok && c.ResourceType == schema.TopicResource && c.Name == config.RemoteStorageEnableKey {
+		c, ok := r.(*schema.Config)
+		if ok && c.ResourceType == schema.TopicResource && c.Name == config.RemoteStorageEnableKey {
 			candidates = append(candidates, c.ResourceName)
 		}
 	}

@@ -53,7 +53,10 @@ func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*
 // list.
 func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 	rt := kmsg.NewCreateTopicsResponseTopic()
-	rt.Topic, rt.NumPartitions, rt.ReplicationFactor, rt.Configs = topic, -1, -1, []kmsg.CreateTopicsResponseTopicConfig{}
+	rt.Topic = topic
+	rt.NumPartitions = -1
+	rt.ReplicationFactor = -1
+	rt.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 	apiErr.writeTo(&rt.ErrorCode, &rt.ErrorMessage)
 	return rt
 }
@@ -63,7 +66,9 @@ func notCreated(topic string, apiErr *apiError) kmsg.CreateTopicsResponseTopic {
 func HideConfigs(t *kmsg.CreateTopicsResponseTopic) {
 	if t.ErrorCode == int16(errcode.None) {
 		t.ConfigErrorCode = int16(errcode.TopicAuthorizationFailed)
-		t.NumPartitions, t.ReplicationFactor, t.Configs = -1, -1, []kmsg.CreateTopicsResponseTopicConfig{}
+		t.NumPartitions = -1
+		t.ReplicationFactor = -1
+		t.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 	}
 }
 
@@ -101,12 +106,16 @@ func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences in
 		c.recs = append(c.recs, newPartition(c.im, id, int32(n), brokers))
 	}
 	rt.Topic, rt.TopicID = req.Topic, id
-	rt.NumPartitions, rt.ReplicationFactor = int32(len(replicas)), int16(len(replicas[0]))
+	rt.NumPartitions = int32(len(replicas))
+	rt.ReplicationFactor = int16(len(replicas[0]))
 	layers := configLayers(c.im, c.env, configs)
 	for _, k := range config.Keys(config.ScopeTopic) {
 		e := layers.Effective(k)
 		rc := kmsg.NewCreateTopicsResponseTopicConfig()
-		rc.Name, rc.ReadOnly, rc.Source, rc.IsSensitive = k.Name, k.ReadOnly(), int8(e.Source), k.Sensitive()
+		rc.Name = k.Name
+		rc.ReadOnly = k.ReadOnly()
+		rc.Source = int8(e.Source)
+		rc.IsSensitive = k.Sensitive()
 		if !e.Null {
 			rc.Value = &e.Value
 		}
@@ -180,7 +189,8 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]i
 	if req.NumPartitions < -1 || req.NumPartitions == 0 {
 		return nil, apiErrorf(errcode.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
 	}
-	count, factor := int(req.NumPartitions), int(req.ReplicationFactor)
+	count := int(req.NumPartitions)
+	factor := int(req.ReplicationFactor)
 	if count == -1 {
 		count = int(c.env.Config.NumPartitions)
 	}
@@ -191,7 +201,8 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]i
 		return nil, apiErr
 	}
 	start := c.env.Seed + uint64(c.partitions)
-	if c.partitions += count; c.partitions > operationRecordsMax {
+	c.partitions += count
+	if c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
 	}
 	replicas := make([][]ident.BrokerID, count)
@@ -209,7 +220,8 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 	case req.NumPartitions != -1:
 		return nil, apiErrorf(errcode.InvalidRequest, "with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
 	}
-	if c.partitions += len(req.ReplicaAssignment); c.partitions > operationRecordsMax {
+	c.partitions += len(req.ReplicaAssignment)
+	if c.partitions > operationRecordsMax {
 		return nil, tooLarge(c.partitions, "partitions")
 	}
 	replicas := make([][]ident.BrokerID, len(req.ReplicaAssignment))
@@ -234,7 +246,9 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 // replication factor defaults to min(3, usable brokers), and Maintain raises it when brokers join.
 func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsRequestTopic {
 	t := kmsg.NewCreateTopicsRequestTopic()
-	t.Topic, t.NumPartitions, t.ReplicationFactor = name, -1, -1
+	t.Topic = name
+	t.NumPartitions = -1
+	t.ReplicationFactor = -1
 	var in config.InternalTopic
 	entries := [][2]string{{"cleanup.policy", "compact"}, {"compression.type", "producer"}}
 	switch name {
@@ -249,7 +263,8 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	default:
 		return t
 	}
-	t.NumPartitions, t.ReplicationFactor = in.NumPartitions, in.ReplicationFactor
+	t.NumPartitions = in.NumPartitions
+	t.ReplicationFactor = in.ReplicationFactor
 	if t.ReplicationFactor == 0 {
 		placer := newReplicaPlacer(im)
 		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))

@@ -216,7 +216,8 @@ func decideFounding(self Report, results []Result) (Decision, error) {
 	}
 	// Controllers with different lists could each have the lowest ID of their own list.
 	for _, r := range results {
-		if theirs := r.Report.Controllers; r.Report.Incarnation != self.Incarnation && !slices.Equal(theirs, d.Controllers) {
+		theirs := r.Report.Controllers
+		if r.Report.Incarnation != self.Incarnation && !slices.Equal(theirs, d.Controllers) {
 			d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; it has found %v, and all nodes need the same list",
 				r.Seed, d.Controllers, theirs)
 			if len(theirs) == 0 {

@@ -104,7 +104,8 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 		}
 		members := func(cluster string, foundersOnly bool) (n int) {
 			for _, o := range nodes {
-				if r := o.report; r.State == Member && r.ClusterID == cluster && (!foundersOnly || HasDirectory(r.Founders, r.Self.Directory)) {
+				r := o.report
+				if r.State == Member && r.ClusterID == cluster && (!foundersOnly || HasDirectory(r.Founders, r.Self.Directory)) {
 					n++
 				}
 			}
@@ -121,7 +122,8 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 			case n.report.State == Member:
 			case len(n.round) < len(nodes):
 				report := nodes[len(n.round)].report
-				if n.round = append(n.round, &report); rng.IntN(8) == 0 {
+				n.round = append(n.round, &report)
+				if rng.IntN(8) == 0 {
 					n.round[len(n.round)-1] = nil
 				}
 			default:
@@ -131,7 +133,9 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 					d.Adopt = &Report{ClusterID: fmt.Sprint(step), Founders: d.Found}
 				}
 				if d.Adopt != nil {
-					n.report.State, n.report.ClusterID, n.report.Founders = Member, d.Adopt.ClusterID, d.Adopt.Founders
+					n.report.State = Member
+					n.report.ClusterID = d.Adopt.ClusterID
+					n.report.Founders = d.Adopt.Founders
 				}
 				if cluster := n.report.ClusterID; members(cluster, true) >= 2 && cluster != active {
 					if active != "" {
@@ -149,7 +153,9 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 }
 
 func TestCheckCluster(t *testing.T) {
-	self, foreign, namesake := empty(1, memberOf("a")), empty(2, memberOf("b")), empty(3, memberOf("a"))
+	self := empty(1, memberOf("a"))
+	foreign := empty(2, memberOf("b"))
+	namesake := empty(3, memberOf("a"))
 	self.Founders, namesake.Founders = []Replica{replica(1)}, []Replica{replica(3)}
 	if err := CheckCluster(self.Identity(), resultsOf(self, foreign, nil)); err != nil {
 		t.Errorf("one foreign seed of three: %v", err)

@@ -12,7 +12,9 @@ import (
 )
 
 func TestSurvivor(t *testing.T) {
-	topic, disk, lostDisk := ident.TopicID{1}, ident.DirectoryID{1}, ident.DirectoryID{2}
+	topic := ident.TopicID{1}
+	disk := ident.DirectoryID{1}
+	lostDisk := ident.DirectoryID{2}
 	partition := func(index int32, dir ident.DirectoryID, replicas, isr []ident.BrokerID) schema.Record {
 		return &schema.Partition{
 			TopicID:     topic,

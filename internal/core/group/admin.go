@@ -36,7 +36,8 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 		r.State = string(Dead)
 		if version >= 6 {
 			message := "classic group not found: " + v.id
-			r.ErrorCode, r.ErrorMessage = int16(errcode.GroupIDNotFound), &message
+			r.ErrorCode = int16(errcode.GroupIDNotFound)
+			r.ErrorMessage = &message
 		}
 		return r
 	}
@@ -48,8 +49,12 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	}
 	for _, m := range c.members {
 		d := kmsg.NewDescribeGroupsResponseGroupMember()
-		d.MemberID, d.InstanceID, d.ClientID, d.ClientHost = m.id, m.instance, m.client.ID, m.client.Host
-		if d.MemberAssignment = m.assignment; stable {
+		d.MemberID = m.id
+		d.InstanceID = m.instance
+		d.ClientID = m.client.ID
+		d.ClientHost = m.client.Host
+		d.MemberAssignment = m.assignment
+		if stable {
 			d.ProtocolMetadata = m.metadata(c.protocol)
 		}
 		r.Members = append(r.Members, d)
@@ -75,7 +80,8 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	list := []kmsg.ListGroupsResponseGroup{}
 	for _, g := range gs.committedGroups() {
 		l := kmsg.NewListGroupsResponseGroup()
-		l.Group, l.GroupState = g.id, string(g.membership().groupState())
+		l.Group = g.id
+		l.GroupState = string(g.membership().groupState())
 		l.GroupType, l.ProtocolType = g.membership().types()
 		if !matches(f.States, l.GroupState) || !matches(f.Types, l.GroupType) {
 			continue

@@ -25,7 +25,8 @@ type loadIndex struct {
 func (l *loadIndex) imbalance(members []int32) int32 {
 	least, most := l.load[members[0]], l.load[members[0]]
 	for _, m := range members {
-		least, most = min(least, l.load[m]), max(most, l.load[m])
+		least = min(least, l.load[m])
+		most = max(most, l.load[m])
 	}
 	return most - least
 }
@@ -42,8 +43,13 @@ func (l *loadIndex) reset(members []int32) {
 		l.sorted = append(l.sorted, int32(k))
 	}
 	n := len(l.sorted)
-	l.minLoad, l.nextReceiver, l.receiverEnd = l.load[l.sorted[0]]-1, 0, 0
-	l.maxLoad, l.nextDonor, l.donorStart, l.donorEnd = l.load[l.sorted[n-1]]+1, n-1, n, n
+	l.minLoad = l.load[l.sorted[0]] - 1
+	l.nextReceiver = 0
+	l.receiverEnd = 0
+	l.maxLoad = l.load[l.sorted[n-1]] + 1
+	l.nextDonor = n - 1
+	l.donorStart = n
+	l.donorEnd = n
 }
 
 // nextLeastLoaded returns the member that should receive the next partition.

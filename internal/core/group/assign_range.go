@@ -21,7 +21,8 @@ func assignRange(members []subscriber, partitions map[ident.TopicID]int32) []ass
 	}
 	all := indexes(int(longest)) // every range is a subslice of this
 	for _, t := range topics {
-		quota, extra := t.partitions/int32(len(t.members)), t.partitions%int32(len(t.members))
+		quota := t.partitions / int32(len(t.members))
+		extra := t.partitions % int32(len(t.members))
 		for i, start := 0, int32(0); start < t.partitions; i++ {
 			end := start + quota
 			if int32(i) < extra {

@@ -126,7 +126,9 @@ func (c *classicGroup) replay(v *kmsg.GroupMetadataValue) {
 // keyed by member ID.
 func (op classicOp) persistGroup(assignments map[string][]byte) {
 	v := kmsg.NewGroupMetadataValue()
-	v.Version, v.ProtocolType, v.Generation = groupValueVersion, op.protocolType, op.generation
+	v.Version = groupValueVersion
+	v.ProtocolType = op.protocolType
+	v.Generation = op.generation
 	v.CurrentStateTimestamp = op.now.UnixMilli()
 	if len(op.members) > 0 {
 		v.Protocol, v.Leader = &op.protocol, &op.leader

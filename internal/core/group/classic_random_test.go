@@ -101,7 +101,8 @@ func (s *classicSim) stepClient(r *classicClient, faults bool) {
 		s.consumeAndCommit(r, faults)
 	default:
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: r.id, Generation: r.generation}
-		if a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse); a != nil {
+		a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
+		if a != nil {
 			s.handleError(r, a.ErrorCode)
 		}
 	}
@@ -109,7 +110,10 @@ func (s *classicSim) stepClient(r *classicClient, faults bool) {
 
 func (s *classicSim) join(r *classicClient, faults bool) {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.MemberID, req.ProtocolType = 5, "g", r.id, consumerProtocolType
+	req.Version = 5
+	req.Group = "g"
+	req.MemberID = r.id
+	req.ProtocolType = consumerProtocolType
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 15_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	a, _ := s.send(faults, func(to rsm.Ticket) Output {
@@ -120,8 +124,12 @@ func (s *classicSim) join(r *classicClient, faults bool) {
 	case errcode.Code(a.ErrorCode) == errcode.MemberIDRequired:
 		r.id = a.MemberID
 	default:
-		if s.handleError(r, a.ErrorCode); a.ErrorCode == 0 {
-			r.id, r.generation, r.synced, r.members = a.MemberID, a.Generation, false, nil
+		s.handleError(r, a.ErrorCode)
+		if a.ErrorCode == 0 {
+			r.id = a.MemberID
+			r.generation = a.Generation
+			r.synced = false
+			r.members = nil
 			for _, m := range a.Members {
 				r.members = append(r.members, m.MemberID)
 			}
@@ -144,7 +152,8 @@ func (s *classicSim) sync(r *classicClient, faults bool) {
 	if a == nil {
 		return // no response yet; the client will retry
 	}
-	if s.handleError(r, a.ErrorCode); a.ErrorCode != 0 {
+	s.handleError(r, a.ErrorCode)
+	if a.ErrorCode != 0 {
 		return
 	}
 	r.synced, r.owned = true, nil
@@ -193,7 +202,8 @@ func (s *classicSim) resendStaleCommit() {
 		return
 	}
 	c := old[s.rand.IntN(len(old))]
-	if codes := s.call(func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code); codes[0] == errcode.None {
+	codes := s.call(func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code)
+	if codes[0] == errcode.None {
 		s.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, s.lastCommitGeneration)
 	}
 }
@@ -227,7 +237,8 @@ func (s *classicSim) checkConverges() {
 	for _, r := range s.clients {
 		owned = append(owned, r.owned...)
 	}
-	if slices.Sort(owned); len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
+	slices.Sort(owned)
+	if len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
 		s.t.Errorf("G2: the owned partitions are %v of %d; the group is %s", owned, classicPartitions, s.m.getOrNew("g").classicGroup.state)
 	}
 }

@@ -59,7 +59,9 @@ func newConsumerGroup() *consumerGroup {
 // maps of owners are shared, and are copied on write.
 func (c *consumerGroup) clone() *consumerGroup {
 	copied := *c
-	copied.members, copied.regexes, copied.owners = maps.Clone(c.members), maps.Clone(c.regexes), maps.Clone(c.owners)
+	copied.members = maps.Clone(c.members)
+	copied.regexes = maps.Clone(c.regexes)
+	copied.owners = maps.Clone(c.owners)
 	return &copied
 }
 
@@ -141,7 +143,8 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 	if r.Kind == schema.ConsumerMemberKind && r.Value == nil {
 		delete(g.deadlines, r.Name) // done here because a consumerOp may still be rejected
 	}
-	if g.consumerGroup.replay(r); !g.consumerGroup.exists() {
+	g.consumerGroup.replay(r)
+	if !g.consumerGroup.exists() {
 		g.consumerGroup = nil
 	}
 }
@@ -156,7 +159,8 @@ func (g *group) resetMemberDeadlines(now time.Time, cfg config.Group) {
 	maps.DeleteFunc(g.consumerGroup.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
 	for id, m := range g.consumerGroup.members { // order does not matter: members are independent
 		g.updateDeadlines(id, func(p *memberDeadlines) {
-			if p.session = now.Add(cfg.SessionTimeout); m.isClassic() {
+			p.session = now.Add(cfg.SessionTimeout)
+			if m.isClassic() {
 				p.session = now.Add(millis(m.Classic.SessionTimeoutMs))
 			} else if m.state == schema.MemberRevoking {
 				p.revoke = now.Add(millis(m.RebalanceTimeoutMs))
@@ -170,7 +174,9 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 	case nil:
 		c.replayTombstone(r)
 	case *schema.ConsumerGroup:
-		c.persisted, c.epoch, c.topicsHash = true, v.Epoch, v.TopicsHash
+		c.persisted = true
+		c.epoch = v.Epoch
+		c.topicsHash = v.TopicsHash
 	case *schema.SubscribedTopics:
 		c.hasLegacyTopics = true
 	case *schema.TargetEpoch:
@@ -184,8 +190,11 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 	case *schema.CurrentAssignment:
 		c.updateMember(r.Name, func(m *consumer) {
 			c.removeOwner(m)
-			m.epoch, m.previousEpoch, m.state = v.Epoch, v.Previous, v.State
-			m.assigned, m.revoking = partitionEpochsOf(v.Assigned, v.Epoch), partitionEpochsOf(v.Revoking, v.Epoch)
+			m.epoch = v.Epoch
+			m.previousEpoch = v.Previous
+			m.state = v.State
+			m.assigned = partitionEpochsOf(v.Assigned, v.Epoch)
+			m.revoking = partitionEpochsOf(v.Revoking, v.Epoch)
 			c.addOwner(m)
 		})
 	}
@@ -194,7 +203,9 @@ func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
 func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	switch r.Kind {
 	case schema.ConsumerGroupKind:
-		c.persisted, c.epoch, c.topicsHash = false, initialGroupEpoch, 0
+		c.persisted = false
+		c.epoch = initialGroupEpoch
+		c.topicsHash = 0
 	case schema.SubscribedTopicsKind:
 		c.hasLegacyTopics = false
 	case schema.TargetEpochKind:
@@ -208,7 +219,11 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	case schema.CurrentAssignmentKind:
 		c.updateMember(r.Name, func(m *consumer) {
 			c.removeOwner(m)
-			m.epoch, m.previousEpoch, m.state, m.assigned, m.revoking = 0, 0, schema.MemberStable, nil, nil
+			m.epoch = 0
+			m.previousEpoch = 0
+			m.state = schema.MemberStable
+			m.assigned = nil
+			m.revoking = nil
 		})
 	}
 }
@@ -254,7 +269,8 @@ func (c *consumerGroup) removeOwner(m *consumer) {
 				_, had := partitions[p]
 				return had && owner == m.id
 			})
-			if c.owners[topic] = owners; len(owners) == 0 {
+			c.owners[topic] = owners
+			if len(owners) == 0 {
 				delete(c.owners, topic)
 			}
 		}

@@ -90,21 +90,30 @@ func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consum
 	r.Group = id
 	if c == nil {
 		message := "consumer group not found: " + id
-		r.ErrorCode, r.ErrorMessage = int16(errcode.GroupIDNotFound), &message
+		r.ErrorCode = int16(errcode.GroupIDNotFound)
+		r.ErrorMessage = &message
 		return r
 	}
 	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch
 	r.AssignorName = c.preferredAssignor(gs.cfg.Consumers.Assignors)
 	for _, m := range c.sortedMembers() {
 		d := kmsg.NewConsumerGroupDescribeResponseGroupMember()
-		d.MemberID, d.InstanceID, d.RackID, d.MemberEpoch = m.id, m.Instance, m.Rack, m.epoch
-		d.ClientID, d.ClientHost, d.SubscribedTopics, d.SubscribedTopicRegex = m.ClientID, m.ClientHost, m.Topics, m.Expression
+		d.MemberID = m.id
+		d.InstanceID = m.Instance
+		d.RackID = m.Rack
+		d.MemberEpoch = m.epoch
+		d.ClientID = m.ClientID
+		d.ClientHost = m.ClientHost
+		d.SubscribedTopics = m.Topics
+		d.SubscribedTopicRegex = m.Expression
 		owned := m.assigned.partitions()
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
 			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // owned until the revocation is acknowledged
 		}
-		d.Assignment, d.TargetAssignment = describeAssignment(owned, gs.cluster), describeAssignment(m.target, gs.cluster)
-		if d.MemberType = 1; m.isClassic() {
+		d.Assignment = describeAssignment(owned, gs.cluster)
+		d.TargetAssignment = describeAssignment(m.target, gs.cluster)
+		d.MemberType = 1
+		if m.isClassic() {
 			d.MemberType = 0
 		}
 		r.Members = append(r.Members, d)
@@ -118,7 +127,9 @@ func describeAssignment(a assignment, topics *metadata.Image) kmsg.Assignment {
 	for _, id := range sortedTopics(a) {
 		if topic := topics.TopicByID(id); topic != nil && len(a[id]) > 0 {
 			t := kmsg.NewAssignmentTopicPartition()
-			t.TopicID, t.Topic, t.Partitions = id, topic.Name, a[id]
+			t.TopicID = id
+			t.Topic = topic.Name
+			t.Partitions = a[id]
 			r.TopicPartitions = append(r.TopicPartitions, t)
 		}
 	}

@@ -126,7 +126,8 @@ func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.Join
 	if err != nil {
 		return nil, rejectf(errcode.InconsistentGroupProtocol, "%v", err)
 	}
-	updated.Instance, updated.RebalanceTimeoutMs = req.InstanceID, req.RebalanceTimeoutMillis
+	updated.Instance = req.InstanceID
+	updated.RebalanceTimeoutMs = req.RebalanceTimeoutMillis
 	if req.Version == 0 {
 		updated.RebalanceTimeoutMs = req.SessionTimeoutMillis // version 0 has no rebalance timeout (G-2)
 	}
@@ -152,7 +153,9 @@ func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.Join
 	op.updateDeadlines(id, func(p *memberDeadlines) {
 		*p = memberDeadlines{session: op.now.Add(millis(req.SessionTimeoutMillis)), sync: op.now.Add(millis(updated.RebalanceTimeoutMs))}
 	})
-	m, protocolType, protocol := op.c.members[id], consumerProtocolType, classic.Protocols[0].Name
+	m := op.c.members[id]
+	protocolType := consumerProtocolType
+	protocol := classic.Protocols[0].Name
 	if op.shouldDowngrade() { // m replaced the last consumer protocol member
 		op.downgradeToClassic()
 	}
@@ -222,7 +225,8 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 		return
 	}
 	t.updateDeadlines(m.id, func(p *memberDeadlines) {
-		p.sync, p.session = time.Time{}, t.now.Add(millis(m.Classic.SessionTimeoutMs))
+		p.sync = time.Time{}
+		p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs))
 	})
 	t.reply(to, &kmsg.SyncGroupResponse{ProtocolType: req.ProtocolType, Protocol: req.Protocol, MemberAssignment: encodeClassicAssignment(m, t.cluster)})
 }

@@ -101,12 +101,19 @@ func (op *consumerOp) downgradeToClassic() {
 	members := op.c.sortedMembers()
 	protocol := op.c.commonProtocol()
 	v := kmsg.NewGroupMetadataValue()
-	v.Version, v.ProtocolType, v.Generation, v.Protocol = groupValueVersion, consumerProtocolType, op.c.epoch, &protocol
+	v.Version = groupValueVersion
+	v.ProtocolType = consumerProtocolType
+	v.Generation = op.c.epoch
+	v.Protocol = &protocol
 	v.CurrentStateTimestamp = op.now.UnixMilli()
 	for _, m := range members {
 		s := kmsg.NewGroupMetadataValueMember()
-		s.MemberID, s.InstanceID, s.ClientID, s.ClientHost = m.id, m.Instance, m.ClientID, m.ClientHost
-		s.RebalanceTimeoutMillis, s.SessionTimeoutMillis = m.RebalanceTimeoutMs, m.Classic.SessionTimeoutMs
+		s.MemberID = m.id
+		s.InstanceID = m.Instance
+		s.ClientID = m.ClientID
+		s.ClientHost = m.ClientHost
+		s.RebalanceTimeoutMillis = m.RebalanceTimeoutMs
+		s.SessionTimeoutMillis = m.Classic.SessionTimeoutMs
 		for _, p := range m.Classic.Protocols {
 			if p.Name == protocol {
 				s.Subscription = p.Metadata
@@ -165,14 +172,16 @@ func (m *member) toConsumerMember(protocol string, topics *metadata.Image) (*sch
 	for _, p := range m.protocols {
 		classic.Protocols = append(classic.Protocols, schema.ClassicProtocol{Name: p.name, Metadata: p.metadata})
 	}
-	if i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol }); i > 0 {
+	i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
+	if i > 0 {
 		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0] // the group's selected protocol must come first
 	}
 	c, _, err := decodeClassicMember(classic, m.client)
 	if err != nil {
 		return nil, nil, err
 	}
-	c.Instance, c.RebalanceTimeoutMs = m.instance, int32(m.rebalanceTimeout.Milliseconds())
+	c.Instance = m.instance
+	c.RebalanceTimeoutMs = int32(m.rebalanceTimeout.Milliseconds())
 	assigned, err := decodeClassicAssignment(m.assignment, topics)
 	return c, assigned, err
 }

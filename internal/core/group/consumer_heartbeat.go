@@ -190,7 +190,9 @@ func (op *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (change
 		before = m.ConsumerMember
 	}
 	updated := *before
-	updated.ClientID, updated.ClientHost, updated.Classic = b.Client.ID, b.Client.Host, nil
+	updated.ClientID = b.Client.ID
+	updated.ClientHost = b.Client.Host
+	updated.Classic = nil
 	setIfPresent(&updated.Instance, req.InstanceID)
 	setIfPresent(&updated.Rack, req.RackID)
 	setIfPresent(&updated.Assignor, req.ServerAssignor)
@@ -212,7 +214,8 @@ func (op *consumerOp) writeMember(id string, before, updated *schema.ConsumerMem
 	if op.c.members[id] == nil || !reflect.DeepEqual(before, updated) {
 		op.write(schema.ConsumerMemberKind, id, updated)
 	}
-	old, current := deref(before.Expression), deref(updated.Expression)
+	old := deref(before.Expression)
+	current := deref(updated.Expression)
 	if old != current {
 		op.maybeDeleteRegex(old)
 	}
@@ -256,7 +259,8 @@ func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChan
 		Epoch: next.epoch, Previous: next.previousEpoch, State: next.state, Assigned: next.assigned.toRecord(), Revoking: next.revoking.toRecord(),
 	})
 	op.updateDeadlines(id, func(p *memberDeadlines) {
-		if p.revoke = (time.Time{}); next.state == schema.MemberRevoking && !m.isClassic() {
+		p.revoke = (time.Time{})
+		if next.state == schema.MemberRevoking && !m.isClassic() {
 			p.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})

@@ -190,7 +190,8 @@ func (s *consumerSim) execute(request func(to rsm.Ticket) Output) Output {
 // crash.
 func (s *consumerSim) applyOrCrash(o Output) bool {
 	if len(o.Records) > 0 {
-		if s.appends++; s.appends == s.params.crashAt {
+		s.appends++
+		if s.appends == s.params.crashAt {
 			s.crashAndReload(o, s.params.written)
 			return false
 		}
@@ -215,7 +216,9 @@ func (s *consumerSim) stepClient(m *simClient, faults bool) {
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, m.epoch
+	req.Group = "g"
+	req.MemberID = m.id
+	req.MemberEpoch = m.epoch
 	if m.epoch == 0 || m.needsReport || s.rand.IntN(5) == 0 {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		for _, at := range m.sortedOwned() {
@@ -267,7 +270,8 @@ func (s *consumerSim) stepClassicClient(m *simClient, faults bool) {
 		if r == nil {
 			return // no response yet; the client will retry
 		}
-		if s.handleClassicError(m, r.ErrorCode); r.ErrorCode != 0 {
+		s.handleClassicError(m, r.ErrorCode)
+		if r.ErrorCode != 0 {
 			return
 		}
 		m.synced, m.owned = true, map[simPartition]bool{}
@@ -292,7 +296,10 @@ func (s *consumerSim) join(m *simClient, faults bool) {
 		}
 	}
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.MemberID, req.ProtocolType = 3, "g", m.id, consumerProtocolType
+	req.Version = 3
+	req.Group = "g"
+	req.MemberID = m.id
+	req.ProtocolType = consumerProtocolType
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 30_000, 30_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "cooperative-sticky", Metadata: subscription.AppendTo(nil)}}
 	if m.epoch < 0 {
@@ -304,8 +311,11 @@ func (s *consumerSim) join(m *simClient, faults bool) {
 	if r == nil {
 		return // no response yet; the client will retry
 	}
-	if s.handleClassicError(m, r.ErrorCode); r.ErrorCode == 0 {
-		m.id, m.epoch, m.synced = r.MemberID, r.Generation, false
+	s.handleClassicError(m, r.ErrorCode)
+	if r.ErrorCode == 0 {
+		m.id = r.MemberID
+		m.epoch = r.Generation
+		m.synced = false
 	}
 }
 
@@ -331,7 +341,9 @@ func (s *consumerSim) leave(m *simClient) {
 		return
 	}
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch = "g", m.id, -1
+	req.Group = "g"
+	req.MemberID = m.id
+	req.MemberEpoch = -1
 	s.send(true, func(to rsm.Ticket) Output { return s.m.ConsumerHeartbeat(s.now, to, &Heartbeat{Request: req}) })
 }
 
@@ -385,7 +397,8 @@ func (s *consumerSim) checkConverges() {
 		}
 	}
 	g := s.m.getOrNew("g")
-	if want := len(s.cluster.Topic("t").Partitions) + len(s.cluster.Topic("u").Partitions); len(readers) != want || g.membership().groupState() != Stable {
+	want := len(s.cluster.Topic("t").Partitions) + len(s.cluster.Topic("u").Partitions)
+	if len(readers) != want || g.membership().groupState() != Stable {
 		s.t.Errorf("%d of %d partitions are read, and the group is %s", len(readers), want, g.membership().groupState())
 	}
 }

@@ -84,7 +84,9 @@ func (r *reconciler) revokeUnsubscribed(m consumer) consumer {
 // to revoke.
 func (r *reconciler) advance(m consumer) consumer {
 	subscribed := r.subscribed()
-	kept, revoked, hasUnreleased := partitionEpochs{}, partitionEpochs{}, false
+	kept := partitionEpochs{}
+	revoked := partitionEpochs{}
+	hasUnreleased := false
 	for topic, partitions := range m.assigned { // order does not matter: topics are independent
 		for p, since := range partitions { // order does not matter here either
 			if _, wanted := slices.BinarySearch(r.target[topic], p); wanted && subscribed[topic] {
@@ -95,7 +97,9 @@ func (r *reconciler) advance(m consumer) consumer {
 		}
 	}
 	if len(revoked) > 0 && r.stillOwnsAny(revoked) {
-		m.state, m.assigned, m.revoking = schema.MemberRevoking, kept, revoked
+		m.state = schema.MemberRevoking
+		m.assigned = kept
+		m.revoking = revoked
 		return m
 	}
 	for topic, partitions := range r.target { // order does not matter: topics are independent
@@ -110,7 +114,9 @@ func (r *reconciler) advance(m consumer) consumer {
 			}
 		}
 	}
-	m.state, m.assigned, m.revoking = schema.MemberStable, kept, partitionEpochs{}
+	m.state = schema.MemberStable
+	m.assigned = kept
+	m.revoking = partitionEpochs{}
 	if hasUnreleased {
 		m.state = schema.MemberAwaiting
 	}

@@ -49,7 +49,10 @@ func (h *harness) topicID(name string) ident.TopicID {
 
 func (h *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch, req.InstanceID = w.positional[1], memberID(w.positional[2]), int32(w.number(w.positional[3])), w.instance()
+	req.Group = w.positional[1]
+	req.MemberID = memberID(w.positional[2])
+	req.MemberEpoch = int32(w.number(w.positional[3]))
+	req.InstanceID = w.instance()
 	text := func(key string) *string {
 		if v, ok := w.keys[key]; ok {
 			return &v
@@ -87,7 +90,8 @@ func canDescribe(topic string) bool { return !strings.HasPrefix(topic, "secret")
 func (h *harness) resolveRegex(expression string) *RegexResult {
 	r := &RegexResult{Expression: expression, AsOf: h.cluster.Offset()}
 	re, err := regexp.Compile(expression)
-	if r.Err = err; err != nil {
+	r.Err = err
+	if err != nil {
 		return r
 	}
 	re.Longest()

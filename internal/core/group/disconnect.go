@@ -22,7 +22,8 @@ type Watch struct {
 
 // HeartbeatWithWatch is like Heartbeat, and makes w replace the member's earlier watch.
 func (gs *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest, w Watch) Output {
-	if m, code := gs.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID); code == errcode.None {
+	m, code := gs.getOrNew(req.Group).classicGroup.validateMember(req.MemberID, req.InstanceID)
+	if code == errcode.None {
 		m.connection = w.Connection
 	}
 	return gs.Heartbeat(now, to, req)

@@ -77,7 +77,8 @@ func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
 	for _, transactional := range []bool{false, true} {
 		s := newHarness(t)
 		out := s.m.CommitOffsets(s.now, 1, &Commit{Group: strings.Repeat("g", StringBytesMax), Generation: -1, Transactional: transactional, Offsets: make([]CommitOffset, 1000)})
-		if reply := s.formatReply(out.Replies[0].Response); len(out.Records) > 0 || !strings.Contains(reply, "INVALID_COMMIT_OFFSET_SIZE") {
+		reply := s.formatReply(out.Replies[0].Response)
+		if len(out.Records) > 0 || !strings.Contains(reply, "INVALID_COMMIT_OFFSET_SIZE") {
 			t.Errorf("got %d records and reply %.50s; want no records and a size error", len(out.Records), reply)
 		}
 	}

@@ -113,7 +113,8 @@ func (g *group) Due() (at time.Time, ok bool) {
 
 // replayGroupMetadata applies the record of a classic group. A nil v is a tombstone.
 func (g *group) replayGroupMetadata(v *kmsg.GroupMetadataValue) {
-	if g.emptySince = (time.Time{}); v != nil {
+	g.emptySince = (time.Time{})
+	if v != nil {
 		g.emptySince = time.UnixMilli(v.CurrentStateTimestamp)
 	}
 	g.classicGroup.replay(v)

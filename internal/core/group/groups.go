@@ -56,7 +56,8 @@ func (gs *Groups) OnMetadataUpdate(now time.Time, im *metadata.Image) {
 		return
 	}
 	first := gs.cluster.Offset() == noOffset
-	if gs.cluster = im; first {
+	gs.cluster = im
+	if first {
 		gs.adoptTopics()
 		gs.scheduleTopicCleanup(now)
 	}
@@ -139,7 +140,8 @@ func (gs *Groups) Tick(now time.Time) Output {
 	if !gs.nextExpiryCheck.IsZero() && !now.Before(gs.nextExpiryCheck) {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
-			if at, ok := g.earliestExpiry(gs.cfg.OffsetRetention); ok && !now.Before(at) || g.offsets.hasDeletedTopic(gs.cluster) {
+			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
+			if ok && !now.Before(at) || g.offsets.hasDeletedTopic(gs.cluster) {
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}

@@ -249,7 +249,10 @@ func (op classicOp) startOrAdvanceRebalance() {
 		op.failSync(m, errcode.RebalanceInProgress)
 		m.needsSync = false
 	}
-	op.syncDeadline, op.delayedAssignment, op.delayedUntil, op.handover = time.Time{}, nil, time.Time{}, handover{}
+	op.syncDeadline = time.Time{}
+	op.delayedAssignment = nil
+	op.delayedUntil = time.Time{}
+	op.handover = handover{}
 	op.initialRebalance = op.state == Empty
 	op.state = Preparing
 	op.joinDeadline = op.now.Add(op.rebalanceTimeout())
@@ -264,7 +267,8 @@ func (op classicOp) startOrAdvanceRebalance() {
 // join, up to maxJoinDeadline. Kafka instead waits out the delay and repeats it if any member
 // joined meanwhile (G-2).
 func (op classicOp) extendInitialDelay() {
-	if op.joinDeadline = op.now.Add(op.cfg.InitialDelay); op.joinDeadline.After(op.maxJoinDeadline) {
+	op.joinDeadline = op.now.Add(op.cfg.InitialDelay)
+	if op.joinDeadline.After(op.maxJoinDeadline) {
 		op.joinDeadline = op.maxJoinDeadline
 	}
 }
@@ -298,10 +302,15 @@ func (op classicOp) completeJoin() {
 		op.initialRebalance = false
 		return
 	}
-	op.joinDeadline, op.initialRebalance, op.maxJoinDeadline = time.Time{}, false, time.Time{}
+	op.joinDeadline = time.Time{}
+	op.initialRebalance = false
+	op.maxJoinDeadline = time.Time{}
 	op.generation++
 	if len(op.members) == 0 {
-		op.state, op.protocol, op.leader, op.emptySince = Empty, "", "", op.now
+		op.state = Empty
+		op.protocol = ""
+		op.leader = ""
+		op.emptySince = op.now
 		op.finishJournalEntry((*member).currentAssignment)
 		op.persistGroup(nil)
 		return

@@ -138,7 +138,8 @@ func (r *activeRebalance) addTrigger(t Trigger) {
 // recordJoin records that a member has rejoined and still owns stillOwned partitions. Its other
 // partitions are paused from now on.
 func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, stillOwned int) {
-	r.entry.LastToJoin, r.entry.LastJoined = member, now.Sub(r.entry.Began)
+	r.entry.LastToJoin = member
+	r.entry.LastJoined = now.Sub(r.entry.Began)
 	r.startPause(member, r.ownedBefore[member.name()]-stillOwned, now)
 }
 

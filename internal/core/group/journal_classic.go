@@ -49,7 +49,8 @@ func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	}
 	u, after := op.rebalance, op.decodeOwners(assignment)
 	op.rebalance = nil
-	u.entry.Generation, u.entry.Members = op.generation, len(op.members)
+	u.entry.Generation = op.generation
+	u.entry.Members = len(op.members)
 	op.out.Effects = append(op.out.Effects, u.finish(op.now, after))
 	if after == nil {
 		return
@@ -78,7 +79,8 @@ func (op classicOp) decodeOwners(assignment func(*member) []byte) owners {
 	}
 	o := owners{}
 	for _, m := range op.members {
-		name, a := m.identity().name(), kmsg.ConsumerMemberAssignment{}
+		name := m.identity().name()
+		a := kmsg.ConsumerMemberAssignment{}
 		if raw := assignment(m); len(raw) == 0 {
 			continue
 		} else if err := a.ReadFrom(raw); err != nil {

@@ -11,7 +11,8 @@ import (
 func (c *consumer) identity() MemberIdentity {
 	w := MemberIdentity{Member: c.id}
 	if c.ConsumerMember != nil {
-		w.Instance, w.Client = deref(c.Instance), Client{c.ClientID, c.ClientHost}
+		w.Instance = deref(c.Instance)
+		w.Client = Client{c.ClientID, c.ClientHost}
 	}
 	return w
 }
@@ -49,7 +50,8 @@ func (op *groupOp) updateConsumerJournal() {
 	if state := after.groupState(); state == Stable || state == Empty {
 		u := op.rebalance
 		op.rebalance = nil
-		u.entry.Generation, u.entry.Members = after.epoch, len(after.members)
+		u.entry.Generation = after.epoch
+		u.entry.Members = len(after.members)
 		op.out.Effects = append(op.out.Effects, u.finish(op.now, op.consumerOwners(after)))
 	}
 }
@@ -132,7 +134,8 @@ func (op *groupOp) recordAcquired(old, next *consumer) {
 		}
 	})
 	if next != nil && next.isReconciledTo(op.updated.epoch) {
-		op.rebalance.entry.LastToJoin, op.rebalance.entry.LastJoined = next.identity(), op.now.Sub(op.rebalance.entry.Began)
+		op.rebalance.entry.LastToJoin = next.identity()
+		op.rebalance.entry.LastJoined = op.now.Sub(op.rebalance.entry.Began)
 	}
 }
 
@@ -172,7 +175,8 @@ func (r *activeRebalance) addPause(owner MemberIdentity, d time.Duration) {
 		*pauses = append(*pauses, Pause{Member: owner})
 	}
 	s := &(*pauses)[at]
-	s.Partitions, s.Duration = s.Partitions+1, max(s.Duration, d)
+	s.Partitions = s.Partitions + 1
+	s.Duration = max(s.Duration, d)
 	r.entry.TotalPause += d
 }
 

@@ -45,10 +45,12 @@ type protocol struct {
 
 // protocolsOf returns the protocols of req. Of duplicate names it keeps the first.
 func protocolsOf(req *kmsg.JoinGroupRequest) []protocol {
-	list, seen := make([]protocol, 0, len(req.Protocols)), map[string]bool{}
+	list := make([]protocol, 0, len(req.Protocols))
+	seen := map[string]bool{}
 	for _, p := range req.Protocols {
 		if !seen[p.Name] {
-			list, seen[p.Name] = append(list, protocol{p.Name, p.Metadata}), true
+			list = append(list, protocol{p.Name, p.Metadata})
+			seen[p.Name] = true
 		}
 	}
 	return list
@@ -109,21 +111,29 @@ func (m *member) vote(supporters map[string]int, memberCount int) string {
 
 func (m *member) toRecord(protocol string, assignment []byte) kmsg.GroupMetadataValueMember {
 	v := kmsg.NewGroupMetadataValueMember()
-	v.MemberID, v.InstanceID, v.ClientID, v.ClientHost = m.id, m.instance, m.client.ID, m.client.Host
-	v.RebalanceTimeoutMillis, v.SessionTimeoutMillis = int32(m.rebalanceTimeout.Milliseconds()), int32(m.sessionTimeout.Milliseconds())
-	v.Subscription, v.Assignment = m.metadata(protocol), assignment
+	v.MemberID = m.id
+	v.InstanceID = m.instance
+	v.ClientID = m.client.ID
+	v.ClientHost = m.client.Host
+	v.RebalanceTimeoutMillis = int32(m.rebalanceTimeout.Milliseconds())
+	v.SessionTimeoutMillis = int32(m.sessionTimeout.Milliseconds())
+	v.Subscription = m.metadata(protocol)
+	v.Assignment = assignment
 	return v
 }
 
 // replay updates the member from its entry in a group record. The record holds only the chosen
 // protocol, so a member that is already in memory keeps its other protocols.
 func (m *member) replay(v *kmsg.GroupMetadataValueMember, chosen string) {
-	m.instance, m.client = v.InstanceID, Client{v.ClientID, v.ClientHost}
-	m.rebalanceTimeout, m.sessionTimeout = millis(v.RebalanceTimeoutMillis), millis(v.SessionTimeoutMillis)
+	m.instance = v.InstanceID
+	m.client = Client{v.ClientID, v.ClientHost}
+	m.rebalanceTimeout = millis(v.RebalanceTimeoutMillis)
+	m.sessionTimeout = millis(v.SessionTimeoutMillis)
 	m.assignment = v.Assignment
 	at := slices.IndexFunc(m.protocols, func(p protocol) bool { return p.name == chosen })
 	if at < 0 {
-		m.protocols, at = []protocol{{name: chosen}}, 0
+		m.protocols = []protocol{{name: chosen}}
+		at = 0
 	}
 	m.protocols[at].metadata = v.Subscription
 }

@@ -120,7 +120,8 @@ const commitNameBytesMax = 16 << 20
 func (c *Commit) checkSize() errcode.Code {
 	size := 0
 	for i := range c.Offsets {
-		if size += len(c.Group) + len(c.Offsets[i].Partition.Topic); size > commitNameBytesMax {
+		size += len(c.Group) + len(c.Offsets[i].Partition.Topic)
+		if size > commitNameBytesMax {
 			return errcode.InvalidCommitOffsetSize
 		}
 	}
@@ -134,7 +135,9 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 		t.out.NonAtomic = true
 		codes := make([]errcode.Code, len(c.Offsets))
 		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
-		records, values := make([]OffsetCommitRecord, len(c.Offsets)), make([]kmsg.OffsetCommitValue, len(c.Offsets)) // avoids two allocations per offset
+		// avoids two allocations per offset
+		records := make([]OffsetCommitRecord, len(c.Offsets))
+		values := make([]kmsg.OffsetCommitValue, len(c.Offsets))
 		commitErr := cmp.Or(t.membership().validateCommit(t, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
@@ -155,13 +158,18 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitValue {
 	v := kmsg.NewOffsetCommitValue()
 	v.Version, v.TopicID = offsetValueVersion, o.Topic
-	v.Offset, v.LeaderEpoch, v.Metadata, v.CommitTimestamp = int64(o.Next), int32(o.Epoch), o.Metadata, op.now.UnixMilli()
+	v.Offset = int64(o.Next)
+	v.LeaderEpoch = int32(o.Epoch)
+	v.Metadata = o.Metadata
+	v.CommitTimestamp = op.now.UnixMilli()
 	if o.Timestamp > 0 {
 		// An offset with a future timestamp would outlive its retention.
 		v.CommitTimestamp = min(v.CommitTimestamp, int64(o.Timestamp))
 	}
 	if c.Retention >= 0 {
-		v.Version, v.LeaderEpoch, v.ExpireTimestamp = offsetExpiryVersion, -1, op.now.Add(c.Retention).UnixMilli()
+		v.Version = offsetExpiryVersion
+		v.LeaderEpoch = -1
+		v.ExpireTimestamp = op.now.Add(c.Retention).UnixMilli()
 	}
 	return v
 }
@@ -245,7 +253,8 @@ func (gs *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 	out := Output{After: g.lastRecord, Replies: []rsm.Reply{{To: to, Response: gs.fetch(f, g.view(), g.offsets)}}}
 	if f.ProveLeadership {
 		proof := leadershipProof()
-		out.Records, out.ProofOnly = []Record{&proof}, true
+		out.Records = []Record{&proof}
+		out.ProofOnly = true
 	}
 	return out
 }
@@ -300,7 +309,8 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 			return
 		}
 		t.out.NonAtomic = true
-		codes, deleted := make([]errcode.Code, len(partitions)), map[moldau.TopicPartition]bool{}
+		codes := make([]errcode.Code, len(partitions))
+		deleted := map[moldau.TopicPartition]bool{}
 		for i, tp := range partitions {
 			if _, known := t.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = errcode.GroupSubscribedToTopic

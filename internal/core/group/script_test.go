@@ -213,7 +213,8 @@ func (h *harness) run(command string) string {
 		h.checkReload()
 		return ""
 	}
-	if h.txnProducer = nil; w.keys["producer"] != "" {
+	h.txnProducer = nil
+	if w.keys["producer"] != "" {
 		h.txnProducer = &rsm.Producer{ID: ident.ProducerID(w.int("producer", 0))}
 	}
 	h.tickets++
@@ -246,7 +247,10 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 		return h.m.UpdateRegex(h.now, to, group, r)
 	case "sync":
 		req := kmsg.NewPtrSyncGroupRequest()
-		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
+		req.Group = group
+		req.MemberID = w.positional[2]
+		req.Generation = int32(w.number(w.positional[3]))
+		req.InstanceID = w.instance()
 		for _, word := range w.positional[4:] {
 			m, a, _ := strings.Cut(word, "=")
 			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
@@ -254,7 +258,10 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 		return h.m.Sync(h.now, to, req)
 	case "heartbeat":
 		req := kmsg.NewPtrHeartbeatRequest()
-		req.Group, req.MemberID, req.Generation, req.InstanceID = group, w.positional[2], int32(w.number(w.positional[3])), w.instance()
+		req.Group = group
+		req.MemberID = w.positional[2]
+		req.Generation = int32(w.number(w.positional[3]))
+		req.InstanceID = w.instance()
 		if connection := w.keys["watch"]; connection != "" {
 			return h.m.HeartbeatWithWatch(h.now, to, req, Watch{Connection: connection})
 		}
@@ -303,8 +310,12 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 
 func (h *harness) join(w commandArgs, to rsm.Ticket) Output {
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Version, req.Group, req.MemberID, req.InstanceID = int16(w.int("v", 9)), w.positional[1], memberID(w.positional[2]), w.instance()
-	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = w.millis("session", 10*time.Second), w.millis("rebalance", time.Minute)
+	req.Version = int16(w.int("v", 9))
+	req.Group = w.positional[1]
+	req.MemberID = memberID(w.positional[2])
+	req.InstanceID = w.instance()
+	req.SessionTimeoutMillis = w.millis("session", 10*time.Second)
+	req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	req.ProtocolType = "consumer"
 	if kind, ok := w.keys["type"]; ok {
 		req.ProtocolType = kind
@@ -449,7 +460,8 @@ func (h *harness) survivesCompactionTo(i, end int) bool {
 		return c.TxnProducer != nil && !h.findMarker(c.TxnProducer.ID, i).Commit
 	}
 	for j, r := range h.log[i+1 : end] {
-		if later, ok := r.(*OffsetCommitRecord); ok && later.ID == c.ID && later.Partition == c.Partition && !aborted(later, i+1+j) {
+		later, ok := r.(*OffsetCommitRecord)
+		if ok && later.ID == c.ID && later.Partition == c.Partition && !aborted(later, i+1+j) {
 			return false
 		}
 	}
@@ -480,7 +492,8 @@ func (h *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
 // checkReload verifies that a restart would recover the current state, from the full log and from
 // several stages of compaction (O4).
 func (h *harness) checkReload() {
-	if h.steps++; h.compareEvery > 0 && h.steps%h.compareEvery != 0 {
+	h.steps++
+	if h.compareEvery > 0 && h.steps%h.compareEvery != 0 {
 		return
 	}
 	h.compareWith(h.loadAll())
@@ -497,7 +510,9 @@ func (h *harness) compareWith(reloaded *Groups) {
 	for _, g := range h.m.sorted() {
 		other := reloaded.getOrNew(g.id)
 		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation is not persisted during a rebalance
-		if live, loaded := h.formatPersistentState(g, persisted), h.formatPersistentState(other, persisted); live != loaded {
+		live := h.formatPersistentState(g, persisted)
+		loaded := h.formatPersistentState(other, persisted)
+		if live != loaded {
 			h.t.Fatalf("group %s is\n%s\nand after a load\n%s", g.id, live, loaded)
 		}
 	}

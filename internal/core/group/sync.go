@@ -75,7 +75,8 @@ func (op classicOp) assignOrDelay(list []kmsg.SyncGroupRequestGroupAssignment) {
 		op.applyAssignment(list)
 		return
 	}
-	op.delayedAssignment, op.delayedUntil = list, op.now.Add(assignmentDelayMax)
+	op.delayedAssignment = list
+	op.delayedUntil = op.now.Add(assignmentDelayMax)
 }
 
 // applyAssignment persists the generation with the leader's assignment and responds to the waiting

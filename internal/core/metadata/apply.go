@@ -190,7 +190,8 @@ func (ib *imageBuilder) removeTopic(id ident.TopicID) {
 	}
 	ib.im.topics = ib.im.topics.remove(t.Name)
 	ib.im.topicsByID = ib.im.topicsByID.remove(id)
-	ib.im.remoteLogs, ib.im.stagedLogs = withoutTopic(ib.im.remoteLogs, id), withoutTopic(ib.im.stagedLogs, id)
+	ib.im.remoteLogs = withoutTopic(ib.im.remoteLogs, id)
+	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, id)
 	if r := (Resource{schema.TopicResource, t.Name}); ib.im.Config(r) != nil {
 		ib.touchConfig(r, nil)
 		ib.im.configs = ib.im.configs.remove(r)

@@ -104,7 +104,8 @@ func TestApplyMatchesModel(t *testing.T) {
 			for _, r := range recs {
 				m.apply(r)
 			}
-			if got, want := dump(next), m.dump(next.Offset(), 7); got != want {
+			got, want := dump(next), m.dump(next.Offset(), 7)
+			if got != want {
 				t.Fatalf("after %v\n%s\nwant\n%s", recs, got, want)
 			}
 			if delta.Old != im || delta.New != next {
@@ -252,7 +253,8 @@ func TestAccessors(t *testing.T) {
 			t.Errorf("%v exists", tp)
 		}
 	}
-	if e, ok := im.Broker(1).Endpoint("PLAINTEXT"); !ok || e.Host != "h" || !im.Broker(1).Active() || im.Broker(2).Active() || im.Broker(3) != nil {
+	e, ok := im.Broker(1).Endpoint("PLAINTEXT")
+	if !ok || e.Host != "h" || !im.Broker(1).Active() || im.Broker(2).Active() || im.Broker(3) != nil {
 		t.Errorf("brokers %+v", slices.Collect(im.Brokers()))
 	}
 	if _, ok := im.Broker(1).Endpoint("SSL"); ok {
@@ -265,7 +267,8 @@ func TestAccessors(t *testing.T) {
 	if !slices.Equal(names, []string{"d"}) || im.TopicCount() != 2 || im.PartitionCount() != 1 || im.BrokerCount() != 2 {
 		t.Errorf("topics from c: %v", names)
 	}
-	if got := slices.Collect(im.Resources(schema.TopicResource)); !slices.Equal(got, []Resource{{schema.TopicResource, "b"}}) {
+	got := slices.Collect(im.Resources(schema.TopicResource))
+	if !slices.Equal(got, []Resource{{schema.TopicResource, "b"}}) {
 		t.Errorf("topic resources %v", got)
 	}
 	if got := im.Config(Resource{schema.BrokerResource, ""}); !maps.Equal(got, map[string]string{"k": "v"}) {

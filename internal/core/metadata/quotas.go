@@ -147,7 +147,8 @@ func (ib *imageBuilder) setQuota(r *schema.ClientQuota) {
 	}
 	quotas := map[string]float64{}
 	maps.Copy(quotas, ib.im.Quotas(entity))
-	if quotas[r.Key] = r.Value; r.Remove {
+	quotas[r.Key] = r.Value
+	if r.Remove {
 		delete(quotas, r.Key)
 	}
 	if len(quotas) == 0 {

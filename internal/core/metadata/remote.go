@@ -98,7 +98,8 @@ func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 		ib.setRemoteLog(key, ib.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
 		t := ib.mutableTopic(key.topic)
 		p := *t.Partitions[key.partition]
-		p.LeaderEpoch, p.PartitionEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch), p.PartitionEpoch+1
+		p.LeaderEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch)
+		p.PartitionEpoch = p.PartitionEpoch + 1
 		t.Partitions[key.partition] = &p
 	}
 	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, r.TopicID)
@@ -135,7 +136,9 @@ func withoutTopic(logs tree[partitionKey, *RemoteLog], topic ident.TopicID) tree
 func remoteLogRecords(logs tree[partitionKey, *RemoteLog], staged bool, yield func(schema.Record) bool) bool {
 	for key, log := range logs.all() {
 		for page := range log.Pages(SegmentsPerRecord) {
-			page.Topic, page.Partition, page.LeaderEpoch = key.topic, key.partition, ident.NoEpoch
+			page.Topic = key.topic
+			page.Partition = key.partition
+			page.LeaderEpoch = ident.NoEpoch
 			if !yield(&schema.RemoteLog{RemoteLogChange: page, Version: log.Version(), Staged: staged}) {
 				return false
 			}

@@ -154,7 +154,8 @@ func epochsUpTo(epochs []schema.EpochStart, offset moldau.Offset) int {
 // their epochs. Applying the pages of a log in order to an empty log rebuilds it.
 func (r *RemoteLog) Page(first, n int) RemoteLogChange {
 	c := RemoteLogChange{Start: r.Start()}
-	if n = min(n, r.Len()-first); n <= 0 {
+	n = min(n, r.Len()-first)
+	if n <= 0 {
 		return c
 	}
 	c.Append = make([]RemoteSegment, n)
@@ -204,7 +205,8 @@ func (r *RemoteLog) appendSegments(segments []RemoteSegment) {
 		chunk := new(remoteChunk)
 		n := copy(chunk[:], r.tail)
 		segments = segments[copy(chunk[n:], segments):]
-		r.chunks, r.tail = append(r.chunks, chunk), nil
+		r.chunks = append(r.chunks, chunk)
+		r.tail = nil
 	}
 	r.tail = slices.Concat(r.tail, segments)
 }
@@ -235,7 +237,8 @@ func (r *RemoteLog) raiseStart(start moldau.Offset) {
 	}
 	r.dropped += n
 	if chunks := r.dropped / remoteChunkLen; chunks > 0 {
-		r.chunks, r.dropped = slices.Clone(r.chunks[chunks:]), r.dropped%remoteChunkLen
+		r.chunks = slices.Clone(r.chunks[chunks:])
+		r.dropped = r.dropped % remoteChunkLen
 	}
 	if len(r.epochs) > 0 && r.epochs[0].Start < r.start {
 		r.epochs = slices.Clone(r.epochs[epochsUpTo(r.epochs, r.start)-1:])

@@ -51,7 +51,8 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 		images, models := []*Image{im}, []remoteModel{{}}
 		for step := range 12 {
 			from := max(len(images)-1-rapid.IntRange(0, 1).Draw(t, "back"), 0)
-			m, rec := models[from], &schema.RemoteLog{Version: int64(step + 1), Clear: rapid.IntRange(0, 20).Draw(t, "clear") == 20}
+			m := models[from]
+			rec := &schema.RemoteLog{Version: int64(step + 1), Clear: rapid.IntRange(0, 20).Draw(t, "clear") == 20}
 			rec.Topic, m.segments = id, slices.Clone(m.segments)
 			end := images[from].RemoteLog(id, 0).End()
 			if rec.Clear {
@@ -59,7 +60,8 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 			}
 			end += rapid.SampledFrom([]moldau.Offset{0, 0, 0, 900}).Draw(t, "gap")
 			for range rapid.SampledFrom([]int{0, 1, 2, 63, 64, 65, 700}).Draw(t, "segments") {
-				rec.Append, end = append(rec.Append, RemoteSegment{Base: end, End: end + 9, Bytes: uint32(end), Nonce: uint64(step)}), end+9
+				rec.Append = append(rec.Append, RemoteSegment{Base: end, End: end + 9, Bytes: uint32(end), Nonce: uint64(step)})
+				end = end + 9
 			}
 			for offset := moldau.Offset(0); offset < end+1000; offset += 700 {
 				rec.Epochs = append(rec.Epochs, schema.EpochStart{Epoch: epochOf(offset), Start: offset})
@@ -76,7 +78,8 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 		for i, im := range images {
 			models[i].check(t, im.RemoteLog(id, 0))
 			loaded, _ := Empty().Apply(0, 1, slices.Collect(im.Records()))
-			if models[i].check(t, loaded.RemoteLog(id, 0)); loaded.RemoteLog(id, 0).Version() != int64(i) {
+			models[i].check(t, loaded.RemoteLog(id, 0))
+			if loaded.RemoteLog(id, 0).Version() != int64(i) {
 				t.Fatalf("version %d became %d", i, loaded.RemoteLog(id, 0).Version())
 			}
 		}

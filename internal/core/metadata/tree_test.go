@@ -78,12 +78,14 @@ func TestTreeWalkStopsEarly(t *testing.T) {
 	}
 	n := 0
 	for k := range tr.from(40) {
-		if n++; k == 44 {
+		n++
+		if k == 44 {
 			break
 		}
 	}
 	for k := range tr.all() {
-		if n++; k == 4 {
+		n++
+		if k == 4 {
 			break
 		}
 	}

@@ -228,7 +228,9 @@ func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 }
 
 func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
-	f.restartedAt, f.restartedFor, f.copying = at, leaderStart, false
+	f.restartedAt = at
+	f.restartedFor = leaderStart
+	f.copying = false
 	return Action{Kind: Restart, Offset: at, Err: reason}
 }
 
@@ -320,7 +322,9 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 			run.Base, run.End = b.BaseOffset(), b.BaseOffset()
 		}
 		run.Gaps = run.Gaps || b.BaseOffset() > run.End || b.Count() <= b.LastOffsetDelta()
-		run.Bytes, run.End, minEpoch = run.Bytes+len(b), b.LastOffset()+1, max(minEpoch, b.LeaderEpoch())
+		run.Bytes = run.Bytes + len(b)
+		run.End = b.LastOffset() + 1
+		minEpoch = max(minEpoch, b.LeaderEpoch())
 	}
 	return run, nil
 }

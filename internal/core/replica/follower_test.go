@@ -180,7 +180,8 @@ func TestUnexplainedGapSetsTheLogAside(t *testing.T) {
 
 func TestFollowerPosition(t *testing.T) {
 	f, log := NewFollower(5), logOf(3, 1, 2)
-	if pos, ok := f.NextFetch(log, false); !ok || pos != (FetchPosition{Epoch: 5, Offset: 5, LastFetchedEpoch: 2, LogStart: 3}) {
+	pos, ok := f.NextFetch(log, false)
+	if !ok || pos != (FetchPosition{Epoch: 5, Offset: 5, LastFetchedEpoch: 2, LogStart: 3}) {
 		t.Errorf("got %+v, %v", pos, ok)
 	}
 	if _, ok := f.NextFetch(log, true); ok {
@@ -208,7 +209,8 @@ func TestLeaderKeepsDeletionsForCopyingFollower(t *testing.T) {
 		t.Error("want a copy in progress below offset 50, but not below 10")
 	}
 	now = now.Add(copyStallMax)
-	if l.Fetched(fetch, registrations{}, now); l.IsCopiedBelow(50, now) {
+	l.Fetched(fetch, registrations{}, now)
+	if l.IsCopiedBelow(50, now) {
 		t.Error("a stalled follower holds up compaction")
 	}
 }

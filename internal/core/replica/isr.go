@@ -148,7 +148,8 @@ func (l *Leader) Answered(p Proposal, code errcode.Code, now time.Time) {
 // Unsettled reports whether an ISR change is due or under way.
 func (l *Leader) Unsettled() bool {
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == joining || f.membership == proposed || f.membership == inSync && l.cannotKeepUp(f) {
+		f := &l.followers[i]
+		if f.membership == joining || f.membership == proposed || f.membership == inSync && l.cannotKeepUp(f) {
 			return true
 		}
 	}

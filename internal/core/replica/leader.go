@@ -212,7 +212,10 @@ func (l *Leader) Fetched(fetch Fetch, brokers Brokers, now time.Time) errcode.Co
 	if fetch.Offset != f.end {
 		f.movedAt = now
 	}
-	f.brokerEpoch, f.logStart, f.end, f.diskFull = fetch.BrokerEpoch, fetch.LogStart, fetch.Offset, fetch.DiskFull
+	f.brokerEpoch = fetch.BrokerEpoch
+	f.logStart = fetch.LogStart
+	f.end = fetch.Offset
+	f.diskFull = fetch.DiskFull
 	f.fetchedAt, f.endAtFetch = now, l.end
 	f.suspected = fetch.Suspected
 	l.maybeStartJoining(f, brokers, now)
@@ -286,7 +289,8 @@ func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, broke
 		return best
 	}
 	for i := range l.followers {
-		if f := &l.followers[i]; f.membership == inSync && f.logStart <= max(offset, remoteEnd) && f.end > bestEnd && inRack(f.id) {
+		f := &l.followers[i]
+		if f.membership == inSync && f.logStart <= max(offset, remoteEnd) && f.end > bestEnd && inRack(f.id) {
 			best, bestEnd = f.id, f.end
 		}
 	}

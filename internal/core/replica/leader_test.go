@@ -169,7 +169,9 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 			},
 			"restart with an empty disk": func(t *rapid.T) {
 				b := follower(t)
-				b.Epoch, b.Fenced, c.logs[b.ID] = b.Epoch+1, true, 0
+				b.Epoch = b.Epoch + 1
+				b.Fenced = true
+				c.logs[b.ID] = 0
 				c.register(b)
 				b.Fenced = false
 				c.register(b)
@@ -192,7 +194,8 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 		}
 		c.append()
 		c.settle(live)
-		got, want := slices.Sorted(slices.Values(c.controller().cfg.InSync)), append([]ident.BrokerID{1}, live...)
+		got := slices.Sorted(slices.Values(c.controller().cfg.InSync))
+		want := append([]ident.BrokerID{1}, live...)
 		if !slices.Equal(got, want) || c.leader.HighWatermark() != c.end || c.leader.Unsettled() {
 			t.Fatalf("ISR %v, want %v; high watermark %d, want %d; unsettled: %v", got, want, c.leader.HighWatermark(), c.end, c.leader.Unsettled())
 		}

@@ -73,5 +73,8 @@ func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 
 // RestartedFromRemote records that the caller has restarted the log at the end of a remote segment.
 func (f *Follower) RestartedFromRemote(at moldau.Offset) {
-	f.restartedAt, f.restartedFor, f.copying, f.failures = at, at, false, 0
+	f.restartedAt = at
+	f.restartedFor = at
+	f.copying = false
+	f.failures = 0
 }

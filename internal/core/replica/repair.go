@@ -51,7 +51,8 @@ type Cluster interface {
 // damaged replica is given up only if another one has all committed records. The only replica
 // of a partition is replaced only if it is OnlyRemote.
 func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condition) RepairStep {
-	online, missing := im.ReplicaOnline(p, self), c == Missing || c == OnlyRemote
+	online := im.ReplicaOnline(p, self)
+	missing := c == Missing || c == OnlyRemote
 	switch {
 	case c == Intact && !online:
 		return AssignDirectory

@@ -44,7 +44,8 @@ func TestPlanRepair(t *testing.T) {
 		{"replaced", Intact, false, 2, ids{2}, AssignDirectory},
 	} {
 		c := directories{registrations{1: {}, 2: {}, fenced: {Fenced: true}}, map[ident.BrokerID]bool{1: tc.online, 2: true, fenced: true}}
-		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1, 2, fenced}, ISR: tc.isr}, 1, tc.condition); got != tc.want {
+		got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1, 2, fenced}, ISR: tc.isr}, 1, tc.condition)
+		if got != tc.want {
 			t.Errorf("%s: got step %d, want %d", tc.name, got, tc.want)
 		}
 		want := NoRepair // the only replica is never given up

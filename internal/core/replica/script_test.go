@@ -108,7 +108,9 @@ func (s *scriptState) run(t *testing.T, command string) string {
 		s.leader.Reconfigured(s.cfg, s.now)
 	case "broker":
 		b := s.brokers[ident.BrokerID(arg(1))]
-		b.Epoch, b.Fenced, b.ShuttingDown = ident.BrokerEpoch(option("epoch", int64(b.Epoch))), option("fenced", 0) == 1, option("stopping", 0) == 1
+		b.Epoch = ident.BrokerEpoch(option("epoch", int64(b.Epoch)))
+		b.Fenced = option("fenced", 0) == 1
+		b.ShuttingDown = option("stopping", 0) == 1
 		if n := option("rack", 0); n > 0 {
 			rack := strconv.FormatInt(n, 10)
 			b.Rack = &rack

@@ -75,7 +75,8 @@ func (q queue[S]) Less(i, j int) bool { return q[i].QueueEntry().at.Before(q[j].
 
 func (q queue[S]) Swap(i, j int) {
 	q[i], q[j] = q[j], q[i]
-	q[i].QueueEntry().position, q[j].QueueEntry().position = i+1, j+1
+	q[i].QueueEntry().position = i + 1
+	q[j].QueueEntry().position = j + 1
 }
 
 // Push implements heap.Interface.

@@ -25,7 +25,8 @@ func TestKeeperFindsAnOriginalThatIsBehind(t *testing.T) {
 		metadata.SetHeartbeat(listing(900, 1000).Heartbeats[0]),
 	})
 	start := time.Unix(0, 0)
-	if p := NewKeeper(im, start, time.Second).Plan(im, listing(898, 1000), start); p.Report == nil || !p.Report.RivalAppeared {
+	p := NewKeeper(im, start, time.Second).Plan(im, listing(898, 1000), start)
+	if p.Report == nil || !p.Report.RivalAppeared {
 		t.Errorf("with a bucket that is two heartbeats behind, the plan is %+v", p)
 	}
 

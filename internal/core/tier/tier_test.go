@@ -69,13 +69,36 @@ func TestRetentionStart(t *testing.T) {
 		{"size of both tiers", func(l *Log) { l.RetentionBytes = 450 }, 10},
 		{"less than the size would remain", func(l *Log) { l.RetentionBytes = 451 }, 0},
 		{"size 0", func(l *Log) { l.RetentionBytes = 0 }, 50},
-		{"no remote log", func(l *Log) { l.Remote, l.Start, l.RetentionBytes = nil, 20, 250 }, 30},
-		{"no timestamps, recent", func(l *Log) { l.Remote, l.RetentionMs = remoteLog(0, remoteSegment(0, -1)), 3500 }, 0},
-		{"no timestamps, old", func(l *Log) { l.Remote, l.RetentionMs = remoteLog(0, remoteSegment(0, -1)), 3499 }, 10},
-		{"a future timestamp blocks time", func(l *Log) { l.Remote, l.RetentionMs = remoteLog(0, remoteSegment(0, 9000)), 0 }, 0},
-		{"a future timestamp does not block size", func(l *Log) { l.Remote, l.RetentionBytes = remoteLog(0, remoteSegment(0, 9000)), 350 }, 10},
-		{"the start is kept", func(l *Log) { l.Remote, l.Start = remoteLog(5, remoteSegment(0, 1000)), 5 }, 5},
-		{"a start inside a segment", func(l *Log) { l.Remote, l.Start, l.RetentionMs = remoteLog(5, remoteSegment(0, 1000)), 5, 4000 }, 10},
+		{"no remote log", func(l *Log) {
+			l.Remote = nil
+			l.Start = 20
+			l.RetentionBytes = 250
+		}, 30},
+		{"no timestamps, recent", func(l *Log) {
+			l.Remote = remoteLog(0, remoteSegment(0, -1))
+			l.RetentionMs = 3500
+		}, 0},
+		{"no timestamps, old", func(l *Log) {
+			l.Remote = remoteLog(0, remoteSegment(0, -1))
+			l.RetentionMs = 3499
+		}, 10},
+		{"a future timestamp blocks time", func(l *Log) {
+			l.Remote = remoteLog(0, remoteSegment(0, 9000))
+			l.RetentionMs = 0
+		}, 0},
+		{"a future timestamp does not block size", func(l *Log) {
+			l.Remote = remoteLog(0, remoteSegment(0, 9000))
+			l.RetentionBytes = 350
+		}, 10},
+		{"the start is kept", func(l *Log) {
+			l.Remote = remoteLog(5, remoteSegment(0, 1000))
+			l.Start = 5
+		}, 5},
+		{"a start inside a segment", func(l *Log) {
+			l.Remote = remoteLog(5, remoteSegment(0, 1000))
+			l.Start = 5
+			l.RetentionMs = 4000
+		}, 10},
 	} {
 		l := testLog()
 		c.edit(l)

@@ -28,7 +28,8 @@ func (tx *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 	r.State = tx.state.String()
 	r.TimeoutMillis = int32(tx.timeout.Milliseconds())
 	r.StartTimestamp = -1
-	r.ProducerID, r.ProducerEpoch = int64(tx.producer.ID), int16(tx.producer.Epoch)
+	r.ProducerID = int64(tx.producer.ID)
+	r.ProducerEpoch = int16(tx.producer.Epoch)
 	if !tx.started.IsZero() {
 		r.StartTimestamp = tx.started.UnixMilli()
 	}

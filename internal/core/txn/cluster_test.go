@@ -91,7 +91,9 @@ func TestSuspectReplicas(t *testing.T) {
 // TestRepeatedLossReportIsIgnored checks that a report whose response was lost does not fence the
 // producer that has recovered from it.
 func TestRepeatedLossReportIsIgnored(t *testing.T) {
-	s, now, next := New(Config{TimeoutMax: time.Hour, Expiration: time.Hour}), time.Unix(1, 0), moldau.Offset(0)
+	s := New(Config{TimeoutMax: time.Hour, Expiration: time.Hour})
+	now := time.Unix(1, 0)
+	next := moldau.Offset(0)
 	apply := func(out Output) int {
 		for _, r := range out.Records {
 			s.Replay(next, r)

@@ -176,7 +176,9 @@ func (c *copier) send(from, to, n int) {
 		return
 	}
 	out := c.outputs[n%outputs]
-	value, producer, sequence := fmt.Sprint(c.input, "/", n), c.producer, c.sequence[n%outputs]
+	value := fmt.Sprint(c.input, "/", n)
+	producer := c.producer
+	sequence := c.sequence[n%outputs]
 	c.sequence[n%outputs]++
 	var produce func()
 	produce = func() {

@@ -35,7 +35,9 @@ func crashAtEveryAppend(t *testing.T, seed uint64) {
 	defer func() { t.Logf("last scenario: %+v", c) }()
 	for n := range runSimulation(t, c) {
 		for _, written := range []bool{false, true} {
-			c.checkEvery, c.crashAt, c.written = 20, n+1, written
+			c.checkEvery = 20
+			c.crashAt = n + 1
+			c.written = written
 			if runSimulation(t, c) < c.crashAt {
 				t.Fatal("the run is not deterministic: the same seed did not reach the same append")
 			}

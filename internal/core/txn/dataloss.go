@@ -74,7 +74,9 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 		after.previous = ident.NoProducer
 		switch {
 		case x.state == Ongoing:
-			after.state, after.version, after.next = PrepareAbort, 0, ident.NoProducer
+			after.state = PrepareAbort
+			after.version = 0
+			after.next = ident.NoProducer
 		case commitLost:
 			after.started = time.Time{} // see confirmsCommit
 			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(tp moldau.TopicPartition) bool {

@@ -53,7 +53,11 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	case !t.isCurrentProducer(req.Producer):
 		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.state == Ongoing:
-		t.emitRecord(func(x *txn) { x.state, x.version, x.next = prepareState(req.Commit), req.Version, ident.NoProducer })
+		t.emitRecord(func(x *txn) {
+			x.state = prepareState(req.Commit)
+			x.version = req.Version
+			x.next = ident.NoProducer
+		})
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case code == errcode.None:
 		t.reply(ticket, ProducerReply{Producer: t.producer})
@@ -136,7 +140,8 @@ func (t *txnOp) endAndBumpEpoch(ticket rsm.Ticket, req *End) {
 			t.reply(ticket, needsProducerIDReply())
 			return
 		}
-		next, granted = req.NewProducerID, rsm.Producer{ID: req.NewProducerID}
+		next = req.NewProducerID
+		granted = rsm.Producer{ID: req.NewProducerID}
 	}
 	t.prepare(prepareState(req.Commit), req.Version, next)
 	t.reply(ticket, ProducerReply{Producer: granted})
@@ -152,7 +157,9 @@ func (t *txnOp) prepare(state State, version int16, next ident.ProducerID) {
 		if x.state != Ongoing {
 			x.started, x.partitions = t.now, nil
 		}
-		x.state, x.version, x.next = state, version, next
+		x.state = state
+		x.version = version
+		x.next = next
 		x.producer.Epoch++
 	})
 }

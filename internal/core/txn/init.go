@@ -87,7 +87,11 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 	}
 	t.bumpedFrom, t.bumpedTo = req.Expected, p
 	t.emitRecord(func(x *txn) {
-		x.producer, x.timeout, x.state, x.partitions, x.started = p, req.Timeout, Empty, nil, time.Time{}
+		x.producer = p
+		x.timeout = req.Timeout
+		x.state = Empty
+		x.partitions = nil
+		x.started = time.Time{}
 		x.previous, x.next = t.producer.ID, ident.NoProducer
 	})
 	t.reply(ticket, ProducerReply{Producer: p})

@@ -23,7 +23,8 @@ func leadershipProof() Record { return Record{} }
 // Only retries and rejected requests pay for the additional write (ADR 0042).
 func (t *txnOp) proveLeadership() {
 	if len(t.out.Records) == 0 && len(t.out.Replies) > 0 && isFinal(t.out.Replies[0].Response) {
-		t.out.Records, t.out.ProofOnly = []Record{leadershipProof()}, true
+		t.out.Records = []Record{leadershipProof()}
+		t.out.ProofOnly = true
 	}
 }
 

@@ -87,9 +87,11 @@ func (t *txnOp) sendMarkers() {
 // complete records that all markers are written (T-9).
 func (t *txnOp) complete() {
 	t.emitRecord(func(x *txn) {
-		x.state, x.partitions = completeState(x.state == PrepareCommit), nil
+		x.state = completeState(x.state == PrepareCommit)
+		x.partitions = nil
 		if x.next != ident.NoProducer {
-			x.producer, x.next = rsm.Producer{ID: x.next}, ident.NoProducer
+			x.producer = rsm.Producer{ID: x.next}
+			x.next = ident.NoProducer
 		}
 	})
 }

@@ -102,7 +102,8 @@ func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
 	w.apply(o)
 	for _, r := range o.Replies {
 		i, ok := w.waiting[r.To]
-		if reply, isProducerReply := r.Response.(ProducerReply); ok && isProducerReply && reply.Code == errcode.None && !reply.NeedsProducerID && w.rand.IntN(8) != 0 {
+		reply, isProducerReply := r.Response.(ProducerReply)
+		if ok && isProducerReply && reply.Code == errcode.None && !reply.NeedsProducerID && w.rand.IntN(8) != 0 {
 			w.owner = reply.Producer
 			w.clients[i].old = append(w.clients[i].old, w.clients[i].producer)
 			w.clients[i].producer = reply.Producer

@@ -13,8 +13,13 @@ import (
 // The encoding matches Apache Kafka's TransactionLogKey and version 1 of TransactionLogValue.
 func TestRecordBytes(t *testing.T) {
 	x := newTxn("x")
-	x.producer, x.previous, x.next, x.timeout = rsm.Producer{ID: 7, Epoch: 3}, 7, 9, time.Minute
-	x.state, x.version, x.started = PrepareCommit, 2, time.UnixMilli(5)
+	x.producer = rsm.Producer{ID: 7, Epoch: 3}
+	x.previous = 7
+	x.next = 9
+	x.timeout = time.Minute
+	x.state = PrepareCommit
+	x.version = 2
+	x.started = time.UnixMilli(5)
 	x.partitions = []moldau.TopicPartition{{Topic: "t", Partition: 0}, {Topic: "t", Partition: 1}, {Topic: "u", Partition: 2}}
 	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(6))})
 	if got, want := hex.EncodeToString(key), "0000"+"000178"; got != want {
@@ -51,7 +56,9 @@ func TestUnreadableValue(t *testing.T) {
 // trip.
 func FuzzDecode(f *testing.F) {
 	x := newTxn("x")
-	x.producer, x.state, x.partitions = rsm.Producer{ID: 7}, Ongoing, []moldau.TopicPartition{{Topic: "t"}}
+	x.producer = rsm.Producer{ID: 7}
+	x.state = Ongoing
+	x.partitions = []moldau.TopicPartition{{Topic: "t"}}
 	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(1))})
 	f.Add(key, value)
 	f.Add(key, []byte(nil))

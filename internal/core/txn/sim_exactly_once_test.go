@@ -87,7 +87,11 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 	if w.rand.IntN(2) == 0 { // start close to epoch exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367)
 		for input := range int32(inputs) {
 			v := kmsg.NewTxnMetadataValue()
-			v.Version, v.ProducerID, v.ProducerEpoch, v.TimeoutMillis, v.StartTimestamp = 1, int64(input), int16(32766-w.rand.IntN(8)), 60_000, -1
+			v.Version = 1
+			v.ProducerID = int64(input)
+			v.ProducerEpoch = int16(32766 - w.rand.IntN(8))
+			v.TimeoutMillis = 60_000
+			v.StartTimestamp = -1
 			v.LastUpdateTimestamp = w.now.UnixMilli()
 			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{ID: transactionalIDOf(input), Value: &v}})
 			w.txns.next++
@@ -134,7 +138,8 @@ func (sim *simulation) checkInvariants() {
 	if len(copied) != inputs*sim.scenario.records {
 		sim.fail("T5: only %d of %d records were copied", len(copied), inputs*sim.scenario.records)
 	}
-	if states := sim.describeTransactions(sim.txns.m); strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
+	states := sim.describeTransactions(sim.txns.m)
+	if strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
 		sim.fail("T6: a transaction hangs:\n%s", states)
 	}
 }
@@ -222,7 +227,8 @@ func (sim *simulation) writeMarkers(effect any) {
 	var written []moldau.TopicPartition
 	remaining := len(m.Partitions)
 	finishOne := func() {
-		if remaining--; remaining == 0 {
+		remaining--
+		if remaining == 0 {
 			sim.after(sim.randomDelay(time.Second), func() {
 				sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
 					return s.OnMarkersWritten(sim.now, ticket, m, written)

@@ -134,7 +134,8 @@ type logged[R any] struct {
 // load rebuilds the state machine from the log, which it sometimes compacts first. Waiting requests
 // complete with an unknown outcome.
 func (c *coordinator[M, R]) load() {
-	if c.epoch++; c.epoch > 1 {
+	c.epoch++
+	if c.epoch > 1 {
 		c.tracef("%s reloads", c.name)
 	}
 	waiting := c.waiting
@@ -216,7 +217,8 @@ func (c *coordinator[M, R]) drawCrash(out rsm.Output[R]) (crashed, written bool)
 	if len(out.Records) == 0 {
 		return false, true
 	}
-	if c.appends++; c.appends == c.scenario.crashAt {
+	c.appends++
+	if c.appends == c.scenario.crashAt {
 		return true, c.scenario.written
 	}
 	crashed = c.injectFault(60)
@@ -313,7 +315,9 @@ func (p *partition) append(producer rsm.Producer, guard, sequence int, value str
 	case !(w.open && w.epoch == producer.Epoch) && (guard == 0 || p.guards[producer] != guard):
 		return errcode.InvalidTxnState
 	}
-	w.epoch, w.sequence, w.open = producer.Epoch, sequence, true
+	w.epoch = producer.Epoch
+	w.sequence = sequence
+	w.open = true
 	delete(p.guards, producer)
 	p.log = append(p.log, logEntry{producerID: producer.ID, value: value})
 	return errcode.None
@@ -331,7 +335,9 @@ func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coo
 	if w.epoch != producer.Epoch {
 		w.sequence = -1
 	}
-	w.epoch, w.open, w.coordinatorEpoch = producer.Epoch, false, coordinatorEpoch
+	w.epoch = producer.Epoch
+	w.open = false
+	w.coordinatorEpoch = coordinatorEpoch
 	for guarded := range p.guards { // order does not matter: each is checked independently
 		if guarded.ID == producer.ID && (guarded.Epoch < producer.Epoch || guarded.Epoch == producer.Epoch && !bumped) {
 			delete(p.guards, guarded)

@@ -155,7 +155,8 @@ func (t *txnOp) emitRecord(change func(*txn)) {
 	if !t.needsNewProducerID() { // keep the flag until a client gets a new producer ID
 		after.previous = t.producer.ID
 	}
-	if change(&after); !t.stored {
+	change(&after)
+	if !t.stored {
 		after.previous = after.producer.ID // as in Kafka
 	}
 	t.out.Records = append(t.out.Records, Record{t.id, after.value(t.now)})

@@ -248,9 +248,13 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 	}
 	tx.stored = true
 	tx.producer = rsm.Producer{ID: ident.ProducerID(v.ProducerID), Epoch: ident.ProducerEpoch(v.ProducerEpoch)}
-	tx.previous, tx.next = ident.ProducerID(v.PreviousProducerID), ident.ProducerID(v.NextProducerID)
-	tx.timeout, tx.state = time.Duration(v.TimeoutMillis)*time.Millisecond, v.State
-	tx.updated, tx.started, tx.version = time.UnixMilli(v.LastUpdateTimestamp), time.Time{}, v.ClientTransactionVersion
+	tx.previous = ident.ProducerID(v.PreviousProducerID)
+	tx.next = ident.ProducerID(v.NextProducerID)
+	tx.timeout = time.Duration(v.TimeoutMillis) * time.Millisecond
+	tx.state = v.State
+	tx.updated = time.UnixMilli(v.LastUpdateTimestamp)
+	tx.started = time.Time{}
+	tx.version = v.ClientTransactionVersion
 	if v.StartTimestamp >= 0 {
 		tx.started = time.UnixMilli(v.StartTimestamp)
 	}
@@ -261,7 +265,10 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 		}
 	}
 	slices.SortFunc(tx.partitions, comparePartitions)
-	tx.unmarked, tx.inFlight, tx.attempts, tx.retryAt = nil, nil, 0, time.Time{}
+	tx.unmarked = nil
+	tx.inFlight = nil
+	tx.attempts = 0
+	tx.retryAt = time.Time{}
 	if tx.isPreparing() {
 		tx.unmarked = slices.Clone(tx.partitions)
 	}
@@ -275,9 +282,11 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 		tx.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
 	case tx.state == Empty || tx.version < transactionV2:
 	case tx.producer.Epoch > 0:
-		tx.bumpedFrom, tx.bumpedTo = rsm.Producer{ID: tx.producer.ID, Epoch: tx.producer.Epoch - 1}, tx.producer
+		tx.bumpedFrom = rsm.Producer{ID: tx.producer.ID, Epoch: tx.producer.Epoch - 1}
+		tx.bumpedTo = tx.producer
 	case tx.bumpedTo != tx.producer: // otherwise bumpedFrom is already set
-		tx.bumpedFrom, tx.bumpedTo = rsm.Producer{ID: tx.previous, Epoch: maxClientEpoch}, tx.producer
+		tx.bumpedFrom = rsm.Producer{ID: tx.previous, Epoch: maxClientEpoch}
+		tx.bumpedTo = tx.producer
 	}
 }
 
@@ -285,10 +294,15 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 func (tx *txn) value(now time.Time) *kmsg.TxnMetadataValue {
 	v := kmsg.NewTxnMetadataValue()
 	v.Version = valueVersion
-	v.ProducerID, v.ProducerEpoch = int64(tx.producer.ID), int16(tx.producer.Epoch)
-	v.PreviousProducerID, v.NextProducerID = int64(tx.previous), int64(tx.next)
-	v.TimeoutMillis, v.State = int32(tx.timeout.Milliseconds()), tx.state
-	v.LastUpdateTimestamp, v.StartTimestamp, v.ClientTransactionVersion = now.UnixMilli(), -1, tx.version
+	v.ProducerID = int64(tx.producer.ID)
+	v.ProducerEpoch = int16(tx.producer.Epoch)
+	v.PreviousProducerID = int64(tx.previous)
+	v.NextProducerID = int64(tx.next)
+	v.TimeoutMillis = int32(tx.timeout.Milliseconds())
+	v.State = tx.state
+	v.LastUpdateTimestamp = now.UnixMilli()
+	v.StartTimestamp = -1
+	v.ClientTransactionVersion = tx.version
 	if !tx.started.IsZero() {
 		v.StartTimestamp = tx.started.UnixMilli()
 	}

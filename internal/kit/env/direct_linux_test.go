@@ -130,7 +130,8 @@ func cachedPages(t *testing.T, fd, off, n int) (pages int) {
 	}
 	defer unix.Munmap(m)
 	in := make([]byte, (n+4095)/4096)
-	if _, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(n), uintptr(unsafe.Pointer(&in[0]))); errno != 0 {
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(n), uintptr(unsafe.Pointer(&in[0])))
+	if errno != 0 {
 		t.Fatal(errno)
 	}
 	for _, p := range in {

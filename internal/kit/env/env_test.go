@@ -14,7 +14,8 @@ func TestSleep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		clock := env.Real().Clock
 		begun := clock.Now()
-		if err := env.Sleep(context.Background(), clock, time.Minute); err != nil || clock.Now().Sub(begun) != time.Minute {
+		err := env.Sleep(context.Background(), clock, time.Minute)
+		if err != nil || clock.Now().Sub(begun) != time.Minute {
 			t.Errorf("slept %v, %v", clock.Now().Sub(begun), err)
 		}
 		ctx, cancel := context.WithCancel(context.Background())

@@ -125,7 +125,8 @@ func ReplaceFile(fsys FS, dir, name string, write func(io.WriterAt) error) error
 		_ = fsys.Remove(tmp) // free its space; on failure, the next attempt or startup removes it
 		return err
 	}
-	if err = fsys.SyncDir(dir); NoSpace(err) {
+	err = fsys.SyncDir(dir)
+	if NoSpace(err) {
 		err = errors.New(err.Error()) // hide NoSpace: a failed sync must not be retried
 	}
 	return err

@@ -353,7 +353,8 @@ func TestWriteFileIsAtomic(t *testing.T) {
 		}
 		left := calls
 		fsys.Hook = func(memfs.Op) error {
-			if left--; left < 0 {
+			left--
+			if left < 0 {
 				return errInjected
 			}
 			return nil

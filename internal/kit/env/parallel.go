@@ -10,7 +10,8 @@ func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	nextIndex := func() (i int, ok bool) {
 		mu.Lock()
 		defer mu.Unlock()
-		i, ok = next, next < n && firstErr == nil
+		i = next
+		ok = next < n && firstErr == nil
 		next++
 		return i, ok
 	}

@@ -11,7 +11,9 @@ import (
 func TestParallel(t *testing.T) {
 	e := env.Real()
 	var mu sync.Mutex
-	seen, running, most := map[int]int{}, 0, 0
+	seen := map[int]int{}
+	running := 0
+	most := 0
 	gate := make(chan struct{})
 	err := e.Parallel("test", 20, 4, func(i int) error {
 		mu.Lock()
@@ -38,7 +40,8 @@ func TestParallel(t *testing.T) {
 	}
 	failed, called := errors.New("failed"), 0
 	err = e.Parallel("test", 20, 1, func(i int) error {
-		if called++; i == 2 {
+		called++
+		if i == 2 {
 			return failed
 		}
 		return nil

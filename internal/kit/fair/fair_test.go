@@ -15,7 +15,8 @@ func TestShrinkTakesFromTheLargestOwner(t *testing.T) {
 	}
 	s.Add("heavy", "c", 4)
 	s.Add("b1", "b", 1) // now the newest
-	if got, want := s.Shrink(1), []string{"heavy", "b2", "b3", "modest"}; !slices.Equal(got, want) {
+	got, want := s.Shrink(1), []string{"heavy", "b2", "b3", "modest"}
+	if !slices.Equal(got, want) {
 		t.Errorf("removed %v, want %v", got, want)
 	}
 	if s.Size() != 1 || s.Owners() != 1 || !s.Has("b1") {

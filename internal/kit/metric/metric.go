@@ -148,7 +148,8 @@ func (w *Writer) writeSample(family, kind, help, name, value string, labels []st
 	}
 	if family != w.last {
 		w.last = family
-		if _, w.err = fmt.Fprintf(w.w, "# HELP %s %s\n# TYPE %s %s\n", family, helpEscaper.Replace(help), family, kind); w.err != nil {
+		_, w.err = fmt.Fprintf(w.w, "# HELP %s %s\n# TYPE %s %s\n", family, helpEscaper.Replace(help), family, kind)
+		if w.err != nil {
 			return
 		}
 	}

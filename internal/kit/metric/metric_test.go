@@ -140,7 +140,8 @@ func TestSummaryShowsRecentDurations(t *testing.T) {
 		var text strings.Builder
 		w := NewWriter(&text)
 		w.Now = time.Unix(60*minute, 0)
-		if w.Summary("ms", "Time", &h); !strings.Contains(text.String(), `ms{quantile="0.5"} `+want+"\n") {
+		w.Summary("ms", "Time", &h)
+		if !strings.Contains(text.String(), `ms{quantile="0.5"} `+want+"\n") {
 			t.Errorf("the median in minute %d is not %s:\n%s", minute, want, &text)
 		}
 	}

@@ -36,7 +36,9 @@ type Request struct {
 // NewCA returns a self-signed certificate authority. It ignores r.Hosts.
 func NewCA(r Request) (*Certificate, error) {
 	template := r.template()
-	template.IsCA, template.MaxPathLenZero, template.KeyUsage = true, true, x509.KeyUsageCertSign|x509.KeyUsageCRLSign
+	template.IsCA = true
+	template.MaxPathLenZero = true
+	template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	return create(template, nil)
 }
 
@@ -55,7 +57,8 @@ func ParseCA(certPEM, keyPEM []byte) (*Certificate, error) {
 // Issue returns a certificate with a new key, signed by the certificate authority c.
 func (c *Certificate) Issue(r Request) (*Certificate, error) {
 	template := r.template()
-	template.KeyUsage, template.ExtKeyUsage = x509.KeyUsageDigitalSignature, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
+	template.KeyUsage = x509.KeyUsageDigitalSignature
+	template.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	if len(r.Hosts) > 0 {
 		template.ExtKeyUsage = append(template.ExtKeyUsage, x509.ExtKeyUsageServerAuth)
 	}

@@ -22,7 +22,8 @@ func TestAddAndMulMatchExactArithmetic(t *testing.T) {
 	for _, a := range values {
 		for _, b := range values {
 			x, y := big.NewInt(a), big.NewInt(b)
-			if got, want := Add(a, b), clamp(new(big.Int).Add(x, y)); got != want {
+			got, want := Add(a, b), clamp(new(big.Int).Add(x, y))
+			if got != want {
 				t.Errorf("Add(%d, %d) = %d, want %d", a, b, got, want)
 			}
 			if b < 0 {

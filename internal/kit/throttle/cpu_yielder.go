@@ -37,7 +37,8 @@ func NewCPUYielder(clock env.Clock, requests func() int64) *CPUYielder {
 // Yield offers the CPU to other runnable threads. If there are none, it takes less than a
 // microsecond.
 func (c *CPUYielder) Yield() {
-	if c.debt = min(c.debt+c.Lap(), maxDebt); c.debt < -maxDebt {
+	c.debt = min(c.debt+c.Lap(), maxDebt)
+	if c.debt < -maxDebt {
 		return
 	}
 	c.yieldProcessor()
@@ -47,7 +48,8 @@ func (c *CPUYielder) Yield() {
 // MaybeSleep sleeps off the accumulated debt if requests were served since the last sleep. It
 // returns ctx's error if ctx interrupts the sleep.
 func (c *CPUYielder) MaybeSleep(ctx context.Context) error {
-	if c.Yield(); c.debt < minSleep || c.requests() == c.lastRequests {
+	c.Yield()
+	if c.debt < minSleep || c.requests() == c.lastRequests {
 		return nil
 	}
 	c.lastRequests = c.requests()

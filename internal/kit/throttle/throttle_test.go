@@ -25,7 +25,8 @@ func TestLimiterKeepsTheRate(t *testing.T) {
 		t.Errorf("delay after undelayed traffic: %v", got)
 	}
 	l.SetRate(math.MaxInt64)
-	if l.Record(now, 1<<30); l.Delay(now) != 0 {
+	l.Record(now, 1<<30)
+	if l.Delay(now) != 0 {
 		t.Errorf("delay without a limit: %v", l.Delay(now))
 	}
 }

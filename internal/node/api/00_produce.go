@@ -134,7 +134,12 @@ func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp
 		p = new(produceOp)
 		p.reply = p.write
 	}
-	p.b, p.im, p.call, p.version, p.acks, p.txnID = b, b.Metadata.Image(), c, c.Version, req.Acks, req.TransactionalID
+	p.b = b
+	p.im = b.Metadata.Image()
+	p.call = c
+	p.version = c.Version
+	p.acks = req.Acks
+	p.txnID = req.TransactionalID
 	p.listener = c.Listener
 	p.pending.Store(1)
 	wait := min(time.Duration(max(req.TimeoutMs, 0))*time.Millisecond, maxWait)
@@ -275,8 +280,10 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		// A new leader epoch invalidates the guard. The client must then see a leader change, which
 		// it retries, instead of the fatal INVALID_TXN_STATE.
 		opts.ExpectedEpoch = &part.Leadership().Epoch
-		addsImplicitly, needed := p.version >= implicitAddPartitionsVersion, false
-		if opts.Guard, needed = part.StartVerification(batch, addsImplicitly); needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
+		addsImplicitly := p.version >= implicitAddPartitionsVersion
+		needed := false
+		opts.Guard, needed = part.StartVerification(batch, addsImplicitly)
+		if needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
 			p.unverified = append(p.unverified, unverifiedBatch{len(p.results) - 1, topic, part, batch, opts})
 			return
 		}
@@ -330,9 +337,13 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	}
 	stats.MessagesIn.Add(int64(batch.Count()))
 	stats.BytesIn.Add(int64(len(batch)))
-	res.BaseOffset, res.LogAppendTime, res.LogStart = appended.Base, appended.Timestamp, appended.LogStart
+	res.BaseOffset = appended.Base
+	res.LogAppendTime = appended.Timestamp
+	res.LogStart = appended.LogStart
 	if appended.Pending {
-		p.waited, p.waiting[index].waits, p.waiting[index].topic = true, true, topic.ID
+		p.waited = true
+		p.waiting[index].waits = true
+		p.waiting[index].topic = topic.ID
 	}
 }
 
@@ -379,8 +390,11 @@ func (p *produceOp) applyOutcomes() {
 			continue
 		}
 		r := &p.results[i]
-		if r.Code = w.code; w.code != errcode.RequestTimedOut {
-			r.BaseOffset, r.LogAppendTime, r.LogStart = -1, moldau.NoTimestamp, -1
+		r.Code = w.code
+		if w.code != errcode.RequestTimedOut {
+			r.BaseOffset = -1
+			r.LogAppendTime = moldau.NoTimestamp
+			r.LogStart = -1
 		}
 		p.addLeaderHint(r, w.topic)
 	}
@@ -429,7 +443,8 @@ func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic ident.TopicID) 
 }
 
 func (p *produceOp) rejectBatch(res *wire.ProduceResult, rejection *record.Rejection) {
-	res.Code, res.ErrorMessage = rejection.Code, rejection.Message
+	res.Code = rejection.Code
+	res.ErrorMessage = rejection.Message
 	for _, r := range rejection.Records {
 		res.RecordErrors = append(res.RecordErrors, wire.RecordError{BatchIndex: r.Index, Message: r.Message})
 	}

@@ -138,7 +138,10 @@ func (r *partitionResult) region() server.Region {
 // keep waiting, it discards the results. With force it completes, unless it has nothing to return
 // and may still wait for remote storage.
 func (f *fetchOp) tryComplete(force bool) bool {
-	f.results, f.bytes, f.loading, f.unfinished = f.results[:0], 0, f.loading[:0], f.unfinished[:0]
+	f.results = f.results[:0]
+	f.bytes = 0
+	f.loading = f.loading[:0]
+	f.unfinished = f.unfinished[:0]
 	f.remote.reset()
 	if !f.full && !f.fromFollower() && f.b.isTroubled() {
 		f.markLostLeaderships()

@@ -75,7 +75,8 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 	var waiting []*offsetLookup
 	for _, t := range req.Topics {
 		out := kmsg.NewListOffsetsResponseTopic()
-		out.Topic, out.Partitions = t.Topic, make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
+		out.Topic = t.Topic
+		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
 		allowed := b.allowedTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
 			lookup := offsetLookup{b: b, version: c.Version, arrived: c.Arrived, req: rp, out: &out.Partitions[i]}
@@ -117,7 +118,11 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 
 func offsetsError(index int32, code errcode.Code) kmsg.ListOffsetsResponseTopicPartition {
 	p := kmsg.NewListOffsetsResponseTopicPartition()
-	p.Partition, p.ErrorCode, p.Timestamp, p.Offset, p.LeaderEpoch = index, int16(code), -1, -1, -1
+	p.Partition = index
+	p.ErrorCode = int16(code)
+	p.Timestamp = -1
+	p.Offset = -1
+	p.LeaderEpoch = -1
 	return p
 }
 
@@ -140,15 +145,19 @@ func (ol *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.
 	if ol.part, code = ol.b.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
 		return code
 	}
-	if since, special := timestampMinVersion[ol.req.Timestamp]; special && ol.version < since || !special && ol.req.Timestamp < 0 {
+	since, special := timestampMinVersion[ol.req.Timestamp]
+	if special && ol.version < since || !special && ol.req.Timestamp < 0 {
 		return errcode.UnsupportedVersion
 	}
-	replica, deadline := ident.BrokerID(whole.ReplicaID), c.Arrived.Add(ol.b.Config.RequestTimeout)
+	replica := ident.BrokerID(whole.ReplicaID)
+	deadline := c.Arrived.Add(ol.b.Config.RequestTimeout)
 	log, l, code := ol.b.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
 	if code != errcode.None {
 		return code
 	}
-	ol.leadership, ol.caughtUp = l, ol.part.HighWatermarkCaughtUp() // first, so that it applies to end
+	// first, so that it applies to end
+	ol.leadership = l
+	ol.caughtUp = ol.part.HighWatermarkCaughtUp()
 	ol.end = ol.part.HighWatermark()
 	switch {
 	case replica != ident.NoBroker:
@@ -167,7 +176,8 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 		if log == nil {
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
 		}
-		out, tiers := offsetsError(ol.req.Partition, errcode.None), p.Tiers(log)
+		out := offsetsError(ol.req.Partition, errcode.None)
+		tiers := p.Tiers(log)
 		var match commitlog.TimestampAndOffset
 		var found bool
 		var err error
@@ -192,7 +202,9 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 			}
 			return offsetsError(ol.req.Partition, errcode.OffsetNotAvailable)
 		case found:
-			out.Offset, out.Timestamp, out.LeaderEpoch = int64(match.Offset), int64(match.Timestamp), int32(match.Epoch)
+			out.Offset = int64(match.Offset)
+			out.Timestamp = int64(match.Timestamp)
+			out.LeaderEpoch = int32(match.Epoch)
 		}
 		return out
 	}
@@ -234,7 +246,8 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 // offsetForTimestamp returns the first record below ol.end whose timestamp is at least ts.
 func (ol *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tiers, ts moldau.Timestamp) (commitlog.TimestampAndOffset, bool, error) {
 	if t.Start < t.LocalStart {
-		if match, found, err := ol.b.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end); found || err != nil {
+		match, found, err := ol.b.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end)
+		if found || err != nil {
 			return match, found, err
 		}
 	}

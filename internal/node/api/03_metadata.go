@@ -147,7 +147,8 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 		}
 		return resp
 	}
-	seenNames, seenIDs := make(map[string]bool, len(req.Topics)), make(map[ident.TopicID]bool)
+	seenNames := make(map[string]bool, len(req.Topics))
+	seenIDs := make(map[ident.TopicID]bool)
 	for _, t := range req.Topics {
 		if t.Topic == nil || !ident.TopicID(t.TopicID).IsZero() {
 			if !seenIDs[t.TopicID] {
@@ -200,7 +201,9 @@ func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *m
 
 func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.MetadataResponseTopic {
 	t := kmsg.NewMetadataResponseTopic()
-	t.Topic, t.TopicID, t.ErrorCode = name, id, int16(code)
+	t.Topic = name
+	t.TopicID = id
+	t.ErrorCode = int16(code)
 	t.IsInternal = name != nil && ident.IsInternalTopic(*name)
 	t.AuthorizedOperations = operationsOmitted
 	return t
@@ -213,7 +216,8 @@ func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *me
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
-		code, leader := b.leaderCode(im, c, p), p.Leader
+		code := b.leaderCode(im, c, p)
+		leader := p.Leader
 		if code != errcode.None {
 			leader = ident.NoBroker
 		}

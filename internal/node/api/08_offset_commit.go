@@ -30,7 +30,8 @@ import (
 
 func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
 	op := &offsetCommitOp{commit: commitOf(req), resp: kmsg.NewPtrOffsetCommitResponse()}
-	im, groupCode := b.Metadata.Image(), b.authorizeGroup(c, access.Read, req.Group)
+	im := b.Metadata.Image()
+	groupCode := b.authorizeGroup(c, access.Read, req.Group)
 	for _, t := range req.Topics {
 		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 10)
 		op.addTopic(topic, t, cmp.Or(groupCode, code))

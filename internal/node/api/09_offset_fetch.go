@@ -59,7 +59,8 @@ func distinctOffsets(groups []kmsg.OffsetFetchRequestGroup) []kmsg.OffsetFetchRe
 		name string
 		id   ident.TopicID
 	}
-	complete, partial := set[string]{}, map[string]requested[topic, int32]{}
+	complete := set[string]{}
+	partial := map[string]requested[topic, int32]{}
 	return filter(groups, func(g *kmsg.OffsetFetchRequestGroup) bool {
 		if g.Topics == nil {
 			return complete.add(g.Group)
@@ -180,7 +181,11 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code errco
 
 func emptyOffsetResult(index int32, code errcode.Code) kmsg.OffsetFetchResponseGroupTopicPartition {
 	p := kmsg.NewOffsetFetchResponseGroupTopicPartition()
-	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata, p.ErrorCode = index, -1, -1, new(string), int16(code)
+	p.Partition = index
+	p.Offset = -1
+	p.LeaderEpoch = -1
+	p.Metadata = new(string)
+	p.ErrorCode = int16(code)
 	return p
 }
 
@@ -207,7 +212,9 @@ func (f *offsetFetchOp) setResult(r group.FetchResult, code errcode.Code) {
 
 func fillOffset(p *kmsg.OffsetFetchResponseGroupTopicPartition, o group.Offset, code errcode.Code) {
 	p.ErrorCode = int16(code)
-	p.Offset, p.LeaderEpoch, p.Metadata = int64(o.Next), int32(o.Epoch), &o.Metadata
+	p.Offset = int64(o.Next)
+	p.LeaderEpoch = int32(o.Epoch)
+	p.Metadata = &o.Metadata
 }
 
 // reject sets the group's error code. Versions before 2 have no such field, so every partition gets
@@ -234,7 +241,8 @@ func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 		}
 		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {
 			t := kmsg.NewOffsetFetchResponseGroupTopic()
-			if t.Topic = tp.Topic; topic != nil {
+			t.Topic = tp.Topic
+			if topic != nil {
 				t.TopicID = topic.ID
 			}
 			f.out.Topics = append(f.out.Topics, t)

@@ -87,7 +87,11 @@ func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorReque
 		if result.ErrorCode == 0 {
 			result.ErrorMessage = messagef("%s", errcode.None) // Kafka sends this message in these versions
 		}
-		resp.ErrorCode, resp.ErrorMessage, resp.NodeID, resp.Host, resp.Port = result.ErrorCode, result.ErrorMessage, result.NodeID, result.Host, result.Port
+		resp.ErrorCode = result.ErrorCode
+		resp.ErrorMessage = result.ErrorMessage
+		resp.NodeID = result.NodeID
+		resp.Host = result.Host
+		resp.Port = result.Port
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
@@ -97,7 +101,9 @@ func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorReque
 
 func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
-	out.Key, out.NodeID, out.Port = key, -1, -1
+	out.Key = key
+	out.NodeID = -1
+	out.Port = -1
 	reject := func(code errcode.Code, message string) kmsg.FindCoordinatorResponseCoordinator {
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
@@ -122,7 +128,9 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		if !ok {
 			return reject(errcode.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
 		}
-		out.NodeID, out.Host, out.Port = int32(leader.ID), endpoint.Host, endpoint.Port
+		out.NodeID = int32(leader.ID)
+		out.Host = endpoint.Host
+		out.Port = endpoint.Port
 		return out
 	}
 	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall

@@ -28,7 +28,8 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
-	version, wantsJournal := c.Version, wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
+	version := c.Version
+	wantsJournal := wire.TaggedField(&req.UnknownTags, wire.JournalTag) != nil
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		reject := func(code errcode.Code) {
@@ -47,7 +48,8 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Describe(now, ticket, req.Groups[i], version)
 		}, func(r kmsg.DescribeGroupsResponseGroup, code errcode.Code) {
-			if *out = r; code != errcode.None {
+			*out = r
+			if code != errcode.None {
 				reject(code)
 			} else if wantsJournal { // also for a group of another type, which is reported as not found
 				out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))

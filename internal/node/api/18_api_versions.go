@@ -57,7 +57,8 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 // checkAPIVersionsRequest validates the client's software name and version, and checks that the
 // client has reached the broker that it expects. Before v5 a request has no expectation.
 func (b *Broker) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode.Code {
-	hasCluster, hasNode := req.ClusterID != nil, req.NodeID != int32(ident.NoBroker)
+	hasCluster := req.ClusterID != nil
+	hasNode := req.NodeID != int32(ident.NoBroker)
 	switch {
 	case !isSoftwareName(req.ClientSoftwareName), !isSoftwareName(req.ClientSoftwareVersion), hasCluster != hasNode:
 		return errcode.InvalidRequest

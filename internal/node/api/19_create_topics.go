@@ -38,13 +38,16 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 				return false
 			}
 			out := kmsg.NewCreateTopicsResponseTopic()
-			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(errcode.TopicAuthorizationFailed), messagef("CREATE permission on the topic is required")
+			out.Topic = t.Topic
+			out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
+			out.ErrorMessage = messagef("CREATE permission on the topic is required")
 			out.Configs = []kmsg.CreateTopicsResponseTopicConfig{}
 			rejected = append(rejected, out)
 			return true
 		})
 	}
-	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 6)
+	env := b.controllerEnv()
+	mutations := b.newMutationMeter(c, 6)
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)

@@ -37,7 +37,8 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool { return reject(kmsg.DeleteTopicsRequestTopic{Topic: &name}) })
 		req.Topics = slices.DeleteFunc(req.Topics, reject)
 	}
-	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 5)
+	env := b.controllerEnv()
+	mutations := b.newMutationMeter(c, 5)
 	env.AdmitMutation = mutations.admit
 	originals := c.OriginalTopics
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {

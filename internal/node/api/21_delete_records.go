@@ -36,7 +36,8 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 	var tiered tieredDeletions
 	for _, t := range req.Topics {
 		out := kmsg.NewDeleteRecordsResponseTopic()
-		out.Topic, out.Partitions = t.Topic, make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
+		out.Topic = t.Topic
+		out.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
 		allowed := b.allowedTopic(c, access.Delete, t.Topic)
 		for i, rp := range t.Partitions {
 			p := &out.Partitions[i]
@@ -45,8 +46,10 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			if allowed {
 				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d", rp.Partition, rp.Offset)
 				var change *metadata.RemoteLogChange
-				if p.LowWatermark, change, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline); change != nil {
-					tiered.changes, tiered.results = append(tiered.changes, *change), append(tiered.results, p)
+				p.LowWatermark, change, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
+				if change != nil {
+					tiered.changes = append(tiered.changes, *change)
+					tiered.results = append(tiered.results, p)
 				}
 			}
 			p.ErrorCode = int16(code)
@@ -73,7 +76,8 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			waiting = append(waiting, pendingDeletion{part, moldau.Offset(out.LowWatermark), out})
 		}
 	}
-	if waiting = b.updateDeletions(waiting); len(waiting) == 0 {
+	waiting = b.updateDeletions(waiting)
+	if len(waiting) == 0 {
 		return respondNow(resp, c.Version)
 	}
 	resp.SetVersion(c.Version)
@@ -111,7 +115,8 @@ func (b *Broker) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
 		if code == errcode.None && low < d.start {
 			code = errcode.RequestTimedOut
 		}
-		d.out.ErrorCode, d.out.LowWatermark = int16(code), int64(low)
+		d.out.ErrorCode = int16(code)
+		d.out.LowWatermark = int64(low)
 		return code != errcode.RequestTimedOut
 	})
 }
@@ -131,7 +136,8 @@ func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
 	c.PrepareToBlock()
 	for i, code := range b.Tier.DeleteRecords(d.changes) {
 		if code != errcode.None {
-			d.results[i].ErrorCode, d.results[i].LowWatermark = int16(code), -1
+			d.results[i].ErrorCode = int16(code)
+			d.results[i].LowWatermark = -1
 		}
 	}
 }

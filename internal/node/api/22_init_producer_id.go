@@ -30,7 +30,8 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
 		resp.ErrorCode = int16(fencedCode(reply.Code, version, 4))
-		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
+		resp.ProducerID = int64(reply.Producer.ID)
+		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
 	}
 	reject := func(code errcode.Code) server.Pending {

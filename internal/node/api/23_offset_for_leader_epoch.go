@@ -33,7 +33,9 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 		allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedTopic(c, access.Describe, t.Topic)
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
-			p.Partition, p.LeaderEpoch, p.EndOffset = rp.Partition, -1, -1
+			p.Partition = rp.Partition
+			p.LeaderEpoch = -1
+			p.EndOffset = -1
 			code := errcode.TopicAuthorizationFailed
 			if allowed {
 				code = b.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)

@@ -29,7 +29,8 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
 		resp.ErrorCode = int16(fencedCode(reply.Code, version, 2))
-		resp.ProducerID, resp.ProducerEpoch = int64(reply.Producer.ID), int16(reply.Producer.Epoch)
+		resp.ProducerID = int64(reply.Producer.ID)
+		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
 	}
 	if code := b.checkTransactionalID(c, req.TransactionalID); code != errcode.None {

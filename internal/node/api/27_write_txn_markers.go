@@ -58,7 +58,8 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 			out := kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: t.Topic, Partitions: make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions))}
 			for j, index := range t.Partitions {
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: index})
-				out.Partitions[j].Partition, out.Partitions[j].ErrorCode = index, int16(rejectCode)
+				out.Partitions[j].Partition = index
+				out.Partitions[j].ErrorCode = int16(rejectCode)
 				codeFields = append(codeFields, &out.Partitions[j].ErrorCode)
 			}
 			resp.Markers[i].Topics = append(resp.Markers[i].Topics, out)
@@ -91,11 +92,13 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 // awaitMarkerPartitions waits until the request's partitions are writable. A partition that has
 // never been written must create its files first.
 func (b *Broker) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
-	im, deadline := b.Metadata.Image(), c.Arrived.Add(b.Config.RequestTimeout)
+	im := b.Metadata.Image()
+	deadline := c.Arrived.Add(b.Config.RequestTimeout)
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
 			for _, index := range t.Partitions {
-				if p, code := b.leaderPartition(im.Topic(t.Topic), index); code == errcode.None && !b.awaitSignal(c, p.Writable(), deadline) {
+				p, code := b.leaderPartition(im.Topic(t.Topic), index)
+				if code == errcode.None && !b.awaitSignal(c, p.Writable(), deadline) {
 					return
 				}
 			}

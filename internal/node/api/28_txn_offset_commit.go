@@ -36,7 +36,9 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 	op := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
 	op.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Transactional: true}
 	if c.Version >= 3 {
-		op.commit.Member, op.commit.Generation, op.commit.Instance = req.MemberID, req.Generation, req.InstanceID
+		op.commit.Member = req.MemberID
+		op.commit.Generation = req.Generation
+		op.commit.Instance = req.InstanceID
 	}
 	requestCode := b.checkTransactionalID(c, req.TransactionalID)
 	if requestCode == errcode.None {

@@ -30,8 +30,10 @@ func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest
 			return false
 		}
 		out := kmsg.NewDescribeConfigsResponseResource()
-		out.ErrorCode, out.ErrorMessage = int16(code), messagef("DESCRIBE_CONFIGS permission is required")
-		out.ResourceType, out.ResourceName = r.ResourceType, r.ResourceName
+		out.ErrorCode = int16(code)
+		out.ErrorMessage = messagef("DESCRIBE_CONFIGS permission is required")
+		out.ResourceType = r.ResourceType
+		out.ResourceName = r.ResourceName
 		rejected = append(rejected, out)
 		return true
 	})
@@ -47,7 +49,8 @@ func distinctConfigs(resources []kmsg.DescribeConfigsRequestResource) []kmsg.Des
 		kind kmsg.ConfigResourceType
 		name string
 	}
-	complete, partial := set[resource]{}, requested[resource, string]{}
+	complete := set[resource]{}
+	partial := requested[resource, string]{}
 	return filter(resources, func(r *kmsg.DescribeConfigsRequestResource) bool {
 		id := resource{r.ResourceType, r.ResourceName}
 		if len(r.ConfigNames) == 0 {

@@ -96,7 +96,9 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	deadline := c.Arrived.Add(logDirsWait)
 	for _, dir := range b.Logs.DescribeDirs() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
-		out.Dir, out.TotalBytes, out.UsableBytes = dir.Path, dir.Total, dir.Free
+		out.Dir = dir.Path
+		out.TotalBytes = dir.Total
+		out.UsableBytes = dir.Free
 		out.IsCordoned = b.isCordoned(dir)
 		if dir.Failure != nil {
 			out.ErrorCode = int16(errcode.KafkaStorageError)
@@ -121,7 +123,8 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 
 // replicaFaults returns the offline and corrupt replicas of the topics that the caller may describe.
 func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
-	scrubbed, showsReasons := b.Logs.ScrubStatus().ReasonByPartition(), b.permittedCluster(c, access.Describe)
+	scrubbed := b.Logs.ScrubStatus().ReasonByPartition()
+	showsReasons := b.permittedCluster(c, access.Describe)
 	for _, p := range b.Partitions.All() {
 		f := wire.ReplicaFault{Topic: p.Name.Topic, Partition: p.Name.Partition, Offline: p.IsOffline(), Reason: scrubbed[p.Name]}
 		if f.Offline {
@@ -166,7 +169,10 @@ func addLogDirPartition(dir *kmsg.DescribeLogDirsResponseDir, tp moldau.TopicPar
 		dir.Topics = append(dir.Topics, t)
 	}
 	p := kmsg.NewDescribeLogDirsResponseDirTopicPartition()
-	p.Partition, p.Size, p.OffsetLag, p.IsFuture = tp.Partition, r.Size, r.Lag, future
+	p.Partition = tp.Partition
+	p.Size = r.Size
+	p.OffsetLag = r.Lag
+	p.IsFuture = future
 	t := &dir.Topics[len(dir.Topics)-1]
 	t.Partitions = append(t.Partitions, p)
 }

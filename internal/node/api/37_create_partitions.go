@@ -27,11 +27,14 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 			return false
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, int16(errcode.TopicAuthorizationFailed), messagef("ALTER permission on the topic is required")
+		out.Topic = t.Topic
+		out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
+		out.ErrorMessage = messagef("ALTER permission on the topic is required")
 		rejected = append(rejected, out)
 		return true
 	})
-	env, mutations := b.controllerEnv(), b.newMutationMeter(c, 3)
+	env := b.controllerEnv()
+	mutations := b.newMutationMeter(c, 3)
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)

@@ -15,6 +15,7 @@ import (
 func createDelegationToken(_ *Broker, c *server.Call, _ *kmsg.CreateDelegationTokenRequest) kmsg.Response {
 	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
 	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(c.Principal, ":")
-	resp.TokenRequesterPrincipalType, resp.TokenRequesterPrincipalName = resp.PrincipalType, resp.PrincipalName
+	resp.TokenRequesterPrincipalType = resp.PrincipalType
+	resp.TokenRequesterPrincipalName = resp.PrincipalName
 	return resp
 }

@@ -34,7 +34,8 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 		return submitGroupCommand(b, out.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Delete(now, ticket, req.Groups[i])
 		}, func(result, code errcode.Code) {
-			if out.ErrorCode = int16(result); code != errcode.None {
+			out.ErrorCode = int16(result)
+			if code != errcode.None {
 				out.ErrorCode = int16(code)
 			}
 			done()

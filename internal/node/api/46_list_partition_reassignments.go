@@ -16,7 +16,8 @@ import (
 func listPartitionReassignments(b *Broker, c *server.Call, req *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
 	if !b.allowedCluster(c, access.Describe) {
 		resp := kmsg.NewPtrListPartitionReassignmentsResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
 	return controller.ListPartitionReassignments(b.Metadata.Committed(), req)

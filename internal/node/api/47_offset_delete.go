@@ -56,7 +56,8 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 			if code == errcode.None {
 				code = r.Code
 			}
-			if resp.ErrorCode = int16(code); code != errcode.None {
+			resp.ErrorCode = int16(code)
+			if code != errcode.None {
 				resp.Topics = nil
 			}
 			for i, at := range responseIndexes[:len(r.Codes)] {

@@ -17,7 +17,8 @@ import (
 func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		for range req.Users { // Kafka omits the names too
 			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage})
 		}
@@ -27,7 +28,8 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 	var users []string
 	counts := make(map[string]int)
 	for _, u := range req.Users {
-		if counts[u.Name]++; counts[u.Name] == 1 {
+		counts[u.Name]++
+		if counts[u.Name] == 1 {
 			users = append(users, u.Name)
 		}
 	}
@@ -47,9 +49,11 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 			}
 		}
 		if counts[user] > 1 {
-			r.ErrorCode, r.ErrorMessage = int16(errcode.DuplicateResource), messagef("duplicate user %.100q in the request", user)
+			r.ErrorCode = int16(errcode.DuplicateResource)
+			r.ErrorMessage = messagef("duplicate user %.100q in the request", user)
 		} else if len(r.CredentialInfos) == 0 {
-			r.ErrorCode, r.ErrorMessage = int16(errcode.ResourceNotFound), messagef("the user %.100q has no SCRAM credentials", user)
+			r.ErrorCode = int16(errcode.ResourceNotFound)
+			r.ErrorMessage = messagef("the user %.100q has no SCRAM credentials", user)
 		}
 		resp.Results = append(resp.Results, r)
 	}

@@ -27,10 +27,12 @@ import (
 func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
 	if !b.allowedCluster(c, access.Describe) {
-		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("DESCRIBE permission on the cluster is required")
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
-	valid, status := namesOnlyMetadataPartition(req), b.Metadata.Quorum()
+	valid := namesOnlyMetadataPartition(req)
+	status := b.Metadata.Quorum()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeQuorumResponseTopic()
 		out.Topic = t.Topic
@@ -40,7 +42,8 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 				continue
 			}
 			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
-			rejection.Partition, rejection.ErrorCode = p.Partition, int16(errcode.UnknownTopicOrPartition)
+			rejection.Partition = p.Partition
+			rejection.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 			rejection.ErrorMessage = messagef("the request must name only partition 0 of %s", ident.MetadataTopic)
 			out.Partitions = append(out.Partitions, rejection)
 		}
@@ -64,7 +67,9 @@ func namesOnlyMetadataPartition(req *kmsg.DescribeQuorumRequest) bool {
 
 func quorumPartition(status quorum.Status, observers []quorum.VoterStatus) kmsg.DescribeQuorumResponseTopicPartition {
 	p := kmsg.NewDescribeQuorumResponseTopicPartition()
-	p.LeaderID, p.LeaderEpoch, p.HighWatermark = -1, int32(status.Epoch), int64(status.HighWatermark)
+	p.LeaderID = -1
+	p.LeaderEpoch = int32(status.Epoch)
+	p.HighWatermark = int64(status.HighWatermark)
 	if status.Leader != nil {
 		p.LeaderID = int32(status.Leader.ID)
 	}
@@ -80,7 +85,9 @@ func quorumPartition(status quorum.Status, observers []quorum.VoterStatus) kmsg.
 func replicaState(v quorum.VoterStatus) kmsg.DescribeQuorumResponseTopicPartitionReplicaState {
 	r := kmsg.NewDescribeQuorumResponseTopicPartitionReplicaState()
 	r.ReplicaID, r.ReplicaDirectoryID = int32(v.ID), v.Directory
-	r.LogEndOffset, r.LastFetchTimestamp, r.LastCaughtUpTimestamp = int64(v.End), int64(v.LastFetch), int64(v.LastCaughtUp)
+	r.LogEndOffset = int64(v.End)
+	r.LastFetchTimestamp = int64(v.LastFetch)
+	r.LastCaughtUpTimestamp = int64(v.LastCaughtUp)
 	return r
 }
 
@@ -92,7 +99,8 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 		for _, l := range b.voterListeners(v.Voter) {
 			node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
 		}
-		if reg := im.Broker(v.ID); reg != nil && len(node.Listeners) == 0 { // no controller listener, so use the broker endpoints
+		reg := im.Broker(v.ID)
+		if reg != nil && len(node.Listeners) == 0 { // no controller listener, so use the broker endpoints
 			for _, e := range reg.Endpoints {
 				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: e.Name, Host: e.Host, Port: e.Port})
 			}
@@ -109,7 +117,8 @@ func (b *Broker) voterListeners(v quorum.Voter) []config.Listener {
 	host, port, _ := net.SplitHostPort(v.Address)
 	if v.ID == b.Config.Self && host != "" {
 		for _, configured := range b.Config.Broker.AdvertisedControllers {
-			if i := slices.IndexFunc(own, func(l config.Listener) bool { return l.Name == configured.Name }); i >= 0 && configured.Host == "" {
+			i := slices.IndexFunc(own, func(l config.Listener) bool { return l.Name == configured.Name })
+			if i >= 0 && configured.Host == "" {
 				own[i].Host = host
 			}
 		}

@@ -19,7 +19,8 @@ import (
 func updateFeatures(b *Broker, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
 		resp := kmsg.NewPtrUpdateFeaturesResponse()
-		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return respondNow(resp, c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {

@@ -179,7 +179,8 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 	}
 	from := origin{Listener: c.Listener.Name, EnforcesACLs: b.Config.Broker.Authorization.Enabled}
 	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
-		from.Config, from.Rejection = b.forwarderConfig(), b.checkOwnConfig(c, req)
+		from.Config = b.forwarderConfig()
+		from.Rejection = b.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {
 		from.ConfirmedUsers = b.confirmStaticPasswords(c, change)
@@ -200,7 +201,8 @@ func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response
 	default:
 		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)
 	}
-	resp, offset := req.ResponseKind(), wire.TaggedField(&e.UnknownTags, envelopeTag)
+	resp := req.ResponseKind()
+	offset := wire.TaggedField(&e.UnknownTags, envelopeTag)
 	headerLen := len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), req.GetVersion(), 0))
 	if len(offset) != 8 || len(e.ResponseData) < headerLen || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
 		return nil, 0, errors.New("the response of the active controller is malformed")

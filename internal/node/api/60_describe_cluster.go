@@ -25,12 +25,14 @@ const (
 func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
 	resp.ClusterAuthorizedOperations = operationsOmitted
-	kind, other := int8(brokerEndpoints), int8(controllerEndpoints)
+	kind := int8(brokerEndpoints)
+	other := int8(controllerEndpoints)
 	if c.Listener.Kind&server.ForBrokers == 0 {
 		kind, other = other, kind
 	}
 	if kind == controllerEndpoints && !b.allowedCluster(c, access.Alter) {
-		resp.ErrorCode, resp.ErrorMessage = int16(errcode.ClusterAuthorizationFailed), messagef("ALTER permission on the cluster is required")
+		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
+		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return resp
 	}
 	requestedType := req.EndpointType
@@ -38,9 +40,11 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		requestedType = brokerEndpoints
 	}
 	if requestedType != kind {
-		code, message := errcode.UnsupportedEndpointType, messagef("unknown endpoint type %d", requestedType)
+		code := errcode.UnsupportedEndpointType
+		message := messagef("unknown endpoint type %d", requestedType)
 		if requestedType == other {
-			code, message = errcode.MismatchedEndpointType, messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
+			code = errcode.MismatchedEndpointType
+			message = messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
 		}
 		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp

@@ -40,7 +40,8 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 			default:
 				p.ActiveProducers, code = b.activeProducers(im.Topic(t.Topic), index)
 			}
-			if p.ErrorCode = int16(code); code != errcode.None {
+			p.ErrorCode = int16(code)
+			if code != errcode.None {
 				p.ErrorMessage = messagef("cannot describe the producers of partition %d: %s", index, code)
 			}
 			out.Partitions = append(out.Partitions, p)

@@ -27,7 +27,8 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.TransactionalIDs), func(i int, done func()) func() {
-		id, out := req.TransactionalIDs[i], &resp.TransactionStates[i]
+		id := req.TransactionalIDs[i]
+		out := &resp.TransactionStates[i]
 		reject := func(code errcode.Code) {
 			*out = kmsg.NewDescribeTransactionsResponseTransactionState()
 			out.TransactionalID, out.ErrorCode = id, int16(code)
@@ -45,7 +46,8 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 		return submitTxnCommand(b, id, coordinator.MostlyReads, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.Describe(now, ticket, id)
 		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code errcode.Code) {
-			if *out = r; code != errcode.None {
+			*out = r
+			if code != errcode.None {
 				reject(code)
 			}
 			done()

@@ -35,7 +35,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
 	if !b.Config.Broker.Groups.Consumers.Enabled {
-		resp, message := reject(errcode.UnsupportedVersion), "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
+		resp := reject(errcode.UnsupportedVersion)
+		message := "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
 	}
@@ -47,7 +48,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 			return respondNow(reject(errcode.TopicAuthorizationFailed), c.Version)
 		}
 	}
-	if code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors); code != errcode.None {
+	code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors)
+	if code != errcode.None {
 		resp := reject(code)
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
@@ -67,7 +69,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	// regexLanes) runs before the heartbeat is submitted.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		if heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed); err != nil {
+		heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed)
+		if err != nil {
 			return reject(errcode.CoordinatorNotAvailable)
 		}
 		pending, response := startGroupCommand(b, req.Group, coordinator.MostlyReads, reject, command)

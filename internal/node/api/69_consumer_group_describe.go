@@ -46,7 +46,8 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
 		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code errcode.Code) {
-			if *out = r; code != errcode.None {
+			*out = r
+			if code != errcode.None {
 				reject(code)
 			} else if out.ErrorCode == 0 {
 				out.AuthorizedOperations = operationsOmitted

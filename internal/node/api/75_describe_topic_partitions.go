@@ -62,7 +62,9 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeTopicPartitionsResponseTopic()
-		out.Topic, out.ErrorCode, out.AuthorizedOperations = &t.Topic, int16(errcode.InvalidRequest), operationsOmitted
+		out.Topic = &t.Topic
+		out.ErrorCode = int16(errcode.InvalidRequest)
+		out.AuthorizedOperations = operationsOmitted
 		resp.Topics = append(resp.Topics, out)
 	}
 	return resp
@@ -112,7 +114,8 @@ func (p *topicPage) add(name string, start int32) bool {
 	out.AuthorizedOperations = p.b.authorizedOperations(p.c, access.Topic, name)
 	switch {
 	case !p.b.allowedTopic(p.c, access.Describe, name):
-		out.ErrorCode, out.AuthorizedOperations = int16(errcode.TopicAuthorizationFailed), operationsOmitted
+		out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
+		out.AuthorizedOperations = operationsOmitted
 	case topic == nil && ident.CheckTopicName(name) != nil:
 		out.ErrorCode = int16(errcode.InvalidTopicException)
 	case topic == nil:

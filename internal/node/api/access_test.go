@@ -44,7 +44,8 @@ var requiredPermissions = map[wire.Key]struct {
 		r := kmsg.NewPtrOffsetCommitRequest()
 		r.Group = "g"
 		t := kmsg.NewOffsetCommitRequestTopic()
-		t.Topic, t.Partitions = "t", []kmsg.OffsetCommitRequestTopicPartition{kmsg.NewOffsetCommitRequestTopicPartition()}
+		t.Topic = "t"
+		t.Partitions = []kmsg.OffsetCommitRequestTopicPartition{kmsg.NewOffsetCommitRequestTopicPartition()}
 		r.Topics = append(r.Topics, t)
 		return r
 	}, groupAction(access.Read)},
@@ -71,7 +72,9 @@ var requiredPermissions = map[wire.Key]struct {
 	}, groupAction(access.Read)},
 	wire.SyncGroup: {func() kmsg.Request {
 		r := kmsg.NewPtrSyncGroupRequest()
-		r.Group, r.ProtocolType, r.Protocol = "g", kmsg.StringPtr("consumer"), kmsg.StringPtr("range")
+		r.Group = "g"
+		r.ProtocolType = kmsg.StringPtr("consumer")
+		r.Protocol = kmsg.StringPtr("range")
 		return r
 	}, groupAction(access.Read)},
 	wire.DescribeGroups: {func() kmsg.Request {
@@ -113,7 +116,8 @@ var requiredPermissions = map[wire.Key]struct {
 	}, append(clusterAction(access.Create), access.Action{Operation: access.Create, Resource: access.Topic, Name: "new"})},
 	wire.DeleteTopics: {func() kmsg.Request {
 		r := kmsg.NewPtrDeleteTopicsRequest()
-		r.TopicNames, r.Topics = []string{"t"}, []kmsg.DeleteTopicsRequestTopic{{Topic: kmsg.StringPtr("t")}}
+		r.TopicNames = []string{"t"}
+		r.Topics = []kmsg.DeleteTopicsRequestTopic{{Topic: kmsg.StringPtr("t")}}
 		return r
 	}, append(clusterAction(access.Delete), topicAction(access.Delete)...)},
 	wire.DeleteRecords: {func() kmsg.Request {
@@ -205,7 +209,8 @@ var requiredPermissions = map[wire.Key]struct {
 	}, topicAction(access.Read)},
 	wire.AddPartitionsToTxn: {func() kmsg.Request {
 		r := kmsg.NewPtrAddPartitionsToTxnRequest()
-		r.TransactionalID, r.Topics = "x", []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: []int32{0}}}
+		r.TransactionalID = "x"
+		r.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: []int32{0}}}
 		return r
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.AddOffsetsToTxn: {func() kmsg.Request {
@@ -283,12 +288,15 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 			}
 			// These requests filter their response instead of failing.
 			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster || r.Key == wire.DescribeLogDirs && version < 3
-			if resp := req.ResponseKind(); len(required.actions) > 0 && !filters && (resp.ReadFrom(body) != nil || !reportsDenial(resp)) {
+			resp := req.ResponseKind()
+			if len(required.actions) > 0 && !filters && (resp.ReadFrom(body) != nil || !reportsDenial(resp)) {
 				t.Errorf("%s v%d was denied, but its response is %+v", r.Key, version, resp)
 			}
 			checked := h.auth.drain()
 			for _, want := range required.actions {
-				want.Principal, want.Host, want.Listener = "User:ANONYMOUS", "127.0.0.1", "PLAINTEXT"
+				want.Principal = "User:ANONYMOUS"
+				want.Host = "127.0.0.1"
+				want.Listener = "PLAINTEXT"
 				if !slices.Contains(checked, want) {
 					t.Errorf("%s v%d did not authorize %+v; it authorized %+v", r.Key, version, want, checked)
 				}

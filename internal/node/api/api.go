@@ -150,7 +150,8 @@ type Broker struct {
 // New returns a Broker that serves every route in the routing table.
 func New(opt Options) *Broker {
 	b := &Broker{Options: opt}
-	b.regexes, b.resolutions = newRegexLanes(opt.Env.Clock), newRegexResolutions()
+	b.regexes = newRegexLanes(opt.Env.Clock)
+	b.resolutions = newRegexResolutions()
 	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
 	b.bindRoutes(routes[:])
 	return b
@@ -192,7 +193,8 @@ func respondNow(resp kmsg.Response, version int16) server.Pending {
 func encodeResponse(r *server.Reply, resp kmsg.Response) {
 	if t, ok := resp.(throttledResponse); ok {
 		millis, _ := t.Throttle()
-		if r.Mute(time.Duration(millis) * time.Millisecond); r.ThrottleMillis() > millis {
+		r.Mute(time.Duration(millis) * time.Millisecond)
+		if r.ThrottleMillis() > millis {
 			t.SetThrottle(r.ThrottleMillis())
 		}
 	}

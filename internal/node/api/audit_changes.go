@@ -104,7 +104,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 				add(access.Cluster, access.ClusterName, ownershipDetail(r))
 				continue
 			}
-			scope, detail := config.Scope(r.ResourceType), "delete config "+r.Name
+			scope := config.Scope(r.ResourceType)
+			detail := "delete config " + r.Name
 			if r.Value != nil {
 				detail = "set config " + r.Name + "=" + config.Redact(scope, r.Name, *r.Value)
 			}

@@ -39,9 +39,11 @@ func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, nam
 	case code != errcode.None:
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
-		code, out.ErrorMessage = errcode.InvalidRequest, messagef("named loggers are not supported; set moldau.log.level and restart the broker")
+		code = errcode.InvalidRequest
+		out.ErrorMessage = messagef("named loggers are not supported; set moldau.log.level and restart the broker")
 	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]:
-		code, out.ErrorMessage = errcode.InvalidRequest, messagef("%s", c.ForwarderRejection)
+		code = errcode.InvalidRequest
+		out.ErrorMessage = messagef("%s", c.ForwarderRejection)
 	default:
 		return nil
 	}

@@ -37,7 +37,8 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 	for _, rec := range recs {
 		if r, ok := rec.(*schema.Config); ok {
 			changed = append(changed, r.Name)
-			if delete(layers.Broker, r.Name); r.Value != nil {
+			delete(layers.Broker, r.Name)
+			if r.Value != nil {
 				layers.Broker[r.Name] = *r.Value
 			}
 		}

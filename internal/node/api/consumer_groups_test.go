@@ -14,9 +14,13 @@ import (
 func (h *harness) consumerHeartbeat(id, member string, epoch int32, modify func(*kmsg.ConsumerGroupHeartbeatRequest)) *kmsg.ConsumerGroupHeartbeatResponse {
 	h.t.Helper()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.MemberEpoch = id, member, epoch
+	req.Group = id
+	req.MemberID = member
+	req.MemberEpoch = epoch
 	if epoch == 0 {
-		req.RebalanceTimeoutMillis, req.SubscribedTopicNames, req.Topics = 10_000, []string{"t"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+		req.RebalanceTimeoutMillis = 10_000
+		req.SubscribedTopicNames = []string{"t"}
+		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	}
 	if modify != nil {
 		modify(req)
@@ -53,7 +57,8 @@ func TestConsumerGroup(t *testing.T) {
 		g.AuthorizedOperations != 3400 {
 		t.Errorf("describe: %+v", g)
 	}
-	if codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}; !slices.Equal(codes, []int16{int16(errcode.GroupIDNotFound), int16(errcode.InvalidGroupID)}) {
+	codes := []int16{described.Groups[1].ErrorCode, described.Groups[2].ErrorCode}
+	if !slices.Equal(codes, []int16{int16(errcode.GroupIDNotFound), int16(errcode.InvalidGroupID)}) {
 		t.Errorf("describe an unknown group: %v", codes)
 	}
 	if r := h.consumerHeartbeat("g", "m", -1, nil); r.ErrorCode != 0 || r.MemberEpoch != -1 {
@@ -88,7 +93,8 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicRegex = kmsg.StringPtr("(") }, errcode.InvalidRegularExpression},
 		{"no such group", "m", 1, nil, errcode.GroupIDNotFound},
 	} {
-		if r := h.consumerHeartbeat("g", c.member, c.epoch, c.change); errcode.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
+		r := h.consumerHeartbeat("g", c.member, c.epoch, c.change)
+		if errcode.Code(r.ErrorCode) != c.want || r.ErrorMessage == nil {
 			t.Errorf("%s: %v, want %v", c.name, errcode.Code(r.ErrorCode), c.want)
 		}
 	}
@@ -104,7 +110,8 @@ func TestConsumerProtocolDisabled(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	h.Config.Broker.Groups.Consumers.Enabled = false
-	if r := h.consumerHeartbeat("g", "m", 0, nil); errcode.Code(r.ErrorCode) != errcode.UnsupportedVersion || r.ErrorMessage == nil {
+	r := h.consumerHeartbeat("g", "m", 0, nil)
+	if errcode.Code(r.ErrorCode) != errcode.UnsupportedVersion || r.ErrorMessage == nil {
 		t.Errorf("heartbeat: %v", errcode.Code(r.ErrorCode))
 	}
 	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}, 1)

@@ -19,7 +19,8 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	create.SetVersion(7)
 	create.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}
 	created := h.finish(h.start(create), create).(*kmsg.CreateTopicsResponse)
-	if got := errcode.Code(created.Topics[0].ErrorCode); got != errcode.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
+	got := errcode.Code(created.Topics[0].ErrorCode)
+	if got != errcode.KafkaStorageError || created.Topics[0].ErrorMessage == nil {
 		t.Errorf("new topic: %v", got)
 	}
 	id := kmsg.NewPtrInitProducerIDRequest()

@@ -9,12 +9,16 @@ import (
 
 // errorResponse returns the response that fails every part of a forwarded request with code.
 func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Response {
-	resp, c, m := req.ResponseKind(), int16(code), &message
+	resp := req.ResponseKind()
+	c := int16(code)
+	m := &message
 	switch resp := resp.(type) {
 	case *kmsg.CreateTopicsResponse:
 		for _, t := range req.(*kmsg.CreateTopicsRequest).Topics {
 			out := kmsg.NewCreateTopicsResponseTopic()
-			out.Topic, out.ErrorCode, out.ErrorMessage = t.Topic, c, m
+			out.Topic = t.Topic
+			out.ErrorCode = c
+			out.ErrorMessage = m
 			resp.Topics = append(resp.Topics, out)
 		}
 	case *kmsg.DeleteTopicsResponse:

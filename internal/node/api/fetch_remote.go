@@ -55,13 +55,15 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	}
 	switch {
 	case res.Exhausted:
-		req.Offset, req.LastFetchedEpoch = tiers.LocalStart, ident.NoEpoch
+		req.Offset = tiers.LocalStart
+		req.LastFetchedEpoch = ident.NoEpoch
 		f.readRecords(r, req)
 	case res.LocalMarkers > 0 && (tiers.Changed() || r.part.Log() != tiers.Local):
 		res.Batches.Release()
 		f.readRecords(r, req)
 	case err != nil:
-		if res.Batches.Release(); res.LocalMarkers > 0 {
+		res.Batches.Release()
+		if res.LocalMarkers > 0 {
 			f.b.Logger.Error("cannot list aborted transactions for a remote read", "partition", r.part.Name.String(), "error", err)
 		}
 		r.res = partition.ErrorResult(errcode.KafkaStorageError)
@@ -79,7 +81,8 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 
 // readRecords reads a partition for a consumer from the tier that has the offset.
 func (f *fetchOp) readRecords(r *partitionResult, req partition.ReadRequest) {
-	if r.res, r.redirect = f.readForConsumer(r.part, req); r.res.Remote != nil {
+	r.res, r.redirect = f.readForConsumer(r.part, req)
+	if r.res.Remote != nil {
 		f.readRemote(r, req)
 	}
 }

@@ -73,7 +73,8 @@ func (f *fetchOp) readForFollower(p *partition.Partition, r partition.ReadReques
 	if throttled {
 		now = f.b.Env.Clock.Now()
 		delay := f.b.LeaderThrottle.Delay(now)
-		if from.Throttled = delay > 0; from.Throttled && now.Add(delay).Before(f.deadline) {
+		from.Throttled = delay > 0
+		if from.Throttled && now.Add(delay).Before(f.deadline) {
 			f.deadline = now.Add(delay)
 		}
 	}

@@ -55,7 +55,8 @@ func (p *cachedPartition) offsetsChanged(res *partition.ReadResult) bool {
 // recordSent remembers the offsets in the response. An error resets them, so that the partition is
 // included again once it recovers (W-41).
 func (p *cachedPartition) recordSent(res *partition.ReadResult) {
-	p.sentHighWatermark, p.sentLogStart = res.HighWatermark, res.LogStartOffset
+	p.sentHighWatermark = res.HighWatermark
+	p.sentLogStart = res.LogStartOffset
 	if res.Code != errcode.None {
 		p.sentHighWatermark, p.sentLogStart = -1, -1
 	}
@@ -312,7 +313,9 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 	if code != errcode.None {
 		return code
 	}
-	f.session, f.sessionEpoch, f.partitions = s, req.SessionEpoch, s.partitions
+	f.session = s
+	f.sessionEpoch = req.SessionEpoch
+	f.partitions = s.partitions
 	for t := range req.Topics() {
 		for p := range t.Partitions() {
 			k := fetchPartitionKey{string(t.Name), t.ID, p.Index}
@@ -324,7 +327,8 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 			}
 			e.FetchPartition = normalizeEpochs(p)
 			if f.fromFollower() { // it may have discarded a response
-				e.sentHighWatermark, e.sentLogStart = min(e.sentHighWatermark, p.HighWatermark), min(e.sentLogStart, max(p.LogStart, 0))
+				e.sentHighWatermark = min(e.sentHighWatermark, p.HighWatermark)
+				e.sentLogStart = min(e.sentLogStart, max(p.LogStart, 0))
 			}
 			e.watch.Mark(0)
 		}
@@ -446,7 +450,8 @@ func (c *fetchSessionCache) acquire(id, epoch int32, replica ident.BrokerID, use
 		return nil, errcode.InvalidFetchSessionEpoch
 	}
 	s.busy, s.usedAt = true, now
-	if s.epoch++; s.epoch < 0 {
+	s.epoch++
+	if s.epoch < 0 {
 		s.epoch = 1
 	}
 	return s, errcode.None

@@ -32,7 +32,8 @@ func TestForwardedRequestsFailWithoutController(t *testing.T) {
 		req := requiredPermissions[r.Key].request()
 		var codes []errcode.Code
 		forEachErrorCode(call[kmsg.Response](h, req, r.Advertised.Max), func(code errcode.Code) { codes = append(codes, code) })
-		if codes = slices.Compact(codes); !slices.Equal(codes, []errcode.Code{errcode.RequestTimedOut}) {
+		codes = slices.Compact(codes)
+		if !slices.Equal(codes, []errcode.Code{errcode.RequestTimedOut}) {
 			t.Errorf("%s returned %v", r.Key, codes)
 		}
 	}

@@ -172,7 +172,8 @@ func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.A
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(b, id, mode, command, func(r T, code errcode.Code) {
-			if resp = r; code != errcode.None {
+			resp = r
+			if code != errcode.None {
 				resp = reject(code)
 			}
 			done()

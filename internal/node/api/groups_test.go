@@ -42,7 +42,9 @@ func retry[R kmsg.Response](h *harness, req kmsg.Request, version int16, code fu
 func (h *harness) join(id, member string, version int16) *kmsg.JoinGroupResponse {
 	h.t.Helper()
 	req := kmsg.NewPtrJoinGroupRequest()
-	req.Group, req.MemberID, req.ProtocolType = id, member, "consumer"
+	req.Group = id
+	req.MemberID = member
+	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 10_000, 10_000
 	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("metadata")}}
 	return retry(h, req, version, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
@@ -60,7 +62,9 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 		h.t.Fatalf("join: %+v", joined)
 	}
 	req := kmsg.NewPtrSyncGroupRequest()
-	req.Group, req.MemberID, req.Generation = id, joined.MemberID, joined.Generation
+	req.Group = id
+	req.MemberID = joined.MemberID
+	req.Generation = joined.Generation
 	req.ProtocolType, req.Protocol = kmsg.StringPtr("consumer"), kmsg.StringPtr("range")
 	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("mine")}}
 	synced := call[*kmsg.SyncGroupResponse](h, req, 5)
@@ -73,14 +77,19 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, offset int64, version int16) errcode.Code {
 	h.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Group, req.MemberID, req.Generation = id, member, generation
+	req.Group = id
+	req.MemberID = member
+	req.Generation = generation
 	t := kmsg.NewOffsetCommitRequestTopic()
 	t.Topic = topic
 	if im := h.Image().Topic(topic); im != nil {
 		t.TopicID = im.ID
 	}
 	p := kmsg.NewOffsetCommitRequestTopicPartition()
-	p.Partition, p.Offset, p.LeaderEpoch, p.Metadata = partition, offset, 3, kmsg.StringPtr("note")
+	p.Partition = partition
+	p.Offset = offset
+	p.LeaderEpoch = 3
+	p.Metadata = kmsg.StringPtr("note")
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
 	resp := retry(h, req, version, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
@@ -95,7 +104,9 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	member, generation := h.joinAndSync("g")
 
 	heartbeatReq := kmsg.NewPtrHeartbeatRequest()
-	heartbeatReq.Group, heartbeatReq.MemberID, heartbeatReq.Generation = "g", member, generation
+	heartbeatReq.Group = "g"
+	heartbeatReq.MemberID = member
+	heartbeatReq.Generation = generation
 	if resp := call[*kmsg.HeartbeatResponse](h, heartbeatReq, 4); resp.ErrorCode != 0 {
 		t.Error(errcode.Code(resp.ErrorCode))
 	}
@@ -117,7 +128,8 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	describe := kmsg.NewPtrDescribeGroupsRequest()
 	describe.Groups, describe.IncludeAuthorizedOperations = []string{"g", "none"}, true
 	described := call[*kmsg.DescribeGroupsResponse](h, describe, 6)
-	if g := described.Groups[0]; g.State != "Stable" || g.Members[0].ClientHost != "/127.0.0.1" || g.AuthorizedOperations == operationsOmitted {
+	g := described.Groups[0]
+	if g.State != "Stable" || g.Members[0].ClientHost != "/127.0.0.1" || g.AuthorizedOperations == operationsOmitted {
 		t.Errorf("described as %+v", g)
 	}
 	if g := described.Groups[1]; errcode.Code(g.ErrorCode) != errcode.GroupIDNotFound {
@@ -126,7 +138,8 @@ func TestClassicGroupLifecycle(t *testing.T) {
 
 	remove := kmsg.NewPtrDeleteGroupsRequest()
 	remove.Groups = []string{"g"}
-	if resp := call[*kmsg.DeleteGroupsResponse](h, remove, 2); errcode.Code(resp.Groups[0].ErrorCode) != errcode.NonEmptyGroup {
+	resp := call[*kmsg.DeleteGroupsResponse](h, remove, 2)
+	if errcode.Code(resp.Groups[0].ErrorCode) != errcode.NonEmptyGroup {
 		t.Errorf("delete with a member: %+v", resp)
 	}
 	leave := kmsg.NewPtrLeaveGroupRequest()
@@ -184,7 +197,8 @@ func TestOffsetFetchAllVersions(t *testing.T) {
 func offsetsOf(r *kmsg.OffsetFetchResponse) map[int32]int64 {
 	got := map[int32]int64{}
 	add := func(partition int32, offset int64, code int16) {
-		if got[partition] = offset; code != 0 {
+		got[partition] = offset
+		if code != 0 {
 			got[partition] = -1000 - int64(code)
 		}
 	}
@@ -247,7 +261,8 @@ func TestOffsetDelete(t *testing.T) {
 	deleteReq.Group = "g"
 	deleteReq.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}}}
 	r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0)
-	if p := r.Topics[0].Partitions; r.ErrorCode != 0 || p[0].ErrorCode != 0 || errcode.Code(p[1].ErrorCode) != errcode.UnknownTopicOrPartition {
+	p := r.Topics[0].Partitions
+	if r.ErrorCode != 0 || p[0].ErrorCode != 0 || errcode.Code(p[1].ErrorCode) != errcode.UnknownTopicOrPartition {
 		t.Errorf("%+v", r)
 	}
 	req := kmsg.NewPtrOffsetFetchRequest()
@@ -318,7 +333,10 @@ func TestRequestStringsFitIntoRecords(t *testing.T) {
 		t.Errorf("commit with the longest group id: %v", code)
 	}
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.InstanceID, join.ProtocolType, join.SessionTimeoutMillis = "g", &longest, "consumer", 10_000
+	join.Group = "g"
+	join.InstanceID = &longest
+	join.ProtocolType = "consumer"
+	join.SessionTimeoutMillis = 10_000
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	resp := retry(h, join, 9, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
 	if code := errcode.Code(resp.ErrorCode); code != errcode.InvalidRequest {
@@ -333,7 +351,8 @@ func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 	h.findGroup("g")
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: ident.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
-	if code := errcode.Code(call[*kmsg.DeleteRecordsResponse](h, req, 2).Topics[0].Partitions[0].ErrorCode); code != errcode.InvalidTopicException {
+	code := errcode.Code(call[*kmsg.DeleteRecordsResponse](h, req, 2).Topics[0].Partitions[0].ErrorCode)
+	if code != errcode.InvalidTopicException {
 		t.Errorf("%v", code)
 	}
 }

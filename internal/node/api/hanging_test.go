@@ -129,13 +129,16 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 		synctest.Wait()
 		x.withhold = nil
 		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []ident.BrokerID{1}
-		if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
+		err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}, p.Settings())
+		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
 
 		own, _ := x.coordinatorPartition(ident.TransactionTopic, "x")
-		other, unblockOwn, unblockOther := 1-own%2, make(chan struct{}), make(chan struct{})
+		other := 1 - own%2
+		unblockOwn := make(chan struct{})
+		unblockOther := make(chan struct{})
 		x.runOnCoordinator(other, func(*txn.Transactions, time.Time) txn.Output { <-unblockOther; return txn.Output{} })
 		x.runOnCoordinator(own, func(s *txn.Transactions, now time.Time) txn.Output {
 			<-unblockOwn

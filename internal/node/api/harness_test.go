@@ -151,7 +151,9 @@ func newHarness(t testing.TB) *harness {
 		},
 	})
 	registration := kmsg.NewPtrBrokerRegistrationRequest()
-	registration.BrokerID, registration.ClusterID, registration.IncarnationID = 1, "test-cluster", ident.NewUUID(env.Real().Rand)
+	registration.BrokerID = 1
+	registration.ClusterID = "test-cluster"
+	registration.IncarnationID = ident.NewUUID(env.Real().Rand)
 	registration.PreviousBrokerEpoch = -1
 	registration.Listeners = []kmsg.BrokerRegistrationRequestListener{{Name: "PLAINTEXT", Host: "127.0.0.1", Port: 9092}}
 	registration.LogDirs = [][16]byte{ident.NewUUID(env.Real().Rand)}
@@ -224,7 +226,8 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 		p = partition.New(tp, s.TopicID, partition.NewDirectory(h.dir), h.flusher, new(partition.TopicStats), h.settings(s.Topic))
 		h.Partitions.Add(p)
 	}
-	if err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}, p.Settings()); err != nil {
+	err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}, p.Settings())
+	if err != nil {
 		h.t.Error(err)
 	}
 	switch s.Topic {
@@ -379,7 +382,9 @@ func (h *harness) createTopic(name string, partitions int32) ident.TopicID {
 	h.t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = name, partitions, 1
+	topic.Topic = name
+	topic.NumPartitions = partitions
+	topic.ReplicationFactor = 1
 	req.Topics = append(req.Topics, topic)
 	if h.deferLogOpen {
 		req.TimeoutMillis = 0 // do not wait for the logs to open
@@ -394,7 +399,9 @@ func (h *harness) createTopic(name string, partitions int32) ident.TopicID {
 func batchOf(t testing.TB, values ...string) []byte {
 	t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence = ident.NoProducer, -1, -1
+	b.ProducerID = ident.NoProducer
+	b.ProducerEpoch = -1
+	b.BaseSequence = -1
 	for _, v := range values {
 		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(v)})
 	}

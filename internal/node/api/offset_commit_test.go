@@ -16,7 +16,9 @@ import (
 // commitRequest returns a commit by a non-member for partitions of topic t.
 func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
-	req.Version, req.Group, req.Topics = 9, id, []kmsg.OffsetCommitRequestTopic{{Topic: "t"}}
+	req.Version = 9
+	req.Group = id
+	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t"}}
 	for _, p := range partitions {
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: 1})
 	}

@@ -145,7 +145,9 @@ func TestListOffsetsV0(t *testing.T) {
 
 	for _, times := range [][]moldau.Timestamp{{1000, 2000}, {3000, 4000}, {5000, 6000}} {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = ident.NoProducer, -1, -1
+		b.ProducerID = ident.NoProducer
+		b.ProducerEpoch = -1
+		b.BaseSequence = -1
 		for _, ts := range times {
 			b.Add(record.Record{Timestamp: ts})
 		}
@@ -153,7 +155,8 @@ func TestListOffsetsV0(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if code := call[*kmsg.ProduceResponse](h, produceRequest("t", 0, -1, batch), 9).Topics[0].Partitions[0].ErrorCode; code != 0 {
+		code := call[*kmsg.ProduceResponse](h, produceRequest("t", 0, -1, batch), 9).Topics[0].Partitions[0].ErrorCode
+		if code != 0 {
 			t.Fatal(errcode.Code(code))
 		}
 	}
@@ -213,7 +216,8 @@ func TestTopicAdministrationV0(t *testing.T) {
 		Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{LeaderEpoch: int32(h.Image().Topic("t").Partitions[0].LeaderEpoch)}},
 	}}}
 	for version := range int16(2) {
-		if p := call[*kmsg.OffsetForLeaderEpochResponse](h, epochs, version).Topics[0].Partitions[0]; p.ErrorCode != 0 || p.EndOffset != 2 {
+		p := call[*kmsg.OffsetForLeaderEpochResponse](h, epochs, version).Topics[0].Partitions[0]
+		if p.ErrorCode != 0 || p.EndOffset != 2 {
 			t.Errorf("OffsetForLeaderEpoch v%d: %+v", version, p)
 		}
 	}

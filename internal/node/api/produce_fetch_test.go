@@ -19,14 +19,20 @@ import (
 // fetchRequest returns a Fetch for one topic with the given offset per partition.
 func fetchRequest(id ident.TopicID, session, epoch int32, offsets map[int32]moldau.Offset) *kmsg.FetchRequest {
 	r := kmsg.NewPtrFetchRequest()
-	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.SessionID, r.SessionEpoch = 0, 1, 1<<20, session, epoch
+	r.MaxWaitMillis = 0
+	r.MinBytes = 1
+	r.MaxBytes = 1 << 20
+	r.SessionID = session
+	r.SessionEpoch = epoch
 	if len(offsets) > 0 {
 		t := kmsg.NewFetchRequestTopic()
 		t.TopicID = id
 		for i := range int32(100) {
 			if o, ok := offsets[i]; ok {
 				p := kmsg.NewFetchRequestTopicPartition()
-				p.Partition, p.FetchOffset, p.PartitionMaxBytes = i, int64(o), 1<<20
+				p.Partition = i
+				p.FetchOffset = int64(o)
+				p.PartitionMaxBytes = 1 << 20
 				t.Partitions = append(t.Partitions, p)
 			}
 		}
@@ -120,7 +126,8 @@ func TestFetchSession(t *testing.T) {
 		t.Errorf("unknown session: %s", errcode.Code(gone.ErrorCode))
 	}
 	byName := fetchRequest(id, full.SessionID, next, nil)
-	if resp := call[*kmsg.FetchResponse](h, byName, 12); errcode.Code(resp.ErrorCode) != errcode.FetchSessionTopicIDError {
+	resp := call[*kmsg.FetchResponse](h, byName, 12)
+	if errcode.Code(resp.ErrorCode) != errcode.FetchSessionTopicIDError {
 		t.Errorf("topic name in a session that uses topic IDs: %s", errcode.Code(resp.ErrorCode)) // W-43
 	}
 }
@@ -136,7 +143,9 @@ func TestFetchSessionResumesAfterByteLimit(t *testing.T) {
 		offsets[i] = 0
 	}
 	size := int32(len(batchOf(t, "some value", "another value")))
-	session, epoch, got := int32(0), int32(0), make(map[int32]int)
+	session := int32(0)
+	epoch := int32(0)
+	got := make(map[int32]int)
 	for range 4 * partitions {
 		req := fetchRequest(id, session, epoch, offsets)
 		req.MaxBytes = size
@@ -199,7 +208,8 @@ func TestFetchSessionDeletedTopic(t *testing.T) {
 		}
 	}
 	h.createTopic("t", 1)
-	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, 3, nil), 13)); got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
+	got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, full.SessionID, 3, nil), 13))
+	if got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
 		t.Errorf("recreated topic: %v", got)
 	}
 	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
@@ -290,7 +300,8 @@ func TestRequestsWaitForRecovery(t *testing.T) {
 	id := h.createTopic("t", 1)
 	early := produceRequest("t", 0, -1, batchOf(t, "a"))
 	early.TimeoutMillis = 20
-	if p := call[*kmsg.ProduceResponse](h, early, 9).Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower {
+	p := call[*kmsg.ProduceResponse](h, early, 9).Topics[0].Partitions[0]
+	if errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower {
 		t.Errorf("produce during recovery: %s", errcode.Code(p.ErrorCode))
 	}
 	poll := fetchRequest(id, 0, -1, map[int32]moldau.Offset{0: 0})
@@ -373,7 +384,8 @@ func TestEndOffsetNotAvailableUntilSynced(t *testing.T) {
 		return call[*kmsg.ListOffsetsResponse](h, req, version).Topics[0].Partitions[0]
 	}
 	for _, timestamp := range []int64{latestTimestamp, maxTimestamp, 1 << 60} {
-		if got := listOffset(7, timestamp); errcode.Code(got.ErrorCode) != errcode.OffsetNotAvailable || got.Offset != -1 {
+		got := listOffset(7, timestamp)
+		if errcode.Code(got.ErrorCode) != errcode.OffsetNotAvailable || got.Offset != -1 {
 			t.Errorf("timestamp %d before the sync: %s, %d", timestamp, errcode.Code(got.ErrorCode), got.Offset)
 		}
 	}
@@ -430,7 +442,10 @@ func TestProduceRejections(t *testing.T) {
 	corrupt := slices.Clone(good)
 	corrupt[len(corrupt)-1] ^= 1
 	txn := record.NewBuilder(0)
-	txn.ProducerID, txn.ProducerEpoch, txn.BaseSequence, txn.Transactional = 5, 0, 0, true
+	txn.ProducerID = 5
+	txn.ProducerEpoch = 0
+	txn.BaseSequence = 0
+	txn.Transactional = true
 	txn.Add(record.Record{Timestamp: 1, Value: []byte("x")})
 	transactional, err := txn.Build(new(record.Codecs))
 	if err != nil {
@@ -463,7 +478,9 @@ func TestProduceIdempotent(t *testing.T) {
 	id := h.createTopic("t", 1)
 	send := func(sequence ident.Sequence) kmsg.ProduceResponseTopicPartition {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 7, 0, sequence
+		b.ProducerID = 7
+		b.ProducerEpoch = 0
+		b.BaseSequence = sequence
 		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte("v")})
 		batch, err := b.Build(new(record.Codecs))
 		if err != nil {

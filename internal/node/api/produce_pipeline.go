@@ -55,9 +55,12 @@ func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceReque
 			if res.Code == errcode.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
 				continue
 			}
-			key, start := producedPartition{string(t.Name), t.ID, part.Index}, batchStart{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
-			if before, ok := rejected[key]; ok && before.successor == start && res.Code == errcode.OutOfOrderSequenceNumber {
-				res.Code, res.ErrorMessage = before.code, "the producer's previous batch was rejected; retry both"
+			key := producedPartition{string(t.Name), t.ID, part.Index}
+			start := batchStart{b.ProducerID(), b.ProducerEpoch(), b.BaseSequence()}
+			before, ok := rejected[key]
+			if ok && before.successor == start && res.Code == errcode.OutOfOrderSequenceNumber {
+				res.Code = before.code
+				res.ErrorMessage = "the producer's previous batch was rejected; retry both"
 			}
 			switch res.Code {
 			case errcode.NotLeaderOrFollower, errcode.NotEnoughReplicas, errcode.KafkaStorageError, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:

@@ -66,9 +66,11 @@ func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
 		return 0
 	}
 	if !c.FetchedUnderQuota {
-		c.FetchedUnderQuota, throttle = true, f.b.Quotas.Charge(quota.Fetch, client, 0)
+		c.FetchedUnderQuota = true
+		throttle = f.b.Quotas.Charge(quota.Fetch, client, 0)
 	}
-	f.metered, f.maxBytes = throttle == 0, int(min(float64(f.maxBytes), max(perWindow, 1)))
+	f.metered = throttle == 0
+	f.maxBytes = int(min(float64(f.maxBytes), max(perWindow, 1)))
 	return throttle
 }
 

@@ -98,7 +98,8 @@ func (l *regexLanes) runSlice(m *regexMatch, cancel <-chan struct{}) error {
 		if fast && int64(instructions)*int64(len(name)) > fastRegexSteps {
 			break
 		}
-		if m.remaining = m.remaining[1:]; re.MatchString(name) {
+		m.remaining = m.remaining[1:]
+		if re.MatchString(name) {
 			m.matched = append(m.matched, name)
 		}
 		if !l.clock.Now().Before(end) {
@@ -128,7 +129,8 @@ func compileRegex(expression string) (re *regexp.Regexp, instructions int, err e
 	if err != nil {
 		return nil, 0, err
 	}
-	if instructions = countInstructions(tree); instructions > regexInstructionsMax {
+	instructions = countInstructions(tree)
+	if instructions > regexInstructionsMax {
 		return nil, 0, fmt.Errorf("the regular expression compiles to more than %d instructions; use * or + instead of {n,m}", regexInstructionsMax)
 	}
 	re, err = regexp.Compile(`\A(?:` + expression + `)\z`)

@@ -45,7 +45,8 @@ func newRegexResolutions() *regexResolutions {
 // if the same resolution is already running. A failed resolution is not retried here, because the
 // group requests it again with the next heartbeat.
 func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
-	r, key := b.resolutions, regexSubscription{stale.Group, stale.Expression}
+	r := b.resolutions
+	key := regexSubscription{stale.Group, stale.Expression}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.mu.pending[key] {

@@ -57,7 +57,8 @@ func TestRepeatedNamesAreDeduplicated(t *testing.T) {
 	}
 	repeated := requests(10_000)
 	for i, once := range requests(1) {
-		if got, want := h.responseBytes(repeated[i]), h.responseBytes(once); !bytes.Equal(got, want) {
+		got, want := h.responseBytes(repeated[i]), h.responseBytes(once)
+		if !bytes.Equal(got, want) {
 			t.Errorf("request %d, %T: the response has %d bytes with repetitions and %d without", i, once, len(got), len(want))
 		}
 	}

@@ -27,7 +27,8 @@ func TestReplicaFaultsShowOnlyWhatTheCallerMayDescribe(t *testing.T) {
 		req := kmsg.NewPtrDescribeLogDirsRequest()
 		req.UnknownTags.Set(wire.ReplicaFaultsTag, []byte{1})
 		resp := call[*kmsg.DescribeLogDirsResponse](h, req, 4)
-		if got := string(wire.TaggedField(&resp.UnknownTags, wire.ReplicaFaultsTag)); got != want || len(resp.Dirs) > 0 {
+		got := string(wire.TaggedField(&resp.UnknownTags, wire.ReplicaFaultsTag))
+		if got != want || len(resp.Dirs) > 0 {
 			t.Errorf("without access to the %s: got %s and %d directories, want %s", denied, got, len(resp.Dirs), want)
 		}
 	}

@@ -62,7 +62,10 @@ func (r *replicatedTopic) setState(leader ident.BrokerID, inSync ...ident.Broker
 	if l.Leader != leader {
 		l.Epoch++
 	}
-	l.Leader, l.PartitionEpoch, l.Replicas, l.InSync = leader, l.PartitionEpoch+1, []ident.BrokerID{1, 2}, inSync
+	l.Leader = leader
+	l.PartitionEpoch = l.PartitionEpoch + 1
+	l.Replicas = []ident.BrokerID{1, 2}
+	l.InSync = inSync
 	if leader != 1 {
 		r.part.BecomeFollower(l)
 	} else if err := r.part.BecomeLeader(l, r.part.Settings()); err != nil {
@@ -76,7 +79,9 @@ func (r *replicatedTopic) follow(offset moldau.Offset, edit ...func(*kmsg.FetchR
 	offsets := map[int32]moldau.Offset{0: offset}
 	maps.DeleteFunc(offsets, func(_ int32, o moldau.Offset) bool { return o == -1 })
 	req := fetchRequest(r.id, r.session, r.sessionEpoch, offsets)
-	req.MaxWaitMillis, req.ReplicaState.ID, req.ReplicaState.Epoch = int32(followerMaxWait.Milliseconds()), 2, followerBrokerEpoch
+	req.MaxWaitMillis = int32(followerMaxWait.Milliseconds())
+	req.ReplicaState.ID = 2
+	req.ReplicaState.Epoch = followerBrokerEpoch
 	for _, e := range edit {
 		e(&req.Topics[0].Partitions[0])
 	}
@@ -102,7 +107,8 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 		expect := func(offset moldau.Offset, want string) {
 			t.Helper()
 			p, took := r.follow(offset)
-			if got := fmt.Sprintf("%d records, high watermark %d, after %v", countRecords(p.RecordBatches), p.HighWatermark, took); got != want {
+			got := fmt.Sprintf("%d records, high watermark %d, after %v", countRecords(p.RecordBatches), p.HighWatermark, took)
+			if got != want {
 				t.Errorf("fetch at %d: %s; want %s", offset, got, want)
 			}
 		}
@@ -140,7 +146,8 @@ func TestLeaderRepeatsOffsetsThatTheFollowerLacks(t *testing.T) {
 			t.Fatal(err)
 		}
 		r.follow(-1)
-		if p, _ := r.follow(1, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 0 }); p.LogStartOffset != 1 {
+		p, _ := r.follow(1, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 0 })
+		if p.LogStartOffset != 1 {
 			t.Errorf("got the log start offset %d, want 1", p.LogStartOffset)
 		}
 	})
@@ -158,7 +165,8 @@ func TestUnfencedFollowerRejoinsAnIdlePartition(t *testing.T) {
 		}
 		r.registerFollower(false)
 		r.follow(-1)
-		if p, ok := r.part.ProposeISR(r.Image()); r.scheduled == 0 || !ok || len(p.InSync) != 2 || p.InSync[1].Epoch != followerBrokerEpoch {
+		p, ok := r.part.ProposeISR(r.Image())
+		if r.scheduled == 0 || !ok || len(p.InSync) != 2 || p.InSync[1].Epoch != followerBrokerEpoch {
 			t.Errorf("%d updates scheduled; proposal %+v", r.scheduled, p)
 		}
 	})
@@ -169,7 +177,8 @@ func TestFollowerFetchWaitsForTheElection(t *testing.T) {
 		r.appendOne()
 		r.setState(2, 1, 2)
 		next := func(p *kmsg.FetchRequestTopicPartition) { p.CurrentLeaderEpoch = int32(r.part.Epoch()) + 1 }
-		if p, took := r.follow(0, next); errcode.Code(p.ErrorCode) != errcode.UnknownLeaderEpoch || took != followerMaxWait {
+		p, took := r.follow(0, next)
+		if errcode.Code(p.ErrorCode) != errcode.UnknownLeaderEpoch || took != followerMaxWait {
 			t.Errorf("without an election: %v after %v", errcode.Code(p.ErrorCode), took)
 		}
 		time.AfterFunc(time.Millisecond, func() { r.setState(1, 1, 2) })
@@ -198,7 +207,8 @@ func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
 			}
 		}
 		resp := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, 1, nil), 16)
-		if p := resp.Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
+		p := resp.Topics[0].Partitions[0]
+		if errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
 			t.Errorf("fetch in an existing session: %+v", resp)
 		}
 		for epoch, want := range map[int32]errcode.Code{-1: errcode.NotLeaderOrFollower, old: errcode.FencedLeaderEpoch, old + 1: errcode.NotLeaderOrFollower} {
@@ -246,7 +256,8 @@ func TestDeleteRecordsWaitsForFollowers(t *testing.T) {
 			t.Helper()
 			req := kmsg.NewPtrDeleteRecordsRequest()
 			req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
-			if p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
+			p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]
+			if errcode.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
 				t.Errorf("%v with low watermark %d, want %v and %d", errcode.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
 			}
 		}
@@ -309,7 +320,8 @@ func TestLeaderThrottleSparesInSyncFollowers(t *testing.T) {
 			t.Errorf("an in-sync follower took %v", took)
 		}
 		r.setState(1, 1)
-		if took := catchUp(records); took != (records-2)*time.Second { // one second of credit; the last batch is not waited for
+		took := catchUp(records)
+		if took != (records-2)*time.Second { // one second of credit; the last batch is not waited for
 			t.Errorf("an out-of-sync follower took %v", took)
 		}
 	})
@@ -323,7 +335,8 @@ func TestFollowerSessionsArePrivileged(t *testing.T) {
 		for range r.Config.FetchSessions {
 			consume(0, 0)
 		}
-		if r.follow(0); r.session == 0 {
+		r.follow(0)
+		if r.session == 0 {
 			t.Fatal("the follower got no session from a cache full of new consumer sessions")
 		}
 		if code := errcode.Code(consume(r.session, r.sessionEpoch).ErrorCode); code != errcode.FetchSessionIDNotFound {

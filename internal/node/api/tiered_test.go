@@ -51,7 +51,9 @@ func withTiers(t *testing.T, test func(h *tieredHarness)) {
 		defaults := h.settings
 		h.settings = func(topic string) *partition.Settings {
 			s := defaults(topic)
-			s.Log.SegmentBytes, s.Log.SegmentMs, s.Tier.Enabled = 600, 1<<60, true
+			s.Log.SegmentBytes = 600
+			s.Log.SegmentMs = 1 << 60
+			s.Tier.Enabled = true
 			return s
 		}
 		test(h)
@@ -105,7 +107,8 @@ func (h *tieredHarness) offload(n, deleted int) {
 		p.SetRemoteLog(p.RemoteLog().With(metadata.RemoteLogChange{Append: []metadata.RemoteSegment{o.Segment}, Epochs: e.Epochs}))
 		if i < deleted {
 			_, err = log.DeleteSegments(time.Now(), s.End, commitlog.Retention{})
-			if h.check(err); log.Start() != s.End {
+			h.check(err)
+			if log.Start() != s.End {
 				h.t.Fatalf("the local log starts at offset %d, want %d", log.Start(), s.End)
 			}
 		}
@@ -137,15 +140,20 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 		}
 		var batch record.Batch
 		if producer < len(open) && open[producer] && (i >= n && r.IntN(4) > 0 || r.IntN(3) == 0) {
-			batch, open[producer] = record.BuildMarker(offset, 1, ident.ProducerID(producer), 0, record.Marker{Commit: r.IntN(2) == 0}), false
+			batch = record.BuildMarker(offset, 1, ident.ProducerID(producer), 0, record.Marker{Commit: r.IntN(2) == 0})
+			open[producer] = false
 		} else {
 			b := record.NewBuilder(offset)
 			for range 1 + r.IntN(3) {
 				b.Add(record.Record{Timestamp: moldau.Timestamp(9 + trend*i/6 + r.IntN(12)), Value: make([]byte, r.IntN(40))})
 			}
 			if producer < len(open) && i < n {
-				b.Transactional, b.ProducerID, b.ProducerEpoch, b.BaseSequence = true, ident.ProducerID(producer), 0, sequences[producer]
-				open[producer], sequences[producer] = true, sequences[producer]+ident.Sequence(b.Count())
+				b.Transactional = true
+				b.ProducerID = ident.ProducerID(producer)
+				b.ProducerEpoch = 0
+				b.BaseSequence = sequences[producer]
+				open[producer] = true
+				sequences[producer] = sequences[producer] + ident.Sequence(b.Count())
 			}
 			batch, _ = b.Build(nil)
 		}
@@ -167,7 +175,8 @@ func (h *tieredHarness) consume(index int32, at moldau.Offset, isolation int8, m
 		aborted, pending := map[ident.ProducerID]bool{}, p.AbortedTransactions
 		for rest := p.RecordBatches; len(rest) > 0; {
 			b, after, err := record.Split(rest)
-			if h.check(err); len(p.RecordBatches) > int(maxBytes) && len(b) != len(p.RecordBatches) {
+			h.check(err)
+			if len(p.RecordBatches) > int(maxBytes) && len(b) != len(p.RecordBatches) {
 				h.t.Errorf("%d bytes in several batches exceed the limit of %d", len(p.RecordBatches), maxBytes)
 			}
 			for ; len(pending) > 0 && pending[0].FirstOffset <= int64(b.LastOffset()); pending = pending[1:] {
@@ -188,7 +197,9 @@ func (h *tieredHarness) listOffsetsRequest(timestamp int64, indexes ...int32) *k
 	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: h.name}}
 	for _, index := range indexes {
 		p := kmsg.NewListOffsetsRequestTopicPartition()
-		p.Partition, p.Timestamp, p.MaxNumOffsets = index, timestamp, 100
+		p.Partition = index
+		p.Timestamp = timestamp
+		p.MaxNumOffsets = 100
 		req.Topics[0].Partitions = append(req.Topics[0].Partitions, p)
 	}
 	return req
@@ -280,7 +291,9 @@ func (h *tieredHarness) expectFetch(req *kmsg.FetchRequest, took time.Duration, 
 func records(code errcode.Code, n int) string { return fmt.Sprintf("%s %d records", code, n) }
 
 func TestRemoteFetchTiming(t *testing.T) {
-	none, five, failed := records(errcode.None, 0), records(errcode.None, 5), records(errcode.KafkaStorageError, 0)
+	none := records(errcode.None, 0)
+	five := records(errcode.None, 5)
+	failed := records(errcode.KafkaStorageError, 0)
 	hang := func(h *tieredHarness) { h.store.SetLatency(h.Env.Clock, time.Hour) }
 	produceLater := func(h *tieredHarness) {
 		hang(h)
@@ -318,7 +331,8 @@ func TestRemoteFetchTiming(t *testing.T) {
 				withTiers(t, func(h *tieredHarness) {
 					h.fillSimple()
 					h.offload(3, 3)
-					req, want := fetchRequest(h.id, 0, -1, map[int32]moldau.Offset{0: 0, 1: tc.local}), map[int32]string{0: tc.remoteGot, 1: tc.localGot}
+					req := fetchRequest(h.id, 0, -1, map[int32]moldau.Offset{0: 0, 1: tc.local})
+					want := map[int32]string{0: tc.remoteGot, 1: tc.localGot}
 					if incremental {
 						first := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 30, 1: 30}), 0, map[int32]string{0: none, 1: none})
 						req.SessionID, req.SessionEpoch = first.SessionID, 1
@@ -347,7 +361,8 @@ func TestRemoteReadSkipsHoles(t *testing.T) {
 		h.offload(4, 4)
 		for isolation := range int8(2) {
 			all := h.consume(1, 0, isolation, 1)
-			if got, want := h.consume(0, 0, isolation, 1), slices.Concat(all[:2], all[10:11], all[20:]); !slices.Equal(got, want) {
+			got, want := h.consume(0, 0, isolation, 1), slices.Concat(all[:2], all[10:11], all[20:])
+			if !slices.Equal(got, want) {
 				t.Errorf("got %v, want %v", got, want)
 			}
 		}

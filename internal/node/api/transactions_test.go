@@ -48,7 +48,8 @@ func (c *transactionalClient) findCoordinators(kinds ...int8) {
 	for _, kind := range kinds {
 		req := kmsg.NewPtrFindCoordinatorRequest()
 		req.CoordinatorType, req.CoordinatorKeys = kind, []string{"x"}
-		if r := call[*kmsg.FindCoordinatorResponse](c.harness, req, 4); r.Coordinators[0].ErrorCode != 0 || r.Coordinators[0].NodeID != 1 {
+		r := call[*kmsg.FindCoordinatorResponse](c.harness, req, 4)
+		if r.Coordinators[0].ErrorCode != 0 || r.Coordinators[0].NodeID != 1 {
 			c.t.Fatalf("the coordinator of kind %d is %+v", kind, r.Coordinators[0])
 		}
 	}
@@ -80,7 +81,9 @@ func (c *transactionalClient) setProducer(p rsm.Producer) {
 func (c *transactionalClient) batch(index int32, value string) []byte {
 	c.t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.Transactional = c.ID, c.Epoch, true
+	b.ProducerID = c.ID
+	b.ProducerEpoch = c.Epoch
+	b.Transactional = true
 	b.BaseSequence = c.sequences[moldau.TopicPartition{Topic: "t", Partition: index}]
 	b.Add(record.Record{Timestamp: moldau.Timestamp(c.Env.Clock.Now().UnixMilli()), Value: []byte(value)})
 	batch, err := b.Build(nil)
@@ -106,7 +109,9 @@ func (c *transactionalClient) send(index int32, value string, version int16) err
 func (c *transactionalClient) addPartitions(version int16, partitions ...int32) []errcode.Code {
 	c.t.Helper()
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(c.ID), int16(c.Epoch)
+	req.TransactionalID = "x"
+	req.ProducerID = int64(c.ID)
+	req.ProducerEpoch = int16(c.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "t", Partitions: partitions}}
 	var codes []errcode.Code
 	for _, p := range call[*kmsg.AddPartitionsToTxnResponse](c.harness, req, version).Topics[0].Partitions {
@@ -119,7 +124,10 @@ func (c *transactionalClient) addPartitions(version int16, partitions ...int32) 
 func (c *transactionalClient) endTxn(commit bool, version int16) errcode.Code {
 	c.t.Helper()
 	req := kmsg.NewPtrEndTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Commit = "x", int64(c.ID), int16(c.Epoch), commit
+	req.TransactionalID = "x"
+	req.ProducerID = int64(c.ID)
+	req.ProducerEpoch = int16(c.Epoch)
+	req.Commit = commit
 	r := call[*kmsg.EndTxnResponse](c.harness, req, version)
 	if r.ErrorCode == 0 && version >= 5 {
 		c.setProducer(producerOf(r.ProducerID, r.ProducerEpoch))
@@ -131,7 +139,10 @@ func (c *transactionalClient) endTxn(commit bool, version int16) errcode.Code {
 func (c *transactionalClient) addOffsets() errcode.Code {
 	c.t.Helper()
 	req := kmsg.NewPtrAddOffsetsToTxnRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch = "x", "g", int64(c.ID), int16(c.Epoch)
+	req.TransactionalID = "x"
+	req.Group = "g"
+	req.ProducerID = int64(c.ID)
+	req.ProducerEpoch = int16(c.Epoch)
 	return errcode.Code(call[*kmsg.AddOffsetsToTxnResponse](c.harness, req, 3).ErrorCode)
 }
 
@@ -140,7 +151,11 @@ func (c *transactionalClient) addOffsets() errcode.Code {
 func (c *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) errcode.Code {
 	c.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.Group, req.ProducerID, req.ProducerEpoch, req.Generation = "x", "g", int64(c.ID), int16(c.Epoch), -1
+	req.TransactionalID = "x"
+	req.Group = "g"
+	req.ProducerID = int64(c.ID)
+	req.ProducerEpoch = int16(c.Epoch)
+	req.Generation = -1
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = next
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: c.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
@@ -157,7 +172,8 @@ func (c *transactionalClient) committedOffset(stable bool) (int64, errcode.Code)
 	req := kmsg.NewPtrOffsetFetchRequest()
 	req.RequireStable = stable
 	g := kmsg.NewOffsetFetchRequestGroup()
-	g.Group, g.Topics = "g", []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}}
+	g.Group = "g"
+	g.Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: []int32{0}}}
 	req.Groups = []kmsg.OffsetFetchRequestGroup{g}
 	p := call[*kmsg.OffsetFetchResponse](c.harness, req, 9).Groups[0].Topics[0].Partitions[0]
 	return p.Offset, errcode.Code(p.ErrorCode)
@@ -168,7 +184,9 @@ func (c *transactionalClient) committedOffset(stable bool) (int64, errcode.Code)
 func (c *transactionalClient) readCommitted(index int32) (values []string, stable int64) {
 	c.t.Helper()
 	req := kmsg.NewPtrFetchRequest()
-	req.MaxBytes, req.IsolationLevel, req.SessionEpoch = 1<<20, 1, -1
+	req.MaxBytes = 1 << 20
+	req.IsolationLevel = 1
+	req.SessionEpoch = -1
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition, p.PartitionMaxBytes = index, 1<<20
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
@@ -254,7 +272,8 @@ func TestTransactionsV2(t *testing.T) {
 func TestTransactionsV1(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
-	if codes := x.addPartitions(3, 0, 7); !slices.Equal(codes, []errcode.Code{errcode.OperationNotAttempted, errcode.UnknownTopicOrPartition}) {
+	codes := x.addPartitions(3, 0, 7)
+	if !slices.Equal(codes, []errcode.Code{errcode.OperationNotAttempted, errcode.UnknownTopicOrPartition}) {
 		t.Errorf("a partition that does not exist: %s", codes)
 	}
 	if codes := x.addPartitions(3, 0); codes[0] != errcode.None {
@@ -362,7 +381,8 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 	x.withhold = func(*txn.Markers) bool { return true }
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
 	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
-	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || d.ProducerID != int64(x.ID) || d.TimeoutMillis != 60_000 {
+	d := x.describeTxn()
+	if d.State != "Ongoing" || len(d.Topics) != 1 || d.ProducerID != int64(x.ID) || d.TimeoutMillis != 60_000 {
 		t.Errorf("described as %+v", d)
 	}
 	x.expectCode("end", x.endTxn(true, 5), errcode.None)
@@ -457,7 +477,8 @@ func TestVerificationDisabled(t *testing.T) {
 		t.Errorf("the coordinator knows the unverified transaction: %+v", d)
 	}
 	x.expectCode("produce that adds its partition", x.send(1, "a", 12), errcode.None)
-	if d := x.describeTxn(); d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
+	d := x.describeTxn()
+	if d.State != "Ongoing" || len(d.Topics) != 1 || !slices.Equal(d.Topics[0].Partitions, []int32{1}) {
 		t.Errorf("unexpected coordinator state %+v", d)
 	}
 }
@@ -472,7 +493,9 @@ func TestMarkersThatCannotBeWritten(t *testing.T) {
 	x.expectCode("produce", x.send(0, "a", 12), errcode.None)
 	x.expectCode("produce", x.send(1, "a", 12), errcode.None)
 	req := kmsg.NewPtrAddPartitionsToTxnRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch = "x", int64(x.ID), int16(x.Epoch)
+	req.TransactionalID = "x"
+	req.ProducerID = int64(x.ID)
+	req.ProducerEpoch = int16(x.Epoch)
 	req.Topics = []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "u", Partitions: []int32{0}}}
 	call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 3)
 	x.deleteTopic("u")
@@ -524,7 +547,9 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 		t.Fatal(codes)
 	}
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence = x.ID, x.Epoch+9, 0
+	b.ProducerID = x.ID
+	b.ProducerEpoch = x.Epoch + 9
+	b.BaseSequence = 0
 	b.Add(record.Record{Timestamp: 1, Value: []byte("somebody else's")})
 	foreign, err := b.Build(nil)
 	if err != nil {

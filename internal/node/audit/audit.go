@@ -77,7 +77,8 @@ func (l *Log) Login(c Client, mechanism string) {
 // or empty.
 func (l *Log) LoginFailed(c Client, mechanism string, cause error) {
 	// The client chooses the principal freely, so only its host identifies it.
-	c.Principal, mechanism = truncate(c.Principal), truncate(mechanism)
+	c.Principal = truncate(c.Principal)
+	mechanism = truncate(mechanism)
 	if l.admit(source{LoginFailed, "", c.Host}, subject{c.Principal, mechanism}) {
 		l.write(LoginFailed, c, slog.String("mechanism", mechanism), slog.String("reason", truncate(cause.Error())))
 	}
@@ -127,7 +128,8 @@ func (l *Log) Changed(c Client, request string, outcome Outcome, ch Change) {
 	if l == nil {
 		return
 	}
-	ch.Resource, ch.Detail = truncate(ch.Resource), truncate(ch.Detail)
+	ch.Resource = truncate(ch.Resource)
+	ch.Detail = truncate(ch.Detail)
 	if outcome != Requested {
 		l.total[Changed].Add(1)
 	} else if !l.admit(source{Changed, c.Principal, c.Host}, subject{request, ch.Resource, ch.Detail}) {

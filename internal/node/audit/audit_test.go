@@ -52,7 +52,8 @@ func TestFloodHidesNoOtherEvents(t *testing.T) {
 				t.Errorf("%d lines contain %q, want %d", got, text, want)
 			}
 		}
-		if got, want := l.Counts()[Denied], (Count{Denied, 1002, 980}); got != want {
+		got, want := l.Counts()[Denied], (Count{Denied, 1002, 980})
+		if got != want {
 			t.Errorf("counted %+v, want %+v", got, want)
 		}
 	})
@@ -69,7 +70,8 @@ func TestClientCannotForgeLines(t *testing.T) {
 		t.Fatalf("the output is not one JSON line: %v\n%s", err, &out)
 	}
 	for _, field := range []string{event.Principal, event.Resource} {
-		if kept, truncated := strings.CutSuffix(field, "…"); !truncated || len(field) > fieldBytesMax || !strings.HasPrefix(name, kept) {
+		kept, truncated := strings.CutSuffix(field, "…")
+		if !truncated || len(field) > fieldBytesMax || !strings.HasPrefix(name, kept) {
 			t.Errorf("a field of %d bytes is %q", len(field), field)
 		}
 	}
@@ -83,7 +85,8 @@ func TestFileRotates(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err = fmt.Fprintf(f, "%03d\n", i); errors.Join(err, f.Close()) != nil {
+		_, err = fmt.Fprintf(f, "%03d\n", i)
+		if errors.Join(err, f.Close()) != nil {
 			t.Fatalf("line %d was not written: %v", i, err)
 		}
 		if i == 24 {

@@ -75,7 +75,8 @@ func (w *window) usageOf(from source) *usage {
 	}
 	if u == nil {
 		u = &usage{source: from}
-		w.bySource[from], w.usages = u, append(w.usages, u)
+		w.bySource[from] = u
+		w.usages = append(w.usages, u)
 		w.sources[from.event]++
 	}
 	return u

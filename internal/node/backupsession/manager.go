@@ -120,7 +120,8 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 		err = s.pause()
 	case OpOffsets:
 		im := m.opt.Metadata.Image()
-		resp.Logs, resp.MetadataEnd = s.readOffsets(ctx, im, req.Stage), im.Offset()+1
+		resp.Logs = s.readOffsets(ctx, im, req.Stage)
+		resp.MetadataEnd = im.Offset() + 1
 	case OpResume:
 		if !s.resume() {
 			err = fmt.Errorf("the end offsets were not collected within %v, so transactions have resumed", pauseMax)

@@ -32,7 +32,8 @@ func TestAbandonedSessionEnds(t *testing.T) {
 		id := m.Serve(t.Context(), Request{Op: OpOpen}).Session
 		expect := func(op Op, succeeds bool, pauses int32) {
 			t.Helper()
-			if resp := m.Serve(t.Context(), Request{Op: op, Session: id}); (resp.Error == "") != succeeds || b.pauses.Load() != pauses {
+			resp := m.Serve(t.Context(), Request{Op: op, Session: id})
+			if (resp.Error == "") != succeeds || b.pauses.Load() != pauses {
 				t.Errorf("%s: error %q, %d pauses", op, resp.Error, b.pauses.Load())
 			}
 		}

@@ -69,7 +69,8 @@ func (s *session) close() {
 // pause pauses the markers until resume is called or pauseMax has passed.
 func (s *session) pause() error {
 	clock := s.opt.Env.Clock
-	deadline, timer := clock.Now().Add(pauseMax), clock.NewTimer(pauseMax)
+	deadline := clock.Now().Add(pauseMax)
+	timer := clock.NewTimer(pauseMax)
 	defer timer.Stop()
 	if !s.opt.Markers.PauseMarkers(timer.C()) {
 		return fmt.Errorf("the transaction markers in flight were not written within %v", pauseMax)
@@ -145,7 +146,8 @@ func (s *session) readOffsets(ctx context.Context, im *metadata.Image, stage Sta
 		}
 		l := Log{ID: LogID{topic.ID, index}, LeaderEpoch: topic.Partitions[index].LeaderEpoch}
 		if err := s.readLogOffsets(ctx, &l, stage); err != nil {
-			l.Error, l.Temporary = err.Error(), !errors.Is(err, partition.ErrOffline)
+			l.Error = err.Error()
+			l.Temporary = !errors.Is(err, partition.ErrOffline)
 		}
 		logs = append(logs, l)
 	}
@@ -187,7 +189,9 @@ func (s *session) readLogOffsets(ctx context.Context, l *Log, stage Stage) error
 	if !p.InEpoch(role) {
 		return errLeaderChanged
 	}
-	l.Start, l.End, l.Compacted = pinned.pin.Start, end, p.Settings().Log.CompactEnabled
+	l.Start = pinned.pin.Start
+	l.End = end
+	l.Compacted = p.Settings().Log.CompactEnabled
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.mu.logs[l.ID]; ok {
@@ -249,7 +253,8 @@ func (s *session) list(id LogID) (listing Listing, err error) {
 				return err
 			}
 		}
-		if listing, err = ListFiles(s.opt.Env.FS, l.dir); err != nil || listing.Corruption == "" {
+		listing, err = ListFiles(s.opt.Env.FS, l.dir)
+		if err != nil || listing.Corruption == "" {
 			return err
 		}
 		return s.readCheckpoints(l.part, &listing)
@@ -268,7 +273,8 @@ func (s *session) readCheckpoints(p *partition.Partition, listing *Listing) erro
 		return err
 	}
 	points, err := dir.ReadCheckpoint(logdir.RecoveryPoints)
-	listing.CheckpointedStart, listing.RecoveryPoint = starts[p.Name], points[p.Name]
+	listing.CheckpointedStart = starts[p.Name]
+	listing.RecoveryPoint = points[p.Name]
 	return err
 }
 

@@ -219,7 +219,8 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 					continue
 				}
 				body, err = conn.exchange(key, 0, []byte("{}"))
-				if denials := b.audit.Counts()[audit.Denied].Total - before[audit.Denied].Total; err == nil || denials != 2 {
+				denials := b.audit.Counts()[audit.Denied].Total - before[audit.Denied].Total
+				if err == nil || denials != 2 {
 					t.Errorf("%s on port %s returned %q, %v, after %d denials", key, port, body, err, denials)
 				}
 			}
@@ -230,7 +231,8 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 		leader := c.leader("orders", 0)
 		for replica, want := range map[int32]errcode.Code{-1: errcode.None, int32(leader%3 + 1): errcode.TopicAuthorizationFailed} {
 			fetch.ReplicaID = replica
-			if got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode; errcode.Code(got) != want {
+			got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
+			if errcode.Code(got) != want {
 				t.Errorf("a fetch as replica %d gives %v, want %v", replica, errcode.Code(got), want)
 			}
 		}
@@ -289,7 +291,8 @@ func TestNothingIsServedFromStaleACLs(t *testing.T) {
 				}
 			}
 			if conn, err := c.connectAs("alice", "10.0.0.3:9093"); err == nil {
-				if body, err := conn.exchange(wire.Hello, 0, new(wire.HelloMessage).AppendTo(nil)); err == nil && !strings.Contains(string(body), "lacks") {
+				body, err := conn.exchange(wire.Hello, 0, new(wire.HelloMessage).AppendTo(nil))
+				if err == nil && !strings.Contains(string(body), "lacks") {
 					what = append(what, "Hello")
 				}
 			}

@@ -308,7 +308,8 @@ func (b *Broker) createPeers() {
 			Paths:          paths,
 		}
 	}
-	b.brokerDialer, b.controllerDialer = newDialer(b.config.InterBrokerSecurity()), newDialer(b.config.ControllerSecurity())
+	b.brokerDialer = newDialer(b.config.InterBrokerSecurity())
+	b.controllerDialer = newDialer(b.config.ControllerSecurity())
 	b.controllerPool = peer.NewPool(b.controllerDialer)
 	b.brokers = &peer.Brokers{Pool: peer.NewPool(b.brokerDialer), Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
 	b.onStop(b.controllerPool.Close)

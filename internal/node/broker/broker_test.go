@@ -144,7 +144,8 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err = Start(Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: settings.Static()}); err == nil {
+		_, err = Start(Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: settings.Static()})
+		if err == nil {
 			t.Fatal("broker started on a port that is in use")
 		}
 		b, stop := start(t, dir)
@@ -176,7 +177,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 	createTopic(t, c, "t", 6)
 	for i := range 6 {
 		r := &kgo.Record{Topic: "t", Partition: int32(i), Value: []byte(fmt.Sprint(i))}
-		if err := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), r).FirstErr(); err != nil {
+		err := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())).ProduceSync(t.Context(), r).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

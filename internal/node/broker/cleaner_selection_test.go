@@ -24,7 +24,8 @@ func createDirtyTopic(t *testing.T, b *Broker, topic string, n int) *partition.P
 	t.Helper()
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	policy := "compact"
-	if _, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"cleanup.policy": &policy}, topic); err != nil {
+	_, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"cleanup.policy": &policy}, topic)
+	if err != nil {
 		t.Fatal(err)
 	}
 	produceDuplicateKeys(t, c, topic, n)
@@ -35,7 +36,8 @@ func produceDuplicateKeys(t *testing.T, c *kgo.Client, topic string, n int) {
 	t.Helper()
 	value := bytes.Repeat([]byte{'v'}, 300_000)
 	for i := range n {
-		if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "key %d", i%2), Value: value}).FirstErr(); err != nil {
+		err := c.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "key %d", i%2), Value: value}).FirstErr()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -109,7 +111,9 @@ func TestUncleanableLog(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = b.Stop() })
-	bad, good := createDirtyTopic(t, b, "bad", 12), createDirtyTopic(t, b, "good", 8) // the corrupt log is dirtier, so it is selected first
+	// the corrupt log is dirtier, so it is selected first
+	bad := createDirtyTopic(t, b, "bad", 12)
+	good := createDirtyTopic(t, b, "good", 8)
 	f, err := os.OpenFile(filepath.Join(dir, "bad-0", "00000000000000000003.log"), os.O_RDWR, 0)
 	if err != nil {
 		t.Fatal(err)

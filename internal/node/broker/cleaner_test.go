@@ -70,7 +70,8 @@ func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	c := client(t, b)
 	createTopic(t, c, "t", 1)
 	key := []byte("customer")
-	if err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr(); err != nil {
+	err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr()
+	if err != nil {
 		t.Fatal(err)
 	}
 	eventually(t, "the record before the tombstone is dropped", func() bool { return b.logs.CleanerStatus().RecordsDropped == 1 })

@@ -164,8 +164,12 @@ func (c *testCluster) launch(id ident.BrokerID) {
 		killed: make(chan struct{}), ready: make(chan struct{}), ended: make(chan struct{}),
 	}
 	n.run = run
-	e, boot, store := env.Real(), n.bootID(), n.store
-	e.FS, e.Net, e.BootID = n.disk, run.process, func() string { return boot }
+	e := env.Real()
+	boot := n.bootID()
+	store := n.store
+	e.FS = n.disk
+	e.Net = run.process
+	e.BootID = func() string { return boot }
 	if n.adapt != nil {
 		n.adapt(&e)
 	}
@@ -332,7 +336,8 @@ func (c *testCluster) createTopic(name string, partitions int32, replicas int16,
 	admin, ctx := kadm.NewClient(c.client(kgo.SeedBrokers(seeds...))), c.context()
 	_, err := admin.CreateTopic(ctx, partitions, replicas, byKey, name)
 	for errors.Is(err, kerr.RequestTimedOut) { // the outcome is unknown if the controller has just died
-		if _, err = admin.CreateTopic(ctx, partitions, replicas, byKey, name); errors.Is(err, kerr.TopicAlreadyExists) {
+		_, err = admin.CreateTopic(ctx, partitions, replicas, byKey, name)
+		if errors.Is(err, kerr.TopicAlreadyExists) {
 			err = nil
 		}
 	}

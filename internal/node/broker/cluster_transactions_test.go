@@ -215,7 +215,8 @@ func TestTransactionsLeaveASilentBroker(t *testing.T) {
 		})
 		p := partition0(c.t, c.broker(c.leader("copies", 0)), "copies")
 		start := time.Now()
-		if c.await("the marker is committed", func() bool { return p.LastStableOffset() >= 2 }); time.Since(start) > 3*time.Second {
+		c.await("the marker is committed", func() bool { return p.LastStableOffset() >= 2 })
+		if time.Since(start) > 3*time.Second {
 			c.t.Errorf("the marker took %v after the election", time.Since(start))
 		}
 	}, "broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300",
@@ -351,7 +352,10 @@ func TestCrashOfAllBrokers(t *testing.T) {
 // writeUnverified sends a transactional batch to partition 0 of "copies" on one broker.
 func (c *coordinatorTest) writeUnverified(to ident.BrokerID, producer int64, epoch int16, value string) {
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = ident.ProducerID(producer), ident.ProducerEpoch(epoch), 0, true
+	b.ProducerID = ident.ProducerID(producer)
+	b.ProducerEpoch = ident.ProducerEpoch(epoch)
+	b.BaseSequence = 0
+	b.Transactional = true
 	b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(value)})
 	batch, err := b.Build(nil)
 	c.check(err)

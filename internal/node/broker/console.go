@@ -57,7 +57,8 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 		return b.sasl.authenticators[c.Listener].Check(ctx, origin, credentials)
 	}
 	for _, l := range b.advertised(b.config.AdvertisedListeners) {
-		if o.Hosts = append(o.Hosts, l.Host); l.Name == c.Listener {
+		o.Hosts = append(o.Hosts, l.Host)
+		if l.Name == c.Listener {
 			o.Advertised = l.Addr()
 		}
 	}

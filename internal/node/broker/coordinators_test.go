@@ -116,7 +116,8 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	if offset, err := committedOffset(t, client(t, b)); err != nil || offset != 7 {
 		t.Errorf("after the repair the group's offset is %d: %v", offset, err)
 	}
-	if got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"half committed"}) {
+	got := read(t, b, "transfers", 1, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	if !slices.Equal(got, []string{"half committed"}) {
 		t.Errorf("committed records after the repair: %q", got)
 	}
 }
@@ -170,7 +171,8 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	var offsets kadm.Offsets
 	offsets.AddOffset("orders", 0, 9, -1)
 	noRetries := c.client(kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
-	if r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets); !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
+	r, err := kadm.NewClient(noRetries).CommitOffsets(t.Context(), "others", offsets)
+	if !errors.Is(errors.Join(err, r.Error()), kerr.CoordinatorNotAvailable) {
 		t.Errorf("offset commit on a full disk: %v, %v", err, r)
 	}
 	if offset, err := committedOffset(t, noRetries); offset != 3 {
@@ -191,7 +193,8 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	if err := <-done; err != nil {
 		t.Errorf("the commit: %v", err)
 	}
-	if got := read(t, b, "transfers", 1, kgo.Dialer(c.dial), kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"a"}) {
+	got := read(t, b, "transfers", 1, kgo.Dialer(c.dial), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	if !slices.Equal(got, []string{"a"}) {
 		t.Errorf("committed records: %q", got)
 	}
 	if end := partition0(t, b, "transfers").Log().End(); end != 2 {
@@ -217,14 +220,20 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 		join.MemberID = joined.MemberID
 	}
 	sync := kmsg.NewPtrSyncGroupRequest()
-	sync.Group, sync.MemberID, sync.Generation, sync.ProtocolType, sync.Protocol = "members", joined.MemberID, joined.Generation, joined.ProtocolType, joined.Protocol
+	sync.Group = "members"
+	sync.MemberID = joined.MemberID
+	sync.Generation = joined.Generation
+	sync.ProtocolType = joined.ProtocolType
+	sync.Protocol = joined.Protocol
 	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("all")}}
 	if r, err := broker.Request(t.Context(), sync); err != nil || r.(*kmsg.SyncGroupResponse).ErrorCode != 0 {
 		t.Fatal(r, err)
 	}
 	return func() errcode.Code {
 		req := kmsg.NewPtrHeartbeatRequest()
-		req.Group, req.MemberID, req.Generation = "members", joined.MemberID, joined.Generation
+		req.Group = "members"
+		req.MemberID = joined.MemberID
+		req.Generation = joined.Generation
 		r, err := broker.Request(t.Context(), req)
 		if err != nil {
 			t.Fatal(err)

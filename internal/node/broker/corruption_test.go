@@ -147,11 +147,17 @@ func produceOnce(t *testing.T, c *kgo.Client, topic ident.TopicID, value string)
 func fetchAt(t *testing.T, c *kgo.Client, topic ident.TopicID, offset int64) error {
 	t.Helper()
 	req := kmsg.NewPtrFetchRequest()
-	req.MinBytes, req.MaxBytes, req.SessionEpoch = 1, 1<<20, -1
+	req.MinBytes = 1
+	req.MaxBytes = 1 << 20
+	req.SessionEpoch = -1
 	rt := kmsg.NewFetchRequestTopic()
 	rt.TopicID = topic
 	rp := kmsg.NewFetchRequestTopicPartition()
-	rp.FetchOffset, rp.PartitionMaxBytes, rp.CurrentLeaderEpoch, rp.LastFetchedEpoch, rp.LogStartOffset = offset, 1<<20, -1, -1, -1
+	rp.FetchOffset = offset
+	rp.PartitionMaxBytes = 1 << 20
+	rp.CurrentLeaderEpoch = -1
+	rp.LastFetchedEpoch = -1
+	rp.LogStartOffset = -1
 	rt.Partitions = append(rt.Partitions, rp)
 	req.Topics = append(req.Topics, rt)
 	resp, err := c.Broker(int(onlyBrokerID(t, c))).Request(t.Context(), req)

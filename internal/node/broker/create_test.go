@@ -80,7 +80,8 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	check(false)
 	stop()
 	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", "moldau.manifest"} {
-		if text, err := os.ReadFile(filepath.Join(dir, name)); strings.Contains(string(text), "t") && name != "moldau.manifest" {
+		text, err := os.ReadFile(filepath.Join(dir, name))
+		if strings.Contains(string(text), "t") && name != "moldau.manifest" {
 			t.Errorf("%s has entries: %s", name, text)
 		} else if err == nil && len(text) > 12 && name == "moldau.manifest" {
 			t.Errorf("%s has entries", name)
@@ -88,7 +89,8 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	}
 	b, stop = start(t, dir)
 	check(false)
-	if err := produceTo(t.Context(), client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())), "t", 1, "a"); err != nil {
+	err := produceTo(t.Context(), client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner())), "t", 1, "a")
+	if err != nil {
 		t.Fatal(err)
 	}
 	check(true)
@@ -99,7 +101,8 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	b, _ = start(t, dir)
 	check(true)
 	for _, p := range b.partitions.All() {
-		if <-p.Loaded(); !p.Online() || (p.Name.Partition == 1) == p.Log().NeedsCreate() {
+		<-p.Loaded()
+		if !p.Online() || (p.Name.Partition == 1) == p.Log().NeedsCreate() {
 			t.Errorf("partition %v: %v", p.Name, p.Failure())
 		}
 	}
@@ -188,7 +191,8 @@ func TestFirstWriteOnAFullVolume(t *testing.T) {
 			return nil
 		}
 		disk.fail.Store(&full)
-		if err := produceTo(t.Context(), c, "t", 0, "a"); err == nil || !strings.Contains(err.Error(), "NOT_ENOUGH_REPLICAS") {
+		err := produceTo(t.Context(), c, "t", 0, "a")
+		if err == nil || !strings.Contains(err.Error(), "NOT_ENOUGH_REPLICAS") {
 			t.Errorf("with no space for %s: %v", file, err)
 		}
 	}

@@ -123,7 +123,8 @@ func (c *crashTest) wantCommitted(topic string, values ...string) {
 			c.t.Fatalf("the commit failed with %v", code)
 		}
 	}
-	if got := read(c.t, c.b, topic, len(values), kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, values) {
+	got := read(c.t, c.b, topic, len(values), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	if !slices.Equal(got, values) {
 		c.t.Errorf("%s has the committed records %q", topic, got)
 	}
 }

@@ -19,7 +19,8 @@ func TestCachedDecisionsFollowTheACLs(t *testing.T) {
 			Resource: access.Topic + access.Resource(r.IntN(2)), Name: pick("t"), Pattern: access.Literal, Principal: pick("User:"),
 			Host: pick("10.0.0."), Operation: access.Read + access.Operation(r.IntN(2)), Permission: access.Allow,
 		}
-		if acls = acls.Remove(acl); r.IntN(2) == 0 {
+		acls = acls.Remove(acl)
+		if r.IntN(2) == 0 {
 			acls = acls.Add(acl)
 		}
 		for range 100 {

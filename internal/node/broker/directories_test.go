@@ -143,7 +143,8 @@ func TestOneDirectoryFails(t *testing.T) {
 			b, _ := startOnFaultyDisk(t, disk, good+","+bad)
 			admin := kadm.NewClient(client(t, b))
 			durable := "1"
-			if _, err := admin.CreateTopic(t.Context(), 8, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
+			_, err := admin.CreateTopic(t.Context(), 8, 1, map[string]*string{"flush.messages": &durable}, "t")
+			if err != nil {
 				t.Fatal(err)
 			}
 			badDir := replicaIn(t, b, "t", bad).LogDir()

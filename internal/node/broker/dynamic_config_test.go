@@ -36,7 +36,8 @@ func TestDynamicConfigRejectsUnenforcedProtections(t *testing.T) {
 			t.Errorf("AlterConfigs %s=%s: %v, %v; want %v", c.key, c.value, resp, err, c.want)
 		}
 	}
-	if l := connectionLimits(b.liveConfig()); l.ListenerConnections["PLAINTEXT"] != 60 || l.ListenerConnectionRate["PLAINTEXT"] != 70 {
+	l := connectionLimits(b.liveConfig())
+	if l.ListenerConnections["PLAINTEXT"] != 60 || l.ListenerConnectionRate["PLAINTEXT"] != 70 {
 		t.Errorf("the limits are %+v, want 60 connections and 70 per second", l)
 	}
 }

@@ -243,7 +243,8 @@ func (w *workload) start() error {
 	if err != nil {
 		return err
 	}
-	w.b, w.client = b, client(w.t, b, kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(time.Minute))
+	w.b = b
+	w.client = client(w.t, b, kgo.RequestRetries(0), kgo.RequestTimeoutOverhead(time.Minute))
 	return nil
 }
 
@@ -391,10 +392,16 @@ func (w *workload) beginTransaction(timeoutMs int32) (*kmsg.EndTxnRequest, error
 		return nil, err
 	}
 	add := kmsg.NewPtrAddOffsetsToTxnRequest()
-	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = "writer", id.ProducerID, id.ProducerEpoch, "readers"
+	add.TransactionalID = "writer"
+	add.ProducerID = id.ProducerID
+	add.ProducerEpoch = id.ProducerEpoch
+	add.Group = "readers"
 	_, err = send(w, add, func(r *kmsg.AddOffsetsToTxnResponse) int16 { return r.ErrorCode })
 	end := kmsg.NewPtrEndTxnRequest()
-	end.TransactionalID, end.ProducerID, end.ProducerEpoch, end.Commit = "writer", id.ProducerID, id.ProducerEpoch, true
+	end.TransactionalID = "writer"
+	end.ProducerID = id.ProducerID
+	end.ProducerEpoch = id.ProducerEpoch
+	end.Commit = true
 	return end, err
 }
 
@@ -431,7 +438,9 @@ func ignoreLateMember(err error) error {
 // joinWithTimeouts joins a classic group as its only member and sends a heartbeat.
 func (w *workload) joinWithTimeouts(sessionMs, rebalanceMs int32) error {
 	join := kmsg.NewPtrJoinGroupRequest()
-	join.Group, join.ProtocolType, join.InstanceID = "classic", "consumer", kmsg.StringPtr("one")
+	join.Group = "classic"
+	join.ProtocolType = "consumer"
+	join.InstanceID = kmsg.StringPtr("one")
 	join.SessionTimeoutMillis, join.RebalanceTimeoutMillis = sessionMs, rebalanceMs
 	join.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range"}}
 	joined, err := send(w, join, func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
@@ -439,15 +448,20 @@ func (w *workload) joinWithTimeouts(sessionMs, rebalanceMs int32) error {
 		return err
 	}
 	heartbeat := kmsg.NewPtrHeartbeatRequest()
-	heartbeat.Group, heartbeat.MemberID, heartbeat.Generation = join.Group, joined.MemberID, joined.Generation
+	heartbeat.Group = join.Group
+	heartbeat.MemberID = joined.MemberID
+	heartbeat.Generation = joined.Generation
 	_, err = send(w, heartbeat, func(r *kmsg.HeartbeatResponse) int16 { return r.ErrorCode })
 	return err
 }
 
 func (w *workload) joinConsumerGroup() error {
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
-	req.Group, req.MemberID, req.RebalanceTimeoutMillis = "consumers", "one", math.MaxInt32
-	req.SubscribedTopicNames, req.Topics = []string{"plain"}, []kmsg.ConsumerGroupHeartbeatRequestTopic{}
+	req.Group = "consumers"
+	req.MemberID = "one"
+	req.RebalanceTimeoutMillis = math.MaxInt32
+	req.SubscribedTopicNames = []string{"plain"}
+	req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 	resp, err := send(w, req, func(r *kmsg.ConsumerGroupHeartbeatResponse) int16 { return r.ErrorCode })
 	if err == nil && resp.HeartbeatIntervalMillis <= 0 {
 		return fmt.Errorf("the heartbeat interval is %d ms", resp.HeartbeatIntervalMillis)
@@ -523,7 +537,10 @@ func (w *workload) fetch(topic string, maxWaitMs, minBytes, maxBytes int32) (key
 		part := kmsg.NewFetchRequestTopicPartition()
 		part.FetchOffset, part.PartitionMaxBytes = offset, maxBytes
 		req := kmsg.NewPtrFetchRequest()
-		req.MaxWaitMillis, req.MinBytes, req.MaxBytes, req.SessionEpoch = maxWaitMs, minBytes, maxBytes, 0
+		req.MaxWaitMillis = maxWaitMs
+		req.MinBytes = minBytes
+		req.MaxBytes = maxBytes
+		req.SessionEpoch = 0
 		req.Topics = []kmsg.FetchRequestTopic{{TopicID: w.topicID(topic), Partitions: []kmsg.FetchRequestTopicPartition{part}}}
 		resp, err := send(w, req, func(r *kmsg.FetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		if err != nil {

@@ -247,7 +247,8 @@ func (c *faultClients) transact(rng *rand.Rand) {
 		if err == nil {
 			c.writers.next(rng, 500*time.Millisecond)
 			commit := rng.IntN(3) > 0
-			switch err = client.EndTransaction(c.ctx, kgo.TransactionEndTry(commit)); {
+			err = client.EndTransaction(c.ctx, kgo.TransactionEndTry(commit))
+			switch {
 			case commit && err == nil:
 				txn.outcome = txnCommitted
 			case commit:
@@ -361,7 +362,8 @@ func (c *faultClients) administer(rng *rand.Rand) {
 		switch choice := rng.IntN(6); {
 		case choice == 0 && len(created) < 3:
 			name := fmt.Sprint("temporary-", n)
-			if _, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{"remote.storage.enable": kadm.StringPtr("true")}, name); err == nil {
+			_, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{"remote.storage.enable": kadm.StringPtr("true")}, name)
+			if err == nil {
 				created = append(created, name)
 				h.update(func() { h.topicExists[name] = true })
 			}

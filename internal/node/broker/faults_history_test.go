@@ -95,12 +95,14 @@ func (r *faultRun) readReplicas(h *faultHistory) {
 		im := r.activeController().cluster.Image()
 		for topic := range im.Topics() {
 			for i := range topic.Partitions {
-				tp, p := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, partitionOf(im, topic, i)
+				tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
+				p := partitionOf(im, topic, i)
 				followers := slices.DeleteFunc(slices.Clone(p.Replicas), func(id ident.BrokerID) bool { return id == p.Leader })
 				var ends []moldau.Offset
 				for _, id := range append([]ident.BrokerID{p.Leader}, followers...) {
 					records, end, err := readReplica(r.broker(id).partitions.Get(topic.ID, tp.Partition))
-					if ends = append(ends, end); err != nil || end != ends[0] {
+					ends = append(ends, end)
+					if err != nil || end != ends[0] {
 						return errors.Join(fmt.Errorf("%s on broker %d, end offsets %v", tp, id, ends), err)
 					}
 					h.replicas[tp] = append(h.replicas[tp], records)
@@ -117,7 +119,9 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 	if p == nil || p.Log() == nil {
 		return nil, 0, errors.New("the replica is not online")
 	}
-	logs, offset, end := recordLogs{}, p.Log().Start(), p.Log().End()
+	logs := recordLogs{}
+	offset := p.Log().Start()
+	end := p.Log().End()
 	for offset < end {
 		res := p.Read(partition.ReadRequest{
 			Offset: offset, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20, Committed: true, FromFollower: true,
@@ -162,7 +166,8 @@ func (h *faultHistory) check() []string {
 			if r, ok := firstMissing(final, h.consumed[tp]); ok {
 				h.reportf("%s: the group skipped %v", tp, r)
 			}
-			if copied := h.replicas[moldau.TopicPartition{Topic: copyTopic, Partition: tp.Partition}][0]; !slices.Equal(valuesOf(final), valuesOf(copied)) {
+			copied := h.replicas[moldau.TopicPartition{Topic: copyTopic, Partition: tp.Partition}][0]
+			if !slices.Equal(valuesOf(final), valuesOf(copied)) {
 				h.reportf("%s: the copy differs:\n%v\n%v", tp, valuesOf(final), valuesOf(copied))
 			}
 		case compactedTopic:
@@ -283,7 +288,8 @@ func valuesOf(records []faultRecord) (values []string) {
 func latestValues(records []faultRecord) map[string]string {
 	latest := make(map[string]string)
 	for _, r := range records {
-		if latest[r.key] = r.value; r.value == "" {
+		latest[r.key] = r.value
+		if r.value == "" {
 			delete(latest, r.key)
 		}
 	}

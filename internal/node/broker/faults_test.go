@@ -384,7 +384,9 @@ func (r *faultRun) awaitHealth() {
 }
 
 func (r *faultRun) checkHealth(b *Broker) error {
-	id, im, quorum := b.config.NodeID, b.cluster.Image(), b.cluster.Quorum()
+	id := b.config.NodeID
+	im := b.cluster.Image()
+	quorum := b.cluster.Quorum()
 	if quorum.Leader == nil || len(quorum.Voters) != len(r.voters) || quorum.IsVoter != slices.Contains(r.voters, id) {
 		return fmt.Errorf("node %d has the quorum status %+v", id, quorum)
 	}

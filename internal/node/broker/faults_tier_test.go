@@ -99,11 +99,13 @@ func (r *faultRun) consumePartition(w *faultClients, tp moldau.TopicPartition) [
 		for p != nil && max(next, p.LogStart()) < p.HighWatermark() {
 			ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
 			fetches := client.PollFetches(ctx)
-			if cancel(); fetches.NumRecords() == 0 {
+			cancel()
+			if fetches.NumRecords() == 0 {
 				return fmt.Errorf("a consumer of %v is stuck at offset %d: %w", tp, next, fetches.Err())
 			}
 			fetches.EachRecord(func(record *kgo.Record) {
-				if next = moldau.Offset(record.Offset + 1); !record.Attrs.IsControl() {
+				next = moldau.Offset(record.Offset + 1)
+				if !record.Attrs.IsControl() {
 					logs.add(record)
 				}
 			})

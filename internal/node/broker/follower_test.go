@@ -78,7 +78,8 @@ func (rt *replicatedTopic) batches(id ident.BrokerID) (all []byte) {
 			all, err = r.Append(all)
 			r.Release()
 		}
-		if at = r.Next; err != nil {
+		at = r.Next
+		if err != nil {
 			return nil
 		}
 	}
@@ -132,7 +133,8 @@ func TestFollowersTrackTransactions(t *testing.T) {
 		c.check(client.EndTransaction(c.context(), kgo.TryAbort))
 		for _, id := range c.running() {
 			c.await("the marker is stable", func() bool { return c.replica(id).LastStableOffset() >= 3 })
-			if aborted, err := c.replica(id).Log().AbortedIn(0, 3); err != nil || len(aborted) != 1 || aborted[0].First != 1 {
+			aborted, err := c.replica(id).Log().AbortedIn(0, 3)
+			if err != nil || len(aborted) != 1 || aborted[0].First != 1 {
 				c.t.Errorf("node %d has the aborted transactions %v, %v", id, aborted, err)
 			}
 		}
@@ -245,7 +247,8 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 		fill(c.third)
 		c.produce("t", "c")
 		c.awaitISR("t", 0, 1)
-		if state, took := c.state(), time.Since(start); !slices.Equal(state.ISR, []ident.BrokerID{c.second}) || took > 15*time.Second {
+		state, took := c.state(), time.Since(start)
+		if !slices.Equal(state.ISR, []ident.BrokerID{c.second}) || took > 15*time.Second {
 			c.t.Errorf("the writes took %v, and the partition is %+v", took, state)
 		}
 		c.check(errors.Join(c.node(c.first).disk.Remove("/data/filler"), c.node(c.third).disk.Remove("/data/filler")))
@@ -318,7 +321,8 @@ func (rt *replicatedTopic) compactAway(client *kgo.Client, text string, ids ...i
 	rt.t.Helper()
 	contains := func(id ident.BrokerID) bool { return bytes.Contains(rt.batches(id), []byte(text)) }
 	for i := 0; slices.ContainsFunc(ids, contains); i++ {
-		if <-time.After(2 * time.Second); i == 20 {
+		<-time.After(2 * time.Second)
+		if i == 20 {
 			rt.t.Fatalf("%q was not removed", text)
 		}
 		rt.write(client, "filler", "rolls a segment")
@@ -336,7 +340,8 @@ func TestAbsentFollowerKeepsItsLogIfItMissedNoDeletion(t *testing.T) {
 		c.compactAway(client, "missed", c.first)
 		c.start(c.third)
 		c.awaitISR("t", 0, 3)
-		if stats := c.broker(c.third).fetchers.Stats(); stats.Restarts != 0 || !bytes.Contains(c.batches(c.third), []byte("latest")) {
+		stats := c.broker(c.third).fetchers.Stats()
+		if stats.Restarts != 0 || !bytes.Contains(c.batches(c.third), []byte("latest")) {
 			c.t.Errorf("got %+v and the batches %q", stats, c.batches(c.third))
 		}
 	})

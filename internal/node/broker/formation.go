@@ -65,7 +65,8 @@ func (b *Broker) form(ctx context.Context) (err error) {
 	}
 	if id := b.place.Self.ID; id != b.config.NodeID {
 		b.config.NodeID, b.static = id, maps.Clone(b.static)
-		b.static["node.id"], b.static["broker.id"] = strconv.Itoa(int(id)), strconv.Itoa(int(id))
+		b.static["node.id"] = strconv.Itoa(int(id))
+		b.static["broker.id"] = strconv.Itoa(int(id))
 		b.dynamic.Properties = b.static
 	}
 	return b.logs.Load(logdir.Identity{ClusterID: b.place.ClusterID, NodeID: b.config.NodeID, DirectoryID: b.place.Self.Directory})
@@ -73,7 +74,9 @@ func (b *Broker) form(ctx context.Context) (err error) {
 
 // startQuorum opens the metadata log and starts this node's replica. It does not wait for a leader.
 func (b *Broker) startQuorum(context.Context) error {
-	dir, self, voters := b.metadataDir(), b.place.Self, b.place.Voters
+	dir := b.metadataDir()
+	self := b.place.Self
+	voters := b.place.Voters
 	dirID, logEnv, shutdown := b.logs.MetadataLogDir()
 	if self.Directory.IsZero() {
 		self.Directory = dirID

@@ -228,7 +228,8 @@ func TestDedicatedControllers(t *testing.T) {
 		c.expectWaiting(4, "waiting for all initial controllers")
 		c.start(c.ids()...)
 		c.awaitBrokers(2)
-		if ready, metrics := c.page(1, "/readyz"), c.page(1, "/metrics"); ready != "ready\n" || !strings.Contains(metrics, "# TYPE") {
+		ready, metrics := c.page(1, "/readyz"), c.page(1, "/metrics")
+		if ready != "ready\n" || !strings.Contains(metrics, "# TYPE") {
 			t.Errorf("the status pages of a controller: %q, %q", ready, metrics)
 		}
 		c.createTopic("t", 1, 2)
@@ -237,7 +238,8 @@ func TestDedicatedControllers(t *testing.T) {
 		c.kill(c.leader("t", 0))
 		c.produce("t", "b")
 		c.expectRecords("t", "a", "b")
-		if status := c.activeController().cluster.Quorum(); len(status.Voters) != 3 || c.activeController().partitions.Len() > 0 {
+		status := c.activeController().cluster.Quorum()
+		if len(status.Voters) != 3 || c.activeController().partitions.Len() > 0 {
 			t.Errorf("a broker votes, or a controller has partitions: %+v", status.Voters)
 		}
 	})
@@ -313,7 +315,8 @@ func TestInterruptedJoinLeavesNoBrokerBehind(t *testing.T) {
 		c.crash(2, memfs.None, 0)
 		c.node(2).disk.SyncTime = 0
 		c.start(2)
-		if id, n := c.broker(2).config.NodeID, c.broker(2).cluster.Image().BrokerCount(); id != 2 || n != 2 {
+		id, n := c.broker(2).config.NodeID, c.broker(2).cluster.Image().BrokerCount()
+		if id != 2 || n != 2 {
 			t.Errorf("the node has ID %d among %d brokers", id, n)
 		}
 	})
@@ -354,7 +357,8 @@ func TestRemovedVoterStaysRemoved(t *testing.T) {
 				c.start(1, 2, 3)
 				c.awaitVoters(1, 2, 3)
 				settle()
-				if err := c.activeController().cluster.Raft().RemoveVoter(c.context(), c.broker(3).place.Self.Directory); err != nil {
+				err := c.activeController().cluster.Raft().RemoveVoter(c.context(), c.broker(3).place.Self.Directory)
+				if err != nil {
 					t.Fatal(err)
 				}
 				c.stop(3)

@@ -235,7 +235,8 @@ func TestLeaderWithHungDiskIsReplaced(t *testing.T) {
 				code, body := c.statusPage(victim, "/healthz")
 				return code != http.StatusOK && strings.Contains(body, "a disk hangs")
 			})
-			if _, body := c.statusPage(victim, "/metrics"); strings.Contains(body, "\nmoldau_disk_blocked_seconds 0\n") {
+			_, body := c.statusPage(victim, "/metrics")
+			if strings.Contains(body, "\nmoldau_disk_blocked_seconds 0\n") {
 				t.Error("the metrics do not show the blocked disk")
 			}
 		})

@@ -101,7 +101,8 @@ func TestDeletedRecordsStayDeletedAfterAPowerLoss(t *testing.T) {
 		c.start(2, 3, 4)
 		for id := ident.BrokerID(2); id <= 4; id++ {
 			p := c.replicaOn(id, "t")
-			if <-p.Loaded(); p.Log().Start() != 2 || p.Log().End() != 3 {
+			<-p.Loaded()
+			if p.Log().Start() != 2 || p.Log().End() != 3 {
 				t.Errorf("broker %d has offsets %d to %d", id, p.Log().Start(), p.Log().End())
 			}
 		}
@@ -119,10 +120,13 @@ func TestConsumerReadsFromItsRack(t *testing.T) {
 		consumer.PollRecords(c.context(), 1)
 		c.produce("t", "b")
 		start := time.Now()
-		if records := consumer.PollRecords(c.context(), 1).Records(); len(records) != 1 || time.Since(start) > 100*time.Millisecond {
+		records := consumer.PollRecords(c.context(), 1).Records()
+		if len(records) != 1 || time.Since(start) > 100*time.Millisecond {
 			t.Errorf("%d records after %v", len(records), time.Since(start))
 		}
-		if l, f := c.replicaOn(leader, "t").Stats().BytesOut.Load(), c.replicaOn(follower, "t").Stats().BytesOut.Load(); l != 0 || f == 0 {
+		l := c.replicaOn(leader, "t").Stats().BytesOut.Load()
+		f := c.replicaOn(follower, "t").Stats().BytesOut.Load()
+		if l != 0 || f == 0 {
 			t.Errorf("the leader sent %d bytes to consumers and the follower %d", l, f)
 		}
 	})

@@ -20,23 +20,29 @@ func TestJournalIsBounded(t *testing.T) {
 		if last := j.forGroup(name); !last[len(last)-1].Ended.IsZero() {
 			t.Fatal("a rebalance in progress is not the last entry of its group")
 		}
-		r.Ended, r.Generation, r.Moved, r.TotalPause = now.Add(time.Second), generation, 2, time.Minute
+		r.Ended = now.Add(time.Second)
+		r.Generation = generation
+		r.Moved = 2
+		r.TotalPause = time.Minute
 		j.add(r)
 	}
 	rebalance("quiet", 1)
 	for g := range int32(journalGroupMax + 10) {
 		rebalance("restless", g)
 	}
-	if list := j.forGroup("restless"); len(list) != journalGroupMax || list[0].Generation != 10 || len(j.forGroup("quiet")) != 1 {
+	list := j.forGroup("restless")
+	if len(list) != journalGroupMax || list[0].Generation != 10 || len(j.forGroup("quiet")) != 1 {
 		t.Errorf("%d entries from generation %d on, and %d of another group", len(list), list[0].Generation, len(j.forGroup("quiet")))
 	}
 	for g := range journalMax {
 		rebalance(fmt.Sprint("one of many ", g), 1)
 	}
-	if n := len(j.mu.entries); n != journalMax || len(j.forGroup("quiet")) != 0 || len(j.forGroup("one of many 0")) != 1 {
+	n := len(j.mu.entries)
+	if n != journalMax || len(j.forGroup("quiet")) != 0 || len(j.forGroup("one of many 0")) != 1 {
 		t.Errorf("%d entries in total", n)
 	}
-	if s := j.totals(); s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.TotalPause < time.Hour {
+	s := j.totals()
+	if s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.TotalPause < time.Hour {
 		t.Errorf("totals: %+v", s)
 	}
 }

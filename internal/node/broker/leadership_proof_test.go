@@ -64,7 +64,8 @@ func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
 		}
 		fill()
 		for round := range proofRounds {
-			if code := errcode.Code(c.sendTo(ident.OffsetsTopic, fetch).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode); code != errcode.NotCoordinator {
+			code := errcode.Code(c.sendTo(ident.OffsetsTopic, fetch).(*kmsg.OffsetFetchResponse).Groups[0].ErrorCode)
+			if code != errcode.NotCoordinator {
 				c.t.Fatalf("stable offsets: %v, want NOT_COORDINATOR", code)
 			}
 			list := errcode.Code(c.sendTo(ident.OffsetsTopic, new(kmsg.ListGroupsRequest)).(*kmsg.ListGroupsResponse).ErrorCode)
@@ -90,7 +91,8 @@ func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
 			if code := errcode.Code(result.Topics[0].Partitions[0].ErrorCode); code != errcode.CoordinatorNotAvailable {
 				c.t.Fatalf("verification: %v, want COORDINATOR_NOT_AVAILABLE", code)
 			}
-			if code := errcode.Code(c.sendTo(ident.TransactionTopic, kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode); code != errcode.None {
+			code := errcode.Code(c.sendTo(ident.TransactionTopic, kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode)
+			if code != errcode.None {
 				c.t.Fatalf("round %d: ListTransactions %v", round, code)
 			}
 		}

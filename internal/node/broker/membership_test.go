@@ -72,7 +72,8 @@ func createTopicRequest(name string) *kmsg.CreateTopicsRequest {
 func (c *testCluster) awaitFenced(id, on ident.BrokerID) time.Duration {
 	c.t.Helper()
 	begun := time.Now()
-	if err := c.broker(on).cluster.Await(c.context(), func(im *metadata.Image) bool { return im.Broker(id).Fenced }); err != nil {
+	err := c.broker(on).cluster.Await(c.context(), func(im *metadata.Image) bool { return im.Broker(id).Fenced })
+	if err != nil {
 		c.t.Fatalf("broker %d was not fenced: %v", id, err)
 	}
 	return time.Since(begun)
@@ -110,7 +111,8 @@ func TestDeadProcessIsFencedAtOnce(t *testing.T) {
 					}
 				}
 				begun := time.Now()
-				if c.start(victim); time.Since(begun) > 2*time.Second {
+				c.start(victim)
+				if time.Since(begun) > 2*time.Second {
 					t.Errorf("the restart took %v", time.Since(begun))
 				}
 			})
@@ -125,7 +127,8 @@ func TestSilentHostIsFencedAfterSessionTimeout(t *testing.T) {
 		victim := c.otherThan(controller)[0]
 		epoch := c.broker(victim).member.Epoch()
 		c.isolate(victim)
-		if took := c.awaitFenced(victim, controller); took < defaultSessionTimeout-2*time.Second || took > defaultSessionTimeout+time.Second {
+		took := c.awaitFenced(victim, controller)
+		if took < defaultSessionTimeout-2*time.Second || took > defaultSessionTimeout+time.Second {
 			t.Errorf("fencing took %v", took)
 		}
 		c.net.Heal()
@@ -216,7 +219,8 @@ func TestControlledShutdown(t *testing.T) {
 		c.createTopic("t", 3, 3)
 		for _, id := range c.ids() {
 			b, begun := c.broker(id), time.Now()
-			if c.stop(id); time.Since(begun) > time.Second {
+			c.stop(id)
+			if time.Since(begun) > time.Second {
 				t.Errorf("stopping node %d took %v", id, time.Since(begun))
 			}
 			for i, p := range b.cluster.Image().Topic("t").Partitions { // its metadata when it stopped
@@ -248,12 +252,15 @@ func TestWithoutMajority(t *testing.T) {
 			}
 		}
 		auto := kmsg.NewPtrMetadataRequest()
-		auto.Topics, auto.AllowAutoTopicCreation = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}, true
+		auto.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}
+		auto.AllowAutoTopicCreation = true
 		begun := time.Now()
-		if got := errcode.Code(ask[*kmsg.MetadataResponse](c, survivor, auto, 12).Topics[0].ErrorCode); got != errcode.UnknownTopicOrPartition {
+		got := errcode.Code(ask[*kmsg.MetadataResponse](c, survivor, auto, 12).Topics[0].ErrorCode)
+		if got != errcode.UnknownTopicOrPartition {
 			t.Errorf("automatic topic creation: %s", got)
 		}
-		if c.stop(survivor); time.Since(begun) > 3*time.Second {
+		c.stop(survivor)
+		if time.Since(begun) > 3*time.Second {
 			t.Errorf("Metadata and the shutdown took %v", time.Since(begun))
 		}
 	})
@@ -271,7 +278,8 @@ func TestDuplicateOfFormerMemberIsRejected(t *testing.T) {
 		if err := c.awaitExit(4); err == nil || !strings.Contains(err.Error(), "DUPLICATE_BROKER_REGISTRATION") {
 			t.Errorf("the duplicate ended with %v", err)
 		}
-		if b := c.activeController().cluster.Image().Broker(4); b.Epoch != c.broker(successor).member.Epoch() || b.Fenced {
+		b := c.activeController().cluster.Image().Broker(4)
+		if b.Epoch != c.broker(successor).member.Epoch() || b.Fenced {
 			t.Errorf("the registration has become %+v", b)
 		}
 	})
@@ -287,11 +295,13 @@ func TestBrokerStopsWhenItLosesItsRegistration(t *testing.T) {
 		c.awaitFenced(4, 1)
 		c.start(successor)
 		c.net.Heal()
-		if err := c.awaitExit(4); err == nil || !strings.Contains(err.Error(), "another process has registered as broker 4") {
+		err := c.awaitExit(4)
+		if err == nil || !strings.Contains(err.Error(), "another process has registered as broker 4") {
 			t.Errorf("the replaced broker ended with %v", err)
 		}
 
-		if code := ask[*kmsg.UnregisterBrokerResponse](c, 2, &kmsg.UnregisterBrokerRequest{BrokerID: 4}, 0).ErrorCode; code != 0 {
+		code := ask[*kmsg.UnregisterBrokerResponse](c, 2, &kmsg.UnregisterBrokerRequest{BrokerID: 4}, 0).ErrorCode
+		if code != 0 {
 			t.Fatal(errcode.Code(code))
 		}
 		if err := c.awaitExit(successor); err == nil || !strings.Contains(err.Error(), "was unregistered") {
@@ -315,7 +325,8 @@ func TestUnreachableAddressDoesNotCauseFencingLoop(t *testing.T) {
 				const message = "cannot reach a broker that sends heartbeats"
 				c.await("the controller reports the address", func() bool { return c.countLogged(message) > 0 })
 				<-time.After(3 * defaultSessionTimeout)
-				if fenced, reported := c.countLogged("fenced broker"), c.countLogged(message); fenced > 1 || reported != 1 {
+				fenced, reported := c.countLogged("fenced broker"), c.countLogged(message)
+				if fenced > 1 || reported != 1 {
 					t.Errorf("the broker was fenced %d times and reported %d times", fenced, reported)
 				}
 				c.awaitBrokers(4)
@@ -336,8 +347,10 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 			}
 		}
 		auto := kmsg.NewPtrMetadataRequest()
-		auto.Topics, auto.AllowAutoTopicCreation = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}, true
-		if got := ask[*kmsg.MetadataResponse](c, 4, auto, 12).Topics[0]; got.ErrorCode != 0 || len(got.Partitions) != 5 {
+		auto.Topics = []kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("auto")}}
+		auto.AllowAutoTopicCreation = true
+		got := ask[*kmsg.MetadataResponse](c, 4, auto, 12).Topics[0]
+		if got.ErrorCode != 0 || len(got.Partitions) != 5 {
 			t.Errorf("automatic topic creation returned %s and %d partitions", errcode.Code(got.ErrorCode), len(got.Partitions))
 		}
 		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
@@ -349,7 +362,8 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 		if altered.ErrorCode != 0 || c.broker(4).liveConfig().MaxConnections != 77 {
 			t.Errorf("changing a config of broker 4: %+v", altered)
 		}
-		if resp := ask[*kmsg.FindCoordinatorResponse](c, 4, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 3); resp.ErrorCode != 0 {
+		resp := ask[*kmsg.FindCoordinatorResponse](c, 4, &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 3)
+		if resp.ErrorCode != 0 {
 			t.Errorf("the first FindCoordinator returned %s", errcode.Code(resp.ErrorCode))
 		}
 	})
@@ -463,7 +477,8 @@ func TestDirectoryAssignmentsAreBatched(t *testing.T) {
 		controller := c.activeController()
 		b := c.broker(c.otherThan(controller.config.NodeID)[0])
 		c.net.Delay(c.node(b.config.NodeID).host, c.node(controller.config.NodeID).host, time.Millisecond)
-		before, results := controller.server.Metrics().Request(wire.AssignReplicasToDirs).ByVersion[0].Load(), make(chan error, partitions+1)
+		before := controller.server.Metrics().Request(wire.AssignReplicasToDirs).ByVersion[0].Load()
+		results := make(chan error, partitions+1)
 		for i := range int32(partitions + 1) {
 			b.member.AssignDirectory(b.cluster.Image().Topic("t").ID, i, b.logs.DirectoryIDs()[0], func(err error) { results <- err })
 		}

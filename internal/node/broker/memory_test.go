@@ -61,7 +61,8 @@ func TestMemoryOfIdlePartitions(t *testing.T) {
 	})
 	run("opened", func(t *testing.T, b *Broker) {
 		for _, p := range b.partitions.All() {
-			if <-p.Loaded(); p.Log().End() != 2 {
+			<-p.Loaded()
+			if p.Log().End() != 2 {
 				t.Fatalf("partition %v ends at %d", p.Name, p.Log().End())
 			}
 		}
@@ -106,7 +107,9 @@ func createIdle(t *testing.T, b *Broker, n int32) {
 	t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	topic := kmsg.NewCreateTopicsRequestTopic()
-	topic.Topic, topic.NumPartitions, topic.ReplicationFactor = "a-topic-with-a-name", n, 1
+	topic.Topic = "a-topic-with-a-name"
+	topic.NumPartitions = n
+	topic.ReplicationFactor = 1
 	req.Topics = append(req.Topics, topic)
 	c := client(t, b)
 	resp, err := req.RequestWith(t.Context(), c)

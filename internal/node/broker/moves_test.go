@@ -88,7 +88,8 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b, stop := start(t, strings.Join(dirs, ","))
 	small := "1048576"
-	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "t"); err != nil {
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "t")
+	if err != nil {
 		t.Fatal(err)
 	}
 	p := onlyPartition(t, b, "t")
@@ -128,7 +129,8 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	where := p.LogDir().Path
 	stop()
 	b, _ = start(t, strings.Join(dirs, ","))
-	if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != where {
+	p = onlyPartition(t, b, "t")
+	if !p.Online() || p.LogDir().Path != where {
 		t.Fatalf("after a restart the replica is in %s, want %s: %v", p.LogDir().Path, where, p.Failure())
 	}
 	checkOrder(t, b, int(sent.Load()))
@@ -168,7 +170,8 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	disk := memfs.New()
 	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
 	durable := "1"
-	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &durable}, "t"); err != nil {
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &durable}, "t")
+	if err != nil {
 		t.Fatal(err)
 	}
 	p := onlyPartition(t, b, "t")
@@ -200,7 +203,8 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 			if op.Changes() {
 				mu.Lock()
 				defer mu.Unlock()
-				if n++; n%step == 0 {
+				n++
+				if n%step == 0 {
 					keep, boot := memfs.Keeps[n/step%len(memfs.Keeps)], "another"
 					if keep == memfs.All {
 						boot = ""
@@ -291,7 +295,8 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 			t.Error(err)
 		}
 		b, _ = startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
-		if p = onlyPartition(t, b, "t"); !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
+		p = onlyPartition(t, b, "t")
+		if !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
 			t.Errorf("replica moved to %s is in %s after a restart: %v", last, p.LogDir().Path, p.Failure())
 		}
 	}

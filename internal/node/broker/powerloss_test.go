@@ -74,7 +74,8 @@ func TestDurabilityGuarantees(t *testing.T) {
 				}
 				one := "1"
 				for _, topic := range []string{"ledger", "transfers"} {
-					if r, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic); err != nil || r.Err != nil {
+					r, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic)
+					if err != nil || r.Err != nil {
 						t.Fatal(err, r.Err)
 					}
 				}
@@ -120,7 +121,8 @@ func TestDurabilityGuarantees(t *testing.T) {
 				if time.Since(begun) >= transactions.MaxMarkerWait {
 					t.Error("the previous transaction's markers were not written promptly after the restart")
 				}
-				if got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second"}) {
+				got := read(t, b, "transfers", 2, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+				if !slices.Equal(got, []string{"first", "second"}) {
 					t.Errorf("committed records: %v", got)
 				}
 				cl = client(t, b)
@@ -179,7 +181,8 @@ func TestProducersRecoverAfterPowerLoss(t *testing.T) {
 	stop()
 	b, _ = startOnDisk(t, after, "second")
 	commitOneRecord(t, b, "fourth")
-	if got := read(t, b, "transfers", 4, kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, []string{"first", "second", "third", "fourth"}) {
+	got := read(t, b, "transfers", 4, kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	if !slices.Equal(got, []string{"first", "second", "third", "fourth"}) {
 		t.Errorf("committed records: %v", got)
 	}
 }
@@ -238,13 +241,19 @@ func (c copier) sendOffset(offset int64) error {
 		return err
 	}
 	add := kmsg.NewPtrAddOffsetsToTxnRequest()
-	add.TransactionalID, add.ProducerID, add.ProducerEpoch, add.Group = "copier", id, epoch, "readers"
+	add.TransactionalID = "copier"
+	add.ProducerID = id
+	add.ProducerEpoch = epoch
+	add.Group = "readers"
 	topics, err := kadm.NewClient(c.Client).ListTopics(c.t.Context(), "orders")
 	if err != nil {
 		return err
 	}
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
-	req.TransactionalID, req.ProducerID, req.ProducerEpoch, req.Group = add.TransactionalID, id, epoch, add.Group
+	req.TransactionalID = add.TransactionalID
+	req.ProducerID = id
+	req.ProducerEpoch = epoch
+	req.Group = add.Group
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
 	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
@@ -314,7 +323,8 @@ func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
 					c.copy("second", 2)
 				}
 				c.copy("third", 3)
-				if got := read(t, b, "copies", len(want), kgo.FetchIsolationLevel(kgo.ReadCommitted())); !slices.Equal(got, want) {
+				got := read(t, b, "copies", len(want), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+				if !slices.Equal(got, want) {
 					t.Errorf("committed records: %v, want %v", got, want)
 				}
 				if offset, err := committedOffset(t, client(t, b)); err != nil || offset != 3 {
@@ -350,7 +360,8 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 	offsets := b.partitions.Get(b.cluster.Image().Topic(ident.OffsetsTopic).ID, 0)
 	durable := func(topic string) {
 		one := "01" // must be parsed as 1
-		if r, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic); err != nil || r.Err != nil {
+		r, err := admin.CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic)
+		if err != nil || r.Err != nil {
 			t.Fatal(err, r.Err)
 		}
 	}
@@ -369,7 +380,8 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 		{"two topics flush", func() { durable("transfers") }, true},
 		{"one of them was deleted", func() { drop("ledger") }, true},
 		{"the other one no longer flushes", func() {
-			if _, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "flush.messages"}}, "transfers"); err != nil {
+			_, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "flush.messages"}}, "transfers")
+			if err != nil {
 				t.Fatal(err)
 			}
 		}, false},

@@ -36,7 +36,8 @@ func (c *testCluster) produceBatches(n int, opts ...kgo.Opt) {
 	client := c.client(append(opts, kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))...)
 	defer client.Close()
 	for range n {
-		if err := client.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: make([]byte, 10_000)}).FirstErr(); err != nil {
+		err := client.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: make([]byte, 10_000)}).FirstErr()
+		if err != nil {
 			c.t.Fatal(err)
 		}
 	}
@@ -86,7 +87,8 @@ func TestProduceQuotaWithoutAcks(t *testing.T) {
 func (r *rawConn) fetchBatch(offset int64) (served bool, throttle time.Duration) {
 	req, p := kmsg.NewPtrFetchRequest(), kmsg.NewFetchRequestTopicPartition()
 	p.FetchOffset, p.PartitionMaxBytes = offset, 1<<20
-	req.Version, req.Topics = 12, []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
+	req.Version = 12
+	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	resp := mustRequest[*kmsg.FetchResponse](r, req)
 	return len(resp.Topics) > 0 && len(resp.Topics[0].Partitions[0].RecordBatches) > 0, time.Duration(resp.ThrottleMillis) * time.Millisecond
 }

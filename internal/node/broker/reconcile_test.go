@@ -16,7 +16,9 @@ func TestTopicCompressionSettings(t *testing.T) {
 		"producer": nil, "uncompressed": {Codec: record.Uncompressed}, "snappy": {Codec: record.Snappy},
 		"gzip": {Codec: record.Gzip, Level: 8}, "lz4": {Codec: record.LZ4, Level: 12}, "zstd": {Codec: record.Zstd, Level: 19},
 	} {
-		gzip, lz4, zstd := "8", "12", "19"
+		gzip := "8"
+		lz4 := "12"
+		zstd := "19"
 		set := map[string]*string{"compression.type": &codec, "compression.gzip.level": &gzip, "compression.lz4.level": &lz4, "compression.zstd.level": &zstd}
 		if r, err := admin.CreateTopic(t.Context(), 1, 1, set, codec); err != nil || r.Err != nil {
 			t.Fatal(err, r.Err)

@@ -48,7 +48,8 @@ func TestRecreatedTopicBeginsAtZero(t *testing.T) {
 			produce(t, c, "t", "new")
 			b, _ = startOnDisk(t, disk.Crash(memfs.All, 0), "first")
 			p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-			if <-p.Loaded(); !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
+			<-p.Loaded()
+			if !p.Online() || p.Log().Start() != 0 || p.Log().End() != 1 {
 				t.Errorf("after a process crash: %v", p.Failure())
 			}
 		})

@@ -56,7 +56,8 @@ func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 			t.Fatalf("%d logs, %v", len(logs), err)
 		}
 		for i, want := range topic.Partitions {
-			if got := logs[i]; got.Start != want.Start || !slices.Equal(got.Segments, want.Segments) || !slices.Equal(got.Epochs, want.Epochs) {
+			got := logs[i]
+			if got.Start != want.Start || !slices.Equal(got.Segments, want.Segments) || !slices.Equal(got.Epochs, want.Epochs) {
 				t.Errorf("partition %d has %d segments from offset %d, and the epochs %v", i, len(got.Segments), got.Start, got.Epochs)
 			}
 		}

@@ -32,7 +32,8 @@ func TestFirstNodeOfAGrownClusterLosesItsDisk(t *testing.T) {
 		if page := c.page(1, "/healthz"); !strings.Contains(page, foreign) {
 			t.Errorf("/healthz of the stray node: %s", page)
 		}
-		stray, others := strings.Count(first.log.String(), foreign), strings.Count(c.node(2).log.String()+c.node(3).log.String(), foreign)
+		stray := strings.Count(first.log.String(), foreign)
+		others := strings.Count(c.node(2).log.String()+c.node(3).log.String(), foreign)
 		if stray != 1 || others < 1 || others > 2 {
 			t.Errorf("the stray node has logged %d errors, and the other two %d", stray, others)
 		}
@@ -50,7 +51,8 @@ func TestFirstNodeOfAGrownClusterLosesItsDisk(t *testing.T) {
 			t.Error("the repair was not logged as one summary")
 		}
 		c.stop(1)
-		if log = first.log.String()[before:]; !strings.Contains(log, "msg=stopping") || !strings.Contains(log, "msg=stopped") {
+		log = first.log.String()[before:]
+		if !strings.Contains(log, "msg=stopping") || !strings.Contains(log, "msg=stopped") {
 			t.Error("the shutdown was not logged")
 		}
 	})

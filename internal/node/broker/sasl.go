@@ -30,7 +30,8 @@ func (b *Broker) loadSASL() (err error) {
 	}
 	b.sasl.logins = make(map[string]saslclient.Mechanism)
 	for listener, login := range b.sasl.config.Logins {
-		if b.sasl.logins[listener], err = saslclient.New(saslclient.Config(login), sasl.NewHTTPClient(b.env)); err != nil {
+		b.sasl.logins[listener], err = saslclient.New(saslclient.Config(login), sasl.NewHTTPClient(b.env))
+		if err != nil {
 			return err
 		}
 	}

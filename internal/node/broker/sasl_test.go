@@ -125,7 +125,9 @@ func (r *rawConn) login(version int16, m sasl.Mechanism) (lifetime time.Duration
 			token, err = r.exchangeFrame(append(binary.BigEndian.AppendUint32(nil, uint32(len(token))), token...))
 		} else {
 			resp := mustRequest[*kmsg.SASLAuthenticateResponse](r, &kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: token})
-			if token, lifetime = resp.SASLAuthBytes, time.Duration(resp.SessionLifetimeMillis)*time.Millisecond; resp.ErrorCode != 0 {
+			token = resp.SASLAuthBytes
+			lifetime = time.Duration(resp.SessionLifetimeMillis) * time.Millisecond
+			if resp.ErrorCode != 0 {
 				err = fmt.Errorf("%w: %s", kerr.ErrorForCode(resp.ErrorCode), *resp.ErrorMessage)
 			}
 		}
@@ -147,9 +149,11 @@ func (r *rawConn) mustLogin(m sasl.Mechanism) *rawConn {
 // setUser stores a SCRAM-SHA-512 credential, or deletes it if the password is empty.
 func (c *testCluster) setUser(user, password string) {
 	c.t.Helper()
-	deletions, upserts := []kadm.DeleteSCRAM{{User: user, Mechanism: kadm.ScramSha512}}, []kadm.UpsertSCRAM(nil)
+	deletions := []kadm.DeleteSCRAM{{User: user, Mechanism: kadm.ScramSha512}}
+	upserts := []kadm.UpsertSCRAM(nil)
 	if password != "" {
-		deletions, upserts = nil, []kadm.UpsertSCRAM{{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password}}
+		deletions = nil
+		upserts = []kadm.UpsertSCRAM{{User: user, Mechanism: kadm.ScramSha512, Iterations: 4096, Password: password}}
 	}
 	client := c.client(kgo.SASL(scramLogin("admin", "admin-secret")))
 	defer client.Close()
@@ -194,7 +198,8 @@ func TestSASLLogin(t *testing.T) {
 			{scram.Auth{User: "admin", Pass: "admin-secret", IsToken: true}.AsSha512Mechanism(), "delegation tokens are not supported"},
 		} {
 			r, start := c.connect(1), time.Now()
-			if _, err := r.login(1, tt.m); !errors.Is(err, kerr.SaslAuthenticationFailed) || !strings.Contains(err.Error(), tt.want) {
+			_, err := r.login(1, tt.m)
+			if !errors.Is(err, kerr.SaslAuthenticationFailed) || !strings.Contains(err.Error(), tt.want) {
 				t.Errorf("%s: got %v, want %q", tt.m.Name(), err, tt.want)
 			}
 			if took := time.Since(start); took < 100*time.Millisecond || r.isServed() {
@@ -204,7 +209,8 @@ func TestSASLLogin(t *testing.T) {
 				t.Errorf("%s succeeded with raw tokens", tt.m.Name())
 			}
 		}
-		if failures := c.metric(`kafka_server_socket_server_metrics_failed_authentication_total{listener="PLAINTEXT"}`, 1); failures != 16 {
+		failures := c.metric(`kafka_server_socket_server_metrics_failed_authentication_total{listener="PLAINTEXT"}`, 1)
+		if failures != 16 {
 			t.Errorf("%v failures were counted, want 16", failures)
 		}
 		if log := c.node(1).log.String(); strings.Contains(log, "-secret") || !strings.Contains(log, "User:nobody") {
@@ -237,7 +243,8 @@ func TestNothingIsServedBeforeTheLogin(t *testing.T) {
 				t.Errorf("a request was served after %s", name)
 			}
 		}
-		if _, err := c.connect(1).request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00admin\x00admin-secret")}); err == nil {
+		_, err := c.connect(1).request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00admin\x00admin-secret")})
+		if err == nil {
 			t.Error("a token was accepted without a handshake")
 		}
 	})
@@ -274,7 +281,8 @@ func TestReauthentication(t *testing.T) {
 			if i == 2 {
 				c.setUser("alice", "")
 			}
-			if _, err := conns[2+i].login(1, m); !errors.Is(err, kerr.SaslAuthenticationFailed) || conns[2+i].isServed() {
+			_, err := conns[2+i].login(1, m)
+			if !errors.Is(err, kerr.SaslAuthenticationFailed) || conns[2+i].isServed() {
 				t.Errorf("re-authentication %d returned %v, or left the connection open", i, err)
 			}
 		}
@@ -367,7 +375,8 @@ func TestSASLBetweenNodes(t *testing.T) {
 				c.start(c.ids()...)
 				c.awaitBrokers(3)
 				client := c.client(kgo.SASL(scramLogin("admin", "admin-secret")))
-				if _, err := kadm.NewClient(client).CreateTopic(c.context(), 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "t"); err != nil {
+				_, err := kadm.NewClient(client).CreateTopic(c.context(), 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "t")
+				if err != nil {
 					t.Fatal(err)
 				}
 				for range 3 {

@@ -43,7 +43,8 @@ func (b *Broker) loadSecurity() (err error) {
 	if err := b.loadSASL(); err != nil {
 		return err
 	}
-	if b.certs, err = certs.Load(b.env, b.logger, &b.config, b.resolver); err != nil || !b.certs.Enabled() {
+	b.certs, err = certs.Load(b.env, b.logger, &b.config, b.resolver)
+	if err != nil || !b.certs.Enabled() {
 		return err
 	}
 	static := b.config // form changes the node ID in b.config

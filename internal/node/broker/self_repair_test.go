@@ -246,7 +246,9 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 func TestRepairAvoidsVanishedDirectory(t *testing.T) {
 	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), []string{"segment.ms=1000"}, func(c *replicatedTopic) {
 		c.produce("t", "one")
-		b, p, disk := c.broker(c.first), c.replica(c.first), c.node(c.first).disk
+		b := c.broker(c.first)
+		p := c.replica(c.first)
+		disk := c.node(c.first).disk
 		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
 		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
 		c.check(errors.Join(disk.RemoveAll("/extra"), disk.MkdirAll("/extra")))

@@ -105,7 +105,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	disk.Capacity = 16 << 20
 	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
 	small := "1048576"
-	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "old"); err != nil {
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "old")
+	if err != nil {
 		t.Fatal(err)
 	}
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
@@ -147,7 +148,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	if err := <-waiting; err != nil {
 		t.Fatal("the blocked producer failed: ", err)
 	}
-	if _, waiting = fill("new"); len(waiting) > 0 {
+	_, waiting = fill("new")
+	if len(waiting) > 0 {
 		t.Error("the disk is not full again")
 	}
 	p := replicaIn(t, b, "new", "/data")
@@ -171,7 +173,9 @@ func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 	good, bad := filepath.Join(root, "good"), filepath.Join(root, "bad")
 	disk := healthyDisk()
 	b, _ := startOnFaultyDisk(t, disk, good+","+bad)
-	small, policy, noDelay := "1048576", "compact,delete", "0"
+	small := "1048576"
+	policy := "compact,delete"
+	noDelay := "0"
 	settings := map[string]*string{"segment.bytes": &small, "cleanup.policy": &policy, "file.delete.delay.ms": &noDelay}
 	if _, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 2, 1, settings, "t"); err != nil {
 		t.Fatal(err)

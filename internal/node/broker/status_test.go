@@ -71,7 +71,8 @@ func TestMetricsOfACluster(t *testing.T) {
 		c.stop(victim)
 		c.awaitMetric(`moldau_partitions_under_replicated{cause="broker_down"}`, 1)
 		c.awaitMetric("kafka_controller_kafkacontroller_fencedbrokercount", 1)
-		if page := c.page(c.first, "/healthz"); !strings.HasPrefix(page, "healthy\n") || !strings.Contains(page, fmt.Sprintf("broker %d is down", victim)) {
+		page := c.page(c.first, "/healthz")
+		if !strings.HasPrefix(page, "healthy\n") || !strings.Contains(page, fmt.Sprintf("broker %d is down", victim)) {
 			t.Errorf("/healthz of the leader: %s", page)
 		}
 		c.check(c.node(victim).disk.RemoveAll("/data/t-0"))

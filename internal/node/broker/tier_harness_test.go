@@ -99,7 +99,8 @@ func auditBucket(bucket *memstore.Store, im *metadata.Image) error {
 	}
 	for topic := range im.TieredTopics() {
 		for i := range topic.Partitions {
-			p, log := remote.Partition{Topic: topic.ID, Index: int32(i)}, im.RemoteLog(topic.ID, int32(i))
+			p := remote.Partition{Topic: topic.ID, Index: int32(i)}
+			log := im.RemoteLog(topic.ID, int32(i))
 			m, end := newestManifest(bucket, p), moldau.Offset(0)
 			if m == nil || m.Version != log.Version() || m.Start != log.Start() || !slices.Equal(m.Segments, slices.Collect(log.All())) {
 				return fmt.Errorf("%s-%d has version %d and the manifest %+v", topic.Name, i, log.Version(), m)
@@ -130,7 +131,8 @@ func (c *tieredCluster) awaitAudit() {
 	c.t.Helper()
 	deadline := time.Now().Add(5 * clusterDeadline)
 	for err := errors.ErrUnsupported; err != nil; <-time.After(250 * time.Millisecond) {
-		if err = auditBucket(c.bucket, c.image()); err != nil && time.Now().After(deadline) {
+		err = auditBucket(c.bucket, c.image())
+		if err != nil && time.Now().After(deadline) {
 			c.t.Fatal(err)
 		}
 	}
@@ -161,7 +163,8 @@ func (c *tieredCluster) fill(n int) {
 	defer client.Close()
 	for range n {
 		value := fmt.Sprintf("%04d", len(c.values))
-		if err := client.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(value), Value: []byte(value)}).FirstErr(); err != nil {
+		err := client.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(value), Value: []byte(value)}).FirstErr()
+		if err != nil {
 			c.t.Fatal(err)
 		}
 		c.values = append(c.values, value)
@@ -247,7 +250,8 @@ func (c *tieredCluster) awaitWarning(id ident.BrokerID, text string) {
 	c.await(fmt.Sprintf("/healthz of node %d has the warning %q", id, text), func() bool {
 		<-time.After(200 * time.Millisecond)
 		page := c.page(id, "/healthz")
-		if ready := c.page(id, "/readyz"); !strings.Contains(page, "healthy\n") || !strings.HasSuffix(ready, "ready\n") {
+		ready := c.page(id, "/readyz")
+		if !strings.Contains(page, "healthy\n") || !strings.HasSuffix(ready, "ready\n") {
 			c.t.Fatalf("/healthz: %s\n/readyz: %s", page, ready)
 		}
 		return strings.Contains(page, "warning: tiered storage: ") == (text != "") && strings.Contains(page, text)

@@ -130,7 +130,8 @@ func TestTierAfterCompaction(t *testing.T) {
 		producer := c.client()
 		for _, keys := range [][]string{{"a", "x"}, {"x", "x"}, {"b", "x"}, {"x"}, {"c"}} {
 			for _, key := range keys {
-				if err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr(); err != nil {
+				err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr()
+				if err != nil {
 					c.t.Fatal(err)
 				}
 			}

@@ -51,7 +51,8 @@ func TestTierConsumerWaitsAtAMissingObject(t *testing.T) {
 			c.t.Errorf("after the repair: got %v, want %v", got, c.values[3:])
 		}
 		c.awaitWarning(1, "")
-		if got, want := c.metric(remoteFetchBytes, 1), float64(c.remoteLog().Bytes()); got < want {
+		got, want := c.metric(remoteFetchBytes, 1), float64(c.remoteLog().Bytes())
+		if got < want {
 			c.t.Errorf("%v bytes were counted, want at least %v", got, want)
 		}
 	})
@@ -73,7 +74,8 @@ func TestTierConsumerReadsFromItsRack(t *testing.T) {
 		if got := c.pollValues(consumer, 10*time.Second); !slices.Equal(got, c.values) {
 			t.Errorf("got %v, want %v", got, c.values)
 		}
-		if l, f := c.metric(remoteFetchBytes, leader), c.metric(remoteFetchBytes, follower); l != 0 || f == 0 {
+		l, f := c.metric(remoteFetchBytes, leader), c.metric(remoteFetchBytes, follower)
+		if l != 0 || f == 0 {
 			t.Errorf("the leader sent %v remote bytes and the follower %v", l, f)
 		}
 	})
@@ -89,10 +91,12 @@ func TestTierFetchQuotaChangesAtRunTime(t *testing.T) {
 		if len(got) == 0 || len(got) > 3 {
 			c.t.Errorf("%d batches of 76 bytes in 10 seconds at 10 bytes per second", len(got))
 		}
-		if _, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{"remote.log.manager.fetch.max.bytes.per.second=1000000"})); err != nil {
+		_, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{"remote.log.manager.fetch.max.bytes.per.second=1000000"}))
+		if err != nil {
 			c.t.Fatal(err)
 		}
-		if got = append(got, c.pollValues(consumer, time.Second)...); !slices.Equal(got, c.values) {
+		got = append(got, c.pollValues(consumer, time.Second)...)
+		if !slices.Equal(got, c.values) {
 			c.t.Errorf("got %v, want %v", got, c.values)
 		}
 	})

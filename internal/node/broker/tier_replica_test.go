@@ -50,7 +50,8 @@ func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
 				c.stop(leader)
 				lose(c, leader, dir)
 				c.start(leader)
-				if <-time.After(time.Minute); !c.replica(leader).IsOffline() {
+				<-time.After(time.Minute)
+				if !c.replica(leader).IsOffline() {
 					c.t.Fatal("the partition has given up records without consent")
 				}
 				c.alter("unclean.leader.election.enable=true")

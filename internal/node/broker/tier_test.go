@@ -102,7 +102,8 @@ func TestTierStartupCheck(t *testing.T) {
 			c := newTieredCluster(t, memstore.New(), 1)
 			c.setHook(func(memstore.Op) error { return cause })
 			c.launch(1)
-			if err := c.awaitExit(1); !errors.Is(err, cause) || !strings.Contains(err.Error(), "moldau.remote.storage.url") {
+			err := c.awaitExit(1)
+			if !errors.Is(err, cause) || !strings.Contains(err.Error(), "moldau.remote.storage.url") {
 				t.Errorf("got %v, want %v", err, cause)
 			}
 			c.setHook(nil)
@@ -128,7 +129,8 @@ func TestTierKeepsLocalSegmentsIfTheStoreIsNotShared(t *testing.T) {
 		}
 		c.awaitAudit()
 		// Without a manifest in its store, the follower would upload nothing as the leader.
-		if _, err := remote.WriteManifest(c.context(), other, &newestManifest(c.bucket, c.keys()).ManifestHeader, c.remoteLog(), 1); err != nil {
+		_, err := remote.WriteManifest(c.context(), other, &newestManifest(c.bucket, c.keys()).ManifestHeader, c.remoteLog(), 1)
+		if err != nil {
 			c.t.Fatal(err)
 		}
 		c.stop(c.leader("t", 0)) // the follower's own uploads prove nothing about the earlier ones
@@ -196,10 +198,12 @@ func TestTierCopyLag(t *testing.T) {
 	withTieredCluster(t, 1, nil, func(c *tieredCluster) {
 		c.createTiered("local.retention.ms=20000", "remote.copy.lag.ms=10000")
 		c.fill(2)
-		if <-time.After(9 * time.Second); c.remoteLog().Len() > 0 {
+		<-time.After(9 * time.Second)
+		if c.remoteLog().Len() > 0 {
 			c.t.Error("a segment was uploaded before remote.copy.lag.ms")
 		}
-		if <-time.After(3 * time.Second); c.remoteLog().Len() != 2 {
+		<-time.After(3 * time.Second)
+		if c.remoteLog().Len() != 2 {
 			c.t.Error("the segments were not uploaded after remote.copy.lag.ms")
 		}
 	})
@@ -211,11 +215,13 @@ func TestTierWaitsForOpenTransactions(t *testing.T) {
 		c.createTiered()
 		c.fill(1)
 		producer := c.client(kgo.TransactionalID("x"))
-		if err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr()); err != nil {
+		err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+		if err != nil {
 			c.t.Fatal(err)
 		}
 		c.fill(2)
-		if <-time.After(5 * tierInterval); c.remoteLog().End() != 1 {
+		<-time.After(5 * tierInterval)
+		if c.remoteLog().End() != 1 {
 			c.t.Errorf("the remote log ends at %d, but a transaction is open at offset 1", c.remoteLog().End())
 		}
 		if err := producer.EndTransaction(c.context(), kgo.TryAbort); err != nil {
@@ -274,7 +280,8 @@ func TestTierRetentionOfUnusualTimestamps(t *testing.T) {
 		c.createTiered("retention.ms=20000")
 		producer := c.client()
 		for _, timestamp := range []time.Time{time.UnixMilli(-1), time.Now().Add(50 * time.Second)} {
-			if err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("v"), Timestamp: timestamp}).FirstErr(); err != nil {
+			err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("v"), Timestamp: timestamp}).FirstErr()
+			if err != nil {
 				c.t.Fatal(err)
 			}
 			c.values = append(c.values, "v")
@@ -333,7 +340,8 @@ func TestTierIsTurnedOnAndOff(t *testing.T) {
 
 		c.alter("remote.log.copy.disable=true", "local.retention.ms=-2")
 		c.fill(2)
-		if <-time.After(5 * tierInterval); c.remoteLog().End() != 5 {
+		<-time.After(5 * tierInterval)
+		if c.remoteLog().End() != 5 {
 			c.t.Errorf("the remote log ends at %d although copying is disabled", c.remoteLog().End())
 		}
 		c.expectLog(0)
@@ -394,7 +402,8 @@ func TestTierDeletedTopic(t *testing.T) {
 		c.kill(1)
 		c.store.SetDown(false)
 		c.await("the objects are deleted", func() bool { return len(c.bucket.Keys(old.Prefix())) == 0 })
-		if err := objectstore.PutBytes(c.context(), c.bucket, old.SegmentKey(metadata.RemoteSegment{End: 1}), nil); err != nil { // a late upload
+		err := objectstore.PutBytes(c.context(), c.bucket, old.SegmentKey(metadata.RemoteSegment{End: 1}), nil)
+		if err != nil { // a late upload
 			c.t.Fatal(err)
 		}
 		c.awaitTiered()
@@ -423,7 +432,8 @@ func TestTierManifestDescribesTheTopic(t *testing.T) {
 		awaitConfig("retention.ms", "-1")
 		c.alter("segment.ms=5000")
 		awaitConfig("segment.ms", "5000")
-		if _, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{"log.retention.bytes=123456789"})); err != nil {
+		_, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{"log.retention.bytes=123456789"}))
+		if err != nil {
 			c.t.Fatal(err)
 		}
 		awaitConfig("retention.bytes", "123456789")
@@ -579,7 +589,8 @@ func TestTierShutdownAtAnyMoment(t *testing.T) {
 				c.launch(1)
 				<-time.After(after)
 				begun := time.Now()
-				if c.stop(1); time.Since(begun) > time.Second {
+				c.stop(1)
+				if time.Since(begun) > time.Second {
 					c.t.Fatalf("the shutdown after %v took %v", after, time.Since(begun))
 				}
 				c.store.SetLatency(nil, 0)

@@ -159,7 +159,8 @@ func TestCertificateAuthorityIsReplacedWithoutRestart(t *testing.T) {
 		c.start(c.ids()...)
 		c.awaitBrokers(3)
 		c.expectReplication(1, "before", 3)
-		if _, err := kadm.NewClient(c.clientOf("alice", 2)).CreateTopic(c.context(), 1, 1, nil, "t"); !errors.Is(err, kerr.TopicAuthorizationFailed) {
+		_, err := kadm.NewClient(c.clientOf("alice", 2)).CreateTopic(c.context(), 1, 1, nil, "t")
+		if !errors.Is(err, kerr.TopicAuthorizationFailed) {
 			t.Errorf("a principal without ACLs has created a topic: %v", err)
 		}
 		established := c.clientOf("admin", 1).SeedBrokers()[0]
@@ -193,7 +194,8 @@ func TestCertificateAuthorityIsReplacedWithoutRestart(t *testing.T) {
 		}
 		c.awaitReload()
 		// With TLS 1.3 the client may write its request after the server has closed the connection.
-		if page := c.get(oldClient, 1, "/metrics"); !strings.Contains(page, "unknown certificate authority") && !strings.Contains(page, "connection reset") {
+		page := c.get(oldClient, 1, "/metrics")
+		if !strings.Contains(page, "unknown certificate authority") && !strings.Contains(page, "connection reset") {
 			t.Errorf("a client of the removed authority got: %.100s", page)
 		}
 		c.check(ping())

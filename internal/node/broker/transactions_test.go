@@ -50,7 +50,8 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 			t.Fatal(err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			if left--; !bytes.Equal(r.Value, randomValue(string(r.Key))) {
+			left--
+			if !bytes.Equal(r.Value, randomValue(string(r.Key))) {
 				t.Errorf("record %s at offset %d is not what was sent", r.Key, r.Offset)
 			}
 		})

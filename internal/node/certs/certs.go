@@ -299,7 +299,9 @@ func (m *Manager) checkUpdate(l *listener, settings config.TLS) error {
 		return err
 	}
 	if before, after := l.current.Load().Chain(), next.Chain(); before != nil && after != nil {
-		if was, is := tlsconfig.Subject(before[0]), tlsconfig.Subject(after[0]); was != is && !settings.AllowDNChanges {
+		was := tlsconfig.Subject(before[0])
+		is := tlsconfig.Subject(after[0])
+		if was != is && !settings.AllowDNChanges {
 			return fmt.Errorf("the certificate's distinguished name would change from %q to %q; ssl.allow.dn.changes allows that", was, is)
 		}
 		for _, name := range tlsconfig.AlternativeNames(before[0]) {
@@ -326,7 +328,8 @@ func (m *Manager) Status() []Status {
 	byExpiry := func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
 	var all []Status
 	for name, l := range m.listeners {
-		s, ctx := Status{Listener: name}, l.current.Load()
+		s := Status{Listener: name}
+		ctx := l.current.Load()
 		if chain := ctx.Chain(); chain != nil {
 			s.Expiry = slices.MinFunc(chain, byExpiry).NotAfter
 		}

@@ -113,7 +113,8 @@ func (c *Controller) Tick(done func(next time.Time)) {
 	var next time.Time
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		recs := c.maintain(head, now)
-		switch next = now.Add(maintenanceInterval); {
+		next = now.Add(maintenanceInterval)
+		switch {
 		case len(recs) > 0:
 			next = now // the rest may not have fit into the entry
 		case c.sessions.Deadline(head).Before(next):
@@ -133,11 +134,13 @@ func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Reco
 		c.o.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
 		return recs
 	}
-	recs, elections := controller.Maintain(head, c.sessions, c.commandEnv()), c.o.Config.Static.Elections
+	recs := controller.Maintain(head, c.sessions, c.commandEnv())
+	elections := c.o.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs
 	}
-	if recs = controller.ElectPreferred(head, c.sessions); len(recs) == 0 {
+	recs = controller.ElectPreferred(head, c.sessions)
+	if len(recs) == 0 {
 		c.rebalanceAt = now.Add(elections.ImbalanceCheckInterval)
 	}
 	return recs
@@ -214,7 +217,8 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 	case *kmsg.BrokerRegistrationRequest:
 		// This node has locked the directories of its predecessor, which therefore has exited.
 		self := c.o.Identity()
-		if before := head.Broker(self.NodeID); before != nil && before.Incarnation != self.Incarnation && req.IncarnationID == self.Incarnation {
+		before := head.Broker(self.NodeID)
+		if before != nil && before.Incarnation != self.Incarnation && req.IncarnationID == self.Incarnation {
 			c.sessions.ProcessExited(before.ID, before.Incarnation)
 		}
 		return controller.RegisterBroker(head, req, c.sessions, now, c.commandEnv())
@@ -255,7 +259,8 @@ func (c *Controller) change(decide func(head *metadata.Image, now time.Time) []s
 	c.o.Metadata.Change(func(head *metadata.Image) []schema.Record {
 		now, cfg := c.o.Env.Clock.Now(), c.o.Config.Static
 		if epoch := c.o.Metadata.activeEpoch.load(); epoch != c.epoch {
-			c.epoch, c.sessions = epoch, controller.NewSessions(cfg.Membership.SessionTimeout, now)
+			c.epoch = epoch
+			c.sessions = controller.NewSessions(cfg.Membership.SessionTimeout, now)
 			c.producerIDFloor = controller.ProducerIDFloor(head, c.o.Metadata.random())
 			c.clocks = clustertime.Readings{}
 			c.sessions.SetLocal(c.o.Identity().Incarnation)

@@ -79,7 +79,8 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 				return resp, nil
 			}
 		}
-		if c.sleep(ctx, backoff, changed); ctx.Err() != nil {
+		c.sleep(ctx, backoff, changed)
+		if ctx.Err() != nil {
 			return nil, fmt.Errorf("%w: %w", ErrNoController, cause)
 		}
 	}
@@ -124,7 +125,8 @@ func (c *ControllerClient) awaitOutage(ctx context.Context, d time.Duration) err
 		case giveUpAt.IsZero():
 			giveUpAt = now.Add(d)
 		default:
-			if wait = giveUpAt.Sub(now); wait <= 0 {
+			wait = giveUpAt.Sub(now)
+			if wait <= 0 {
 				return ErrNoController
 			}
 		}

@@ -89,7 +89,8 @@ func (m *Member) sendAssignments(batch []assignment) (map[replicaID]int16, error
 
 func (m *Member) assignmentRequest(batch []assignment) *kmsg.AssignReplicasToDirsRequest {
 	req := kmsg.NewPtrAssignReplicasToDirsRequest()
-	req.BrokerID, req.BrokerEpoch = int32(m.o.Config.Static.NodeID), int64(m.Epoch())
+	req.BrokerID = int32(m.o.Config.Static.NodeID)
+	req.BrokerEpoch = int64(m.Epoch())
 	batch = slices.Clone(batch)
 	slices.SortStableFunc(batch, func(a, b assignment) int {
 		if a.dir != b.dir {

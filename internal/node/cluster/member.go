@@ -226,7 +226,8 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 			if verdict, ok := controller.HeartbeatVerdict(resp); ok {
 				m.o.Health.answered(verdict)
 			}
-			if failure = cmp.Or(err, l.Err()); m.ctx.Err() == nil && l.Epoch() >= 0 {
+			failure = cmp.Or(err, l.Err())
+			if m.ctx.Err() == nil && l.Epoch() >= 0 {
 				outage.record(m.o.Logger, sent, clock.Now(), failure)
 			}
 			continue
@@ -278,7 +279,8 @@ func (m *Member) request(req kmsg.Request) (kmsg.Response, error) {
 func (m *Member) AllocateProducerIDs(done func(first ident.ProducerID, count int32, err error)) {
 	m.spawn("allocate producer IDs", func() {
 		req := kmsg.NewPtrAllocateProducerIDsRequest()
-		req.BrokerID, req.BrokerEpoch = int32(m.o.Config.Static.NodeID), int64(m.Epoch())
+		req.BrokerID = int32(m.o.Config.Static.NodeID)
+		req.BrokerEpoch = int64(m.Epoch())
 		resp, err := m.request(req)
 		if err != nil {
 			done(0, 0, err)

@@ -68,7 +68,9 @@ func NewMetadata() *Metadata {
 
 // Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
-	o.Machine, md.self, md.publisher.spawn = md, o.Self, o.Env.Go
+	o.Machine = md
+	md.self = o.Self
+	md.publisher.spawn = o.Env.Go
 	o.History = md
 	md.rand = o.Env.Rand
 	q, err := quorum.Open(o)

@@ -67,7 +67,8 @@ func TestBlockedSubscriberDoesNotBlockTheQuorum(t *testing.T) {
 			for _, step := range d.Steps(1) {
 				topics += step.(metadata.BecomeLeader).Topic
 			}
-			if deltas = append(deltas, topics); topics == "b" {
+			deltas = append(deltas, topics)
+			if topics == "b" {
 				<-release
 			}
 		})
@@ -75,7 +76,8 @@ func TestBlockedSubscriberDoesNotBlockTheQuorum(t *testing.T) {
 			createTopic(t, c, name)
 		}
 		synctest.Wait()
-		if committed, published := c.Committed().TopicCount(), c.Image().TopicCount(); committed != 4 || published != 1 {
+		committed, published := c.Committed().TopicCount(), c.Image().TopicCount()
+		if committed != 4 || published != 1 {
 			t.Errorf("%d topics are committed and %d published, want 4 and 1", committed, published)
 		}
 		close(release)

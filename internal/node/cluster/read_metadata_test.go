@@ -37,7 +37,9 @@ func (p *voterPair) settle(t *testing.T) {
 
 func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 	voters := []quorum.Voter{{ID: 0, Directory: ident.UUID{1}, Address: "a:1"}, {ID: 1, Directory: ident.UUID{2}, Address: "b:1"}}
-	pair, machines, e := new(voterPair), [2]*Metadata{NewMetadata(), NewMetadata()}, env.Real()
+	pair := new(voterPair)
+	machines := [2]*Metadata{NewMetadata(), NewMetadata()}
+	e := env.Real()
 	e.FS, e.Clock = memfs.New(), stoppedClock{e.Clock} // only the first voter campaigns
 	for i, v := range voters {
 		dir := filepath.Join("/", v.Address, MetadataDir)
@@ -50,7 +52,8 @@ func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer log.Close()
-		if pair.replicas[i], err = machines[i].Open(quorum.Options{Env: e, Dir: dir, Self: v, Voters: voters, Log: log, Transport: pair}); err != nil {
+		pair.replicas[i], err = machines[i].Open(quorum.Options{Env: e, Dir: dir, Self: v, Voters: voters, Log: log, Transport: pair})
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -21,7 +21,8 @@ func EncodeEach(recs iter.Seq[schema.Record]) iter.Seq[[]byte] {
 	return func(yield func([]byte) bool) {
 		var buf []byte
 		for r := range recs {
-			if buf = schema.Append(buf[:0], r); !yield(buf) {
+			buf = schema.Append(buf[:0], r)
+			if !yield(buf) {
 				return
 			}
 		}
@@ -44,7 +45,9 @@ func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
 		if err != nil {
 			return nil, err
 		}
-		if batch, size = append(batch, r), size+len(value); size >= batchBytes {
+		batch = append(batch, r)
+		size = size + len(value)
+		if size >= batchBytes {
 			im, _ = im.Apply(s.End-1, s.Epoch, batch)
 			batch, size = nil, 0
 		}

@@ -241,7 +241,8 @@ func (e *AppendError) Unwrap() error { return e.Err }
 // Do submits a command to the machine of a partition. Calling cancel suppresses a Done call that
 // has not started; the command may still take effect.
 func (c *Coordinator[M, R]) Do(partition int32, cmd Command[M, R]) (cancel func()) {
-	l, w := c.loopOf(partition), &waiter{done: cmd.Done}
+	l := c.loopOf(partition)
+	w := &waiter{done: cmd.Done}
 	job := func(l *loop[M, R]) { l.execute(partition, w, &cmd) }
 	var err error
 	if !cmd.Internal {

@@ -434,7 +434,9 @@ func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)
 	s := *h.p.Settings()
-	s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.SegmentBytes = true, false, 1000
+	s.Log.CompactEnabled = true
+	s.Log.DeleteEnabled = false
+	s.Log.SegmentBytes = 1000
 	h.p.Reconfigure(&s)
 	newest := map[string]string{}
 	for i := range 40 {

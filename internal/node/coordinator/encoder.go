@@ -34,7 +34,8 @@ func (e *encoder[R]) encode(input []R, now time.Time, room int) (records []recor
 			encoded.Value = bytes[valueAt:]
 		}
 		records = append(records, encoded)
-		if size = len(bytes) + len(records)*recordOverhead; size > room {
+		size = len(bytes) + len(records)*recordOverhead
+		if size > room {
 			break
 		}
 	}

@@ -164,7 +164,9 @@ func (h *harness) failOn(kind string) { h.failWith(kind, errDisk) }
 func (h *harness) failWith(kind string, err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.failOp, h.failure, h.failed = kind, err, 0
+	h.failOp = kind
+	h.failure = err
+	h.failed = 0
 }
 
 // failures returns the number of operations that have failed since failWith.

@@ -67,7 +67,8 @@ func (l *loop[M, R]) startLoad(p *partition.Partition, epoch ident.LeaderEpoch) 
 	l.c.goroutines.Add(1)
 	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // exits when the log has been read, or s is discarded
 		defer l.c.goroutines.Done()
-		ld, start := &loader[M, R]{kind: l.c.kind, p: p, canceled: s.ended}, l.now()
+		ld := &loader[M, R]{kind: l.c.kind, p: p, canceled: s.ended}
+		start := l.now()
 		m, end, err := ld.load(l.c.loadSlots)
 		elapsed := l.now().Sub(start)
 		if err == nil && l.c.kind.Prepare != nil {

@@ -101,7 +101,8 @@ const loadChunkBytes = 1 << 20
 const causesMax = 5
 
 func (ld *loader[M, R]) recordUnreadable(cause error) {
-	if ld.unreadable++; ld.unreadable <= causesMax {
+	ld.unreadable++
+	if ld.unreadable <= causesMax {
 		ld.causes = append(ld.causes, cause)
 	}
 }

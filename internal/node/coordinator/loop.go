@@ -144,7 +144,8 @@ func (l *loop[M, R]) writeMarker(partition int32, w *waiter, m Marker) {
 // appendTxnBatch appends the shard's open batch and then the transactional batch that build
 // returns. If the partition rejects the latter, the command fails and its records are not replayed.
 func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build func() (txnBatch[R], error)) {
-	if l.flushShard(s); !s.active || s.isStalled() {
+	l.flushShard(s)
+	if !s.active || s.isStalled() {
 		return // the reload or stall has already failed the ticket
 	}
 	txn, err := build()
@@ -194,7 +195,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
-		if l.flushShard(s); !s.active {
+		l.flushShard(s)
+		if !s.active {
 			return // the reload has already failed the ticket
 		}
 	}

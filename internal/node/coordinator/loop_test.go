@@ -48,7 +48,8 @@ func TestTimerFollowsChangedDeadline(t *testing.T) {
 		for _, move := range []struct{ from, to time.Duration }{{time.Hour, time.Second}, {time.Second, time.Hour}} {
 			start := time.Now()
 			h.start(setAlarm(move.from))
-			if h.do(setAlarm(move.to)); time.Since(start) != move.to {
+			h.do(setAlarm(move.to))
+			if time.Since(start) != move.to {
 				t.Errorf("a deadline that moved from %v to %v fired after %v", move.from, move.to, time.Since(start))
 			}
 		}

@@ -107,7 +107,8 @@ func (s *shard[M, R]) addToBatch(out rsm.Output[R], encoded []record.Record) {
 		offset := s.next + moldau.Offset(s.batch.Count())
 		s.batch.Add(encoded[i])
 		s.machine.Replay(offset, r)
-		end, s.sync = offset+1, s.sync || out.Sync
+		end = offset + 1
+		s.sync = s.sync || out.Sync
 	}
 	if len(out.Replies) > 0 || len(out.Effects) > 0 {
 		s.unappended = append(s.unappended, pendingOutput{end: end, replies: out.Replies, effects: out.Effects})

@@ -23,7 +23,11 @@ type txnBatch[R rsm.Record] struct {
 func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time) (txnBatch[R], error) {
 	txn := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
 	b := s.newBuilder(s.next)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer.ID, producer.Epoch, 0, true // sequence 0, as in Kafka; it is not checked
+	// sequence 0, as in Kafka; it is not checked
+	b.ProducerID = producer.ID
+	b.ProducerEpoch = producer.Epoch
+	b.BaseSequence = 0
+	b.Transactional = true
 	for _, r := range out.Records {
 		key, value := rsm.Encode(r)
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})

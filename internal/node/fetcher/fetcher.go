@@ -108,7 +108,8 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	for watchdog.Stop(); f.awaitActive(ctx); {
 		watchdog.Reset(timeout)
 		err := f.fetch(ctx, conn)
-		if watchdog.Stop(); err != nil {
+		watchdog.Stop()
+		if err != nil {
 			return err
 		}
 		f.failures = 0
@@ -163,7 +164,9 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 		f.session.entries[c.key] = e
 	}
 	if c.assign {
-		e.p, e.epoch, e.retryAt = c.p, c.epoch, time.Time{}
+		e.p = c.p
+		e.epoch = c.epoch
+		e.retryAt = time.Time{}
 		f.session.deactivate(e)
 	}
 	f.refresh(e, now)
@@ -234,9 +237,11 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	case !f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch}):
 		wait = 0
 	}
-	q.Replica, q.ReplicaEpoch = f.m.opt.Self, f.m.opt.BrokerEpoch()
+	q.Replica = f.m.opt.Self
+	q.ReplicaEpoch = f.m.opt.BrokerEpoch()
 	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds())
-	q.MinBytes, q.MaxBytes = max(c.FetchMinBytes, 1), max(c.FetchResponseMaxBytes, 1)
+	q.MinBytes = max(c.FetchMinBytes, 1)
+	q.MaxBytes = max(c.FetchResponseMaxBytes, 1)
 	f.body = q.AppendTo(f.body[:0])
 	f.wait.begin(conn, f.clock.Now().Add(wait))
 	frame, err := conn.RoundTrip(ctx, wire.Fetch, wire.ReplicaFetchVersion, f.body, f.frame)
@@ -256,7 +261,11 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	case cap(frame) > cap(f.frame):
 		f.frame = make([]byte, 0, cap(frame)+cap(frame)/2) // responses grow in small steps
 	case len(f.response.Partitions) == 0 && len(q.Partitions) == 0 && cap(f.frame) > idleBufferMax:
-		f.frame, f.body, f.request, f.response.Partitions, f.handled = nil, nil, wire.ReplicaFetch{}, nil, nil
+		f.frame = nil
+		f.body = nil
+		f.request = wire.ReplicaFetch{}
+		f.response.Partitions = nil
+		f.handled = nil
 	}
 	return nil
 }
@@ -277,7 +286,8 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			Code: r.Code, HighWatermark: r.HighWatermark, LogStart: r.LogStart, Removals: replica.Removals(r.Removals), Records: r.Records,
 			Diverging: r.Diverging.EndOffset >= 0, DivergingEpoch: r.Diverging.Epoch, DivergingEnd: r.Diverging.EndOffset,
 		})
-		if appended += len(a.Records); isThrottled(e.p) {
+		appended += len(a.Records)
+		if isThrottled(e.p) {
 			throttled += len(r.Records)
 		}
 		if slices.Contains(e.p.Leadership().NewReplicas, f.m.opt.Self) {
@@ -330,7 +340,9 @@ func (l *removalLog) add(e *entry, a replica.Action) {
 		l.restarts++
 	}
 	if l.example == nil || a.Kind == replica.Restart {
-		l.example, l.from, l.action = e, e.pos.Offset, a
+		l.example = e
+		l.from = e.pos.Offset
+		l.action = a
 	}
 }
 

@@ -36,7 +36,8 @@ func (in *inbox) add(c change) {
 	in.mu.changes = append(in.mu.changes, c)
 	polling := in.mu.polling != nil
 	in.mu.Unlock()
-	if signal(in.changed); polling {
+	signal(in.changed)
+	if polling {
 		signal(in.interrupt)
 	}
 }

@@ -73,7 +73,8 @@ type assignment struct {
 // New returns a Manager without fetchers. The caller must call Stop.
 func New(opt Options) *Manager {
 	m := &Manager{opt: opt}
-	m.mu.fetchers, m.mu.assigned = make(map[fetcherID]*fetcher), make(map[*partition.Partition]assignment)
+	m.mu.fetchers = make(map[fetcherID]*fetcher)
+	m.mu.assigned = make(map[*partition.Partition]assignment)
 	m.Reconfigure(opt.Config)
 	return m
 }
@@ -121,7 +122,8 @@ func (m *Manager) unfollowLocked(p *partition.Partition) {
 		return
 	}
 	delete(m.mu.assigned, p)
-	if f.partitions--; f.partitions > 0 {
+	f.partitions--
+	if f.partitions > 0 {
 		f.inbox.add(change{key: keyOf(p), assign: true})
 		return
 	}

@@ -72,13 +72,20 @@ func (s *session) markDirty(e *entry) {
 
 // fill sets the session fields and the partitions of the next request, and drops removed entries.
 func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
-	q.SessionID, q.SessionEpoch, q.Partitions, q.Forgotten = s.id, s.epoch, q.Partitions[:0], q.Forgotten[:0]
+	q.SessionID = s.id
+	q.SessionEpoch = s.epoch
+	q.Partitions = q.Partitions[:0]
+	q.Forgotten = q.Forgotten[:0]
 	for _, e := range s.dirty {
 		p := wire.ReplicaFetchPartition{Topic: e.key.topic, FetchPartition: wire.FetchPartition{Index: e.key.index}}
 		switch {
 		case e.active:
-			p.LeaderEpoch, p.Offset, p.LastFetchedEpoch, p.LogStart = e.pos.Epoch, e.pos.Offset, e.pos.LastFetchedEpoch, e.pos.LogStart
-			p.MaxBytes, p.HighWatermark = partitionMaxBytes, e.p.HighWatermark()
+			p.LeaderEpoch = e.pos.Epoch
+			p.Offset = e.pos.Offset
+			p.LastFetchedEpoch = e.pos.LastFetchedEpoch
+			p.LogStart = e.pos.LogStart
+			p.MaxBytes = partitionMaxBytes
+			p.HighWatermark = e.p.HighWatermark()
 			if e.pos.DiskFull {
 				p.MaxBytes = 0
 			}
@@ -86,7 +93,8 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 		case e.inSession:
 			q.Forgotten = append(q.Forgotten, p)
 		}
-		if e.inSession, e.dirty = e.active, false; e.p == nil {
+		e.inSession, e.dirty = e.active, false
+		if e.p == nil {
 			delete(s.entries, e.key)
 		}
 	}
@@ -97,7 +105,8 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 // advance records a successful response with the given session ID, which is 0 if the leader keeps
 // no session.
 func (s *session) advance(id int32) {
-	if s.id, s.epoch = id, s.epoch%math.MaxInt32+1; id == 0 {
+	s.id, s.epoch = id, s.epoch%math.MaxInt32+1
+	if id == 0 {
 		s.reset()
 	}
 }
@@ -106,7 +115,8 @@ func (s *session) advance(id int32) {
 func (s *session) reset() {
 	s.epoch = 0
 	for _, e := range s.entries {
-		if e.inSession = false; e.active {
+		e.inSession = false
+		if e.active {
 			s.markDirty(e)
 		}
 	}

@@ -110,7 +110,9 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
-	cfg, stored, state := &m.opt.Config, m.opt.Stored, formation.Member
+	cfg := &m.opt.Config
+	stored := m.opt.Stored
+	state := formation.Member
 	switch {
 	case r.ClusterID != "":
 		if cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID || cfg.NodeIDSet && cfg.NodeID != r.NodeID {
@@ -126,7 +128,9 @@ func (m *Manager) load() error {
 		return fmt.Errorf("the metadata log %s exists, but no log directory has a meta.properties: "+
 			"mount or restore the log directories; if they are lost, move the metadata log elsewhere", m.opt.Dir)
 	default:
-		state, r.ClusterID, r.NodeID = formation.Empty, cfg.ClusterID, cfg.NodeID
+		state = formation.Empty
+		r.ClusterID = cfg.ClusterID
+		r.NodeID = cfg.NodeID
 		if !cfg.NodeIDSet && len(cfg.Quorum.Join) > 0 {
 			r.NodeID = ident.NoBroker
 		}
@@ -173,7 +177,8 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 		}
 	}
 	out.Seeds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(m.seedAddresses(), r.Seeds, r.Peers))))
-	if cfg := &m.opt.Config; cfg.InterBrokerSecurity().Protocol != cfg.ControllerSecurity().Protocol && len(r.Peers) > 0 {
+	cfg := &m.opt.Config
+	if cfg.InterBrokerSecurity().Protocol != cfg.ControllerSecurity().Protocol && len(r.Peers) > 0 {
 		// The quorum could not connect to the inter-broker listeners that --join names.
 		out.Seeds = slices.DeleteFunc(out.Seeds, func(address string) bool {
 			return slices.Contains(cfg.Quorum.Join, address) && !slices.Contains(r.Peers, address)
@@ -200,7 +205,8 @@ func (m *Manager) discover(ctx context.Context) error {
 		case d.Found != nil:
 			return m.found(d.Found)
 		case d.Adopt != nil:
-			if d.Wait, err = m.adopt(ctx, d.Adopt, results); d.Wait == "" || err != nil {
+			d.Wait, err = m.adopt(ctx, d.Adopt, results)
+			if d.Wait == "" || err != nil {
 				return err
 			}
 		}
@@ -234,7 +240,9 @@ func (m *Manager) storeDirectoryID() error {
 func (m *Manager) found(voters []formation.Replica) error {
 	r, _ := m.current()
 	r.ClusterID = cmp.Or(r.ClusterID, ident.NewUUID(m.opt.Env.Rand).String())
-	r.Directory, r.Founders, r.Seeds = voters[0].Directory, voters, m.seedAddresses()
+	r.Directory = voters[0].Directory
+	r.Founders = voters
+	r.Seeds = m.seedAddresses()
 	if err := m.store(r); err != nil {
 		return err
 	}

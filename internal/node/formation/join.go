@@ -21,7 +21,9 @@ import (
 // and try again, or an error, or neither on success. results is the last round of probes.
 func (m *Manager) adopt(ctx context.Context, member *formation.Report, results []formation.Result) (wait string, err error) {
 	r, _ := m.current()
-	r.ClusterID, r.Founders, r.Seeds = member.ClusterID, member.Founders, m.seedAddresses()
+	r.ClusterID = member.ClusterID
+	r.Founders = member.Founders
+	r.Seeds = m.seedAddresses()
 	r.Recovery = member.Recovery
 	// An initial voter must not wait for a leader, which may need its vote.
 	if !formation.HasDirectory(r.Founders, r.Directory) {
@@ -30,7 +32,8 @@ func (m *Manager) adopt(ctx context.Context, member *formation.Report, results [
 			return wait, err
 		}
 		if r.NodeID == ident.NoBroker {
-			if err := m.call(ctx, m.controllers, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID); err != nil {
+			err := m.call(ctx, m.controllers, seedOf(leader.Self), wire.AssignNodeID, m.assignRequest(r), &r.NodeID)
+			if err != nil {
 				return "waiting for a node ID: " + err.Error(), nil
 			}
 		}
@@ -67,7 +70,8 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 			member.ClusterID, quorum.RecoveryAdvice), nil
 	}
 	result := m.probe(ctx, m.controllers, formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}, true)
-	if leader = result.Report; leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
+	leader = result.Report
+	if leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
 		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
 	}

@@ -70,7 +70,8 @@ func (m *Manager) seedDialer() *peer.Dialer {
 func (m *Manager) probe(ctx context.Context, dialer *peer.Dialer, seed formation.Seed, dialBack bool) formation.Result {
 	req := probeRequest{Sender: m.Identity()}
 	if dialBack {
-		req.BrokerAddress, req.QuorumAddress = m.brokerAddress(), m.quorumAddress()
+		req.BrokerAddress = m.brokerAddress()
+		req.QuorumAddress = m.quorumAddress()
 	}
 	var report formation.Report
 	if err := m.call(ctx, dialer, seed, wire.ProbeCluster, req, &report); err != nil {

@@ -151,7 +151,8 @@ func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partit
 		}
 	}
 	for tp, kinds := range d.stale {
-		if kinds &^= 1 << c; kinds == 0 {
+		kinds &^= 1 << c
+		if kinds == 0 {
 			delete(d.stale, tp)
 		} else {
 			d.stale[tp] = kinds

@@ -113,7 +113,8 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 			continue
 		}
 		s := p.Settings()
-		ratio, overdue := d.Ratio(), d.Overdue(now, s.Log.MaxCompactionLagMs)
+		ratio := d.Ratio()
+		overdue := d.Overdue(now, s.Log.MaxCompactionLagMs)
 		c.mu.status.DirtyRatioMax = max(c.mu.status.DirtyRatioMax, ratio)
 		if overdue {
 			delay = max(delay, now.Sub(time.UnixMilli(int64(d.Oldest)))-saturate.Millis(s.Log.MaxCompactionLagMs))

@@ -56,7 +56,9 @@ func TestCleanerSelectsDirtiestLog(t *testing.T) {
 		{"overdue and too young", 1, time.Hour, 0, false},
 	} {
 		changeSettings(p, func(s *partition.Settings) {
-			s.DirtyRatioMin, s.Log.MinCompactionLagMs, s.Log.MaxCompactionLagMs = tt.ratio, tt.min.Milliseconds(), tt.max.Milliseconds()
+			s.DirtyRatioMin = tt.ratio
+			s.Log.MinCompactionLagMs = tt.min.Milliseconds()
+			s.Log.MaxCompactionLagMs = tt.max.Milliseconds()
 		})
 		if got := selectLog(1); (got == p) != tt.want {
 			t.Errorf("%s: selected %v, want %v", tt.name, got == p, tt.want)

@@ -67,7 +67,8 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	if space.Level != before.Level {
 		lm.logSpaceChange(d, before, space)
 	}
-	if now := lm.env.Clock.Now(); space.Level > partition.SpaceOK && now.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
+	now := lm.env.Clock.Now()
+	if space.Level > partition.SpaceOK && now.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
 		d.lastEarlyRetention = now
 		select {
 		case lm.retentionDue <- struct{}{}:
@@ -81,7 +82,8 @@ func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
 	level, message := slog.LevelWarn, ""
 	switch now.Level {
 	case partition.SpaceOK:
-		level, message = slog.LevelInfo, "log directory has enough free space again"
+		level = slog.LevelInfo
+		message = "log directory has enough free space again"
 	case partition.SpaceLow:
 		message = "log directory is low on space"
 	case partition.SpaceThrottled:

@@ -41,7 +41,9 @@ func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		t.Fatal(err)
 	}
 	e := env.Real()
-	e.FS, e.BootID = disk, func() string { return fmt.Sprintf("boot-%p", disk) } // a copy of a disk has rebooted
+	// a copy of a disk has rebooted
+	e.FS = disk
+	e.BootID = func() string { return fmt.Sprintf("boot-%p", disk) }
 	lm, err := Open(Options{
 		Env: e, Logger: slog.New(slog.DiscardHandler), Config: &cfg, Partitions: partition.NewTable(),
 		Fail: func(err error) { t.Error(err) },

@@ -113,8 +113,14 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	progress, finish := lm.recovery.begin(d.path, p.Name)
 	defer finish()
 	o := lm.logOptions(d, p)
-	o.Clean, o.RecoveryPoint, o.RequireComplete, o.ShutdownKind = clean, max(saved[recoveryPoints], 0), true, d.lastShutdown
-	o.LogStart, o.LogStartKnown, o.FirstDirty, o.Progress = max(saved[logStarts], 0), saved[logStarts] >= 0, max(saved[firstDirty], 0), progress
+	o.Clean = clean
+	o.RecoveryPoint = max(saved[recoveryPoints], 0)
+	o.RequireComplete = true
+	o.ShutdownKind = d.lastShutdown
+	o.LogStart = max(saved[logStarts], 0)
+	o.LogStartKnown = saved[logStarts] >= 0
+	o.FirstDirty = max(saved[firstDirty], 0)
+	o.Progress = progress
 	linked, err := lm.linkedSegments(d, p)
 	if err != nil {
 		return err
@@ -148,7 +154,9 @@ func (lm *Manager) openFutureLog(d *logDir, p *partition.Partition, dir string, 
 	if clean {
 		lm.checkpointMu.Lock()
 		saved := d.unclaimed[p.Name]
-		o.LogStart, o.LogStartKnown, o.RecoveryPoint = saved[logStarts], true, saved[recoveryPoints]
+		o.LogStart = saved[logStarts]
+		o.LogStartKnown = true
+		o.RecoveryPoint = saved[recoveryPoints]
 		lm.checkpointMu.Unlock()
 	}
 	return commitlog.Open(o)

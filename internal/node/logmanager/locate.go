@@ -213,7 +213,8 @@ func (lm *Manager) pruneManifest(d *logDir) {
 // registered.
 func (lm *Manager) shrinkStartupMaps(d *logDir) {
 	found, listed := d.found, d.listed
-	d.found, d.listed = make(map[moldau.TopicPartition]logdir.PartitionDir), make(map[moldau.TopicPartition]ident.TopicID)
+	d.found = make(map[moldau.TopicPartition]logdir.PartitionDir)
+	d.listed = make(map[moldau.TopicPartition]ident.TopicID)
 	maps.Copy(d.found, found) // copy, because deleting keys does not shrink a map
 	for tp, id := range listed {
 		if lm.partitions.Get(id, tp.Partition) == nil {

@@ -133,7 +133,8 @@ func Open(opt Options) (*Manager, error) {
 		takenMarkers: make(map[*logDir]ident.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
 		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
 	}
-	lm.cleaner, lm.checkpointRequests.wake = newCleaner(lm), make(chan struct{}, 1)
+	lm.cleaner = newCleaner(lm)
+	lm.checkpointRequests.wake = make(chan struct{}, 1)
 	lm.marksDue = make(chan struct{}, 1)
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
@@ -171,7 +172,10 @@ type StartOptions struct {
 
 // Start starts the goroutines that an Update needs. The caller must call Stop before Close.
 func (lm *Manager) Start(opt StartOptions) {
-	lm.controller, lm.liveConfig, lm.requests, lm.startupImage = opt.Controller, opt.LiveConfig, opt.Requests, opt.Image
+	lm.controller = opt.Controller
+	lm.liveConfig = opt.LiveConfig
+	lm.requests = opt.Requests
+	lm.startupImage = opt.Image
 	lm.faulted = opt.Faulted
 	lm.deletedTopics = opt.DeletedTopics
 	for _, d := range lm.dirs {

@@ -121,7 +121,8 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []FutureReplica) {
 		}
 		f := FutureReplica{Partition: mv.p.Name, Lag: int64(log.End() - log.Start())}
 		if future := mv.future.Load(); future != nil {
-			f.Size, f.Lag = future.Size(), int64(max(log.End()-future.End(), 0))
+			f.Size = future.Size()
+			f.Lag = int64(max(log.End()-future.End(), 0))
 		}
 		list = append(list, f)
 	}
@@ -256,7 +257,9 @@ func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 // catchUpFutureLog copies the log to future at the throttled rate until future has nearly caught
 // up.
 func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commitlog.Log) error {
-	unsynced, bytesPerSecond, rateReadAt := 0, int64(0), time.Time{}
+	unsynced := 0
+	bytesPerSecond := int64(0)
+	rateReadAt := time.Time{}
 	for {
 		log := m.p.Log()
 		switch {
@@ -269,7 +272,8 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 		if err != nil && !commitlog.IsTransient(err) {
 			return err
 		}
-		if unsynced += n; unsynced >= flushBytes || n < caughtUpBytes && err == nil {
+		unsynced += n
+		if unsynced >= flushBytes || n < caughtUpBytes && err == nil {
 			unsynced = 0
 			if _, err := future.Flush(); err != nil && !commitlog.IsTransient(err) {
 				return err
@@ -281,7 +285,8 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 		pause := time.Second // wait for disk space
 		if err == nil {
 			if now := lm.env.Clock.Now(); now.Sub(rateReadAt) >= time.Second { // each read may log an invalid config
-				bytesPerSecond, rateReadAt = max(lm.liveConfig().MoveBytesPerSecond, 1), now
+				bytesPerSecond = max(lm.liveConfig().MoveBytesPerSecond, 1)
+				rateReadAt = now
 			}
 			pause = time.Duration(float64(n) / float64(bytesPerSecond) * float64(time.Second))
 		}
@@ -364,7 +369,8 @@ func (lm *Manager) assignDirectory(p *partition.Partition, to *logDir) {
 				continue
 			}
 			from.submit(p.Name, func() {
-				if err := lm.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id}); err != nil {
+				err := lm.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id})
+				if err != nil {
 					lm.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
 				}
 			})
@@ -392,13 +398,16 @@ func (lm *Manager) prepareDestination(d *logDir, p *partition.Partition, log *co
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
 	offsets := partition.NotCheckpointed
-	offsets[logStarts], offsets[highWatermarks], offsets[recoveryPoints] = log.Start(), p.HighWatermark(), log.End()
+	offsets[logStarts] = log.Start()
+	offsets[highWatermarks] = p.HighWatermark()
+	offsets[recoveryPoints] = log.End()
 	d.unclaimed[p.Name] = offsets // so that concurrent checkpoint writes keep the entries
 	for c, o := range offsets {
 		if o < 0 {
 			continue
 		}
-		if err := d.writeCheckpointLocked(checkpointKind(c), lm.partitions.All(), checkpointKind.savedOffsetLocked); err != nil {
+		err := d.writeCheckpointLocked(checkpointKind(c), lm.partitions.All(), checkpointKind.savedOffsetLocked)
+		if err != nil {
 			return err
 		}
 	}

@@ -166,7 +166,8 @@ func (s *scrubber) countRead(ctx context.Context, n int64) error {
 // throttleRead counts n bytes as read and sleeps as needed to keep to the configured rate.
 func (s *scrubber) throttleRead(ctx context.Context, n int64) error {
 	s.bytesRead.Add(n)
-	if s.pending += n; s.pending < scrubChunkBytes {
+	s.pending += n
+	if s.pending < scrubChunkBytes {
 		return ctx.Err()
 	}
 	d := time.Duration(float64(s.pending) / float64(s.rate) * float64(time.Second))
@@ -230,7 +231,8 @@ func (s *scrubber) save(position scrubPosition) {
 			corrupt = append(corrupt, p)
 		}
 	}
-	if err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(position, corrupt))); err != nil {
+	err := env.WriteFile(s.dir.fs, s.dir.path, scrubFileName, []byte(encodeScrubFile(position, corrupt)))
+	if err != nil {
 		s.lm.logger.Error("failed to save scrub position", "directory", s.dir.path, "error", err)
 	}
 }

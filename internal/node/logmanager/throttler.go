@@ -38,7 +38,8 @@ func (t *throttler) setRate(bytesPerSecond float64) {
 // wait blocks until the limit allows n more bytes. It returns ctx's error once ctx is done.
 func (t *throttler) wait(ctx context.Context, n int64) error {
 	for n > 0 {
-		now, chunk := t.clock.Now(), min(n, int64(t.limiter.Burst()))
+		now := t.clock.Now()
+		chunk := min(n, int64(t.limiter.Burst()))
 		r := t.limiter.ReserveN(now, int(chunk))
 		delay := r.DelayFrom(now)
 		if delay > maxThrottleSleep { // includes a reservation that exceeds a new, smaller burst

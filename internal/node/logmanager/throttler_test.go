@@ -28,7 +28,8 @@ func TestThrottler(t *testing.T) {
 			})
 		}
 		passes.Wait()
-		if took := time.Since(begun); took < 20*time.Second-throttleBurst-time.Millisecond || took > 20*time.Second+time.Millisecond {
+		took := time.Since(begun)
+		if took < 20*time.Second-throttleBurst-time.Millisecond || took > 20*time.Second+time.Millisecond {
 			t.Errorf("20,000 bytes take %v at 1,000 a second", took)
 		}
 		time.Sleep(time.Hour) // idle time earns no more than one burst

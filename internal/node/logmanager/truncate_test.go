@@ -98,7 +98,8 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 			var recording atomic.Bool
 			disk := memfs.New()
 			disk.Hook = func(op memfs.Op) error {
-				if mu.Lock(); recording.Load() && op.Kind != "read" && op.Kind != "open" {
+				mu.Lock()
+				if recording.Load() && op.Kind != "read" && op.Kind != "open" {
 					images = append(images, disk.Crash(memfs.Some, uint64(len(images))), disk.Crash(memfs.All, 0))
 				}
 				mu.Unlock()
@@ -123,7 +124,8 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 					if err := p.Fault(); err != nil {
 						t.Fatal(err)
 					}
-					if end := p.Log().End(); end < tc.kept || tc.kept > 0 && end == tc.kept+1 && p.HighWatermark() > tc.kept {
+					end := p.Log().End()
+					if end < tc.kept || tc.kept > 0 && end == tc.kept+1 && p.HighWatermark() > tc.kept {
 						t.Errorf("the log ends at %d with high watermark %d", end, p.HighWatermark())
 					}
 				})
@@ -157,7 +159,8 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
 	}
 	elected := all[19] // while its truncation waits for the checkpoint
-	if err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []ident.BrokerID{1}}, elected.Settings()); err != nil {
+	err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []ident.BrokerID{1}}, elected.Settings())
+	if err != nil {
 		t.Fatal(err)
 	}
 	close(open)

@@ -41,7 +41,9 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 ) *partition.Partition {
 	lm := u.lm
 	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
-	shared, flusher := partition.NewDirectory(""), lm.dirs[0].flusher // placeholders for a partition without a directory
+	// placeholders for a partition without a directory
+	shared := partition.NewDirectory("")
+	flusher := lm.dirs[0].flusher
 	if dir != nil {
 		shared, flusher = dir.shared, dir.flusher
 	}

@@ -74,7 +74,8 @@ func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksA
 		p.mu.Unlock()
 	}()
 	res, n, code, err := p.appendLocked(opts, b, acksAll, w != nil)
-	if res.Pending = res.Pending && w != nil; res.Pending {
+	res.Pending = res.Pending && w != nil
+	if res.Pending {
 		p.mu.waiting.add(waiter{res.Last + 1, w, index})
 	}
 	return res, n, code, err
@@ -118,7 +119,8 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, aw
 			p.flusher.enqueue(p)
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
-		if n = p.publishHighWatermarkLocked(); n.committed != 0 && before == res.Base {
+		n = p.publishHighWatermarkLocked()
+		if n.committed != 0 && before == res.Base {
 			n.committed = len(b)
 		}
 		n.appended = len(b)

@@ -141,7 +141,8 @@ func (f *Flusher) popDue(now time.Time) (due []*Partition, wait time.Duration) {
 		due = f.popLargestLocked(over - f.unsyncedMax/2)
 	}
 	for len(f.mu.due) > 0 {
-		if wait = f.mu.due[0].flushState.due - now.Sub(f.startTime); wait > 0 {
+		wait = f.mu.due[0].flushState.due - now.Sub(f.startTime)
+		if wait > 0 {
 			return due, wait
 		}
 		due = append(due, heap.Pop(&f.mu.due).(*Partition))

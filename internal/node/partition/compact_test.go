@@ -17,7 +17,9 @@ func newCompactedLeader(t *testing.T) *harness {
 	t.Helper()
 	s := defaultSettings()
 	s.Log = commitlog.DefaultConfig()
-	s.Log.CompactEnabled, s.Log.DeleteEnabled, s.Log.SegmentBytes = true, false, 1000
+	s.Log.CompactEnabled = true
+	s.Log.DeleteEnabled = false
+	s.Log.SegmentBytes = 1000
 	h := newLeader(t, s)
 	for i := range 40 {
 		b := record.NewBuilder(0)
@@ -44,10 +46,13 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 	for after := range 8 {
 		h := newCompactedLeader(t)
 		before, deleting := *h.Settings(), *h.Settings()
-		deleting.Log.CompactEnabled, deleting.Log.DeleteEnabled, deleting.Log.RetentionBytes = false, true, 1500
+		deleting.Log.CompactEnabled = false
+		deleting.Log.DeleteEnabled = true
+		deleting.Log.RetentionBytes = 1500
 		step := 0
 		_, err := h.compact(func(int64) error {
-			if step++; step == after+1 {
+			step++
+			if step == after+1 {
 				h.Reconfigure(&deleting)
 			}
 			return nil

@@ -41,7 +41,8 @@ func TestReadCorruptBatch(t *testing.T) {
 		t.Errorf("read before the corrupt batch: %v, %v", code, h.Corruption())
 	}
 	for range 2 {
-		if code := read(10); code != errcode.KafkaStorageError || !h.Online() || !errors.Is(h.Corruption(), commitlog.ErrCorrupt) {
+		code := read(10)
+		if code != errcode.KafkaStorageError || !h.Online() || !errors.Is(h.Corruption(), commitlog.ErrCorrupt) {
 			t.Errorf("read of the corrupt batch: %v, online %v, %v", code, h.Online(), h.Corruption())
 		}
 	}

@@ -20,7 +20,8 @@ func TestDirectoryFailureFencesPartitions(t *testing.T) {
 		t.Fatal(err)
 	}
 	w.expectNone(t, 0)
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
+	_, code, err := h.Append(h.batch(1, 10), true, &w, 1)
+	if code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append: %v, %v", code, err)
 	}
 	if res := h.read(0); res.Code != errcode.KafkaStorageError {

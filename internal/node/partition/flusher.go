@@ -163,7 +163,8 @@ func (f *Flusher) dequeue(ps *[]*Partition) (round, ok bool) {
 		return false, false
 	}
 	n := 1
-	if round = f.unsynced.Load() <= roundUnsyncedMax && f.tryBeginRoundLocked(); round {
+	round = f.unsynced.Load() <= roundUnsyncedMax && f.tryBeginRoundLocked()
+	if round {
 		n = len(f.mu.queue)
 	}
 	*ps = append((*ps)[:0], f.mu.queue[:n]...)
@@ -229,14 +230,16 @@ func (f *Flusher) tryBeginRoundLocked() bool {
 // sync, and a single log through its own files, which is faster. Logs that have moved to another
 // directory are synced individually.
 func (f *Flusher) syncRound(ps []*Partition) {
-	online, logs := make([]*Partition, 0, len(ps)), make([]*commitlog.Log, 0, len(ps))
+	online := make([]*Partition, 0, len(ps))
+	logs := make([]*commitlog.Log, 0, len(ps))
 	for _, p := range ps {
 		switch log := p.Log(); {
 		case log == nil:
 		case p.LogDir() != p.flusherDir: // load the directory after the log: Move stores it first
 			f.flush(p)
 		default:
-			online, logs = append(online, p), append(logs, log)
+			online = append(online, p)
+			logs = append(logs, log)
 		}
 	}
 	start := f.env.Clock.Now()

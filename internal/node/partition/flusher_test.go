@@ -131,7 +131,8 @@ func TestManyLogsShareOneSync(t *testing.T) {
 		for i := range 2 * len(d.all) {
 			w.expect(t, i, errcode.None)
 		}
-		if volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync"); volumes != 2 || files != 0 { // the second volume sync is for the leader epoch checkpoints
+		volumes, files := d.resetCalls("syncvolume"), d.resetCalls("sync")
+		if volumes != 2 || files != 0 { // the second volume sync is for the leader epoch checkpoints
 			t.Errorf("%d syncs of the volume, %d of files", volumes, files)
 		}
 		if n := d.flusher.Unsynced(); n != 0 {

@@ -124,7 +124,8 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 	}
 	p.raiseRemovalsEndLocked(r.Removals.End) // a copy lacks what its source lacks
 	err = p.appendReplicatedLocked(log, a.Records)
-	hw, start := min(a.HighWatermark, log.End()), min(a.LogStart, log.End())
+	hw := min(a.HighWatermark, log.End())
+	start := min(a.LogStart, log.End())
 	switch {
 	case err == nil:
 		f.Appended()
@@ -208,7 +209,8 @@ func (p *Partition) CheckpointRequest() *CheckpointRequest { return p.checkpoint
 
 func (p *Partition) requestTruncationLocked(log *commitlog.Log, epoch ident.LeaderEpoch, a replica.Action) {
 	r := &CheckpointRequest{Truncates: true, Restarts: a.Kind == replica.Restart, log: log, epoch: epoch, to: a.Offset}
-	if r.Committed = r.Restarts || a.Offset < p.HighWatermark(); !r.Restarts {
+	r.Committed = r.Restarts || a.Offset < p.HighWatermark()
+	if !r.Restarts {
 		r.Floor = log.RecoveryPointBefore(a.Offset)
 	}
 	r.discard = a.Discard

@@ -99,7 +99,8 @@ func TestKAFKA12153LastStableOffsetFollowsTruncation(t *testing.T) {
 	replicate := func(b record.Batch, hw, wantStable moldau.Offset) {
 		t.Helper()
 		b.SetBaseOffset(h.Log().End())
-		if h.fetch(t, replica.FetchResponse{HighWatermark: hw, Records: b}); h.LastStableOffset() != wantStable {
+		h.fetch(t, replica.FetchResponse{HighWatermark: hw, Records: b})
+		if h.LastStableOffset() != wantStable {
 			t.Fatalf("the last stable offset is %d, want %d", h.LastStableOffset(), wantStable)
 		}
 	}
@@ -132,7 +133,8 @@ func TestFollowerBacksOffWhileAppendsFail(t *testing.T) {
 	pos, _ := h.NextFetch(1, nil)
 	h.LogDir().UpdateSpace(1<<30, 0, 1<<20)
 	r := replica.FetchResponse{Records: h.batch(2, 10)}
-	if first, second := h.HandleFetch(pos, r), h.HandleFetch(pos, r); second.Kind != replica.Retry || second.Delay <= first.Delay {
+	first, second := h.HandleFetch(pos, r), h.HandleFetch(pos, r)
+	if second.Kind != replica.Retry || second.Delay <= first.Delay {
 		t.Errorf("got %+v and then %+v", first, second)
 	}
 }

@@ -112,7 +112,8 @@ func (h *harness) open() {
 
 func (h *harness) lead(epoch ident.LeaderEpoch, inSync ...ident.BrokerID) {
 	h.t.Helper()
-	if err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []ident.BrokerID{1}, InSync: inSync}, h.Settings()); err != nil {
+	err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []ident.BrokerID{1}, InSync: inSync}, h.Settings())
+	if err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -125,7 +126,9 @@ func (h *harness) batch(n, size int) record.Batch {
 
 func (h *harness) sequenced(id ident.ProducerID, epoch ident.ProducerEpoch, sequence ident.Sequence, n int) record.Batch {
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, epoch, sequence
+	b.ProducerID = id
+	b.ProducerEpoch = epoch
+	b.BaseSequence = sequence
 	return h.fill(b, n, 10)
 }
 

@@ -80,7 +80,8 @@ func TestLateRetryInATransaction(t *testing.T) {
 		}
 		retry := txnBatch(t, epoch, 1)
 		h.startVerification(retry, false)
-		if got, want := h.harness.append(retry, true, nil, 0).Base, moldau.Offset(9*epoch+1); got != want {
+		got, want := h.harness.append(retry, true, nil, 0).Base, moldau.Offset(9*epoch+1)
+		if got != want {
 			t.Errorf("retry in epoch %d: offset %d, want %d", epoch, got, want)
 		}
 		h.writeMarker(epoch + 1)

@@ -168,7 +168,8 @@ func TestTooFewInSync(t *testing.T) {
 	s.MinInSync = 2
 	h := newHarness(t, s)
 	lead := func(inSync ...ident.BrokerID) {
-		if err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []ident.BrokerID{1, 2}, InSync: inSync}, h.Settings()); err != nil {
+		err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []ident.BrokerID{1, 2}, InSync: inSync}, h.Settings())
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -255,7 +256,8 @@ func TestFailedSyncAcknowledgesNothing(t *testing.T) {
 	if !woken(&ready) {
 		t.Error("the fetcher was not woken")
 	}
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 1); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
+	_, code, err := h.Append(h.batch(1, 10), true, &w, 1)
+	if code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append afterwards: %v, %v", code, err)
 	}
 	if err := h.Flush(); err != nil || h.HighWatermark() != 0 {
@@ -276,7 +278,8 @@ func TestFailedWriteFailsAllWaiters(t *testing.T) {
 	h.append(h.batch(1, 10), true, &w, 0)
 	h.append(h.batch(1, 10), true, &w, 1)
 	h.failOn("write")
-	if _, code, err := h.Append(h.batch(1, 10), true, &w, 2); code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
+	_, code, err := h.Append(h.batch(1, 10), true, &w, 2)
+	if code != errcode.KafkaStorageError || !errors.Is(err, errDisk) {
 		t.Errorf("append: %v, %v", code, err)
 	}
 	w.expect(t, 0, errcode.KafkaStorageError)
@@ -287,7 +290,9 @@ func TestFailedWriteFailsAllWaiters(t *testing.T) {
 func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
-	s.Log.SegmentBytes, s.Log.RetentionBytes, s.Log.DeleteEnabled = 1000, 1000, true
+	s.Log.SegmentBytes = 1000
+	s.Log.RetentionBytes = 1000
+	s.Log.DeleteEnabled = true
 	h := newLeader(t, s)
 	var w outcomes
 	for range 4 {
@@ -315,13 +320,16 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
-	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
+	s.Log.SegmentBytes = 1000
+	s.Log.RetentionMs = 1
+	s.Log.DeleteEnabled = true
 	h := newLeader(t, s)
 	for _, committed := range []moldau.Offset{0, 3} {
 		for range 3 {
 			h.append(h.batch(1, 900), false, nil, 0)
 		}
-		if _, err := h.ApplyRetention(time.Now()); err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
+		_, err := h.ApplyRetention(time.Now())
+		if err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
 			t.Fatalf("retention has moved the start to %d: %v; the high watermark is %d, want %d", h.Log().Start(), err, h.HighWatermark(), committed)
 		}
 		if err := h.Flush(); err != nil {
@@ -334,7 +342,9 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()
-	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
+	s.Log.SegmentBytes = 1000
+	s.Log.RetentionMs = 1
+	s.Log.DeleteEnabled = true
 	first := newLeader(t, s)
 	for range 4 {
 		first.append(first.batch(1, 900), false, nil, 0)
@@ -583,13 +593,15 @@ func TestTable(t *testing.T) {
 	table.Add(other) // appends to the cached list
 	all := table.All()
 	all[0] = nil // All returns a copy
-	if all = table.All(); !slices.Equal(all, []*Partition{h.Partition, other}) {
+	all = table.All()
+	if !slices.Equal(all, []*Partition{h.Partition, other}) {
 		t.Errorf("after another was added: %v", all)
 	}
 	if table.Remove(h.ID, 3) != h.Partition || table.Remove(h.ID, 3) != nil || table.Len() != 1 {
 		t.Error("the partition cannot be removed")
 	}
-	if all = table.All(); !slices.Equal(all, []*Partition{other}) {
+	all = table.All()
+	if !slices.Equal(all, []*Partition{other}) {
 		t.Errorf("after one was removed: %v", all)
 	}
 }

@@ -64,7 +64,9 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		if code := p.unavailableCode(); code != errcode.None {
 			return ErrorResult(code)
 		}
-		log, l, removalCount := p.log.Load(), p.Leadership(), p.removalCount.Load()
+		log := p.log.Load()
+		l := p.Leadership()
+		removalCount := p.removalCount.Load()
 		res, err := p.readFrom(log, l, r)
 		if r.Replica != nil {
 			res.Removals = replica.Removals{Count: removalCount, End: moldau.Offset(p.removalsEnd.Load())}
@@ -100,7 +102,9 @@ func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
 		case end < 0: // unknown epoch: the divergence point cannot be determined
 			inRange = false
 		case epoch < r.LastFetchedEpoch || end < r.Offset:
-			res.Diverging, res.DivergeEpoch, res.DivergeEnd = true, epoch, end
+			res.Diverging = true
+			res.DivergeEpoch = epoch
+			res.DivergeEnd = end
 			return res
 		}
 	}
@@ -115,13 +119,15 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 		return ErrorResult(code), nil
 	}
 	tiers := p.Tiers(log)
-	res, withheld := checkPosition(tiers, r), false
+	res := checkPosition(tiers, r)
+	withheld := false
 	switch {
 	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
 		return ErrorResult(errcode.NotLeaderOrFollower), nil
 	case res.Code == errcode.None && !res.Diverging && r.Replica != nil:
 		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
-		res.Code, withheld = code, r.Replica.DiskFull || r.Replica.Throttled && !waitsFor
+		res.Code = code
+		withheld = r.Replica.DiskFull || r.Replica.Throttled && !waitsFor
 	}
 	if res.Code != errcode.None {
 		return p.positionError(log, r, res.Code), nil
@@ -209,7 +215,8 @@ func (p *Partition) handleReadError(err error) ReadResult {
 
 // ReportCorruption records that a reader of the log found corrupt data; see Corruption.
 func (p *Partition) ReportCorruption(err error) {
-	if before := p.readCorruption.Swap(&err); before == nil || (*before).Error() != err.Error() { // log once, although clients retry
+	before := p.readCorruption.Swap(&err)
+	if before == nil || (*before).Error() != err.Error() { // log once, although clients retry
 		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
 		p.notifyFault()
 	}

@@ -70,7 +70,8 @@ func (p *Partition) beginRestartLocked(r remoteRestart) {
 	if old := p.mu.restart; old != nil && old.at == r.at && old.segment == r.segment {
 		return
 	}
-	if p.mu.restart = &r; r.needsSnapshot() {
+	p.mu.restart = &r
+	if r.needsSnapshot() {
 		p.notifyTier()
 	}
 }
@@ -90,7 +91,9 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	p.beginRestartLocked(r)
 	l.Restarting = true
 	p.leadership.Store(&l)
-	p.mu.leader, p.mu.verifications, p.mu.discardedTail = nil, nil, true
+	p.mu.leader = nil
+	p.mu.verifications = nil
+	p.mu.discardedTail = true
 	return notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, readable: -1, restart: true}
 }
 

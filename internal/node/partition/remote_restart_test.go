@@ -17,7 +17,9 @@ import (
 func oneBatchPerSegment() Settings {
 	s := defaultSettings()
 	s.Log = commitlog.DefaultConfig()
-	s.Log.SegmentBytes, s.Log.RetentionMs, s.Tier = 1, 1, config.Tier{Enabled: true, LocalRetentionMs: 1, LocalRetentionBytes: -1}
+	s.Log.SegmentBytes = 1
+	s.Log.RetentionMs = 1
+	s.Tier = config.Tier{Enabled: true, LocalRetentionMs: 1, LocalRetentionBytes: -1}
 	return s
 }
 
@@ -33,7 +35,8 @@ func uploadedLeader(t *testing.T) (h *harness, remote *metadata.RemoteLog, snaps
 			t.Fatal(err)
 		}
 		s := metadata.RemoteSegment{Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Epoch: 1}
-		remote, snapshots[e.End] = remote.With(metadata.RemoteLogChange{Append: []metadata.RemoteSegment{s}, Epochs: e.Epochs}), e.Snapshot
+		remote = remote.With(metadata.RemoteLogChange{Append: []metadata.RemoteSegment{s}, Epochs: e.Epochs})
+		snapshots[e.End] = e.Snapshot
 		e.Release()
 	}
 	h.SetRemoteLog(remote)
@@ -73,7 +76,8 @@ func (h *harness) deliverSnapshot(snapshots map[moldau.Offset][]byte, want molda
 	if err := h.RestartFromRemote(s, snapshots[want]); err != nil {
 		h.t.Fatal(err)
 	}
-	if log := h.Log(); log.Start() != want || log.End() != want || h.HighWatermark() != want || h.ProducerCount() != 1 || h.LogStart() != 0 {
+	log := h.Log()
+	if log.Start() != want || log.End() != want || h.HighWatermark() != want || h.ProducerCount() != 1 || h.LogStart() != 0 {
 		h.t.Fatalf("the local log has offsets %d to %d and %d producers, and the high watermark is %d", log.Start(), log.End(), h.ProducerCount(), h.HighWatermark())
 	}
 }
@@ -135,7 +139,8 @@ func TestKAFKA15241LeaderRestartsUnlessItContinuesTheRemoteLog(t *testing.T) {
 	for name, records := range map[string]int{"without files": 0, "too short": 2, "diverged": 5} {
 		t.Run(name, func(t *testing.T) {
 			h := newWithoutFiles(t)
-			if h.lead(0, 1); records > 0 {
+			h.lead(0, 1)
+			if records > 0 {
 				<-h.Writable()
 				h.append(h.batch(records, 10), false, nil, 0)
 			}
@@ -143,11 +148,13 @@ func TestKAFKA15241LeaderRestartsUnlessItContinuesTheRemoteLog(t *testing.T) {
 			h.lead(2, 1)
 			_, code, _ := h.Append(h.batch(1, 10), false, nil, 0)
 			_, err := h.DeleteRecords(0)
-			if read := h.Read(ReadRequest{Epoch: 2, FromFollower: true}); h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code || !errors.Is(err, ErrNotLeader) {
+			read := h.Read(ReadRequest{Epoch: 2, FromFollower: true})
+			if h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code || !errors.Is(err, ErrNotLeader) {
 				t.Errorf("before the restart, an append got %v, a read %v and DeleteRecords %v", code, read.Code, err)
 			}
 			h.deliverSnapshot(snapshots, 3)
-			if duplicate := h.append(h.sequenced(7, 0, 0, 1), false, nil, 0); duplicate.Base != 0 || !h.Serving() || !h.DiscardedTail() {
+			duplicate := h.append(h.sequenced(7, 0, 0, 1), false, nil, 0)
+			if duplicate.Base != 0 || !h.Serving() || !h.DiscardedTail() {
 				t.Errorf("a retry of the first batch got offset %d", duplicate.Base)
 			}
 		})
@@ -162,7 +169,8 @@ func TestRestartIsAbandonedWithTheLeadership(t *testing.T) {
 	h.lead(2, 1)
 	err := h.RestartFromRemote(remote.At(2), snapshots[3])
 	h.BecomeFollower(Leadership{Self: 1, Leader: 2, Epoch: 3})
-	if err = errors.Join(err, h.FinishCheckpoint(true)); err != nil || h.Log().End() != 0 || h.CheckpointRequest() != nil {
+	err = errors.Join(err, h.FinishCheckpoint(true))
+	if err != nil || h.Log().End() != 0 || h.CheckpointRequest() != nil {
 		t.Errorf("got %v, and the log ends at offset %d", err, h.Log().End())
 	}
 }

@@ -50,7 +50,8 @@ func (p *Partition) recordFetch(epoch ident.LeaderEpoch, r ReadRequest, res *Rea
 			n.appended = -1
 		}
 		waitsFor = leader.WaitsFor(from.ID)
-		res.OutOfSync, res.ISRUnsettled = !slices.Contains(leader.InSync(), from.ID), leader.Unsettled()
+		res.OutOfSync = !slices.Contains(leader.InSync(), from.ID)
+		res.ISRUnsettled = leader.Unsettled()
 	}
 	p.mu.Unlock()
 	p.notify(n)

@@ -113,7 +113,8 @@ func TestInvalidFetchCommitsNothing(t *testing.T) {
 	if res := h.fetchAs(2, 4, 1); !res.Diverging || res.DivergeEnd != 2 || res.Region.Len > 0 {
 		t.Errorf("a follower with 4 records of epoch 1 got %+v", res)
 	}
-	if res := h.fetchAs(2, 9, ident.NoEpoch); res.Code != errcode.OffsetOutOfRange || res.LogStartOffset != 0 || res.HighWatermark != 0 {
+	res := h.fetchAs(2, 9, ident.NoEpoch)
+	if res.Code != errcode.OffsetOutOfRange || res.LogStartOffset != 0 || res.HighWatermark != 0 {
 		t.Errorf("a fetch beyond the end got %+v", res)
 	}
 	if res := h.fetchAs(4, 5, 3); res.Code != errcode.UnknownLeaderEpoch {
@@ -165,7 +166,8 @@ func TestBecomeFollowerWhileLoading(t *testing.T) {
 	h.becomeLeader(replicated(1, 1, 1))
 	h.BecomeFollower(replicated(2, 2, 2))
 	h.open()
-	if _, code, _ := h.Append(h.batch(1, 10), false, nil, 0); code != errcode.NotLeaderOrFollower || h.Log().LatestEpoch() != ident.NoEpoch {
+	_, code, _ := h.Append(h.batch(1, 10), false, nil, 0)
+	if code != errcode.NotLeaderOrFollower || h.Log().LatestEpoch() != ident.NoEpoch {
 		t.Errorf("append: %v; the log's epoch is %d", code, h.Log().LatestEpoch())
 	}
 }
@@ -208,11 +210,13 @@ func TestISRBelowTheMinimum(t *testing.T) {
 	if _, code, _ := h.Append(h.batch(1, 10), true, &o, 1); code != errcode.NotEnoughReplicas {
 		t.Errorf("acks=all: %v", code)
 	}
-	if h.append(h.batch(1, 10), false, nil, 0); h.HighWatermark() != 0 {
+	h.append(h.batch(1, 10), false, nil, 0)
+	if h.HighWatermark() != 0 {
 		t.Errorf("high watermark %d", h.HighWatermark())
 	}
 	s := defaultSettings()
-	if h.Reconfigure(&s); h.HighWatermark() != 2 {
+	h.Reconfigure(&s)
+	if h.HighWatermark() != 2 {
 		t.Errorf("high watermark %d after lowering min.insync.replicas", h.HighWatermark())
 	}
 }
@@ -251,7 +255,8 @@ func TestLateFetchMakesTheSessionReadAgain(t *testing.T) {
 	h.fetchAs(2, 1, 1)
 	session := ReadyList{Follower: true}
 	h.Watch(NewWatch(&session, nil))
-	if h.fetchAs(2, 0, ident.NoEpoch); session.Wait(1) != nil {
+	h.fetchAs(2, 0, ident.NoEpoch)
+	if session.Wait(1) != nil {
 		t.Error("the session was not woken")
 	}
 }
@@ -259,7 +264,9 @@ func TestLateFetchMakesTheSessionReadAgain(t *testing.T) {
 func TestRetentionKeepsUnreplicatedRecords(t *testing.T) {
 	h := newReplicatedLeader(t, defaultSettings())
 	s := *h.Settings()
-	s.Log.SegmentBytes, s.Log.RetentionMs, s.Log.DeleteEnabled = 1000, 1, true
+	s.Log.SegmentBytes = 1000
+	s.Log.RetentionMs = 1
+	s.Log.DeleteEnabled = true
 	h.Reconfigure(&s)
 	for range 3 {
 		h.append(h.batch(1, 800), false, nil, 0)

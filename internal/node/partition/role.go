@@ -106,7 +106,9 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 // If the ISR is below its minimum size, the high watermark cannot advance, so pending appends fail
 // with NOT_ENOUGH_REPLICAS_AFTER_APPEND instead of timing out. They may still be committed later.
 func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
-	s, log, now := p.settings.Load(), p.log.Load(), p.flusher.env.Clock.Now()
+	s := p.settings.Load()
+	log := p.log.Load()
+	now := p.flusher.env.Clock.Now()
 	cfg := replica.Config{
 		Self: l.Self, Epoch: l.Epoch, PartitionEpoch: l.PartitionEpoch, Replicas: l.Replicas, InSync: l.InSync,
 		Adding: l.Adding, Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
@@ -125,7 +127,8 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	}
 	n := p.publishHighWatermarkLocked()
 	if !p.mu.leader.EnoughInSync() && n.code == errcode.None {
-		n.done, n.code = append(n.done, p.mu.waiting.popAll()...), errcode.NotEnoughReplicasAfterAppend
+		n.done = append(n.done, p.mu.waiting.popAll()...)
+		n.code = errcode.NotEnoughReplicasAfterAppend
 	}
 	return n
 }

@@ -24,7 +24,8 @@ func TestFullDiskIsRetriable(t *testing.T) {
 		return nil
 	}
 	h.mu.Unlock()
-	if _, code, err := h.Append(h.sequenced(7, 0, 1, 1), true, &w, 1); code != errcode.NotEnoughReplicas || !errors.Is(err, commitlog.ErrNoSpace) {
+	_, code, err := h.Append(h.sequenced(7, 0, 1, 1), true, &w, 1)
+	if code != errcode.NotEnoughReplicas || !errors.Is(err, commitlog.ErrNoSpace) {
 		t.Fatalf("append: %v, %v", code, err)
 	}
 	if err := h.Flush(); !errors.Is(err, commitlog.ErrNoSpace) { // the leader epoch checkpoint needs a new file
@@ -80,14 +81,17 @@ func TestSpaceLevels(t *testing.T) {
 			t.Errorf("on a full volume of %d bytes producers wait %v", total, s.Delay)
 		}
 		for _, free := range []int64{reserve, reserve + reserve/5} {
-			if s = s.next(total, free, reserve); s.Level != SpaceFull {
+			s = s.next(total, free, reserve)
+			if s.Level != SpaceFull {
 				t.Errorf("with %d bytes free again and %d reserved, the level is %d", free, reserve, s.Level)
 			}
 		}
-		if s = s.next(total, reserve+reserve/4, reserve); s.Level != SpaceThrottled {
+		s = s.next(total, reserve+reserve/4, reserve)
+		if s.Level != SpaceThrottled {
 			t.Errorf("the level with a quarter more than the reserve is %d", s.Level)
 		}
-		if s = s.next(total, total, reserve); s.Level != SpaceOK || s.Delay != 0 {
+		s = s.next(total, total, reserve)
+		if s.Level != SpaceOK || s.Delay != 0 {
 			t.Errorf("an empty volume: %+v", s)
 		}
 	}
@@ -108,7 +112,8 @@ func TestSpaceAccountsForAppends(t *testing.T) {
 		}
 		h.append(h.batch(1, 800), false, nil, 0)
 	}
-	if before, now := d.UpdateSpace(100_000, 80_000, 10_000); before.Level != SpaceOK || now.Level != SpaceOK || d.Space() != now {
+	before, now := d.UpdateSpace(100_000, 80_000, 10_000)
+	if before.Level != SpaceOK || now.Level != SpaceOK || d.Space() != now {
 		t.Errorf("next measurement: got %+v after %+v", now, before)
 	}
 }

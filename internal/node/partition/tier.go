@@ -102,7 +102,9 @@ func (p *Partition) ApplyLocalRetention(now time.Time, verified metadata.RemoteS
 // localRetentionEndLocked returns the offset up to which local retention deletes, at most limit. It
 // returns false if that removes no record.
 func (p *Partition) localRetentionEndLocked(now time.Time, limit moldau.Offset) (moldau.Offset, bool) {
-	log, remote, s := p.Log(), p.RemoteLog(), p.Settings()
+	log := p.Log()
+	remote := p.RemoteLog()
+	s := p.Settings()
 	if log == nil || log.Corruption() != nil || !s.Tier.Enabled || remote.Len() == 0 {
 		return 0, false
 	}

@@ -14,7 +14,9 @@ import (
 // is Serving. It takes no lock, and may read the disk.
 func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err error) {
 	for {
-		leadership, s, log := p.Leadership(), p.Settings(), p.Log()
+		leadership := p.Leadership()
+		s := p.Settings()
+		log := p.Log()
 		if !s.Tier.Enabled || log == nil || !p.Serving() {
 			return tier.Log{}, ident.NoEpoch, false, nil
 		}
@@ -23,7 +25,8 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			Remote: p.RemoteLog(), Start: p.LogStart(), HighWatermark: p.HighWatermark(), LastStable: p.LastStableOffset(),
 		}
 		if s.Log.DeleteEnabled {
-			l.RetentionMs, l.RetentionBytes = s.Log.RetentionMs, s.Log.RetentionBytes
+			l.RetentionMs = s.Log.RetentionMs
+			l.RetentionBytes = s.Log.RetentionBytes
 		}
 		err = describeLocalPart(&l, log, p.undatedSince())
 		// A concurrent commit could have been followed by local deletions, which would look like a gap.
@@ -62,7 +65,8 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		first.Release()
 	}
 	if len(sealed) > 0 {
-		l.Sealed[0].Bytes, skipped = max(l.Sealed[0].Bytes-skipped, 0), 0
+		l.Sealed[0].Bytes = max(l.Sealed[0].Bytes-skipped, 0)
+		skipped = 0
 	}
 	l.ActiveBytes = max(total-skipped, 0)
 	return nil

@@ -13,7 +13,10 @@ import (
 func TestTierLogCountsNoByteTwice(t *testing.T) {
 	s := defaultSettings()
 	batchBytes := int64(len(newHarness(t, s).batch(1, 100)))
-	s.Tier.Enabled, s.Log.DeleteEnabled, s.Log.RetentionBytes, s.Log.SegmentBytes = true, true, 1<<20, 3*batchBytes
+	s.Tier.Enabled = true
+	s.Log.DeleteEnabled = true
+	s.Log.RetentionBytes = 1 << 20
+	s.Log.SegmentBytes = 3 * batchBytes
 	s.Log.IndexBytesMax, s.Log.IndexIntervalBytes = 1<<20, 4096
 	h := newLeader(t, s)
 	const end = 8

@@ -121,7 +121,9 @@ func (p *Partition) startVerificationLocked(id ident.ProducerID, epoch ident.Pro
 		i = len(list) - 1
 	}
 	e := &list[i]
-	e.lowestSequence, e.transactionV2, e.updatedAt = min(e.lowestSequence, first), transactionV2, p.flusher.env.Clock.Now()
+	e.lowestSequence = min(e.lowestSequence, first)
+	e.transactionV2 = transactionV2
+	e.updatedAt = p.flusher.env.Clock.Now()
 	if p.mu.verifications == nil {
 		p.mu.verifications = make(map[ident.ProducerID][]verification)
 	}
@@ -151,7 +153,8 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 	remaining := slices.DeleteFunc(p.mu.verifications[id], func(e verification) bool {
 		return e.epoch < epoch || e.epoch == epoch && !(b.IsControl() && opts.EpochBumped)
 	})
-	if p.mu.verifications[id] = remaining; len(remaining) == 0 {
+	p.mu.verifications[id] = remaining
+	if len(remaining) == 0 {
 		delete(p.mu.verifications, id)
 	}
 }

@@ -14,7 +14,10 @@ import (
 func txnBatch(t *testing.T, epoch ident.ProducerEpoch, sequence ident.Sequence) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 7, epoch, sequence, true
+	b.ProducerID = 7
+	b.ProducerEpoch = epoch
+	b.BaseSequence = sequence
+	b.Transactional = true
 	b.Add(record.Record{Timestamp: 1, Value: []byte("v")})
 	batch, err := b.Build(nil)
 	if err != nil {
@@ -40,7 +43,8 @@ func (h txnHarness) append(g VerificationGuard, b record.Batch, want errcode.Cod
 
 func (h txnHarness) writeMarker(epoch ident.ProducerEpoch) {
 	h.t.Helper()
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(epoch), true, nil, 0); code != errcode.None {
+	_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(epoch), true, nil, 0)
+	if code != errcode.None {
 		h.t.Errorf("marker of epoch %d: %v %v", epoch, code, err)
 	}
 }
@@ -67,7 +71,8 @@ func TestTransactionsNeedVerification(t *testing.T) {
 	h.append(NoGuard, txnBatch(t, 0, 1), errcode.None)
 	h.startVerification(txnBatch(t, 0, 0), false) // a duplicate is not appended again
 	h.append(NoGuard, txnBatch(t, 0, 0), errcode.None)
-	if soon := time.Now().Add(time.Hour); len(h.LateTransactions(soon)) != 1 || len(h.LateTransactions(soon.Add(-2*time.Hour))) != 0 {
+	soon := time.Now().Add(time.Hour)
+	if len(h.LateTransactions(soon)) != 1 || len(h.LateTransactions(soon.Add(-2*time.Hour))) != 0 {
 		t.Error("the open transaction is not late in an hour, or was an hour ago")
 	}
 	h.writeMarker(1)
@@ -88,7 +93,8 @@ func TestTransactionsNeedVerification(t *testing.T) {
 
 	// Without an epoch bump, only the guard detects the late batch.
 	late = h.startVerification(txnBatch(t, 3, 0), true)
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0); code != errcode.None {
+	_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true}, marker(3), true, nil, 0)
+	if code != errcode.None {
 		t.Error(code, err)
 	}
 	h.append(late, txnBatch(t, 3, 0), errcode.InvalidTxnState)
@@ -116,7 +122,8 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 		before := time.Now() // a producer idle since this time counts as hanging
 		mark := func(epoch ident.ProducerEpoch, want errcode.Code) {
 			t.Helper()
-			if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0); code != want {
+			_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0)
+			if code != want {
 				t.Errorf("marker of epoch %d: %v %v, want %v", epoch, code, err, want)
 			}
 		}
@@ -146,7 +153,8 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 func TestCommitMarkerDoesNotEndEarlierTransaction(t *testing.T) {
 	h := txnHarness{newLeader(t, Settings{MinInSync: 1, FlushMessages: 1 << 60})}
 	h.append(h.startVerification(txnBatch(t, 0, 0), true), txnBatch(t, 0, 0), errcode.None)
-	if _, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(2), true, nil, 0); code != errcode.InvalidProducerEpoch {
+	_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, EpochBumped: true}, marker(2), true, nil, 0)
+	if code != errcode.InvalidProducerEpoch {
 		t.Errorf("the commit of the next transaction ends this one: %v %v", code, err)
 	}
 	h.writeMarker(1)

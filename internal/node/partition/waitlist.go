@@ -32,7 +32,8 @@ func (wl *waitlist) popCommitted(highWatermark moldau.Offset) []waiter {
 		return nil
 	}
 	done := wl.queue[:n:n]
-	if wl.queue = wl.queue[n:]; len(wl.queue) == 0 {
+	wl.queue = wl.queue[n:]
+	if len(wl.queue) == 0 {
 		wl.queue = nil
 	}
 	return done

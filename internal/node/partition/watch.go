@@ -114,7 +114,9 @@ func (r *ReadyList) Drain(into []*Watch) []*Watch {
 		w.marked = false
 	}
 	clear(r.list)
-	r.list, r.bytes, r.urgent = r.list[:0], 0, false
+	r.list = r.list[:0]
+	r.bytes = 0
+	r.urgent = false
 	r.offsetsChanged, r.timer = false, nil
 	return into
 }
@@ -164,7 +166,8 @@ func (ws *watchers) remove(w *Watch) {
 	ws.all[w.slot] = ws.all[last]
 	ws.all[w.slot].slot = w.slot
 	ws.all[last] = nil
-	if ws.all = ws.all[:last]; last == 0 {
+	ws.all = ws.all[:last]
+	if last == 0 {
 		ws.all = nil
 	}
 }

@@ -249,7 +249,8 @@ func (c *Conn) readResponse(in *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	size, correlation := int(int32(binary.BigEndian.Uint32(head)))-4, int32(binary.BigEndian.Uint32(head[4:]))
+	size := int(int32(binary.BigEndian.Uint32(head))) - 4
+	correlation := int32(binary.BigEndian.Uint32(head[4:]))
 	_, _ = in.Discard(8) // the bytes are buffered
 	r := c.oldestCall()
 	if r == nil || r.correlation != correlation || size < 0 || size > responseBytesMax {

@@ -65,7 +65,8 @@ func startNode(t *testing.T, network *memnet.Network, cluster string, incarnatio
 			ConnectionLimits: server.ConnectionLimits{Connections: 1},
 		},
 	})
-	if _, err := n.server.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: remoteAddr}); err != nil {
+	_, err := n.server.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: remoteAddr})
+	if err != nil {
 		t.Fatal(err)
 	}
 	n.server.Serve()
@@ -118,7 +119,8 @@ func TestPipelinedRequestsGetTheirOwnResponses(t *testing.T) {
 			wg.Go(func() {
 				want := bytes.Repeat(fmt.Append(nil, i), i*1000)
 				version := int16(8 + i%2) // version 9 has flexible headers
-				if got, err := c.RoundTrip(t.Context(), echoKey, version, want, make([]byte, 0, 5000)); err != nil || !bytes.Equal(got, want) {
+				got, err := c.RoundTrip(t.Context(), echoKey, version, want, make([]byte, 0, 5000))
+				if err != nil || !bytes.Equal(got, want) {
 					t.Errorf("request %d: got %d of %d bytes: %v", i, len(got), len(want), err)
 				}
 			})
@@ -134,7 +136,8 @@ func TestTimeoutLeavesTheOutcomeUnknown(t *testing.T) {
 		c := mustDial(t, newDialer(network))
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if _, err := c.RoundTrip(ctx, hangKey, 3, nil, nil); !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNotSent) {
+		_, err := c.RoundTrip(ctx, hangKey, 3, nil, nil)
+		if !errors.Is(err, context.DeadlineExceeded) || errors.Is(err, ErrNotSent) {
 			t.Errorf("request in flight: %v", err)
 		}
 		if _, err := c.RoundTrip(t.Context(), echoKey, 0, nil, nil); !errors.Is(err, ErrNotSent) {

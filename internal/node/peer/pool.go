@@ -39,7 +39,8 @@ type target struct {
 // NewPool returns an empty pool. The caller must close it.
 func NewPool(d *Dialer) *Pool {
 	p := &Pool{dialer: d}
-	p.mu.idle, p.mu.busy = make(map[target][]*Conn), make(map[*Conn]struct{})
+	p.mu.idle = make(map[target][]*Conn)
+	p.mu.busy = make(map[*Conn]struct{})
 	return p
 }
 

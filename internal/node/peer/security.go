@@ -31,7 +31,8 @@ func (d *Dialer) secure(ctx context.Context, socket net.Conn, addr, clientID str
 			_ = socket.Close() // it may be closed already
 			return nil, cmp.Or(context.Cause(ctx), tlsconfig.ExplainDial(err))
 		}
-		buffered.in, stream = bufio.NewReaderSize(socket, tlsReadBufferBytes), encrypted
+		buffered.in = bufio.NewReaderSize(socket, tlsReadBufferBytes)
+		stream = encrypted
 	}
 	c := newConn(d.Env, socket, stream, addr, clientID)
 	if d.Security.Login != nil {

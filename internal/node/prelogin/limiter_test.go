@@ -140,7 +140,8 @@ func TestFrequentFailuresAreDelayed(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		begun := time.Now()
-		if l.DelayFailure(t.Context(), l.env.Clock, usual); time.Since(begun) != usual {
+		l.DelayFailure(t.Context(), l.env.Clock, usual)
+		if time.Since(begun) != usual {
 			t.Errorf("after the flood, a failure took %v", time.Since(begun))
 		}
 	})

@@ -143,7 +143,9 @@ func (q *Quorum) restore(c checkpoint) error {
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", path, err)
 	}
-	q.applied, q.appliedBytes, q.snapshotAt = c.entryID, 0, q.o.Env.Clock.Now()
+	q.applied = c.entryID
+	q.appliedBytes = 0
+	q.snapshotAt = q.o.Env.Clock.Now()
 	return nil
 }
 
@@ -178,7 +180,8 @@ func (q *Quorum) finishSnapshot(w snapshotResult) error {
 	q.snapshotting = false
 	if env.NoSpace(w.err) { // not fatal: the log still has the entries
 		q.o.Logger.Warn("no disk space for metadata snapshot; will retry", "error", w.err)
-		q.snapshotWanted, q.snapshotNotBefore = true, q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
+		q.snapshotWanted = true
+		q.snapshotNotBefore = q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
 		return nil
 	}
 	if w.err != nil {

@@ -40,7 +40,8 @@ func writeCheckpoint(o Options, c checkpoint, records iter.Seq[[]byte]) (size in
 		return 0, fmt.Errorf("the snapshot %s would have %d bytes, more than %d", c.name(), size, checkpointBytesMax)
 	}
 	err = env.ReplaceFile(o.Env.FS, o.Dir, c.name(), func(f io.WriterAt) error {
-		header, crc := fileHeaderStart(checkpointMagic, size), crc32.New(castagnoli)
+		header := fileHeaderStart(checkpointMagic, size)
+		crc := crc32.New(castagnoli)
 		crc.Write(header)
 		w := bufio.NewWriterSize(io.MultiWriter(crc, io.NewOffsetWriter(f, fileHeaderLen)), int(min(size, checkpointBufferBytes)))
 		_, _ = w.Write(prefix) // Flush returns the first error
@@ -90,7 +91,8 @@ func verifyCheckpoint(f env.File) (c checkpoint, records *io.SectionReader, err 
 	if err != nil {
 		return c, nil, err
 	}
-	r, first := io.NewSectionReader(f, 0, size), make([]byte, min(size, checkpointBufferBytes))
+	r := io.NewSectionReader(f, 0, size)
+	first := make([]byte, min(size, checkpointBufferBytes))
 	if _, err := io.ReadFull(r, first); err != nil {
 		return c, nil, err
 	}
@@ -117,7 +119,8 @@ func verifyCheckpoint(f env.File) (c checkpoint, records *io.SectionReader, err 
 // until the next. Iteration stops after an error.
 func checkpointRecords(fsys env.FS, path string) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
-		if err := readCheckpointRecords(fsys, path, func(record []byte) bool { return yield(record, nil) }); err != nil {
+		err := readCheckpointRecords(fsys, path, func(record []byte) bool { return yield(record, nil) })
+		if err != nil {
 			yield(nil, err)
 		}
 	}

@@ -147,7 +147,9 @@ func (c *cluster) start(n byte, voters ...byte) *replica {
 	}
 	c.logs[n].durable = c.logs[n].start // after a restart, entries may be only in the page cache
 	o := options(c.dirs[n], c.logs[n])
-	o.Self, o.Voters, o.Seeds = voter(n), nil, []string{voter(1).Address}
+	o.Self = voter(n)
+	o.Voters = nil
+	o.Seeds = []string{voter(1).Address}
 	for _, v := range voters {
 		o.Voters = append(o.Voters, voter(v))
 	}
@@ -234,7 +236,8 @@ func TestThreeReplicas(t *testing.T) {
 			if _, err := c.running[n].Propose(context.Background(), []byte("x")); !errors.Is(err, ErrNotLeader) {
 				t.Errorf("Propose on a follower returned %v", err)
 			}
-			if st := c.running[n].Status(); st.Leading || st.Leader == nil || *st.Leader != voter(first) || st.Voters[0].End != -1 {
+			st := c.running[n].Status()
+			if st.Leading || st.Leader == nil || *st.Leader != voter(first) || st.Voters[0].End != -1 {
 				t.Errorf("status of a follower: %+v", st)
 			}
 		}
@@ -451,7 +454,10 @@ func TestFollowerSyncsRecoveredEntriesBeforeAck(t *testing.T) {
 	o.Transport = responses
 	r = start(t, o)
 	defer r.stop()
-	term, last, from, to := uint64(9), uint64(3), raftID(voter(2).Directory), r.id
+	term := uint64(9)
+	last := uint64(3)
+	from := raftID(voter(2).Directory)
+	to := r.id
 	logTerm := uint64(1)
 	app := &pb.Message{Type: pb.MsgApp.Enum(), From: &from, To: &to, Term: &term, Index: &last, LogTerm: &logTerm}
 	if err := r.Receive((&message{from: voter(2), raft: app}).encode(), nil); err != nil {
@@ -528,7 +534,9 @@ func TestRestartAppliesVoterChangesKnownToBeCommitted(t *testing.T) {
 // A voter that has lost acknowledged entries must stop with an explanation, not with Raft's panic.
 func TestVoterWithTruncatedLogStops(t *testing.T) {
 	o := options(t.TempDir(), &memLog{})
-	o.Voters, o.Transport, o.Machine = []Voter{voter(1), voter(2)}, recordingTransport(nil), newListMachine()
+	o.Voters = []Voter{voter(1), voter(2)}
+	o.Transport = recordingTransport(nil)
+	o.Machine = newListMachine()
 	q, err := Open(o)
 	if err != nil {
 		t.Fatal(err)

@@ -95,7 +95,8 @@ func runVoter(t *testing.T, f *memfs.FS, name string, n int) (l runResult) {
 			break
 		}
 		l.sent = append(l.sent, fmt.Sprintf("%s %d", name, i))
-		if _, l.err = r.Propose(context.Background(), []byte(l.sent[i])); l.err == nil {
+		_, l.err = r.Propose(context.Background(), []byte(l.sent[i]))
+		if l.err == nil {
 			l.acked = l.sent
 		}
 	}

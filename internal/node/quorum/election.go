@@ -81,7 +81,9 @@ func (q *Quorum) observeRole() {
 	case e.lead != raft.None:
 		q.scheduleCampaign(e.lead)
 	}
-	e.lead, e.term, e.vote = st.Lead, st.GetTerm(), st.GetVote()
+	e.lead = st.Lead
+	e.term = st.GetTerm()
+	e.vote = st.GetVote()
 	if e.lead == q.id || q.fetcher.term < e.term {
 		q.fetcher.leader = nil
 	}

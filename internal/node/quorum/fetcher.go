@@ -196,7 +196,8 @@ func (q *Quorum) failCall(err error) {
 // backOff delays the next request once a few in a row have not reached a leader.
 func (q *Quorum) backOff() {
 	f := &q.fetcher
-	if f.failures++; f.failures > 2 {
+	f.failures++
+	if f.failures > 2 {
 		f.notBefore = q.now + q.randomize(q.o.ElectionTimeout/100<<min(f.failures-3, 3))
 	}
 }
@@ -208,9 +209,13 @@ func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 		return false
 	}
 	if term > f.term {
-		f.timeouts, f.failures, f.notBefore = 0, 0, 0
+		f.timeouts = 0
+		f.failures = 0
+		f.notBefore = 0
 	}
-	f.leader, f.term, f.suspect = &leader, term, nil
+	f.leader = &leader
+	f.term = term
+	f.suspect = nil
 	return true
 }
 
@@ -233,13 +238,16 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 		f.failures, f.timeouts = 0, 0
 		q.addChunk(m)
 	case m.raft != nil && m.raft.GetTerm() >= q.node.BasicStatus().GetTerm():
-		f.failures, f.timeouts, f.lastError = 0, 0, nil
+		f.failures = 0
+		f.timeouts = 0
+		f.lastError = nil
 		q.adoptVoters(m.voters, m.votersIndex)
 		m.raft.To = &q.id // the leader sends the same bytes to all observers
 		return q.stepMessage(m.from, m.raft)
 	case m.leader != nil && m.leader.Directory != m.from.Directory && q.learnLeader(*m.leader, m.term):
 	default:
-		f.leader, f.lastError = nil, fmt.Errorf("%s knows no leader", m.from)
+		f.leader = nil
+		f.lastError = fmt.Errorf("%s knows no leader", m.from)
 		q.backOff()
 		return q.learnCommit(m)
 	}
@@ -319,6 +327,7 @@ func (q *Quorum) installDownload() error {
 	if indexOfVoter(c.voters, q.id) < 0 {
 		conf.Learners = []uint64{q.id} // Raft ignores a snapshot that does not list its receiver
 	}
-	d.message.Snapshot.Data, d.message.Snapshot.Metadata.ConfState = d.data, conf
+	d.message.Snapshot.Data = d.data
+	d.message.Snapshot.Metadata.ConfState = conf
 	return q.node.Step(d.message)
 }

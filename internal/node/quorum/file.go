@@ -56,7 +56,8 @@ func parseFileHeader(b []byte, magic string, size int64) (version uint32, err er
 	if len(b) < fileHeaderLen {
 		return 0, fmt.Errorf("%w: %d bytes is shorter than the header", errCorrupt, len(b))
 	}
-	switch version = binary.BigEndian.Uint32(b[8:]); {
+	version = binary.BigEndian.Uint32(b[8:])
+	switch {
 	case string(b[:8]) != magic:
 		err = fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
 	case version < 1 || version > fileVersion:
@@ -103,7 +104,8 @@ func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err erro
 			return nil, nil, fmt.Errorf("%w: the list of %d voters is truncated", errCorrupt, n)
 		}
 		v := Voter{ID: ident.BrokerID(binary.BigEndian.Uint32(b)), Directory: ident.DirectoryID(b[4:voterLen])}
-		if b = b[voterLen:]; version > 1 {
+		b = b[voterLen:]
+		if version > 1 {
 			if len(b) < 2 || len(b)-2 < int(binary.BigEndian.Uint16(b)) {
 				return nil, nil, fmt.Errorf("%w: the address of voter %d is truncated", errCorrupt, v.ID)
 			}

@@ -53,7 +53,8 @@ func TestCorruptFilesAreRejected(t *testing.T) {
 		}
 		newer := slices.Clone(f.bytes)
 		newer[11] = 3
-		if err := f.decode(newer); err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 3") {
+		err := f.decode(newer)
+		if err == nil || errors.Is(err, errCorrupt) || !strings.Contains(err.Error(), "version 3") {
 			t.Errorf("%s: a file of the next version: %v", name, err)
 		}
 	}
@@ -65,7 +66,8 @@ func TestFilesRoundTrip(t *testing.T) {
 		t.Errorf("state %+v, %v", s, err)
 	}
 	c, err := decodeCheckpoint(encodeCheckpoint(someCheckpoint()))
-	if want := someCheckpoint(); err != nil || c.entryID != want.entryID || !slices.Equal(c.voters, want.voters) || !bytes.Equal(c.data, want.data) {
+	want := someCheckpoint()
+	if err != nil || c.entryID != want.entryID || !slices.Equal(c.voters, want.voters) || !bytes.Equal(c.data, want.data) {
 		t.Errorf("checkpoint %+v, %v", c, err)
 	}
 	for _, at := range []entryID{{1, 1}, {12, 7}, {math.MaxInt64, math.MaxInt32}} {
@@ -131,7 +133,8 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 			if err := c.corrupt(t, &o); err != nil {
 				t.Fatal(err)
 			}
-			if _, err := tryStart(t, o); err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing" {
+			_, err := tryStart(t, o)
+			if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing" {
 				t.Errorf("got %v, want %q and the path", err, c.want)
 			}
 		})

@@ -100,7 +100,8 @@ func TestFormatOfFiles(t *testing.T) {
 			t.Errorf("the header of %s does not match the documentation: %x", file.title, file.b[:fileHeaderLen])
 		}
 		for name, want := range file.want {
-			if got := fieldValue(t, d[file.title], file.b[fileHeaderLen:], name); got != want && name != "directory id" {
+			got := fieldValue(t, d[file.title], file.b[fileHeaderLen:], name)
+			if got != want && name != "directory id" {
 				t.Errorf("%s, field %q: decoded %d using the documented layout, want %d", file.title, name, got, want)
 			}
 		}
@@ -197,7 +198,8 @@ func TestFormatOfEntries(t *testing.T) {
 					}
 				case 2:
 					var change pb.ConfChange
-					if err := proto.Unmarshal(entry.Value, &change); err != nil || change.GetType() != pb.ConfChangeAddNode || change.GetNodeId() != raftID(voter(2).Directory) {
+					err := proto.Unmarshal(entry.Value, &change)
+					if err != nil || change.GetType() != pb.ConfChangeAddNode || change.GetNodeId() != raftID(voter(2).Directory) {
 						t.Errorf("the change of voters is %v: %v", &change, err)
 					}
 					checkVotersLayout(t, change.GetContext(), voter(1), voter(2))
@@ -205,11 +207,13 @@ func TestFormatOfEntries(t *testing.T) {
 			}
 		}
 	})
-	if documented := documentedValue(t, "list of records"); !strings.HasPrefix(documented, "{ length (unsigned varint) | record }… ") {
+	documented := documentedValue(t, "list of records")
+	if !strings.HasPrefix(documented, "{ length (unsigned varint) | record }… ") {
 		t.Errorf("a record list is documented as %q", documented)
 	}
 	long := strings.Repeat("x", 300)
-	if got, want := AppendRecord(AppendRecord(nil, []byte("a")), []byte(long)), "\x01a\xac\x02"+long; string(got) != want {
+	got, want := AppendRecord(AppendRecord(nil, []byte("a")), []byte(long)), "\x01a\xac\x02"+long
+	if string(got) != want {
 		t.Errorf("a list of records is written as %q", got)
 	}
 }
@@ -232,7 +236,9 @@ func TestCorruptEntryAfterPowerLoss(t *testing.T) {
 		for _, at := range []int{8, 16, 70} { // size, magic, content
 			dir := t.TempDir()
 			log := openLog(t, dir)
-			kind, term, pos := pb.EntryNormal, uint64(1), 0
+			kind := pb.EntryNormal
+			term := uint64(1)
+			pos := 0
 			for i, durable := range c.durable {
 				index := uint64(i + 1)
 				b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: []byte("entry")}, 99, durable, 0)

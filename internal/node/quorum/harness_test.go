@@ -72,7 +72,9 @@ func (l *memLog) DropPrefix(to moldau.Offset) error {
 }
 
 func (l *memLog) Reset(to moldau.Offset) error {
-	l.batches, l.start, l.durable = nil, to, to
+	l.batches = nil
+	l.start = to
+	l.durable = to
 	return nil
 }
 
@@ -238,7 +240,8 @@ var errDisk = errors.New("no space on the test's disk")
 func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, ident.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
 	var at atomic.Int64
 	err := await(ctx, func(done func(error)) {
-		if err := q.Submit(Command{decide, adopt, func(o moldau.Offset, err error) { at.Store(int64(o)); done(err) }}); err != nil {
+		err := q.Submit(Command{decide, adopt, func(o moldau.Offset, err error) { at.Store(int64(o)); done(err) }})
+		if err != nil {
 			done(err)
 		}
 	})

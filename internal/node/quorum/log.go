@@ -66,7 +66,9 @@ func refetchAdvice(dir string) string {
 func logConfig() commitlog.Config {
 	c := commitlog.DefaultConfig()
 	c.SegmentBytes, c.SegmentMs = segmentBytes, math.MaxInt64
-	c.RetentionMs, c.RetentionBytes, c.DeleteEnabled = -1, -1, true
+	c.RetentionMs = -1
+	c.RetentionBytes = -1
+	c.DeleteEnabled = true
 	c.FileDeleteDelayMs = 0 // there are no concurrent readers
 	return c
 }
@@ -115,7 +117,8 @@ func (l *CommitLog) DropPrefix(to moldau.Offset) error {
 	if _, err := l.log.ApplyRetention(now, to); err != nil {
 		return err
 	}
-	if err := l.log.DeleteObsoleteFiles(now, l.log.Start()); !commitlog.IsTransient(err) { // the next call retries after a transient error
+	err := l.log.DeleteObsoleteFiles(now, l.log.Start())
+	if !commitlog.IsTransient(err) { // the next call retries after a transient error
 		return err
 	}
 	return nil

@@ -244,7 +244,8 @@ func (q *Quorum) persist(rd *raft.Ready) error {
 	}
 	mustFlush := len(rd.Entries) > 0 || len(rd.Messages) > 0 || len(rd.CommittedEntries) > 0 || q.stalled != nil
 	var err error
-	if rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit()); err != nil || !mustFlush {
+	rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit())
+	if err != nil || !mustFlush {
 		return err
 	}
 	return q.storage.flush()
@@ -297,7 +298,10 @@ func (q *Quorum) maybeBecomeLeader() {
 	if st.RaftState != raft.StateLeader || q.applied.term != term {
 		return
 	}
-	q.leading, q.epoch, q.nextIndex, q.pendingConfIndex = true, term, q.storage.last()+1, 0
+	q.leading = true
+	q.epoch = term
+	q.nextIndex = q.storage.last() + 1
+	q.pendingConfIndex = 0
 	q.startListening()
 	q.o.Logger.Debug("became leader of the metadata quorum", "epoch", term, "end", q.storage.last())
 	q.publishStatus()

@@ -125,7 +125,8 @@ func decodeMessage(b []byte) (*message, error) {
 	b = b[1:]
 	for _, n := range m.numbers() {
 		var width int
-		if *n, width = binary.Uvarint(b); width <= 0 {
+		*n, width = binary.Uvarint(b)
+		if width <= 0 {
 			return nil, errors.New("the message is truncated")
 		}
 		b = b[width:]

@@ -96,7 +96,8 @@ func (n *network) Send(to Voter, message []byte) {
 	if len(l.queue) > 0 && (len(l.queue) >= linkMessagesMax || l.bytes+len(message) > linkBytesMax) {
 		return
 	}
-	l.queue, l.bytes = append(l.queue, message), l.bytes+len(message)
+	l.queue = append(l.queue, message)
+	l.bytes = l.bytes + len(message)
 	select {
 	case l.wake <- struct{}{}:
 	default:

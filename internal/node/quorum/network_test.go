@@ -90,7 +90,8 @@ func (n *node) Route(key wire.Key, _ int16, _ server.Kind) (server.Route, error)
 		n.requests.Add(1)
 		var response []byte
 		ready := make(chan struct{})
-		if err := q.Receive(c.Body, func(b []byte) { response = b; n.bytesOut.Add(int64(len(b))); close(ready) }); err != nil {
+		err := q.Receive(c.Body, func(b []byte) { response = b; n.bytesOut.Add(int64(len(b))); close(ready) })
+		if err != nil {
 			panic(err)
 		}
 		return server.Later(ready, func(r *server.Reply) { r.Buf = append(r.Buf, response...) }, nil)
@@ -120,7 +121,8 @@ func (s *site) start(id int, voters ...int) *node {
 	n.self = s.voter(id)
 	n.host, _, _ = strings.Cut(n.self.Address, ":")
 	s.runs++
-	n.identity, n.process = peer.Identity{ClusterID: "c", NodeID: n.self.ID, Incarnation: ident.UUID{1, s.runs}}, s.net.NewProcess(n.host)
+	n.identity = peer.Identity{ClusterID: "c", NodeID: n.self.ID, Incarnation: ident.UUID{1, s.runs}}
+	n.process = s.net.NewProcess(n.host)
 	e := env.Real()
 	e.Net, e.FS = n.process, n.fs
 	n.open.Store(nil)
@@ -176,7 +178,8 @@ func (s *site) isolate(id int) {
 func (s *site) within(limit time.Duration, what string, done func() bool) {
 	s.t.Helper()
 	for start := time.Now(); ; time.Sleep(max(limit/100, time.Millisecond)) {
-		if synctest.Wait(); done() {
+		synctest.Wait()
+		if done() {
 			return
 		}
 		if time.Since(start) >= limit {
@@ -272,7 +275,8 @@ func TestSilentLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 		leader := s.leader(700*time.Millisecond, without(all, old)...)
 		s.nodes[leader].propose("a")
 		time.Sleep(time.Minute)
-		if st := s.nodes[old].Status(); !errors.Is(st.NoLeader, ErrNoLeader) || !strings.Contains(st.NoLeader.Error(), s.nodes[leader].self.Address) {
+		st := s.nodes[old].Status()
+		if !errors.Is(st.NoLeader, ErrNoLeader) || !strings.Contains(st.NoLeader.Error(), s.nodes[leader].self.Address) {
 			s.t.Errorf("the isolated voter reports %v", st.NoLeader)
 		}
 		s.net.Heal()
@@ -351,7 +355,8 @@ func TestLeaderWithBadDiskIsReplaced(t *testing.T) {
 	}{
 		"full": {func(n *node, on bool) { n.full.Store(on) }, 100 * time.Millisecond},
 		"stuck": {func(n *node, on bool) {
-			if n.syncDelay.Store(0); on {
+			n.syncDelay.Store(0)
+			if on {
 				n.syncDelay.Store(int64(20 * time.Second))
 			}
 		}, 12 * time.Second},
@@ -389,7 +394,8 @@ func TestTransferLeadership(t *testing.T) {
 		time.Sleep(100 * time.Millisecond)
 		start := time.Now()
 		s.must(s.nodes[old].TransferLeadership(context.Background()))
-		if leader, _ := s.nodes[old].WatchLeader(); leader == nil || *leader != s.voter(alive) || time.Since(start) > 10*time.Millisecond {
+		leader, _ := s.nodes[old].WatchLeader()
+		if leader == nil || *leader != s.voter(alive) || time.Since(start) > 10*time.Millisecond {
 			s.t.Errorf("after %s, the leader is %v", time.Since(start), leader)
 		}
 	})
@@ -434,7 +440,8 @@ func TestObserverBecomesVoter(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
 		defer cancel()
-		if err := leader.AddVoter(ctx, s.voter(2)); !errors.Is(err, ErrVoterNotReady) && !errors.Is(err, context.DeadlineExceeded) {
+		err := leader.AddVoter(ctx, s.voter(2))
+		if !errors.Is(err, ErrVoterNotReady) && !errors.Is(err, context.DeadlineExceeded) {
 			s.t.Fatalf("adding a node that is not running: %v", err)
 		}
 		s.start(2)
@@ -451,7 +458,8 @@ func TestObserverBecomesVoter(t *testing.T) {
 		s.must(leader.AddVoter(context.Background(), Voter{ID: 2, Directory: s.voter(2).Directory}))
 		leader.propose("both")
 		s.applied(time.Second, append(want, "both"), 1, 2)
-		if st := s.nodes[2].Status(); !st.IsVoter || st.Voters[1].Voter != s.voter(2) || leader.bytesOut.Load()-sent > 5000 {
+		st := s.nodes[2].Status()
+		if !st.IsVoter || st.Voters[1].Voter != s.voter(2) || leader.bytesOut.Load()-sent > 5000 {
 			s.t.Errorf("after %d more bytes: %+v", leader.bytesOut.Load()-sent, st)
 		}
 	})
@@ -460,13 +468,16 @@ func TestObserverBecomesVoter(t *testing.T) {
 func TestVoterChangesThatWouldStopTheQuorumAreRefused(t *testing.T) {
 	onSite(t, func(s *site) {
 		id, all := s.found(3)
-		leader, dead, alive := s.nodes[id], without(all, id)[0], without(all, id)[1]
+		leader := s.nodes[id]
+		dead := without(all, id)[0]
+		alive := without(all, id)[1]
 		s.tune = func(o *Options) { o.Self.Address = "10.0.0.4:1" } // nothing listens there
 		s.start(4)
 		s.within(2*time.Second, "the observer fetches", func() bool { return len(leader.Observers()) == 1 })
 		ctx, cancel := context.WithTimeout(context.Background(), 3010*time.Millisecond)
 		defer cancel()
-		if err := leader.AddVoter(ctx, s.voter(4)); !errors.Is(err, ErrVoterNotReady) || !strings.Contains(err.Error(), "10.0.0.4:1") {
+		err := leader.AddVoter(ctx, s.voter(4))
+		if !errors.Is(err, ErrVoterNotReady) || !strings.Contains(err.Error(), "10.0.0.4:1") {
 			s.t.Errorf("adding an unreachable voter: %v", err)
 		}
 		s.kill(dead)
@@ -549,7 +560,8 @@ func TestSlowDownloadBlocksNobody(t *testing.T) {
 		propose := func() {
 			want = append(want, fmt.Sprintf("%1000d", len(want)))
 			start := time.Now()
-			if leader.propose(want[len(want)-1]); time.Since(start) > 0 {
+			leader.propose(want[len(want)-1])
+			if time.Since(start) > 0 {
 				s.t.Fatalf("a commit took %s", time.Since(start))
 			}
 		}
@@ -624,7 +636,8 @@ func TestDownloadCausesNoMessageStorm(t *testing.T) {
 		s.start(slow)
 		s.applied(5*time.Second, want, all...)
 		took := time.Since(start)
-		if n := s.nodes[slow].messages.Load() - before; took < 400*time.Millisecond || n > 20+int64(took/(10*time.Millisecond)) {
+		n := s.nodes[slow].messages.Load() - before
+		if took < 400*time.Millisecond || n > 20+int64(took/(10*time.Millisecond)) {
 			s.t.Errorf("the follower received %d messages in %v", n, took)
 		}
 	})

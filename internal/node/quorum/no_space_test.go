@@ -49,7 +49,8 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	killed := fs.Crash(memfs.All, 0)
 	full.Store(false)
 	for {
-		if _, err = r.Propose(context.Background(), []byte("d")); !errors.Is(err, ErrNoSpace) {
+		_, err = r.Propose(context.Background(), []byte("d"))
+		if !errors.Is(err, ErrNoSpace) {
 			break
 		}
 		<-time.After(time.Millisecond) // until the loop tries again

@@ -45,7 +45,8 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 	if indexOfVoter(q.state.voters, raftID(m.from.Directory)) < 0 {
 		// An observer counts as caught up if it has everything that was committed at its previous
 		// fetch, because under constant load it never has the newest entry.
-		if c.End = m.applied.end(); c.End >= q.applied.end() || c.endAtFetch > 0 && c.End >= c.endAtFetch {
+		c.End = m.applied.end()
+		if c.End >= q.applied.end() || c.endAtFetch > 0 && c.End >= c.endAtFetch {
 			c.LastCaughtUp = c.LastFetch
 		}
 		c.endAtFetch = q.applied.end()

@@ -182,7 +182,8 @@ func TestReadWaitsForObservedStateToCommit(t *testing.T) {
 	close(gate)
 	<-done
 	r.stop()
-	if got, want := strings.Join(order, ", "), "read decided 2, write 1 <nil>, read 1 <nil>"; got != want {
+	got, want := strings.Join(order, ", "), "read decided 2, write 1 <nil>, read 1 <nil>"
+	if got != want {
 		t.Errorf("order: %s, want %s", got, want)
 	}
 }
@@ -314,7 +315,9 @@ func TestUncommittedBytesAreBounded(t *testing.T) {
 	defer r.stop()
 	<-r.machine.elected
 	const n = 7
-	gate, blocked, done := make(chan struct{}), make(chan struct{}), make(chan error, n)
+	gate := make(chan struct{})
+	blocked := make(chan struct{})
+	done := make(chan error, n)
 	submit(t, r, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { close(blocked); <-gate; return nil }})
 	<-blocked
 	for i := range n {

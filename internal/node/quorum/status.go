@@ -131,7 +131,9 @@ func (p *published) withdrawLeader(cause error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.mu.status
-	s.Leader, s.Leading, s.NoLeader = nil, false, fmt.Errorf("%w: %w", ErrNoLeader, cause)
+	s.Leader = nil
+	s.Leading = false
+	s.NoLeader = fmt.Errorf("%w: %w", ErrNoLeader, cause)
 	p.setLocked(s)
 }
 

@@ -302,6 +302,10 @@ func (s *storage) reset(to entryID) error {
 	if err := s.log.Reset(to.end()); err != nil {
 		return fmt.Errorf("restart the metadata log at offset %d: %w", to.end(), err)
 	}
-	s.snap, s.tail, s.tailBytes, s.unsynced, s.durable = to, nil, 0, false, to.end()
+	s.snap = to
+	s.tail = nil
+	s.tailBytes = 0
+	s.unsynced = false
+	s.durable = to.end()
 	return nil
 }

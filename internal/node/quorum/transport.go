@@ -207,7 +207,9 @@ func (q *Quorum) recordContact(from Voter) *contact {
 		c = &contact{VoterStatus: VoterStatus{End: -1, LastCaughtUp: moldau.NoTimestamp}}
 		q.contacts[id] = c
 	}
-	c.Voter, c.heardAt, c.LastFetch = from, now, moldau.Timestamp(now.UnixMilli())
+	c.Voter = from
+	c.heardAt = now
+	c.LastFetch = moldau.Timestamp(now.UnixMilli())
 	c.steppedAt = q.now
 	c.listenedAt = q.listening.clock
 	return c

@@ -185,7 +185,8 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 	}
 	q.setVoters(voters, e.GetIndex())
 	q.o.Logger.Info("metadata quorum voters changed", "offset", at, "voters", fmt.Sprint(voters))
-	if lead := q.node.BasicStatus().Lead; change.GetType() == pb.ConfChangeRemoveNode && change.GetNodeId() == lead && lead != raft.None {
+	lead := q.node.BasicStatus().Lead
+	if change.GetType() == pb.ConfChangeRemoveNode && change.GetNodeId() == lead && lead != raft.None {
 		q.forgetLeader() // it steps down when it applies this entry
 	}
 	return nil

@@ -146,7 +146,9 @@ func (m *Manager) resolve(kind Kind, c Client) limit {
 	}
 	_, name, _ := strings.Cut(c.Principal, ":")
 	type entity = metadata.QuotaEntity
-	user, client, def := named(name), named(c.ClientID), named("")
+	user := named(name)
+	client := named(c.ClientID)
+	def := named("")
 	l := m.firstLimit(kind,
 		entity{User: user, ClientID: client}, entity{User: user, ClientID: def}, entity{User: user},
 		entity{User: def, ClientID: client}, entity{User: def, ClientID: def}, entity{User: def},
@@ -211,7 +213,8 @@ func (m *Manager) bucketLocked(l limit, now time.Time) *bucket {
 	}
 	key := l.key
 	if len(m.mu.buckets) >= bucketsMax {
-		if key.entity = l.configured; m.mu.buckets[key] != nil {
+		key.entity = l.configured
+		if m.mu.buckets[key] != nil {
 			return m.mu.buckets[key]
 		}
 	}

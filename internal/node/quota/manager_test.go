@@ -26,7 +26,9 @@ func newManager(kind Kind, quotas map[entity]float64) *Manager {
 
 // TestPrecedence checks the order of S-50.
 func TestPrecedence(t *testing.T) {
-	user, client, def := named("alice"), named("app"), named("")
+	user := named("alice")
+	client := named("app")
+	def := named("")
 	order := []entity{
 		{User: user, ClientID: client}, {User: user, ClientID: def}, {User: user},
 		{User: def, ClientID: client}, {User: def, ClientID: def}, {User: def}, {ClientID: client}, {ClientID: def},

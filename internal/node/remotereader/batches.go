@@ -42,7 +42,8 @@ func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 		}
 		err = write(data[p.from:p.to])
 		r.mu.Lock()
-		if p.entry.responses--; p.to < len(data) {
+		p.entry.responses--
+		if p.to < len(data) {
 			r.returnLocked(p.entry, partialLease)
 		} else {
 			r.returnLocked(p.entry, 0)
@@ -51,7 +52,8 @@ func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 			r.topicLocked(b.topic).Bytes += int64(p.to - p.from)
 		}
 		r.mu.Unlock()
-		if b.pieces = b.pieces[1:]; err != nil {
+		b.pieces = b.pieces[1:]
+		if err != nil {
 			return err
 		}
 	}

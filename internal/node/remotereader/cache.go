@@ -108,7 +108,8 @@ func (e *entry) moveTo(l *list.List) {
 	if e.list != nil {
 		e.list.Remove(e.element)
 	}
-	if e.list, e.element = l, nil; l != nil {
+	e.list, e.element = l, nil
+	if l != nil {
 		e.element = l.PushBack(e)
 	}
 }
@@ -189,7 +190,9 @@ func (r *Reader) freeLocked(e *entry) {
 		r.buffers.Put((*chunkBuffer)(e.data[:remote.ChunkBytes]))
 	}
 	e.moveTo(nil)
-	e.bytes, e.data, e.index = 0, nil, nil
+	e.bytes = 0
+	e.data = nil
+	e.index = nil
 }
 
 // chunkBuffer is the memory of a chunk of the usual size. Reusing it spares the garbage collector
@@ -221,7 +224,8 @@ func (r *Reader) makeRoomLocked(n int64, requested bool, now time.Time) bool {
 	}
 	for el := r.mu.chunks.Front(); el != nil && !fits(); {
 		e := el.Value.(*entry)
-		if el = el.Next(); e.isEvictable(now) {
+		el = el.Next()
+		if e.isEvictable(now) {
 			r.removeLocked(e)
 		}
 	}

@@ -259,7 +259,9 @@ func (r *Reader) finishLoad(unloaded []*entry, err error) {
 	if err != nil {
 		e := unloaded[0]
 		r.freeLocked(e)
-		e.state, e.err, e.usedAt = failed, err, now
+		e.state = failed
+		e.err = err
+		e.usedAt = now
 		e.wakeWaiters()
 		for _, e := range unloaded[1:] {
 			r.removeLocked(e)

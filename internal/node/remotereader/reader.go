@@ -91,8 +91,10 @@ var errStopped = errors.New("the broker is shutting down")
 func New(opt Options) *Reader {
 	r := &Reader{opt: opt}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
-	r.mu.entries, r.mu.streams = make(map[entryKey]*entry), make(map[streamKey]stream)
-	r.mu.failures, r.mu.topics = make(map[failureKey]failure), make(map[string]*TopicStats)
+	r.mu.entries = make(map[entryKey]*entry)
+	r.mu.streams = make(map[streamKey]stream)
+	r.mu.failures = make(map[failureKey]failure)
+	r.mu.topics = make(map[string]*TopicStats)
 	r.Configure(opt.Settings)
 	return r
 }
@@ -144,7 +146,8 @@ func (r *Reader) sweep() {
 	now := r.now()
 	r.expireEntriesLocked(now)
 	r.expireStreamsLocked(now)
-	if r.mu.sweep = nil; len(r.mu.entries)+len(r.mu.streams) > 0 {
+	r.mu.sweep = nil
+	if len(r.mu.entries)+len(r.mu.streams) > 0 {
 		r.scheduleSweepLocked()
 	}
 }

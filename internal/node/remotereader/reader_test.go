@@ -139,7 +139,8 @@ func (f *fixture) consume(l *testLog, at, end moldau.Offset, maxBytes int, pause
 			f.t.Errorf("%v at offset %d: %+v, %v", l.Name, at, res, err)
 			return
 		}
-		if used, limit := f.stats().CacheBytes, max(f.Settings().CacheBytes, int64(l.batchBytes)); used > limit {
+		used, limit := f.stats().CacheBytes, max(f.Settings().CacheBytes, int64(l.batchBytes))
+		if used > limit {
 			f.t.Errorf("the cache has %d bytes, more than %d", used, limit)
 		}
 		f.send(l, at, res)
@@ -169,11 +170,14 @@ func TestReadAheadHidesLatency(t *testing.T) {
 				if got := int(took / latency); got > tc.roundTrips {
 					f.t.Errorf("took %d round trips and %d requests, want at most %d", got, f.store.Requests("get"), tc.roundTrips)
 				}
-				if got, want := f.store.BytesRead(), l.Segments.Bytes()+int64(l.Segments.Len())*int64(l.Segments.At(0).IndexBytes); got != want {
+				got := f.store.BytesRead()
+				want := l.Segments.Bytes() + int64(l.Segments.Len())*int64(l.Segments.At(0).IndexBytes)
+				if got != want {
 					f.t.Errorf("downloaded %d bytes, want %d", got, want)
 				}
 				time.Sleep(idleLifetime + 2*sweepInterval)
-				if s := f.stats(); s.CacheBytes+s.IndexCacheBytes != 0 || s.Streams != 0 || s.Topics[0].Bytes != l.Segments.Bytes() {
+				s := f.stats()
+				if s.CacheBytes+s.IndexCacheBytes != 0 || s.Streams != 0 || s.Topics[0].Bytes != l.Segments.Bytes() {
 					f.t.Errorf("idle reader: %+v", s)
 				}
 			})
@@ -200,7 +204,8 @@ func TestOnlyNecessaryBytesAreDownloaded(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withReader(t, nil, func(f *fixture) {
 				tc.read(f, f.upload(0, 1, 200, 100_000))
-				if time.Sleep(time.Second); f.store.BytesRead() > tc.bytesMax {
+				time.Sleep(time.Second)
+				if f.store.BytesRead() > tc.bytesMax {
 					f.t.Errorf("downloaded %d bytes, want at most %d", f.store.BytesRead(), tc.bytesMax)
 				}
 			})
@@ -210,7 +215,11 @@ func TestOnlyNecessaryBytesAreDownloaded(t *testing.T) {
 
 func TestEveryReaderProgressesWithASmallCache(t *testing.T) {
 	for _, cacheBytes := range []int64{mib, 6 * mib} {
-		withReader(t, func(s *config.RemoteStorage) { s.CacheBytes, s.IndexCacheBytes, s.ReaderThreads = cacheBytes, 1, 3 }, func(f *fixture) {
+		withReader(t, func(s *config.RemoteStorage) {
+			s.CacheBytes = cacheBytes
+			s.IndexCacheBytes = 1
+			s.ReaderThreads = 3
+		}, func(f *fixture) {
 			var readers sync.WaitGroup
 			var total int64
 			for i := range int32(10) {
@@ -244,7 +253,8 @@ func TestStalledClientDoesNotBlockOthers(t *testing.T) {
 		if took := elapsed(func() { f.consume(other, 0, other.End, mib, 0) }); took > 3*lease {
 			t.Errorf("the other reader took %v", took)
 		}
-		if client.Wait(); f.stats().Reloads != 1 {
+		client.Wait()
+		if f.stats().Reloads != 1 {
 			t.Errorf("%d chunks were downloaded again, want 1", f.stats().Reloads)
 		}
 	})
@@ -323,13 +333,15 @@ func TestFailuresAreReportedUntilRepaired(t *testing.T) {
 				if n := f.store.Requests("get") - before; n > 10 {
 					f.t.Errorf("300 fetches in 3 seconds caused %d requests", n)
 				}
-				if errs := f.Warnings(); len(errs) != 1 || !strings.Contains(errs[0], tc.want.Error()) || strings.Count(f.logs.String(), "partition=t-0") != 1 {
+				errs := f.Warnings()
+				if len(errs) != 1 || !strings.Contains(errs[0], tc.want.Error()) || strings.Count(f.logs.String(), "partition=t-0") != 1 {
 					f.t.Errorf("failures %v, log:\n%s", errs, &f.logs)
 				}
 				f.store.SetDown(false)
 				f.upload(0, 2, 40, 100_000)
 				time.Sleep(2 * errorLifetime)
-				if f.consume(l, tc.failsAt, l.End, mib, 0); len(f.Warnings()) != 0 {
+				f.consume(l, tc.failsAt, l.End, mib, 0)
+				if len(f.Warnings()) != 0 {
 					f.t.Errorf("failures after the repair: %v", f.Warnings())
 				}
 			})
@@ -374,7 +386,8 @@ func TestTimestampLookupsReadOneChunk(t *testing.T) {
 			t.Errorf("by time: %+v, %v, %v after %d requests", match, found, err, f.store.Requests("get"))
 		}
 		match.Timestamp = moldau.NoTimestamp
-		if match, err = f.MaxTimestamp(f.t.Context(), &l.Log, match); err != nil || match.Offset != 119 || f.store.Requests("get") != 4 {
+		match, err = f.MaxTimestamp(f.t.Context(), &l.Log, match)
+		if err != nil || match.Offset != 119 || f.store.Requests("get") != 4 {
 			t.Errorf("maximum: %+v, %v after %d requests", match, err, f.store.Requests("get"))
 		}
 	})

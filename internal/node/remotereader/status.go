@@ -33,7 +33,8 @@ func (r *Reader) recordFailure(it *item, err error) {
 		return // retention or the deletion of the topic has removed the object during the read
 	}
 	var key failureKey
-	event, remedy := "remote read failed; consumers retry", "check the object store"
+	event := "remote read failed; consumers retry"
+	remedy := "check the object store"
 	if remote.IsDamaged(err) {
 		key = it.object.key(0)
 		event = "remote segment is missing or corrupt; consumers cannot read past it"
@@ -120,8 +121,11 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	s := r.mu.stats
-	s.CacheBytes, s.IndexCacheBytes, s.Streams = r.mu.chunkBytes, r.mu.indexBytes, r.mu.windows
-	s.Running, s.Queued = r.mu.running, r.mu.indexQueue.Len()+r.mu.chunkQueue.Len()
+	s.CacheBytes = r.mu.chunkBytes
+	s.IndexCacheBytes = r.mu.indexBytes
+	s.Streams = r.mu.windows
+	s.Running = r.mu.running
+	s.Queued = r.mu.indexQueue.Len() + r.mu.chunkQueue.Len()
 	r.expireFailuresLocked(r.now())
 	for key := range r.mu.failures {
 		if key != (failureKey{}) {
@@ -130,7 +134,8 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 	}
 	for _, name := range slices.Sorted(maps.Keys(r.mu.topics)) {
 		t := r.mu.topics[name]
-		if s.Total.add(t); exists(name) {
+		s.Total.add(t)
+		if exists(name) {
 			s.Topics = append(s.Topics, *t)
 		} else {
 			r.mu.stats.Total.add(t)
@@ -141,5 +146,7 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 }
 
 func (t *TopicStats) add(other *TopicStats) {
-	t.Bytes, t.Requests, t.Errors = t.Bytes+other.Bytes, t.Requests+other.Requests, t.Errors+other.Errors
+	t.Bytes = t.Bytes + other.Bytes
+	t.Requests = t.Requests + other.Requests
+	t.Errors = t.Errors + other.Errors
 }

@@ -101,7 +101,8 @@ func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.S
 					next = i
 				}
 			}
-			if last = next; next < 0 || !yield(next) {
+			last = next
+			if next < 0 || !yield(next) {
 				return
 			}
 		}

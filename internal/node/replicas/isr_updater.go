@@ -82,7 +82,8 @@ func (u *ISRUpdater) enqueue(p *partition.Partition) bool {
 	if u.mu.queued == nil {
 		u.mu.queued = make(map[*partition.Partition]bool)
 	}
-	u.mu.queued[p], u.mu.queue = true, append(u.mu.queue, p)
+	u.mu.queued[p] = true
+	u.mu.queue = append(u.mu.queue, p)
 	return true
 }
 
@@ -196,7 +197,9 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 // AlterPartitionRequest returns the version 3 request that proposes changes.
 func AlterPartitionRequest(self ident.BrokerID, epoch ident.BrokerEpoch, changes []ISRChange) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
-	req.Version, req.BrokerID, req.BrokerEpoch = 3, int32(self), int64(epoch)
+	req.Version = 3
+	req.BrokerID = int32(self)
+	req.BrokerEpoch = int64(epoch)
 	topics := make(map[ident.TopicID]int) // index in req.Topics
 	for _, c := range changes {
 		i, ok := topics[c.Partition.ID]
@@ -223,7 +226,8 @@ func AnswerISRChanges(changes []ISRChange, resp *kmsg.AlterPartitionResponse) []
 		topic ident.TopicID
 		index int32
 	}
-	answers, fallback := make(map[key]errcode.Code), errcode.RequestTimedOut
+	answers := make(map[key]errcode.Code)
+	fallback := errcode.RequestTimedOut
 	switch {
 	case resp == nil:
 	case resp.ErrorCode != 0:

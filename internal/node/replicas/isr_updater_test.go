@@ -23,7 +23,9 @@ import (
 
 // leadersWithSilentFollower returns n partitions led by broker 1, with broker 2 in the ISR.
 func leadersWithSilentFollower(t *testing.T, n int32, maxLag time.Duration) *partition.Table {
-	fs, table, both := memfs.New(), partition.NewTable(), []ident.BrokerID{1, 2}
+	fs := memfs.New()
+	table := partition.NewTable()
+	both := []ident.BrokerID{1, 2}
 	flusher := partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)
 	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: 1 << 60, ReplicaLagMax: maxLag}
 	for i := range n {
@@ -57,7 +59,8 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 			Image: metadata.Empty, BrokerEpoch: func() ident.BrokerEpoch { return 1 },
 			Request: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 				topic := req.(*kmsg.AlterPartitionRequest).Topics[0]
-				if sizes = append(sizes, len(topic.Partitions)); len(sizes) <= 2 {
+				sizes = append(sizes, len(topic.Partitions))
+				if len(sizes) <= 2 {
 					<-ctx.Done()
 					return nil, ctx.Err()
 				}

@@ -95,7 +95,8 @@ func New(opt Options) *Manager {
 		clock: opt.Clock, assignDirectory: opt.AssignDirectory, updating: make(chan struct{}, 1),
 		flushingTopics: make(map[string]bool),
 	}
-	m.repairs.mu.requested, m.repairs.wake = make(map[*partition.Partition]int32), make(chan struct{}, 1)
+	m.repairs.mu.requested = make(map[*partition.Partition]int32)
+	m.repairs.wake = make(chan struct{}, 1)
 	m.repairs.reported = make(chan struct{})
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m

@@ -18,7 +18,8 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 	m.image = delta.New
 	c := m.newReconciler(delta.New)
 	c.logs.DependOn(delta.New)
-	flushingChanged, topicsDeleted := m.trackFlushingTopics(delta), false
+	flushingChanged := m.trackFlushingTopics(delta)
+	topicsDeleted := false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:

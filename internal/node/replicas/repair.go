@@ -105,7 +105,8 @@ func (m *Manager) RunRepairs(ctx context.Context) {
 		pass := m.repair()
 		if len(pass.replace) > 0 { // slow down if the replacements keep failing too
 			now := m.clock.Now()
-			if replacements++; now.Sub(replacedAt) > time.Minute {
+			replacements++
+			if now.Sub(replacedAt) > time.Minute {
 				replacements = 1
 			}
 			replacedAt = now
@@ -259,7 +260,8 @@ func (m *Manager) endCopy(p *partition.Partition) {
 	if !m.repairs.copying[p] {
 		return
 	}
-	if delete(m.repairs.copying, p); len(m.repairs.copying) == 0 {
+	delete(m.repairs.copying, p)
+	if len(m.repairs.copying) == 0 {
 		m.logger.Info("the repair has finished; all replaced replicas are in sync")
 	}
 }

@@ -121,7 +121,8 @@ func New(ctx context.Context, opt Options) (*Authenticator, error) {
 		default:
 			m.begin = newScram(opt, c).begin
 		}
-		a.mechanisms[c.Name], a.names = m, append(a.names, c.Name)
+		a.mechanisms[c.Name] = m
+		a.names = append(a.names, c.Name)
 	}
 	return a, nil
 }

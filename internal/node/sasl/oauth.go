@@ -33,7 +33,8 @@ func (o *oauth) step(ctx context.Context, message []byte) (stepResult, error) {
 	result.user, result.expiry, err = o.validator.Validate(ctx, token)
 	switch {
 	case err != nil:
-		result.challenge, result.rejected = []byte(`{"status":"invalid_token"}`), err
+		result.challenge = []byte(`{"status":"invalid_token"}`)
+		result.rejected = err
 	case authorizationID != "" && authorizationID != result.user:
 		return result, errOtherIdentity
 	default:

@@ -79,7 +79,9 @@ func mustNewOAuth(t *testing.T, c config.OAuth) *oauth {
 
 func TestTokenValidation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		o, key, now := mustNewOAuth(t, oauthConfig(t)), signingKey("a"), time.Now().Unix()
+		o := mustNewOAuth(t, oauthConfig(t))
+		key := signingKey("a")
+		now := time.Now().Unix()
 		otherKey := signingKey("b")
 		otherKey.KeyID = "a"
 		payload := strings.Split(newToken(t, key, nil), ".")[1]
@@ -125,7 +127,8 @@ func TestKeyRotation(t *testing.T) {
 		o := mustNewOAuth(t, c)
 		expect := func(when, id string, accepted bool) {
 			t.Helper()
-			if _, _, err := o.validator.Validate(t.Context(), newToken(t, signingKey(id), nil)); (err == nil) != accepted {
+			_, _, err := o.validator.Validate(t.Context(), newToken(t, signingKey(id), nil))
+			if (err == nil) != accepted {
 				t.Errorf("%s: key %s: %v", when, id, err)
 			}
 		}

@@ -43,7 +43,8 @@ func (p *plain) step(ctx context.Context, token []byte) (stepResult, error) {
 	if len(fields) != 3 || fields[1] == "" || fields[2] == "" {
 		return stepResult{}, errors.New("malformed message: expected an authorization ID, a username and a password")
 	}
-	authorizationID, result := fields[0], stepResult{user: fields[1]}
+	authorizationID := fields[0]
+	result := stepResult{user: fields[1]}
 	if err := p.verify(ctx, fields[2], &result); err != nil {
 		return result, err
 	}
@@ -58,7 +59,9 @@ func (p *plain) step(ctx context.Context, token []byte) (stepResult, error) {
 func (p *plain) verify(ctx context.Context, password string, result *stepResult) error {
 	user := result.user
 	want, isStatic := p.config.Users[user]
-	a, b := sha256.Sum256([]byte(password)), sha256.Sum256([]byte(want)) // hides the length of want
+	// hides the length of want
+	a := sha256.Sum256([]byte(password))
+	b := sha256.Sum256([]byte(want))
 	matchesStatic := subtle.ConstantTimeCompare(a[:], b[:]) == 1 && isStatic
 	if !matchesStatic && !p.config.StoredUsers {
 		return errBadCredentials

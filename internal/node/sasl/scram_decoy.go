@@ -47,7 +47,8 @@ func (m *scramMechanism) decoyShape(im *metadata.Image, user string) credentialS
 		if shape := shapeOf(c); c.Mechanism == m.id && !slices.Contains(shapes, shape) {
 			shapes = append(shapes, shape)
 		}
-		if samples++; samples == shapeSamplesMax {
+		samples++
+		if samples == shapeSamplesMax {
 			break
 		}
 	}

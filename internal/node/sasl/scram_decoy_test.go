@@ -37,12 +37,14 @@ func TestUnknownUsersLookLikeStoredOnes(t *testing.T) {
 	for i := range users {
 		user := fmt.Sprint("unknown-", i)
 		f := lookUp(user, java, binary, otherMechanism)
-		shapes[shapeOf(&schema.ScramCredential{Salt: []byte(f.Salt), Iterations: int32(f.Iters)})], salts[f.Salt] = true, true
+		shapes[shapeOf(&schema.ScramCredential{Salt: []byte(f.Salt), Iterations: int32(f.Iters)})] = true
+		salts[f.Salt] = true
 		if after := lookUp(user, java, binary, &another); after != f {
 			t.Errorf("%s: other users have changed %+v to %+v", user, f, after)
 		}
 	}
-	if want := map[credentialShape]bool{{8192, 0}: true, {5000, 40}: true}; !maps.Equal(shapes, want) || len(salts) != users {
+	want := map[credentialShape]bool{{8192, 0}: true, {5000, 40}: true}
+	if !maps.Equal(shapes, want) || len(salts) != users {
 		t.Errorf("%d different salts with the shapes %v, want %d with %v", len(salts), shapes, users, want)
 	}
 }

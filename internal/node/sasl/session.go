@@ -112,7 +112,8 @@ func (s *session) handshake(c *server.Call) server.Pending {
 	}
 	resp := req.ResponseKind().(*kmsg.SASLHandshakeResponse)
 	resp.SupportedMechanisms = s.a.names
-	s.mechanism, s.raw = req.(*kmsg.SASLHandshakeRequest).Mechanism, c.Version == 0
+	s.mechanism = req.(*kmsg.SASLHandshakeRequest).Mechanism
+	s.raw = c.Version == 0
 	m, ok := s.a.mechanisms[s.mechanism]
 	if !ok {
 		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s", s.mechanism, strings.Join(s.a.names, ", "))
@@ -177,7 +178,10 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 		s.a.Reauthentications.Add(1)
 	}
 	s.a.opt.Audit.Login(auditClient(c, c.Principal), s.mechanism)
-	s.exchange, s.user, s.loginMechanism, s.expiry = nil, result.user, s.mechanism, time.Time{}
+	s.exchange = nil
+	s.user = result.user
+	s.loginMechanism = s.mechanism
+	s.expiry = time.Time{}
 	s.confirm = result.confirm
 	s.needsHello = result.isNodeLogin && !c.Internal()
 	lifetime = s.a.mechanisms[s.mechanism].sessionMax

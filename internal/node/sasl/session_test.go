@@ -81,7 +81,8 @@ func TestSessionEndsWithTheToken(t *testing.T) {
 func TestRejectedTokenIsFinal(t *testing.T) {
 	s := newTestSession(newTestAuthenticator(t))
 	s.handshake(1, config.OAuthBearer)
-	if resp := s.authenticate(bearerMessage("x")); resp.ErrorCode != 0 || string(resp.SASLAuthBytes) != `{"status":"invalid_token"}` {
+	resp := s.authenticate(bearerMessage("x"))
+	if resp.ErrorCode != 0 || string(resp.SASLAuthBytes) != `{"status":"invalid_token"}` {
 		t.Errorf("got %+v, want the error challenge of RFC 7628", resp)
 	}
 	if resp := s.authenticate(bearerMessage(newToken(t, signingKey("a"), nil))); resp.ErrorCode == 0 || s.isServed(time.Now()) {

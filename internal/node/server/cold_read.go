@@ -77,11 +77,13 @@ type coldBurst struct {
 // consumers. It does not pause if no Produce request completed during the burst. It never pauses a
 // follower, which must read faster than producers write; the replication throttle limits those.
 func (c *conn) throttleColdRead(bytes int) {
-	if c.coldBurst.bytes += bytes; c.internal.Load() || c.coldBurst.bytes < coldBurstBytes {
+	c.coldBurst.bytes += bytes
+	if c.internal.Load() || c.coldBurst.bytes < coldBurstBytes {
 		return
 	}
 	before := c.coldBurst.produced
-	if c.coldBurst = (coldBurst{produced: c.srv.metrics.Request(wire.Produce).TotalTime.Count()}); c.coldBurst.produced != before {
+	c.coldBurst = (coldBurst{produced: c.srv.metrics.Request(wire.Produce).TotalTime.Count()})
+	if c.coldBurst.produced != before {
 		_ = env.Sleep(c.srv.ctx, c.srv.opt.Env.Clock, coldPause) // on shutdown, the next write fails
 	}
 }

@@ -26,7 +26,8 @@ func TestColdReadBypassesPageCache(t *testing.T) {
 	}
 	defer f.Close()
 	_, err = f.WriteAt(content, 0)
-	if err = errors.Join(err, f.Sync(), os.Remove(f.Name())); err != nil { // retention may delete a segment during a read
+	err = errors.Join(err, f.Sync(), os.Remove(f.Name()))
+	if err != nil { // retention may delete a segment during a read
 		t.Fatal(err)
 	}
 	regions := make(chan Region, 1)
@@ -49,7 +50,8 @@ func TestColdReadBypassesPageCache(t *testing.T) {
 	}
 	evict := func() {
 		t.Helper()
-		if err := unix.Fadvise(int(f.(env.OSFile).Fd()), 0, 0, unix.FADV_DONTNEED); err != nil || env.Resident(f, 0, len(content)) {
+		err := unix.Fadvise(int(f.(env.OSFile).Fd()), 0, 0, unix.FADV_DONTNEED)
+		if err != nil || env.Resident(f, 0, len(content)) {
 			t.Skip("the temporary directory's file system does not evict pages", err)
 		}
 	}

@@ -17,7 +17,8 @@ func TestColdReadPausesConsumersButNotFollowers(t *testing.T) {
 			c := &conn{srv: s, coldBurst: coldBurst{produced: -1}} // as if a Produce request had completed since
 			c.internal.Store(internal)
 			start := time.Now()
-			if c.throttleColdRead(coldBurstBytes); time.Since(start) != want {
+			c.throttleColdRead(coldBurstBytes)
+			if time.Since(start) != want {
 				t.Errorf("internal connection: %v; paused for %v, want %v", internal, time.Since(start), want)
 			}
 		}

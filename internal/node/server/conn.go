@@ -238,19 +238,26 @@ func (c *conn) handle(f *Frame) error {
 		return err
 	}
 	if !c.hadRequest && !isLoginRequest(head.Key) {
-		if c.hadRequest = true; head.Key != wire.Hello {
+		c.hadRequest = true
+		if head.Key != wire.Hello {
 			c.setSocketBuffers()
 		}
 	}
 	call := &c.call
-	call.Key, call.Version, call.Arrived, call.Body, call.Frame = head.Key, head.Version, now, body, f
+	call.Key = head.Key
+	call.Version = head.Version
+	call.Arrived = now
+	call.Body = body
+	call.Frame = f
 	call.BlockedAt = time.Time{}
 	if string(c.clientID) != string(head.ClientID) {
 		c.clientID = append(c.clientID[:0], head.ClientID...)
 		call.ClientID = string(c.clientID)
 	}
 	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
-	p.raw, p.internal, c.memoryWait = raw, call.Internal(), 0
+	p.raw = raw
+	p.internal = call.Internal()
+	c.memoryWait = 0
 	if err := c.runWithRecover(&p, func() { p.Pending = c.dispatch(call) }); err != nil {
 		return err
 	}

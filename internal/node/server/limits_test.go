@@ -179,7 +179,9 @@ func TestBudget(t *testing.T) {
 				return NoResponse()
 			}},
 		}, func(o *Options) { o.Limits.RequestMemory = 1000 })
-		holder, waiter, loser := h.dial(), h.dial(), h.dial()
+		holder := h.dial()
+		waiter := h.dial()
+		loser := h.dial()
 		send(t, holder, request(wire.Produce, 1, make([]byte, 900))) // takes 1024
 		synctest.Wait()
 		send(t, waiter, request(wire.Metadata, 2, nil)[:5])
@@ -298,7 +300,9 @@ func TestListenerConnectionLimit(t *testing.T) {
 				t.Fatalf("%d connections were accepted, want %d", got, want)
 			}
 		}
-		first, second, third := h.dial(), h.dial(), h.dial()
+		first := h.dial()
+		second := h.dial()
+		third := h.dial()
 		expectAccepted(2)
 		first.Close()
 		expectAccepted(3)
@@ -320,7 +324,8 @@ func TestListenerConnectionLimit(t *testing.T) {
 func TestListenerConnectionRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
-			o.Limits.ConnectionRate, o.Limits.ListenerConnectionRate = 100, map[string]int{"PLAINTEXT": 2}
+			o.Limits.ConnectionRate = 100
+			o.Limits.ListenerConnectionRate = map[string]int{"PLAINTEXT": 2}
 		})
 		start := time.Now()
 		for range 10 {
@@ -377,7 +382,9 @@ func TestConnectionsPerIP(t *testing.T) {
 			expect(t, nc, 1)
 			return true
 		}
-		a, b, c := pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1"), pipes.connect("192.0.2.1")
+		a := pipes.connect("192.0.2.1")
+		b := pipes.connect("192.0.2.1")
+		c := pipes.connect("192.0.2.1")
 		other := pipes.connect("192.0.2.2")
 		if !isServed(a) || !isServed(b) || isServed(c) || !isServed(other) {
 			t.Error("want only the third connection from one address to be rejected")
@@ -407,7 +414,8 @@ func TestConnectionLimitsChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		pipes := &pipeNet{accepts: make(chan net.Conn), closed: make(chan struct{})}
 		h := start(t, pipes, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
-			o.Limits.ConnectionsPerIP, o.Limits.ConnectionsOf = 1, map[string]int{"192.0.2.2": 2, "192.0.2.3": 0}
+			o.Limits.ConnectionsPerIP = 1
+			o.Limits.ConnectionsOf = map[string]int{"192.0.2.2": 2, "192.0.2.3": 0}
 		})
 		served := func(ip string) bool {
 			nc := pipes.connect(ip)

@@ -19,7 +19,9 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 			wire.Metadata:    {Handle: func(c *Call) Pending { c.SetClientSoftware("kafka", long); return echo(c) }},
 			wire.Fetch:       {Overlap: true, Handle: func(*Call) Pending { return Later(gate, func(*Reply) {}, nil) }},
 		}, nil)
-		identified, other, disconnected := h.dial(), h.dial(), h.dial()
+		identified := h.dial()
+		other := h.dial()
+		disconnected := h.dial()
 		send(t, identified, request(wire.Metadata, 1, nil))
 		expect(t, identified, 1)
 		send(t, other, request(wire.ListOffsets, 1, nil))
@@ -32,7 +34,8 @@ func TestClientsAndWaitingResponsesAreCounted(t *testing.T) {
 		if got := m.Clients(); !slices.Equal(got, want) {
 			t.Errorf("clients are %v, want %v", got, want)
 		}
-		if fetch, all := m.Request(wire.Fetch).Parked.Load(), m.Parked.Load(); fetch != 1 || all != 1 {
+		fetch, all := m.Request(wire.Fetch).Parked.Load(), m.Parked.Load()
+		if fetch != 1 || all != 1 {
 			t.Errorf("%d fetches and %d responses wait, want 1 and 1", fetch, all)
 		}
 		close(gate)
@@ -68,7 +71,10 @@ func TestWaitingIsNotWork(t *testing.T) {
 			nc.Close()
 			h.Close()
 			m := h.Metrics().Request(wire.Fetch)
-			if total, worked, waited := m.TotalTime.Sum(), m.WorkTime.Sum(), m.WaitTime.Sum(); total != 7*time.Second || worked != 2*time.Second || waited != 5*time.Second {
+			total := m.TotalTime.Sum()
+			worked := m.WorkTime.Sum()
+			waited := m.WaitTime.Sum()
+			if total != 7*time.Second || worked != 2*time.Second || waited != 5*time.Second {
 				t.Errorf("overlap %v: %v in all, %v of work, %v of waiting; want 7s, 2s and 5s", overlap, total, worked, waited)
 			}
 		})

@@ -65,7 +65,8 @@ func (c *conn) readFrame() (*Frame, error) {
 
 // frameSize returns the size of the next request, if the connection may send that much.
 func (c *conn) frameSize() (int, error) {
-	prefix, limit := [4]byte(c.in[c.r:]), c.srv.opt.Limits.FrameMax
+	prefix := [4]byte(c.in[c.r:])
+	limit := c.srv.opt.Limits.FrameMax
 	if c.internal.Load() {
 		limit = max(limit, internalFrameMax)
 	}

@@ -52,7 +52,9 @@ func (w *writeBatch) recycle() {
 	}
 	clear(w.copies)
 	clear(w.pieces)
-	w.pieces, w.copies, w.size = w.pieces[:0], w.copies[:0], 0
+	w.pieces = w.pieces[:0]
+	w.copies = w.copies[:0]
+	w.size = 0
 }
 
 // send writes a reply, using writev for bytes and small regions and sendfile for large regions. A
@@ -98,7 +100,8 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 		}
 		if c.isColdRead(region) {
 			var err error
-			if region, err = c.sendCold(region, c.write); err != nil || region.Len == 0 {
+			region, err = c.sendCold(region, c.write)
+			if err != nil || region.Len == 0 {
 				return err
 			}
 		}

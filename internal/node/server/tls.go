@@ -35,7 +35,8 @@ func (c *conn) handshake() error {
 		return net.ErrClosed // a check of the port, or this server has closed the connection
 	}
 	settings := c.listener.TLS()
-	c.tls, c.tlsSocket = tls.Server(socket, settings.Server()), socket
+	c.tls = tls.Server(socket, settings.Server())
+	c.tlsSocket = socket
 	c.stream = c.tls
 	done := make(chan error, 1)
 	c.srv.opt.Env.Go("TLS handshake", func() { // ends when the connection is closed, at the latest
@@ -71,7 +72,8 @@ func (c *conn) handshake() error {
 // logFailedHandshake counts and logs a failure. Clients retry at once, so the rate is limited.
 func (c *conn) logFailedHandshake(err error) {
 	c.srv.metrics.HandshakesFailed.Add(1)
-	switch err = tlsconfig.Explain(err); {
+	err = tlsconfig.Explain(err)
+	switch {
 	case errors.Is(err, tlsconfig.ErrNotTLS):
 		err = errors.New("a plaintext client on a TLS listener: set security.protocol of the client to SSL or SASL_SSL")
 	case isDisconnect(err) || errors.Is(err, io.ErrUnexpectedEOF):
@@ -165,7 +167,8 @@ func (e *encrypter) addRegion(g Region) (err error) {
 
 // advance accounts for n more bytes in the buffer.
 func (e *encrypter) advance(n int) error {
-	if e.used += n; e.used < len(e.plain) {
+	e.used += n
+	if e.used < len(e.plain) {
 		return nil
 	}
 	return e.flush()

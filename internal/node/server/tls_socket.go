@@ -35,13 +35,15 @@ func (s *tlsSocket) Read(p []byte) (int, error) {
 		}
 		s.in = buffers.get(capacity(min(s.expected, socketBatchBytes)))
 		n, err := s.Socket.Read(s.in)
-		if s.unread = s.in[:n]; n == 0 {
+		s.unread = s.in[:n]
+		if n == 0 {
 			s.releaseInput()
 			return 0, err
 		}
 	}
 	n := copy(p, s.unread)
-	if s.unread = s.unread[n:]; len(s.unread) == 0 {
+	s.unread = s.unread[n:]
+	if len(s.unread) == 0 {
 		s.releaseInput()
 	}
 	return n, nil
@@ -66,7 +68,8 @@ func (s *tlsSocket) Write(p []byte) (int, error) {
 		}
 		s.out = buffers.get(socketBatchBytes)[:0]
 	}
-	if s.out = append(s.out, p...); more {
+	s.out = append(s.out, p...)
+	if more {
 		return len(p), nil
 	}
 	_, err := s.Socket.Write(s.out)

@@ -72,7 +72,8 @@ func TestTLSTransfersRequestsAndRegions(t *testing.T) {
 		return around[random.IntN(len(around))] - 40 + random.IntN(60)
 	}
 	for _, client.MaxVersion = range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
-		requests, want := [][]byte{request(wire.Metadata, 0, nil)}, [][]byte{[]byte("User:CN=alice")}
+		requests := [][]byte{request(wire.Metadata, 0, nil)}
+		want := [][]byte{[]byte("User:CN=alice")}
 		for i := range int32(60) {
 			body, spans := pattern(int(i), size()), []span{{int(i), size()}, {7, size()}}[:1+i%2]
 			requests = append(requests, request(wire.Produce, 2*i+1, body), spanRequest(2*i+2, spans))
@@ -88,7 +89,8 @@ func TestTLSTransfersRequestsAndRegions(t *testing.T) {
 		}
 		sending.Wait()
 	}
-	if h.Close(); open.Load() != 0 || h.sendBudget.Used() != 0 {
+	h.Close()
+	if open.Load() != 0 || h.sendBudget.Used() != 0 {
 		t.Errorf("%d regions and %d bytes of the send budget were not released", open.Load(), h.sendBudget.Used())
 	}
 }
@@ -112,7 +114,8 @@ func TestStalledTLSReaders(t *testing.T) {
 		if _, got := response(t, nc); !bytes.Equal(got, spanResponse(spans)) {
 			t.Error("wrong response without a share of the budget")
 		}
-		if h.Close(); time.Since(start) > 0 {
+		h.Close()
+		if time.Since(start) > 0 {
 			t.Errorf("a fetch and the shutdown took %v", time.Since(start))
 		}
 	})
@@ -135,7 +138,8 @@ func TestFailedHandshakesAreLogged(t *testing.T) {
 		nc := secure(h.dial())
 		_, _ = nc.Write(request(wire.Metadata, 1, nil)) // may fail already
 		expectClosed(t, nc)
-		if h.Close(); !strings.Contains(log.String(), want) || h.Metrics().HandshakesFailed.Load() != 1 {
+		h.Close()
+		if !strings.Contains(log.String(), want) || h.Metrics().HandshakesFailed.Load() != 1 {
 			t.Errorf("the log lacks %q:\n%s", want, &log)
 		}
 	}
@@ -159,11 +163,13 @@ func TestHandshakeDeadline(t *testing.T) {
 		synctest.Wait()
 		nc := tls.Client(h.dial(), client)
 		send(t, nc, request(wire.Metadata, 1, nil))
-		if expect(t, nc, 1); time.Since(start) > 0 {
+		expect(t, nc, 1)
+		if time.Since(start) > 0 {
 			t.Errorf("a handshake had to wait for %v", time.Since(start))
 		}
 		expectClosed(t, silent)
-		if slow.Wait(); time.Since(start) < testLoginTimeout || time.Since(start) > testLoginTimeout+3*reapInterval {
+		slow.Wait()
+		if time.Since(start) < testLoginTimeout || time.Since(start) > testLoginTimeout+3*reapInterval {
 			t.Errorf("the connections were closed after %v", time.Since(start))
 		}
 		send(t, nc, request(wire.Metadata, 2, nil))
@@ -217,10 +223,12 @@ func TestLimitsBeforeSASLLogin(t *testing.T) {
 		}
 		nc := dial()
 		send(t, nc, login)
-		if expect(t, nc, 1); time.Since(start) > 0 {
+		expect(t, nc, 1)
+		if time.Since(start) > 0 {
 			t.Errorf("a login had to wait for %v", time.Since(start))
 		}
-		if unfinished.Wait(); time.Since(start) > testLoginTimeout+2*reapInterval {
+		unfinished.Wait()
+		if time.Since(start) > testLoginTimeout+2*reapInterval {
 			t.Errorf("unfinished logins were closed after %v", time.Since(start))
 		}
 		send(t, nc, large)
@@ -257,7 +265,8 @@ func TestFloodWithoutCredentials(t *testing.T) {
 			send(t, nc, request(wire.Metadata, 2, nil))
 			expect(t, nc, 2)
 		}
-		if h.Close(); strings.Count(log.String(), "\n") > 30 {
+		h.Close()
+		if strings.Count(log.String(), "\n") > 30 {
 			t.Errorf("the flood wrote %d lines to the log", strings.Count(log.String(), "\n"))
 		}
 	})

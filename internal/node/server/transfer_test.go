@@ -217,7 +217,8 @@ func TestRegionBeyondItsFile(t *testing.T) {
 		}
 	}
 	h.Close()
-	if n, failed := open.Load(), h.Metrics().ConnectionsFailed.Load(); n != 0 || failed != 2 {
+	n, failed := open.Load(), h.Metrics().ConnectionsFailed.Load()
+	if n != 0 || failed != 2 {
 		t.Errorf("%d regions were not released, %d connections failed", n, failed)
 	}
 }

@@ -45,7 +45,8 @@ func TestUnsupportedVersionIsLoggedOncePerClient(t *testing.T) {
 				t.Errorf("%+v: got a response of %d bytes", step, n)
 			}
 			synctest.Wait()
-			if got := log.String(); strings.Count(got, "\n") != min(len(step.want), 1) || !strings.Contains(got, step.want) {
+			got := log.String()
+			if strings.Count(got, "\n") != min(len(step.want), 1) || !strings.Contains(got, step.want) {
 				t.Errorf("%+v: logged %q", step, got)
 			}
 		}

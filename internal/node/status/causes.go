@@ -100,7 +100,8 @@ func countLed(im *metadata.Image, self ident.BrokerID, hosted []*partition.Parti
 		if p == nil || p.Leader != self {
 			continue
 		}
-		minISR, moves := p.MinISR(local.Settings().MinInSync), p.ReassignmentAndELR()
+		minISR := p.MinISR(local.Settings().MinInSync)
+		moves := p.ReassignmentAndELR()
 		led.total++
 		led.underMinISR += boolToInt(len(p.ISR) < minISR)
 		led.atMinISR += boolToInt(len(p.ISR) == minISR)

@@ -34,7 +34,9 @@ func newClusterSource(t *testing.T, partitions ...schema.Partition) *fakeSource 
 	}
 	src.partitions = nil
 	for i, p := range partitions {
-		p.TopicID, p.Partition, p.Directories = id, int32(i), make([]ident.DirectoryID, len(p.Replicas))
+		p.TopicID = id
+		p.Partition = int32(i)
+		p.Directories = make([]ident.DirectoryID, len(p.Replicas))
 		for j, broker := range p.Replicas {
 			switch broker {
 			case failedDisk:
@@ -133,7 +135,9 @@ func TestMetricsDependOnTheRoles(t *testing.T) {
 	src := newClusterSource(t)
 	src.notBroker = true
 	expectMetrics(t, src, map[string]string{ofBroker: "", ofController: "1"})
-	src.notBroker, src.notController, src.quorum.Leading = false, true, false
+	src.notBroker = false
+	src.notController = true
+	src.quorum.Leading = false
 	expectMetrics(t, src, map[string]string{ofBroker: "3", ofController: "", `kafka_server_raftmetrics_current_state{current_state="observer"}`: "1"})
 
 	src.stage = Stopping
@@ -187,7 +191,8 @@ func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
 		src.image = step.image
 		rec := httptest.NewRecorder()
 		h.ServeHTTP(rec, httptest.NewRequest(http.MethodGet, "/readyz", nil))
-		if body := rec.Body.String(); !strings.HasPrefix(body, step.want) || (rec.Code == http.StatusOK) != (body == "ready\n") {
+		body := rec.Body.String()
+		if !strings.HasPrefix(body, step.want) || (rec.Code == http.StatusOK) != (body == "ready\n") {
 			t.Errorf("%d %q, want %q", rec.Code, body, step.want)
 		}
 	}

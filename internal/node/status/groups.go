@@ -58,7 +58,8 @@ func (s *scrape) writeLagInputs(positions []group.Position) {
 	}
 	var led []partitionInfo
 	for _, r := range s.partitions {
-		if meta := partitionMetadata(s.image, r.Partition); meta != nil && meta.Leader == s.src.Self() && r.log != nil && !r.unwritten {
+		meta := partitionMetadata(s.image, r.Partition)
+		if meta != nil && meta.Leader == s.src.Self() && r.log != nil && !r.unwritten {
 			s.Gauge("kafka_topic_partition_current_offset", "High watermark of a partition that this broker leads", float64(r.HighWatermark()), r.labels()...)
 			led = append(led, r)
 		}

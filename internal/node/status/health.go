@@ -29,7 +29,8 @@ func (e *endpoints) health(w http.ResponseWriter, _ *http.Request) {
 func writeHealth(w http.ResponseWriter, problems, warnings []string) {
 	code, lines := http.StatusServiceUnavailable, problems
 	if len(lines) == 0 {
-		code, lines = http.StatusOK, []string{"healthy"}
+		code = http.StatusOK
+		lines = []string{"healthy"}
 	}
 	for _, warning := range warnings {
 		if !slices.Contains(problems, warning) {
@@ -93,7 +94,8 @@ func partitionProblems(rows []partitionInfo, condition string, check func(*parti
 		if err == nil {
 			continue
 		}
-		if n++; n <= listedProblemsMax {
+		n++
+		if n <= listedProblemsMax {
 			all = append(all, fmt.Sprintf("partition %s is %s: %v", row.Name, condition, err))
 		}
 	}

@@ -14,7 +14,8 @@ func TestJournal(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	began := time.Unix(1000, 0)
-	a, b := group.MemberIdentity{Member: "a-1", Client: group.Client{ID: "a", Host: "/10.0.0.1"}}, group.MemberIdentity{Member: "b-1", Instance: "b"}
+	a := group.MemberIdentity{Member: "a-1", Client: group.Client{ID: "a", Host: "/10.0.0.1"}}
+	b := group.MemberIdentity{Member: "b-1", Instance: "b"}
 	src.journal = map[string][]group.Rebalance{"sales / north": {
 		{Group: "sales / north", Began: began, Ended: began.Add(1500 * time.Millisecond), Generation: 3, Members: 2,
 			Triggers:   []group.Trigger{{At: began, Cause: group.CauseSessionTimeout, Member: a, Reason: "why"}},

@@ -68,7 +68,8 @@ func TestAnonymousProbesShareOneCheck(t *testing.T) {
 		handler := Guard(slowCheck, func(*http.Request, string, bool) bool { return false }, env.Real().Clock)
 		expect := func(method string, want int) {
 			w := httptest.NewRecorder()
-			if handler.ServeHTTP(w, httptest.NewRequest(method, "/healthz", nil)); w.Code != want {
+			handler.ServeHTTP(w, httptest.NewRequest(method, "/healthz", nil))
+			if w.Code != want {
 				t.Errorf("%s: status %d, want %d", method, w.Code, want)
 			}
 		}

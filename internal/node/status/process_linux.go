@@ -15,7 +15,8 @@ func ReadProcess() Process {
 	if syscall.Getrusage(syscall.RUSAGE_SELF, &usage) == nil {
 		p.CPU = time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
 		const blockBytes = 512 // on every device
-		p.DiskReadBytes, p.DiskWriteBytes = int64(usage.Inblock)*blockBytes, int64(usage.Oublock)*blockBytes
+		p.DiskReadBytes = int64(usage.Inblock) * blockBytes
+		p.DiskWriteBytes = int64(usage.Oublock) * blockBytes
 	}
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil {
@@ -28,7 +29,8 @@ func ReadProcess() Process {
 	if text, err := os.ReadFile("/proc/self/statm"); err == nil {
 		fields := bytes.Fields(text)
 		if len(fields) >= 2 {
-			p.VirtualBytes, p.ResidentBytes = pagesToBytes(fields[0]), pagesToBytes(fields[1])
+			p.VirtualBytes = pagesToBytes(fields[0])
+			p.ResidentBytes = pagesToBytes(fields[1])
 		}
 	}
 	return p

@@ -16,7 +16,8 @@ func (s *scrape) writePartitionReplicas() {
 		{"atminisr", "1 if the ISR size equals min.insync.replicas", func(p *metadata.Partition, minISR int) int { return boolToInt(len(p.ISR) == minISR) }},
 	} {
 		for _, r := range s.partitions {
-			if meta := partitionMetadata(s.image, r.Partition); meta != nil && meta.Leader == s.src.Self() && !(r.unwritten && len(meta.ISR) == len(meta.Replicas)) {
+			meta := partitionMetadata(s.image, r.Partition)
+			if meta != nil && meta.Leader == s.src.Self() && !(r.unwritten && len(meta.ISR) == len(meta.Replicas)) {
 				minISR := meta.MinISR(r.Settings().MinInSync)
 				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(meta, minISR), r.labels()...)
 			}

@@ -259,7 +259,8 @@ func (e *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
 func acceptsGzip(lines []string) bool {
 	for coding := range strings.SplitSeq(strings.Join(lines, ","), ",") {
 		name, weight, _ := strings.Cut(coding, ";")
-		if name = strings.TrimSpace(name); !strings.EqualFold(name, "gzip") && name != "*" {
+		name = strings.TrimSpace(name)
+		if !strings.EqualFold(name, "gzip") && name != "*" {
 			continue
 		}
 		_, q, given := strings.Cut(weight, "=")

@@ -113,7 +113,8 @@ func newSource(t *testing.T) *fakeSource {
 	})
 	srv := server.New(server.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Limits: server.Limits{FrameMax: 1 << 20, RequestMemory: 1 << 25}})
 	t.Cleanup(srv.Close)
-	if _, err := srv.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: "127.0.0.1:0"}); err != nil {
+	_, err := srv.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: "127.0.0.1:0"})
+	if err != nil {
 		t.Fatal(err)
 	}
 	return &fakeSource{
@@ -377,7 +378,8 @@ func TestHealth(t *testing.T) {
 	if _, body := get(t, src, "/healthz"); !strings.Contains(body, "\nand 3 more partitions are offline\n") || strings.Count(body, "is offline") != 11 {
 		t.Errorf("a long list is not truncated: %q", body)
 	}
-	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
+	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
+	if have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
 		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" || have["moldau_scrub_corrupt_ranges"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
 		t.Error("the metrics do not count the offline directory or the corruption")
 	}
@@ -402,7 +404,8 @@ func TestReadyReportsRecoveryProgress(t *testing.T) {
 	if code, body := get(t, src, "/readyz"); code != http.StatusServiceUnavailable || body != want {
 		t.Errorf("%d %q, want %q", code, body, want)
 	}
-	if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have[`kafka_log_logmanager_remainingsegmentstorecover{dir="/data/a"}`] != "5" {
+	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
+	if have[`kafka_log_logmanager_remainingsegmentstorecover{dir="/data/a"}`] != "5" {
 		t.Error("the metrics do not report 5 segments to recover")
 	}
 }
@@ -432,7 +435,8 @@ func TestReady(t *testing.T) {
 		if c.want == "" && (code != http.StatusOK || body != "ready\n") || c.want != "" && (code != http.StatusServiceUnavailable || body != c.want) {
 			t.Errorf("stage %d, %d open: %d %q, want %q", c.stage, c.open, code, body, c.want)
 		}
-		if have := parseMetrics(t, bodyOf(get(t, src, "/metrics"))); have["kafka_server_kafkaserver_brokerstate"] != c.state {
+		have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
+		if have["kafka_server_kafkaserver_brokerstate"] != c.state {
 			t.Errorf("stage %d, %d open: broker state %s, want %s", c.stage, c.open, have["kafka_server_kafkaserver_brokerstate"], c.state)
 		}
 	}

@@ -76,12 +76,15 @@ func (d description) equal(o description) bool {
 // that the newest manifest never refers to a deleted object.
 func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	im, now := m.image.Load(), m.Env.Clock.Now()
-	topic, p := im.TopicByID(l.keys.Topic), m.Partitions.Get(l.keys.Topic, l.keys.Index)
+	topic := im.TopicByID(l.keys.Topic)
+	p := m.Partitions.Get(l.keys.Topic, l.keys.Index)
 	if topic == nil || p == nil || topic.Partitions[l.keys.Index].LeaderEpoch != l.epoch {
 		return done, nil
 	}
-	log, d := im.RemoteLog(topic.ID, l.keys.Index), m.describe(im, topic, l.keys.Index)
-	first, cleaned := l.cleanup.described.partitions == 0, l.cleaned.Load()
+	log := im.RemoteLog(topic.ID, l.keys.Index)
+	d := m.describe(im, topic, l.keys.Index)
+	first := l.cleanup.described.partitions == 0
+	cleaned := l.cleaned.Load()
 	// If the log start has passed the end of cleaned, segments may have come and gone in between.
 	hasUnseenSegments := log.Start() > cleaned.End() && !l.hasDeferredDeletions.Load()
 	sweep := first || l.isSweepDue(now) || hasUnseenSegments
@@ -133,7 +136,8 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.mu.ownVersion = d.version
 		l.mu.Unlock()
 		if tiered {
-			if _, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d), im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce); err != nil {
+			_, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d), im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce)
+			if err != nil {
 				return err
 			}
 		}
@@ -226,7 +230,8 @@ func (m *Manager) deleteObjects(ctx context.Context, stats *partition.TopicStats
 		if err != nil {
 			fail(err)
 		}
-		if slots <- struct{}{}; ctx.Err() != nil {
+		slots <- struct{}{}
+		if ctx.Err() != nil {
 			break
 		}
 		running.Add(1)
@@ -254,7 +259,8 @@ func (l *leadership) isSweepDue(now time.Time) bool {
 func (l *leadership) sweepBy(t time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.sweepGap = 0; t.Before(l.mu.nextSweep) {
+	l.mu.sweepGap = 0
+	if t.Before(l.mu.nextSweep) {
 		l.mu.nextSweep = t
 	}
 }

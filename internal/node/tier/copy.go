@@ -116,7 +116,8 @@ func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err er
 			err = errors.Join(u.err, l.ctx.Err())
 		}
 		if err == nil {
-			change.Append, change.Epochs = append(change.Append, u.segment), appendEpochs(change.Epochs, u.epochs)
+			change.Append = append(change.Append, u.segment)
+			change.Epochs = appendEpochs(change.Epochs, u.epochs)
 		} else if u.started {
 			l.copy.leftOrphans = true
 			m.discard(l.keys, u.segment)
@@ -161,7 +162,9 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	if err != nil {
 		return reportCorruption(p, err)
 	}
-	u.started, u.segment, u.epochs = true, object.Segment, e.Epochs
+	u.started = true
+	u.segment = object.Segment
+	u.epochs = e.Epochs
 	u.segment.Modified = s.Time
 	if err := remote.Upload(l.ctx, m.Store, l.keys, object); err != nil {
 		return err

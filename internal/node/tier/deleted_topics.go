@@ -73,7 +73,9 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 		return m.interval, nil
 	}
 	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence)
-	prefix, found, isForeign := remote.TopicPrefix(t.TopicID), false, false
+	prefix := remote.TopicPrefix(t.TopicID)
+	found := false
+	isForeign := false
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
 		found = true

@@ -73,7 +73,9 @@ var errWrongStore = errors.New("the store has neither its manifest nor its last 
 // updatePartition starts or ends the leadership of a partition according to im, and schedules its
 // tasks.
 func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index int32) {
-	keys, topic, log := remote.Partition{Topic: id, Index: index}, im.TopicByID(id), im.RemoteLog(id, index)
+	keys := remote.Partition{Topic: id, Index: index}
+	topic := im.TopicByID(id)
+	log := im.RemoteLog(id, index)
 	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID && (log != nil || im.Tiered(topic.Name))
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -94,8 +96,10 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 		l.ctx, l.cancel = context.WithCancel(m.ctx)
 		l.cleaned.Store(log)
 		delay := max(m.mu.lastTakeover.Add(takeoverSpacing).Sub(now), 0)
-		l.mu.ownVersion, l.mu.nextSweep = log.Version(), now.Add(delay)
-		m.mu.leaderships[keys], m.mu.lastTakeover = l, now.Add(delay)
+		l.mu.ownVersion = log.Version()
+		l.mu.nextSweep = now.Add(delay)
+		m.mu.leaderships[keys] = l
+		m.mu.lastTakeover = now.Add(delay)
 		m.cleanups.schedule(l, delay)
 	} else if l.ownership() != unchecked { // otherwise the first cleanup is scheduled already
 		m.cleanups.schedule(l, 0)

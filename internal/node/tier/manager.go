@@ -120,7 +120,8 @@ func New(opt Options) *Manager {
 	m.image.Store(metadata.Empty())
 	m.guard = newGuard(m, opt.Store)
 	m.Store = m.guard
-	m.mu.leaderships, m.mu.deleted = make(map[remote.Partition]*leadership), make(map[ident.TopicID]*deletedTopic)
+	m.mu.leaderships = make(map[remote.Partition]*leadership)
+	m.mu.deleted = make(map[ident.TopicID]*deletedTopic)
 	initQueue(m, &m.copies, "copy", m.whileLeading(m.copySegments), uploadProblem)
 	initQueue(m, &m.cleanups, "cleanup", m.whileLeading(m.cleanUp), cleanupProblem)
 	initQueue(m, &m.verifications, "verify", m.unlessReadOnly(m.applyLocalRetention), verificationProblem)
@@ -143,7 +144,10 @@ func New(opt Options) *Manager {
 
 // initQueue prepares q. If describe is not nil, it words the warning about a failed task.
 func initQueue[K comparable](m *Manager, q *queue[K], name string, run func(K) (time.Duration, error), describe func(K, error) string) {
-	q.env, q.name, q.config, q.run = m.Env, name, m.Config.Static.RemoteStorage, run
+	q.env = m.Env
+	q.name = name
+	q.config = m.Config.Static.RemoteStorage
+	q.run = run
 	q.onFailure = func(key K, err error) {
 		if describe != nil && m.ctx.Err() == nil {
 			m.reportFailure(describe(key, err))

@@ -244,23 +244,27 @@ func (m *Manager) Status() Status {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	s.FailingPartitions, s.DeletedTopics = len(failing), len(m.mu.deleted)
+	s.FailingPartitions = len(failing)
+	s.DeletedTopics = len(m.mu.deleted)
 	return s
 }
 
 func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
 	cleaned := l.cleaned.Load() // before the image, which must not be older
 	current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
-	t.RemoteBytes, t.RemoteSegments = t.RemoteBytes+current.Bytes(), t.RemoteSegments+int64(current.Len())
+	t.RemoteBytes = t.RemoteBytes + current.Bytes()
+	t.RemoteSegments = t.RemoteSegments + int64(current.Len())
 	if m.isReadOnly(l.keys.Topic) { // it neither deletes nor uploads, so it does not lag
 		return
 	}
 	for s := range droppedSegments(cleaned, current) {
-		t.DeleteLagBytes, t.DeleteLagSegments = t.DeleteLagBytes+int64(s.Bytes), t.DeleteLagSegments+1
+		t.DeleteLagBytes = t.DeleteLagBytes + int64(s.Bytes)
+		t.DeleteLagSegments = t.DeleteLagSegments + 1
 	}
 	if log, ok, _ := m.tierLog(l); ok && !log.CopyDisabled { // the copy task reports an error
 		for _, s := range log.Sealed {
-			t.CopyLagBytes, t.CopyLagSegments = t.CopyLagBytes+s.Bytes, t.CopyLagSegments+1
+			t.CopyLagBytes = t.CopyLagBytes + s.Bytes
+			t.CopyLagSegments = t.CopyLagSegments + 1
 		}
 		for _, s := range log.Uploads(m.Env.ClusterClock().Now()) {
 			t.DueBytes += s.Bytes

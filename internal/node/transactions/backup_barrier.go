@@ -46,7 +46,8 @@ func (b *markerBarrier) enter(write func()) {
 func (b *markerBarrier) leave() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.mu.inFlight--; b.mu.inFlight == 0 && b.mu.drained != nil {
+	b.mu.inFlight--
+	if b.mu.inFlight == 0 && b.mu.drained != nil {
 		close(b.mu.drained)
 	}
 }

@@ -9,7 +9,8 @@ func TestMarkerBarrierDefersWrites(t *testing.T) {
 	g, written := newMarkerBarrier(), 0
 	write := func() { written++ }
 	ok := g.acquire(nil)
-	if g.enter(write); written != 0 {
+	g.enter(write)
+	if written != 0 {
 		t.Error("a marker was written while the barrier was closed")
 	}
 	g.unblock()
@@ -19,7 +20,8 @@ func TestMarkerBarrierDefersWrites(t *testing.T) {
 	if g.acquire(time.After(time.Millisecond)) {
 		t.Error("offsets were read while markers were in flight")
 	}
-	if g.enter(write); written != 2 {
+	g.enter(write)
+	if written != 2 {
 		t.Error("the barrier stayed closed after a timeout")
 	}
 	g.leave()

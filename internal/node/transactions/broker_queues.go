@@ -79,7 +79,8 @@ func (qs *brokerQueues[T]) take(to ident.BrokerID) []T {
 		q.entries = slices.Delete(q.entries, 0, n)
 		return batch
 	}
-	if q.senders--; q.senders == 0 {
+	q.senders--
+	if q.senders == 0 {
 		delete(qs.mu.byBroker, to)
 	}
 	return nil

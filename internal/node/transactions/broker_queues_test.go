@@ -15,7 +15,8 @@ func TestBrokerQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent, unblock := make(chan []int, 100), make(chan struct{})
 		qs := newBrokerQueues(env.Real(), "test", func(to ident.BrokerID, batch []int) {
-			if sent <- batch; to == 1 {
+			sent <- batch
+			if to == 1 {
 				<-unblock
 			}
 		})

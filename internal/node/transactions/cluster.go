@@ -119,7 +119,8 @@ type txnCommand func(index int32, s *txn.Transactions, now time.Time, ticket rsm
 func (t queryType[T, R]) ask(c *Cluster, partitions []int32, body T) map[int32]R {
 	im, byBroker := c.opt.Image(), map[ident.BrokerID][]int32{}
 	for _, index := range partitions {
-		if p := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}); p != nil && p.Leader != ident.NoBroker {
+		p := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index})
+		if p != nil && p.Leader != ident.NoBroker {
 			byBroker[p.Leader] = append(byBroker[p.Leader], index)
 		}
 	}

@@ -64,7 +64,8 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 			continue
 		}
 		for _, o := range list(p) {
-			participants, open = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name}), append(open, o)
+			participants = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name})
+			open = append(open, o)
 			markers = append(markers, coordinator.Marker{
 				Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
 				IdleSince: idleSince, LeaderEpoch: &role.Epoch,

@@ -115,7 +115,9 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	if r.opt.Logs.WaitLoaded(ctx) != nil {
 		return
 	}
-	forgotten, orphans, backoff := false, false, minRecoveryBackoff
+	forgotten := false
+	orphans := false
+	backoff := minRecoveryBackoff
 	for ctx.Err() == nil {
 		// A replica that waits for an election may still become a suspect, also after a restart.
 		// This is checked first, because the election is observed before the replica has a leader.
@@ -160,7 +162,8 @@ func (r *CrashRecovery) assessSuspects(ctx context.Context) (reported bool) {
 		r.mu.Lock()
 		r.mu.suspects = r.mu.suspects[1:]
 		if len(report.Partitions)+len(report.States) > 0 {
-			r.mu.reports, reported = append(r.mu.reports, report), true
+			r.mu.reports = append(r.mu.reports, report)
+			reported = true
 		}
 		r.mu.Unlock()
 		close(batch.assessed)

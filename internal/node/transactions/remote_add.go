@@ -56,7 +56,8 @@ func (c *Cluster) AddPartitions(coordinator ident.BrokerID, add *txn.Add, closed
 			if codes[0] != errcode.ConcurrentTransactions || add.VerifyOnly || !clock.Now().Before(deadline) {
 				return codes
 			}
-			retry, backoff = clock.NewTimer(backoff).C(), min(2*backoff, maxAddBackoff)
+			retry = clock.NewTimer(backoff).C()
+			backoff = min(2*backoff, maxAddBackoff)
 		case <-retry:
 			retry = nil
 		case <-closed:
@@ -69,7 +70,8 @@ func (c *Cluster) AddPartitions(coordinator ident.BrokerID, add *txn.Add, closed
 
 // sendAdds sends one AddPartitionsToTxn request.
 func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
-	if batch = slices.DeleteFunc(batch, func(e *queuedAdd) bool { return e.abandoned.Load() }); len(batch) == 0 {
+	batch = slices.DeleteFunc(batch, func(e *queuedAdd) bool { return e.abandoned.Load() })
+	if len(batch) == 0 {
 		return
 	}
 	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}

@@ -100,7 +100,8 @@ func (c partitionCodes) list(partitions []moldau.TopicPartition, missing errcode
 	codes := make([]errcode.Code, len(partitions))
 	for i, tp := range partitions {
 		var ok bool
-		if codes[i], ok = c[tp]; !ok {
+		codes[i], ok = c[tp]
+		if !ok {
 			codes[i] = missing
 		}
 	}

@@ -163,7 +163,8 @@ func ResolveBroker(static map[string]string) (Broker, error) {
 func ResolveBrokerLayers(l Layers) (Broker, error) {
 	l.Resource = nil
 	r := reader{layers: l, scope: ScopeBroker}
-	if r.checkEach(); r.err() != nil {
+	r.checkEach()
+	if r.err() != nil {
 		return Broker{}, r.err()
 	}
 	var b Broker
@@ -212,7 +213,9 @@ func (r *reader) checkEach() {
 
 // readIdentity reads the node ID, roles, rack and cluster ID. broker.id is an alias of node.id.
 func (r *reader) readIdentity(b *Broker) {
-	b.NodeID, b.Roles, b.Rack = ident.BrokerID(r.i32("node.id")), r.list("process.roles"), r.get("broker.rack")
+	b.NodeID = ident.BrokerID(r.i32("node.id"))
+	b.Roles = r.list("process.roles")
+	b.Rack = r.get("broker.rack")
 	b.ClusterID = r.get(clusterIDKey)
 	if id := ident.BrokerID(r.i32("broker.id")); id >= 0 {
 		switch {
@@ -239,7 +242,8 @@ func (r *reader) readDirectories(b *Broker) {
 		r.fail("%s names no directory, or an empty one; set %s=DIRECTORY", key, key)
 		return
 	}
-	if b.CordonedLogDirs = r.list("cordoned.log.dirs"); slices.Equal(b.CordonedLogDirs, []string{"*"}) {
+	b.CordonedLogDirs = r.list("cordoned.log.dirs")
+	if slices.Equal(b.CordonedLogDirs, []string{"*"}) {
 		b.CordonedLogDirs = b.LogDirs
 	}
 	for _, dir := range b.CordonedLogDirs {
@@ -247,7 +251,8 @@ func (r *reader) readDirectories(b *Broker) {
 			r.fail("cordoned.log.dirs names %q, which is not in %s; list entries of %s, or set * for all", dir, key, key)
 		}
 	}
-	if b.MetadataLogDir = r.get("metadata.log.dir"); b.MetadataLogDir == "" {
+	b.MetadataLogDir = r.get("metadata.log.dir")
+	if b.MetadataLogDir == "" {
 		b.MetadataLogDir = b.LogDirs[0]
 	}
 	b.MoveBytesPerSecond = r.i64("replica.alter.log.dirs.io.max.bytes.per.second")
@@ -353,9 +358,12 @@ func (r *reader) readConnectionLimits(b *Broker) {
 
 func (r *reader) readCleaner(b *Broker) {
 	c := &b.Cleaner
-	c.Enabled, c.Threads = r.boolean("log.cleaner.enable"), r.i32("log.cleaner.threads")
-	c.MapBytes, c.MapLoad = r.i64("log.cleaner.dedupe.buffer.size"), r.float("log.cleaner.io.buffer.load.factor")
-	c.BufferBytes, c.BytesPerSecond = r.i32("log.cleaner.io.buffer.size"), r.float("log.cleaner.io.max.bytes.per.second")
+	c.Enabled = r.boolean("log.cleaner.enable")
+	c.Threads = r.i32("log.cleaner.threads")
+	c.MapBytes = r.i64("log.cleaner.dedupe.buffer.size")
+	c.MapLoad = r.float("log.cleaner.io.buffer.load.factor")
+	c.BufferBytes = r.i32("log.cleaner.io.buffer.size")
+	c.BytesPerSecond = r.float("log.cleaner.io.max.bytes.per.second")
 	if c.BytesPerSecond < 0 {
 		c.BytesPerSecond = math.MaxFloat64
 	}

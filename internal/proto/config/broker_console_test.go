@@ -36,7 +36,8 @@ func TestConsoleListener(t *testing.T) {
 		if err != nil {
 			reason = err.Error()
 		}
-		if isReason := strings.Contains(want, " "); isReason && (!strings.Contains(reason, want) || b.Console.Listener != "") || !isReason && b.Console.Listener != want {
+		isReason := strings.Contains(want, " ")
+		if isReason && (!strings.Contains(reason, want) || b.Console.Listener != "") || !isReason && b.Console.Listener != want {
 			t.Errorf("%s: got the listener %q and %q, want %q", settings, b.Console.Listener, reason, want)
 		}
 	}

@@ -158,7 +158,8 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 	listed := r.endpoints(key)
 	for _, l := range listed {
 		sameName := func(o Listener) bool { return o.Name == l.Name }
-		at, inControllers := slices.IndexFunc(b.Listeners, sameName), slices.IndexFunc(b.ControllerListeners, sameName)
+		at := slices.IndexFunc(b.Listeners, sameName)
+		inControllers := slices.IndexFunc(b.ControllerListeners, sameName)
 		switch {
 		case l.isWildcard():
 			r.fail("%s: %s is not routable; use a host that clients can reach", key, l)

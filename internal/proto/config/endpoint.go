@@ -80,7 +80,8 @@ func parseProtocolMap(value string) (map[string]string, error) {
 	byName := make(map[string]string)
 	for _, pair := range splitList(value) {
 		name, protocol, ok := strings.Cut(pair, ":")
-		name, protocol = strings.ToUpper(strings.TrimSpace(name)), strings.ToUpper(strings.TrimSpace(protocol))
+		name = strings.ToUpper(strings.TrimSpace(name))
+		protocol = strings.ToUpper(strings.TrimSpace(protocol))
 		if !ok || name == "" {
 			return nil, fmt.Errorf("%q is not of the form NAME:PROTOCOL", abbreviate(pair))
 		}

@@ -50,7 +50,8 @@ func (l *loader) environmentSettings(environ []string) []Setting {
 				continue // the images treat this as unset
 			}
 		case strings.HasPrefix(variable, "MOLDAU_"):
-			s.Key, s.From = keyOfVariable(strings.TrimPrefix(variable, "MOLDAU_")), FromEnvironment
+			s.Key = keyOfVariable(strings.TrimPrefix(variable, "MOLDAU_"))
+			s.From = FromEnvironment
 			if _, known := Lookup(ScopeBroker, "moldau."+s.Key); known {
 				s.Key = "moldau." + s.Key
 			}

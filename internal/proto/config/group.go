@@ -61,7 +61,8 @@ type Group struct {
 // broker's layers. Overrides are clamped to the broker's minimum and maximum, which may have
 // changed since the override was set (C-35).
 func ResolveGroup(l Layers) Group {
-	r, bounds := reader{layers: l, scope: ScopeGroup}, reader{layers: l, scope: ScopeBroker}
+	r := reader{layers: l, scope: ScopeGroup}
+	bounds := reader{layers: l, scope: ScopeBroker}
 	bounded := func(key string) time.Duration {
 		value := r.ms("consumer." + key)
 		if _, set := l.Resource["consumer."+key]; !set {

@@ -27,7 +27,8 @@ func TestParseJAAS(t *testing.T) {
 		`a.B required password="secret"`, `a.B required password=1secret;`, `a.B required password=a@secret;`,
 		`a.B required password=a/secret;`, `a.B required password="a"secret";`,
 	} {
-		if _, err := ParseJAAS(line); err == nil || strings.Contains(err.Error(), "secret") && !strings.Contains(err.Error(), "as in") {
+		_, err := ParseJAAS(line)
+		if err == nil || strings.Contains(err.Error(), "secret") && !strings.Contains(err.Error(), "as in") {
 			t.Errorf("%s: got %v, want an error without the password", line, err)
 		}
 	}

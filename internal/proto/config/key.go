@@ -204,7 +204,8 @@ func Nearest(scope Scope, name string) string {
 		}
 	}
 	name = strings.ToLower(name)
-	best, bestDistance := "", max(2, len(name)/4)+1
+	best := ""
+	bestDistance := max(2, len(name)/4) + 1
 	for _, k := range tables[scope].listed {
 		if d := editDistance(name, k.Name, bestDistance); d < bestDistance {
 			best, bestDistance = k.Name, d
@@ -219,7 +220,9 @@ func editDistance(a, b string, limit int) int {
 	if diff := len(a) - len(b); diff >= limit || -diff >= limit {
 		return limit
 	}
-	before, prev, row := make([]int, len(b)+1), make([]int, len(b)+1), make([]int, len(b)+1)
+	before := make([]int, len(b)+1)
+	prev := make([]int, len(b)+1)
+	row := make([]int, len(b)+1)
 	for j := range prev {
 		prev[j] = j
 	}

@@ -78,7 +78,8 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 		if k.Type.String() != f[2] {
 			t.Errorf("%s: type %s, Kafka has %s", name, k.Type, f[2])
 		}
-		if _, differs := intentionalDifferences[name]; !differs && (k.NoDefault != (f[3] == `\N`) || !k.NoDefault && k.Default != f[3]) {
+		_, differs := intentionalDifferences[name]
+		if !differs && (k.NoDefault != (f[3] == `\N`) || !k.NoDefault && k.Default != f[3]) {
 			t.Errorf("%s: default %q (null %v), Kafka has %q", name, k.Default, k.NoDefault, f[3])
 		}
 		if mode := strings.Replace(f[5], "read-only", "static", 1); k.Update.String() != mode {
@@ -187,7 +188,8 @@ func TestCheckAlter(t *testing.T) {
 		{"listeners", true, ""}, {"listeners", false, "one broker"},
 	} {
 		k, _ := Lookup(ScopeBroker, c.key)
-		if err := k.CheckAlter(c.perBroker); (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		err := k.CheckAlter(c.perBroker)
+		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
 			t.Errorf("%s, one broker %v: %v; want %q", c.key, c.perBroker, err, c.err)
 		}
 	}

@@ -94,7 +94,8 @@ func TestSynonymsAreKeys(t *testing.T) {
 			}
 			// The default of a topic key must equal the converted default of its broker synonyms.
 			for _, s := range k.Synonyms {
-				if b, _ := Lookup(ScopeBroker, s.Name); scope != ScopeBroker && !b.NoDefault && s.convert(b.Default) != k.Default {
+				b, _ := Lookup(ScopeBroker, s.Name)
+				if scope != ScopeBroker && !b.NoDefault && s.convert(b.Default) != k.Default {
 					t.Errorf("%s has the default %s, its synonym %s has %s", k.Name, k.Default, s.Name, s.convert(b.Default))
 				}
 			}

@@ -27,7 +27,8 @@ func LookupBroker(name string) (k *Key, prefixed, ok bool) {
 func baseName(name string) string {
 	rest, ok := strings.CutPrefix(name, listenerPrefix)
 	for ok {
-		if _, rest, ok = strings.Cut(rest, "."); ok {
+		_, rest, ok = strings.Cut(rest, ".")
+		if ok {
 			if _, known := Lookup(ScopeBroker, rest); known {
 				return rest
 			}

@@ -30,7 +30,8 @@ func Load(src Sources) (*Settings, error) {
 	all := slices.Concat(src.File, l.environmentSettings(src.Environ), l.flagSettings(src.Flags))
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
-		if previous, ok := l.byKey[s.Key]; ok && previous.From == s.From && previous.Value != s.Value && !isStrayLine(s) {
+		previous, ok := l.byKey[s.Key]
+		if ok && previous.From == s.From && previous.Value != s.Value && !isStrayLine(s) {
 			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, previous.Where())
 		}
 		l.byKey[s.Key] = s
@@ -216,9 +217,11 @@ const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; 
 // and SASL settings need not resolve, so that one file can serve secured and open environments.
 func (l *loader) checkUnusedSecurity() {
 	b, err := ResolveBroker(l.Static())
-	usesTLS, usesSASL := err != nil || b.HTTPSecurity.UsesTLS(), err != nil
+	usesTLS := err != nil || b.HTTPSecurity.UsesTLS()
+	usesSASL := err != nil
 	for _, s := range b.Security {
-		usesTLS, usesSASL = usesTLS || s.UsesTLS(), usesSASL || s.UsesSASL()
+		usesTLS = usesTLS || s.UsesTLS()
+		usesSASL = usesSASL || s.UsesSASL()
 	}
 	if usesTLS && err == nil {
 		l.checkJavaRestrictions()

@@ -233,11 +233,13 @@ func TestStrayLinesAreNotQuoted(t *testing.T) {
 			s, err = Load(Sources{File: file})
 			messages = slices.Concat(s.UnknownKeys(), s.Warnings())
 		}
-		if got := fmt.Sprint(messages, err); strings.Contains(got, "hidd") || !strings.Contains(got, "f:2: ") && !strings.Contains(got, "f:3: ") {
+		got := fmt.Sprint(messages, err)
+		if strings.Contains(got, "hidd") || !strings.Contains(got, "f:2: ") && !strings.Contains(got, "f:3: ") {
 			t.Errorf("%s: the messages quote the line or do not locate it: %s", lines, got)
 		}
 	}
-	if _, s, _ := resolve(t, "listners=:9092", ""); !strings.Contains(fmt.Sprint(s.UnknownKeys()), `"listners"; did you mean listeners?`) {
+	_, s, _ := resolve(t, "listners=:9092", "")
+	if !strings.Contains(fmt.Sprint(s.UnknownKeys()), `"listners"; did you mean listeners?`) {
 		t.Errorf("a misspelled key is reported as %q", s.UnknownKeys())
 	}
 }

@@ -37,7 +37,8 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 	lines := strings.Split(strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), "\n")
 	var settings []Setting
 	for i := 0; i < len(lines); i++ {
-		first, line := i+1, strings.TrimLeft(lines[i], blanks)
+		first := i + 1
+		line := strings.TrimLeft(lines[i], blanks)
 		if line == "" || line[0] == '#' || line[0] == '!' {
 			continue
 		}
@@ -55,7 +56,9 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%s:%d: %w", name, first, err)
 		}
-		s.From, s.File, s.Line = FromFile, name, first
+		s.From = FromFile
+		s.File = name
+		s.Line = first
 		s.isUTF8 = isUTF8 && utf8.RuneCountInString(line) < len(line)
 		settings = append(settings, s)
 	}

@@ -92,7 +92,8 @@ func TestResolveBrokerWithKafkaSampleConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := formatListeners(b.Listeners) + " " + formatListeners(b.ControllerListeners) + " " + formatListeners(b.AdvertisedListeners) + " " + formatListeners(b.AdvertisedControllers); got !=
+	got := formatListeners(b.Listeners) + " " + formatListeners(b.ControllerListeners) + " " + formatListeners(b.AdvertisedListeners) + " " + formatListeners(b.AdvertisedControllers)
+	if got !=
 		"PLAINTEXT://:9092 CONTROLLER://:9093 PLAINTEXT://localhost:9092 CONTROLLER://localhost:9093" {
 		t.Errorf("listeners are %s", got)
 	}
@@ -236,7 +237,8 @@ func TestResolveGroup(t *testing.T) {
 
 func TestResolveGroupCoordinatorConfig(t *testing.T) {
 	b, err := ResolveBroker(map[string]string{"group.consumer.assignors": "org.apache.kafka.coordinator.group.assignor.RangeAssignor", "group.consumer.migration.policy": "Upgrade"})
-	if c := b.Groups.Consumers; err != nil || !reflect.DeepEqual(c.Assignors, []string{"range"}) || !c.Upgrade || c.Downgrade {
+	c := b.Groups.Consumers
+	if err != nil || !reflect.DeepEqual(c.Assignors, []string{"range"}) || !c.Upgrade || c.Downgrade {
 		t.Errorf("%+v, %v", c, err)
 	}
 	if _, err := ResolveBroker(map[string]string{"group.consumer.assignors": "clever"}); err == nil || !strings.Contains(err.Error(), "clever") {
@@ -249,7 +251,8 @@ func TestResolveGroupCoordinatorConfig(t *testing.T) {
 	if err != nil || b.Groups.Consumers.Enabled {
 		t.Errorf("consumer protocol is enabled although not listed, or unexpected error: %v", err)
 	}
-	if _, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "consumer"}); err == nil || !strings.Contains(err.Error(), "omits classic") {
+	_, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "consumer"})
+	if err == nil || !strings.Contains(err.Error(), "omits classic") {
 		t.Errorf("classic protocol omitted: got error %v", err)
 	}
 }

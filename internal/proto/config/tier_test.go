@@ -44,7 +44,8 @@ func TestResolveTier(t *testing.T) {
 		Resource: pairs("remote.storage.enable=true retention.ms=9 remote.copy.lag.ms=-1"),
 		Static:   pairs("log.local.retention.bytes=7 log.cleanup.policy=compact,delete"),
 	})
-	if want := (Tier{Enabled: true, LocalRetentionMs: 9, LocalRetentionBytes: 7, CopyLagMs: 9, CopyLagBytes: 7}); topic.Tier != want {
+	want := (Tier{Enabled: true, LocalRetentionMs: 9, LocalRetentionBytes: 7, CopyLagMs: 9, CopyLagBytes: 7})
+	if topic.Tier != want {
 		t.Errorf("got %+v, want %+v", topic.Tier, want)
 	}
 	if topic.CleanupPolicy != CleanupDelete {
@@ -60,7 +61,8 @@ func TestResolveRemoteStorage(t *testing.T) {
 		"moldau.remote.storage.url=/a":                 "must be s3://",
 		"moldau.remote.storage.url=s3://key:canary@b/": "without credentials",
 	} {
-		if _, err := ResolveBroker(pairs(static)); !strings.Contains(fmt.Sprint(err), want) || strings.Contains(fmt.Sprint(err), "canary") {
+		_, err := ResolveBroker(pairs(static))
+		if !strings.Contains(fmt.Sprint(err), want) || strings.Contains(fmt.Sprint(err), "canary") {
 			t.Errorf("%s: %v, want %s", static, err, want)
 		}
 	}

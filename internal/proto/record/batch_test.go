@@ -61,7 +61,9 @@ func collect(b Batch, c *Codecs) ([]Record, error) {
 		if err != nil {
 			return records, err
 		}
-		r.Key, r.Value, r.Headers = bytes.Clone(r.Key), bytes.Clone(r.Value), slices.Clone(r.Headers)
+		r.Key = bytes.Clone(r.Key)
+		r.Value = bytes.Clone(r.Value)
+		r.Headers = slices.Clone(r.Headers)
 		for i, h := range r.Headers {
 			r.Headers[i] = moldau.Header{Key: bytes.Clone(h.Key), Value: bytes.Clone(h.Value)}
 		}
@@ -116,7 +118,9 @@ func kmsgBatch(codec Codec, count int, base, last moldau.Timestamp, payload []by
 	k.Attributes = int16(codec)
 	k.LastOffsetDelta = int32(count - 1)
 	k.FirstTimestamp, k.MaxTimestamp = int64(base), int64(last)
-	k.ProducerID, k.ProducerEpoch, k.FirstSequence = -1, -1, -1
+	k.ProducerID = -1
+	k.ProducerEpoch = -1
+	k.FirstSequence = -1
 	k.NumRecords = int32(count)
 	k.Records = payload
 	b := Batch(k.AppendTo(nil))
@@ -146,7 +150,11 @@ func put64(at int, v int64) func(Batch) {
 
 func TestBatchHeader(t *testing.T) {
 	b := NewBuilder(1000)
-	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 3, 77, 5, 1<<31-2, true
+	b.LeaderEpoch = 3
+	b.ProducerID = 77
+	b.ProducerEpoch = 5
+	b.BaseSequence = 1<<31 - 2
+	b.Transactional = true
 	b.Compression.Codec = Zstd
 	for _, r := range sample(4) {
 		b.Add(r)

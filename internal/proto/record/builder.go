@@ -154,5 +154,6 @@ func (b *Builder) Reset(base moldau.Offset) {
 	b.BaseOffset = base
 	b.records = b.records[:0]
 	b.count = 0
-	b.baseTimestamp, b.maxTimestamp = moldau.NoTimestamp, moldau.NoTimestamp
+	b.baseTimestamp = moldau.NoTimestamp
+	b.maxTimestamp = moldau.NoTimestamp
 }

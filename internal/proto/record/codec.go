@@ -151,7 +151,8 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	for err == nil {
 		var chunk []byte
 		chunk, err = d.next()
-		if limit -= int64(len(chunk)); limit < 0 {
+		limit -= int64(len(chunk))
+		if limit < 0 {
 			return dst[:start], ErrTooLarge
 		}
 		if cap(dst)-len(dst) < len(chunk) {

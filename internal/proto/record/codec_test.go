@@ -267,7 +267,8 @@ func TestCorruptFrames(t *testing.T) {
 		}
 		for n := 1; n < len(packed); n += 13 {
 			// lz4 and xerial may end at a block, zstd and gzip may not.
-			if out, err := c.Decompress(nil, codec, packed[:n], int64(len(in))); err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
+			out, err := c.Decompress(nil, codec, packed[:n], int64(len(in)))
+			if err == nil && bytes.Equal(out, in) && n < len(packed)-8 {
 				t.Errorf("%v: a frame truncated to %d of %d bytes was accepted", codec, n, len(packed))
 			}
 			corrupted := slices.Clone(packed)

@@ -66,7 +66,10 @@ func decompressionMemory(codec Codec, src []byte) int {
 
 // reset starts to decompress src, which is borrowed until release.
 func (d *decompressor) reset(codec Codec, src []byte, strict bool) (err error) {
-	d.codec, d.src, d.strict, d.reencode = codec, src, strict, false
+	d.codec = codec
+	d.src = src
+	d.strict = strict
+	d.reencode = false
 	switch codec {
 	case Gzip:
 		d.source.Reset(src)
@@ -148,7 +151,8 @@ func (d *decompressor) beginGzipMember() error {
 }
 
 func (d *decompressor) beginSnappy() error {
-	if d.xerial = bytes.HasPrefix(d.src, xerialMagic); !d.xerial {
+	d.xerial = bytes.HasPrefix(d.src, xerialMagic)
+	if !d.xerial {
 		return nil
 	}
 	if len(d.src) < xerialHeaderLen {
@@ -157,7 +161,8 @@ func (d *decompressor) beginSnappy() error {
 	if version := int32(binary.BigEndian.Uint32(d.src[len(xerialMagic):])); d.strict && version < 1 {
 		return fmt.Errorf("the Java client cannot read xerial framing of version %d", version)
 	}
-	if d.src = d.src[xerialHeaderLen:]; !d.strict {
+	d.src = d.src[xerialHeaderLen:]
+	if !d.strict {
 		d.src = skipXerialHeaders(d.src)
 	}
 	return nil

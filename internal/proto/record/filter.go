@@ -68,7 +68,9 @@ type FilterOptions struct {
 func (f *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool) (FilterResult, error) {
 	var result FilterResult
 	f.kept = f.kept[:0]
-	seen, highest, tombstones := 0, moldau.NoTimestamp, false
+	seen := 0
+	highest := moldau.NoTimestamp
+	tombstones := false
 	err := b.forEachOrdered(f.codecs, func(r Record) {
 		if seen%64 == 0 {
 			f.kept = append(f.kept, 0)

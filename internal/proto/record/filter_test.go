@@ -40,7 +40,8 @@ func TestRecordFilter(t *testing.T) {
 		}
 		again := Batch(bytes.Clone(got.Batch))
 		for i, r := range read(again) {
-			if w := all[2*i]; r.Offset != w.Offset || r.Timestamp != w.Timestamp || !bytes.Equal(r.Key, w.Key) || (r.Value == nil) != (w.Value == nil) {
+			w := all[2*i]
+			if r.Offset != w.Offset || r.Timestamp != w.Timestamp || !bytes.Equal(r.Key, w.Key) || (r.Value == nil) != (w.Value == nil) {
 				t.Errorf("%v: record %d is %+v, was %+v", codec, i, r, w)
 			}
 		}
@@ -50,7 +51,8 @@ func TestRecordFilter(t *testing.T) {
 		if none, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(KeyInfo) bool { return false }); err != nil || none.Kept != 0 || none.Batch != nil {
 			t.Errorf("%v: %+v %v", codec, none, err)
 		}
-		if e := s.Empty(again); len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 || e.HasDeleteHorizon() || e.Codec() != Uncompressed {
+		e := s.Empty(again)
+		if len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 || e.HasDeleteHorizon() || e.Codec() != Uncompressed {
 			t.Errorf("%v: %v", codec, e)
 		}
 	}
@@ -67,7 +69,8 @@ func TestRecordFilterWithLatestDeleteHorizon(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if b = bytes.Clone(got.Batch); b.MaxTimestamp() != 1000 {
+		b = bytes.Clone(got.Batch)
+		if b.MaxTimestamp() != 1000 {
 			t.Errorf("with %d records the max timestamp is %d, want 1000", end, b.MaxTimestamp())
 		}
 	}

@@ -62,7 +62,9 @@ func validationCases(t testing.TB) []validationCase {
 	both := slices.Clone(keyless)
 	both[2].Timestamp = testNow + 9_000_000
 	none := slices.Clone(records)
-	none[0].Timestamp, none[1].Timestamp, none[2].Timestamp = -1, -1, -1
+	none[0].Timestamp = -1
+	none[1].Timestamp = -1
+	none[2].Timestamp = -1
 	shift := slices.Clone(records)
 	for i := range shift {
 		shift[i].Offset += 5

@@ -53,10 +53,13 @@ func (f *lz4Frame) begin(src []byte, strict bool) ([]byte, error) {
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
 		return nil, errLZ4Header
 	}
-	flags, descriptor, end := src[4], src[5], 6
+	flags := src[4]
+	descriptor := src[5]
+	end := 6
 	*f = lz4Frame{flags: flags, blockMax: 1 << (8 + 2*(descriptor>>4&7)), window: f.window[:0]}
 	if flags&lz4ContentSize != 0 {
-		if end += 8; len(src) <= end {
+		end += 8
+		if len(src) <= end {
 			return nil, errLZ4Header
 		}
 		f.declared = binary.LittleEndian.Uint64(src[6:])
@@ -96,7 +99,8 @@ func (d *decompressor) nextLZ4Block() ([]byte, error) {
 		return nil, errLZ4Checksum
 	}
 	if header&lz4Uncompressed == 0 {
-		block, buf := chunk, d.buffer(min(f.blockMax, lz4RatioMax*n))
+		block := chunk
+		buf := d.buffer(min(f.blockMax, lz4RatioMax*n))
 		n, err := lz4.UncompressBlockWithDict(block, buf, f.window)
 		if err != nil {
 			return nil, err
@@ -183,7 +187,10 @@ func (x *xxh32) write(p []byte) {
 
 // mixStripes consumes p in stripes of 16 bytes and returns the remainder.
 func (x *xxh32) mixStripes(p []byte) []byte {
-	a, b, c, d := x.lanes[0], x.lanes[1], x.lanes[2], x.lanes[3]
+	a := x.lanes[0]
+	b := x.lanes[1]
+	c := x.lanes[2]
+	d := x.lanes[3]
 	for ; len(p) >= 16; p = p[16:] {
 		a = bits.RotateLeft32(a+binary.LittleEndian.Uint32(p)*xxPrime2, 13) * xxPrime1
 		b = bits.RotateLeft32(b+binary.LittleEndian.Uint32(p[4:])*xxPrime2, 13) * xxPrime1

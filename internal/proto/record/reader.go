@@ -26,7 +26,9 @@ type Record struct {
 
 // Clone returns a deep copy of the record.
 func (r Record) Clone() Record {
-	r.Key, r.Value, r.Headers = slices.Clone(r.Key), slices.Clone(r.Value), slices.Clone(r.Headers)
+	r.Key = slices.Clone(r.Key)
+	r.Value = slices.Clone(r.Value)
+	r.Headers = slices.Clone(r.Headers)
 	for i, h := range r.Headers {
 		r.Headers[i] = moldau.Header{Key: slices.Clone(h.Key), Value: slices.Clone(h.Value)}
 	}
@@ -89,7 +91,8 @@ func (b Batch) FindTimestamp(c *Codecs, ts moldau.Timestamp, from, end moldau.Of
 	}
 	err = b.forEach(c, false, func(it rawRecord) bool {
 		if r := b.record(&it); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
-			found, ok = Record{Offset: r.Offset, Timestamp: r.Timestamp}, true
+			found = Record{Offset: r.Offset, Timestamp: r.Timestamp}
+			ok = true
 		}
 		return !ok
 	})

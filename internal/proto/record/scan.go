@@ -54,16 +54,20 @@ func (s *scanner) next(raw *rawRecord) error {
 	end := at + int(length)
 	body := s.bytes[:end:end]
 	at++ // the record's attributes: unused by every version so far
-	if raw.timestampDelta, at = varlong(body, at); at < 0 {
+	raw.timestampDelta, at = varlong(body, at)
+	if at < 0 {
 		return errVarint
 	}
-	if raw.offsetDelta, at = varint(body, at); at < 0 {
+	raw.offsetDelta, at = varint(body, at)
+	if at < 0 {
 		return errVarint
 	}
-	if raw.key, at = nullable(body, at); at < 0 {
+	raw.key, at = nullable(body, at)
+	if at < 0 {
 		return errField
 	}
-	if raw.value, at = nullable(body, at); at < 0 {
+	raw.value, at = nullable(body, at)
+	if at < 0 {
 		return errField
 	}
 	count, at := varint(body, at)
@@ -73,10 +77,12 @@ func (s *scanner) next(raw *rawRecord) error {
 	raw.headers = raw.headers[:0]
 	for range count {
 		var h moldau.Header
-		if h.Key, at = nullable(body, at); at < 0 || h.Key == nil {
+		h.Key, at = nullable(body, at)
+		if at < 0 || h.Key == nil {
 			return errHeader
 		}
-		if h.Value, at = nullable(body, at); at < 0 {
+		h.Value, at = nullable(body, at)
+		if at < 0 {
 			return errHeader
 		}
 		if len(raw.headers) < s.headersMax {

@@ -53,7 +53,9 @@ func (s *stream) close() {
 
 func (s *stream) fail(err error) {
 	if s.err == nil {
-		s.err, s.bytes, s.at = err, nil, 0
+		s.err = err
+		s.bytes = nil
+		s.at = 0
 	}
 }
 
@@ -105,7 +107,8 @@ func (s *stream) readLimited(raw *rawRecord, limits Limits) (tooLarge bool, err 
 	if s.inChunk(limits.RecordBytes) {
 		return false, s.next(raw)
 	}
-	if s.beginRecord(); s.left > int(limits.RecordBytes) {
+	s.beginRecord()
+	if s.left > int(limits.RecordBytes) {
 		head := s.readHeadFields()
 		*raw = rawRecord{timestampDelta: head.timestampDelta, offsetDelta: head.offsetDelta}
 		s.copyTo(io.Discard, s.left)
@@ -131,7 +134,8 @@ func (s *stream) skim(raw *rawRecord) error {
 		return s.next(raw)
 	}
 	head := s.readHead()
-	raw.timestampDelta, raw.offsetDelta = head.timestampDelta, head.offsetDelta
+	raw.timestampDelta = head.timestampDelta
+	raw.offsetDelta = head.offsetDelta
 	raw.key, raw.value = nil, nil
 	if n := s.fieldLen(errField); n >= 0 {
 		raw.key = s.readKey(n)

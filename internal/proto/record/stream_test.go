@@ -160,7 +160,8 @@ func TestChunkBoundariesDoNotMatter(t *testing.T) {
 				})
 				return append(lines, fmt.Sprint("failed: ", err != nil))
 			}
-			if got, want := describe(Snappy, framed), describe(Uncompressed, plain); !slices.Equal(got, want) {
+			got, want := describe(Snappy, framed), describe(Uncompressed, plain)
+			if !slices.Equal(got, want) {
 				t.Fatalf("got %q, want %q", got, want)
 			}
 		}
@@ -248,7 +249,8 @@ func TestLongKeysKeepTheirIdentity(t *testing.T) {
 	for _, n := range seen {
 		counts = append(counts, n)
 	}
-	if slices.Sort(counts); !slices.Equal(counts, []int{5, 5 << 8, 5 << 16, 5 << 24}) {
+	slices.Sort(counts)
+	if !slices.Equal(counts, []int{5, 5 << 8, 5 << 16, 5 << 24}) {
 		t.Errorf("keys are merged or split: %x", counts)
 	}
 }
@@ -267,7 +269,8 @@ func TestRecordSizeLimit(t *testing.T) {
 			}
 			p.RecordBytesMax--
 			_, rejection := Validate(b, testNow, 9, p)
-			if rejected := rejection != nil && rejection.Code == errcode.InvalidRecord; rejected != (codec != Uncompressed) {
+			rejected := rejection != nil && rejection.Code == errcode.InvalidRecord
+			if rejected != (codec != Uncompressed) {
 				t.Errorf("%v above the limit: %v", codec, rejection)
 			}
 		}
@@ -294,14 +297,16 @@ func TestAdmission(t *testing.T) {
 	if _, err := io.Copy(w, bytes.NewReader(make([]byte, 9<<20))); err != nil || w.Close() != nil {
 		t.Fatal(err)
 	}
-	large, small := kmsgBatch(Zstd, 1, testNow, testNow, frame.Bytes()), build(t, Compression{Codec: LZ4}, sample(1)...)
+	large := kmsgBatch(Zstd, 1, testNow, testNow, frame.Bytes())
+	small := build(t, Compression{Codec: LZ4}, sample(1)...)
 	synctest.Test(t, func(t *testing.T) {
 		p := lenientPolicy()
 		var done atomic.Int32
 		var wg sync.WaitGroup
 		validate := func(b Batch, wantDone int32) {
 			wg.Go(func() { Validate(slices.Clone(b), testNow, 9, p); done.Add(1) })
-			if synctest.Wait(); done.Load() != wantDone {
+			synctest.Wait()
+			if done.Load() != wantDone {
 				t.Errorf("%d validations have finished, want %d", done.Load(), wantDone)
 			}
 		}

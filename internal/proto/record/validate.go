@@ -220,7 +220,8 @@ func (p *Policy) validateRecords(b Batch, w *recordValidator) (reencode bool, er
 	if b.Codec() == Uncompressed {
 		return false, w.checkAll(&s, b.Count())
 	}
-	s.budget, s.recordBytesMax = MaxDecompressedBytes, cmp.Or(p.RecordBytesMax, MaxDecompressedBytes)
+	s.budget = MaxDecompressedBytes
+	s.recordBytesMax = cmp.Or(p.RecordBytesMax, MaxDecompressedBytes)
 	err = w.checkAll(&s, b.Count())
 	return s.source.reencode, err
 }
@@ -264,9 +265,13 @@ func (b timestampBounds) contains(at moldau.Timestamp) bool {
 
 // describeViolation explains why at, which is outside the bounds, is rejected.
 func (b timestampBounds) describeViolation(at moldau.Timestamp) string {
-	side, limit, key := "later", b.last, "message.timestamp.after.max.ms"
+	side := "later"
+	limit := b.last
+	key := "message.timestamp.after.max.ms"
 	if at < b.first {
-		side, limit, key = "earlier", b.first, "message.timestamp.before.max.ms"
+		side = "earlier"
+		limit = b.first
+		key = "message.timestamp.before.max.ms"
 	}
 	date := func(t moldau.Timestamp) string { return time.UnixMilli(int64(t)).UTC().Format(time.RFC3339Nano) }
 	return fmt.Sprintf("timestamp %d (%s) is out of range: it is %s than %s, the limit that the topic's %s sets",

@@ -143,7 +143,8 @@ func TestValidateKeepsRecords(t *testing.T) {
 			codec = p.Compression.Codec
 		}
 		b, rejection := Validate(sent, testNow, 9, p)
-		if invalid := deltas != "in order" && codec != Uncompressed && codec == sent.Codec(); invalid != (rejection != nil) {
+		invalid := deltas != "in order" && codec != Uncompressed && codec == sent.Codec()
+		if invalid != (rejection != nil) {
 			t.Fatalf("deltas %s, %v to %v: %v", deltas, sent.Codec(), codec, rejection)
 		} else if invalid {
 			return

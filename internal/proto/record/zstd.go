@@ -71,7 +71,9 @@ func measureZstd(src []byte) (content, window int64, err error) {
 			if h.HasFCS && h.FrameContentSize < uint64(maxContent) {
 				maxContent = int64(h.FrameContentSize)
 			}
-			content, window, size = content+maxContent, max(window, int64(h.WindowSize)), size+blockBytes
+			content = content + maxContent
+			window = max(window, int64(h.WindowSize))
+			size = size + blockBytes
 			if h.HasCheckSum {
 				size += 4
 			}
@@ -88,7 +90,8 @@ func measureZstd(src []byte) (content, window int64, err error) {
 // encoded size. The size exceeds len(src) if the frame is truncated.
 func measureZstdBlocks(src []byte) (content, size int64) {
 	for last := false; !last; {
-		if size += 3; size > int64(len(src)) {
+		size += 3
+		if size > int64(len(src)) {
 			break
 		}
 		header := int64(src[size-3]) | int64(src[size-2])<<8 | int64(src[size-1])<<16

@@ -68,7 +68,8 @@ func (c *codec) bool(v *bool) {
 	if *v {
 		n = 1
 	}
-	if c.int8(&n); !c.writing {
+	c.int8(&n)
+	if !c.writing {
 		*v = n != 0
 	}
 }
@@ -83,7 +84,8 @@ func (c *codec) int8(v *int8) {
 
 func (c *codec) int16(v *int16) {
 	u := uint16(*v)
-	if c.uint16(&u); !c.writing { // a record that is being encoded may share memory with an image
+	c.uint16(&u)
+	if !c.writing { // a record that is being encoded may share memory with an image
 		*v = int16(u)
 	}
 }

@@ -199,7 +199,8 @@ func (m *ConsumerMember) fields(c *codec) {
 
 func (m *ConsumerMember) classicFields(c *codec) {
 	present := m.Classic != nil
-	if c.bool(&present); !present {
+	c.bool(&present)
+	if !present {
 		return
 	}
 	if !c.writing {

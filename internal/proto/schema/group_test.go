@@ -13,14 +13,18 @@ import (
 func groupSamples() map[string]GroupValue {
 	member := ConsumerMember{ClientID: "c", ClientHost: "/127.0.0.1", Topics: []string{"a", "b"}, RebalanceTimeoutMs: 300000}
 	all := member
-	all.Instance, all.Rack, all.Expression, all.Assignor = ptr("i"), ptr("r"), ptr("t.*"), ptr("range")
+	all.Instance = ptr("i")
+	all.Rack = ptr("r")
+	all.Expression = ptr("t.*")
+	all.Assignor = ptr("range")
 	classic := member
 	classic.Expression = ptr("")
 	classic.Classic = &ClassicMember{45000, []ClassicProtocol{{"range", []byte{0, 3}}}}
 	old := CurrentAssignment{Epoch: 5, Previous: 4, State: MemberRevoking,
 		Assigned: []OwnedPartitions{{idA, []int32{0, 1}, nil}}, Revoking: []OwnedPartitions{{idB, []int32{2}, nil}}}
 	current := old
-	current.Assigned, current.Revoking = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}, []OwnedPartitions{{idB, []int32{2}, []int32{4}}}
+	current.Assigned = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}
+	current.Revoking = []OwnedPartitions{{idB, []int32{2}, []int32{4}}}
 	return map[string]GroupValue{
 		"group-without-topics": &ConsumerGroup{Epoch: 3}, "group": &ConsumerGroup{300, -2}, "member": &member, "member-with-all": &all,
 		"member-classic": &classic, "target-epoch-old": &TargetEpoch{Epoch: 7}, "target-epoch": &TargetEpoch{7, 1234567890123},

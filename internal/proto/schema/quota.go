@@ -32,7 +32,8 @@ func (q *ClientQuota) fields(c *codec) {
 	})
 	c.string(&q.Key)
 	bits := int64(math.Float64bits(q.Value))
-	if int64Field(c, &bits); !c.writing {
+	int64Field(c, &bits)
+	if !c.writing {
 		q.Value = math.Float64frombits(uint64(bits))
 	}
 	c.bool(&q.Remove)

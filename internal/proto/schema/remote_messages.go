@@ -27,7 +27,8 @@ func EncodeMessage(m Message) []byte {
 // ErrCorrupt.
 func DecodeMessage(value []byte, m Message) error {
 	c := codec{buf: value}
-	if m.fields(&c); c.failed || len(c.buf) > 0 {
+	m.fields(&c)
+	if c.failed || len(c.buf) > 0 {
 		return fmt.Errorf("%w: %d bytes are not a valid %T", ErrCorrupt, len(value), m)
 	}
 	return nil

@@ -116,7 +116,9 @@ func appendVersion(dst []byte, r Record, version int16) []byte {
 // wraps ErrVersion or ErrCorrupt.
 func Decode(value []byte) (Record, error) {
 	c := codec{buf: value}
-	frame, typ, version := c.uvarint(), c.uvarint(), c.uvarint()
+	frame := c.uvarint()
+	typ := c.uvarint()
+	version := c.uvarint()
 	if c.failed {
 		return nil, fmt.Errorf("%w: %d bytes are too few for a frame header", ErrCorrupt, len(value))
 	}

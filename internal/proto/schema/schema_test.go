@@ -36,7 +36,9 @@ func samples() map[string]Record {
 
 	part := Partition{Partition: 3, TopicID: idA, Replicas: brokers{1, 2, 300}, ISR: brokers{1, 2}, Leader: 1, LeaderEpoch: 4, PartitionEpoch: 9}
 	moving := part
-	moving.Removing, moving.Adding, moving.Recovering = brokers{1}, brokers{300}, 1
+	moving.Removing = brokers{1}
+	moving.Adding = brokers{300}
+	moving.Recovering = 1
 	placed := moving
 	placed.Directories = []ident.UUID{idA, idB, {}}
 	elr := placed
@@ -47,7 +49,9 @@ func samples() map[string]Record {
 	changeDirs := change
 	changeDirs.Directories = dirs
 	changeELR := changeDirs
-	changeELR.ELR, changeELR.LastKnownELR, changeELR.Leader = brokers{3}, brokers{}, ident.NoBroker
+	changeELR.ELR = brokers{3}
+	changeELR.LastKnownELR = brokers{}
+	changeELR.Leader = ident.NoBroker
 
 	reg := BrokerRegistrationChange{Broker: 1, Epoch: 5, Fenced: -1}
 	regDown := reg

@@ -44,7 +44,8 @@ func (c *Context) selectAlgorithms() error {
 				"the listener enforces that, but outgoing connections offer all three, so list the same on every node")
 		}
 	}
-	c.base.MinVersion, c.base.MaxVersion = tls.VersionTLS12, tls.VersionTLS13
+	c.base.MinVersion = tls.VersionTLS12
+	c.base.MaxVersion = tls.VersionTLS13
 	if !tls12 {
 		c.base.MinVersion = tls.VersionTLS13
 	}

@@ -53,7 +53,8 @@ func TestHandshakeErrorsSayWhy(t *testing.T) {
 		"no mapping rule": {append(node, "ssl.principal.mapping.rules=RULE:CN=bob/b/"), alice, `matches the certificate of "CN=alice"`, "<nil>"},
 	} {
 		trust := "ssl.truststore.certificates=" + string(ca.CertPEM)
-		server, client := mustLoad(t, append(c.server, trust, "ssl.client.auth=required")...), mustLoad(t, append(c.client, trust)...)
+		server := mustLoad(t, append(c.server, trust, "ssl.client.auth=required")...)
+		client := mustLoad(t, append(c.client, trust)...)
 		_, serverErr, clientErr := connect(t, server, client.Client("k1:9093"))
 		if !strings.Contains(fmt.Sprint(serverErr), c.serverErr) || !strings.Contains(fmt.Sprint(clientErr), c.clientErr) {
 			t.Errorf("%s:\nserver: %v\nwant %s\nclient: %v\nwant %s", name, serverErr, c.serverErr, clientErr, c.clientErr)
@@ -90,7 +91,9 @@ func TestWeakAlgorithmsAreRejected(t *testing.T) {
 		{tls.VersionTLS11, tls.TLS_ECDHE_RSA_WITH_AES_128_CBC_SHA, false},
 	} {
 		client := server.Client("localhost:1")
-		client.MinVersion, client.MaxVersion, client.CipherSuites = c.version, c.version, []uint16{c.suite}
+		client.MinVersion = c.version
+		client.MaxVersion = c.version
+		client.CipherSuites = []uint16{c.suite}
 		if _, err, _ := connect(t, server, client); (err == nil) != c.accepted {
 			t.Errorf("%s with %s: %v", tls.VersionName(c.version), tls.CipherSuiteName(c.suite), err)
 		}

@@ -94,7 +94,8 @@ func describe(err error) string {
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return "cannot verify the certificate: " + e.Err.Error()
 	}
-	if e, ok := errors.AsType[*net.OpError](err); ok && e.Op == "remote error" { // crypto/tls has no exported type for alerts
+	e, ok := errors.AsType[*net.OpError](err)
+	if ok && e.Op == "remote error" { // crypto/tls has no exported type for alerts
 		alert := strings.TrimPrefix(e.Err.Error(), "tls: ")
 		if meaning := alertMeanings[alert]; meaning != "" {
 			return fmt.Sprintf("the other side %s (TLS alert: %s)", meaning, alert)

@@ -59,7 +59,8 @@ func distinguishedName(der []byte) string {
 // escapeAttribute escapes the special characters of a value, and its leading and trailing spaces.
 func escapeAttribute(value string) string {
 	const spaces = " \r"
-	start, end := len(value)-len(strings.TrimLeft(value, spaces)), len(strings.TrimRight(value, spaces))
+	start := len(value) - len(strings.TrimLeft(value, spaces))
+	end := len(strings.TrimRight(value, spaces))
 	var b strings.Builder
 	for i, r := range value {
 		switch {

@@ -131,7 +131,8 @@ func TestEveryKeyStoreWorksWithEveryTrustStore(t *testing.T) {
 		for _, trustStore := range trustStores {
 			both := mustLoad(t, append(append([]string{"ssl.client.auth=required"}, c.keyStore...), trustStore...)...)
 			principal, serverErr, clientErr := connect(t, both, both.Client("localhost:9093"))
-			if err := errors.Join(serverErr, clientErr, both.CheckValidity(), both.CheckSelfTrust()); err != nil || principal != c.principal {
+			err := errors.Join(serverErr, clientErr, both.CheckValidity(), both.CheckSelfTrust())
+			if err != nil || principal != c.principal {
 				t.Errorf("%.60q with %.60q: principal %q, %v", c.keyStore, trustStore, principal, err)
 			}
 		}
@@ -169,7 +170,8 @@ func TestInvalidSettingsNameTheKeyAndTheCause(t *testing.T) {
 		"ssl.principal.mapping.rules: ":               {{"ssl.principal.mapping.rules=RULE:(/x/"}, {"ssl.principal.mapping.rules=CN"}},
 	} {
 		for _, properties := range cases {
-			if _, err := load(properties...); err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
+			_, err := load(properties...)
+			if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), secret) {
 				t.Errorf("%.70q: %v, want %q", properties, err, want)
 			}
 		}

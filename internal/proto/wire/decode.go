@@ -77,7 +77,8 @@ func (v *validator) err(key Key) error {
 
 // charge subtracts size bytes from the budget and fails if it is exceeded.
 func (v *validator) charge(size int64) {
-	if v.budget -= size; v.budget < 0 && v.ok() {
+	v.budget -= size
+	if v.budget < 0 && v.ok() {
 		v.overBudget = true
 		v.fail("memory budget exceeded by %d bytes", -v.budget)
 	}
@@ -89,7 +90,8 @@ func (v *validator) checkStruct(s *structLayout) {
 		if v.version < f.min || v.version > f.max {
 			continue
 		}
-		if v.checkValue(f); !v.ok() {
+		v.checkValue(f)
+		if !v.ok() {
 			v.path = append(v.path, f.name)
 			return
 		}
@@ -105,7 +107,8 @@ func (v *validator) checkTaggedFields(s *structLayout) {
 		tag, outer := v.openTag()
 		f := s.byTag(tag)
 		if f != nil {
-			if v.checkValue(f); !v.ok() {
+			v.checkValue(f)
+			if !v.ok() {
 				v.path = append(v.path, f.name)
 			}
 		} else {

@@ -79,7 +79,10 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	if version <= 14 {
 		q.Replica = ident.BrokerID(r.int32())
 	}
-	q.MaxWaitMs, q.MinBytes, q.MaxBytes, q.Isolation = r.int32(), r.int32(), r.int32(), r.int8()
+	q.MaxWaitMs = r.int32()
+	q.MinBytes = r.int32()
+	q.MaxBytes = r.int32()
+	q.Isolation = r.int8()
 	if version >= 7 {
 		q.SessionID, q.SessionEpoch = r.int32(), r.int32()
 	}
@@ -128,7 +131,8 @@ func (f *FetchRequest) readTags(r *reader) {
 		case 0:
 			f.ClusterID = r.nullableString()
 		case 1:
-			f.Replica, f.ReplicaEpoch = ident.BrokerID(r.int32()), ident.BrokerEpoch(r.int64())
+			f.Replica = ident.BrokerID(r.int32())
+			f.ReplicaEpoch = ident.BrokerEpoch(r.int64())
 			r.skipTags()
 		}
 		r.closeTag(outer, tag <= 1)

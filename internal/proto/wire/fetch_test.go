@@ -16,9 +16,15 @@ import (
 // tags.
 func (f *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 	out := kmsg.NewPtrFetchRequest()
-	out.Version, out.ClusterID, out.Rack = version, stringPtr(f.ClusterID), string(f.Rack)
-	out.MaxWaitMillis, out.MinBytes, out.MaxBytes = f.MaxWaitMs, f.MinBytes, f.MaxBytes
-	out.IsolationLevel, out.SessionID, out.SessionEpoch = f.Isolation, f.SessionID, f.SessionEpoch
+	out.Version = version
+	out.ClusterID = stringPtr(f.ClusterID)
+	out.Rack = string(f.Rack)
+	out.MaxWaitMillis = f.MaxWaitMs
+	out.MinBytes = f.MinBytes
+	out.MaxBytes = f.MaxBytes
+	out.IsolationLevel = f.Isolation
+	out.SessionID = f.SessionID
+	out.SessionEpoch = f.SessionEpoch
 	out.ReplicaID = int32(f.Replica)
 	if f.ReplicaEpoch != -1 || version >= 15 {
 		out.ReplicaState.ID, out.ReplicaState.Epoch = int32(f.Replica), int64(f.ReplicaEpoch)
@@ -188,7 +194,9 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 // fetchResult converts p to a FetchResult. It adjusts p so that tagged fields appear only in
 // versions that have them.
 func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartition) FetchResult {
-	d, l, snap := p.DivergingEpoch, p.CurrentLeader, p.SnapshotID
+	d := p.DivergingEpoch
+	l := p.CurrentLeader
+	snap := p.SnapshotID
 	r := FetchResult{
 		Index: p.Partition, Code: errcode.Code(p.ErrorCode), HighWatermark: moldau.Offset(p.HighWatermark),
 		LastStable: moldau.Offset(p.LastStableOffset), LogStart: moldau.Offset(p.LogStartOffset),
@@ -221,7 +229,10 @@ func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartit
 // fetchBody encodes a Fetch request for partitions of one topic.
 func fetchBody(version int16, partitions int) []byte {
 	request := kmsg.NewPtrFetchRequest()
-	request.Version, request.MaxWaitMillis, request.MinBytes, request.MaxBytes = version, 500, 1, 50<<20
+	request.Version = version
+	request.MaxWaitMillis = 500
+	request.MinBytes = 1
+	request.MaxBytes = 50 << 20
 	topic := kmsg.FetchRequestTopic{Topic: "page-views"}
 	for i := range partitions {
 		p := kmsg.NewFetchRequestTopicPartition()

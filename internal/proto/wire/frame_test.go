@@ -27,7 +27,8 @@ func readFrame(conn []byte) error {
 	if err != nil {
 		return err
 	}
-	if conn = conn[frameSizeLen:]; len(conn) < size {
+	conn = conn[frameSizeLen:]
+	if len(conn) < size {
 		return io.ErrUnexpectedEOF
 	}
 	h, body, err := ParseHeader(conn[:size])
@@ -244,7 +245,8 @@ func TestFrameOfFetchResponse(t *testing.T) {
 	w.Partition(FetchResult{}, 1000)
 	frame = w.End(nil)
 	EndFrame(frame, w.Omitted)
-	if got, want := int(binary.BigEndian.Uint32(frame)), len(frame)-4+1000; got != want {
+	got, want := int(binary.BigEndian.Uint32(frame)), len(frame)-4+1000
+	if got != want {
 		t.Errorf("size %d instead of %d", got, want)
 	}
 }

@@ -35,7 +35,9 @@ type Header struct {
 // (W-30). It returns ErrMalformed, or ErrUnknownKey with Key, Version and CorrelationID set.
 func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 	r := reader{src: frame}
-	h.Key, h.Version, h.CorrelationID = Key(r.int16()), r.int16(), r.int32()
+	h.Key = Key(r.int16())
+	h.Version = r.int16()
+	h.CorrelationID = r.int32()
 	if r.ok() && !h.Key.Known() && !h.Key.Private() {
 		return h, nil, fmt.Errorf("%w %d, version %d", ErrUnknownKey, int16(h.Key), h.Version)
 	}

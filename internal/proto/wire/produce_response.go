@@ -90,7 +90,8 @@ func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id ident.Topic
 // endPartition counts a written partition, and ends the topic after its last one.
 func (n *nesting) endPartition(a *appender) {
 	must.True(n.partitions > 0, "response has more partitions than declared")
-	if n.partitions--; n.partitions == 0 {
+	n.partitions--
+	if n.partitions == 0 {
 		a.tagCount(0)
 	}
 }

@@ -16,7 +16,9 @@ import (
 // tags.
 func (r *ProduceRequest) toKmsg(version int16) *kmsg.ProduceRequest {
 	out := kmsg.NewPtrProduceRequest()
-	out.Version, out.Acks, out.TimeoutMillis = version, r.Acks, r.TimeoutMs
+	out.Version = version
+	out.Acks = r.Acks
+	out.TimeoutMillis = r.TimeoutMs
 	out.TransactionID = stringPtr(r.TransactionalID)
 	for topic := range r.Topics() {
 		t := kmsg.ProduceRequestTopic{Topic: string(topic.Name), TopicID: topic.ID}
@@ -129,7 +131,9 @@ func TestProduceRecordsHaveNoSpareCapacity(t *testing.T) {
 // produceBody encodes a Produce request for one topic, with size bytes of records per partition.
 func produceBody(version int16, partitions, size int) []byte {
 	request := kmsg.NewPtrProduceRequest()
-	request.Version, request.Acks, request.TimeoutMillis = version, -1, 30000
+	request.Version = version
+	request.Acks = -1
+	request.TimeoutMillis = 30000
 	topic := kmsg.ProduceRequestTopic{Topic: "page-views"}
 	for i := range partitions {
 		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{

@@ -115,7 +115,9 @@ type FetchedPartition struct {
 func (rfr *ReplicaFetchResponse) Parse(body []byte) error {
 	r := reader{src: body, flexible: true}
 	r.int32() // throttle time
-	rfr.Code, rfr.SessionID, rfr.Partitions = errcode.Code(r.int16()), r.int32(), rfr.Partitions[:0]
+	rfr.Code = errcode.Code(r.int16())
+	rfr.SessionID = r.int32()
+	rfr.Partitions = rfr.Partitions[:0]
 	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
 		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
@@ -133,7 +135,8 @@ func (rfr *ReplicaFetchResponse) Parse(body []byte) error {
 func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	p := FetchedPartition{Topic: topic, Index: r.int32(), Code: errcode.Code(r.int16()), HighWatermark: moldau.Offset(r.int64())}
 	r.int64() // last stable offset
-	p.LogStart, p.Diverging = moldau.Offset(r.int64()), EpochEndOffset{ident.NoEpoch, -1}
+	p.LogStart = moldau.Offset(r.int64())
+	p.Diverging = EpochEndOffset{ident.NoEpoch, -1}
 	for n := r.arrayLen(true); n > 0 && r.ok(); n-- { // aborted transactions
 		r.advance(8 + 8)
 		r.skipTags()

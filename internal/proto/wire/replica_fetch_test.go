@@ -19,10 +19,22 @@ func TestReplicaFetchMatchesKmsg(t *testing.T) {
 		Partitions: []ReplicaFetchPartition{{a, position}, {a, position}, {b, position}}, Forgotten: []ReplicaFetchPartition{{b, position}},
 	}
 	p := kmsg.NewFetchRequestTopicPartition()
-	p.Partition, p.CurrentLeaderEpoch, p.FetchOffset, p.LastFetchedEpoch, p.LogStartOffset, p.PartitionMaxBytes, p.HighWatermark = 3, 4, 5, 6, 7, 8, 9
+	p.Partition = 3
+	p.CurrentLeaderEpoch = 4
+	p.FetchOffset = 5
+	p.LastFetchedEpoch = 6
+	p.LogStartOffset = 7
+	p.PartitionMaxBytes = 8
+	p.HighWatermark = 9
 	want := kmsg.NewPtrFetchRequest()
-	want.Version, want.ReplicaState.ID, want.ReplicaState.Epoch = ReplicaFetchVersion, 10, 11
-	want.MaxWaitMillis, want.MinBytes, want.MaxBytes, want.SessionID, want.SessionEpoch = 12, 13, 14, 15, 16
+	want.Version = ReplicaFetchVersion
+	want.ReplicaState.ID = 10
+	want.ReplicaState.Epoch = 11
+	want.MaxWaitMillis = 12
+	want.MinBytes = 13
+	want.MaxBytes = 14
+	want.SessionID = 15
+	want.SessionEpoch = 16
 	want.Topics = []kmsg.FetchRequestTopic{
 		{TopicID: a, Partitions: []kmsg.FetchRequestTopicPartition{p, p}}, {TopicID: b, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}

@@ -201,7 +201,9 @@ func (p *schemaParser) parseType(f *field, t reflect.Type) {
 		}
 		f.layout = p.parseStruct("}", t)
 	case isArray:
-		f.kind, f.width, f.size = kindFixedArray, fixedTypes[element].width, int64(t.Elem().Size())
+		f.kind = kindFixedArray
+		f.width = fixedTypes[element].width
+		f.size = int64(t.Elem().Size())
 		must.True(t.Elem().Kind() == fixedTypes[element].kind, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
 	default:
 		f.kind, f.width, want = kindFixed, fixedTypes[word].width, fixedTypes[word].kind

@@ -75,7 +75,8 @@ func runMany(first uint64, count, workers int) error {
 			summary, _, _ := strings.Cut(err.Error(), "\n")
 			fmt.Printf("seed %d failed %s\n", seed, summary)
 		}
-		if done++; time.Since(reported) >= progressInterval || done == count {
+		done++
+		if time.Since(reported) >= progressInterval || done == count {
 			reported = time.Now()
 			fmt.Printf("%d of %d seeds in %v, %d failed\n", done, count, time.Since(start).Round(time.Second), failed)
 		}

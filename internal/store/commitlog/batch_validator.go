@@ -57,5 +57,6 @@ func (v batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch,
 
 // advance makes b the preceding batch.
 func (v *batchValidator) advance(b record.Batch) {
-	v.next, v.epoch = b.LastOffset()+1, max(v.epoch, b.LeaderEpoch())
+	v.next = b.LastOffset() + 1
+	v.epoch = max(v.epoch, b.LeaderEpoch())
 }

@@ -58,7 +58,8 @@ func BenchmarkCatchUpRead(b *testing.B) {
 			b.Fatal(r, err)
 		}
 		r.Release()
-		if at = r.Next; at > l.End()-1000 {
+		at = r.Next
+		if at > l.End()-1000 {
 			at = l.Start()
 		}
 	}

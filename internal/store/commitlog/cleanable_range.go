@@ -106,7 +106,8 @@ func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (Cle
 			}
 			cleanable = int64(youngest) <= now.UnixMilli()-cfg.MinCompactionLagMs
 		}
-		if cleanable = cleanable && s.next <= limit; cleanable {
+		cleanable = cleanable && s.next <= limit
+		if cleanable {
 			d.To = s.next
 			d.DirtyBytes += s.size
 		}

@@ -382,7 +382,8 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 		if it.Key == nil || it.Offset < c.cleanable.From {
 			return true
 		}
-		if full = !c.keys.put(it.Key, it.Offset); full {
+		full = !c.keys.put(it.Key, it.Offset)
+		if full {
 			c.end = it.Offset
 		}
 		return !full
@@ -395,7 +396,8 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 
 // countRecord counts a processed record and yields periodically.
 func (c *Compaction) countRecord() {
-	if c.recordsSeen++; c.recordsSeen%yieldRecords == 0 {
+	c.recordsSeen++
+	if c.recordsSeen%yieldRecords == 0 {
 		c.o.Yield()
 	}
 }
@@ -435,7 +437,9 @@ func (c *Compaction) beginGroup() error {
 	if err != nil {
 		return err
 	}
-	c.group, c.remaining, c.at = c.remaining[:n], c.remaining[n:], 0
+	c.group = c.remaining[:n]
+	c.remaining = c.remaining[n:]
+	c.at = 0
 	c.out = newCleanedSegment(c.l, c.group, c.o.BufferBytes, c.o.Yield)
 	c.unread, c.removedDeletionsEnd = 0, 0
 	for _, s := range c.group {
@@ -459,7 +463,9 @@ func (c *Compaction) groupLen() (int, error) {
 		if err != nil {
 			return 0, wrapSegmentError(s, 0, err)
 		}
-		size, offsets, times = size+s.size, offsets+o+offsetEntryLen, times+t+timeEntryLen
+		size = size + s.size
+		offsets = offsets + o + offsetEntryLen
+		times = times + t + timeEntryLen
 		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > MaxRelativeOffset || max(offsets, times) > c.cfg.IndexBytesMax) {
 			return n, nil
 		}

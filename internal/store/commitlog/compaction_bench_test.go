@@ -49,7 +49,8 @@ func BenchmarkCompaction(b *testing.B) {
 		pass, err := log.BeginCompaction(CompactionOptions{Limit: moldau.Offset(records), Now: time.Now(), MapBytes: 128 << 20, MapLoad: 0.9, BufferBytes: 256 << 10})
 		for err == nil {
 			var stage Stage
-			if _, stage, err = pass.Step(); stage == ReadyToCommit && err == nil {
+			_, stage, err = pass.Step()
+			if stage == ReadyToCommit && err == nil {
 				err = pass.Commit()
 			}
 			if stage == Done {

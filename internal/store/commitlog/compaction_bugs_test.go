@@ -28,7 +28,10 @@ func (h *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau
 	t.Helper()
 	b := record.NewBuilder(0)
 	if id >= 0 {
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = id, 0, h.seq[id], id >= 100
+		b.ProducerID = id
+		b.ProducerEpoch = 0
+		b.BaseSequence = h.seq[id]
+		b.Transactional = id >= 100
 	}
 	r := record.Record{Timestamp: moldau.Timestamp(h.now.UnixMilli()), Key: []byte(key)}
 	if size > 0 {
@@ -55,7 +58,9 @@ func (h *harness) appendKeyedFrom(t *testing.T, id ident.ProducerID, base moldau
 func newCompactionHarness(t *testing.T, segmentBytes int64) *harness {
 	t.Helper()
 	c := DefaultConfig()
-	c.SegmentBytes, c.DeleteRetentionMs, c.RetentionMs = segmentBytes, 1000, -1
+	c.SegmentBytes = segmentBytes
+	c.DeleteRetentionMs = 1000
+	c.RetentionMs = -1
 	w := newHarness(c)
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
@@ -287,7 +292,9 @@ func TestDeletedSegmentsWaitForTheCheckpoint(t *testing.T) {
 			must(t, operation(w))
 
 			w.fs, w.start = w.fs.Crash(memfs.All, 0), 0
-			w.opt.RequireComplete, w.opt.LogStartKnown, w.opt.ShutdownKind = true, true, ShutdownKilled
+			w.opt.RequireComplete = true
+			w.opt.LogStartKnown = true
+			w.opt.ShutdownKind = ShutdownKilled
 			if err := w.openLog(false); err != nil {
 				t.Fatal(err)
 			}

@@ -302,7 +302,8 @@ func (h *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 		}
 	}
 	for _, s := range h.log.Segments()[:len(h.log.Segments())-1] {
-		if i := slices.IndexFunc(after, func(e modelBatch) bool { return e.last() == s.Next-1 }); i < 0 && slices.ContainsFunc(before, func(e modelBatch) bool { return e.last() == s.Next-1 }) {
+		i := slices.IndexFunc(after, func(e modelBatch) bool { return e.last() == s.Next-1 })
+		if i < 0 && slices.ContainsFunc(before, func(e modelBatch) bool { return e.last() == s.Next-1 }) {
 			return fmt.Errorf("no batch is at the end of segment %d, before %d", s.Base, s.Next)
 		}
 	}

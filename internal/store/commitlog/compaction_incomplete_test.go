@@ -30,7 +30,8 @@ func (h *harness) runPassWithHook(t *testing.T, after func(*Compaction, Stage)) 
 		if _, stage, err = c.Step(); err != nil {
 			break
 		}
-		if after(c, stage); stage == ReadyToCommit {
+		after(c, stage)
+		if stage == ReadyToCommit {
 			err = c.Commit()
 		}
 	}
@@ -89,7 +90,8 @@ func TestRewrittenBatchThatDoesNotFit(t *testing.T) {
 			w.fill(t)
 			for range 2 {
 				_, err := w.runPassWithHook(t, func(c *Compaction, _ Stage) { c.SetUnreadBytes(math.MaxInt32 + 30) })
-				if got := w.offsetsOf(t, "deleted"); !errors.Is(err, record.ErrTooLarge) || !slices.Equal(got, []int{0, 2}) {
+				got := w.offsetsOf(t, "deleted")
+				if !errors.Is(err, record.ErrTooLarge) || !slices.Equal(got, []int{0, 2}) {
 					t.Fatalf("offsets %v remain, and the pass returned %v", got, err)
 				}
 			}

@@ -69,7 +69,11 @@ func runCompactionWorkload(seed uint64) (CompactionStats, error) {
 func TestCrashInCompaction(t *testing.T) {
 	seeds, stride, crashes, minCrashes := uint64(6), 1, doubleCrash{stride: 31}, 5000
 	if testing.Short() {
-		seeds, stride, crashes.stride, minCrashes = 1, 10, 211, 150 // a swap takes 11 writes
+		// a swap takes 11 writes
+		seeds = 1
+		stride = 10
+		crashes.stride = 211
+		minCrashes = 150
 	}
 	for seed := range seeds {
 		for n := int(seed); ; n += stride {
@@ -99,7 +103,9 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 	pick := seeded(seed)
 	c := pickConfig(pick)
 	c.SegmentBytes = []int64{700, 1500}[seed%2]
-	c.RetentionMs, c.RetentionBytes, c.DeleteRetentionMs = -1, -1, []int64{0, 1 << 40}[pick("delete.retention.ms", 2)]
+	c.RetentionMs = -1
+	c.RetentionBytes = -1
+	c.DeleteRetentionMs = []int64{0, 1 << 40}[pick("delete.retention.ms", 2)]
 	w = newHarness(c)
 	if err := w.openLog(false); err != nil {
 		return nil, false, err

@@ -68,7 +68,8 @@ const corruptionMarkerName = "moldau.damaged"
 // handleInvalidBatch handles a scan that stopped in segment i. It truncates a torn write. Otherwise
 // it marks the log corrupt and deletes nothing.
 func (r *recoverer) handleInvalidBatch(i int) error {
-	s, at := r.segs[i], min(r.scanner.pos, r.segs[i].size)
+	s := r.segs[i]
+	at := min(r.scanner.pos, r.segs[i].size)
 	following, err := r.findFollowingBatches(i, at)
 	if err != nil {
 		return fmt.Errorf("search for batches after invalid data in segment %d: %w", s.base, err)
@@ -204,7 +205,8 @@ func forEachValidBatch(sc *scanner, file io.ReaderAt, from, end int64, validator
 		if err != nil || b == nil {
 			return err
 		}
-		validator.next, validator.epoch = b.LastOffset()+1, max(validator.epoch, b.LeaderEpoch())
+		validator.next = b.LastOffset() + 1
+		validator.epoch = max(validator.epoch, b.LeaderEpoch())
 		size := b.Size()
 		if !fn(b) {
 			return nil

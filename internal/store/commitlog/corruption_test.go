@@ -91,7 +91,8 @@ func TestCorruptionIsNotTruncated(t *testing.T) {
 						t.Fatal(err)
 					}
 					if shutdown == ShutdownRebooted && !synced {
-						if r := w.log.Recovery(); w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.validBatches].base() {
+						r := w.log.Recovery()
+						if w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.validBatches].base() {
 							t.Fatalf("recovery %+v, corruption %v, end %d", r, w.log.Corruption(), w.log.End())
 						}
 						return
@@ -119,7 +120,9 @@ func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 		for _, shutdown := range []ShutdownKind{ShutdownUnknown, ShutdownKilled} {
 			for _, point := range []moldau.Offset{0, 40} {
 				w := newClosedLog(t, DefaultConfig())
-				w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, shutdown, point
+				w.opt.RequireComplete = true
+				w.opt.ShutdownKind = shutdown
+				w.checkpointedRecoveryPoint = point
 				editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(2)+at] = 1; return b })
 				before := w.logFiles()
 				if err := w.openLog(false); err != nil {
@@ -340,7 +343,9 @@ func TestMissingDurableRecords(t *testing.T) {
 			c := DefaultConfig()
 			c.SegmentBytes, c.IndexIntervalBytes = 700, 1
 			w := newClosedLog(t, c)
-			w.opt.RequireComplete, w.opt.LogStartKnown, w.checkpointedRecoveryPoint = true, true, 40
+			w.opt.RequireComplete = true
+			w.opt.LogStartKnown = true
+			w.checkpointedRecoveryPoint = 40
 			tt.lose(t, w)
 			before := w.logFiles()
 			for i, clean := range []bool{tt.clean, false} { // the second Open follows the shutdown of a corrupt log

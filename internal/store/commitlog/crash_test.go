@@ -20,7 +20,8 @@ func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
 		if !op.Changes() {
 			return nil
 		}
-		if *count++; *count > n {
+		*count++
+		if *count > n {
 			return errPowerLoss
 		}
 		return nil
@@ -78,9 +79,13 @@ func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err 
 // and again at a rotating sample of the writes of recovery. The leader epoch checkpoint must also
 // stay intact (KAFKA-16541).
 func TestCrashAtEveryChange(t *testing.T) {
-	seeds, steps, crashes := uint64(12), 50, doubleCrash{stride: 5}
+	seeds := uint64(12)
+	steps := 50
+	crashes := doubleCrash{stride: 5}
 	if testing.Short() {
-		seeds, steps, crashes.stride = 2, 20, 37
+		seeds = 2
+		steps = 20
+		crashes.stride = 37
 	}
 	for seed := range seeds {
 		_, changes, err := runUntilPowerLoss(seed, steps, 1<<30)
@@ -250,7 +255,8 @@ func powerLossInTruncation(t *testing.T, back, n int, checkpointed bool) (w *har
 	}
 	w.fs.Hook, _ = powerLoss(n)
 	w.durable, w.truncating = to, true
-	if _, err = w.log.TruncateTo(to, save); err != nil && !errors.Is(err, errPowerLoss) {
+	_, err = w.log.TruncateTo(to, save)
+	if err != nil && !errors.Is(err, errPowerLoss) {
 		t.Fatal(err)
 	}
 	w.fs.Hook = nil

@@ -84,7 +84,8 @@ func (l *Log) firstBaseOnDisk() moldau.Offset {
 func (q *deletionQueue) noteObsoleteRenamed() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.mu.onDisk = nil; len(q.mu.retired) > 0 {
+	q.mu.onDisk = nil
+	if len(q.mu.retired) > 0 {
 		q.mu.onDisk = q.mu.retired[0]
 	}
 }
@@ -171,7 +172,8 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 			errs = append(errs, fmt.Errorf("remove a deleted file of log %v: %w", l.partition, err))
 		}
 	}
-	if g.files = kept; len(kept) == 0 {
+	g.files = kept
+	if len(kept) == 0 {
 		g.files = nil
 	}
 	return errors.Join(errs...)
@@ -228,7 +230,8 @@ func (l *Log) renameFiles(s *segment) error {
 	if err := s.keepOpen(); err != nil {
 		return wrapNoFiles(err)
 	}
-	g, due := l.deletionQueue(), l.now().Add(saturate.Millis(l.cfg.Load().FileDeleteDelayMs))
+	g := l.deletionQueue()
+	due := l.now().Add(saturate.Millis(l.cfg.Load().FileDeleteDelayMs))
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
 		g.renameCount++
 		to := fmt.Sprintf("%s%s.%d%s", s.path, ext, g.renameCount, deletedExt)

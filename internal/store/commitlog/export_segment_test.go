@@ -33,7 +33,10 @@ func newExportedLog(t *testing.T, fsys *memfs.FS) *Log {
 	l := openOneBatchPerSegment(t, fsys, "/log")
 	for offset, id := range []ident.ProducerID{5, 7, 6, 7, 8} {
 		builder := record.NewBuilder(0)
-		builder.ProducerID, builder.ProducerEpoch, builder.BaseSequence, builder.Transactional = id, 0, 0, id == 7
+		builder.ProducerID = id
+		builder.ProducerEpoch = 0
+		builder.BaseSequence = 0
+		builder.Transactional = id == 7
 		builder.Add(record.Record{Timestamp: 1000})
 		b, err := builder.Build(nil)
 		if offset == 3 {
@@ -96,7 +99,8 @@ func TestRestartAtSurvivesACrashAtEveryWrite(t *testing.T) {
 		left := writes
 		fsys.Hook = func(op memfs.Op) error {
 			if op.Changes() {
-				if left--; left < 0 {
+				left--
+				if left < 0 {
 					return syscall.EIO
 				}
 			}
@@ -174,7 +178,8 @@ func TestRebuiltSnapshotSurvivesTheDeletionOfItsRecords(t *testing.T) {
 	if err != nil || l.DeleteObsoleteFiles(time.Time{}, 4) != nil {
 		t.Fatal(err)
 	}
-	if l = openOneBatchPerSegment(t, fsys.Crash(memfs.None, 0), "/log"); l.Start() != 4 || l.ProducerCount() != 4 {
+	l = openOneBatchPerSegment(t, fsys.Crash(memfs.None, 0), "/log")
+	if l.Start() != 4 || l.ProducerCount() != 4 {
 		t.Errorf("the log starts at offset %d with the producers %+v", l.Start(), l.Producers())
 	}
 }

@@ -67,7 +67,9 @@ func TestRetentionWithoutTimestamps(t *testing.T) {
 
 func TestMinCompactionLagWithoutTimestamps(t *testing.T) {
 	l := openTimed(t, func(c *Config) {
-		c.CompactEnabled, c.MinCompactionLagMs, c.SegmentBytes = true, time.Hour.Milliseconds(), 1
+		c.CompactEnabled = true
+		c.MinCompactionLagMs = time.Hour.Milliseconds()
+		c.SegmentBytes = 1
 	})
 	l.add(moldau.NoTimestamp)
 	l.add(moldau.NoTimestamp)
@@ -83,7 +85,10 @@ func TestMinCompactionLagWithoutTimestamps(t *testing.T) {
 
 func TestLargestLimitsKeepExtremeTimestamps(t *testing.T) {
 	l := openTimed(t, func(c *Config) {
-		c.RetentionMs, c.RetentionBytes, c.SegmentMs, c.SegmentBytes = math.MaxInt64, math.MaxInt64, math.MaxInt64, 1
+		c.RetentionMs = math.MaxInt64
+		c.RetentionBytes = math.MaxInt64
+		c.SegmentMs = math.MaxInt64
+		c.SegmentBytes = 1
 	})
 	for _, timestamp := range []moldau.Timestamp{math.MinInt64, 0, math.MaxInt64, 1} {
 		l.add(timestamp)
@@ -96,7 +101,10 @@ func TestLargestLimitsKeepExtremeTimestamps(t *testing.T) {
 // Jitter must stay below the effective roll time, or every append would roll a segment.
 func TestLargestJitterWithMaxCompactionLag(t *testing.T) {
 	l := openTimed(t, func(c *Config) {
-		c.CompactEnabled, c.MaxCompactionLagMs, c.SegmentMs, c.SegmentJitterMs = true, 60_000, math.MaxInt64, math.MaxInt64
+		c.CompactEnabled = true
+		c.MaxCompactionLagMs = 60_000
+		c.SegmentMs = math.MaxInt64
+		c.SegmentJitterMs = math.MaxInt64
 	})
 	for range 3 {
 		l.add(1000)

@@ -74,7 +74,9 @@ func TestRegionOutlivesItsFilesInASmallCache(t *testing.T) {
 	t.Parallel()
 	fsys := memfs.New()
 	c := DefaultConfig()
-	c.SegmentBytes, c.FileDeleteDelayMs, c.RetentionBytes = 400, 0, 1
+	c.SegmentBytes = 400
+	c.FileDeleteDelayMs = 0
+	c.RetentionBytes = 1
 	l, err := Open(Options{FS: fsys, Files: filecache.New(1), Now: time.Now, Dir: "/t-0", Config: c})
 	if err != nil {
 		t.Fatal(err)

@@ -19,7 +19,8 @@ func BenchmarkFindBatch(b *testing.B) {
 			b.SetBytes(int64(len(content)))
 			var sc scanner
 			for b.Loop() {
-				if found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: ident.NoEpoch}); found != nil || err != nil {
+				found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: ident.NoEpoch})
+				if found != nil || err != nil {
 					b.Fatal(found, err)
 				}
 			}

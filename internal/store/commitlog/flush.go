@@ -49,11 +49,13 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 		if l.corruption != nil {
 			continue // a corrupt log accepts no appends
 		}
-		if errs[i] = l.checkWritable(); errs[i] != nil {
+		errs[i] = l.checkWritable()
+		if errs[i] != nil {
 			continue
 		}
 		f := l.beginFlush()
-		if f.stagedEpochs = l.unsavedEpochs(); f.stagedEpochs != nil {
+		f.stagedEpochs = l.unsavedEpochs()
+		if f.stagedEpochs != nil {
 			if err := f.stagedEpochs.stage(l.fsys, l.dir); err != nil {
 				errs[i] = l.failStagedEpochs(f, err)
 				continue
@@ -68,7 +70,8 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 		if f := flushes[i]; f.stagedEpochs != nil && syncErr == nil {
 			path := filepath.Join(l.dir, epochsName)
 			if err := l.fsys.Rename(path+tmpExt, path); err != nil {
-				errs[i], flushes[i] = l.failStagedEpochs(f, err), pendingFlush{}
+				errs[i] = l.failStagedEpochs(f, err)
+				flushes[i] = pendingFlush{}
 				continue
 			}
 			l.epochsSaved, renamed = f.stagedEpochs, true

@@ -88,7 +88,8 @@ func TestFlushTogether(t *testing.T) {
 			t.Errorf("log %d: %v, recovery point %d of %d, %d bytes unsynced", i, err, l.RecoveryPoint(), l.End(), l.UnsyncedBytes())
 		}
 	}
-	if FlushTogether(s.volume, s.logs); calls["syncvolume"] != 2+1 || calls["sync"]+calls["syncdir"] > 0 {
+	FlushTogether(s.volume, s.logs)
+	if calls["syncvolume"] != 2+1 || calls["sync"]+calls["syncdir"] > 0 {
 		t.Errorf("calls with and then without new epochs: %v", calls)
 	}
 	syncs := s.countCalls("sync")
@@ -184,7 +185,9 @@ func TestAppendDuringSync(t *testing.T) {
 // still exist at the power loss, below the recovery point.
 func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
 	fsys, o := memfs.New(), options(t)
-	o.FS, o.Dir, o.RequireComplete = fsys, "/pageviews-0", true
+	o.FS = fsys
+	o.Dir = "/pageviews-0"
+	o.RequireComplete = true
 	o.Config.SegmentBytes, o.Config.RetentionBytes = 1024, 1024
 	l := open(t, o)
 	for range 10 {
@@ -198,7 +201,10 @@ func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
 	if _, err := l.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	o.RecoveryPoint, o.LogStart, o.LogStartKnown, o.ShutdownKind = l.RecoveryPoint(), l.Start(), true, ShutdownRebooted
+	o.RecoveryPoint = l.RecoveryPoint()
+	o.LogStart = l.Start()
+	o.LogStartKnown = true
+	o.ShutdownKind = ShutdownRebooted
 	for _, keep := range memfs.Keeps {
 		o.FS = fsys.Crash(keep, 1)
 		if recovered := open(t, o); recovered.Corruption() != nil || recovered.End() != l.End() {
@@ -212,7 +218,9 @@ func TestPowerLossAfterRetentionOfUnsyncedSegments(t *testing.T) {
 // missing records.
 func TestPowerLossKeepsFirstSegment(t *testing.T) {
 	fsys, o := memfs.New(), options(t)
-	o.FS, o.Dir, o.Config.SegmentBytes = fsys, "/pageviews-0", 1024
+	o.FS = fsys
+	o.Dir = "/pageviews-0"
+	o.Config.SegmentBytes = 1024
 	l := open(t, o)
 	for range 3 {
 		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
@@ -232,7 +240,9 @@ func TestPowerLossKeepsFirstSegment(t *testing.T) {
 // lost, so that recovery restarts it at the log start offset. The power fails again at each change.
 func TestPowerLossWhileRecoveryResetsLog(t *testing.T) {
 	first, o := memfs.New(), options(t)
-	o.FS, o.Dir, o.Config.SegmentBytes = first, "/pageviews-0", 1024
+	o.FS = first
+	o.Dir = "/pageviews-0"
+	o.Config.SegmentBytes = 1024
 	l := open(t, o)
 	for range 3 {
 		if _, err := l.Append(batch(t, 1, 1, 600), 0); err != nil {
@@ -242,7 +252,11 @@ func TestPowerLossWhileRecoveryResetsLog(t *testing.T) {
 	if _, err := l.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	o.RequireComplete, o.ShutdownKind, o.RecoveryPoint, o.LogStart, o.LogStartKnown = true, ShutdownRebooted, 3, 8, true
+	o.RequireComplete = true
+	o.ShutdownKind = ShutdownRebooted
+	o.RecoveryPoint = 3
+	o.LogStart = 8
+	o.LogStartKnown = true
 	second := first.Crash(memfs.None, 1)
 	var states []*memfs.FS
 	second.Hook = func(memfs.Op) error {

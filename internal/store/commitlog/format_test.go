@@ -30,7 +30,11 @@ func readDiagrams(t *testing.T, page string) map[string]*formatdoc.Diagram {
 func TestFormatOfLogs(t *testing.T) {
 	d := readDiagrams(t, "log.md")
 	b := record.NewBuilder(1000)
-	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 3, 77, 5, 9, true
+	b.LeaderEpoch = 3
+	b.ProducerID = 77
+	b.ProducerEpoch = 5
+	b.BaseSequence = 9
+	b.Transactional = true
 	b.Add(record.Record{Timestamp: 111, Key: []byte("k"), Value: []byte("v")})
 	b.Add(record.Record{Timestamp: 222, Key: []byte("k"), Value: []byte("v")})
 	batch, err := b.Build(nil)

@@ -81,7 +81,8 @@ func (l *Log) noteTruncation(to moldau.Offset) {
 // maybeRestartAt empties l if it ends below old's log start offset. l then restarts at that offset,
 // or at offset at if the next batch begins earlier.
 func (l *Log) maybeRestartAt(old *Log, at moldau.Offset) error {
-	if at = min(at, old.Start()); l.End() >= at {
+	at = min(at, old.Start())
+	if l.End() >= at {
 		return nil
 	}
 	return l.restartLike(old, at)

@@ -40,7 +40,9 @@ func (h *harness) moveTo(dir string, pick chooser) error {
 	if err := errors.Join(future.Close(), h.log.Close()); err != nil {
 		return err
 	}
-	h.opt.Dir, h.checkpointedRecoveryPoint, h.durable = dir, future.End(), future.End()
+	h.opt.Dir = dir
+	h.checkpointedRecoveryPoint = future.End()
+	h.durable = future.End()
 	if err := h.openLog(true); err != nil {
 		return err
 	}

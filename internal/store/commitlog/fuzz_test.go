@@ -88,7 +88,10 @@ func FuzzSnapshot(f *testing.F) {
 	f.Add(t.encode())
 	for i := range 7 {
 		b := record.NewBuilder(moldau.Offset(i))
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = 5, 1, ident.Sequence(i), true
+		b.ProducerID = 5
+		b.ProducerEpoch = 1
+		b.BaseSequence = ident.Sequence(i)
+		b.Transactional = true
 		b.Add(record.Record{Timestamp: 5})
 		batch, _ := b.Build(nil)
 		t.apply(batch, time.UnixMilli(0))

@@ -88,7 +88,9 @@ func (h *harness) installClock() {
 func (h *harness) crashedCopy(s crashOutcome) *harness {
 	c := *h
 	c.fs = h.fs.Crash(s.keep, s.seed)
-	c.entries, c.beforePass, c.producersAtReset = slices.Clone(h.entries), slices.Clone(h.beforePass), slices.Clone(h.producersAtReset)
+	c.entries = slices.Clone(h.entries)
+	c.beforePass = slices.Clone(h.beforePass)
+	c.producersAtReset = slices.Clone(h.producersAtReset)
 	c.seq, c.open = maps.Clone(h.seq), maps.Clone(h.open)
 	c.installClock()
 	return &c
@@ -103,7 +105,11 @@ func (h *harness) openLog(clean bool) error {
 		return err
 	}
 	o := h.opt
-	o.FS, o.Clean, o.RecoveryPoint, o.LogStart, o.FirstDirty = h.fs, clean, h.checkpointedRecoveryPoint, h.start, h.firstDirty
+	o.FS = h.fs
+	o.Clean = clean
+	o.RecoveryPoint = h.checkpointedRecoveryPoint
+	o.LogStart = h.start
+	o.FirstDirty = h.firstDirty
 	h.openCount++
 	o.Files = filecache.New([]int{1, 0, 3}[h.openCount%3]) // behavior must not depend on the file cache size
 	var l *Log
@@ -163,7 +169,8 @@ func (h *harness) step(pick chooser) (string, error) {
 	}
 	n := pick("op", total)
 	for _, op := range ops {
-		if n -= op.weight; n < 0 {
+		n -= op.weight
+		if n < 0 {
 			return op.name, op.run(h, pick)
 		}
 	}
@@ -186,7 +193,9 @@ func (h *harness) buildBatch(pick chooser, id ident.ProducerID) modelBatch {
 		}
 	}
 	if id >= 0 {
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = id, 0, h.seq[id]
+		b.ProducerID = id
+		b.ProducerEpoch = 0
+		b.BaseSequence = h.seq[id]
 		b.Transactional = id >= 100
 	}
 	var err error
@@ -767,7 +776,8 @@ func (h *harness) checkAborted(first moldau.Offset) error {
 	if h.compacted {
 		return h.checkAbortedData(got)
 	}
-	if got = slices.DeleteFunc(got, func(a AbortedTxn) bool { return a.First < first }); !slices.Equal(got, want) {
+	got = slices.DeleteFunc(got, func(a AbortedTxn) bool { return a.First < first })
+	if !slices.Equal(got, want) {
 		return fmt.Errorf("aborted transactions %+v, want %+v", got, want)
 	}
 	unstable, ok := h.log.FirstUnstable(h.end())

@@ -57,7 +57,8 @@ func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoc
 			pos := sc.pos
 			sc.skip(b.Size())
 			c.advance(b)
-			if err = fn(pos, b); err == nil && in.Read != nil {
+			err = fn(pos, b)
+			if err == nil && in.Read != nil {
 				err = in.Read(int64(b.Size()))
 			}
 		}
@@ -76,7 +77,10 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 	if err != nil || b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch {
 		return b, err
 	}
-	base, epoch, at, size := b.BaseOffset(), b.LeaderEpoch(), sc.pos, b.Size()
+	base := b.BaseOffset()
+	epoch := b.LeaderEpoch()
+	at := sc.pos
+	size := b.Size()
 	sc.skip(size)
 	h, err := sc.header()
 	sc.pos = at
@@ -233,7 +237,8 @@ func readEntries[E interface {
 		return nil, fmt.Errorf("file size %d is not a multiple of %d", len(b), e.size())
 	}
 	for i := 0; i < len(b); i += e.size() {
-		if e = e.parse(b[i:]); e == zero && i > 0 {
+		e = e.parse(b[i:])
+		if e == zero && i > 0 {
 			break
 		}
 		list = append(list, make(base, e))

@@ -147,7 +147,9 @@ func TestKAFKA8335OneEmptyBatchForEachProducer(t *testing.T) {
 	w := newCompactionHarness(t, 2000)
 	for epoch := range ident.ProducerEpoch(10) {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 1, epoch, 0
+		b.ProducerID = 1
+		b.ProducerEpoch = epoch
+		b.BaseSequence = 0
 		b.Add(record.Record{Timestamp: 1_000_000, Key: []byte("k"), Value: make([]byte, 100)})
 		raw, err := b.Build(nil)
 		must(t, err)
@@ -192,7 +194,8 @@ func TestKAFKA8764FirstDirtyAnywhere(t *testing.T) {
 			w.firstDirty = c.dirty
 			must(t, w.log.Close(), w.openLog(true))
 			w.compactAll(t)
-			if first, last := w.log.FirstDirty(), w.log.Segments()[len(w.log.Segments())-1].Base; first < last {
+			first, last := w.log.FirstDirty(), w.log.Segments()[len(w.log.Segments())-1].Base
+			if first < last {
 				t.Errorf("compacted up to %d, and the active segment begins at %d", first, last)
 			}
 		})
@@ -211,7 +214,8 @@ func TestKAFKA7322RetentionDuringCompaction(t *testing.T) {
 		w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
 		step := 0
 		err := w.runPass(w.checkpointedRecoveryPoint, 1000, func() error {
-			if step++; step != at {
+			step++
+			if step != at {
 				return nil
 			}
 			w.start = 6

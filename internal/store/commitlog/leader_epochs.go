@@ -47,7 +47,8 @@ func (t epochTable) assign(epoch ident.LeaderEpoch, start moldau.Offset) epochTa
 	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
 		return t
 	}
-	if t = t.truncateTo(start); t.latest() == epoch {
+	t = t.truncateTo(start)
+	if t.latest() == epoch {
 		return t
 	}
 	n = len(t)
@@ -160,7 +161,8 @@ func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 //
 // AssignEpoch returns ErrClosed, ErrPoisoned, or an error if e is below the latest epoch.
 func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
-	if err := l.checkWritable(); err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads
+	err := l.checkWritable()
+	if err != nil && l.corruption == nil { // a corrupt log still needs a leader to serve reads
 		return err
 	}
 	t := *l.epochs.Load()

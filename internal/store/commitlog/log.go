@@ -130,7 +130,8 @@ func (l *Log) AppendAsFollower(b record.Batch) (AppendInfo, error) {
 func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
 	for len(batches) > 0 {
 		n, rolledNow, err := l.appendRun(batches, l.view.Load().tail.end())
-		if rolled = rolled || rolledNow; err != nil {
+		rolled = rolled || rolledNow
+		if err != nil {
 			return rolled, err
 		}
 		batches = batches[n:]
@@ -160,7 +161,8 @@ func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err e
 	}
 	now := l.now()
 	v := l.view.Load()
-	if rolled = l.shouldRoll(v, end, b, now); rolled {
+	rolled = l.shouldRoll(v, end, b, now)
+	if rolled {
 		base := end.next
 		if b.LastOffset()-base > MaxRelativeOffset {
 			base = b.BaseOffset()
@@ -338,7 +340,8 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	} else if err := old.saveIndexes(); err != nil {
 		return WrapTransient(err)
 	}
-	snapshotAt, snapshotDurable := l.snapshotAt, l.snapshotDurable
+	snapshotAt := l.snapshotAt
+	snapshotDurable := l.snapshotDurable
 	err := l.writeSnapshot(base)
 	var s *segment
 	if err == nil {
@@ -346,7 +349,8 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 	}
 	if err != nil {
 		return rollBack(err, func() error {
-			l.snapshotAt, l.snapshotDurable = snapshotAt, snapshotDurable
+			l.snapshotAt = snapshotAt
+			l.snapshotDurable = snapshotDurable
 			if snapshotAt == base {
 				return nil // the snapshot predates this roll
 			}

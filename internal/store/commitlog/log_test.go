@@ -133,12 +133,16 @@ func TestSegmentRollConditions(t *testing.T) {
 		config func(*Config)
 		want   []moldau.Offset // base offsets, for 1000-byte batches one second apart
 	}{
-		"never":                      {func(*Config) {}, []moldau.Offset{0}},
-		"segment.bytes":              {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
-		"segment.index.bytes":        {func(c *Config) { c.IndexBytesMax, c.IndexIntervalBytes = 8*5, 1 }, []moldau.Offset{0, 4, 8}},
-		"segment.ms":                 {func(c *Config) { c.SegmentMs = 4000 }, []moldau.Offset{0, 5}},
-		"max.compaction.lag.ms":      {func(c *Config) { c.CompactEnabled, c.MaxCompactionLagMs = true, 4000 }, []moldau.Offset{0, 5}},
-		"segment.ms before the lag":  {func(c *Config) { c.CompactEnabled, c.MaxCompactionLagMs, c.SegmentMs = true, 9000, 4000 }, []moldau.Offset{0, 5}},
+		"never":                 {func(*Config) {}, []moldau.Offset{0}},
+		"segment.bytes":         {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
+		"segment.index.bytes":   {func(c *Config) { c.IndexBytesMax, c.IndexIntervalBytes = 8*5, 1 }, []moldau.Offset{0, 4, 8}},
+		"segment.ms":            {func(c *Config) { c.SegmentMs = 4000 }, []moldau.Offset{0, 5}},
+		"max.compaction.lag.ms": {func(c *Config) { c.CompactEnabled, c.MaxCompactionLagMs = true, 4000 }, []moldau.Offset{0, 5}},
+		"segment.ms before the lag": {func(c *Config) {
+			c.CompactEnabled = true
+			c.MaxCompactionLagMs = 9000
+			c.SegmentMs = 4000
+		}, []moldau.Offset{0, 5}},
 		"the lag without compaction": {func(c *Config) { c.MaxCompactionLagMs = 4000 }, []moldau.Offset{0}},
 	} {
 		t.Run(name, func(t *testing.T) {

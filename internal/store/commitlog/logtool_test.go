@@ -63,7 +63,8 @@ func (h *harness) readBatches(t *testing.T) (list []record.Batch) {
 		r.Release()
 		for len(b) > 0 {
 			var one record.Batch
-			if one, b, err = record.Split(b); err != nil || !one.CRCValid() {
+			one, b, err = record.Split(b)
+			if err != nil || !one.CRCValid() {
 				t.Fatal(err)
 			}
 			if one.Count() > 0 {
@@ -147,7 +148,10 @@ func TestVerifyAndRepair(t *testing.T) {
 		for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
 			t.Run(fmt.Sprint(p.name, "/", mode), func(t *testing.T) {
 				w := newClosedLog(t, p.config)
-				w.opt.RequireComplete, w.opt.ShutdownKind, w.opt.LogStartKnown, w.checkpointedRecoveryPoint = true, ShutdownKilled, true, 40
+				w.opt.RequireComplete = true
+				w.opt.ShutdownKind = ShutdownKilled
+				w.opt.LogStartKnown = true
+				w.checkpointedRecoveryPoint = 40
 				p.inject(t, w)
 				before := allBytes(w.fs)
 				report := w.verify(t, false)
@@ -220,7 +224,9 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 				for _, recoveredBefore := range []bool{false, true} {
 					name := fmt.Sprintf("%s, shutdown kind %d, synced to %d, recovered before %v", c.name, shutdown, point, recoveredBefore)
 					w := newClosedLog(t, DefaultConfig())
-					w.opt.RequireComplete, w.opt.ShutdownKind, w.checkpointedRecoveryPoint = true, shutdown, point
+					w.opt.RequireComplete = true
+					w.opt.ShutdownKind = shutdown
+					w.checkpointedRecoveryPoint = point
 					editFile(t, w.fs, firstLog, func(b []byte) []byte { return c.corrupt(w, b) })
 					before := w.fs.Crash(memfs.All, 0)
 					startErr := w.openLog(false)

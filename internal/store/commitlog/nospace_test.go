@@ -192,7 +192,8 @@ func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 		}
 		return nil
 	}
-	if err := w.append(seeded(1)); err == nil || errors.Is(err, ErrNoSpace) || !errors.Is(w.log.Poisoned(), ErrPoisoned) {
+	err := w.append(seeded(1))
+	if err == nil || errors.Is(err, ErrNoSpace) || !errors.Is(w.log.Poisoned(), ErrPoisoned) {
 		t.Errorf("%v, poisoned: %v", err, w.log.Poisoned())
 	}
 }

@@ -106,7 +106,8 @@ func (l *Log) open(o Options) error {
 	if err != nil {
 		return err
 	}
-	l.repaired, l.hasTxnSizes = files.names[repairedName], files.names[txnSizesName]
+	l.repaired = files.names[repairedName]
+	l.hasTxnSizes = files.names[txnSizesName]
 	r := recoverer{
 		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
 		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: ident.NoEpoch, hasResumeFile: files.names[resumeName],
@@ -114,7 +115,8 @@ func (l *Log) open(o Options) error {
 	if files.names[untrimmedName] {
 		r.startKnown = true
 	}
-	if r.markedCorrupt = files.names[corruptionMarkerName]; r.markedCorrupt {
+	r.markedCorrupt = files.names[corruptionMarkerName]
+	if r.markedCorrupt {
 		r.shutdownKind = ShutdownKilled // the earlier recovery synced the corrupt segments
 	}
 	if err = r.openSegments(files); err == nil {
@@ -211,7 +213,8 @@ func parseTopicID(text string) (id ident.TopicID, err error) {
 	version, found := "", false
 	for line := range strings.Lines(text) {
 		key, value, _ := strings.Cut(strings.TrimSpace(line), ":")
-		switch value = strings.TrimSpace(value); key {
+		value = strings.TrimSpace(value)
+		switch key {
 		case "version":
 			version = value
 		case "topic_id":

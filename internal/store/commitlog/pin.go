@@ -34,7 +34,8 @@ type Pin struct {
 
 // Pin pins the log until Release is called. The caller must serialize it with the log's writes.
 func (l *Log) Pin() *Pin {
-	p, g := &Pin{Start: l.Start(), log: l, truncatedTo: math.MaxInt64}, l.deletionQueue()
+	p := &Pin{Start: l.Start(), log: l, truncatedTo: math.MaxInt64}
+	g := l.deletionQueue()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.mu.pins = append(g.mu.pins, p)

@@ -24,7 +24,8 @@ func newPinTestLog(t *testing.T) (*Log, *memfs.FS) {
 	}
 	t.Cleanup(l.Discard)
 	for i := range ident.ProducerID(5) {
-		if _, err := l.Append(record.BuildMarker(0, moldau.Timestamp(time.Now().UnixMilli()), i, 0, record.Marker{}), 0); err != nil {
+		_, err := l.Append(record.BuildMarker(0, moldau.Timestamp(time.Now().UnixMilli()), i, 0, record.Marker{}), 0)
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -41,7 +42,8 @@ func TestPinKeepsDeletedSegmentsUntilRevoked(t *testing.T) {
 		return err == nil
 	}
 	pin := l.Pin()
-	if l.RevokePins(); pin.Check(5) != nil {
+	l.RevokePins()
+	if pin.Check(5) != nil {
 		t.Error("a pin that keeps no deleted segment was revoked")
 	}
 	if err := l.AdvanceStart(2); err != nil {
@@ -54,10 +56,12 @@ func TestPinKeepsDeletedSegmentsUntilRevoked(t *testing.T) {
 	if !firstExists() || pin.Check(5) != nil {
 		t.Error("the pin did not keep the first segment")
 	}
-	if l.RevokePins(); firstExists() || !errors.Is(pin.Check(5), errPinRevoked) || later.Check(5) != nil {
+	l.RevokePins()
+	if firstExists() || !errors.Is(pin.Check(5), errPinRevoked) || later.Check(5) != nil {
 		t.Errorf("after RevokePins, the pins have the errors %v and %v", pin.Check(5), later.Check(5))
 	}
-	if later.Release(); l.Pinned() {
+	later.Release()
+	if l.Pinned() {
 		t.Error("the log is still pinned")
 	}
 }

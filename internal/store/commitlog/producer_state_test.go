@@ -18,7 +18,10 @@ import (
 func producerBatch(t *testing.T, id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, n int, transactional bool) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
-	b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = id, epoch, first, transactional
+	b.ProducerID = id
+	b.ProducerEpoch = epoch
+	b.BaseSequence = first
+	b.Transactional = transactional
 	for range n {
 		b.Add(record.Record{Timestamp: 1000, Value: []byte("v")})
 	}
@@ -116,7 +119,8 @@ func TestExpiry(t *testing.T) {
 	if !open[0].IsIdleSince(w.now.Add(-23*time.Hour)) || open[0].IsIdleSince(w.now.Add(-24*time.Hour)) {
 		t.Error("IsIdleSince must be true for 23 hours ago and false for the time of the last activity")
 	}
-	if w.log.TouchProducer(2); w.log.OpenTransactions()[0].IsIdleSince(w.now) {
+	w.log.TouchProducer(2)
+	if w.log.OpenTransactions()[0].IsIdleSince(w.now) {
 		t.Error("the producer is idle after TouchProducer")
 	}
 	if ps := w.log.Producers(); len(ps) != 2 || ps[0].ID != 2 || ps[1].ID != 3 {
@@ -301,7 +305,8 @@ func TestKAFKA7298SequenceContinuesAfterDeleteRecords(t *testing.T) {
 	}
 	w.mustAppend(t, producerBatch(t, 1, 0, 4, 1, false))
 
-	if dup, err := w.log.CheckProducer(producerBatch(t, 1, 0, 0, 3, false)); err != nil || dup == nil || dup.Base != 0 || dup.Last != 2 {
+	dup, err := w.log.CheckProducer(producerBatch(t, 1, 0, 0, 3, false))
+	if err != nil || dup == nil || dup.Base != 0 || dup.Last != 2 {
 		t.Errorf("retry of a deleted batch: %+v %v", dup, err)
 	}
 }

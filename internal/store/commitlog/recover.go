@@ -195,7 +195,8 @@ func (r *recoverer) checkBounds() error {
 		return nil
 	}
 	// If all synced records are deleted, an earlier recovery may have crashed in resetTo.
-	n, hasSyncedRecords := len(r.segs), r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
+	n := len(r.segs)
+	hasSyncedRecords := r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
 	if n == 0 {
 		if hasSyncedRecords || r.clean && r.logStart > 0 {
 			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
@@ -270,7 +271,9 @@ func (r *recoverer) recoverSegments() error {
 		r.totalBytes -= r.resume.pos
 	}
 	for i := 0; i < len(r.segs); i++ {
-		s, next, last := r.segs[i], r.nextBase(i), i == len(r.segs)-1
+		s := r.segs[i]
+		next := r.nextBase(i)
+		last := i == len(r.segs)-1
 		switch {
 		case !last && next < trusted:
 			if valid, err := r.loadSealedSegment(i, next); err != nil || !valid {
@@ -469,7 +472,8 @@ func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offs
 // The real fault may be a wrong size in the preceding batch, which only its CRC reveals.
 func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (valid bool, err error) {
 	known, epoch := len(r.epochs), r.epoch
-	if valid, err = r.scan(s, crcFrom); valid || err != nil || crcFrom <= s.base {
+	valid, err = r.scan(s, crcFrom)
+	if valid || err != nil || crcFrom <= s.base {
 		return valid, err
 	}
 	r.epochs, r.epoch = r.epochs[:known], epoch

@@ -198,7 +198,9 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 		}
 		var known []AbortedTxn
 		if resume != nil && resume.base == s.base {
-			l.producers, begin, known = resume.producers, resume.next, resume.aborted
+			l.producers = resume.producers
+			begin = resume.next
+			known = resume.aborted
 		}
 		aborted, err := l.replaySegment(sc, s, begin)
 		if err != nil {

@@ -30,7 +30,9 @@ func newClosedLog(t *testing.T, c Config) *harness {
 	}
 	for i := range 4 {
 		bd := record.NewBuilder(0)
-		bd.ProducerID, bd.ProducerEpoch, bd.BaseSequence = 7, 0, ident.Sequence(10*i)
+		bd.ProducerID = 7
+		bd.ProducerEpoch = 0
+		bd.BaseSequence = ident.Sequence(10 * i)
 		e := modelBatch{}
 		for j := range 10 {
 			ts := moldau.Timestamp(1000*i + j)
@@ -312,7 +314,8 @@ func TestPoison(t *testing.T) {
 					if op.Kind != kind {
 						return nil
 					}
-					if n++; n == nth+1 {
+					n++
+					if n == nth+1 {
 						return memfs.ShortWrite{N: 30, Err: broken}
 					}
 					return nil
@@ -451,7 +454,10 @@ func TestAppendAfterLargeOffsetGap(t *testing.T) {
 // TestConcurrentReaders reads during appends, rolls, flushes, truncations and retention.
 func TestConcurrentReaders(t *testing.T) {
 	c := DefaultConfig()
-	c.SegmentBytes, c.IndexIntervalBytes, c.RetentionBytes, c.FileDeleteDelayMs = 4000, 200, 20_000, 0
+	c.SegmentBytes = 4000
+	c.IndexIntervalBytes = 200
+	c.RetentionBytes = 20_000
+	c.FileDeleteDelayMs = 0
 	w := newHarness(c)
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)

@@ -29,8 +29,12 @@ func openReplica(t *testing.T, disk *memfs.FS, dir string, c Config) *Log {
 func replicatedBatch(t *testing.T, offset moldau.Offset, epoch ident.LeaderEpoch, producer ident.ProducerID) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(offset)
-	if b.LeaderEpoch = epoch; producer != ident.NoProducer {
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = producer, 0, 0, true
+	b.LeaderEpoch = epoch
+	if producer != ident.NoProducer {
+		b.ProducerID = producer
+		b.ProducerEpoch = 0
+		b.BaseSequence = 0
+		b.Transactional = true
 	}
 	b.Add(record.Record{Timestamp: 1, Key: []byte("k"), Value: []byte("v")})
 	batch, err := b.Build(nil)
@@ -47,7 +51,8 @@ func readBatches(t *testing.T, l *Log) (all []byte) {
 		if err == nil {
 			all, err = r.Append(all)
 		}
-		if r.Release(); err != nil {
+		r.Release()
+		if err != nil {
 			t.Fatal(err)
 		}
 		at = r.Next
@@ -56,7 +61,9 @@ func readBatches(t *testing.T, l *Log) (all []byte) {
 }
 
 func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
-	disk, writes, c := memfs.New(), 0, DefaultConfig()
+	disk := memfs.New()
+	writes := 0
+	c := DefaultConfig()
 	c.SegmentBytes = 1000
 	disk.Hook = func(op memfs.Op) error {
 		if op.Kind == "write" && strings.HasPrefix(op.Name, "/together/") && strings.HasSuffix(op.Name, ".log") {
@@ -83,7 +90,8 @@ func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
 	}
 	aborted, err := together.AbortedIn(0, 40)
 	wantAborted, wantErr := single.AbortedIn(0, 40)
-	if err = errors.Join(err, wantErr); err != nil || len(aborted) != 2 || !slices.Equal(aborted, wantAborted) {
+	err = errors.Join(err, wantErr)
+	if err != nil || len(aborted) != 2 || !slices.Equal(aborted, wantAborted) {
 		t.Errorf("got the aborted transactions %v, want %v: %v", aborted, wantAborted, err)
 	}
 	if !bytes.Equal(readBatches(t, together), all) || !slices.Equal(together.Segments(), single.Segments()) ||
@@ -101,7 +109,8 @@ func TestCopyFromFollowsTruncation(t *testing.T) {
 		"restarted": func(l *Log) error { return l.TruncateFullyAndStartAt(0) },
 	} {
 		disk := memfs.New()
-		old, future := openReplica(t, disk, "/old", DefaultConfig()), openReplica(t, disk, "/future", DefaultConfig())
+		old := openReplica(t, disk, "/old", DefaultConfig())
+		future := openReplica(t, disk, "/future", DefaultConfig())
 		fillAndCopy := func(epoch ident.LeaderEpoch) (err error) {
 			for err == nil && old.End() < 5 {
 				_, err = old.AppendAsFollower(replicatedBatch(t, old.End(), epoch, ident.NoProducer))
@@ -126,7 +135,8 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 	c.CompactEnabled, c.SegmentBytes = true, 1000
 	leader, follower := openReplica(t, disk, "/leader", c), openReplica(t, disk, "/follower", c)
 	for o := range moldau.Offset(20) {
-		if _, err := leader.AppendAsFollower(replicatedBatch(t, o, ident.LeaderEpoch(o/5), ident.NoProducer)); err != nil {
+		_, err := leader.AppendAsFollower(replicatedBatch(t, o, ident.LeaderEpoch(o/5), ident.NoProducer))
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -135,7 +145,8 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 	}
 	pass, err := leader.BeginCompaction(CompactionOptions{Limit: 20, Now: time.UnixMilli(2), MapBytes: 1 << 16, MapLoad: 0.9})
 	for stage := Working; err == nil && stage != Done; {
-		if _, stage, err = pass.Step(); stage == ReadyToCommit {
+		_, stage, err = pass.Step()
+		if stage == ReadyToCommit {
 			err = pass.Commit()
 		}
 	}

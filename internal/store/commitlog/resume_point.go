@@ -249,7 +249,8 @@ func cutResumeSection(b []byte) (section, rest []byte, ok bool) {
 	if n < resumeHeadLen || n > int64(len(b)-resumeFrameLen) {
 		return nil, nil, false
 	}
-	section, rest = b[resumeFrameLen:][:n], b[resumeFrameLen:][n:]
+	section = b[resumeFrameLen:][:n]
+	rest = b[resumeFrameLen:][n:]
 	return section, rest, crc32.Checksum(section, castagnoli) == binary.BigEndian.Uint32(b[4:])
 }
 
@@ -266,20 +267,25 @@ func (r *resumeState) applySection(b []byte) error {
 	r.maxTimestamp = moldau.Timestamp(binary.BigEndian.Uint64(b[38:]))
 	r.maxRel = int32(binary.BigEndian.Uint32(b[46:]))
 	r.sinceIndex = int64(binary.BigEndian.Uint64(b[50:]))
-	offsets, times := int64(binary.BigEndian.Uint32(b[58:])), int64(binary.BigEndian.Uint32(b[62:]))
-	aborted, producers := int64(binary.BigEndian.Uint32(b[66:])), int64(binary.BigEndian.Uint32(b[70:]))
+	offsets := int64(binary.BigEndian.Uint32(b[58:]))
+	times := int64(binary.BigEndian.Uint32(b[62:]))
+	aborted := int64(binary.BigEndian.Uint32(b[66:]))
+	producers := int64(binary.BigEndian.Uint32(b[70:]))
 	b = b[resumeHeadLen:]
 	if int64(len(b)) != offsets*offsetEntryLen+times*timeEntryLen+aborted*abortedEntryLen+producers {
 		return errors.New("section length does not match its header")
 	}
 	for range offsets {
-		r.offsets, b = append(r.offsets, offsetEntry{}.parse(b)), b[offsetEntryLen:]
+		r.offsets = append(r.offsets, offsetEntry{}.parse(b))
+		b = b[offsetEntryLen:]
 	}
 	for range times {
-		r.times, b = append(r.times, timeEntry{}.parse(b)), b[timeEntryLen:]
+		r.times = append(r.times, timeEntry{}.parse(b))
+		b = b[timeEntryLen:]
 	}
 	list, err := decodeAborted(b[:aborted*abortedEntryLen], r.base)
-	r.aborted, r.snapshot = append(r.aborted, list...), b[aborted*abortedEntryLen:]
+	r.aborted = append(r.aborted, list...)
+	r.snapshot = b[aborted*abortedEntryLen:]
 	return err
 }
 
@@ -331,6 +337,9 @@ func (r *resumeState) restoreSegment(s *segment) {
 	for _, e := range r.times {
 		times.add(e)
 	}
-	s.firstTimestamp, s.maxTimestampRel, s.bytesSinceIndex, s.next = r.firstTimestamp, r.maxRel, r.sinceIndex, r.next
+	s.firstTimestamp = r.firstTimestamp
+	s.maxTimestampRel = r.maxRel
+	s.bytesSinceIndex = r.sinceIndex
+	s.next = r.next
 	s.maxTimestamp.Store(int64(r.maxTimestamp))
 }

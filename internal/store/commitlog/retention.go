@@ -57,7 +57,8 @@ func (l *Log) ApplyRetention(now time.Time, highWatermark moldau.Offset) (Retent
 // ApplyLimits is ApplyRetention with the limits r instead of those in the log's config.
 func (l *Log) ApplyLimits(now time.Time, highWatermark moldau.Offset, r Retention) (RetentionResult, error) {
 	res, err := l.DeleteSegments(now, highWatermark, r)
-	if res.Sealed = err == nil && l.isActiveSegmentOverdue(now); res.Sealed {
+	res.Sealed = err == nil && l.isActiveSegmentOverdue(now)
+	if res.Sealed {
 		err = l.sealActive(now)
 	}
 	return res, err

@@ -30,7 +30,11 @@ type scanner struct {
 }
 
 func (s *scanner) reset(f io.ReaderAt, pos, end int64) {
-	s.file, s.pos, s.end, s.needRecords, s.stride = f, pos, end, false, 0
+	s.file = f
+	s.pos = pos
+	s.end = end
+	s.needRecords = false
+	s.stride = 0
 	s.buf = s.buf[:0]
 	s.at = pos
 }

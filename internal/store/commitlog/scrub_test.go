@@ -28,10 +28,13 @@ func TestScrub(t *testing.T) {
 			if !ok {
 				return bases, found, read
 			}
-			bases, found, at = append(bases, res.Base), append(found, res.Corruptions...), res.Base+1
+			bases = append(bases, res.Base)
+			found = append(found, res.Corruptions...)
+			at = res.Base + 1
 		}
 	}
-	if bases, found, read := scrub(); len(bases) != 4 || bases[3] != 30 || len(found) > 0 || read != int64(w.sizeOf(4)) {
+	bases, found, read := scrub()
+	if len(bases) != 4 || bases[3] != 30 || len(found) > 0 || read != int64(w.sizeOf(4)) {
 		t.Errorf("healthy log: segments %v, corruption %v, %d bytes", bases, found, read)
 	}
 	for _, change := range []func([]byte) []byte{
@@ -40,7 +43,8 @@ func TestScrub(t *testing.T) {
 	} {
 		var original []byte
 		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { original = append(original, b...); return change(b) })
-		if bases, found, _ := scrub(); len(bases) != 4 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
+		bases, found, _ := scrub()
+		if len(bases) != 4 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
 			t.Errorf("segments %v, corruption %v", bases, found)
 		}
 		editFile(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return original })

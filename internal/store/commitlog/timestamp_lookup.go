@@ -72,8 +72,11 @@ func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err 
 			}
 			var found TimestampAndOffset
 			var matched bool
-			if found, matched, searchErr = l.searchBatch(s, pos, h, h.MaxTimestamp(), v.start, v.tail.end().next); matched {
-				st, ok, highest = found, true, found.Timestamp
+			found, matched, searchErr = l.searchBatch(s, pos, h, h.MaxTimestamp(), v.start, v.tail.end().next)
+			if matched {
+				st = found
+				ok = true
+				highest = found.Timestamp
 			}
 			return searchErr == nil
 		})

@@ -151,7 +151,8 @@ func (l *Log) resetTo(producers producerTable) error {
 		if err := env.WriteFile(l.fsys, l.dir, filePrefix(at)+snapshotExt, producers.encode()); err != nil {
 			return err
 		}
-		l.snapshots, l.snapshotDurable = append(l.snapshots, at), at
+		l.snapshots = append(l.snapshots, at)
+		l.snapshotDurable = at
 	}
 	s, err := createSegment(l.fsys, l.dir, at, l.now())
 	if err != nil {
@@ -258,7 +259,9 @@ func (l *Log) truncateDerivedState(s *segment) error {
 // rebuilds the indexes in memory and removes the index files.
 func (l *Log) prefixSegment(old *segment, size int64) (*segment, error) {
 	s := newSegment(l.fsys, l.dir, old.base)
-	s.createdMs, s.modifiedMs, s.size = old.createdMs, old.modifiedMs, size
+	s.createdMs = old.createdMs
+	s.modifiedMs = old.modifiedMs
+	s.size = size
 	s.clearIndexes()
 	sc := new(scanner)
 	for sc.reset(s.file, 0, size); sc.pos < size; {
@@ -306,7 +309,8 @@ func (l *Log) copyPrefix(old *segment, n int64) (*filecache.File, error) {
 	for at := int64(0); at < n && err == nil; at += int64(len(buf)) {
 		buf = buf[:min(n-at, int64(len(buf)))]
 		var got []byte
-		if got, err = readUpTo(old.file, buf, at); err == nil && len(got) < len(buf) {
+		got, err = readUpTo(old.file, buf, at)
+		if err == nil && len(got) < len(buf) {
 			err = fmt.Errorf("read segment %d at byte %d: %w", old.base, at, io.ErrUnexpectedEOF)
 		}
 		if err == nil {

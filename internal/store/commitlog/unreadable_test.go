@@ -46,7 +46,8 @@ func (h *harness) compactTwice(t *testing.T) (done CompactionStats) {
 		h.now = h.now.Add(time.Hour)
 		c, err := h.log.BeginCompaction(CompactionOptions{Limit: h.log.End(), Now: h.now, MapBytes: 1 << 20, MapLoad: 0.9})
 		for stage := Working; err == nil && stage != Done; {
-			if _, stage, err = c.Step(); err == nil && stage == ReadyToCommit {
+			_, stage, err = c.Step()
+			if err == nil && stage == ReadyToCommit {
 				err = c.Commit()
 			}
 		}
@@ -100,7 +101,8 @@ func TestCompactionOfHighlyCompressedBatch(t *testing.T) {
 		t.Errorf("lookup: %v, %t, %v", st, ok, err)
 	}
 	w.store(t, record.Zstd, nil, keyValue("a", nil), keyValue("c", nil))
-	if done, got := w.compactTwice(t), w.storedOffsets(t); done.Unreadable != nil || !slices.Equal(got, []moldau.Offset{1}) {
+	done, got := w.compactTwice(t), w.storedOffsets(t)
+	if done.Unreadable != nil || !slices.Equal(got, []moldau.Offset{1}) {
 		t.Errorf("offsets %v remain, unreadable: %v", got, done.Unreadable)
 	}
 }

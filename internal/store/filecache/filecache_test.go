@@ -71,7 +71,8 @@ func TestSecondChance(t *testing.T) {
 	for i := 1; i < len(list); i++ {
 		wantContent(t, list[i], byte(i))
 		before := c.cache.Stats().Opens
-		if wantContent(t, list[0], 0); i > 4 && c.cache.Stats().Opens != before {
+		wantContent(t, list[0], 0)
+		if i > 4 && c.cache.Stats().Opens != before {
 			t.Fatalf("the busy file was closed at %d", i)
 		}
 	}

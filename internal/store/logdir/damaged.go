@@ -38,7 +38,8 @@ func (d *Directory) SetAside(tp moldau.TopicPartition, id ident.TopicID) (string
 		}
 		return to, err
 	}
-	switch err = d.fsys.Rename(d.PartitionDir(tp), to); {
+	err = d.fsys.Rename(d.PartitionDir(tp), to)
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return "", d.RemoveFromManifest(tp)
 	case err == nil:

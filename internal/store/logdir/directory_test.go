@@ -305,7 +305,8 @@ func TestManifestWithoutSpace(t *testing.T) {
 		if op.Kind != "write" {
 			return nil
 		}
-		switch writes++; writes {
+		writes++
+		switch writes {
 		case 1:
 			return syscall.ENOSPC
 		case 2:

@@ -85,7 +85,8 @@ func parseIdentity(text string) (id Identity, err error) {
 	if err != nil {
 		return id, fmt.Errorf("node.id is %q, want a number", props["node.id"])
 	}
-	id.ClusterID, id.NodeID = props["cluster.id"], ident.BrokerID(node)
+	id.ClusterID = props["cluster.id"]
+	id.NodeID = ident.BrokerID(node)
 	if id.DirectoryID, err = ident.ParseUUID(props["directory.id"]); err != nil {
 		return id, fmt.Errorf("directory.id: %w", err)
 	}

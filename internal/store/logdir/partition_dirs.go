@@ -38,7 +38,8 @@ func PartitionDirs(fsys env.FS, path string) ([]PartitionDir, error) {
 			continue
 		}
 		p := PartitionDir{Partition: tp, Dir: filepath.Join(path, tp.String())}
-		if p.TopicID, err = commitlog.ReadTopicID(fsys, p.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		p.TopicID, err = commitlog.ReadTopicID(fsys, p.Dir)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			p.Err = err
 		}
 		list = append(list, p)

@@ -42,7 +42,8 @@ func TestFileCrashAnywhere(t *testing.T) {
 			fsys, changes := memfs.New(), 0
 			fsys.Hook = func(op memfs.Op) error {
 				if op.Changes() {
-					if changes++; changes > at {
+					changes++
+					if changes > at {
 						return errors.New("crash")
 					}
 				}
@@ -88,7 +89,8 @@ func TestFileRootDisappears(t *testing.T) {
 func TestFilePermission(t *testing.T) {
 	fsys := memfs.New()
 	fsys.Hook = func(memfs.Op) error { return fs.ErrPermission }
-	if err := objectstore.Check(t.Context(), openFile(t, fsys, "/root"), "1"); !errors.Is(err, objectstore.ErrPermission) {
+	err := objectstore.Check(t.Context(), openFile(t, fsys, "/root"), "1")
+	if !errors.Is(err, objectstore.ErrPermission) {
 		t.Error(err)
 	}
 }

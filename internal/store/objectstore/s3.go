@@ -208,7 +208,9 @@ func (s *S3) getRange(ctx context.Context, key string, offset, length int64) (*s
 		return nil, 0, s.classify(ctx, "s3:GetObject", err)
 	}
 	// Some servers send a range with status 200, so only Content-Range tells what the body is.
-	first, last, size := int64(0), info.Size-1, info.Size
+	first := int64(0)
+	last := info.Size - 1
+	size := info.Size
 	if contentRange := header.Get("Content-Range"); contentRange != "" && info.Size != 0 {
 		if _, err := fmt.Sscanf(contentRange, "bytes %d-%d/%d", &first, &last, &size); err != nil {
 			size = -1
@@ -241,7 +243,8 @@ func (r *s3Reader) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	}
 	n, err := r.ReadCloser.Read(p[:min(int64(len(p)), r.remaining)])
-	if r.remaining -= int64(n); err == nil || r.remaining == 0 {
+	r.remaining -= int64(n)
+	if err == nil || r.remaining == 0 {
 		return n, nil
 	}
 	// The cause is not wrapped: a caller could mistake an EOF error for a truncated object.
@@ -254,7 +257,8 @@ func (s *S3) Delete(ctx context.Context, key string) error {
 		return s.wrap("delete", key, err)
 	}
 	err := s.client.RemoveObject(ctx, s.Bucket, s.Path+key, minio.RemoveObjectOptions{})
-	if err = s.classify(ctx, "s3:DeleteObject", err); errors.Is(err, ErrNotFound) {
+	err = s.classify(ctx, "s3:DeleteObject", err)
+	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
 	return s.wrap("delete", key, err)

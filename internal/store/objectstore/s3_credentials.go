@@ -94,7 +94,8 @@ func (c *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cre
 	now := c.clock.Now()
 	switch {
 	case err == nil:
-		c.current, c.refreshAt = value, now.Add(staticRefreshInterval)
+		c.current = value
+		c.refreshAt = now.Add(staticRefreshInterval)
 		if !value.Expiration.IsZero() {
 			c.refreshAt = now.Add(value.Expiration.Sub(now) / 2)
 		}
@@ -123,7 +124,8 @@ func (c *credentialChain) find() (value credentials.Value, source string, err er
 		value, err = (&credentials.IAM{Endpoint: c.settings.stsEndpoint, Region: c.settings.region}).RetrieveWithCredContext(request)
 		return value, "the web identity in AWS_WEB_IDENTITY_TOKEN_FILE", err
 	}
-	if value, err = c.readProfile(request); err != nil || value.AccessKeyID != "" {
+	value, err = c.readProfile(request)
+	if err != nil || value.AccessKeyID != "" {
 		return value, fmt.Sprintf("the AWS profile %q", cmp.Or(c.settings.profile, "default")), err
 	}
 	if c.settings.container {

@@ -70,7 +70,8 @@ func withOptions(t *testing.T, o Options, variables []string, handler http.Handl
 		t.Setenv(name, value)
 	}
 	synctest.Test(t, func(t *testing.T) {
-		e, network := env.Real(), &pipeNet{accepted: make(chan net.Conn, 100), closed: make(chan struct{})}
+		e := env.Real()
+		network := &pipeNet{accepted: make(chan net.Conn, 100), closed: make(chan struct{})}
 		e.Net = network
 		server := &http.Server{Handler: handler}
 		go server.Serve(network) // it returns when it is closed
@@ -154,7 +155,8 @@ func TestS3RangeResponses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			withServer(t, staticKeys, c.handler, func(t *testing.T, s *S3, _ *pipeNet) {
 				got := make([]byte, 3)
-				if err := ReadAt(t.Context(), s, "key", got, 2); !errors.Is(err, c.want) || err == nil && string(got) != "234" {
+				err := ReadAt(t.Context(), s, "key", got, 2)
+				if !errors.Is(err, c.want) || err == nil && string(got) != "234" {
 					t.Errorf("read %q, %v; want error %v", got, err, c.want)
 				}
 			})

@@ -33,7 +33,8 @@ func newTransport(e env.Env, caBundle string, timeout time.Duration) (*http.Tran
 		if err != nil {
 			return nil, fmt.Errorf("read AWS_CA_BUNDLE: %w", err)
 		}
-		if config.RootCAs = x509.NewCertPool(); !config.RootCAs.AppendCertsFromPEM(pem) {
+		config.RootCAs = x509.NewCertPool()
+		if !config.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("read AWS_CA_BUNDLE: %s contains no PEM certificate", caBundle)
 		}
 	}

@@ -26,7 +26,8 @@ func FuzzIndex(f *testing.F) {
 func FuzzManifest(f *testing.F) {
 	f.Add(testManifest().encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if b = slices.Clone(b); len(b) >= manifestHeaderLen {
+		b = slices.Clone(b)
+		if len(b) >= manifestHeaderLen {
 			binary.BigEndian.PutUint32(b[manifestCRCAt:], checksum(b[manifestCountsAt:]))
 		}
 		m, err := DecodeManifest(b)
@@ -43,7 +44,8 @@ func FuzzKey(f *testing.F) {
 	f.Add(testPartition.ManifestKey(1, 2))
 	f.Add(testPartition.SegmentKey(schema.RemoteSegment{Base: 1, End: 2}))
 	f.Fuzz(func(t *testing.T, key string) {
-		if k, ok := ParseKey(key); ok && (k.Base < 0 || k.End < 0 || k.Epoch < 0 || k.Version < 0 || k.Partition.Index < 0) {
+		k, ok := ParseKey(key)
+		if ok && (k.Base < 0 || k.End < 0 || k.Epoch < 0 || k.Version < 0 || k.Partition.Index < 0) {
 			t.Errorf("%q parsed as %+v", key, k)
 		}
 	})

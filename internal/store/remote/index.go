@@ -101,7 +101,9 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	if v := be.Uint16(trailer[20:]); v != indexVersion {
 		return nil, fmt.Errorf("unknown index version %d; upgrade to the release that wrote it", v)
 	}
-	chunks, aborted, snapshotBytes := int64(be.Uint32(trailer[8:])), int64(be.Uint32(trailer[12:])), int64(be.Uint32(trailer[16:]))
+	chunks := int64(be.Uint32(trailer[8:]))
+	aborted := int64(be.Uint32(trailer[12:]))
+	snapshotBytes := int64(be.Uint32(trailer[16:]))
 	if chunks*chunkEntryLen+aborted*abortedEntryLen+snapshotBytes != int64(len(b)) {
 		return nil, fmt.Errorf("%w: the counts in the index do not match its size", ErrCorrupt)
 	}
@@ -130,12 +132,16 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 
 // check returns an error if the index is unordered or contradicts s.
 func (ix *Index) check(s schema.RemoteSegment) error {
-	bytes, end, maxTimestamp := int64(0), s.Base, moldau.NoTimestamp
+	bytes := int64(0)
+	end := s.Base
+	maxTimestamp := moldau.NoTimestamp
 	for _, c := range ix.Chunks {
 		if c.Len < record.HeaderLen || c.End <= end || c.End > s.End {
 			return fmt.Errorf("invalid chunk of %d bytes that ends at offset %d", c.Len, c.End)
 		}
-		bytes, end, maxTimestamp = bytes+int64(c.Len), c.End, max(maxTimestamp, c.MaxTimestamp)
+		bytes = bytes + int64(c.Len)
+		end = c.End
+		maxTimestamp = max(maxTimestamp, c.MaxTimestamp)
 	}
 	if bytes != int64(s.Bytes) || maxTimestamp != s.MaxTimestamp || ix.FirstOpen != s.FirstOpen {
 		return fmt.Errorf("the index has %d bytes of batches, max timestamp %d and first open offset %d, but the segment has %d, %d and %d",

@@ -88,10 +88,12 @@ func ParseKey(key string) (Key, bool) {
 	name := strings.Split(path[4], "-")
 	k.Nonce = number(name[len(name)-1], 16, 64)
 	if len(name) == 4 {
-		k.Base, k.End = moldau.Offset(number(name[0], 10, 63)), moldau.Offset(number(name[1], 10, 63))
+		k.Base = moldau.Offset(number(name[0], 10, 63))
+		k.End = moldau.Offset(number(name[1], 10, 63))
 		k.Epoch = ident.LeaderEpoch(number(name[2], 10, 31))
 	} else {
-		k.Manifest, k.Version = true, int64(number(name[0], 10, 63))
+		k.Manifest = true
+		k.Version = int64(number(name[0], 10, 63))
 	}
 	if k.String() != key {
 		return Key{}, false

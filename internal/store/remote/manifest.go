@@ -172,7 +172,9 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		return nil, fmt.Errorf("%w: CRC mismatch", ErrCorrupt)
 	}
 	counts, b := b[manifestCountsAt:], b[manifestHeaderLen:]
-	descriptionBytes, epochs, segments := int64(be.Uint32(counts)), int64(be.Uint32(counts[4:])), int64(be.Uint32(counts[8:]))
+	descriptionBytes := int64(be.Uint32(counts))
+	epochs := int64(be.Uint32(counts[4:]))
+	segments := int64(be.Uint32(counts[8:]))
 	if descriptionBytes+epochs*epochEntryLen+segments*segmentEntryLen != int64(len(b)) {
 		return nil, fmt.Errorf("%w: the counts in the header do not match the size", ErrCorrupt)
 	}
@@ -194,7 +196,8 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		if s.Base < end || s.End <= s.Base {
 			return nil, fmt.Errorf("%w: the segment with offsets %d to %d is out of order", ErrCorrupt, s.Base, s.End)
 		}
-		m.Segments, end = append(m.Segments, s), s.End
+		m.Segments = append(m.Segments, s)
+		end = s.End
 	}
 	return m, nil
 }
@@ -207,7 +210,8 @@ func (h *ManifestHeader) key(nonce uint64) Key {
 // the manifest back, because the caller is about to delete the previous one. Its memory does not
 // grow with the number of segments.
 func WriteManifest(ctx context.Context, store objectstore.Store, h *ManifestHeader, segments SegmentList, nonce uint64) (Key, error) {
-	k, e := h.key(nonce), newManifestEncoder(h, segments)
+	k := h.key(nonce)
+	e := newManifestEncoder(h, segments)
 	if err := store.Put(ctx, k.String(), e, e.size()); err != nil {
 		return k, fmt.Errorf("write manifest %v: %w", k, err)
 	}

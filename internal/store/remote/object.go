@@ -71,14 +71,16 @@ func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 		return nil, fmt.Errorf("index offsets %d to %d of the local log: %w", src.Base, src.End, err)
 	}
 	index := x.encode()
-	s.IndexBytes, s.IndexCRC = uint32(len(index)), checksum(index)
+	s.IndexBytes = uint32(len(index))
+	s.IndexCRC = checksum(index)
 	return &Object{Segment: s, batches: src.Batches, index: index}, nil
 }
 
 // add extends the chunk by one batch.
 func (c *Chunk) add(b record.Batch) {
 	c.Len += uint32(len(b))
-	c.End, c.MaxTimestamp = b.LastOffset()+1, max(c.MaxTimestamp, b.MaxTimestamp())
+	c.End = b.LastOffset() + 1
+	c.MaxTimestamp = max(c.MaxTimestamp, b.MaxTimestamp())
 	c.CRC = crc32.Update(c.CRC, castagnoli, b)
 }
 

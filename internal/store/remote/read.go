@@ -46,7 +46,8 @@ func IsDamaged(err error) bool {
 
 // ReadIndex downloads and verifies the index of s.
 func ReadIndex(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) (x *Index, err error) {
-	key, b := p.SegmentKey(s), make([]byte, s.IndexBytes)
+	key := p.SegmentKey(s)
+	b := make([]byte, s.IndexBytes)
 	if err = objectstore.ReadAt(ctx, store, key, b, int64(s.Bytes)); err == nil {
 		x, err = decodeIndex(b, s)
 	}
@@ -83,7 +84,9 @@ type ChunkReader struct {
 // OpenChunks requests chunks, a non-empty subslice of the index of s. The caller must close the
 // reader.
 func OpenChunks(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, chunks []Chunk) (*ChunkReader, error) {
-	key, first, last := p.SegmentKey(s), chunks[0], chunks[len(chunks)-1]
+	key := p.SegmentKey(s)
+	first := chunks[0]
+	last := chunks[len(chunks)-1]
 	body, err := store.Get(ctx, key, int64(first.Pos), int64(last.Pos-first.Pos)+int64(last.Len))
 	if err != nil {
 		return nil, fmt.Errorf("read object %s at byte %d: %w", key, first.Pos, shortIsCorrupt(err))
@@ -95,7 +98,8 @@ func OpenChunks(ctx context.Context, store objectstore.Store, p Partition, s sch
 // enough capacity. It must be called at most once per chunk, and not after an error.
 func (r *ChunkReader) Next(buf []byte) ([]byte, error) {
 	c := r.chunks[0]
-	r.chunks, buf = r.chunks[1:], slices.Grow(buf[:0], int(c.Len))[:c.Len]
+	r.chunks = r.chunks[1:]
+	buf = slices.Grow(buf[:0], int(c.Len))[:c.Len]
 	_, err := io.ReadFull(r.body, buf)
 	if err == nil && checksum(buf) != c.CRC {
 		err = fmt.Errorf("%w: CRC mismatch in the batches before offset %d", ErrCorrupt, c.End)

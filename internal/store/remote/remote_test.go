@@ -132,7 +132,8 @@ func TestEveryChangeOfAnObjectIsDetected(t *testing.T) {
 	}
 	for _, changed := range changes {
 		check(t, objectstore.PutBytes(t.Context(), store, key, changed))
-		if err := Verify(t.Context(), store, testPartition, o.Segment); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), key) {
+		err := Verify(t.Context(), store, testPartition, o.Segment)
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), key) {
 			t.Fatalf("object %x: got %v", changed, err)
 		}
 	}
@@ -256,7 +257,8 @@ func TestWriteManifestDetectsCorruption(t *testing.T) {
 		"longer":     func(b []byte) []byte { return append(b, 0) },
 	} {
 		m := testManifest()
-		if _, err := WriteManifest(t.Context(), alteringStore{memstore.New(), alter}, &m.ManifestHeader, segmentSlice(m.Segments), 1); !errors.Is(err, ErrCorrupt) {
+		_, err := WriteManifest(t.Context(), alteringStore{memstore.New(), alter}, &m.ManifestHeader, segmentSlice(m.Segments), 1)
+		if !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v", name, err)
 		}
 	}
@@ -295,8 +297,10 @@ func TestManifests(t *testing.T) {
 func TestKeys(t *testing.T) {
 	const prefix = "topics/ab000000000000000000000000000001/0000000007/"
 	s := schema.RemoteSegment{Base: 1, End: 20, Epoch: 3, Nonce: 0xfe}
-	segment, manifest := prefix+"segments/00000000000000000001-00000000000000000020-0000000003-00000000000000fe", prefix+"manifests/00000000000000000009-00000000000000fe"
-	if k, ok := ParseKey(segment); !ok || k.Partition != testPartition || !k.Names(s) || testPartition.SegmentKey(s) != segment {
+	segment := prefix + "segments/00000000000000000001-00000000000000000020-0000000003-00000000000000fe"
+	manifest := prefix + "manifests/00000000000000000009-00000000000000fe"
+	k, ok := ParseKey(segment)
+	if !ok || k.Partition != testPartition || !k.Names(s) || testPartition.SegmentKey(s) != segment {
 		t.Errorf("segment key: %+v, %v", k, ok)
 	}
 	if k, ok := ParseKey(manifest); !ok || !k.Manifest || k.Version != 9 || testPartition.ManifestKey(9, 0xfe) != manifest {

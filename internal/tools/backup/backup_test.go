@@ -53,7 +53,8 @@ func TestBackupAndRestore(t *testing.T) {
 	}
 	topic := w.topic("orders")
 	b := w.restoreAndStart(result.Manifest, "/restored")
-	if info := b.Info(); info.ClusterID != result.ClusterID || !info.Recovered { // transactions are handled as after a power loss
+	info := b.Info()
+	if info.ClusterID != result.ClusterID || !info.Recovered { // transactions are handled as after a power loss
 		t.Errorf("restored as %+v", info)
 	}
 	if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(5, 35)) {
@@ -63,7 +64,8 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("orders-1 has %v", got)
 	}
 	w.cl = w.client(b)
-	if got := w.topic("orders"); got.ID != topic.ID || got.Partitions[0].LeaderEpoch < topic.Partitions[0].LeaderEpoch+leaderEpochsSkippedMin {
+	got := w.topic("orders")
+	if got.ID != topic.ID || got.Partitions[0].LeaderEpoch < topic.Partitions[0].LeaderEpoch+leaderEpochsSkippedMin {
 		t.Errorf("the topic was %+v and is %+v", topic, got)
 	}
 	configs, err := kadm.NewClient(w.cl).DescribeTopicConfigs(t.Context(), "orders")
@@ -163,7 +165,8 @@ func TestVerifyFindsEveryFlippedByte(t *testing.T) {
 		w.rewrite(name, flip)
 	}
 	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
-	if _, err := ReadManifest(t.Context(), directory{w.fs, "/repo"}, result.ID); err == nil || !strings.Contains(err.Error(), "is corrupt") {
+	_, err := ReadManifest(t.Context(), directory{w.fs, "/repo"}, result.ID)
+	if err == nil || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("a manifest that changed: %v", err)
 	}
 }
@@ -191,7 +194,8 @@ func TestCrashAnywhere(t *testing.T) {
 		n := 0
 		w.fs.Hook = func(op memfs.Op) error {
 			if op.Changes() {
-				if n++; n > at {
+				n++
+				if n > at {
 					return crashed
 				}
 			}
@@ -327,7 +331,8 @@ func TestRecordsAreNotLostDuringTheCopy(t *testing.T) {
 				shrink("unpinned")
 				awaitShrunk("unpinned")
 			}))
-			if got := w.readNumbers(w.restoreAndStart(w.backup(o).Manifest, "/restored"), "orders", 0); !slices.Equal(got, sequence(0, 25)) {
+			got := w.readNumbers(w.restoreAndStart(w.backup(o).Manifest, "/restored"), "orders", 0)
+			if !slices.Equal(got, sequence(0, 25)) {
 				t.Errorf("the backup has %v", got)
 			}
 			awaitShrunk("orders")
@@ -361,7 +366,8 @@ func TestInterruptedBackupFails(t *testing.T) {
 		}
 		return send()
 	}))
-	if ids, _ := List(t.Context(), directory{w.fs, "/repo"}); len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
+	ids, _ := List(t.Context(), directory{w.fs, "/repo"})
+	if len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 }

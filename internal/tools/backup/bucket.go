@@ -88,7 +88,8 @@ func (b *bucket) count(ctx context.Context, prefix string, limit int) (n int, er
 		if err != nil {
 			return 0, err
 		}
-		if n++; n == limit {
+		n++
+		if n == limit {
 			break
 		}
 	}
@@ -177,7 +178,8 @@ func (r *objectReader) Read(p []byte) (n int, err error) {
 		if n, err = r.body.Read(p); err != nil {
 			_ = r.Close() // the request has ended
 		}
-		if r.offset += int64(n); n > 0 {
+		r.offset += int64(n)
+		if n > 0 {
 			return nil
 		}
 		return err

@@ -84,11 +84,13 @@ func (d *bucketDraft) renewMarker(ctx context.Context) error {
 // ignores errors: the next backup tries again, and the bucket may forbid deletions.
 func (b *bucket) deleteAbandonedDrafts(ctx context.Context) {
 	markers, _ := b.sizes(ctx, markerPrefix)
-	active, expired := make(map[string]bool), make(map[string]bool)
+	active := make(map[string]bool)
+	expired := make(map[string]bool)
 	for marker := range markers {
 		id, _, _ := strings.Cut(strings.TrimPrefix(marker, markerPrefix), "/")
 		content, _ := objectstore.ReadAll(ctx, b.store, marker, 1<<10)
-		if renewed, err := time.Parse(time.RFC3339, string(content)); err == nil && b.env.Clock.Now().Sub(renewed) > markerLifetime {
+		renewed, err := time.Parse(time.RFC3339, string(content))
+		if err == nil && b.env.Clock.Now().Sub(renewed) > markerLifetime {
 			expired[id] = true
 		} else {
 			active[id] = true
@@ -192,7 +194,8 @@ type stagedFile struct {
 
 func (f *stagedFile) Write(p []byte) (int, error) {
 	n, err := f.file.WriteAt(p, f.size)
-	if f.size += int64(n); err != nil {
+	f.size += int64(n)
+	if err != nil {
 		return n, f.draft.stagingError(err)
 	}
 	return n, nil

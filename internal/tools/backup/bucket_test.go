@@ -112,7 +112,8 @@ func TestBucketCrashAnywhere(t *testing.T) {
 			store := memstore.New()
 			dying, requests := store.Client(), 0
 			dying.SetHook(func(memstore.Op) error {
-				if requests++; requests > at {
+				requests++
+				if requests > at {
 					return errors.New("crash")
 				}
 				return nil
@@ -221,7 +222,8 @@ func TestBucketOutage(t *testing.T) {
 		if got, err := readFile(t.Context(), repo, id+"/file", 1<<20); !bytes.Equal(got, data) || err != nil {
 			t.Errorf("read %d bytes over breaking connections: %v", len(got), err)
 		}
-		if d.abort(t.Context()); len(store.Keys(id)) > 0 {
+		d.abort(t.Context())
+		if len(store.Keys(id)) > 0 {
 			t.Errorf("an aborted draft left %v", store.Keys(id))
 		}
 		store.SetDown(true)

@@ -167,7 +167,8 @@ func newLoadedCluster(t *testing.T, transactionVersion int16) *loadedCluster {
 		}
 	}
 	for topic, partitions := range map[string]int32{"in": 1, "out": outPartitions} {
-		if resp, err := kadm.NewClient(c.cl).CreateTopic(t.Context(), partitions, 3, nil, topic); err != nil || resp.Err != nil {
+		resp, err := kadm.NewClient(c.cl).CreateTopic(t.Context(), partitions, 3, nil, topic)
+		if err != nil || resp.Err != nil {
 			t.Fatal(err, resp.Err)
 		}
 	}
@@ -355,7 +356,8 @@ func (c *loadedCluster) checkRestored(m *Manifest, brokers []int32) (problems []
 	var written [outPartitions]map[string]int64
 	for p := range written { // a sentinel, readable once all open transactions have ended
 		written[p] = make(map[string]int64)
-		if err := cl.ProduceSync(ctx, &kgo.Record{Topic: "out", Partition: int32(p), Key: []byte("last")}).FirstErr(); err != nil {
+		err := cl.ProduceSync(ctx, &kgo.Record{Topic: "out", Partition: int32(p), Key: []byte("last")}).FirstErr()
+		if err != nil {
 			c.Fatal(err)
 		}
 	}

@@ -36,7 +36,8 @@ func (l *logCopy) copyVerbatim(ctx context.Context) error {
 		return err
 	}
 	for _, f := range segments {
-		if err := l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBytes(ctx, f, w) }); err != nil {
+		err := l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBytes(ctx, f, w) })
+		if err != nil {
 			return err
 		}
 	}
@@ -45,7 +46,8 @@ func (l *logCopy) copyVerbatim(ctx context.Context) error {
 
 // copyBytes copies a segment without parsing it.
 func (l *logCopy) copyBytes(ctx context.Context, f backupsession.File, w *segmentWriter) error {
-	in, buf := l.open(ctx, f.Name), make([]byte, min(f.Bytes, readBuffer))
+	in := l.open(ctx, f.Name)
+	buf := make([]byte, min(f.Bytes, readBuffer))
 	for w.at < f.Bytes {
 		b := buf[:min(f.Bytes-w.at, readBuffer)]
 		if _, err := in.ReadAt(b, w.at); err != nil {

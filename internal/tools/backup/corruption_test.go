@@ -64,7 +64,8 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			w.node = w.start("/restored")
 			w.cl = w.client(w.node)
 			if name != "head" { // a log without its first segment is offline
-				if _, err := kadm.NewClient(w.cl).ListEndOffsets(t.Context(), "orders"); err != nil { // waits until the log is open
+				_, err := kadm.NewClient(w.cl).ListEndOffsets(t.Context(), "orders")
+				if err != nil { // waits until the log is open
 					t.Fatal(err)
 				}
 			}

@@ -142,7 +142,9 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	if err != nil {
 		return nil, fmt.Errorf("a broker is running on %s; stop it, or give its address: %w", dirs.metadataDir, err)
 	}
-	if got, want := running.state.clusterID, dirs.identity.ClusterID; got != want {
+	got := running.state.clusterID
+	want := dirs.identity.ClusterID
+	if got != want {
 		running.close()
 		return nil, fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", got, dirs.metadataDir, want)
 	}
@@ -180,7 +182,8 @@ func (c *creator) create(ctx context.Context) error {
 	if err := c.removeUnlistedDirs(ctx); err != nil {
 		return err
 	}
-	if c.manifest.Metadata, err = writeFile(ctx, c.draft, recordsName, cluster.EncodeRecords(c.snapshot.image.Records())); err != nil {
+	c.manifest.Metadata, err = writeFile(ctx, c.draft, recordsName, cluster.EncodeRecords(c.snapshot.image.Records()))
+	if err != nil {
 		return err
 	}
 	return c.draft.commit(ctx, &c.manifest)

@@ -107,7 +107,8 @@ func (h *harness) createTopic(topic string, partitions int32, set ...string) {
 	for i := 0; i < len(set); i += 2 {
 		configs[set[i]] = &set[i+1]
 	}
-	if resp, err := kadm.NewClient(h.cl).CreateTopic(h.Context(), partitions, 1, configs, topic); err != nil || resp.Err != nil {
+	resp, err := kadm.NewClient(h.cl).CreateTopic(h.Context(), partitions, 1, configs, topic)
+	if err != nil || resp.Err != nil {
 		h.Fatal(err, resp.Err)
 	}
 }

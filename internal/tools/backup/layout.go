@@ -43,10 +43,12 @@ func (m *Manifest) Plan(l Layout) (Plan, error) {
 	if len(p.Brokers) == 0 {
 		p.Brokers = p.original
 	}
-	if p.Controller = p.Brokers[0]; l.Controller != nil {
+	p.Controller = p.Brokers[0]
+	if l.Controller != nil {
 		p.Controller = *l.Controller
 	}
-	if p.Node = p.Controller; l.Node != nil {
+	p.Node = p.Controller
+	if l.Node != nil {
 		p.Node = *l.Node
 	}
 	switch nodes := p.Nodes(); {
@@ -117,7 +119,8 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		case *schema.Topic:
 			names[rec.ID] = rec.Name
 		case *schema.Partition:
-			tp, replicas := moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}, p.assign(rec, partitions)
+			tp := moldau.TopicPartition{Topic: names[rec.TopicID], Partition: rec.Partition}
+			replicas := p.assign(rec, partitions)
 			if p.missing[tp] { // several replicas without files would repair each other to an empty log
 				replicas = replicas[:1]
 			}
@@ -149,6 +152,8 @@ func resetPartition(r *schema.Partition, replicas []ident.BrokerID) {
 		LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch,
 	}
 	if len(replicas) == 1 { // it leads without an election
-		r.Leader, r.ISR, r.LastKnownELR = replicas[0], replicas, nil
+		r.Leader = replicas[0]
+		r.ISR = replicas
+		r.LastKnownELR = nil
 	}
 }

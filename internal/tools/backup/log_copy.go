@@ -94,8 +94,10 @@ func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 	if before.topicID == l.p.TopicID && l.listing.Corruption == "" {
 		segments, _ := l.selectFiles(l.p.End)
 		for i, f := range segments[:max(len(segments)-1, 0)] {
-			if old, ok := before.files[l.path(f.Name)]; ok && *old.Source == (Source{f.Bytes, f.ModifiedNs, segments[i+1].Base}) {
-				l.sealed[old.Name], keep = old, append(keep, f.Name)
+			old, ok := before.files[l.path(f.Name)]
+			if ok && *old.Source == (Source{f.Bytes, f.ModifiedNs, segments[i+1].Base}) {
+				l.sealed[old.Name] = old
+				keep = append(keep, f.Name)
 			}
 		}
 	}
@@ -174,8 +176,10 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 	source := &Source{f.Bytes, f.ModifiedNs, end}
 	name := l.path(f.Name)
 	kept, ok := l.sealed[name]
-	if old, has := l.t.reuse[l.p.TopicID+" "+name]; !ok && has && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
-		kept, ok = sealedFile{old, true}, true
+	old, has := l.t.reuse[l.p.TopicID+" "+name]
+	if !ok && has && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
+		kept = sealedFile{old, true}
+		ok = true
 		l.sealed[name] = kept
 	}
 	if ok {
@@ -188,7 +192,8 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 		l.next = max(l.next, f.Base)
 		return nil
 	}
-	if err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) }); err != nil {
+	err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
+	if err != nil {
 		return err
 	}
 	if l.next != end {
@@ -290,7 +295,8 @@ func (l *logCopy) copyAuxFiles(ctx context.Context, snapshots []backupsession.Fi
 func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte, err error) {
 	for len(content) <= auxFileBytesMax {
 		piece, err := l.t.src.read(ctx, l.from, name, int64(len(content)))
-		if content = append(content, piece...); err != nil || len(piece) < backupsession.ReadBytesMax {
+		content = append(content, piece...)
+		if err != nil || len(piece) < backupsession.ReadBytesMax {
 			return content, err
 		}
 	}

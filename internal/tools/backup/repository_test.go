@@ -21,7 +21,8 @@ func TestRenamedBackup(t *testing.T) {
 		}
 		for range 2 {
 			created := w.backup(w.options())
-			if m, err := Newest(t.Context(), directory{w.fs, "/repo"}, ""); err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
+			m, err := Newest(t.Context(), directory{w.fs, "/repo"}, "")
+			if err != nil || m.ID != created.ID || !isAssignedID(m.ID) {
 				t.Errorf("after backup %s, the newest is %+v, %v", created.ID, m, err)
 			}
 		}

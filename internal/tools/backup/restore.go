@@ -241,7 +241,10 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	if err != nil {
 		return err
 	}
-	start, end, corruption, producers := log.Start(), log.End(), log.Corruption(), log.Producers()
+	start := log.Start()
+	end := log.End()
+	corruption := log.Corruption()
+	producers := log.Producers()
 	err = log.Close()
 	switch {
 	case corruption != nil:

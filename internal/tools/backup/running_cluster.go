@@ -129,7 +129,8 @@ func (c *runningCluster) call(ctx context.Context, broker ident.BrokerID, req ba
 	if resp, err = backupsession.ParseResponse(r.(*kmsg.DescribeLogDirsResponse)); err != nil {
 		return resp, &fatalError{fmt.Errorf("broker %d: %w", broker, err)}
 	}
-	switch err = fmt.Errorf("broker %d: %s", broker, resp.Error); {
+	err = fmt.Errorf("broker %d: %s", broker, resp.Error)
+	switch {
 	case resp.Error == "":
 		return resp, nil
 	case resp.Cause == backupsession.NoFile:
@@ -143,7 +144,8 @@ func (c *runningCluster) call(ctx context.Context, broker ident.BrokerID, req ba
 // callAll runs an operation on all brokers at once, and waits for all of them even if one fails. The
 // responses are in the order of c.brokers.
 func (c *runningCluster) callAll(ctx context.Context, req backupsession.Request) ([]backupsession.Response, error) {
-	responses, errs := make([]backupsession.Response, len(c.brokers)), make([]error, len(c.brokers))
+	responses := make([]backupsession.Response, len(c.brokers))
+	errs := make([]error, len(c.brokers))
 	_ = c.env.Parallel("backup request", len(c.brokers), len(c.brokers), func(i int) error { // errs has the errors
 		responses[i], errs[i] = c.call(ctx, c.brokers[i], req)
 		return nil
@@ -191,7 +193,8 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 	}
 	var resp backupsession.Response
 	for _, broker := range c.brokers {
-		if resp, err = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpMetadata, MetadataEnd: max(end, committed)}); err == nil {
+		resp, err = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpMetadata, MetadataEnd: max(end, committed)})
+		if err == nil {
 			break
 		}
 	}

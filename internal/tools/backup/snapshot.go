@@ -36,7 +36,8 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 			return c, nil
 		}
 		c.close()
-		switch reached = reached || c.responded; {
+		reached = reached || c.responded
+		switch {
 		case err != nil && (!reached || !isInterrupted(err)):
 			return nil, err
 		case late:
@@ -69,7 +70,8 @@ func (c *runningCluster) takeSnapshot(ctx context.Context) error {
 	if _, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpPause}); err != nil {
 		return err
 	}
-	reported, metadataEnd := make(map[replicaID]backupsession.Log), moldau.Offset(0)
+	reported := make(map[replicaID]backupsession.Log)
+	metadataEnd := moldau.Offset(0)
 	for stage := backupsession.StageTransactions; stage <= backupsession.StageTopics; stage++ {
 		responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOffsets, Stage: stage})
 		if err != nil {
@@ -109,13 +111,15 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 	}
 	for topic := range im.Topics() {
 		for i, p := range topic.Partitions {
-			id, leader := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}, im.Leader(p)
+			id := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}
+			leader := im.Leader(p)
 			l := sourceLog{backupsession.Log{ID: id}, moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
 			switch report, ok := reported[replicaID{id, leader}]; {
 			case leader == ident.NoBroker:
 				l.Error, l.Temporary = "the partition has no leader", true
 			case ok && report.LeaderEpoch == p.LeaderEpoch:
-				if l.Log = report; !report.Temporary {
+				l.Log = report
+				if !report.Temporary {
 					l.broker = leader
 				}
 			case !ok && p.LeaderEpoch == 0 && slices.Contains(c.brokers, leader):

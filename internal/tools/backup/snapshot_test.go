@@ -38,7 +38,8 @@ func TestValidateSnapshot(t *testing.T) {
 		})
 		cluster, got := runningCluster{brokers: []ident.BrokerID{1, 2}}, "interrupted"
 		if err := cluster.validate(im, c.reported); !isInterrupted(err) {
-			if got = cluster.state.logs[0].Error; got == "" {
+			got = cluster.state.logs[0].Error
+			if got == "" {
 				got = fmt.Sprint("end ", cluster.state.logs[0].End)
 			}
 		}

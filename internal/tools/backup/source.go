@@ -69,7 +69,8 @@ func (f *sourceFile) ReadAt(p []byte, position int64) (n int, err error) {
 			if f.piece, err = f.read(at); err != nil {
 				return n, err
 			}
-			switch f.position = at; {
+			f.position = at
+			switch {
 			case len(f.piece) == 0 && f.zeroFill:
 				clear(p[n:])
 				return len(p), nil

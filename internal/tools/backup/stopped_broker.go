@@ -154,7 +154,8 @@ func newStoppedMember(id ident.BrokerID, changedAt time.Time, gaps formation.Gap
 // locatePartitions finds the directory of each partition and reads the checkpoint files.
 func (s *stoppedBroker) locatePartitions() error {
 	s.partitionDirs = make(map[moldau.TopicPartition]string)
-	s.starts, s.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset), make(map[moldau.TopicPartition]moldau.Offset)
+	s.starts = make(map[moldau.TopicPartition]moldau.Offset)
+	s.recoveryPoints = make(map[moldau.TopicPartition]moldau.Offset)
 	for _, d := range s.dirs {
 		parts, err := d.Partitions()
 		if err != nil {
@@ -189,7 +190,8 @@ func (s *stoppedBroker) list(_ context.Context, l sourceLog) (listing backupsess
 		listing, err = backupsession.ListFiles(s.fsys, dir)
 	}
 	listing.Corruption = "" // the files may have been restored since the broker recorded it
-	listing.CheckpointedStart, listing.RecoveryPoint = s.starts[l.name], s.recoveryPoints[l.name]
+	listing.CheckpointedStart = s.starts[l.name]
+	listing.RecoveryPoint = s.recoveryPoints[l.name]
 	return listing, err
 }
 

@@ -25,7 +25,8 @@ func Verify(ctx context.Context, repo Repository, m *Manifest, progress func(don
 	done, total := int64(0), m.Bytes()
 	for _, f := range m.files() {
 		onChunk := func(p []byte) error {
-			if done += int64(len(p)); progress != nil {
+			done += int64(len(p))
+			if progress != nil {
 				progress(done, total)
 			}
 			return ctx.Err()

@@ -134,7 +134,8 @@ func TestUnsupportedConfigsAreSkipped(t *testing.T) {
 // The import of a tiered topic must not lose the records that Kafka has only in remote storage.
 func TestTopicWithRemoteRecordsIsSkipped(t *testing.T) {
 	fsys, tp := memfs.New(), moldau.TopicPartition{Topic: "t"}
-	if err := errors.Join(fsys.MkdirAll("/t-0"), env.WriteFile(fsys, "/t-0", "00000000000000000100.log", nil)); err != nil {
+	err := errors.Join(fsys.MkdirAll("/t-0"), env.WriteFile(fsys, "/t-0", "00000000000000000100.log", nil))
+	if err != nil {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {

@@ -50,7 +50,9 @@ func TestGapsAreFilled(t *testing.T) {
 	if err := fillGaps(o.FS, o.Dir, 10); err != nil {
 		t.Fatal(err)
 	}
-	o.Clean, o.RequireComplete, o.RecoveryPoint = true, true, 10
+	o.Clean = true
+	o.RequireComplete = true
+	o.RecoveryPoint = 10
 	l = open()
 	if l.Corruption() != nil || l.Start() != 0 || l.End() != 10 {
 		t.Errorf("log has offsets %d to %d: %v", l.Start(), l.End(), l.Corruption())

@@ -248,7 +248,11 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	if err != nil {
 		return err
 	}
-	recovery, corruption, producers, start, end := log.Recovery(), log.Corruption(), log.Producers(), log.Start(), log.End()
+	recovery := log.Recovery()
+	corruption := log.Corruption()
+	producers := log.Producers()
+	start := log.Start()
+	end := log.End()
 	if err := log.Close(); err != nil && !errors.Is(err, commitlog.ErrCorrupt) {
 		return err
 	}

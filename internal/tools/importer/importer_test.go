@@ -142,7 +142,8 @@ func TestPlan(t *testing.T) {
 	if got := slices.Concat(p.Security.ACLs, p.Security.Users, p.Security.Quotas); !slices.Equal(got, want) {
 		t.Errorf("imported %q, want %q", got, want)
 	}
-	if i := slices.IndexFunc(p.Configs, func(r Resource) bool { return r.Name == "all brokers" }); i < 0 || p.Configs[i].Set["log.cleaner.threads"] != "2" {
+	i := slices.IndexFunc(p.Configs, func(r Resource) bool { return r.Name == "all brokers" })
+	if i < 0 || p.Configs[i].Set["log.cleaner.threads"] != "2" {
 		t.Errorf("configs %+v", p.Configs)
 	}
 }
@@ -317,7 +318,8 @@ func TestCancelled(t *testing.T) {
 	if _, err := p.Run(ctx, o); !errors.Is(err, context.Canceled) {
 		t.Errorf("error %v", err)
 	}
-	if _, err := logdir.Open(fsys, "/moldau"); err == nil || !strings.Contains(err.Error(), "moldau import /kafka --to /moldau") {
+	_, err := logdir.Open(fsys, "/moldau")
+	if err == nil || !strings.Contains(err.Error(), "moldau import /kafka --to /moldau") {
 		t.Errorf("the target is opened: %v", err)
 	}
 }
@@ -447,7 +449,8 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 	if _, err := p.Run(t.Context(), options(e, "/used")); !errors.Is(err, logdir.ErrNotEmpty) {
 		t.Errorf("non-empty target: %v", err)
 	}
-	if _, err := p.Run(t.Context(), options(e, "/kafka/moldau")); err == nil || !strings.Contains(err.Error(), "is inside the source") {
+	_, err := p.Run(t.Context(), options(e, "/kafka/moldau"))
+	if err == nil || !strings.Contains(err.Error(), "is inside the source") {
 		t.Errorf("a target in the source: %v", err)
 	}
 	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "specified twice") {

@@ -331,7 +331,8 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 				"or give them up with kafka-delete-records.sh", part.LogStart, part.localStart-1, i)
 			return topic, nil
 		}
-		part.LeaderEpoch, part.partitionEpoch = int32(reg.LeaderEpoch), reg.PartitionEpoch
+		part.LeaderEpoch = int32(reg.LeaderEpoch)
+		part.partitionEpoch = reg.PartitionEpoch
 		topic.Partitions = append(topic.Partitions, part)
 	}
 	return topic, nil
@@ -418,11 +419,13 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 		}
 		head := make(record.Batch, record.HeaderLen)
 		n, err := f.ReadAt(head, 0) // the magic byte has the same position in all formats
-		if err = errors.Join(err, f.Close()); err != nil && !errors.Is(err, io.EOF) {
+		err = errors.Join(err, f.Close())
+		if err != nil && !errors.Is(err, io.EOF) {
 			return 0, err
 		}
 		if n > 0 {
-			if magic := head.Magic(); (magic == 0 || magic == 1) && head.Size() > record.Overhead { // the size check rules out zeros left by a crash
+			magic := head.Magic()
+			if (magic == 0 || magic == 1) && head.Size() > record.Overhead { // the size check rules out zeros left by a crash
 				return magic, nil
 			}
 			break

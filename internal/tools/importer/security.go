@@ -22,14 +22,17 @@ type Security struct {
 func planSecurity(im *metadata.Image) Security {
 	s := Security{ACLs: []string{}, Users: []string{}, Quotas: []string{}}
 	for r := range im.ACLRecords() {
-		s.ACLs, s.records = append(s.ACLs, metadata.ACLOf(r).String()), append(s.records, r)
+		s.ACLs = append(s.ACLs, metadata.ACLOf(r).String())
+		s.records = append(s.records, r)
 	}
 	slices.Sort(s.ACLs)
 	for r := range im.ScramCredentials() {
-		s.Users, s.records = append(s.Users, r.User+": "+schema.ScramMechanismName(r.Mechanism)), append(s.records, r)
+		s.Users = append(s.Users, r.User+": "+schema.ScramMechanismName(r.Mechanism))
+		s.records = append(s.records, r)
 	}
 	for r := range im.QuotaRecords() {
-		s.Quotas, s.records = append(s.Quotas, fmt.Sprintf("%s: %s", r.EntityName(), r.Setting())), append(s.records, r)
+		s.Quotas = append(s.Quotas, fmt.Sprintf("%s: %s", r.EntityName(), r.Setting()))
+		s.records = append(s.records, r)
 	}
 	if len(s.records) > 0 {
 		s.records = slices.Insert(s.records, 0, controller.SecurityLevel())

@@ -44,7 +44,8 @@ func (c *copier) write(b []byte) {
 func (c *copier) copy(f io.ReaderAt, from, to int64) {
 	for from < to && c.err == nil {
 		b := c.buf[:min(to-from, int64(len(c.buf)))]
-		if _, c.err = io.ReadFull(io.NewSectionReader(f, from, to-from), b); errors.Is(c.err, io.EOF) {
+		_, c.err = io.ReadFull(io.NewSectionReader(f, from, to-from), b)
+		if errors.Is(c.err, io.EOF) {
 			c.err = io.ErrUnexpectedEOF
 		}
 		c.write(b)

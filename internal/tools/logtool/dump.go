@@ -349,7 +349,9 @@ func withoutSecrets(rec schema.Record) schema.Record {
 			*r.Value = config.Redact(config.Scope(r.ResourceType), r.Name, *r.Value)
 		}
 	case *schema.ScramCredential:
-		r.Salt, r.StoredKey, r.ServerKey = nil, nil, nil
+		r.Salt = nil
+		r.StoredKey = nil
+		r.ServerKey = nil
 	}
 	return rec
 }
@@ -377,7 +379,8 @@ func (d *dumper) dumpTimeIndex(path string) error {
 func (d *dumper) dumpTxnIndex(path string) error {
 	list, err := commitlog.ReadAborted(d.fsys, path)
 	for _, a := range list {
-		if err := d.emit(row("producerId", a.Producer, "first", a.First, "last", a.Last, "lastStable", a.LastStable)); err != nil {
+		err := d.emit(row("producerId", a.Producer, "first", a.First, "last", a.Last, "lastStable", a.LastStable))
+		if err != nil {
 			return err
 		}
 	}

@@ -49,7 +49,9 @@ func newClosedLog(t *testing.T, c commitlog.Config) *fixture {
 	w := newLog(t, c)
 	for i := range 4 {
 		b := record.NewBuilder(0)
-		b.ProducerID, b.ProducerEpoch, b.BaseSequence = 7, 0, ident.Sequence(10*i)
+		b.ProducerID = 7
+		b.ProducerEpoch = 0
+		b.BaseSequence = ident.Sequence(10 * i)
 		for j := range 10 {
 			b.Add(record.Record{Timestamp: moldau.Timestamp(1000*i + j), Value: make([]byte, 50)})
 		}
@@ -103,7 +105,11 @@ func (f *fixture) appendAbortedTxn(t *testing.T) {
 		t.Fatal(err)
 	}
 	b := record.NewBuilder(f.log.End())
-	b.LeaderEpoch, b.ProducerID, b.ProducerEpoch, b.BaseSequence, b.Transactional = f.log.LatestEpoch(), 100, 0, 0, true
+	b.LeaderEpoch = f.log.LatestEpoch()
+	b.ProducerID = 100
+	b.ProducerEpoch = 0
+	b.BaseSequence = 0
+	b.Transactional = true
 	b.Add(record.Record{Timestamp: 5000})
 	batch, err := b.Build(nil)
 	if err == nil {

@@ -39,7 +39,8 @@ func newIndexChecker(fsys env.FS, s commitlog.SegmentFile) *indexChecker {
 
 func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
-		if e := c.offsets[c.nextOffsetEntry]; c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
+		e := c.offsets[c.nextOffsetEntry]
+		if c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
 			c.offsetMismatch = fmt.Sprintf("entry %d maps offset %d to byte %d, where no batch with that last offset begins", c.nextOffsetEntry, e.Offset, e.Position)
 		}
 	}
@@ -49,7 +50,8 @@ func (c *indexChecker) observe(pos int64, b record.Batch) {
 		c.highestEmpty = max(c.highestEmpty, b.MaxTimestamp())
 	}
 	for ; c.nextTimeEntry < len(c.times) && c.times[c.nextTimeEntry].Offset <= b.LastOffset(); c.nextTimeEntry++ {
-		if e := c.times[c.nextTimeEntry]; c.timeMismatch == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.highestEmpty) {
+		e := c.times[c.nextTimeEntry]
+		if c.timeMismatch == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.highestEmpty) {
 			c.timeMismatch = fmt.Sprintf("entry %d says that the maximum timestamp up to offset %d is %d, but it is %d", c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
 		}
 	}

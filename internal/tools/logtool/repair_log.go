@@ -193,7 +193,8 @@ func (p *repairPlanner) planSkipCorrupt(lost []Finding) {
 // leader epochs.
 func (p *repairPlanner) buildFillerBatches(f Finding) (b []byte) {
 	for base := f.Offset; base < f.Next; {
-		last, epoch := min(f.Next-1, base+commitlog.MaxRelativeOffset), f.epoch
+		last := min(f.Next-1, base+commitlog.MaxRelativeOffset)
+		epoch := f.epoch
 		for _, e := range p.epochs {
 			if e.Start <= base {
 				epoch = max(epoch, e.Epoch)
@@ -247,7 +248,8 @@ func (p *repairPlanner) editFile(file string, edits []edit) error {
 	w := newCopier(p.fsys, p.dir, name)
 	at := int64(0)
 	for _, e := range edits {
-		e.from, e.to = min(e.from, size), min(e.to, size)
+		e.from = min(e.from, size)
+		e.to = min(e.to, size)
 		if e.to > e.from {
 			err = errors.Join(err, p.saveAside(old, fmt.Sprintf("%s.%d-%d", name, e.from, e.to), e.from, e.to))
 		}
@@ -317,7 +319,8 @@ func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 		switch f.Kind {
 		case BadIndex:
 			base, _, _ := commitlog.BaseOf(name)
-			if file := filepath.Join(p.dir, commitlog.FileName(base, commitlog.SegmentExt)); !slices.Contains(segments, file) {
+			file := filepath.Join(p.dir, commitlog.FileName(base, commitlog.SegmentExt))
+			if !slices.Contains(segments, file) {
 				segments = append(segments, file)
 				p.addStep(func() error { return commitlog.RebuildIndexes(p.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
 			}

@@ -63,7 +63,9 @@ func TestRepairSurvivesCrash(t *testing.T) {
 				c := commitlog.DefaultConfig()
 				c.SegmentBytes, c.IndexIntervalBytes = 1400, 1
 				w := newClosedLog(t, c)
-				w.opt.RequireComplete, w.opt.ShutdownKind, w.opt.RecoveryPoint = true, commitlog.ShutdownKilled, 40
+				w.opt.RequireComplete = true
+				w.opt.ShutdownKind = commitlog.ShutdownKilled
+				w.opt.RecoveryPoint = 40
 				w.editFile(t, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+100] ^= 1; return b })
 				w.fs = w.fs.Crash(memfs.All, 0) // make all files durable
 				plan := PlanLogRepair(w.fs, w.verify(t, false), mode)
@@ -72,7 +74,8 @@ func TestRepairSurvivesCrash(t *testing.T) {
 					if !op.Changes() {
 						return nil
 					}
-					if changes++; changes > n {
+					changes++
+					if changes > n {
 						return errors.New("power loss")
 					}
 					return nil

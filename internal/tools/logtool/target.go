@@ -124,7 +124,8 @@ func isLog(fsys env.FS, dir string) bool {
 		return false
 	}
 	for _, e := range entries {
-		if _, ext, _ := commitlog.BaseOf(e.Name()); ext == ".log" || e.Name() == "partition.metadata" || e.Name() == "leader-epoch-checkpoint" {
+		_, ext, _ := commitlog.BaseOf(e.Name())
+		if ext == ".log" || e.Name() == "partition.metadata" || e.Name() == "leader-epoch-checkpoint" {
 			return true
 		}
 	}

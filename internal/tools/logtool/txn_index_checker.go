@@ -34,7 +34,9 @@ type abortMarker struct {
 // reset forgets all open transactions. Call it after unreadable data, which may have contained
 // their markers.
 func (c *txnIndexChecker) reset() {
-	c.open, c.lastMarker, c.next = make(map[ident.ProducerID]moldau.Offset), make(map[ident.ProducerID]moldau.Offset), noOffset
+	c.open = make(map[ident.ProducerID]moldau.Offset)
+	c.lastMarker = make(map[ident.ProducerID]moldau.Offset)
+	c.next = noOffset
 }
 
 func (c *txnIndexChecker) observe(b record.Batch) {

@@ -234,9 +234,13 @@ func epochAt(epochs []commitlog.Epoch, o moldau.Offset) ident.LeaderEpoch {
 
 // verifyBounds checks for records missing at either end of the log.
 func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
-	end, file, size := moldau.Offset(0), v.o.Dir, int64(-1)
+	end := moldau.Offset(0)
+	file := v.o.Dir
+	size := int64(-1)
 	if n := len(segments); n > 0 {
-		end, file, size = v.end, segments[n-1].Path, segments[n-1].Size
+		end = v.end
+		file = segments[n-1].Path
+		size = segments[n-1].Size
 		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
 			v.add(Finding{MissingStart, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
 				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})

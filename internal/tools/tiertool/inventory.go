@@ -134,7 +134,8 @@ func readManifests(ctx context.Context, store objectstore.Store, topics []*Topic
 // readManifest reads the newest manifest. It returns only failures of the store.
 func (p *Partition) readManifest(ctx context.Context, store objectstore.Store) error {
 	for {
-		if p.Manifest, p.Err = remote.ReadManifest(ctx, store, p.newest); p.Err == nil {
+		p.Manifest, p.Err = remote.ReadManifest(ctx, store, p.newest)
+		if p.Err == nil {
 			return p.findNewObjects(ctx, store)
 		}
 		// A running cluster may have replaced the manifest since the listing.

@@ -77,7 +77,8 @@ func (t *Topic) End(partition int) moldau.Offset {
 // present. The replicas of a new topic start from the producer snapshot in the last object, so the
 // partition would never serve clients if that one were missing.
 func (t *Topic) SegmentsToRestore(partition int) []schema.RemoteSegment {
-	p, keys := &t.Partitions[partition], remote.Partition{Topic: t.ID, Index: int32(partition)}
+	p := &t.Partitions[partition]
+	keys := remote.Partition{Topic: t.ID, Index: int32(partition)}
 	segments := p.Manifest.Segments
 	for i, s := range slices.Backward(segments) {
 		if p.objects[segmentKey(keys, s)] == remote.ObjectBytes(s) {
@@ -117,12 +118,14 @@ func (plan *RestorePlan) addPartition(l Log, objects map[remote.Key]int64, expir
 	for _, s := range l.Segments {
 		plan.Segments++
 		plan.Bytes += int64(s.Bytes)
-		plan.NewestTimestamp, end = max(plan.NewestTimestamp, s.MaxTimestamp), s.End
+		plan.NewestTimestamp = max(plan.NewestTimestamp, s.MaxTimestamp)
+		end = s.End
 		written := s.MaxTimestamp
 		if written < 0 {
 			written = s.Modified
 		}
-		if expiring = expiring && written < expiredBefore; expiring {
+		expiring = expiring && written < expiredBefore
+		if expiring {
 			plan.Expired++
 		}
 		if objects[segmentKey(l.Partition, s)] != remote.ObjectBytes(s) {

@@ -40,7 +40,8 @@ func (t *Topic) logs() []Log {
 	for i, p := range t.Partitions {
 		logs[i] = Log{Topic: t.Name(), Partition: remote.Partition{Topic: t.ID, Index: int32(i)}}
 		if p.Manifest != nil {
-			logs[i].Version, logs[i].Segments = p.Manifest.Version, p.Manifest.Segments
+			logs[i].Version = p.Manifest.Version
+			logs[i].Segments = p.Manifest.Segments
 		}
 	}
 	return logs
@@ -102,7 +103,8 @@ type Verifier struct {
 // Verify checks that each segment of logs has an intact object, and that each partition has a
 // readable manifest from which it can be restored. It returns an error only if the store fails.
 func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
-	r, total := Report{Partitions: len(logs), Problems: []Problem{}, Repaired: []Problem{}}, int64(0)
+	r := Report{Partitions: len(logs), Problems: []Problem{}, Repaired: []Problem{}}
+	total := int64(0)
 	stored := map[remote.Partition]*Partition{}
 	for _, t := range v.Inventory {
 		for i := range t.Partitions {
@@ -119,7 +121,8 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 		if p := stored[l.Partition]; p != nil && !l.ReadOnly {
 			if message, _ := p.manifestProblem(l); message == "" {
 				objects, bytes := p.unreferenced(l)
-				r.Unreferenced, r.UnreferencedBytes = r.Unreferenced+objects, r.UnreferencedBytes+bytes
+				r.Unreferenced = r.Unreferenced + objects
+				r.UnreferencedBytes = r.UnreferencedBytes + bytes
 			}
 		}
 	}

@@ -45,7 +45,8 @@ func sortByTime(events []event) []event {
 func lastByKey(updates []event) (all []event) {
 	rows := make(map[string]event)
 	for _, e := range updates {
-		if rows[e.key] = (event{e.key, int64(uint32(e.value))}); isDeletion(e.value) {
+		rows[e.key] = (event{e.key, int64(uint32(e.value))})
+		if isDeletion(e.value) {
 			delete(rows, e.key)
 		}
 	}
@@ -65,7 +66,9 @@ func batchJoin(left, right []event, before, after int64, keepLeft, keepRight boo
 		matched := false
 		for i, r := range right {
 			if d := timeOf(r.value) - timeOf(l.value); l.key == r.key && -before <= d && d <= after {
-				all, matched, rightMatched[i] = append(all, event{l.key, pair(l.value, r.value)}), true, true
+				all = append(all, event{l.key, pair(l.value, r.value)})
+				matched = true
+				rightMatched[i] = true
 			}
 		}
 		if keepLeft && !matched {
@@ -158,7 +161,8 @@ func hashOfRows(rows []event) int64 {
 
 func batchJoinTables(left, right []event) (updates []event) {
 	for _, e := range sortByTime(slices.Concat(left, right)) {
-		if l, r := rowAt(left, e.key, timeOf(e.value)), rowAt(right, e.key, timeOf(e.value)); l != 0 && r != 0 {
+		l, r := rowAt(left, e.key, timeOf(e.value)), rowAt(right, e.key, timeOf(e.value))
+		if l != 0 && r != 0 {
 			updates = append(updates, event{e.key, pair(l, r)})
 		}
 	}

@@ -45,7 +45,8 @@ func expect(t *testing.T, out *streamtest.OutputTopic[string, string], want stri
 	for _, r := range out.Next() {
 		values = append(values, r.Value)
 	}
-	if slices.Sort(values); strings.Join(values, " ") != want {
+	slices.Sort(values)
+	if strings.Join(values, " ") != want {
 		t.Errorf("got %q, want %q", values, want)
 	}
 }
@@ -64,7 +65,8 @@ func TestJoinOfBacklogWithOneRepartitionedSide(t *testing.T) {
 			b := streams.NewBuilder()
 			join(streams.SelectKey(textSource(b, "l"), func(k, _ string) string { return k }), textSource(b, "r")).To("out")
 			d := streamtest.New(t, build(t, b))
-			l, r := streamtest.Input(d, "l", serde.String, serde.String), streamtest.Input(d, "r", serde.String, serde.String)
+			l := streamtest.Input(d, "l", serde.String, serde.String)
+			r := streamtest.Input(d, "r", serde.String, serde.String)
 			for i := range 4 {
 				r.SendAt(minute(10*i), "k", fmt.Sprint("R", i))
 				l.SendAt(minute(10*i).Add(time.Second), "k", fmt.Sprint("L", i))
@@ -204,7 +206,8 @@ func TestTwoLookupsInOneTableDoNotTakeTurns(t *testing.T) {
 	byReceiver := streams.SelectKey(bySender, func(_, to string) string { return to })
 	streams.JoinTable(byReceiver, accounts, func(_, name string) string { joins += "2"; return name }).To("out")
 	d := streamtest.New(t, build(t, b))
-	rows, in := streamtest.Input(d, "accounts", serde.String, serde.String), streamtest.Input(d, "in", serde.String, serde.String)
+	rows := streamtest.Input(d, "accounts", serde.String, serde.String)
+	in := streamtest.Input(d, "in", serde.String, serde.String)
 	for i, name := range []string{"old", "new"} {
 		rows.SendAt(minute(10*i), "k", name)
 		for n := range 3 {

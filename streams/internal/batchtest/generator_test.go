@@ -106,11 +106,15 @@ func (g *generator) addOutput(depth int) {
 			t = g.topN(t)
 		}
 		t.ToStream().To(o.topic)
-		o.text, o.want, o.table = t.text, lastByKey(t.updates), true
+		o.text = t.text
+		o.want = lastByKey(t.updates)
+		o.table = true
 	} else {
 		s := g.operator(depth, true)
 		s.To(o.topic)
-		o.text, o.want, o.delayed = s.text, s.want, s.delayed
+		o.text = s.text
+		o.want = s.want
+		o.delayed = s.delayed
 	}
 	g.outputs, g.topics = append(g.outputs, o), append(g.topics, o.topic)
 }
@@ -125,7 +129,9 @@ func (g *generator) isOrdered() bool { return g.disorder == 0 && !g.breaksOrder(
 
 // addTopic generates an input topic. Some are sparse, and some end early.
 func (g *generator) addTopic() (string, []event) {
-	topic, oneIn, end := fmt.Sprint("in", len(g.topics)), []int{2, 3, 3, 25}[g.IntN(4)], []int64{1240, 1240, 1240, 1100}[g.IntN(4)]
+	topic := fmt.Sprint("in", len(g.topics))
+	oneIn := []int{2, 3, 3, 25}[g.IntN(4)]
+	end := []int64{1240, 1240, 1240, 1100}[g.IntN(4)]
 	var events []event
 	for at := int64(1000); at < end; at++ {
 		if g.IntN(oneIn) == 0 {
@@ -165,7 +171,9 @@ func derive(s streams.Stream[string, int64], want []event, operator string, inpu
 	to := &generatedStream{Stream: s.WithKeySerde(serde.String).WithValueSerde(serde.Int64), want: want, unique: len(inputs) == 1}
 	var texts []string
 	for _, in := range inputs {
-		to.origins, to.delayed, to.unique = to.origins|in.origins, to.delayed || in.delayed, to.unique && in.unique
+		to.origins = to.origins | in.origins
+		to.delayed = to.delayed || in.delayed
+		to.unique = to.unique && in.unique
 		texts = append(texts, in.text)
 	}
 	to.text = operator + "(" + strings.Join(texts, ", ") + ")"
@@ -231,7 +239,9 @@ func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 	if l == r {
 		r = g.rekey(r)
 	}
-	before, after, kind := g.Int64N(8), g.Int64N(8), 0
+	before := g.Int64N(8)
+	after := g.Int64N(8)
+	kind := 0
 	if mayDelay {
 		kind = g.IntN(3)
 	}
@@ -257,7 +267,8 @@ func (g *generator) lookup(depth int) *generatedStream {
 	s, reused := g.stream(depth, false), uint(1)<<len(g.sources)-1
 	var origins uint
 	t := g.lookedUpTable(depth, func(in *generatedStream) *generatedStream {
-		if origins |= in.origins; in.origins&reused == 0 {
+		origins |= in.origins
+		if in.origins&reused == 0 {
 			return in
 		}
 		return filterStream(in, func(v int64) bool { return timeOf(v)%2 == 0 })
@@ -390,14 +401,18 @@ func (g *generator) windowStream(t streams.Table[streams.Windowed[string], int64
 
 // windows returns the final results of a windowed aggregation.
 func (g *generator) windows(depth int) *generatedStream {
-	inputs, size, kind := []*generatedStream{g.stream(depth, true)}, 2+g.Int64N(20), g.IntN(6)
+	inputs := []*generatedStream{g.stream(depth, true)}
+	size := 2 + g.Int64N(20)
+	kind := g.IntN(6)
 	if g.days && kind == 2 { // sliding windows start a millisecond after a record
 		kind = 0
 	}
 	if kind >= 4 {
 		inputs = append(inputs, g.stream(depth, true))
 	}
-	first, last, advance := inputs[0], inputs[len(inputs)-1], size
+	first := inputs[0]
+	last := inputs[len(inputs)-1]
+	advance := size
 	if g.IntN(3) == 0 {
 		advance = (size + 1) / 2
 	}

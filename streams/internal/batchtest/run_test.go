@@ -93,7 +93,9 @@ func runGenerated(t *testing.T, seed uint64, changePlan func(*taskrunner.Plan)) 
 		t.Fatal(g, err)
 	}
 	changePlan(topology.Plan())
-	n, live, bounded := 1+int(seed%3), seed%2 == 1, seed%8 == 0
+	n := 1 + int(seed%3)
+	live := seed%2 == 1
+	bounded := seed%8 == 0
 	config := taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true, Bounded: bounded}
 	if g.IntN(3) == 0 { // lanes overflow, and their records are fetched again
 		config.CacheBytes = 1 + g.Int64N(20_000)
@@ -208,7 +210,8 @@ func (r *generatedRun) takeRandomStep() {
 	switch i := r.instances[r.IntN(len(r.instances))]; r.IntN(8) {
 	case 0, 1:
 		r.crashes++
-		if i.crash(1 + r.Int32N(150)); r.IntN(2) == 0 {
+		i.crash(1 + r.Int32N(150))
+		if r.IntN(2) == 0 {
 			i.config.Engine = state.NewMemory()
 		}
 		i.restart()
@@ -258,7 +261,8 @@ func (g *generator) compare(atEnd bool, read func(topic string) []record.Record)
 		if o.table {
 			got = lastByKey(got)
 		}
-		if missing, extra := subtractEvents(o.want, got), subtractEvents(got, o.want); len(missing)+len(extra) > 0 {
+		missing, extra := subtractEvents(o.want, got), subtractEvents(got, o.want)
+		if len(missing)+len(extra) > 0 {
 			err = errors.Join(err, fmt.Errorf("%w in %s (at the end: %v): of %d records, %d are missing %v, and %d are extra %v",
 				errWrongOutput, o.topic, atEnd, len(o.want), len(missing), missing[:min(5, len(missing))], len(extra), extra[:min(5, len(extra))]))
 		}
@@ -280,7 +284,8 @@ func subtractEvents(from, others []event) (rest []string) {
 		counts[e]++
 	}
 	for _, e := range sortByTime(from) {
-		if counts[e]--; counts[e] < 0 {
+		counts[e]--
+		if counts[e] < 0 {
 			rest = append(rest, fmt.Sprintf("%s@%d", e.key, timeOf(e.value)))
 		}
 	}

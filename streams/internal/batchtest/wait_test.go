@@ -83,7 +83,8 @@ func TestRetryOfWindowClosedByAnotherTask(t *testing.T) {
 		return key, nil
 	}).To("out")
 	d := streamtest.New(t, build(t, b), streamtest.Partitions(4))
-	in, out := streamtest.Input(d, "in", serde.String, serde.String), streamtest.Output(d, "out", serde.String, serde.String)
+	in := streamtest.Input(d, "in", serde.String, serde.String)
+	out := streamtest.Output(d, "out", serde.String, serde.String)
 	in.SendAt(minute(0), "k", "c")
 	in.SendAt(minute(60), "k", "a") // in another partition than c
 	expect(t, out, "")

@@ -75,7 +75,8 @@ func TestBatch(t *testing.T) {
 			}
 		}
 
-		if got := streamtest.Latest(streamtest.Output(d, "counts", serde.String, serde.Int64)); !maps.Equal(got, counts) {
+		got := streamtest.Latest(streamtest.Output(d, "counts", serde.String, serde.Int64))
+		if !maps.Equal(got, counts) {
 			t.Errorf("seed %d: counts are %v, want %v", seed, got, counts)
 		}
 		keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute))

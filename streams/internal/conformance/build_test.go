@@ -53,7 +53,8 @@ func buildPlanWith(p *plan, early bool) (*builder, error) {
 		if store := c.options["store"]; store != "" && c.op != "global" { // a global table has no changelog
 			_, numbers := results[0].(streams.Table[string, int64])
 			_, windowed := results[0].(streams.Table[streams.Windowed[string], int64])
-			if keys := b.resultKeyType(c); keys != 'x' || c.options["emit"] != "close" { // emitted sessions are deleted from the store
+			keys := b.resultKeyType(c)
+			if keys != 'x' || c.options["emit"] != "close" { // emitted sessions are deleted from the store
 				b.stores = append(b.stores, output{store, keys, numbers || windowed})
 			}
 		}

@@ -35,7 +35,8 @@ func TestPlans(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", p.name, err)
 		}
-		if tried++; testing.Short() && i%5 != 0 && p.file != "named.txt" {
+		tried++
+		if testing.Short() && i%5 != 0 && p.file != "named.txt" {
 			continue
 		}
 		if checkPlan(t, p, b, golden) {
@@ -86,7 +87,8 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 		if err != nil {
 			t.Fatal(err)
 		}
-		if ours, _ = runPlan(t, p, early, false); asSets(ours) != asSets(theirs) {
+		ours, _ = runPlan(t, p, early, false)
+		if asSets(ours) != asSets(theirs) {
 			t.Errorf("%s differs also with EmitUnmatchedEarly:\n%s", p.name, compare(asSets(theirs), asSets(ours)))
 		}
 	case diff.reason == emittedTwice:
@@ -131,7 +133,8 @@ func writeGolden(t *testing.T, golden map[string]string) {
 
 // goldenTranscript returns the plan's entry for goldenFile, or "" if it needs none.
 func goldenTranscript(p *plan, transcript string) string {
-	if diff, differs := differences[p.name]; differs && diff.ours == "" && diff.reason != unmatchedTooEarly && diff.reason != emittedTwice {
+	diff, differs := differences[p.name]
+	if differs && diff.ours == "" && diff.reason != unmatchedTooEarly && diff.reason != emittedTwice {
 		return strings.TrimRight(transcript, "\n")
 	}
 	return ""
@@ -180,7 +183,8 @@ func (p *plan) transcript(b *builder) string {
 		}
 	}
 	for _, row := range p.stores {
-		if name, _, _ := strings.Cut(row, " "); slices.ContainsFunc(b.stores, func(o output) bool { return o.name == name }) {
+		name, _, _ := strings.Cut(row, " ")
+		if slices.ContainsFunc(b.stores, func(o output) bool { return o.name == name }) {
 			fmt.Fprintf(&all, "=%s\n", row)
 		}
 	}

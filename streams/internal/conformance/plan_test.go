@@ -36,7 +36,8 @@ func readPlans(t testing.TB) (all []*plan) {
 			t.Fatal(err)
 		}
 		for part := range strings.SplitSeq(string(text), "\n\n") {
-			if part = strings.Trim(part, "\n"); part != "" {
+			part = strings.Trim(part, "\n")
+			if part != "" {
 				all = append(all, readPlan(filepath.Base(file), part))
 			}
 		}

@@ -45,7 +45,9 @@ func TestRules(t *testing.T) {
 		t.Fatalf("only %d rules were found", len(rules))
 	}
 	for _, rule := range rules {
-		id, ruleText, absent := rule[1], []rune(rule[2]), strings.Contains(rule[2], "[unsupported]")
+		id := rule[1]
+		ruleText := []rune(rule[2])
+		absent := strings.Contains(rule[2], "[unsupported]")
 		switch by := coveredBy[id]; {
 		case by == "" && !absent:
 			t.Errorf("no test covers %s: %s", id, string(ruleText[:min(len(ruleText), 100)]))

@@ -117,7 +117,8 @@ func isShared(t reflect.Type) bool {
 	}
 	var exported, unexported, locked, active bool
 	for f := range t.Fields() {
-		exported, unexported = exported || f.IsExported(), unexported || !f.IsExported()
+		exported = exported || f.IsExported()
+		unexported = unexported || !f.IsExported()
 		locked = locked || f.Type.PkgPath() == "sync"
 		kind := f.Type.Kind()
 		active = active || kind == reflect.Chan || kind == reflect.Func || kind == reflect.Interface
@@ -159,7 +160,9 @@ func (c compiler) compileStruct(t reflect.Type) detacher {
 }
 
 func (c compiler) compileArray(t reflect.Type) detacher {
-	elem, size, n := c.compile(t.Elem()), t.Elem().Size(), t.Len()
+	elem := c.compile(t.Elem())
+	size := t.Elem().Size()
+	n := t.Len()
 	if elem == nil || n == 0 {
 		return nil
 	}
@@ -175,7 +178,8 @@ func (d detacher) each(first unsafe.Pointer, n int, size uintptr, seen *visited)
 
 func (c compiler) compilePointer(t reflect.Type) detacher {
 	target := t.Elem()
-	elem, cyclic := c.compile(target), mayReach(target, t, map[reflect.Type]bool{})
+	elem := c.compile(target)
+	cyclic := mayReach(target, t, map[reflect.Type]bool{})
 	return func(p unsafe.Pointer, seen *visited) {
 		at := (*unsafe.Pointer)(p)
 		original := *at
@@ -184,7 +188,8 @@ func (c compiler) compilePointer(t reflect.Type) detacher {
 		}
 		copied := reflect.New(target)
 		copied.Elem().Set(reflect.NewAt(target, original).Elem())
-		if *at = copied.UnsafePointer(); cyclic {
+		*at = copied.UnsafePointer()
+		if cyclic {
 			seen.add(t, original, *at)
 		}
 		elem.each(*at, 1, 0, seen)
@@ -258,7 +263,8 @@ func (c compiler) compileMap(t reflect.Type) detacher {
 			return
 		}
 		copied := reflect.MakeMapWithSize(t, v.Len())
-		key, value := reflect.New(t.Key()).Elem(), reflect.New(t.Elem()).Elem()
+		key := reflect.New(t.Key()).Elem()
+		value := reflect.New(t.Elem()).Elem()
 		for entries := v.MapRange(); entries.Next(); {
 			key.SetIterKey(entries)
 			value.SetIterValue(entries)
@@ -304,7 +310,8 @@ func interfaceDetacher(t reflect.Type) detacher {
 		if detach == nil || dynamic.Implements(errorType) {
 			return
 		}
-		if seen.depth++; seen.depth > maxDepth {
+		seen.depth++
+		if seen.depth > maxDepth {
 			panic("cannot copy a value of type " + dynamic.String() + ": it contains itself")
 		}
 		copied := reflect.New(dynamic)

@@ -59,7 +59,14 @@ func TestCopySharesNoData(t *testing.T) {
 	if !reflect.DeepEqual(c, original) {
 		t.Fatalf("copy = %+v, want %+v", c, original)
 	}
-	c.Bytes[0], c.Nested[0][0], c.Counts["a"], c.Lists[1][0], *c.Pointer, c.Array[0][0], *c.At, c.hidden[0] = 'x', 2, 2, "x", 2, 2, time.Time{}, 2
+	c.Bytes[0] = 'x'
+	c.Nested[0][0] = 2
+	c.Counts["a"] = 2
+	c.Lists[1][0] = "x"
+	*c.Pointer = 2
+	c.Array[0][0] = 2
+	*c.At = time.Time{}
+	c.hidden[0] = 2
 	(*c.Any.(map[string]any)["list"].([]any)[1].(*[]int))[0] = 2
 	c.Number.SetInt64(7)
 	if !reflect.DeepEqual(original, newEverything()) {
@@ -136,7 +143,8 @@ func TestCopyProtobuf(t *testing.T) {
 	if !proto.Equal(c, want) {
 		t.Fatalf("copy = %v", c)
 	}
-	if c.Fields["a"].GetListValue().Values[0].Kind.(*structpb.Value_NumberValue).NumberValue = 2; !proto.Equal(original, want) {
+	c.Fields["a"].GetListValue().Values[0].Kind.(*structpb.Value_NumberValue).NumberValue = 2
+	if !proto.Equal(original, want) {
 		t.Errorf("modifying the copy changed the original to %v", original)
 	}
 }

@@ -26,7 +26,8 @@ type comparison struct{ remaining int }
 
 // compare returns the path to the first loss and its description.
 func (c *comparison) compare(a, b reflect.Value) string {
-	if c.remaining--; c.remaining < 0 || isEmpty(a) || isShared(a.Type()) {
+	c.remaining--
+	if c.remaining < 0 || isEmpty(a) || isShared(a.Type()) {
 		return ""
 	}
 	switch kind := a.Kind(); {

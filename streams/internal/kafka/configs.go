@@ -54,7 +54,8 @@ func (c *Cluster) SetConfigs(ctx context.Context, topic string, configs map[stri
 	}
 	for _, result := range resp.Resources {
 		code := errcode.Code(result.ErrorCode)
-		if err := cluster.ErrorFor(code, "set config of topic %s (%s)", topic, stringOrEmpty(result.ErrorMessage)); err != nil {
+		err := cluster.ErrorFor(code, "set config of topic %s (%s)", topic, stringOrEmpty(result.ErrorMessage))
+		if err != nil {
 			return err
 		}
 	}

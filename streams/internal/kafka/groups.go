@@ -99,10 +99,15 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Joined, error) {
 	for {
 		r := kmsg.NewPtrJoinGroupRequest()
-		r.Group, r.MemberID, r.InstanceID, r.ProtocolType = j.Group, j.ID, nullable(j.InstanceID), protocolType
-		r.SessionTimeoutMillis, r.RebalanceTimeoutMillis = saturate.Int32Millis(j.SessionTimeout), saturate.Int32Millis(j.RebalanceTimeout)
+		r.Group = j.Group
+		r.MemberID = j.ID
+		r.InstanceID = nullable(j.InstanceID)
+		r.ProtocolType = protocolType
+		r.SessionTimeoutMillis = saturate.Int32Millis(j.SessionTimeout)
+		r.RebalanceTimeoutMillis = saturate.Int32Millis(j.RebalanceTimeout)
 		protocol := kmsg.NewJoinGroupRequestProtocol()
-		protocol.Name, protocol.Metadata = j.Member.Protocol, encodeSubscription(j)
+		protocol.Name = j.Member.Protocol
+		protocol.Metadata = encodeSubscription(j)
 		r.Protocols = append(r.Protocols, protocol)
 		var resp *kmsg.JoinGroupResponse
 		err := requestCoordinator(ctx, c, groupKey(j.Group), r, func(got *kmsg.JoinGroupResponse) error {
@@ -117,7 +122,8 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 			return cluster.Joined{}, err
 		}
 		joined := cluster.Joined{Member: j.Member, Leader: resp.LeaderID == resp.MemberID}
-		joined.ID, joined.Generation = resp.MemberID, resp.Generation
+		joined.ID = resp.MemberID
+		joined.Generation = resp.Generation
 		if resp.SkipAssignment {
 			return joined, nil
 		}
@@ -135,7 +141,10 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 // encodeSubscription encodes j in the consumer protocol's subscription format.
 func encodeSubscription(j cluster.JoinRequest) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
-	m.Version, m.Topics, m.Generation, m.UserData = 3, j.Topics, j.Generation, j.UserData
+	m.Version = 3
+	m.Topics = j.Topics
+	m.Generation = j.Generation
+	m.UserData = j.UserData
 	byTopic(j.Owned, identity, func(topic string, all []moldau.TopicPartition) {
 		owned := kmsg.NewConsumerMemberMetadataOwnedPartition()
 		owned.Topic = topic
@@ -164,11 +173,16 @@ func parseSubscription(member string, b []byte) (cluster.Subscription, error) {
 // Sync sends the leader's assignments, if any, and returns the member's own.
 func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
 	r := kmsg.NewPtrSyncGroupRequest()
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
-	r.ProtocolType, r.Protocol = nullable(protocolType), nullable(by.Protocol)
+	r.Group = by.Group
+	r.Generation = by.Generation
+	r.MemberID = by.ID
+	r.InstanceID = nullable(by.InstanceID)
+	r.ProtocolType = nullable(protocolType)
+	r.Protocol = nullable(by.Protocol)
 	for _, id := range slices.Sorted(maps.Keys(assignments)) {
 		a := kmsg.NewSyncGroupRequestGroupAssignment()
-		a.MemberID, a.MemberAssignment = id, encodeAssignment(assignments[id])
+		a.MemberID = id
+		a.MemberAssignment = encodeAssignment(assignments[id])
 		r.GroupAssignment = append(r.GroupAssignment, a)
 	}
 	var own []byte
@@ -246,7 +260,10 @@ func encodeAssignment(assignment cluster.Assignment) []byte {
 // Heartbeat renews the member's session. RebalanceInProgress means that the member must rejoin.
 func (c *Cluster) Heartbeat(ctx context.Context, by cluster.Member) error {
 	r := kmsg.NewPtrHeartbeatRequest()
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
+	r.Group = by.Group
+	r.Generation = by.Generation
+	r.MemberID = by.ID
+	r.InstanceID = nullable(by.InstanceID)
 	if by.DisconnectTimeout > 0 {
 		wire.SetDisconnectTimeout(r, by.DisconnectTimeout)
 	}

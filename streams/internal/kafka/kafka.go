@@ -66,8 +66,10 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 
 func newCluster(client *kgo.Client, version int) *Cluster {
 	c := &Cluster{client: client, version: version}
-	c.mu.leaders, c.mu.leaderEpochs = make(map[moldau.TopicPartition]ident.BrokerID), make(map[leaderEpochKey]ident.LeaderEpoch)
-	c.mu.coordinators, c.mu.ids = make(map[coordinatorKey]ident.BrokerID), make(map[string]ident.TopicID)
+	c.mu.leaders = make(map[moldau.TopicPartition]ident.BrokerID)
+	c.mu.leaderEpochs = make(map[leaderEpochKey]ident.LeaderEpoch)
+	c.mu.coordinators = make(map[coordinatorKey]ident.BrokerID)
+	c.mu.ids = make(map[string]ident.TopicID)
 	return c
 }
 

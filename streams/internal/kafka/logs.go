@@ -49,7 +49,10 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.
 
 func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
 	r := kmsg.NewPtrFetchRequest()
-	r.MaxWaitMillis, r.MinBytes, r.MaxBytes, r.IsolationLevel = int32(wait.Milliseconds()), 1, fetchBytesMax, readCommitted
+	r.MaxWaitMillis = int32(wait.Milliseconds())
+	r.MinBytes = 1
+	r.MaxBytes = fetchBytesMax
+	r.IsolationLevel = readCommitted
 	r.SessionEpoch = -1 // no fetch session, because the set of partitions keeps changing
 	names := make(map[ident.TopicID]string)
 	partitionMaxBytes := int32(min(max(fetchBytesMax/len(from), fetchPartitionBytesMin), fetchPartitionBytesMax))
@@ -61,7 +64,10 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 		names[t.TopicID] = topic
 		for _, at := range all {
 			p := kmsg.NewFetchRequestTopicPartition()
-			p.Partition, p.FetchOffset, p.LastFetchedEpoch, p.PartitionMaxBytes = at.Partition, int64(at.Offset), int32(at.Epoch), partitionMaxBytes
+			p.Partition = at.Partition
+			p.FetchOffset = int64(at.Offset)
+			p.LastFetchedEpoch = int32(at.Epoch)
+			p.PartitionMaxBytes = partitionMaxBytes
 			t.Partitions = append(t.Partitions, p)
 		}
 		r.Topics = append(r.Topics, t)
@@ -112,7 +118,9 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 	}
 	err := fanOut(ctx, c, batches, partitionOf, func(to route, led []cluster.Batch) error {
 		r := kmsg.NewPtrProduceRequest()
-		r.TransactionID, r.Acks, r.TimeoutMillis = nullable(transactionalID), -1, int32(produceTimeout.Milliseconds())
+		r.TransactionID = nullable(transactionalID)
+		r.Acks = -1
+		r.TimeoutMillis = int32(produceTimeout.Milliseconds())
 		byTopic(led, partitionOf, func(topic string, all []cluster.Batch) {
 			t := kmsg.NewProduceRequestTopic()
 			t.Topic = topic
@@ -238,7 +246,8 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 		defer mu.Unlock()
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				if err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition); err != nil {
+				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "list offsets of %s-%d", t.Topic, p.Partition)
+				if err != nil {
 					return err
 				}
 				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}

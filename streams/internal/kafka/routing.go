@@ -96,7 +96,8 @@ func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, to 
 		cancel(errMoved)
 	})
 	got, err := client.Broker(int(to.broker)).Request(ctx, r)
-	if cancel(nil); !watchdog.Stop() {
+	cancel(nil)
+	if !watchdog.Stop() {
 		<-stopped
 	}
 	if err == nil {
@@ -243,7 +244,8 @@ func requestCoordinator[R kmsg.Response](ctx context.Context, c *Cluster, key co
 	if err == nil {
 		err = check(resp)
 	}
-	if code := cluster.CodeOf(err); err != nil && (code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
+	code := cluster.CodeOf(err)
+	if err != nil && (code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.mu.coordinators, key)

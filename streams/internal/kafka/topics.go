@@ -54,16 +54,20 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, t := range resp.Topics {
-		name, code := stringOrEmpty(t.Topic), errcode.Code(t.ErrorCode)
+		name := stringOrEmpty(t.Topic)
+		code := errcode.Code(t.ErrorCode)
 		if code == errcode.UnknownTopicOrPartition {
 			continue
 		}
 		if err := cluster.ErrorFor(code, "fetch metadata of topic %s", name); err != nil {
 			return nil, err
 		}
-		counts[name], c.mu.ids[name] = int32(len(t.Partitions)), t.TopicID
+		counts[name] = int32(len(t.Partitions))
+		c.mu.ids[name] = t.TopicID
 		for _, p := range t.Partitions {
-			if key, epoch := (leaderEpochKey{t.TopicID, p.Partition}), ident.LeaderEpoch(p.LeaderEpoch); key.topic != (ident.TopicID{}) && epoch >= 0 {
+			key := (leaderEpochKey{t.TopicID, p.Partition})
+			epoch := ident.LeaderEpoch(p.LeaderEpoch)
+			if key.topic != (ident.TopicID{}) && epoch >= 0 {
 				if epoch < c.mu.leaderEpochs[key] {
 					continue
 				}
@@ -149,7 +153,9 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 	r.TimeoutMillis = int32(adminTimeout.Milliseconds())
 	for _, topic := range topics {
 		t := kmsg.NewCreateTopicsRequestTopic()
-		t.Topic, t.NumPartitions, t.ReplicationFactor = topic.Name, topic.Partitions, topic.Replicas
+		t.Topic = topic.Name
+		t.NumPartitions = topic.Partitions
+		t.ReplicationFactor = topic.Replicas
 		for _, key := range slices.Sorted(maps.Keys(topic.Config)) {
 			config := kmsg.NewCreateTopicsRequestTopicConfig()
 			value := topic.Config[key]
@@ -167,7 +173,8 @@ func (c *Cluster) CreateTopics(ctx context.Context, topics []cluster.Topic) erro
 	}
 	for _, t := range resp.Topics {
 		if code := errcode.Code(t.ErrorCode); code != errcode.TopicAlreadyExists {
-			if err := cluster.ErrorFor(code, "create topic %s (%s)", t.Topic, stringOrEmpty(t.ErrorMessage)); err != nil {
+			err := cluster.ErrorFor(code, "create topic %s (%s)", t.Topic, stringOrEmpty(t.ErrorMessage))
+			if err != nil {
 				return err
 			}
 		}

@@ -18,7 +18,8 @@ import (
 // ID.
 func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (cluster.Identity, error) {
 	r := kmsg.NewPtrInitProducerIDRequest()
-	r.TransactionalID, r.TransactionTimeoutMillis = nullable(transactionalID), saturate.Int32Millis(timeout)
+	r.TransactionalID = nullable(transactionalID)
+	r.TransactionTimeoutMillis = saturate.Int32Millis(timeout)
 	r.ProducerID, r.ProducerEpoch = -1, -1
 	var id cluster.Identity
 	check := func(resp *kmsg.InitProducerIDResponse) error {
@@ -39,7 +40,9 @@ func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, time
 // AddPartitions adds partitions to a version 1 transaction.
 func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, partitions []moldau.TopicPartition) error {
 	r := kmsg.NewPtrAddPartitionsToTxnRequest()
-	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
+	r.TransactionalID = t.ID
+	r.ProducerID = int64(t.Identity.ID)
+	r.ProducerEpoch = int16(t.Epoch)
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		rt := kmsg.NewAddPartitionsToTxnRequestTopic()
 		rt.Topic = topic
@@ -51,7 +54,8 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddPartitionsToTxnResponse) error {
 		for _, rt := range resp.Topics {
 			for _, p := range rt.Partitions {
-				if err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID); err != nil {
+				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID)
+				if err != nil {
 					return err
 				}
 			}
@@ -63,7 +67,10 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 // AddOffsets adds a group to a version 1 transaction.
 func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group string) error {
 	r := kmsg.NewPtrAddOffsetsToTxnRequest()
-	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Group = t.ID, int64(t.Identity.ID), int16(t.Epoch), group
+	r.TransactionalID = t.ID
+	r.ProducerID = int64(t.Identity.ID)
+	r.ProducerEpoch = int16(t.Epoch)
+	r.Group = group
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddOffsetsToTxnResponse) error {
 		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
 	})
@@ -79,7 +86,10 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 	}
 	if t.ID == "" {
 		r := kmsg.NewPtrOffsetCommitRequest()
-		r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
+		r.Group = by.Group
+		r.Generation = by.Generation
+		r.MemberID = by.ID
+		r.InstanceID = nullable(by.InstanceID)
 		byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
 			rt := kmsg.OffsetCommitRequestTopic{Topic: topic}
 			for _, o := range all {
@@ -97,8 +107,13 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 		})
 	}
 	r := kmsg.NewPtrTxnOffsetCommitRequest()
-	r.TransactionalID, r.ProducerID, r.ProducerEpoch = t.ID, int64(t.Identity.ID), int16(t.Epoch)
-	r.Group, r.Generation, r.MemberID, r.InstanceID = by.Group, by.Generation, by.ID, nullable(by.InstanceID)
+	r.TransactionalID = t.ID
+	r.ProducerID = int64(t.Identity.ID)
+	r.ProducerEpoch = int16(t.Epoch)
+	r.Group = by.Group
+	r.Generation = by.Generation
+	r.MemberID = by.ID
+	r.InstanceID = nullable(by.InstanceID)
 	byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
 		rt := kmsg.TxnOffsetCommitRequestTopic{Topic: topic}
 		for _, o := range all {
@@ -119,7 +134,10 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 // EndTransaction commits or aborts t. Version 2 returns a bumped epoch; version 1 keeps the epoch.
 func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (cluster.Identity, error) {
 	r := kmsg.NewPtrEndTxnRequest()
-	r.TransactionalID, r.ProducerID, r.ProducerEpoch, r.Commit = t.ID, int64(t.Identity.ID), int16(t.Epoch), commit
+	r.TransactionalID = t.ID
+	r.ProducerID = int64(t.Identity.ID)
+	r.ProducerEpoch = int16(t.Epoch)
+	r.Commit = commit
 	next := t.Identity
 	err := requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.EndTxnResponse) error {
 		if resp.ErrorCode == 0 && c.version >= 2 {

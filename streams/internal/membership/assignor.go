@@ -258,7 +258,8 @@ func (a *assignor) assignTask(t *placement) {
 		return
 	}
 	// A standby that is caught up is dropped only when its replacement has caught up too.
-	missing, replacing := min(a.standbyReplicas, len(a.members)-1), false
+	missing := min(a.standbyReplicas, len(a.members)-1)
+	replacing := false
 	for _, m := range t.standbys {
 		if m != active && a.lag(m, t) == 0 {
 			missing--

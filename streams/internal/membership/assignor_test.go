@@ -61,7 +61,8 @@ func (g *modelGroup) rebalance() (revoked int) {
 		var owners, warmBefore, warmAfter int
 		for _, c := range a.members {
 			m, all := g.members[c.id], slices.Concat(c.result.Active, c.result.Replicated())
-			if slices.SortFunc(all, TaskID.Compare); len(slices.Compact(slices.Clone(all))) != len(all) {
+			slices.SortFunc(all, TaskID.Compare)
+			if len(slices.Compact(slices.Clone(all))) != len(all) {
 				g.t.Fatalf("member %s has a task in two roles: %+v", c.id, c.result)
 			}
 			if slices.Contains(m.Active, id) || slices.Contains(c.result.Active, id) {
@@ -114,7 +115,8 @@ func (g *modelGroup) advance(catchesUp func() bool) {
 func (g *modelGroup) settle(catchesUp func() bool) (moved int) {
 	for range 200 {
 		revoked := g.rebalance()
-		if moved += revoked; revoked > 0 {
+		moved += revoked
+		if revoked > 0 {
 			continue // the old owners rejoin at once
 		}
 		g.advance(catchesUp)
@@ -189,7 +191,8 @@ func TestAssignorMovesFewTasks(t *testing.T) {
 	g.join()
 	g.settle(always)
 	added := g.members[g.join()]
-	if g.rebalance(); len(added.Active) > 0 || len(added.WarmUp) < 8 {
+	g.rebalance()
+	if len(added.Active) > 0 || len(added.WarmUp) < 8 {
 		t.Fatalf("a member without state received %+v", added.Assignment)
 	}
 	if moved := g.settle(always); moved != 8 || len(added.Standby) != 8 {
@@ -203,7 +206,8 @@ func TestAssignorWithOldMember(t *testing.T) {
 	old := &candidate{id: "old"}
 	owner := &candidate{id: "owner", owned: []TaskID{first, second}, state: &State{Positions: map[TaskID]moldau.Offset{first: 1e6, second: 1e6}}}
 	a := assignor{standbyReplicas: 1, members: []*candidate{old, owner}, tasks: []*placement{{id: first, logged: true}, {id: second, logged: true}}}
-	if a.assign(); len(owner.result.Active) != 1 || len(old.result.Replicated()) != 0 {
+	a.assign()
+	if len(owner.result.Active) != 1 || len(old.result.Replicated()) != 0 {
 		t.Errorf("the owner has %+v and the old member %+v", owner.result, old.result)
 	}
 }

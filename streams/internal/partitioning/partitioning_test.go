@@ -26,7 +26,8 @@ func TestHashes(t *testing.T) {
 		for i := range 1000 {
 			key := fmt.Append(nil, "key-", i*i)
 			n := 1 + i%13
-			if got, want := hash.Partition(key, int32(n)), other.Partition(&kgo.Record{Key: key}, n); int(got) != want {
+			got, want := hash.Partition(key, int32(n)), other.Partition(&kgo.Record{Key: key}, n)
+			if int(got) != want {
 				t.Fatalf("%v places %s in partition %d of %d, want %d", hash, key, got, n, want)
 			}
 		}
@@ -58,7 +59,9 @@ func TestFitNeedsEnoughKeys(t *testing.T) {
 }
 
 func TestCheckDoesNotAllocate(t *testing.T) {
-	fit, sample, key := fitOf(Murmur2, 20), NewSample(), []byte("key")
+	fit := fitOf(Murmur2, 20)
+	sample := NewSample()
+	key := []byte("key")
 	add := func() {
 		fit.Add(key)
 		sample.Add(key, Place{"t", 1, 4})

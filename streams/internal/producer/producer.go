@@ -262,7 +262,8 @@ func (b *Buffer) sealBatch(send bool) {
 }
 
 func (p *Producer) build(b *record.Builder, first ident.Sequence, codecs *record.Codecs) (record.Batch, error) {
-	b.ProducerID, b.ProducerEpoch = p.identity.ID, p.identity.Epoch
+	b.ProducerID = p.identity.ID
+	b.ProducerEpoch = p.identity.Epoch
 	b.BaseSequence = first
 	b.Transactional = p.id != ""
 	b.Compression = p.config.Compression

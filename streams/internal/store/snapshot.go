@@ -102,7 +102,8 @@ func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 // scanBuckets scans a store with a time suffix. It visits only the buckets that have entries, and
 // seeks the key in each.
 func (s *snapshotScan) scanBuckets() {
-	bucket, last := s.store.bucketOf(s.First), s.store.bucketOf(s.Last)
+	bucket := s.store.bucketOf(s.First)
+	last := s.store.bucketOf(s.Last)
 	if len(s.Start) >= 8 {
 		bucket = max(bucket, binary.BigEndian.Uint64(s.Start))
 	}
@@ -113,7 +114,8 @@ func (s *snapshotScan) scanBuckets() {
 			s.checkError()
 			return
 		}
-		if bucket = binary.BigEndian.Uint64(position); bucket > last {
+		bucket = binary.BigEndian.Uint64(position)
+		if bucket > last {
 			return
 		}
 		if !s.scanRange(s.rangeIn(bucket)) {
@@ -161,11 +163,13 @@ func (s *snapshotScan) scanRange(start, end []byte) (more bool) {
 			return s.checkError()
 		}
 		e := Entry{Position: position}
-		if e.Key, e.Suffix = s.store.splitPosition(position); !s.selects(e) {
+		e.Key, e.Suffix = s.store.splitPosition(position)
+		if !s.selects(e) {
 			continue
 		}
 		var err error
-		if e.Value, e.Timestamp, err = s.store.splitTimestamp(s.rows.Value()); !s.yield(e, err) || err != nil {
+		e.Value, e.Timestamp, err = s.store.splitTimestamp(s.rows.Value())
+		if !s.yield(e, err) || err != nil {
 			return false
 		}
 	}

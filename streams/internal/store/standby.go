@@ -271,7 +271,8 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 	var changelogs []moldau.TopicPartition
 	for _, store := range stores {
 		if !s.manager.now().Before(store.checkAt) {
-			due, changelogs = append(due, store), append(changelogs, store.changelog)
+			due = append(due, store)
+			changelogs = append(changelogs, store.changelog)
 		}
 	}
 	if len(due) == 0 {

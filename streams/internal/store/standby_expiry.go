@@ -66,7 +66,9 @@ func (e *standbyExpiry) deleteExpired(ctx context.Context, s *Store, logStart mo
 // active task truncates the changelog as windows expire.
 func (e *standbyExpiry) deleteWindows(s *Store, logStart moldau.Offset) {
 	if n := len(e.spans); n == 0 || s.position < e.spans[n-1].start { // the store is new or was cleared
-		e.spans, e.coveredFrom, e.deletedBefore = nil, s.position, 0
+		e.spans = nil
+		e.coveredFrom = s.position
+		e.deletedBefore = 0
 	}
 	if n := len(e.spans); n == 0 || s.position > e.spans[n-1].start {
 		e.spans = append(e.spans, changelogSpan{s.position, maxTimestamp})

@@ -403,12 +403,15 @@ func (s *Store) loadPosition() error {
 	case err != nil:
 		return err
 	case !found:
-		s.position, s.caughtUpAt, s.changelogID = 0, 0, ident.TopicID{}
+		s.position = 0
+		s.caughtUpAt = 0
+		s.changelogID = ident.TopicID{}
 	case len(row) != positionBytes-4:
 		return fmt.Errorf("store %s has a corrupt changelog position of %d bytes; delete the state directory to "+
 			"rebuild it from the changelog", s.spec.Name, len(row))
 	default:
-		s.position, s.caughtUpAt = moldau.Offset(binary.BigEndian.Uint64(row)), moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
+		s.position = moldau.Offset(binary.BigEndian.Uint64(row))
+		s.caughtUpAt = moldau.Timestamp(binary.BigEndian.Uint64(row[8:]))
 		s.changelogID = ident.TopicID(row[16:])
 	}
 	return s.loadAnchor()

@@ -135,7 +135,8 @@ func (t *Task) syncRun() {
 		if !ok || !bounds.hasEnd() { // the partition is newer than the snapshot, or its leader is down
 			continue
 		}
-		if p.run = (runState{number: s.run, end: maxOffset}); !p.source.Internal {
+		p.run = (runState{number: s.run, end: maxOffset})
+		if !p.source.Internal {
 			p.run.end = bounds.LastStable
 			if p.position < p.run.end || p.clock.activeAt == moldau.NoTimestamp {
 				p.clock.activeAt = t.worker.now
@@ -185,7 +186,9 @@ func (t *Task) finishRun(s *progressSnapshot) error {
 		return nil
 	}
 	wasClean := !t.commitNeeded
-	t.worker.commitAt, t.worker.progressed, t.commitNeeded = time.Time{}, true, true
+	t.worker.commitAt = time.Time{}
+	t.worker.progressed = true
+	t.commitNeeded = true
 	if !wasClean { // a clock has just advanced
 		return nil
 	}
@@ -213,12 +216,14 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 			continue
 		}
 		if end := *c.high - c.lag + c.CloseAfter(*c.high); *c.now < end && isNext(c.OperatorTime) {
-			first, flush = c.Index, func() error { return t.advanceClock(c, end) }
+			first = c.Index
+			flush = func() error { return t.advanceClock(c, end) }
 		}
 	}
 	for _, a := range t.alarms {
 		if op := t.sub.Operators[a.node]; !a.wallClock && a.Last != nil && a.flushedRun != run && isNext(op) {
-			first, flush = op.Index, func() error { return t.flushAlarm(a, run) }
+			first = op.Index
+			flush = func() error { return t.flushAlarm(a, run) }
 		}
 	}
 	return flush

@@ -169,7 +169,8 @@ func (t *Task) guardInput(in *inputPartition) error {
 		in.queue.guard.initialEnd = t.bounds[p].HighWatermark
 	}
 	in.queue.mu.topic = t.bounds[p].ID
-	before, now := found[topicIDEntry], hashTopicID(t.bounds[p].ID)
+	before := found[topicIDEntry]
+	now := hashTopicID(t.bounds[p].ID)
 	if before != 0 && now != 0 && before != now && in.position > 0 {
 		return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input: topic %s "+
 			"was deleted and recreated after offset %d of %v was committed", p.Topic, in.position, p)

@@ -132,7 +132,8 @@ func (w *Worker) flushCaches() error {
 	err := w.pacer.paceEmit(func() (total time.Duration, err error) {
 		for _, t := range w.tasks {
 			took, err := t.emitBuffered()
-			if total += took; err != nil {
+			total += took
+			if err != nil {
 				return total, err
 			}
 		}

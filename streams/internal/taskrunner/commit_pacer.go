@@ -106,7 +106,8 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 // explainRollback adds the cause and the remedy to err if the transaction has timed out. It then
 // also lowers the record limit, so that a slow record gets a transaction of its own.
 func (p *commitPacer) explainRollback(err error) error {
-	code, open := cluster.CodeOf(err), p.clock.Now().Sub(p.begun)
+	code := cluster.CodeOf(err)
+	open := p.clock.Now().Sub(p.begun)
 	fenced := code == errcode.InvalidProducerEpoch || code == errcode.ProducerFenced || code == errcode.InvalidTxnState
 	if !fenced || p.timer == nil || open < p.timeout {
 		return err

@@ -134,9 +134,12 @@ func (t *Task) handleFailure(in *Input) error {
 	if t.err == nil {
 		return nil
 	}
-	f, action := t.newFailure(t.failedNode, in), FailureAction{}
+	f := t.newFailure(t.failedNode, in)
+	action := FailureAction{}
 	if decided, ok := errors.AsType[*decidedError](t.err); ok {
-		f.Err, f.Attempt, action = decided.failure.Err, decided.failure.Attempt, decided.action
+		f.Err = decided.failure.Err
+		f.Attempt = decided.failure.Attempt
+		action = decided.action
 	} else if f.Err = t.err; t.ctx.Err() == nil { // otherwise the cancellation may be the cause
 		action = t.worker.instance.decide(f)
 	}

@@ -74,7 +74,8 @@ func (r *fetchRequest) foundNothing() bool {
 
 func newFetcher(i *Instance) *Fetcher {
 	r := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
-	r.brokers, r.inFlight = make(map[ident.BrokerID]*brokerFetchState), make(map[moldau.TopicPartition]bool)
+	r.brokers = make(map[ident.BrokerID]*brokerFetchState)
+	r.inFlight = make(map[moldau.TopicPartition]bool)
 	r.mu.owners = make(map[*queue]*Worker)
 	return r
 }
@@ -209,7 +210,8 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 			continue
 		}
 		if at, ok := q.nextFetch(queuedBytes < maxReadAheadBytes, now); ok {
-			request.from, request.queues = append(request.from, at), append(request.queues, q)
+			request.from = append(request.from, at)
+			request.queues = append(request.queues, q)
 		} else {
 			request.skipped = true
 		}
@@ -234,7 +236,8 @@ func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
 	} else if request.skipped {
 		request.wait = shortFetchWait
 	}
-	if b.rotation++; n > 0 {
+	b.rotation++
+	if n > 0 {
 		first := b.rotation % n
 		request.queues = slices.Concat(request.queues[first:], request.queues[:first])
 		request.from = slices.Concat(request.from[first:n], request.from[:first], request.from[n:])
@@ -264,7 +267,10 @@ func (i *Instance) findLeaders(ctx context.Context, of []cluster.Position) error
 
 // handleResponse passes the fetched records to the queues and global tables.
 func (ft *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) error {
-	from, queues, fetched, err := request.from, request.queues, request.fetched, request.err
+	from := request.from
+	queues := request.queues
+	fetched := request.fetched
+	err := request.err
 	if err != nil {
 		return err
 	}

@@ -58,7 +58,8 @@ func (g *GlobalTable) Changed(seen *int64, invalidate func(key string)) bool {
 func (g *GlobalTable) publishChanges(keys []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.mu.changed = append(g.mu.changed, keys...); len(g.mu.changed) > 2*maxChangedKeys {
+	g.mu.changed = append(g.mu.changed, keys...)
+	if len(g.mu.changed) > 2*maxChangedKeys {
 		g.mu.changed = slices.Clone(g.mu.changed[len(g.mu.changed)-maxChangedKeys:])
 	}
 	g.count.Add(int64(len(keys)))

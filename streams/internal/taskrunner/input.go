@@ -166,7 +166,8 @@ func (in *Input) advance() {
 
 // observe records that a record with timestamp at is being processed.
 func (p *inputPartition) observe(at moldau.Timestamp) {
-	p.time, p.recent = max(p.time, at), [2]moldau.Timestamp{p.recent[1], at}
+	p.time = max(p.time, at)
+	p.recent = [2]moldau.Timestamp{p.recent[1], at}
 }
 
 // floor returns the time from which the partition's unread records are expected. It is not the

@@ -78,7 +78,8 @@ func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 				}
 				want := source.Partitions
 				if source.Internal && want == 0 {
-					if want = i.repartitionCount(source.Topic, stuck); want == 0 {
+					want = i.repartitionCount(source.Topic, stuck)
+					if want == 0 {
 						unknown, missing = true, name
 						continue
 					}
@@ -105,7 +106,8 @@ func (i *Instance) createChangelogs(ctx context.Context) error {
 			if !s.Changelog {
 				continue
 			}
-			if err := i.createInternalTopic(ctx, cluster.Topic{Name: i.changelog(s.Name), Partitions: tasks}); err != nil {
+			err := i.createInternalTopic(ctx, cluster.Topic{Name: i.changelog(s.Name), Partitions: tasks})
+			if err != nil {
 				return err
 			}
 		}
@@ -224,7 +226,8 @@ func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) err
 		if err = i.retry(ctx, func() error { return i.cluster.CreateTopics(ctx, []cluster.Topic{t}) }); err != nil {
 			break
 		}
-		if counts, err = i.fetchPartitionCount(ctx, t.Name); err == nil && counts == 0 {
+		counts, err = i.fetchPartitionCount(ctx, t.Name)
+		if err == nil && counts == 0 {
 			err = backoff(ctx)
 		}
 	}

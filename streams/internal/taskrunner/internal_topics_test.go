@@ -17,7 +17,8 @@ type laggingCluster struct {
 }
 
 func (c *laggingCluster) Partitions(ctx context.Context, topics []string) (map[string]int32, error) {
-	if c.requests++; c.requests%2 == 1 {
+	c.requests++
+	if c.requests%2 == 1 {
 		return nil, nil
 	}
 	return c.Cluster.Partitions(ctx, topics)
@@ -28,7 +29,8 @@ func TestStartWithNewTopics(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := memory.New()
-		if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "in", Partitions: 2}, {Name: "out", Partitions: 1}}); err != nil {
+		err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "in", Partitions: 2}, {Name: "out", Partitions: 1}})
+		if err != nil {
 			t.Fatal(err)
 		}
 		plan := &Plan{Subs: []Subtopology{{Sources: []Source{{Topic: "in"}}, Sinks: []string{"out"}}}}

@@ -110,11 +110,16 @@ func (in *Input) readFromRuns() (bool, error) {
 	if in.remaining == 0 {
 		in.bytes, in.split.bytes, in.charged = in.bytes-in.charged, in.split.bytes-in.charged, 0
 		if len(in.runs) == 0 {
-			in.cursor, in.raw, in.lastBatch = record.Cursor{}, record.Record{}, -1 // release the batch
+			// release the batch
+			in.cursor = record.Cursor{}
+			in.raw = record.Record{}
+			in.lastBatch = -1
 			return false, nil
 		}
 		run := &in.runs[0]
-		in.cursor, in.remaining, in.charged = run.cursor, run.count, run.bytes
+		in.cursor = run.cursor
+		in.remaining = run.count
+		in.charged = run.bytes
 		*run, in.runs = recordRun{}, in.runs[1:]
 	}
 	in.remaining--
@@ -131,7 +136,8 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 	from, needed := maxOffset, len(p.lanes) == 1
 	for _, in := range p.lanes {
 		if in.isEmpty() {
-			from, needed = min(from, in.scanned), needed || in.index > 0 || in.isBehind()
+			from = min(from, in.scanned)
+			needed = needed || in.index > 0 || in.isBehind()
 		}
 	}
 	if !needed || from == maxOffset {
@@ -159,7 +165,8 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	b, at := p.queue.pop()
 	start, end := at.Offset, at.Offset
 	if b != nil {
-		start, end = max(start, b.BaseOffset()), b.LastOffset()+1
+		start = max(start, b.BaseOffset())
+		end = b.LastOffset() + 1
 	}
 	if start < s.offset { // the log was truncated or recreated
 		p.truncateLanes(start)
@@ -182,22 +189,32 @@ func (t *Task) splitNextBatch(p *inputPartition) (bool, error) {
 	if s.scanned >= s.offset {
 		s.scanned = max(s.scanned, end)
 	}
-	s.offset, p.epoch = end, max(p.epoch, at.Epoch) // other lanes may be ahead after a rewind
+	// other lanes may be ahead after a rewind
+	s.offset = end
+	p.epoch = max(p.epoch, at.Epoch)
 	return true, nil
 }
 
 // truncateLanes discards the unprocessed records at and after end, so that the lanes accept the
 // records that replace them.
 func (p *inputPartition) truncateLanes(end moldau.Offset) {
-	p.split.offset, p.split.scanned, p.split.bytes = end, min(p.split.scanned, end), 0
+	p.split.offset = end
+	p.split.scanned = min(p.split.scanned, end)
+	p.split.bytes = 0
 	for _, in := range p.lanes {
-		if in.scanned = min(in.resumeOffset(), end); in.ready && in.Offset < end {
+		in.scanned = min(in.resumeOffset(), end)
+		if in.ready && in.Offset < end {
 			in.scanned++
 		} else if in.ready {
 			in.Offset = end - 1 // it is already decoded, and must not move the lane past end
 		}
-		in.next, in.known, in.awaited = min(in.next, end), nil, nil
-		in.runs, in.remaining, in.charged, in.bytes = nil, 0, 0, 0
+		in.next = min(in.next, end)
+		in.known = nil
+		in.awaited = nil
+		in.runs = nil
+		in.remaining = 0
+		in.charged = 0
+		in.bytes = 0
 	}
 }
 
@@ -211,7 +228,8 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 		return err
 	}
 	size := len(b) + cursor.DecompressedBytes()
-	lane, run := 0, recordRun{cursor: cursor.Fork()}
+	lane := 0
+	run := recordRun{cursor: cursor.Fork()}
 	var r record.Record
 	for {
 		before := cursor.Mark()
@@ -235,10 +253,12 @@ func (t *Task) splitBatch(p *inputPartition, b record.Batch) error {
 			if !more {
 				return nil
 			}
-			lane, run = next, recordRun{cursor: cursor.Fork()}
+			lane = next
+			run = recordRun{cursor: cursor.Fork()}
 			run.cursor.Seek(before)
 		}
-		if run.count++; run.count == 1 {
+		run.count++
+		if run.count == 1 {
 			run.first = r.Offset
 		}
 		run.last = r.Offset
@@ -255,7 +275,9 @@ func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchByt
 	if in.lastBatch != batch {
 		limit := t.worker.instance.perSplitPartition()
 		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
-			in.scanned, in.skipping, in.split.full = max(in.scanned, run.first), true, true
+			in.scanned = max(in.scanned, run.first)
+			in.skipping = true
+			in.split.full = true
 			return
 		}
 		in.lastBatch, run.bytes = batch, run.bytes+batchBytes

@@ -111,7 +111,8 @@ func (i *Instance) PollOnce(now time.Time) error {
 func (w *Worker) pollProgress(now time.Time) error {
 	return w.instance.retry(w.ctx, func() error {
 		err := w.instance.PollOnce(now)
-		if code := cluster.CodeOf(err); code == errcode.UnstableOffsetCommit || code == errcode.UnknownTopicOrPartition {
+		code := cluster.CodeOf(err)
+		if code == errcode.UnstableOffsetCommit || code == errcode.UnknownTopicOrPartition {
 			return nil
 		}
 		return err

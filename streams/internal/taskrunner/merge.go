@@ -230,7 +230,8 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 			g.key, awaited = in.key(), in
 		}
 	}
-	if head.grant = g; head.isGranted() {
+	head.grant = g
+	if head.isGranted() {
 		return nil
 	}
 	return awaited
@@ -253,7 +254,8 @@ func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best m
 		return in.unsplitBound(latest, accept)
 	}
 	best = unknown
-	if in.refresh(latest); in.known != nil {
+	in.refresh(latest)
+	if in.known != nil {
 		for _, c := range in.known.cuts {
 			if bound := c.boundOf(in.source.Flow, in.index-1); bound > best && accept(c.cut) {
 				best, by = bound, c.cut
@@ -271,7 +273,8 @@ func (in *Input) unsplitBound(latest *progressSnapshot, accept func(*cut) bool) 
 	}
 	p := in.queue.TopicPartition
 	for _, c := range latest.cuts {
-		if end, ok := c.inputEnds[p]; ok && in.position >= min(end, latest.partitions[p].HighWatermark) && accept(c.cut) {
+		end, ok := c.inputEnds[p]
+		if ok && in.position >= min(end, latest.partitions[p].HighWatermark) && accept(c.cut) {
 			return maxTimestamp, c.cut
 		}
 	}

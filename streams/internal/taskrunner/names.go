@@ -50,7 +50,8 @@ func (t *Task) recordNames() {
 	}
 	room := t.metadataRoom()
 	for _, n := range t.sub.Names {
-		if room -= entryBytes(namePrefix + n.Name); room < 0 {
+		room -= entryBytes(namePrefix + n.Name)
+		if room < 0 {
 			return
 		}
 		*t.metadataEntry(namePrefix + n.Name) = moldau.Timestamp(n.From)<<32 | moldau.Timestamp(n.To)

@@ -95,8 +95,10 @@ func parseProgress(b []byte) (inputProgress, bool) {
 	var numbers []moldau.Offset
 	for ok && len(b) > 0 {
 		n, size := binary.Varint(b)
-		if ok = size > 0; ok {
-			numbers, b = append(numbers, moldau.Offset(n)), b[size:]
+		ok = size > 0
+		if ok {
+			numbers = append(numbers, moldau.Offset(n))
+			b = b[size:]
 		}
 	}
 	if !ok || len(numbers) < 6 {

@@ -44,7 +44,8 @@ func TestOffsetMetadata(t *testing.T) {
 func checkDecode(t *testing.T, encoded string, want moldau.Timestamp, clocks map[string]moldau.Timestamp) {
 	t.Helper()
 	got := make(map[string]moldau.Timestamp)
-	if at := decodeMetadata(encoded, func(name string, at moldau.Timestamp) { got[name] = at }); at != want || !maps.Equal(got, clocks) {
+	at := decodeMetadata(encoded, func(name string, at moldau.Timestamp) { got[name] = at })
+	if at != want || !maps.Equal(got, clocks) {
 		t.Errorf("%q is read as %d and %v, want %d and %v", encoded, at, got, want, clocks)
 	}
 }

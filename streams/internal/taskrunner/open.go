@@ -15,7 +15,8 @@ func (w *Worker) openTask(t *Task) error {
 	for _, s := range t.stores {
 		s.Open(&w.pending, w.producer)
 	}
-	t.processed, t.search = w.instance.stats.processedBy(t.ID), w.searches[t.ID]
+	t.processed = w.instance.stats.processedBy(t.ID)
+	t.search = w.searches[t.ID]
 	t.ctx, t.cancel = context.WithCancel(w.ctx)
 	t.retry = w.retries[t.ID]
 	if err := t.refillChangelogs(); err != nil {
@@ -113,12 +114,15 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
 	t.commitNeeded = t.commitNeeded || noOffset && p.source.Latest
-	p.position, p.epoch, p.recent = from.Offset, from.Epoch, [2]moldau.Timestamp{p.published.floor, p.published.floor}
+	p.position = from.Offset
+	p.epoch = from.Epoch
+	p.recent = [2]moldau.Timestamp{p.published.floor, p.published.floor}
 	p.queue.mu.next = from
 	p.queue.committed.Store(int64(from.Offset))
 	p.queue.time.Store(int64(p.time))
 	t.StreamTime = max(t.StreamTime, p.time)
-	switch p.run = p.published.run; {
+	p.run = p.published.run
+	switch {
 	case !i.config.Bounded:
 		p.run = noProgress().run
 	case p.run.number == 0:
@@ -147,7 +151,8 @@ func (t *Task) openLanes(p *inputPartition) {
 	}
 	t.addLanes(p, n)
 	for lane, ahead := range positions {
-		p.lanes[lane].next, p.lanes[lane].scanned = p.position+ahead, p.position+ahead
+		p.lanes[lane].next = p.position + ahead
+		p.lanes[lane].scanned = p.position + ahead
 	}
 	p.prefetch = p.lanes[0].handler.Prefetcher()
 }

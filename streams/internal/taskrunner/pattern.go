@@ -14,7 +14,8 @@ import (
 
 // matchPatterns returns the pattern that reads each of the topics. Topics without one are omitted.
 func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {
-	matched, used := make(map[string]*regexp.Regexp), i.usedTopics()
+	matched := make(map[string]*regexp.Regexp)
+	used := i.usedTopics()
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
 			for _, topic := range topics {

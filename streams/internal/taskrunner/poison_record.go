@@ -103,5 +103,7 @@ func (t *Task) onCommitted() {
 			t.search = nil
 		}
 	}
-	t.uncommitted, t.poisonHandled, t.wallClockFired = 0, false, false
+	t.uncommitted = 0
+	t.poisonHandled = false
+	t.wallClockFired = false
 }

@@ -227,7 +227,8 @@ func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]mold
 			for len(lanes) <= lane {
 				lanes = append(lanes, maxTimestamp)
 			}
-			lanes[lane], upstream = min(lanes[lane], pending[p]), min(upstream, pending[p])
+			lanes[lane] = min(lanes[lane], pending[p])
+			upstream = min(upstream, pending[p])
 		}
 		bounds[source.Flow] = lanes
 		for _, p := range source.partitions {

@@ -368,7 +368,8 @@ func (i *Instance) trackedSources(counts map[string]int32) (sources []trackedSou
 					tracked.partitions = append(tracked.partitions, moldau.TopicPartition{Topic: topic, Partition: p})
 				}
 			}
-			sources, all = append(sources, tracked), append(all, tracked.partitions...)
+			sources = append(sources, tracked)
+			all = append(all, tracked.partitions...)
 		}
 	}
 	slices.SortFunc(sources, func(a, b trackedSource) int { return a.Flow.Rank - b.Flow.Rank })

@@ -124,7 +124,8 @@ func (p *Plan) storeSpec(name string) StoreSpec {
 func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) (*Snapshot, error) {
 	_, sub := i.plan.findStore(store)
 	i.mu.Lock()
-	joined, active := i.mu.joined, slices.Contains(i.mu.assigned.Active, TaskID{Sub: sub, Partition: partition})
+	joined := i.mu.joined
+	active := slices.Contains(i.mu.assigned.Active, TaskID{Sub: sub, Partition: partition})
 	i.mu.Unlock()
 	inSession := i.group.IsInSession()
 	q := &i.queries

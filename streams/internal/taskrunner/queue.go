@@ -102,7 +102,9 @@ func (q *queue) seek(to cluster.Position, topic ident.TopicID) {
 func (q *queue) rewind(to cluster.Position) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.next, q.mu.batches, q.mu.bytes = to, nil, 0
+	q.mu.next = to
+	q.mu.batches = nil
+	q.mu.bytes = 0
 	signal(q.drained)
 }
 
@@ -126,7 +128,8 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	q.mu.batches[0] = queuedBatch{} // release the batch's memory
 	q.mu.batches = q.mu.batches[1:]
 	more := q.mu.bytes > q.mu.half
-	if q.mu.bytes -= len(b.Batch); more && q.mu.bytes <= q.mu.half {
+	q.mu.bytes -= len(b.Batch)
+	if more && q.mu.bytes <= q.mu.half {
 		signal(q.drained)
 	}
 	b.from.Epoch = b.LeaderEpoch()
@@ -141,7 +144,9 @@ func (q *queue) push(from cluster.Position, f *cluster.Fetched) (bool, error) {
 	if q.mu.next != from {
 		return false, nil // stale response: the position has changed
 	}
-	q.mu.next, q.mu.topic, q.mu.end = next, f.ID, f.LastStable
+	q.mu.next = next
+	q.mu.topic = f.ID
+	q.mu.end = f.LastStable
 	for _, b := range batches { // copy, so that one batch does not pin the whole response
 		q.mu.batches = append(q.mu.batches, queuedBatch{slices.Clone(b), from})
 		q.mu.bytes += len(b)

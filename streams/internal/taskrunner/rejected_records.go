@@ -17,7 +17,8 @@ func (w *Worker) flush() error {
 			return err
 		}
 		for i := range rejected {
-			if err := w.checkChangelogRejection(&rejected[i]); err != nil { // check first: a rollback would call the handler twice for a record
+			err := w.checkChangelogRejection(&rejected[i])
+			if err != nil { // check first: a rollback would call the handler twice for a record
 				return err
 			}
 		}

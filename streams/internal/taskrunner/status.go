@@ -22,7 +22,9 @@ func (i *Instance) Status() (s Status) {
 	waits := i.fetcher.waitsByTask()
 	s.Stuck = i.stuckTasks()
 	i.mu.Lock()
-	s.Joined, s.Standby, s.WarmingUp = i.mu.joined, i.mu.assigned.Standby, i.mu.assigned.WarmUp
+	s.Joined = i.mu.joined
+	s.Standby = i.mu.assigned.Standby
+	s.WarmingUp = i.mu.assigned.WarmUp
 	for _, t := range i.mu.assigned.Active {
 		waited, open := waits[t]
 		if !open {

@@ -32,8 +32,12 @@ func (t *Task) recordContext() SuspendedRecord {
 }
 
 func (t *Task) setRecordContext(s SuspendedRecord) {
-	t.In, t.update, t.StreamTime, t.emittingBuffered = s.in, s.update, s.streamTime, s.emittingBuffered
-	if t.worker.activity.enter(t); s.in != nil {
+	t.In = s.in
+	t.update = s.update
+	t.StreamTime = s.streamTime
+	t.emittingBuffered = s.emittingBuffered
+	t.worker.activity.enter(t)
+	if s.in != nil {
 		t.worker.activity.at(s.in)
 	}
 }
@@ -54,7 +58,9 @@ func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
 	if t.fatal != nil {
 		return
 	}
-	current, err, failedNode := t.recordContext(), t.err, t.failedNode
+	current := t.recordContext()
+	err := t.err
+	failedNode := t.failedNode
 	t.setRecordContext(s)
 	t.err = nil
 	t.Guard(node, f)

@@ -262,13 +262,18 @@ func (t *Task) RunIsolated(node string, send func()) {
 		return
 	}
 	t.worker.pacer.emitted++
-	err, failedNode, outer := t.err, t.failedNode, t.update // of the record
+	// of the record
+	err := t.err
+	failedNode := t.failedNode
+	outer := t.update
 	t.err = nil
 	t.update = bufferedUpdate{true, t.worker.pending.TakeRowName()}
 	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
 		t.fatal = fatal
 	}
-	t.err, t.failedNode, t.update = err, failedNode, outer
+	t.err = err
+	t.failedNode = failedNode
+	t.update = outer
 }
 
 // bufferedUpdate describes the update that RunIsolated is emitting.

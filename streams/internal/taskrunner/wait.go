@@ -26,7 +26,9 @@ func (c *Config) longWait() time.Duration {
 
 // reportWait updates the log, the status and the metrics after a round.
 func (t *Task) reportWait(processed int) {
-	i, w, awaited := t.worker.instance, &t.wait, t.merge.awaited
+	i := t.worker.instance
+	w := &t.wait
+	awaited := t.merge.awaited
 	switch {
 	case awaited == nil || processed > 0:
 		if w.logged {

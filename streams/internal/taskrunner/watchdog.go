@@ -79,7 +79,9 @@ func (w *Worker) watch(ctx context.Context, stuck *atomic.Pointer[Task]) {
 			if t := stuck.Swap(nil); t != nil {
 				w.instance.log("task is no longer stuck", nil, "task", t.ID)
 			}
-			last, since, logAfter = current, w.instance.now(), limit
+			last = current
+			since = w.instance.now()
+			logAfter = limit
 		} else if d := w.instance.now().Sub(since); d >= logAfter {
 			stuck.Store(current.task)
 			w.instance.log("task is stuck", errStuck,

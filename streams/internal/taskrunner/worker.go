@@ -140,7 +140,8 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if busy, err = w.runRounds(); err != nil {
 		return false, err
 	}
-	if busy = w.takeProgressed() || busy; !busy && w.instance.plan.takesTurns() { // the other tasks wait for this commit
+	busy = w.takeProgressed() || busy
+	if !busy && w.instance.plan.takesTurns() { // the other tasks wait for this commit
 		w.commitAt = time.Time{}
 	}
 	if !busy {
@@ -290,7 +291,11 @@ func (w *Worker) discardTasks() (failed error) {
 		failed = errors.Join(failed, t.close())
 	}
 	w.producer.Abort()
-	w.restoring, w.tasks, w.caches, w.topics, w.producerReady = nil, nil, nil, make(map[string]*Topic), false
+	w.restoring = nil
+	w.tasks = nil
+	w.caches = nil
+	w.topics = make(map[string]*Topic)
+	w.producerReady = false
 	w.pending.Reset()
 	w.mu.Lock()
 	w.mu.appliedVersion = -1 // forces the assignment to be applied again

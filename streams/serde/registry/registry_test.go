@@ -251,7 +251,8 @@ func TestTopology(t *testing.T) {
 	team := streams.Map(byBoss, func(_ string, pair [2]user) (user, user) { return pair[0], pair[1] }).WithKeySerde(ours).WithValueSerde(ours)
 	team.GroupByKey().Reduce(func(a, b user) user { return user{a.Name + b.Name} }, streams.Materialized("teams")).ToStream().To("teams")
 	d := streamtest.New(t, must(b.Build()), streamtest.Partitions(3))
-	bossInput, visitInput := streamtest.Input(d, "bosses", theirs, theirs), streamtest.Input(d, "visits", serde.String, theirs)
+	bossInput := streamtest.Input(d, "bosses", theirs, theirs)
+	visitInput := streamtest.Input(d, "visits", serde.String, theirs)
 	for _, name := range []string{"a", "b"} {
 		bossInput.Send(user{name}, user{"boss"})
 		d.Restart()

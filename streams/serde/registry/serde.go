@@ -263,7 +263,8 @@ func (s *boundSerde[T]) Decode(b []byte) (v T, err error) {
 	r := s.lastReader.Load()
 	if r == nil || r.id != id {
 		key := readerKey{id, s.context.Usage == serde.External}
-		if r, err = s.shared.readers.get(key, func() (*reader[T], error) { return s.shared.newReader(key) }); err != nil {
+		r, err = s.shared.readers.get(key, func() (*reader[T], error) { return s.shared.newReader(key) })
+		if err != nil {
 			return v, err
 		}
 		s.lastReader.Store(r)

@@ -52,7 +52,9 @@ func (c *compactionScheduler) grant() {
 			c.mu.Unlock()
 			return
 		}
-		c.mu.running, c.mu.granting, c.mu.denied = true, true, false
+		c.mu.running = true
+		c.mu.granting = true
+		c.mu.denied = false
 		c.mu.Unlock()
 		started := c.db.Schedule(c)
 		c.mu.Lock()

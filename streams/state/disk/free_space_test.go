@@ -25,7 +25,8 @@ func TestFullDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: memTableBytes, TotalBytes: 1 << 30})
-	if _, err := open(fs, "state", Options{}); err == nil || !strings.Contains(err.Error(), "12 MiB are free and 16 MiB needed") || !errors.Is(err, state.ErrNoSpace) {
+	_, err := open(fs, "state", Options{})
+	if err == nil || !strings.Contains(err.Error(), "12 MiB are free and 16 MiB needed") || !errors.Is(err, state.ErrNoSpace) {
 		t.Fatalf("Open on a full disk: %v", err)
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * memTableBytes, TotalBytes: 1 << 30})

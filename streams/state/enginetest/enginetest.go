@@ -137,7 +137,9 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 		checkLookups(t, e, rows)
 		checkSeeks(t, e, rows)
 
-		low, high, backward := Keys().Draw(t, "low"), Keys().Draw(t, "high"), rapid.Bool().Draw(t, "backward")
+		low := Keys().Draw(t, "low")
+		high := Keys().Draw(t, "high")
+		backward := rapid.Bool().Draw(t, "backward")
 		if rapid.IntRange(0, 3).Draw(t, "unbounded") == 0 {
 			high = ""
 		}

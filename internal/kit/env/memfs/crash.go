@@ -39,7 +39,8 @@ const (
 var Keeps = []Keep{None, All, Some, Ordered, Torn, Names, Content, Zeros, Noise}
 
 func (k Keep) String() string {
-	if names := []string{"none", "all", "some", "ordered", "torn", "names", "content", "zeros", "noise"}; int(k) < len(names) {
+	names := []string{"none", "all", "some", "ordered", "torn", "names", "content", "zeros", "noise"}
+	if int(k) < len(names) {
 		return names[k]
 	}
 	return fmt.Sprintf("Keep(%d)", int(k))
@@ -181,7 +182,8 @@ func (c *crash) randomBlocks(n *node) []byte {
 		}
 		from, end := int(w.off), int(w.off)+len(w.p)
 		if w.p == nil {
-			from, end = min(oldLen, len(data)), max(oldLen, len(data))
+			from = min(oldLen, len(data))
+			end = max(oldLen, len(data))
 		}
 		for at := from / block * block; at < end; at += block {
 			versions[at]++

@@ -113,7 +113,8 @@ func TestKeepRandomModes(t *testing.T) {
 		if got := slices.Sorted(maps.Keys(logs)); !slices.Equal(got, slices.Sorted(slices.Values(c.logs))) {
 			t.Errorf("%v leaves the logs %q", c.keep, got)
 		}
-		if got := slices.Sorted(maps.Keys(checkpoints)); !slices.Equal(got, slices.Sorted(slices.Values(c.checkpoint))) {
+		got := slices.Sorted(maps.Keys(checkpoints))
+		if !slices.Equal(got, slices.Sorted(slices.Values(c.checkpoint))) {
 			t.Errorf("%v leaves the checkpoints %q", c.keep, got)
 		}
 		if c.keep != Some && len(lengths) < 100 {

@@ -115,7 +115,8 @@ func (f *FS) parent(name string) (*node, string) {
 	}
 	n := f.root
 	for _, p := range parts[:len(parts)-1] {
-		if n = n.children[p]; n == nil || !n.dir {
+		n = n.children[p]
+		if n == nil || !n.dir {
 			return nil, ""
 		}
 	}

@@ -146,7 +146,8 @@ func TestCrash(t *testing.T) {
 		}
 		return nil
 	}
-	if n, err := b.WriteAt([]byte("XYZ"), 0); n != 2 || !errors.Is(err, io.ErrShortWrite) || read(f, "/b")[:3] != "XYn" {
+	n, err := b.WriteAt([]byte("XYZ"), 0)
+	if n != 2 || !errors.Is(err, io.ErrShortWrite) || read(f, "/b")[:3] != "XYn" {
 		t.Errorf("a short write of %d bytes: %v, %q", n, err, read(f, "/b"))
 	}
 }

@@ -38,7 +38,9 @@ func (n *Network) newPipe(l link) *pipe {
 }
 
 func (p *pipe) resetLocked() {
-	p.reset, p.segments, p.buffered = true, nil, 0
+	p.reset = true
+	p.segments = nil
+	p.buffered = 0
 	p.changed.Broadcast()
 }
 
@@ -95,7 +97,8 @@ func (p *pipe) takeLocked(b []byte) (taken int) {
 	for taken < len(b) && len(p.segments) > 0 && expired(p.segments[0].arrival) {
 		s := &p.segments[0]
 		n := copy(b[taken:], s.data)
-		if taken, s.data = taken+n, s.data[n:]; len(s.data) == 0 {
+		taken, s.data = taken+n, s.data[n:]
+		if len(s.data) == 0 {
 			p.segments = p.segments[1:]
 		}
 	}
@@ -122,7 +125,8 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		}
 		data := bytes.Clone(b[written:min(len(b), written+windowBytes-p.buffered)])
 		p.segments = append(p.segments, segment{data, time.Now().Add(n.delays[p.link])})
-		p.buffered, written = p.buffered+len(data), written+len(data)
+		p.buffered = p.buffered + len(data)
+		written = written + len(data)
 		p.changed.Broadcast()
 	}
 	return written, nil

@@ -184,7 +184,8 @@ func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	defer context.AfterFunc(ctx, func() { n.broadcast(&n.changed) })()
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	out, back := link{p.host, addr.Addr()}, link{addr.Addr(), p.host}
+	out := link{p.host, addr.Addr()}
+	back := link{addr.Addr(), p.host}
 	for (n.blocked[out] || n.blocked[back]) && ctx.Err() == nil && !p.killed {
 		n.changed.Wait()
 	}
@@ -197,7 +198,9 @@ func (p *Process) Dial(ctx context.Context, address string) (net.Conn, error) {
 	case l == nil:
 		return nil, opError("dial", addr, syscall.ECONNREFUSED)
 	}
-	local, requests, responses := n.ephemeralLocked(p.host), n.newPipe(out), n.newPipe(back)
+	local := n.ephemeralLocked(p.host)
+	requests := n.newPipe(out)
+	responses := n.newPipe(back)
 	client := &conn{owner: p, local: local, remote: addr, in: responses, out: requests}
 	server := &conn{owner: l.owner, local: addr, remote: local, in: requests, out: responses}
 	n.conns[client], n.conns[server] = struct{}{}, struct{}{}

@@ -147,7 +147,10 @@ func (s *Store) do(ctx context.Context, op Op, apply func() error) error {
 func (s *Store) injectFaults(ctx context.Context, op Op) error {
 	s.mu.Lock()
 	s.mu.requests[op.Kind]++
-	down, clock, latency, hook := s.mu.down, s.mu.clock, s.mu.latency, s.mu.hook
+	down := s.mu.down
+	clock := s.mu.clock
+	latency := s.mu.latency
+	hook := s.mu.hook
 	s.mu.Unlock()
 	err := ctx.Err()
 	if err == nil && latency > 0 {
@@ -232,7 +235,8 @@ func (s *Store) List(ctx context.Context, prefix string) iter.Seq2[objectstore.O
 			return
 		}
 		slices.SortFunc(objects, func(a, b objectstore.Object) int {
-			hashA, hashB := crc32.ChecksumIEEE([]byte(a.Key)), crc32.ChecksumIEEE([]byte(b.Key))
+			hashA := crc32.ChecksumIEEE([]byte(a.Key))
+			hashB := crc32.ChecksumIEEE([]byte(b.Key))
 			return cmp.Or(cmp.Compare(hashA, hashB), cmp.Compare(a.Key, b.Key))
 		})
 		for _, object := range objects {

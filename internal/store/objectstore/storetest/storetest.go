@@ -66,7 +66,8 @@ func testCheck(t *testing.T, s objectstore.Store) {
 
 func testRanges(t *testing.T, s objectstore.Store) {
 	for _, size := range []int64{0, 1, 1000, 17<<20 + 3} { // the last spans several chunks of a server
-		key, data := fmt.Sprint("ranges/", size), Data(int(size))
+		key := fmt.Sprint("ranges/", size)
+		data := Data(int(size))
 		Put(t, s, key, data)
 		if got, err := s.Stat(t.Context(), key); got != size || err != nil {
 			t.Errorf("Stat(%s) = %d, %v", key, got, err)
@@ -74,11 +75,13 @@ func testRanges(t *testing.T, s objectstore.Store) {
 		for _, r := range [][2]int64{{0, size}, {0, 0}, {0, 1}, {size / 3, size / 2}, {max(size-1, 0), 1}, {size, 0}, {size, 1}, {size + 1, 0}, {size / 2, size + 1}} {
 			offset, length := r[0], r[1]
 			body, err := s.Get(t.Context(), key, offset, length)
-			if tooLong := offset+length > size; tooLong != errors.Is(err, objectstore.ErrRange) || !tooLong && err != nil {
+			tooLong := offset+length > size
+			if tooLong != errors.Is(err, objectstore.ErrRange) || !tooLong && err != nil {
 				t.Errorf("Get(%s, %d, %d): %v", key, offset, length, err)
 			} else if err == nil {
 				got, err := io.ReadAll(body)
-				if err = errors.Join(err, body.Close()); err != nil || !bytes.Equal(got, data[offset:offset+length]) {
+				err = errors.Join(err, body.Close())
+				if err != nil || !bytes.Equal(got, data[offset:offset+length]) {
 					t.Errorf("Get(%s, %d, %d) returned %d wrong bytes, error %v", key, offset, length, len(got), err)
 				}
 			}
@@ -157,7 +160,8 @@ type failingReader struct {
 }
 
 func (r *failingReader) ReadAt(p []byte, _ int64) (int, error) {
-	if r.remaining -= len(p); r.remaining < 0 {
+	r.remaining -= len(p)
+	if r.remaining < 0 {
 		return 0, r.err
 	}
 	clear(p)
@@ -170,7 +174,8 @@ func testFailedSource(t *testing.T, s objectstore.Store) {
 	failure := errors.New("the source failed")
 	for _, failAfter := range []int{0, size / 2, size * 3 / 2} {
 		for _, cause := range []error{failure, io.EOF} {
-			key, source := fmt.Sprint("failed/", failAfter), &failingReader{failAfter, cause}
+			key := fmt.Sprint("failed/", failAfter)
+			source := &failingReader{failAfter, cause}
 			err := s.Put(t.Context(), key, source, size)
 			if source.remaining >= 0 && err == nil { // the store reads only once
 				continue
@@ -207,7 +212,8 @@ func testConcurrent(t *testing.T, s objectstore.Store) {
 	const workers = 4
 	err := env.Real().Parallel("writer", workers, workers, func(worker int) error {
 		for i := range 10 {
-			key, data := fmt.Sprintf("concurrent/folder/%d-%d", worker, i), Data(1000+worker)
+			key := fmt.Sprintf("concurrent/folder/%d-%d", worker, i)
+			data := Data(1000 + worker)
 			err := objectstore.PutBytes(t.Context(), s, key, data)
 			got, readErr := objectstore.ReadAll(t.Context(), s, key, 2000)
 			if err = errors.Join(err, readErr, s.Delete(t.Context(), key)); err != nil {

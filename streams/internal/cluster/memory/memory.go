@@ -48,7 +48,9 @@ type Cluster struct {
 // New returns an empty cluster.
 func New() *Cluster {
 	c := &Cluster{Now: time.Now}
-	c.mu.topics, c.mu.producers, c.mu.groups = make(map[string][]*partition), make(map[string]*producer), make(map[string]*group)
+	c.mu.topics = make(map[string][]*partition)
+	c.mu.producers = make(map[string]*producer)
+	c.mu.groups = make(map[string]*group)
 	c.mu.described = make(map[string]cluster.Description)
 	c.mu.configs = make(map[string]map[string]string)
 	return c
@@ -176,7 +178,9 @@ func (c *Cluster) DeleteAllRecords() {
 	defer c.mu.Unlock()
 	for _, topic := range c.mu.topics {
 		for _, p := range topic {
-			p.start, p.batches, p.aborted = p.end, nil, nil
+			p.start = p.end
+			p.batches = nil
+			p.aborted = nil
 		}
 	}
 }

@@ -121,7 +121,8 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	err = c.serve(ctx, "EndTxn", func() error {
 		p, err := c.validateProducer(t)
 		if err != nil {
-			if current := c.mu.producers[t.ID]; current != nil && current.last.Identity == t.Identity && current.last.commit == commit {
+			current := c.mu.producers[t.ID]
+			if current != nil && current.last.Identity == t.Identity && current.last.commit == commit {
 				next = current.Identity
 				return nil
 			}

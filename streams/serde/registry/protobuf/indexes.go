@@ -28,7 +28,8 @@ func cutIndexes(path []int, b []byte) (_ []int, rest []byte, err error) {
 	if n <= 0 || count < 0 || count > int64(len(b)) {
 		return nil, nil, errInvalidIndexes
 	}
-	if b = b[n:]; count == 0 {
+	b = b[n:]
+	if count == 0 {
 		return append(path, 0), b, nil
 	}
 	for range count {
@@ -36,7 +37,8 @@ func cutIndexes(path []int, b []byte) (_ []int, rest []byte, err error) {
 		if n <= 0 || index < 0 {
 			return nil, nil, errInvalidIndexes
 		}
-		path, b = append(path, int(index)), b[n:]
+		path = append(path, int(index))
+		b = b[n:]
 	}
 	return path, b, nil
 }
