@@ -33,7 +33,10 @@ func TestLostResponses(t *testing.T) {
 	}
 	var dialer disconnect.Dialer
 	app, err := streams.New(topology, streams.Config{
-		ApplicationID: "count", Brokers: cluster.Addrs(), State: state.NewMemory(), Logger: slog.New(slog.NewTextHandler(t.Output(), nil)),
+		ApplicationID: "count",
+		Brokers:       cluster.Addrs(),
+		State:         state.NewMemory(),
+		Logger:        slog.New(slog.NewTextHandler(t.Output(), nil)),
 		ClientOptions: []kgo.Opt{kgo.Dialer(dialer.Dial), kgo.RetryBackoffFn(func(int) time.Duration { return time.Millisecond })},
 	})
 	if err != nil {

@@ -115,7 +115,7 @@ func (g *flowGraph) feeders(source *node) []*node {
 // receivesChanges reports whether the input of n consists of table changes.
 func (g *flowGraph) receivesChanges(n *node) bool {
 	from := g.predecessors(n)
-	return len(from) > 0 && (from[0].table || !from[0].toStream && g.receivesChanges(from[0]))
+	return len(from) > 0 && (from[0].table || (!from[0].toStream && g.receivesChanges(from[0])))
 }
 
 // dependsOnOrder reports whether the final result of n depends on how the records of different

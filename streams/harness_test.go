@@ -49,8 +49,15 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 	}
 	s := &testApp{t: t, cluster: memory.New(), plan: topology.Plan(), now: time.UnixMilli(1_000_000), opened: new(sync.Map)}
 	s.client, s.cluster.Now = s.cluster, func() time.Time { return s.now }
-	s.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: time.Hour, ExactlyOnce: true, Engine: state.NewMemory(), CacheBytes: 1 << 30,
-		Logger: logtest.To(func(msg string, err error) { t.Log(msg, err) })}
+	s.config = taskrunner.Config{
+		Application:    application,
+		InstanceID:     "p",
+		CommitInterval: time.Hour,
+		ExactlyOnce:    true,
+		Engine:         state.NewMemory(),
+		CacheBytes:     1 << 30,
+		Logger:         logtest.To(func(msg string, err error) { t.Log(msg, err) }),
+	}
 	s.config.UnrelatedClock = true
 	for i := range s.plan.Subs {
 		sub := &s.plan.Subs[i]

@@ -161,7 +161,7 @@ func TestHotKeysTakeLinearWork(t *testing.T) {
 			t.Parallel()
 			_, got := runHotKeys(t, build, short, cacheBytes/4)
 			_, want := runHotKeys(t, build, short, 1<<30)
-			if name != "foreign key" && !slices.Equal(got, want) || len(want) < short/4 {
+			if (name != "foreign key" && !slices.Equal(got, want)) || len(want) < short/4 {
 				t.Errorf("a small cache gives %d records that differ from the %d of a large one", len(got), len(want))
 			}
 			engine, _ := runHotKeys(t, build, long, cacheBytes)

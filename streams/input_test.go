@@ -65,7 +65,7 @@ func TestInputRecreatedOrTruncated(t *testing.T) {
 				if out := s.read("out"); len(out) != 5+more+1 {
 					t.Errorf("got %d output records, want %d", len(out), 5+more+1)
 				}
-				if !strings.Contains(logs, c.wantLog) || c.wantLog == "" && strings.Contains(logs, "was reset") {
+				if !strings.Contains(logs, c.wantLog) || (c.wantLog == "" && strings.Contains(logs, "was reset")) {
 					t.Errorf("logged %q, want %q", logs, c.wantLog)
 				}
 			})

@@ -31,17 +31,26 @@ func keyValueFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) *query
 
 // windowFormat returns the format of a store of windows, whose ends follow from their starts.
 func windowFormat[K, V any](keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp) *queryFormat {
-	return &queryFormat{keys: boxSerde(keys), values: boxSerde(values), window: func(suffix []byte) (start, end moldau.Timestamp) {
-		start, _, _ = timestampSeqLayout.parse(suffix)
-		return start, endOf(start)
-	}}
+	return &queryFormat{
+		keys:   boxSerde(keys),
+		values: boxSerde(values),
+		window: func(suffix []byte) (start, end moldau.Timestamp) {
+			start, _, _ = timestampSeqLayout.parse(suffix)
+			return start, endOf(start)
+		},
+	}
 }
 
 func sessionFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) *queryFormat {
-	return &queryFormat{keys: boxSerde(keys), values: boxSerde(values), sessions: true, window: func(suffix []byte) (start, end moldau.Timestamp) {
-		start, end, _ = sessionLayout.parse(suffix)
-		return start, end
-	}}
+	return &queryFormat{
+		keys:     boxSerde(keys),
+		values:   boxSerde(values),
+		sessions: true,
+		window: func(suffix []byte) (start, end moldau.Timestamp) {
+			start, end, _ = sessionLayout.parse(suffix)
+			return start, end
+		},
+	}
 }
 
 // The kinds of queryable stores.
@@ -340,7 +349,7 @@ func (q *storeQuery) read(snapshot *taskrunner.Snapshot, r storeRequest, selecti
 			if err == nil && q.window != nil {
 				row.start, row.end = q.window(e.Suffix)
 			}
-			if err == nil && (r.to.ok && row.start > r.to.value || r.asOf.ok && row.start > r.asOf.value) {
+			if err == nil && ((r.to.ok && row.start > r.to.value) || (r.asOf.ok && row.start > r.asOf.value)) {
 				continue
 			}
 			if err == nil {
@@ -368,7 +377,7 @@ func (q *storeQuery) readHistory(snapshot *taskrunner.Snapshot, r storeRequest, 
 			value, err = q.versions.Decode(e.Value)
 		}
 		row.value, row.timestamp = value.value, row.start
-		if err != nil || value.ok && row.start <= r.asOf.value {
+		if err != nil || (value.ok && row.start <= r.asOf.value) {
 			yield(row, q.wrapReadError(err))
 		}
 		return

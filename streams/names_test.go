@@ -28,25 +28,37 @@ func TestShiftedGeneratedNames(t *testing.T) {
 			newVersion: func(b *Builder) {
 				GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count().ToStream().To("out")
 			}},
-		"operator inserted upstream, different output": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000003", newVersion: func(b *Builder) {
-			GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count().ToStream().To("others")
-		}},
+		"operator inserted upstream, different output": {
+			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000003",
+			newVersion: func(b *Builder) {
+				GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count().ToStream().To("others")
+			},
+		},
 		"operator inserted upstream, old name pinned": {newVersion: func(b *Builder) {
 			GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count(Materialized(first)).ToStream().To("out")
 		}},
 		"store given a name": {newVersion: func(b *Builder) { count(b, "in", "out", Materialized("counts")) }},
-		"count of another topic added first": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000011", newVersion: func(b *Builder) {
-			count(b, "other", "others")
-			count(b, "in", "out")
-		}},
-		"second count of the topic added first": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-00000000", newVersion: func(b *Builder) {
-			in := stringSource(b, "in")
-			GroupBy(in, func(_, v string) string { return v[:1] }).Count().ToStream().To("others")
-			GroupBy(in, func(_, v string) string { return v }).Count().ToStream().To("out")
-		}},
-		"second input merged": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000004", newVersion: func(b *Builder) {
-			GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")), func(_, v string) string { return v }).Count().ToStream().To("out")
-		}},
+		"count of another topic added first": {
+			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000011",
+			newVersion: func(b *Builder) {
+				count(b, "other", "others")
+				count(b, "in", "out")
+			},
+		},
+		"second count of the topic added first": {
+			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-00000000",
+			newVersion: func(b *Builder) {
+				in := stringSource(b, "in")
+				GroupBy(in, func(_, v string) string { return v[:1] }).Count().ToStream().To("others")
+				GroupBy(in, func(_, v string) string { return v }).Count().ToStream().To("out")
+			},
+		},
+		"second input merged": {
+			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000004",
+			newVersion: func(b *Builder) {
+				GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")), func(_, v string) string { return v }).Count().ToStream().To("out")
+			},
+		},
 		"second input merged, no output": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000004",
 			oldVersion: func(b *Builder) { GroupBy(stringSource(b, "in"), func(_, v string) string { return v }).Count() },
 			newVersion: func(b *Builder) {
@@ -85,7 +97,7 @@ func TestShiftedGeneratedNames(t *testing.T) {
 			config := s.config
 			config.InstanceID, config.Engine = "new", state.NewMemory()
 			err = taskrunner.New(s.cluster, topology.Plan(), config).StartManual(t.Context())
-			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
+			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("startup returned %v, want %q", err, c.want)
 			}
 			if c.want == "" || c.oldVersion != nil {

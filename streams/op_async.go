@@ -29,8 +29,16 @@ func AsyncMapValues[K, V, W any](s Stream[K, V], concurrency int, f func(ctx con
 	keys := requireSerde(s.b, s.keys, "keys")
 	to := newStream[K, W](s.b, n, keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		m := &asyncMapper[K, V, W]{task: t, node: n, call: call, retries: o.retries, concurrency: concurrency,
-			keys: transient(keys), next: to.out.open(t), byKey: make(map[string][]*asyncCall[K, W])}
+		m := &asyncMapper[K, V, W]{
+			task:        t,
+			node:        n,
+			call:        call,
+			retries:     o.retries,
+			concurrency: concurrency,
+			keys:        transient(keys),
+			next:        to.out.open(t),
+			byKey:       make(map[string][]*asyncCall[K, W]),
+		}
 		t.OnDrain(n.index, m.drain)
 		return m.process
 	})
@@ -71,8 +79,11 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	if m.task.Failed() {
 		return
 	}
-	c := &asyncCall[K, W]{SuspendedRecord: m.task.Suspend(), done: make(chan struct{}),
-		out: Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: copyHeaders(r.Headers), NullKey: r.NullKey, NullValue: r.NullValue}}
+	c := &asyncCall[K, W]{
+		SuspendedRecord: m.task.Suspend(),
+		done:            make(chan struct{}),
+		out:             Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: copyHeaders(r.Headers), NullKey: r.NullKey, NullValue: r.NullValue},
+	}
 	if !r.NullKey && !r.NullValue {
 		key, err := m.keys.Append(nil, r.Key)
 		if err != nil {
@@ -82,7 +93,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 		c.rawKey = Some(string(key))
 	}
 	for len(m.pending) > 0 && (len(m.pending) >= m.concurrency || m.pending[0].isDone() ||
-		c.rawKey.ok && len(m.byKey[c.rawKey.value]) >= maxCallsPerKey) {
+		(c.rawKey.ok && len(m.byKey[c.rawKey.value]) >= maxCallsPerKey)) {
 		m.forwardOldest()
 	}
 	switch {
@@ -167,7 +178,7 @@ func orderAsyncNodes(nodes []*node) {
 			continue
 		}
 		for _, n := range nodes {
-			if len(n.stores) == 0 && !n.internal || !slices.Contains(n.ancestors(nil), async) {
+			if (len(n.stores) == 0 && !n.internal) || !slices.Contains(n.ancestors(nil), async) {
 				continue
 			}
 			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timers })

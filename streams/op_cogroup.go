@@ -22,11 +22,14 @@ type boundAggregator[K, A any] func(K, A) A
 
 // Cogroup returns a CogroupedStream in which f adds the records of g to the aggregate.
 func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStream[K, A] {
-	return CogroupedStream[K, A]{b: g.stream.b, inputs: []func(string) Stream[K, boundAggregator[K, A]]{
-		func(name string) Stream[K, boundAggregator[K, A]] {
-			return bindAggregator(g.maybeRepartition(name, false), f)
+	return CogroupedStream[K, A]{
+		b: g.stream.b,
+		inputs: []func(string) Stream[K, boundAggregator[K, A]]{
+			func(name string) Stream[K, boundAggregator[K, A]] {
+				return bindAggregator(g.maybeRepartition(name, false), f)
+			},
 		},
-	}}
+	}
 }
 
 // And returns a CogroupedStream with the inputs of c and of others.
@@ -71,7 +74,14 @@ func bindAggregator[K, V, A any](s Stream[K, V], f func(K, V, A) A) Stream[K, bo
 		bound := func(k K, a A) A { return f(k, copyValue(value), a) }
 		return func(r *Record[K, V]) {
 			value = r.Value
-			*out = Record[K, boundAggregator[K, A]]{Key: r.Key, Value: bound, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}
+			*out = Record[K, boundAggregator[K, A]]{
+				Key:       r.Key,
+				Value:     bound,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+				NullKey:   r.NullKey,
+				NullValue: r.NullValue,
+			}
 			next(out)
 		}
 	})

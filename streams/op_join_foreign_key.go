@@ -77,11 +77,17 @@ func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], left
 	*right.values = requireSerde(b, *right.values, "values")
 	left.requireExactOldValues()
 	right.enableOldValues(true)
-	j := &foreignKeyJoin[K, L, F, R, O]{left: left, right: right, leftJoin: leftJoin, join: join, name: o.name,
+	j := &foreignKeyJoin[K, L, F, R, O]{
+		left:     left,
+		right:    right,
+		leftJoin: leftJoin,
+		join:     join,
+		name:     o.name,
 		foreignKey: isolate2(func(k K, l L) Opt[F] {
 			key, ok := foreignKey(k, l)
 			return Opt[F]{key, ok}
-		})}
+		}),
+	}
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
 	j.leftView = left.offerDelayedView(resolver)
@@ -127,8 +133,14 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 	n := j.addNode(processorNode, "SUBSCRIPTION-REGISTRATION-", "-subscription-registration-processor")
 	sent := &nodeOutput[F, subscription]{node: n}
 	j.left.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, Change[L]]) {
-		s := &subscriber[K, L, F]{foreignKeyCodec: j.openCodec(t), leftJoin: j.leftJoin, values: transient(*j.left.values),
-			partition: t.ID.Partition, next: sent.open(t), dropped: t.DropCounters(n.name)}
+		s := &subscriber[K, L, F]{
+			foreignKeyCodec: j.openCodec(t),
+			leftJoin:        j.leftJoin,
+			values:          transient(*j.left.values),
+			partition:       t.ID.Partition,
+			next:            sent.open(t),
+			dropped:         t.DropCounters(n.name),
+		}
 		// Only the response to an update is certain to find that update in a view.
 		s.needsResponse = j.leftJoin || j.leftView.exists()
 		return failOnError(t, n, s.process)
@@ -154,8 +166,13 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received *nodeOutput[F, su
 		sent := &nodeOutput[[]byte, subscriptionResponse]{node: n}
 		addSink(b, sent, sink, j.responseTopic, borrowedBytes{}, responseSerde{})
 		return func(t *taskrunner.Task) *responder[F, R] {
-			return &responder[F, R]{subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index), rows: j.right.openReader(t),
-				keys: storeKeys(t.Store(j.subscriptions.name), j.right.keys), values: j.responseValues(t), next: sent.open(t)}
+			return &responder[F, R]{
+				subscriptions: openSubscriptionStore(t, j.subscriptions, receive.index),
+				rows:          j.right.openReader(t),
+				keys:          storeKeys(t.Store(j.subscriptions.name), j.right.keys),
+				values:        j.responseValues(t),
+				next:          sent.open(t),
+			}
 		}
 	}
 	openLookup := addResponder(lookup)

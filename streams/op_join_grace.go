@@ -27,8 +27,14 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 	n.maxDelay = grace
 	return func(task *taskrunner.Task) func(*Record[K, V]) {
 		store := task.Store(spec.name)
-		g := &graceBuffer[K, V]{task: task, node: n.name, keys: storeKeys(store, keys), values: storeValues(store, values), join: openJoin(task),
-			due: task.Clock(n.name, spec.name, grace)}
+		g := &graceBuffer[K, V]{
+			task:   task,
+			node:   n.name,
+			keys:   storeKeys(store, keys),
+			values: storeValues(store, values),
+			join:   openJoin(task),
+			due:    task.Clock(n.name, spec.name, grace),
+		}
 		var err error
 		if g.records, err = openUnmatchedStore(store, joinLookAhead{}); err != nil {
 			task.Fail(n.name, err)

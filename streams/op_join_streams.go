@@ -95,8 +95,28 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
 			}
 			j := &streamJoin[K, L, R, O]{
-				left:  joinMatcher[K, L, R, O]{joinOutput: m, side: leftSide, own: l, other: r, lookBack: windows.before, lookAhead: windows.after, joiner: joiner, joinUnmatched: leftOnly, late: lateLeft.open(t)},
-				right: joinMatcher[K, R, L, O]{joinOutput: m, side: rightSide, own: r, other: l, lookBack: windows.after, lookAhead: windows.before, joiner: func(r R, l L) O { return joiner(l, r) }, joinUnmatched: rightOnly, late: lateRight.open(t)},
+				left: joinMatcher[K, L, R, O]{
+					joinOutput:    m,
+					side:          leftSide,
+					own:           l,
+					other:         r,
+					lookBack:      windows.before,
+					lookAhead:     windows.after,
+					joiner:        joiner,
+					joinUnmatched: leftOnly,
+					late:          lateLeft.open(t),
+				},
+				right: joinMatcher[K, R, L, O]{
+					joinOutput:    m,
+					side:          rightSide,
+					own:           r,
+					other:         l,
+					lookBack:      windows.after,
+					lookAhead:     windows.before,
+					joiner:        func(r R, l L) O { return joiner(l, r) },
+					joinUnmatched: rightOnly,
+					late:          lateRight.open(t),
+				},
 			}
 			if p.unmatched != nil {
 				var err error
@@ -189,5 +209,12 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 // equals its end, and is retained for retention after the close time passes it.
 func openJoinBuffer[K, V any](t *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *taskrunner.Clock) *spanCache[K, V] {
 	store := t.Store(s.name)
-	return &spanCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), layout: timestampSeqLayout, closeTime: closeTime, retention: retention}
+	return &spanCache[K, V]{
+		store:     store,
+		keys:      storeKeys(store, keys),
+		values:    storeValues(store, values),
+		layout:    timestampSeqLayout,
+		closeTime: closeTime,
+		retention: retention,
+	}
 }

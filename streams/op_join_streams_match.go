@@ -147,11 +147,14 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 
 // timestampSeqLayout is the key suffix of window stores: a timestamp and a sequence number that
 // distinguishes records with the same timestamp (section 1.9).
-var timestampSeqLayout = spanLayout{size: windowSuffixSize, timestamped: true,
+var timestampSeqLayout = spanLayout{
+	size:        windowSuffixSize,
+	timestamped: true,
 	append: func(dst []byte, start, _ moldau.Timestamp, seq uint32) []byte {
 		return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint64(dst, uint64(start)), seq)
 	},
 	parse: func(b []byte) (start, end moldau.Timestamp, seq uint32) {
 		start = moldau.Timestamp(binary.BigEndian.Uint64(b))
 		return start, start, binary.BigEndian.Uint32(b[8:])
-	}}
+	},
+}

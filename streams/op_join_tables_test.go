@@ -62,7 +62,7 @@ func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 				for key := range 5 {
 					l, hasLeft := rows["left"][fmt.Sprint(key)]
 					r, hasRight := rows["right"][fmt.Sprint(key)]
-					if hasLeft && hasRight || hasLeft && joinType != "inner" || hasRight && joinType == "outer" {
+					if (hasLeft && hasRight) || (hasLeft && joinType != "inner") || (hasRight && joinType == "outer") {
 						want += both(Opt[int64]{l, hasLeft}, Opt[int64]{r, hasRight})
 					}
 				}

@@ -62,26 +62,30 @@ func newSourceOutput[K, V any](b *Builder, n *node, topic string, keys serde.Ser
 func initSource[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
 	out := &nodeOutput[K, V]{node: n}
 	setPartitioner[K, V](b, n, o)
-	n.source = &source{keys: boxSerde(keys), latest: o.latest, open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
-		next := out.open(t)
-		extract, _ := n.source.extractTime.(timestampExtractor[K, V])
-		if process := next; n.source.drainFirst {
-			next = func(r *Record[K, V]) {
-				if t.Drain() == nil {
-					process(r)
+	n.source = &source{
+		keys:   boxSerde(keys),
+		latest: o.latest,
+		open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
+			next := out.open(t)
+			extract, _ := n.source.extractTime.(timestampExtractor[K, V])
+			if process := next; n.source.drainFirst {
+				next = func(r *Record[K, V]) {
+					if t.Drain() == nil {
+						process(r)
+					}
 				}
 			}
-		}
-		prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
-		return func(topic string) taskrunner.SourceHandler {
-			in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
-			in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
-			if !isBinder(keys) { // otherwise a store may encode a key differently than the topic does
-				in.prefetch = prefetch
+			prefetch := taskrunner.Once(t, prefetchKey{n}, func() func([][]byte) error { return nil })
+			return func(topic string) taskrunner.SourceHandler {
+				in := &sourceDecoder[K, V]{task: t, extractTime: extract, next: next}
+				in.keys, in.values = topicSerdes(topic, n.internal, &in.record.Headers, keys, values)
+				if !isBinder(keys) { // otherwise a store may encode a key differently than the topic does
+					in.prefetch = prefetch
+				}
+				return in
 			}
-			return in
-		}
-	}}
+		},
+	}
 	n.source.skipKeyCheck = o.skipKeyCheck
 	return out
 }

@@ -90,7 +90,7 @@ func (n *node) timeUntilClosed(ts moldau.Timestamp) (d moldau.Timestamp) {
 // delaysWindows reports whether any operator from the windowed aggregation to n holds results until
 // a later record arrives.
 func (n *node) delaysWindows() bool {
-	return n.maxDelay > 0 || n.grace == nil && slices.ContainsFunc(n.parents, (*node).delaysWindows)
+	return n.maxDelay > 0 || (n.grace == nil && slices.ContainsFunc(n.parents, (*node).delaysWindows))
 }
 
 // mayReorderWindows reports whether a window's updates can reach n after later updates have closed
@@ -125,9 +125,20 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	to.enableParentEmitEach = func() {}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
-		*s = suppressBuffer[K, V]{cache: newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false), expiry: openExpiryIndex(task.Store(storeName), ""),
-			values: storeValues(task.Store(storeName), values), wait: wait, windowEnd: windowEnd, mayReorder: windowEnd != nil && t.out.node.mayReorderWindows(), exactOldValues: t.hasExactOldValues(), maxRecords: o.maxRecords,
-			streamTime: task.Clock(n.name, storeName, 0), task: task, node: n.name, next: to.openForwarder(task, false)}
+		*s = suppressBuffer[K, V]{
+			cache:          newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false),
+			expiry:         openExpiryIndex(task.Store(storeName), ""),
+			values:         storeValues(task.Store(storeName), values),
+			wait:           wait,
+			windowEnd:      windowEnd,
+			mayReorder:     windowEnd != nil && t.out.node.mayReorderWindows(),
+			exactOldValues: t.hasExactOldValues(),
+			maxRecords:     o.maxRecords,
+			streamTime:     task.Clock(n.name, storeName, 0),
+			task:           task,
+			node:           n.name,
+			next:           to.openForwarder(task, false),
+		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			s.early = earlyResults{interval: milliseconds(interval), grace: wait}
 			s.wait = 0
@@ -163,13 +174,19 @@ func suppressedSupplier[K, V any](t, to Table[K, V], buffer *storeSpec) *readerS
 			to.materializeOwnStore()
 		}
 	}
-	return &readerSupplier[K, V]{stores: append([]*storeSpec{buffer}, parent.stores...), windowed: parent.windowed, readsAhead: parent.readsAhead, emitFinal: parent.emitFinal, prepare: parent.prepare,
+	return &readerSupplier[K, V]{
+		stores:     append([]*storeSpec{buffer}, parent.stores...),
+		windowed:   parent.windowed,
+		readsAhead: parent.readsAhead,
+		emitFinal:  parent.emitFinal,
+		prepare:    parent.prepare,
 		open: func(task *taskrunner.Task) tableReader[K, V] {
 			if to.isMaterialized() {
 				return to.openCache(task)
 			}
 			return suppressedReader[K, V]{taskSuppressBuffer[K, V](task, buffer), parent.open(task), parent.windowed}
-		}}
+		},
+	}
 }
 
 // suppressBuffer holds the suppressed changes of one task.
@@ -262,7 +279,7 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 		if err == nil {
 			value, _, err = r.get(row.Key, true)
 		}
-		return err == nil && !value.ok || yield(KeyValue[K, V]{row.Key, value.value}, err)
+		return (err == nil && !value.ok) || yield(KeyValue[K, V]{row.Key, value.value}, err)
 	}
 }
 

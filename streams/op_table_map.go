@@ -54,7 +54,7 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	to := newTable(t.b, n, t.keys, values, spec)
 	if parent := t.supplierForChild(); o.store == "" || parent.windowed {
 		to.supplier = mappedSupplier(parent, transform)
-		to.supplier.mayVanish = parent.mayVanish || filter && parent.emitFinal
+		to.supplier.mayVanish = parent.mayVanish || (filter && parent.emitFinal)
 		to.versions = mappedVersions(t.versions, n, transform)
 	} else if parent.joinsExpiring {
 		to.computed = mappedSupplier(parent, transform)

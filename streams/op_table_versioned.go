@@ -55,10 +55,13 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 	latest.emitEach = true
 	t.materialize()
 	s.b.addStore(n, spec.history)
-	t.versions = &tableVersions[K, V]{retention: spec.retention, outOfOrder: &nodeOutput[K, Change[V]]{node: n},
+	t.versions = &tableVersions[K, V]{
+		retention:  spec.retention,
+		outOfOrder: &nodeOutput[K, Change[V]]{node: n},
 		open: func(task *taskrunner.Task) versionReader[K, V] {
 			return openVersionCache(task, n, spec, t.keys, *t.values)
-		}}
+		},
+	}
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		u := t.openWriter(task, o)
@@ -104,8 +107,11 @@ func mappedVersions[K, V, W any](parent *tableVersions[K, V], n *node, f func(K,
 	if parent == nil {
 		return nil
 	}
-	v := &tableVersions[K, W]{retention: parent.retention, outOfOrder: &nodeOutput[K, Change[W]]{node: n},
-		open: func(t *taskrunner.Task) versionReader[K, W] { return mappedVersionReader[K, V, W]{parent.open(t), f} }}
+	v := &tableVersions[K, W]{
+		retention:  parent.retention,
+		outOfOrder: &nodeOutput[K, Change[W]]{node: n},
+		open:       func(t *taskrunner.Task) versionReader[K, W] { return mappedVersionReader[K, V, W]{parent.open(t), f} },
+	}
 	parent.addConsumer(func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := v.outOfOrder.open(t), new(Record[K, Change[W]])
 		return func(r *Record[K, Change[V]]) {

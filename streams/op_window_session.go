@@ -64,10 +64,16 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	}
 	spec.setRetention(b, w.gap+w.grace, o)
 	t := newTable(b, n, SessionWindowedSerde(inner), values, spec)
-	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, mayVanish: o.emitFinal, prepare: spec.prepareWindowReader,
+	t.supplier = &readerSupplier[Windowed[K], A]{
+		stores:    []*storeSpec{spec},
+		windowed:  true,
+		emitFinal: o.emitFinal,
+		mayVanish: o.emitFinal,
+		prepare:   spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			return taskSpanCache[K, A](task, spec)
-		}}
+		},
+	}
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = sessionFormat(inner, values)
 		setStoreFormat(spec, sessionLayoutName, inner, values)
@@ -81,15 +87,21 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	}
 	late := in.addLateOutput(o)
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
-		a := &sessionAggregator[K, V, A]{SessionWindows: w, f: f, merge: merge, late: late.open(task), emitEach: (o.emitEach || spec.emitEach) && !o.emitFinal,
-			spanCache: openSpanCache(task, t, inner, sessionLayout, grace, o)}
+		a := &sessionAggregator[K, V, A]{
+			SessionWindows: w,
+			f:              f,
+			merge:          merge,
+			late:           late.open(task),
+			emitEach:       (o.emitEach || spec.emitEach) && !o.emitFinal,
+			spanCache:      openSpanCache(task, t, inner, sessionLayout, grace, o),
+		}
 		if !o.emitFinal {
 			a.mergeableFor = w.gap // an on-time record can still extend such a session (S-45)
 		}
 		a.retention = max(a.retention, a.mergeableFor)
 		a.register(task, n)
 		return func(r *Record[K, V]) {
-			if r.NullKey || r.NullValue && !countNulls {
+			if r.NullKey || (r.NullValue && !countNulls) {
 				a.dropped.Null(r.NullKey)
 				return
 			}

@@ -35,8 +35,13 @@ type slidingAggregator[K, V, A any] struct {
 
 func openSlidingAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
 	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
-	a := &slidingAggregator[K, V, A]{Windows: w, f: f, late: late, emitEach: (o.emitEach || t.store.emitEach) && !o.emitFinal,
-		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o)}
+	a := &slidingAggregator[K, V, A]{
+		Windows:   w,
+		f:         f,
+		late:      late,
+		emitEach:  (o.emitEach || t.store.emitEach) && !o.emitFinal,
+		spanCache: openSpanCache(task, t, keys, slidingLayout(w.size), w.grace, o),
+	}
 	a.retention = max(a.retention, 2*w.size) // new windows are seeded from windows this old
 	a.register(task, t.out.node)
 	return a.process
@@ -184,10 +189,14 @@ func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Time
 // slidingLayout returns the key suffix layout of sliding windows, which is that of other time
 // windows.
 func slidingLayout(size moldau.Timestamp) spanLayout {
-	return spanLayout{size: windowSuffixSize, timestamped: true, endOffset: size,
-		append: func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte { return appendWindowSuffix(dst, start) },
+	return spanLayout{
+		size:        windowSuffixSize,
+		timestamped: true,
+		endOffset:   size,
+		append:      func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte { return appendWindowSuffix(dst, start) },
 		parse: func(b []byte) (start, end moldau.Timestamp, _ uint32) {
 			start = moldau.Timestamp(binary.BigEndian.Uint64(b))
 			return start, start + size, 0
-		}}
+		},
+	}
 }

@@ -41,13 +41,18 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	}
 	w.configure(b, n, spec, o)
 	t := newTable[Windowed[K], A](b, n, timeWindowedSerde[K]{inner, w}, values, spec)
-	t.supplier = &readerSupplier[Windowed[K], A]{stores: []*storeSpec{spec}, windowed: true, emitFinal: o.emitFinal, prepare: spec.prepareWindowReader,
+	t.supplier = &readerSupplier[Windowed[K], A]{
+		stores:    []*storeSpec{spec},
+		windowed:  true,
+		emitFinal: o.emitFinal,
+		prepare:   spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
 			if w.advance > 0 {
 				return taskWindowCache[K, A](task, spec)
 			}
 			return taskSpanCache[K, A](task, spec)
-		}}
+		},
+	}
 	late := a.addLateOutput(o)
 	t.requireValueSerde(func(values serde.Serde[A]) {
 		spec.query = windowFormat(inner, values, w.endOf)
@@ -61,7 +66,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 		process := open(task, t, w, inner, f, late.open(task), o)
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
-			if r.NullKey || r.NullValue && !countNulls {
+			if r.NullKey || (r.NullValue && !countNulls) {
 				dropped.Null(r.NullKey)
 				return
 			}
@@ -116,11 +121,27 @@ type windowAggregator[K, V, A any] struct {
 func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
 	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
-	a := &windowAggregator[K, V, A]{Windows: w, f: f, late: late, emitEach: o.emitEach || spec.emitEach, emitFinal: o.emitFinal,
-		emit: openWindowEmitter(t, task), dropped: task.DropCounters(n.name), cache: taskWindowCache[K, A](task, spec)}
+	a := &windowAggregator[K, V, A]{
+		Windows:   w,
+		f:         f,
+		late:      late,
+		emitEach:  o.emitEach || spec.emitEach,
+		emitFinal: o.emitFinal,
+		emit:      openWindowEmitter(t, task),
+		dropped:   task.DropCounters(n.name),
+		cache:     taskWindowCache[K, A](task, spec),
+	}
 	store := task.Store(spec.name)
-	*a.cache = windowCache[K, A]{Windows: w, task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, *t.values), retention: spec.retentionAfterClose(),
-		sendOldValues: spec.sendOldValues && !o.emitFinal, closeTime: task.Clock(n.name, spec.name, w.grace)}
+	*a.cache = windowCache[K, A]{
+		Windows:       w,
+		task:          task,
+		store:         store,
+		keys:          storeKeys(store, keys),
+		values:        storeValues(store, *t.values),
+		retention:     spec.retentionAfterClose(),
+		sendOldValues: spec.sendOldValues && !o.emitFinal,
+		closeTime:     task.Clock(n.name, spec.name, w.grace),
+	}
 	if !a.emitEach || o.emitFinal {
 		direct := a.emit
 		a.emit = func(w *window[K, A], r *cacheEntry[K, A]) { task.RunIsolated(n.name, func() { direct(w, r) }) }

@@ -104,7 +104,7 @@ func TestWindowsEmitOnCommit(t *testing.T) {
 	for i, c := range recordedWindows(t) {
 		head, steps, _ := strings.Cut(c, "\n")
 		kind, a, b, grace, emit := parseWindowCase(t, head)
-		if emit != "each" || testing.Short() && i%8 > 3 {
+		if emit != "each" || (testing.Short() && i%8 > 3) {
 			continue
 		}
 		s := newTestApp(t, concatTopology(kind, a, b, grace, Named("n")), 1, "in", "out")

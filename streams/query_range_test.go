@@ -84,7 +84,7 @@ func TestRanges(t *testing.T) {
 			s.send("in", 0, parseRecord(key+"=<"+high+"@1"))
 			rows := ""
 			for _, k := range slices.Sorted(maps.Keys(model)) {
-				in := all || k >= key && k < high
+				in := all || (k >= key && k < high)
 				if in && k == "y" {
 					break
 				}

@@ -298,7 +298,7 @@ func (j mergeJoinReader[K, L, R, O]) merge(
 func (j joinedReader[K, L, R, O]) get(key K, emitted bool) (Opt[O], moldau.Timestamp, error) {
 	l, ts, err1 := j.left.get(key, emitted)
 	r, rightTime, err2 := j.right.get(key, emitted)
-	if !l.ok || r.ok && rightTime > ts {
+	if !l.ok || (r.ok && rightTime > ts) {
 		ts = rightTime
 	}
 	if err := errors.Join(err1, err2); err != nil {

@@ -59,7 +59,7 @@ var strictKeys = serde.OfContext(
 	},
 	func(c serde.Context, b []byte) (string, error) {
 		key, ok := strings.CutPrefix(string(b), keyPrefix(c))
-		if !ok || !c.Key && c.Usage != serde.Transient {
+		if !ok || (!c.Key && c.Usage != serde.Transient) {
 			return "", fmt.Errorf("decode key %q in context %+v", b, c)
 		}
 		return key, nil
@@ -180,7 +180,10 @@ func TestSerdeContexts(t *testing.T) {
 	in.Repartition(streams.Named("r")).ToTable(streams.Materialized("s"))
 	d := streamtest.New(t, mustBuild(t, b), streamtest.Topics("in1"))
 	streamtest.Input(d, "in1", serde.String, serde.String).SendRecord(streams.Record[string, string]{
-		Key: "k", Value: "out", Headers: []streams.Header{{Key: []byte("by"), Value: []byte("producer")}}})
+		Key:     "k",
+		Value:   "out",
+		Headers: []streams.Header{{Key: []byte("by"), Value: []byte("producer")}},
+	})
 	for topic, want := range map[string]string{"out": "[{by out}]", "plain": "[{by producer}]"} {
 		got := fmt.Sprintf("%s", streamtest.Output(d, topic, serde.String, serde.String).All()[0].Headers)
 		if got != want {

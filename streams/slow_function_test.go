@@ -222,7 +222,7 @@ func TestStuckFunction(t *testing.T) {
 				begun := time.Now()
 				err := a.stop()
 				abandoned := err != nil && strings.Contains(err.Error(), "offset 2 of in-1")
-				if abandoned != (ending == "never returns") || !abandoned && err != nil || time.Since(begun) > 12*time.Second {
+				if abandoned != (ending == "never returns") || (!abandoned && err != nil) || time.Since(begun) > 12*time.Second {
 					t.Errorf("a function that %s: Run returned %v after %v", ending, err, time.Since(begun))
 				}
 			})

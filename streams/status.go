@@ -62,10 +62,18 @@ func (a *App) Status() Status {
 		return Status{}
 	}
 	s := i.Status()
-	return Status{Ready: s.Joined && len(s.Restoring)+len(s.Stuck)+len(s.WarmingUp) == 0, Stuck: taskNames(s.Stuck), Running: taskNames(s.Running),
-		Restoring: taskNames(s.Restoring), Standby: taskNames(s.Standby), WarmingUp: taskNames(s.WarmingUp),
-		Waiting: taskNames(s.Waiting), RemainingRecords: s.RemainingRecords, RemainingInput: i.RemainingInput(),
-		Watermarks: watermarksOf(i)}
+	return Status{
+		Ready:            s.Joined && len(s.Restoring)+len(s.Stuck)+len(s.WarmingUp) == 0,
+		Stuck:            taskNames(s.Stuck),
+		Running:          taskNames(s.Running),
+		Restoring:        taskNames(s.Restoring),
+		Standby:          taskNames(s.Standby),
+		WarmingUp:        taskNames(s.WarmingUp),
+		Waiting:          taskNames(s.Waiting),
+		RemainingRecords: s.RemainingRecords,
+		RemainingInput:   i.RemainingInput(),
+		Watermarks:       watermarksOf(i),
+	}
 }
 
 func taskNames(tasks []taskrunner.TaskID) (names []string) {

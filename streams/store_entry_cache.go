@@ -85,7 +85,14 @@ func openEntryCache[K, V any](task *taskrunner.Task, s *storeSpec, keys serde.Se
 }
 
 func newEntryCache[K, V any](store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool) entryCache[K, V] {
-	r := entryCache[K, V]{store: store, keys: storeKeys(store, keys), values: storeValues(store, values), copyKey: copier[K](), copyValue: copier[V](), index: make(map[string]int32)}
+	r := entryCache[K, V]{
+		store:     store,
+		keys:      storeKeys(store, keys),
+		values:    storeValues(store, values),
+		copyKey:   copier[K](),
+		copyValue: copier[V](),
+		index:     make(map[string]int32),
+	}
 	r.maxSize = store.CacheBytes()
 	r.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
 	if trackOldValues {

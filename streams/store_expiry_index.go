@@ -133,7 +133,7 @@ func (e *expiryIndex) Committed() {
 	slices.Sort(e.keys)
 	e.size = 0
 	for i, key := range e.keys {
-		if e.hasUnloaded && key >= e.unloadedFrom || e.size > e.maxBytes()/2 {
+		if (e.hasUnloaded && key >= e.unloadedFrom) || e.size > e.maxBytes()/2 {
 			if !e.hasUnloaded || key < e.unloadedFrom {
 				e.unloadedFrom, e.hasUnloaded = key, true
 			}

@@ -116,7 +116,7 @@ func TestTopologyChanges(t *testing.T) {
 		s.processAll()
 		s.config.Engine = state.NewMemory()
 		err := s.upgrade(c.after)
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s: got error %v, want %q", name, err, c.err)
 		}
 		warned := strings.Contains(log.String(), "discarded")
@@ -163,7 +163,7 @@ func TestBuildRejectsLossyJSON(t *testing.T) {
 		"tagged":    {storing(serde.JSON[tagged](), tagged{n: 1}, serde.JSON[tagged](), tagged{}), ""},
 	} {
 		_, err := c.b.Build()
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%s: Build returned %v", name, err)
 		}
 	}
@@ -197,7 +197,7 @@ func TestLossySerdeIsReported(t *testing.T) {
 		s = newTestApp(t, b, 1, "in")
 		s.config.VerifySerdes = true
 		s.sendAll("in", "k=v@1")
-		if err := s.upgrade(b); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if err := s.upgrade(b); (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("got error %v, want %q", err, want)
 		}
 	}

@@ -103,16 +103,26 @@ func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], key
 	}
 	s := taskSpanCache[K, V](task, t.store)
 	store := task.Store(t.store.name)
-	*s = spanCache[K, V]{task: task, store: store, keys: storeKeys(store, keys), values: storeValues(store, *t.values), layout: layout, copyValue: copier[V](),
-		closeTime:  task.Clock(t.out.node.name, t.store.name, grace),
-		retention:  t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
-		hasReaders: t.store.hasReaders, committedExpiry: moldau.NoTimestamp,
-		emitOnCommit: emitOnCommit, emitFinal: o.emitFinal, sendOldValues: t.store.sendOldValues && !o.emitFinal,
-		dropped: task.DropCounters(t.out.node.name),
+	*s = spanCache[K, V]{
+		task:            task,
+		store:           store,
+		keys:            storeKeys(store, keys),
+		values:          storeValues(store, *t.values),
+		layout:          layout,
+		copyValue:       copier[V](),
+		closeTime:       task.Clock(t.out.node.name, t.store.name, grace),
+		retention:       t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
+		hasReaders:      t.store.hasReaders,
+		committedExpiry: moldau.NoTimestamp,
+		emitOnCommit:    emitOnCommit,
+		emitFinal:       o.emitFinal,
+		sendOldValues:   t.store.sendOldValues && !o.emitFinal,
+		dropped:         task.DropCounters(t.out.node.name),
 		forward: func(k Windowed[K], c Change[V], ts moldau.Timestamp) {
 			*out = Record[Windowed[K], Change[V]]{Key: k, Value: c, Timestamp: ts}
 			next(out)
-		}}
+		},
+	}
 	return s
 }
 
@@ -419,7 +429,7 @@ func (s *spanCache[K, V]) Committed() {
 // twice.
 func (s *spanCache[K, V]) sweep(minSteps int) {
 	maxSize := s.store.CacheBytes()
-	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 && (minSteps > 0 || s.memBytes > maxSize && maxSteps > 0); minSteps, maxSteps = minSteps-1, maxSteps-1 {
+	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 && (minSteps > 0 || (s.memBytes > maxSize && maxSteps > 0)); minSteps, maxSteps = minSteps-1, maxSteps-1 {
 		s.clockHand %= len(s.ring)
 		ks := s.ring[s.clockHand]
 		s.dropExpired(ks)

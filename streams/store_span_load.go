@@ -67,7 +67,7 @@ func (s *spanCache[K, V]) use(ks *keySpans[K, V], from, last moldau.Timestamp) e
 func (s *spanCache[K, V]) loadThrough(ks *keySpans[K, V], last moldau.Timestamp) error {
 	for len(ks.unloaded) > 0 {
 		h, i := ks.firstUnloaded(last+1), ks.searchEnd(last+1)
-		if h == len(ks.unloaded) || i < len(ks.list) && ks.list[i].end < ks.unloaded[h].from {
+		if h == len(ks.unloaded) || (i < len(ks.list) && ks.list[i].end < ks.unloaded[h].from) {
 			break
 		}
 		from := max(last+1, ks.unloaded[h].from)

@@ -24,7 +24,19 @@ func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], v
 	}
 	return taskrunner.Once(t, s, func() *timedStore[K, V] {
 		rows := t.Store(s.name)
-		store := &timedStore[K, V]{copyKey: copier[K](), spanCache: spanCache[K, V]{copyValue: copier[V](), task: t, store: rows, keys: storeKeys(rows, keys), values: storeValues(rows, values), layout: layout, closeTime: t.ProcessorClock(), retention: retention}}
+		store := &timedStore[K, V]{
+			copyKey: copier[K](),
+			spanCache: spanCache[K, V]{
+				copyValue: copier[V](),
+				task:      t,
+				store:     rows,
+				keys:      storeKeys(rows, keys),
+				values:    storeValues(rows, values),
+				layout:    layout,
+				closeTime: t.ProcessorClock(),
+				retention: retention,
+			},
+		}
 		store.register(t, n)
 		return store
 	})

@@ -160,9 +160,18 @@ func (v version[V]) export(copyValue func(V) V) (exported Version[V]) {
 func openVersionCache[K, V any](t *taskrunner.Task, n *node, s versionedSpec, keys serde.Serde[K], values serde.Serde[V]) *versionCache[K, V] {
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
-		c := &versionCache[K, V]{latest: openEntryCache(t, s.latest, keys, values, n.index), due: t.LocalClock(n.name, s.latest.name, s.retention),
-			history: &spanCache[string, Opt[any]]{task: t, store: store, keys: serde.String, values: optSerde{boxSerde(storeValues(store, values))},
-				layout: sessionLayout, closeTime: t.LocalClock(n.name, s.history.name, 0)}}
+		c := &versionCache[K, V]{
+			latest: openEntryCache(t, s.latest, keys, values, n.index),
+			due:    t.LocalClock(n.name, s.latest.name, s.retention),
+			history: &spanCache[string, Opt[any]]{
+				task:      t,
+				store:     store,
+				keys:      serde.String,
+				values:    optSerde{boxSerde(storeValues(store, values))},
+				layout:    sessionLayout,
+				closeTime: t.LocalClock(n.name, s.history.name, 0),
+			},
+		}
 		c.history.register(t, n)
 		return c
 	})

@@ -156,7 +156,7 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 				more = f(cached[0])
 				cached = cached[1:]
 			}
-			if !more || len(cached) > 0 && cached[0].rawKey == inner {
+			if !more || (len(cached) > 0 && cached[0].rawKey == inner) {
 				return more, nil // the cached entry may be newer
 			}
 			r := cacheEntry[K, V]{rawKey: inner, time: at, present: true}

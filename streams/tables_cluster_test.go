@@ -176,8 +176,14 @@ func (r *ledgerResults) await(t *testing.T, want map[string][]string, topics ...
 
 // startLedger runs an instance until stop is called or the test ends.
 func startLedger(t *testing.T, c *moldautest.Cluster, topology *streams.Topology, engine state.Engine) (stop func()) {
-	app, err := streams.New(topology, streams.Config{ApplicationID: "ledger", Brokers: c.Addrs(), State: engine, Workers: 1, CacheBytes: 64 << 10,
-		Logger: slog.New(slog.NewTextHandler(t.Output(), nil))})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID: "ledger",
+		Brokers:       c.Addrs(),
+		State:         engine,
+		Workers:       1,
+		CacheBytes:    64 << 10,
+		Logger:        slog.New(slog.NewTextHandler(t.Output(), nil)),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -218,8 +224,11 @@ func TestTableOperatorsOnCluster(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	l := &ledger{Rand: rand.New(rand.NewPCG(1, 0)), start: time.Date(2024, 11, 1, 12, 0, 0, 0, zone), // the clock changes on November 3
-		tables: map[string]map[string]string{"orders": {}, "customers": {}}}
+	l := &ledger{
+		Rand:   rand.New(rand.NewPCG(1, 0)),
+		start:  time.Date(2024, 11, 1, 12, 0, 0, 0, zone), // the clock changes on November 3
+		tables: map[string]map[string]string{"orders": {}, "customers": {}},
+	}
 	for n := range 200 {
 		l.rates = append(l.rates, l.random("rates", fmt.Sprint("rate", n), n*ledgerDays/200))
 	}

@@ -87,7 +87,14 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				continue
 			}
 			if n.kind == sourceNode {
-				sub.Sources = append(sub.Sources, taskrunner.Source{Topic: n.topic, Pattern: n.source.pattern, Internal: n.internal, Partitions: n.partitions, Latest: n.source.latest, Flow: graph.flows[n]})
+				sub.Sources = append(sub.Sources, taskrunner.Source{
+					Topic:      n.topic,
+					Pattern:    n.source.pattern,
+					Internal:   n.internal,
+					Partitions: n.partitions,
+					Latest:     n.source.latest,
+					Flow:       graph.flows[n],
+				})
 				sub.Sources[len(sources)].PartitionOf = n.declaredPartition
 				sources = append(sources, n.source)
 			}

@@ -31,8 +31,13 @@ func newACLs(n int) (acls []kmsg.CreateACLsRequestCreation) {
 	const allow, deny = kmsg.ACLPermissionTypeAllow, kmsg.ACLPermissionTypeDeny
 	add := func(permission kmsg.ACLPermissionType, principal, host string, pattern kmsg.ACLResourcePatternType, name string) {
 		acls = append(acls, kmsg.CreateACLsRequestCreation{
-			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: name, ResourcePatternType: pattern,
-			Principal: principal, Host: host, Operation: kmsg.ACLOperationAll, PermissionType: permission,
+			ResourceType:        kmsg.ACLResourceTypeTopic,
+			ResourceName:        name,
+			ResourcePatternType: pattern,
+			Principal:           principal,
+			Host:                host,
+			Operation:           kmsg.ACLOperationAll,
+			PermissionType:      permission,
 		})
 	}
 	add(allow, principal, "127.0.0.0/8", prefixed, "team-5.")

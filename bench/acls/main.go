@@ -131,7 +131,12 @@ func (w workload) measure(ctx context.Context, c loadgen.Cluster, d time.Duratio
 	}
 	defer func() { err = errors.Join(err, c.DeleteTopic(ctx, topic)) }()
 	report, err := c.Produce(ctx, loadgen.ProduceSpec{
-		Topic: topic, Batch: batch, Clients: w.clients, Acks: -1, Duration: d, Requests: int64(produceBytesMax / w.records / w.valueBytes),
+		Topic:    topic,
+		Batch:    batch,
+		Clients:  w.clients,
+		Acks:     -1,
+		Duration: d,
+		Requests: int64(produceBytesMax / w.records / w.valueBytes),
 	})
 	if err == nil && w.fetch {
 		report, err = c.Consume(ctx, loadgen.ConsumeSpec{Topic: topic, Duration: d})

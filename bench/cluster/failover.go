@@ -73,7 +73,15 @@ func (b *benchmark) saturated(ctx context.Context) error {
 		loops.Go(func() { _ = loop.Wait() }) // it is killed when busy ends
 	}
 	for start := time.Now(); busy.Err() == nil; {
-		spec := loadgen.ProduceSpec{Topic: topic, Batch: batch, Clients: 12, InFlight: 5, Acks: -1, Duration: time.Minute, Stop: busy.Done()}
+		spec := loadgen.ProduceSpec{
+			Topic:    topic,
+			Batch:    batch,
+			Clients:  12,
+			InFlight: 5,
+			Acks:     -1,
+			Duration: time.Minute,
+			Stop:     busy.Done(),
+		}
 		report, err := c.Nodes[0].Cluster.Produce(ctx, spec)
 		if err != nil {
 			return fmt.Errorf("a write failed, probably because of a false failover: %w", err)

@@ -261,7 +261,12 @@ func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, c
 		}
 	}()
 	report, err := s.Cluster.EndToEnd(ctx, loadgen.EndToEndSpec{
-		Topic: tailTopic, Rate: b.rate, Duration: d + tailWarmup, Ignore: tailWarmup, Stop: stop, Meter: &meter,
+		Topic:    tailTopic,
+		Rate:     b.rate,
+		Duration: d + tailWarmup,
+		Ignore:   tailWarmup,
+		Stop:     stop,
+		Meter:    &meter,
 	})
 	failed := context.Cause(ctx)
 	cancel(nil)

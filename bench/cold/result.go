@@ -56,8 +56,15 @@ type result struct {
 }
 
 func newResult(o *options) *result {
-	return &result{CPUs: runtime.NumCPU(), Platform: runtime.GOOS + "/" + runtime.GOARCH, Heap: o.Heap, GiB: o.gib, Rate: o.rate, Reps: o.Reps,
-		Subjects: strings.Split(o.Only, ",")}
+	return &result{
+		CPUs:     runtime.NumCPU(),
+		Platform: runtime.GOOS + "/" + runtime.GOARCH,
+		Heap:     o.Heap,
+		GiB:      o.gib,
+		Rate:     o.rate,
+		Reps:     o.Reps,
+		Subjects: strings.Split(o.Only, ","),
+	}
 }
 
 // addTail adds the latencies of a run of the tail.

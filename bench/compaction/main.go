@@ -263,7 +263,15 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		return err
 	}
 	produce := func(d time.Duration, stop <-chan struct{}) (float64, error) {
-		report, err := c.Produce(ctx, loadgen.ProduceSpec{Topic: "beside", Batch: batch, InFlight: 5, Acks: -1, Duration: d, Stop: stop, Rate: float64(r.o.rate)})
+		report, err := c.Produce(ctx, loadgen.ProduceSpec{
+			Topic:    "beside",
+			Batch:    batch,
+			InFlight: 5,
+			Acks:     -1,
+			Duration: d,
+			Stop:     stop,
+			Rate:     float64(r.o.rate),
+		})
 		return float64(report.Latency.Quantile(0.99)) / float64(time.Millisecond), err
 	}
 	var alone, during []float64

@@ -87,7 +87,7 @@ func TestUsage(t *testing.T) {
 		{"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
 		code := run(strings.Fields(c.args), &out, &errs)
-		if code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
+		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
 	}

@@ -54,9 +54,13 @@ type produceByName struct{ *kmsg.ProduceRequest }
 func (produceByName) MaxVersion() int16 { return 12 }
 
 func produceOnce(conn *loadgen.Conn, topic string, batch loadgen.Batch) error {
-	resp, err := conn.Do(produceByName{&kmsg.ProduceRequest{Acks: 1, TimeoutMillis: 30_000, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch.Bytes}}},
-	}}})
+	resp, err := conn.Do(produceByName{&kmsg.ProduceRequest{
+		Acks:          1,
+		TimeoutMillis: 30_000,
+		Topics: []kmsg.ProduceRequestTopic{
+			{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch.Bytes}}},
+		},
+	}})
 	if err != nil {
 		return err
 	}

@@ -208,7 +208,7 @@ func awaitDeletion(ctx context.Context, s *subject.Subject, topic string) error 
 // transactions.
 func (w workload) appliesTo(s *subject.Subject) bool {
 	_, transactional := w.spec.(transactionLoad)
-	return !w.synced() && !transactional || s.Name != "floor"
+	return (!w.synced() && !transactional) || s.Name != "floor"
 }
 
 // synced reports whether every acknowledgement waits for the disk.
@@ -251,7 +251,14 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 	case acksLoad:
 		batch, err := loadgen.NewBatch(1, 100, 0, "none", sampleText())
 		return func(d time.Duration) (*loadgen.Report, error) {
-			p := loadgen.ProduceSpec{Topic: topic, Batch: batch, Clients: l.clients, PartitionsPerRequest: 1, Acks: -1, Duration: d}
+			p := loadgen.ProduceSpec{
+				Topic:                topic,
+				Batch:                batch,
+				Clients:              l.clients,
+				PartitionsPerRequest: 1,
+				Acks:                 -1,
+				Duration:             d,
+			}
 			if d == 0 {
 				p.Duration = time.Duration(o.seconds) * time.Second
 			}
@@ -279,7 +286,14 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 
 // produceSpec returns a spec that writes for d, or -mib of data if d is 0.
 func (l produceLoad) produceSpec(o *options, topic string, b loadgen.Batch, d time.Duration) loadgen.ProduceSpec {
-	p := loadgen.ProduceSpec{Topic: topic, Batch: b, Clients: l.clients, InFlight: 5, Acks: -1, Duration: d}
+	p := loadgen.ProduceSpec{
+		Topic:    topic,
+		Batch:    b,
+		Clients:  l.clients,
+		InFlight: 5,
+		Acks:     -1,
+		Duration: d,
+	}
 	if d == 0 {
 		p.Requests = int64(o.mib) << 20 / int64(b.UncompressedBytes*l.partitions)
 	}

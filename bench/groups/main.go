@@ -153,7 +153,14 @@ func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d
 	if err != nil {
 		return nil, 0, err
 	}
-	r, err := s.Cluster.Commit(ctx, loadgen.CommitSpec{Topic: topic, Groups: o.groups, Partitions: 10, Clients: 16, Rate: o.rate, Duration: d})
+	r, err := s.Cluster.Commit(ctx, loadgen.CommitSpec{
+		Topic:      topic,
+		Groups:     o.groups,
+		Partitions: 10,
+		Clients:    16,
+		Rate:       o.rate,
+		Duration:   d,
+	})
 	if err != nil {
 		return nil, 0, err
 	}

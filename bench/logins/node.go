@@ -48,9 +48,12 @@ func startNode(ctx context.Context, binary, dir string) (*node, error) {
 	if n.client, err = newClient(n.target); err != nil {
 		return nil, err
 	}
-	n.cluster = loadgen.Cluster{Address: n.target.Kafka, Dial: func(ctx context.Context, _ string) (net.Conn, error) {
-		return n.client.dialSASL(ctx, scramSHA256, password)
-	}}
+	n.cluster = loadgen.Cluster{
+		Address: n.target.Kafka,
+		Dial: func(ctx context.Context, _ string) (net.Conn, error) {
+			return n.client.dialSASL(ctx, scramSHA256, password)
+		},
+	}
 	log, err := os.Create(filepath.Join(dir, "output.log"))
 	if err != nil {
 		return nil, err

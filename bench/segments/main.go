@@ -126,7 +126,10 @@ func (o *options) topic() admin.AttachRequest {
 		p.Segments = append(p.Segments, schema.RemoteSegment{Base: i * 1000, End: (i + 1) * 1000, FirstOpen: (i + 1) * 1000, Bytes: 1 << 30})
 	}
 	topic := admin.AttachRequest{
-		Name: "archive", TopicID: ident.TopicID{1}, ReplicationFactor: 1, Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
+		Name:              "archive",
+		TopicID:           ident.TopicID{1},
+		ReplicationFactor: 1,
+		Configs:           map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
 	}
 	for range o.partitions {
 		topic.Partitions = append(topic.Partitions, p)

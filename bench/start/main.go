@@ -238,7 +238,13 @@ func fill(ctx context.Context, o *options, c loadgen.Cluster) error {
 	const perRequest = 8
 	requests := int64(o.gib * (1 << 30) / float64(o.records*1024*perRequest))
 	_, err = c.Produce(ctx, loadgen.ProduceSpec{
-		Topic: "full", Batch: batch, Clients: 1, InFlight: 4, PartitionsPerRequest: perRequest, Acks: -1, Requests: requests,
+		Topic:                "full",
+		Batch:                batch,
+		Clients:              1,
+		InFlight:             4,
+		PartitionsPerRequest: perRequest,
+		Acks:                 -1,
+		Requests:             requests,
 	})
 	return err
 }

@@ -140,7 +140,16 @@ func runWorkload(ctx context.Context, r *result, o *options, p *programs, w work
 	runs := 0
 	return compare(r, o, w, libraries, func(library string, s appConfig) (measurement, error) {
 		runs++
-		t := &trial{programs: p, brokers: b, appConfig: s, library: library, name: fmt.Sprintf("%s-%s-%d", w.name, library, runs), records: o.records, seconds: o.seconds, full: !o.Quick}
+		t := &trial{
+			programs:  p,
+			brokers:   b,
+			appConfig: s,
+			library:   library,
+			name:      fmt.Sprintf("%s-%s-%d", w.name, library, runs),
+			records:   o.records,
+			seconds:   o.seconds,
+			full:      !o.Quick,
+		}
 		timeout := 10 * time.Minute
 		if o.Quick {
 			timeout = 2 * time.Minute

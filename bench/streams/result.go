@@ -151,7 +151,7 @@ func (r *row) checkTarget(b target, absolute bool) {
 
 // Failed reports whether a target was missed.
 func (r *result) Failed() bool {
-	return slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Pass != nil && !*x.Pass || x.isBelowBaseline() })
+	return slices.ContainsFunc(r.Rows, func(x *row) bool { return (x.Pass != nil && !*x.Pass) || x.isBelowBaseline() })
 }
 
 func (r *row) isBelowBaseline() bool { return r.BaselineRatio > 0 && r.BaselineRatio < baselineTarget }

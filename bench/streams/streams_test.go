@@ -66,7 +66,7 @@ func TestUsage(t *testing.T) {
 	}{{"--help", 0}, {"-reps 0", 2}, {"-seconds 3", 2}, {"stray", 2}, {"-o yaml", 2}, {"-workloads nonsense", 1}, {"-only nobody", 1}} {
 		var out, errs bytes.Buffer
 		code := run(strings.Fields(c.args), &out, &errs)
-		if code != c.code || code != 0 && errs.Len() == 0 || code == 0 && out.Len() == 0 {
+		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
 	}

@@ -55,7 +55,7 @@ func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints s
 		return 0, false
 	case err != nil:
 		return 2, false
-	case f.NArg() > 0 || f.Reps < 1 || f.format != "table" && f.format != "json" || !valid():
+	case f.NArg() > 0 || f.Reps < 1 || (f.format != "table" && f.format != "json") || !valid():
 		fmt.Fprintf(stderr, "%s: takes flags only; -reps must be at least 1, %s, -o must be table or json; see %[1]s --help\n", f.Name(), constraints)
 		return 2, false
 	}

@@ -34,7 +34,14 @@ func (m *Metrics) AtMost(target float64, name string, v float64, unit string) {
 // AtLeast records a metric that must reach target.
 func (m *Metrics) AtLeast(target float64, name string, v float64, unit string) {
 	pass := v >= target
-	*m = append(*m, Metric{Name: name, Value: v, Unit: unit, Target: target, AtLeast: true, Pass: &pass})
+	*m = append(*m, Metric{
+		Name:    name,
+		Value:   v,
+		Unit:    unit,
+		Target:  target,
+		AtLeast: true,
+		Pass:    &pass,
+	})
 }
 
 // Failed implements Result.

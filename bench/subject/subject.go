@@ -86,16 +86,21 @@ func buildSubject(name string, o Options, dir string) (string, error) {
 func newSubject(name, binary, port string, o Options, dir string) *Subject {
 	address := "127.0.0.1:" + port
 	data := filepath.Join(dir, "data")
-	return &Subject{Name: name, Cluster: loadgen.Cluster{Address: address}, Dir: dir, newCommand: func() (*exec.Cmd, error) {
-		switch name {
-		case "moldau":
-			return serveCommand(binary, address, data, append([]string{"moldau.http.listener="}, o.Settings...))
-		case "kafka":
-			args := []string{"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000"}
-			return exec.Command(binary, append(args, o.Settings...)...), nil
-		}
-		return exec.Command(binary, "-listen", address, "-dir", data), nil
-	}}
+	return &Subject{
+		Name:    name,
+		Cluster: loadgen.Cluster{Address: address},
+		Dir:     dir,
+		newCommand: func() (*exec.Cmd, error) {
+			switch name {
+			case "moldau":
+				return serveCommand(binary, address, data, append([]string{"moldau.http.listener="}, o.Settings...))
+			case "kafka":
+				args := []string{"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000"}
+				return exec.Command(binary, append(args, o.Settings...)...), nil
+			}
+			return exec.Command(binary, "-listen", address, "-dir", data), nil
+		},
+	}
 }
 
 // startTimeout limits a broker's startup, which may include downloading Kafka.

@@ -26,14 +26,18 @@ func TestWarmup(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var ws Warmups
 				rounds := 0
-				err := ws.Run(&Subject{Name: c.subject}, WarmupSpec{Limit: c.limit, Progress: io.Discard, Round: func(d time.Duration) (float64, error) {
-					time.Sleep(d)
-					rounds++
-					if rounds > len(c.costs) {
-						return 0, io.EOF
-					}
-					return c.costs[rounds-1], nil
-				}})
+				err := ws.Run(&Subject{Name: c.subject}, WarmupSpec{
+					Limit:    c.limit,
+					Progress: io.Discard,
+					Round: func(d time.Duration) (float64, error) {
+						time.Sleep(d)
+						rounds++
+						if rounds > len(c.costs) {
+							return 0, io.EOF
+						}
+						return c.costs[rounds-1], nil
+					},
+				})
 				var report strings.Builder
 				ws.Write(&report)
 				if err != nil || rounds != len(c.costs) || !strings.Contains(report.String(), c.report) || (c.report == "") != (len(ws) == 0) {

@@ -94,7 +94,14 @@ func (b *benchmark) produceLatency(ctx context.Context, topic string, tiered boo
 	if err := b.createTopic(ctx, topic, replicas, fmt.Sprint("segment.bytes=", 16<<20), fmt.Sprint("remote.storage.enable=", tiered)); err != nil {
 		return 0, err
 	}
-	spec := loadgen.ProduceSpec{Topic: topic, Batch: batch, InFlight: 5, Acks: -1, Rate: 20e6 / recordBytes, Duration: b.duration}
+	spec := loadgen.ProduceSpec{
+		Topic:    topic,
+		Batch:    batch,
+		InFlight: 5,
+		Acks:     -1,
+		Rate:     20e6 / recordBytes,
+		Duration: b.duration,
+	}
 	report, err := b.cluster.Nodes[0].Cluster.Produce(ctx, spec)
 	if err != nil {
 		return 0, err

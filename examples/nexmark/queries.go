@@ -127,7 +127,7 @@ func q5(m market) {
 		return auction.Start.UnixMilli(), Hot{auction.Key, n}
 	})
 	byWindow.GroupByKey().Reduce(func(a, b Hot) Hot {
-		if b.Bids > a.Bids || b.Bids == a.Bids && b.Auction < a.Auction {
+		if b.Bids > a.Bids || (b.Bids == a.Bids && b.Auction < a.Auction) {
 			return b
 		}
 		return a
@@ -155,7 +155,7 @@ func q6(m market) {
 // data is repartitioned.
 func q7(m market) {
 	higher := func(a, b Bid) Bid {
-		if b.Price > a.Price || b.Price == a.Price && b.At < a.At {
+		if b.Price > a.Price || (b.Price == a.Price && b.At < a.At) {
 			return b
 		}
 		return a

@@ -34,8 +34,10 @@ func DescribeACL(a access.ACL) ACL {
 // ListACLs returns all ACLs in the order of access.Compare.
 func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 	resp, err := (&kmsg.DescribeACLsRequest{
-		ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-		Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+		ResourceType:        kmsg.ACLResourceTypeAny,
+		ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+		Operation:           kmsg.ACLOperationAny,
+		PermissionType:      kmsg.ACLPermissionTypeAny,
 	}).RequestWith(ctx, cl.kafka)
 	if err != nil {
 		return nil, TranslateError(err, "", "")
@@ -47,8 +49,13 @@ func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 	for _, r := range resp.Resources {
 		for _, a := range r.ACLs {
 			acls = append(acls, access.ACL{
-				Resource: access.Resource(r.ResourceType), Pattern: access.Pattern(r.ResourcePatternType), Name: r.ResourceName,
-				Principal: a.Principal, Host: a.Host, Operation: access.Operation(a.Operation), Permission: access.Permission(a.PermissionType),
+				Resource:   access.Resource(r.ResourceType),
+				Pattern:    access.Pattern(r.ResourcePatternType),
+				Name:       r.ResourceName,
+				Principal:  a.Principal,
+				Host:       a.Host,
+				Operation:  access.Operation(a.Operation),
+				Permission: access.Permission(a.PermissionType),
 			})
 		}
 	}
@@ -66,8 +73,13 @@ func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
 		req := kmsg.NewPtrCreateACLsRequest()
 		for _, a := range chunk {
 			req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
-				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
-				Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+				ResourceType:        kmsg.ACLResourceType(a.Resource),
+				ResourceName:        a.Name,
+				ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal:           a.Principal,
+				Host:                a.Host,
+				Operation:           kmsg.ACLOperation(a.Operation),
+				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
 		resp, err := req.RequestWith(ctx, cl.kafka)
@@ -90,8 +102,13 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 		req := kmsg.NewPtrDeleteACLsRequest()
 		for _, a := range chunk {
 			req.Filters = append(req.Filters, kmsg.DeleteACLsRequestFilter{
-				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: &a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
-				Principal: &a.Principal, Host: &a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+				ResourceType:        kmsg.ACLResourceType(a.Resource),
+				ResourceName:        &a.Name,
+				ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal:           &a.Principal,
+				Host:                &a.Host,
+				Operation:           kmsg.ACLOperation(a.Operation),
+				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
 		resp, err := req.RequestWith(ctx, cl.kafka)
@@ -176,16 +193,27 @@ func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (
 
 func explain(a access.Action, d access.Decision) Explanation {
 	e := Explanation{
-		Principal: a.Principal, Host: a.Host, Operation: a.Operation.String(), ResourceType: a.Resource.String(), Name: a.Name,
-		Allowed: d.Allowed, Rule: d.Rule(), Notes: []string{},
+		Principal:    a.Principal,
+		Host:         a.Host,
+		Operation:    a.Operation.String(),
+		ResourceType: a.Resource.String(),
+		Name:         a.Name,
+		Allowed:      d.Allowed,
+		Rule:         d.Rule(),
+		Notes:        []string{},
 	}
 	if d.ACL != nil {
 		decisive := DescribeACL(*d.ACL)
 		e.ACL = &decisive
 	} else if !d.Allowed {
 		missing := DescribeACL(access.ACL{
-			Resource: a.Resource, Pattern: access.Literal, Name: a.Name, Principal: a.Principal, Host: access.Wildcard,
-			Operation: a.Operation, Permission: access.Allow,
+			Resource:   a.Resource,
+			Pattern:    access.Literal,
+			Name:       a.Name,
+			Principal:  a.Principal,
+			Host:       access.Wildcard,
+			Operation:  a.Operation,
+			Permission: access.Allow,
 		})
 		e.Missing = &missing
 	}
@@ -195,7 +223,7 @@ func explain(a access.Action, d access.Decision) Explanation {
 // hostNotes names the ACLs that would change the decision for a client on another host.
 func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []string) {
 	for _, acl := range acls {
-		if acl.Host == access.Wildcard || acl.Resource != a.Resource || (acl.Permission == access.Allow) == d.Allowed || !d.Allowed && d.ACL != nil {
+		if acl.Host == access.Wildcard || acl.Resource != a.Resource || (acl.Permission == access.Allow) == d.Allowed || (!d.Allowed && d.ACL != nil) {
 			continue
 		}
 		anyHost := acl

@@ -70,7 +70,9 @@ func (cl *Client) topicConfigs(ctx context.Context, topics []string, keys ...str
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	for _, topic := range topics {
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: keys,
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: topic,
+			ConfigNames:  keys,
 		})
 	}
 	resp, err := req.RequestWith(ctx, cl.seed())

@@ -114,13 +114,15 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 	case code != errcode.None:
 		return &Error{
 			Message: fmt.Sprintf("%s does not accept the SASL mechanism %s, only %s", address, c.SASL.Name(), strings.Join(enabled, ", ")),
-			Hint:    "choose one with --sasl-mechanism or sasl.mechanism", Err: kerr.ErrorForCode(int16(code)),
+			Hint:    "choose one with --sasl-mechanism or sasl.mechanism",
+			Err:     kerr.ErrorForCode(int16(code)),
 		}
 	}
 	if err := c.authenticate(ctx, conn, address); err != nil {
 		return &Error{
 			Message: fmt.Sprintf("login at %s failed: %v", address, err),
-			Hint:    "check the user name and the password or token; the broker's log has the reason", Err: err,
+			Hint:    "check the user name and the password or token; the broker's log has the reason",
+			Err:     err,
 		}
 	}
 	return nil

@@ -44,7 +44,7 @@ func TestReplaceVoters(t *testing.T) {
 	} {
 		add, remove, err := replaceVoters(quorumOf(c.members), c.leaving, c.unwanted)
 		got := fmt.Sprintf("add %v, remove %v", add, remove)
-		if err == nil && got != c.want || err != nil && !strings.Contains(err.Error(), c.want) {
+		if (err == nil && got != c.want) || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%+v: %s, %v", c, got, err)
 		}
 	}

@@ -69,7 +69,7 @@ func translateNetError(err error) error {
 			Hint:    "start a broker with 'moldau serve', or specify another with --bootstrap-server",
 			Err:     err,
 		}
-	case IsTimeout(err) || errors.As(err, &opErr) && opErr.Timeout():
+	case IsTimeout(err) || (errors.As(err, &opErr) && opErr.Timeout()):
 		return &Error{
 			Message: fmt.Sprintf("cannot connect to %s: connection timed out", dial.address),
 			Hint:    "check the host, the port and any firewalls",

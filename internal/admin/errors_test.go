@@ -26,7 +26,7 @@ func TestTranslateError(t *testing.T) {
 	} {
 		err := TranslateError(c.err, "orders", c.message)
 		var f *Error
-		if errors.As(err, &f) && f.Hint != c.hint || err.Error() != c.want || !errors.Is(err, c.err) {
+		if (errors.As(err, &f) && f.Hint != c.hint) || err.Error() != c.want || !errors.Is(err, c.err) {
 			t.Errorf("%v: %q (%+v), want %q, hint %q", c.err, err, f, c.want, c.hint)
 		}
 		if again := TranslateError(err, "other", ""); again.Error() != c.want {

@@ -103,8 +103,13 @@ func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescri
 		return GroupDescription{}, nil, GroupError(name, err)
 	}
 	g := GroupDescription{
-		Name: name, State: d.State, Type: "classic", ProtocolType: d.ProtocolType, Protocol: d.Protocol, Coordinator: d.Coordinator.NodeID,
-		Members: []GroupMember{},
+		Name:         name,
+		State:        d.State,
+		Type:         "classic",
+		ProtocolType: d.ProtocolType,
+		Protocol:     d.Protocol,
+		Coordinator:  d.Coordinator.NodeID,
+		Members:      []GroupMember{},
 	}
 	assigned := make(Assignments)
 	for _, m := range d.Members {
@@ -137,8 +142,13 @@ func (cl *Client) describeConsumerProtocolGroup(ctx context.Context, name string
 		return GroupDescription{}, nil, GroupError(name, err)
 	}
 	g := GroupDescription{
-		Name: name, State: d.State, Type: "consumer", ProtocolType: "consumer", Protocol: d.AssignorName, Coordinator: d.Coordinator.NodeID,
-		Members: []GroupMember{},
+		Name:         name,
+		State:        d.State,
+		Type:         "consumer",
+		ProtocolType: "consumer",
+		Protocol:     d.AssignorName,
+		Coordinator:  d.Coordinator.NodeID,
+		Members:      []GroupMember{},
 	}
 	assigned := make(Assignments)
 	for _, m := range d.Members {

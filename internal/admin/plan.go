@@ -196,7 +196,12 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 				replicas = without(r.Replicas, r.Removing)
 			}
 			s.partitions = append(s.partitions, placement.Partition{
-				Topic: p.Topic, Index: p.Partition, Replicas: replicas, Lagging: without(replicas, p.ISR), Bytes: sizes.largest(tp), Factor: len(replicas),
+				Topic:    p.Topic,
+				Index:    p.Partition,
+				Replicas: replicas,
+				Lagging:  without(replicas, p.ISR),
+				Bytes:    sizes.largest(tp),
+				Factor:   len(replicas),
 			})
 			known = append(known, without(p.Replicas, known)...) // a broker that was unregistered by force
 		}
@@ -238,8 +243,9 @@ func checkMovable(s *survey, draining []int32) error {
 func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, error) {
 	if e, ok := errors.AsType[*placement.TooFewBrokersError](err); ok {
 		return nil, &Error{
-			Message: e.Error(), Err: err,
-			Hint: fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)", e.Topic),
+			Message: e.Error(),
+			Err:     err,
+			Hint:    fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)", e.Topic),
 		}
 	}
 	plan := &Plan{Moves: []Move{}}

@@ -200,7 +200,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
 			m.unlisted = time.Time{}
-		case !isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent) || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+		case (!isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent)) || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			a.finish(m.Move)
 		case m.unlisted.IsZero():
 			m.unlisted, settled = time.Now(), false
@@ -209,7 +209,8 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		default:
 			return false, &Error{
 				Message: fmt.Sprintf("the reassignment of %v to %v was cancelled or changed by someone else", tp, m.To),
-				Hint:    "finished moves stay in place; run the command again to continue", Err: errMoveChanged,
+				Hint:    "finished moves stay in place; run the command again to continue",
+				Err:     errMoveChanged,
 			}
 		}
 	}

@@ -207,7 +207,7 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 // broker that is still live. Unless force is true, it also rejects one that has replicas or is a voter.
 func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool) error {
 	q, err := cl.Quorum(ctx)
-	if errors.Is(err, ErrNoQuorum) || err != nil && !force { // without a leader, the request would wait much longer
+	if errors.Is(err, ErrNoQuorum) || (err != nil && !force) { // without a leader, the request would wait much longer
 		return err
 	}
 	meta, err := cl.kadm.Metadata(ctx)

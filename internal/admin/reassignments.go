@@ -67,8 +67,11 @@ func (cl *Client) listReassignments(ctx context.Context) (reassignmentSet, error
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			running[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = Reassignment{
-				Topic: t.Topic, Partition: p.Partition, Replicas: p.Replicas,
-				Adding: append([]int32{}, p.AddingReplicas...), Removing: append([]int32{}, p.RemovingReplicas...),
+				Topic:     t.Topic,
+				Partition: p.Partition,
+				Replicas:  p.Replicas,
+				Adding:    append([]int32{}, p.AddingReplicas...),
+				Removing:  append([]int32{}, p.RemovingReplicas...),
 			}
 		}
 	}

@@ -74,10 +74,23 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 		}
 		for _, d := range page.Logs {
 			logs = append(logs, RemoteLogInfo{
-				Topic: d.Name, TopicID: d.Page.Topic, Partition: d.Page.Partition, Tiered: d.Tiered, LeaderEpoch: d.Page.LeaderEpoch,
-				Start: d.Page.Start, End: d.End, Version: d.Version, SegmentCount: int(d.Segments), Bytes: d.Bytes,
-				FirstTimestamp: d.FirstTimestamp, LastTimestamp: d.LastTimestamp, Segments: d.Page.Append, Epochs: d.Page.Epochs,
-				ReadOnly: d.ReadOnly, Owner: d.Owner, Original: d.Original,
+				Topic:          d.Name,
+				TopicID:        d.Page.Topic,
+				Partition:      d.Page.Partition,
+				Tiered:         d.Tiered,
+				LeaderEpoch:    d.Page.LeaderEpoch,
+				Start:          d.Page.Start,
+				End:            d.End,
+				Version:        d.Version,
+				SegmentCount:   int(d.Segments),
+				Bytes:          d.Bytes,
+				FirstTimestamp: d.FirstTimestamp,
+				LastTimestamp:  d.LastTimestamp,
+				Segments:       d.Page.Append,
+				Epochs:         d.Page.Epochs,
+				ReadOnly:       d.ReadOnly,
+				Owner:          d.Owner,
+				Original:       d.Original,
 			})
 		}
 		describe.From = page.Next

@@ -73,7 +73,15 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		for partition, r := range s.Ranges {
 			slots <- struct{}{}
 			wg.Go(func() {
-				p := &partitionScan[T]{Scan: &s, client: cl, metadata: metadata, partition: partition, rest: r, deadline: deadline, fetchBytes: firstFetchBytes}
+				p := &partitionScan[T]{
+					Scan:       &s,
+					client:     cl,
+					metadata:   metadata,
+					partition:  partition,
+					rest:       r,
+					deadline:   deadline,
+					fetchBytes: firstFetchBytes,
+				}
 				p.run(ctx)
 				finished <- p
 				<-slots

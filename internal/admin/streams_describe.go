@@ -35,7 +35,14 @@ type InternalTopic struct {
 
 // DescribeApplication lists the tasks of each member and the sizes of the internal topics.
 func (cl *Client) DescribeApplication(ctx context.Context, a *Application) ApplicationDescription {
-	d := ApplicationDescription{Name: a.Group.Name, State: a.Group.State, Members: []StreamsMember{}, Inputs: []string{}, Topics: []InternalTopic{}, LagRecords: a.Group.LagRecords}
+	d := ApplicationDescription{
+		Name:       a.Group.Name,
+		State:      a.Group.State,
+		Members:    []StreamsMember{},
+		Inputs:     []string{},
+		Topics:     []InternalTopic{},
+		LagRecords: a.Group.LagRecords,
+	}
 	d.Library = libraryOf(a.Group.Protocol)
 	d.Ignored = a.ignoredPartitions()
 	d.Watermarks = cl.describeWatermarks(ctx, a)

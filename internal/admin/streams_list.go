@@ -58,7 +58,7 @@ func selectApplications(groups []GroupSummary, described kadm.DescribedGroups, t
 			protocol = protocolKafka
 		}
 		mayBeApplication := protocol == "" && g.Type != "consumer" && g.Type != "share"
-		if library := libraryOf(protocol); library != "" || mayBeApplication && internalTopics[g.Name] > 0 {
+		if library := libraryOf(protocol); library != "" || (mayBeApplication && internalTopics[g.Name] > 0) {
 			apps = append(apps, ApplicationSummary{g.Name, g.State, library, internalTopics[g.Name]})
 		}
 	}

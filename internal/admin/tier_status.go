@@ -68,9 +68,16 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 	statuses := make([]TierStatus, len(logs))
 	for i, l := range logs {
 		s := TierStatus{
-			Topic: l.Topic, Partition: l.Partition, RemoteEnd: int64(l.End), RemoteSegments: l.SegmentCount, RemoteBytes: l.Bytes,
-			Start: starts.Lookup(l.Topic, l.Partition), LocalStart: localStarts.Lookup(l.Topic, l.Partition), End: ends.Lookup(l.Topic, l.Partition),
-			LocalBytes: sizes.Lookup(l.Topic, l.Partition), NewestRemoteTimestamp: l.LastTimestamp,
+			Topic:                 l.Topic,
+			Partition:             l.Partition,
+			RemoteEnd:             int64(l.End),
+			RemoteSegments:        l.SegmentCount,
+			RemoteBytes:           l.Bytes,
+			Start:                 starts.Lookup(l.Topic, l.Partition),
+			LocalStart:            localStarts.Lookup(l.Topic, l.Partition),
+			End:                   ends.Lookup(l.Topic, l.Partition),
+			LocalBytes:            sizes.Lookup(l.Topic, l.Partition),
+			NewestRemoteTimestamp: l.LastTimestamp,
 		}
 		s.ReadOnly = l.ReadOnly
 		if s.Start != nil && s.End != nil {

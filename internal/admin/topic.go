@@ -86,8 +86,14 @@ func (cl *Client) DescribeTopic(ctx context.Context, d kadm.TopicDetail, allConf
 	sizes := cl.logSizes(ctx, d)
 	for _, p := range d.Partitions.Sorted() {
 		described := PartitionDescription{
-			Partition: p.Partition, Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, Replicas: p.Replicas, ISR: p.ISR,
-			Start: starts.Lookup(d.Topic, p.Partition), End: ends.Lookup(d.Topic, p.Partition), Bytes: sizes.Lookup(d.Topic, p.Partition),
+			Partition:   p.Partition,
+			Leader:      p.Leader,
+			LeaderEpoch: p.LeaderEpoch,
+			Replicas:    p.Replicas,
+			ISR:         p.ISR,
+			Start:       starts.Lookup(d.Topic, p.Partition),
+			End:         ends.Lookup(d.Topic, p.Partition),
+			Bytes:       sizes.Lookup(d.Topic, p.Partition),
 		}
 		t.Partitions = append(t.Partitions, described)
 	}
@@ -180,8 +186,9 @@ func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
 		for _, t := range resp.Topics {
 			if t.ErrorCode == kerr.TopicAuthorizationFailed.Code && t.Topic != nil {
 				return &Error{
-					Message: fmt.Sprintf("this operation must see all topics, but you may not describe %q", *t.Topic), Err: kerr.TopicAuthorizationFailed,
-					Hint: "an administrator can remove the ACLs that deny it, and run: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+					Message: fmt.Sprintf("this operation must see all topics, but you may not describe %q", *t.Topic),
+					Err:     kerr.TopicAuthorizationFailed,
+					Hint:    "an administrator can remove the ACLs that deny it, and run: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
 				}
 			}
 		}

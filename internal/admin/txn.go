@@ -43,8 +43,12 @@ func (cl *Client) DescribeTxns(ctx context.Context, ids []string) ([]TxnDescript
 			return nil, TranslateError(d.Err, d.TxnID, "")
 		}
 		t := TxnDescription{
-			ID: d.TxnID, State: d.State, Producer: d.ProducerID, Epoch: d.ProducerEpoch, TimeoutSeconds: float64(d.TimeoutMillis) / 1000,
-			Partitions: []TxnPartition{},
+			ID:             d.TxnID,
+			State:          d.State,
+			Producer:       d.ProducerID,
+			Epoch:          d.ProducerEpoch,
+			TimeoutSeconds: float64(d.TimeoutMillis) / 1000,
+			Partitions:     []TxnPartition{},
 		}
 		if d.StartTimestamp > 0 && (d.State == "Ongoing" || len(d.Topics) > 0) {
 			at := time.UnixMilli(d.StartTimestamp)

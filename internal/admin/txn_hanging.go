@@ -150,7 +150,10 @@ func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition 
 		}
 	}
 	responses, err := cl.kadm.WriteTxnMarkers(ctx, kadm.TxnMarkers{
-		ProducerID: o.Producer, ProducerEpoch: o.Epoch, CoordinatorEpoch: max(o.CoordinatorEpoch, 0), Topics: set,
+		ProducerID:       o.Producer,
+		ProducerEpoch:    o.Epoch,
+		CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
+		Topics:           set,
 	})
 	if err != nil {
 		return OpenTxn{}, TranslateError(err, topic, "")

@@ -94,7 +94,11 @@ func (s aclSelection) selects(a access.ACL, names access.Pattern) bool {
 			r.Pattern = names
 		}
 		return access.Filter{
-			Resource: r.Resource, Pattern: r.Pattern, Name: &r.Name, Operation: access.AnyOperation, Permission: access.AnyPermission,
+			Resource:   r.Resource,
+			Pattern:    r.Pattern,
+			Name:       &r.Name,
+			Operation:  access.AnyOperation,
+			Permission: access.AnyPermission,
 		}.Matches(a)
 	}
 	return (s.principals == nil || slices.Contains(s.principals, a.Principal)) && (s.hosts == nil || slices.Contains(s.hosts, a.Host)) &&

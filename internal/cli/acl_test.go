@@ -16,10 +16,14 @@ import (
 // aclShell starts a broker that enforces ACLs. The shell's principal is User:ANONYMOUS.
 func aclShell(t *testing.T, dir, superUsers string) shell {
 	t.Helper()
-	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
-		"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-		"authorizer.class.name": config.StandardAuthorizer, "super.users": superUsers,
-	}})
+	b, err := broker.Start(broker.Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.DiscardHandler),
+		Static: map[string]string{
+			"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
+			"authorizer.class.name": config.StandardAuthorizer, "super.users": superUsers,
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -116,7 +116,11 @@ larger cluster, the command lists the partitions that it lacks or had out of syn
 			return usagef("--limit must be at least 0")
 		}
 		return c.createBackup(cmd, backup.Options{
-			Env: env.Real(), Repo: repo, From: from, Wait: wait, BytesPerSecond: int64(limit * (1 << 20)),
+			Env:            env.Real(),
+			Repo:           repo,
+			From:           from,
+			Wait:           wait,
+			BytesPerSecond: int64(limit * (1 << 20)),
 		})
 	})
 }

@@ -88,7 +88,7 @@ func (o *benchOptions) validate() error {
 		return usagef("numeric flags must not be negative")
 	case o.records == 0 && o.duration == 0:
 		return usagef("specify --records or --duration")
-	case math.IsNaN(o.rate) || o.rate > 1e9 || o.rate != 0 && o.rate < 0.001:
+	case math.IsNaN(o.rate) || o.rate > 1e9 || (o.rate != 0 && o.rate < 0.001):
 		return usagef("--rate must be between 0.001 and 1e9 records per second")
 	case o.batchBytes < 1 || o.batchBytes > 64<<20:
 		return usagef("--batch-bytes must be between 1 and 64 MiB")

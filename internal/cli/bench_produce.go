@@ -48,8 +48,15 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 		return benchReport{}, err
 	}
 	spec := loadgen.ProduceSpec{
-		Topic: b.topic, Batch: batch, Clients: b.clients, InFlight: maxRequestsInFlight, PartitionsPerRequest: 1,
-		Acks: 1, Duration: b.duration, Rate: b.rate, Meter: b.meter,
+		Topic:                b.topic,
+		Batch:                batch,
+		Clients:              b.clients,
+		InFlight:             maxRequestsInFlight,
+		PartitionsPerRequest: 1,
+		Acks:                 1,
+		Duration:             b.duration,
+		Rate:                 b.rate,
+		Meter:                b.meter,
 	}
 	if b.acks == "all" {
 		spec.Acks, spec.Idempotent = -1, true

@@ -35,8 +35,12 @@ type benchReport struct {
 
 func newReport(bench string, r *loadgen.Report) benchReport {
 	return benchReport{
-		Bench: bench, Seconds: r.Elapsed.Seconds(), Records: r.Records, Bytes: r.Bytes,
-		RecordsPerSec: r.RecordsPerSecond(), MiBPerSec: r.BytesPerSecond() / (1 << 20),
+		Bench:         bench,
+		Seconds:       r.Elapsed.Seconds(),
+		Records:       r.Records,
+		Bytes:         r.Bytes,
+		RecordsPerSec: r.RecordsPerSecond(),
+		MiBPerSec:     r.BytesPerSecond() / (1 << 20),
 	}
 }
 
@@ -55,8 +59,14 @@ type latencies struct {
 func summarizeLatency(h *loadgen.Histogram) *latencies {
 	us := func(d time.Duration) float64 { return math.Round(float64(d)/100) / 10 }
 	return &latencies{
-		Count: h.Count(), Mean: us(h.Mean()), P50: us(h.Quantile(0.5)), P90: us(h.Quantile(0.9)), P99: us(h.Quantile(0.99)),
-		P999: us(h.Quantile(0.999)), P9999: us(h.Quantile(0.9999)), Max: us(h.Max()),
+		Count: h.Count(),
+		Mean:  us(h.Mean()),
+		P50:   us(h.Quantile(0.5)),
+		P90:   us(h.Quantile(0.9)),
+		P99:   us(h.Quantile(0.99)),
+		P999:  us(h.Quantile(0.999)),
+		P9999: us(h.Quantile(0.9999)),
+		Max:   us(h.Max()),
 	}
 }
 

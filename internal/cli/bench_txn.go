@@ -32,7 +32,12 @@ one record and commits. Latency is measured until the commit is acknowledged.`,
 
 func benchTxn(ctx context.Context, b benchmark) (benchReport, error) {
 	r, err := b.cluster.Transactions(ctx, loadgen.TransactionSpec{
-		Topic: b.topic, Clients: b.clients, Value: loadgen.Payload("random", b.size), Duration: b.duration, Count: b.records, Meter: b.meter,
+		Topic:    b.topic,
+		Clients:  b.clients,
+		Value:    loadgen.Payload("random", b.size),
+		Duration: b.duration,
+		Count:    b.records,
+		Meter:    b.meter,
 	})
 	report := newReport("txn", r)
 	report.Commit = summarizeLatency(&r.Latency)

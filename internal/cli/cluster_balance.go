@@ -138,7 +138,7 @@ func (o *moveOptions) addFlags(cmd *cobra.Command) {
 }
 
 func (c *cli) connectToMove(ctx context.Context, o moveOptions) (*client, error) {
-	if !(o.throttle == 0 || o.throttle >= 0.001 && o.throttle <= 1e9) {
+	if !(o.throttle == 0 || (o.throttle >= 0.001 && o.throttle <= 1e9)) {
 		return nil, usagef("--throttle must be 0, or between 0.001 and 1000000000")
 	}
 	return c.connect(ctx)
@@ -172,16 +172,20 @@ func (c *cli) applyMoves(ctx context.Context, o moveOptions, apply func(admin.Ap
 	}
 	start, status := c.now(), c.newThrottledProgress()
 	var last admin.Progress
-	err := apply(admin.ApplyOptions{BytesPerSecond: int64(o.throttle * (1 << 20)), OnProgress: func(p admin.Progress) {
-		last = p
-		status.show(func() string { return formatMoveProgress(p) })
-	}})
+	err := apply(admin.ApplyOptions{
+		BytesPerSecond: int64(o.throttle * (1 << 20)),
+		OnProgress: func(p admin.Progress) {
+			last = p
+			status.show(func() string { return formatMoveProgress(p) })
+		},
+	})
 	status.clear()
 	switch {
 	case ctx.Err() != nil:
 		return &admin.Error{
 			Message: fmt.Sprintf("interrupted after %d of %d moves; the started moves continue", last.MovesDone, last.Moves),
-			Hint:    "run the command again to finish, or: moldau cluster reassignments --cancel", Err: ctx.Err(),
+			Hint:    "run the command again to finish, or: moldau cluster reassignments --cancel",
+			Err:     ctx.Err(),
 		}
 	case err == nil && last.Moves > 0:
 		fmt.Fprintf(c.stderr, "done: %s and %s in %s\n", plural(int64(last.Moves), "move"), formatBytes(float64(last.Bytes)), formatSeconds(c.now().Sub(start)))

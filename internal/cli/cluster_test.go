@@ -45,10 +45,14 @@ func TestClusterCommandsOnASingleNode(t *testing.T) {
 func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 	for roles, want := range map[string]string{"broker": "no running observer can take the place", "broker,controller": "to add: 2"} {
 		first := startTestBroker(t)
-		second, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
-			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-			"node.id": "2", "process.roles": roles, "moldau.join": first,
-		}})
+		second, err := broker.Start(broker.Options{
+			Env:    env.Real(),
+			Logger: slog.New(slog.DiscardHandler),
+			Static: map[string]string{
+				"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
+				"node.id": "2", "process.roles": roles, "moldau.join": first,
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -33,9 +33,13 @@ func brokerShell(t *testing.T) (shell, string) {
 // startTestBroker starts an in-process broker and returns its address.
 func startTestBroker(t *testing.T) string {
 	t.Helper()
-	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
-		"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
-	}})
+	b, err := broker.Start(broker.Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.DiscardHandler),
+		Static: map[string]string{
+			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

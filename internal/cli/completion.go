@@ -88,7 +88,7 @@ func (c *cli) completeResource(cmd *cobra.Command, args []string, word string) (
 
 // completeSet completes the arguments of `config set`: resource type, topic name and keys.
 func (c *cli) completeSet(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
-	if len(args) > 1 || len(args) == 1 && args[0] == "broker" {
+	if len(args) > 1 || (len(args) == 1 && args[0] == "broker") {
 		return completeResourceKeys("=")(cmd, args, word)
 	}
 	return c.completeResource(cmd, args, word)

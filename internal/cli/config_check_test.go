@@ -72,7 +72,7 @@ func TestConfigProviders(t *testing.T) {
 			t.Fatal(err)
 		}
 		settings, err := config.Load(sources)
-		if (err == nil) != (c.err == "") || err != nil && (!strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), "hunt")) {
+		if (err == nil) != (c.err == "") || (err != nil && (!strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), "hunt"))) {
 			t.Errorf("%s: got error %v, want %q and no secret", c.value, err, c.err)
 		}
 		got := strings.TrimSpace(settings.Static()["broker.rack"])

@@ -123,8 +123,13 @@ func unknownKey(name string) error {
 
 func newDocumentedKey(k *config.Key) documentedKey {
 	d := documentedKey{
-		Scope: k.Scope.String(), Key: k.Name, Type: strings.ToLower(k.Type.String()), Valid: k.Valid(),
-		Update: k.Update.String(), Effect: k.Effect, Doc: k.Doc,
+		Scope:  k.Scope.String(),
+		Key:    k.Name,
+		Type:   strings.ToLower(k.Type.String()),
+		Valid:  k.Valid(),
+		Update: k.Update.String(),
+		Effect: k.Effect,
+		Doc:    k.Doc,
 	}
 	if !k.NoDefault {
 		d.Default = &k.Default

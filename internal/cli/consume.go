@@ -165,7 +165,12 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		return err
 	}
 	co := &directConsumer{
-		topics: topics, selected: selected, max: o.max, isolation: admin.ReadUncommitted, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write,
+		topics:    topics,
+		selected:  selected,
+		max:       o.max,
+		isolation: admin.ReadUncommitted,
+		out:       bufio.NewWriterSize(c.stdout, 64<<10),
+		write:     write,
 	}
 	level := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {

@@ -25,14 +25,15 @@ func TestConsumeReportsOnlyRealTruncation(t *testing.T) {
 		{"the divergence was not located", 12, 5, true},
 	} {
 		co := &directConsumer{
-			next: admin.Offsets{"t": {0: 10}}, out: bufio.NewWriter(io.Discard),
+			next:  admin.Offsets{"t": {0: 10}},
+			out:   bufio.NewWriter(io.Discard),
 			write: func(dst []byte, _ *kgo.Record) ([]byte, error) { return dst, nil },
 		}
 		err := co.printFetches(kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{
 			{Records: []*kgo.Record{{Topic: "t", Offset: 12}}}, // fetched after the rewind
 			{Err: &kgo.ErrDataLoss{Topic: "t", ConsumedTo: 12, ConsumedToEpoch: 5, ResetTo: c.resetTo, ResetToEpoch: c.epoch}},
 		}}}}})
-		if (err != nil) != c.lost || c.lost && !strings.Contains(err.Error(), "lost records") || co.printed != 1 {
+		if (err != nil) != c.lost || (c.lost && !strings.Contains(err.Error(), "lost records")) || co.printed != 1 {
 			t.Errorf("%s: printed %d records, error %v", c.name, co.printed, err)
 		}
 	}

@@ -65,10 +65,15 @@ func (cs credentials) over(base credentials) credentials {
 	}
 	return credentials{
 		CommandConfig: cmp.Or(cs.CommandConfig, base.CommandConfig),
-		TLS:           cs.TLS || base.TLS, SkipHostname: cs.SkipHostname || base.SkipHostname,
-		CA: cmp.Or(cs.CA, base.CA), Cert: cmp.Or(cs.Cert, base.Cert), Key: cmp.Or(cs.Key, base.Key),
-		Mechanism: cmp.Or(cs.Mechanism, base.Mechanism), Username: cmp.Or(cs.Username, base.Username),
-		PasswordFile: cmp.Or(cs.PasswordFile, base.PasswordFile), TokenFile: cmp.Or(cs.TokenFile, base.TokenFile),
+		TLS:           cs.TLS || base.TLS,
+		SkipHostname:  cs.SkipHostname || base.SkipHostname,
+		CA:            cmp.Or(cs.CA, base.CA),
+		Cert:          cmp.Or(cs.Cert, base.Cert),
+		Key:           cmp.Or(cs.Key, base.Key),
+		Mechanism:     cmp.Or(cs.Mechanism, base.Mechanism),
+		Username:      cmp.Or(cs.Username, base.Username),
+		PasswordFile:  cmp.Or(cs.PasswordFile, base.PasswordFile),
+		TokenFile:     cmp.Or(cs.TokenFile, base.TokenFile),
 	}
 }
 

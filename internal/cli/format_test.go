@@ -10,10 +10,14 @@ import (
 
 func testRecord() *kgo.Record {
 	return &kgo.Record{
-		Topic: "orders", Partition: 2, Offset: 41, LeaderEpoch: 7,
-		Key: []byte("k1"), Value: []byte{'v', 0xff},
-		Headers:   []kgo.RecordHeader{{Key: "a", Value: []byte("1")}, {Key: "b"}},
-		Timestamp: time.UnixMilli(1767225600123),
+		Topic:       "orders",
+		Partition:   2,
+		Offset:      41,
+		LeaderEpoch: 7,
+		Key:         []byte("k1"),
+		Value:       []byte{'v', 0xff},
+		Headers:     []kgo.RecordHeader{{Key: "a", Value: []byte("1")}, {Key: "b"}},
+		Timestamp:   time.UnixMilli(1767225600123),
 	}
 }
 

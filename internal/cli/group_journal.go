@@ -131,7 +131,7 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 		if err != nil {
 			return "", &admin.Error{Message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), Hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
 		}
-		if ip := net.ParseIP(listenHost); listenHost == "" || ip != nil && ip.IsUnspecified() {
+		if ip := net.ParseIP(listenHost); listenHost == "" || (ip != nil && ip.IsUnspecified()) {
 			listenHost = host
 		}
 		return scheme + net.JoinHostPort(listenHost, port), nil

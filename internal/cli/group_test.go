@@ -36,7 +36,7 @@ func TestGroupLifecycle(t *testing.T) {
 	}
 
 	r := s.run("", "group", "journal", group)
-	if r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker") || r.code == exitOK && strings.Count(r.stdout, " joined") != 2 {
+	if (r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker")) || (r.code == exitOK && strings.Count(r.stdout, " joined") != 2) {
 		t.Errorf("journal after two consecutive members: %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {

@@ -48,7 +48,7 @@ func TestHintsMatchCommands(t *testing.T) {
 	root := newRoot(&cli{})
 	find := func(path string) *cobra.Command {
 		cmd, rest, err := root.Find(strings.Fields(path))
-		if err != nil || len(rest) > 0 && cmd.HasSubCommands() {
+		if err != nil || (len(rest) > 0 && cmd.HasSubCommands()) {
 			t.Fatalf("there is no command %q", path)
 		}
 		return cmd

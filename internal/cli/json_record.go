@@ -41,7 +41,9 @@ type jsonHeader struct {
 // appendJSONRecord appends r as one line of JSON.
 func appendJSONRecord(dst []byte, r *kgo.Record) ([]byte, error) {
 	j := jsonRecord{
-		Topic: r.Topic, Partition: &r.Partition, Offset: &r.Offset,
+		Topic:     r.Topic,
+		Partition: &r.Partition,
+		Offset:    &r.Offset,
 		Timestamp: strconv.AppendInt(nil, r.Timestamp.UnixMilli(), 10),
 	}
 	j.Key, j.KeyBase64 = toJSON(r.Key)

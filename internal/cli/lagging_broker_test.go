@@ -98,8 +98,13 @@ func TestChangesReachAllBrokers(t *testing.T) {
 		return n
 	}
 	acls := func() int {
-		return len(ask(&kmsg.DescribeACLsRequest{Version: 1, ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
-			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny}).(*kmsg.DescribeACLsResponse).Resources)
+		return len(ask(&kmsg.DescribeACLsRequest{
+			Version:             1,
+			ResourceType:        kmsg.ACLResourceTypeAny,
+			ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+			Operation:           kmsg.ACLOperationAny,
+			PermissionType:      kmsg.ACLPermissionTypeAny,
+		}).(*kmsg.DescribeACLsResponse).Resources)
 	}
 	for _, step := range []struct {
 		command string

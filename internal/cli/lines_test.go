@@ -130,8 +130,11 @@ func TestParseJSONRecord(t *testing.T) {
 		{`{"timestamp":1700000000000}`, kgo.Record{Partition: -1, Timestamp: time.UnixMilli(1700000000000)}},
 		{`{"headers":{"z":"1","a":"2","z":null}}`, kgo.Record{Partition: -1, Headers: []kgo.RecordHeader{
 			{Key: "z", Value: []byte("1")}, {Key: "a", Value: []byte("2")}, {Key: "z"}}}},
-		{`{"headers":[{"key":"a","value":"1"},{"key":"a","valueBase64":"/w=="}]}`, kgo.Record{Partition: -1, Headers: []kgo.RecordHeader{
-			{Key: "a", Value: []byte("1")}, {Key: "a", Value: []byte{0xff}}}}},
+		{`{"headers":[{"key":"a","value":"1"},{"key":"a","valueBase64":"/w=="}]}`, kgo.Record{
+			Partition: -1,
+			Headers: []kgo.RecordHeader{
+				{Key: "a", Value: []byte("1")}, {Key: "a", Value: []byte{0xff}}},
+		}},
 	} {
 		got, err := parseJSONRecord([]byte(c.line))
 		if err != nil || !reflect.DeepEqual(*got, c.want) {
@@ -157,7 +160,7 @@ func TestParseJSONRecord(t *testing.T) {
 		`{"headers":[{"name":1}]}`:           "",
 	} {
 		_, err := parseJSONRecord([]byte(line))
-		if err == nil && want != "" || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil && want != "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: error %v, want %q in it", line, err, want)
 		}
 	}

@@ -55,9 +55,13 @@ func (p partitionedRecords) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 // startBrokerInDir runs a broker on dir until stop is called or the test ends.
 func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
 	t.Helper()
-	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: map[string]string{
-		"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-	}})
+	b, err := broker.Start(broker.Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.DiscardHandler),
+		Static: map[string]string{
+			"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
+		},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -141,7 +141,7 @@ func TestProbe(t *testing.T) {
 			}
 			host, _, _ := strings.Cut(c.address, ":")
 			var f *admin.Error
-			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || name != "half a frame" && f.Hint == "" {
+			if !strings.Contains(err.Error(), host) || !errors.As(err, &f) || (name != "half a frame" && f.Hint == "") {
 				t.Errorf("the error is missing the address or a hint: %v", err)
 			}
 		})

@@ -153,7 +153,12 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	}
 	defer cl.Close()
 	p := &lineProducer{
-		client: cl.Client, topic: topic, maxBatchBytes: o.maxBatchBytes, parse: parse, started: time.Now(), progress: newProgress(c.stderr),
+		client:        cl.Client,
+		topic:         topic,
+		maxBatchBytes: o.maxBatchBytes,
+		parse:         parse,
+		started:       time.Now(),
+		progress:      newProgress(c.stderr),
 	}
 	details, err := cl.admin.TopicDetails(cmd.Context(), topic)
 	if err != nil && !(o.autoCreate && errors.Is(err, kerr.UnknownTopicOrPartition)) {

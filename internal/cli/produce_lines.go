@@ -66,8 +66,13 @@ func (p *lineProducer) summary() produceSummary {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return produceSummary{
-		Topic: p.topic, Read: p.mu.read, Written: p.mu.acked, Failed: p.mu.failed,
-		Unknown: p.mu.read - p.mu.acked - p.mu.failed, Bytes: p.mu.bytes, Seconds: time.Since(p.started).Seconds(),
+		Topic:   p.topic,
+		Read:    p.mu.read,
+		Written: p.mu.acked,
+		Failed:  p.mu.failed,
+		Unknown: p.mu.read - p.mu.acked - p.mu.failed,
+		Bytes:   p.mu.bytes,
+		Seconds: time.Since(p.started).Seconds(),
 	}
 }
 

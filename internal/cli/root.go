@@ -67,7 +67,15 @@ type cli struct {
 // Run executes one command line and returns the exit code. Cancelling ctx acts like Ctrl-C. version
 // is the release version and may be empty. env has the format of os.Environ.
 func Run(ctx context.Context, version string, args, env []string, stdin io.Reader, stdout, stderr io.Writer) int {
-	c := &cli{env: env, stdin: stdin, stdout: stdout, stderr: stderr, now: time.Now, program: programName(), version: version}
+	c := &cli{
+		env:     env,
+		stdin:   stdin,
+		stdout:  stdout,
+		stderr:  stderr,
+		now:     time.Now,
+		program: programName(),
+		version: version,
+	}
 	root := newRoot(c)
 	root.SetArgs(args)
 	root.SetIn(stdin)
@@ -229,7 +237,7 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 		Example: "  moldau help topic create",
 		RunE: func(_ *cobra.Command, args []string) error {
 			target, rest, err := root.Find(args)
-			if err != nil || target.HasSubCommands() && len(rest) > 0 {
+			if err != nil || (target.HasSubCommands() && len(rest) > 0) {
 				return usagef("unknown command %q", strings.Join(args, " "))
 			}
 			target.InitDefaultHelpFlag()

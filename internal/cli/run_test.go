@@ -181,7 +181,7 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 					continue
 				}
 				target, rest, err := root.Find(words[1:])
-				if err != nil || target.HasAvailableSubCommands() && len(rest) > 0 {
+				if err != nil || (target.HasAvailableSubCommands() && len(rest) > 0) {
 					t.Errorf("%s: example %q uses an unknown command: %v", cmd.CommandPath(), part, err)
 					continue
 				}

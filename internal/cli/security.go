@@ -159,7 +159,9 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 	}
 	if err != nil {
 		return issued, &admin.Error{
-			Message: fmt.Sprintf("cannot load the certificate authority in %s: %v", a.dir, err), Hint: "create one with: moldau security init", Err: err,
+			Message: fmt.Sprintf("cannot load the certificate authority in %s: %v", a.dir, err),
+			Hint:    "create one with: moldau security init",
+			Err:     err,
 		}
 	}
 	if len(hosts) == 0 {

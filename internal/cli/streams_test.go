@@ -38,8 +38,12 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 	var log bytes.Buffer
 	config := streams.Config{
-		ApplicationID: name, Brokers: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, Logger: slog.New(slog.NewTextHandler(&log, nil)),
-		InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute, // remains in the group after stopping, as if killed
+		ApplicationID:  name,
+		Brokers:        []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
+		Logger:         slog.New(slog.NewTextHandler(&log, nil)),
+		InstanceID:     "one",
+		RemainInGroup:  true,
+		SessionTimeout: 5 * time.Minute, // remains in the group after stopping, as if killed
 	}
 	app, err := streams.New(topology, config)
 	if err != nil {

@@ -70,11 +70,15 @@ func renderChart(times []time.Time, series [][]float32, width int, zone *time.Lo
 	ticks, hidden := valueTicks(highest), chartdraw.Hidden()
 	for _, tick := range ticks { // the library's own grid lines have inline styles
 		lines = slices.Insert(lines, 0, chartdraw.Series(chartdraw.ContinuousSeries{
-			Style: chartdraw.Style{ClassName: "grid"}, XValues: []float64{float64(data.From), float64(data.To)}, YValues: []float64{tick.Value, tick.Value},
+			Style:   chartdraw.Style{ClassName: "grid"},
+			XValues: []float64{float64(data.From), float64(data.To)},
+			YValues: []float64{tick.Value, tick.Value},
 		}))
 	}
 	chart := chartdraw.Chart{
-		Width: width, Height: chartHeight, Series: lines,
+		Width:      width,
+		Height:     chartHeight,
+		Series:     lines,
 		Background: chartdraw.Style{ClassName: "blank", Padding: chartdraw.Box{Top: 10, Left: 6, Right: 4, Bottom: 4, IsSet: true}},
 		Canvas:     chartdraw.Style{ClassName: "blank"},
 		XAxis:      chartdraw.XAxis{Style: label, Ticks: timeTicks(from, to, width, zone), GridMajorStyle: hidden, GridMinorStyle: hidden},

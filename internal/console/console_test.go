@@ -33,7 +33,9 @@ func startBroker(t *testing.T, configs ...string) *browser {
 	jar, _ := cookiejar.New(nil)
 	b := &browser{t: t, client: &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}}
 	node, err := broker.Start(broker.Options{
-		Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: settings.Static(),
+		Env:    env.Real(),
+		Logger: slog.New(slog.DiscardHandler),
+		Static: settings.Static(),
 		NewConsole: func(o broker.ConsoleOptions) (_ broker.Console, err error) {
 			b.console, err = New(Options(o))
 			return b.console, err

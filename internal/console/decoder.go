@@ -89,7 +89,7 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	}
 	show := func(c content, limit int) *field {
 		f := c.toField(limit)
-		out.Truncated = out.Truncated || f != nil && f.Truncated
+		out.Truncated = out.Truncated || (f != nil && f.Truncated)
 		return f
 	}
 	out.Truncated = len(r.Headers) > headersMax
@@ -217,5 +217,5 @@ func newFilter(text string) filter {
 
 func (f filter) matches(b []byte) bool {
 	return len(f.lower) == 0 || bytes.Contains(bytes.ToLower(b), f.lower) ||
-		len(f.binary) > 0 && bytes.Contains(b, f.binary) && detectFormat(b) == "hex"
+		(len(f.binary) > 0 && bytes.Contains(b, f.binary) && detectFormat(b) == "hex")
 }

@@ -56,6 +56,6 @@ func isAllowedHost(host string, patterns []string) bool {
 	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		pattern = strings.ToLower(strings.TrimSuffix(pattern, "."))
 		suffix, isWildcard := strings.CutPrefix(pattern, "*")
-		return host == pattern || isWildcard && strings.HasSuffix(host, suffix)
+		return host == pattern || (isWildcard && strings.HasSuffix(host, suffix))
 	})
 }

@@ -84,8 +84,12 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		full:         q.Full,
 	}
 	scan := admin.Scan[record]{
-		Topic: q.Name, Backward: from == admin.Position{Kind: admin.PositionEnd}, Isolation: admin.ReadCommitted, Limit: pageRecords,
-		Budget: scanBudget, Match: func(r admin.Record) (record, bool) { return d.match(ctx, r) },
+		Topic:     q.Name,
+		Backward:  from == admin.Position{Kind: admin.PositionEnd},
+		Isolation: admin.ReadCommitted,
+		Limit:     pageRecords,
+		Budget:    scanBudget,
+		Match:     func(r admin.Record) (record, bool) { return d.match(ctx, r) },
 	}
 	if q.Uncommitted {
 		scan.Isolation = admin.ReadUncommitted

@@ -46,8 +46,12 @@ func TestPaging(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var records []*kgo.Record
 	for i := range 900 {
-		records = append(records, &kgo.Record{Topic: "t", Partition: min(random.Int32N(9), 5), Value: fmt.Append(nil, "Value-", i%7),
-			Timestamp: time.Now().Add(-time.Duration(random.IntN(1000)) * time.Second)})
+		records = append(records, &kgo.Record{
+			Topic:     "t",
+			Partition: min(random.Int32N(9), 5),
+			Value:     fmt.Append(nil, "Value-", i%7),
+			Timestamp: time.Now().Add(-time.Duration(random.IntN(1000)) * time.Second),
+		})
 	}
 	b.produce(records...)
 	for _, q := range []recordQuery{{From: "start"}, {From: "end"}, {From: "start", Filter: "vALUE-3"}, {From: "end", Filter: "e-3"}} {

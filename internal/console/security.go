@@ -84,9 +84,13 @@ func deleteACL(ctx context.Context, s *session, req admin.ACL) (any, error) {
 // parseACL is the inverse of admin.DescribeACL.
 func parseACL(a admin.ACL) (access.ACL, error) {
 	acl := access.ACL{
-		Resource: parseEnum(a.ResourceType, access.Topic, access.User), Pattern: parseEnum(a.Pattern, access.Literal, access.Prefixed),
-		Operation: parseEnum(a.Operation, access.All, access.TwoPhaseCommit), Permission: parseEnum(a.Permission, access.Deny, access.Allow),
-		Name: a.Name, Principal: a.Principal, Host: a.Host,
+		Resource:   parseEnum(a.ResourceType, access.Topic, access.User),
+		Pattern:    parseEnum(a.Pattern, access.Literal, access.Prefixed),
+		Operation:  parseEnum(a.Operation, access.All, access.TwoPhaseCommit),
+		Permission: parseEnum(a.Permission, access.Deny, access.Allow),
+		Name:       a.Name,
+		Principal:  a.Principal,
+		Host:       a.Host,
 	}
 	if err := acl.Check(); err != nil {
 		return acl, invalidf("invalid ACL: %v", err)

@@ -59,12 +59,15 @@ func (c *Console) sessionOf(r *http.Request) (*session, error) {
 
 // connector returns the current way to connect. It changes when the trust store is reloaded.
 func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
-	connector := admin.Connector{SASL: mechanism, Redirect: func(address string) string {
-		if address == c.opt.Advertised {
-			return c.opt.Local
-		}
-		return address
-	}}
+	connector := admin.Connector{
+		SASL: mechanism,
+		Redirect: func(address string) string {
+			if address == c.opt.Advertised {
+				return c.opt.Local
+			}
+			return address
+		},
+	}
 	if c.opt.TLS != nil {
 		connector.TLS = c.opt.TLS()
 	}

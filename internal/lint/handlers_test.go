@@ -112,8 +112,10 @@ func parseRoutes(s *source, routes map[string]route) {
 			last = kv.Value
 		}
 		routes[strings.ToLower(key.Sel.Name)] = route{
-			from: from.Value, last: types.ExprString(last),
-			listeners: types.ExprString(row.Elts[3]), overlap: types.ExprString(row.Elts[4]) == "true",
+			from:      from.Value,
+			last:      types.ExprString(last),
+			listeners: types.ExprString(row.Elts[3]),
+			overlap:   types.ExprString(row.Elts[4]) == "true",
 		}
 		return false
 	})

@@ -77,7 +77,7 @@ func checkConcurrency(s *source, report reporter) {
 	if within(s.dir, []string{"internal/kit/env"}) {
 		return
 	}
-	inBroker := s.dir == "." || within(s.dir, []string{"internal"}) && !within(s.dir, clientDirs)
+	inBroker := s.dir == "." || (within(s.dir, []string{"internal"}) && !within(s.dir, clientDirs))
 	checkStart := func(n ast.Node) {
 		if inBroker {
 			report(n.Pos(), "goroutine bypasses env.Go: tests must be able to control the broker's goroutines")

@@ -89,8 +89,13 @@ func parse(name string, text []byte) (*source, error) {
 		return nil, err
 	}
 	s := &source{
-		path: name, dir: path.Dir(name), test: strings.HasSuffix(name, "_test.go"), file: f, fset: fset,
-		imports: make(map[string]string), comments: commentsByLine(fset, f),
+		path:     name,
+		dir:      path.Dir(name),
+		test:     strings.HasSuffix(name, "_test.go"),
+		file:     f,
+		fset:     fset,
+		imports:  make(map[string]string),
+		comments: commentsByLine(fset, f),
 	}
 	for _, imp := range f.Imports {
 		p := unquote(imp.Path)
@@ -144,7 +149,7 @@ func walk(fn func(name string, text []byte) error) error {
 		}
 		base := d.Name()
 		if d.IsDir() {
-			if name != "." && (base[0] == '.' && base != ".ci" || slices.Contains([]string{"testdata", "bin", "moldau-data", "node_modules"}, base)) {
+			if name != "." && ((base[0] == '.' && base != ".ci") || slices.Contains([]string{"testdata", "bin", "moldau-data", "node_modules"}, base)) {
 				return filepath.SkipDir
 			}
 			return nil

@@ -54,8 +54,12 @@ func (c Cluster) Connect(ctx context.Context, address string) (*Conn, error) {
 	if err != nil {
 		return nil, fmt.Errorf("connect to broker %s: %w", address, err)
 	}
-	conn := &Conn{Conn: nc, address: address, versions: map[int16]int16{},
-		format: kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))}
+	conn := &Conn{
+		Conn:     nc,
+		address:  address,
+		versions: map[int16]int16{},
+		format:   kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)),
+	}
 	conn.interruptOnDone(ctx)
 	resp, err := conn.Do(&kmsg.ApiVersionsRequest{})
 	if err != nil {

@@ -97,7 +97,14 @@ type producer struct {
 }
 
 func newProducer(conn *Conn, s ProduceSpec, partitions []int32, firstFrame int) (*producer, error) {
-	p := &producer{conn: conn, spec: s, nextFrame: firstFrame, id: -1, sequences: map[int32]int32{}, perRequest: s.PartitionsPerRequest}
+	p := &producer{
+		conn:       conn,
+		spec:       s,
+		nextFrame:  firstFrame,
+		id:         -1,
+		sequences:  map[int32]int32{},
+		perRequest: s.PartitionsPerRequest,
+	}
 	if p.perRequest <= 0 || p.perRequest > len(partitions) {
 		p.perRequest = len(partitions)
 	}

@@ -42,7 +42,10 @@ type broker struct {
 func newBroker(n *node) *broker {
 	d, t := n.machine.disk, n.sim.plan.timeouts
 	b := &broker{
-		node: n, id: n.machine.id, directory: partition.NewDirectory("/"), flusher: partition.NewFlusher(n.env, n.logger, nil),
+		node:      n,
+		id:        n.machine.id,
+		directory: partition.NewDirectory("/"),
+		flusher:   partition.NewFlusher(n.env, n.logger, nil),
 	}
 	static := make(map[string]string)
 	if n.sim.plan.tiering.enabled {
@@ -50,8 +53,13 @@ func newBroker(n *node) *broker {
 		b.startTiering()
 	}
 	b.lifecycle = controller.NewLifecycle(controller.Registration{
-		ClusterID: clusterID, Broker: b.id, Incarnation: n.incarnation, PreviousEpoch: d.intactEpoch, LogDirs: []ident.DirectoryID{d.id},
-		Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}}, Static: static,
+		ClusterID:     clusterID,
+		Broker:        b.id,
+		Incarnation:   n.incarnation,
+		PreviousEpoch: d.intactEpoch,
+		LogDirs:       []ident.DirectoryID{d.id},
+		Endpoints:     []schema.Endpoint{{Name: "PLAINTEXT", Host: n.name, Port: 9092}},
+		Static:        static,
 	}, t.heartbeat)
 	b.directory.Checkpoint = func(p *partition.Partition) { b.replica(p.Name).scheduleTruncation() }
 	b.startCoordinators()

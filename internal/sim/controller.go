@@ -12,7 +12,10 @@ import (
 func (n *node) startController() {
 	identity := peer.Identity{ClusterID: clusterID, NodeID: n.machine.id, Incarnation: n.incarnation}
 	n.controller = cluster.NewController(cluster.ControllerOptions{
-		Env: n.env, Logger: n.logger, Config: cluster.Config{Static: n.sim.config.Config, Logger: n.logger}, Metadata: n.metadata,
+		Env:      n.env,
+		Logger:   n.logger,
+		Config:   cluster.Config{Static: n.sim.config.Config, Logger: n.logger},
+		Metadata: n.metadata,
 		Identity: func() peer.Identity { return identity },
 	})
 }
@@ -61,7 +64,9 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 		delay = n.s.between(0, n.sim.plan.timeouts.request*3/2)
 	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{
-		kind: kmsg.NameForKey(request.Key()), timeout: n.sim.plan.timeouts.request, delay: delay,
+		kind:        kmsg.NameForKey(request.Key()),
+		timeout:     n.sim.plan.timeouts.request,
+		delay:       delay,
 		serve:       func(to *node, respond func(kmsg.Response)) { to.serveController(request, respond) },
 		done:        func(response kmsg.Response, _ error) { done(response) },
 		requestSize: func() int { return len(request.AppendTo(nil)) },

@@ -34,7 +34,10 @@ func coordinatorPartition(topic string) moldau.TopicPartition {
 func (b *broker) startCoordinators() {
 	options := coordinator.Options{Env: b.env, Logger: b.logger}
 	b.groups = coordinator.NewStepped(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", Decode: group.Decode, InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
+		Name:          "group coordinator",
+		Decode:        group.Decode,
+		InTransaction: group.InTransaction,
+		Marker:        group.NewTxnMarker,
 		New: func() *group.Groups {
 			noOverrides := func(*metadata.Image, string) config.Group { return config.Group{} }
 			groups := group.New(b.sim.config.Config.Groups, noOverrides)
@@ -44,7 +47,8 @@ func (b *broker) startCoordinators() {
 		Effect: func(int32, ident.LeaderEpoch, any) {},
 	}, options)
 	b.transactions = coordinator.NewStepped(coordinator.Kind[*txn.Transactions, txn.Record]{
-		Name: "transaction coordinator", Decode: txn.Decode,
+		Name:   "transaction coordinator",
+		Decode: txn.Decode,
 		New: func() *txn.Transactions {
 			return txn.New(txn.Config{
 				TimeoutMax:    time.Minute,
@@ -233,8 +237,12 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.
 		return
 	}
 	commit := &group.Commit{
-		Group: request.group, Generation: -1, Version: 5, Retention: -1, Transactional: request.transactionalID != "",
-		Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next}},
+		Group:         request.group,
+		Generation:    -1,
+		Version:       5,
+		Retention:     -1,
+		Transactional: request.transactionalID != "",
+		Offsets:       []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next}},
 	}
 	command := coordinator.Command[*group.Groups, group.Record]{
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

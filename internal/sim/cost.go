@@ -22,13 +22,28 @@ const (
 // costPlan describes a cluster with Kafka's default timeouts and no random faults.
 func costPlan(brokers int) plan {
 	return plan{
-		voters: 3, dedicated: true, brokers: brokers, partitions: 10 * brokers, replicationFactor: 3, minISR: 2,
-		segmentBytes: 1 << 20, fetchBytes: 1 << 20, snapshotBytes: 20 << 20, snapshotChunkBytes: 1 << 20,
+		voters:             3,
+		dedicated:          true,
+		brokers:            brokers,
+		partitions:         10 * brokers,
+		replicationFactor:  3,
+		minISR:             2,
+		segmentBytes:       1 << 20,
+		fetchBytes:         1 << 20,
+		snapshotBytes:      20 << 20,
+		snapshotChunkBytes: 1 << 20,
 		timeouts: timeouts{
-			election: time.Second, heartbeat: 2 * time.Second, session: 9 * time.Second, lag: 30 * time.Second,
-			fetchWait: 5 * time.Second, request: 2 * time.Second, imbalanceCheck: time.Hour,
+			election:       time.Second,
+			heartbeat:      2 * time.Second,
+			session:        9 * time.Second,
+			lag:            30 * time.Second,
+			fetchWait:      5 * time.Second,
+			request:        2 * time.Second,
+			imbalanceCheck: time.Hour,
 		},
-		latencyMin: 250 * time.Microsecond, latencyMax: 250 * time.Microsecond, syncTimeMax: time.Millisecond,
+		latencyMin:  250 * time.Microsecond,
+		latencyMax:  250 * time.Microsecond,
+		syncTimeMax: time.Millisecond,
 	}
 }
 

@@ -166,7 +166,7 @@ func (sim *simulation) damageReplica(m *machine) bool {
 // emptyDisk replaces the disk of m. A voter's disk is replaced only while the other voters keep a
 // majority; see administer for the repair.
 func (sim *simulation) emptyDisk(m *machine) bool {
-	if !sim.toleratesLoss(m) || int(m.id) < sim.plan.seeds() && !sim.toleratesVoterLoss() {
+	if !sim.toleratesLoss(m) || (int(m.id) < sim.plan.seeds() && !sim.toleratesVoterLoss()) {
 		return false
 	}
 	n := m.node
@@ -302,7 +302,8 @@ func (sim *simulation) randomReplicas() (replicas []int32) {
 func (sim *simulation) submitReassignment(tp moldau.TopicPartition, replicas []int32) bool {
 	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{
-		Topic: tp.Topic, Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: tp.Partition, Replicas: replicas}},
+		Topic:      tp.Topic,
+		Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: tp.Partition, Replicas: replicas}},
 	}}
 	return sim.submit(request)
 }

@@ -45,10 +45,15 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		return
 	}
 	request := &waitingFetch{
-		partition: r.Name, knownHighWatermark: r.HighWatermark(),
+		partition:          r.Name,
+		knownHighWatermark: r.HighWatermark(),
 		read: partition.ReadRequest{
-			Offset: position.Offset, Epoch: position.Epoch, LastFetchedEpoch: position.LastFetchedEpoch, MaxBytes: b.sim.plan.fetchBytes, MinOneBatch: true,
-			Replica: &partition.ReplicaRead{ID: b.id, BrokerEpoch: b.lifecycle.Epoch(), LogStart: position.LogStart},
+			Offset:           position.Offset,
+			Epoch:            position.Epoch,
+			LastFetchedEpoch: position.LastFetchedEpoch,
+			MaxBytes:         b.sim.plan.fetchBytes,
+			MinOneBatch:      true,
+			Replica:          &partition.ReplicaRead{ID: b.id, BrokerEpoch: b.lifecycle.Epoch(), LogStart: position.LogStart},
 		},
 	}
 	apply := func(response replica.FetchResponse) {
@@ -156,8 +161,14 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 		return false
 	}
 	f.respond(replica.FetchResponse{
-		Code: result.Code, HighWatermark: result.HighWatermark, LogStart: result.LogStartOffset, Removals: result.Removals, Records: r.copyRecords(result),
-		Diverging: result.Diverging, DivergingEpoch: result.DivergeEpoch, DivergingEnd: result.DivergeEnd,
+		Code:           result.Code,
+		HighWatermark:  result.HighWatermark,
+		LogStart:       result.LogStartOffset,
+		Removals:       result.Removals,
+		Records:        r.copyRecords(result),
+		Diverging:      result.Diverging,
+		DivergingEpoch: result.DivergeEpoch,
+		DivergingEnd:   result.DivergeEnd,
 	})
 	return true
 }
@@ -180,8 +191,13 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 		return consumed{}, errcode.NotLeaderOrFollower
 	}
 	request := partition.ReadRequest{
-		Offset: offset, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 2048, MinOneBatch: true,
-		Committed: readCommitted, FromFollower: true,
+		Offset:           offset,
+		Epoch:            ident.NoEpoch,
+		LastFetchedEpoch: ident.NoEpoch,
+		MaxBytes:         2048,
+		MinOneBatch:      true,
+		Committed:        readCommitted,
+		FromFollower:     true,
 	}
 	result := r.Read(request)
 	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {

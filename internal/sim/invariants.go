@@ -80,7 +80,7 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		if before == nil || before.Epoch != b.Epoch || before.Fenced != b.Fenced {
 			sim.operator.tracef("metadata %d: broker %d has epoch=%d fenced=%t", im.Offset(), b.ID, b.Epoch, b.Fenced)
 		}
-		if before != nil && (b.Epoch < before.Epoch || b.Epoch == before.Epoch && b.Incarnation != before.Incarnation) {
+		if before != nil && (b.Epoch < before.Epoch || (b.Epoch == before.Epoch && b.Incarnation != before.Incarnation)) {
 			sim.failf("M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
 		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation && !m.isStopping() {
@@ -106,10 +106,10 @@ func isInAllISRs(im *metadata.Image, id ident.BrokerID) bool {
 // before, which is nil for a new partition.
 func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
-	valid := slices.Contains(p.ISR, p.Leader) || p.Leader == ident.NoBroker && len(p.ISR) == 0
+	valid := slices.Contains(p.ISR, p.Leader) || (p.Leader == ident.NoBroker && len(p.ISR) == 0)
 	for _, id := range p.ISR {
 		b := sim.committed.Broker(id)
-		valid = valid && p.HasReplica(id) && (len(p.Replicas) == 1 || b != nil && !b.Fenced)
+		valid = valid && p.HasReplica(id) && (len(p.Replicas) == 1 || (b != nil && !b.Fenced))
 	}
 	for _, id := range extra.ELR {
 		valid = valid && p.HasReplica(id) && !slices.Contains(p.ISR, id)
@@ -120,7 +120,7 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	if before == nil {
 		return
 	}
-	if p.LeaderEpoch < before.LeaderEpoch || p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader {
+	if p.LeaderEpoch < before.LeaderEpoch || (p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader) {
 		sim.failf("R15: %v went from %s to %s", tp, describe(before), describe(p))
 	}
 	for _, id := range p.ISR {
@@ -165,7 +165,7 @@ func (sim *simulation) checkSoleLeader(r *localReplica) {
 // broker's events.
 func (sim *simulation) checkReplicas(b *broker) {
 	for _, r := range b.replicas {
-		if r.log == nil || r.stored.closed || b.dead && !r.IsLeader() { // a crash may interrupt a truncation
+		if r.log == nil || r.stored.closed || (b.dead && !r.IsLeader()) { // a crash may interrupt a truncation
 			continue
 		}
 		if sim.plan.tiering.enabled && !b.dead {
@@ -243,7 +243,7 @@ func (sim *simulation) checkCandidates(l *ledger) {
 			if r == nil || r.log == nil {
 				continue
 			}
-			if r.log.End() < l.end || r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch {
+			if r.log.End() < l.end || (r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch) {
 				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; its log ends at %d, and the partition has %s",
 					id, last.last, l.name, last.epoch, r.log.End(), describe(p))
 			}

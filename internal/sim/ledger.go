@@ -63,9 +63,13 @@ type transaction struct {
 func newLedger(name moldau.TopicPartition) *ledger {
 	return &ledger{
 		proposedIn: make(map[int32]bool),
-		name:       name, serials: make(map[uint32]uint32), open: make(map[ident.ProducerID][]*committedBatch),
-		leaders: make(map[ident.LeaderEpoch]*broker), caughtUp: make(map[replica.Member]bool), values: make(keyValues),
-		archive: archive{producers: make(map[ident.ProducerID]moldau.Offset)},
+		name:       name,
+		serials:    make(map[uint32]uint32),
+		open:       make(map[ident.ProducerID][]*committedBatch),
+		leaders:    make(map[ident.LeaderEpoch]*broker),
+		caughtUp:   make(map[replica.Member]bool),
+		values:     make(keyValues),
+		archive:    archive{producers: make(map[ident.ProducerID]moldau.Offset)},
 	}
 }
 

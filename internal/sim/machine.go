@@ -65,7 +65,11 @@ func newMachine(sim *simulation, id ident.BrokerID, isBroker bool) *machine {
 // installDisk gives the machine an empty disk.
 func (m *machine) installDisk() {
 	m.disk = &disk{
-		fs: memfs.New(), id: m.sim.newUUID(), replaced: m.disk != nil, logs: make(map[moldau.TopicPartition]*storedLog), intactEpoch: -1,
+		fs:          memfs.New(),
+		id:          m.sim.newUUID(),
+		replaced:    m.disk != nil,
+		logs:        make(map[moldau.TopicPartition]*storedLog),
+		intactEpoch: -1,
 	}
 }
 

@@ -49,8 +49,11 @@ const metadataDir = "/" + cluster.MetadataDir
 func newNode(m *machine) *node {
 	sim := m.sim
 	n := &node{
-		process: sim.newProcess(fmt.Sprintf("node-%d", m.id), int(m.id)), sim: sim, machine: m, incarnation: sim.newUUID(),
-		metadata: cluster.NewMetadata(),
+		process:     sim.newProcess(fmt.Sprintf("node-%d", m.id), int(m.id)),
+		sim:         sim,
+		machine:     m,
+		incarnation: sim.newUUID(),
+		metadata:    cluster.NewMetadata(),
 	}
 	n.skew = m.clockError + sim.between(0, 200*time.Millisecond)
 	n.env = env.Env{Clock: n.process, FS: m.disk.fs, Rand: sim.fill, Go: n.spawn}
@@ -82,8 +85,15 @@ func (n *node) openQuorum() (err error) {
 		return err
 	}
 	o := quorum.Options{
-		Env: n.env, Dir: metadataDir, Self: n.machine.voter(), Log: countingLog{n.metadataLog, n.sim}, Transport: transport{n}, Logger: n.logger,
-		ElectionTimeout: p.timeouts.election, SnapshotBytes: int64(p.snapshotBytes), SnapshotChunkBytes: p.snapshotChunkBytes,
+		Env:                n.env,
+		Dir:                metadataDir,
+		Self:               n.machine.voter(),
+		Log:                countingLog{n.metadataLog, n.sim},
+		Transport:          transport{n},
+		Logger:             n.logger,
+		ElectionTimeout:    p.timeouts.election,
+		SnapshotBytes:      int64(p.snapshotBytes),
+		SnapshotChunkBytes: p.snapshotChunkBytes,
 	}
 	if int(n.machine.id) < len(n.sim.founders) && !d.replaced {
 		o.Voters = n.sim.founders
@@ -191,9 +201,11 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 func (t transport) Call(to quorum.Voter, request []byte, done func([]byte, error)) (cancel func()) {
 	canceled := false
 	call(t.n.process, t.machine(to), rpc[[]byte]{
-		kind: observerTraffic, timeout: time.Minute,
-		requestSize: func() int { return len(request) }, responseSize: func(response []byte) int { return len(response) },
-		serve: func(peer *node, respond func([]byte)) { peer.receive(request, respond) },
+		kind:         observerTraffic,
+		timeout:      time.Minute,
+		requestSize:  func() int { return len(request) },
+		responseSize: func(response []byte) int { return len(response) },
+		serve:        func(peer *node, respond func([]byte)) { peer.receive(request, respond) },
 		done: func(response []byte, err error) {
 			if !canceled {
 				done(response, err)
@@ -216,7 +228,7 @@ func (n *node) receive(message []byte, respond func([]byte)) {
 type traceHandler struct{ node *node }
 
 func (h *traceHandler) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= slog.LevelError || level >= slog.LevelInfo && h.node.s.trace != nil
+	return level >= slog.LevelError || (level >= slog.LevelInfo && h.node.s.trace != nil)
 }
 
 func (h *traceHandler) Handle(_ context.Context, r slog.Record) error {

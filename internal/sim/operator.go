@@ -81,7 +81,9 @@ func (sim *simulation) setConfigs(topic string, pairs ...string) bool {
 	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
 	for pair := range slices.Chunk(pairs, 2) {
 		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{
-			Name: pair[0], Op: kmsg.IncrementalAlterConfigOpSet, Value: &pair[1],
+			Name:  pair[0],
+			Op:    kmsg.IncrementalAlterConfigOpSet,
+			Value: &pair[1],
 		})
 	}
 	return sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}})
@@ -108,8 +110,10 @@ func (sim *simulation) createTopics() {
 	request := &kmsg.CreateTopicsRequest{Version: 7}
 	add := func(name string, partitions int) {
 		request.Topics = append(request.Topics, kmsg.CreateTopicsRequestTopic{
-			Topic: name, NumPartitions: int32(partitions), ReplicationFactor: int16(p.replicationFactor),
-			Configs: slices.Concat(configs, p.tiering.topicConfigs(name)),
+			Topic:             name,
+			NumPartitions:     int32(partitions),
+			ReplicationFactor: int16(p.replicationFactor),
+			Configs:           slices.Concat(configs, p.tiering.topicConfigs(name)),
 		})
 	}
 	add(dataTopic, p.partitions)

@@ -116,7 +116,7 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 		for retried := false; window[i].code != errcode.None; retried = true {
 			// A deposed leader may lack the preceding batch.
 			code := window[i].code
-			if isRetriable(code) || code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp) {
+			if isRetriable(code) || (code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp)) {
 				p.refreshMetadata()
 			} else if retried {
 				return window[i].code

@@ -58,10 +58,15 @@ func (r *localReplica) assignDirectory(dir ident.DirectoryID, done func()) {
 	b := r.b
 	b.tracef("assigns %v to directory %v", r.Name, dir)
 	b.askController(&kmsg.AssignReplicasToDirsRequest{
-		BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch()),
-		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{{
-			TopicID: r.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: r.Name.Partition}},
-		}}}},
+		BrokerID:    int32(b.id),
+		BrokerEpoch: int64(b.lifecycle.Epoch()),
+		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{
+			ID: dir,
+			Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{{
+				TopicID:    r.ID,
+				Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: r.Name.Partition}},
+			}},
+		}},
 	}, func(kmsg.Response) { done() })
 }
 

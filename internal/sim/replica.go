@@ -62,8 +62,13 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 		d.logs[tp] = &storedLog{dir: fmt.Sprintf("/%v.%d", tp, d.created), logStart: -1}
 	}
 	r := &localReplica{
-		Partition: partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
-		b:         b, stored: d.logs[tp], fetchEpoch: ident.NoEpoch, ledger: b.sim.ledgers[tp], checkedEnd: -1, continuedIn: ident.NoEpoch,
+		Partition:   partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
+		b:           b,
+		stored:      d.logs[tp],
+		fetchEpoch:  ident.NoEpoch,
+		ledger:      b.sim.ledgers[tp],
+		checkedEnd:  -1,
+		continuedIn: ident.NoEpoch,
 	}
 	r.SetRemoteLog(b.image.RemoteLog(id, tp.Partition))
 	b.replicas = append(b.replicas, r)
@@ -79,8 +84,11 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 func (b *broker) settings(topic string) *partition.Settings {
 	p := &b.sim.plan
 	s := &partition.Settings{
-		Log: commitlog.DefaultConfig(), FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64, ReplicaLagMax: p.timeouts.lag,
-		Checks: record.Policy{MessageBytesMax: 1 << 20},
+		Log:           commitlog.DefaultConfig(),
+		FlushMessages: math.MaxInt64,
+		FlushMs:       math.MaxInt64,
+		ReplicaLagMax: p.timeouts.lag,
+		Checks:        record.Policy{MessageBytesMax: 1 << 20},
 	}
 	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
 	s.Log.SegmentBytes = int64(p.segmentBytes)
@@ -112,9 +120,19 @@ func (r *localReplica) open() {
 	clean := stored.closed
 	stored.closed = false
 	log, err := commitlog.Open(commitlog.Options{
-		FS: b.env.FS, Pools: &b.sim.pools, Now: b.clock.Now, Dir: stored.dir, Partition: r.Name, TopicID: r.ID, Config: r.Settings().Log,
-		Clean: clean, ShutdownKind: stored.shutdown, RequireComplete: true,
-		RecoveryPoint: stored.recoveryPoint, LogStart: max(stored.logStart, 0), LogStartKnown: stored.logStart >= 0,
+		FS:              b.env.FS,
+		Pools:           &b.sim.pools,
+		Now:             b.clock.Now,
+		Dir:             stored.dir,
+		Partition:       r.Name,
+		TopicID:         r.ID,
+		Config:          r.Settings().Log,
+		Clean:           clean,
+		ShutdownKind:    stored.shutdown,
+		RequireComplete: true,
+		RecoveryPoint:   stored.recoveryPoint,
+		LogStart:        max(stored.logStart, 0),
+		LogStartKnown:   stored.logStart >= 0,
 	})
 	if err == nil {
 		err = b.env.FS.SyncDir("/")
@@ -189,7 +207,7 @@ func (r *localReplica) delete() {
 func (r *localReplica) settle() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
-	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || !r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic {
+	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || (!r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic) {
 		return
 	}
 	r.syncing = true
@@ -243,7 +261,11 @@ func (r *localReplica) compact() {
 	}
 	r.b.sim.checkReplicas(r.b) // before it removes records that the sync has just committed
 	stats, err := r.Compact(commitlog.CompactionOptions{
-		Limit: r.stored.recoveryPoint, Now: r.b.clock.Now(), MapBytes: 1 << 20, MapLoad: 0.9, BufferBytes: 16 << 10,
+		Limit:       r.stored.recoveryPoint,
+		Now:         r.b.clock.Now(),
+		MapBytes:    1 << 20,
+		MapLoad:     0.9,
+		BufferBytes: 16 << 10,
 	}, func(int64) error { return nil })
 	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
 		r.b.tracef("compacts %v below offset %d", r.Name, stats.End)

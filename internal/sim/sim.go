@@ -106,9 +106,15 @@ func newScheduler(seed uint64, trace io.Writer) *scheduler {
 
 func newSimulation(s *scheduler, p plan) *simulation {
 	sim := &simulation{
-		scheduler: s, plan: p, bucket: memstore.New(), committed: metadata.Empty(), images: make(map[moldau.Offset]*metadata.Image),
-		ledgers: make(map[moldau.TopicPartition]*ledger), transactions: make(map[rsm.Producer]*transaction),
-		controllers: make(map[ident.LeaderEpoch]*node), producerIDs: make(map[ident.ProducerID]bool),
+		scheduler:    s,
+		plan:         p,
+		bucket:       memstore.New(),
+		committed:    metadata.Empty(),
+		images:       make(map[moldau.Offset]*metadata.Image),
+		ledgers:      make(map[moldau.TopicPartition]*ledger),
+		transactions: make(map[rsm.Producer]*transaction),
+		controllers:  make(map[ident.LeaderEpoch]*node),
+		producerIDs:  make(map[ident.ProducerID]bool),
 	}
 	static, err := config.ResolveBroker(nil)
 	must.True(err == nil, "resolve the default config: %v", err)

@@ -119,7 +119,13 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 		return
 	}
 	object, err := remote.Build(remote.Source{
-		Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: int64(e.Len), Aborted: e.Aborted, Snapshot: e.Snapshot,
+		Base:      e.Base,
+		End:       e.End,
+		FirstOpen: e.FirstOpen,
+		Batches:   e,
+		Size:      int64(e.Len),
+		Aborted:   e.Aborted,
+		Snapshot:  e.Snapshot,
 	}, change.LeaderEpoch, b.s.rand.Uint64())
 	if r.failOn(err, "build an object of") {
 		return
@@ -212,7 +218,7 @@ func (r *localReplica) applyLocalRetention() {
 func (r *localReplica) sweep() {
 	b := r.b
 	log, epoch := r.RemoteLog(), r.Epoch()
-	if !r.IsLeader() || r.tasks.sweeping || log == nil && !r.Settings().Tier.Enabled {
+	if !r.IsLeader() || r.tasks.sweeping || (log == nil && !r.Settings().Tier.Enabled) {
 		return
 	}
 	r.tasks.sweeping = true

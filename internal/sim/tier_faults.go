@@ -33,8 +33,13 @@ func isTiered(seed uint64) bool { return seed%1000 >= firstTieredSeed }
 // other plans, because they make a leader restart from the remote log.
 func (p *plan) addTiering(s *scheduler) {
 	p.tiering = tieringPlan{
-		enabled: true, late: s.chance(0.2), localRetentionBytes: pick(s, 0, 256, 1024), localRetentionMs: pick(s, -2, -2, 500),
-		copyLagBytes: pick(s, 0, 0, 0, -1), latencyMax: pick(s, 5*time.Millisecond, 100*time.Millisecond), errorRate: pick(s, 0, 0.02, 0.2),
+		enabled:             true,
+		late:                s.chance(0.2),
+		localRetentionBytes: pick(s, 0, 256, 1024),
+		localRetentionMs:    pick(s, -2, -2, 500),
+		copyLagBytes:        pick(s, 0, 0, 0, -1),
+		latencyMax:          pick(s, 5*time.Millisecond, 100*time.Millisecond),
+		errorRate:           pick(s, 0, 0.02, 0.2),
 	}
 	p.segmentBytes = pick(s, 256, 512, 2048)
 	p.retention = s.chance(0.6)
@@ -74,7 +79,7 @@ func (t *tieringPlan) topicConfigs(topic string) (configs []kmsg.CreateTopicsReq
 	set := func(key, value string) {
 		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: &value})
 	}
-	set(config.RemoteStorageEnableKey, strconv.FormatBool(topic == trimmedTopic || topic == dataTopic && !t.late))
+	set(config.RemoteStorageEnableKey, strconv.FormatBool(topic == trimmedTopic || (topic == dataTopic && !t.late)))
 	set("remote.log.delete.on.disable", "true")
 	set(localRetentionBytesKey, strconv.Itoa(t.localRetentionBytes))
 	set(localRetentionMsKey, strconv.Itoa(t.localRetentionMs))
@@ -93,7 +98,7 @@ const (
 func (sim *simulation) administerTiering() {
 	t := &sim.plan.tiering
 	for _, topic := range []string{dataTopic, compactedTopic, trimmedTopic} {
-		if sim.committed.Topic(topic) == nil || !sim.chance(0.1) && sim.injecting {
+		if sim.committed.Topic(topic) == nil || (!sim.chance(0.1) && sim.injecting) {
 			continue
 		}
 		switch c := sim.topicConfig(sim.committed, topic).Tier; {

@@ -48,7 +48,7 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	}
 	end := moldau.Offset(-1)
 	for s := range log.All() {
-		if s.Base < end || end >= 0 && s.Base > end && !sim.mayHaveGaps(tp) {
+		if s.Base < end || (end >= 0 && s.Base > end && !sim.mayHaveGaps(tp)) {
 			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d", tp, end, s.Base)
 		}
 		end = s.End
@@ -81,7 +81,7 @@ func (sim *simulation) checkObject(l *ledger, keys remote.Partition, log *metada
 		chunk, _ := remote.ReadChunk(ctx, sim.bucket, keys, s, c) // verified above
 		for b := range batches(chunk) {
 			known := l.at(b.BaseOffset())
-			if !sim.plan.lossy && (known == nil || !known.matches(b) && l.name.Topic != compactedTopic) {
+			if !sim.plan.lossy && (known == nil || (!known.matches(b) && l.name.Topic != compactedTopic)) {
 				sim.failf("S1: the remote log of %v has %v, which is not committed", l.name, b)
 			}
 			if b.LastOffset() >= log.Start() && log.EpochAt(b.LastOffset()) != b.LeaderEpoch() {
@@ -253,7 +253,7 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	}
 	differs := func(p commitlog.Producer) bool {
 		b := last[p.ID]
-		return b == nil || b.ProducerEpoch() != p.Epoch || !b.IsControl() && b.LastSequence() != p.LastSequence
+		return b == nil || b.ProducerEpoch() != p.Epoch || (!b.IsControl() && b.LastSequence() != p.LastSequence)
 	}
 	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
 		sim.failf("S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v", r.Name, r.b.id, len(last), producers)

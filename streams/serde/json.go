@@ -61,7 +61,7 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 		case f.Tag.Get("json") == "-" || f.Name == "_" || f.Type.Size() == 0 || f.Type.PkgPath() == "sync":
 		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"): // the state of a generated message
 			key, encoded = false, true
-		case f.IsExported() || f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer):
+		case f.IsExported() || (f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer)):
 			encoded = true
 			if err := checkJSONType(f.Type, key, seen); err != nil {
 				return err

@@ -210,7 +210,7 @@ func (uuid[T]) Decode(b []byte) (T, error) {
 	}
 	rest := id[:]
 	for _, g := range uuidGroups {
-		if _, err := hex.Decode(rest, b[g.at:g.at+2*g.size]); err != nil || g.at > 0 && b[g.at-1] != '-' {
+		if _, err := hex.Decode(rest, b[g.at:g.at+2*g.size]); err != nil || (g.at > 0 && b[g.at-1] != '-') {
 			return T{}, fmt.Errorf("%q is not a UUID", bytes.ToValidUTF8(b, []byte("?")))
 		}
 		rest = rest[g.size:]

@@ -113,7 +113,7 @@ func (b *Batch) Steps() iter.Seq[[]Change] {
 			if c.op != DeleteRange {
 				continue
 			}
-			if from < i && !yield(b.appendSorted(step, from, i)) || !yield([]Change{b.at(i)}) {
+			if (from < i && !yield(b.appendSorted(step, from, i))) || !yield([]Change{b.at(i)}) {
 				return
 			}
 			from = i + 1

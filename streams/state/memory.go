@@ -42,7 +42,7 @@ func (m *Memory) GetMany(keys [][]byte, found func(i int, value []byte)) error {
 		end  []byte // where the next leaf begins
 	)
 	for n, key := range keys {
-		if leaf == nil || end != nil && bytes.Compare(key, end) >= 0 {
+		if leaf == nil || (end != nil && bytes.Compare(key, end) >= 0) {
 			leaf, end = root.leafOf(key)
 		}
 		if i, ok := leaf.search(key); ok {

@@ -105,8 +105,16 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 	t.Helper()
 	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
 	d.cluster.Now = func() time.Time { return d.now }
-	d.config = taskrunner.Config{Application: application, InstanceID: "p", CommitInterval: forever, ExactlyOnce: true, Engine: state.NewMemory(),
-		SessionTimeout: forever, RebalanceTimeout: forever, VerifySerdes: true}
+	d.config = taskrunner.Config{
+		Application:      application,
+		InstanceID:       "p",
+		CommitInterval:   forever,
+		ExactlyOnce:      true,
+		Engine:           state.NewMemory(),
+		SessionTimeout:   forever,
+		RebalanceTimeout: forever,
+		VerifySerdes:     true,
+	}
 	d.config.UnrelatedClock = true
 	for _, o := range opts {
 		o(d)

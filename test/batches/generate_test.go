@@ -71,9 +71,18 @@ func (g generator) batch(frame frame, allowMisnumbered bool) batch {
 	}
 	payload := frame.encode(plain)
 	b.bytes = (&kmsg.RecordBatch{
-		Length: int32(49 + len(payload)), PartitionLeaderEpoch: -1, Magic: 2, Attributes: frame.codec,
-		LastOffsetDelta: int32(claimedCount - 1), FirstTimestamp: base, MaxTimestamp: claimedMax,
-		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(claimedCount), Records: payload,
+		Length:               int32(49 + len(payload)),
+		PartitionLeaderEpoch: -1,
+		Magic:                2,
+		Attributes:           frame.codec,
+		LastOffsetDelta:      int32(claimedCount - 1),
+		FirstTimestamp:       base,
+		MaxTimestamp:         claimedMax,
+		ProducerID:           -1,
+		ProducerEpoch:        -1,
+		FirstSequence:        -1,
+		NumRecords:           int32(claimedCount),
+		Records:              payload,
 	}).AppendTo(nil)
 	binary.BigEndian.PutUint32(b.bytes[17:], crc32.Checksum(b.bytes[21:], crc32.MakeTable(crc32.Castagnoli)))
 	b.description = fmt.Sprintf("%s, %d records (header: %d) of %d bytes, base timestamp %d, max %d (header: %d), misnumbered %t",

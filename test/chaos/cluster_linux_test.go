@@ -87,8 +87,12 @@ func startCluster(t *testing.T, dir string) *cluster {
 	}
 	for id := 1; id <= nodeCount; id++ {
 		n := &node{
-			t: t, id: id, host: c.network.hosts[id], volume: subject.MountVolume(t, volumeMiB),
-			config: filepath.Join(dir, fmt.Sprintf("node%d.properties", id)), logPath: filepath.Join(dir, fmt.Sprintf("node%d.log", id)),
+			t:       t,
+			id:      id,
+			host:    c.network.hosts[id],
+			volume:  subject.MountVolume(t, volumeMiB),
+			config:  filepath.Join(dir, fmt.Sprintf("node%d.properties", id)),
+			logPath: filepath.Join(dir, fmt.Sprintf("node%d.log", id)),
 		}
 		config := fmt.Sprintf("listeners=PLAINTEXT://%s,CONTROLLER://%s:9093\n", n.address(), hostIP(id))
 		if c.certificates != nil {

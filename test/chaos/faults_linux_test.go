@@ -31,7 +31,11 @@ type injection struct {
 func newInjection(r *round, random *rand.Rand) *injection {
 	order := random.Perm(nodeCount)
 	return &injection{
-		round: r, rand: random, a: r.nodes[order[0]], b: r.nodes[order[1]], c: r.nodes[order[2]],
+		round:    r,
+		rand:     random,
+		a:        r.nodes[order[0]],
+		b:        r.nodes[order[1]],
+		c:        r.nodes[order[2]],
 		duration: time.Duration(random.Int64N(int64(7 * time.Second))),
 	}
 }

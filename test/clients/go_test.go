@@ -91,9 +91,14 @@ func TestKafkaGo(t *testing.T) {
 	testClient(t, client{
 		name: "kafka-go",
 		produce: func(t *testing.T, address, topic, codec string, rs []record) {
-			w := &kafkago.Writer{Addr: kafkago.TCP(address), Topic: topic, RequiredAcks: kafkago.RequireAll,
-				Transport:   &kafkago.Transport{}, // the shared transport caches stale topic metadata
-				Compression: byName[codec], BatchTimeout: 20 * time.Millisecond}
+			w := &kafkago.Writer{
+				Addr:         kafkago.TCP(address),
+				Topic:        topic,
+				RequiredAcks: kafkago.RequireAll,
+				Transport:    &kafkago.Transport{}, // the shared transport caches stale topic metadata
+				Compression:  byName[codec],
+				BatchTimeout: 20 * time.Millisecond,
+			}
 			defer w.Close()
 			var send []kafkago.Message
 			for _, r := range rs {

@@ -33,7 +33,9 @@ func (c *cluster) createTopic(name string, replicas ...int32) {
 	c.t.Helper()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = []kmsg.CreateTopicsRequestTopic{{
-		Topic: name, NumPartitions: -1, ReplicationFactor: -1,
+		Topic:             name,
+		NumPartitions:     -1,
+		ReplicationFactor: -1,
 		ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: replicas}},
 	}}
 	resp, err := req.RequestWith(c.context(), c.client())

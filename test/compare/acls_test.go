@@ -83,8 +83,13 @@ func scriptACLs(r *runner) {
 	} {
 		f := anyACL(c.change)
 		r.recordACLs("describe "+c.step, &kmsg.DescribeACLsRequest{
-			ResourceType: f.ResourceType, ResourceName: f.ResourceName, ResourcePatternType: f.ResourcePatternType,
-			Principal: f.Principal, Host: f.Host, Operation: f.Operation, PermissionType: f.PermissionType,
+			ResourceType:        f.ResourceType,
+			ResourceName:        f.ResourceName,
+			ResourcePatternType: f.ResourcePatternType,
+			Principal:           f.Principal,
+			Host:                f.Host,
+			Operation:           f.Operation,
+			PermissionType:      f.PermissionType,
 		})
 	}
 	overlapping := []aclFilter{anyACL(named(prefixed, "ord")), anyACL(named(2, "ordinal")), anyACL(named(literal, "absent"))}

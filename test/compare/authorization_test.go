@@ -308,14 +308,21 @@ func (m *matrix) topicRequests(w writer) {
 	m.send("by id", describe([]metadataTopic{{TopicID: w.ids["grouped"]}, {TopicID: absentID}}), 12, 13)
 	m.send("all topics", &kmsg.DescribeTopicPartitionsRequest{ResponsePartitionLimit: 100})
 	m.send("by name", &kmsg.DescribeTopicPartitionsRequest{
-		ResponsePartitionLimit: 100, Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "grouped"}, {Topic: "grouped-absent"}},
+		ResponsePartitionLimit: 100,
+		Topics:                 []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "grouped"}, {Topic: "grouped-absent"}},
 	})
 	m.send("create", &kmsg.CreateTopicsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []newTopic{topicSpec("grouped-new", 1, 1), topicSpec("grouped", 1, 1)}})
-	m.send("add", &kmsg.CreatePartitionsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []kmsg.CreatePartitionsRequestTopic{
-		{Topic: "grouped", Count: 3}, {Topic: "grouped-absent", Count: 3},
-	}})
+	m.send("add", &kmsg.CreatePartitionsRequest{
+		TimeoutMillis: 10000,
+		ValidateOnly:  true,
+		Topics: []kmsg.CreatePartitionsRequestTopic{
+			{Topic: "grouped", Count: 3}, {Topic: "grouped-absent", Count: 3},
+		},
+	})
 	m.send("absent", &kmsg.DeleteTopicsRequest{
-		TimeoutMillis: 10000, TopicNames: []string{"grouped-absent"}, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: ptr("grouped-absent")}, {TopicID: absentID}},
+		TimeoutMillis: 10000,
+		TopicNames:    []string{"grouped-absent"},
+		Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: ptr("grouped-absent")}, {TopicID: absentID}},
 	})
 	// Each of the following requests needs a topic of its own.
 	var specs []newTopic
@@ -351,9 +358,12 @@ func (m *matrix) clusterRequests() {
 		{16, "subscription", "interval.ms"}, {32, "grouped", "consumer.session.timeout.ms"}} {
 		step, value := fmt.Sprintf("resource %d '%s'", r.kind, r.name), ptr("50000")
 		m.send(step, &kmsg.DescribeConfigsRequest{Resources: []resource{{ResourceType: r.kind, ResourceName: r.name, ConfigNames: []string{r.key}}}})
-		m.send(step, &kmsg.IncrementalAlterConfigsRequest{ValidateOnly: true, Resources: []kmsg.IncrementalAlterConfigsRequestResource{
-			{ResourceType: r.kind, ResourceName: r.name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: r.key, Value: value}}},
-		}})
+		m.send(step, &kmsg.IncrementalAlterConfigsRequest{
+			ValidateOnly: true,
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{
+				{ResourceType: r.kind, ResourceName: r.name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: r.key, Value: value}}},
+			},
+		})
 		if r.name != "" { // Kafka rejects a replacement of the defaults that drops min.insync.replicas
 			m.send(step, &kmsg.AlterConfigsRequest{ValidateOnly: true, Resources: []kmsg.AlterConfigsRequestResource{
 				{ResourceType: r.kind, ResourceName: r.name, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: r.key, Value: value}}},
@@ -364,13 +374,20 @@ func (m *matrix) clusterRequests() {
 	m.send("describe", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "grouped", Partitions: []int32{0}}}})
 	m.send("move", newAlterReplicaLogDirs(dirMove{"/absent", "grouped", []int32{0}}))
 	m.send("elect", &kmsg.ElectLeadersRequest{TimeoutMillis: 10000, Topics: []kmsg.ElectLeadersRequestTopic{{Topic: "grouped", Partitions: []int32{0}}}})
-	m.send("cancel", &kmsg.AlterPartitionAssignmentsRequest{TimeoutMillis: 10000, AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{
-		{Topic: "grouped", Partitions: make([]kmsg.AlterPartitionAssignmentsRequestTopicPartition, 1)},
-	}})
+	m.send("cancel", &kmsg.AlterPartitionAssignmentsRequest{
+		TimeoutMillis:                10000,
+		AllowReplicationFactorChange: true,
+		Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{
+			{Topic: "grouped", Partitions: make([]kmsg.AlterPartitionAssignmentsRequestTopicPartition, 1)},
+		},
+	})
 	m.send("list", kmsg.NewPtrListPartitionReassignmentsRequest())
-	m.send("unknown feature", &kmsg.UpdateFeaturesRequest{TimeoutMillis: 10000, FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{
-		{Feature: "unknown", MaxVersionLevel: 1, UpgradeType: 1},
-	}})
+	m.send("unknown feature", &kmsg.UpdateFeaturesRequest{
+		TimeoutMillis: 10000,
+		FeatureUpdates: []kmsg.UpdateFeaturesRequestFeatureUpdate{
+			{Feature: "unknown", MaxVersionLevel: 1, UpgradeType: 1},
+		},
+	})
 	m.send("describe", &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
 		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 	}})

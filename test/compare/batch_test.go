@@ -83,9 +83,19 @@ func (b batch) bytes() []byte {
 		}
 	}
 	rb := kmsg.RecordBatch{
-		FirstOffset: b.base, Length: int32(49 + len(records)), PartitionLeaderEpoch: -1, Magic: b.magic, Attributes: b.attributes,
-		LastOffsetDelta: int32(len(b.values) - 1), FirstTimestamp: b.timestamp, MaxTimestamp: b.maxTime, ProducerID: b.producer,
-		ProducerEpoch: b.epoch, FirstSequence: b.sequence, NumRecords: int32(len(b.values)), Records: records,
+		FirstOffset:          b.base,
+		Length:               int32(49 + len(records)),
+		PartitionLeaderEpoch: -1,
+		Magic:                b.magic,
+		Attributes:           b.attributes,
+		LastOffsetDelta:      int32(len(b.values) - 1),
+		FirstTimestamp:       b.timestamp,
+		MaxTimestamp:         b.maxTime,
+		ProducerID:           b.producer,
+		ProducerEpoch:        b.epoch,
+		FirstSequence:        b.sequence,
+		NumRecords:           int32(len(b.values)),
+		Records:              records,
 	}
 	raw := rb.AppendTo(nil)
 	if b.beforeCRC != nil {
@@ -137,8 +147,12 @@ func (b batch) encodeMessageSet() []byte {
 }
 
 func compress(codec int16, plain []byte) []byte {
-	c, err := kgo.DefaultCompressor([]kgo.CompressionCodec{codecGzip: kgo.GzipCompression(), codecSnappy: kgo.SnappyCompression(),
-		codecLZ4: kgo.Lz4Compression(), codecZstd: kgo.ZstdCompression()}[codec])
+	c, err := kgo.DefaultCompressor([]kgo.CompressionCodec{
+		codecGzip:   kgo.GzipCompression(),
+		codecSnappy: kgo.SnappyCompression(),
+		codecLZ4:    kgo.Lz4Compression(),
+		codecZstd:   kgo.ZstdCompression(),
+	}[codec])
 	if err != nil {
 		panic(err) // unknown codec
 	}

@@ -67,7 +67,10 @@ func checkExpectedBroker(r *runner) {
 		{"another cluster, with an invalid software name", "-", ptr("other"), 1},
 	} {
 		r.recordAll("api versions expecting "+c.name, &kmsg.ApiVersionsRequest{
-			ClientSoftwareName: c.software, ClientSoftwareVersion: "1.0", ClusterID: c.cluster, NodeID: c.node,
+			ClientSoftwareName:    c.software,
+			ClientSoftwareVersion: "1.0",
+			ClusterID:             c.cluster,
+			NodeID:                c.node,
 		}, 5)
 	}
 }
@@ -170,8 +173,11 @@ func scriptAbsentResources(r *runner) {
 	scriptQuotas(r)
 	r.recordAll("reassignments, all", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000})
 	r.recordAll("reassignments, none", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{}})
-	r.recordAll("reassignments of topics", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{
-		{Topic: "absent", Partitions: []int32{0}}, {Topic: barrierTopic, Partitions: []int32{0, 7}}}})
+	r.recordAll("reassignments of topics", &kmsg.ListPartitionReassignmentsRequest{
+		TimeoutMillis: 1000,
+		Topics: []kmsg.ListPartitionReassignmentsRequestTopic{
+			{Topic: "absent", Partitions: []int32{0}}, {Topic: barrierTopic, Partitions: []int32{0, 7}}},
+	})
 }
 
 func scriptQuotas(r *runner) {

@@ -63,7 +63,7 @@ func (fl *flattener) addStruct(parent string, v reflect.Value) {
 		f := v.Field(i)
 		switch {
 		case skipped[name]:
-		case name == "RecordBatches" || name == "Records" && f.Type() == reflect.TypeFor[[]byte]():
+		case name == "RecordBatches" || (name == "Records" && f.Type() == reflect.TypeFor[[]byte]()):
 			lists = append(lists, i)
 		case f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct, f.Kind() == reflect.Struct,
 			f.Kind() == reflect.Pointer && f.Type().Elem().Kind() == reflect.Struct:
@@ -157,7 +157,7 @@ func (fl *flattener) elementLabel(v reflect.Value, index int) string {
 		}
 		if names[0] == "Topic" && len(parts) == 2 { // prefer the topic name to the ID
 			f := v.FieldByName("Topic")
-			if f.Kind() == reflect.Pointer && !f.IsNil() || f.Kind() == reflect.String && f.Len() > 0 {
+			if (f.Kind() == reflect.Pointer && !f.IsNil()) || (f.Kind() == reflect.String && f.Len() > 0) {
 				parts = parts[:1]
 			} else {
 				parts = parts[1:]

@@ -149,8 +149,11 @@ func (g groupScript) singleMember() {
 	g.recordAll("commit as an unknown member", g.newOffsetCommit("lively", "stranger", generation, 0, 6))
 	g.recordAll("commit without a member id", g.newOffsetCommit("lively", "", -1, 0, 6))
 	g.recordAll("delete while there are members", &kmsg.DeleteGroupsRequest{Groups: []string{"lively", "nobody's", ""}})
-	g.recordAll("delete offsets while there are members", &kmsg.OffsetDeleteRequest{Group: "lively", Topics: []kmsg.OffsetDeleteRequestTopic{
-		{Topic: "grouped", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}}})
+	g.recordAll("delete offsets while there are members", &kmsg.OffsetDeleteRequest{
+		Group: "lively",
+		Topics: []kmsg.OffsetDeleteRequestTopic{
+			{Topic: "grouped", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}}}},
+	})
 	g.recordAll("leave as an unknown member", newLeave("lively", "stranger", nil))
 	g.recordOne("leave", 5, newLeave("lively", member, nil))
 	g.recordAll("leave again", newLeave("lively", member, nil))
@@ -333,8 +336,11 @@ func (g groupScript) standaloneOffsets() {
 	type p = kmsg.OffsetDeleteRequestTopicPartition
 	g.recordAll("delete offsets", &kmsg.OffsetDeleteRequest{Group: "simple", Topics: []kmsg.OffsetDeleteRequestTopic{
 		{Topic: "grouped", Partitions: []p{{Partition: 0}, {Partition: 9}}}, {Topic: "absent", Partitions: []p{{Partition: 0}}}}})
-	g.recordAll("delete offsets of a group that does not exist", &kmsg.OffsetDeleteRequest{Group: "absent", Topics: []kmsg.OffsetDeleteRequestTopic{
-		{Topic: "grouped", Partitions: []p{{Partition: 0}}}}})
+	g.recordAll("delete offsets of a group that does not exist", &kmsg.OffsetDeleteRequest{
+		Group: "absent",
+		Topics: []kmsg.OffsetDeleteRequestTopic{
+			{Topic: "grouped", Partitions: []p{{Partition: 0}}}},
+	})
 	g.recordAll("remaining offsets", g.newOffsetFetch("simple"), 9)
 	g.recordAll("describe a group that has only offsets", &kmsg.DescribeGroupsRequest{Groups: []string{"simple"}})
 }

@@ -124,8 +124,11 @@ func scriptDeleteRecords(r *runner) {
 	for _, offset := range []int64{0, 2, 3, 4, 6} {
 		r.recordAll(fmt.Sprintf("fetch after deletions from %d", offset), newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, offset)}}), 12)
 	}
-	r.recordAll("epochs after deletions", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "o",
-		Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{Partition: 0, CurrentLeaderEpoch: -1}}}}})
+	r.recordAll("epochs after deletions", &kmsg.OffsetForLeaderEpochRequest{
+		ReplicaID: -1,
+		Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "o",
+			Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{Partition: 0, CurrentLeaderEpoch: -1}}}},
+	})
 	deleteRecords("all", "o", p{Partition: 0, Offset: -1})
 	r.recordAll("fetch after all records were deleted", newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 0)}}), 12)
 	r.recordAll("offsets after all records were deleted", newListOffsets("o", atTimestamp(0, -2)), 4, 11)

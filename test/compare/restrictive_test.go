@@ -14,17 +14,26 @@ func scriptRestrictive(r *runner) {
 	r.recordEach("auto-creation disabled", func(int16) kmsg.Request {
 		return &kmsg.MetadataRequest{Topics: topicsByName("absent", "a/b"), AllowAutoTopicCreation: true}
 	})
-	r.recordAll("a topic with the broker defaults", &kmsg.CreateTopicsRequest{TimeoutMillis: 10000, ValidateOnly: true,
-		Topics: []newTopic{topicSpec("validated", -1, -1), topicSpec("validated-too", -1, -1, topicConfig("compression.type", "producer"))}}, 4, 5, 6, 7)
+	r.recordAll("a topic with the broker defaults", &kmsg.CreateTopicsRequest{
+		TimeoutMillis: 10000,
+		ValidateOnly:  true,
+		Topics:        []newTopic{topicSpec("validated", -1, -1), topicSpec("validated-too", -1, -1, topicConfig("compression.type", "producer"))},
+	}, 4, 5, 6, 7)
 	w.addTopic("kept", 3)
 	r.recordEach("deletion disabled", func(int16) kmsg.Request {
 		kept := []kmsg.DeleteTopicsRequestTopic{{Topic: ptr("kept")}, {Topic: ptr("absent")}, {TopicID: absentID}}
 		return &kmsg.DeleteTopicsRequest{TimeoutMillis: 10000, TopicNames: []string{"kept", "absent"}, Topics: kept}
 	})
 	r.recordAll("described", &kmsg.DescribeConfigsRequest{IncludeSynonyms: true, Resources: []resource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "kept"}}}, 4)
-	r.recordAll("broker configs", &kmsg.DescribeConfigsRequest{IncludeSynonyms: true, Resources: []resource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1",
-		ConfigNames: []string{"auto.create.topics.enable", "delete.topic.enable", "num.partitions", "compression.type", "log.message.timestamp.type",
-			"message.max.bytes", "max.request.partition.size.limit", "log.cleanup.policy"}}}}, 4)
+	r.recordAll("broker configs", &kmsg.DescribeConfigsRequest{
+		IncludeSynonyms: true,
+		Resources: []resource{{
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			ResourceName: "1",
+			ConfigNames: []string{"auto.create.topics.enable", "delete.topic.enable", "num.partitions", "compression.type", "log.message.timestamp.type",
+				"message.max.bytes", "max.request.partition.size.limit", "log.cleanup.policy"},
+		}},
+	}, 4)
 	pages := &kmsg.DescribeTopicPartitionsRequest{ResponsePartitionLimit: 1000, Topics: []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "kept"}}}
 	r.recordAll("a page as large as the broker allows", pages)
 	good := newBatch("water", "water")

@@ -235,11 +235,17 @@ func (r *runner) awaitMetadata() {
 	for range 2 {
 		r.barrier++
 		value := strconv.Itoa(100000000 + r.barrier)
-		set := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: barrierTopic,
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "delete.retention.ms", Value: &value}}}
+		set := kmsg.IncrementalAlterConfigsRequestResource{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: barrierTopic,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "delete.retention.ms", Value: &value}},
+		}
 		r.sendUnrecorded(1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{set}})
 		describe := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: barrierTopic, ConfigNames: []string{"delete.retention.ms"}}}}
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: barrierTopic,
+			ConfigNames:  []string{"delete.retention.ms"},
+		}}}
 		for start := time.Now(); ; time.Sleep(2 * time.Millisecond) {
 			resp := r.sendUnrecorded(4, &describe).(*kmsg.DescribeConfigsResponse)
 			if c := resp.Resources[0].Configs; len(c) == 1 && deref(c[0].Value) == value {

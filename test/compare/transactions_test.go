@@ -112,9 +112,15 @@ func (s txnScript) initProducerIDs() {
 
 func newAddPartitions(id string, p producer, topic string, partitions ...int32) *kmsg.AddPartitionsToTxnRequest {
 	return &kmsg.AddPartitionsToTxnRequest{
-		TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: partitions}},
+		TransactionalID: id,
+		ProducerID:      p.id,
+		ProducerEpoch:   p.epoch,
+		Topics:          []kmsg.AddPartitionsToTxnRequestTopic{{Topic: topic, Partitions: partitions}},
 		Transactions: []kmsg.AddPartitionsToTxnRequestTransaction{{
-			TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: partitions}},
+			TransactionalID: id,
+			ProducerID:      p.id,
+			ProducerEpoch:   p.epoch,
+			Topics:          []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: partitions}},
 		}},
 	}
 }
@@ -247,8 +253,11 @@ func (s txnScript) fetchCommitted(when string) {
 		s.recordAll(fmt.Sprintf("fetch %d %s", partition, when), req, 4, 11, 12, 13, 18)
 		p := kmsg.NewListOffsetsRequestTopicPartition()
 		p.Partition, p.Timestamp = partition, -1
-		s.recordAll(fmt.Sprintf("end of %d %s", partition, when), &kmsg.ListOffsetsRequest{ReplicaID: -1, IsolationLevel: 1,
-			Topics: []kmsg.ListOffsetsRequestTopic{{Topic: "x", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}}}, 2, 6, 11)
+		s.recordAll(fmt.Sprintf("end of %d %s", partition, when), &kmsg.ListOffsetsRequest{
+			ReplicaID:      -1,
+			IsolationLevel: 1,
+			Topics:         []kmsg.ListOffsetsRequestTopic{{Topic: "x", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}},
+		}, 2, 6, 11)
 	}
 }
 
@@ -358,8 +367,12 @@ func (s txnScript) memberCommits() {
 
 func newWriteTxnMarkers(p producer, commit bool, epoch int32, version int8, topic string, partitions ...int32) *kmsg.WriteTxnMarkersRequest {
 	return &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
-		ProducerID: p.id, ProducerEpoch: p.epoch, Committed: commit, CoordinatorEpoch: epoch, TransactionVersion: version,
-		Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: topic, Partitions: partitions}},
+		ProducerID:         p.id,
+		ProducerEpoch:      p.epoch,
+		Committed:          commit,
+		CoordinatorEpoch:   epoch,
+		TransactionVersion: version,
+		Topics:             []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: topic, Partitions: partitions}},
 	}}}
 }
 

@@ -126,7 +126,7 @@ func (g *generator) pickHandle(fits func(*handle) bool, create func() *handle) *
 			all = append(all, h)
 		}
 	}
-	if len(all) == 0 || g.chance(5) && len(g.topics) < 3 {
+	if len(all) == 0 || (g.chance(5) && len(g.topics) < 3) {
 		return create()
 	}
 	return all[g.IntN(len(all))]

@@ -49,8 +49,10 @@ func orders(n int) (records []*kgo.Record) {
 	first := time.Now().Truncate(time.Second).Add(-time.Minute - time.Duration(n)*time.Second)
 	for i := range n {
 		records = append(records, &kgo.Record{
-			Topic: "orders", Key: fmt.Append(nil, "customer-", i%17), Timestamp: first.Add(time.Duration(i) * time.Second),
-			Value: fmt.Appendf(nil, `{"order":"A-%04d","total":%d.5,"paid":true,"items":[{"sku":"X1","id":9007199254740993}]}`, i, i%90),
+			Topic:     "orders",
+			Key:       fmt.Append(nil, "customer-", i%17),
+			Timestamp: first.Add(time.Duration(i) * time.Second),
+			Value:     fmt.Appendf(nil, `{"order":"A-%04d","total":%d.5,"paid":true,"items":[{"sku":"X1","id":9007199254740993}]}`, i, i%90),
 		})
 	}
 	return records

@@ -116,7 +116,13 @@ func (w *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 	}
 	for p, offset := range next {
 		w.Record(history.Event{
-			Kind: history.Commit, Client: member, Group: w.group, Generation: generation, From: from, Location: history.Location{Topic: w.topic, Partition: p, Offset: offset}, Result: result,
+			Kind:       history.Commit,
+			Client:     member,
+			Group:      w.group,
+			Generation: generation,
+			From:       from,
+			Location:   history.Location{Topic: w.topic, Partition: p, Offset: offset},
+			Result:     result,
 		})
 	}
 }

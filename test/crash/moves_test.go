@@ -33,8 +33,11 @@ func TestKillNineWhileReplicasMove(t *testing.T) {
 		defer client.Close()
 		for ctx.Err() == nil {
 			req := kmsg.NewPtrAlterReplicaLogDirsRequest()
-			req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{Dir: dirs[rand.IntN(2)], Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{
-				{Topic: topic, Partitions: []int32{rand.Int32N(partitions)}}}}}
+			req.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{
+				Dir: dirs[rand.IntN(2)],
+				Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{
+					{Topic: topic, Partitions: []int32{rand.Int32N(partitions)}}},
+			}}
 			if _, err := client.Broker(1).Request(ctx, req); err == nil {
 				moves++
 			}

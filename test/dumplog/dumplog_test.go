@@ -46,8 +46,12 @@ func createFilledTopic(t *testing.T, address string) filledTopic {
 			for i := range 500 {
 				value[i] = byte('0' + random.IntN(64))
 			}
-			r := &kgo.Record{Topic: w.topic, Key: strconv.AppendInt(nil, int64(w.records), 10), Value: value,
-				Headers: []kgo.RecordHeader{{Key: "n", Value: []byte("1")}}}
+			r := &kgo.Record{
+				Topic:   w.topic,
+				Key:     strconv.AppendInt(nil, int64(w.records), 10),
+				Value:   value,
+				Headers: []kgo.RecordHeader{{Key: "n", Value: []byte("1")}},
+			}
 			w.records++
 			client.Produce(t.Context(), r, func(_ *kgo.Record, err error) {
 				if err != nil {

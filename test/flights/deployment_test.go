@@ -83,7 +83,7 @@ func (d *deployment) runWithFaults(faults []fault) {
 			killedBrokers++
 		}
 		for j, in := range d.instances {
-			if f&killAllInstances != 0 || f&killInstance != 0 && j == i%len(d.instances) {
+			if f&killAllInstances != 0 || (f&killInstance != 0 && j == i%len(d.instances)) {
 				in.restart(f&loseState != 0)
 			}
 		}

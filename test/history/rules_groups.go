@@ -22,8 +22,8 @@ var groupRules = []Rule{
 			valid := newest == nil && p.Offset == -1
 			for _, c := range s.commitsOf(p) {
 				end := s.commitPoint(c)
-				valid = valid || c.Offset == p.Offset && end != nil && end.From < p.To &&
-					(newest == nil || end.Result == Unknown || end.To >= s.commitPoint(newest).From)
+				valid = valid || (c.Offset == p.Offset && end != nil && end.From < p.To &&
+					(newest == nil || end.Result == Unknown || end.To >= s.commitPoint(newest).From))
 			}
 			switch {
 			case valid:

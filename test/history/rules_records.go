@@ -29,7 +29,7 @@ var recordRules = []Rule{
 	}},
 	{"R3", "the log contains only records that were sent", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Log] {
-			if sent := s.sent[e.Value]; sent == nil && e.Source == "" || sent != nil && sent.Result == Failed {
+			if sent := s.sent[e.Value]; (sent == nil && e.Source == "") || (sent != nil && sent.Result == Failed) {
 				report("never sent, or rejected", e)
 			}
 		}
@@ -69,7 +69,7 @@ var recordRules = []Rule{
 			last[e.partition()] = e
 		}
 		s.forEachReadPair(func(before, e *Event) {
-			if want := next[before.Location]; e.Offset <= before.Offset || want != nil && want.Location != e.Location {
+			if want := next[before.Location]; e.Offset <= before.Offset || (want != nil && want.Location != e.Location) {
 				report("the second read does not directly follow the first", before, e)
 			}
 		})

@@ -116,8 +116,13 @@ func writeRecords(t *testing.T, address string, round int, transactions bool) {
 				value[i] = byte('0' + random.IntN(64))
 			}
 			key := fmt.Sprintf("%d.%d.%d", round, i, n)
-			records = append(records, &kgo.Record{Topic: "plain", Partition: int32(n % 3), Key: []byte(key), Value: value,
-				Headers: []kgo.RecordHeader{{Key: "round", Value: strconv.AppendInt(nil, int64(round), 10)}}})
+			records = append(records, &kgo.Record{
+				Topic:     "plain",
+				Partition: int32(n % 3),
+				Key:       []byte(key),
+				Value:     value,
+				Headers:   []kgo.RecordHeader{{Key: "round", Value: strconv.AppendInt(nil, int64(round), 10)}},
+			})
 			if n%2 == 0 {
 				records = append(records, &kgo.Record{Topic: "keyed", Key: fmt.Appendf(nil, "k%d", n%50), Value: append(value, key...)})
 			}

@@ -29,14 +29,19 @@ func StartCluster(t testing.TB, n int, properties ...string) []*Broker {
 	errs := make([]error, n)
 	var starting sync.WaitGroup // no node is ready before a majority runs
 	for i := range n {
-		options := Options{Dir: t.TempDir(), Port: ports[i], Heap: "512m", Properties: append([]string{
-			fmt.Sprint("node.id=", i+1),
-			fmt.Sprintf("listeners=PLAINTEXT://127.0.0.1:%d,CONTROLLER://127.0.0.1:%d", ports[i], ports[n+i]),
-			"controller.quorum.voters=" + strings.Join(voters, ","),
-			fmt.Sprint("offsets.topic.replication.factor=", n),
-			fmt.Sprint("transaction.state.log.replication.factor=", n),
-			fmt.Sprint("transaction.state.log.min.isr=", n/2+1),
-		}, properties...)}
+		options := Options{
+			Dir:  t.TempDir(),
+			Port: ports[i],
+			Heap: "512m",
+			Properties: append([]string{
+				fmt.Sprint("node.id=", i+1),
+				fmt.Sprintf("listeners=PLAINTEXT://127.0.0.1:%d,CONTROLLER://127.0.0.1:%d", ports[i], ports[n+i]),
+				"controller.quorum.voters=" + strings.Join(voters, ","),
+				fmt.Sprint("offsets.topic.replication.factor=", n),
+				fmt.Sprint("transaction.state.log.replication.factor=", n),
+				fmt.Sprint("transaction.state.log.min.isr=", n/2+1),
+			}, properties...),
+		}
 		starting.Go(func() {
 			brokers[i], errs[i] = Run(t.Context(), options)
 			if errs[i] == nil {

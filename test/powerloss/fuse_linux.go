@@ -15,8 +15,10 @@ import (
 func (d *disk) mount(dir string) (unmount func() error, err error) {
 	none := time.Duration(0) // no kernel caching: a power loss invalidates everything
 	server, err := fs.Mount(dir, &inode{disk: d, node: d.root}, &fs.Options{
-		EntryTimeout: &none, AttrTimeout: &none, NegativeTimeout: &none,
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, FsName: "powerloss", Name: "powerloss", MaxWrite: 1 << 20},
+		EntryTimeout:    &none,
+		AttrTimeout:     &none,
+		NegativeTimeout: &none,
+		MountOptions:    fuse.MountOptions{DirectMountStrict: true, FsName: "powerloss", Name: "powerloss", MaxWrite: 1 << 20},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mount FUSE file system (needs root and /dev/fuse): %w", err)

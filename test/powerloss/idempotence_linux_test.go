@@ -95,8 +95,18 @@ func (ip *idempotentProducer) encodeBatch(sequence int32) []byte {
 	r.Length = int32(len(r.AppendTo(nil)) - 1) // a length of 0 takes one byte
 	records := r.AppendTo(nil)
 	now := time.Now().UnixMilli()
-	b := kmsg.RecordBatch{Length: int32(49 + len(records)), PartitionLeaderEpoch: -1, Magic: 2, FirstTimestamp: now, MaxTimestamp: now,
-		ProducerID: ip.id, ProducerEpoch: ip.epoch, FirstSequence: sequence, NumRecords: 1, Records: records}
+	b := kmsg.RecordBatch{
+		Length:               int32(49 + len(records)),
+		PartitionLeaderEpoch: -1,
+		Magic:                2,
+		FirstTimestamp:       now,
+		MaxTimestamp:         now,
+		ProducerID:           ip.id,
+		ProducerEpoch:        ip.epoch,
+		FirstSequence:        sequence,
+		NumRecords:           1,
+		Records:              records,
+	}
 	raw := b.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli)))
 	return raw

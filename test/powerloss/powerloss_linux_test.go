@@ -113,8 +113,18 @@ type harness struct {
 }
 
 func newHarness(t *testing.T, r *rand.Rand) *harness {
-	w := &harness{t: t, rand: r, disk: newDisk(), dir: t.TempDir(), ackedValues: map[location]string{}, readValues: map[location]string{}, sentValues: map[string]struct{}{}, topicExists: map[string]bool{}, epoch: -1,
-		minEndOffsets: map[int32]int64{}}
+	w := &harness{
+		t:             t,
+		rand:          r,
+		disk:          newDisk(),
+		dir:           t.TempDir(),
+		ackedValues:   map[location]string{},
+		readValues:    map[location]string{},
+		sentValues:    map[string]struct{}{},
+		topicExists:   map[string]bool{},
+		epoch:         -1,
+		minEndOffsets: map[int32]int64{},
+	}
 	w.mount()
 	t.Cleanup(func() {
 		if err := w.umount(); err != nil {

@@ -20,9 +20,12 @@ func TestApacheKafka(t *testing.T) {
 		t.Skip("starts a JVM")
 	}
 	subject.SkipIfExternal(t)
-	b := &apacheBroker{options: peers.Options{Dir: t.TempDir(), Heap: "512m",
+	b := &apacheBroker{options: peers.Options{
+		Dir:  t.TempDir(),
+		Heap: "512m",
 		Properties: []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
-			"transaction.abort.timed.out.transaction.cleanup.interval.ms=500"}}}
+			"transaction.abort.timed.out.transaction.cleanup.interval.ms=500"},
+	}}
 	b.Broker = peers.Start(t, b.options.Dir, b.options.Properties...)
 	t.Cleanup(func() { b.Kill() })
 	_, port, err := net.SplitHostPort(b.Address)

@@ -38,12 +38,17 @@ func TestRemainInGroup(t *testing.T) {
 	}
 	for name, remain := range map[string]bool{"returns": true, "leaves": false} {
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
-		app, err := streams.New(topology, streams.Config{ApplicationID: name, Brokers: []string{address}, RemainInGroup: remain, SessionTimeout: time.Minute,
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID:  name,
+			Brokers:        []string{address},
+			RemainInGroup:  remain,
+			SessionTimeout: time.Minute,
 			OnStatus: func(s streams.Status) {
 				if s.Ready && len(s.Running) == 1 {
 					stop()
 				}
-			}})
+			},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -47,10 +47,14 @@ func TestPoisonRecord(t *testing.T) {
 		t.Fatal(err)
 	}
 	began := time.Now()
-	w := startInstance(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, OnFailure: func(f streams.Failure) streams.FailureAction {
-		t.Logf("%s at offset %d of partition %d after %v", f.Operator, f.Offset, f.Partition, time.Since(began))
-		return streams.DeadLetter(dead)
-	}})
+	w := startInstance(t, topology, streams.Config{
+		ApplicationID: t.Name(),
+		Brokers:       []string{address},
+		OnFailure: func(f streams.Failure) streams.FailureAction {
+			t.Logf("%s at offset %d of partition %d after %v", f.Operator, f.Offset, f.Partition, time.Since(began))
+			return streams.DeadLetter(dead)
+		},
+	})
 	readUntil(t, address, out, func(all []plain.Record) string {
 		counts := make(map[string]uint64)
 		for _, r := range all {

@@ -48,13 +48,17 @@ func TestRejectedRecords(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, guarantee := range []streams.Guarantee{streams.ExactlyOnce, streams.AtLeastOnce} {
-		w := startInstance(t, topology, streams.Config{ApplicationID: fmt.Sprint(t.Name(), guarantee), Brokers: []string{address}, Guarantee: guarantee,
+		w := startInstance(t, topology, streams.Config{
+			ApplicationID: fmt.Sprint(t.Name(), guarantee),
+			Brokers:       []string{address},
+			Guarantee:     guarantee,
 			OnFailure: func(f streams.Failure) streams.FailureAction {
 				if !f.Rejected || f.Topic != out {
 					t.Errorf("unexpected failure %+v", f)
 				}
 				return streams.DeadLetter(dead)
-			}})
+			},
+		})
 		rounds := 1 + int(guarantee)
 		readUntil(t, address, out, func(all []plain.Record) string {
 			if len(all) != rounds*good {

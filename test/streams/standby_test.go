@@ -70,8 +70,16 @@ func serveQueries(address, topic, id string) error {
 		return err
 	}
 	url := "http://" + listener.Addr().String()
-	app, err := streams.New(topology, streams.Config{ApplicationID: "queries-" + topic, Brokers: []string{address}, InstanceID: id, Workers: 1,
-		SessionTimeout: session, StandbyReplicas: 1, AcceptableRecoveryLag: acceptableLag, QueryEndpoint: url + "/query"})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID:         "queries-" + topic,
+		Brokers:               []string{address},
+		InstanceID:            id,
+		Workers:               1,
+		SessionTimeout:        session,
+		StandbyReplicas:       1,
+		AcceptableRecoveryLag: acceptableLag,
+		QueryEndpoint:         url + "/query",
+	})
 	if err != nil {
 		return err
 	}
@@ -348,8 +356,8 @@ func warmUp(t *testing.T, address string) {
 				}
 				location, err := q.Locate(t.Context(), word(n))
 				count, _, getErr := q.Get(word(n))
-				if err != nil || owners[location.Active] == nil || location.Active == endpoint && count != 2 ||
-					location.Active != endpoint && !errors.Is(getErr, streams.ErrNotOwner) {
+				if err != nil || owners[location.Active] == nil || (location.Active == endpoint && count != 2) ||
+					(location.Active != endpoint && !errors.Is(getErr, streams.ErrNotOwner)) {
 					return false
 				}
 			}

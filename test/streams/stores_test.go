@@ -40,7 +40,7 @@ func checkStores(t *testing.T, address string, ts topics, counters ...*counter) 
 				if want := s.replay(records, end); !maps.Equal(got, want) {
 					t.Errorf("%s-%d has %d rows before offset %d, which differ from the %d rows of counter %d", s.changelog, p, len(want), end, len(got), i)
 				}
-				caughtUp = caughtUp || len(records) > 0 && end > records[len(records)-1].Offset
+				caughtUp = caughtUp || (len(records) > 0 && end > records[len(records)-1].Offset)
 			}
 			if !caughtUp {
 				t.Errorf("no counter has all %d records of %s-%d", len(records), s.changelog, p)

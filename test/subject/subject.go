@@ -182,10 +182,15 @@ func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress stri
 	if err != nil {
 		t.Fatal(err)
 	}
-	b = &Broker{Address: addresses[0], Dir: t.TempDir(), output: &outputBuffer{}, configs: append([]string{
-		"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0],
-		"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
-	}, configs...)}
+	b = &Broker{
+		Address: addresses[0],
+		Dir:     t.TempDir(),
+		output:  &outputBuffer{},
+		configs: append([]string{
+			"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0],
+			"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
+		}, configs...),
+	}
 	if err := b.startProcess(); err != nil {
 		t.Fatal(err)
 	}

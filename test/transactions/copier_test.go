@@ -103,8 +103,14 @@ func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to strin
 		next[at] = r.Offset + 1
 		at.Offset = r.Offset
 		c.Record(history.Event{Kind: history.Read, Client: c.name, Location: at, Value: string(r.Value)})
-		sent := history.Event{Kind: history.Send, Client: c.name, ID: "copier", Txn: c.txnNumber, From: history.Now(),
-			Value: fmt.Sprintf("copy of %s, transaction %d of %s", r.Value, c.txnNumber, c.name)}
+		sent := history.Event{
+			Kind:   history.Send,
+			Client: c.name,
+			ID:     "copier",
+			Txn:    c.txnNumber,
+			From:   history.Now(),
+			Value:  fmt.Sprintf("copy of %s, transaction %d of %s", r.Value, c.txnNumber, c.name),
+		}
 		promise := produced.Promise()
 		c.session.Produce(ctx, &kgo.Record{Topic: to, Partition: r.Partition, Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
 			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}

@@ -41,8 +41,16 @@ func createHangingTransaction(t *testing.T, address, topic string, partition int
 	now := time.Now().UnixMilli()
 	const transactional = 0x10
 	batch := kmsg.RecordBatch{
-		Length: int32(49 + len(records)), PartitionLeaderEpoch: -1, Magic: 2, Attributes: transactional, FirstTimestamp: now, MaxTimestamp: now,
-		ProducerID: producer, ProducerEpoch: epoch, NumRecords: 1, Records: records,
+		Length:               int32(49 + len(records)),
+		PartitionLeaderEpoch: -1,
+		Magic:                2,
+		Attributes:           transactional,
+		FirstTimestamp:       now,
+		MaxTimestamp:         now,
+		ProducerID:           producer,
+		ProducerEpoch:        epoch,
+		NumRecords:           1,
+		Records:              records,
 	}
 	raw := batch.AppendTo(nil)
 	binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(raw[21:], crc32.MakeTable(crc32.Castagnoli)))

@@ -39,8 +39,11 @@ func TestKafkaStreams(t *testing.T) {
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
 	from := subject.CreateTopic(t, b.Address, partitions)
 	to := subject.CreateTopic(t, b.Address, partitions)
-	c := &copier{t: t, args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
-		b.Address, from, to, t.TempDir()}}
+	c := &copier{
+		t: t,
+		args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
+			b.Address, from, to, t.TempDir()},
+	}
 	c.start()
 	t.Cleanup(func() {
 		c.kill()

@@ -124,7 +124,7 @@ type pauser struct {
 
 func (p *pauser) shouldPause(at pausePoint) bool {
 	n := p.transaction.Load()
-	return p.zombiePoint != "" && (n == 1 && at == amidRecords || n == 2 && at == p.zombiePoint)
+	return p.zombiePoint != "" && ((n == 1 && at == amidRecords) || (n == 2 && at == p.zombiePoint))
 }
 
 // maybePause blocks until SIGCONT if the copier should pause at this point.

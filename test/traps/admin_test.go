@@ -150,8 +150,11 @@ func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
 	})
 	set := func(name, value string) kmsg.IncrementalAlterConfigsResponseResource {
 		alter := kmsg.NewPtrIncrementalAlterConfigsRequest()
-		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic.Topic,
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}}}}
+		alter.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: topic.Topic,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Value: &value}},
+		}}
 		return roundTrip[*kmsg.IncrementalAlterConfigsResponse](c, 1, alter).Resources[0]
 	}
 	for _, k := range topicKeys {
@@ -174,8 +177,12 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 			value := "12345"
 			req := kmsg.NewPtrCreateTopicsRequest()
 			req.TimeoutMillis, req.ValidateOnly = 10_000, validate
-			req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: uniqueName(t), NumPartitions: 2, ReplicationFactor: -1,
-				Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: &value}}}}
+			req.Topics = []kmsg.CreateTopicsRequestTopic{{
+				Topic:             uniqueName(t),
+				NumPartitions:     2,
+				ReplicationFactor: -1,
+				Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: &value}},
+			}}
 			created := roundTrip[*kmsg.CreateTopicsResponse](c, v, req).Topics[0]
 			if created.ErrorCode != 0 || created.NumPartitions != 2 || created.ReplicationFactor != 1 {
 				t.Fatalf("CreateTopics v%d: %+v", v, created)
@@ -193,7 +200,7 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 					want, source = value, sourceTopic
 				}
 				config, ok := got[k.name]
-				if !ok || stringOrEmpty(config.Value) != want || config.Source != source && k.name != minISRKey {
+				if !ok || stringOrEmpty(config.Value) != want || (config.Source != source && k.name != minISRKey) {
 					t.Errorf("v%d: %s is %q from source %d, want %q from source %d", v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
 				}
 			}
@@ -209,8 +216,11 @@ func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 	for v := range int16(3) {
 		value := fmt.Sprint(5000 + v)
 		req := kmsg.NewPtrAlterConfigsRequest()
-		req.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic,
-			Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}}}}
+		req.Resources = []kmsg.AlterConfigsRequestResource{{
+			ResourceType: kmsg.ConfigResourceTypeTopic,
+			ResourceName: topic,
+			Configs:      []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}},
+		}}
 		req.ValidateOnly = true
 		expectEqual(t, "error with ValidateOnly", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
 		now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]

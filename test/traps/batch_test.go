@@ -61,9 +61,18 @@ func (b batch) bytes() []byte {
 		records = b.compress(records)
 	}
 	rb := kmsg.RecordBatch{
-		Length: int32(49 + len(records)), PartitionLeaderEpoch: b.leaderEpoch, Magic: 2, Attributes: b.codec,
-		LastOffsetDelta: int32(len(b.values) - 1), FirstTimestamp: b.timestampMs, MaxTimestamp: b.timestampMs,
-		ProducerID: -1, ProducerEpoch: -1, FirstSequence: -1, NumRecords: int32(len(b.values)), Records: records,
+		Length:               int32(49 + len(records)),
+		PartitionLeaderEpoch: b.leaderEpoch,
+		Magic:                2,
+		Attributes:           b.codec,
+		LastOffsetDelta:      int32(len(b.values) - 1),
+		FirstTimestamp:       b.timestampMs,
+		MaxTimestamp:         b.timestampMs,
+		ProducerID:           -1,
+		ProducerEpoch:        -1,
+		FirstSequence:        -1,
+		NumRecords:           int32(len(b.values)),
+		Records:              records,
 	}
 	if b.idempotent {
 		rb.ProducerID = b.producer

@@ -185,7 +185,7 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 					}
 					p := resp.Topics[0].Partitions[0]
 					end := int64(records)
-					if p.ErrorCode != 0 || p.HighWatermark != end || p.LastStableOffset != end || v >= 5 && p.LogStartOffset != 0 {
+					if p.ErrorCode != 0 || p.HighWatermark != end || p.LastStableOffset != end || (v >= 5 && p.LogStartOffset != 0) {
 						t.Errorf("v%d, session epoch %d, isolation %d: %+v, want end %d", v, epoch, isolation, p, end)
 					}
 				}

@@ -107,7 +107,7 @@ func TestX5MetadataV0AsAProbe(t *testing.T) {
 	all := roundTrip[*kmsg.MetadataResponse](c, 0, req)
 	found := false
 	for _, m := range all.Topics {
-		found = found || *m.Topic == topic && len(m.Partitions) == 2
+		found = found || (*m.Topic == topic && len(m.Partitions) == 2)
 	}
 	if !found || len(all.Brokers) != 1 {
 		t.Errorf("Metadata v0 of all topics: %d brokers, topic found: %v", len(all.Brokers), found)

@@ -117,7 +117,7 @@ func (r *results) windows() {
 	for start, auctions := range counts {
 		var hot nexmark.Hot
 		for id, n := range auctions {
-			if n > hot.Bids || n == hot.Bids && id < hot.Auction {
+			if n > hot.Bids || (n == hot.Bids && id < hot.Auction) {
 				hot = nexmark.Hot{Auction: id, Bids: n}
 			}
 		}

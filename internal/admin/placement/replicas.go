@@ -61,7 +61,7 @@ func (c *cluster) balanceReplicas() {
 	efficient := func(p *partition, from, to *broker) bool {
 		size := float64(p.Bytes)
 		return p.Bytes == 0 || p.copies(to) <= p.copies(from) ||
-			float64(from.bytes)-size/2 >= c.bytes.mean && float64(to.bytes)+size/2 <= c.bytes.mean
+			(float64(from.bytes)-size/2 >= c.bytes.mean && float64(to.bytes)+size/2 <= c.bytes.mean)
 	}
 	// Partitions of one topic usually have similar traffic, so spreading each topic evens that out.
 	spreadsTopic := func(p *partition, from, to *broker) bool {

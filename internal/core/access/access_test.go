@@ -72,13 +72,13 @@ func TestOnlySuperUsersBeforeLoading(t *testing.T) {
 func decideFromList(acls []ACL, open bool, a Action) bool {
 	var found, allowed bool
 	for _, r := range acls {
-		if r.Resource != a.Resource || !(r.Pattern == Literal && (r.Name == a.Name || r.Name == "*") ||
-			r.Pattern == Prefixed && strings.HasPrefix(a.Name, r.Name)) {
+		if r.Resource != a.Resource || !((r.Pattern == Literal && (r.Name == a.Name || r.Name == "*")) ||
+			(r.Pattern == Prefixed && strings.HasPrefix(a.Name, r.Name))) {
 			continue
 		}
 		found = true
 		inRange := strings.Contains(r.Host, "/") && netip.MustParsePrefix(r.Host).Contains(netip.MustParseAddr(a.Host))
-		if r.Principal != a.Principal && r.Principal != "User:*" || r.Host != "*" && r.Host != a.Host && !inRange {
+		if (r.Principal != a.Principal && r.Principal != "User:*") || (r.Host != "*" && r.Host != a.Host && !inRange) {
 			continue
 		}
 		named := r.Operation == All || r.Operation == a.Operation
@@ -86,9 +86,9 @@ func decideFromList(acls []ACL, open bool, a Action) bool {
 		if r.Permission == Deny && named {
 			return false
 		}
-		allowed = allowed || r.Permission == Allow && (named || implied)
+		allowed = allowed || (r.Permission == Allow && (named || implied))
 	}
-	return allowed || !found && open
+	return allowed || (!found && open)
 }
 
 // TestIndexMatchesList adds and removes random ACLs with overlapping names, and compares every
@@ -106,7 +106,9 @@ func TestIndexMatchesList(t *testing.T) {
 			return Action{
 				Principal: rapid.SampledFrom([]string{"User:a", "User:b"}).Draw(t, "principal"),
 				Host:      rapid.SampledFrom([]string{"10.0.0.1", "10.0.1.1"}).Draw(t, "host"),
-				Operation: rapid.SampledFrom(ops).Draw(t, "op"), Resource: resources.Draw(t, "resource"), Name: names.Draw(t, "name"),
+				Operation: rapid.SampledFrom(ops).Draw(t, "op"),
+				Resource:  resources.Draw(t, "resource"),
+				Name:      names.Draw(t, "name"),
 			}
 		}
 		t.Repeat(map[string]func(*rapid.T){
@@ -147,7 +149,7 @@ func TestIndexMatchesList(t *testing.T) {
 				want := slices.ContainsFunc(append(slices.Clone(list), ACL{}), func(r ACL) bool {
 					exact, longer := a, a
 					exact.Name, longer.Name = r.Name, r.Name+"z"
-					return decideFromList(list, p.AllowIfNoACL, longer) || r.Name != "" && decideFromList(list, p.AllowIfNoACL, exact)
+					return decideFromList(list, p.AllowIfNoACL, longer) || (r.Name != "" && decideFromList(list, p.AllowIfNoACL, exact))
 				})
 				if d := p.Decide(&x, a); d.Allowed != want {
 					t.Fatalf("%+v: %+v", a, d)

@@ -173,7 +173,7 @@ func (f Filter) Check() error {
 
 // Matches reports whether the filter selects a.
 func (f Filter) Matches(a ACL) bool {
-	matchesName := f.Name == nil || *f.Name == a.Name || f.Pattern == Match && a.appliesTo(*f.Name)
+	matchesName := f.Name == nil || *f.Name == a.Name || (f.Pattern == Match && a.appliesTo(*f.Name))
 	return matchesName &&
 		(f.Resource == AnyResource || f.Resource == a.Resource) &&
 		(f.Pattern == AnyPattern || f.Pattern == Match || f.Pattern == a.Pattern) &&

@@ -20,8 +20,13 @@ func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() id
 	created := map[access.ACL]bool{}
 	for i, c := range req.Creations {
 		r := &schema.AccessControl{
-			ResourceType: int8(c.ResourceType), Resource: c.ResourceName, Pattern: int8(patternOf(c.ResourcePatternType, req.Version)),
-			Principal: c.Principal, Host: c.Host, Operation: int8(c.Operation), Permission: int8(c.PermissionType),
+			ResourceType: int8(c.ResourceType),
+			Resource:     c.ResourceName,
+			Pattern:      int8(patternOf(c.ResourcePatternType, req.Version)),
+			Principal:    c.Principal,
+			Host:         c.Host,
+			Operation:    int8(c.Operation),
+			Permission:   int8(c.PermissionType),
 		}
 		a := metadata.ACLOf(r)
 		if err := a.Check(); err != nil {
@@ -51,15 +56,25 @@ func DeleteACLs(im *metadata.Image, req *kmsg.DeleteACLsRequest) (*kmsg.DeleteAC
 	d := aclDeletion{im: im, deleted: map[access.ACL]bool{}}
 	for i, f := range req.Filters {
 		matches, apiErr := d.delete(access.Filter{
-			Resource: access.Resource(f.ResourceType), Pattern: patternOf(f.ResourcePatternType, req.Version), Name: f.ResourceName,
-			Principal: f.Principal, Host: f.Host, Operation: access.Operation(f.Operation), Permission: access.Permission(f.PermissionType),
+			Resource:   access.Resource(f.ResourceType),
+			Pattern:    patternOf(f.ResourcePatternType, req.Version),
+			Name:       f.ResourceName,
+			Principal:  f.Principal,
+			Host:       f.Host,
+			Operation:  access.Operation(f.Operation),
+			Permission: access.Permission(f.PermissionType),
 		})
 		out := &resp.Results[i]
 		apiErr.writeTo(&out.ErrorCode, &out.ErrorMessage)
 		for _, a := range matches {
 			out.MatchingACLs = append(out.MatchingACLs, kmsg.DeleteACLsResponseResultMatchingACL{
-				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
-				Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+				ResourceType:        kmsg.ACLResourceType(a.Resource),
+				ResourceName:        a.Name,
+				ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				Principal:           a.Principal,
+				Host:                a.Host,
+				Operation:           kmsg.ACLOperation(a.Operation),
+				PermissionType:      kmsg.ACLPermissionType(a.Permission),
 			})
 		}
 	}
@@ -108,8 +123,13 @@ func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
 func DescribeACLs(im *metadata.Image, req *kmsg.DescribeACLsRequest) *kmsg.DescribeACLsResponse {
 	resp := req.ResponseKind().(*kmsg.DescribeACLsResponse)
 	f := access.Filter{
-		Resource: access.Resource(req.ResourceType), Pattern: patternOf(req.ResourcePatternType, req.Version), Name: req.ResourceName,
-		Principal: req.Principal, Host: req.Host, Operation: access.Operation(req.Operation), Permission: access.Permission(req.PermissionType),
+		Resource:   access.Resource(req.ResourceType),
+		Pattern:    patternOf(req.ResourcePatternType, req.Version),
+		Name:       req.ResourceName,
+		Principal:  req.Principal,
+		Host:       req.Host,
+		Operation:  access.Operation(req.Operation),
+		Permission: access.Permission(req.PermissionType),
 	}
 	if err := f.Check(); err != nil {
 		apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
@@ -119,12 +139,17 @@ func DescribeACLs(im *metadata.Image, req *kmsg.DescribeACLsRequest) *kmsg.Descr
 	for _, a := range im.ACLs().Select(f) {
 		if a.Resource != last.Resource || a.Name != last.Name || a.Pattern != last.Pattern {
 			resp.Resources = append(resp.Resources, kmsg.DescribeACLsResponseResource{
-				ResourceType: kmsg.ACLResourceType(a.Resource), ResourceName: a.Name, ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
+				ResourceType:        kmsg.ACLResourceType(a.Resource),
+				ResourceName:        a.Name,
+				ResourcePatternType: kmsg.ACLResourcePatternType(a.Pattern),
 			})
 		}
 		out := &resp.Resources[len(resp.Resources)-1]
 		out.ACLs = append(out.ACLs, kmsg.DescribeACLsResponseResourceACL{
-			Principal: a.Principal, Host: a.Host, Operation: kmsg.ACLOperation(a.Operation), PermissionType: kmsg.ACLPermissionType(a.Permission),
+			Principal:      a.Principal,
+			Host:           a.Host,
+			Operation:      kmsg.ACLOperation(a.Operation),
+			PermissionType: kmsg.ACLPermissionType(a.Permission),
 		})
 		last = a
 	}

@@ -19,8 +19,13 @@ func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image,
 	req := &kmsg.CreateACLsRequest{Version: 3}
 	for i := range n {
 		req.Creations = append(req.Creations, kmsg.CreateACLsRequestCreation{
-			ResourceType: kmsg.ACLResourceTypeTopic, ResourceName: fmt.Sprint(prefix, i), ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-			Principal: "User:" + prefix, Host: "*", Operation: kmsg.ACLOperationRead, PermissionType: kmsg.ACLPermissionTypeAllow,
+			ResourceType:        kmsg.ACLResourceTypeTopic,
+			ResourceName:        fmt.Sprint(prefix, i),
+			ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+			Principal:           "User:" + prefix,
+			Host:                "*",
+			Operation:           kmsg.ACLOperationRead,
+			PermissionType:      kmsg.ACLPermissionTypeAllow,
 		})
 	}
 	next := uint64(im.ACLCount())
@@ -59,8 +64,11 @@ func TestLargeACLRequests(t *testing.T) {
 		left      int
 	}{{nil, errcode.InvalidRequest, operationRecordsMax + 1}, {kmsg.StringPtr("User:a"), errcode.None, 1}, {nil, errcode.None, 0}} {
 		resp, recs := DeleteACLs(im, &kmsg.DeleteACLsRequest{Version: 3, Filters: []kmsg.DeleteACLsRequestFilter{{
-			ResourceType: kmsg.ACLResourceTypeAny, ResourcePatternType: kmsg.ACLResourcePatternTypeAny, Principal: c.principal,
-			Operation: kmsg.ACLOperationAny, PermissionType: kmsg.ACLPermissionTypeAny,
+			ResourceType:        kmsg.ACLResourceTypeAny,
+			ResourcePatternType: kmsg.ACLResourcePatternTypeAny,
+			Principal:           c.principal,
+			Operation:           kmsg.ACLOperationAny,
+			PermissionType:      kmsg.ACLPermissionTypeAny,
 		}}})
 		im = applyEntry(im, recs)
 		if got := errcode.Code(resp.Results[0].ErrorCode); got != c.want || im.ACLCount() != c.left {

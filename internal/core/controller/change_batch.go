@@ -41,8 +41,11 @@ type brokerSetting struct {
 
 func newChangeBatch(im *metadata.Image, s *Sessions) *changeBatch {
 	b := &changeBatch{
-		im: im, sessions: s,
-		brokers: map[ident.BrokerID]*metadata.Broker{}, defaults: map[brokerSetting]string{}, claimed: map[partitionKey]bool{},
+		im:       im,
+		sessions: s,
+		brokers:  map[ident.BrokerID]*metadata.Broker{},
+		defaults: map[brokerSetting]string{},
+		claimed:  map[partitionKey]bool{},
 	}
 	for broker := range im.Brokers() {
 		b.brokers[broker.ID] = broker

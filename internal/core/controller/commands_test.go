@@ -94,7 +94,7 @@ func checkTopics(t *rapid.T, before, after *metadata.Image, deleted map[string]b
 		}
 	}
 	for topic := range before.Topics() {
-		if got := after.Topic(topic.Name); deleted[topic.Name] != (got == nil) || got != nil && got != topic {
+		if got := after.Topic(topic.Name); deleted[topic.Name] != (got == nil) || (got != nil && got != topic) {
 			t.Fatalf("%q was %+v and is %+v", topic.Name, topic, got)
 		}
 	}

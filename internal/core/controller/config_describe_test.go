@@ -17,7 +17,8 @@ func TestDescribeConfigsLimitsUnconfiguredResources(t *testing.T) {
 	for i := range 10_002 {
 		kind := []schema.ResourceType{schema.GroupResource, schema.ClientMetricsResource}[i%2]
 		req.Resources = append(req.Resources, kmsg.DescribeConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceType(kind), ResourceName: strconv.Itoa(i),
+			ResourceType: kmsg.ConfigResourceType(kind),
+			ResourceName: strconv.Itoa(i),
 		})
 	}
 	for i, r := range DescribeConfigs(im, req, env, nil).Resources {

@@ -139,7 +139,12 @@ func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.Sc
 	stored := newHash()
 	stored.Write(key("Client Key"))
 	return &schema.ScramCredential{
-		User: u.Name, Mechanism: u.Mechanism, Salt: slices.Clone(u.Salt), StoredKey: stored.Sum(nil), ServerKey: key("Server Key"), Iterations: u.Iterations,
+		User:       u.Name,
+		Mechanism:  u.Mechanism,
+		Salt:       slices.Clone(u.Salt),
+		StoredKey:  stored.Sum(nil),
+		ServerKey:  key("Server Key"),
+		Iterations: u.Iterations,
 	}, nil
 }
 

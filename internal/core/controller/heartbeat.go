@@ -39,8 +39,11 @@ func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Se
 	}
 	logReports, reported := parseLogReports(req)
 	s.brokers[b.ID] = session{
-		contacted: true, lastContact: s.clock, metadataOffset: moldau.Offset(req.CurrentMetadataOffset),
-		shutdownOffset: s.brokers[b.ID].shutdownOffset, logReports: logReports,
+		contacted:      true,
+		lastContact:    s.clock,
+		metadataOffset: moldau.Offset(req.CurrentMetadataOffset),
+		shutdownOffset: s.brokers[b.ID].shutdownOffset,
+		logReports:     logReports,
 	}
 	resp.IsCaughtUp = req.CurrentMetadataOffset >= int64(b.Epoch)
 

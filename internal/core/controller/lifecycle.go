@@ -154,7 +154,7 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 		l.state = CatchingUp
 	}
 	due := !now.Before(l.deadline)
-	if l.inFlight || l.state >= Stopped || !due && (l.backoff > 0 || l.state == Registering) {
+	if l.inFlight || l.state >= Stopped || (!due && (l.backoff > 0 || l.state == Registering)) {
 		return nil
 	}
 	if l.state == Registering {
@@ -186,7 +186,9 @@ func (l *Lifecycle) lostRegistration(im *metadata.Image) error {
 // news summarizes status. self is the broker's registration, or nil if the Image does not have it.
 func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNews {
 	n := heartbeatNews{
-		wantUnfence: status.Ready && self != nil, wantShutdown: l.state == ShuttingDown, offlineDirs: len(status.OfflineDirs),
+		wantUnfence:  status.Ready && self != nil,
+		wantShutdown: l.state == ShuttingDown,
+		offlineDirs:  len(status.OfflineDirs),
 	}
 	n.controllerEpoch = cmp.Or(status.ControllerEpoch, l.sent.controllerEpoch)
 	for _, dir := range status.CordonedDirs {
@@ -198,7 +200,7 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 	n.fenced = self.Fenced
 	awaited := status.Image.LeaderlessCount() > 0
 	for b := range status.Image.Brokers() {
-		awaited = awaited || b.ShuttingDown && !b.Fenced
+		awaited = awaited || (b.ShuttingDown && !b.Fenced)
 		if status.SeeksClock && b.Active() && b.ID != self.ID {
 			n.otherBrokers++
 		}
@@ -341,7 +343,7 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 
 func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 	code := errcode.Code(resp.ErrorCode)
-	if l.state == ShuttingDown && (code == errcode.StaleBrokerEpoch || code == errcode.None && resp.ShouldShutdown) {
+	if l.state == ShuttingDown && (code == errcode.StaleBrokerEpoch || (code == errcode.None && resp.ShouldShutdown)) {
 		l.state = Stopped
 	}
 	if code != errcode.None {

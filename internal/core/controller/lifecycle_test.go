@@ -23,7 +23,11 @@ func newLifecycleTest(t *testing.T, clusterID string) *lifecycleTest {
 	s := newScriptState(t)
 	s.apply(Bootstrap())
 	r := Registration{
-		ClusterID: clusterID, Broker: 1, Incarnation: ident.UUID{9}, LogDirs: []ident.DirectoryID{testDirectory(1, 0)}, SessionTimeout: sessionTimeout,
+		ClusterID:      clusterID,
+		Broker:         1,
+		Incarnation:    ident.UUID{9},
+		LogDirs:        []ident.DirectoryID{testDirectory(1, 0)},
+		SessionTimeout: sessionTimeout,
 	}
 	return &lifecycleTest{scriptState: s, l: NewLifecycle(r, 2*time.Second), status: BrokerStatus{Image: s.im}}
 }

@@ -44,8 +44,16 @@ type partitionChange struct {
 func (b *changeBatch) change(t *metadata.Topic, index int32) *partitionChange {
 	p := t.Partitions[index]
 	return &partitionChange{
-		batch: b, topic: t, index: index, old: p, ReassignmentAndELR: p.ReassignmentAndELR(),
-		replicas: p.Replicas, directories: p.Directories, isr: p.ISR, leader: p.Leader, recovering: p.Recovering,
+		batch:              b,
+		topic:              t,
+		index:              index,
+		old:                p,
+		ReassignmentAndELR: p.ReassignmentAndELR(),
+		replicas:           p.Replicas,
+		directories:        p.Directories,
+		isr:                p.ISR,
+		leader:             p.Leader,
+		recovering:         p.Recovering,
 	}
 }
 
@@ -185,7 +193,10 @@ func (c *partitionChange) addRecord() {
 	old, extra := c.old, c.old.ReassignmentAndELR()
 	size := 0 // an upper bound of the encoded lists
 	r := schema.PartitionChange{
-		TopicID: c.topic.ID, Partition: c.index, Leader: schema.NoLeaderChange, Recovering: schema.NoRecoveryChange,
+		TopicID:      c.topic.ID,
+		Partition:    c.index,
+		Leader:       schema.NoLeaderChange,
+		Recovering:   schema.NoRecoveryChange,
 		Replicas:     ifChanged(old.Replicas, c.replicas, 4, &size),
 		Directories:  ifChanged(old.Directories, c.directories, 16, &size),
 		ISR:          ifChanged(old.ISR, c.isr, 4, &size),

@@ -24,7 +24,7 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 		if req.Topic != "" && t.Name != req.Topic {
 			break
 		}
-		if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) || req.Topic == "" && !allowed(t.Name) {
+		if (!im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID)) || (req.Topic == "" && !allowed(t.Name)) {
 			continue
 		}
 		at := schema.RemoteCursor{Topic: t.Name}
@@ -57,8 +57,15 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 func describeRemoteLog(im *metadata.Image, t *metadata.Topic, at schema.RemoteCursor, n int) schema.RemoteLogDescription {
 	log := im.RemoteLog(t.ID, at.Partition)
 	d := schema.RemoteLogDescription{
-		Page: log.Page(int(at.Segment), n), Name: t.Name, Tiered: im.Tiered(t.Name),
-		Version: log.Version(), End: log.End(), Segments: int32(log.Len()), Bytes: log.Bytes(), FirstTimestamp: -1, LastTimestamp: -1,
+		Page:           log.Page(int(at.Segment), n),
+		Name:           t.Name,
+		Tiered:         im.Tiered(t.Name),
+		Version:        log.Version(),
+		End:            log.End(),
+		Segments:       int32(log.Len()),
+		Bytes:          log.Bytes(),
+		FirstTimestamp: -1,
+		LastTimestamp:  -1,
 	}
 	d.Page.Topic, d.Page.Partition, d.Page.LeaderEpoch = t.ID, at.Partition, t.Partitions[at.Partition].LeaderEpoch
 	if o := im.Ownership(t.ID); o.ReadOnly {

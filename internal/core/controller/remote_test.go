@@ -27,7 +27,10 @@ var tieredID = ident.TopicID{7}
 
 func brokerWithStore(id ident.BrokerID) *schema.RegisterBroker {
 	return &schema.RegisterBroker{
-		Broker: id, Epoch: 1, Features: SupportedFeatures(), Settings: []schema.Setting{{Name: config.RemoteStorageURLKey, Value: "s3://b"}},
+		Broker:   id,
+		Epoch:    1,
+		Features: SupportedFeatures(),
+		Settings: []schema.Setting{{Name: config.RemoteStorageURLKey, Value: "s3://b"}},
 	}
 }
 
@@ -59,7 +62,7 @@ func (c *tieredCluster) alter(name, configs, want string) {
 	}
 	resp, recs := AlterConfigs(c.im, &kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{r}}, c.env)
 	got := resp.Resources[0].ErrorMessage
-	if (got == nil) != (want == "") || got != nil && !strings.Contains(*got, want) {
+	if (got == nil) != (want == "") || (got != nil && !strings.Contains(*got, want)) {
 		c.Fatalf("%s %s: got %s, want %q", name, configs, formatMessage(got), want)
 	}
 	c.apply(recs...)
@@ -187,8 +190,10 @@ func (c *tieredCluster) attach(name string, want errcode.Code, req schema.Remote
 	c.Helper()
 	req.TopicID = tieredID
 	rt, recs := AttachRemoteLogs(c.im, &kmsg.CreateTopicsRequestTopic{
-		Topic: name, NumPartitions: 1, ReplicationFactor: 2,
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: config.RemoteStorageEnableKey, Value: new("true")}},
+		Topic:             name,
+		NumPartitions:     1,
+		ReplicationFactor: 2,
+		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: config.RemoteStorageEnableKey, Value: new("true")}},
 	}, &req, c.env)
 	if errcode.Code(rt.ErrorCode) != want {
 		c.Fatalf("attach %+v: got %s, want %v", req, formatMessage(rt.ErrorMessage), want)
@@ -200,8 +205,9 @@ func TestAttachRemoteLogs(t *testing.T) {
 	c := newTieredCluster(t)
 	first := schema.RemoteAttach{Restart: true, Pages: []metadata.RemoteLogChange{upload(5, 0, 10)}}
 	last := schema.RemoteAttach{
-		Pages: []metadata.RemoteLogChange{upload(5, 10, 20)}, NextProducerID: 5000,
-		Partitions: []schema.RemoteAttachPartition{{LeaderEpoch: 8, Version: 2, Segments: 2, End: 20}},
+		Pages:          []metadata.RemoteLogChange{upload(5, 10, 20)},
+		NextProducerID: 5000,
+		Partitions:     []schema.RemoteAttachPartition{{LeaderEpoch: 8, Version: 2, Segments: 2, End: 20}},
 	}
 	c.attach("u", errcode.TopicAlreadyExists, first)
 	c.apply(&schema.RemoveTopic{TopicID: tieredID})

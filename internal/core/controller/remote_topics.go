@@ -122,7 +122,8 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 			c.commit()
 			batch.recs = append(batch.recs, &schema.RemoteLog{
 				RemoteLogChange: metadata.RemoteLogChange{Topic: t.ID, Partition: n, LeaderEpoch: ident.NoEpoch},
-				Version:         next.RemoteLog(t.ID, n).Version() + 1, Clear: true,
+				Version:         next.RemoteLog(t.ID, n).Version() + 1,
+				Clear:           true,
 			})
 		}
 	}

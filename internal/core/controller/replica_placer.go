@@ -98,7 +98,7 @@ func (p replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
 			b := p.active[(lead+1+(shift+i)%(count-1))%count]
 			newRack := !slices.Contains(racks, rackOf(b))
-			if slices.Contains(replicas, b.ID) || pass == 0 && !newRack {
+			if slices.Contains(replicas, b.ID) || (pass == 0 && !newRack) {
 				continue
 			}
 			replicas = append(replicas, b.ID)

@@ -45,7 +45,7 @@ func TestPlacement(t *testing.T) {
 		s := newReplicaPlacer(im)
 		factor := rapid.IntRange(1, 9).Draw(t, "factor")
 		if apiErr := s.checkReplicationFactor(factor); apiErr != nil {
-			if apiErr.code != errcode.InvalidReplicationFactor || len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor {
+			if apiErr.code != errcode.InvalidReplicationFactor || (len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor) {
 				t.Fatalf("replication factor rejected: %+v", apiErr)
 			}
 			return

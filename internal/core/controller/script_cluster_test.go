@@ -95,8 +95,12 @@ func (s *scriptState) createTopic(name string, args []string) string {
 func (s *scriptState) start(id ident.BrokerID, flags []string) string {
 	s.starts++
 	r := Registration{
-		ClusterID: "cluster", Broker: id, Incarnation: ident.UUID{byte(s.starts)}, PreviousEpoch: -1,
-		LogDirs: []ident.DirectoryID{testDirectory(id, 0)}, Static: map[string]string{},
+		ClusterID:     "cluster",
+		Broker:        id,
+		Incarnation:   ident.UUID{byte(s.starts)},
+		PreviousEpoch: -1,
+		LogDirs:       []ident.DirectoryID{testDirectory(id, 0)},
+		Static:        map[string]string{},
 	}
 	if b := s.im.Broker(id); b != nil {
 		s.sessions.ProcessExited(id, b.Incarnation)
@@ -209,18 +213,22 @@ func proposal(im *metadata.Image, t *metadata.Topic, n int32, isr []ident.Broker
 		rp.NewEpochISR = append(rp.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: int32(id), BrokerEpoch: int64(im.Broker(id).Epoch)})
 	}
 	return &kmsg.AlterPartitionRequest{
-		Version: 3, BrokerID: int32(p.Leader), BrokerEpoch: int64(im.Broker(p.Leader).Epoch),
-		Topics: []kmsg.AlterPartitionRequestTopic{{TopicID: t.ID, Partitions: []kmsg.AlterPartitionRequestTopicPartition{rp}}},
+		Version:     3,
+		BrokerID:    int32(p.Leader),
+		BrokerEpoch: int64(im.Broker(p.Leader).Epoch),
+		Topics:      []kmsg.AlterPartitionRequestTopic{{TopicID: t.ID, Partitions: []kmsg.AlterPartitionRequestTopicPartition{rp}}},
 	}
 }
 
 // assignment returns the request with which b assigns one replica to dir.
 func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir ident.DirectoryID) *kmsg.AssignReplicasToDirsRequest {
 	topic := kmsg.AssignReplicasToDirsRequestDirectoryTopic{
-		TopicID: t.ID, Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: n}},
+		TopicID:    t.ID,
+		Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: n}},
 	}
 	return &kmsg.AssignReplicasToDirsRequest{
-		BrokerID: int32(b.ID), BrokerEpoch: int64(b.Epoch),
+		BrokerID:    int32(b.ID),
+		BrokerEpoch: int64(b.Epoch),
 		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{topic}}},
 	}
 }
@@ -228,7 +236,8 @@ func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir ident.Direct
 func reassignment(topic string, n int32, target []int32) *kmsg.AlterPartitionAssignmentsRequest {
 	partitions := []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: n, Replicas: target}}
 	return &kmsg.AlterPartitionAssignmentsRequest{
-		AllowReplicationFactorChange: true, Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic, Partitions: partitions}},
+		AllowReplicationFactorChange: true,
+		Topics:                       []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic, Partitions: partitions}},
 	}
 }
 

@@ -76,10 +76,16 @@ func (s *scriptState) resolve() {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	s.env = Env{ClusterID: "cluster", Config: &broker, Static: s.static, Sessions: s.sessions, NewTopicID: func() ident.TopicID {
-		s.topics++
-		return ident.TopicID{15: byte(s.topics)}
-	}}
+	s.env = Env{
+		ClusterID: "cluster",
+		Config:    &broker,
+		Static:    s.static,
+		Sessions:  s.sessions,
+		NewTopicID: func() ident.TopicID {
+			s.topics++
+			return ident.TopicID{15: byte(s.topics)}
+		},
+	}
 }
 
 // apply applies recs to the Image and returns them formatted.

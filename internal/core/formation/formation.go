@@ -286,7 +286,7 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 func IsLoopback(address string) bool {
 	host, _, _ := strings.Cut(address, ":")
 	ip, err := netip.ParseAddrPort(address)
-	return strings.EqualFold(host, "localhost") || err == nil && ip.Addr().IsLoopback()
+	return strings.EqualFold(host, "localhost") || (err == nil && ip.Addr().IsLoopback())
 }
 
 // CheckCluster returns an error if most seeds belong to another cluster than self. One foreign seed

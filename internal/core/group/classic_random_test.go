@@ -53,7 +53,8 @@ func TestClassicGroupRandomized(t *testing.T) {
 func simulateClassic(t rapid.TB, c simParams) (appends int) {
 	w := &classicSim{
 		consumerSim: consumerSim{harness: newHarness(t), rand: rand.New(rand.NewPCG(c.seed, 2)), params: c},
-		owners:      map[string]string{}, committed: make([]int, classicPartitions),
+		owners:      map[string]string{},
+		committed:   make([]int, classicPartitions),
 	}
 	w.cfg.InitialDelay, w.compareEvery = time.Duration(c.seed%2)*3*time.Second, c.compareEvery
 	w.m = w.loadAll()
@@ -66,7 +67,7 @@ func simulateClassic(t rapid.TB, c simParams) (appends int) {
 }
 
 func (s *classicSim) randomStep() {
-	if len(s.clients) == 0 || len(s.clients) < 5 && s.rand.IntN(15) == 0 {
+	if len(s.clients) == 0 || (len(s.clients) < 5 && s.rand.IntN(15) == 0) {
 		s.clients = append(s.clients, &classicClient{generation: -1})
 	}
 	s.advanceClock(time.Duration(s.rand.IntN(300)) * time.Millisecond)

@@ -51,7 +51,10 @@ const initialGroupEpoch = 1
 
 func newConsumerGroup() *consumerGroup {
 	return &consumerGroup{
-		epoch: initialGroupEpoch, members: map[string]*consumer{}, regexes: map[string]*schema.RegularExpression{}, owners: map[ident.TopicID]map[int32]string{},
+		epoch:   initialGroupEpoch,
+		members: map[string]*consumer{},
+		regexes: map[string]*schema.RegularExpression{},
+		owners:  map[ident.TopicID]map[int32]string{},
 	}
 }
 

@@ -29,8 +29,12 @@ func decodeClassicMember(classic *schema.ClassicMember, client Client) (*schema.
 		return nil, nil, fmt.Errorf("decode subscription: %w", err)
 	}
 	return &schema.ConsumerMember{
-		Rack: s.Rack, ClientID: client.ID, ClientHost: client.Host, Topics: slices.Compact(slices.Sorted(slices.Values(s.Topics))),
-		Expression: new(string), Classic: classic,
+		Rack:       s.Rack,
+		ClientID:   client.ID,
+		ClientHost: client.Host,
+		Topics:     slices.Compact(slices.Sorted(slices.Values(s.Topics))),
+		Expression: new(string),
+		Classic:    classic,
 	}, s.OwnedPartitions, nil
 }
 
@@ -180,7 +184,7 @@ func (c *consumerGroup) validateClassicMember(id string, instance *string, gener
 // needsRejoin reports whether a classic member must rejoin: the group has a new epoch, the member
 // must revoke partitions, or the partitions it awaits have been released.
 func (c *consumerGroup) needsRejoin(m *consumer) bool {
-	return m.epoch < c.epoch || m.state == schema.MemberRevoking || m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m)
+	return m.epoch < c.epoch || m.state == schema.MemberRevoking || (m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m))
 }
 
 // hasUnreleasedPartitions reports whether another member still owns a partition of m's target.

@@ -69,7 +69,11 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 	}
 	if len(revoking) > 0 {
 		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
-			Epoch: m.epoch, Previous: m.previousEpoch, State: schema.MemberRevoking, Assigned: m.assigned.toRecord(), Revoking: revoking.toRecord(),
+			Epoch:    m.epoch,
+			Previous: m.previousEpoch,
+			State:    schema.MemberRevoking,
+			Assigned: m.assigned.toRecord(),
+			Revoking: revoking.toRecord(),
 		})
 	}
 }

@@ -256,7 +256,11 @@ func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChan
 		return
 	}
 	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
-		Epoch: next.epoch, Previous: next.previousEpoch, State: next.state, Assigned: next.assigned.toRecord(), Revoking: next.revoking.toRecord(),
+		Epoch:    next.epoch,
+		Previous: next.previousEpoch,
+		State:    next.state,
+		Assigned: next.assigned.toRecord(),
+		Revoking: next.revoking.toRecord(),
 	})
 	op.updateDeadlines(id, func(p *memberDeadlines) {
 		p.revoke = (time.Time{})

@@ -92,10 +92,13 @@ func runWithSeeds(t *testing.T, simulate func(t rapid.TB, seed uint64)) {
 }
 
 func (s *consumerSim) step() {
-	if len(s.members) == 0 || len(s.members) < 6 && s.rand.IntN(12) == 0 {
+	if len(s.members) == 0 || (len(s.members) < 6 && s.rand.IntN(12) == 0) {
 		s.clientsCreated++
 		s.members = append(s.members, &simClient{
-			id: fmt.Sprint("m", s.clientsCreated), classic: s.rand.IntN(3) == 0, owned: map[simPartition]bool{}, topics: [][]string{{"t"}, {"t", "u"}}[s.rand.IntN(2)],
+			id:      fmt.Sprint("m", s.clientsCreated),
+			classic: s.rand.IntN(3) == 0,
+			owned:   map[simPartition]bool{},
+			topics:  [][]string{{"t"}, {"t", "u"}}[s.rand.IntN(2)],
 		})
 	}
 	i := s.rand.IntN(len(s.members))
@@ -358,8 +361,8 @@ func (s *consumerSim) checkOwnership() {
 	}
 	for _, m := range s.members {
 		known := c.member(m.id)
-		m.evicted = known == nil || m.evicted && m.classic && !m.synced
-		if m.evicted || m.epoch != known.epoch && m.epoch != known.previousEpoch {
+		m.evicted = known == nil || (m.evicted && m.classic && !m.synced)
+		if m.evicted || (m.epoch != known.epoch && m.epoch != known.previousEpoch) {
 			continue // evicted; the client will find out
 		}
 		for at := range m.owned {

@@ -42,8 +42,12 @@ var _ rsm.Machine[Record] = (*Groups)(nil)
 // New returns an empty state machine.
 func New(cfg config.Groups, lookupConfig ConfigLookup) *Groups {
 	return &Groups{
-		cfg: cfg, lookupConfig: lookupConfig, byID: map[string]*group{}, txnGroups: map[ident.ProducerID][]string{},
-		cluster: metadata.Empty(), lastRemoval: noOffset,
+		cfg:          cfg,
+		lookupConfig: lookupConfig,
+		byID:         map[string]*group{},
+		txnGroups:    map[ident.ProducerID][]string{},
+		cluster:      metadata.Empty(),
+		lastRemoval:  noOffset,
 	}
 }
 
@@ -141,7 +145,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
 			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
-			if ok && !now.Before(at) || g.offsets.hasDeletedTopic(gs.cluster) {
+			if (ok && !now.Before(at)) || g.offsets.hasDeletedTopic(gs.cluster) {
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}

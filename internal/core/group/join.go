@@ -31,8 +31,17 @@ const (
 func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, idSuffix string) Output {
 	session := millis(req.SessionTimeoutMillis)
 	reject := func(code errcode.Code) Output {
-		return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: &kmsg.JoinGroupResponse{
-			ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1}}}}
+		return Output{
+			After: noOffset,
+			Replies: []rsm.Reply{{
+				To: to,
+				Response: &kmsg.JoinGroupResponse{
+					ErrorCode:  int16(code),
+					MemberID:   req.MemberID,
+					Generation: -1,
+				},
+			}},
+		}
 	}
 	if session < gs.cfg.SessionTimeoutMin || session > gs.cfg.SessionTimeoutMax {
 		return reject(errcode.InvalidSessionTimeout)
@@ -113,7 +122,7 @@ func (j *joinOp) hasRoom() bool {
 				joined++
 			}
 		}
-		return m != nil && m.pendingJoin != rsm.NoTicket || joined < j.cfg.MembersMax
+		return (m != nil && m.pendingJoin != rsm.NoTicket) || joined < j.cfg.MembersMax
 	case Empty:
 		return true
 	}
@@ -277,7 +286,7 @@ func (op classicOp) extendInitialDelay() {
 // awaited. An initial rebalance always waits for its deadline, because the number of members to
 // expect is unknown.
 func (op classicOp) maybeCompleteJoin() {
-	if op.initialRebalance && op.now.Before(op.joinDeadline) || op.awaitsPendingMember() {
+	if (op.initialRebalance && op.now.Before(op.joinDeadline)) || op.awaitsPendingMember() {
 		return
 	}
 	for _, m := range op.members {
@@ -328,7 +337,7 @@ func (op classicOp) completeJoin() {
 // ensureLeaderJoined makes a member that has rejoined the leader, if the current leader has not. It
 // returns false if the group has members but none has rejoined.
 func (op classicOp) ensureLeaderJoined() bool {
-	if m := op.member(op.leader); len(op.members) == 0 || m != nil && m.pendingJoin != rsm.NoTicket {
+	if m := op.member(op.leader); len(op.members) == 0 || (m != nil && m.pendingJoin != rsm.NoTicket) {
 		return true
 	}
 	for _, m := range op.members {

@@ -48,8 +48,12 @@ func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
 func (gs *Groups) offsetOf(r *OffsetCommitRecord, at moldau.Offset) Offset {
 	v := r.Value
 	c := Offset{
-		Next: moldau.Offset(v.Offset), Epoch: ident.LeaderEpoch(v.LeaderEpoch), Metadata: v.Metadata,
-		CommitTime: time.UnixMilli(v.CommitTimestamp), topic: v.TopicID, recordOffset: at,
+		Next:         moldau.Offset(v.Offset),
+		Epoch:        ident.LeaderEpoch(v.LeaderEpoch),
+		Metadata:     v.Metadata,
+		CommitTime:   time.UnixMilli(v.CommitTimestamp),
+		topic:        v.TopicID,
+		recordOffset: at,
 	}
 	c.adoptTopic(gs.cluster, r.Partition.Topic)
 	if v.Version < offsetEpochVersion {

@@ -108,13 +108,22 @@ type harness struct {
 
 func newHarness(t rapid.TB) *harness {
 	s := &harness{t: t, sentResponses: map[kmsg.Response][]byte{}, now: time.Unix(1_000_000, 0), cfg: config.Groups{
-		SessionTimeoutMin: 6 * time.Second, SessionTimeoutMax: 30 * time.Minute, InitialDelay: 3 * time.Second, MembersMax: 100,
-		OffsetMetadataBytesMax: 20, OffsetRetention: time.Hour, OffsetRetentionCheck: 10 * time.Minute,
+		SessionTimeoutMin:      6 * time.Second,
+		SessionTimeoutMax:      30 * time.Minute,
+		InitialDelay:           3 * time.Second,
+		MembersMax:             100,
+		OffsetMetadataBytesMax: 20,
+		OffsetRetention:        time.Hour,
+		OffsetRetentionCheck:   10 * time.Minute,
 	}}
 	s.cluster = metadata.Empty()
 	s.groupConfig = config.Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second}
 	s.cfg.Consumers = config.Consumers{
-		Assignors: []string{uniformAssignor, rangeAssignor}, MembersMax: 100, Upgrade: true, Downgrade: true, RegexRefreshInterval: 10 * time.Minute,
+		Assignors:            []string{uniformAssignor, rangeAssignor},
+		MembersMax:           100,
+		Upgrade:              true,
+		Downgrade:            true,
+		RegexRefreshInterval: 10 * time.Minute,
 	}
 	s.m = New(s.cfg, s.lookupConfig)
 	s.m.Loaded(s.now)

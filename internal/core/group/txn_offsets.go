@@ -88,7 +88,7 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 // ID. Unlike a plain commit, it does not renew the session, and it is accepted during a rebalance
 // so that a member can finish the work of its generation.
 func (op classicOp) checkTxnCommit(c *Commit) errcode.Code {
-	if c.Generation < 0 && (op.state == Empty || c.Member == "" && c.Instance == nil) {
+	if c.Generation < 0 && (op.state == Empty || (c.Member == "" && c.Instance == nil)) {
 		return errcode.None
 	}
 	if _, code := op.validateMember(c.Member, c.Instance); code != errcode.None {

@@ -45,8 +45,13 @@ func (ac *acls) remove(id ident.UUID) *acls {
 // ACLOf returns the ACL that r creates.
 func ACLOf(r *schema.AccessControl) access.ACL {
 	return access.ACL{
-		Resource: access.Resource(r.ResourceType), Pattern: access.Pattern(r.Pattern), Name: r.Resource, Principal: r.Principal,
-		Host: r.Host, Operation: access.Operation(r.Operation), Permission: access.Permission(r.Permission),
+		Resource:   access.Resource(r.ResourceType),
+		Pattern:    access.Pattern(r.Pattern),
+		Name:       r.Resource,
+		Principal:  r.Principal,
+		Host:       r.Host,
+		Operation:  access.Operation(r.Operation),
+		Permission: access.Permission(r.Permission),
 	}
 }
 

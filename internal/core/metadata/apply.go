@@ -94,9 +94,17 @@ func (ib *imageBuilder) apply(r schema.Record) {
 func (ib *imageBuilder) registerBroker(r *schema.RegisterBroker) {
 	before := ib.im.Broker(r.Broker)
 	ib.im.brokers = ib.im.brokers.set(r.Broker, &Broker{
-		ID: r.Broker, Incarnation: r.Incarnation, Epoch: r.Epoch, Endpoints: nilIfEmpty(r.Endpoints), Features: nilIfEmpty(r.Features),
-		Rack: r.Rack, Fenced: r.Fenced, ShuttingDown: r.ShuttingDown, LogDirs: nilIfEmpty(r.LogDirs), CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
-		Settings: nilIfEmpty(r.Settings),
+		ID:              r.Broker,
+		Incarnation:     r.Incarnation,
+		Epoch:           r.Epoch,
+		Endpoints:       nilIfEmpty(r.Endpoints),
+		Features:        nilIfEmpty(r.Features),
+		Rack:            r.Rack,
+		Fenced:          r.Fenced,
+		ShuttingDown:    r.ShuttingDown,
+		LogDirs:         nilIfEmpty(r.LogDirs),
+		CordonedLogDirs: nilIfEmpty(r.CordonedLogDirs),
+		Settings:        nilIfEmpty(r.Settings),
 	})
 	if before != nil && before.Incarnation == r.Incarnation {
 		return
@@ -206,8 +214,14 @@ func (ib *imageBuilder) addPartition(r *schema.Partition) {
 		return
 	}
 	p := &Partition{
-		Leader: r.Leader, LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch, Replicas: nilIfEmpty(r.Replicas), ISR: nilIfEmpty(r.ISR),
-		Directories: nilIfEmpty(r.Directories), Recovering: r.Recovering == 1, Elections: r.Elections,
+		Leader:         r.Leader,
+		LeaderEpoch:    r.LeaderEpoch,
+		PartitionEpoch: r.PartitionEpoch,
+		Replicas:       nilIfEmpty(r.Replicas),
+		ISR:            nilIfEmpty(r.ISR),
+		Directories:    nilIfEmpty(r.Directories),
+		Recovering:     r.Recovering == 1,
+		Elections:      r.Elections,
 	}
 	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
 	t.Partitions = append(t.Partitions, p)

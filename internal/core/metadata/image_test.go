@@ -196,7 +196,7 @@ func TestLeaderEpochsAreMonotonic(t *testing.T) {
 				}
 				for i, p := range topic.Partitions {
 					q := after.Partitions[i]
-					if q.LeaderEpoch < p.LeaderEpoch || q.Leader != p.Leader && q.LeaderEpoch == p.LeaderEpoch {
+					if q.LeaderEpoch < p.LeaderEpoch || (q.Leader != p.Leader && q.LeaderEpoch == p.LeaderEpoch) {
 						t.Fatalf("%s-%d went from leader %d epoch %d to leader %d epoch %d", topic.Name, i, p.Leader, p.LeaderEpoch, q.Leader, q.LeaderEpoch)
 					}
 					if q != p && q.PartitionEpoch <= p.PartitionEpoch {

@@ -55,7 +55,7 @@ func (m *model) apply(r schema.Record) {
 	case *schema.UnfenceBroker:
 		fence(r.Broker, r.Epoch, false, false)
 	case *schema.BrokerRegistrationChange:
-		fence(r.Broker, r.Epoch, r.Fenced == 1 || r.Fenced == 0 && m.brokers[r.Broker].Fenced, r.ShuttingDown == 1)
+		fence(r.Broker, r.Epoch, r.Fenced == 1 || (r.Fenced == 0 && m.brokers[r.Broker].Fenced), r.ShuttingDown == 1)
 	case *schema.Topic:
 		_, taken := m.parts[r.ID]
 		if _, ok := m.topics[r.Name]; !ok && !taken {

@@ -45,9 +45,17 @@ func (im *Image) featureRecords(yield func(schema.Record) bool) bool {
 func (im *Image) brokerRecords(yield func(schema.Record) bool) bool {
 	for b := range im.Brokers() {
 		if !yield(&schema.RegisterBroker{
-			Broker: b.ID, Incarnation: b.Incarnation, Epoch: b.Epoch, Endpoints: b.Endpoints, Features: b.Features,
-			Rack: b.Rack, Fenced: b.Fenced, ShuttingDown: b.ShuttingDown, LogDirs: b.LogDirs, CordonedLogDirs: b.CordonedLogDirs,
-			Settings: b.Settings,
+			Broker:          b.ID,
+			Incarnation:     b.Incarnation,
+			Epoch:           b.Epoch,
+			Endpoints:       b.Endpoints,
+			Features:        b.Features,
+			Rack:            b.Rack,
+			Fenced:          b.Fenced,
+			ShuttingDown:    b.ShuttingDown,
+			LogDirs:         b.LogDirs,
+			CordonedLogDirs: b.CordonedLogDirs,
+			Settings:        b.Settings,
 		}) {
 			return false
 		}
@@ -73,9 +81,20 @@ func (im *Image) topicRecords(yield func(schema.Record) bool) bool {
 func (p *Partition) record(topic ident.TopicID, partition int32) *schema.Partition {
 	extra := p.ReassignmentAndELR()
 	r := &schema.Partition{
-		Partition: partition, TopicID: topic, Replicas: p.Replicas, ISR: p.ISR, Removing: extra.Removing, Adding: extra.Adding,
-		Leader: p.Leader, LeaderEpoch: p.LeaderEpoch, PartitionEpoch: p.PartitionEpoch, Directories: p.Directories,
-		ELR: extra.ELR, LastKnownELR: extra.LastKnownELR, Original: extra.Original, Elections: p.Elections,
+		Partition:      partition,
+		TopicID:        topic,
+		Replicas:       p.Replicas,
+		ISR:            p.ISR,
+		Removing:       extra.Removing,
+		Adding:         extra.Adding,
+		Leader:         p.Leader,
+		LeaderEpoch:    p.LeaderEpoch,
+		PartitionEpoch: p.PartitionEpoch,
+		Directories:    p.Directories,
+		ELR:            extra.ELR,
+		LastKnownELR:   extra.LastKnownELR,
+		Original:       extra.Original,
+		Elections:      p.Elections,
 	}
 	if p.Recovering {
 		r.Recovering = 1

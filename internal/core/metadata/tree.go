@@ -119,7 +119,7 @@ func (t tree[K, V]) all() iter.Seq2[K, V] {
 }
 
 func (n *node[K, V]) walk(yield func(K, V) bool) bool {
-	return n == nil || n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield)
+	return n == nil || (n.left.walk(yield) && yield(n.key, n.value) && n.right.walk(yield))
 }
 
 // from iterates in ascending order over the entries whose key is at least first.

@@ -314,7 +314,7 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 			return run, fmt.Errorf("%w: CRC mismatch at offset %d", ErrCorruptBatch, b.BaseOffset())
 		case b.BaseOffset() < run.End || b.LastOffset() < b.BaseOffset():
 			return run, fmt.Errorf("%w: offset %d follows offset %d", ErrCorruptBatch, b.BaseOffset(), run.End-1)
-		case b.LeaderEpoch() > maxEpoch || b.LeaderEpoch() >= 0 && b.LeaderEpoch() < minEpoch:
+		case b.LeaderEpoch() > maxEpoch || (b.LeaderEpoch() >= 0 && b.LeaderEpoch() < minEpoch):
 			return run, fmt.Errorf("%w: leader epoch %d at offset %d is not between %d and %d",
 				ErrCorruptBatch, b.LeaderEpoch(), b.BaseOffset(), minEpoch, maxEpoch)
 		}

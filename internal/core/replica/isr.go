@@ -149,7 +149,7 @@ func (l *Leader) Answered(p Proposal, code errcode.Code, now time.Time) {
 func (l *Leader) Unsettled() bool {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.membership == joining || f.membership == proposed || f.membership == inSync && l.cannotKeepUp(f) {
+		if f.membership == joining || f.membership == proposed || (f.membership == inSync && l.cannotKeepUp(f)) {
 			return true
 		}
 	}
@@ -208,5 +208,5 @@ func (l *Leader) isLagging(f *progress, now time.Time) bool {
 
 // cannotKeepUp reports whether f has lost a committed record, or has no space for the next one.
 func (l *Leader) cannotKeepUp(f *progress) bool {
-	return f.end >= 0 && f.end < l.highWatermark || f.diskFull && f.end < l.end
+	return (f.end >= 0 && f.end < l.highWatermark) || (f.diskFull && f.end < l.end)
 }

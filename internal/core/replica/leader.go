@@ -109,7 +109,7 @@ func (l *Leader) Reconfigured(cfg Config, now time.Time) {
 		switch committed := slices.Contains(cfg.InSync, id); {
 		case committed && f.membership != inSync:
 			f.membership, f.caughtUpAt = inSync, now // it needs time to find a new leader
-		case !committed && (f.membership == inSync || f.membership == proposed && proposalsVoid):
+		case !committed && (f.membership == inSync || (f.membership == proposed && proposalsVoid)):
 			// The controller may have removed the follower because it lost data, so only a later
 			// fetch can bring it back.
 			f = progress{id: id, brokerEpoch: f.brokerEpoch, logStart: f.logStart, end: -1}
@@ -268,7 +268,7 @@ func (l *Leader) maybeAdvanceHighWatermark() {
 func (l *Leader) LowWatermark(logStart moldau.Offset, brokers Brokers) moldau.Offset {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if b := brokers.Broker(f.id); f.membership == inSync || b != nil && !b.Fenced {
+		if b := brokers.Broker(f.id); f.membership == inSync || (b != nil && !b.Fenced) {
 			logStart = min(logStart, max(f.logStart, 0))
 		}
 	}

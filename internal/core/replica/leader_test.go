@@ -73,7 +73,7 @@ func (c *cluster) alterPartition(p Proposal) errcode.Code {
 	}
 	s.cfg.InSync = nil
 	for _, m := range p.InSync {
-		if b := s.brokers[m.ID]; b.Fenced || m.Epoch != -1 && m.Epoch != b.Epoch {
+		if b := s.brokers[m.ID]; b.Fenced || (m.Epoch != -1 && m.Epoch != b.Epoch) {
 			return errcode.IneligibleReplica
 		}
 		s.cfg.InSync = append(s.cfg.InSync, m.ID)

@@ -59,9 +59,9 @@ func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condit
 	case c == OnlyRemote && len(p.Replicas) == 1:
 		return ReplaceLog
 	case c == Intact, len(p.Replicas) == 1:
-	case online && (hasOtherCompleteReplica(im, p, self) || missing && p.Leader != self):
+	case online && (hasOtherCompleteReplica(im, p, self) || (missing && p.Leader != self)):
 		return ReportLost
-	case !online && (p.Leader != ident.NoBroker && p.Leader != self || missing):
+	case !online && ((p.Leader != ident.NoBroker && p.Leader != self) || missing):
 		return ReplaceLog
 	}
 	return NoRepair

@@ -15,5 +15,5 @@ func IsGarbage(remote *metadata.RemoteLog, leaderEpoch ident.LeaderEpoch, s meta
 	if remote.HasObject(s) {
 		return false
 	}
-	return s.Epoch < leaderEpoch || s.Epoch == leaderEpoch && s.Base < remote.End()
+	return s.Epoch < leaderEpoch || (s.Epoch == leaderEpoch && s.Base < remote.End())
 }

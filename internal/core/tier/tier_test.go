@@ -13,9 +13,12 @@ import (
 // active segment. The segment that ends at offset n has the timestamp 100*n. Nothing expires.
 func testLog() *Log {
 	return &Log{
-		Config: Config{RetentionMs: -1, RetentionBytes: -1, CopyLagBytes: -1},
-		Remote: remoteLog(0, remoteSegment(0, 1000), remoteSegment(10, 2000)), HighWatermark: 55, LastStable: 55,
-		Sealed: []LocalSegment{{20, 30, 100, 3000}, {30, 40, 100, 4000}, {40, 50, 100, 5000}}, ActiveBytes: 50,
+		Config:        Config{RetentionMs: -1, RetentionBytes: -1, CopyLagBytes: -1},
+		Remote:        remoteLog(0, remoteSegment(0, 1000), remoteSegment(10, 2000)),
+		HighWatermark: 55,
+		LastStable:    55,
+		Sealed:        []LocalSegment{{20, 30, 100, 3000}, {30, 40, 100, 4000}, {40, 50, 100, 5000}},
+		ActiveBytes:   50,
 	}
 }
 

@@ -60,7 +60,9 @@ func (ts *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output
 			continue
 		}
 		list = append(list, kmsg.ListTransactionsResponseTransactionState{
-			TransactionalID: x.id, ProducerID: int64(x.producer.ID), TransactionState: x.state.String(),
+			TransactionalID:  x.id,
+			ProducerID:       int64(x.producer.ID),
+			TransactionState: x.state.String(),
 		})
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: list}}
@@ -92,7 +94,7 @@ func (ts *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list [
 			continue
 		}
 		for i, o := range list {
-			known[i] = known[i] || x.producer.ID == o.Producer && x.hasPartitions(o.Partition)
+			known[i] = known[i] || (x.producer.ID == o.Producer && x.hasPartitions(o.Partition))
 		}
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: known}}

@@ -252,7 +252,12 @@ func (c *copier) commit(next int) {
 func (c *copier) txnOffsetCommit(producer rsm.Producer, next int, respond func(errcode.Code)) {
 	c.groups.submit(func(g *group.Groups, ticket rsm.Ticket) group.Output {
 		out := g.CommitOffsets(c.now, ticket, &group.Commit{
-			Group: "g", Generation: -1, Version: 5, Retention: -1, Transactional: true, Offsets: []group.CommitOffset{{Partition: inputPartition(c.input), Next: moldau.Offset(next)}},
+			Group:         "g",
+			Generation:    -1,
+			Version:       5,
+			Retention:     -1,
+			Transactional: true,
+			Offsets:       []group.CommitOffset{{Partition: inputPartition(c.input), Next: moldau.Offset(next)}},
 		})
 		for i, r := range out.Records {
 			out.Records[i] = group.InTransaction(r, producer)

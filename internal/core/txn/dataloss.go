@@ -65,9 +65,9 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 		commitLost := x.confirmsCommit() && loss.affectsCommit(x, now)
 		// An earlier transaction that lost its marker would become part of the producer's next one.
 		// That is not a reason to abort an intact transaction unless such a transaction is known.
-		markerLost := open[x.producer.ID] || unreadable && x.state != Ongoing
+		markerLost := open[x.producer.ID] || (unreadable && x.state != Ongoing)
 		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(x.partitions, loss.affects)
-		if !commitLost && (!affected || x.needsNewProducerID() && x.state != Ongoing) {
+		if !commitLost && (!affected || (x.needsNewProducerID() && x.state != Ongoing)) {
 			continue
 		}
 		after := *x

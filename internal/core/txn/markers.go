@@ -79,7 +79,12 @@ func (t *txnOp) sendMarkers() {
 		return
 	}
 	t.inFlight = &Markers{
-		ID: t.id, Producer: t.producer, Commit: t.state == PrepareCommit, Version: t.version, Partitions: slices.Clone(t.unmarked), Attempt: t.attempts,
+		ID:         t.id,
+		Producer:   t.producer,
+		Commit:     t.state == PrepareCommit,
+		Version:    t.version,
+		Partitions: slices.Clone(t.unmarked),
+		Attempt:    t.attempts,
 	}
 	t.out.Effects = append(t.out.Effects, t.inFlight)
 }

@@ -36,7 +36,11 @@ type client struct {
 func TestRandomWalk(t *testing.T) {
 	once := func(t rapid.TB, seed uint64) {
 		w := &randomWalk{
-			harness: newHarness(t), rand: rand.New(rand.NewPCG(seed, 1)), clients: make([]client, 3), waiting: map[rsm.Ticket]int{}, owner: rsm.NoProducer(),
+			harness: newHarness(t),
+			rand:    rand.New(rand.NewPCG(seed, 1)),
+			clients: make([]client, 3),
+			waiting: map[rsm.Ticket]int{},
+			owner:   rsm.NoProducer(),
 		}
 		for range 300 {
 			w.step()

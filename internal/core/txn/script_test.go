@@ -69,9 +69,18 @@ type harness struct {
 }
 
 func newHarness(t rapid.TB) *harness {
-	s := &harness{t: t, now: time.Unix(1_000_000, 0), lastProducerID: 99, lastMarkers: map[string]*Markers{}, epochs: map[ident.ProducerID]ident.ProducerEpoch{}, cfg: Config{
-		TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second,
-	}}
+	s := &harness{
+		t:              t,
+		now:            time.Unix(1_000_000, 0),
+		lastProducerID: 99,
+		lastMarkers:    map[string]*Markers{},
+		epochs:         map[ident.ProducerID]ident.ProducerEpoch{},
+		cfg: Config{
+			TimeoutMax:    15 * time.Minute,
+			Expiration:    7 * 24 * time.Hour,
+			MaxMarkerWait: 5 * time.Second,
+		},
+	}
 	s.m = New(s.cfg)
 	s.m.Loaded(s.now)
 	return s
@@ -139,7 +148,11 @@ func (h *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 		return h.m.InitProducer(h.now, ticket, q)
 	case "add", "verify":
 		return h.m.AddPartitions(h.now, ticket, &Add{
-			ID: id, Producer: producer(h.t, words[2]), Partitions: partitions(h.t, words[3:]), VerifyOnly: words[0] == "verify", Version: version,
+			ID:         id,
+			Producer:   producer(h.t, words[2]),
+			Partitions: partitions(h.t, words[3:]),
+			VerifyOnly: words[0] == "verify",
+			Version:    version,
 		})
 	case "commit", "abort":
 		return h.m.EndTransaction(h.now, ticket, &End{ID: id, Producer: producer(h.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: newID})
@@ -174,8 +187,10 @@ func (h *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 // was "ended" just now, or ended "earlier".
 func (h *harness) parseDataLoss(words []string, keys map[string]string) *DataLoss {
 	loss := &DataLoss{
-		StateIntact: keys["intact"] != "", Restored: keys["restored"] != "", ProducerExpiration: 24 * time.Hour,
-		Partitions: map[moldau.TopicPartition]map[ident.ProducerID]ProducerState{},
+		StateIntact:        keys["intact"] != "",
+		Restored:           keys["restored"] != "",
+		ProducerExpiration: 24 * time.Hour,
+		Partitions:         map[moldau.TopicPartition]map[ident.ProducerID]ProducerState{},
 	}
 	for _, word := range words {
 		parts := strings.Split(word, ":")

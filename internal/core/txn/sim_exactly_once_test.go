@@ -79,7 +79,11 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		w.outputs = append(w.outputs, newPartition("out", i))
 	}
 	w.txns = &coordinator[*txn.Transactions, txn.Record]{
-		simulation: w, name: "transaction coordinator", effect: w.writeMarkers, describe: w.describeTransactions, compact: compactTransactions,
+		simulation: w,
+		name:       "transaction coordinator",
+		effect:     w.writeMarkers,
+		describe:   w.describeTransactions,
+		compact:    compactTransactions,
 		newMachine: func() *txn.Transactions {
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second})
 		},
@@ -98,7 +102,10 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		}
 	}
 	w.groups = &coordinator[*group.Groups, group.Record]{
-		simulation: w, name: "group coordinator", describe: describePositions, compact: compactOffsets,
+		simulation: w,
+		name:       "group coordinator",
+		describe:   describePositions,
+		compact:    compactOffsets,
 		newMachine: func() *group.Groups {
 			return group.New(config.Groups{OffsetMetadataBytesMax: 100, OffsetRetention: 7 * 24 * time.Hour, OffsetRetentionCheck: time.Hour},
 				func(*metadata.Image, string) config.Group { return config.Group{} })
@@ -129,7 +136,7 @@ func (sim *simulation) checkInvariants() {
 			n := 0
 			_, _ = fmt.Sscan(number, &n) // the test wrote it
 			route := fmt.Sprint(input, " to ", p.tp)
-			if before, ok := last[route]; copied[v] || ok && n <= before {
+			if before, ok := last[route]; copied[v] || (ok && n <= before) {
 				sim.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
 			}
 			copied[v], last[route] = true, n

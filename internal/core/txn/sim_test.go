@@ -52,7 +52,7 @@ type queue []event
 
 func (q queue) Len() int { return len(q) }
 func (q queue) Less(i, j int) bool {
-	return q[i].at.Before(q[j].at) || q[i].at.Equal(q[j].at) && q[i].order < q[j].order
+	return q[i].at.Before(q[j].at) || (q[i].at.Equal(q[j].at) && q[i].order < q[j].order)
 }
 func (q queue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *queue) Push(e any)   { *q = append(*q, e.(event)) }
@@ -191,7 +191,7 @@ func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 		c.load()
 		return
 	}
-	if interval := c.scenario.checkEvery; interval == 0 || len(out.Records) > 0 && c.appends%interval == 0 {
+	if interval := c.scenario.checkEvery; interval == 0 || (len(out.Records) > 0 && c.appends%interval == 0) {
 		if live, replayed := c.describe(c.m), c.describe(c.replayed()); live != replayed {
 			c.fail("O4: live state of the %s:\n%s\ndiffers from the replay of its log:\n%s", c.name, live, replayed)
 		}
@@ -235,7 +235,7 @@ func (c *coordinator[M, R]) respond(ticket rsm.Ticket, response any) {
 // rearm schedules an event for the state machine's next deadline.
 func (c *coordinator[M, R]) rearm() {
 	at, ok := c.m.Deadline()
-	if !ok || !c.wakeupAt.IsZero() && !at.Before(c.wakeupAt) {
+	if !ok || (!c.wakeupAt.IsZero() && !at.Before(c.wakeupAt)) {
 		return
 	}
 	c.wakeupAt = at
@@ -310,7 +310,7 @@ func (p *partition) append(producer rsm.Producer, guard, sequence int, value str
 		return errcode.InvalidProducerEpoch
 	case producer.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
 		return errcode.None // a duplicate
-	case sequence >= 0 && (producer.Epoch == w.epoch && sequence != w.sequence+1 || producer.Epoch > w.epoch && sequence != 0):
+	case sequence >= 0 && ((producer.Epoch == w.epoch && sequence != w.sequence+1) || (producer.Epoch > w.epoch && sequence != 0)):
 		return errcode.OutOfOrderSequenceNumber
 	case !(w.open && w.epoch == producer.Epoch) && (guard == 0 || p.guards[producer] != guard):
 		return errcode.InvalidTxnState
@@ -327,7 +327,7 @@ func (p *partition) append(producer rsm.Producer, guard, sequence int, value str
 func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coordinatorEpoch int32) errcode.Code {
 	w := p.stateOf(producer)
 	switch {
-	case producer.Epoch < w.epoch || bumped && producer.Epoch == w.epoch && w.open:
+	case producer.Epoch < w.epoch || (bumped && producer.Epoch == w.epoch && w.open):
 		return errcode.InvalidProducerEpoch
 	case coordinatorEpoch < w.coordinatorEpoch:
 		return errcode.TransactionCoordinatorFenced
@@ -339,7 +339,7 @@ func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coo
 	w.open = false
 	w.coordinatorEpoch = coordinatorEpoch
 	for guarded := range p.guards { // order does not matter: each is checked independently
-		if guarded.ID == producer.ID && (guarded.Epoch < producer.Epoch || guarded.Epoch == producer.Epoch && !bumped) {
+		if guarded.ID == producer.ID && (guarded.Epoch < producer.Epoch || (guarded.Epoch == producer.Epoch && !bumped)) {
 			delete(p.guards, guarded)
 		}
 	}

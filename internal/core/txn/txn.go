@@ -132,8 +132,13 @@ type deferredRequest struct {
 
 func newTxn(id string) *txn {
 	return &txn{
-		id: id, lastOffset: noOffset, producer: rsm.NoProducer(), previous: ident.NoProducer, next: ident.NoProducer,
-		bumpedFrom: rsm.NoProducer(), bumpedTo: rsm.NoProducer(),
+		id:         id,
+		lastOffset: noOffset,
+		producer:   rsm.NoProducer(),
+		previous:   ident.NoProducer,
+		next:       ident.NoProducer,
+		bumpedFrom: rsm.NoProducer(),
+		bumpedTo:   rsm.NoProducer(),
 	}
 }
 

@@ -77,7 +77,7 @@ func syncfsReportsErrors() bool {
 		return false
 	}
 	n, err := strconv.Atoi(minor[0])
-	return err == nil && (m > 5 || m == 5 && n >= 8)
+	return err == nil && (m > 5 || (m == 5 && n >= 8))
 }
 
 // WriteBack starts asynchronous writeback of f, so that many files are written in parallel before a

@@ -87,7 +87,7 @@ func (d *Diagram) decode(b []byte, unsigned ...string) map[string]any {
 			n = n << shift >> shift
 		}
 		values[f.Name] = n
-		if f.Len > 8 || f.Name == "magic" && f.Len == 8 {
+		if f.Len > 8 || (f.Name == "magic" && f.Len == 8) {
 			values[f.Name] = string(b[f.At : f.At+f.Len])
 		}
 	}

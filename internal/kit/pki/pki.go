@@ -77,7 +77,10 @@ func (c *Certificate) KeyStore() []byte { return slices.Concat(c.KeyPEM, c.CertP
 
 func (r Request) template() *x509.Certificate {
 	return &x509.Certificate{
-		Subject: pkix.Name{CommonName: r.Name}, NotBefore: r.NotBefore, NotAfter: r.NotAfter, BasicConstraintsValid: true,
+		Subject:               pkix.Name{CommonName: r.Name},
+		NotBefore:             r.NotBefore,
+		NotAfter:              r.NotAfter,
+		BasicConstraintsValid: true,
 	}
 }
 
@@ -101,6 +104,8 @@ func create(template *x509.Certificate, issuer *Certificate) (*Certificate, erro
 	}
 	return &Certificate{
 		CertPEM: pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}),
-		KeyPEM:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}), Leaf: leaf, key: key,
+		KeyPEM:  pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: keyDER}),
+		Leaf:    leaf,
+		key:     key,
 	}, nil
 }

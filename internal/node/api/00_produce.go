@@ -157,7 +157,14 @@ func (p *produceOp) recycle() {
 	clear(p.topics)
 	clear(p.results)
 	clear(p.waiting)
-	*p = produceOp{waiting: p.waiting[:0], topics: p.topics[:0], results: p.results[:0], endpoints: p.endpoints[:0], unverified: p.unverified[:0], reply: p.reply}
+	*p = produceOp{
+		waiting:    p.waiting[:0],
+		topics:     p.topics[:0],
+		results:    p.results[:0],
+		endpoints:  p.endpoints[:0],
+		unverified: p.unverified[:0],
+		reply:      p.reply,
+	}
 	produceOpPool.Put(p)
 }
 
@@ -230,7 +237,11 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 // any.
 func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, req wire.ProducePartition) {
 	p.results = append(p.results, wire.ProduceResult{
-		Index: req.Index, Code: code, BaseOffset: -1, LogAppendTime: moldau.NoTimestamp, LogStart: -1,
+		Index:         req.Index,
+		Code:          code,
+		BaseOffset:    -1,
+		LogAppendTime: moldau.NoTimestamp,
+		LogStart:      -1,
 	})
 	res := &p.results[len(p.results)-1]
 	if code != errcode.None {

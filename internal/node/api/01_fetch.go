@@ -42,10 +42,17 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		return server.CloseConnection(err)
 	}
 	f := &fetchOp{
-		b: b, version: c.Version, caller: *c.Peer, clientID: c.ClientID, replica: req.Replica, replicaEpoch: req.ReplicaEpoch,
-		readCommitted: req.Isolation == 1, minBytes: int(req.MinBytes), arrived: c.Arrived,
-		maxBytes: min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
-		deadline: c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
+		b:             b,
+		version:       c.Version,
+		caller:        *c.Peer,
+		clientID:      c.ClientID,
+		replica:       req.Replica,
+		replicaEpoch:  req.ReplicaEpoch,
+		readCommitted: req.Isolation == 1,
+		minBytes:      int(req.MinBytes),
+		arrived:       c.Arrived,
+		maxBytes:      min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
+		deadline:      c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
 	}
 	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
 		f.replica, f.impostor = ident.NoBroker, true
@@ -131,7 +138,14 @@ func (r *partitionResult) region() server.Region {
 		return server.Region{Source: r.batches, Len: r.batches.Len(), Release: r.batches.Release}
 	}
 	g := r.res.Region
-	return server.Region{File: g.File(), Pos: g.Pos, Len: g.Len, Reads: g.ReadTracker(), Release: g.Release, Owner: r.part}
+	return server.Region{
+		File:    g.File(),
+		Pos:     g.Pos,
+		Len:     g.Len,
+		Reads:   g.ReadTracker(),
+		Release: g.Release,
+		Owner:   r.part,
+	}
 }
 
 // tryComplete reads the partitions and reports whether the response is ready. If the request should
@@ -168,7 +182,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 			}
 		}
 	}
-	if f.bytes >= f.minBytes && f.bytes > 0 || f.hasUrgentResult() || force && !f.extendWaitForRemote() {
+	if (f.bytes >= f.minBytes && f.bytes > 0) || f.hasUrgentResult() || (force && !f.extendWaitForRemote()) {
 		f.commitResults()
 		return true
 	}
@@ -202,7 +216,7 @@ func (f *fetchOp) hasUrgentResult() bool {
 // isUrgent is true for records from the remote log, because more of them exist. It is false for a
 // failed download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *partitionResult) isUrgent() bool {
-	return r.res.Code != errcode.None && r.res.Remote == nil || r.res.Diverging || r.redirect != ident.NoBroker || r.batches != nil
+	return (r.res.Code != errcode.None && r.res.Remote == nil) || r.res.Diverging || r.redirect != ident.NoBroker || r.batches != nil
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
@@ -252,9 +266,12 @@ func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bo
 		return r, !p.IsLeader()
 	}
 	req := partition.ReadRequest{
-		Offset: e.Offset, Epoch: e.LeaderEpoch, LastFetchedEpoch: e.LastFetchedEpoch,
-		MaxBytes:    min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
-		MinOneBatch: f.bytes == 0, Committed: f.readCommitted,
+		Offset:           e.Offset,
+		Epoch:            e.LeaderEpoch,
+		LastFetchedEpoch: e.LastFetchedEpoch,
+		MaxBytes:         min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
+		MinOneBatch:      f.bytes == 0,
+		Committed:        f.readCommitted,
 	}
 	if !f.fromFollower() {
 		f.readRecords(&r, req)
@@ -310,7 +327,7 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 		if f.full {
 			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // only drains the list; a full fetch reads in request order
 		}
-		if f.tryComplete(expired) || f.isWoken() && f.tryComplete(true) { // in this order: draining clears the interrupt
+		if f.tryComplete(expired) || (f.isWoken() && f.tryComplete(true)) { // in this order: draining clears the interrupt
 			return
 		}
 		want := f.minBytes // the ready list already counts the available bytes
@@ -395,8 +412,13 @@ func countTopics(results []partitionResult) int {
 
 func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
 	out := wire.FetchResult{
-		Index: r.entry.Index, Code: r.res.Code, HighWatermark: r.res.HighWatermark, LastStable: r.res.LastStableOffset,
-		LogStart: r.res.LogStartOffset, PreferredReplica: r.redirect, Removals: wire.Removals(r.res.Removals),
+		Index:            r.entry.Index,
+		Code:             r.res.Code,
+		HighWatermark:    r.res.HighWatermark,
+		LastStable:       r.res.LastStableOffset,
+		LogStart:         r.res.LogStartOffset,
+		PreferredReplica: r.redirect,
+		Removals:         wire.Removals(r.res.Removals),
 	}
 	if f.readCommitted && r.res.Code == errcode.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)

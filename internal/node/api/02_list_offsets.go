@@ -146,7 +146,7 @@ func (ol *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.
 		return code
 	}
 	since, special := timestampMinVersion[ol.req.Timestamp]
-	if special && ol.version < since || !special && ol.req.Timestamp < 0 {
+	if (special && ol.version < since) || (!special && ol.req.Timestamp < 0) {
 		return errcode.UnsupportedVersion
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
@@ -189,13 +189,13 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 		switch {
 		case !p.InEpoch(ol.leadership):
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
-		case tiers.Changed() || p.LogStart() != tiers.Start || err != nil && p.Log() != log:
+		case tiers.Changed() || p.LogStart() != tiers.Start || (err != nil && p.Log() != log):
 			continue // records were deleted or have moved during the lookup
 		case err != nil && errors.Is(err, ctx.Err()):
 			return offsetsError(ol.req.Partition, errcode.RequestTimedOut)
 		case err != nil:
 			return offsetsError(ol.req.Partition, errcode.KafkaStorageError)
-		case !ol.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || timestamp >= 0 && !found),
+		case !ol.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || (timestamp >= 0 && !found)),
 			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
 			if ol.version < 5 {
 				return offsetsError(ol.req.Partition, errcode.LeaderNotAvailable) // W-11

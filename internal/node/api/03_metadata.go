@@ -51,7 +51,7 @@ func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool)
 		return false
 	}
 	return slices.ContainsFunc(req.Topics, func(t kmsg.MetadataRequestTopic) bool {
-		return t.Topic == nil || version >= 10 && !ident.TopicID(t.TopicID).IsZero()
+		return t.Topic == nil || (version >= 10 && !ident.TopicID(t.TopicID).IsZero())
 	})
 }
 
@@ -70,7 +70,7 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 // topicsToAutoCreate returns the requested topics that do not exist and may be auto-created, and
 // the errors of those that the caller may not create.
 func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (missing []string, denied map[string]errcode.Code) {
-	if !b.Config.AutoCreateTopics || c.Version >= 4 && !req.AllowAutoTopicCreation {
+	if !b.Config.AutoCreateTopics || (c.Version >= 4 && !req.AllowAutoTopicCreation) {
 		return nil, nil
 	}
 	im, denied := b.Metadata.Image(), map[string]errcode.Code{}
@@ -105,7 +105,10 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 			continue
 		}
 		resp.Brokers = append(resp.Brokers, kmsg.MetadataResponseBroker{
-			NodeID: int32(node.ID), Host: endpoint.Host, Port: int32(endpoint.Port), Rack: node.Rack,
+			NodeID: int32(node.ID),
+			Host:   endpoint.Host,
+			Port:   int32(endpoint.Port),
+			Rack:   node.Rack,
 		})
 	}
 	return resp
@@ -139,7 +142,7 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code) *kmsg.MetadataResponse {
 	im := b.routingImage()
 	resp := b.metadataBrokers(c, req)
-	if req.Topics == nil || c.Version == 0 && len(req.Topics) == 0 {
+	if req.Topics == nil || (c.Version == 0 && len(req.Topics) == 0) {
 		for t := range im.Topics() {
 			if b.canSeeTopic(c, t.Name) {
 				resp.Topics = append(resp.Topics, b.metadataTopic(c, req, im, t))
@@ -222,8 +225,13 @@ func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *me
 			leader = ident.NoBroker
 		}
 		out.Partitions[i] = kmsg.MetadataResponseTopicPartition{
-			ErrorCode: int16(code), Partition: int32(i), Leader: int32(leader),
-			LeaderEpoch: int32(p.LeaderEpoch), Replicas: toInt32s(p.Replicas), ISR: toInt32s(p.ISR), OfflineReplicas: offlineReplicas(im, p),
+			ErrorCode:       int16(code),
+			Partition:       int32(i),
+			Leader:          int32(leader),
+			LeaderEpoch:     int32(p.LeaderEpoch),
+			Replicas:        toInt32s(p.Replicas),
+			ISR:             toInt32s(p.ISR),
+			OfflineReplicas: offlineReplicas(im, p),
 		}
 	}
 	return out

@@ -52,7 +52,14 @@ func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) serv
 
 // commitOf converts all fields of the request except its offsets.
 func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
-	commit := group.Commit{Group: req.Group, Member: req.MemberID, Instance: req.InstanceID, Generation: req.Generation, Version: req.Version, Retention: -1}
+	commit := group.Commit{
+		Group:      req.Group,
+		Member:     req.MemberID,
+		Instance:   req.InstanceID,
+		Generation: req.Generation,
+		Version:    req.Version,
+		Retention:  -1,
+	}
 	if req.RetentionTimeMillis >= 0 {
 		commit.Retention = saturate.Millis(req.RetentionTimeMillis)
 	}
@@ -100,8 +107,11 @@ func (op *offsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.OffsetCommitReq
 			rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{
-				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
-				Next: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch), Timestamp: moldau.Timestamp(p.Timestamp),
+				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition},
+				Topic:     topic.ID,
+				Next:      moldau.Offset(p.Offset),
+				Epoch:     ident.LeaderEpoch(p.LeaderEpoch),
+				Timestamp: moldau.Timestamp(p.Timestamp),
 			}
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata

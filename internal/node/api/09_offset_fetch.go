@@ -47,7 +47,15 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
-		f := &offsetFetchOp{b: b, call: &caller, im: im, req: &req.Groups[i], out: &results[i], version: c.Version, requireStable: c.Version >= 7 && req.RequireStable}
+		f := &offsetFetchOp{
+			b:             b,
+			call:          &caller,
+			im:            im,
+			req:           &req.Groups[i],
+			out:           &results[i],
+			version:       c.Version,
+			requireStable: c.Version >= 7 && req.RequireStable,
+		}
 		return f.start(done)
 	}).respond(c, func() kmsg.Response { return offsetFetchResponse(req.Version, results) })
 }
@@ -91,7 +99,11 @@ func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup)
 		rt.Topic = t.Topic
 		for _, p := range t.Partitions {
 			rt.Partitions = append(rt.Partitions, kmsg.OffsetFetchResponseTopicPartition{
-				Partition: p.Partition, Offset: p.Offset, LeaderEpoch: p.LeaderEpoch, Metadata: p.Metadata, ErrorCode: p.ErrorCode,
+				Partition:   p.Partition,
+				Offset:      p.Offset,
+				LeaderEpoch: p.LeaderEpoch,
+				Metadata:    p.Metadata,
+				ErrorCode:   p.ErrorCode,
 			})
 		}
 		resp.Topics = append(resp.Topics, rt)
@@ -236,7 +248,7 @@ func (f *offsetFetchOp) reject(code errcode.Code) {
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, tp := range r.Partitions {
 		topic := f.im.Topic(tp.Topic)
-		if !f.b.canSeeTopic(f.call, tp.Topic) || f.version >= 10 && topic == nil {
+		if !f.b.canSeeTopic(f.call, tp.Topic) || (f.version >= 10 && topic == nil) {
 			continue
 		}
 		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {

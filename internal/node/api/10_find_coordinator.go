@@ -115,7 +115,7 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		return reject(errcode.TransactionalIDAuthorizationFailed, "DESCRIBE permission on the transactional ID is required")
 	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
 		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
-	case kind < groupCoordinator || kind > shareCoordinator || kind == shareCoordinator && c.Version < 6:
+	case kind < groupCoordinator || kind > shareCoordinator || (kind == shareCoordinator && c.Version < 6):
 		return reject(errcode.InvalidRequest, "unknown type of coordinator")
 	case kind == shareCoordinator && !isSharePartitionKey(key):
 		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")

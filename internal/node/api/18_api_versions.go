@@ -44,7 +44,9 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 	for i := range b.routes {
 		if r := &b.routes[i]; r.On&c.Listener.Kind != 0 {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
-				ApiKey: int16(r.Key), MinVersion: r.Advertised.Min, MaxVersion: r.Advertised.Max,
+				ApiKey:     int16(r.Key),
+				MinVersion: r.Advertised.Min,
+				MaxVersion: r.Advertised.Max,
 			})
 		}
 	}
@@ -74,18 +76,24 @@ func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 			continue
 		}
 		resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{
-			Name: f.Name, MinVersion: f.Min, MaxVersion: f.Max,
+			Name:       f.Name,
+			MinVersion: f.Min,
+			MaxVersion: f.Max,
 		})
 	}
 	im := b.Metadata.Image()
 	resp.FinalizedFeaturesEpoch = int64(im.Offset())
 	for name, level := range im.Features() {
 		resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
-			Name: name, MinVersionLevel: level, MaxVersionLevel: level,
+			Name:            name,
+			MinVersionLevel: level,
+			MaxVersionLevel: level,
 		})
 	}
 	resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{
-		Name: controller.KRaftVersionFeature, MinVersionLevel: controller.KRaftVersion, MaxVersionLevel: controller.KRaftVersion,
+		Name:            controller.KRaftVersionFeature,
+		MinVersionLevel: controller.KRaftVersion,
+		MaxVersionLevel: controller.KRaftVersion,
 	})
 }
 
@@ -94,8 +102,8 @@ func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 func isSoftwareName(s string) bool {
 	for i := range len(s) {
 		c := s[i]
-		alnum := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9'
-		if !alnum && (c != '.' && c != '-' || i == 0 || i == len(s)-1) {
+		alnum := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		if !alnum && ((c != '.' && c != '-') || i == 0 || i == len(s)-1) {
 			return false
 		}
 	}

@@ -93,7 +93,7 @@ func (b *Broker) authorizeDeletion(c *server.Call, im *metadata.Image, t kmsg.De
 		name = &topic.Name
 	}
 	mayDelete := b.allowedTopic(c, access.Delete, *name)
-	if mayDelete && !b.allowedTopic(c, access.Describe, *name) || !b.canSeeTopic(c, *name) { // audits one denial
+	if (mayDelete && !b.allowedTopic(c, access.Describe, *name)) || !b.canSeeTopic(c, *name) { // audits one denial
 		return fail(errcode.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
 	}
 	out.Topic = name

@@ -51,7 +51,10 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		}
 		return b.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 			initReq := &txn.Init{
-				ID: *req.TransactionalID, Timeout: time.Duration(req.TransactionTimeoutMillis) * time.Millisecond, Expected: expected, NewProducerID: newID,
+				ID:            *req.TransactionalID,
+				Timeout:       time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
+				Expected:      expected,
+				NewProducerID: newID,
 			}
 			return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.InitProducer(now, ticket, initReq)

@@ -67,9 +67,16 @@ type addPartitionsOp struct {
 }
 
 func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
-	op := &addPartitionsOp{req: req, codes: map[moldau.TopicPartition]errcode.Code{}, add: txn.Add{
-		ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), VerifyOnly: req.VerifyOnly, Version: txnVersion,
-	}}
+	op := &addPartitionsOp{
+		req:   req,
+		codes: map[moldau.TopicPartition]errcode.Code{},
+		add: txn.Add{
+			ID:         req.TransactionalID,
+			Producer:   producerOf(req.ProducerID, req.ProducerEpoch),
+			VerifyOnly: req.VerifyOnly,
+			Version:    txnVersion,
+		},
+	}
 	if c.Internal() {
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}

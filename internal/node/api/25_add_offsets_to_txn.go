@@ -36,9 +36,13 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 	if offsets := b.Metadata.Image().Topic(ident.OffsetsTopic); offsets != nil {
 		partitions = len(offsets.Partitions)
 	}
-	add := &txn.Add{ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Partitions: []moldau.TopicPartition{
-		{Topic: ident.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
-	}}
+	add := &txn.Add{
+		ID:       req.TransactionalID,
+		Producer: producerOf(req.ProducerID, req.ProducerEpoch),
+		Partitions: []moldau.TopicPartition{
+			{Topic: ident.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
+		},
+	}
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitTxnCommand(b, add.ID, coordinator.Writes, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, add)

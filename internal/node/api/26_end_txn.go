@@ -42,7 +42,11 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	}
 	return b.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 		endReq := &txn.End{
-			ID: req.TransactionalID, Producer: producerOf(req.ProducerID, req.ProducerEpoch), Commit: req.Commit, Version: txnVersion, NewProducerID: newID,
+			ID:                  req.TransactionalID,
+			Producer:            producerOf(req.ProducerID, req.ProducerEpoch),
+			Commit:              req.Commit,
+			Version:             txnVersion,
+			NewProducerID:       newID,
 			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have used v2 or later since 2.7
 		}
 		return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {

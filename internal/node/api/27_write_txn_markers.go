@@ -79,8 +79,10 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 		}
 		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() { finish(func(int) errcode.Code { return errcode.RequestTimedOut }) })
 		b.Markers.AppendMarkers(coordinator.Marker{
-			Producer: producerOf(m.ProducerID, m.ProducerEpoch), Commit: m.Committed, CoordinatorEpoch: m.CoordinatorEpoch,
-			EpochBumped: int16(m.TransactionVersion) >= transactions.V2,
+			Producer:         producerOf(m.ProducerID, m.ProducerEpoch),
+			Commit:           m.Committed,
+			CoordinatorEpoch: m.CoordinatorEpoch,
+			EpochBumped:      int16(m.TransactionVersion) >= transactions.V2,
 		}, partitions, func(codes []errcode.Code) {
 			timer.Stop()
 			finish(func(j int) errcode.Code { return codes[j] })

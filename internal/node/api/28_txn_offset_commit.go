@@ -34,7 +34,14 @@ import (
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
 	op := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
-	op.commit = group.Commit{Group: req.Group, Member: "", Generation: -1, Version: c.Version, Retention: -1, Transactional: true}
+	op.commit = group.Commit{
+		Group:         req.Group,
+		Member:        "",
+		Generation:    -1,
+		Version:       c.Version,
+		Retention:     -1,
+		Transactional: true,
+	}
 	if c.Version >= 3 {
 		op.commit.Member = req.MemberID
 		op.commit.Generation = req.Generation
@@ -89,8 +96,10 @@ func (op *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCom
 			rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 		default:
 			o := group.CommitOffset{
-				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition}, Topic: topic.ID,
-				Next: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch),
+				Partition: moldau.TopicPartition{Topic: topic.Name, Partition: p.Partition},
+				Topic:     topic.ID,
+				Next:      moldau.Offset(p.Offset),
+				Epoch:     ident.LeaderEpoch(p.LeaderEpoch),
 			}
 			if p.Metadata != nil {
 				o.Metadata = *p.Metadata
@@ -144,7 +153,11 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 // verifies that it was added.
 func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) errcode.Code {
 	add := &txn.Add{
-		ID: op.req.TransactionalID, Producer: op.producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: op.version < implicitAddOffsetsVersion, Version: transactions.V2,
+		ID:         op.req.TransactionalID,
+		Producer:   op.producer,
+		Partitions: []moldau.TopicPartition{tp},
+		VerifyOnly: op.version < implicitAddOffsetsVersion,
+		Version:    transactions.V2,
 	}
 	code := op.b.addToTransaction(add, closed, nil)[0]
 	switch code {
@@ -176,7 +189,8 @@ func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.Verifica
 	done := make(chan outcome, 1)
 	im := op.b.Metadata.Image()
 	cancel := op.b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
-		TxnProducer: &op.producer, Guard: guard,
+		TxnProducer: &op.producer,
+		Guard:       guard,
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
 			return g.CommitOffsets(now, ticket, &op.commit)

@@ -52,7 +52,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 	}
 	// A backup reads all records and credentials, as only another node may.
 	isBackup := backupsession.IsRequest(req)
-	if !b.allowedCluster(c, access.Describe) || isBackup && !b.allowedCluster(c, access.ClusterAction) {
+	if !b.allowedCluster(c, access.Describe) || (isBackup && !b.allowedCluster(c, access.ClusterAction)) {
 		if c.Version >= 3 {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		}

@@ -133,8 +133,11 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 		return nil, errcode.SecurityDisabled
 	}
 	client := &server.Peer{
-		Listener: &server.Listener{Name: from.Listener, Kind: onBoth}, Remote: c.Remote, Principal: selfPrincipal,
-		ForwarderConfig: from.Config, ForwarderRejection: from.Rejection,
+		Listener:                &server.Listener{Name: from.Listener, Kind: onBoth},
+		Remote:                  c.Remote,
+		Principal:               selfPrincipal,
+		ForwarderConfig:         from.Config,
+		ForwarderRejection:      from.Rejection,
 		ForwarderConfirmedUsers: from.ConfirmedUsers,
 		ForwarderID:             from.NodeID,
 	}
@@ -154,7 +157,12 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 		client.Remote = host.String()
 	}
 	return &enclosedCall{server.Call{
-		Key: h.Key, Version: h.Version, ClientID: string(h.ClientID), Body: body, Arrived: c.Arrived, Peer: client,
+		Key:      h.Key,
+		Version:  h.Version,
+		ClientID: string(h.ClientID),
+		Body:     body,
+		Arrived:  c.Arrived,
+		Peer:     client,
 	}, h.CorrelationID}, errcode.None
 }
 

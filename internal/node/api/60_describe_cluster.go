@@ -67,11 +67,15 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
 	for node := range im.Brokers() {
 		endpoint, ok := node.Endpoint(c.Listener.Name)
-		if !ok || node.Fenced && !req.IncludeFencedBrokers {
+		if !ok || (node.Fenced && !req.IncludeFencedBrokers) {
 			continue
 		}
 		resp.Brokers = append(resp.Brokers, kmsg.DescribeClusterResponseBroker{
-			NodeID: int32(node.ID), Host: endpoint.Host, Port: int32(endpoint.Port), Rack: node.Rack, IsFenced: node.Fenced,
+			NodeID:   int32(node.ID),
+			Host:     endpoint.Host,
+			Port:     int32(endpoint.Port),
+			Rack:     node.Rack,
+			IsFenced: node.Fenced,
 		})
 	}
 	return resp

@@ -67,8 +67,11 @@ func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.Des
 		}
 		for _, s := range log.Producers() {
 			active = append(active, kmsg.DescribeProducersResponseTopicPartitionActiveProducer{
-				ProducerID: int64(s.ID), ProducerEpoch: int32(s.Epoch), LastSequence: int32(s.LastSequence),
-				LastTimestamp: int64(s.LastTimestamp), CoordinatorEpoch: s.CoordinatorEpoch,
+				ProducerID:            int64(s.ID),
+				ProducerEpoch:         int32(s.Epoch),
+				LastSequence:          int32(s.LastSequence),
+				LastTimestamp:         int64(s.LastTimestamp),
+				CoordinatorEpoch:      s.CoordinatorEpoch,
 				CurrentTxnStartOffset: int64(s.TxnStart),
 			})
 		}

@@ -56,7 +56,9 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	}
 	caller := *c // copied for authorization after the handler returns
 	heartbeatReq := &group.Heartbeat{
-		Request: req, Client: clientOf(c), NewMemberID: b.NewUUID().String(),
+		Request:     req,
+		Client:      clientOf(c),
+		NewMemberID: b.NewUUID().String(),
 		CanDescribe: func(topic string) bool { return b.canSeeTopic(&caller, topic) },
 	}
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

@@ -70,7 +70,10 @@ func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDe
 				if !b.allowedTopic(c, access.Describe, t.Topic) {
 					message := "the group has members that consume topics which the caller may not describe"
 					*g = kmsg.ConsumerGroupDescribeResponseGroup{
-						Group: g.Group, ErrorCode: int16(errcode.TopicAuthorizationFailed), ErrorMessage: &message, AuthorizedOperations: operationsOmitted,
+						Group:                g.Group,
+						ErrorCode:            int16(errcode.TopicAuthorizationFailed),
+						ErrorMessage:         &message,
+						AuthorizedOperations: operationsOmitted,
 					}
 					return
 				}

@@ -150,9 +150,14 @@ func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.Descri
 		leader = ident.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{
-		Partition: index, LeaderID: int32(leader), LeaderEpoch: int32(state.LeaderEpoch),
-		Replicas: toInt32s(state.Replicas), ISR: toInt32s(state.ISR), EligibleLeaderReplicas: toInt32s(state.ReassignmentAndELR().ELR),
-		LastKnownELR: toInt32s(state.ReassignmentAndELR().LastKnownELR), OfflineReplicas: offlineReplicas(p.im, state),
+		Partition:              index,
+		LeaderID:               int32(leader),
+		LeaderEpoch:            int32(state.LeaderEpoch),
+		Replicas:               toInt32s(state.Replicas),
+		ISR:                    toInt32s(state.ISR),
+		EligibleLeaderReplicas: toInt32s(state.ReassignmentAndELR().ELR),
+		LastKnownELR:           toInt32s(state.ReassignmentAndELR().LastKnownELR),
+		OfflineReplicas:        offlineReplicas(p.im, state),
 	}
 }
 

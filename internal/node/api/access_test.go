@@ -287,7 +287,7 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 				t.Errorf("%s v%d: no response: %v", r.Key, version, err)
 			}
 			// These requests filter their response instead of failing.
-			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster || r.Key == wire.DescribeLogDirs && version < 3
+			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster || (r.Key == wire.DescribeLogDirs && version < 3)
 			resp := req.ResponseKind()
 			if len(required.actions) > 0 && !filters && (resp.ReadFrom(body) != nil || !reportsDenial(resp)) {
 				t.Errorf("%s v%d was denied, but its response is %+v", r.Key, version, resp)

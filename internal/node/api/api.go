@@ -266,8 +266,12 @@ func (b *Broker) controllerEnv() controller.Env {
 	var seed [8]byte
 	b.Env.Rand(seed[:])
 	return controller.Env{
-		ClusterID: b.Config.ClusterID, Config: b.Config.Broker, Static: b.Config.Static, NewTopicID: b.NewUUID,
-		Seed: binary.LittleEndian.Uint64(seed[:]), OutdatedVoters: b.Metadata.OutdatedVoters(),
+		ClusterID:      b.Config.ClusterID,
+		Config:         b.Config.Broker,
+		Static:         b.Config.Static,
+		NewTopicID:     b.NewUUID,
+		Seed:           binary.LittleEndian.Uint64(seed[:]),
+		OutdatedVoters: b.Metadata.OutdatedVoters(),
 	}
 }
 

@@ -25,7 +25,9 @@ func auditClient(c *server.Call) audit.Client {
 func (b *Broker) auditRequest(c *server.Call, resourceType, resource, format string, args ...any) {
 	if b.Audit != nil {
 		b.Audit.Changed(auditClient(c), c.Key.String(), audit.Requested, audit.Change{
-			ResourceType: resourceType, Resource: resource, Detail: fmt.Sprintf(format, args...),
+			ResourceType: resourceType,
+			Resource:     resource,
+			Detail:       fmt.Sprintf(format, args...),
 		})
 	}
 }

@@ -30,12 +30,23 @@ func (g *Guard) RequireNode(c *server.Call) bool {
 
 func (g *Guard) auditDenial(a access.Action, d access.Decision, request string) {
 	g.Audit.Denied(audit.Client{Principal: a.Principal, Host: a.Host, Listener: a.Listener}, audit.Denial{
-		Request: request, Operation: a.Operation.String(), ResourceType: a.Resource.String(), Resource: a.Name, Rule: d.Rule,
+		Request:      request,
+		Operation:    a.Operation.String(),
+		ResourceType: a.Resource.String(),
+		Resource:     a.Name,
+		Rule:         d.Rule,
 	})
 }
 
 func actionOf(p *server.Peer, op access.Operation, r access.Resource, name string) access.Action {
-	return access.Action{Principal: p.Principal, Host: p.Remote, Listener: p.Listener.Name, Operation: op, Resource: r, Name: name}
+	return access.Action{
+		Principal: p.Principal,
+		Host:      p.Remote,
+		Listener:  p.Listener.Name,
+		Operation: op,
+		Resource:  r,
+		Name:      name,
+	}
 }
 
 func (b *Broker) decide(a access.Action) access.Decision {

@@ -30,7 +30,9 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 		return ""
 	}
 	layers := config.Layers{
-		Broker: map[string]string{}, Default: im.Config(metadata.Resource{Type: own.Type}), Static: b.Config.Static,
+		Broker:  map[string]string{},
+		Default: im.Config(metadata.Resource{Type: own.Type}),
+		Static:  b.Config.Static,
 	}
 	maps.Copy(layers.Broker, im.Config(own))
 	var changed []string

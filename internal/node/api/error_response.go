@@ -36,13 +36,19 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 	case *kmsg.AlterConfigsResponse:
 		for _, r := range req.(*kmsg.AlterConfigsRequest).Resources {
 			resp.Resources = append(resp.Resources, kmsg.AlterConfigsResponseResource{
-				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
+				ResourceType: r.ResourceType,
+				ResourceName: r.ResourceName,
+				ErrorCode:    c,
+				ErrorMessage: m,
 			})
 		}
 	case *kmsg.IncrementalAlterConfigsResponse:
 		for _, r := range req.(*kmsg.IncrementalAlterConfigsRequest).Resources {
 			resp.Resources = append(resp.Resources, kmsg.IncrementalAlterConfigsResponseResource{
-				ResourceType: r.ResourceType, ResourceName: r.ResourceName, ErrorCode: c, ErrorMessage: m,
+				ResourceType: r.ResourceType,
+				ResourceName: r.ResourceName,
+				ErrorCode:    c,
+				ErrorMessage: m,
 			})
 		}
 	case *kmsg.CreateACLsResponse:

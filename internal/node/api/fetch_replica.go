@@ -33,7 +33,7 @@ func (b *Broker) offsetsDelay() time.Duration {
 
 // readForConsumer reads from p, or redirects the consumer to a follower in its rack.
 func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadRequest) (res partition.ReadResult, redirect ident.BrokerID) {
-	r.FromFollower = f.replica == debuggingReplica || f.version >= 11 && f.b.rackAwareReads()
+	r.FromFollower = f.replica == debuggingReplica || (f.version >= 11 && f.b.rackAwareReads())
 	redirect = ident.NoBroker
 	res = p.Read(r)
 	if isAheadOfLog(p, r, &res) && f.b.mayBeDeposed(p.ID, p.Name.Partition) {

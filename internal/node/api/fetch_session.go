@@ -212,7 +212,7 @@ func (p *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
-	return f.fromFollower() || !f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch)
+	return f.fromFollower() || (!f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch))
 }
 
 // fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that
@@ -373,7 +373,16 @@ func (c *fetchSessionCache) create(random func([]byte), set *fetchPartitions, us
 	if len(c.byID) >= c.slots && !c.evictLocked(len(set.order), owner, now) {
 		return nil
 	}
-	s := &fetchSession{usesTopicIDs: usesTopicIDs, partitions: set, cache: c, epoch: 1, busy: true, usedAt: now, createdAt: now, owner: owner}
+	s := &fetchSession{
+		usesTopicIDs: usesTopicIDs,
+		partitions:   set,
+		cache:        c,
+		epoch:        1,
+		busy:         true,
+		usedAt:       now,
+		createdAt:    now,
+		owner:        owner,
+	}
 	s.size = len(set.order)
 	for s.id == 0 || c.byID[s.id] != nil {
 		var raw [4]byte

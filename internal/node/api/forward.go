@@ -193,8 +193,11 @@ func (b *Broker) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Respons
 		return nil, err
 	}
 	body, err := route.Handle(&server.Call{
-		Key: key, Version: version, Body: req.AppendTo(nil), Arrived: b.Env.Clock.Now(),
-		Peer: &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: selfPrincipal},
+		Key:     key,
+		Version: version,
+		Body:    req.AppendTo(nil),
+		Arrived: b.Env.Clock.Now(),
+		Peer:    &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: selfPrincipal},
 	}).Await(ctx.Done())
 	if err != nil {
 		return nil, errors.Join(context.Cause(ctx), err)

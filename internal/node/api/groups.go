@@ -143,7 +143,8 @@ func (b *Broker) submitToGroupPartition(index int32, mode coordinator.Access, co
 			g.OnMetadataUpdate(now, im)
 			return command(g, now, ticket)
 		},
-		Done: done, Access: mode,
+		Done:   done,
+		Access: mode,
 	})
 }
 

@@ -186,7 +186,7 @@ func TestOffsetFetchAllVersions(t *testing.T) {
 				}
 				return r.ErrorCode
 			}))
-			if got[1] != 42 || len(got) != map[bool]int{true: 1, false: 2}[all] || !all && got[0] != -1 {
+			if got[1] != 42 || len(got) != map[bool]int{true: 1, false: 2}[all] || (!all && got[0] != -1) {
 				t.Errorf("v%d, all %t: %v", version, all, got)
 			}
 		}

@@ -91,13 +91,20 @@ func newHarness(t testing.TB) *harness {
 	}
 	logger := slog.New(slog.NewTextHandler(io.Discard, nil))
 	h := &harness{
-		t: t, dir: t.TempDir(), auth: &recordingAuthorizer{}, flusher: partition.NewFlusher(env.Real(), logger, nil), image: metadata.Empty(),
+		t:        t,
+		dir:      t.TempDir(),
+		auth:     &recordingAuthorizer{},
+		flusher:  partition.NewFlusher(env.Real(), logger, nil),
+		image:    metadata.Empty(),
 		listener: server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers},
 	}
 	h.settings = func(string) *partition.Settings {
 		return &partition.Settings{
-			Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: 1 << 60, DeleteAllowed: true,
-			Checks: record.Policy{MessageBytesMax: 1 << 20, TimestampBeforeMaxMs: 1 << 62, TimestampAfterMaxMs: 3600_000, Codecs: &h.codecs},
+			Log:           commitlog.DefaultConfig(),
+			MinInSync:     1,
+			FlushMessages: 1 << 60,
+			DeleteAllowed: true,
+			Checks:        record.Policy{MessageBytesMax: 1 << 20, TimestampBeforeMaxMs: 1 << 62, TimestampAfterMaxMs: 3600_000, Codecs: &h.codecs},
 		}
 	}
 	e := env.Real()
@@ -107,12 +114,14 @@ func newHarness(t testing.TB) *harness {
 		return config.Group{SessionTimeout: time.Hour, HeartbeatInterval: 5 * time.Second}
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "groups", Decode: group.Decode,
+		Name:   "groups",
+		Decode: group.Decode,
 		New: func() *group.Groups {
 			h.awaitLoadGate()
 			return group.New(settings, groupConfig)
 		},
-		InTransaction: group.InTransaction, Marker: group.NewTxnMarker,
+		InTransaction: group.InTransaction,
+		Marker:        group.NewTxnMarker,
 		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
 				h.ResolveRegex(stale)
@@ -120,7 +129,8 @@ func newHarness(t testing.TB) *harness {
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	txns := coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
-		Name: "transactions", Decode: txn.Decode,
+		Name:   "transactions",
+		Decode: txn.Decode,
 		New: func() *txn.Transactions {
 			h.awaitLoadGate()
 			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
@@ -134,20 +144,42 @@ func newHarness(t testing.TB) *harness {
 	table := partition.NewTable()
 	txnCluster := transactions.NewCluster(transactions.ClusterOptions{Env: e, Logger: logger, Self: 1, Image: h.Image, Coordinator: txns})
 	h.Broker = New(Options{
-		ScheduleISRUpdate: func(*partition.Partition) {}, LeaderThrottle: new(throttle.Limiter),
-		Env: e, Logger: logger, Metadata: h, Partitions: table, Groups: groups, Transactions: txns, Guard: Guard{Authorizer: h.auth},
+		ScheduleISRUpdate: func(*partition.Partition) {},
+		LeaderThrottle:    new(throttle.Limiter),
+		Env:               e,
+		Logger:            logger,
+		Metadata:          h,
+		Partitions:        table,
+		Groups:            groups,
+		Transactions:      txns,
+		Guard:             Guard{Authorizer: h.auth},
 		Markers: transactions.NewMarkerWriter(transactions.MarkerOptions{
-			Clock: e.Clock, Logger: logger, Self: 1, Image: h.Image, Partitions: table, Coordinator: txns, Groups: groups, Cluster: txnCluster,
+			Clock:       e.Clock,
+			Logger:      logger,
+			Self:        1,
+			Image:       h.Image,
+			Partitions:  table,
+			Coordinator: txns,
+			Groups:      groups,
+			Cluster:     txnCluster,
 		}),
 		ProducerIDs:      transactions.NewProducerIDPool(h),
 		ControllerClient: h,
 		Controller:       h,
 		TxnCluster:       txnCluster,
 		Controllers:      func() []config.Listener { return nil },
-		Logs:             h, NewUUID: func() ident.UUID { return ident.NewUUID(env.Real().Rand) },
+		Logs:             h,
+		NewUUID:          func() ident.UUID { return ident.NewUUID(env.Real().Rand) },
 		Config: Config{
-			ClusterID: "test-cluster", Self: 1, Broker: &broker, Static: static, AutoCreateTopics: true,
-			FetchMaxBytes: 50 << 20, FetchSessions: 10, PartitionsPerResponse: 2000, RequestTimeout: 10 * time.Second,
+			ClusterID:             "test-cluster",
+			Self:                  1,
+			Broker:                &broker,
+			Static:                static,
+			AutoCreateTopics:      true,
+			FetchMaxBytes:         50 << 20,
+			FetchSessions:         10,
+			PartitionsPerResponse: 2000,
+			RequestTimeout:        10 * time.Second,
 		},
 	})
 	registration := kmsg.NewPtrBrokerRegistrationRequest()
@@ -159,7 +191,9 @@ func newHarness(t testing.TB) *harness {
 	registration.LogDirs = [][16]byte{ident.NewUUID(env.Real().Rand)}
 	for _, f := range controller.SupportedFeatures() {
 		registration.Features = append(registration.Features, kmsg.BrokerRegistrationRequestFeature{
-			Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max,
+			Name:                f.Name,
+			MinSupportedVersion: f.Min,
+			MaxSupportedVersion: f.Max,
 		})
 	}
 	h.commit(func(*metadata.Image) []schema.Record { return controller.Bootstrap() })
@@ -241,8 +275,13 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 	}
 	open := func() {
 		log, err := commitlog.Open(commitlog.Options{
-			FS: h.Env.FS, Now: h.Env.Clock.Now, Dir: h.dir + "/" + tp.String() + "." + s.TopicID.String(), Partition: tp, TopicID: s.TopicID,
-			Config: p.Settings().Log, Clean: true,
+			FS:        h.Env.FS,
+			Now:       h.Env.Clock.Now,
+			Dir:       h.dir + "/" + tp.String() + "." + s.TopicID.String(),
+			Partition: tp,
+			TopicID:   s.TopicID,
+			Config:    p.Settings().Log,
+			Clean:     true,
 		})
 		if err != nil {
 			h.t.Error(err)
@@ -351,8 +390,12 @@ func (h *harness) start(req kmsg.Request) server.Pending {
 		h.t.Fatal(err)
 	}
 	return route.Handle(&server.Call{
-		Key: key, Version: version, ClientID: "test", Body: req.AppendTo(nil), Arrived: h.Env.Clock.Now(),
-		Peer: &server.Peer{Listener: &h.listener, Remote: "127.0.0.1", Principal: "User:ANONYMOUS"},
+		Key:      key,
+		Version:  version,
+		ClientID: "test",
+		Body:     req.AppendTo(nil),
+		Arrived:  h.Env.Clock.Now(),
+		Peer:     &server.Peer{Listener: &h.listener, Remote: "127.0.0.1", Principal: "User:ANONYMOUS"},
 	})
 }
 

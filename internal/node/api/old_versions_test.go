@@ -185,10 +185,16 @@ func TestListOffsetsV0(t *testing.T) {
 
 func TestTopicAdministrationV0(t *testing.T) {
 	h := newHarness(t)
-	create := &kmsg.CreateTopicsRequest{ValidateOnly: true, TimeoutMillis: 10_000, Topics: []kmsg.CreateTopicsRequestTopic{{
-		Topic: "t", NumPartitions: 2, ReplicationFactor: 1,
-		Configs: []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: kmsg.StringPtr("5000")}},
-	}}}
+	create := &kmsg.CreateTopicsRequest{
+		ValidateOnly:  true,
+		TimeoutMillis: 10_000,
+		Topics: []kmsg.CreateTopicsRequestTopic{{
+			Topic:             "t",
+			NumPartitions:     2,
+			ReplicationFactor: 1,
+			Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: kmsg.StringPtr("5000")}},
+		}},
+	}
 	for _, c := range []struct {
 		version int16 // v0 has no validate_only
 		want    errcode.Code
@@ -213,7 +219,8 @@ func TestTopicAdministrationV0(t *testing.T) {
 
 	h.produce("t", 0, "a", "b")
 	epochs := &kmsg.OffsetForLeaderEpochRequest{Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
-		Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{LeaderEpoch: int32(h.Image().Topic("t").Partitions[0].LeaderEpoch)}},
+		Topic:      "t",
+		Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{LeaderEpoch: int32(h.Image().Topic("t").Partitions[0].LeaderEpoch)}},
 	}}}
 	for version := range int16(2) {
 		p := call[*kmsg.OffsetForLeaderEpochResponse](h, epochs, version).Topics[0].Partitions[0]

@@ -363,7 +363,12 @@ func TestEndOffsetNotAvailableUntilSynced(t *testing.T) {
 	id := h.createTopic("t", 1)
 	p := h.Partitions.Get(id, 0)
 	log, err := commitlog.Open(commitlog.Options{
-		FS: h.Env.FS, Now: h.Env.Clock.Now, Dir: h.dir + "/recovered", Partition: p.Name, TopicID: id, Config: p.Settings().Log,
+		FS:        h.Env.FS,
+		Now:       h.Env.Clock.Now,
+		Dir:       h.dir + "/recovered",
+		Partition: p.Name,
+		TopicID:   id,
+		Config:    p.Settings().Log,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -36,8 +36,10 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 	}
 	first := p.unverified[0].batch // all batches have the same producer
 	add := &txn.Add{
-		ID: string(p.txnID), Producer: rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
-		VerifyOnly: p.version < implicitAddPartitionsVersion, Version: transactions.V2,
+		ID:         string(p.txnID),
+		Producer:   rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
+		VerifyOnly: p.version < implicitAddPartitionsVersion,
+		Version:    transactions.V2,
 	}
 	for _, u := range p.unverified {
 		add.Partitions = append(add.Partitions, u.part.Name)

@@ -50,7 +50,10 @@ func (r *replicatedTopic) registerFollower(fenced bool) {
 	rack := "r2"
 	r.commit(func(*metadata.Image) []schema.Record {
 		return []schema.Record{&schema.RegisterBroker{
-			Broker: 2, Epoch: followerBrokerEpoch, Rack: &rack, Fenced: fenced,
+			Broker:    2,
+			Epoch:     followerBrokerEpoch,
+			Rack:      &rack,
+			Fenced:    fenced,
 			Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: "two", Port: 9092}},
 		}}
 	})

@@ -44,7 +44,10 @@ func withTiers(t *testing.T, test func(h *tieredHarness)) {
 		h := &tieredHarness{harness: newHarness(t), store: memstore.New()}
 		h.store.SetLatency(h.Env.Clock, storeLatency)
 		h.Remote = remotereader.New(remotereader.Options{
-			Env: h.Env, Logger: h.Logger, Store: h.store, Settings: h.Config.Broker.RemoteStorage,
+			Env:         h.Env,
+			Logger:      h.Logger,
+			Store:       h.store,
+			Settings:    h.Config.Broker.RemoteStorage,
 			IsCommitted: func(remote.Partition, metadata.RemoteSegment) bool { return true },
 		})
 		defer h.Remote.Stop()
@@ -139,7 +142,7 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 			producer = i - n
 		}
 		var batch record.Batch
-		if producer < len(open) && open[producer] && (i >= n && r.IntN(4) > 0 || r.IntN(3) == 0) {
+		if producer < len(open) && open[producer] && ((i >= n && r.IntN(4) > 0) || r.IntN(3) == 0) {
 			batch = record.BuildMarker(offset, 1, ident.ProducerID(producer), 0, record.Marker{Commit: r.IntN(2) == 0})
 			open[producer] = false
 		} else {

@@ -28,13 +28,17 @@ func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, comm
 		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{Execute: command, Access: mode, Done: func(response any, err error) {
-		if err != nil {
-			done(none, coordinator.ErrorCode(err))
-			return
-		}
-		done(response.(T), errcode.None)
-	}})
+	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+		Execute: command,
+		Access:  mode,
+		Done: func(response any, err error) {
+			if err != nil {
+				done(none, coordinator.ErrorCode(err))
+				return
+			}
+			done(response.(T), errcode.None)
+		},
+	})
 }
 
 // commandResult is the result or error code of a coordinator command.

@@ -19,7 +19,9 @@ func TestAddPartitionsRejectsInternalTopic(t *testing.T) {
 	for topic, want := range map[string]errcode.Code{ident.TransactionTopic: errcode.TopicAuthorizationFailed, ident.OffsetsTopic: errcode.None} {
 		req := kmsg.NewPtrAddPartitionsToTxnRequest()
 		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{{
-			TransactionalID: "x", ProducerID: int64(x.ID), Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: []int32{0}}},
+			TransactionalID: "x",
+			ProducerID:      int64(x.ID),
+			Topics:          []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: topic, Partitions: []int32{0}}},
 		}}
 		r := call[*kmsg.AddPartitionsToTxnResponse](x.harness, req, 4)
 		x.expectCode(topic, errcode.Code(r.Transactions[0].Topics[0].Partitions[0].ErrorCode), want)

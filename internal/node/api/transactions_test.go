@@ -413,8 +413,11 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 	writeAbortMarker := func(coordinatorEpoch int32) errcode.Code {
 		req := kmsg.NewPtrWriteTxnMarkersRequest()
 		req.Markers = []kmsg.WriteTxnMarkersRequestMarker{{
-			ProducerID: int64(x.ID), ProducerEpoch: int16(x.Epoch), CoordinatorEpoch: coordinatorEpoch, TransactionVersion: 2,
-			Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}},
+			ProducerID:         int64(x.ID),
+			ProducerEpoch:      int16(x.Epoch),
+			CoordinatorEpoch:   coordinatorEpoch,
+			TransactionVersion: 2,
+			Topics:             []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}},
 		}}
 		return errcode.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}

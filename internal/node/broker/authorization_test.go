@@ -61,8 +61,13 @@ func (c aclCluster) addACL(permission access.Permission, user string, op access.
 	c.t.Helper()
 	a := access.ACL{Resource: r, Pattern: access.Literal, Name: name, Principal: "User:" + user, Host: host, Operation: op, Permission: permission}
 	if _, err := c.admin.Request(c.context(), &kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{{
-		ResourceType: kmsg.ACLResourceType(r), ResourceName: name, ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
-		Principal: a.Principal, Host: host, Operation: kmsg.ACLOperation(op), PermissionType: kmsg.ACLPermissionType(permission),
+		ResourceType:        kmsg.ACLResourceType(r),
+		ResourceName:        name,
+		ResourcePatternType: kmsg.ACLResourcePatternTypeLiteral,
+		Principal:           a.Principal,
+		Host:                host,
+		Operation:           kmsg.ACLOperation(op),
+		PermissionType:      kmsg.ACLPermissionType(permission),
 	}}}); err != nil {
 		c.t.Fatal(err)
 	}
@@ -174,7 +179,9 @@ func TestForwardedRequestsAreAuthorizedAsTheClient(t *testing.T) {
 				topic := fmt.Sprint(tc.topic, id)
 				c.addACL(access.Allow, "alice", access.Create, access.Topic, topic, tc.hosts)
 				resp := c.requestAs("alice", id, &kmsg.CreateTopicsRequest{
-					Version: 4, TimeoutMillis: 10_000, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
+					Version:       4,
+					TimeoutMillis: 10_000,
+					Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
 				})
 				if got := errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); got != tc.want {
 					t.Errorf("creating %s through node %d gives %v, want %v", topic, id, got, tc.want)
@@ -375,13 +382,18 @@ func TestSecretsAreNeverShown(t *testing.T) {
 				for _, name := range names {
 					for _, op := range []kmsg.IncrementalAlterConfigOp{kmsg.IncrementalAlterConfigOpSet, kmsg.IncrementalAlterConfigOpAppend} {
 						show(id, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-							ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: broker,
-							Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Op: op, Value: &value}},
+							ResourceType: kmsg.ConfigResourceTypeBroker,
+							ResourceName: broker,
+							Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Op: op, Value: &value}},
 						}}})
 					}
 				}
-				show(id, &kmsg.DescribeConfigsRequest{Version: 3, IncludeSynonyms: true, IncludeDocumentation: true,
-					Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: broker}}})
+				show(id, &kmsg.DescribeConfigsRequest{
+					Version:              3,
+					IncludeSynonyms:      true,
+					IncludeDocumentation: true,
+					Resources:            []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: broker}},
+				})
 			}
 			show(id, &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
 				{Name: "bob", Mechanism: 1, Iterations: 4096, Salt: []byte(canary), SaltedPassword: []byte(strings.Repeat(canary, 6)[:32])},

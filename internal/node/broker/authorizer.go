@@ -125,9 +125,12 @@ func (b *Broker) loadACLs(ctx context.Context) error {
 
 // committedMetadataEnd asks the active controller for the high watermark of the metadata log.
 func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error) {
-	req := &kmsg.DescribeQuorumRequest{Version: 2, Topics: []kmsg.DescribeQuorumRequestTopic{
-		{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
-	}}
+	req := &kmsg.DescribeQuorumRequest{
+		Version: 2,
+		Topics: []kmsg.DescribeQuorumRequestTopic{
+			{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		},
+	}
 	r, err := b.api.ServeLocal(ctx, req)
 	if err != nil {
 		return 0, err
@@ -147,8 +150,12 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
 	a := access.Action{
-		Principal: b.httpPrincipal(r), Host: host, Listener: "HTTP",
-		Operation: access.Describe, Resource: access.Cluster, Name: access.ClusterName,
+		Principal: b.httpPrincipal(r),
+		Host:      host,
+		Listener:  "HTTP",
+		Operation: access.Describe,
+		Resource:  access.Cluster,
+		Name:      access.ClusterName,
 	}
 	if group != "" {
 		a.Resource, a.Name = access.Group, group

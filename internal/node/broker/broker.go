@@ -200,11 +200,17 @@ func Start(opt Options) (*Broker, error) { return StartContext(context.Backgroun
 // but partitions that were not closed cleanly may still be recovering. The caller must call Stop.
 func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	b := &Broker{
-		env: opt.Env, logger: opt.Logger, static: opt.Static, startedAt: opt.Env.Clock.Now(),
-		cluster: cluster.NewMetadata(), partitions: partition.NewTable(),
-		boundListeners: make(map[string]boundListener), version: opt.Version, objects: opt.ObjectStore,
-		lostRetention: opt.lostRetention,
-		resolver:      opt.Resolver,
+		env:            opt.Env,
+		logger:         opt.Logger,
+		static:         opt.Static,
+		startedAt:      opt.Env.Clock.Now(),
+		cluster:        cluster.NewMetadata(),
+		partitions:     partition.NewTable(),
+		boundListeners: make(map[string]boundListener),
+		version:        opt.Version,
+		objects:        opt.ObjectStore,
+		lostRetention:  opt.lostRetention,
+		resolver:       opt.Resolver,
 	}
 	var err error
 	if b.config, err = config.ResolveBroker(opt.Static); err != nil {
@@ -325,7 +331,11 @@ func (b *Broker) lockLogs(context.Context) (err error) {
 	timed := b.env
 	timed.FS = b.diskTimer
 	b.logs, err = logmanager.Open(logmanager.Options{
-		Env: timed, Logger: b.logger, Config: &b.config, Partitions: b.partitions, Fail: b.fail,
+		Env:        timed,
+		Logger:     b.logger,
+		Config:     &b.config,
+		Partitions: b.partitions,
+		Fail:       b.fail,
 	})
 	if err == nil {
 		b.onStop(b.logs.Close)
@@ -341,32 +351,67 @@ func (b *Broker) createComponents(context.Context) error {
 	b.createTier()
 	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
 	b.replicas = replicas.New(replicas.Options{
-		ISR: b.isr, Fetchers: b.fetchers, Clock: b.env.Clock, AssignDirectory: b.member.AssignDirectory,
-		Logger: b.logger, Config: b.dynamic, Partitions: b.partitions, Logs: b.logs, Listener: replicaListener{b},
+		ISR:             b.isr,
+		Fetchers:        b.fetchers,
+		Clock:           b.env.Clock,
+		AssignDirectory: b.member.AssignDirectory,
+		Logger:          b.logger,
+		Config:          b.dynamic,
+		Partitions:      b.partitions,
+		Logs:            b.logs,
+		Listener:        replicaListener{b},
 	})
 	b.newCoordinators()
 	b.producerIDs = transactions.NewProducerIDPool(b.member)
 	backups := backupsession.NewManager(backupsession.Options{
-		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Metadata: b.cluster, Partitions: b.partitions, Markers: b.markers,
+		Env:        b.env,
+		Logger:     b.logger,
+		Self:       b.config.NodeID,
+		Metadata:   b.cluster,
+		Partitions: b.partitions,
+		Markers:    b.markers,
 	})
 	b.onStop(backups.Stop)
 	b.api = api.New(api.Options{
-		Env: b.env, Logger: b.logger, Metadata: b.cluster, Partitions: b.partitions, Groups: b.groups, Transactions: b.transactions,
-		TxnCluster: b.txnCluster, Markers: b.markers, ProducerIDs: b.producerIDs, Guard: b.guard, Backups: backups, Tier: b.tier,
-		Controller: b.controller, ControllerClient: b.controllerClient, Raft: b.cluster.Raft, Remote: b.remoteReader, Warnings: b.warnings,
-		Health:      b.health,
-		Resolver:    b.resolver,
-		RemoveVoter: b.cluster.RemoveVoter,
-		Journal:     func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
-		Controllers: func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
-		Logs:        b.logs, NewUUID: func() ident.UUID { return ident.NewUUID(b.env.Rand) },
-		ScheduleISRUpdate: b.isr.Schedule, LeaderThrottle: &b.replicas.LeaderThrottle, Quotas: b.quotas, CheckOwnConfig: b.checkTLSUpdate,
+		Env:               b.env,
+		Logger:            b.logger,
+		Metadata:          b.cluster,
+		Partitions:        b.partitions,
+		Groups:            b.groups,
+		Transactions:      b.transactions,
+		TxnCluster:        b.txnCluster,
+		Markers:           b.markers,
+		ProducerIDs:       b.producerIDs,
+		Guard:             b.guard,
+		Backups:           backups,
+		Tier:              b.tier,
+		Controller:        b.controller,
+		ControllerClient:  b.controllerClient,
+		Raft:              b.cluster.Raft,
+		Remote:            b.remoteReader,
+		Warnings:          b.warnings,
+		Health:            b.health,
+		Resolver:          b.resolver,
+		RemoveVoter:       b.cluster.RemoveVoter,
+		Journal:           func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
+		Controllers:       func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
+		Logs:              b.logs,
+		NewUUID:           func() ident.UUID { return ident.NewUUID(b.env.Rand) },
+		ScheduleISRUpdate: b.isr.Schedule,
+		LeaderThrottle:    &b.replicas.LeaderThrottle,
+		Quotas:            b.quotas,
+		CheckOwnConfig:    b.checkTLSUpdate,
 		Config: api.Config{
-			ClusterID: b.logs.ClusterID(), Self: b.config.NodeID, Broker: &b.config, Static: b.reportedStaticConfig(),
-			AutoCreateTopics: b.config.AutoCreateTopics, FetchMaxBytes: int(b.config.FetchMaxBytes),
-			FetchSessions: int(b.config.FetchSessionSlots), PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
-			RequestTimeout: b.config.RequestTimeout,
-			StaticUsers:    b.sasl.config.StaticUsers(),
+			ClusterID:             b.logs.ClusterID(),
+			Self:                  b.config.NodeID,
+			Broker:                &b.config,
+			Static:                b.reportedStaticConfig(),
+			AutoCreateTopics:      b.config.AutoCreateTopics,
+			FetchMaxBytes:         int(b.config.FetchMaxBytes),
+			FetchSessions:         int(b.config.FetchSessionSlots),
+			PartitionsPerResponse: int(b.config.MaxRequestPartitionSizeLimit),
+			RequestTimeout:        b.config.RequestTimeout,
+			StaticUsers:           b.sasl.config.StaticUsers(),
 		},
 	})
 	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
@@ -406,7 +451,11 @@ func (b *Broker) bind(context.Context) error {
 
 func (b *Broker) listen(l config.Listener, kind server.Kind) error {
 	addr, err := b.server.Listen(server.Listener{
-		Name: l.Name, Kind: kind, Address: l.Addr(), TLS: b.certs.Source(l.Name), NewSession: b.saslSessions(l),
+		Name:       l.Name,
+		Kind:       kind,
+		Address:    l.Addr(),
+		TLS:        b.certs.Source(l.Name),
+		NewSession: b.saslSessions(l),
 	})
 	if err != nil {
 		return err
@@ -422,18 +471,25 @@ func (b *Broker) listen(l config.Listener, kind server.Kind) error {
 func (b *Broker) limits() server.Limits {
 	c := b.config
 	return server.Limits{
-		FrameMax: c.SocketRequestMaxBytes, RequestMemory: c.RequestMemoryBytes,
-		ConnectionLimits: connectionLimits(&c), Idle: c.ConnectionsMaxIdle, RequestArrival: 30 * time.Second,
-		SocketSendBytes: int(c.SocketSendBufferBytes), SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
-		LoginFrameMax: c.UnauthenticatedRequestMaxBytes,
+		FrameMax:           c.SocketRequestMaxBytes,
+		RequestMemory:      c.RequestMemoryBytes,
+		ConnectionLimits:   connectionLimits(&c),
+		Idle:               c.ConnectionsMaxIdle,
+		RequestArrival:     30 * time.Second,
+		SocketSendBytes:    int(c.SocketSendBufferBytes),
+		SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
+		LoginFrameMax:      c.UnauthenticatedRequestMaxBytes,
 	}
 }
 
 func connectionLimits(c *config.Broker) server.ConnectionLimits {
 	l := server.ConnectionLimits{
-		Connections: translateLimit(c.MaxConnections), ConnectionsPerIP: translateLimit(c.MaxConnectionsPerIP),
-		ConnectionRate: translateLimit(c.MaxConnectionCreationRate), ConnectionsOf: make(map[string]int),
-		ListenerConnections: make(map[string]int), ListenerConnectionRate: make(map[string]int),
+		Connections:            translateLimit(c.MaxConnections),
+		ConnectionsPerIP:       translateLimit(c.MaxConnectionsPerIP),
+		ConnectionRate:         translateLimit(c.MaxConnectionCreationRate),
+		ConnectionsOf:          make(map[string]int),
+		ListenerConnections:    make(map[string]int),
+		ListenerConnectionRate: make(map[string]int),
 	}
 	if c.MaxConnectionsPerIP == 0 {
 		l.ConnectionsPerIP = -1
@@ -465,9 +521,13 @@ func (b *Broker) liveConfig() *config.Broker { return b.dynamic.Broker(b.cluster
 // It does not wait for the logs.
 func (b *Broker) serve(context.Context) error {
 	b.logs.Start(logmanager.StartOptions{
-		Controller: b.member, Image: b.cluster.Image(), LiveConfig: b.liveConfig, Requests: b.server.Metrics().Transfers,
+		Controller:    b.member,
+		Image:         b.cluster.Image(),
+		LiveConfig:    b.liveConfig,
+		Requests:      b.server.Metrics().Transfers,
 		DeletedTopics: b.cluster.TakeDeletedTopics(),
-		Faulted:       b.replicas.ScheduleRepair, Tier: b.notifyTier,
+		Faulted:       b.replicas.ScheduleRepair,
+		Tier:          b.notifyTier,
 	})
 	b.onStopChecked(func() error { return b.logs.Stop(b.member.Epoch()) })
 	ctx, cancel := context.WithCancel(context.Background())

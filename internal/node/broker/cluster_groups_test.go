@@ -36,9 +36,14 @@ func (c *coordinatorTest) join() (heartbeat, commit func() errcode.Code) {
 			resp := send(&kmsg.HeartbeatRequest{Group: "readers", MemberID: member, Generation: generation})
 			return errcode.Code(resp.(*kmsg.HeartbeatResponse).ErrorCode)
 		}, func() errcode.Code {
-			resp := send(&kmsg.OffsetCommitRequest{Group: "readers", MemberID: member, Generation: generation, Topics: []kmsg.OffsetCommitRequestTopic{
-				{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
-			}})
+			resp := send(&kmsg.OffsetCommitRequest{
+				Group:      "readers",
+				MemberID:   member,
+				Generation: generation,
+				Topics: []kmsg.OffsetCommitRequestTopic{
+					{Topic: "orders", Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}}},
+				},
+			})
 			return errcode.Code(resp.(*kmsg.OffsetCommitResponse).Topics[0].Partitions[0].ErrorCode)
 		}
 }

@@ -160,8 +160,11 @@ func (c *testCluster) launch(id ident.BrokerID) {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	run := &nodeRun{
-		process: c.net.NewProcess(n.host), cancel: cancel,
-		killed: make(chan struct{}), ready: make(chan struct{}), ended: make(chan struct{}),
+		process: c.net.NewProcess(n.host),
+		cancel:  cancel,
+		killed:  make(chan struct{}),
+		ready:   make(chan struct{}),
+		ended:   make(chan struct{}),
 	}
 	n.run = run
 	e := env.Real()

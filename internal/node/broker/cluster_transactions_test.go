@@ -303,10 +303,18 @@ func (c *coordinatorTest) sendOffsetOnce() error {
 	id, epoch, err := c.producer.ProducerID(c.context())
 	c.check(err)
 	b := c.broker(c.leader(ident.OffsetsTopic, 0))
-	req := &kmsg.TxnOffsetCommitRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch, Group: "readers", Generation: -1,
+	req := &kmsg.TxnOffsetCommitRequest{
+		TransactionalID: "copier",
+		ProducerID:      id,
+		ProducerEpoch:   epoch,
+		Group:           "readers",
+		Generation:      -1,
 		Topics: []kmsg.TxnOffsetCommitRequestTopic{{
-			Topic: "orders", TopicID: b.cluster.Image().Topic("orders").ID, Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1),
-		}}}
+			Topic:      "orders",
+			TopicID:    b.cluster.Image().Topic("orders").ID,
+			Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1),
+		}},
+	}
 	resp, err := req.RequestWith(c.context(), c.only(b.config.NodeID).SeedBrokers()[0])
 	c.check(err)
 	return kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
@@ -359,9 +367,14 @@ func (c *coordinatorTest) writeUnverified(to ident.BrokerID, producer int64, epo
 	b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Value: []byte(value)})
 	batch, err := b.Build(nil)
 	c.check(err)
-	req := &kmsg.ProduceRequest{TransactionID: kmsg.StringPtr("copier"), Acks: -1, TimeoutMillis: 10_000, Topics: []kmsg.ProduceRequestTopic{
-		{Topic: "copies", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
-	}}
+	req := &kmsg.ProduceRequest{
+		TransactionID: kmsg.StringPtr("copier"),
+		Acks:          -1,
+		TimeoutMillis: 10_000,
+		Topics: []kmsg.ProduceRequestTopic{
+			{Topic: "copies", Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}}},
+		},
+	}
 	resp, err := req.RequestWith(c.context(), c.only(to).SeedBrokers()[0])
 	c.check(err)
 	if code := errcode.Code(resp.Topics[0].Partitions[0].ErrorCode); code != errcode.None {
@@ -401,8 +414,12 @@ func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
 		c.check(err)
 		c.isolate(deposed)
 		c.await("there is a new coordinator", func() bool { return c.leader(ident.TransactionTopic, 0) != deposed })
-		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
-			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "copies", Partitions: []int32{0}}}}
+		add := &kmsg.AddPartitionsToTxnRequest{
+			TransactionalID: "copier",
+			ProducerID:      id,
+			ProducerEpoch:   epoch,
+			Topics:          []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "copies", Partitions: []int32{0}}},
+		}
 		versions := kversion.V3_8_0()
 		versions.SetMaxKeyVersion(add.Key(), 3)
 		successor := c.client(kgo.SeedBrokers(c.node(c.leader(ident.TransactionTopic, 0)).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
@@ -440,8 +457,12 @@ func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
 			return c.client(kgo.SeedBrokers(c.node(b).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
 		}
 		successor := clientOf(c.leader(ident.TransactionTopic, 0))
-		add := &kmsg.AddPartitionsToTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch,
-			Topics: []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0}}}}
+		add := &kmsg.AddPartitionsToTxnRequest{
+			TransactionalID: "copier",
+			ProducerID:      id,
+			ProducerEpoch:   epoch,
+			Topics:          []kmsg.AddPartitionsToTxnRequestTopic{{Topic: "orders", Partitions: []int32{0}}},
+		}
 		c.await("the partition is added", func() bool {
 			resp, err := add.RequestWith(c.context(), successor)
 			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0

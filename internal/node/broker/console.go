@@ -47,7 +47,10 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	}
 	httpHost, _, _ := net.SplitHostPort(b.config.HTTPListener)
 	o := ConsoleOptions{
-		Config: c, Version: b.version, ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID),
+		Config:          c,
+		Version:         b.version,
+		ClusterID:       b.logs.ClusterID(),
+		NodeID:          int32(b.config.NodeID),
 		Hosts:           []string{b.hostname(), httpHost},
 		Identify:        prelogin.Identify,
 		PasswordVersion: b.passwordVersion,

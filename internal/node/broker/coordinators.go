@@ -11,16 +11,31 @@ import (
 func (b *Broker) newCoordinators() {
 	self := b.config.NodeID
 	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
-		Env: b.env, Logger: b.logger, Self: self, Partitions: b.partitions, Logs: b.logs,
+		Env:                b.env,
+		Logger:             b.logger,
+		Self:               self,
+		Partitions:         b.partitions,
+		Logs:               b.logs,
 		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
 	})
 	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
 	b.txnCluster = transactions.NewCluster(transactions.ClusterOptions{
-		Env: b.env, Logger: b.logger, Self: self, Image: b.cluster.Image, Brokers: b.brokers, Coordinator: b.transactions,
+		Env:         b.env,
+		Logger:      b.logger,
+		Self:        self,
+		Image:       b.cluster.Image,
+		Brokers:     b.brokers,
+		Coordinator: b.transactions,
 	})
 	b.markers = transactions.NewMarkerWriter(transactions.MarkerOptions{
-		Clock: b.clock, Logger: b.logger, Self: self, Image: b.cluster.Image,
-		Partitions: b.partitions, Coordinator: b.transactions, Groups: b.groups, Cluster: b.txnCluster,
+		Clock:       b.clock,
+		Logger:      b.logger,
+		Self:        self,
+		Image:       b.cluster.Image,
+		Partitions:  b.partitions,
+		Coordinator: b.transactions,
+		Groups:      b.groups,
+		Cluster:     b.txnCluster,
 	})
 	b.onStop(b.stopCoordinators)
 }

@@ -16,8 +16,13 @@ func TestCachedDecisionsFollowTheACLs(t *testing.T) {
 	allowed := 0
 	for range 300 {
 		acl := access.ACL{
-			Resource: access.Topic + access.Resource(r.IntN(2)), Name: pick("t"), Pattern: access.Literal, Principal: pick("User:"),
-			Host: pick("10.0.0."), Operation: access.Read + access.Operation(r.IntN(2)), Permission: access.Allow,
+			Resource:   access.Topic + access.Resource(r.IntN(2)),
+			Name:       pick("t"),
+			Pattern:    access.Literal,
+			Principal:  pick("User:"),
+			Host:       pick("10.0.0."),
+			Operation:  access.Read + access.Operation(r.IntN(2)),
+			Permission: access.Allow,
 		}
 		acls = acls.Remove(acl)
 		if r.IntN(2) == 0 {
@@ -25,8 +30,12 @@ func TestCachedDecisionsFollowTheACLs(t *testing.T) {
 		}
 		for range 100 {
 			a := access.Action{
-				Resource: access.Topic + access.Resource(r.IntN(2)), Name: pick("t"), Principal: pick("User:"),
-				Host: pick("10.0.0."), Operation: access.Read + access.Operation(r.IntN(2)), AnyName: r.IntN(8) == 0,
+				Resource:  access.Topic + access.Resource(r.IntN(2)),
+				Name:      pick("t"),
+				Principal: pick("User:"),
+				Host:      pick("10.0.0."),
+				Operation: access.Read + access.Operation(r.IntN(2)),
+				AnyName:   r.IntN(8) == 0,
 			}
 			got, want := z.cacheFor(&acls).decide(&a), z.policy.Decide(&acls, a)
 			if got != want {

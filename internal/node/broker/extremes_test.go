@@ -328,8 +328,9 @@ func (w *workload) alter(k *config.Key, value string) error {
 	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 	for _, name := range names {
 		req.Resources = append(req.Resources, kmsg.IncrementalAlterConfigsRequestResource{
-			ResourceType: kmsg.ConfigResourceType(k.Scope), ResourceName: name,
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: k.Name, Value: &value}},
+			ResourceType: kmsg.ConfigResourceType(k.Scope),
+			ResourceName: name,
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: k.Name, Value: &value}},
 		})
 	}
 	resp, err := send(w, req, func(r *kmsg.IncrementalAlterConfigsResponse) int16 { return r.Resources[0].ErrorCode })
@@ -362,7 +363,8 @@ func (w *workload) produceBatch(topic string, timeoutMs int32, key string) error
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, timeoutMs
 	req.Topics = []kmsg.ProduceRequestTopic{{
-		TopicID: w.topicID(topic), Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
+		TopicID:    w.topicID(topic),
+		Partitions: []kmsg.ProduceRequestTopicPartition{{Records: batch}},
 	}}
 	_, err = send(w, req, func(r *kmsg.ProduceResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	return err
@@ -377,7 +379,9 @@ func (w *workload) commitOffsetWithRetention(retentionMs int64) error {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group, req.RetentionTimeMillis = "readers", retentionMs
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{
-		Topic: "plain", TopicID: w.topicID("plain"), Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
+		Topic:      "plain",
+		TopicID:    w.topicID("plain"),
+		Partitions: []kmsg.OffsetCommitRequestTopicPartition{{Offset: 1}},
 	}}
 	_, err := send(w, req, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	return err
@@ -524,7 +528,7 @@ func (w *workload) verifyIdle() error {
 func (w *workload) verify() error {
 	for _, topic := range workloadTopics {
 		keys, err := w.fetch(topic[0], math.MaxInt32, 0, math.MaxInt32)
-		if err != nil || keys != "aab" && (topic[0] != "compacted" || keys != "ab") {
+		if err != nil || (keys != "aab" && (topic[0] != "compacted" || keys != "ab")) {
 			return fmt.Errorf("topic %s has the keys %q: %w", topic[0], keys, err)
 		}
 	}

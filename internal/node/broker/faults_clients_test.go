@@ -274,7 +274,7 @@ func (c *faultClients) commitOffsets(rng *rand.Rand) {
 	defer admin.Close()
 	h := c.history
 	for n := int64(1); c.writers.next(rng, time.Second); n++ {
-		if fetched, err := admin.FetchOffsets(kadm.RequireStable(c.ctx), "offsets"); errors.Is(err, kerr.GroupIDNotFound) || err == nil && fetched.Error() == nil {
+		if fetched, err := admin.FetchOffsets(kadm.RequireStable(c.ctx), "offsets"); errors.Is(err, kerr.GroupIDNotFound) || (err == nil && fetched.Error() == nil) {
 			event := offsetEvent{fetched: true, offset: fetched[plainTopic][0].At, at: time.Now()}
 			h.update(func() { h.offsets = append(h.offsets, event) })
 		}

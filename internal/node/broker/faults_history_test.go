@@ -73,7 +73,11 @@ type offsetEvent struct {
 
 func newFaultHistory() *faultHistory {
 	return &faultHistory{
-		acked: recordLogs{}, read: recordLogs{}, consumed: recordLogs{}, topicExists: map[string]bool{}, deletedBelow: map[int32]int64{},
+		acked:        recordLogs{},
+		read:         recordLogs{},
+		consumed:     recordLogs{},
+		topicExists:  map[string]bool{},
+		deletedBelow: map[int32]int64{},
 	}
 }
 
@@ -124,7 +128,12 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 	end := p.Log().End()
 	for offset < end {
 		res := p.Read(partition.ReadRequest{
-			Offset: offset, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20, Committed: true, FromFollower: true,
+			Offset:           offset,
+			Epoch:            ident.NoEpoch,
+			LastFetchedEpoch: ident.NoEpoch,
+			MaxBytes:         1 << 20,
+			Committed:        true,
+			FromFollower:     true,
 		})
 		if res.Region.Len == 0 {
 			return nil, end, fmt.Errorf("offset %d is not readable: %+v", offset, res)
@@ -138,7 +147,10 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 				kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: int64(a.Producer), FirstOffset: int64(a.First)})
 		}
 		fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
-			Offset: int64(p.Log().Start()), IsolationLevel: kgo.ReadCommitted(), Topic: p.Name.Topic, Partition: p.Name.Partition,
+			Offset:         int64(p.Log().Start()),
+			IsolationLevel: kgo.ReadCommitted(),
+			Topic:          p.Name.Topic,
+			Partition:      p.Name.Partition,
 		}, &response, kgo.DefaultDecompressor(), nil)
 		if err = errors.Join(err, fetched.Err); err != nil {
 			return nil, end, err
@@ -217,8 +229,8 @@ func (h *faultHistory) checkPresent(how string, tp moldau.TopicPartition, record
 		if slices.ContainsFunc(final, func(f faultRecord) bool { return f.offset == r.offset }) {
 			return false
 		}
-		return tp.Topic == compactedTopic || tp.Topic == trimmedTopic &&
-			(r.offset < h.deletedBelow[tp.Partition] || h.endedAt.Sub(time.UnixMilli(r.unixMilli)) >= faultRetention)
+		return tp.Topic == compactedTopic || (tp.Topic == trimmedTopic &&
+			(r.offset < h.deletedBelow[tp.Partition] || h.endedAt.Sub(time.UnixMilli(r.unixMilli)) >= faultRetention))
 	})
 	if r, ok := firstMissing(records, final); ok {
 		h.reportf("%s: %v was %s but is not in the log", tp, r, how)

@@ -50,10 +50,16 @@ func (b *Broker) locateMetadataLog(context.Context) error {
 // and the cluster ID are final when it returns.
 func (b *Broker) form(ctx context.Context) (err error) {
 	b.formation, err = formation.New(formation.Options{
-		Env: b.env, Logger: b.logger, Config: b.config, Dir: b.metadataDir(), Stored: b.logs.StoredIdentity(),
-		Incarnation: b.incarnation, Listeners: b.advertised(b.config.AdvertisedListeners),
+		Env:                 b.env,
+		Logger:              b.logger,
+		Config:              b.config,
+		Dir:                 b.metadataDir(),
+		Stored:              b.logs.StoredIdentity(),
+		Incarnation:         b.incarnation,
+		Listeners:           b.advertised(b.config.AdvertisedListeners),
 		ControllerListeners: b.advertised(b.config.AdvertisedControllers),
-		BrokerSecurity:      b.brokerDialer.Security, ControllerSecurity: b.controllerDialer.Security,
+		BrokerSecurity:      b.brokerDialer.Security,
+		ControllerSecurity:  b.controllerDialer.Security,
 	})
 	if err != nil {
 		return err
@@ -96,12 +102,21 @@ func (b *Broker) startQuorum(context.Context) error {
 	b.logs.LogRecoveryResult("the metadata log", dir, log.Recovery())
 	c := b.config.Quorum
 	stop, err := b.cluster.Start(quorum.Options{
-		Env: logEnv, Dir: dir, Self: self, Voters: voters, Log: log, Logger: b.logger,
-		Seeds: b.place.Seeds, Dialer: b.controllerDialer, CheckEmptyLog: b.logs.CheckUnused,
-		ElectionTimeout: c.ElectionTimeout, SnapshotBytes: c.SnapshotBytes, SnapshotChunkBytes: int(c.SnapshotChunkBytes),
-		SnapshotInterval: cmp.Or(c.SnapshotInterval, math.MaxInt64),
-		Applied:          b.logs.HistoryMarks(),
-		IsDiskHung:       func() bool { return b.health.Status().Report.Disk.IsHung() },
+		Env:                logEnv,
+		Dir:                dir,
+		Self:               self,
+		Voters:             voters,
+		Log:                log,
+		Logger:             b.logger,
+		Seeds:              b.place.Seeds,
+		Dialer:             b.controllerDialer,
+		CheckEmptyLog:      b.logs.CheckUnused,
+		ElectionTimeout:    c.ElectionTimeout,
+		SnapshotBytes:      c.SnapshotBytes,
+		SnapshotChunkBytes: int(c.SnapshotChunkBytes),
+		SnapshotInterval:   cmp.Or(c.SnapshotInterval, math.MaxInt64),
+		Applied:            b.logs.HistoryMarks(),
+		IsDiskHung:         func() bool { return b.health.Status().Report.Disk.IsHung() },
 	}, b.failQuorum)
 	if err != nil {
 		return err

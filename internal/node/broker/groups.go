@@ -18,11 +18,16 @@ import (
 // of __consumer_offsets.
 func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 	return coordinator.New(coordinator.Kind[*group.Groups, group.Record]{
-		Name: "group coordinator", New: b.newGroups, Decode: group.Decode,
+		Name:   "group coordinator",
+		New:    b.newGroups,
+		Decode: group.Decode,
 		Remedy: "affected groups resume from their earlier committed offsets; inspect them with moldau " +
 			"group describe and change them with moldau group seek",
-		InTransaction: group.InTransaction, Marker: group.NewTxnMarker, ResetTimeouts: (*group.Groups).Loaded, Codec: record.Codec(b.config.Groups.OffsetsCodec),
-		Prepare: b.prepareGroups,
+		InTransaction: group.InTransaction,
+		Marker:        group.NewTxnMarker,
+		ResetTimeouts: (*group.Groups).Loaded,
+		Codec:         record.Codec(b.config.Groups.OffsetsCodec),
+		Prepare:       b.prepareGroups,
 		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case group.Rebalance:
@@ -63,7 +68,8 @@ func (b *Broker) deleteTopicOffsets(im *metadata.Image) {
 	}
 	for index := range offsets.Partitions {
 		b.groups.Do(int32(index), coordinator.Command[*group.Groups, group.Record]{
-			Internal: true, Access: coordinator.MostlyReads,
+			Internal: true,
+			Access:   coordinator.MostlyReads,
 			Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.OnTopicsDeleted(now, ticket, im)
 			},

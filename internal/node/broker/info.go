@@ -65,9 +65,14 @@ type Info struct {
 // Info returns a summary of the broker.
 func (b *Broker) Info() Info {
 	info := Info{
-		ClusterID: b.logs.ClusterID(), NodeID: int32(b.config.NodeID), LogDirs: slices.Clone(b.config.LogDirs),
-		HTTP: b.statusAddress(), HTTPS: b.config.HTTPSecurity.UsesTLS(), StartupTime: b.startupTime, Recovered: b.logs.Unclean(),
-		Console: b.consoleURL(),
+		ClusterID:   b.logs.ClusterID(),
+		NodeID:      int32(b.config.NodeID),
+		LogDirs:     slices.Clone(b.config.LogDirs),
+		HTTP:        b.statusAddress(),
+		HTTPS:       b.config.HTTPSecurity.UsesTLS(),
+		StartupTime: b.startupTime,
+		Recovered:   b.logs.Unclean(),
+		Console:     b.consoleURL(),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
 		bound := b.boundListeners[l.Name]

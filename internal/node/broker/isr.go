@@ -9,8 +9,13 @@ import (
 // newISRUpdater returns the component that sends this broker's ISR changes to the controller.
 func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 	return replicas.NewISRUpdater(replicas.ISROptions{
-		Clock: b.env.Clock, Logger: b.logger, Self: b.config.NodeID, MaxLag: b.config.Replication.LagTimeMax,
-		Partitions: b.partitions, Image: b.cluster.Image, Request: b.controllerClient.Request,
+		Clock:       b.env.Clock,
+		Logger:      b.logger,
+		Self:        b.config.NodeID,
+		MaxLag:      b.config.Replication.LagTimeMax,
+		Partitions:  b.partitions,
+		Image:       b.cluster.Image,
+		Request:     b.controllerClient.Request,
 		BrokerEpoch: func() ident.BrokerEpoch { return b.member.Epoch() },
 	})
 }
@@ -18,7 +23,12 @@ func (b *Broker) newISRUpdater() *replicas.ISRUpdater {
 // newFetchers returns the component that copies records to this broker's followers.
 func (b *Broker) newFetchers() *fetcher.Manager {
 	return fetcher.New(fetcher.Options{
-		Env: b.env, Logger: b.logger, Self: b.config.NodeID, Config: b.config.Replication,
-		Dialer: b.brokerDialer, Address: b.brokers.Address, BrokerEpoch: func() ident.BrokerEpoch { return b.member.Epoch() },
+		Env:         b.env,
+		Logger:      b.logger,
+		Self:        b.config.NodeID,
+		Config:      b.config.Replication,
+		Dialer:      b.brokerDialer,
+		Address:     b.brokers.Address,
+		BrokerEpoch: func() ident.BrokerEpoch { return b.member.Epoch() },
 	})
 }

@@ -81,8 +81,9 @@ func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
 		verify := new(kmsg.AddPartitionsToTxnRequest)
 		for i := range proofsPerRound {
 			verify.Transactions = append(verify.Transactions, kmsg.AddPartitionsToTxnRequestTransaction{
-				TransactionalID: fmt.Sprint("zombie", i), VerifyOnly: true,
-				Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: "orders", Partitions: []int32{0}}},
+				TransactionalID: fmt.Sprint("zombie", i),
+				VerifyOnly:      true,
+				Topics:          []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: "orders", Partitions: []int32{0}}},
 			})
 		}
 		fill()

@@ -19,18 +19,31 @@ import (
 // are idle until the metadata quorum runs.
 func (b *Broker) createMembership() {
 	b.controllerClient = cluster.NewControllerClient(cluster.ClientOptions{
-		Env: b.env, Metadata: b.cluster, Pool: b.controllerPool,
-		Local: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
+		Env:      b.env,
+		Metadata: b.cluster,
+		Pool:     b.controllerPool,
+		Local:    func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
 	})
 	b.controller = cluster.NewController(cluster.ControllerOptions{
-		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Identity: b.identity, Dialer: b.brokerDialer,
+		Env:          b.env,
+		Logger:       b.logger,
+		Config:       b.dynamic,
+		Metadata:     b.cluster,
+		Identity:     b.identity,
+		Dialer:       b.brokerDialer,
 		InitialUsers: b.sasl.initialUsers,
 	})
 	b.member = cluster.NewMember(cluster.MemberOptions{
-		Env: b.env, Logger: b.logger, Config: b.dynamic, Metadata: b.cluster, Controller: b.controllerClient,
-		Clock:     b.clock,
-		ReportLog: b.reportLog, CordonedDirs: b.cordonedDirs, Fail: b.fail,
-		Health: b.health,
+		Env:          b.env,
+		Logger:       b.logger,
+		Config:       b.dynamic,
+		Metadata:     b.cluster,
+		Controller:   b.controllerClient,
+		Clock:        b.clock,
+		ReportLog:    b.reportLog,
+		CordonedDirs: b.cordonedDirs,
+		Fail:         b.fail,
+		Health:       b.health,
 	})
 }
 
@@ -39,9 +52,15 @@ func (b *Broker) register(ctx context.Context) error {
 	b.onStop(b.member.Close)
 	b.setWaiting(b.member.Waiting)
 	r := controller.Registration{
-		ClusterID: b.logs.ClusterID(), Broker: b.config.NodeID, Incarnation: b.incarnation, PreviousEpoch: b.logs.PreviousEpoch(),
-		Rack: b.config.Rack, LogDirs: b.logs.DirectoryIDs(), Static: b.static, SessionTimeout: b.config.Membership.SessionTimeout,
-		StaticUsers: b.sasl.config.StaticUsers(),
+		ClusterID:      b.logs.ClusterID(),
+		Broker:         b.config.NodeID,
+		Incarnation:    b.incarnation,
+		PreviousEpoch:  b.logs.PreviousEpoch(),
+		Rack:           b.config.Rack,
+		LogDirs:        b.logs.DirectoryIDs(),
+		Static:         b.static,
+		SessionTimeout: b.config.Membership.SessionTimeout,
+		StaticUsers:    b.sasl.config.StaticUsers(),
 	}
 	for _, l := range b.advertised(b.config.AdvertisedListeners) {
 		at := len(r.Endpoints)

@@ -355,8 +355,9 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 		}
 		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "4",
-			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "max.connections", Value: kmsg.StringPtr("77")}},
+			ResourceType: kmsg.ConfigResourceTypeBroker,
+			ResourceName: "4",
+			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "max.connections", Value: kmsg.StringPtr("77")}},
 		}}
 		altered := ask[*kmsg.IncrementalAlterConfigsResponse](c, 4, req, 1).Resources[0]
 		if altered.ErrorCode != 0 || c.broker(4).liveConfig().MaxConnections != 77 {
@@ -383,7 +384,8 @@ func TestProducerIDsAcrossBrokers(t *testing.T) {
 		}
 		b := c.broker(c.otherThan(c.controller())[0])
 		resp, err := b.controllerClient.Request(c.context(), &kmsg.AllocateProducerIDsRequest{
-			BrokerID: int32(b.config.NodeID), BrokerEpoch: int64(b.member.Epoch()) - 1,
+			BrokerID:    int32(b.config.NodeID),
+			BrokerEpoch: int64(b.member.Epoch()) - 1,
 		})
 		if err != nil || errcode.Code(resp.(*kmsg.AllocateProducerIDsResponse).ErrorCode) != errcode.StaleBrokerEpoch {
 			t.Errorf("with a stale epoch: %+v, %v", resp, err)

@@ -21,7 +21,8 @@ func (c *testCluster) setQuota(entityType, key string, value float64) {
 	client := c.client()
 	defer client.Close()
 	altered, err := kadm.NewClient(client).AlterClientQuotas(c.context(), []kadm.AlterClientQuotaEntry{{
-		Entity: kadm.ClientQuotaEntity{{Type: entityType}}, Ops: []kadm.AlterClientQuotaOp{{Key: key, Value: value}},
+		Entity: kadm.ClientQuotaEntity{{Type: entityType}},
+		Ops:    []kadm.AlterClientQuotaOp{{Key: key, Value: value}},
 	}})
 	if err != nil || altered[0].Err != nil {
 		c.t.Fatal(err, altered)
@@ -146,8 +147,12 @@ func TestControllerMutationQuota(t *testing.T) {
 			return fmt.Sprint(errcode.Code(code), " ", (time.Duration(millis) * time.Millisecond).Round(time.Second))
 		}
 		create := func(version int16, topic string, partitions int32, validateOnly bool) kmsg.Request {
-			return &kmsg.CreateTopicsRequest{Version: version, TimeoutMillis: 10_000, ValidateOnly: validateOnly,
-				Topics: []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}}}
+			return &kmsg.CreateTopicsRequest{
+				Version:       version,
+				TimeoutMillis: 10_000,
+				ValidateOnly:  validateOnly,
+				Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}},
+			}
 		}
 		const exceeded = "THROTTLING_QUOTA_EXCEEDED 19s" // KO-28
 		for i, step := range []struct {

@@ -24,7 +24,7 @@ func TestTopicCompressionSettings(t *testing.T) {
 			t.Fatal(err, r.Err)
 		}
 		got := b.partitions.Get(b.cluster.Image().Topic(codec).ID, 0).Settings().Checks.Compression
-		if (got == nil) != (want == nil) || got != nil && *got != *want {
+		if (got == nil) != (want == nil) || (got != nil && *got != *want) {
 			t.Errorf("compression.type=%s: %+v, want %+v", codec, got, want)
 		}
 	}

@@ -30,8 +30,11 @@ func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 			}
 		}
 		topic := admin.AttachRequest{
-			Name: "old", TopicID: ident.TopicID{9}, ReplicationFactor: 1, Partitions: []admin.AttachPartition{{Start: 3}, large, {}},
-			Configs: map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
+			Name:              "old",
+			TopicID:           ident.TopicID{9},
+			ReplicationFactor: 1,
+			Partitions:        []admin.AttachPartition{{Start: 3}, large, {}},
+			Configs:           map[string]string{"remote.storage.enable": "true", "retention.ms": "-1"},
 		}
 		alice := admin.NewClient(c.clientAs("alice"))
 		c.addACL(access.Allow, "alice", access.Create, access.Topic, "old", "*")

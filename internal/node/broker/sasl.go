@@ -44,9 +44,14 @@ func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
 	b.sasl.authenticators = make(map[string]*sasl.Authenticator)
 	for listener, mechanisms := range b.sasl.config.Listeners {
 		b.sasl.authenticators[listener], err = sasl.New(ctx, sasl.Options{
-			Env: b.env, Logger: b.logger, Audit: b.audit, Mechanisms: mechanisms, FailureDelay: b.sasl.config.FailureDelay,
-			Prelogin: b.prelogin,
-			Image:    b.awaitCurrentImage, ClusterID: func() string { return b.identity().ClusterID },
+			Env:          b.env,
+			Logger:       b.logger,
+			Audit:        b.audit,
+			Mechanisms:   mechanisms,
+			FailureDelay: b.sasl.config.FailureDelay,
+			Prelogin:     b.prelogin,
+			Image:        b.awaitCurrentImage,
+			ClusterID:    func() string { return b.identity().ClusterID },
 			CurrentImage: b.currentImage,
 		})
 		if err != nil {

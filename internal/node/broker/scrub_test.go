@@ -117,7 +117,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for offset, want := range []errcode.Code{errcode.None, errcode.KafkaStorageError, errcode.None} {
 		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(offset), MaxBytes: 1 << 20, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch})
-		if r.Code != want || want == errcode.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1) {
+		if r.Code != want || (want == errcode.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1)) {
 			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", offset, r.Code, r.Region.Len, r.Region.Next, want)
 		}
 		r.Region.Release()

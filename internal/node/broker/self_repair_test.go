@@ -285,7 +285,9 @@ func TestReplicasDeletedDuringDowntimeAreRemoved(t *testing.T) {
 		c.await("the reassignment is complete", func() bool { return len(c.state().Replicas) == 2 })
 		create := kmsg.NewPtrCreateTopicsRequest()
 		create.Topics = []kmsg.CreateTopicsRequestTopic{{
-			Topic: "again", NumPartitions: -1, ReplicationFactor: -1,
+			Topic:             "again",
+			NumPartitions:     -1,
+			ReplicationFactor: -1,
 			ReplicaAssignment: []kmsg.CreateTopicsRequestTopicReplicaAssignment{{Replicas: []int32{1, 2, 3}}},
 		}}
 		_, err = create.RequestWith(c.context(), c.client())

@@ -64,13 +64,21 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 // openStatus switches to the complete status pages, which need all components.
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
-		Source: statusSource{b}, Version: b.version, StartedAt: b.startedAt, Now: b.env.Clock.Now, Waiting: b.waiting,
-		Quotas: b.quotas.Usage, Logins: b.loginCounts, Warnings: b.warnings,
+		Source:       statusSource{b},
+		Version:      b.version,
+		StartedAt:    b.startedAt,
+		Now:          b.env.Clock.Now,
+		Waiting:      b.waiting,
+		Quotas:       b.quotas.Usage,
+		Logins:       b.loginCounts,
+		Warnings:     b.warnings,
 		Prelogin:     b.prelogin,
 		Health:       b.health.Status,
 		ClockSkew:    b.clock.Skew,
 		Strays:       b.logs.Strays,
-		Certificates: b.certs.Status, Tier: b.tier, RemoteReader: b.remoteReader,
+		Certificates: b.certs.Status,
+		Tier:         b.tier,
+		RemoteReader: b.remoteReader,
 	})
 	b.statusPages.Store(&pages)
 }
@@ -179,7 +187,13 @@ func (s statusSource) LogDirs() []status.LogDir {
 	var dirs []status.LogDir
 	for _, d := range s.b.logs.DescribeDirs() {
 		dirs = append(dirs, status.LogDir{
-			Path: d.Path, Total: d.Total, Free: d.Free, Failure: d.Failure, Space: d.Space, Flusher: d.Flusher, Futures: len(d.Futures),
+			Path:    d.Path,
+			Total:   d.Total,
+			Free:    d.Free,
+			Failure: d.Failure,
+			Space:   d.Space,
+			Flusher: d.Flusher,
+			Futures: len(d.Futures),
 		})
 	}
 	return dirs

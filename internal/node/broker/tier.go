@@ -47,12 +47,21 @@ func (b *Broker) createTier() {
 		return
 	}
 	b.tier = tier.New(tier.Options{
-		Env: b.env, Logger: b.logger, Config: b.dynamic, ClusterID: b.logs.ClusterID(), Store: b.objects, Controller: b.member,
-		Partitions: b.partitions, Requests: b.server.Metrics().Transfers,
+		Env:        b.env,
+		Logger:     b.logger,
+		Config:     b.dynamic,
+		ClusterID:  b.logs.ClusterID(),
+		Store:      b.objects,
+		Controller: b.member,
+		Partitions: b.partitions,
+		Requests:   b.server.Metrics().Transfers,
 	})
 	b.onStop(b.stopTier)
 	b.remoteReader = remotereader.New(remotereader.Options{
-		Env: b.env, Logger: b.logger, Store: b.objects, Settings: b.config.RemoteStorage,
+		Env:      b.env,
+		Logger:   b.logger,
+		Store:    b.objects,
+		Settings: b.config.RemoteStorage,
 		IsCommitted: func(p remote.Partition, s metadata.RemoteSegment) bool {
 			return b.cluster.Committed().RemoteLog(p.Topic, p.Index).Contains(s)
 		},

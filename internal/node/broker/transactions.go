@@ -20,7 +20,9 @@ func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
 	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: transactions.MaxMarkerWait}
 	settings.Confirms = b.clock.Confirms
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
-		Name: "transaction coordinator", New: func() *txn.Transactions { return txn.New(settings) }, Decode: txn.Decode,
+		Name:   "transaction coordinator",
+		New:    func() *txn.Transactions { return txn.New(settings) },
+		Decode: txn.Decode,
 		Remedy: "the state of the affected transactional IDs is reset; run moldau txn find-hanging to find " +
 			"their open transactions and how to abort them",
 		Prepare: b.txnRecovery.Prepare,

@@ -85,7 +85,8 @@ func Load(e env.Env, logger *slog.Logger, cfg *config.Broker, resolver *config.R
 	all := settingsOf(cfg)
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		l := &listener{
-			name: name, served: cfg.IsController() || !slices.Contains(cfg.ControllerListenerNames, name),
+			name:     name,
+			served:   cfg.IsController() || !slices.Contains(cfg.ControllerListenerNames, name),
 			forNodes: name == cfg.InterBrokerListener || name == cfg.ControllerSecurity().Listener,
 		}
 		for _, advertised := range slices.Concat(cfg.AdvertisedListeners, cfg.AdvertisedControllers) {

@@ -113,7 +113,14 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
 	c := NewMetadata()
-	stop, err := c.Start(quorum.Options{Env: e, Dir: path, Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: logger}, fail)
+	stop, err := c.Start(quorum.Options{
+		Env:    e,
+		Dir:    path,
+		Self:   self,
+		Voters: []quorum.Voter{self},
+		Log:    log,
+		Logger: logger,
+	}, fail)
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}

@@ -25,7 +25,9 @@ func (c Config) Broker(im *metadata.Image) *config.Broker {
 		return im.Config(metadata.Resource{Type: schema.BrokerResource, Name: name})
 	}
 	live, err := config.ResolveBrokerLayers(config.Layers{
-		Broker: overrides(strconv.Itoa(int(c.Static.NodeID))), Default: overrides(""), Static: c.Properties,
+		Broker:  overrides(strconv.Itoa(int(c.Static.NodeID))),
+		Default: overrides(""),
+		Static:  c.Properties,
 	})
 	if err != nil {
 		c.Logger.Error("dynamic broker config is invalid; using static config", "error", err)

@@ -312,7 +312,10 @@ func (c *Controller) Stats() ControllerStats {
 
 func (c *Controller) commandEnv() controller.Env {
 	return controller.Env{
-		ClusterID: c.o.Identity().ClusterID, Config: c.o.Config.Static, Static: c.o.Config.Properties, Sessions: c.sessions,
+		ClusterID: c.o.Identity().ClusterID,
+		Config:    c.o.Config.Static,
+		Static:    c.o.Config.Properties,
+		Sessions:  c.sessions,
 	}
 }
 

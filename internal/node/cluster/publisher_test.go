@@ -26,7 +26,12 @@ func startSoleVoter(t *testing.T) *Metadata {
 	}
 	c, self := NewMetadata(), quorum.Voter{ID: 1, Directory: ident.DirectoryID{1}}
 	stop, err := c.Start(quorum.Options{
-		Env: e, Dir: "/metadata", Self: self, Voters: []quorum.Voter{self}, Log: log, Logger: slog.New(slog.DiscardHandler),
+		Env:    e,
+		Dir:    "/metadata",
+		Self:   self,
+		Voters: []quorum.Voter{self},
+		Log:    log,
+		Logger: slog.New(slog.DiscardHandler),
 	}, func(err error) { t.Error(err) })
 	if err != nil {
 		t.Fatal(err)

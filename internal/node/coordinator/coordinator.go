@@ -273,8 +273,11 @@ func (m Marker) AppendOptions() partition.AppendOptions {
 	// If a crash removed an abort marker that keeps the epoch, the marker of the producer's next
 	// commit could make the aborted records visible.
 	return partition.AppendOptions{
-		FromCoordinator: true, EpochBumped: m.EpochBumped, Sync: !m.Commit && !m.EpochBumped,
-		IdleSince: m.IdleSince, ExpectedEpoch: m.LeaderEpoch,
+		FromCoordinator: true,
+		EpochBumped:     m.EpochBumped,
+		Sync:            !m.Commit && !m.EpochBumped,
+		IdleSince:       m.IdleSince,
+		ExpectedEpoch:   m.LeaderEpoch,
 	}
 }
 

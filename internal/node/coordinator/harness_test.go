@@ -129,7 +129,8 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 		t.Fatal(err)
 	}
 	h.Coordinator = coordinator.New(coordinator.Kind[*register, pair]{
-		Name: "register", New: func() *register {
+		Name: "register",
+		New: func() *register {
 			if h.loadGate != nil {
 				<-h.loadGate
 			}
@@ -216,7 +217,12 @@ func (h *harness) lead(durable bool) {
 	h.p = partition.New(name, ident.TopicID{1}, partition.NewDirectory("/data"), h.flusher, new(partition.TopicStats), s)
 	h.becomeLeader()
 	log, err := commitlog.Open(commitlog.Options{
-		FS: h.fs, Now: time.Now, Dir: "/data/__registers-5", Partition: name, TopicID: ident.TopicID{1}, Config: s.Log,
+		FS:        h.fs,
+		Now:       time.Now,
+		Dir:       "/data/__registers-5",
+		Partition: name,
+		TopicID:   ident.TopicID{1},
+		Config:    s.Log,
 	})
 	if err != nil {
 		h.t.Fatal(err)

@@ -21,8 +21,11 @@ func (h *harness) setISR(minISR int, isr ...ident.BrokerID) {
 	s.MinInSync = minISR
 	h.p.Reconfigure(&s)
 	err := h.p.BecomeLeader(partition.Leadership{
-		Self: 1, Epoch: ident.LeaderEpoch(h.leaderEpoch), PartitionEpoch: h.p.Leadership().PartitionEpoch + 1,
-		Replicas: []ident.BrokerID{1, 2}, InSync: isr,
+		Self:           1,
+		Epoch:          ident.LeaderEpoch(h.leaderEpoch),
+		PartitionEpoch: h.p.Leadership().PartitionEpoch + 1,
+		Replicas:       []ident.BrokerID{1, 2},
+		InSync:         isr,
 	}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
@@ -35,7 +38,9 @@ func (h *harness) setISR(minISR int, isr ...ident.BrokerID) {
 func (h *harness) read(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
 	done := make(chan outcome, 1)
 	h.Do(index, coordinator.Command[*register, pair]{
-		Execute: execute, Access: coordinator.MostlyReads, Done: func(response any, err error) { done <- outcome{response, err} },
+		Execute: execute,
+		Access:  coordinator.MostlyReads,
+		Done:    func(response any, err error) { done <- outcome{response, err} },
 	})
 	return <-done
 }

@@ -15,9 +15,14 @@ import (
 // doInTransaction runs a command whose records belong to the producer's transaction.
 func (h *harness) doInTransaction(producer rsm.Producer, guard partition.VerificationGuard, execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
 	done := make(chan outcome, 1)
-	h.Do(index, coordinator.Command[*register, pair]{Execute: execute, TxnProducer: &producer, Guard: guard, Done: func(response any, err error) {
-		done <- outcome{response, err}
-	}})
+	h.Do(index, coordinator.Command[*register, pair]{
+		Execute:     execute,
+		TxnProducer: &producer,
+		Guard:       guard,
+		Done: func(response any, err error) {
+			done <- outcome{response, err}
+		},
+	})
 	return <-done
 }
 

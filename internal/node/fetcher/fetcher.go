@@ -62,7 +62,11 @@ type fetcher struct {
 
 func newFetcher(m *Manager, id fetcherID, cancel context.CancelFunc) *fetcher {
 	return &fetcher{
-		m: m, id: id, cancel: cancel, clock: m.opt.Env.Clock, logger: m.opt.Logger.With("leader", int32(id.source)),
+		m:       m,
+		id:      id,
+		cancel:  cancel,
+		clock:   m.opt.Env.Clock,
+		logger:  m.opt.Logger.With("leader", int32(id.source)),
 		inbox:   inbox{changed: make(chan struct{}, 1), interrupt: make(chan struct{}, 1)},
 		session: session{entries: make(map[key]*entry)},
 	}
@@ -219,7 +223,7 @@ func (f *fetcher) limitBackoff(d time.Duration) time.Duration {
 
 // shouldWarn reports whether to log an error that has caused the given backoff.
 func (f *fetcher) shouldWarn(backoff time.Duration) bool {
-	if backoff < persistentBackoff || !f.warnedAt.IsZero() && f.clock.Now().Sub(f.warnedAt) < warnInterval {
+	if backoff < persistentBackoff || (!f.warnedAt.IsZero() && f.clock.Now().Sub(f.warnedAt) < warnInterval) {
 		return false
 	}
 	f.warnedAt = f.clock.Now()
@@ -283,8 +287,14 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			continue
 		}
 		a := e.p.HandleFetch(e.pos, replica.FetchResponse{
-			Code: r.Code, HighWatermark: r.HighWatermark, LogStart: r.LogStart, Removals: replica.Removals(r.Removals), Records: r.Records,
-			Diverging: r.Diverging.EndOffset >= 0, DivergingEpoch: r.Diverging.Epoch, DivergingEnd: r.Diverging.EndOffset,
+			Code:           r.Code,
+			HighWatermark:  r.HighWatermark,
+			LogStart:       r.LogStart,
+			Removals:       replica.Removals(r.Removals),
+			Records:        r.Records,
+			Diverging:      r.Diverging.EndOffset >= 0,
+			DivergingEpoch: r.Diverging.Epoch,
+			DivergingEnd:   r.Diverging.EndOffset,
 		})
 		appended += len(a.Records)
 		if isThrottled(e.p) {

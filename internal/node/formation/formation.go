@@ -115,7 +115,7 @@ func (m *Manager) load() error {
 	state := formation.Member
 	switch {
 	case r.ClusterID != "":
-		if cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID || cfg.NodeIDSet && cfg.NodeID != r.NodeID {
+		if (cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID) || (cfg.NodeIDSet && cfg.NodeID != r.NodeID) {
 			return fmt.Errorf("%w: %s belongs to node %d of cluster %s: correct node.id or CLUSTER_ID, or use another directory",
 				logdir.ErrForeign, m.opt.Dir, r.NodeID, r.ClusterID)
 		}

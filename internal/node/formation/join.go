@@ -185,8 +185,13 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (id
 		}
 		id = highest + 1
 		reg := controller.Registration{
-			ClusterID: req.ClusterID, Broker: id, Incarnation: req.Directory, PreviousEpoch: -1,
-			Endpoints: req.Endpoints, Rack: req.Rack, LogDirs: []ident.DirectoryID{req.Directory},
+			ClusterID:     req.ClusterID,
+			Broker:        id,
+			Incarnation:   req.Directory,
+			PreviousEpoch: -1,
+			Endpoints:     req.Endpoints,
+			Rack:          req.Rack,
+			LogDirs:       []ident.DirectoryID{req.Directory},
 		}
 		// The reservation gets no session, which would make the node's own registration a duplicate.
 		now := m.opt.Env.Clock.Now()

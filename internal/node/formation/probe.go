@@ -123,7 +123,8 @@ func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address str
 		return &formation.AddressError{Address: address, Cause: err.Error(), TimedOut: errors.Is(err, context.DeadlineExceeded)}
 	case remote.Incarnation != sender.Incarnation:
 		return &formation.AddressError{
-			Address: address, Cause: fmt.Sprintf("node %d answers there", remote.NodeID),
+			Address:   address,
+			Cause:     fmt.Sprintf("node %d answers there", remote.NodeID),
 			Duplicate: remote.NodeID == sender.NodeID && remote.NodeID != ident.NoBroker,
 		}
 	}
@@ -147,7 +148,10 @@ func (m *Manager) report() formation.Report {
 	m.mu.Lock()
 	r, metadata := m.mu.record, m.mu.metadata
 	report := formation.Report{
-		State: m.mu.state, ClusterID: r.ClusterID, Founders: r.Founders, Controllers: m.mu.controllers,
+		State:       m.mu.state,
+		ClusterID:   r.ClusterID,
+		Founders:    r.Founders,
+		Controllers: m.mu.controllers,
 		Self:        formation.Replica{ID: r.NodeID, Directory: r.Directory, Address: m.quorumAddress()},
 		Incarnation: m.opt.Incarnation,
 		Recovery:    r.Recovery,

@@ -220,8 +220,13 @@ func (c *cleaner) compact(ctx context.Context, p *partition.Partition, cfg confi
 	now := lm.env.ClusterClock().Now()
 	yielder := throttle.NewCPUYielder(clock, lm.requests)
 	result, err := p.Compact(commitlog.CompactionOptions{
-		Limit: limit, Now: now, MapBytes: min(cfg.MapBytes/threads, math.MaxInt32), MapLoad: cfg.MapLoad,
-		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), Secret: c.secret, Yield: yielder.Yield,
+		Limit:       limit,
+		Now:         now,
+		MapBytes:    min(cfg.MapBytes/threads, math.MaxInt32),
+		MapLoad:     cfg.MapLoad,
+		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2),
+		Secret:      c.secret,
+		Yield:       yielder.Yield,
 	}, func(ioBytes int64) error {
 		if err := yielder.MaybeSleep(ctx); err != nil {
 			return err
@@ -296,7 +301,7 @@ func (c *cleaner) currentStatus() CleanerStatus {
 		}
 	}
 	for p, batch := range c.mu.unreadable {
-		if log := p.Log(); p.IsGone() || log != nil && log.Start() > batch.Last {
+		if log := p.Log(); p.IsGone() || (log != nil && log.Start() > batch.Last) {
 			delete(c.mu.unreadable, p)
 		} else if s.Incomplete[p] == nil {
 			s.Incomplete[p] = fmt.Errorf("tombstones after offset %d are kept: %w", batch.Base, batch.Err)

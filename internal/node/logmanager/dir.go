@@ -181,7 +181,13 @@ func (lm *Manager) DescribeDirs() []DirInfo {
 	all := make([]DirInfo, len(lm.dirs))
 	for i, d := range lm.dirs {
 		all[i] = DirInfo{
-			ID: d.id, Path: d.path, Total: -1, Free: -1, Failure: d.shared.Failure(), Space: d.shared.Space(), Flusher: d.flusher,
+			ID:      d.id,
+			Path:    d.path,
+			Total:   -1,
+			Free:    -1,
+			Failure: d.shared.Failure(),
+			Space:   d.shared.Space(),
+			Flusher: d.flusher,
 			Futures: lm.moves.futureReplicas(d),
 		}
 		if total, free, err := d.fs.Space(d.path); err == nil {

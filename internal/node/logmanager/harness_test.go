@@ -45,8 +45,11 @@ func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 	e.FS = disk
 	e.BootID = func() string { return fmt.Sprintf("boot-%p", disk) }
 	lm, err := Open(Options{
-		Env: e, Logger: slog.New(slog.DiscardHandler), Config: &cfg, Partitions: partition.NewTable(),
-		Fail: func(err error) { t.Error(err) },
+		Env:        e,
+		Logger:     slog.New(slog.DiscardHandler),
+		Config:     &cfg,
+		Partitions: partition.NewTable(),
+		Fail:       func(err error) { t.Error(err) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -55,8 +58,10 @@ func openHarness(t *testing.T, disk env.FS, logDirs string) *harness {
 		t.Fatal(err)
 	}
 	lm.Start(StartOptions{
-		Controller: acceptingController{}, Image: metadata.Empty(),
-		LiveConfig: func() *config.Broker { return &cfg }, Requests: func() int64 { return 0 },
+		Controller: acceptingController{},
+		Image:      metadata.Empty(),
+		LiveConfig: func() *config.Broker { return &cfg },
+		Requests:   func() int64 { return 0 },
 	})
 	t.Cleanup(func() {
 		_ = lm.Stop(0) // some tests break the disk

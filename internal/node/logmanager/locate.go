@@ -28,7 +28,7 @@ func (lm *Manager) locatePartition(tp moldau.TopicPartition, id ident.TopicID, a
 			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with directory.id=%v, "+
 				"which is missing: the location of its newest records is unknown; restore that directory", d.path, m.To)
 		}
-		if listed := d.listed[tp] == id; listed || ok && (found.Err != nil || found.TopicID == id) {
+		if listed := d.listed[tp] == id; listed || (ok && (found.Err != nil || found.TopicID == id)) {
 			d.partitionCount++
 			return d, true, d.checkFound(found, ok, id)
 		}

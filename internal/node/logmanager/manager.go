@@ -129,9 +129,16 @@ type Options struct {
 // without it. The caller must call Close.
 func Open(opt Options) (*Manager, error) {
 	lm := &Manager{
-		env: opt.Env, logger: opt.Logger, config: opt.Config, partitions: opt.Partitions, fail: opt.Fail,
-		takenMarkers: make(map[*logDir]ident.BrokerEpoch), files: filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
-		monitorWake: make(chan struct{}, 1), retentionDue: make(chan struct{}, 1), moves: newMoveQueue(),
+		env:          opt.Env,
+		logger:       opt.Logger,
+		config:       opt.Config,
+		partitions:   opt.Partitions,
+		fail:         opt.Fail,
+		takenMarkers: make(map[*logDir]ident.BrokerEpoch),
+		files:        filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
+		monitorWake:  make(chan struct{}, 1),
+		retentionDue: make(chan struct{}, 1),
+		moves:        newMoveQueue(),
 	}
 	lm.cleaner = newCleaner(lm)
 	lm.checkpointRequests.wake = make(chan struct{}, 1)
@@ -264,7 +271,7 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
 		// fenced.
-		if dirty[d.shared] || d.shared.Failure() != nil || d.lostPower() && !lm.CrashForgotten() {
+		if dirty[d.shared] || d.shared.Failure() != nil || (d.lostPower() && !lm.CrashForgotten()) {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {

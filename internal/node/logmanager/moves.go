@@ -77,7 +77,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	defer m.mu.Unlock()
 	pending := m.mu.all[p]
 	switch {
-	case pending == nil && p.LogDir() == to.shared || pending != nil && pending.to == to:
+	case (pending == nil && p.LogDir() == to.shared) || (pending != nil && pending.to == to):
 		return
 	case pending != nil:
 		pending.cancelled.Store(true)
@@ -273,7 +273,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 			return err
 		}
 		unsynced += n
-		if unsynced >= flushBytes || n < caughtUpBytes && err == nil {
+		if unsynced >= flushBytes || (n < caughtUpBytes && err == nil) {
 			unsynced = 0
 			if _, err := future.Flush(); err != nil && !commitlog.IsTransient(err) {
 				return err

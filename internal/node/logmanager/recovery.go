@@ -55,7 +55,11 @@ func (r *recoveryTracker) state() RecoveryStatus {
 	for tp, entry := range r.mu.active {
 		if total := entry.total.Load(); total > 0 {
 			state.Active = append(state.Active, LogRecovery{
-				Partition: tp, Directory: entry.directory, Done: entry.done.Load(), Total: total, Segments: int(entry.segments.Load()),
+				Partition: tp,
+				Directory: entry.directory,
+				Done:      entry.done.Load(),
+				Total:     total,
+				Segments:  int(entry.segments.Load()),
 			})
 		}
 	}

@@ -217,7 +217,7 @@ func (s *scrubber) currentFindings() []scrubFinding {
 	defer s.mu.Unlock()
 	s.mu.findings = slices.DeleteFunc(s.mu.findings, func(f scrubFinding) bool {
 		l := f.partition.Log()
-		return f.partition.IsGone() || l != nil && !slices.ContainsFunc(l.Segments(), func(info commitlog.SegmentInfo) bool { return info.Base == f.base })
+		return f.partition.IsGone() || (l != nil && !slices.ContainsFunc(l.Segments(), func(info commitlog.SegmentInfo) bool { return info.Base == f.base }))
 	})
 	return slices.Clone(s.mu.findings)
 }
@@ -326,8 +326,11 @@ func (lm *Manager) ScrubStatus() ScrubStatus {
 	for _, scrub := range *scrubs {
 		all.Bytes += scrub.bytesRead.Load()
 		for _, f := range scrub.currentFindings() {
-			all.Corruptions = append(all.Corruptions, Corruption{Partition: f.partition.Name, Reason: fmt.Sprintf("offset %d, %s at byte %d: %s",
-				f.corruption.Offset, f.corruption.File, f.corruption.Byte, f.corruption.Reason)})
+			all.Corruptions = append(all.Corruptions, Corruption{
+				Partition: f.partition.Name,
+				Reason: fmt.Sprintf("offset %d, %s at byte %d: %s",
+					f.corruption.Offset, f.corruption.File, f.corruption.Byte, f.corruption.Reason),
+			})
 		}
 	}
 	return all

@@ -125,7 +125,7 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 						t.Fatal(err)
 					}
 					end := p.Log().End()
-					if end < tc.kept || tc.kept > 0 && end == tc.kept+1 && p.HighWatermark() > tc.kept {
+					if end < tc.kept || (tc.kept > 0 && end == tc.kept+1 && p.HighWatermark() > tc.kept) {
 						t.Errorf("the log ends at %d with high watermark %d", end, p.HighWatermark())
 					}
 				})

@@ -99,7 +99,7 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, aw
 		return AppendResult{}, notifications{}, errcode.NotLeaderOrFollower, nil
 	case corruption != nil:
 		return AppendResult{}, notifications{}, errcode.KafkaStorageError, corruption
-	case (acksAll || awaited && leader.Durable()) && !leader.EnoughInSync():
+	case (acksAll || (awaited && leader.Durable())) && !leader.EnoughInSync():
 		return AppendResult{}, notifications{}, errcode.NotEnoughReplicas, nil
 	}
 	res, written, err := p.writeLocked(opts, b, s)

@@ -63,7 +63,14 @@ type Flusher struct {
 // volume. The caller must call Run. If a volume sync fails, the caller must take the whole
 // directory offline, because the failure may concern any file.
 func NewFlusher(e env.Env, logger *slog.Logger, volume env.Volume) *Flusher {
-	f := &Flusher{env: e, logger: logger, volume: volume, startTime: e.Clock.Now(), unsyncedMax: unsyncedMax, wake: make(chan struct{}, 1)}
+	f := &Flusher{
+		env:         e,
+		logger:      logger,
+		volume:      volume,
+		startTime:   e.Clock.Now(),
+		unsyncedMax: unsyncedMax,
+		wake:        make(chan struct{}, 1),
+	}
 	f.mu.workAvailable.L = &f.mu
 	return f
 }
@@ -219,7 +226,7 @@ func (f *Flusher) logSyncError(p *Partition, err error) {
 // tryBeginRoundLocked starts a round if one is allowed and reports whether it did. Only one round
 // runs at a time, because a round locks its logs in arbitrary order.
 func (f *Flusher) tryBeginRoundLocked() bool {
-	if f.volume == nil || f.mu.inRound || !f.mu.noRoundsUntil.IsZero() && f.env.Clock.Now().Before(f.mu.noRoundsUntil) {
+	if f.volume == nil || f.mu.inRound || (!f.mu.noRoundsUntil.IsZero() && f.env.Clock.Now().Before(f.mu.noRoundsUntil)) {
 		return false
 	}
 	f.mu.inRound = true

@@ -85,7 +85,12 @@ func (h *harness) onOp(kind string, fn func()) {
 func (h *harness) openLog() *commitlog.Log {
 	h.t.Helper()
 	log, err := commitlog.Open(commitlog.Options{
-		FS: h.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: ident.TopicID{1}, Config: h.Settings().Log,
+		FS:        h.fs,
+		Now:       time.Now,
+		Dir:       "/data/pageviews-3",
+		Partition: pageviews,
+		TopicID:   ident.TopicID{1},
+		Config:    h.Settings().Log,
 	})
 	if err != nil {
 		h.t.Fatal(err)

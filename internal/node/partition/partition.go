@@ -119,7 +119,12 @@ type Partition struct {
 // FinishLoading.
 func New(name moldau.TopicPartition, id ident.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
 	p := &Partition{
-		Name: name, ID: id, flusherDir: logDir, flusher: flusher, stats: stats, Checkpointed: NotCheckpointed,
+		Name:         name,
+		ID:           id,
+		flusherDir:   logDir,
+		flusher:      flusher,
+		stats:        stats,
+		Checkpointed: NotCheckpointed,
 	}
 	p.logDir.Store(logDir)
 	p.settings.Store(s)

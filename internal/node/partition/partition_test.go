@@ -69,7 +69,7 @@ func TestReadChecksEpochs(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			res := h.Read(ReadRequest{Offset: c.at, Epoch: c.epoch, LastFetchedEpoch: c.lastRead, MaxBytes: 1 << 20, MinOneBatch: true})
 			defer res.Region.Release()
-			if res.Code != c.code || res.Diverging != (c.diverges >= 0) || res.Diverging && res.DivergeEnd != c.diverges {
+			if res.Code != c.code || res.Diverging != (c.diverges >= 0) || (res.Diverging && res.DivergeEnd != c.diverges) {
 				t.Errorf("got %+v", res)
 			}
 		})
@@ -354,8 +354,14 @@ func TestRetentionIndexErrorFailsWaiters(t *testing.T) {
 	}
 	h := newHarness(t, s)
 	log, err := commitlog.Open(commitlog.Options{
-		FS: first.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, TopicID: ident.TopicID{1}, Config: s.Log,
-		Clean: true, RecoveryPoint: 4,
+		FS:            first.fs,
+		Now:           time.Now,
+		Dir:           "/data/pageviews-3",
+		Partition:     pageviews,
+		TopicID:       ident.TopicID{1},
+		Config:        s.Log,
+		Clean:         true,
+		RecoveryPoint: 4,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -566,7 +572,7 @@ func TestDeleteRecords(t *testing.T) {
 		{4, 4, nil}, {2, 4, nil}, {11, 4, ErrAboveHighWatermark}, {-2, 4, ErrAboveHighWatermark}, {-1, 10, nil}, {10, 10, nil},
 	} {
 		start, err := h.DeleteRecords(c.before)
-		if !errors.Is(err, c.err) || err == nil && start != c.start {
+		if !errors.Is(err, c.err) || (err == nil && start != c.start) {
 			t.Errorf("delete before %d: %d, %v; want %d, %v", c.before, start, err, c.start, c.err)
 		}
 		if err == nil && !woken(&ready) {
@@ -611,8 +617,12 @@ func TestHotPathAllocations(t *testing.T) {
 	h := newHarness(t, defaultSettings())
 	h.lead(1, 1)
 	log, err := commitlog.Open(commitlog.Options{
-		FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "pageviews-3"), Partition: pageviews, TopicID: ident.TopicID{1},
-		Config: h.Settings().Log,
+		FS:        env.OS{},
+		Now:       time.Now,
+		Dir:       filepath.Join(t.TempDir(), "pageviews-3"),
+		Partition: pageviews,
+		TopicID:   ident.TopicID{1},
+		Config:    h.Settings().Log,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -74,7 +74,7 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		switch {
 		case r.Replica != nil && p.removalCount.Load() != removalCount:
 			res.Region.Release() // the count must describe the segment that was read
-		case !p.InEpoch(l) || r.Replica == nil && p.HighWatermark() < res.HighWatermark:
+		case !p.InEpoch(l) || (r.Replica == nil && p.HighWatermark() < res.HighWatermark):
 			res.Region.Release() // the log may have been truncated during the read
 		case err == nil:
 			return res
@@ -127,7 +127,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	case res.Code == errcode.None && !res.Diverging && r.Replica != nil:
 		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
 		res.Code = code
-		withheld = r.Replica.DiskFull || r.Replica.Throttled && !waitsFor
+		withheld = r.Replica.DiskFull || (r.Replica.Throttled && !waitsFor)
 	}
 	if res.Code != errcode.None {
 		return p.positionError(log, r, res.Code), nil

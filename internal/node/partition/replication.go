@@ -97,7 +97,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 
 // ISRUnsettled reports whether ProposeISR should be called again soon.
 func (p *Partition) ISRUnsettled() (unsettled bool) {
-	if l := p.Leadership(); p.Loading() || l.Restarting && p.Online() {
+	if l := p.Leadership(); p.Loading() || (l.Restarting && p.Online()) {
 		return l.isLeader() && l.Recovering
 	}
 	p.withLeader(func(l *replica.Leader) { unsettled = l.Unsettled() })

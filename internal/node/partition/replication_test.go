@@ -42,8 +42,11 @@ func (h *harness) becomeLeader(l Leadership) {
 // fetchAs reads as a follower in the current epoch. It releases the region.
 func (h *harness) fetchAs(id ident.BrokerID, offset moldau.Offset, lastEpoch ident.LeaderEpoch) ReadResult {
 	res := h.Read(ReadRequest{
-		Offset: offset, Epoch: h.Epoch(), LastFetchedEpoch: lastEpoch, MaxBytes: 1 << 20,
-		Replica: &ReplicaRead{ID: id, BrokerEpoch: 1, Brokers: activeBrokers{}},
+		Offset:           offset,
+		Epoch:            h.Epoch(),
+		LastFetchedEpoch: lastEpoch,
+		MaxBytes:         1 << 20,
+		Replica:          &ReplicaRead{ID: id, BrokerEpoch: 1, Brokers: activeBrokers{}},
 	})
 	res.Region.Release()
 	return res

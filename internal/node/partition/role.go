@@ -31,10 +31,17 @@ type Leadership struct {
 // LeadershipOf returns the leadership that the metadata s gives the replica on broker self.
 func LeadershipOf(self ident.BrokerID, s *metadata.Partition) Leadership {
 	return Leadership{
-		Self: self, Leader: s.Leader, Epoch: s.LeaderEpoch, PartitionEpoch: s.PartitionEpoch,
-		Replicas: s.Replicas, InSync: s.ISR, InELR: slices.Contains(s.ReassignmentAndELR().ELR, self),
-		NewReplicas: s.ReassignmentAndELR().Adding, Adding: len(s.Replicas) - s.ReplicationFactor(), Recovering: s.Recovering,
-		Elections: s.Elections,
+		Self:           self,
+		Leader:         s.Leader,
+		Epoch:          s.LeaderEpoch,
+		PartitionEpoch: s.PartitionEpoch,
+		Replicas:       s.Replicas,
+		InSync:         s.ISR,
+		InELR:          slices.Contains(s.ReassignmentAndELR().ELR, self),
+		NewReplicas:    s.ReassignmentAndELR().Adding,
+		Adding:         len(s.Replicas) - s.ReplicationFactor(),
+		Recovering:     s.Recovering,
+		Elections:      s.Elections,
 	}
 }
 
@@ -110,8 +117,16 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 	log := p.log.Load()
 	now := p.flusher.env.Clock.Now()
 	cfg := replica.Config{
-		Self: l.Self, Epoch: l.Epoch, PartitionEpoch: l.PartitionEpoch, Replicas: l.Replicas, InSync: l.InSync,
-		Adding: l.Adding, Recovering: l.Recovering, MinInSync: s.MinInSync, Durable: s.durable(), MaxLag: s.ReplicaLagMax,
+		Self:           l.Self,
+		Epoch:          l.Epoch,
+		PartitionEpoch: l.PartitionEpoch,
+		Replicas:       l.Replicas,
+		InSync:         l.InSync,
+		Adding:         l.Adding,
+		Recovering:     l.Recovering,
+		MinInSync:      s.MinInSync,
+		Durable:        s.durable(),
+		MaxLag:         s.ReplicaLagMax,
 	}
 	end := log.End()
 	flushed := min(log.RecoveryPoint(), end)

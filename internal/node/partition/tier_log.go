@@ -21,8 +21,11 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			return tier.Log{}, ident.NoEpoch, false, nil
 		}
 		l = tier.Log{
-			Config: tier.Config{CopyDisabled: s.Tier.CopyDisabled, RetentionMs: -1, RetentionBytes: -1, CopyLagMs: s.Tier.CopyLagMs, CopyLagBytes: s.Tier.CopyLagBytes},
-			Remote: p.RemoteLog(), Start: p.LogStart(), HighWatermark: p.HighWatermark(), LastStable: p.LastStableOffset(),
+			Config:        tier.Config{CopyDisabled: s.Tier.CopyDisabled, RetentionMs: -1, RetentionBytes: -1, CopyLagMs: s.Tier.CopyLagMs, CopyLagBytes: s.Tier.CopyLagBytes},
+			Remote:        p.RemoteLog(),
+			Start:         p.LogStart(),
+			HighWatermark: p.HighWatermark(),
+			LastStable:    p.LastStableOffset(),
 		}
 		if s.Log.DeleteEnabled {
 			l.RetentionMs = s.Log.RetentionMs
@@ -56,7 +59,7 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		total -= s.Bytes
 	}
 	var skipped int64
-	if len(sealed) > 0 && sealed[0].Base < from || len(sealed) == 0 && l.RetentionBytes >= 0 {
+	if (len(sealed) > 0 && sealed[0].Base < from) || (len(sealed) == 0 && l.RetentionBytes >= 0) {
 		first, err := log.Read(from, 0, log.End(), true)
 		if err != nil && !errors.Is(err, commitlog.ErrOutOfRange) { // out of range: deleted meanwhile
 			return err

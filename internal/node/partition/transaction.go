@@ -151,7 +151,7 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 		return
 	}
 	remaining := slices.DeleteFunc(p.mu.verifications[id], func(e verification) bool {
-		return e.epoch < epoch || e.epoch == epoch && !(b.IsControl() && opts.EpochBumped)
+		return e.epoch < epoch || (e.epoch == epoch && !(b.IsControl() && opts.EpochBumped))
 	})
 	p.mu.verifications[id] = remaining
 	if len(remaining) == 0 {

@@ -63,7 +63,14 @@ type call struct {
 }
 
 func newConn(e env.Env, socket, stream net.Conn, addr, clientID string) *Conn {
-	c := &Conn{socket: socket, stream: stream, addr: addr, clientID: clientID, writing: make(chan struct{}, 1), done: make(chan struct{})}
+	c := &Conn{
+		socket:   socket,
+		stream:   stream,
+		addr:     addr,
+		clientID: clientID,
+		writing:  make(chan struct{}, 1),
+		done:     make(chan struct{}),
+	}
 	e.Go("peer connection", c.readLoop) // ends when the socket is closed; Close waits for it
 	return c
 }

@@ -59,9 +59,14 @@ func envOn(p *memnet.Process) env.Env {
 func startNode(t *testing.T, network *memnet.Network, cluster string, incarnation byte) *node {
 	n := &node{id: Identity{ClusterID: cluster, NodeID: 2, Incarnation: ident.UUID{incarnation}}, process: network.NewProcess(remoteHost)}
 	n.server = server.New(server.Options{
-		Env: envOn(n.process), Logger: slog.New(slog.DiscardHandler), Router: n,
+		Env:    envOn(n.process),
+		Logger: slog.New(slog.DiscardHandler),
+		Router: n,
 		Limits: server.Limits{
-			FrameMax: 1 << 20, RequestMemory: 1 << 10, Idle: time.Minute, RequestArrival: time.Hour,
+			FrameMax:         1 << 20,
+			RequestMemory:    1 << 10,
+			Idle:             time.Minute,
+			RequestArrival:   time.Hour,
 			ConnectionLimits: server.ConnectionLimits{Connections: 1},
 		},
 	})
@@ -222,7 +227,7 @@ func TestAwaitExit(t *testing.T) {
 				time.Sleep(time.Minute)
 				tc.fault(t, network, n)
 				start := time.Now()
-				if err := <-result; (err == nil) != tc.dead || tc.dead && time.Since(start) > 10*time.Millisecond {
+				if err := <-result; (err == nil) != tc.dead || (tc.dead && time.Since(start) > 10*time.Millisecond) {
 					t.Errorf("returned %v after %s", err, time.Since(start))
 				}
 			})

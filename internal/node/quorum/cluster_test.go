@@ -133,8 +133,14 @@ type cluster struct {
 }
 
 func newCluster(t *testing.T) *cluster {
-	c := &cluster{t: t, n: new(testNetwork), logs: map[byte]*memLog{}, dirs: map[byte]string{}, running: map[byte]*replica{},
-		tune: func(*Options) {}}
+	c := &cluster{
+		t:       t,
+		n:       new(testNetwork),
+		logs:    map[byte]*memLog{},
+		dirs:    map[byte]string{},
+		running: map[byte]*replica{},
+		tune:    func(*Options) {},
+	}
 	c.n.mu.replicas, c.n.mu.isolated = map[string]*replica{}, map[string]bool{}
 	return c
 }

@@ -149,7 +149,7 @@ func checkAfterCrash(t *testing.T, f *memfs.FS, first, second runResult, when st
 	if n := len(third.recovered); n < len(required) || n > len(allowed) || !slices.Equal(third.recovered, allowed[:n]) {
 		t.Errorf("%s: found %d entries, want between %d and %d:\n%q\nof\n%q", when, n, len(required), len(allowed), third.recovered, allowed)
 	}
-	if third.epoch <= first.epoch || len(second.acked) > 0 && third.epoch <= second.epoch {
+	if third.epoch <= first.epoch || (len(second.acked) > 0 && third.epoch <= second.epoch) {
 		t.Errorf("%s: epoch %d after %d and %d", when, third.epoch, first.epoch, second.epoch)
 	}
 	fourth := runVoter(t, f, "fourth", 0)

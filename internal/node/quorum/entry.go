@@ -79,10 +79,14 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Of
 	}
 	b := record.NewBuilder(entryOffset(e.GetIndex()))
 	b.LeaderEpoch = ident.LeaderEpoch(e.GetTerm())
-	r := record.Record{Timestamp: now, Key: []byte{kind}, Headers: []moldau.Header{
-		{Key: []byte(durableHeader), Value: binary.BigEndian.AppendUint64(nil, uint64(durable))},
-		{Key: []byte(committedHeader), Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex()))},
-	}}
+	r := record.Record{
+		Timestamp: now,
+		Key:       []byte{kind},
+		Headers: []moldau.Header{
+			{Key: []byte(durableHeader), Value: binary.BigEndian.AppendUint64(nil, uint64(durable))},
+			{Key: []byte(committedHeader), Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex()))},
+		},
+	}
 	if len(e.GetData()) > 0 {
 		r.Value = e.GetData()
 	}
@@ -158,7 +162,9 @@ func ViewEntry(b record.Batch) (EntryView, error) {
 		return EntryView{}, err
 	}
 	return EntryView{
-		Durable: DurableAt(b), Committed: offsetHeader(b, committedHeader),
-		Voters: e.GetType() == pb.EntryConfChange, Data: e.GetData(),
+		Durable:   DurableAt(b),
+		Committed: offsetHeader(b, committedHeader),
+		Voters:    e.GetType() == pb.EntryConfChange,
+		Data:      e.GetData(),
 	}, nil
 }

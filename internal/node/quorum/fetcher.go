@@ -269,8 +269,12 @@ func (q *Quorum) learnCommit(m *message) error {
 	}
 	defer q.forgetLeader()
 	return q.node.Step(&pb.Message{
-		Type: pb.MsgHeartbeat.Enum(), From: new(raftID(m.from.Directory)), To: &q.id, Term: new(max(m.term, st.GetTerm())),
-		Commit: &m.applied.index, Context: []byte(localContext),
+		Type:    pb.MsgHeartbeat.Enum(),
+		From:    new(raftID(m.from.Directory)),
+		To:      &q.id,
+		Term:    new(max(m.term, st.GetTerm())),
+		Commit:  &m.applied.index,
+		Context: []byte(localContext),
 	})
 }
 

@@ -134,7 +134,7 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := tryStart(t, o)
-			if err == nil || !strings.Contains(err.Error(), c.want) || !strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing" {
+			if err == nil || !strings.Contains(err.Error(), c.want) || (!strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing") {
 				t.Errorf("got %v, want %q and the path", err, c.want)
 			}
 		})

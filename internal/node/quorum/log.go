@@ -34,12 +34,15 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 		return nil, fmt.Errorf("open the metadata log: %w", err)
 	}
 	l, err := commitlog.Open(commitlog.Options{
-		FS: e.FS, Now: e.Clock.Now, Dir: dir,
+		FS:        e.FS,
+		Now:       e.Clock.Now,
+		Dir:       dir,
 		Partition: moldau.TopicPartition{Topic: ident.MetadataTopic},
 		Config:    logConfig(),
 		// Entries covered by a checkpoint were committed and therefore synced.
 		RecoveryPoint: newest.end(),
-		ShutdownKind:  outage, DurableAt: DurableAt,
+		ShutdownKind:  outage,
+		DurableAt:     DurableAt,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("open the metadata log: %w", err)

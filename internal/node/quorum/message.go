@@ -150,7 +150,7 @@ func decodeMessage(b []byte) (*message, error) {
 	switch {
 	case m.kind == chunkResponse:
 		m.data = b
-	case m.kind == raftMessage || m.kind == fetchResponse && len(b) > 0:
+	case m.kind == raftMessage || (m.kind == fetchResponse && len(b) > 0):
 		m.raft = new(pb.Message)
 		err = proto.Unmarshal(b, m.raft)
 	}

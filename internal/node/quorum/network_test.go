@@ -133,8 +133,12 @@ func (s *site) start(id int, voters ...int) *node {
 	n.log, err = OpenLog(e, "/m", 0)
 	s.must(err)
 	o := Options{
-		Env: e, Dir: "/m", Self: n.self, Log: n.log, Dialer: &peer.Dialer{Env: e, Self: func() peer.Identity { return n.identity }},
-		Seeds: []string{s.voter(1).Address, s.voter(2).Address, s.voter(3).Address},
+		Env:    e,
+		Dir:    "/m",
+		Self:   n.self,
+		Log:    n.log,
+		Dialer: &peer.Dialer{Env: e, Self: func() peer.Identity { return n.identity }},
+		Seeds:  []string{s.voter(1).Address, s.voter(2).Address, s.voter(3).Address},
 	}
 	for _, v := range voters {
 		o.Voters = append(o.Voters, s.voter(v))

@@ -256,7 +256,11 @@ func Open(o Options) (q *Quorum, err error) {
 		}
 	}
 	q = &Quorum{
-		o: o, id: id, heartbeat: o.ElectionTimeout / electionTicks, state: st, saved: st,
+		o:            o,
+		id:           id,
+		heartbeat:    o.ElectionTimeout / electionTicks,
+		state:        st,
+		saved:        st,
 		steppedAt:    o.Env.Clock.Now(),
 		contacts:     make(map[uint64]*contact),
 		snapshotDone: make(chan snapshotResult, 1),

@@ -46,7 +46,7 @@ func (q *Quorum) handleFetch(c *contact, m *message, respond func([]byte)) error
 		// An observer counts as caught up if it has everything that was committed at its previous
 		// fetch, because under constant load it never has the newest entry.
 		c.End = m.applied.end()
-		if c.End >= q.applied.end() || c.endAtFetch > 0 && c.End >= c.endAtFetch {
+		if c.End >= q.applied.end() || (c.endAtFetch > 0 && c.End >= c.endAtFetch) {
 			c.LastCaughtUp = c.LastFetch
 		}
 		c.endAtFetch = q.applied.end()
@@ -64,11 +64,11 @@ func (q *Quorum) serveFetches() (err error) {
 	leads := leader != nil && leader.Directory == q.o.Self.Directory
 	responses := make(map[[2]entryID][]byte) // most observers are at the same position
 	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
-		news := leader != nil && (f.leader == nil || *f.leader != *leader && !leads)
+		news := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
 		if leads {
 			news = news || f.term != term || f.applied.index < q.applied.index
 		}
-		if err != nil || !news && q.now < f.deadline && !q.isSidelined() {
+		if err != nil || (!news && q.now < f.deadline && !q.isSidelined()) {
 			return false
 		}
 		if !leads || f.term > term {

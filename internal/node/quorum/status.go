@@ -143,7 +143,7 @@ func (p *published) setLocked(s Status) {
 	if old.Leading && !s.Leading {
 		p.mu.observers = nil
 	}
-	sameLeader := old.Leader == s.Leader || old.Leader != nil && s.Leader != nil && *old.Leader == *s.Leader
+	sameLeader := old.Leader == s.Leader || (old.Leader != nil && s.Leader != nil && *old.Leader == *s.Leader)
 	if p.mu.changed != nil && (!sameLeader || old.Epoch != s.Epoch || old.Leading != s.Leading) {
 		close(p.mu.changed)
 		p.mu.changed = nil
@@ -168,9 +168,14 @@ func (q *Quorum) knownLeader() (*Voter, uint64) {
 func (q *Quorum) publishStatus() {
 	leader, term := q.knownLeader()
 	s := Status{
-		Leader: leader, Epoch: ident.LeaderEpoch(term), Leading: q.leading, IsVoter: q.isVoter(),
-		Start: q.storage.snap.end(), End: q.o.Log.End(), HighWatermark: moldau.Offset(q.node.BasicStatus().GetCommit()),
-		CommandsMax: commandsMax,
+		Leader:        leader,
+		Epoch:         ident.LeaderEpoch(term),
+		Leading:       q.leading,
+		IsVoter:       q.isVoter(),
+		Start:         q.storage.snap.end(),
+		End:           q.o.Log.End(),
+		HighWatermark: moldau.Offset(q.node.BasicStatus().GetCommit()),
+		CommandsMax:   commandsMax,
 	}
 	for _, v := range q.currentVoters() {
 		s.Voters = append(s.Voters, VoterStatus{Voter: v, End: -1, LastFetch: moldau.NoTimestamp, LastCaughtUp: moldau.NoTimestamp})

@@ -33,7 +33,7 @@ func (q *Quorum) Receive(message []byte, respond func(response []byte)) error {
 	m, err := decodeMessage(message)
 	switch {
 	case err != nil:
-	case respond == nil && m.kind != raftMessage || respond != nil && !m.kind.isRequest():
+	case (respond == nil && m.kind != raftMessage) || (respond != nil && !m.kind.isRequest()):
 		err = fmt.Errorf("unexpected kind %d", m.kind)
 	default:
 		err = m.validate()
@@ -234,7 +234,7 @@ func (q *Quorum) isTrackedBy(id uint64) bool {
 // isAlive reports whether a replica is this one or has sent a message within the election timeout.
 func (q *Quorum) isAlive(id uint64) bool {
 	c := q.contacts[id]
-	return id == q.id || c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout
+	return id == q.id || (c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout)
 }
 
 // replica returns the replica with a Raft ID. The address that it has stated itself takes

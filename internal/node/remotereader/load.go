@@ -71,7 +71,7 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 		return e, nil
 	case e != nil && e.state == failed:
 		return nil, e.err
-	case w == nil || e == nil && queue.Len() >= queuedMax && !w.blocks:
+	case w == nil || (e == nil && queue.Len() >= queuedMax && !w.blocks):
 		return nil, nil
 	case e == nil:
 		e = r.addLocked(it)
@@ -91,12 +91,15 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 // await waits until it is loaded, and calls useLocked with its entry.
 func (r *Reader) await(ctx context.Context, it item, useLocked func(*entry)) error {
 	woken := make(chan struct{}, 1)
-	w := &Waiter{blocks: true, Wake: func() {
-		select {
-		case woken <- struct{}{}:
-		default:
-		}
-	}}
+	w := &Waiter{
+		blocks: true,
+		Wake: func() {
+			select {
+			case woken <- struct{}{}:
+			default:
+			}
+		},
+	}
 	defer r.Forget(w)
 	for {
 		r.mu.Lock()

@@ -48,7 +48,10 @@ func withReader(t *testing.T, change func(*config.RemoteStorage), test func(*fix
 		}
 		f := &fixture{t: t, store: memstore.New()}
 		f.Reader = New(Options{
-			Env: env.Real(), Logger: slog.New(slog.NewTextHandler(&f.logs, nil)), Store: f.store, Settings: defaults.RemoteStorage,
+			Env:         env.Real(),
+			Logger:      slog.New(slog.NewTextHandler(&f.logs, nil)),
+			Store:       f.store,
+			Settings:    defaults.RemoteStorage,
 			IsCommitted: func(remote.Partition, metadata.RemoteSegment) bool { return !f.deleted.Load() },
 		})
 		defer f.Stop()

@@ -52,7 +52,7 @@ func (r *Reader) OffsetForTimestamp(ctx context.Context, l *Log, ts moldau.Times
 func (r *Reader) MaxTimestamp(ctx context.Context, l *Log, local commitlog.TimestampAndOffset) (commitlog.TimestampAndOffset, error) {
 	best, start := local, l.Segments.Start()
 	canWin := func(ts moldau.Timestamp, from moldau.Offset) bool {
-		return ts > best.Timestamp || ts == best.Timestamp && ts != moldau.NoTimestamp && from < best.Offset
+		return ts > best.Timestamp || (ts == best.Timestamp && ts != moldau.NoTimestamp && from < best.Offset)
 	}
 	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len())
 	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp { return l.Segments.At(i).MaxTimestamp }) {
@@ -93,7 +93,7 @@ func (r *Reader) MaxTimestamp(ctx context.Context, l *Log, local commitlog.Times
 // ascending index. Each step takes time proportional to n.
 func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		precedes := func(i, j int) bool { return timestamp(i) > timestamp(j) || timestamp(i) == timestamp(j) && i < j }
+		precedes := func(i, j int) bool { return timestamp(i) > timestamp(j) || (timestamp(i) == timestamp(j) && i < j) }
 		for last := -1; ; {
 			next := -1
 			for i := range n {

@@ -209,7 +209,9 @@ func AlterPartitionRequest(self ident.BrokerID, epoch ident.BrokerEpoch, changes
 			req.Topics = append(req.Topics, kmsg.AlterPartitionRequestTopic{TopicID: c.Partition.ID})
 		}
 		p := kmsg.AlterPartitionRequestTopicPartition{
-			Partition: c.Partition.Name.Partition, LeaderEpoch: int32(c.Proposal.LeaderEpoch), PartitionEpoch: c.Proposal.PartitionEpoch,
+			Partition:      c.Partition.Name.Partition,
+			LeaderEpoch:    int32(c.Proposal.LeaderEpoch),
+			PartitionEpoch: c.Proposal.PartitionEpoch,
 		}
 		for _, m := range c.Proposal.InSync {
 			p.NewEpochISR = append(p.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: int32(m.ID), BrokerEpoch: int64(m.Epoch)})

@@ -55,8 +55,13 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 		var sizes []int
 		var log bytes.Buffer
 		u := NewISRUpdater(ISROptions{
-			Clock: env.Real().Clock, Logger: slog.New(slog.NewTextHandler(&log, nil)), Self: 1, MaxLag: maxLag, Partitions: table,
-			Image: metadata.Empty, BrokerEpoch: func() ident.BrokerEpoch { return 1 },
+			Clock:       env.Real().Clock,
+			Logger:      slog.New(slog.NewTextHandler(&log, nil)),
+			Self:        1,
+			MaxLag:      maxLag,
+			Partitions:  table,
+			Image:       metadata.Empty,
+			BrokerEpoch: func() ident.BrokerEpoch { return 1 },
 			Request: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 				topic := req.(*kmsg.AlterPartitionRequest).Topics[0]
 				sizes = append(sizes, len(topic.Partitions))

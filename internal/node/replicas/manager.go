@@ -90,10 +90,18 @@ type AssignDirectoryFunc func(topic ident.TopicID, partition int32, dir ident.Di
 // New returns a Manager. It starts no goroutines.
 func New(opt Options) *Manager {
 	m := &Manager{
-		logger: opt.Logger, self: opt.Config.Static.NodeID, config: opt.Config, partitions: opt.Partitions,
-		logs: opt.Logs, listener: opt.Listener, isr: opt.ISR, fetchers: opt.Fetchers,
-		clock: opt.Clock, assignDirectory: opt.AssignDirectory, updating: make(chan struct{}, 1),
-		flushingTopics: make(map[string]bool),
+		logger:          opt.Logger,
+		self:            opt.Config.Static.NodeID,
+		config:          opt.Config,
+		partitions:      opt.Partitions,
+		logs:            opt.Logs,
+		listener:        opt.Listener,
+		isr:             opt.ISR,
+		fetchers:        opt.Fetchers,
+		clock:           opt.Clock,
+		assignDirectory: opt.AssignDirectory,
+		updating:        make(chan struct{}, 1),
+		flushingTopics:  make(map[string]bool),
 	}
 	m.repairs.mu.requested = make(map[*partition.Partition]int32)
 	m.repairs.wake = make(chan struct{}, 1)

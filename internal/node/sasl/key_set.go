@@ -62,7 +62,14 @@ func loadKeySet(ctx context.Context, e env.Env, logger *slog.Logger, c config.OA
 	if err != nil {
 		return nil, err
 	}
-	k := &keySet{env: e, logger: logger, url: u, refresh: c.Refresh, client: NewHTTPClient(e), reloading: make(chan struct{}, 1)}
+	k := &keySet{
+		env:       e,
+		logger:    logger,
+		url:       u,
+		refresh:   c.Refresh,
+		client:    NewHTTPClient(e),
+		reloading: make(chan struct{}, 1),
+	}
 	if u.Scheme == "file" {
 		k.refresh = reloadIntervalMin
 	}
@@ -83,10 +90,15 @@ func loadKeySet(ctx context.Context, e env.Env, logger *slog.Logger, c config.OA
 
 // NewHTTPClient returns a client for requests to an identity provider. It keeps no connections open.
 func NewHTTPClient(e env.Env) *http.Client {
-	return &http.Client{Timeout: providerTimeout, Transport: &http.Transport{
-		Proxy: http.ProxyFromEnvironment, DisableKeepAlives: true, TLSHandshakeTimeout: providerTimeout,
-		DialContext: func(ctx context.Context, _, address string) (net.Conn, error) { return e.Net.Dial(ctx, address) },
-	}}
+	return &http.Client{
+		Timeout: providerTimeout,
+		Transport: &http.Transport{
+			Proxy:               http.ProxyFromEnvironment,
+			DisableKeepAlives:   true,
+			TLSHandshakeTimeout: providerTimeout,
+			DialContext:         func(ctx context.Context, _, address string) (net.Conn, error) { return e.Net.Dial(ctx, address) },
+		},
+	}
 }
 
 // verify returns the payload of a token that one of the keys has signed.

@@ -40,8 +40,13 @@ func writeKeySet(t testing.TB, c config.OAuth, ids ...string) {
 // oauthConfig trusts the key "a".
 func oauthConfig(t testing.TB) config.OAuth {
 	c := config.OAuth{
-		KeySetURL: "file://" + filepath.Join(t.TempDir(), "keys.json"), Refresh: time.Hour, Issuer: "provider", Audiences: []string{"kafka", "moldau"},
-		ClockSkew: 30 * time.Second, SubjectClaim: "sub", ScopeClaim: "scope",
+		KeySetURL:    "file://" + filepath.Join(t.TempDir(), "keys.json"),
+		Refresh:      time.Hour,
+		Issuer:       "provider",
+		Audiences:    []string{"kafka", "moldau"},
+		ClockSkew:    30 * time.Second,
+		SubjectClaim: "sub",
+		ScopeClaim:   "scope",
 	}
 	writeKeySet(t, c, "a")
 	return c

@@ -72,7 +72,12 @@ func newKeyDeriver(mechanism int8, user, password string) *scram.Client {
 func deriveCredential(mechanism int8, user, password string, salt []byte, iterations int32) (*schema.ScramCredential, error) {
 	keys, err := newKeyDeriver(mechanism, user, password).GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(salt), Iters: int(iterations)})
 	return &schema.ScramCredential{
-		User: user, Mechanism: mechanism, Salt: salt, StoredKey: keys.StoredKey, ServerKey: keys.ServerKey, Iterations: iterations,
+		User:       user,
+		Mechanism:  mechanism,
+		Salt:       salt,
+		StoredKey:  keys.StoredKey,
+		ServerKey:  keys.ServerKey,
+		Iterations: iterations,
 	}, err
 }
 
@@ -123,7 +128,9 @@ func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCr
 	}
 	e.stored = c
 	return scram.StoredCredentials{
-		KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)}, StoredKey: c.StoredKey, ServerKey: c.ServerKey,
+		KeyFactors: scram.KeyFactors{Salt: string(c.Salt), Iters: int(c.Iterations)},
+		StoredKey:  c.StoredKey,
+		ServerKey:  c.ServerKey,
 	}, nil
 }
 

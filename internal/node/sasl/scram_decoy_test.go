@@ -23,7 +23,8 @@ func TestUnknownUsersLookLikeStoredOnes(t *testing.T) {
 	lookUp := func(user string, stored ...schema.Record) scram.KeyFactors {
 		im, _ := metadata.Empty().Apply(0, 0, stored)
 		m := newScram(Options{
-			ClusterID: func() string { return "cluster" }, Image: func(context.Context) *metadata.Image { return im },
+			ClusterID:    func() string { return "cluster" },
+			Image:        func(context.Context) *metadata.Image { return im },
 			CurrentImage: func() *metadata.Image { return im },
 		}, config.SASLMechanism{Name: config.ScramSHA256})
 		c, err := (&scramExchange{m: m}).lookUp(t.Context(), user)

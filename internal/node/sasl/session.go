@@ -162,7 +162,9 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 		return server.Now(func(r *server.Reply) { r.Buf = append(r.Buf, result.challenge...) })
 	}
 	return respond(&kmsg.SASLAuthenticateResponse{
-		Version: c.Version, SASLAuthBytes: result.challenge, SessionLifetimeMillis: lifetime.Milliseconds(),
+		Version:               c.Version,
+		SASLAuthBytes:         result.challenge,
+		SessionLifetimeMillis: lifetime.Milliseconds(),
 	}, errcode.None)
 }
 
@@ -204,7 +206,9 @@ func (s *session) reject(ctx context.Context, c *server.Call, cause error) serve
 	}
 	message := cause.Error()
 	return respond(&kmsg.SASLAuthenticateResponse{
-		Version: c.Version, ErrorCode: int16(errcode.SaslAuthenticationFailed), ErrorMessage: &message,
+		Version:      c.Version,
+		ErrorCode:    int16(errcode.SaslAuthenticationFailed),
+		ErrorMessage: &message,
 	}, errcode.SaslAuthenticationFailed).ThenClose(cause)
 }
 

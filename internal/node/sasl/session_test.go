@@ -24,7 +24,9 @@ type testSession struct {
 func newTestAuthenticator(t testing.TB) *Authenticator {
 	users := map[string]string{"alice": t.TempDir()} // a password that the fuzzer cannot know
 	a, err := New(t.Context(), Options{
-		Env: env.Real(), Logger: slog.New(slog.DiscardHandler), ClusterID: func() string { return "cluster" },
+		Env:          env.Real(),
+		Logger:       slog.New(slog.DiscardHandler),
+		ClusterID:    func() string { return "cluster" },
 		Image:        func(context.Context) *metadata.Image { return metadata.Empty() },
 		CurrentImage: metadata.Empty,
 		Mechanisms: []config.SASLMechanism{

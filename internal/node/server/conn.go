@@ -72,7 +72,15 @@ type conn struct {
 }
 
 func newConn(s *Server, nc net.Conn, l Listener, ip string) *conn {
-	c := &conn{srv: s, nc: nc, stream: nc, listener: l, budget: l.Budget, ip: ip, closed: make(chan struct{})}
+	c := &conn{
+		srv:      s,
+		nc:       nc,
+		stream:   nc,
+		listener: l,
+		budget:   l.Budget,
+		ip:       ip,
+		closed:   make(chan struct{}),
+	}
 	c.peer = Peer{Listener: &c.listener, Remote: ip, Principal: Anonymous, awaitsLogin: l.NewSession != nil}
 	if l.NewSession != nil {
 		c.session = l.NewSession()
@@ -254,7 +262,14 @@ func (c *conn) handle(f *Frame) error {
 		c.clientID = append(c.clientID[:0], head.ClientID...)
 		call.ClientID = string(c.clientID)
 	}
-	p := pendingResponse{key: head.Key, version: head.Version, correlation: head.CorrelationID, size: len(f.bytes), arrived: now, memoryWait: c.memoryWait}
+	p := pendingResponse{
+		key:         head.Key,
+		version:     head.Version,
+		correlation: head.CorrelationID,
+		size:        len(f.bytes),
+		arrived:     now,
+		memoryWait:  c.memoryWait,
+	}
 	p.raw = raw
 	p.internal = call.Internal()
 	c.memoryWait = 0

@@ -200,7 +200,7 @@ func expectClosed(t testing.TB, nc net.Conn) {
 	t.Helper()
 	n, err := io.Copy(io.Discard, nc)
 	var timeout net.Error
-	if n != 0 || errors.As(err, &timeout) && timeout.Timeout() {
+	if n != 0 || (errors.As(err, &timeout) && timeout.Timeout()) {
 		t.Fatalf("%d bytes, then %v; want the end of the connection", n, err)
 	}
 }

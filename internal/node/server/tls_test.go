@@ -39,7 +39,9 @@ func mutualTLS(t testing.TB) (Listener, *tls.Config) {
 		t.Fatal(err)
 	}
 	ctx, err := tlsconfig.New(config.TLS{
-		Key: string(cert.KeyStore()), TrustedCertificates: string(ca.CertPEM), ClientAuth: config.ClientAuthRequired,
+		Key:                 string(cert.KeyStore()),
+		TrustedCertificates: string(ca.CertPEM),
+		ClientAuth:          config.ClientAuthRequired,
 	}, tlsconfig.Stores{}, time.Now)
 	if err != nil {
 		t.Fatal(err)

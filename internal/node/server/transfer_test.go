@@ -57,7 +57,9 @@ func regions(f env.File, open *atomic.Int64) Handler {
 				r.Buf = append(r.Buf, '<')
 				open.Add(1)
 				g := Region{
-					File: f, Pos: int64(binary.BigEndian.Uint32(body[at:])), Len: int(binary.BigEndian.Uint32(body[at+4:])),
+					File:    f,
+					Pos:     int64(binary.BigEndian.Uint32(body[at:])),
+					Len:     int(binary.BigEndian.Uint32(body[at+4:])),
 					Release: func() { open.Add(-1) },
 				}
 				if g.Pos%8 == 5 {

@@ -17,11 +17,20 @@ func TestJournal(t *testing.T) {
 	a := group.MemberIdentity{Member: "a-1", Client: group.Client{ID: "a", Host: "/10.0.0.1"}}
 	b := group.MemberIdentity{Member: "b-1", Instance: "b"}
 	src.journal = map[string][]group.Rebalance{"sales / north": {
-		{Group: "sales / north", Began: began, Ended: began.Add(1500 * time.Millisecond), Generation: 3, Members: 2,
+		{
+			Group:      "sales / north",
+			Began:      began,
+			Ended:      began.Add(1500 * time.Millisecond),
+			Generation: 3,
+			Members:    2,
 			Triggers:   []group.Trigger{{At: began, Cause: group.CauseSessionTimeout, Member: a, Reason: "why"}},
-			LastToJoin: b, LastJoined: time.Second, Partitions: 4, Moved: 1,
-			Moves:  []group.Move{{Partition: moldau.TopicPartition{Topic: "t", Partition: 1}, From: "a-1", To: "b"}},
-			Pauses: []group.Pause{{Member: a, Partitions: 1, Duration: 45 * time.Second}}},
+			LastToJoin: b,
+			LastJoined: time.Second,
+			Partitions: 4,
+			Moved:      1,
+			Moves:      []group.Move{{Partition: moldau.TopicPartition{Topic: "t", Partition: 1}, From: "a-1", To: "b"}},
+			Pauses:     []group.Pause{{Member: a, Partitions: 1, Duration: 45 * time.Second}},
+		},
 		{Began: began, Ended: began, Partitions: -1, Moved: -1, Triggers: []group.Trigger{{}}},
 		{Began: began, Triggers: []group.Trigger{{}}},
 	}}

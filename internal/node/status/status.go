@@ -188,7 +188,7 @@ func New(opt Options) http.Handler {
 // Serves reports whether path belongs to a status endpoint other than the index.
 func Serves(path string) bool {
 	return path == "/metrics" || path == "/healthz" || path == "/readyz" ||
-		strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal")
+		(strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal"))
 }
 
 // NewStarting returns the handler for a node that has no components to report on yet. waiting is
@@ -264,7 +264,7 @@ func acceptsGzip(lines []string) bool {
 			continue
 		}
 		_, q, given := strings.Cut(weight, "=")
-		if quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64); !given || err == nil && quality > 0 {
+		if quality, err := strconv.ParseFloat(strings.TrimSpace(q), 64); !given || (err == nil && quality > 0) {
 			return true
 		}
 	}

@@ -84,14 +84,23 @@ func (s *fakeSource) Files() filecache.Stats {
 	return filecache.Stats{Open: 6, Limit: 512, Opens: 20, Evictions: 14}
 }
 func (s *fakeSource) Transactions() Transactions {
-	return Transactions{ByState: map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1}, AwaitingMarkers: 1, LatePartitions: 2, HangingAborted: 3,
-		Coordinator: rsm.Stats{Active: 50, Unreadable: 4, Rejected: 8, Waiting: 3, WaitingMax: 10, AwaitingLoad: 7, AwaitingLoadMax: 11}}
+	return Transactions{
+		ByState:         map[txn.State]int{txn.Ongoing: 2, txn.PrepareCommit: 1},
+		AwaitingMarkers: 1,
+		LatePartitions:  2,
+		HangingAborted:  3,
+		Coordinator:     rsm.Stats{Active: 50, Unreadable: 4, Rejected: 8, Waiting: 3, WaitingMax: 10, AwaitingLoad: 7, AwaitingLoadMax: 11},
+	}
 }
 
 func (s *fakeSource) Groups() Groups {
-	return Groups{ByState: map[group.State]int{group.Stable: 3, group.Empty: 1}, Consumers: map[group.State]int{group.Reconciling: 2}, Offsets: 12,
+	return Groups{
+		ByState:     map[group.State]int{group.Stable: 3, group.Empty: 1},
+		Consumers:   map[group.State]int{group.Reconciling: 2},
+		Offsets:     12,
 		Coordinator: rsm.Stats{Active: 47, Failed: 2, Loading: 1, Unreadable: 5, Rejected: 9, Waiting: 2, WaitingMax: 10, AwaitingLoad: 6, AwaitingLoadMax: 12},
-		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Duration: 3 * time.Second, Moved: 6, TotalPause: 12 * time.Second}}
+		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Duration: 3 * time.Second, Moved: 6, TotalPause: 12 * time.Second},
+	}
 }
 func (s *fakeSource) FetchSessions() (count, partitions int, evictions int64) {
 	return 3, 40, 5
@@ -118,14 +127,26 @@ func newSource(t *testing.T) *fakeSource {
 		t.Fatal(err)
 	}
 	return &fakeSource{
-		stage: Serving, image: im, server: srv.Metrics(),
+		stage:  Serving,
+		image:  im,
+		server: srv.Metrics(),
 		quorum: quorum.Status{
-			Leader: &quorum.Voter{ID: self}, Leading: true, Epoch: 2, HighWatermark: 10, End: 11, CommandsWaiting: 1, CommandsMax: 100,
+			Leader:          &quorum.Voter{ID: self},
+			Leading:         true,
+			Epoch:           2,
+			HighWatermark:   10,
+			End:             11,
+			CommandsWaiting: 1,
+			CommandsMax:     100,
 		},
 		partitions: []*partition.Partition{newPartition("views", id, 1), newPartition("views", id, 0)},
 		topics:     map[string]*partition.TopicStats{"views": new(partition.TopicStats), "deleted": new(partition.TopicStats)},
-		dirs: []LogDir{{Path: "/data/a", Total: 1000, Free: 400,
-			Flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)}},
+		dirs: []LogDir{{
+			Path:    "/data/a",
+			Total:   1000,
+			Free:    400,
+			Flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil),
+		}},
 	}
 }
 
@@ -146,7 +167,12 @@ func openLog(t *testing.T, p *partition.Partition) {
 		t.Fatal(err)
 	}
 	log, err := commitlog.Open(commitlog.Options{
-		FS: fs, Now: time.Now, Dir: "/data/a/" + p.Name.String(), Partition: p.Name, TopicID: p.ID, Config: commitlog.DefaultConfig(),
+		FS:        fs,
+		Now:       time.Now,
+		Dir:       "/data/a/" + p.Name.String(),
+		Partition: p.Name,
+		TopicID:   p.ID,
+		Config:    commitlog.DefaultConfig(),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -162,7 +188,10 @@ func openLog(t *testing.T, p *partition.Partition) {
 func get(t *testing.T, src Source, path string) (code int, body string) {
 	t.Helper()
 	h := New(Options{
-		Source: src, Version: "1.2.3", StartedAt: time.Unix(1000, 0), Now: func() time.Time { return time.Unix(1060, 0) },
+		Source:    src,
+		Version:   "1.2.3",
+		StartedAt: time.Unix(1000, 0),
+		Now:       func() time.Time { return time.Unix(1060, 0) },
 		Process: func() Process {
 			return Process{CPU: 1500 * time.Millisecond, ResidentBytes: 4096, VirtualBytes: -1, OpenFiles: 12, OpenFilesMax: 1024, DiskReadBytes: 512, DiskWriteBytes: 2048}
 		},
@@ -432,7 +461,7 @@ func TestReady(t *testing.T) {
 			openLog(t, src.partitions[c.open-1])
 		}
 		code, body := get(t, src, "/readyz")
-		if c.want == "" && (code != http.StatusOK || body != "ready\n") || c.want != "" && (code != http.StatusServiceUnavailable || body != c.want) {
+		if (c.want == "" && (code != http.StatusOK || body != "ready\n")) || (c.want != "" && (code != http.StatusServiceUnavailable || body != c.want)) {
 			t.Errorf("stage %d, %d open: %d %q, want %q", c.stage, c.open, code, body, c.want)
 		}
 		have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))

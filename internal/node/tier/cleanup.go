@@ -51,9 +51,13 @@ type description struct {
 func (m *Manager) describe(im *metadata.Image, topic *metadata.Topic, index int32) description {
 	c := m.Config.Topic(im, topic.Name)
 	return description{
-		version: im.RemoteLog(topic.ID, index).Version(), partitions: len(topic.Partitions), replicas: topic.Partitions[index].ReplicationFactor(),
-		overrides:   im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic.Name}),
-		retentionMs: c.RetentionMs, retentionBytes: c.RetentionBytes, deletes: c.CleanupPolicy.Has(config.CleanupDelete),
+		version:        im.RemoteLog(topic.ID, index).Version(),
+		partitions:     len(topic.Partitions),
+		replicas:       topic.Partitions[index].ReplicationFactor(),
+		overrides:      im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic.Name}),
+		retentionMs:    c.RetentionMs,
+		retentionBytes: c.RetentionBytes,
+		deletes:        c.CleanupPolicy.Has(config.CleanupDelete),
 	}
 }
 
@@ -144,7 +148,7 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.cleanup.written = d
 	}
 	for _, k := range manifests {
-		if k.Version < own.Version || k.Version == own.Version && k.Nonce < own.Nonce {
+		if k.Version < own.Version || (k.Version == own.Version && k.Nonce < own.Nonce) {
 			if err := m.Store.Delete(l.ctx, k.String()); err != nil {
 				return err
 			}
@@ -156,9 +160,18 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 func (m *Manager) manifestHeader(l *leadership, im *metadata.Image, d description) *remote.ManifestHeader {
 	log := im.RemoteLog(l.keys.Topic, l.keys.Index)
 	return &remote.ManifestHeader{
-		ClusterID: m.ClusterID, Topic: l.name.Topic, TopicID: l.keys.Topic, Partition: l.keys.Index, Partitions: int32(d.partitions),
-		ReplicationFactor: d.replicas, Configs: d.configs(), NextProducerID: im.NextProducerID(), LeaderEpoch: l.epoch,
-		Version: log.Version(), Start: log.Start(), Epochs: log.Epochs(),
+		ClusterID:         m.ClusterID,
+		Topic:             l.name.Topic,
+		TopicID:           l.keys.Topic,
+		Partition:         l.keys.Index,
+		Partitions:        int32(d.partitions),
+		ReplicationFactor: d.replicas,
+		Configs:           d.configs(),
+		NextProducerID:    im.NextProducerID(),
+		LeaderEpoch:       l.epoch,
+		Version:           log.Version(),
+		Start:             log.Start(),
+		Epochs:            log.Epochs(),
 	}
 }
 

@@ -157,7 +157,13 @@ func (m *Manager) uploadSegment(l *leadership, p *partition.Partition, s tier.Lo
 	batches := m.newSegmentReader(l.ctx, e.Region)
 	defer batches.close()
 	object, err := remote.Build(remote.Source{
-		Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: batches, Size: int64(e.Len), Aborted: e.Aborted, Snapshot: e.Snapshot,
+		Base:      e.Base,
+		End:       e.End,
+		FirstOpen: e.FirstOpen,
+		Batches:   batches,
+		Size:      int64(e.Len),
+		Aborted:   e.Aborted,
+		Snapshot:  e.Snapshot,
 	}, l.epoch, randomUint64(m.Env))
 	if err != nil {
 		return reportCorruption(p, err)

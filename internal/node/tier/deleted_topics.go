@@ -79,7 +79,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
 		found = true
-		isForeign = isForeign || k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index])
+		isForeign = isForeign || (k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index]))
 		return k.Manifest
 	}) {
 		if err != nil {

@@ -279,7 +279,7 @@ func (m *Manager) runPass() {
 			m.cleanups.schedule(l, 0)
 		}
 		log, ok, err := m.tierLog(l)
-		if err != nil || ok && len(log.Uploads(now)) > 0 { // the task reports the error
+		if err != nil || (ok && len(log.Uploads(now)) > 0) { // the task reports the error
 			m.copies.schedule(l, 0)
 		}
 		if !ok {

@@ -31,7 +31,10 @@ type segmentReader struct {
 
 func (m *Manager) newSegmentReader(ctx context.Context, region commitlog.Region) *segmentReader {
 	r := &segmentReader{
-		ctx: ctx, region: region, buffers: &m.buffers, turn: make(chan struct{}, 1),
+		ctx:     ctx,
+		region:  region,
+		buffers: &m.buffers,
+		turn:    make(chan struct{}, 1),
 		yielder: throttle.NewCPUYielder(m.Env.Clock, m.Requests),
 	}
 	if region.Len > 0 && !env.Resident(region.File(), region.Pos, region.Len) {

@@ -18,8 +18,12 @@ import (
 // Direct reads must return the same bytes as buffered ones, at any position and across windows.
 func TestSegmentReaderWithDirectIO(t *testing.T) {
 	log, err := commitlog.Open(commitlog.Options{
-		FS: env.OS{}, Now: time.Now, Dir: t.TempDir(), Partition: moldau.TopicPartition{Topic: "t"}, TopicID: ident.TopicID{1},
-		Config: commitlog.Config{SegmentBytes: 1 << 30, SegmentMs: 1 << 40, IndexIntervalBytes: 4096, IndexBytesMax: 1 << 20},
+		FS:        env.OS{},
+		Now:       time.Now,
+		Dir:       t.TempDir(),
+		Partition: moldau.TopicPartition{Topic: "t"},
+		TopicID:   ident.TopicID{1},
+		Config:    commitlog.Config{SegmentBytes: 1 << 30, SegmentMs: 1 << 40, IndexIntervalBytes: 4096, IndexBytesMax: 1 << 20},
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -211,8 +211,10 @@ type TopicStatus struct {
 // Status returns the current metrics.
 func (m *Manager) Status() Status {
 	s := Status{
-		StoreUp: m.storeFailure.Load() == nil, OrphansDeleted: m.orphansDeleted.Load(), Topics: make(map[string]*TopicStatus),
-		Queues: []QueueStatus{m.copies.status(), m.cleanups.status(), m.verifications.status(), m.snapshots.status(), m.topicDeletions.status()},
+		StoreUp:        m.storeFailure.Load() == nil,
+		OrphansDeleted: m.orphansDeleted.Load(),
+		Topics:         make(map[string]*TopicStatus),
+		Queues:         []QueueStatus{m.copies.status(), m.cleanups.status(), m.verifications.status(), m.snapshots.status(), m.topicDeletions.status()},
 	}
 	s.ObjectsRepaired = m.objectsRepaired.Load()
 	for _, p := range m.Partitions.All() {

@@ -35,7 +35,11 @@ func (r *lossReport) command() txnCommand {
 	return func(index int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		restored, lost := r.States[index]
 		return s.Recover(now, ticket, &txn.DataLoss{
-			ID: r.ID, StateIntact: !lost, Restored: restored, Partitions: partitions, ProducerExpiration: r.ProducerExpiration,
+			ID:                 r.ID,
+			StateIntact:        !lost,
+			Restored:           restored,
+			Partitions:         partitions,
+			ProducerExpiration: r.ProducerExpiration,
 		})
 	}
 }

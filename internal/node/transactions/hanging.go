@@ -56,7 +56,7 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
 		// The only replica of a tiered partition may be offline until an operator gives up its files.
-		if role.Restarting || len(role.Replicas) == 1 && p.RemoteLog().Len() > 0 && !p.Serving() {
+		if role.Restarting || (len(role.Replicas) == 1 && p.RemoteLog().Len() > 0 && !p.Serving()) {
 			found = true
 			continue
 		}
@@ -67,8 +67,10 @@ func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Pa
 			participants = append(participants, txn.Participant{Producer: o.ID, Partition: p.Name})
 			open = append(open, o)
 			markers = append(markers, coordinator.Marker{
-				Producer: rsm.Producer{ID: o.ID, Epoch: o.Epoch}, CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
-				IdleSince: idleSince, LeaderEpoch: &role.Epoch,
+				Producer:         rsm.Producer{ID: o.ID, Epoch: o.Epoch},
+				CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
+				IdleSince:        idleSince,
+				LeaderEpoch:      &role.Epoch,
 			})
 		}
 	}

@@ -174,7 +174,9 @@ func (r *CrashRecovery) assessSuspects(ctx context.Context) (reported bool) {
 // assess waits for the logs of the suspects and reports those that are not intact.
 func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendingReport {
 	report := &pendingReport{lossReport: lossReport{
-		ID: ident.NewUUID(r.opt.Env.Rand), States: map[int32]bool{}, ProducerExpiration: r.opt.ProducerExpiration(),
+		ID:                 ident.NewUUID(r.opt.Env.Rand),
+		States:             map[int32]bool{},
+		ProducerExpiration: r.opt.ProducerExpiration(),
 	}}
 	for _, s := range batch.replicas {
 		p := r.opt.Partitions.Get(s.TopicID, s.Partition)

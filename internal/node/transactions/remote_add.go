@@ -77,7 +77,10 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}
 	for _, e := range batch {
 		x := kmsg.AddPartitionsToTxnRequestTransaction{
-			TransactionalID: e.ID, ProducerID: int64(e.Producer.ID), ProducerEpoch: int16(e.Producer.Epoch), VerifyOnly: e.VerifyOnly,
+			TransactionalID: e.ID,
+			ProducerID:      int64(e.Producer.ID),
+			ProducerEpoch:   int16(e.Producer.Epoch),
+			VerifyOnly:      e.VerifyOnly,
 		}
 		for topic, indexes := range byTopic(e.Partitions) {
 			x.Topics = append(x.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: topic, Partitions: indexes})

@@ -31,7 +31,10 @@ func (c *Cluster) sendMarkers(to ident.BrokerID, batch []queuedMarker) {
 	req := &kmsg.WriteTxnMarkersRequest{Version: 2}
 	for _, e := range batch {
 		m := kmsg.WriteTxnMarkersRequestMarker{
-			ProducerID: int64(e.Producer.ID), ProducerEpoch: int16(e.Producer.Epoch), Committed: e.Commit, CoordinatorEpoch: e.CoordinatorEpoch,
+			ProducerID:       int64(e.Producer.ID),
+			ProducerEpoch:    int16(e.Producer.Epoch),
+			Committed:        e.Commit,
+			CoordinatorEpoch: e.CoordinatorEpoch,
 		}
 		if e.EpochBumped {
 			m.TransactionVersion = V2

@@ -271,9 +271,11 @@ func (r *reader) readTopicDefaults(b *Broker) {
 
 func (r *reader) readCoordinators(b *Broker) {
 	b.Groups = Groups{
-		Loops:             r.threads("group.coordinator.threads"),
-		SessionTimeoutMin: r.ms("group.min.session.timeout.ms"), SessionTimeoutMax: r.ms("group.max.session.timeout.ms"),
-		InitialDelay: r.ms("group.initial.rebalance.delay.ms"), MembersMax: int(r.i32("group.max.size")),
+		Loops:                  r.threads("group.coordinator.threads"),
+		SessionTimeoutMin:      r.ms("group.min.session.timeout.ms"),
+		SessionTimeoutMax:      r.ms("group.max.session.timeout.ms"),
+		InitialDelay:           r.ms("group.initial.rebalance.delay.ms"),
+		MembersMax:             int(r.i32("group.max.size")),
 		OffsetMetadataBytesMax: min(int(r.i32("offset.metadata.max.bytes")), math.MaxInt16),
 		OffsetRetention:        saturate.Mul(r.i64("offsets.retention.minutes"), time.Minute),
 		OffsetRetentionCheck:   r.ms("offsets.retention.check.interval.ms"),
@@ -284,7 +286,8 @@ func (r *reader) readCoordinators(b *Broker) {
 		r.fail("offsets.topic.compression.codec is %d: choose 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)", c)
 	}
 	b.Transactions = Transactions{
-		TimeoutMax: r.ms("transaction.max.timeout.ms"), Expiration: r.ms("transactional.id.expiration.ms"),
+		TimeoutMax:       r.ms("transaction.max.timeout.ms"),
+		Expiration:       r.ms("transactional.id.expiration.ms"),
 		VerifyPartitions: r.boolean("transaction.partition.verification.enable"),
 	}
 	if g := b.Groups; g.SessionTimeoutMin > g.SessionTimeoutMax {

@@ -36,10 +36,11 @@ type Authorization struct {
 
 func (r *reader) readAuthorization(b *Broker) {
 	b.Authorization = Authorization{
-		Enabled:      strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer, // checkProtections rejects other classes
-		SuperUsers:   SplitSuperUsers(r.get("super.users")),
-		AllowIfNoACL: strings.EqualFold(r.get("allow.everyone.if.no.acl.found"), "true"),
-		AuditFile:    strings.TrimSpace(r.get("moldau.audit.log.file")), AuditFileBytes: r.i64("moldau.audit.log.file.bytes"),
+		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer, // checkProtections rejects other classes
+		SuperUsers:     SplitSuperUsers(r.get("super.users")),
+		AllowIfNoACL:   strings.EqualFold(r.get("allow.everyone.if.no.acl.found"), "true"),
+		AuditFile:      strings.TrimSpace(r.get("moldau.audit.log.file")),
+		AuditFileBytes: r.i64("moldau.audit.log.file.bytes"),
 	}
 	for _, principal := range b.Authorization.SuperUsers {
 		if !strings.Contains(principal, ":") {

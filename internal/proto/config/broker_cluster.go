@@ -104,7 +104,8 @@ func (b *Broker) IsController() bool { return slices.Contains(b.Roles, "controll
 // readQuorum reads the addresses and the timing of the metadata quorum.
 func (r *reader) readQuorum(b *Broker) {
 	b.Quorum = Quorum{
-		Voters: r.voters(b), Join: r.list(JoinKey),
+		Voters:             r.voters(b),
+		Join:               r.list(JoinKey),
 		ElectionTimeout:    r.positiveMs("controller.quorum.election.timeout.ms"),
 		SnapshotChunkBytes: r.i32("controller.quorum.fetch.snapshot.max.bytes"),
 		SnapshotBytes:      r.i64("metadata.log.max.record.bytes.between.snapshots"),

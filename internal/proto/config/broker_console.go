@@ -29,8 +29,11 @@ func (r *reader) readConsole(b *Broker) {
 		return
 	}
 	c := Console{
-		Enabled: true, AllowedHosts: r.list("moldau.console.allowed.hosts"), Listener: strings.ToUpper(r.get(consoleListenerKey)),
-		RegistryURLs: r.list("moldau.console.schema.registry.url"), RegistryUserInfo: r.get("moldau.console.schema.registry.basic.auth.user.info"),
+		Enabled:          true,
+		AllowedHosts:     r.list("moldau.console.allowed.hosts"),
+		Listener:         strings.ToUpper(r.get(consoleListenerKey)),
+		RegistryURLs:     r.list("moldau.console.schema.registry.url"),
+		RegistryUserInfo: r.get("moldau.console.schema.registry.basic.auth.user.info"),
 	}
 	for _, host := range c.AllowedHosts {
 		if host != "*" && strings.ContainsAny(strings.TrimPrefix(host, "*."), ":/*") {
@@ -87,5 +90,5 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 
 func isLoopback(host string) bool {
 	ip, err := netip.ParseAddr(host)
-	return host == "localhost" || err == nil && ip.IsLoopback()
+	return host == "localhost" || (err == nil && ip.IsLoopback())
 }

@@ -12,7 +12,9 @@ type QuotaWindows struct {
 
 func (r *reader) readQuotaWindows(b *Broker) {
 	b.QuotaWindows = QuotaWindows{
-		Count: r.i32("quota.window.num"), Size: r.seconds("quota.window.size.seconds"),
-		MutationCount: r.i32("controller.quota.window.num"), MutationSize: r.seconds("controller.quota.window.size.seconds"),
+		Count:         r.i32("quota.window.num"),
+		Size:          r.seconds("quota.window.size.seconds"),
+		MutationCount: r.i32("controller.quota.window.num"),
+		MutationSize:  r.seconds("controller.quota.window.size.seconds"),
 	}
 }

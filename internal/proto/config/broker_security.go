@@ -138,16 +138,25 @@ func (r *reader) tls() TLS {
 			abbreviate(identification))
 	}
 	return TLS{
-		KeyStoreType: r.get("ssl.keystore.type"), KeyStoreLocation: r.get("ssl.keystore.location"),
-		KeyStorePassword: r.get("ssl.keystore.password"), KeyPassword: r.get("ssl.key.password"),
-		Key: r.get("ssl.keystore.key"), CertificateChain: r.get("ssl.keystore.certificate.chain"),
-		TrustStoreType: r.get("ssl.truststore.type"), TrustStoreLocation: r.get("ssl.truststore.location"),
-		TrustStorePassword: r.get("ssl.truststore.password"), TrustedCertificates: r.get("ssl.truststore.certificates"),
-		Protocols: r.get("ssl.enabled.protocols"), CipherSuites: r.get("ssl.cipher.suites"), VerifyHostname: identification != "",
-		ClientAuth: r.get("ssl.client.auth"), PrincipalRules: r.get("ssl.principal.mapping.rules"),
+		KeyStoreType:          r.get("ssl.keystore.type"),
+		KeyStoreLocation:      r.get("ssl.keystore.location"),
+		KeyStorePassword:      r.get("ssl.keystore.password"),
+		KeyPassword:           r.get("ssl.key.password"),
+		Key:                   r.get("ssl.keystore.key"),
+		CertificateChain:      r.get("ssl.keystore.certificate.chain"),
+		TrustStoreType:        r.get("ssl.truststore.type"),
+		TrustStoreLocation:    r.get("ssl.truststore.location"),
+		TrustStorePassword:    r.get("ssl.truststore.password"),
+		TrustedCertificates:   r.get("ssl.truststore.certificates"),
+		Protocols:             r.get("ssl.enabled.protocols"),
+		CipherSuites:          r.get("ssl.cipher.suites"),
+		VerifyHostname:        identification != "",
+		ClientAuth:            r.get("ssl.client.auth"),
+		PrincipalRules:        r.get("ssl.principal.mapping.rules"),
 		PrincipalSource:       r.get("moldau.ssl.principal.source"),
 		HasTrustStorePassword: r.isSet("ssl.truststore.password"),
-		AllowDNChanges:        r.boolean("ssl.allow.dn.changes"), AllowSANChanges: r.boolean("ssl.allow.san.changes"),
+		AllowDNChanges:        r.boolean("ssl.allow.dn.changes"),
+		AllowSANChanges:       r.boolean("ssl.allow.san.changes"),
 	}
 }
 
@@ -185,7 +194,7 @@ func (r *reader) checkClientAuth(b *Broker) {
 		byName, _ := parseProtocolMap(r.get(protocolMapKey))
 		upper := strings.ToUpper(listener)
 		_, served := b.Security[upper]
-		if listener != strings.ToLower(listener) || !served && byName[upper] == "" && upper != httpListenerName {
+		if listener != strings.ToLower(listener) || (!served && byName[upper] == "" && upper != httpListenerName) {
 			r.fail("%s names no listener, so clients would connect without a certificate; write the listener's name in lower case",
 				abbreviate(name))
 		}

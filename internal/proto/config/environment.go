@@ -115,7 +115,7 @@ func systemProperties(environ []string) map[string]string {
 }
 
 func isServiceLink(variable, value string) bool {
-	return serviceLink.MatchString(variable) || strings.HasSuffix(variable, "_PORT") && serviceURL.MatchString(value)
+	return serviceLink.MatchString(variable) || (strings.HasSuffix(variable, "_PORT") && serviceURL.MatchString(value))
 }
 
 // keyOfVariable converts a variable name without its prefix to a key, as Apache Kafka's container
@@ -145,7 +145,10 @@ func (l *loader) deriveListeners() {
 		addresses[i] = listener.String()
 	}
 	l.byKey["listeners"] = Setting{
-		Key: "listeners", Value: strings.Join(addresses, ","), From: advertised.From, Variable: advertised.Variable,
+		Key:      "listeners",
+		Value:    strings.Join(addresses, ","),
+		From:     advertised.From,
+		Variable: advertised.Variable,
 	}
 	l.warn("%s: listeners is not set, so the broker listens on the advertised ports of every interface", advertised.Where())
 }

@@ -71,7 +71,8 @@ func ResolveGroup(l Layers) Group {
 		return min(max(value, bounds.ms("group.consumer.min."+key)), bounds.ms("group.consumer.max."+key))
 	}
 	return Group{
-		SessionTimeout: bounded("session.timeout.ms"), HeartbeatInterval: bounded("heartbeat.interval.ms"),
+		SessionTimeout:     bounded("session.timeout.ms"),
+		HeartbeatInterval:  bounded("heartbeat.interval.ms"),
 		AssignmentInterval: bounded("assignment.interval.ms"),
 	}
 }

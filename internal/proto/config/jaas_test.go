@@ -28,7 +28,7 @@ func TestParseJAAS(t *testing.T) {
 		`a.B required password=a/secret;`, `a.B required password="a"secret";`,
 	} {
 		_, err := ParseJAAS(line)
-		if err == nil || strings.Contains(err.Error(), "secret") && !strings.Contains(err.Error(), "as in") {
+		if err == nil || (strings.Contains(err.Error(), "secret") && !strings.Contains(err.Error(), "as in")) {
 			t.Errorf("%s: got %v, want an error without the password", line, err)
 		}
 	}
@@ -72,7 +72,7 @@ func TestReadSASLLogin(t *testing.T) {
 		{properties: properties{jaasKey: oauthModule + ` required unsecuredLoginStringClaim_sub="a";`}, err: "unsigned tokens"},
 	} {
 		got, err := ReadSASLLogin(func(key string) string { return tc.properties[key] })
-		if tc.err == "" && (err != nil || !reflect.DeepEqual(got, tc.want)) || tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err)) {
+		if (tc.err == "" && (err != nil || !reflect.DeepEqual(got, tc.want))) || (tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err))) {
 			t.Errorf("%v: got %+v, %v", tc.properties, got, err)
 		}
 	}

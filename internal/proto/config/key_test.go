@@ -79,7 +79,7 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 			t.Errorf("%s: type %s, Kafka has %s", name, k.Type, f[2])
 		}
 		_, differs := intentionalDifferences[name]
-		if !differs && (k.NoDefault != (f[3] == `\N`) || !k.NoDefault && k.Default != f[3]) {
+		if !differs && (k.NoDefault != (f[3] == `\N`) || (!k.NoDefault && k.Default != f[3])) {
 			t.Errorf("%s: default %q (null %v), Kafka has %q", name, k.Default, k.NoDefault, f[3])
 		}
 		if mode := strings.Replace(f[5], "read-only", "static", 1); k.Update.String() != mode {
@@ -189,7 +189,7 @@ func TestCheckAlter(t *testing.T) {
 	} {
 		k, _ := Lookup(ScopeBroker, c.key)
 		err := k.CheckAlter(c.perBroker)
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s, one broker %v: %v; want %q", c.key, c.perBroker, err, c.err)
 		}
 	}

@@ -47,7 +47,7 @@ func IsListenerLimit(name string) bool {
 func hasListenerEffect(name string) bool {
 	base := baseName(name)
 	return IsListenerLimit(name) || base == "connections.max.reauth.ms" ||
-		strings.HasPrefix(base, "ssl.") || strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size"
+		strings.HasPrefix(base, "ssl.") || (strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size")
 }
 
 // prefixOf returns the prefix of the keys that apply to one listener.

@@ -137,7 +137,7 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	_, isProtection := missingProtections[k.Name]
-	ignored := !isProtection && (!k.Effect || prefixed && !hasListenerEffect(s.Key))
+	ignored := !isProtection && (!k.Effect || (prefixed && !hasListenerEffect(s.Key)))
 	if ignored {
 		l.report(s, false, "%s has no effect here", s.Key)
 	}
@@ -264,7 +264,7 @@ var pluginPrefixes = []string{"log4j", "jmx.", "metrics.", "kafka.metrics.", "rs
 // other programs and other versions of Kafka, so an unknown key there does not stop the broker.
 func (l *loader) reportUnknown(s Setting) {
 	isRemoved := slices.ContainsFunc(removedKeys, func(r string) bool {
-		return s.Key == r || strings.HasSuffix(r, ".") && strings.HasPrefix(s.Key, r)
+		return s.Key == r || (strings.HasSuffix(r, ".") && strings.HasPrefix(s.Key, r))
 	})
 	isPlugin := slices.ContainsFunc(pluginPrefixes, func(p string) bool { return strings.HasPrefix(s.Key, p) })
 	isFlag := s.From == FromFlag
@@ -298,7 +298,7 @@ func isStrayLine(s Setting) bool {
 	if _, _, known := LookupBroker(s.Key); known || s.From != FromFile {
 		return false
 	}
-	return s.Value == "" || !dottedKey.MatchString(s.Key) && Nearest(ScopeBroker, s.Key) == ""
+	return s.Value == "" || (!dottedKey.MatchString(s.Key) && Nearest(ScopeBroker, s.Key) == "")
 }
 
 // isMisspelledProtection reports whether a setting with an unknown key has a value that turns on ACLs
@@ -333,7 +333,7 @@ func (l *loader) warnAboutReplicationFactors() {
 	_, joins := l.byKey[JoinKey]
 	roles, hasRoles := l.byKey["process.roles"]
 	controllers := l.byKey["controller.quorum.voters"].Value + l.byKey["controller.quorum.bootstrap.servers"].Value
-	if joins || hasRoles && len(splitList(roles.Value)) == 1 || strings.Contains(controllers, ",") {
+	if joins || (hasRoles && len(splitList(roles.Value)) == 1) || strings.Contains(controllers, ",") {
 		return
 	}
 	for _, f := range [...]struct{ key, consequence string }{

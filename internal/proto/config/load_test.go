@@ -79,46 +79,91 @@ func TestDeployments(t *testing.T) {
 			KAFKA_ADVERTISED_LISTENERS=HOST_ONLY://localhost:9092,PLAINTEXT://kafka:19092 CLUSTER_ID=bW9sZGF1LXRlc3QtY2x1c3
 			KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,HOST_ONLY:PLAINTEXT
 			KAFKA_LISTENER_NAME_HOST__ONLY_MAX_CONNECTIONS=9 KAFKA_AUTHORIZER_CLASS_NAME= KAFKA_LOG_DIRS=/data`},
-		{name: "Confluent image with ZooKeeper", listeners: "PLAINTEXT://0.0.0.0:9092", warning: "of every interface", environ: `
+		{
+			name:      "Confluent image with ZooKeeper",
+			listeners: "PLAINTEXT://0.0.0.0:9092",
+			warning:   "of every interface",
+			environ: `
 			KAFKA_BROKER_ID=0 KAFKA_ZOOKEEPER_CONNECT=zk:2181 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092 KAFKA_LISTENERS=
-			KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE=false KAFKA_METRIC_REPORTERS=a.Reporter`},
+			KAFKA_CONFLUENT_SUPPORT_METRICS_ENABLE=false KAFKA_METRIC_REPORTERS=a.Reporter`,
+		},
 		{name: "Bitnami image", listeners: "PLAINTEXT://:9092", warning: "set KAFKA_LOG_DIRS to a volume", environ: `
 			KAFKA_CFG_NODE_ID=0 KAFKA_CFG_PROCESS_ROLES=controller,broker KAFKA_CFG_CONTROLLER_QUORUM_VOTERS=0@kafka:9093
 			KAFKA_CFG_LISTENERS=PLAINTEXT://:9092,CONTROLLER://:9093 KAFKA_CFG_CONTROLLER_LISTENER_NAMES=CONTROLLER
 			KAFKA_ENABLE_KRAFT=yes KAFKA_KRAFT_CLUSTER_ID=abc ALLOW_PLAINTEXT_LISTENER=yes`},
-		{name: "generated broker id", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "advertised.host.name no longer exists",
-			environ: "KAFKA_BROKER_ID=-1 KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_PORT=9092"},
-		{name: "file without listeners", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "listens on 127.0.0.1 only",
-			file: "advertised.listeners=PLAINTEXT://kafka:9092 jmx.port=9101"},
-		{name: "listeners in the file, advertised in the environment", listeners: "PLAINTEXT://127.0.0.2:1",
-			file: "listeners=PLAINTEXT://127.0.0.2:1", environ: "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092"},
-		{name: "unused security settings", listeners: "PLAINTEXT://127.0.0.1:9092", warning: "sasl.enabled.mechanisms has no effect",
+		{
+			name:      "generated broker id",
+			listeners: "PLAINTEXT://127.0.0.1:9092",
+			warning:   "advertised.host.name no longer exists",
+			environ:   "KAFKA_BROKER_ID=-1 KAFKA_ADVERTISED_HOST_NAME=kafka KAFKA_PORT=9092",
+		},
+		{
+			name:      "file without listeners",
+			listeners: "PLAINTEXT://127.0.0.1:9092",
+			warning:   "listens on 127.0.0.1 only",
+			file:      "advertised.listeners=PLAINTEXT://kafka:9092 jmx.port=9101",
+		},
+		{
+			name:      "listeners in the file, advertised in the environment",
+			listeners: "PLAINTEXT://127.0.0.2:1",
+			file:      "listeners=PLAINTEXT://127.0.0.2:1",
+			environ:   "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092",
+		},
+		{
+			name:      "unused security settings",
+			listeners: "PLAINTEXT://127.0.0.1:9092",
+			warning:   "sasl.enabled.mechanisms has no effect",
 			file: `sasl.enabled.mechanisms=PLAIN listener.name.client.plain.sasl.jaas.config=x ssl.client.auth=none
-			ssl.keystore.password=${secrets:a:b} allow.everyone.if.no.acl.found=true`},
+			ssl.keystore.password=${secrets:a:b} allow.everyone.if.no.acl.found=true`,
+		},
 		{name: "derived TLS listener", listeners: "SSL://0.0.0.0:9093", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
-		{name: "Bitnami with SASL", listeners: "CLIENT://:9092",
-			environ: "KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT"},
-		{name: "Strimzi", err: "ssl.keystore.key has a ${...} placeholder that cannot be resolved", environ: "PASSWORD=x", file: `
+		{
+			name:      "Bitnami with SASL",
+			listeners: "CLIENT://:9092",
+			environ:   "KAFKA_CFG_LISTENERS=CLIENT://:9092 KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP=CLIENT:SASL_PLAINTEXT",
+		},
+		{
+			name:    "Strimzi",
+			err:     "ssl.keystore.key has a ${...} placeholder that cannot be resolved",
+			environ: "PASSWORD=x",
+			file: `
 			config.providers=e,k config.providers.e.class=` + envProvider + ` config.providers.k.class=io.example.SecretProvider
 			advertised.listeners=REPLICATION-9091://kafka:9091
 			listeners=REPLICATION-9091://0.0.0.0:9091 listener.security.protocol.map=REPLICATION-9091:SSL
-			listener.name.replication-9091.ssl.keystore.password=${e:PASSWORD} listener.name.replication-9091.ssl.keystore.key=${k:a/b:c}`},
-		{name: "limit for a misspelled listener", err: "use one of: listener.name.host_only.max.connections",
+			listener.name.replication-9091.ssl.keystore.password=${e:PASSWORD} listener.name.replication-9091.ssl.keystore.key=${k:a/b:c}`,
+		},
+		{
+			name: "limit for a misspelled listener",
+			err:  "use one of: listener.name.host_only.max.connections",
 			environ: `KAFKA_LISTENERS=HOST_ONLY://:1 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=HOST_ONLY:PLAINTEXT
-			KAFKA_LISTENER_NAME_HOST_ONLY_MAX_CONNECTIONS=9`},
-		{name: "secured listener with an unmapped controller listener", err: "CONTROLLER would accept everybody",
-			file: "listeners=SASL_SSL://kafka:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER"},
-		{name: "secured broker with an unmapped controller listener", err: "CONTROLLER would accept everybody",
-			file: "process.roles=broker controller.quorum.voters=2@c:9093 listeners=SSL://kafka:9092 controller.listener.names=CONTROLLER"},
-		{name: "unused JAAS file", listeners: "PLAINTEXT://127.0.0.1:9092",
-			environ: "KAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf"},
-		{name: "revocation checks of the JVM", err: "checkRevocation", file: "listeners=SSL://kafka:9092",
-			environ: "KAFKA_OPTS=-Dcom.sun.net.ssl.checkRevocation=true"},
+			KAFKA_LISTENER_NAME_HOST_ONLY_MAX_CONNECTIONS=9`,
+		},
+		{
+			name: "secured listener with an unmapped controller listener",
+			err:  "CONTROLLER would accept everybody",
+			file: "listeners=SASL_SSL://kafka:9092,CONTROLLER://:9093 controller.listener.names=CONTROLLER",
+		},
+		{
+			name: "secured broker with an unmapped controller listener",
+			err:  "CONTROLLER would accept everybody",
+			file: "process.roles=broker controller.quorum.voters=2@c:9093 listeners=SSL://kafka:9092 controller.listener.names=CONTROLLER",
+		},
+		{
+			name:      "unused JAAS file",
+			listeners: "PLAINTEXT://127.0.0.1:9092",
+			environ:   "KAFKA_OPTS=-Djava.security.auth.login.config=/etc/kafka/jaas.conf",
+		},
+		{
+			name:    "revocation checks of the JVM",
+			err:     "checkRevocation",
+			file:    "listeners=SSL://kafka:9092",
+			environ: "KAFKA_OPTS=-Dcom.sun.net.ssl.checkRevocation=true",
+		},
 		{name: "invalid cluster id", err: "environment CLUSTER_ID: moldau.cluster.id", environ: `CLUSTER_ID="a"`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b, s, err := resolve(t, c.file, c.environ)
-			if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 				t.Fatalf("got error %v, want %q", err, c.err)
 			}
 			if got := formatListeners(b.Listeners); err == nil && got != c.listeners {
@@ -234,7 +279,7 @@ func TestStrayLinesAreNotQuoted(t *testing.T) {
 			messages = slices.Concat(s.UnknownKeys(), s.Warnings())
 		}
 		got := fmt.Sprint(messages, err)
-		if strings.Contains(got, "hidd") || !strings.Contains(got, "f:2: ") && !strings.Contains(got, "f:3: ") {
+		if strings.Contains(got, "hidd") || (!strings.Contains(got, "f:2: ") && !strings.Contains(got, "f:3: ")) {
 			t.Errorf("%s: the messages quote the line or do not locate it: %s", lines, got)
 		}
 	}

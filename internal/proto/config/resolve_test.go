@@ -12,11 +12,31 @@ import (
 
 func TestResolveTopic(t *testing.T) {
 	got, err := ResolveTopic(Layers{})
-	want := Topic{CleanupPolicy: CleanupDelete, CompressionType: "producer", CompressionGzipLevel: -1, CompressionLZ4Level: 9,
-		CompressionZstdLevel: 3, DeleteRetentionMs: 86400000, FileDeleteDelayMs: 60000, FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64,
-		IndexIntervalBytes: 4096, MaxDecompressedBytes: 2147483639, MaxMessageBytes: 1048588, MaxCompactionLagMs: math.MaxInt64, MinCleanableDirtyRatio: 0.5, MinInSyncReplicas: 1,
-		TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: 3600000, RetentionMs: 604800000, RetentionBytes: -1, SegmentBytes: 1 << 30,
-		SegmentMs: 604800000, SegmentIndexBytes: 10485760, Tier: Tier{LocalRetentionMs: 604800000, LocalRetentionBytes: -1, CopyLagBytes: -1}}
+	want := Topic{
+		CleanupPolicy:          CleanupDelete,
+		CompressionType:        "producer",
+		CompressionGzipLevel:   -1,
+		CompressionLZ4Level:    9,
+		CompressionZstdLevel:   3,
+		DeleteRetentionMs:      86400000,
+		FileDeleteDelayMs:      60000,
+		FlushMessages:          math.MaxInt64,
+		FlushMs:                math.MaxInt64,
+		IndexIntervalBytes:     4096,
+		MaxDecompressedBytes:   2147483639,
+		MaxMessageBytes:        1048588,
+		MaxCompactionLagMs:     math.MaxInt64,
+		MinCleanableDirtyRatio: 0.5,
+		MinInSyncReplicas:      1,
+		TimestampBeforeMaxMs:   math.MaxInt64,
+		TimestampAfterMaxMs:    3600000,
+		RetentionMs:            604800000,
+		RetentionBytes:         -1,
+		SegmentBytes:           1 << 30,
+		SegmentMs:              604800000,
+		SegmentIndexBytes:      10485760,
+		Tier:                   Tier{LocalRetentionMs: 604800000, LocalRetentionBytes: -1, CopyLagBytes: -1},
+	}
 	if err != nil || got != want {
 		t.Errorf("defaults:\n got %+v, %v\nwant %+v", got, err, want)
 	}
@@ -50,7 +70,7 @@ func TestCheckTopic(t *testing.T) {
 		{map[string]string{"remote.storage.enable": "true"}, ""},
 	} {
 		err := CheckTopic(Layers{Resource: c.overrides})
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%v: %v; want %q", c.overrides, err, c.err)
 		}
 	}
@@ -162,7 +182,7 @@ func TestResolveBrokerCombinations(t *testing.T) {
 			static[key] = value
 		}
 		_, err := ResolveBroker(static)
-		if (err == nil) != (c.err == "") || err != nil && !strings.Contains(err.Error(), c.err) {
+		if (err == nil) != (c.err == "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 			t.Errorf("%s:\n got %v\nwant %q", c.static, err, c.err)
 		}
 	}

@@ -61,8 +61,10 @@ type OAuth struct {
 func ResolveSASL(static map[string]string, b *Broker) (SASL, error) {
 	r := reader{layers: Layers{Static: static}, scope: ScopeBroker}
 	s := SASL{
-		Listeners: map[string][]SASLMechanism{}, Logins: map[string]SASLLogin{},
-		InitialUsers: r.initialUsers(), FailureDelay: r.ms("connection.failed.authentication.delay.ms"),
+		Listeners:    map[string][]SASLMechanism{},
+		Logins:       map[string]SASLLogin{},
+		InitialUsers: r.initialUsers(),
+		FailureDelay: r.ms("connection.failed.authentication.delay.ms"),
 	}
 	for _, l := range slices.Concat(b.Listeners, b.ControllerListeners) {
 		if b.Security[l.Name].UsesSASL() {
@@ -171,10 +173,14 @@ func (r *reader) saslMechanism(listener, name string) (m SASLMechanism, warning 
 func (r *reader) oauth() (OAuth, error) {
 	const prefix = "sasl.oauthbearer."
 	o := OAuth{
-		KeySetURL: r.get(prefix + "jwks.endpoint.url"), Refresh: r.positiveMs(prefix + "jwks.endpoint.refresh.ms"),
-		RetryBackoff: r.positiveMs(prefix + "jwks.endpoint.retry.backoff.ms"), RetryBackoffMax: r.ms(prefix + "jwks.endpoint.retry.backoff.max.ms"),
-		Issuer: r.get(prefix + "expected.issuer"), Audiences: r.list(prefix + "expected.audience"),
-		ClockSkew: r.seconds(prefix + "clock.skew.seconds"), SubjectClaim: cmp.Or(r.get(prefix+"sub.claim.name"), "sub"),
+		KeySetURL:       r.get(prefix + "jwks.endpoint.url"),
+		Refresh:         r.positiveMs(prefix + "jwks.endpoint.refresh.ms"),
+		RetryBackoff:    r.positiveMs(prefix + "jwks.endpoint.retry.backoff.ms"),
+		RetryBackoffMax: r.ms(prefix + "jwks.endpoint.retry.backoff.max.ms"),
+		Issuer:          r.get(prefix + "expected.issuer"),
+		Audiences:       r.list(prefix + "expected.audience"),
+		ClockSkew:       r.seconds(prefix + "clock.skew.seconds"),
+		SubjectClaim:    cmp.Or(r.get(prefix+"sub.claim.name"), "sub"),
 	}
 	o.ScopeClaim = r.get(prefix + "scope.claim.name")
 	switch u, err := url.Parse(o.KeySetURL); {

@@ -35,7 +35,7 @@ func TestResolveSASLRejects(t *testing.T) {
 		if err == nil {
 			_, err = ResolveSASL(static, &b)
 		}
-		if (err == nil) != (want == "") || err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret")) {
+		if (err == nil) != (want == "") || (err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret"))) {
 			t.Errorf("%q: got %v, want %q without the password", settings, err, want)
 		}
 	}

@@ -54,8 +54,17 @@ func newTable(scope Scope, listed, hidden []keyDef) table {
 }
 
 func (t table) add(scope Scope, r keyDef) *Key {
-	k := &Key{Name: r.name, Type: r.typ, Default: r.def, Scope: scope, Update: r.update, Effect: r.effect, Doc: r.doc,
-		Synonyms: synonyms(scope, r.name), rule: r.valid}
+	k := &Key{
+		Name:     r.name,
+		Type:     r.typ,
+		Default:  r.def,
+		Scope:    scope,
+		Update:   r.update,
+		Effect:   r.effect,
+		Doc:      r.doc,
+		Synonyms: synonyms(scope, r.name),
+		rule:     r.valid,
+	}
 	if r.def == null {
 		k.Default, k.NoDefault = "", true
 	}

@@ -115,7 +115,7 @@ func (r *reader) readRemoteStorage(b *Broker) {
 		return
 	}
 	// Clients can read the URL, and the error must not repeat a secret.
-	if u, err := url.Parse(b.RemoteStorage.URL); err != nil || u.User != nil || u.Scheme != "s3" && u.Scheme != "file" {
+	if u, err := url.Parse(b.RemoteStorage.URL); err != nil || u.User != nil || (u.Scheme != "s3" && u.Scheme != "file") {
 		r.fail("%s must be s3://bucket/prefix or file:///path, without credentials", RemoteStorageURLKey)
 	}
 	if strings.Contains(b.RemoteStorage.Endpoint, "@") {

@@ -74,7 +74,7 @@ func canonicalInteger(value string, bits int) (string, error) {
 // formatDouble formats f like Java, because clients compare the text: always with a decimal point,
 // and with E for exponents.
 func formatDouble(f float64) string {
-	if abs := math.Abs(f); f == 0 || abs >= 1e-3 && abs < 1e7 {
+	if abs := math.Abs(f); f == 0 || (abs >= 1e-3 && abs < 1e7) {
 		s := strconv.FormatFloat(f, 'f', -1, 64)
 		if !strings.Contains(s, ".") {
 			s += ".0"
@@ -132,7 +132,7 @@ func between(lo, hi int64) validator {
 func unlimitedOr(lo int64) validator {
 	text := fmt.Sprintf("-1 or at least %d", lo)
 	return validator{text, func(_ Type, value string) error {
-		if n, err := strconv.ParseInt(value, 10, 64); err != nil || n != -1 && n < lo {
+		if n, err := strconv.ParseInt(value, 10, 64); err != nil || (n != -1 && n < lo) {
 			return fmt.Errorf("must be %s", text)
 		}
 		return nil
@@ -193,7 +193,7 @@ var (
 		return nil
 	}}
 	gzipLevel = validator{"-1 or 1 to 9", func(_ Type, value string) error {
-		if n, err := strconv.Atoi(value); err != nil || n != -1 && (n < 1 || n > 9) {
+		if n, err := strconv.Atoi(value); err != nil || (n != -1 && (n < 1 || n > 9)) {
 			return errors.New("must be -1 or 1 to 9")
 		}
 		return nil

@@ -138,7 +138,7 @@ func (d *decompressor) readChunk() ([]byte, error) {
 // ignores trailing bytes that do not start like one, so Apache Kafka stores such batches.
 func (d *decompressor) hasGzipMember() bool {
 	rest := d.src[len(d.src)-d.source.Len():]
-	return d.strict && len(rest) > 0 || bytes.HasPrefix(rest, []byte{0x1f, 0x8b})
+	return (d.strict && len(rest) > 0) || bytes.HasPrefix(rest, []byte{0x1f, 0x8b})
 }
 
 func (d *decompressor) beginGzipMember() error {

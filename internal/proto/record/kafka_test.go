@@ -204,8 +204,13 @@ func validationCases(t testing.TB) []validationCase {
 
 // policyOf returns the policy of a topic with Kafka's defaults and the given overrides.
 func policyOf(t testing.TB, config string) *Policy {
-	p := &Policy{MessageBytesMax: 1048588, SegmentBytesMax: 1 << 30, TimestampBeforeMaxMs: math.MaxInt64,
-		TimestampAfterMaxMs: 3_600_000, Codecs: new(Codecs)}
+	p := &Policy{
+		MessageBytesMax:      1048588,
+		SegmentBytesMax:      1 << 30,
+		TimestampBeforeMaxMs: math.MaxInt64,
+		TimestampAfterMaxMs:  3_600_000,
+		Codecs:               new(Codecs),
+	}
 	for pair := range strings.SplitSeq(config, ",") {
 		key, value, _ := strings.Cut(pair, "=")
 		number, _ := strconv.ParseInt(value, 10, 64)

@@ -50,8 +50,13 @@ func TestReadFranz(t *testing.T) {
 // Builder produces the same bytes for the same records.
 func TestReadJava(t *testing.T) {
 	want := []Record{
-		{Offset: 0, Timestamp: testNow, Key: []byte("key"), Value: []byte("value"),
-			Headers: []moldau.Header{{Key: []byte("h"), Value: []byte("v")}, {Key: []byte("null"), Value: nil}}},
+		{
+			Offset:    0,
+			Timestamp: testNow,
+			Key:       []byte("key"),
+			Value:     []byte("value"),
+			Headers:   []moldau.Header{{Key: []byte("h"), Value: []byte("v")}, {Key: []byte("null"), Value: nil}},
+		},
 		{Offset: 1, Timestamp: testNow + 5, Key: nil, Value: bytes.Repeat([]byte("abc"), 300)},
 		{Offset: 2, Timestamp: testNow - 5, Key: []byte{}, Value: nil},
 	}
@@ -140,7 +145,7 @@ func TestRecordsAllocations(t *testing.T) {
 				}
 			}
 		})
-		if n > 100 || codec == Uncompressed && n > 2 {
+		if n > 100 || (codec == Uncompressed && n > 2) {
 			t.Errorf("%v: %v allocations for 1000 records", codec, n)
 		}
 	}

@@ -26,7 +26,7 @@ func TestSplit(t *testing.T) {
 			t.Fatalf("the first %d bytes: %v, %d bytes left, %v", n, got, len(rest), err)
 		}
 		size, err := SizeOf(log[:n])
-		if n <= magicAt && err != ErrShort || n > magicAt && (err != nil || size != len(one)) {
+		if (n <= magicAt && err != ErrShort) || (n > magicAt && (err != nil || size != len(one))) {
 			t.Fatalf("the first %d bytes: size %d, %v", n, size, err)
 		}
 	}

@@ -101,7 +101,7 @@ func TestFrameVariants(t *testing.T) {
 		case !bytes.Equal(stored, sent):
 			got = reencoded
 		}
-		if got != c.want || rejection != nil && rejection.Code != errcode.InvalidRecord {
+		if got != c.want || (rejection != nil && rejection.Code != errcode.InvalidRecord) {
 			t.Errorf("%s: %s (%v), want %s", c.name, got, rejection, c.want)
 		}
 	}

@@ -260,7 +260,7 @@ func (p *Policy) bounds(now moldau.Timestamp) timestampBounds {
 
 // contains reports whether at is a valid timestamp. NoTimestamp is always valid.
 func (b timestampBounds) contains(at moldau.Timestamp) bool {
-	return at >= b.first && at <= b.last || at == moldau.NoTimestamp
+	return (at >= b.first && at <= b.last) || at == moldau.NoTimestamp
 }
 
 // describeViolation explains why at, which is outside the bounds, is rejected.
@@ -309,7 +309,7 @@ func (v *recordValidator) checkAll(s *stream, count int32) error {
 		at := v.base + moldau.Timestamp(it.timestampDelta)
 		v.max = max(v.max, at)
 		v.inOrder = v.inOrder && it.offsetDelta == i
-		if v.requireKey && it.key == nil || !v.bounds.contains(at) {
+		if (v.requireKey && it.key == nil) || !v.bounds.contains(at) {
 			v.addFailure(i, at, it.key)
 		}
 	}

@@ -187,8 +187,16 @@ func FuzzValidate(f *testing.F) {
 			put32(lengthAt, int32(len(in)-Overhead))(b)
 			b.updateCRC()
 		}
-		p := &Policy{MessageBytesMax: 1 << 20, SegmentBytesMax: 1 << 20, LogAppendTime: appendTime, Compacted: compacted,
-			TimestampBeforeMaxMs: 1 << 41, TimestampAfterMaxMs: 3_600_000, RecordBytesMax: 1 << 20, Codecs: c}
+		p := &Policy{
+			MessageBytesMax:      1 << 20,
+			SegmentBytesMax:      1 << 20,
+			LogAppendTime:        appendTime,
+			Compacted:            compacted,
+			TimestampBeforeMaxMs: 1 << 41,
+			TimestampAfterMaxMs:  3_600_000,
+			RecordBytesMax:       1 << 20,
+			Codecs:               c,
+		}
 		if target >= 0 && Codec(target).Known() {
 			p.Compression = &Compression{Codec: Codec(target)}
 		}
@@ -206,7 +214,7 @@ func FuzzValidate(f *testing.F) {
 			t.Fatalf("%v: %d bytes left, %v", got, len(rest), err)
 		}
 		if !b.CRCValid() || b.BaseOffset() != 0 || b.Count() <= 0 || b.LastOffsetDelta() != b.Count()-1 || b.IsControl() ||
-			b.IsLogAppendTime() || p.Compression != nil && b.Codec() != p.Compression.Codec {
+			b.IsLogAppendTime() || (p.Compression != nil && b.Codec() != p.Compression.Codec) {
 			t.Fatalf("accepted %v", b)
 		}
 		records, err := collect(b, c)
@@ -214,7 +222,7 @@ func FuzzValidate(f *testing.F) {
 			t.Fatalf("accepted %v: %v", b, err)
 		}
 		for i, r := range records {
-			if int(r.Offset) != i || compacted && r.Key == nil || !appendTime && r.Timestamp > b.MaxTimestamp() && r.Timestamp != -1 {
+			if int(r.Offset) != i || (compacted && r.Key == nil) || (!appendTime && r.Timestamp > b.MaxTimestamp() && r.Timestamp != -1) {
 				t.Fatalf("accepted %v with record %d: %+v", b, i, r)
 			}
 		}

@@ -20,8 +20,13 @@ func groupSamples() map[string]GroupValue {
 	classic := member
 	classic.Expression = ptr("")
 	classic.Classic = &ClassicMember{45000, []ClassicProtocol{{"range", []byte{0, 3}}}}
-	old := CurrentAssignment{Epoch: 5, Previous: 4, State: MemberRevoking,
-		Assigned: []OwnedPartitions{{idA, []int32{0, 1}, nil}}, Revoking: []OwnedPartitions{{idB, []int32{2}, nil}}}
+	old := CurrentAssignment{
+		Epoch:    5,
+		Previous: 4,
+		State:    MemberRevoking,
+		Assigned: []OwnedPartitions{{idA, []int32{0, 1}, nil}},
+		Revoking: []OwnedPartitions{{idB, []int32{2}, nil}},
+	}
 	current := old
 	current.Assigned = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}
 	current.Revoking = []OwnedPartitions{{idB, []int32{2}, []int32{4}}}

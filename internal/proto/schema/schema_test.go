@@ -23,9 +23,13 @@ func samples() map[string]Record {
 	type brokers = []ident.BrokerID
 	dirs := []ident.UUID{idA, idB}
 	broker := RegisterBroker{
-		Broker: 300, Incarnation: idA, Epoch: 1234567890123, Rack: ptr("r1"), Fenced: true,
-		Endpoints: []Endpoint{{"PLAINTEXT", "127.0.0.1", 9092, 0}, {"SASL", "broker.example", 65535, 3}},
-		Features:  []Feature{{"metadata.version", 7, 30}},
+		Broker:      300,
+		Incarnation: idA,
+		Epoch:       1234567890123,
+		Rack:        ptr("r1"),
+		Fenced:      true,
+		Endpoints:   []Endpoint{{"PLAINTEXT", "127.0.0.1", 9092, 0}, {"SASL", "broker.example", 65535, 3}},
+		Features:    []Feature{{"metadata.version", 7, 30}},
 	}
 	down := broker
 	down.ShuttingDown = true

@@ -161,8 +161,11 @@ func readFetchTopic(r *reader, version int16) FetchTopic {
 
 func readFetchPartition(r *reader, version int16) FetchPartition {
 	p := FetchPartition{
-		Index: r.int32(), LeaderEpoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, LogStart: -1,
-		HighWatermark: math.MaxInt64,
+		Index:            r.int32(),
+		LeaderEpoch:      ident.NoEpoch,
+		LastFetchedEpoch: ident.NoEpoch,
+		LogStart:         -1,
+		HighWatermark:    math.MaxInt64,
 	}
 	if version >= 9 {
 		p.LeaderEpoch = ident.LeaderEpoch(r.int32())

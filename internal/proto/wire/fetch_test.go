@@ -33,9 +33,14 @@ func (f *FetchRequest) toKmsg(version int16) *kmsg.FetchRequest {
 		t := kmsg.FetchRequestTopic{Topic: string(topic.Name), TopicID: topic.ID}
 		for p := range topic.Partitions() {
 			t.Partitions = append(t.Partitions, kmsg.FetchRequestTopicPartition{
-				Partition: p.Index, CurrentLeaderEpoch: int32(p.LeaderEpoch), FetchOffset: int64(p.Offset),
-				LastFetchedEpoch: int32(p.LastFetchedEpoch), LogStartOffset: int64(p.LogStart),
-				PartitionMaxBytes: p.MaxBytes, ReplicaDirectoryID: p.DirectoryID, HighWatermark: int64(p.HighWatermark),
+				Partition:          p.Index,
+				CurrentLeaderEpoch: int32(p.LeaderEpoch),
+				FetchOffset:        int64(p.Offset),
+				LastFetchedEpoch:   int32(p.LastFetchedEpoch),
+				LogStartOffset:     int64(p.LogStart),
+				PartitionMaxBytes:  p.MaxBytes,
+				ReplicaDirectoryID: p.DirectoryID,
+				HighWatermark:      int64(p.HighWatermark),
 			})
 		}
 		out.Topics = append(out.Topics, t)
@@ -198,8 +203,11 @@ func fetchResult(rng *rand.Rand, version int16, p *kmsg.FetchResponseTopicPartit
 	l := p.CurrentLeader
 	snap := p.SnapshotID
 	r := FetchResult{
-		Index: p.Partition, Code: errcode.Code(p.ErrorCode), HighWatermark: moldau.Offset(p.HighWatermark),
-		LastStable: moldau.Offset(p.LastStableOffset), LogStart: moldau.Offset(p.LogStartOffset),
+		Index:            p.Partition,
+		Code:             errcode.Code(p.ErrorCode),
+		HighWatermark:    moldau.Offset(p.HighWatermark),
+		LastStable:       moldau.Offset(p.LastStableOffset),
+		LogStart:         moldau.Offset(p.LogStartOffset),
 		PreferredReplica: ident.BrokerID(p.PreferredReadReplica),
 		Diverging:        &EpochEndOffset{ident.LeaderEpoch(d.Epoch), moldau.Offset(d.EndOffset)},
 		Leader:           &CurrentLeader{ident.BrokerID(l.LeaderID), ident.LeaderEpoch(l.LeaderEpoch)},

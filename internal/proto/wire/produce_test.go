@@ -137,7 +137,8 @@ func produceBody(version int16, partitions, size int) []byte {
 	topic := kmsg.ProduceRequestTopic{Topic: "page-views"}
 	for i := range partitions {
 		topic.Partitions = append(topic.Partitions, kmsg.ProduceRequestTopicPartition{
-			Partition: int32(i), Records: bytes.Repeat([]byte{'r'}, size),
+			Partition: int32(i),
+			Records:   bytes.Repeat([]byte{'r'}, size),
 		})
 	}
 	request.Topics = []kmsg.ProduceRequestTopic{topic}
@@ -155,7 +156,9 @@ func respondToProduce(dst []byte, version int16, body []byte) ([]byte, error) {
 		w.Topic(topic.Name, topic.ID, topic.PartitionCount)
 		for p := range topic.Partitions() {
 			w.Partition(ProduceResult{
-				Index: p.Index, BaseOffset: moldau.Offset(len(p.Records)), LogAppendTime: moldau.NoTimestamp,
+				Index:         p.Index,
+				BaseOffset:    moldau.Offset(len(p.Records)),
+				LogAppendTime: moldau.NoTimestamp,
 			})
 		}
 	}
@@ -213,9 +216,12 @@ func TestProduceResponseAgreesWithKmsg(t *testing.T) {
 func produceResult(rng *rand.Rand, version int16, p *kmsg.ProduceResponseTopicPartition) ProduceResult {
 	p.ErrorMessage = nilIfEmpty(p.ErrorMessage)
 	r := ProduceResult{
-		Index: p.Partition, Code: errcode.Code(p.ErrorCode), BaseOffset: moldau.Offset(p.BaseOffset),
-		LogAppendTime: moldau.Timestamp(p.LogAppendTime), LogStart: moldau.Offset(p.LogStartOffset),
-		ErrorMessage: deref(p.ErrorMessage),
+		Index:         p.Partition,
+		Code:          errcode.Code(p.ErrorCode),
+		BaseOffset:    moldau.Offset(p.BaseOffset),
+		LogAppendTime: moldau.Timestamp(p.LogAppendTime),
+		LogStart:      moldau.Offset(p.LogStartOffset),
+		ErrorMessage:  deref(p.ErrorMessage),
 	}
 	for i := range p.ErrorRecords {
 		e := &p.ErrorRecords[i]

@@ -15,8 +15,15 @@ func TestReplicaFetchMatchesKmsg(t *testing.T) {
 	a, b := ident.TopicID{1}, ident.TopicID{2}
 	position := FetchPartition{Index: 3, LeaderEpoch: 4, Offset: 5, LastFetchedEpoch: 6, LogStart: 7, MaxBytes: 8, HighWatermark: 9}
 	q := ReplicaFetch{
-		Replica: 10, ReplicaEpoch: 11, MaxWaitMs: 12, MinBytes: 13, MaxBytes: 14, SessionID: 15, SessionEpoch: 16,
-		Partitions: []ReplicaFetchPartition{{a, position}, {a, position}, {b, position}}, Forgotten: []ReplicaFetchPartition{{b, position}},
+		Replica:      10,
+		ReplicaEpoch: 11,
+		MaxWaitMs:    12,
+		MinBytes:     13,
+		MaxBytes:     14,
+		SessionID:    15,
+		SessionEpoch: 16,
+		Partitions:   []ReplicaFetchPartition{{a, position}, {a, position}, {b, position}},
+		Forgotten:    []ReplicaFetchPartition{{b, position}},
 	}
 	p := kmsg.NewFetchRequestTopicPartition()
 	p.Partition = 3

@@ -179,8 +179,15 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 		o.Yield = func() {}
 	}
 	c := &Compaction{
-		l: l, o: o, cfg: *l.cfg.Load(), cleanable: cleanable, end: cleanable.To, truncations: l.truncations.Load(), prevFirstDirty: l.FirstDirty(), recordFilter: record.NewRecordFilter(&l.pools.codecs),
-		lastBatches: make(map[ident.ProducerID]lastBatch, len(l.producers.byID)),
+		l:              l,
+		o:              o,
+		cfg:            *l.cfg.Load(),
+		cleanable:      cleanable,
+		end:            cleanable.To,
+		truncations:    l.truncations.Load(),
+		prevFirstDirty: l.FirstDirty(),
+		recordFilter:   record.NewRecordFilter(&l.pools.codecs),
+		lastBatches:    make(map[ident.ProducerID]lastBatch, len(l.producers.byID)),
 	}
 	for id, p := range l.producers.byID {
 		last := lastBatch{noOffset, p.epoch}
@@ -651,7 +658,7 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	if before := c.l.EpochAt(b.BaseOffset() - 1); before != ident.NoEpoch && before < b.LeaderEpoch() {
 		return true
 	}
-	if b.LastOffset()+1 == c.end || c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end {
+	if b.LastOffset()+1 == c.end || (c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end) {
 		return true
 	}
 	last, live := c.lastBatches[b.ProducerID()]

@@ -88,7 +88,7 @@ func (r *recoverer) handleInvalidBatch(i int) error {
 // isTorn reports whether the data in s from byte at onward can be a write torn by the last
 // shutdown.
 func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bool, error) {
-	if !mayBeTorn(r.shutdownKind, r.clean || r.requireComplete && s.next < r.recoveryPoint, following.found) || following.durable {
+	if !mayBeTorn(r.shutdownKind, r.clean || (r.requireComplete && s.next < r.recoveryPoint), following.found) || following.durable {
 		return false, nil
 	}
 	if r.shutdownKind != ShutdownKilled {
@@ -151,7 +151,7 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 		b.found = true
 		b.later = b.later || batch.BaseOffset() > lost
 		b.durable = r.durableAt != nil && r.durableAt(batch) > lost
-		return !b.later || r.durableAt != nil && !b.durable
+		return !b.later || (r.durableAt != nil && !b.durable)
 	}
 	for j, s := range r.segs[i:] {
 		if j == 0 {
@@ -159,7 +159,7 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 		} else {
 			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{base: s.base, next: s.base, epoch: ident.NoEpoch}, fn)
 		}
-		if err != nil || b.later && r.durableAt == nil || b.durable {
+		if err != nil || (b.later && r.durableAt == nil) || b.durable {
 			return b, err
 		}
 	}

@@ -112,7 +112,7 @@ func TestRestartAtSurvivesACrashAtEveryWrite(t *testing.T) {
 				l := openOneBatchPerSegment(t, fsys.Crash(keep, seed), "/log")
 				first, _ := l.FirstUnstable(l.End())
 				restarted := l.Start() == at && l.End() == at && l.ProducerCount() == 3 && first == 1
-				if !restarted && (finished || l.Start() != 0 || l.End() > 5 || l.End() == 0 && l.ProducerCount() > 0) {
+				if !restarted && (finished || l.Start() != 0 || l.End() > 5 || (l.End() == 0 && l.ProducerCount() > 0)) {
 					t.Fatalf("after %d writes, keeping %v: offsets %d to %d with the producers %+v", writes, keep, l.Start(), l.End(), l.Producers())
 				}
 			}

@@ -119,7 +119,7 @@ func (l *Log) flushLocked() (err error) {
 	}()
 	durable := l.RecoveryPoint()
 	for i, s := range f.view.segs {
-		if sealed := i < len(f.view.segs)-1; f.view.bounds(i).next > durable || sealed && !s.indexesSynced() {
+		if sealed := i < len(f.view.segs)-1; f.view.bounds(i).next > durable || (sealed && !s.indexesSynced()) {
 			if sealed {
 				if err := l.syncSnapshotFile(f.view.segs[i+1].base); err != nil {
 					return wrapNoFiles(err)

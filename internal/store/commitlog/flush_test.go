@@ -41,8 +41,11 @@ func (v *volumeLogs) open(n int) {
 	v.logs = nil
 	for i := range n {
 		l, err := Open(Options{
-			FS: v.fs, Now: time.Now, Dir: fmt.Sprintf("/data/t-%d", i), Partition: moldau.TopicPartition{Topic: "t", Partition: int32(i)},
-			Config: Config{SegmentBytes: 1000, SegmentMs: 1 << 40, IndexBytesMax: 1 << 20},
+			FS:        v.fs,
+			Now:       time.Now,
+			Dir:       fmt.Sprintf("/data/t-%d", i),
+			Partition: moldau.TopicPartition{Topic: "t", Partition: int32(i)},
+			Config:    Config{SegmentBytes: 1000, SegmentMs: 1 << 40, IndexBytesMax: 1 << 20},
 		})
 		if err != nil {
 			v.t.Fatal(err)
@@ -143,7 +146,7 @@ func TestFlushTogetherErrors(t *testing.T) {
 		return nil
 	}
 	for i, err := range FlushTogether(s.volume, s.logs[:3]) {
-		if l := s.logs[i]; !errors.Is(err, errDisk) || l.Poisoned() == nil || l.RecoveryPoint() == l.End() && i != 1 {
+		if l := s.logs[i]; !errors.Is(err, errDisk) || l.Poisoned() == nil || (l.RecoveryPoint() == l.End() && i != 1) {
 			t.Errorf("log %d: %v, poisoned: %v, recovery point %d of %d", i, err, l.Poisoned(), l.RecoveryPoint(), l.End())
 		}
 	}

@@ -34,7 +34,7 @@ func FuzzIndex(f *testing.F) {
 		}
 		x := index[offsetEntry]{seg: &segment{path: "/t"}}
 		c, err := x.load(fsys, 1<<20, func(before, e offsetEntry, first bool) bool {
-			return e.rel >= 0 && e.pos >= 0 && (first || e.rel > before.rel && e.pos > before.pos)
+			return e.rel >= 0 && e.pos >= 0 && (first || (e.rel > before.rel && e.pos > before.pos))
 		})
 		var scratch [indexPage]byte
 		atMost := func(e offsetEntry) bool { return e.rel <= rel }
@@ -143,7 +143,7 @@ func FuzzRecovery(f *testing.F) {
 		o := Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(0) }, Dir: "/d/t-0", Config: DefaultConfig(), RecoveryPoint: moldau.Offset(point), ShutdownKind: ShutdownRebooted}
 		o.RequireComplete = point%2 == 1 // without it, recovery truncates any invalid data after a reboot
 		l, err := Open(o)
-		if errors.Is(err, ErrCorrupt) || err == nil && l.Corruption() != nil {
+		if errors.Is(err, ErrCorrupt) || (err == nil && l.Corruption() != nil) {
 			left, readErr := env.ReadFile(fsys, "/d/t-0/"+filePrefix(0)+".log", 1<<20)
 			if readErr != nil || !bytes.Equal(left, segment) {
 				t.Fatalf("%v, and the segment was changed: %v", err, readErr)
@@ -161,7 +161,7 @@ func FuzzRecovery(f *testing.F) {
 		end := l.End()
 		for at := l.Start(); at < end; {
 			r, err := l.Read(at, 200, end, true)
-			if err != nil || r.Len == 0 && r.Next == at {
+			if err != nil || (r.Len == 0 && r.Next == at) {
 				t.Fatalf("read at %d of %d: %+v %v", at, end, r, err)
 			}
 			r.Release()
@@ -185,7 +185,7 @@ func FuzzRecovery(f *testing.F) {
 				o.RecoveryPoint = end
 			}
 			l, err = Open(o)
-			if err != nil || clean && l.End() != end {
+			if err != nil || (clean && l.End() != end) {
 				t.Fatalf("clean %v: the log ends at %d, want %d: %v", clean, l.End(), end, err)
 			}
 			if err := l.Close(); err != nil {

@@ -551,7 +551,13 @@ func (h *harness) closeAndVerify() error {
 		return err
 	}
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: h.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: point, Clean: true, LogStart: h.start, LogStartKnown: true, Compacted: h.compacted,
+		FS:            h.fs,
+		Dir:           strings.TrimSuffix(dir, "/"),
+		RecoveryPoint: point,
+		Clean:         true,
+		LogStart:      h.start,
+		LogStartKnown: true,
+		Compacted:     h.compacted,
 	})
 	for _, f := range report.Findings {
 		if f.Kind != logtool.TemporaryFile {
@@ -665,7 +671,7 @@ func (h *harness) checkTimes(pick chooser) error {
 		}
 	}
 	st, ok, err := h.log.OffsetForTimestamp(ts, upTo)
-	if err != nil || ok != (want.Offset >= 0) || ok && st != want {
+	if err != nil || ok != (want.Offset >= 0) || (ok && st != want) {
 		return fmt.Errorf("the first record since %d below %d: %+v %v %w, want %+v", ts, upTo, st, ok, err, want)
 	}
 	st, ok, err = h.log.MaxTimestamp()

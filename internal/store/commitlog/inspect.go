@@ -74,7 +74,7 @@ func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoc
 func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) {
 	sc := &in.sc
 	b, err := c.check(sc, 0)
-	if err != nil || b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch {
+	if err != nil || (b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch) {
 		return b, err
 	}
 	base := b.BaseOffset()
@@ -98,7 +98,14 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 // skipCorruptRange finds the next valid batch, reports the bytes before it to onCorrupt and returns
 // its position.
 func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error) (int64, error) {
-	st := CorruptRange{From: in.sc.pos, To: size, Offset: c.next, Next: -1, Epoch: c.epoch, Reason: reason}
+	st := CorruptRange{
+		From:   in.sc.pos,
+		To:     size,
+		Offset: c.next,
+		Next:   -1,
+		Epoch:  c.epoch,
+		Reason: reason,
+	}
 	b, pos, err := findBatch(&in.sc, f, st.From+1, size, *c)
 	if err != nil {
 		return 0, err

@@ -44,7 +44,7 @@ func (t epochTable) latest() ident.LeaderEpoch {
 // which appended nothing, and now replicates further records of the epoch before its own.
 func (t epochTable) assign(epoch ident.LeaderEpoch, start moldau.Offset) epochTable {
 	n := len(t)
-	if epoch < 0 || n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start {
+	if epoch < 0 || (n > 0 && t[n-1].epoch == epoch && t[n-1].start <= start) {
 		return t
 	}
 	t = t.truncateTo(start)
@@ -96,7 +96,7 @@ func (t epochTable) truncateTo(end moldau.Offset) epochTable {
 // contains start to that offset.
 func (t epochTable) advanceTo(start moldau.Offset) epochTable {
 	i := sort.Search(len(t), func(i int) bool { return t[i].start > start })
-	if i == 0 || i == 1 && t[0].start == start {
+	if i == 0 || (i == 1 && t[0].start == start) {
 		return t
 	}
 	t = slices.Clone(t[i-1:])
@@ -174,7 +174,7 @@ func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 }
 
 func (l *Log) setEpochs(t epochTable) {
-	if old := *l.epochs.Load(); len(old) != len(t) || len(t) > 0 && &old[0] != &t[0] {
+	if old := *l.epochs.Load(); len(old) != len(t) || (len(t) > 0 && &old[0] != &t[0]) {
 		l.epochs.Store(&t)
 	}
 }

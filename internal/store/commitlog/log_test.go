@@ -193,7 +193,7 @@ func TestSegmentGapsInLogCompactedByKafka(t *testing.T) {
 		}
 		o.Compacted, o.ShutdownKind = compacted, ShutdownUnknown
 		l = open(t, o)
-		if corrupt := l.Corruption() != nil; corrupt == compacted || compacted && l.End() != 20 {
+		if corrupt := l.Corruption() != nil; corrupt == compacted || (compacted && l.End() != 20) {
 			t.Errorf("compacted %v: it ends at %d, %v", compacted, l.End(), l.Corruption())
 		}
 		_ = l.Close() // fails for the corrupt log

@@ -22,8 +22,13 @@ import (
 func (h *harness) verify(t *testing.T, clean bool) logtool.LogReport {
 	t.Helper()
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: h.fs, Dir: strings.TrimSuffix(dir, "/"), RecoveryPoint: h.checkpointedRecoveryPoint, Clean: clean, LogStart: h.start, LogStartKnown: h.opt.LogStartKnown,
-		ShutdownKind: h.opt.ShutdownKind,
+		FS:            h.fs,
+		Dir:           strings.TrimSuffix(dir, "/"),
+		RecoveryPoint: h.checkpointedRecoveryPoint,
+		Clean:         clean,
+		LogStart:      h.start,
+		LogStartKnown: h.opt.LogStartKnown,
+		ShutdownKind:  h.opt.ShutdownKind,
 	})
 	if err != nil {
 		t.Fatal(err)

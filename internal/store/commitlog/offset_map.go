@@ -66,7 +66,7 @@ func (m *offsetMap) find(hi, lo uint64) (at uint64, found bool) {
 	at, _ = bits.Mul64(hi, m.homeSlots)
 	for ; at < uint64(len(m.slots)); at++ {
 		switch s := &m.slots[at]; {
-		case s.offset == 0 || s.hi > hi || s.hi == hi && s.lo > lo:
+		case s.offset == 0 || s.hi > hi || (s.hi == hi && s.lo > lo):
 			return at, false
 		case s.hi == hi && s.lo == lo:
 			return at, true

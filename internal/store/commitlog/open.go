@@ -109,8 +109,18 @@ func (l *Log) open(o Options) error {
 	l.repaired = files.names[repairedName]
 	l.hasTxnSizes = files.names[txnSizesName]
 	r := recoverer{
-		l: l, clean: o.Clean, requireComplete: o.RequireComplete, compacted: o.Compacted, recoveryPoint: o.RecoveryPoint, logStart: o.LogStart, startKnown: o.LogStartKnown,
-		shutdownKind: o.ShutdownKind, durableAt: o.DurableAt, progress: o.Progress, epoch: ident.NoEpoch, hasResumeFile: files.names[resumeName],
+		l:               l,
+		clean:           o.Clean,
+		requireComplete: o.RequireComplete,
+		compacted:       o.Compacted,
+		recoveryPoint:   o.RecoveryPoint,
+		logStart:        o.LogStart,
+		startKnown:      o.LogStartKnown,
+		shutdownKind:    o.ShutdownKind,
+		durableAt:       o.DurableAt,
+		progress:        o.Progress,
+		epoch:           ident.NoEpoch,
+		hasResumeFile:   files.names[resumeName],
 	}
 	if files.names[untrimmedName] {
 		r.startKnown = true

@@ -207,8 +207,8 @@ func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	if err != nil {
 		return err
 	}
-	otherTxnOpen := p.txnStart != noOffset && (b.ProducerEpoch() == p.epoch || m.Commit && b.ProducerEpoch() > p.epoch+1)
-	if b.ProducerEpoch() < p.epoch || transactionV2 && otherTxnOpen {
+	otherTxnOpen := p.txnStart != noOffset && (b.ProducerEpoch() == p.epoch || (m.Commit && b.ProducerEpoch() > p.epoch+1))
+	if b.ProducerEpoch() < p.epoch || (transactionV2 && otherTxnOpen) {
 		return fmt.Errorf("%w: marker has %d, newest %d", ErrStaleProducerEpoch, b.ProducerEpoch(), p.epoch)
 	}
 	if m.CoordinatorEpoch < p.coordinatorEpoch {

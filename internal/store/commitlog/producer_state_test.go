@@ -78,7 +78,7 @@ func TestSequences(t *testing.T) {
 		}
 		for _, tt := range tests {
 			dup, err := w.log.CheckProducer(tt.batch)
-			if !errors.Is(err, tt.err) || (dup != nil) != (tt.base >= 0) || dup != nil && dup.Base != tt.base {
+			if !errors.Is(err, tt.err) || (dup != nil) != (tt.base >= 0) || (dup != nil && dup.Base != tt.base) {
 				t.Errorf("%s: %+v %v, want base %d, %v", tt.name, dup, err, tt.base, tt.err)
 			}
 		}

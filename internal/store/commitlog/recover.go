@@ -198,7 +198,7 @@ func (r *recoverer) checkBounds() error {
 	n := len(r.segs)
 	hasSyncedRecords := r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
 	if n == 0 {
-		if hasSyncedRecords || r.clean && r.logStart > 0 {
+		if hasSyncedRecords || (r.clean && r.logStart > 0) {
 			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
 		}
 		return nil
@@ -298,7 +298,7 @@ func (r *recoverer) recoverSegments() error {
 		if last {
 			continue
 		}
-		if gap := next - s.next; gap < 0 || gap > 0 && gap <= MaxRelativeOffset && !r.compacted {
+		if gap := next - s.next; gap < 0 || (gap > 0 && gap <= MaxRelativeOffset && !r.compacted) {
 			// Adjacent segments have contiguous offsets here, because only synced data is
 			// compacted.
 			r.setReason("", discontinuityReason(s, next))
@@ -390,7 +390,7 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 	if scanErr != nil {
 		return false, scanErr
 	}
-	if valid && (s.next > next || r.requireComplete && s.next < next) {
+	if valid && (s.next > next || (r.requireComplete && s.next < next)) {
 		r.setReason("", discontinuityReason(s, next))
 		valid = false
 	}
@@ -462,7 +462,7 @@ func (r *recoverer) checkLastBatches(s *segment, e offsetEntry, next moldau.Offs
 		chain.next = h.LastOffset() + 1
 		sc.skip(h.Size())
 	}
-	if chain.next > next || r.requireComplete && chain.next < next {
+	if chain.next > next || (r.requireComplete && chain.next < next) {
 		return fmt.Errorf("segment ends at offset %d, but the next one begins at %d", chain.next, next)
 	}
 	return nil

@@ -139,7 +139,7 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 			break // delete nothing in a corrupt log
 		}
 		isBase := slices.ContainsFunc(r.segs, func(s *segment) bool { return s.base == at })
-		if at > end || !isBase && at != l.snapshots[len(l.snapshots)-1] {
+		if at > end || (!isBase && at != l.snapshots[len(l.snapshots)-1]) {
 			if err := l.removeSnapshot(at); err != nil {
 				return err
 			}
@@ -188,7 +188,7 @@ func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offse
 	begin := l.producers.end
 	for i, s := range segs {
 		rebuild := s.base >= from
-		if !rebuild && (s.size == 0 || i+1 < len(segs) && segs[i+1].base <= begin) {
+		if !rebuild && (s.size == 0 || (i+1 < len(segs) && segs[i+1].base <= begin)) {
 			continue
 		}
 		if s.base > begin && l.corruption == nil && !slices.Contains(l.snapshots, s.base) {

@@ -162,7 +162,7 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 			}
 			r := w.log.Recovery()
 			reported := r.Reason + strings.Join(r.Notes, "; ")
-			if !strings.Contains(reported, tt.reason) || tt.reason == "" && reported != "" || r.DiscardedValidBatches != tt.discardsValid {
+			if !strings.Contains(reported, tt.reason) || (tt.reason == "" && reported != "") || r.DiscardedValidBatches != tt.discardsValid {
 				t.Errorf("recovery %+v, want %q", r, tt.reason)
 			}
 			if r.Reason != "" && (r.TruncatedBytes == 0 || r.TruncatedAt != w.log.End()) {
@@ -541,7 +541,7 @@ func readAtRandomOffset(l *Log, r *rand.Rand) error {
 	}
 	for first := true; len(b) > 0; first = false {
 		batch, rest, err := record.Split(b)
-		if err != nil || !batch.CRCValid() || first && batch.LastOffset() < at {
+		if err != nil || !batch.CRCValid() || (first && batch.LastOffset() < at) {
 			return fmt.Errorf("read at %d: %v %v", at, batch, err)
 		}
 		b = rest

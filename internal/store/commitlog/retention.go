@@ -122,7 +122,7 @@ func (l *Log) countDeletable(v *view, now time.Time, limit moldau.Offset, r Rete
 	excess := l.Size() - r.Bytes
 	for ; n < len(v.segs); n++ {
 		end := v.bounds(n)
-		if end.next > limit || end.pos == 0 && n == len(v.segs)-1 {
+		if end.next > limit || (end.pos == 0 && n == len(v.segs)-1) {
 			break
 		}
 		expired, err := r.isExpired(v.segs[n], now)

@@ -223,7 +223,7 @@ func (s *segment) indexBatch(b record.Batch, pos, interval int64) {
 func (s *segment) maybeAddTimeEntry() {
 	mem := s.times.mem.Load()
 	ts := moldau.Timestamp(s.maxTimestamp.Load())
-	if n := mem.len(); ts < 0 || n > 0 && mem.at(n-1).ts >= ts {
+	if n := mem.len(); ts < 0 || (n > 0 && mem.at(n-1).ts >= ts) {
 		return
 	}
 	mem.add(timeEntry{ts, s.maxTimestampRel})

@@ -120,7 +120,7 @@ func TestParseURL(t *testing.T) {
 		"gs://bucket":           {},
 	} {
 		got, err := objectstore.ParseURL(url)
-		if got != want || (err != nil) != (want == objectstore.Location{}) || err != nil && strings.Contains(err.Error(), "secret") {
+		if got != want || (err != nil) != (want == objectstore.Location{}) || (err != nil && strings.Contains(err.Error(), "secret")) {
 			t.Errorf("ParseURL(%s) = %+v, %v", url, got, err)
 		}
 	}

@@ -103,7 +103,7 @@ func parseEndpoint(endpoint string) (*url.URL, error) {
 		endpoint = "https://" + endpoint
 	}
 	u, err := url.Parse(strings.TrimSuffix(endpoint, "/"))
-	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || u.RequestURI() != "/" {
+	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil || u.RequestURI() != "/" {
 		// The endpoint is not quoted, because it may contain a secret.
 		return nil, errors.New("invalid S3 endpoint: use https://HOST:PORT or http://HOST:PORT, without a path or credentials")
 	}

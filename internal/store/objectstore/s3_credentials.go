@@ -164,7 +164,7 @@ func (c *credentialChain) readProfile(request *credentials.CredContext) (credent
 func isProfileAbsent(err error) bool {
 	_, homeErr := os.UserHomeDir()
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) ||
-		homeErr != nil && err.Error() == homeErr.Error() || err.Error() == `section "default" does not exist`
+		(homeErr != nil && err.Error() == homeErr.Error()) || err.Error() == `section "default" does not exist`
 }
 
 // outageTransport converts the temporary failures of a credential service to network errors, so

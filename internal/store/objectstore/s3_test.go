@@ -156,7 +156,7 @@ func TestS3RangeResponses(t *testing.T) {
 			withServer(t, staticKeys, c.handler, func(t *testing.T, s *S3, _ *pipeNet) {
 				got := make([]byte, 3)
 				err := ReadAt(t.Context(), s, "key", got, 2)
-				if !errors.Is(err, c.want) || err == nil && string(got) != "234" {
+				if !errors.Is(err, c.want) || (err == nil && string(got) != "234") {
 					t.Errorf("read %q, %v; want error %v", got, err, c.want)
 				}
 			})

@@ -111,15 +111,20 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	var pos uint32
 	for i := range x.Chunks {
 		x.Chunks[i] = Chunk{
-			Pos: pos, Len: be.Uint32(b), End: moldau.Offset(be.Uint64(b[4:])),
-			MaxTimestamp: moldau.Timestamp(be.Uint64(b[12:])), CRC: be.Uint32(b[20:]),
+			Pos:          pos,
+			Len:          be.Uint32(b),
+			End:          moldau.Offset(be.Uint64(b[4:])),
+			MaxTimestamp: moldau.Timestamp(be.Uint64(b[12:])),
+			CRC:          be.Uint32(b[20:]),
 		}
 		pos, b = pos+x.Chunks[i].Len, b[chunkEntryLen:]
 	}
 	for i := range x.Aborted {
 		x.Aborted[i] = commitlog.AbortedTxn{
-			Producer: ident.ProducerID(be.Uint64(b)), First: moldau.Offset(be.Uint64(b[8:])),
-			Last: moldau.Offset(be.Uint64(b[16:])), LastStable: moldau.Offset(be.Uint64(b[24:])),
+			Producer:   ident.ProducerID(be.Uint64(b)),
+			First:      moldau.Offset(be.Uint64(b[8:])),
+			Last:       moldau.Offset(be.Uint64(b[16:])),
+			LastStable: moldau.Offset(be.Uint64(b[24:])),
 		}
 		b = b[abortedEntryLen:]
 	}

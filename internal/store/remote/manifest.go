@@ -188,10 +188,16 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 	m.Segments = slices.Grow(m.Segments, int(segments))
 	for end := moldau.Offset(0); len(b) > 0; b = b[segmentEntryLen:] {
 		s := schema.RemoteSegment{
-			Base: moldau.Offset(be.Uint64(b)), End: moldau.Offset(be.Uint64(b[8:])), FirstOpen: moldau.Offset(be.Uint64(b[16:])),
-			MaxTimestamp: moldau.Timestamp(be.Uint64(b[24:])), Modified: moldau.Timestamp(be.Uint64(b[32:])),
-			Nonce: be.Uint64(b[40:]), Epoch: ident.LeaderEpoch(be.Uint32(b[48:])),
-			Bytes: be.Uint32(b[52:]), IndexBytes: be.Uint32(b[56:]), IndexCRC: be.Uint32(b[60:]),
+			Base:         moldau.Offset(be.Uint64(b)),
+			End:          moldau.Offset(be.Uint64(b[8:])),
+			FirstOpen:    moldau.Offset(be.Uint64(b[16:])),
+			MaxTimestamp: moldau.Timestamp(be.Uint64(b[24:])),
+			Modified:     moldau.Timestamp(be.Uint64(b[32:])),
+			Nonce:        be.Uint64(b[40:]),
+			Epoch:        ident.LeaderEpoch(be.Uint32(b[48:])),
+			Bytes:        be.Uint32(b[52:]),
+			IndexBytes:   be.Uint32(b[56:]),
+			IndexCRC:     be.Uint32(b[60:]),
 		}
 		if s.Base < end || s.End <= s.Base {
 			return nil, fmt.Errorf("%w: the segment with offsets %d to %d is out of order", ErrCorrupt, s.Base, s.End)

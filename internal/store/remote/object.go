@@ -49,8 +49,13 @@ func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 	}
 	x := Index{Aborted: src.Aborted, Snapshot: src.Snapshot, FirstOpen: src.FirstOpen}
 	s := schema.RemoteSegment{
-		Base: src.Base, End: src.End, FirstOpen: src.FirstOpen, MaxTimestamp: moldau.NoTimestamp,
-		Nonce: nonce, Epoch: epoch, Bytes: uint32(src.Size),
+		Base:         src.Base,
+		End:          src.End,
+		FirstOpen:    src.FirstOpen,
+		MaxTimestamp: moldau.NoTimestamp,
+		Nonce:        nonce,
+		Epoch:        epoch,
+		Bytes:        uint32(src.Size),
 	}
 	order := batchOrder{base: src.Base, end: src.End}
 	_, err := commitlog.Walk(src.Batches, 0, src.Size, func(pos int64, b record.Batch) error {

@@ -50,8 +50,13 @@ func batches(t testing.TB, valueSizes ...int) []byte {
 
 func source(data []byte) Source {
 	return Source{
-		Base: 101, End: 120, FirstOpen: 90, Batches: bytes.NewReader(data), Size: int64(len(data)),
-		Aborted: []commitlog.AbortedTxn{{Producer: 5, First: 80, Last: 103, LastStable: 90}}, Snapshot: []byte("snapshot"),
+		Base:      101,
+		End:       120,
+		FirstOpen: 90,
+		Batches:   bytes.NewReader(data),
+		Size:      int64(len(data)),
+		Aborted:   []commitlog.AbortedTxn{{Producer: 5, First: 80, Last: 103, LastStable: 90}},
+		Snapshot:  []byte("snapshot"),
 	}
 }
 
@@ -188,11 +193,23 @@ func TestSelectBatches(t *testing.T) {
 }
 
 func testManifest() *Manifest {
-	return &Manifest{ManifestHeader: ManifestHeader{
-		ClusterID: "c", Topic: "orders", TopicID: testPartition.Topic, Partition: testPartition.Index, Partitions: 8, ReplicationFactor: 3,
-		Configs: map[string]string{"retention.ms": "-1"}, NextProducerID: 2000, LeaderEpoch: 4, Version: 9, Start: 11,
-		Epochs: []schema.EpochStart{{Epoch: 2, Start: 11}},
-	}, Segments: []schema.RemoteSegment{{Base: 10, End: 20, FirstOpen: 15, MaxTimestamp: -1, Modified: 8, Nonce: 7, Epoch: 3, Bytes: 4, IndexBytes: 5, IndexCRC: 6}}}
+	return &Manifest{
+		ManifestHeader: ManifestHeader{
+			ClusterID:         "c",
+			Topic:             "orders",
+			TopicID:           testPartition.Topic,
+			Partition:         testPartition.Index,
+			Partitions:        8,
+			ReplicationFactor: 3,
+			Configs:           map[string]string{"retention.ms": "-1"},
+			NextProducerID:    2000,
+			LeaderEpoch:       4,
+			Version:           9,
+			Start:             11,
+			Epochs:            []schema.EpochStart{{Epoch: 2, Start: 11}},
+		},
+		Segments: []schema.RemoteSegment{{Base: 10, End: 20, FirstOpen: 15, MaxTimestamp: -1, Modified: 8, Nonce: 7, Epoch: 3, Bytes: 4, IndexBytes: 5, IndexCRC: 6}},
+	}
 }
 
 type segmentSlice []schema.RemoteSegment

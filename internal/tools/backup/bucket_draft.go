@@ -65,7 +65,7 @@ func (d *bucketDraft) reserveID(ctx context.Context) (bool, error) {
 		return false, err
 	}
 	files, err := d.count(ctx, d.id+"/", 1)
-	if err != nil || markers == 1 && files == 0 {
+	if err != nil || (markers == 1 && files == 0) {
 		return err == nil, err
 	}
 	return false, d.store.Delete(ctx, d.marker)

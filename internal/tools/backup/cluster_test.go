@@ -218,7 +218,7 @@ func (h *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Brok
 		req := kmsg.NewPtrDescribeQuorumRequest()
 		req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
 		resp, err := req.RequestWith(h.Context(), cl)
-		return len(ids) < 3 || err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3
+		return len(ids) < 3 || (err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3)
 	})
 	return nodes
 }

@@ -76,8 +76,10 @@ func (l *logCopy) checkEnds(first backupsession.File) error {
 func (l *logCopy) checkTail() error {
 	dir := l.stopped.partitionDirs[l.from.name]
 	report, err := logtool.VerifyLog(logtool.VerifyOptions{
-		FS: l.stopped.fsys, Dir: dir, RecoveryPoint: l.listing.RecoveryPoint,
-		ShutdownKind: logdir.LastShutdownKind(l.stopped.fsys, filepath.Dir(dir), l.t.o.Env.BootID()),
+		FS:            l.stopped.fsys,
+		Dir:           dir,
+		RecoveryPoint: l.listing.RecoveryPoint,
+		ShutdownKind:  logdir.LastShutdownKind(l.stopped.fsys, filepath.Dir(dir), l.t.o.Env.BootID()),
 	})
 	for _, f := range report.Findings {
 		if f.Kind.IsDataLoss() {

@@ -199,8 +199,15 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 		id = nextID(ids[n-1])
 	}
 	c.manifest = Manifest{
-		Magic: manifestMagic, Version: manifestVersion, CreatedMs: now.UnixMilli(), Partitions: []Partition{}, Missing: []Missing{},
-		ClusterID: c.snapshot.clusterID, NodeID: c.snapshot.brokers[0], Brokers: c.snapshot.brokers, MetadataEnd: c.snapshot.image.Offset() + 1,
+		Magic:       manifestMagic,
+		Version:     manifestVersion,
+		CreatedMs:   now.UnixMilli(),
+		Partitions:  []Partition{},
+		Missing:     []Missing{},
+		ClusterID:   c.snapshot.clusterID,
+		NodeID:      c.snapshot.brokers[0],
+		Brokers:     c.snapshot.brokers,
+		MetadataEnd: c.snapshot.image.Offset() + 1,
 	}
 	c.manifest.StoppedMember = c.snapshot.member
 	if c.draft == nil {

@@ -148,8 +148,13 @@ func listsThrottledReplicas(c *schema.Config) bool {
 // have continued after the backup (ADR 0028).
 func resetPartition(r *schema.Partition, replicas []ident.BrokerID) {
 	*r = schema.Partition{
-		TopicID: r.TopicID, Partition: r.Partition, Replicas: replicas, Leader: ident.NoBroker, LastKnownELR: replicas,
-		LeaderEpoch: r.LeaderEpoch, PartitionEpoch: r.PartitionEpoch,
+		TopicID:        r.TopicID,
+		Partition:      r.Partition,
+		Replicas:       replicas,
+		Leader:         ident.NoBroker,
+		LastKnownELR:   replicas,
+		LeaderEpoch:    r.LeaderEpoch,
+		PartitionEpoch: r.PartitionEpoch,
 	}
 	if len(replicas) == 1 { // it leads without an election
 		r.Leader = replicas[0]

@@ -57,10 +57,20 @@ func (c *creator) copyPartition(ctx context.Context, from sourceLog) (Partition,
 
 // copyLog runs copyFiles on a directory that has only the segments that copySealed can keep.
 func (c *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
-	l := logCopy{t: c, from: from, listing: listing, p: Partition{
-		Topic: from.name.Topic, Partition: from.name.Partition, TopicID: from.ID.Topic.String(), Start: from.Start, End: from.End,
-		Files: []File{}, Corruption: listing.Corruption,
-	}}
+	l := logCopy{
+		t:       c,
+		from:    from,
+		listing: listing,
+		p: Partition{
+			Topic:      from.name.Topic,
+			Partition:  from.name.Partition,
+			TopicID:    from.ID.Topic.String(),
+			Start:      from.Start,
+			End:        from.End,
+			Files:      []File{},
+			Corruption: listing.Corruption,
+		},
+	}
 	l.stopped, _ = c.src.(*stoppedBroker)
 	if err := wrapRepoError(l.removeOutdatedFiles(ctx)); err != nil {
 		return l.p, err
@@ -133,7 +143,7 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		l.p.End = l.next
 		l.p.Start = min(max(l.p.Start, segments[0].Base), l.p.End)
 	}
-	if segments[0].Base > l.p.Start && l.stopped == nil || l.next < l.p.End {
+	if (segments[0].Base > l.p.Start && l.stopped == nil) || l.next < l.p.End {
 		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d", segments[0].Base, l.next, l.p.Start, l.p.End)
 	}
 	return nil
@@ -147,7 +157,7 @@ func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupse
 		segments = segments[1:]
 	}
 	return segments, slices.DeleteFunc(slices.Clone(l.listing.Snapshots), func(f backupsession.File) bool {
-		return f.Base > end || len(segments) > 0 && f.Base < segments[0].Base
+		return f.Base > end || (len(segments) > 0 && f.Base < segments[0].Base)
 	})
 }
 

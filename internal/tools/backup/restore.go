@@ -184,7 +184,10 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
 	return cluster.Bootstrap(r.o.Env, r.o.Logger, r.dir, cluster.BootstrapState{
-		Records: r.records, Joins: joins, Logs: r.mu.logs, Lost: lost,
+		Records: r.records,
+		Joins:   joins,
+		Logs:    r.mu.logs,
+		Lost:    lost,
 		// Clients may have progressed past the backup, so their transactions are handled as after a
 		// power loss.
 		Clean: false,
@@ -235,8 +238,14 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	// The backup has no indexes, so Open reads every segment. The whole log is declared synced,
 	// which allows offset gaps left by compaction.
 	log, err := commitlog.Open(commitlog.Options{
-		FS: fsys, Now: r.o.Env.Clock.Now, Dir: to, Partition: tp, TopicID: id, Config: commitlog.DefaultConfig(),
-		RecoveryPoint: p.End, LogStart: p.Start,
+		FS:            fsys,
+		Now:           r.o.Env.Clock.Now,
+		Dir:           to,
+		Partition:     tp,
+		TopicID:       id,
+		Config:        commitlog.DefaultConfig(),
+		RecoveryPoint: p.End,
+		LogStart:      p.Start,
 	})
 	if err != nil {
 		return err

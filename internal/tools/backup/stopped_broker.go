@@ -163,7 +163,7 @@ func (s *stoppedBroker) locatePartitions() error {
 		}
 		for _, p := range parts {
 			topic := s.state.image.Topic(p.Partition.Topic)
-			if topic != nil && (p.TopicID == topic.ID || p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "") {
+			if topic != nil && (p.TopicID == topic.ID || (p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "")) {
 				s.partitionDirs[p.Partition] = p.Dir
 			}
 		}

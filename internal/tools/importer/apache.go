@@ -42,8 +42,9 @@ type sourceCluster struct {
 
 func newCluster() *sourceCluster {
 	return &sourceCluster{
-		image: metadata.Empty(), brokers: make(map[ident.BrokerID]bool),
-		tokens: make(map[string]*schema.DelegationToken),
+		image:   metadata.Empty(),
+		brokers: make(map[ident.BrokerID]bool),
+		tokens:  make(map[string]*schema.DelegationToken),
 	}
 }
 

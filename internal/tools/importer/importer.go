@@ -149,7 +149,9 @@ const importConcurrency = 16
 func (r *importRun) importAll(ctx context.Context) error {
 	e := r.o.Env
 	id := logdir.Identity{
-		ClusterID: r.plan.ClusterID, NodeID: ident.BrokerID(r.plan.NodeID), DirectoryID: ident.NewUUID(e.Rand),
+		ClusterID:   r.plan.ClusterID,
+		NodeID:      ident.BrokerID(r.plan.NodeID),
+		DirectoryID: ident.NewUUID(e.Rand),
 	}
 	if err := r.dir.Claim(id); err != nil {
 		return err
@@ -183,7 +185,9 @@ func (r *importRun) importAll(ctx context.Context) error {
 	}
 	r.mu.report.sort()
 	return cluster.Bootstrap(e, r.o.Logger, r.dir, cluster.BootstrapState{
-		Records: r.plan.records(), Logs: r.mu.logs, Clean: len(r.mu.report.Corrupt) == 0, // an unclean start detects the corruption again
+		Records: r.plan.records(),
+		Logs:    r.mu.logs,
+		Clean:   len(r.mu.report.Corrupt) == 0, // an unclean start detects the corruption again
 	})
 }
 
@@ -241,9 +245,17 @@ func (r *importRun) reportProgress(n int64) {
 func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
 	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact") // offset gaps are legitimate
 	log, err := commitlog.Open(commitlog.Options{
-		FS: r.o.Env.FS, Now: r.o.Env.Clock.Now, Dir: r.dir.PartitionDir(tp), Partition: tp, TopicID: t.id,
-		Config: commitlog.DefaultConfig(), Clean: r.plan.Clean, RecoveryPoint: moldau.Offset(part.RecoveryPoint),
-		RequireComplete: !compacted, Compacted: compacted, LogStart: moldau.Offset(part.LogStart),
+		FS:              r.o.Env.FS,
+		Now:             r.o.Env.Clock.Now,
+		Dir:             r.dir.PartitionDir(tp),
+		Partition:       tp,
+		TopicID:         t.id,
+		Config:          commitlog.DefaultConfig(),
+		Clean:           r.plan.Clean,
+		RecoveryPoint:   moldau.Offset(part.RecoveryPoint),
+		RequireComplete: !compacted,
+		Compacted:       compacted,
+		LogStart:        moldau.Offset(part.LogStart),
 	})
 	if err != nil {
 		return err
@@ -262,7 +274,10 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		}
 	}
 	found := cluster.BootstrapLog{
-		TopicID: t.id, RecoveryPoint: end, HighWatermark: min(moldau.Offset(part.HighWatermark), end), Start: start,
+		TopicID:       t.id,
+		RecoveryPoint: end,
+		HighWatermark: min(moldau.Offset(part.HighWatermark), end),
+		Start:         start,
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -312,8 +327,13 @@ func (p *Plan) records() (recs []schema.Record) {
 		recs = append(recs, &schema.Topic{Name: t.Name, ID: t.id})
 		for _, part := range t.Partitions {
 			recs = append(recs, &schema.Partition{
-				Partition: part.Partition, TopicID: t.id, Replicas: node, ISR: node, Leader: node[0],
-				LeaderEpoch: ident.LeaderEpoch(part.LeaderEpoch), PartitionEpoch: part.partitionEpoch,
+				Partition:      part.Partition,
+				TopicID:        t.id,
+				Replicas:       node,
+				ISR:            node,
+				Leader:         node[0],
+				LeaderEpoch:    ident.LeaderEpoch(part.LeaderEpoch),
+				PartitionEpoch: part.partitionEpoch,
 			})
 		}
 		recs = append(recs, configRecords(metadata.Resource{Type: schema.TopicResource, Name: t.Name}, t.Configs)...)

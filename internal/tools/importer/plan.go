@@ -369,7 +369,9 @@ func hasAllCommitted(reg *metadata.Partition, node ident.BrokerID) bool {
 func (s sourceLogs) planPartition(fsys env.FS, tp moldau.TopicPartition, clean bool) (Partition, error) {
 	dir := s.found[tp].Dir
 	p := Partition{
-		Partition: tp.Partition, Directory: dir, linkable: make(map[string]bool),
+		Partition:     tp.Partition,
+		Directory:     dir,
+		linkable:      make(map[string]bool),
 		RecoveryPoint: int64(s.checkpoints[logdir.RecoveryPoints][tp]),
 		HighWatermark: int64(s.checkpoints[logdir.HighWatermarks][tp]),
 		LogStart:      int64(s.checkpoints[logdir.LogStarts][tp]),

@@ -265,10 +265,23 @@ func (d *dumper) dumpSegment(path string) error {
 
 func batchItem(pos int64, b record.Batch) BatchItem {
 	return BatchItem{
-		Byte: pos, Bytes: b.Size(), Base: b.BaseOffset(), Last: b.LastOffset(), Epoch: int32(b.LeaderEpoch()), Records: b.Count(),
-		Codec: b.Codec().String(), CRC: b.CRC(), BaseTimestamp: b.BaseTimestamp(), MaxTimestamp: b.MaxTimestamp(),
-		LogAppendTime: b.IsLogAppendTime(), ProducerID: int64(b.ProducerID()), ProducerEpoch: int16(b.ProducerEpoch()),
-		BaseSequence: int32(b.BaseSequence()), Transactional: b.IsTransactional(), Control: b.IsControl(), HasDeleteHorizon: b.HasDeleteHorizon(),
+		Byte:             pos,
+		Bytes:            b.Size(),
+		Base:             b.BaseOffset(),
+		Last:             b.LastOffset(),
+		Epoch:            int32(b.LeaderEpoch()),
+		Records:          b.Count(),
+		Codec:            b.Codec().String(),
+		CRC:              b.CRC(),
+		BaseTimestamp:    b.BaseTimestamp(),
+		MaxTimestamp:     b.MaxTimestamp(),
+		LogAppendTime:    b.IsLogAppendTime(),
+		ProducerID:       int64(b.ProducerID()),
+		ProducerEpoch:    int16(b.ProducerEpoch()),
+		BaseSequence:     int32(b.BaseSequence()),
+		Transactional:    b.IsTransactional(),
+		Control:          b.IsControl(),
+		HasDeleteHorizon: b.HasDeleteHorizon(),
 	}
 }
 

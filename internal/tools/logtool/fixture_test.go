@@ -34,8 +34,11 @@ type fixture struct {
 func newLog(t *testing.T, c commitlog.Config) *fixture {
 	t.Helper()
 	w := &fixture{fs: memfs.New(), opt: commitlog.Options{
-		Dir: filepath.Clean(dir), Partition: moldau.TopicPartition{Topic: "pageviews"}, TopicID: ident.TopicID{1}, Config: c,
-		Now: func() time.Time { return time.UnixMilli(1_000_000) },
+		Dir:       filepath.Clean(dir),
+		Partition: moldau.TopicPartition{Topic: "pageviews"},
+		TopicID:   ident.TopicID{1},
+		Config:    c,
+		Now:       func() time.Time { return time.UnixMilli(1_000_000) },
 	}}
 	if err := errors.Join(w.fs.MkdirAll("/data"), w.fs.SyncDir("/"), w.openLog(false)); err != nil {
 		t.Fatal(err)

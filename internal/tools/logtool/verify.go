@@ -85,7 +85,13 @@ type dirVerifier struct {
 
 func (v *dirVerifier) addFinding(kind Kind, file, format string, args ...any) {
 	v.report.Findings = append(v.report.Findings, Finding{
-		Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, Description: fmt.Sprintf(format, args...),
+		Kind:        kind,
+		File:        file,
+		From:        -1,
+		To:          -1,
+		Offset:      -1,
+		Next:        -1,
+		Description: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -215,7 +221,12 @@ func (v *dirVerifier) verifyLog(dir string) error {
 	if id, ok := v.listed[tp]; ok {
 		if found, err := commitlog.ReadTopicID(v.fsys, dir); err == nil && found != id {
 			report.Findings = append(report.Findings, Finding{
-				Kind: BadTopicID, File: filepath.Join(dir, "partition.metadata"), From: -1, To: -1, Offset: -1, Next: -1,
+				Kind:        BadTopicID,
+				File:        filepath.Join(dir, "partition.metadata"),
+				From:        -1,
+				To:          -1,
+				Offset:      -1,
+				Next:        -1,
 				Description: fmt.Sprintf("contains topic id %v, but %s lists the partition with topic id %v", found, manifestName, id),
 			})
 		}

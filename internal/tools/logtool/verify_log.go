@@ -104,7 +104,15 @@ func (v *logVerifier) add(f Finding) { v.report.Findings = append(v.report.Findi
 
 // addFileFinding adds a finding that concerns a whole file.
 func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any) {
-	v.add(Finding{Kind: kind, File: file, From: -1, To: -1, Offset: -1, Next: -1, Description: fmt.Sprintf(format, args...)})
+	v.add(Finding{
+		Kind:        kind,
+		File:        file,
+		From:        -1,
+		To:          -1,
+		Offset:      -1,
+		Next:        -1,
+		Description: fmt.Sprintf(format, args...),
+	})
 }
 
 // isTrusted reports whether recovery trusts the data below offset o without scanning it.
@@ -181,8 +189,11 @@ func (v *logVerifier) checkRecords(s commitlog.SegmentFile, pos int64, b record.
 // classifyRange distinguishes a torn write, which recovery would truncate, from corruption.
 func (v *logVerifier) classifyRange(st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool) (Kind, error) {
 	c := commitlog.RangeContext{
-		ShutdownKind: v.o.ShutdownKind, Synced: v.isTrusted(st.Offset + 1),
-		LastSegment: lastSegment, LastRange: lastRange, DurableAt: v.o.DurableAt,
+		ShutdownKind: v.o.ShutdownKind,
+		Synced:       v.isTrusted(st.Offset + 1),
+		LastSegment:  lastSegment,
+		LastRange:    lastRange,
+		DurableAt:    v.o.DurableAt,
 	}
 	if v.markedCorrupt { // recovery does not reclassify recorded corruption after a reboot
 		c.ShutdownKind = commitlog.ShutdownKilled
@@ -248,7 +259,7 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 	}
 	covered := false // a CorruptData finding already explains the missing end
 	for _, f := range v.report.Findings {
-		covered = covered || f.Kind == CorruptData && f.Next >= v.o.RecoveryPoint
+		covered = covered || (f.Kind == CorruptData && f.Next >= v.o.RecoveryPoint)
 	}
 	switch {
 	case covered:

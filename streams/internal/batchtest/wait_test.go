@@ -33,8 +33,12 @@ func sumOfMetric(runner *taskrunner.Instance, name string) (sum float64) {
 func TestWaitForUpstreamTaskIsReported(t *testing.T) {
 	t.Parallel()
 	var log strings.Builder
-	config := taskrunner.Config{Application: application, CommitInterval: time.Second, ExactlyOnce: true,
-		Logger: logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) })}
+	config := taskrunner.Config{
+		Application:    application,
+		CommitInterval: time.Second,
+		ExactlyOnce:    true,
+		Logger:         logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) }),
+	}
 	r := &generatedRun{generator: &generator{topics: []string{"in", "out"}}, t: t, cluster: memory.New()}
 	r.start(2, finalCounts(t, func(s textStream) streams.GroupedStream[string, string] { return s.Repartition().GroupByKey() }).Plan(), config)
 	for _, key := range "abcdefghijkl" {

@@ -309,7 +309,7 @@ func storeRows(d *streamtest.Driver, p *plan, o output) string {
 			line = line[:strings.LastIndex(line, " ")] // a session's timestamp equals its end
 		}
 		last[string(r.Key)] = "=" + line + "\n"
-		if r.NullValue || o.keyType != 's' && !slices.ContainsFunc(p.stores, func(row string) bool { return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ") }) {
+		if r.NullValue || (o.keyType != 's' && !slices.ContainsFunc(p.stores, func(row string) bool { return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ") })) {
 			delete(last, string(r.Key))
 		}
 	}
@@ -335,8 +335,13 @@ func feed(t *testing.T, d *streamtest.Driver, inputs map[string]*streamtest.Inpu
 	if err != nil {
 		t.Fatal(err)
 	}
-	in.SendRecord(streams.Record[string, string]{Key: strings.Trim(word[1], `"`), NullKey: word[1] == "~",
-		Value: strings.Trim(word[2], `"`), NullValue: word[2] == "~", Timestamp: moldau.Timestamp(at)})
+	in.SendRecord(streams.Record[string, string]{
+		Key:       strings.Trim(word[1], `"`),
+		NullKey:   word[1] == "~",
+		Value:     strings.Trim(word[2], `"`),
+		NullValue: word[2] == "~",
+		Timestamp: moldau.Timestamp(at),
+	})
 }
 
 // compare shows the lines around the first difference.

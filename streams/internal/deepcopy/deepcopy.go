@@ -183,7 +183,7 @@ func (c compiler) compilePointer(t reflect.Type) detacher {
 	return func(p unsafe.Pointer, seen *visited) {
 		at := (*unsafe.Pointer)(p)
 		original := *at
-		if original == nil || cyclic && seen.find(t, at) {
+		if original == nil || (cyclic && seen.find(t, at)) {
 			return
 		}
 		copied := reflect.New(target)

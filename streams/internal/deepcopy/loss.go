@@ -55,7 +55,7 @@ func (c *comparison) compareFields(a, b reflect.Value) string {
 	_, isProtobuf := reflect.PointerTo(a.Type()).MethodByName("ProtoReflect")
 	for i := range a.NumField() {
 		f := a.Type().Field(i)
-		if strings.Contains(string(f.Tag), `:"-"`) || isProtobuf && !f.IsExported() {
+		if strings.Contains(string(f.Tag), `:"-"`) || (isProtobuf && !f.IsExported()) {
 			continue
 		}
 		if loss := c.compare(a.Field(i), b.Field(i)); loss != "" {
@@ -88,7 +88,7 @@ func (c *comparison) compareElements(a, b reflect.Value) string {
 }
 
 func isEmpty(v reflect.Value) bool {
-	return v.IsZero() || (v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0
+	return v.IsZero() || ((v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0)
 }
 
 func marshalsItself(t reflect.Type) bool {

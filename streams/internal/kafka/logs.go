@@ -92,8 +92,13 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 			t.Topic = names[t.TopicID]
 		}
 		for _, p := range t.Partitions {
-			f := cluster.Fetched{TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}, ID: t.TopicID, Code: errcode.Code(p.ErrorCode),
-				Records: p.RecordBatches, LastStable: moldau.Offset(p.LastStableOffset)}
+			f := cluster.Fetched{
+				TopicPartition: moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition},
+				ID:             t.TopicID,
+				Code:           errcode.Code(p.ErrorCode),
+				Records:        p.RecordBatches,
+				LastStable:     moldau.Offset(p.LastStableOffset),
+			}
 			if d := p.DivergingEpoch; d.EndOffset >= 0 {
 				f.Diverged = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: ident.LeaderEpoch(d.Epoch)}
 			}

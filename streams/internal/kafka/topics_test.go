@@ -32,7 +32,8 @@ func TestOutdatedMetadataIsIgnored(t *testing.T) {
 			c.invalidateLeader(p)
 		}
 		counts, err := c.applyMetadata(&kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{
-			Topic: &p.Topic, TopicID: [16]byte{step.topicID},
+			Topic:      &p.Topic,
+			TopicID:    [16]byte{step.topicID},
 			Partitions: []kmsg.MetadataResponseTopicPartition{{Leader: step.leader, LeaderEpoch: step.epoch}},
 		}}})
 		if got := c.Leader(p); err != nil || counts[p.Topic] != 1 || got != step.want {

@@ -145,7 +145,7 @@ func (s *snapshotScan) scanRange(start, end []byte) (more bool) {
 	if bytes.Compare(s.Start, start) > 0 {
 		start = s.Start
 	}
-	if end == nil || s.End != nil && bytes.Compare(s.End, end) < 0 {
+	if end == nil || (s.End != nil && bytes.Compare(s.End, end) < 0) {
 		end = s.End
 	}
 	switch {
@@ -196,7 +196,7 @@ func (s *snapshotScan) selects(e Entry) bool {
 	if s.Key != nil && !bytes.Equal(e.Key, s.Key) {
 		return false
 	}
-	return len(e.Suffix) == 0 || s.First <= s.store.timeOf(e.Suffix) && s.store.timeOf(e.Suffix) <= s.Last
+	return len(e.Suffix) == 0 || (s.First <= s.store.timeOf(e.Suffix) && s.store.timeOf(e.Suffix) <= s.Last)
 }
 
 // splitPosition returns the key and the time suffix in an engine key without its prefix.

@@ -286,7 +286,7 @@ func (ft *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) er
 		} else {
 			failed = ft.instance.globals.handleFetch(ctx, f)
 		}
-		if err == nil || cluster.IsRetriable(err) && failed != nil {
+		if err == nil || (cluster.IsRetriable(err) && failed != nil) {
 			err = failed
 		}
 	}

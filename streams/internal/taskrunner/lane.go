@@ -144,7 +144,7 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 		return false, nil
 	}
 	s := p.split
-	if from < s.offset || from > s.offset && !p.queue.hasFetched(from) {
+	if from < s.offset || (from > s.offset && !p.queue.hasFetched(from)) {
 		s.full = false
 		for n := p.queue.batchCount(); n > 0 && !s.full; n-- { // otherwise each batch could need a fetch
 			if _, err := t.splitNextBatch(p); err != nil {

@@ -25,7 +25,7 @@ type mergeKey struct {
 }
 
 func (k mergeKey) less(other mergeKey) bool {
-	return k.time < other.time || k.time == other.time && k.order < other.order
+	return k.time < other.time || (k.time == other.time && k.order < other.order)
 }
 
 func (in *Input) key() mergeKey { return mergeKey{in.Time, in.order} }
@@ -82,7 +82,7 @@ func (t *Task) searchNextInput() (*Input, error) {
 			m.awaited = cmp.Or(m.awaited, awaited)
 		}
 		changed, err := t.fillInputs(func(*Flow) bool { return true })
-		if err != nil || !changed && !m.parkLagging(t) {
+		if err != nil || (!changed && !m.parkLagging(t)) {
 			return nil, err
 		}
 	}

@@ -104,8 +104,13 @@ func parseProgress(b []byte) (inputProgress, bool) {
 	if !ok || len(numbers) < 6 {
 		return noProgress(), false
 	}
-	return inputProgress{head: moldau.Timestamp(numbers[0]), floor: moldau.Timestamp(numbers[1]), scanned: numbers[2],
-		run: runState{number: int64(numbers[3]), end: numbers[4], finished: numbers[5] == 1}, lanes: numbers[6:]}, true
+	return inputProgress{
+		head:    moldau.Timestamp(numbers[0]),
+		floor:   moldau.Timestamp(numbers[1]),
+		scanned: numbers[2],
+		run:     runState{number: int64(numbers[3]), end: numbers[4], finished: numbers[5] == 1},
+		lanes:   numbers[6:],
+	}, true
 }
 
 // entries is the map in the metadata of an offset.

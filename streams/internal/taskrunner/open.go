@@ -113,7 +113,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	}
 	// Commit a "latest" start position at once, because the task's next owner would see a different
 	// log end.
-	t.commitNeeded = t.commitNeeded || noOffset && p.source.Latest
+	t.commitNeeded = t.commitNeeded || (noOffset && p.source.Latest)
 	p.position = from.Offset
 	p.epoch = from.Epoch
 	p.recent = [2]moldau.Timestamp{p.published.floor, p.published.floor}

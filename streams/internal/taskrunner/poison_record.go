@@ -98,7 +98,7 @@ func (t *Task) onCommitted() {
 		if t.poisonHandled || s.candidates <= 0 {
 			s.commitSize = 0
 		}
-		if t.poisonHandled || s.commitSize == 0 && !s.timer {
+		if t.poisonHandled || (s.commitSize == 0 && !s.timer) {
 			delete(t.worker.searches, t.ID)
 			t.search = nil
 		}

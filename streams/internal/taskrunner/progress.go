@@ -123,7 +123,9 @@ func (s *progressSnapshot) hasOlderWriter() bool {
 }
 
 // publishesProgress reports whether other tasks depend on the inputProgress of the source.
-func (s Source) publishesProgress() bool { return s.Flow.FeedsOrdered || s.Flow.Ordered && s.Internal }
+func (s Source) publishesProgress() bool {
+	return s.Flow.FeedsOrdered || (s.Flow.Ordered && s.Internal)
+}
 
 // partitionsOf yields the partitions of the given sources.
 func (s *progressSnapshot) partitionsOf(flows []*Flow) iter.Seq[moldau.TopicPartition] {

@@ -147,7 +147,7 @@ func (i *Instance) OpenSnapshot(store string, partition int32, allowStale bool) 
 		reason = "the instance is not a member of the group"
 	case running && active:
 		reason = "the instance has had no contact with the group coordinator for so long that it may have been replaced"
-	case active || allowStale && q.mu.assigned[id]:
+	case active || (allowStale && q.mu.assigned[id]):
 		reason = "it is being restored"
 	default:
 		return nil, fmt.Errorf("query partition %d of store %s: %w", partition, store, ErrNotOwner)

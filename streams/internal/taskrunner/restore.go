@@ -174,8 +174,16 @@ func (w *Worker) takeRestored() (tasks []*Task, err error) {
 
 // restoreTask creates a task and restores its stores.
 func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp) (*Task, error) {
-	t := &Task{ID: id, worker: w, sub: &w.instance.plan.Subs[id.Sub], StreamTime: moldau.NoTimestamp, singletons: make(map[any]any),
-		metadata: make(map[string]*moldau.Timestamp), nextTimer: maxTimestamp, nextAlarm: maxTimestamp}
+	t := &Task{
+		ID:         id,
+		worker:     w,
+		sub:        &w.instance.plan.Subs[id.Sub],
+		StreamTime: moldau.NoTimestamp,
+		singletons: make(map[any]any),
+		metadata:   make(map[string]*moldau.Timestamp),
+		nextTimer:  maxTimestamp,
+		nextAlarm:  maxTimestamp,
+	}
 	for _, p := range w.instance.inputs([]TaskID{id}) {
 		if o, ok := prior.offsets[p]; ok {
 			t.committed = append(t.committed, o)

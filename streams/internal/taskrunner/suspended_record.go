@@ -46,7 +46,15 @@ func (t *Task) setRecordContext(s SuspendedRecord) {
 func (t *Task) Suspend() SuspendedRecord {
 	s := t.recordContext()
 	if in := s.in; in != nil {
-		s.in = &Input{Topic: in.Topic, Partition: in.Partition, Offset: in.Offset, Time: in.Time, inputPartition: in.inputPartition, raw: in.raw.Clone(), suspended: true}
+		s.in = &Input{
+			Topic:          in.Topic,
+			Partition:      in.Partition,
+			Offset:         in.Offset,
+			Time:           in.Time,
+			inputPartition: in.inputPartition,
+			raw:            in.raw.Clone(),
+			suspended:      true,
+		}
 		s.in.Headers = s.in.raw.Headers
 	}
 	return s

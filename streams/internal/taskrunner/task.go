@@ -137,7 +137,7 @@ func (t *Task) runRound() (n int, err error) {
 		in, done, err := t.process(chunkLimit, n == 0)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
-		if err != nil || in == nil && done < chunkLimit {
+		if err != nil || (in == nil && done < chunkLimit) {
 			return n, err
 		}
 		if in != nil {

@@ -30,7 +30,14 @@ func (t *Task) ScheduleStreamTime(node string, d time.Duration, f func(at moldau
 // ScheduleWallClock calls f every d of wall-clock time (S-85).
 func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
 	interval := moldau.Timestamp(d.Milliseconds())
-	return t.addTimer(&Timer{task: t, node: node, interval: interval, next: t.worker.now + interval, wallClock: true, f: f})
+	return t.addTimer(&Timer{
+		task:      t,
+		node:      node,
+		interval:  interval,
+		next:      t.worker.now + interval,
+		wallClock: true,
+		f:         f,
+	})
 }
 
 func (t *Task) addTimer(timer *Timer) *Timer {

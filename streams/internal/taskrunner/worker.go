@@ -174,7 +174,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 func (w *Worker) runRounds() (busy bool, err error) {
 	defer w.activity.enter(nil)
 	for range w.tasks {
-		if w.instance.paused() || busy && w.pacer.mustCommit() {
+		if w.instance.paused() || (busy && w.pacer.mustCommit()) {
 			break
 		}
 		w.nextTask %= len(w.tasks)

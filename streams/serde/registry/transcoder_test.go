@@ -39,9 +39,12 @@ func TestTranscoder(t *testing.T) {
 			{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}`}, `{"a":9007199254740993,"at":1700000000000}`, `{"a":1,"at":1,"typo":1}`},
 		{sr.Schema{Schema: `"bytes"`}, `"abc"`, `1`},
 		{sr.Schema{Type: sr.TypeJSON, Schema: `{}`}, `{"a":1}`, `{`},
-		{sr.Schema{Type: sr.TypeProtobuf, References: []sr.SchemaReference{{Name: "money.proto", Subject: "money", Version: 1}},
+		{sr.Schema{
+			Type:       sr.TypeProtobuf,
+			References: []sr.SchemaReference{{Name: "money.proto", Subject: "money", Version: 1}},
 			Schema: `syntax = "proto3"; import "money.proto"; import "google/protobuf/timestamp.proto";
-			message Order { Money total = 1; google.protobuf.Timestamp placed_at = 2; }`},
+			message Order { Money total = 1; google.protobuf.Timestamp placed_at = 2; }`,
+		},
 			`{"total":{"cents":5},"placed_at":"2026-01-01T00:00:00Z"}`, `{"typo":1}`},
 	} {
 		server.SeedSchema("subject", 1+i, 101+i, c.schema)

@@ -15,12 +15,16 @@ func TestCompactionsArePostponed(t *testing.T) {
 	t.Parallel()
 	c := newCompactionScheduler()
 	ended := make(chan struct{}, 1)
-	o := &pebble.Options{FS: vfs.NewMem(), L0StopWritesThreshold: 100, EventListener: &pebble.EventListener{CompactionEnd: func(pebble.CompactionInfo) {
-		select {
-		case ended <- struct{}{}:
-		default:
-		}
-	}}}
+	o := &pebble.Options{
+		FS:                    vfs.NewMem(),
+		L0StopWritesThreshold: 100,
+		EventListener: &pebble.EventListener{CompactionEnd: func(pebble.CompactionInfo) {
+			select {
+			case ended <- struct{}{}:
+			default:
+			}
+		}},
+	}
 	o.Experimental.CompactionScheduler = c
 	db, err := pebble.Open("state", o)
 	if err != nil {

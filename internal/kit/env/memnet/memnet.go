@@ -39,8 +39,11 @@ type link struct{ from, to netip.Addr }
 // New returns a network without faults.
 func New() *Network {
 	n := &Network{
-		listeners: make(map[netip.AddrPort]*listener), conns: make(map[*conn]struct{}),
-		blocked: make(map[link]bool), delays: make(map[link]time.Duration), lastPort: firstEphemeralPort - 1,
+		listeners: make(map[netip.AddrPort]*listener),
+		conns:     make(map[*conn]struct{}),
+		blocked:   make(map[link]bool),
+		delays:    make(map[link]time.Duration),
+		lastPort:  firstEphemeralPort - 1,
 	}
 	n.changed.L = &n.mu
 	return n

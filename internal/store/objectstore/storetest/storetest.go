@@ -76,7 +76,7 @@ func testRanges(t *testing.T, s objectstore.Store) {
 			offset, length := r[0], r[1]
 			body, err := s.Get(t.Context(), key, offset, length)
 			tooLong := offset+length > size
-			if tooLong != errors.Is(err, objectstore.ErrRange) || !tooLong && err != nil {
+			if tooLong != errors.Is(err, objectstore.ErrRange) || (!tooLong && err != nil) {
 				t.Errorf("Get(%s, %d, %d): %v", key, offset, length, err)
 			} else if err == nil {
 				got, err := io.ReadAll(body)
@@ -180,7 +180,7 @@ func testFailedSource(t *testing.T, s objectstore.Store) {
 			if source.remaining >= 0 && err == nil { // the store reads only once
 				continue
 			}
-			if err == nil || errors.Is(err, objectstore.ErrUnavailable) || cause == failure && !errors.Is(err, failure) {
+			if err == nil || errors.Is(err, objectstore.ErrUnavailable) || (cause == failure && !errors.Is(err, failure)) {
 				t.Errorf("Put with %q after %d bytes: %v", cause, failAfter, err)
 			}
 			expectMissing(t, s, key)

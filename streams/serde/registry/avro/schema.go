@@ -29,7 +29,7 @@ func withoutLength(b []byte) []byte {
 }
 
 func containsMap(n *avro.SchemaNode) bool {
-	return n.Type == "map" || n.Items != nil && containsMap(n.Items) ||
+	return n.Type == "map" || (n.Items != nil && containsMap(n.Items)) ||
 		slices.ContainsFunc(n.Branches, func(branch avro.SchemaNode) bool { return containsMap(&branch) }) ||
 		slices.ContainsFunc(n.Fields, func(f avro.SchemaField) bool { return containsMap(&f.Type) })
 }
@@ -70,7 +70,7 @@ func compareBranchUnits(writer, reader []avro.SchemaNode) error {
 		at := slices.IndexFunc(reader, func(r avro.SchemaNode) bool { return r.Type == w.Type && r.Name == w.Name })
 		if at < 0 { // a widened number or a renamed record
 			at = slices.IndexFunc(reader, func(r avro.SchemaNode) bool {
-				return w.Type == "int" && r.Type == "long" || slices.Contains(r.Aliases, w.Name) || slices.Contains(r.Aliases, fullName(&w))
+				return (w.Type == "int" && r.Type == "long") || slices.Contains(r.Aliases, w.Name) || slices.Contains(r.Aliases, fullName(&w))
 			})
 		}
 		if at >= 0 {
