@@ -64,7 +64,8 @@ func Config(configs ...string) Option {
 func TieredStorage() Option {
 	return func(o *options) {
 		o.objects = memstore.New()
-		o.configs = append(o.configs, "moldau.remote.storage.url=file:///moldautest", "log.retention.check.interval.ms=100")
+		o.configs = append(o.configs, "moldau.remote.storage.url=file:///moldautest",
+			"log.retention.check.interval.ms=100")
 	}
 }
 
@@ -206,7 +207,8 @@ func (c *Cluster) Restart(t testing.TB, id int, more ...int) {
 		n.kill()
 	}
 	if up := len(c.running()) + len(nodes); up <= len(c.nodes)/2 {
-		check(t, fmt.Errorf("cannot restart with %d of %d brokers: pass the IDs of a majority to Restart", up, len(c.nodes)))
+		check(t,
+			fmt.Errorf("cannot restart with %d of %d brokers: pass the IDs of a majority to Restart", up, len(c.nodes)))
 	}
 	check(t, c.launch(nodes))
 }

@@ -62,7 +62,8 @@ func newNode(id int) (_ *node, err error) {
 // configure sets the broker's configs, each given as "key=value".
 func (n *node) configure(configs []string) error {
 	settings, err := config.Merge(nil, nil, append([]string{
-		fmt.Sprint("node.id=", n.id), "log.dirs=" + logDir, "moldau.http.listener=", "controller.listener.names=CONTROLLER",
+		fmt.Sprint("node.id=", n.id), "log.dirs=" + logDir, "moldau.http.listener=",
+		"controller.listener.names=CONTROLLER",
 		"listeners=PLAINTEXT://" + n.client.address + ",CONTROLLER://" + n.controller.address,
 	}, configs...))
 	if err != nil {
@@ -84,7 +85,13 @@ func (n *node) launch(processes *sync.WaitGroup) *process {
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	e := env.Real()
-	p := &process{id: n.id, sockets: newSockets(e.Net), cancel: cancel, ready: make(chan struct{}), ended: make(chan struct{})}
+	p := &process{
+		id:      n.id,
+		sockets: newSockets(e.Net),
+		cancel:  cancel,
+		ready:   make(chan struct{}),
+		ended:   make(chan struct{}),
+	}
 	n.mu.process = p
 	// A constant boot ID tells the broker that a kill has not lost the page cache.
 	e.FS = n.mu.disk
@@ -93,7 +100,12 @@ func (n *node) launch(processes *sync.WaitGroup) *process {
 	logger := slog.New(slog.NewTextHandler(processLog{&n.log, p.sockets}, nil))
 	processes.Go(func() {
 		defer close(p.ended)
-		p.err = broker.Run(ctx, broker.Options{Env: e, Logger: logger, Static: n.static, ObjectStore: n.objects}, func(*broker.Broker) { close(p.ready) })
+		p.err = broker.Run(ctx, broker.Options{
+			Env:         e,
+			Logger:      logger,
+			Static:      n.static,
+			ObjectStore: n.objects,
+		}, func(*broker.Broker) { close(p.ready) })
 		if p.err != nil {
 			logger.Error("the broker has exited", "error", p.err)
 		}

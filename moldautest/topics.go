@@ -42,7 +42,9 @@ func (c *Cluster) createTopics(topics []topicSpec) error {
 	return c.awaitMetadata("the new topics have leaders", func(m *kmsg.MetadataResponse) bool {
 		return !slices.ContainsFunc(topics, func(topic topicSpec) bool {
 			partitions := partitionsOf(m, topic.name)
-			return len(partitions) == 0 || slices.ContainsFunc(partitions, func(p partition) bool { return p.Leader < 0 })
+			return len(partitions) == 0 || slices.ContainsFunc(partitions, func(p partition) bool {
+				return p.Leader < 0
+			})
 		})
 	})
 }
@@ -94,7 +96,9 @@ func (c *Cluster) AwaitInSync(t testing.TB) {
 	check(t, c.awaitMetadata("the replicas are in sync", func(m *kmsg.MetadataResponse) bool {
 		for _, topic := range m.Topics {
 			for _, p := range topic.Partitions {
-				if slices.ContainsFunc(p.Replicas, func(id int32) bool { return slices.Contains(p.ISR, id) != c.nodes[id-1].isRunning() }) {
+				if slices.ContainsFunc(p.Replicas, func(id int32) bool {
+					return slices.Contains(p.ISR, id) != c.nodes[id-1].isRunning()
+				}) {
 					return false
 				}
 			}
@@ -106,7 +110,9 @@ func (c *Cluster) AwaitInSync(t testing.TB) {
 func (c *Cluster) awaitBrokers() error {
 	return c.awaitMetadata("the brokers know each other", func(m *kmsg.MetadataResponse) bool {
 		return !slices.ContainsFunc(c.running(), func(n *node) bool {
-			return !slices.ContainsFunc(m.Brokers, func(b kmsg.MetadataResponseBroker) bool { return int(b.NodeID) == n.id })
+			return !slices.ContainsFunc(m.Brokers, func(b kmsg.MetadataResponseBroker) bool {
+				return int(b.NodeID) == n.id
+			})
 		})
 	})
 }
@@ -157,7 +163,8 @@ func (c *Cluster) Client(t testing.TB, opts ...kgo.Opt) *kgo.Client {
 func (c *Cluster) newClient(opts ...kgo.Opt) (*kgo.Client, error) {
 	const retryDelay = 20 * time.Millisecond
 	return kgo.NewClient(append([]kgo.Opt{
-		kgo.SeedBrokers(c.Addrs()...), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(200 * time.Millisecond),
+		kgo.SeedBrokers(c.Addrs()...), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.FetchMaxWait(200 * time.Millisecond),
 		kgo.MetadataMinAge(retryDelay), kgo.RetryBackoffFn(func(int) time.Duration { return retryDelay }),
 		kgo.AlwaysRetryEOF(), // a broker may be killed before its first response on a connection
 	}, opts...)...)

@@ -23,7 +23,8 @@ func TestAllocations(t *testing.T) {
 	numbers := Source(b, "numbers", serde.Int64, serde.Int64)
 	twice := MapValues(numbers, func(n int64) int64 { return 2 * n })
 	twice.GroupByKey().Count(Materialized("counts")).ToStream().To("counts")
-	GroupBy(twice, func(_, n int64) int64 { return n % 10 }).Reduce(func(a, b int64) int64 { return a + b }, Materialized("sums"))
+	GroupBy(twice, func(_, n int64) int64 { return n % 10 }).Reduce(func(a, b int64) int64 { return a + b },
+		Materialized("sums"))
 	CountWindows(twice.GroupByKey(), Hopping(10*time.Millisecond, 5*time.Millisecond), Materialized("windows"))
 	JoinTable(twice, Source(b, "empty", serde.Int64, serde.Int64).ToTable(), func(n, _ int64) int64 { return n })
 	s := newTestApp(t, b, 1, "numbers", "counts", "empty")
@@ -41,7 +42,9 @@ func TestAllocations(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.cluster.Produce(t.Context(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: "numbers"}, Records: built}}); err != nil {
+			if _, err := s.cluster.Produce(t.Context(), "", []cluster.Batch{
+				{TopicPartition: moldau.TopicPartition{Topic: "numbers"}, Records: built},
+			}); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -82,8 +85,13 @@ func (p *closedWindowProbe) Process(_ *ProcessorContext[int64, int64], r Record[
 // TestClosedWindowAllocations checks that looking up an uncached window does not allocate.
 func TestClosedWindowAllocations(t *testing.T) {
 	b := NewBuilder()
-	p := &closedWindowProbe{table: CountWindows(Source(b, "in", serde.Int64, serde.Int64).GroupByKey(), Tumbling(10*time.Millisecond), Retention(time.Hour)), allocations: -1}
-	Process(Source(b, "ask", serde.Int64, serde.Int64), func() Processor[int64, int64, int64, int64] { return p }, WithStores(p.table))
+	p := &closedWindowProbe{
+		table: CountWindows(Source(b, "in", serde.Int64, serde.Int64).GroupByKey(),
+			Tumbling(10*time.Millisecond), Retention(time.Hour)),
+		allocations: -1,
+	}
+	Process(Source(b, "ask", serde.Int64, serde.Int64),
+		func() Processor[int64, int64, int64, int64] { return p }, WithStores(p.table))
 	s := newTestApp(t, b, 1, "in", "ask")
 	number := func(n int64) []byte {
 		b, _ := serde.Int64.Append(nil, n) // never fails

@@ -171,7 +171,8 @@ func New(t *Topology, c Config) (*App, error) {
 	}
 	u, err := url.Parse(c.QueryEndpoint)
 	if c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Hostname() == "") {
-		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path", c.QueryEndpoint)
+		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path",
+			c.QueryEndpoint)
 	}
 	if t == nil {
 		return nil, errors.New("topology is nil: check the error returned by Build")
@@ -189,7 +190,8 @@ func New(t *Topology, c Config) (*App, error) {
 		a.minCommitInterval = minCommitInterval
 	}
 	if c.TransactionTimeout != 0 && c.TransactionTimeout <= c.CommitInterval {
-		return nil, fmt.Errorf("invalid config: TransactionTimeout %v must exceed CommitInterval %v", c.TransactionTimeout, c.CommitInterval)
+		return nil, fmt.Errorf("invalid config: TransactionTimeout %v must exceed CommitInterval %v",
+			c.TransactionTimeout, c.CommitInterval)
 	}
 	if err := ident.CheckTopicName(c.ApplicationID); err != nil && t.hasInternalTopics() {
 		return nil, fmt.Errorf("invalid config: ApplicationID is the prefix of internal topics: %w", err)
@@ -240,12 +242,15 @@ const (
 func (a *App) run(ctx context.Context, mode runMode) error {
 	bounded := mode != runUntilCanceled
 	c := a.config
-	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger))}, c.ClientOptions...)...)
+	brokers, err := kafka.Dial(ctx, append([]kgo.Opt{
+		kgo.SeedBrokers(c.Brokers...), kgo.ClientID(c.ApplicationID), kgo.WithLogger(newClientLog(c.Logger)),
+	}, c.ClientOptions...)...)
 	if err != nil {
 		return err
 	}
 	defer brokers.Close()
-	process, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, func(b []byte) { _, _ = rand.Read(b) }) // rand.Read never fails
+	// rand.Read never fails
+	process, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, func(b []byte) { _, _ = rand.Read(b) })
 	if err != nil {
 		return err
 	}

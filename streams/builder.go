@@ -29,7 +29,13 @@ type Builder struct {
 
 // NewBuilder returns an empty Builder.
 func NewBuilder() *Builder {
-	return &Builder{names: make(map[string]bool), stores: make(map[string]*storeSpec), topics: make(map[string]*node), joinRepartitions: make(map[*node]any), generated: make(map[string]bool)}
+	return &Builder{
+		names:            make(map[string]bool),
+		stores:           make(map[string]*storeSpec),
+		topics:           make(map[string]*node),
+		joinRepartitions: make(map[*node]any),
+		generated:        make(map[string]bool),
+	}
 }
 
 // UseJSON makes JSON the default serde, in operators added after this call, for types that have no

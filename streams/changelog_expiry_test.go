@@ -16,7 +16,8 @@ import (
 func TestExpiredChangelog(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(time.Hour, Grace(2*time.Hour)), Materialized("views")).ToStream().To("out")
+	CountWindows(stringSource(b, "in").GroupByKey(), Tumbling(time.Hour, Grace(2*time.Hour)),
+		Materialized("views")).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	keys := TimeWindowedSerde(serde.String, Tumbling(time.Hour))
 	counts := make(map[string]int64)

@@ -62,7 +62,9 @@ func (l *deposedLeader) UpdateBounds(ctx context.Context, known []cluster.Bounds
 	return l.Bounds(ctx, cluster.PartitionsOf(known))
 }
 
-func (l *deposedLeader) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (l *deposedLeader) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	if l.beforeFetch != nil {
 		l.beforeFetch()
 	}
@@ -147,7 +149,9 @@ func TestDeposedRepartitionLeader(t *testing.T) {
 		b := NewBuilder()
 		rekeyed := SelectKey(stringSource(b, "in"), func(_, _ string) string { return "a" }).Repartition(Named("all"))
 		counts := CountWindows(rekeyed.GroupByKey(), Tumbling(time.Hour), EmitEach()).ToStream()
-		Map(counts, func(w Windowed[string], n int64) (string, string) { return w.Key, strings.Repeat("x", int(n)) }).To("out")
+		Map(counts, func(w Windowed[string], n int64) (string, string) {
+			return w.Key, strings.Repeat("x", int(n))
+		}).To("out")
 		s := newTestApp(t, b, 2, "in", "out")
 		old := s.deposeLeader("app-all-repartition")
 		instances := s.startInstances(2, func(p int32) int { return int(p) })

@@ -44,7 +44,8 @@ var describedTopologies = map[string]func(*Builder){
 		g := stringSource(b, "lines").GroupByKey()
 		g.Count().ToStream().To("out")
 		initializer := func() string { return "" }
-		Aggregate(g, initializer, func(_, v, _ string) string { return v }, Materialized("agg")).ToStream(Named("ts")).To("out2")
+		Aggregate(g, initializer, func(_, v, _ string) string { return v },
+			Materialized("agg")).ToStream(Named("ts")).To("out2")
 	},
 	"stateless": func(b *Builder) {
 		s := stringSource(b, "in")
@@ -95,7 +96,8 @@ var describedTopologies = map[string]func(*Builder){
 		Join(stringSource(b, "a"), stringSource(b, "b"), joinWindows, joiner).To("o")
 		left := SelectKey(stringSource(b, "a2"), valueAsKey)
 		LeftJoin(left, SelectKey(stringSource(b, "b2"), valueAsKey), joinWindows, leftJoiner).To("o")
-		OuterJoin(stringSource(b, "a3"), stringSource(b, "b3"), joinWindows, func(_, _ Opt[string]) string { return "" }, Materialized("s3"), Named("named")).To("o")
+		OuterJoin(stringSource(b, "a3"), stringSource(b, "b3"), joinWindows,
+			func(_, _ Opt[string]) string { return "" }, Materialized("s3"), Named("named")).To("o")
 		LeftJoin(stringSource(b, "a4"), stringSource(b, "b4"), joinWindows, leftJoiner, Materialized("s4")).To("o")
 	},
 	"joined again and again": func(b *Builder) {
@@ -105,12 +107,15 @@ var describedTopologies = map[string]func(*Builder){
 		leftJoiner := func(v string, _ Opt[string]) string { return v }
 		JoinTable(s, t, joiner).To("o")
 		LeftJoinTable(s, t, leftJoiner, Named("named")).To("o")
-		Join(s, SelectKey(stringSource(b, "in2"), valueAsKey), Within(5*time.Millisecond, Grace(time.Millisecond)), joiner, Named("both")).To("o")
+		Join(s, SelectKey(stringSource(b, "in2"), valueAsKey),
+			Within(5*time.Millisecond, Grace(time.Millisecond)), joiner, Named("both")).To("o")
 		LeftJoinTable(s, t, leftJoiner).To("o")
 		s.GroupByKey().Count().ToStream().To("o")
 	},
 	"processors": func(b *Builder) {
-		Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return noopProcessor{} }).GroupByKey().Count(Named("n")).ToStream().To("o")
+		Process(stringSource(b, "in"),
+			func() Processor[string, string, string, string] { return noopProcessor{} }).GroupByKey().Count(
+			Named("n")).ToStream().To("o")
 	},
 }
 

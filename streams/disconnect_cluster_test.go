@@ -37,7 +37,9 @@ func TestLostResponses(t *testing.T) {
 		Brokers:       cluster.Addrs(),
 		State:         state.NewMemory(),
 		Logger:        slog.New(slog.NewTextHandler(t.Output(), nil)),
-		ClientOptions: []kgo.Opt{kgo.Dialer(dialer.Dial), kgo.RetryBackoffFn(func(int) time.Duration { return time.Millisecond })},
+		ClientOptions: []kgo.Opt{kgo.Dialer(dialer.Dial), kgo.RetryBackoffFn(func(int) time.Duration {
+			return time.Millisecond
+		})},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -47,7 +49,9 @@ func TestLostResponses(t *testing.T) {
 	if err := app.RunToEnd(ctx); err != nil {
 		t.Fatal(err)
 	}
-	for _, key := range []kmsg.Key{kmsg.ApiVersions, kmsg.CreateTopics, kmsg.JoinGroup, kmsg.Fetch, kmsg.Produce, kmsg.EndTxn} {
+	for _, key := range []kmsg.Key{
+		kmsg.ApiVersions, kmsg.CreateTopics, kmsg.JoinGroup, kmsg.Fetch, kmsg.Produce, kmsg.EndTxn,
+	} {
 		if dialer.Losses(key.Int16()) == 0 {
 			t.Errorf("no response to %s was lost", key.Name())
 		}

@@ -18,7 +18,9 @@ import (
 // generation.
 type rebalancingCluster struct{ twoMemberCluster }
 
-func (c *rebalancingCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
+func (c *rebalancingCluster) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
+) error {
 	if c.heartbeatCode.Load() != 0 {
 		return cluster.ErrorFor(errcode.IllegalGeneration, "commit")
 	}
@@ -33,8 +35,10 @@ func TestDrain(t *testing.T) {
 		duringShutdown func(*rebalancingCluster)
 		drains         bool
 	}{
-		"stable group":   {func(*rebalancingCluster) {}, true},
-		"rebalance":      {func(c *rebalancingCluster) { c.heartbeatCode.Store(int32(errcode.RebalanceInProgress)) }, true},
+		"stable group": {func(*rebalancingCluster) {}, true},
+		"rebalance": {func(c *rebalancingCluster) {
+			c.heartbeatCode.Store(int32(errcode.RebalanceInProgress))
+		}, true},
 		"no coordinator": {func(c *rebalancingCluster) { c.loading.Store(true) }, false},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -55,7 +59,9 @@ func TestDrain(t *testing.T) {
 			config.SessionTimeout = time.Second
 			config.DrainTimeout = time.Second
 			var warned atomic.Bool
-			config.Logger = logtest.To(func(msg string, _ error) { warned.CompareAndSwap(false, strings.Contains(msg, "shutdown timed out")) })
+			config.Logger = logtest.To(func(msg string, _ error) {
+				warned.CompareAndSwap(false, strings.Contains(msg, "shutdown timed out"))
+			})
 			start := time.Now()
 			err := taskrunner.New(c, s.plan, config).Run(ctx)
 			if err != nil || time.Since(start) > 2*config.DrainTimeout {

@@ -72,7 +72,8 @@ func checkRecords(t *testing.T, what any, got, want []string) {
 	for n < min(len(got), len(want)) && got[n] == want[n] {
 		n++
 	}
-	t.Fatalf("%v: %d records, want %d; from index %d on\n%v\nwant\n%v", what, len(got), len(want), n, got[n:min(n+5, len(got))], want[n:min(n+5, len(want))])
+	t.Fatalf("%v: %d records, want %d; from index %d on\n%v\nwant\n%v",
+		what, len(got), len(want), n, got[n:min(n+5, len(got))], want[n:min(n+5, len(want))])
 }
 
 func sortedCopy(all []string) []string { return slices.Sorted(slices.Values(all)) }

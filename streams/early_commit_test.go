@@ -25,7 +25,9 @@ type timedCluster struct {
 	commits, fetches atomic.Int64
 }
 
-func (c *timedCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c *timedCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	c.fetches.Add(1)
 	for deadline := time.Now().Add(wait); ; {
 		time.Sleep(time.Millisecond)
@@ -43,7 +45,9 @@ func (c *timedCluster) Fetch(ctx context.Context, from []cluster.Position, wait 
 	}
 }
 
-func (c *timedCluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (cluster.Identity, error) {
+func (c *timedCluster) EndTransaction(
+	ctx context.Context, t cluster.Transaction, commit bool,
+) (cluster.Identity, error) {
 	time.Sleep(c.commitTime)
 	c.commits.Add(1)
 	return c.Cluster.EndTransaction(ctx, t, commit)
@@ -103,7 +107,10 @@ func TestLatencyThroughRepartitions(t *testing.T) {
 		var next [2]moldau.Offset
 		s.sendFor(time.Second, func() {
 			for p := range next {
-				results, end, err := s.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: int32(p)}, next[p])
+				results, end, err := s.cluster.Committed(moldau.TopicPartition{
+					Topic:     "out",
+					Partition: int32(p),
+				}, next[p])
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -142,7 +149,13 @@ func TestEarlyCommitRate(t *testing.T) {
 		"fast brokers": {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, least: 80, most: 101},
 		"slow brokers": {commitTime: 20 * time.Millisecond, minInterval: minCommitInterval, least: 20, most: 28},
 		"set interval": {commitTime: 2 * time.Millisecond, least: 9, most: 10},
-		"backlog":      {commitTime: 2 * time.Millisecond, minInterval: minCommitInterval, backlog: true, least: 9, most: 12},
+		"backlog": {
+			commitTime:  2 * time.Millisecond,
+			minInterval: minCommitInterval,
+			backlog:     true,
+			least:       9,
+			most:        12,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -43,18 +43,25 @@ func TestCommonErrorsSuggestRemedy(t *testing.T) {
 	config := taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory(), ExactlyOnce: true}
 	begin := func() error { return taskrunner.New(c, topology.Plan(), config).StartManual(t.Context()) }
 	expectError(begin(), "moldau topic create in out -p 4`")
-	for _, topic := range []cluster.Topic{{Name: "in", Partitions: 2}, {Name: "out", Partitions: 2}, {Name: "app-counts-changelog", Partitions: 1}} {
+	for _, topic := range []cluster.Topic{
+		{Name: "in", Partitions: 2},
+		{Name: "out", Partitions: 2},
+		{Name: "app-counts-changelog", Partitions: 1},
+	} {
 		if err := c.CreateTopics(context.Background(), []cluster.Topic{topic}); err != nil {
 			t.Fatal(err)
 		}
 	}
-	expectError(begin(), "app-counts-changelog has the wrong number of partitions, 1 instead of 2", "moldau streams reset app")
+	expectError(begin(), "app-counts-changelog has the wrong number of partitions, 1 instead of 2",
+		"moldau streams reset app")
 
 	s := newTestApp(t, count(), 1, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	s.processAll()
 	b := NewBuilder() // reuses the store name with another value type
-	Aggregate(stringSource(b, "in").GroupByKey(), func() bool { return false }, func(_, _ string, seen bool) bool { return true }, Materialized("counts")).WithValueSerde(serde.Of(serde.Bool.Append, serde.Bool.Decode))
+	Aggregate(stringSource(b, "in").GroupByKey(), func() bool { return false },
+		func(_, _ string, seen bool) bool { return true },
+		Materialized("counts")).WithValueSerde(serde.Of(serde.Bool.Append, serde.Bool.Decode))
 	if topology, err = b.Build(); err != nil {
 		t.Fatal(err)
 	}
@@ -72,5 +79,6 @@ func TestCommonErrorsSuggestRemedy(t *testing.T) {
 	s = newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	expectError(s.app.RunUntilIdle(s.now), "offset 0 of in-0", "deserialize value: int64 of 1 bytes",
-		"inspect the record with `moldau consume in --partition 0 --from 0 --max 1`", "set Config.OnFailure to skip such records")
+		"inspect the record with `moldau consume in --partition 0 --from 0 --max 1`",
+		"set Config.OnFailure to skip such records")
 }

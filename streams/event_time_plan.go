@@ -37,7 +37,9 @@ func newFlowGraph(subs [][]*node) *flowGraph {
 		}
 	}
 	for _, n := range g.sources {
-		g.flows[n].Ordered = slices.ContainsFunc(g.downstream(n), func(d *node) bool { return g.dependsOnOrder(d) || g.isLookedUp(d) })
+		g.flows[n].Ordered = slices.ContainsFunc(g.downstream(n), func(d *node) bool {
+			return g.dependsOnOrder(d) || g.isLookedUp(d)
+		})
 	}
 	for _, n := range g.sources {
 		for _, feeder := range g.feeders(n) {
@@ -77,7 +79,9 @@ func (g *flowGraph) otherEnd(n *node, kind nodeKind) []*node {
 	if !n.internal || n.kind == kind {
 		return nil
 	}
-	return filterNodes(g.nodes, func(other *node) bool { return other.kind == kind && other.internal && other.topic == n.topic })
+	return filterNodes(g.nodes, func(other *node) bool {
+		return other.kind == kind && other.internal && other.topic == n.topic
+	})
 }
 
 // successors and predecessors return the neighbors of n, across internal topics.
@@ -140,7 +144,9 @@ func (g *flowGraph) lookedUpBy(n *node) []*node {
 func (g *flowGraph) isTableJoin(n *node) bool { return !n.custom && len(g.lookedUpBy(n)) > 0 }
 
 func (g *flowGraph) isLookedUp(table *node) bool {
-	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool { return slices.Contains(g.lookedUpBy(n), table) })
+	return table.table && slices.ContainsFunc(g.nodes, func(n *node) bool {
+		return slices.Contains(g.lookedUpBy(n), table)
+	})
 }
 
 // tableSources returns the sources of the tables in which the task looks up the records of source.
@@ -192,7 +198,9 @@ func hasTimers(n *node) bool {
 // depend on when the commits happen.
 func (g *flowGraph) forceEmitEach() {
 	for _, n := range g.nodes {
-		if !n.table || !slices.ContainsFunc(g.downstream(n)[1:], func(d *node) bool { return g.observesEachUpdate(d, n) }) {
+		if !n.table || !slices.ContainsFunc(g.downstream(n)[1:], func(d *node) bool {
+			return g.observesEachUpdate(d, n)
+		}) {
 			continue
 		}
 		stores := n.stores
@@ -218,7 +226,9 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 	case n.maxDelay > 0 && table.grace != nil: // caches emit fixed windows in order, but not spans
 		return n.parents[0].mayReorderWindows() || len(table.stores) == 0 || table.stores[0].segmentInterval > 0
 	}
-	return g.isLookedUp(n) && slices.ContainsFunc(taskSources(n), func(s *node) bool { return s.internal && slices.Contains(g.downstream(table), s) })
+	return g.isLookedUp(n) && slices.ContainsFunc(taskSources(n), func(s *node) bool {
+		return s.internal && slices.Contains(g.downstream(table), s)
+	})
 }
 
 // describeTime fills in the event-time fields of sub, which consists of nodes.
@@ -243,7 +253,9 @@ func (g *flowGraph) describeTime(sub *taskrunner.Subtopology, nodes []*node) {
 	}
 	sub.WatermarkSinks = g.sinksFedBy(nodes)
 	if custom := filterNodes(nodes, func(n *node) bool { return n.custom }); len(custom) > 0 {
-		op := g.operatorTime(filterNodes(nodes, func(n *node) bool { return n.kind == sourceNode && g.flows[n].Ordered }))
+		op := g.operatorTime(filterNodes(nodes, func(n *node) bool {
+			return n.kind == sourceNode && g.flows[n].Ordered
+		}))
 		op.Index = custom[0].index
 		op.Watermark = g.watermarkInputs(taskSources(custom...))
 		sub.Operators[taskrunner.StreamTimeOperator] = op

@@ -35,7 +35,8 @@ func TestTimestampsNearTheLimit(t *testing.T) {
 		"session":   func(in input) { toOutput(streams.CountSessions(in.GroupByKey(), streams.Session(forever))) },
 		"suppress":  func(in input) { in.ToTable().Suppress(0).ToStream().To("out") },
 		"join": func(in input) {
-			streams.Join(in, in.Filter(func(_, _ string) bool { return true }), streams.Within(forever), func(l, _ string) string { return l }).To("out")
+			streams.Join(in, in.Filter(func(_, _ string) bool { return true }), streams.Within(forever),
+				func(l, _ string) string { return l }).To("out")
 		},
 	} {
 		for _, at := range []moldau.Timestamp{1 << 62, math.MaxInt64 - 1, math.MaxInt64} {
@@ -47,7 +48,11 @@ func TestTimestampsNearTheLimit(t *testing.T) {
 			}
 			d := streamtest.New(t, topology)
 			out := streamtest.Output(d, "out", serde.String, serde.String)
-			streamtest.Input(d, "in", serde.String, serde.String).SendRecord(streams.Record[string, string]{Key: "k", Value: "v", Timestamp: at})
+			streamtest.Input(d, "in", serde.String, serde.String).SendRecord(streams.Record[string, string]{
+				Key:       "k",
+				Value:     "v",
+				Timestamp: at,
+			})
 			err = d.Run()
 			switch {
 			case at > 1<<62:

@@ -29,7 +29,10 @@ func ExampleAggregate() {
 	b := streams.NewBuilder()
 	readings := streams.Source(b, "readings", serde.String, serde.Float64).GroupByKey()
 	means := streams.Aggregate(readings, func() mean { return mean{} },
-		func(_ string, v float64, m mean) mean { return mean{m.Sum + v, m.Count + 1} }).WithValueSerde(serde.JSON[mean]())
+		func(_ string, v float64, m mean) mean {
+			return mean{m.Sum + v,
+				m.Count + 1}
+		}).WithValueSerde(serde.JSON[mean]())
 	streams.MapTable(means, func(m mean) float64 { return m.Sum / m.Count }).ToStream().To("means")
 
 	d := drive(b)
@@ -43,7 +46,8 @@ func ExampleAggregate() {
 // By default, a table emits only the latest value of each key at a commit.
 func ExampleEmitEach() {
 	b := streams.NewBuilder()
-	streams.Source(b, "clicks", serde.String, serde.String).GroupByKey().Count(streams.EmitEach()).ToStream().To("counts")
+	streams.Source(b, "clicks", serde.String,
+		serde.String).GroupByKey().Count(streams.EmitEach()).ToStream().To("counts")
 
 	d := drive(b)
 	clicks := streamtest.Input(d, "clicks", serde.String, serde.String)
@@ -74,7 +78,8 @@ func ExampleCogroup() {
 func ExampleGroupTable() {
 	b := streams.NewBuilder()
 	homes := streams.TableSource(b, "homes", serde.String, serde.String)
-	streams.GroupTable(homes, func(user, city string) (string, string) { return city, user }).Count().ToStream().To("residents")
+	streams.GroupTable(homes,
+		func(user, city string) (string, string) { return city, user }).Count().ToStream().To("residents")
 
 	d := drive(b)
 	in := streamtest.Input(d, "homes", serde.String, serde.String)

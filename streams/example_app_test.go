@@ -82,7 +82,11 @@ func ExampleApp_RunToEnd() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: "views", Brokers: cluster.Addrs(), Logger: slog.New(slog.DiscardHandler)})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID: "views",
+		Brokers:       cluster.Addrs(),
+		Logger:        slog.New(slog.DiscardHandler),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -96,7 +100,8 @@ func ExampleApp_RunToEnd() {
 
 // exchange writes a value to the topic in, and returns the first value of the topic out.
 func exchange(ctx context.Context, brokers []string, in, value, out string) string {
-	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+	client, err := kgo.NewClient(kgo.SeedBrokers(brokers...), kgo.ConsumeTopics(out),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	if err != nil {
 		log.Fatal(err)
 	}

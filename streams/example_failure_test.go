@@ -16,7 +16,8 @@ import (
 func ExampleTryMapValues() {
 	b := streams.NewBuilder()
 	texts := streams.Source(b, "texts", serde.String, serde.String)
-	streams.TryMapValues(texts, func(_ context.Context, _, text string) (int, error) { return strconv.Atoi(text) }).To("numbers")
+	streams.TryMapValues(texts,
+		func(_ context.Context, _, text string) (int, error) { return strconv.Atoi(text) }).To("numbers")
 
 	d := drive(b, streamtest.OnFailure(func(f streams.Failure) streams.FailureAction {
 		fmt.Printf("skipping offset %d of %s: %v\n", f.Offset, f.Topic, f.Err)

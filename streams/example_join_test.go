@@ -14,7 +14,8 @@ func ExampleJoin() {
 	ads := streams.Source(b, "ads", serde.String, serde.String)
 	orders := streams.Source(b, "orders", serde.String, serde.String)
 	// An order counts if it follows the ad within an hour.
-	streams.Join(ads, orders, streams.Between(0, time.Hour), func(ad, item string) string { return ad + " sold a " + item }).To("conversions")
+	streams.Join(ads, orders, streams.Between(0, time.Hour),
+		func(ad, item string) string { return ad + " sold a " + item }).To("conversions")
 
 	d := drive(b)
 	streamtest.Input(d, "ads", serde.String, serde.String).SendAt(noon, "ada", "banner")
@@ -72,7 +73,8 @@ func ExampleJoinTables() {
 	b := streams.NewBuilder()
 	names := streams.TableSource(b, "names", serde.String, serde.String)
 	cities := streams.TableSource(b, "cities", serde.String, serde.String)
-	streams.JoinTables(names, cities, func(name, city string) string { return name + " of " + city }).ToStream().To("users")
+	streams.JoinTables(names, cities,
+		func(name, city string) string { return name + " of " + city }).ToStream().To("users")
 
 	d := drive(b)
 	city := streamtest.Input(d, "cities", serde.String, serde.String)

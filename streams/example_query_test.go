@@ -22,7 +22,8 @@ func runVisitCounter() (app *streams.App, stop func()) {
 	b := streams.NewBuilder()
 	visits := streams.Source(b, "visits", serde.String, serde.String).GroupByKey()
 	visits.Count(streams.Materialized("total"))
-	streams.CountWindows(visits, streams.Tumbling(time.Hour), streams.Materialized("hourly"), streams.Retention(24*time.Hour))
+	streams.CountWindows(visits, streams.Tumbling(time.Hour), streams.Materialized("hourly"),
+		streams.Retention(24*time.Hour))
 	topology := orExit(b.Build())
 
 	cluster := orExit(moldautest.New(moldautest.Topics(1, "visits")))
@@ -30,10 +31,19 @@ func runVisitCounter() (app *streams.App, stop func()) {
 	defer client.Close()
 	for n, page := range strings.Fields("home shop home news") {
 		at := time.Date(2026, 1, 1, 12, 40*n, 0, 0, time.UTC)
-		orExit(client.ProduceSync(context.Background(), &kgo.Record{Topic: "visits", Key: []byte(page), Value: []byte("ada"), Timestamp: at}).First())
+		orExit(client.ProduceSync(context.Background(), &kgo.Record{
+			Topic:     "visits",
+			Key:       []byte(page),
+			Value:     []byte("ada"),
+			Timestamp: at,
+		}).First())
 	}
 
-	app = orExit(streams.New(topology, streams.Config{ApplicationID: "visits", Brokers: cluster.Addrs(), Logger: slog.New(slog.DiscardHandler)}))
+	app = orExit(streams.New(topology, streams.Config{
+		ApplicationID: "visits",
+		Brokers:       cluster.Addrs(),
+		Logger:        slog.New(slog.DiscardHandler),
+	}))
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { orExit(app, app.Run(ctx)) })

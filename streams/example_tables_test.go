@@ -21,7 +21,8 @@ func ExampleJoinForeignKey() {
 	b := streams.NewBuilder()
 	orders := streams.TableSource(b, "orders", serde.String, serde.String)
 	cities := streams.TableSource(b, "cities", serde.String, serde.String)
-	streams.JoinForeignKey(orders, cities, buyerOf, func(order, city string) string { return order + " to " + city }).ToStream().To("shipments")
+	streams.JoinForeignKey(orders, cities, buyerOf,
+		func(order, city string) string { return order + " to " + city }).ToStream().To("shipments")
 
 	d := drive(b)
 	customers := streamtest.Input(d, "cities", serde.String, serde.String)
@@ -79,7 +80,8 @@ func ExampleGrace_joinTable() {
 	b := streams.NewBuilder()
 	rates := streams.TableSource(b, "rates", serde.String, serde.Int64, streams.Versioned(24*time.Hour))
 	payments := streams.Source(b, "payments", serde.String, serde.Int64)
-	streams.JoinTable(payments, rates, func(amount, rate int64) int64 { return amount * rate }, streams.Grace(time.Minute)).To("crowns")
+	streams.JoinTable(payments, rates, func(amount, rate int64) int64 { return amount * rate },
+		streams.Grace(time.Minute)).To("crowns")
 
 	d := drive(b)
 	pay := streamtest.Input(d, "payments", serde.String, serde.Int64)
@@ -117,7 +119,8 @@ func (d *dailyChange) Process(c *streams.ProcessorContext[string, int64], r stre
 func ExampleNewVersionedStore() {
 	b := streams.NewBuilder()
 	supplier := func() streams.Processor[string, int64, string, int64] { return &dailyChange{} }
-	streams.ProcessValues(streams.Source(b, "prices", serde.String, serde.Int64), supplier, streams.WithStores(priceHistory)).To("changes")
+	streams.ProcessValues(streams.Source(b, "prices", serde.String, serde.Int64), supplier,
+		streams.WithStores(priceHistory)).To("changes")
 
 	d := drive(b)
 	prices := streamtest.Input(d, "prices", serde.String, serde.Int64)
@@ -134,7 +137,9 @@ func ExamplePartitioner() {
 	b := streams.NewBuilder()
 	streams.Source(b, "signups", serde.String, serde.String).To("users", byTenant)
 	users := streams.TableSource(b, "users", serde.String, serde.String, byTenant)
-	clicks := streams.SelectKey(streams.Source(b, "clicks", serde.String, serde.String), func(_, user string) string { return user })
+	clicks := streams.SelectKey(streams.Source(b, "clicks", serde.String, serde.String), func(_, user string) string {
+		return user
+	})
 	streams.JoinTable(clicks, users, func(_, name string) string { return name + " clicked" }).To("activity")
 
 	d := drive(b, streamtest.Partitions(4))
@@ -148,13 +153,14 @@ func ExamplePartitioner() {
 
 func ExampleMulticast() {
 	b := streams.NewBuilder()
-	streams.Source(b, "commands", serde.String, serde.String).To("shards", streams.Multicast(func(_ streams.Record[string, string], partitions int) []int {
-		all := make([]int, partitions)
-		for p := range all {
-			all[p] = p
-		}
-		return all
-	}))
+	streams.Source(b, "commands", serde.String, serde.String).To("shards",
+		streams.Multicast(func(_ streams.Record[string, string], partitions int) []int {
+			all := make([]int, partitions)
+			for p := range all {
+				all[p] = p
+			}
+			return all
+		}))
 
 	d := drive(b, streamtest.Partitions(2))
 	streamtest.Input(d, "commands", serde.String, serde.String).Send("cache", "clear")
@@ -187,10 +193,12 @@ func ExampleInZone() {
 	}
 	days := streams.Tumbling(24*time.Hour, streams.InZone(prague))
 	b := streams.NewBuilder()
-	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(), days).ToStream().To("daily")
+	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(),
+		days).ToStream().To("daily")
 
 	d := drive(b)
-	streamtest.Input(d, "views", serde.String, serde.String).SendAt(time.Date(2025, 3, 30, 9, 0, 0, 0, prague), "/home", "Ada")
+	streamtest.Input(d, "views", serde.String, serde.String).SendAt(time.Date(2025, 3, 30, 9, 0, 0, 0, prague),
+		"/home", "Ada")
 	for _, r := range streamtest.Output(d, "daily", streams.TimeWindowedSerde(serde.String, days), serde.Int64).All() {
 		start, end := r.Key.Start, r.Key.End
 		fmt.Println(start.In(prague), end.Sub(start))
@@ -201,11 +209,13 @@ func ExampleInZone() {
 func ExampleOffset() {
 	weeks := streams.Tumbling(7*24*time.Hour, streams.Offset(4*24*time.Hour)) // 1970 began on a Thursday
 	b := streams.NewBuilder()
-	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(), weeks).ToStream().To("weekly")
+	streams.CountWindows(streams.Source(b, "views", serde.String, serde.String).GroupByKey(),
+		weeks).ToStream().To("weekly")
 
 	d := drive(b)
 	streamtest.Input(d, "views", serde.String, serde.String).SendAt(noon, "/home", "Ada")
-	for _, r := range streamtest.Output(d, "weekly", streams.TimeWindowedSerde(serde.String, weeks), serde.Int64).All() {
+	for _, r := range streamtest.Output(d, "weekly", streams.TimeWindowedSerde(serde.String, weeks),
+		serde.Int64).All() {
 		start := r.Key.Start
 		fmt.Println(start.UTC().Format("Monday, 2 January"))
 	}
@@ -246,7 +256,8 @@ func ExampleDeduplicate() {
 func ExampleTable_WithValueSerde() {
 	b := streams.NewBuilder()
 	cents := streams.TableSource(b, "cents", serde.String, serde.Int64)
-	euros := streams.MapTable(cents, func(n int64) float64 { return float64(n) / 100 }).WithValueSerde(serde.JSON[float64]())
+	euros := streams.MapTable(cents,
+		func(n int64) float64 { return float64(n) / 100 }).WithValueSerde(serde.JSON[float64]())
 	euros.ToStream().To("euros")
 
 	d := drive(b)

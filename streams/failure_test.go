@@ -53,7 +53,10 @@ func TestDeadLetters(t *testing.T) {
 		return DeadLetter("dead")
 	})
 	s.restart()
-	for _, v := range [][]byte{encodeInt64(1), []byte("short"), encodeInt64(13), encodeInt64(14), []byte("skipped"), encodeInt64(2), []byte("short again")} {
+	for _, v := range [][]byte{
+		encodeInt64(1), []byte("short"), encodeInt64(13), encodeInt64(14), []byte("skipped"),
+		encodeInt64(2), []byte("short again"),
+	} {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: v})
 		s.processAll()
 	}
@@ -69,7 +72,8 @@ func TestDeadLetters(t *testing.T) {
 			headers[strings.TrimPrefix(string(h.Key), "__streams.errors.")] = string(h.Value)
 		}
 		message, _, _ := strings.Cut(headers["message"], "\n")
-		deadLetters = append(deadLetters, fmt.Sprintf("%s/%s/%s %s: %s", headers["topic"], headers["partition"], headers["offset"], headers["exception"], message))
+		deadLetters = append(deadLetters, fmt.Sprintf("%s/%s/%s %s: %s",
+			headers["topic"], headers["partition"], headers["offset"], headers["exception"], message))
 		if strings.Contains(message, "panic") != strings.Contains(headers["stacktrace"], "addFailingOperators") {
 			t.Errorf("%s has the stack %q", message, headers["stacktrace"])
 		}
@@ -96,7 +100,8 @@ func TestFailureIncludesRecord(t *testing.T) {
 	s := newTestApp(t, b, 1, "in", "out")
 	var failures, descriptions []string
 	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
-		failures = append(failures, fmt.Sprintf("%s %d %s=%s@%d %s", f.Topic, f.Offset, f.Key, f.Value, f.Timestamp, f.Headers))
+		failures = append(failures,
+			fmt.Sprintf("%s %d %s=%s@%d %s", f.Topic, f.Offset, f.Key, f.Value, f.Timestamp, f.Headers))
 		descriptions = append(descriptions, f.String())
 		return Continue()
 	})
@@ -112,7 +117,8 @@ func TestFailureIncludesRecord(t *testing.T) {
 	if got != want {
 		t.Errorf("got failures %s, want %s", got, want)
 	}
-	if !strings.Contains(descriptions[0], " at offset 0 of in-0: ") || !strings.Contains(descriptions[1], "a record for out-0: ") {
+	if !strings.Contains(descriptions[0], " at offset 0 of in-0: ") ||
+		!strings.Contains(descriptions[1], "a record for out-0: ") {
 		t.Errorf("Failure.String returned %q", descriptions)
 	}
 }
@@ -126,8 +132,10 @@ func TestFailureStopsByDefault(t *testing.T) {
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, record.Record{Key: []byte("k"), Value: encodeInt64(14)})
 	err := s.app.RunUntilIdle(s.now)
-	if err == nil || !strings.Contains(err.Error(), "task 0_0, KSTREAM-PROCESSOR-0000000002 at offset 0 of in-0: too much (inspect the record "+
-		"with `moldau consume in --partition 0 --from 0 --max 1`") {
+	if err == nil ||
+		!strings.Contains(err.Error(),
+			"task 0_0, KSTREAM-PROCESSOR-0000000002 at offset 0 of in-0: too much (inspect the record "+
+				"with `moldau consume in --partition 0 --from 0 --max 1`") {
 		t.Errorf("unexpected result: %v", err)
 	}
 }
@@ -204,13 +212,15 @@ func TestFailureIsIsolated(t *testing.T) {
 			return unwindow(AggregateWindows(in.GroupByKey(), tens, empty, add, EmitFinal()).ToStream())
 		}, "a=1@1 b=2@1 c=3@1 x=bad@15 x=good@16 x=end@50", "a=1 b=2 c=3 x=good", "x=bad"},
 		"the record that closes sliding windows": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), empty, add, EmitFinal()).ToStream())
+			return unwindow(AggregateWindows(in.GroupByKey(), Sliding(10*time.Millisecond), empty, add,
+				EmitFinal()).ToStream())
 		}, "a=1@10 b=2@10 x=bad@30 x=good@31 x=end@50", "a=1 b=2 x=good", "x=bad"},
 		"downstream of windows": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(unwindow(ReduceWindows(in.GroupByKey(), tens, keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@15 x=end@50", "b=2 c=3 x=good", ""},
 		"downstream of sessions": {func(in, _ Stream[string, string]) Stream[string, string] {
-			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond), keepLatest, EmitFinal()).ToStream()))
+			return panicOnBad(unwindow(ReduceSessions(in.GroupByKey(), Session(10*time.Millisecond),
+				keepLatest, EmitFinal()).ToStream()))
 		}, "a=bad@1 b=2@1 c=3@1 x=good@25 x=end@50", "b=2 c=3 x=good", ""},
 		"downstream of Suppress": {func(in, _ Stream[string, string]) Stream[string, string] {
 			return panicOnBad(in.GroupByKey().Reduce(keepLatest, EmitEach()).Suppress(10 * time.Millisecond).ToStream())
@@ -231,10 +241,14 @@ func TestFailureIsIsolated(t *testing.T) {
 			return unwindow(AggregateWindows(in.GroupByKey(), tens, empty, add).ToStream())
 		}, "k=bad@1 j=1@1", "j=1", "k=bad"},
 		"a pair": {func(left, right Stream[string, string]) Stream[string, string] {
-			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, r Opt[string]) string { return concat(l, r.value) })
+			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, r Opt[string]) string {
+				return concat(l, r.value)
+			})
 		}, "k=L@100 >k=bad@101 x=end@1000", "k=L", "k=bad"},
 		"an unmatched record": {func(left, right Stream[string, string]) Stream[string, string] {
-			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, _ Opt[string]) string { return concat("", l) })
+			return LeftJoin(left, right, Within(10*time.Millisecond), func(l string, _ Opt[string]) string {
+				return concat("", l)
+			})
 		}, "k=bad@100 j=1@100 g=good@200 x=end@300", "j=1 g=good", ""},
 	} {
 		b := NewBuilder()
@@ -269,13 +283,15 @@ func TestDeferredFailureStopsBeforeNextRecord(t *testing.T) {
 	b := NewBuilder()
 	seen := 0
 	in := stringSource(b, "in").Peek(func(_, _ string) { seen++ })
-	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), keepLatest, EmitFinal()).ToStream().Peek(func(Windowed[string], string) { panic("unlucky") })
+	ReduceWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), keepLatest,
+		EmitFinal()).ToStream().Peek(func(Windowed[string], string) { panic("unlucky") })
 	s := newTestApp(t, b, 1, "in")
 	for _, input := range []string{"a=1@1", "a=2@15", "a=3@16"} {
 		s.send("in", 0, parseRecord(input))
 	}
 	err := s.app.RunUntilIdle(s.now)
-	if err == nil || !strings.Contains(err.Error(), "panic: unlucky") || !strings.Contains(err.Error(), "to continue after such a failure") || seen != 2 {
+	if err == nil || !strings.Contains(err.Error(), "panic: unlucky") ||
+		!strings.Contains(err.Error(), "to continue after such a failure") || seen != 2 {
 		t.Errorf("after %d records: got error %v", seen, err)
 	}
 }

@@ -11,7 +11,9 @@ import (
 func numberLookups() *Builder {
 	b := NewBuilder()
 	numbers := GlobalTableSource(b, "numbers", serde.String, serde.JSON[int]())
-	JoinGlobal(stringSource(b, "in"), numbers, func(k, _ string) string { return k }, func(_ string, n int) string { return fmt.Sprint(n) }).To("out")
+	JoinGlobal(stringSource(b, "in"), numbers, func(k, _ string) string { return k }, func(_ string, n int) string {
+		return fmt.Sprint(n)
+	}).To("out")
 	return b
 }
 
@@ -42,7 +44,8 @@ func TestBadGlobalRecordStopsUntilReplaced(t *testing.T) {
 	s.processAll()
 	s.sendAll("numbers", "b=2@1 b=oops@2 c=4@3")
 	for _, err := range []error{s.app.RunUntilIdle(s.now), s.upgrade(numberLookups()), s.upgrade(numberLookups())} {
-		if err == nil || !strings.Contains(err.Error(), "offset 1 of numbers-0") || strings.Contains(err.Error(), "reset") {
+		if err == nil || !strings.Contains(err.Error(), "offset 1 of numbers-0") ||
+			strings.Contains(err.Error(), "reset") {
 			t.Fatal(err)
 		}
 	}

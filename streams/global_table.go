@@ -21,7 +21,9 @@ type GlobalTable[K, V any] struct {
 //
 // A record that cannot be deserialized is passed to Config.OnFailure by every instance that reads
 // it. If it is skipped, its key keeps the previous row.
-func GlobalTableSource[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...GlobalTableOption) GlobalTable[K, V] {
+func GlobalTableSource[K, V any](
+	b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...GlobalTableOption,
+) GlobalTable[K, V] {
 	o := parseOptions(opts)
 	source, table, name := b.addTableSourceNodes(topic, o)
 	b.registerSource(source, topic)

@@ -69,13 +69,16 @@ func TestGlobalTable(t *testing.T) {
 		{func() { s.sendShop(0, "north", "SE") }, "north", "SE"},
 		{func() { s.sendShop(2, "south", "") }, "south", "~"},
 		{func() { // local rows survive the deletion
-			err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2}})
+			err := s.cluster.DeleteRecords(t.Context(), []cluster.Position{
+				{TopicPartition: moldau.TopicPartition{Topic: "shops"}, Offset: 2},
+			})
 			if err != nil {
 				t.Fatal(err)
 			}
 			s.restart()
 		}, "north", "SE"},
-		{func() { s.config.Engine = state.NewMemory(); s.restart() }, "west", "PT"}, // a new instance reads only the remaining records
+		// a new instance reads only the remaining records
+		{func() { s.config.Engine = state.NewMemory(); s.restart() }, "west", "PT"},
 		{nil, "north", "~"},
 		{func() { // recreate the topic, empty
 			s.cluster.DeleteTopic("shops")

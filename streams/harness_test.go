@@ -47,7 +47,13 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &testApp{t: t, cluster: memory.New(), plan: topology.Plan(), now: time.UnixMilli(1_000_000), opened: new(sync.Map)}
+	s := &testApp{
+		t:       t,
+		cluster: memory.New(),
+		plan:    topology.Plan(),
+		now:     time.UnixMilli(1_000_000),
+		opened:  new(sync.Map),
+	}
 	s.client, s.cluster.Now = s.cluster, func() time.Time { return s.now }
 	s.config = taskrunner.Config{
 		Application:    application,
@@ -65,7 +71,10 @@ func newTestApp(t *testing.T, b *Builder, partitions int32, topics ...string) *t
 		sub.Open = func(task *taskrunner.Task) []func(topic string) taskrunner.SourceHandler {
 			for _, spec := range sub.Stores {
 				if spec.Changelog {
-					s.opened.Store(moldau.TopicPartition{Topic: application + "-" + spec.Name + "-changelog", Partition: task.ID.Partition}, openedStore{spec, task.Store(spec.Name)})
+					s.opened.Store(moldau.TopicPartition{
+						Topic:     application + "-" + spec.Name + "-changelog",
+						Partition: task.ID.Partition,
+					}, openedStore{spec, task.Store(spec.Name)})
 				}
 			}
 			return open(task)
@@ -121,7 +130,9 @@ func (ta *testApp) send(topic string, partition int32, r record.Record) {
 	if err != nil {
 		ta.t.Fatal(err)
 	}
-	responses, err := ta.cluster.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch}})
+	responses, err := ta.cluster.Produce(context.Background(), "", []cluster.Batch{
+		{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: partition}, Records: batch},
+	})
 	if err != nil || responses[0].Code != errcode.None {
 		ta.t.Fatal(err, responses)
 	}

@@ -64,14 +64,17 @@ var hotKeyTopologies = map[string]func(in, other Stream[string, string]){
 		CountWindows(in.GroupByKey(), Sliding(millis(25), Grace(longGrace)), EmitFinal()).ToStream().To("out")
 	},
 	"hopping windows": func(in, _ Stream[string, string]) {
-		CountWindows(in.GroupByKey(), Hopping(millis(20), millis(10), Grace(longGrace)), EmitEach()).ToStream().To("out")
+		CountWindows(in.GroupByKey(), Hopping(millis(20), millis(10), Grace(longGrace)),
+			EmitEach()).ToStream().To("out")
 	},
 	"suppressed windows": func(in, _ Stream[string, string]) {
-		SuppressUntilWindowCloses(CountWindows(in.GroupByKey(), Tumbling(millis(20), Grace(longGrace)), EmitEach())).ToStream().To("out")
+		SuppressUntilWindowCloses(CountWindows(in.GroupByKey(), Tumbling(millis(20), Grace(longGrace)),
+			EmitEach())).ToStream().To("out")
 	},
 	"window fetches": func(in, _ Stream[string, string]) {
 		store := NewWindowStore("recent", serde.String, serde.String, 0, longGrace)
-		ProcessValues(in, func() Processor[string, string, string, string] { return &recentCounter{store: store} }, WithStores(store)).To("out")
+		ProcessValues(in, func() Processor[string, string, string, string] { return &recentCounter{store: store} },
+			WithStores(store)).To("out")
 	},
 	"versioned table": func(in, other Stream[string, string]) {
 		withDeletions := in.ToTable(Versioned(longGrace)).Filter(func(_, v string) bool { return v[len(v)-1] != '0' })
@@ -83,7 +86,8 @@ var hotKeyTopologies = map[string]func(in, other Stream[string, string]){
 	"foreign key": func(in, other Stream[string, string]) {
 		left := SelectKey(in, valueAsKey).ToTable(EmitEach())
 		right := other.Filter(func(_, v string) bool { return len(v) == 1 }).ToTable(EmitEach())
-		JoinForeignKey(left, right, func(string, string) (string, bool) { return "0", true }, joinWithBar, Materialized("joined")).ToStream().To("out")
+		JoinForeignKey(left, right, func(string, string) (string, bool) { return "0", true }, joinWithBar,
+			Materialized("joined")).ToStream().To("out")
 	},
 }
 
@@ -114,7 +118,9 @@ func (rc *recentCounter) Process(c *ProcessorContext[string, string], r Record[s
 
 // runHotKeys sends n records with two keys to each input, and then records that close all windows.
 // Blocks of records from the first and the second half of the time range alternate.
-func runHotKeys(t *testing.T, build func(in, other Stream[string, string]), n int, cacheBytes int64) (*countingEngine, []string) {
+func runHotKeys(
+	t *testing.T, build func(in, other Stream[string, string]), n int, cacheBytes int64,
+) (*countingEngine, []string) {
 	b := NewBuilder()
 	build(stringSource(b, "in"), stringSource(b, "other"))
 	s := newTestApp(t, b, 1, "in", "other", "out")
@@ -128,11 +134,17 @@ func runHotKeys(t *testing.T, build func(in, other Stream[string, string]), n in
 			batch := record.NewBuilder(0)
 			for i := from; i < from+block; i++ {
 				at := 10*(from/block%2*n/2+from/(2*block)*block+i%block) + r.IntN(30)
-				batch.Add(record.Record{Key: fmt.Append(nil, i%2), Value: fmt.Append(nil, i), Timestamp: moldau.Timestamp(at)})
+				batch.Add(record.Record{
+					Key:       fmt.Append(nil, i%2),
+					Value:     fmt.Append(nil, i),
+					Timestamp: moldau.Timestamp(at),
+				})
 			}
 			built, err := batch.Build(nil)
 			if err == nil {
-				_, err = s.cluster.Produce(t.Context(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: topic}, Records: built}})
+				_, err = s.cluster.Produce(t.Context(), "", []cluster.Batch{
+					{TopicPartition: moldau.TopicPartition{Topic: topic}, Records: built},
+				})
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -141,7 +153,11 @@ func runHotKeys(t *testing.T, build func(in, other Stream[string, string]), n in
 		s.processAll()
 	}
 	for _, topic := range []string{"in", "other"} {
-		s.send(topic, 0, record.Record{Key: []byte("end"), Value: []byte("end"), Timestamp: milliseconds(2 * longGrace)})
+		s.send(topic, 0, record.Record{
+			Key:       []byte("end"),
+			Value:     []byte("end"),
+			Timestamp: milliseconds(2 * longGrace),
+		})
 	}
 	s.processAll()
 	var output []string

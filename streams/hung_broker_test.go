@@ -34,7 +34,9 @@ func (c threeBrokerCluster) maybeHang(ctx context.Context, request string, toBro
 	}
 }
 
-func (c threeBrokerCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c threeBrokerCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	c.maybeHang(ctx, "Fetch", slices.ContainsFunc(from, func(p cluster.Position) bool { return p.Partition == 0 }))
 	if !slices.ContainsFunc(from, func(p cluster.Position) bool { return p.Partition == 1 }) {
 		wait = time.Millisecond
@@ -44,7 +46,9 @@ func (c threeBrokerCluster) Fetch(ctx context.Context, from []cluster.Position, 
 }
 
 func (c threeBrokerCluster) Bounds(ctx context.Context, of []moldau.TopicPartition) ([]cluster.Bounds, error) {
-	c.maybeHang(ctx, "ListOffsets", slices.ContainsFunc(of, func(p moldau.TopicPartition) bool { return p.Partition == 0 }))
+	c.maybeHang(ctx, "ListOffsets", slices.ContainsFunc(of, func(p moldau.TopicPartition) bool {
+		return p.Partition == 0
+	}))
 	return c.Cluster.Bounds(ctx, of)
 }
 
@@ -52,7 +56,9 @@ func (c threeBrokerCluster) UpdateBounds(ctx context.Context, known []cluster.Bo
 	return c.Bounds(ctx, cluster.PartitionsOf(known))
 }
 
-func (c threeBrokerCluster) Produce(ctx context.Context, id string, batches []cluster.Batch) ([]cluster.Appended, error) {
+func (c threeBrokerCluster) Produce(
+	ctx context.Context, id string, batches []cluster.Batch,
+) ([]cluster.Appended, error) {
 	c.maybeHang(ctx, "Produce", slices.ContainsFunc(batches, func(b cluster.Batch) bool { return b.Partition == 0 }))
 	return c.Cluster.Produce(ctx, id, batches)
 }
@@ -103,7 +109,9 @@ func TestJoinWithHungBroker(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		b := NewBuilder()
-		JoinTable(stringSource(b, "in"), stringSource(b, "rows").ToTable(), func(v, row string) string { return v + row }).To("out")
+		JoinTable(stringSource(b, "in"), stringSource(b, "rows").ToTable(), func(v, row string) string {
+			return v + row
+		}).To("out")
 		s := newTestApp(t, b, 3, "in", "rows", "out")
 		s.send("rows", 2, parseRecord("a=y@1"))
 		s.send("in", 2, parseRecord("a=x@2"))

@@ -30,10 +30,22 @@ func TestInputRecreatedOrTruncated(t *testing.T) {
 			c.DeleteTopic("in")
 			return c.CreateTopics(context.Background(), []cluster.Topic{{Name: "in", Partitions: 1}})
 		}},
-		"log truncated":               {wantLog: "from=5 to=3: the log was truncated", change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
-		"log truncated while offline": {wantLog: "from=5 to=3", restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 3) }},
-		"leader change":               {change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
-		"leader change while offline": {restart: true, change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
+		"log truncated": {wantLog: "from=5 to=3: the log was truncated", change: func(
+			c *memory.Cluster,
+		) error {
+			return c.Truncate(in, 3)
+		}},
+		"log truncated while offline": {wantLog: "from=5 to=3", restart: true, change: func(
+			c *memory.Cluster,
+		) error {
+			return c.Truncate(in, 3)
+		}},
+		"leader change": {change: func(c *memory.Cluster) error { return c.Truncate(in, 5) }},
+		"leader change while offline": {restart: true, change: func(
+			c *memory.Cluster,
+		) error {
+			return c.Truncate(in, 5)
+		}},
 	} {
 		for _, more := range []int{1, 7} {
 			t.Run(fmt.Sprintf("%s, %d more", name, more), func(t *testing.T) {
@@ -76,7 +88,9 @@ func TestInputRecreatedOrTruncated(t *testing.T) {
 // leaderlessCluster is a cluster in which partition 0 has no leader.
 type leaderlessCluster struct{ *memory.Cluster }
 
-func (c leaderlessCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c leaderlessCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	all, err := c.Cluster.Fetch(ctx, from, wait)
 	for i := range all {
 		if all[i].Partition == 0 {

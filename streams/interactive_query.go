@@ -73,7 +73,8 @@ func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
 // versioned. Before the history retention, it may find only the latest version.
 func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	for row, err := range q.q.scan(storeRequest{key: Some[any](key), asOf: Some(timestamp(at))}) {
-		return version[V]{Opt[V]{unbox[V](row.value), err == nil}, row.start, row.end}.export(func(v V) V { return v }), err == nil, err
+		return version[V]{Opt[V]{unbox[V](row.value), err == nil}, row.start,
+			row.end}.export(func(v V) V { return v }), err == nil, err
 	}
 	return v, false, nil
 }
@@ -163,7 +164,8 @@ func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []Query
 		if have.Kind == kindWindow || have.Kind == kindSession {
 			function = "QueryWindows"
 		}
-		return nil, fmt.Errorf("%w: %s is a %s store: use %s[%s, %s]", storequery.ErrInvalid, name, have.Kind, function, have.KeyType, have.ValueType)
+		return nil, fmt.Errorf("%w: %s is a %s store: use %s[%s, %s]",
+			storequery.ErrInvalid, name, have.Kind, function, have.KeyType, have.ValueType)
 	}
 	var o queryOptions
 	for _, opt := range opts {

@@ -30,7 +30,9 @@ func keyValueFormat[K, V any](keys serde.Serde[K], values serde.Serde[V]) *query
 }
 
 // windowFormat returns the format of a store of windows, whose ends follow from their starts.
-func windowFormat[K, V any](keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp) *queryFormat {
+func windowFormat[K, V any](
+	keys serde.Serde[K], values serde.Serde[V], endOf func(start moldau.Timestamp) moldau.Timestamp,
+) *queryFormat {
 	return &queryFormat{
 		keys:   boxSerde(keys),
 		values: boxSerde(values),
@@ -62,7 +64,12 @@ const (
 )
 
 func (f *queryFormat) describe(spec *storeSpec) storequery.Store {
-	d := storequery.Store{Name: spec.name, Kind: kindKeyValue, KeyType: f.keys.valueType(), ValueType: f.values.valueType()}
+	d := storequery.Store{
+		Name:      spec.name,
+		Kind:      kindKeyValue,
+		KeyType:   f.keys.valueType(),
+		ValueType: f.values.valueType(),
+	}
 	switch {
 	case f.sessions:
 		d.Kind = kindSession
@@ -92,7 +99,8 @@ func (t *Topology) queryableStores() map[string]*storeSpec {
 func (t *Topology) queryableStore(name string) (*storeSpec, error) {
 	stores := t.queryableStores()
 	if stores[name] == nil {
-		return nil, fmt.Errorf("%w %q: the topology has the queryable stores %q; name the store of a table with Materialized",
+		return nil, fmt.Errorf("%w %q: the topology has the queryable stores %q; "+
+			"name the store of a table with Materialized",
 			storequery.ErrUnknownStore, name, slices.Sorted(maps.Keys(stores)))
 	}
 	return stores[name], nil
@@ -112,14 +120,20 @@ type storeQuery struct {
 func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuery {
 	q := &storeQuery{queryFormat: *f, queryOptions: o, app: app, spec: spec}
 	contextOf := func(s *storeSpec, key bool) serde.Context {
-		return serde.Context{Topic: taskrunner.ChangelogName(app.config.ApplicationID, s.name), Key: key, Usage: serde.Store}
+		return serde.Context{
+			Topic: taskrunner.ChangelogName(app.config.ApplicationID, s.name),
+			Key:   key,
+			Usage: serde.Store,
+		}
 	}
 	q.keys = f.keys.bind(contextOf(spec, true))
 	q.values = f.values.bind(contextOf(spec, false))
 	if spec.history != nil {
 		q.versions = optSerde{f.values.bind(contextOf(spec.history, false))}
 	}
-	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool { return slices.Contains(n.stores, spec) })]
+	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool {
+		return slices.Contains(n.stores, spec)
+	})]
 	q.global = owner.global
 	q.source = findKeySource(owner, f.keys.valueType())
 	return q
@@ -169,7 +183,8 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	case q.source == nil:
 		n, err := i.PartitionCount(q.spec.name, "")
 		if err == nil && n > 1 {
-			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, so the query must name the partition", storequery.ErrInvalid, q.spec.name)
+			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, "+
+				"so the query must name the partition", storequery.ErrInvalid, q.spec.name)
 		}
 		return 0, err
 	}
@@ -198,7 +213,8 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
 	n, err := i.PartitionCount(q.spec.name, "")
 	if p := q.partition.value; err == nil && (p < 0 || p >= n) {
-		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d", storequery.ErrInvalid, q.spec.name, n, p)
+		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d",
+			storequery.ErrInvalid, q.spec.name, n, p)
 	}
 	return err
 }
@@ -235,7 +251,8 @@ func (q *storeQuery) selection(r storeRequest) (s taskrunner.Selection, err erro
 	case r.keys.prefix.ok && (r.keys.low.ok || r.keys.high.ok):
 		problem = "a prefix excludes a key range"
 	case hasRange && !serde.KeepsOrder[any](q.keys):
-		problem = fmt.Sprintf("serde %T does not preserve the order of keys; for integers use serde.SortedInt64", q.keys.unwrap())
+		problem = fmt.Sprintf("serde %T does not preserve the order of keys; for integers use serde.SortedInt64",
+			q.keys.unwrap())
 	case (r.from.ok || r.to.ok) && q.window == nil:
 		problem = "a time range needs a window or session store"
 	case r.asOf.ok && (q.versions == nil || !r.key.ok):
@@ -342,7 +359,9 @@ func mergeRows(inputs []iter.Seq2[storeRow, error], reverse bool) iter.Seq2[stor
 }
 
 // read iterates over the rows that r selects in one partition. The caller stops after an error.
-func (q *storeQuery) read(snapshot *taskrunner.Snapshot, r storeRequest, selection taskrunner.Selection) iter.Seq2[storeRow, error] {
+func (q *storeQuery) read(
+	snapshot *taskrunner.Snapshot, r storeRequest, selection taskrunner.Selection,
+) iter.Seq2[storeRow, error] {
 	return func(yield func(storeRow, error) bool) {
 		for e, err := range snapshot.Scan(q.spec.name, selection) {
 			row := storeRow{position: e.Position, timestamp: e.Timestamp, start: e.Timestamp, end: latestEnd}
@@ -368,8 +387,14 @@ func (q *storeQuery) read(snapshot *taskrunner.Snapshot, r storeRequest, selecti
 }
 
 // readHistory yields the earlier version that r asks for, if there is one.
-func (q *storeQuery) readHistory(snapshot *taskrunner.Snapshot, r storeRequest, key []byte, yield func(storeRow, error) bool) {
-	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{Key: key, First: min(r.asOf.value, maxEventTime) + 1, Last: math.MaxInt64}) {
+func (q *storeQuery) readHistory(
+	snapshot *taskrunner.Snapshot, r storeRequest, key []byte, yield func(storeRow, error) bool,
+) {
+	for e, err := range snapshot.Scan(q.spec.history.name, taskrunner.Selection{
+		Key:   key,
+		First: min(r.asOf.value, maxEventTime) + 1,
+		Last:  math.MaxInt64,
+	}) {
 		row := storeRow{key: r.key.value}
 		value := None[any]()
 		if err == nil {

@@ -97,7 +97,8 @@ func TestQueryKeyValue(t *testing.T) {
 	GlobalTableSource(b, "global", serde.String, serde.String, Materialized("everywhere"))
 	left := TableSource(b, "left", serde.String, serde.String)
 	right := TableSource(b, "right", serde.String, serde.String)
-	JoinForeignKey(left, right, func(_, v string) (string, bool) { return v, true }, func(l, r string) string { return l + r }, Materialized("joined"))
+	JoinForeignKey(left, right, func(_, v string) (string, bool) { return v, true },
+		func(l, r string) string { return l + r }, Materialized("joined"))
 	s := newQueriedApp(t, b, "in", "global", "left", "right")
 	byKey := mustQuery(QueryKeyValue[string, int64](s.queried, "by-key"))
 	if _, _, err := byKey.Get("a"); !errors.Is(err, ErrStoreUnavailable) {
@@ -121,16 +122,19 @@ func TestQueryKeyValue(t *testing.T) {
 		m, _, err2 := custom.Get(key)
 		j, _, err3 := joined.Get(key)
 		g, _, err4 := global.Get(key)
-		checkText(t, "key "+key, fmt.Sprintf("%d %d %s %s, %v", n, m, j, g, errors.Join(err1, err2, err3, err4)), want+", <nil>")
+		checkText(t, "key "+key,
+			fmt.Sprintf("%d %d %s %s, %v", n, m, j, g, errors.Join(err1, err2, err3, err4)), want+", <nil>")
 	}
 	checkText(t, "a repartitioned key", fmt.Sprint(byLength.Get(1)), "4 true <nil>")
 	checkText(t, "an absent key", fmt.Sprint(byLength.Get(9)), "0 false <nil>")
-	checkText(t, "one partition", queryText(mustQuery(QueryKeyValue[string, int64](s.queried, "custom", InPartition(1))).All()), "")
+	checkText(t, "one partition",
+		queryText(mustQuery(QueryKeyValue[string, int64](s.queried, "custom", InPartition(1))).All()), "")
 
 	_, wrongType := QueryWindows[string, int64](s.queried, "by-key")
 	_, unknown := QueryKeyValue[string, int64](s.queried, "typo")
 	_, _, unversioned := byKey.GetAsOf("a", time.Now())
-	for want, got := range map[string]any{"use QueryKeyValue[string, int64]": wrongType, `"by-key" "by-length"`: unknown, "versioned store": unversioned,
+	for want, got := range map[string]any{"use QueryKeyValue[string, int64]": wrongType,
+		`"by-key" "by-length"`: unknown, "versioned store": unversioned,
 		"serde.SortedInt64": queryText(byLength.Range(0, 5))} {
 		if !strings.Contains(fmt.Sprint(got), want) {
 			t.Errorf("got %v, want an error with %s", got, want)
@@ -144,7 +148,8 @@ func TestQueriesSeeOnlyCommittedState(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	var during func()
-	stringSource(b, "in").GroupByKey().Count(Materialized("counts"), EmitEach()).ToStream().ForEach(func(string, int64) { during() })
+	stringSource(b, "in").GroupByKey().Count(Materialized("counts"),
+		EmitEach()).ToStream().ForEach(func(string, int64) { during() })
 	s := newQueriedApp(t, b, "in")
 	counts := mustQuery(QueryKeyValue[string, int64](s.queried, "counts"))
 	stale := mustQuery(QueryKeyValue[string, int64](s.queried, "counts", AllowStale()))
@@ -196,7 +201,8 @@ func TestQueryWindows(t *testing.T) {
 	keep := Retention(time.Hour)
 	emitted := make(map[string]map[Windowed[string]]int64)
 	for name, table := range map[string]Table[Windowed[string], int64]{
-		"hopping":  CountWindows(grouped, Hopping(30*time.Millisecond, 10*time.Millisecond, grace), Materialized("hopping"), keep),
+		"hopping": CountWindows(grouped, Hopping(30*time.Millisecond, 10*time.Millisecond, grace),
+			Materialized("hopping"), keep),
 		"sliding":  CountWindows(grouped, Sliding(20*time.Millisecond, grace), Materialized("sliding"), keep),
 		"sessions": CountSessions(grouped, Session(15*time.Millisecond, grace), Materialized("sessions"), keep),
 	} {
@@ -238,7 +244,8 @@ func TestQueryWindows(t *testing.T) {
 					text = append(text, fmt.Sprintf("%v=%d", w, windows[w]))
 				}
 			}
-			checkText(t, fmt.Sprintf("%s of %q from %d to %d", name, key, from, to), queryText(q.Fetch(key, timeOf(from), timeOf(to))), strings.Join(text, " "))
+			checkText(t, fmt.Sprintf("%s of %q from %d to %d", name, key, from, to),
+				queryText(q.Fetch(key, timeOf(from), timeOf(to))), strings.Join(text, " "))
 		}
 	}
 }

@@ -100,7 +100,9 @@ func TestRepartitionTopicIsPurged(t *testing.T) {
 // slowFetches lets the clock of a synctest bubble advance while an instance fetches.
 type slowFetches struct{ cluster.Cluster }
 
-func (f slowFetches) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (f slowFetches) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	<-time.After(10 * time.Millisecond)
 	return f.Cluster.Fetch(ctx, from, wait)
 }

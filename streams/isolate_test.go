@@ -64,7 +64,9 @@ func (p *scribblingProcessor) Process(c *listContext, r listRecord) error {
 	windowed, _, _ := p.windows.Get(r.Key, time.UnixMilli(0))
 	row, _, _ := p.view.Get(r.Key)
 	all := []intList{stored, windowed, row, r.Value}
-	for _, rows := range []iter.Seq2[streams.KeyValue[string, intList], error]{p.values.All(), p.view.All(), p.values.Range("a", "z")} {
+	for _, rows := range []iter.Seq2[streams.KeyValue[string, intList], error]{
+		p.values.All(), p.view.All(), p.values.Range("a", "z"),
+	} {
 		for row := range rows {
 			all = append(all, row.Value)
 		}
@@ -111,13 +113,17 @@ func scribbledTopology(s *scribbler) *streams.Builder {
 		streams.MapValues(in, s.one).ToTable(streams.Materialized("mapped")).ToStream(),
 		streams.Map(in, func(k string, v intList) (string, intList) { return k, s.concat(v) }),
 		streams.SelectKey(in, func(k string, v intList) string { s.concat(v); return k }),
-		streams.FlatMapValues(in, func(v intList) iter.Seq[intList] { return slices.Values([]intList{s.concat(v)}) }).ToTable(streams.Materialized("flat")).ToStream(),
+		streams.FlatMapValues(in,
+			func(v intList) iter.Seq[intList] { return slices.Values([]intList{s.concat(v)}) }).ToTable(
+			streams.Materialized("flat")).ToStream(),
 		streams.MapValues(byKey.Reduce(s.two).ToStream(), s.one),
 		streams.Aggregate(byKey, initial, s.add).WithValueSerde(lists).Filter(s.keep).ToStream(),
 		streams.Cogroup(byKey, s.add).Aggregate(initial).WithValueSerde(lists).ToStream(),
 		windowed(streams.ReduceWindows(byKey, streams.Hopping(4*time.Millisecond, 2*time.Millisecond), s.two)),
-		windowed(streams.AggregateWindows(byKey, streams.Sliding(2*time.Millisecond), initial, s.add).WithValueSerde(lists)),
-		windowed(streams.AggregateSessions(byKey, streams.Session(time.Second), initial, s.add, s.add).WithValueSerde(lists)),
+		windowed(streams.AggregateWindows(byKey, streams.Sliding(2*time.Millisecond), initial,
+			s.add).WithValueSerde(lists)),
+		windowed(streams.AggregateSessions(byKey, streams.Session(time.Second), initial, s.add,
+			s.add).WithValueSerde(lists)),
 		streams.MapTable(table, s.one).ToStream(),
 		streams.AggregateTable(regrouped, initial, s.add, s.add).WithValueSerde(lists).ToStream(),
 		streams.JoinTable(in, table, s.two), streams.Join(in, in, streams.Within(time.Second), s.two),
@@ -177,8 +183,11 @@ func TestUserCodeCannotChangeState(t *testing.T) {
 func TestSortingDownstreamOfAggregate(t *testing.T) {
 	for _, opts := range [][]streams.AggregateOption{nil, {streams.InPlace()}} {
 		b, lists := streams.NewBuilder().UseJSON(), serde.JSON[intList]()
-		last := streams.Aggregate(streams.Source(b, "in", serde.String, serde.Int64).GroupByKey(), func() intList { return nil },
-			func(_ string, n int64, last intList) intList { return append(last[max(0, len(last)-2):], int(n)) }, append(opts, streams.Materialized("last"))...).WithValueSerde(lists)
+		last := streams.Aggregate(streams.Source(b, "in", serde.String, serde.Int64).GroupByKey(), func() intList {
+			return nil
+		},
+			func(_ string, n int64, last intList) intList { return append(last[max(0, len(last)-2):], int(n)) },
+			append(opts, streams.Materialized("last"))...).WithValueSerde(lists)
 		streams.MapValues(last.ToStream(), func(v intList) intList { slices.Sort(v); return v }).To("out")
 		d := newDriver(t, b)
 		in := streamtest.Input(d, "in", serde.String, serde.Int64)

@@ -130,7 +130,8 @@ func (c *checkedTopic) takeTurn() bool {
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.
 func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	g := n.keyCheck.group
-	meetsOthers := (n.keyCheck.joined || n.keyCheck.merged) && (len(g.sources) > 1 || g.sources[0].source.pattern != nil)
+	meetsOthers := (n.keyCheck.joined || n.keyCheck.merged) &&
+		(len(g.sources) > 1 || g.sources[0].source.pattern != nil)
 	if !meetsOthers && len(n.keyCheck.queried) == 0 {
 		return nil
 	}
@@ -195,7 +196,9 @@ func (c *keyChecker) storedTopic(changelog string) *checkedTopic {
 	if slices.ContainsFunc(c.storeSources, func(n *node) bool { return n.source.skipKeyCheck }) {
 		return nil
 	}
-	at := slices.IndexFunc(c.storeSources, func(n *node) bool { return n.source.keys.valueType() == c.storeKeys.valueType() })
+	at := slices.IndexFunc(c.storeSources, func(n *node) bool {
+		return n.source.keys.valueType() == c.storeKeys.valueType()
+	})
 	source := c.storeSources[at]
 	switch {
 	case len(c.storeSources) == 1 && source.source.pattern == nil:

@@ -29,7 +29,8 @@ type misplacedKey struct {
 
 // explain returns an error with the cause and the remedy.
 func (k misplacedKey) explain(t *taskrunner.Task) error {
-	key := fmt.Sprintf("key %.100q at offset %d of %s-%d", fmt.Sprint(k.key), k.offset, k.topic.Topic, k.topic.Partition)
+	key := fmt.Sprintf("key %.100q at offset %d of %s-%d",
+		fmt.Sprint(k.key), k.offset, k.topic.Topic, k.topic.Partition)
 	if k.offset == storedKey {
 		key = fmt.Sprintf("stored key %.100q from %s-%d", fmt.Sprint(k.key), k.topic.Topic, k.topic.Partition)
 	}
@@ -56,7 +57,8 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 	switch {
 	case len(keys) == 0:
 	case k.offset != storedKey && !isEncodedAlike && !declared.isFunction():
-		return fmt.Sprintf("the producer encodes it as %.100q and the application as %.100q, so no Partitioner fits; %s",
+		return fmt.Sprintf("the producer encodes it as %.100q and the application as %.100q, "+
+			"so no Partitioner fits; %s",
 			keys[0], k.encoded, repartitionRemedy)
 	case isAsDeclared:
 		return "its producer encoded it differently than the application does now; " + repartitionRemedy
@@ -65,7 +67,8 @@ func (k misplacedKey) findCause(t *taskrunner.Task) string {
 			len(keys), hashes, optionFor(hashes))
 	case !declared.isFunction():
 		if n := declared.keyHash().FindOtherCount(keys, topic.Partition, topic.Partitions); n > 0 {
-			return fmt.Sprintf("the keys fit a topic of %d partitions, so partitions were added to it; %s", n, repartitionRemedy)
+			return fmt.Sprintf("the keys fit a topic of %d partitions, so partitions were added to it; %s",
+				n, repartitionRemedy)
 		}
 	}
 	return "no known partitioner fits; declare that of the producers with Partitioner, or " + repartitionRemedy

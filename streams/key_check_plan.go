@@ -136,7 +136,9 @@ func (g *keyGroup) chooseEncodings() {
 		return 0
 	}
 	encodings := make(map[reflect.Type]*keyEncoding)
-	for _, n := range slices.SortedStableFunc(slices.Values(g.sources), func(a, b *node) int { return rank(a) - rank(b) }) {
+	for _, n := range slices.SortedStableFunc(slices.Values(g.sources), func(a, b *node) int {
+		return rank(a) - rank(b)
+	}) {
 		keyType := n.source.keys.valueType()
 		e := encodings[keyType]
 		if e == nil {
@@ -202,7 +204,9 @@ func (n *node) findUncheckedSource() *node {
 		case at.isPlacedByKey():
 			return at
 		case !at.isKeyed() && !at.rekeyed:
-			pending = append(pending, selectNodes(at.parents, func(p *node) bool { return !slices.Contains(pending, p) })...)
+			pending = append(pending, selectNodes(at.parents, func(p *node) bool {
+				return !slices.Contains(pending, p)
+			})...)
 		}
 	}
 	return nil

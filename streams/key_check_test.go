@@ -64,7 +64,9 @@ func newKeyApp(t *testing.T, b *Builder) queriedApp {
 	s := queriedApp{testApp: newTestApp(t, b, keyPartitions, "a", "b", "out")}
 	s.queried = &App{topology: mustQuery(b.Build()), config: Config{ApplicationID: application}}
 	s.config.SessionTimeout = time.Hour
-	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} }
+	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
+		return taskrunner.FailureAction{Skip: true}
+	}
 	s.restartQueried()
 	return s
 }
@@ -265,7 +267,8 @@ func TestPartitionerChangedBetweenRuns(t *testing.T) {
 	t.Parallel()
 	build := func(declared SourceOption) *Builder {
 		b := NewBuilder()
-		meetings["stream-table"](stringSource(b, "a").Repartition(), Source(b, "b", serde.String, serde.String, declared))
+		meetings["stream-table"](stringSource(b, "a").Repartition(),
+			Source(b, "b", serde.String, serde.String, declared))
 		return b
 	}
 	s := newKeyApp(t, build(nil))
@@ -385,15 +388,19 @@ func TestJSONKeysOfOtherProducers(t *testing.T) {
 func TestRegistryKeysOfOtherProducers(t *testing.T) {
 	t.Parallel()
 	const ours = `{"type":"record","name":"Key","fields":[{"name":"id","type":"string"},{"name":"kind","type":"string"}]}`
-	withAttribute := func(name string) string { return strings.Replace(ours, `"fields"`, `"`+name+`":"Key","fields"`, 1) }
+	withAttribute := func(name string) string {
+		return strings.Replace(ours, `"fields"`, `"`+name+`":"Key","fields"`, 1)
+	}
 	for name, c := range map[string]struct {
 		schemas []string // of the producer, which uses each for an equal share of the keys
 		subject string
 		want    string
 	}{
-		"same ID":            {[]string{ours}, "b-key", ""},
-		"other ID":           {[]string{withAttribute("connect.name")}, "b-key", ""},
-		"two IDs":            {[]string{withAttribute("connect.name"), withAttribute("doc")}, "b-key", "call Repartition"},
+		"same ID":  {[]string{ours}, "b-key", ""},
+		"other ID": {[]string{withAttribute("connect.name")}, "b-key", ""},
+		"two IDs": {[]string{
+			withAttribute("connect.name"), withAttribute("doc"),
+		}, "b-key", "call Repartition"},
 		"same ID elsewhere":  {[]string{ours}, "elsewhere", ""},
 		"other ID elsewhere": {[]string{withAttribute("doc")}, "elsewhere", "call Repartition"},
 	} {

@@ -69,7 +69,11 @@ func newKeyLocator[K any](source *node, application string, shared *sync.Map) *k
 	encoding := source.source.encoding
 	unknown, _ := shared.LoadOrStore(encoding, new(unknownEncodings))
 	keys := bind(encoding.model)
-	l := &keyLocator[K]{partitioner: source.partitioner, keys: unboxSerde[K](keys), unknown: unknown.(*unknownEncodings)}
+	l := &keyLocator[K]{
+		partitioner: source.partitioner,
+		keys:        unboxSerde[K](keys),
+		unknown:     unknown.(*unknownEncodings),
+	}
 	// Closures of one function literal count as equal but may disagree, so all are held to the same one.
 	if model := encoding.model.partitioner; model.equal(l.partitioner) {
 		l.partitioner = model

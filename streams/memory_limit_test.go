@@ -33,13 +33,18 @@ var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, s
 		CountWindows(in.GroupByKey(), Sliding(millis(20), Grace(millis(30))), EmitFinal()).ToStream().To("out")
 	},
 	"final hopping windows": func(_ *Builder, in, _ Stream[string, string]) {
-		CountWindows(in.GroupByKey(), Hopping(millis(20), millis(5), Grace(millis(30))), EmitFinal()).ToStream().To("out")
+		CountWindows(in.GroupByKey(), Hopping(millis(20), millis(5), Grace(millis(30))),
+			EmitFinal()).ToStream().To("out")
 	},
 	"join": func(_ *Builder, in, other Stream[string, string]) {
-		Join(in, other, Between(millis(5), millis(25), Grace(millis(30))), func(a, b string) string { return a + b }).To("out")
+		Join(in, other, Between(millis(5), millis(25), Grace(millis(30))), func(a, b string) string {
+			return a + b
+		}).To("out")
 	},
 	"outer join": func(_ *Builder, in, other Stream[string, string]) {
-		OuterJoin(in, other, Between(millis(5), millis(25), Grace(millis(30))), func(a, b Opt[string]) string { return fmt.Sprint(a, b) }).To("out")
+		OuterJoin(in, other, Between(millis(5), millis(25), Grace(millis(30))), func(a, b Opt[string]) string {
+			return fmt.Sprint(a, b)
+		}).To("out")
 	},
 	"suppressed": func(_ *Builder, in, _ Stream[string, string]) {
 		in.ToTable(EmitEach()).Suppress(millis(40)).ToStream().To("out")
@@ -48,7 +53,8 @@ var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, s
 		in.ToTable(EmitEach()).Suppress(millis(40), MaxRecords(30)).ToStream().To("out")
 	},
 	"suppressed windows": func(_ *Builder, in, _ Stream[string, string]) {
-		SuppressUntilWindowCloses(CountWindows(in.GroupByKey(), Tumbling(millis(20), Grace(millis(30))), EmitEach())).ToStream().To("out")
+		SuppressUntilWindowCloses(CountWindows(in.GroupByKey(), Tumbling(millis(20), Grace(millis(30))),
+			EmitEach())).ToStream().To("out")
 	},
 }
 
@@ -78,7 +84,11 @@ func TestEvictionPreservesResults(t *testing.T) {
 					for i := range 60 {
 						for range r.IntN(12) {
 							at := moldau.Timestamp(i*4 + r.IntN(50))
-							s.send([]string{"in", "other"}[r.IntN(2)], 0, record.Record{Key: fmt.Append(nil, "key", r.IntN(40)), Value: fmt.Append(nil, i), Timestamp: at})
+							s.send([]string{"in", "other"}[r.IntN(2)], 0, record.Record{
+								Key:       fmt.Append(nil, "key", r.IntN(40)),
+								Value:     fmt.Append(nil, i),
+								Timestamp: at,
+							})
 						}
 						killRoll := r.IntN(12)
 						if mode == "in one commit" && i < 59 {
@@ -95,7 +105,8 @@ func TestEvictionPreservesResults(t *testing.T) {
 					}
 					s.checkStores()
 					for _, one := range s.read("out") {
-						outputs[mode] = append(outputs[mode], fmt.Sprintf("%x=%x@%d", one.Key, one.Value, one.Timestamp))
+						outputs[mode] = append(outputs[mode],
+							fmt.Sprintf("%x=%x@%d", one.Key, one.Value, one.Timestamp))
 					}
 				}
 				if len(outputs["large cache"]) < 20 {
@@ -107,8 +118,10 @@ func TestEvictionPreservesResults(t *testing.T) {
 						for n < min(len(have), len(want)) && have[n] == want[n] {
 							n++
 						}
-						t.Fatalf("seed %d, %s: %d records, want %d; from the %dth on\n%s\nwant\n%s", seed, mode, len(have), len(want), n,
-							strings.Join(have[n:min(n+5, len(have))], " "), strings.Join(want[n:min(n+5, len(want))], " "))
+						t.Fatalf("seed %d, %s: %d records, want %d; from the %dth on\n%s\nwant\n%s",
+							seed, mode, len(have), len(want), n,
+							strings.Join(have[n:min(n+5, len(have))], " "),
+							strings.Join(want[n:min(n+5, len(want))], " "))
 					}
 				}
 			}
@@ -128,10 +141,13 @@ func TestMemoryIsBounded(t *testing.T) {
 	)
 	for name, build := range map[string]func(b *Builder, in Stream[string, string]){
 		"sessions": func(_ *Builder, in Stream[string, string]) {
-			ReduceSessions(in.GroupByKey(), Session(millis(20)), func(_, v string) string { return v }, EmitFinal()).ToStream().To("out")
+			ReduceSessions(in.GroupByKey(), Session(millis(20)), func(_, v string) string { return v },
+				EmitFinal()).ToStream().To("out")
 		},
 		"join": func(b *Builder, in Stream[string, string]) {
-			OuterJoin(in, stringSource(b, "other"), Within(millis(20)), func(a, b Opt[string]) string { return "" }).To("out")
+			OuterJoin(in, stringSource(b, "other"), Within(millis(20)), func(a, b Opt[string]) string {
+				return ""
+			}).To("out")
 		},
 		"suppressed": func(_ *Builder, in Stream[string, string]) {
 			in.ToTable(EmitEach()).Suppress(millis(20)).ToStream().To("out")
@@ -151,13 +167,19 @@ func TestMemoryIsBounded(t *testing.T) {
 		for i := range rounds {
 			in := record.NewBuilder(0)
 			for n := range perRound { // one timestamp, so that nothing expires
-				in.Add(record.Record{Key: fmt.Append(nil, "key", i*perRound+n), Value: bytes.Repeat([]byte{'v'}, valueSize), Timestamp: 1})
+				in.Add(record.Record{
+					Key:       fmt.Append(nil, "key", i*perRound+n),
+					Value:     bytes.Repeat([]byte{'v'}, valueSize),
+					Timestamp: 1,
+				})
 			}
 			batch, err := in.Build(nil)
 			if err != nil {
 				t.Fatal(err)
 			}
-			if _, err := s.cluster.Produce(t.Context(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: "in"}, Records: batch}}); err != nil {
+			if _, err := s.cluster.Produce(t.Context(), "", []cluster.Batch{
+				{TopicPartition: moldau.TopicPartition{Topic: "in"}, Records: batch},
+			}); err != nil {
 				t.Fatal(err)
 			}
 			s.processAll()
@@ -184,14 +206,20 @@ func TestExpiredKeysAreEvicted(t *testing.T) {
 	}
 	const rounds = 1000
 	b := NewBuilder()
-	Join(stringSource(b, "in"), stringSource(b, "other"), Within(millis(20)), func(a, b string) string { return "" }).To("out")
+	Join(stringSource(b, "in"), stringSource(b, "other"), Within(millis(20)), func(a, b string) string {
+		return ""
+	}).To("out")
 	s := newTestApp(t, b, 1, "in", "other", "out")
 	r := rand.New(rand.NewPCG(1, 0))
 	keys := 0
 	early := 0
 	for i := range rounds {
 		for range []int{10, 400}[r.IntN(2)] { // commits differ in size
-			one := record.Record{Key: fmt.Append(nil, "key", keys), Value: []byte("v"), Timestamp: moldau.Timestamp(10 * i)}
+			one := record.Record{
+				Key:       fmt.Append(nil, "key", keys),
+				Value:     []byte("v"),
+				Timestamp: moldau.Timestamp(10 * i),
+			}
 			s.send("in", 0, one)
 			s.send("other", 0, one)
 			keys++

@@ -55,7 +55,9 @@ func TestMetrics(t *testing.T) {
 	CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), Materialized("w"), Named("count"))
 	in.To("out")
 	s := newTestApp(t, b, 2, "in", "out")
-	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction { return taskrunner.FailureAction{Skip: true} }
+	s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
+		return taskrunner.FailureAction{Skip: true}
+	}
 	var paused atomic.Bool
 	s.config.Paused = &paused
 	s.restart()
@@ -74,10 +76,13 @@ func TestMetrics(t *testing.T) {
 	send("b", "bad", 27)
 	s.processAll()
 	s.expectMetrics(map[string]float64{
-		"tasks": 2, "processed_records_total 0_1": 5, "lag_records in 1 0_1": 0, "lag_records in 0 0_0": 0, "partition_time_seconds in 1 0_1": 0.027,
-		"produced_records_total out": 4, "produced_records_total app-w-changelog": 2, "commits_total": 4, "watermark_seconds 0_1 count": 0.027,
+		"tasks": 2, "processed_records_total 0_1": 5, "lag_records in 1 0_1": 0,
+		"lag_records in 0 0_0": 0, "partition_time_seconds in 1 0_1": 0.027,
+		"produced_records_total out": 4, "produced_records_total app-w-changelog": 2, "commits_total": 4,
+		"watermark_seconds 0_1 count":      0.027,
 		"rollbacks_total":                  0,
-		"dropped_records_total count late": 1, "dropped_records_total count null_key": 1, "dropped_records_total a function failed": 1,
+		"dropped_records_total count late": 1, "dropped_records_total count null_key": 1,
+		"dropped_records_total a function failed": 1,
 	})
 
 	paused.Store(true)
@@ -104,18 +109,26 @@ func TestJoinMetrics(t *testing.T) {
 	b := NewBuilder()
 	in, both := stringSource(b, "in"), func(v, row string) string { return v + row }
 	JoinTable(in, stringSource(b, "rows").ToTable(), both, Named("inner")).To("out")
-	LeftJoinTable(in, stringSource(b, "others").ToTable(), func(v string, _ Opt[string]) string { return v }, Named("left")).To("out")
-	JoinGlobal(in, GlobalTableSource(b, "everywhere", serde.String, serde.String), valueAsKey, both, Named("global")).To("out")
+	LeftJoinTable(in, stringSource(b, "others").ToTable(),
+		func(v string, _ Opt[string]) string { return v }, Named("left")).To("out")
+	JoinGlobal(in, GlobalTableSource(b, "everywhere", serde.String, serde.String), valueAsKey, both,
+		Named("global")).To("out")
 	s := newTestApp(t, b, 1, "in", "rows", "others", "everywhere", "out")
 	s.send("rows", 0, record.Record{Key: []byte("a"), Value: []byte("x")})
 	s.send("everywhere", 0, record.Record{Key: []byte("v"), Value: []byte("x")})
-	for _, r := range []record.Record{{Key: []byte("a"), Value: []byte("v")}, {Key: []byte("b"), Value: []byte("v")}, {Key: []byte("c"), Value: []byte("w")}, {Value: []byte("w")}} {
+	for _, r := range []record.Record{
+		{Key: []byte("a"), Value: []byte("v")},
+		{Key: []byte("b"), Value: []byte("v")},
+		{Key: []byte("c"), Value: []byte("w")},
+		{Value: []byte("w")},
+	} {
 		r.Timestamp = 1
 		s.send("in", 0, r)
 	}
 	s.processAll()
 	s.expectMetrics(map[string]float64{
-		"dropped_records_total inner no_match": 2, "dropped_records_total inner null_key": 1, "dropped_records_total left no_match": 0,
+		"dropped_records_total inner no_match": 2, "dropped_records_total inner null_key": 1,
+		"dropped_records_total left no_match":   0,
 		"dropped_records_total global no_match": 2, "produced_records_total out": 1 + 4 + 2,
 	})
 }
@@ -143,10 +156,17 @@ func TestDroppedRecordsAreLoggedOnce(t *testing.T) {
 		s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("v"), Timestamp: at})
 	}
 	s.processAll()
-	s.expectMetrics(map[string]float64{"dropped_records_total windows late": 2, "dropped_records_total sliding late": 2, "dropped_records_total sessions late": 2})
+	s.expectMetrics(map[string]float64{
+		"dropped_records_total windows late":  2,
+		"dropped_records_total sliding late":  2,
+		"dropped_records_total sessions late": 2,
+	})
 	slices.Sort(logs)
-	if len(logs) != 4 || !strings.Contains(logs[0], "operator=sessions ") || !strings.Contains(logs[1], "operator=sliding ") ||
-		!strings.Contains(logs[2], `operator=table reason=no matching row in the table: key "a" at 1970-01-01T00:00:00.005Z`) || !strings.Contains(logs[3], "streams.Grace") {
+	if len(logs) != 4 || !strings.Contains(logs[0], "operator=sessions ") ||
+		!strings.Contains(logs[1], "operator=sliding ") ||
+		!strings.Contains(logs[2],
+			`operator=table reason=no matching row in the table: key "a" at 1970-01-01T00:00:00.005Z`) ||
+		!strings.Contains(logs[3], "streams.Grace") {
 		t.Errorf("unexpected logs:\n%s", strings.Join(logs, "\n"))
 	}
 }

@@ -69,7 +69,10 @@ func TestForwardWithoutTimestamp(t *testing.T) {
 
 func TestDefaultSerdeOfInt(t *testing.T) {
 	t.Parallel()
-	for want, b := range map[string]*Builder{"\x00\x00\x00\x00\x00\x00\x00\x02": NewBuilder(), "2": NewBuilder().UseJSON()} {
+	for want, b := range map[string]*Builder{
+		"\x00\x00\x00\x00\x00\x00\x00\x02": NewBuilder(),
+		"2":                                NewBuilder().UseJSON(),
+	} {
 		MapValues(stringSource(b, "in"), func(v string) int { return len(v) }).To("out")
 		s := newTestApp(t, b, 1, "in", "out")
 		s.sendAll("in", "k=ab@1")
@@ -86,7 +89,8 @@ func TestBuildRejectsInvalidNames(t *testing.T) {
 		func(s Stream[string, string]) { s.GroupByKey().Count(Materialized("a b")) },
 		func(s Stream[string, string]) { s.Repartition(Named("a b")) },
 		func(s Stream[string, string]) {
-			Process(s, func() Processor[string, string, string, string] { return rebuilder{} }, WithStores(NewKeyValueStore("a b", serde.String, serde.String)))
+			Process(s, func() Processor[string, string, string, string] { return rebuilder{} },
+				WithStores(NewKeyValueStore("a b", serde.String, serde.String)))
 		},
 	} {
 		b := NewBuilder()
@@ -101,7 +105,11 @@ func TestBuildRejectsInvalidNames(t *testing.T) {
 // Each instance would take the endpoints of all others for its own.
 func TestQueryEndpointNeedsHost(t *testing.T) {
 	t.Parallel()
-	_, err := New(nil, Config{ApplicationID: "app", Brokers: []string{"broker:9092"}, QueryEndpoint: "http://:8080/query"})
+	_, err := New(nil, Config{
+		ApplicationID: "app",
+		Brokers:       []string{"broker:9092"},
+		QueryEndpoint: "http://:8080/query",
+	})
 	if err == nil || !strings.Contains(err.Error(), "QueryEndpoint") {
 		t.Error(err)
 	}

@@ -14,11 +14,15 @@ import (
 func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 	add := func(n *node, name string) {
 		generated := taskrunner.GeneratedPrefix(name)
-		if generated == "" || slices.ContainsFunc(names, func(other taskrunner.Name) bool { return other.Name == name }) {
+		if generated == "" || slices.ContainsFunc(names, func(other taskrunner.Name) bool {
+			return other.Name == name
+		}) {
 			return
 		}
 		entry := taskrunner.Name{Name: name, Explicit: !t.generated[generated]}
-		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node { return n.parents }), "\n"))
+		entry.From = hash(strings.Join(t.reachableTopics(n, sourceNode, func(n *node) []*node {
+			return n.parents
+		}), "\n"))
 		for _, topic := range t.reachableTopics(n, sinkNode, func(n *node) []*node { return n.children }) {
 			entry.To |= 1 << (hash(topic) % 32)
 		}

@@ -24,18 +24,22 @@ func TestShiftedGeneratedNames(t *testing.T) {
 		want       string // substring of the error
 	}{
 		"the same": {newVersion: func(b *Builder) { count(b, "in", "out") }},
-		"operator inserted upstream": {want: first + ` is now KSTREAM-AGGREGATE-STATE-STORE-0000000003 (keep it with streams.Materialized("` + first + `"))`,
+		"operator inserted upstream": {want: first +
+			` is now KSTREAM-AGGREGATE-STATE-STORE-0000000003 (keep it with streams.Materialized("` + first + `"))`,
 			newVersion: func(b *Builder) {
-				GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count().ToStream().To("out")
+				GroupBy(stringSource(b, "in").Filter(matchAll),
+					func(_, v string) string { return v }).Count().ToStream().To("out")
 			}},
 		"operator inserted upstream, different output": {
 			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000003",
 			newVersion: func(b *Builder) {
-				GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count().ToStream().To("others")
+				GroupBy(stringSource(b, "in").Filter(matchAll),
+					func(_, v string) string { return v }).Count().ToStream().To("others")
 			},
 		},
 		"operator inserted upstream, old name pinned": {newVersion: func(b *Builder) {
-			GroupBy(stringSource(b, "in").Filter(matchAll), func(_, v string) string { return v }).Count(Materialized(first)).ToStream().To("out")
+			GroupBy(stringSource(b, "in").Filter(matchAll),
+				func(_, v string) string { return v }).Count(Materialized(first)).ToStream().To("out")
 		}},
 		"store given a name": {newVersion: func(b *Builder) { count(b, "in", "out", Materialized("counts")) }},
 		"count of another topic added first": {
@@ -56,15 +60,24 @@ func TestShiftedGeneratedNames(t *testing.T) {
 		"second input merged": {
 			want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000004",
 			newVersion: func(b *Builder) {
-				GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")), func(_, v string) string { return v }).Count().ToStream().To("out")
+				GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")),
+					func(_, v string) string { return v }).Count().ToStream().To("out")
 			},
 		},
 		"second input merged, no output": {want: first + " is now KSTREAM-AGGREGATE-STATE-STORE-0000000004",
-			oldVersion: func(b *Builder) { GroupBy(stringSource(b, "in"), func(_, v string) string { return v }).Count() },
+			oldVersion: func(b *Builder) {
+				GroupBy(stringSource(b, "in"), func(_, v string) string { return v }).Count()
+			},
 			newVersion: func(b *Builder) {
-				GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")), func(_, v string) string { return v }).Count()
+				GroupBy(stringSource(b, "in").Merge(stringSource(b, "other")), func(_, v string) string {
+					return v
+				}).Count()
 			}},
-		"input replaced": {want: first + " now has different source topics", newVersion: func(b *Builder) { count(b, "other", "out") }},
+		"input replaced": {want: first + " now has different source topics", newVersion: func(
+			b *Builder,
+		) {
+			count(b, "other", "out")
+		}},
 		"operators appended": {newVersion: func(b *Builder) {
 			in := stringSource(b, "in")
 			changes := GroupBy(in, func(_, v string) string { return v }).Count().ToStream()
@@ -74,7 +87,8 @@ func TestShiftedGeneratedNames(t *testing.T) {
 			count(b, "other", "others")
 		}},
 		"equivalent operator substituted": {newVersion: func(b *Builder) {
-			SelectKey(stringSource(b, "in"), func(_, v string) string { return v }).GroupByKey().Count().ToStream().To("others")
+			SelectKey(stringSource(b, "in"),
+				func(_, v string) string { return v }).GroupByKey().Count().ToStream().To("others")
 		}},
 		"aggregation removed": {newVersion: func(b *Builder) { stringSource(b, "in").To("out") }},
 	} {
@@ -97,7 +111,8 @@ func TestShiftedGeneratedNames(t *testing.T) {
 			config := s.config
 			config.InstanceID, config.Engine = "new", state.NewMemory()
 			err = taskrunner.New(s.cluster, topology.Plan(), config).StartManual(t.Context())
-			if (c.want == "" && err != nil) || (c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
+			if (c.want == "" && err != nil) ||
+				(c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want))) {
 				t.Errorf("startup returned %v, want %q", err, c.want)
 			}
 			if c.want == "" || c.oldVersion != nil {

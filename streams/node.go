@@ -11,23 +11,24 @@ import (
 // node is an operator in the topology graph. Describe prints nodes, and sub-topologies consist of
 // them. The record handlers are attached to the nodeOutput of each parent.
 type node struct {
-	name            string
-	kind            nodeKind
-	topic           string // of a source or sink
-	internal        bool   // topic is internal and prefixed with the application ID
-	partitions      int32  // of an internal topic; 0 inherits the upstream count
-	parents         []*node
-	children        []*node
-	stores          []*storeSpec
-	grace           *moldau.Timestamp        // time from the end of its windows until they close
-	openFor         moldau.Timestamp         // maximum time from a window's last record until it closes
-	maxDelay        moldau.Timestamp         // how far its output may lag behind its stream time
-	zonedWindows    *Windows                 // its windows, if their length depends on a time zone or the calendar
-	awaitsWindows   bool                     // it holds each row until the row's window closes
-	expiresRows     bool                     // a table that deletes its rows by event time
-	joinedWith      []*node                  // join inputs other than the parents
-	partitioner     *partitioner             // of a source's topic or an external sink; nil for murmur2
-	openRouter      any                      // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
+	name          string
+	kind          nodeKind
+	topic         string // of a source or sink
+	internal      bool   // topic is internal and prefixed with the application ID
+	partitions    int32  // of an internal topic; 0 inherits the upstream count
+	parents       []*node
+	children      []*node
+	stores        []*storeSpec
+	grace         *moldau.Timestamp // time from the end of its windows until they close
+	openFor       moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxDelay      moldau.Timestamp  // how far its output may lag behind its stream time
+	zonedWindows  *Windows          // its windows, if their length depends on a time zone or the calendar
+	awaitsWindows bool              // it holds each row until the row's window closes
+	expiresRows   bool              // a table that deletes its rows by event time
+	joinedWith    []*node           // join inputs other than the parents
+	partitioner   *partitioner      // of a source's topic or an external sink; nil for murmur2
+	// a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
+	openRouter      any
 	onOpen          []func(*taskrunner.Task) // called before a processor is created
 	addView         func()                   // gives a join a delayedView of its table; nil for other nodes
 	viewStore       *storeSpec               // of that view; nil if the join reads the table itself

@@ -54,7 +54,9 @@ func (o *nodeOutput[K, V]) openChildren(t *taskrunner.Task) func(*Record[K, V]) 
 
 // oncePerTask wraps the open function of a node with several parents, such as a merge, so that all
 // parents in a task share one handler.
-func oncePerTask[K, V any](n *node, open func(*taskrunner.Task) func(*Record[K, V])) func(*taskrunner.Task) func(*Record[K, V]) {
+func oncePerTask[K, V any](
+	n *node, open func(*taskrunner.Task) func(*Record[K, V]),
+) func(*taskrunner.Task) func(*Record[K, V]) {
 	return func(t *taskrunner.Task) func(*Record[K, V]) {
 		return taskrunner.Once(t, n, func() func(*Record[K, V]) { return open(t) })
 	}

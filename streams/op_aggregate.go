@@ -22,13 +22,17 @@ func (g GroupedStream[K, V]) Reduce(f func(sum, next V) V, opts ...AggregateOpti
 // Aggregate folds the values of each key into an aggregate that starts as initializer(). f returns
 // the new aggregate. Records with a null key or value are dropped. If A has no default serde, call
 // WithValueSerde on the result.
-func Aggregate[K, V, A any](g GroupedStream[K, V], initializer func() A, f func(K, V, A) A, opts ...AggregateOption) Table[K, A] {
+func Aggregate[K, V, A any](
+	g GroupedStream[K, V], initializer func() A, f func(K, V, A) A, opts ...AggregateOption,
+) Table[K, A] {
 	return aggregate(g, "KSTREAM-AGGREGATE-", nil, aggregator(initializer, f), opts)
 }
 
 // AggregateOpt is like Aggregate, but f may return None to delete the row, as when an open order is
 // closed. The next record for that key starts again from initializer() (S-11).
-func AggregateOpt[K, V, A any](g GroupedStream[K, V], initializer func() A, f func(K, V, A) Opt[A], opts ...AggregateOption) Table[K, A] {
+func AggregateOpt[K, V, A any](
+	g GroupedStream[K, V], initializer func() A, f func(K, V, A) Opt[A], opts ...AggregateOption,
+) Table[K, A] {
 	return aggregate(g, "KSTREAM-AGGREGATE-", nil, optAggregator(initializer, f), opts)
 }
 
@@ -61,7 +65,13 @@ func optAggregator[K, V, A any](initializer func() A, f func(K, V, A) Opt[A]) fu
 // aggregate builds a non-windowed aggregation. f receives the key's current aggregate, and a result
 // of None deletes the row. Records with a null key or value are dropped (S-10, S-33). A row's
 // timestamp is the highest timestamp of its records (S-13).
-func aggregate[K, V, A any](g aggregable[K, V], prefix string, values serde.Serde[A], f func(K, V, Opt[A]) Opt[A], opts []AggregateOption) Table[K, A] {
+func aggregate[K, V, A any](
+	g aggregable[K, V],
+	prefix string,
+	values serde.Serde[A],
+	f func(K, V, Opt[A]) Opt[A],
+	opts []AggregateOption,
+) Table[K, A] {
 	b := g.builder()
 	o := parseOptions(opts)
 	f = isolateAggregator(f, o)

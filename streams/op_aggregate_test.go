@@ -55,7 +55,8 @@ func TestAggregateInPlace(t *testing.T) {
 		}, EmitEach()).WithValueSerde(serde.JSON[[]string]())
 	firsts := GroupTable(words, func(_ string, all []string) (string, string) { return all[0], strings.Join(all, "") })
 	add := func(sum, v string) string { return sum + "+" + v }
-	firsts.Reduce(add, func(sum, v string) string { return strings.Replace(sum, v, "-", 1) }, EmitEach()).ToStream().To("out")
+	firsts.Reduce(add, func(sum, v string) string { return strings.Replace(sum, v, "-", 1) },
+		EmitEach()).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for _, input := range []string{"k=c@1", "k=b@2", "k=a@3"} {
 		s.send("in", 0, parseRecord(input))
@@ -93,7 +94,9 @@ func TestAggregateOpt(t *testing.T) {
 			return AggregateOpt(s.GroupByKey(), start, add, EmitEach())
 		}, "a=x@9 a=end@3 a=z@2 b=end@4", "a=ix@9 a=-@9 a=iz@2 b=-@4"},
 		"a table": {func(s Stream[string, string]) Table[string, string] {
-			byValue := GroupTable(s.ToTable(Materialized("rows"), EmitEach()), func(k, v string) (string, string) { return v, k })
+			byValue := GroupTable(s.ToTable(Materialized("rows"), EmitEach()), func(k, v string) (string, string) {
+				return v, k
+			})
 			return AggregateTableOpt(byValue, start, add, subtract, EmitEach())
 		}, "a=x@9 b=x@9 a=y@9 b=-@9 a=y@9 b=x@3", "x=ia@9 x=iab@9 x=ib@9 y=ia@9 x=-@9 y=ia@9 x=ib@3"},
 	} {

@@ -18,7 +18,12 @@ import (
 // completes the calls in flight before each record of that input. If it is also updated by the same
 // input, or if it holds Timers, calls do not overlap. Put Repartition after AsyncMapValues to avoid
 // both.
-func AsyncMapValues[K, V, W any](s Stream[K, V], concurrency int, f func(ctx context.Context, key K, value V) (W, error), opts ...CallOption) Stream[K, W] {
+func AsyncMapValues[K, V, W any](
+	s Stream[K, V],
+	concurrency int,
+	f func(ctx context.Context, key K, value V) (W, error),
+	opts ...CallOption,
+) Stream[K, W] {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, "KSTREAM-MAPVALUES-", o)
 	call := newFallibleCall(s.b, f, o)
@@ -82,7 +87,13 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	c := &asyncCall[K, W]{
 		SuspendedRecord: m.task.Suspend(),
 		done:            make(chan struct{}),
-		out:             Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: copyHeaders(r.Headers), NullKey: r.NullKey, NullValue: r.NullValue},
+		out: Record[K, W]{
+			Key:       r.Key,
+			Timestamp: r.Timestamp,
+			Headers:   copyHeaders(r.Headers),
+			NullKey:   r.NullKey,
+			NullValue: r.NullValue,
+		},
 	}
 	if !r.NullKey && !r.NullValue {
 		key, err := m.keys.Append(nil, r.Key)
@@ -181,7 +192,9 @@ func orderAsyncNodes(nodes []*node) {
 			if (len(n.stores) == 0 && !n.internal) || !slices.Contains(n.ancestors(nil), async) {
 				continue
 			}
-			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.timers })
+			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {
+				return s.timers
+			})
 			for _, source := range competingSources(nodes, n, async) {
 				source.source.drainFirst = true
 				async.synchronous = async.synchronous || slices.Contains(async.ancestors(nil), source)
@@ -194,7 +207,9 @@ func orderAsyncNodes(nodes []*node) {
 // without passing through async.
 func competingSources(nodes []*node, n, async *node) (sources []*node) {
 	for _, other := range nodes {
-		if other != n && !slices.ContainsFunc(other.stores, func(s *storeSpec) bool { return slices.Contains(n.stores, s) }) {
+		if other != n && !slices.ContainsFunc(other.stores, func(s *storeSpec) bool {
+			return slices.Contains(n.stores, s)
+		}) {
 			continue
 		}
 		for _, ancestor := range other.ancestors(async) {

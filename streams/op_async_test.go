@@ -126,7 +126,10 @@ func TestAsyncBeforeJoin(t *testing.T) {
 				rows = stringSource(b, tableTopic)
 			}
 			table := rows.ToTable()
-			slow := AsyncMapValues(in, 8, func(_ context.Context, _, v string) (string, error) { time.Sleep(time.Second); return v, nil })
+			slow := AsyncMapValues(in, 8, func(_ context.Context, _, v string) (string, error) {
+				time.Sleep(time.Second)
+				return v, nil
+			})
 			JoinTable(slow, table, func(v, row string) string { return v + ":" + row }).To("out")
 			s := newTestApp(t, b, 1, "in", "table", "out")
 			for i := range 7 {
@@ -142,7 +145,8 @@ func TestAsyncBeforeJoin(t *testing.T) {
 
 func TestAsyncBuildErrors(t *testing.T) {
 	b := NewBuilder()
-	AsyncMapValues(stringSource(b, "in"), 0, func(context.Context, string, string) (string, error) { return "", nil }, Retries(-1))
+	AsyncMapValues(stringSource(b, "in"), 0,
+		func(context.Context, string, string) (string, error) { return "", nil }, Retries(-1))
 	_, err := b.Build()
 	if err == nil || !strings.Contains(err.Error(), "at least 1") || !strings.Contains(err.Error(), "negative") {
 		t.Errorf("Build returned %v", err)

@@ -49,14 +49,20 @@ func (c CogroupedStream[K, A]) Aggregate(initializer func() A, opts ...Aggregate
 }
 
 // AggregateWindows is like Aggregate, per key and window. All inputs share one stream time.
-func (c CogroupedStream[K, A]) AggregateWindows(w Windows, initializer func() A, opts ...WindowCogroupOption) Table[Windowed[K], A] {
-	return aggregateWindows(c, w, cogroupPrefix, nil, false, aggregator(initializer, applyAggregator[K, A]), parseOptions(opts))
+func (c CogroupedStream[K, A]) AggregateWindows(
+	w Windows, initializer func() A, opts ...WindowCogroupOption,
+) Table[Windowed[K], A] {
+	return aggregateWindows(c, w, cogroupPrefix, nil, false,
+		aggregator(initializer, applyAggregator[K, A]), parseOptions(opts))
 }
 
 // AggregateSessions is like Aggregate, per key and session. Records of all inputs form the sessions
 // together. See the function [AggregateSessions] for merge.
-func (c CogroupedStream[K, A]) AggregateSessions(w SessionWindows, initializer func() A, merge func(K, A, A) A, opts ...WindowCogroupOption) Table[Windowed[K], A] {
-	return aggregateSessions(c, w, cogroupPrefix, nil, false, aggregator(initializer, applyAggregator[K, A]), sessionMerger(initializer, merge), parseOptions(opts))
+func (c CogroupedStream[K, A]) AggregateSessions(
+	w SessionWindows, initializer func() A, merge func(K, A, A) A, opts ...WindowCogroupOption,
+) Table[Windowed[K], A] {
+	return aggregateSessions(c, w, cogroupPrefix, nil, false,
+		aggregator(initializer, applyAggregator[K, A]), sessionMerger(initializer, merge), parseOptions(opts))
 }
 
 const cogroupPrefix = "COGROUPKSTREAM-AGGREGATE-"

@@ -77,9 +77,11 @@ func TestCogroupInWindows(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	all := activityCogroup(b)
-	all.AggregateWindows(streams.Tumbling(10*time.Millisecond), emptyString, streams.EmitFinal()).ToStream().To("windows")
+	all.AggregateWindows(streams.Tumbling(10*time.Millisecond), emptyString,
+		streams.EmitFinal()).ToStream().To("windows")
 	merge := func(_, a, b string) string { return a + b }
-	all.AggregateSessions(streams.Session(5*time.Millisecond), emptyString, merge, streams.EmitFinal()).ToStream().To("sessions")
+	all.AggregateSessions(streams.Session(5*time.Millisecond), emptyString, merge,
+		streams.EmitFinal()).ToStream().To("sessions")
 	d := streamtest.New(t, mustBuild(t, b))
 	clicks := streamtest.Input(d, "clicks", serde.String, serde.String)
 	orders := streamtest.Input(d, "orders", serde.Int64, serde.Int64)
@@ -93,7 +95,8 @@ func TestCogroupInWindows(t *testing.T) {
 	orders.SendAt(at(6), 1, 4) // late for the cogroup, but not within orders
 	d.Advance(0)
 	clicks.SendAt(at(60), "user1", "end")
-	windows := streamtest.Output(d, "windows", streams.TimeWindowedSerde(serde.String, streams.Tumbling(10*time.Millisecond)), serde.String)
+	windows := streamtest.Output(d, "windows",
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(10*time.Millisecond)), serde.String)
 	sessions := streamtest.Output(d, "sessions", streams.SessionWindowedSerde(serde.String), serde.String)
 	for _, c := range []struct {
 		out  *streamtest.OutputTopic[streams.Windowed[string], string]

@@ -23,7 +23,8 @@ func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...Deduplicate
 		s = s.repartition(name, generated, 0)
 		s.out.node.keepNullKeys = true
 	}
-	return deduplicate(s, name, requireSerde(s.b, s.keys, "keys"), func(r *Record[K, V]) Opt[K] { return Opt[K]{r.Key, !r.NullKey && !r.NullValue} }, within, o)
+	return deduplicate(s, name, requireSerde(s.b, s.keys, "keys"),
+		func(r *Record[K, V]) Opt[K] { return Opt[K]{r.Key, !r.NullKey && !r.NullValue} }, within, o)
 }
 
 // Deduplicate is like DeduplicateByKey for the ID that id returns, whatever the keys are. The ID's
@@ -32,7 +33,9 @@ func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...Deduplicate
 // The records pass through a repartition topic that is partitioned by ID. They keep their keys, but
 // records with one key and different IDs can be reordered. To keep their order, make the ID the key
 // at the producer and use DeduplicateByKey.
-func Deduplicate[K, V, I any](s Stream[K, V], id func(K, V) I, within time.Duration, opts ...DeduplicateOption) Stream[K, V] {
+func Deduplicate[K, V, I any](
+	s Stream[K, V], id func(K, V) I, within time.Duration, opts ...DeduplicateOption,
+) Stream[K, V] {
 	b := s.b
 	o := parseOptions(opts)
 	name, generated := b.deduplicateName(o)
@@ -79,7 +82,14 @@ func (b *Builder) sinkOf(source *node) *node {
 
 // deduplicate adds the node that drops the duplicates of s, which is partitioned by ID. Records for
 // which idOf returns None are forwarded.
-func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], idOf func(*Record[K, V]) Opt[I], interval time.Duration, o *options) Stream[K, V] {
+func deduplicate[K, V, I any](
+	s Stream[K, V],
+	store string,
+	ids serde.Serde[I],
+	idOf func(*Record[K, V]) Opt[I],
+	interval time.Duration,
+	o *options,
+) Stream[K, V] {
 	b := s.b
 	within := milliseconds(interval)
 	grace := milliseconds(o.grace.value)
@@ -87,7 +97,12 @@ func deduplicate[K, V, I any](s Stream[K, V], store string, ids serde.Serde[I], 
 		b.addError("the interval and the grace period of a deduplication must not be negative")
 	}
 	n := b.addNode(processorNode, "KSTREAM-DEDUPLICATE-", o)
-	spec := &storeSpec{name: store, changelog: !o.loggingDisabled, keySuffixSize: windowSuffixSize, segmentInterval: max(within+grace, 1)}
+	spec := &storeSpec{
+		name:            store,
+		changelog:       !o.loggingDisabled,
+		keySuffixSize:   windowSuffixSize,
+		segmentInterval: max(within+grace, 1),
+	}
 	b.addStore(n, setStoreFormat(spec, idsLayoutName, ids, serde.Bool))
 	to := newStream(b, n, s.keys, s.values, s.repartitionRequired)
 	lateOutput := addLateOutput(n, s, o.late[leftSide])

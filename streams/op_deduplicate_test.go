@@ -28,7 +28,9 @@ func TestDeduplicateByKeyEqualsModel(t *testing.T) {
 			one := textAt(key, value, at)
 			if one.NullValue {
 				want = append(want, one.String())
-			} else if !slices.ContainsFunc(forwarded[key], func(other int) bool { return max(at-other, other-at) <= within }) {
+			} else if !slices.ContainsFunc(forwarded[key], func(other int) bool {
+				return max(at-other, other-at) <= within
+			}) {
 				want, forwarded[key] = append(want, one.String()), append(forwarded[key], at)
 			}
 			in.SendRecord(one)
@@ -42,7 +44,8 @@ func TestDeduplicateByKeyEqualsModel(t *testing.T) {
 func TestDeduplicateAcrossPartitions(t *testing.T) {
 	t.Parallel()
 	r, b := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder()
-	streams.Deduplicate(textSource(b, "in"), func(_, v string) string { return v }, ms(50), streams.Grace(ms(50))).To("out")
+	streams.Deduplicate(textSource(b, "in"), func(_, v string) string { return v }, ms(50),
+		streams.Grace(ms(50))).To("out")
 	d := startDriver(t, b, streamtest.Partitions(3))
 	in := textInput(d, "in")
 	var want, got []string

@@ -28,7 +28,12 @@ func GroupBy[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...GroupOption) G
 	if o.name != "" {
 		named = append(named, Named(o.name))
 	}
-	return GroupedStream[L, V]{stream: SelectKey(s, f, named...), name: o.name, partitions: o.partitions, repartitioned: new(Stream[L, V])}
+	return GroupedStream[L, V]{
+		stream:        SelectKey(s, f, named...),
+		name:          o.name,
+		partitions:    o.partitions,
+		repartitioned: new(Stream[L, V]),
+	}
 }
 
 // WithKeySerde sets the serde of the keys in the repartition topic and the state stores.
@@ -70,7 +75,9 @@ func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"
-	names := [3]string{b.generateName("KSTREAM-SINK-"), b.generateName("KSTREAM-FILTER-"), b.generateName("KSTREAM-SOURCE-")}
+	names := [3]string{
+		b.generateName("KSTREAM-SINK-"), b.generateName("KSTREAM-FILTER-"), b.generateName("KSTREAM-SOURCE-"),
+	}
 	if !generated {
 		names = [3]string{topic + "-sink", topic + "-filter", topic + "-source"}
 	}

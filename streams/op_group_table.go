@@ -68,7 +68,9 @@ func (g GroupedTable[K, V]) WithValueSerde(values serde.Serde[V]) GroupedTable[K
 // Count returns a table with the number of rows in each group.
 func (g GroupedTable[K, V]) Count(opts ...TableAggregateOption) Table[K, int64] {
 	zero := func() int64 { return 0 }
-	return AggregateTable(g, zero, func(_ K, _ V, n int64) int64 { return n + 1 }, func(_ K, _ V, n int64) int64 { return n - 1 }, opts...)
+	return AggregateTable(g, zero, func(_ K, _ V, n int64) int64 { return n + 1 }, func(_ K, _ V, n int64) int64 {
+		return n - 1
+	}, opts...)
 }
 
 // Reduce combines the values of each group. The first value becomes the aggregate; add is called
@@ -79,18 +81,36 @@ func (g GroupedTable[K, V]) Reduce(add, subtract func(sum, v V) V, opts ...Table
 
 // AggregateTable folds the rows of each group into an aggregate that starts as initializer(). add
 // is called for each value that joins the group and subtract for each value that leaves it.
-func AggregateTable[K, V, A any](g GroupedTable[K, V], initializer func() A, add, subtract func(K, V, A) A, opts ...TableAggregateOption) Table[K, A] {
-	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, aggregator(initializer, add), aggregator(initializer, subtract), opts)
+func AggregateTable[K, V, A any](
+	g GroupedTable[K, V],
+	initializer func() A,
+	add, subtract func(K, V, A) A,
+	opts ...TableAggregateOption,
+) Table[K, A] {
+	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, aggregator(initializer, add),
+		aggregator(initializer, subtract), opts)
 }
 
 // AggregateTableOpt is like AggregateTable, but add and subtract may return None to delete the
 // result row, for example when a group becomes empty. For an update within a group subtract runs
 // first; if it deletes the row, add starts again from initializer() (S-11).
-func AggregateTableOpt[K, V, A any](g GroupedTable[K, V], initializer func() A, add, subtract func(K, V, A) Opt[A], opts ...TableAggregateOption) Table[K, A] {
-	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, optAggregator(initializer, add), optAggregator(initializer, subtract), opts)
+func AggregateTableOpt[K, V, A any](
+	g GroupedTable[K, V],
+	initializer func() A,
+	add, subtract func(K, V, A) Opt[A],
+	opts ...TableAggregateOption,
+) Table[K, A] {
+	return aggregateTable(g, "KTABLE-AGGREGATE-", nil, optAggregator(initializer, add),
+		optAggregator(initializer, subtract), opts)
 }
 
-func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values serde.Serde[A], add, subtract func(K, V, Opt[A]) Opt[A], opts []TableAggregateOption) Table[K, A] {
+func aggregateTable[K, V, A any](
+	g GroupedTable[K, V],
+	prefix string,
+	values serde.Serde[A],
+	add, subtract func(K, V, Opt[A]) Opt[A],
+	opts []TableAggregateOption,
+) Table[K, A] {
 	b := g.b
 	o := parseOptions(opts)
 	add = isolateAggregator(add, o)
@@ -100,7 +120,11 @@ func aggregateTable[K, V, A any](g GroupedTable[K, V], prefix string, values ser
 		name = b.generateName("KTABLE-AGGREGATE-STATE-STORE-")
 	}
 	repartitioned, keys := g.repartition(name)
-	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{name: name, changelog: !o.loggingDisabled, timestamped: true})
+	t := newTable(b, b.addNode(processorNode, prefix, o), keys, values, &storeSpec{
+		name:        name,
+		changelog:   !o.loggingDisabled,
+		timestamped: true,
+	})
 	t.materialize()
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		u := t.openWriter(task, o)

@@ -22,7 +22,13 @@ import (
 // Unless it is Materialized, the result may emit a tombstone for a key that it does not have. If a
 // left row changes while its previous update is in transit, the newer result is emitted twice
 // (S-78, J12). Windowed tables cannot be joined by foreign key.
-func JoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], foreignKey func(K, L) (F, bool), f func(L, R) O, opts ...ForeignKeyJoinOption) Table[K, O] {
+func JoinForeignKey[K, L, F, R, O any](
+	left Table[K, L],
+	right Table[F, R],
+	foreignKey func(K, L) (F, bool),
+	f func(L, R) O,
+	opts ...ForeignKeyJoinOption,
+) Table[K, O] {
 	f = isolate2(f)
 	return joinForeignKey(left, right, false, foreignKey, func(l L, r Opt[R]) Opt[O] {
 		if !r.ok {
@@ -34,7 +40,13 @@ func JoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], fore
 
 // LeftJoinForeignKey is like JoinForeignKey, but has a row for every row of left. f receives None
 // if the row has no foreign key, or if right has no such key.
-func LeftJoinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], foreignKey func(K, L) (F, bool), f func(L, Opt[R]) O, opts ...ForeignKeyJoinOption) Table[K, O] {
+func LeftJoinForeignKey[K, L, F, R, O any](
+	left Table[K, L],
+	right Table[F, R],
+	foreignKey func(K, L) (F, bool),
+	f func(L, Opt[R]) O,
+	opts ...ForeignKeyJoinOption,
+) Table[K, O] {
 	f = isolate2(f)
 	return joinForeignKey(left, right, true, foreignKey, func(l L, r Opt[R]) Opt[O] { return Some(f(l, r)) }, opts)
 }
@@ -64,7 +76,14 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	name          string // from the Named option
 }
 
-func joinForeignKey[K, L, F, R, O any](left Table[K, L], right Table[F, R], leftJoin bool, foreignKey func(K, L) (F, bool), join func(L, Opt[R]) Opt[O], opts []ForeignKeyJoinOption) Table[K, O] {
+func joinForeignKey[K, L, F, R, O any](
+	left Table[K, L],
+	right Table[F, R],
+	leftJoin bool,
+	foreignKey func(K, L) (F, bool),
+	join func(L, Opt[R]) Opt[O],
+	opts []ForeignKeyJoinOption,
+) Table[K, O] {
 	b := left.b
 	o := parseOptions(opts)
 	if left.supplierForChild().windowed || right.supplierForChild().windowed {
@@ -145,15 +164,23 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 		s.needsResponse = j.leftJoin || j.leftView.exists()
 		return failOnError(t, n, s.process)
 	})
-	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic, j.right.keys, subscriptionSerde{})
-	return newSourceOutput(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"), topic, j.right.keys, subscriptionSerde{}, &options{})
+	addSink(b, sent, j.addNode(sinkNode, "KTABLE-SINK-", "-subscription-registration-sink"), topic,
+		j.right.keys, subscriptionSerde{})
+	return newSourceOutput(b, j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-registration-source"),
+		topic, j.right.keys, subscriptionSerde{}, &options{})
 }
 
 // addResponders adds the nodes that respond to subscriptions and to changes of the right table, and
 // returns the source that reads the responses.
-func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received *nodeOutput[F, subscription]) *nodeOutput[[]byte, subscriptionResponse] {
+func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(
+	received *nodeOutput[F, subscription],
+) *nodeOutput[[]byte, subscriptionResponse] {
 	b := j.left.b
-	j.subscriptions = &storeSpec{name: j.generateName(foreignKeyPrefix+"SUBSCRIPTION-STATE-STORE-", "-subscription-store"), changelog: true, timestamped: true}
+	j.subscriptions = &storeSpec{
+		name:        j.generateName(foreignKeyPrefix+"SUBSCRIPTION-STATE-STORE-", "-subscription-store"),
+		changelog:   true,
+		timestamped: true,
+	}
 	receive := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-receive")
 	lookup := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-subscription-join-foreign")
 	fanOut := j.addNode(processorNode, "SUBSCRIPTION-PROCESSOR-", "-foreign-join-subscription")
@@ -192,7 +219,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addResponders(received *nodeOutput[F, su
 		return failOnError(t, fanOut, openFanOut(t).notifySubscribers)
 	})
 	source := j.addNode(sourceNode, "KTABLE-SOURCE-", "-subscription-response-source")
-	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{}, responseSerde{}, &options{})
+	return newSourceOutput[[]byte, subscriptionResponse](b, source, j.responseTopic, borrowedBytes{},
+		responseSerde{}, &options{})
 }
 
 // failOnError returns a record handler that passes the errors of process to the task.
@@ -206,7 +234,10 @@ func failOnError[K, V any](t *taskrunner.Task, n *node, process func(*Record[K, 
 
 // responseValues returns the serde for the right values in responses.
 func (j *foreignKeyJoin[K, L, F, R, O]) responseValues(t *taskrunner.Task) serde.Serde[R] {
-	return serde.Bind(*j.right.values, serde.Context{Topic: t.TopicName(j.responseTopic, true), Usage: serde.Repartition})
+	return serde.Bind(*j.right.values, serde.Context{
+		Topic: t.TopicName(j.responseTopic, true),
+		Usage: serde.Repartition,
+	})
 }
 
 // foreignKeyCodec extracts foreign keys in a task of the left table, and encodes both keys as the
@@ -270,7 +301,13 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 	message.primaryKey = s.buf
 	send := func(to Opt[F], what instruction) {
 		message.instruction = what
-		s.out = Record[F, subscription]{Key: to.value, NullKey: !to.ok, Value: message, Timestamp: r.Timestamp, Headers: r.Headers}
+		s.out = Record[F, subscription]{
+			Key:       to.value,
+			NullKey:   !to.ok,
+			Value:     message,
+			Timestamp: r.Timestamp,
+			Headers:   r.Headers,
+		}
 		s.next(&s.out)
 	}
 	if !newKey.ok && !s.leftJoin {
@@ -405,7 +442,9 @@ type responseResolver[K, L, F, R, O any] struct {
 	buf         []byte // scratch
 }
 
-func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(t *taskrunner.Task, source *node, next func(*Record[K, O]), result Table[K, O]) *responseResolver[K, L, F, R, O] {
+func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
+	t *taskrunner.Task, source *node, next func(*Record[K, O]), result Table[K, O],
+) *responseResolver[K, L, F, R, O] {
 	rows := j.left.openReader(t)
 	emittedRow := func(key K, _ moldau.Timestamp) (Opt[L], error) {
 		row, _, err := rows.get(key, true)
@@ -456,14 +495,22 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 			return err
 		}
 	}
-	rr.out = Record[K, O]{Key: key, Value: result.value, NullValue: !result.ok, Timestamp: r.Timestamp, Headers: headers}
+	rr.out = Record[K, O]{
+		Key:       key,
+		Value:     result.value,
+		NullValue: !result.ok,
+		Timestamp: r.Timestamp,
+		Headers:   headers,
+	}
 	rr.next(&rr.out)
 	return nil
 }
 
 // isCurrent reports whether a response is for the current foreign key of the left row. Kafka
 // Streams does not send the prefix, so its responses are recognized by the hash of the left value.
-func (rr *responseResolver[K, L, F, R, O]) isCurrent(key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash]) (_ bool, err error) {
+func (rr *responseResolver[K, L, F, R, O]) isCurrent(
+	key K, left Opt[L], prefix Opt[[]byte], hash Opt[valueHash],
+) (_ bool, err error) {
 	switch {
 	case prefix.ok:
 		_, err = rr.foreignKeyOf(key, left, &rr.buf)

@@ -60,21 +60,25 @@ var foreignKeyTopologies = map[string]struct {
 	batch func(l, r tableRows) tableRows
 }{
 	"inner": {func(b *Builder, emit emitOption) Table[string, string] {
-		return JoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit), firstLetter, joinWithBar)
+		return JoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit),
+			firstLetter, joinWithBar)
 	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, r, false) }},
 	"left, materialized": {func(b *Builder, emit emitOption) Table[string, string] {
-		return LeftJoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit), firstLetter, leftJoinWithBar, Materialized("joined"))
+		return LeftJoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit),
+			firstLetter, leftJoinWithBar, Materialized("joined"))
 	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, r, true) }},
 	"unstable serde": {func(b *Builder, emit emitOption) Table[string, string] {
 		left := TableSource(b, "l", serde.String, unstableSerde(), emit)
-		return JoinForeignKey(left, stringSource(b, "r").ToTable(emit), firstLetter, joinWithBar, Named("named"), Materialized("joined"))
+		return JoinForeignKey(left, stringSource(b, "r").ToTable(emit), firstLetter, joinWithBar,
+			Named("named"), Materialized("joined"))
 	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, r, false) }},
 	"self": {func(b *Builder, emit emitOption) Table[string, string] {
 		t := stringSource(b, "l").ToTable(emit)
 		return LeftJoinForeignKey(t, t, firstLetter, leftJoinWithBar)
 	}, func(l, _ tableRows) tableRows { return batchForeignKeyJoin(l, l, true) }},
 	"in event-time order": {func(b *Builder, emit emitOption) Table[string, string] {
-		return JoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit), firstLetter, joinWithBar).ToStream().ToTable(Materialized("copy"))
+		return JoinForeignKey(stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit),
+			firstLetter, joinWithBar).ToStream().ToTable(Materialized("copy"))
 	}, func(l, r tableRows) tableRows { return batchForeignKeyJoin(l, r, false) }},
 	"chained": {func(b *Builder, emit emitOption) Table[string, string] {
 		l, r := stringSource(b, "l").ToTable(emit), stringSource(b, "r").ToTable(emit)
@@ -105,7 +109,10 @@ func TestForeignKeyJoinEqualsBatch(t *testing.T) {
 			for seed := range uint64(12) {
 				b := NewBuilder()
 				topology.build(b, []emitOption{nil, EmitEach()}[seed%2]).ToStream().To("out")
-				r := &foreignKeyRun{Rand: rand.New(rand.NewPCG(seed, 0)), tables: map[string]tableRows{"l": {}, "r": {}}}
+				r := &foreignKeyRun{
+					Rand:   rand.New(rand.NewPCG(seed, 0)),
+					tables: map[string]tableRows{"l": {}, "r": {}},
+				}
 				r.start(t, b, 1+int(seed)%3, name != "self" && name != "chained")
 				for round := range 5 {
 					r.update(12)
@@ -135,7 +142,11 @@ func (r *foreignKeyRun) start(t *testing.T, b *Builder, instances int, different
 		r.partitions["r"] = 2
 		fresh := memory.New()
 		fresh.Now, r.cluster = r.cluster.Now, fresh
-		err := fresh.CreateTopics(t.Context(), []cluster.Topic{{Name: "l", Partitions: 3}, {Name: "r", Partitions: 2}, {Name: "out", Partitions: 3}})
+		err := fresh.CreateTopics(t.Context(), []cluster.Topic{
+			{Name: "l", Partitions: 3},
+			{Name: "r", Partitions: 2},
+			{Name: "out", Partitions: 3},
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -261,7 +272,12 @@ func TestForeignKeyJoinKeepsEmptyValues(t *testing.T) {
 }
 
 func FuzzSubscriptionSerde(f *testing.F) {
-	f.Add(subscription{instruction: subscribe, hash: hashValue(nil), primaryKey: []byte("k"), partition: 3}.appendTo(nil))
+	f.Add(subscription{
+		instruction: subscribe,
+		hash:        hashValue(nil),
+		primaryKey:  []byte("k"),
+		partition:   3,
+	}.appendTo(nil))
 	f.Add([]byte{noHashFlag, 0, 'k'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := (subscriptionSerde{}).Decode(b)

@@ -5,7 +5,9 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // JoinGlobal joins each record with the row of t under the key that the key function returns; f
 // computes the result. Records keep their own keys. Records with a null value or no matching row
 // are dropped (S-76).
-func JoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, T) R, opts ...Option) Stream[K, R] {
+func JoinGlobal[K, V, L, T, R any](
+	s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, T) R, opts ...Option,
+) Stream[K, R] {
 	return joinGlobal(s, t, key, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
 			return None[R]()
@@ -15,13 +17,18 @@ func JoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 }
 
 // LeftJoinGlobal is like JoinGlobal, but calls f with None for a record that has no matching row.
-func LeftJoinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) R, opts ...Option) Stream[K, R] {
+func LeftJoinGlobal[K, V, L, T, R any](
+	s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) R, opts ...Option,
+) Stream[K, R] {
 	return joinGlobal(s, t, key, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
 }
 
-func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) Opt[R], opts []Option) Stream[K, R] {
+func joinGlobal[K, V, L, T, R any](
+	s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, Opt[T]) Opt[R], opts []Option,
+) Stream[K, R] {
 	key, f = isolate2(key), isolate2(f)
-	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts)) // Kafka Streams' prefix for inner joins too
+	// Kafka Streams' prefix for inner joins too
+	n := s.b.addNode(processorNode, "KSTREAM-LEFTJOIN-", parseOptions(opts))
 	to := newStream[K, R](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
 		rows := t.open(task)
@@ -44,7 +51,13 @@ func joinGlobal[K, V, L, T, R any](s Stream[K, V], t GlobalTable[L, T], key func
 				taskrunner.NoMatch(dropped, lookupKey, r.Timestamp)
 				return
 			}
-			*out = Record[K, R]{Key: r.Key, Value: value, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}
+			*out = Record[K, R]{
+				Key:       r.Key,
+				Value:     value,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+				NullKey:   r.NullKey,
+			}
 			next(out)
 		}
 	})

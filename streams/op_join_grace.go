@@ -18,7 +18,8 @@ func addGraceBuffer[K, V, T any](s Stream[K, V], t Table[K, T], n *node, period 
 	case t.versions == nil:
 		b.addError("Grace requires a table with the option Versioned")
 	case period < 0 || grace > t.versions.retention:
-		b.addError("the grace period %v must be between zero and the table's history retention, %v", period, duration(t.versions.retention))
+		b.addError("the grace period %v must be between zero and the table's history retention, %v",
+			period, duration(t.versions.retention))
 	}
 	keys := requireSerde(b, s.keys, "keys")
 	values := requireSerde(b, s.values, "values")

@@ -17,11 +17,15 @@ func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, op
 
 // LeftJoinTable is like JoinTable, but calls f with None for a record that has a null key or no
 // matching row.
-func LeftJoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, Opt[T]) R, opts ...JoinTableOption) Stream[K, R] {
+func LeftJoinTable[K, V, T, R any](
+	s Stream[K, V], t Table[K, T], f func(V, Opt[T]) R, opts ...JoinTableOption,
+) Stream[K, R] {
 	return joinTable(s, t, true, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
 }
 
-func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(V, Opt[T]) Opt[R], opts []JoinTableOption) Stream[K, R] {
+func joinTable[K, V, T, R any](
+	s Stream[K, V], t Table[K, T], left bool, f func(V, Opt[T]) Opt[R], opts []JoinTableOption,
+) Stream[K, R] {
 	f = isolate2(f)
 	b := s.b
 	o := parseOptions(opts)
@@ -52,7 +56,13 @@ func joinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], left bool, f func(
 			}
 			switch value, ok := f(r.Value, found).Get(); {
 			case ok:
-				*out = Record[K, R]{Key: r.Key, Value: value, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}
+				*out = Record[K, R]{
+					Key:       r.Key,
+					Value:     value,
+					Timestamp: r.Timestamp,
+					Headers:   r.Headers,
+					NullKey:   r.NullKey,
+				}
 				next(out)
 			case r.NullKey:
 				dropped.NullKey.Add(1)

@@ -36,25 +36,51 @@ func (w JoinWindows) spansBySide() joinLookAhead {
 // Join is a windowed inner join: it calls f for each pair of records that have the same key and are
 // within the join window. Both inputs advance one stream time. A record remains joinable until
 // stream time passes the end of its window plus the grace period (S-70).
-func Join[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption) Stream[K, O] {
+func Join[K, L, R, O any](
+	left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption,
+) Stream[K, O] {
 	f = isolate2(f)
-	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"}},
+	return joinStreams(left, right, windows, joinPlan{
+		this:  [2]string{"KSTREAM-JOINTHIS-", "-this-join"},
+		other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"},
+	},
 		f, nil, nil, parseOptions(opts))
 }
 
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
 // when its window closes. A record with a null key never matches (S-71).
-func LeftJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, Opt[R]) O, opts ...OuterJoinOption) Stream[K, O] {
+func LeftJoin[K, L, R, O any](
+	left Stream[K, L],
+	right Stream[K, R],
+	windows JoinWindows,
+	f func(L, Opt[R]) O,
+	opts ...OuterJoinOption,
+) Stream[K, O] {
 	f = isolate2(f)
-	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-JOINTHIS-", "-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-left-shared-join-store"},
+	return joinStreams(left, right, windows, joinPlan{
+		this:         [2]string{"KSTREAM-JOINTHIS-", "-this-join"},
+		other:        [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
+		sharedSuffix: "-left-shared-join-store",
+	},
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, parseOptions(opts))
 }
 
 // OuterJoin is like LeftJoin, but emits the unmatched records of both streams (S-72).
-func OuterJoin[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(Opt[L], Opt[R]) O, opts ...OuterJoinOption) Stream[K, O] {
+func OuterJoin[K, L, R, O any](
+	left Stream[K, L],
+	right Stream[K, R],
+	windows JoinWindows,
+	f func(Opt[L], Opt[R]) O,
+	opts ...OuterJoinOption,
+) Stream[K, O] {
 	f = isolate2(f)
-	return joinStreams(left, right, windows, joinPlan{this: [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"}, other: [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"}, sharedSuffix: "-outer-shared-join-store"},
-		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) }, func(r R) O { return f(None[L](), Some(r)) }, parseOptions(opts))
+	return joinStreams(left, right, windows, joinPlan{
+		this:         [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"},
+		other:        [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
+		sharedSuffix: "-outer-shared-join-store",
+	},
+		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) },
+		func(r R) O { return f(None[L](), Some(r)) }, parseOptions(opts))
 }
 
 // joinStreams builds a stream-stream join. leftOnly and rightOnly compute the result for an
@@ -90,7 +116,13 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 			r := openJoinBuffer(t, p.stores[1], keys, rightValues, windows.before, closeTime)
 			l.register(t, p.windowed[0])
 			r.register(t, p.windowed[1])
-			m := &joinOutput[K, O]{closeTime: closeTime, next: to.out.open(t), dropped: t.DropCounters(p.merge.name), task: t, node: p.merge.name}
+			m := &joinOutput[K, O]{
+				closeTime: closeTime,
+				next:      to.out.open(t),
+				dropped:   t.DropCounters(p.merge.name),
+				task:      t,
+				node:      p.merge.name,
+			}
 			if o.emitUnmatchedEarly {
 				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
 			}
@@ -123,15 +155,22 @@ func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows 
 				if m.unmatched, err = openUnmatchedStore(t.Store(p.unmatched.name), windows.spansBySide()); err != nil {
 					t.Fail(p.merge.name, err)
 				}
-				m.unmatched.emitBySide = [2]func(key, value []byte, at moldau.Timestamp){rightSide: j.right.emitUnmatched, leftSide: j.left.emitUnmatched}
+				m.unmatched.emitBySide = [2]func(key, value []byte, at moldau.Timestamp){
+					rightSide: j.right.emitUnmatched,
+					leftSide:  j.left.emitUnmatched,
+				}
 				t.RegisterCache(p.merge.index, m.unmatched.store, m.unmatched)
 				closeTime.OnAdvance(func() error { return m.unmatched.emitExpired(closeTime.Now()) })
 			}
 			return j
 		})
 	}
-	connectJoinSide(left, p.windowed[0], p.joins[0], func(t *taskrunner.Task) func(*Record[K, L]) error { return open(t).left.process })
-	connectJoinSide(right, p.windowed[1], p.joins[1], func(t *taskrunner.Task) func(*Record[K, R]) error { return open(t).right.process })
+	connectJoinSide(left, p.windowed[0], p.joins[0], func(t *taskrunner.Task) func(*Record[K, L]) error {
+		return open(t).left.process
+	})
+	connectJoinSide(right, p.windowed[1], p.joins[1], func(t *taskrunner.Task) func(*Record[K, R]) error {
+		return open(t).right.process
+	})
 	return to
 }
 
@@ -143,7 +182,9 @@ type streamJoin[K, L, R, O any] struct {
 
 // connectJoinSide routes s through the two nodes that Kafka Streams has per join side: one stores
 // the record and one probes the other side. Here the first only forwards, and the second does both.
-func connectJoinSide[K, V any](s Stream[K, V], windowed, join *node, open func(*taskrunner.Task) func(*Record[K, V]) error) {
+func connectJoinSide[K, V any](
+	s Stream[K, V], windowed, join *node, open func(*taskrunner.Task) func(*Record[K, V]) error,
+) {
 	forwarded := newStream(s.b, windowed, s.keys, s.values, s.repartitionRequired)
 	s.out.addChild(windowed, func(t *taskrunner.Task) func(*Record[K, V]) { return forwarded.out.open(t) })
 	forwarded.out.addChild(join, func(t *taskrunner.Task) func(*Record[K, V]) {
@@ -181,12 +222,26 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		}
 		return generated + "-store"
 	}
-	names := [5]string{b.generateName("KSTREAM-WINDOWED-"), b.generateName("KSTREAM-WINDOWED-"), b.generateName(p.this[0]), b.generateName(p.other[0]), b.generateName("KSTREAM-MERGE-")}
-	p.windowed = [2]*node{b.addNamedNode(processorNode, nodeName(names[0], "-this-windowed")), b.addNamedNode(processorNode, nodeName(names[1], "-other-windowed"))}
-	p.joins = [2]*node{b.addNamedNode(processorNode, nodeName(names[2], p.this[1])), b.addNamedNode(processorNode, nodeName(names[3], p.other[1]))}
+	names := [5]string{
+		b.generateName("KSTREAM-WINDOWED-"), b.generateName("KSTREAM-WINDOWED-"),
+		b.generateName(p.this[0]), b.generateName(p.other[0]), b.generateName("KSTREAM-MERGE-"),
+	}
+	p.windowed = [2]*node{
+		b.addNamedNode(processorNode, nodeName(names[0], "-this-windowed")),
+		b.addNamedNode(processorNode, nodeName(names[1], "-other-windowed")),
+	}
+	p.joins = [2]*node{
+		b.addNamedNode(processorNode, nodeName(names[2], p.this[1])),
+		b.addNamedNode(processorNode, nodeName(names[3], p.other[1])),
+	}
 	p.merge = b.addNamedNode(processorNode, nodeName(names[4], "-merge"))
 	for i, name := range []string{storeName(names[2], p.this[1]), storeName(names[3], p.other[1])} {
-		p.stores[i] = &storeSpec{name: name, changelog: !o.loggingDisabled, keySuffixSize: windowSuffixSize, segmentInterval: max(windows.before+windows.after+windows.grace, 1)}
+		p.stores[i] = &storeSpec{
+			name:            name,
+			changelog:       !o.loggingDisabled,
+			keySuffixSize:   windowSuffixSize,
+			segmentInterval: max(windows.before+windows.after+windows.grace, 1),
+		}
 		b.addStore(p.windowed[i], p.stores[i])
 		connect(p.joins[i], p.merge)
 	}
@@ -197,17 +252,29 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		if o.store != "" {
 			name = o.store + p.sharedSuffix
 		}
-		p.unmatched = &storeSpec{name: name, changelog: !o.loggingDisabled, appendExpiryKey: windows.spansBySide().appendExpiryKey}
+		p.unmatched = &storeSpec{
+			name:            name,
+			changelog:       !o.loggingDisabled,
+			appendExpiryKey: windows.spansBySide().appendExpiryKey,
+		}
 		b.addStore(p.joins[0], p.unmatched)
 		b.addStore(p.joins[1], p.unmatched)
-		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace) // even an empty window closes only with a later record
+		// even an empty window closes only with a later record
+		p.merge.maxDelay = max(1, max(windows.before, windows.after)+windows.grace)
 	}
 	p.joins[0].joinedWith = []*node{p.joins[1]}
 }
 
 // openJoinBuffer returns the window store of one join side. Each record is a span whose start
 // equals its end, and is retained for retention after the close time passes it.
-func openJoinBuffer[K, V any](t *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], retention moldau.Timestamp, closeTime *taskrunner.Clock) *spanCache[K, V] {
+func openJoinBuffer[K, V any](
+	t *taskrunner.Task,
+	s *storeSpec,
+	keys serde.Serde[K],
+	values serde.Serde[V],
+	retention moldau.Timestamp,
+	closeTime *taskrunner.Clock,
+) *spanCache[K, V] {
 	store := t.Store(s.name)
 	return &spanCache[K, V]{
 		store:     store,

@@ -41,7 +41,8 @@ func TestJoinsMatchKafkaStreams(t *testing.T) {
 					compareJoin(t, streamTableJoinTopology(joinType), strings.Split(steps, "\nin "), restartEach, false)
 				} else {
 					windows := Between(millis(before), millis(after), Grace(millis(grace)))
-					compareJoin(t, streamJoinTopology(joinType, windows), strings.Split(steps, "\nin "), restartEach, joinType != "inner")
+					compareJoin(t, streamJoinTopology(joinType, windows), strings.Split(steps, "\nin "),
+						restartEach, joinType != "inner")
 				}
 			}
 		})
@@ -109,13 +110,15 @@ func compareJoin(t *testing.T, b *Builder, steps []string, restartEach, atEnd bo
 		done = len(out)
 		all, wanted = append(all, have...), append(wanted, lines[1:]...)
 		if !atEnd && !slices.Equal(have, lines[1:]) {
-			t.Fatalf("after %s (restarts: %t):\n%s\nwant\n%s", lines[0], restartEach, strings.Join(have, "\n"), strings.Join(lines[1:], "\n"))
+			t.Fatalf("after %s (restarts: %t):\n%s\nwant\n%s",
+				lines[0], restartEach, strings.Join(have, "\n"), strings.Join(lines[1:], "\n"))
 		}
 	}
 	slices.Sort(all)
 	slices.Sort(wanted)
 	if !slices.Equal(all, wanted) {
-		t.Fatalf("%s\nproduced (restarts: %t)\n%s\nwant\n%s", strings.Join(steps, "\n"), restartEach, strings.Join(all, "\n"), strings.Join(wanted, "\n"))
+		t.Fatalf("%s\nproduced (restarts: %t)\n%s\nwant\n%s",
+			strings.Join(steps, "\n"), restartEach, strings.Join(all, "\n"), strings.Join(wanted, "\n"))
 	}
 }
 
@@ -142,20 +145,32 @@ func TestCopartitioning(t *testing.T) {
 			t.Fatal(err)
 		}
 		c := memory.New()
-		if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "clicks", Partitions: 2}, {Name: "users", Partitions: 3}, {Name: "out", Partitions: 1}}); err != nil {
+		if err := c.CreateTopics(t.Context(), []cluster.Topic{
+			{Name: "clicks", Partitions: 2},
+			{Name: "users", Partitions: 3},
+			{Name: "out", Partitions: 1},
+		}); err != nil {
 			t.Fatal(err)
 		}
-		return c, taskrunner.New(c, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", ExactlyOnce: true, Engine: state.NewMemory()}).StartManual(t.Context())
+		return c, taskrunner.New(c, topology.Plan(), taskrunner.Config{
+			Application: application,
+			InstanceID:  "p",
+			ExactlyOnce: true,
+			Engine:      state.NewMemory(),
+		}).StartManual(t.Context())
 	}
 	c, err := begin(true)
 	if err != nil {
 		t.Fatal(err)
 	}
 	const repartitionTopic = "app-by-user-repartition"
-	if counts, err := c.Partitions(t.Context(), []string{repartitionTopic}); err != nil || counts[repartitionTopic] != 3 {
+	if counts, err := c.Partitions(t.Context(), []string{repartitionTopic}); err != nil ||
+		counts[repartitionTopic] != 3 {
 		t.Errorf("%s has %d partitions, %v, want 3", repartitionTopic, counts[repartitionTopic], err)
 	}
-	if _, err := begin(false); err == nil || !strings.Contains(err.Error(), "joined topics clicks and users are not co-partitioned: they have 2 and 3 partitions") {
+	if _, err := begin(false); err == nil ||
+		!strings.Contains(err.Error(),
+			"joined topics clicks and users are not co-partitioned: they have 2 and 3 partitions") {
 		t.Errorf("unexpected result: %v", err)
 	}
 }
@@ -194,8 +209,9 @@ func TestJoinOutOfOrder(t *testing.T) {
 		after := rapid.IntRange(1, 6).Draw(rt, "after")
 		var records []input
 		for i := range rapid.IntRange(0, 15).Draw(rt, "records") {
-			records = append(records, input{rapid.Bool().Draw(rt, "left"), rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "key"),
-				rapid.IntRange(0, 30).Draw(rt, "at"), string(rune('a' + i))})
+			records = append(records,
+				input{rapid.Bool().Draw(rt, "left"), rapid.SampledFrom([]string{"a", "b"}).Draw(rt, "key"),
+					rapid.IntRange(0, 30).Draw(rt, "at"), string(rune('a' + i))})
 		}
 		var want []string
 		matched := make(map[string]bool)
@@ -212,9 +228,14 @@ func TestJoinOutOfOrder(t *testing.T) {
 				want = append(want, map[bool]string{true: r.value + "+null", false: "null+" + r.value}[r.left])
 			}
 		}
-		s := newTestApp(t, streamJoinTopology("outer", Between(millis(before), millis(after), Grace(millis(40)))), 1, "left", "right", "out")
+		s := newTestApp(t, streamJoinTopology("outer", Between(millis(before), millis(after), Grace(millis(40)))),
+			1, "left", "right", "out")
 		for _, r := range append(records, input{true, "z", 1000, "z"}) {
-			s.send(map[bool]string{true: "left", false: "right"}[r.left], 0, record.Record{Key: []byte(r.key), Value: []byte(r.value), Timestamp: moldau.Timestamp(r.at)})
+			s.send(map[bool]string{true: "left", false: "right"}[r.left], 0, record.Record{
+				Key:       []byte(r.key),
+				Value:     []byte(r.value),
+				Timestamp: moldau.Timestamp(r.at),
+			})
 			if rapid.IntRange(0, 2).Draw(rt, "turn") == 0 {
 				s.processAll()
 			}

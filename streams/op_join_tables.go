@@ -24,7 +24,9 @@ import (
 // An input that uses EmitFinal or suppression emits only when a later record arrives, however late
 // that is. Build therefore requires Retention on the other side, and the match is lost if the input
 // pauses for longer than that retention.
-func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R) O, opts ...DerivedTableOption) Table[K, O] {
+func JoinTables[K, L, R, O any](
+	left Table[K, L], right Table[K, R], f func(L, R) O, opts ...DerivedTableOption,
+) Table[K, O] {
 	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {
 			return None[O]()
@@ -34,7 +36,9 @@ func JoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, R
 }
 
 // LeftJoinTables is like JoinTables, but has a row for every key of the left table.
-func LeftJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(L, Opt[R]) O, opts ...DerivedTableOption) Table[K, O] {
+func LeftJoinTables[K, L, R, O any](
+	left Table[K, L], right Table[K, R], f func(L, Opt[R]) O, opts ...DerivedTableOption,
+) Table[K, O] {
 	left.enableOldValues(true)
 	return joinTables(left, right, [2]bool{false, true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok {
@@ -45,7 +49,9 @@ func LeftJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(
 }
 
 // OuterJoinTables is like JoinTables, but has a row for every key of either table.
-func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) O, opts ...DerivedTableOption) Table[K, O] {
+func OuterJoinTables[K, L, R, O any](
+	left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) O, opts ...DerivedTableOption,
+) Table[K, O] {
 	left.enableOldValues(true)
 	right.enableOldValues(true)
 	return joinTables(left, right, [2]bool{}, func(l Opt[L], r Opt[R]) Opt[O] {
@@ -58,14 +64,21 @@ func OuterJoinTables[K, L, R, O any](left Table[K, L], right Table[K, R], f func
 
 // joinTables adds one node per side, which looks up the other table on each change, and a merge
 // node. needsMatch says, per side, whether a change matters only if the other table has the key.
-func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch [2]bool, f func(Opt[L], Opt[R]) Opt[O], opts []DerivedTableOption) Table[K, O] {
+func joinTables[K, L, R, O any](
+	left Table[K, L],
+	right Table[K, R],
+	needsMatch [2]bool,
+	f func(Opt[L], Opt[R]) Opt[O],
+	opts []DerivedTableOption,
+) Table[K, O] {
 	f = isolate2(f)
 	b := left.b
 	o := parseOptions(opts)
 	l := isSessionSerde(left.keys)
 	r := isSessionSerde(right.keys)
 	if l.ok && r.ok && l != r {
-		b.addError("cannot join a time-windowed table with a session table: use the same windows or sessions on both sides")
+		b.addError("cannot join a time-windowed table with a session table: " +
+			"use the same windows or sessions on both sides")
 	}
 	validateJoinSide(left, right)
 	validateJoinSide(right, left)
@@ -110,14 +123,18 @@ func joinTables[K, L, R, O any](left Table[K, L], right Table[K, R], needsMatch 
 	openOutput := func(t *taskrunner.Task) func(*Record[K, Change[O]]) {
 		return taskrunner.Once(t, merge, func() func(*Record[K, Change[O]]) { return to.openForwarder(t, false) })
 	}
-	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needsMatch[0], &sendOldValues, f, openOutput)
-	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needsMatch[1], &sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
+	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needsMatch[0],
+		&sendOldValues, f, openOutput)
+	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needsMatch[1],
+		&sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
 	return to
 }
 
 // validateJoinSide records a build error if joining side with other could produce wrong rows.
 func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
-	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), func(s *storeSpec) bool { return s.openFor > 0 && s.retention == 0 }) {
+	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), func(s *storeSpec) bool {
+		return s.openFor > 0 && s.retention == 0
+	}) {
 		side.b.addError("cannot join a table that delays its windows with one whose windows may have expired by " +
 			"then: remove the delay and put SuppressUntilWindowCloses after the join, or set a " +
 			"Retention on the other table that exceeds the longest pause between records")

@@ -35,10 +35,12 @@ func TestKAFKA4609JoinedRowsCountOnce(t *testing.T) {
 		t.Run(joinType, func(t *testing.T) {
 			t.Parallel()
 			b := NewBuilder()
-			joined := join(TableSource(b, "left", serde.String, serde.Int64), TableSource(b, "right", serde.String, serde.Int64))
+			joined := join(TableSource(b, "left", serde.String, serde.Int64),
+				TableSource(b, "right", serde.String, serde.Int64))
 			add := func(sum, v int64) int64 { return sum + v }
 			subtract := func(sum, v int64) int64 { return sum - v }
-			GroupTable(joined, func(_ string, v int64) (string, int64) { return "sum", v }).Reduce(add, subtract).ToStream().To("out")
+			GroupTable(joined, func(_ string, v int64) (string, int64) { return "sum", v }).Reduce(add,
+				subtract).ToStream().To("out")
 			s := newTestApp(t, b, 1, "left", "right", "out")
 			random := rand.New(rand.NewPCG(1, 2))
 			rows := map[string]map[string]int64{"left": {}, "right": {}}
@@ -91,7 +93,9 @@ func TestOldValuesSurviveInPlaceUpdates(t *testing.T) {
 	some := visits.Filter(func(string, map[string]int64) bool { return true }, Materialized("some"))
 	add := func(sum, n int64) int64 { return sum + n }
 	subtract := func(sum, n int64) int64 { return sum - n }
-	GroupTable(some, func(_ string, pages map[string]int64) (string, int64) { return "pages", int64(len(pages)) }).Reduce(add, subtract).ToStream().To("out")
+	GroupTable(some,
+		func(_ string, pages map[string]int64) (string, int64) { return "pages", int64(len(pages)) }).Reduce(add,
+		subtract).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for _, input := range []string{"a=x@1", "a=y@2", "b=x@3", "a=z@4", "a=z@5", "b=y@6"} {
 		s.send("in", 0, parseRecord(input))
@@ -129,7 +133,9 @@ func TestDerivedTableLookupIsCurrent(t *testing.T) {
 	b := NewBuilder()
 	users := TableSource(b, "users", serde.String, serde.String, Materialized("users"))
 	active := users.Filter(func(_, v string) bool { return v != "gone" })
-	both := JoinTables(active, MapTable(users, func(v string) string { return "/" + v }), func(l, r string) string { return l + r })
+	both := JoinTables(active, MapTable(users, func(v string) string { return "/" + v }), func(l, r string) string {
+		return l + r
+	})
 	clicks := stringSource(b, "clicks")
 	joiner := func(click, user string) string { return click + user }
 	JoinTable(clicks, active, joiner).To("filtered")
@@ -154,7 +160,8 @@ func TestDerivedTableOfEarlierRows(t *testing.T) {
 		users := TableSource(b, "users", serde.String, serde.String, Materialized("users"))
 		clicks := stringSource(b, "clicks")
 		if joined {
-			JoinTable(clicks, users.Filter(func(_, v string) bool { return v != "gone" }), func(click, user string) string { return click + user }).To("out")
+			JoinTable(clicks, users.Filter(func(_, v string) bool { return v != "gone" }),
+				func(click, user string) string { return click + user }).To("out")
 		}
 		return b
 	}
@@ -264,7 +271,9 @@ func TestSelfJoinDeletesRow(t *testing.T) {
 		"followed by a filter": func(in, _ table) table {
 			return OuterJoinTables(in, in, either).Filter(func(_, v string) bool { return v == "xx" })
 		},
-		"followed by a join": func(in, other table) table { return OuterJoinTables(JoinTables(in, in, both), other, either) },
+		"followed by a join": func(in, other table) table {
+			return OuterJoinTables(JoinTables(in, in, both), other, either)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := NewBuilder()
@@ -287,7 +296,8 @@ func TestSelfJoinRetractsExtendedSession(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	counts := CountSessions(stringSource(b, "in").GroupByKey(), Session(time.Second))
-	LeftJoinTables(counts, counts, func(l int64, r Opt[int64]) string { return fmt.Sprint(l, r.value) }).ToStream().To("out")
+	LeftJoinTables(counts, counts,
+		func(l int64, r Opt[int64]) string { return fmt.Sprint(l, r.value) }).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("a=x@2"))

@@ -71,7 +71,8 @@ func addLateOutput[K, V any](n *node, in Stream[K, V], target any) *lateOutput[K
 	if target == nil {
 		return nil
 	}
-	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values, in.repartitionRequired)
+	late := newStream(in.b, in.b.addNamedNode(processorNode, n.name+"-late"), in.keys, in.values,
+		in.repartitionRequired)
 	connect(n, late.out.node)
 	late.out.node.toStream = true
 	in.b.lateStreams = append(in.b.lateStreams, late.out.node)

@@ -23,7 +23,8 @@ func TestLateRecords(t *testing.T) {
 			streams.CountWindows(in.GroupByKey(), streams.Tumbling(ms(10), grace), streams.Late(late))
 		}, func(at, closeTime int) bool { return at/10*10+10 <= closeTime }},
 		"hopping": {func(in, _ stringStream, late *stringStream) {
-			streams.CountWindows(in.GroupByKey(), streams.Hopping(ms(10), ms(5), grace), streams.Late(late), streams.EmitFinal())
+			streams.CountWindows(in.GroupByKey(), streams.Hopping(ms(10), ms(5), grace),
+				streams.Late(late), streams.EmitFinal())
 		}, func(at, closeTime int) bool { return at/5*5+5 <= closeTime }},
 		"sliding": {func(in, _ stringStream, late *stringStream) {
 			streams.CountWindows(in.GroupByKey(), streams.Sliding(ms(10), grace), streams.Late(late))
@@ -33,7 +34,8 @@ func TestLateRecords(t *testing.T) {
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
 		"left of a join": {func(in, other stringStream, late *stringStream) {
 			var lateRight stringStream
-			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), joinTexts, streams.Late(late), streams.LateRight(&lateRight))
+			streams.Join(in, other, streams.Between(ms(3), ms(10), grace), joinTexts, streams.Late(late),
+				streams.LateRight(&lateRight))
 			lateRight.To("late-right")
 		}, func(at, closeTime int) bool { return at+10 < closeTime }},
 		"right of a join": {func(in, other stringStream, late *stringStream) {
@@ -80,7 +82,8 @@ func TestLateBuildErrors(t *testing.T) {
 	})
 	checkBuildError(t, "nothing reads the late records", func(b *streams.Builder) {
 		var late stringStream
-		streams.Join(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute), joinTexts, streams.Late(&late), streams.LateRight(&late))
+		streams.Join(textSource(b, "in"), textSource(b, "other"), streams.Within(time.Minute), joinTexts,
+			streams.Late(&late), streams.LateRight(&late))
 		late.To("late")
 	})
 	checkBuildError(t, "nothing reads the late records of counts", func(b *streams.Builder) {

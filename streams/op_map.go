@@ -20,7 +20,13 @@ func MapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) W, opts ...Optio
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[K, W])
 		return func(r *Record[K, V]) {
-			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}
+			*out = Record[K, W]{
+				Key:       r.Key,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+				NullKey:   r.NullKey,
+				NullValue: r.NullValue,
+			}
 			if !r.NullValue {
 				out.Value = f(r.Key, r.Value)
 			}
@@ -140,7 +146,13 @@ func MapKeys[K, V, L any](s Stream[K, V], f func(K) L, opts ...Option) Stream[L,
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		return func(r *Record[K, V]) {
-			*out = Record[L, V]{Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}
+			*out = Record[L, V]{
+				Value:     r.Value,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+				NullKey:   r.NullKey,
+				NullValue: r.NullValue,
+			}
 			if !r.NullKey {
 				out.Key = f(r.Key)
 			}

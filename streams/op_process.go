@@ -77,7 +77,8 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.retiming.Observe(c.timestamp, c.out.Timestamp)
 	if c.fixedKey {
 		if c.task.In == nil {
-			c.task.Fail(c.node.name, errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
+			c.task.Fail(c.node.name,
+				errors.New("ProcessValues cannot forward without an input record: use Process to forward from a timer"))
 			return
 		}
 		c.out.Key, c.out.NullKey = c.key, c.nullKey
@@ -140,7 +141,9 @@ func (c *ProcessorContext[K, V]) ScheduleWallClock(d time.Duration, f func(at ti
 
 // Process passes each record to a Processor, which may change its key. supplier is called once per
 // task.
-func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption) Stream[L, W] {
+func Process[K, V, L, W any](
+	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
+) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
 	to := newStream[L, W](s.b, n, nil, nil, true)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
@@ -164,11 +167,19 @@ func Process[K, V, L, W any](s Stream[K, V], supplier func() Processor[K, V, L, 
 
 // ProcessValues is like Process, but every forwarded record gets the key of the input record, so no
 // repartitioning is needed afterwards (S-23).
-func ProcessValues[K, V, W any](s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...ProcessOption) Stream[K, W] {
+func ProcessValues[K, V, W any](
+	s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...ProcessOption,
+) Stream[K, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSVALUES-", opts)
 	to := newStream[K, W](s.b, n, s.keys, nil, s.repartitionRequired)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
-		c := &ProcessorContext[K, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[K, W](), fixedKey: true}
+		c := &ProcessorContext[K, W]{
+			task:       t,
+			node:       n,
+			next:       to.out.open(t),
+			copyRecord: recordCopier[K, W](),
+			fixedKey:   true,
+		}
 		p := initProcessor(c, supplier)
 		copyRecord := recordCopier[K, V]()
 		return func(r *Record[K, V]) {
@@ -242,7 +253,8 @@ func checkMethod[I any](processor any) error {
 		return fmt.Errorf("method %s of processor %v has the wrong signature: it must be %v", want.Name, t, want.Type)
 	}
 	if _, ok := reflect.PointerTo(t).MethodByName(want.Name); ok {
-		return fmt.Errorf("method %s of processor %v has a pointer receiver: the supplier must return a pointer", want.Name, t)
+		return fmt.Errorf("method %s of processor %v has a pointer receiver: the supplier must return a pointer",
+			want.Name, t)
 	}
 	return nil
 }

@@ -100,7 +100,8 @@ func TestProcessorInitAndCloseFailures(t *testing.T) {
 			if c.want == "" && err == nil {
 				continue
 			}
-			if err == nil || c.want == "" || !strings.Contains(err.Error(), "task 0_0, hook: ") || !strings.Contains(err.Error(), c.want) {
+			if err == nil || c.want == "" || !strings.Contains(err.Error(), "task 0_0, hook: ") ||
+				!strings.Contains(err.Error(), c.want) {
 				t.Errorf("a processor that %s, %s: %v", name, when, err)
 			}
 		}

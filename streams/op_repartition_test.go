@@ -46,11 +46,14 @@ func TestNamedJoinOfRekeyedStreams(t *testing.T) {
 	byValue := func(topic string) Stream[string, string] {
 		return SelectKey(stringSource(b, topic), func(_, v string) string { return v })
 	}
-	Join(byValue("left"), byValue("right"), Within(0), func(l, r string) string { return l + r }, Named("pair")).To("out")
+	Join(byValue("left"), byValue("right"), Within(0), func(l, r string) string { return l + r },
+		Named("pair")).To("out")
 	if _, err := b.Build(); err != nil {
 		t.Fatal(err)
 	}
-	topics := slices.DeleteFunc(slices.Sorted(maps.Keys(b.topics)), func(topic string) bool { return !strings.HasSuffix(topic, "-repartition") })
+	topics := slices.DeleteFunc(slices.Sorted(maps.Keys(b.topics)), func(topic string) bool {
+		return !strings.HasSuffix(topic, "-repartition")
+	})
 	if want := []string{"pair-left-repartition", "pair-right-repartition"}; !slices.Equal(topics, want) {
 		t.Errorf("topics %q, want %q", topics, want)
 	}
@@ -81,6 +84,7 @@ func TestPurgeIsRetried(t *testing.T) {
 	}
 	bounds, err := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: application + "-by-repartition"}})
 	if err != nil || rejected == 0 || bounds[0].LogStart == 0 {
-		t.Errorf("repartition topic has log start offset %d (%v) after %d rejected purges", bounds[0].LogStart, err, rejected)
+		t.Errorf("repartition topic has log start offset %d (%v) after %d rejected purges",
+			bounds[0].LogStart, err, rejected)
 	}
 }

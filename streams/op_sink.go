@@ -63,7 +63,14 @@ func (s Stream[K, V]) addSink(n *node, topic string) {
 }
 
 // addSink makes n a sink that writes the records of from to topic.
-func addSink[K, V any](b *Builder, from *nodeOutput[K, V], n *node, topic string, keys serde.Serde[K], values serde.Serde[V]) {
+func addSink[K, V any](
+	b *Builder,
+	from *nodeOutput[K, V],
+	n *node,
+	topic string,
+	keys serde.Serde[K],
+	values serde.Serde[V],
+) {
 	n.topic = topic
 	from.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		w := newSinkWriter(t, n.topic, n.internal, keys, values)
@@ -86,7 +93,9 @@ type sinkWriter[K, V any] struct {
 }
 
 // newSinkWriter returns a writer for topic. If the topic does not exist, it fails the task.
-func newSinkWriter[K, V any](t *taskrunner.Task, topic string, internal bool, keys serde.Serde[K], values serde.Serde[V]) *sinkWriter[K, V] {
+func newSinkWriter[K, V any](
+	t *taskrunner.Task, topic string, internal bool, keys serde.Serde[K], values serde.Serde[V],
+) *sinkWriter[K, V] {
 	w := &sinkWriter[K, V]{to: t.Topic(topic, internal)}
 	w.keys, w.values = topicSerdes(t.TopicName(topic, internal), internal, &w.raw.Headers, keys, values)
 	return w

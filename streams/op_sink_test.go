@@ -30,7 +30,10 @@ func TestToFunc(t *testing.T) {
 			t.Errorf("%s has %s, want %s", topic, got, want)
 		}
 	}
-	for value, want := range map[string]string{"nowhere": "topic nowhere does not exist: create it first", "a/b": `"a/b"`} {
+	for value, want := range map[string]string{
+		"nowhere": "topic nowhere does not exist: create it first",
+		"a/b":     `"a/b"`,
+	} {
 		s := newTestApp(t, b, 1, "in")
 		s.send("in", 0, parseRecord("a="+value+"@5"))
 		err := s.app.RunUntilIdle(s.now)

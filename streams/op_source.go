@@ -17,15 +17,20 @@ type source struct {
 	encoding     *keyEncoding // nil unless the records are placed by key
 	skipKeyCheck bool
 	latest       bool
-	extractTime  any                                                                // a timestampExtractor, or nil
-	drainFirst   bool                                                               // its records must not overtake suspended ones; see orderAsyncNodes
-	pattern      *regexp.Regexp                                                     // nil if the node reads a single topic
-	open         func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler // opens the handler chain; the result creates one decoder per topic
+	extractTime  any // a timestampExtractor, or nil
+	// its records must not overtake suspended ones; see orderAsyncNodes
+	drainFirst bool
+	// nil if the node reads a single topic
+	pattern *regexp.Regexp
+	// opens the handler chain; the result creates one decoder per topic
+	open func(*taskrunner.Task) func(topic string) taskrunner.SourceHandler
 }
 
 // Source returns the stream of records in topic, deserialized with keys and values. A topology can
 // read each topic only once.
-func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...SourceOption) Stream[K, V] {
+func Source[K, V any](
+	b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...SourceOption,
+) Stream[K, V] {
 	o := parseOptions(opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	return newSourceStream(b, n, topic, keys, values, o)
@@ -34,7 +39,9 @@ func Source[K, V any](b *Builder, topic string, keys serde.Serde[K], values serd
 // SourcePattern reads all topics whose entire name matches the regular expression pattern. At least
 // one must exist at startup; topics created later are discovered within 30 seconds. Topics that
 // other sources read by name, and topics that the topology writes, are excluded (S-20).
-func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...SourceOption) Stream[K, V] {
+func SourcePattern[K, V any](
+	b *Builder, pattern string, keys serde.Serde[K], values serde.Serde[V], opts ...SourceOption,
+) Stream[K, V] {
 	o := parseOptions(opts)
 	n := b.addNode(sourceNode, "KSTREAM-SOURCE-", o)
 	n.topic = pattern
@@ -47,19 +54,25 @@ func SourcePattern[K, V any](b *Builder, pattern string, keys serde.Serde[K], va
 }
 
 // newSourceStream makes n the source node of topic and returns its stream.
-func newSourceStream[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) Stream[K, V] {
+func newSourceStream[K, V any](
+	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options,
+) Stream[K, V] {
 	return Stream[K, V]{b: b, out: newSourceOutput(b, n, topic, keys, values, o), keys: keys, values: values}
 }
 
 // newSourceOutput makes n the source node of topic and returns its output. Operators use it for
 // internal record types, for which the methods of Stream need not be compiled; see boxedSerde.
-func newSourceOutput[K, V any](b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
+func newSourceOutput[K, V any](
+	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options,
+) *nodeOutput[K, V] {
 	b.registerSource(n, topic)
 	return initSource(b, n, keys, values, o)
 }
 
 // initSource configures n as a source and returns its output.
-func initSource[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options) *nodeOutput[K, V] {
+func initSource[K, V any](
+	b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], o *options,
+) *nodeOutput[K, V] {
 	out := &nodeOutput[K, V]{node: n}
 	setPartitioner[K, V](b, n, o)
 	n.source = &source{

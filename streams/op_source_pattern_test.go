@@ -68,7 +68,9 @@ func TestSourcePattern(t *testing.T) {
 		t.Errorf("unexpected logs: %q", logs)
 	}
 	err := taskrunner.New(s.cluster, s.plan, s.config).StartManual(t.Context())
-	if err == nil || !strings.Contains(err.Error(), "orders-wide of one source are not co-partitioned: they have 2 and 3 partitions") {
+	if err == nil ||
+		!strings.Contains(err.Error(),
+			"orders-wide of one source are not co-partitioned: they have 2 and 3 partitions") {
 		t.Errorf("unexpected result of restart: %v", err)
 	}
 }
@@ -89,7 +91,11 @@ func TestPatternWithoutTopics(t *testing.T) {
 	if err := c.CreateTopics(t.Context(), []cluster.Topic{{Name: "ab", Partitions: 1}}); err != nil {
 		t.Fatal(err)
 	}
-	if err := taskrunner.New(c, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()}).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "no topic matches a|b") {
+	if err := taskrunner.New(c, topology.Plan(), taskrunner.Config{
+		Application: application,
+		InstanceID:  "p",
+		Engine:      state.NewMemory(),
+	}).StartManual(t.Context()); err == nil || !strings.Contains(err.Error(), "no topic matches a|b") {
 		t.Errorf("started without a topic: %v", err)
 	}
 }

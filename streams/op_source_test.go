@@ -68,7 +68,9 @@ func (streamTimeProcessor) Process(c *ProcessorContext[string, string], r Record
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return streamTimeProcessor{} }).To("out")
+	Process(stringSource(b, "in"), func() Processor[string, string, string, string] {
+		return streamTimeProcessor{}
+	}).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for _, input := range []string{"a=x@5", "b=x@9", "a=x@2"} {
 		s.send("in", 0, parseRecord(input))
@@ -85,7 +87,9 @@ func TestOrder(t *testing.T) {
 // singlePartitionFetchCluster returns only the first partition of each fetch request.
 type singlePartitionFetchCluster struct{ *memory.Cluster }
 
-func (c singlePartitionFetchCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c singlePartitionFetchCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	return c.Cluster.Fetch(ctx, from[:1], wait)
 }
 

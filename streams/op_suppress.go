@@ -96,13 +96,16 @@ func (n *node) delaysWindows() bool {
 // mayReorderWindows reports whether a window's updates can reach n after later updates have closed
 // it, because they were delayed or arrive by several paths.
 func (n *node) mayReorderWindows() bool {
-	return n.grace == nil && (n.maxDelay > 0 || len(n.parents) > 1 || slices.ContainsFunc(n.parents, (*node).mayReorderWindows))
+	return n.grace == nil &&
+		(n.maxDelay > 0 || len(n.parents) > 1 || slices.ContainsFunc(n.parents, (*node).mayReorderWindows))
 }
 
 // suppress adds a suppress operator. It emits a buffered change when stream time is wait past the
 // change's buffer time, which is windowEnd(key) or, if windowEnd is nil, the timestamp of the key's
 // first buffered change. The emitted change is then at most maxDelay old.
-func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options) Table[K, V] {
+func suppress[K, V any](
+	t Table[K, V], wait, maxDelay moldau.Timestamp, windowEnd func(K) moldau.Timestamp, o *options,
+) Table[K, V] {
 	b := t.b
 	name := b.generateName("KTABLE-SUPPRESS-")
 	storeName := o.name + "-store"
@@ -113,11 +116,20 @@ func suppress[K, V any](t Table[K, V], wait, maxDelay moldau.Timestamp, windowEn
 	}
 	n := b.addNamedNode(processorNode, name)
 	n.maxDelay, n.awaitsWindows = maxDelay, windowEnd != nil
-	spec := &storeSpec{name: storeName, changelog: !o.loggingDisabled, appendExpiryKey: appendSuppressExpiryKey, headers: []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}}}
+	spec := &storeSpec{
+		name:            storeName,
+		changelog:       !o.loggingDisabled,
+		appendExpiryKey: appendSuppressExpiryKey,
+		headers:         []Header{{Key: []byte("v"), Value: []byte{suppressFormatVersion}}},
+	}
 	b.addStore(n, spec)
 	keys := requireSerde(b, t.keys, "keys")
 	values := requireSerde(b, *t.values, "values")
-	to := newTable(b, n, keys, values, &storeSpec{name: name + "-STATE-STORE", changelog: !o.loggingDisabled, timestamped: true})
+	to := newTable(b, n, keys, values, &storeSpec{
+		name:        name + "-STATE-STORE",
+		changelog:   !o.loggingDisabled,
+		timestamped: true,
+	})
 	to.supplier = suppressedSupplier(t, to, spec)
 	t.enableOldValues(true)
 	// always has old values; never emits early for readers
@@ -241,7 +253,8 @@ func (r suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
 func (r suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
 	yieldSortedByStart(func(yield func(KeyValue[K, V], error) bool) {
 		r.union(func(yield func(KeyValue[K, V], error) bool) { fetchFromReader(r.parent, key, from, to, yield) },
-			func(yield func(KeyValue[K, suppressedRecord], error) bool) { r.buffer.fetch(key, from, to, yield) }, false, yield)
+			func(yield func(KeyValue[K, suppressedRecord], error) bool) { r.buffer.fetch(key, from, to, yield) },
+			false, yield)
 	}, r.asEmitted(yield))
 }
 
@@ -264,7 +277,11 @@ func (r suppressedReader[K, V]) union(
 	reverse bool,
 	yield func(KeyValue[K, V], error) bool,
 ) {
-	both := joinedReader[K, V, suppressedRecord, V]{r.parent, &r.buffer.cache, func(v Opt[V], _ Opt[suppressedRecord]) Opt[V] { return Some(v.value) }}
+	both := joinedReader[K, V, suppressedRecord, V]{r.parent, &r.buffer.cache, func(
+		v Opt[V], _ Opt[suppressedRecord],
+	) Opt[V] {
+		return Some(v.value)
+	}}
 	if r.windowed {
 		both.join(rows, buffered, yield)
 		return
@@ -285,7 +302,9 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 
 // fetch yields the buffered entries for the windows that windowReader.fetch would yield, in any
 // order. Their serialized keys are the inner key followed by the window bounds.
-func (s *suppressBuffer[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, suppressedRecord], error) bool) {
+func (s *suppressBuffer[K, V]) fetch(
+	key K, from, to moldau.Timestamp, yield func(KeyValue[K, suppressedRecord], error) bool,
+) {
 	sessions := isSessionSerde(s.cache.keys)
 	if !sessions.ok {
 		return // not windowed; the parent reader reports the error

@@ -18,7 +18,8 @@ import (
 func TestSuppress(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	sums := stringSource(b, "in").GroupByKey().Reduce(func(sum, next string) string { return sum + next }, Materialized("r"), EmitEach())
+	sums := stringSource(b, "in").GroupByKey().Reduce(func(sum, next string) string { return sum + next },
+		Materialized("r"), EmitEach())
 	sums.Suppress(10*time.Millisecond, MaxRecords(2)).ToStream().To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	logs, outs := 0, 0
@@ -28,11 +29,19 @@ func TestSuppress(t *testing.T) {
 		log        []string
 		out        string
 	}{
-		{"a", "x", 1, []string{"a 0000000000000001000000000000000000000002696e0000000000000000ffffffffffffffff00000001780000000000000001"}, ""},
-		{"a", "y", 3, []string{"a 0000000000000003000000000000000100000002696e0000000000000000ffffffff00000001780000000278790000000000000001"}, ""},
-		{"b", "z", 4, []string{"b 0000000000000004000000000000000200000002696e0000000000000000ffffffffffffffff000000017a0000000000000004"}, ""},
-		{"c", "z", 5, []string{"a ", "c 0000000000000005000000000000000300000002696e0000000000000000ffffffffffffffff000000017a0000000000000005"}, "a=xy@3"},
-		{"a", "t", 30, []string{"a 000000000000001e000000000000000400000002696e0000000000000000000000027879fffffffe00000003787974000000000000001e", "b ", "c "}, "b=z@4 c=z@5"},
+		{"a", "x", 1,
+			[]string{"a 0000000000000001000000000000000000000002696e0000000000000000ffffffffffffffff00000001780000000000000001"}, ""},
+		{"a", "y", 3,
+			[]string{"a 0000000000000003000000000000000100000002696e0000000000000000ffffffff00000001780000000278790000000000000001"}, ""},
+		{"b", "z", 4,
+			[]string{"b 0000000000000004000000000000000200000002696e0000000000000000ffffffffffffffff000000017a0000000000000004"}, ""},
+		{"c", "z", 5, []string{
+			"a ",
+			"c 0000000000000005000000000000000300000002696e0000000000000000ffffffffffffffff000000017a0000000000000005",
+		}, "a=xy@3"},
+		{"a", "t", 30, []string{
+			"a 000000000000001e000000000000000400000002696e0000000000000000000000027879fffffffe00000003787974000000000000001e", "b ", "c ",
+		}, "b=z@4 c=z@5"},
 	} {
 		s.kill()
 		s.config.Engine = state.NewMemory()
@@ -43,7 +52,8 @@ func TestSuppress(t *testing.T) {
 		var have, sent []string
 		for _, r := range log[logs:] {
 			have = append(have, fmt.Sprintf("%s %x", r.Key, r.Value))
-			if r.Value != nil && (len(r.Headers) != 1 || string(r.Headers[0].Key) != "v" || r.Headers[0].Value[0] != 3) {
+			if r.Value != nil &&
+				(len(r.Headers) != 1 || string(r.Headers[0].Key) != "v" || r.Headers[0].Value[0] != 3) {
 				t.Errorf("the changelog has the headers %v", r.Headers)
 			}
 		}
@@ -53,7 +63,8 @@ func TestSuppress(t *testing.T) {
 		logs, outs = len(log), len(out)
 		slices.Sort(have)
 		if !slices.Equal(have, step.log) || strings.Join(sent, " ") != step.out {
-			t.Errorf("after %s %s: changelog has %q and output has %q, want %q and %q", step.key, step.value, have, sent, step.log, step.out)
+			t.Errorf("after %s %s: changelog has %q and output has %q, want %q and %q",
+				step.key, step.value, have, sent, step.log, step.out)
 		}
 	}
 }
@@ -121,8 +132,10 @@ func TestDeletionAfterWindowCloses(t *testing.T) {
 	count := func(topic string) Table[Windowed[string], int64] {
 		return CountWindows(stringSource(b, topic).GroupByKey(), Tumbling(millis(10)), Retention(time.Hour))
 	}
-	rights := LeftJoinTables(count("left"), SuppressUntilWindowCloses(count("right")), func(_ int64, r Opt[int64]) int64 { return r.value })
-	SuppressUntilWindowCloses(rights.Filter(func(_ Windowed[string], n int64) bool { return n == 0 })).ToStream().To("out")
+	rights := LeftJoinTables(count("left"), SuppressUntilWindowCloses(count("right")),
+		func(_ int64, r Opt[int64]) int64 { return r.value })
+	SuppressUntilWindowCloses(rights.Filter(func(_ Windowed[string], n int64) bool { return n == 0 })).ToStream().To(
+		"out")
 	s := newTestApp(t, b, 1, "left", "right", "out")
 	for _, r := range []string{"a=x@1", "b=x@20"} {
 		for _, topic := range []string{"left", "right"} {

@@ -37,7 +37,14 @@ func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...Derived
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
 // its store is named. A filter omits the tombstone for a row that is known to have been absent
 // already, unless the table is versioned, where its timestamp matters.
-func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serde[W], filter bool, f func(K, V) Opt[W], opts []DerivedTableOption) Table[K, W] {
+func transformTable[K, V, W any](
+	t Table[K, V],
+	prefix string,
+	values serde.Serde[W],
+	filter bool,
+	f func(K, V) Opt[W],
+	opts []DerivedTableOption,
+) Table[K, W] {
 	o := parseOptions(opts)
 	n := t.b.addNode(processorNode, prefix, o)
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
@@ -67,11 +74,17 @@ func transformTable[K, V, W any](t Table[K, V], prefix string, values serde.Serd
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next := to.openForwarder(task, filter && sendOldValues && to.versions == nil && (to.isMaterialized() || t.hasExactOldValues()))
+		next := to.openForwarder(task, filter && sendOldValues &&
+			to.versions == nil && (to.isMaterialized() || t.hasExactOldValues()))
 		out := new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {
-			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: transform(r.Key, r.Value.New)}, Timestamp: r.Timestamp, Headers: r.Headers}
+			*out = Record[K, Change[W]]{
+				Key:       r.Key,
+				Value:     Change[W]{New: transform(r.Key, r.Value.New)},
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+			}
 			if transformOld {
 				out.Value.Old = transform(r.Key, r.Value.Old)
 			}

@@ -110,12 +110,18 @@ func mappedVersions[K, V, W any](parent *tableVersions[K, V], n *node, f func(K,
 	v := &tableVersions[K, W]{
 		retention:  parent.retention,
 		outOfOrder: &nodeOutput[K, Change[W]]{node: n},
-		open:       func(t *taskrunner.Task) versionReader[K, W] { return mappedVersionReader[K, V, W]{parent.open(t), f} },
+		open: func(t *taskrunner.Task) versionReader[K, W] {
+			return mappedVersionReader[K, V, W]{parent.open(t), f}
+		},
 	}
 	parent.addConsumer(func(t *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next, out := v.outOfOrder.open(t), new(Record[K, Change[W]])
 		return func(r *Record[K, Change[V]]) {
-			*out = Record[K, Change[W]]{Key: r.Key, Value: Change[W]{New: f(r.Key, r.Value.New)}, Timestamp: r.Timestamp}
+			*out = Record[K, Change[W]]{
+				Key:       r.Key,
+				Value:     Change[W]{New: f(r.Key, r.Value.New)},
+				Timestamp: r.Timestamp,
+			}
 			next(out)
 		}
 	})

@@ -94,7 +94,9 @@ func TestVersionedStoreEqualsModel(t *testing.T) {
 		b := streams.NewBuilder()
 		model := newVersionModel(int(seed) * 5)
 		store := streams.NewVersionedStore("versions", serde.String, serde.String, ms(model.retention))
-		streams.ProcessValues(textSource(b, "in"), func() streams.Processor[string, string, string, string] { return &versionClient{store: store} },
+		streams.ProcessValues(textSource(b, "in"), func() streams.Processor[string, string, string, string] {
+			return &versionClient{store: store}
+		},
 			streams.WithStores(store)).To("out")
 		d := startDriver(t, b)
 		in := textInput(d, "in")
@@ -135,7 +137,8 @@ func TestVersionedTableUpdates(t *testing.T) {
 	late.To("late")
 	streams.MapTable(table, strings.ToUpper).ToStream().To("all")
 	streams.MapTable(table, strings.ToUpper, streams.Materialized("upper")).ToStream().To("latest")
-	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true }, joinTexts).ToStream().To("joined")
+	streams.JoinForeignKey(table, table, func(key, _ string) (string, bool) { return key, true },
+		joinTexts).ToStream().To("joined")
 	streams.GroupTable(table, func(_, v string) (string, string) { return "rows", v }).Count().ToStream().To("count")
 	d := startDriver(t, b)
 	in := textInput(d, "in")
@@ -189,7 +192,8 @@ func TestTemporalJoinEqualsBatch(t *testing.T) {
 		if seed >= 4 {
 			events = events.Repartition()
 		}
-		streams.LeftJoinTable(events, streams.MapTable(table, strings.ToUpper), leftJoinTexts, streams.Grace(ms(disorder))).To("out")
+		streams.LeftJoinTable(events, streams.MapTable(table, strings.ToUpper), leftJoinTexts,
+			streams.Grace(ms(disorder))).To("out")
 		d := startDriver(t, b, streamtest.Partitions(1+int(seed)%2))
 		updates, stream := textInput(d, "table"), textInput(d, "stream")
 		var sent []textRecord
@@ -229,7 +233,8 @@ func TestVersionedBuildErrors(t *testing.T) {
 	t.Parallel()
 	join := func(table ...streams.ToTableOption) func(*streams.Builder) {
 		return func(b *streams.Builder) {
-			streams.JoinTable(textSource(b, "a"), textSource(b, "b").ToTable(table...), joinTexts, streams.Grace(time.Hour))
+			streams.JoinTable(textSource(b, "a"), textSource(b, "b").ToTable(table...), joinTexts,
+				streams.Grace(time.Hour))
 		}
 	}
 	checkBuildError(t, "requires a table with the option Versioned", join())

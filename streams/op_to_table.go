@@ -20,7 +20,11 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 	if s.repartitionRequired {
 		s = s.repartition(name, generated, 0)
 	}
-	return tableFromStream(s, b.addNamedNode(processorNode, name), &storeSpec{name: storeName, changelog: !o.loggingDisabled, timestamped: true}, o)
+	return tableFromStream(s, b.addNamedNode(processorNode, name), &storeSpec{
+		name:        storeName,
+		changelog:   !o.loggingDisabled,
+		timestamped: true,
+	}, o)
 }
 
 // tableFromStream makes n a table with the latest value of each key in s.

@@ -14,14 +14,17 @@ import (
 // is canceled when the Timeout option expires, or Config.DrainTimeout after the context of App.Run
 // is done. f may be called again for a record after a failure or a crash, so its own side effects
 // should be idempotent.
-func TryMapValues[K, V, W any](s Stream[K, V], f func(ctx context.Context, key K, value V) (W, error), opts ...CallOption) Stream[K, W] {
+func TryMapValues[K, V, W any](
+	s Stream[K, V], f func(ctx context.Context, key K, value V) (W, error), opts ...CallOption,
+) Stream[K, W] {
 	return tryMapValues(s, "KSTREAM-MAPVALUES-", f, opts)
 }
 
 // TryForEach is like ForEach for a function that can fail. See TryMapValues.
 func (s Stream[K, V]) TryForEach(f func(ctx context.Context, key K, value V) error, opts ...CallOption) {
 	var none V // a method cannot instantiate Stream with another value type
-	tryMapValues(s, "KSTREAM-FOREACH-", func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts).countNullValues()
+	tryMapValues(s, "KSTREAM-FOREACH-",
+		func(ctx context.Context, k K, v V) (V, error) { return none, f(ctx, k, v) }, opts).countNullValues()
 }
 
 // Retries repeats a failed call up to n times before Config.OnFailure is asked. The backoff is that
@@ -35,7 +38,9 @@ func Timeout(d time.Duration) CallOption {
 	return optionFunc(func(o *options) { o.timeout = d })
 }
 
-func tryMapValues[K, V, W any](s Stream[K, V], prefix string, f func(context.Context, K, V) (W, error), opts []CallOption) Stream[K, W] {
+func tryMapValues[K, V, W any](
+	s Stream[K, V], prefix string, f func(context.Context, K, V) (W, error), opts []CallOption,
+) Stream[K, W] {
 	o := parseOptions(opts)
 	n := s.b.addNode(processorNode, prefix, o)
 	call := newFallibleCall(s.b, f, o)
@@ -46,7 +51,13 @@ func tryMapValues[K, V, W any](s Stream[K, V], prefix string, f func(context.Con
 			if t.Failed() {
 				return
 			}
-			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey, NullValue: r.NullValue}
+			*out = Record[K, W]{
+				Key:       r.Key,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+				NullKey:   r.NullKey,
+				NullValue: r.NullValue,
+			}
 			if !r.NullValue {
 				attempt := func() error { return call(t.Context(), r.Key, r.Value, &out.Value) }
 				if err := attempt(); err != nil {
@@ -64,7 +75,9 @@ func tryMapValues[K, V, W any](s Stream[K, V], prefix string, f func(context.Con
 
 // newFallibleCall returns a function that makes one isolated call of f, with the timeout in o. It
 // returns a panic as an error.
-func newFallibleCall[K, V, W any](b *Builder, f func(context.Context, K, V) (W, error), o *options) func(ctx context.Context, key K, value V, result *W) error {
+func newFallibleCall[K, V, W any](
+	b *Builder, f func(context.Context, K, V) (W, error), o *options,
+) func(ctx context.Context, key K, value V, result *W) error {
 	if o.retries < 0 || o.timeout < 0 {
 		b.addError("Retries and Timeout must not be negative")
 	}

@@ -10,15 +10,20 @@ import (
 
 // CountSessions counts the records per key and session. As in Kafka Streams, records with a null
 // value are counted; see SkipNullValues (S-10).
-func CountSessions[K, V any](g GroupedStream[K, V], w SessionWindows, opts ...WindowCountOption) Table[Windowed[K], int64] {
+func CountSessions[K, V any](
+	g GroupedStream[K, V], w SessionWindows, opts ...WindowCountOption,
+) Table[Windowed[K], int64] {
 	sum := func(_ K, a, b int64) int64 { return a + b }
-	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], sessionMerger(func() int64 { return 0 }, sum), parseOptions(opts))
+	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V],
+		sessionMerger(func() int64 { return 0 }, sum), parseOptions(opts))
 }
 
 // ReduceSessions combines the values per key and session. f receives the current aggregate and
 // either a record's value or the aggregate of a session that is being merged in. Records with a
 // null value are dropped.
-func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(sum, next V) V, opts ...WindowAggregateOption) Table[Windowed[K], V] {
+func ReduceSessions[K, V any](
+	g GroupedStream[K, V], w SessionWindows, f func(sum, next V) V, opts ...WindowAggregateOption,
+) Table[Windowed[K], V] {
 	merge := func(k K, sum, next Opt[V]) Opt[V] {
 		return reducer[K](f)(k, next.value, sum)
 	}
@@ -30,7 +35,8 @@ func ReduceSessions[K, V any](g GroupedStream[K, V], w SessionWindows, f func(su
 // aggregates, the earlier one first. Records with a null value are dropped.
 func AggregateSessions[K, V, A any](g GroupedStream[K, V], w SessionWindows, initializer func() A, f func(K, V, A) A, merge func(K, A, A) A,
 	opts ...WindowAggregateOption) Table[Windowed[K], A] {
-	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f), sessionMerger(initializer, merge), parseOptions(opts))
+	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f),
+		sessionMerger(initializer, merge), parseOptions(opts))
 }
 
 // sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
@@ -58,7 +64,12 @@ func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix
 	in := g.addAggregation(prefix, o)
 	n := in.node
 	inner := requireSerde(b, in.keys, "keys")
-	spec := &storeSpec{name: in.store, changelog: !o.loggingDisabled, keySuffixSize: sessionLayout.size, segmentInterval: max(w.gap+w.grace, 1)}
+	spec := &storeSpec{
+		name:            in.store,
+		changelog:       !o.loggingDisabled,
+		keySuffixSize:   sessionLayout.size,
+		segmentInterval: max(w.gap+w.grace, 1),
+	}
 	if o.emitFinal {
 		spec.appendExpiryKey = sessionLayout.appendExpiryKey
 	}

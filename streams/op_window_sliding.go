@@ -136,7 +136,9 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 // rightWindowSeed returns the aggregate for the window that starts just after ts. That is the
 // aggregate of the last window containing ts, provided it has records after ts, because it then has
 // no earlier ones.
-func (a *slidingAggregator[K, V, A]) rightWindowSeed(leftWindow *span[K, A], containing []*span[K, A], ts moldau.Timestamp) (found struct {
+func (a *slidingAggregator[K, V, A]) rightWindowSeed(
+	leftWindow *span[K, A], containing []*span[K, A], ts moldau.Timestamp,
+) (found struct {
 	value Opt[A]
 	time  moldau.Timestamp
 }) {
@@ -193,7 +195,9 @@ func slidingLayout(size moldau.Timestamp) spanLayout {
 		size:        windowSuffixSize,
 		timestamped: true,
 		endOffset:   size,
-		append:      func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte { return appendWindowSuffix(dst, start) },
+		append: func(dst []byte, start, _ moldau.Timestamp, _ uint32) []byte {
+			return appendWindowSuffix(dst, start)
+		},
 		parse: func(b []byte) (start, end moldau.Timestamp, _ uint32) {
 			start = moldau.Timestamp(binary.BigEndian.Uint64(b))
 			return start, start + size, 0

@@ -13,13 +13,21 @@ func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...WindowCoun
 
 // ReduceWindows is like GroupedStream.Reduce, per key and window. Records with a null value are
 // dropped.
-func ReduceWindows[K, V any](g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...WindowAggregateOption) Table[Windowed[K], V] {
+func ReduceWindows[K, V any](
+	g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...WindowAggregateOption,
+) Table[Windowed[K], V] {
 	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), parseOptions(opts))
 }
 
 // AggregateWindows folds the values per key and window into an aggregate that starts as
 // initializer(). Records with a null value are dropped.
-func AggregateWindows[K, V, A any](g GroupedStream[K, V], w Windows, initializer func() A, f func(K, V, A) A, opts ...WindowAggregateOption) Table[Windowed[K], A] {
+func AggregateWindows[K, V, A any](
+	g GroupedStream[K, V],
+	w Windows,
+	initializer func() A,
+	f func(K, V, A) A,
+	opts ...WindowAggregateOption,
+) Table[Windowed[K], A] {
 	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f), parseOptions(opts))
 }
 
@@ -214,7 +222,9 @@ func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
 
 // openWindowEmitter opens the operators downstream of t and returns a function that emits one row
 // of a window.
-func openWindowEmitter[K, V any](t Table[Windowed[K], V], task *taskrunner.Task) func(*window[K, V], *cacheEntry[K, V]) {
+func openWindowEmitter[K, V any](
+	t Table[Windowed[K], V], task *taskrunner.Task,
+) func(*window[K, V], *cacheEntry[K, V]) {
 	next := t.out.open(task)
 	out := new(Record[Windowed[K], Change[V]])
 	return func(w *window[K, V], r *cacheEntry[K, V]) {

@@ -39,7 +39,8 @@ func TestWindowsMatchKafkaStreams(t *testing.T) {
 				emitOption = EmitFinal()
 			}
 			for _, memory := range []string{"all", "none", "new process"} {
-				compareWindows(t, concatTopology(kind, a, b, grace, emitOption), strings.Split(steps, "\nin "), memory, kind == "sliding" && emit == "each")
+				compareWindows(t, concatTopology(kind, a, b, grace, emitOption),
+					strings.Split(steps, "\nin "), memory, kind == "sliding" && emit == "each")
 			}
 		})
 	}
@@ -92,7 +93,8 @@ func compareWindows(t *testing.T, b *Builder, steps []string, memory string, uno
 		outs, logs = len(out), len(log)
 		want := lines[1:]
 		if !slices.Equal(normalizeLines(have, unordered), normalizeLines(want, unordered)) {
-			t.Fatalf("after %s (memory: %s):\n%s\nwant\n%s", lines[0], memory, strings.Join(have, "\n"), strings.Join(want, "\n"))
+			t.Fatalf("after %s (memory: %s):\n%s\nwant\n%s",
+				lines[0], memory, strings.Join(have, "\n"), strings.Join(want, "\n"))
 		}
 	}
 }
@@ -330,29 +332,45 @@ var keysOfPartitions = []string{"f", "a", "b"}
 func TestWindowBuildErrors(t *testing.T) {
 	t.Parallel()
 	for want, build := range map[string]func(*Builder, GroupedStream[string, string]){
-		"windows of 0s: the size must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Tumbling(0)) },
+		"windows of 0s: the size must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Tumbling(0))
+		},
 		"windows of 1s every 2s: the advance must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Hopping(time.Second, 2*time.Second))
 		},
 		"the grace period must not be negative": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Tumbling(time.Second, Grace(-time.Second)))
 		},
-		"sliding windows of 0s: the time difference must be at least 1ms": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Sliding(0)) },
-		"sessions with a gap of 0s: the gap must be at least 1ms":         func(_ *Builder, g GroupedStream[string, string]) { CountSessions(g, Session(0)) },
-		"a window from": func(_ *Builder, g GroupedStream[string, string]) { CountWindows(g, Unlimited(time.UnixMilli(-1))) },
+		"sliding windows of 0s: the time difference must be at least 1ms": func(
+			_ *Builder, g GroupedStream[string, string],
+		) {
+			CountWindows(g, Sliding(0))
+		},
+		"sessions with a gap of 0s: the gap must be at least 1ms": func(
+			_ *Builder, g GroupedStream[string, string],
+		) {
+			CountSessions(g, Session(0))
+		},
+		"a window from": func(_ *Builder, g GroupedStream[string, string]) {
+			CountWindows(g, Unlimited(time.UnixMilli(-1)))
+		},
 		"an Unlimited window never closes": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Unlimited(time.UnixMilli(0)), EmitFinal())
 		},
 		"Retention does not apply to an Unlimited window": func(_ *Builder, g GroupedStream[string, string]) {
 			CountWindows(g, Unlimited(time.UnixMilli(0)), Retention(time.Hour))
 		},
-		"cannot regroup a windowed table that is joined with a table derived from it": func(_ *Builder, g GroupedStream[string, string]) {
+		"cannot regroup a windowed table that is joined with a table derived from it": func(
+			_ *Builder, g GroupedStream[string, string],
+		) {
 			counts := CountWindows(g, Tumbling(time.Minute))
 			sumTable(JoinTables(counts, counts, func(l, r int64) int64 { return l * r }))
 		},
 		"or joined after EmitFinal": func(_ *Builder, g GroupedStream[string, string]) {
 			minute := Tumbling(time.Minute)
-			sumTable(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 { return l * r }))
+			sumTable(JoinTables(CountWindows(g, minute, EmitFinal()), CountWindows(g, minute), func(l, r int64) int64 {
+				return l * r
+			}))
 		},
 		"cannot be read by an operator derived from the same table": func(_ *Builder, g GroupedStream[string, string]) {
 			counts := CountWindows(g, Tumbling(time.Minute), Retention(time.Hour))
@@ -361,31 +379,43 @@ func TestWindowBuildErrors(t *testing.T) {
 		"or after a self-join": func(_ *Builder, g GroupedStream[string, string]) {
 			counts := CountWindows(g, Tumbling(time.Minute))
 			suppressedTable := JoinTables(counts, counts, func(l, r int64) int64 { return l * r }).Suppress(time.Second)
-			JoinTable(CountWindows(g, Tumbling(time.Minute)).ToStream(), suppressedTable, func(l, r int64) int64 { return l * r })
+			JoinTable(CountWindows(g, Tumbling(time.Minute)).ToStream(), suppressedTable, func(l, r int64) int64 {
+				return l * r
+			})
 		},
 		"cannot join an EmitFinal table that is filtered": func(_ *Builder, g GroupedStream[string, string]) {
-			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool { return n%2 == 1 })
+			odd := CountWindows(g, Tumbling(time.Minute), EmitFinal()).Filter(func(_ Windowed[string], n int64) bool {
+				return n%2 == 1
+			})
 			JoinTables(CountWindows(g, Tumbling(time.Minute)), odd, func(l, r int64) int64 { return l * r })
 		},
 		"or has sessions": func(_ *Builder, g GroupedStream[string, string]) {
-			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()), CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
+			JoinTables(CountSessions(g, Session(time.Minute), EmitFinal()),
+				CountSessions(g, Session(time.Minute)), func(l, r int64) int64 { return l * r })
 		},
 		"whose windows may have expired by then": func(_ *Builder, g GroupedStream[string, string]) {
-			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute))), CountWindows(g, Tumbling(time.Minute)), func(l, r int64) int64 { return l * r })
+			JoinTables(SuppressUntilWindowCloses(CountWindows(g, Tumbling(time.Minute))),
+				CountWindows(g, Tumbling(time.Minute)), func(l, r int64) int64 { return l * r })
 		},
 		"SuppressUntilWindowCloses requires windows that close": func(_ *Builder, g GroupedStream[string, string]) {
 			perMinute := CountWindows(g, Tumbling(time.Minute)).ToStream()
 			counts := Map(perMinute, func(w Windowed[string], n int64) (string, int64) { return w.Key, n })
 			SuppressUntilWindowCloses(CountWindows(counts.GroupByKey(), Unlimited(time.UnixMilli(0))))
 		},
-		"retention of store counts is 1m0s, but must be at least the time that its windows are open, 1m1s": func(_ *Builder, g GroupedStream[string, string]) {
+		"retention of store counts is 1m0s, but must be at least the time that its windows are open, 1m1s": func(
+			_ *Builder, g GroupedStream[string, string],
+		) {
 			CountWindows(g, Tumbling(time.Minute, Grace(time.Second)), Materialized("counts"), Retention(time.Minute))
 		},
 		"cannot join a time-windowed table with a session table": func(_ *Builder, g GroupedStream[string, string]) {
-			LeftJoinTables(CountWindows(g, Tumbling(time.Minute)), CountSessions(g, Session(time.Minute)), func(l int64, _ Opt[int64]) int64 { return l })
+			LeftJoinTables(CountWindows(g, Tumbling(time.Minute)), CountSessions(g, Session(time.Minute)),
+				func(l int64, _ Opt[int64]) int64 { return l })
 		},
-		"cannot materialize a table derived from windowed tables as store negative": func(_ *Builder, g GroupedStream[string, string]) {
-			MapTable(CountWindows(g, Tumbling(time.Minute)), func(n int64) int64 { return -n }, Materialized("negative"))
+		"cannot materialize a table derived from windowed tables as store negative": func(
+			_ *Builder, g GroupedStream[string, string],
+		) {
+			MapTable(CountWindows(g, Tumbling(time.Minute)), func(n int64) int64 { return -n },
+				Materialized("negative"))
 		},
 	} {
 		b := NewBuilder()
@@ -405,7 +435,12 @@ func TestCountSessions(t *testing.T) {
 	CountSessions(g, Session(millis(5))).ToStream().To("counts")
 	ReduceSessions(g, Session(millis(5)), func(sum, next string) string { return sum + next }).ToStream().To("texts")
 	s := newTestApp(t, b, 1, "in", "counts", "texts")
-	for _, r := range []record.Record{{Value: []byte("a"), Timestamp: 10}, {Value: []byte("b"), Timestamp: 18}, {Value: []byte("c"), Timestamp: 14}, {Timestamp: 19}} {
+	for _, r := range []record.Record{
+		{Value: []byte("a"), Timestamp: 10},
+		{Value: []byte("b"), Timestamp: 18},
+		{Value: []byte("c"), Timestamp: 14},
+		{Timestamp: 19},
+	} {
 		r.Key = []byte("k")
 		s.send("in", 0, r)
 	}
@@ -414,7 +449,8 @@ func TestCountSessions(t *testing.T) {
 	if !slices.Equal(have, []string{"out 6b0000000000000013000000000000000a '\x00\x00\x00\x00\x00\x00\x00\x04' 19"}) {
 		t.Errorf("counted %q", have)
 	}
-	if have := formatLines("out", s.read("texts")); !slices.Equal(have, []string{"out 6b0000000000000012000000000000000a 'abc' 18"}) {
+	if have := formatLines("out",
+		s.read("texts")); !slices.Equal(have, []string{"out 6b0000000000000012000000000000000a 'abc' 18"}) {
 		t.Errorf("reduced to %q", have)
 	}
 }
@@ -451,7 +487,9 @@ func TestCatchUpWithinABatch(t *testing.T) {
 	}
 	raw, err := batch.Build(nil)
 	if err == nil {
-		_, err = s.cluster.Produce(t.Context(), "", []cluster.Batch{{TopicPartition: moldau.TopicPartition{Topic: "in", Partition: 1}, Records: raw}})
+		_, err = s.cluster.Produce(t.Context(), "", []cluster.Batch{
+			{TopicPartition: moldau.TopicPartition{Topic: "in", Partition: 1}, Records: raw},
+		})
 	}
 	if err != nil {
 		t.Fatal(err)

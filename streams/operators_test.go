@@ -97,21 +97,30 @@ func TestOperators(t *testing.T) {
 			x := b.Branch("x", func(_, v string) bool { return v == "x" })
 			never := b.Branch("again", func(_, v string) bool { return v == "x" })
 			rest := b.DefaultBranch("")
-			return x.Merge(MapValues(never, strings.ToUpper)).Merge(MapValues(rest, func(v string) string { return "rest " + v }))
+			return x.Merge(MapValues(never, strings.ToUpper)).Merge(MapValues(rest, func(v string) string {
+				return "rest " + v
+			}))
 		}, "a=x@1 a=y@2 a=-@3", "a=x@1 a=rest y@2 a=-@3"},
 		{"split without a default branch", func(s Stream[string, string]) Stream[string, string] {
 			return s.Split().Branch("", func(_, v string) bool { return v == "x" })
 		}, "a=x@1 a=y@2 a=-@3", "a=x@1"},
-		{"repartition", func(s Stream[string, string]) Stream[string, string] { return s.Repartition() }, "a=x@1 -=y@2 a=-@3", "a=x@1 a=-@3"},
+		{"repartition", func(
+			s Stream[string, string],
+		) Stream[string, string] {
+			return s.Repartition()
+		}, "a=x@1 -=y@2 a=-@3", "a=x@1 a=-@3"},
 		{"reduce", func(s Stream[string, string]) Stream[string, string] {
 			return s.GroupByKey().Reduce(func(a, b string) string { return a + b }).ToStream()
 		}, "a=x@5 a=y@3 a=-@9 -=z@9 a=z@7", "a=x@5 a=xy@5 a=xyz@7"},
 		{"aggregate", func(s Stream[string, string]) Stream[string, string] {
-			return Aggregate(s.GroupByKey(), func() string { return ">" }, func(_, v, a string) string { return a + v }).ToStream()
+			return Aggregate(s.GroupByKey(), func() string { return ">" },
+				func(_, v, a string) string { return a + v }).ToStream()
 		}, "a=x@1 b=y@2 a=z@3", "a=>x@1 b=>y@2 a=>xz@3"},
 		{"to table", func(s Stream[string, string]) Stream[string, string] { return s.ToTable().ToStream() },
 			"a=x@5 a=y@3 a=-@4 -=z@5", "a=x@5 a=y@3 a=-@4"},
-		{"to table, materialized", func(s Stream[string, string]) Stream[string, string] { return s.ToTable(Materialized("t")).ToStream() },
+		{"to table, materialized", func(s Stream[string, string]) Stream[string, string] {
+			return s.ToTable(Materialized("t")).ToStream()
+		},
 			"a=x@5 a=y@3 a=-@4 -=z@5", "a=x@5 a=y@3 a=-@4"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -173,7 +182,8 @@ func (p *dedupProcessor) Process(c *ProcessorContext[string, string], r Record[s
 func TestProcess(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &dedupProcessor{} }, WithStores(seenStore)).To("out")
+	Process(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &dedupProcessor{} }, WithStores(seenStore)).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	for input := range strings.FieldsSeq("a=x@1 a=y@2 b=x@11 c=x@45 c=y@46 d=z@50") {
 		s.send("in", 0, parseRecord(input))
@@ -252,7 +262,9 @@ func TestUnknownServerError(t *testing.T) {
 	for _, carriedOut := range []bool{false, true} {
 		b := NewBuilder()
 		var calls []string
-		Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return lifecycleRecorder{&calls} })
+		Process(stringSource(b, "in"), func() Processor[string, string, string, string] {
+			return lifecycleRecorder{&calls}
+		})
 		s := newTestApp(t, b, 1, "in")
 		s.send("in", 0, parseRecord("a=x@1"))
 		s.cluster.Fail = func(request string, after bool) error {
@@ -283,13 +295,20 @@ func (upperProcessor) Process(c *ProcessorContext[string, string], r Record[stri
 func TestProcessValues(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	rekeyed := Process(stringSource(b, "moving"), func() Processor[string, string, string, string] { return upperProcessor{} })
-	sameKey := ProcessValues(stringSource(b, "staying"), func() Processor[string, string, string, string] { return upperProcessor{} })
+	rekeyed := Process(stringSource(b, "moving"), func() Processor[string, string, string, string] {
+		return upperProcessor{}
+	})
+	sameKey := ProcessValues(stringSource(b, "staying"), func() Processor[string, string, string, string] {
+		return upperProcessor{}
+	})
 	if !rekeyed.repartitionRequired || sameKey.repartitionRequired {
-		t.Errorf("repartition required: %t after Process, %t after ProcessValues", rekeyed.repartitionRequired, sameKey.repartitionRequired)
+		t.Errorf("repartition required: %t after Process, %t after ProcessValues",
+			rekeyed.repartitionRequired, sameKey.repartitionRequired)
 	}
 	b = NewBuilder()
-	ProcessValues(stringSource(b, "in"), func() Processor[string, string, string, string] { return upperProcessor{} }).To("out")
+	ProcessValues(stringSource(b, "in"), func() Processor[string, string, string, string] {
+		return upperProcessor{}
+	}).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.processAll()
@@ -310,14 +329,16 @@ func TestBuildErrors(t *testing.T) {
 	GroupBy(s, func(string, string) uint { return 0 }).Count()
 	s.To("no/topic")
 	Process(s, func() Processor[string, string, string, string] { return upperProcessor{} }, WithStores(
-		NewWindowStore("short", serde.String, serde.String, time.Hour, time.Minute), NewSessionStore("gone", serde.String, serde.String, 0)))
+		NewWindowStore("short", serde.String, serde.String, time.Hour, time.Minute),
+		NewSessionStore("gone", serde.String, serde.String, 0)))
 	_, err := b.Build()
 	if err == nil {
 		t.Fatal("Build succeeded, want errors")
 	}
 	for _, want := range []string{"topic in already has a source", "no serde for values of type struct {}",
 		"duplicate state store name x", `the topic name "no/topic"`, "operators_test.go:",
-		"invalid window store short: size 1h0m0s must be between zero and the retention 1m0s", "retention of store gone must be positive"} {
+		"invalid window store short: size 1h0m0s must be between zero and the retention 1m0s",
+		"retention of store gone must be positive"} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in\n%v", want, err)
 		}

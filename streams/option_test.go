@@ -26,21 +26,25 @@ func TestValueSerde(t *testing.T) {
 		},
 		"Reduce": func(left, _ table) table {
 			last := func(_, v string) string { return v }
-			return streams.MapValues(left.ToStream(), func(v string) string { return v + "|r" }).GroupByKey().Reduce(last, named)
+			return streams.MapValues(left.ToStream(),
+				func(v string) string { return v + "|r" }).GroupByKey().Reduce(last, named)
 		},
 		"JoinTables": func(left, right table) table { return streams.JoinTables(left, right, joinTexts, named) },
 		"JoinForeignKey": func(left, right table) table {
-			return streams.JoinForeignKey(left, right, func(k, _ string) (string, bool) { return k, true }, joinTexts, named)
+			return streams.JoinForeignKey(left, right,
+				func(k, _ string) (string, bool) { return k, true }, joinTexts, named)
 		},
 	} {
 		b := streams.NewBuilder()
-		derive(textSource(b, "left").ToTable(), textSource(b, "right").ToTable()).WithValueSerde(quoted).ToStream().To("out")
+		derive(textSource(b, "left").ToTable(),
+			textSource(b, "right").ToTable()).WithValueSerde(quoted).ToStream().To("out")
 		d := startDriver(t, b)
 		textInput(d, "right").Send("k", "r")
 		textInput(d, "left").Send("k", "old")
 		d.Restart()
 		textInput(d, "left").Send("k", "l")
-		got := fmt.Sprint(streamtest.Store(d, "result", serde.String, serde.String), streamtest.Latest(streamtest.Output(d, "out", serde.String, serde.String)))
+		got := fmt.Sprint(streamtest.Store(d, "result", serde.String, serde.String),
+			streamtest.Latest(streamtest.Output(d, "out", serde.String, serde.String)))
 		if want := `map[k:"l|r"] map[k:"l|r"]`; got != want {
 			t.Errorf("%s: got %s, want %s", name, got, want)
 		}

@@ -18,7 +18,9 @@ func TestPartitionsAdded(t *testing.T) {
 	b := NewBuilder()
 	Source(b, "in", serde.String, serde.String, FromLatest()).Merge(stringSource(b, "wide")).To("out")
 	table := GlobalTableSource(b, "names", serde.String, serde.String)
-	JoinGlobal(stringSource(b, "ids"), table, func(id, _ string) string { return id }, func(_, name string) string { return name }).To("out")
+	JoinGlobal(stringSource(b, "ids"), table, func(id, _ string) string { return id }, func(_, name string) string {
+		return name
+	}).To("out")
 	s := newTestApp(t, b, 1, "in", "wide", "names", "ids", "out")
 	s.cluster.Grow("wide", 1)
 	s.restart()
@@ -45,7 +47,8 @@ func TestPartitionsAdded(t *testing.T) {
 func TestPartitionsAddedToState(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	GroupBy(stringSource(b, "words"), func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
+	GroupBy(stringSource(b, "words"),
+		func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
 	stringSource(b, "keys").GroupByKey().Count(Materialized("keys"))
 	s := newTestApp(t, b, 1, "words", "keys", "out")
 	var logs []string
@@ -71,7 +74,8 @@ func TestPartitionsAddedToState(t *testing.T) {
 	}
 
 	b = NewBuilder()
-	GroupBy(stringSource(b, "words"), func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
+	GroupBy(stringSource(b, "words"),
+		func(_, word string) string { return word }).Count(Materialized("words")).ToStream().To("out")
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)

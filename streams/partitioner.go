@@ -204,7 +204,8 @@ func setPartitioner[K, V any](b *Builder, n *node, o *options) {
 	var key K
 	w, windowed := any(key).(windowedKey)
 	if have := o.partitioner.keyType; have != reflect.TypeFor[K]() && (!windowed || have != w.innerKeyType()) {
-		b.addError("Partitioner was given a function for keys of type %v, but the keys have type %v", have, reflect.TypeFor[K]())
+		b.addError("Partitioner was given a function for keys of type %v, but the keys have type %v",
+			have, reflect.TypeFor[K]())
 	}
 }
 
@@ -278,8 +279,10 @@ func (t *Topology) resolvePartitioners() error {
 					other.partitioner = custom.partitioner
 				}
 				if !other.partitioner.equal(custom.partitioner) {
-					return fmt.Errorf("joined topics %s and %s are not co-partitioned: they have different partitioners; pass the "+
-						"same Partitioner or HashPartitioner for both, or send one of them through Repartition", custom.topic, other.topic)
+					return fmt.Errorf("joined topics %s and %s are not co-partitioned: "+
+						"they have different partitioners; pass the "+
+						"same Partitioner or HashPartitioner for both, or send one of them through Repartition",
+						custom.topic, other.topic)
 				}
 			}
 		}
@@ -289,6 +292,8 @@ func (t *Topology) resolvePartitioners() error {
 
 // partitionedAlike reports whether the records of a and b come from topics with one partitioner.
 func partitionedAlike(a, b *node) bool {
-	sources := slices.DeleteFunc(append(a.ancestors(nil), b.ancestors(nil)...), func(n *node) bool { return n.kind != sourceNode })
+	sources := slices.DeleteFunc(append(a.ancestors(nil), b.ancestors(nil)...), func(n *node) bool {
+		return n.kind != sourceNode
+	})
 	return !slices.ContainsFunc(sources, func(n *node) bool { return !n.partitioner.equal(sources[0].partitioner) })
 }

@@ -38,7 +38,8 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 	in := stringSource(b, "in")
 	in.To("sink", Partitioner(byLength))
 	in.ToFunc(func(*Record[string, string]) string { return "dynamic" }, Partitioner(byLength))
-	CountWindows(in.Repartition(Named("by"), Partitioner(byLength)).GroupByKey(), Tumbling(time.Hour)).ToStream().To("windows", Partitioner(byLength))
+	CountWindows(in.Repartition(Named("by"), Partitioner(byLength)).GroupByKey(),
+		Tumbling(time.Hour)).ToStream().To("windows", Partitioner(byLength))
 	in.To("multicast", Multicast(func(r Record[string, string], _ int) []int { return []int{0, 1}[:len(r.Key)-1] }))
 	s := newTestApp(t, b, 3, "in", "sink", "dynamic", "windows", "multicast")
 	for _, key := range []string{"a", "bb", "ccc"} {
@@ -64,12 +65,17 @@ func TestCustomPartitioningEqualsBatch(t *testing.T) {
 	custom := Source(b, "custom", serde.String, serde.String, Partitioner(byLength))
 	hashed := stringSource(b, "in").Repartition()
 	LeftJoinTable(SelectKey(hashed, valueAsKey), custom.ToTable(), leftJoinWithBar).To("joined")
-	MapValues(custom.Merge(hashed).GroupByKey().Count().ToStream(), func(n int64) string { return fmt.Sprint(n) }).To("counts")
+	MapValues(custom.Merge(hashed).GroupByKey().Count().ToStream(),
+		func(n int64) string { return fmt.Sprint(n) }).To("counts")
 	s, r := newTestApp(t, b, 3, "in", "custom", "joined", "counts"), rand.New(rand.NewPCG(1, 0))
 	joined, counts := make(map[string]string), make(map[string]string)
 	for n := range 30 {
 		key := strings.Repeat("k", r.IntN(6)) + fmt.Sprint(n)
-		s.send("custom", int32(byLength(key, 3)), record.Record{Key: []byte(key), Value: fmt.Append(nil, n), Timestamp: 1})
+		s.send("custom", int32(byLength(key, 3)), record.Record{
+			Key:       []byte(key),
+			Value:     fmt.Append(nil, n),
+			Timestamp: 1,
+		})
 		s.send("in", r.Int32N(3), record.Record{Key: []byte(key), Value: []byte(key), Timestamp: 2})
 		joined[key], counts[key] = fmt.Sprint(key, "|", n), "2"
 	}
@@ -85,9 +91,12 @@ func TestPartitionerErrors(t *testing.T) {
 	t.Parallel()
 	for want, build := range map[string]func(*Builder){
 		"a and b are not co-partitioned": func(b *Builder) {
-			JoinTable(Source(b, "a", serde.String, serde.String, Partitioner(byLength)), stringSource(b, "b").ToTable(), joinWithBar)
+			JoinTable(Source(b, "a", serde.String, serde.String, Partitioner(byLength)),
+				stringSource(b, "b").ToTable(), joinWithBar)
 		},
-		"function for keys of type int64": func(b *Builder) { stringSource(b, "a").To("b", Partitioner(func(int64, int) int { return 0 })) },
+		"function for keys of type int64": func(b *Builder) {
+			stringSource(b, "a").To("b", Partitioner(func(int64, int) int { return 0 }))
+		},
 		"Multicast must take a streams.Record[string,string]": func(b *Builder) {
 			stringSource(b, "a").To("b", Multicast(func(Record[string, int], int) []int { return nil }))
 		},

@@ -36,10 +36,12 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 			return Aggregate(g, empty, add, Materialized("all")).WithValueSerde(failingSerde).ToStream()
 		},
 		"windows": func(g GroupedStream[string, string]) Stream[string, string] {
-			return unwindow(AggregateWindows(g, Tumbling(time.Hour), empty, add, Materialized("all")).WithValueSerde(failingSerde).ToStream())
+			return unwindow(AggregateWindows(g, Tumbling(time.Hour), empty, add,
+				Materialized("all")).WithValueSerde(failingSerde).ToStream())
 		},
 		"sessions": func(g GroupedStream[string, string]) Stream[string, string] {
-			return unwindow(AggregateSessions(g, Session(time.Hour), empty, add, join, Materialized("all")).WithValueSerde(failingSerde).ToStream())
+			return unwindow(AggregateSessions(g, Session(time.Hour), empty, add, join,
+				Materialized("all")).WithValueSerde(failingSerde).ToStream())
 		},
 	} {
 		b := NewBuilder()
@@ -68,7 +70,11 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 			if len(v) > 1 {
 				want = append(want, fmt.Sprintf("in-%d at %d", i%2, i/2))
 			}
-			s.send("in", int32(i%2), record.Record{Key: []byte([]string{"a", "k0"}[i%2]), Value: []byte(v), Timestamp: 1})
+			s.send("in", int32(i%2), record.Record{
+				Key:       []byte([]string{"a", "k0"}[i%2]),
+				Value:     []byte(v),
+				Timestamp: 1,
+			})
 		}
 		s.processAll()
 		var dead []string
@@ -85,8 +91,10 @@ func TestPoisonRecordAtCommit(t *testing.T) {
 			t.Errorf("%s: the dead letters are %q, want %q", name, dead, want)
 		}
 		counts, out := latestValues(s.read("counts")), latestValues(s.read("out"))
-		if counts["a"] != string(encodeInt64(100-3)) || counts["k0"] != string(encodeInt64(100-2)) || len(out["a"]) != 97 || len(out["k0"]) != 98 {
-			t.Errorf("%s: got counts %q and aggregates of length %d and %d", name, counts, len(out["a"]), len(out["k0"]))
+		if counts["a"] != string(encodeInt64(100-3)) || counts["k0"] != string(encodeInt64(100-2)) ||
+			len(out["a"]) != 97 || len(out["k0"]) != 98 {
+			t.Errorf("%s: got counts %q and aggregates of length %d and %d",
+				name, counts, len(out["a"]), len(out["k0"]))
 		}
 	}
 }
@@ -97,7 +105,8 @@ func TestPoisonRecordStopsByDefault(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	Aggregate(Source(b, "in", serde.String, serde.Float64).GroupByKey(), func() float64 { return 0 },
-		func(_ string, v, sum float64) float64 { return sum + v }, Materialized("sums")).WithValueSerde(serde.JSON[float64]())
+		func(_ string, v, sum float64) float64 { return sum + v },
+		Materialized("sums")).WithValueSerde(serde.JSON[float64]())
 	s := newTestApp(t, b, 1, "in")
 	for _, v := range []float64{1, 2, math.NaN(), 4} {
 		value, err := serde.Float64.Append(nil, v)
@@ -107,7 +116,9 @@ func TestPoisonRecordStopsByDefault(t *testing.T) {
 		s.send("in", 0, record.Record{Key: []byte("k"), Value: value})
 	}
 	err := s.app.RunUntilIdle(s.now)
-	if err == nil || !strings.Contains(err.Error(), `task 0_0, store sums at offset 2 of in-0: serialize value of key "k": json: unsupported value: NaN (`) {
+	if err == nil ||
+		!strings.Contains(err.Error(),
+			`task 0_0, store sums at offset 2 of in-0: serialize value of key "k": json: unsupported value: NaN (`) {
 		t.Errorf("unexpected result: %v", err)
 	}
 }
@@ -118,7 +129,8 @@ func TestUnwritableValueFromTimer(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	store := NewKeyValueStore("kept", serde.String, failingSerde)
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &badTimerProcessor{store: store} }, WithStores(store))
+	Process(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &badTimerProcessor{store: store} }, WithStores(store))
 	s := newTestApp(t, b, 1, "in")
 	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
 		t.Errorf("unexpected failure of %s at offset %d", f.Operator, f.Offset)
@@ -133,7 +145,9 @@ func TestUnwritableValueFromTimer(t *testing.T) {
 		}
 		s.now = s.now.Add(time.Minute)
 	}
-	if err == nil || !strings.Contains(err.Error(), `store kept: serialize value of key "k": it is bad (caused by a wall-clock timer`) {
+	if err == nil ||
+		!strings.Contains(err.Error(),
+			`store kept: serialize value of key "k": it is bad (caused by a wall-clock timer`) {
 		t.Errorf("unexpected result: %v", err)
 	}
 }

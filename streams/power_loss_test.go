@@ -77,7 +77,11 @@ func TestPowerLoss(t *testing.T) {
 			send := func(letters string) error {
 				for _, letter := range letters {
 					want[string(letter)]++
-					s.send("in", 0, record.Record{Key: []byte(string(letter)), Value: []byte("v"), Timestamp: moldau.Timestamp(s.now.UnixMilli())})
+					s.send("in", 0, record.Record{
+						Key:       []byte(string(letter)),
+						Value:     []byte("v"),
+						Timestamp: moldau.Timestamp(s.now.UnixMilli()),
+					})
 				}
 				return s.app.RunUntilIdle(s.now)
 			}
@@ -104,7 +108,8 @@ func TestPowerLoss(t *testing.T) {
 				got[key], _ = serde.Int64.Decode([]byte(value))
 			}
 			if !maps.Equal(got, want) {
-				t.Fatalf("power loss at crash point %d with %d lost writes: got %v, want %v", crashPoint, lost, got, want)
+				t.Fatalf("power loss at crash point %d with %d lost writes: got %v, want %v",
+					crashPoint, lost, got, want)
 			}
 		}
 	}

@@ -116,7 +116,9 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 // dirty since the previous call.
 func (c *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 	find := func(key string) int {
-		n, _ := slices.BinarySearchFunc(c.sorted, key, func(at int32, key string) int { return strings.Compare(c.slots[at].rawKey, key) })
+		n, _ := slices.BinarySearchFunc(c.sorted, key, func(at int32, key string) int {
+			return strings.Compare(c.slots[at].rawKey, key)
+		})
 		return n
 	}
 	if added := slices.Clone(c.dirty[len(c.sorted):]); len(added) > 0 {

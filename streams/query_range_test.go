@@ -55,7 +55,8 @@ func (p *rangeProcessor) Process(c *ProcessorContext[string, string], r Record[s
 func TestRanges(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &rangeProcessor{} }, WithStores(rangeStore)).To("out")
+	Process(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &rangeProcessor{} }, WithStores(rangeStore)).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.config.CacheBytes = 1000
 	s.restart()

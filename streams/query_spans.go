@@ -65,7 +65,9 @@ func (s *spanCache[K, V]) find(key K, start, end moldau.Timestamp) (ks *keySpans
 	return ks, i, false, nil
 }
 
-func (s *spanCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
+func (s *spanCache[K, V]) fetch(
+	key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
+) {
 	last := latestEnd         // a session that starts by to can end at any time
 	if s.layout.timestamped { // time windows are selected by their start
 		from = saturate.Add(from, s.layout.endOffset)
@@ -86,7 +88,9 @@ const yieldBatch = 32
 
 // yieldSpans yields the cached spans of ks that end at or after from and start at or before to.
 // yield may modify the key's spans.
-func (s *spanCache[K, V]) yieldSpans(ks *keySpans[K, V], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) (more bool) {
+func (s *spanCache[K, V]) yieldSpans(
+	ks *keySpans[K, V], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
+) (more bool) {
 	if len(ks.list) == 0 {
 		return true
 	}

@@ -29,10 +29,13 @@ type windowReader[K, V any] interface {
 }
 
 // fetchFromReader calls fetch if r is a windowReader, and yields an error otherwise.
-func fetchFromReader[K, V any](r tableReader[K, V], key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
+func fetchFromReader[K, V any](
+	r tableReader[K, V], key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool,
+) {
 	windows, ok := r.(windowReader[K, V])
 	if !ok {
-		yield(KeyValue[K, V]{}, errors.New("cannot fetch by time: the table has windowed keys but is stored in a key-value store"))
+		yield(KeyValue[K, V]{},
+			errors.New("cannot fetch by time: the table has windowed keys but is stored in a key-value store"))
 		return
 	}
 	windows.fetch(key, from, to, yield)
@@ -205,7 +208,13 @@ func (m mappedReader[K, V, W]) mapYield(yield func(KeyValue[K, W], error) bool) 
 
 // joinedSupplier returns the supplier of a table-table join. sharedUpstream says that one update
 // can reach both sides.
-func joinedSupplier[K, L, R, O any](left *readerSupplier[K, L], right *readerSupplier[K, R], keys serde.Serde[K], sharedUpstream bool, f func(Opt[L], Opt[R]) Opt[O]) *readerSupplier[K, O] {
+func joinedSupplier[K, L, R, O any](
+	left *readerSupplier[K, L],
+	right *readerSupplier[K, R],
+	keys serde.Serde[K],
+	sharedUpstream bool,
+	f func(Opt[L], Opt[R]) Opt[O],
+) *readerSupplier[K, O] {
 	windowed := left.windowed || right.windowed
 	readsAhead := left.readsAhead || right.readsAhead || left.emitFinal || right.emitFinal || sharedUpstream
 	stores := slices.Concat(left.stores, right.stores)
@@ -328,7 +337,9 @@ func yieldSortedByStart[K, V any](windows iter.Seq2[KeyValue[K, V], error], yiel
 		}
 		found = append(found, row)
 	}
-	slices.SortStableFunc(found, func(a, b KeyValue[K, V]) int { return cmp.Compare(windowStart(a.Key), windowStart(b.Key)) })
+	slices.SortStableFunc(found, func(a, b KeyValue[K, V]) int {
+		return cmp.Compare(windowStart(a.Key), windowStart(b.Key))
+	})
 	for _, row := range found {
 		if !yield(row, nil) {
 			return
@@ -338,7 +349,11 @@ func yieldSortedByStart[K, V any](windows iter.Seq2[KeyValue[K, V], error], yiel
 
 // join yields the join result for each row of lefts, and then for each row of rights whose key is
 // absent from the left table.
-func (j joinedReader[K, L, R, O]) join(lefts iter.Seq2[KeyValue[K, L], error], rights iter.Seq2[KeyValue[K, R], error], yield func(KeyValue[K, O], error) bool) {
+func (j joinedReader[K, L, R, O]) join(
+	lefts iter.Seq2[KeyValue[K, L], error],
+	rights iter.Seq2[KeyValue[K, R], error],
+	yield func(KeyValue[K, O], error) bool,
+) {
 	for row, err := range lefts {
 		var r Opt[R]
 		if err == nil {
@@ -359,7 +374,9 @@ func (j joinedReader[K, L, R, O]) join(lefts iter.Seq2[KeyValue[K, L], error], r
 	}
 }
 
-func (j joinedReader[K, L, R, O]) joinRow(key K, l Opt[L], r Opt[R], err error, yield func(KeyValue[K, O], error) bool) (more bool) {
+func (j joinedReader[K, L, R, O]) joinRow(
+	key K, l Opt[L], r Opt[R], err error, yield func(KeyValue[K, O], error) bool,
+) (more bool) {
 	if err != nil {
 		yield(KeyValue[K, O]{}, err)
 		return false

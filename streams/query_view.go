@@ -50,7 +50,12 @@ func (t Table[K, V]) Open(c AnyContext) *TableView[K, V] {
 func (t GlobalTable[K, V]) Open(c AnyContext) *TableView[K, V] {
 	task, _ := c.taskAndNode()
 	cache := t.open(task)
-	return &TableView[K, V]{reader: &cache.entryCache, refresh: cache.invalidateChanged, copyKey: copier[K](), copyValue: copier[V]()}
+	return &TableView[K, V]{
+		reader:    &cache.entryCache,
+		refresh:   cache.invalidateChanged,
+		copyKey:   copier[K](),
+		copyValue: copier[V](),
+	}
 }
 
 func (t Table[K, V]) connectTo(_ *Builder, n *node) {

@@ -126,7 +126,11 @@ func TestViewErrors(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		app := taskrunner.New(brokers, topology.Plan(), taskrunner.Config{Application: application, InstanceID: "p", Engine: state.NewMemory()})
+		app := taskrunner.New(brokers, topology.Plan(), taskrunner.Config{
+			Application: application,
+			InstanceID:  "p",
+			Engine:      state.NewMemory(),
+		})
 		if err = app.StartManual(t.Context()); err == nil {
 			err = app.RunUntilIdle(time.UnixMilli(1))
 		}
@@ -178,8 +182,12 @@ func TestViewOfJoinedTables(t *testing.T) {
 		}
 		return "-"
 	}
-	joined := OuterJoinTables(table("lefts"), table("rights"), func(l, r Opt[string]) string { return value(l) + value(r) })
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &scanProcessor{table: joined} }, WithStores(joined)).To("out")
+	joined := OuterJoinTables(table("lefts"), table("rights"), func(l, r Opt[string]) string {
+		return value(l) + value(r)
+	})
+	Process(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &scanProcessor{table: joined} },
+		WithStores(joined)).To("out")
 	s := newTestApp(t, b, 1, "in", "out", "lefts", "rights")
 	for _, topic := range []string{"lefts b d e g", "rights a b c g h"} {
 		name, keys, _ := strings.Cut(topic, " ")
@@ -226,7 +234,9 @@ func listSuppressed(t *testing.T, derive func(Table[string, string]) Table[strin
 	t.Helper()
 	b := NewBuilder()
 	suppressedTable := derive(stringSource(b, "rows").ToTable()).Suppress(10 * time.Millisecond)
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &scanProcessor{table: suppressedTable} }, WithStores(suppressedTable)).To("out")
+	Process(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &scanProcessor{table: suppressedTable} },
+		WithStores(suppressedTable)).To("out")
 	s := newTestApp(t, b, 1, "in", "out", "rows")
 	for r := range strings.FieldsSeq("a=x@1 b=x@1 c=x@1 d=x@20 b=-@21 c=y@21") {
 		s.send("rows", 0, parseRecord(r))

@@ -20,7 +20,8 @@ func (s *storeSpec) prepareWindowReader(emitted bool) {
 func (s *storeSpec) setRetention(b *Builder, open moldau.Timestamp, o *options) {
 	s.openFor, s.retention = open, milliseconds(o.retention)
 	if o.retention != 0 && s.retention < open {
-		b.addError("retention of store %s is %v, but must be at least the time that its windows are open, %v", s.name, o.retention, duration(open))
+		b.addError("retention of store %s is %v, but must be at least the time that its windows are open, %v",
+			s.name, o.retention, duration(open))
 	}
 }
 
@@ -123,7 +124,9 @@ func (c *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 	})
 	for _, w := range open {
 		if more && err == nil && w.start >= from {
-			err = w.forEachEntry(func(r *cacheEntry[K, V]) bool { return !r.present || yieldRow(r.key, w.start, r.value) })
+			err = w.forEachEntry(func(r *cacheEntry[K, V]) bool {
+				return !r.present || yieldRow(r.key, w.start, r.value)
+			})
 		}
 	}
 	if err != nil && more {
@@ -131,7 +134,9 @@ func (c *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 	}
 }
 
-func (c *windowCache[K, V]) fetch(key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool) {
+func (c *windowCache[K, V]) fetch(
+	key Windowed[K], from, to moldau.Timestamp, yield func(KeyValue[Windowed[K], V], error) bool,
+) {
 	last := c.firstStartContaining(c.closeTime.Now()) - 1 // of the closed windows
 	if n := len(c.open); n > 0 {
 		last = max(last, c.open[n-1].start)

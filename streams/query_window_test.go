@@ -70,12 +70,17 @@ func testJoinedWindows(t *testing.T, counts windowedCountFunc, joinType string) 
 	joined.ToStream().To("joined")
 	add := func(sum, v int64) int64 { return sum + v }
 	subtract := func(sum, v int64) int64 { return sum - v }
-	GroupTable(joined, func(_ Windowed[string], v int64) (string, int64) { return "sum", v }).Reduce(add, subtract).ToStream().To("sum")
+	GroupTable(joined, func(_ Windowed[string], v int64) (string, int64) { return "sum", v }).Reduce(add,
+		subtract).ToStream().To("sum")
 	s := newTestApp(t, b, 1, "left", "right", "lefts", "rights", "joined", "sum")
 
 	random, now := rand.New(rand.NewPCG(3, 4)), 100
 	send := func(topic string, at int) {
-		s.send(topic, 0, record.Record{Key: []byte(fmt.Sprint(random.IntN(3))), Value: []byte("x"), Timestamp: moldau.Timestamp(at)})
+		s.send(topic, 0, record.Record{
+			Key:       []byte(fmt.Sprint(random.IntN(3))),
+			Value:     []byte("x"),
+			Timestamp: moldau.Timestamp(at),
+		})
 	}
 	for range 200 {
 		for range random.IntN(8) {
@@ -166,7 +171,10 @@ func TestJoinedSessionsEmitOnCommit(t *testing.T) {
 		}
 		s.processAll()
 	}
-	for topic, want := range map[string]string{"lefts": "1-3=lll@3 1-3=-@3 1-5=lllll@5", "joined": "1-3=lllrrr@3 1-3=-@3 1-5=lllllrrrrr@5"} {
+	for topic, want := range map[string]string{
+		"lefts":  "1-3=lll@3 1-3=-@3 1-5=lllll@5",
+		"joined": "1-3=lllrrr@3 1-3=-@3 1-5=lllllrrrrr@5",
+	} {
 		var got []string
 		for _, r := range s.read(topic) {
 			got = append(got, formatRecord(r))
@@ -187,7 +195,8 @@ func TestWindowedSelfJoin(t *testing.T) {
 			b := NewBuilder()
 			table := counts(stringSource(b, "in").GroupByKey())
 			table.ToStream().To("counts")
-			JoinTables(table, MapTable(table, func(n int64) int64 { return 100 * n }), func(l, r int64) int64 { return l + r }).ToStream().To("joined")
+			JoinTables(table, MapTable(table, func(n int64) int64 { return 100 * n }),
+				func(l, r int64) int64 { return l + r }).ToStream().To("joined")
 			s := newTestApp(t, b, 1, "in", "counts", "joined")
 			for at := range 12 {
 				s.send("in", 0, parseRecord(fmt.Sprint("a=x@", at)))
@@ -232,7 +241,8 @@ func (p *windowLookupProcessor) Process(c *ProcessorContext[string, string], r R
 		for row, err := range view.All() {
 			value, ok, err2 := view.Get(row.Key)
 			if err != nil || err2 != nil || !ok || value != row.Value {
-				return fmt.Errorf("%v: All returned %d, Get returned %d, %t (errors: %v, %v)", row.Key, row.Value, value, ok, err, err2)
+				return fmt.Errorf("%v: All returned %d, Get returned %d, %t (errors: %v, %v)",
+					row.Key, row.Value, value, ok, err, err2)
 			}
 			all[row.Key] = value
 		}
@@ -265,17 +275,21 @@ func TestReadWindows(t *testing.T) {
 				t.Parallel()
 				b := NewBuilder()
 				table := func(topic string) Table[Windowed[string], int64] {
-					counted := counts(stringSource(b, topic).GroupByKey(), EmitEach(), Materialized(topic+"-counts"), Retention(retain*time.Millisecond))
+					counted := counts(stringSource(b, topic).GroupByKey(), EmitEach(),
+						Materialized(topic+"-counts"), Retention(retain*time.Millisecond))
 					counted.ToStream().To(topic + "-changes")
 					return counted
 				}
 				l, r := table("left"), table("right")
 				tables := map[string]Table[Windowed[string], int64]{
-					"counts":  l,
-					"derived": MapTable(l.Filter(func(_ Windowed[string], n int64) bool { return n > 1 }), func(n int64) int64 { return -n }),
-					"joined":  OuterJoinTables(l, r, func(l, r Opt[int64]) int64 { return 100*l.value + r.value }),
+					"counts": l,
+					"derived": MapTable(l.Filter(func(_ Windowed[string], n int64) bool { return n > 1 }),
+						func(n int64) int64 { return -n }),
+					"joined": OuterJoinTables(l, r, func(l, r Opt[int64]) int64 { return 100*l.value + r.value }),
 				}
-				lookups := Process(stringSource(b, "ask"), func() Processor[string, string, string, string] { return &windowLookupProcessor{tables: tables} },
+				lookups := Process(stringSource(b, "ask"), func() Processor[string, string, string, string] {
+					return &windowLookupProcessor{tables: tables}
+				},
 					WithStores(tables["counts"], tables["derived"], tables["joined"]))
 				lookups.To("out")
 				s := newTestApp(t, b, 1, "ask", "left", "right", "left-changes", "right-changes", "out")
@@ -342,7 +356,11 @@ func testReadWindows(s *testApp, retain moldau.Timestamp, kind string) {
 			}
 		}
 		got := latestValues(s.read("out"))
-		for name, want := range map[string]map[Windowed[string]]int64{"counts": l, "derived": derived, "joined": joined} {
+		for name, want := range map[string]map[Windowed[string]]int64{
+			"counts":  l,
+			"derived": derived,
+			"joined":  joined,
+		} {
 			if got[name] != fmt.Sprint(want) {
 				s.t.Fatalf("at %d %s has\n%s, want\n%v", now, name, got[name], want)
 			}
@@ -388,7 +406,8 @@ func TestTimersReadWindows(t *testing.T) {
 			b := NewBuilder()
 			in := stringSource(b, "in")
 			table := counts(in.GroupByKey())
-			Process(in, func() Processor[string, string, string, string] { return windowPunctuator{table} }, WithStores(table)).To("out")
+			Process(in, func() Processor[string, string, string, string] { return windowPunctuator{table} },
+				WithStores(table)).To("out")
 			s := newTestApp(t, b, 1, "in", "out")
 			s.send("in", 0, parseRecord("a=x@5"))
 			s.send("in", 0, parseRecord("a=x@1000"))
@@ -413,7 +432,8 @@ func TestJoinWindowedWithKeyValueTable(t *testing.T) {
 	highest := MapTable(counts, func(n int64) int64 { return n }).ToStream().ToTable(Materialized("all"))
 	joined := LeftJoinTables(highest, counts, func(n int64, now Opt[int64]) string { return fmt.Sprint(n, " ", now) })
 	joined.ToStream().To("out")
-	LeftJoinTable(highest.ToStream(), joined, func(n int64, both Opt[string]) string { return fmt.Sprint(n, " ", both) }).To("again")
+	LeftJoinTable(highest.ToStream(), joined,
+		func(n int64, both Opt[string]) string { return fmt.Sprint(n, " ", both) }).To("again")
 	s := newTestApp(t, b, 1, "in", "out", "again")
 	for _, at := range []moldau.Timestamp{5, 6, 15, 100} {
 		s.send("in", 0, record.Record{Key: []byte("a"), Value: []byte("x"), Timestamp: at})
@@ -443,7 +463,9 @@ func TestFetchWindowsWithSuppressedDeletion(t *testing.T) {
 		"windows":  CountWindows(g, Tumbling(millis(100))).Filter(single).Suppress(millis(10)),
 		"sessions": CountSessions(g, Session(millis(100))).Filter(single).Suppress(millis(10)),
 	}
-	Process(stringSource(b, "ask"), func() Processor[string, string, string, string] { return &windowLookupProcessor{tables: tables} },
+	Process(stringSource(b, "ask"), func() Processor[string, string, string, string] {
+		return &windowLookupProcessor{tables: tables}
+	},
 		WithStores(tables["windows"], tables["sessions"])).To("out")
 	s := newTestApp(t, b, 1, "in", "ask", "out")
 	for _, r := range []string{"0=x@1", "1=x@20", "0=x@21"} {

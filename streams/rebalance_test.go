@@ -26,7 +26,9 @@ type twoMemberCluster struct {
 	loading       atomic.Bool // the group coordinator rejects commits
 }
 
-func (c *twoMemberCluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
+func (c *twoMemberCluster) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
+) error {
 	if c.loading.Load() {
 		return cluster.ErrorFor(errcode.CoordinatorLoadInProgress, "commit")
 	}
@@ -45,17 +47,23 @@ func (c *twoMemberCluster) Heartbeat(ctx context.Context, by cluster.Member) err
 	return c.Cluster.Heartbeat(ctx, by)
 }
 
-func (c *twoMemberCluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
+func (c *twoMemberCluster) Sync(
+	ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
+) (cluster.Assignment, error) {
 	own, err := c.Cluster.Sync(ctx, by, assignments)
 	if c.joined.Load() {
 		c.reassigned.Store(true)
-		own.Partitions = slices.DeleteFunc(own.Partitions, func(p moldau.TopicPartition) bool { return p.Partition == 0 })
+		own.Partitions = slices.DeleteFunc(own.Partitions, func(p moldau.TopicPartition) bool {
+			return p.Partition == 0
+		})
 	}
 	return own, err
 }
 
 // Fetch sleeps so that the fake clock advances.
-func (c *twoMemberCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c *twoMemberCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	<-time.After(time.Millisecond)
 	return c.Cluster.Fetch(ctx, from, wait)
 }

@@ -85,7 +85,8 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the dead lette
 			var failures []string
 			s.config.ExactlyOnce = exactlyOnce
 			s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
-				failures = append(failures, fmt.Sprintf("%v %s-%d %d %s %d", f.Rejected, f.Topic, f.Partition, f.Offset, f.Key, len(f.Value)))
+				failures = append(failures,
+					fmt.Sprintf("%v %s-%d %d %s %d", f.Rejected, f.Topic, f.Partition, f.Offset, f.Key, len(f.Value)))
 				return DeadLetter("dead")
 			})
 			s.restartWith(rejectingCluster{s.cluster})
@@ -110,7 +111,8 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the dead lette
 					headers[strings.TrimPrefix(string(h.Key), "__streams.errors.")] = string(h.Value)
 				}
 				_, cause, _ := strings.Cut(headers["message"], `": `)
-				dead = append(dead, fmt.Sprintf("%s=%s from %s-%s: %s", r.Key, r.Value, headers["topic"], headers["partition"], cause))
+				dead = append(dead,
+					fmt.Sprintf("%s=%s from %s-%s: %s", r.Key, r.Value, headers["topic"], headers["partition"], cause))
 			}
 			slices.Sort(failures)
 			slices.Sort(dead)
@@ -120,7 +122,8 @@ k0=bad from out-1: append to out-1: INVALID_RECORD: it is bad` // the dead lette
 				t.Fatalf("%s: got %d output records, want %d", where, len(out), 2*len(want))
 			} else if counts["a"] != string(encodeInt64(24)) || counts["k0"] != string(encodeInt64(24)) {
 				t.Fatalf("%s: unexpected counts %q", where, counts)
-			} else if got := strings.Join(slices.Compact(failures), ", "); got != "true out-0 -1 a 20480, true out-0 -1 a 3, true out-1 -1 k0 20480, true out-1 -1 k0 3" {
+			} else if got := strings.Join(slices.Compact(failures),
+				", "); got != "true out-0 -1 a 20480, true out-0 -1 a 3, true out-1 -1 k0 20480, true out-1 -1 k0 3" {
 				t.Fatalf("%s: unexpected failures %s", where, got)
 			} else if got := strings.Join(slices.Compact(dead), "\n"); got != wantDeadLetters || n != 12 {
 				t.Fatalf("%s: %d dead letters are\n%s", where, n, got)

@@ -25,7 +25,9 @@ type slowChangelogCluster struct {
 	onFetch func()
 }
 
-func (c slowChangelogCluster) Fetch(ctx context.Context, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c slowChangelogCluster) Fetch(
+	ctx context.Context, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	fetched, err := c.Cluster.Fetch(ctx, from, wait)
 	if err != nil || !strings.HasSuffix(from[0].Topic, "-changelog") {
 		return fetched, err
@@ -57,9 +59,12 @@ func TestRestoreProgressIsReported(t *testing.T) {
 				log = append(log, msg)
 			}
 		})
-		s.restartWith(slowChangelogCluster{s.cluster, func() { metrics = append(metrics, s.metrics()[remainingMetric]) }})
+		s.restartWith(slowChangelogCluster{s.cluster, func() {
+			metrics = append(metrics, s.metrics()[remainingMetric])
+		}})
 		s.processAll()
-		if want := []float64{0, 4, 3, 2, 1}; !slices.Equal(metrics, want) { // the checkpoint, then a record and a marker per commit
+		// the checkpoint, then a record and a marker per commit
+		if want := []float64{0, 4, 3, 2, 1}; !slices.Equal(metrics, want) {
 			t.Errorf("remaining records metric was %v, want %v", metrics, want)
 		}
 		if _, ok := s.metrics()[remainingMetric]; ok {
@@ -67,7 +72,8 @@ func TestRestoreProgressIsReported(t *testing.T) {
 		}
 		var want []string
 		for n := 3; n > 0; n-- {
-			want = append(want, fmt.Sprintf("restoring store store=counts changelog=app-counts-changelog-0 remaining=%d end=4", n))
+			want = append(want,
+				fmt.Sprintf("restoring store store=counts changelog=app-counts-changelog-0 remaining=%d end=4", n))
 		}
 		if !slices.Equal(log, want) {
 			t.Errorf("the log has %q, want %q", log, want)
@@ -97,7 +103,8 @@ func TestFewerWorkers(t *testing.T) {
 		}
 		for _, workers := range []int{2, 1} {
 			var err error
-			config.InstanceID, config.PreviousWorkers, err = taskrunner.LoadIdentity(config.Engine, workers, func([]byte) {})
+			config.InstanceID, config.PreviousWorkers, err = taskrunner.LoadIdentity(config.Engine,
+				workers, func([]byte) {})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -105,12 +112,14 @@ func TestFewerWorkers(t *testing.T) {
 			ctx, stop := context.WithTimeout(t.Context(), time.Second)
 			err = taskrunner.New(&twoMemberCluster{Cluster: s.cluster}, s.plan, config).Run(ctx)
 			stop()
-			bounds, boundsErr := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}}) // both keys map to partition 0
+			// both keys map to partition 0
+			bounds, boundsErr := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}})
 			if err != nil || boundsErr != nil {
 				t.Fatal(err, boundsErr)
 			}
 			if open := bounds[0].LastStable < bounds[0].HighWatermark; open != dropEndTxn {
-				t.Errorf("after a run with %d workers: last stable offset %d, high watermark %d", workers, bounds[0].LastStable, bounds[0].HighWatermark)
+				t.Errorf("after a run with %d workers: last stable offset %d, high watermark %d",
+					workers, bounds[0].LastStable, bounds[0].HighWatermark)
 			}
 			dropEndTxn = false
 		}

@@ -25,8 +25,11 @@ func transient[T any](s serde.Serde[T]) serde.Serde[T] {
 
 // topicSerdes returns the serdes for the records of topic. *headers must hold the headers of
 // the current record.
-func topicSerdes[K, V any](topic string, internal bool, headers *[]Header, keys serde.Serde[K], values serde.Serde[V]) (serde.Serde[K], serde.Serde[V]) {
-	return serde.Bind(keys, topicContext(topic, internal, true, headers)), serde.Bind(values, topicContext(topic, internal, false, headers))
+func topicSerdes[K, V any](
+	topic string, internal bool, headers *[]Header, keys serde.Serde[K], values serde.Serde[V],
+) (serde.Serde[K], serde.Serde[V]) {
+	return serde.Bind(keys,
+		topicContext(topic, internal, true, headers)), serde.Bind(values, topicContext(topic, internal, false, headers))
 }
 
 func topicContext(topic string, internal, key bool, headers *[]Header) serde.Context {

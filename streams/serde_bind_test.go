@@ -104,13 +104,16 @@ func TestOperatorsBindSerdes(t *testing.T) {
 			return both(b, s).Reduce(concat).Suppress(time.Minute).ToStream()
 		}, "r a b"},
 		"tumbling": {func(b builder, s textStream) textStream {
-			return unwindow(streams.SuppressUntilWindowCloses(streams.ReduceWindows(both(b, s), streams.Tumbling(time.Minute), concat)))
+			return unwindow(streams.SuppressUntilWindowCloses(streams.ReduceWindows(both(b, s),
+				streams.Tumbling(time.Minute), concat)))
 		}, "r a b"},
 		"sliding": {func(b builder, s textStream) textStream {
-			return unwindow(streams.ReduceWindows(both(b, s), streams.Sliding(time.Minute), concat, streams.EmitFinal()))
+			return unwindow(streams.ReduceWindows(both(b, s), streams.Sliding(time.Minute), concat,
+				streams.EmitFinal()))
 		}, "b"},
 		"session": {func(b builder, s textStream) textStream {
-			return unwindow(streams.ReduceSessions(both(b, s), streams.Session(time.Minute), concat, streams.EmitFinal()))
+			return unwindow(streams.ReduceSessions(both(b, s), streams.Session(time.Minute), concat,
+				streams.EmitFinal()))
 		}, "r a b"},
 		"stream join": {func(b builder, s textStream) textStream {
 			return streams.LeftJoin(s, right(b), streams.Within(time.Minute), concatOpt)
@@ -118,20 +121,26 @@ func TestOperatorsBindSerdes(t *testing.T) {
 		"unmatched": {func(b builder, s textStream) textStream {
 			return streams.LeftJoin(s, right(b), streams.Within(time.Millisecond), concatOpt)
 		}, "b"},
-		"table join": {func(b builder, s textStream) textStream { return streams.JoinTable(s, rightTable(b), concat) }, "b r"},
+		"table join": {func(b builder, s textStream) textStream {
+			return streams.JoinTable(s, rightTable(b), concat)
+		}, "b r"},
 		"global join": {func(b builder, s textStream) textStream {
 			rows := streams.GlobalTableSource(b, "right", strictKeys, strictValues)
 			return streams.JoinGlobal(s, rows, func(k string, _ text) string { return k }, concat)
 		}, "b r"},
 		"regroup": {func(b builder, s textStream) textStream {
-			rows := streams.GroupTable(streams.JoinTables(s.ToTable(), rightTable(b), concat), func(k string, v text) (string, text) { return k, v })
-			return rows.WithKeySerde(strictKeys).WithValueSerde(strictValues).Reduce(concat, func(text, text) text { return text{} }).ToStream()
+			rows := streams.GroupTable(streams.JoinTables(s.ToTable(), rightTable(b), concat),
+				func(k string, v text) (string, text) { return k, v })
+			return rows.WithKeySerde(strictKeys).WithValueSerde(strictValues).Reduce(concat,
+				func(text, text) text { return text{} }).ToStream()
 		}, "b r"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			b := streams.NewBuilder()
-			c.build(b, streams.Source(b, "left", strictKeys, strictValues)).WithKeySerde(strictKeys).WithValueSerde(strictValues).To("out")
+			c.build(b,
+				streams.Source(b, "left", strictKeys,
+					strictValues)).WithKeySerde(strictKeys).WithValueSerde(strictValues).To("out")
 			d := streamtest.New(t, mustBuild(t, b))
 			left := streamtest.Input(d, "left", strictKeys, strictValues)
 			right := streamtest.Input(d, "right", strictKeys, strictValues)
@@ -205,7 +214,9 @@ func TestSerdeContexts(t *testing.T) {
 func TestGlobalTableKeyErrors(t *testing.T) {
 	t.Parallel()
 	failures := 2
-	keys := serde.OfContext(func(_ serde.Context, dst []byte, k string) ([]byte, error) { return append(dst, k...), nil },
+	keys := serde.OfContext(func(_ serde.Context, dst []byte, k string) ([]byte, error) {
+		return append(dst, k...), nil
+	},
 		func(_ serde.Context, b []byte) (string, error) {
 			if string(b) == "bad" {
 				return "", errors.New("invalid key")
@@ -220,7 +231,9 @@ func TestGlobalTableKeyErrors(t *testing.T) {
 	rows := streams.GlobalTableSource(b, "rows", keys, serde.String)
 	streams.JoinGlobal(streams.Source(b, "in", serde.String, serde.String), rows,
 		func(k, _ string) string { return k }, func(_, row string) string { return row }).To("out")
-	d := streamtest.New(t, mustBuild(t, b), streamtest.OnFailure(func(streams.Failure) streams.FailureAction { return streams.Continue() }))
+	d := streamtest.New(t, mustBuild(t, b), streamtest.OnFailure(func(streams.Failure) streams.FailureAction {
+		return streams.Continue()
+	}))
 	writer := streamtest.Input(d, "rows", serde.String, serde.String)
 	writer.Send("bad", "0")
 	writer.Send("k", "1")

@@ -20,7 +20,10 @@ func TestChangeSerde(t *testing.T) {
 		{Change[string]{New: Some("new")}, "6e657701"},
 		{Change[string]{Old: Some("old")}, "6f6c6400"},
 		{Change[string]{New: Some("new"), Old: Some("old")}, "066e65776f6c6402"},
-		{Change[string]{New: Some(strings.Repeat("n", 100)), Old: Some("old")}, "c801" + strings.Repeat("6e", 100) + "6f6c6402"},
+		{Change[string]{
+			New: Some(strings.Repeat("n", 100)),
+			Old: Some("old"),
+		}, "c801" + strings.Repeat("6e", 100) + "6f6c6402"},
 	} {
 		b, err := s.Append(nil, c.change)
 		if err != nil || hex.EncodeToString(b) != c.want {
@@ -49,7 +52,8 @@ func FuzzChangeSerde(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if back, err := s.Decode(again); err != nil || !bytes.Equal(back.New.value, c.New.value) || !bytes.Equal(back.Old.value, c.Old.value) {
+		if back, err := s.Decode(again); err != nil || !bytes.Equal(back.New.value, c.New.value) ||
+			!bytes.Equal(back.Old.value, c.Old.value) {
 			t.Errorf("%x decodes as %v, but round-trips to %v, %v", b, c, back, err)
 		}
 	})

@@ -48,11 +48,14 @@ var foreignKeyHeader, foreignKeyHeaderEmptyValue = []byte("__fk"), []byte("__fk0
 
 // splitResponseHeaders returns the application's headers of a response, the subscription prefix,
 // and whether the right row exists.
-func splitResponseHeaders(r *Record[[]byte, subscriptionResponse]) (headers []Header, prefix Opt[[]byte], hasValue bool) {
+func splitResponseHeaders(
+	r *Record[[]byte, subscriptionResponse],
+) (headers []Header, prefix Opt[[]byte], hasValue bool) {
 	if last := len(r.Headers) - 1; last >= 0 {
 		h := r.Headers[last]
 		if bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
-			return r.Headers[:last], Some(h.Value), len(r.Value.value) > 0 || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
+			return r.Headers[:last], Some(h.Value), len(r.Value.value) > 0 ||
+				bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
 		}
 	}
 	return r.Headers, prefix, len(r.Value.value) > 0

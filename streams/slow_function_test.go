@@ -147,14 +147,17 @@ func TestSlowFunctionDownstreamOfTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
 		b := NewBuilder()
-		MapValues(stringSource(b, "in").ToTable(Materialized("rows")).ToStream(), slowFrom(0, 100*time.Millisecond, &calls)).To("out")
+		MapValues(stringSource(b, "in").ToTable(Materialized("rows")).ToStream(),
+			slowFrom(0, 100*time.Millisecond, &calls)).To("out")
 		s := newTestApp(t, b, 1, "in", "out")
 		s.numbered("in", 0, 400, 400)
 		a := s.runLive()
 		time.Sleep(time.Minute)
 		err := a.stop()
-		if err != nil || !slices.Equal(s.values("out"), sequence(400)) || a.longestCommitGap() > 2*time.Second || !strings.Contains(a.log(), "too slow") {
-			t.Errorf("Run returned %v with %d results and commits up to %v apart; log:\n%s", err, len(s.read("out")), a.longestCommitGap(), a.log())
+		if err != nil || !slices.Equal(s.values("out"), sequence(400)) ||
+			a.longestCommitGap() > 2*time.Second || !strings.Contains(a.log(), "too slow") {
+			t.Errorf("Run returned %v with %d results and commits up to %v apart; log:\n%s",
+				err, len(s.read("out")), a.longestCommitGap(), a.log())
 		}
 	})
 }
@@ -165,15 +168,18 @@ func TestCallLongerThanTransactionTimeout(t *testing.T) {
 		var calls atomic.Int64
 		b := NewBuilder()
 		slow := MapValues(stringSource(b, "in"), slowFrom(99, 5*time.Second, &calls))
-		MapValues(slow, func(string) string { return strings.Repeat("x", 4096) }).To("out") // full batches open the transaction
+		// full batches open the transaction
+		MapValues(slow, func(string) string { return strings.Repeat("x", 4096) }).To("out")
 		s := newTestApp(t, b, 1, "in", "out")
 		s.numbered("in", 0, 100, 1)
 		s.config.TransactionTimeout = 3 * time.Second
 		a := s.runLive()
 		time.Sleep(time.Minute)
 		err := a.stop()
-		if err != nil || len(s.read("out")) != 100 || calls.Load() != 2 || !strings.Contains(a.log(), "the transaction timed out after 5") {
-			t.Errorf("Run returned %v with %d results after %d slow calls; log:\n%s", err, len(s.read("out")), calls.Load(), a.log())
+		if err != nil || len(s.read("out")) != 100 || calls.Load() != 2 ||
+			!strings.Contains(a.log(), "the transaction timed out after 5") {
+			t.Errorf("Run returned %v with %d results after %d slow calls; log:\n%s",
+				err, len(s.read("out")), calls.Load(), a.log())
 		}
 	})
 }
@@ -204,7 +210,10 @@ func TestStuckFunction(t *testing.T) {
 					TryMapValues(stringSource(b, "in"), f).To("out")
 				}
 				s := newTestApp(t, b, 2, "in", "out")
-				s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction { t.Errorf("OnFailure was called: %v", f); return Continue() })
+				s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
+					t.Errorf("OnFailure was called: %v", f)
+					return Continue()
+				})
 				s.numbered("in", 1, 5, 5)
 				a := s.runLive()
 				time.Sleep(15 * time.Second)
@@ -222,7 +231,8 @@ func TestStuckFunction(t *testing.T) {
 				begun := time.Now()
 				err := a.stop()
 				abandoned := err != nil && strings.Contains(err.Error(), "offset 2 of in-1")
-				if abandoned != (ending == "never returns") || (!abandoned && err != nil) || time.Since(begun) > 12*time.Second {
+				if abandoned != (ending == "never returns") || (!abandoned && err != nil) ||
+					time.Since(begun) > 12*time.Second {
 					t.Errorf("a function that %s: Run returned %v after %v", ending, err, time.Since(begun))
 				}
 			})
@@ -241,22 +251,54 @@ func (p failingProcessor) Process(c *ProcessorContext[string, string], r Record[
 // retrySites lists the places where a failure can be retried. Each returns a stream that calls
 // check for the values of topic "in".
 var retrySites = map[string]func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string]{
-	"TryMapValues": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
-		return TryMapValues(counted(stringSource(b, "in")), func(_ context.Context, _, v string) (string, error) { return v, check(v) })
+	"TryMapValues": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
+		return TryMapValues(counted(stringSource(b, "in")), func(_ context.Context, _, v string) (string, error) {
+			return v, check(v)
+		})
 	},
-	"AsyncMapValues": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
-		return AsyncMapValues(counted(stringSource(b, "in")), 4, func(_ context.Context, _, v string) (string, error) { return v, check(v) })
+	"AsyncMapValues": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
+		return AsyncMapValues(counted(stringSource(b, "in")), 4, func(_ context.Context, _, v string) (string, error) {
+			return v, check(v)
+		})
 	},
-	"processor": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
-		return ProcessValues(counted(stringSource(b, "in")), func() Processor[string, string, string, string] { return failingProcessor{check} })
+	"processor": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
+		return ProcessValues(counted(stringSource(b, "in")), func() Processor[string, string, string, string] {
+			return failingProcessor{check}
+		})
 	},
-	"source serde": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
-		return counted(Source(b, "in", serde.String, serde.Of(serde.String.Append, func(b []byte) (string, error) { return string(b), check(string(b)) })))
+	"source serde": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
+		return counted(Source(b, "in", serde.String, serde.Of(serde.String.Append, func(b []byte) (string, error) {
+			return string(b), check(string(b))
+		})))
 	},
-	"sink serde": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
+	"sink serde": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
 		return counted(stringSource(b, "in")).WithKeySerde(serde.String).WithValueSerde(checkingSerde(check))
 	},
-	"store serde": func(b *Builder, counted func(Stream[string, string]) Stream[string, string], check func(string) error) Stream[string, string] {
+	"store serde": func(
+		b *Builder,
+		counted func(Stream[string, string]) Stream[string, string],
+		check func(string) error,
+	) Stream[string, string] {
 		in := counted(stringSource(b, "in"))
 		in.WithKeySerde(serde.String).WithValueSerde(checkingSerde(check)).ToTable(Materialized("rows"))
 		return in
@@ -264,7 +306,8 @@ var retrySites = map[string]func(b *Builder, counted func(Stream[string, string]
 }
 
 func checkingSerde(check func(string) error) serde.Serde[string] {
-	return serde.Of(func(dst []byte, v string) ([]byte, error) { return append(dst, v...), check(v) }, serde.String.Decode)
+	return serde.Of(func(dst []byte, v string) ([]byte, error) { return append(dst, v...), check(v) },
+		serde.String.Decode)
 }
 
 // TestRetry lets one record fail during a short or a long outage. Every record must be counted once,
@@ -290,7 +333,8 @@ func TestRetry(t *testing.T) {
 					s, attempts := newTestApp(t, b, 2, "in", "out", "joined"), atomic.Int64{}
 					s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
 						n := attempts.Add(1)
-						if int64(f.Attempt) != n || f.Offset != 3 || !errors.Is(f.Err, cause) || errors.Is(cause, serde.ErrTemporary) {
+						if int64(f.Attempt) != n || f.Offset != 3 || !errors.Is(f.Err, cause) ||
+							errors.Is(cause, serde.ErrTemporary) {
 							t.Errorf("%s: call %d of OnFailure is for attempt %d: %v", name, n, f.Attempt, f)
 						}
 						return Retry()
@@ -304,9 +348,12 @@ func TestRetry(t *testing.T) {
 						t.Errorf("%s: the other task is blocked", name)
 					}
 					time.Sleep(30 * time.Second)
-					got := fmt.Sprint(a.stop(), slices.Sorted(slices.Values(s.values("out"))), latestValues(s.read("joined")))
-					if got != "<nil> [0 1 2 3 4 5 x] map[k0:0 k1:1 k2:2 k3:3 k4:4 k5:5 other:x]" || calls.Load() < 2 || calls.Load() > 50 {
-						t.Errorf("%s, %v of %v: %s after %d failed calls; log:\n%s", name, outage, cause, got, calls.Load(), a.log())
+					got := fmt.Sprint(a.stop(), slices.Sorted(slices.Values(s.values("out"))),
+						latestValues(s.read("joined")))
+					if got != "<nil> [0 1 2 3 4 5 x] map[k0:0 k1:1 k2:2 k3:3 k4:4 k5:5 other:x]" ||
+						calls.Load() < 2 || calls.Load() > 50 {
+						t.Errorf("%s, %v of %v: %s after %d failed calls; log:\n%s",
+							name, outage, cause, got, calls.Load(), a.log())
 					}
 				})
 			}
@@ -320,7 +367,8 @@ func TestRetriesAndTimeout(t *testing.T) {
 		b := NewBuilder()
 		upstream := 0
 		calls := 0
-		stringSource(b, "in").Peek(func(string, string) { upstream++ }).TryForEach(func(ctx context.Context, _, _ string) error {
+		stringSource(b,
+			"in").Peek(func(string, string) { upstream++ }).TryForEach(func(ctx context.Context, _, _ string) error {
 			calls++
 			<-ctx.Done()
 			return ctx.Err()
@@ -328,7 +376,8 @@ func TestRetriesAndTimeout(t *testing.T) {
 		s := newTestApp(t, b, 1, "in")
 		s.numbered("in", 0, 1, 1)
 		err := s.app.RunUntilIdle(s.now)
-		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "offset 0 of in-0") || upstream != 1 || calls != 3 {
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "offset 0 of in-0") ||
+			upstream != 1 || calls != 3 {
 			t.Errorf("%d upstream calls, %d attempts, error %v", upstream, calls, err)
 		}
 	})

@@ -88,7 +88,8 @@ func TestStandbyExpiresAndTakesOver(t *testing.T) {
 				<-time.After(31 * time.Second)
 				active, copied := engineRows(t, s.config.Engine, 'r'), engineRows(t, standby, 'r')
 				if index := engineRows(t, standby, 'd'); len(copied) > len(active)+30 || len(index) > 30 {
-					t.Fatalf("round %d: the standby has %d entries and %d expiry keys; the active task has %d entries", round, len(copied), len(index), len(active))
+					t.Fatalf("round %d: the standby has %d entries and %d expiry keys; the active task has %d entries",
+						round, len(copied), len(index), len(active))
 				}
 				maps.DeleteFunc(active, func(k, v string) bool { return copied[k] == v })
 				if len(active) > 0 {
@@ -107,7 +108,8 @@ func TestStandbyExpiresAndTakesOver(t *testing.T) {
 					t.Errorf("%v records were restored", m.Value)
 				}
 			}
-			results = fmt.Sprintf("%q %q %q", latestValues(s.read("windows")), latestValues(s.read("sessions")), latestValues(s.read("app-totals-changelog")))
+			results = fmt.Sprintf("%q %q %q", latestValues(s.read("windows")),
+				latestValues(s.read("sessions")), latestValues(s.read("app-totals-changelog")))
 		})
 		return results
 	}

@@ -68,7 +68,9 @@ func (t Table[K, V]) openCache(task *taskrunner.Task) *entryCache[K, V] {
 
 // openEntryCache returns the task's cache for store s, creating it on first use. order is the index
 // of the owning node.
-func openEntryCache[K, V any](task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int) *entryCache[K, V] {
+func openEntryCache[K, V any](
+	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int,
+) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
 		r := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		if s.timeToLive.length > 0 {
@@ -84,7 +86,9 @@ func openEntryCache[K, V any](task *taskrunner.Task, s *storeSpec, keys serde.Se
 	})
 }
 
-func newEntryCache[K, V any](store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool) entryCache[K, V] {
+func newEntryCache[K, V any](
+	store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool,
+) entryCache[K, V] {
 	r := entryCache[K, V]{
 		store:     store,
 		keys:      storeKeys(store, keys),

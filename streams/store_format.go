@@ -98,7 +98,8 @@ func checkStoredKey[K any](store *taskrunner.Store, keys serde.Serde[K], stored 
 	bound := storeKeys(store, keys)
 	key, err := bound.Decode(stored)
 	if err != nil && encodingOf(keys) == "" && !errors.Is(err, serde.ErrTemporary) { // it may never decode, as a hash
-		store.Warn("the key serde of changelog "+store.ChangelogTopic()+" cannot decode a stored key; if it has changed, the existing rows are not found", err)
+		store.Warn("the key serde of changelog "+store.ChangelogTopic()+" cannot decode a stored key; "+
+			"if it has changed, the existing rows are not found", err)
 		return nil
 	}
 	var encoded []byte
@@ -146,7 +147,8 @@ func checkStoredFields[V any](store *taskrunner.Store, values serde.Serde[V], st
 	if !anyKept {
 		return cause
 	}
-	store.Warn("fields of the values in changelog "+store.ChangelogTopic()+" are discarded; if a field was renamed, give it its old name in a json tag", cause)
+	store.Warn("fields of the values in changelog "+store.ChangelogTopic()+" are discarded; if a field was "+
+		"renamed, give it its old name in a json tag", cause)
 	return nil
 }
 

@@ -31,8 +31,10 @@ func (ta *testApp) upgrade(b *Builder) error {
 // storing returns a topology that stores value under the key that key returns.
 func storing[K, V any](keys serde.Serde[K], key K, values serde.Serde[V], value V) *Builder {
 	b := NewBuilder()
-	grouped := GroupBy(stringSource(b, "in"), func(_, _ string) K { return key }).WithKeySerde(keys).WithValueSerde(serde.String)
-	Aggregate(grouped, func() V { return value }, func(_ K, _ string, v V) V { return v }, Materialized("rows")).WithValueSerde(values)
+	grouped := GroupBy(stringSource(b, "in"),
+		func(_, _ string) K { return key }).WithKeySerde(keys).WithValueSerde(serde.String)
+	Aggregate(grouped, func() V { return value }, func(_ K, _ string, v V) V { return v },
+		Materialized("rows")).WithValueSerde(values)
 	return b
 }
 
@@ -47,7 +49,8 @@ func counting(w Windows) *Builder {
 
 func countingSessions(grace time.Duration) *Builder {
 	b := NewBuilder()
-	counts := CountSessions(stringSource(b, "in").GroupByKey(), Session(time.Second, Grace(grace)), Materialized("rows"))
+	counts := CountSessions(stringSource(b, "in").GroupByKey(), Session(time.Second, Grace(grace)),
+		Materialized("rows"))
 	Map(counts.ToStream(), func(k Windowed[string], n int64) (string, string) { return k.Key, fmt.Sprint(n) }).To("out")
 	return b
 }
@@ -73,7 +76,9 @@ func TestMissingChangelog(t *testing.T) {
 		s.config.Engine = state.NewMemory() // local rows would refill the changelog
 		for range 2 {                       // the first start creates the topic again
 			err := s.upgrade(counting(Tumbling(time.Hour)))
-			if err == nil || !strings.Contains(err.Error(), "app-rows-changelog-0 was deleted or truncated; it was committed up to offset 10") {
+			if err == nil ||
+				!strings.Contains(err.Error(),
+					"app-rows-changelog-0 was deleted or truncated; it was committed up to offset 10") {
 				t.Errorf("deleted while %s: %v", when, err)
 			}
 		}
@@ -96,16 +101,23 @@ func TestTopologyChanges(t *testing.T) {
 		before, after *Builder
 		err, warning  string
 	}{
-		"window size":   {counting(Tumbling(time.Minute)), counting(Tumbling(time.Hour)), "it now holds windows of 3600000 ms", ""},
-		"advance":       {counting(Tumbling(time.Minute)), counting(Hopping(time.Minute, time.Second)), "every 1000 ms", ""},
-		"offset":        {counting(Tumbling(time.Minute)), counting(Tumbling(time.Minute, Offset(time.Second))), "offset of 1000 ms", ""},
-		"kind":          {counting(Tumbling(time.Minute)), countingSessions(0), "it now holds sessions", ""},
-		"grace":         {counting(Tumbling(time.Minute)), counting(Tumbling(time.Minute, Grace(time.Hour))), "", ""},
-		"value serde":   {storing(serde.String, "k", serde.Int64, 1), storing(serde.String, "k", serde.Float64, 1), "values are now encoded as float64", ""},
-		"custom serde":  {storing(serde.String, "k", serde.Int64, 1), storing(serde.String, "k", custom, 1), "", ""},
-		"key serde":     {storing(serde.Int64, 1, serde.Int64, 1), storing(serde.SortedInt64, 1, serde.Int64, 1), "keys are now encoded as sorted int64", ""},
-		"key to JSON":   {storingJSON(1), storing(serde.JSON[string](), "k", serde.JSON[int](), 1), `stored key "k"`, ""},
-		"key field":     {storing(serde.JSON[total](), total{}, serde.Int64, 1), storing(serde.JSON[extended](), extended{}, serde.Int64, 1), "is now encoded as", ""},
+		"window size": {counting(Tumbling(time.Minute)), counting(Tumbling(time.Hour)),
+			"it now holds windows of 3600000 ms", ""},
+		"advance": {counting(Tumbling(time.Minute)), counting(Hopping(time.Minute, time.Second)),
+			"every 1000 ms", ""},
+		"offset": {counting(Tumbling(time.Minute)),
+			counting(Tumbling(time.Minute, Offset(time.Second))), "offset of 1000 ms", ""},
+		"kind":  {counting(Tumbling(time.Minute)), countingSessions(0), "it now holds sessions", ""},
+		"grace": {counting(Tumbling(time.Minute)), counting(Tumbling(time.Minute, Grace(time.Hour))), "", ""},
+		"value serde": {storing(serde.String, "k", serde.Int64, 1),
+			storing(serde.String, "k", serde.Float64, 1), "values are now encoded as float64", ""},
+		"custom serde": {storing(serde.String, "k", serde.Int64, 1), storing(serde.String, "k", custom, 1), "", ""},
+		"key serde": {storing(serde.Int64, 1, serde.Int64, 1),
+			storing(serde.SortedInt64, 1, serde.Int64, 1), "keys are now encoded as sorted int64", ""},
+		"key to JSON": {storingJSON(1), storing(serde.JSON[string](), "k", serde.JSON[int](), 1),
+			`stored key "k"`, ""},
+		"key field": {storing(serde.JSON[total](), total{}, serde.Int64, 1),
+			storing(serde.JSON[extended](), extended{}, serde.Int64, 1), "is now encoded as", ""},
 		"added field":   {storingJSON(total{1, 2}), storingJSON(extended{}), "", ""},
 		"renamed field": {storingJSON(total{1, 2}), storingJSON(renamed{}), "", "lacks the stored fields n"},
 		"other type":    {storingJSON(total{1, 2}), storingJSON(other{}), "lacks the stored fields n, sum", ""},
@@ -150,7 +162,9 @@ func TestBuildRejectsLossyJSON(t *testing.T) {
 		}
 	)
 	processor := NewBuilder()
-	ProcessValues(stringSource(processor, "in"), func() Processor[string, string, string, string] { return failingProcessor{} },
+	ProcessValues(stringSource(processor, "in"), func() Processor[string, string, string, string] {
+		return failingProcessor{}
+	},
 		WithStores(NewKeyValueStore("s", serde.String, serde.JSON[hidden]())))
 	for name, c := range map[string]struct {
 		b    *Builder
@@ -180,7 +194,8 @@ func TestLossySerdeIsReported(t *testing.T) {
 			cache int `json:"-"`
 		}
 	)
-	firstOnly := serde.Of(func(dst []byte, v []string) ([]byte, error) { return append(dst, v[0]...), nil }, func(b []byte) ([]string, error) { return []string{string(b)}, nil })
+	firstOnly := serde.Of(func(dst []byte, v []string) ([]byte, error) { return append(dst, v[0]...), nil },
+		func(b []byte) ([]string, error) { return []string{string(b)}, nil })
 	for want, b := range map[string]*Builder{
 		"value.n is lost":                   storingJSON(mean{1, 1}),
 		"changes from type int to float64":  storingJSON(map[string]any{"n": 1}),

@@ -24,7 +24,11 @@ func NewKeyValueStore[K, V any](
 ) KeyValueStore[K, V] {
 	spec := &storeSpec{name: name, changelog: true, query: keyValueFormat(keys, values)}
 	spec.applyTimeToLive(parseOptions(opts))
-	return KeyValueStore[K, V]{store: setStoreFormat(spec, keyValueLayoutName, keys, values), keys: keys, values: values}
+	return KeyValueStore[K, V]{
+		store:  setStoreFormat(spec, keyValueLayoutName, keys, values),
+		keys:   keys,
+		values: values,
+	}
 }
 
 func (s KeyValueStore[K, V]) connectTo(b *Builder, n *node) {

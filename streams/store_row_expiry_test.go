@@ -103,7 +103,11 @@ func TestMassExpiry(t *testing.T) {
 	for first := 0; first < rows; first += 1000 {
 		builder := record.NewBuilder(0)
 		for i := first; i < first+1000; i++ {
-			builder.Add(record.Record{Key: fmt.Append(nil, i), Value: []byte("v"), Timestamp: moldau.Timestamp(1 + i/7)})
+			builder.Add(record.Record{
+				Key:       fmt.Append(nil, i),
+				Value:     []byte("v"),
+				Timestamp: moldau.Timestamp(1 + i/7),
+			})
 		}
 		records := mustQuery(builder.Build(nil))
 		batch := cluster.Batch{TopicPartition: moldau.TopicPartition{Topic: "in"}, Records: records}

@@ -93,7 +93,14 @@ func (l spanLayout) appendExpiryKey(dst, key, _ []byte) []byte {
 
 // openSpanCache initializes the span cache of table t in task and opens its downstream operators. A
 // span closes grace after its end.
-func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], keys serde.Serde[K], layout spanLayout, grace moldau.Timestamp, o *options) *spanCache[K, V] {
+func openSpanCache[K, V any](
+	task *taskrunner.Task,
+	t Table[Windowed[K], V],
+	keys serde.Serde[K],
+	layout spanLayout,
+	grace moldau.Timestamp,
+	o *options,
+) *spanCache[K, V] {
 	next := t.out.open(task)
 	out := new(Record[Windowed[K], Change[V]])
 	emitOnCommit := !o.emitEach && !t.store.emitEach && !o.emitFinal
@@ -104,14 +111,15 @@ func openSpanCache[K, V any](task *taskrunner.Task, t Table[Windowed[K], V], key
 	s := taskSpanCache[K, V](task, t.store)
 	store := task.Store(t.store.name)
 	*s = spanCache[K, V]{
-		task:            task,
-		store:           store,
-		keys:            storeKeys(store, keys),
-		values:          storeValues(store, *t.values),
-		layout:          layout,
-		copyValue:       copier[V](),
-		closeTime:       task.Clock(t.out.node.name, t.store.name, grace),
-		retention:       t.store.retentionAfterClose() - 1, // a span's end is inclusive, so it closes 1 ms later than a window
+		task:      task,
+		store:     store,
+		keys:      storeKeys(store, keys),
+		values:    storeValues(store, *t.values),
+		layout:    layout,
+		copyValue: copier[V](),
+		closeTime: task.Clock(t.out.node.name, t.store.name, grace),
+		// a span's end is inclusive, so it closes 1 ms later than a window
+		retention:       t.store.retentionAfterClose() - 1,
 		hasReaders:      t.store.hasReaders,
 		committedExpiry: moldau.NoTimestamp,
 		emitOnCommit:    emitOnCommit,
@@ -402,7 +410,9 @@ func (s *spanCache[K, V]) Save() (err error) {
 	}
 	s.committedExpiry = s.closeTime.Now() - s.retention
 	first := s.store.ExpireSegments(s.expiredBefore() - s.layout.endOffset)
-	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment taskrunner.Segment) bool { return segment < first })
+	s.uncachedSegments = slices.DeleteFunc(s.uncachedSegments, func(segment taskrunner.Segment) bool {
+		return segment < first
+	})
 	return nil
 }
 
@@ -429,7 +439,8 @@ func (s *spanCache[K, V]) Committed() {
 // twice.
 func (s *spanCache[K, V]) sweep(minSteps int) {
 	maxSize := s.store.CacheBytes()
-	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 && (minSteps > 0 || (s.memBytes > maxSize && maxSteps > 0)); minSteps, maxSteps = minSteps-1, maxSteps-1 {
+	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 &&
+		(minSteps > 0 || (s.memBytes > maxSize && maxSteps > 0)); minSteps, maxSteps = minSteps-1, maxSteps-1 {
 		s.clockHand %= len(s.ring)
 		ks := s.ring[s.clockHand]
 		s.dropExpired(ks)

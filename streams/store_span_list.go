@@ -20,7 +20,9 @@ type spanList[K, V any] struct {
 
 // search returns the index of the first span that starts at or after start.
 func (l *spanList[K, V]) search(start moldau.Timestamp) int {
-	i, _ := slices.BinarySearchFunc(l.list, start, func(sp *span[K, V], start moldau.Timestamp) int { return cmp.Compare(sp.start, start) })
+	i, _ := slices.BinarySearchFunc(l.list, start, func(sp *span[K, V], start moldau.Timestamp) int {
+		return cmp.Compare(sp.start, start)
+	})
 	return i
 }
 

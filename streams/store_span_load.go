@@ -101,7 +101,9 @@ func (s *spanCache[K, V]) load(ks *keySpans[K, V], from, last moldau.Timestamp, 
 			s.memBytes += int(sp.size)
 			ks.insert(sp)
 		}
-		rest := slices.DeleteFunc([]timeRange{{gap.from, from}, {end, gap.end}}, func(r timeRange) bool { return r.from >= r.end })
+		rest := slices.DeleteFunc([]timeRange{{gap.from, from}, {end, gap.end}}, func(r timeRange) bool {
+			return r.from >= r.end
+		})
 		ks.unloaded = slices.Replace(ks.unloaded, i, i+1, rest...)
 		from = end
 	}
@@ -110,7 +112,9 @@ func (s *spanCache[K, V]) load(ks *keySpans[K, V], from, last moldau.Timestamp, 
 
 // read returns the stored spans of ks that end in [gap.from, end). It chooses end after last, but
 // not after gap.end.
-func (s *spanCache[K, V]) read(ks *keySpans[K, V], gap timeRange, last moldau.Timestamp, readAhead int) (spans []*span[K, V], end moldau.Timestamp, err error) {
+func (s *spanCache[K, V]) read(
+	ks *keySpans[K, V], gap timeRange, last moldau.Timestamp, readAhead int,
+) (spans []*span[K, V], end moldau.Timestamp, err error) {
 	end = gap.end
 	from := max(0, gap.from-s.layout.endOffset) // as the store keys have it
 	i, _ := slices.BinarySearch(s.uncachedSegments, s.store.Segment(from))
@@ -118,21 +122,22 @@ func (s *spanCache[K, V]) read(ks *keySpans[K, V], gap timeRange, last moldau.Ti
 		if first := s.store.SegmentStart(segment) + s.layout.endOffset; first > last || first >= end {
 			return spans, min(end, first), nil
 		}
-		err := s.store.ScanKey(segment, []byte(ks.rawKey), from, func(key, value []byte, ts moldau.Timestamp) (bool, error) {
-			_, spanEnd, _ := s.layout.parse(key[len(ks.rawKey):])
-			if spanEnd > last && (len(spans) == 0 || spans[len(spans)-1].end < spanEnd) {
-				readAhead--
-				if readAhead < 0 {
-					end = min(end, spanEnd)
+		err := s.store.ScanKey(segment, []byte(ks.rawKey), from,
+			func(key, value []byte, ts moldau.Timestamp) (bool, error) {
+				_, spanEnd, _ := s.layout.parse(key[len(ks.rawKey):])
+				if spanEnd > last && (len(spans) == 0 || spans[len(spans)-1].end < spanEnd) {
+					readAhead--
+					if readAhead < 0 {
+						end = min(end, spanEnd)
+					}
 				}
-			}
-			if spanEnd >= end {
-				return false, nil
-			}
-			sp, err := s.decodeSpan(ks, key, value, ts)
-			spans = append(spans, sp)
-			return true, err
-		})
+				if spanEnd >= end {
+					return false, nil
+				}
+				sp, err := s.decodeSpan(ks, key, value, ts)
+				spans = append(spans, sp)
+				return true, err
+			})
 		if err != nil {
 			return nil, 0, err
 		}
@@ -141,7 +146,9 @@ func (s *spanCache[K, V]) read(ks *keySpans[K, V], gap timeRange, last moldau.Ti
 }
 
 // decodeSpan returns the span of a store entry.
-func (s *spanCache[K, V]) decodeSpan(ks *keySpans[K, V], key, value []byte, time moldau.Timestamp) (sp *span[K, V], err error) {
+func (s *spanCache[K, V]) decodeSpan(
+	ks *keySpans[K, V], key, value []byte, time moldau.Timestamp,
+) (sp *span[K, V], err error) {
 	sp = &span[K, V]{owner: ks, time: time, emitted: true}
 	sp.size = sp.sizeWith(len(value))
 	sp.start, sp.end, sp.seq = s.layout.parse(key[len(key)-s.layout.size:])

@@ -17,7 +17,14 @@ type timedStore[K, V any] struct {
 
 // openTimedStore returns the task's instance of store s, which all its processors share. It returns
 // nil if the store is not connected.
-func openTimedStore[K, V any](c AnyContext, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], layout spanLayout, retention moldau.Timestamp) *timedStore[K, V] {
+func openTimedStore[K, V any](
+	c AnyContext,
+	s *storeSpec,
+	keys serde.Serde[K],
+	values serde.Serde[V],
+	layout spanLayout,
+	retention moldau.Timestamp,
+) *timedStore[K, V] {
 	t, n, ok := s.resolve(c)
 	if !ok {
 		return nil
@@ -51,7 +58,8 @@ func (s *timedStore[K, V]) lookup(w Windowed[K]) (value V, ok bool, err error) {
 
 func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) error {
 	if start < 0 || end < start {
-		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end", start, end)
+		return fmt.Errorf("invalid window from %d to %d: the start must not be before 1970 or after the end",
+			start, end)
 	}
 	ks, i, found, err := s.find(s.copyKey(key), start, end)
 	if err != nil || end < s.visibleFrom() {

@@ -36,7 +36,11 @@ func (a joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
 const unmatchedPrefixSize = 8 + 1
 
 func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unmatchedStore, error) {
-	u := &unmatchedStore{entryCache: newEntryCache(store, serde.String, valueListSerde{}, false), expiry: openExpiryIndex(store, ""), lookAhead: lookAhead}
+	u := &unmatchedStore{
+		entryCache: newEntryCache(store, serde.String, valueListSerde{}, false),
+		expiry:     openExpiryIndex(store, ""),
+		lookAhead:  lookAhead,
+	}
 	return u, u.preload()
 }
 

@@ -22,7 +22,9 @@ type VersionedStore[K, V any] struct {
 // NewVersionedStore declares a versioned store. It accepts writes, and answers lookups, for times
 // up to historyRetention before the highest timestamp written. The latest version of a key never
 // expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
-func NewVersionedStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration) VersionedStore[K, V] {
+func NewVersionedStore[K, V any](
+	name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration,
+) VersionedStore[K, V] {
 	latest := &storeSpec{name: name, changelog: true, timestamped: true, query: keyValueFormat(keys, values)}
 	setStoreFormat(latest, keyValueLayoutName, keys, values)
 	return VersionedStore[K, V]{newVersionedSpec(latest, historyRetention), keys, values}
@@ -113,10 +115,16 @@ type versionedSpec struct {
 
 func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) versionedSpec {
 	s := versionedSpec{latest: latest, retention: milliseconds(historyRetention)}
-	s.history = &storeSpec{name: latest.name + "-history", changelog: latest.changelog, keySuffixSize: sessionLayout.size, segmentInterval: max(s.retention, 1)}
+	s.history = &storeSpec{
+		name:            latest.name + "-history",
+		changelog:       latest.changelog,
+		keySuffixSize:   sessionLayout.size,
+		segmentInterval: max(s.retention, 1),
+	}
 	latest.history = s.history
 	if historyRetention < 0 {
-		s.history.declErr = fmt.Sprintf("history retention of store %s must not be negative, got %v", latest.name, historyRetention)
+		s.history.declErr = fmt.Sprintf("history retention of store %s must not be negative, got %v",
+			latest.name, historyRetention)
 	}
 	return s
 }
@@ -157,7 +165,9 @@ func (v version[V]) export(copyValue func(V) V) (exported Version[V]) {
 }
 
 // openVersionCache returns the task's cache for the stores of s, creating it on first use.
-func openVersionCache[K, V any](t *taskrunner.Task, n *node, s versionedSpec, keys serde.Serde[K], values serde.Serde[V]) *versionCache[K, V] {
+func openVersionCache[K, V any](
+	t *taskrunner.Task, n *node, s versionedSpec, keys serde.Serde[K], values serde.Serde[V],
+) *versionCache[K, V] {
 	return taskrunner.Once(t, s.history, func() *versionCache[K, V] {
 		store := t.Store(s.history.name)
 		c := &versionCache[K, V]{
@@ -213,7 +223,9 @@ func (c *versionCache[K, V]) spansAround(key string, ts moldau.Timestamp) (*keyS
 
 // updateHistory prepares the history for a version at ts of the key of row. If it is the latest
 // version, the caller must then store it in row.
-func (c *versionCache[K, V]) updateHistory(row *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) (isLatest bool, err error) {
+func (c *versionCache[K, V]) updateHistory(
+	row *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp,
+) (isLatest bool, err error) {
 	ks, i, err := c.spansAround(row.rawKey, ts)
 	if err != nil {
 		return false, err

@@ -32,19 +32,33 @@ type WindowStore[K, V any] struct {
 // NewWindowStore declares a store for windows of the given size. A window may start at any time;
 // size only determines its end. A window expires when its start is more than retention before
 // stream time. retention must be positive and at least size.
-func NewWindowStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration) WindowStore[K, V] {
-	s := WindowStore[K, V]{store: newTimedStoreSpec(name, windowSuffixSize, retention), keys: keys, values: values, size: milliseconds(size), retention: milliseconds(retention)}
+func NewWindowStore[K, V any](
+	name string, keys serde.Serde[K], values serde.Serde[V], size, retention time.Duration,
+) WindowStore[K, V] {
+	s := WindowStore[K, V]{
+		store:     newTimedStoreSpec(name, windowSuffixSize, retention),
+		keys:      keys,
+		values:    values,
+		size:      milliseconds(size),
+		retention: milliseconds(retention),
+	}
 	s.store.query = windowFormat(keys, values, func(start moldau.Timestamp) moldau.Timestamp { return start + s.size })
 	setStoreFormat(s.store, windowLayoutName, keys, values)
 	if size < 0 || retention < size {
-		s.store.declErr = fmt.Sprintf("invalid window store %s: size %v must be between zero and the retention %v", name, size, retention)
+		s.store.declErr = fmt.Sprintf("invalid window store %s: size %v must be between zero and the retention %v",
+			name, size, retention)
 	}
 	return s
 }
 
 // newTimedStoreSpec returns the spec of a store whose entries expire after retention.
 func newTimedStoreSpec(name string, suffixSize int, retention time.Duration) *storeSpec {
-	s := &storeSpec{name: name, changelog: true, keySuffixSize: suffixSize, segmentInterval: max(milliseconds(retention), 1)}
+	s := &storeSpec{
+		name:            name,
+		changelog:       true,
+		keySuffixSize:   suffixSize,
+		segmentInterval: max(milliseconds(retention), 1),
+	}
 	if retention <= 0 {
 		s.declErr = fmt.Sprintf("retention of store %s must be positive, got %v", name, retention)
 	}
@@ -105,7 +119,9 @@ func (h *WindowHandle[K, V]) All() iter.Seq2[KeyValue[Windowed[K], V], error] {
 }
 
 // withWindowEnd wraps yield to fill in each window's end, which is not stored.
-func (h *WindowHandle[K, V]) withWindowEnd(yield func(KeyValue[Windowed[K], V], error) bool) func(KeyValue[Windowed[K], V], error) bool {
+func (h *WindowHandle[K, V]) withWindowEnd(
+	yield func(KeyValue[Windowed[K], V], error) bool,
+) func(KeyValue[Windowed[K], V], error) bool {
 	return func(r KeyValue[Windowed[K], V], err error) bool {
 		r.Key.End = r.Key.Start.Add(duration(h.size))
 		return yield(r, err)
@@ -124,7 +140,9 @@ type SessionStore[K, V any] struct {
 
 // NewSessionStore declares a session store. A session expires when its end is more than retention
 // before stream time.
-func NewSessionStore[K, V any](name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration) SessionStore[K, V] {
+func NewSessionStore[K, V any](
+	name string, keys serde.Serde[K], values serde.Serde[V], retention time.Duration,
+) SessionStore[K, V] {
 	spec := setStoreFormat(newTimedStoreSpec(name, sessionLayout.size, retention), sessionLayoutName, keys, values)
 	spec.query = sessionFormat(keys, values)
 	return SessionStore[K, V]{store: spec, keys: keys, values: values, retention: milliseconds(retention)}

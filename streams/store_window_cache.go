@@ -80,7 +80,11 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	if found {
 		return c.open[i]
 	}
-	w := &window[K, V]{start: start, end: c.endOf(start), entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues)}
+	w := &window[K, V]{
+		start:      start,
+		end:        c.endOf(start),
+		entryCache: newEntryCache(c.store, c.keys, c.values, c.sendOldValues),
+	}
 	w.keySuffix = appendWindowSuffix(nil, start)
 	w.complete = true
 	if c.emit != nil {
@@ -92,7 +96,9 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 
 // search returns the position of start in c.open and whether that window exists.
 func (c *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
-	return slices.BinarySearchFunc(c.open, start, func(w *window[K, V], start moldau.Timestamp) int { return cmp.Compare(w.start, start) })
+	return slices.BinarySearchFunc(c.open, start, func(w *window[K, V], start moldau.Timestamp) int {
+		return cmp.Compare(w.start, start)
+	})
 }
 
 // findEntry returns the window that begins at start and its entry for key. c.key must hold the
@@ -150,24 +156,25 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 	slices.SortFunc(cached, func(a, b *cacheEntry[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
 	more := true
 	if !w.complete {
-		err := w.store.Each(w.keySuffix, appendWindowSuffix(nil, w.start+1), func(key, value []byte, at moldau.Timestamp) (_ bool, err error) {
-			inner := string(key[:len(key)-windowSuffixSize])
-			for more && len(cached) > 0 && cached[0].rawKey < inner {
-				more = f(cached[0])
-				cached = cached[1:]
-			}
-			if !more || (len(cached) > 0 && cached[0].rawKey == inner) {
-				return more, nil // the cached entry may be newer
-			}
-			r := cacheEntry[K, V]{rawKey: inner, time: at, present: true}
-			if r.key, err = w.keys.Decode([]byte(inner)); err == nil {
-				r.value, err = w.values.Decode(value)
-			}
-			if err == nil {
-				more = f(&r)
-			}
-			return more, err
-		})
+		err := w.store.Each(w.keySuffix, appendWindowSuffix(nil, w.start+1),
+			func(key, value []byte, at moldau.Timestamp) (_ bool, err error) {
+				inner := string(key[:len(key)-windowSuffixSize])
+				for more && len(cached) > 0 && cached[0].rawKey < inner {
+					more = f(cached[0])
+					cached = cached[1:]
+				}
+				if !more || (len(cached) > 0 && cached[0].rawKey == inner) {
+					return more, nil // the cached entry may be newer
+				}
+				r := cacheEntry[K, V]{rawKey: inner, time: at, present: true}
+				if r.key, err = w.keys.Decode([]byte(inner)); err == nil {
+					r.value, err = w.values.Decode(value)
+				}
+				if err == nil {
+					more = f(&r)
+				}
+				return more, err
+			})
 		if err != nil {
 			return err
 		}

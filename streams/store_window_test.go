@@ -92,7 +92,11 @@ func (p *storeCommandProcessor) Process(c *ProcessorContext[string, string], r R
 
 // formatRows returns the rows as sorted text. It calls f, if not nil, for each row, and checks the
 // time order per key if ordered is set.
-func formatRows(rows iter.Seq2[KeyValue[Windowed[string], string], error], ordered bool, f func(KeyValue[Windowed[string], string]) error) (string, error) {
+func formatRows(
+	rows iter.Seq2[KeyValue[Windowed[string], string], error],
+	ordered bool,
+	f func(KeyValue[Windowed[string], string]) error,
+) (string, error) {
 	var all []string
 	last := make(map[string]moldau.Timestamp)
 	for row, err := range rows {
@@ -125,7 +129,9 @@ func TestWindowStores(t *testing.T) {
 				if sessions {
 					stores = WithStores(testSessionStore)
 				}
-				Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &storeCommandProcessor{sessions: sessions} }, stores).To("out")
+				Process(stringSource(b,
+					"in"),
+					func() Processor[string, string, string, string] { return &storeCommandProcessor{sessions: sessions} }, stores).To("out")
 				s := newTestApp(t, b, 1, "in", "out")
 				if mode != "large cache" {
 					s.config.CacheBytes = 3000
@@ -215,7 +221,8 @@ func (m *windowStoreModel) next(r *rand.Rand, now moldau.Timestamp) record.Recor
 		m.want = append(m.want, result)
 	case "between":
 		m.expectRows(func(one Windowed[string]) bool {
-			return one.Key == w.Key && one.start() <= w.end() && (one.start() >= w.start() || (m.sessions && one.end() >= w.start()))
+			return one.Key == w.Key && one.start() <= w.end() &&
+				(one.start() >= w.start() || (m.sessions && one.end() >= w.start()))
 		})
 	case "all":
 		m.expectRows(func(Windowed[string]) bool { return true })
@@ -225,7 +232,11 @@ func (m *windowStoreModel) next(r *rand.Rand, now moldau.Timestamp) record.Recor
 		}
 		m.want = append(m.want, value)
 	}
-	return record.Record{Key: []byte(w.Key), Value: fmt.Appendf(nil, "%s %d %d %s", command, w.start(), w.end(), value), Timestamp: at}
+	return record.Record{
+		Key:       []byte(w.Key),
+		Value:     fmt.Appendf(nil, "%s %d %d %s", command, w.start(), w.end(), value),
+		Timestamp: at,
+	}
 }
 
 // find returns the unexpired rows that match, sorted as by formatRows.
@@ -259,8 +270,10 @@ func TestWindowStoreBytes(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
 	in := stringSource(b, "in")
-	Process(in, func() Processor[string, string, string, string] { return &storeCommandProcessor{} }, WithStores(testWindowStore))
-	Process(in, func() Processor[string, string, string, string] { return &storeCommandProcessor{sessions: true} }, WithStores(testSessionStore))
+	Process(in, func() Processor[string, string, string, string] { return &storeCommandProcessor{} },
+		WithStores(testWindowStore))
+	Process(in, func() Processor[string, string, string, string] { return &storeCommandProcessor{sessions: true} },
+		WithStores(testSessionStore))
 	s := newTestApp(t, b, 1, "in")
 	s.send("in", 0, parseRecord("k=put 1 3 v@5"))
 	s.processAll()

@@ -26,9 +26,17 @@ func (s Stream[K, V]) WithValueSerde(values serde.Serde[V]) Stream[K, V] {
 }
 
 // newStream returns the output stream of node n.
-func newStream[K, V any](b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], repartitionRequired bool) Stream[K, V] {
+func newStream[K, V any](
+	b *Builder, n *node, keys serde.Serde[K], values serde.Serde[V], repartitionRequired bool,
+) Stream[K, V] {
 	n.rekeyed = repartitionRequired
-	return Stream[K, V]{b: b, out: &nodeOutput[K, V]{node: n}, keys: keys, values: values, repartitionRequired: repartitionRequired}
+	return Stream[K, V]{
+		b:                   b,
+		out:                 &nodeOutput[K, V]{node: n},
+		keys:                keys,
+		values:              values,
+		repartitionRequired: repartitionRequired,
+	}
 }
 
 // requireSerde is like serdeOrDefault, but records a build error if there is no serde. role is

@@ -174,7 +174,8 @@ func (t Table[K, V]) isMaterialized() bool { return t.b.stores[t.store.name] == 
 // addStore adds s to the topology and connects it to n.
 func (b *Builder) addStore(n *node, s *storeSpec) {
 	if other := b.stores[s.name]; other != nil && other != s {
-		b.addError("duplicate state store name %s; to read a table from a processor, pass the table itself to WithStores", s.name)
+		b.addError("duplicate state store name %s; to read a table from a processor, "+
+			"pass the table itself to WithStores", s.name)
 	}
 	if err := ident.CheckTopicName(s.name + "-changelog"); err != nil && s.changelog {
 		b.addError("invalid name of state store %q, which is part of the name of its changelog: %v", s.name, err)
@@ -198,7 +199,13 @@ func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 		copyValue := copier[V]()
 		return func(r *Record[K, Change[V]]) {
 			value, ok := r.Value.New.Get()
-			*out = Record[K, V]{Key: r.Key, Value: copyValue(value), NullValue: !ok, Timestamp: r.Timestamp, Headers: r.Headers}
+			*out = Record[K, V]{
+				Key:       r.Key,
+				Value:     copyValue(value),
+				NullValue: !ok,
+				Timestamp: r.Timestamp,
+				Headers:   r.Headers,
+			}
 			next(out)
 		}
 	})

@@ -22,7 +22,8 @@ func TestComposedTables(t *testing.T) {
 	checkRepeatedly(t, func(rt *rapid.T) {
 		c := &composition[string]{t: t, rt: rt, b: streams.NewBuilder()}
 		c.check(func(topic string) modeledTable[string] {
-			return modeledTable[string]{streams.TableSource(c.b, topic, serde.String, serde.Int64, maybe(c.rt, "each", streams.EmitEach())), func() map[string]int64 {
+			return modeledTable[string]{streams.TableSource(c.b, topic, serde.String, serde.Int64,
+				maybe(c.rt, "each", streams.EmitEach())), func() map[string]int64 {
 				rows := make(map[string]int64)
 				for _, r := range c.sent[topic] {
 					rows[r.Key] = r.Value
@@ -55,7 +56,9 @@ func TestComposedWindows(t *testing.T) {
 			case emit == "final" && kind != "unlimited":
 				opts, c.final = append(opts, streams.EmitFinal()), true
 			}
-			return modeledTable[windowKey]{windowedCount(c.b, topic, kind, opts...), func() map[windowKey]int64 { return countInOneCommit(t, kind, c.sent[topic]) }}
+			return modeledTable[windowKey]{windowedCount(c.b, topic, kind, opts...), func() map[windowKey]int64 {
+				return countInOneCommit(t, kind, c.sent[topic])
+			}}
 		})
 	})
 }
@@ -78,7 +81,9 @@ type (
 
 // windowedCount counts a topic in the given kind of windows. The grace period is long enough that
 // no test record is late.
-func windowedCount(b *streams.Builder, topic, kind string, opts ...streams.WindowCountOption) streams.Table[windowKey, int64] {
+func windowedCount(
+	b *streams.Builder, topic, kind string, opts ...streams.WindowCountOption,
+) streams.Table[windowKey, int64] {
 	const ms = time.Millisecond
 	g := streams.Source(b, topic, serde.String, serde.Int64).GroupByKey()
 	grace := streams.Grace(10 * ms)
@@ -119,12 +124,14 @@ type modeledTable[K comparable] struct {
 
 // composition is a randomly generated topology and its input records.
 type composition[K comparable] struct {
-	t          *testing.T
-	rt         *rapid.T
-	b          *streams.Builder
-	windows    bool
-	final      bool                                                                                    // some input uses EmitFinal
-	untilClose func(streams.Table[K, int64], ...streams.SuppressWindowsOption) streams.Table[K, int64] // nil if no window closes
+	t       *testing.T
+	rt      *rapid.T
+	b       *streams.Builder
+	windows bool
+	// some input uses EmitFinal
+	final bool
+	// nil if no window closes
+	untilClose func(streams.Table[K, int64], ...streams.SuppressWindowsOption) streams.Table[K, int64]
 	topics     []string
 	tables     []modeledTable[K]
 	sent       map[string][]numberRecord
@@ -174,7 +181,8 @@ func (c *composition[K]) addOperator() modeledTable[K] {
 			return rows
 		}}
 	case "map":
-		return modeledTable[K]{streams.MapTable(parent.Table, func(n int64) int64 { return n + 1 }, c.maybeMaterialize()), func() map[K]int64 {
+		return modeledTable[K]{streams.MapTable(parent.Table, func(n int64) int64 { return n + 1 },
+			c.maybeMaterialize()), func() map[K]int64 {
 			rows := parent.rows()
 			for key := range rows {
 				rows[key]++
@@ -194,7 +202,8 @@ func (c *composition[K]) addOperator() modeledTable[K] {
 
 func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to modeledTable[K]) {
 	type opt = streams.Opt[int64]
-	mix := func(l, r int64) int64 { return (7*l*r + 3*l + 11*r + 1) % 1009 } // nonlinear, so that errors do not cancel in a sum
+	// nonlinear, so that errors do not cancel in a sum
+	mix := func(l, r int64) int64 { return (7*l*r + 3*l + 11*r + 1) % 1009 }
 	orZero := func(o opt) int64 {
 		if n, ok := o.Get(); ok {
 			return n
@@ -205,9 +214,11 @@ func (c *composition[K]) join(kind string, left, right modeledTable[K]) (to mode
 	case "inner":
 		to.Table = streams.JoinTables(left.Table, right.Table, mix, c.maybeMaterialize())
 	case "left":
-		to.Table = streams.LeftJoinTables(left.Table, right.Table, func(l int64, r opt) int64 { return mix(l, orZero(r)) }, c.maybeMaterialize())
+		to.Table = streams.LeftJoinTables(left.Table, right.Table,
+			func(l int64, r opt) int64 { return mix(l, orZero(r)) }, c.maybeMaterialize())
 	case "outer":
-		to.Table = streams.OuterJoinTables(left.Table, right.Table, func(l, r opt) int64 { return mix(orZero(l), orZero(r)) }, c.maybeMaterialize())
+		to.Table = streams.OuterJoinTables(left.Table, right.Table,
+			func(l, r opt) int64 { return mix(orZero(l), orZero(r)) }, c.maybeMaterialize())
 	}
 	to.rows = func() map[K]int64 {
 		lefts := left.rows()
@@ -248,7 +259,8 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 				return tick, n
 			}
 			return "sum", n
-		}).Reduce(func(sum, n int64) int64 { return sum + n }, func(sum, n int64) int64 { return sum - n }).ToStream().To("sum")
+		}).Reduce(func(sum, n int64) int64 { return sum + n },
+			func(sum, n int64) int64 { return sum - n }).ToStream().To("sum")
 	}
 	view := &rowCopier[K]{table: last.Table, rows: make(map[string]int64)}
 	if viewed {
@@ -257,7 +269,8 @@ func (c *composition[K]) check(source func(topic string) modeledTable[K]) {
 	}
 	topology, err := c.b.Build()
 	if err != nil {
-		if !c.windows || !strings.Contains(err.Error(), "SuppressUntilWindowCloses after the join") { // every expected build error gives this advice
+		// every expected build error gives this advice
+		if !c.windows || !strings.Contains(err.Error(), "SuppressUntilWindowCloses after the join") {
 			c.rt.Fatal(err)
 		}
 		return
@@ -327,7 +340,11 @@ func (c *composition[K]) drain(d *streamtest.Driver, now moldau.Timestamp) {
 	for i := range len(c.tables) + 1 {
 		now += 100
 		for _, topic := range c.topics {
-			streamtest.Input(d, topic, serde.String, serde.Int64).SendRecord(numberRecord{Key: fmt.Sprint(tick, i), Value: 1, Timestamp: now})
+			streamtest.Input(d, topic, serde.String, serde.Int64).SendRecord(numberRecord{
+				Key:       fmt.Sprint(tick, i),
+				Value:     1,
+				Timestamp: now,
+			})
 		}
 		d.Advance(0)
 	}

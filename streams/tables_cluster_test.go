@@ -39,12 +39,14 @@ func ledgerTopology(t *testing.T, zone *time.Location) *streams.Topology {
 	}
 	orders, customers := table("orders"), table("customers")
 	customerOf := func(_, order string) (string, bool) { return order[:2], order[0] == 'c' }
-	streams.JoinForeignKey(orders, customers, customerOf, joinTexts, streams.Materialized("inner")).ToStream().To("inner")
+	streams.JoinForeignKey(orders, customers, customerOf, joinTexts,
+		streams.Materialized("inner")).ToStream().To("inner")
 	streams.LeftJoinForeignKey(orders, customers, customerOf, leftJoinTexts).ToStream().To("left")
 
 	payments := textSource(b, "payments", custom)
 	once := streams.Deduplicate(payments, func(_, id string) string { return id }, day, streams.Grace(1000*day))
-	streams.LeftJoinTable(once, table("rates", streams.Versioned(1000*day)), leftJoinTexts, streams.Grace(10*day)).To("converted")
+	streams.LeftJoinTable(once, table("rates", streams.Versioned(1000*day)), leftJoinTexts,
+		streams.Grace(10*day)).To("converted")
 
 	var late stringStream
 	days := streams.Tumbling(day, streams.InZone(zone), streams.Grace(10*day))
@@ -75,12 +77,19 @@ func ledgerRecord(topic, key, value string, at time.Time) *kgo.Record {
 	if topic == "customers" {
 		partitions--
 	}
-	return &kgo.Record{Topic: topic, Partition: int32(byLastByte(key, partitions)), Key: []byte(key), Value: []byte(value), Timestamp: at}
+	return &kgo.Record{
+		Topic:     topic,
+		Partition: int32(byLastByte(key, partitions)),
+		Key:       []byte(key),
+		Value:     []byte(value),
+		Timestamp: at,
+	}
 }
 
 // random returns a record with one of four currencies, at any time of the given day.
 func (l *ledger) random(topic, value string, dayIndex int) *kgo.Record {
-	return ledgerRecord(topic, fmt.Sprint("k", l.IntN(4)), value, l.start.Add(time.Duration(dayIndex)*day+ms(l.IntN(86_400_000))))
+	return ledgerRecord(topic, fmt.Sprint("k", l.IntN(4)), value,
+		l.start.Add(time.Duration(dayIndex)*day+ms(l.IntN(86_400_000))))
 }
 
 // nextDay returns a day's updates of the orders and customers, and its payments.
@@ -126,7 +135,8 @@ func (l *ledger) evaluate() map[string][]string {
 		counts[string(p.Key)+p.Timestamp.In(l.start.Location()).Format(" 2006-01-02")]++
 		valid := &kgo.Record{Value: []byte("~")}
 		for _, r := range l.rates {
-			if string(r.Key) == string(p.Key) && !r.Timestamp.After(p.Timestamp) && !r.Timestamp.Before(valid.Timestamp) {
+			if string(r.Key) == string(p.Key) && !r.Timestamp.After(p.Timestamp) &&
+				!r.Timestamp.Before(valid.Timestamp) {
 				valid = r
 			}
 		}
@@ -158,7 +168,9 @@ func (r *ledgerResults) rows(topic string) (all []string) {
 			delete(latest, string(one.Key))
 		}
 	}
-	return slices.DeleteFunc(slices.AppendSeq(all, maps.Values(latest)), func(row string) bool { return strings.Contains(row, "=end") })
+	return slices.DeleteFunc(slices.AppendSeq(all, maps.Values(latest)), func(row string) bool {
+		return strings.Contains(row, "=end")
+	})
 }
 
 // await reads until the given outputs are as expected.
@@ -166,8 +178,12 @@ func (r *ledgerResults) await(t *testing.T, want map[string][]string, topics ...
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	for slices.ContainsFunc(topics, func(topic string) bool { return !slices.Equal(sortedCopy(r.rows(topic)), sortedCopy(want[topic])) }) && ctx.Err() == nil {
-		r.client.PollFetches(ctx).EachRecord(func(one *kgo.Record) { r.records[one.Topic] = append(r.records[one.Topic], one) })
+	for slices.ContainsFunc(topics,
+		func(topic string) bool { return !slices.Equal(sortedCopy(r.rows(topic)), sortedCopy(want[topic])) }) &&
+		ctx.Err() == nil {
+		r.client.PollFetches(ctx).EachRecord(func(one *kgo.Record) {
+			r.records[one.Topic] = append(r.records[one.Topic], one)
+		})
 	}
 	for _, topic := range topics {
 		checkRecords(t, topic, sortedCopy(r.rows(topic)), sortedCopy(want[topic]))
@@ -216,8 +232,10 @@ func TestTableOperatorsOnCluster(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = engine.Close() })
-	c := moldautest.Start(t, moldautest.Brokers(3), moldautest.Config("log.retention.ms=-1", "group.initial.rebalance.delay.ms=0"),
-		moldautest.Topics(ledgerPartitions, "orders", "payments", "rates"), moldautest.Topics(ledgerPartitions-1, append(ledgerOutputs, "customers")...))
+	c := moldautest.Start(t, moldautest.Brokers(3),
+		moldautest.Config("log.retention.ms=-1", "group.initial.rebalance.delay.ms=0"),
+		moldautest.Topics(ledgerPartitions, "orders", "payments", "rates"),
+		moldautest.Topics(ledgerPartitions-1, append(ledgerOutputs, "customers")...))
 	client := c.Client(t, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeTopics(ledgerOutputs...))
 	produce := func(records ...*kgo.Record) {
 		if err := client.ProduceSync(t.Context(), records...).FirstErr(); err != nil {

@@ -116,7 +116,8 @@ func TestTimeToLive(t *testing.T) {
 		copied := streams.MapTable(table, same, streams.Materialized("copy"))
 		streams.LeftJoinTable(events, copied, leftJoinTexts).To("copied")
 		regrouped := streams.GroupBy(events, func(k, _ string) string { return k + "x" })
-		regrouped.Reduce(joinTexts, expire, streams.EmitEach(), streams.Materialized("reduced")).ToStream().To("reduced")
+		regrouped.Reduce(joinTexts, expire, streams.EmitEach(),
+			streams.Materialized("reduced")).ToStream().To("reduced")
 		rowCount := streams.GroupTable(table.FilterNot(func(k, _ string) bool { return isTick(k) }),
 			func(_, v string) (string, string) { return "all", v }).Count()
 		rowCount.ToStream().To("count")

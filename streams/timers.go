@@ -45,7 +45,12 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	if !ok {
 		return nil
 	}
-	k := &TimersHandle[K]{deadlines: KeyValueHandle[K, int64]{task: task, cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index)}}
+	k := &TimersHandle[K]{
+		deadlines: KeyValueHandle[K, int64]{
+			task:  task,
+			cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index),
+		},
+	}
 	k.f = func(key K, at time.Time) error {
 		c.setTimestamp(timestamp(at))
 		return f(key, at)

@@ -22,7 +22,11 @@ type timeoutProcessor struct {
 
 func (p *timeoutProcessor) Init(c *ProcessorContext[string, string]) error {
 	p.deadlines = p.timers.Open(c, func(key string, at time.Time) error {
-		c.Forward(Record[string, string]{Key: key, Value: fmt.Sprint("late/", c.StreamTime().UnixMilli()), Timestamp: timestamp(at)})
+		c.Forward(Record[string, string]{
+			Key:       key,
+			Value:     fmt.Sprint("late/", c.StreamTime().UnixMilli()),
+			Timestamp: timestamp(at),
+		})
 		return nil
 	})
 	return nil
@@ -98,7 +102,9 @@ func TestWallClockTimers(t *testing.T) {
 func TestTimerPanics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return panickingPunctuator{} }).To("out")
+	Process(stringSource(b, "in"), func() Processor[string, string, string, string] {
+		return panickingPunctuator{}
+	}).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.processAll()
 	s.now = s.now.Add(time.Minute)
@@ -146,7 +152,8 @@ func (p *failingTimerProcessor) Process(c *ProcessorContext[string, string], r R
 func TestTimerFails(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &failingTimerProcessor{} }, WithStores(deadlines)).To("out")
+	Process(stringSource(b, "in"), func() Processor[string, string, string, string] { return &failingTimerProcessor{} },
+		WithStores(deadlines)).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	var failures []string
 	s.config.OnFailure = adaptFailureHandler(func(f Failure) FailureAction {
@@ -175,7 +182,9 @@ func TestTimerFails(t *testing.T) {
 func TestProcessValuesCannotForwardFromTimer(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
-	ProcessValues(stringSource(b, "in"), func() Processor[string, string, string, string] { return &failingTimerProcessor{} }, WithStores(deadlines)).To("out")
+	ProcessValues(stringSource(b, "in"),
+		func() Processor[string, string, string, string] { return &failingTimerProcessor{} },
+		WithStores(deadlines)).To("out")
 	s := newTestApp(t, b, 1, "in", "out")
 	s.send("in", 0, parseRecord("a=x@1"))
 	s.send("in", 0, parseRecord("b=x@20"))

@@ -120,7 +120,10 @@ func TestTombstoneDoesNotAdvanceTime(t *testing.T) {
 			in.WithTimestampExtractor(extract)
 		}
 		counts := CountWindows(in.GroupByKey(), Tumbling(10*time.Millisecond), EmitFinal())
-		Map(counts.ToStream().Filter(func(k Windowed[string], _ int64) bool { return k.Key == "k" }), func(k Windowed[string], _ int64) (string, string) { return k.Key, fmt.Sprint(k.Start.UnixMilli()) }).To("out")
+		Map(counts.ToStream().Filter(func(k Windowed[string], _ int64) bool { return k.Key == "k" }),
+			func(k Windowed[string], _ int64) (string, string) {
+				return k.Key, fmt.Sprint(k.Start.UnixMilli())
+			}).To("out")
 		s = newTestApp(t, b, 1, "in", "out")
 		logged := new(strings.Builder)
 		for part := range strings.SplitSeq(input, "|") { // a restart must keep the partition time

@@ -55,7 +55,8 @@ func TestTopicConfigs(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect("app-counts-changelog", "max.message.bytes="+size, "cleanup.policy=compact")
-		expect("app-counts-repartition", "max.message.bytes=2000000", "retention.bytes=-1", "retention.ms=-1", "segment.ms=7000000")
+		expect("app-counts-repartition", "max.message.bytes=2000000", "retention.bytes=-1",
+			"retention.ms=-1", "segment.ms=7000000")
 	}
 	err := run(map[string]map[string]string{"*": {"max.mesage.bytes": "1"}})
 	if err == nil || !strings.Contains(err.Error(), "max.mesage.bytes") {

@@ -76,13 +76,18 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 	}}
 	plan.Outputs = graph.outputs
 	for _, nodes := range t.subs {
-		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)} // a global table's sub-topology has no tasks
+		// a global table's sub-topology has no tasks
+		sub := taskrunner.Subtopology{RepartitionSinks: make(map[string]*taskrunner.Flow)}
 		graph.describeTime(&sub, nodes)
 		var sources []*source
 		for _, n := range nodes {
 			if n.global {
 				for _, s := range n.stores {
-					plan.Globals = append(plan.Globals, taskrunner.Global{Topic: n.parents[0].topic, Store: taskrunner.StoreSpec{Name: s.name}, Convert: s.convertRow})
+					plan.Globals = append(plan.Globals, taskrunner.Global{
+						Topic:   n.parents[0].topic,
+						Store:   taskrunner.StoreSpec{Name: s.name},
+						Convert: s.convertRow,
+					})
 				}
 				continue
 			}
@@ -104,7 +109,9 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				sub.Sinks = append(sub.Sinks, n.topic)
 			}
 			for _, s := range n.stores {
-				if !slices.ContainsFunc(sub.Stores, func(spec taskrunner.StoreSpec) bool { return spec.Name == s.name }) {
+				if !slices.ContainsFunc(sub.Stores, func(spec taskrunner.StoreSpec) bool {
+					return spec.Name == s.name
+				}) {
 					sub.Stores = append(sub.Stores, taskrunner.StoreSpec{
 						Name:              s.name,
 						Changelog:         s.changelog,

@@ -20,13 +20,16 @@ func TestSharedStore(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
 		b := NewBuilder()
-		stores := []KeyValueStore[string, string]{NewKeyValueStore("one", serde.String, serde.String), NewKeyValueStore("two", serde.String, serde.String)}
+		stores := []KeyValueStore[string, string]{
+			NewKeyValueStore("one", serde.String, serde.String), NewKeyValueStore("two", serde.String, serde.String),
+		}
 		want := 2
 		if shared {
 			stores[1], want = stores[0], 1
 		}
 		for i, topic := range []string{"a", "b"} {
-			Process(stringSource(b, topic), func() Processor[string, string, string, string] { return noopProcessor{} }, WithStores(stores[i]))
+			Process(stringSource(b, topic),
+				func() Processor[string, string, string, string] { return noopProcessor{} }, WithStores(stores[i]))
 		}
 		topology, err := b.Build()
 		if err != nil {
@@ -63,7 +66,8 @@ func TestInternalTopicConfigs(t *testing.T) {
 	CountWindows(g, Tumbling(time.Hour, grace), Materialized("windows"))
 	CountWindows(g, Sliding(time.Hour, grace), Materialized("sliding"))
 	CountSessions(g, Session(time.Hour, grace), Materialized("sessions"))
-	Join(stringSource(b, "left"), stringSource(b, "right"), Between(time.Hour, 3*time.Hour, grace), keepLatest, Materialized("join"))
+	Join(stringSource(b, "left"), stringSource(b, "right"), Between(time.Hour, 3*time.Hour, grace),
+		keepLatest, Materialized("join"))
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -89,7 +93,8 @@ func TestInternalTopicConfigs(t *testing.T) {
 		"app-join-other-join-store-changelog": {windowed, "-1"},
 	} {
 		topic := c.topics[name]
-		if topic.Partitions != 3 || topic.Config["cleanup.policy"] != want[0] || topic.Config["retention.ms"] != want[1] || topic.Config["message.timestamp.type"] != "CreateTime" {
+		if topic.Partitions != 3 || topic.Config["cleanup.policy"] != want[0] ||
+			topic.Config["retention.ms"] != want[1] || topic.Config["message.timestamp.type"] != "CreateTime" {
 			t.Errorf("%s has %d partitions and %v, want %q", name, topic.Partitions, topic.Config, want)
 		}
 	}
@@ -140,7 +145,8 @@ func TestUnusedChangelogIsLogged(t *testing.T) {
 	}
 	redeploy(counts(false))
 	const store = "KSTREAM-AGGREGATE-STATE-STORE-0000000001"
-	if len(logs) != 1 || !strings.Contains(logs[0], "no longer used topic=app-"+store+"-changelog") || !strings.Contains(logs[0], `streams.Materialized("`+store+`")`) {
+	if len(logs) != 1 || !strings.Contains(logs[0], "no longer used topic=app-"+store+"-changelog") ||
+		!strings.Contains(logs[0], `streams.Materialized("`+store+`")`) {
 		t.Fatalf("unexpected logs: %q", logs)
 	}
 	redeploy(counts(true, Materialized(store)))

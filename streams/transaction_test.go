@@ -76,7 +76,8 @@ func TestFailureAbortsTransaction(t *testing.T) {
 	}
 	out, err := s.cluster.Bounds(t.Context(), []moldau.TopicPartition{{Topic: "out"}})
 	if err != nil || out[0].HighWatermark == 0 || out[0].LastStable != out[0].HighWatermark {
-		t.Errorf("output has high watermark %d and last stable offset %d (%v), want them equal and positive", out[0].HighWatermark, out[0].LastStable, err)
+		t.Errorf("output has high watermark %d and last stable offset %d (%v), want them equal and positive",
+			out[0].HighWatermark, out[0].LastStable, err)
 	}
 }
 
@@ -86,7 +87,9 @@ type timeoutLimitCluster struct {
 	requested time.Duration
 }
 
-func (c *timeoutLimitCluster) InitProducer(ctx context.Context, id string, timeout time.Duration) (cluster.Identity, error) {
+func (c *timeoutLimitCluster) InitProducer(
+	ctx context.Context, id string, timeout time.Duration,
+) (cluster.Identity, error) {
 	c.requested = timeout
 	if timeout > 15*time.Minute {
 		return cluster.Identity{}, cluster.ErrorFor(errcode.InvalidTransactionTimeout, "get a producer id")
@@ -110,7 +113,8 @@ func TestTransactionTimeoutExceedsCommitInterval(t *testing.T) {
 			t.Fatal(err)
 		}
 		err := s.app.RunUntilIdle(s.now)
-		if interval < time.Hour && (err != nil || c.requested < interval+5*time.Second || c.requested > interval+time.Minute) {
+		if interval < time.Hour &&
+			(err != nil || c.requested < interval+5*time.Second || c.requested > interval+time.Minute) {
 			t.Errorf("with a commit every %v transactions time out after %v (%v)", interval, c.requested, err)
 		}
 		if interval == time.Hour && (err == nil || !strings.Contains(err.Error(), "CommitInterval")) {

@@ -30,13 +30,21 @@ func (v *memberView) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joi
 	return cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID}}}, nil
 }
 
-func (v *memberView) Sync(_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
-	return cluster.Assignment{Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool { return !v.owns(p.Partition) })}, nil
+func (v *memberView) Sync(
+	_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
+) (cluster.Assignment, error) {
+	return cluster.Assignment{
+		Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool {
+			return !v.owns(p.Partition)
+		}),
+	}, nil
 }
 
 func (v *memberView) Heartbeat(context.Context, cluster.Member) error { return nil }
 
-func (v *memberView) CommitOffsets(ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset) error {
+func (v *memberView) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset,
+) error {
 	return v.Cluster.CommitOffsets(ctx, t, v.member, offsets)
 }
 
@@ -52,7 +60,11 @@ func (ta *testApp) startInstances(n int, owner func(partition int32) int) (all [
 		instance := *ta
 		instance.config.InstanceID = fmt.Sprint("partner-", i)
 		instance.config.Engine = state.NewMemory()
-		instance.client = &memberView{Cluster: ta.cluster, member: joined.Member, owns: func(p int32) bool { return owner(p) == i }}
+		instance.client = &memberView{Cluster: ta.cluster, member: joined.Member, owns: func(
+			p int32,
+		) bool {
+			return owner(p) == i
+		}}
 		instance.restart()
 		all = append(all, &instance)
 	}
@@ -64,7 +76,9 @@ func (ta *testApp) startInstances(n int, owner func(partition int32) int) (all [
 var timeOrderedTopologies = map[string]func(*Builder){
 	"windows": func(b *Builder) {
 		counts := CountWindows(rekeyedSource(b, "in"), Tumbling(10*time.Millisecond), EmitEach()).ToStream()
-		Map(counts, func(w Windowed[string], n int64) (string, int64) { return w.Key, n }).WithKeySerde(serde.String).WithValueSerde(serde.Int64).To("out")
+		Map(counts,
+			func(w Windowed[string], n int64) (string, int64) { return w.Key, n }).WithKeySerde(
+			serde.String).WithValueSerde(serde.Int64).To("out")
 	},
 	"final windows": func(b *Builder) {
 		CountWindows(rekeyedSource(b, "in"), Tumbling(10*time.Millisecond), EmitFinal()).ToStream().To("out")
@@ -76,17 +90,21 @@ var timeOrderedTopologies = map[string]func(*Builder){
 		CountSessions(rekeyedSource(b, "in"), Session(3*time.Millisecond), EmitFinal()).ToStream().To("out")
 	},
 	"suppressed windows": func(b *Builder) {
-		SuppressUntilWindowCloses(CountWindows(rekeyedSource(b, "in"), Tumbling(10*time.Millisecond))).ToStream().To("out")
+		SuppressUntilWindowCloses(CountWindows(rekeyedSource(b, "in"),
+			Tumbling(10*time.Millisecond))).ToStream().To("out")
 	},
 	"windows of windows": func(b *Builder) {
 		counts := CountWindows(rekeyedSource(b, "in"), Tumbling(10*time.Millisecond), EmitFinal())
 		all := Map(counts.ToStream(), func(w Windowed[string], n int64) (string, int64) { return "all", n })
-		sums := ReduceWindows(all.WithKeySerde(serde.String).WithValueSerde(serde.Int64).GroupByKey(), Tumbling(50*time.Millisecond), func(a, b int64) int64 { return a + b }, EmitFinal())
+		sums := ReduceWindows(all.WithKeySerde(serde.String).WithValueSerde(serde.Int64).GroupByKey(),
+			Tumbling(50*time.Millisecond), func(a, b int64) int64 { return a + b }, EmitFinal())
 		sums.ToStream().To("out")
 	},
 	"unmatched": func(b *Builder) {
 		left, right := rekeyedSource(b, "in").stream, rekeyedSource(b, "other").stream
-		LeftJoin(left, right, Within(2*time.Millisecond), func(l string, r Opt[string]) string { return l + fmt.Sprint(r.Get()) }).To("out")
+		LeftJoin(left, right, Within(2*time.Millisecond), func(l string, r Opt[string]) string {
+			return l + fmt.Sprint(r.Get())
+		}).To("out")
 	},
 }
 
@@ -103,7 +121,11 @@ func TestInstancesCatchUpTogether(t *testing.T) {
 	const partitions, perPartition = 4, 200
 	shared := func(p int32) int { return int(p) % 2 }
 	all := func(int32) int { return 0 }
-	for scenario, owners := range map[string][2]func(int32) int{"together": {shared, shared}, "one joins": {all, shared}, "one leaves": {shared, all}} {
+	for scenario, owners := range map[string][2]func(int32) int{
+		"together":   {shared, shared},
+		"one joins":  {all, shared},
+		"one leaves": {shared, all},
+	} {
 		for name, build := range timeOrderedTopologies {
 			t.Run(name+", "+scenario, func(t *testing.T) {
 				t.Parallel()

@@ -84,7 +84,8 @@ func Hopping(size, advance time.Duration, opts ...FixedWindowOption) Windows {
 	case w.size <= 0:
 		w.err = "windows of " + size.String() + ": the size must be at least 1ms"
 	case w.advance <= 0 || w.advance > w.size:
-		w.err = "windows of " + size.String() + " every " + advance.String() + ": the advance must be at least 1ms and at most the size"
+		w.err = "windows of " + size.String() + " every " + advance.String() + ": the advance must be at least 1ms " +
+			"and at most the size"
 	default:
 		w.align(milliseconds(o.offset), o.zone.value)
 	}

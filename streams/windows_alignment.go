@@ -115,7 +115,9 @@ func firstTimestampAt(zone *time.Location, local moldau.Timestamp) moldau.Timest
 		return local - after
 	}
 	from := local - after // the clock skips local; find the moment at which it is set forward
-	return from + moldau.Timestamp(sort.Search(int(after-before), func(i int) bool { return utcOffset(zone, from+moldau.Timestamp(i)) == after }))
+	return from + moldau.Timestamp(sort.Search(int(after-before), func(i int) bool {
+		return utcOffset(zone, from+moldau.Timestamp(i)) == after
+	}))
 }
 
 // utcOffset returns the milliseconds by which the clock of zone is ahead of UTC at ts.

@@ -32,10 +32,17 @@ func TestAlignedWindowsEqualCalendar(t *testing.T) {
 		{"America/Havana", "2024-11-03", day, 0, 1, date},    // midnight is repeated
 		{"Pacific/Apia", "2011-12-30", day, 0, 1, date},      // a day is skipped
 		{"Australia/Lord_Howe", "2024-04-07", 8 * time.Hour, 0, 2, func(t time.Time) any { return t.Hour() / 8 }},
-		{"America/New_York", "2024-11-03", 7 * day, 4 * day, 1, func(t time.Time) any { _, week := t.ISOWeek(); return week }},
-		{"America/New_York", "2024-03-10", day, -18 * time.Hour, 1, func(t time.Time) any { return (t.YearDay()*24 + t.Hour() - 6) / 24 }},
+		{"America/New_York", "2024-11-03", 7 * day, 4 * day, 1, func(t time.Time) any {
+			_, week := t.ISOWeek()
+			return week
+		}},
+		{"America/New_York", "2024-03-10", day, -18 * time.Hour, 1, func(t time.Time) any {
+			return (t.YearDay()*24 + t.Hour() - 6) / 24
+		}},
 		{"America/St_Johns", "2024-11-03", time.Hour, 0, 1, func(t time.Time) any { return t.Format("15 MST") }},
-		{"UTC", "2024-01-10", time.Hour, 15 * time.Minute, 2, func(t time.Time) any { return t.Add(-15 * time.Minute).Hour() }},
+		{"UTC", "2024-01-10", time.Hour, 15 * time.Minute, 2, func(t time.Time) any {
+			return t.Add(-15 * time.Minute).Hour()
+		}},
 	} {
 		zone, err1 := time.LoadLocation(c.zone)
 		change, err2 := time.Parse(time.DateOnly, c.change)
@@ -48,7 +55,8 @@ func TestAlignedWindowsEqualCalendar(t *testing.T) {
 				starts = append(starts, at)
 			}
 		}
-		windows := streams.Hopping(time.Duration(c.hops)*c.advance, c.advance, streams.InZone(zone), streams.Offset(c.offset), streams.Grace(2*time.Hour))
+		windows := streams.Hopping(time.Duration(c.hops)*c.advance, c.advance, streams.InZone(zone),
+			streams.Offset(c.offset), streams.Grace(2*time.Hour))
 		r, b := rand.New(rand.NewPCG(1, 0)), streams.NewBuilder()
 		streams.CountWindows(textSource(b, "in").GroupByKey(), windows, streams.EmitFinal()).ToStream().To("out")
 		d := startDriver(t, b)
@@ -65,7 +73,8 @@ func TestAlignedWindowsEqualCalendar(t *testing.T) {
 		}
 		in.SendAt(change.Add(100*day), "k", "v")
 		var got, want []string
-		for _, row := range streamtest.Output(d, "out", streams.TimeWindowedSerde(serde.String, windows), serde.Int64).All() {
+		for _, row := range streamtest.Output(d, "out", streams.TimeWindowedSerde(serde.String, windows),
+			serde.Int64).All() {
 			start, end := row.Key.Start, row.Key.End
 			got = append(got, fmt.Sprint(start.UTC(), end.UTC(), row.Value))
 		}
@@ -81,7 +90,8 @@ func TestAlignedWindowsEqualCalendar(t *testing.T) {
 func TestFirstWindowWithOffset(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	counts := streams.CountWindows(textSource(b, "in").GroupByKey(), streams.Tumbling(ms(10), streams.Offset(ms(3))), streams.EmitFinal())
+	counts := streams.CountWindows(textSource(b, "in").GroupByKey(),
+		streams.Tumbling(ms(10), streams.Offset(ms(3))), streams.EmitFinal())
 	streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) {
 		return fmt.Sprint(w.Start.UnixMilli(), w.End.UnixMilli()), fmt.Sprint(n)
 	}).To("out")

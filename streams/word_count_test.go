@@ -75,7 +75,10 @@ func TestNoLag(t *testing.T) {
 	s.processAll() // consumes the previous transaction's marker
 	var partitions []moldau.TopicPartition
 	for _, topic := range []string{"lines", "app-counts-repartition"} {
-		partitions = append(partitions, moldau.TopicPartition{Topic: topic}, moldau.TopicPartition{Topic: topic, Partition: 1})
+		partitions = append(partitions, moldau.TopicPartition{Topic: topic}, moldau.TopicPartition{
+			Topic:     topic,
+			Partition: 1,
+		})
 	}
 	bounds, err := s.cluster.Bounds(t.Context(), partitions)
 	if err != nil {
@@ -371,10 +374,13 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			b := NewBuilder()
 			table := TableSource(b, "rows", serde.String, serde.String, Materialized("rows"))
-			JoinTable(Source(b, "ask", serde.String, serde.String), table, func(_, row string) string { return row }).To("answers")
+			JoinTable(Source(b, "ask", serde.String, serde.String), table,
+				func(_, row string) string { return row }).To("answers")
 			s := newTestApp(t, b, 1, "rows", "ask", "answers")
 			rebuilt := false
-			s.config.Logger = logtest.To(func(msg string, _ error) { rebuilt = rebuilt || strings.Contains(msg, "rebuilding store") })
+			s.config.Logger = logtest.To(func(msg string, _ error) {
+				rebuilt = rebuilt || strings.Contains(msg, "rebuilding store")
+			})
 			engine, err := disk.Open(t.TempDir(), disk.Options{})
 			if err != nil {
 				t.Fatal(err)
@@ -383,7 +389,11 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 			s.config.Engine = engine
 			s.restart()
 			put := func(key string, value []byte) {
-				s.send("rows", 0, record.Record{Key: []byte(key), Value: value, Timestamp: moldau.Timestamp(s.now.UnixMilli())})
+				s.send("rows", 0, record.Record{
+					Key:       []byte(key),
+					Value:     value,
+					Timestamp: moldau.Timestamp(s.now.UnixMilli()),
+				})
 				s.processAll()
 			}
 			put("dead", []byte("row"))

@@ -29,7 +29,12 @@ var authorizerSettings = []string{
 func newACLs(n int) (acls []kmsg.CreateACLsRequestCreation) {
 	const literal, prefixed = kmsg.ACLResourcePatternTypeLiteral, kmsg.ACLResourcePatternTypePrefixed
 	const allow, deny = kmsg.ACLPermissionTypeAllow, kmsg.ACLPermissionTypeDeny
-	add := func(permission kmsg.ACLPermissionType, principal, host string, pattern kmsg.ACLResourcePatternType, name string) {
+	add := func(
+		permission kmsg.ACLPermissionType,
+		principal, host string,
+		pattern kmsg.ACLResourcePatternType,
+		name string,
+	) {
 		acls = append(acls, kmsg.CreateACLsRequestCreation{
 			ResourceType:        kmsg.ACLResourceTypeTopic,
 			ResourceName:        name,

@@ -44,7 +44,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("acls", usage, "", "short run: one pair of runs for each workload")}
 	o.IntVar(&o.acls, "acls", 10_000, "number of ACLs")
 	o.IntVar(&o.pairs, "pairs", 9, "pairs of runs in each repetition")
-	o.DurationVar(&o.duration, "duration", 500*time.Millisecond, "length of a run; many short runs cancel out more noise than a few long ones")
+	o.DurationVar(&o.duration, "duration", 500*time.Millisecond,
+		"length of a run; many short runs cancel out more noise than a few long ones")
 	if code, ok := o.ParseArgs(args, stdout, stderr, "-acls must be at least 100, other numbers must be positive",
 		func() bool { return o.acls >= 100 && o.pairs >= 1 && o.duration > 0 }); !ok {
 		return code
@@ -85,7 +86,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*subject.Metr
 	}
 	var brokers [2]loadgen.Cluster // without and with ACLs
 	for i, settings := range [][]string{nil, authorizerSettings} {
-		s, err := subject.Start(ctx, "moldau", subject.Options{Moldau: o.Moldau, Settings: settings}, filepath.Join(dir, fmt.Sprint(i)))
+		s, err := subject.Start(ctx, "moldau", subject.Options{Moldau: o.Moldau, Settings: settings},
+			filepath.Join(dir, fmt.Sprint(i)))
 		if err != nil {
 			return nil, err
 		}

@@ -20,7 +20,9 @@ import (
 // describeQuorum returns the index of the active controller's node and the quorum's epoch.
 func describeQuorum(ctx context.Context, client *kgo.Client) (node int, epoch int32, err error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}
 	err = subject.Retry(ctx, func() error {
 		resp, err := req.RequestWith(ctx, client)
 		if err != nil || resp.ErrorCode != 0 {
@@ -52,7 +54,8 @@ func (b *benchmark) saturated(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	batch, err := loadgen.NewBatch(1, 10, 0, "none", nil) // small, so that the CPU is the limit and the disk does not fill
+	// small, so that the CPU is the limit and the disk does not fill
+	batch, err := loadgen.NewBatch(1, 10, 0, "none", nil)
 	if err != nil {
 		return err
 	}
@@ -86,7 +89,8 @@ func (b *benchmark) saturated(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("a write failed, probably because of a false failover: %w", err)
 		}
-		fmt.Fprintf(b.progress, "saturated for %s of %s: %.0f records/s\n", time.Since(start).Round(time.Second), b.saturation, report.RecordsPerSecond())
+		fmt.Fprintf(b.progress, "saturated for %s of %s: %.0f records/s\n",
+			time.Since(start).Round(time.Second), b.saturation, report.RecordsPerSecond())
 	}
 	after, err := sumEpochs(ctx, c, topic)
 	name := fmt.Sprintf("leader changes in %s with %d busy processes", b.saturation, b.busy)

@@ -14,7 +14,9 @@ import (
 type load func(c loadgen.Cluster, topic string) (*loadgen.Report, error)
 
 // measureLoad runs l on a new topic, and returns its report and the CPU time of all nodes.
-func (b *benchmark) measureLoad(ctx context.Context, c *subject.Cluster, partitions int, l load) (*loadgen.Report, time.Duration, error) {
+func (b *benchmark) measureLoad(
+	ctx context.Context, c *subject.Cluster, partitions int, l load,
+) (*loadgen.Report, time.Duration, error) {
 	topic, err := b.createTopic(ctx, c, partitions)
 	if err != nil {
 		return nil, 0, err
@@ -57,7 +59,12 @@ func deleteTopic(ctx context.Context, c *subject.Cluster, topic string) error {
 // warmUp warms each cluster up with l, until the CPU time per record is stable.
 func (b *benchmark) warmUp(ctx context.Context, workload string, partitions int, l load) error {
 	for _, c := range b.clusters {
-		spec := subject.WarmupSpec{Workload: workload, Unit: "CPU per record (µs)", Limit: b.warmup, Progress: b.progress}
+		spec := subject.WarmupSpec{
+			Workload: workload,
+			Unit:     "CPU per record (µs)",
+			Limit:    b.warmup,
+			Progress: b.progress,
+		}
 		spec.Round = func(d time.Duration) (float64, error) {
 			var total time.Duration
 			var records int64
@@ -91,7 +98,13 @@ func (b *benchmark) newProduceLoad(ctx context.Context) (load, error) {
 	}
 	requests := int64(b.mib) << 20 / int64(batch.UncompressedBytes*producePartitions/3) // one client per leader
 	return func(c loadgen.Cluster, topic string) (*loadgen.Report, error) {
-		return c.Produce(ctx, loadgen.ProduceSpec{Topic: topic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests})
+		return c.Produce(ctx, loadgen.ProduceSpec{
+			Topic:    topic,
+			Batch:    batch,
+			InFlight: 5,
+			Acks:     -1,
+			Requests: requests,
+		})
 	}, nil
 }
 
@@ -113,7 +126,8 @@ func (b *benchmark) produce(ctx context.Context) error {
 		cost.Add(c.Name, cpu.Seconds()/(float64(report.Bytes)/1e9))
 		rate.Add(c.Name, report.BytesPerSecond()/1e6)
 		memory.Add(c.Name, float64(peak)/(1<<20))
-		fmt.Fprintf(b.progress, "produce on %s: %.0f MB/s, %.2f s CPU\n", c.Name, report.BytesPerSecond()/1e6, cpu.Seconds())
+		fmt.Fprintf(b.progress, "produce on %s: %.0f MB/s, %.2f s CPU\n",
+			c.Name, report.BytesPerSecond()/1e6, cpu.Seconds())
 		return err
 	})
 	b.report("produce: CPU of all nodes per GB", "s", &cost, 0.25, b.result.Metrics.AtMost)
@@ -124,7 +138,12 @@ func (b *benchmark) produce(ctx context.Context) error {
 
 func (b *benchmark) endToEnd(ctx context.Context) error {
 	measure := func(c loadgen.Cluster, topic string) (*loadgen.Report, error) {
-		return c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: topic, Rate: 1000, Duration: 6 * time.Second, Ignore: time.Second})
+		return c.EndToEnd(ctx, loadgen.EndToEndSpec{
+			Topic:    topic,
+			Rate:     1000,
+			Duration: 6 * time.Second,
+			Ignore:   time.Second,
+		})
 	}
 	if err := b.warmUp(ctx, "e2e", 1, measure); err != nil {
 		return err
@@ -137,10 +156,13 @@ func (b *benchmark) endToEnd(ctx context.Context) error {
 		}
 		p50.Add(c.Name, report.Latency.Quantile(0.5).Seconds()*1e3)
 		p99.Add(c.Name, report.Latency.Quantile(0.99).Seconds()*1e3)
-		fmt.Fprintf(b.progress, "e2e on %s: p50 %v, p99 %v\n", c.Name, report.Latency.Quantile(0.5), report.Latency.Quantile(0.99))
+		fmt.Fprintf(b.progress, "e2e on %s: p50 %v, p99 %v\n",
+			c.Name, report.Latency.Quantile(0.5), report.Latency.Quantile(0.99))
 		return nil
 	})
-	b.report("end to end: p50", "ms", &p50, 0, func(_ float64, name string, v float64, unit string) { b.result.Metrics.Add(name, v, unit) })
+	b.report("end to end: p50", "ms", &p50, 0, func(_ float64, name string, v float64, unit string) {
+		b.result.Metrics.Add(name, v, unit)
+	})
 	b.report("end to end: p99", "ms", &p99, 0.33, b.result.Metrics.AtMost)
 	return err
 }

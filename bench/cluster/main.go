@@ -38,11 +38,14 @@ var workloads = []struct {
 	name, title string
 	run         func(*benchmark, context.Context) error
 }{
-	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory", (*benchmark).produce},
+	{"produce", "1 KiB records in 64 KiB batches to six partitions: CPU per GB, throughput and memory",
+		(*benchmark).produce},
 	{"e2e", "latency from producer to consumer at 1,000 records a second", (*benchmark).endToEnd},
-	{"failover", "longest write stall of 12 partitions after kill -9 of a broker and of the active controller", (*benchmark).failover},
+	{"failover", "longest write stall of 12 partitions after kill -9 of a broker and of the active controller",
+		(*benchmark).failover},
 	{"silent", "the same after SIGSTOP", (*benchmark).silent},
-	{"restart", "time of a rolling restart with SIGTERM while 5 MB/s are written to 60 partitions", (*benchmark).restart},
+	{"restart", "time of a rolling restart with SIGTERM while 5 MB/s are written to 60 partitions",
+		(*benchmark).restart},
 	{"unreachable", "write stall when followers cannot reach a leader (Moldau only)", (*benchmark).unreachable},
 	{"hung-disk", "write stall when a file system is frozen (Moldau only; needs root)", (*benchmark).hungDisk},
 	{"proxy", "leader changes while proxies restart (Moldau only)", (*benchmark).proxyRestarts},
@@ -92,7 +95,8 @@ func run(args []string, stdout, stderr io.Writer) int {
 		names = append(names, w.name)
 	}
 	b := &benchmark{progress: stderr}
-	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka", "short run: one repetition, small workloads, Kafka not warmed up")
+	b.Flags = subject.NewFlags("cluster", help, "moldau,kafka",
+		"short run: one repetition, small workloads, Kafka not warmed up")
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.IntVar(&b.mib, "mib", 512, "MiB written by each run of the produce workload, before replication")
 	b.IntVar(&b.partitions, "partitions", 30_000, "partitions of the partitions workload")
@@ -168,7 +172,12 @@ func (b *benchmark) repeat(measure func(*subject.Cluster) error) error {
 
 // report adds the median of each cluster to the result, and passes Moldau's ratio to Kafka to
 // addRatio if both were measured.
-func (b *benchmark) report(name, unit string, runs *subject.Runs, target float64, addRatio func(float64, string, float64, string)) {
+func (b *benchmark) report(
+	name, unit string,
+	runs *subject.Runs,
+	target float64,
+	addRatio func(float64, string, float64, string),
+) {
 	for _, c := range b.clusters {
 		b.result.Metrics.Add(name+", "+c.Name, runs.Median[c.Name], unit)
 	}

@@ -88,14 +88,18 @@ func (b *benchmark) measureIdle(c *subject.Cluster) error {
 	for i := range after {
 		busiest = max(busiest, after[i]-before[i])
 	}
-	b.result.Metrics.AtMost(500, fmt.Sprintf("%d partitions: memory of an idle node", b.partitions), float64(memory)/(1<<20), "MiB")
-	b.result.Metrics.AtMost(5, fmt.Sprintf("%d partitions: CPU of an idle node", b.partitions), 100*busiest.Seconds()/window.Seconds(), "% of a core")
+	b.result.Metrics.AtMost(500, fmt.Sprintf("%d partitions: memory of an idle node", b.partitions),
+		float64(memory)/(1<<20), "MiB")
+	b.result.Metrics.AtMost(5, fmt.Sprintf("%d partitions: CPU of an idle node", b.partitions),
+		100*busiest.Seconds()/window.Seconds(), "% of a core")
 	return nil
 }
 
 // measureElections kills a broker and returns the time until the leaders of all partitions respond to
 // ListOffsets. It then restarts the broker and gives it its partitions back.
-func measureElections(ctx context.Context, c *subject.Cluster, client *kgo.Client, sizes map[string]int) (time.Duration, error) {
+func measureElections(
+	ctx context.Context, c *subject.Cluster, client *kgo.Client, sizes map[string]int,
+) (time.Duration, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*subject.RecoveryTimeout)
 	defer cancel()
 	victim, err := chooseVictim(ctx, c, client, false)

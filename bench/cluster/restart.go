@@ -45,7 +45,11 @@ func (b *benchmark) measureRollingRestart(ctx context.Context, c *subject.Cluste
 	wg.Go(func() {
 		for n := 0; writing.Err() == nil; n++ {
 			for range recordsPerTick {
-				client.Produce(ctx, &kgo.Record{Topic: topic, Partition: int32(n % partitions), Value: payload}, promise.Promise())
+				client.Produce(ctx, &kgo.Record{
+					Topic:     topic,
+					Partition: int32(n % partitions),
+					Value:     payload,
+				}, promise.Promise())
 			}
 			time.Sleep(tick)
 		}

@@ -79,7 +79,8 @@ func TestUsage(t *testing.T) {
 	for _, c := range []struct {
 		args string
 		code int
-	}{{"--help", 0}, {"-reps 0", 2}, {"-pace 0", 2}, {"-gib 1 stray", 2}, {"-o yaml", 2}, {"stray", 1}, {"stray 0 file", 1}, {"plain fast file", 1},
+	}{{"--help", 0}, {"-reps 0", 2}, {"-pace 0", 2}, {"-gib 1 stray", 2}, {"-o yaml", 2}, {"stray", 1},
+		{"stray 0 file", 1}, {"plain fast file", 1},
 		{"plain 0 /nonexistent/file", 1}, {"-only nobody", 1}, {"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
 		code := run(strings.Fields(c.args), &out, &errs)
@@ -122,11 +123,13 @@ func TestMoldauAlone(t *testing.T) {
 	dir := t.TempDir()
 	needsPageCache(t, dir)
 	binary := filepath.Join(dir, "moldau")
-	if out, err := exec.Command("go", "build", "-o", binary, "github.com/moldau/moldau/cmd/moldau").CombinedOutput(); err != nil {
+	if out, err := exec.Command("go", "build", "-o", binary,
+		"github.com/moldau/moldau/cmd/moldau").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	var progress bytes.Buffer
-	o, _ := parse(strings.Fields("-only moldau -gib 0.03 -pace 100 -reps 1 -seconds 1 -warmup 1ms -moldau "+binary+" -dir "+dir), &progress, &progress)
+	o, _ := parse(strings.Fields("-only moldau -gib 0.03 -pace 100 -reps 1 -seconds 1 -warmup 1ms -moldau "+
+		binary+" -dir "+dir), &progress, &progress)
 	o.readerGap, o.evictPause = 0, 0
 	r, err := measure(t.Context(), o, &progress)
 	if err != nil {
@@ -134,7 +137,8 @@ func TestMoldauAlone(t *testing.T) {
 	}
 	for _, how := range []string{"a reader at full speed", "plain reads at 100 MB/s", "a reader at 100 MB/s"} {
 		p99, rate := r.row("p99 with "+how), r.row("rate of "+how)
-		if p99 == nil || p99.Median[moldauName] <= 0 || p99.TimesAlone[moldauName] <= 0 || rate == nil || rate.Median[moldauName] <= 0 {
+		if p99 == nil || p99.Median[moldauName] <= 0 || p99.TimesAlone[moldauName] <= 0 || rate == nil ||
+			rate.Median[moldauName] <= 0 {
 			t.Errorf("with %s: %+v, %+v", how, p99, rate)
 		}
 	}

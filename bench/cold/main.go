@@ -78,7 +78,12 @@ func run(args []string, stdout, stderr io.Writer) int {
 
 // parse returns nil and an exit code if there is nothing to run.
 func parse(args []string, stdout, stderr io.Writer) (*options, int) {
-	o := &options{Flags: subject.NewFlags("cold", usage, "moldau,kafka", "short run: one repetition, 2 GiB, short durations"), readerGap: readerGapMin, evictPause: evictPauseMin}
+	o := &options{
+		Flags: subject.NewFlags("cold", usage, "moldau,kafka",
+			"short run: one repetition, 2 GiB, short durations"),
+		readerGap:  readerGapMin,
+		evictPause: evictPauseMin,
+	}
 	o.Float64Var(&o.gib, "gib", 10, "GiB of cold data for the catch-up reader")
 	o.Float64Var(&o.rate, "rate", 1000, "records per second produced to the tail topic")
 	o.Float64Var(&o.pace, "pace", 250, "MB/s of the rate-limited reader")

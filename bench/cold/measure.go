@@ -40,7 +40,13 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	b := &bench{options: o, progress: progress, start: time.Now(), lastColdRead: map[*subject.Subject]time.Time{}, result: newResult(o)}
+	b := &bench{
+		options:      o,
+		progress:     progress,
+		start:        time.Now(),
+		lastColdRead: map[*subject.Subject]time.Time{},
+		result:       newResult(o),
+	}
 	defer func() {
 		for _, s := range b.subjects {
 			s.Stop()
@@ -89,7 +95,13 @@ func (b *bench) prepare(ctx context.Context, s *subject.Subject) error {
 		return err
 	}
 	requests := max(int64(b.gib*(1<<30))/int64(batch.UncompressedBytes), 1)
-	if _, err := s.Cluster.Produce(ctx, loadgen.ProduceSpec{Topic: coldTopic, Batch: batch, InFlight: 5, Acks: -1, Requests: requests}); err != nil {
+	if _, err := s.Cluster.Produce(ctx, loadgen.ProduceSpec{
+		Topic:    coldTopic,
+		Batch:    batch,
+		InFlight: 5,
+		Acks:     -1,
+		Requests: requests,
+	}); err != nil {
 		return err
 	}
 	if err := b.warmUp(ctx, s); err != nil {
@@ -116,7 +128,13 @@ func (b *bench) warmUp(ctx context.Context, s *subject.Subject) error {
 		after, err := s.CPUTime()
 		return (after - before).Seconds() * 1e6 / (b.rate * (d + tailWarmup).Seconds()), err
 	}
-	return b.result.Warmups.Run(s, subject.WarmupSpec{Workload: "the tail", Unit: "CPU per record (µs)", Limit: b.warmup, Progress: b.progress, Round: round})
+	return b.result.Warmups.Run(s, subject.WarmupSpec{
+		Workload: "the tail",
+		Unit:     "CPU per record (µs)",
+		Limit:    b.warmup,
+		Progress: b.progress,
+		Round:    round,
+	})
 }
 
 // segments returns the segment files of the cold topic in offset order. The last one is the active
@@ -133,7 +151,8 @@ func segments(s *subject.Subject) ([]string, error) {
 func (b *bench) evictAndPause(ctx context.Context, files []string) error {
 	// The kernel keeps the pages that are still being read ahead or that a socket refers to.
 	err := evict(files)
-	for start := time.Now(); err != nil && time.Since(start) < evictTimeout && sleep(ctx, 100*time.Millisecond) == nil; {
+	for start := time.Now(); err != nil && time.Since(start) < evictTimeout &&
+		sleep(ctx, 100*time.Millisecond) == nil; {
 		err = evict(files)
 	}
 	if err != nil {
@@ -198,7 +217,8 @@ func (b *bench) run(ctx context.Context, s *subject.Subject, w readMode, rep int
 	}
 	b.result.addTail(withReader+w.name, s.Name, report)
 	b.result.add("rate of "+w.name, "MB/s", s.Name, r.rate())
-	b.logf("%d of %d, %s, alone: %s; with %s, %.0f MB/s: %s", rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
+	b.logf("%d of %d, %s, alone: %s; with %s, %.0f MB/s: %s",
+		rep+1, b.Reps, s.Name, latencyAlone, w.name, r.rate(), formatLatencies(report))
 	if w.command == consume {
 		b.lastColdRead[s] = time.Now()
 		if err := b.recordCacheUsage(s, w, files); err != nil {
@@ -238,7 +258,12 @@ func (b *bench) recordCacheUsage(s *subject.Subject, w readMode, files []string)
 
 // tail produces records at a fixed rate and consumes them, for d or until concurrent returns.
 // concurrent, if not nil, starts when the measurement does.
-func (b *bench) tail(ctx context.Context, s *subject.Subject, d time.Duration, concurrent func(ctx context.Context) error) (*loadgen.Report, error) {
+func (b *bench) tail(
+	ctx context.Context,
+	s *subject.Subject,
+	d time.Duration,
+	concurrent func(ctx context.Context) error,
+) (*loadgen.Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var meter loadgen.Meter

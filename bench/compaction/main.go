@@ -48,10 +48,13 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 // run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("compaction", usage, "", "short run: one repetition, 1,000,000 keys")}
-	o.IntVar(&o.keys, "keys", 10_000_000, "number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
+	o.IntVar(&o.keys, "keys", 10_000_000,
+		"number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")
 	o.IntVar(&o.size, "size", 1024, "size of each random value, in bytes")
 	o.IntVar(&o.rate, "rate", 10_000, "1 KiB records per second sent by the producer")
-	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool { return o.keys >= 1 && o.size >= 1 && o.rate >= 1 })
+	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be at least 1", func() bool {
+		return o.keys >= 1 && o.size >= 1 && o.rate >= 1
+	})
 	if !ok {
 		return code
 	}
@@ -76,13 +79,15 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 			return nil, err
 		}
 	}
-	b, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "data"), "log.cleaner.threads=1", "log.cleaner.dedupe.buffer.size="+strconv.Itoa(256<<20),
+	b, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "data"), "log.cleaner.threads=1",
+		"log.cleaner.dedupe.buffer.size="+strconv.Itoa(256<<20),
 		"log.cleaner.backoff.ms=100", "log.segment.bytes="+strconv.Itoa(256<<20))
 	if err != nil {
 		return nil, err
 	}
 	defer b.Kill()
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ProducerBatchMaxBytes(1<<20), kgo.ProducerLinger(5*time.Millisecond),
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ProducerBatchMaxBytes(1<<20),
+		kgo.ProducerLinger(5*time.Millisecond),
 		kgo.MaxBufferedRecords(50_000), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		return nil, err
@@ -131,7 +136,8 @@ func (r *runner) measureThroughput(ctx context.Context, f *subject.Metrics) erro
 		return err
 	}
 	mb := float64(r.o.keys) * 1.25 * float64(r.o.size) / 1e6
-	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb), mb/(after.cpu-before.cpu).Seconds(), "MB/s")
+	f.AtLeast(150, fmt.Sprintf("compaction of %d keys, %.0f MB: throughput per core", r.o.keys, mb),
+		mb/(after.cpu-before.cpu).Seconds(), "MB/s")
 	f.Add("wall-clock throughput", mb/elapsed.Seconds(), "MB/s")
 	f.Add("rounds", after.passes-before.passes, "")
 	f.AtMost(300, "extra memory, including the 256 MiB offset map", float64(peakMemory-before.memory)/(1<<20), "MiB")
@@ -160,7 +166,10 @@ func (r *runner) sampleUsage() (t brokerUsage, err error) {
 // overwrites.
 func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 	compact, never := "compact", strconv.Itoa(1<<40)
-	_, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{"cleanup.policy": &compact, "min.compaction.lag.ms": &never}, topic)
+	_, err := r.admin.CreateTopic(ctx, 1, 1, map[string]*string{
+		"cleanup.policy":        &compact,
+		"min.compaction.lag.ms": &never,
+	}, topic)
 	if err != nil {
 		return err
 	}
@@ -177,7 +186,11 @@ func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 			n = random.IntN(keys)
 		}
 		at := random.IntN(1 << 20)
-		r.client.Produce(ctx, &kgo.Record{Topic: topic, Key: strconv.AppendInt([]byte("key-"), int64(n), 10), Value: values[at : at+r.o.size]}, func(_ *kgo.Record, err error) {
+		r.client.Produce(ctx, &kgo.Record{
+			Topic: topic,
+			Key:   strconv.AppendInt([]byte("key-"), int64(n), 10),
+			Value: values[at : at+r.o.size],
+		}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				select {
 				case failed <- err:
@@ -208,7 +221,9 @@ func (r *runner) fill(ctx context.Context, topic string, keys int) error {
 }
 
 func (r *runner) setConfig(ctx context.Context, topic, key, value string) error {
-	responses, err := r.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{{Op: kadm.SetConfig, Name: key, Value: &value}}, topic)
+	responses, err := r.admin.AlterTopicConfigs(ctx, []kadm.AlterConfig{
+		{Op: kadm.SetConfig, Name: key, Value: &value},
+	}, topic)
 	for _, a := range responses {
 		err = errors.Join(err, a.Err)
 	}
@@ -298,7 +313,8 @@ func (r *runner) measureProduceLatency(ctx context.Context, f *subject.Metrics) 
 		clean := make(chan struct{})
 		go func() { // exits when the compaction ends or ctx is done
 			defer close(clean)
-			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil }) // poll rarely: it disturbs the producer
+			// poll rarely: it disturbs the producer
+			waitErr = r.awaitClean(ctx, before.passes, time.Second, func() error { return nil })
 		}()
 		p99, err = produce(time.Hour, clean)
 		<-clean

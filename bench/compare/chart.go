@@ -29,7 +29,8 @@ func (r *result) chart() ([]byte, error) {
 			continue
 		}
 		fmt.Fprintf(&bars, `<text x="16" y="%d" font-weight="bold">%s</text>`+"\n", y+13, html.EscapeString(x.Workload))
-		fmt.Fprintf(&bars, `<text x="16" y="%d" fill="#57606a">%s</text>`+"\n", y+30, html.EscapeString(x.Metric+", "+x.Unit))
+		fmt.Fprintf(&bars, `<text x="16" y="%d" fill="#57606a">%s</text>`+"\n",
+			y+30, html.EscapeString(x.Metric+", "+x.Unit))
 		scale := barWidthMax / max(ours, theirs)
 		writeBar(&bars, y, ours*scale, "#0969da", "Moldau "+subject.FormatNumber(ours))
 		writeBar(&bars, y+18, theirs*scale, "#8c959f", "Kafka "+subject.FormatNumber(theirs))

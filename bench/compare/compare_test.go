@@ -111,7 +111,9 @@ func TestFloorAlone(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, w := range workloads {
-		if w.appliesTo(&subject.Subject{Name: "floor"}) != slices.ContainsFunc(r.Rows, func(x *row) bool { return x.Workload == w.name && len(x.Samples["floor"]) == 1 }) {
+		if w.appliesTo(&subject.Subject{Name: "floor"}) != slices.ContainsFunc(r.Rows, func(x *row) bool {
+			return x.Workload == w.name && len(x.Samples["floor"]) == 1
+		}) {
 			t.Errorf("%s: the presence of samples does not match appliesTo", w.name)
 		}
 	}

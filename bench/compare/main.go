@@ -78,14 +78,19 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	for _, w := range slices.Concat(workloads, tlsWorkloads) {
 		help += fmt.Sprintf("  %-12s %s\n", w.name, w.title)
 	}
-	o := &options{Flags: subject.NewFlags("compare", help, "moldau,kafka,floor", "short run: one repetition, 256 MiB, short durations, Kafka not warmed up")}
+	o := &options{
+		Flags: subject.NewFlags("compare", help, "moldau,kafka,floor",
+			"short run: one repetition, 256 MiB, short durations, Kafka not warmed up"),
+	}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.StringVar(&o.chartPath, "chart", "", "also write an SVG chart of CPU and memory usage to this file")
 	o.BoolVar(&o.tls, "tls", false, "start Moldau and Kafka with TLS, and run the tls- workloads instead of the others")
 	o.IntVar(&o.mib, "mib", 1024, "MiB written by each produce workload, before compression")
 	o.IntVar(&o.seconds, "seconds", 6, "duration of the time-based workloads, in seconds")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool { return o.mib >= 1 && o.seconds >= 2 })
+	code, ok := o.ParseArgs(args, stdout, stderr, "-mib must be at least 1, -seconds at least 2", func() bool {
+		return o.mib >= 1 && o.seconds >= 2
+	})
 	if !ok {
 		return nil, code
 	}
@@ -151,7 +156,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 				}
 				done++
 				r.add(w, s, m)
-				fmt.Fprintf(progress, "[%d/%d %s] %s on %s, %d of %d: %s\n", done, runs, time.Since(start).Round(time.Second),
+				fmt.Fprintf(progress, "[%d/%d %s] %s on %s, %d of %d: %s\n",
+					done, runs, time.Since(start).Round(time.Second),
 					w.name, s.Name, rep+1, o.Reps, m.String())
 			}
 		}

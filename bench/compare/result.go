@@ -25,8 +25,10 @@ func (t target) atLeast() bool { return t.metric == "rate" }
 const memory = "memory"
 
 var targets = []target{
-	{"produce", "CPU per GB", "kafka", 0.35}, {"produce", "CPU per GB", "floor", 1.5}, {"produce", "rate", "kafka", 1.5},
-	{"produce-6", "CPU per GB", "kafka", 0.35}, {"produce-6", "CPU per GB", "floor", 1.5}, {"produce-6", "rate", "kafka", 1.5},
+	{"produce", "CPU per GB", "kafka", 0.35}, {"produce", "CPU per GB", "floor", 1.5},
+	{"produce", "rate", "kafka", 1.5},
+	{"produce-6", "CPU per GB", "kafka", 0.35}, {"produce-6", "CPU per GB", "floor", 1.5},
+	{"produce-6", "rate", "kafka", 1.5},
 	{"produce-lz4", "CPU per GB", "kafka", 0.6}, {"produce-zstd", "CPU per GB", "kafka", 0.9},
 	{"fetch", "CPU per GB", "kafka", 1.1}, {"fetch", "CPU per GB", "floor", 1.3},
 	{"acks-50", "CPU per record", "kafka", 0.5},
@@ -35,7 +37,8 @@ var targets = []target{
 	{"e2e-20000", "p50", "kafka", 0.5}, {"e2e-20000", "p99", "kafka", 0.5},
 	{"txn-1", "p50", "kafka", 0.1}, {"txn-20", "rate", "kafka", 5}, {"txn-20", "CPU per transaction", "kafka", 0.3},
 	{"synced-txn-20", "rate", "kafka", 5}, {"synced-txn-20", "CPU per transaction", "kafka", 0.3},
-	{"tls-produce", "CPU per GB", "kafka", 0.5}, {"tls-fetch", "CPU per GB", "kafka", 0.5}, {"tls-5000", "resident memory", "kafka", 0.3},
+	{"tls-produce", "CPU per GB", "kafka", 0.5}, {"tls-fetch", "CPU per GB", "kafka", 0.5},
+	{"tls-5000", "resident memory", "kafka", 0.3},
 	{memory, "peak", "kafka", 0.1},
 }
 
@@ -146,7 +149,8 @@ func (r *result) WriteTable(out io.Writer) error {
 		for _, s := range r.Subjects {
 			fmt.Fprintf(w, "\t%s", subject.FormatNumber(x.Median[s]))
 		}
-		fmt.Fprintf(w, "\t%s\t%s\t", subject.FormatNumber(x.Ratio("moldau", "kafka")), subject.FormatNumber(x.Ratio("moldau", "floor")))
+		fmt.Fprintf(w, "\t%s\t%s\t",
+			subject.FormatNumber(x.Ratio("moldau", "kafka")), subject.FormatNumber(x.Ratio("moldau", "floor")))
 		for _, v := range x.Targets {
 			word, sign := "FAIL", "≤"
 			if v.Pass {

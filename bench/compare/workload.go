@@ -56,39 +56,58 @@ type metric struct {
 }
 
 var (
-	cpuPerGB     = metric{"CPU per GB", "s", func(m *measurement) float64 { return m.cpu.Seconds() / (float64(m.Bytes) / 1e9) }}
-	cpuPerRecord = metric{"CPU per record", "µs", func(m *measurement) float64 { return m.cpu.Seconds() * 1e6 / float64(m.Records) }}
+	cpuPerGB = metric{"CPU per GB", "s", func(m *measurement) float64 {
+		return m.cpu.Seconds() / (float64(m.Bytes) / 1e9)
+	}}
+	cpuPerRecord = metric{"CPU per record", "µs", func(m *measurement) float64 {
+		return m.cpu.Seconds() * 1e6 / float64(m.Records)
+	}}
 	cpuPerTxn    = metric{"CPU per transaction", "µs", cpuPerRecord.compute}
 	megabytes    = metric{"rate", "MB/s", func(m *measurement) float64 { return m.BytesPerSecond() / 1e6 }}
 	records      = metric{"rate", "records/s", func(m *measurement) float64 { return m.RecordsPerSecond() }}
 	transactions = metric{"rate", "transactions/s", records.compute}
-	resident     = metric{"resident memory", "MiB", func(m *measurement) float64 { return float64(m.memory) / (1 << 20) }}
-	p50          = metric{"p50", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.5).Seconds() * 1e3 }}
-	p99          = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
+	resident     = metric{"resident memory", "MiB", func(m *measurement) float64 {
+		return float64(m.memory) / (1 << 20)
+	}}
+	p50 = metric{"p50", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.5).Seconds() * 1e3 }}
+	p99 = metric{"p99", "ms", func(m *measurement) float64 { return m.Latency.Quantile(0.99).Seconds() * 1e3 }}
 )
 
 var workloads = []workload{
-	{"produce", "1 KiB records in 64 KiB batches, acks=all, one partition", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "none", false}},
-	{"produce-6", "the same to six partitions from two clients", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{6, 2, "none", false}},
-	{"produce-lz4", "the same to one partition with lz4; the records are a web access log", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "lz4", false}},
+	{"produce", "1 KiB records in 64 KiB batches, acks=all, one partition",
+		[]metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "none", false}},
+	{"produce-6", "the same to six partitions from two clients", []metric{cpuPerGB, megabytes, p50, p99},
+		produceLoad{6, 2, "none", false}},
+	{"produce-lz4", "the same to one partition with lz4; the records are a web access log",
+		[]metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "lz4", false}},
 	{"produce-zstd", "the same with zstd", []metric{cpuPerGB, megabytes, p50, p99}, produceLoad{1, 1, "zstd", false}},
 	{"fetch", "one partition read by one client, 1 MiB a response", []metric{cpuPerGB, megabytes}, fetchLoad{}},
-	{"acks-50", "50 clients that each wait for every 100-byte record's ack, acks=all", []metric{cpuPerRecord, records, p50, p99}, acksLoad{50, 1, false}},
-	{"synced-50", "the same with flush.messages=1: every ack waits for the disk", []metric{records, p50, p99, cpuPerRecord}, acksLoad{50, 1, true}},
-	{"synced-50-200", "the same over 200 partitions", []metric{records, p50, p99, cpuPerRecord}, acksLoad{50, 200, true}},
-	{"synced-produce", "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk", []metric{megabytes, p50, p99, cpuPerGB}, produceLoad{1, 1, "none", true}},
-	{"e2e-1000", "end to end at 1,000 records a second, one a millisecond", []metric{p50, p99, cpuPerRecord}, endToEndLoad{1000}},
-	{"e2e-20000", "end to end at 20,000 records a second, 20 a millisecond", []metric{p50, p99, cpuPerRecord}, endToEndLoad{20000}},
-	{"txn-1", "one client committing single-record transactions back to back; latency from begin to commit", []metric{p50, p99, cpuPerTxn}, transactionLoad{1, false}},
+	{"acks-50", "50 clients that each wait for every 100-byte record's ack, acks=all",
+		[]metric{cpuPerRecord, records, p50, p99}, acksLoad{50, 1, false}},
+	{"synced-50", "the same with flush.messages=1: every ack waits for the disk",
+		[]metric{records, p50, p99, cpuPerRecord}, acksLoad{50, 1, true}},
+	{"synced-50-200", "the same over 200 partitions", []metric{records, p50, p99, cpuPerRecord},
+		acksLoad{50, 200, true}},
+	{"synced-produce", "1 KiB records in 64 KiB batches, acks=all, one partition, every ack waits for the disk",
+		[]metric{megabytes, p50, p99, cpuPerGB}, produceLoad{1, 1, "none", true}},
+	{"e2e-1000", "end to end at 1,000 records a second, one a millisecond",
+		[]metric{p50, p99, cpuPerRecord}, endToEndLoad{1000}},
+	{"e2e-20000", "end to end at 20,000 records a second, 20 a millisecond",
+		[]metric{p50, p99, cpuPerRecord}, endToEndLoad{20000}},
+	{"txn-1", "one client committing single-record transactions back to back; latency from begin to commit",
+		[]metric{p50, p99, cpuPerTxn}, transactionLoad{1, false}},
 	{"txn-20", "20 such clients", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, false}},
-	{"synced-txn-20", "20 such clients on a topic with flush.messages=1", []metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, true}},
+	{"synced-txn-20", "20 such clients on a topic with flush.messages=1",
+		[]metric{transactions, p50, p99, cpuPerTxn}, transactionLoad{20, true}},
 }
 
 // tlsWorkloads replace workloads if the brokers use TLS.
 var tlsWorkloads = []workload{
-	{"tls-produce", "as produce, over TLS 1.3 with AES-128-GCM", []metric{cpuPerGB, megabytes}, produceLoad{1, 1, "none", false}},
+	{"tls-produce", "as produce, over TLS 1.3 with AES-128-GCM", []metric{cpuPerGB, megabytes},
+		produceLoad{1, 1, "none", false}},
 	{"tls-fetch", "as fetch, over TLS", []metric{cpuPerGB, megabytes}, fetchLoad{}},
-	{"tls-5000", "5,000 open TLS connections, each of which has produced 16 KiB", []metric{resident}, connectionsLoad{5000}},
+	{"tls-5000", "5,000 open TLS connections, each of which has produced 16 KiB", []metric{resident},
+		connectionsLoad{5000}},
 }
 
 // measurement is the load report of one run and the broker's CPU time during it.
@@ -102,7 +121,8 @@ func (m *measurement) String() string {
 	if m.memory > 0 {
 		return fmt.Sprintf("%d MiB resident", m.memory>>20)
 	}
-	return fmt.Sprintf("%.0f MB/s, %.0f records/s, %.2f s CPU, p50 %v, p99 %v", m.BytesPerSecond()/1e6, m.RecordsPerSecond(), m.cpu.Seconds(),
+	return fmt.Sprintf("%.0f MB/s, %.0f records/s, %.2f s CPU, p50 %v, p99 %v",
+		m.BytesPerSecond()/1e6, m.RecordsPerSecond(), m.cpu.Seconds(),
 		m.Latency.Quantile(0.5).Round(time.Microsecond), m.Latency.Quantile(0.99).Round(time.Microsecond))
 }
 
@@ -134,11 +154,19 @@ func (w workload) warmUp(ctx context.Context, s *subject.Subject, o *options, r 
 		return cost.compute(&total), nil
 	}
 	unit := fmt.Sprintf("%s (%s)", cost.name, cost.unit)
-	return r.Warmups.Run(s, subject.WarmupSpec{Workload: w.name, Unit: unit, Limit: o.warmup, Progress: progress, Round: round})
+	return r.Warmups.Run(s, subject.WarmupSpec{
+		Workload: w.name,
+		Unit:     unit,
+		Limit:    o.warmup,
+		Progress: progress,
+		Round:    round,
+	})
 }
 
 // measure runs the workload once on a new topic of s: for d, or as the options say if d is 0.
-func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
+func (w workload) measure(
+	ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration,
+) (*measurement, error) {
 	// no background work
 	partitions := 1
 	config := map[string]string{"retention.ms": "-1", "file.delete.delay.ms": "0"}
@@ -165,7 +193,9 @@ func (w workload) measure(ctx context.Context, s *subject.Subject, o *options, t
 }
 
 // run is measure for a topic that exists.
-func (w workload) run(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*measurement, error) {
+func (w workload) run(
+	ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration,
+) (*measurement, error) {
 	if l, ok := w.spec.(connectionsLoad); ok {
 		return l.measure(ctx, s, topic)
 	}
@@ -226,7 +256,9 @@ func (w workload) synced() bool {
 
 // prepare sets up the workload and returns a function that runs it for d, or for the configured
 // size or duration if d is 0.
-func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, topic string) (func(d time.Duration) (*loadgen.Report, error), error) {
+func (w workload) prepare(
+	ctx context.Context, s *subject.Subject, o *options, topic string,
+) (func(d time.Duration) (*loadgen.Report, error), error) {
 	switch l := w.spec.(type) {
 	case produceLoad:
 		batch, err := newTextBatch(l.codec)
@@ -238,7 +270,8 @@ func (w workload) prepare(ctx context.Context, s *subject.Subject, o *options, t
 		if err != nil {
 			return nil, err
 		}
-		if _, err := s.Cluster.Produce(ctx, produceLoad{1, 1, "none", false}.produceSpec(o, topic, batch, 0)); err != nil {
+		if _, err := s.Cluster.Produce(ctx,
+			produceLoad{1, 1, "none", false}.produceSpec(o, topic, batch, 0)); err != nil {
 			return nil, err
 		}
 		return func(d time.Duration) (*loadgen.Report, error) {

@@ -57,8 +57,19 @@ func TestLoadAgainstFloor(t *testing.T) {
 	}{
 		{"one", 1, loadgen.ProduceSpec{InFlight: 5, Batch: batch(t, 0, 1024, 65536, "none")}, 200},
 		{"turns", 1, loadgen.ProduceSpec{Clients: 10, Batch: batch(t, 1, 100, 0, "none")}, 1000},
-		{"several", 6, loadgen.ProduceSpec{Clients: 2, InFlight: 3, Idempotent: true, Batch: batch(t, 0, 1024, 65536, "lz4")}, 50},
-		{"paced", 4, loadgen.ProduceSpec{Clients: 2, InFlight: 5, PartitionsPerRequest: 1, Rate: 5000, Batch: batch(t, 10, 100, 0, "zstd")}, 100},
+		{"several", 6, loadgen.ProduceSpec{
+			Clients:    2,
+			InFlight:   3,
+			Idempotent: true,
+			Batch:      batch(t, 0, 1024, 65536, "lz4"),
+		}, 50},
+		{"paced", 4, loadgen.ProduceSpec{
+			Clients:              2,
+			InFlight:             5,
+			PartitionsPerRequest: 1,
+			Rate:                 5000,
+			Batch:                batch(t, 10, 100, 0, "zstd"),
+		}, 100},
 	} {
 		t.Run(run.name, func(t *testing.T) {
 			if err := c.CreateTopic(ctx, run.name, run.partitions, nil); err != nil {
@@ -78,7 +89,8 @@ func TestLoadAgainstFloor(t *testing.T) {
 				per = n
 			}
 			want := run.requests * int64(per*run.spec.Batch.Records)
-			if p.Requests != run.requests || p.Records != want || meter.Records() != want || p.Latency.Count() != uint64(run.requests) {
+			if p.Requests != run.requests || p.Records != want || meter.Records() != want ||
+				p.Latency.Count() != uint64(run.requests) {
 				t.Errorf("%d requests, %d records, %d on the meter, %d latencies; want %d and %d",
 					p.Requests, p.Records, meter.Records(), p.Latency.Count(), run.requests, want)
 			}
@@ -137,11 +149,17 @@ func TestEndToEnd(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	begun := time.Now()
-	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: "t", Rate: 5000, Duration: 200 * time.Millisecond, Ignore: 100 * time.Millisecond})
+	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{
+		Topic:    "t",
+		Rate:     5000,
+		Duration: 200 * time.Millisecond,
+		Ignore:   100 * time.Millisecond,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if r.Records != 1000 || r.Latency.Count() != 500 || r.Latency.Quantile(0.5) <= 0 || r.Latency.Quantile(0.5) > time.Since(begun) {
+	if r.Records != 1000 || r.Latency.Count() != 500 || r.Latency.Quantile(0.5) <= 0 ||
+		r.Latency.Quantile(0.5) > time.Since(begun) {
 		t.Errorf("%d records, median %v", r.Records, r.Latency.Quantile(0.5))
 	}
 }
@@ -159,7 +177,13 @@ func TestEndToEndIsStopped(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 	}()
-	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: "t", Rate: 5000, Duration: time.Hour, Stop: stop, Meter: meter})
+	r, err := c.EndToEnd(ctx, loadgen.EndToEndSpec{
+		Topic:    "t",
+		Rate:     5000,
+		Duration: time.Hour,
+		Stop:     stop,
+		Meter:    meter,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

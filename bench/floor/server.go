@@ -276,7 +276,11 @@ func (s *server) respond(r kmsg.Request) (kmsg.Response, error) {
 	case *kmsg.ApiVersionsRequest:
 		a := kmsg.NewPtrApiVersionsResponse()
 		for _, k := range supportedVersions {
-			a.ApiKeys = append(a.ApiKeys, kmsg.ApiVersionsResponseApiKey{ApiKey: k.key, MinVersion: k.min, MaxVersion: k.max})
+			a.ApiKeys = append(a.ApiKeys, kmsg.ApiVersionsResponseApiKey{
+				ApiKey:     k.key,
+				MinVersion: k.min,
+				MaxVersion: k.max,
+			})
 		}
 		return a, nil
 	case *kmsg.MetadataRequest:

@@ -27,7 +27,8 @@ func join(ctx context.Context, c loadgen.Cluster, name string, members int, cons
 	defer cancel()
 	g := newAssignmentTracker(members)
 	opts := []kgo.Opt{
-		kgo.SeedBrokers(c.Address), kgo.ClientID("moldau-bench"), kgo.ConsumerGroup(name), kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
+		kgo.SeedBrokers(c.Address), kgo.ClientID("moldau-bench"), kgo.ConsumerGroup(name),
+		kgo.ConsumeTopics(name), kgo.DisableAutoCommit(),
 		kgo.Balancers(kgo.CooperativeStickyBalancer()), kgo.DisableClientMetrics(),
 	}
 	if consumer {
@@ -44,9 +45,15 @@ func join(ctx context.Context, c loadgen.Cluster, name string, members int, cons
 	}()
 	for m := range members {
 		cl, err := kgo.NewClient(append(opts[:len(opts):len(opts)],
-			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) { g.addPartitions(m, len(got[name])) }),
-			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.addPartitions(m, -len(gone[name])) }),
-			kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) { g.addPartitions(m, -len(gone[name])) }),
+			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
+				g.addPartitions(m, len(got[name]))
+			}),
+			kgo.OnPartitionsRevoked(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
+				g.addPartitions(m, -len(gone[name]))
+			}),
+			kgo.OnPartitionsLost(func(_ context.Context, _ *kgo.Client, gone map[string][]int32) {
+				g.addPartitions(m, -len(gone[name]))
+			}),
 		)...)
 		if err != nil {
 			return 0, err

@@ -43,11 +43,15 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("groups", usage, "moldau,kafka", "short run: one repetition, 3 seconds of commits")}
+	o := &options{
+		Flags: subject.NewFlags("groups", usage, "moldau,kafka", "short run: one repetition, 3 seconds of commits"),
+	}
 	o.IntVar(&o.members, "members", 100, "number of members that join at once; each gets one partition")
-	o.DurationVar(&o.delay, "delay", 0, "group.initial.rebalance.delay.ms for classic groups; the broker default is 3 seconds")
+	o.DurationVar(&o.delay, "delay", 0,
+		"group.initial.rebalance.delay.ms for classic groups; the broker default is 3 seconds")
 	o.IntVar(&o.groups, "groups", 10_000, "groups that commit offsets in 10 partitions each")
-	o.Float64Var(&o.rate, "rate", 10_000, "total commits per second; a broker that cannot keep up is measured at its maximum")
+	o.Float64Var(&o.rate, "rate", 10_000,
+		"total commits per second; a broker that cannot keep up is measured at its maximum")
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
 	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive",
@@ -79,7 +83,11 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 	var subjects []*subject.Subject
 	var warmups subject.Warmups
 	for _, name := range strings.Split(o.Only, ",") {
-		s, err := subject.Start(ctx, name, subject.Options{Moldau: o.Moldau, Heap: o.Heap, Settings: []string{delay}}, dir)
+		s, err := subject.Start(ctx, name, subject.Options{
+			Moldau:   o.Moldau,
+			Heap:     o.Heap,
+			Settings: []string{delay},
+		}, dir)
 		if err != nil {
 			return nil, fmt.Errorf("start %s: %w", name, err)
 		}
@@ -108,7 +116,8 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			}
 			for group := range joins {
 				for _, r := range []*row{classic, consumer} {
-					elapsed, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members, r == consumer)
+					elapsed, err := join(ctx, s.Cluster, fmt.Sprintf("join-%d-%d", rep, group), o.members,
+						r == consumer)
 					if err != nil {
 						return nil, fmt.Errorf("%s: %s: %w", s.Name, r.Metric, err)
 					}
@@ -128,11 +137,22 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 			addSample(latency, report.Latency.Quantile(0.99).Seconds()*1e3)
 		}
 	}
-	return &result{Reps: o.Reps, Subjects: strings.Split(o.Only, ","), Rows: []*row{classic, consumer, rate, cpu, latency}, Warmups: warmups}, nil
+	return &result{
+		Reps:     o.Reps,
+		Subjects: strings.Split(o.Only, ","),
+		Rows:     []*row{classic, consumer, rate, cpu, latency},
+		Warmups:  warmups,
+	}, nil
 }
 
 // warmUpCommits has the groups commit until the broker's CPU time per commit is stable.
-func warmUpCommits(ctx context.Context, s *subject.Subject, o *options, warmups *subject.Warmups, progress io.Writer) error {
+func warmUpCommits(
+	ctx context.Context,
+	s *subject.Subject,
+	o *options,
+	warmups *subject.Warmups,
+	progress io.Writer,
+) error {
 	const topic = "commits-warmup" // one for all rounds, so that the number of stored offsets is constant
 	if err := s.Cluster.CreateTopic(ctx, topic, 10, nil); err != nil {
 		return err
@@ -144,11 +164,19 @@ func warmUpCommits(ctx context.Context, s *subject.Subject, o *options, warmups 
 		}
 		return used.Seconds() * 1e6 / float64(report.Requests), nil
 	}
-	return warmups.Run(s, subject.WarmupSpec{Workload: "commits", Unit: "CPU per commit (µs)", Limit: o.warmup, Progress: progress, Round: round})
+	return warmups.Run(s, subject.WarmupSpec{
+		Workload: "commits",
+		Unit:     "CPU per commit (µs)",
+		Limit:    o.warmup,
+		Progress: progress,
+		Round:    round,
+	})
 }
 
 // commit runs the commit load for d and returns its report and the broker's CPU time.
-func commit(ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration) (*loadgen.Report, time.Duration, error) {
+func commit(
+	ctx context.Context, s *subject.Subject, o *options, topic string, d time.Duration,
+) (*loadgen.Report, time.Duration, error) {
 	before, err := s.CPUTime()
 	if err != nil {
 		return nil, 0, err

@@ -48,7 +48,9 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("segments", usage, "", "short run: 100,000 segments")}
 	o.IntVar(&o.segments, "segments", 1_000_000, "remote segments in total")
 	o.IntVar(&o.partitions, "partitions", 100, "partitions that share them")
-	code, ok := o.ParseArgs(args, stdout, stderr, "each partition needs a segment", func() bool { return o.segments >= o.partitions && o.partitions >= 1 })
+	code, ok := o.ParseArgs(args, stdout, stderr, "each partition needs a segment", func() bool {
+		return o.segments >= o.partitions && o.partitions >= 1
+	})
 	if !ok {
 		return code
 	}
@@ -94,7 +96,8 @@ func (o *options) measure(ctx context.Context, results *subject.Metrics) error {
 // peakMiB starts a broker, calls do, checks that the broker has all segments, and returns its peak
 // resident memory.
 func (o *options) peakMiB(ctx context.Context, dir string, do func(*admin.Client) error) (float64, error) {
-	broker, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "data"), "moldau.remote.storage.url=file://"+filepath.Join(dir, "bucket"),
+	broker, err := subject.StartMoldau(o.Moldau, filepath.Join(dir, "data"),
+		"moldau.remote.storage.url=file://"+filepath.Join(dir, "bucket"),
 		"metadata.log.max.snapshot.interval.ms=1000", "moldau.log.level=error")
 	if err != nil {
 		return 0, err
@@ -123,7 +126,12 @@ func (o *options) peakMiB(ctx context.Context, dir string, do func(*admin.Client
 func (o *options) topic() admin.AttachRequest {
 	p := admin.AttachPartition{Version: 1, Epochs: []schema.EpochStart{{}}}
 	for i := range moldau.Offset(o.segments / o.partitions) {
-		p.Segments = append(p.Segments, schema.RemoteSegment{Base: i * 1000, End: (i + 1) * 1000, FirstOpen: (i + 1) * 1000, Bytes: 1 << 30})
+		p.Segments = append(p.Segments, schema.RemoteSegment{
+			Base:      i * 1000,
+			End:       (i + 1) * 1000,
+			FirstOpen: (i + 1) * 1000,
+			Bytes:     1 << 30,
+		})
 	}
 	topic := admin.AttachRequest{
 		Name:              "archive",
@@ -141,7 +149,8 @@ func (o *options) topic() admin.AttachRequest {
 // no manifest to a store that lacks it.
 func createLastObjects(bucket string, topic admin.AttachRequest) error {
 	for i, p := range topic.Partitions {
-		path := filepath.Join(bucket, remote.Partition{Topic: topic.TopicID, Index: int32(i)}.SegmentKey(p.Segments[len(p.Segments)-1]))
+		path := filepath.Join(bucket,
+			remote.Partition{Topic: topic.TopicID, Index: int32(i)}.SegmentKey(p.Segments[len(p.Segments)-1]))
 		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, nil, 0o644)); err != nil {
 			return err
 		}
@@ -153,8 +162,10 @@ func createLastObjects(bucket string, topic admin.AttachRequest) error {
 // segments.
 func (o *options) awaitSnapshot(ctx context.Context, dir string) error {
 	const segmentBytes = 65
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline) && ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
-		manifests, _ := filepath.Glob(filepath.Join(dir, "bucket", "topics", "*", "*", "manifests", "[0-9]*")) // the patterns are valid
+	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline) &&
+		ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+		// the patterns are valid
+		manifests, _ := filepath.Glob(filepath.Join(dir, "bucket", "topics", "*", "*", "manifests", "[0-9]*"))
 		if len(manifests) < o.partitions {
 			continue
 		}

@@ -35,7 +35,8 @@ func measureConsole(ctx context.Context, dir string, f *subject.Metrics) error {
 		return err
 	}
 	with, withErr := subject.Build(filepath.Join(dir, "with-console"), ".", "./cmd/moldau")
-	without, withoutErr := subject.Build(filepath.Join(dir, "without-console"), ".", "./cmd/moldau", "-overlay", overlay)
+	without, withoutErr := subject.Build(filepath.Join(dir, "without-console"), ".", "./cmd/moldau",
+		"-overlay", overlay)
 	if err := errors.Join(withErr, withoutErr); err != nil {
 		return err
 	}
@@ -57,8 +58,10 @@ func measureConsole(ctx context.Context, dir string, f *subject.Metrics) error {
 		}
 	}
 	f.Add("idle memory without the console", subject.Median(resident[without]), "MiB")
-	f.AtMost(5, "unused console: added resident memory", subject.Median(resident[with])-subject.Median(resident[without]), "MiB")
-	f.Add("unused console: of which anonymous", subject.Median(anonymous[with])-subject.Median(anonymous[without]), "MiB")
+	f.AtMost(5, "unused console: added resident memory",
+		subject.Median(resident[with])-subject.Median(resident[without]), "MiB")
+	f.Add("unused console: of which anonymous",
+		subject.Median(anonymous[with])-subject.Median(anonymous[without]), "MiB")
 	f.Add("console: size in the binary", mib(withBytes-withoutBytes), "MiB")
 	return nil
 }
@@ -67,7 +70,8 @@ func measureConsole(ctx context.Context, dir string, f *subject.Metrics) error {
 // that has just been written may be cached in blocks of up to 2 MiB. Linux maps such a block as a whole,
 // so the resident size would depend on how the file was written, and include code that never runs.
 func evictBinary(ctx context.Context, binary string) (int64, error) {
-	if out, err := exec.CommandContext(ctx, "dd", "of="+binary, "count=0", "oflag=nocache", "conv=notrunc,fdatasync").CombinedOutput(); err != nil {
+	if out, err := exec.CommandContext(ctx, "dd", "of="+binary, "count=0", "oflag=nocache",
+		"conv=notrunc,fdatasync").CombinedOutput(); err != nil {
 		return 0, fmt.Errorf("evict %s from the page cache: %w: %s", binary, err, out)
 	}
 	info, err := os.Stat(binary)
@@ -85,7 +89,9 @@ func writeOverlay(dir string) (string, error) {
 	}
 	source := filepath.Join(dir, "console.go")
 	overlay := filepath.Join(dir, "overlay.json")
-	text, err := json.Marshal(map[string]any{"Replace": map[string]string{filepath.Join(root, "internal/cli/console.go"): source}})
+	text, err := json.Marshal(map[string]any{
+		"Replace": map[string]string{filepath.Join(root, "internal/cli/console.go"): source},
+	})
 	return overlay, errors.Join(err, os.WriteFile(source, []byte(noConsole), 0o644), os.WriteFile(overlay, text, 0o644))
 }
 

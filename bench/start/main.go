@@ -48,13 +48,17 @@ func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
 
 // run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
 func run(args []string, stdout, stderr io.Writer) int {
-	o := &options{Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions")}
+	o := &options{
+		Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions"),
+	}
 	o.IntVar(&o.partitions, "partitions", 1000, "partitions to recover")
 	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
 	o.BoolVar(&o.console, "console", false, "measure only the memory of an unused web console")
-	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool { return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1 })
+	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool {
+		return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1
+	})
 	if !ok {
 		return code
 	}
@@ -89,7 +93,9 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 		return nil, err
 	}
 	f.AtMost(30, "binary", float64(binary.Size())/1e6, "MB")
-	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{measureEmptyStart, measureRecovery, measureIdlePartitions} {
+	for _, part := range []func(context.Context, *options, string, *subject.Metrics) error{
+		measureEmptyStart, measureRecovery, measureIdlePartitions,
+	} {
 		if err := part(ctx, o, dir, f); err != nil {
 			return nil, err
 		}
@@ -171,7 +177,8 @@ func measureIdlePartitions(ctx context.Context, o *options, dir string, f *subje
 	start := time.Now()
 	const perTopic = 5000 // below the partition limit of one request
 	for remaining, i := o.idle, 0; remaining > 0 && err == nil; remaining, i = remaining-perTopic, i+1 {
-		err = loadgen.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i), min(remaining, perTopic), nil)
+		err = loadgen.Cluster{Address: b.Address}.CreateTopic(ctx, "idle-"+strconv.Itoa(i),
+			min(remaining, perTopic), nil)
 	}
 	createTime := time.Since(start)
 	b.Kill()

@@ -85,7 +85,8 @@ func build(ctx context.Context, dir string, o *options, libraries []string) (*pr
 			}
 			classes := filepath.Join(dir, "classes")
 			path := strings.TrimSpace(string(jars))
-			compile := exec.CommandContext(ctx, "javac", "-cp", path, "-d", classes, filepath.Join(root, "bench/streams/App.java"))
+			compile := exec.CommandContext(ctx, "javac", "-cp", path, "-d", classes,
+				filepath.Join(root, "bench/streams/App.java"))
 			if out, err := compile.CombinedOutput(); err != nil {
 				return nil, fmt.Errorf("javac (a JDK of version 17 or later is needed): %w\n%s", err, out)
 			}
@@ -120,7 +121,9 @@ func (t *trial) start(topology string) (*application, error) { return t.startIns
 func (t *trial) startInstance(topology, suffix string) (*application, error) {
 	files := filepath.Join(t.dir, t.name+suffix)
 	a := &application{name: t.name, admin: t.admin, state: files, log: files + ".log"}
-	args := []string{t.cluster.Address, t.name, topology, a.state, strconv.Itoa(t.Threads), strconv.FormatInt(t.CacheBytes, 10)}
+	args := []string{
+		t.cluster.Address, t.name, topology, a.state, strconv.Itoa(t.Threads), strconv.FormatInt(t.CacheBytes, 10),
+	}
 	a.newCommand = func() *exec.Cmd {
 		if t.library != libKafka {
 			return exec.Command(t.goBinaries[t.library], args...)

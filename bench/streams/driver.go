@@ -12,7 +12,8 @@ import (
 type driver struct{}
 
 func (driver) measure(ctx context.Context, t *trial) (measurement, error) {
-	c := exec.CommandContext(ctx, "go", "test", "-run=^$", "-bench=^Benchmark(Stateless|Windows)$", "./streams/streamtest")
+	c := exec.CommandContext(ctx, "go", "test", "-run=^$", "-bench=^Benchmark(Stateless|Windows)$",
+		"./streams/streamtest")
 	c.Dir = t.roots[t.library]
 	out, err := c.CombinedOutput()
 	if err != nil {

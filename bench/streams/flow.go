@@ -117,7 +117,8 @@ func (t *trial) readOutput(ctx context.Context, f func(*kgo.Record)) error {
 			pending[end.Partition] = end.Offset
 		}
 	})
-	client, err := kgo.NewClient(kgo.SeedBrokers(t.cluster.Address), kgo.ConsumeTopics(t.name+".out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	client, err := kgo.NewClient(kgo.SeedBrokers(t.cluster.Address), kgo.ConsumeTopics(t.name+".out"),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		return err

@@ -49,7 +49,8 @@ func (foreignKey) measure(ctx context.Context, t *trial) (m measurement, err err
 	if err != nil {
 		return nil, err
 	}
-	if err := errors.Join(t.cluster.Fill(ctx, topics[1], customers), t.cluster.Fill(ctx, topics[0], orders)); err != nil {
+	if err := errors.Join(t.cluster.Fill(ctx, topics[1], customers),
+		t.cluster.Fill(ctx, topics[0], orders)); err != nil {
 		return nil, err
 	}
 	if err := a.awaitCaughtUp(ctx, topics...); err != nil {
@@ -79,7 +80,10 @@ func newShop(customerRows int) *shop {
 // random customer.
 func (s *shop) orderUpdates(from, end int) [][]loadgen.Batch {
 	return updates(s.orders, func(r *rand.Rand, n int) loadgen.Record {
-		return loadgen.Record{Key: numbered("order-", r.IntN(orderRows)), Value: fmt.Appendf(nil, "customer-%d ordered article %d", r.IntN(s.customerRows), n)}
+		return loadgen.Record{
+			Key:   numbered("order-", r.IntN(orderRows)),
+			Value: fmt.Appendf(nil, "customer-%d ordered article %d", r.IntN(s.customerRows), n),
+		}
 	}).batches(from, end)
 }
 

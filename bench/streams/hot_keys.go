@@ -49,14 +49,20 @@ func joinBacklog(ctx context.Context, t *trial, months int) (_ time.Duration, er
 	start := baseTime.Add(-length - time.Hour)
 	records := min(t.records, hotRecordsPerYear) * months / 12
 	left := generator(func(r *rand.Rand, n int) (int, loadgen.Record) {
-		at := (length / time.Duration(records) * time.Duration(n)).Truncate(time.Second) + time.Millisecond // never a full hour
+		// never a full hour
+		at := (length / time.Duration(records) * time.Duration(n)).Truncate(time.Second) + time.Millisecond
 		return n % hotKeyPartitions, loadgen.Record{Value: numbered("key-", r.IntN(hotKeyCount)), Time: start.Add(at)}
 	})
 	right := generator(func(_ *rand.Rand, n int) (int, loadgen.Record) {
 		key := numbered("key-", n%hotKeyCount)
-		return partitionOf(key), loadgen.Record{Key: key, Value: []byte("hourly"), Time: start.Add(time.Duration(n/hotKeyCount) * time.Hour)}
+		return partitionOf(key), loadgen.Record{
+			Key:   key,
+			Value: []byte("hourly"),
+			Time:  start.Add(time.Duration(n/hotKeyCount) * time.Hour),
+		}
 	})
-	if err := errors.Join(left.fill(ctx, t, topics[0], records), right.fill(ctx, t, topics[1], hotKeyCount*(int(length.Hours())+1))); err != nil {
+	if err := errors.Join(left.fill(ctx, t, topics[0], records),
+		right.fill(ctx, t, topics[1], hotKeyCount*(int(length.Hours())+1))); err != nil {
 		return 0, err
 	}
 	started := time.Now()

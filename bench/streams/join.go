@@ -21,7 +21,8 @@ func (j join) measure(ctx context.Context, t *trial) (m measurement, err error) 
 		return nil, err
 	}
 	all := t.records/4 + t.records
-	if err := errors.Join(t.cluster.Fill(ctx, topics[0], j.left.batches(0, all)), t.cluster.Fill(ctx, topics[1], j.right.batches(0, all))); err != nil {
+	if err := errors.Join(t.cluster.Fill(ctx, topics[0], j.left.batches(0, all)),
+		t.cluster.Fill(ctx, topics[1], j.right.batches(0, all))); err != nil {
 		return nil, err
 	}
 	want := j.expectedPairs(all)

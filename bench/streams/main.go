@@ -67,13 +67,19 @@ func parse(args []string, stdout, stderr io.Writer) (*options, int) {
 	for _, w := range workloads {
 		help += fmt.Sprintf("  %-17s %s\n", w.name, w.title)
 	}
-	o := &options{Flags: subject.NewFlags("streams", help, "moldau,kafka", "short run of five minutes: one repetition, fewer records, one Kafka Streams configuration")}
+	o := &options{
+		Flags: subject.NewFlags("streams", help, "moldau,kafka",
+			"short run of five minutes: one repetition, fewer records, one Kafka Streams configuration"),
+	}
 	o.StringVar(&o.workloads, "workloads", "", "comma-separated name prefixes of the workloads to run")
 	o.Heap, o.Lookup("heap").DefValue = "", "" // the JVM's own default
 	o.StringVar(&o.baseline, "baseline", "", "Git revision of an older streams library to compare with")
 	o.IntVar(&o.records, "records", 2_000_000, "number of records to measure, after a warm-up with a quarter as many")
-	o.IntVar(&o.seconds, "seconds", 240, "duration of the soak workload, in seconds; each phase of latency takes as long, up to 15")
-	code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool { return o.records >= 1000 && o.seconds >= 4 })
+	o.IntVar(&o.seconds, "seconds", 240,
+		"duration of the soak workload, in seconds; each phase of latency takes as long, up to 15")
+	code, ok := o.ParseArgs(args, stdout, stderr, "-records must be at least 1000, -seconds at least 4", func() bool {
+		return o.records >= 1000 && o.seconds >= 4
+	})
 	if !ok {
 		return nil, code
 	}
@@ -91,7 +97,9 @@ var kafkaConfigs = []appConfig{{1, 256 << 20}, {1, 10 << 20}, {2, 256 << 20}, {2
 
 func measure(ctx context.Context, o *options, progress io.Writer) (*result, error) {
 	chosen := slices.DeleteFunc(slices.Clone(workloads), func(w workload) bool {
-		return o.workloads != "" && !slices.ContainsFunc(strings.Split(o.workloads, ","), func(p string) bool { return strings.HasPrefix(w.name, p) })
+		return o.workloads != "" && !slices.ContainsFunc(strings.Split(o.workloads, ","), func(p string) bool {
+			return strings.HasPrefix(w.name, p)
+		})
 	})
 	if len(chosen) == 0 {
 		return nil, fmt.Errorf("no workload begins with %s", o.workloads)
@@ -129,7 +137,15 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 }
 
 // runWorkload measures w on new brokers, and calls report after each trial.
-func runWorkload(ctx context.Context, r *result, o *options, p *programs, w workload, libraries []string, report func(string, appConfig, measurement)) error {
+func runWorkload(
+	ctx context.Context,
+	r *result,
+	o *options,
+	p *programs,
+	w workload,
+	libraries []string,
+	report func(string, appConfig, measurement),
+) error {
 	dir := filepath.Join(p.dir, w.name)
 	defer os.RemoveAll(dir)
 	b, err := startBrokers(ctx, o.Moldau, dir, w.replicated)
@@ -167,8 +183,18 @@ func runWorkload(ctx context.Context, r *result, o *options, p *programs, w work
 
 // compare finds the best Kafka Streams configuration for a workload, and then measures the
 // libraries alternately.
-func compare(r *result, o *options, w workload, libraries []string, runTrial func(string, appConfig) (measurement, error)) error {
-	best := map[string]appConfig{libMoldau: {Threads: r.CPUs}, libBaseline: {Threads: r.CPUs}, libKafka: kafkaConfigs[0]}
+func compare(
+	r *result,
+	o *options,
+	w workload,
+	libraries []string,
+	runTrial func(string, appConfig) (measurement, error),
+) error {
+	best := map[string]appConfig{
+		libMoldau:   {Threads: r.CPUs},
+		libBaseline: {Threads: r.CPUs},
+		libKafka:    kafkaConfigs[0],
+	}
 	compared := slices.Contains(libraries, libKafka) && !w.moldauOnly
 	if w.untuned {
 		clear(best)

@@ -158,7 +158,8 @@ func (r *row) isBelowBaseline() bool { return r.BaselineRatio > 0 && r.BaselineR
 
 // WriteTable prints the medians and the targets.
 func (r *result) WriteTable(out io.Writer) error {
-	fmt.Fprintf(out, "%d CPUs, %s, Java's heap %s, medians of %d\n\n", r.CPUs, r.Platform, cmp.Or(r.Heap, "by default"), r.Reps)
+	fmt.Fprintf(out, "%d CPUs, %s, Java's heap %s, medians of %d\n\n",
+		r.CPUs, r.Platform, cmp.Or(r.Heap, "by default"), r.Reps)
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintf(w, "workload\tmetric\tmoldau\tkafka streams\tratio\ttarget\n")
 	last := ""
@@ -175,7 +176,8 @@ func (r *result) WriteTable(out io.Writer) error {
 				verdict = "PASS " + x.Target
 			}
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, x.Metric, subject.FormatNumber(x.Median[libMoldau]), subject.FormatNumber(x.Median[libKafka]), subject.FormatNumber(x.Ratio), verdict)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", name, x.Metric, subject.FormatNumber(x.Median[libMoldau]),
+			subject.FormatNumber(x.Median[libKafka]), subject.FormatNumber(x.Ratio), verdict)
 	}
 	r.writeBaseline(w)
 	if err := w.Flush(); err != nil {
@@ -197,8 +199,10 @@ func (r *result) writeBaseline(w io.Writer) {
 		} else if x.BaselineRatio > 0 {
 			verdict = fmt.Sprintf("PASS ≥ %v times", baselineTarget)
 		}
-		fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\n", header, x.Workload, x.Metric, subject.FormatNumber(x.Median[libMoldau]),
-			subject.FormatNumber(x.Median[libBaseline]), subject.FormatNumber(x.Runs.Ratio(libMoldau, libBaseline)), verdict)
+		fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s\n",
+			header, x.Workload, x.Metric, subject.FormatNumber(x.Median[libMoldau]),
+			subject.FormatNumber(x.Median[libBaseline]),
+			subject.FormatNumber(x.Runs.Ratio(libMoldau, libBaseline)), verdict)
 		header = ""
 	}
 }

@@ -48,7 +48,8 @@ func (soak) measure(ctx context.Context, t *trial) (m measurement, err error) {
 	for at := time.Duration(0); at < length; at = time.Since(started) {
 		next := records + int(soakRate*soakTick/time.Second)
 		batches := f.batches(records, next)
-		if err := errors.Join(t.cluster.Fill(ctx, topics[0], batches), t.cluster.Fill(ctx, topics[1], batches)); err != nil {
+		if err := errors.Join(t.cluster.Fill(ctx, topics[0], batches),
+			t.cluster.Fill(ctx, topics[1], batches)); err != nil {
 			return nil, err
 		}
 		records = next

@@ -46,7 +46,9 @@ func measureStartup(ctx context.Context, t *trial, rows int) (r resources, err e
 		return r, err
 	}
 	changelog := t.name + "-counts-changelog" // the name that both libraries use
-	if err := t.cluster.CreateTopic(ctx, changelog, partitions, map[string]string{"cleanup.policy": "compact"}); err != nil {
+	if err := t.cluster.CreateTopic(ctx, changelog, partitions, map[string]string{
+		"cleanup.policy": "compact",
+	}); err != nil {
 		return r, err
 	}
 	count := binary.BigEndian.AppendUint64(nil, 1)

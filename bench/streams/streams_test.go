@@ -26,7 +26,10 @@ func TestVerdicts(t *testing.T) {
 	if err := r.WriteTable(&table); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"0.25   PASS ≤ 0.333 times", "3      PASS ≥ 3 times", "0.5    FAIL ≤ 0.333 times", "Kafka Streams with 1 thread, cache of 256 MiB"} {
+	for _, want := range []string{
+		"0.25   PASS ≤ 0.333 times", "3      PASS ≥ 3 times", "0.5    FAIL ≤ 0.333 times",
+		"Kafka Streams with 1 thread, cache of 256 MiB",
+	} {
 		if !strings.Contains(table.String(), want) {
 			t.Errorf("the table lacks %q:\n%s", want, table.String())
 		}
@@ -54,7 +57,8 @@ func TestBaselineVerdict(t *testing.T) {
 		var table bytes.Buffer
 		err := r.WriteTable(&table)
 		if err != nil || !strings.Contains(table.String(), c.want) || r.Failed() != strings.Contains(c.want, "FAIL") {
-			t.Errorf("Failed is %v and the error %v; the table should have %q:\n%s", r.Failed(), err, c.want, table.String())
+			t.Errorf("Failed is %v and the error %v; the table should have %q:\n%s",
+				r.Failed(), err, c.want, table.String())
 		}
 	}
 }
@@ -63,7 +67,15 @@ func TestUsage(t *testing.T) {
 	for _, c := range []struct {
 		args string
 		code int
-	}{{"--help", 0}, {"-reps 0", 2}, {"-seconds 3", 2}, {"stray", 2}, {"-o yaml", 2}, {"-workloads nonsense", 1}, {"-only nobody", 1}} {
+	}{
+		{"--help", 0},
+		{"-reps 0", 2},
+		{"-seconds 3", 2},
+		{"stray", 2},
+		{"-o yaml", 2},
+		{"-workloads nonsense", 1},
+		{"-only nobody", 1},
+	} {
 		var out, errs bytes.Buffer
 		code := run(strings.Fields(c.args), &out, &errs)
 		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
@@ -81,7 +93,8 @@ func TestMoldauAlone(t *testing.T) {
 		t.Skip("CPU times come from /proc")
 	}
 	var out, progress bytes.Buffer
-	code := run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()), &out, &progress)
+	code := run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()),
+		&out, &progress)
 	if code != 0 {
 		t.Fatalf("code %d: %s", code, progress.String())
 	}

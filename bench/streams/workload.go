@@ -52,19 +52,35 @@ var workloads = []workload{
 		name:    "count-zipf",
 		title:   "word count over 100,000 distinct words with a Zipf distribution (1.05)",
 		targets: countTargets,
-		spec:    flow{topology: "count", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts},
+		spec: flow{
+			topology:    "count",
+			repartition: "-counts-repartition",
+			in:          lines(zipf(100_000)),
+			tally:       sumCounts,
+		},
 	},
 	{
 		name:    "count-uniform",
 		title:   "word count over 1,000,000 distinct words with a uniform distribution",
 		targets: countTargets,
-		spec:    flow{topology: "count", repartition: "-counts-repartition", in: lines(uniform(1_000_000)), tally: sumCounts},
+		spec: flow{
+			topology:    "count",
+			repartition: "-counts-repartition",
+			in:          lines(uniform(1_000_000)),
+			tally:       sumCounts,
+		},
 	},
 	{
-		name:    "windows",
-		title:   "word count over 100,000 distinct words (Zipf) in one-minute windows; 20,000 records per second of event time",
+		name: "windows",
+		title: "word count over 100,000 distinct words (Zipf) in one-minute windows; " +
+			"20,000 records per second of event time",
 		targets: countTargets,
-		spec:    flow{topology: "windows", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts},
+		spec: flow{
+			topology:    "windows",
+			repartition: "-counts-repartition",
+			in:          lines(zipf(100_000)),
+			tally:       sumCounts,
+		},
 	},
 	{
 		name:    "table-join",
@@ -78,14 +94,17 @@ var workloads = []workload{
 		},
 	},
 	{
-		name:    "stream-join",
-		title:   "join of two streams with 20,000 keys and a 5-second window; 2,000 records per second of event time in each",
+		name: "stream-join",
+		title: "join of two streams with 20,000 keys and a 5-second window; " +
+			"2,000 records per second of event time in each",
 		targets: joinTargets,
-		spec:    join{withTimestamps(keyed(uniform(20_000), "a record of the other"), 2_000), withTimestamps(keyed(uniform(20_000), "a record of one stream"), 2_000)},
+		spec: join{withTimestamps(keyed(uniform(20_000), "a record of the other"), 2_000),
+			withTimestamps(keyed(uniform(20_000), "a record of one stream"), 2_000)},
 	},
 	{
-		name:    "foreign-key",
-		title:   "foreign-key join of up to 1,000,000 orders with 100,000 customers; one update in 21 changes a customer",
+		name: "foreign-key",
+		title: "foreign-key join of up to 1,000,000 orders with 100,000 customers; " +
+			"one update in 21 changes a customer",
 		targets: []target{{rate, 4, true}},
 		spec:    foreignKey{},
 	},
@@ -94,11 +113,17 @@ var workloads = []workload{
 		title:      "count-zipf on three brokers with a replication factor of 3",
 		targets:    []target{{rate, 5, true}},
 		replicated: true,
-		spec:       flow{topology: "count", repartition: "-counts-repartition", in: lines(zipf(100_000)), tally: sumCounts},
+		spec: flow{
+			topology:    "count",
+			repartition: "-counts-repartition",
+			in:          lines(zipf(100_000)),
+			tally:       sumCounts,
+		},
 	},
 	{
-		name:       "hot-keys",
-		title:      "two processes left-join a backlog with three keys and 340,000 records per year; compares twelve months with two",
+		name: "hot-keys",
+		title: "two processes left-join a backlog with three keys and 340,000 records per year; " +
+			"compares twelve months with two",
 		spec:       hotKeys{},
 		targets:    []target{{slowdown, 8, false}},
 		moldauOnly: true,
@@ -110,15 +135,17 @@ var workloads = []workload{
 		targets: []target{{rate, 2.5, true}},
 	},
 	{
-		name:       "takeover",
-		title:      "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB with -quick)",
+		name: "takeover",
+		title: "time to the first commit after killing and restarting a process with 2 GiB of state (256 MiB " +
+			"with -quick)",
 		spec:       takeover{},
 		targets:    []target{{seconds, 2, false}},
 		moldauOnly: true,
 	},
 	{
-		name:       "latency",
-		title:      "200 records per second through three repartitions and a table join, on three brokers; then no input",
+		name: "latency",
+		title: "200 records per second through three repartitions and a table join, on three brokers; " +
+			"then no input",
 		spec:       latency{},
 		targets:    []target{{medianLatency, 0.5, false}, {idleCPU, 1, false}},
 		replicated: true,
@@ -133,8 +160,9 @@ var workloads = []workload{
 		untuned:    true,
 	},
 	{
-		name:       "soak",
-		title:      "windowed word count and stream join for -seconds; compares memory in the last and the second quarter",
+		name: "soak",
+		title: "windowed word count and stream join for -seconds; " +
+			"compares memory in the last and the second quarter",
 		spec:       soak{},
 		targets:    []target{{growth, 1.1, false}},
 		moldauOnly: true,
@@ -179,7 +207,11 @@ func lines(words keyChooser) generator {
 func keyed(keys keyChooser, value string) generator {
 	return func(r *rand.Rand, n int) (int, loadgen.Record) {
 		key := keys(r, n)
-		return key % partitions, loadgen.Record{Key: numbered("key-", key), Value: []byte(value), Time: baseTime.Add(-time.Hour)}
+		return key % partitions, loadgen.Record{
+			Key:   numbered("key-", key),
+			Value: []byte(value),
+			Time:  baseTime.Add(-time.Hour),
+		}
 	}
 }
 

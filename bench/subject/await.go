@@ -28,8 +28,10 @@ func Retry(ctx context.Context, check func() error) error {
 
 // NewClient returns a client that notices a leader change quickly. The caller must close it.
 func (c *Cluster) NewClient(opts ...kgo.Opt) (*kgo.Client, error) {
-	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
-		kgo.MetadataMinAge(retryInterval), kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20),
+	return kgo.NewClient(append(opts, kgo.SeedBrokers(c.Addresses()...),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.MetadataMinAge(retryInterval),
+		kgo.RetryBackoffFn(func(int) time.Duration { return retryInterval }), kgo.MaxBufferedRecords(1<<20),
 		kgo.AlwaysRetryEOF())...) // a node may be killed before its first response on a connection
 }
 
@@ -50,9 +52,12 @@ func (c *Cluster) AwaitInSync(ctx context.Context) error {
 				return fmt.Errorf("only %d brokers are live", len(m.Brokers))
 			}
 			for _, t := range m.Topics {
-				i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool { return len(p.ISR) < len(p.Replicas) })
+				i := slices.IndexFunc(t.Partitions, func(p kmsg.MetadataResponseTopicPartition) bool {
+					return len(p.ISR) < len(p.Replicas)
+				})
 				if i >= 0 {
-					return fmt.Errorf("partition %d of %s has the ISR %v", t.Partitions[i].Partition, *t.Topic, t.Partitions[i].ISR)
+					return fmt.Errorf("partition %d of %s has the ISR %v",
+						t.Partitions[i].Partition, *t.Topic, t.Partitions[i].ISR)
 				}
 			}
 		}

@@ -98,7 +98,8 @@ func StartCluster(ctx context.Context, name string, o Options, dir string) (*Clu
 		node := o
 		node.Settings = slices.Concat([]string{
 			"process.roles=broker,controller", fmt.Sprint("node.id=", i+1), "controller.listener.names=CONTROLLER",
-			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3", "min.insync.replicas=2",
+			"controller.quorum.voters=" + strings.Join(voters, ","), "default.replication.factor=3",
+			"min.insync.replicas=2",
 		}, p.listeners(o.Proxied), o.Settings)
 		c.Nodes = append(c.Nodes, newSubject(name, binary, p.client, node, NodeDir(dir, name, i)))
 		if !o.Proxied {

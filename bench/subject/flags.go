@@ -43,7 +43,9 @@ func NewFlags(name, help, only, quick string) *Flags {
 
 // ParseArgs parses args. valid checks the command's own flags, and constraints describes them in
 // the error message. If there is nothing to run, ok is false and code is the exit code.
-func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints string, valid func() bool) (code int, ok bool) {
+func (f *Flags) ParseArgs(
+	args []string, stdout, stderr io.Writer, constraints string, valid func() bool,
+) (code int, ok bool) {
 	f.SetOutput(stderr)
 	for _, a := range args {
 		if a == "-h" || a == "-help" || a == "--help" {
@@ -56,7 +58,9 @@ func (f *Flags) ParseArgs(args []string, stdout, stderr io.Writer, constraints s
 	case err != nil:
 		return 2, false
 	case f.NArg() > 0 || f.Reps < 1 || (f.format != "table" && f.format != "json") || !valid():
-		fmt.Fprintf(stderr, "%s: takes flags only; -reps must be at least 1, %s, -o must be table or json; see %[1]s --help\n", f.Name(), constraints)
+		fmt.Fprintf(stderr,
+			"%s: takes flags only; -reps must be at least 1, %s, -o must be table or json; see %[1]s --help\n",
+			f.Name(), constraints)
 		return 2, false
 	}
 	return 0, true

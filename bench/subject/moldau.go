@@ -31,7 +31,8 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 		return nil, err
 	}
 	m := &Moldau{Address: "127.0.0.1:" + ports[0], status: "127.0.0.1:" + ports[1]}
-	m.command, err = serveCommand(binary, m.Address, dir, append([]string{"moldau.http.listener=" + m.status}, settings...))
+	m.command, err = serveCommand(binary, m.Address, dir,
+		append([]string{"moldau.http.listener=" + m.status}, settings...))
 	if err != nil {
 		return nil, err
 	}
@@ -63,7 +64,8 @@ func serveCommand(binary, address, dir string, settings []string) (*exec.Cmd, er
 	c := exec.Command(binary, args...)
 	// Drop MOLDAU_* variables, which the broker would read as configuration.
 	c.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")
+		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") ||
+			strings.HasPrefix(kv, "CLUSTER_ID=")
 	})
 	return c, nil
 }

@@ -95,7 +95,10 @@ func newSubject(name, binary, port string, o Options, dir string) *Subject {
 			case "moldau":
 				return serveCommand(binary, address, data, append([]string{"moldau.http.listener="}, o.Settings...))
 			case "kafka":
-				args := []string{"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000", "log.initial.task.delay.ms=1000"}
+				args := []string{
+					"-dir", dir, "-port", port, "-heap", o.Heap, "log.segment.delete.delay.ms=1000",
+					"log.initial.task.delay.ms=1000",
+				}
 				return exec.Command(binary, append(args, o.Settings...)...), nil
 			}
 			return exec.Command(binary, "-listen", address, "-dir", data), nil

@@ -18,7 +18,8 @@ const (
 	// DefaultWarmupLimit is the default of the -warmup flags.
 	DefaultWarmupLimit = 3 * time.Minute
 	// WarmupUsage describes the -warmup flags.
-	WarmupUsage = "the longest that Kafka is warmed up for each workload, until its CPU cost is stable; 0 skips the warm-up"
+	WarmupUsage = "the longest that Kafka is warmed up for each workload, until its CPU cost is stable; " +
+		"0 skips the warm-up"
 )
 
 // Warmup records Kafka's warm-up for one workload.
@@ -87,7 +88,8 @@ func (w Warmup) String() string {
 		verdict = "stable"
 	}
 	return fmt.Sprintf("Kafka's warm-up for %s: %s after round %d (%.0f s); %s went from %s to %s",
-		w.Workload, verdict, len(w.Costs), w.Seconds, w.Unit, FormatNumber(w.Costs[0]), FormatNumber(w.Costs[len(w.Costs)-1]))
+		w.Workload, verdict, len(w.Costs), w.Seconds, w.Unit, FormatNumber(w.Costs[0]),
+		FormatNumber(w.Costs[len(w.Costs)-1]))
 }
 
 // Write prints one line for each warm-up, followed by an empty line if there are any.

@@ -40,8 +40,10 @@ func TestWarmup(t *testing.T) {
 				})
 				var report strings.Builder
 				ws.Write(&report)
-				if err != nil || rounds != len(c.costs) || !strings.Contains(report.String(), c.report) || (c.report == "") != (len(ws) == 0) {
-					t.Errorf("%d rounds, error %v, report %q; want %d rounds and %q", rounds, err, report.String(), len(c.costs), c.report)
+				if err != nil || rounds != len(c.costs) || !strings.Contains(report.String(), c.report) ||
+					(c.report == "") != (len(ws) == 0) {
+					t.Errorf("%d rounds, error %v, report %q; want %d rounds and %q",
+						rounds, err, report.String(), len(c.costs), c.report)
 				}
 			})
 		})

@@ -82,8 +82,10 @@ func run(args []string, stdout, stderr io.Writer) int {
 	b.StringVar(&b.workloads, "workloads", strings.Join(names, ","), "comma-separated workloads to run")
 	b.StringVar(&b.server, "server", "minio", "S3 server: minio or seaweedfs")
 	b.IntVar(&b.mib, "mib", 10<<10, "MiB on the broker that the replace workload empties")
-	b.StringVar(&b.storeDir, "store-dir", "", "directory for the S3 server's data, such as /dev/shm; by default it shares the brokers' disk")
-	b.BoolVar(&b.idleStore, "idle-store", runtime.GOOS == "linux", "run the S3 server only on idle cores, since in production it has its own (needs chrt)")
+	b.StringVar(&b.storeDir, "store-dir", "",
+		"directory for the S3 server's data, such as /dev/shm; by default it shares the brokers' disk")
+	b.BoolVar(&b.idleStore, "idle-store", runtime.GOOS == "linux",
+		"run the S3 server only on idle cores, since in production it has its own (needs chrt)")
 	b.DurationVar(&b.latency, "latency", 30*time.Millisecond, "delay that is added to each request to the S3 server")
 	valid := func() bool {
 		unknown := func(name string) bool { return !slices.Contains(names, name) }

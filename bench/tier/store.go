@@ -72,7 +72,10 @@ func (s *store) connect(ready []string) error {
 			return err
 		}
 	}
-	client, err := minio.New(strings.TrimPrefix(s.endpoint, "http://"), &minio.Options{Creds: credentials.NewEnvAWS(), Region: os.Getenv("AWS_REGION")})
+	client, err := minio.New(strings.TrimPrefix(s.endpoint, "http://"), &minio.Options{
+		Creds:  credentials.NewEnvAWS(),
+		Region: os.Getenv("AWS_REGION"),
+	})
 	s.client.Client = client
 	return err
 }
@@ -89,7 +92,10 @@ func (s *store) settings() []string {
 
 // segments returns all segment objects and their total size.
 func (s *store) segments(ctx context.Context) (objects []minio.ObjectInfo, bytes int64, err error) {
-	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: "topics/", Recursive: true}) {
+	for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{
+		Prefix:    "topics/",
+		Recursive: true,
+	}) {
 		if o.Err != nil {
 			return nil, 0, fmt.Errorf("list the bucket: %w", o.Err)
 		}

@@ -24,7 +24,10 @@ const recordBytes = 1024
 func (b *benchmark) createTopic(ctx context.Context, topic string, replicas [][]int32, configs ...string) error {
 	t := kmsg.CreateTopicsRequestTopic{Topic: topic, NumPartitions: -1, ReplicationFactor: -1}
 	for i, nodes := range replicas {
-		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: nodes})
+		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{
+			Partition: int32(i),
+			Replicas:  nodes,
+		})
 	}
 	for _, config := range configs {
 		key, value, _ := strings.Cut(config, "=")
@@ -60,7 +63,13 @@ func (b *benchmark) fill(ctx context.Context, topic string, mib int) error {
 		return err
 	}
 	fmt.Fprintf(b.progress, "writing %d MiB to %s\n", mib, topic)
-	spec := loadgen.ProduceSpec{Topic: topic, Batch: batch, InFlight: 5, Acks: -1, Requests: int64(mib) << 20 / int64(batch.UncompressedBytes)}
+	spec := loadgen.ProduceSpec{
+		Topic:    topic,
+		Batch:    batch,
+		InFlight: 5,
+		Acks:     -1,
+		Requests: int64(mib) << 20 / int64(batch.UncompressedBytes),
+	}
 	_, err = b.cluster.Nodes[0].Cluster.Produce(ctx, spec)
 	return err
 }

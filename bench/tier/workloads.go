@@ -16,13 +16,16 @@ import (
 // eight times as large as the broker's cache, so a repetition finds none of its records there.
 func (b *benchmark) read(ctx context.Context) error {
 	const topic = "read"
-	if err := b.createTopic(ctx, topic, [][]int32{{1}}, "min.insync.replicas=1", fmt.Sprint("segment.bytes=", 128<<20)); err != nil {
+	if err := b.createTopic(ctx, topic, [][]int32{{1}}, "min.insync.replicas=1",
+		fmt.Sprint("segment.bytes=", 128<<20)); err != nil {
 		return err
 	}
 	if err := b.fill(ctx, topic, b.readMiB); err != nil {
 		return err
 	}
-	uploadCost, err := b.cpuPerGB(int64(b.readMiB)<<20, func() error { return b.enableTiering(ctx, topic, 0, "local.retention.ms=1") })
+	uploadCost, err := b.cpuPerGB(int64(b.readMiB)<<20, func() error {
+		return b.enableTiering(ctx, topic, 0, "local.retention.ms=1")
+	})
 	if err != nil {
 		return err
 	}
@@ -91,7 +94,8 @@ func (b *benchmark) produceLatency(ctx context.Context, topic string, tiered boo
 		return 0, err
 	}
 	replicas := [][]int32{{1, 2, 3}, {2, 3, 1}, {3, 1, 2}}
-	if err := b.createTopic(ctx, topic, replicas, fmt.Sprint("segment.bytes=", 16<<20), fmt.Sprint("remote.storage.enable=", tiered)); err != nil {
+	if err := b.createTopic(ctx, topic, replicas, fmt.Sprint("segment.bytes=", 16<<20),
+		fmt.Sprint("remote.storage.enable=", tiered)); err != nil {
 		return 0, err
 	}
 	spec := loadgen.ProduceSpec{
@@ -111,7 +115,8 @@ func (b *benchmark) produceLatency(ctx context.Context, topic string, tiered boo
 		return 0, err
 	}
 	p99 := report.Latency.Quantile(0.99)
-	fmt.Fprintf(b.progress, "produce: p50 %v, p99 %v, %d of %d MB uploaded\n", report.Latency.Quantile(0.5), p99, uploaded/1e6, report.Bytes/1e6)
+	fmt.Fprintf(b.progress, "produce: p50 %v, p99 %v, %d of %d MB uploaded\n",
+		report.Latency.Quantile(0.5), p99, uploaded/1e6, report.Bytes/1e6)
 	if tiered && uploaded < report.Bytes/4 {
 		return 0, errors.New("the uploads did not keep up with the producers; is the machine busy?")
 	}
@@ -125,7 +130,8 @@ func (b *benchmark) replace(ctx context.Context) error {
 	// Local retention keeps less than one segment more than its limit, so at most 5% stay local.
 	localMax := int64(b.mib) << 20 / 20
 	segmentBytes := localMax / partitions / 6
-	err := b.createTopic(ctx, topic, [][]int32{{1, 3}, {2, 3}}, "min.insync.replicas=1", fmt.Sprint("segment.bytes=", segmentBytes))
+	err := b.createTopic(ctx, topic, [][]int32{{1, 3}, {2, 3}}, "min.insync.replicas=1",
+		fmt.Sprint("segment.bytes=", segmentBytes))
 	if err != nil {
 		return err
 	}

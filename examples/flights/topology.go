@@ -77,7 +77,9 @@ func newDeparture(f flight, weather streams.Opt[report]) departure {
 
 // departures joins each flight with the latest weather report as of its departure. The flights pass
 // through a repartition topic and the reports do not, but no flight sees a later report.
-func departures(byOrigin streams.Stream[string, flight], weather streams.Stream[string, report]) streams.Stream[string, departure] {
+func departures(
+	byOrigin streams.Stream[string, flight], weather streams.Stream[string, report],
+) streams.Stream[string, departure] {
 	joined := streams.LeftJoinTable(byOrigin, weather.ToTable(streams.Materialized("latest-weather")), newDeparture)
 	joined.To("departures")
 	return joined
@@ -129,7 +131,8 @@ type rotation struct {
 // rotations finds the series in which a plane left New York at most 12 hours after its previous
 // departure.
 func rotations(byPlane streams.GroupedStream[string, flight]) {
-	sessions := streams.CountSessions(byPlane, streams.Session(12*time.Hour), streams.Materialized("rotations"), streams.EmitFinal())
+	sessions := streams.CountSessions(byPlane, streams.Session(12*time.Hour),
+		streams.Materialized("rotations"), streams.EmitFinal())
 	streams.Map(sessions.ToStream(), func(plane streams.Windowed[string], n int64) (string, rotation) {
 		first, last := plane.Start, plane.End
 		return plane.Key, rotation{first.UTC(), last.UTC(), n}
@@ -145,7 +148,9 @@ type location struct {
 // planeLocations joins the latest flight of each plane with its destination, so the foreign key
 // changes with nearly every flight. The table of airports lacks four destinations in the Caribbean,
 // and a plane that flies to one of them is deleted from the result.
-func planeLocations(byPlane streams.GroupedStream[string, flight], airports streams.Table[string, airport]) streams.Table[string, location] {
+func planeLocations(
+	byPlane streams.GroupedStream[string, flight], airports streams.Table[string, airport],
+) streams.Table[string, location] {
 	latest := byPlane.Reduce(func(_, next flight) flight { return next }, streams.Materialized("latest-flight"))
 	locations := streams.JoinForeignKey(latest, airports,
 		func(_ string, f flight) (string, bool) { return f.Destination, true },
@@ -164,6 +169,8 @@ type planeCount struct {
 // from its previous time zone.
 func planesPerTimeZone(locations streams.Table[string, location]) {
 	byZone := streams.GroupTable(locations, func(_ string, l location) (string, string) { return l.TimeZone, l.Flight })
-	counts := byZone.Count(streams.Materialized("planes-per-time-zone")).Filter(func(_ string, n int64) bool { return n != 0 })
+	counts := byZone.Count(streams.Materialized("planes-per-time-zone")).Filter(func(_ string, n int64) bool {
+		return n != 0
+	})
 	streams.MapValues(counts.ToStream(), func(n int64) planeCount { return planeCount{n} }).To("planes-per-time-zone")
 }

@@ -44,7 +44,14 @@ const (
 
 var (
 	names  = [...]string{"Ann", "Bob", "Eve", "Ida", "Jan", "Kim", "Lea", "Max", "Ole", "Pia", "Tom", "Uwe"}
-	places = [...][2]string{{"Portland", "OR"}, {"Boise", "ID"}, {"Los Angeles", "CA"}, {"Seattle", "WA"}, {"Phoenix", "AZ"}, {"Cheyenne", "WY"}}
+	places = [...][2]string{
+		{"Portland", "OR"},
+		{"Boise", "ID"},
+		{"Los Angeles", "CA"},
+		{"Seattle", "WA"},
+		{"Phoenix", "AZ"},
+		{"Cheyenne", "WY"},
+	}
 )
 
 // Generate deterministically creates the given number of events. Of every 50, one is a person,
@@ -58,12 +65,29 @@ func Generate(seed uint64, events int) Market {
 		switch n := i % 50; {
 		case n == 0:
 			place := places[r.IntN(len(places))]
-			m.Persons = append(m.Persons, Person{ID: int64(len(m.Persons)), Name: names[r.IntN(len(names))], City: place[0], State: place[1], At: at})
+			m.Persons = append(m.Persons, Person{
+				ID:    int64(len(m.Persons)),
+				Name:  names[r.IntN(len(names))],
+				City:  place[0],
+				State: place[1],
+				At:    at,
+			})
 		case n < 4:
-			m.Auctions = append(m.Auctions, Auction{ID: int64(len(m.Auctions)), Seller: person(20), Category: 10 + r.Int64N(5), Expires: at + 2_000 + r.Int64N(20_000), At: at})
+			m.Auctions = append(m.Auctions, Auction{
+				ID:       int64(len(m.Auctions)),
+				Seller:   person(20),
+				Category: 10 + r.Int64N(5),
+				Expires:  at + 2_000 + r.Int64N(20_000),
+				At:       at,
+			})
 		default:
 			recent := 1 + r.IntN(min(60, len(m.Auctions))) // recent auctions get more bids
-			m.Bids = append(m.Bids, Bid{Auction: int64(len(m.Auctions) - 1 - r.IntN(recent)), Bidder: person(200), Price: 100 + r.Int64N(1_000)*r.Int64N(1_000), At: at})
+			m.Bids = append(m.Bids, Bid{
+				Auction: int64(len(m.Auctions) - 1 - r.IntN(recent)),
+				Bidder:  person(200),
+				Price:   100 + r.Int64N(1_000)*r.Int64N(1_000),
+				At:      at,
+			})
 		}
 	}
 	return m

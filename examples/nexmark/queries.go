@@ -68,10 +68,15 @@ type Offer struct {
 
 // q3 finds the auctions in category 10 whose sellers live in OR, ID or CA.
 func q3(m market) {
-	near := m.persons.Filter(func(_ int64, p Person) bool { return p.State == "OR" || p.State == "ID" || p.State == "CA" }).ToTable(streams.Materialized("near"))
+	near := m.persons.Filter(func(_ int64, p Person) bool {
+		return p.State == "OR" || p.State == "ID" ||
+			p.State == "CA"
+	}).ToTable(streams.Materialized("near"))
 	auctions := m.auctions.Filter(func(_ int64, a Auction) bool { return a.Category == 10 })
 	bySeller := streams.SelectKey(auctions, func(_ int64, a Auction) int64 { return a.Seller })
-	streams.JoinTable(bySeller, near, func(a Auction, p Person) Offer { return Offer{a.ID, p.Name, p.City, p.State} }).To("q3")
+	streams.JoinTable(bySeller, near, func(a Auction, p Person) Offer {
+		return Offer{a.ID, p.Name, p.City, p.State}
+	}).To("q3")
 }
 
 // sale is the highest bid for an auction so far.
@@ -112,7 +117,8 @@ func q4(m market) {
 	prices := streams.GroupTable(m.sales, func(_ int64, s sale) (int64, int64) { return s.Category, s.Price })
 	totals := streams.AggregateTable(prices, func() total { return total{} },
 		func(_, price int64, t total) total { return total{t.Sum + price, t.Count + 1} },
-		func(_, price int64, t total) total { return total{t.Sum - price, t.Count - 1} }, streams.Materialized("category-totals")).
+		func(_, price int64, t total) total { return total{t.Sum - price, t.Count - 1} },
+		streams.Materialized("category-totals")).
 		WithValueSerde(serde.JSON[total]())
 	streams.MapTable(totals, total.average).ToStream().To("q4")
 }
@@ -122,7 +128,8 @@ type Hot struct{ Auction, Bids int64 }
 
 // q5 finds the auction with the most bids in 10-second windows that advance by 2 seconds.
 func q5(m market) {
-	counts := streams.CountWindows(m.bids.GroupByKey(), streams.Hopping(10*time.Second, 2*time.Second), streams.Materialized("bids-per-window"))
+	counts := streams.CountWindows(m.bids.GroupByKey(), streams.Hopping(10*time.Second, 2*time.Second),
+		streams.Materialized("bids-per-window"))
 	byWindow := streams.Map(counts.ToStream(), func(auction streams.Windowed[int64], n int64) (int64, Hot) {
 		return auction.Start.UnixMilli(), Hot{auction.Key, n}
 	})
@@ -139,7 +146,9 @@ func q6(m market) {
 	bySeller := streams.GroupBy(m.sales.ToStream(), func(_ int64, s sale) int64 { return s.Seller })
 	last := streams.Aggregate(bySeller, func() []sale { return nil }, func(_ int64, s sale, last []sale) []sale {
 		last = append(slices.DeleteFunc(last, func(other sale) bool { return other.ID == s.ID }), s)
-		slices.SortFunc(last, func(a, b sale) int { return cmp.Or(cmp.Compare(b.Expires, a.Expires), cmp.Compare(a.ID, b.ID)) })
+		slices.SortFunc(last, func(a, b sale) int {
+			return cmp.Or(cmp.Compare(b.Expires, a.Expires), cmp.Compare(a.ID, b.ID))
+		})
 		return last[:min(len(last), 10)]
 	}, streams.Materialized("last-sales")).WithValueSerde(serde.JSON[[]sale]())
 	streams.MapTable(last, func(last []sale) Average {
@@ -160,8 +169,11 @@ func q7(m market) {
 		}
 		return a
 	}
-	best := streams.ReduceWindows(m.bids.GroupByKey(), streams.Tumbling(10*time.Second), higher, streams.Materialized("highest-of-auction"))
-	byWindow := streams.Map(best.ToStream(), func(auction streams.Windowed[int64], b Bid) (int64, Bid) { return auction.Start.UnixMilli(), b })
+	best := streams.ReduceWindows(m.bids.GroupByKey(), streams.Tumbling(10*time.Second), higher,
+		streams.Materialized("highest-of-auction"))
+	byWindow := streams.Map(best.ToStream(), func(auction streams.Windowed[int64], b Bid) (int64, Bid) {
+		return auction.Start.UnixMilli(), b
+	})
 	byWindow.GroupByKey().Reduce(higher, streams.Materialized("highest")).ToStream().To("q7")
 }
 
@@ -176,12 +188,13 @@ type Newcomer struct {
 func q8(m market) {
 	bySeller := streams.SelectKey(m.auctions, func(_ int64, a Auction) int64 { return a.Seller })
 	const window = 10_000
-	pairs := streams.Join(m.persons, bySeller, streams.Within(10*time.Second, streams.Grace(time.Hour)), func(p Person, a Auction) Newcomer {
-		if p.At/window != a.At/window {
-			return Newcomer{}
-		}
-		return Newcomer{p.Name, a.ID}
-	}, streams.Materialized("newcomers"))
+	pairs := streams.Join(m.persons, bySeller, streams.Within(10*time.Second, streams.Grace(time.Hour)),
+		func(p Person, a Auction) Newcomer {
+			if p.At/window != a.At/window {
+				return Newcomer{}
+			}
+			return Newcomer{p.Name, a.ID}
+		}, streams.Materialized("newcomers"))
 	pairs.Filter(func(_ int64, n Newcomer) bool { return n.Name != "" }).To("q8")
 }
 
@@ -194,9 +207,12 @@ func q11(m market) {
 
 // q12 counts each bidder's bids in 10-second windows of processing time.
 func q12(m market) {
-	arrived := streams.ProcessValues(m.bids, func() streams.Processor[int64, Bid, int64, Bid] { return processingTime{} })
+	arrived := streams.ProcessValues(m.bids, func() streams.Processor[int64, Bid, int64, Bid] {
+		return processingTime{}
+	})
 	byBidder := streams.GroupBy(arrived, func(_ int64, b Bid) int64 { return b.Bidder })
-	streams.CountWindows(byBidder, streams.Tumbling(10*time.Second, streams.Grace(time.Minute)), streams.Materialized("arrivals")).
+	streams.CountWindows(byBidder, streams.Tumbling(10*time.Second, streams.Grace(time.Minute)),
+		streams.Materialized("arrivals")).
 		ToStream().WithKeySerde(serde.JSON[streams.Windowed[int64]]()).To("q12")
 }
 

@@ -138,7 +138,9 @@ func (g *generator) appendLine(b []byte) []byte {
 }
 
 // load is the traffic in each hour of the day, as a percentage of the mean.
-var load = [24]uint64{55, 42, 34, 30, 30, 36, 52, 78, 104, 126, 138, 142, 138, 140, 142, 138, 132, 128, 130, 138, 142, 130, 104, 76}
+var load = [24]uint64{
+	55, 42, 34, 30, 30, 36, 52, 78, 104, 126, 138, 142, 138, 140, 142, 138, 132, 128, 130, 138, 142, 130, 104, 76,
+}
 
 // gapMean is the mean time between two lines.
 const gapMean = 86 * time.Millisecond

@@ -124,7 +124,15 @@ func TestParse(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	want := Line{Host: "2001:db8::7", Time: l.Time, Method: "GET", Path: "/a/b", Status: 304, Referrer: "-", Agent: `x "y" z`}
+	want := Line{
+		Host:     "2001:db8::7",
+		Time:     l.Time,
+		Method:   "GET",
+		Path:     "/a/b",
+		Status:   304,
+		Referrer: "-",
+		Agent:    `x "y" z`,
+	}
 	if l != want || l.Time.UTC().Format(time.DateTime) != "2025-10-10 20:55:36" {
 		t.Errorf("got %+v", l)
 	}

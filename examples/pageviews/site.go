@@ -58,9 +58,12 @@ const origin = "https://www.moldau.example"
 // The words that the site's paths are made of.
 var (
 	sections = []string{"docs", "blog", "shop", "help", "news"}
-	subjects = []string{"streams", "brokers", "topics", "offsets", "bridges", "rivers", "maps", "boats", "music", "springs",
+	subjects = []string{"streams", "brokers", "topics", "offsets", "bridges", "rivers", "maps", "boats",
+		"music", "springs",
 		"weather", "trains", "castles", "markets", "gardens", "theatre", "cycling", "coffee", "books", "photos"}
-	angles = []string{"guide", "history", "prices", "reviews", "faq", "release-notes", "reference", "tour", "news", "archive"}
+	angles = []string{
+		"guide", "history", "prices", "reviews", "faq", "release-notes", "reference", "tour", "news", "archive",
+	}
 )
 
 // newSite builds the same site every time, with the pages in order of popularity. The page of rank
@@ -118,10 +121,14 @@ var agents = [...]struct {
 	views uint16
 	robot bool
 }{
-	{"Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/143.0.0.0 Safari/537.36", 14, false},
-	{"Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X) AppleWebKit/605.1.15 (KHTML, like Gecko) Version/18.6 Mobile/15E148 Safari/604.1", 6, false},
-	{"Mozilla/5.0 (Linux; Android 10; K) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/143.0.0.0 Mobile Safari/537.36", 7, false},
-	{"Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/605.1.15 (KHTML, like Gecko) Version/18.6 Safari/605.1.15", 12, false},
+	{"Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/143.0.0.0 Safari/537.36",
+		14, false},
+	{"Mozilla/5.0 (iPhone; CPU iPhone OS 18_6 like Mac OS X) AppleWebKit/605.1.15 (KHTML, " +
+		"like Gecko) Version/18.6 Mobile/15E148 Safari/604.1", 6, false},
+	{"Mozilla/5.0 (Linux; Android 10; K) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/143.0.0.0 Mobile Safari/537.36",
+		7, false},
+	{"Mozilla/5.0 (Macintosh; Intel Mac OS X 10_15_7) AppleWebKit/605.1.15 (KHTML, " +
+		"like Gecko) Version/18.6 Safari/605.1.15", 12, false},
 	{"Mozilla/5.0 (X11; Linux x86_64; rv:146.0) Gecko/20100101 Firefox/146.0", 18, false},
 	{"Mozilla/5.0 (compatible; Googlebot/2.1; +http://www.google.com/bot.html)", 200, true},
 	{"Mozilla/5.0 (compatible; bingbot/2.0; +http://www.bing.com/bingbot.htm)", 120, true},
@@ -130,7 +137,10 @@ var agents = [...]struct {
 
 // agentWeights and referrerWeights are cumulative, in hundredths.
 var (
-	agentWeights    = []uint32{38, 58, 74, 85, 93, 96, 98, 100}
-	referrers       = [...]string{"-", "https://www.google.com/", "https://duckduckgo.com/", "https://news.ycombinator.com/", "https://en.wikipedia.org/wiki/Vltava", "https://lobste.rs/"}
+	agentWeights = []uint32{38, 58, 74, 85, 93, 96, 98, 100}
+	referrers    = [...]string{
+		"-", "https://www.google.com/", "https://duckduckgo.com/", "https://news.ycombinator.com/",
+		"https://en.wikipedia.org/wiki/Vltava", "https://lobste.rs/",
+	}
 	referrerWeights = []uint32{42, 76, 84, 92, 97, 100}
 )

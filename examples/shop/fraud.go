@@ -33,7 +33,8 @@ var (
 // fraud reports large payments within ten minutes of a tiny one on the same card.
 func fraud(b *streams.Builder) {
 	payments := streams.Source(b, "payments", serde.String, serde.JSON[payment]())
-	streams.Process(payments, func() streams.Processor[string, payment, string, suspicion] { return &fraudDetector{} }, streams.WithStores(trials, expiry)).To("suspicions")
+	streams.Process(payments, func() streams.Processor[string, payment, string, suspicion] { return &fraudDetector{} },
+		streams.WithStores(trials, expiry)).To("suspicions")
 }
 
 // fraudDetector stores each card's last trial payment until its timer fires.
@@ -48,7 +49,9 @@ func (d *fraudDetector) Init(c *streams.ProcessorContext[string, suspicion]) err
 	return nil
 }
 
-func (d *fraudDetector) Process(c *streams.ProcessorContext[string, suspicion], p streams.Record[string, payment]) error {
+func (d *fraudDetector) Process(
+	c *streams.ProcessorContext[string, suspicion], p streams.Record[string, payment],
+) error {
 	if p.Value.Amount <= maxTrialAmount {
 		if err := d.expiry.Set(p.Key, p.Time().Add(trialWindow)); err != nil {
 			return err
@@ -57,7 +60,11 @@ func (d *fraudDetector) Process(c *streams.ProcessorContext[string, suspicion], 
 	}
 	trial, tried, err := d.trials.Get(p.Key)
 	if tried && p.Value.Amount >= minLargeAmount {
-		c.Forward(streams.Record[string, suspicion]{Key: p.Key, Value: suspicion{p.Value, trial}, Timestamp: p.Timestamp})
+		c.Forward(streams.Record[string, suspicion]{
+			Key:       p.Key,
+			Value:     suspicion{p.Value, trial},
+			Timestamp: p.Timestamp,
+		})
 	}
 	return err
 }

@@ -24,7 +24,14 @@ import (
 	"github.com/moldau/moldau/streams/state/disk"
 )
 
-var topologies = map[string]func(*streams.Builder){"views": views, "products": products, "visits": visits, "top": top, "fraud": fraud, "orders": orders}
+var topologies = map[string]func(*streams.Builder){
+	"views":    views,
+	"products": products,
+	"visits":   visits,
+	"top":      top,
+	"fraud":    fraud,
+	"orders":   orders,
+}
 
 // accessLog returns the web servers' log lines, timestamped with the time in each line.
 func accessLog(b *streams.Builder) streams.Stream[string, pageviews.Line] {

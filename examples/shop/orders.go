@@ -21,7 +21,8 @@ var seen = streams.NewWindowStore("seen", serde.String, serde.Bool, retryWindow,
 // orders removes duplicate orders.
 func orders(b *streams.Builder) {
 	all := streams.Source(b, "orders", serde.String, serde.JSON[order]())
-	streams.ProcessValues(all, func() streams.Processor[string, order, string, order] { return &deduplicator{} }, streams.WithStores(seen)).To("orders-once")
+	streams.ProcessValues(all, func() streams.Processor[string, order, string, order] { return &deduplicator{} },
+		streams.WithStores(seen)).To("orders-once")
 }
 
 // deduplicator records each order number in a window store, which expires it after an hour.

@@ -20,7 +20,9 @@ type interest struct {
 
 // products joins page views with the product's name and price at the time of the view.
 func products(b *streams.Builder) {
-	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](), streams.Materialized("products"))
+	catalogue := streams.TableSource(b, "products", serde.String, serde.JSON[product](),
+		streams.Materialized("products"))
 	byPage := streams.SelectKey(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
-	streams.JoinTable(byPage, catalogue, func(l pageviews.Line, p product) interest { return interest{l.Host, p} }).To("interests")
+	streams.JoinTable(byPage, catalogue,
+		func(l pageviews.Line, p product) interest { return interest{l.Host, p} }).To("interests")
 }

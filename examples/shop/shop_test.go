@@ -28,7 +28,15 @@ func start(t *testing.T, build func(*streams.Builder)) *streamtest.Driver {
 
 // request returns a log line at the given number of minutes after midnight.
 func request(minutes float64, host, method, path string) pageviews.Line {
-	return pageviews.Line{Host: host, Time: pageviews.Epoch.Add(time.Duration(minutes * float64(time.Minute))), Method: method, Path: path, Status: 200, Referrer: "-", Agent: "-"}
+	return pageviews.Line{
+		Host:     host,
+		Time:     pageviews.Epoch.Add(time.Duration(minutes * float64(time.Minute))),
+		Method:   method,
+		Path:     path,
+		Status:   200,
+		Referrer: "-",
+		Agent:    "-",
+	}
 }
 
 // lines returns a generated log in which each line is delayed by up to nine seconds. A final line,
@@ -97,8 +105,10 @@ func TestVisits(t *testing.T) {
 	log := streamtest.Input(d, "access-log", serde.String, serde.Text[pageviews.Line]())
 	for _, l := range []pageviews.Line{
 		request(0, "ann", "GET", "/"), request(1, "bob", "GET", "/"), request(30.1, "ann", "GET", "/news"),
-		request(20, "ann", "POST", "/api/v1/cart"),                                                        // arrives late and merges two sessions
-		request(50, "bob", "GET", "/news"), request(60, "bob", "GET", "/"), request(9, "eve", "GET", "/"), // eve's session has already closed
+		// arrives late and merges two sessions
+		request(20, "ann", "POST", "/api/v1/cart"),
+		// eve's session has already closed
+		request(50, "bob", "GET", "/news"), request(60, "bob", "GET", "/"), request(9, "eve", "GET", "/"),
 		request(1000, "-", "GET", "/"),
 	} {
 		log.Send("", l)
@@ -137,7 +147,9 @@ func TestTop(t *testing.T) {
 		for page, n := range views {
 			want = append(want, ranked{page, n})
 		}
-		slices.SortFunc(want, func(a, b ranked) int { return cmp.Or(cmp.Compare(b.Views, a.Views), cmp.Compare(a.Page, b.Page)) })
+		slices.SortFunc(want, func(a, b ranked) int {
+			return cmp.Or(cmp.Compare(b.Views, a.Views), cmp.Compare(a.Page, b.Page))
+		})
 		if !slices.Equal(got[hour], want[:min(10, len(want))]) {
 			t.Errorf("%s: %v, want %v", hour, got[hour], want[:min(10, len(want))])
 		}
@@ -155,7 +167,8 @@ func TestFraud(t *testing.T) {
 	payments.SendAt(at(9), "card 1", payment{900, "a jeweller"})
 	payments.SendAt(at(10), "card 1", payment{800, "another"}) // the trial has expired
 	got := suspicions.All()
-	if len(got) != 1 || got[0].Key != "card 1" || got[0].Value != (suspicion{payment{900, "a jeweller"}, payment{0.50, "a kiosk"}}) {
+	if len(got) != 1 || got[0].Key != "card 1" ||
+		got[0].Value != (suspicion{payment{900, "a jeweller"}, payment{0.50, "a kiosk"}}) {
 		t.Errorf("got %v", got)
 	}
 }
@@ -178,7 +191,8 @@ func TestOrders(t *testing.T) {
 	if want := []string{"ann", "bob", "eve"}; !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}
-	stored := streamtest.Store(d, "seen", streams.TimeWindowedSerde(serde.String, streams.Tumbling(retryWindow)), serde.Bool)
+	stored := streamtest.Store(d, "seen",
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(retryWindow)), serde.Bool)
 	first := streams.Windowed[string]{Key: "order 1", Start: at(10).UTC(), End: at(70).UTC()}
 	if !stored[first] {
 		t.Errorf("the store has %v, without %v", stored, first)

@@ -16,7 +16,8 @@ type ranked struct {
 // top maintains the ten most viewed pages of each hour.
 func top(b *streams.Builder) {
 	byPage := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
-	perHour := streams.CountWindows(byPage, streams.Tumbling(time.Hour, streams.Grace(time.Minute)), streams.Materialized("views-per-hour"))
+	perHour := streams.CountWindows(byPage, streams.Tumbling(time.Hour, streams.Grace(time.Minute)),
+		streams.Materialized("views-per-hour"))
 	topTen := streams.TopNWindows(perHour, 10, func(_ string, views int64) (string, int64) { return "all", views },
 		streams.Materialized("top"))
 	format := func(hour streams.Windowed[string], pages []streams.KeyValue[string, int64]) (string, []ranked) {

@@ -28,7 +28,8 @@ type ACL struct {
 
 // DescribeACL spells out the values of a.
 func DescribeACL(a access.ACL) ACL {
-	return ACL{a.Permission.String(), a.Principal, a.Operation.String(), a.Resource.String(), a.Pattern.String(), a.Name, a.Host}
+	return ACL{a.Permission.String(), a.Principal, a.Operation.String(), a.Resource.String(),
+		a.Pattern.String(), a.Name, a.Host}
 }
 
 // ListACLs returns all ACLs in the order of access.Compare.
@@ -128,9 +129,17 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 func aclError(code int16, message *string) error {
 	switch err := kerr.ErrorForCode(code); {
 	case errors.Is(err, kerr.SecurityDisabled):
-		return &Error{Message: "the cluster does not enforce ACLs", Hint: "set authorizer.class.name=" + config.StandardAuthorizer + " and super.users on every node", Err: err}
+		return &Error{
+			Message: "the cluster does not enforce ACLs",
+			Hint:    "set authorizer.class.name=" + config.StandardAuthorizer + " and super.users on every node",
+			Err:     err,
+		}
 	case errors.Is(err, kerr.RequestTimedOut):
-		return &Error{Message: "the change of the ACLs timed out; the outcome is unknown", Hint: "check the result with: moldau acl list", Err: err}
+		return &Error{
+			Message: "the change of the ACLs timed out; the outcome is unknown",
+			Hint:    "check the result with: moldau acl list",
+			Err:     err,
+		}
 	case err != nil && message != nil:
 		return TranslateError(err, "", *message)
 	default:
@@ -178,10 +187,12 @@ func (cl *Client) ExplainActions(ctx context.Context, actions []access.Action) (
 		d := policy.Decide(&index, a)
 		e := explain(a, d)
 		if policyErr != nil {
-			e.Notes = append(e.Notes, "super.users and allow.everyone.if.no.acl.found are assumed to be unset: "+policyErr.Error())
+			e.Notes = append(e.Notes,
+				"super.users and allow.everyone.if.no.acl.found are assumed to be unset: "+policyErr.Error())
 		}
 		if d.Reason == access.NoMatchingACL && policy.AllowIfNoACL {
-			e.Notes = append(e.Notes, "allow.everyone.if.no.acl.found does not apply, because the resource has other ACLs")
+			e.Notes = append(e.Notes,
+				"allow.everyone.if.no.acl.found does not apply, because the resource has other ACLs")
 		}
 		if d.Reason != access.SuperUser {
 			e.Notes = append(e.Notes, hostNotes(acls, a, d)...)
@@ -223,7 +234,8 @@ func explain(a access.Action, d access.Decision) Explanation {
 // hostNotes names the ACLs that would change the decision for a client on another host.
 func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []string) {
 	for _, acl := range acls {
-		if acl.Host == access.Wildcard || acl.Resource != a.Resource || (acl.Permission == access.Allow) == d.Allowed || (!d.Allowed && d.ACL != nil) {
+		if acl.Host == access.Wildcard || acl.Resource != a.Resource ||
+			(acl.Permission == access.Allow) == d.Allowed || (!d.Allowed && d.ACL != nil) {
 			continue
 		}
 		anyHost := acl
@@ -241,7 +253,8 @@ func (cl *Client) authorizerPolicy(ctx context.Context) (p access.Policy, err er
 	if err != nil {
 		return p, TranslateError(err, "", "")
 	}
-	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers.Controller)), nil, false)
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
+		strconv.Itoa(int(brokers.Controller)), nil, false)
 	if err != nil {
 		return p, err
 	}

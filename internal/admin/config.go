@@ -25,7 +25,9 @@ type ConfigEntry struct {
 
 // DescribeConfigs returns the configs of one resource, sorted by key. A nil keys selects every key.
 // Configs that have their default value are omitted unless all is set.
-func (cl *Client) DescribeConfigs(ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool) ([]ConfigEntry, error) {
+func (cl *Client) DescribeConfigs(
+	ctx context.Context, kind kmsg.ConfigResourceType, name string, keys []string, all bool,
+) ([]ConfigEntry, error) {
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	resource := kmsg.NewDescribeConfigsRequestResource()
 	resource.ResourceType = kind
@@ -55,7 +57,10 @@ func (cl *Client) DescribeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 	slices.SortFunc(configs, func(a, b ConfigEntry) int { return strings.Compare(a.Key, b.Key) })
 	for _, key := range keys {
 		if !slices.ContainsFunc(configs, func(c ConfigEntry) bool { return c.Key == key }) {
-			return nil, &Error{Message: fmt.Sprintf("unknown config key %q for this resource type", key), Hint: unknownKeyHint(kind, key)}
+			return nil, &Error{
+				Message: fmt.Sprintf("unknown config key %q for this resource type", key),
+				Hint:    unknownKeyHint(kind, key),
+			}
 		}
 	}
 	return configs, nil
@@ -63,7 +68,9 @@ func (cl *Client) DescribeConfigs(ctx context.Context, kind kmsg.ConfigResourceT
 
 // topicConfigs returns the values of some keys, by topic and key. It omits topics that have been
 // deleted. If other topics cannot be read, it omits them too and returns the first error.
-func (cl *Client) topicConfigs(ctx context.Context, topics []string, keys ...string) (map[string]map[string]string, error) {
+func (cl *Client) topicConfigs(
+	ctx context.Context, topics []string, keys ...string,
+) (map[string]map[string]string, error) {
 	if len(topics) == 0 {
 		return nil, nil
 	}

@@ -88,9 +88,11 @@ func TLSError(address string, err error) error {
 	case errors.Is(err, tlsconfig.ErrNotTLS):
 		e.Hint = "connect to an SSL or SASL_SSL listener, or turn TLS off (security.protocol, --tls)"
 	case rejectedHere:
-		e.Hint = "the broker's certificate must be valid, name the host, and be signed by an authority in --tls-ca or ssl.truststore.location"
+		e.Hint = "the broker's certificate must be valid, name the host, " +
+			"and be signed by an authority in --tls-ca or ssl.truststore.location"
 	case tlsconfig.IsRejection(err):
-		e.Hint = "specify a client certificate that the broker trusts with --tls-cert and --tls-key, or ssl.keystore.location"
+		e.Hint = "specify a client certificate that the broker trusts with --tls-cert and --tls-key, " +
+			"or ssl.keystore.location"
 	default:
 		e.Hint = "check that this port belongs to a listener with TLS"
 	}
@@ -113,9 +115,10 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 		}
 	case code != errcode.None:
 		return &Error{
-			Message: fmt.Sprintf("%s does not accept the SASL mechanism %s, only %s", address, c.SASL.Name(), strings.Join(enabled, ", ")),
-			Hint:    "choose one with --sasl-mechanism or sasl.mechanism",
-			Err:     kerr.ErrorForCode(int16(code)),
+			Message: fmt.Sprintf("%s does not accept the SASL mechanism %s, only %s",
+				address, c.SASL.Name(), strings.Join(enabled, ", ")),
+			Hint: "choose one with --sasl-mechanism or sasl.mechanism",
+			Err:  kerr.ErrorForCode(int16(code)),
 		}
 	}
 	if err := c.authenticate(ctx, conn, address); err != nil {

@@ -76,8 +76,11 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 
 // hasControllerRole reports whether the process.roles of a live broker allow it to become a voter.
 func (cl *Client) hasControllerRole(ctx context.Context, broker int32) (bool, error) {
-	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)), []string{"process.roles"}, true)
-	return slices.ContainsFunc(entries, func(e ConfigEntry) bool { return e.Value != nil && strings.Contains(*e.Value, "controller") }), err
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)),
+		[]string{"process.roles"}, true)
+	return slices.ContainsFunc(entries, func(e ConfigEntry) bool {
+		return e.Value != nil && strings.Contains(*e.Value, "controller")
+	}), err
 }
 
 // votersMin is the smallest quorum that tolerates a failure.
@@ -112,13 +115,17 @@ func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, er
 	switch {
 	case after < min(before, votersMin):
 		return nil, nil, &Error{
-			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, and no running observer can take the place of node %d", before, plural(int64(after), "voter"), remove[0]),
-			Hint:    fmt.Sprintf("first start a node with process.roles=broker,controller; to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
+			Message: fmt.Sprintf("the metadata quorum would shrink from %d to %s, "+
+				"and no running observer can take the place of node %d",
+				before, plural(int64(after), "voter"), remove[0]),
+			Hint: fmt.Sprintf("first start a node with process.roles=broker,controller; "+
+				"to accept a quorum that tolerates no failure, run: moldau cluster remove-voter %d", remove[0]),
 		}
 	case live <= after/2:
 		return nil, nil, &Error{
-			Message: fmt.Sprintf("only %d of the %d remaining voters would be running, which is no majority", live, after),
-			Hint:    "start the other voters first; see: moldau cluster quorum",
+			Message: fmt.Sprintf("only %d of the %d remaining voters would be running, which is no majority",
+				live, after),
+			Hint: "start the other voters first; see: moldau cluster quorum",
 		}
 	}
 	return add, remove, nil

@@ -72,7 +72,9 @@ func TestRestartCheck(t *testing.T) {
 	} {
 		check, down := RestartCheck{Node: 1}, map[int32]string{c.down: "is down"}
 		check.checkQuorum(quorumOf(c.members), down)
-		check.checkPartitions(kadm.TopicDetails{"t": {Topic: "t", Partitions: kadm.PartitionDetails{0: {Topic: "t", Replicas: c.replicas, ISR: c.isr}}}}, map[string]int{"t": 2}, down)
+		check.checkPartitions(kadm.TopicDetails{
+			"t": {Topic: "t", Partitions: kadm.PartitionDetails{0: {Topic: "t", Replicas: c.replicas, ISR: c.isr}}},
+		}, map[string]int{"t": 2}, down)
 		if got := fmt.Sprint(check.Reasons, check.Unavoidable); !strings.HasPrefix(got, c.want) {
 			t.Errorf("%+v: %s", c, got)
 		}

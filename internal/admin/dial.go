@@ -48,7 +48,11 @@ func translateNetError(err error) error {
 	var dial *dialError
 	if !errors.As(err, &dial) {
 		if IsTimeout(err) {
-			return &Error{Message: "timed out waiting for the brokers", Hint: "increase --timeout, or check the cluster with: moldau cluster info", Err: err}
+			return &Error{
+				Message: "timed out waiting for the brokers",
+				Hint:    "increase --timeout, or check the cluster with: moldau cluster info",
+				Err:     err,
+			}
 		}
 		return err
 	}

@@ -34,16 +34,25 @@ func TranslateError(err error, topic, message string) error {
 		return err
 	}
 	if err.Error() == unknownBroker {
-		return &Error{Message: "the broker is down, or its ID does not exist in the cluster", Hint: "list brokers with: moldau cluster info", Err: err}
+		return &Error{
+			Message: "the broker is down, or its ID does not exist in the cluster",
+			Hint:    "list brokers with: moldau cluster info",
+			Err:     err,
+		}
 	}
 	if strings.HasPrefix(err.Error(), connectionDied) {
-		return &Error{Message: "the connection closed before the broker responded", Hint: "check the broker with: moldau cluster info", Err: err}
+		return &Error{
+			Message: "the connection closed before the broker responded",
+			Hint:    "check the broker with: moldau cluster info",
+			Err:     err,
+		}
 	}
 	if errors.As(err, new(*kgo.ErrFirstReadEOF)) { // its text blames the client's settings
 		return &Error{
 			Message: "the connection closed before the broker responded",
-			Hint:    "check the broker with: moldau cluster info; if it is running, check the TLS and SASL settings of its advertised listener",
-			Err:     err,
+			Hint: "check the broker with: moldau cluster info; " +
+				"if it is running, check the TLS and SASL settings of its advertised listener",
+			Err: err,
 		}
 	}
 	var ke *kerr.Error
@@ -76,44 +85,68 @@ func TranslateError(err error, topic, message string) error {
 type errorText struct{ message, hint string }
 
 var errorTexts = map[errcode.Code]errorText{
-	errcode.UnknownTopicOrPartition:    {"topic %s does not exist", "list topics with: moldau topic list"},
-	errcode.TopicAlreadyExists:         {"topic %s already exists", "inspect it with: moldau topic describe %s (use --if-not-exists to ignore this error)"},
-	errcode.InvalidTopicException:      {"invalid topic name %s", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
-	errcode.InvalidPartitions:          {"invalid partition count for topic %s", "a topic needs at least 1 partition, and the count can only be increased"},
-	errcode.InvalidReplicationFactor:   {"invalid replication factor for topic %s", "it cannot exceed the number of brokers; see: moldau cluster info"},
-	errcode.InvalidConfig:              {"invalid config for topic %s", "list valid keys and values with: moldau config docs"},
-	errcode.InvalidReplicaAssignment:   {"invalid replica assignment for topic %s", "list brokers with: moldau cluster info"},
-	errcode.PolicyViolation:            {"the request for topic %s violates a cluster policy", ""},
-	errcode.TopicDeletionDisabled:      {"cannot delete topic %s: topic deletion is disabled", "set delete.topic.enable=true on the brokers"},
+	errcode.UnknownTopicOrPartition: {"topic %s does not exist", "list topics with: moldau topic list"},
+	errcode.TopicAlreadyExists: {"topic %s already exists",
+		"inspect it with: moldau topic describe %s (use --if-not-exists to ignore this error)"},
+	errcode.InvalidTopicException: {"invalid topic name %s", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+	errcode.InvalidPartitions: {"invalid partition count for topic %s",
+		"a topic needs at least 1 partition, and the count can only be increased"},
+	errcode.InvalidReplicationFactor: {"invalid replication factor for topic %s",
+		"it cannot exceed the number of brokers; see: moldau cluster info"},
+	errcode.InvalidConfig: {"invalid config for topic %s",
+		"list valid keys and values with: moldau config docs"},
+	errcode.InvalidReplicaAssignment: {"invalid replica assignment for topic %s",
+		"list brokers with: moldau cluster info"},
+	errcode.PolicyViolation: {"the request for topic %s violates a cluster policy", ""},
+	errcode.TopicDeletionDisabled: {"cannot delete topic %s: topic deletion is disabled",
+		"set delete.topic.enable=true on the brokers"},
 	errcode.TopicAuthorizationFailed:   {"not authorized to access topic %s", missingPermissionHint},
 	errcode.ClusterAuthorizationFailed: {"not authorized to perform this cluster operation", missingPermissionHint},
-	errcode.MessageTooLarge:            {"record exceeds the maximum message size of topic %s", "raise the limit with: moldau topic alter %s -c max.message.bytes=…"},
-	errcode.RecordListTooLarge:         {"batch exceeds the segment size of topic %s", "send smaller batches, or raise segment.bytes of %s"},
-	errcode.NotEnoughReplicas:          {"topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
+	errcode.MessageTooLarge: {"record exceeds the maximum message size of topic %s",
+		"raise the limit with: moldau topic alter %s -c max.message.bytes=…"},
+	errcode.RecordListTooLarge: {"batch exceeds the segment size of topic %s",
+		"send smaller batches, or raise segment.bytes of %s"},
+	errcode.NotEnoughReplicas: {"topic %s has fewer in-sync replicas than min.insync.replicas",
+		"check the ISR with: moldau topic describe %s"},
 	errcode.NotEnoughReplicasAfterAppend: {
-		"the record was written, but topic %s has fewer in-sync replicas than min.insync.replicas", "check the ISR with: moldau topic describe %s"},
-	errcode.LeaderNotAvailable:         {"a partition of topic %s has no leader", "check the leaders with: moldau topic describe %s"},
-	errcode.OffsetOutOfRange:           {"offset is out of range for topic %s", "show the valid range with: moldau topic describe %s"},
-	errcode.UnsupportedVersion:         {"the broker does not support this request version", "check its version with: moldau cluster info"},
-	errcode.UnsupportedCompressionType: {"topic %s does not support this compression type", "choose another codec with --compression"},
-	errcode.InvalidTimestamp:           {"record timestamp is out of range for topic %s", "check message.timestamp.before.max.ms and message.timestamp.after.max.ms of %s"},
-	errcode.InvalidRecord:              {"topic %s rejected the record", ""},
-	errcode.CorruptMessage:             {"the broker received a corrupt batch for topic %s", "retry; if the error persists, check the network path to the broker for data corruption"},
-	errcode.KafkaStorageError:          {"broker storage error on topic %s", "check the broker logs"},
-	errcode.RequestTimedOut:            {"request for topic %s timed out; the outcome is unknown", "check the result with: moldau topic describe %s"},
-	errcode.GroupIDNotFound:            {"the group does not exist", "list groups with: moldau group list"},
-	errcode.NonEmptyGroup:              {"the group has active members", "stop its consumers first; list them with: moldau group describe"},
-	errcode.UnknownMemberID:            {"cannot set offsets while the group has active members", "stop its consumers first; list them with: moldau group describe"},
-	errcode.GroupSubscribedToTopic:     {"the group is still subscribed to topic %s", "stop its consumers first; list them with: moldau group describe"},
-	errcode.GroupAuthorizationFailed:   {"not authorized to access the group", missingPermissionHint},
-	errcode.InvalidGroupID:             {"the group ID must not be empty", ""},
-	errcode.TransactionalIDNotFound:    {"transactional ID %s does not exist", "list transactional IDs with: moldau txn list"},
-	errcode.CoordinatorNotAvailable:    {"the group coordinator is not available", "retry later; if the error persists, check the broker logs and /healthz"},
-	errcode.NotCoordinator:             {"the broker is not currently the group's coordinator", "retry later; if the error persists, check the broker logs and /healthz"},
-	errcode.ThrottlingQuotaExceeded:    {"request quota exceeded for topic %s", "retry later"},
+		"the record was written, but topic %s has fewer in-sync replicas than min.insync.replicas",
+		"check the ISR with: moldau topic describe %s"},
+	errcode.LeaderNotAvailable: {"a partition of topic %s has no leader",
+		"check the leaders with: moldau topic describe %s"},
+	errcode.OffsetOutOfRange: {"offset is out of range for topic %s",
+		"show the valid range with: moldau topic describe %s"},
+	errcode.UnsupportedVersion: {"the broker does not support this request version",
+		"check its version with: moldau cluster info"},
+	errcode.UnsupportedCompressionType: {"topic %s does not support this compression type",
+		"choose another codec with --compression"},
+	errcode.InvalidTimestamp: {"record timestamp is out of range for topic %s",
+		"check message.timestamp.before.max.ms and message.timestamp.after.max.ms of %s"},
+	errcode.InvalidRecord: {"topic %s rejected the record", ""},
+	errcode.CorruptMessage: {"the broker received a corrupt batch for topic %s",
+		"retry; if the error persists, check the network path to the broker for data corruption"},
+	errcode.KafkaStorageError: {"broker storage error on topic %s", "check the broker logs"},
+	errcode.RequestTimedOut: {"request for topic %s timed out; the outcome is unknown",
+		"check the result with: moldau topic describe %s"},
+	errcode.GroupIDNotFound: {"the group does not exist", "list groups with: moldau group list"},
+	errcode.NonEmptyGroup: {"the group has active members",
+		"stop its consumers first; list them with: moldau group describe"},
+	errcode.UnknownMemberID: {"cannot set offsets while the group has active members",
+		"stop its consumers first; list them with: moldau group describe"},
+	errcode.GroupSubscribedToTopic: {"the group is still subscribed to topic %s",
+		"stop its consumers first; list them with: moldau group describe"},
+	errcode.GroupAuthorizationFailed: {"not authorized to access the group", missingPermissionHint},
+	errcode.InvalidGroupID:           {"the group ID must not be empty", ""},
+	errcode.TransactionalIDNotFound: {"transactional ID %s does not exist",
+		"list transactional IDs with: moldau txn list"},
+	errcode.CoordinatorNotAvailable: {"the group coordinator is not available",
+		"retry later; if the error persists, check the broker logs and /healthz"},
+	errcode.NotCoordinator: {"the broker is not currently the group's coordinator",
+		"retry later; if the error persists, check the broker logs and /healthz"},
+	errcode.ThrottlingQuotaExceeded: {"request quota exceeded for topic %s", "retry later"},
 }
 
-const missingPermissionHint = "use other credentials, or ask an administrator to find the missing ACL with: moldau acl explain"
+const missingPermissionHint = "use other credentials, or ask an administrator to find the missing ACL with: " +
+	"moldau acl explain"
 
 // unknownBroker is the text of kgo's unexported error for a broker ID that is not in the metadata.
 const unknownBroker = "unknown broker"
@@ -126,7 +159,8 @@ const connectionDied = "the broker connection has died"
 // selects the hint.
 func hintFor(code errcode.Code, message string) string {
 	switch {
-	case code == errcode.InvalidTopicException && (strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
+	case code == errcode.InvalidTopicException &&
+		(strings.Contains(message, "collide") || strings.Contains(message, "'.' and '_'")):
 		return "choose a name that differs from existing topics by more than '.' and '_'"
 	case code == errcode.InvalidRecord && strings.Contains(strings.ToLower(message), "key"):
 		return KeyRequiredHint

@@ -14,14 +14,21 @@ func TestTranslateError(t *testing.T) {
 		message    string
 		want, hint string
 	}{
-		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)", "list topics with: moldau topic list"},
-		{kerr.InvalidTopicException, "", "invalid topic name orders (INVALID_TOPIC_EXCEPTION)", "use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
-		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c", "invalid topic name orders: Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)", "choose a name that differs from existing topics by more than '.' and '_'"},
+		{kerr.UnknownTopicOrPartition, "", "topic orders does not exist (UNKNOWN_TOPIC_OR_PARTITION)",
+			"list topics with: moldau topic list"},
+		{kerr.InvalidTopicException, "", "invalid topic name orders (INVALID_TOPIC_EXCEPTION)",
+			"use 1 to 249 characters from a-z A-Z 0-9 . _ -"},
+		{kerr.InvalidTopicException, "Topic 'a_c' collides with existing topics: a.c",
+			"invalid topic name orders: Topic 'a_c' collides with existing topics: a.c (INVALID_TOPIC_EXCEPTION)",
+			"choose a name that differs from existing topics by more than '.' and '_'"},
 		{kerr.InvalidRecord, "bad offset", "topic orders rejected the record: bad offset (INVALID_RECORD)", ""},
-		{kerr.InvalidRecord, "a Key is missing", "topic orders rejected the record: a Key is missing (INVALID_RECORD)", KeyRequiredHint},
-		{kerr.InvalidConfig, "Unknown topic config name: foo", "invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
+		{kerr.InvalidRecord, "a Key is missing",
+			"topic orders rejected the record: a Key is missing (INVALID_RECORD)", KeyRequiredHint},
+		{kerr.InvalidConfig, "Unknown topic config name: foo",
+			"invalid config for topic orders: Unknown topic config name: foo (INVALID_CONFIG)",
 			"list valid keys and values with: moldau config docs"},
-		{kerr.UnknownServerError, "it broke.", "topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
+		{kerr.UnknownServerError, "it broke.",
+			"topic orders: The server experienced an unexpected error when processing the request: it broke (UNKNOWN_SERVER_ERROR)", ""},
 		{errors.New("plain"), "", "plain", ""},
 	} {
 		err := TranslateError(c.err, "orders", c.message)
@@ -40,7 +47,9 @@ func TestTranslateError(t *testing.T) {
 
 func TestErrorTextsHaveAtMostOnePlaceholder(t *testing.T) {
 	for code, s := range errorTexts {
-		if strings.Count(s.message, "%") > 1 || strings.Count(s.message, "%s") != strings.Count(s.message, "%") || kerr.TypedErrorForCode(int16(code)) == nil {
+		if strings.Count(s.message, "%") > 1 ||
+			strings.Count(s.message, "%s") != strings.Count(s.message, "%") ||
+			kerr.TypedErrorForCode(int16(code)) == nil {
 			t.Errorf("%v: %q", code, s.message)
 		}
 	}

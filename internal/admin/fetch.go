@@ -13,7 +13,9 @@ import (
 
 // NextRecordOffset returns the first offset >= at that has a record visible at the isolation level.
 // If one Fetch response contains no such record, it returns the offset after the fetched data.
-func (cl *Client) NextRecordOffset(ctx context.Context, topic string, partition int32, at int64, level int8) (int64, error) {
+func (cl *Client) NextRecordOffset(
+	ctx context.Context, topic string, partition int32, at int64, level int8,
+) (int64, error) {
 	records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
 	if len(records) > 0 {
 		next = records[0].Offset
@@ -23,7 +25,9 @@ func (cl *Client) NextRecordOffset(ctx context.Context, topic string, partition 
 
 // VisibleOffsets returns the offsets in [at, end) that have a record visible at the isolation
 // level.
-func (cl *Client) VisibleOffsets(ctx context.Context, topic string, partition int32, at, end int64, level int8) ([]int64, error) {
+func (cl *Client) VisibleOffsets(
+	ctx context.Context, topic string, partition int32, at, end int64, level int8,
+) ([]int64, error) {
 	var visible []int64
 	for at < end {
 		records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
@@ -46,16 +50,24 @@ const fetchBytesMax = 1 << 20
 // fetchRecords returns the records of one Fetch response that have an offset >= at and are visible at
 // the isolation level, and the offset after the fetched data. It decodes them as the client's consumer
 // does, including old message formats. See visitRecords for reading in bounded memory.
-func (cl *Client) fetchRecords(ctx context.Context, topic string, partition int32, at int64, level int8) ([]*kgo.Record, int64, error) {
+func (cl *Client) fetchRecords(
+	ctx context.Context, topic string, partition int32, at int64, level int8,
+) ([]*kgo.Record, int64, error) {
 	rp, err := cl.fetchPartition(ctx, fetchQuery{topic, partition, at, level, fetchBytesMax, nil})
 	if rp == nil {
 		return nil, at, err
 	}
-	opts := kgo.ProcessFetchPartitionOpts{Offset: at, IsolationLevel: kgo.ReadUncommitted(), Topic: topic, Partition: partition}
+	opts := kgo.ProcessFetchPartitionOpts{
+		Offset:         at,
+		IsolationLevel: kgo.ReadUncommitted(),
+		Topic:          topic,
+		Partition:      partition,
+	}
 	if level == ReadCommitted {
 		opts.IsolationLevel = kgo.ReadCommitted()
 	}
-	fetched, next := kgo.ProcessFetchPartition(opts, rp, cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
+	fetched, next := kgo.ProcessFetchPartition(opts, rp,
+		cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
 	if fetched.Err != nil {
 		return nil, at, TranslateError(fetched.Err, topic, "")
 	}
@@ -110,7 +122,8 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 		return rp, nil
 	case errors.Is(err, kerr.KafkaStorageError): // retriable in the protocol, but corruption needs an operator
 		return nil, &Error{
-			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: the log is corrupt, or the disk or remote store has failed "+
+			Message: fmt.Sprintf("partition %d of %s cannot be read at offset %d: "+
+				"the log is corrupt, or the disk or remote store has failed "+
 				"(KAFKA_STORAGE_ERROR)", q.partition, q.topic, q.offset),
 			Hint: "check the broker logs; for a tiered topic, run 'moldau tier verify'; " +
 				"to inspect the local log, stop the broker and run: moldau log verify DIR",
@@ -127,7 +140,8 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 // corrupt range. ListOffsets cannot distinguish the two, but a Fetch at that offset fails with a
 // storage error. See ADR 0006.
 func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) error {
-	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted) // a transaction's marker may come after the corruption
+	// a transaction's marker may come after the corruption
+	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
 	errs := []error{err}
 	for _, topic := range sortedKeys(ends) {
 		for _, p := range sortedKeys(ends[topic]) {

@@ -132,11 +132,17 @@ func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescri
 
 // describeConsumerProtocolGroup is DescribeMembers for a group that uses the consumer protocol
 // (KIP-848). Older brokers have no such groups.
-func (cl *Client) describeConsumerProtocolGroup(ctx context.Context, name string) (GroupDescription, Assignments, error) {
+func (cl *Client) describeConsumerProtocolGroup(
+	ctx context.Context, name string,
+) (GroupDescription, Assignments, error) {
 	described, err := cl.kadm.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
 	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
-		return GroupDescription{}, nil, &Error{Message: fmt.Sprintf("group %s does not exist", name), Hint: "list groups with: moldau group list", Err: kerr.GroupIDNotFound}
+		return GroupDescription{}, nil, &Error{
+			Message: fmt.Sprintf("group %s does not exist", name),
+			Hint:    "list groups with: moldau group list",
+			Err:     kerr.GroupIDNotFound,
+		}
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
 		return GroupDescription{}, nil, GroupError(name, err)
@@ -240,7 +246,8 @@ func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescripti
 			unconsumed[p.Topic] = append(unconsumed[p.Topic], p.Partition)
 		}
 	})
-	ends, _ := cl.ListOffsets(ctx, unconsumed, TimestampLatest, ReadUncommitted) // a missing end offset is shown as unknown
+	// a missing end offset is shown as unknown
+	ends, _ := cl.ListOffsets(ctx, unconsumed, TimestampLatest, ReadUncommitted)
 	for topic, partitions := range unconsumed {
 		for _, p := range partitions {
 			g.Partitions = append(g.Partitions, GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p)})
@@ -266,17 +273,20 @@ func union[K comparable, A, B any](a map[K]A, b map[K]B) map[K]bool {
 
 // lagSeconds returns the age in seconds of the first record at or after offset next, or nil if it
 // cannot be determined.
-func (cl *Client) lagSeconds(ctx context.Context, metadata kadm.TopicDetails, at GroupPartition, next int64, now time.Time) *float64 {
+func (cl *Client) lagSeconds(
+	ctx context.Context, metadata kadm.TopicDetails, at GroupPartition, next int64, now time.Time,
+) *float64 {
 	if *at.Lag == 0 {
 		return new(0.0)
 	}
 	// The first batch is usually enough, unless it is a transaction marker.
 	for _, bytesMax := range []int32{1, fetchBytesMax} {
 		var timestamp *moldau.Timestamp
-		after, err := cl.visitRecords(ctx, fetchQuery{at.Topic, at.Partition, next, ReadUncommitted, bytesMax, metadata}, func(r Record) bool {
-			timestamp = &r.Timestamp
-			return false
-		})
+		after, err := cl.visitRecords(ctx,
+			fetchQuery{at.Topic, at.Partition, next, ReadUncommitted, bytesMax, metadata}, func(r Record) bool {
+				timestamp = &r.Timestamp
+				return false
+			})
 		if timestamp != nil && *timestamp >= 0 {
 			return new(max(now.Sub(time.UnixMilli(int64(*timestamp))).Seconds(), 0))
 		}

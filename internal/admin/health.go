@@ -213,7 +213,9 @@ func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Fa
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
 // ISR cannot change while the quorum has no leader. down is survey.down.
-func diagnose(p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int) (PartitionProblem, bool) {
+func diagnose(
+	p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int,
+) (PartitionProblem, bool) {
 	var causes []string
 	inSync := 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
@@ -221,11 +223,13 @@ func diagnose(p kadm.PartitionDetail, down map[int32]string, faults Faults, addi
 		case down[id] != "":
 			causes = append(causes, fmt.Sprintf("broker %d %s", id, down[id]))
 		case isFaulty && fault.Offline:
-			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (missing files, failed disk or unreadable log)", id))
+			causes = append(causes,
+				fmt.Sprintf("the replica on broker %d is offline (missing files, failed disk or unreadable log)", id))
 		case isFaulty:
 			causes = append(causes, fmt.Sprintf("the replica on broker %d is corrupt", id))
 		case slices.Contains(p.OfflineReplicas, id):
-			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (failed disk, corrupt log or unregistered broker)", id))
+			causes = append(causes, fmt.Sprintf("the replica on broker %d is offline (failed disk, "+
+				"corrupt log or unregistered broker)", id))
 		case slices.Contains(p.ISR, id):
 			inSync++
 		case slices.Contains(adding, id):
@@ -236,7 +240,8 @@ func diagnose(p kadm.PartitionDetail, down map[int32]string, faults Faults, addi
 		}
 	}
 	leaderFault, leaderIsFaulty := faults.of(p, p.Leader)
-	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "), leaderFault.Reason, p.Leader, p.Replicas, p.ISR}
+	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "),
+		leaderFault.Reason, p.Leader, p.Replicas, p.ISR}
 	switch {
 	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader) || leaderFault.Offline:
 		problem.Condition = Offline

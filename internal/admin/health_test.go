@@ -20,7 +20,13 @@ func TestDiagnose(t *testing.T) {
 	}{
 		{name: "healthy", leader: 1, isr: []int32{1, 2, 3}},
 		{name: "reassignment", leader: 1, isr: []int32{1, 2}, adding: []int32{3}},
-		{name: "lagging", leader: 1, isr: []int32{1, 2}, condition: UnderReplicated, cause: "broker 3 is behind the leader"},
+		{
+			name:      "lagging",
+			leader:    1,
+			isr:       []int32{1, 2},
+			condition: UnderReplicated,
+			cause:     "broker 3 is behind the leader",
+		},
 		{
 			name:      "failed disk and dead broker",
 			leader:    1,
@@ -66,10 +72,16 @@ func TestDiagnose(t *testing.T) {
 		for _, id := range tc.down {
 			down[id] = "is down"
 		}
-		p := kadm.PartitionDetail{Leader: tc.leader, Replicas: []int32{3, 1, 2}, ISR: tc.isr, OfflineReplicas: tc.offline}
+		p := kadm.PartitionDetail{
+			Leader:          tc.leader,
+			Replicas:        []int32{3, 1, 2},
+			ISR:             tc.isr,
+			OfflineReplicas: tc.offline,
+		}
 		got, ok := diagnose(p, down, nil, tc.adding, 2)
 		if ok != (tc.condition != "") || got.Condition != tc.condition || got.Cause != tc.cause {
-			t.Errorf("%s: got %q because %q, want %q because %q", tc.name, got.Condition, got.Cause, tc.condition, tc.cause)
+			t.Errorf("%s: got %q because %q, want %q because %q",
+				tc.name, got.Condition, got.Cause, tc.condition, tc.cause)
 		}
 	}
 }
@@ -95,7 +107,9 @@ func TestTopicCounts(t *testing.T) {
 
 func TestCheckUnused(t *testing.T) {
 	topics := kadm.TopicDetails{"__consumer_offsets": partlyReassigned()}
-	q := Quorum{Members: []QuorumMember{{Node: 1, Role: "leader"}, {Node: 4, Role: "voter"}, {Node: 5, Role: "observer"}}}
+	q := Quorum{
+		Members: []QuorumMember{{Node: 1, Role: "leader"}, {Node: 4, Role: "voter"}, {Node: 5, Role: "observer"}},
+	}
 	for broker, want := range map[int32]string{
 		1: "broker 1 still has 2 replicas (of __consumer_offsets) and is a voter",
 		3: "broker 3 still has 1 replica (of __consumer_offsets)",

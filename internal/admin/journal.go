@@ -57,7 +57,8 @@ func (cl *Client) GroupJournal(ctx context.Context, name string) (j Journal, err
 	}
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{name}}
 	req.UnknownTags.Set(wire.JournalTag, []byte{1})
-	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(coordinator.NodeID))}) // sharding would drop the tag
+	// sharding would drop the tag
+	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(coordinator.NodeID))})
 	if err != nil {
 		return j, GroupError(name, err)
 	}

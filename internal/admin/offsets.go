@@ -46,7 +46,9 @@ const (
 // ListOffsets returns, for each partition, the first offset whose timestamp is at least timestamp,
 // given in Unix milliseconds or as TimestampLatest or TimestampEarliest. Partitions without such an
 // offset are omitted.
-func (cl *Client) ListOffsets(ctx context.Context, partitions map[string][]int32, timestamp int64, isolation int8) (Offsets, error) {
+func (cl *Client) ListOffsets(
+	ctx context.Context, partitions map[string][]int32, timestamp int64, isolation int8,
+) (Offsets, error) {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.IsolationLevel = isolation
 	for topic, numbers := range partitions {
@@ -127,7 +129,9 @@ func firstTopic(req kmsg.Request) string {
 type OffsetBounds struct{ Start, End Offsets }
 
 // FetchOffsetBounds returns the start and end offsets of the partitions.
-func (cl *Client) FetchOffsetBounds(ctx context.Context, partitions map[string][]int32, isolation int8) (OffsetBounds, error) {
+func (cl *Client) FetchOffsetBounds(
+	ctx context.Context, partitions map[string][]int32, isolation int8,
+) (OffsetBounds, error) {
 	start, err := cl.ListOffsets(ctx, partitions, TimestampEarliest, isolation)
 	if err != nil {
 		return OffsetBounds{}, err
@@ -142,8 +146,9 @@ func (b OffsetBounds) CheckInRange(o Offsets, hint string) error {
 		for p, offset := range partitions {
 			if start, end := b.Start[topic][p], b.End[topic][p]; offset < start || offset > end {
 				return &Error{
-					Message: fmt.Sprintf("offset %d is out of range for partition %d of %s (valid range: %d to %d)", offset, p, topic, start, end),
-					Hint:    hint,
+					Message: fmt.Sprintf("offset %d is out of range for partition %d of %s (valid range: %d to %d)",
+						offset, p, topic, start, end),
+					Hint: hint,
 				}
 			}
 		}

@@ -134,8 +134,10 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 			wanted[i].Factor = len(wanted[i].Replicas)
 		case factor < p.Factor && factor < minISR[p.Topic]:
 			return nil, &Error{
-				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy", p.Topic, minISR[p.Topic], plural(int64(factor), "replica")),
-				Hint:    fmt.Sprintf("if fewer copies are acceptable, first run: moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
+				Message: fmt.Sprintf("topic %s has min.insync.replicas=%d, which %s cannot satisfy",
+					p.Topic, minISR[p.Topic], plural(int64(factor), "replica")),
+				Hint: fmt.Sprintf("if fewer copies are acceptable, first run: "+
+					"moldau topic alter %s -c min.insync.replicas=%d", p.Topic, factor),
 			}
 		default:
 			wanted[i].Factor = factor
@@ -185,7 +187,11 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 	}
 	for _, b := range meta.Brokers {
 		rack := newBrokerInfo(b.NodeID, b.Host, b.Port, b.Rack).Rack
-		s.brokers = append(s.brokers, placement.Broker{ID: b.NodeID, Rack: rack, Draining: sizes.cordoned[b.NodeID] || slices.Contains(draining, b.NodeID)})
+		s.brokers = append(s.brokers, placement.Broker{
+			ID:       b.NodeID,
+			Rack:     rack,
+			Draining: sizes.cordoned[b.NodeID] || slices.Contains(draining, b.NodeID),
+		})
 	}
 	known := slices.Concat(meta.Brokers.NodeIDs(), sortedKeys(s.down))
 	for _, t := range meta.Topics.Sorted() {
@@ -207,7 +213,10 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 		}
 	}
 	for _, id := range without(draining, known) {
-		return nil, &Error{Message: fmt.Sprintf("broker %d is not registered", id), Hint: "list brokers with: moldau cluster info"}
+		return nil, &Error{
+			Message: fmt.Sprintf("broker %d is not registered", id),
+			Hint:    "list brokers with: moldau cluster info",
+		}
 	}
 	for _, id := range without(known, meta.Brokers.NodeIDs()) {
 		s.brokers = append(s.brokers, placement.Broker{ID: id, Draining: true})
@@ -245,7 +254,9 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 		return nil, &Error{
 			Message: e.Error(),
 			Err:     err,
-			Hint:    fmt.Sprintf("add a broker, or use fewer replicas: moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)", e.Topic),
+			Hint: fmt.Sprintf("add a broker, or use fewer replicas: "+
+				"moldau topic alter %s --replication-factor N (brokers that are cordoned or down do not count)",
+				e.Topic),
 		}
 	}
 	plan := &Plan{Moves: []Move{}}
@@ -278,7 +289,8 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 		after.add(m.To, leader, p.Bytes)
 	}
 	for _, b := range a.brokers {
-		plan.Brokers = append(plan.Brokers, PlannedBroker{b.ID, b.Rack, b.Draining, a.down[b.ID] != "", before[b.ID], after[b.ID]})
+		plan.Brokers = append(plan.Brokers,
+			PlannedBroker{b.ID, b.Rack, b.Draining, a.down[b.ID] != "", before[b.ID], after[b.ID]})
 	}
 	return plan, nil
 }

@@ -58,7 +58,12 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 	if err := cl.cordon(ctx, plan.cordon); err != nil {
 		return err
 	}
-	a := &applier{cl: cl, rate: o.BytesPerSecond, running: map[moldau.TopicPartition]*runningMove{}, throttled: map[string]throttledReplicas{}}
+	a := &applier{
+		cl:        cl,
+		rate:      o.BytesPerSecond,
+		running:   map[moldau.TopicPartition]*runningMove{},
+		throttled: map[string]throttledReplicas{},
+	}
 	for _, m := range plan.Moves {
 		if m.Running {
 			a.running[m.topicPartition()] = &runningMove{Move: m}
@@ -110,8 +115,9 @@ func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {
 		topics.EachPartition(func(p kadm.PartitionDetail) {
 			if len(without(p.Replicas, brokers)) < len(p.Replicas) {
 				err = &Error{
-					Message: fmt.Sprintf("%s-%d has been assigned to the brokers %v since the plan was made", p.Topic, p.Partition, p.Replicas),
-					Hint:    "run the command again",
+					Message: fmt.Sprintf("%s-%d has been assigned to the brokers %v since the plan was made",
+						p.Topic, p.Partition, p.Replicas),
+					Hint: "run the command again",
 				}
 			}
 		})
@@ -200,7 +206,8 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
 			m.unlisted = time.Time{}
-		case (!isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent)) || errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+		case (!isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent)) ||
+			errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
 			a.finish(m.Move)
 		case m.unlisted.IsZero():
 			m.unlisted, settled = time.Now(), false
@@ -262,7 +269,10 @@ func (a *applier) start(ctx context.Context, moves []Move) error {
 				req.Topics = append(req.Topics, kmsg.AlterPartitionAssignmentsRequestTopic{Topic: m.Topic})
 			}
 			t := &req.Topics[len(req.Topics)-1]
-			t.Partitions = append(t.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{Partition: m.Partition, Replicas: m.To})
+			t.Partitions = append(t.Partitions, kmsg.AlterPartitionAssignmentsRequestTopicPartition{
+				Partition: m.Partition,
+				Replicas:  m.To,
+			})
 			submitted[m.topicPartition()] = m
 		}
 		if len(submitted) == 0 {
@@ -283,7 +293,9 @@ func (a *applier) start(ctx context.Context, moves []Move) error {
 }
 
 // recordStarts takes the accepted moves out of pending, and returns the first error of the others.
-func (a *applier) recordStarts(resp *kmsg.AlterPartitionAssignmentsResponse, submitted map[moldau.TopicPartition]Move) (first error) {
+func (a *applier) recordStarts(
+	resp *kmsg.AlterPartitionAssignmentsResponse, submitted map[moldau.TopicPartition]Move,
+) (first error) {
 	accepted := map[moldau.TopicPartition]bool{}
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
@@ -305,7 +317,12 @@ func (a *applier) recordStarts(resp *kmsg.AlterPartitionAssignmentsResponse, sub
 }
 
 func (a *applier) progress() Progress {
-	p := Progress{Moves: a.movesDone + len(a.running) + len(a.pending), MovesDone: a.movesDone, Bytes: a.bytesDone, BytesDone: a.bytesDone}
+	p := Progress{
+		Moves:     a.movesDone + len(a.running) + len(a.pending),
+		MovesDone: a.movesDone,
+		Bytes:     a.bytesDone,
+		BytesDone: a.bytesDone,
+	}
 	for _, m := range a.running {
 		p.Bytes += m.Bytes
 		p.BytesDone += m.copied
@@ -323,7 +340,9 @@ const electionsPerRequest = 1000
 // first replica is not in sync; the controller elects it later.
 func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet) error {
 	var all []moldau.TopicPartition
-	partitions.Each(func(topic string, p int32) { all = append(all, moldau.TopicPartition{Topic: topic, Partition: p}) })
+	partitions.Each(func(topic string, p int32) {
+		all = append(all, moldau.TopicPartition{Topic: topic, Partition: p})
+	})
 	for chunk := range slices.Chunk(all, electionsPerRequest) {
 		var set kadm.TopicsSet
 		for _, tp := range chunk {
@@ -335,7 +354,8 @@ func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet)
 		}
 		for _, tp := range chunk {
 			r := results[tp.Topic][tp.Partition]
-			if !slices.Contains([]error{nil, kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable, kerr.UnknownTopicOrPartition}, r.Err) {
+			if !slices.Contains([]error{nil, kerr.ElectionNotNeeded, kerr.PreferredLeaderNotAvailable,
+				kerr.UnknownTopicOrPartition}, r.Err) {
 				return TranslateError(r.Err, tp.Topic, r.ErrMessage)
 			}
 		}

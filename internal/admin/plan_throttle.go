@@ -36,14 +36,18 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 	wanted := throttleLists(moves)
 	if len(wanted) > 0 && !a.rateIsSet {
 		rate := new(strconv.FormatInt(a.rate, 10))
-		err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{Name: followerRateKey, Value: rate})
+		err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{
+			Name:  followerRateKey,
+			Value: rate,
+		})
 		if err != nil {
 			return err
 		}
 		a.rateIsSet = true
 	}
 	changed := map[throttledReplicas][]string{} // topics that need the same change share a request
-	for _, topic := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sortedKeys(wanted), sortedKeys(a.throttled))))) {
+	for _, topic := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sortedKeys(wanted),
+		sortedKeys(a.throttled))))) {
 		if wanted[topic] != a.throttled[topic] {
 			changed[wanted[topic]] = append(changed[wanted[topic]], topic)
 		}
@@ -83,9 +87,15 @@ func throttleLists(moves []Move) map[string]throttledReplicas {
 
 // setThrottledReplicas sets the lists of topics, or deletes them if lists is the zero value.
 func (cl *Client) setThrottledReplicas(ctx context.Context, lists throttledReplicas, topics []string) error {
-	changes := []kadm.AlterConfig{{Name: leaderReplicasKey, Value: &lists.leaders}, {Name: followerReplicasKey, Value: &lists.followers}}
+	changes := []kadm.AlterConfig{
+		{Name: leaderReplicasKey, Value: &lists.leaders},
+		{Name: followerReplicasKey, Value: &lists.followers},
+	}
 	if lists == (throttledReplicas{}) {
-		changes = []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: leaderReplicasKey}, {Op: kadm.DeleteConfig, Name: followerReplicasKey}}
+		changes = []kadm.AlterConfig{
+			{Op: kadm.DeleteConfig, Name: leaderReplicasKey},
+			{Op: kadm.DeleteConfig, Name: followerReplicasKey},
+		}
 	}
 	return firstAlterError(cl.kadm.AlterTopicConfigs(ctx, changes, topics...))
 }
@@ -114,7 +124,10 @@ func (cl *Client) removeThrottles(ctx context.Context) error {
 	if err := cl.setThrottledReplicas(ctx, throttledReplicas{}, throttled); err != nil || permanent {
 		return err
 	}
-	return cl.alterLiveBrokers(ctx, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: leaderRateKey}, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: followerRateKey})
+	return cl.alterLiveBrokers(ctx, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: leaderRateKey}, kadm.AlterConfig{
+		Op:   kadm.DeleteConfig,
+		Name: followerRateKey,
+	})
 }
 
 func (cl *Client) alterLiveBrokers(ctx context.Context, changes ...kadm.AlterConfig) error {
@@ -130,7 +143,9 @@ func (cl *Client) cordon(ctx context.Context, brokers []int32) error {
 	if len(brokers) == 0 {
 		return nil // an empty list would set the default of the whole cluster
 	}
-	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{{Name: "cordoned.log.dirs", Value: new("*")}}, brokers...))
+	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, []kadm.AlterConfig{
+		{Name: "cordoned.log.dirs", Value: new("*")},
+	}, brokers...))
 }
 
 // firstAlterError returns the first error of a config change. A deleted topic is not an error.

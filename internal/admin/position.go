@@ -84,7 +84,8 @@ func parseTime(s string, now time.Time) (time.Time, error) {
 			return t, nil
 		}
 	}
-	return time.Time{}, fmt.Errorf("invalid time %q; expected 2026-01-01, 2026-01-01T15:04:05Z, Unix milliseconds, or a relative time such as -1h", s)
+	return time.Time{}, fmt.Errorf("invalid time %q; expected 2026-01-01, 2026-01-01T15:04:05Z, Unix milliseconds, "+
+		"or a relative time such as -1h", s)
 }
 
 // parseDuration parses a Go duration or a whole number of days or weeks, such as -7d or -2w.
@@ -104,7 +105,9 @@ func parseDuration(s string) (time.Duration, bool) {
 
 // ResolvePosition converts a position to an offset in each partition. Relative positions and times
 // are clamped to b. An absolute offset is returned unchanged.
-func (cl *Client) ResolvePosition(ctx context.Context, pos Position, partitions map[string][]int32, b OffsetBounds) (Offsets, error) {
+func (cl *Client) ResolvePosition(
+	ctx context.Context, pos Position, partitions map[string][]int32, b OffsetBounds,
+) (Offsets, error) {
 	var timed Offsets
 	if pos.Kind == PositionTime {
 		var err error

@@ -39,7 +39,9 @@ func TestParsePosition(t *testing.T) {
 			t.Errorf("%q: %v, %v, want %v", s, got, err, want)
 		}
 	}
-	for _, s := range []string{"", "-", "+", "--1", "+-1", "1.5", "@", "@yesterday", "@2026-13-01", "begin", "99999999999999999999", "0x10"} {
+	for _, s := range []string{
+		"", "-", "+", "--1", "+-1", "1.5", "@", "@yesterday", "@2026-13-01", "begin", "99999999999999999999", "0x10",
+	} {
 		if got, err := ParsePosition(s, now); err == nil {
 			t.Errorf("%q: %v, want an error", s, got)
 		}

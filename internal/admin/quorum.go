@@ -77,7 +77,9 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	wire.SetQuorumWait(req, timeout*2/3) // so that the broker's explanation arrives in time
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}
 	resp, err := req.RequestWith(limited, broker)
 	reason := ErrNoQuorum.Error()
 	if err == nil {
@@ -215,7 +217,10 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 		return TranslateError(err, "", "")
 	}
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
-		return &Error{Message: fmt.Sprintf("broker %d is running", broker), Hint: fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker)}
+		return &Error{
+			Message: fmt.Sprintf("broker %d is running", broker),
+			Hint:    fmt.Sprintf("run 'moldau cluster decommission %d', and then stop it", broker),
+		}
 	}
 	if !force {
 		if err := cmp.Or(checkUnused(broker, meta.Topics, q), cl.checkAllTopicsVisible(ctx)); err != nil {
@@ -274,5 +279,9 @@ func nodeError(operation string, node int32, code int16, message *string) error 
 	if message != nil && *message != "" {
 		reason = *message
 	}
-	return &Error{Message: fmt.Sprintf("cannot %s %d: %s (%s)", operation, node, reason, err.Message), Hint: "check the nodes with: moldau cluster health", Err: err}
+	return &Error{
+		Message: fmt.Sprintf("cannot %s %d: %s (%s)", operation, node, reason, err.Message),
+		Hint:    "check the nodes with: moldau cluster health",
+		Err:     err,
+	}
 }

@@ -131,7 +131,8 @@ func (cl *Client) replicaSizes(ctx context.Context, partitions kadm.TopicsSet) (
 			shard.Err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 		if shard.Err != nil {
-			firstErr = cmp.Or(firstErr, fmt.Errorf("cannot read the log sizes of broker %d: %w", shard.Meta.NodeID, TranslateError(shard.Err, "", "")))
+			firstErr = cmp.Or(firstErr, fmt.Errorf("cannot read the log sizes of broker %d: %w",
+				shard.Meta.NodeID, TranslateError(shard.Err, "", "")))
 			continue
 		}
 		sizes.add(shard.Meta.NodeID, resp.Dirs)

@@ -46,7 +46,10 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 			return next, fmt.Errorf("the batch at offset %d has a wrong checksum", batch.BaseOffset())
 		}
 		if filter.isVisible(batch) {
-			for r, err := range batch.Excerpts(&cl.codecs, record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax}) {
+			for r, err := range batch.Excerpts(&cl.codecs, record.Limits{
+				RecordBytes: RecordBytesMax,
+				Headers:     RecordHeadersMax,
+			}) {
 				err = cmp.Or(err, ctx.Err())
 				switch {
 				case err != nil:

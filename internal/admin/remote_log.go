@@ -65,7 +65,10 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 			if len(page.Logs) == 0 || !last.extend(page.Logs[0]) {
 				rereads++
 				if rereads > remoteLogRereadsMax {
-					return nil, &Error{Message: fmt.Sprintf("the remote log of %s-%d changes faster than it can be read; try again", last.Topic, last.Partition)}
+					return nil, &Error{
+						Message: fmt.Sprintf("the remote log of %s-%d changes faster than it can be read; try again",
+							last.Topic, last.Partition),
+					}
 				}
 				logs, describe.From.Segment = logs[:len(logs)-1], 0
 				continue
@@ -110,7 +113,9 @@ func (l *RemoteLogInfo) extend(d schema.RemoteLogDescription) bool {
 	return true
 }
 
-func (cl *Client) describeRemoteLogs(ctx context.Context, describe *schema.RemoteDescribe) (page schema.RemoteDescribeResponse, err error) {
+func (cl *Client) describeRemoteLogs(
+	ctx context.Context, describe *schema.RemoteDescribe,
+) (page schema.RemoteDescribeResponse, err error) {
 	req := kmsg.NewPtrDescribeTopicPartitionsRequest()
 	req.ResponsePartitionLimit = 1 // for a broker that does not know the tag
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(describe))
@@ -204,14 +209,24 @@ func (a AttachRequest) steps() []*schema.RemoteAttach {
 				room = attachPageLen
 			}
 			n := min(len(rest), room)
-			step.Pages = append(step.Pages, schema.RemoteLogChange{Partition: int32(i), Start: p.Start, Append: rest[:n], Epochs: p.Epochs})
+			step.Pages = append(step.Pages, schema.RemoteLogChange{
+				Partition: int32(i),
+				Start:     p.Start,
+				Append:    rest[:n],
+				Epochs:    p.Epochs,
+			})
 			if n > 0 {
 				end = rest[n-1].End
 			}
 			rest = rest[n:]
 			room = room - max(n, 1)
 		}
-		partitions = append(partitions, schema.RemoteAttachPartition{LeaderEpoch: p.LeaderEpoch, Version: p.Version, Segments: int32(len(p.Segments)), End: end})
+		partitions = append(partitions, schema.RemoteAttachPartition{
+			LeaderEpoch: p.LeaderEpoch,
+			Version:     p.Version,
+			Segments:    int32(len(p.Segments)),
+			End:         end,
+		})
 	}
 	step.Partitions = partitions
 	step.NextProducerID = a.NextProducerID
@@ -222,9 +237,16 @@ func (a AttachRequest) steps() []*schema.RemoteAttach {
 }
 
 func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.RemoteAttach) error {
-	topic := kmsg.CreateTopicsRequestTopic{Topic: a.Name, NumPartitions: int32(len(a.Partitions)), ReplicationFactor: a.ReplicationFactor}
+	topic := kmsg.CreateTopicsRequestTopic{
+		Topic:             a.Name,
+		NumPartitions:     int32(len(a.Partitions)),
+		ReplicationFactor: a.ReplicationFactor,
+	}
 	for _, key := range sortedKeys(a.Configs) {
-		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: key, Value: new(a.Configs[key])})
+		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{
+			Name:  key,
+			Value: new(a.Configs[key]),
+		})
 	}
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Topics = append(req.Topics, topic)

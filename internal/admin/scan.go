@@ -98,7 +98,8 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		best = mergeMatches(best, p.matches, s.Backward)
 		for _, dropped := range best[min(s.Limit, len(best)):] {
 			r := result.Remaining[dropped.partition]
-			result.Remaining[dropped.partition] = OffsetRange{min(r.Start, dropped.offset), max(r.End, dropped.offset+1)}
+			result.Remaining[dropped.partition] = OffsetRange{min(r.Start, dropped.offset),
+				max(r.End, dropped.offset+1)}
 		}
 		best = best[:min(s.Limit, len(best))]
 	}
@@ -212,13 +213,16 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 	p.fetchBytes = min(2*p.fetchBytes, fetchBytesMax)
 	noData := retryFor(ctx, time.Until(p.deadline), func() error {
 		var next int64
-		next, err = p.client.visitRecords(ctx, q, func(record Record) bool { return int64(record.Offset) < r.End && visit(record) })
+		next, err = p.client.visitRecords(ctx, q, func(record Record) bool {
+			return int64(record.Offset) < r.End && visit(record)
+		})
 		r.Start = min(next, r.End)
 		if err != nil || next > q.offset {
 			return nil
 		}
 		p.metadata, q.metadata = nil, nil
-		return fmt.Errorf("the leader returned no data at offset %d; it may be changing, or a quota may be exceeded", q.offset)
+		return fmt.Errorf("the leader returned no data at offset %d; it may be changing, or a quota may be exceeded",
+			q.offset)
 	})
 	return cmp.Or(err, noData)
 }

@@ -41,7 +41,8 @@ func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([
 	}
 	changes := []OffsetChange{}
 	for _, at := range after.ToSortedList(group) {
-		changes = append(changes, OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
+		changes = append(changes,
+			OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
 	}
 	if o.DryRun {
 		return changes, cl.checkNoMembers(ctx, group)
@@ -96,7 +97,8 @@ func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before 
 	if err != nil {
 		return nil, err
 	}
-	return after, b.CheckInRange(after, "specify an offset that is valid in all partitions, or set offsets per partition with --file")
+	return after, b.CheckInRange(after,
+		"specify an offset that is valid in all partitions, or set offsets per partition with --file")
 }
 
 // validateSeekOffsets checks offsets from source against the cluster and returns a copy in which
@@ -111,7 +113,10 @@ func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source
 		partitions[topic] = sortedKeys(saved[topic])
 		for _, p := range partitions[topic] {
 			if _, ok := details[topic].Partitions[p]; !ok {
-				return nil, &Error{Message: fmt.Sprintf("%s: topic %s has no partition %d", source, topic, p), Hint: "moldau topic describe " + topic}
+				return nil, &Error{
+					Message: fmt.Sprintf("%s: topic %s has no partition %d", source, topic, p),
+					Hint:    "moldau topic describe " + topic,
+				}
 			}
 		}
 	}
@@ -147,7 +152,11 @@ func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offse
 		}
 	}
 	if len(found) == 0 {
-		return nil, &Error{Message: fmt.Sprintf("group %s has committed no offsets", name), Hint: "list groups with: moldau group list", Err: errNoOffsets}
+		return nil, &Error{
+			Message: fmt.Sprintf("group %s has committed no offsets", name),
+			Hint:    "list groups with: moldau group list",
+			Err:     errNoOffsets,
+		}
 	}
 	return found, nil
 }

@@ -59,7 +59,10 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 		a.Group = GroupDescription{Name: name, State: "Dead"}
 	}
 	if p := a.Group.Protocol; p != "" && p != protocolMoldau && p != protocolKafka {
-		return nil, &Error{Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p), Hint: "moldau group describe " + name}
+		return nil, &Error{
+			Message: fmt.Sprintf("%s is a plain consumer group (assignor %s), not a streams application", name, p),
+			Hint:    "moldau group describe " + name,
+		}
 	}
 	if err := cl.measureUncommittedLag(ctx, a, now); err != nil {
 		return nil, err

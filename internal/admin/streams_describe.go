@@ -7,9 +7,10 @@ import (
 
 // ApplicationDescription holds the members, tasks and internal topics of an application.
 type ApplicationDescription struct {
-	Name       string          `json:"name"`
-	State      string          `json:"state"`
-	Library    string          `json:"library,omitempty"` // "moldau" or "kafka"; empty if the application is not running
+	Name  string `json:"name"`
+	State string `json:"state"`
+	// "moldau" or "kafka"; empty if the application is not running
+	Library    string          `json:"library,omitempty"`
 	Members    []StreamsMember `json:"members"`
 	Inputs     []string        `json:"inputs"`
 	Topics     []InternalTopic `json:"internalTopics"`

@@ -46,7 +46,8 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 		Ignored:       a.ignoredPartitions(),
 	}
 	for _, p := range a.Group.Partitions {
-		lag.Partitions = append(lag.Partitions, SourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.Group.Name, p.Topic), p})
+		lag.Partitions = append(lag.Partitions,
+			SourcePartition{a.taskID(p.Topic, p.Partition), topicKind(a.Group.Name, p.Topic), p})
 		if p.LagSeconds != nil {
 			lag.LagSeconds = max(lag.LagSeconds, *p.LagSeconds)
 		}
@@ -65,7 +66,13 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 	for _, topic := range sortedKeys(partitions) {
 		sizes := cl.logSizes(ctx, a.topics[topic])[topic]
 		for _, p := range partitions[topic] {
-			c := ChangelogPartition{Task: a.taskID(topic, p), Topic: topic, Partition: p, Start: b.Start.Lookup(topic, p), End: b.End.Lookup(topic, p)}
+			c := ChangelogPartition{
+				Task:      a.taskID(topic, p),
+				Topic:     topic,
+				Partition: p,
+				Start:     b.Start.Lookup(topic, p),
+				End:       b.End.Lookup(topic, p),
+			}
 			if size, ok := sizes[p]; ok {
 				c.Bytes = &size
 			}

@@ -17,11 +17,16 @@ func TestSelectApplications(t *testing.T) {
 		{Name: "kip848", State: "Stable", Type: "consumer"},
 		{Name: "plain", State: "Stable", Type: "classic"},
 	}
-	described := kadm.DescribedGroups{"app-two": {Protocol: protocolMoldau}, "java": {Protocol: protocolKafka}, "plain": {Protocol: "range"}}
+	described := kadm.DescribedGroups{
+		"app-two": {Protocol: protocolMoldau},
+		"java":    {Protocol: protocolKafka},
+		"plain":   {Protocol: "range"},
+	}
 	topics := []string{"app-counts-changelog", "app-by-word-repartition", "app-two-counts-changelog", "billing-events",
 		"plain-a-changelog", "kip848-a-changelog", "deleted-a-changelog"}
 	want := []ApplicationSummary{
-		{"app", "Empty", "", 2}, {"app-two", "Stable", "moldau", 1}, {"java", "Stable", "kafka", 0}, {"kip1071", "Stable", "kafka", 0},
+		{"app", "Empty", "", 2}, {"app-two", "Stable", "moldau", 1}, {"java", "Stable", "kafka", 0},
+		{"kip1071", "Stable", "kafka", 0},
 	}
 	if got := selectApplications(groups, described, topics); !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)

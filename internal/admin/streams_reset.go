@@ -63,7 +63,8 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 			return result, err
 		}
 		for _, at := range after.ToSortedList(name) {
-			result.Offsets = append(result.Offsets, OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
+			result.Offsets = append(result.Offsets,
+				OffsetChange{at.Topic, at.Partition, before.Lookup(at.Topic, at.Partition), at.Offset})
 		}
 		if !o.DryRun {
 			if err := cl.commitOffsets(ctx, name, after); err != nil {
@@ -124,8 +125,9 @@ func (cl *Client) removeMembers(ctx context.Context, g GroupDescription) error {
 		}
 		if n := len(current.Members); n > 0 {
 			return &Error{
-				Message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running", plural(int64(n), "member"), g.Name),
-				Hint:    "stop all instances first",
+				Message: fmt.Sprintf("cannot reset: %s of application %s rejoined, so it is still running",
+					plural(int64(n), "member"), g.Name),
+				Hint: "stop all instances first",
 			}
 		}
 		select {

@@ -42,7 +42,9 @@ func (s StoreInfo) String() string {
 
 // addSourceTopic adds a source topic to a sub-topology, creating the sub-topology if needed.
 func (t *Topology) addSourceTopic(id int, topic string) {
-	at, known := slices.BinarySearchFunc(t.Subtopologies, id, func(s Subtopology, id int) int { return cmp.Compare(s.ID, id) })
+	at, known := slices.BinarySearchFunc(t.Subtopologies, id, func(s Subtopology, id int) int {
+		return cmp.Compare(s.ID, id)
+	})
 	if !known {
 		t.Subtopologies = slices.Insert(t.Subtopologies, at, Subtopology{ID: id})
 	}

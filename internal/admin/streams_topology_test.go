@@ -13,7 +13,8 @@ import (
 // count with two partitions.
 func TestDecodeKafkaStreamsAssignment(t *testing.T) {
 	assigned, err := hex.DecodeString("0000000b0000000b00000004" + // versions, tasks
-		"000000010000000000000000" + "000000000000000000000000" + "000000010000000100000000" + "000000000000000100000000" +
+		"000000010000000000000000" + "000000000000000000000000" + "000000010000000100000000" +
+		"000000000000000100000000" +
 		"0000000000000000000000007fffffffffffffff")
 	if err != nil {
 		t.Fatal(err)
@@ -26,7 +27,12 @@ func TestDecodeKafkaStreamsAssignment(t *testing.T) {
 	if want := map[string]int{"lines": 0, "app-counts-repartition": 1}; !maps.Equal(a.tasks, want) {
 		t.Errorf("the tasks are %v, want %v", a.tasks, want)
 	}
-	want := Topology{Subtopologies: []Subtopology{{ID: 0, Reads: []string{"lines"}}, {ID: 1, Reads: []string{"app-counts-repartition"}}}}
+	want := Topology{
+		Subtopologies: []Subtopology{
+			{ID: 0, Reads: []string{"lines"}},
+			{ID: 1, Reads: []string{"app-counts-repartition"}},
+		},
+	}
 	if !reflect.DeepEqual(a.Topology, want) {
 		t.Errorf("the topology is %+v, want %+v", a.Topology, want)
 	}

@@ -108,7 +108,8 @@ func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, err
 	if len(brokers) == 0 {
 		return RemoteStorage{}, &Error{Message: "the cluster has no active broker", Hint: "moldau cluster health"}
 	}
-	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(brokers[0].NodeID)), nil, false)
+	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
+		strconv.Itoa(int(brokers[0].NodeID)), nil, false)
 	values := map[string]string{}
 	for _, e := range entries {
 		if e.Value != nil {

@@ -188,7 +188,8 @@ func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
 				return &Error{
 					Message: fmt.Sprintf("this operation must see all topics, but you may not describe %q", *t.Topic),
 					Err:     kerr.TopicAuthorizationFailed,
-					Hint:    "an administrator can remove the ACLs that deny it, and run: moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
+					Hint: "an administrator can remove the ACLs that deny it, and run: " +
+						"moldau acl add --principal NAME --operation describe,describe-configs --topic '*'",
 				}
 			}
 		}
@@ -209,8 +210,9 @@ func (cl *Client) SelectPartitions(ctx context.Context, topics []string, selecte
 		for _, p := range selected {
 			if int(p) >= n {
 				return nil, &Error{
-					Message: fmt.Sprintf("partition %d does not exist: %s has %s", p, topic, plural(int64(n), "partition")),
-					Hint:    "moldau topic describe " + topic,
+					Message: fmt.Sprintf("partition %d does not exist: %s has %s",
+						p, topic, plural(int64(n), "partition")),
+					Hint: "moldau topic describe " + topic,
 				}
 			}
 		}

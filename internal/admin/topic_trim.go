@@ -23,7 +23,9 @@ type TrimmedPartition struct {
 
 // PlanTrim returns the new start offset of the selected partitions, or of all if selected is nil.
 // It deletes nothing, and fails if before is beyond the end of any of these partitions.
-func (cl *Client) PlanTrim(ctx context.Context, topic string, selected []int32, before Position) ([]TrimmedPartition, error) {
+func (cl *Client) PlanTrim(
+	ctx context.Context, topic string, selected []int32, before Position,
+) ([]TrimmedPartition, error) {
 	if ident.IsInternalTopic(topic) {
 		return nil, fmt.Errorf("cannot trim %s: it holds the state of groups or transactions", topic)
 	}
@@ -82,7 +84,8 @@ func (cl *Client) DeleteRecords(ctx context.Context, plan []TrimmedPartition) ([
 	for _, t := range plan {
 		switch r, ok := responses.Lookup(t.Topic, t.Partition); {
 		case !ok:
-			errs = append(errs, fmt.Errorf("no response for partition %d of %s: its records may or may not be deleted", t.Partition, t.Topic))
+			errs = append(errs, fmt.Errorf("no response for partition %d of %s: its records may or may not be deleted",
+				t.Partition, t.Topic))
 		case errors.Is(r.Err, kerr.PolicyViolation):
 			return trimmed, errors.Join(append(errs, compactedTopicError(t.Topic))...) // the same for all partitions
 		case r.Err != nil:

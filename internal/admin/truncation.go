@@ -15,5 +15,6 @@ import (
 // findings/franz-go-reports-data-loss-after-a-marker.sh.
 func IsHarmlessRewind(err error, next int64) bool {
 	var loss *kgo.ErrDataLoss
-	return errors.As(err, &loss) && loss.ResetToEpoch == loss.ConsumedToEpoch && next <= loss.ResetTo && loss.ResetTo < loss.ConsumedTo
+	return errors.As(err, &loss) && loss.ResetToEpoch == loss.ConsumedToEpoch && next <= loss.ResetTo &&
+		loss.ResetTo < loss.ConsumedTo
 }

@@ -84,15 +84,19 @@ func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration
 	}
 	d := described[0]
 	if d.State != "Ongoing" {
-		return AbortedTxn{}, &Error{Message: fmt.Sprintf("%s has no open transaction (state %s)", id, d.State), Hint: "list open transactions with: moldau txn list --state Ongoing"}
+		return AbortedTxn{}, &Error{
+			Message: fmt.Sprintf("%s has no open transaction (state %s)", id, d.State),
+			Hint:    "list open transactions with: moldau txn list --state Ongoing",
+		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if err := cl.fenceProducer(ctx, d); err != nil {
 		return AbortedTxn{}, &Error{
-			Message: fmt.Sprintf("could not confirm that the transaction of %s was aborted: %v", id, TranslateError(err, "", "")),
-			Hint:    "check its state with: moldau txn describe " + id,
-			Err:     err,
+			Message: fmt.Sprintf("could not confirm that the transaction of %s was aborted: %v",
+				id, TranslateError(err, "", "")),
+			Hint: "check its state with: moldau txn describe " + id,
+			Err:  err,
 		}
 	}
 	return AbortedTxn{id, d.Producer, d.Epoch, d.Partitions}, nil

@@ -37,7 +37,8 @@ func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]Op
 		}
 		for _, d := range p.ActiveProducers.Sorted() {
 			if d.CurrentTxnStartOffset >= 0 {
-				open = append(open, OpenTxn{d.Topic, d.Partition, d.ProducerID, d.ProducerEpoch, d.CoordinatorEpoch, d.CurrentTxnStartOffset,
+				open = append(open, OpenTxn{d.Topic, d.Partition, d.ProducerID, d.ProducerEpoch,
+					d.CoordinatorEpoch, d.CurrentTxnStartOffset,
 					time.UnixMilli(d.LastTimestamp)})
 			}
 		}
@@ -90,8 +91,9 @@ func partitionsWithLeader(topics kadm.TopicDetails) (led kadm.TopicsSet, skipped
 		return led, nil
 	}
 	return led, &Error{
-		Message: fmt.Sprintf("could not search %s without a leader, such as %s", plural(int64(len(offline)), "partition"), slices.Min(offline)),
-		Hint:    "show the cause with: moldau cluster health",
+		Message: fmt.Sprintf("could not search %s without a leader, such as %s",
+			plural(int64(len(offline)), "partition"), slices.Min(offline)),
+		Hint: "show the cause with: moldau cluster health",
 	}
 }
 
@@ -119,13 +121,18 @@ var ErrAmbiguousTxn = errors.New("several transactions are open")
 // AbortInPartition writes an abort marker for the only open transaction in a partition or, if
 // producer is not negative, for that producer's. Unless force is set, the transaction must be
 // hanging.
-func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition int32, producer int64, force bool) (OpenTxn, error) {
+func (cl *Client) AbortInPartition(
+	ctx context.Context, topic string, partition int32, producer int64, force bool,
+) (OpenTxn, error) {
 	details, err := cl.TopicDetails(ctx, topic)
 	if err != nil {
 		return OpenTxn{}, err
 	}
 	if _, ok := details[topic].Partitions[partition]; !ok {
-		return OpenTxn{}, &Error{Message: fmt.Sprintf("topic %s has no partition %d", topic, partition), Hint: "moldau topic describe " + topic}
+		return OpenTxn{}, &Error{
+			Message: fmt.Sprintf("topic %s has no partition %d", topic, partition),
+			Hint:    "moldau topic describe " + topic,
+		}
 	}
 	set := kadm.TopicsSet{}
 	set.Add(topic, partition)
@@ -136,11 +143,16 @@ func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition 
 	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return producer >= 0 && o.Producer != producer })
 	switch {
 	case len(open) == 0:
-		return OpenTxn{}, &Error{Message: fmt.Sprintf("no matching transaction is open in %s/%d", topic, partition), Hint: "list hanging transactions with: moldau txn find-hanging"}
+		return OpenTxn{}, &Error{
+			Message: fmt.Sprintf("no matching transaction is open in %s/%d", topic, partition),
+			Hint:    "list hanging transactions with: moldau txn find-hanging",
+		}
 	case len(open) > 1:
 		return OpenTxn{}, &Error{
-			Message: fmt.Sprintf("%d transactions are open in %s/%d: select one with --producer (the first belongs to producer %d)", len(open), topic, partition, open[0].Producer),
-			Err:     ErrAmbiguousTxn,
+			Message: fmt.Sprintf("%d transactions are open in %s/%d: "+
+				"select one with --producer (the first belongs to producer %d)",
+				len(open), topic, partition, open[0].Producer),
+			Err: ErrAmbiguousTxn,
 		}
 	}
 	o := open[0]
@@ -159,7 +171,9 @@ func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition 
 		return OpenTxn{}, TranslateError(err, topic, "")
 	}
 	errs := []error{}
-	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) { errs = append(errs, TranslateError(p.Err, topic, "")) })
+	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) {
+		errs = append(errs, TranslateError(p.Err, topic, ""))
+	})
 	return o, errors.Join(errs...)
 }
 
@@ -167,13 +181,19 @@ func (cl *Client) AbortInPartition(ctx context.Context, topic string, partition 
 func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
 	known, err := cl.describeProducerTxns(ctx, o)
 	if err != nil {
-		return &Error{Message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err), Hint: "retry, or skip this check with --force, which may break atomicity", Err: err}
+		return &Error{
+			Message: fmt.Sprintf("cannot determine whether the transaction is hanging: %v", err),
+			Hint:    "retry, or skip this check with --force, which may break atomicity",
+			Err:     err,
+		}
 	}
-	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d is not hanging", o.Producer, o.Topic, o.Partition)
+	notHanging := fmt.Sprintf("the transaction of producer %d in %s/%d is not hanging",
+		o.Producer, o.Topic, o.Partition)
 	if i := slices.IndexFunc(known, o.isPartOf); i >= 0 {
 		d := known[i]
 		return &Error{
-			Message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition", notHanging, d.ID, d.State),
+			Message: fmt.Sprintf("%s: its coordinator tracks it as %s (%s) and could commit it without this partition",
+				notHanging, d.ID, d.State),
 			Hint: fmt.Sprintf("abort the whole transaction with 'moldau txn abort %s', or wait for its timeout of %s; "+
 				"--force breaks atomicity", d.ID, saturate.Seconds(d.TimeoutSeconds).Round(time.Millisecond)),
 		}
@@ -185,7 +205,10 @@ func (cl *Client) checkHanging(ctx context.Context, o OpenTxn) error {
 	//  4. The producer begins its next transaction, which the marker would partially abort.
 	open, err := cl.listOpenTxns(ctx, kadm.TopicsSet{o.Topic: {o.Partition: {}}})
 	if err == nil && !slices.ContainsFunc(open, func(still OpenTxn) bool { return still.Start == o.Start }) {
-		return &Error{Message: notHanging + ": it has just completed", Hint: "list hanging transactions with: moldau txn find-hanging"}
+		return &Error{
+			Message: notHanging + ": it has just completed",
+			Hint:    "list hanging transactions with: moldau txn find-hanging",
+		}
 	}
 	return err
 }

@@ -22,7 +22,10 @@ type Credential struct {
 	Iterations int32  `json:"iterations"`
 }
 
-var scramMechanisms = map[string]kadm.ScramMechanism{"SCRAM-SHA-256": kadm.ScramSha256, "SCRAM-SHA-512": kadm.ScramSha512}
+var scramMechanisms = map[string]kadm.ScramMechanism{
+	"SCRAM-SHA-256": kadm.ScramSha256,
+	"SCRAM-SHA-512": kadm.ScramSha512,
+}
 
 // ErrUnknownUser is wrapped by the error for a user that has no SCRAM credentials.
 var ErrUnknownUser = errors.New("unknown user")
@@ -50,7 +53,11 @@ func (cl *Client) DescribeUser(ctx context.Context, name string) (User, error) {
 	case err != nil:
 		return User{}, TranslateError(err, "", "")
 	case errors.Is(d.Err, kerr.ResourceNotFound):
-		return User{}, &Error{Message: fmt.Sprintf("user %s does not exist", name), Hint: "list users with: moldau user list", Err: ErrUnknownUser}
+		return User{}, &Error{
+			Message: fmt.Sprintf("user %s does not exist", name),
+			Hint:    "list users with: moldau user list",
+			Err:     ErrUnknownUser,
+		}
 	default:
 		return newUser(d), TranslateError(d.Err, "", d.ErrMessage)
 	}
@@ -71,7 +78,12 @@ func newUser(d kadm.DescribedUserSCRAM) User {
 // The call can then be repeated.
 func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []Credential, password string) error {
 	for _, c := range after {
-		upsert := kadm.UpsertSCRAM{User: before.Name, Mechanism: scramMechanisms[c.Mechanism], Iterations: c.Iterations, Password: password}
+		upsert := kadm.UpsertSCRAM{
+			User:       before.Name,
+			Mechanism:  scramMechanisms[c.Mechanism],
+			Iterations: c.Iterations,
+			Password:   password,
+		}
 		if err := cl.alterUser(ctx, before.Name, nil, []kadm.UpsertSCRAM{upsert}); err != nil {
 			return fmt.Errorf("set the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
@@ -80,7 +92,9 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 		if slices.ContainsFunc(after, func(kept Credential) bool { return kept.Mechanism == c.Mechanism }) {
 			continue
 		}
-		err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]}}, nil)
+		err := cl.alterUser(ctx, before.Name, []kadm.DeleteSCRAM{
+			{User: before.Name, Mechanism: scramMechanisms[c.Mechanism]},
+		}, nil)
 		if err != nil {
 			return fmt.Errorf("delete the %s credential of user %s: %w", c.Mechanism, before.Name, err)
 		}
@@ -91,7 +105,9 @@ func (cl *Client) ReplaceCredentials(ctx context.Context, before User, after []C
 	return nil
 }
 
-func (cl *Client) alterUser(ctx context.Context, name string, deletions []kadm.DeleteSCRAM, upserts []kadm.UpsertSCRAM) error {
+func (cl *Client) alterUser(
+	ctx context.Context, name string, deletions []kadm.DeleteSCRAM, upserts []kadm.UpsertSCRAM,
+) error {
 	altered, err := cl.kadm.AlterUserSCRAMs(ctx, deletions, upserts)
 	if err != nil {
 		return TranslateError(err, "", "")

@@ -124,10 +124,15 @@ does not select the wildcard and prefix ACLs that apply to it.`,
 			if err != nil {
 				return err
 			}
-			acls = slices.DeleteFunc(acls, func(a access.ACL) bool { return a.Permission != f.permission() || !s.selects(a, access.Literal) })
+			acls = slices.DeleteFunc(acls, func(a access.ACL) bool {
+				return a.Permission != f.permission() || !s.selects(a, access.Literal)
+			})
 			switch {
 			case len(acls) == 0:
-				return &admin.Error{Message: "no " + f.permission().String() + " ACL has these values", Hint: "list the ACLs with: moldau acl list"}
+				return &admin.Error{
+					Message: "no " + f.permission().String() + " ACL has these values",
+					Hint:    "list the ACLs with: moldau acl list",
+				}
 			case dryRun:
 				return c.printACLs(acls, "would remove "+plural(int64(len(acls)), "ACL")+"; nothing was changed")
 			}
@@ -190,13 +195,15 @@ func writeExplanation(w io.Writer, e admin.Explanation) {
 	if e.Host != "" {
 		from = " from " + e.Host
 	}
-	fmt.Fprintf(w, "%s: %s %s on %s %s%s\n  rule: %s\n", verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
+	fmt.Fprintf(w, "%s: %s %s on %s %s%s\n  rule: %s\n",
+		verdict, e.Principal, e.Operation, e.ResourceType, e.Name, from, e.Rule)
 	if m := e.Missing; m != nil {
 		resource := "--" + m.ResourceType + " " + shellWord(m.Name)
 		if m.ResourceType == access.Cluster.String() {
 			resource = "--cluster"
 		}
-		fmt.Fprintf(w, "  missing: moldau acl add --principal %s --operation %s %s\n", shellWord(m.Principal), strings.ToLower(m.Operation), resource)
+		fmt.Fprintf(w, "  missing: moldau acl add --principal %s --operation %s %s\n",
+			shellWord(m.Principal), strings.ToLower(m.Operation), resource)
 	}
 	for _, note := range e.Notes {
 		fmt.Fprintln(w, "  note:", note)

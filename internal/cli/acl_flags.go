@@ -23,7 +23,8 @@ var namedResources = [...]access.Resource{access.Topic, access.Group, access.Tra
 
 func (f *aclFlags) register(cmd *cobra.Command, hostUsage string) {
 	flags := cmd.Flags()
-	flags.StringArrayVar(&f.principals, "principal", nil, "principal such as User:alice or alice, or * for everybody; repeatable")
+	flags.StringArrayVar(&f.principals, "principal", nil,
+		"principal such as User:alice or alice, or * for everybody; repeatable")
 	flags.StringArrayVar(&f.hosts, "host", nil, hostUsage)
 	flags.StringSliceVar(&f.operations, "operation", nil, "operations: read, write, create, delete, alter, describe, "+
 		"describe-configs, alter-configs, cluster-action, idempotent-write or all")
@@ -35,7 +36,8 @@ func (f *aclFlags) register(cmd *cobra.Command, hostUsage string) {
 
 func (f *aclFlags) registerPrefixes(cmd *cobra.Command) {
 	for i, r := range namedResources {
-		cmd.Flags().StringArrayVar(&f.prefixes[i], r.String()+"-prefix", nil, "prefix of "+r.String()+" names; repeatable")
+		cmd.Flags().StringArrayVar(&f.prefixes[i], r.String()+"-prefix", nil,
+			"prefix of "+r.String()+" names; repeatable")
 	}
 }
 
@@ -81,7 +83,11 @@ func (f *aclFlags) parse() (s aclSelection, err error) {
 		}
 	}
 	if f.cluster {
-		s.resources = append(s.resources, access.ACL{Resource: access.Cluster, Pattern: access.Literal, Name: access.ClusterName})
+		s.resources = append(s.resources, access.ACL{
+			Resource: access.Cluster,
+			Pattern:  access.Literal,
+			Name:     access.ClusterName,
+		})
 	}
 	return s, nil
 }
@@ -101,8 +107,10 @@ func (s aclSelection) selects(a access.ACL, names access.Pattern) bool {
 			Permission: access.AnyPermission,
 		}.Matches(a)
 	}
-	return (s.principals == nil || slices.Contains(s.principals, a.Principal)) && (s.hosts == nil || slices.Contains(s.hosts, a.Host)) &&
-		(s.operations == nil || slices.Contains(s.operations, a.Operation)) && (s.resources == nil || slices.ContainsFunc(s.resources, matchesResource))
+	return (s.principals == nil || slices.Contains(s.principals, a.Principal)) &&
+		(s.hosts == nil || slices.Contains(s.hosts, a.Host)) &&
+		(s.operations == nil || slices.Contains(s.operations, a.Operation)) &&
+		(s.resources == nil || slices.ContainsFunc(s.resources, matchesResource))
 }
 
 // expand returns an ACL without a permission for each combination of the selected values in which
@@ -113,7 +121,8 @@ func (s aclSelection) expand(defaultHost string) (acls []access.ACL, err error) 
 	}
 	for _, p := range s.principals {
 		if kind, name, _ := strings.Cut(p, ":"); kind != "User" && strings.EqualFold(kind, "User") {
-			return nil, usagef("--principal %s matches no client, because principals are case-sensitive; write User:%s", p, name)
+			return nil, usagef("--principal %s matches no client, because principals are case-sensitive; write User:%s",
+				p, name)
 		}
 	}
 	if s.hosts == nil {
@@ -122,10 +131,13 @@ func (s aclSelection) expand(defaultHost string) (acls []access.ACL, err error) 
 	for _, a := range s.resources {
 		ops := a.Resource.Operations()
 		if s.operations != nil {
-			ops = slices.DeleteFunc(slices.Clone(s.operations), func(op access.Operation) bool { return op != access.All && !slices.Contains(ops, op) })
+			ops = slices.DeleteFunc(slices.Clone(s.operations), func(op access.Operation) bool {
+				return op != access.All && !slices.Contains(ops, op)
+			})
 		}
 		if len(ops) == 0 {
-			return nil, usagef("none of the operations applies to %s; it has %v", a.Resources(), a.Resource.Operations())
+			return nil, usagef("none of the operations applies to %s; it has %v",
+				a.Resources(), a.Resource.Operations())
 		}
 		for _, a.Principal = range s.principals {
 			for _, a.Host = range s.hosts {
@@ -163,7 +175,8 @@ func (f *aclFlags) combinations() ([]access.ACL, error) {
 		case a.Host != access.Wildcard && !access.ParseHost(a.Host).IsValid():
 			return nil, usagef("--host %s is not an IP address or a CIDR range; host names are not resolved", a.Host)
 		case strings.HasSuffix(a.Name, "*") && (a.Name != access.Wildcard || a.Pattern == access.Prefixed):
-			return nil, usagef("%s would match only a literal *; use --%s-prefix without the *, or --%[2]s '*' for all", a.Resources(), a.Resource)
+			return nil, usagef("%s would match only a literal *; use --%s-prefix without the *, or --%[2]s '*' for all",
+				a.Resources(), a.Resource)
 		}
 	}
 	return acls, nil
@@ -183,7 +196,13 @@ func (f *aclFlags) actions() (actions []access.Action, err error) {
 		if a.Host != "" && (strings.Contains(a.Host, "/") || !access.ParseHost(a.Host).IsValid()) {
 			return nil, usagef("--host %s is not an IP address", a.Host)
 		}
-		actions = append(actions, access.Action{Principal: a.Principal, Host: a.Host, Operation: a.Operation, Resource: a.Resource, Name: a.Name})
+		actions = append(actions, access.Action{
+			Principal: a.Principal,
+			Host:      a.Host,
+			Operation: a.Operation,
+			Resource:  a.Resource,
+			Name:      a.Name,
+		})
 	}
 	return actions, nil
 }

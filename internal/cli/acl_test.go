@@ -140,7 +140,8 @@ func TestImportCarriesUsersACLsAndQuotas(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "moldau")
 	newShell(t).mustRun("", "import", copyKafkaLogDir(t), "--to", to)
 	s := aclShell(t, to, "User:ANONYMOUS")
-	s.expect("acl explain --principal alice --operation read --topic orders", exitOK, `rule: ALLOW User:alice READ on topic "orders"`)
+	s.expect("acl explain --principal alice --operation read --topic orders", exitOK,
+		`rule: ALLOW User:alice READ on topic "orders"`)
 	s.expect("user list", exitOK, "SCRAM-SHA-256")
 	s.expect("quota list --user alice", exitOK, "producer_byte_rate")
 }

@@ -28,7 +28,8 @@ func newBackup(c *cli) *cobra.Command {
   moldau backup verify /mnt/backups
   moldau backup restore /mnt/backups --to /var/lib/moldau
   moldau backup create s3://my-bucket/backups`,
-		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)), withoutClientFlags(newBackupRestore(c)))
+		newBackupCreate(c), withoutClientFlags(newBackupList(c)), withoutClientFlags(newBackupVerify(c)),
+		withoutClientFlags(newBackupRestore(c)))
 }
 
 // withRepository makes cmd open the repository in its first argument and call run. It adds the
@@ -43,7 +44,8 @@ type repositoryCommand func(cmd *cobra.Command, repo backup.Repository, args []s
 func withRepositoryOptions(cmd *cobra.Command, o *backup.RepositoryOptions, run repositoryCommand) *cobra.Command {
 	o.TempDir = os.TempDir()
 	registerConnectionFlags(cmd, &o.Options)
-	cmd.Flags().StringVar(&o.Endpoint, "endpoint", "", "URL of the S3 server for an s3:// repository (default: $AWS_ENDPOINT_URL or Amazon S3)")
+	cmd.Flags().StringVar(&o.Endpoint, "endpoint", "",
+		"URL of the S3 server for an s3:// repository (default: $AWS_ENDPOINT_URL or Amazon S3)")
 	cmd.Flags().StringVar(&o.Region, "region", "", "region of the bucket (default: $AWS_REGION)")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		repo, err := backup.OpenRepository(env.Real(), args[0], *o)
@@ -105,12 +107,16 @@ larger cluster, the command lists the partitions that it lacks or had out of syn
 		Args: argsBetween(1, 1),
 	}
 	cmd.Flags().StringSliceVar(&from, "from", nil, "a stopped broker's log.dirs, plus metadata.log.dir if it differs")
-	cmd.Flags().DurationVar(&wait, "wait", time.Minute, "how long to wait for partitions without a leader before reporting them as missing")
+	cmd.Flags().DurationVar(&wait, "wait", time.Minute,
+		"how long to wait for partitions without a leader before reporting them as missing")
 	cmd.Flags().Float64Var(&limit, "limit", 0, "maximum copy rate in MiB/s; 0 for no limit")
 	var options backup.RepositoryOptions
-	cmd.Flags().StringVar(&options.Encryption, "encryption", "", "server-side encryption: AES256, aws:kms or aws:kms:dsse")
-	cmd.Flags().StringVar(&options.KMSKey, "kms-key-id", "", "ID, ARN or alias of the KMS key that encrypts the objects")
-	cmd.Flags().StringVar(&options.StorageClass, "storage-class", "", "storage class of the objects, such as STANDARD_IA")
+	cmd.Flags().StringVar(&options.Encryption, "encryption", "",
+		"server-side encryption: AES256, aws:kms or aws:kms:dsse")
+	cmd.Flags().StringVar(&options.KMSKey, "kms-key-id", "",
+		"ID, ARN or alias of the KMS key that encrypts the objects")
+	cmd.Flags().StringVar(&options.StorageClass, "storage-class", "",
+		"storage class of the objects, such as STANDARD_IA")
 	return withRepositoryOptions(cmd, &options, func(cmd *cobra.Command, repo backup.Repository, args []string) error {
 		if limit < 0 {
 			return usagef("--limit must be at least 0")
@@ -154,7 +160,8 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	}
 	o.Progress = func(done, total int, bytes int64) {
 		status.show(func() string {
-			return fmt.Sprintf("%d of %s, %s copied", done, plural(int64(total), "partition"), formatBytes(float64(bytes)))
+			return fmt.Sprintf("%d of %s, %s copied",
+				done, plural(int64(total), "partition"), formatBytes(float64(bytes)))
 		})
 	}
 	created, err := backup.Create(cmd.Context(), o)
@@ -176,8 +183,10 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 		StoppedMember: created.StoppedMember,
 	}
 	err = c.print(out, func(w io.Writer) {
-		fmt.Fprintf(w, "backup %s of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n", out.ID, out.ClusterID,
-			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)), formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
+		fmt.Fprintf(w, "backup %s of cluster %s: %s, %s; %s copied, %s shared with the previous backup\n",
+			out.ID, out.ClusterID,
+			plural(int64(out.Partitions), "partition"), formatBytes(float64(out.Bytes)),
+			formatBytes(float64(out.Copied)), formatBytes(float64(out.Shared)))
 		if out.StoppedMember != nil {
 			writeStoppedMember(w, out.StoppedMember)
 		}
@@ -187,10 +196,12 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	}
 	remedy := "stop the broker, run 'moldau log repair' on these partitions and create a new backup"
 	if len(created.Brokers) > 1 {
-		remedy = "the brokers now replace these replicas with intact ones, so create a new backup when 'moldau cluster health' passes; " +
+		remedy = "the brokers now replace these replicas with intact ones, " +
+			"so create a new backup when 'moldau cluster health' passes; " +
 			"use 'moldau log repair' only for a partition without another replica"
 	}
-	return errors.Join(err, corruptPartitionsError(created.Manifest, remedy+"; the other partitions in this backup are intact"))
+	return errors.Join(err,
+		corruptPartitionsError(created.Manifest, remedy+"; the other partitions in this backup are intact"))
 }
 
 // writeStoppedMember says what a backup of one stopped node may lack.
@@ -234,9 +245,10 @@ func missingPartitionsError(manifest *backup.Manifest) error {
 		remedy = "the backup is kept, and restores with --incomplete"
 	}
 	return &admin.Error{
-		Message: fmt.Sprintf("backup %s is missing %s:\n  %s", id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
-		Hint:    remedy + "; " + caveat,
-		Err:     backup.ErrIncomplete,
+		Message: fmt.Sprintf("backup %s is missing %s:\n  %s",
+			id, plural(int64(len(missing)), "partition"), formatTruncatedList(list)),
+		Hint: remedy + "; " + caveat,
+		Err:  backup.ErrIncomplete,
 	}
 }
 
@@ -248,8 +260,9 @@ func corruptPartitionsError(m *backup.Manifest, hint string) error {
 		return nil
 	}
 	return &admin.Error{
-		Message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s", m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
-		Hint:    hint,
+		Message: fmt.Sprintf("backup %s contains %s, copied as is:\n  %s",
+			m.ID, plural(int64(len(list)), "corrupt partition"), formatTruncatedList(list)),
+		Hint: hint,
 	}
 }
 
@@ -296,15 +309,20 @@ func newBackupList(c *cli) *cobra.Command {
 				manifestErrs = append(manifestErrs, err)
 				continue
 			}
-			list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID, m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
+			list = append(list, listedBackup{id, time.UnixMilli(m.CreatedMs).UTC(), m.ClusterID, m.NodeID,
+				m.BrokerIDs(), len(m.Partitions), len(m.Missing), len(m.CorruptPartitions()), m.Bytes()})
 		}
 		err = c.print(list, func(w io.Writer) {
 			var rows [][]string
 			for _, b := range list {
-				rows = append(rows, []string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
-					strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt), formatBytes(float64(b.Bytes))})
+				rows = append(rows,
+					[]string{b.ID, b.Created.Format(time.RFC3339), b.ClusterID, formatNodeIDs(b.Brokers),
+						strconv.Itoa(b.Partitions), strconv.Itoa(b.Missing), strconv.Itoa(b.Corrupt),
+						formatBytes(float64(b.Bytes))})
 			}
-			writeTable(w, []string{"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES"}, rows)
+			writeTable(w, []string{
+				"BACKUP", "CREATED", "CLUSTER", "BROKERS", "PARTITIONS", "MISSING", "CORRUPT", "BYTES",
+			}, rows)
 		})
 		return errors.Join(append([]error{err}, manifestErrs...)...)
 	})
@@ -345,19 +363,22 @@ BACKUP defaults to the most recent one. The exit code is 1 if a problem is found
 		if err != nil {
 			return err
 		}
-		err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, missingPartitions(m.Missing), m.CorruptPartitions()}, func(w io.Writer) {
-			for _, p := range problems {
-				fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
-			}
-			fmt.Fprintf(w, "backup %s: %s read, %s\n", m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
-		})
+		err = c.print(verifiedBackup{m.ID, m.Bytes(), problems, missingPartitions(m.Missing), m.CorruptPartitions()},
+			func(w io.Writer) {
+				for _, p := range problems {
+					fmt.Fprintf(w, "%s: %s\n", p.File, p.Description)
+				}
+				fmt.Fprintf(w, "backup %s: %s read, %s\n",
+					m.ID, formatBytes(float64(m.Bytes())), plural(int64(len(problems)), "problem"))
+			})
 		if len(problems) > 0 {
 			err = errors.Join(err, errProblemsFound)
 		}
 		if len(m.Missing) > 0 {
 			err = errors.Join(err, missingPartitionsError(m))
 		}
-		return errors.Join(err, corruptPartitionsError(m, "use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
+		return errors.Join(err, corruptPartitionsError(m,
+			"use an earlier backup, or run 'moldau log repair' on these partitions after restoring"))
 	})
 }
 
@@ -410,10 +431,13 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 	}
 	cmd.Flags().StringVar(&o.To, "to", "", "log directory to create; must be empty or not exist")
 	cmd.Flags().Int32Var(&node, "node-id", 0, "node to restore; required if the new cluster has several")
-	cmd.Flags().Int32SliceVar(&o.Layout.Brokers, "brokers", nil, "node IDs of all brokers of the new cluster (default: those of the backup)")
-	cmd.Flags().Int32Var(&controller, "controller", 0, "node that gets the metadata; it must have the controller role (default: the lowest broker)")
+	cmd.Flags().Int32SliceVar(&o.Layout.Brokers, "brokers", nil,
+		"node IDs of all brokers of the new cluster (default: those of the backup)")
+	cmd.Flags().Int32Var(&controller, "controller", 0,
+		"node that gets the metadata; it must have the controller role (default: the lowest broker)")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be restored without changing anything")
-	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false, "restore even if partitions are missing from the backup; they will be offline")
+	cmd.Flags().BoolVar(&o.Incomplete, "incomplete", false,
+		"restore even if partitions are missing from the backup; they will be offline")
 	cmd.Flags().Bool("take-ownership", false, "has no effect")
 	_ = cmd.Flags().MarkDeprecated("take-ownership",
 		"the bucket is read-only until you run 'moldau tier take-ownership'") // the flag exists
@@ -445,7 +469,8 @@ it upload and delete objects, start it and run 'moldau tier take-ownership'.`,
 
 // restoreCommand returns the command line that restores a node with the same backup and layout.
 func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan backup.Plan, node string) string {
-	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s", o.Repo.Path(""), id, o.To, formatNodeIDs(plan.Brokers))
+	command := fmt.Sprintf("moldau backup restore %s %s --to %s --brokers %s",
+		o.Repo.Path(""), id, o.To, formatNodeIDs(plan.Brokers))
 	for _, name := range []string{"endpoint", "region", "addressing-style", "s3-timeout"} {
 		if flag := cmd.Flag(name); flag.Changed {
 			command += fmt.Sprintf(" --%s %s", name, flag.Value)
@@ -460,7 +485,9 @@ func restoreCommand(cmd *cobra.Command, o backup.RestoreOptions, id string, plan
 	return command + " --node-id " + node
 }
 
-func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, plan backup.Plan, dryRun bool) error {
+func (c *cli) restoreBackup(
+	cmd *cobra.Command, m *backup.Manifest, o backup.RestoreOptions, plan backup.Plan, dryRun bool,
+) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	share, err := m.Check(cmd.Context(), o)
@@ -471,7 +498,11 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 		status.clear()
 	}
 	if errors.Is(err, backup.ErrIncomplete) {
-		return &admin.Error{Message: err.Error(), Hint: "use another backup, or restore without these partitions with --incomplete", Err: err}
+		return &admin.Error{
+			Message: err.Error(),
+			Hint:    "use another backup, or restore without these partitions with --incomplete",
+			Err:     err,
+		}
 	}
 	if err != nil {
 		return err
@@ -493,14 +524,18 @@ func (c *cli) restoreBackup(cmd *cobra.Command, m *backup.Manifest, o backup.Res
 			fmt.Fprintf(w, "would restore %s, to %s; nothing was changed\n", summary, o.To)
 			return
 		}
-		writeOpenTransactions(w, out.Open, "the broker completes these transactions at startup; their clients are told to abort and can then continue")
+		writeOpenTransactions(w, out.Open,
+			"the broker completes these transactions at startup; their clients are told to abort and can then continue")
 		fmt.Fprintf(w, "restored %s, to %s\n", summary, o.To)
 		if len(plan.Nodes()) == 1 {
 			fmt.Fprintf(w, "start it with: %s\n", startCommand(c.program, o.To, plan.Node))
 			return
 		}
-		fmt.Fprintf(w, "restore each of the nodes %s with: %s\n", formatNodeIDs(plan.Nodes()), restoreCommand(cmd, o, m.ID, plan, "ID"))
-		fmt.Fprintf(w, "then start them with their cluster configuration, or start node %d and give the others --join with its address\n", plan.Controller)
+		fmt.Fprintf(w, "restore each of the nodes %s with: %s\n",
+			formatNodeIDs(plan.Nodes()), restoreCommand(cmd, o, m.ID, plan, "ID"))
+		fmt.Fprintf(w, "then start them with their cluster configuration, "+
+			"or start node %d and give the others --join with its address\n", plan.Controller)
 	})
-	return errors.Join(err, corruptPartitionsError(share, fmt.Sprintf("run 'moldau log repair' on these partitions in %s before starting the broker; the other partitions are intact", o.To)))
+	return errors.Join(err, corruptPartitionsError(share, fmt.Sprintf("run 'moldau log repair' on these partitions "+
+		"in %s before starting the broker; the other partitions are intact", o.To)))
 }

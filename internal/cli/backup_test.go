@@ -25,19 +25,23 @@ func TestBackupCommands(t *testing.T) {
 		t.Errorf("created: %+v, %v", created, err)
 	}
 	var list []listedBackup
-	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "list", repo, "-o", "json")), &list); err != nil || len(list) != 2 || list[1].ID != created.ID {
+	if err := json.Unmarshal([]byte(s.mustRun("", "backup", "list", repo, "-o", "json")), &list); err != nil ||
+		len(list) != 2 || list[1].ID != created.ID {
 		t.Errorf("listed: %+v, %v", list, err)
 	}
-	if out := s.mustRun("", "backup", "verify", repo); !strings.Contains(out, created.ID) || !strings.Contains(out, "0 problems") {
+	if out := s.mustRun("", "backup", "verify", repo); !strings.Contains(out, created.ID) ||
+		!strings.Contains(out, "0 problems") {
 		t.Errorf("verified: %s", out)
 	}
-	if out := s.mustRun("", "backup", "restore", repo, "--to", to, "--dry-run"); !strings.Contains(out, "nothing was changed") {
+	if out := s.mustRun("", "backup", "restore", repo, "--to", to,
+		"--dry-run"); !strings.Contains(out, "nothing was changed") {
 		t.Errorf("dry run: %s", out)
 	}
 	if _, err := os.Stat(to); err == nil {
 		t.Error("the dry run created the target directory")
 	}
-	if out := s.mustRun("", "backup", "restore", repo, list[0].ID, "--to", to); !strings.Contains(out, "serve --set log.dirs="+to) {
+	if out := s.mustRun("", "backup", "restore", repo, list[0].ID, "--to",
+		to); !strings.Contains(out, "serve --set log.dirs="+to) {
 		t.Errorf("restored: %s", out)
 	}
 	r := s.run("", "backup", "restore", repo, "--to", to)
@@ -48,7 +52,8 @@ func TestBackupCommands(t *testing.T) {
 	if err := os.WriteFile(records, []byte("x"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.run("", "backup", "verify", repo); r.code != exitFailed || !strings.Contains(r.stdout, records+": file has 1 bytes") {
+	if r := s.run("", "backup", "verify", repo); r.code != exitFailed ||
+		!strings.Contains(r.stdout, records+": file has 1 bytes") {
 		t.Errorf("verify of a corrupt backup: exit code %d, %s%s", r.code, r.stdout, r.stderr)
 	}
 }
@@ -64,7 +69,8 @@ func TestBackupCommandsFailOnCorruptPartition(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, args := range [][]string{
-		{"backup", "create", repo, "--from", from}, {"backup", "verify", repo}, {"backup", "restore", repo, "--to", t.TempDir()},
+		{"backup", "create", repo, "--from", from}, {"backup", "verify", repo},
+		{"backup", "restore", repo, "--to", t.TempDir()},
 	} {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "1 corrupt partition") {
 			t.Errorf("%s: exit code %d, %s", args[1], r.code, r.stderr)

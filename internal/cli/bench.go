@@ -54,9 +54,11 @@ func newBench(c *cli) *cobra.Command {
 func (o *benchOptions) addTopicFlags(cmd *cobra.Command, partitions int32) {
 	f := cmd.Flags()
 	f.SortFlags = false
-	f.StringVar(&o.topic, "topic", "", "topic to use, created if needed and kept afterwards (default: a temporary topic)")
+	f.StringVar(&o.topic, "topic", "",
+		"topic to use, created if needed and kept afterwards (default: a temporary topic)")
 	f.Int32VarP(&o.partitions, "partitions", "p", partitions, "number of partitions, if the topic is created")
-	f.Int16VarP(&o.replication, "replication-factor", "r", -1, "replication factor, if the topic is created; -1 uses the broker default")
+	f.Int16VarP(&o.replication, "replication-factor", "r", -1,
+		"replication factor, if the topic is created; -1 uses the broker default")
 	f.StringArrayVarP(&o.configs, "config", "c", nil, "topic config as key=value, if the topic is created (repeatable)")
 }
 
@@ -65,10 +67,12 @@ func (o *benchOptions) addRecordFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.IntVar(&o.clients, "clients", 1, "number of connections; every partition leader gets at least one")
 	f.IntVar(&o.size, "size", 1024, "record value size in bytes")
-	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload", "value contents: incompressible, log-like text, or zero bytes")
+	f.Var(newEnumFlag(&o.payload, "random", "random", "text", "zero"), "payload",
+		"value contents: incompressible, log-like text, or zero bytes")
 	f.Int32Var(&o.batchBytes, "batch-bytes", 64<<10, "maximum batch size in bytes, before compression")
 	f.Var(newEnumFlag(&o.acks, "all", "all", "1"), "acks", "required acknowledgements")
-	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression",
+		"z", "compression codec")
 }
 
 // addLimitFlags registers the flags that set the length of a run. unit names what --records counts.
@@ -100,7 +104,9 @@ func (o *benchOptions) validate() error {
 
 // ensureBenchTopic creates the benchmark topic if needed. discard, which is never nil, deletes the
 // topic if it is temporary.
-func (c *cli) ensureBenchTopic(ctx context.Context, cl *client, o *benchOptions) (name string, discard func() error, err error) {
+func (c *cli) ensureBenchTopic(
+	ctx context.Context, cl *client, o *benchOptions,
+) (name string, discard func() error, err error) {
 	name = o.topic
 	discard = func() error { return nil }
 	if name != "" {
@@ -189,7 +195,9 @@ func (c *cli) runBench(ctx context.Context, o *benchOptions, measure workload) (
 // because a measurement that spans one describes neither the cluster before nor the cluster after.
 func benchError(err error, topic string) error {
 	moved := isClosed(err) || errors.Is(err, syscall.ECONNREFUSED)
-	for _, code := range []error{kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.FencedLeaderEpoch, kerr.NotCoordinator} {
+	for _, code := range []error{
+		kerr.NotLeaderForPartition, kerr.LeaderNotAvailable, kerr.FencedLeaderEpoch, kerr.NotCoordinator,
+	} {
 		moved = moved || errors.Is(err, code)
 	}
 	if !moved {
@@ -197,8 +205,9 @@ func benchError(err error, topic string) error {
 	}
 	return &admin.Error{
 		Message: "the benchmark stopped because a broker went down or a partition's leader changed: " + err.Error(),
-		Hint:    "unlike a normal client, the benchmark does not retry; run it again once this succeeds: moldau cluster health",
-		Err:     err,
+		Hint: "unlike a normal client, the benchmark does not retry; " +
+			"run it again once this succeeds: moldau cluster health",
+		Err: err,
 	}
 }
 
@@ -226,7 +235,8 @@ func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topi
 	if err := b.cluster.AwaitLeaders(ctx, topic, len(detail.Partitions)); err != nil || !o.fill {
 		return b, err
 	}
-	bounds, err := cl.admin.FetchOffsetBounds(ctx, map[string][]int32{topic: detail.Partitions.Numbers()}, admin.ReadUncommitted)
+	bounds, err := cl.admin.FetchOffsetBounds(ctx, map[string][]int32{topic: detail.Partitions.Numbers()},
+		admin.ReadUncommitted)
 	b.missing = o.records
 	for p, end := range bounds.End[topic] {
 		b.missing -= end - bounds.Start[topic][p]

@@ -38,7 +38,12 @@ func benchConsume(ctx context.Context, b benchmark) (benchReport, error) {
 			return benchReport{}, err
 		}
 	}
-	r, err := b.cluster.Consume(ctx, loadgen.ConsumeSpec{Topic: b.topic, Clients: b.clients, Records: b.records, Meter: b.meter})
+	r, err := b.cluster.Consume(ctx, loadgen.ConsumeSpec{
+		Topic:   b.topic,
+		Clients: b.clients,
+		Records: b.records,
+		Meter:   b.meter,
+	})
 	return newReport("consume", r), err
 }
 
@@ -60,7 +65,8 @@ stall counts against every record that it delays (no coordinated omission).`,
 			case o.rate == 0:
 				return usagef("--rate must be more than 0: end-to-end latency is measured at a fixed rate")
 			case o.size < loadgen.MinValueLen:
-				return usagef("--size must be at least %d: each value holds its sequence number and send time", loadgen.MinValueLen)
+				return usagef("--size must be at least %d: each value holds its sequence number and send time",
+					loadgen.MinValueLen)
 			case o.rate*float64(o.size) > 1e9:
 				return usagef("--rate times --size must not exceed 1 GB per second")
 			}
@@ -77,7 +83,13 @@ stall counts against every record that it delays (no coordinated omission).`,
 }
 
 func benchE2E(ctx context.Context, b benchmark) (benchReport, error) {
-	r, err := b.cluster.EndToEnd(ctx, loadgen.EndToEndSpec{Topic: b.topic, Rate: b.rate, ValueLen: b.size, Duration: b.duration, Meter: b.meter})
+	r, err := b.cluster.EndToEnd(ctx, loadgen.EndToEndSpec{
+		Topic:    b.topic,
+		Rate:     b.rate,
+		ValueLen: b.size,
+		Duration: b.duration,
+		Meter:    b.meter,
+	})
 	report := newReport("e2e", r)
 	report.TargetRate = b.rate
 	report.EndToEnd = summarizeLatency(&r.Latency)

@@ -81,13 +81,18 @@ func (r benchReport) write(w io.Writer) {
 		"throughput", fmt.Sprintf("%s %s/s, %.2f MiB/s", formatCount(int64(r.RecordsPerSec)), unit, r.MiBPerSec),
 	}
 	if r.Batches > 0 {
-		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average", formatCount(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
+		pairs = append(pairs, "batches", fmt.Sprintf("%s of %s on average",
+			formatCount(r.Batches), formatBytes(float64(r.BatchBytes)/float64(r.Batches))))
 	}
 	writeFields(w, pairs...)
 	var rows [][]string
 	row := func(name string, l *latencies) {
 		if l != nil && l.Count > 0 {
-			rows = append(rows, []string{name, formatMicrosAsMillis(l.Mean), formatMicrosAsMillis(l.P50), formatMicrosAsMillis(l.P90), formatMicrosAsMillis(l.P99), formatMicrosAsMillis(l.P999), formatMicrosAsMillis(l.P9999), formatMicrosAsMillis(l.Max)})
+			rows = append(rows, []string{
+				name, formatMicrosAsMillis(l.Mean), formatMicrosAsMillis(l.P50), formatMicrosAsMillis(l.P90),
+				formatMicrosAsMillis(l.P99), formatMicrosAsMillis(l.P999), formatMicrosAsMillis(l.P9999),
+				formatMicrosAsMillis(l.Max),
+			})
 		}
 	}
 	row("end to end", r.EndToEnd)

@@ -76,7 +76,8 @@ func (c *cli) chooseContext() (namedContext, error) {
 	name := c.context
 	if name == "" {
 		list := splitList(c.env.get("MOLDAU_BOOTSTRAP"))
-		if len(list) > 0 || len(c.bootstrap) > 0 || cmp.Or(c.credentials.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG")) != "" {
+		if len(list) > 0 || len(c.bootstrap) > 0 ||
+			cmp.Or(c.credentials.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG")) != "" {
 			return namedContext{Bootstrap: list}, nil
 		}
 		name = c.env.get("MOLDAU_CONTEXT")
@@ -212,7 +213,8 @@ func (w *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 	if warned == (err != nil) {
 		return
 	}
-	label := fmt.Sprintf("broker %d, advertised as %s", meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
+	label := fmt.Sprintf("broker %d, advertised as %s",
+		meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
 		fmt.Fprintf(w.w, "moldau: %s: %v; retrying\n", label, admin.TranslateError(err, "", ""))
 		return

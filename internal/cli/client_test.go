@@ -17,10 +17,17 @@ import (
 )
 
 // connectWith returns the client of a command, with the given dialer and a short retry backoff.
-func connectWith(t *testing.T, s shell, dial func(context.Context, string, string) (net.Conn, error), opts ...kgo.Opt) *client {
+func connectWith(
+	t *testing.T,
+	s shell,
+	dial func(context.Context, string, string) (net.Conn, error),
+	opts ...kgo.Opt,
+) *client {
 	t.Helper()
 	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute}
-	cl, err := c.connectQuietly(t.Context(), append(opts, kgo.Dialer(dial), kgo.RetryBackoffFn(func(int) time.Duration { return time.Millisecond }))...)
+	cl, err := c.connectQuietly(t.Context(), append(opts, kgo.Dialer(dial), kgo.RetryBackoffFn(func(int) time.Duration {
+		return time.Millisecond
+	}))...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,7 +48,8 @@ func TestClientRetriesEOFOnNewConnection(t *testing.T) {
 	if err := producer.ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("a")}).FirstErr(); err != nil {
 		t.Fatal("produce: ", err)
 	}
-	ends, err := producer.admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest, admin.ReadCommitted)
+	ends, err := producer.admin.ListOffsets(ctx, map[string][]int32{topic: {0}}, admin.TimestampLatest,
+		admin.ReadCommitted)
 	if err != nil || ends[topic][0] != 1 {
 		t.Errorf("the end offsets are %v, %v; want 1", ends, err)
 	}

@@ -14,7 +14,8 @@ import (
 )
 
 func newCluster(c *cli) *cobra.Command {
-	return newParentCommand("cluster", "Inspect, balance and resize the cluster", "  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
+	return newParentCommand("cluster", "Inspect, balance and resize the cluster",
+		"  moldau cluster info\n  moldau cluster health\n  moldau cluster balance",
 		newClusterInfo(c), newClusterHealth(c), newClusterCanRestart(c), newClusterElect(c),
 		newClusterBalance(c), newClusterDrain(c), newClusterDecommission(c), newClusterReassignments(c),
 		newClusterQuorum(c), newClusterAddVoter(c), newClusterRemoveVoter(c), newClusterUnregister(c),
@@ -65,7 +66,8 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 			state = "unreachable"
 		}
 		rows = append(rows, []string{
-			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders), strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
+			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders),
+			strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
 		})
 	}
 	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "VERSION"}, rows)
@@ -95,7 +97,8 @@ func clusterHealth(info admin.ClusterInfo) string {
 		problems = append(problems, plural(int64(info.Corrupt), "partition")+" corrupt")
 	}
 	if info.Offline > 0 || info.UnderReplicated > 0 {
-		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated", plural(int64(info.Offline), "partition"), info.UnderReplicated))
+		problems = append(problems, fmt.Sprintf("%s offline, %d under-replicated",
+			plural(int64(info.Offline), "partition"), info.UnderReplicated))
 	}
 	if len(problems) == 0 {
 		return "ok"

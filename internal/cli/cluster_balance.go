@@ -60,7 +60,9 @@ moldau config set broker NODE --delete cordoned.log.dirs, and then moldau cluste
 			if err != nil {
 				return err
 			}
-			return c.moveReplicas(cmd.Context(), o, func(cl *admin.Client) (*admin.Plan, error) { return cl.PlanDrain(cmd.Context(), nodes) })
+			return c.moveReplicas(cmd.Context(), o, func(cl *admin.Client) (*admin.Plan, error) {
+				return cl.PlanDrain(cmd.Context(), nodes)
+			})
 		},
 	}
 	o.addFlags(cmd)
@@ -107,7 +109,9 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 	}); err != nil {
 		return err
 	}
-	if err := c.applyMoves(ctx, o, func(a admin.ApplyOptions) error { return cl.admin.Decommission(ctx, d, a) }); err != nil || o.dryRun {
+	if err := c.applyMoves(ctx, o, func(a admin.ApplyOptions) error {
+		return cl.admin.Decommission(ctx, d, a)
+	}); err != nil || o.dryRun {
 		return err
 	}
 	for _, id := range d.Unregister {
@@ -123,7 +127,9 @@ func (c *cli) changeReplicationFactor(ctx context.Context, topics []string, fact
 	if factor < 1 {
 		return usagef("--replication-factor must be at least 1")
 	}
-	return c.moveReplicas(ctx, o, func(cl *admin.Client) (*admin.Plan, error) { return cl.PlanReplicationFactor(ctx, topics, factor) })
+	return c.moveReplicas(ctx, o, func(cl *admin.Client) (*admin.Plan, error) {
+		return cl.PlanReplicationFactor(ctx, topics, factor)
+	})
 }
 
 // moveOptions are the flags of the commands that move replicas.
@@ -145,7 +151,9 @@ func (c *cli) connectToMove(ctx context.Context, o moveOptions) (*client, error)
 }
 
 // moveReplicas makes a plan, prints it and applies it.
-func (c *cli) moveReplicas(ctx context.Context, o moveOptions, makePlan func(*admin.Client) (*admin.Plan, error)) error {
+func (c *cli) moveReplicas(
+	ctx context.Context, o moveOptions, makePlan func(*admin.Client) (*admin.Plan, error),
+) error {
 	cl, err := c.connectToMove(ctx, o)
 	if err != nil {
 		return err
@@ -183,23 +191,27 @@ func (c *cli) applyMoves(ctx context.Context, o moveOptions, apply func(admin.Ap
 	switch {
 	case ctx.Err() != nil:
 		return &admin.Error{
-			Message: fmt.Sprintf("interrupted after %d of %d moves; the started moves continue", last.MovesDone, last.Moves),
-			Hint:    "run the command again to finish, or: moldau cluster reassignments --cancel",
-			Err:     ctx.Err(),
+			Message: fmt.Sprintf("interrupted after %d of %d moves; the started moves continue",
+				last.MovesDone, last.Moves),
+			Hint: "run the command again to finish, or: moldau cluster reassignments --cancel",
+			Err:  ctx.Err(),
 		}
 	case err == nil && last.Moves > 0:
-		fmt.Fprintf(c.stderr, "done: %s and %s in %s\n", plural(int64(last.Moves), "move"), formatBytes(float64(last.Bytes)), formatSeconds(c.now().Sub(start)))
+		fmt.Fprintf(c.stderr, "done: %s and %s in %s\n",
+			plural(int64(last.Moves), "move"), formatBytes(float64(last.Bytes)), formatSeconds(c.now().Sub(start)))
 	}
 	return err
 }
 
 func formatMoveProgress(p admin.Progress) string {
-	line := fmt.Sprintf("%d of %d moves, %s of %s", p.MovesDone, p.Moves, formatBytes(float64(p.BytesDone)), formatBytes(float64(p.Bytes)))
+	line := fmt.Sprintf("%d of %d moves, %s of %s",
+		p.MovesDone, p.Moves, formatBytes(float64(p.BytesDone)), formatBytes(float64(p.Bytes)))
 	switch {
 	case p.Err != nil:
 		return fmt.Sprintf("%s; retrying: %v", line, p.Err)
 	case p.Stalled >= stallWarning:
-		return fmt.Sprintf("%s; no progress for %s: is a broker down or full, or --throttle below the write rate?", line, p.Stalled.Round(time.Second))
+		return fmt.Sprintf("%s; no progress for %s: is a broker down or full, or --throttle below the write rate?",
+			line, p.Stalled.Round(time.Second))
 	}
 	return line
 }
@@ -208,7 +220,10 @@ func writeMovePlan(w io.Writer, plan *admin.Plan, listMoves bool) {
 	if listMoves && len(plan.Moves) > 0 {
 		var rows [][]string
 		for _, m := range plan.Moves {
-			rows = append(rows, []string{m.Topic, strconv.Itoa(int(m.Partition)), formatInts(m.From), formatInts(m.To), formatBytes(float64(m.Bytes))})
+			rows = append(rows, []string{
+				m.Topic, strconv.Itoa(int(m.Partition)), formatInts(m.From), formatInts(m.To),
+				formatBytes(float64(m.Bytes)),
+			})
 		}
 		writeTable(w, []string{"TOPIC", "PARTITION", "FROM", "TO", "TO COPY"}, rows)
 		fmt.Fprintln(w)
@@ -239,7 +254,8 @@ func writeMovePlan(w io.Writer, plan *admin.Plan, listMoves bool) {
 		fmt.Fprintln(w, "\nno replicas need to move")
 		return
 	}
-	fmt.Fprintf(w, "\nplan: reassign %s and copy %s", plural(int64(len(plan.Moves)), "partition"), formatBytes(float64(plan.Bytes)))
+	fmt.Fprintf(w, "\nplan: reassign %s and copy %s",
+		plural(int64(len(plan.Moves)), "partition"), formatBytes(float64(plan.Bytes)))
 	if plan.Elections > 0 {
 		fmt.Fprintf(w, "; elect the preferred leader of %s", plural(int64(plan.Elections), "partition"))
 	}
@@ -288,7 +304,8 @@ func writeReassignments(w io.Writer, list []admin.Reassignment, cancelled bool) 
 	var rows [][]string
 	for _, r := range list {
 		rows = append(rows, []string{
-			r.Topic, strconv.Itoa(int(r.Partition)), formatInts(r.Replicas), formatInts(r.Adding), formatInts(r.Removing),
+			r.Topic, strconv.Itoa(int(r.Partition)), formatInts(r.Replicas), formatInts(r.Adding),
+			formatInts(r.Removing),
 			formatBytes(float64(r.CopiedBytes)) + " of " + formatBytes(float64(r.Bytes)),
 		})
 	}

@@ -83,7 +83,9 @@ func writeHealth(w io.Writer, h admin.Health) {
 			if len(examples) > healthExamplesMax {
 				examples = append(examples[:healthExamplesMax:healthExamplesMax], "…")
 			}
-			rows = append(rows, []string{condition, formatCount(int64(len(names[cause]))), cause, strings.Join(examples, ", ")})
+			rows = append(rows, []string{
+				condition, formatCount(int64(len(names[cause]))), cause, strings.Join(examples, ", "),
+			})
 		}
 	}
 	if len(rows) == 0 {

@@ -53,7 +53,10 @@ func writeQuorum(w io.Writer, q admin.Quorum) {
 		if m.SilentMs != nil {
 			seen = (time.Duration(*m.SilentMs) * time.Millisecond).String() + " ago"
 		}
-		rows = append(rows, []string{strconv.Itoa(int(m.Node)), m.Role, cmp.Or(m.Address, "-"), formatOptional(m.Lag), seen, m.Directory.String()})
+		rows = append(rows, []string{
+			strconv.Itoa(int(m.Node)), m.Role, cmp.Or(m.Address, "-"), formatOptional(m.Lag), seen,
+			m.Directory.String(),
+		})
 	}
 	writeTable(w, []string{"NODE", "ROLE", "ADDRESS", "LAG", "LAST SEEN", "DIRECTORY"}, rows)
 }
@@ -96,9 +99,10 @@ a voter. This is the last step of moldau cluster decommission, which also does t
 		Example: "  moldau cluster unregister 4",
 		Args:    argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return c.changeNode(cmd.Context(), args[0], "is unregistered", func(cl *admin.Client, ctx context.Context, node int32) error {
-				return cl.UnregisterBroker(ctx, node, force)
-			})
+			return c.changeNode(cmd.Context(), args[0], "is unregistered",
+				func(cl *admin.Client, ctx context.Context, node int32) error {
+					return cl.UnregisterBroker(ctx, node, force)
+				})
 		},
 	}
 	cmd.Flags().BoolVar(&force, "force", false, "unregister the broker even if it has replicas or is a voter")
@@ -106,7 +110,11 @@ a voter. This is the last step of moldau cluster decommission, which also does t
 }
 
 // changeNode applies change to the node whose ID is arg, and prints the outcome.
-func (c *cli) changeNode(ctx context.Context, arg, outcome string, change func(*admin.Client, context.Context, int32) error) error {
+func (c *cli) changeNode(
+	ctx context.Context,
+	arg, outcome string,
+	change func(*admin.Client, context.Context, int32) error,
+) error {
 	nodes, err := parseNodeIDs(arg)
 	if err != nil {
 		return err

@@ -46,7 +46,8 @@ even in a healthy cluster. Waiting does not help there; --accept-downtime allows
 		},
 	}
 	cmd.Flags().DurationVar(&wait, "wait", 0, "wait up to this long for the restart to become safe")
-	cmd.Flags().BoolVar(&acceptDowntime, "accept-downtime", false, "allow interruptions that a healthy cluster would have too")
+	cmd.Flags().BoolVar(&acceptDowntime, "accept-downtime", false,
+		"allow interruptions that a healthy cluster would have too")
 	return cmd
 }
 

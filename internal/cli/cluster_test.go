@@ -37,13 +37,17 @@ func TestClusterCommandsOnASingleNode(t *testing.T) {
 	} {
 		r := s.run("", strings.Fields("cluster "+c.args)...)
 		if r.code != c.code || !regexp.MustCompile(c.want).MatchString(r.stdout+r.stderr) {
-			t.Errorf("moldau cluster %s: exit code %d, want %d, with %q in\n%s%s", c.args, r.code, c.code, c.want, r.stdout, r.stderr)
+			t.Errorf("moldau cluster %s: exit code %d, want %d, with %q in\n%s%s",
+				c.args, r.code, c.code, c.want, r.stdout, r.stderr)
 		}
 	}
 }
 
 func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
-	for roles, want := range map[string]string{"broker": "no running observer can take the place", "broker,controller": "to add: 2"} {
+	for roles, want := range map[string]string{
+		"broker":            "no running observer can take the place",
+		"broker,controller": "to add: 2",
+	} {
 		first := startTestBroker(t)
 		second, err := broker.Start(broker.Options{
 			Env:    env.Real(),

@@ -37,7 +37,8 @@ func startTestBroker(t *testing.T) string {
 		Env:    env.Real(),
 		Logger: slog.New(slog.DiscardHandler),
 		Static: map[string]string{
-			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
+			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0",
+			"moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
 		},
 	})
 	if err != nil {
@@ -78,12 +79,14 @@ func TestTopicResultsFollowArgumentOrder(t *testing.T) {
 		t.Cleanup(func() { s.deleteTopic(topic + string(c)) })
 	}
 	var created []createdTopic
-	err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)), &created)
+	err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "create", "-o", "json"}, names...)...)),
+		&created)
 	if err != nil {
 		t.Fatal(err)
 	}
 	var deleted struct{ Deleted []string }
-	if err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "delete", "-o", "json"}, names...)...)), &deleted); err != nil {
+	if err := json.Unmarshal([]byte(s.mustRun("", append([]string{"topic", "delete", "-o", "json"}, names...)...)),
+		&deleted); err != nil {
 		t.Fatal(err)
 	}
 	var order []string
@@ -104,14 +107,16 @@ func TestTopicLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "topic", "create", topic, "--if-not-exists")
 	s.mustRun("a:1\nb:2\nc:3\n", "produce", topic, "-K", ":", "-p", "1")
-	s.mustRun("", "topic", "alter", topic, "-p", "3", "-c", "max.message.bytes=2000000", "--delete-config", "retention.ms")
+	s.mustRun("", "topic", "alter", topic, "-p", "3", "-c", "max.message.bytes=2000000",
+		"--delete-config", "retention.ms")
 
 	var described []admin.TopicDescription
 	if err := json.Unmarshal([]byte(s.mustRun("", "topic", "describe", topic, "-o", "json")), &described); err != nil {
 		t.Fatal(err)
 	}
 	d := described[0]
-	if len(d.Partitions) != 3 || *d.Partitions[1].Start != 0 || *d.Partitions[1].End != 3 || *d.Partitions[1].Bytes == 0 {
+	if len(d.Partitions) != 3 || *d.Partitions[1].Start != 0 || *d.Partitions[1].End != 3 ||
+		*d.Partitions[1].Bytes == 0 {
 		t.Errorf("described: %+v", d)
 	}
 	configs := make(map[string]string)
@@ -121,17 +126,20 @@ func TestTopicLifecycle(t *testing.T) {
 	if configs["max.message.bytes"] != "2000000 topic" || configs["retention.ms"] != "" {
 		t.Errorf("configurations: %v", configs)
 	}
-	if r := s.run("", "topic", "alter", topic, "--delete-config", "retention.m"); r.code != exitFailed || !strings.Contains(r.stderr, "did you mean retention.ms") {
+	if r := s.run("", "topic", "alter", topic, "--delete-config", "retention.m"); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "did you mean retention.ms") {
 		t.Errorf("deleting an unknown config key: %d %s", r.code, r.stderr)
 	}
-	if r := s.run("", "topic", "alter", topic, "-p", "1"); r.code != exitFailed || !strings.Contains(r.stderr, "INVALID_PARTITIONS") {
+	if r := s.run("", "topic", "alter", topic, "-p", "1"); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "INVALID_PARTITIONS") {
 		t.Errorf("fewer partitions: %d %s", r.code, r.stderr)
 	}
 	if got := s.mustRun("", "topic", "list"); !strings.Contains(got, topic) {
 		t.Errorf("not in the list: %s", got)
 	}
 	s.mustRun("", "topic", "delete", topic)
-	if r := s.run("", "topic", "describe", topic); r.code != exitFailed || !strings.Contains(r.stderr, "moldau topic list") {
+	if r := s.run("", "topic", "describe", topic); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "moldau topic list") {
 		t.Errorf("describing a deleted topic: %d %s", r.code, r.stderr)
 	}
 }
@@ -153,7 +161,8 @@ func TestProduceAndConsume(t *testing.T) {
 	if got := s.mustRun("", "consume", topic, "--from", "1", "--until", "3"); got != "line 1\nline 2\n" {
 		t.Errorf("1 to 3: %q", got)
 	}
-	if got := s.mustRun("", "consume", topic, "--from", "@-1h", "--until", "@2100-01-01"); strings.Count(got, "\n") != 5 {
+	if got := s.mustRun("", "consume", topic, "--from", "@-1h", "--until",
+		"@2100-01-01"); strings.Count(got, "\n") != 5 {
 		t.Errorf("--from @-1h: %q", got)
 	}
 	if got := s.mustRun("", "consume", topic, "--from", "end", "--until", "end"); got != "" {
@@ -165,11 +174,13 @@ func TestProduceAndConsume(t *testing.T) {
 	}
 
 	// JSON output round-trips through produce, including null and binary data.
-	s.mustRun(`{"key":null,"valueBase64":"/wA=","headers":{"b":"2","a":null},"timestamp":1700000000000}`, "produce", topic, "--json")
+	s.mustRun(`{"key":null,"valueBase64":"/wA=","headers":{"b":"2","a":null},"timestamp":1700000000000}`,
+		"produce", topic, "--json")
 	first := s.mustRun("", "consume", topic, "--from", "5", "--until", "6", "-o", "json")
 	s.mustRun(first, "produce", topic, "--json")
 	second := s.mustRun("", "consume", topic, "--from", "6", "--until", "7", "-o", "json")
-	if want := strings.Replace(first, `"offset":5`, `"offset":6`, 1); second != want || !strings.Contains(first, `"timestamp":1700000000000`) {
+	if want := strings.Replace(first, `"offset":5`, `"offset":6`, 1); second != want ||
+		!strings.Contains(first, `"timestamp":1700000000000`) {
 		t.Errorf("round trip changed the record:\n%s%s", first, second)
 	}
 }

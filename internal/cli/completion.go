@@ -24,7 +24,8 @@ func (c *cli) registerFlagCompletions(root *cobra.Command) {
 	visit = func(cmd *cobra.Command) {
 		for _, name := range enumFlagNames {
 			if f := cmd.LocalFlags().Lookup(name); f != nil {
-				register(cmd, name, cobra.FixedCompletions(f.Value.(*enumFlag).allowed, cobra.ShellCompDirectiveNoFileComp))
+				register(cmd, name,
+					cobra.FixedCompletions(f.Value.(*enumFlag).allowed, cobra.ShellCompDirectiveNoFileComp))
 			}
 		}
 		for _, sub := range cmd.Commands() {
@@ -34,8 +35,11 @@ func (c *cli) registerFlagCompletions(root *cobra.Command) {
 	visit(root)
 	register(root, "context", c.completeContexts)
 	for path, flags := range map[string]map[string]completionFunc{
-		"topic create":    {"config": keyCompletion(config.ScopeTopic, "=")},
-		"topic alter":     {"config": keyCompletion(config.ScopeTopic, "="), "delete-config": keyCompletion(config.ScopeTopic, "")},
+		"topic create": {"config": keyCompletion(config.ScopeTopic, "=")},
+		"topic alter": {
+			"config":        keyCompletion(config.ScopeTopic, "="),
+			"delete-config": keyCompletion(config.ScopeTopic, ""),
+		},
 		"config describe": {"key": completeResourceKeys("")},
 		"config set":      {"delete": completeResourceKeys("")},
 		"serve":           {"set": keyCompletion(config.ScopeBroker, "=")},

@@ -76,14 +76,16 @@ func newConfig(c *cli) *cobra.Command {
   moldau config set topic orders retention.ms=3600000
   moldau config check --config server.properties
   moldau config docs retention.ms`,
-		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)), withoutClientFlags(newConfigDocs(c)))
+		newConfigDescribe(c), newConfigSet(c), withoutClientFlags(newConfigCheck(c)),
+		withoutClientFlags(newConfigDocs(c)))
 }
 
 // parseResource parses the arguments TYPE [NAME].
 func parseResource(args []string) (kmsg.ConfigResourceType, string, error) {
 	kind, ok := resourceTypes[args[0]]
 	if !ok {
-		return 0, "", usagef("unknown resource type %q; must be one of %s", args[0], strings.Join(resourceTypeNames(), ", "))
+		return 0, "", usagef("unknown resource type %q; must be one of %s",
+			args[0], strings.Join(resourceTypeNames(), ", "))
 	}
 	if len(args) > 1 {
 		return kind, args[1], nil
@@ -196,7 +198,8 @@ is its ID; omit it to change all brokers.`,
 					verb string
 				}{{len(changes) - len(deletes), "set"}, {len(deletes), "reset"}} {
 					if done.n > 0 {
-						fmt.Fprintf(w, "%s %s for %s\n", plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
+						fmt.Fprintf(w, "%s %s for %s\n",
+							plural(int64(done.n), "configuration"), done.verb, strings.Join(args[:resourceArgs], " "))
 					}
 				}
 			})
@@ -207,7 +210,9 @@ is its ID; omit it to change all brokers.`,
 }
 
 // alterConfigs applies the same changes to each named resource.
-func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange) error {
+func (cl *client) alterConfigs(
+	ctx context.Context, kind kmsg.ConfigResourceType, names []string, changes []configChange,
+) error {
 	if err := cl.validateDeletedKeys(ctx, kind, names[0], changes); err != nil {
 		return err
 	}
@@ -240,7 +245,9 @@ func (cl *client) alterConfigs(ctx context.Context, kind kmsg.ConfigResourceType
 // validateDeletedKeys returns an error if changes deletes a key that is not a topic config. Brokers
 // ignore such a deletion, so a misspelled key would appear to succeed. Other resource types are not
 // checked, because brokers do not list all of their keys.
-func (cl *client) validateDeletedKeys(ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange) error {
+func (cl *client) validateDeletedKeys(
+	ctx context.Context, kind kmsg.ConfigResourceType, name string, changes []configChange,
+) error {
 	var deleted []string
 	for _, change := range changes {
 		if change.op == opDelete {

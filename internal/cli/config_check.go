@@ -63,7 +63,8 @@ func checkConfig(flags *configFlags, env environ) configReport {
 		err = broker.CheckConfig(settings)
 	} else { // a dropped setting could cause misleading follow-up errors
 		report.Warnings = append(report.Warnings,
-			"listeners, protections and combinations of settings were not checked; correct the errors and run the check again")
+			"listeners, protections and combinations of settings were not checked; "+
+				"correct the errors and run the check again")
 	}
 	report.Errors = append(report.Errors, settings.UnknownKeys()...)
 	report.addErrors(err)

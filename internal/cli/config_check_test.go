@@ -72,7 +72,8 @@ func TestConfigProviders(t *testing.T) {
 			t.Fatal(err)
 		}
 		settings, err := config.Load(sources)
-		if (err == nil) != (c.err == "") || (err != nil && (!strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), "hunt"))) {
+		if (err == nil) != (c.err == "") ||
+			(err != nil && (!strings.Contains(err.Error(), c.err) || strings.Contains(err.Error(), "hunt"))) {
 			t.Errorf("%s: got error %v, want %q and no secret", c.value, err, c.err)
 		}
 		got := strings.TrimSpace(settings.Static()["broker.rack"])
@@ -94,7 +95,8 @@ custom.password=hunter2`)
 	for _, command := range []string{"config check", "config check -o json", "serve"} {
 		r := s.run("", append(strings.Fields(command), "--config", file)...)
 		out := r.stdout + r.stderr
-		if r.code == exitOK || strings.Contains(out, "hunter2") || !strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
+		if r.code == exitOK || strings.Contains(out, "hunter2") ||
+			!strings.Contains(out, "num.partitions=${env:APP_SECRET}") {
 			t.Errorf("%s: exit code %d:\n%s", command, r.code, out)
 		}
 	}
@@ -130,7 +132,8 @@ func TestConfigCheck(t *testing.T) {
 	if err := json.Unmarshal([]byte(r.stdout), &report); err != nil {
 		t.Fatal(err, r)
 	}
-	if r.code != exitFailed || report.Valid || len(report.Errors) != 2 || !strings.Contains(report.Errors[0], "did you mean num.partitions?") ||
+	if r.code != exitFailed || report.Valid || len(report.Errors) != 2 ||
+		!strings.Contains(report.Errors[0], "did you mean num.partitions?") ||
 		!strings.Contains(report.Errors[1], "authorizer.class.name") ||
 		!slices.Contains(report.Settings, checkedSetting{"log.dirs", "/volume", "environment KAFKA_LOG_DIRS"}) {
 		t.Errorf("exit code %d, report %+v", r.code, report)
@@ -139,7 +142,8 @@ func TestConfigCheck(t *testing.T) {
 
 func TestConfigCheckSaysWhatItSkipped(t *testing.T) {
 	for partitions, skipped := range map[string]bool{"3": false, "three": true} {
-		r := newShell(t, "KAFKA_AUTHORIZER_CLASS_NAME=a.B", "KAFKA_NUM_PARTITIONS="+partitions).run("", "config", "check")
+		r := newShell(t, "KAFKA_AUTHORIZER_CLASS_NAME=a.B", "KAFKA_NUM_PARTITIONS="+partitions).run("",
+			"config", "check")
 		if r.code != exitFailed || strings.Contains(r.stdout, "were not checked") != skipped {
 			t.Errorf("num.partitions=%s: %+v", partitions, r)
 		}
@@ -165,8 +169,10 @@ func TestServeInContainerEnvironment(t *testing.T) {
 		stdout := &cancelOnWrite{cancel: cancel}
 		var stderr strings.Builder
 		code := Run(ctx, "", []string{"serve"}, []string{
-			"KAFKA_CONFIG_PROVIDERS=env", "KAFKA_CONFIG_PROVIDERS_ENV_CLASS=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
-			"KAFKA_LOG_DIRS=${env:DATA}", "DATA=" + dir, "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0", "MOLDAU_HTTP_LISTENER=", "GOGC=100",
+			"KAFKA_CONFIG_PROVIDERS=env",
+			"KAFKA_CONFIG_PROVIDERS_ENV_CLASS=org.apache.kafka.common.config.provider.EnvVarConfigProvider",
+			"KAFKA_LOG_DIRS=${env:DATA}", "DATA=" + dir, "KAFKA_LISTENERS=PLAINTEXT://127.0.0.1:0",
+			"MOLDAU_HTTP_LISTENER=", "GOGC=100",
 			"MOLDAU_PORT=tcp://10.0.0.7:9092", "KAFKA_NUM_PARTITON=3", "CLUSTER_ID=" + clusterID,
 		}, strings.NewReader(""), stdout, &stderr)
 		return result{code, stdout.String(), stderr.String()}

@@ -24,7 +24,9 @@ type documentedKey struct {
 }
 
 // documentedScopes lists the config scopes in output order.
-var documentedScopes = [...]config.Scope{config.ScopeBroker, config.ScopeTopic, config.ScopeGroup, config.ScopeClientMetrics}
+var documentedScopes = [...]config.Scope{
+	config.ScopeBroker, config.ScopeTopic, config.ScopeGroup, config.ScopeClientMetrics,
+}
 
 func newConfigDocs(c *cli) *cobra.Command {
 	return &cobra.Command{
@@ -111,7 +113,10 @@ func keysContaining(word string) (keys []documentedKey) {
 }
 
 func unknownKey(name string) error {
-	f := &admin.Error{Message: fmt.Sprintf("unknown config key %q", name), Hint: "list all keys with: moldau config docs"}
+	f := &admin.Error{
+		Message: fmt.Sprintf("unknown config key %q", name),
+		Hint:    "list all keys with: moldau config docs",
+	}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
 			f.Hint = "moldau config docs " + near

@@ -178,7 +178,8 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		level = kgo.ReadCommitted()
 	}
 	// Keep control records because they advance the position: a partition may end with one.
-	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	co.client, err = c.connect(ctx, kgo.FetchIsolationLevel(level), kgo.KeepControlRecords(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		return ignoreIfInterrupted(ctx, err)
 	}
@@ -344,7 +345,9 @@ func (co *directConsumer) finished() bool {
 // first error.
 func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 	before := admin.Offsets{} // the positions of the partitions with an error
-	fetches.EachError(func(topic string, partition int32, _ error) { before.Set(topic, partition, co.next[topic][partition]) })
+	fetches.EachError(func(topic string, partition int32, _ error) {
+		before.Set(topic, partition, co.next[topic][partition])
+	})
 	for it := fetches.RecordIter(); !it.Done(); {
 		r := it.Next()
 		end, bounded := co.until[r.Topic][r.Partition]
@@ -382,9 +385,11 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 func fetchError(topic string, partition int32, offset int64, err error, skipWith string) error {
 	if loss := new(kgo.ErrDataLoss); errors.As(err, &loss) {
 		return &admin.Error{
-			Message: fmt.Sprintf("partition %d of %s lost records after it was read up to offset %d", partition, topic, loss.ConsumedTo),
-			Hint:    fmt.Sprintf("check the broker logs for an unclean leader election or a power loss; continue at offset %d with %s", loss.ResetTo, skipWith),
-			Err:     err,
+			Message: fmt.Sprintf("partition %d of %s lost records after it was read up to offset %d",
+				partition, topic, loss.ConsumedTo),
+			Hint: fmt.Sprintf("check the broker logs for an unclean leader election or a power loss; "+
+				"continue at offset %d with %s", loss.ResetTo, skipWith),
+			Err: err,
 		}
 	}
 	err = admin.TranslateError(err, topic, fmt.Sprintf("partition %d", partition))
@@ -398,8 +403,9 @@ func fetchError(topic string, partition int32, offset int64, err error, skipWith
 	}
 	return &admin.Error{
 		Message: fmt.Sprintf("partition %d of %s cannot be read%s: %v", partition, topic, where, err),
-		Hint:    "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: moldau log verify DIR",
-		Err:     err,
+		Hint: "skip the corrupt data with " + skipWith + "; to inspect it, stop the broker and run: " +
+			"moldau log verify DIR",
+		Err: err,
 	}
 }
 

@@ -59,7 +59,9 @@ func (d *drain) start(ctx context.Context, cl *client, topics kadm.TopicDetails,
 // pinStartOffsets makes partitions without a committed offset start where --from pointed when the
 // command started. If a relative position such as -10 were resolved after joining the group, it
 // could be past the stop offset.
-func (d *drain) pinStartOffsets(_ context.Context, fetched map[string]map[int32]kgo.Offset) (map[string]map[int32]kgo.Offset, error) {
+func (d *drain) pinStartOffsets(
+	_ context.Context, fetched map[string]map[int32]kgo.Offset,
+) (map[string]map[int32]kgo.Offset, error) {
 	for topic, partitions := range fetched {
 		for p, offset := range partitions {
 			if from, known := d.from[topic][p]; known && offset == d.reset {

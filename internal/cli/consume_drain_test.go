@@ -59,7 +59,8 @@ func TestGroupConsumeDrainsOnlyAssignedPartitions(t *testing.T) {
 			if c.partitions == "2" {
 				s.mustRun("a", "produce", topic, "-p", "1")
 			}
-			other, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
+			other, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")),
+				kgo.ConsumerGroup(topic), kgo.ConsumeTopics(topic),
 				kgo.Balancers(c.other), kgo.DisableAutoCommit(), kgo.HeartbeatInterval(100*time.Millisecond))
 			if err != nil {
 				t.Fatal(err)

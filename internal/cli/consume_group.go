@@ -52,7 +52,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	defer signal.Stop(brokenPipe)
 	m := &groupConsumer{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
-		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
+		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(),
+		kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
 		// Group members need a common assignor. librdkafka and kafka-python offer range and
 		// round-robin.
 		kgo.Balancers(kgo.CooperativeStickyBalancer(), kgo.RangeBalancer(), kgo.RoundRobinBalancer()),
@@ -186,10 +187,12 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 		case firstErr != nil:
 		case topic == "":
 			firstErr = admin.GroupError(c.group, err)
-		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset): // earlier polls are committed
+		case admin.IsHarmlessRewind(err, c.client.CommittedOffsets()[topic][partition].Offset):
+			// earlier polls are committed
 		default:
 			at := c.position(topic, partition)
-			firstErr = fetchError(topic, partition, at, err, fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, c.group))
+			firstErr = fetchError(topic, partition, at, err,
+				fmt.Sprintf("echo %s,%d,OFFSET | moldau group seek %s --file -", topic, partition, c.group))
 		}
 	})
 	return firstErr
@@ -198,7 +201,9 @@ func (c *groupConsumer) firstFetchError(fetches kgo.Fetches) (firstErr error) {
 // position returns the next offset to consume, or -1 if nothing has been consumed or committed in
 // the partition.
 func (c *groupConsumer) position(topic string, partition int32) int64 {
-	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{c.client.UncommittedOffsets(), c.client.CommittedOffsets()} {
+	for _, offsets := range []map[string]map[int32]kgo.EpochOffset{
+		c.client.UncommittedOffsets(), c.client.CommittedOffsets(),
+	} {
 		if at, ok := offsets[topic][partition]; ok {
 			return at.Offset
 		}
@@ -214,7 +219,8 @@ func (c *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := c.client.CommitRecords(ctx, printed...); err != nil {
-		return fmt.Errorf("records were printed, but committing their offsets failed: %w", admin.TranslateError(err, "", ""))
+		return fmt.Errorf("records were printed, but committing their offsets failed: %w",
+			admin.TranslateError(err, "", ""))
 	}
 	return nil
 }

@@ -31,7 +31,15 @@ func TestConsumeReportsOnlyRealTruncation(t *testing.T) {
 		}
 		err := co.printFetches(kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{
 			{Records: []*kgo.Record{{Topic: "t", Offset: 12}}}, // fetched after the rewind
-			{Err: &kgo.ErrDataLoss{Topic: "t", ConsumedTo: 12, ConsumedToEpoch: 5, ResetTo: c.resetTo, ResetToEpoch: c.epoch}},
+			{
+				Err: &kgo.ErrDataLoss{
+					Topic:           "t",
+					ConsumedTo:      12,
+					ConsumedToEpoch: 5,
+					ResetTo:         c.resetTo,
+					ResetToEpoch:    c.epoch,
+				},
+			},
 		}}}}})
 		if (err != nil) != c.lost || (c.lost && !strings.Contains(err.Error(), "lost records")) || co.printed != 1 {
 			t.Errorf("%s: printed %d records, error %v", c.name, co.printed, err)

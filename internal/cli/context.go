@@ -32,7 +32,8 @@ type namedContext struct {
 func unknownContext(name string) error {
 	return &admin.Error{
 		Message: fmt.Sprintf("context %q does not exist", name),
-		Hint:    "list contexts with 'moldau context list', or create it with: moldau context set " + name + " --bootstrap-server host:port",
+		Hint: "list contexts with 'moldau context list', or create it with: moldau context set " + name +
+			" --bootstrap-server host:port",
 	}
 }
 
@@ -64,7 +65,11 @@ func (c *cli) readContexts() (contextFile, error) {
 	}
 	file := empty
 	if err := json.Unmarshal(data, &file); err != nil {
-		return empty, &admin.Error{Message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err), Hint: "repair or remove the file", Err: err}
+		return empty, &admin.Error{
+			Message: fmt.Sprintf("cannot parse contexts file %s: %v", path, err),
+			Hint:    "repair or remove the file",
+			Err:     err,
+		}
 	}
 	return file, nil
 }

@@ -41,13 +41,17 @@ var credentialFlags = []string{"command-config", "tls", "tls-ca", "tls-cert", "t
 
 func (cs *credentials) register(root *cobra.Command) {
 	f := root.PersistentFlags()
-	f.StringVar(&cs.CommandConfig, "command-config", "", "Kafka client properties file with TLS and SASL settings (env MOLDAU_COMMAND_CONFIG)")
+	f.StringVar(&cs.CommandConfig, "command-config", "",
+		"Kafka client properties file with TLS and SASL settings (env MOLDAU_COMMAND_CONFIG)")
 	f.BoolVar(&cs.TLS, "tls", false, "connect with TLS; implied by the other --tls flags")
 	f.StringVar(&cs.CA, "tls-ca", "", "file with the trusted certificate authorities (default: the system's)")
 	f.StringVar(&cs.Cert, "tls-cert", "", "PEM file with the client certificate, and its key unless --tls-key is given")
-	f.StringVar(&cs.Key, "tls-key", "", "PEM file with the client's private key (password: env MOLDAU_TLS_KEY_PASSWORD)")
-	f.BoolVar(&cs.SkipHostname, "tls-skip-hostname", false, "accept a trusted broker certificate that names another host")
-	f.StringVar(&cs.Mechanism, "sasl-mechanism", "", "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user) or OAUTHBEARER")
+	f.StringVar(&cs.Key, "tls-key", "",
+		"PEM file with the client's private key (password: env MOLDAU_TLS_KEY_PASSWORD)")
+	f.BoolVar(&cs.SkipHostname, "tls-skip-hostname", false,
+		"accept a trusted broker certificate that names another host")
+	f.StringVar(&cs.Mechanism, "sasl-mechanism", "",
+		"PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 (the default for a user) or OAUTHBEARER")
 	f.StringVar(&cs.Username, "sasl-username", "", "user name for the SASL login")
 	f.StringVar(&cs.PasswordFile, "sasl-password-file", "", "file with the SASL password (or env MOLDAU_SASL_PASSWORD)")
 	f.StringVar(&cs.TokenFile, "sasl-token-file", "", "file with an OAUTHBEARER token")
@@ -103,7 +107,8 @@ func (cs credentials) readProperties(env environ) (map[string]string, error) {
 func (cs credentials) connector(properties map[string]string, env environ) (c admin.Connector, err error) {
 	protocol := config.Security{Protocol: strings.ToUpper(cmp.Or(properties["security.protocol"], config.PLAINTEXT))}
 	if protocol.Protocol != config.PLAINTEXT && !protocol.UsesTLS() && !protocol.UsesSASL() {
-		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL", cs.CommandConfig, protocol.Protocol)
+		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+			cs.CommandConfig, protocol.Protocol)
 	}
 	if protocol.UsesTLS() || cs.TLS || cs.SkipHostname || cs.CA+cs.Cert+cs.Key != "" {
 		if c.TLS, err = cs.tlsContext(properties, env); err != nil {
@@ -119,7 +124,8 @@ func (cs credentials) connector(properties map[string]string, env environ) (c ad
 }
 
 func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
-	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname { // librdkafka writes none
+	// librdkafka writes none
+	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname {
 		p["ssl.endpoint.identification.algorithm"] = ""
 	}
 	t, err := config.ResolveClientTLS(p)
@@ -196,7 +202,8 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 	p["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
 	if p["sasl.jaas.config"] == "" && !strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer) &&
 		!strings.EqualFold(p["sasl.mechanism"], "GSSAPI") && (p["sasl.username"] == "" || p["sasl.password"] == "") {
-		return nil, errors.New("a login needs --sasl-username, and a password in --sasl-password-file or MOLDAU_SASL_PASSWORD")
+		return nil, errors.New("a login needs --sasl-username, and a password in --sasl-password-file or " +
+			"MOLDAU_SASL_PASSWORD")
 	}
 	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
 	if err != nil {

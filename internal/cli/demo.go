@@ -66,7 +66,8 @@ func demoSettings(ctx context.Context, dir string) ([][]string, error) {
 	nodes := localClusterSettings(dir, listeners)
 	for i := range nodes {
 		nodes[i] = append(nodes[i], "moldau.http.listener="+pages[i].Addr().String()) // the same after a restart
-		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")             // the counter is the only group member
+		// the counter is the only group member
+		nodes[i] = append(nodes[i], "group.initial.rebalance.delay.ms=0")
 	}
 	return nodes, nil
 }

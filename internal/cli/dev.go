@@ -64,7 +64,8 @@ remote.storage.enable=true move their segments to the subdirectory "remote".`,
 		},
 	}
 	cmd.Flags().IntVar(&o.brokers, "brokers", 3, "number of brokers")
-	cmd.Flags().IntVar(&o.port, "port", 9092, "port of the first broker; 0 picks free ports, as does the default if it is in use")
+	cmd.Flags().IntVar(&o.port, "port", 9092,
+		"port of the first broker; 0 picks free ports, as does the default if it is in use")
 	cmd.Flags().StringVar(&o.dir, "dir", "", "data directory (default: a temporary directory that is removed on exit)")
 	cmd.Flags().StringArrayVar(&o.set, "set", nil, "set a config of all brokers as key=value (repeatable)")
 	return cmd
@@ -87,7 +88,11 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 		listeners, err = listenLocally(ctx, o.brokers, 0)
 	}
 	if err != nil {
-		return &admin.Error{Message: err.Error(), Hint: "choose other ports with --port, or free ones with --port 0", Err: err}
+		return &admin.Error{
+			Message: err.Error(),
+			Hint:    "choose other ports with --port, or free ones with --port 0",
+			Err:     err,
+		}
 	}
 	defer closeListeners(listeners) // unless the brokers have closed them
 	options, err := c.devBrokerOptions(o, listeners)
@@ -175,7 +180,8 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 			roles = "broker,controller"
 		}
 		nodes = append(nodes, []string{
-			fmt.Sprint("node.id=", i+1), "process.roles=" + roles, "controller.quorum.voters=" + strings.Join(voters, ","),
+			fmt.Sprint("node.id=", i+1), "process.roles=" + roles,
+			"controller.quorum.voters=" + strings.Join(voters, ","),
 			"listeners=PLAINTEXT://" + ln.Addr().String(), "log.dirs=" + nodeDir(dir, i+1),
 			"moldau.http.listener=127.0.0.1:0", "moldau.log.level=warn",
 			"default.replication.factor=" + replicas, "min.insync.replicas=" + minISR,
@@ -190,7 +196,8 @@ func localClusterSettings(dir string, listeners []net.Listener) (nodes [][]strin
 func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker.Options, error) {
 	for _, setting := range o.set {
 		switch key, _, _ := strings.Cut(setting, "="); strings.TrimSpace(key) {
-		case "node.id", "process.roles", "controller.quorum.voters", "listeners", "advertised.listeners", "log.dirs", "metadata.log.dir":
+		case "node.id", "process.roles", "controller.quorum.voters", "listeners", "advertised.listeners",
+			"log.dirs", "metadata.log.dir":
 			return nil, fmt.Errorf("--set %s: the key differs between brokers; use 'moldau serve' to choose it", key)
 		}
 	}
@@ -202,7 +209,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
-		settings, err := config.Merge(nil, nil, slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set))
+		settings, err := config.Merge(nil, nil,
+			slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set))
 		if err != nil {
 			return nil, err
 		}
@@ -265,7 +273,8 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	}
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails
-			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages, "console": infos[0].Console, "dir": dir,
+			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages,
+			"console": infos[0].Console, "dir": dir,
 			"ready_ms": float64(took.Microseconds()) / 1000,
 		})
 		return

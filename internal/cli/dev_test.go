@@ -47,7 +47,8 @@ func TestDevCluster(t *testing.T) {
 		t.Helper()
 		var stdout, stderr bytes.Buffer
 		args = append(args, "-b", broker, "--timeout", "1m")
-		code := Run(t.Context(), "", args, []string{"MOLDAU_CONFIG_DIR=" + t.TempDir()}, strings.NewReader(stdin), &stdout, &stderr)
+		code := Run(t.Context(), "", args, []string{"MOLDAU_CONFIG_DIR=" + t.TempDir()},
+			strings.NewReader(stdin), &stdout, &stderr)
 		if code != exitOK {
 			t.Fatalf("%v: exit code %d: %s", args, code, &stderr)
 		}

@@ -38,7 +38,11 @@ func TestDirectFetchSurvivesClosedConnection(t *testing.T) {
 	s.mustRun("a\n", "produce", topic)
 
 	var interrupted atomic.Bool
-	c := &cli{bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")}, timeout: time.Minute, stderr: t.Output()}
+	c := &cli{
+		bootstrap: []string{strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")},
+		timeout:   time.Minute,
+		stderr:    t.Output(),
+	}
 	cl, err := c.connect(t.Context(), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 		conn, err := admin.Dial(ctx, network, address)
 		if err != nil {

@@ -142,7 +142,8 @@ func parseVerb(s string) (func(dst []byte, r *kgo.Record) []byte, int, error) {
 		}
 		name, n = s[3:end], end+1
 		if encodings[name] == nil || name == "" {
-			return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, quote or int (use \\x7b for a literal brace)", name)
+			return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, "+
+				"quote or int (use \\x7b for a literal brace)", name)
 		}
 	}
 	encode := encodings[name]

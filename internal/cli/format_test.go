@@ -56,7 +56,8 @@ func TestFormatIntEncoding(t *testing.T) {
 	}
 	for value, want := range map[string]string{
 		"": "", "\x05": "5", "\xff": "-1", "\xff\xfe": "-2", "\x00\x01\x00\x00": "65536", "\xff\xff\xff\xff": "-1",
-		"\x00\x00\x00\x00\x00\x00\x00\x07": "7", "\x80\x00\x00\x00\x00\x00\x00\x00": "-9223372036854775808", "abc": `"abc"`,
+		"\x00\x00\x00\x00\x00\x00\x00\x07": "7",
+		"\x80\x00\x00\x00\x00\x00\x00\x00": "-9223372036854775808", "abc": `"abc"`,
 	} {
 		if got := string(format.append(nil, &kgo.Record{Value: []byte(value)})); got != want {
 			t.Errorf("%q: %s, want %s", value, got, want)

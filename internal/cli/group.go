@@ -17,7 +17,8 @@ func newConsumerGroup(c *cli) *cobra.Command {
 	return newParentCommand("group", "Manage consumer groups and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
-		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c), newGroupDelete(c))
+		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c),
+		newGroupDelete(c))
 }
 
 func newGroupList(c *cli) *cobra.Command {
@@ -46,16 +47,20 @@ func newGroupList(c *cli) *cobra.Command {
 				}
 				var rows [][]string
 				for _, g := range groups {
-					rows = append(rows, []string{g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator))})
+					rows = append(rows, []string{
+						g.Name, g.State, orDash(g.Type), orDash(g.ProtocolType), strconv.Itoa(int(g.Coordinator)),
+					})
 				}
 				writeTable(w, []string{"GROUP", "STATE", "TYPE", "PROTOCOL", "COORDINATOR"}, rows)
 			})
 		},
 	}
-	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
+	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Stable", "PreparingRebalance",
+		"CompletingRebalance", "Assigning", "Reconciling", "Dead"), "state",
 		"filter by state: Empty, Stable, PreparingRebalance, CompletingRebalance (classic groups), "+
 			"Assigning, Reconciling (consumer groups)")
-	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type", "filter by group type: classic, consumer")
+	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type",
+		"filter by group type: classic, consumer")
 	return cmd
 }
 
@@ -105,7 +110,8 @@ func newGroupDelete(c *cli) *cobra.Command {
 			return errors.Join(append(errs, err)...)
 		},
 	}
-	cmd.Flags().StringSliceVar(&topics, "topic", nil, "delete only the committed offsets for these topics and keep the group")
+	cmd.Flags().StringSliceVar(&topics, "topic", nil,
+		"delete only the committed offsets for these topics and keep the group")
 	return cmd
 }
 
@@ -122,7 +128,10 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		var partitions kadm.TopicsSet
 		for _, topic := range topics {
 			if len(committed[topic]) == 0 {
-				errs = append(errs, &admin.Error{Message: fmt.Sprintf("group %s has no offsets for topic %s", name, topic), Hint: "list its offsets with: moldau group offsets " + name})
+				errs = append(errs, &admin.Error{
+					Message: fmt.Sprintf("group %s has no offsets for topic %s", name, topic),
+					Hint:    "list its offsets with: moldau group offsets " + name,
+				})
 			}
 			for p := range committed[topic] {
 				partitions.Add(topic, p)
@@ -139,7 +148,12 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 					errs = append(errs, admin.GroupError(name, admin.TranslateError(err, topic, "")))
 					continue
 				}
-				deleted = append(deleted, admin.GroupOffset{Group: name, Topic: topic, Partition: p, Offset: committed[topic][p]})
+				deleted = append(deleted, admin.GroupOffset{
+					Group:     name,
+					Topic:     topic,
+					Partition: p,
+					Offset:    committed[topic][p],
+				})
 			}
 		}
 	}

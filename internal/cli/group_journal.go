@@ -66,7 +66,8 @@ connections.`,
 			return c.print(raw, func(w io.Writer) { writeJournal(w, j, args[0]) })
 		},
 	}
-	cmd.Flags().StringVar(&address, "http", "", "host:port or https://host:port of the coordinator's HTTP listener (default: from the broker's config)")
+	cmd.Flags().StringVar(&address, "http", "",
+		"host:port or https://host:port of the coordinator's HTTP listener (default: from the broker's config)")
 	return cmd
 }
 
@@ -89,9 +90,10 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	}
 	unreachable := func(err error) error {
 		return &admin.Error{
-			Message: fmt.Sprintf("cannot fetch the journal from broker %d at %s: %v", coordinator.NodeID, address, admin.TranslateError(err, "", "")),
-			Hint:    "run this command on the broker's host, or specify a reachable address with --http host:port",
-			Err:     err,
+			Message: fmt.Sprintf("cannot fetch the journal from broker %d at %s: %v",
+				coordinator.NodeID, address, admin.TranslateError(err, "", "")),
+			Hint: "run this command on the broker's host, or specify a reachable address with --http host:port",
+			Err:  err,
 		}
 	}
 	raw, err := cl.fetchJournal(ctx, address, group)
@@ -129,14 +131,20 @@ func (cl *client) httpListenerAddress(ctx context.Context, node int32, host stri
 		}
 		listenHost, port, err := net.SplitHostPort(*c.Value)
 		if err != nil {
-			return "", &admin.Error{Message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node), Hint: "enable it with: --set " + key + "=127.0.0.1:9644"}
+			return "", &admin.Error{
+				Message: fmt.Sprintf("broker %d has no HTTP listener to serve the journal", node),
+				Hint:    "enable it with: --set " + key + "=127.0.0.1:9644",
+			}
 		}
 		if ip := net.ParseIP(listenHost); listenHost == "" || (ip != nil && ip.IsUnspecified()) {
 			listenHost = host
 		}
 		return scheme + net.JoinHostPort(listenHost, port), nil
 	}
-	return "", &admin.Error{Message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node), Hint: "moldau group describe"}
+	return "", &admin.Error{
+		Message: fmt.Sprintf("broker %d has no rebalance journal: it is not a Moldau broker", node),
+		Hint:    "moldau group describe",
+	}
 }
 
 // maxJournalBytes limits how much of the HTTP response is read.
@@ -145,7 +153,8 @@ const maxJournalBytes = 32 << 20
 func (cl *client) fetchJournal(ctx context.Context, address, group string) (json.RawMessage, error) {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address+"/groups/"+url.PathEscape(group)+"/journal", nil)
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet,
+		address+"/groups/"+url.PathEscape(group)+"/journal", nil)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +175,8 @@ func (cl *client) fetchJournal(ctx context.Context, address, group string) (json
 
 func writeJournal(w io.Writer, j admin.Journal, group string) {
 	if len(j.Rebalances) == 0 {
-		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started at %s\n", group, j.Since.Local().Format(time.DateTime))
+		fmt.Fprintf(w, "group %s has not rebalanced since its coordinator started at %s\n",
+			group, j.Since.Local().Format(time.DateTime))
 		return
 	}
 	var rows [][]string

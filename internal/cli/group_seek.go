@@ -54,7 +54,8 @@ default, to all topics for which the group has committed offsets.
 	f := cmd.Flags()
 	f.StringVar(&o.to, "to", "", "position to seek to")
 	f.StringVar(&o.file, "file", "", "file with lines of topic,partition,offset, or - for standard input")
-	f.StringSliceVar(&o.topics, "topic", nil, "seek in these topics, even if the group has no committed offsets for them")
+	f.StringSliceVar(&o.topics, "topic", nil,
+		"seek in these topics, even if the group has no committed offsets for them")
 	f.BoolVar(&o.dryRun, "dry-run", false, "show the new offsets without committing them")
 	return cmd
 }
@@ -81,7 +82,9 @@ func (c *cli) seek(ctx context.Context, group string, o seekOptions) error {
 	return c.print(list, func(w io.Writer) {
 		var rows [][]string
 		for _, s := range list {
-			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10)})
+			rows = append(rows, []string{
+				s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10),
+			})
 		}
 		writeTable(w, []string{"TOPIC", "PARTITION", "BEFORE", "AFTER"}, rows)
 		if o.dryRun {

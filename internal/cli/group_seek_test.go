@@ -37,13 +37,14 @@ func TestSeekReportsOffsetFetchErrors(t *testing.T) {
 	s.mustRun(topic+",0,0", "group", "seek", topic+"-b", "--file", "-")
 
 	c := &cli{env: s.env, timeout: time.Minute, stderr: io.Discard}
-	cl, err := c.connect(t.Context(), kgo.RetryTimeout(time.Second), kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
-		conn, err := admin.Dial(ctx, network, address)
-		if err != nil {
-			return nil, err
-		}
-		return failingConn{conn, kmsg.OffsetFetch}, nil
-	}))
+	cl, err := c.connect(t.Context(), kgo.RetryTimeout(time.Second),
+		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
+			conn, err := admin.Dial(ctx, network, address)
+			if err != nil {
+				return nil, err
+			}
+			return failingConn{conn, kmsg.OffsetFetch}, nil
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,8 @@ func TestGroupLifecycle(t *testing.T) {
 	}
 
 	r := s.run("", "group", "journal", group)
-	if (r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker")) || (r.code == exitOK && strings.Count(r.stdout, " joined") != 2) {
+	if (r.code != exitOK && !strings.Contains(r.stderr, "not a Moldau broker")) ||
+		(r.code == exitOK && strings.Count(r.stdout, " joined") != 2) {
 		t.Errorf("journal after two consecutive members: %d\n%s%s", r.code, r.stdout, r.stderr)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer"); strings.Contains(got, group) {
@@ -60,7 +61,11 @@ func TestGroupLifecycle(t *testing.T) {
 	if g := s.describeGroup(group); g.LagRecords != 0 {
 		t.Errorf("after seeking to the saved offsets: %+v", g)
 	}
-	for line, want := range map[string]string{topic + ",0,99": "is out of range for partition 0", topic + ",9,0": "has no partition 9", "nosuch-" + topic + ",0,0": "does not exist"} {
+	for line, want := range map[string]string{
+		topic + ",0,99":            "is out of range for partition 0",
+		topic + ",9,0":             "has no partition 9",
+		"nosuch-" + topic + ",0,0": "does not exist",
+	} {
 		r := s.run(line, "group", "seek", group, "--file", "-")
 		if r.code != exitFailed || !strings.Contains(r.stderr, want) {
 			t.Errorf("seek to %s: %d %s", line, r.code, r.stderr)
@@ -72,7 +77,8 @@ func TestGroupLifecycle(t *testing.T) {
 	}
 	s.mustRun("", "group", "seek", group, "--to", "start", "--topic", topic)
 	s.mustRun("", "group", "delete", group)
-	if r := s.run("", "group", "describe", group); r.code != exitFailed || !strings.Contains(r.stderr, "does not exist") {
+	if r := s.run("", "group", "describe", group); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "does not exist") {
 		t.Errorf("a group that was deleted: %d %s", r.code, r.stderr)
 	}
 }
@@ -91,7 +97,9 @@ func TestInterruptedGroupConsumeLeavesGroup(t *testing.T) {
 	exited := make(chan int)
 	go func() {
 		var stderr strings.Builder
-		exited <- Run(ctx, "", []string{"consume", topic, "--group", group, "--from", "start"}, s.env, nil, printed, &stderr)
+		exited <- Run(ctx, "", []string{
+			"consume", topic, "--group", group, "--from", "start",
+		}, s.env, nil, printed, &stderr)
 	}()
 	if _, err := out.Read(make([]byte, 10)); err != nil {
 		t.Fatal(err)
@@ -129,7 +137,9 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 	s, topic := brokerShell(t)
 	group := "assigned-" + topic
 	s.mustRun("", "topic", "create", topic, "-p", "3")
-	member, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.RangeBalancer()), kgo.ServerSideBalancer())
+	member, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")),
+		kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.RangeBalancer()),
+		kgo.ServerSideBalancer())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -143,7 +153,8 @@ func TestDescribeConsumerProtocolGroup(t *testing.T) {
 		}
 	}
 	g := s.describeGroup(group)
-	if g.Type != "consumer" || g.State != "Stable" || g.Protocol != "range" || len(g.Members) != 1 || len(g.Partitions) != 3 {
+	if g.Type != "consumer" || g.State != "Stable" || g.Protocol != "range" || len(g.Members) != 1 ||
+		len(g.Partitions) != 3 {
 		t.Errorf("described: %+v", g)
 	}
 	if got := s.mustRun("", "group", "list", "--type", "consumer", "--state", "Stable"); !strings.Contains(got, group) {
@@ -158,8 +169,13 @@ func TestFormatLagWithUncommittedPartitions(t *testing.T) {
 	for want, g := range map[string]admin.GroupDescription{
 		"0 records": {},
 		"3 records": {LagRecords: 3, Partitions: []admin.GroupPartition{known}},
-		"3 records, not counting 1 partition without a committed offset or a known end": {LagRecords: 3, Partitions: []admin.GroupPartition{known, unknown}},
-		"unknown (no committed offsets or end offsets)":                                 {Partitions: []admin.GroupPartition{unknown, unknown}},
+		"3 records, not counting 1 partition without a committed offset or a known end": {
+			LagRecords: 3,
+			Partitions: []admin.GroupPartition{known, unknown},
+		},
+		"unknown (no committed offsets or end offsets)": {
+			Partitions: []admin.GroupPartition{unknown, unknown},
+		},
 	} {
 		if got := formatLag(g); got != want {
 			t.Errorf("%q, want %q", got, want)
@@ -205,7 +221,8 @@ func TestLagIsUnknownWhenOffsetIsBeyondEnd(t *testing.T) {
 // because only a write to the real standard output raises SIGPIPE.
 func TestGroupConsumeHandlesBrokenPipe(t *testing.T) {
 	if name := os.Getenv("MOLDAU_TEST_MEMBER_OF"); name != "" {
-		os.Exit(Run(t.Context(), "", []string{"consume", name, "--group", name}, os.Environ(), os.Stdin, os.Stdout, os.Stderr))
+		os.Exit(Run(t.Context(), "", []string{"consume", name, "--group", name}, os.Environ(), os.Stdin,
+			os.Stdout, os.Stderr))
 	}
 	if testing.Short() {
 		t.Skip("waits for a rebalance")

@@ -19,7 +19,8 @@ type hint struct {
 const propertiesFile = "FILE.properties"
 
 var hints = []hint{
-	{"*", "--brokers --broker-list --bootstrap-servers --zookeeper", "name the brokers with --bootstrap-server host:port"},
+	{"*", "--brokers --broker-list --bootstrap-servers --zookeeper",
+		"name the brokers with --bootstrap-server host:port"},
 
 	{"", "-C -G console-consumer", "moldau consume TOPIC"},
 	{"", "-P console-producer", "moldau produce TOPIC"},
@@ -57,7 +58,8 @@ var hints = []hint{
 	{"consume", "-G", "--group NAME"},
 	{"consume", "-J --json", "--output json"},
 	{"consume", "-K -D --property --formatter --formatter-property", `--format '%k %v\n'`},
-	{"consume", "--isolation-level --read-committed", "--isolation read_committed, which is the default, or read_uncommitted"},
+	{"consume", "--isolation-level --read-committed",
+		"--isolation read_committed, which is the default, or read_uncommitted"},
 	{"consume,produce", "-C -P -q", "leave out -C, -P and -q"},
 	{"produce", "--property --reader-property -f --format", "--key-separator : for lines with keys, or --json"},
 	{"produce", "--compression-codec", "--compression zstd"},
@@ -70,7 +72,8 @@ var hints = []hint{
 	{"group", "--delete-offsets offset-delete", "moldau group delete NAME --topic TOPIC"},
 	{"group", "lag", "moldau group describe NAME"},
 	{"group", "ls", "moldau group list"},
-	{"group describe,group seek,group delete,group offsets", "--group", "name the group as an argument, without a flag"},
+	{"group describe,group seek,group delete,group offsets", "--group",
+		"name the group as an argument, without a flag"},
 	{"group seek", "--to-earliest --to-latest --to-offset --to-datetime --by-duration",
 		"--to start, --to end, --to 42, --to @2026-01-01T15:04:05Z or --to @-1h"},
 	{"group seek", "--to-file --from-file", "--file FILE"},
@@ -81,14 +84,17 @@ var hints = []hint{
 	{"acl", "delete", "moldau acl remove"},
 	{"acl add,acl remove", "--allow-principal --deny-principal", "--principal NAME, with --deny for a denial"},
 	{"acl add,acl list,acl remove", "--allow-host --deny-host", "--host ADDRESS"},
-	{"acl add,acl list,acl remove", "--resource-pattern-type", "--topic-prefix, --group-prefix or --transactional-id-prefix"},
-	{"acl add,acl remove", "--producer --consumer", "--operation write for a producer, --operation read for a consumer"},
+	{"acl add,acl list,acl remove", "--resource-pattern-type",
+		"--topic-prefix, --group-prefix or --transactional-id-prefix"},
+	{"acl add,acl remove", "--producer --consumer",
+		"--operation write for a producer, --operation read for a consumer"},
 
 	{"cluster", "status metadata describe", "moldau cluster info"},
 	{"cluster", "config", "moldau config describe broker"},
 	{"config", "get list", "moldau config describe TYPE NAME"},
 	{"config", "alter --alter", "moldau config set TYPE NAME key=value"},
-	{"config describe,config set", "--entity-type --entity-name --add-config", "give the type, the name and any key=value as arguments"},
+	{"config describe,config set", "--entity-type --entity-name --add-config",
+		"give the type, the name and any key=value as arguments"},
 	{"serve,config check", "--override", "--set key=value"},
 	{"serve,config check", propertiesFile, "--config FILE"},
 }

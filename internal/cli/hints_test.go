@@ -90,7 +90,8 @@ func TestFormsOfOtherTools(t *testing.T) {
 			t.Errorf("from %s until %s: %q", from, until, got)
 		}
 	}
-	if r := s.run("", "consume", topic, "--until", "end", "-f", "json"); r.code != exitUsage || !strings.Contains(r.stderr, "-o json") {
+	if r := s.run("", "consume", topic, "--until", "end", "-f", "json"); r.code != exitUsage ||
+		!strings.Contains(r.stderr, "-o json") {
 		t.Errorf("-f json: %+v", r)
 	}
 }

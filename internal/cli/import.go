@@ -55,7 +55,8 @@ delegation tokens, is listed and skipped.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what would be imported without changing anything")
 	cmd.Flags().BoolVar(&o.Link, "link", false,
 		"hard-link sealed segments instead of copying them; requires the same file system")
-	cmd.Flags().BoolVar(&o.Recover, "recover", false, "import after an unclean Kafka shutdown and run log recovery on the copy")
+	cmd.Flags().BoolVar(&o.Recover, "recover", false,
+		"import after an unclean Kafka shutdown and run log recovery on the copy")
 	cmd.Flags().BoolVar(&o.Partial, "partial", false, "skip topics whose data in DIR is incomplete instead of failing")
 	return cmd
 }
@@ -72,7 +73,8 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	if dryRun || checkErr != nil {
 		err := c.print(importResult{Plan: plan, DryRun: true}, func(w io.Writer) {
 			writePlan(w, plan)
-			fmt.Fprintf(w, "would import %s, %s, to %s; nothing was changed\n", plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
+			fmt.Fprintf(w, "would import %s, %s, to %s; nothing was changed\n",
+				plural(int64(plan.Partitions), "partition"), formatBytes(float64(plan.Bytes)), o.To)
 		})
 		return errors.Join(err, checkErr)
 	}
@@ -81,7 +83,11 @@ func (c *cli) importPlan(cmd *cobra.Command, plan *importer.Plan, o importer.Opt
 	report, err := plan.Run(cmd.Context(), o)
 	status.clear()
 	if err != nil {
-		return &admin.Error{Message: err.Error(), Hint: "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged", Err: err}
+		return &admin.Error{
+			Message: err.Error(),
+			Hint:    "run the command again: " + o.To + " is marked as incomplete, and the source is unchanged",
+			Err:     err,
+		}
 	}
 	return c.print(importResult{Plan: plan, Report: &report}, func(w io.Writer) {
 		writePlan(w, plan)
@@ -122,7 +128,9 @@ func writePlan(w io.Writer, p *importer.Plan) {
 		for _, part := range t.Partitions {
 			bytes += part.Bytes
 		}
-		rows = append(rows, []string{t.Name, strconv.Itoa(len(t.Partitions)), formatBytes(float64(bytes)), formatConfigs(t.Configs)})
+		rows = append(rows, []string{
+			t.Name, strconv.Itoa(len(t.Partitions)), formatBytes(float64(bytes)), formatConfigs(t.Configs),
+		})
 	}
 	writeTable(w, []string{"TOPIC", "PARTITIONS", "BYTES", "CONFIGS"}, rows)
 	for _, r := range p.Configs {
@@ -152,9 +160,11 @@ func writeImportReport(w io.Writer, r importer.Report) {
 	for _, line := range r.Corrupt {
 		fmt.Fprintln(w, "corrupt:", line)
 	}
-	writeOpenTransactions(w, r.Open, "read_committed consumers are blocked until these transactions time out; the broker aborts "+
-		"hanging ones after 20 to 25 minutes by default (see: moldau txn find-hanging)")
-	fmt.Fprintf(w, "imported %s, %s, to %s\n", plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
+	writeOpenTransactions(w, r.Open,
+		"read_committed consumers are blocked until these transactions time out; the broker aborts "+
+			"hanging ones after 20 to 25 minutes by default (see: moldau txn find-hanging)")
+	fmt.Fprintf(w, "imported %s, %s, to %s\n",
+		plural(int64(r.Partitions), "partition"), formatBytes(float64(r.Bytes)), r.To)
 }
 
 // writeOpenTransactions lists the transactions that are open in imported or restored data, followed

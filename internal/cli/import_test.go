@@ -53,7 +53,8 @@ func TestImport(t *testing.T) {
 	to := filepath.Join(t.TempDir(), "moldau")
 	before := snapshotDir(t, from)
 	out := s.mustRun("", "import", from, "--to", to, "--dry-run")
-	for _, want := range []string{"node 1 of cluster bW9sZGF1LXRlc3QtcGVlcg, stopped cleanly", "orders", "retention.ms=-1", "acl", "server.properties",
+	for _, want := range []string{"node 1 of cluster bW9sZGF1LXRlc3QtcGVlcg, stopped cleanly", "orders",
+		"retention.ms=-1", "acl", "server.properties",
 		"would import 5 partitions", "nothing was changed"} {
 		if !strings.Contains(out, want) {
 			t.Errorf("no %q in the plan:\n%s", want, out)
@@ -91,8 +92,10 @@ func TestImport(t *testing.T) {
 func TestServeRejectsKafkaLogDirWithoutModifyingIt(t *testing.T) {
 	dir := copyKafkaLogDir(t)
 	before := snapshotDir(t, dir)
-	r := newShell(t).run("", "serve", "--set", "log.dirs="+dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
-	if r.code != exitFailed || !strings.Contains(r.stderr, "formatted by Apache Kafka") || !strings.Contains(r.stderr, "moldau import "+dir) {
+	r := newShell(t).run("", "serve", "--set", "log.dirs="+dir, "--set",
+		"listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "formatted by Apache Kafka") ||
+		!strings.Contains(r.stderr, "moldau import "+dir) {
 		t.Errorf("exit code %d, %s", r.code, r.stderr)
 	}
 	if after := snapshotDir(t, dir); !slices.Equal(before, after) {

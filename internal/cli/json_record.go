@@ -154,11 +154,13 @@ func timeFromJSON(text json.RawMessage) (time.Time, error) {
 	if ms, err := strconv.ParseInt(string(text), 10, 64); err == nil {
 		t = timeFromMillis(ms)
 	} else if err := json.Unmarshal(text, &t); err != nil {
-		return t, fmt.Errorf("invalid timestamp %s: expected Unix milliseconds or a time such as \"2026-01-01T15:04:05Z\"", text)
+		return t, fmt.Errorf("invalid timestamp %s: expected Unix milliseconds or a time such as "+
+			"\"2026-01-01T15:04:05Z\"", text)
 	}
 	// franz-go converts timestamps through int64 nanoseconds and would silently send a wrong value.
 	if !time.Unix(0, t.UnixNano()).Equal(t) {
-		return t, fmt.Errorf("timestamp %s is outside the supported years 1678 to 2262; check that it is in milliseconds", text)
+		return t, fmt.Errorf("timestamp %s is outside the supported years 1678 to 2262; "+
+			"check that it is in milliseconds", text)
 	}
 	return t, nil
 }

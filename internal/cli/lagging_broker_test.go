@@ -67,7 +67,11 @@ func startLaggingCluster(t *testing.T) (current, lagging string) {
 	var delay atomic.Int64
 	slow := env.Real()
 	slow.Net = slowNet{slow.Net, &delay}
-	lagging = start(slow, map[string]string{"node.id": "2", "process.roles": "broker", "controller.quorum.bootstrap.servers": current})
+	lagging = start(slow, map[string]string{
+		"node.id":                             "2",
+		"process.roles":                       "broker",
+		"controller.quorum.bootstrap.servers": current,
+	})
 	delay.Store(int64(50 * time.Millisecond))
 	t.Cleanup(func() { delay.Store(0) })
 	return current, lagging

@@ -88,7 +88,8 @@ func TestTextParser(t *testing.T) {
 			continue
 		}
 		if !reflect.DeepEqual(r.Key, c.key) || !reflect.DeepEqual(r.Value, c.value) || r.Partition != anyPartition {
-			t.Errorf("%q: key %q, value %q, partition %d, want %q, %q, any", c.line, r.Key, r.Value, r.Partition, c.key, c.value)
+			t.Errorf("%q: key %q, value %q, partition %d, want %q, %q, any",
+				c.line, r.Key, r.Value, r.Partition, c.key, c.value)
 		}
 	}
 	_, err := (textParser{separator: "\t"}).parse([]byte("no tab"))
@@ -104,7 +105,11 @@ func TestProduceOptions(t *testing.T) {
 		t.Fatal(err)
 	}
 	r, err := parse([]byte("k\tv"))
-	want := []kgo.RecordHeader{{Key: "a", Value: []byte("1")}, {Key: "b", Value: []byte{}}, {Key: "c", Value: []byte("x=y")}}
+	want := []kgo.RecordHeader{
+		{Key: "a", Value: []byte("1")},
+		{Key: "b", Value: []byte{}},
+		{Key: "c", Value: []byte("x=y")},
+	}
 	if err != nil || !reflect.DeepEqual(r.Headers, want) || r.Partition != 3 || string(r.Key) != "k" {
 		t.Errorf("%v, %v; want headers %v, partition 3, key k", r, err, want)
 	}
@@ -171,7 +176,11 @@ func TestJSONRecordRoundTrip(t *testing.T) {
 		testRecord(),
 		{Topic: "t", Timestamp: time.UnixMilli(0)},
 		{Topic: "t", Timestamp: time.UnixMilli(5), Key: []byte{}, Value: []byte("<a>&\u2028\"\n\x00")},
-		{Topic: "t", Timestamp: time.UnixMilli(5), Headers: []kgo.RecordHeader{{Key: "x", Value: []byte{}}, {Key: "x"}, {Key: "", Value: []byte{0x80}}}},
+		{
+			Topic:     "t",
+			Timestamp: time.UnixMilli(5),
+			Headers:   []kgo.RecordHeader{{Key: "x", Value: []byte{}}, {Key: "x"}, {Key: "", Value: []byte{0x80}}},
+		},
 	} {
 		text, err := appendJSONRecord(nil, r)
 		if err != nil {
@@ -185,7 +194,8 @@ func TestJSONRecordRoundTrip(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 			continue
 		}
-		if !reflect.DeepEqual(got.Key, r.Key) || !reflect.DeepEqual(got.Value, r.Value) || !reflect.DeepEqual(got.Headers, r.Headers) ||
+		if !reflect.DeepEqual(got.Key, r.Key) || !reflect.DeepEqual(got.Value, r.Value) ||
+			!reflect.DeepEqual(got.Headers, r.Headers) ||
 			got.Partition != r.Partition || !got.Timestamp.Equal(r.Timestamp) {
 			t.Errorf("%s\nread back: %+v\nwant:      %+v", text, got, r)
 		}

@@ -40,9 +40,17 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 	p, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
-		return nil, &admin.Error{Message: err.Error(), Hint: "stop the broker, or run the command on a copy of the directory", Err: err}
+		return nil, &admin.Error{
+			Message: err.Error(),
+			Hint:    "stop the broker, or run the command on a copy of the directory",
+			Err:     err,
+		}
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, &admin.Error{Message: err.Error(), Hint: "specify a directory from log.dirs (default: moldau-data)", Err: err}
+		return nil, &admin.Error{
+			Message: err.Error(),
+			Hint:    "specify a directory from log.dirs (default: moldau-data)",
+			Err:     err,
+		}
 	}
 	return p, err
 }

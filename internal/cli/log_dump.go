@@ -39,8 +39,10 @@ objects for its contents.`,
 		Args: argsBetween(1, 1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			target, err := openLogPath(env.ReadOnlyOS{}, args[0])
-			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" { // on Windows, an open file would block the broker's renames
-				fmt.Fprintf(c.stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, and indexes may be out of date\n", args[0])
+			// on Windows, an open file would block the broker's renames
+			if errors.Is(err, env.ErrLocked) && runtime.GOOS != "windows" {
+				fmt.Fprintf(c.stderr, "moldau: %s is in use: files that change during the dump may appear corrupt, "+
+					"and indexes may be out of date\n", args[0])
 				target, err = logtool.OpenUnlocked(env.ReadOnlyOS{}, args[0])
 			}
 			if err != nil {

@@ -68,7 +68,9 @@ Removed data is kept next to the log in files with the suffix .aside.`,
 			if err != nil {
 				return err
 			}
-			if err := c.print(repairResult{plan, apply}, func(w io.Writer) { writeRepair(w, plan, apply) }); err != nil {
+			if err := c.print(repairResult{plan, apply}, func(w io.Writer) {
+				writeRepair(w, plan, apply)
+			}); err != nil {
 				return err
 			}
 			if len(plan.Undecided) > 0 || len(plan.Unrepairable) > 0 {
@@ -91,7 +93,8 @@ func writeRepair(w io.Writer, r *logtool.Repair, applied bool) {
 		}
 	}
 	for _, f := range r.Undecided {
-		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n", f.File, f.Description, f.Offset, f.Next-1)
+		fmt.Fprintf(w, "%s\n  %s\n  offsets %d to %d: choose --truncate or --skip-corrupt\n",
+			f.File, f.Description, f.Offset, f.Next-1)
 	}
 	for _, f := range r.Unrepairable {
 		fmt.Fprintf(w, "%s\n  %s\n  %s\n", f.File, f.Description, logtool.Advice(f.Kind, ""))

@@ -35,7 +35,11 @@ func setUpLogDir(t *testing.T) (s shell, dir string) {
 	for i := range 3 {
 		produced := kgo.AbortingFirstErrPromise(cl)
 		for j := range 10 {
-			r := &kgo.Record{Topic: "orders", Key: fmt.Appendf(nil, "k%d", j), Value: []byte(strings.Repeat(string(rune('a'+i)), 20))}
+			r := &kgo.Record{
+				Topic: "orders",
+				Key:   fmt.Appendf(nil, "k%d", j),
+				Value: []byte(strings.Repeat(string(rune('a'+i)), 20)),
+			}
 			cl.Produce(t.Context(), r, produced.Promise())
 			<-partitioned
 		}
@@ -104,9 +108,13 @@ func TestLogVerify(t *testing.T) {
 	second := corruptSecondBatch(t, log, 100)
 	for _, target := range []string{dir, filepath.Join(dir, "orders-0")} {
 		r := s.run("", "log", "verify", target)
-		for _, part := range []string{fmt.Sprintf("bytes %d to", second), "CRC mismatch in the batch at offset 10", "offsets 10 to 19 cannot be read", "--skip-corrupt"} {
+		for _, part := range []string{
+			fmt.Sprintf("bytes %d to", second), "CRC mismatch in the batch at offset 10",
+			"offsets 10 to 19 cannot be read", "--skip-corrupt",
+		} {
 			if r.code != exitFailed || !strings.Contains(r.stdout, part) {
-				t.Errorf("verify %s: exit code %d, output is missing %q:\n%s%s", target, r.code, part, r.stdout, r.stderr)
+				t.Errorf("verify %s: exit code %d, output is missing %q:\n%s%s",
+					target, r.code, part, r.stdout, r.stderr)
 			}
 		}
 	}
@@ -120,7 +128,8 @@ func TestLogVerify(t *testing.T) {
 	}
 	r := s.run("", "log", "verify", dir, "-o", "json")
 	err := json.Unmarshal([]byte(r.stdout), &report)
-	if err != nil || len(report.Logs) != 2 || len(report.Logs[1].Findings) != 1 || report.Logs[1].Findings[0].Next != 20 {
+	if err != nil || len(report.Logs) != 2 || len(report.Logs[1].Findings) != 1 ||
+		report.Logs[1].Findings[0].Next != 20 {
 		t.Errorf("%v: %s", err, r.stdout)
 	}
 	deleted := filepath.Join(dir, "orders-0."+strings.Repeat("0a", 16)+"-delete")
@@ -133,7 +142,8 @@ func TestLogVerify(t *testing.T) {
 	if err := os.RemoveAll(deleted); err != nil {
 		t.Fatal(err)
 	}
-	if r := s.run("", "log", "verify", dir); r.code != exitFailed || !strings.Contains(r.stdout, "listed in the manifest") {
+	if r := s.run("", "log", "verify", dir); r.code != exitFailed ||
+		!strings.Contains(r.stdout, "listed in the manifest") {
 		t.Errorf("without the partition's directory: %d %s", r.code, r.stdout)
 	}
 }
@@ -185,7 +195,8 @@ func TestLogRepair(t *testing.T) {
 func TestLogDump(t *testing.T) {
 	s, dir := setUpLogDir(t)
 	for name, want := range map[string][]string{
-		"":                                       {"cluster.id", "partition orders-0  topicId", "partition orders-0  offset 30", "Topic {\"Name\":\"orders\"", "epoch 0  start 0", "lastSequence"},
+		"": {"cluster.id", "partition orders-0  topicId",
+			"partition orders-0  offset 30", "Topic {\"Name\":\"orders\"", "epoch 0  start 0", "lastSequence"},
 		"orders-0/00000000000000000000.log":      {"byte 0  offsets 0-9  epoch 0  10 records", "none"},
 		"orders-0/partition.metadata":            {"topic_id: "},
 		"moldau-metadata/quorum-state":           {"voters [1@"},
@@ -198,7 +209,8 @@ func TestLogDump(t *testing.T) {
 				t.Errorf("dump %s is missing %q:\n%s", name, part, out)
 			}
 		}
-		for line := range strings.Lines(s.mustRun("", "log", "dump", filepath.Join(dir, name), "-o", "json", "--records")) {
+		for line := range strings.Lines(s.mustRun("", "log", "dump", filepath.Join(dir, name), "-o",
+			"json", "--records")) {
 			if !json.Valid([]byte(line)) {
 				t.Errorf("dump %s -o json: %s", name, line)
 			}
@@ -213,7 +225,8 @@ func TestLogDump(t *testing.T) {
 		t.Errorf("the keys: %s", out)
 	}
 	second := corruptSecondBatch(t, log, 100)
-	if out := s.mustRun("", "log", "dump", log); !strings.Contains(out, fmt.Sprintf("!! bytes %d to", second)) || !strings.Contains(out, "offsets 20-29") {
+	if out := s.mustRun("", "log", "dump",
+		log); !strings.Contains(out, fmt.Sprintf("!! bytes %d to", second)) || !strings.Contains(out, "offsets 20-29") {
 		t.Errorf("dump of a corrupt segment: %s", out)
 	}
 }
@@ -238,8 +251,10 @@ func TestLogCommandsRejectLockedDirectory(t *testing.T) {
 	}
 	t.Chdir(link)
 	for _, args := range [][]string{
-		{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")}, {"log", "repair", dir, "--truncate", "--apply"},
-		{"log", "repair", link, "--truncate", "--apply"}, {"log", "verify", "."}, {"log", "verify", "00000000000000000000.log"},
+		{"log", "verify", dir}, {"log", "verify", filepath.Join(dir, "moldau-metadata")},
+		{"log", "repair", dir, "--truncate", "--apply"},
+		{"log", "repair", link, "--truncate", "--apply"}, {"log", "verify", "."},
+		{"log", "verify", "00000000000000000000.log"},
 	} {
 		if r := s.run("", args...); r.code != exitFailed || !strings.Contains(r.stderr, "stop the broker") {
 			t.Errorf("%v: %d %s", args, r.code, r.stderr)
@@ -305,7 +320,8 @@ func TestConsumeUntilReportsCorruption(t *testing.T) {
 	s := startBrokerWithMissingSegment(t)
 	for _, until := range []string{"end", "@2100-01-01", "3"} {
 		r := s.run("", "consume", "orders", "--until", until, "-f", "%o")
-		if r.code != exitFailed || r.stdout != "0" || !strings.Contains(r.stderr, "partition 0 of orders cannot be read at offset 1") {
+		if r.code != exitFailed || r.stdout != "0" ||
+			!strings.Contains(r.stderr, "partition 0 of orders cannot be read at offset 1") {
 			t.Fatalf("until %s: %d %q %s", until, r.code, r.stdout, r.stderr)
 		}
 	}

@@ -82,7 +82,8 @@ func writeReport(w io.Writer, r *logtool.Report) {
 	if r.Apache {
 		origin = ", formatted by Apache Kafka"
 	}
-	fmt.Fprintf(w, "%s: %s, %s, %s, %s in %s%s\n", r.Path, plural(int64(len(r.Logs)), "log"), plural(int64(sum.Segments), "segment"),
+	fmt.Fprintf(w, "%s: %s, %s, %s, %s in %s%s\n",
+		r.Path, plural(int64(len(r.Logs)), "log"), plural(int64(sum.Segments), "segment"),
 		formatBytes(float64(sum.Bytes)), plural(sum.Records, "record"), formatBatchCount(sum.Batches), origin)
 	writeFindings(w, r.Findings, r.Path)
 	for _, l := range r.Logs {

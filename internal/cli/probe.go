@@ -62,9 +62,10 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 	}
 	if len(response) == 0 && isClosed(err) && time.Since(begun) >= startingDelayMin {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s closed the connection without a response: the node may still be starting", address),
-			Hint:    "its log and /readyz (by default http://127.0.0.1:9644/readyz on its host) say what it waits for",
-			Err:     err,
+			Message: fmt.Sprintf("%s closed the connection without a response: the node may still be starting",
+				address),
+			Hint: "its log and /readyz (by default http://127.0.0.1:9644/readyz on its host) say what it waits for",
+			Err:  err,
 		}
 	}
 	if len(response) == 0 && connector.TLS == nil && speaksTLS(ctx, address, timeout) {
@@ -76,13 +77,15 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 	if admin.IsTimeout(err) {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s accepted the connection but did not respond within %v", address, timeout),
-			Hint:    "check that this port belongs to a broker; if the broker is starting, see its /readyz; if it is busy, increase --timeout",
-			Err:     err,
+			Hint: "check that this port belongs to a broker; if the broker is starting, see its /readyz; " +
+				"if it is busy, increase --timeout",
+			Err: err,
 		}
 	}
 	if isClosed(err) && connector.TLS != nil {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s closed the connection after the TLS handshake: it is not a Kafka broker, or it has rejected "+
+			Message: fmt.Sprintf("%s closed the connection after the TLS handshake: "+
+				"it is not a Kafka broker, or it has rejected "+
 				"the client certificate", address),
 			Hint: "the broker's log has the reason; check ssl.principal.mapping.rules",
 			Err:  err,
@@ -90,7 +93,8 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 	}
 	if isClosed(err) {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s closed the connection after a Kafka request: it is not a Kafka broker, or it requires "+
+			Message: fmt.Sprintf("%s closed the connection after a Kafka request: "+
+				"it is not a Kafka broker, or it requires "+
 				"a different handshake", address),
 			Hint: "check the port against the broker's listeners (the default is 9092)",
 			Err:  err,
@@ -102,16 +106,27 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 // probeLogin logs in if the connector has credentials, and otherwise checks that none are needed. A
 // SASL listener serves ApiVersions, whose response is apiVersions, and closes the connection after
 // any other request.
-func probeLogin(ctx context.Context, connector admin.Connector, conn net.Conn, address string, apiVersions []byte) error {
+func probeLogin(
+	ctx context.Context,
+	connector admin.Connector,
+	conn net.Conn,
+	address string,
+	apiVersions []byte,
+) error {
 	if connector.SASL != nil {
 		return connector.Login(ctx, conn, address)
 	}
 	var versions kmsg.ApiVersionsResponse
 	_ = versions.ReadFrom(apiVersions) // checkAPIKeys has decoded it
-	if !slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool { return k.ApiKey == kmsg.SASLHandshake.Int16() }) {
+	if !slices.ContainsFunc(versions.ApiKeys, func(k kmsg.ApiVersionsResponseApiKey) bool {
+		return k.ApiKey == kmsg.SASLHandshake.Int16()
+	}) {
 		return nil
 	}
-	if _, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{Version: 4, Topics: []kmsg.MetadataRequestTopic{}}); !isClosed(err) {
+	if _, err := admin.Request(ctx, conn, &kmsg.MetadataRequest{
+		Version: 4,
+		Topics:  []kmsg.MetadataRequestTopic{},
+	}); !isClosed(err) {
 		return nil // the command itself reports any other problem
 	}
 	conn, err := connector.Dial(ctx, "tcp", address)
@@ -121,8 +136,9 @@ func probeLogin(ctx context.Context, connector admin.Connector, conn net.Conn, a
 	defer conn.Close()
 	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == errcode.UnsupportedSaslMechanism {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s requires a SASL login (%s), but no credentials are configured", address, strings.Join(enabled, ", ")),
-			Hint:    "give them with --command-config FILE, or with --sasl-username and --sasl-password-file",
+			Message: fmt.Sprintf("%s requires a SASL login (%s), but no credentials are configured",
+				address, strings.Join(enabled, ", ")),
+			Hint: "give them with --command-config FILE, or with --sasl-username and --sasl-password-file",
 		}
 	}
 	return nil
@@ -164,7 +180,8 @@ func checkProbeResponse(address string, response []byte) error {
 	if len(response) > 8 && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
 		return checkAPIKeys(address, response[8:])
 	}
-	if len(response) >= 2 && response[1] == 3 && (response[0] == 0x15 || response[0] == 0x16) { // a TLS alert or handshake
+	// a TLS alert or handshake
+	if len(response) >= 2 && response[1] == 3 && (response[0] == 0x15 || response[0] == 0x16) {
 		return tlsRequiredError(address, nil)
 	}
 	for _, known := range protocolSignatures {
@@ -176,8 +193,9 @@ func checkProbeResponse(address string, response []byte) error {
 		}
 	}
 	return &admin.Error{
-		Message: fmt.Sprintf("%s is not a Kafka broker: it responded with %q", address, response[:min(len(response), 32)]),
-		Hint:    "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
+		Message: fmt.Sprintf("%s is not a Kafka broker: it responded with %q",
+			address, response[:min(len(response), 32)]),
+		Hint: "specify the broker's address with --bootstrap-server host:port (the default port is 9092)",
 	}
 }
 
@@ -204,7 +222,10 @@ var protocolSignatures = []struct {
 func checkAPIKeys(address string, body []byte) error {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if err := resp.ReadFrom(body); err != nil {
-		return &admin.Error{Message: fmt.Sprintf("%s sent a malformed ApiVersions response: %v", address, err), Err: err}
+		return &admin.Error{
+			Message: fmt.Sprintf("%s sent a malformed ApiVersions response: %v", address, err),
+			Err:     err,
+		}
 	}
 	for _, key := range resp.ApiKeys {
 		if key.ApiKey == kmsg.Metadata.Int16() {
@@ -240,5 +261,6 @@ func speaksTLS(ctx context.Context, address string, timeout time.Duration) bool 
 }
 
 func isClosed(err error) bool {
-	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }

@@ -76,7 +76,8 @@ func respondWithAPIKeys(keys ...kmsg.Key) func(net.Conn) {
 			resp.ApiKeys = append(resp.ApiKeys, k)
 		}
 		body := resp.AppendTo(append([]byte(nil), header[8:12]...))
-		_, _ = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...)) // the client may be gone
+		// the client may be gone
+		_, _ = conn.Write(append(binary.BigEndian.AppendUint32(nil, uint32(len(body))), body...))
 	}
 }
 
@@ -105,15 +106,17 @@ func TestProbe(t *testing.T) {
 		"MySQL":               {fakeServer(t, respondWith("\x4a\x00\x00\x00\x0a8.0.36\x00")), "is a MySQL server"},
 		"PostgreSQL":          {fakeServer(t, respondWith("E\x00\x00\x00\x1eSFATAL\x00")), "is a PostgreSQL server"},
 		"something else":      {fakeServer(t, respondWith("hello there\n")), `it responded with "hello th"`},
-		"half a frame":        {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")), "malformed ApiVersions response"},
-		"a huge length":       {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
-		"closing":             {fakeServer(t, respondWith("")), "closed the connection"},
+		"half a frame": {fakeServer(t, respondWith("\x00\x00\x00\x40\r\n\r\n\x00\x00")),
+			"malformed ApiVersions response"},
+		"a huge length": {fakeServer(t, respondWith("\x7f\xff\xff\xff\r\n\r\n")), "is not a Kafka broker"},
+		"closing":       {fakeServer(t, respondWith("")), "closed the connection"},
 		"starting": {fakeServer(t, func(conn net.Conn) {
 			_, _ = io.ReadFull(conn, make([]byte, 8))
 			<-time.After(startingDelayMin)
 			_ = conn.Close()
 		}), "may still be starting"},
-		"silent":            {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }), "did not respond within"},
+		"silent": {fakeServer(t, func(conn net.Conn) { _, _ = io.Copy(io.Discard, conn) }),
+			"did not respond within"},
 		"no listener":       {deadAddress, "connection refused"},
 		"unresolvable host": {"no-such-host.invalid:9092", "cannot resolve host"},
 	} {
@@ -182,7 +185,9 @@ func TestOnlyRespondingAddressesAreSeeds(t *testing.T) {
 	c := &cli{timeout: 5 * time.Second}
 	broker := fakeServer(t, respondWithAPIKeys(kmsg.Metadata))
 	web := fakeServer(t, respondWith("HTTP/1.1 400 Bad Request\r\n\r\n"))
-	if got, err := c.respondingAddresses(context.Background(), target{addresses: []string{web, broker}}); len(got) != 1 || got[0] != broker {
+	if got, err := c.respondingAddresses(context.Background(), target{
+		addresses: []string{web, broker},
+	}); len(got) != 1 || got[0] != broker {
 		t.Errorf("one address is a broker, but got: %v", err)
 	}
 	_, err := c.respondingAddresses(context.Background(), target{addresses: []string{web, web}})

@@ -54,15 +54,20 @@ exit it prints the number of acknowledged records.`,
 	}
 	f := cmd.Flags()
 	f.StringVarP(&o.key, "key", "k", "", "key for all records")
-	f.StringVarP(&o.separator, "key-separator", "K", "", `separator between key and value in each line, such as : or \t`)
+	f.StringVarP(&o.separator, "key-separator", "K", "",
+		`separator between key and value in each line, such as : or \t`)
 	f.BoolVar(&o.tombstone, "tombstone", false, "produce empty values as null (tombstones)")
 	f.BoolVar(&o.json, "json", false, "parse each line as a JSON record")
 	f.StringArrayVarP(&o.headers, "header", "H", nil, "header for all records as name=value (repeatable)")
-	f.Int32VarP(&o.partition, "partition", "p", anyPartition, "partition to produce to; -1 partitions by key hash, like the Java client")
-	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression", "z", "compression codec")
-	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks", "required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
+	f.Int32VarP(&o.partition, "partition", "p", anyPartition,
+		"partition to produce to; -1 partitions by key hash, like the Java client")
+	f.VarP(newEnumFlag(&o.compression, "none", "none", "gzip", "snappy", "lz4", "zstd"), "compression",
+		"z", "compression codec")
+	f.Var(newEnumFlag(&o.acks, "all", "all", "1", "0"), "acks",
+		"required acknowledgements: all in-sync replicas, the leader (1) or none (0)")
 	f.DurationVar(&o.linger, "linger", 5*time.Millisecond, "time to wait for more records before sending a batch")
-	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20, "maximum size of a batch, and therefore of a record, in bytes")
+	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20,
+		"maximum size of a batch, and therefore of a record, in bytes")
 	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
 	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
 	return cmd

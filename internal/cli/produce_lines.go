@@ -47,12 +47,14 @@ type produceSummary struct {
 
 // progressLine formats the summary while records are still in flight.
 func (s produceSummary) progressLine() string {
-	return fmt.Sprintf("%s (%s) written to %s, %s in flight, %.0f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
+	return fmt.Sprintf("%s (%s) written to %s, %s in flight, %.0f s",
+		plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic,
 		formatCount(s.Unknown), s.Seconds)
 }
 
 func (s produceSummary) String() string {
-	text := fmt.Sprintf("%s (%s) written to %s in %.2f s", plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
+	text := fmt.Sprintf("%s (%s) written to %s in %.2f s",
+		plural(s.Written, "record"), formatBytes(float64(s.Bytes)), s.Topic, s.Seconds)
 	if s.Failed > 0 {
 		text += fmt.Sprintf(", %s failed", formatCount(s.Failed))
 	}
@@ -115,7 +117,9 @@ func (p *lineProducer) run(ctx context.Context, stdin io.Reader, files []string,
 // monitor prints the progress every second. It cancels the in-flight records if none is
 // acknowledged for timeout, or once timeout has passed since an interrupt. The client's delivery
 // timeout is unsuitable because it counts from the record's timestamp, which may be years old.
-func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.CancelCauseFunc, timeout time.Duration) {
+func (p *lineProducer) monitor(
+	ctx, sendCtx context.Context, cancelSend context.CancelCauseFunc, timeout time.Duration,
+) {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
 	interrupted := ctx.Done()
@@ -126,7 +130,9 @@ func (p *lineProducer) monitor(ctx, sendCtx context.Context, cancelSend context.
 			return
 		case <-interrupted:
 			interrupted = nil
-			defer time.AfterFunc(timeout, func() { cancelSend(errors.New("interrupted before all records were acknowledged")) }).Stop()
+			defer time.AfterFunc(timeout, func() {
+				cancelSend(errors.New("interrupted before all records were acknowledged"))
+			}).Stop()
 		case now := <-tick.C:
 			p.progress.show(p.summary().progressLine())
 			if p.stalledFor(now) > timeout {
@@ -173,14 +179,17 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	}
 	if p.partitions > 0 && r.Partition >= p.partitions {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s: partition %d does not exist: %s has %s", l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
-			Hint:    fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
+			Message: fmt.Sprintf("%s: partition %d does not exist: %s has %s",
+				l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
+			Hint: fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d",
+				p.partitions-1, p.topic, r.Partition+1),
 		}
 	}
 	if size := recordSize(r); size > int(p.maxBatchBytes) {
 		return &admin.Error{
-			Message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d", l.location(), formatCount(int64(size)), p.maxBatchBytes),
-			Hint:    "increase --max-message-bytes, up to the topic's max.message.bytes",
+			Message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d",
+				l.location(), formatCount(int64(size)), p.maxBatchBytes),
+			Hint: "increase --max-message-bytes, up to the topic's max.message.bytes",
 		}
 	}
 	p.mu.Lock()

@@ -24,7 +24,9 @@ func newQuota(c *cli) *cobra.Command {
 
 // withEntityFlags adds the flags that select a quota entity, and runs the command with that entity.
 // With required, the entity must not be empty.
-func withEntityFlags(required bool, cmd *cobra.Command, run func(context.Context, admin.QuotaEntity, []string) error) *cobra.Command {
+func withEntityFlags(
+	required bool, cmd *cobra.Command, run func(context.Context, admin.QuotaEntity, []string) error,
+) *cobra.Command {
 	nouns := [][2]string{{"user", "user"}, {"client-id", "client ID"}, {"ip", "IP address"}}
 	for _, n := range nouns {
 		cmd.Flags().String(n[0], "", "select this "+n[1])
@@ -48,7 +50,8 @@ func withEntityFlags(required bool, cmd *cobra.Command, run func(context.Context
 			return usagef("an IP address cannot be combined with a user or a client ID")
 		}
 		if required && len(entity) == 0 {
-			return usagef("select clients with --user, --client-id or --ip, or with --default-user, --default-client-id or --default-ip")
+			return usagef("select clients with --user, --client-id or --ip, or with --default-user, " +
+				"--default-client-id or --default-ip")
 		}
 		return run(cmd.Context(), entity, args)
 	}
@@ -100,7 +103,16 @@ For an IP address:
 	})
 }
 
-var byteUnits = map[string]float64{"B": 1, "kB": 1e3, "KB": 1e3, "MB": 1e6, "GB": 1e9, "KiB": 1 << 10, "MiB": 1 << 20, "GiB": 1 << 30}
+var byteUnits = map[string]float64{
+	"B":   1,
+	"kB":  1e3,
+	"KB":  1e3,
+	"MB":  1e6,
+	"GB":  1e9,
+	"KiB": 1 << 10,
+	"MiB": 1 << 20,
+	"GiB": 1 << 30,
+}
 
 // parseQuota parses KEY=VALUE. The broker validates the key and the range of the value.
 func parseQuota(arg string) (key string, value float64, err error) {
@@ -192,6 +204,8 @@ func newQuotaDelete(c *cli) *cobra.Command {
 		if err := cl.admin.AlterQuotas(ctx, entity, nil, keys); err != nil {
 			return err
 		}
-		return c.print(deleted, func(w io.Writer) { fmt.Fprintf(w, "deleted %s for %s\n", strings.Join(keys, ", "), entity) })
+		return c.print(deleted, func(w io.Writer) {
+			fmt.Fprintf(w, "deleted %s for %s\n", strings.Join(keys, ", "), entity)
+		})
 	})
 }

@@ -133,7 +133,8 @@ func TestExitCodesAndMessages(t *testing.T) {
 	} {
 		r := s.run("", strings.Fields(c.args)...)
 		if r.code != c.code || !strings.Contains(r.stdout+r.stderr, c.want) {
-			t.Errorf("moldau %s: exit code %d, want %d, with %q in\n%s%s", c.args, r.code, c.code, c.want, r.stdout, r.stderr)
+			t.Errorf("moldau %s: exit code %d, want %d, with %q in\n%s%s",
+				c.args, r.code, c.code, c.want, r.stdout, r.stderr)
 		}
 		if c.code == exitUsage && !strings.Contains(r.stderr, "--help' for usage") {
 			t.Errorf("moldau %s: no reference to --help in %q", c.args, r.stderr)
@@ -163,7 +164,13 @@ func TestEveryCommandHasAnExample(t *testing.T) {
 }
 
 func TestHelpHidesClientFlagsForLocalCommands(t *testing.T) {
-	for args, want := range map[string]bool{"serve": false, "log verify": false, "config docs": false, "config describe": true, "topic list": true} {
+	for args, want := range map[string]bool{
+		"serve":           false,
+		"log verify":      false,
+		"config docs":     false,
+		"config describe": true,
+		"topic list":      true,
+	} {
 		got := newShell(t).mustRun("", append(strings.Fields(args), "--help")...)
 		if strings.Contains(got, "--bootstrap-server") != want || !strings.Contains(got, "--output") {
 			t.Errorf("moldau %s --help:\n%s", args, got)
@@ -299,20 +306,25 @@ func TestInterruptedConsumeExitsWithZero(t *testing.T) {
 func TestFetchErrorIncludesLocation(t *testing.T) {
 	err := fetchError("orders", 3, 42, errors.New("encoded crc 1 does not match calculated crc 2"), "--from")
 	var f *admin.Error
-	if !errors.As(err, &f) || !strings.Contains(f.Message, "partition 3 of orders cannot be read at offset 42: encoded crc") || !strings.Contains(f.Hint, "log verify") {
+	if !errors.As(err, &f) ||
+		!strings.Contains(f.Message, "partition 3 of orders cannot be read at offset 42: encoded crc") ||
+		!strings.Contains(f.Hint, "log verify") {
 		t.Errorf("%v", err)
 	}
-	if err := fetchError("orders", 3, -1, errors.New("a bad byte"), "--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
+	if err := fetchError("orders", 3, -1, errors.New("a bad byte"),
+		"--from"); !strings.Contains(err.Error(), "partition 3 of orders cannot be read: a bad byte") {
 		t.Errorf("with an unknown offset: %v", err)
 	}
-	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed, ""); !strings.Contains(err.Error(), "not authorized") {
+	if err := fetchError("orders", 3, 42, kerr.TopicAuthorizationFailed,
+		""); !strings.Contains(err.Error(), "not authorized") {
 		t.Errorf("%v", err)
 	}
 }
 
 func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 	var b strings.Builder
-	printError(&b, errors.Join(&admin.Error{Message: "one", Hint: "this"}, errors.New("two"), errors.Join(&admin.Error{Message: "three"})))
+	printError(&b, errors.Join(&admin.Error{Message: "one", Hint: "this"}, errors.New("two"),
+		errors.Join(&admin.Error{Message: "three"})))
 	got, want := b.String(), "moldau: one\n  hint: this\nmoldau: two\nmoldau: three\n"
 	if got != want {
 		t.Errorf("%q, want %q", got, want)
@@ -320,12 +332,25 @@ func TestPrintErrorPrintsHintPerJoinedError(t *testing.T) {
 }
 
 func TestFormatCountAndBytes(t *testing.T) {
-	for n, want := range map[int64]string{0: "0", 999: "999", 1000: "1,000", 1234567: "1,234,567", -1000: "-1,000", -100: "-100"} {
+	for n, want := range map[int64]string{
+		0:       "0",
+		999:     "999",
+		1000:    "1,000",
+		1234567: "1,234,567",
+		-1000:   "-1,000",
+		-100:    "-100",
+	} {
 		if got := formatCount(n); got != want {
 			t.Errorf("formatCount(%d) = %q, want %q", n, got, want)
 		}
 	}
-	for n, want := range map[float64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 1536: "1.5 KiB", 3 << 30: "3.0 GiB"} {
+	for n, want := range map[float64]string{
+		0:       "0 B",
+		1023:    "1023 B",
+		1024:    "1.0 KiB",
+		1536:    "1.5 KiB",
+		3 << 30: "3.0 GiB",
+	} {
 		if got := formatBytes(n); got != want {
 			t.Errorf("formatBytes(%v) = %q, want %q", n, got, want)
 		}

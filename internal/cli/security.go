@@ -72,7 +72,12 @@ func (c *cli) newAuthority(dir string, days int) (*authority, error) {
 // issue writes a new key and certificate into the directory of name. The key store is replaced
 // atomically, because a running node may be reading it.
 func (a *authority) issue(name string, hosts []string) (issuedCertificate, error) {
-	cert, err := a.ca.Issue(pki.Request{Name: name, Hosts: hosts, NotBefore: a.now.Add(-clockSkew), NotAfter: a.now.AddDate(0, 0, a.days)})
+	cert, err := a.ca.Issue(pki.Request{
+		Name:      name,
+		Hosts:     hosts,
+		NotBefore: a.now.Add(-clockSkew),
+		NotAfter:  a.now.AddDate(0, 0, a.days),
+	})
 	if err != nil {
 		return issuedCertificate{}, err
 	}
@@ -81,7 +86,8 @@ func (a *authority) issue(name string, hosts []string) (issuedCertificate, error
 	if len(hosts) > 0 {
 		configFile = serverFile
 	}
-	issued := issuedCertificate{"User:" + name, filepath.Join(dir, keyStoreFile), filepath.Join(dir, configFile), cert.Leaf.NotAfter}
+	issued := issuedCertificate{"User:" + name, filepath.Join(dir, keyStoreFile),
+		filepath.Join(dir, configFile), cert.Leaf.NotAfter}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return issued, err
 	}
@@ -142,7 +148,8 @@ client.properties for the listener with mutual TLS.`,
 				return err
 			}
 			return c.print(issued, func(w io.Writer) {
-				fmt.Fprintf(w, "wrote %s for %s, valid until %s\n", issued.KeyStore, issued.Principal, issued.Expires.Format(time.DateOnly))
+				fmt.Fprintf(w, "wrote %s for %s, valid until %s\n",
+					issued.KeyStore, issued.Principal, issued.Expires.Format(time.DateOnly))
 			})
 		},
 	}
@@ -178,7 +185,8 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 	}
 	adminProperties, err := credentials{CommandConfig: filepath.Join(a.dir, adminName, clientFile)}.readProperties(env)
 	if err != nil {
-		return issued, fmt.Errorf("wrote the certificate, but found no broker addresses for its %s: %w", clientFile, err)
+		return issued, fmt.Errorf("wrote the certificate, but found no broker addresses for its %s: %w",
+			clientFile, err)
 	}
 	return issued, writePrivateFile(issued.Config, a.certificateClient(name, adminProperties["bootstrap.servers"]))
 }

@@ -89,17 +89,20 @@ Keep ca-key.pem away from the nodes; it can sign a certificate for any principal
 				return err
 			}
 			return c.print(cluster, func(w io.Writer) {
-				fmt.Fprintf(w, "created a certificate authority, %s and the administrator %s in %s\n\nstart the nodes:\n",
+				fmt.Fprintf(w,
+					"created a certificate authority, %s and the administrator %s in %s\n\nstart the nodes:\n",
 					plural(int64(len(nodes)), "node"), cluster.Admin.Principal, a.dir)
 				for i, node := range cluster.Nodes {
 					fmt.Fprintf(w, "  %s serve --config %s   # on %s\n", c.program, node.Config, nodes[i].host)
 				}
-				fmt.Fprintf(w, "then, as the administrator:\n  %s cluster health --command-config %s\n", c.program, cluster.Admin.Config)
+				fmt.Fprintf(w, "then, as the administrator:\n  %s cluster health --command-config %s\n",
+					c.program, cluster.Admin.Config)
 			})
 		},
 	}
 	registerDays(cmd, &days)
-	cmd.Flags().StringSliceVar(&addresses, "nodes", []string{"localhost"}, "host or host:port of each node, as clients reach it")
+	cmd.Flags().StringSliceVar(&addresses, "nodes", []string{"localhost"},
+		"host or host:port of each node, as clients reach it")
 	return cmd
 }
 
@@ -131,7 +134,8 @@ func parseSecuredNodes(addresses []string) (nodes []securedNode, err error) {
 		case ip == nil && !hostName.MatchString(n.host), ip.IsUnspecified(), n.port < 1, n.port+portsPerNode > 1<<16:
 			return nil, usagef("--nodes: %q is not a host or host:port that clients can connect to", address)
 		case overlaps(n):
-			return nil, usagef("--nodes: the ports of %s overlap those of another node; each node uses %d", address, portsPerNode)
+			return nil, usagef("--nodes: the ports of %s overlap those of another node; each node uses %d",
+				address, portsPerNode)
 		}
 		nodes = append(nodes, n)
 	}
@@ -146,12 +150,17 @@ func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, er
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(a.dir, name)); err == nil {
 			return cluster, &admin.Error{
-				Message: fmt.Sprintf("%s already exists; replacing it would lock out its cluster", filepath.Join(a.dir, name)),
-				Hint:    "use another directory, or renew a certificate with: moldau security issue",
+				Message: fmt.Sprintf("%s already exists; replacing it would lock out its cluster",
+					filepath.Join(a.dir, name)),
+				Hint: "use another directory, or renew a certificate with: moldau security issue",
 			}
 		}
 	}
-	a.ca, err = pki.NewCA(pki.Request{Name: "Moldau cluster CA", NotBefore: a.now.Add(-clockSkew), NotAfter: a.now.Add(caValidity)})
+	a.ca, err = pki.NewCA(pki.Request{
+		Name:      "Moldau cluster CA",
+		NotBefore: a.now.Add(-clockSkew),
+		NotAfter:  a.now.Add(caValidity),
+	})
 	if err != nil {
 		return cluster, err
 	}
@@ -174,7 +183,8 @@ func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, er
 		cluster.Nodes = append(cluster.Nodes, issued)
 	}
 	scramClient := formatProperties("# For SCRAM users. Add sasl.jaas.config, or give moldau --sasl-username.",
-		"bootstrap.servers="+addressesOf(nodes, clientPort), "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-512",
+		"bootstrap.servers="+addressesOf(nodes, clientPort), "security.protocol=SASL_SSL",
+		"sasl.mechanism=SCRAM-SHA-512",
 		"ssl.truststore.type=PEM", "ssl.truststore.location="+cluster.CA)
 	return cluster, errors.Join(
 		writePrivateFile(cluster.Admin.Config, a.certificateClient(adminName, addressesOf(nodes, internalPort))),
@@ -206,9 +216,11 @@ func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte 
 		}
 	}
 	return formatProperties(slices.Concat([]string{
-		"node.id=" + strconv.Itoa(n.id), "process.roles=" + roles, "controller.quorum.voters=" + strings.Join(voters, ","),
+		"node.id=" + strconv.Itoa(n.id), "process.roles=" + roles,
+		"controller.quorum.voters=" + strings.Join(voters, ","),
 		"log.dirs=" + filepath.Join(a.dir, n.name(), "data"),
-		"default.replication.factor=" + strconv.Itoa(replicas), "min.insync.replicas=" + strconv.Itoa(max(replicas-1, 1)),
+		"default.replication.factor=" + strconv.Itoa(replicas),
+		"min.insync.replicas=" + strconv.Itoa(max(replicas-1, 1)),
 		"", "# Applications log in on CLIENT with SCRAM. Nodes and administrators use certificates on INTERNAL.",
 		fmt.Sprintf("listeners=CLIENT://%s,INTERNAL://%s", n.bindAddress(clientPort), n.bindAddress(internalPort)),
 		fmt.Sprintf("advertised.listeners=CLIENT://%s,INTERNAL://%s", n.address(clientPort), n.address(internalPort)),
@@ -225,7 +237,9 @@ func (a *authority) serverProperties(n securedNode, nodes []securedNode) []byte 
 // certificateClient returns the properties of a client that authenticates with the certificate of
 // name.
 func (a *authority) certificateClient(name, bootstrap string) []byte {
-	return formatProperties(append([]string{"bootstrap.servers=" + bootstrap, "security.protocol=SSL"}, a.storeProperties(name)...)...)
+	return formatProperties(append([]string{
+		"bootstrap.servers=" + bootstrap, "security.protocol=SSL",
+	}, a.storeProperties(name)...)...)
 }
 
 func (a *authority) storeProperties(name string) []string {

@@ -27,7 +27,8 @@ type securedBroker struct {
 func startSecuredBroker(t *testing.T) securedBroker {
 	b := securedBroker{shell: newShell(t), dir: t.TempDir()}
 	var cluster securedCluster
-	if err := json.Unmarshal([]byte(b.mustRun("", "security", "init", b.dir, "--nodes", "127.0.0.1", "-o", "json")), &cluster); err != nil {
+	if err := json.Unmarshal([]byte(b.mustRun("", "security", "init", b.dir, "--nodes", "127.0.0.1", "-o", "json")),
+		&cluster); err != nil {
 		t.Fatal(err)
 	}
 	b.mustRun("", "config", "check", "--config", cluster.Nodes[0].Config)
@@ -62,12 +63,14 @@ func startSecuredBroker(t *testing.T) securedBroker {
 		_, *address, _ = strings.Cut(node.Info().Listeners[i], "://")
 	}
 	b.write("alice.txt", "alice-secret\n")
-	b.mustRun("", b.args("user create alice --password-file DIR/alice.txt -b MUTUAL --command-config DIR/admin/client.properties")...)
+	b.mustRun("",
+		b.args("user create alice --password-file DIR/alice.txt -b MUTUAL --command-config DIR/admin/client.properties")...)
 	return b
 }
 
 func (b securedBroker) expand(text string) string {
-	return strings.NewReplacer("DIR", b.dir, "WITH_SASL", b.sasl, "MUTUAL", b.mutual, "WITHOUT", b.without).Replace(text)
+	return strings.NewReplacer("DIR", b.dir, "WITH_SASL", b.sasl, "MUTUAL", b.mutual, "WITHOUT",
+		b.without).Replace(text)
 }
 
 func (b securedBroker) args(line string) []string { return strings.Fields(b.expand(line)) }
@@ -82,10 +85,13 @@ const asAlice = " -b WITH_SASL --tls-ca DIR/ca.pem --sasl-username alice --sasl-
 
 func TestSourcesOfCredentials(t *testing.T) {
 	b := startSecuredBroker(t)
-	b.write("java.properties", "bootstrap.servers=WITH_SASL", "security.protocol=SASL_SSL", "sasl.mechanism=SCRAM-SHA-256",
-		`sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \`, `  username="alice" password="alice-secret";`,
+	b.write("java.properties", "bootstrap.servers=WITH_SASL", "security.protocol=SASL_SSL",
+		"sasl.mechanism=SCRAM-SHA-256",
+		`sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \`,
+		`  username="alice" password="alice-secret";`,
 		"ssl.truststore.type=PEM", "ssl.truststore.location=DIR/ca.pem", "linger.ms=5")
-	b.write("librdkafka.properties", "bootstrap.servers=WITH_SASL", "security.protocol=sasl_ssl", "sasl.mechanisms=SCRAM-SHA-512",
+	b.write("librdkafka.properties", "bootstrap.servers=WITH_SASL", "security.protocol=sasl_ssl",
+		"sasl.mechanisms=SCRAM-SHA-512",
 		"sasl.username=alice", "sasl.password=alice-secret", "ssl.ca.location=DIR/ca.pem")
 	b.mustRun("", b.args("topic create secret"+asAlice)...)
 	b.mustRun("", b.args("context set flags"+asAlice)...)
@@ -97,7 +103,10 @@ func TestSourcesOfCredentials(t *testing.T) {
 		{flags: "--command-config DIR/java.properties"},
 		{flags: "--command-config DIR/librdkafka.properties"},
 		{env: "MOLDAU_COMMAND_CONFIG=DIR/java.properties"},
-		{flags: "-b WITH_SASL --command-config DIR/client.properties --sasl-username alice", env: "MOLDAU_SASL_PASSWORD=alice-secret"},
+		{
+			flags: "-b WITH_SASL --command-config DIR/client.properties --sasl-username alice",
+			env:   "MOLDAU_SASL_PASSWORD=alice-secret",
+		},
 		{flags: "-b MUTUAL --command-config DIR/alice/client.properties"},
 		{flags: "-b MUTUAL --tls-ca DIR/ca.pem --tls-cert DIR/alice/keystore.pem"},
 	} {
@@ -122,8 +131,10 @@ func TestCommandsWorkWithTLSAndSASL(t *testing.T) {
 	b := startSecuredBroker(t)
 	for _, line := range []string{
 		"topic create t", "produce t", "consume t --from start -n 1 --group g", "topic describe t", "group describe g",
-		"group journal g --tls-cert DIR/admin/keystore.pem", "cluster health", "cluster quorum", "config describe broker 1", "txn list",
-		"streams list", "user list", "backup create DIR/backup", "bench produce --records 10 --warmup 0", "bench consume --records 10",
+		"group journal g --tls-cert DIR/admin/keystore.pem", "cluster health", "cluster quorum",
+		"config describe broker 1", "txn list",
+		"streams list", "user list", "backup create DIR/backup", "bench produce --records 10 --warmup 0",
+		"bench consume --records 10",
 		"bench e2e --duration 300ms --warmup 0", "bench txn --records 2 --warmup 0",
 	} {
 		if r := b.run("hello\n", b.args(line+asAlice+" --timeout 1m")...); r.code != exitOK {
@@ -145,16 +156,19 @@ func TestSecurityMistakesAreExplained(t *testing.T) {
 	writeConfigFile(t, filepath.Join(b.dir, "expired.pem"), string(expired.KeyStore()))
 	byName := strings.Replace(b.mutual, "127.0.0.1", "localhost", 1)
 	for line, want := range map[string]string{
-		"topic list -b MUTUAL":                                                              "requires TLS, but the connection is plaintext",
-		"topic list -b WITHOUT --tls":                                                       "the listener does not use TLS",
-		"topic list -b MUTUAL --tls-ca DIR/other/ca.pem":                                    "unknown certificate authority",
-		"topic list --tls-ca DIR/ca.pem -b " + byName:                                       "not valid for the host name localhost",
-		"topic list -b MUTUAL --tls-ca DIR/ca.pem":                                          "requires a client certificate",
-		"topic list -b MUTUAL --tls-cert DIR/expired.pem":                                   `"CN=old" has expired`,
-		"topic list -b MUTUAL --tls-ca DIR/ca.pem --tls-cert DIR/other/admin/keystore.pem":  "rejected this side's certificate",
-		"topic list -b WITH_SASL --tls-ca DIR/ca.pem":                                       "requires a SASL login (SCRAM-SHA-",
-		"topic list" + asAlice + " --sasl-password-file DIR/wrong.txt":                      "invalid username or password",
-		"topic list" + asAlice + " --sasl-mechanism PLAIN":                                  "does not accept the SASL mechanism PLAIN",
+		"topic list -b MUTUAL":                           "requires TLS, but the connection is plaintext",
+		"topic list -b WITHOUT --tls":                    "the listener does not use TLS",
+		"topic list -b MUTUAL --tls-ca DIR/other/ca.pem": "unknown certificate authority",
+		"topic list --tls-ca DIR/ca.pem -b " +
+			byName: "not valid for the host name localhost",
+		"topic list -b MUTUAL --tls-ca DIR/ca.pem":                                         "requires a client certificate",
+		"topic list -b MUTUAL --tls-cert DIR/expired.pem":                                  `"CN=old" has expired`,
+		"topic list -b MUTUAL --tls-ca DIR/ca.pem --tls-cert DIR/other/admin/keystore.pem": "rejected this side's certificate",
+		"topic list -b WITH_SASL --tls-ca DIR/ca.pem":                                      "requires a SASL login (SCRAM-SHA-",
+		"topic list" + asAlice +
+			" --sasl-password-file DIR/wrong.txt": "invalid username or password",
+		"topic list" + asAlice +
+			" --sasl-mechanism PLAIN": "does not accept the SASL mechanism PLAIN",
 		"topic list -b WITHOUT --sasl-username alice --sasl-password-file DIR/alice.txt":    "does not use SASL",
 		"topic list -b WITH_SASL --sasl-username alice":                                     "a login needs",
 		"topic list --command-config DIR/absent":                                            "no such file",

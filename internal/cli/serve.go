@@ -62,11 +62,14 @@ all nodes the same controller.quorum.voters and start them in any order.`,
 			if err != nil {
 				return usagef("%v", err)
 			}
-			return withPortInUseHint(c.serve(cmd.Context(), settings, func(b *broker.Broker) { c.printReady(b.Info()) }))
+			return withPortInUseHint(c.serve(cmd.Context(), settings, func(b *broker.Broker) {
+				c.printReady(b.Info())
+			}))
 		},
 	}
 	flags.register(cmd)
-	cmd.Flags().StringSliceVar(&join, "join", nil, "join the cluster of the node at host:port; needed only at the first start")
+	cmd.Flags().StringSliceVar(&join, "join", nil,
+		"join the cluster of the node at host:port; needed only at the first start")
 	return cmd
 }
 
@@ -109,11 +112,13 @@ func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
-			"http": info.HTTP, "console": info.Console, "log_dirs": info.LogDirs, "ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
+			"http": info.HTTP, "console": info.Console, "log_dirs": info.LogDirs,
+			"ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
 		return
 	}
-	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n", info.StartupTime.Round(100*time.Microsecond),
+	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n",
+		info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
 	if info.Console != "" {
 		fmt.Fprintln(c.stdout, "web console at", info.Console)
@@ -132,7 +137,8 @@ func (c *cli) printReady(info broker.Info) {
 
 // quickStartCommand returns a shell command that produces and consumes a record on a new broker.
 func quickStartCommand(program, bootstrap string) string {
-	return fmt.Sprintf("echo hello | %[1]s produce greetings --auto-create -b %[2]s && %[1]s consume greetings --from start -b %[2]s", program, bootstrap)
+	return fmt.Sprintf("echo hello | %[1]s produce greetings --auto-create -b %[2]s && %[1]s consume greetings "+
+		"--from start -b %[2]s", program, bootstrap)
 }
 
 // withPortInUseHint adds a hint to an "address already in use" error and returns other errors

@@ -35,7 +35,9 @@ partition 0 of sub-topology 1.`,
 
 // withApplication returns a RunE that loads the application named by the first argument and calls
 // f.
-func (c *cli) withApplication(f func(context.Context, *client, *admin.Application) error) func(*cobra.Command, []string) error {
+func (c *cli) withApplication(
+	f func(context.Context, *client, *admin.Application) error,
+) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, args []string) error {
 		cl, err := c.connect(cmd.Context())
 		if err != nil {
@@ -62,7 +64,9 @@ func writeApplication(w io.Writer, d admin.ApplicationDescription, a *admin.Appl
 		fmt.Fprintln(w)
 		var rows [][]string
 		for _, m := range d.Members {
-			rows = append(rows, []string{m.ID, orDash(m.Instance), m.ClientID, m.Host, orDash(strings.Join(m.Tasks, " "))})
+			rows = append(rows, []string{
+				m.ID, orDash(m.Instance), m.ClientID, m.Host, orDash(strings.Join(m.Tasks, " ")),
+			})
 		}
 		writeTable(w, []string{"MEMBER", "INSTANCE", "CLIENT", "HOST", "TASKS"}, rows)
 	}

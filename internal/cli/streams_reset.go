@@ -60,8 +60,10 @@ KafkaStreams.cleanUp() or delete state.dir.`,
 	}
 	f := cmd.Flags()
 	f.StringVar(&to, "to", "start", "position to reset the input topics to")
-	f.StringSliceVar(&o.Inputs, "input", nil, "input topics to reset (default: all input topics with committed offsets)")
-	f.StringSliceVar(&o.Keep, "keep", nil, "topics to keep even though their names match the application's internal topics")
+	f.StringSliceVar(&o.Inputs, "input", nil,
+		"input topics to reset (default: all input topics with committed offsets)")
+	f.StringSliceVar(&o.Keep, "keep", nil,
+		"topics to keep even though their names match the application's internal topics")
 	f.BoolVar(&o.Force, "force", false, "remove group members instead of waiting for their sessions to time out")
 	f.BoolVar(&o.DryRun, "dry-run", false, "show what would be reset without changing anything")
 	return cmd
@@ -71,7 +73,9 @@ func writeResetResult(w io.Writer, r admin.ResetResult, dryRun bool) {
 	if len(r.Offsets) > 0 {
 		var rows [][]string
 		for _, s := range r.Offsets {
-			rows = append(rows, []string{s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10)})
+			rows = append(rows, []string{
+				s.Topic, strconv.Itoa(int(s.Partition)), formatOptional(s.Before), strconv.FormatInt(s.After, 10),
+			})
 		}
 		writeTable(w, []string{"INPUT", "PARTITION", "BEFORE", "AFTER"}, rows)
 		fmt.Fprintln(w)

@@ -72,7 +72,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 		}
 	}
 	l := lag()
-	if len(l.Partitions) != 4 || l.Partitions[1].Task != "0_1" || l.Partitions[1].Kind != "input" || l.Partitions[2].Task != "1_0" || l.Changelogs[1].Task != "1_1" {
+	if len(l.Partitions) != 4 || l.Partitions[1].Task != "0_1" || l.Partitions[1].Kind != "input" ||
+		l.Partitions[2].Task != "1_0" || l.Changelogs[1].Task != "1_1" {
 		t.Errorf("the lag: %+v", l)
 	}
 	for _, p := range lag().Partitions {
@@ -84,16 +85,19 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "describe", name, "-o", "json")), &d); err != nil {
 		t.Fatal(err)
 	}
-	if d.Library != "moldau" || len(d.Members) != 1 || len(d.Members[0].Tasks) != 4 || len(d.Topics) != 3 || d.Inputs[0] != topic {
+	if d.Library != "moldau" || len(d.Members) != 1 || len(d.Members[0].Tasks) != 4 || len(d.Topics) != 3 ||
+		d.Inputs[0] != topic {
 		t.Errorf("described: %+v", d)
 	}
 	var listed []admin.ApplicationSummary
 	if err := json.Unmarshal([]byte(s.mustRun("", "streams", "list", "-o", "json")), &listed); err != nil ||
-		!slices.Contains(listed, admin.ApplicationSummary{Name: name, State: "Stable", Library: "moldau", InternalTopics: 3}) {
+		!slices.Contains(listed,
+			admin.ApplicationSummary{Name: name, State: "Stable", Library: "moldau", InternalTopics: 3}) {
 		t.Errorf("listed: %+v, %v", listed, err)
 	}
 	var metrics strings.Builder
-	if err := app.WriteMetrics(&metrics); err != nil || !strings.Contains(metrics.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
+	if err := app.WriteMetrics(&metrics); err != nil ||
+		!strings.Contains(metrics.String(), fmt.Sprintf("\nmoldau_streams_tasks{application=%q} 4\n", name)) {
 		t.Errorf("unexpected metrics: %v\n%s", err, metrics.String())
 	}
 	for args, want := range map[string]string{"": wantTopology, "--dot": wantDOT, "--mermaid": wantMermaid} {
@@ -119,7 +123,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	}
 
 	got := s.mustRun("", "streams", "reset", name, "--force", "--dry-run")
-	if !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") || len(lag().Changelogs) != 3 {
+	if !strings.Contains(got, "would be removed") || !strings.Contains(got, "nothing was changed") ||
+		len(lag().Changelogs) != 3 {
 		t.Errorf("dry run:\n%s", got)
 	}
 	if app, err = streams.New(topology, config); err != nil {
@@ -132,7 +137,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 			t.Fatal("the application did not restart")
 		}
 	}
-	if r := s.run("", "streams", "reset", name, "--force"); r.code != exitFailed || !strings.Contains(r.stderr, "rejoined") {
+	if r := s.run("", "streams", "reset", name, "--force"); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "rejoined") {
 		t.Errorf("forced reset while running: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	stop()
@@ -145,7 +151,8 @@ func TestStreamsApplicationLifecycle(t *testing.T) {
 	t.Cleanup(func() { s.deleteTopic(otherChangelog) })
 	s.mustRun("", "group", "seek", other, "--to", "start", "--topic", topic)
 	s.mustRun("", "streams", "reset", name, "--force", "--to", "+1", "--keep", kept)
-	if r := s.run("", "streams", "topology", name); r.code != exitFailed || !strings.Contains(r.stderr, "application "+name) {
+	if r := s.run("", "streams", "topology", name); r.code != exitFailed ||
+		!strings.Contains(r.stderr, "application "+name) {
 		t.Errorf("the topology of an application that does not run: %d %s%s", r.code, r.stdout, r.stderr)
 	}
 	s.mustRun("", "topic", "delete", kept)

@@ -38,9 +38,16 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 			case len(t.Subtopologies) > 0:
 				return c.print(t, func(w io.Writer) { writeTopology(w, t) })
 			case len(a.Group.Members) == 0:
-				return &admin.Error{Message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.Group.Name), Hint: "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.Group.Name}
+				return &admin.Error{
+					Message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.Group.Name),
+					Hint:    "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.Group.Name,
+				}
 			}
-			return &admin.Error{Message: fmt.Sprintf("the topology of %s is unavailable during a rebalance (state %s)", a.Group.Name, a.Group.State), Hint: "retry in a moment"}
+			return &admin.Error{
+				Message: fmt.Sprintf("the topology of %s is unavailable during a rebalance (state %s)",
+					a.Group.Name, a.Group.State),
+				Hint: "retry in a moment",
+			}
 		}),
 	}
 	cmd.Flags().BoolVar(&dot, "dot", false, "print a Graphviz diagram")

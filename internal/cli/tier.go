@@ -85,7 +85,9 @@ func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
 		rows = append(rows, append([]string{sum.Topic, strconv.Itoa(n)}, tierSizes(sum)...))
 		statuses = statuses[n:]
 	}
-	writeTable(w, []string{"TOPIC", "PARTITIONS", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD"}, rows)
+	writeTable(w, []string{
+		"TOPIC", "PARTITIONS", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD",
+	}, rows)
 }
 
 func writeReadOnlyTopics(w io.Writer, statuses []admin.TierStatus) {
@@ -102,10 +104,14 @@ func writeTieredPartitions(w io.Writer, statuses []admin.TierStatus) {
 	var rows [][]string
 	for _, s := range statuses {
 		rows = append(rows, append([]string{
-			strconv.Itoa(int(s.Partition)), formatOptional(s.Start), formatOptional(s.LocalStart), formatOptional(&s.RemoteEnd), formatOptional(s.End),
+			strconv.Itoa(int(s.Partition)), formatOptional(s.Start), formatOptional(s.LocalStart),
+			formatOptional(&s.RemoteEnd), formatOptional(s.End),
 		}, tierSizes(s)...))
 	}
-	writeTable(w, []string{"PARTITION", "START", "LOCAL START", "REMOTE END", "END", "SEGMENTS", "REMOTE", "LOCAL", "NOT UPLOADED", "NEWEST REMOTE RECORD"}, rows)
+	writeTable(w, []string{
+		"PARTITION", "START", "LOCAL START", "REMOTE END", "END", "SEGMENTS", "REMOTE", "LOCAL",
+		"NOT UPLOADED", "NEWEST REMOTE RECORD",
+	}, rows)
 }
 
 // tierSizes formats the columns that the tables of topics and partitions share.
@@ -115,7 +121,8 @@ func tierSizes(s admin.TierStatus) []string {
 		local = formatBytes(float64(*s.LocalBytes))
 	}
 	return []string{
-		formatCount(int64(s.RemoteSegments)), formatBytes(float64(s.RemoteBytes)), local, formatOptional(s.Unuploaded), formatRecordTime(s.NewestRemoteTimestamp),
+		formatCount(int64(s.RemoteSegments)), formatBytes(float64(s.RemoteBytes)), local,
+		formatOptional(s.Unuploaded), formatRecordTime(s.NewestRemoteTimestamp),
 	}
 }
 
@@ -144,9 +151,12 @@ const bucketHelp = `This command reads the bucket itself, with credentials from 
 this machine. It asks a broker for the location, unless --url is set.`
 
 func (f *bucketFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.URL, "url", "", "s3://BUCKET/PREFIX or file:///PATH (default: the brokers' moldau.remote.storage.url)")
-	cmd.Flags().StringVar(&f.Endpoint, "endpoint", "", "URL of the S3 service, if it is not the one that the brokers use")
-	cmd.Flags().StringVar(&f.Region, "region", "", "region of the bucket (default: that of the brokers, or $AWS_REGION)")
+	cmd.Flags().StringVar(&f.URL, "url", "",
+		"s3://BUCKET/PREFIX or file:///PATH (default: the brokers' moldau.remote.storage.url)")
+	cmd.Flags().StringVar(&f.Endpoint, "endpoint", "",
+		"URL of the S3 service, if it is not the one that the brokers use")
+	cmd.Flags().StringVar(&f.Region, "region", "",
+		"region of the bucket (default: that of the brokers, or $AWS_REGION)")
 	registerConnectionFlags(cmd, &f.Options)
 }
 
@@ -159,7 +169,10 @@ func (c *cli) readBucket(ctx context.Context, f bucketFlags, cl *client) (object
 			return nil, nil, err
 		}
 		if configured.URL == "" {
-			return nil, nil, &admin.Error{Message: "the cluster has no remote storage", Hint: "start the brokers with moldau.remote.storage.url"}
+			return nil, nil, &admin.Error{
+				Message: "the cluster has no remote storage",
+				Hint:    "start the brokers with moldau.remote.storage.url",
+			}
 		}
 		f.URL = configured.URL
 		f.Endpoint = cmp.Or(f.Endpoint, configured.Endpoint)

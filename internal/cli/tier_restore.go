@@ -84,7 +84,8 @@ permission to write. To upload and delete, add --take-ownership, or later run
 	f.BoolVar(&o.takeOwnership, "take-ownership", false,
 		"also take the objects over, unless their owner shows signs of life")
 	f.Int16VarP(&o.replication, "replication-factor", "r", 0, "number of replicas per partition (default: as before)")
-	f.StringArrayVarP(&configs, "config", "c", nil, "topic config as key=value, replacing the former value (repeatable)")
+	f.StringArrayVarP(&configs, "config", "c", nil,
+		"topic config as key=value, replacing the former value (repeatable)")
 	return cmd
 }
 

@@ -110,7 +110,9 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 		return err
 	}
 	for _, t := range inventory {
-		if len(topics) == 0 && !slices.ContainsFunc(logs, func(l tiertool.Log) bool { return l.Partition.Topic == t.ID }) {
+		if len(topics) == 0 && !slices.ContainsFunc(logs, func(l tiertool.Log) bool {
+			return l.Partition.Topic == t.ID
+		}) {
 			out.UnknownTopics = append(out.UnknownTopics, t.Name())
 		}
 	}
@@ -123,7 +125,10 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			remedies = append(remedies, p.Remedy)
 		}
 	}
-	return &admin.Error{Message: "found " + plural(int64(len(out.Problems)), "problem"), Hint: strings.Join(remedies, "\n  hint: ")}
+	return &admin.Error{
+		Message: "found " + plural(int64(len(out.Problems)), "problem"),
+		Hint:    strings.Join(remedies, "\n  hint: "),
+	}
 }
 
 // committedLogs returns the remote logs of the given tiered topics, or of all.

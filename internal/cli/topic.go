@@ -21,7 +21,8 @@ func newTopic(c *cli) *cobra.Command {
 	return newParentCommand("topic", "Create, list, describe, alter, trim and delete topics", `  moldau topic create orders -p 6 -c retention.ms=86400000
   moldau topic list
   moldau topic describe orders`,
-		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicTrimPrefix(c), newTopicDelete(c))
+		newTopicCreate(c), newTopicList(c), newTopicDescribe(c), newTopicAlter(c), newTopicTrimPrefix(c),
+		newTopicDelete(c))
 }
 
 // createdTopic is the output of `topic create` for one topic.
@@ -60,8 +61,10 @@ func newTopicCreate(c *cli) *cobra.Command {
 			return c.createTopics(cmd.Context(), args, partitions, replication, settings, ifNotExists)
 		},
 	}
-	cmd.Flags().Int32VarP(&partitions, "partitions", "p", -1, "number of partitions; -1 uses the broker's num.partitions")
-	cmd.Flags().Int16VarP(&replication, "replication-factor", "r", -1, "number of replicas per partition; -1 uses the broker's default.replication.factor")
+	cmd.Flags().Int32VarP(&partitions, "partitions", "p", -1,
+		"number of partitions; -1 uses the broker's num.partitions")
+	cmd.Flags().Int16VarP(&replication, "replication-factor", "r", -1,
+		"number of replicas per partition; -1 uses the broker's default.replication.factor")
 	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "topic config as key=value (repeatable)")
 	cmd.Flags().BoolVar(&ifNotExists, "if-not-exists", false, "do not fail if the topic already exists")
 	return cmd
@@ -90,7 +93,14 @@ func inRequestOrder[M ~map[string]R, R any](responses M, names []string) (ordere
 	return ordered
 }
 
-func (c *cli) createTopics(ctx context.Context, names []string, partitions int32, replication int16, configs map[string]*string, ifNotExists bool) error {
+func (c *cli) createTopics(
+	ctx context.Context,
+	names []string,
+	partitions int32,
+	replication int16,
+	configs map[string]*string,
+	ifNotExists bool,
+) error {
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return err
@@ -113,10 +123,16 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 			errs = append(errs, admin.TranslateError(r.Err, r.Topic, message))
 			continue
 		}
-		t := createdTopic{Name: r.Topic, Partitions: r.NumPartitions, Replication: r.ReplicationFactor, Existed: existed}
+		t := createdTopic{
+			Name:        r.Topic,
+			Partitions:  r.NumPartitions,
+			Replication: r.ReplicationFactor,
+			Existed:     existed,
+		}
 		detail, err := cl.awaitTopic(ctx, r.Topic, c.timeout)
 		if err != nil {
-			errs = append(errs, fmt.Errorf("topic %s was created but is not yet visible in the metadata: %w", r.Topic, err))
+			errs = append(errs,
+				fmt.Errorf("topic %s was created but is not yet visible in the metadata: %w", r.Topic, err))
 			continue
 		}
 		t.ID = ident.TopicID(detail.ID).String()
@@ -130,7 +146,8 @@ func (c *cli) createTopics(ctx context.Context, names []string, partitions int32
 			if t.Existed {
 				verb = "already exists"
 			}
-			fmt.Fprintf(w, "%s %s: %s, replication factor %d\n", t.Name, verb, plural(int64(t.Partitions), "partition"), t.Replication)
+			fmt.Fprintf(w, "%s %s: %s, replication factor %d\n",
+				t.Name, verb, plural(int64(t.Partitions), "partition"), t.Replication)
 		}
 	})
 	return errors.Join(append(errs, err)...)
@@ -189,7 +206,8 @@ func newTopicList(c *cli) *cobra.Command {
 			faults := cl.admin.Faults(cmd.Context(), details)
 			for _, d := range details.Sorted() {
 				t := admin.SummarizeTopic(d, faults)
-				if (t.Internal && !internal) || (underReplicated && t.UnderReplicated == 0) || (offline && t.Offline == 0) {
+				if (t.Internal && !internal) || (underReplicated && t.UnderReplicated == 0) ||
+					(offline && t.Offline == 0) {
 					continue
 				}
 				topics = append(topics, t)
@@ -201,14 +219,17 @@ func newTopicList(c *cli) *cobra.Command {
 				}
 				var rows [][]string
 				for _, t := range topics {
-					rows = append(rows, []string{t.Name, strconv.Itoa(t.Partitions), t.Replication.Range(), topicHealth(t)})
+					rows = append(rows, []string{
+						t.Name, strconv.Itoa(t.Partitions), t.Replication.Range(), topicHealth(t),
+					})
 				}
 				writeTable(w, []string{"TOPIC", "PARTITIONS", "REPLICATION", "HEALTH"}, rows)
 			})
 		},
 	}
 	cmd.Flags().BoolVar(&internal, "internal", false, "include internal topics")
-	cmd.Flags().BoolVar(&underReplicated, "under-replicated", false, "list only topics with under-replicated partitions")
+	cmd.Flags().BoolVar(&underReplicated, "under-replicated", false,
+		"list only topics with under-replicated partitions")
 	cmd.Flags().BoolVar(&offline, "offline", false, "list only topics with offline partitions")
 	return cmd
 }
@@ -261,7 +282,8 @@ waits until that has finished. It cannot be combined with other changes.`,
 				return err
 			}
 			if len(changes) == 0 && !cmd.Flags().Changed("partitions") {
-				return usagef("nothing to alter: specify --partitions, --replication-factor, --config or --delete-config")
+				return usagef("nothing to alter: specify --partitions, --replication-factor, " +
+					"--config or --delete-config")
 			}
 			cl, err := c.connect(cmd.Context())
 			if err != nil {
@@ -286,7 +308,8 @@ waits until that has finished. It cannot be combined with other changes.`,
 		},
 	}
 	cmd.Flags().IntVarP(&partitions, "partitions", "p", 0, "new total number of partitions")
-	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil, "config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
+	cmd.Flags().StringArrayVarP(&configs, "config", "c", nil,
+		"config to set as key=value; use key+=value or key-=value to edit a list (repeatable)")
 	cmd.Flags().StringArrayVar(&deletes, "delete-config", nil, "config key to reset to its default (repeatable)")
 	cmd.Flags().IntVarP(&factor, "replication-factor", "r", 0, "new number of replicas of each partition")
 	moves.addFlags(cmd)
@@ -321,8 +344,9 @@ func newTopicDelete(c *cli) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if i := slices.IndexFunc(args, ident.IsInternalTopic); i >= 0 && !internal {
 				return &admin.Error{
-					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of all groups or transactions", args[i]),
-					Hint:    "use --internal to delete it anyway; that state will be lost",
+					Message: fmt.Sprintf("no topics were deleted: %s is an internal topic that stores the state of "+
+						"all groups or transactions", args[i]),
+					Hint: "use --internal to delete it anyway; that state will be lost",
 				}
 			}
 			cl, err := c.connect(cmd.Context())
@@ -344,9 +368,10 @@ func newTopicDelete(c *cli) *cobra.Command {
 				case ifExists && errors.Is(r.Err, kerr.UnknownTopicOrPartition):
 				case errors.Is(r.Err, kerr.UnknownTopicOrPartition):
 					errs = append(errs, &admin.Error{
-						Message: fmt.Sprintf("topic %s does not exist (%s)", r.Topic, kerr.UnknownTopicOrPartition.Message),
-						Hint:    "list topics with: moldau topic list (use --if-exists to ignore this error)",
-						Err:     r.Err,
+						Message: fmt.Sprintf("topic %s does not exist (%s)",
+							r.Topic, kerr.UnknownTopicOrPartition.Message),
+						Hint: "list topics with: moldau topic list (use --if-exists to ignore this error)",
+						Err:  r.Err,
 					})
 				default:
 					errs = append(errs, admin.TranslateError(r.Err, r.Topic, r.ErrMessage))
@@ -361,7 +386,8 @@ func newTopicDelete(c *cli) *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "do not fail if the topic does not exist")
-	cmd.Flags().BoolVar(&internal, "internal", false, "allow deleting internal topics, which discards all group or transaction state")
+	cmd.Flags().BoolVar(&internal, "internal", false,
+		"allow deleting internal topics, which discards all group or transaction state")
 	return cmd
 }
 

@@ -38,7 +38,8 @@ that differ from the defaults are shown, unless --all-configs is set.`,
 				if d, ok := details[name]; ok && d.Err == nil {
 					t, err := cl.admin.DescribeTopic(cmd.Context(), d, all)
 					if errors.Is(err, kerr.TopicAuthorizationFailed) {
-						fmt.Fprintf(c.stderr, "the configs of %s are not shown, because they need the DescribeConfigs permission\n", name)
+						fmt.Fprintf(c.stderr,
+							"the configs of %s are not shown, because they need the DescribeConfigs permission\n", name)
 					} else if err != nil {
 						return err
 					}
@@ -78,7 +79,8 @@ func writeTopic(w io.Writer, t admin.TopicDescription) {
 			size = formatBytes(float64(*p.Bytes))
 		}
 		rows = append(rows, []string{
-			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)), formatInts(p.Replicas), formatInts(p.ISR),
+			strconv.Itoa(int(p.Partition)), leader, strconv.Itoa(int(p.LeaderEpoch)),
+			formatInts(p.Replicas), formatInts(p.ISR),
 			formatOptional(p.Start), formatOptional(p.End), size,
 		})
 	}

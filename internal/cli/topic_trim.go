@@ -83,7 +83,9 @@ func (c *cli) trimPrefix(ctx context.Context, topic string, o trimOptions) error
 	return errors.Join(err, c.print(trimmed, func(w io.Writer) {
 		var rows [][]string
 		for _, t := range trimmed {
-			rows = append(rows, []string{t.Topic, strconv.Itoa(int(t.Partition)), formatOptional(&t.OldStart), formatOptional(&t.NewStart)})
+			rows = append(rows, []string{
+				t.Topic, strconv.Itoa(int(t.Partition)), formatOptional(&t.OldStart), formatOptional(&t.NewStart),
+			})
 		}
 		writeTable(w, []string{"TOPIC", "PARTITION", "OLD START", "NEW START"}, rows)
 		if o.dryRun {

@@ -71,7 +71,8 @@ func TestTrimPrefixOfCompactedTopic(t *testing.T) {
 	s.mustRun("", strings.Fields(advice)...)
 	s.mustRun("", "topic", "trim-prefix", topic, "--before", "end", "--dry-run")
 	s.mustRun("", "topic", "trim-prefix", topic, "--before", "end")
-	if r := s.run("", "topic", "trim-prefix", "__consumer_offsets", "--before", "end"); !strings.Contains(r.stderr, "state of groups") {
+	if r := s.run("", "topic", "trim-prefix", "__consumer_offsets", "--before",
+		"end"); !strings.Contains(r.stderr, "state of groups") {
 		t.Errorf("an internal topic: %+v", r)
 	}
 }

@@ -62,13 +62,16 @@ func newTxnList(c *cli) *cobra.Command {
 				}
 				var rows [][]string
 				for _, t := range txns {
-					rows = append(rows, []string{t.ID, t.State, strconv.FormatInt(t.Producer, 10), strconv.Itoa(int(t.Coordinator))})
+					rows = append(rows, []string{
+						t.ID, t.State, strconv.FormatInt(t.Producer, 10), strconv.Itoa(int(t.Coordinator)),
+					})
 				}
 				writeTable(w, []string{"ID", "STATE", "PRODUCER", "COORDINATOR"}, rows)
 			})
 		},
 	}
-	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort", "CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"), "state",
+	cmd.Flags().Var(newEnumListFlag(&states, "Empty", "Ongoing", "PrepareCommit", "PrepareAbort",
+		"CompleteCommit", "CompleteAbort", "PrepareEpochFence", "Dead"), "state",
 		"filter by state: Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort")
 	return cmd
 }
@@ -103,7 +106,8 @@ func newTxnDescribe(c *cli) *cobra.Command {
 }
 
 func writeTxn(w io.Writer, d admin.TxnDescription, now time.Time) {
-	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, timeout %v", d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
+	fmt.Fprintf(w, "%s  %s, producer %d at epoch %d, timeout %v",
+		d.ID, d.State, d.Producer, d.Epoch, time.Duration(d.TimeoutSeconds*float64(time.Second)))
 	if d.Started != nil {
 		fmt.Fprintf(w, ", open for %v", now.Sub(*d.Started).Round(time.Second))
 	}

@@ -44,14 +44,16 @@ Apache Kafka never aborts it. Use 'moldau txn abort' to abort it immediately.`,
 				}
 				var rows [][]string
 				for _, o := range hanging {
-					rows = append(rows, []string{o.Topic, strconv.Itoa(int(o.Partition)), strconv.FormatInt(o.Producer, 10), strconv.Itoa(int(o.Epoch)),
+					rows = append(rows, []string{o.Topic, strconv.Itoa(int(o.Partition)),
+						strconv.FormatInt(o.Producer, 10), strconv.Itoa(int(o.Epoch)),
 						strconv.FormatInt(o.Start, 10), o.LastWrite.UTC().Format(time.RFC3339)})
 				}
 				writeTable(w, []string{"TOPIC", "PARTITION", "PRODUCER", "EPOCH", "START OFFSET", "LAST WRITE"}, rows)
 			}))
 		},
 	}
-	cmd.Flags().DurationVar(&olderThan, "older-than", time.Minute, "report only transactions whose last write is at least this old")
+	cmd.Flags().DurationVar(&olderThan, "older-than", time.Minute,
+		"report only transactions whose last write is at least this old")
 	return cmd
 }
 
@@ -102,12 +104,15 @@ commit without its records in this partition.`,
 				return err
 			}
 			return c.print(o, func(w io.Writer) {
-				fmt.Fprintf(w, "aborted the transaction of producer %d in %s/%d, open since offset %d\n", o.Producer, o.Topic, o.Partition, o.Start)
+				fmt.Fprintf(w, "aborted the transaction of producer %d in %s/%d, open since offset %d\n",
+					o.Producer, o.Topic, o.Partition, o.Start)
 			})
 		},
 	}
-	cmd.Flags().Int64Var(&producer, "producer", -1, "producer ID, required if several transactions are open in the partition")
-	cmd.Flags().BoolVar(&force, "force", false, "skip the coordinator check; breaks atomicity if the transaction is not hanging")
+	cmd.Flags().Int64Var(&producer, "producer", -1,
+		"producer ID, required if several transactions are open in the partition")
+	cmd.Flags().BoolVar(&force, "force", false,
+		"skip the coordinator check; breaks atomicity if the transaction is not hanging")
 	return cmd
 }
 
@@ -126,6 +131,7 @@ func (c *cli) abortByID(ctx context.Context, id string) error {
 		return err
 	}
 	return c.print(aborted, func(w io.Writer) {
-		fmt.Fprintf(w, "aborted the transaction of %s in %s and fenced producer %d\n", id, plural(int64(len(aborted.Partitions)), "partition"), aborted.Producer)
+		fmt.Fprintf(w, "aborted the transaction of %s in %s and fenced producer %d\n",
+			id, plural(int64(len(aborted.Partitions)), "partition"), aborted.Producer)
 	})
 }

@@ -19,7 +19,8 @@ func TestTransactionLifecycle(t *testing.T) {
 	id := "txn-of-" + topic
 	s.mustRun("", "topic", "create", topic, "-p", "2")
 	address := strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id), kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id),
+		kgo.DefaultProduceTopic(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -38,21 +39,24 @@ func TestTransactionLifecycle(t *testing.T) {
 		t.Errorf("listed:\n%s", got)
 	}
 	d := s.describeTxn(id)
-	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 || d.Partitions[0] != (admin.TxnPartition{Topic: topic, Partition: 1}) {
+	if d.State != "Ongoing" || d.Started == nil || len(d.Partitions) != 1 ||
+		d.Partitions[0] != (admin.TxnPartition{Topic: topic, Partition: 1}) {
 		t.Errorf("described as %+v", d)
 	}
 	got := s.mustRun("", "txn", "describe", id)
 	if !strings.Contains(got, topic+"/1") || !strings.Contains(got, "open for") {
 		t.Errorf("described:\n%s", got)
 	}
-	if got := s.mustRun("", "txn", "find-hanging", topic, "--older-than", "0s"); !strings.Contains(got, "no hanging transactions") {
+	if got := s.mustRun("", "txn", "find-hanging", topic, "--older-than",
+		"0s"); !strings.Contains(got, "no hanging transactions") {
 		t.Errorf("a transaction tracked by its coordinator was reported as hanging:\n%s", got)
 	}
 	r := s.run("", "txn", "abort", topic, "0")
 	if r.code != exitFailed || !strings.Contains(r.stderr, "no matching transaction") {
 		t.Errorf("abort without an open transaction: %d %s", r.code, r.stderr)
 	}
-	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed || !strings.Contains(r.stderr, id) || !strings.Contains(r.stderr, "--force") {
+	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed || !strings.Contains(r.stderr, id) ||
+		!strings.Contains(r.stderr, "--force") {
 		t.Errorf("abort of a transaction tracked by its coordinator: %d %s", r.code, r.stderr)
 	}
 	if err := cl.EndTransaction(t.Context(), kgo.TryCommit); err != nil {
@@ -65,7 +69,8 @@ func TestTransactionLifecycle(t *testing.T) {
 	if r := s.run("", "txn", "abort", topic, "1"); r.code != exitFailed {
 		t.Errorf("abort again: %d %s", r.code, r.stderr)
 	}
-	if r := s.run("", "txn", "abort", topic, "9"); r.code != exitFailed || !strings.Contains(r.stderr, topic+" has no partition 9") {
+	if r := s.run("", "txn", "abort", topic, "9"); r.code != exitFailed ||
+		!strings.Contains(r.stderr, topic+" has no partition 9") {
 		t.Errorf("abort in an unknown partition: %d %s", r.code, r.stderr)
 	}
 	if got := s.mustRun("", "txn", "list", "--state", "Dead"); got != "no transactional IDs in state Dead\n" {
@@ -91,12 +96,15 @@ func TestConsumeLastRecordsSkipsMarkersAndAborted(t *testing.T) {
 	s, topic := brokerShell(t)
 	s.mustRun("", "topic", "create", topic)
 	address := strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("txn-of-"+topic), kgo.DefaultProduceTopic(topic))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("txn-of-"+topic),
+		kgo.DefaultProduceTopic(topic))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	for i, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryCommit, kgo.TryAbort, kgo.TryAbort, kgo.TryAbort, kgo.TryCommit, kgo.TryAbort} {
+	for i, end := range []kgo.TransactionEndTry{
+		kgo.TryCommit, kgo.TryCommit, kgo.TryAbort, kgo.TryAbort, kgo.TryAbort, kgo.TryCommit, kgo.TryAbort,
+	} {
 		if err := cl.BeginTransaction(); err != nil {
 			t.Fatal(err)
 		}
@@ -127,7 +135,8 @@ func TestAbortHangingTransaction(t *testing.T) {
 	s, stop := startBrokerInDir(t, dir)
 	s.mustRun("", "topic", "create", "orders")
 	s.mustRun("a", "produce", "orders")
-	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID("lost"))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")),
+		kgo.TransactionalID("lost"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +168,8 @@ func TestAbortHangingTransaction(t *testing.T) {
 // partition. Its transactional ID is the topic name.
 func (s shell) beginTransaction(topic, value string, partitions ...int32) *kgo.Client {
 	s.t.Helper()
-	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")), kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(strings.TrimPrefix(s.env[1], "MOLDAU_BOOTSTRAP=")),
+		kgo.TransactionalID(topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		s.t.Fatal(err)
 	}

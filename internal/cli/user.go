@@ -86,7 +86,8 @@ func withPasswordFlags(c *cli, create bool, cmd *cobra.Command) *cobra.Command {
 	f.StringVar(&o.file, "password-file", "", "read the password from the first line of this file")
 	f.BoolVar(&o.generate, "generate", false, "generate a random password and print it")
 	f.StringVar(&o.password, "password", "", "the password; other users of this machine can see it in the process list")
-	f.Var(newEnumListFlag(&o.mechanisms, config.ScramSHA256, config.ScramSHA512), "mechanism", "SCRAM-SHA-256, SCRAM-SHA-512 or both")
+	f.Var(newEnumListFlag(&o.mechanisms, config.ScramSHA256, config.ScramSHA512), "mechanism",
+		"SCRAM-SHA-256, SCRAM-SHA-512 or both")
 	f.Int32Var(&o.iterations, "iterations", 0, "hash iterations, from 4096 (the default for a new credential) to 16384")
 	cmd.MarkFlagsMutuallyExclusive("password", "password-file", "generate")
 	return cmd
@@ -110,7 +111,10 @@ func (c *cli) setPassword(ctx context.Context, name string, create bool, o passw
 	before, err := cl.admin.DescribeUser(ctx, name)
 	switch {
 	case create && err == nil:
-		return &admin.Error{Message: fmt.Sprintf("user %s already exists", name), Hint: "change its password with: moldau user set-password " + name}
+		return &admin.Error{
+			Message: fmt.Sprintf("user %s already exists", name),
+			Hint:    "change its password with: moldau user set-password " + name,
+		}
 	case create && errors.Is(err, admin.ErrUnknownUser):
 		before = admin.User{Name: name}
 	case err != nil:
@@ -146,7 +150,8 @@ func (c *cli) setPassword(ctx context.Context, name string, create bool, o passw
 func (o passwordOptions) credentials(existing []admin.Credential) (credentials []admin.Credential) {
 	for _, mechanism := range []string{config.ScramSHA256, config.ScramSHA512} {
 		at := slices.IndexFunc(existing, func(c admin.Credential) bool { return c.Mechanism == mechanism })
-		wanted := slices.Contains(o.mechanisms, mechanism) || (len(o.mechanisms) == 0 && (at >= 0 || len(existing) == 0))
+		wanted := slices.Contains(o.mechanisms, mechanism) ||
+			(len(o.mechanisms) == 0 && (at >= 0 || len(existing) == 0))
 		if !wanted {
 			continue
 		}
@@ -238,7 +243,9 @@ func newUserList(c *cli) *cobra.Command {
 				var rows [][]string
 				for _, u := range users {
 					for _, credential := range u.Credentials {
-						rows = append(rows, []string{u.Name, credential.Mechanism, strconv.Itoa(int(credential.Iterations))})
+						rows = append(rows, []string{
+							u.Name, credential.Mechanism, strconv.Itoa(int(credential.Iterations)),
+						})
 					}
 				}
 				writeTable(w, []string{"USER", "MECHANISM", "ITERATIONS"}, rows)

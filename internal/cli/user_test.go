@@ -18,7 +18,8 @@ func (s shell) runSteps(stdin string, steps ...commandStep) {
 		r := s.run(stdin, strings.Fields(step.line)...)
 		out := strings.Join(strings.Fields(r.stdout+r.stderr), " ")
 		if r.code != step.code || !strings.Contains(out, step.want) {
-			s.t.Errorf("moldau %s: exit code %d and output %q, want %d and %q", step.line, r.code, out, step.code, step.want)
+			s.t.Errorf("moldau %s: exit code %d and output %q, want %d and %q",
+				step.line, r.code, out, step.code, step.want)
 		}
 	}
 }
@@ -43,7 +44,8 @@ func TestUserCommands(t *testing.T) {
 func TestQuotaCommands(t *testing.T) {
 	newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t)).runSteps("", []commandStep{
 		{"quota set --user alice producer_byte_rate=1.5MiB request_percentage=50", exitOK, "for user=alice"},
-		{"quota set --user alice --default-client-id consumer_byte_rate=1000", exitOK, "user=alice, client-id=<default>"},
+		{"quota set --user alice --default-client-id consumer_byte_rate=1000", exitOK,
+			"user=alice, client-id=<default>"},
 		{"quota set --ip 2001:DB8:0::1 connection_creation_rate=5", exitOK, "set"},
 		{"quota set producer_byte_rate=1", exitUsage, "select clients"},
 		{"quota set --user alice request_percentage=1kB", exitUsage, "invalid quota"},

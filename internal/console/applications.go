@@ -33,7 +33,8 @@ func describeApplication(s *session, r *http.Request) (any, error) {
 	}
 	lag, _ := s.admin.StreamsLag(r.Context(), app) // only the changelogs can fail, which the page does not show
 	return map[string]any{
-		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag, "graph": partOf(layOutTopology(app.Topology, lag)),
+		"application": s.admin.DescribeApplication(r.Context(), app), "lag": lag,
+		"graph": partOf(layOutTopology(app.Topology, lag)),
 	}, nil
 }
 
@@ -108,10 +109,16 @@ func buildGraph(t admin.Topology, lag admin.StreamsLag) (g graph) {
 			g.Edges = append(g.Edges, graphEdge{from: self, to: topic(name)})
 		}
 		for _, s := range sub.Stores {
-			g.Edges = append(g.Edges, graphEdge{from: self, to: node(graphNode{Kind: "store", Name: s.Store, Topic: s.Topic})})
+			g.Edges = append(g.Edges, graphEdge{
+				from: self,
+				to:   node(graphNode{Kind: "store", Name: s.Store, Topic: s.Topic}),
+			})
 		}
 		if sub.DynamicSink {
-			g.Edges = append(g.Edges, graphEdge{from: self, to: node(graphNode{Kind: "dynamic", Name: "chosen per record"})})
+			g.Edges = append(g.Edges, graphEdge{
+				from: self,
+				to:   node(graphNode{Kind: "dynamic", Name: "chosen per record"}),
+			})
 		}
 	}
 	for _, s := range t.GlobalTables {
@@ -131,7 +138,8 @@ func addLag(a, b *int64) *int64 {
 func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 	g := buildGraph(t, lag)
 	if len(g.Nodes)+len(g.Edges) > graphSizeMax {
-		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges", len(g.Nodes), len(g.Edges))
+		return graph{}, fmt.Errorf("the topology is too large to draw: it has %d nodes and %d edges",
+			len(g.Nodes), len(g.Edges))
 	}
 	in := dagro.DefaultLayoutInput()
 	in.RankDir = "LR"
@@ -140,7 +148,12 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 	in.MarginX = 8
 	in.MarginY = 8
 	for i, n := range g.Nodes {
-		in.Nodes = append(in.Nodes, dagro.LayoutNode{ID: fmt.Sprint("n", i), Parent: -1, Width: 24 + 7.5*float64(min(max(len(n.Name), 15), 24)), Height: 54})
+		in.Nodes = append(in.Nodes, dagro.LayoutNode{
+			ID:     fmt.Sprint("n", i),
+			Parent: -1,
+			Width:  24 + 7.5*float64(min(max(len(n.Name), 15), 24)),
+			Height: 54,
+		})
 	}
 	for i, e := range g.Edges {
 		edge := dagro.NewLayoutEdge(e.from, e.to)

@@ -31,7 +31,11 @@ const chartHeight = 190
 // drawChart draws the history of the cluster, or of the topic or group in the parameter name. zone is
 // the browser's offset from UTC in minutes.
 func drawChart(s *session, r *http.Request) (any, error) {
-	metrics, ok := map[string][]metric{"records": {produced, consumed}, "bytes": {written}, "lag": {lag}}[r.FormValue("kind")]
+	metrics, ok := map[string][]metric{
+		"records": {produced, consumed},
+		"bytes":   {written},
+		"lag":     {lag},
+	}[r.FormValue("kind")]
 	if !ok {
 		return nil, invalidf("unknown kind of chart")
 	}
@@ -76,13 +80,27 @@ func renderChart(times []time.Time, series [][]float32, width int, zone *time.Lo
 		}))
 	}
 	chart := chartdraw.Chart{
-		Width:      width,
-		Height:     chartHeight,
-		Series:     lines,
-		Background: chartdraw.Style{ClassName: "blank", Padding: chartdraw.Box{Top: 10, Left: 6, Right: 4, Bottom: 4, IsSet: true}},
-		Canvas:     chartdraw.Style{ClassName: "blank"},
-		XAxis:      chartdraw.XAxis{Style: label, Ticks: timeTicks(from, to, width, zone), GridMajorStyle: hidden, GridMinorStyle: hidden},
-		YAxis:      chartdraw.YAxis{Style: label, Ticks: ticks, GridMajorStyle: hidden, GridMinorStyle: hidden, Zero: chartdraw.GridLine{Style: hidden}},
+		Width:  width,
+		Height: chartHeight,
+		Series: lines,
+		Background: chartdraw.Style{
+			ClassName: "blank",
+			Padding:   chartdraw.Box{Top: 10, Left: 6, Right: 4, Bottom: 4, IsSet: true},
+		},
+		Canvas: chartdraw.Style{ClassName: "blank"},
+		XAxis: chartdraw.XAxis{
+			Style:          label,
+			Ticks:          timeTicks(from, to, width, zone),
+			GridMajorStyle: hidden,
+			GridMinorStyle: hidden,
+		},
+		YAxis: chartdraw.YAxis{
+			Style:          label,
+			Ticks:          ticks,
+			GridMajorStyle: hidden,
+			GridMinorStyle: hidden,
+			Zero:           chartdraw.GridLine{Style: hidden},
+		},
 
 		YAxisSecondary: chartdraw.HideYAxis(),
 		Elements: []chartdraw.Renderable{func(_ chartdraw.Renderer, plot chartdraw.Box, _ chartdraw.Style) {
@@ -94,12 +112,18 @@ func renderChart(times []time.Time, series [][]float32, width int, zone *time.Lo
 		return nil, fmt.Errorf("cannot draw the chart: %w", err)
 	}
 	metadata, err := json.Marshal(data)
-	return fmt.Appendf(bytes.TrimSuffix(image.Bytes(), []byte("</svg>")), "<metadata>%s</metadata></svg>", metadata), err
+	return fmt.Appendf(bytes.TrimSuffix(image.Bytes(), []byte("</svg>")), "<metadata>%s</metadata></svg>",
+		metadata), err
 }
 
 // splitAtGaps returns one line for each run of two or more known values.
 func splitAtGaps(times []int64, values []*float32, class string) (lines []chartdraw.Series) {
-	style := chartdraw.Style{ClassName: class, StrokeWidth: 2, StrokeColor: chartdraw.ColorBlack, FillColor: chartdraw.ColorBlack}
+	style := chartdraw.Style{
+		ClassName:   class,
+		StrokeWidth: 2,
+		StrokeColor: chartdraw.ColorBlack,
+		FillColor:   chartdraw.ColorBlack,
+	}
 	line := chartdraw.ContinuousSeries{Style: style}
 	for i, v := range append(slices.Clip(values), nil) {
 		if v != nil {
@@ -150,7 +174,10 @@ func valueTicks(highest float64) (ticks []chartdraw.Tick) {
 		for ; scaled >= 1000 && len(prefixes) > 1; prefixes = prefixes[1:] {
 			scaled /= 1000
 		}
-		ticks = append(ticks, chartdraw.Tick{Value: value, Label: strconv.FormatFloat(scaled, 'g', 4, 64) + prefixes[0]})
+		ticks = append(ticks, chartdraw.Tick{
+			Value: value,
+			Label: strconv.FormatFloat(scaled, 'g', 4, 64) + prefixes[0],
+		})
 	}
 	return ticks
 }

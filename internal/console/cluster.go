@@ -74,7 +74,8 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, invalidf("invalid broker ID")
 	}
-	configs, err := s.admin.DescribeConfigs(r.Context(), kmsg.ConfigResourceTypeBroker, strconv.FormatInt(id, 10), nil, true)
+	configs, err := s.admin.DescribeConfigs(r.Context(), kmsg.ConfigResourceTypeBroker,
+		strconv.FormatInt(id, 10), nil, true)
 	return map[string]any{
 		"configs": partOf(documentConfigs(config.ScopeBroker, configs), err),
 		"restart": partOf(s.admin.CheckRestart(r.Context(), int32(id))),

@@ -27,8 +27,9 @@ type browser struct {
 
 func startBroker(t *testing.T, configs ...string) *browser {
 	t.Helper()
-	settings, err := config.Merge(nil, nil, append([]string{"log.dirs=" + t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0",
-		"moldau.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"}, configs...))
+	settings, err := config.Merge(nil, nil,
+		append([]string{"log.dirs=" + t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0",
+			"moldau.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"}, configs...))
 	must(t, err)
 	jar, _ := cookiejar.New(nil)
 	b := &browser{t: t, client: &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}}
@@ -93,8 +94,10 @@ func (b *browser) sessions() int {
 
 func TestPaths(t *testing.T) {
 	b := startBroker(t)
-	for _, request := range []string{"GET /nothing", "GET /topics/x", "GET /api/nothing", "GET /assets/", "GET /assets/nothing.js",
-		"GET /assets/..%2Fconsole.go", "POST /subjects/x/versions", "GET /api/topic/delete", "OPTIONS /api/topic/delete"} {
+	for _, request := range []string{"GET /nothing", "GET /topics/x", "GET /api/nothing", "GET /assets/",
+		"GET /assets/nothing.js",
+		"GET /assets/..%2Fconsole.go", "POST /subjects/x/versions", "GET /api/topic/delete",
+		"OPTIONS /api/topic/delete"} {
 		b.expect(404, request, "")
 	}
 	for _, path := range []string{"/", "/topics", "/assets/main.js", "/metrics", "/healthz", "/groups/g/journal"} {
@@ -117,10 +120,15 @@ func TestPaths(t *testing.T) {
 
 func TestHostNames(t *testing.T) {
 	b := startBroker(t, "moldau.console.allowed.hosts=Console.example.com,*.corp.example")
-	for _, host := range []string{"localhost:19644", "127.0.0.1:8080", "[::1]:9644", "10.1.2.3", "console.example.com.:443", "a.b.corp.example"} {
+	for _, host := range []string{
+		"localhost:19644", "127.0.0.1:8080", "[::1]:9644", "10.1.2.3", "console.example.com.:443", "a.b.corp.example",
+	} {
 		b.expect(200, "GET /api/session", "", "Host", host)
 	}
-	for _, host := range []string{"evil.example:9644", "localhost.evil.example", "127.0.0.1.evil.example", "notcorp.example", "x.console.example.com"} {
+	for _, host := range []string{
+		"evil.example:9644", "localhost.evil.example", "127.0.0.1.evil.example", "notcorp.example",
+		"x.console.example.com",
+	} {
 		b.expect(421, "GET /", "", "Host", host)
 		b.expect(421, "GET /api/topics", "", "Host", host)
 		b.expect(200, "GET /metrics", "", "Host", host)
@@ -167,12 +175,14 @@ func TestPortMapping(t *testing.T) {
 const authorizer = "authorizer.class.name=" + config.StandardAuthorizer
 
 func TestLogin(t *testing.T) {
-	b := startBroker(t, "listeners=PLAINTEXT://127.0.0.1:0,CLIENT://127.0.0.1:0", authorizer, "super.users=User:ANONYMOUS;User:root",
+	b := startBroker(t, "listeners=PLAINTEXT://127.0.0.1:0,CLIENT://127.0.0.1:0", authorizer,
+		"super.users=User:ANONYMOUS;User:root",
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=PLAIN",
 		`listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_root="r" user_guest="g";`)
 	logIn := func(code int, user, password string) string {
 		t.Helper()
-		_, header := b.expect(code, "POST /api/login", fmt.Sprintf(`{"mechanism":"PLAIN","username":%q,"password":%q}`, user, password))
+		_, header := b.expect(code, "POST /api/login",
+			fmt.Sprintf(`{"mechanism":"PLAIN","username":%q,"password":%q}`, user, password))
 		return header.Get("Set-Cookie")
 	}
 	b.expect(401, "GET /api/topics", "")
@@ -201,7 +211,10 @@ func TestLogin(t *testing.T) {
 	if text, _ := b.expect(200, "GET /api/topics", ""); text != "[]\n" {
 		t.Errorf("a user without ACLs sees the topics %s", text)
 	}
-	for _, request := range []string{"POST /api/topic/delete", "POST /api/topic/records", "POST /api/topic/produce", "GET /api/group/journal?name=g", "GET /api/acls"} {
+	for _, request := range []string{
+		"POST /api/topic/delete", "POST /api/topic/records", "POST /api/topic/produce",
+		"GET /api/group/journal?name=g", "GET /api/acls",
+	} {
 		b.expect(403, request, `{"name":"secret","from":"end"}`)
 	}
 }

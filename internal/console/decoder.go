@@ -67,7 +67,10 @@ type decoder struct {
 func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	out := record{Partition: r.Partition, Offset: int64(r.Offset), Timestamp: int64(r.Timestamp), Headers: []header{}}
 	if r.TooLarge {
-		out.Key = &field{Format: "omitted", Text: fmt.Sprintf("The record exceeds %d MiB. Read it with moldau consume.", admin.RecordBytesMax>>20)}
+		out.Key = &field{
+			Format: "omitted",
+			Text:   fmt.Sprintf("The record exceeds %d MiB. Read it with moldau consume.", admin.RecordBytesMax>>20),
+		}
 		out.Value, out.Truncated = out.Key, true
 		return out, true
 	}
@@ -75,7 +78,9 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	key := d.decode(ctx, serde.Context{Key: true, Headers: &headers}, r.Key)
 	value := d.decode(ctx, serde.Context{Headers: &headers}, r.Value)
 	if !d.filter.matches(key.data) && !d.filter.matches(value.data) &&
-		!slices.ContainsFunc(r.Headers, func(h moldau.Header) bool { return d.filter.matches(h.Key) || d.filter.matches(h.Value) }) {
+		!slices.ContainsFunc(r.Headers, func(h moldau.Header) bool {
+			return d.filter.matches(h.Key) || d.filter.matches(h.Value)
+		}) {
 		return record{}, false
 	}
 	limit := previewBytes
@@ -96,7 +101,8 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	out.Key = show(key, limit)
 	out.Value = show(value, limit)
 	for _, h := range r.Headers[:min(len(r.Headers), headersMax)] {
-		out.Headers = append(out.Headers, header{show(plainContent(h.Key), headerLimit).Text, show(plainContent(h.Value), headerLimit)})
+		out.Headers = append(out.Headers,
+			header{show(plainContent(h.Key), headerLimit).Text, show(plainContent(h.Value), headerLimit)})
 	}
 	return out, true
 }
@@ -124,7 +130,9 @@ func (d *decoder) decode(ctx context.Context, c serde.Context, b []byte) content
 	return out
 }
 
-func (d *decoder) transcode(ctx context.Context, c serde.Context, id string, b []byte) (t registry.Transcoded, err error) {
+func (d *decoder) transcode(
+	ctx context.Context, c serde.Context, id string, b []byte,
+) (t registry.Transcoded, err error) {
 	if len(b) > fullBytes {
 		return t, fmt.Errorf("data over %d MiB is not decoded with its schema", fullBytes>>20)
 	}

@@ -71,7 +71,12 @@ func previewReset(ctx context.Context, s *session, req resetQuery) (any, error) 
 	if err != nil {
 		return nil, invalidf("%v", err)
 	}
-	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{To: to, Topics: req.Topics, Partitions: req.Partitions, DryRun: true})
+	return s.admin.SeekGroup(ctx, req.Name, admin.SeekOptions{
+		To:         to,
+		Topics:     req.Topics,
+		Partitions: req.Partitions,
+		DryRun:     true,
+	})
 }
 
 type reset struct {

@@ -11,8 +11,10 @@ import (
 
 // contentSecurityPolicy allows only the console's own files. Trusted Types without a policy also
 // disable innerHTML and its relatives, so a mistake in a script cannot turn a record into markup.
-const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
-	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'"
+const contentSecurityPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; " +
+	"connect-src 'self'; " +
+	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; " +
+	"trusted-types 'none'"
 
 // apiHeader must be present in every API request. Another site can add it only after a CORS preflight,
 // which the console never allows. That also keeps other sites from starting expensive reads.
@@ -31,7 +33,8 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
 		if host := hostName(r.Host); !isAllowedHost(host, allowed) {
-			http.Error(w, fmt.Sprintf("the console is not served under the name %q; add it to moldau.console.allowed.hosts", host),
+			http.Error(w, fmt.Sprintf("the console is not served under the name %q; "+
+				"add it to moldau.console.allowed.hosts", host),
 				http.StatusMisdirectedRequest)
 			return
 		}

@@ -32,7 +32,9 @@ func TestHistory(t *testing.T) {
 		h.recordLocked(at, a)
 	}
 	// The fourth sample fails, the sixth follows an offset reset, and the last has no leader.
-	for _, a := range []admin.Activity{activity(0, 0), activity(0, 0), activity(100, 30), {}, activity(200, 200), activity(250, 0), activity(-1, 0)} {
+	for _, a := range []admin.Activity{
+		activity(0, 0), activity(0, 0), activity(100, 30), {}, activity(200, 200), activity(250, 0), activity(-1, 0),
+	} {
 		record(a)
 	}
 	_, rates := h.view("t", []metric{produced, consumed})
@@ -77,7 +79,10 @@ func TestTopologyLayout(t *testing.T) {
 	}}
 	var lag admin.StreamsLag
 	for _, topic := range []string{"in", "in", "loop"} {
-		lag.Partitions = append(lag.Partitions, admin.SourcePartition{Kind: "input", GroupPartition: admin.GroupPartition{Topic: topic, Lag: new(int64(5))}})
+		lag.Partitions = append(lag.Partitions, admin.SourcePartition{
+			Kind:           "input",
+			GroupPartition: admin.GroupPartition{Topic: topic, Lag: new(int64(5))},
+		})
 	}
 	g, err := layOutTopology(topology, lag)
 	must(t, err)

@@ -189,7 +189,8 @@ func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, 
 	if err := checkPartition(details[req.Name], req.Partition); err != nil {
 		return nil, err
 	}
-	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2), kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
+	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2),
+		kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
 	r := &kgo.Record{Topic: req.Name}
 	if req.Partition != nil {
 		r.Partition = *req.Partition

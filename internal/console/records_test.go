@@ -54,7 +54,12 @@ func TestPaging(t *testing.T) {
 		})
 	}
 	b.produce(records...)
-	for _, q := range []recordQuery{{From: "start"}, {From: "end"}, {From: "start", Filter: "vALUE-3"}, {From: "end", Filter: "e-3"}} {
+	for _, q := range []recordQuery{
+		{From: "start"},
+		{From: "end"},
+		{From: "start", Filter: "vALUE-3"},
+		{From: "end", Filter: "e-3"},
+	} {
 		want := map[int32][]int64{}
 		for _, r := range records {
 			if q.Filter == "" || string(r.Value) == "Value-3" {

@@ -19,10 +19,13 @@ import (
 // ".." or "a/b". A GET changes nothing in the cluster.
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
-	for _, page := range strings.Fields("{$} brokers broker topics topic groups group transactions applications application users acls quotas") {
+	for _, page := range strings.Fields("{$} brokers broker topics topic groups group transactions applications " +
+		"application users acls quotas") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
 	}
-	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, r.PathValue("file")) })
+	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) {
+		serveAsset(w, r, r.PathValue("file"))
+	})
 	mux.Handle("GET /api/session", apiHandler(c.describeSession))
 	mux.Handle("POST /api/login", apiHandler(c.logIn))
 	mux.Handle("POST /api/logout", apiHandler(c.logOut))
@@ -109,7 +112,9 @@ func (handle apiHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // withBody adapts a handler whose request is a JSON object.
-func withBody[T any](handle func(context.Context, *session, T) (any, error)) func(*session, *http.Request) (any, error) {
+func withBody[T any](
+	handle func(context.Context, *session, T) (any, error),
+) func(*session, *http.Request) (any, error) {
 	return func(s *session, r *http.Request) (any, error) {
 		var body T
 		if err := json.NewDecoder(r.Body).Decode(&body); err != nil {
@@ -137,7 +142,8 @@ func statusOf(err error) int {
 		return e.code
 	}
 	switch code, _ := errors.AsType[*kerr.Error](err); code {
-	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed, kerr.TransactionalIDAuthorizationFailed:
+	case kerr.TopicAuthorizationFailed, kerr.GroupAuthorizationFailed, kerr.ClusterAuthorizationFailed,
+		kerr.TransactionalIDAuthorizationFailed:
 		return http.StatusForbidden
 	case kerr.UnknownTopicOrPartition, kerr.GroupIDNotFound:
 		return http.StatusNotFound
@@ -178,7 +184,8 @@ func partOf[T any](value T, err error) part[T] { return part[T]{value, describeE
 // acquire waits for the turn of user, and returns the function that ends it.
 func acquire(ctx context.Context, turns *fair.Turns, user string) (release func(), err error) {
 	if turns.Acquire(ctx, user) != nil {
-		return nil, statusError{http.StatusServiceUnavailable, errors.New("the console is busy with other requests; try again")}
+		return nil, statusError{http.StatusServiceUnavailable,
+			errors.New("the console is busy with other requests; try again")}
 	}
 	return turns.Release, nil
 }

@@ -75,9 +75,11 @@ func TestMemoryOfDenseBatches(t *testing.T) {
 	var oldest, headers, newest recordPage
 	for name, read := range map[string]func(){
 		"the oldest records": func() { b.post("topic/records", recordQuery{Name: "t", From: "start"}, &oldest) },
-		"many headers":       func() { b.post("topic/records", recordQuery{Name: "t", From: "500000", Full: true}, &headers) },
-		"a huge record":      func() { b.post("topic/records", recordQuery{Name: "t", From: "500001"}, &newest) },
-		"the group":          func() { b.describeGroup() },
+		"many headers": func() {
+			b.post("topic/records", recordQuery{Name: "t", From: "500000", Full: true}, &headers)
+		},
+		"a huge record": func() { b.post("topic/records", recordQuery{Name: "t", From: "500001"}, &newest) },
+		"the group":     func() { b.describeGroup() },
 	} {
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
@@ -116,7 +118,10 @@ func TestTimestampsAreExact(t *testing.T) {
 func TestIsolation(t *testing.T) {
 	b := startBroker(t, "transaction.state.log.num.partitions=1")
 	b.post("topic/create", newTopic{Name: "t", Partitions: 1}, nil)
-	producers := []*kgo.Client{b.connect(kgo.TransactionalID("a"), kgo.ProducerLinger(0)), b.connect(kgo.TransactionalID("b"), kgo.ProducerLinger(0))}
+	producers := []*kgo.Client{
+		b.connect(kgo.TransactionalID("a"), kgo.ProducerLinger(0)),
+		b.connect(kgo.TransactionalID("b"), kgo.ProducerLinger(0)),
+	}
 	var committed, all []int64
 	for round := range 4 {
 		for _, p := range producers {
@@ -152,7 +157,10 @@ func TestIsolation(t *testing.T) {
 func TestBinaryData(t *testing.T) {
 	b := startBroker(t)
 	b.post("topic/create", newTopic{Name: "t", Partitions: 1}, nil)
-	b.produceBatch(1, batches.Record{Key: []byte{}}, batches.Record{Key: []byte{0, 0xca, 0xfe}, Value: append(bytes.Repeat([]byte{0xff}, 9000), "Needle"...)})
+	b.produceBatch(1, batches.Record{Key: []byte{}}, batches.Record{
+		Key:   []byte{0, 0xca, 0xfe},
+		Value: append(bytes.Repeat([]byte{0xff}, 9000), "Needle"...),
+	})
 	for _, filter := range []string{"nEEDLE", "00CAFE", "ca fe"} {
 		if got := b.readAll(recordQuery{Name: "t", From: "start", Filter: filter})[0]; !slices.Equal(got, []int64{1}) {
 			t.Errorf("the filter %q finds the offsets %v, want 1", filter, got)

@@ -31,7 +31,10 @@ func setPassword(ctx context.Context, s *session, req passwordChange) (any, erro
 		return nil, invalidf("user %s already exists", req.Name)
 	case req.Create && errors.Is(err, admin.ErrUnknownUser):
 		user = admin.User{Name: req.Name}
-		credentials = []admin.Credential{{Mechanism: "SCRAM-SHA-256", Iterations: 4096}, {Mechanism: "SCRAM-SHA-512", Iterations: 4096}}
+		credentials = []admin.Credential{
+			{Mechanism: "SCRAM-SHA-256", Iterations: 4096},
+			{Mechanism: "SCRAM-SHA-512", Iterations: 4096},
+		}
 	case err != nil:
 		return nil, err
 	}

@@ -37,7 +37,8 @@ func TestHandlers(t *testing.T) {
 	routes, headers := parseAPI(t)
 	for name, h := range headers {
 		if r := routes[name]; r.versions() != h.versions() {
-			t.Errorf("%s: the header comment has versions %s, but the routing table has %s", h.name, h.versions(), r.versions())
+			t.Errorf("%s: the header comment has versions %s, but the routing table has %s",
+				h.name, h.versions(), r.versions())
 		}
 	}
 	for name := range routes {

@@ -22,7 +22,8 @@ func TestCoreMapOrder(t *testing.T) {
 		ImportPath, Dir, Export, Name string
 		GoFiles                       []string
 	}
-	packages := decodeAll[compiled](t, run(t, "go", "list", "-e", "-export", "-deps", "-json=ImportPath,Dir,Export,Name,GoFiles", "./internal/core/..."))
+	packages := decodeAll[compiled](t, run(t, "go", "list", "-e", "-export", "-deps",
+		"-json=ImportPath,Dir,Export,Name,GoFiles", "./internal/core/..."))
 	exports := make(map[string]string)
 	for _, p := range packages {
 		exports[p.ImportPath] = p.Export
@@ -40,7 +41,8 @@ func TestCoreMapOrder(t *testing.T) {
 		}
 		var files []*ast.File
 		for _, name := range p.GoFiles {
-			f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil, parser.ParseComments|parser.SkipObjectResolution)
+			f, err := parser.ParseFile(fset, filepath.Join(p.Dir, name), nil,
+				parser.ParseComments|parser.SkipObjectResolution)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -83,7 +85,8 @@ func findMapIterations(fset *token.FileSet, f *ast.File, info *types.Info) (plac
 			if pkg == "slices" && strings.HasPrefix(name, "Sorted") {
 				sorted[n.Args[0]] = true
 			}
-			if pkg == "maps" && (name == "Keys" || name == "Values" || name == "All") && !sorted[n] && !justified(n.Pos()) {
+			if pkg == "maps" && (name == "Keys" || name == "Values" || name == "All") && !sorted[n] &&
+				!justified(n.Pos()) {
 				places = append(places, n.Pos())
 			}
 		}

@@ -63,10 +63,16 @@ effect in the order of arrival, but the broker starts the next request while the
 | key | request | versions | listeners | |
 |---:|---|---|---|---|
 `)
-	sorted := slices.SortedFunc(maps.Values(headers), func(a, b handlerHeader) int { return cmp.Compare(number(a.key), number(b.key)) })
+	sorted := slices.SortedFunc(maps.Values(headers), func(a, b handlerHeader) int {
+		return cmp.Compare(number(a.key), number(b.key))
+	})
 	for _, h := range sorted {
 		r := routes[strings.ToLower(h.name)]
-		listeners := map[string]string{"onBroker": "broker", "onController": "controller", "onBoth": "both"}[r.listeners]
+		listeners := map[string]string{
+			"onBroker":     "broker",
+			"onController": "controller",
+			"onBoth":       "both",
+		}[r.listeners]
 		overlaps := ""
 		if r.overlap {
 			overlaps = "overlaps"
@@ -75,10 +81,12 @@ effect in the order of arrival, but the broker starts the next request while the
 		if h.from == h.last {
 			versions = h.from
 		}
-		fmt.Fprintf(&b, "| %s | [%s](#%s) | %s | %s | %s |\n", h.key, h.name, strings.ToLower(h.name), versions, listeners, overlaps)
+		fmt.Fprintf(&b, "| %s | [%s](#%s) | %s | %s | %s |\n",
+			h.key, h.name, strings.ToLower(h.name), versions, listeners, overlaps)
 	}
 	for _, h := range sorted {
-		fmt.Fprintf(&b, "\n## %s\n\nKey %s%s\n", h.name, h.key, stripRuleIDs(strings.TrimPrefix(h.title, h.name+" (key "+h.key+")")))
+		fmt.Fprintf(&b, "\n## %s\n\nKey %s%s\n",
+			h.name, h.key, stripRuleIDs(strings.TrimPrefix(h.title, h.name+" (key "+h.key+")")))
 		b.WriteString(renderSections(h.body))
 	}
 	return b.Bytes()

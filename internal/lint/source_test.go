@@ -44,7 +44,8 @@ func checkNames(s *source, report reporter) {
 		return true
 	})
 	if vagueName.MatchString(s.file.Name.Name) {
-		report(s.file.Name.Pos(), "package %s: the name is too vague; name the package after its purpose", s.file.Name.Name)
+		report(s.file.Name.Pos(), "package %s: the name is too vague; name the package after its purpose",
+			s.file.Name.Name)
 	}
 }
 
@@ -66,7 +67,9 @@ func checkSleeps(s *source, report reporter) {
 var (
 	// clientDirs are the packages under internal that are not part of the broker. They may start
 	// goroutines directly.
-	clientDirs = []string{"internal/admin", "internal/cli", "internal/console", "internal/loadgen", "internal/tools/tiertool"}
+	clientDirs = []string{
+		"internal/admin", "internal/cli", "internal/console", "internal/loadgen", "internal/tools/tiertool",
+	}
 	// synchronousDirs may use neither goroutines nor channels.
 	synchronousDirs = []string{"internal/core", "internal/proto", "internal/store"}
 )
@@ -94,7 +97,8 @@ func checkConcurrency(s *source, report reporter) {
 			}
 		case *ast.ChanType, *ast.SelectStmt, *ast.SendStmt:
 			if within(s.dir, synchronousDirs) {
-				report(n.Pos(), "channel in core, proto or store: these layers are synchronous, and internal/node schedules their calls")
+				report(n.Pos(),
+					"channel in core, proto or store: these layers are synchronous, and internal/node schedules their calls")
 			}
 		}
 		return true
@@ -158,7 +162,8 @@ func mayBeZero(gen *ast.GenDecl, v *ast.ValueSpec) bool {
 			continue
 		}
 		for _, c := range doc.List {
-			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") || strings.Contains(c.Text, "on first use") {
+			if strings.HasPrefix(c.Text, "//go:embed ") || strings.Contains(c.Text, "-X main.") ||
+				strings.Contains(c.Text, "on first use") {
 				return true
 			}
 		}
@@ -234,7 +239,8 @@ func TestCheckSource(t *testing.T) {
 		{"internal/node/api/x.go", "var count int", "has no value"},
 		{"internal/node/api/x.go", "var count = 1; func f() { count++ }", "is assigned to"},
 		{"internal/node/api/x.go", "var names = map[int]string{}; func f() { names[1] = `x` }", "is assigned to"},
-		{"internal/node/api/x.go", "var names = map[int]string{}; func f() { names := map[int]string{}; names[1] = `x` }", ""},
+		{"internal/node/api/x.go",
+			"var names = map[int]string{}; func f() { names := map[int]string{}; names[1] = `x` }", ""},
 		{"internal/node/api/x.go", `import "sync"; var things sync.Pool`, ""},
 		{"internal/node/api/x.go", "type TopicHelper struct{}", "too vague"},
 		{"internal/node/api/x.go", "type LogManager struct{}", ""},
@@ -247,7 +253,9 @@ func TestCheckSource(t *testing.T) {
 		}
 		s.vars = map[string]bool{"count": true, "names": true, "things": true}
 		var reports []string
-		checkSource(s, func(_ token.Pos, format string, args ...any) { reports = append(reports, fmt.Sprintf(format, args...)) })
+		checkSource(s, func(_ token.Pos, format string, args ...any) {
+			reports = append(reports, fmt.Sprintf(format, args...))
+		})
 		if all := strings.Join(reports, "; "); (c.want == "") != (all == "") || !strings.Contains(all, c.want) {
 			t.Errorf("%s: %.80s\nreported %q, want %q", c.path, c.text, all, c.want)
 		}

@@ -149,12 +149,15 @@ func walk(fn func(name string, text []byte) error) error {
 		}
 		base := d.Name()
 		if d.IsDir() {
-			if name != "." && ((base[0] == '.' && base != ".ci") || slices.Contains([]string{"testdata", "bin", "moldau-data", "node_modules"}, base)) {
+			if name != "." &&
+				((base[0] == '.' && base != ".ci") ||
+					slices.Contains([]string{"testdata", "bin", "moldau-data", "node_modules"}, base)) {
 				return filepath.SkipDir
 			}
 			return nil
 		}
-		if !slices.Contains([]string{".go", ".md", ".sh", ".java", ".py", ".js", ".xml", ".yml", ""}, filepath.Ext(base)) {
+		if !slices.Contains([]string{".go", ".md", ".sh", ".java", ".py", ".js", ".xml", ".yml", ""},
+			filepath.Ext(base)) {
 			return nil
 		}
 		text, err := os.ReadFile(name)

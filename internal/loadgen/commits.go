@@ -31,26 +31,27 @@ func (c Cluster) Commit(ctx context.Context, s CommitSpec) (*Report, error) {
 	if s.Rate > 0 {
 		interval = time.Duration(float64(time.Second) * float64(s.Clients) / s.Rate)
 	}
-	return c.run(ctx, spreadClients(s.Clients, []string{c.Address}), func(ctx context.Context, i int, conn *Conn) (*Report, error) {
-		r := &Report{}
-		req := s.request()
-		start := time.Now()
-		p := pacer{start: start, interval: interval}
-		for n := 0; time.Since(start) < s.Duration && ctx.Err() == nil; n++ {
-			due := p.wait(ctx)
-			req.Group = fmt.Sprintf("%s-%d", s.Topic, (i+n*s.Clients)%s.Groups)
-			for at := range req.Topics[0].Partitions {
-				req.Topics[0].Partitions[at].Offset = int64(n)
+	return c.run(ctx, spreadClients(s.Clients, []string{c.Address}),
+		func(ctx context.Context, i int, conn *Conn) (*Report, error) {
+			r := &Report{}
+			req := s.request()
+			start := time.Now()
+			p := pacer{start: start, interval: interval}
+			for n := 0; time.Since(start) < s.Duration && ctx.Err() == nil; n++ {
+				due := p.wait(ctx)
+				req.Group = fmt.Sprintf("%s-%d", s.Topic, (i+n*s.Clients)%s.Groups)
+				for at := range req.Topics[0].Partitions {
+					req.Topics[0].Partitions[at].Offset = int64(n)
+				}
+				if err := conn.commit(req); err != nil {
+					return r, err
+				}
+				r.Latency.Add(time.Since(due))
+				r.Requests++
+				r.Records += int64(s.Partitions)
 			}
-			if err := conn.commit(req); err != nil {
-				return r, err
-			}
-			r.Latency.Add(time.Since(due))
-			r.Requests++
-			r.Records += int64(s.Partitions)
-		}
-		return r, nil
-	})
+			return r, nil
+		})
 }
 
 func (s CommitSpec) request() *kmsg.OffsetCommitRequest {

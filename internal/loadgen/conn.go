@@ -164,7 +164,8 @@ func readFrame(r io.Reader, buf []byte) ([]byte, error) {
 	}
 	n := int(binary.BigEndian.Uint32(buf[:4]))
 	if n > responseBytesMax {
-		return buf, fmt.Errorf("response of %d bytes exceeds the limit of %d: is this a Kafka broker?", n, responseBytesMax)
+		return buf, fmt.Errorf("response of %d bytes exceeds the limit of %d: is this a Kafka broker?",
+			n, responseBytesMax)
 	}
 	if cap(buf) < n {
 		buf = make([]byte, n)
@@ -315,7 +316,8 @@ func (c Cluster) Leaders(ctx context.Context, topic string) ([]string, error) {
 			return nil, fmt.Errorf("metadata of partition %s-%d: %w", topic, p.Partition, err)
 		}
 		if int(p.Partition) >= len(leaders) || address[p.Leader] == "" {
-			return nil, fmt.Errorf("metadata of partition %s-%d: leader %d is not in the response", topic, p.Partition, p.Leader)
+			return nil, fmt.Errorf("metadata of partition %s-%d: leader %d is not in the response",
+				topic, p.Partition, p.Leader)
 		}
 		leaders[p.Partition] = address[p.Leader]
 	}

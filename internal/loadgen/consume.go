@@ -55,7 +55,8 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 		report := &Report{}
 		start := time.Now()
 		expired := func() bool {
-			return (s.Duration > 0 && time.Since(start) >= s.Duration) || (s.Records > 0 && s.Meter.Records()-before >= s.Records)
+			return (s.Duration > 0 && time.Since(start) >= s.Duration) ||
+				(s.Records > 0 && s.Meter.Records()-before >= s.Records)
 		}
 		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !expired(); pass++ {
 			if err := consumeOnce(conn, s, all[i].partitions, report, expired); err != nil {
@@ -125,7 +126,8 @@ func consumeOnce(conn *Conn, s ConsumeSpec, partitions []int32, report *Report, 
 		report.Bytes += int64(size)
 		s.Meter.add(records, size)
 		if s.Rate > 0 {
-			time.Sleep(time.Until(start.Add(time.Duration(float64(report.Bytes-earlier) / s.Rate * float64(time.Second)))))
+			time.Sleep(time.Until(
+				start.Add(time.Duration(float64(report.Bytes-earlier) / s.Rate * float64(time.Second)))))
 		}
 	}
 	return nil
@@ -195,7 +197,8 @@ func (f *fetcher) fetch(each func(batch []byte) error) error {
 	for _, t := range f.resp.Topics {
 		for _, p := range t.Partitions {
 			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
-				return fmt.Errorf("fetch from partition %s-%d at offset %d failed: %w", t.Topic, p.Partition, f.at[p.Partition], err)
+				return fmt.Errorf("fetch from partition %s-%d at offset %d failed: %w",
+					t.Topic, p.Partition, f.at[p.Partition], err)
 			}
 			var batchErr error
 			f.at[p.Partition] = eachBatch(p.RecordBatches, f.at[p.Partition], func(batch []byte) {

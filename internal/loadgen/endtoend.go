@@ -213,7 +213,8 @@ func (e *endToEnd) consume(f *fetcher, sent <-chan error) (*Report, error) {
 			break
 		}
 		if late := time.Since(e.start) - time.Duration(batches)*e.spec.Tick; late > drainTimeout {
-			return report, fmt.Errorf("%d of %d records are missing %v after the last was due", total-next, total, late.Round(time.Second))
+			return report, fmt.Errorf("%d of %d records are missing %v after the last was due",
+				total-next, total, late.Round(time.Second))
 		}
 		err := f.fetch(func(batch []byte) error {
 			now := time.Since(e.start)

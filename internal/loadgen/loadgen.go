@@ -88,7 +88,11 @@ func spreadClients(n int, leaders []string) []client {
 // run connects all clients, runs work for each concurrently and merges the reports. The first error
 // cancels the others, and the report then covers the work done so far. work must always return a
 // non-nil report.
-func (c Cluster) run(ctx context.Context, all []client, work func(ctx context.Context, i int, conn *Conn) (*Report, error)) (*Report, error) {
+func (c Cluster) run(
+	ctx context.Context,
+	all []client,
+	work func(ctx context.Context, i int, conn *Conn) (*Report, error),
+) (*Report, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	conns := make([]*Conn, len(all))
@@ -110,7 +114,9 @@ func (c Cluster) run(ctx context.Context, all []client, work func(ctx context.Co
 
 // runConcurrently starts work for n clients at once, waits for them and merges their reports. The
 // first error cancels ctx.
-func runConcurrently(ctx context.Context, cancel context.CancelCauseFunc, n int, work func(i int) (*Report, error)) (*Report, error) {
+func runConcurrently(
+	ctx context.Context, cancel context.CancelCauseFunc, n int, work func(i int) (*Report, error),
+) (*Report, error) {
 	total := &Report{}
 	var mu sync.Mutex
 	var wg sync.WaitGroup

@@ -25,8 +25,10 @@ func TestNewBatchEncodesV2(t *testing.T) {
 		if err := parsed.ReadFrom(b.Bytes); err != nil {
 			t.Fatal(err)
 		}
-		if parsed.Magic != 2 || parsed.Attributes != attributes || parsed.NumRecords != 63 || parsed.LastOffsetDelta != 62 ||
-			parsed.ProducerID != -1 || parsed.ProducerEpoch != -1 || parsed.FirstSequence != -1 || int(parsed.Length) != len(b.Bytes)-12 {
+		if parsed.Magic != 2 || parsed.Attributes != attributes || parsed.NumRecords != 63 ||
+			parsed.LastOffsetDelta != 62 ||
+			parsed.ProducerID != -1 || parsed.ProducerEpoch != -1 || parsed.FirstSequence != -1 ||
+			int(parsed.Length) != len(b.Bytes)-12 {
 			t.Errorf("%s: header %+v", codec, parsed)
 		}
 		if codec != "none" && len(b.Bytes) > b.UncompressedBytes/4 {
@@ -76,13 +78,21 @@ func TestOpenLoopCountsStall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r, err := c.Produce(t.Context(), ProduceSpec{Topic: "t", Batch: b, Acks: -1, InFlight: 2, Rate: 1000, Requests: 300})
+	r, err := c.Produce(t.Context(), ProduceSpec{
+		Topic:    "t",
+		Batch:    b,
+		Acks:     -1,
+		InFlight: 2,
+		Rate:     1000,
+		Requests: 300,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	// 200 of the 300 requests were scheduled, evenly spaced, during the stall.
 	if got := r.Latency.Quantile(0.7); got < stall/10 {
-		t.Errorf("after a stall of %v the 70th percentile is %v: the requests that had to wait are not counted", stall, got)
+		t.Errorf("after a stall of %v the 70th percentile is %v: the requests that had to wait are not counted",
+			stall, got)
 	}
 	closed, err := c.Produce(t.Context(), ProduceSpec{Topic: "t", Batch: b, Acks: -1, Requests: 100})
 	if err != nil {
@@ -122,7 +132,8 @@ func startStubBroker(t *testing.T, before func(n int)) Cluster {
 			if err != nil {
 				return
 			}
-			go serveStubConn(c, host, port, func() { n++; before(n) }) // exits on disconnect; only one client produces at a time
+			// exits on disconnect; only one client produces at a time
+			go serveStubConn(c, host, port, func() { n++; before(n) })
 		}
 	}()
 	return Cluster{Address: l.Addr().String()}

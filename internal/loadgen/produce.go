@@ -58,7 +58,8 @@ func (c Cluster) Produce(ctx context.Context, s ProduceSpec) (*Report, error) {
 		}
 		p.pacer = pacer{start: time.Now()}
 		if s.Rate > 0 {
-			p.pacer.interval = time.Duration(float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
+			p.pacer.interval = time.Duration(
+				float64(len(all)*s.Batch.Records*p.perRequest) / s.Rate * float64(time.Second))
 			p.pacer.start = p.pacer.start.Add(p.pacer.interval * time.Duration(i) / time.Duration(len(all)))
 		}
 		p.started = &started

@@ -36,11 +36,14 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 	for i := range all {
 		opts := []kgo.Opt{
 			kgo.SeedBrokers(c.Address), kgo.ClientID(clientID), kgo.DefaultProduceTopic(s.Topic), kgo.ProducerLinger(0),
-			kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.TransactionalID(fmt.Sprintf("%s-%s-%d", clientID, run, i)),
+			kgo.ProducerBatchCompression(kgo.NoCompression()),
+			kgo.TransactionalID(fmt.Sprintf("%s-%s-%d", clientID, run, i)),
 			kgo.AlwaysRetryEOF(), // otherwise a broker that dies may be reported as missing SASL settings
 		}
 		if c.Dial != nil {
-			opts = append(opts, kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) { return c.Dial(ctx, address) }))
+			opts = append(opts, kgo.Dialer(func(ctx context.Context, _, address string) (net.Conn, error) {
+				return c.Dial(ctx, address)
+			}))
 		}
 		cl, err := kgo.NewClient(opts...)
 		if err != nil {

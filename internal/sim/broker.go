@@ -214,7 +214,8 @@ func (b *broker) proposeISRChanges() {
 				r.ledger.caughtUp[m] = true
 			}
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
-			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID]) // a new member comes last
+			// a new member comes last
+			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID])
 		}
 	}
 	finish := func() {
@@ -241,7 +242,10 @@ func (b *broker) proposeISRChanges() {
 
 // allocateProducerID returns the first ID of a new block.
 func (b *broker) allocateProducerID(respond func(ident.ProducerID, errcode.Code)) {
-	b.askController(&kmsg.AllocateProducerIDsRequest{BrokerID: int32(b.id), BrokerEpoch: int64(b.lifecycle.Epoch())}, func(raw kmsg.Response) {
+	b.askController(&kmsg.AllocateProducerIDsRequest{
+		BrokerID:    int32(b.id),
+		BrokerEpoch: int64(b.lifecycle.Epoch()),
+	}, func(raw kmsg.Response) {
 		response, ok := raw.(*kmsg.AllocateProducerIDsResponse)
 		if !ok || response.ErrorCode != 0 {
 			respond(ident.NoProducer, errcode.CoordinatorLoadInProgress)

@@ -62,7 +62,13 @@ func (c *client) sleep(d time.Duration) {
 }
 
 // send starts a request to a broker. done gets REQUEST_TIMED_OUT if there is no response.
-func send[T any](sim *simulation, from *process, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code)), done func(T, errcode.Code)) {
+func send[T any](
+	sim *simulation,
+	from *process,
+	to ident.BrokerID,
+	serve func(b *broker, respond func(T, errcode.Code)),
+	done func(T, errcode.Code),
+) {
 	type response struct {
 		value T
 		code  errcode.Code
@@ -91,7 +97,9 @@ func send[T any](sim *simulation, from *process, to ident.BrokerID, serve func(b
 }
 
 // ask sends a request to a broker and waits for the result.
-func ask[T any](c *client, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code))) (value T, code errcode.Code) {
+func ask[T any](
+	c *client, to ident.BrokerID, serve func(b *broker, respond func(T, errcode.Code)),
+) (value T, code errcode.Code) {
 	send(c.sim, c.process, to, serve, func(v T, k errcode.Code) {
 		value, code = v, k
 		c.wake()
@@ -106,7 +114,9 @@ const retryBackoff = 300 * time.Millisecond
 // refreshMetadata backs off and then fetches the metadata of a random broker, which may be stale.
 func (c *client) refreshMetadata() {
 	c.sleep(retryBackoff)
-	im, code := ask(c, c.randomBroker(), func(b *broker, respond func(*metadata.Image, errcode.Code)) { respond(b.image, errcode.None) })
+	im, code := ask(c, c.randomBroker(), func(b *broker, respond func(*metadata.Image, errcode.Code)) {
+		respond(b.image, errcode.None)
+	})
 	if code == errcode.None {
 		c.image = im
 	}
@@ -123,7 +133,9 @@ func (c *client) leader(tp moldau.TopicPartition) ident.BrokerID {
 }
 
 // askLeader sends a request to the leader of tp until the result is not a retriable error.
-func askLeader[T any](c *client, tp moldau.TopicPartition, serve func(b *broker, respond func(T, errcode.Code))) (T, errcode.Code) {
+func askLeader[T any](
+	c *client, tp moldau.TopicPartition, serve func(b *broker, respond func(T, errcode.Code)),
+) (T, errcode.Code) {
 	for {
 		value, code := ask(c, c.leader(tp), serve)
 		if !isRetriable(code) {
@@ -137,8 +149,10 @@ func askLeader[T any](c *client, tp moldau.TopicPartition, serve func(b *broker,
 func isRetriable(code errcode.Code) bool {
 	switch code {
 	case errcode.RequestTimedOut, errcode.BrokerNotAvailable, errcode.LeaderNotAvailable, errcode.NotLeaderOrFollower,
-		errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.KafkaStorageError, errcode.UnknownTopicOrPartition,
-		errcode.NotCoordinator, errcode.CoordinatorNotAvailable, errcode.CoordinatorLoadInProgress, errcode.ConcurrentTransactions,
+		errcode.NotEnoughReplicas, errcode.NotEnoughReplicasAfterAppend, errcode.KafkaStorageError,
+		errcode.UnknownTopicOrPartition,
+		errcode.NotCoordinator, errcode.CoordinatorNotAvailable, errcode.CoordinatorLoadInProgress,
+		errcode.ConcurrentTransactions,
 		errcode.UnstableOffsetCommit:
 		return true
 	}

@@ -21,7 +21,9 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 			from = pick(c.s, p.Replicas...)
 		}
 		offset, readCommitted := positions[i], c.s.chance(0.7)
-		result, code := ask(c, from, func(b *broker, respond func(consumed, errcode.Code)) { respond(b.consume(tp, offset, readCommitted)) })
+		result, code := ask(c, from, func(b *broker, respond func(consumed, errcode.Code)) {
+			respond(b.consume(tp, offset, readCommitted))
+		})
 		if code != errcode.None {
 			if code == errcode.OffsetOutOfRange && tp.Topic == trimmedTopic {
 				positions[i] = min(offset+5, c.sim.ledgers[tp].end)
@@ -46,7 +48,9 @@ type consumed struct {
 // checkConsumed checks that a response holds the committed batches from offset onward (R1, R6, R7).
 // For read_committed it filters them as a client does, which must leave exactly the committed
 // transactions (T1, T2). It returns the next offset.
-func (c *client) checkConsumed(tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool) moldau.Offset {
+func (c *client) checkConsumed(
+	tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool,
+) moldau.Offset {
 	var aborting []ident.ProducerID
 	for b := range batches(result.records) {
 		if c.sim.mayHaveGaps(tp) {
@@ -99,7 +103,9 @@ func runOffsetCommitter(c *client) {
 	for next, last := moldau.Offset(1), false; !last; next++ {
 		last = c.sim.finishing
 		commit := offsetCommit{group: c.name, next: next}
-		_, code := ask(c, c.leader(tp), func(b *broker, respond func(struct{}, errcode.Code)) { b.commitOffset(commit, respond) })
+		_, code := ask(c, c.leader(tp), func(b *broker, respond func(struct{}, errcode.Code)) {
+			b.commitOffset(commit, respond)
+		})
 		c.tracef("committed offset %d: %v", next, code)
 		if code == errcode.None {
 			acknowledged = next
@@ -127,7 +133,9 @@ func (c *client) fetchOffset(group string) moldau.Offset {
 	tp := coordinatorPartition(ident.OffsetsTopic)
 	epoch := c.sim.committed.Partition(tp).LeaderEpoch
 	for {
-		got, code := askLeader(c, tp, func(b *broker, respond func(fetchedOffset, errcode.Code)) { b.fetchOffset(group, respond) })
+		got, code := askLeader(c, tp, func(b *broker, respond func(fetchedOffset, errcode.Code)) {
+			b.fetchOffset(group, respond)
+		})
 		if code != errcode.None {
 			c.s.failf("%s cannot fetch its offset: %v", c.name, code)
 		}

@@ -56,7 +56,8 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	end := r.log.End()
 	if r.Name.Topic != compactedTopic {
 		if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
-			sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d", r.Name, r.b.id, leader.b.id)
+			sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d",
+				r.Name, r.b.id, leader.b.id)
 		}
 		return
 	}
@@ -78,7 +79,8 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 		maps.DeleteFunc(values, func(key, _ string) bool { return r.ledger.values[key] == "" })
 	}
 	if !maps.Equal(values, r.ledger.values) {
-		sim.failf("C1: broker %d has the values %x in %v, but %x were committed", r.b.id, values, r.Name, r.ledger.values)
+		sim.failf("C1: broker %d has the values %x in %v, but %x were committed",
+			r.b.id, values, r.Name, r.ledger.values)
 	}
 }
 
@@ -103,7 +105,8 @@ func (sim *simulation) checkRecovered() error {
 		case m.node == nil || m.node.onCrash != nil || m.node.paused || m.isStopping():
 			return fmt.Errorf("node %d is not running", m.id)
 		case m.node.metadata.Image().Offset() != im.Offset():
-			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d", m.id, m.node.metadata.Image().Offset(), im.Offset())
+			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d",
+				m.id, m.node.metadata.Image().Offset(), im.Offset())
 		case m.isBroker && (b == nil || !b.Active() || b.Incarnation != m.node.incarnation || !m.broker().isServing()):
 			return fmt.Errorf("broker %d is not active", m.id)
 		case m.isBroker && m.broker().hasDamagedReplica():
@@ -136,7 +139,8 @@ func (sim *simulation) checkRecovered() error {
 
 func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *metadata.Partition) error {
 	extra := p.ReassignmentAndELR()
-	if p.Leader == ident.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) || len(extra.Adding)+len(extra.Removing) > 0 {
+	if p.Leader == ident.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) ||
+		len(extra.Adding)+len(extra.Removing) > 0 {
 		return fmt.Errorf("%v has %s", tp, describe(p))
 	}
 	end := sim.ledgers[tp].end
@@ -149,7 +153,8 @@ func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *meta
 			end = r.log.End()
 		}
 		if r.log.End() != end || r.LastStableOffset() != end {
-			return fmt.Errorf("%v should end at offset %d, but broker %d has the log end offset %d, the high watermark %d and the last stable offset %d",
+			return fmt.Errorf("%v should end at offset %d, but broker %d has the log end offset %d, "+
+				"the high watermark %d and the last stable offset %d",
 				tp, end, id, r.log.End(), r.HighWatermark(), r.LastStableOffset())
 		}
 	}

@@ -91,7 +91,11 @@ func (r *localReplica) notifyCoordinator() {
 }
 
 // runTxnCommand runs a command on this broker's transaction coordinator.
-func runTxnCommand[T any](b *broker, execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output, respond func(T, errcode.Code)) {
+func runTxnCommand[T any](
+	b *broker,
+	execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output,
+	respond func(T, errcode.Code),
+) {
 	b.transactions.Do(0, coordinator.Command[*txn.Transactions, txn.Record]{Execute: execute, Done: responder(respond)})
 }
 
@@ -149,7 +153,12 @@ func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, errc
 
 // addToTransaction asks the transaction coordinator to add tp to a producer's transaction.
 func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.TopicPartition, done func(errcode.Code)) {
-	request := &txn.Add{ID: id, Producer: producer, Partitions: []moldau.TopicPartition{tp}, Version: transactionVersion}
+	request := &txn.Add{
+		ID:         id,
+		Producer:   producer,
+		Partitions: []moldau.TopicPartition{tp},
+		Version:    transactionVersion,
+	}
 	leader := ident.NoBroker
 	if p := b.image.Partition(coordinatorPartition(ident.TransactionTopic)); p != nil {
 		leader = p.Leader
@@ -169,7 +178,12 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 // sendMarkers performs a txn.Markers effect of the coordinator that leads in epoch.
 func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
 	routes, written := m.Route(b.image, index, epoch)
-	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= transactionVersion}
+	marker := coordinator.Marker{
+		Producer:         m.Producer,
+		Commit:           m.Commit,
+		CoordinatorEpoch: int32(epoch),
+		EpochBumped:      m.Version >= transactionVersion,
+	}
 	pending := 1
 	finishOne := func() {
 		pending--
@@ -180,7 +194,9 @@ func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Marker
 	for _, route := range routes {
 		for _, tp := range route.Partitions {
 			pending++
-			send(b.sim, b.process, route.Broker, func(to *broker, respond func(moldau.Offset, errcode.Code)) { to.writeMarker(tp, marker, respond) },
+			send(b.sim, b.process, route.Broker, func(to *broker, respond func(moldau.Offset, errcode.Code)) {
+				to.writeMarker(tp, marker, respond)
+			},
 				func(_ moldau.Offset, code errcode.Code) {
 					b.tracef("marker of %v with commit=%t to %v: %v", m.Producer, m.Commit, tp, code)
 					if txn.IsMarkerWritten(code) {
@@ -207,15 +223,18 @@ func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.Top
 	})
 }
 
-func (b *broker) writeMarker(tp moldau.TopicPartition, m coordinator.Marker, respond func(moldau.Offset, errcode.Code)) {
+func (b *broker) writeMarker(
+	tp moldau.TopicPartition, m coordinator.Marker, respond func(moldau.Offset, errcode.Code),
+) {
 	switch r := b.replica(tp); {
 	case r == nil:
 		respond(-1, errcode.UnknownTopicOrPartition)
 	case tp.Topic == ident.OffsetsTopic:
 		b.groups.WriteMarker(tp.Partition, m, func(err error) { respond(-1, errorCode(err)) })
 	default:
-		r.append(m.AppendOptions(), record.BuildMarker(0, moldau.Timestamp(b.clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
-			record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}), respond)
+		r.append(m.AppendOptions(),
+			record.BuildMarker(0, moldau.Timestamp(b.clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
+				record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch}), respond)
 	}
 }
 
@@ -242,7 +261,9 @@ func (b *broker) commitOffset(request offsetCommit, done func(struct{}, errcode.
 		Version:       5,
 		Retention:     -1,
 		Transactional: request.transactionalID != "",
-		Offsets:       []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next}},
+		Offsets: []group.CommitOffset{
+			{Partition: moldau.TopicPartition{Topic: dataTopic}, Topic: im.Topic(dataTopic).ID, Next: request.next},
+		},
 	}
 	command := coordinator.Command[*group.Groups, group.Record]{
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

@@ -96,13 +96,16 @@ func (sim *simulation) measureCosts() []cost {
 	sim.net.traffic = make(map[string]*traffic)
 	sim.runFor(idleSeconds * time.Second)
 	for _, kind := range [][2]string{
-		{"broker heartbeats", kmsg.BrokerHeartbeat.Name()}, {"metadata fetches of the brokers", observerTraffic}, {"Raft between the voters", raftTraffic},
+		{"broker heartbeats", kmsg.BrokerHeartbeat.Name()},
+		{"metadata fetches of the brokers", observerTraffic}, {"Raft between the voters", raftTraffic},
 	} {
 		t := sim.net.traffic[kind[1]]
-		costs = append(costs, cost{"Idle, per second: " + kind[0], fmt.Sprintf("%.0f messages, %s", float64(t.messages)/idleSeconds, formatBytes(float64(t.bytes)/idleSeconds))})
+		costs = append(costs, cost{"Idle, per second: " + kind[0], fmt.Sprintf("%.0f messages, %s",
+			float64(t.messages)/idleSeconds, formatBytes(float64(t.bytes)/idleSeconds))})
 	}
 
-	costs = append(costs, sim.measure("Creating a topic", sim.createOneTopic), sim.measureBrokerFailure("Failover after `kill -9` of a broker", sim.brokers[0], true),
+	costs = append(costs, sim.measure("Creating a topic", sim.createOneTopic),
+		sim.measureBrokerFailure("Failover after `kill -9` of a broker", sim.brokers[0], true),
 		sim.measureBrokerFailure("Fencing after a broker falls silent", sim.brokers[1], false))
 	return append(costs, sim.measure("Creating a topic during `kill -9` of the active controller", func() {
 		n := sim.activeController()
@@ -123,12 +126,16 @@ func (sim *simulation) measure(name string, operation func()) cost {
 		total.messages += t.messages
 		total.bytes += t.bytes
 	}
-	return cost{name, fmt.Sprintf("%d ms, %d messages, %s", (sim.now - start).Milliseconds(), total.messages, formatBytes(float64(total.bytes)))}
+	return cost{name, fmt.Sprintf("%d ms, %d messages, %s",
+		(sim.now - start).Milliseconds(), total.messages, formatBytes(float64(total.bytes)))}
 }
 
 func (sim *simulation) createOneTopic() {
 	name := fmt.Sprintf("topic-%d", sim.committed.TopicCount())
-	sim.submit(&kmsg.CreateTopicsRequest{Version: 7, Topics: []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 3}}})
+	sim.submit(&kmsg.CreateTopicsRequest{
+		Version: 7,
+		Topics:  []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 1, ReplicationFactor: 3}},
+	})
 	sim.awaitAllBrokers(func(im *metadata.Image) bool { return im.Topic(name) != nil })
 }
 

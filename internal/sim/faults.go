@@ -302,8 +302,10 @@ func (sim *simulation) randomReplicas() (replicas []int32) {
 func (sim *simulation) submitReassignment(tp moldau.TopicPartition, replicas []int32) bool {
 	request := kmsg.NewPtrAlterPartitionAssignmentsRequest()
 	request.Topics = []kmsg.AlterPartitionAssignmentsRequestTopic{{
-		Topic:      tp.Topic,
-		Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: tp.Partition, Replicas: replicas}},
+		Topic: tp.Topic,
+		Partitions: []kmsg.AlterPartitionAssignmentsRequestTopicPartition{
+			{Partition: tp.Partition, Replicas: replicas},
+		},
 	}}
 	return sim.submit(request)
 }

@@ -53,7 +53,11 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 			LastFetchedEpoch: position.LastFetchedEpoch,
 			MaxBytes:         b.sim.plan.fetchBytes,
 			MinOneBatch:      true,
-			Replica:          &partition.ReplicaRead{ID: b.id, BrokerEpoch: b.lifecycle.Epoch(), LogStart: position.LogStart},
+			Replica: &partition.ReplicaRead{
+				ID:          b.id,
+				BrokerEpoch: b.lifecycle.Epoch(),
+				LogStart:    position.LogStart,
+			},
 		},
 	}
 	apply := func(response replica.FetchResponse) {
@@ -156,7 +160,8 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	if result.ISRUnsettled {
 		r.b.scheduleISRCheck()
 	}
-	if !expired && result.Code == errcode.None && !result.Diverging && result.Region.Len == 0 && result.HighWatermark <= f.knownHighWatermark {
+	if !expired && result.Code == errcode.None && !result.Diverging && result.Region.Len == 0 &&
+		result.HighWatermark <= f.knownHighWatermark {
 		f.readAt = r.state()
 		return false
 	}
@@ -201,7 +206,8 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	}
 	result := r.Read(request)
 	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
-		b.s.failf("S1: offset %d of %v is out of range on broker %d, whose log starts at %d", offset, tp, b.id, r.LogStart())
+		b.s.failf("S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
+			offset, tp, b.id, r.LogStart())
 	}
 	if result.Remote == nil {
 		return consumed{r.copyRecords(result), result.Aborted}, result.Code

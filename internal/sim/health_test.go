@@ -118,7 +118,10 @@ func (s sickScenario) expectWrites() {
 }
 
 func TestShortFaultsMoveNoLeader(t *testing.T) {
-	roles := map[string]func(sickScenario) *machine{"broker": sickScenario.victim, "controller": sickScenario.controller}
+	roles := map[string]func(sickScenario) *machine{
+		"broker":     sickScenario.victim,
+		"controller": sickScenario.controller,
+	}
 	faults := map[string]func(sickScenario, *machine){
 		"pause":         func(s sickScenario, m *machine) { s.pauseFor(m, time.Second) },
 		"proxy restart": func(_ sickScenario, m *machine) { m.stopProxy(time.Second) },

@@ -49,8 +49,10 @@ func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 
 func describe(p *metadata.Partition) string {
 	extra := p.ReassignmentAndELR()
-	return fmt.Sprintf("leader=%d epoch=%d/%d replicas=%v isr=%v elr=%v last_known=%v adding=%v removing=%v recovering=%t",
-		p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR, extra.ELR, extra.LastKnownELR, extra.Adding, extra.Removing, p.Recovering)
+	return fmt.Sprintf("leader=%d epoch=%d/%d replicas=%v isr=%v elr=%v last_known=%v adding=%v removing=%v "+
+		"recovering=%t",
+		p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR, extra.ELR, extra.LastKnownELR,
+		extra.Adding, extra.Removing, p.Recovering)
 }
 
 // sameImage compares the parts of two images that replication depends on. awaitConvergence
@@ -65,8 +67,10 @@ func sameImage(a, b *metadata.Image) bool {
 	for t := range a.Topics() {
 		for i, x := range t.Partitions {
 			y := b.Partition(moldau.TopicPartition{Topic: t.Name, Partition: int32(i)})
-			same = same && y != nil && x.Leader == y.Leader && x.LeaderEpoch == y.LeaderEpoch && x.PartitionEpoch == y.PartitionEpoch &&
-				slices.Equal(x.Replicas, y.Replicas) && slices.Equal(x.ISR, y.ISR) && slices.Equal(x.ReassignmentAndELR().ELR, y.ReassignmentAndELR().ELR)
+			same = same && y != nil && x.Leader == y.Leader && x.LeaderEpoch == y.LeaderEpoch &&
+				x.PartitionEpoch == y.PartitionEpoch &&
+				slices.Equal(x.Replicas, y.Replicas) && slices.Equal(x.ISR, y.ISR) &&
+				slices.Equal(x.ReassignmentAndELR().ELR, y.ReassignmentAndELR().ELR)
 		}
 	}
 	return same
@@ -80,7 +84,8 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		if before == nil || before.Epoch != b.Epoch || before.Fenced != b.Fenced {
 			sim.operator.tracef("metadata %d: broker %d has epoch=%d fenced=%t", im.Offset(), b.ID, b.Epoch, b.Fenced)
 		}
-		if before != nil && (b.Epoch < before.Epoch || (b.Epoch == before.Epoch && b.Incarnation != before.Incarnation)) {
+		if before != nil &&
+			(b.Epoch < before.Epoch || (b.Epoch == before.Epoch && b.Incarnation != before.Incarnation)) {
 			sim.failf("M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
 		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation && !m.isStopping() {
@@ -124,7 +129,8 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 		sim.failf("R15: %v went from %s to %s", tp, describe(before), describe(p))
 	}
 	for _, id := range p.ISR {
-		if id != p.Leader && !slices.Contains(before.ISR, id) && !sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
+		if id != p.Leader && !slices.Contains(before.ISR, id) &&
+			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
 			sim.failf("R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up", id, tp)
 		}
 	}
@@ -176,10 +182,12 @@ func (sim *simulation) checkReplicas(b *broker) {
 		}
 		l, end := r.ledger, r.log.End()
 		if end < r.verified {
-			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d", b.id, r.Name, end, r.verified)
+			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d",
+				b.id, r.Name, end, r.verified)
 		}
 		if r.LogStart() > 0 && r.Name.Topic != trimmedTopic {
-			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted", r.Name, b.id, r.LogStart())
+			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted",
+				r.Name, b.id, r.LogStart())
 		}
 		r.synced = max(r.synced, r.log.RecoveryPoint())
 		committedBefore := l.end
@@ -190,8 +198,10 @@ func (sim *simulation) checkReplicas(b *broker) {
 			sim.checkCandidates(l)
 		}
 		r.checkedEnd = end
-		if r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp() && r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
-			sim.failf("R13: broker %d reports %d as the latest offset of %v, but %d is committed", b.id, r.HighWatermark(), r.Name, l.end)
+		if r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp() &&
+			r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
+			sim.failf("R13: broker %d reports %d as the latest offset of %v, but %d is committed",
+				b.id, r.HighWatermark(), r.Name, l.end)
 		}
 	}
 }
@@ -204,7 +214,8 @@ func (sim *simulation) verifyCommitted(r *localReplica) {
 	}
 	r.verified = hw
 	if hw > r.ledger.end {
-		sim.failf("R8: broker %d has the high watermark %d in %v, but only %d is committed", r.b.id, hw, r.Name, r.ledger.end)
+		sim.failf("R8: broker %d has the high watermark %d in %v, but only %d is committed",
+			r.b.id, hw, r.Name, r.ledger.end)
 	}
 }
 
@@ -244,11 +255,13 @@ func (sim *simulation) checkCandidates(l *ledger) {
 				continue
 			}
 			if r.log.End() < l.end || (r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch) {
-				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; its log ends at %d, and the partition has %s",
+				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; "+
+					"its log ends at %d, and the partition has %s",
 					id, last.last, l.name, last.epoch, r.log.End(), describe(p))
 			}
 			if sim.plan.synced && r.synced < l.end {
-				sim.failf("R11: offset %d of %v is committed, but broker %d has synced only the offsets below %d, and the partition has %s",
+				sim.failf("R11: offset %d of %v is committed, but broker %d has synced only the offsets below %d, "+
+					"and the partition has %s",
 					last.last, l.name, id, r.synced, describe(p))
 			}
 		}

@@ -40,7 +40,8 @@ type committedBatch struct {
 }
 
 func (c *committedBatch) matches(b record.Batch) bool {
-	return c.base == b.BaseOffset() && c.last == b.LastOffset() && c.epoch == b.LeaderEpoch() && c.crc == b.CRC() && b.CRCValid()
+	return c.base == b.BaseOffset() && c.last == b.LastOffset() && c.epoch == b.LeaderEpoch() &&
+		c.crc == b.CRC() && b.CRCValid()
 }
 
 // outcome is the state of a transaction.
@@ -75,7 +76,9 @@ func newLedger(name moldau.TopicPartition) *ledger {
 
 // at returns the batch that contains offset, or nil.
 func (l *ledger) at(offset moldau.Offset) *committedBatch {
-	i, _ := slices.BinarySearchFunc(l.batches, offset, func(b *committedBatch, o moldau.Offset) int { return cmp.Compare(b.last, o) })
+	i, _ := slices.BinarySearchFunc(l.batches, offset, func(b *committedBatch, o moldau.Offset) int {
+		return cmp.Compare(b.last, o)
+	})
 	if i == len(l.batches) {
 		return nil
 	}
@@ -142,7 +145,8 @@ func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Bat
 	}
 	// A replica that was rebuilt after retention has deleted a batch cannot recognize its retry.
 	if last := l.serials[c.id.client]; c.id.serial <= last && l.name.Topic != trimmedTopic {
-		sim.failf("R4, R5: %v has batch %d of %s at offset %d, after its batch %d", l.name, c.id.serial, sim.clients[c.id.client].name, c.base, last)
+		sim.failf("R4, R5: %v has batch %d of %s at offset %d, after its batch %d",
+			l.name, c.id.serial, sim.clients[c.id.client].name, c.base, last)
 	}
 	l.serials[c.id.client] = c.id.serial
 }
@@ -178,7 +182,8 @@ func (sim *simulation) decide(t *transaction, commit bool, source string) {
 	}
 	switch {
 	case commit && !t.commitRequested:
-		sim.failf("T1: transaction %v is committed according to %s, but its producer did not commit it", t.producer, source)
+		sim.failf("T1: transaction %v is committed according to %s, but its producer did not commit it",
+			t.producer, source)
 	case t.outcome == undecided:
 		t.outcome = o
 		sim.count(total)
@@ -194,6 +199,7 @@ func (sim *simulation) checkAcknowledged(tp moldau.TopicPartition, id batchID, b
 		return
 	}
 	if c := sim.ledgers[tp].at(base); c == nil || c.base != base || c.id != id {
-		sim.failf("R2: batch %d of %s was acknowledged at offset %d of %v, but is not committed there", id.serial, sim.clients[id.client].name, base, tp)
+		sim.failf("R2: batch %d of %s was acknowledged at offset %d of %v, but is not committed there",
+			id.serial, sim.clients[id.client].name, base, tp)
 	}
 }

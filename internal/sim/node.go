@@ -193,7 +193,9 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 	}
 	for range copies {
 		if peer := m.node; peer != nil && !m.isBehindStoppedProxy(t.n.process) {
-			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() { peer.receive(message, nil) })
+			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() {
+				peer.receive(message, nil)
+			})
 		}
 	}
 }

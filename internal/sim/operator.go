@@ -78,7 +78,10 @@ func (sim *simulation) submit(request kmsg.Request) bool {
 // setConfigs submits a change of a topic's config, given as pairs of key and value.
 func (sim *simulation) setConfigs(topic string, pairs ...string) bool {
 	sim.operator.tracef("sets %q for topic %s", pairs, topic)
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: topic,
+	}
 	for pair := range slices.Chunk(pairs, 2) {
 		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{
 			Name:  pair[0],
@@ -86,7 +89,9 @@ func (sim *simulation) setConfigs(topic string, pairs ...string) bool {
 			Value: &pair[1],
 		})
 	}
-	return sim.submit(&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource}})
+	return sim.submit(&kmsg.IncrementalAlterConfigsRequest{
+		Resources: []kmsg.IncrementalAlterConfigsRequestResource{resource},
+	})
 }
 
 // createTopics creates all topics in one request, once all brokers have registered.
@@ -105,7 +110,10 @@ func (sim *simulation) createTopics() {
 		{Name: "unclean.leader.election.enable", Value: kmsg.StringPtr(strconv.FormatBool(p.lossy && sim.chance(0.5)))},
 	}
 	if p.synced {
-		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{Name: "flush.messages", Value: kmsg.StringPtr("1")})
+		configs = append(configs, kmsg.CreateTopicsRequestTopicConfig{
+			Name:  "flush.messages",
+			Value: kmsg.StringPtr("1"),
+		})
 	}
 	request := &kmsg.CreateTopicsRequest{Version: 7}
 	add := func(name string, partitions int) {

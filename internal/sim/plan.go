@@ -129,7 +129,8 @@ func (p *plan) String() string {
 	for _, f := range p.faults {
 		faults = append(faults, f.name.String())
 	}
-	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d synced=%t lossy=%t "+
+	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d "+
+		"synced=%t lossy=%t "+
 		"coordinators=%t retention=%t compaction=%t tiering=%+v loss_rate=%g delay_rate=%g faults=%q",
 		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
 		p.coordinators, p.retention, p.compaction, p.tiering, p.lossRate, p.delayRate, faults)

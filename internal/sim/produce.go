@@ -34,7 +34,10 @@ func (b *broker) produce(request produceRequest, respond func(moldau.Offset, err
 		r.append(options, batch, respond)
 		return
 	}
-	b.addToTransaction(request.transactionalID, rsm.Producer{ID: batch.ProducerID(), Epoch: batch.ProducerEpoch()}, r.Name, func(code errcode.Code) {
+	b.addToTransaction(request.transactionalID, rsm.Producer{
+		ID:    batch.ProducerID(),
+		Epoch: batch.ProducerEpoch(),
+	}, r.Name, func(code errcode.Code) {
 		if code == errcode.None {
 			r.append(options, batch, respond)
 		} else {
@@ -56,7 +59,9 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 }
 
 // append appends a batch with acks=all.
-func (r *localReplica) append(options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code)) {
+func (r *localReplica) append(
+	options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code),
+) {
 	r.b.onDisk(func() {
 		w := &appendWaiter{respond: respond}
 		result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error

@@ -139,7 +139,9 @@ func (p *producer) sendWindow(tp moldau.TopicPartition, window []outgoingBatch) 
 	for i := range window {
 		out := &window[i]
 		request := produceRequest{partition: tp, batch: out.batch, transactionalID: p.transactionalID}
-		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, errcode.Code)) { b.produce(request, respond) },
+		send(p.sim, p.process, leader, func(b *broker, respond func(moldau.Offset, errcode.Code)) {
+			b.produce(request, respond)
+		},
 			func(base moldau.Offset, code errcode.Code) {
 				p.tracef("batch %d to %v on broker %d: offset %d, %v", out.id.serial, tp, leader, base, code)
 				out.code = code
@@ -164,7 +166,11 @@ func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
 	b.BaseSequence = p.sequences[tp]
 	b.Transactional = p.transactionalID != ""
 	for range pick(p.s, 1, 1, 3) {
-		b.Add(record.Record{Timestamp: moldau.Timestamp(p.Now().UnixMilli()), Key: id.encode(), Value: make([]byte, p.s.rand.IntN(100))})
+		b.Add(record.Record{
+			Timestamp: moldau.Timestamp(p.Now().UnixMilli()),
+			Key:       id.encode(),
+			Value:     make([]byte, p.s.rand.IntN(100)),
+		})
 		p.sequences[tp]++
 	}
 	return outgoingBatch{id: id, batch: mustBuild(b)}
@@ -199,7 +205,12 @@ func runTransactionalProducer(c *client, partitions []moldau.TopicPartition) {
 
 // initTransactions starts a new instance of the producer, which fences the previous one.
 func (p *producer) initTransactions() {
-	request := txn.Init{ID: p.transactionalID, Timeout: transactionTimeout, Expected: rsm.NoProducer(), NewProducerID: ident.NoProducer}
+	request := txn.Init{
+		ID:            p.transactionalID,
+		Timeout:       transactionTimeout,
+		Expected:      rsm.NoProducer(),
+		NewProducerID: ident.NoProducer,
+	}
 	identity, code := askLeader(p.client, coordinatorPartition(ident.TransactionTopic),
 		func(b *broker, respond func(rsm.Producer, errcode.Code)) { b.initTransactions(request, respond) })
 	p.tracef("initialized as %v: %v", identity, code)
@@ -222,7 +233,13 @@ func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitio
 	if code != errcode.None || p.s.chance(0.05) { // the application crashes
 		return false
 	}
-	request := txn.End{ID: p.transactionalID, Producer: p.identity, Commit: p.s.chance(0.75), Version: transactionVersion, NewProducerID: ident.NoProducer}
+	request := txn.End{
+		ID:            p.transactionalID,
+		Producer:      p.identity,
+		Commit:        p.s.chance(0.75),
+		Version:       transactionVersion,
+		NewProducerID: ident.NoProducer,
+	}
 	t.commitRequested = request.Commit
 	identity, code := askLeader(p.client, coordinatorPartition(ident.TransactionTopic),
 		func(b *broker, respond func(rsm.Producer, errcode.Code)) { b.endTransaction(request, respond) })

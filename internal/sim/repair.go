@@ -72,5 +72,7 @@ func (r *localReplica) assignDirectory(dir ident.DirectoryID, done func()) {
 
 // hasDamagedReplica reports whether one of the broker's logs has yet to be replaced.
 func (b *broker) hasDamagedReplica() bool {
-	return slices.ContainsFunc(b.replicas, func(r *localReplica) bool { return r.Fault() != nil && len(r.Leadership().Replicas) > 1 })
+	return slices.ContainsFunc(b.replicas, func(r *localReplica) bool {
+		return r.Fault() != nil && len(r.Leadership().Replicas) > 1
+	})
 }

@@ -90,7 +90,8 @@ func (b *broker) settings(topic string) *partition.Settings {
 		ReplicaLagMax: p.timeouts.lag,
 		Checks:        record.Policy{MessageBytesMax: 1 << 20},
 	}
-	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey]) // the controller validates it
+	// the controller validates it
+	s.MinInSync, _ = strconv.Atoi(b.image.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})[minISRKey])
 	s.Log.SegmentBytes = int64(p.segmentBytes)
 	s.Log.FileDeleteDelayMs = 0
 	if p.tiering.enabled {
@@ -207,7 +208,8 @@ func (r *localReplica) delete() {
 func (r *localReplica) settle() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
-	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() || (!r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic) {
+	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() ||
+		(!r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic) {
 		return
 	}
 	r.syncing = true

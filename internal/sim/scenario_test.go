@@ -85,7 +85,8 @@ func TestKAFKA15489IsolatedControllerResigns(t *testing.T) {
 		}
 		sim.runFor(5 * time.Second)
 		if old.metadata.IsActive() || sim.activeController() == nil {
-			t.Errorf("the isolated controller is active: %t; there is an active one: %t", old.metadata.IsActive(), sim.activeController() != nil)
+			t.Errorf("the isolated controller is active: %t; there is an active one: %t",
+				old.metadata.IsActive(), sim.activeController() != nil)
 		}
 	})
 }

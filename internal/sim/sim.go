@@ -206,17 +206,23 @@ func (sim *simulation) startWorkload() {
 	sim.startClient("idempotent", func(c *client) { runIdempotentProducer(c, data) })
 	sim.startClient("plain", func(c *client) { runPlainProducer(c, data) })
 	if sim.plan.compaction {
-		sim.startClient("compacted", func(c *client) { runPlainProducer(c, []moldau.TopicPartition{{Topic: compactedTopic}}) })
+		sim.startClient("compacted", func(c *client) {
+			runPlainProducer(c, []moldau.TopicPartition{{Topic: compactedTopic}})
+		})
 	}
 	if sim.plan.retention {
-		sim.startClient("trimmed", func(c *client) { runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
+		sim.startClient("trimmed", func(c *client) {
+			runIdempotentProducer(c, []moldau.TopicPartition{{Topic: trimmedTopic}})
+		})
 	}
 	if sim.plan.lossy {
 		return
 	}
 	sim.startClient("consumer", func(c *client) { runConsumer(c, data) })
 	if sim.plan.retention && sim.plan.tiering.enabled {
-		sim.startClient("trimmed-consumer", func(c *client) { runConsumer(c, []moldau.TopicPartition{{Topic: trimmedTopic}}) })
+		sim.startClient("trimmed-consumer", func(c *client) {
+			runConsumer(c, []moldau.TopicPartition{{Topic: trimmedTopic}})
+		})
 	}
 	if sim.plan.coordinators {
 		sim.startClient("committer", runOffsetCommitter)

@@ -110,7 +110,9 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 	if len(due) == 0 || r.IsGone() || due[0].Base < r.log.Start() || r.Epoch() != change.LeaderEpoch {
 		r.tasks.uploading = len(change.Append) > 0
 		if r.tasks.uploading {
-			b.afterStoreRequest(func(context.Context) { r.commit(change, func(errcode.Code) { r.tasks.uploading = false }) })
+			b.afterStoreRequest(func(context.Context) {
+				r.commit(change, func(errcode.Code) { r.tasks.uploading = false })
+			})
 		}
 		return
 	}
@@ -140,7 +142,9 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 			return
 		}
 		change.Append = append(change.Append, object.Segment)
-		change.Epochs = slices.CompactFunc(append(change.Epochs, e.Epochs...), func(a, b schema.EpochStart) bool { return a.Epoch == b.Epoch })
+		change.Epochs = slices.CompactFunc(append(change.Epochs, e.Epochs...), func(a, b schema.EpochStart) bool {
+			return a.Epoch == b.Epoch
+		})
 		r.uploadNext(due[1:], change)
 	})
 }
@@ -148,7 +152,9 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 // commit sends a change to the controller, and may repeat it if the outcome is unknown.
 func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode.Code)) {
 	b := r.b
-	request := controller.RemoteCommitRequest(b.id, b.lifecycle.Epoch(), &schema.RemoteCommit{Changes: []metadata.RemoteLogChange{change}})
+	request := controller.RemoteCommitRequest(b.id, b.lifecycle.Epoch(), &schema.RemoteCommit{
+		Changes: []metadata.RemoteLogChange{change},
+	})
 	b.askController(request, func(raw kmsg.Response) {
 		code := errcode.RequestTimedOut
 		if response, ok := raw.(*kmsg.AlterPartitionResponse); ok {
@@ -156,7 +162,8 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode
 				code = results[0].Code
 			}
 		}
-		b.tracef("commits start %d and %d segments of %v in epoch %d: %v", change.Start, len(change.Append), r.Name, change.LeaderEpoch, code)
+		b.tracef("commits start %d and %d segments of %v in epoch %d: %v",
+			change.Start, len(change.Append), r.Name, change.LeaderEpoch, code)
 		switch {
 		case code == errcode.RequestTimedOut && b.s.chance(0.5):
 			r.commit(change, done)
@@ -227,7 +234,9 @@ func (r *localReplica) sweep() {
 		var garbage []string
 		for o, err := range b.store.List(ctx, r.keys().SegmentsPrefix()) {
 			k, _ := remote.ParseKey(o.Key)
-			if err == nil && tier.IsGarbage(log, epoch, metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+			if err == nil &&
+				tier.IsGarbage(log, epoch,
+					metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
 				garbage = append(garbage, o.Key)
 			}
 		}
@@ -273,7 +282,9 @@ func (r *localReplica) downloadSnapshot() {
 
 // readRemote serves a consumer's read below the local log start offset, as node/remotereader does.
 // It returns false if no remote batch follows the offset.
-func (r *localReplica) readRemote(store objectstore.Store, t *partition.Tiers, request partition.ReadRequest, upTo moldau.Offset) (c consumed, found bool, err error) {
+func (r *localReplica) readRemote(
+	store objectstore.Store, t *partition.Tiers, request partition.ReadRequest, upTo moldau.Offset,
+) (c consumed, found bool, err error) {
 	ctx, next := context.Background(), request.Offset
 	for i := t.Remote.Find(next); i < t.Remote.Len() && t.Remote.At(i).Base < t.LocalStart; i++ {
 		s := t.Remote.At(i)

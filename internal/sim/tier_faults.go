@@ -47,7 +47,8 @@ func (p *plan) addTiering(s *scheduler) {
 		p.lossy = true
 		p.coordinators = false
 		p.compaction = false
-		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk}, fault{blackoutFault, (*simulation).crashAll})
+		p.faults = append(p.faults, fault{emptyDiskFault, (*simulation).emptyDisk},
+			fault{blackoutFault, (*simulation).crashAll})
 	}
 	for _, f := range []fault{
 		{storeOutageFault, (*simulation).takeStoreDown},
@@ -104,7 +105,8 @@ func (sim *simulation) administerTiering() {
 		switch c := sim.topicConfig(sim.committed, topic).Tier; {
 		case c.CopyDisabled:
 			sim.setConfigs(topic, copyDisableKey, "false",
-				localRetentionBytesKey, strconv.Itoa(t.localRetentionBytes), localRetentionMsKey, strconv.Itoa(t.localRetentionMs))
+				localRetentionBytesKey, strconv.Itoa(t.localRetentionBytes), localRetentionMsKey,
+				strconv.Itoa(t.localRetentionMs))
 		case !c.Enabled && topic != trimmedTopic:
 			sim.setConfigs(topic, config.RemoteStorageEnableKey, "true")
 		}
@@ -140,10 +142,13 @@ func (sim *simulation) deleteRecords(*machine) (sent bool) {
 }
 
 func (sim *simulation) toggleTiering(*machine) bool {
-	return sim.plan.retention && sim.setConfigs(trimmedTopic, config.RemoteStorageEnableKey, strconv.FormatBool(!sim.committed.Tiered(trimmedTopic)))
+	return sim.plan.retention &&
+		sim.setConfigs(trimmedTopic, config.RemoteStorageEnableKey,
+			strconv.FormatBool(!sim.committed.Tiered(trimmedTopic)))
 }
 
 // pauseCopying sets remote.log.copy.disable until administerTiering resets it.
 func (sim *simulation) pauseCopying(*machine) bool {
-	return sim.setConfigs(pick(sim.scheduler, dataTopic, trimmedTopic), copyDisableKey, "true", localRetentionBytesKey, "-2", localRetentionMsKey, "-2")
+	return sim.setConfigs(pick(sim.scheduler, dataTopic, trimmedTopic), copyDisableKey, "true",
+		localRetentionBytesKey, "-2", localRetentionMsKey, "-2")
 }

@@ -34,10 +34,12 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	if before.Version() == log.Version() {
 		return
 	}
-	sim.operator.tracef("metadata %d: the remote log of %v has offsets %d to %d in %d segments", sim.committed.Offset(), tp, log.Start(), log.End(), log.Len())
+	sim.operator.tracef("metadata %d: the remote log of %v has offsets %d to %d in %d segments",
+		sim.committed.Offset(), tp, log.Start(), log.End(), log.Len())
 	switch {
 	case log.Start() < before.Start() || log.Version() < before.Version():
-		sim.failf("S4: the remote log of %v went from start %d in version %d to start %d in version %d", tp, before.Start(), before.Version(), log.Start(), log.Version())
+		sim.failf("S4: the remote log of %v went from start %d in version %d to start %d in version %d",
+			tp, before.Start(), before.Version(), log.Start(), log.Version())
 	case log.Start() > before.Start():
 		sim.count(remoteStartsRaised)
 	}
@@ -49,14 +51,16 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	end := moldau.Offset(-1)
 	for s := range log.All() {
 		if s.Base < end || (end >= 0 && s.Base > end && !sim.mayHaveGaps(tp)) {
-			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d", tp, end, s.Base)
+			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d",
+				tp, end, s.Base)
 		}
 		end = s.End
 		if before.Contains(s) {
 			continue
 		}
 		if s.Epoch < oldEpoch || s.Epoch > epoch {
-			sim.failf("S5: an upload of %v from leader epoch %d was committed between the epochs %d and %d", tp, s.Epoch, oldEpoch, epoch)
+			sim.failf("S5: an upload of %v from leader epoch %d was committed between the epochs %d and %d",
+				tp, s.Epoch, oldEpoch, epoch)
 		}
 		sim.count(segmentsUploaded)
 		sim.checkObject(sim.ledgers[tp], remote.Partition{Topic: t.ID, Index: tp.Partition}, log, s)
@@ -70,7 +74,9 @@ func (sim *simulation) mayHaveGaps(tp moldau.TopicPartition) bool {
 }
 
 // checkObject checks that the object of a new segment is intact and holds committed batches.
-func (sim *simulation) checkObject(l *ledger, keys remote.Partition, log *metadata.RemoteLog, s metadata.RemoteSegment) {
+func (sim *simulation) checkObject(
+	l *ledger, keys remote.Partition, log *metadata.RemoteLog, s metadata.RemoteSegment,
+) {
 	ctx := context.Background()
 	index, err := remote.ReadIndex(ctx, sim.bucket, keys, s)
 	if err = errors.Join(err, remote.Verify(ctx, sim.bucket, keys, s)); err != nil {
@@ -146,7 +152,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	a, id := &r.ledger.archive, r.b.id
 	if r.Serving() {
 		if r.Epoch() >= a.startEpoch && r.LogStart() < a.start {
-			sim.failf("S4: the log start offset of %v went back from %d to %d on the leader %d", r.Name, a.start, r.LogStart(), id)
+			sim.failf("S4: the log start offset of %v went back from %d to %d on the leader %d",
+				r.Name, a.start, r.LogStart(), id)
 		}
 		if start := r.RemoteLog().Start(); start > a.start {
 			a.start = start
@@ -168,7 +175,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	}
 	r.checkedStart = r.log.Start()
 	if end := sim.committedRemoteLog(r.Name).End(); r.checkedStart > end {
-		sim.failf("S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d", r.Name, r.checkedStart, id, end)
+		sim.failf("S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d",
+			r.Name, r.checkedStart, id, end)
 	}
 	want := 0
 	for _, first := range a.producers {
@@ -178,7 +186,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	}
 	// Without its first snapshot, a log forgets the producers that have no local batch, as if they had expired.
 	if r.log.ProducerCount() < want && !r.stored.lostFile {
-		sim.failf("S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d", id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
+		sim.failf("S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d",
+			id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
 	}
 }
 
@@ -193,7 +202,8 @@ func (sim *simulation) compareWithArchive(r *localReplica) {
 	}
 	end := sim.committedRemoteLog(r.Name).End()
 	if r.log.End() < end || !bytes.Equal(r.readLog(r.log.Start(), end), want) {
-		sim.failf("S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, which ends at %d",
+		sim.failf("S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, "+
+			"which ends at %d",
 			r.Name, r.b.id, r.log.Start(), r.log.End(), end)
 	}
 }
@@ -223,7 +233,8 @@ func (sim *simulation) checkTiersSettled() error {
 	}
 	slices.Sort(referenced)
 	if keys := sim.bucket.Keys(""); !slices.Equal(keys, referenced) {
-		return fmt.Errorf("S3: the bucket has %d objects, but the remote logs have %d segments", len(keys), len(referenced))
+		return fmt.Errorf("S3: the bucket has %d objects, but the remote logs have %d segments",
+			len(keys), len(referenced))
 	}
 	return nil
 }
@@ -256,6 +267,7 @@ func (sim *simulation) auditTiers(r *localReplica) {
 		return b == nil || b.ProducerEpoch() != p.Epoch || (!b.IsControl() && b.LastSequence() != p.LastSequence)
 	}
 	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
-		sim.failf("S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v", r.Name, r.b.id, len(last), producers)
+		sim.failf("S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v",
+			r.Name, r.b.id, len(last), producers)
 	}
 }

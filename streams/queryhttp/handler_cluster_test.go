@@ -56,13 +56,15 @@ func parseRecords(topic, text string) (records []*kgo.Record) {
 // startApp returns a running application that has committed all its input.
 func startApp(t *testing.T) *streams.App {
 	b := streams.NewBuilder()
-	streams.TableSource(b, "prices", serde.String, serde.String, streams.Materialized("prices"), streams.Versioned(time.Hour))
+	streams.TableSource(b, "prices", serde.String, serde.String, streams.Materialized("prices"),
+		streams.Versioned(time.Hour))
 	w := storeWriter{
 		windows:  streams.NewWindowStore("windows", serde.Int64, serde.String, time.Second, time.Hour),
 		sessions: streams.NewSessionStore("sessions", serde.String, serde.String, time.Hour),
 	}
 	newWriter := func() streams.Processor[string, string, string, string] { return w }
-	streams.Process(streams.Source(b, "in", serde.String, serde.String), newWriter, streams.WithStores(w.windows, w.sessions))
+	streams.Process(streams.Source(b, "in", serde.String, serde.String), newWriter,
+		streams.WithStores(w.windows, w.sessions))
 	topology, err := b.Build()
 	if err != nil {
 		t.Fatal(err)
@@ -111,7 +113,8 @@ func TestHandler(t *testing.T) {
 		want   string
 	}{
 		{"/stores", 200, `{"name":"prices","kind":"versioned","keyType":"string","valueType":"string"}`},
-		{"/stores/prices?key=a", 200, fmt.Sprintf(`{"rows":[{"key":"a","value":"3","timestamp":30,"partition":%d}],"stale":false}`, a)},
+		{"/stores/prices?key=a", 200,
+			fmt.Sprintf(`{"rows":[{"key":"a","value":"3","timestamp":30,"partition":%d}],"stale":false}`, a)},
 		{"/stores/prices?key=a&at=19", 200, `"value":"1","timestamp":10,"validTo":20,`},
 		{"/stores/prices?key=a&at=1970-01-01T00:00:00.020Z", 200, `"value":"2","timestamp":20,"validTo":30,`},
 		{"/stores/prices?key=a&at=1970-01-01T01:00:00.020+01:00", 200, `"value":"2","timestamp":20,"validTo":30,`},
@@ -121,7 +124,8 @@ func TestHandler(t *testing.T) {
 		{"/stores/prices?key=b&at=20", 200, `"rows":[]`},
 		{"/stores/prices?key=b&at=9223372036854775807", 200, `"rows":[]`},
 		{"/stores/sessions?key=a&from=11&to=15", 200, `"rows":[{"key":"a","value":"y","start":15,"end":20,`},
-		{fmt.Sprintf("/stores/windows?key=1&from=11&partition=%d", a), 200, `"rows":[{"key":1,"value":"y","start":20,"end":1020,`},
+		{fmt.Sprintf("/stores/windows?key=1&from=11&partition=%d", a), 200,
+			`"rows":[{"key":1,"value":"y","start":20,"end":1020,`},
 		{"/stores/windows?key=1", 400, "must name the partition"},
 		{"/stores/windows?key=one", 400, "is not a int64"},
 		{"/stores/windows?low=1", 400, "needs a key-value store"},

@@ -145,7 +145,9 @@ func (q *routedQuery) readLocal(partition int32) (result page, err error) {
 }
 
 // forward reads a partition from another instance.
-func (q *routedQuery) forward(ctx context.Context, endpoint string, partition int32, timeout time.Duration) (page, error) {
+func (q *routedQuery) forward(
+	ctx context.Context, endpoint string, partition int32, timeout time.Duration,
+) (page, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	values := maps.Clone(q.params.values)

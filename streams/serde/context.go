@@ -58,7 +58,10 @@ func Bind[T any](s Serde[T], c Context) Serde[T] {
 
 // OfContext is like [Of], but passes a [Context] to the functions. Until the serde is bound, they
 // receive the zero Context.
-func OfContext[T any](appendTo func(c Context, dst []byte, v T) ([]byte, error), decode func(c Context, b []byte) (T, error)) Serde[T] {
+func OfContext[T any](
+	appendTo func(c Context, dst []byte, v T) ([]byte, error),
+	decode func(c Context, b []byte) (T, error),
+) Serde[T] {
 	return unboundFuncSerde[T]{contextFuncSerde[T]{appendTo: appendTo, decode: decode}}
 }
 

@@ -45,7 +45,8 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 		return checkJSONType(t.Field(0).Type, key, seen) // its marshaler encodes the inner key as usual
 	}
 	p := reflect.PointerTo(t)
-	if seen[t] || p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	if seen[t] || p.Implements(reflect.TypeFor[json.Marshaler]()) ||
+		p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
 		return nil
 	}
 	seen[t] = true

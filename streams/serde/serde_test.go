@@ -28,10 +28,12 @@ func TestJavaBytes(t *testing.T) {
 		{"double NaN", encoded(t, Float64, math.NaN()), "7ff8000000000000"},
 		{"true", encoded(t, Bool, true), "01"},
 		{"false", encoded(t, Bool, false), "00"},
-		{"uuid", encoded(t, UUID[id](), id{0x12, 0x3e, 0x45, 0x67, 0xe8, 0x9b, 0x12, 0xd3, 0xa4, 0x56, 0x42, 0x66, 0x14, 0x17, 0x40, 0}),
+		{"uuid", encoded(t, UUID[id](),
+			id{0x12, 0x3e, 0x45, 0x67, 0xe8, 0x9b, 0x12, 0xd3, 0xa4, 0x56, 0x42, 0x66, 0x14, 0x17, 0x40, 0}),
 			hex.EncodeToString([]byte("123e4567-e89b-12d3-a456-426614174000"))},
 		{"text", encoded(t, Text[netip.Addr](), netip.MustParseAddr("::1")), hex.EncodeToString([]byte("::1"))},
-		{"json", encoded(t, JSON[any](), any(map[string]any{"a": "<&>", "b": nil})), hex.EncodeToString([]byte(`{"a":"<&>","b":null}`))},
+		{"json", encoded(t, JSON[any](), any(map[string]any{"a": "<&>", "b": nil})),
+			hex.EncodeToString([]byte(`{"a":"<&>","b":null}`))},
 	} {
 		if c.have != c.want {
 			t.Errorf("%s: %s, want %s", c.name, c.have, c.want)
@@ -91,9 +93,15 @@ func roundTrip[T comparable](s Serde[T], values *rapid.Generator[T]) func(*rapid
 // TestOrder checks that exactly the order-preserving serdes report themselves as Ordered (D-5).
 func TestOrder(t *testing.T) {
 	t.Parallel()
-	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt32, rapid.Int32(), func(a, b int32) bool { return a < b }) }))
-	t.Run("int64", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, SortedInt64, rapid.Int64(), func(a, b int64) bool { return a < b }) }))
-	t.Run("string", rapid.MakeCheck(func(t *rapid.T) { checkOrder(t, String, rapid.String(), func(a, b string) bool { return a < b }) }))
+	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) {
+		checkOrder(t, SortedInt32, rapid.Int32(), func(a, b int32) bool { return a < b })
+	}))
+	t.Run("int64", rapid.MakeCheck(func(t *rapid.T) {
+		checkOrder(t, SortedInt64, rapid.Int64(), func(a, b int64) bool { return a < b })
+	}))
+	t.Run("string", rapid.MakeCheck(func(t *rapid.T) {
+		checkOrder(t, String, rapid.String(), func(a, b string) bool { return a < b })
+	}))
 	if KeepsOrder(Int32) || KeepsOrder(Int64) || KeepsOrder(Float64) || KeepsOrder(JSON[int]()) {
 		t.Error("an unordered serde claims to preserve order")
 	}

@@ -136,7 +136,8 @@ func (b *Batch) appendSorted(step []Change, from, end int) []Change {
 		})
 	}
 	for i, p := range order {
-		if i+1 == len(order) || p.abbreviation != order[i+1].abbreviation || !bytes.Equal(b.key(int(p.index)), b.key(int(order[i+1].index))) {
+		if i+1 == len(order) || p.abbreviation != order[i+1].abbreviation ||
+			!bytes.Equal(b.key(int(p.index)), b.key(int(order[i+1].index))) {
 			step = append(step, b.at(int(p.index)))
 		}
 	}

@@ -16,7 +16,9 @@ func (n *node) merge(changes []Change, w *leafWriter) []*node {
 	for i, child := range n.children {
 		end := len(changes)
 		if i+1 < len(n.keys) {
-			end, _ = slices.BinarySearchFunc(changes, n.keys[i+1], func(c Change, key []byte) int { return bytes.Compare(c.Key, key) })
+			end, _ = slices.BinarySearchFunc(changes, n.keys[i+1], func(c Change, key []byte) int {
+				return bytes.Compare(c.Key, key)
+			})
 		}
 		if end == 0 {
 			all.add(child, n.keys[i])
@@ -61,7 +63,8 @@ func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 		switch {
 		case bounded && bytes.Compare(n.keys[i+1], low) <= 0, bytes.Compare(n.keys[i], high) >= 0:
 			all.add(child, n.keys[i])
-		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0: // the child lies entirely within the range
+		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0:
+			// the child lies entirely within the range
 		default:
 			all.addAll(child.deleteRange(low, high, w))
 		}

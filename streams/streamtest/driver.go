@@ -103,7 +103,12 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 		t = noTest{}
 	}
 	t.Helper()
-	d := &Driver{t: t, cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1}, plan: topology.Plan(), now: time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC)}
+	d := &Driver{
+		t:       t,
+		cluster: &autoCreateCluster{Cluster: memory.New(), numPartitions: 1},
+		plan:    topology.Plan(),
+		now:     time.Date(2020, 1, 1, 0, 0, 0, 0, time.UTC),
+	}
 	d.cluster.Now = func() time.Time { return d.now }
 	d.config = taskrunner.Config{
 		Application:      application,

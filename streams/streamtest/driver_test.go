@@ -43,7 +43,9 @@ func TestDriver(t *testing.T) {
 		lines := streamtest.Input(d, "lines", serde.String, serde.String)
 		counts := streamtest.Output(d, "word-counts", serde.String, serde.Int64)
 		want := map[string]int64{}
-		for i, between := range []func(){func() {}, d.Crash, d.Restart, d.Rebalance, d.Crash, func() { d.Advance(time.Minute) }} {
+		for i, between := range []func(){func() {}, d.Crash, d.Restart, d.Rebalance, d.Crash, func() {
+			d.Advance(time.Minute)
+		}} {
 			lines.Send("", "the river and the sea")
 			want["the"] += 2
 			want["river"]++
@@ -100,7 +102,9 @@ func (p *recordingProcessor) Init(c *streams.ProcessorContext[string, string]) e
 	return nil
 }
 
-func (p *recordingProcessor) Process(_ *streams.ProcessorContext[string, string], r streams.Record[string, string]) error {
+func (p *recordingProcessor) Process(
+	_ *streams.ProcessorContext[string, string], r streams.Record[string, string],
+) error {
 	before, _, err := p.values.Get(r.Key)
 	*p.calls = append(*p.calls, "after "+before+" "+r.Value)
 	return errors.Join(err, p.values.Put(r.Key, r.Value))
@@ -130,8 +134,10 @@ func TestEmptyKeyIsRestored(t *testing.T) {
 func TestTrace(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
-	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Materialized("rows"), streams.Named("table"), streams.EmitEach())
-	table.Filter(func(_, v string) bool { return v != "x" }, streams.Named("filter")).ToStream(streams.Named("changes")).To("out")
+	table := streams.TableSource(b, "in", serde.String, serde.String, streams.Materialized("rows"),
+		streams.Named("table"), streams.EmitEach())
+	table.Filter(func(_, v string) bool { return v != "x" },
+		streams.Named("filter")).ToStream(streams.Named("changes")).To("out")
 	var trace strings.Builder
 	d := streamtest.New(t, build(t, b), streamtest.Trace(&trace), streamtest.StartAt(time.UnixMilli(7)))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
@@ -184,7 +190,8 @@ func TestUnknownTopic(t *testing.T) {
 	b := streams.NewBuilder()
 	orders := streams.Source(b, "orders", serde.String, serde.String)
 	shops := streams.GlobalTableSource(b, "shops", serde.String, serde.String)
-	named := streams.JoinGlobal(orders, shops, func(_, shop string) string { return shop }, func(_, name string) string { return name })
+	named := streams.JoinGlobal(orders, shops, func(_, shop string) string { return shop },
+		func(_, name string) string { return name })
 	named.To("named")
 	fatalMessage := func(topology *streams.Topology, use func(*streamtest.Driver)) string {
 		r := &fatalRecorder{TB: t}
@@ -229,7 +236,8 @@ func BenchmarkWindows(b *testing.B) {
 	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("counts")).ToStream().To("out")
 	d := streamtest.New(b, build(b, builder))
 	in := streamtest.Input(d, "in", serde.String, serde.String)
-	out := streamtest.Output(d, "out", streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute)), serde.Int64)
+	out := streamtest.Output(d, "out",
+		streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute)), serde.Int64)
 	keys := make([]string, 10*recordsPerRead)
 	for i := range keys {
 		keys[i] = strconv.Itoa(i)
@@ -237,7 +245,8 @@ func BenchmarkWindows(b *testing.B) {
 	n := 0
 	for b.Loop() {
 		for range recordsPerRead {
-			in.SendAt(time.UnixMilli(int64(n/10)), keys[n*7919%len(keys)], "value") // cycles through all keys before repeating one
+			// cycles through all keys before repeating one
+			in.SendAt(time.UnixMilli(int64(n/10)), keys[n*7919%len(keys)], "value")
 			n++
 		}
 		if got := len(out.Next()); got != recordsPerRead {

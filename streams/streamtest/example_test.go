@@ -13,7 +13,8 @@ import (
 // clickCounter returns a topology that counts the clicks of each user.
 func clickCounter() *streams.Topology {
 	b := streams.NewBuilder()
-	streams.Source(b, "clicks", serde.String, serde.String).GroupByKey().Count(streams.Materialized("totals")).ToStream().To("counts")
+	streams.Source(b, "clicks", serde.String,
+		serde.String).GroupByKey().Count(streams.Materialized("totals")).ToStream().To("counts")
 	topology, err := b.Build()
 	if err != nil {
 		log.Fatal(err)

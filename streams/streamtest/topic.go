@@ -23,9 +23,10 @@ type InputTopic[K, V any] struct {
 	values      serde.Serde[V]
 	parts       []*record.Builder
 	partitionOf func(topic string, key []byte, partitions int32) (int32, error) // nil for a global table
-	next        int                                                             // partition of the next record without a key
-	key, value  []byte
-	headers     serde.Headers // of the record that is being written
+	// partition of the next record without a key
+	next       int
+	key, value []byte
+	headers    serde.Headers // of the record that is being written
 }
 
 // Input returns a writer for one of the topology's input topics. It fails the test if the topology
@@ -185,7 +186,12 @@ func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde
 		d.checkTopic(topic, "write", writes)
 	}
 	n := d.partitionCount(topic)
-	out := &OutputTopic[K, V]{d: d, topic: topic, allOffsets: make([]moldau.Offset, n), nextOffsets: make([]moldau.Offset, n)}
+	out := &OutputTopic[K, V]{
+		d:           d,
+		topic:       topic,
+		allOffsets:  make([]moldau.Offset, n),
+		nextOffsets: make([]moldau.Offset, n),
+	}
 	c := serde.Context{Topic: topic, Headers: &out.headers}
 	if strings.HasPrefix(topic, application+"-") {
 		c.Usage = serde.Repartition
@@ -223,11 +229,12 @@ func (out *OutputTopic[K, V]) readFrom(next []moldau.Offset, all []streams.Recor
 	out.d.t.Helper()
 	out.d.mustRun()
 	for p := range next {
-		end, err := out.d.cluster.EachCommitted(moldau.TopicPartition{Topic: out.topic, Partition: int32(p)}, next[p], func(raw *record.Record) error {
-			r, err := out.decode(raw)
-			all = append(all, r)
-			return err
-		})
+		end, err := out.d.cluster.EachCommitted(moldau.TopicPartition{Topic: out.topic, Partition: int32(p)},
+			next[p], func(raw *record.Record) error {
+				r, err := out.decode(raw)
+				all = append(all, r)
+				return err
+			})
 		next[p] = end
 		if err != nil {
 			out.d.t.Fatalf("read %s: %v", out.topic, err)
@@ -281,7 +288,9 @@ func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values se
 	d.t.Helper()
 	out := Output(d, application+"-"+name+"-changelog", keys, values)
 	for _, sub := range d.plan.Subs {
-		if slices.ContainsFunc(sub.Stores, func(s taskrunner.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }) {
+		if slices.ContainsFunc(sub.Stores, func(s taskrunner.StoreSpec) bool {
+			return s.Name == name && s.TimeSuffixLen == 8+seqSize
+		}) {
 			out.keySuffix = seqSize
 		}
 	}

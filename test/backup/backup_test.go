@@ -37,7 +37,11 @@ func (w *workload) run(ctx context.Context, client *kgo.Client) {
 	pad := make([]byte, 2000)
 	for n := 0; ctx.Err() == nil; n++ {
 		p := int32(n % partitions)
-		client.Produce(context.Background(), &kgo.Record{Topic: w.topic, Partition: p, Value: append(strconv.AppendInt(nil, int64(n), 10), pad...)},
+		client.Produce(context.Background(), &kgo.Record{
+			Topic:     w.topic,
+			Partition: p,
+			Value:     append(strconv.AppendInt(nil, int64(n), 10), pad...),
+		},
 			func(r *kgo.Record, err error) {
 				w.mu.Lock()
 				defer w.mu.Unlock()
@@ -101,11 +105,15 @@ func TestUnderLoad(t *testing.T) {
 	subject.SkipIfExternal(t)
 	data, repo := t.TempDir(), filepath.Join(t.TempDir(), "repo")
 	b := subject.Start(t, data, "log.retention.check.interval.ms=100")
-	l := &workload{topic: subject.CreateTopic(t, b.Address, partitions, "segment.bytes=1048576", "retention.bytes=8388608", "file.delete.delay.ms=0")}
+	l := &workload{
+		topic: subject.CreateTopic(t, b.Address, partitions, "segment.bytes=1048576",
+			"retention.bytes=8388608", "file.delete.delay.ms=0"),
+	}
 	for p := range l.value {
 		l.value[p] = map[int64]int{}
 	}
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -225,7 +233,9 @@ func (w *workload) checkRestored(t *testing.T, address string, p int32, backup b
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{w.topic: {p: kgo.NewOffset().AtStart()}}))
+	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		w.topic: {p: kgo.NewOffset().AtStart()},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -248,7 +258,8 @@ func (w *workload) checkRestored(t *testing.T, address string, p int32, backup b
 		t.Fatal(err)
 	}
 	if o, ok := committed.Lookup(w.topic, p); !ok || o.At > end {
-		t.Errorf("backup %s, partition %d: the group has committed %d (%t), and the log ends at %d", backup.id, p, o.At, ok, end)
+		t.Errorf("backup %s, partition %d: the group has committed %d (%t), and the log ends at %d",
+			backup.id, p, o.At, ok, end)
 	}
 	for at := start; at < end; {
 		fetches := c.PollFetches(ctx)
@@ -259,7 +270,8 @@ func (w *workload) checkRestored(t *testing.T, address string, p int32, backup b
 			digits, _, _ := strings.Cut(string(r.Value), "\x00")
 			n, known := w.value[p][r.Offset]
 			if !known || digits != strconv.Itoa(n) || r.Offset != at {
-				t.Errorf("backup %s, partition %d: offset %d has %.10q, want offset %d with %d (acknowledged: %t)", backup.id, p, r.Offset, digits, at, n, known)
+				t.Errorf("backup %s, partition %d: offset %d has %.10q, want offset %d with %d (acknowledged: %t)",
+					backup.id, p, r.Offset, digits, at, n, known)
 			}
 			at = r.Offset + 1
 		})
@@ -289,7 +301,8 @@ func checkCorruptionDetected(t *testing.T, dir, topic string) {
 	if code != 1 || !strings.Contains(out, segment) {
 		t.Errorf("verify: exit code %d, want 1 and a mention of %s in\n%s", code, segment, out)
 	}
-	if out, _, code := subject.RunCommand(t, "backup", "restore", repo, id, "--to", filepath.Join(t.TempDir(), "x")); code != 1 {
+	if out, _, code := subject.RunCommand(t, "backup", "restore", repo, id, "--to",
+		filepath.Join(t.TempDir(), "x")); code != 1 {
 		t.Errorf("a corrupt backup was restored: exit code %d\n%s", code, fmt.Sprint(out))
 	}
 }

@@ -62,7 +62,8 @@ func TestEncryptedBucket(t *testing.T) {
 	}
 	client := server.Client(t)
 	list := func(part string) (keys []string) {
-		for object := range client.ListObjectsIter(t.Context(), server.Bucket, minio.ListObjectsOptions{Recursive: true}) {
+		for object := range client.ListObjectsIter(t.Context(), server.Bucket,
+			minio.ListObjectsOptions{Recursive: true}) {
 			if strings.Contains(object.Key, part) {
 				keys = append(keys, object.Key)
 			}

@@ -29,7 +29,9 @@ func testBucket(t *testing.T, server *peers.S3) {
 	topic := subject.CreateTopic(t, b.Address, 1, "segment.bytes=1048576")
 	run := func(wantCode int, command string, args ...string) string {
 		t.Helper()
-		stdout, stderr, code := subject.RunCommand(t, append([]string{"backup", command, server.URL("backups"), "--endpoint", server.Endpoint}, args...)...)
+		stdout, stderr, code := subject.RunCommand(t, append([]string{
+			"backup", command, server.URL("backups"), "--endpoint", server.Endpoint,
+		}, args...)...)
 		if code != wantCode {
 			t.Fatalf("backup %s exited with %d:\n%s%s", command, code, stdout, stderr)
 		}
@@ -53,7 +55,10 @@ func testBucket(t *testing.T, server *peers.S3) {
 	}
 
 	client := server.Client(t)
-	for object := range client.ListObjectsIter(t.Context(), server.Bucket, minio.ListObjectsOptions{Prefix: "backups/" + first.ID + "/", Recursive: true}) {
+	for object := range client.ListObjectsIter(t.Context(), server.Bucket, minio.ListObjectsOptions{
+		Prefix:    "backups/" + first.ID + "/",
+		Recursive: true,
+	}) {
 		if err := client.RemoveObject(t.Context(), server.Bucket, object.Key, minio.RemoveObjectOptions{}); err != nil {
 			t.Fatal(object.Err, err)
 		}

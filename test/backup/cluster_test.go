@@ -85,7 +85,8 @@ func TestClusterRecoversFromABackup(t *testing.T) {
 		t.Errorf("restore without a node ID: exit code %d\n%s", code, errs)
 	}
 	for i := len(nodes) - 1; i >= 0; i-- { // the node with the metadata starts last
-		_, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[i].Dir, "--node-id", fmt.Sprint(i+1))
+		_, errs, code := subject.RunCommand(t, "backup", "restore", repo, "--to", nodes[i].Dir,
+			"--node-id", fmt.Sprint(i+1))
 		if code != 0 {
 			t.Fatalf("restore: exit code %d\n%s", code, errs)
 		}

@@ -38,7 +38,11 @@ func (c *counters) run(ctx context.Context, client *kgo.Client, topic string) {
 	pad := strings.Repeat(" ", 3000)
 	for n := 1; ctx.Err() == nil; n++ {
 		key := n % keys
-		client.Produce(context.Background(), &kgo.Record{Topic: topic, Key: strconv.AppendInt(nil, int64(key), 10), Value: []byte(strconv.Itoa(n) + pad)},
+		client.Produce(context.Background(), &kgo.Record{
+			Topic: topic,
+			Key:   strconv.AppendInt(nil, int64(key), 10),
+			Value: []byte(strconv.Itoa(n) + pad),
+		},
 			func(_ *kgo.Record, err error) {
 				c.mu.Lock()
 				defer c.mu.Unlock()
@@ -62,7 +66,8 @@ func TestDuringCompaction(t *testing.T) {
 	subject.SkipIfExternal(t)
 	repo := filepath.Join(t.TempDir(), "repo")
 	b := subject.Start(t, t.TempDir(), "log.cleaner.backoff.ms=10", "log.retention.check.interval.ms=100")
-	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576",
+		"min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	if err != nil {
 		t.Fatal(err)
@@ -101,7 +106,8 @@ func TestDuringCompaction(t *testing.T) {
 		last, n := readLatestValues(t, r.Address, topic)
 		for key, value := range acked {
 			if last[key] < value {
-				t.Errorf("backup %s: key %d is %d, but %d was acknowledged before the backup", id, key, last[key], value)
+				t.Errorf("backup %s: key %d is %d, but %d was acknowledged before the backup",
+					id, key, last[key], value)
 			}
 		}
 		t.Logf("backup %s has %d records", id, n)
@@ -116,7 +122,9 @@ func readLatestValues(t *testing.T, address, topic string) (last [keys]int, reco
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	c, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}

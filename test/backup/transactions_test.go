@@ -28,7 +28,8 @@ func TestTransactionsAreAtomic(t *testing.T) {
 	subject.SkipIfExternal(t)
 	for _, version := range []int{1, 2} {
 		t.Run(fmt.Sprint("version ", version), func(t *testing.T) {
-			b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
+			b := subject.Start(t, t.TempDir(), "offsets.topic.num.partitions=3",
+				"transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
 			if version == 1 {
 				b.UseTransactionsV1(t)
 			}
@@ -83,7 +84,8 @@ func connect(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 // copyRecords runs one copier until ctx is done. name is its group, transactional ID and record
 // key. It calls committed after each transaction.
 func copyRecords(ctx context.Context, address, name, in, out string, committed func()) error {
-	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(address), kgo.TransactionalID(name), kgo.ConsumerGroup(name), kgo.ConsumeTopics(in),
+	s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(address), kgo.TransactionalID(name),
+		kgo.ConsumerGroup(name), kgo.ConsumeTopics(in),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
 	if err != nil {
 		return err
@@ -128,7 +130,8 @@ func checkCopies(t *testing.T, address, in, out string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	c := connect(t, address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
+	c := connect(t, address, kgo.ConsumeTopics(out), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.FetchMaxWait(50*time.Millisecond))
 	var written [partitions]map[string]int64
 	for p := range written { // a sentinel, readable once all open transactions have ended
 		written[p] = make(map[string]int64)
@@ -158,7 +161,8 @@ func checkCopies(t *testing.T, address, in, out string) {
 		read, _ := offsets.Lookup(in, 0)
 		for p := range written {
 			if written[p][name] != read.At {
-				t.Errorf("copier %s committed input offset %d, but wrote %d records to partition %d", name, read.At, written[p][name], p)
+				t.Errorf("copier %s committed input offset %d, but wrote %d records to partition %d",
+					name, read.At, written[p][name], p)
 			}
 		}
 	}

@@ -81,7 +81,8 @@ func TestGeneratedBatches(t *testing.T) {
 				}
 			}
 			if sent := *rounds * len(variants); len(stored) < sent/10 || len(stored) == sent {
-				t.Fatalf("%d of %d batches were accepted: the generator must produce both valid and invalid batches", len(stored), sent)
+				t.Fatalf("%d of %d batches were accepted: the generator must produce both valid and invalid batches",
+					len(stored), sent)
 			}
 			compareRecords(t, kafka.fetchAll(), moldau.fetchAll())
 			if c.name != "append-time" { // with LogAppendTime, the brokers assign different timestamps
@@ -127,7 +128,8 @@ func newPartition(t *testing.T, address string, config []string) *partition {
 	versions := kversion.Stable()
 	versions.SetMaxKeyVersion(kmsg.Produce.Int16(), 12) // later versions need topic ids
 	versions.SetMaxKeyVersion(kmsg.Fetch.Int16(), 12)
-	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.MaxVersions(versions), kgo.RequestTimeoutOverhead(time.Minute),
+	client := must(kgo.NewClient(kgo.SeedBrokers(address), kgo.MaxVersions(versions),
+		kgo.RequestTimeoutOverhead(time.Minute),
 		kgo.ProduceRequestTimeout(time.Minute)))
 	t.Cleanup(client.Close)
 	p := &partition{t: t, client: client, topic: subject.CreateTopic(t, address, 1, config...)}
@@ -157,7 +159,9 @@ type produceOutcome struct {
 func (p *partition) produce(b batch) produceOutcome {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 60_000
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: p.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.bytes}}}}
+	req.Topics = []kmsg.ProduceRequestTopic{
+		{Topic: p.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: b.bytes}}},
+	}
 	res := p.request(req).(*kmsg.ProduceResponse).Topics[0].Partitions[0]
 	v := produceOutcome{code: res.ErrorCode, baseOffset: res.BaseOffset}
 	for _, r := range res.ErrorRecords {
@@ -180,7 +184,8 @@ func (p *partition) fetchAll() (lines []string) {
 		req := kmsg.NewPtrFetchRequest()
 		req.Topics = []kmsg.FetchRequestTopic{{Topic: p.topic, Partitions: []kmsg.FetchRequestTopicPartition{part}}}
 		res := &p.request(req).(*kmsg.FetchResponse).Topics[0].Partitions[0]
-		fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset}, res, kgo.DefaultDecompressor(), nil)
+		fetched, next := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset}, res,
+			kgo.DefaultDecompressor(), nil)
 		if fetched.Err != nil || next <= offset {
 			p.t.Fatalf("fetch %s at offset %d: next offset %d, %v", p.topic, offset, next, fetched.Err)
 		}
@@ -190,7 +195,8 @@ func (p *partition) fetchAll() (lines []string) {
 			if r.Attrs.TimestampType() == 1 {
 				times = "log append time"
 			}
-			line := fmt.Sprintf("offset %d, codec %d, %s, key %s, value %s", r.Offset, r.Attrs.CompressionType(), times, digest(r.Key), digest(r.Value))
+			line := fmt.Sprintf("offset %d, codec %d, %s, key %s, value %s",
+				r.Offset, r.Attrs.CompressionType(), times, digest(r.Key), digest(r.Value))
 			for _, h := range r.Headers {
 				line += fmt.Sprintf(", header %q=%s", h.Key, digest(h.Value))
 			}
@@ -212,7 +218,9 @@ func (p *partition) listOffset(timestamp int64) kmsg.ListOffsetsResponseTopicPar
 	part := kmsg.NewListOffsetsRequestTopicPartition()
 	part.Timestamp = timestamp
 	req := kmsg.NewPtrListOffsetsRequest()
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: p.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
+	req.Topics = []kmsg.ListOffsetsRequestTopic{
+		{Topic: p.topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}},
+	}
 	return p.request(req).(*kmsg.ListOffsetsResponse).Topics[0].Partitions[0]
 }
 

@@ -85,7 +85,8 @@ func (g generator) batch(frame frame, allowMisnumbered bool) batch {
 		Records:              payload,
 	}).AppendTo(nil)
 	binary.BigEndian.PutUint32(b.bytes[17:], crc32.Checksum(b.bytes[21:], crc32.MakeTable(crc32.Castagnoli)))
-	b.description = fmt.Sprintf("%s, %d records (header: %d) of %d bytes, base timestamp %d, max %d (header: %d), misnumbered %t",
+	b.description = fmt.Sprintf(
+		"%s, %d records (header: %d) of %d bytes, base timestamp %d, max %d (header: %d), misnumbered %t",
 		frame.name, count, claimedCount, len(plain), base, highest, claimedMax, b.misnumbered)
 	return b
 }
@@ -119,7 +120,10 @@ func (g generator) record(count int) kmsg.Record {
 	}
 	r := kmsg.Record{Key: g.content(pick(g, sizes[1:]...)), Value: g.content(pick(g, sizes...))}
 	for range pick(g, 0, 0, 1, 3) {
-		r.Headers = append(r.Headers, kmsg.Header{Key: pick(g, "", "h", "größe"), Value: g.content(pick(g, -1, 0, 70))})
+		r.Headers = append(r.Headers, kmsg.Header{
+			Key:   pick(g, "", "h", "größe"),
+			Value: g.content(pick(g, -1, 0, 70)),
+		})
 	}
 	return r
 }
@@ -156,7 +160,8 @@ func frames() []frame {
 		})
 	}
 	zstdWith := func(options ...zstd.EOption) func([]byte) []byte {
-		w := must(zstd.NewWriter(nil, append(options, zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true))...))
+		w := must(zstd.NewWriter(nil,
+			append(options, zstd.WithEncoderConcurrency(1), zstd.WithLowerEncoderMem(true))...))
 		return streamed(func(out io.Writer) io.WriteCloser { w.Reset(out); return w })
 	}
 	zstdDefault := zstdWith(zstd.WithWindowSize(1 << 20))
@@ -169,11 +174,13 @@ func frames() []frame {
 		{"xerial snappy", 2, xerial(32 << 10)},
 		{"xerial snappy with tiny blocks", 2, xerial(61)},
 		{"lz4", 3, lz4With(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))},
-		{"lz4 with large blocks and checksums", 3, lz4With(lz4.BlockSizeOption(lz4.Block4Mb), lz4.BlockChecksumOption(true))},
+		{"lz4 with large blocks and checksums", 3,
+			lz4With(lz4.BlockSizeOption(lz4.Block4Mb), lz4.BlockChecksumOption(true))},
 		{"lz4 with a content size", 3, func(p []byte) []byte { return lz4With(lz4.SizeOption(uint64(len(p))))(p) }},
 		{"lz4 with linked blocks", 3, func(p []byte) []byte {
 			linkedHeader := []byte{0x04, 0x22, 0x4d, 0x18, 0x40, 0x40, 0xc0}
-			return append(linkedHeader, lz4With(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))(p)[7:]...)
+			return append(linkedHeader,
+				lz4With(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))(p)[7:]...)
 		}},
 		{"lz4 in two frames", 3, inHalves(lz4With(lz4.BlockSizeOption(lz4.Block64Kb)))},
 		{"zstd", 4, zstdDefault},

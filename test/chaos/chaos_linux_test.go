@@ -106,8 +106,10 @@ func runInNamespaces(t *testing.T) {
 	if out, err := exec.Command("unshare", append(unshare, "sh", "-c", probe)...).CombinedOutput(); err != nil {
 		t.Skipf("SKIPPED, NOT TESTED: cannot create network namespaces: %v: %s", err, out)
 	}
-	inner := exec.CommandContext(t.Context(), "unshare", append(unshare, os.Args[0], "-test.run=^TestChaos$", "-test.v")...)
-	inner.Env = append(os.Environ(), classPathEnv+"="+classPath, pythonEnv+"="+peers.Python(t, "../clients/testdata/requirements.txt"),
+	inner := exec.CommandContext(t.Context(), "unshare",
+		append(unshare, os.Args[0], "-test.run=^TestChaos$", "-test.v")...)
+	inner.Env = append(os.Environ(), classPathEnv+"="+classPath,
+		pythonEnv+"="+peers.Python(t, "../clients/testdata/requirements.txt"),
 		"MOLDAU_TEST_BINARY="+subject.NewCommand(t, t.Context()).Path)
 	if os.Getenv("MOLDAU_TEST_BINARY") == "" {
 		inner.Env = append(inner.Env, sickBinaryEnv+"="+buildSickBinary(t))
@@ -271,7 +273,8 @@ func (r *round) recordOffsets() {
 	r.await("offsets can be listed", func(ctx context.Context) error {
 		err := r.history.RecordBounds(ctx, r.nodes[0].address(), r.topics()...)
 		for _, c := range r.clients {
-			err = errors.Join(err, r.history.RecordPositions(ctx, r.nodes[0].address(), c.readerGroup(), c.input(), partitions))
+			err = errors.Join(err,
+				r.history.RecordPositions(ctx, r.nodes[0].address(), c.readerGroup(), c.input(), partitions))
 		}
 		return err
 	})
@@ -348,7 +351,9 @@ func (r *round) check() (acknowledged int64, comparedBytes int) {
 		must(r.t, errors.Join(r.history.Write(out), out.Close()))
 	}
 	r.await("the replicas are identical", func(ctx context.Context) (err error) {
-		comparedBytes, err = r.compareReplicas(ctx, slices.Concat(r.topics(), []string{"__consumer_offsets", "__transaction_state"})...)
+		comparedBytes, err = r.compareReplicas(ctx, slices.Concat(r.topics(), []string{
+			"__consumer_offsets", "__transaction_state",
+		})...)
 		return err
 	})
 	return int64(r.history.Count(history.Send, history.OK)), comparedBytes

@@ -33,7 +33,10 @@ const copyPrefix = "copy of "
 // and the client prints a line. When standard input ends, the client finishes its requests and exits.
 // If the environment has CHAOS_CA, they log in as clientUser with SCRAM-SHA-512 over TLS.
 func clientCommands() map[string][]string {
-	java := []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=ERROR", "-Dpeer.log.target=SYSTEM_ERR"}
+	java := []string{
+		"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Dpeer.log.level=ERROR",
+		"-Dpeer.log.target=SYSTEM_ERR",
+	}
 	if os.Getenv(caEnv) != "" { // with SASL, the client looks up the name of each address, and there is no DNS server
 		java = append(java, "-Djdk.net.hosts.file=/etc/hosts")
 	}
@@ -115,7 +118,12 @@ func (r *round) readCopies() (stop func()) {
 			// Errors are ignored, because franz-go reports data loss wrongly (see findings). The history
 			// rules detect a record that was read and then lost.
 			consumer.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
-				r.history.Record(history.Event{Kind: history.Read, Client: "observer", Location: locationOf(rec), Value: string(rec.Value)})
+				r.history.Record(history.Event{
+					Kind:     history.Read,
+					Client:   "observer",
+					Location: locationOf(rec),
+					Value:    string(rec.Value),
+				})
 			})
 		}
 	})

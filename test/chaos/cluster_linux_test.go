@@ -101,7 +101,8 @@ func startCluster(t *testing.T, dir string) *cluster {
 		if c.store != nil {
 			config += c.store.nodeConfig(id)
 		}
-		must(t, os.WriteFile(n.config, fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), config), 0o644))
+		must(t, os.WriteFile(n.config,
+			fmt.Appendf(nil, "%snode.id=%d\nlog.dirs=%s\n%s", nodeConfig, id, n.dataDir(), config), 0o644))
 		n.start()
 		t.Cleanup(func() {
 			if n.process != nil && t.Failed() {
@@ -299,7 +300,9 @@ func checkReplicas(ctx context.Context, broker *kgo.Broker) (leaders string, err
 // whole committed log.
 func activeController(ctx context.Context, client *kgo.Client) (int, error) {
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}
 	resp, err := req.RequestWith(ctx, client)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
@@ -336,7 +339,8 @@ func (c *cluster) compareReplicas(ctx context.Context, topics ...string) (compar
 				if i == 0 {
 					first = log
 				} else if !bytes.Equal(log, first) {
-					return 0, fmt.Errorf("%s differs: %d bytes on %s, %d bytes on %s", name, len(first), c.nodes[0], len(log), n)
+					return 0, fmt.Errorf("%s differs: %d bytes on %s, %d bytes on %s",
+						name, len(first), c.nodes[0], len(log), n)
 				}
 			}
 			compared += len(first)

@@ -81,7 +81,8 @@ var diskFaults = []fault{
 			must(f.t, os.RemoveAll(n.dataDir()))
 		}
 		f.c.kill()
-		out, err := subject.NewCommand(f.t, f.t.Context(), "cluster", "recover", "--config", f.c.config).CombinedOutput()
+		out, err := subject.NewCommand(f.t, f.t.Context(), "cluster", "recover", "--config",
+			f.c.config).CombinedOutput()
 		if err != nil {
 			f.t.Fatalf("moldau cluster recover: %v\n%s", err, out)
 		}

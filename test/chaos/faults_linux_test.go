@@ -125,7 +125,9 @@ var faults = []fault{
 			f.network.block(f.a.id, f.c.id)
 		})
 	}},
-	{"drop a node's responses to clients", func(f *injection) { f.partition(func() { f.network.block(f.a.id, clientHost) }) }},
+	{"drop a node's responses to clients", func(f *injection) {
+		f.partition(func() { f.network.block(f.a.id, clientHost) })
+	}},
 	{"fill a disk", func(f *injection) {
 		file := subject.FillVolume(f.t, f.a.volume)
 		f.wait()

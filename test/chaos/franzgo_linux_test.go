@@ -24,7 +24,8 @@ func clientOptions(bootstrap, user string) []kgo.Opt {
 	return append(securityOptions(user),
 		kgo.SeedBrokers(strings.Split(bootstrap, ",")...), kgo.MetadataMinAge(100*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond }), kgo.DialTimeout(2*time.Second),
-		kgo.RequestTimeoutOverhead(3*time.Second), kgo.ProduceRequestTimeout(2*time.Second), kgo.FetchMaxWait(500*time.Millisecond),
+		kgo.RequestTimeoutOverhead(3*time.Second), kgo.ProduceRequestTimeout(2*time.Second),
+		kgo.FetchMaxWait(500*time.Millisecond),
 		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.AlwaysRetryEOF(), // a node may be killed before its first response on a connection
 	)
@@ -81,8 +82,18 @@ func (g franzGo) produce(ctx context.Context) {
 	defer client.Close()
 	padding := strings.Repeat(".", 200) // so that segments roll
 	for n := 0; ctx.Err() == nil; n++ {
-		sent := history.Event{Kind: history.Send, Client: g.name, From: history.Now(), Value: fmt.Sprintf("%s/%d", g.name, n)}
-		record := &kgo.Record{Topic: g.name + "-in", Partition: int32(n % partitions), Key: []byte(padding), Value: []byte(sent.Value)}
+		sent := history.Event{
+			Kind:   history.Send,
+			Client: g.name,
+			From:   history.Now(),
+			Value:  fmt.Sprintf("%s/%d", g.name, n),
+		}
+		record := &kgo.Record{
+			Topic:     g.name + "-in",
+			Partition: int32(n % partitions),
+			Key:       []byte(padding),
+			Value:     []byte(sent.Value),
+		}
 		client.Produce(context.Background(), record, func(r *kgo.Record, err error) {
 			sent.Location = locationOf(r)
 			if err == nil {
@@ -107,14 +118,23 @@ func (g franzGo) read(ctx context.Context, member string) {
 				for _, p := range list {
 					// A member that is cut off learns late that it has lost a partition, so it certainly owned
 					// it only until its last commit.
-					g.Record(history.Event{Kind: kind, Client: member, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
+					g.Record(history.Event{
+						Kind:     kind,
+						Client:   member,
+						Group:    group,
+						Location: history.Location{Topic: topic, Partition: p},
+						Result:   result,
+					})
 				}
 			}
 		}
 	}
-	client := g.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(g.name+"-in"), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
-		kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(), kgo.OnPartitionsAssigned(onChange(history.Assign, history.OK)),
-		kgo.OnPartitionsRevoked(onChange(history.Revoke, history.Unknown)), kgo.OnPartitionsLost(onChange(history.Revoke, history.Unknown)))
+	client := g.newClient(kgo.ConsumerGroup(group), kgo.ConsumeTopics(g.name+"-in"),
+		kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+		kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(),
+		kgo.OnPartitionsAssigned(onChange(history.Assign, history.OK)),
+		kgo.OnPartitionsRevoked(onChange(history.Revoke, history.Unknown)),
+		kgo.OnPartitionsLost(onChange(history.Revoke, history.Unknown)))
 	defer client.CloseAllowingRebalance()
 	for ctx.Err() == nil {
 		poll, cancel := context.WithTimeout(ctx, time.Second)
@@ -141,8 +161,10 @@ func (g franzGo) read(ctx context.Context, member string) {
 // copy copies records until ctx ends or an error makes the session unusable.
 func (g franzGo) copy(ctx context.Context) error {
 	id := g.name + "-copier"
-	session, err := kgo.NewGroupTransactSession(append(clientOptions(g.bootstrap, clientUser), kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
-		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(g.name+"-in"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	session, err := kgo.NewGroupTransactSession(append(clientOptions(g.bootstrap, clientUser),
+		kgo.TransactionalID(id), kgo.TransactionTimeout(20*time.Second),
+		kgo.ConsumerGroup(id), kgo.InstanceID(id), kgo.ConsumeTopics(g.name+"-in"),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(time.Second))...)
 	if err != nil {
 		log.Fatal(err)
@@ -161,7 +183,11 @@ func (g franzGo) copy(ctx context.Context) error {
 		}
 		var copies []*kgo.Record
 		for _, r := range records {
-			copies = append(copies, &kgo.Record{Topic: g.name + "-out", Partition: r.Partition, Value: append([]byte(copyPrefix), r.Value...)})
+			copies = append(copies, &kgo.Record{
+				Topic:     g.name + "-out",
+				Partition: r.Partition,
+				Value:     append([]byte(copyPrefix), r.Value...),
+			})
 		}
 		produced := session.ProduceSync(context.Background(), copies...).FirstErr() == nil
 		if _, err := session.End(context.Background(), kgo.TransactionEndTry(produced && n%5 != 0)); err != nil {

@@ -85,7 +85,11 @@ func (c *certificates) nodeConfig(id int) string {
 }
 
 func newCA(name string) (*pki.Certificate, error) {
-	return pki.NewCA(pki.Request{Name: name, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0)})
+	return pki.NewCA(pki.Request{
+		Name:      name,
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().AddDate(1, 0, 0),
+	})
 }
 
 // rotate replaces the nodes' authority and all certificates, in the three steps of docs/security.md.
@@ -94,7 +98,9 @@ func (c *certificates) rotate() (err error) {
 	if c.nodeCA, err = newCA(fmt.Sprint("nodes ", c.rotations.Add(1))); err != nil {
 		return err
 	}
-	for _, step := range []func() error{func() error { return c.trust(previous, c.nodeCA) }, c.issue, func() error { return c.trust(c.nodeCA) }} {
+	for _, step := range []func() error{func() error { return c.trust(previous, c.nodeCA) }, c.issue, func() error {
+		return c.trust(c.nodeCA)
+	}} {
 		time.Sleep(rotationStep)
 		if err := step(); err != nil {
 			return err
@@ -113,7 +119,12 @@ func (c *certificates) trust(authorities ...*pki.Certificate) error {
 
 func (c *certificates) issue() error {
 	for id := 1; id <= nodeCount; id++ {
-		r := pki.Request{Name: "node", Hosts: []string{hostIP(id)}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(certificateValidity)}
+		r := pki.Request{
+			Name:      "node",
+			Hosts:     []string{hostIP(id)},
+			NotBefore: time.Now().Add(-time.Hour),
+			NotAfter:  time.Now().Add(certificateValidity),
+		}
 		for suffix, ca := range map[string]*pki.Certificate{"-client.pem": c.clientCA, "-node.pem": c.nodeCA} {
 			cert, err := ca.Issue(r)
 			if err == nil {
@@ -148,7 +159,9 @@ func securityOptions(user string) []kgo.Opt {
 	if os.Getenv(caEnv) == "" {
 		return nil
 	}
-	return []kgo.Opt{kgo.DialTLSConfig(clientTLS()), kgo.SASL(scram.Auth{User: user, Pass: user + "-secret"}.AsSha512Mechanism())}
+	return []kgo.Opt{
+		kgo.DialTLSConfig(clientTLS()), kgo.SASL(scram.Auth{User: user, Pass: user + "-secret"}.AsSha512Mechanism()),
+	}
 }
 
 // authorizeClients creates the ACLs of clientUser and waits until every node has them.

@@ -31,7 +31,11 @@ moldau.remote.storage.deletion.grace.ms=2000
 `
 
 func tieredTopicConfig() map[string]*string {
-	return map[string]*string{"remote.storage.enable": new("true"), "segment.ms": new("2000"), "local.retention.ms": new("2000")}
+	return map[string]*string{
+		"remote.storage.enable": new("true"),
+		"segment.ms":            new("2000"),
+		"local.retention.ms":    new("2000"),
+	}
 }
 
 // objectStore is an S3 server on the clients' host. Each node reaches it through a proxy of its own.
@@ -52,7 +56,8 @@ func startObjectStore(t *testing.T) *objectStore {
 }
 
 func (s *objectStore) nodeConfig(id int) string {
-	return fmt.Sprintf("%smoldau.remote.storage.url=%s\nmoldau.remote.storage.endpoint=%s\n", tierConfig, s.URL("chaos"), s.proxies[id-1].URL)
+	return fmt.Sprintf("%smoldau.remote.storage.url=%s\nmoldau.remote.storage.endpoint=%s\n",
+		tierConfig, s.URL("chaos"), s.proxies[id-1].URL)
 }
 
 // disrupt applies an outage, such as (*peers.HTTPProxy).SetDown, to the nodes while during runs.
@@ -87,7 +92,9 @@ var tierFaults = []fault{
 		f.disrupt((*peers.HTTPProxy).SetHung, func() {
 			time.Sleep(3 * time.Second) // each of its partitions seals a segment
 			f.network.cut(f.a.id, f.b.id, f.c.id)
-			f.awaitMetadata(f.b, "other nodes lead", func(p kadm.PartitionDetail) bool { return p.Leader != int32(f.a.id) })
+			f.awaitMetadata(f.b, "other nodes lead", func(p kadm.PartitionDetail) bool {
+				return p.Leader != int32(f.a.id)
+			})
 		}, f.a)
 		f.wait()
 		f.network.heal()
@@ -104,7 +111,10 @@ var tierFaults = []fault{
 }
 
 func (c *cluster) setTiering(topic, enable string) {
-	changes := []kadm.AlterConfig{{Name: "remote.storage.enable", Value: &enable}, {Name: "remote.log.delete.on.disable", Value: new("true")}}
+	changes := []kadm.AlterConfig{
+		{Name: "remote.storage.enable", Value: &enable},
+		{Name: "remote.log.delete.on.disable", Value: new("true")},
+	}
 	c.await("the topic's config has changed", func(ctx context.Context) error {
 		resp, err := c.admin.AlterTopicConfigs(ctx, changes, topic)
 		if err != nil {
@@ -121,7 +131,8 @@ func (r *round) reread() (stop func()) {
 	wg.Go(func() {
 		for pass := 0; ctx.Err() == nil; pass++ {
 			c := r.clients[pass%len(r.clients)]
-			consumer := r.newClient(kgo.ConsumeTopics(c.input(), c.output()), kgo.FetchIsolationLevel(kgo.ReadCommitted()))
+			consumer := r.newClient(kgo.ConsumeTopics(c.input(), c.output()),
+				kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 			reading, cancel := context.WithTimeout(ctx, 15*time.Second)
 			started := map[int32]bool{}
 			for reading.Err() == nil {
@@ -132,7 +143,12 @@ func (r *round) reread() (stop func()) {
 							r.t.Errorf("a consumer started at %v", locationOf(rec))
 						}
 					}
-					r.history.Record(history.Event{Kind: history.Read, Client: fmt.Sprint("rereader-", pass), Location: locationOf(rec), Value: string(rec.Value)})
+					r.history.Record(history.Event{
+						Kind:     history.Read,
+						Client:   fmt.Sprint("rereader-", pass),
+						Location: locationOf(rec),
+						Value:    string(rec.Value),
+					})
 				})
 			}
 			cancel()
@@ -162,16 +178,20 @@ func (c *cluster) awaitNoLocalRecords(topics []string) {
 func (c *cluster) checkBucket() {
 	var report struct{ Partitions, Segments int }
 	c.await("the bucket has no orphans", func(context.Context) error {
-		out, errs, code := subject.RunCommand(c.t, "tier", "verify", "-o", "json", "-b", c.bootstrap(), "--endpoint", c.store.Endpoint)
+		out, errs, code := subject.RunCommand(c.t, "tier", "verify", "-o", "json", "-b", c.bootstrap(),
+			"--endpoint", c.store.Endpoint)
 		if code != 0 {
 			c.t.Fatalf("moldau tier verify:\n%s%s", out, errs)
 		}
 		must(c.t, json.Unmarshal([]byte(out), &report))
 		keys, err := c.listBucket(c.t.Context())
-		segments := len(slices.DeleteFunc(slices.Clone(keys), func(key string) bool { return !strings.Contains(key, "/segments/") }))
+		segments := len(slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
+			return !strings.Contains(key, "/segments/")
+		}))
 		if err == nil && (segments != report.Segments || len(keys)-segments != report.Partitions) {
 			time.Sleep(2 * time.Second) // each attempt downloads everything
-			err = fmt.Errorf("it has %d segments and %d other objects, and the cluster has %+v", segments, len(keys)-segments, report)
+			err = fmt.Errorf("it has %d segments and %d other objects, and the cluster has %+v",
+				segments, len(keys)-segments, report)
 		}
 		return err
 	})
@@ -189,7 +209,10 @@ func (c *cluster) awaitEmptyBucket() {
 }
 
 func (c *cluster) listBucket(ctx context.Context) (keys []string, err error) {
-	for o := range c.store.Client(c.t).ListObjectsIter(ctx, c.store.Bucket, minio.ListObjectsOptions{Prefix: "chaos/topics/", Recursive: true}) {
+	for o := range c.store.Client(c.t).ListObjectsIter(ctx, c.store.Bucket, minio.ListObjectsOptions{
+		Prefix:    "chaos/topics/",
+		Recursive: true,
+	}) {
 		keys, err = append(keys, o.Key), errors.Join(err, o.Err)
 	}
 	return keys, errors.Join(err, ctx.Err())

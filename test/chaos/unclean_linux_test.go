@@ -31,7 +31,11 @@ type uncleanWorkload struct {
 }
 
 func (c *cluster) startUncleanWorkload(round int) *uncleanWorkload {
-	w := &uncleanWorkload{cluster: c, kept: fmt.Sprint("unclean-kept-", round), expiring: fmt.Sprint("unclean-expiring-", round)}
+	w := &uncleanWorkload{
+		cluster:  c,
+		kept:     fmt.Sprint("unclean-kept-", round),
+		expiring: fmt.Sprint("unclean-expiring-", round),
+	}
 	w.uploaded = make([][]string, len(uncleanReplicas))
 	w.createTopic(w.kept, "-1")
 	w.createTopic(w.expiring, "6000")
@@ -50,7 +54,10 @@ func (c *cluster) startUncleanWorkload(round int) *uncleanWorkload {
 func (w *uncleanWorkload) createTopic(name, retentionMs string) {
 	t := kmsg.CreateTopicsRequestTopic{Topic: name, NumPartitions: -1, ReplicationFactor: -1}
 	for i, nodes := range uncleanReplicas {
-		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{Partition: int32(i), Replicas: nodes})
+		t.ReplicaAssignment = append(t.ReplicaAssignment, kmsg.CreateTopicsRequestTopicReplicaAssignment{
+			Partition: int32(i),
+			Replicas:  nodes,
+		})
 	}
 	config := tieredTopicConfig()
 	config["unclean.leader.election.enable"] = new("true")
@@ -62,7 +69,10 @@ func (w *uncleanWorkload) createTopic(name, retentionMs string) {
 	client := w.newClient()
 	defer client.Close()
 	w.await("the topics exist", func(ctx context.Context) error {
-		resp, err := (&kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{t}, TimeoutMillis: 5000}).RequestWith(ctx, client)
+		resp, err := (&kmsg.CreateTopicsRequest{
+			Topics:        []kmsg.CreateTopicsRequestTopic{t},
+			TimeoutMillis: 5000,
+		}).RequestWith(ctx, client)
 		if err == nil && resp.Topics[0].ErrorCode != kerr.TopicAlreadyExists.Code {
 			err = kerr.ErrorForCode(resp.Topics[0].ErrorCode)
 		}
@@ -75,7 +85,11 @@ func (w *uncleanWorkload) produce(ctx context.Context) {
 	defer client.Close()
 	for n := 0; ctx.Err() == nil; n++ {
 		for _, topic := range []string{w.kept, w.expiring} {
-			client.TryProduce(ctx, &kgo.Record{Topic: topic, Partition: int32(n % len(uncleanReplicas)), Value: fmt.Append(nil, n)}, nil)
+			client.TryProduce(ctx, &kgo.Record{
+				Topic:     topic,
+				Partition: int32(n % len(uncleanReplicas)),
+				Value:     fmt.Append(nil, n),
+			}, nil)
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
@@ -107,7 +121,9 @@ func (w *uncleanWorkload) readUploaded(ctx context.Context) error {
 
 // readPartition sends all its requests to one leader in one epoch. A former leader may have other
 // records at the offsets that its successor has uploaded.
-func (w *uncleanWorkload) readPartition(ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail) error {
+func (w *uncleanWorkload) readPartition(
+	ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail,
+) error {
 	end, err := remoteEnd(ctx, leader, p)
 	if err != nil {
 		return err
@@ -116,7 +132,8 @@ func (w *uncleanWorkload) readPartition(ctx context.Context, leader *kgo.Broker,
 	for next := int64(0); next < end; {
 		records, err := fetch(ctx, leader, id, p, next)
 		if errors.Is(err, kerr.OffsetOutOfRange) {
-			w.t.Errorf("%s-%d is uploaded up to offset %d, but offset %d is out of range", p.Topic, p.Partition, end, next)
+			w.t.Errorf("%s-%d is uploaded up to offset %d, but offset %d is out of range",
+				p.Topic, p.Partition, end, next)
 		}
 		if err != nil {
 			return err
@@ -126,14 +143,16 @@ func (w *uncleanWorkload) readPartition(ctx context.Context, leader *kgo.Broker,
 				*known = append(*known, string(r.Value))
 			}
 			if r.Offset != next || string(r.Value) != (*known)[next] {
-				w.t.Errorf("%s-%d had the uploaded record %q at offset %d, and now has %q at %d", p.Topic, p.Partition, (*known)[next], next, r.Value, r.Offset)
+				w.t.Errorf("%s-%d had the uploaded record %q at offset %d, and now has %q at %d",
+					p.Topic, p.Partition, (*known)[next], next, r.Value, r.Offset)
 				return nil
 			}
 			next++
 		}
 	}
 	if end == 0 || end < int64(len(*known)) { // the leader may have older metadata
-		return fmt.Errorf("the remote log of %s-%d ends at offset %d, and has ended at %d", p.Topic, p.Partition, end, len(*known))
+		return fmt.Errorf("the remote log of %s-%d ends at offset %d, and has ended at %d",
+			p.Topic, p.Partition, end, len(*known))
 	}
 	return nil
 }
@@ -153,7 +172,9 @@ func remoteEnd(ctx context.Context, leader *kgo.Broker, p kadm.PartitionDetail) 
 	return got.Offset + 1, kerr.ErrorForCode(got.ErrorCode)
 }
 
-func fetch(ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail, offset int64) ([]*kgo.Record, error) {
+func fetch(
+	ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.PartitionDetail, offset int64,
+) ([]*kgo.Record, error) {
 	wanted := kmsg.NewFetchRequestTopicPartition()
 	wanted.Partition = p.Partition
 	wanted.CurrentLeaderEpoch = p.LeaderEpoch
@@ -169,7 +190,8 @@ func fetch(ctx context.Context, leader *kgo.Broker, id kadm.TopicID, p kadm.Part
 	if len(resp.Topics) == 0 {
 		return nil, fmt.Errorf("fetch failed with code %d", resp.ErrorCode)
 	}
-	got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset}, &resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
+	got, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{Offset: offset},
+		&resp.Topics[0].Partitions[0], kgo.DefaultDecompressor(), nil)
 	return got.Records, got.Err
 }
 
@@ -187,14 +209,19 @@ func (inj *injection) electUncleanLeader() {
 	inj.awaitHealthy()
 	a, b := int32(inj.a.id), int32(inj.b.id)
 	isShared := func(p kadm.PartitionDetail) bool {
-		return strings.HasPrefix(p.Topic, "unclean-") && slices.Contains(p.Replicas, a) && slices.Contains(p.Replicas, b)
+		return strings.HasPrefix(p.Topic, "unclean-") && slices.Contains(p.Replicas, a) &&
+			slices.Contains(p.Replicas, b)
 	}
 	inj.network.cut(inj.b.id, inj.a.id, inj.c.id, clientHost)
-	inj.awaitMetadata(inj.a, "one replica is in sync", func(p kadm.PartitionDetail) bool { return !isShared(p) || slices.Equal(p.ISR, []int32{a}) })
+	inj.awaitMetadata(inj.a, "one replica is in sync", func(p kadm.PartitionDetail) bool {
+		return !isShared(p) || slices.Equal(p.ISR, []int32{a})
+	})
 	time.Sleep(5*time.Second + inj.duration) // a seals and uploads segments
 	inj.a.kill()
 	inj.network.heal()
-	inj.awaitMetadata(inj.c, "the other replica leads", func(p kadm.PartitionDetail) bool { return !isShared(p) || p.Leader == b })
+	inj.awaitMetadata(inj.c, "the other replica leads", func(p kadm.PartitionDetail) bool {
+		return !isShared(p) || p.Leader == b
+	})
 	inj.wait()
 	inj.a.start()
 }
@@ -210,7 +237,13 @@ func (c *cluster) awaitMetadata(n *node, condition string, ok func(kadm.Partitio
 		}
 		for _, t := range resp.Topics {
 			for _, p := range t.Partitions {
-				d := (kadm.PartitionDetail{Topic: *t.Topic, Partition: p.Partition, Leader: p.Leader, Replicas: p.Replicas, ISR: p.ISR})
+				d := (kadm.PartitionDetail{
+					Topic:     *t.Topic,
+					Partition: p.Partition,
+					Leader:    p.Leader,
+					Replicas:  p.Replicas,
+					ISR:       p.ISR,
+				})
 				if !ok(d) {
 					return fmt.Errorf("%+v", d)
 				}

@@ -31,7 +31,8 @@ func TestKafkaACLs(t *testing.T) {
 		t.Errorf("produce with permission: %v", err)
 	}
 	expectOutput(t, kafkaACLs("--list --resource-pattern-type match --topic "+topic),
-		"name="+topic[:4]+", patternType=PREFIXED", "(principal=User:ANONYMOUS, host=127.0.0.1, operation=WRITE, permissionType=ALLOW)",
+		"name="+topic[:4]+", patternType=PREFIXED",
+		"(principal=User:ANONYMOUS, host=127.0.0.1, operation=WRITE, permissionType=ALLOW)",
 		"name="+topic+", patternType=LITERAL", "(principal=User:bob, host=*, operation=READ, permissionType=ALLOW)")
 	kafkaACLs("--remove --force " + producer)
 	if err := produce(); !errors.Is(err, kerr.TopicAuthorizationFailed) {

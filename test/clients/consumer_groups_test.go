@@ -19,7 +19,8 @@ func TestToolsOnConsumerGroups(t *testing.T) {
 	topic := subject.CreateTopic(t, address, 1)
 	group := "tooled-" + topic
 	franzProduce(t, address, topic, "", sampleRecords(false)) // 60 records
-	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.ClientID("tooled"), kgo.DisableAutoCommit(),
+	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+		kgo.ClientID("tooled"), kgo.DisableAutoCommit(),
 		kgo.Balancers(kgo.RangeBalancer()), kgo.ServerSideBalancer(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -51,8 +52,11 @@ func TestToolsOnConsumerGroups(t *testing.T) {
 func TestRegexSubscription(t *testing.T) {
 	address := subject.Address(t)
 	first := subject.CreateTopic(t, address, 1)
-	c := franzClient(t, address, kgo.ConsumerGroup("matching-"+first), kgo.ConsumeRegex(), kgo.ConsumeTopics("^"+first+".*"), kgo.FetchMaxWait(200*time.Millisecond), kgo.MetadataMinAge(50*time.Millisecond),
-		kgo.MetadataMaxAge(time.Second), kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+	c := franzClient(t, address, kgo.ConsumerGroup("matching-"+first), kgo.ConsumeRegex(),
+		kgo.ConsumeTopics("^"+first+".*"), kgo.FetchMaxWait(200*time.Millisecond),
+		kgo.MetadataMinAge(50*time.Millisecond),
+		kgo.MetadataMaxAge(time.Second), kgo.Balancers(kgo.StickyBalancer()), kgo.ServerSideBalancer(),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	read := func(topic string) {

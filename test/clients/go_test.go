@@ -44,7 +44,11 @@ func TestSarama(t *testing.T) {
 			defer p.Close()
 			var send []*sarama.ProducerMessage
 			for _, r := range rs {
-				m := &sarama.ProducerMessage{Topic: topic, Key: sarama.ByteEncoder(r.key), Value: sarama.ByteEncoder(r.value)}
+				m := &sarama.ProducerMessage{
+					Topic: topic,
+					Key:   sarama.ByteEncoder(r.key),
+					Value: sarama.ByteEncoder(r.value),
+				}
 				for _, h := range r.headers {
 					m.Headers = append(m.Headers, sarama.RecordHeader{Key: []byte(h.name), Value: h.value})
 				}
@@ -138,7 +142,13 @@ func TestKafkaGo(t *testing.T) {
 }
 
 func kafkaGoMember(t *testing.T, address, topic, group string, n int) (rs []record) {
-	c := kafkago.NewReader(kafkago.ReaderConfig{Brokers: []string{address}, Topic: topic, GroupID: group, MaxWait: time.Second, StartOffset: kafkago.FirstOffset})
+	c := kafkago.NewReader(kafkago.ReaderConfig{
+		Brokers:     []string{address},
+		Topic:       topic,
+		GroupID:     group,
+		MaxWait:     time.Second,
+		StartOffset: kafkago.FirstOffset,
+	})
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -40,7 +40,8 @@ func testMixedGroup(t *testing.T, c client, assignorOpts ...kgo.Opt) {
 	group := "joined-" + topic
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	franz := franzClient(t, address, append(assignorOpts, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
+	franz := franzClient(t, address, append(assignorOpts, kgo.ConsumerGroup(group),
+		kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.BlockRebalanceOnPoll(),
 		kgo.HeartbeatInterval(300*time.Millisecond), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	defer franz.CloseAllowingRebalance()
 	otherRecords := make(chan []record, 1)
@@ -128,8 +129,10 @@ func TestHandoverNeedsNoHeartbeat(t *testing.T) {
 	for member := range 2 {
 		sent, assigned := new(heartbeatCounter), make(chan int32, 1)
 		first := sync.OnceFunc(func() { assigned <- sent.beforeJoin.Load() })
-		c := franzClient(t, address, kgo.ConsumerGroup("handover-"+topic), kgo.ConsumeTopics(topic), kgo.Balancers(kgo.CooperativeStickyBalancer()),
-			kgo.WithHooks(sent), kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
+		c := franzClient(t, address, kgo.ConsumerGroup("handover-"+topic), kgo.ConsumeTopics(topic),
+			kgo.Balancers(kgo.CooperativeStickyBalancer()),
+			kgo.WithHooks(sent),
+			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
 				if len(got[topic]) > 0 {
 					first()
 				}

@@ -29,8 +29,10 @@ func TestConsumerGroupsTool(t *testing.T) {
 	topic := subject.CreateTopic(t, address, 1)
 	group := "tool-" + topic
 	franzProduce(t, address, topic, "", sampleRecords(true)) // 60 records
-	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.InstanceID("static"),
-		kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.ClientID("looked-at"))
+	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+		kgo.DisableAutoCommit(), kgo.InstanceID("static"),
+		kgo.Balancers(kgo.RangeBalancer()), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ClientID("looked-at"))
 	fetches := c.PollRecords(t.Context(), 40)
 	if err := c.CommitRecords(t.Context(), fetches.Records()...); err != nil {
 		t.Fatal(err)
@@ -44,7 +46,8 @@ func TestConsumerGroupsTool(t *testing.T) {
 	expectOutput(t, groupTool(t, group, "--describe", "--members", "--verbose"), "looked-at", "static", topic+":0")
 	expectOutput(t, groupTool(t, group, "--describe", "--state"), "range", "Stable", "1")
 	expectOutput(t, runTool(t, "kafka-groups", "--list"), group, "Classic", "consumer")
-	if out := groupTool(t, group, "--reset-offsets", "--to-earliest", "--all-topics", "--execute"); !strings.Contains(out, "inactive") {
+	if out := groupTool(t, group, "--reset-offsets", "--to-earliest", "--all-topics",
+		"--execute"); !strings.Contains(out, "inactive") {
 		t.Errorf("the offsets of an active group were reset:\n%s", out)
 	}
 	c.Close()
@@ -55,8 +58,10 @@ func TestConsumerGroupsTool(t *testing.T) {
 		flags string
 		want  int
 	}{
-		{"--to-earliest", 0}, {"--to-latest", 60}, {"--to-offset 17", 17}, {"--shift-by -7", 10}, {"--shift-by 100", 60},
-		{"--to-datetime 2020-01-01T00:00:00.000", 0}, {"--by-duration P1D", 0}, {"--to-offset 33", 33}, {"--to-current", 33},
+		{"--to-earliest", 0}, {"--to-latest", 60}, {"--to-offset 17", 17}, {"--shift-by -7", 10},
+		{"--shift-by 100", 60},
+		{"--to-datetime 2020-01-01T00:00:00.000", 0}, {"--by-duration P1D", 0}, {"--to-offset 33", 33},
+		{"--to-current", 33},
 	} {
 		args := append([]string{"--reset-offsets", "--topic", topic, "--execute"}, strings.Fields(reset.flags)...)
 		if out := groupTool(t, group, args...); !strings.Contains(out, fmt.Sprint(" ", reset.want)) {
@@ -127,11 +132,14 @@ func committedOffset(t *testing.T, address, group, topic string) int64 {
 func TestVerifiableClients(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 3)
-	expectOutput(t, runTool(t, "kafka-verifiable-producer", "--topic", topic, "--max-messages", "500", "--acks", "-1"), `"sent":500`, `"acked":500`)
+	expectOutput(t, runTool(t, "kafka-verifiable-producer", "--topic", topic, "--max-messages", "500", "--acks", "-1"),
+		`"sent":500`, `"acked":500`)
 	for _, protocol := range []string{"classic", "consumer"} {
-		out := peers.RunTool(t, "kafka-verifiable-consumer", "--bootstrap-server", address, "--topic", topic, "--group-protocol", protocol,
+		out := peers.RunTool(t, "kafka-verifiable-consumer", "--bootstrap-server", address, "--topic",
+			topic, "--group-protocol", protocol,
 			"--group-id", protocol+"-"+topic, "--max-messages", "500", "--reset-policy", "earliest")
-		expectOutput(t, out, `"name":"partitions_assigned"`, `"name":"offsets_committed"`, `"success":true`, `"name":"shutdown_complete"`)
+		expectOutput(t, out, `"name":"partitions_assigned"`, `"name":"offsets_committed"`,
+			`"success":true`, `"name":"shutdown_complete"`)
 		total := 0
 		for _, m := range regexp.MustCompile(`"name":"records_consumed","count":(\d+)`).FindAllStringSubmatch(out, -1) {
 			n, _ := strconv.Atoi(m[1])
@@ -150,7 +158,8 @@ func TestLagExporterRequests(t *testing.T) {
 	topic := subject.CreateTopic(t, address, 2)
 	group := "exported-" + topic
 	franzProduce(t, address, topic, "", sampleRecords(true))
-	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic), kgo.DisableAutoCommit(), kgo.Balancers(kgo.RangeBalancer()),
+	c := franzClient(t, address, kgo.ConsumerGroup(group), kgo.ConsumeTopics(topic),
+		kgo.DisableAutoCommit(), kgo.Balancers(kgo.RangeBalancer()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	defer c.Close()
 	fetches := c.PollRecords(t.Context(), 20)

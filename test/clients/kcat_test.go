@@ -26,12 +26,14 @@ func TestKcat(t *testing.T) {
 			runProgram(t, &in, kcat, args...)
 		},
 		consume: func(t *testing.T, address, topic string, n int) []record {
-			out := runProgram(t, nil, kcat, "-C", "-b", address, "-t", topic, "-p", "0", "-o", "beginning", "-c", strconv.Itoa(n),
+			out := runProgram(t, nil, kcat, "-C", "-b", address, "-t", topic, "-p", "0", "-o",
+				"beginning", "-c", strconv.Itoa(n),
 				"-e", "-q", "-J", "-X", "check.crcs=true")
 			return parseKcatRecords(t, out)
 		},
 		member: func(t *testing.T, address, topic, group string, n int) []record {
-			return parseKcatRecords(t, runProgram(t, nil, kcat, "-b", address, "-X", "auto.offset.reset=earliest", "-c", strconv.Itoa(n), "-q", "-J",
+			return parseKcatRecords(t, runProgram(t, nil, kcat, "-b", address, "-X",
+				"auto.offset.reset=earliest", "-c", strconv.Itoa(n), "-q", "-J",
 				"-G", group, topic))
 		},
 	})

@@ -23,7 +23,9 @@ func TestMoveReplica(t *testing.T) {
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b := subject.Start(t, dirs[0], "log.dirs="+strings.Join(dirs, ","))
 	topic := subject.CreateTopic(t, b.Address, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -75,13 +77,16 @@ func TestReassignPartitions(t *testing.T) {
 		plan := filepath.Join(root, "plan.json")
 		var parts []string
 		for p := range 2 {
-			parts = append(parts, fmt.Sprintf(`{"topic": %q, "partition": %d, "replicas": [%s], "log_dirs": [%q]}`, topic, p, broker, to))
+			parts = append(parts,
+				fmt.Sprintf(`{"topic": %q, "partition": %d, "replicas": [%s], "log_dirs": [%q]}`, topic, p, broker, to))
 		}
 		text := `{"version": 1, "partitions": [` + strings.Join(parts, ", ") + `]}`
 		if err := os.WriteFile(plan, []byte(text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		out, errs, _ := peers.Tool(t.Context(), nil, "kafka-reassign-partitions", append([]string{"--bootstrap-server", b.Address, "--reassignment-json-file", plan}, args...)...)
+		out, errs, _ := peers.Tool(t.Context(), nil, "kafka-reassign-partitions", append([]string{
+			"--bootstrap-server", b.Address, "--reassignment-json-file", plan,
+		}, args...)...)
 		return out + errs
 	}
 	to := dirs[1] // placement is round-robin, so one replica is already there
@@ -103,7 +108,8 @@ func TestReassignPartitions(t *testing.T) {
 			t.Fatalf("%s still has %v %v", dirs[0], at, err)
 		}
 	}
-	if out := run(dirs[0], "2", "--execute"); !strings.Contains(out, "2") || !strings.Contains(out, "Unknown broker id") {
+	if out := run(dirs[0], "2", "--execute"); !strings.Contains(out, "2") ||
+		!strings.Contains(out, "Unknown broker id") {
 		t.Errorf("reassignment to an unknown broker: %s", out)
 	}
 	out := peers.RunTool(t, "kafka-reassign-partitions", "--bootstrap-server", b.Address, "--list")

@@ -27,7 +27,10 @@ func TestOldSaramaKeepsItsOffsets(t *testing.T) {
 	}
 	defer producer.Close()
 	for i := range 5 {
-		_, _, err := producer.SendMessage(&shopify.ProducerMessage{Topic: topic, Value: shopify.StringEncoder(fmt.Sprint(i))})
+		_, _, err := producer.SendMessage(&shopify.ProducerMessage{
+			Topic: topic,
+			Value: shopify.StringEncoder(fmt.Sprint(i)),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -88,10 +91,15 @@ func TestOldSaramaAdmin(t *testing.T) {
 		}
 	}
 	hour, day := "3600000", "86400000"
-	detail := &shopify.TopicDetail{NumPartitions: 2, ReplicationFactor: 1, ConfigEntries: map[string]*string{"retention.ms": &hour}}
+	detail := &shopify.TopicDetail{
+		NumPartitions:     2,
+		ReplicationFactor: 1,
+		ConfigEntries:     map[string]*string{"retention.ms": &hour},
+	}
 	check("CreateTopic", admin.CreateTopic(topic, detail, false))
 	check("CreatePartitions", admin.CreatePartitions(topic, 3, nil, false))
-	check("AlterConfig", admin.AlterConfig(shopify.TopicResource, topic, map[string]*string{"retention.ms": &day}, false))
+	check("AlterConfig",
+		admin.AlterConfig(shopify.TopicResource, topic, map[string]*string{"retention.ms": &day}, false))
 
 	topics, err := admin.ListTopics()
 	check("ListTopics", err)
@@ -108,7 +116,11 @@ func TestOldSaramaAdmin(t *testing.T) {
 	if len(dirs[controller]) == 0 {
 		t.Error("DescribeLogDirs lists no directory")
 	}
-	_, err = admin.ListAcls(shopify.AclFilter{ResourceType: shopify.AclResourceAny, Operation: shopify.AclOperationAny, PermissionType: shopify.AclPermissionAny})
+	_, err = admin.ListAcls(shopify.AclFilter{
+		ResourceType:   shopify.AclResourceAny,
+		Operation:      shopify.AclOperationAny,
+		PermissionType: shopify.AclPermissionAny,
+	})
 	check("ListAcls", err)
 	_, err = admin.ListConsumerGroups()
 	check("ListConsumerGroups", err)

@@ -35,7 +35,8 @@ func runProgram(t *testing.T, in io.Reader, name string, args ...string) string 
 	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
 		errs, out := stderr.String(), stdout.String()
-		t.Fatalf("%s: %v\n%s\n%s", strings.Join(c.Args, " "), err, errs[max(0, len(errs)-4000):], out[max(0, len(out)-1000):])
+		t.Fatalf("%s: %v\n%s\n%s",
+			strings.Join(c.Args, " "), err, errs[max(0, len(errs)-4000):], out[max(0, len(out)-1000):])
 	}
 	return stdout.String()
 }
@@ -73,7 +74,9 @@ func programClient(name string, command func(t *testing.T) []string, groupArgs .
 			return decodeRecords(t, run(t, nil, "consume", address, topic, strconv.Itoa(n)))
 		},
 		member: func(t *testing.T, address, topic, group string, n int) []record {
-			return decodeRecords(t, run(t, nil, append([]string{"group", address, topic, strconv.Itoa(n), group}, groupArgs...)...))
+			return decodeRecords(t, run(t, nil, append([]string{
+				"group", address, topic, strconv.Itoa(n), group,
+			}, groupArgs...)...))
 		},
 	}
 }
@@ -93,7 +96,8 @@ type commandError struct {
 func (e *commandError) Error() string { return e.command + ": " + e.err.Error() + "\n" + string(e.out) }
 
 func pythonClient(name, file string, groupArgs ...string) client {
-	return programClient(name, func(t *testing.T) []string { return []string{python(t), filepath.Join("testdata", file)} }, groupArgs...)
+	return programClient(name,
+		func(t *testing.T) []string { return []string{python(t), filepath.Join("testdata", file)} }, groupArgs...)
 }
 
 func TestConfluentKafka(t *testing.T) {
@@ -102,7 +106,8 @@ func TestConfluentKafka(t *testing.T) {
 		testMixedGroup(t, pythonClient("confluent-kafka", "confluent_client.py", "consumer"), consumerProtocolOpts...)
 	})
 	t.Run("cooperative with franz-go", func(t *testing.T) {
-		testMixedGroup(t, pythonClient("confluent-kafka", "confluent_client.py", "cooperative"), kgo.Balancers(kgo.CooperativeStickyBalancer()))
+		testMixedGroup(t, pythonClient("confluent-kafka", "confluent_client.py", "cooperative"),
+			kgo.Balancers(kgo.CooperativeStickyBalancer()))
 	})
 }
 
@@ -162,7 +167,8 @@ func TestKafkaJS(t *testing.T) {
 			rs[i] = record{key: fmt.Append(nil, "key ", i), value: []byte("x")}
 		}
 		franzProduce(t, address, topic, "", rs)
-		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", modules, address, topic, "members-of-"+topic, strconv.Itoa(n))
+		got := runProgram(t, nil, node, "testdata/kafkajs_members.js", modules, address, topic,
+			"members-of-"+topic, strconv.Itoa(n))
 		if want := "2 2 2\n3 3\n3000 records\n"; got != want {
 			t.Errorf("partitions per member and record count:\n%s\nwant\n%s", got, want)
 		}
@@ -183,10 +189,14 @@ func TestJavaClient(t *testing.T) {
 // classic group and is rejected in a consumer group (KIP-345, KIP-848).
 func TestStaticMembers(t *testing.T) {
 	address, command := subject.Address(t), compileJava(t, "StaticMembers")(t)
-	for protocol, wantError := range map[string]string{"classic": "the old member failed with FencedInstanceIdException", "consumer": "the new member failed with UnreleasedInstanceIdException"} {
+	for protocol, wantError := range map[string]string{
+		"classic":  "the old member failed with FencedInstanceIdException",
+		"consumer": "the new member failed with UnreleasedInstanceIdException",
+	} {
 		t.Run(protocol, func(t *testing.T) {
 			topic := subject.CreateTopic(t, address, 4)
-			got := runProgram(t, nil, command[0], append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
+			got := runProgram(t, nil, command[0],
+				append(command[1:len(command):len(command)], address, topic, "static-"+topic, protocol)...)
 			if want := "assignment unchanged\nrebalances of the other member: 0\n" + wantError + "\n"; got != want {
 				t.Errorf("got\n%s\nwant\n%s", got, want)
 			}

@@ -62,32 +62,34 @@ func testRebalances(t *testing.T, assignorOpts ...kgo.Opt) {
 // join starts member m, which consumes until leave is called. It commits when its partitions are
 // revoked.
 func (rt *rebalanceTest) join(m int, assignorOpts []kgo.Opt) (leave func()) {
-	c := franzClient(rt.t, rt.address, append([]kgo.Opt{kgo.ConsumerGroup("shared-" + rt.topic), kgo.ConsumeTopics(rt.topic), kgo.DisableAutoCommit(),
-		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(), kgo.HeartbeatInterval(100 * time.Millisecond),
-		kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
-			rt.mu.Lock()
-			defer rt.mu.Unlock()
-			for _, p := range got[rt.topic] {
-				if other, taken := rt.mu.owner[p]; taken {
-					rt.t.Errorf("partition %d was assigned to member %d while member %d owns it", p, m, other)
+	c := franzClient(rt.t, rt.address,
+		append([]kgo.Opt{kgo.ConsumerGroup("shared-" + rt.topic), kgo.ConsumeTopics(rt.topic), kgo.DisableAutoCommit(),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.BlockRebalanceOnPoll(),
+			kgo.HeartbeatInterval(100 * time.Millisecond),
+			kgo.OnPartitionsAssigned(func(_ context.Context, _ *kgo.Client, got map[string][]int32) {
+				rt.mu.Lock()
+				defer rt.mu.Unlock()
+				for _, p := range got[rt.topic] {
+					if other, taken := rt.mu.owner[p]; taken {
+						rt.t.Errorf("partition %d was assigned to member %d while member %d owns it", p, m, other)
+					}
+					rt.mu.owner[p] = m
 				}
-				rt.mu.owner[p] = m
-			}
-		}),
-		kgo.OnPartitionsRevoked(func(ctx context.Context, c *kgo.Client, revoked map[string][]int32) {
-			if len(revoked[rt.topic]) == 0 {
-				return
-			}
-			if err := c.CommitUncommittedOffsets(ctx); err != nil {
-				rt.t.Error(err)
-			}
-			rt.mu.Lock()
-			defer rt.mu.Unlock()
-			for _, p := range revoked[rt.topic] {
-				delete(rt.mu.owner, p)
-				delete(rt.mu.reader, p)
-			}
-		})}, assignorOpts...)...)
+			}),
+			kgo.OnPartitionsRevoked(func(ctx context.Context, c *kgo.Client, revoked map[string][]int32) {
+				if len(revoked[rt.topic]) == 0 {
+					return
+				}
+				if err := c.CommitUncommittedOffsets(ctx); err != nil {
+					rt.t.Error(err)
+				}
+				rt.mu.Lock()
+				defer rt.mu.Unlock()
+				for _, p := range revoked[rt.topic] {
+					delete(rt.mu.owner, p)
+					delete(rt.mu.reader, p)
+				}
+			})}, assignorOpts...)...)
 	ctx, cancel := context.WithCancel(rt.t.Context())
 	var polling sync.WaitGroup
 	polling.Go(func() {
@@ -151,7 +153,8 @@ func (rt *rebalanceTest) await(condition string, onPoll func(), holdsLocked func
 		onPoll()
 		rt.mu.Lock()
 		holds := holdsLocked()
-		state := fmt.Sprintf("owners %v, readers %v, %d of %d records read", rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
+		state := fmt.Sprintf("owners %v, readers %v, %d of %d records read",
+			rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
 		rt.mu.Unlock()
 		if holds {
 			return

@@ -127,7 +127,9 @@ func testClient(t *testing.T, c client) {
 	if c.member != nil {
 		t.Run("group", func(t *testing.T) { testGroupResume(t, c) })
 		if !c.skipMixedGroup {
-			t.Run("group with franz-go", func(t *testing.T) { testMixedGroup(t, c, kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer())) })
+			t.Run("group with franz-go", func(t *testing.T) {
+				testMixedGroup(t, c, kgo.Balancers(kgo.RangeBalancer(), kgo.RoundRobinBalancer()))
+			})
 		}
 	}
 }
@@ -150,7 +152,8 @@ func franzClient(t testing.TB, address string, options ...kgo.Opt) *kgo.Client {
 
 func franzProduce(t *testing.T, address, topic, codec string, rs []record) {
 	t.Helper()
-	c := franzClient(t, address, kgo.ProducerBatchCompression(franzCodecs[codec]), kgo.ProducerLinger(20*time.Millisecond))
+	c := franzClient(t, address, kgo.ProducerBatchCompression(franzCodecs[codec]),
+		kgo.ProducerLinger(20*time.Millisecond))
 	var send []*kgo.Record
 	for _, r := range rs {
 		k := &kgo.Record{Topic: topic, Key: r.key, Value: r.value}
@@ -170,7 +173,9 @@ func franzProduce(t *testing.T, address, topic, codec string, rs []record) {
 // the codec.
 func franzConsume(t *testing.T, address, topic string, n int, codec string) []record {
 	t.Helper()
-	c := franzClient(t, address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	c := franzClient(t, address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var rs []record

@@ -46,7 +46,8 @@ type saslTarget struct{ address, topic, tokenEndpoint, token string }
 
 // program runs a client that takes ADDRESS TOPIC TOKEN_ENDPOINT TOKEN PAUSE_MS and prints the error.
 func (s saslTarget) program(t *testing.T, command ...string) string {
-	args := append(command[1:], s.address, s.topic, s.tokenEndpoint, s.token, strconv.FormatInt(scramSessionMax.Milliseconds(), 10))
+	args := append(command[1:], s.address, s.topic, s.tokenEndpoint, s.token,
+		strconv.FormatInt(scramSessionMax.Milliseconds(), 10))
 	return runProgram(t, nil, command[0], args...)
 }
 
@@ -84,7 +85,8 @@ func TestKeycloak(t *testing.T) {
 
 // testSASLClients returns the address of the SASL listener.
 func testSASLClients(t *testing.T, issuer string) string {
-	b, address := subject.StartWithSASL(t, "sasl.enabled.mechanisms="+strings.Join(mechanisms, ","), "moldau.sasl.initial.users=alice:alice-secret",
+	b, address := subject.StartWithSASL(t, "sasl.enabled.mechanisms="+strings.Join(mechanisms, ","),
+		"moldau.sasl.initial.users=alice:alice-secret",
 		`listener.name.client.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="alice-secret";`,
 		fmt.Sprint("listener.name.client.scram-sha-512.connections.max.reauth.ms=", scramSessionMax.Milliseconds()),
 		"sasl.oauthbearer.jwks.endpoint.url="+issuer+keysPath, "sasl.oauthbearer.expected.issuer="+issuer,
@@ -94,10 +96,14 @@ func testSASLClients(t *testing.T, issuer string) string {
 		t.Logf("%d connections were closed instead of re-authenticating", strings.Count(b.Output(), "has expired"))
 	})
 	for name, run := range map[string]func(*testing.T, saslTarget) string{
-		"franz-go":   franzSASL,
-		"sarama":     saramaSASL,
-		"Java":       func(t *testing.T, s saslTarget) string { return s.program(t, compileJava(t, "SaslClient")(t)...) },
-		"librdkafka": func(t *testing.T, s saslTarget) string { return s.program(t, python(t), "testdata/confluent_sasl.py") },
+		"franz-go": franzSASL,
+		"sarama":   saramaSASL,
+		"Java": func(t *testing.T, s saslTarget) string {
+			return s.program(t, compileJava(t, "SaslClient")(t)...)
+		},
+		"librdkafka": func(t *testing.T, s saslTarget) string {
+			return s.program(t, python(t), "testdata/confluent_sasl.py")
+		},
 		"kafka-python": func(t *testing.T, s saslTarget) string {
 			return s.program(t, python(t), "testdata/kafka_python_sasl.py")
 		},
@@ -108,7 +114,8 @@ func testSASLClients(t *testing.T, issuer string) string {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			target := saslTarget{address, subject.CreateTopic(t, b.Address, 1), issuer + tokenPath, getToken(t, issuer, "alice")}
+			target := saslTarget{address, subject.CreateTopic(t, b.Address, 1), issuer + tokenPath,
+				getToken(t, issuer, "alice")}
 			expectOutput(t, run(t, target), "invalid username or password")
 			var got []string
 			for _, r := range franzConsume(t, b.Address, target.topic, 2*len(mechanisms), "") {
@@ -125,7 +132,8 @@ func testSASLClients(t *testing.T, issuer string) string {
 func franzSASL(t *testing.T, s saslTarget) string {
 	alice := franzscram.Auth{User: "alice", Pass: "alice-secret"}
 	for _, m := range []sasl.Mechanism{
-		plain.Auth{User: alice.User, Pass: alice.Pass}.AsMechanism(), alice.AsSha256Mechanism(), alice.AsSha512Mechanism(), oauth.Auth{Token: s.token}.AsMechanism(),
+		plain.Auth{User: alice.User, Pass: alice.Pass}.AsMechanism(), alice.AsSha256Mechanism(),
+		alice.AsSha512Mechanism(), oauth.Auth{Token: s.token}.AsMechanism(),
 	} {
 		client := franzClient(t, s.address, kgo.SASL(m))
 		produceTwice(t, m.Name(), func() error {
@@ -150,7 +158,12 @@ func saramaSASL(t *testing.T, s saslTarget) string {
 		login.Password = password
 		login.TokenProvider = saramaToken(s.token)
 		login.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient {
-			return &saramaSCRAM{hash: map[string]scram.HashGeneratorFcn{"SCRAM-SHA-256": scram.SHA256, "SCRAM-SHA-512": scram.SHA512}[mechanism]}
+			return &saramaSCRAM{
+				hash: map[string]scram.HashGeneratorFcn{
+					"SCRAM-SHA-256": scram.SHA256,
+					"SCRAM-SHA-512": scram.SHA512,
+				}[mechanism],
+			}
 		}
 		return sarama.NewSyncProducer([]string{s.address}, config)
 	}
@@ -161,7 +174,10 @@ func saramaSASL(t *testing.T, s saslTarget) string {
 		}
 		defer producer.Close()
 		produceTwice(t, mechanism, func() error {
-			_, _, err := producer.SendMessage(&sarama.ProducerMessage{Topic: s.topic, Value: sarama.StringEncoder(mechanism)})
+			_, _, err := producer.SendMessage(&sarama.ProducerMessage{
+				Topic: s.topic,
+				Value: sarama.StringEncoder(mechanism),
+			})
 			return err
 		})
 	}
@@ -219,7 +235,11 @@ func getToken(t *testing.T, issuer, clientID string) string {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), programTimeout)
 	defer cancel()
-	token, err := (&clientcredentials.Config{ClientID: clientID, ClientSecret: "alice-secret", TokenURL: issuer + tokenPath}).Token(ctx)
+	token, err := (&clientcredentials.Config{
+		ClientID:     clientID,
+		ClientSecret: "alice-secret",
+		TokenURL:     issuer + tokenPath,
+	}).Token(ctx)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -230,17 +250,21 @@ func getToken(t *testing.T, issuer, clientID string) string {
 func TestKafkaConfigsForUsersAndQuotas(t *testing.T) {
 	b, address := subject.StartWithSASL(t, "sasl.enabled.mechanisms=SCRAM-SHA-512")
 	configs := func(args ...string) string {
-		return peers.RunTool(t, "kafka-configs", append([]string{"--bootstrap-server", b.Address, "--entity-type", "users"}, args...)...)
+		return peers.RunTool(t, "kafka-configs", append([]string{
+			"--bootstrap-server", b.Address, "--entity-type", "users",
+		}, args...)...)
 	}
 	login := func() error {
-		return franzClient(t, address, kgo.SASL(franzscram.Auth{User: "bob", Pass: "secret"}.AsSha512Mechanism())).Ping(t.Context())
+		return franzClient(t, address,
+			kgo.SASL(franzscram.Auth{User: "bob", Pass: "secret"}.AsSha512Mechanism())).Ping(t.Context())
 	}
 	configs("--entity-name", "bob", "--alter", "--add-config", "SCRAM-SHA-512=[iterations=8192,password=secret]")
 	if err := login(); err != nil {
 		t.Error(err)
 	}
 	configs("--entity-name", "bob", "--alter", "--add-config", "producer_byte_rate=1024,request_percentage=12.5")
-	expectOutput(t, configs("--describe"), "'bob'", "producer_byte_rate=1024", "request_percentage=12.5", "SCRAM-SHA-512=iterations=8192")
+	expectOutput(t, configs("--describe"), "'bob'", "producer_byte_rate=1024", "request_percentage=12.5",
+		"SCRAM-SHA-512=iterations=8192")
 	configs("--entity-name", "bob", "--alter", "--delete-config", "SCRAM-SHA-512")
 	if login() == nil {
 		t.Error("a deleted user has logged in")

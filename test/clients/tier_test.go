@@ -17,9 +17,11 @@ import (
 // TestTieredTopic reads transactions that span several remote segments, and the boundary between the
 // tiers, with read_committed.
 func TestTieredTopic(t *testing.T) {
-	address := subject.Start(t, t.TempDir(), "moldau.remote.storage.url=file://"+t.TempDir(), "remote.log.manager.task.interval.ms=50",
+	address := subject.Start(t, t.TempDir(), "moldau.remote.storage.url=file://"+t.TempDir(),
+		"remote.log.manager.task.interval.ms=50",
 		"log.retention.check.interval.ms=50", "transaction.state.log.num.partitions=1").Address
-	topic := subject.CreateTopic(t, address, 1, "remote.storage.enable=true", "segment.bytes=1048576", "local.retention.bytes=1")
+	topic := subject.CreateTopic(t, address, 1, "remote.storage.enable=true", "segment.bytes=1048576",
+		"local.retention.bytes=1")
 	committed, localStart := writeTieredTransactions(t, address, topic)
 	count, want := strconv.Itoa(len(committed)), strings.Join(committed, "\n")+"\n"
 	check := func(name, want string, run func(*testing.T) string) {
@@ -31,11 +33,13 @@ func TestTieredTopic(t *testing.T) {
 		})
 	}
 	check("Java", want, func(t *testing.T) string {
-		return peers.RunTool(t, "kafka-console-consumer", "--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest",
+		return peers.RunTool(t, "kafka-console-consumer", "--bootstrap-server", address, "--topic", topic,
+			"--partition", "0", "--offset", "earliest",
 			"--isolation-level", "read_committed", "--max-messages", count, "--timeout-ms", "60000")
 	})
 	check("kcat", want, func(t *testing.T) string { // it finds the first record by its time
-		return runProgram(t, nil, requireProgram(t, "kcat", "apt-get install kcat"), "-C", "-b", address, "-t", topic, "-p", "0", "-o", "s@1", "-e", "-q",
+		return runProgram(t, nil, requireProgram(t, "kcat", "apt-get install kcat"), "-C", "-b", address,
+			"-t", topic, "-p", "0", "-o", "s@1", "-e", "-q",
 			"-X", "isolation.level=read_committed", "-X", "check.crcs=true")
 	})
 	check("kafka-python", want, func(t *testing.T) string {
@@ -43,7 +47,8 @@ func TestTieredTopic(t *testing.T) {
 	})
 	for spec, offset := range map[string]int64{"earliest-local": localStart, "latest-tiered": localStart - 1} {
 		check(spec, fmt.Sprintf("%s:0:%d\n", topic, offset), func(t *testing.T) string {
-			return peers.RunTool(t, "kafka-get-offsets", "--bootstrap-server", address, "--topic", topic, "--time", spec)
+			return peers.RunTool(t, "kafka-get-offsets", "--bootstrap-server", address, "--topic", topic,
+				"--time", spec)
 		})
 	}
 }
@@ -59,7 +64,8 @@ func writeTieredTransactions(t *testing.T, address, topic string) (committed []s
 		}
 	}
 	newProducer := func(id string) *kgo.Client {
-		return franzClient(t, address, kgo.TransactionalID(id), kgo.DefaultProduceTopic(topic), kgo.ProducerBatchCompression(kgo.NoCompression()))
+		return franzClient(t, address, kgo.TransactionalID(id), kgo.DefaultProduceTopic(topic),
+			kgo.ProducerBatchCompression(kgo.NoCompression()))
 	}
 	committer, aborter := newProducer("committer"), newProducer("aborter")
 	key := make([]byte, 300<<10) // three records fill a segment

@@ -33,10 +33,12 @@ func expectOutput(t *testing.T, out string, texts ...string) {
 
 func TestKafkaTopics(t *testing.T) {
 	topic := fmt.Sprintf("tool-topics-%d", os.Getpid())
-	expectOutput(t, runTool(t, "kafka-topics", "--create", "--topic", topic, "--partitions", "3", "--config", "retention.ms=7654321"),
+	expectOutput(t, runTool(t, "kafka-topics", "--create", "--topic", topic, "--partitions", "3",
+		"--config", "retention.ms=7654321"),
 		"Created topic "+topic)
 	out := runTool(t, "kafka-topics", "--describe", "--topic", topic)
-	expectOutput(t, out, "PartitionCount: 3", "ReplicationFactor: 1", "retention.ms=7654321", "Partition: 2", "Leader: ", "Isr: ")
+	expectOutput(t, out, "PartitionCount: 3", "ReplicationFactor: 1", "retention.ms=7654321",
+		"Partition: 2", "Leader: ", "Isr: ")
 	expectOutput(t, runTool(t, "kafka-topics", "--list"), topic)
 	runTool(t, "kafka-topics", "--alter", "--topic", topic, "--partitions", "5")
 	expectOutput(t, runTool(t, "kafka-topics", "--describe", "--topic", topic), "PartitionCount: 5", "Partition: 4")
@@ -44,7 +46,8 @@ func TestKafkaTopics(t *testing.T) {
 	if out := runTool(t, "kafka-topics", "--list"); strings.Contains(out, topic) {
 		t.Errorf("the deleted topic is still listed:\n%s", out)
 	}
-	_, errs, err := peers.Tool(t.Context(), nil, "kafka-topics", "--bootstrap-server", subject.Address(t), "--create", "--topic", "no/slash")
+	_, errs, err := peers.Tool(t.Context(), nil, "kafka-topics", "--bootstrap-server", subject.Address(t),
+		"--create", "--topic", "no/slash")
 	if err == nil {
 		t.Error("a topic with a slash in its name was created")
 	}
@@ -64,7 +67,8 @@ func TestConsoleClients(t *testing.T) {
 				want[i].headers = nil
 				in.WriteString(string(want[i].key) + "\t" + string(want[i].value) + "\n")
 			}
-			peers.RunToolWithInput(t, strings.NewReader(in.String()), "kafka-console-producer", "--bootstrap-server", address, "--topic", topic,
+			peers.RunToolWithInput(t, strings.NewReader(in.String()), "kafka-console-producer",
+				"--bootstrap-server", address, "--topic", topic,
 				"--reader-property", "parse.key=true", "--compression-codec", codec)
 			expectRecords(t, "franz-go", franzConsume(t, address, topic, len(want), codec), want)
 			if out := consoleConsume(t, topic, len(want)); out != in.String() {
@@ -84,29 +88,35 @@ func TestKafkaConfigs(t *testing.T) {
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, 1)
 	entity := []string{"--entity-type", "topics", "--entity-name", topic}
-	runTool(t, "kafka-configs", append(entity, "--alter", "--add-config", "retention.ms=123456,cleanup.policy=[compact,delete]")...)
-	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe")...), "retention.ms=123456", "cleanup.policy=compact,delete", "DYNAMIC_TOPIC_CONFIG")
+	runTool(t, "kafka-configs",
+		append(entity, "--alter", "--add-config", "retention.ms=123456,cleanup.policy=[compact,delete]")...)
+	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe")...), "retention.ms=123456",
+		"cleanup.policy=compact,delete", "DYNAMIC_TOPIC_CONFIG")
 	runTool(t, "kafka-configs", append(entity, "--alter", "--delete-config", "retention.ms")...)
 	out := runTool(t, "kafka-configs", append(entity, "--describe")...)
 	if strings.Contains(out, "retention.ms=123456") {
 		t.Errorf("the deleted config is still set:\n%s", out)
 	}
-	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe", "--all")...), "segment.bytes=1073741824", "DEFAULT_CONFIG")
+	expectOutput(t, runTool(t, "kafka-configs", append(entity, "--describe", "--all")...),
+		"segment.bytes=1073741824", "DEFAULT_CONFIG")
 	client := kadm.NewClient(franzClient(t, address))
 	brokers, err := client.ListBrokers(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
 	id := strconv.Itoa(int(brokers.NodeIDs()[0]))
-	expectOutput(t, runTool(t, "kafka-configs", "--entity-type", "brokers", "--entity-name", id, "--describe", "--all"), "log.dirs=", "num.partitions=")
+	expectOutput(t, runTool(t, "kafka-configs", "--entity-type", "brokers", "--entity-name", id, "--describe", "--all"),
+		"log.dirs=", "num.partitions=")
 }
 
 func TestProducerPerfTest(t *testing.T) {
 	for _, codec := range codecs {
 		t.Run(codec, func(t *testing.T) {
 			topic := subject.CreateTopic(t, subject.Address(t), 3)
-			expectOutput(t, runTool(t, "kafka-producer-perf-test", "--topic", topic, "--num-records", "20000", "--record-size", "200",
-				"--throughput", "-1", "--command-property", "acks=all", "compression.type="+codec), "20000 records sent")
+			expectOutput(t, runTool(t, "kafka-producer-perf-test", "--topic", topic, "--num-records",
+				"20000", "--record-size", "200",
+				"--throughput", "-1", "--command-property", "acks=all", "compression.type="+codec),
+				"20000 records sent")
 			sum := 0
 			for line := range strings.Lines(runTool(t, "kafka-get-offsets", "--topic", topic)) {
 				f := strings.Split(strings.TrimSpace(line), ":")

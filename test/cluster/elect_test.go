@@ -8,7 +8,8 @@ func TestElectCommand(t *testing.T) {
 	c.produce(c.client(), "t", "replicated")
 	c.node(1).Stop(t)
 	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [2]")
-	c.expect(c.moldau("cluster elect t"), `t-0 +\[1\] +left out: its preferred leader, broker 1, is not in sync`, "exit 1")
+	c.expect(c.moldau("cluster elect t"),
+		`t-0 +\[1\] +left out: its preferred leader, broker 1, is not in sync`, "exit 1")
 	c.node(1).Restart(t)
 	c.awaitPartition("t", "leader 2, replicas [1 2], ISR [1 2]")
 	c.expect(c.moldau("cluster elect t"), `t-0 +\[1\] +elected`, "exit 0")

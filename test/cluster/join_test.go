@@ -35,7 +35,8 @@ func TestSingleNodeGrowsAndIsLost(t *testing.T) {
 	c.expect(c.moldau("consume t -g billing --from start -n 1"), "^plain\nexit 0")
 
 	for range 2 {
-		c.nodes = append(c.nodes, subject.StartNode(t, append(slices.Clone(commonConfigs), "moldau.join="+c.node(1).Address)...))
+		c.nodes = append(c.nodes,
+			subject.StartNode(t, append(slices.Clone(commonConfigs), "moldau.join="+c.node(1).Address)...))
 	}
 	var plan kadm.AlterPartitionAssignmentsReq
 	plan.Assign("t", 0, []int32{1, 2, 3})
@@ -44,7 +45,9 @@ func TestSingleNodeGrowsAndIsLost(t *testing.T) {
 	c.check(results.Error())
 	c.awaitPartition("t", "leader 1, replicas [1 2 3], ISR [1 2 3]")
 	for _, topic := range []string{"__consumer_offsets", "__transaction_state"} {
-		c.await(`(?m)(^\d +\d +\d+ +\d,\d,\d +\d,\d,\d .*\n){3}`, func() string { return c.moldau("topic describe " + topic) })
+		c.await(`(?m)(^\d +\d +\d+ +\d,\d,\d +\d,\d,\d .*\n){3}`, func() string {
+			return c.moldau("topic describe " + topic)
+		})
 	}
 	c.awaitOutput("cluster quorum", `(?m)(^\d +(leader|voter) .*\n){3}`)
 	c.awaitHealthy()
@@ -81,21 +84,25 @@ func TestNodeWithWrongIdentityIsRejected(t *testing.T) {
 		configs   []string
 		want      string
 	}{
-		{"new node, wrong cluster ID", t.TempDir(), []string{join, "moldau.cluster.id=" + otherID}, "wrong cluster ID: .*" + otherID},
-		{"member, wrong cluster ID", copied, []string{"node.id=3", "moldau.cluster.id=" + otherID}, "belongs to cluster"},
+		{"new node, wrong cluster ID", t.TempDir(), []string{join, "moldau.cluster.id=" + otherID},
+			"wrong cluster ID: .*" + otherID},
+		{"member, wrong cluster ID", copied, []string{"node.id=3", "moldau.cluster.id=" + otherID},
+			"belongs to cluster"},
 		{"member of another cluster", stranger.Dir, []string{join, "node.id=4"}, "wrong cluster ID"},
 		{"new node, duplicate ID", t.TempDir(), []string{join, "node.id=2"}, "duplicate node ID"},
 		{"copy of a member", copied, []string{join, "node.id=3"}, "duplicate node ID"},
 	} {
 		before := c.readFiles(mistake.dir)
 		args := []string{"serve"}
-		for _, kv := range append(mistake.configs, "log.dirs="+mistake.dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=") {
+		for _, kv := range append(mistake.configs, "log.dirs="+mistake.dir,
+			"listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=") {
 			args = append(args, "--set", kv)
 		}
 		_, stderr, code := subject.RunCommand(t, args...)
 		c.expect(stderr, mistake.want)
 		if after := c.readFiles(mistake.dir); code != 1 || !maps.Equal(before, after) {
-			t.Errorf("%s: exit code %d; the files were %v and are %v", mistake.name, code, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
+			t.Errorf("%s: exit code %d; the files were %v and are %v",
+				mistake.name, code, slices.Sorted(maps.Keys(before)), slices.Sorted(maps.Keys(after)))
 		}
 	}
 	c.awaitHealthy()

@@ -41,7 +41,8 @@ func (c *cluster) createTopic(name string, replicas ...int32) {
 	resp, err := req.RequestWith(c.context(), c.client())
 	c.check(err)
 	c.check(kerr.ErrorForCode(resp.Topics[0].ErrorCode))
-	c.awaitPartition(name, fmt.Sprintf("leader %d, replicas %v, ISR %v", replicas[0], replicas, slices.Sorted(slices.Values(replicas))))
+	c.awaitPartition(name,
+		fmt.Sprintf("leader %d, replicas %v, ISR %v", replicas[0], replicas, slices.Sorted(slices.Values(replicas))))
 }
 
 func TestReassignPartitions(t *testing.T) {
@@ -59,7 +60,8 @@ func TestReassignPartitions(t *testing.T) {
 	}
 
 	// At this rate the copy would take more than an hour.
-	c.expect(reassign("--execute", "--throttle", "1000"), "throttle limit was set to 1000 B/s", "Successfully started partition reassignment for t-0")
+	c.expect(reassign("--execute", "--throttle", "1000"), "throttle limit was set to 1000 B/s",
+		"Successfully started partition reassignment for t-0")
 	c.expect(c.tool("kafka-reassign-partitions", "--list"), `t-0: replicas: 3,2,1\. adding: 3\. removing: 1\.`)
 	c.awaitMetric("kafka_server_replicamanager_reassigningpartitions", "1")
 	c.awaitMetric("kafka_server_replicamanager_underreplicatedpartitions", "0")
@@ -70,7 +72,8 @@ func TestReassignPartitions(t *testing.T) {
 
 	reassign("--execute", "--throttle", "100000000")
 	c.awaitPartition("t", "leader 3, replicas [3 2], ISR [2 3]")
-	c.expect(reassign("--verify"), "Reassignment of partition t-0 is completed", "Clearing topic-level throttles on topic t")
+	c.expect(reassign("--verify"), "Reassignment of partition t-0 is completed",
+		"Clearing topic-level throttles on topic t")
 	c.awaitMetric("kafka_server_brokertopicmetrics_reassignmentbytesin_total", `[5-9]\d{6}`)
 	c.awaitMetric("kafka_server_brokertopicmetrics_reassignmentbytesout_total", `[5-9]\d{6}`)
 	c.expectRecords("t", values...)
@@ -112,7 +115,9 @@ func TestMembershipTools(t *testing.T) {
 		t.Helper()
 		return peers.RunTool(t, name, append([]string{"--bootstrap-controller", c.node(2).Controller}, args...)...)
 	}
-	features := []string{`Feature: kraft.version .*FinalizedVersionLevel: 1`, `Feature: metadata.version .*FinalizedVersionLevel: 4\.`}
+	features := []string{
+		`Feature: kraft.version .*FinalizedVersionLevel: 1`, `Feature: metadata.version .*FinalizedVersionLevel: 4\.`,
+	}
 	c.expect(c.tool("kafka-features", "describe"), features...)
 	c.expect(viaController("kafka-features", "describe"), features...)
 	c.expect(c.tool("kafka-metadata-quorum", "describe", "--status"), `LeaderId: +[123]\n`,
@@ -121,15 +126,19 @@ func TestMembershipTools(t *testing.T) {
 	replication := viaController("kafka-metadata-quorum", "describe", "--replication")
 	c.expect(replication, `(?m)^[123]\s.*Leader`, `(?s)Follower.*Follower`)
 	third := c.submatch(replication, `(?m)^3\s+(\S+)`)
-	c.expect(c.tool("kafka-metadata-quorum", "remove-controller", "--controller-id", "3", "--controller-directory-id", third), "Removed +KRaft controller 3")
+	c.expect(c.tool("kafka-metadata-quorum", "remove-controller", "--controller-id", "3",
+		"--controller-directory-id", third), "Removed +KRaft controller 3")
 	c.awaitOutput("cluster quorum", `(?m)^3 +observer`)
-	properties := c.writeFile(fmt.Sprintf("node.id=3\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"+
-		"listeners=CONTROLLER://%s\nlog.dirs=%s\n", c.node(3).Controller, c.node(3).Dir))
-	c.expect(viaController("kafka-metadata-quorum", "--command-config", properties, "add-controller"), "Added controller 3 with directory id "+third)
+	properties := c.writeFile(
+		fmt.Sprintf("node.id=3\nprocess.roles=broker,controller\ncontroller.listener.names=CONTROLLER\n"+
+			"listeners=CONTROLLER://%s\nlog.dirs=%s\n", c.node(3).Controller, c.node(3).Dir))
+	c.expect(viaController("kafka-metadata-quorum", "--command-config", properties, "add-controller"),
+		"Added controller 3 with directory id "+third)
 	c.awaitOutput("cluster quorum", `(?m)^3 +(voter|leader)`)
 
 	c.node(3).Stop(t)
-	c.expect(peers.RunTool(t, "kafka-cluster", "unregister", "--bootstrap-server", c.bootstrap(), "--id", "3"), "Broker 3 is no longer registered")
+	c.expect(peers.RunTool(t, "kafka-cluster", "unregister", "--bootstrap-server", c.bootstrap(), "--id", "3"),
+		"Broker 3 is no longer registered")
 	c.awaitMetric("kafka_controller_kafkacontroller_fencedbrokercount", "0")
 	c.awaitMetric("kafka_controller_kafkacontroller_activebrokercount", "2")
 }

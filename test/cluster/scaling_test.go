@@ -37,7 +37,8 @@ func TestScalingUnderLoad(t *testing.T) {
 	c.expect(c.moldau("cluster balance"), `(?m)^4 .* 0 -> \d+ `, "done: ", "exit 0")
 	c.expectEven(before)
 
-	c.expect(c.moldau("cluster decommission 1 2"), "voters to remove: 1,2; to add: 4,5", "node 2 is no longer needed", "exit 0")
+	c.expect(c.moldau("cluster decommission 1 2"), "voters to remove: 1,2; to add: 4,5",
+		"node 2 is no longer needed", "exit 0")
 	c.expect(c.moldau("topic create late -r 4"), "exit 1")
 	c.node(1).Stop(t)
 	c.node(2).Stop(t)
@@ -46,7 +47,8 @@ func TestScalingUnderLoad(t *testing.T) {
 	for id := int32(3); id <= 5; id++ {
 		c.expect(c.moldau(fmt.Sprintf("cluster can-restart %d --wait 1m", id)), "exit 0")
 		c.node(id).Stop(t)
-		c.awaitOutput(fmt.Sprintf("cluster can-restart %d", 3+(id+1)%3), "would lose its majority", "would fall below min.insync.replicas", "exit 1")
+		c.awaitOutput(fmt.Sprintf("cluster can-restart %d", 3+(id+1)%3), "would lose its majority",
+			"would fall below min.insync.replicas", "exit 1")
 		c.node(id).Restart(t)
 	}
 	c.awaitHealthy()
@@ -67,11 +69,15 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	c.fill("t", 1, 8000)
 	start := func() (interrupt func(), wait func() string) {
 		var output strings.Builder
-		cmd := subject.NewCommand(t, c.context(), "topic", "alter", "t", "-r", "3", "--throttle", "0.01", "-b", c.bootstrap())
+		cmd := subject.NewCommand(t, c.context(), "topic", "alter", "t", "-r", "3", "--throttle", "0.01",
+			"-b", c.bootstrap())
 		cmd.Stdout, cmd.Stderr = &output, &output
 		c.check(cmd.Start())
 		c.await(`(?m)^t +0 +1,2,3 +2,3 `, func() string { return c.moldau("cluster reassignments") })
-		return func() { c.check(cmd.Process.Signal(os.Interrupt)) }, func() string { err := cmd.Wait(); return fmt.Sprint(output.String(), err) }
+		return func() { c.check(cmd.Process.Signal(os.Interrupt)) }, func() string {
+			err := cmd.Wait()
+			return fmt.Sprint(output.String(), err)
+		}
 	}
 	throttles := func() string { return c.moldau("config describe topic t") + c.moldau("config describe broker 2") }
 	awaitNoThrottles := func() {
@@ -79,7 +85,8 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	}
 
 	_, wait := start()
-	c.await(`(?s)follower.replication.throttled.replicas +0:2,0:3 .*follower.replication.throttled.rate +10485 `, throttles)
+	c.await(`(?s)follower.replication.throttled.replicas +0:2,0:3 .*follower.replication.throttled.rate +10485 `,
+		throttles)
 	c.expect(c.moldau("cluster reassignments --cancel"), "cancelled 1 reassignment", "exit 0")
 	c.expect(wait(), "was cancelled or changed", "exit status 1")
 	c.awaitPartition("t", "leader 1, replicas [1], ISR [1]")
@@ -93,7 +100,9 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	awaitNoThrottles()
 
 	c.expect(c.moldau("topic alter t -c min.insync.replicas=2"), "exit 0")
-	c.await("min.insync.replicas=2, which 1 replica cannot satisfy", func() string { return c.moldau("topic alter t -r 1 --dry-run") })
+	c.await("min.insync.replicas=2, which 1 replica cannot satisfy", func() string {
+		return c.moldau("topic alter t -r 1 --dry-run")
+	})
 	c.expect(c.moldau("topic alter t -r 4"), "needs 4 replicas, but only 3", "exit 1")
 	c.expect(c.moldau("topic alter t -r 2"), "exit 0")
 	c.expect(c.moldau("cluster decommission 3"), "would shrink from 3 to 2 voters", "exit 1")
@@ -107,19 +116,24 @@ func TestMovesCanBeInterruptedResumedAndCancelled(t *testing.T) {
 	c.awaitOutput("cluster info", `(?m)^3 .* down `)
 	// One topic gives up the dead replica, although the other has too few brokers for its factor.
 	c.await(`(?s)3 \(down\).*reassign 1 partition .*exit 0`, func() string { return c.moldau("topic alter v -r 2") })
-	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string { return describePartition(c.context(), c.node(1), "v") })
+	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string {
+		return describePartition(c.context(), c.node(1), "v")
+	})
 	c.expect(c.moldau("topic alter u -r 3"), "needs 3 replicas, but only 2", "exit 1")
 	c.expect(c.moldau("topic alter w -r 2"), "exit 0")
 	c.await("exit 0", func() string { return c.moldau("cluster drain 3 --dry-run") })
 	c.expect(c.moldau("cluster balance"), "cannot move replicas while broker 3 ", "exit 1")
 	c.expect(c.moldau("cluster drain 3"), "exit 0")
-	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string { return describePartition(c.context(), c.node(1), "u") })
+	c.await(`replicas \[(1 2|2 1)\], ISR \[1 2\]`, func() string {
+		return describePartition(c.context(), c.node(1), "u")
+	})
 }
 
 // join adds n nodes through the running ones.
 func (c *cluster) join(n int, extra ...string) {
 	for range n {
-		configs := append(slices.Clone(commonConfigs), "min.insync.replicas=2", "default.replication.factor=3", "moldau.join="+c.bootstrap())
+		configs := append(slices.Clone(commonConfigs), "min.insync.replicas=2",
+			"default.replication.factor=3", "moldau.join="+c.bootstrap())
 		c.nodes = append(c.nodes, subject.StartNode(c.t, append(configs, extra...)...))
 	}
 	c.awaitHealthy()
@@ -134,7 +148,8 @@ func (c *cluster) fill(topic string, partitions int32, records int) {
 			all = append(all, &kgo.Record{Topic: topic, Partition: p, Value: make([]byte, 1024)})
 		}
 	}
-	c.check(c.client(kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerBatchMaxBytes(64<<10)).ProduceSync(c.context(), all...).FirstErr())
+	c.check(c.client(kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.ProducerBatchMaxBytes(64<<10)).ProduceSync(c.context(), all...).FirstErr())
 }
 
 // startTransactions runs a transactional producer, which aborts every fifth transaction, and a
@@ -146,7 +161,8 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 	h = history.New(nil)
 	ctx, cancel := context.WithCancel(context.Background())
 	backoff := kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond })
-	producer := c.client(kgo.TransactionalID("load"), kgo.TransactionTimeout(timeout), kgo.RequestRetries(math.MaxInt32), kgo.RetryTimeout(timeout), backoff)
+	producer := c.client(kgo.TransactionalID("load"), kgo.TransactionTimeout(timeout),
+		kgo.RequestRetries(math.MaxInt32), kgo.RetryTimeout(timeout), backoff)
 	consumer := c.client(kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()), backoff)
 	locationOf := func(r *kgo.Record) history.Location {
 		return history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
@@ -156,7 +172,15 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 			return err
 		}
 		for i := range 3 {
-			sent := history.Event{Kind: history.Send, Client: "producer", ID: "load", Txn: n, From: history.Now(), Value: fmt.Sprintf("%d/%d", n, i), Result: history.OK}
+			sent := history.Event{
+				Kind:   history.Send,
+				Client: "producer",
+				ID:     "load",
+				Txn:    n,
+				From:   history.Now(),
+				Value:  fmt.Sprintf("%d/%d", n, i),
+				Result: history.OK,
+			}
 			r := &kgo.Record{Topic: topic, Partition: int32((3*n + i) % partitions), Value: []byte(sent.Value)}
 			if err := producer.ProduceSync(c.t.Context(), r).FirstErr(); err != nil {
 				return fmt.Errorf("produce to partition %d: %w", r.Partition, err)
@@ -164,7 +188,15 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 			sent.Location = locationOf(r)
 			h.Record(sent)
 		}
-		end := history.Event{Kind: history.End, Client: "producer", ID: "load", Txn: n, From: history.Now(), Abort: n%5 == 0, Result: history.OK}
+		end := history.Event{
+			Kind:   history.End,
+			Client: "producer",
+			ID:     "load",
+			Txn:    n,
+			From:   history.Now(),
+			Abort:  n%5 == 0,
+			Result: history.OK,
+		}
 		if err := producer.EndTransaction(c.t.Context(), kgo.TransactionEndTry(!end.Abort)); err != nil {
 			return fmt.Errorf("end after %v: %w", time.Duration(history.Now()-end.From), err)
 		}
@@ -186,7 +218,12 @@ func (c *cluster) startTransactions(topic string, partitions int) (h *history.Hi
 	wg.Go(func() {
 		for ctx.Err() == nil {
 			consumer.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
-				h.Record(history.Event{Kind: history.Read, Client: "consumer", Location: locationOf(r), Value: string(r.Value)})
+				h.Record(history.Event{
+					Kind:     history.Read,
+					Client:   "consumer",
+					Location: locationOf(r),
+					Value:    string(r.Value),
+				})
 			})
 		}
 	})
@@ -247,7 +284,8 @@ func (c *cluster) expectEven(before []map[string]float64) {
 				necessary += total / float64(n)
 			}
 		}
-		result := fmt.Sprintf("bytes %.0f, replicas %v, leaders %v; copied %.2f of the minimum", bytes, replicas, leaders, copied/necessary)
+		result := fmt.Sprintf("bytes %.0f, replicas %v, leaders %v; copied %.2f of the minimum",
+			bytes, replicas, leaders, copied/necessary)
 		if max(deviation(bytes), deviation(replicas), deviation(leaders)) > 0.1 || copied > 1.2*necessary {
 			return result
 		}

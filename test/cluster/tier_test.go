@@ -50,7 +50,9 @@ func testTieredStorage(t *testing.T, server *peers.S3) {
 
 	proxy.SetDown(true)
 	c.await("warning: tiered storage", func() string { _, body := c.node(2).Page("/healthz"); return body })
-	c.await(`(?s)^healthy.*warning: broker 2: tiered storage: .*exit 0$`, func() string { return c.moldau("cluster health") })
+	c.await(`(?s)^healthy.*warning: broker 2: tiered storage: .*exit 0$`, func() string {
+		return c.moldau("cluster health")
+	})
 	before := h.Count(history.End, history.OK)
 	c.await("true", func() string { return fmt.Sprint(h.Count(history.End, history.OK) > before+20) })
 	proxy.SetDown(false)
@@ -83,7 +85,8 @@ func testTieredStorage(t *testing.T, server *peers.S3) {
 func TestTieredStorageRestoresNoPartialTransaction(t *testing.T) {
 	bucket := t.TempDir()
 	c := startTieredNode(t, bucket)
-	c.expect(c.moldau("topic create t -c remote.storage.enable=true -c segment.bytes=1048576 -c local.retention.ms=-2"), "exit 0")
+	c.expect(c.moldau("topic create t -c remote.storage.enable=true -c segment.bytes=1048576 -c local.retention.ms=-2"),
+		"exit 0")
 	c.produce(c.client(), "t", "before")
 	producer := c.client(kgo.TransactionalID("x"), kgo.ProducerBatchCompression(kgo.NoCompression()))
 	large := strings.Repeat("x", 900_000)
@@ -164,7 +167,9 @@ func (c *cluster) awaitMoreRemoteSegments() {
 // awaitFullyTiered waits until all records of a topic are in remote storage, and none on its leaders.
 func (c *cluster) awaitFullyTiered(topic string, partitions int) {
 	c.t.Helper()
-	c.await(fmt.Sprintf(`(?m)(^\d .* 0 B +0 +\S+Z\n){%d}`, partitions), func() string { return c.moldau("tier status " + topic) })
+	c.await(fmt.Sprintf(`(?m)(^\d .* 0 B +0 +\S+Z\n){%d}`, partitions), func() string {
+		return c.moldau("tier status " + topic)
+	})
 }
 
 // awaitManifests waits until the manifests list every uploaded object.

@@ -29,8 +29,11 @@ const batches, perBatch = 120, 40
 // of those two is aborted.
 func createFilledTopic(t *testing.T, address string) string {
 	t.Helper()
-	topic := subject.CreateTopic(t, address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01")
-	codecs := []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
+	topic := subject.CreateTopic(t, address, 1, "cleanup.policy=compact", "segment.bytes=1048576",
+		"min.cleanable.dirty.ratio=0.01")
+	codecs := []kgo.CompressionCodec{
+		kgo.NoCompression(), kgo.GzipCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+	}
 	for i := range batches {
 		transaction, commit := i%10 == 4 || i%10 == 7, i%10 == 4
 		opts := []kgo.Opt{kgo.DefaultProduceTopic(topic),
@@ -56,7 +59,11 @@ func createFilledTopic(t *testing.T, address string) string {
 			if n%7 == 3 {
 				value = nil
 			}
-			r := &kgo.Record{Key: fmt.Appendf(nil, "key %d", n*n%(n%500+1)), Value: value, Timestamp: time.UnixMilli(1_700_000_000_000 + int64(n))}
+			r := &kgo.Record{
+				Key:       fmt.Appendf(nil, "key %d", n*n%(n%500+1)),
+				Value:     value,
+				Timestamp: time.UnixMilli(1_700_000_000_000 + int64(n)),
+			}
 			records = append(records, r)
 		}
 		err := client.ProduceBatch(t.Context(), records...)
@@ -115,7 +122,8 @@ func readRetained(t *testing.T, address, topic string, isolation kgo.IsolationLe
 		}
 		end := false
 		fetched.EachRecord(func(r *kgo.Record) {
-			list = append(list, fmt.Sprintf("%d %s %d %t %x", r.Offset, r.Key, r.Timestamp.UnixMilli(), r.Value == nil, r.Value))
+			list = append(list,
+				fmt.Sprintf("%d %s %d %t %x", r.Offset, r.Key, r.Timestamp.UnixMilli(), r.Value == nil, r.Value))
 			end = end || r.Offset == last.Offset-1
 		})
 		if end {
@@ -146,7 +154,8 @@ func TestRetainsSameRecordsAsKafka(t *testing.T) {
 			want = readRetained(t, kafka.Address, kafkaTopic, kgo.ReadCommitted())
 			got = readRetained(t, moldau.Address, moldauTopic, kgo.ReadCommitted())
 			if !slices.Equal(want, got) {
-				t.Fatalf("read_committed: Apache Kafka retains %d records, the broker under test %d", len(want), len(got))
+				t.Fatalf("read_committed: Apache Kafka retains %d records, the broker under test %d",
+					len(want), len(got))
 			}
 			t.Logf("%d of %d records are retained", len(got), batches*perBatch)
 			moldau.Stop(t)
@@ -155,7 +164,8 @@ func TestRetainsSameRecordsAsKafka(t *testing.T) {
 		}
 		time.Sleep(300 * time.Millisecond) // both compact asynchronously
 	}
-	t.Fatalf("Apache Kafka retains %d records, the broker under test %d; first difference:\n%.100s\n%.100s", len(want), len(got), firstDifference(want, got), firstDifference(got, want))
+	t.Fatalf("Apache Kafka retains %d records, the broker under test %d; first difference:\n%.100s\n%.100s",
+		len(want), len(got), firstDifference(want, got), firstDifference(got, want))
 }
 
 // checkWithDumpLog checks that kafka-dump-log finds no problem in the compacted files.
@@ -166,12 +176,16 @@ func checkWithDumpLog(t *testing.T, dir, topic string) {
 		if err != nil || len(names) == 0 {
 			t.Fatal(names, err)
 		}
-		out, errs, err := peers.Tool(t.Context(), nil, "kafka-dump-log", "--deep-iteration", "--files", strings.Join(names, ","))
+		out, errs, err := peers.Tool(t.Context(), nil, "kafka-dump-log", "--deep-iteration", "--files",
+			strings.Join(names, ","))
 		if err != nil {
 			t.Error(err)
 		}
 		for line := range strings.Lines(out + errs) {
-			for _, word := range []string{"isvalid: false", "Mismatches", "mismatch", "Found timestamp", "out of order", "corrupt", "Index offset", "Exception"} {
+			for _, word := range []string{
+				"isvalid: false", "Mismatches", "mismatch", "Found timestamp", "out of order", "corrupt",
+				"Index offset", "Exception",
+			} {
 				if strings.Contains(line, word) {
 					t.Errorf("%s: %s", suffix, line)
 				}

@@ -19,7 +19,15 @@ func anyACL(change func(*aclFilter)) aclFilter {
 
 // scriptACLs creates, describes and deletes ACLs as a super user. It leaves none behind.
 func scriptACLs(r *runner) {
-	base := acl{ResourceType: aclTopic, ResourceName: "orders", ResourcePatternType: literal, Principal: "User:a", Host: "*", Operation: 3, PermissionType: allow}
+	base := acl{
+		ResourceType:        aclTopic,
+		ResourceName:        "orders",
+		ResourcePatternType: literal,
+		Principal:           "User:a",
+		Host:                "*",
+		Operation:           3,
+		PermissionType:      allow,
+	}
 	for _, c := range []struct {
 		step   string
 		change func(*acl)
@@ -92,7 +100,9 @@ func scriptACLs(r *runner) {
 			PermissionType:      f.PermissionType,
 		})
 	}
-	overlapping := []aclFilter{anyACL(named(prefixed, "ord")), anyACL(named(2, "ordinal")), anyACL(named(literal, "absent"))}
+	overlapping := []aclFilter{
+		anyACL(named(prefixed, "ord")), anyACL(named(2, "ordinal")), anyACL(named(literal, "absent")),
+	}
 	r.recordACLs("delete with overlapping filters", &kmsg.DeleteACLsRequest{Filters: overlapping})
 	r.recordACLs("delete all", &kmsg.DeleteACLsRequest{Filters: []aclFilter{anyACL(func(*aclFilter) {})}})
 }

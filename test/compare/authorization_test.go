@@ -32,16 +32,31 @@ type grantee struct {
 	acls           []acl
 }
 
-func newACL(permission kmsg.ACLPermissionType, op kmsg.ACLOperation, resource kmsg.ACLResourceType, pattern kmsg.ACLResourcePatternType, name, host string) acl {
+func newACL(
+	permission kmsg.ACLPermissionType,
+	op kmsg.ACLOperation,
+	resource kmsg.ACLResourceType,
+	pattern kmsg.ACLResourcePatternType,
+	name, host string,
+) acl {
 	if resource == aclCluster {
 		pattern, name = literal, "kafka-cluster"
 	}
-	return acl{ResourceType: resource, ResourceName: name, ResourcePatternType: pattern, Host: host, Operation: op, PermissionType: permission}
+	return acl{
+		ResourceType:        resource,
+		ResourceName:        name,
+		ResourcePatternType: pattern,
+		Host:                host,
+		Operation:           op,
+		PermissionType:      permission,
+	}
 }
 
 func grantees() []grantee {
 	types := []kmsg.ACLResourceType{aclTopic, aclGroup, aclCluster, aclTxn}
-	onEveryType := func(permission kmsg.ACLPermissionType, pattern kmsg.ACLResourcePatternType, name, host string) (acls []acl) {
+	onEveryType := func(
+		permission kmsg.ACLPermissionType, pattern kmsg.ACLResourcePatternType, name, host string,
+	) (acls []acl) {
 		for _, t := range types {
 			acls = append(acls, newACL(permission, opAll, t, pattern, name, host))
 		}
@@ -53,13 +68,19 @@ func grantees() []grantee {
 		{"all", "", all},
 		{"by-prefix", "all", onEveryType(allow, prefixed, "grouped", "*")},
 		{"by-name", "all", onEveryType(allow, literal, "grouped", "*")},
-		{"denied-by-prefix", "none", slices.Concat(onEveryType(allow, literal, "grouped", "*"), onEveryType(deny, prefixed, "g", "*"))},
+		{"denied-by-prefix", "none",
+			slices.Concat(onEveryType(allow, literal, "grouped", "*"), onEveryType(deny, prefixed, "g", "*"))},
 		{"from-this-host", "all", onEveryType(allow, literal, "*", "127.0.0.1")},
 		{"from-this-range", "all", onEveryType(allow, literal, "*", "127.0.0.0/24")},
 		{"from-another-range", "none", onEveryType(allow, literal, "*", "10.0.0.0/8")},
 		{"denied-in-this-range", "none", slices.Concat(all, onEveryType(deny, literal, "*", "127.0.0.0/8"))},
 	}
-	for i, ops := range [][]kmsg.ACLOperation{{3, 4, 5, 6, 7, 8, 10, 11}, {3, 6, 8, 10, 11}, {5, 6, 7, 8, 9, 10, 11, 12}, {4, 8, 15}} {
+	for i, ops := range [][]kmsg.ACLOperation{
+		{3, 4, 5, 6, 7, 8, 10, 11},
+		{3, 6, 8, 10, 11},
+		{5, 6, 7, 8, 9, 10, 11, 12},
+		{4, 8, 15},
+	} {
 		for _, op := range ops {
 			name := strings.ToLower(fmt.Sprintf("%s-%s", types[i], op))
 			if op == 15 {
@@ -67,7 +88,8 @@ func grantees() []grantee {
 			}
 			list = append(list,
 				grantee{"only-" + name, "none", []acl{newACL(allow, op, types[i], literal, "*", "*")}},
-				grantee{"except-" + name, "all", append(slices.Clone(all), newACL(deny, op, types[i], literal, "*", "*"))})
+				grantee{"except-" + name, "all",
+					append(slices.Clone(all), newACL(deny, op, types[i], literal, "*", "*"))})
 		}
 	}
 	return list
@@ -87,7 +109,8 @@ func authorizationConfigs() []string {
 		"controller.listener.names=CONTROLLER", "controller.quorum.voters=1@127.0.0.1:<port2>",
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
 		"sasl.enabled.mechanisms=PLAIN", "listener.name.client.plain.sasl.jaas.config=" + jaas + ";",
-		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1", "group.initial.rebalance.delay.ms=0",
+		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+		"group.initial.rebalance.delay.ms=0",
 	}
 }
 
@@ -101,7 +124,13 @@ type matrix struct {
 }
 
 func scriptAuthorization(r *runner) {
-	m := &matrix{runner: r, grantees: grantees(), address: r.saslAddress(), conns: map[string]*conn{}, sent: map[int16]bool{}}
+	m := &matrix{
+		runner:   r,
+		grantees: grantees(),
+		address:  r.saslAddress(),
+		conns:    map[string]*conn{},
+		sent:     map[int16]bool{},
+	}
 	defer func() {
 		for _, c := range m.conns {
 			c.Close()
@@ -114,7 +143,8 @@ func scriptAuthorization(r *runner) {
 			acls = append(acls, a)
 		}
 	}
-	for _, result := range r.sendUnrecorded(3, &kmsg.CreateACLsRequest{Creations: acls}).(*kmsg.CreateACLsResponse).Results {
+	for _, result := range r.sendUnrecorded(3,
+		&kmsg.CreateACLsRequest{Creations: acls}).(*kmsg.CreateACLsResponse).Results {
 		if result.ErrorCode != 0 {
 			r.Fatalf("create an ACL: %+v", result)
 		}
@@ -224,7 +254,8 @@ func outcomeOf(fields []field) string {
 		}
 		part := strings.Join(names, "/")
 		if outcomeField.MatchString(f.name) {
-			part += ":" + strings.Replace(strings.Replace(f.name, "ErrorCode", "Error", 1), "AuthorizedOperations", "Operations", 1) + f.value
+			part += ":" + strings.Replace(strings.Replace(f.name, "ErrorCode", "Error", 1),
+				"AuthorizedOperations", "Operations", 1) + f.value
 		}
 		if part != "" && !slices.Contains(parts, part) {
 			parts = append(parts, part)
@@ -260,7 +291,11 @@ func (m *matrix) transactionRequests(x txnScript) {
 	p := x.initProducer("grouped")
 	m.sendUnrecorded(3, newAddPartitions("grouped", p, "grouped", 1))
 	other := producer{p.id + 1000, 0} // is rejected after the authorization, so nothing changes
-	m.send("transactional id", &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKey: "grouped", CoordinatorKeys: []string{"grouped"}}, 1, 3, 4, 6)
+	m.send("transactional id", &kmsg.FindCoordinatorRequest{
+		CoordinatorType: 1,
+		CoordinatorKey:  "grouped",
+		CoordinatorKeys: []string{"grouped"},
+	}, 1, 3, 4, 6)
 	m.send("idempotent", &kmsg.InitProducerIDRequest{ProducerID: -1, ProducerEpoch: -1})
 	m.send("transactional", newInitProducerID("grouped-init", noProducer))
 	m.send("by a client", newAddPartitions("grouped", other, "grouped", 0), 0, 1, 2, 3)
@@ -275,14 +310,20 @@ func (m *matrix) transactionRequests(x txnScript) {
 	m.send("abort", newWriteTxnMarkers(other, false, 0, 0, "grouped", 7))
 	m.send("describe", &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"grouped"}})
 	m.send("list", kmsg.NewPtrListTransactionsRequest())
-	m.send("describe", &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "grouped", Partitions: []int32{0}}}})
+	m.send("describe", &kmsg.DescribeProducersRequest{
+		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "grouped", Partitions: []int32{0}}},
+	})
 }
 
 func (m *matrix) recordRequests(w writer) {
 	for _, topic := range []string{"grouped", "grouped-absent"} {
 		produce := w.newProduce(topic, -1, toPartition(0, newBatch("a").bytes()))
 		m.send(topic, produce)
-		fetch := newFetch(fetchTopic{Topic: topic, TopicID: produce.Topics[0].TopicID, Partitions: []fetchPartition{fetchFrom(0, 0)}})
+		fetch := newFetch(fetchTopic{
+			Topic:      topic,
+			TopicID:    produce.Topics[0].TopicID,
+			Partitions: []fetchPartition{fetchFrom(0, 0)},
+		})
 		m.send(topic, fetch)
 		fetch.ReplicaID = 99
 		m.send(topic+" as a replica", fetch, 4, 12, 13, 14)
@@ -301,7 +342,11 @@ func (m *matrix) recordRequests(w writer) {
 
 func (m *matrix) topicRequests(w writer) {
 	describe := func(topics []metadataTopic) *kmsg.MetadataRequest {
-		return &kmsg.MetadataRequest{Topics: topics, IncludeTopicAuthorizedOperations: true, IncludeClusterAuthorizedOperations: true}
+		return &kmsg.MetadataRequest{
+			Topics:                             topics,
+			IncludeTopicAuthorizedOperations:   true,
+			IncludeClusterAuthorizedOperations: true,
+		}
 	}
 	m.send("all topics", describe(nil), 1, 8, 10, 13)
 	m.send("by name", describe(topicsByName("grouped", "grouped-absent")), 8, 9, 10)
@@ -309,9 +354,16 @@ func (m *matrix) topicRequests(w writer) {
 	m.send("all topics", &kmsg.DescribeTopicPartitionsRequest{ResponsePartitionLimit: 100})
 	m.send("by name", &kmsg.DescribeTopicPartitionsRequest{
 		ResponsePartitionLimit: 100,
-		Topics:                 []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "grouped"}, {Topic: "grouped-absent"}},
+		Topics: []kmsg.DescribeTopicPartitionsRequestTopic{
+			{Topic: "grouped"},
+			{Topic: "grouped-absent"},
+		},
 	})
-	m.send("create", &kmsg.CreateTopicsRequest{TimeoutMillis: 10000, ValidateOnly: true, Topics: []newTopic{topicSpec("grouped-new", 1, 1), topicSpec("grouped", 1, 1)}})
+	m.send("create", &kmsg.CreateTopicsRequest{
+		TimeoutMillis: 10000,
+		ValidateOnly:  true,
+		Topics:        []newTopic{topicSpec("grouped-new", 1, 1), topicSpec("grouped", 1, 1)},
+	})
 	m.send("add", &kmsg.CreatePartitionsRequest{
 		TimeoutMillis: 10000,
 		ValidateOnly:  true,
@@ -329,7 +381,8 @@ func (m *matrix) topicRequests(w writer) {
 	for i := range 2 * (len(m.grantees) + 2) {
 		specs = append(specs, topicSpec(fmt.Sprint("grouped-", i), 1, 1))
 	}
-	topics := m.sendUnrecorded(7, &kmsg.CreateTopicsRequest{TimeoutMillis: 30000, Topics: specs}).(*kmsg.CreateTopicsResponse).Topics
+	topics := m.sendUnrecorded(7,
+		&kmsg.CreateTopicsRequest{TimeoutMillis: 30000, Topics: specs}).(*kmsg.CreateTopicsResponse).Topics
 	slices.SortFunc(topics, func(a, b kmsg.CreateTopicsResponseTopic) int { return strings.Compare(a.Topic, b.Topic) })
 	next := func() (t kmsg.CreateTopicsResponseTopic) {
 		t, topics = topics[0], topics[1:]
@@ -339,7 +392,10 @@ func (m *matrix) topicRequests(w writer) {
 		return &kmsg.DeleteTopicsRequest{TimeoutMillis: 10000, TopicNames: []string{next().Topic}}
 	}, 5)
 	m.sendEach("by id", func() kmsg.Request {
-		return &kmsg.DeleteTopicsRequest{TimeoutMillis: 10000, Topics: []kmsg.DeleteTopicsRequestTopic{{TopicID: next().TopicID}}}
+		return &kmsg.DeleteTopicsRequest{
+			TimeoutMillis: 10000,
+			Topics:        []kmsg.DeleteTopicsRequestTopic{{TopicID: next().TopicID}},
+		}
 	}, 6)
 	n := 0
 	m.sendEach("auto-creation", func() kmsg.Request {
@@ -354,26 +410,42 @@ func (m *matrix) clusterRequests() {
 	for _, r := range []struct {
 		kind      kmsg.ConfigResourceType
 		name, key string
-	}{{2, "grouped", "retention.ms"}, {2, "grouped-absent", "retention.ms"}, {4, "1", "log.retention.ms"}, {4, "", "log.retention.ms"},
+	}{{2, "grouped", "retention.ms"}, {2, "grouped-absent", "retention.ms"}, {4, "1", "log.retention.ms"},
+		{4, "", "log.retention.ms"},
 		{16, "subscription", "interval.ms"}, {32, "grouped", "consumer.session.timeout.ms"}} {
 		step, value := fmt.Sprintf("resource %d '%s'", r.kind, r.name), ptr("50000")
-		m.send(step, &kmsg.DescribeConfigsRequest{Resources: []resource{{ResourceType: r.kind, ResourceName: r.name, ConfigNames: []string{r.key}}}})
+		m.send(step, &kmsg.DescribeConfigsRequest{
+			Resources: []resource{{ResourceType: r.kind, ResourceName: r.name, ConfigNames: []string{r.key}}},
+		})
 		m.send(step, &kmsg.IncrementalAlterConfigsRequest{
 			ValidateOnly: true,
 			Resources: []kmsg.IncrementalAlterConfigsRequestResource{
-				{ResourceType: r.kind, ResourceName: r.name, Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: r.key, Value: value}}},
+				{
+					ResourceType: r.kind,
+					ResourceName: r.name,
+					Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: r.key, Value: value}},
+				},
 			},
 		})
 		if r.name != "" { // Kafka rejects a replacement of the defaults that drops min.insync.replicas
 			m.send(step, &kmsg.AlterConfigsRequest{ValidateOnly: true, Resources: []kmsg.AlterConfigsRequestResource{
-				{ResourceType: r.kind, ResourceName: r.name, Configs: []kmsg.AlterConfigsRequestResourceConfig{{Name: r.key, Value: value}}},
+				{
+					ResourceType: r.kind,
+					ResourceName: r.name,
+					Configs:      []kmsg.AlterConfigsRequestResourceConfig{{Name: r.key, Value: value}},
+				},
 			}})
 		}
 	}
 	m.send("list", &kmsg.ListConfigResourcesRequest{ResourceTypes: []int8{16}})
-	m.send("describe", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "grouped", Partitions: []int32{0}}}})
+	m.send("describe", &kmsg.DescribeLogDirsRequest{
+		Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "grouped", Partitions: []int32{0}}},
+	})
 	m.send("move", newAlterReplicaLogDirs(dirMove{"/absent", "grouped", []int32{0}}))
-	m.send("elect", &kmsg.ElectLeadersRequest{TimeoutMillis: 10000, Topics: []kmsg.ElectLeadersRequestTopic{{Topic: "grouped", Partitions: []int32{0}}}})
+	m.send("elect", &kmsg.ElectLeadersRequest{
+		TimeoutMillis: 10000,
+		Topics:        []kmsg.ElectLeadersRequestTopic{{Topic: "grouped", Partitions: []int32{0}}},
+	})
 	m.send("cancel", &kmsg.AlterPartitionAssignmentsRequest{
 		TimeoutMillis:                10000,
 		AllowReplicationFactorChange: true,
@@ -391,22 +463,43 @@ func (m *matrix) clusterRequests() {
 	m.send("describe", &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{
 		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 	}})
-	m.send("another cluster", &kmsg.AddRaftVoterRequest{ClusterID: ptr("other"), TimeoutMillis: 10000, VoterID: 9, VoterDirectoryID: absentID}, 0, 1)
-	m.send("another cluster", &kmsg.RemoveRaftVoterRequest{ClusterID: ptr("other"), VoterID: 9, VoterDirectoryID: absentID}, 0)
+	m.send("another cluster", &kmsg.AddRaftVoterRequest{
+		ClusterID:        ptr("other"),
+		TimeoutMillis:    10000,
+		VoterID:          9,
+		VoterDirectoryID: absentID,
+	}, 0, 1)
+	m.send("another cluster", &kmsg.RemoveRaftVoterRequest{
+		ClusterID:        ptr("other"),
+		VoterID:          9,
+		VoterDirectoryID: absentID,
+	}, 0)
 	m.send("absent broker", &kmsg.UnregisterBrokerRequest{BrokerID: 9}, 0)
 
 	unused := newACL(allow, opAll, aclTopic, literal, "unused", "*")
 	unused.Principal = "User:unused"
 	m.send("create", &kmsg.CreateACLsRequest{Creations: []acl{unused}}, 1, 2, 3)
-	m.send("describe", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Principal: ptr("User:absent"), Operation: 1, PermissionType: 1})
-	m.send("delete", &kmsg.DeleteACLsRequest{Filters: []aclFilter{anyACL(func(f *aclFilter) { f.Principal = ptr("User:absent") })}}, 1, 2, 3)
+	m.send("describe", &kmsg.DescribeACLsRequest{
+		ResourceType:        1,
+		ResourcePatternType: 1,
+		Principal:           ptr("User:absent"),
+		Operation:           1,
+		PermissionType:      1,
+	})
+	m.send("delete", &kmsg.DeleteACLsRequest{
+		Filters: []aclFilter{anyACL(func(f *aclFilter) { f.Principal = ptr("User:absent") })},
+	}, 1, 2, 3)
 	m.send("describe", kmsg.NewPtrDescribeClientQuotasRequest())
 	m.send("alter", &kmsg.AlterClientQuotasRequest{ValidateOnly: true, Entries: []kmsg.AlterClientQuotasRequestEntry{{
 		Entity: []kmsg.AlterClientQuotasRequestEntryEntity{{Type: "user", Name: ptr("unused")}},
 		Ops:    []kmsg.AlterClientQuotasRequestEntryOp{{Key: "producer_byte_rate", Value: 1000}},
 	}}}, 0, 1)
-	m.send("describe", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "absent"}}})
-	m.send("delete", &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "absent", Mechanism: 1}}}, 0)
+	m.send("describe", &kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "absent"}},
+	})
+	m.send("delete", &kmsg.AlterUserSCRAMCredentialsRequest{
+		Deletions: []kmsg.AlterUserSCRAMCredentialsRequestDeletion{{Name: "absent", Mechanism: 1}},
+	}, 0)
 	m.send("token", kmsg.NewPtrDescribeDelegationTokenRequest())
 	m.send("token", &kmsg.CreateDelegationTokenRequest{MaxLifetimeMillis: -1}, 1, 2)
 	m.send("token", &kmsg.RenewDelegationTokenRequest{HMAC: []byte("x")}, 1, 2)

@@ -190,7 +190,8 @@ func (fl *flattener) addBatches(path, parent, name string, raw []byte) {
 			{"Base", b.FirstOffset}, {"Bytes", size}, {"Epoch", b.PartitionLeaderEpoch}, {"Magic", b.Magic},
 			{"CRC", map[bool]string{true: "good", false: "bad"}[sum == uint32(b.CRC)]}, {"Attributes", b.Attributes},
 			{"Last", b.LastOffsetDelta}, {"FirstTime", fl.formatNumber("FirstTime", b.FirstTimestamp)},
-			{"MaxTime", fl.formatNumber("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch}, {"Sequence", b.FirstSequence},
+			{"MaxTime", fl.formatNumber("MaxTime", b.MaxTimestamp)}, {"ProducerEpoch", b.ProducerEpoch},
+			{"Sequence", b.FirstSequence},
 			{"Count", b.NumRecords}, {"Payload", fmt.Sprintf("%08x", crc32.Checksum(b.Records, castagnoli))},
 			{"Holds", summarizeRecords(b)},
 		} {
@@ -216,7 +217,8 @@ func summarizeRecords(b kmsg.RecordBatch) string {
 		if err := rec.ReadFrom(plain[:width+int(n)]); err != nil {
 			return "not readable"
 		}
-		out = append(out, fmt.Sprintf("%d@%d:%s=%s", rec.OffsetDelta, rec.TimestampDelta64, rec.Key, abbreviate(rec.Value)))
+		out = append(out,
+			fmt.Sprintf("%d@%d:%s=%s", rec.OffsetDelta, rec.TimestampDelta64, rec.Key, abbreviate(rec.Value)))
 		plain = plain[width+int(n):]
 	}
 	return strings.Join(out, ",")

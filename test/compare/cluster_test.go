@@ -12,16 +12,25 @@ func scriptCluster(r *runner) {
 	scriptApiVersions(r)
 	r.recordEach("describe the cluster", func(v int16) kmsg.Request { return new(kmsg.DescribeClusterRequest) }, 0)
 	for _, endpoints := range []int8{0, 1, 2, 3} {
-		r.recordAll("describe the cluster, endpoints of type "+string('0'+rune(endpoints)), &kmsg.DescribeClusterRequest{EndpointType: endpoints}, 1, 2)
+		r.recordAll("describe the cluster, endpoints of type "+string('0'+rune(endpoints)),
+			&kmsg.DescribeClusterRequest{EndpointType: endpoints}, 1, 2)
 	}
-	r.recordAll("describe the cluster with operations", &kmsg.DescribeClusterRequest{IncludeClusterAuthorizedOperations: true, EndpointType: 1})
-	r.recordAll("describe the cluster with fenced brokers", &kmsg.DescribeClusterRequest{IncludeFencedBrokers: true, EndpointType: 1}, 2)
+	r.recordAll("describe the cluster with operations", &kmsg.DescribeClusterRequest{
+		IncludeClusterAuthorizedOperations: true,
+		EndpointType:                       1,
+	})
+	r.recordAll("describe the cluster with fenced brokers", &kmsg.DescribeClusterRequest{
+		IncludeFencedBrokers: true,
+		EndpointType:         1,
+	}, 2)
 	scriptUnsupportedVersions(r)
 	scriptQuorum(r)
 	scriptFeatures(r)
 	scriptAbsentResources(r)
 	for _, m := range []string{"PLAIN", "", "SCRAM-SHA-256"} {
-		r.recordEach("sasl handshake "+m+" on a listener without SASL", func(int16) kmsg.Request { return &kmsg.SASLHandshakeRequest{Mechanism: m} })
+		r.recordEach("sasl handshake "+m+" on a listener without SASL", func(int16) kmsg.Request {
+			return &kmsg.SASLHandshakeRequest{Mechanism: m}
+		})
 	}
 }
 
@@ -39,7 +48,8 @@ func scriptApiVersions(r *runner) {
 		}
 		r.addToTranscript("api versions with a future version", v, good, flatten(&r.placeholders, resp))
 	}
-	for _, names := range [][2]string{{"", "1"}, {"a", ""}, {"-a", "1"}, {"a-", "1"}, {"a", ".1"}, {"a", "1."}, {"a b", "1"}, {"a_b", "1"},
+	for _, names := range [][2]string{{"", "1"}, {"a", ""}, {"-a", "1"}, {"a-", "1"}, {"a", ".1"},
+		{"a", "1."}, {"a b", "1"}, {"a_b", "1"},
 		{"a..b", "1--2"}, {"ä", "1"}} {
 		req := &kmsg.ApiVersionsRequest{ClientSoftwareName: names[0], ClientSoftwareVersion: names[1], NodeID: -1}
 		r.recordAll("api versions for software "+names[0]+" version "+names[1], req, 3, 4, 5)
@@ -101,13 +111,23 @@ func scriptCoordinators(r *runner) {
 			if v < 1 && kind != 0 {
 				return &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}
 			}
-			return &kmsg.FindCoordinatorRequest{CoordinatorKey: "g", CoordinatorKeys: []string{"g", "h"}, CoordinatorType: kind}
+			return &kmsg.FindCoordinatorRequest{
+				CoordinatorKey:  "g",
+				CoordinatorKeys: []string{"g", "h"},
+				CoordinatorType: kind,
+			}
 		}, 1, 2, 3, 4, 5, 6)
 	}
 	r.recordAll("coordinator without a type", &kmsg.FindCoordinatorRequest{CoordinatorKey: "g"}, 0)
-	r.recordAll("coordinator of an empty group", &kmsg.FindCoordinatorRequest{CoordinatorKey: "", CoordinatorKeys: []string{""}})
+	r.recordAll("coordinator of an empty group", &kmsg.FindCoordinatorRequest{
+		CoordinatorKey:  "",
+		CoordinatorKeys: []string{""},
+	})
 	r.recordAll("coordinators of an empty key list", &kmsg.FindCoordinatorRequest{}, 4, 5, 6)
-	r.recordAll("coordinator of a bad share key", &kmsg.FindCoordinatorRequest{CoordinatorType: 2, CoordinatorKeys: []string{"a:b", "g:AAAAAAAAAAAAAAAAAAAAAA:0"}}, 6)
+	r.recordAll("coordinator of a bad share key", &kmsg.FindCoordinatorRequest{
+		CoordinatorType: 2,
+		CoordinatorKeys: []string{"a:b", "g:AAAAAAAAAAAAAAAAAAAAAA:0"},
+	}, 6)
 }
 
 func scriptQuorum(r *runner) {
@@ -116,7 +136,9 @@ func scriptQuorum(r *runner) {
 		for _, p := range partitions {
 			ps = append(ps, kmsg.DescribeQuorumRequestTopicPartition{Partition: p})
 		}
-		r.recordAll(step, &kmsg.DescribeQuorumRequest{Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: topic, Partitions: ps}}})
+		r.recordAll(step, &kmsg.DescribeQuorumRequest{
+			Topics: []kmsg.DescribeQuorumRequestTopic{{Topic: topic, Partitions: ps}},
+		})
 	}
 	describe("describe the quorum", "__cluster_metadata", 0)
 	describe("describe another partition of the quorum", "__cluster_metadata", 1)
@@ -133,7 +155,12 @@ func scriptFeatures(r *runner) {
 		}, vs...)
 	}
 	feature := func(name string, level int16, kind int8) kmsg.UpdateFeaturesRequestFeatureUpdate {
-		return kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: name, MaxVersionLevel: level, UpgradeType: kind, AllowDowngrade: kind > 1}
+		return kmsg.UpdateFeaturesRequestFeatureUpdate{
+			Feature:         name,
+			MaxVersionLevel: level,
+			UpgradeType:     kind,
+			AllowDowngrade:  kind > 1,
+		}
 	}
 	later := []int16{1, 2}
 	update("update an unknown feature", later, feature("no.such.feature", 1, 1))
@@ -146,10 +173,12 @@ func scriptFeatures(r *runner) {
 	update("update with type 0", later, feature("metadata.version", 25, 0))
 	update("remove metadata.version", nil, feature("metadata.version", 0, 2))
 	update("update one feature twice", nil, feature("metadata.version", 25, 1), feature("metadata.version", 26, 1))
-	update("update an unknown feature and a known feature", later, feature("no.such.feature", 1, 1), feature("share.version", 1, 1))
+	update("update an unknown feature and a known feature", later, feature("no.such.feature", 1, 1),
+		feature("share.version", 1, 1))
 	for level := range int16(4) {
 		for kind := range int8(3) {
-			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later, feature("transaction.version", level, kind+1))
+			update(fmt.Sprintf("set transaction.version to %d with type %d", level, kind+1), later,
+				feature("transaction.version", level, kind+1))
 		}
 	}
 	update("update an empty name", nil, feature("", 1, 1))
@@ -160,19 +189,43 @@ func scriptFeatures(r *runner) {
 // scriptAbsentResources describes ACLs, tokens, credentials, quotas and reassignments. Neither
 // broker has any, and both must report that in the same way.
 func scriptAbsentResources(r *runner) {
-	r.recordAll("acls without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
-	r.recordAll("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{ResourceType: 2, ResourceName: ptr("a"), ResourcePatternType: 3, Operation: 1, PermissionType: 1})
+	r.recordAll("acls without an authorizer", &kmsg.DescribeACLsRequest{
+		ResourceType:        1,
+		ResourcePatternType: 1,
+		Operation:           1,
+		PermissionType:      1,
+	})
+	r.recordAll("acls of a topic without an authorizer", &kmsg.DescribeACLsRequest{
+		ResourceType:        2,
+		ResourceName:        ptr("a"),
+		ResourcePatternType: 3,
+		Operation:           1,
+		PermissionType:      1,
+	})
 	r.recordAll("acls of unknown types", &kmsg.DescribeACLsRequest{})
 	r.recordAll("delegation tokens of all owners", &kmsg.DescribeDelegationTokenRequest{})
-	r.recordAll("delegation tokens of one owner", &kmsg.DescribeDelegationTokenRequest{Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}}})
+	r.recordAll("delegation tokens of one owner", &kmsg.DescribeDelegationTokenRequest{
+		Owners: []kmsg.DescribeDelegationTokenRequestOwner{{PrincipalType: "User", PrincipalName: "a"}},
+	})
 	r.recordAll("scram users, all", &kmsg.DescribeUserSCRAMCredentialsRequest{})
-	r.recordAll("scram users, none", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{}})
-	r.recordAll("scram users, absent", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}}})
-	r.recordAll("scram users, duplicate user", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}}})
-	r.recordAll("scram users, without a name", &kmsg.DescribeUserSCRAMCredentialsRequest{Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: ""}}})
+	r.recordAll("scram users, none", &kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{},
+	})
+	r.recordAll("scram users, absent", &kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}},
+	})
+	r.recordAll("scram users, duplicate user", &kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: "a"}, {Name: "b"}, {Name: "a"}},
+	})
+	r.recordAll("scram users, without a name", &kmsg.DescribeUserSCRAMCredentialsRequest{
+		Users: []kmsg.DescribeUserSCRAMCredentialsRequestUser{{Name: ""}},
+	})
 	scriptQuotas(r)
 	r.recordAll("reassignments, all", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000})
-	r.recordAll("reassignments, none", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{}})
+	r.recordAll("reassignments, none", &kmsg.ListPartitionReassignmentsRequest{
+		TimeoutMillis: 1000,
+		Topics:        []kmsg.ListPartitionReassignmentsRequestTopic{},
+	})
 	r.recordAll("reassignments of topics", &kmsg.ListPartitionReassignmentsRequest{
 		TimeoutMillis: 1000,
 		Topics: []kmsg.ListPartitionReassignmentsRequestTopic{
@@ -189,7 +242,10 @@ func scriptQuotas(r *runner) {
 		{"quotas, all", nil},
 		{"quotas of a user", []part{{EntityType: "user", Match: ptr("a")}}},
 		{"quotas of the default user", []part{{EntityType: "user", MatchType: 1}}},
-		{"quotas of any user and client", []part{{EntityType: "user", MatchType: 2}, {EntityType: "client-id", MatchType: 2}}},
+		{"quotas of any user and client", []part{
+			{EntityType: "user", MatchType: 2},
+			{EntityType: "client-id", MatchType: 2},
+		}},
 		{"quotas of an ip", []part{{EntityType: "ip", Match: ptr("127.0.0.1")}}},
 		{"quotas of an ip and a user", []part{{EntityType: "ip", MatchType: 2}, {EntityType: "user", MatchType: 2}}},
 		{"quotas of an unknown type", []part{{EntityType: "star", MatchType: 2}}},

@@ -41,11 +41,16 @@ type setup struct {
 var setups = []setup{
 	{"kafka", []string{"group.initial.rebalance.delay.ms=0"}, scripts},
 	{"kafka-restrictive", restrictiveConfigs, []script{{"restrictive", scriptRestrictive}}},
-	{"kafka-consumers", []string{"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0"}, []script{{"consumers", scriptConsumerGroups}}},
+	{"kafka-consumers", []string{
+		"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0",
+	}, []script{{"consumers", scriptConsumerGroups}}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},
-	{"kafka-authorization", authorizationConfigs(), []script{{"acls", scriptACLs}, {"authorization", scriptAuthorization}}},
+	{"kafka-authorization", authorizationConfigs(), []script{
+		{"acls", scriptACLs},
+		{"authorization", scriptAuthorization},
+	}},
 }
 
 var scripts = []script{
@@ -204,14 +209,16 @@ func findDeviations(t *testing.T, kafka, moldau transcript) []deviation {
 		byID[k] = a
 	}
 	if len(kafka) != len(moldau) {
-		t.Errorf("the golden file has %d responses and the scripts produced %d: run with -record", len(kafka), len(moldau))
+		t.Errorf("the golden file has %d responses and the scripts produced %d: run with -record",
+			len(kafka), len(moldau))
 	}
 	var out []deviation
 	indexOf := map[string]int{}
 	for _, want := range kafka {
 		got, ok := byID[id{want.key, want.step, want.version}]
 		if !ok {
-			t.Errorf("%s %s v%d is in the golden file but was not sent: run with -record", kmsg.NameForKey(want.key), want.step, want.version)
+			t.Errorf("%s %s v%d is in the golden file but was not sent: run with -record",
+				kmsg.NameForKey(want.key), want.step, want.version)
 			continue
 		}
 		for _, d := range diffResponses(want, got) {
@@ -263,7 +270,8 @@ func diffResponses(kafka, moldau response) []deviation {
 	for _, f := range moldau.fields {
 		if missing := missingStruct(f.parent, kafkaStructs); missing != "" {
 			add(missing, "nothing", formatStruct(moldau.fields, missing))
-		} else if _, ok := kafkaValues[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" { // Moldau may add an error message
+		} else if _, ok := kafkaValues[f.path()]; !ok && f.name != "-" && f.name != "ErrorMessage" {
+			// Moldau may add an error message
 			add(f.path(), unset, f.value)
 		}
 	}
@@ -328,7 +336,8 @@ func TestGoldenFilesRoundTrip(t *testing.T) {
 			for at < min(len(again), len(text)) && again[at] == text[at] {
 				at++
 			}
-			t.Errorf("%s changes in a decode/encode round trip, starting at byte %d: %.80q", s.goldenPath(), at, again[at:])
+			t.Errorf("%s changes in a decode/encode round trip, starting at byte %d: %.80q",
+				s.goldenPath(), at, again[at:])
 		}
 	}
 }

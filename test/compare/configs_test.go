@@ -27,15 +27,26 @@ func scriptDescribeConfigs(r *runner) {
 		metrics = kmsg.ConfigResourceTypeClientMetrics
 		groups  = kmsg.ConfigResourceTypeGroupConfig
 	)
-	r.recordAll("a topic without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(topics, "conf")}})
+	r.recordAll("a topic without synonyms", &kmsg.DescribeConfigsRequest{
+		Resources: []resource{newResource(topics, "conf")},
+	})
 	describe("a topic", newResource(topics, "conf"))
-	r.recordAll("a broker", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(brokers, "1")}, IncludeSynonyms: true, IncludeDocumentation: true}, 4)
-	r.recordAll("a broker without synonyms", &kmsg.DescribeConfigsRequest{Resources: []resource{newResource(brokers, "1", "log.dirs", "num.partitions", "log.retention.hours")}})
+	r.recordAll("a broker", &kmsg.DescribeConfigsRequest{
+		Resources:            []resource{newResource(brokers, "1")},
+		IncludeSynonyms:      true,
+		IncludeDocumentation: true,
+	}, 4)
+	r.recordAll("a broker without synonyms", &kmsg.DescribeConfigsRequest{
+		Resources: []resource{newResource(brokers, "1", "log.dirs", "num.partitions", "log.retention.hours")},
+	})
 	describe("the cluster-wide broker defaults", newResource(brokers, ""))
 	describe("a group", newResource(groups, "g"))
 	describe("client metrics", newResource(metrics, "m"))
-	describe("some keys", newResource(topics, "conf", "retention.ms", "segment.ms", "no.such.key"), newResource(brokers, "1", "log.retention.ms", "log.retention.hours", "no.such.key", "log.cleaner.threads"))
-	r.recordAll("no keys", &kmsg.DescribeConfigsRequest{Resources: []resource{{ResourceType: topics, ResourceName: "conf", ConfigNames: []string{}}}}, 4)
+	describe("some keys", newResource(topics, "conf", "retention.ms", "segment.ms", "no.such.key"),
+		newResource(brokers, "1", "log.retention.ms", "log.retention.hours", "no.such.key", "log.cleaner.threads"))
+	r.recordAll("no keys", &kmsg.DescribeConfigsRequest{
+		Resources: []resource{{ResourceType: topics, ResourceName: "conf", ConfigNames: []string{}}},
+	}, 4)
 	describe("one key twice", newResource(topics, "conf", "retention.ms", "retention.ms"))
 	describe("an absent topic", newResource(topics, "absent"))
 	describe("a topic with an invalid name", newResource(topics, "a/b"))
@@ -52,7 +63,8 @@ func scriptDescribeConfigs(r *runner) {
 	describe("nothing")
 	r.recordAll("list resources of null types", &kmsg.ListConfigResourcesRequest{}, 1)
 	for _, types := range [][]int8{{}, {2}, {4}, {8}, {16}, {32}, {2, 4, 16}, {0}, {77}, {2, 2}} {
-		r.recordAll(fmt.Sprintf("list resources of types %v", types), &kmsg.ListConfigResourcesRequest{ResourceTypes: types}, 1)
+		r.recordAll(fmt.Sprintf("list resources of types %v", types),
+			&kmsg.ListConfigResourcesRequest{ResourceTypes: types}, 1)
 	}
 	r.recordAll("list resources", &kmsg.ListConfigResourcesRequest{}, 0)
 }
@@ -149,7 +161,8 @@ func scriptAlterConfigs(r *runner) {
 				changed = append(changed, f)
 			}
 		}
-		r.addToTranscript(step+", resulting configs", 4, new(kmsg.DescribeConfigsRequest), onlyDynamicConfigs(resp, changed))
+		r.addToTranscript(step+", resulting configs", 4, new(kmsg.DescribeConfigsRequest),
+			onlyDynamicConfigs(resp, changed))
 	}
 	scriptIncrementalAlterConfigs(r, recordConfigs)
 	scriptLegacyAlterConfigs(r, recordConfigs)
@@ -160,7 +173,8 @@ func scriptAlterConfigs(r *runner) {
 func onlyDynamicConfigs(resp *kmsg.DescribeConfigsResponse, fs []field) []field {
 	var out []field
 	for _, res := range resp.Resources {
-		out = append(out, field{fmt.Sprintf("Resources[%v %s]", res.ResourceType, res.ResourceName), "ResourceType", res.ResourceType.String()})
+		out = append(out, field{fmt.Sprintf("Resources[%v %s]", res.ResourceType, res.ResourceName),
+			"ResourceType", res.ResourceType.String()})
 		for _, c := range res.Configs {
 			if c.Source == kmsg.ConfigSourceDefaultConfig || c.Source == kmsg.ConfigSourceStaticBrokerConfig {
 				continue
@@ -180,7 +194,13 @@ func scriptIncrementalAlterConfigs(r *runner, recordConfigs func(string)) {
 	type item = kmsg.IncrementalAlterConfigsRequestResource
 	type change = kmsg.IncrementalAlterConfigsRequestResourceConfig
 	for _, a := range alterations {
-		rs := []item{{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Op: a.op, Value: a.value}}}}
+		rs := []item{
+			{
+				ResourceType: a.resourceType,
+				ResourceName: a.name,
+				Configs:      []change{{Name: a.key, Op: a.op, Value: a.value}},
+			},
+		}
 		r.recordAll(a.step+", validate only", &kmsg.IncrementalAlterConfigsRequest{Resources: rs, ValidateOnly: true})
 		r.recordAll(a.step, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
 		if a.resourceType != 8 {
@@ -191,14 +211,30 @@ func scriptIncrementalAlterConfigs(r *runner, recordConfigs func(string)) {
 		r.recordAll(step, &kmsg.IncrementalAlterConfigsRequest{Resources: rs})
 		recordConfigs(step)
 	}
-	alter("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
-	alter("one resource twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}}},
+	alter("one key twice", item{
+		ResourceType: 2,
+		ResourceName: "alt",
+		Configs:      []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}},
+	})
+	alter("one resource twice", item{
+		ResourceType: 2,
+		ResourceName: "alt",
+		Configs:      []change{{Name: "retention.ms", Value: ptr("1")}},
+	},
 		item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "segment.ms", Value: ptr("2")}}})
 	alter("a resource without changes", item{ResourceType: 2, ResourceName: "alt"})
 	alter("an absent resource without changes", item{ResourceType: 2, ResourceName: "absent"})
 	alter("nothing")
-	alter("a valid and an invalid key", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("99")}, {Name: "no.such.key", Value: ptr("2")}}})
-	alter("a valid and an invalid resource", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "flush.ms", Value: ptr("98")}}},
+	alter("a valid and an invalid key", item{
+		ResourceType: 2,
+		ResourceName: "alt",
+		Configs:      []change{{Name: "flush.ms", Value: ptr("99")}, {Name: "no.such.key", Value: ptr("2")}},
+	})
+	alter("a valid and an invalid resource", item{
+		ResourceType: 2,
+		ResourceName: "alt",
+		Configs:      []change{{Name: "flush.ms", Value: ptr("98")}},
+	},
 		item{ResourceType: 2, ResourceName: "absent", Configs: []change{{Name: "flush.ms", Value: ptr("2")}}})
 }
 
@@ -209,8 +245,11 @@ func scriptLegacyAlterConfigs(r *runner, recordConfigs func(string)) {
 		if a.op != 0 {
 			continue
 		}
-		rs := []item{{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Value: a.value}}}}
-		if a.resourceType == kmsg.ConfigResourceTypeBroker && a.name == "" { // Apache Kafka does not allow removing this config
+		rs := []item{
+			{ResourceType: a.resourceType, ResourceName: a.name, Configs: []change{{Name: a.key, Value: a.value}}},
+		}
+		// Apache Kafka does not allow removing this config
+		if a.resourceType == kmsg.ConfigResourceTypeBroker && a.name == "" {
 			rs[0].Configs = append(rs[0].Configs, change{Name: "min.insync.replicas", Value: ptr("1")})
 		}
 		r.recordAll("replace: "+a.step+", validate only", &kmsg.AlterConfigsRequest{Resources: rs, ValidateOnly: true})
@@ -221,10 +260,22 @@ func scriptLegacyAlterConfigs(r *runner, recordConfigs func(string)) {
 		r.recordAll("replace: "+step, &kmsg.AlterConfigsRequest{Resources: rs})
 		recordConfigs("replace: " + step)
 	}
-	alter("one key twice", item{ResourceType: 2, ResourceName: "alt", Configs: []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}}})
+	alter("one key twice", item{
+		ResourceType: 2,
+		ResourceName: "alt",
+		Configs:      []change{{Name: "retention.ms", Value: ptr("1")}, {Name: "retention.ms", Value: ptr("2")}},
+	})
 	alter("one resource twice", item{ResourceType: 2, ResourceName: "alt"}, item{ResourceType: 2, ResourceName: "alt"})
-	alter("for all brokers with only the required config", item{ResourceType: 4, Configs: []change{{Name: "min.insync.replicas", Value: ptr("1")}}})
-	for _, target := range []item{{ResourceType: 2, ResourceName: "alt"}, {ResourceType: 4, ResourceName: "1"}, {ResourceType: 16, ResourceName: "m"}, {ResourceType: 32, ResourceName: "g"}} {
+	alter("for all brokers with only the required config", item{
+		ResourceType: 4,
+		Configs:      []change{{Name: "min.insync.replicas", Value: ptr("1")}},
+	})
+	for _, target := range []item{
+		{ResourceType: 2, ResourceName: "alt"},
+		{ResourceType: 4, ResourceName: "1"},
+		{ResourceType: 16, ResourceName: "m"},
+		{ResourceType: 32, ResourceName: "g"},
+	} {
 		alter(fmt.Sprintf("%v %q with no configs", target.ResourceType, target.ResourceName), target)
 	}
 }

@@ -76,14 +76,20 @@ func (c consumerScript) invalidHeartbeats() {
 		change heartbeatOption
 	}{
 		{"without a member id", "", 1, nil},
-		{"joins without a rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }},
+		{"joins without a rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+			r.RebalanceTimeoutMillis = -1
+		}},
 		{"joins with null owned partitions", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Topics = nil }},
 		{"joins with owned partitions", "m", 0, c.withOwned(1)},
-		{"joins without a subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil }},
+		{"joins without a subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+			r.SubscribedTopicNames = nil
+		}},
 		{"without a group", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }},
 		{"with an empty instance id", "m", 0, withInstanceID("")},
 		{"with an empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = &empty }},
-		{"with an unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.ServerAssignor = ptr("clever") }},
+		{"with an unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+			r.ServerAssignor = ptr("clever")
+		}},
 		{"leaves temporarily without an instance id", "m", -2, nil},
 		{"with epoch -3", "m", -3, nil},
 		{"in a group that does not exist", "m", 1, nil},
@@ -105,7 +111,8 @@ func (c consumerScript) singleMember() {
 		send := func(step string, req kmsg.Request) { c.recordOne("one member: "+step, v, req) }
 		send("joins", newHeartbeat(id, "m", 0))
 		send("heartbeats", newHeartbeat(id, "m", 2))
-		send("resends all fields", newHeartbeat(id, "m", 2, withSubscription("grouped"), c.withOwned(0, 1, 2, 3), func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = 300_000 }))
+		send("resends all fields", newHeartbeat(id, "m", 2, withSubscription("grouped"), c.withOwned(0, 1, 2, 3),
+			func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = 300_000 }))
 		send("sends a future epoch", newHeartbeat(id, "m", 3))
 		send("sends an unknown member id", newHeartbeat(id, "stranger", 2))
 		send("joins again", newHeartbeat(id, "m", 0))
@@ -180,10 +187,17 @@ func (c consumerScript) offsetCommits() {
 		}, 9, 10)
 	}
 	type p = kmsg.OffsetDeleteRequestTopicPartition
-	deleteOffsets := &kmsg.OffsetDeleteRequest{Group: "commits", Topics: []kmsg.OffsetDeleteRequestTopic{{Topic: "grouped", Partitions: []p{{Partition: 0}}}, {Topic: "few", Partitions: []p{{Partition: 0}}}}}
+	deleteOffsets := &kmsg.OffsetDeleteRequest{
+		Group: "commits",
+		Topics: []kmsg.OffsetDeleteRequestTopic{
+			{Topic: "grouped", Partitions: []p{{Partition: 0}}},
+			{Topic: "few", Partitions: []p{{Partition: 0}}},
+		},
+	}
 	c.recordAll("commits: offsets deleted while in use", deleteOffsets)
 	c.recordOne("commits: the member leaves", 1, newHeartbeat("commits", "m", -1))
-	c.recordAll("commits: without a member id for an empty group", c.newOffsetCommit("commits", "", -1, 1, 5), 2, 8, 9, 10)
+	c.recordAll("commits: without a member id for an empty group",
+		c.newOffsetCommit("commits", "", -1, 1, 5), 2, 8, 9, 10)
 	c.recordAll("commits: offsets deleted", deleteOffsets)
 	c.recordAll("commits: remaining offsets", c.newOffsetFetch("commits"), 9)
 }
@@ -195,7 +209,8 @@ func (c consumerScript) staleEpochCommits() {
 	c.sendUnrecorded(1, newHeartbeat(id, "a", 0))
 	c.sendUnrecorded(1, newHeartbeat(id, "b", 0))
 	c.sendUnrecorded(1, newHeartbeat(id, "a", 2))
-	c.recordOne("stale-epoch commits: the first revokes half of its partitions", 1, newHeartbeat(id, "a", 2, c.withOwned(0, 1)))
+	c.recordOne("stale-epoch commits: the first revokes half of its partitions", 1,
+		newHeartbeat(id, "a", 2, c.withOwned(0, 1)))
 	x := txnScript{c.runner, writer{c.runner, map[string][16]byte{"grouped": c.topic}}}
 	x.awaitCoordinator()
 	p := x.initProducer(id)
@@ -242,17 +257,35 @@ func (c consumerScript) protocolMigration() {
 	}
 	c.recordOne("migration: a consumer-protocol member joins", 1, newHeartbeat("migrates", "new", 0))
 	c.join("migration: a classic member receives its member id", "the classic one", 9, classic("migrates", ""))
-	c.join("migration: a classic member of another protocol", "nobody", 9, newJoin("migrates", "x", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
+	c.join("migration: a classic member of another protocol", "nobody", 9,
+		newJoin("migrates", "x", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
 	r := c.join("migration: a classic member joins", "", 9, classic("migrates", "old"))
 	c.recordAll("migration: the classic member syncs", newSync("migrates", "old", r.Generation, nil), 5)
-	c.recordAll("migration: the classic member heartbeats", &kmsg.HeartbeatRequest{Group: "migrates", MemberID: "old", Generation: r.Generation})
-	c.recordAll("migration: a heartbeat of another generation", &kmsg.HeartbeatRequest{Group: "migrates", MemberID: "old", Generation: 77})
-	c.recordAll("migration: a classic heartbeat from the consumer-protocol member", &kmsg.HeartbeatRequest{Group: "migrates", MemberID: "new", Generation: 2})
+	c.recordAll("migration: the classic member heartbeats", &kmsg.HeartbeatRequest{
+		Group:      "migrates",
+		MemberID:   "old",
+		Generation: r.Generation,
+	})
+	c.recordAll("migration: a heartbeat of another generation", &kmsg.HeartbeatRequest{
+		Group:      "migrates",
+		MemberID:   "old",
+		Generation: 77,
+	})
+	c.recordAll("migration: a classic heartbeat from the consumer-protocol member", &kmsg.HeartbeatRequest{
+		Group:      "migrates",
+		MemberID:   "new",
+		Generation: 2,
+	})
 	c.describe("migration: described", "migrates")
 	c.recordOne("migration: the consumer-protocol member leaves", 1, newHeartbeat("migrates", "new", -1))
 	c.describe("migration: a classic group, described as a consumer group", "migrates")
 	c.recordAll("migration: a classic group", &kmsg.DescribeGroupsRequest{Groups: []string{"migrates"}}, 6)
-	c.recordAll("migration: heartbeat in the classic group", &kmsg.HeartbeatRequest{Group: "migrates", MemberID: "old", Generation: r.Generation})
-	c.join("migration: a group of another type", "the connector", 3, newJoin("connectors", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
+	c.recordAll("migration: heartbeat in the classic group", &kmsg.HeartbeatRequest{
+		Group:      "migrates",
+		MemberID:   "old",
+		Generation: r.Generation,
+	})
+	c.join("migration: a group of another type", "the connector", 3,
+		newJoin("connectors", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
 	c.recordOne("migration: joins the group of another type", 1, newHeartbeat("connectors", "m", 0))
 }

@@ -19,7 +19,8 @@ type difference struct {
 }
 
 func (diff difference) covers(d deviation) bool {
-	return int16(diff.key) == d.key && matches(diff.step, d.step) && matches(diff.field, d.path) && matches(diff.kafka, d.kafka) && matches(diff.moldau, d.moldau)
+	return int16(diff.key) == d.key && matches(diff.step, d.step) && matches(diff.field, d.path) &&
+		matches(diff.kafka, d.kafka) && matches(diff.moldau, d.moldau)
 }
 
 func matches(expression, s string) bool {
@@ -47,25 +48,33 @@ var intended = []difference{
 			"not implemented yet, so their APIs are not advertised"},
 	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
-	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "", "Moldau's own feature level"},
+	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "",
+		"Moldau's own feature level"},
 	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
-		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "", "Kafka returns a retriable error while it creates the internal topic; Moldau responds once the topic exists"},
-	{kmsg.DescribeTransactions, "transactions: describe in the transaction", `.*\.Partitions`, `\[2,0\]`, `\[0,2\]`, "Moldau sorts by partition number; Kafka uses hash order"},
-	{kmsg.TxnOffsetCommit, "transactions: offsets (for an unknown id|as another producer)", `.*\.ErrorCode`, "49", "22|120",
+		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "",
+		"Kafka returns a retriable error while it creates the internal topic; Moldau responds once the topic exists"},
+	{kmsg.DescribeTransactions, "transactions: describe in the transaction", `.*\.Partitions`, `\[2,0\]`,
+		`\[0,2\]`, "Moldau sorts by partition number; Kafka uses hash order"},
+	{kmsg.TxnOffsetCommit, "transactions: offsets (for an unknown id|as another producer)",
+		`.*\.ErrorCode`, "49", "22|120",
 		"Kafka's code is fatal to clients of these versions, but after a power loss they must be " +
 			"able to abort and continue"},
 	{kmsg.ListGroups, "groups: list.*", `Groups\[refused\]`, "", "nothing", "a rejected join does not create a group"},
-	{kmsg.ConsumerGroupHeartbeat, "consumers: .*", "HeartbeatIntervalMillis", "5000", "100", "a member that is waiting for partitions or must revoke some gets a shorter heartbeat interval"},
-	{kmsg.ConsumerGroupHeartbeat, "consumers: regex: matches no topic", "MemberEpoch", "1", "2", "Moldau persists an epoch for every group that exists"},
-	{kmsg.ConsumerGroupDescribe, "consumers: regex: described", ".*Epoch", "1", "2", "Moldau persists an epoch for every group that exists"},
+	{kmsg.ConsumerGroupHeartbeat, "consumers: .*", "HeartbeatIntervalMillis", "5000", "100",
+		"a member that is waiting for partitions or must revoke some gets a shorter heartbeat interval"},
+	{kmsg.ConsumerGroupHeartbeat, "consumers: regex: matches no topic", "MemberEpoch", "1", "2",
+		"Moldau persists an epoch for every group that exists"},
+	{kmsg.ConsumerGroupDescribe, "consumers: regex: described", ".*Epoch", "1", "2",
+		"Moldau persists an epoch for every group that exists"},
 	{kmsg.DescribeGroups, "consumers: migration: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
 		"after a downgrade to the classic protocol, Moldau reports each member's current " +
 			"assignment; Kafka reports the target assignment, which other members may still be consuming"},
 
 	// Old request versions.
-	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`, "1|2", unset, reasonOldVersions},
+	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`,
+		"1|2", unset, reasonOldVersions},
 	{kmsg.ListOffsets, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.CreateTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
 	{kmsg.DeleteTopics, "cluster: an unsupported version", "Connection", "closed", unset, reasonOldVersions},
@@ -78,17 +87,22 @@ var intended = []difference{
 	{kmsg.Produce, "produce: null records", "", "", "", reasonNoResponse},
 	{kmsg.Metadata, "metadata: by a null name without id", "", "", "", reasonServerError},
 	{kmsg.DescribeTopicPartitions, "metadata: pages, an empty name", "", "", "", reasonServerError},
-	{kmsg.IncrementalAlterConfigs, "alter configs: (an unknown|a negative) operation.*", `.*\.ErrorCode`, "-1", "42", reasonServerError},
+	{kmsg.IncrementalAlterConfigs, "alter configs: (an unknown|a negative) operation.*", `.*\.ErrorCode`,
+		"-1", "42", reasonServerError},
 	{kmsg.ListOffsets, "offsets: with an unknown isolation level", "", "", "", reasonIsolation},
 	{kmsg.Fetch, "fetch: with an unknown isolation level", "", "", "", reasonIsolation},
-	{kmsg.Fetch, "fetch: (several partitions with )?a negative limit", "", "", "", "Kafka fails on a negative limit; Moldau treats it as 0"},
-	{kmsg.Produce, "produce: (an unknown codec|all codec bits|malformed records)", `.*\.ErrorCode`, "-1", "87", reasonServerError},
-	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*", `.*\.ErrorCode`, "-1", "87", reasonServerError},
+	{kmsg.Fetch, "fetch: (several partitions with )?a negative limit", "", "", "",
+		"Kafka fails on a negative limit; Moldau treats it as 0"},
+	{kmsg.Produce, "produce: (an unknown codec|all codec bits|malformed records)", `.*\.ErrorCode`, "-1",
+		"87", reasonServerError},
+	{kmsg.Produce, "produce: .* with (garbage|no bytes|half of its bytes|gaps in its offsets) to .*",
+		`.*\.ErrorCode`, "-1", "87", reasonServerError},
 
 	// Topics.
 	{kmsg.CreateTopics, "create topics: timeout of 0", `.*\.ErrorCode`, "7", "36",
 		"a timeout of 0 expires before Kafka processes the request; Moldau knows the result immediately"},
-	{kmsg.DeleteTopics, "delete topics: one (topic|id) twice|restrictive: deletion disabled", `Topics\[(one-2|kept|gone-id|id\(gone-id\))\](\.TopicID)?`, "", "",
+	{kmsg.DeleteTopics, "delete topics: one (topic|id) twice|restrictive: deletion disabled",
+		`Topics\[(one-2|kept|gone-id|id\(gone-id\))\](\.TopicID)?`, "", "",
 		"Moldau returns both the name and the ID of a topic that exists"},
 	{kmsg.Metadata, "metadata: auto-creation", `Topics\[auto-.*\]\.(ErrorCode|TopicID|Partitions.*)`, "", "",
 		"Moldau waits for the creation and returns the topic, so that clients need not retry"},
@@ -96,10 +110,13 @@ var intended = []difference{
 		"Moldau waits for the creation and returns the topic, so that clients need not retry"},
 	{kmsg.Metadata, "metadata: auto-creation with a colliding name", `.*\.ErrorCode`, "3", "17",
 		"with UNKNOWN_TOPIC_OR_PARTITION, a client would retry forever for a topic that cannot be created"},
-	{kmsg.Metadata, "metadata: an internal topic", `Topics\[__cluster_metadata\]\.IsInternal`, "", "", "Moldau marks the metadata log as internal even though it is not a regular topic"},
-	{kmsg.DescribeTopicPartitions, "metadata: pages, internal topics", `Topics\[0:__cluster_metadata\]\.IsInternal`, "", "",
+	{kmsg.Metadata, "metadata: an internal topic", `Topics\[__cluster_metadata\]\.IsInternal`, "", "",
 		"Moldau marks the metadata log as internal even though it is not a regular topic"},
-	{kmsg.Metadata, "metadata: by id and by name", `Topics\[meta-b\].*`, "nothing", "", "Kafka ignores the topic names in a request that also has a topic ID"},
+	{kmsg.DescribeTopicPartitions, "metadata: pages, internal topics",
+		`Topics\[0:__cluster_metadata\]\.IsInternal`, "", "",
+		"Moldau marks the metadata log as internal even though it is not a regular topic"},
+	{kmsg.Metadata, "metadata: by id and by name", `Topics\[meta-b\].*`, "nothing", "",
+		"Kafka ignores the topic names in a request that also has a topic ID"},
 
 	{kmsg.AlterReplicaLogDirs, "moves: of no partition", `Topics\[m\]`, "nothing", "", reasonDeduplication},
 
@@ -112,9 +129,11 @@ var intended = []difference{
 		"Kafka only recognizes a retry of the last five batches (KAFKA-9199); Moldau finds the original in the log"},
 
 	// Sequences in transactions (L-23).
-	{kmsg.Produce, "transactions: (late-duplicate|wrong-epoch): next batch in order", `.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|[12]",
+	{kmsg.Produce, "transactions: (late-duplicate|wrong-epoch): next batch in order",
+		`.*\.(ErrorCode|BaseOffset)`, "45|-1", "-|[12]",
 		"Kafka still waits for the sequence of an unrelated batch that it rejected; this batch leaves no gap, so Moldau accepts it"},
-	{kmsg.Produce, "transactions: late-duplicate: duplicate after the commit", `.*\.(ErrorCode|BaseOffset|LogStartOffset)`, "120|-1|-", "-|0",
+	{kmsg.Produce, "transactions: late-duplicate: duplicate after the commit",
+		`.*\.(ErrorCode|BaseOffset|LogStartOffset)`, "120|-1|-", "-|0",
 		"Moldau recognizes a duplicate before it verifies the transaction, and returns the offset of the original"},
 
 	// The quorum.
@@ -126,27 +145,36 @@ var intended = []difference{
 		"a single node needs no controller listener, so Moldau reports its only listener"},
 
 	// Configs that have different values on the two brokers or exist on only one.
-	{kmsg.DescribeConfigs, "configs: a broker", `.*\[(listeners|advertised\.listeners|controller\.listener\.names|controller\.quorum\.voters|listener\.security\.protocol\.map|process\.roles)\].*`,
+	{kmsg.DescribeConfigs, "configs: a broker",
+		`.*\[(listeners|advertised\.listeners|controller\.listener\.names|controller\.quorum\.voters|listener\.security\.protocol\.map|process\.roles)\].*`,
 		"", "", "Kafka requires these configs; Moldau does not, and listens only on localhost by default"},
-	{kmsg.DescribeConfigs, "configs: a broker( without synonyms)?", `.*\[(node\.id|log\.dirs?)\].*`, "", "", "Moldau defaults to node ID 1 and ./moldau-data, so that it needs no configuration and keeps no data in /tmp"},
+	{kmsg.DescribeConfigs, "configs: a broker( without synonyms)?", `.*\[(node\.id|log\.dirs?)\].*`, "", "",
+		"Moldau defaults to node ID 1 and ./moldau-data, so that it needs no configuration and keeps no data in /tmp"},
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[socket\.receive\.buffer\.bytes\].*`, "102400", "-1",
 		"the kernel's buffer auto-tuning reduced the CPU time per GB produced by an eighth"},
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
-	{kmsg.DescribeConfigs, "configs: a broker", `.*\[(super\.users|allow\.everyone\.if\.no\.acl\.found)\]`, "nothing", "",
+	{kmsg.DescribeConfigs, "configs: a broker",
+		`.*\[(super\.users|allow\.everyone\.if\.no\.acl\.found)\]`, "nothing", "",
 		"Kafka treats the authorizer's keys as unknown; Moldau describes them, so that tools can explain decisions"},
 
 	// Offsets.
 	{kmsg.ListOffsets, "offsets: (one partition twice|of no partition)", "", "nothing", "", reasonDeduplication},
-	{kmsg.DeleteRecords, "offsets: delete records (without partitions|one partition twice)", "", "", "", reasonDeduplication},
-	{kmsg.ListOffsets, "offsets: after deletions at -3", "", "", "", "Moldau considers only records at or above the log start offset for the highest timestamp"},
-	{kmsg.OffsetForLeaderEpoch, "offsets: epochs, requested epoch -2", "", "", "", "-2 is not a valid epoch, so Moldau treats it as unknown"},
+	{kmsg.DeleteRecords, "offsets: delete records (without partitions|one partition twice)", "", "", "",
+		reasonDeduplication},
+	{kmsg.ListOffsets, "offsets: after deletions at -3", "", "", "",
+		"Moldau considers only records at or above the log start offset for the highest timestamp"},
+	{kmsg.OffsetForLeaderEpoch, "offsets: epochs, requested epoch -2", "", "", "",
+		"-2 is not a valid epoch, so Moldau treats it as unknown"},
 
 	// Produce.
-	{kmsg.Produce, "", `.*\.LogStartOffset`, "0", unset, "Moldau returns no offsets if nothing was appended; Kafka returns the log start offset with some errors"},
-	{kmsg.Produce, "produce: internal topic", `.*\.ErrorCode`, "3", "17", "clients may never write to internal topics, even to those that do not exist yet (L-11)"},
+	{kmsg.Produce, "", `.*\.LogStartOffset`, "0", unset,
+		"Moldau returns no offsets if nothing was appended; Kafka returns the log start offset with some errors"},
+	{kmsg.Produce, "produce: internal topic", `.*\.ErrorCode`, "3", "17",
+		"clients may never write to internal topics, even to those that do not exist yet (L-11)"},
 	{kmsg.Produce, "produce: (no partitions|one partition twice|one topic twice)", "", "", "", reasonDeduplication},
-	{kmsg.Produce, "produce: a producer without an epoch", "", "", "", "Kafka accepts the first such batch and treats the next as a duplicate; Moldau ignores a " +
-		"producer ID without an epoch"},
+	{kmsg.Produce, "produce: a producer without an epoch", "", "", "",
+		"Kafka accepts the first such batch and treats the next as a duplicate; Moldau ignores a " +
+			"producer ID without an epoch"},
 	{kmsg.Produce, "produce: log append time set by the client(, gzip,)? to p-mess", "", "", "",
 		"Moldau sets this attribute according to the topic config; Kafka rejects it from clients " +
 			"only on LogAppendTime topics"},
@@ -156,17 +184,23 @@ var intended = []difference{
 	{kmsg.Fetch, "produce: stored in p-odd", `.*\.RecordBatches\[(19|2[0-6])\]\.(Payload|Holds)`, "", "",
 		"Moldau renumbers offset deltas that have gaps or decrease; Kafka stores them, so " +
 			"consumers see duplicate offsets or offsets outside the batch"},
-	{kmsg.Fetch, "produce: stored in p-(gzip|snappy|lz4|zstd)|restrictive: stored", `.*\.(Bytes|Payload)`, "", "", "the brokers use different compression libraries"},
+	{kmsg.Fetch, "produce: stored in p-(gzip|snappy|lz4|zstd)|restrictive: stored", `.*\.(Bytes|Payload)`,
+		"", "", "the brokers use different compression libraries"},
 	{kmsg.DescribeLogDirs, "log dirs: of all topics", `.*\[p-(gzip|snappy|lz4|zstd|mess|sealed|odd)\].*`, "", "",
 		"the brokers use different compression libraries, and some batches are accepted by only one of them"},
 
 	// Fetch.
-	{kmsg.Fetch, "", `.*\.AbortedTransactions`, `\[\]`, unset, "the list is always null unless the fetch is read_committed; Kafka returns an empty list with some errors"},
-	{kmsg.Fetch, "fetch: (a limit of one and a half batches|several partitions with a limit of two batches|min bytes above the limit)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
+	{kmsg.Fetch, "", `.*\.AbortedTransactions`, `\[\]`, unset,
+		"the list is always null unless the fetch is read_committed; Kafka returns an empty list with some errors"},
+	{kmsg.Fetch,
+		"fetch: (a limit of one and a half batches|several partitions with a limit of two batches|min bytes above the limit)", `.*\.RecordBatches\[\d+\]`, "it Truncated=true", "nothing",
 		"Moldau returns only complete batches (L-10)"},
-	{kmsg.Fetch, "fetch: absent topics and partitions", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`, "", "", "Moldau keeps the request's partition order; Kafka lists unknown partitions separately"},
-	{kmsg.Fetch, "fetch: as replica 99", `Brokers\[1\]`, "nothing", "", "Moldau returns the endpoint of every leader that it names; Kafka omits it for followers"},
-	{kmsg.Fetch, "fetch sessions: begin without partitions", "SessionID", "<positive>", unset, "Moldau does not create a session without partitions"},
+	{kmsg.Fetch, "fetch: absent topics and partitions", `Topics\[(f|id\(f\))(#2)?\](\.Partitions\[(-1|9)\])?`,
+		"", "", "Moldau keeps the request's partition order; Kafka lists unknown partitions separately"},
+	{kmsg.Fetch, "fetch: as replica 99", `Brokers\[1\]`, "nothing", "",
+		"Moldau returns the endpoint of every leader that it names; Kafka omits it for followers"},
+	{kmsg.Fetch, "fetch sessions: begin without partitions", "SessionID", "<positive>", unset,
+		"Moldau does not create a session without partitions"},
 	{kmsg.Fetch, "fetch sessions: topic recreated(, from the start)?", `.*\.Partitions\[1\]\.ErrorCode`, "3", "103",
 		"the topic was recreated, so its ID is inconsistent even for partitions that the new topic lacks"},
 }

@@ -57,7 +57,11 @@ func scriptFetch(r *runner) {
 	f, b := w.ids["f"], w.ids["f-b"]
 	send := func(step string, req *kmsg.FetchRequest) { r.recordAll(step, req) }
 	from := func(step string, offset int64, change ...func(*fetchPartition)) {
-		send(step, newFetch(fetchTopic{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, offset, change...)}}))
+		send(step, newFetch(fetchTopic{
+			Topic:      "f",
+			TopicID:    f,
+			Partitions: []fetchPartition{fetchFrom(0, offset, change...)},
+		}))
 	}
 	from("all", 0)
 	from("from the middle of a batch", 3)
@@ -72,7 +76,9 @@ func scriptFetch(r *runner) {
 	from("a negative limit", 0, func(p *fetchPartition) { p.PartitionMaxBytes = -1 })
 	for _, e := range []int32{0, 1, -2, 1000} {
 		from(fmt.Sprintf("with leader epoch %d", e), 0, func(p *fetchPartition) { p.CurrentLeaderEpoch = e })
-		from(fmt.Sprintf("past the end with leader epoch %d", e), 99, func(p *fetchPartition) { p.CurrentLeaderEpoch = e })
+		from(fmt.Sprintf("past the end with leader epoch %d", e), 99, func(p *fetchPartition) {
+			p.CurrentLeaderEpoch = e
+		})
 		from(fmt.Sprintf("with last fetched epoch %d", e), 2, func(p *fetchPartition) { p.LastFetchedEpoch = e })
 	}
 	from("past the end with last fetched epoch 0", 99, func(p *fetchPartition) { p.LastFetchedEpoch = 0 })
@@ -82,7 +88,10 @@ func scriptFetch(r *runner) {
 
 func scriptFetchOptions(r *runner, f, b [16]byte) {
 	both := func() []fetchTopic {
-		return []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(1, 0), fetchFrom(0, 4), fetchFrom(2, 0)}}, {Topic: "f-b", TopicID: b, Partitions: []fetchPartition{fetchFrom(0, 2)}}}
+		return []fetchTopic{
+			{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(1, 0), fetchFrom(0, 4), fetchFrom(2, 0)}},
+			{Topic: "f-b", TopicID: b, Partitions: []fetchPartition{fetchFrom(0, 2)}},
+		}
 	}
 	with := func(step string, ts []fetchTopic, change func(*kmsg.FetchRequest)) {
 		req := newFetch(ts...)
@@ -97,15 +106,23 @@ func scriptFetchOptions(r *runner, f, b [16]byte) {
 	with("several partitions with a limit of two batches", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = 200 })
 	with("several partitions with a limit of 0", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = 0 })
 	with("several partitions with a negative limit", both(), func(q *kmsg.FetchRequest) { q.MaxBytes = -1 })
-	with("min bytes already available", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
+	with("min bytes already available", both(), func(q *kmsg.FetchRequest) {
+		q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs
+	})
 	with("min bytes above the limit", both(), func(q *kmsg.FetchRequest) {
 		q.MinBytes = 1 << 20
 		q.MaxWaitMillis = 50
 		q.MaxBytes = 100
 	})
-	with("max wait expires", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 20 })
-	with("an error does not wait", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 99)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
-	with("an absent partition does not wait", []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
+	with("max wait expires", []fetchTopic{
+		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6)}},
+	}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, 20 })
+	with("an error does not wait", []fetchTopic{
+		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 99)}},
+	}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
+	with("an absent partition does not wait", []fetchTopic{
+		{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}},
+	}, func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1, unendingWaitMs })
 	with("negative wait", both(), func(q *kmsg.FetchRequest) { q.MinBytes, q.MaxWaitMillis = 1<<20, -1 })
 	for _, replica := range []int32{-2, 99} {
 		r.recordEach(fmt.Sprintf("as replica %d", replica), func(v int16) kmsg.Request {
@@ -120,15 +137,28 @@ func scriptFetchOptions(r *runner, f, b [16]byte) {
 	}
 	with("a rack", both(), func(q *kmsg.FetchRequest) { q.Rack = "r" })
 	with("another cluster", both(), func(q *kmsg.FetchRequest) { q.ClusterID = ptr("another") })
-	absent := []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0), fetchFrom(1, 5)}},
+	absent := []fetchTopic{{
+		Topic:      "absent",
+		TopicID:    absentID,
+		Partitions: []fetchPartition{fetchFrom(0, 0), fetchFrom(1, 5)},
+	},
 		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(9, 0), fetchFrom(-1, 0), fetchFrom(0, 4)}}}
 	with("absent topics and partitions", absent, func(*kmsg.FetchRequest) {})
-	with("an invalid name", []fetchTopic{{Topic: "a/b", Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(*kmsg.FetchRequest) {})
+	with("an invalid name", []fetchTopic{
+		{Topic: "a/b", Partitions: []fetchPartition{fetchFrom(0, 0)}},
+	}, func(*kmsg.FetchRequest) {})
 	with("nothing", nil, func(*kmsg.FetchRequest) {})
 	with("no partitions", []fetchTopic{{Topic: "f", TopicID: f}}, func(*kmsg.FetchRequest) {})
-	with("one partition twice", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 0), fetchFrom(0, 4)}}}, func(*kmsg.FetchRequest) {})
-	with("one topic twice", []fetchTopic{{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 4)}}, {Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(1, 4)}}}, func(*kmsg.FetchRequest) {})
-	with("the metadata log", []fetchTopic{{Topic: "__cluster_metadata", Partitions: []fetchPartition{fetchFrom(0, 0)}}}, func(*kmsg.FetchRequest) {})
+	with("one partition twice", []fetchTopic{
+		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 0), fetchFrom(0, 4)}},
+	}, func(*kmsg.FetchRequest) {})
+	with("one topic twice", []fetchTopic{
+		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(0, 4)}},
+		{Topic: "f", TopicID: f, Partitions: []fetchPartition{fetchFrom(1, 4)}},
+	}, func(*kmsg.FetchRequest) {})
+	with("the metadata log", []fetchTopic{
+		{Topic: "__cluster_metadata", Partitions: []fetchPartition{fetchFrom(0, 0)}},
+	}, func(*kmsg.FetchRequest) {})
 }
 
 // recordPartitionOrder records the order of the partitions in a response, which matters when byte
@@ -183,20 +213,34 @@ func scriptFetchSession(w writer, v int16) {
 	fetch("still out of range", session, 9, nil)
 	fetch("in range again", session, 10, []fetchTopic{topic(fetchFrom(0, 6))})
 	fetch("forget", session, 11, nil, forgottenTopic{Topic: name, TopicID: id, Partitions: []int32{8, 2, 55}})
-	fetch("forget a topic outside the session", session, 12, nil, forgottenTopic{Topic: "absent", TopicID: absentID, Partitions: []int32{0}})
+	fetch("forget a topic outside the session", session, 12, nil, forgottenTopic{
+		Topic:      "absent",
+		TopicID:    absentID,
+		Partitions: []int32{0},
+	})
 	fetch("wrong epoch", session, 99, nil)
 	fetch("old epoch", session, 3, nil)
 	fetch("correct epoch after wrong epochs", session, 13, nil)
 	fetch("absent session", 1, 5, nil)
-	fetch("add an absent topic", session, 14, []fetchTopic{{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}}})
+	fetch("add an absent topic", session, 14, []fetchTopic{
+		{Topic: "absent", TopicID: absentID, Partitions: []fetchPartition{fetchFrom(0, 0)}},
+	})
 	fetch("the absent topic is reported again", session, 15, nil)
-	fetch("forget the absent topic", session, 16, nil, forgottenTopic{Topic: "absent", TopicID: absentID, Partitions: []int32{0}})
+	fetch("forget the absent topic", session, 16, nil, forgottenTopic{
+		Topic:      "absent",
+		TopicID:    absentID,
+		Partitions: []int32{0},
+	})
 	if v == 12 || v == 13 { // switch between topic names (v12) and topic IDs (v13)
 		req := newFetch()
 		req.SessionID, req.SessionEpoch = session, 17
 		w.recordOne("switch between topic names and ids", 25-v, req)
 	} else {
-		fetch("forget and fetch the same partition", session, 17, []fetchTopic{topic(fetchFrom(1, 0))}, forgottenTopic{Topic: name, TopicID: id, Partitions: []int32{1}})
+		fetch("forget and fetch the same partition", session, 17, []fetchTopic{topic(fetchFrom(1, 0))}, forgottenTopic{
+			Topic:      name,
+			TopicID:    id,
+			Partitions: []int32{1},
+		})
 	}
 	fetch("forget all", session, 18, nil, forgottenTopic{Topic: name, TopicID: id, Partitions: []int32{0, 1, 2}})
 	fetch("after forgetting all partitions", session, 19, nil)
@@ -208,7 +252,10 @@ func scriptFetchSession(w writer, v int16) {
 	fetch("begin without partitions", 0, 0, nil)
 	fetch("negative epoch", 0, -2, []fetchTopic{topic(fetchFrom(0, 6))})
 	session = fetch("begin before the topic is deleted", 0, 0, []fetchTopic{topic(fetchFrom(0, 6), fetchFrom(1, 6))})
-	w.sendUnrecorded(6, &kmsg.DeleteTopicsRequest{TimeoutMillis: 10000, Topics: []kmsg.DeleteTopicsRequestTopic{{Topic: &name}}})
+	w.sendUnrecorded(6, &kmsg.DeleteTopicsRequest{
+		TimeoutMillis: 10000,
+		Topics:        []kmsg.DeleteTopicsRequestTopic{{Topic: &name}},
+	})
 	w.awaitMetadata()
 	fetch("deleted", session, 1, nil)
 	fetch("still deleted", session, 2, nil)

@@ -68,7 +68,8 @@ func (fl *flattener) addStruct(parent string, v reflect.Value) {
 		case f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct, f.Kind() == reflect.Struct,
 			f.Kind() == reflect.Pointer && f.Type().Elem().Kind() == reflect.Struct:
 			lists = append(lists, i)
-		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0: // an empty message counts as none
+		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0:
+			// an empty message counts as none
 		case !reflect.DeepEqual(f.Interface(), defaults.Field(i).Interface()):
 			fl.fields = append(fl.fields, field{parent, name, fl.formatScalar(name, f)})
 		}
@@ -137,8 +138,10 @@ func (fl *flattener) addList(path, name string, v reflect.Value) {
 // identityFields lists the sets of fields that identify a list element. The first set that a struct
 // has in full is used.
 var identityFields = [][]string{
-	{"ResourceType", "ResourceName"}, {"Type", "Name"}, {"Topic", "TopicID"}, {"TopicID"}, {"Topic"}, {"Partition"}, {"ApiKey"}, {"Key"}, {"NodeID"}, {"ReplicaID"},
-	{"Name"}, {"User"}, {"Dir"}, {"Group"}, {"MemberID"}, {"Feature"}, {"RelativeOffset"}, {"TransactionalID"}, {"ProducerID"},
+	{"ResourceType", "ResourceName"}, {"Type", "Name"}, {"Topic", "TopicID"}, {"TopicID"}, {"Topic"},
+	{"Partition"}, {"ApiKey"}, {"Key"}, {"NodeID"}, {"ReplicaID"},
+	{"Name"}, {"User"}, {"Dir"}, {"Group"}, {"MemberID"}, {"Feature"}, {"RelativeOffset"},
+	{"TransactionalID"}, {"ProducerID"},
 }
 
 // labelEscaper makes a name safe to use between the brackets of a one-line path.
@@ -207,9 +210,11 @@ func (p *placeholders) formatTopicID(id [16]byte) string {
 
 // signOnly lists the numeric fields, as "API.Field", of which only the sign is compared.
 var signOnly = map[string]bool{
-	"ApiVersions.FinalizedFeaturesEpoch": true, "InitProducerID.ProducerID": true, "EndTxn.ProducerID": true, "DescribeTransactions.ProducerID": true, "ListTransactions.ProducerID": true, "Fetch.SessionID": true,
+	"ApiVersions.FinalizedFeaturesEpoch": true, "InitProducerID.ProducerID": true, "EndTxn.ProducerID": true,
+	"DescribeTransactions.ProducerID": true, "ListTransactions.ProducerID": true, "Fetch.SessionID": true,
 	"DescribeLogDirs.TotalBytes": true, "DescribeLogDirs.UsableBytes": true, "DescribeQuorum.HighWatermark": true,
-	"DescribeQuorum.LogEndOffset": true, "DescribeQuorum.LeaderEpoch": true, "DescribeQuorum.LastFetchTimestamp": true, "DescribeQuorum.LastCaughtUpTimestamp": true,
+	"DescribeQuorum.LogEndOffset": true, "DescribeQuorum.LeaderEpoch": true,
+	"DescribeQuorum.LastFetchTimestamp": true, "DescribeQuorum.LastCaughtUpTimestamp": true,
 }
 
 func (fl *flattener) formatNumber(name string, n int64) string {

@@ -34,7 +34,8 @@ func (g groupScript) awaitCoordinator() {
 		g.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"any"}})
 		served := true
 		for i := range 60 { // sample many partitions of __consumer_offsets
-			d := g.sendUnrecorded(5, &kmsg.DescribeGroupsRequest{Groups: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeGroupsResponse)
+			d := g.sendUnrecorded(5,
+				&kmsg.DescribeGroupsRequest{Groups: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeGroupsResponse)
 			served = served && d.Groups[0].ErrorCode == 0
 		}
 		if served {
@@ -52,7 +53,10 @@ func newJoin(id, member string, opts ...func(*kmsg.JoinGroupRequest)) *kmsg.Join
 	req.MemberID = member
 	req.ProtocolType = "consumer"
 	req.SessionTimeoutMillis, req.RebalanceTimeoutMillis = 300_000, 300_000
-	req.Protocols = []kmsg.JoinGroupRequestProtocol{{Name: "range", Metadata: []byte("one")}, {Name: "roundrobin", Metadata: []byte("two")}}
+	req.Protocols = []kmsg.JoinGroupRequestProtocol{
+		{Name: "range", Metadata: []byte("one")},
+		{Name: "roundrobin", Metadata: []byte("two")},
+	}
 	for _, change := range opts {
 		change(req)
 	}
@@ -79,7 +83,9 @@ func (g groupScript) join(step, alias string, v int16, req *kmsg.JoinGroupReques
 
 // joinNewMember joins a group in version v, retrying after MEMBER_ID_REQUIRED, and returns the
 // member ID and generation.
-func (g groupScript) joinNewMember(step, id string, v int16, opts ...func(*kmsg.JoinGroupRequest)) (member string, generation int32) {
+func (g groupScript) joinNewMember(
+	step, id string, v int16, opts ...func(*kmsg.JoinGroupRequest),
+) (member string, generation int32) {
 	r := g.join(step+", first", id+"'s", v, newJoin(id, "", opts...))
 	if r.ErrorCode == 79 {
 		r = g.join(step+", with its id", id+"'s", v, newJoin(id, r.MemberID, opts...))
@@ -95,7 +101,10 @@ func newSync(id, member string, generation int32, instance *string, assign ...st
 	req.InstanceID = instance
 	req.ProtocolType, req.Protocol = ptr("consumer"), ptr("range")
 	for _, a := range assign {
-		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: a, MemberAssignment: []byte("assigned")})
+		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{
+			MemberID:         a,
+			MemberAssignment: []byte("assigned"),
+		})
 	}
 	return req
 }
@@ -114,18 +123,30 @@ func (g groupScript) joins() {
 	g.recordAll("join as an unknown member", newJoin("refused", "stranger"))
 	g.recordAll("join a group without a name", newJoin("", ""))
 	g.recordAll("join without protocols", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.Protocols = nil }))
-	g.recordAll("join without a protocol type", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "" }))
-	g.recordAll("join with another protocol type", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) { r.ProtocolType = "connect" }))
-	g.recordAll("join with other protocols", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) { r.Protocols = r.Protocols[:1]; r.Protocols[0].Name = "other" }))
+	g.recordAll("join without a protocol type", newJoin("refused", "", func(r *kmsg.JoinGroupRequest) {
+		r.ProtocolType = ""
+	}))
+	g.recordAll("join with another protocol type", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) {
+		r.ProtocolType = "connect"
+	}))
+	g.recordAll("join with other protocols", newJoin("joined-9", "", func(r *kmsg.JoinGroupRequest) {
+		r.Protocols = r.Protocols[:1]
+		r.Protocols[0].Name = "other"
+	}))
 	g.recordAll("join a non-empty group as an unknown member", newJoin("joined-9", "stranger"))
-	g.recordAll("join as an unknown instance with an id", newJoin("joined-9", "stranger", asStaticMember("nobody")), 5, 9)
+	g.recordAll("join as an unknown instance with an id",
+		newJoin("joined-9", "stranger", asStaticMember("nobody")), 5, 9)
 }
 
 // singleMember runs the life cycle of a one-member group, sending each request in every version.
 func (g groupScript) singleMember() {
 	member, generation := g.joinNewMember("live", "lively", 9)
 	g.recordAll("describe before the assignment", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
-	g.recordAll("heartbeat before the assignment", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
+	g.recordAll("heartbeat before the assignment", &kmsg.HeartbeatRequest{
+		Group:      "lively",
+		MemberID:   member,
+		Generation: generation,
+	})
 	g.recordAll("commit before the assignment", g.newOffsetCommit("lively", member, generation, 0, 1))
 	g.recordAll("sync with another protocol", func() kmsg.Request {
 		r := newSync("lively", member, generation, nil, member)
@@ -141,9 +162,20 @@ func (g groupScript) singleMember() {
 	g.recordAll("sync with another generation", newSync("lively", member, generation+1, nil, member))
 	g.recordAll("sync as an unknown member", newSync("lively", "stranger", generation, nil))
 	g.recordAll("heartbeat", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
-	g.recordAll("heartbeat with another generation", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation + 1})
-	g.recordAll("heartbeat as an unknown member", &kmsg.HeartbeatRequest{Group: "lively", MemberID: "stranger", Generation: generation})
-	g.recordAll("describe", &kmsg.DescribeGroupsRequest{Groups: []string{"lively", "nobody's"}, IncludeAuthorizedOperations: true})
+	g.recordAll("heartbeat with another generation", &kmsg.HeartbeatRequest{
+		Group:      "lively",
+		MemberID:   member,
+		Generation: generation + 1,
+	})
+	g.recordAll("heartbeat as an unknown member", &kmsg.HeartbeatRequest{
+		Group:      "lively",
+		MemberID:   "stranger",
+		Generation: generation,
+	})
+	g.recordAll("describe", &kmsg.DescribeGroupsRequest{
+		Groups:                      []string{"lively", "nobody's"},
+		IncludeAuthorizedOperations: true,
+	})
 	g.recordAll("commit", g.newOffsetCommit("lively", member, generation, 0, 5))
 	g.recordAll("commit with another generation", g.newOffsetCommit("lively", member, generation+1, 0, 6))
 	g.recordAll("commit as an unknown member", g.newOffsetCommit("lively", "stranger", generation, 0, 6))
@@ -158,7 +190,11 @@ func (g groupScript) singleMember() {
 	g.recordOne("leave", 5, newLeave("lively", member, nil))
 	g.recordAll("leave again", newLeave("lively", member, nil))
 	g.recordAll("describe an empty group", &kmsg.DescribeGroupsRequest{Groups: []string{"lively"}})
-	g.recordAll("heartbeat in an empty group", &kmsg.HeartbeatRequest{Group: "lively", MemberID: member, Generation: generation})
+	g.recordAll("heartbeat in an empty group", &kmsg.HeartbeatRequest{
+		Group:      "lively",
+		MemberID:   member,
+		Generation: generation,
+	})
 	g.recordAll("sync in an empty group", newSync("lively", member, generation, nil))
 	g.recordAll("join an empty group with an old id", newJoin("lively", member))
 	g.recordOne("delete", 3, &kmsg.DeleteGroupsRequest{Groups: []string{"lively"}})
@@ -171,7 +207,11 @@ func (g groupScript) singleMember() {
 }
 
 func newLeave(id, member string, instance *string) *kmsg.LeaveGroupRequest {
-	return &kmsg.LeaveGroupRequest{Group: id, MemberID: member, Members: []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance}}}
+	return &kmsg.LeaveGroupRequest{
+		Group:    id,
+		MemberID: member,
+		Members:  []kmsg.LeaveGroupRequestMember{{MemberID: member, InstanceID: instance}},
+	}
 }
 
 // twoMembers rebalances a two-member group in every version. Each member's requests block until the
@@ -194,10 +234,12 @@ func (g groupScript) twoMembers() {
 				heartbeat("two members: heartbeat while another joins", first, generation-1)
 				g.recordAll("two members: commit while another joins", g.newOffsetCommit(id, first, generation-1, 0, 5))
 				g.recordAll("two members: sync while another joins", newSync(id, first, generation-1, nil))
-				g.recordAll("two members: describe while another joins", &kmsg.DescribeGroupsRequest{Groups: []string{id}}, 6)
+				g.recordAll("two members: describe while another joins",
+					&kmsg.DescribeGroupsRequest{Groups: []string{id}}, 6)
 			}
 		})
-		g.sendConcurrently(stepName("sync"), min(v, 5), newSync(id, second, generation, nil), newSync(id, first, generation, nil, first, second), func() {})
+		g.sendConcurrently(stepName("sync"), min(v, 5), newSync(id, second, generation, nil),
+			newSync(id, first, generation, nil, first, second), func() {})
 	}
 	g.recordAll("two members: describe", &kmsg.DescribeGroupsRequest{Groups: []string{id}})
 	g.recordAll("two members: the second asks for its assignment again", newSync(id, second, generation, nil))
@@ -251,15 +293,27 @@ func (g groupScript) staticMembers() {
 	for _, v := range []int16{5, 8, 9} {
 		g.join("static: rejoin", "settled's after "+fmt.Sprint(v), v, newJoin("settled", "", asStaticMember(one)))
 	}
-	g.recordAll("static: heartbeat with an old id", &kmsg.HeartbeatRequest{Group: "settled", MemberID: first, Generation: generation, InstanceID: &one}, 3, 4)
-	g.recordAll("static: heartbeat as another instance", &kmsg.HeartbeatRequest{Group: "settled", MemberID: first, Generation: generation, InstanceID: ptr("two")}, 3, 4)
+	g.recordAll("static: heartbeat with an old id", &kmsg.HeartbeatRequest{
+		Group:      "settled",
+		MemberID:   first,
+		Generation: generation,
+		InstanceID: &one,
+	}, 3, 4)
+	g.recordAll("static: heartbeat as another instance", &kmsg.HeartbeatRequest{
+		Group:      "settled",
+		MemberID:   first,
+		Generation: generation,
+		InstanceID: ptr("two"),
+	}, 3, 4)
 	g.recordAll("static: describe", &kmsg.DescribeGroupsRequest{Groups: []string{"settled"}})
 	g.recordAll("static: remove an unknown instance", newLeave("settled", "", ptr("two")), 3, 4, 5)
 	g.recordOne("static: remove", 5, newLeave("settled", "", &one))
 	g.recordAll("static: describe without members", &kmsg.DescribeGroupsRequest{Groups: []string{"settled"}}, 6)
 }
 
-func (g groupScript) newOffsetCommit(id, member string, generation int32, partition int32, offset int64) *kmsg.OffsetCommitRequest {
+func (g groupScript) newOffsetCommit(
+	id, member string, generation int32, partition int32, offset int64,
+) *kmsg.OffsetCommitRequest {
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group = id
 	req.MemberID = member
@@ -284,7 +338,9 @@ func (g groupScript) newOffsetFetch(ids ...string) *kmsg.OffsetFetchRequest {
 	for _, id := range ids {
 		one := kmsg.NewOffsetFetchRequestGroup()
 		one.Group = id
-		one.Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "grouped", TopicID: g.topic, Partitions: []int32{0, 1}}}
+		one.Topics = []kmsg.OffsetFetchRequestGroupTopic{
+			{Topic: "grouped", TopicID: g.topic, Partitions: []int32{0, 1}},
+		}
 		req.Groups = append(req.Groups, one)
 	}
 	return req
@@ -292,7 +348,9 @@ func (g groupScript) newOffsetFetch(ids ...string) *kmsg.OffsetFetchRequest {
 
 // standaloneOffsets commits, fetches and deletes offsets for groups without members.
 func (g groupScript) standaloneOffsets() {
-	g.recordEach("commit as a standalone consumer", func(v int16) kmsg.Request { return g.newOffsetCommit("simple", "", -1, 0, int64(10+v)) })
+	g.recordEach("commit as a standalone consumer", func(v int16) kmsg.Request {
+		return g.newOffsetCommit("simple", "", -1, 0, int64(10+v))
+	})
 	g.recordAll("commit for an unknown partition", g.newOffsetCommit("simple", "", -1, 7, 1))
 	g.recordAll("commit for a negative partition", g.newOffsetCommit("simple", "", -1, -1, 1))
 	g.recordEach("commit for an unknown topic", func(v int16) kmsg.Request {
@@ -316,12 +374,24 @@ func (g groupScript) standaloneOffsets() {
 	g.recordAll("offsets", g.newOffsetFetch("simple"))
 	g.recordAll("offsets of two groups", g.newOffsetFetch("simple", "absent"), 8, 9, 10)
 	g.recordAll("offsets of no group", &kmsg.OffsetFetchRequest{}, 8, 9, 10)
-	g.recordAll("all offsets", &kmsg.OffsetFetchRequest{Group: "simple", Groups: []kmsg.OffsetFetchRequestGroup{{Group: "simple", MemberEpoch: -1}}}, 2, 3, 4, 5, 6, 7, 8, 9, 10)
-	g.recordAll("all offsets of a group that does not exist", &kmsg.OffsetFetchRequest{Group: "absent", Groups: []kmsg.OffsetFetchRequestGroup{{Group: "absent", MemberEpoch: -1}}}, 2, 7, 8, 9, 10)
+	g.recordAll("all offsets", &kmsg.OffsetFetchRequest{
+		Group:  "simple",
+		Groups: []kmsg.OffsetFetchRequestGroup{{Group: "simple", MemberEpoch: -1}},
+	}, 2, 3, 4, 5, 6, 7, 8, 9, 10)
+	g.recordAll("all offsets of a group that does not exist", &kmsg.OffsetFetchRequest{
+		Group:  "absent",
+		Groups: []kmsg.OffsetFetchRequestGroup{{Group: "absent", MemberEpoch: -1}},
+	}, 2, 7, 8, 9, 10)
 	g.recordEach("offsets of absent topics and partitions", func(v int16) kmsg.Request {
 		req := g.newOffsetFetch("simple")
-		req.Topics = []kmsg.OffsetFetchRequestTopic{{Topic: "absent", Partitions: []int32{0}}, {Topic: "grouped", Partitions: []int32{9}}}
-		req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{{Topic: "absent", TopicID: absentID, Partitions: []int32{0}}, {Topic: "grouped", TopicID: g.topic, Partitions: []int32{9}}}
+		req.Topics = []kmsg.OffsetFetchRequestTopic{
+			{Topic: "absent", Partitions: []int32{0}},
+			{Topic: "grouped", Partitions: []int32{9}},
+		}
+		req.Groups[0].Topics = []kmsg.OffsetFetchRequestGroupTopic{
+			{Topic: "absent", TopicID: absentID, Partitions: []int32{0}},
+			{Topic: "grouped", TopicID: g.topic, Partitions: []int32{9}},
+		}
 		return req
 	})
 	for _, member := range []string{"", "m"} {
@@ -335,7 +405,10 @@ func (g groupScript) standaloneOffsets() {
 	}
 	type p = kmsg.OffsetDeleteRequestTopicPartition
 	g.recordAll("delete offsets", &kmsg.OffsetDeleteRequest{Group: "simple", Topics: []kmsg.OffsetDeleteRequestTopic{
-		{Topic: "grouped", Partitions: []p{{Partition: 0}, {Partition: 9}}}, {Topic: "absent", Partitions: []p{{Partition: 0}}}}})
+		{
+			Topic:      "grouped",
+			Partitions: []p{{Partition: 0}, {Partition: 9}},
+		}, {Topic: "absent", Partitions: []p{{Partition: 0}}}}})
 	g.recordAll("delete offsets of a group that does not exist", &kmsg.OffsetDeleteRequest{
 		Group: "absent",
 		Topics: []kmsg.OffsetDeleteRequestTopic{
@@ -347,7 +420,11 @@ func (g groupScript) standaloneOffsets() {
 
 // unknownGroups sends requests for unknown and empty group IDs.
 func (g groupScript) unknownGroups() {
-	g.recordAll("heartbeat in a group that does not exist", &kmsg.HeartbeatRequest{Group: "absent", MemberID: "m", Generation: 1})
+	g.recordAll("heartbeat in a group that does not exist", &kmsg.HeartbeatRequest{
+		Group:      "absent",
+		MemberID:   "m",
+		Generation: 1,
+	})
 	g.recordAll("heartbeat in a group without a name", &kmsg.HeartbeatRequest{MemberID: "m", Generation: 1})
 	g.recordAll("sync in a group that does not exist", newSync("absent", "m", 1, nil))
 	g.recordAll("sync in a group without a name", newSync("", "m", 1, nil))
@@ -363,7 +440,8 @@ func (g groupScript) unknownGroups() {
 func (g groupScript) listGroups() {
 	g.recordAll("list", &kmsg.ListGroupsRequest{})
 	for _, states := range [][]string{{"Empty"}, {"stable"}, {"CompletingRebalance", "Empty"}, {"Dead"}, {"nonsense"}} {
-		g.recordAll("list groups in state "+strings.Join(states, " or "), &kmsg.ListGroupsRequest{StatesFilter: states}, 4, 5)
+		g.recordAll("list groups in state "+strings.Join(states, " or "),
+			&kmsg.ListGroupsRequest{StatesFilter: states}, 4, 5)
 	}
 	for _, types := range [][]string{{"classic"}, {"Consumer"}, {"share", "streams"}, {"nonsense"}} {
 		g.recordAll("list groups of type "+strings.Join(types, " or "), &kmsg.ListGroupsRequest{TypesFilter: types}, 5)

@@ -22,10 +22,17 @@ func scriptMetadata(r *runner) {
 	r.createTopic("meta-b", 1)
 	send := func(step string, ts []metadataTopic, vs ...int16) {
 		r.recordEach(step, func(v int16) kmsg.Request {
-			return &kmsg.MetadataRequest{Topics: ts, AllowAutoTopicCreation: false, IncludeTopicAuthorizedOperations: v >= 8, IncludeClusterAuthorizedOperations: v >= 8 && v <= 10}
+			return &kmsg.MetadataRequest{
+				Topics:                             ts,
+				AllowAutoTopicCreation:             false,
+				IncludeTopicAuthorizedOperations:   v >= 8,
+				IncludeClusterAuthorizedOperations: v >= 8 && v <= 10,
+			}
 		}, vs...)
 	}
-	r.recordEach("without authorized operations", func(v int16) kmsg.Request { return &kmsg.MetadataRequest{Topics: topicsByName("meta")} })
+	r.recordEach("without authorized operations", func(v int16) kmsg.Request {
+		return &kmsg.MetadataRequest{Topics: topicsByName("meta")}
+	})
 	send("one topic", topicsByName("meta"))
 	send("all topics", nil, 1, 5, 7, 9, 12, 13)
 	send("all topics in version 0", []metadataTopic{}, 0)
@@ -34,7 +41,9 @@ func scriptMetadata(r *runner) {
 	send("an absent topic", topicsByName("absent"), noAutoCreate...)
 	send("invalid names", topicsByName("", ".", "a/b", "ä"), noAutoCreate...)
 	send("duplicate topic", topicsByName("meta", "meta-b", "meta", "absent", "absent"), noAutoCreate...)
-	send("an internal topic", topicsByName("__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"), noAutoCreate...)
+	send("an internal topic",
+		topicsByName("__consumer_offsets", "__transaction_state", "__share_group_state", "__cluster_metadata"),
+		noAutoCreate...)
 	send("by id", []metadataTopic{{TopicID: id}}, 10, 11, 12, 13)
 	send("by name and id", []metadataTopic{{Topic: ptr("meta"), TopicID: id}}, 10, 11, 12, 13)
 	send("by name and another id", []metadataTopic{{Topic: ptr("meta"), TopicID: absentID}}, 10, 11, 12, 13)

@@ -58,14 +58,18 @@ func scriptLogDirMoves(r *runner) {
 		r.awaitMoved(to)
 		move(name+", repeated", to)
 	}
-	r.recordAll("describe the directories", &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "m", Partitions: []int32{0, 1, 2}}}})
+	r.recordAll("describe the directories", &kmsg.DescribeLogDirsRequest{
+		Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: "m", Partitions: []int32{0, 1, 2}}},
+	})
 }
 
 // awaitMoved waits until the partitions are in the target directory and in no other.
 func (r *runner) awaitMoved(to dirMove) {
 	r.Helper()
 	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		resp := r.sendUnrecorded(4, &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: to.topic, Partitions: to.partitions}}}).(*kmsg.DescribeLogDirsResponse)
+		resp := r.sendUnrecorded(4, &kmsg.DescribeLogDirsRequest{
+			Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: to.topic, Partitions: to.partitions}},
+		}).(*kmsg.DescribeLogDirsResponse)
 		var arrived []int32
 		elsewhere := 0
 		for _, d := range resp.Dirs {
@@ -101,18 +105,27 @@ func scriptReassignments(r *runner) {
 		req.AllowReplicationFactorChange = false
 		r.recordAll("reassign with the same replication factor "+step, req, 1)
 	}
-	reassign("to the current replicas", "m", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 1, Replicas: []int32{1}})
+	reassign("to the current replicas", "m", p{Partition: 0, Replicas: []int32{1}}, p{
+		Partition: 1,
+		Replicas:  []int32{1},
+	})
 	reassign("to an unknown broker", "m", p{Partition: 0, Replicas: []int32{2}})
 	reassign("to a known and an unknown broker", "m", p{Partition: 0, Replicas: []int32{1, 2}})
 	reassign("to a negative broker", "m", p{Partition: 0, Replicas: []int32{-1}})
 	reassign("to one broker twice", "m", p{Partition: 0, Replicas: []int32{1, 1}})
 	reassign("to no broker", "m", p{Partition: 0, Replicas: []int32{}})
 	reassign("and cancel a reassignment that is not in progress", "m", p{Partition: 0})
-	reassign("absent partitions", "m", p{Partition: 7, Replicas: []int32{1}}, p{Partition: -1}, p{Partition: 8, Replicas: []int32{}})
+	reassign("absent partitions", "m", p{Partition: 7, Replicas: []int32{1}}, p{Partition: -1}, p{
+		Partition: 8,
+		Replicas:  []int32{},
+	})
 	reassign("an absent topic", "absent", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 0, Replicas: []int32{2}})
 	reassign("a partition twice", "m", p{Partition: 0, Replicas: []int32{1}}, p{Partition: 0, Replicas: []int32{5}})
 	reassign("a topic without partitions", "m")
 	r.recordAll("reassign no topics", kmsg.NewPtrAlterPartitionAssignmentsRequest())
 	r.recordAll("reassignments", kmsg.NewPtrListPartitionReassignmentsRequest())
-	r.recordAll("reassignments of one topic", &kmsg.ListPartitionReassignmentsRequest{TimeoutMillis: 1000, Topics: []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "m", Partitions: []int32{0, 7}}}})
+	r.recordAll("reassignments of one topic", &kmsg.ListPartitionReassignmentsRequest{
+		TimeoutMillis: 1000,
+		Topics:        []kmsg.ListPartitionReassignmentsRequestTopic{{Topic: "m", Partitions: []int32{0, 7}}},
+	})
 }

@@ -30,12 +30,19 @@ func atTimestamp(partition int32, timestamp int64) listOffsetsPartition {
 }
 
 func newListOffsets(topic string, ps ...listOffsetsPartition) *kmsg.ListOffsetsRequest {
-	return &kmsg.ListOffsetsRequest{ReplicaID: -1, TimeoutMillis: 5000, Topics: []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: ps}}}
+	return &kmsg.ListOffsetsRequest{
+		ReplicaID:     -1,
+		TimeoutMillis: 5000,
+		Topics:        []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: ps}},
+	}
 }
 
 // lookupTimestamps holds the special ListOffsets timestamps and some around those that
 // produceSample writes.
-var lookupTimestamps = []int64{-1, -2, -3, -4, -5, -6, -7, -100, 0, 1, fixedTimestamp - 1, fixedTimestamp, fixedTimestamp + 1, fixedTimestamp + 2, fixedTimestamp + 2000, fixedTimestamp + 2001, fixedTimestamp + 4001, fixedTimestamp + 4002}
+var lookupTimestamps = []int64{
+	-1, -2, -3, -4, -5, -6, -7, -100, 0, 1, fixedTimestamp - 1, fixedTimestamp, fixedTimestamp + 1,
+	fixedTimestamp + 2, fixedTimestamp + 2000, fixedTimestamp + 2001, fixedTimestamp + 4001, fixedTimestamp + 4002,
+}
 
 func scriptListOffsets(r *runner) {
 	for _, ts := range lookupTimestamps {
@@ -67,7 +74,8 @@ func scriptListOffsets(r *runner) {
 
 func scriptListOffsetsAfterDeletion(r *runner) {
 	for _, ts := range lookupTimestamps {
-		r.recordAll(fmt.Sprintf("after deletions at %d", ts), newListOffsets("o", atTimestamp(0, ts), atTimestamp(1, ts)), 1, 4, 11)
+		r.recordAll(fmt.Sprintf("after deletions at %d", ts),
+			newListOffsets("o", atTimestamp(0, ts), atTimestamp(1, ts)), 1, 4, 11)
 	}
 	w := writer{r, map[string][16]byte{}}
 	b := newBatch("late", "later")
@@ -76,26 +84,46 @@ func scriptListOffsetsAfterDeletion(r *runner) {
 	gz := newBatch("x", "y", "z").withAttributes(codecGzip)
 	gz.timestamp = fixedTimestamp + 100000
 	r.sendUnrecorded(9, w.newProduce("o", -1, toPartition(0, gz.bytes())))
-	for _, ts := range append(lookupTimestamps, fixedTimestamp-5000, fixedTimestamp+100001, fixedTimestamp+100002, fixedTimestamp+100003) {
-		r.recordAll(fmt.Sprintf("with timestamps out of order at %d", ts), newListOffsets("o", atTimestamp(0, ts)), 4, 11)
+	for _, ts := range append(lookupTimestamps, fixedTimestamp-5000, fixedTimestamp+100001,
+		fixedTimestamp+100002, fixedTimestamp+100003) {
+		r.recordAll(fmt.Sprintf("with timestamps out of order at %d", ts),
+			newListOffsets("o", atTimestamp(0, ts)), 4, 11)
 	}
 }
 
 func scriptOffsetForLeaderEpoch(r *runner) {
 	type p = kmsg.OffsetForLeaderEpochRequestTopicPartition
 	send := func(step, topic string, replica int32, ps ...p) {
-		r.recordAll("epochs, "+step, &kmsg.OffsetForLeaderEpochRequest{ReplicaID: replica, Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: topic, Partitions: ps}}})
+		r.recordAll("epochs, "+step, &kmsg.OffsetForLeaderEpochRequest{
+			ReplicaID: replica,
+			Topics:    []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: topic, Partitions: ps}},
+		})
 	}
 	for _, e := range []int32{0, 1, 5, -1, -2} {
-		send(fmt.Sprintf("requested epoch %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: e}, p{Partition: 1, CurrentLeaderEpoch: -1, LeaderEpoch: e})
-		send(fmt.Sprintf("with current leader epoch %d", e), "o", -1, p{Partition: 0, CurrentLeaderEpoch: e, LeaderEpoch: 0})
+		send(fmt.Sprintf("requested epoch %d", e), "o", -1, p{
+			Partition:          0,
+			CurrentLeaderEpoch: -1,
+			LeaderEpoch:        e,
+		}, p{Partition: 1, CurrentLeaderEpoch: -1, LeaderEpoch: e})
+		send(fmt.Sprintf("with current leader epoch %d", e), "o", -1, p{
+			Partition:          0,
+			CurrentLeaderEpoch: e,
+			LeaderEpoch:        0,
+		})
 	}
 	send("as a replica", "o", 1, p{Partition: 0, CurrentLeaderEpoch: -1})
 	send("as a debugging consumer", "o", -2, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("of absent partitions", "o", -1, p{Partition: 7, CurrentLeaderEpoch: -1}, p{Partition: -1, CurrentLeaderEpoch: -1})
+	send("of absent partitions", "o", -1, p{Partition: 7, CurrentLeaderEpoch: -1}, p{
+		Partition:          -1,
+		CurrentLeaderEpoch: -1,
+	})
 	send("of an absent topic", "absent", -1, p{Partition: 0, CurrentLeaderEpoch: -1})
 	send("of an invalid name", "a/b", -1, p{Partition: 0, CurrentLeaderEpoch: -1})
-	send("one partition twice", "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1}, p{Partition: 0, CurrentLeaderEpoch: -1, LeaderEpoch: 4})
+	send("one partition twice", "o", -1, p{Partition: 0, CurrentLeaderEpoch: -1}, p{
+		Partition:          0,
+		CurrentLeaderEpoch: -1,
+		LeaderEpoch:        4,
+	})
 	send("without partitions", "o", -1)
 	r.recordAll("epochs without topics", &kmsg.OffsetForLeaderEpochRequest{ReplicaID: -1})
 }
@@ -103,7 +131,10 @@ func scriptOffsetForLeaderEpoch(r *runner) {
 func scriptDeleteRecords(r *runner) {
 	type p = kmsg.DeleteRecordsRequestTopicPartition
 	deleteRecords := func(step, topic string, ps ...p) {
-		r.recordAll("delete records "+step, &kmsg.DeleteRecordsRequest{TimeoutMillis: 10000, Topics: []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: ps}}})
+		r.recordAll("delete records "+step, &kmsg.DeleteRecordsRequest{
+			TimeoutMillis: 10000,
+			Topics:        []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: ps}},
+		})
 	}
 	deleteRecords("without partitions", "o")
 	deleteRecords("to 0", "o", p{Partition: 0, Offset: 0})
@@ -122,7 +153,10 @@ func scriptDeleteRecords(r *runner) {
 	deleteRecords("past the end of an empty partition", "o-empty", p{Partition: 0, Offset: 1})
 	deleteRecords("one partition twice", "o", p{Partition: 0, Offset: 3}, p{Partition: 0, Offset: 4})
 	for _, offset := range []int64{0, 2, 3, 4, 6} {
-		r.recordAll(fmt.Sprintf("fetch after deletions from %d", offset), newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, offset)}}), 12)
+		r.recordAll(fmt.Sprintf("fetch after deletions from %d", offset), newFetch(fetchTopic{
+			Topic:      "o",
+			Partitions: []fetchPartition{fetchFrom(0, offset)},
+		}), 12)
 	}
 	r.recordAll("epochs after deletions", &kmsg.OffsetForLeaderEpochRequest{
 		ReplicaID: -1,
@@ -130,7 +164,10 @@ func scriptDeleteRecords(r *runner) {
 			Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{Partition: 0, CurrentLeaderEpoch: -1}}}},
 	})
 	deleteRecords("all", "o", p{Partition: 0, Offset: -1})
-	r.recordAll("fetch after all records were deleted", newFetch(fetchTopic{Topic: "o", Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 0)}}), 12)
+	r.recordAll("fetch after all records were deleted", newFetch(fetchTopic{
+		Topic:      "o",
+		Partitions: []fetchPartition{fetchFrom(0, 6), fetchFrom(1, 0)},
+	}), 12)
 	r.recordAll("offsets after all records were deleted", newListOffsets("o", atTimestamp(0, -2)), 4, 11)
 }
 
@@ -143,7 +180,10 @@ func scriptLogDirs(r *runner) {
 	describe := func(step string, ts []t) { r.recordAll(step, &kmsg.DescribeLogDirsRequest{Topics: ts}) }
 	describe("of a topic", []t{{Topic: "d", Partitions: []int32{0, 1}}})
 	describe("of one partition", []t{{Topic: "d", Partitions: []int32{0}}})
-	describe("of absent partitions", []t{{Topic: "d", Partitions: []int32{7, -1}}, {Topic: "absent", Partitions: []int32{0}}})
+	describe("of absent partitions", []t{
+		{Topic: "d", Partitions: []int32{7, -1}},
+		{Topic: "absent", Partitions: []int32{0}},
+	})
 	describe("of no partition", []t{{Topic: "d"}})
 	describe("without topics", []t{})
 	describe("one partition twice", []t{{Topic: "d", Partitions: []int32{0, 0}}, {Topic: "d", Partitions: []int32{0}}})

@@ -13,7 +13,15 @@ func scriptUsers(r *runner) {
 	type upserts = []kmsg.AlterUserSCRAMCredentialsRequestUpsertion
 	type deletions = []kmsg.AlterUserSCRAMCredentialsRequestDeletion
 	set := func(user string, mechanism int8, iterations int32) upserts {
-		return upserts{{Name: user, Mechanism: mechanism, Iterations: iterations, Salt: []byte("salt"), SaltedPassword: make([]byte, 32)}}
+		return upserts{
+			{
+				Name:           user,
+				Mechanism:      mechanism,
+				Iterations:     iterations,
+				Salt:           []byte("salt"),
+				SaltedPassword: make([]byte, 32),
+			},
+		}
 	}
 	for _, c := range []struct {
 		step string
@@ -48,11 +56,15 @@ func scriptAlterQuotas(r *runner) {
 		entity string // components such as user=a; without a name, the default entity
 		ops    ops
 	}{
-		{"user=a", rate}, {"user", rate}, {"user=a client-id=b", rate}, {"user=a client-id", rate}, {"client-id=b", rate},
+		{"user=a", rate}, {"user", rate}, {"user=a client-id=b", rate}, {"user=a client-id", rate},
+		{"client-id=b", rate},
 		{"user=a", ops{{Key: "request_percentage", Value: 0.5}, {Key: "controller_mutation_rate", Value: 1.5}}},
 		{"user=a", ops{{Key: "producer_byte_rate", Remove: true}, {Key: "consumer_byte_rate", Remove: true}}},
-		{"ip=10.0.0.1", ops{{Key: "connection_creation_rate", Value: 10}}}, {"ip", ops{{Key: "connection_creation_rate", Value: 1000}}},
-		{"", rate}, {"star=a", rate}, {"user=", rate}, {"ip=10.0.0.1", rate}, {"ip=10.0.0.1 user=a", rate}, {"user=c", nil},
+		{"ip=10.0.0.1", ops{
+			{Key: "connection_creation_rate", Value: 10},
+		}}, {"ip", ops{{Key: "connection_creation_rate", Value: 1000}}},
+		{"", rate}, {"star=a", rate}, {"user=", rate}, {"ip=10.0.0.1", rate},
+		{"ip=10.0.0.1 user=a", rate}, {"user=c", nil},
 		{"user=c", ops{{Key: "connection_creation_rate", Value: 1}}}, {"user=c", ops{{Key: "unknown", Value: 1}}},
 		{"user=c", ops{{Key: "unknown", Remove: true}}}, {"user=c", ops{{Key: "producer_byte_rate", Value: 1.5}}},
 		{"user=c", ops{{Key: "producer_byte_rate"}}}, {"user=c", ops{{Key: "request_percentage", Value: -1}}},
@@ -61,7 +73,10 @@ func scriptAlterQuotas(r *runner) {
 		entry := kmsg.AlterClientQuotasRequestEntry{Ops: c.ops}
 		for component := range strings.FieldsSeq(c.entity) {
 			entityType, name, named := strings.Cut(component, "=")
-			entry.Entity = append(entry.Entity, kmsg.AlterClientQuotasRequestEntryEntity{Type: entityType, Name: map[bool]*string{true: &name}[named]})
+			entry.Entity = append(entry.Entity, kmsg.AlterClientQuotasRequestEntryEntity{
+				Type: entityType,
+				Name: map[bool]*string{true: &name}[named],
+			})
 		}
 		req := &kmsg.AlterClientQuotasRequest{Entries: []kmsg.AlterClientQuotasRequestEntry{entry}}
 		step := "alter " + c.entity
@@ -74,13 +89,20 @@ func scriptAlterQuotas(r *runner) {
 	r.awaitMetadata()
 	type filter = []kmsg.DescribeClientQuotasRequestComponent
 	for i, components := range []filter{
-		nil, {{EntityType: "user", Match: ptr("a")}}, {{EntityType: "user", MatchType: 1}}, {{EntityType: "client-id", MatchType: 2}},
-		{{EntityType: "user", MatchType: 2}, {EntityType: "client-id", MatchType: 1}}, {{EntityType: "ip", MatchType: 2}},
+		nil, {{EntityType: "user", Match: ptr("a")}}, {{EntityType: "user", MatchType: 1}}, {
+			{EntityType: "client-id", MatchType: 2},
+		},
+		{
+			{EntityType: "user", MatchType: 2},
+			{EntityType: "client-id", MatchType: 1},
+		}, {{EntityType: "ip", MatchType: 2}},
 	} {
 		for _, strict := range []bool{false, true} {
 			req := &kmsg.DescribeClientQuotasRequest{Components: components, Strict: strict}
 			summary := summarizeQuotas(r.sendUnrecorded(1, req).(*kmsg.DescribeClientQuotasResponse))
-			r.addToTranscript(fmt.Sprintf("describe with filter %d, strict %v", i, strict), 1, req, []field{{"", "Entries", summary}})
+			r.addToTranscript(fmt.Sprintf("describe with filter %d, strict %v", i, strict), 1, req, []field{
+				{"", "Entries", summary},
+			})
 		}
 	}
 }

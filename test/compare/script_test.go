@@ -42,13 +42,25 @@ func runScripts(t testing.TB, address, dir string, scripts []script) transcript 
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &runner{TB: t, address: address, placeholders: placeholders{ids: map[[16]byte]string{absentID: "absent"}, port: int32(p), dir: dir, start: time.Now(), names: map[string]string{}}}
+	r := &runner{
+		TB:      t,
+		address: address,
+		placeholders: placeholders{
+			ids:   map[[16]byte]string{absentID: "absent"},
+			port:  int32(p),
+			dir:   dir,
+			start: time.Now(),
+			names: map[string]string{},
+		},
+	}
 	r.connect()
 	defer func() { r.conn.Close() }()
 	first := r.sendUnrecorded(2, &kmsg.MetadataRequest{Topics: []kmsg.MetadataRequestTopic{}}).(*kmsg.MetadataResponse)
 	r.placeholders.cluster = *first.ClusterID
 	if dir == "" { // get it from the broker
-		r.placeholders.dir = r.sendUnrecorded(1, &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}}).(*kmsg.DescribeLogDirsResponse).Dirs[0].Dir
+		r.placeholders.dir = r.sendUnrecorded(1, &kmsg.DescribeLogDirsRequest{
+			Topics: []kmsg.DescribeLogDirsRequestTopic{},
+		}).(*kmsg.DescribeLogDirsResponse).Dirs[0].Dir
 	}
 	r.createTopic(barrierTopic, 1)
 	r.setClusterDefault("min.insync.replicas", "1")
@@ -84,17 +96,26 @@ func (r *runner) connect() {
 // commonVersions returns the versions of an API that both brokers support.
 func commonVersions(key kmsg.Key) []int16 {
 	bounds, ok := map[kmsg.Key][2]int16{
-		kmsg.Produce: {3, 13}, kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {1, 11}, kmsg.Metadata: {0, 13}, kmsg.FindCoordinator: {0, 6},
-		kmsg.SASLHandshake: {0, 1}, kmsg.ApiVersions: {0, 5}, kmsg.CreateTopics: {2, 7}, kmsg.DeleteTopics: {1, 6},
-		kmsg.DeleteRecords: {0, 2}, kmsg.InitProducerID: {0, 5}, kmsg.OffsetForLeaderEpoch: {2, 4}, kmsg.DescribeACLs: {1, 3},
-		kmsg.DescribeConfigs: {1, 4}, kmsg.AlterConfigs: {0, 2}, kmsg.DescribeLogDirs: {1, 5}, kmsg.CreatePartitions: {0, 3},
+		kmsg.Produce: {3, 13}, kmsg.Fetch: {4, 18}, kmsg.ListOffsets: {1, 11}, kmsg.Metadata: {0, 13},
+		kmsg.FindCoordinator: {0, 6},
+		kmsg.SASLHandshake:   {0, 1}, kmsg.ApiVersions: {0, 5}, kmsg.CreateTopics: {2, 7}, kmsg.DeleteTopics: {1, 6},
+		kmsg.DeleteRecords: {0, 2}, kmsg.InitProducerID: {0, 5}, kmsg.OffsetForLeaderEpoch: {2, 4},
+		kmsg.DescribeACLs:    {1, 3},
+		kmsg.DescribeConfigs: {1, 4}, kmsg.AlterConfigs: {0, 2}, kmsg.DescribeLogDirs: {1, 5},
+		kmsg.CreatePartitions:        {0, 3},
 		kmsg.DescribeDelegationToken: {1, 3}, kmsg.ElectLeaders: {0, 2}, kmsg.IncrementalAlterConfigs: {0, 1},
-		kmsg.AlterPartitionAssignments: {0, 1}, kmsg.ListPartitionReassignments: {0, 0}, kmsg.AlterReplicaLogDirs: {1, 2}, kmsg.DescribeClientQuotas: {0, 1}, kmsg.DescribeUserSCRAMCredentials: {0, 0},
-		kmsg.DescribeQuorum: {0, 2}, kmsg.UpdateFeatures: {0, 2}, kmsg.DescribeCluster: {0, 2}, kmsg.DescribeProducers: {0, 0},
-		kmsg.OffsetCommit: {2, 10}, kmsg.OffsetFetch: {1, 10}, kmsg.JoinGroup: {0, 9}, kmsg.Heartbeat: {0, 4}, kmsg.LeaveGroup: {0, 5},
-		kmsg.SyncGroup: {0, 5}, kmsg.DescribeGroups: {0, 6}, kmsg.ListGroups: {0, 5}, kmsg.DeleteGroups: {0, 3}, kmsg.OffsetDelete: {0, 0},
-		kmsg.AddPartitionsToTxn: {0, 5}, kmsg.AddOffsetsToTxn: {0, 4}, kmsg.EndTxn: {0, 5}, kmsg.WriteTxnMarkers: {1, 2}, kmsg.TxnOffsetCommit: {0, 6},
-		kmsg.ConsumerGroupHeartbeat: {0, 1}, kmsg.ConsumerGroupDescribe: {0, 1}, kmsg.DescribeTransactions: {0, 0}, kmsg.ListTransactions: {0, 2}, kmsg.ListConfigResources: {0, 1}, kmsg.DescribeTopicPartitions: {0, 0},
+		kmsg.AlterPartitionAssignments: {0, 1}, kmsg.ListPartitionReassignments: {0, 0},
+		kmsg.AlterReplicaLogDirs: {1, 2}, kmsg.DescribeClientQuotas: {0, 1}, kmsg.DescribeUserSCRAMCredentials: {0, 0},
+		kmsg.DescribeQuorum: {0, 2}, kmsg.UpdateFeatures: {0, 2}, kmsg.DescribeCluster: {0, 2},
+		kmsg.DescribeProducers: {0, 0},
+		kmsg.OffsetCommit:      {2, 10}, kmsg.OffsetFetch: {1, 10}, kmsg.JoinGroup: {0, 9},
+		kmsg.Heartbeat: {0, 4}, kmsg.LeaveGroup: {0, 5},
+		kmsg.SyncGroup: {0, 5}, kmsg.DescribeGroups: {0, 6}, kmsg.ListGroups: {0, 5},
+		kmsg.DeleteGroups: {0, 3}, kmsg.OffsetDelete: {0, 0},
+		kmsg.AddPartitionsToTxn: {0, 5}, kmsg.AddOffsetsToTxn: {0, 4}, kmsg.EndTxn: {0, 5},
+		kmsg.WriteTxnMarkers: {1, 2}, kmsg.TxnOffsetCommit: {0, 6},
+		kmsg.ConsumerGroupHeartbeat: {0, 1}, kmsg.ConsumerGroupDescribe: {0, 1}, kmsg.DescribeTransactions: {0, 0},
+		kmsg.ListTransactions: {0, 2}, kmsg.ListConfigResources: {0, 1}, kmsg.DescribeTopicPartitions: {0, 0},
 	}[key]
 	if !ok {
 		panic(fmt.Sprintf("no versions of key %d", key))
@@ -195,7 +216,10 @@ func (r *runner) createTopic(name string, partitions int32, config ...string) [1
 	for i := 0; i < len(config); i += 2 {
 		t.Configs = append(t.Configs, kmsg.CreateTopicsRequestTopicConfig{Name: config[i], Value: &config[i+1]})
 	}
-	resp := r.sendUnrecorded(7, &kmsg.CreateTopicsRequest{Topics: []kmsg.CreateTopicsRequestTopic{t}, TimeoutMillis: 10000}).(*kmsg.CreateTopicsResponse)
+	resp := r.sendUnrecorded(7, &kmsg.CreateTopicsRequest{
+		Topics:        []kmsg.CreateTopicsRequestTopic{t},
+		TimeoutMillis: 10000,
+	}).(*kmsg.CreateTopicsResponse)
 	if code := resp.Topics[0].ErrorCode; code != 0 {
 		r.Fatalf("%s: create topic %s: code %d %s", r.script, name, code, deref(resp.Topics[0].ErrorMessage))
 	}
@@ -215,7 +239,9 @@ func (r *runner) awaitPartitions(name string, partitions int32) {
 	}
 	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
 		resp := r.sendUnrecorded(9, newListOffsets(name, lookups...)).(*kmsg.ListOffsetsResponse)
-		if !slices.ContainsFunc(resp.Topics[0].Partitions, func(p kmsg.ListOffsetsResponseTopicPartition) bool { return p.ErrorCode != 0 }) {
+		if !slices.ContainsFunc(resp.Topics[0].Partitions, func(p kmsg.ListOffsetsResponseTopicPartition) bool {
+			return p.ErrorCode != 0
+		}) {
 			return
 		}
 		if time.Since(start) > setupTimeout {
@@ -238,9 +264,13 @@ func (r *runner) awaitMetadata() {
 		set := kmsg.IncrementalAlterConfigsRequestResource{
 			ResourceType: kmsg.ConfigResourceTypeTopic,
 			ResourceName: barrierTopic,
-			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "delete.retention.ms", Value: &value}},
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				{Name: "delete.retention.ms", Value: &value},
+			},
 		}
-		r.sendUnrecorded(1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{set}})
+		r.sendUnrecorded(1, &kmsg.IncrementalAlterConfigsRequest{
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{set},
+		})
 		describe := kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeTopic,
 			ResourceName: barrierTopic,

@@ -43,7 +43,9 @@ func (s txnScript) awaitCoordinator() {
 		s.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKeys: []string{"any"}})
 		served := true
 		for i := range 60 { // sample many partitions of __transaction_state
-			d := s.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeTransactionsResponse)
+			d := s.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{
+				TransactionalIDs: []string{fmt.Sprint("name-", i)},
+			}).(*kmsg.DescribeTransactionsResponse)
 			served = served && d.TransactionStates[0].ErrorCode == 105
 		}
 		if served {
@@ -58,7 +60,8 @@ func (s txnScript) awaitCoordinator() {
 // awaitMarkers waits until the markers of a transactional ID have been written.
 func (s txnScript) awaitMarkers(id string) {
 	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(5 * time.Millisecond) {
-		d := s.sendUnrecorded(0, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
+		d := s.sendUnrecorded(0,
+			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
 		if !strings.HasPrefix(d.TransactionStates[0].State, "Prepare") {
 			return
 		}
@@ -67,7 +70,12 @@ func (s txnScript) awaitMarkers(id string) {
 }
 
 func newInitProducerID(id string, p producer) *kmsg.InitProducerIDRequest {
-	return &kmsg.InitProducerIDRequest{TransactionalID: &id, TransactionTimeoutMillis: 60_000, ProducerID: p.id, ProducerEpoch: p.epoch}
+	return &kmsg.InitProducerIDRequest{
+		TransactionalID:          &id,
+		TransactionTimeoutMillis: 60_000,
+		ProducerID:               p.id,
+		ProducerEpoch:            p.epoch,
+	}
 }
 
 var noProducer = producer{-1, -1}
@@ -79,7 +87,8 @@ func (s txnScript) initProducer(id string) producer {
 		switch {
 		case r.ErrorCode == 0:
 			return producer{r.ProducerID, r.ProducerEpoch}
-		case r.ErrorCode != 14 || time.Since(start) > setupTimeout: // 14: the broker is still allocating its first producer IDs
+		case r.ErrorCode != 14 || time.Since(start) > setupTimeout:
+			// 14: the broker is still allocating its first producer IDs
 			s.Fatalf("init of %s: code %d", id, r.ErrorCode)
 		}
 	}
@@ -146,7 +155,12 @@ func (s txnScript) addPartitionsAndOffsets() {
 	s.recordAll("verify with a later epoch", newVerifyPartitions("adding", p.nextEpoch(), "x", 0), 4, 5)
 	s.recordAll("verify an unknown id", newVerifyPartitions("unheard-of", p, "x", 0), 4, 5)
 	offsets := func(step, id string, p producer, vs ...int16) {
-		s.recordAll(step, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "g"}, vs...)
+		s.recordAll(step, &kmsg.AddOffsetsToTxnRequest{
+			TransactionalID: id,
+			ProducerID:      p.id,
+			ProducerEpoch:   p.epoch,
+			Group:           "g",
+		}, vs...)
 	}
 	offsets("add offsets to an unknown id", "unheard-of", p)
 	offsets("add offsets to an empty id", "", p)
@@ -198,15 +212,20 @@ func (s txnScript) endTransactions() {
 		s.recordAll(fmt.Sprintf("end, %t", commit), newEndTxn(id, p, commit), 5)
 		s.awaitMarkers(id)
 		s.commitThenAbort(fmt.Sprintf("end again after an end, %t", commit), id, p, 5)
-		s.recordAll(fmt.Sprintf("commit the next transaction after an end, %t", commit), newEndTxn(id, p.nextEpoch(), true), 5)
-		s.recordAll(fmt.Sprintf("abort the next transaction after an end, %t", commit), newEndTxn(id, p.nextEpoch(), false), 5)
+		s.recordAll(fmt.Sprintf("commit the next transaction after an end, %t", commit),
+			newEndTxn(id, p.nextEpoch(), true), 5)
+		s.recordAll(fmt.Sprintf("abort the next transaction after an end, %t", commit),
+			newEndTxn(id, p.nextEpoch(), false), 5)
 		s.awaitMarkers(id)
 	}
 }
 
 // newTxnProduce returns a request with a transactional batch for a partition of the topic "x".
-func (s txnScript) newTxnProduce(id string, partition int32, p producer, sequence int32, values ...string) *kmsg.ProduceRequest {
-	req := s.w.newProduce("x", -1, toPartition(partition, newBatch(values...).withAttributes(transactional).withProducer(p.id, p.epoch, sequence).bytes()))
+func (s txnScript) newTxnProduce(
+	id string, partition int32, p producer, sequence int32, values ...string,
+) *kmsg.ProduceRequest {
+	req := s.w.newProduce("x", -1, toPartition(partition,
+		newBatch(values...).withAttributes(transactional).withProducer(p.id, p.epoch, sequence).bytes()))
 	req.TransactionID = &id
 	return req
 }
@@ -237,7 +256,9 @@ func (s txnScript) produceRecords() {
 	s.recordAll("commit", newEndTxn(id, p, true), 5)
 	s.awaitMarkers(id)
 	s.fetchCommitted("after the commit")
-	two := s.w.newProduce("x", -1, toPartition(0, newBatch("d").withAttributes(transactional).withProducer(p.id, p.epoch+1, 0).bytes()), toPartition(1, newBatch("d").withAttributes(transactional).withProducer(p.id+1, 0, 0).bytes()))
+	two := s.w.newProduce("x", -1,
+		toPartition(0, newBatch("d").withAttributes(transactional).withProducer(p.id, p.epoch+1, 0).bytes()),
+		toPartition(1, newBatch("d").withAttributes(transactional).withProducer(p.id+1, 0, 0).bytes()))
 	two.TransactionID = &id
 	s.recordAll("produce as two producers", two, 3, 12, 13)
 	plain := s.w.newProduce("x", -1, toPartition(0, newBatch("plain").bytes()))
@@ -256,7 +277,9 @@ func (s txnScript) fetchCommitted(when string) {
 		s.recordAll(fmt.Sprintf("end of %d %s", partition, when), &kmsg.ListOffsetsRequest{
 			ReplicaID:      -1,
 			IsolationLevel: 1,
-			Topics:         []kmsg.ListOffsetsRequestTopic{{Topic: "x", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}}},
+			Topics: []kmsg.ListOffsetsRequestTopic{
+				{Topic: "x", Partitions: []kmsg.ListOffsetsRequestTopicPartition{p}},
+			},
 		}, 2, 6, 11)
 	}
 }
@@ -271,7 +294,9 @@ func (s txnScript) listMaxTimestamp(when string) {
 	}
 }
 
-func (s txnScript) newTxnOffsetCommit(id, group string, p producer, generation int32, topic string, partition int32) *kmsg.TxnOffsetCommitRequest {
+func (s txnScript) newTxnOffsetCommit(
+	id, group string, p producer, generation int32, topic string, partition int32,
+) *kmsg.TxnOffsetCommitRequest {
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID = id
 	req.Group = group
@@ -286,7 +311,9 @@ func (s txnScript) newTxnOffsetCommit(id, group string, p producer, generation i
 	if !ok {
 		topicID = absentID
 	}
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: topic, TopicID: topicID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{o}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{
+		{Topic: topic, TopicID: topicID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{o}},
+	}
 	return req
 }
 
@@ -301,7 +328,12 @@ func (s txnScript) groupOffsets() {
 	s.recordAll("offsets with a later epoch", s.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 0))
 	s.recordAll("offsets in an unknown topic", s.newTxnOffsetCommit(id, "xg", p, -1, "unheard-of", 0))
 	s.recordAll("offsets in an unknown partition", s.newTxnOffsetCommit(id, "xg", p, -1, "x", 9))
-	s.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: "xg"})
+	s.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{
+		TransactionalID: id,
+		ProducerID:      p.id,
+		ProducerEpoch:   p.epoch,
+		Group:           "xg",
+	})
 	s.recordAll("offsets", s.newTxnOffsetCommit(id, "xg", p, -1, "x", 0))
 	mixed := s.newTxnOffsetCommit(id, "xg", p, -1, "x", 0)
 	mixed.Topics = append(mixed.Topics, s.newTxnOffsetCommit(id, "xg", p, -1, "unheard-of", 0).Topics...)
@@ -327,7 +359,8 @@ func (s txnScript) groupOffsets() {
 	s.recordAll("commit the offsets", newEndTxn(id, p, true), 5)
 	s.awaitMarkers(id)
 	fetch("after the commit")
-	s.recordAll("offsets of the next transaction, without AddOffsetsToTxn", s.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 1), 6)
+	s.recordAll("offsets of the next transaction, without AddOffsetsToTxn",
+		s.newTxnOffsetCommit(id, "xg", p.nextEpoch(), -1, "x", 1), 6)
 	fetch("in the next transaction")
 	s.recordAll("abort the offsets", newEndTxn(id, p.nextEpoch(), false), 5)
 	s.awaitMarkers(id)
@@ -348,7 +381,12 @@ func (s txnScript) memberCommits() {
 		group, member string
 		generation    int32
 	}{{"xg-classic", member, generation}, {"xg-consumers", "m", joined.MemberEpoch}} {
-		s.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{TransactionalID: id, ProducerID: p.id, ProducerEpoch: p.epoch, Group: target.group})
+		s.sendUnrecorded(3, &kmsg.AddOffsetsToTxnRequest{
+			TransactionalID: id,
+			ProducerID:      p.id,
+			ProducerEpoch:   p.epoch,
+			Group:           target.group,
+		})
 		commit := func(step, member string, generation int32, vs ...int16) {
 			req := s.newTxnOffsetCommit(id, target.group, p, generation, "x", 0)
 			req.MemberID = member
@@ -365,7 +403,9 @@ func (s txnScript) memberCommits() {
 	s.awaitMarkers(id)
 }
 
-func newWriteTxnMarkers(p producer, commit bool, epoch int32, version int8, topic string, partitions ...int32) *kmsg.WriteTxnMarkersRequest {
+func newWriteTxnMarkers(
+	p producer, commit bool, epoch int32, version int8, topic string, partitions ...int32,
+) *kmsg.WriteTxnMarkersRequest {
 	return &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{{
 		ProducerID:         p.id,
 		ProducerEpoch:      p.epoch,
@@ -379,20 +419,26 @@ func newWriteTxnMarkers(p producer, commit bool, epoch int32, version int8, topi
 func (s txnScript) writeMarkers() {
 	s.w.addTopic("x-marked", 2)
 	s.recordAll("markers for an unknown topic", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "unheard-of", 0))
-	s.recordAll("markers for an unknown partition", newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "x-marked", 0, 7))
+	s.recordAll("markers for an unknown partition",
+		newWriteTxnMarkers(producer{200001, 0}, true, 0, 0, "x-marked", 0, 7))
 	s.recordAll("no markers", &kmsg.WriteTxnMarkersRequest{})
 	s.recordAll("markers without partitions", newWriteTxnMarkers(producer{200001, 0}, false, 3, 0, "x-marked"))
 	s.recordAll("a marker of an unknown producer", newWriteTxnMarkers(producer{200001, 4}, false, 3, 0, "x-marked", 0))
-	s.recordAll("a marker with an older coordinator epoch", newWriteTxnMarkers(producer{200001, 4}, false, 2, 0, "x-marked", 0))
+	s.recordAll("a marker with an older coordinator epoch",
+		newWriteTxnMarkers(producer{200001, 4}, false, 2, 0, "x-marked", 0))
 	s.recordAll("a marker with an older epoch", newWriteTxnMarkers(producer{200001, 3}, false, 3, 0, "x-marked", 0))
 	s.recordAll("a marker again, of version 2", newWriteTxnMarkers(producer{200001, 4}, false, 3, 2, "x-marked", 0), 2)
-	s.recordAll("producers after the markers", &kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "x-marked", Partitions: []int32{0, 1}}}})
+	s.recordAll("producers after the markers", &kmsg.DescribeProducersRequest{
+		Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "x-marked", Partitions: []int32{0, 1}}},
+	})
 }
 
 func (s txnScript) describeAndList() {
 	p := s.initProducer("looked-at")
 	describe := func(when string) {
-		s.recordAll("describe "+when, &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"looked-at", "unheard-of", ""}})
+		s.recordAll("describe "+when, &kmsg.DescribeTransactionsRequest{
+			TransactionalIDs: []string{"looked-at", "unheard-of", ""},
+		})
 	}
 	describe("before the transaction")
 	s.sendUnrecorded(3, newAddPartitions("looked-at", p, "x", 0, 2))
@@ -406,7 +452,9 @@ func (s txnScript) describeAndList() {
 	list("list open transactions", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Ongoing"} })
 	list("list an unknown state", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Nonsense"} })
 	list("list a state in lower case", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"ongoing"} })
-	list("list a dead state", func(r *kmsg.ListTransactionsRequest) { r.StateFilters = []string{"Dead", "PrepareEpochFence"} })
+	list("list a dead state", func(r *kmsg.ListTransactionsRequest) {
+		r.StateFilters = []string{"Dead", "PrepareEpochFence"}
+	})
 	list("list by producer", func(r *kmsg.ListTransactionsRequest) { r.ProducerIDFilters = []int64{p.id, 999_999_999} })
 	list("list transactions open for an hour", func(r *kmsg.ListTransactionsRequest) {
 		r.StateFilters, r.DurationFilterMillis = []string{"Ongoing"}, 3_600_000

@@ -53,7 +53,8 @@ func (c *conn) receive(v int16, req kmsg.Request, wait time.Duration) (kmsg.Resp
 		return nil, err
 	}
 	if len(body) < 4 || int32(binary.BigEndian.Uint32(body)) != c.correlation {
-		return nil, fmt.Errorf("the response does not have correlation ID %d: %x", c.correlation, body[:min(len(body), 16)])
+		return nil, fmt.Errorf("the response does not have correlation ID %d: %x",
+			c.correlation, body[:min(len(body), 16)])
 	}
 	body = body[4:]
 	resp := req.ResponseKind()

@@ -132,7 +132,8 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 	if err != nil {
 		t.Fatal(err)
 	}
-	if out, err := exec.Command("javac", append([]string{"-d", classes, "-cp", classPath}, sources...)...).CombinedOutput(); err != nil {
+	if out, err := exec.Command("javac",
+		append([]string{"-d", classes, "-cp", classPath}, sources...)...).CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
 	return func(program string, input io.Reader) []byte {
@@ -140,7 +141,8 @@ func compile(t *testing.T, dir string) (run func(program string, input io.Reader
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
 		defer cancel()
 		var stderr bytes.Buffer
-		java := exec.CommandContext(ctx, "java", "-Xmx512m", "-XX:+UseSerialGC", "-Djava.io.tmpdir="+fastTempDir(t), "-cp", classes+string(os.PathListSeparator)+classPath, program)
+		java := exec.CommandContext(ctx, "java", "-Xmx512m", "-XX:+UseSerialGC",
+			"-Djava.io.tmpdir="+fastTempDir(t), "-cp", classes+string(os.PathListSeparator)+classPath, program)
 		java.Stdin, java.Stderr = input, &stderr
 		out, err := java.Output()
 		if err != nil {

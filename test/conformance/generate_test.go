@@ -59,7 +59,12 @@ var categories = []struct {
 
 // generate returns a deterministic plan for a category and seed.
 func generate(category int, seed uint64) string {
-	g := &generator{Rand: rand.New(rand.NewPCG(uint64(category), seed)), nulls: make(map[string]bool), unit: 1, late: math.MaxInt}
+	g := &generator{
+		Rand:  rand.New(rand.NewPCG(uint64(category), seed)),
+		nulls: make(map[string]bool),
+		unit:  1,
+		late:  math.MaxInt,
+	}
 	if g.chance(4) {
 		g.unit = 20000 // windows that lie in several segments of a store
 	}
@@ -138,7 +143,13 @@ func (g *generator) source(nulls bool) *handle {
 
 func (g *generator) table() *handle {
 	nulls := !g.chance(4)
-	return g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: nulls, exactOldValues: true}, "table %s%s", g.topic(nulls), g.store())
+	return g.addOperator(handle{
+		kind:           "table",
+		key:            's',
+		value:          's',
+		nulls:          nulls,
+		exactOldValues: true,
+	}, "table %s%s", g.topic(nulls), g.store())
 }
 
 // stream returns a stream with string keys and values, and without null values if nonNull is set.
@@ -150,8 +161,11 @@ func (g *generator) stream(nonNull bool) *handle {
 
 func (g *generator) stateless() {
 	for range 1 + g.IntN(3) {
-		s := g.pickHandle(func(h *handle) bool { return h.kind == "stream" }, func() *handle { return g.source(g.chance(2)) })
-		op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge", "split", "repartition", "text")
+		s := g.pickHandle(func(h *handle) bool { return h.kind == "stream" }, func() *handle {
+			return g.source(g.chance(2))
+		})
+		op := pick(g, "filter", "filternot", "mapvalues", "selectkey", "flatmapvalues", "peek", "merge",
+			"split", "repartition", "text")
 		switch {
 		case s.value == 'l' || op == "text":
 			g.addOperator(handle{kind: "stream", key: s.key, value: 's', nulls: s.nulls}, "mapvalues %s text", s)
@@ -199,7 +213,8 @@ func (g *generator) split(s *handle) {
 		names = append(names, h.name)
 	}
 	predicates := []string{"short", "early", "keya"}[:len(g.handles)-first-g.IntN(2)]
-	g.lines = append(g.lines, fmt.Sprintf("%s = split %s %s", strings.Join(names, ","), s.name, strings.Join(predicates, " ")))
+	g.lines = append(g.lines,
+		fmt.Sprintf("%s = split %s %s", strings.Join(names, ","), s.name, strings.Join(predicates, " ")))
 }
 
 // group returns a grouped stream, without null values if nonNull is set.
@@ -210,7 +225,8 @@ func (g *generator) group(nonNull bool) *handle {
 		name = fmt.Sprintf(" name=g%d", g.groups)
 	}
 	if g.chance(2) && !s.nulls {
-		return g.addOperator(handle{kind: "group", key: 's', value: 's'}, "groupby %s %s%s", s, pick(g, "value", "head", "all"), name)
+		return g.addOperator(handle{kind: "group", key: 's', value: 's'}, "groupby %s %s%s",
+			s, pick(g, "value", "head", "all"), name)
 	}
 	return g.addOperator(handle{kind: "group", key: 's', value: 's', nulls: s.nulls}, "groupbykey %s%s", s, name)
 }
@@ -221,11 +237,18 @@ func (g *generator) grouped() {
 	case "count":
 		g.addOperator(handle{kind: "table", key: 's', value: 'l'}, "count %s%s", s, g.store())
 	case "reduce":
-		g.addOperator(handle{kind: "table", key: 's', value: 's', exactOldValues: true}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
+		g.addOperator(handle{
+			kind:           "table",
+			key:            's',
+			value:          's',
+			exactOldValues: true,
+		}, "reduce %s %s%s", s, pick(g, "add", "last", "max"), g.store())
 	case "aggregate":
-		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "aggregate %s %s%s", s, pick(g, "add", "last", "max"), g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "aggregate %s %s%s",
+			s, pick(g, "add", "last", "max"), g.store())
 	case "cogroup":
-		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "cogroup %s add %s sub%s", s, g.group(false), g.store())
+		g.addOperator(handle{kind: "table", key: 's', value: 's'}, "cogroup %s add %s sub%s",
+			s, g.group(false), g.store())
 	}
 	g.onTable()
 }
@@ -239,16 +262,29 @@ func (g *generator) tables() {
 	t := g.plainTable()
 	if g.chance(4) {
 		s := g.stream(false)
-		t = g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: s.nulls, exactOldValues: true}, "totable %s%s", s, g.store())
+		t = g.addOperator(handle{
+			kind:           "table",
+			key:            's',
+			value:          's',
+			nulls:          s.nulls,
+			exactOldValues: true,
+		}, "totable %s%s", s, g.store())
 	}
 	g.onTable()
 	if t.exactOldValues && !g.chance(3) {
-		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", t, pick(g, "value", "head", "all", "same"))
+		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s",
+			t, pick(g, "value", "head", "all", "same"))
 		switch pick(g, "count", "reduce", "aggregate") {
 		case "count":
 			g.addOperator(handle{kind: "table", key: 's', value: 'l', nulls: true}, "count %s%s", r, g.store())
 		case "reduce":
-			g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "reduce %s%s", r, g.store())
+			g.addOperator(handle{
+				kind:           "table",
+				key:            's',
+				value:          's',
+				nulls:          true,
+				exactOldValues: true,
+			}, "reduce %s%s", r, g.store())
 		case "aggregate":
 			g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true}, "aggregate %s%s", r, g.store())
 		}
@@ -333,7 +369,8 @@ func (g *generator) joinStreams() {
 	// Kafka Streams has no defined result for records later than the grace period: it depends on
 	// each side's progress (J6).
 	g.late = min(g.late, grace)
-	g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s window=%d:%d:%d", pick(g, "join", "join", "leftjoin", "outerjoin"), l, r,
+	g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s window=%d:%d:%d",
+		pick(g, "join", "join", "leftjoin", "outerjoin"), l, r,
 		before*g.unit, after*g.unit, grace*g.unit)
 }
 
@@ -345,13 +382,26 @@ func (g *generator) joinTables() {
 	case "global":
 		s := g.stream(false)
 		t := g.addOperator(handle{kind: "global", used: true}, "global %s%s", g.topic(true), g.store())
-		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s %s", pick(g, "join", "leftjoin"), s, t, pick(g, "value", "head", "all"))
+		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s %s",
+			pick(g, "join", "leftjoin"), s, t, pick(g, "value", "head", "all"))
 	case "tables":
 		l, r := g.plainTable(), g.table()
-		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
+		g.addOperator(handle{
+			kind:           "table",
+			key:            's',
+			value:          's',
+			nulls:          true,
+			exactOldValues: true,
+		}, "%s %s %s%s", pick(g, "join", "leftjoin", "outerjoin"), l, r, g.store())
 	case "key":
 		l, r := g.plainTable(), g.table()
-		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true, exactOldValues: true}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
+		g.addOperator(handle{
+			kind:           "table",
+			key:            's',
+			value:          's',
+			nulls:          true,
+			exactOldValues: true,
+		}, "%s %s %s%s", pick(g, "fkjoin", "fkleftjoin"), l, r, g.store())
 	}
 	g.onTable()
 }
@@ -389,11 +439,14 @@ func (g *generator) joinWindows() {
 	l := table()
 	if g.chance(4) {
 		s := g.stream(false)
-		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "windows %s %s %d:%d", s, l, g.IntN(3*size)*g.unit, g.IntN(2*size)*g.unit)
+		g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "windows %s %s %d:%d",
+			s, l, g.IntN(3*size)*g.unit, g.IntN(2*size)*g.unit)
 		return
 	}
-	if g.chance(4) && l.value == 's' && h.key == 'w' && kind != "sliding" { // other cases hit known differences or duplicate emissions
-		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s", l, pick(g, "value", "head", "all", "flat"))
+	// other cases hit known differences or duplicate emissions
+	if g.chance(4) && l.value == 's' && h.key == 'w' && kind != "sliding" {
+		r := g.addOperator(handle{kind: "regroup", key: 's', value: 's'}, "groupby %s %s",
+			l, pick(g, "value", "head", "all", "flat"))
 		g.addOperator(handle{kind: "table", key: 's', value: 's', nulls: true}, "reduce %s%s", r, g.store())
 	}
 	maybeTransform := func(t *handle) *handle {

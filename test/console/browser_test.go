@@ -73,7 +73,8 @@ func openTab(t *testing.T, base string) *tab {
 			}
 		},
 		func(e *proto.NetworkRequestWillBeSent) {
-			if strings.HasPrefix(e.DocumentURL, base) && !strings.HasPrefix(e.Request.URL, base) && !strings.HasPrefix(e.Request.URL, "data:") {
+			if strings.HasPrefix(e.DocumentURL, base) && !strings.HasPrefix(e.Request.URL, base) &&
+				!strings.HasPrefix(e.Request.URL, "data:") {
 				t.Errorf("request to another host: %s", e.Request.URL)
 			}
 		}))
@@ -109,7 +110,8 @@ func (tb *tab) visit(path string, texts ...string) {
 func (tb *tab) await(function string, args ...any) {
 	tb.t.Helper()
 	if err := tb.page.Timeout(patience).Sleeper(sleeper).Wait(rod.Eval(function, args...)); err != nil {
-		tb.t.Fatalf("waiting for %s with %q: %v\nthe page shows: %s", function, args, err, strings.Join(strings.Fields(tb.text()), " "))
+		tb.t.Fatalf("waiting for %s with %q: %v\nthe page shows: %s",
+			function, args, err, strings.Join(strings.Fields(tb.text()), " "))
 	}
 }
 
@@ -118,7 +120,8 @@ func (tb *tab) text() string { return tb.page.MustEval(`() => document.body.inne
 // see waits until all texts are visible. Any white space matches one space.
 func (tb *tab) see(texts ...string) {
 	tb.t.Helper()
-	tb.await(`(texts) => (texts ?? []).every((text) => document.body?.innerText.replace(/\s+/g, ' ').includes(text))`, texts)
+	tb.await(`(texts) => (texts ?? []).every((text) => document.body?.innerText.replace(/\s+/g, ' ').includes(text))`,
+		texts)
 }
 
 func (tb *tab) awaitGone(text string) {
@@ -141,7 +144,9 @@ func (tb *tab) click(text string) { tb.t.Helper(); tb.clickOn("button, a", text)
 // clickOn finds and clicks in one step, because a refresh may replace the element.
 func (tb *tab) clickOn(selector, text string) {
 	tb.t.Helper()
-	tb.await(`(selector, text) => !!(`+find+`)(selector, text)?.dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true})).toString()`, selector, text)
+	tb.await(`(selector, text) => !!(`+
+		find+`)(selector, text)?.dispatchEvent(new MouseEvent('click', {bubbles: true, cancelable: true})).toString()`,
+		selector, text)
 }
 
 // fill sets form controls, given as pairs of a selector or name, and a value.

@@ -53,9 +53,12 @@ func produceSteadily(t *testing.T, cl client, topic string) {
 func TestEmptyCluster(t *testing.T) {
 	skipInSample(t)
 	b := openTab(t, "http://"+subject.StartNode(t).HTTP)
-	b.visitAll("", "|The cluster is healthy|1 of 1", "brokers|Metadata quorum|Leader", "broker?id=1|log.dirs|free of", "topics|No topics yet",
-		"groups|No consumer groups", "transactions|No open transactions", "applications|No streams applications", "users|No users",
-		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist", "group?name=x|does not exist", "application?name=x|does not exist")
+	b.visitAll("", "|The cluster is healthy|1 of 1", "brokers|Metadata quorum|Leader",
+		"broker?id=1|log.dirs|free of", "topics|No topics yet",
+		"groups|No consumer groups", "transactions|No open transactions",
+		"applications|No streams applications", "users|No users",
+		"acls|ACLs are not enforced", "quotas|No quotas", "topic?name=x|does not exist",
+		"group?name=x|does not exist", "application?name=x|does not exist")
 }
 
 func TestBrokerDown(t *testing.T) {
@@ -66,7 +69,8 @@ func TestBrokerDown(t *testing.T) {
 	cl.createTopic("clicks", 3, 1)
 	cl.produce(orders(100)...)
 	produceSteadily(t, cl, "orders")
-	consumer := connect(t, nodes[0].Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"), kgo.AutoCommitInterval(time.Second))
+	consumer := connect(t, nodes[0].Address, kgo.ConsumerGroup("billing"), kgo.ConsumeTopics("orders"),
+		kgo.AutoCommitInterval(time.Second))
 	background(t, func(ctx context.Context) {
 		for ctx.Err() == nil {
 			consumer.PollFetches(ctx)
@@ -81,9 +85,11 @@ func TestBrokerDown(t *testing.T) {
 	b.visitAll("up-", "topic?name=orders&tab=traffic|billing", "broker?id=2|interrupts clients")
 
 	nodes[2].Kill()
-	b.visitAll("", "|Some partitions are unavailable|2 of 3|Offline: 1 partition|Broker 3 is down", "brokers|Down", "broker?id=3|is down",
+	b.visitAll("", "|Some partitions are unavailable|2 of 3|Offline: 1 partition|Broker 3 is down",
+		"brokers|Down", "broker?id=3|is down",
 		"topics|1 offline|6 under-replicated", "topic?name=clicks|has no leader", "topic?name=orders|50 records",
-		"topic?name=orders&tab=partitions|3 · out of sync", "groups|billing", "group?name=billing|orders", "transactions|No open",
+		"topic?name=orders&tab=partitions|3 · out of sync", "groups|billing",
+		"group?name=billing|orders", "transactions|No open",
 		"applications|No streams", "users|No users")
 	nodes[1].Kill()
 	b.visitAll("no-quorum", "|1 of 3|no leader", "topics|orders")
@@ -103,9 +109,13 @@ func TestReassignment(t *testing.T) {
 	topics, err := cl.admin.ListTopics(t.Context(), "orders")
 	must(t, err)
 	target := topics["orders"].Partitions[0].Leader%3 + 1
-	_, err = cl.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "follower.replication.throttled.replicas", Value: new("*")}}, "orders")
+	_, err = cl.admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
+		{Name: "follower.replication.throttled.replicas", Value: new("*")},
+	}, "orders")
 	must(t, err)
-	_, err = cl.admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: "follower.replication.throttled.rate", Value: new("10000")}}, target)
+	_, err = cl.admin.AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
+		{Name: "follower.replication.throttled.rate", Value: new("10000")},
+	}, target)
 	must(t, err)
 	var req kadm.AlterPartitionAssignmentsReq
 	req.Assign("orders", 0, []int32{target})
@@ -153,7 +163,8 @@ func TestManyTopics(t *testing.T) {
 	}
 	cl.produce(&kgo.Record{Topic: "topic-7777", Value: []byte("needle")})
 	b := openTab(t, "http://"+node.HTTP)
-	b.visitAll("", "|Topics 10,000|healthy", "brokers|10,000", "broker?id=1|log.dirs", "groups|No consumer", "applications|No streams", "topics|1–50 of 10,000")
+	b.visitAll("", "|Topics 10,000|healthy", "brokers|10,000", "broker?id=1|log.dirs",
+		"groups|No consumer", "applications|No streams", "topics|1–50 of 10,000")
 	b.click("Next")
 	b.see("51–100 of 10,000", "topic-0050")
 	b.click("Records")
@@ -171,7 +182,8 @@ func TestGroups(t *testing.T) {
 	cl.createTopic("orders", 1, 1)
 	cl.produce(orders(100)...)
 	const name = "../" + markup
-	consumer := connect(t, node.Address, kgo.ConsumerGroup(name), kgo.ConsumeTopics("orders"), kgo.DisableAutoCommit(), kgo.ClientID("<i>worker"))
+	consumer := connect(t, node.Address, kgo.ConsumerGroup(name), kgo.ConsumeTopics("orders"),
+		kgo.DisableAutoCommit(), kgo.ClientID("<i>worker"))
 	must(t, consumer.CommitRecords(t.Context(), consumer.PollRecords(t.Context(), 30).Records()...))
 	b := openTab(t, "http://"+node.HTTP)
 	b.visit("/groups", "Stable", "orders 70")
@@ -262,7 +274,9 @@ func TestStreamsApplication(t *testing.T) {
 	cl.produce(orders(100)...)
 	builder := streams.NewBuilder()
 	source := streams.Source(builder, "orders", serde.String, serde.String)
-	streams.GroupBy(source, func(key, _ string) string { return key[:10] }).Count(streams.Materialized("counts")).ToStream().To("order-counts")
+	streams.GroupBy(source,
+		func(key, _ string) string { return key[:10] }).Count(streams.Materialized("counts")).ToStream().To(
+		"order-counts")
 	topology, err := builder.Build()
 	must(t, err)
 	app, err := streams.New(topology, streams.Config{ApplicationID: "counter", Brokers: []string{node.Address}})
@@ -279,7 +293,8 @@ func TestStreamsApplication(t *testing.T) {
 	b.awaitCount(".node.repartition, .node.store", 2)
 	b.see("order-counts", "Lag 0")
 	b.screenshot("topology")
-	b.visitAll("", "application?name=counter&tab=tasks|1_1", "application?name=counter&tab=members|0_0", "application?name=counter&tab=topics|changelog")
+	b.visitAll("", "application?name=counter&tab=tasks|1_1", "application?name=counter&tab=members|0_0",
+		"application?name=counter&tab=topics|changelog")
 	stop()
 	cl.produce(orders(42)...)
 	b.visitAll("stopped-", "application?name=counter|lag 42")

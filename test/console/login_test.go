@@ -18,7 +18,8 @@ func (tb *tab) logIn(user, password string) {
 // console must not use it.
 func TestLogin(t *testing.T) {
 	node := subject.StartNode(t, "listeners=PLAINTEXT://<address>,CLIENT://127.0.0.1:0",
-		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT", "sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256",
+		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT",
+		"sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256",
 		"moldau.sasl.initial.users=root:root-secret", "super.users=User:ANONYMOUS;User:root",
 		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer")
 	cl := connect(t, node.Address)
@@ -48,7 +49,8 @@ func TestLogin(t *testing.T) {
 
 	b.logIn("alice", "alice-secret")
 	b.see("Not authorized")
-	b.visitAll("alice-", "|Topics 1|health of the cluster is unknown", "topic?name=salaries|Not authorized", "topics|orders")
+	b.visitAll("alice-", "|Topics 1|health of the cluster is unknown",
+		"topic?name=salaries|Not authorized", "topics|orders")
 	b.awaitCount("tbody tr", 1)
 	b.click("orders")
 	b.see("a record of orders")

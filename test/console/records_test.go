@@ -52,7 +52,8 @@ func orders(n int) (records []*kgo.Record) {
 			Topic:     "orders",
 			Key:       fmt.Append(nil, "customer-", i%17),
 			Timestamp: first.Add(time.Duration(i) * time.Second),
-			Value:     fmt.Appendf(nil, `{"order":"A-%04d","total":%d.5,"paid":true,"items":[{"sku":"X1","id":9007199254740993}]}`, i, i%90),
+			Value: fmt.Appendf(nil,
+				`{"order":"A-%04d","total":%d.5,"paid":true,"items":[{"sku":"X1","id":9007199254740993}]}`, i, i%90),
 		})
 	}
 	return records
@@ -161,7 +162,10 @@ func TestBrowse(t *testing.T) {
 	b.fill("filter", "fresh")
 	b.click("Live tail")
 	b.see("Live.")
-	cl.produce(&kgo.Record{Topic: "orders", Value: []byte("stale")}, &kgo.Record{Topic: "orders", Value: []byte("fresh 1")})
+	cl.produce(&kgo.Record{Topic: "orders", Value: []byte("stale")}, &kgo.Record{
+		Topic: "orders",
+		Value: []byte("fresh 1"),
+	})
 	first("fresh 1")
 	cl.produce(&kgo.Record{Topic: "orders", Value: []byte("fresh 2")})
 	first("fresh 2")
@@ -177,7 +181,11 @@ func TestUnusualRecords(t *testing.T) {
 	cl := connect(t, node.Address)
 	cl.createTopic("orders", 1, 1)
 	cl.produce(&kgo.Record{Topic: "orders", Key: []byte{}, Timestamp: time.UnixMilli(-1)})
-	cl.produce(&kgo.Record{Topic: "orders", Key: []byte("\xff\xff\xff\xff\xff\xff\xff\xd6"), Value: []byte("\x00\x01readable text in binary data")})
+	cl.produce(&kgo.Record{
+		Topic: "orders",
+		Key:   []byte("\xff\xff\xff\xff\xff\xff\xff\xd6"),
+		Value: []byte("\x00\x01readable text in binary data"),
+	})
 	b := openTab(t, "http://"+node.HTTP)
 	b.visit("/topic?name=orders", "No timestamp 0 0 empty null")
 	b.clickOn(".record", "")
@@ -211,11 +219,16 @@ func TestSchemaRegistry(t *testing.T) {
 	cl := connect(t, node.Address)
 	b := openTab(t, "http://"+node.HTTP)
 	for _, c := range []struct{ topic, stored, shown, typed, written string }{
-		{"avro", "\x00\x00\x00\x00\x01\x06Ada\x02\x48", `{"name":"Ada","age":36}`, `{"name":"Bo","age":null}`, "\x00\x00\x00\x00\x01\x04Bo\x00"},
-		{"proto", "\x00\x00\x00\x00\x02\x02\x02\x08\x04", `{"legs":4}`, `{"name":"Bo"}`, "\x00\x00\x00\x00\x02\x00\x0a\x02Bo"},
+		{"avro", "\x00\x00\x00\x00\x01\x06Ada\x02\x48", `{"name":"Ada","age":36}`,
+			`{"name":"Bo","age":null}`, "\x00\x00\x00\x00\x01\x04Bo\x00"},
+		{"proto", "\x00\x00\x00\x00\x02\x02\x02\x08\x04", `{"legs":4}`, `{"name":"Bo"}`,
+			"\x00\x00\x00\x00\x02\x00\x0a\x02Bo"},
 	} {
 		cl.createTopic(c.topic, 1, 1)
-		cl.produce(&kgo.Record{Topic: c.topic, Value: []byte("\x00\x00\x00\x00\x63unknown")}, &kgo.Record{Topic: c.topic, Value: []byte(c.stored)})
+		cl.produce(&kgo.Record{
+			Topic: c.topic,
+			Value: []byte("\x00\x00\x00\x00\x63unknown"),
+		}, &kgo.Record{Topic: c.topic, Value: []byte(c.stored)})
 		b.visit("/topic?name="+c.topic, c.shown)
 		b.click("Produce record")
 		b.fill("value", c.typed, "valueFormat", "registry")
@@ -225,7 +238,9 @@ func TestSchemaRegistry(t *testing.T) {
 		b.see("get schema 99")
 		b.clickOn(".record", "")
 		b.screenshot(c.topic)
-		reader := connect(t, node.Address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{c.topic: {0: kgo.NewOffset().At(2)}}))
+		reader := connect(t, node.Address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+			c.topic: {0: kgo.NewOffset().At(2)},
+		}))
 		if got := reader.PollFetches(t.Context()).Records()[0].Value; string(got) != c.written {
 			t.Errorf("%s: wrote %q, want %q", c.topic, got, c.written)
 		}
@@ -239,7 +254,9 @@ func TestOtherSites(t *testing.T) {
 	node := subject.StartNode(t, "moldau.console.allowed.hosts=console.test")
 	cl := connect(t, node.Address)
 	cl.createTopic("orders", 1, 1)
-	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>another site") }))
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprint(w, "<html>another site")
+	}))
 	t.Cleanup(site.Close)
 	b := openTab(t, "http://"+node.HTTP)
 	b.page.MustNavigate(site.URL)

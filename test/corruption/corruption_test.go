@@ -31,7 +31,9 @@ const batches = 6
 
 func newClient(t *testing.T, address string, opts ...kgo.Opt) *kgo.Client {
 	t.Helper()
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression())}, opts...)...)
+	c, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()),
+	}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +50,11 @@ func writeBatches(t *testing.T, address, topic string, from, to int) {
 	for i := from; i < to; i++ {
 		var records []*kgo.Record
 		for j := range 10 {
-			records = append(records, &kgo.Record{Topic: topic, Key: []byte("k"), Value: fmt.Appendf(nil, "%d/%d %s", i, j, strings.Repeat("x", 200))})
+			records = append(records, &kgo.Record{
+				Topic: topic,
+				Key:   []byte("k"),
+				Value: fmt.Appendf(nil, "%d/%d %s", i, j, strings.Repeat("x", 200)),
+			})
 		}
 		if err := c.ProduceBatch(t.Context(), records...); err != nil {
 			t.Fatal(err)
@@ -60,7 +66,9 @@ func writeBatches(t *testing.T, address, topic string, from, to int) {
 // numbers of the batches that it saw.
 func readBatches(t *testing.T, address, topic string, n int) (got []int, err error) {
 	t.Helper()
-	c := newClient(t, address, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}), kgo.KeepRetryableFetchErrors())
+	c := newClient(t, address,
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}),
+		kgo.KeepRetryableFetchErrors())
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	for records := 0; records < n; {
@@ -116,12 +124,14 @@ func TestCorruptionAfterKill(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.Restart(t)
-			if got, err := readBatches(t, b.Address, topic, 10*batches); !slices.Equal(got[:3], []int{0, 1, 2}) || !errors.Is(err, kerr.KafkaStorageError) {
+			if got, err := readBatches(t, b.Address, topic,
+				10*batches); !slices.Equal(got[:3], []int{0, 1, 2}) || !errors.Is(err, kerr.KafkaStorageError) {
 				t.Errorf("the corrupt log serves batches %v, then %v", got, err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			err = newClient(t, b.Address, kgo.RecordRetries(1), kgo.DisableIdempotentWrite()).ProduceSync(ctx, &kgo.Record{Topic: topic, Value: []byte("x")}).FirstErr()
+			err = newClient(t, b.Address, kgo.RecordRetries(1), kgo.DisableIdempotentWrite()).ProduceSync(ctx,
+				&kgo.Record{Topic: topic, Value: []byte("x")}).FirstErr()
 			if !errors.Is(err, kerr.KafkaStorageError) && !errors.Is(err, kgo.ErrRecordRetries) {
 				t.Errorf("produce returned %v, want a storage error", err)
 			}
@@ -137,7 +147,8 @@ func TestCorruptionAfterKill(t *testing.T) {
 			if now, _ := os.ReadFile(segment); !bytes.Equal(now, corrupted) {
 				t.Fatal("the broker modified the corrupt file")
 			}
-			if out, _, code := subject.RunCommand(t, "log", "verify", b.Dir); code != 1 || !strings.Contains(out, "cannot be read") {
+			if out, _, code := subject.RunCommand(t, "log", "verify", b.Dir); code != 1 ||
+				!strings.Contains(out, "cannot be read") {
 				t.Errorf("verify: exit code %d\n%s", code, out)
 			}
 			if out, errs, code := subject.RunCommand(t, "log", "repair", dir, "--skip-corrupt", "--apply"); code != 0 {
@@ -148,11 +159,13 @@ func TestCorruptionAfterKill(t *testing.T) {
 			}
 			b.Restart(t)
 			writeBatches(t, b.Address, topic, batches, batches+1)
-			if got, err := readBatches(t, b.Address, topic, 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 4, 5, 6}) {
+			if got, err := readBatches(t, b.Address, topic, 10*batches); err != nil ||
+				!slices.Equal(got, []int{0, 1, 2, 4, 5, 6}) {
 				t.Errorf("after the repair the broker serves batches %v, %v", got, err)
 			}
 			b.Stop(t)
-			if out := checkWithDumpLog(t, segment, batches+1); !strings.Contains(out, "baseOffset: 30 lastOffset: 39 count: 0") {
+			if out := checkWithDumpLog(t, segment,
+				batches+1); !strings.Contains(out, "baseOffset: 30 lastOffset: 39 count: 0") {
 				t.Errorf("kafka-dump-log does not show an empty batch in place of the corrupt one:\n%s", out)
 			}
 		})
@@ -165,7 +178,8 @@ func checkWithDumpLog(t *testing.T, segment string, batches int) string {
 	t.Helper()
 	stem := strings.TrimSuffix(segment, "log")
 	out := peers.RunTool(t, "kafka-dump-log", "--deep-iteration", "--files", segment+","+stem+"index,"+stem+"timeindex")
-	if strings.Count(out, "isvalid: true") != batches || strings.Contains(out, "ismatch") || strings.Contains(out, "Found ") {
+	if strings.Count(out, "isvalid: true") != batches || strings.Contains(out, "ismatch") ||
+		strings.Contains(out, "Found ") {
 		t.Errorf("unexpected kafka-dump-log output:\n%s", out)
 	}
 	return out
@@ -194,7 +208,8 @@ func TestTornTailAfterKill(t *testing.T) {
 	}
 	b.Restart(t)
 	writeBatches(t, b.Address, topic, batches, batches+1)
-	if got, err := readBatches(t, b.Address, topic, 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 3, 4, 6}) {
+	if got, err := readBatches(t, b.Address, topic, 10*batches); err != nil ||
+		!slices.Equal(got, []int{0, 1, 2, 3, 4, 6}) {
 		t.Errorf("the broker serves batches %v, %v", got, err)
 	}
 	b.Stop(t)
@@ -214,11 +229,13 @@ func TestMetadataCorruptionAfterKill(t *testing.T) {
 	b.Kill()
 	log := filepath.Join(b.Dir, "moldau-metadata", "00000000000000000000.log")
 	flipBit(t, log, 3, 9) // the length field
-	_, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+b.Dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
+	_, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+b.Dir, "--set",
+		"listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
 	if code != 1 || !strings.Contains(errs, log) || !strings.Contains(errs, "may be committed") {
 		t.Errorf("serve: exit code %d\n%s", code, errs)
 	}
-	if out, _, code := subject.RunCommand(t, "log", "verify", b.Dir); code != 1 || !strings.Contains(out, "moldau-metadata") {
+	if out, _, code := subject.RunCommand(t, "log", "verify", b.Dir); code != 1 ||
+		!strings.Contains(out, "moldau-metadata") {
 		t.Errorf("verify: exit code %d\n%s", code, out)
 	}
 	flipBit(t, log, 3, 9)
@@ -242,7 +259,8 @@ func TestApacheDirectory(t *testing.T) {
 	if code != 0 || !strings.Contains(out, "formatted by Apache Kafka") {
 		t.Errorf("verify: exit code %d\n%s%s", code, out, errs)
 	}
-	out, errs, code = subject.RunCommand(t, "log", "dump", filepath.Join(k.DataDir, topic+"-0"), "--records", "-o", "json")
+	out, errs, code = subject.RunCommand(t, "log", "dump", filepath.Join(k.DataDir, topic+"-0"),
+		"--records", "-o", "json")
 	if code != 0 {
 		t.Fatalf("dump: exit code %d %s", code, errs)
 	}
@@ -264,7 +282,8 @@ func TestApacheDirectory(t *testing.T) {
 		case it.Kind == "segment":
 			segments++
 		case it.Value != "" && it.Offset != nil:
-			if *it.Offset != int64(records) || !strings.HasPrefix(it.Value, fmt.Sprintf("%d/%d ", records/10, records%10)) {
+			if *it.Offset != int64(records) ||
+				!strings.HasPrefix(it.Value, fmt.Sprintf("%d/%d ", records/10, records%10)) {
 				t.Fatalf("record %d: %s", records, line)
 			}
 			records++
@@ -275,7 +294,8 @@ func TestApacheDirectory(t *testing.T) {
 	if records != 6000 || segments != 2 || entries < 100 {
 		t.Errorf("%d records, %d segments, %d index entries", records, segments, entries)
 	}
-	if _, errs, code := subject.RunCommand(t, "log", "repair", k.DataDir, "--truncate", "--apply"); code != 1 || !strings.Contains(errs, "formatted by Apache Kafka") {
+	if _, errs, code := subject.RunCommand(t, "log", "repair", k.DataDir, "--truncate", "--apply"); code != 1 ||
+		!strings.Contains(errs, "formatted by Apache Kafka") {
 		t.Errorf("repair: exit code %d %s", code, errs)
 	}
 }

@@ -44,7 +44,8 @@ func TestRepairTruncatesMetadataLog(t *testing.T) {
 	if err := os.WriteFile(log, text, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	_, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+b.Dir, "--set", "listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
+	_, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+b.Dir, "--set",
+		"listeners=PLAINTEXT://127.0.0.1:0", "--set", "moldau.http.listener=")
 	if code != 1 || !strings.Contains(errs, log) || !strings.Contains(errs, "moldau log repair "+dir+" --truncate") {
 		t.Errorf("serve: exit code %d\n%s", code, errs)
 	}
@@ -64,7 +65,8 @@ func TestRepairTruncatesMetadataLog(t *testing.T) {
 	if names := known.Names(); err != nil || !slices.Equal(names, topics[:1]) {
 		t.Errorf("the topics are %v %v, want %v", names, err, topics[:1])
 	}
-	if got, err := readBatches(t, b.Address, topics[0], 10*batches); err != nil || !slices.Equal(got, []int{0, 1, 2, 3, 4, 5}) {
+	if got, err := readBatches(t, b.Address, topics[0], 10*batches); err != nil ||
+		!slices.Equal(got, []int{0, 1, 2, 3, 4, 5}) {
 		t.Errorf("the first topic has the batches %v, %v", got, err)
 	}
 	if out := b.Output(); !strings.Contains(out, "set aside records instead of discarding them") {

@@ -26,7 +26,11 @@ type counters struct {
 func (c *counters) run(ctx context.Context, client *kgo.Client) {
 	pad := strings.Repeat(" ", 4000)
 	for n := 1; ctx.Err() == nil; n++ {
-		r := &kgo.Record{Key: strconv.AppendInt(nil, rand.Int64N(60), 10), Value: []byte(strconv.Itoa(n) + pad), Headers: []kgo.RecordHeader{{Key: "n", Value: strconv.AppendInt(nil, int64(n), 10)}}}
+		r := &kgo.Record{
+			Key:     strconv.AppendInt(nil, rand.Int64N(60), 10),
+			Value:   []byte(strconv.Itoa(n) + pad),
+			Headers: []kgo.RecordHeader{{Key: "n", Value: strconv.AppendInt(nil, int64(n), 10)}},
+		}
 		if n%10 == 0 {
 			r.Value = nil
 		}
@@ -52,9 +56,13 @@ func TestKillNineWhileCompacting(t *testing.T) {
 		t.Skip("kills and restarts a broker fifteen times")
 	}
 	b := subject.Start(t, t.TempDir(), "log.cleaner.backoff.ms=1", "log.cleaner.threads=2")
-	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.DefaultProduceTopic(topic), kgo.MaxBufferedRecords(200), kgo.AlwaysRetryEOF(),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }))
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact", "segment.bytes=1048576",
+		"min.cleanable.dirty.ratio=0.01", "file.delete.delay.ms=0")
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.DefaultProduceTopic(topic),
+		kgo.MaxBufferedRecords(200), kgo.AlwaysRetryEOF(),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.RetryBackoffFn(func(int) time.Duration {
+			return 20 * time.Millisecond
+		}))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +112,9 @@ func readLatestValues(t *testing.T, address, topic string) (last map[string]int,
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -40,7 +40,11 @@ func (p *recordingProducer) run(ctx context.Context, client *kgo.Client) {
 	for n := 0; ctx.Err() == nil; n++ {
 		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n) + pad}
 		// Produce blocks when too many records are unacknowledged, as while the broker is down.
-		client.Produce(context.Background(), &kgo.Record{Topic: p.topic, Partition: int32(n % partitions), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
+		client.Produce(context.Background(), &kgo.Record{
+			Topic:     p.topic,
+			Partition: int32(n % partitions),
+			Value:     []byte(sent.Value),
+		}, func(r *kgo.Record, err error) {
 			if err != nil {
 				p.failed.Store(&err)
 				return
@@ -69,7 +73,9 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 	topic := subject.CreateTopic(t, b.Address, partitions, "segment.bytes=1048576")
 	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
 		kgo.RequiredAcks(kgo.AllISRAcks()), kgo.MaxBufferedRecords(2000), kgo.StopProducerOnDataLossDetected(),
-		kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
+		kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.RetryBackoffFn(func(int) time.Duration {
+			return 20 * time.Millisecond
+		}),
 		kgo.MetadataMinAge(20*time.Millisecond), kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
@@ -202,7 +208,12 @@ func recordFullRead(t *testing.T, h *history.History, address, topic string) {
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
 			remaining--
-			h.Record(history.Event{Kind: history.Read, Client: reader, Location: history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}, Value: string(r.Value)})
+			h.Record(history.Event{
+				Kind:     history.Read,
+				Client:   reader,
+				Location: history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset},
+				Value:    string(r.Value),
+			})
 		})
 	}
 }

@@ -26,7 +26,8 @@ type diskFiller struct {
 
 func newDiskFiller(t *testing.T, address string) *diskFiller {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
+	client, err := kgo.NewClient(kgo.SeedBrokers(address),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -39,7 +40,8 @@ func (f *diskFiller) produceUntilStalled(topic string, timeout time.Duration) {
 	f.t.Helper()
 	for {
 		f.pending = make(chan error, 1)
-		f.client.Produce(context.Background(), &kgo.Record{Topic: topic, Value: f.value}, func(_ *kgo.Record, err error) { f.pending <- err })
+		f.client.Produce(context.Background(), &kgo.Record{Topic: topic, Value: f.value},
+			func(_ *kgo.Record, err error) { f.pending <- err })
 		select {
 		case err := <-f.pending:
 			if err != nil {
@@ -87,7 +89,9 @@ func offsetRange(t *testing.T, address, topic string) (start, end int64) {
 // readAll consumes n records from the start of partition 0.
 func readAll(t *testing.T, address, topic string, n int) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -48,7 +48,9 @@ func (w *groupWorkload) progress(members int) (read int) {
 }
 
 // rebalanceCallback returns a kgo callback that records a change of a member's assignment.
-func (w *groupWorkload) rebalanceCallback(member string, kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+func (w *groupWorkload) rebalanceCallback(
+	member string, kind history.Kind, result history.Result,
+) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		w.mu.Lock()
 		defer w.mu.Unlock()
@@ -58,18 +60,27 @@ func (w *groupWorkload) rebalanceCallback(member string, kind history.Kind, resu
 			} else if w.owner[p] == member {
 				delete(w.owner, p)
 			}
-			w.Record(history.Event{Kind: kind, Client: member, Group: w.group, Location: history.Location{Topic: w.topic, Partition: p}, Result: result})
+			w.Record(history.Event{
+				Kind:     kind,
+				Client:   member,
+				Group:    w.group,
+				Location: history.Location{Topic: w.topic, Partition: p},
+				Result:   result,
+			})
 		}
 	}
 }
 
 // runMember consumes and commits a few records at a time until ctx is done, then leaves the group.
 func (w *groupWorkload) runMember(ctx context.Context, address, name string, protocol []kgo.Opt) error {
-	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address), kgo.ConsumerGroup(w.group), kgo.ConsumeTopics(w.topic), kgo.DisableAutoCommit(),
+	c, err := kgo.NewClient(append(protocol[:len(protocol):len(protocol)], kgo.SeedBrokers(address),
+		kgo.ConsumerGroup(w.group), kgo.ConsumeTopics(w.topic), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.AlwaysRetryEOF(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(100*time.Millisecond), kgo.MetadataMinAge(20*time.Millisecond),
+		kgo.SessionTimeout(sessionTimeout), kgo.HeartbeatInterval(100*time.Millisecond),
+		kgo.MetadataMinAge(20*time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 20 * time.Millisecond }),
-		kgo.OnPartitionsAssigned(w.rebalanceCallback(name, history.Assign, history.OK)), kgo.OnPartitionsRevoked(w.rebalanceCallback(name, history.Revoke, history.OK)),
+		kgo.OnPartitionsAssigned(w.rebalanceCallback(name, history.Assign, history.OK)),
+		kgo.OnPartitionsRevoked(w.rebalanceCallback(name, history.Revoke, history.OK)),
 		kgo.OnPartitionsLost(w.rebalanceCallback(name, history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
@@ -94,7 +105,12 @@ func (w *groupWorkload) recordReads(member string, records []*kgo.Record) {
 	w.active[member] = true
 	for _, rec := range records {
 		w.read[string(rec.Value)]++
-		w.Record(history.Event{Kind: history.Read, Client: member, Location: history.Location{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset}, Value: string(rec.Value)})
+		w.Record(history.Event{
+			Kind:     history.Read,
+			Client:   member,
+			Location: history.Location{Topic: rec.Topic, Partition: rec.Partition, Offset: rec.Offset},
+			Value:    string(rec.Value),
+		})
 	}
 }
 
@@ -142,9 +158,19 @@ func TestKillNineWithGroups(t *testing.T) {
 
 func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0",
-		"group.consumer.heartbeat.interval.ms=100", fmt.Sprint("group.consumer.session.timeout.ms=", sessionTimeout.Milliseconds()), "group.consumer.assignment.interval.ms=0")
+		"group.consumer.heartbeat.interval.ms=100",
+		fmt.Sprint("group.consumer.session.timeout.ms=", sessionTimeout.Milliseconds()),
+		"group.consumer.assignment.interval.ms=0")
 	topic := subject.CreateTopic(t, b.Address, groupPartitions)
-	r := &groupWorkload{History: history.New(nil), topic: topic, group: "readers-of-" + topic, classic: classic, read: map[string]int{}, active: map[string]bool{}, owner: map[int32]string{}}
+	r := &groupWorkload{
+		History: history.New(nil),
+		topic:   topic,
+		group:   "readers-of-" + topic,
+		classic: classic,
+		read:    map[string]int{},
+		active:  map[string]bool{},
+		owner:   map[int32]string{},
+	}
 	produceInput(t, r.History, b.Address, topic)
 
 	var members sync.WaitGroup
@@ -165,7 +191,9 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	const kills = 8
 	for kill := range kills {
 		want := (kill + 1) * groupRecords / (kills + 2)
-		waitUntil(t, b, fmt.Sprintf("%d records are read, by %d members", want, 3+kill), func() bool { return r.progress(3+kill) >= want })
+		waitUntil(t, b, fmt.Sprintf("%d records are read, by %d members", want, 3+kill), func() bool {
+			return r.progress(3+kill) >= want
+		})
 		b.Kill()
 		b.Restart(t)
 		if err := r.RecordPositions(t.Context(), b.Address, r.group, topic, groupPartitions); err != nil {
@@ -199,7 +227,8 @@ func killUnderGroup(t *testing.T, classic bool, protocol ...kgo.Opt) {
 	t.Logf("%d kills, %d members, %d records, %d of them read again", kills, len(r.active), len(r.read), duplicates)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	err := errors.Join(r.RecordPositions(ctx, b.Address, r.group, topic, groupPartitions), r.RecordFinalState(ctx, b.Address, nil, topic))
+	err := errors.Join(r.RecordPositions(ctx, b.Address, r.group, topic, groupPartitions),
+		r.RecordFinalState(ctx, b.Address, nil, topic))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -219,8 +248,17 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 	var failed error
 	var mu sync.Mutex
 	for n := range groupRecords {
-		sent := history.Event{Kind: history.Send, Client: "producer", From: history.Now(), Value: strconv.Itoa(n), Result: history.OK}
-		c.Produce(t.Context(), &kgo.Record{Key: []byte(sent.Value), Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
+		sent := history.Event{
+			Kind:   history.Send,
+			Client: "producer",
+			From:   history.Now(),
+			Value:  strconv.Itoa(n),
+			Result: history.OK,
+		}
+		c.Produce(t.Context(), &kgo.Record{
+			Key:   []byte(sent.Value),
+			Value: []byte(sent.Value),
+		}, func(r *kgo.Record, err error) {
 			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 			h.Record(sent)
 			mu.Lock()

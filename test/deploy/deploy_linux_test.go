@@ -61,7 +61,8 @@ func imageDefaults(t *testing.T) (args []string, etc map[string]string) {
 
 // writeAndRead returns a script that writes a record and reads it back.
 func writeAndRead(flags string) string {
-	return "echo hello | moldau produce t --auto-create " + flags + " && moldau consume t --from start -n 1 " + flags + " | grep hello"
+	return "echo hello | moldau produce t --auto-create " + flags + " && moldau consume t --from start -n 1 " +
+		flags + " | grep hello"
 }
 
 func TestImageDefaults(t *testing.T) {
@@ -80,7 +81,8 @@ func TestCompose(t *testing.T) {
 		}
 	}
 	compose := peers.Conda(t, "docker-compose", "docker-compose")
-	must(t, json.Unmarshal([]byte(run(t, compose, "-f", repositoryFile(t, "deploy/compose.yaml"), "config", "--format", "json")), &project))
+	must(t, json.Unmarshal([]byte(run(t, compose, "-f", repositoryFile(t, "deploy/compose.yaml"),
+		"config", "--format", "json")), &project))
 	args, etc := imageDefaults(t)
 	n := newNetwork(t, etc)
 	var hosts []*host
@@ -111,7 +113,9 @@ type pod struct {
 func renderChart(t *testing.T, values string) (p pod) {
 	helm := peers.Conda(t, "kubernetes-helm=4.2.0", "helm")
 	python := peers.Python(t, "testdata/requirements.txt")
-	chart := []string{repositoryFile(t, "deploy/helm/moldau"), "--set", "image.repository=moldau,image.tag=test," + values}
+	chart := []string{
+		repositoryFile(t, "deploy/helm/moldau"), "--set", "image.repository=moldau,image.tag=test," + values,
+	}
 	run(t, helm, append([]string{"lint", "--strict"}, chart...)...)
 	manifests := filepath.Join(t.TempDir(), "manifests.yaml")
 	must(t, os.WriteFile(manifests, []byte(run(t, helm, append([]string{"template", "moldau"}, chart...)...)), 0o600))
@@ -180,14 +184,17 @@ func TestChartScalesAndRestarts(t *testing.T) {
 }
 
 func TestChartPassesBucketAndCredentials(t *testing.T) {
-	p := renderChart(t, `config.moldau\.remote\.storage\.url=s3://logs/a,envFrom[0].secretRef.name=s3,serviceAccountName=moldau`)
-	if !slices.Contains(p.Args, "--set=moldau.remote.storage.url=s3://logs/a") || len(p.EnvFrom) != 1 || p.EnvFrom[0].SecretRef.Name != "s3" {
+	p := renderChart(t,
+		`config.moldau\.remote\.storage\.url=s3://logs/a,envFrom[0].secretRef.name=s3,serviceAccountName=moldau`)
+	if !slices.Contains(p.Args, "--set=moldau.remote.storage.url=s3://logs/a") || len(p.EnvFrom) != 1 ||
+		p.EnvFrom[0].SecretRef.Name != "s3" {
 		t.Errorf("the container is %+v", p)
 	}
 }
 
 func TestChartRejectsOneVoterAmongSeveralNodes(t *testing.T) {
-	out, err := exec.Command(peers.Conda(t, "kubernetes-helm=4.2.0", "helm"), "template", repositoryFile(t, "deploy/helm/moldau"),
+	out, err := exec.Command(peers.Conda(t, "kubernetes-helm=4.2.0", "helm"), "template",
+		repositoryFile(t, "deploy/helm/moldau"),
 		"--set", "image.repository=moldau,image.tag=test,voters=1").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), "voters=1 needs replicas=1") {
 		t.Errorf("%v\n%s", err, out)
@@ -204,7 +211,8 @@ func TestSecuredChart(t *testing.T) {
 	n := newNetwork(t, map[string]string{"keystore.pem": dir + "/node/keystore.pem", "ca.pem": dir + "/ca.pem"})
 	hosts := p.startAll(n, nil, 3)
 	n.await(writeAndRead("--command-config " + dir + "/admin/client.properties"))
-	n.await("ip netns exec " + hosts[0].namespace + " moldau cluster health -b " + hosts[0].name + ":9093 --tls-ca /etc/moldau/ca.pem --tls-cert /etc/moldau/keystore.pem")
+	n.await("ip netns exec " + hosts[0].namespace + " moldau cluster health -b " + hosts[0].name +
+		":9093 --tls-ca /etc/moldau/ca.pem --tls-cert /etc/moldau/keystore.pem")
 	n.await("! moldau topic list -b " + hosts[0].name)
 }
 
@@ -218,8 +226,11 @@ func TestSystemdUnit(t *testing.T) {
 		t.Error("a Go program that panics exits with 2, like one with an invalid configuration, and must be restarted")
 	}
 	unit := filepath.Join(t.TempDir(), "moldau.service") // verify requires that the program exists
-	must(t, os.WriteFile(unit, []byte(strings.Replace(string(text), "/usr/local/bin/moldau", subject.NewCommand(t, t.Context()).Path, 1)), 0o644))
-	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil || strings.Contains(string(out), "moldau.service") {
+	must(t, os.WriteFile(unit,
+		[]byte(strings.Replace(string(text), "/usr/local/bin/moldau", subject.NewCommand(t, t.Context()).Path, 1)),
+		0o644))
+	if out, err := exec.Command("systemd-analyze", "verify", unit).CombinedOutput(); err != nil ||
+		strings.Contains(string(out), "moldau.service") {
 		t.Errorf("%v\n%s", err, out)
 	}
 }

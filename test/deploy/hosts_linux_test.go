@@ -47,7 +47,9 @@ func newNetwork(t *testing.T, etc map[string]string) *network {
 }
 
 func (n *network) command(args ...string) *exec.Cmd {
-	cmd := exec.Command("nsenter", append([]string{"--target", strconv.Itoa(n.holder), "--user", "--net", "--mount", "--preserve-credentials"}, args...)...)
+	cmd := exec.Command("nsenter", append([]string{
+		"--target", strconv.Itoa(n.holder), "--user", "--net", "--mount", "--preserve-credentials",
+	}, args...)...)
 	cmd.Env = []string{n.path, "HOME=/run"}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	return cmd
@@ -88,7 +90,8 @@ func (n *network) addHost(name string) *host {
 func (h *host) start(args, env []string) {
 	var output strings.Builder
 	cmd := h.command(append([]string{
-		"ip", "netns", "exec", h.namespace, "sh", "-c", `mount --bind "$0" /var/lib/moldau && cd /var/lib/moldau && exec moldau "$@"`, h.volume,
+		"ip", "netns", "exec", h.namespace, "sh", "-c",
+		`mount --bind "$0" /var/lib/moldau && cd /var/lib/moldau && exec moldau "$@"`, h.volume,
 	}, args...)...)
 	cmd.Env = append(cmd.Env, env...)
 	cmd.Stdout = &output

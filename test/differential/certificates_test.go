@@ -14,7 +14,12 @@ func TestCertificates(t *testing.T) {
 		{client: "spiffe", want: "User:"},
 		{client: "in-constrained-ca", settings: trustStore("constrained-ca.pem")},
 		{client: "sha1", reason: "signed with ECDSA-SHA1", difference: "A signature with SHA-1"},
-		{client: "under-expired-ca", settings: trustStore("expired-ca.pem"), reason: "has expired", difference: expired},
+		{
+			client:     "under-expired-ca",
+			settings:   trustStore("expired-ca.pem"),
+			reason:     "has expired",
+			difference: expired,
+		},
 		{client: "expired", settings: trustStore("expired.pem"), reason: "has expired", difference: expired},
 		{
 			client:     "under-server-sub",

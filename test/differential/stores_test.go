@@ -73,12 +73,14 @@ func TestKeyStores(t *testing.T) {
 			difference: "The only key has a type that the client does not support either",
 		},
 		{
-			name:         "Cyrillic password",
-			settings:     append(keyStore("cyrillic.jks"), "ssl.keystore.password=пароль"),
-			reason:       "Latin-1",
-			difference:   "A JKS password has characters outside Latin-1",
-			converted:    func() []string { return keyStore("new.p12") },
-			replacements: []string{"OLD", "cyrillic.jks -srcstorepass пароль", "NEW", "new.p12 -deststorepass secret"},
+			name:       "Cyrillic password",
+			settings:   append(keyStore("cyrillic.jks"), "ssl.keystore.password=пароль"),
+			reason:     "Latin-1",
+			difference: "A JKS password has characters outside Latin-1",
+			converted:  func() []string { return keyStore("new.p12") },
+			replacements: []string{
+				"OLD", "cyrillic.jks -srcstorepass пароль", "NEW", "new.p12 -deststorepass secret",
+			},
 		},
 		unreadable(keyStore, "rc4.p12", "encryption algorithm", cipher),
 		unreadable(keyStore, "sha384-mac.p12", "MAC algorithm", cipher),
@@ -122,7 +124,10 @@ func TestTrustStores(t *testing.T) {
 		mixedLegacy,
 		unreadable(trustStore, "trust.jceks", "JCEKS", "A JCEKS store"),
 		{name: "JKS without a password", settings: append(trustStore("trust.jks"), "ssl.truststore.password=")},
-		{name: "not encrypted, no password", settings: append(trustStore("trust-plain.p12"), "ssl.truststore.password=")},
+		{
+			name:     "not encrypted, no password",
+			settings: append(trustStore("trust-plain.p12"), "ssl.truststore.password="),
+		},
 		{name: "PKCS#12 as type JKS", settings: append(trustStore("trust.p12"), "ssl.truststore.type=JKS")},
 		{name: "wrong password", settings: append(trustStore("trust.p12"), "ssl.truststore.password=x"), want: noStart},
 		{

@@ -99,7 +99,12 @@ func TestTokens(t *testing.T) {
 			want:       refused,
 		},
 		{name: "other thumbprint", header: object{"x5t": "AAAA"}, key: object{"x5t": "BBBB"}, want: refused},
-		{name: "other certificate", header: object{"x5t#S256": "AAAA"}, key: object{"x5c": certificates}, want: refused},
+		{
+			name:   "other certificate",
+			header: object{"x5t#S256": "AAAA"},
+			key:    object{"x5c": certificates},
+			want:   refused,
+		},
 		{name: "unchecked thumbprint", header: object{"x5t": "AAAA"}},
 		{name: "critical header", header: object{"crit": []string{"x"}, "x": 1}, want: refused},
 		{name: "nested", header: object{"cty": "JWT"}, want: refused},

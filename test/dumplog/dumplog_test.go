@@ -29,7 +29,9 @@ type filledTopic struct {
 	codecs  map[string]bool // as kafka-dump-log names them
 }
 
-var codecs = []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
+var codecs = []kgo.CompressionCodec{
+	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+}
 
 // createFilledTopic writes more than 3 MB, using every codec, to one partition with 1 MiB segments.
 func createFilledTopic(t *testing.T, address string) filledTopic {
@@ -37,7 +39,8 @@ func createFilledTopic(t *testing.T, address string) filledTopic {
 	w := filledTopic{topic: subject.CreateTopic(t, address, 1, "segment.bytes=1048576"), codecs: map[string]bool{}}
 	random := rand.New(rand.NewPCG(1, 2))
 	for _, codec := range codecs {
-		client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(codec), kgo.ProducerBatchMaxBytes(64<<10))
+		client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(codec),
+			kgo.ProducerBatchMaxBytes(64<<10))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -108,7 +111,8 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 	out, errs := run("--files", strings.Join(segments, ","), "--deep-iteration", "--print-data-log")
 	for line := range strings.Lines(errs) {
 		line = strings.TrimSpace(line)
-		if !spuriousGaps[line] && !strings.HasPrefix(line, "Non-consecutive offsets in ") { // the next line has the details
+		// the next line has the details
+		if !spuriousGaps[line] && !strings.HasPrefix(line, "Non-consecutive offsets in ") {
 			report(line)
 		}
 	}
@@ -144,7 +148,8 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 	for _, suffix := range []string{".index", ".timeindex"} {
 		indexes := partitionFiles(t, dir, w.topic, suffix)
 		if len(indexes) != len(segments) {
-			report(strconv.Itoa(len(indexes)) + " files " + suffix + " for " + strconv.Itoa(len(segments)) + " segments")
+			report(strconv.Itoa(len(indexes)) + " files " + suffix + " for " + strconv.Itoa(len(segments)) +
+				" segments")
 		}
 		list := strings.Join(indexes, ",")
 		out, _ := run("--files", list, "--index-sanity-check")
@@ -170,7 +175,9 @@ func checkWithDumpLog(t *testing.T, dir string, w filledTopic) (problems []strin
 // indexProblems returns the output lines in which the tool reports a problem with an index.
 func indexProblems(out string) (problems []string) {
 	for line := range strings.Lines(out) {
-		for _, word := range []string{"Mismatches", "mismatch", "Found timestamp", "out of order", "corrupt", "Index offset", "Exception"} {
+		for _, word := range []string{
+			"Mismatches", "mismatch", "Found timestamp", "out of order", "corrupt", "Index offset", "Exception",
+		} {
 			if strings.Contains(line, word) {
 				problems = append(problems, strings.TrimSpace(line))
 				break

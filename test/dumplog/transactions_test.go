@@ -21,7 +21,8 @@ func TestTransactionState(t *testing.T) {
 	dir := t.TempDir()
 	b := subject.Start(t, dir, "transaction.state.log.num.partitions=1")
 	topic := subject.CreateTopic(t, b.Address, 1)
-	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.TransactionalID("dumped"), kgo.DefaultProduceTopic(topic))
+	client, err := kgo.NewClient(kgo.SeedBrokers(b.Address), kgo.TransactionalID("dumped"),
+		kgo.DefaultProduceTopic(topic))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -45,14 +46,16 @@ func TestTransactionState(t *testing.T) {
 	b.Stop(t)
 	expectInDump := func(partition, option string, texts ...string) {
 		t.Helper()
-		out := peers.RunTool(t, "kafka-dump-log", "--files", filepath.Join(dir, partition, "00000000000000000000.log"), option)
+		out := peers.RunTool(t, "kafka-dump-log", "--files",
+			filepath.Join(dir, partition, "00000000000000000000.log"), option)
 		for _, text := range texts {
 			if !strings.Contains(out, text) {
 				t.Errorf("the dump of %s lacks %s:\n%s", partition, text, out)
 			}
 		}
 	}
-	expectInDump("__transaction_state-0", "--transaction-log-decoder", `"transactionalId":"dumped"`, `"transactionPartitions":[{"topic":"`+topic+`","partitionIds":[0]}]`,
+	expectInDump("__transaction_state-0", "--transaction-log-decoder", `"transactionalId":"dumped"`,
+		`"transactionPartitions":[{"topic":"`+topic+`","partitionIds":[0]}]`,
 		`"transactionStatus":"PrepareCommit"`, `"transactionStatus":"CompleteCommit"`, `"clientTransactionVersion":2`)
 	expectInDump(topic+"-0", "--print-data-log", "endTxnMarker: COMMIT coordinatorEpoch: 0", "isTransactional: true")
 }

@@ -24,7 +24,9 @@ const exampleDir = "../../examples/flights"
 
 var (
 	inputTopics  = []string{"flights", "weather", "airports"}
-	outputTopics = []string{"departures", "rain", "daily-delays", "rotations", "plane-locations", "planes-per-time-zone"}
+	outputTopics = []string{
+		"departures", "rain", "daily-delays", "rotations", "plane-locations", "planes-per-time-zone",
+	}
 
 	brokerConfigs = []string{"default.replication.factor=3", "min.insync.replicas=2", "offsets.topic.num.partitions=3",
 		"transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0"}
@@ -72,7 +74,8 @@ func newExample(t *testing.T) *example {
 	e := &example{t: t, dir: t.TempDir(), days: "14", faults: []fault{killBroker | killInstance}}
 	if days := os.Getenv(daysEnv); days != "" {
 		e.days = days
-		e.faults = append(e.faults, killInstance, killBroker, killInstance|loseState, killBroker|killInstance|loseState, killAllInstances)
+		e.faults = append(e.faults, killInstance, killBroker, killInstance|loseState,
+			killBroker|killInstance|loseState, killAllInstances)
 	}
 	e.python = peers.Python(t, filepath.Join(exampleDir, "requirements.txt"), "--no-deps")
 	e.program = filepath.Join(e.dir, "flights")
@@ -87,7 +90,8 @@ func newExample(t *testing.T) *example {
 func (e *example) run(brokers []broker) (output []byte) {
 	bootstrap := strings.Join(addresses(brokers), ",")
 	moldau := func(args ...string) []byte {
-		return e.mustRun(subject.NewCommand(e.t, e.t.Context(), append(args, "--bootstrap-server", bootstrap, "--timeout", "3m")...))
+		return e.mustRun(subject.NewCommand(e.t, e.t.Context(),
+			append(args, "--bootstrap-server", bootstrap, "--timeout", "3m")...))
 	}
 	moldau(slices.Concat([]string{"topic", "create", "-p", "4", "-c", "retention.ms=-1"}, inputTopics, outputTopics)...)
 	for _, topic := range inputTopics {
@@ -137,7 +141,8 @@ func (e *example) checkDetectsErrors(output []byte) {
 }
 
 func (e *example) batch(command, path string) *exec.Cmd {
-	return exec.CommandContext(e.t.Context(), e.python, filepath.Join(exampleDir, "batch.py"), command, path, "--days", e.days)
+	return exec.CommandContext(e.t.Context(), e.python, filepath.Join(exampleDir, "batch.py"), command,
+		path, "--days", e.days)
 }
 
 // mustRun runs a command and returns its standard output.

@@ -77,10 +77,17 @@ func newJob(t *testing.T, address, topic string) *job {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	if out, err := exec.Command("javac", "-proc:none", "-d", dir, "-cp", classPath, "testdata/SinkJob.java").CombinedOutput(); err != nil {
+	if out, err := exec.Command("javac", "-proc:none", "-d", dir, "-cp", classPath,
+		"testdata/SinkJob.java").CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
-	return &job{t: t, address: address, topic: topic, dir: dir, classPath: dir + string(os.PathListSeparator) + classPath}
+	return &job{
+		t:         t,
+		address:   address,
+		topic:     topic,
+		dir:       dir,
+		classPath: dir + string(os.PathListSeparator) + classPath,
+	}
 }
 
 // run starts the job, waits for its snapshot and checks the topic. If pending is set, the
@@ -107,7 +114,8 @@ func (j *job) run(pending bool) (stop func()) {
 // start runs the job until it has taken a snapshot of the given kind.
 func (j *job) start(ctx context.Context, kind string) (stop func()) {
 	java := exec.Command("java", "-Xmx512m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Djava.io.tmpdir="+j.dir,
-		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "--add-opens=java.base/java.util=ALL-UNNAMED", "-cp", j.classPath,
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "--add-opens=java.base/java.util=ALL-UNNAMED",
+		"-cp", j.classPath,
 		"SinkJob", j.address, j.topic, j.dir, j.snapshot, kind, strconv.Itoa(perRun), strconv.Itoa(extra))
 	var log bytes.Buffer
 	java.Stderr = &log
@@ -131,7 +139,8 @@ func (j *job) start(ctx context.Context, kind string) (stop func()) {
 		kill()
 		_ = java.Wait() // it was killed
 		// The connector only logs some failed commits, and continues.
-		if strings.Contains(log.String(), "ERROR org.apache.flink.connector.kafka.sink.internal.KafkaCommitter") || j.t.Failed() {
+		if strings.Contains(log.String(),
+			"ERROR org.apache.flink.connector.kafka.sink.internal.KafkaCommitter") || j.t.Failed() {
 			j.t.Fatalf("Flink logged:\n%s", &log)
 		}
 	}

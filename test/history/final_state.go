@@ -17,7 +17,9 @@ import (
 // every record visible to a read_committed consumer, and the producers' batch headers. sourceOf
 // maps the value of a copied record to the value of its source; it is nil if no records were
 // copied.
-func (h *History) RecordFinalState(ctx context.Context, address string, sourceOf func(value string) string, topics ...string) error {
+func (h *History) RecordFinalState(
+	ctx context.Context, address string, sourceOf func(value string) string, topics ...string,
+) error {
 	client, err := h.newClient(address, kgo.ConsumeTopics(topics...), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.KeepControlRecords()) // the last record may be a marker
 	if err != nil {
@@ -122,7 +124,12 @@ func (h *History) recordBatchHeaders(at Location, batches []byte) (next int64, e
 		next = b.FirstOffset + int64(b.LastOffsetDelta) + 1
 		batches = batches[size:]
 		if b.ProducerID >= 0 {
-			stamp := &ProducerInfo{ID: b.ProducerID, Epoch: b.ProducerEpoch, Sequence: b.FirstSequence, Marker: b.Attributes&control != 0}
+			stamp := &ProducerInfo{
+				ID:       b.ProducerID,
+				Epoch:    b.ProducerEpoch,
+				Sequence: b.FirstSequence,
+				Marker:   b.Attributes&control != 0,
+			}
 			if stamp.Marker {
 				var r kmsg.Record
 				var m kmsg.EndTxnMarker

@@ -252,7 +252,13 @@ type txn struct {
 }
 
 func buildIndex(events []*Event) *index {
-	s := &index{byKind: map[Kind][]*Event{}, sent: map[string]*Event{}, log: map[string]*Event{}, logAt: map[Location]*Event{}, ends: map[txn]*Event{}}
+	s := &index{
+		byKind: map[Kind][]*Event{},
+		sent:   map[string]*Event{},
+		log:    map[string]*Event{},
+		logAt:  map[Location]*Event{},
+		ends:   map[txn]*Event{},
+	}
 	for _, e := range events {
 		s.byKind[e.Kind] = append(s.byKind[e.Kind], e)
 		switch e.Kind {

@@ -53,11 +53,29 @@ func validHistory() []Event {
 		{Kind: Log, Client: "end", Location: out(1), Value: "B", Source: "b"},
 		{Kind: Log, Client: "end", Location: out(5), Value: "C", Source: "c"},
 		{Kind: Batch, Client: "end", Location: out(0), Until: 2, Producer: &ProducerInfo{ID: 7, Epoch: 0, Sequence: 0}},
-		{Kind: Batch, Client: "end", Location: out(2), Until: 3, Producer: &ProducerInfo{ID: 7, Epoch: 0, Marker: true, Sequence: -1}},
+		{
+			Kind:     Batch,
+			Client:   "end",
+			Location: out(2),
+			Until:    3,
+			Producer: &ProducerInfo{ID: 7, Epoch: 0, Marker: true, Sequence: -1},
+		},
 		{Kind: Batch, Client: "end", Location: out(3), Until: 4, Producer: &ProducerInfo{ID: 7, Epoch: 1, Sequence: 0}},
-		{Kind: Batch, Client: "end", Location: out(4), Until: 5, Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
+		{
+			Kind:     Batch,
+			Client:   "end",
+			Location: out(4),
+			Until:    5,
+			Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1},
+		},
 		{Kind: Batch, Client: "end", Location: out(5), Until: 6, Producer: &ProducerInfo{ID: 7, Epoch: 1, Sequence: 1}},
-		{Kind: Batch, Client: "end", Location: out(6), Until: 7, Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1}},
+		{
+			Kind:     Batch,
+			Client:   "end",
+			Location: out(6),
+			Until:    7,
+			Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1},
+		},
 	}
 	for i := range events {
 		events[i].From, events[i].To = int64(10*i+1), int64(10*i+5)
@@ -74,27 +92,49 @@ var mutations = []struct {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 0}, Value: "B"})
 	}},
 	{"R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
-	{"R2", "a record that was acknowledged without an offset is lost", func(s *editableHistory) { s.find(Send, "b").Offset = -1; s.drop(Log, "b") }},
+	{"R2", "a record that was acknowledged without an offset is lost", func(s *editableHistory) {
+		s.find(Send, "b").Offset = -1
+		s.drop(Log, "b")
+	}},
 	{"R2", "a record is not at its acknowledged offset", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
-	{"R2", "a retry is acknowledged with another record's offset (T8)", func(s *editableHistory) { s.find(Send, "B").Offset = 0 }},
-	{"R3", "the log has a record that was never sent", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"}) }},
+	{"R2", "a retry is acknowledged with another record's offset (T8)", func(s *editableHistory) {
+		s.find(Send, "B").Offset = 0
+	}},
+	{"R3", "the log has a record that was never sent", func(s *editableHistory) {
+		s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"})
+	}},
 	{"R3", "the log has a rejected record", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
-	{"R4", "a record is duplicated", func(s *editableHistory) { s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"}) }},
+	{"R4", "a record is duplicated", func(s *editableHistory) {
+		s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"})
+	}},
 	{"R5", "two records are reordered", func(s *editableHistory) { s.swap(Log, "a", "b") }},
 	{"R6", "a reader skips a record", func(s *editableHistory) { s.drop(Read, "B") }},
 	{"R6", "a consumer moves backwards", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "reader", Location: Location{"out", 0, 0}, Value: "A"})
 	}},
 	{"R7", "a consumed record is missing from the final log", func(s *editableHistory) { s.drop(Log, "C") }},
-	{"R8", "the high watermark decreases", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6}) }},
-	{"R8", "the last stable offset exceeds the high watermark", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8}) }},
-	{"R9", "an acknowledged record is beyond the high watermark", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2}) }},
-	{"T1", "a transaction with an unknown outcome is partly visible", func(s *editableHistory) { s.end("copier-1", 1).Result = Unknown; s.drop(Log, "B") }},
+	{"R8", "the high watermark decreases", func(s *editableHistory) {
+		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6})
+	}},
+	{"R8", "the last stable offset exceeds the high watermark", func(s *editableHistory) {
+		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8})
+	}},
+	{"R9", "an acknowledged record is beyond the high watermark", func(s *editableHistory) {
+		s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2})
+	}},
+	{"T1", "a transaction with an unknown outcome is partly visible", func(s *editableHistory) {
+		s.end("copier-1", 1).Result = Unknown
+		s.drop(Log, "B")
+	}},
 	{"T1", "an aborted record is visible", func(s *editableHistory) {
 		s.add(Event{Kind: Log, Location: Location{"out", 0, 3}, Value: "lost", Source: "c"})
 	}},
-	{"T1", "a record of an unfinished transaction is visible", func(s *editableHistory) { s.end("copier-2", 2).Txn = 9 }},
-	{"T2", "a record is read before its commit", func(s *editableHistory) { s.find(Read, "A").From, s.find(Read, "A").To = 91, 95 }},
+	{"T1", "a record of an unfinished transaction is visible", func(s *editableHistory) {
+		s.end("copier-2", 2).Txn = 9
+	}},
+	{"T2", "a record is read before its commit", func(s *editableHistory) {
+		s.find(Read, "A").From, s.find(Read, "A").To = 91, 95
+	}},
 	{"T2", "an aborted record is read", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 3}, Value: "lost"})
 	}},
@@ -102,23 +142,53 @@ var mutations = []struct {
 		s.add(Event{Kind: Begin, Client: "y", ID: "y", Result: OK})
 		s.add(Event{Kind: Read, Client: "y", Location: Location{"in", 1, 0}, Value: "of z"})
 		s.add(Event{Kind: Read, Client: "z", Location: Location{"in", 1, 1}, Value: "of y"})
-		s.add(Event{Kind: Send, Client: "z", ID: "z", Txn: 1, Location: Location{"in", 1, 0}, Value: "of z", Result: OK})
-		s.add(Event{Kind: Send, Client: "y", ID: "y", Txn: 1, Location: Location{"in", 1, 1}, Value: "of y", Result: OK})
+		s.add(Event{
+			Kind:     Send,
+			Client:   "z",
+			ID:       "z",
+			Txn:      1,
+			Location: Location{"in", 1, 0},
+			Value:    "of z",
+			Result:   OK,
+		})
+		s.add(Event{
+			Kind:     Send,
+			Client:   "y",
+			ID:       "y",
+			Txn:      1,
+			Location: Location{"in", 1, 1},
+			Value:    "of y",
+			Result:   OK,
+		})
 		s.add(Event{Kind: End, Client: "y", ID: "y", Txn: 1, Result: OK})
 		s.add(Event{Kind: End, Client: "z", ID: "z", Txn: 1, Result: OK})
 	}},
 	{"T4", "a client that was fenced commits a record", func(s *editableHistory) { s.find(Send, "B").From = 1000 }},
 	{"T5", "a record is copied twice", func(s *editableHistory) { s.find(Log, "B").Source = "a" }},
 	{"T5", "a record is not copied", func(s *editableHistory) { s.drop(Log, "B") }},
-	{"T5", "the group would read a record again", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
-	{"T6", "a transaction never completes", func(s *editableHistory) { s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9}) }},
+	{"T5", "the group would read a record again", func(s *editableHistory) {
+		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}})
+	}},
+	{"T6", "a transaction never completes", func(s *editableHistory) {
+		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9})
+	}},
 	{"T7", "a producer epoch decreases", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
-	{"T7", "an older coordinator writes a marker", func(s *editableHistory) { s.batch(4).Producer.CoordinatorEpoch = 1 }},
+	{"T7", "an older coordinator writes a marker", func(s *editableHistory) {
+		s.batch(4).Producer.CoordinatorEpoch = 1
+	}},
 	{"T7", "a batch is missing", func(s *editableHistory) { s.batch(5).Producer.Sequence = 2 }},
-	{"O1", "an offset commit is lost", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}}) }},
-	{"O1", "the committed offset reverts to an older one", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}}) }},
-	{"O1", "a fetched offset was never committed", func(s *editableHistory) { s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}}) }},
-	{"O3", "an offset from an aborted transaction is visible", func(s *editableHistory) { s.end("copier-2", 2).Abort = true }},
+	{"O1", "an offset commit is lost", func(s *editableHistory) {
+		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}})
+	}},
+	{"O1", "the committed offset reverts to an older one", func(s *editableHistory) {
+		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}})
+	}},
+	{"O1", "a fetched offset was never committed", func(s *editableHistory) {
+		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}})
+	}},
+	{"O3", "an offset from an aborted transaction is visible", func(s *editableHistory) {
+		s.end("copier-2", 2).Abort = true
+	}},
 	{"G1", "two members own the same partition", func(s *editableHistory) {
 		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Location: Location{"in", 0, 0}, Result: OK})
 	}},
@@ -126,7 +196,14 @@ var mutations = []struct {
 		s.add(Event{Kind: Stable, Group: "g"})
 	}},
 	{"G3", "a commit from an older generation is accepted", func(s *editableHistory) {
-		s.add(Event{Kind: Commit, Client: "copier-1", Group: "g", Generation: 1, Location: Location{"in", 0, 3}, Result: OK})
+		s.add(Event{
+			Kind:       Commit,
+			Client:     "copier-1",
+			Group:      "g",
+			Generation: 1,
+			Location:   Location{"in", 0, 3},
+			Result:     OK,
+		})
 	}},
 	{"G4", "an offset is committed past an unread record", func(s *editableHistory) { s.drop(Read, "a") }},
 }
@@ -150,7 +227,9 @@ func (h *editableHistory) batch(at int64) *Event {
 }
 
 func (h *editableHistory) end(client string, n int) *Event {
-	return &h.events[slices.IndexFunc(h.events, func(e Event) bool { return e.Kind == End && e.Client == client && e.Txn == n })]
+	return &h.events[slices.IndexFunc(h.events, func(e Event) bool {
+		return e.Kind == End && e.Client == client && e.Txn == n
+	})]
 }
 
 func (h *editableHistory) drop(kind Kind, value string) {

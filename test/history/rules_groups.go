@@ -15,7 +15,8 @@ var groupRules = []Rule{
 			// before that one began must no longer be visible.
 			var newest *Event
 			for _, c := range s.commitsOf(p) {
-				if s.tookEffect(c) && s.commitPoint(c).To < p.From && (newest == nil || s.commitPoint(c).From > s.commitPoint(newest).From) {
+				if s.tookEffect(c) && s.commitPoint(c).To < p.From &&
+					(newest == nil || s.commitPoint(c).From > s.commitPoint(newest).From) {
 					newest = c
 				}
 			}
@@ -57,7 +58,8 @@ var groupRules = []Rule{
 			slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
 			for i, t := range list[1:] {
 				if before := list[i]; before.until.From > t.from.To && before.from.Client != t.from.Client {
-					report("ownership from the first to the second event overlaps the third", before.from, before.until, t.from)
+					report("ownership from the first to the second event overlaps the third", before.from,
+						before.until, t.from)
 				}
 			}
 		}
@@ -126,7 +128,8 @@ func (ix *index) commitsOf(p *Event) (list []*Event) {
 // revokedBefore reports whether the assignment was revoked before the event at.
 func (ix *index) revokedBefore(assignment, at *Event) bool {
 	return slices.ContainsFunc(ix.byKind[Revoke], func(r *Event) bool {
-		return r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition() && r.From > assignment.To && r.From < at.From
+		return r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition() &&
+			r.From > assignment.To && r.From < at.From
 	})
 }
 

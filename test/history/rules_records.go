@@ -69,7 +69,8 @@ var recordRules = []Rule{
 			last[e.partition()] = e
 		}
 		s.forEachReadPair(func(before, e *Event) {
-			if want := next[before.Location]; e.Offset <= before.Offset || (want != nil && want.Location != e.Location) {
+			want := next[before.Location]
+			if e.Offset <= before.Offset || (want != nil && want.Location != e.Location) {
 				report("the second read does not directly follow the first", before, e)
 			}
 		})
@@ -81,7 +82,9 @@ var recordRules = []Rule{
 			}
 		}
 	}},
-	{"R8", "the last stable offset is at most the high watermark, and neither decreases", func(s *index, report reportFunc) {
+	{"R8", "the last stable offset is at most the high watermark, and neither decreases", func(
+		s *index, report reportFunc,
+	) {
 		last := map[Location]*Event{}
 		for _, e := range s.byKind[Bounds] {
 			before := last[e.partition()]

@@ -49,14 +49,17 @@ var transactionRules = []Rule{
 				}
 			}
 			for _, b := range s.byKind[Begin] {
-				if b.ID == e.ID && b.Client != e.Client && b.Result == OK && b.To < e.From && (own == nil || own.To < b.From) {
+				if b.ID == e.ID && b.Client != e.Client && b.Result == OK && b.To < e.From &&
+					(own == nil || own.To < b.From) {
 					report("a record sent after fencing was committed", b, e)
 					break
 				}
 			}
 		}
 	}},
-	{"T5", "each record is copied exactly once, in order, and its offset is committed", func(s *index, report reportFunc) {
+	{"T5", "each record is copied exactly once, in order, and its offset is committed", func(
+		s *index, report reportFunc,
+	) {
 		copies, sources := map[string]*Event{}, map[string]bool{}
 		last := map[[2]Location]*Event{} // by source and destination partition
 		for _, e := range s.byKind[Log] {

@@ -28,7 +28,11 @@ type topicSpec struct {
 var topics = []topicSpec{
 	{"plain", 3, map[string]string{"segment.bytes": "1048576", "retention.ms": "-1"}},
 	{"transactions", 2, nil},
-	{"keyed", 1, map[string]string{"cleanup.policy": "compact", "segment.bytes": "1048576", "min.cleanable.dirty.ratio": "0.01"}},
+	{"keyed", 1, map[string]string{
+		"cleanup.policy":            "compact",
+		"segment.bytes":             "1048576",
+		"min.cleanable.dirty.ratio": "0.01",
+	}},
 	{"trimmed", 1, nil},
 	{"empty", 2, nil},
 }
@@ -100,7 +104,9 @@ func awaitLeaders(t *testing.T, address string) {
 	}
 }
 
-var codecs = []kgo.CompressionCodec{kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression()}
+var codecs = []kgo.CompressionCodec{
+	kgo.NoCompression(), kgo.GzipCompression(), kgo.SnappyCompression(), kgo.Lz4Compression(), kgo.ZstdCompression(),
+}
 
 // writeRecords appends to every topic except "empty", using all codecs and filling several
 // segments. If transactions is true, it also writes committed and aborted transactions.
@@ -124,11 +130,18 @@ func writeRecords(t *testing.T, address string, round int, transactions bool) {
 				Headers:   []kgo.RecordHeader{{Key: "round", Value: strconv.AppendInt(nil, int64(round), 10)}},
 			})
 			if n%2 == 0 {
-				records = append(records, &kgo.Record{Topic: "keyed", Key: fmt.Appendf(nil, "k%d", n%50), Value: append(value, key...)})
+				records = append(records, &kgo.Record{
+					Topic: "keyed",
+					Key:   fmt.Appendf(nil, "k%d", n%50),
+					Value: append(value, key...),
+				})
 			}
 		}
 		for range 20 {
-			records = append(records, &kgo.Record{Topic: "trimmed", Value: []byte("x")}, &kgo.Record{Topic: "transactions", Value: []byte("outside")})
+			records = append(records, &kgo.Record{Topic: "trimmed", Value: []byte("x")}, &kgo.Record{
+				Topic: "transactions",
+				Value: []byte("outside"),
+			})
 		}
 		send(t, c, records...)
 	}
@@ -140,7 +153,11 @@ func writeRecords(t *testing.T, address string, round int, transactions bool) {
 		if err := c.BeginTransaction(); err != nil {
 			t.Fatal(err)
 		}
-		send(t, c, &kgo.Record{Topic: "transactions", Partition: int32(n % 2), Value: fmt.Appendf(nil, "%d.%d", round, n)})
+		send(t, c, &kgo.Record{
+			Topic:     "transactions",
+			Partition: int32(n % 2),
+			Value:     fmt.Appendf(nil, "%d.%d", round, n),
+		})
 		if err := c.EndTransaction(t.Context(), kgo.TransactionEndTry(n%3 != 0)); err != nil {
 			t.Fatal(err)
 		}
@@ -190,7 +207,14 @@ func readAll(t *testing.T, address string, committed bool) content {
 	return got
 }
 
-func readPartition(t *testing.T, ctx context.Context, address, topic string, p int32, from, to int64, committed bool) (list []consumedRecord) {
+func readPartition(
+	t *testing.T,
+	ctx context.Context,
+	address, topic string,
+	p int32,
+	from, to int64,
+	committed bool,
+) (list []consumedRecord) {
 	t.Helper()
 	if from == to {
 		return nil
@@ -211,7 +235,8 @@ func readPartition(t *testing.T, ctx context.Context, address, topic string, p i
 			t.Fatalf("read %s-%d at offset %d of %d: %v", topic, p, at, to, err)
 		}
 		fetches.EachRecord(func(r *kgo.Record) {
-			list = append(list, consumedRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Key), string(r.Value), fmt.Sprint(r.Headers), r.Attrs.IsControl()})
+			list = append(list, consumedRecord{r.Offset, r.Timestamp.UnixMilli(), string(r.Key),
+				string(r.Value), fmt.Sprint(r.Headers), r.Attrs.IsControl()})
 			at = r.Offset + 1
 		})
 	}

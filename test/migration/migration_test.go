@@ -61,7 +61,8 @@ func TestRoundTrip(t *testing.T) {
 
 	before := listFiles(t, k.DataDir)
 	importDir(t, k.DataDir, moldauDir)
-	if _, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+k.DataDir); code != 1 || !strings.Contains(errs, "moldau import") {
+	if _, errs, code := subject.RunCommand(t, "serve", "--set", "log.dirs="+k.DataDir); code != 1 ||
+		!strings.Contains(errs, "moldau import") {
 		t.Errorf("serve on the directory of Apache Kafka: exit code %d, %s", code, errs)
 	}
 	if after := listFiles(t, k.DataDir); !slices.Equal(before, after) {
@@ -94,7 +95,9 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("after export, the group has committed %d, want 12", got)
 	}
 	for line := range strings.Lines(k.Log()) {
-		recovers := strings.Contains(line, "Recovering unflushed segment") && !strings.Contains(line, "__cluster_metadata") // Kafka always recovers its metadata log
+		// Kafka always recovers its metadata log
+		recovers := strings.Contains(line, "Recovering unflushed segment") &&
+			!strings.Contains(line, "__cluster_metadata")
 		if strings.Contains(line, " ERROR ") || strings.Contains(line, "orrupt") || recovers {
 			t.Errorf("Apache Kafka logged a problem: %s", line)
 		}
@@ -183,7 +186,8 @@ func checkLinkedImport(t *testing.T, from string) {
 	readAll(t, b.Address, true)
 	b.Stop(t)
 	if after := listFiles(t, from); !slices.Equal(before, after) {
-		t.Errorf("the source was changed through links:\n%s\nbecame\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
+		t.Errorf("the source was changed through links:\n%s\nbecame\n%s",
+			strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
 }
 
@@ -191,7 +195,9 @@ func checkLinkedImport(t *testing.T, from string) {
 // described in docs/migrating-from-kafka.md.
 func exportToKafka(t *testing.T, from, to string) {
 	t.Helper()
-	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint"} {
+	for _, name := range []string{
+		"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint",
+	} {
 		b, err := os.ReadFile(filepath.Join(from, name))
 		if err == nil {
 			err = os.WriteFile(filepath.Join(to, name), b, 0o600)
@@ -262,7 +268,8 @@ func checkWithDumpLog(t *testing.T, dir string) {
 			}
 		}
 	}
-	out, _, err := peers.Tool(t.Context(), nil, "kafka-dump-log", "--files", strings.Join(segments, ","), "--deep-iteration")
+	out, _, err := peers.Tool(t.Context(), nil, "kafka-dump-log", "--files", strings.Join(segments, ","),
+		"--deep-iteration")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -291,7 +298,8 @@ func checkWithDumpLog(t *testing.T, dir string) {
 	}
 }
 
-var record = flag.String("record", "", "directory in which to save an Apache Kafka log directory as test data for the importer")
+var record = flag.String("record", "",
+	"directory in which to save an Apache Kafka log directory as test data for the importer")
 
 // TestRecord regenerates the importer's test data, testdata/apache.
 func TestRecord(t *testing.T) {
@@ -302,15 +310,20 @@ func TestRecord(t *testing.T) {
 	tool := func(name string, args ...string) {
 		peers.RunTool(t, name, append([]string{"--bootstrap-server", k.Address}, args...)...)
 	}
-	tool("kafka-topics", "--create", "--topic", "orders", "--partitions", "2", "--config", "retention.ms=-1", "--config", "segment.bytes=1048576")
+	tool("kafka-topics", "--create", "--topic", "orders", "--partitions", "2", "--config",
+		"retention.ms=-1", "--config", "segment.bytes=1048576")
 	tool("kafka-topics", "--create", "--topic", "gone")
 	tool("kafka-topics", "--delete", "--topic", "gone")
-	tool("kafka-configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config", "SCRAM-SHA-256=[iterations=4096,password=x]")
-	tool("kafka-configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config", "producer_byte_rate=1000")
-	tool("kafka-configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config", "log.cleaner.threads=2")
+	tool("kafka-configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config",
+		"SCRAM-SHA-256=[iterations=4096,password=x]")
+	tool("kafka-configs", "--alter", "--entity-type", "users", "--entity-name", "alice", "--add-config",
+		"producer_byte_rate=1000")
+	tool("kafka-configs", "--alter", "--entity-type", "brokers", "--entity-default", "--add-config",
+		"log.cleaner.threads=2")
 	tool("kafka-acls", "--add", "--allow-principal", "User:alice", "--operation", "Read", "--topic", "orders")
 	tool("kafka-acls", "--add", "--deny-principal", "User:bob", "--operation", "Write", "--topic", "orders")
-	tool("kafka-acls", "--remove", "--force", "--deny-principal", "User:bob", "--operation", "Write", "--topic", "orders")
+	tool("kafka-acls", "--remove", "--force", "--deny-principal", "User:bob", "--operation", "Write",
+		"--topic", "orders")
 	c := newClient(t, k.Address)
 	for n := range 20 {
 		send(t, c, &kgo.Record{Topic: "orders", Partition: int32(n % 2), Value: fmt.Appendf(nil, "%d", n)})
@@ -324,7 +337,10 @@ func TestRecord(t *testing.T) {
 	// Restart with frequent metadata snapshots, so that the data has both a snapshot and a log.
 	// This is the last start, because whether a later one expires the open transaction depends on
 	// timing.
-	k, err := peers.Run(t.Context(), peers.Options{Dir: filepath.Dir(k.DataDir), Properties: append(properties, "metadata.log.max.record.bytes.between.snapshots=100")})
+	k, err := peers.Run(t.Context(), peers.Options{
+		Dir:        filepath.Dir(k.DataDir),
+		Properties: append(properties, "metadata.log.max.record.bytes.between.snapshots=100"),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,8 @@ func TestMirrorMaker(t *testing.T) {
 		}
 	}
 	connect := func(address string, opts ...kgo.Opt) *kgo.Client {
-		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.UnknownTopicRetries(-1))...)
+		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address),
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.UnknownTopicRetries(-1))...)
 		check(err)
 		t.Cleanup(client.Close)
 		return client
@@ -81,7 +82,8 @@ func TestMirrorMaker(t *testing.T) {
 	guide, err := os.ReadFile("../../docs/migrating-from-kafka.md")
 	check(err)
 	properties := regexp.MustCompile("(?s)```properties\n(clusters=.*?)```").FindSubmatch(guide)[1]
-	stopMirror := peers.StartMirrorMaker(t, strings.NewReplacer("kafka1:9092", kafka, "moldau1:9092", moldau).Replace(string(properties)))
+	stopMirror := peers.StartMirrorMaker(t,
+		strings.NewReplacer("kafka1:9092", kafka, "moldau1:9092", moldau).Replace(string(properties)))
 	consume(moldau, "watcher", want[len(want)-1])
 	write(30) // while MirrorMaker runs
 	consume(kafka, "current", want[len(want)-1])

@@ -40,7 +40,8 @@ func TestEveryAlertHasARunbookSection(t *testing.T) {
 	rules, runbook := readFile(t, "deploy/monitoring/rules.yml"), readFile(t, "docs/runbook.md")
 	alerts := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1)
 	for _, alert := range alerts {
-		if !strings.Contains(runbook, "\n## "+alert[1]+"\n") || !strings.Contains(rules, "runbook.md#"+strings.ToLower(alert[1])+"\n") {
+		if !strings.Contains(runbook, "\n## "+alert[1]+"\n") ||
+			!strings.Contains(rules, "runbook.md#"+strings.ToLower(alert[1])+"\n") {
 			t.Errorf("%s has no section in the runbook, or no link to it", alert[1])
 		}
 	}
@@ -64,8 +65,10 @@ func TestDashboardAndAlerts(t *testing.T) {
 	}
 	bucket := t.TempDir()
 	nodes := subject.StartCluster(t, 3, "default.replication.factor=3", "min.insync.replicas=2",
-		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200", "log.retention.check.interval.ms=200",
-		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
+		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200",
+		"log.retention.check.interval.ms=200",
+		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
+		"group.initial.rebalance.delay.ms=0")
 	p := startPrometheus(t, nodes)
 	generateLoad(t, nodes)
 	tierRecord(t, nodes, p, "archive").AddConsumeTopics("archive")
@@ -86,10 +89,12 @@ func TestDashboardAndAlerts(t *testing.T) {
 	t.Logf("%d queries return data", queries)
 
 	// A misspelled metric would make an alert silent forever. This cluster has no certificates.
-	for _, name := range regexp.MustCompile(`\b(kafka|moldau)_[a-z_]+`).FindAllString(readFile(t, "deploy/monitoring/rules.yml"), -1) {
+	for _, name := range regexp.MustCompile(`\b(kafka|moldau)_[a-z_]+`).FindAllString(readFile(t,
+		"deploy/monitoring/rules.yml"), -1) {
 		p.await(name, !strings.HasPrefix(name, "moldau_tls_"))
 	}
-	const firing = `ALERTS{alertstate="firing", alertname!~"MoldauDiskFillingUp|MoldauProduceLatencyHigh"}` // these depend on the machine
+	// these depend on the machine
+	const firing = `ALERTS{alertstate="firing", alertname!~"MoldauDiskFillingUp|MoldauProduceLatencyHigh"}`
 	p.await(firing, false)
 
 	nodes[2].Kill()
@@ -124,7 +129,8 @@ func tierRecord(t *testing.T, nodes []*subject.Node, p prometheus, topic string)
 }
 
 func newClient(t *testing.T, nodes []*subject.Node, opts ...kgo.Opt) *kgo.Client {
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(nodes[0].Address), kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(50*time.Millisecond))...)
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(nodes[0].Address),
+		kgo.UnknownTopicRetries(-1), kgo.MetadataMinAge(50*time.Millisecond))...)
 	must(t, err)
 	t.Cleanup(client.Close)
 	return client
@@ -134,7 +140,8 @@ func newClient(t *testing.T, nodes []*subject.Node, opts ...kgo.Opt) *kgo.Client
 // reading them in a group until the test ends.
 func generateLoad(t *testing.T, nodes []*subject.Node) {
 	plain := newClient(t, nodes)
-	_, err := kadm.NewClient(plain).CreateTopics(t.Context(), 1, 3, map[string]*string{"flush.messages": new("1")}, "still", "busy")
+	_, err := kadm.NewClient(plain).CreateTopics(t.Context(), 1, 3,
+		map[string]*string{"flush.messages": new("1")}, "still", "busy")
 	must(t, err)
 	for range 10 {
 		must(t, plain.ProduceSync(t.Context(), &kgo.Record{Topic: "still"}).FirstErr())
@@ -181,7 +188,8 @@ func startPrometheus(t *testing.T, nodes []*subject.Node) prometheus {
 	log, err := os.Create(filepath.Join(dir, "log"))
 	must(t, err)
 	defer log.Close()
-	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:0")
+	cmd := exec.CommandContext(t.Context(), "prometheus", "--config.file=prometheus.yml",
+		"--storage.tsdb.path=data", "--web.listen-address=127.0.0.1:0")
 	cmd.Dir, cmd.Stderr = dir, log
 	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the context kills it

@@ -92,7 +92,8 @@ func testMutant(tree *sourceTree, m mutant, timeout time.Duration) (string, erro
 		return "", err
 	}
 	pattern := "^(" + strings.Join(m.tests, "|") + ")$"
-	cmd := exec.Command("go", "test", "-vet=off", "-count=1", "-failfast", "-timeout", timeout.String(), "-run", pattern, ".")
+	cmd := exec.Command("go", "test", "-vet=off", "-count=1", "-failfast", "-timeout", timeout.String(),
+		"-run", pattern, ".")
 	if slices.Contains(tree.packagesWithTestText(`"pgregory.net/rapid"`), pkg) {
 		cmd.Args = append(cmd.Args, "-rapid.nofailfile") // do not save the failure as a regression case
 	}
@@ -126,7 +127,8 @@ func writeOverlay(tree *sourceTree, m mutant, dir string) (env []string, err err
 		return nil, err
 	}
 	text := strings.Replace(tree.production[original], m.oldText, m.newText, 1)
-	if err := errors.Join(os.WriteFile(mutated, []byte(text), 0o644), os.WriteFile(overlay, config, 0o644)); err != nil {
+	if err := errors.Join(os.WriteFile(mutated, []byte(text), 0o644),
+		os.WriteFile(overlay, config, 0o644)); err != nil {
 		return nil, err
 	}
 	return append(os.Environ(), fmt.Sprintf("GOFLAGS=%s '-overlay=%s'", os.Getenv("GOFLAGS"), overlay)), nil

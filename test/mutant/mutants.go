@@ -147,8 +147,9 @@ var brokerMutants = []mutant{
 		name:    "producers-before-write",
 		bug:     "producer state is updated before a write that may fail",
 		oldText: "if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
-		newText: "if b.HasProducer() { l.producers.apply(b, now) }; if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
-		tests:   []string{"TestNoSpaceAtEveryCall"},
+		newText: "if b.HasProducer() { l.producers.apply(b, now) }; " +
+			"if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {",
+		tests: []string{"TestNoSpaceAtEveryCall"},
 	},
 	{
 		name:    "reads-uncommitted",
@@ -196,8 +197,9 @@ var brokerMutants = []mutant{
 		name:    "store-before-commit",
 		bug:     "state stores are updated before the transaction commits",
 		oldText: "if err := w.producer.Commit(w.committingMember, offsets); err != nil {",
-		newText: "_ = w.instance.stores.Apply(w.ctx, &w.pending); if err := w.producer.Commit(w.committingMember, offsets); err != nil {",
-		tests:   []string{"TestFailures"},
+		newText: "_ = w.instance.stores.Apply(w.ctx, &w.pending); " +
+			"if err := w.producer.Commit(w.committingMember, offsets); err != nil {",
+		tests: []string{"TestFailures"},
 	},
 	{
 		name:    "swap-unsynced",
@@ -238,8 +240,9 @@ var brokerMutants = []mutant{
 		name:    "truncation-keeps-producers",
 		bug:     "producer state still reflects truncated batches",
 		oldText: "if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
-		newText: "if true { return l.syncTruncation(s.next) }; if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
-		tests:   []string{"TestCrashAtEveryChange", "TestModel"},
+		newText: "if true { return l.syncTruncation(s.next) }; " +
+			"if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
+		tests: []string{"TestCrashAtEveryChange", "TestModel"},
 	},
 	{
 		name:    "unreadable-is-absent",

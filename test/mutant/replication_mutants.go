@@ -111,9 +111,10 @@ var replicationMutants = []mutant{
 		tests:   simulated,
 	},
 	{
-		name:    "stale-broker-epoch-accepted",
-		bug:     "a follower joins the ISR with the progress of its previous incarnation",
-		oldText: "c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)",
+		name: "stale-broker-epoch-accepted",
+		bug:  "a follower joins the ISR with the progress of its previous incarnation",
+		oldText: "c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, " +
+			"m.BrokerEpoch) != nil)",
 		newText: "c.isAvailable(id) && true",
 		tests:   simulated,
 	},
@@ -142,8 +143,9 @@ var replicationMutants = []mutant{
 		name:    "any-replica-elected",
 		bug:     "a replica outside the ISR and the ELR is elected",
 		oldText: "c.electFromReports()",
-		newText: "c.leader = c.firstAvailable(c.replicas)\n\t\tc.isr = filter([]ident.BrokerID{c.leader}, c.isAvailable)",
-		tests:   simulated,
+		newText: "c.leader = c.firstAvailable(c.replicas)\n\t\tc.isr = filter([]ident.BrokerID{c.leader}, " +
+			"c.isAvailable)",
+		tests: simulated,
 	},
 	{
 		name:    "recovery-elects-shortest-log",

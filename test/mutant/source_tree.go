@@ -21,7 +21,11 @@ func readSourceTree() (*sourceTree, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the module root: %w", err)
 	}
-	tree := &sourceTree{root: strings.TrimSpace(string(root)), production: map[string]string{}, tests: map[string]string{}}
+	tree := &sourceTree{
+		root:       strings.TrimSpace(string(root)),
+		production: map[string]string{},
+		tests:      map[string]string{},
+	}
 	for _, dir := range []string{"internal", "streams"} {
 		err := filepath.WalkDir(filepath.Join(tree.root, dir), func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || filepath.Ext(path) != ".go" {
@@ -51,7 +55,8 @@ func (s *sourceTree) locate(m mutant) (string, error) {
 		}
 	}
 	if len(paths) != 1 {
-		return "", fmt.Errorf("%q must occur exactly once, but occurs %d times %v; update test/mutant/mutants.go", m.oldText, len(paths), paths)
+		return "", fmt.Errorf("%q must occur exactly once, but occurs %d times %v; update test/mutant/mutants.go",
+			m.oldText, len(paths), paths)
 	}
 	return paths[0], nil
 }

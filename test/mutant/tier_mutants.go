@@ -34,8 +34,9 @@ var tierMutants = []mutant{
 		name:    "tier-deletes-before-manifest",
 		bug:     "objects are deleted while the newest manifest refers to them",
 		oldText: "if err := m.replaceManifests(l, im, d); err != nil {",
-		newText: "_ = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log)); if err := m.replaceManifests(l, im, d); err != nil {",
-		tests:   []string{"TestTierRetention"},
+		newText: "_ = m.deleteObjects(l.ctx, p.Stats(), droppedKeys(l.keys, cleaned, log)); " +
+			"if err := m.replaceManifests(l, im, d); err != nil {",
+		tests: []string{"TestTierRetention"},
 	},
 	{
 		name:    "tier-keeps-orphans",

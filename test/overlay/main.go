@@ -94,7 +94,8 @@ func writeOverlay(root, out string) error {
 	}
 	replaced := make(map[string]string)
 	replace := func(path, source string) error {
-		replaced[path] = filepath.Join(out, strings.ReplaceAll(filepath.ToSlash(strings.TrimPrefix(path, root)), "/", "_")+".txt")
+		replaced[path] = filepath.Join(out,
+			strings.ReplaceAll(filepath.ToSlash(strings.TrimPrefix(path, root)), "/", "_")+".txt")
 		return os.WriteFile(replaced[path], []byte(source), 0o600)
 	}
 	visit := func(path string, _ fs.DirEntry, err error) error {

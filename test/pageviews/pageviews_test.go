@@ -141,7 +141,8 @@ func TestKcatWritesGoReads(t *testing.T) {
 				t.Fatalf("key %q with value %q: %v", page, r.Value, err)
 			}
 			if p, ok := at[page]; ok && (p != r.Partition || l.Time.Before(last[page])) {
-				t.Fatalf("a view of %s at %v in partition %d comes after one at %v in partition %d", page, l.Time, r.Partition, last[page], p)
+				t.Fatalf("a view of %s at %v in partition %d comes after one at %v in partition %d",
+					page, l.Time, r.Partition, last[page], p)
 			}
 			at[page], last[page] = r.Partition, l.Time
 			got[page]++
@@ -155,13 +156,18 @@ func TestGoWritesKcatReads(t *testing.T) {
 	log, want := accessLog(t)
 	address := subject.Address(t)
 	topic := subject.CreateTopic(t, address, partitions)
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.ProducerLinger(5*time.Millisecond))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address),
+		kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.ProducerLinger(5*time.Millisecond))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer client.Close()
 	forEachLine(t, log, func(page, line string) {
-		client.Produce(t.Context(), &kgo.Record{Topic: topic, Key: []byte(page), Value: []byte(line)}, func(_ *kgo.Record, err error) {
+		client.Produce(t.Context(), &kgo.Record{
+			Topic: topic,
+			Key:   []byte(page),
+			Value: []byte(line),
+		}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				t.Errorf("produce: %v", err)
 			}
@@ -173,7 +179,8 @@ func TestGoWritesKcatReads(t *testing.T) {
 
 	got := map[string]int{}
 	for p := range partitions {
-		out, err := exec.Command(kcat, "-C", "-b", address, "-t", topic, "-p", strconv.Itoa(p), "-o", "beginning", "-e", "-q", "-K", "\t").Output()
+		out, err := exec.Command(kcat, "-C", "-b", address, "-t", topic, "-p", strconv.Itoa(p), "-o",
+			"beginning", "-e", "-q", "-K", "\t").Output()
 		if err != nil {
 			t.Fatalf("kcat on partition %d: %v", p, err)
 		}

@@ -26,14 +26,18 @@ func StartApicurio(t testing.TB) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dquarkus.http.host=127.0.0.1",
-		fmt.Sprint("-Dquarkus.http.port=", port), "-jar", filepath.Join(dir, "apicurio-registry-app-"+apicurioVersion+"-runner.jar"))
+	command := exec.Command("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
+		"-Dquarkus.http.host=127.0.0.1",
+		fmt.Sprint("-Dquarkus.http.port=", port), "-jar",
+		filepath.Join(dir, "apicurio-registry-app-"+apicurioVersion+"-runner.jar"))
 	url := fmt.Sprintf("http://127.0.0.1:%d/apis/ccompat/v6", port)
 	runHTTPServer(t, "Apicurio Registry", command, url+"/subjects")
 	return url
 }
 
 func downloadApicurio(dir string) error {
-	fmt.Fprintf(os.Stderr, "fetching Apicurio Registry %s from Maven Central into %s (once, 100 MB)\n", apicurioVersion, dir)
-	return unpackArtifact(dir, "io.apicurio:apicurio-registry-app:"+apicurioVersion+":tar.gz:all", "apicurio-registry-app-"+apicurioVersion+"-all.tar.gz")
+	fmt.Fprintf(os.Stderr, "fetching Apicurio Registry %s from Maven Central into %s (once, 100 MB)\n",
+		apicurioVersion, dir)
+	return unpackArtifact(dir, "io.apicurio:apicurio-registry-app:"+apicurioVersion+":tar.gz:all",
+		"apicurio-registry-app-"+apicurioVersion+"-all.tar.gz")
 }

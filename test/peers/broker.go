@@ -73,7 +73,8 @@ func Run(ctx context.Context, o Options) (*Broker, error) {
 		return nil, err
 	}
 	if _, err := os.Stat(filepath.Join(b.DataDir, "meta.properties")); errors.Is(err, os.ErrNotExist) {
-		format := javaCommand(ctx, classPath, "kafka.tools.StorageTool", "format", "-t", "bW9sZGF1LXRlc3QtcGVlcg", "-c", config)
+		format := javaCommand(ctx, classPath, "kafka.tools.StorageTool", "format", "-t",
+			"bW9sZGF1LXRlc3QtcGVlcg", "-c", config)
 		if out, err := format.CombinedOutput(); err != nil {
 			return nil, fmt.Errorf("format %s: %w\n%s", b.DataDir, err, out)
 		}
@@ -118,7 +119,8 @@ func (b *Broker) Launch(ctx context.Context) error {
 			return fmt.Errorf("the Apache Kafka broker exited during startup; tail of %s:\n%s", b.logPath, tail(text))
 		case <-deadline:
 			b.Kill()
-			return fmt.Errorf("the Apache Kafka broker is not ready after %v; tail of %s:\n%s", startTimeout, b.logPath, tail(text))
+			return fmt.Errorf("the Apache Kafka broker is not ready after %v; tail of %s:\n%s",
+				startTimeout, b.logPath, tail(text))
 		case <-ctx.Done():
 			b.Kill()
 			return ctx.Err()

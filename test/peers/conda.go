@@ -12,7 +12,8 @@ import (
 func Conda(t Owner, pkg, program string) string {
 	t.Helper()
 	dir, err := EnsureCached("conda-"+strings.ReplaceAll(pkg, "=", "-"), func(dir string) error {
-		out, err := exec.Command("micromamba", "create", "-y", "-p", filepath.Join(dir, "env"), "-c", "conda-forge", pkg).CombinedOutput()
+		out, err := exec.Command("micromamba", "create", "-y", "-p", filepath.Join(dir, "env"), "-c",
+			"conda-forge", pkg).CombinedOutput()
 		if err != nil {
 			return fmt.Errorf("install %s with micromamba: %w\n%s", pkg, err, out)
 		}

@@ -20,7 +20,8 @@ func StartKeycloak(t testing.TB, name string, realm []byte) (issuer string) {
 	}
 	dir, err := EnsureCached("keycloak-"+keycloakVersion, func(dir string) error {
 		fmt.Fprintf(os.Stderr, "fetching Keycloak %s from Maven Central into %s (once, 180 MB)\n", keycloakVersion, dir)
-		return unpackArtifact(dir, "org.keycloak:keycloak-quarkus-dist:"+keycloakVersion+":tar.gz", "keycloak-quarkus-dist-"+keycloakVersion+".tar.gz")
+		return unpackArtifact(dir, "org.keycloak:keycloak-quarkus-dist:"+keycloakVersion+":tar.gz",
+			"keycloak-quarkus-dist-"+keycloakVersion+".tar.gz")
 	})
 	if err != nil {
 		SkipOrFail(t, fmt.Errorf("get Keycloak %s: %w", keycloakVersion, err))
@@ -37,7 +38,8 @@ func StartKeycloak(t testing.TB, name string, realm []byte) (issuer string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	command := exec.Command(filepath.Join(home, "bin", "kc.sh"), "start-dev", "--db=dev-mem", "--import-realm", "--http-host=127.0.0.1", fmt.Sprint("--http-port=", port))
+	command := exec.Command(filepath.Join(home, "bin", "kc.sh"), "start-dev", "--db=dev-mem",
+		"--import-realm", "--http-host=127.0.0.1", fmt.Sprint("--http-port=", port))
 	command.Env = append(os.Environ(), "JAVA_OPTS=-Xmx768m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC")
 	issuer = fmt.Sprintf("http://127.0.0.1:%d/realms/%s", port, name)
 	runHTTPServer(t, "Keycloak", command, issuer+"/protocol/openid-connect/certs")

@@ -30,7 +30,9 @@ func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 	if err := CheckPrerequisites(); err != nil {
 		SkipOrFail(t, err)
 	}
-	jars, err := EnsureCached("mirror-maker-"+mirrorMakerVersion, func(dir string) error { return copyDependencies(mirrorMakerPOM, dir) })
+	jars, err := EnsureCached("mirror-maker-"+mirrorMakerVersion, func(dir string) error {
+		return copyDependencies(mirrorMakerPOM, dir)
+	})
 	if err != nil {
 		SkipOrFail(t, err)
 	}
@@ -44,7 +46,8 @@ func StartMirrorMaker(t testing.TB, properties string) (stop func()) {
 		t.Fatal(err)
 	}
 	defer log.Close()
-	cmd := javaCommand(t.Context(), filepath.Join(jars, "*"), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "org.apache.kafka.connect.mirror.MirrorMaker", config)
+	cmd := javaCommand(t.Context(), filepath.Join(jars, "*"),
+		"-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", "org.apache.kafka.connect.mirror.MirrorMaker", config)
 	cmd.Stdout, cmd.Stderr = log, log
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)

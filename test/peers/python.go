@@ -26,7 +26,8 @@ func Python(t testing.TB, requirements string, pipFlags ...string) string {
 		if out, err := exec.Command(base, "-m", "venv", dir).CombinedOutput(); err != nil {
 			return fmt.Errorf("python3 -m venv: %w\n%s", err, out)
 		}
-		pip := exec.Command(filepath.Join(dir, "bin", "python"), "-m", "pip", "install", "--quiet", "--disable-pip-version-check", "-r", path)
+		pip := exec.Command(filepath.Join(dir, "bin", "python"), "-m", "pip", "install", "--quiet",
+			"--disable-pip-version-check", "-r", path)
 		pip.Args = append(pip.Args, pipFlags...)
 		if out, err := pip.CombinedOutput(); err != nil {
 			return fmt.Errorf("pip install: %w\n%s", err, out)

@@ -55,9 +55,11 @@ func StartMinIO(t Owner) *S3 {
 	program := InstallMinIO(t)
 	ports := freePorts(t, 1)
 	s := newS3(ports[0])
-	command := exec.Command(program, "server", "--quiet", "--certs-dir=certs", fmt.Sprint("--address=127.0.0.1:", ports[0]), "data")
+	command := exec.Command(program, "server", "--quiet", "--certs-dir=certs",
+		fmt.Sprint("--address=127.0.0.1:", ports[0]), "data")
 	// MINIO_CI_CD lets MinIO use a directory on the root volume.
-	command.Env = []string{"HOME=" + t.TempDir(), "MINIO_ROOT_USER=" + s.AccessKey, "MINIO_ROOT_PASSWORD=" + s.SecretKey,
+	command.Env = []string{"HOME=" + t.TempDir(), "MINIO_ROOT_USER=" + s.AccessKey,
+		"MINIO_ROOT_PASSWORD=" + s.SecretKey,
 		"MINIO_BROWSER=off", "MINIO_UPDATE=off", "MINIO_CALLHOME_ENABLE=off", "MINIO_CI_CD=on"}
 	key := base64.StdEncoding.EncodeToString([]byte("the 32 bytes of a key for tests."))
 	command.Env = append(command.Env, "MINIO_KMS_SECRET_KEY="+MinIOKey+":"+key)
@@ -74,10 +76,12 @@ func StartSeaweedFS(t Owner) *S3 {
 	services := []string{"s3", "master", "volume", "filer"}
 	ports := freePorts(t, 2*len(services))
 	s := newS3(ports[0])
-	command := exec.Command(program, "server", "-dir="+dir, "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0", "-master.telemetry=false",
+	command := exec.Command(program, "server", "-dir="+dir, "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0",
+		"-master.telemetry=false",
 		"-master.volumeSizeLimitMB=1024", "-volume.max=200", "-s3.localSocket=s3.sock", "-filer.localSocket=filer.sock")
 	for i, service := range services {
-		command.Args = append(command.Args, fmt.Sprintf("-%s.port=%d", service, ports[2*i]), fmt.Sprintf("-%s.port.grpc=%d", service, ports[2*i+1]))
+		command.Args = append(command.Args, fmt.Sprintf("-%s.port=%d", service, ports[2*i]),
+			fmt.Sprintf("-%s.port.grpc=%d", service, ports[2*i+1]))
 	}
 	command.Env = append(s.Env(), "HOME="+dir)
 	t.Cleanup(func() { // SeaweedFS has no flags for these sockets and leaves them when it is killed
@@ -94,7 +98,12 @@ func StartSeaweedFS(t Owner) *S3 {
 }
 
 func newS3(port int) *S3 {
-	return &S3{Endpoint: fmt.Sprint("http://127.0.0.1:", port), Bucket: "moldau", AccessKey: "moldau-test", SecretKey: "moldau-test-secret"}
+	return &S3{
+		Endpoint:  fmt.Sprint("http://127.0.0.1:", port),
+		Bucket:    "moldau",
+		AccessKey: "moldau-test",
+		SecretKey: "moldau-test-secret",
+	}
 }
 
 // URL returns "s3://BUCKET/PREFIX".
@@ -138,7 +147,8 @@ func (s *S3) createBucket(t Owner) {
 			err = client.MakeBucket(ctx, s.Bucket, minio.MakeBucketOptions{})
 		}
 		if err == nil {
-			_, err = client.PutObject(ctx, s.Bucket, "ready/probe", strings.NewReader("ready"), 5, minio.PutObjectOptions{DisableContentSha256: true})
+			_, err = client.PutObject(ctx, s.Bucket, "ready/probe", strings.NewReader("ready"), 5,
+				minio.PutObjectOptions{DisableContentSha256: true})
 		}
 		if err == nil {
 			err = client.RemoveObject(ctx, s.Bucket, "ready/probe", minio.RemoveObjectOptions{})

@@ -25,7 +25,8 @@ func StreamsClassPath() (string, error) {
 		return "", err
 	}
 	dir, err := EnsureCached("streams-test-"+Version, func(dir string) error {
-		fmt.Fprintf(os.Stderr, "fetching Apache Kafka Streams %s from Maven Central into %s (once, 95 MB)\n", Version, dir)
+		fmt.Fprintf(os.Stderr, "fetching Apache Kafka Streams %s from Maven Central into %s (once, 95 MB)\n",
+			Version, dir)
 		return copyDependencies(streamsPOM, dir)
 	})
 	if err != nil {

@@ -64,14 +64,16 @@ func Java(ctx context.Context, in io.Reader, args ...string) (out, errs string, 
 	c.Stdout = &stdout
 	c.Stderr = &stderr
 	if err := c.Run(); err != nil {
-		return stdout.String(), stderr.String(), fmt.Errorf("java %s: %w\n%s\n%s", strings.Join(args, " "), err, tail(stderr.Bytes()), tail(stdout.Bytes()))
+		return stdout.String(), stderr.String(), fmt.Errorf("java %s: %w\n%s\n%s",
+			strings.Join(args, " "), err, tail(stderr.Bytes()), tail(stdout.Bytes()))
 	}
 	return stdout.String(), stderr.String(), nil
 }
 
 // javaCommand returns a command for a short-lived JVM that is tuned for fast startup.
 func javaCommand(ctx context.Context, classPath string, args ...string) *exec.Cmd {
-	flags := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto", "-Dpeer.log.level=WARN",
+	flags := []string{"-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-Xshare:auto",
+		"-Dpeer.log.level=WARN",
 		"-Dpeer.log.target=SYSTEM_ERR", "-cp", classPath}
 	return exec.CommandContext(ctx, "java", append(flags, args...)...)
 }

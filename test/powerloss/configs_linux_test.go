@@ -61,6 +61,7 @@ func (cw *configWorkload) check(w *harness, fail func(string, ...any)) {
 		}
 	}
 	if value < cw.acknowledged || value > cw.attempted {
-		fail("%s of %q is %d; last acknowledged %d, last sent %d", cw.key, cw.topic, value, cw.acknowledged, cw.attempted)
+		fail("%s of %q is %d; last acknowledged %d, last sent %d",
+			cw.key, cw.topic, value, cw.acknowledged, cw.attempted)
 	}
 }

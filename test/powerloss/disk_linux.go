@@ -30,7 +30,10 @@ const (
 )
 
 func (m lossMode) String() string {
-	return [...]string{"all unsynced data dropped", "random blocks kept", "torn block", "appended data zeroed", "all unsynced data kept"}[m]
+	return [...]string{
+		"all unsynced data dropped", "random blocks kept", "torn block", "appended data zeroed",
+		"all unsynced data kept",
+	}[m]
 }
 
 const (

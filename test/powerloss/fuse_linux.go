@@ -18,7 +18,12 @@ func (d *disk) mount(dir string) (unmount func() error, err error) {
 		EntryTimeout:    &none,
 		AttrTimeout:     &none,
 		NegativeTimeout: &none,
-		MountOptions:    fuse.MountOptions{DirectMountStrict: true, FsName: "powerloss", Name: "powerloss", MaxWrite: 1 << 20},
+		MountOptions: fuse.MountOptions{
+			DirectMountStrict: true,
+			FsName:            "powerloss",
+			Name:              "powerloss",
+			MaxWrite:          1 << 20,
+		},
 	})
 	if err != nil {
 		return nil, fmt.Errorf("mount FUSE file system (needs root and /dev/fuse): %w", err)
@@ -100,7 +105,9 @@ func (i *inode) add(ctx context.Context, name string, dir bool, out *fuse.EntryO
 	return i.child(ctx, n, out), 0
 }
 
-func (i *inode) Create(ctx context.Context, name string, _, _ uint32, out *fuse.EntryOut) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
+func (i *inode) Create(
+	ctx context.Context, name string, _, _ uint32, out *fuse.EntryOut,
+) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
 	c, errno := i.add(ctx, name, false, out)
 	return c, nil, fuse.FOPEN_DIRECT_IO, errno
 }

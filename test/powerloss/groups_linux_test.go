@@ -70,7 +70,8 @@ const transfersTopic, transfersGroup = "transfers", "tellers"
 // transaction of that ID.
 func (tw *txnWorkload) client(w *harness) *kgo.Client {
 	w.t.Helper()
-	return w.client(kgo.TransactionalID("teller"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0))
+	return w.client(kgo.TransactionalID("teller"), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(0))
 }
 
 // run executes transactions until the broker is killed.
@@ -95,7 +96,11 @@ func (tw *txnWorkload) runTransaction(ctx context.Context, cl *kgo.Client, commi
 	}
 	outcome := make(chan error, 2)
 	for p := range int32(2) {
-		cl.Produce(ctx, &kgo.Record{Topic: transfersTopic, Partition: p, Value: []byte(value)}, func(_ *kgo.Record, err error) { outcome <- err })
+		cl.Produce(ctx, &kgo.Record{
+			Topic:     transfersTopic,
+			Partition: p,
+			Value:     []byte(value),
+		}, func(_ *kgo.Record, err error) { outcome <- err })
 	}
 	for range 2 {
 		select {
@@ -138,7 +143,9 @@ func commitOffsetInTxn(ctx context.Context, cl *kgo.Client, offset int64) error 
 	req.ProducerEpoch = epoch
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{
+		{TopicID: topics[transfersTopic].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}},
+	}
 	resp, err := req.RequestWith(ctx, cl)
 	if err != nil {
 		return err
@@ -159,14 +166,17 @@ func (tw *txnWorkload) check(w *harness, fail func(string, ...any)) {
 	}
 	at, err := committedOffset(ctx, cl, transfersGroup, transfersTopic)
 	if n := int(at); err != nil || n < tw.committed || n > tw.attempted {
-		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted", n, err, tw.committed, tw.attempted)
+		fail("the transactional offset is %d (%v); %d commits acknowledged, %d attempted",
+			n, err, tw.committed, tw.attempted)
 	}
 	tw.committed = int(at)
 	if err := tw.runTransaction(ctx, cl, true); err != nil {
 		fail("first transaction after the restart: %v", err)
 	}
 	reader := w.client(kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(100*time.Millisecond),
-		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{transfersTopic: {0: kgo.NewOffset().AtStart(), 1: kgo.NewOffset().AtStart()}}))
+		kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+			transfersTopic: {0: kgo.NewOffset().AtStart(), 1: kgo.NewOffset().AtStart()},
+		}))
 	defer reader.Close()
 	for read := [2]int{}; min(read[0], read[1]) < tw.committed; {
 		fetches := reader.PollFetches(ctx)
@@ -176,7 +186,8 @@ func (tw *txnWorkload) check(w *harness, fail func(string, ...any)) {
 		fetches.EachRecord(func(r *kgo.Record) {
 			read[r.Partition]++
 			if string(r.Value) != fmt.Sprint(read[r.Partition]) {
-				fail("%s-%d has %q at offset %d, where the record of transaction %d should be", r.Topic, r.Partition, r.Value, r.Offset, read[r.Partition])
+				fail("%s-%d has %q at offset %d, where the record of transaction %d should be",
+					r.Topic, r.Partition, r.Value, r.Offset, read[r.Partition])
 			}
 		})
 	}

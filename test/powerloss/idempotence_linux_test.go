@@ -71,7 +71,13 @@ func (ip *idempotentProducer) produce(ctx context.Context, w *harness) {
 func (ip *idempotentProducer) send(ctx context.Context, cl *kgo.Client, sequence int32) (offset int64, err error) {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: sequencedTopic, TopicID: ip.topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: ip.encodeBatch(sequence)}}}}
+	req.Topics = []kmsg.ProduceRequestTopic{
+		{
+			Topic:      sequencedTopic,
+			TopicID:    ip.topic,
+			Partitions: []kmsg.ProduceRequestTopicPartition{{Records: ip.encodeBatch(sequence)}},
+		},
+	}
 	resp, err := cl.Broker(1).Request(ctx, req) // does not retry
 	if err != nil {
 		return 0, err
@@ -123,13 +129,16 @@ func (ip *idempotentProducer) check(w *harness, fail func(string, ...any)) {
 	defer cl.Close()
 	for _, b := range ip.recent {
 		if offset, err := ip.send(ctx, cl, b.sequence); err != nil || offset != b.offset {
-			fail("the batch with sequence %d was acknowledged at offset %d; sent again: offset %d, %v", b.sequence, b.offset, offset, err)
+			fail("the batch with sequence %d was acknowledged at offset %d; sent again: offset %d, %v",
+				b.sequence, b.offset, offset, err)
 		}
 	}
 	if _, err := ip.send(ctx, cl, ip.next); err != nil {
 		fail("the batch with the next sequence %d failed: %v", ip.next, err)
 	}
-	reader := w.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{sequencedTopic: {0: kgo.NewOffset().AtStart()}}))
+	reader := w.client(kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		sequencedTopic: {0: kgo.NewOffset().AtStart()},
+	}))
 	defer reader.Close()
 	for n := int32(0); n < ip.next; {
 		fetches := reader.PollFetches(ctx)

@@ -58,7 +58,8 @@ func TestPowerLoss(t *testing.T) {
 	t.Logf("%d power losses; %d records acknowledged, %d of them on durable topics; %d non-durable "+
 		"records lost; %d idempotent batches; %d offset commits; %d transactions; %d topic and %d "+
 		"broker config changes",
-		w.powerLosses, w.acked, w.ackedDurable, w.lost, w.sequence.count, w.offsets.acknowledged, w.txns.committed, w.configs[0].acknowledged, w.configs[1].acknowledged)
+		w.powerLosses, w.acked, w.ackedDurable, w.lost, w.sequence.count, w.offsets.acknowledged,
+		w.txns.committed, w.configs[0].acknowledged, w.configs[1].acknowledged)
 }
 
 // hasIdleWorkload reports whether a workload has had no acknowledgement yet. On a slow machine, a
@@ -67,7 +68,8 @@ func (h *harness) hasIdleWorkload() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	txns := h.txns.committed - h.rounds // each check commits a transaction itself
-	return min(h.acked, h.ackedDurable, h.sequence.count, int(h.offsets.acknowledged), txns, h.configs[0].acknowledged, h.configs[1].acknowledged) <= 0
+	return min(h.acked, h.ackedDurable, h.sequence.count, int(h.offsets.acknowledged), txns,
+		h.configs[0].acknowledged, h.configs[1].acknowledged) <= 0
 }
 
 // topics lists a durable topic (flush.messages=1), a durable topic with many partitions, and a
@@ -131,7 +133,8 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 			t.Error(err)
 		}
 	})
-	w.broker = subject.Start(t, filepath.Join(w.dir, "data"), "log.segment.bytes=1048576", "num.recovery.threads.per.data.dir=2")
+	w.broker = subject.Start(t, filepath.Join(w.dir, "data"), "log.segment.bytes=1048576",
+		"num.recovery.threads.per.data.dir=2")
 	t.Cleanup(w.broker.Kill) // before the unmount
 	cl := w.client()
 	defer cl.Close()
@@ -153,7 +156,10 @@ func newHarness(t *testing.T, r *rand.Rand) *harness {
 	if err := w.sequence.initIDs(t.Context(), cl); err != nil {
 		t.Fatal(err)
 	}
-	w.configs = []*configWorkload{{topic: "pageviews", key: "delete.retention.ms"}, {key: "log.cleaner.delete.retention.ms"}}
+	w.configs = []*configWorkload{
+		{topic: "pageviews", key: "delete.retention.ms"},
+		{key: "log.cleaner.delete.retention.ms"},
+	}
 	return w
 }
 
@@ -262,7 +268,8 @@ func (h *harness) runLoadAndKill() {
 
 // produce writes unique values with acks=all and tracks the acknowledgements.
 func (h *harness) produce(ctx context.Context, topic string, partitions int32, durable bool) {
-	cl := h.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(20_000))
+	cl := h.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.MaxBufferedRecords(500), kgo.ProducerBatchMaxBytes(20_000))
 	defer cl.Close() // no flush: the broker is dead
 	acknowledged := func(r *kgo.Record, err error) {
 		if err != nil {
@@ -333,7 +340,8 @@ func (h *harness) ageRecords() {
 // consumeDurable tails the durable topics and tracks what it reads. A consumer must never see a
 // record that a power loss can remove.
 func (h *harness) consumeDurable(ctx context.Context) {
-	cl := h.client(kgo.ConsumeTopics("ledger", "accounts"), kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
+	cl := h.client(kgo.ConsumeTopics("ledger", "accounts"),
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtEnd()), kgo.FetchMaxWait(100*time.Millisecond))
 	defer cl.Close()
 	for ctx.Err() == nil {
 		cl.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
@@ -442,7 +450,12 @@ func (h *harness) checkDurableTopic(topic string, stored map[location]string, fa
 
 // checkNonDurableTopic verifies that at most a tail of each log was lost and that the rest is
 // unchanged. Records that reached durableAge or survived an earlier power loss must be present.
-func (h *harness) checkNonDurableTopic(topic string, stored map[location]string, ends map[string]map[int32]int64, fail func(string, ...any)) {
+func (h *harness) checkNonDurableTopic(
+	topic string,
+	stored map[location]string,
+	ends map[string]map[int32]int64,
+	fail func(string, ...any),
+) {
 	h.t.Helper()
 	for p, safe := range h.minEndOffsets {
 		if ends[topic][p] < safe {

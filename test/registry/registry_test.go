@@ -56,7 +56,8 @@ func TestSchemaIDsInHeaders(t *testing.T) {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if subject, ok := strings.CutSuffix(r.URL.EscapedPath(), "/versions"); ok && r.Method == http.MethodPost {
 			body := must(io.ReadAll(r.Body))
-			fake.Handler().ServeHTTP(httptest.NewRecorder(), httptest.NewRequest(r.Method, r.URL.String(), bytes.NewReader(body)))
+			fake.Handler().ServeHTTP(httptest.NewRecorder(),
+				httptest.NewRequest(r.Method, r.URL.String(), bytes.NewReader(body)))
 			r = httptest.NewRequest(r.Method, subject, bytes.NewReader(body))
 		}
 		fake.Handler().ServeHTTP(w, r)
@@ -95,9 +96,11 @@ const (
 // exchangeWithPython adds up the two records of each format that Python writes, behind a repartition,
 // and checks what Python reads.
 func exchangeWithPython(t *testing.T, url, framing string) {
-	cluster := moldautest.Start(t, moldautest.Topics(1, "avro-in", "avro-out", "json-in", "json-out", "protobuf-in", "protobuf-out"))
+	cluster := moldautest.Start(t,
+		moldautest.Topics(1, "avro-in", "avro-out", "json-in", "json-out", "protobuf-in", "protobuf-out"))
 	python := func(action string) string {
-		command := exec.CommandContext(t.Context(), peers.Python(t, "testdata/requirements.txt"), "confluent.py", action, cluster.Bootstrap(), url, framing)
+		command := exec.CommandContext(t.Context(), peers.Python(t, "testdata/requirements.txt"),
+			"confluent.py", action, cluster.Bootstrap(), url, framing)
 		command.Dir = "testdata"
 		command.Stderr = t.Output()
 		command.Env = append(os.Environ(), "PYTHONUTF8=1")
@@ -110,17 +113,25 @@ func exchangeWithPython(t *testing.T, url, framing string) {
 	python("produce")
 
 	client, b := newClient(url), streams.NewBuilder()
-	customer := registry.Reference{Name: "acme.Customer", Subject: "customer", Schema: registry.Schema{Text: customerSchema}}
+	customer := registry.Reference{
+		Name:    "acme.Customer",
+		Subject: "customer",
+		Schema:  registry.Schema{Text: customerSchema},
+	}
 	addUp(b, "avro", must(avro.Serde[sale](client, saleSchema, registry.References(customer))), func(a, b sale) sale {
 		a.Total += b.Total
 		return a
 	})
 	count := registry.Reference{Name: "count.json", Subject: "count", Schema: registry.Schema{Text: countSchema}}
-	addUp(b, "json", must(jsonschema.Serde[stock](client, stockSchema, registry.References(count))), func(a, b stock) stock {
-		return stock{a.Item, a.Count + b.Count}
-	})
-	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{"testdata"}})}
-	line := must(compiler.Compile(t.Context(), "shop.proto"))[0].FindDescriptorByName("acme.Order.Line").(protoreflect.MessageDescriptor)
+	addUp(b, "json", must(jsonschema.Serde[stock](client, stockSchema, registry.References(count))),
+		func(a, b stock) stock {
+			return stock{a.Item, a.Count + b.Count}
+		})
+	compiler := protocompile.Compiler{
+		Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{ImportPaths: []string{"testdata"}}),
+	}
+	line := must(compiler.Compile(t.Context(),
+		"shop.proto"))[0].FindDescriptorByName("acme.Order.Line").(protoreflect.MessageDescriptor)
 	addUp(b, "protobuf", must(protobuf.Dynamic(client, line)), func(a, b *dynamicpb.Message) *dynamicpb.Message {
 		item := line.Fields().ByName("item_name")
 		a.Set(item, protoreflect.ValueOfString(a.Get(item).String()+"+"+b.Get(item).String()))
@@ -149,7 +160,8 @@ func exchangeWithPython(t *testing.T, url, framing string) {
 // addUp writes the sum of the two records of a format.
 func addUp[T any](b *streams.Builder, format string, values serde.Serde[T], add func(T, T) T) {
 	updates := 0
-	sums := streams.Source(b, format+"-in", serde.String, values).Repartition().GroupByKey().Reduce(add, streams.EmitEach())
+	sums := streams.Source(b, format+"-in", serde.String, values).Repartition().GroupByKey().Reduce(add,
+		streams.EmitEach())
 	sums.ToStream().Filter(func(string, T) bool { updates++; return updates > 1 }).To(format + "-out")
 }
 
@@ -173,7 +185,8 @@ func evolve(t *testing.T, url string) {
 		t.Errorf("read %v with the new schema", got)
 	}
 	backward := sr.SetCompatibility{Level: sr.CompatBackward}
-	if err := must(sr.NewClient(sr.URLs(url))).SetCompatibility(t.Context(), backward, "events-value")[0].Err; err != nil {
+	if err := must(sr.NewClient(sr.URLs(url))).SetCompatibility(t.Context(), backward,
+		"events-value")[0].Err; err != nil {
 		t.Fatal(err)
 	}
 	_, err := bind(v2, registry.LookUpOnly()).Append(nil, event)

@@ -49,7 +49,8 @@ func testConfiguration(t *testing.T, server *peers.S3) {
 		{"access key", "AWS_ACCESS_KEY_ID", server.URL("check"), server.Endpoint, objectstore.ErrCredentials},
 		{"secret key", "AWS_SECRET_ACCESS_KEY", server.URL("check"), server.Endpoint, objectstore.ErrCredentials},
 		{"bucket", "", "s3://absent", server.Endpoint, objectstore.ErrNoBucket},
-		{"scheme", "", server.URL("check"), strings.Replace(server.Endpoint, "http:", "https:", 1), objectstore.ErrEndpoint},
+		{"scheme", "", server.URL("check"), strings.Replace(server.Endpoint, "http:", "https:", 1),
+			objectstore.ErrEndpoint},
 	} {
 		for _, region := range []string{"us-east-1", ""} {
 			t.Run(c.name+"/"+region, func(t *testing.T) {

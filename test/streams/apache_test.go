@@ -23,7 +23,8 @@ func TestApacheKafka(t *testing.T) {
 	b := &apacheBroker{options: peers.Options{
 		Dir:  t.TempDir(),
 		Heap: "512m",
-		Properties: []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
+		Properties: []string{"group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3",
+			"transaction.state.log.num.partitions=3",
 			"transaction.abort.timed.out.transaction.cleanup.interval.ms=500"},
 	}}
 	b.Broker = peers.Start(t, b.options.Dir, b.options.Properties...)

@@ -22,7 +22,8 @@ import (
 func countMinutes(address, state, from, to string) error {
 	b := streams.NewBuilder()
 	words := streams.GroupBy(streams.Source(b, from, serde.String, serde.String), func(_, w string) string { return w })
-	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("minutes"), streams.EmitFinal()).ToStream().To(to)
+	streams.CountWindows(words, streams.Tumbling(time.Minute), streams.Materialized("minutes"),
+		streams.EmitFinal()).ToStream().To(to)
 	topology, err := b.Build()
 	if err != nil {
 		return err
@@ -31,7 +32,12 @@ func countMinutes(address, state, from, to string) error {
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: "minutes-" + from, Brokers: []string{address}, State: engine, SessionTimeout: session})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID:  "minutes-" + from,
+		Brokers:        []string{address},
+		State:          engine,
+		SessionTimeout: session,
+	})
 	if err != nil {
 		return err
 	}
@@ -134,7 +140,8 @@ func awaitAssignments(t *testing.T, address, group string, processes int) {
 // their Partition fields.
 func produceAtOnce(t *testing.T, address string, records []*kgo.Record) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("backlog-"+records[0].Topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address),
+		kgo.TransactionalID("backlog-"+records[0].Topic), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,8 @@ func runWithBrokerFaults(t *testing.T, address string, brokers []string, faults 
 	defer client.Close()
 	admin := kadm.NewClient(client)
 	ts := topics{"lines", "marks", "counts", "minutes", "pairs", "lookups", "rows"}
-	if _, err := admin.CreateTopics(t.Context(), partitions, 3, nil, ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs, ts.lookups, ts.rows); err != nil {
+	if _, err := admin.CreateTopics(t.Context(), partitions, 3, nil, ts.lines, ts.marks, ts.counts,
+		ts.minutes, ts.pairs, ts.lookups, ts.rows); err != nil {
 		t.Fatal(err)
 	}
 	topology, err := ts.topology()

@@ -57,7 +57,11 @@ func TestFullDisk(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			w := startInstance(t, topology, streams.Config{ApplicationID: t.Name()[len("TestFullDisk/"):], Brokers: []string{address}, State: engine})
+			w := startInstance(t, topology, streams.Config{
+				ApplicationID: t.Name()[len("TestFullDisk/"):],
+				Brokers:       []string{address},
+				State:         engine,
+			})
 			<-half
 			filler := subject.FillVolume(t, volumes[full])
 			close(resume)

@@ -34,7 +34,8 @@ func TestMain(m *testing.M) {
 	}
 	switch words := strings.Fields(os.Getenv(counterEnv)); len(words) {
 	case 9:
-		err = runCounter(words[0], words[1], topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})
+		err = runCounter(words[0], words[1],
+			topics{words[2], words[3], words[4], words[5], words[6], words[7], words[8]})
 	case 4:
 		err = countMinutes(words[0], words[1], words[2], words[3])
 	default:
@@ -64,7 +65,12 @@ func runCounter(address, state string, ts topics) error {
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: application, Brokers: []string{address}, State: engine, SessionTimeout: session})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID:  application,
+		Brokers:        []string{address},
+		State:          engine,
+		SessionTimeout: session,
+	})
 	if err != nil {
 		return err
 	}
@@ -83,7 +89,8 @@ type counter struct {
 }
 
 func startCounter(t *testing.T, address string, ts topics) *counter {
-	return startProcess(t, address, t.TempDir(), ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs, ts.lookups, ts.rows)
+	return startProcess(t, address, t.TempDir(), ts.lines, ts.marks, ts.counts, ts.minutes, ts.pairs,
+		ts.lookups, ts.rows)
 }
 
 // startProcess starts a counter and passes args to it in counterEnv.
@@ -215,7 +222,12 @@ func produceLines(t *testing.T, address, topic string, round, rounds int) (lines
 	r.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	for len(all) > 0 {
 		n := min(7, len(all))
-		lines = append(lines, &kgo.Record{Topic: topic, Key: fmt.Append(nil, round, "-", len(lines)), Value: []byte(strings.Join(all[:n], " ")), Timestamp: randomTime(r)})
+		lines = append(lines, &kgo.Record{
+			Topic:     topic,
+			Key:       fmt.Append(nil, round, "-", len(lines)),
+			Value:     []byte(strings.Join(all[:n], " ")),
+			Timestamp: randomTime(r),
+		})
 		all = all[n:]
 	}
 	produce(t, address, lines)
@@ -228,7 +240,12 @@ func produceMarks(t *testing.T, address, topic string, lines []*kgo.Record) {
 	r := rand.New(rand.NewPCG(2, uint64(len(lines))))
 	marks := make([]*kgo.Record, len(lines))
 	for to, from := range r.Perm(len(lines)) {
-		marks[to] = &kgo.Record{Topic: topic, Key: lines[from].Key, Value: []byte(markOf(lines[from])), Timestamp: randomTime(r)}
+		marks[to] = &kgo.Record{
+			Topic:     topic,
+			Key:       lines[from].Key,
+			Value:     []byte(markOf(lines[from])),
+			Timestamp: randomTime(r),
+		}
 	}
 	produce(t, address, marks)
 }
@@ -261,7 +278,8 @@ type reader struct {
 }
 
 func newReader(t *testing.T, address, topic string, opts ...kgo.Opt) *reader {
-	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(address), kgo.ConsumeTopics(topic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 	if err != nil {
 		t.Fatal(err)

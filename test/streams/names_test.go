@@ -76,7 +76,11 @@ func TestDuplicateInstanceID(t *testing.T) {
 	}
 	ended := make(chan error, 2)
 	for range 2 {
-		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, InstanceID: "twin"})
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID: t.Name(),
+			Brokers:       []string{address},
+			InstanceID:    "twin",
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -84,7 +88,9 @@ func TestDuplicateInstanceID(t *testing.T) {
 	}
 	select {
 	case err := <-ended:
-		if err == nil || !strings.Contains(err.Error(), "another instance of application TestDuplicateInstanceID with instance ID twin") {
+		if err == nil ||
+			!strings.Contains(err.Error(),
+				"another instance of application TestDuplicateInstanceID with instance ID twin") {
 			t.Errorf("Run returned: %v", err)
 		}
 	case <-time.After(time.Minute):
@@ -97,7 +103,9 @@ func TestDuplicateInstanceID(t *testing.T) {
 func TestReplication(t *testing.T) {
 	address := subject.Address(t)
 	for topic, add := range map[string]func(streams.Stream[string, string]){
-		"counts-changelog":    func(s streams.Stream[string, string]) { s.GroupByKey().Count(streams.Materialized("counts")) },
+		"counts-changelog": func(s streams.Stream[string, string]) {
+			s.GroupByKey().Count(streams.Materialized("counts"))
+		},
 		"between-repartition": func(s streams.Stream[string, string]) { s.Repartition(streams.Named("between")) },
 	} {
 		b := streams.NewBuilder()
@@ -106,14 +114,19 @@ func TestReplication(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		app, err := streams.New(topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, ReplicationFactor: 100})
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID:     t.Name(),
+			Brokers:           []string{address},
+			ReplicationFactor: 100,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
 		ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 		err = app.Run(ctx)
 		stop()
-		if err == nil || !strings.Contains(err.Error(), topic) || !strings.Contains(err.Error(), errcode.InvalidReplicationFactor.String()) {
+		if err == nil || !strings.Contains(err.Error(), topic) ||
+			!strings.Contains(err.Error(), errcode.InvalidReplicationFactor.String()) {
 			t.Errorf("with too few brokers for %s, Run returned: %v", topic, err)
 		}
 	}
@@ -131,7 +144,9 @@ func TestShiftedNames(t *testing.T) {
 		for range extraOperators {
 			in = in.Peek(func(_, _ string) {})
 		}
-		streams.GroupBy(in, func(_, v string) string { return v }).Count().ToStream().ForEach(func(_ string, n int64) { counted <- n })
+		streams.GroupBy(in, func(_, v string) string { return v }).Count().ToStream().ForEach(func(_ string, n int64) {
+			counted <- n
+		})
 		topology, err := b.Build()
 		if err != nil {
 			t.Fatal(err)

@@ -76,7 +76,8 @@ func send[E any](t *testing.T, client *kgo.Client, topic string, events []E, key
 // readUntil consumes a topic until difference returns "" for the records so far.
 func readUntil(t *testing.T, address, topic string, difference func([]plain.Record) string) {
 	t.Helper()
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +91,9 @@ func readUntil(t *testing.T, address, topic string, difference func([]plain.Reco
 			return
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		client.PollFetches(ctx).EachRecord(func(r *kgo.Record) { records = append(records, plain.Record{Key: r.Key, Value: r.Value}) })
+		client.PollFetches(ctx).EachRecord(func(r *kgo.Record) {
+			records = append(records, plain.Record{Key: r.Key, Value: r.Value})
+		})
 		cancel()
 		if len(records) > 0 {
 			diff = difference(records)

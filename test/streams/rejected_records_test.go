@@ -19,7 +19,8 @@ import (
 func TestRejectedRecords(t *testing.T) {
 	address := subject.Address(t)
 	in, dead := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)
-	out := subject.CreateTopic(t, address, 3, "max.message.bytes=10000", "cleanup.policy=compact", "message.timestamp.before.max.ms=3600000")
+	out := subject.CreateTopic(t, address, 3, "max.message.bytes=10000", "cleanup.policy=compact",
+		"message.timestamp.before.max.ms=3600000")
 	var records []*kgo.Record
 	add := func(key, value string, age time.Duration) {
 		r := &kgo.Record{Topic: in, Key: []byte(key), Value: []byte(value), Timestamp: time.Now().Add(-age)}

@@ -58,7 +58,12 @@ func scale(t *testing.T, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := streams.Config{ApplicationID: "scale-" + ts.lines, Brokers: []string{address}, SessionTimeout: 5 * time.Minute, Workers: 2}
+	config := streams.Config{
+		ApplicationID:  "scale-" + ts.lines,
+		Brokers:        []string{address},
+		SessionTimeout: 5 * time.Minute,
+		Workers:        2,
+	}
 	r := newReader(t, address, ts.counts)
 	var instances []*instance
 	const rounds = 8

@@ -92,7 +92,8 @@ func serveQueries(address, topic, id string) error {
 		queries.ServeHTTP(w, r)
 	})
 	mux.HandleFunc("/status", func(w http.ResponseWriter, _ *http.Request) {
-		_ = json.NewEncoder(w).Encode(serverStatus{app.Status(), (&instance{app: app}).metric("restored_records_total")})
+		_ = json.NewEncoder(w).Encode(serverStatus{app.Status(),
+			(&instance{app: app}).metric("restored_records_total")})
 	})
 	go func() { _ = http.Serve(listener, mux) }() // ends with the process
 	fmt.Println(url)
@@ -289,7 +290,9 @@ func standbysAndQueries(t *testing.T, address string) {
 	if counts, stale, err := a.counts("stale=true"); err != nil || !stale || len(counts) != standbyKeys {
 		t.Errorf("with a dead instance, a stale query returned %d keys, stale=%v: %v", len(counts), stale, err)
 	}
-	await(t, "the standbys to take over", func() bool { return len(a.status(t).Running)+len(c.status(t).Running) == standbyPartitions })
+	await(t, "the standbys to take over", func() bool {
+		return len(a.status(t).Running)+len(c.status(t).Running) == standbyPartitions
+	})
 	awaitBalance(t, a, c)
 	if n := a.status(t).Restored + c.status(t).Restored - restored; n > acceptableLag {
 		t.Errorf("the failover restored %v records, although there were standbys", n)
@@ -325,7 +328,12 @@ func warmUp(t *testing.T, address string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	config := streams.Config{ApplicationID: "warm-" + topic, Brokers: []string{address}, AcceptableRecoveryLag: acceptableLag, QueryEndpoint: "http://first"}
+	config := streams.Config{
+		ApplicationID:         "warm-" + topic,
+		Brokers:               []string{address},
+		AcceptableRecoveryLag: acceptableLag,
+		QueryEndpoint:         "http://first",
+	}
 	first := startInstance(t, topology, config)
 	awaitRound := func(round int) {
 		produceKeys(t, address, topic)

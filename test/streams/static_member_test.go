@@ -27,11 +27,19 @@ func TestStaticMemberGetsNewInputs(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return startInstance(t, topology, streams.Config{ApplicationID: t.Name(), Brokers: []string{address}, InstanceID: "one", RemainInGroup: true, SessionTimeout: 5 * time.Minute})
+		return startInstance(t, topology, streams.Config{
+			ApplicationID:  t.Name(),
+			Brokers:        []string{address},
+			InstanceID:     "one",
+			RemainInGroup:  true,
+			SessionTimeout: 5 * time.Minute,
+		})
 	}
 	check := func(topic string, partition int32) {
 		t.Helper()
-		produce(t, address, []*kgo.Record{{Topic: topic, Partition: partition, Value: []byte(topic)}}, kgo.RecordPartitioner(kgo.ManualPartitioner()))
+		produce(t, address, []*kgo.Record{
+			{Topic: topic, Partition: partition, Value: []byte(topic)},
+		}, kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		select {
 		case v := <-processed:
 			if v != topic {

@@ -38,7 +38,8 @@ func checkStores(t *testing.T, address string, ts topics, counters ...*counter) 
 			for i, e := range engines {
 				got, end := s.readEngine(t, e, p)
 				if want := s.replay(records, end); !maps.Equal(got, want) {
-					t.Errorf("%s-%d has %d rows before offset %d, which differ from the %d rows of counter %d", s.changelog, p, len(want), end, len(got), i)
+					t.Errorf("%s-%d has %d rows before offset %d, which differ from the %d rows of counter %d",
+						s.changelog, p, len(want), end, len(got), i)
 				}
 				caughtUp = caughtUp || (len(records) > 0 && end > records[len(records)-1].Offset)
 			}
@@ -63,7 +64,8 @@ func storesOf(t *testing.T, ts topics) (all []storeLayout) {
 	}
 	for _, sub := range topology.Plan().Subs {
 		for _, s := range sub.Stores {
-			all = append(all, storeLayout{application + "-" + s.Name + "-changelog", s.TimeSuffixLen, s.SegmentInterval > 0, s.Timestamped})
+			all = append(all, storeLayout{application + "-" + s.Name + "-changelog", s.TimeSuffixLen,
+				s.SegmentInterval > 0, s.Timestamped})
 		}
 	}
 	return all

@@ -38,7 +38,8 @@ func TestTakeOver(t *testing.T) {
 		minuteReader.readUntilTotal(r.total)
 	}
 	java := func(part int) {
-		c := exec.Command("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classPath, "testdata/Count.java",
+		c := exec.Command("java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp",
+			classPath, "testdata/Count.java",
 			address, "take-"+from, from, to, toMinutes, t.TempDir())
 		stderr := &strings.Builder{}
 		c.Stderr = stderr
@@ -81,7 +82,9 @@ func TestTakeOver(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := shifted.Run(t.Context()); err == nil || !strings.Contains(err.Error(), "KSTREAM-AGGREGATE-STATE-STORE-0000000003 is now KSTREAM-AGGREGATE-STATE-STORE-0000000004") {
+	if err := shifted.Run(t.Context()); err == nil ||
+		!strings.Contains(err.Error(),
+			"KSTREAM-AGGREGATE-STATE-STORE-0000000003 is now KSTREAM-AGGREGATE-STATE-STORE-0000000004") {
 		t.Errorf("with an extra operator, Run returned: %v", err)
 	}
 	for word, n := range r.counts {

@@ -33,9 +33,11 @@ func (ts topics) topology() (*streams.Topology, error) {
 	lines := streams.Source(b, ts.lines, serde.String, serde.String)
 	words := streams.GroupBy(streams.FlatMapValues(lines, strings.FieldsSeq), func(_, w string) string { return w })
 	words.Count(streams.Materialized("counts")).ToStream().To(ts.counts)
-	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(lateMax)), streams.Materialized("minutes")).ToStream().To(ts.minutes)
+	streams.CountWindows(words, streams.Tumbling(time.Minute, streams.Grace(lateMax)),
+		streams.Materialized("minutes")).ToStream().To(ts.minutes)
 	marks := streams.Source(b, ts.marks, serde.String, serde.String)
-	table := lines.ToTable(streams.Materialized("lines")) // built before the join, so that every pair finds its line in the table
+	// built before the join, so that every pair finds its line in the table
+	table := lines.ToTable(streams.Materialized("lines"))
 	pairs := streams.Join(lines, marks, streams.Within(lateMax), joinValues, streams.Materialized("pairs"))
 	pairs.To(ts.pairs)
 	streams.JoinTable(pairs, table, joinValues).To(ts.lookups)
@@ -77,7 +79,8 @@ func (w *workload) check(id string) {
 	}
 	countWords(minutes, w.lines)
 	for topic, want := range map[string]map[string]int64{
-		w.topics.counts: counts, id + "-counts-changelog": counts, w.topics.minutes: minutes, id + "-minutes-changelog": withStoreKeys(minutes),
+		w.topics.counts: counts, id + "-counts-changelog": counts, w.topics.minutes: minutes,
+		id + "-minutes-changelog": withStoreKeys(minutes),
 	} {
 		r := newReader(w.t, w.address, topic)
 		r.readUntilTotal(distinctWords * perWord)
@@ -97,7 +100,8 @@ func (w *workload) check(id string) {
 		}
 		expectOneResult("streams", pairs[key], pair)
 		expectOneResult("stream and table", lookups[key], joinValues(pair, string(line.Value)))
-		expectOneResult("tables", slices.Compact(rows[key]), pair) // both sides may emit a row that changed within one commit
+		// both sides may emit a row that changed within one commit
+		expectOneResult("tables", slices.Compact(rows[key]), pair)
 	}
 }
 
@@ -117,7 +121,8 @@ func (w *workload) joined(topic string) map[string][]string {
 func countWords(minutes map[string]int64, lines []*kgo.Record) {
 	for _, line := range lines {
 		for _, w := range strings.Fields(string(line.Value)) {
-			minutes[string(binary.BigEndian.AppendUint64([]byte(w), uint64(line.Timestamp.Truncate(time.Minute).UnixMilli())))]++
+			minutes[string(binary.BigEndian.AppendUint64([]byte(w),
+				uint64(line.Timestamp.Truncate(time.Minute).UnixMilli())))]++
 		}
 	}
 }

@@ -21,7 +21,9 @@ const batchRecordsMax = 1000
 func NewBatchProducer(t testing.TB, address string, opts ...kgo.Opt) *BatchProducer {
 	t.Helper()
 	buffered := make(bufferedHook, batchRecordsMax)
-	client, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(address), kgo.ManualFlushing(), kgo.WithHooks(buffered)}, opts...)...)
+	client, err := kgo.NewClient(append([]kgo.Opt{
+		kgo.SeedBrokers(address), kgo.ManualFlushing(), kgo.WithHooks(buffered),
+	}, opts...)...)
 	if err != nil {
 		t.Fatal(err)
 	}

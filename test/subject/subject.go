@@ -120,7 +120,9 @@ func Address(t testing.TB) string {
 			t.Fatal(err)
 		}
 		// With the default values, many tests would spend most of their time waiting.
-		b, err := launch(dir, []string{"group.initial.rebalance.delay.ms=0", "group.consumer.heartbeat.interval.ms=300"})
+		b, err := launch(dir, []string{
+			"group.initial.rebalance.delay.ms=0", "group.consumer.heartbeat.interval.ms=300",
+		})
 		if err != nil {
 			_ = os.RemoveAll(dir) // best-effort cleanup
 			t.Fatal(err)
@@ -225,7 +227,9 @@ func (b *Broker) startProcess() error {
 		return err
 	}
 	args := []string{"serve"}
-	for _, kv := range append([]string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}, b.configs...) {
+	for _, kv := range append([]string{
+		"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener=",
+	}, b.configs...) {
 		args = append(args, "--set", strings.ReplaceAll(kv, "<address>", b.Address))
 	}
 	b.command = exec.Command(path, args...)
@@ -260,7 +264,8 @@ func (b *Broker) startProcess() error {
 // as configuration.
 func environment() []string {
 	return slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") || strings.HasPrefix(kv, "CLUSTER_ID=")
+		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") ||
+			strings.HasPrefix(kv, "CLUSTER_ID=")
 	})
 }
 
@@ -309,7 +314,11 @@ func (b *Broker) UseTransactionsV1(t testing.TB) {
 	defer client.Close()
 	r := kmsg.NewPtrUpdateFeaturesRequest()
 	const safeDowngrade = 2
-	r.FeatureUpdates = append(r.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{Feature: "transaction.version", MaxVersionLevel: 1, UpgradeType: safeDowngrade})
+	r.FeatureUpdates = append(r.FeatureUpdates, kmsg.UpdateFeaturesRequestFeatureUpdate{
+		Feature:         "transaction.version",
+		MaxVersionLevel: 1,
+		UpgradeType:     safeDowngrade,
+	})
 	resp, err := r.RequestWith(t.Context(), client)
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
@@ -400,7 +409,8 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 	defer client.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	name := strings.NewReplacer("/", "-", " ", "_", "#", "_").Replace(t.Name()) + "-" + strconv.FormatInt(time.Now().UnixNano(), 36)
+	name := strings.NewReplacer("/", "-", " ", "_", "#",
+		"_").Replace(t.Name()) + "-" + strconv.FormatInt(time.Now().UnixNano(), 36)
 	configs := map[string]*string{}
 	for _, kv := range config {
 		k, v, _ := strings.Cut(kv, "=")

@@ -93,11 +93,13 @@ func TestGuide(t *testing.T) {
 	nodes := fmt.Sprintf("localhost:%d,localhost:%d,localhost:%d", port, port+3, port+6)
 	runScript(t, dir, strings.Replace(setup, "localhost,localhost,localhost", nodes, 1))
 	// The guide's reader is slower than the registration of the last broker.
-	runScript(t, dir, "until moldau topic create all -r 3 --command-config secure/admin/client.properties; do sleep 0.1; done\n")
+	runScript(t, dir,
+		"until moldau topic create all -r 3 --command-config secure/admin/client.properties; do sleep 0.1; done\n")
 
 	asAdmin, asApplication, _ := strings.Cut(guideCommands(t, "Add an application"), "\n\n")
 	// Once all brokers have replicated a record of a later topic, they also know the user and the ACL.
-	runScript(t, dir, asAdmin+"\nmoldau topic create later -r 3 -c min.insync.replicas=3\necho x | moldau produce later\n")
+	runScript(t, dir,
+		asAdmin+"\nmoldau topic create later -r 3 -c min.insync.replicas=3\necho x | moldau produce later\n")
 	if out := runScript(t, dir, asApplication); !strings.HasSuffix(out, "\nhello\n") {
 		t.Errorf("the application has not read its record:\n%s", out)
 	}
@@ -129,18 +131,25 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 	b := subject.Start(t, t.TempDir()) // only to learn the address, which the settings contain
 	b.Stop(t)
 	address := strings.Replace(b.Address, "127.0.0.1", "localhost", 1)
-	b.Restart(t, "listeners=SSL://"+b.Address, "advertised.listeners=SSL://"+address, "security.inter.broker.protocol=SSL", "ssl.client.auth=required",
+	b.Restart(t, "listeners=SSL://"+b.Address, "advertised.listeners=SSL://"+address,
+		"security.inter.broker.protocol=SSL", "ssl.client.auth=required",
 		"ssl.keystore.location="+stores+"/keytool.jks", "ssl.keystore.password=störepass", "ssl.key.password=keypass",
 		"ssl.truststore.location="+stores+"/keytool-trust.jks", "ssl.truststore.password=storepass",
 		"ssl.principal.mapping.rules=RULE:^CN=localhost,OU=(.*),O=Example$/$1/U,DEFAULT",
-		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:KEYTOOL;User:CN=openssl,O=Example")
-	jks := write("security.protocol=SSL", "ssl.keystore.location=STORES/keytool.jks", `ssl.keystore.password=st\u00f6repass`,
-		"ssl.key.password=keypass", "ssl.truststore.location=STORES/keytool-trust.jks", "ssl.truststore.password=storepass")
-	pkcs12 := write("security.protocol=SSL", "ssl.enabled.protocols=TLSv1.2", "ssl.keystore.location=STORES/openssl.p12",
-		"ssl.keystore.password=storepass", "ssl.truststore.location=STORES/keytool-trust.p12", "ssl.truststore.password=storepass")
+		"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+		"super.users=User:KEYTOOL;User:CN=openssl,O=Example")
+	jks := write("security.protocol=SSL", "ssl.keystore.location=STORES/keytool.jks",
+		`ssl.keystore.password=st\u00f6repass`,
+		"ssl.key.password=keypass", "ssl.truststore.location=STORES/keytool-trust.jks",
+		"ssl.truststore.password=storepass")
+	pkcs12 := write("security.protocol=SSL", "ssl.enabled.protocols=TLSv1.2",
+		"ssl.keystore.location=STORES/openssl.p12",
+		"ssl.keystore.password=storepass", "ssl.truststore.location=STORES/keytool-trust.p12",
+		"ssl.truststore.password=storepass")
 
 	records := strings.Repeat(strings.Repeat("x", 999)+"\n", 3000)
-	kcat := exec.CommandContext(t.Context(), "kcat", "-P", "-b", address, "-t", "t", "-X", "security.protocol=ssl", "-X", "message.timeout.ms=60000",
+	kcat := exec.CommandContext(t.Context(), "kcat", "-P", "-b", address, "-t", "t", "-X",
+		"security.protocol=ssl", "-X", "message.timeout.ms=60000",
 		"-X", "ssl.ca.location="+stores+"/ca.pem", "-X", "ssl.certificate.location="+stores+"/openssl-pkcs8.pem",
 		"-X", "ssl.key.location="+stores+"/openssl-pkcs8.pem")
 	kcat.Stdin = bytes.NewBufferString(records)
@@ -149,15 +158,19 @@ func TestJavaAndLibrdkafkaWithMutualTLS(t *testing.T) {
 	}
 
 	const prefix = "listener.name.ssl.ssl."
-	peers.RunTool(t, "kafka-configs", "--bootstrap-server", address, "--command-config", jks, "--broker", "1", "--alter", "--add-config",
-		prefix+"keystore.location="+stores+"/keytool.p12,"+prefix+"keystore.password=storepass,"+prefix+"key.password=storepass")
-	got := peers.RunTool(t, "kafka-console-consumer", "--bootstrap-server", address, "--command-config", pkcs12, "--topic", "t",
+	peers.RunTool(t, "kafka-configs", "--bootstrap-server", address, "--command-config", jks, "--broker",
+		"1", "--alter", "--add-config",
+		prefix+"keystore.location="+stores+"/keytool.p12,"+prefix+"keystore.password=storepass,"+
+			prefix+"key.password=storepass")
+	got := peers.RunTool(t, "kafka-console-consumer", "--bootstrap-server", address, "--command-config",
+		pkcs12, "--topic", "t",
 		"--partition", "0", "--offset", "0", "--max-messages", "3000")
 	if got != records {
 		t.Errorf("Java has read %d bytes, want %d: %.200s", len(got), len(records), got)
 	}
 	for _, properties := range []string{jks, pkcs12} {
-		out, errs, code := subject.RunCommand(t, "topic", "describe", "t", "-b", address, "--command-config", properties)
+		out, errs, code := subject.RunCommand(t, "topic", "describe", "t", "-b", address,
+			"--command-config", properties)
 		if code != 0 {
 			t.Errorf("moldau with a Java client's properties: %s%s", out, errs)
 		}

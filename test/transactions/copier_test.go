@@ -33,16 +33,22 @@ var groupProtocols = map[string][]kgo.Opt{
 
 // runCopier copies records in transactions of up to 100 records. It returns only on a fatal error.
 func runCopier(address, from, to, dir, protocol string) error {
-	c := &recordingCopier{name: fmt.Sprint("copier-", os.Getpid()), pauser: &pauser{zombiePoint: pausePoint(os.Getenv(zombieAtEnv))}}
+	c := &recordingCopier{
+		name:   fmt.Sprint("copier-", os.Getpid()),
+		pauser: &pauser{zombiePoint: pausePoint(os.Getenv(zombieAtEnv))},
+	}
 	file, err := os.Create(filepath.Join(dir, c.name))
 	if err != nil {
 		return err
 	}
 	c.History = history.New(file)
-	c.session, err = kgo.NewGroupTransactSession(append(groupProtocols[protocol], kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
-		kgo.ConsumeTopics(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	c.session, err = kgo.NewGroupTransactSession(append(groupProtocols[protocol],
+		kgo.SeedBrokers(address), kgo.TransactionalID("copier"), kgo.ConsumerGroup(group),
+		kgo.ConsumeTopics(from), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.Dialer(c.pauser.dial), kgo.AlwaysRetryEOF(), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.OnPartitionsAssigned(c.rebalanceCallback(history.Assign, history.OK)), kgo.OnPartitionsRevoked(c.rebalanceCallback(history.Revoke, history.OK)),
+		kgo.OnPartitionsAssigned(c.rebalanceCallback(history.Assign, history.OK)),
+		kgo.OnPartitionsRevoked(c.rebalanceCallback(history.Revoke, history.OK)),
 		kgo.OnPartitionsLost(c.rebalanceCallback(history.Revoke, history.Unknown)))...)
 	if err != nil {
 		return err
@@ -70,11 +76,19 @@ func runCopier(address, from, to, dir, protocol string) error {
 }
 
 // rebalanceCallback returns a kgo callback that records a change of the assignment.
-func (c *recordingCopier) rebalanceCallback(kind history.Kind, result history.Result) func(context.Context, *kgo.Client, map[string][]int32) {
+func (c *recordingCopier) rebalanceCallback(
+	kind history.Kind, result history.Result,
+) func(context.Context, *kgo.Client, map[string][]int32) {
 	return func(_ context.Context, _ *kgo.Client, all map[string][]int32) {
 		for topic, list := range all {
 			for _, p := range list {
-				c.Record(history.Event{Kind: kind, Client: c.name, Group: group, Location: history.Location{Topic: topic, Partition: p}, Result: result})
+				c.Record(history.Event{
+					Kind:     kind,
+					Client:   c.name,
+					Group:    group,
+					Location: history.Location{Topic: topic, Partition: p},
+					Result:   result,
+				})
 			}
 		}
 	}
@@ -112,7 +126,11 @@ func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to strin
 			Value:  fmt.Sprintf("copy of %s, transaction %d of %s", r.Value, c.txnNumber, c.name),
 		}
 		promise := produced.Promise()
-		c.session.Produce(ctx, &kgo.Record{Topic: to, Partition: r.Partition, Value: []byte(sent.Value)}, func(r *kgo.Record, err error) {
+		c.session.Produce(ctx, &kgo.Record{
+			Topic:     to,
+			Partition: r.Partition,
+			Value:     []byte(sent.Value),
+		}, func(r *kgo.Record, err error) {
 			sent.Location = history.Location{Topic: r.Topic, Partition: r.Partition, Offset: r.Offset}
 			if err == nil {
 				sent.Result = history.OK
@@ -122,11 +140,26 @@ func (c *recordingCopier) copy(ctx context.Context, list []*kgo.Record, to strin
 		})
 	}
 	tryCommit := produced.Err() == nil
-	end := history.Event{Kind: history.End, Client: c.name, ID: "copier", Txn: c.txnNumber, From: history.Now(), Abort: !tryCommit}
+	end := history.Event{
+		Kind:   history.End,
+		Client: c.name,
+		ID:     "copier",
+		Txn:    c.txnNumber,
+		From:   history.Now(),
+		Abort:  !tryCommit,
+	}
 	commits := make([]history.Event, 0, len(next))
 	for at, offset := range next {
 		at.Offset = offset
-		commits = append(commits, history.Event{Kind: history.Commit, Client: c.name, Txn: c.txnNumber, Group: group, Generation: generation, From: end.From, Location: at})
+		commits = append(commits, history.Event{
+			Kind:       history.Commit,
+			Client:     c.name,
+			Txn:        c.txnNumber,
+			Group:      group,
+			Generation: generation,
+			From:       end.From,
+			Location:   at,
+		})
 	}
 	c.Record(append(commits, end)...) // the process may be killed before it learns the outcome
 	committed, err := c.session.End(ctx, kgo.TransactionEndTry(tryCommit))

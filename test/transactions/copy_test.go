@@ -102,7 +102,8 @@ type reader struct {
 }
 
 func newReader(t *testing.T, h *history.History, address, topic string) *reader {
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.ConsumeTopics(topic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.AlwaysRetryEOF(),
 		kgo.MetadataMinAge(50*time.Millisecond)) // otherwise a new leader epoch takes up to 5 s to discover
 	if err != nil {
@@ -130,7 +131,12 @@ func (r *reader) readUntil(n int, onPoll func()) {
 		onPoll()
 		ctx, cancel := context.WithTimeout(r.t.Context(), time.Second)
 		r.client.PollFetches(ctx).EachRecord(func(rec *kgo.Record) {
-			r.Record(history.Event{Kind: history.Read, Client: "reader", Location: locationOf(rec), Value: string(rec.Value)})
+			r.Record(history.Event{
+				Kind:     history.Read,
+				Client:   "reader",
+				Location: locationOf(rec),
+				Value:    string(rec.Value),
+			})
 			var p, i int
 			if _, err := fmt.Sscanf(sourceValue(string(rec.Value)), "%d/%d", &p, &i); err != nil {
 				r.t.Fatalf("%q is not a copy: %v", rec.Value, err)
@@ -154,7 +160,11 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 	var list []*kgo.Record
 	for p := range int32(partitions) {
 		for i := range records {
-			list = append(list, &kgo.Record{Topic: topic, Partition: p, Value: []byte(strconv.Itoa(int(p)) + "/" + strconv.Itoa(i))})
+			list = append(list, &kgo.Record{
+				Topic:     topic,
+				Partition: p,
+				Value:     []byte(strconv.Itoa(int(p)) + "/" + strconv.Itoa(i)),
+			})
 		}
 	}
 	from := history.Now()
@@ -162,7 +172,14 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 		t.Fatal(err)
 	}
 	for i, r := range list {
-		h.Record(history.Event{Kind: history.Send, Client: "producer", From: from + int64(i), Location: locationOf(r), Value: string(r.Value), Result: history.OK})
+		h.Record(history.Event{
+			Kind:     history.Send,
+			Client:   "producer",
+			From:     from + int64(i),
+			Location: locationOf(r),
+			Value:    string(r.Value),
+			Result:   history.OK,
+		})
 	}
 }
 
@@ -209,12 +226,16 @@ func TestVersion1(t *testing.T) {
 
 func franzGo(protocol string) copierCommand {
 	return func(_ *testing.T, address, from, to, dir string) ([]string, string) {
-		return []string{os.Args[0], "-test.run=^$"}, copierEnv + "=" + strings.Join([]string{address, from, to, dir, protocol}, " ")
+		return []string{os.Args[0], "-test.run=^$"}, copierEnv + "=" + strings.Join([]string{
+			address, from, to, dir, protocol,
+		}, " ")
 	}
 }
 
 func confluentKafka(t *testing.T, address, from, to, _ string) ([]string, string) {
-	return []string{peers.Python(t, "../clients/testdata/requirements.txt"), "testdata/copier.py", address, from, to}, ""
+	return []string{
+		peers.Python(t, "../clients/testdata/requirements.txt"), "testdata/copier.py", address, from, to,
+	}, ""
 }
 
 func javaClient(t *testing.T, address, from, to, _ string) ([]string, string) {
@@ -232,7 +253,8 @@ func newBroker(t *testing.T) *subject.Broker {
 	if testing.Short() {
 		t.Skip("it kills brokers")
 	}
-	return subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0", "group.consumer.session.timeout.ms=1000", "group.consumer.heartbeat.interval.ms=200")
+	return subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0",
+		"group.consumer.session.timeout.ms=1000", "group.consumer.heartbeat.interval.ms=200")
 }
 
 // copyUnderKills alternately kills the copier and the broker while records are copied.
@@ -252,7 +274,11 @@ func copyUnderKills(t *testing.T, b *subject.Broker, kills int, program copierCo
 // have lost transactional writes, so it makes its clients abort. The clients must continue
 // afterwards without a restart.
 func TestClientsSurvivePowerLoss(t *testing.T) {
-	for name, program := range map[string]copierCommand{"franz-go": franzGo("classic"), "confluent-kafka": confluentKafka, "Java": javaClient} {
+	for name, program := range map[string]copierCommand{
+		"franz-go":        franzGo("classic"),
+		"confluent-kafka": confluentKafka,
+		"Java":            javaClient,
+	} {
 		t.Run(name, func(t *testing.T) {
 			b := newBroker(t)
 			copyWithFaults(t, b, 3, program, func(c *copier) {
@@ -276,7 +302,14 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 // copyWithFaults copies records, calls injectFault the given number of times, and checks the
 // history. onPoll is called regularly while waiting. Only franz-go copiers record events; for the
 // others, the check compares the input and output topics.
-func copyWithFaults(t *testing.T, b *subject.Broker, times int, program copierCommand, onPoll func(*copier), injectFault func(i int, c *copier)) {
+func copyWithFaults(
+	t *testing.T,
+	b *subject.Broker,
+	times int,
+	program copierCommand,
+	onPoll func(*copier),
+	injectFault func(i int, c *copier),
+) {
 	h, dir := history.New(nil), t.TempDir()
 	from := subject.CreateTopic(t, b.Address, partitions)
 	to := subject.CreateTopic(t, b.Address, partitions)

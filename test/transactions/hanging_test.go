@@ -25,7 +25,8 @@ import (
 func createHangingTransaction(t *testing.T, address, topic string, partition int32) int64 {
 	t.Helper()
 	id := fmt.Sprint("hanging-", partition)
-	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id), kgo.TransactionTimeout(time.Second), kgo.MaxVersions(kversion.V3_8_0()))
+	client, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID(id),
+		kgo.TransactionTimeout(time.Second), kgo.MaxVersions(kversion.V3_8_0()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -59,7 +60,9 @@ func createHangingTransaction(t *testing.T, address, topic string, partition int
 	req.TransactionID = &id
 	req.Acks = -1
 	req.TimeoutMillis = 10_000
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: raw}}}}
+	req.Topics = []kmsg.ProduceRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Partition: partition, Records: raw}}},
+	}
 	resp, err := req.RequestWith(t.Context(), client)
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +81,8 @@ func TestHangingTransactions(t *testing.T) {
 	}
 	address := subject.Start(t, t.TempDir(), "transaction.partition.verification.enable=false").Address
 	topic := subject.CreateTopic(t, address, 3)
-	known, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("known"), kgo.TransactionTimeout(15*time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	known, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("known"),
+		kgo.TransactionTimeout(15*time.Minute), kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -141,7 +145,13 @@ func TestHangingTransactions(t *testing.T) {
 		t.Error(err)
 	}
 	h := history.New(nil)
-	h.Record(history.Event{Kind: history.Send, Client: "known", Location: locationOf(record), Value: "a", Result: history.OK})
+	h.Record(history.Event{
+		Kind:     history.Send,
+		Client:   "known",
+		Location: locationOf(record),
+		Value:    "a",
+		Result:   history.OK,
+	})
 	if err := h.RecordFinalState(t.Context(), address, nil, topic); err != nil {
 		t.Fatal(err)
 	}
@@ -161,7 +171,8 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	topic := subject.CreateTopic(t, b.Address, 2)
 	newClient := func(opts ...kgo.Opt) *kgo.Client {
 		t.Helper()
-		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Address), kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
+		client, err := kgo.NewClient(append(opts, kgo.SeedBrokers(b.Address),
+			kgo.RecordPartitioner(kgo.ManualPartitioner()))...)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -170,7 +181,11 @@ func TestHangingTransactionsAreAbortedAutomatically(t *testing.T) {
 	}
 	send := func(client *kgo.Client, partition int32, value string) {
 		t.Helper()
-		err := client.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}).FirstErr()
+		err := client.ProduceSync(t.Context(), &kgo.Record{
+			Topic:     topic,
+			Partition: partition,
+			Value:     []byte(value),
+		}).FirstErr()
 		if err != nil {
 			t.Fatal(err)
 		}

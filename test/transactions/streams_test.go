@@ -33,7 +33,8 @@ func TestKafkaStreams(t *testing.T) {
 		peers.SkipOrFail(t, err)
 	}
 	classes := t.TempDir()
-	if out, err := exec.Command("javac", "-d", classes, "-cp", classPath, "testdata/WordCount.java").CombinedOutput(); err != nil {
+	if out, err := exec.Command("javac", "-d", classes, "-cp", classPath,
+		"testdata/WordCount.java").CombinedOutput(); err != nil {
 		t.Fatalf("javac: %v\n%s", err, out)
 	}
 	b := subject.Start(t, t.TempDir(), "group.initial.rebalance.delay.ms=0")
@@ -41,7 +42,8 @@ func TestKafkaStreams(t *testing.T) {
 	to := subject.CreateTopic(t, b.Address, partitions)
 	c := &copier{
 		t: t,
-		args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp", classes + ":" + classPath, "WordCount",
+		args: []string{"java", "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1", "-cp",
+			classes + ":" + classPath, "WordCount",
 			b.Address, from, to, t.TempDir()},
 	}
 	c.start()
@@ -82,13 +84,22 @@ type wordCounts struct {
 }
 
 func newWordCounts(t *testing.T, address, from, to string) *wordCounts {
-	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.MetadataMinAge(20*time.Millisecond),
+	writer, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.MetadataMinAge(20*time.Millisecond),
 		kgo.AlwaysRetryEOF())
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(writer.Close)
-	return &wordCounts{t: t, from: from, to: to, writer: writer, reader: newReader(t, nil, address, to).client, written: map[string]int{}, counted: map[string]int{}}
+	return &wordCounts{
+		t:       t,
+		from:    from,
+		to:      to,
+		writer:  writer,
+		reader:  newReader(t, nil, address, to).client,
+		written: map[string]int{},
+		counted: map[string]int{},
+	}
 }
 
 // write sends each of the words with the given stem to every partition.
@@ -139,7 +150,8 @@ func (w *wordCounts) catchUp(onPoll func()) {
 			word := string(rec.Key)
 			count, err := strconv.Atoi(string(rec.Value))
 			if err != nil || count != w.counted[word]+1 || count > w.written[word] {
-				w.t.Fatalf("the count of %s went from %d to %q, but it was written %d times", word, w.counted[word], rec.Value, w.written[word])
+				w.t.Fatalf("the count of %s went from %d to %q, but it was written %d times",
+					word, w.counted[word], rec.Value, w.written[word])
 			}
 			w.counted[word] = count
 		})

@@ -31,7 +31,8 @@ func TestKafkaTransactions(t *testing.T) {
 		}
 	}
 	topic := subject.CreateTopic(t, address, 1)
-	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("looked-at"), kgo.TransactionTimeout(15*time.Minute), kgo.DefaultProduceTopic(topic))
+	cl, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.TransactionalID("looked-at"),
+		kgo.TransactionTimeout(15*time.Minute), kgo.DefaultProduceTopic(topic))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -70,7 +70,8 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 		zombie = c
 	}
 	newReader(t, h, b.Address, to).readUntil(partitions*records, func() {})
-	err := errors.Join(h.RecordPositions(t.Context(), b.Address, group, from, partitions), h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to))
+	err := errors.Join(h.RecordPositions(t.Context(), b.Address, group, from, partitions),
+		h.RecordFinalState(t.Context(), b.Address, sourceValue, from, to))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,14 +18,17 @@ var topicKeys = []struct{ name, value string }{
 	{"errors.deadletterqueue.group.enable", "false"},
 	{"max.decompressed.message.bytes", "2147483639"},
 	{"file.delete.delay.ms", "60000"}, {"flush.messages", "9223372036854775807"}, {"flush.ms", "9223372036854775807"},
-	{"follower.replication.throttled.replicas", ""}, {"index.interval.bytes", "4096"}, {"leader.replication.throttled.replicas", ""},
+	{"follower.replication.throttled.replicas", ""}, {"index.interval.bytes", "4096"},
+	{"leader.replication.throttled.replicas", ""},
 	{"local.retention.bytes", "-2"}, {"local.retention.ms", "-2"}, {"max.compaction.lag.ms", "9223372036854775807"},
 	{"max.message.bytes", "1048588"}, {"message.timestamp.after.max.ms", "3600000"},
 	{"message.timestamp.before.max.ms", "9223372036854775807"}, {"message.timestamp.type", "CreateTime"},
-	{"min.cleanable.dirty.ratio", "0.5"}, {"min.compaction.lag.ms", "0"}, {"min.insync.replicas", "1"}, {"preallocate", "false"},
+	{"min.cleanable.dirty.ratio", "0.5"}, {"min.compaction.lag.ms", "0"}, {"min.insync.replicas", "1"},
+	{"preallocate", "false"},
 	{"remote.copy.lag.bytes", "-1"}, {"remote.copy.lag.ms", "0"},
 	{"remote.log.copy.disable", "false"}, {"remote.log.delete.on.disable", "false"}, {"remote.storage.enable", "false"},
-	{"retention.bytes", "-1"}, {"retention.ms", "604800000"}, {"segment.bytes", "1073741824"}, {"segment.index.bytes", "10485760"},
+	{"retention.bytes", "-1"}, {"retention.ms", "604800000"}, {"segment.bytes", "1073741824"},
+	{"segment.index.bytes", "10485760"},
 	{"segment.jitter.ms", "0"}, {"segment.ms", "604800000"}, {"unclean.leader.election.enable", "false"},
 }
 
@@ -40,7 +43,9 @@ const (
 const minISRKey = "min.insync.replicas"
 
 // describeConfigs returns the configs of a topic or broker by name.
-func describeConfigs(c *client, kind kmsg.ConfigResourceType, name string) map[string]kmsg.DescribeConfigsResponseResourceConfig {
+func describeConfigs(
+	c *client, kind kmsg.ConfigResourceType, name string,
+) map[string]kmsg.DescribeConfigsResponseResourceConfig {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeConfigsRequest()
 	req.IncludeSynonyms = true
@@ -64,14 +69,18 @@ func TestX50ReplicationFactorByDefault(t *testing.T) {
 		name := uniqueName(t)
 		req := kmsg.NewPtrCreateTopicsRequest()
 		req.TimeoutMillis = 10_000
-		req.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: name, NumPartitions: 4, ReplicationFactor: -1}, {Topic: name + "-d", NumPartitions: -1, ReplicationFactor: -1}}
+		req.Topics = []kmsg.CreateTopicsRequestTopic{
+			{Topic: name, NumPartitions: 4, ReplicationFactor: -1},
+			{Topic: name + "-d", NumPartitions: -1, ReplicationFactor: -1},
+		}
 		resp := roundTrip[*kmsg.CreateTopicsResponse](c, v, req)
 		for _, r := range resp.Topics {
 			expectEqual(t, fmt.Sprintf("error of CreateTopics v%d of %s", v, r.Topic), r.ErrorCode, 0)
 		}
 		eventually(t, responseTimeout, func() string {
 			explicit, byDefault := topicMetadata(c, name), topicMetadata(c, name+"-d")
-			if len(explicit.Partitions) != 4 || len(byDefault.Partitions) != 1 || len(explicit.Partitions[3].Replicas) != 1 {
+			if len(explicit.Partitions) != 4 || len(byDefault.Partitions) != 1 ||
+				len(explicit.Partitions[3].Replicas) != 1 {
 				return fmt.Sprintf("v%d: %+v and %+v", v, explicit, byDefault)
 			}
 			return ""
@@ -84,8 +93,10 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 	c := dialShared(t)
 	brokers := roundTrip[*kmsg.MetadataResponse](c, 9, kmsg.NewPtrMetadataRequest()).Brokers
 	configs := describeConfigs(c, kmsg.ConfigResourceTypeBroker, fmt.Sprint(brokers[0].NodeID))
-	for _, name := range []string{"default.replication.factor", "auto.create.topics.enable", "log.retention.ms", "message.max.bytes",
-		"authorizer.class.name", "delete.topic.enable", "log.cleanup.policy", "inter.broker.listener.name", "num.partitions"} {
+	for _, name := range []string{"default.replication.factor", "auto.create.topics.enable",
+		"log.retention.ms", "message.max.bytes",
+		"authorizer.class.name", "delete.topic.enable", "log.cleanup.policy",
+		"inter.broker.listener.name", "num.partitions"} {
 		if _, ok := configs[name]; !ok {
 			t.Errorf("the broker's configuration has no %s", name)
 		}
@@ -97,7 +108,8 @@ func TestX50BrokerConfigsAndACLs(t *testing.T) {
 	acls.Operation = 1
 	acls.PermissionType = 1
 	for v := int16(1); v <= 3; v++ {
-		expectEqual(t, fmt.Sprintf("error of DescribeAcls v%d", v), roundTrip[*kmsg.DescribeACLsResponse](c, v, acls).ErrorCode, securityDisabled)
+		expectEqual(t, fmt.Sprintf("error of DescribeAcls v%d", v),
+			roundTrip[*kmsg.DescribeACLsResponse](c, v, acls).ErrorCode, securityDisabled)
 	}
 }
 
@@ -117,11 +129,14 @@ func TestX51CleanupPolicyAndItsSource(t *testing.T) {
 	policy := describeConfigs(c, kmsg.ConfigResourceTypeTopic, set)["cleanup.policy"]
 	expectEqual(t, "cleanup.policy", stringOrEmpty(policy.Value), "compact")
 	expectEqual(t, "source of cleanup.policy", policy.Source, sourceTopic)
-	if len(policy.ConfigSynonyms) != 2 || policy.ConfigSynonyms[1].Name != "log.cleanup.policy" || policy.ConfigSynonyms[1].Source != sourceDefault {
+	if len(policy.ConfigSynonyms) != 2 || policy.ConfigSynonyms[1].Name != "log.cleanup.policy" ||
+		policy.ConfigSynonyms[1].Source != sourceDefault {
 		t.Errorf("synonyms of cleanup.policy: %+v", policy.ConfigSynonyms)
 	}
 	one := kmsg.NewPtrDescribeConfigsRequest()
-	one.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: set, ConfigNames: []string{"cleanup.policy"}}}
+	one.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: set, ConfigNames: []string{"cleanup.policy"}},
+	}
 	for v := int16(1); v <= 4; v++ {
 		got := roundTrip[*kmsg.DescribeConfigsResponse](c, v, one).Resources[0]
 		if got.ErrorCode != 0 || len(got.Configs) != 1 || stringOrEmpty(got.Configs[0].Value) != "compact" {
@@ -161,9 +176,12 @@ func TestX52EveryTopicConfigIsAccepted(t *testing.T) {
 		if r := set(k.name, k.value); r.ErrorCode != 0 {
 			t.Errorf("%s=%s: error %d %s", k.name, k.value, r.ErrorCode, stringOrEmpty(r.ErrorMessage))
 		}
-		expectEqual(t, "source of "+k.name, describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic.Topic)[k.name].Source, sourceTopic)
+		expectEqual(t, "source of "+k.name,
+			describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic.Topic)[k.name].Source, sourceTopic)
 	}
-	for _, removed := range []string{"message.format.version", "message.downconversion.enable", "message.timestamp.difference.max.ms", "no.such.key"} {
+	for _, removed := range []string{
+		"message.format.version", "message.downconversion.enable", "message.timestamp.difference.max.ms", "no.such.key",
+	} {
 		expectEqual(t, "error of "+removed, set(removed, "1").ErrorCode, invalidConfig)
 	}
 }
@@ -201,7 +219,8 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 				}
 				config, ok := got[k.name]
 				if !ok || stringOrEmpty(config.Value) != want || (config.Source != source && k.name != minISRKey) {
-					t.Errorf("v%d: %s is %q from source %d, want %q from source %d", v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
+					t.Errorf("v%d: %s is %q from source %d, want %q from source %d",
+						v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
 				}
 			}
 		}
@@ -222,13 +241,15 @@ func TestX54LegacyAlterConfigsResetsUnlistedConfigs(t *testing.T) {
 			Configs:      []kmsg.AlterConfigsRequestResourceConfig{{Name: "retention.ms", Value: &value}},
 		}}
 		req.ValidateOnly = true
-		expectEqual(t, "error with ValidateOnly", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
+		expectEqual(t, "error with ValidateOnly",
+			roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
 		now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)["retention.ms"]
 		if stringOrEmpty(now.Value) == value {
 			t.Errorf("AlterConfigs v%d that only validates changed retention.ms", v)
 		}
 		req.ValidateOnly = false
-		expectEqual(t, "error of AlterConfigs", roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
+		expectEqual(t, "error of AlterConfigs",
+			roundTrip[*kmsg.AlterConfigsResponse](c, v, req).Resources[0].ErrorCode, 0)
 		eventually(t, responseTimeout, func() string {
 			now := describeConfigs(c, kmsg.ConfigResourceTypeTopic, topic)
 			if stringOrEmpty(now["retention.ms"].Value) != value || now["segment.bytes"].Source != sourceDefault {
@@ -245,7 +266,9 @@ func deleteRecords(c *client, topic string, before int64) kmsg.DeleteRecordsResp
 	c.t.Helper()
 	req := kmsg.NewPtrDeleteRecordsRequest()
 	req.TimeoutMillis = 10_000
-	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
+	req.Topics = []kmsg.DeleteRecordsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}},
+	}
 	return roundTrip[*kmsg.DeleteRecordsResponse](c, 2, req).Topics[0].Partitions[0]
 }
 
@@ -253,7 +276,8 @@ func deleteRecords(c *client, topic string, before int64) kmsg.DeleteRecordsResp
 // up.
 func TestX55DeleteRecords(t *testing.T) {
 	b := subject.Start(t, t.TempDir())
-	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1") // as Kafka Streams creates it
+	// as Kafka Streams creates it
+	topic := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=delete", "segment.bytes=52428800", "retention.ms=-1")
 	changelog := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact")
 	both := subject.CreateTopic(t, b.Address, 1, "cleanup.policy=compact,delete")
 	c := dial(t, b.Address)
@@ -265,7 +289,8 @@ func TestX55DeleteRecords(t *testing.T) {
 	purge := func(name string, before, low int64) {
 		t.Helper()
 		if p := deleteRecords(c, name, before); p.ErrorCode != 0 || p.LowWatermark != low {
-			t.Errorf("DeleteRecords before %d: error %d, low watermark %d, want %d", before, p.ErrorCode, p.LowWatermark, low)
+			t.Errorf("DeleteRecords before %d: error %d, low watermark %d, want %d",
+				before, p.ErrorCode, p.LowWatermark, low)
 		}
 	}
 	purge(topic, 4, 4) // inside a batch
@@ -362,7 +387,8 @@ func TestX58FeaturesAreServed(t *testing.T) {
 			if f.MaxVersionLevel == 0 {
 				t.Errorf("v%d: %s is finalized at level 0 and should be omitted", v, f.Name)
 			}
-			needs := map[string]kmsg.Key{"transaction.version": kmsg.EndTxn, "group.version": kmsg.ConsumerGroupHeartbeat,
+			needs := map[string]kmsg.Key{"transaction.version": kmsg.EndTxn,
+				"group.version": kmsg.ConsumerGroupHeartbeat,
 				"share.version": kmsg.ShareFetch, "streams.version": kmsg.StreamsGroupHeartbeat}
 			if needs[f.Name] != 0 && !served[int16(needs[f.Name])] {
 				t.Errorf("v%d: %s is finalized at %d, and its requests are not served", v, f.Name, f.MaxVersionLevel)

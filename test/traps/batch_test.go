@@ -91,7 +91,9 @@ func setCRC(raw []byte) { binary.BigEndian.PutUint32(raw[17:], crc32.Checksum(ra
 func newProduceRequest(topic string, raw []byte) *kmsg.ProduceRequest {
 	req := kmsg.NewPtrProduceRequest()
 	req.Acks, req.TimeoutMillis = -1, 10_000
-	req.Topics = []kmsg.ProduceRequestTopic{{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: raw}}}}
+	req.Topics = []kmsg.ProduceRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ProduceRequestTopicPartition{{Records: raw}}},
+	}
 	return req
 }
 

@@ -85,18 +85,21 @@ func (c *client) receive(id int32, req kmsg.Request) kmsg.Response {
 	c.t.Helper()
 	body := c.readFrame()
 	if len(body) < 4 || int32(binary.BigEndian.Uint32(body)) != id {
-		c.t.Fatalf("expected the response to %s with correlation ID %d, got %x", kmsg.NameForKey(req.Key()), id, body[:min(len(body), 16)])
+		c.t.Fatalf("expected the response to %s with correlation ID %d, got %x",
+			kmsg.NameForKey(req.Key()), id, body[:min(len(body), 16)])
 	}
 	body = body[4:]
 	resp := req.ResponseKind()
 	if resp.IsFlexible() && resp.Key() != kmsg.ApiVersions.Int16() { // the ApiVersions header never has tags
 		if len(body) == 0 || body[0] != 0 {
-			c.t.Fatalf("the header of the response to %s has tags: %x", kmsg.NameForKey(req.Key()), body[:min(len(body), 16)])
+			c.t.Fatalf("the header of the response to %s has tags: %x",
+				kmsg.NameForKey(req.Key()), body[:min(len(body), 16)])
 		}
 		body = body[1:]
 	}
 	if err := resp.ReadFrom(body); err != nil {
-		c.t.Fatalf("the response to %s version %d does not decode: %v; %x", kmsg.NameForKey(req.Key()), req.GetVersion(), err, body)
+		c.t.Fatalf("the response to %s version %d does not decode: %v; %x",
+			kmsg.NameForKey(req.Key()), req.GetVersion(), err, body)
 	}
 	return resp
 }

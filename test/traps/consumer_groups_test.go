@@ -30,8 +30,12 @@ func TestGroupSettings(t *testing.T) {
 	set := func(value string) int16 {
 		r := kmsg.NewIncrementalAlterConfigsRequestResource()
 		r.ResourceType, r.ResourceName = kmsg.ConfigResourceTypeGroupConfig, id
-		r.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "consumer.heartbeat.interval.ms", Value: &value}}
-		return roundTrip[*kmsg.IncrementalAlterConfigsResponse](c, 1, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{r}}).Resources[0].ErrorCode
+		r.Configs = []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+			{Name: "consumer.heartbeat.interval.ms", Value: &value},
+		}
+		return roundTrip[*kmsg.IncrementalAlterConfigsResponse](c, 1, &kmsg.IncrementalAlterConfigsRequest{
+			Resources: []kmsg.IncrementalAlterConfigsRequestResource{r},
+		}).Resources[0].ErrorCode
 	}
 	joined := heartbeat(0)
 	if joined.ErrorCode != 0 {

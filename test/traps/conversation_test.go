@@ -48,7 +48,12 @@ func TestHostileConversations(t *testing.T) {
 	for n := range concurrency {
 		clients.Go(func() {
 			for i := n; i < *conversations && !t.Failed(); i += concurrency {
-				h := &fuzzClient{Rand: rand.New(rand.NewPCG(*seed, uint64(i))), keys: keys, topic: known.Topic, topicID: known.TopicID}
+				h := &fuzzClient{
+					Rand:    rand.New(rand.NewPCG(*seed, uint64(i))),
+					keys:    keys,
+					topic:   known.Topic,
+					topicID: known.TopicID,
+				}
 				responses, err := h.converse(b.Address)
 				total.Add(int64(responses))
 				if err != nil || !b.Alive() {
@@ -310,7 +315,10 @@ func (fc *fuzzClient) name() string {
 	case 5:
 		return strings.Repeat("ä/\x00", fc.IntN(200))
 	case 6:
-		return []string{"0", "1", "__consumer_offsets", "__cluster_metadata", "retention.ms", "cleanup.policy", "..", "user", "PLAIN"}[fc.IntN(9)]
+		return []string{
+			"0", "1", "__consumer_offsets", "__cluster_metadata", "retention.ms", "cleanup.policy", "..",
+			"user", "PLAIN",
+		}[fc.IntN(9)]
 	default:
 		return "t" + string(rune('a'+fc.IntN(26)))
 	}
@@ -325,7 +333,13 @@ func (fc *fuzzClient) blob(name string) []byte {
 		}
 		return b
 	}
-	raw := batch{values: []string{"a", "b"}, idempotent: fc.chance(50), producer: int64(fc.IntN(5)), epoch: int16(fc.IntN(2)), sequence: int32(fc.IntN(6))}.bytes()
+	raw := batch{
+		values:     []string{"a", "b"},
+		idempotent: fc.chance(50),
+		producer:   int64(fc.IntN(5)),
+		epoch:      int16(fc.IntN(2)),
+		sequence:   int32(fc.IntN(6)),
+	}.bytes()
 	if fc.chance(60) {
 		return raw
 	}

@@ -60,11 +60,13 @@ func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	again.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{Partitions: []int32{0, 5}}}
 	second := roundTrip[*kmsg.FetchResponse](c, 13, again)
 	if second.ErrorCode != 0 || second.SessionID != first.SessionID {
-		t.Errorf("after a forgotten topic with the zero id: error %d, session %d, want %d", second.ErrorCode, second.SessionID, first.SessionID)
+		t.Errorf("after a forgotten topic with the zero id: error %d, session %d, want %d",
+			second.ErrorCode, second.SessionID, first.SessionID)
 	}
 	mustProduce(c, topic, batch{values: []string{"still there"}})
 	third := roundTrip[*kmsg.FetchResponse](c, 13, newIncrementalFetch(first, 2))
-	if third.ErrorCode != 0 || len(third.Topics) != 1 || len(decodeBatches(c, third.Topics[0].Partitions[0].RecordBatches)) != 1 {
+	if third.ErrorCode != 0 || len(third.Topics) != 1 ||
+		len(decodeBatches(c, third.Topics[0].Partitions[0].RecordBatches)) != 1 {
 		t.Errorf("next incremental fetch: %+v", third)
 	}
 	forgetAll := newIncrementalFetch(first, 3)
@@ -132,7 +134,8 @@ func TestX31SessionOverARecreatedTopic(t *testing.T) {
 	swap.Topics = []kmsg.FetchRequestTopic{fetchTopicByID(newID, 0)}
 	swap.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: old, Partitions: []int32{0}}}
 	resp := roundTrip[*kmsg.FetchResponse](c, 13, swap)
-	if resp.ErrorCode != 0 || len(resp.Topics) != 1 || resp.Topics[0].TopicID != newID || resp.Topics[0].Partitions[0].ErrorCode != 0 {
+	if resp.ErrorCode != 0 || len(resp.Topics) != 1 || resp.Topics[0].TopicID != newID ||
+		resp.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Errorf("the session with the new id: %+v", resp)
 	}
 	unknown := roundTrip[*kmsg.FetchResponse](other, 13, newSessionFetch(fetchTopicByID(old, 0)))
@@ -151,11 +154,14 @@ func TestX31SessionOverADeletedTopic(t *testing.T) {
 	byName := roundTrip[*kmsg.FetchResponse](other, 12, named)
 	drop := kmsg.NewPtrDeleteTopicsRequest()
 	drop.TimeoutMillis, drop.TopicNames = 10_000, []string{name}
-	expectEqual(t, "error of DeleteTopics", roundTrip[*kmsg.DeleteTopicsResponse](dialShared(t), 3, drop).Topics[0].ErrorCode, 0)
+	expectEqual(t, "error of DeleteTopics",
+		roundTrip[*kmsg.DeleteTopicsResponse](dialShared(t), 3, drop).Topics[0].ErrorCode, 0)
 	for what, resp := range map[string]*kmsg.FetchResponse{
-		"by id": roundTrip[*kmsg.FetchResponse](c, 13, newIncrementalFetch(byID, 1)), "by name": roundTrip[*kmsg.FetchResponse](other, 12, newIncrementalFetch(byName, 1)),
+		"by id":   roundTrip[*kmsg.FetchResponse](c, 13, newIncrementalFetch(byID, 1)),
+		"by name": roundTrip[*kmsg.FetchResponse](other, 12, newIncrementalFetch(byName, 1)),
 	} {
-		if resp.ErrorCode != 0 || len(resp.Topics) != 1 || resp.Topics[0].Partitions[0].ErrorCode != unknownTopicOrPart {
+		if resp.ErrorCode != 0 || len(resp.Topics) != 1 ||
+			resp.Topics[0].Partitions[0].ErrorCode != unknownTopicOrPart {
 			t.Errorf("session %s over a deleted topic: %+v", what, resp)
 		}
 	}
@@ -185,7 +191,8 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 					}
 					p := resp.Topics[0].Partitions[0]
 					end := int64(records)
-					if p.ErrorCode != 0 || p.HighWatermark != end || p.LastStableOffset != end || (v >= 5 && p.LogStartOffset != 0) {
+					if p.ErrorCode != 0 || p.HighWatermark != end || p.LastStableOffset != end ||
+						(v >= 5 && p.LogStartOffset != 0) {
 						t.Errorf("v%d, session epoch %d, isolation %d: %+v, want end %d", v, epoch, isolation, p, end)
 					}
 				}
@@ -216,7 +223,8 @@ func TestX33NeverEmptyBelowTheHighWatermark(t *testing.T) {
 			p := roundTrip[*kmsg.FetchResponse](c, 12, req).Topics[0].Partitions[0]
 			got := decodeBatches(c, p.RecordBatches)
 			if len(got) == 0 {
-				t.Fatalf("empty fetch at offset %d below high watermark %d with a limit of %d bytes", offset, p.HighWatermark, limit)
+				t.Fatalf("empty fetch at offset %d below high watermark %d with a limit of %d bytes",
+					offset, p.HighWatermark, limit)
 			}
 			if first := got[0].FirstOffset; first > offset || first+int64(got[0].LastOffsetDelta) < offset {
 				t.Fatalf("a fetch at offset %d starts with the batch at offset %d", offset, first)
@@ -252,7 +260,8 @@ func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, raw := range [][]byte{rawBatch(3, 4), rawBatch(12, 1, "12", "13"), rawBatch(14, 5)} { // 3–7 empty, 8–11 a gap, 14–19 empty
+	// 3–7 empty, 8–11 a gap, 14–19 empty
+	for _, raw := range [][]byte{rawBatch(3, 4), rawBatch(12, 1, "12", "13"), rawBatch(14, 5)} {
 		if _, err := f.Write(raw); err != nil {
 			t.Fatal(err)
 		}
@@ -275,7 +284,8 @@ func TestX33FetchSkipsEmptyBatchesAndGaps(t *testing.T) {
 			t.Errorf("at offset %d: error %d, %d batches", offset, p.ErrorCode, len(got))
 		}
 		last := got[len(got)-1]
-		expectEqual(t, fmt.Sprintf("end offset of a fetch from %d", offset), last.FirstOffset+int64(last.LastOffsetDelta)+1, 20)
+		expectEqual(t, fmt.Sprintf("end offset of a fetch from %d", offset),
+			last.FirstOffset+int64(last.LastOffsetDelta)+1, 20)
 	}
 	expectEqual(t, "offset of the next record", mustProduce(c, topic, batch{values: []string{"20"}}), 20)
 }
@@ -342,7 +352,8 @@ func expectKeepalive(t *testing.T, c *client) {
 		}
 		for line := range strings.Lines(string(text)) {
 			f := strings.Fields(line) // sl local remote st tx:rx tr:when …
-			if len(f) > 5 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", brokerPort)) && strings.HasSuffix(f[2], fmt.Sprintf(":%04X", clientPort)) {
+			if len(f) > 5 && strings.HasSuffix(f[1], fmt.Sprintf(":%04X", brokerPort)) &&
+				strings.HasSuffix(f[2], fmt.Sprintf(":%04X", clientPort)) {
 				if !strings.HasPrefix(f[5], "02:") {
 					return "no keepalive timer runs on the broker's end of a connection: " + line
 				}

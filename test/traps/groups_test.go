@@ -61,7 +61,9 @@ func joinAndSync(c *client, id string, instance *string) string {
 	req.InstanceID = instance
 	req.Generation = joined.Generation
 	req.ProtocolType, req.Protocol = joined.ProtocolType, joined.Protocol
-	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("assignment")}}
+	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{
+		{MemberID: joined.MemberID, MemberAssignment: []byte("assignment")},
+	}
 	r := roundTrip[*kmsg.SyncGroupResponse](c, 5, req)
 	if r.ErrorCode != 0 || string(r.MemberAssignment) != "assignment" {
 		c.t.Fatalf("SyncGroup: %+v", r)
@@ -75,8 +77,11 @@ func TestX4JoinGroupZeroAndOneAreServed(t *testing.T) {
 	c := dialShared(t)
 	for v := int16(0); v <= 1; v++ {
 		id := newGroupID(t, c)
-		r := retryWhileLoading(c, v, newJoinRequest(id, "", nil), func(r *kmsg.JoinGroupResponse) int16 { return r.ErrorCode })
-		if r.ErrorCode != 0 || r.MemberID == "" || r.LeaderID != r.MemberID || len(r.Members) != 1 || string(r.Members[0].ProtocolMetadata) != "subscription" {
+		r := retryWhileLoading(c, v, newJoinRequest(id, "", nil), func(r *kmsg.JoinGroupResponse) int16 {
+			return r.ErrorCode
+		})
+		if r.ErrorCode != 0 || r.MemberID == "" || r.LeaderID != r.MemberID || len(r.Members) != 1 ||
+			string(r.Members[0].ProtocolMetadata) != "subscription" {
 			t.Errorf("JoinGroup v%d: %+v", v, r)
 		}
 	}
@@ -110,7 +115,9 @@ func TestX41GroupDescriptionsFallBack(t *testing.T) {
 	req := kmsg.NewPtrDescribeGroupsRequest()
 	req.Groups = []string{"nobody made this"}
 	for v := int16(0); v <= 6; v++ {
-		g := retryWhileLoading(c, v, req, func(r *kmsg.DescribeGroupsResponse) int16 { return r.Groups[0].ErrorCode }).Groups[0]
+		g := retryWhileLoading(c, v, req, func(r *kmsg.DescribeGroupsResponse) int16 {
+			return r.Groups[0].ErrorCode
+		}).Groups[0]
 		want := int16(0)
 		if v >= 6 {
 			want = 69

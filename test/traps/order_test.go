@@ -22,7 +22,9 @@ func TestX10ResponsesComeInRequestOrder(t *testing.T) {
 	part := kmsg.NewListOffsetsRequestTopicPartition()
 	part.Timestamp = -1
 	list.ReplicaID = -1
-	list.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
+	list.Topics = []kmsg.ListOffsetsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}},
+	}
 	init := kmsg.NewPtrInitProducerIDRequest()
 	init.ProducerID = -1
 	init.ProducerEpoch = -1
@@ -92,7 +94,8 @@ func TestX10ProduceEndsTheLongPollBeforeIt(t *testing.T) {
 	wrote := c.send(9, write)
 	p := c.receive(polled, poll).(*kmsg.FetchResponse).Topics[0].Partitions[0]
 	expectEqual(t, "batches in the poll", len(decodeBatches(c, p.RecordBatches)), 1)
-	expectEqual(t, "error of the produce", c.receive(wrote, write).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode, 0)
+	expectEqual(t, "error of the produce",
+		c.receive(wrote, write).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode, 0)
 }
 
 // A response queued after a slow one is written long after its request buffer was released.
@@ -129,9 +132,11 @@ func TestX10QueuedResponsesMatchTheirRequests(t *testing.T) {
 	for _, s := range pipeline {
 		switch resp := c.receive(s.id, s.req).(type) {
 		case *kmsg.ProduceResponse:
-			expectEqual(t, "topic in a queued response", resp.Topics[0].Topic, s.req.(*kmsg.ProduceRequest).Topics[0].Topic)
+			expectEqual(t, "topic in a queued response", resp.Topics[0].Topic,
+				s.req.(*kmsg.ProduceRequest).Topics[0].Topic)
 		case *kmsg.MetadataResponse:
-			expectEqual(t, "topic in a queued response", *resp.Topics[0].Topic, *s.req.(*kmsg.MetadataRequest).Topics[0].Topic)
+			expectEqual(t, "topic in a queued response", *resp.Topics[0].Topic,
+				*s.req.(*kmsg.MetadataRequest).Topics[0].Topic)
 		}
 	}
 }
@@ -211,18 +216,24 @@ func listOffset(c *client, topic string, timestamp int64) kmsg.ListOffsetsRespon
 	part.Timestamp, part.CurrentLeaderEpoch = timestamp, -1
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = -1
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}}}
+	req.Topics = []kmsg.ListOffsetsRequestTopic{
+		{Topic: topic, Partitions: []kmsg.ListOffsetsRequestTopicPartition{part}},
+	}
 	return roundTrip[*kmsg.ListOffsetsResponse](c, 8, req).Topics[0].Partitions[0]
 }
 
 // offsetForLeaderEpoch returns the end offset of a leader epoch in partition 0.
-func offsetForLeaderEpoch(c *client, topic string, epoch, current int32) kmsg.OffsetForLeaderEpochResponseTopicPartition {
+func offsetForLeaderEpoch(
+	c *client, topic string, epoch, current int32,
+) kmsg.OffsetForLeaderEpochResponseTopicPartition {
 	c.t.Helper()
 	part := kmsg.NewOffsetForLeaderEpochRequestTopicPartition()
 	part.LeaderEpoch, part.CurrentLeaderEpoch = epoch, current
 	req := kmsg.NewPtrOffsetForLeaderEpochRequest()
 	req.ReplicaID = -1
-	req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: topic, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{part}}}
+	req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{
+		{Topic: topic, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{part}},
+	}
 	return roundTrip[*kmsg.OffsetForLeaderEpochResponse](c, 4, req).Topics[0].Partitions[0]
 }
 
@@ -256,7 +267,8 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 		for _, e := range ranges {
 			got := offsetForLeaderEpoch(c, topic, e.epoch, -1)
 			if got.ErrorCode != 0 || got.LeaderEpoch != e.epoch || got.EndOffset != e.end {
-				t.Errorf("past epoch %d in epoch %d: epoch %d end %d, want end %d", e.epoch, now, got.LeaderEpoch, got.EndOffset, e.end)
+				t.Errorf("past epoch %d in epoch %d: epoch %d end %d, want end %d",
+					e.epoch, now, got.LeaderEpoch, got.EndOffset, e.end)
 			}
 		}
 		for requested := ranges[0].epoch; requested < now; requested++ { // including epochs without records
@@ -268,20 +280,25 @@ func TestX13OffsetForLeaderEpoch(t *testing.T) {
 			}
 			got := offsetForLeaderEpoch(c, topic, requested, -1)
 			if got.LeaderEpoch != want.epoch || got.EndOffset != want.end {
-				t.Errorf("epoch %d in epoch %d: epoch %d end %d, want %+v", requested, now, got.LeaderEpoch, got.EndOffset, want)
+				t.Errorf("epoch %d in epoch %d: epoch %d end %d, want %+v",
+					requested, now, got.LeaderEpoch, got.EndOffset, want)
 			}
 		}
 		for what, got := range map[string]kmsg.OffsetForLeaderEpochResponseTopicPartition{
-			"future epoch": offsetForLeaderEpoch(c, topic, now+1, -1), "far future epoch": offsetForLeaderEpoch(c, topic, now+1000, now),
+			"future epoch":           offsetForLeaderEpoch(c, topic, now+1, -1),
+			"far future epoch":       offsetForLeaderEpoch(c, topic, now+1000, now),
 			"epoch before the first": offsetForLeaderEpoch(c, topic, ranges[0].epoch-1, -1),
 		} {
 			if got.ErrorCode != 0 || got.LeaderEpoch != -1 || got.EndOffset != -1 {
-				t.Errorf("%s: error %d, epoch %d end %d, want -1/-1", what, got.ErrorCode, got.LeaderEpoch, got.EndOffset)
+				t.Errorf("%s: error %d, epoch %d end %d, want -1/-1",
+					what, got.ErrorCode, got.LeaderEpoch, got.EndOffset)
 			}
 		}
-		expectEqual(t, "error for a current leader epoch that is too high", offsetForLeaderEpoch(c, topic, now, now+1).ErrorCode, unknownLeaderEpoch)
+		expectEqual(t, "error for a current leader epoch that is too high",
+			offsetForLeaderEpoch(c, topic, now, now+1).ErrorCode, unknownLeaderEpoch)
 		if now > 0 {
-			expectEqual(t, "error for a stale current leader epoch", offsetForLeaderEpoch(c, topic, now, now-1).ErrorCode, fencedLeaderEpoch)
+			expectEqual(t, "error for a stale current leader epoch",
+				offsetForLeaderEpoch(c, topic, now, now-1).ErrorCode, fencedLeaderEpoch)
 		}
 	})
 }
@@ -297,7 +314,8 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 		req.Topics = []kmsg.MetadataRequestTopic{{Topic: &name}}
 		if v >= 4 {
 			first := roundTrip[*kmsg.MetadataResponse](c, v, req).Topics[0]
-			expectEqual(t, fmt.Sprintf("error in v%d with auto-creation disallowed", v), first.ErrorCode, unknownTopicOrPart)
+			expectEqual(t, fmt.Sprintf("error in v%d with auto-creation disallowed", v), first.ErrorCode,
+				unknownTopicOrPart)
 			req.AllowAutoTopicCreation = true
 		}
 		eventually(t, responseTimeout, func() string {
@@ -319,7 +337,8 @@ func TestX14FirstMetadataOfAnAutoCreatedTopic(t *testing.T) {
 	bad := "no such/name"
 	req := kmsg.NewPtrMetadataRequest()
 	req.AllowAutoTopicCreation, req.Topics = true, []kmsg.MetadataRequestTopic{{Topic: &bad}}
-	expectEqual(t, "error for an invalid topic name", roundTrip[*kmsg.MetadataResponse](dialShared(t), 9, req).Topics[0].ErrorCode, invalidTopic)
+	expectEqual(t, "error for an invalid topic name",
+		roundTrip[*kmsg.MetadataResponse](dialShared(t), 9, req).Topics[0].ErrorCode, invalidTopic)
 }
 
 // Once CreateTopics has returned, the topic ID must be known to every request on every
@@ -343,7 +362,9 @@ func TestX15TopicIDIsKnownOnceCreated(t *testing.T) {
 			"Produce": func() int16 {
 				return roundTrip[*kmsg.ProduceResponse](other, 13, send).Topics[0].Partitions[0].ErrorCode
 			},
-			"Fetch": func() int16 { return roundTrip[*kmsg.FetchResponse](other, 16, read).Topics[0].Partitions[0].ErrorCode },
+			"Fetch": func() int16 {
+				return roundTrip[*kmsg.FetchResponse](other, 16, read).Topics[0].Partitions[0].ErrorCode
+			},
 		} {
 			eventually(t, responseTimeout, func() string {
 				switch code := try(); code {
@@ -359,6 +380,7 @@ func TestX15TopicIDIsKnownOnceCreated(t *testing.T) {
 		}
 		meta := kmsg.NewPtrMetadataRequest()
 		meta.Topics = []kmsg.MetadataRequestTopic{{TopicID: created.TopicID}}
-		expectEqual(t, "error of Metadata by id", roundTrip[*kmsg.MetadataResponse](other, 12, meta).Topics[0].ErrorCode, 0)
+		expectEqual(t, "error of Metadata by id",
+			roundTrip[*kmsg.MetadataResponse](other, 12, meta).Topics[0].ErrorCode, 0)
 	}
 }

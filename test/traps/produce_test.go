@@ -33,7 +33,8 @@ func TestX20LeaderEpochOfTheClientIsOverwritten(t *testing.T) {
 	for _, claimed := range []int32{0, -1, 7, math.MaxInt32, math.MinInt32} {
 		at := mustProduce(c, topic, batch{values: []string{"x"}, leaderEpoch: claimed})
 		stored := decodeBatches(c, fetch(c, topic, at).RecordBatches)
-		expectEqual(t, fmt.Sprintf("stored leader epoch when the client sent %d", claimed), stored[0].PartitionLeaderEpoch, epoch)
+		expectEqual(t, fmt.Sprintf("stored leader epoch when the client sent %d", claimed),
+			stored[0].PartitionLeaderEpoch, epoch)
 	}
 }
 
@@ -82,7 +83,8 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 	}
 	for i := range int32(5) { // retry the last five, as if their responses were lost
 		first := sequence - 10 + 2*i
-		expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
+		expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first),
+			mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 	}
 	expectEqual(t, "high watermark after retries", fetch(c, topic, 0).HighWatermark, int64(sequence))
 	// Kafka rejects an older retry. Moldau finds its original in the log (L-20).
@@ -91,8 +93,10 @@ func TestX21FiveBatchesInFlightAndTheirRetries(t *testing.T) {
 	case p.ErrorCode != 0 || p.BaseOffset != int64(sequence-12):
 		t.Errorf("a retry of the sixth batch from the end: error %d, base offset %d", p.ErrorCode, p.BaseOffset)
 	}
-	expectEqual(t, "error of a gap", produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
-	expectEqual(t, "offset of the next batch in sequence", mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
+	expectEqual(t, "error of a gap",
+		produce(c, topic, idempotentBatch(producer, 0, sequence+2, 2)).ErrorCode, outOfOrderSequence)
+	expectEqual(t, "offset of the next batch in sequence",
+		mustProduce(c, topic, idempotentBatch(producer, 0, sequence, 2)), int64(sequence))
 }
 
 // An unknown producer, for example after retention, may start at any sequence. Sequences wrap
@@ -106,9 +110,11 @@ func TestX21FirstSequenceWrapAndEpoch(t *testing.T) {
 	across := newProducer(c)
 	mustProduce(c, topic, idempotentBatch(across, 0, math.MaxInt32-1, 4))
 	mustProduce(c, topic, idempotentBatch(across, 0, 2, 1))
-	expectEqual(t, "error of a new epoch that does not begin at 0", produce(c, topic, idempotentBatch(across, 1, 3, 1)).ErrorCode, outOfOrderSequence)
+	expectEqual(t, "error of a new epoch that does not begin at 0",
+		produce(c, topic, idempotentBatch(across, 1, 3, 1)).ErrorCode, outOfOrderSequence)
 	mustProduce(c, topic, idempotentBatch(across, 1, 0, 1))
-	expectEqual(t, "error of the previous epoch", produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
+	expectEqual(t, "error of the previous epoch",
+		produce(c, topic, idempotentBatch(across, 0, 3, 1)).ErrorCode, invalidProducerEpoch)
 }
 
 // If producer state is lost, later batches fail with OUT_OF_ORDER_SEQUENCE or a retry is
@@ -122,7 +128,8 @@ func TestX22ProducerStateSurvivesRestarts(t *testing.T) {
 			producer = newProducer(c)
 		}
 		for first := max(sequence-10, 0); first < sequence; first += 2 {
-			expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first), mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
+			expectEqual(t, fmt.Sprintf("offset of the retry of sequence %d", first),
+				mustProduce(c, topic, idempotentBatch(producer, 0, first, 2)), int64(first))
 		}
 		expectEqual(t, "error of a gap", gapError(c, topic, producer, sequence), outOfOrderSequence)
 		for range 3 {
@@ -162,7 +169,8 @@ func TestX23RetryAfterTheLeaderEpochMoved(t *testing.T) {
 		t.Errorf("the leader epoch was not bumped: it is %d and was %d", epoch, before)
 	}
 	for i := range int32(4) {
-		expectEqual(t, fmt.Sprintf("offset of sequence %d", 1+i), mustProduce(c, topic, idempotentBatch(producer, 0, 1+i, 1)), int64(1+i))
+		expectEqual(t, fmt.Sprintf("offset of sequence %d", 1+i),
+			mustProduce(c, topic, idempotentBatch(producer, 0, 1+i, 1)), int64(1+i))
 	}
 	expectEqual(t, "high watermark", fetch(c, topic, 0).HighWatermark, 5)
 }
@@ -304,8 +312,10 @@ func TestX26EveryFormOfCompression(t *testing.T) {
 		{"gzip", 1, gzipped},
 		{"snappy, bare", 2, func(p []byte) []byte { return snappy.Encode(nil, p) }},
 		{"snappy, xerial", 2, xerial},
-		{"lz4, blocks of 64 KiB without checksums", 3, lz4Frame(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))},
-		{"lz4, blocks of 4 MiB with the content's checksum", 3, lz4Frame(lz4.BlockSizeOption(lz4.Block4Mb), lz4.ChecksumOption(true))},
+		{"lz4, blocks of 64 KiB without checksums", 3,
+			lz4Frame(lz4.BlockSizeOption(lz4.Block64Kb), lz4.ChecksumOption(false))},
+		{"lz4, blocks of 4 MiB with the content's checksum", 3,
+			lz4Frame(lz4.BlockSizeOption(lz4.Block4Mb), lz4.ChecksumOption(true))},
 		{"lz4, with block checksums", 3, lz4Frame(lz4.BlockSizeOption(lz4.Block256Kb), lz4.BlockChecksumOption(true))},
 		{"zstd", 4, zstandard},
 	}
@@ -326,5 +336,6 @@ func TestX26EveryFormOfCompression(t *testing.T) {
 		}
 	}
 	old := newProduceRequest(asSent, batch{values: values, codec: 4, compress: zstandard}.bytes())
-	expectEqual(t, "error of zstd in Produce v6", roundTrip[*kmsg.ProduceResponse](c, 6, old).Topics[0].Partitions[0].ErrorCode, unsupportedCompression)
+	expectEqual(t, "error of zstd in Produce v6",
+		roundTrip[*kmsg.ProduceResponse](c, 6, old).Topics[0].Partitions[0].ErrorCode, unsupportedCompression)
 }

@@ -20,7 +20,9 @@ func beginScram(t *testing.T, address string) func(message string) *kmsg.SASLAut
 	c := dial(t, address)
 	roundTrip[*kmsg.SASLHandshakeResponse](c, 1, &kmsg.SASLHandshakeRequest{Mechanism: "SCRAM-SHA-256"})
 	return func(message string) *kmsg.SASLAuthenticateResponse {
-		return roundTrip[*kmsg.SASLAuthenticateResponse](c, 2, &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte(message)})
+		return roundTrip[*kmsg.SASLAuthenticateResponse](c, 2, &kmsg.SASLAuthenticateRequest{
+			SASLAuthBytes: []byte(message),
+		})
 	}
 }
 
@@ -43,7 +45,8 @@ func TestX61ScramExtensionsAndMalformedMessages(t *testing.T) {
 	for _, extension := range []string{"tokenauth=false", "x=y"} {
 		expectEqual(t, "error code with "+extension, beginScram(t, address)("n,,n=alice,r=abc,"+extension).ErrorCode, 0)
 	}
-	expectLoginError(t, beginScram(t, address)("n,,n=alice,r=abc,tokenauth=true"), "delegation tokens are not supported")
+	expectLoginError(t, beginScram(t, address)("n,,n=alice,r=abc,tokenauth=true"),
+		"delegation tokens are not supported")
 	for _, message := range []string{"", "n,,n=alice", "n,,n=a=b,r=abc"} {
 		expectLoginError(t, beginScram(t, address)(message), "malformed")
 	}

@@ -92,7 +92,9 @@ func TestX3ProduceAdvertisedFromZeroAndRejectedBelowThree(t *testing.T) {
 		old.expectClosed(fmt.Sprintf("Produce v%d", v))
 	}
 	expectEqual(t, "high watermark after rejected requests", fetch(c, topic, 0).HighWatermark, 0)
-	resp := roundTrip[*kmsg.ProduceResponse](c, 3, newProduceRequest(topic, batch{values: []string{"old enough"}}.bytes()))
+	resp := roundTrip[*kmsg.ProduceResponse](c, 3, newProduceRequest(topic, batch{
+		values: []string{"old enough"},
+	}.bytes()))
 	expectEqual(t, "error of Produce v3", resp.Topics[0].Partitions[0].ErrorCode, 0)
 }
 
@@ -112,14 +114,16 @@ func TestX5MetadataV0AsAProbe(t *testing.T) {
 	if !found || len(all.Brokers) != 1 {
 		t.Errorf("Metadata v0 of all topics: %d brokers, topic found: %v", len(all.Brokers), found)
 	}
-	expectEqual(t, "topics in Metadata v1 with an empty list", len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics), 0)
+	expectEqual(t, "topics in Metadata v1 with an empty list",
+		len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics), 0)
 	req.Topics = nil
 	if len(roundTrip[*kmsg.MetadataResponse](c, 1, req).Topics) == 0 {
 		t.Error("Metadata v1 with a null array names no topic")
 	}
 	req.Topics = []kmsg.MetadataRequestTopic{{Topic: &topic}}
 	one := roundTrip[*kmsg.MetadataResponse](c, 0, req)
-	if len(one.Topics) != 1 || len(one.Topics[0].Partitions) != 2 || one.Topics[0].Partitions[1].Leader != one.Brokers[0].NodeID {
+	if len(one.Topics) != 1 || len(one.Topics[0].Partitions) != 2 ||
+		one.Topics[0].Partitions[1].Leader != one.Brokers[0].NodeID {
 		t.Errorf("Metadata v0 of one topic: %+v", one)
 	}
 }
@@ -131,7 +135,8 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 	c := dialShared(t)
 	keys := advertisedVersions(c)
 	for _, release := range []*kversion.Versions{
-		kversion.V2_4_0(), kversion.V2_8_0(), kversion.V3_0_0(), kversion.V3_5_0(), kversion.V3_9_0(), kversion.V4_0_0(), kversion.V4_3_0(),
+		kversion.V2_4_0(), kversion.V2_8_0(), kversion.V3_0_0(), kversion.V3_5_0(), kversion.V3_9_0(),
+		kversion.V4_0_0(), kversion.V4_3_0(),
 		kversion.V4_4_0(),
 	} {
 		release.EachMaxKeyVersion(func(key, highest int16) {
@@ -148,7 +153,8 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 			switch {
 			case kmsg.Key(key) == kmsg.Produce && v < 3:
 				continue
-			case kmsg.Key(key) == kmsg.AddPartitionsToTxn && v >= 4: // inter-broker only; Kafka 4.3 does not respond to an empty one
+			case kmsg.Key(key) == kmsg.AddPartitionsToTxn && v >= 4:
+				// inter-broker only; Kafka 4.3 does not respond to an empty one
 				continue
 			}
 			req := kmsg.RequestForKey(key)
@@ -172,7 +178,8 @@ func TestX7SaslHandshakeEndsAtVersionOne(t *testing.T) {
 	req := kmsg.NewPtrSASLHandshakeRequest()
 	req.Mechanism = "PLAIN"
 	for v := range int16(2) {
-		expectEqual(t, fmt.Sprintf("error of SaslHandshake v%d", v), roundTrip[*kmsg.SASLHandshakeResponse](c, v, req).ErrorCode, illegalSaslState)
+		expectEqual(t, fmt.Sprintf("error of SaslHandshake v%d", v),
+			roundTrip[*kmsg.SASLHandshakeResponse](c, v, req).ErrorCode, illegalSaslState)
 	}
 	frame := c.format.AppendRequest(nil, req, 9)
 	binary.BigEndian.PutUint16(frame[6:], 2)
@@ -214,13 +221,17 @@ func TestX8AdminUIRequestsAreSupported(t *testing.T) {
 	users, err := admin.DescribeUserSCRAMs(ctx, "nobody")
 	expectErr("SCRAM credentials of an unknown user", nil, err)
 	expectErr("SCRAM credentials of an unknown user", kerr.ResourceNotFound, users["nobody"].Err)
-	_, err = admin.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{{Type: "user", MatchType: kmsg.QuotasMatchTypeAny}})
+	_, err = admin.DescribeClientQuotas(ctx, true, []kadm.DescribeClientQuotaComponent{
+		{Type: "user", MatchType: kmsg.QuotasMatchTypeAny},
+	})
 	expectErr("quotas", nil, err)
 	_, err = admin.ListPartitionReassignments(ctx, nil)
 	expectErr("reassignments", nil, err)
 	_, err = admin.DescribeDelegationTokens(ctx)
 	expectErr("delegation tokens", kerr.DelegationTokenRequestNotAllowed, err)
-	acls, err := admin.DescribeACLs(ctx, kadm.NewACLs().AnyResource().Allow().AllowHosts().Deny().DenyHosts().Operations().ResourcePatternType(kadm.ACLPatternAny))
+	acls, err := admin.DescribeACLs(ctx,
+		kadm.NewACLs().AnyResource().Allow().AllowHosts().Deny().DenyHosts().Operations().ResourcePatternType(
+			kadm.ACLPatternAny))
 	if err == nil && len(acls) > 0 {
 		err = acls[0].Err
 	}
@@ -267,14 +278,17 @@ func TestX8ClusterOperationsAndQuorum(t *testing.T) {
 		}
 	}
 	quorum := kmsg.NewPtrDescribeQuorumRequest()
-	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: "__cluster_metadata", Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}},
+	}
 	for v := range int16(3) {
 		resp := roundTrip[*kmsg.DescribeQuorumResponse](c, v, quorum)
 		if resp.ErrorCode != 0 || len(resp.Topics) != 1 {
 			t.Fatalf("DescribeQuorum v%d: %+v", v, resp)
 		}
 		p := resp.Topics[0].Partitions[0]
-		if p.ErrorCode != 0 || len(p.CurrentVoters) != 1 || p.LeaderID != p.CurrentVoters[0].ReplicaID || p.HighWatermark <= 0 {
+		if p.ErrorCode != 0 || len(p.CurrentVoters) != 1 || p.LeaderID != p.CurrentVoters[0].ReplicaID ||
+			p.HighWatermark <= 0 {
 			t.Errorf("DescribeQuorum v%d: %+v", v, p)
 		}
 	}

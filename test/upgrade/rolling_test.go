@@ -83,7 +83,8 @@ func startRollingCluster(t *testing.T, binary string) *rollingCluster {
 	c := &rollingCluster{t: t}
 	c.nodes = subject.StartClusterOf(t, binary, 3,
 		"default.replication.factor=3", "min.insync.replicas=2", "log.retention.check.interval.ms=500",
-		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0")
+		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
+		"group.initial.rebalance.delay.ms=0")
 	var addresses []string
 	for _, n := range c.nodes {
 		addresses = append(addresses, n.Address)

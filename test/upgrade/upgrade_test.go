@@ -62,7 +62,8 @@ func unpack(t *testing.T, name string) string {
 // group "readers". The data must survive, and clients must use transaction version 2 from the first
 // start.
 func TestBeforeTransactions(t *testing.T) {
-	b := subject.Start(t, unpack(t, "before-transactions.tar.gz"), "log.retention.ms=-1", "offsets.retention.minutes=2147483647")
+	b := subject.Start(t, unpack(t, "before-transactions.tar.gz"), "log.retention.ms=-1",
+		"offsets.retention.minutes=2147483647")
 	for _, start := range []string{"first", "second"} {
 		if level := transactionVersion(t, b.Address); level != 2 {
 			t.Errorf("at the %s start transaction.version is %d", start, level)

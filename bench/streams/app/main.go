@@ -98,7 +98,8 @@ func build(topology, name string) (*streams.Topology, error) {
 	case "count":
 		words(b, in).Count(streams.Materialized("counts")).ToStream().To(out)
 	case "windows":
-		streams.CountWindows(words(b, in), streams.Tumbling(time.Minute, streams.Grace(time.Hour)), streams.Materialized("counts")).ToStream().To(out)
+		streams.CountWindows(words(b, in), streams.Tumbling(time.Minute, streams.Grace(time.Hour)),
+			streams.Materialized("counts")).ToStream().To(out)
 	case "table-join":
 		users := streams.TableSource(b, with, serde.String, serde.String, streams.Materialized("users"))
 		views := streams.Source(b, in, serde.String, serde.String)
@@ -106,25 +107,35 @@ func build(topology, name string) (*streams.Topology, error) {
 	case "stream-join":
 		orders := streams.Source(b, in, serde.String, serde.String)
 		payments := streams.Source(b, with, serde.String, serde.String)
-		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })
+		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string {
+			return order + " " + payment
+		})
 		both.To(out)
 	case "foreign-key":
 		orders := streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("orders"))
 		customers := streams.TableSource(b, with, serde.String, serde.String, streams.Materialized("customers"))
 		customerOf := func(_, order string) (string, bool) { return order[:strings.IndexByte(order, ' ')], true }
-		streams.JoinForeignKey(orders, customers, customerOf, func(order, customer string) string { return order + " " + customer },
+		streams.JoinForeignKey(orders, customers, customerOf, func(order, customer string) string {
+			return order + " " + customer
+		},
 			streams.Named("join")).ToStream().To(out)
 	case "hot-keys":
-		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), func(_, key string) string { return key })
-		streams.LeftJoin(events.Repartition(streams.Named("by-value")), streams.Source(b, with, serde.String, serde.String),
+		events := streams.SelectKey(streams.Source(b, in, serde.String, serde.String), func(_, key string) string {
+			return key
+		})
+		streams.LeftJoin(events.Repartition(streams.Named("by-value")),
+			streams.Source(b, with, serde.String, serde.String),
 			streams.Within(time.Hour, streams.Grace(24*time.Hour)),
 			func(event string, hourly streams.Opt[string]) string { return event + " " + hourly.String() }).To(out)
 	case "soak":
 		orders := streams.Source(b, in, serde.String, serde.String)
 		payments := streams.Source(b, with, serde.String, serde.String)
 		articles := streams.GroupBy(orders, func(_, article string) string { return article })
-		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)), streams.Materialized("counts")).ToStream().To(name + ".counts")
-		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string { return order + " " + payment })
+		streams.CountWindows(articles, streams.Tumbling(time.Minute, streams.Grace(time.Minute)),
+			streams.Materialized("counts")).ToStream().To(name + ".counts")
+		both := streams.Join(orders, payments, streams.Within(5*time.Second), func(order, payment string) string {
+			return order + " " + payment
+		})
 		both.To(out)
 	case "table":
 		streams.TableSource(b, in, serde.String, serde.String, streams.Materialized("rows"))

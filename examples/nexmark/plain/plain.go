@@ -64,7 +64,12 @@ func (r *results) perEvent() {
 	for _, sold := range r.Auctions {
 		seller := r.Persons[sold.Seller]
 		if sold.Category == 10 && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
-			r.add(3, seller.ID, nexmark.Offer{Auction: sold.ID, Name: seller.Name, City: seller.City, State: seller.State})
+			r.add(3, seller.ID, nexmark.Offer{
+				Auction: sold.ID,
+				Name:    seller.Name,
+				City:    seller.City,
+				State:   seller.State,
+			})
 		}
 		if sold.At/10_000 == seller.At/10_000 {
 			r.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: sold.ID})
@@ -165,7 +170,8 @@ func Difference(query int, records []Record, want []string) string {
 	for i := range max(len(got), len(want)) {
 		if i >= len(got) || i >= len(want) || got[i] != want[i] {
 			first := func(of []string) string { return strings.Join(of[min(i, len(of)):min(i+1, len(of))], "") }
-			return fmt.Sprintf("query %d: got %d lines, want %d; the first difference is\n%s\nwant\n%s", query, len(got), len(want), first(got), first(want))
+			return fmt.Sprintf("query %d: got %d lines, want %d; the first difference is\n%s\nwant\n%s",
+				query, len(got), len(want), first(got), first(want))
 		}
 	}
 	return ""

@@ -14,11 +14,13 @@ func (c *cluster) balanceLeaders(partitions []*partition) {
 			from := p.replicas[0]
 			to := slices.MinFunc(p.replicas, func(a, b *broker) int {
 				if spreadTopics {
-					return cmp.Or(cmp.Compare(p.topic.leaders[a.index], p.topic.leaders[b.index]), cmp.Compare(a.leaders, b.leaders))
+					return cmp.Or(cmp.Compare(p.topic.leaders[a.index], p.topic.leaders[b.index]),
+						cmp.Compare(a.leaders, b.leaders))
 				}
 				return cmp.Compare(a.leaders, b.leaders)
 			})
-			if from.leaders-to.leaders >= 2 && (!spreadTopics || p.topic.leaders[from.index]-p.topic.leaders[to.index] >= 2) {
+			if from.leaders-to.leaders >= 2 &&
+				(!spreadTopics || p.topic.leaders[from.index]-p.topic.leaders[to.index] >= 2) {
 				p.prefer(to)
 			}
 		}

@@ -45,7 +45,8 @@ type TooFewBrokersError struct {
 }
 
 func (e *TooFewBrokersError) Error() string {
-	return fmt.Sprintf("topic %s needs %d replicas, but only %d of the brokers can hold one", e.Topic, e.Factor, e.Brokers)
+	return fmt.Sprintf("topic %s needs %d replicas, but only %d of the brokers can hold one",
+		e.Topic, e.Factor, e.Brokers)
 }
 
 // Repair returns the new replicas of each partition, in the order of partitions. It changes only
@@ -232,7 +233,8 @@ func (c *cluster) worstReplica(p *partition) *broker {
 		return 0
 	}
 	return slices.MaxFunc(p.replicas, func(a, b *broker) int {
-		return cmp.Or(cmp.Compare(p.inRack(a.Rack), p.inRack(b.Rack)), cmp.Compare(lags(a), lags(b)), cmp.Compare(c.load(p, a), c.load(p, b)))
+		return cmp.Or(cmp.Compare(p.inRack(a.Rack), p.inRack(b.Rack)), cmp.Compare(lags(a), lags(b)),
+			cmp.Compare(c.load(p, a), c.load(p, b)))
 	})
 }
 
@@ -247,5 +249,6 @@ func (c *cluster) bestNewReplica(p *partition) *broker {
 // load returns how full b is, as seen by a replica of p: bytes matter to a large partition, and
 // only the replica count to an empty one. It is the slope of the cost that balancing minimizes.
 func (c *cluster) load(p *partition, b *broker) float64 {
-	return c.bytes.share(float64(b.bytes))*c.bytes.share(float64(p.Bytes)) + c.replicas.share(float64(b.replicas))*c.replicas.share(1)
+	return c.bytes.share(float64(b.bytes))*c.bytes.share(float64(p.Bytes)) +
+		c.replicas.share(float64(b.replicas))*c.replicas.share(1)
 }

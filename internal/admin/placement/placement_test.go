@@ -15,7 +15,8 @@ import (
 // means no rack, and an upper-case letter or "_" a draining broker.
 func brokersIn(racks string) (brokers []Broker) {
 	for i, r := range strings.Split(racks, "") {
-		brokers = append(brokers, Broker{int32(i + 1), strings.Trim(strings.ToLower(r), "-_"), r == "_" || r != strings.ToLower(r)})
+		brokers = append(brokers, Broker{int32(i + 1), strings.Trim(strings.ToLower(r), "-_"), r == "_" ||
+			r != strings.ToLower(r)})
 	}
 	return brokers
 }
@@ -26,7 +27,12 @@ func randomPartitions(r *rand.Rand, topics, n, factor int) (all []Partition) {
 	for t := range topics {
 		size, start := math.Pow(10, 6+3*r.Float64())*float64(min(t%4, 1)), r.IntN(n)
 		for i := range 6 + r.IntN(30) {
-			p := Partition{Topic: fmt.Sprint("t", t), Index: int32(i), Bytes: int64(size * (0.75 + r.Float64()/2)), Factor: factor}
+			p := Partition{
+				Topic:  fmt.Sprint("t", t),
+				Index:  int32(i),
+				Bytes:  int64(size * (0.75 + r.Float64()/2)),
+				Factor: factor,
+			}
 			for k := range factor {
 				p.Replicas = append(p.Replicas, int32((start+i+k)%n+1))
 			}
@@ -74,7 +80,8 @@ func measure(t *testing.T, brokers []Broker, partitions []Partition, plan [][]in
 		for _, id := range p.Replicas {
 			before[id] += float64(p.Bytes)
 		}
-		if len(slices.Compact(slices.Sorted(slices.Values(plan[i])))) != p.Factor || len(plan[i]) != p.Factor || len(used) != min(p.Factor, len(racks)) {
+		if len(slices.Compact(slices.Sorted(slices.Values(plan[i])))) != p.Factor || len(plan[i]) != p.Factor ||
+			len(used) != min(p.Factor, len(racks)) {
 			t.Fatalf("%+v is assigned to %v, in the racks %v", p, plan[i], used)
 		}
 	}
@@ -128,7 +135,12 @@ func TestBalanceIsEvenAndCopiesLittle(t *testing.T) {
 func TestBalanceSpreadsEachTopic(t *testing.T) {
 	var partitions []Partition
 	for i := range 40 {
-		partitions = append(partitions, Partition{Topic: fmt.Sprint(i / 10), Index: int32(i % 10), Replicas: []int32{1}, Factor: 1})
+		partitions = append(partitions, Partition{
+			Topic:    fmt.Sprint(i / 10),
+			Index:    int32(i % 10),
+			Replicas: []int32{1},
+			Factor:   1,
+		})
 	}
 	plan, _ := Balance(brokersIn("--"), partitions, 0)
 	moved := map[string]int{}
@@ -155,12 +167,18 @@ func TestSmallPlans(t *testing.T) {
 		{"one large partition stays", "---", balance, []Partition{p(1000, 1, 2)}, "[[2]]"},
 		{"swap", "--", balance, []Partition{p(100, 1, 1), p(100, 1, 1), p(0, 1, 2), p(0, 1, 2)}, "[[2] [1] [1] [2]]"},
 		{"two replicas in one rack", "aab", balance, []Partition{p(0, 2, 1, 2)}, "[[3 2]]"},
-		{"the only broker of a rack keeps all", "aab", balance, []Partition{p(9, 2, 3, 1), p(9, 2, 1, 3)}, "[[3 2] [1 3]]"},
-		{"chain of leader transfers", "---", balance, []Partition{p(0, 1, 1), p(0, 2, 1, 2), p(0, 2, 2, 3)}, "[[1] [2 1] [3 2]]"},
-		{"repair leaves the others alone", "--_", Repair, []Partition{p(0, 1, 1), p(0, 1, 1), p(0, 1, 1), p(0, 1, 3)}, "[[1] [1] [1] [2]]"},
+		{"the only broker of a rack keeps all", "aab", balance, []Partition{p(9, 2, 3, 1), p(9, 2, 1, 3)},
+			"[[3 2] [1 3]]"},
+		{"chain of leader transfers", "---", balance,
+			[]Partition{p(0, 1, 1), p(0, 2, 1, 2), p(0, 2, 2, 3)}, "[[1] [2 1] [3 2]]"},
+		{"repair leaves the others alone", "--_", Repair, []Partition{
+			p(0, 1, 1), p(0, 1, 1), p(0, 1, 1), p(0, 1, 3),
+		}, "[[1] [1] [1] [2]]"},
 		{"unregistered broker", "--", Repair, []Partition{p(0, 2, 7, 1)}, "[[1 2]]"},
 		{"more replicas", "aab", Repair, []Partition{p(0, 2, 1)}, "[[1 3]]"},
-		{"fewer replicas", "---", Repair, []Partition{{Replicas: []int32{1, 2, 3}, Lagging: []int32{2}, Factor: 2}}, "[[1 3]]"},
+		{"fewer replicas", "---", Repair, []Partition{
+			{Replicas: []int32{1, 2, 3}, Lagging: []int32{2}, Factor: 2},
+		}, "[[1 3]]"},
 	} {
 		if plan, err := c.plan(brokersIn(c.racks), c.partitions); err != nil || fmt.Sprint(plan) != c.want {
 			t.Errorf("%s: %v, %v, want %s", c.name, plan, err, c.want)
@@ -182,7 +200,11 @@ func TestRandomAssignments(t *testing.T) {
 		}
 		brokers, partitions := brokersIn(racks), make([]Partition, r.IntN(60))
 		for i := range partitions {
-			partitions[i] = Partition{Topic: fmt.Sprint(r.IntN(4)), Bytes: r.Int64N(1 << r.IntN(40)), Factor: 1 + r.IntN(3)}
+			partitions[i] = Partition{
+				Topic:  fmt.Sprint(r.IntN(4)),
+				Bytes:  r.Int64N(1 << r.IntN(40)),
+				Factor: 1 + r.IntN(3),
+			}
 			for _, k := range r.Perm(len(brokers))[:1+r.IntN(3)] {
 				partitions[i].Replicas = append(partitions[i].Replicas, brokers[k].ID)
 			}

@@ -78,7 +78,9 @@ func (c *cluster) balanceReplicas() {
 }
 
 // moveReplicas makes the best allowed move of each partition, and reports whether there was any.
-func (c *cluster) moveReplicas(partitions []*partition, allowed func(p *partition, from, to *broker) bool) (moved bool) {
+func (c *cluster) moveReplicas(
+	partitions []*partition, allowed func(p *partition, from, to *broker) bool,
+) (moved bool) {
 	for _, p := range partitions {
 		var bestFrom, bestTo *broker
 		best := gainMin
@@ -118,7 +120,8 @@ func (c *cluster) swapReplicas() (swapped bool) {
 	}
 	for _, full := range c.brokers {
 		for _, empty := range c.brokers {
-			if full.bytes <= empty.bytes || c.bytes.excess(float64(full.bytes))+c.bytes.excess(float64(empty.bytes)) == 0 {
+			if full.bytes <= empty.bytes ||
+				c.bytes.excess(float64(full.bytes))+c.bytes.excess(float64(empty.bytes)) == 0 {
 				continue
 			}
 			large, small := held[full.index], held[empty.index]

@@ -45,7 +45,9 @@ func TestFileLog(t *testing.T) {
 
 func TestLongLinesAndAbsoluteTargets(t *testing.T) {
 	long := `"GET /long" ` + strings.Repeat("x", 2*lineBytesMax)
-	content := strings.Join([]string{`"GET http://x.com/a?b HTTP/1.1"`, long, `"GET http://x.com"`, `"GET /to/http://y/z"`, long}, "\n")
+	content := strings.Join([]string{
+		`"GET http://x.com/a?b HTTP/1.1"`, long, `"GET http://x.com"`, `"GET /to/http://y/z"`, long,
+	}, "\n")
 	log := accessLog{"test", func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(content)), nil }}
 	views, _, skipped, err := log.countDirectly()
 	if err != nil || !maps.Equal(views, map[string]int{"/a": 1, "/": 1, "/to/http://y/z": 1}) || skipped != 2 {

@@ -28,7 +28,11 @@ func CountViews(ctx context.Context, brokers []string) error {
 	if err != nil {
 		return err
 	}
-	app, err := streams.New(topology, streams.Config{ApplicationID: applicationID, Brokers: brokers, InstanceID: "demo"})
+	app, err := streams.New(topology, streams.Config{
+		ApplicationID: applicationID,
+		Brokers:       brokers,
+		InstanceID:    "demo",
+	})
 	if err != nil {
 		return err
 	}
@@ -53,7 +57,8 @@ type countsReader struct {
 }
 
 func newCountsReader(brokers []string) (*countsReader, error) {
-	client, err := kgo.NewClient(append(clientOptions(brokers), kgo.ConsumeTopics(countsTopic), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+	client, err := kgo.NewClient(append(clientOptions(brokers), kgo.ConsumeTopics(countsTopic),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()),
 		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()), kgo.FetchMaxWait(100*time.Millisecond))...)
 	return &countsReader{client: client, next: make(map[int32]int64), views: make(map[string]int)}, err
 }

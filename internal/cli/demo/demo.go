@@ -108,12 +108,16 @@ func (d *demo) countAndVerify(ctx context.Context) (err error) {
 	if err := d.cluster.start(ctx, settings); err != nil {
 		return err
 	}
-	fmt.Fprintf(d.Stdout, "%d brokers ready in %s at %s, data in %s\n", Brokers, time.Since(begin).Round(time.Millisecond),
+	fmt.Fprintf(d.Stdout, "%d brokers ready in %s at %s, data in %s\n",
+		Brokers, time.Since(begin).Round(time.Millisecond),
 		strings.Join(d.cluster.addresses(), ","), d.Dir)
 	fmt.Fprintf(d.Stdout, "web console at %s, metrics at %[1]smetrics\n", d.cluster.brokers[0].info.Console)
-	fmt.Fprintf(d.Stdout, "writing %s to topic %s with %d replicas, and counting its views by page in another process\n", d.log.name, Topic, Brokers)
+	fmt.Fprintf(d.Stdout,
+		"writing %s to topic %s with %d replicas, and counting its views by page in another process\n",
+		d.log.name, Topic, Brokers)
 	if skipped > 0 {
-		fmt.Fprintf(d.Stdout, "lines without a request or over %d KiB, which are skipped: %d\n", lineBytesMax>>10, skipped)
+		fmt.Fprintf(d.Stdout, "lines without a request or over %d KiB, which are skipped: %d\n",
+			lineBytesMax>>10, skipped)
 	}
 	fmt.Fprintln(d.Stdout)
 	begin = time.Now()
@@ -122,11 +126,13 @@ func (d *demo) countAndVerify(ctx context.Context) (err error) {
 		return err
 	}
 	if !maps.Equal(counts, d.want) {
-		return fmt.Errorf("the counts differ: %d pages counted through the cluster, %d counted directly", len(counts), len(d.want))
+		return fmt.Errorf("the counts differ: %d pages counted through the cluster, %d counted directly",
+			len(counts), len(d.want))
 	}
 	took := time.Since(begin)
 	fmt.Fprintf(d.Stdout, "\n%d views of %d pages in %s (%.0f per second), each counted exactly once: the results "+
-		"match a direct count of the same log\n", d.total, len(d.want), took.Round(time.Millisecond), float64(d.total)/took.Seconds())
+		"match a direct count of the same log\n",
+		d.total, len(d.want), took.Round(time.Millisecond), float64(d.total)/took.Seconds())
 	return nil
 }
 

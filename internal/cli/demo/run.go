@@ -45,7 +45,8 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 		}, make(chan struct{})},
 		{d.total * 2 / 3, func() (err error) {
 			if killed, err = d.cluster.killLeader(ctx, client, topicID); err == nil {
-				board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; the other two take over",
+				board.logf("broker %d, a partition leader, was killed (kill -9) after %d views; "+
+					"the other two take over",
 					d.cluster.brokers[killed].info.NodeID, counts.total)
 			}
 			return err
@@ -78,7 +79,8 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 // clientOptions makes a client notice a new leader quickly.
 func clientOptions(brokers []string) []kgo.Opt {
 	return []kgo.Opt{
-		kgo.SeedBrokers(brokers...), kgo.MetadataMinAge(50 * time.Millisecond), kgo.ProducerLinger(5 * time.Millisecond),
+		kgo.SeedBrokers(brokers...), kgo.MetadataMinAge(50 * time.Millisecond),
+		kgo.ProducerLinger(5 * time.Millisecond),
 		kgo.RetryBackoffFn(func(int) time.Duration { return 50 * time.Millisecond }),
 		kgo.AlwaysRetryEOF(), // a killed broker may not have responded on a connection yet
 	}

@@ -53,8 +53,10 @@ func (s *scoreboard) show(counts *countsReader, last bool) {
 	if !s.terminal {
 		s.nextUpdate = now.Add(time.Second)
 	}
-	acknowledged := max(s.d.produced.Load(), int64(counts.total)) // a record can be counted before its acknowledgement arrives
-	progress := fmt.Sprintf("acknowledged %d  counted %d of %d  (%d %%)", acknowledged, counts.total, s.d.total, counts.total*100/s.d.total)
+	// a record can be counted before its acknowledgement arrives
+	acknowledged := max(s.d.produced.Load(), int64(counts.total))
+	progress := fmt.Sprintf("acknowledged %d  counted %d of %d  (%d %%)",
+		acknowledged, counts.total, s.d.total, counts.total*100/s.d.total)
 	if !s.terminal && !last {
 		fmt.Fprintln(s.d.Stdout, progress)
 		return

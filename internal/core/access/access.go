@@ -35,7 +35,8 @@ const (
 	TwoPhaseCommit  Operation = 15
 )
 
-var operationNames = []string{"", "ANY", "ALL", "READ", "WRITE", "CREATE", "DELETE", "ALTER", "DESCRIBE", "CLUSTER_ACTION",
+var operationNames = []string{"", "ANY", "ALL", "READ", "WRITE", "CREATE", "DELETE", "ALTER", "DESCRIBE",
+	"CLUSTER_ACTION",
 	"DESCRIBE_CONFIGS", "ALTER_CONFIGS", "IDEMPOTENT_WRITE", "CREATE_TOKENS", "DESCRIBE_TOKENS", "TWO_PHASE_COMMIT"}
 
 func (op Operation) String() string { return nameOf(operationNames, op) }

@@ -35,23 +35,40 @@ func TestDecide(t *testing.T) {
 		want string
 	}{
 		{"no ACLs", nil, false, Read, "", "denied: no ACL allows it"},
-		{"no ACLs, open", nil, true, Read, "", "allowed: the resource has no ACLs, and allow.everyone.if.no.acl.found is true"},
-		{"another principal's ACL closes the resource", []ACL{topicACL(Allow, "User:bob", Read, Prefixed, "o", "*")}, true, Read, "", "denied: no ACL allows it"},
+		{"no ACLs, open", nil, true, Read, "",
+			"allowed: the resource has no ACLs, and allow.everyone.if.no.acl.found is true"},
+		{"another principal's ACL closes the resource",
+			[]ACL{topicACL(Allow, "User:bob", Read, Prefixed, "o", "*")}, true, Read, "", "denied: no ACL allows it"},
 		{"implied", []ACL{read}, false, Describe, "", `allowed: ALLOW User:alice READ on topic "orders" from *`},
-		{"a denial implies nothing", []ACL{read, topicACL(Deny, alice, Write, Literal, "orders", "*")}, false, Describe, "",
+		{"a denial implies nothing", []ACL{
+			read, topicACL(Deny, alice, Write, Literal, "orders", "*"),
+		}, false, Describe, "",
 			`allowed: ALLOW User:alice READ on topic "orders" from *`},
-		{"a general denial wins", []ACL{read, topicACL(Deny, "User:*", All, Literal, "*", "*")}, false, Read, "", "denied: DENY User:* ALL on every topic from *"},
-		{"* is no wildcard in a prefix", []ACL{topicACL(Allow, alice, Read, Prefixed, "*", "*")}, false, Read, "", "denied: no ACL allows it"},
-		{"IPv6 as Java writes it", []ACL{topicACL(Allow, alice, Read, Prefixed, "o", "0:0:0:0:0:0:0:1")}, false, Read, "::1",
+		{"a general denial wins", []ACL{
+			read, topicACL(Deny, "User:*", All, Literal, "*", "*"),
+		}, false, Read, "", "denied: DENY User:* ALL on every topic from *"},
+		{"* is no wildcard in a prefix", []ACL{topicACL(Allow, alice, Read, Prefixed, "*", "*")}, false,
+			Read, "", "denied: no ACL allows it"},
+		{"IPv6 as Java writes it", []ACL{topicACL(Allow, alice, Read, Prefixed, "o", "0:0:0:0:0:0:0:1")},
+			false, Read, "::1",
 			`allowed: ALLOW User:alice READ on topic prefix "o" from 0:0:0:0:0:0:0:1`},
-		{"IPv4 on an IPv6 socket", []ACL{read, topicACL(Deny, alice, Read, Literal, "*", "10.0.0.0/8")}, false, Read, "::ffff:10.1.2.3",
+		{"IPv4 on an IPv6 socket", []ACL{
+			read, topicACL(Deny, alice, Read, Literal, "*", "10.0.0.0/8"),
+		}, false, Read, "::ffff:10.1.2.3",
 			"denied: DENY User:alice READ on every topic from 10.0.0.0/8"},
 		{"a zone", []ACL{read, topicACL(Deny, alice, Read, Literal, "*", "fe80::/10")}, false, Read, "fe80::1%eth0",
 			"denied: DENY User:alice READ on every topic from fe80::/10"},
-		{"a host name", []ACL{topicACL(Allow, alice, Read, Literal, "*", "localhost")}, false, Read, "127.0.0.1", "denied: no ACL allows it"},
+		{"a host name", []ACL{topicACL(Allow, alice, Read, Literal, "*", "localhost")}, false, Read,
+			"127.0.0.1", "denied: no ACL allows it"},
 	} {
 		p := Policy{AllowIfNoACL: tc.open}
-		d := p.Decide(indexOf(tc.acls...), Action{Principal: alice, Host: tc.host, Operation: tc.op, Resource: Topic, Name: "orders"})
+		d := p.Decide(indexOf(tc.acls...), Action{
+			Principal: alice,
+			Host:      tc.host,
+			Operation: tc.op,
+			Resource:  Topic,
+			Name:      "orders",
+		})
 		if got := map[bool]string{true: "allowed: ", false: "denied: "}[d.Allowed] + d.Rule(); got != tc.want {
 			t.Errorf("%s: got %s, want %s", tc.name, got, tc.want)
 		}
@@ -82,7 +99,10 @@ func decideFromList(acls []ACL, open bool, a Action) bool {
 			continue
 		}
 		named := r.Operation == All || r.Operation == a.Operation
-		implied := slices.Contains(map[Operation][]Operation{Describe: {Read, Write, Delete, Alter}, DescribeConfigs: {AlterConfigs}}[a.Operation], r.Operation)
+		implied := slices.Contains(map[Operation][]Operation{
+			Describe:        {Read, Write, Delete, Alter},
+			DescribeConfigs: {AlterConfigs},
+		}[a.Operation], r.Operation)
 		if r.Permission == Deny && named {
 			return false
 		}
@@ -114,10 +134,12 @@ func TestIndexMatchesList(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"add": func(t *rapid.T) {
 				a := ACL{
-					resources.Draw(t, "resource"), rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern"), names.Draw(t, "name"),
+					resources.Draw(t, "resource"),
+					rapid.SampledFrom([]Pattern{Literal, Prefixed}).Draw(t, "pattern"), names.Draw(t, "name"),
 					rapid.SampledFrom([]string{"User:a", "User:b", "User:*"}).Draw(t, "principal"),
 					rapid.SampledFrom([]string{"*", "10.0.0.1", "10.0.0.0/24"}).Draw(t, "host"),
-					rapid.SampledFrom(append(ops, All)).Draw(t, "op"), rapid.SampledFrom([]Permission{Allow, Allow, Deny}).Draw(t, "permission"),
+					rapid.SampledFrom(append(ops, All)).Draw(t, "op"),
+					rapid.SampledFrom([]Permission{Allow, Allow, Deny}).Draw(t, "permission"),
 				}
 				old, oldList := x, slices.Clone(list)
 				x = x.Add(a)
@@ -149,7 +171,8 @@ func TestIndexMatchesList(t *testing.T) {
 				want := slices.ContainsFunc(append(slices.Clone(list), ACL{}), func(r ACL) bool {
 					exact, longer := a, a
 					exact.Name, longer.Name = r.Name, r.Name+"z"
-					return decideFromList(list, p.AllowIfNoACL, longer) || (r.Name != "" && decideFromList(list, p.AllowIfNoACL, exact))
+					return decideFromList(list, p.AllowIfNoACL, longer) ||
+						(r.Name != "" && decideFromList(list, p.AllowIfNoACL, exact))
 				})
 				if d := p.Decide(&x, a); d.Allowed != want {
 					t.Fatalf("%+v: %+v", a, d)
@@ -187,7 +210,13 @@ func manyACLs() (*Index, Action) {
 		}
 		acls = append(acls, topicACL(Allow, fmt.Sprintf("User:app-%d", i), Write, pattern, name, "10.0.0.0/8"))
 	}
-	return indexOf(acls...), Action{Principal: "User:app-4999", Host: "10.1.2.3", Operation: Write, Resource: Topic, Name: "team-4999.events.v2"}
+	return indexOf(acls...), Action{
+		Principal: "User:app-4999",
+		Host:      "10.1.2.3",
+		Operation: Write,
+		Resource:  Topic,
+		Name:      "team-4999.events.v2",
+	}
 }
 
 func TestDecideDoesNotAllocate(t *testing.T) {

@@ -144,7 +144,8 @@ func (a *ACL) coversOperation(op Operation) bool {
 
 // Compare orders ACLs by resource, and then by principal.
 func Compare(a, b ACL) int {
-	return cmp.Or(cmp.Compare(a.Resource, b.Resource), strings.Compare(a.Name, b.Name), cmp.Compare(a.Pattern, b.Pattern),
+	return cmp.Or(cmp.Compare(a.Resource, b.Resource), strings.Compare(a.Name, b.Name),
+		cmp.Compare(a.Pattern, b.Pattern),
 		strings.Compare(a.Principal, b.Principal), strings.Compare(a.Host, b.Host),
 		cmp.Compare(a.Operation, b.Operation), cmp.Compare(a.Permission, b.Permission))
 }

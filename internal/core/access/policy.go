@@ -104,7 +104,8 @@ func skipTo(list []*entry, principal string) []*entry {
 
 // covers reports whether the entry applies to the operation and the host of a.
 func (e *entry) covers(a *Action) bool {
-	return e.coversOperation(a.Operation) && (e.Host == Wildcard || e.Host == a.Host || e.hosts.Contains(parseAddr(a.Host)))
+	return e.coversOperation(a.Operation) &&
+		(e.Host == Wildcard || e.Host == a.Host || e.hosts.Contains(parseAddr(a.Host)))
 }
 
 // unusedSuffix turns a prefix into a resource name that no more specific ACL matches in practice.

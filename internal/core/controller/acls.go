@@ -12,7 +12,9 @@ import (
 
 // CreateACLs creates the valid ACLs of a request. Creating an ACL that exists succeeds and changes
 // nothing. newID returns a random ID.
-func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() ident.UUID) (*kmsg.CreateACLsResponse, []schema.Record) {
+func CreateACLs(
+	im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() ident.UUID,
+) (*kmsg.CreateACLsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateACLsResponse)
 	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
 	requestErr := checkSecurityRecords(im)
@@ -30,7 +32,8 @@ func CreateACLs(im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() id
 		}
 		a := metadata.ACLOf(r)
 		if err := a.Check(); err != nil {
-			apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode, &resp.Results[i].ErrorMessage)
+			apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode,
+				&resp.Results[i].ErrorMessage)
 		} else if _, exists := im.ACLID(a); !exists && !created[a] {
 			r.ID, created[a] = newID(), true
 			recs = append(recs, r)
@@ -99,7 +102,8 @@ func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
 		return nil, apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
 	if d.scanned > aclScansMax {
-		return nil, apiErrorf(errcode.InvalidRequest, "the request has too many broad filters: split it into smaller requests")
+		return nil, apiErrorf(errcode.InvalidRequest,
+			"the request has too many broad filters: split it into smaller requests")
 	}
 	matches := d.im.ACLs().Select(f)
 	d.scanned += len(matches)
@@ -107,7 +111,8 @@ func (d *aclDeletion) delete(f access.Filter) ([]access.ACL, *apiError) {
 		d.scanned += d.im.ACLCount()
 	}
 	if d.listed+len(matches) > operationRecordsMax {
-		return nil, apiErrorf(errcode.InvalidRequest, "the request would delete more than %d ACLs: use narrower filters", operationRecordsMax)
+		return nil, apiErrorf(errcode.InvalidRequest,
+			"the request would delete more than %d ACLs: use narrower filters", operationRecordsMax)
 	}
 	d.listed += len(matches)
 	for _, a := range matches {

@@ -43,7 +43,10 @@ func TestACLsWaitForAllBrokers(t *testing.T) {
 	if code != errcode.UnsupportedVersion || im.ACLCount() != 0 {
 		t.Errorf("with an older broker, the result is %v and %d ACLs", code, im.ACLCount())
 	}
-	im, code = createTopicACLs(applyEntry(im, []schema.Record{&schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()}}), "a", 1)
+	im, code = createTopicACLs(applyEntry(im, []schema.Record{&schema.RegisterBroker{
+		Broker:   1,
+		Features: SupportedFeatures(),
+	}}), "a", 1)
 	level := im.Feature(moldauVersionFeature)
 	if code != errcode.None || im.ACLCount() != 1 || level != moldauSecurityVersion {
 		t.Errorf("after its upgrade, the result is %v and %d ACLs at level %d", code, im.ACLCount(), level)
@@ -62,7 +65,11 @@ func TestLargeACLRequests(t *testing.T) {
 		principal *string
 		want      errcode.Code
 		left      int
-	}{{nil, errcode.InvalidRequest, operationRecordsMax + 1}, {kmsg.StringPtr("User:a"), errcode.None, 1}, {nil, errcode.None, 0}} {
+	}{
+		{nil, errcode.InvalidRequest, operationRecordsMax + 1},
+		{kmsg.StringPtr("User:a"), errcode.None, 1},
+		{nil, errcode.None, 0},
+	} {
 		resp, recs := DeleteACLs(im, &kmsg.DeleteACLsRequest{Version: 3, Filters: []kmsg.DeleteACLsRequestFilter{{
 			ResourceType:        kmsg.ACLResourceTypeAny,
 			ResourcePatternType: kmsg.ACLResourcePatternTypeAny,

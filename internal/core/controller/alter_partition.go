@@ -90,7 +90,10 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 	members := req.NewEpochISR
 	if len(members) == 0 {
 		for _, id := range req.NewISR {
-			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: id, BrokerEpoch: -1})
+			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{
+				BrokerID:    id,
+				BrokerEpoch: -1,
+			})
 		}
 	}
 	var isr []ident.BrokerID
@@ -105,11 +108,13 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 			eligible = false
 		}
 		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
-		eligible = eligible && c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)
+		eligible = eligible && c.isAvailable(id) &&
+			(m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)
 	}
 	recovering := req.LeaderRecoveryState != 0
 	switch {
-	case !slices.Contains(isr, sender) && (len(isr) == 0 || len(without(isr, p.ISR)) > 0), recovering && (!p.Recovering || len(isr) > 1):
+	case !slices.Contains(isr, sender) &&
+		(len(isr) == 0 || len(without(isr, p.ISR)) > 0), recovering && (!p.Recovering || len(isr) > 1):
 		return errcode.InvalidRequest
 	case !eligible:
 		return errcode.IneligibleReplica

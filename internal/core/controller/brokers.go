@@ -22,7 +22,9 @@ import (
 // The broker leaves every ISR. It also leaves the ELR of each partition in which it may have lost
 // records (KIP-966). If those changes do not fit into one batch, RegisterBroker returns the first of
 // them with REQUEST_TIMED_OUT, and the broker's next attempt continues.
-func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, now time.Time, env Env) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
+func RegisterBroker(
+	im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *Sessions, now time.Time, env Env,
+) (*kmsg.BrokerRegistrationResponse, []schema.Record) {
 	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerRegistrationResponse)
 	resp.BrokerEpoch = -1
@@ -46,7 +48,12 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 	}
 	batch := newChangeBatch(im, s)
 	batch.lostRecords = lostInRestart(before, rec, ident.BrokerEpoch(req.PreviousBrokerEpoch))
-	batch.brokers[rec.Broker] = &metadata.Broker{ID: rec.Broker, Fenced: true, LogDirs: rec.LogDirs, Settings: rec.Settings}
+	batch.brokers[rec.Broker] = &metadata.Broker{
+		ID:       rec.Broker,
+		Fenced:   true,
+		LogDirs:  rec.LogDirs,
+		Settings: rec.Settings,
+	}
 	s.brokers[rec.Broker] = session{contacted: true, lastContact: s.clock}
 	batch.reconcile()
 	if batch.full() {
@@ -66,7 +73,9 @@ func RegisterBroker(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, s *
 // lostInRestart returns the changeBatch.lostRecords function for a broker that replaces its
 // registration before, which may be nil. previous is the last epoch of which the broker believes to
 // have kept all writes.
-func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous ident.BrokerEpoch) func(*partitionChange, ident.BrokerID) bool {
+func lostInRestart(
+	before *metadata.Broker, rec *schema.RegisterBroker, previous ident.BrokerEpoch,
+) func(*partitionChange, ident.BrokerID) bool {
 	isMissing := func(d ident.DirectoryID) bool { return !slices.Contains(rec.LogDirs, d) }
 	lostWrites := before == nil || previous != before.Epoch
 	lostDirectory := before != nil && slices.ContainsFunc(before.LogDirs, isMissing)
@@ -81,12 +90,26 @@ func lostInRestart(before *metadata.Broker, rec *schema.RegisterBroker, previous
 const settingsTag = 10000
 
 func registrationRecord(req *kmsg.BrokerRegistrationRequest, epoch ident.BrokerEpoch) *schema.RegisterBroker {
-	rec := &schema.RegisterBroker{Broker: ident.BrokerID(req.BrokerID), Incarnation: req.IncarnationID, Epoch: epoch, Fenced: true}
+	rec := &schema.RegisterBroker{
+		Broker:      ident.BrokerID(req.BrokerID),
+		Incarnation: req.IncarnationID,
+		Epoch:       epoch,
+		Fenced:      true,
+	}
 	for _, l := range req.Listeners {
-		rec.Endpoints = append(rec.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: l.Port, SecurityProtocol: l.SecurityProtocol})
+		rec.Endpoints = append(rec.Endpoints, schema.Endpoint{
+			Name:             l.Name,
+			Host:             l.Host,
+			Port:             l.Port,
+			SecurityProtocol: l.SecurityProtocol,
+		})
 	}
 	for _, f := range req.Features {
-		rec.Features = append(rec.Features, schema.Feature{Name: f.Name, Min: f.MinSupportedVersion, Max: f.MaxSupportedVersion})
+		rec.Features = append(rec.Features, schema.Feature{
+			Name: f.Name,
+			Min:  f.MinSupportedVersion,
+			Max:  f.MaxSupportedVersion,
+		})
 	}
 	slices.SortFunc(rec.Features, func(a, b schema.Feature) int { return strings.Compare(a.Name, b.Name) })
 	for _, d := range req.LogDirs {
@@ -120,7 +143,9 @@ func checkRegistration(im *metadata.Image, req *kmsg.BrokerRegistrationRequest, 
 		}
 	}
 	for b := range im.Brokers() {
-		if b.ID != self && slices.ContainsFunc(req.LogDirs, func(d [16]byte) bool { return slices.Contains(b.LogDirs, d) }) {
+		if b.ID != self && slices.ContainsFunc(req.LogDirs, func(d [16]byte) bool {
+			return slices.Contains(b.LogDirs, d)
+		}) {
 			return errcode.InvalidRegistration
 		}
 	}
@@ -144,11 +169,14 @@ func isReservedID(id ident.DirectoryID) bool {
 
 // UnregisterBroker removes a broker's registration. Its replicas stay assigned to it, but leave
 // every ISR and ELR. A broker that is still running stops once it sees the change.
-func UnregisterBroker(im *metadata.Image, req *kmsg.UnregisterBrokerRequest) (*kmsg.UnregisterBrokerResponse, []schema.Record) {
+func UnregisterBroker(
+	im *metadata.Image, req *kmsg.UnregisterBrokerRequest,
+) (*kmsg.UnregisterBrokerResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UnregisterBrokerResponse)
 	b := im.Broker(ident.BrokerID(req.BrokerID))
 	if b == nil {
-		apiErrorf(errcode.BrokerIDNotRegistered, "broker %d is not registered", req.BrokerID).writeTo(&resp.ErrorCode, &resp.ErrorMessage)
+		apiErrorf(errcode.BrokerIDNotRegistered, "broker %d is not registered", req.BrokerID).writeTo(&resp.ErrorCode,
+			&resp.ErrorMessage)
 		return resp, nil
 	}
 	batch := newChangeBatch(im, nil)

@@ -27,7 +27,12 @@ func oneBroker(t testing.TB) (*metadata.Image, Env) {
 		n++
 		return ident.TopicID{byte(n >> 8), byte(n), 15: 1}
 	}}
-	recs := append(Bootstrap(), &schema.RegisterBroker{Broker: 1, Epoch: 1, LogDirs: []ident.DirectoryID{{1, 15: 1}}, Features: SupportedFeatures()})
+	recs := append(Bootstrap(), &schema.RegisterBroker{
+		Broker:   1,
+		Epoch:    1,
+		LogDirs:  []ident.DirectoryID{{1, 15: 1}},
+		Features: SupportedFeatures(),
+	})
 	im, _ := metadata.Empty().Apply(1, 1, recs)
 	return im, env
 }
@@ -146,7 +151,8 @@ func TestHideConfigs(t *testing.T) {
 	HideConfigs(&resp.Topics[0])
 	HideConfigs(&resp.Topics[1])
 	a := resp.Topics[0]
-	if a.ErrorCode != 0 || a.ConfigErrorCode != int16(errcode.TopicAuthorizationFailed) || a.NumPartitions != -1 || a.ReplicationFactor != -1 || a.Configs == nil || len(a.Configs) > 0 {
+	if a.ErrorCode != 0 || a.ConfigErrorCode != int16(errcode.TopicAuthorizationFailed) ||
+		a.NumPartitions != -1 || a.ReplicationFactor != -1 || a.Configs == nil || len(a.Configs) > 0 {
 		t.Errorf("%+v", a)
 	}
 	if !reflect.DeepEqual(resp.Topics[1], rejected) {
@@ -183,11 +189,13 @@ func TestDescribeListsAllTopicConfigs(t *testing.T) {
 		if c.Name != e.Name || *c.Value != *e.Value || c.Source != int8(e.Source) {
 			t.Errorf("created with %+v, described as %+v", c, e)
 		}
-		if e.Source != kmsg.ConfigSourceDefaultConfig || e.Documentation == nil || *e.Documentation == "" || e.ConfigType == 0 {
+		if e.Source != kmsg.ConfigSourceDefaultConfig || e.Documentation == nil || *e.Documentation == "" ||
+			e.ConfigType == 0 {
 			t.Errorf("%+v", e)
 		}
 	}
-	if !slices.IsSorted(names) || len(names) != 37 || !slices.Contains(names, "cleanup.policy") || !slices.Contains(names, "min.insync.replicas") {
+	if !slices.IsSorted(names) || len(names) != 37 || !slices.Contains(names, "cleanup.policy") ||
+		!slices.Contains(names, "min.insync.replicas") {
 		t.Errorf("%d keys: %v", len(names), names)
 	}
 }

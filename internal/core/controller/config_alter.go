@@ -17,7 +17,9 @@ import (
 // IncrementalAlterConfigs changes individual config entries, atomically per resource (C-30 to
 // C-37). It rejects broker logger resources: log levels are not metadata and are set by the broker
 // itself.
-func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfigsRequest, env Env) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
+func IncrementalAlterConfigs(
+	im *metadata.Image, req *kmsg.IncrementalAlterConfigsRequest, env Env,
+) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
 		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *apiError { return a.applyIncremental(r.Configs) })
@@ -36,7 +38,9 @@ func IncrementalAlterConfigs(im *metadata.Image, req *kmsg.IncrementalAlterConfi
 
 // AlterConfigs replaces the whole config of each resource, deleting entries that are not listed
 //
-func AlterConfigs(im *metadata.Image, req *kmsg.AlterConfigsRequest, env Env) (*kmsg.AlterConfigsResponse, []schema.Record) {
+func AlterConfigs(
+	im *metadata.Image, req *kmsg.AlterConfigsRequest, env Env,
+) (*kmsg.AlterConfigsResponse, []schema.Record) {
 	b := alterBatch{im: im, env: env}
 	for _, r := range req.Resources {
 		b.add(r.ResourceType, r.ResourceName, func(a *alteration) *apiError { return a.replaceAll(r.Configs) })
@@ -171,7 +175,12 @@ func (a *alteration) records() []schema.Record {
 		if before, ok := a.before[key]; ok && before == value && a.res.Type != schema.BrokerResource {
 			continue
 		}
-		recs = append(recs, &schema.Config{ResourceType: a.res.Type, ResourceName: a.res.Name, Name: key, Value: &value})
+		recs = append(recs, &schema.Config{
+			ResourceType: a.res.Type,
+			ResourceName: a.res.Name,
+			Name:         key,
+			Value:        &value,
+		})
 	}
 	return recs
 }
@@ -216,7 +225,8 @@ func (a *alteration) applyIncremental(entries []kmsg.IncrementalAlterConfigsRequ
 				return apiErr
 			}
 		default:
-			return apiErrorf(errcode.InvalidRequest, "unknown operation %d: expected 0 (SET), 1 (DELETE), 2 (APPEND) or 3 (SUBTRACT)", e.Op)
+			return apiErrorf(errcode.InvalidRequest,
+				"unknown operation %d: expected 0 (SET), 1 (DELETE), 2 (APPEND) or 3 (SUBTRACT)", e.Op)
 		}
 		a.after[e.Name] = value
 		a.set = append(a.set, e.Name)
@@ -287,7 +297,8 @@ func (a *alteration) checkResource() *apiError {
 		return checkBroker(a.env, name)
 	case schema.ClientMetricsResource, schema.GroupResource:
 		if name == "" {
-			return apiErrorf(errcode.InvalidRequest, "the %s resource requires a name: there is no default resource of this type", config.Scope(a.res.Type))
+			return apiErrorf(errcode.InvalidRequest,
+				"the %s resource requires a name: there is no default resource of this type", config.Scope(a.res.Type))
 		}
 	default:
 		return apiErrorf(errcode.InvalidRequest, "the config of resource type %d cannot be altered", a.res.Type)
@@ -320,7 +331,8 @@ func checkBroker(env Env, name string) *apiError {
 	case err != nil:
 		return apiErrorf(errcode.InvalidRequest, "%.100q is not a broker ID", name)
 	case ident.BrokerID(id) != env.Config.NodeID:
-		return apiErrorf(errcode.InvalidRequest, "this is broker %d: send requests for broker %d to that broker", env.Config.NodeID, id)
+		return apiErrorf(errcode.InvalidRequest, "this is broker %d: send requests for broker %d to that broker",
+			env.Config.NodeID, id)
 	}
 	return nil
 }

@@ -52,7 +52,8 @@ func (a *alteration) checkBrokerEntries() *apiError {
 		}
 		err := k.CheckAlter(perBroker)
 		if err == nil && slices.Contains(listenerKeys, name) && a.after[name] != a.before[name] {
-			err = fmt.Errorf("%s cannot be changed while the broker runs: ports are bound at startup; change the static config and restart", name)
+			err = fmt.Errorf("%s cannot be changed while the broker runs: ports are bound at startup; "+
+				"change the static config and restart", name)
 		}
 		if err == nil {
 			err = k.Check(a.after[name])
@@ -61,7 +62,8 @@ func (a *alteration) checkBrokerEntries() *apiError {
 		case err != nil:
 			return apiErrorf(errcode.InvalidRequest, "%v", err)
 		case !prefixed && strings.HasPrefix(name, "ssl.") && k.Update == config.UpdatePerBroker:
-			return apiErrorf(errcode.InvalidRequest, "%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
+			return apiErrorf(errcode.InvalidRequest,
+				"%s can only be changed for one listener: write listener.name.LISTENER.%s", name, name)
 		}
 		if apiErr := a.checkThreads(k); apiErr != nil {
 			return apiErr
@@ -91,7 +93,8 @@ func (a *alteration) checkThreads(k *config.Key) *apiError {
 	}
 	next, err := strconv.Atoi(strings.TrimSpace(a.after[k.Name]))
 	if err != nil || next < 1 || next > 2*current || next < current/2 {
-		return apiErrorf(errcode.InvalidRequest, "%s must be between half and double its current value %d, not %.20s", k.Name, current, a.after[k.Name])
+		return apiErrorf(errcode.InvalidRequest, "%s must be between half and double its current value %d, not %.20s",
+			k.Name, current, a.after[k.Name])
 	}
 	return nil
 }

@@ -15,9 +15,17 @@ import (
 
 // DescribeConfigs returns the effective configs and their sources, sorted by key (C-31). loggers
 // maps the broker's logger names to their levels. An unknown resource type fails the whole request.
-func DescribeConfigs(im *metadata.Image, req *kmsg.DescribeConfigsRequest, env Env, loggers map[string]string) *kmsg.DescribeConfigsResponse {
+func DescribeConfigs(
+	im *metadata.Image, req *kmsg.DescribeConfigsRequest, env Env, loggers map[string]string,
+) *kmsg.DescribeConfigsResponse {
 	resp := req.ResponseKind().(*kmsg.DescribeConfigsResponse)
-	d := &configDescriber{im: im, env: env, loggers: loggers, synonyms: req.IncludeSynonyms, docs: req.IncludeDocumentation && req.Version >= 3}
+	d := &configDescriber{
+		im:       im,
+		env:      env,
+		loggers:  loggers,
+		synonyms: req.IncludeSynonyms,
+		docs:     req.IncludeDocumentation && req.Version >= 3,
+	}
 	var unknown *apiError
 	for _, r := range req.Resources {
 		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
@@ -61,7 +69,9 @@ func (d *configDescriber) isRequested(key string) bool {
 
 // describeFunc returns the method that describes resources of res's type, or nil if the type is
 // unknown.
-func (d *configDescriber) entries(res metadata.Resource) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
+func (d *configDescriber) entries(
+	res metadata.Resource,
+) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	switch res.Type {
 	case schema.TopicResource:
 		return d.topic
@@ -76,7 +86,9 @@ func (d *configDescriber) entries(res metadata.Resource) func(metadata.Resource)
 }
 
 // describe returns the config of one resource, restricted to the keys in only unless it is empty.
-func (d *configDescriber) describe(res metadata.Resource, only []string) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
+func (d *configDescriber) describe(
+	res metadata.Resource, only []string,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	d.only = only
 	return d.entries(res)(res)
 }
@@ -98,7 +110,8 @@ func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 	if d.im.Config(res) == nil {
 		d.unconfigured++
 		if d.unconfigured > maxUnconfiguredResources {
-			return nil, apiErrorf(errcode.InvalidRequest, "more than %d unconfigured resources; split the request", maxUnconfiguredResources)
+			return nil, apiErrorf(errcode.InvalidRequest, "more than %d unconfigured resources; split the request",
+				maxUnconfiguredResources)
 		}
 	}
 	return d.keys(scope, configLayers(d.im, d.env, d.im.Config(res))), nil
@@ -150,7 +163,9 @@ func (d *configDescriber) broker(res metadata.Resource) ([]kmsg.DescribeConfigsR
 	for _, k := range keys {
 		e := layers.Effective(k)
 		if res.Name == "" { // the cluster-wide default has no static synonyms
-			e.Synonyms = slices.DeleteFunc(e.Synonyms, func(c config.Contribution) bool { return c.Source != config.SourceDynamicDefaultBroker })
+			e.Synonyms = slices.DeleteFunc(e.Synonyms, func(c config.Contribution) bool {
+				return c.Source != config.SourceDynamicDefaultBroker
+			})
 		}
 		entries = append(entries, d.entry(k, e))
 	}
@@ -175,7 +190,9 @@ func (d *configDescriber) logger(res metadata.Resource) ([]kmsg.DescribeConfigsR
 		e.Value = &level
 		e.Source = kmsg.ConfigSourceDynamicBrokerLoggerConfig
 		if d.synonyms {
-			e.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{{Name: name, Value: &level, Source: e.Source}}
+			e.ConfigSynonyms = []kmsg.DescribeConfigsResponseResourceConfigConfigSynonym{
+				{Name: name, Value: &level, Source: e.Source},
+			}
 		}
 		entries = append(entries, e)
 	}
@@ -187,7 +204,8 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 	c.Name = k.Name
 	c.ReadOnly = k.ReadOnly()
 	c.IsSensitive = k.Sensitive()
-	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault
+	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(
+		e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault
 	if !e.Null {
 		c.Value = &e.Value
 	}
@@ -212,7 +230,10 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 // that have overrides. Version 0 lists only subscriptions.
 func ListConfigResources(im *metadata.Image, req *kmsg.ListConfigResourcesRequest) *kmsg.ListConfigResourcesResponse {
 	resp := req.ResponseKind().(*kmsg.ListConfigResourcesResponse)
-	all := []schema.ResourceType{schema.TopicResource, schema.BrokerResource, schema.BrokerLoggerResource, schema.ClientMetricsResource, schema.GroupResource}
+	all := []schema.ResourceType{
+		schema.TopicResource, schema.BrokerResource, schema.BrokerLoggerResource,
+		schema.ClientMetricsResource, schema.GroupResource,
+	}
 	requested := all
 	switch {
 	case req.Version == 0:

@@ -71,7 +71,9 @@ func (e *apiError) writeTo(code *int16, message **string) {
 
 // tooLarge rejects a request that exceeds operationRecordsMax.
 func tooLarge(n int, unit string) *apiError {
-	return apiErrorf(errcode.PolicyViolation, "the request would create %d %s, more than the limit of %d per operation: split it into smaller requests", n, unit, operationRecordsMax)
+	return apiErrorf(errcode.PolicyViolation,
+		"the request would create %d %s, more than the limit of %d per operation: split it into smaller requests",
+		n, unit, operationRecordsMax)
 }
 
 // tooManyRecords rejects a request that would produce too many records. A topic needs one record in

@@ -22,7 +22,9 @@ const (
 
 // AlterUserScramCredentials sets and deletes SCRAM credentials (KIP-554). As in Kafka, a request may
 // name each user only once, even for different mechanisms.
-func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest, env Env) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
+func AlterUserScramCredentials(
+	im *metadata.Image, req *kmsg.AlterUserSCRAMCredentialsRequest, env Env,
+) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
 	type change struct {
 		record schema.Record
 		err    *apiError
@@ -35,7 +37,10 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 			users = append(users, user)
 			changes[user] = change{record, err}
 		case before.err == nil:
-			changes[user] = change{err: apiErrorf(errcode.DuplicateResource, "the user is in the request more than once; send one request for each mechanism")}
+			changes[user] = change{
+				err: apiErrorf(errcode.DuplicateResource,
+					"the user is in the request more than once; send one request for each mechanism"),
+			}
 		}
 	}
 	static := findStaticUsers(im, env)
@@ -66,7 +71,8 @@ func AlterUserScramCredentials(im *metadata.Image, req *kmsg.AlterUserSCRAMCrede
 	}
 	requestErr := checkSecurityRecords(im)
 	if remaining == 0 && im.ScramCredentialCount() > 0 && hasInitialUsers(im, env) {
-		requestErr = apiErrorf(errcode.InvalidRequest, "deleting the last credential would create the users of %s again, "+
+		requestErr = apiErrorf(errcode.InvalidRequest, "deleting the last credential would create the users "+
+			"of %s again, "+
 			"with their initial passwords; remove that key from the nodes first", config.InitialUsersKey)
 	}
 	if len(users) > operationRecordsMax {
@@ -123,9 +129,11 @@ func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.Sc
 	case err != nil:
 		return nil, err
 	case u.Iterations < iterationsMin || u.Iterations > iterationsMax:
-		return nil, apiErrorf(errcode.UnacceptableCredential, "the iterations must be between %d and %d, not %d", iterationsMin, iterationsMax, u.Iterations)
+		return nil, apiErrorf(errcode.UnacceptableCredential, "the iterations must be between %d and %d, not %d",
+			iterationsMin, iterationsMax, u.Iterations)
 	case len(u.Salt) > saltMax || len(u.SaltedPassword) == 0:
-		return nil, apiErrorf(errcode.UnacceptableCredential, "the salt must have at most %d bytes, and the salted password must not be empty", saltMax)
+		return nil, apiErrorf(errcode.UnacceptableCredential,
+			"the salt must have at most %d bytes, and the salted password must not be empty", saltMax)
 	}
 	newHash := sha256.New
 	if u.Mechanism == schema.ScramSHA512 {

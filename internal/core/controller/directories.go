@@ -21,7 +21,9 @@ import (
 //
 // The last two raise the leader epoch, so that the leader forgets the replica's progress. The request
 // may instead carry a LostHistory.
-func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequest) (*kmsg.AssignReplicasToDirsResponse, []schema.Record) {
+func AssignReplicasToDirs(
+	im *metadata.Image, req *kmsg.AssignReplicasToDirsRequest,
+) (*kmsg.AssignReplicasToDirsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AssignReplicasToDirsResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
 	if sender == nil {
@@ -43,7 +45,10 @@ func AssignReplicasToDirs(im *metadata.Image, req *kmsg.AssignReplicasToDirsRequ
 				if code == errcode.None {
 					code = c.assignDirectory(sender, dir.ID)
 				}
-				rt.Partitions = append(rt.Partitions, kmsg.AssignReplicasToDirsResponseDirectoryTopicPartition{Partition: p.Partition, ErrorCode: int16(code)})
+				rt.Partitions = append(rt.Partitions, kmsg.AssignReplicasToDirsResponseDirectoryTopicPartition{
+					Partition: p.Partition,
+					ErrorCode: int16(code),
+				})
 			}
 			rd.Topics = append(rd.Topics, rt)
 		}

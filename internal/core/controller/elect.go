@@ -18,7 +18,9 @@ const (
 // ElectLeaders performs preferred or unclean leader elections. If the request has no topic list, it
 // considers all partitions and omits from the response those that need no election. An unclean
 // election takes the longest log that has been reported to env.Sessions.
-func ElectLeaders(im *metadata.Image, req *kmsg.ElectLeadersRequest, env Env) (*kmsg.ElectLeadersResponse, []schema.Record) {
+func ElectLeaders(
+	im *metadata.Image, req *kmsg.ElectLeadersRequest, env Env,
+) (*kmsg.ElectLeadersResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.ElectLeadersResponse)
 	requested, all := req.Topics, req.Topics == nil
 	known := req.ElectionType == electPreferred || req.ElectionType == electUnclean
@@ -62,14 +64,16 @@ func allPartitions(im *metadata.Image) []kmsg.ElectLeadersRequestTopic {
 
 func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError {
 	if kind != electPreferred && kind != electUnclean {
-		return apiErrorf(errcode.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)", kind)
+		return apiErrorf(errcode.InvalidRequest, "unknown election type %d: expected 0 (preferred) or 1 (unclean)",
+			kind)
 	}
 	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
 	switch {
 	case t == nil:
 		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", tp.Topic)
 	case p == nil:
-		return apiErrorf(errcode.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d", tp.Topic, len(t.Partitions), tp.Partition)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "the topic %q has %d partitions and no partition %d",
+			tp.Topic, len(t.Partitions), tp.Partition)
 	}
 	c := batch.change(t, tp.Partition)
 	leader := batch.im.Leader(p)
@@ -79,7 +83,8 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]):
 		return apiErrorf(errcode.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
 	case kind == electPreferred && !c.electPreferred():
-		return apiErrorf(errcode.PreferredLeaderNotAvailable, "preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
+		return apiErrorf(errcode.PreferredLeaderNotAvailable,
+			"preferred leader %d is not in the ISR, is fenced or is shutting down", p.Replicas[0])
 	case kind == electUnclean && leader != ident.NoBroker:
 		return apiErrorf(errcode.ElectionNotNeeded, "broker %d leads the partition", leader)
 	case batch.full():

@@ -95,7 +95,8 @@ func tieringLevel() schema.Record {
 func checkSecurityRecords(im *metadata.Image) *apiError {
 	b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion)
 	if b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
-		return apiErrorf(errcode.UnsupportedVersion, "broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
+		return apiErrorf(errcode.UnsupportedVersion,
+			"broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
 	}
 	return nil
 }
@@ -109,7 +110,9 @@ func withSecurityRecords(im *metadata.Image, recs []schema.Record) []schema.Reco
 }
 
 // UpdateFeatures changes finalized feature levels. It applies all updates or none (C-20).
-func UpdateFeatures(im *metadata.Image, req *kmsg.UpdateFeaturesRequest) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
+func UpdateFeatures(
+	im *metadata.Image, req *kmsg.UpdateFeaturesRequest,
+) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
 	var recs []schema.Record
 	levels := map[string]int16{}
@@ -172,7 +175,8 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 	case i < 0:
 		return bad("this cluster does not know the feature %.100q", feature)
 	case want < supported[i].Min || want > supported[i].Max:
-		return bad("%s cannot be %d: the controller supports %d to %d", feature, want, supported[i].Min, supported[i].Max)
+		return bad("%s cannot be %d: the controller supports %d to %d",
+			feature, want, supported[i].Min, supported[i].Max)
 	case kind < upgrade || kind > unsafeDowngrade:
 		return bad("unknown upgrade type %d: expected 1 (upgrade), 2 (safe downgrade) or 3 (unsafe downgrade)", kind)
 	case want < level && kind == upgrade:

@@ -11,7 +11,10 @@ import (
 // TestUpgrade checks that a cluster created by an older release gains the missing features and
 // keeps explicitly set levels.
 func TestUpgrade(t *testing.T) {
-	old, _ := metadata.Empty().Apply(1, 1, []schema.Record{&schema.FeatureLevel{Name: MetadataVersionFeature, Level: 30}})
+	old, _ := metadata.Empty().Apply(1, 1, []schema.Record{&schema.FeatureLevel{
+		Name:  MetadataVersionFeature,
+		Level: 30,
+	}})
 	recs := Upgrade(old)
 	upgraded, _ := old.Apply(2, 1, recs)
 	for _, f := range []schema.FeatureLevel{
@@ -24,7 +27,10 @@ func TestUpgrade(t *testing.T) {
 		}
 	}
 	for _, level := range []int16{0, 1} {
-		chosen, _ := upgraded.Apply(3, 1, []schema.Record{&schema.FeatureLevel{Name: transactionVersionFeature, Level: level}})
+		chosen, _ := upgraded.Apply(3, 1, []schema.Record{&schema.FeatureLevel{
+			Name:  transactionVersionFeature,
+			Level: level,
+		}})
 		restored, _ := metadata.Empty().Apply(3, 1, slices.Collect(chosen.Records()))
 		if recs := append(Upgrade(chosen), Upgrade(restored)...); len(recs) > 0 {
 			t.Errorf("Upgrade overrode the explicitly set level %d: %v", level, recs)

@@ -23,7 +23,9 @@ import (
 //     all running brokers have seen that, so that none of them directs clients to it any more.
 //   - Leaderless partitions recover once the log ends of their replicas are known.
 //   - The broker's health report is stored for ReviewHealth, and the response carries the verdict.
-func BrokerHeartbeat(im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
+func BrokerHeartbeat(
+	im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time,
+) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
 	s.advance(now)
 	resp := req.ResponseKind().(*kmsg.BrokerHeartbeatResponse)
 	b := currentBroker(im, req.BrokerID, req.BrokerEpoch)

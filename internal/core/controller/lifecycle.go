@@ -146,7 +146,8 @@ func (l *Lifecycle) BeginShutdown() {
 func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	self := currentBroker(status.Image, int32(l.registration.Broker), int64(l.epoch))
 	switch {
-	case (l.state == CatchingUp || l.state == Running) && self == nil && status.Image.Offset() >= moldau.Offset(l.epoch):
+	case (l.state == CatchingUp || l.state == Running) && self == nil &&
+		status.Image.Offset() >= moldau.Offset(l.epoch):
 		l.state, l.err = Failed, l.lostRegistration(status.Image)
 	case l.state == CatchingUp && self != nil && !self.Fenced:
 		l.state = Running
@@ -160,7 +161,9 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	if l.state == Registering {
 		l.inFlight = true
 		r := l.registration
-		r.LogDirs = slices.DeleteFunc(slices.Clone(r.LogDirs), func(d ident.DirectoryID) bool { return slices.Contains(status.OfflineDirs, d) })
+		r.LogDirs = slices.DeleteFunc(slices.Clone(r.LogDirs), func(d ident.DirectoryID) bool {
+			return slices.Contains(status.OfflineDirs, d)
+		})
 		return r.Request()
 	}
 	news := l.news(status, self)
@@ -180,7 +183,8 @@ func (l *Lifecycle) lostRegistration(im *metadata.Image) error {
 	if im.Broker(id) == nil {
 		return fmt.Errorf("broker %d was unregistered from the cluster; start it again if it should rejoin", id)
 	}
-	return fmt.Errorf("another process has registered as broker %d while this one had no session; give each node its own node.id", id)
+	return fmt.Errorf("another process has registered as broker %d while this one had no session; "+
+		"give each node its own node.id", id)
 }
 
 // news summarizes status. self is the broker's registration, or nil if the Image does not have it.
@@ -334,10 +338,12 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 		cause = "the cluster uses a feature level that this release does not support; upgrade this broker"
 	case errcode.InvalidConfig:
 		l.state = Failed
-		cause = "the cluster has tiered topics, but this broker has no remote storage; set " + config.RemoteStorageURLKey + " to the location of their objects"
+		cause = "the cluster has tiered topics, but this broker has no remote storage; set " +
+			config.RemoteStorageURLKey + " to the location of their objects"
 	default:
 	}
-	l.err = fmt.Errorf("the controller rejected the registration of broker %d with %s: %s", l.registration.Broker, code, cause)
+	l.err = fmt.Errorf("the controller rejected the registration of broker %d with %s: %s",
+		l.registration.Broker, code, cause)
 	return false
 }
 
@@ -347,7 +353,8 @@ func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 		l.state = Stopped
 	}
 	if code != errcode.None {
-		l.err = fmt.Errorf("the controller rejected a heartbeat of broker %d in epoch %d with %s", l.registration.Broker, l.epoch, code)
+		l.err = fmt.Errorf("the controller rejected a heartbeat of broker %d in epoch %d with %s",
+			l.registration.Broker, l.epoch, code)
 	}
 	return code == errcode.None
 }
@@ -365,10 +372,19 @@ func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 		req.Rack = &r.Rack
 	}
 	for _, e := range r.Endpoints {
-		req.Listeners = append(req.Listeners, kmsg.BrokerRegistrationRequestListener{Name: e.Name, Host: e.Host, Port: e.Port, SecurityProtocol: e.SecurityProtocol})
+		req.Listeners = append(req.Listeners, kmsg.BrokerRegistrationRequestListener{
+			Name:             e.Name,
+			Host:             e.Host,
+			Port:             e.Port,
+			SecurityProtocol: e.SecurityProtocol,
+		})
 	}
 	for _, f := range SupportedFeatures() {
-		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
+		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{
+			Name:                f.Name,
+			MinSupportedVersion: f.Min,
+			MaxSupportedVersion: f.Max,
+		})
 	}
 	var settings []byte
 	for _, key := range []string{SessionTimeoutKey, minISRKey, config.RemoteStorageURLKey, uncleanKey} {

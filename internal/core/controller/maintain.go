@@ -57,7 +57,8 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	factor := int(cmp.Or(settings.ReplicationFactor, defaultInternalFactor))
 	from, to := 0, 0
 	for n, p := range t.Partitions {
-		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil || batch.im.Leader(p) == ident.NoBroker {
+		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil ||
+			batch.im.Leader(p) == ident.NoBroker {
 			continue
 		}
 		target := placer.extend(uint64(n), p.Replicas, factor)
@@ -75,8 +76,14 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	// Raise a min ISR that AutoTopic lowered. For each partition, it takes effect when the
 	// reassignment completes; see metadata.Partition.MinISR.
 	current := batch.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[minISRKey]
-	if t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR && to > from && current == strconv.Itoa(from) {
+	if t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR &&
+		to > from && current == strconv.Itoa(from) {
 		value := strconv.Itoa(defaultInternalMinISR)
-		batch.recs = append(batch.recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: t.Name, Name: minISRKey, Value: &value})
+		batch.recs = append(batch.recs, &schema.Config{
+			ResourceType: schema.TopicResource,
+			ResourceName: t.Name,
+			Name:         minISRKey,
+			Value:        &value,
+		})
 	}
 }

@@ -44,8 +44,10 @@ func TestRandomFailures(t *testing.T) {
 // min ISR of two.
 func TestOneBadDisk(t *testing.T) {
 	actions := []string{
-		"produce", "produce", "commit", "shrink", "exit", "exit", "shutdown", "restart", "restart", "copy disk", "bad disk", "preferred",
-		"heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "catch up", "catch up", "catch up",
+		"produce", "produce", "commit", "shrink", "exit", "exit", "shutdown", "restart", "restart",
+		"copy disk", "bad disk", "preferred",
+		"heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "heartbeat", "catch up",
+		"catch up", "catch up",
 	}
 	rapid.Check(t, func(rt *rapid.T) {
 		m := newClusterModel(t, rt, 2)
@@ -169,11 +171,12 @@ func (m *clusterModel) do(action string, id ident.BrokerID) {
 	case "min ISR":
 		m.minISR = int(id)
 		value := strconv.Itoa(m.minISR)
-		_, recs = IncrementalAlterConfigs(m.im, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-			ResourceType: kmsg.ConfigResourceTypeTopic,
-			ResourceName: "t",
-			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Value: &value}},
-		}}}, m.env)
+		_, recs = IncrementalAlterConfigs(m.im,
+			&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+				ResourceType: kmsg.ConfigResourceTypeTopic,
+				ResourceName: "t",
+				Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: minISRKey, Value: &value}},
+			}}}, m.env)
 	}
 	elections, _ := CountElections(m.im, recs)
 	m.im = applyEntry(m.im, roundTrip(m.t, recs))
@@ -264,15 +267,19 @@ func (m *clusterModel) checkState(before *metadata.Partition) {
 	p := m.partition()
 	extra := p.ReassignmentAndELR()
 	m.require(p == before || p.PartitionEpoch > before.PartitionEpoch, "the partition epoch did not rise")
-	m.require(p.LeaderEpoch > before.LeaderEpoch || (p.LeaderEpoch == before.LeaderEpoch && p.Leader == before.Leader), "the leader epoch did not rise")
-	m.require(slices.Contains(p.ISR, p.Leader) || (p.Leader == ident.NoBroker && len(p.ISR) == 0), "the leader is not in the ISR")
+	m.require(p.LeaderEpoch > before.LeaderEpoch || (p.LeaderEpoch == before.LeaderEpoch &&
+		p.Leader == before.Leader), "the leader epoch did not rise")
+	m.require(slices.Contains(p.ISR, p.Leader) || (p.Leader == ident.NoBroker &&
+		len(p.ISR) == 0), "the leader is not in the ISR")
 	m.require(len(intersect(p.ISR, union(extra.ELR, extra.LastKnownELR))) == 0, "the ISR and an ELR overlap")
-	m.require(len(without(slices.Concat(p.ISR, extra.ELR, extra.LastKnownELR, extra.Original), p.Replicas)) == 0, "a member is not a replica")
+	m.require(len(without(slices.Concat(p.ISR, extra.ELR, extra.LastKnownELR, extra.Original), p.Replicas)) == 0,
+		"a member is not a replica")
 	m.require(len(extra.ELR) == 0 || len(p.ISR) < p.MinISR(m.minISR), "the ELR is not empty at the min ISR")
 	m.require(len(p.Directories) == len(p.Replicas), "a replica has no directory")
 	m.require((m.im.LeaderlessCount() == 1) == (p.Leader == ident.NoBroker), "the leaderless count is wrong")
 	for _, id := range p.ISR {
-		m.require(len(p.Replicas) == 1 || (m.im.Broker(id).Active() && m.im.ReplicaOnline(p, id)), "an ISR member is unavailable")
+		m.require(len(p.Replicas) == 1 || (m.im.Broker(id).Active() &&
+			m.im.ReplicaOnline(p, id)), "an ISR member is unavailable")
 	}
 	batch := newChangeBatch(m.im, nil)
 	batch.reconcile()
@@ -293,7 +300,8 @@ func (m *clusterModel) checkLogs(before *metadata.Partition, isUnclean bool) {
 			m.require(!running || !extends, "a shorter log was elected")
 		}
 		m.committed = nil
-	case len(p.Replicas) == 1 && p.Leader != ident.NoBroker && len(m.logs[p.Leader]) < len(m.committed) && len(before.Replicas) == 1:
+	case len(p.Replicas) == 1 && p.Leader != ident.NoBroker && len(m.logs[p.Leader]) < len(m.committed) &&
+		len(before.Replicas) == 1:
 		m.committed = nil // the only copy has lost records
 	}
 	for _, id := range p.ISR {

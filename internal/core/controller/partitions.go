@@ -12,16 +12,22 @@ import (
 )
 
 // CreatePartitions adds partitions to topics, atomically per topic.
-func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env Env) (*kmsg.CreatePartitionsResponse, []schema.Record) {
+func CreatePartitions(
+	im *metadata.Image, req *kmsg.CreatePartitionsRequest, env Env,
+) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreatePartitionsResponse)
 	var recs []schema.Record
 	placer := newReplicaPlacer(im)
 	for i, t := range req.Topics {
-		if slices.ContainsFunc(req.Topics[:i], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
+		if slices.ContainsFunc(req.Topics[:i], func(o kmsg.CreatePartitionsRequestTopic) bool {
+			return o.Topic == t.Topic
+		}) {
 			continue
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
-		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }) {
+		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool {
+			return o.Topic == t.Topic
+		}) {
 			apiErr = apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
 		if apiErr == nil {
@@ -47,7 +53,9 @@ func CreatePartitions(im *metadata.Image, req *kmsg.CreatePartitionsRequest, env
 	return resp, recs
 }
 
-func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePartitionsRequestTopic, env Env) ([]schema.Record, *apiError) {
+func addPartitions(
+	im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePartitionsRequestTopic, env Env,
+) ([]schema.Record, *apiError) {
 	t := im.Topic(req.Topic)
 	if t == nil {
 		return nil, apiErrorf(errcode.UnknownTopicOrPartition, "there is no topic %.260q", req.Topic)
@@ -57,11 +65,14 @@ func addPartitions(im *metadata.Image, placer replicaPlacer, req *kmsg.CreatePar
 	case want == have:
 		return nil, apiErrorf(errcode.InvalidPartitions, "the topic %q has %d partitions already", t.Name, have)
 	case want < have:
-		return nil, apiErrorf(errcode.InvalidPartitions, "the topic %q has %d partitions and cannot be reduced to %d", t.Name, have, want)
+		return nil, apiErrorf(errcode.InvalidPartitions, "the topic %q has %d partitions and cannot be reduced to %d",
+			t.Name, have, want)
 	case want-have > operationRecordsMax:
 		return nil, tooLarge(want-have, "partitions")
 	case req.Assignment != nil && len(req.Assignment) != want-have:
-		return nil, apiErrorf(errcode.InvalidReplicaAssignment, "the topic %q would get %d new partitions, but the request has %d assignments", t.Name, want-have, len(req.Assignment))
+		return nil, apiErrorf(errcode.InvalidReplicaAssignment,
+			"the topic %q would get %d new partitions, but the request has %d assignments",
+			t.Name, want-have, len(req.Assignment))
 	}
 	factor := int(env.Config.DefaultReplicationFactor)
 	if have > 0 {
@@ -128,7 +139,9 @@ func checkAssignment(im *metadata.Image, partition int32, brokers []int32, facto
 // recreate the replica, empty, in another one. A topic's partitions are assigned round-robin, from
 // a start derived from the topic ID.
 func directoryFor(b *metadata.Broker, topic ident.TopicID, partition int32) ident.DirectoryID {
-	dirs := slices.DeleteFunc(slices.Clone(b.LogDirs), func(d ident.DirectoryID) bool { return slices.Contains(b.CordonedLogDirs, d) })
+	dirs := slices.DeleteFunc(slices.Clone(b.LogDirs), func(d ident.DirectoryID) bool {
+		return slices.Contains(b.CordonedLogDirs, d)
+	})
 	if len(dirs) == 0 {
 		dirs = b.LogDirs
 	}
@@ -140,7 +153,9 @@ func directoryFor(b *metadata.Broker, topic ident.TopicID, partition int32) iden
 
 // newPartition returns the record for a new partition. The active replicas form the ISR, and the
 // first of them is the leader.
-func newPartition(im *metadata.Image, topic ident.TopicID, partition int32, replicas []ident.BrokerID) *schema.Partition {
+func newPartition(
+	im *metadata.Image, topic ident.TopicID, partition int32, replicas []ident.BrokerID,
+) *schema.Partition {
 	p := &schema.Partition{Partition: partition, TopicID: topic, Replicas: replicas, Leader: ident.NoBroker}
 	for _, id := range replicas {
 		b := im.Broker(id)

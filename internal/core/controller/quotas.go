@@ -12,7 +12,9 @@ import (
 )
 
 // AlterClientQuotas sets and removes quotas, atomically per entity (C-50, KIP-546).
-func AlterClientQuotas(im *metadata.Image, req *kmsg.AlterClientQuotasRequest) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
+func AlterClientQuotas(
+	im *metadata.Image, req *kmsg.AlterClientQuotasRequest,
+) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterClientQuotasResponse)
 	type change struct {
 		recs []schema.Record
@@ -59,7 +61,9 @@ func AlterClientQuotas(im *metadata.Image, req *kmsg.AlterClientQuotasRequest) (
 }
 
 // alterQuotas returns the records for the operations that change a quota of the entity.
-func alterQuotas(im *metadata.Image, entity metadata.QuotaEntity, ops []kmsg.AlterClientQuotasRequestEntryOp) (recs []schema.Record, err *apiError) {
+func alterQuotas(
+	im *metadata.Image, entity metadata.QuotaEntity, ops []kmsg.AlterClientQuotasRequestEntryOp,
+) (recs []schema.Record, err *apiError) {
 	seen := map[string]bool{}
 	for _, op := range ops {
 		if seen[op.Key] {
@@ -89,12 +93,15 @@ func checkQuota(entity metadata.QuotaEntity, key string, value float64) *apiErro
 	case ip && key == metadata.ConnectionCreationRate:
 		limit, whole = math.MaxInt32, true
 	case ip:
-		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of IP addresses; use %s", key, metadata.ConnectionCreationRate)
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of IP addresses; use %s",
+			key, metadata.ConnectionCreationRate)
 	case key == metadata.ProducerByteRate, key == metadata.ConsumerByteRate:
 		limit, whole = math.MaxInt64, true
 	case key != metadata.RequestPercentage && key != metadata.ControllerMutationRate:
-		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of users or client IDs; use %s, %s, %s or %s", key,
-			metadata.ProducerByteRate, metadata.ConsumerByteRate, metadata.RequestPercentage, metadata.ControllerMutationRate)
+		return apiErrorf(errcode.InvalidRequest, "%.100q is not a quota of users or client IDs; use %s, %s, %s or %s",
+			key,
+			metadata.ProducerByteRate, metadata.ConsumerByteRate, metadata.RequestPercentage,
+			metadata.ControllerMutationRate)
 	}
 	switch {
 	case !(value > 0 && value <= limit): // also rejects NaN
@@ -111,5 +118,6 @@ func (env Env) chargeMutation(partitions int, validateOnly bool) *apiError {
 	if validateOnly || env.AdmitMutation == nil || env.AdmitMutation(partitions) {
 		return nil
 	}
-	return apiErrorf(errcode.ThrottlingQuotaExceeded, "the client has exceeded its controller_mutation_rate; retry after the throttle time")
+	return apiErrorf(errcode.ThrottlingQuotaExceeded,
+		"the client has exceeded its controller_mutation_rate; retry after the throttle time")
 }

@@ -17,7 +17,9 @@ import (
 // While a reassignment runs, the partition's replicas are the target followed by those to be
 // removed. It completes with the ISR change that adds the last new replica. Cancelling restores the
 // original replicas in their original order, which Kafka does not.
-func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
+func AlterPartitionReassignments(
+	im *metadata.Image, req *kmsg.AlterPartitionAssignmentsRequest,
+) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
 	batch := newChangeBatch(im, nil)
@@ -28,7 +30,8 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 			rp := kmsg.NewAlterPartitionAssignmentsResponseTopicPartition()
 			rp.Partition = p.Partition
 			tp := moldau.TopicPartition{Topic: topic.Topic, Partition: p.Partition}
-			alterReassignment(batch, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode, &rp.ErrorMessage)
+			alterReassignment(batch, tp, p.Replicas, req.AllowReplicationFactorChange).writeTo(&rp.ErrorCode,
+				&rp.ErrorMessage)
 			rt.Partitions = append(rt.Partitions, rp)
 		}
 		resp.Topics = append(resp.Topics, rt)
@@ -37,11 +40,14 @@ func AlterPartitionReassignments(im *metadata.Image, req *kmsg.AlterPartitionAss
 }
 
 // alterReassignment handles one partition. nil brokers is a request to cancel its reassignment.
-func alterReassignment(batch *changeBatch, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool) *apiError {
+func alterReassignment(
+	batch *changeBatch, tp moldau.TopicPartition, brokers []int32, allowFactorChange bool,
+) *apiError {
 	t, p := batch.im.Topic(tp.Topic), batch.im.Partition(tp)
 	switch {
 	case p == nil:
-		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q", tp.Partition, tp.Topic)
+		return apiErrorf(errcode.UnknownTopicOrPartition, "there is no partition %d of a topic %.260q",
+			tp.Partition, tp.Topic)
 	case batch.full():
 		return tooLarge(len(batch.recs)+1, "reassignments")
 	}
@@ -56,7 +62,9 @@ func alterReassignment(batch *changeBatch, tp moldau.TopicPartition, brokers []i
 			return apiErr
 		}
 		if !allowFactorChange && len(target) != p.ReplicationFactor() {
-			return apiErrorf(errcode.InvalidReplicationFactor, "%v has %d replicas and the target has %d, but the request does not allow changing the replication factor", tp, p.ReplicationFactor(), len(target))
+			return apiErrorf(errcode.InvalidReplicationFactor, "%v has %d replicas and the target has %d, "+
+				"but the request does not allow changing the replication factor",
+				tp, p.ReplicationFactor(), len(target))
 		}
 		c.reassign(target)
 	}
@@ -119,7 +127,8 @@ func (c *partitionChange) completeReassignment() bool {
 	}
 	target := without(c.replicas, c.Removing)
 	isr := intersect(c.isr, target)
-	if len(isr) == 0 || len(without(c.Adding, isr)) > 0 || len(isr) < min(len(target), len(intersect(c.isr, c.Original))) {
+	if len(isr) == 0 || len(without(c.Adding, isr)) > 0 ||
+		len(isr) < min(len(target), len(intersect(c.isr, c.Original))) {
 		return false
 	}
 	c.endReassignment(target)
@@ -138,7 +147,9 @@ func (c *partitionChange) endReassignment(replicas []ident.BrokerID) {
 
 // ListPartitionReassignments returns the reassignments in progress for the requested partitions, or
 // for all partitions if none are specified.
-func ListPartitionReassignments(im *metadata.Image, req *kmsg.ListPartitionReassignmentsRequest) *kmsg.ListPartitionReassignmentsResponse {
+func ListPartitionReassignments(
+	im *metadata.Image, req *kmsg.ListPartitionReassignmentsRequest,
+) *kmsg.ListPartitionReassignmentsResponse {
 	resp := req.ResponseKind().(*kmsg.ListPartitionReassignmentsResponse)
 	requested := req.Topics
 	if requested == nil {

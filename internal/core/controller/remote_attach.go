@@ -25,8 +25,14 @@ const restoredEpochGap = 10_000
 // attach. If attach is the last step, it also creates the topic with its old ID and the staged
 // remote logs, or replaces the remote logs of an existing topic. The topic is read-only, unless the
 // step is a takeover (ADR 0050). A step without pages and partitions only discards what was staged.
-func AttachRemoteLogs(im *metadata.Image, topic *kmsg.CreateTopicsRequestTopic, attach *schema.RemoteAttach, env Env) (kmsg.CreateTopicsResponseTopic, []schema.Record) {
-	a := attacher{topicCreator: topicCreator{im: im, env: env, placer: newReplicaPlacer(im)}, topic: *topic, req: attach}
+func AttachRemoteLogs(
+	im *metadata.Image, topic *kmsg.CreateTopicsRequestTopic, attach *schema.RemoteAttach, env Env,
+) (kmsg.CreateTopicsResponseTopic, []schema.Record) {
+	a := attacher{
+		topicCreator: topicCreator{im: im, env: env, placer: newReplicaPlacer(im)},
+		topic:        *topic,
+		req:          attach,
+	}
 	if apiErr := a.run(); apiErr != nil {
 		return notCreated(topic.Topic, apiErr), nil
 	}
@@ -95,12 +101,15 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	case a.req.NextProducerID > math.MaxInt64/2:
 		return nil, apiErrorf(errcode.InvalidRequest, "the next producer ID %d is out of range", a.req.NextProducerID)
 	case a.im.RemoteTombstone(id) != nil:
-		return nil, apiErrorf(errcode.InvalidRequest, "the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
+		return nil, apiErrorf(errcode.InvalidRequest,
+			"the topic with the ID %s was deleted from this cluster, which is removing its objects", id)
 	case existing == nil:
 	case !a.req.Replace || existing.Name != name:
-		return nil, apiErrorf(errcode.TopicAlreadyExists, "the topic with the ID %s already exists as %q", id, existing.Name)
+		return nil, apiErrorf(errcode.TopicAlreadyExists, "the topic with the ID %s already exists as %q",
+			id, existing.Name)
 	case !a.im.Tiered(name):
-		return nil, apiErrorf(errcode.InvalidConfig, "the topic %q exists without tiered storage: set %s=true first", name, config.RemoteStorageEnableKey)
+		return nil, apiErrorf(errcode.InvalidConfig, "the topic %q exists without tiered storage: set %s=true first",
+			name, config.RemoteStorageEnableKey)
 	case a.im.Owns(id) && !a.takesOver():
 		return nil, apiErrorf(errcode.InvalidRequest,
 			"this cluster owns the topic %q, so only a takeover can replace its remote logs", name)
@@ -112,7 +121,8 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	}
 	configs, apiErr := a.parseConfigs(&a.topic)
 	if apiErr == nil && !config.Tiered(configs) {
-		apiErr = apiErrorf(errcode.InvalidConfig, "a topic with remote logs needs %s=true", config.RemoteStorageEnableKey)
+		apiErr = apiErrorf(errcode.InvalidConfig, "a topic with remote logs needs %s=true",
+			config.RemoteStorageEnableKey)
 	}
 	return configs, apiErr
 }
@@ -127,7 +137,8 @@ func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
 		page.Append, code = newSegments(log, page.Append)
 	}
 	if code != errcode.None {
-		return apiErrorf(errcode.InvalidRequest, "the segments of partition %d are out of order, or the topic has no such partition", page.Partition)
+		return apiErrorf(errcode.InvalidRequest,
+			"the segments of partition %d are out of order, or the topic has no such partition", page.Partition)
 	}
 	a.add(&schema.RemoteLog{RemoteLogChange: page, Staged: true})
 	return nil
@@ -141,7 +152,8 @@ func (a *attacher) addPartitions() *apiError {
 	factor := int(a.topic.ReplicationFactor)
 	switch {
 	case want != int(a.topic.NumPartitions):
-		return apiErrorf(errcode.InvalidRequest, "the topic has %d partitions, but %d are described", a.topic.NumPartitions, want)
+		return apiErrorf(errcode.InvalidRequest, "the topic has %d partitions, but %d are described",
+			a.topic.NumPartitions, want)
 	case have >= want:
 		return nil
 	case have > 0:
@@ -149,7 +161,8 @@ func (a *attacher) addPartitions() *apiError {
 	case factor == -1:
 		factor = int(a.env.Config.DefaultReplicationFactor)
 	case factor < 1:
-		return apiErrorf(errcode.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", factor)
+		return apiErrorf(errcode.InvalidReplicationFactor,
+			"the replication factor %d is neither positive nor -1 for the default", factor)
 	}
 	if apiErr := a.placer.checkReplicationFactor(factor); apiErr != nil {
 		return apiErr
@@ -171,10 +184,12 @@ func (a *attacher) attach() *apiError {
 		current := a.im.RemoteLog(rec.TopicID, n)
 		switch {
 		case staged.Len() != int(p.Segments) || staged.End() != p.End:
-			return apiErrorf(errcode.InvalidRequest, "partition %d has %d staged segments instead of %d: is another restore of this topic running?",
+			return apiErrorf(errcode.InvalidRequest,
+				"partition %d has %d staged segments instead of %d: is another restore of this topic running?",
 				n, staged.Len(), p.Segments)
 		case p.Version < 0 || p.Version > math.MaxInt64/2 || p.LeaderEpoch > math.MaxInt32/2:
-			return apiErrorf(errcode.InvalidRequest, "the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
+			return apiErrorf(errcode.InvalidRequest,
+				"the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
 		}
 		epoch := p.LeaderEpoch
 		for s := range staged.All() {

@@ -23,7 +23,9 @@ import (
 //   - OFFSET_OUT_OF_RANGE if a new segment begins before the end of the remote log, or if one that
 //     gets another index is not in it
 //   - INVALID_REQUEST if the change is malformed
-func CommitRemoteLogs(im *metadata.Image, sender ident.BrokerID, commit *schema.RemoteCommit) (results []schema.RemoteCommitResult, recs []schema.Record) {
+func CommitRemoteLogs(
+	im *metadata.Image, sender ident.BrokerID, commit *schema.RemoteCommit,
+) (results []schema.RemoteCommitResult, recs []schema.Record) {
 	for _, c := range commit.Changes {
 		changed, code := changeRemoteLog(im, sender, c)
 		if code != errcode.None {
@@ -49,7 +51,9 @@ func CommitRemoteLogs(im *metadata.Image, sender ident.BrokerID, commit *schema.
 }
 
 // changeRemoteLog returns the records for c, or none if it has been committed already.
-func changeRemoteLog(im *metadata.Image, sender ident.BrokerID, c metadata.RemoteLogChange) ([]schema.Record, errcode.Code) {
+func changeRemoteLog(
+	im *metadata.Image, sender ident.BrokerID, c metadata.RemoteLogChange,
+) ([]schema.Record, errcode.Code) {
 	if code := checkRemoteWriter(im, sender, c); code != errcode.None {
 		return nil, code
 	}
@@ -153,7 +157,9 @@ func newSegments(log *metadata.RemoteLog, segments []metadata.RemoteSegment) ([]
 }
 
 // RemoteCommitRequest returns the request with which a broker sends commit to the active controller.
-func RemoteCommitRequest(broker ident.BrokerID, epoch ident.BrokerEpoch, commit *schema.RemoteCommit) *kmsg.AlterPartitionRequest {
+func RemoteCommitRequest(
+	broker ident.BrokerID, epoch ident.BrokerEpoch, commit *schema.RemoteCommit,
+) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
 	req.Version = 3
 	req.BrokerID = int32(broker)
@@ -184,7 +190,9 @@ func KnowsOwners(resp *kmsg.AlterPartitionResponse) bool {
 }
 
 // serveRemoteCommit handles an AlterPartition request that carries an encoded RemoteCommit.
-func serveRemoteCommit(im *metadata.Image, sender ident.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse) []schema.Record {
+func serveRemoteCommit(
+	im *metadata.Image, sender ident.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse,
+) []schema.Record {
 	var commit schema.RemoteCommit
 	if schema.DecodeMessage(encoded, &commit) != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)

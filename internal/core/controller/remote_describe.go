@@ -9,7 +9,9 @@ import (
 // DescribeRemoteLogs returns the next page of the remote logs that req asks for, in the order of
 // topic names and partitions. A page has at most limit partitions and limit segments. It leaves out
 // the topics for which allowed returns false.
-func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit int, allowed func(topic string) bool) *schema.RemoteDescribeResponse {
+func DescribeRemoteLogs(
+	im *metadata.Image, req *schema.RemoteDescribe, limit int, allowed func(topic string) bool,
+) *schema.RemoteDescribeResponse {
 	switch {
 	case req.From.Partition < 0 || req.From.Segment < 0:
 		return &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
@@ -54,7 +56,9 @@ func DescribeRemoteLogs(im *metadata.Image, req *schema.RemoteDescribe, limit in
 }
 
 // describeRemoteLog describes the partition at a cursor, with at most n segments.
-func describeRemoteLog(im *metadata.Image, t *metadata.Topic, at schema.RemoteCursor, n int) schema.RemoteLogDescription {
+func describeRemoteLog(
+	im *metadata.Image, t *metadata.Topic, at schema.RemoteCursor, n int,
+) schema.RemoteLogDescription {
 	log := im.RemoteLog(t.ID, at.Partition)
 	d := schema.RemoteLogDescription{
 		Page:           log.Page(int(at.Segment), n),

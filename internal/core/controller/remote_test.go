@@ -75,7 +75,12 @@ func formatMessage(m *string) string {
 	return *m
 }
 
-func (c *tieredCluster) commit(broker ident.BrokerID, epoch ident.BrokerEpoch, want errcode.Code, changes ...metadata.RemoteLogChange) {
+func (c *tieredCluster) commit(
+	broker ident.BrokerID,
+	epoch ident.BrokerEpoch,
+	want errcode.Code,
+	changes ...metadata.RemoteLogChange,
+) {
 	c.Helper()
 	resp, recs := AlterPartition(c.im, RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes}), nil)
 	if results, ok := RemoteCommitResults(resp, len(changes)); !ok || results[len(changes)-1].Code != want {
@@ -87,12 +92,17 @@ func (c *tieredCluster) commit(broker ident.BrokerID, epoch ident.BrokerEpoch, w
 func (c *tieredCluster) expectLog(start, end moldau.Offset, version int64) {
 	c.Helper()
 	if log := c.im.RemoteLog(tieredID, 0); log.Start() != start || log.End() != end || log.Version() != version {
-		c.Fatalf("the remote log is [%d, %d) in version %d, want [%d, %d) in %d", log.Start(), log.End(), log.Version(), start, end, version)
+		c.Fatalf("the remote log is [%d, %d) in version %d, want [%d, %d) in %d",
+			log.Start(), log.End(), log.Version(), start, end, version)
 	}
 }
 
 func upload(epoch ident.LeaderEpoch, base, end moldau.Offset) metadata.RemoteLogChange {
-	return metadata.RemoteLogChange{Topic: tieredID, LeaderEpoch: epoch, Append: []metadata.RemoteSegment{{Base: base, End: end, Epoch: epoch}}}
+	return metadata.RemoteLogChange{
+		Topic:       tieredID,
+		LeaderEpoch: epoch,
+		Append:      []metadata.RemoteSegment{{Base: base, End: end, Epoch: epoch}},
+	}
 }
 
 const tiered = "remote.storage.enable=true"
@@ -150,7 +160,8 @@ func TestTieringPreconditions(t *testing.T) {
 		t.Errorf("before the first tiered topic: registration %v, level %d", code, level)
 	}
 	c.alter("t", tiered, "")
-	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != errcode.InvalidConfig || level != moldauTieringVersion {
+	if code, level := register(nil), c.im.Feature(moldauVersionFeature); code != errcode.InvalidConfig ||
+		level != moldauTieringVersion {
 		t.Errorf("after it: registration %v, level %d", code, level)
 	}
 	if code := register(map[string]string{config.RemoteStorageURLKey: "s3://b"}); code != errcode.None {
@@ -165,7 +176,11 @@ func TestTieringPreconditions(t *testing.T) {
 }
 
 func TestRemoteTombstones(t *testing.T) {
-	for configs, want := range map[string]bool{"": false, tiered: true, tiered + ";remote.log.delete.on.disable=true": true} {
+	for configs, want := range map[string]bool{
+		"":     false,
+		tiered: true,
+		tiered + ";remote.log.delete.on.disable=true": true,
+	} {
 		c := newTieredCluster(t)
 		for step := range strings.SplitSeq(configs, ";") {
 			c.alter("t", step, "")
@@ -176,7 +191,9 @@ func TestRemoteTombstones(t *testing.T) {
 			t.Errorf("%q: the tombstone is %v", configs, c.im.RemoteTombstone(tieredID))
 		}
 		if want {
-			c.attach("t", errcode.InvalidRequest, schema.RemoteAttach{Pages: []metadata.RemoteLogChange{upload(0, 0, 1)}})
+			c.attach("t", errcode.InvalidRequest, schema.RemoteAttach{
+				Pages: []metadata.RemoteLogChange{upload(0, 0, 1)},
+			})
 		}
 		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []ident.TopicID{tieredID}})
 		c.apply(recs...)
@@ -193,7 +210,9 @@ func (c *tieredCluster) attach(name string, want errcode.Code, req schema.Remote
 		Topic:             name,
 		NumPartitions:     1,
 		ReplicationFactor: 2,
-		Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: config.RemoteStorageEnableKey, Value: new("true")}},
+		Configs: []kmsg.CreateTopicsRequestTopicConfig{
+			{Name: config.RemoteStorageEnableKey, Value: new("true")},
+		},
 	}, &req, c.env)
 	if errcode.Code(rt.ErrorCode) != want {
 		c.Fatalf("attach %+v: got %s, want %v", req, formatMessage(rt.ErrorMessage), want)
@@ -222,7 +241,8 @@ func TestAttachRemoteLogs(t *testing.T) {
 	c.expectLog(0, 20, 2)
 	epoch := c.im.Topic("u").Partitions[0].LeaderEpoch
 	if epoch != 9+restoredEpochGap || c.im.NextProducerID() < 5000 || c.im.HasStagedRemoteLogs(tieredID) {
-		t.Errorf("leader epoch %d, next producer ID %d, staged %v", epoch, c.im.NextProducerID(), c.im.HasStagedRemoteLogs(tieredID))
+		t.Errorf("leader epoch %d, next producer ID %d, staged %v",
+			epoch, c.im.NextProducerID(), c.im.HasStagedRemoteLogs(tieredID))
 	}
 	if c.im.Owns(tieredID) || c.im.Feature(moldauVersionFeature) != moldauOwnershipVersion {
 		t.Errorf("the topic has %+v at level %d", c.im.Ownership(tieredID), c.im.Feature(moldauVersionFeature))

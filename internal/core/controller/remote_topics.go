@@ -12,7 +12,9 @@ import (
 
 // checkTopicConfig validates the overrides that a topic is to have. before holds its current ones,
 // and is nil for a new topic.
-func checkTopicConfig(im *metadata.Image, env Env, name string, before map[string]string, after config.Layers) *apiError {
+func checkTopicConfig(
+	im *metadata.Image, env Env, name string, before map[string]string, after config.Layers,
+) *apiError {
 	if err := config.CheckTopic(after); err != nil {
 		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
@@ -23,8 +25,10 @@ func checkTopicConfig(im *metadata.Image, env Env, name string, before map[strin
 		return checkTieringPossible(im, env, name)
 	case was && !is:
 		if t, _ := config.ResolveTopic(after); !t.Tier.DeleteOnDisable { // CheckTopic has found no error
-			return apiErrorf(errcode.InvalidConfig, "turning off %s deletes the records that are only in remote storage: "+
-				"set remote.log.delete.on.disable=true to confirm that, or set remote.log.copy.disable=true instead to keep them and stop uploading",
+			return apiErrorf(errcode.InvalidConfig,
+				"turning off %s deletes the records that are only in remote storage: "+
+					"set remote.log.delete.on.disable=true to confirm that, "+
+					"or set remote.log.copy.disable=true instead to keep them and stop uploading",
 				config.RemoteStorageEnableKey)
 		}
 	}
@@ -47,14 +51,17 @@ func checkTieringPossible(im *metadata.Image, env Env, topic string) *apiError {
 	}
 	for b := range im.Brokers() {
 		if !hasRemoteStorage(b.Settings) {
-			return bad("broker %d has no remote storage; set %s on every broker and restart it", b.ID, config.RemoteStorageURLKey)
+			return bad("broker %d has no remote storage; set %s on every broker and restart it",
+				b.ID, config.RemoteStorageURLKey)
 		}
 	}
 	return nil
 }
 
 func hasRemoteStorage(settings []schema.Setting) bool {
-	return slices.ContainsFunc(settings, func(s schema.Setting) bool { return s.Name == config.RemoteStorageURLKey && s.Value != "" })
+	return slices.ContainsFunc(settings, func(s schema.Setting) bool {
+		return s.Name == config.RemoteStorageURLKey && s.Value != ""
+	})
 }
 
 func hasTieredTopics(im *metadata.Image) bool {
@@ -74,7 +81,9 @@ func (a *alteration) checkTieredTopics() *apiError {
 		layers := a.layers(a.after)
 		layers.Resource = a.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
 		if config.Compacted(layers) {
-			return apiErrorf(errcode.InvalidRequest, "%s would make the tiered topic %q compacted: set cleanup.policy=delete on that topic first", key, t.Name)
+			return apiErrorf(errcode.InvalidRequest,
+				"%s would make the tiered topic %q compacted: set cleanup.policy=delete on that topic first",
+				key, t.Name)
 		}
 	}
 	return nil
@@ -85,7 +94,8 @@ func (a *alteration) checkTieredTopics() *apiError {
 func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
 	enables := func(r schema.Record) bool {
 		c, ok := r.(*schema.Config)
-		return ok && c.ResourceType == schema.TopicResource && c.Value != nil && config.Tiered(map[string]string{c.Name: *c.Value})
+		return ok && c.ResourceType == schema.TopicResource && c.Value != nil &&
+			config.Tiered(map[string]string{c.Name: *c.Value})
 	}
 	if im.Feature(moldauVersionFeature) >= moldauTieringVersion || !slices.ContainsFunc(recs, enables) {
 		return recs

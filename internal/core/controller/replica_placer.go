@@ -74,9 +74,11 @@ func rackOf(b *metadata.Broker) string {
 func (p replicaPlacer) checkReplicationFactor(factor int) *apiError {
 	switch all := len(p.active) + len(p.fenced); {
 	case len(p.active) == 0:
-		return apiErrorf(errcode.InvalidReplicationFactor, "no broker can take a replica: all are fenced, shutting down or have cordoned their log directories")
+		return apiErrorf(errcode.InvalidReplicationFactor,
+			"no broker can take a replica: all are fenced, shutting down or have cordoned their log directories")
 	case factor > all:
-		return apiErrorf(errcode.InvalidReplicationFactor, "a replication factor of %d needs as many brokers, and only %d can take replicas", factor, all)
+		return apiErrorf(errcode.InvalidReplicationFactor,
+			"a replication factor of %d needs as many brokers, and only %d can take replicas", factor, all)
 	}
 	return nil
 }
@@ -123,7 +125,9 @@ func (p replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) [
 			return rackOf(b) == rack && slices.Contains(replicas, b.ID)
 		})
 	}
-	candidates := slices.DeleteFunc(slices.Clone(p.active), func(b *metadata.Broker) bool { return slices.Contains(replicas, b.ID) })
+	candidates := slices.DeleteFunc(slices.Clone(p.active), func(b *metadata.Broker) bool {
+		return slices.Contains(replicas, b.ID)
+	})
 	for pass := range 2 { // the first pass accepts only unused racks
 		for i := range candidates {
 			b := candidates[(n+uint64(i))%uint64(len(candidates))]

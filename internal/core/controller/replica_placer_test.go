@@ -45,7 +45,8 @@ func TestPlacement(t *testing.T) {
 		s := newReplicaPlacer(im)
 		factor := rapid.IntRange(1, 9).Draw(t, "factor")
 		if apiErr := s.checkReplicationFactor(factor); apiErr != nil {
-			if apiErr.code != errcode.InvalidReplicationFactor || (len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor) {
+			if apiErr.code != errcode.InvalidReplicationFactor ||
+				(len(s.active) > 0 && len(s.active)+len(s.fenced) >= factor) {
 				t.Fatalf("replication factor rejected: %+v", apiErr)
 			}
 			return
@@ -125,7 +126,11 @@ func TestNewPartition(t *testing.T) {
 
 // Regression test: a seed near 2⁶⁴ overflowed and assigned the same fenced broker twice.
 func TestPlacementStartDoesNotWrap(t *testing.T) {
-	s := replicaPlacer{active: []*metadata.Broker{{ID: 9}}, fenced: []*metadata.Broker{{ID: 1}, {ID: 2}, {ID: 3}}, racks: 1}
+	s := replicaPlacer{
+		active: []*metadata.Broker{{ID: 9}},
+		fenced: []*metadata.Broker{{ID: 1}, {ID: 2}, {ID: 3}},
+		racks:  1,
+	}
 	for back := range uint64(4) {
 		replicas := s.place(math.MaxUint64-back, 4)
 		slices.Sort(replicas)

@@ -38,7 +38,8 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 		for _, arg := range args[2:] {
 			isr = append(isr, s.broker(arg))
 		}
-		resp, recs := AlterPartition(s.im, proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr), s.sessions)
+		resp, recs := AlterPartition(s.im,
+			proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr), s.sessions)
 		s.apply(recs)
 		out = formatCode(resp.Topics[0].Partitions[0].ErrorCode)
 	case "assign":
@@ -189,7 +190,11 @@ func testDirectory(id ident.BrokerID, n int) ident.DirectoryID {
 }
 
 func heartbeatOf(im *metadata.Image, id ident.BrokerID) *kmsg.BrokerHeartbeatRequest {
-	return &kmsg.BrokerHeartbeatRequest{BrokerID: int32(id), BrokerEpoch: int64(im.Broker(id).Epoch), CurrentMetadataOffset: int64(im.Offset())}
+	return &kmsg.BrokerHeartbeatRequest{
+		BrokerID:              int32(id),
+		BrokerEpoch:           int64(im.Broker(id).Epoch),
+		CurrentMetadataOffset: int64(im.Offset()),
+	}
 }
 
 // reportLogs adds r to req for each leaderless replica, as the broker's Lifecycle would.
@@ -208,20 +213,31 @@ func (s *scriptState) position(text string) LogPosition {
 // proposal returns the request with which a partition's leader proposes an ISR.
 func proposal(im *metadata.Image, t *metadata.Topic, n int32, isr []ident.BrokerID) *kmsg.AlterPartitionRequest {
 	p := t.Partitions[n]
-	rp := kmsg.AlterPartitionRequestTopicPartition{Partition: n, LeaderEpoch: int32(p.LeaderEpoch), PartitionEpoch: p.PartitionEpoch}
+	rp := kmsg.AlterPartitionRequestTopicPartition{
+		Partition:      n,
+		LeaderEpoch:    int32(p.LeaderEpoch),
+		PartitionEpoch: p.PartitionEpoch,
+	}
 	for _, id := range isr {
-		rp.NewEpochISR = append(rp.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: int32(id), BrokerEpoch: int64(im.Broker(id).Epoch)})
+		rp.NewEpochISR = append(rp.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{
+			BrokerID:    int32(id),
+			BrokerEpoch: int64(im.Broker(id).Epoch),
+		})
 	}
 	return &kmsg.AlterPartitionRequest{
 		Version:     3,
 		BrokerID:    int32(p.Leader),
 		BrokerEpoch: int64(im.Broker(p.Leader).Epoch),
-		Topics:      []kmsg.AlterPartitionRequestTopic{{TopicID: t.ID, Partitions: []kmsg.AlterPartitionRequestTopicPartition{rp}}},
+		Topics: []kmsg.AlterPartitionRequestTopic{
+			{TopicID: t.ID, Partitions: []kmsg.AlterPartitionRequestTopicPartition{rp}},
+		},
 	}
 }
 
 // assignment returns the request with which b assigns one replica to dir.
-func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir ident.DirectoryID) *kmsg.AssignReplicasToDirsRequest {
+func assignment(
+	b *metadata.Broker, t *metadata.Topic, n int32, dir ident.DirectoryID,
+) *kmsg.AssignReplicasToDirsRequest {
 	topic := kmsg.AssignReplicasToDirsRequestDirectoryTopic{
 		TopicID:    t.ID,
 		Partitions: []kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{{Partition: n}},
@@ -229,7 +245,9 @@ func assignment(b *metadata.Broker, t *metadata.Topic, n int32, dir ident.Direct
 	return &kmsg.AssignReplicasToDirsRequest{
 		BrokerID:    int32(b.ID),
 		BrokerEpoch: int64(b.Epoch),
-		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{topic}}},
+		Directories: []kmsg.AssignReplicasToDirsRequestDirectory{
+			{ID: dir, Topics: []kmsg.AssignReplicasToDirsRequestDirectoryTopic{topic}},
+		},
 	}
 }
 
@@ -237,7 +255,9 @@ func reassignment(topic string, n int32, target []int32) *kmsg.AlterPartitionAss
 	partitions := []kmsg.AlterPartitionAssignmentsRequestTopicPartition{{Partition: n, Replicas: target}}
 	return &kmsg.AlterPartitionAssignmentsRequest{
 		AllowReplicationFactorChange: true,
-		Topics:                       []kmsg.AlterPartitionAssignmentsRequestTopic{{Topic: topic, Partitions: partitions}},
+		Topics: []kmsg.AlterPartitionAssignmentsRequestTopic{
+			{Topic: topic, Partitions: partitions},
+		},
 	}
 }
 
@@ -249,7 +269,8 @@ func formatCode(code int16) string {
 }
 
 func formatPartition(p *metadata.Partition) string {
-	out := fmt.Sprintf("leader=%d epochs=%d/%d replicas=%v isr=%v", p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR)
+	out := fmt.Sprintf("leader=%d epochs=%d/%d replicas=%v isr=%v",
+		p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.Replicas, p.ISR)
 	extra := p.ReassignmentAndELR()
 	names := []string{"elr", "last-known", "adding", "removing"}
 	for i, ids := range [][]ident.BrokerID{extra.ELR, extra.LastKnownELR, extra.Adding, extra.Removing} {

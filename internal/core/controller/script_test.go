@@ -66,7 +66,12 @@ type scriptState struct {
 }
 
 func newScriptState(t *testing.T) *scriptState {
-	s := &scriptState{t: t, im: metadata.Empty(), sessions: NewSessions(sessionTimeout, time.Time{}), static: map[string]string{"node.id": "1", "broker.id": "1"}}
+	s := &scriptState{
+		t:        t,
+		im:       metadata.Empty(),
+		sessions: NewSessions(sessionTimeout, time.Time{}),
+		static:   map[string]string{"node.id": "1", "broker.id": "1"},
+	}
 	s.resolve()
 	return s
 }
@@ -154,7 +159,11 @@ func (s *scriptState) register(args string) string {
 	req := kmsg.NewPtrBrokerRegistrationRequest()
 	req.ClusterID = "cluster"
 	for _, f := range SupportedFeatures() {
-		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{Name: f.Name, MinSupportedVersion: f.Min, MaxSupportedVersion: f.Max})
+		req.Features = append(req.Features, kmsg.BrokerRegistrationRequestFeature{
+			Name:                f.Name,
+			MinSupportedVersion: f.Min,
+			MaxSupportedVersion: f.Max,
+		})
 	}
 	s.parse(args, req)
 	if req.LogDirs == nil {
@@ -170,7 +179,10 @@ func (s *scriptState) register(args string) string {
 
 func (s *scriptState) record(args string) string {
 	name, text, _ := strings.Cut(args, " ")
-	for _, r := range []schema.Record{new(schema.FenceBroker), schema.NewPartitionChange(), new(schema.BrokerRegistrationChange), new(schema.FeatureLevel)} {
+	for _, r := range []schema.Record{
+		new(schema.FenceBroker), schema.NewPartitionChange(), new(schema.BrokerRegistrationChange),
+		new(schema.FeatureLevel),
+	} {
 		if reflect.TypeOf(r).Elem().Name() == name {
 			s.parse(text, r)
 			return s.apply([]schema.Record{r})
@@ -283,7 +295,9 @@ func formatCreateTopicsResponse(resp *kmsg.CreateTopicsResponse) string {
 	var out strings.Builder
 	for _, t := range resp.Topics {
 		n := len(t.Configs)
-		t.Configs = slices.DeleteFunc(slices.Clone(t.Configs), func(c kmsg.CreateTopicsResponseTopicConfig) bool { return c.Source == int8(config.SourceDefault) })
+		t.Configs = slices.DeleteFunc(slices.Clone(t.Configs), func(c kmsg.CreateTopicsResponseTopicConfig) bool {
+			return c.Source == int8(config.SourceDefault)
+		})
 		out.WriteString(formatLiteral(reflect.ValueOf(t)))
 		if n > 0 {
 			fmt.Fprintf(&out, " (%d configs in total)", n)

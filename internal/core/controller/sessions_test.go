@@ -16,7 +16,11 @@ import (
 func brokersWithPartitions(brokers ident.BrokerID, partitions int) *metadata.Image {
 	recs := Bootstrap()
 	for id := range brokers {
-		recs = append(recs, &schema.RegisterBroker{Broker: id + 1, Features: SupportedFeatures(), LogDirs: []ident.DirectoryID{testDirectory(id+1, 0)}})
+		recs = append(recs, &schema.RegisterBroker{
+			Broker:   id + 1,
+			Features: SupportedFeatures(),
+			LogDirs:  []ident.DirectoryID{testDirectory(id+1, 0)},
+		})
 	}
 	im := applyEntry(metadata.Empty(), recs)
 	placer := newReplicaPlacer(im)
@@ -106,10 +110,17 @@ func TestLargeChangesAreSplit(t *testing.T) {
 	must(t, inSync() == 0, "Maintain did not finish the changes")
 
 	im = all
-	req := Registration{ClusterID: env.ClusterID, Broker: 1, Incarnation: ident.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
+	req := Registration{
+		ClusterID:     env.ClusterID,
+		Broker:        1,
+		Incarnation:   ident.UUID{1},
+		PreviousEpoch: -1,
+		LogDirs:       im.Broker(1).LogDirs,
+	}.Request()
 	resp, recs := RegisterBroker(im, req, s, time.Time{}, env)
 	apply(recs)
-	must(t, errcode.Code(resp.ErrorCode) == errcode.RequestTimedOut && im.Broker(1).Incarnation.IsZero(), "registered while in an ISR")
+	must(t, errcode.Code(resp.ErrorCode) == errcode.RequestTimedOut && im.Broker(1).Incarnation.IsZero(),
+		"registered while in an ISR")
 	resp, recs = RegisterBroker(im, req, s, time.Time{}, env)
 	apply(recs)
 	must(t, resp.ErrorCode == 0 && inSync() == 0, "the second attempt did not finish the changes")
@@ -119,7 +130,12 @@ func TestLargeChangesAreSplit(t *testing.T) {
 // a higher epoch (ADR 0004).
 func TestSingleBrokerRestartsWithoutPartitionRecords(t *testing.T) {
 	im, s := brokersWithPartitions(1, 10), NewSessions(sessionTimeout, time.Time{})
-	req := Registration{Broker: 1, Incarnation: ident.UUID{1}, PreviousEpoch: -1, LogDirs: im.Broker(1).LogDirs}.Request()
+	req := Registration{
+		Broker:        1,
+		Incarnation:   ident.UUID{1},
+		PreviousEpoch: -1,
+		LogDirs:       im.Broker(1).LogDirs,
+	}.Request()
 	_, registration := RegisterBroker(im, req, s, time.Time{}, Env{})
 	im = applyEntry(im, registration)
 	p := im.TopicByID(ident.TopicID{1}).Partitions[0]

@@ -16,7 +16,9 @@ import (
 
 // CreateTopics creates topics, atomically per topic (C-40). The response includes each new topic's
 // config; use HideConfigs if the client is not authorized to see it.
-func CreateTopics(im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env) (*kmsg.CreateTopicsResponse, []schema.Record) {
+func CreateTopics(
+	im *metadata.Image, req *kmsg.CreateTopicsRequest, env Env,
+) (*kmsg.CreateTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateTopicsResponse)
 	c := topicCreator{im: im, env: env, placer: newReplicaPlacer(im), validateOnly: req.ValidateOnly}
 	seen := map[string]int{}
@@ -84,7 +86,9 @@ type topicCreator struct {
 }
 
 // create adds the records for one topic. occurrences is how often the request names it.
-func (c *topicCreator) create(req *kmsg.CreateTopicsRequestTopic, occurrences int) (kmsg.CreateTopicsResponseTopic, *apiError) {
+func (c *topicCreator) create(
+	req *kmsg.CreateTopicsRequestTopic, occurrences int,
+) (kmsg.CreateTopicsResponseTopic, *apiError) {
 	rt := kmsg.NewCreateTopicsResponseTopic()
 	if apiErr := c.checkName(req.Topic, occurrences); apiErr != nil {
 		return rt, apiErr
@@ -129,7 +133,12 @@ func topicRecords(name string, id ident.TopicID, configs map[string]string) []sc
 	recs := []schema.Record{&schema.Topic{Name: name, ID: id}}
 	for _, key := range slices.Sorted(maps.Keys(configs)) {
 		value := configs[key]
-		recs = append(recs, &schema.Config{ResourceType: schema.TopicResource, ResourceName: name, Name: key, Value: &value})
+		recs = append(recs, &schema.Config{
+			ResourceType: schema.TopicResource,
+			ResourceName: name,
+			Name:         key,
+			Value:        &value,
+		})
 	}
 	return recs
 }
@@ -139,7 +148,8 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 		return apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request %d times", name, occurrences)
 	}
 	if name == ident.MetadataTopic {
-		return apiErrorf(errcode.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created", name)
+		return apiErrorf(errcode.InvalidRequest, "the topic %s is the cluster's own metadata log and cannot be created",
+			name)
 	}
 	if err := ident.CheckTopicName(name); err != nil {
 		return apiErrorf(errcode.InvalidTopicException, "%v", err)
@@ -157,7 +167,8 @@ func (c *topicCreator) checkName(name string, occurrences int) *apiError {
 		}
 	}
 	if other, ok := c.collisions[metricName(name)]; ok {
-		return apiErrorf(errcode.InvalidTopicException, "the topic %q collides with %q: '.' and '_' are equivalent in metric names", name, other)
+		return apiErrorf(errcode.InvalidTopicException,
+			"the topic %q collides with %q: '.' and '_' are equivalent in metric names", name, other)
 	}
 	return nil
 }
@@ -184,10 +195,12 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]i
 		return c.manualAssignment(req)
 	}
 	if req.ReplicationFactor < -1 || req.ReplicationFactor == 0 {
-		return nil, apiErrorf(errcode.InvalidReplicationFactor, "the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
+		return nil, apiErrorf(errcode.InvalidReplicationFactor,
+			"the replication factor %d is neither positive nor -1 for the default", req.ReplicationFactor)
 	}
 	if req.NumPartitions < -1 || req.NumPartitions == 0 {
-		return nil, apiErrorf(errcode.InvalidPartitions, "the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
+		return nil, apiErrorf(errcode.InvalidPartitions,
+			"the number of partitions %d is neither positive nor -1 for the default", req.NumPartitions)
 	}
 	count := int(req.NumPartitions)
 	factor := int(req.ReplicationFactor)
@@ -216,9 +229,11 @@ func (c *topicCreator) assignReplicas(req *kmsg.CreateTopicsRequestTopic) ([][]i
 func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][]ident.BrokerID, *apiError) {
 	switch {
 	case req.ReplicationFactor != -1:
-		return nil, apiErrorf(errcode.InvalidRequest, "with a manual replica assignment the replication factor must be -1, not %d", req.ReplicationFactor)
+		return nil, apiErrorf(errcode.InvalidRequest,
+			"with a manual replica assignment the replication factor must be -1, not %d", req.ReplicationFactor)
 	case req.NumPartitions != -1:
-		return nil, apiErrorf(errcode.InvalidRequest, "with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
+		return nil, apiErrorf(errcode.InvalidRequest,
+			"with a manual replica assignment the number of partitions must be -1, not %d", req.NumPartitions)
 	}
 	c.partitions += len(req.ReplicaAssignment)
 	if c.partitions > operationRecordsMax {
@@ -232,9 +247,12 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 		case apiErr != nil:
 			return nil, apiErr
 		case a.Partition < 0 || int(a.Partition) >= len(replicas):
-			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is out of range: %d assignments must cover partitions 0 to %d", a.Partition, len(replicas), len(replicas)-1)
+			return nil, apiErrorf(errcode.InvalidReplicaAssignment,
+				"partition %d is out of range: %d assignments must cover partitions 0 to %d",
+				a.Partition, len(replicas), len(replicas)-1)
 		case replicas[a.Partition] != nil:
-			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is assigned more than once", a.Partition)
+			return nil, apiErrorf(errcode.InvalidReplicaAssignment, "partition %d is assigned more than once",
+				a.Partition)
 		}
 		replicas[a.Partition], factor = brokers, len(brokers)
 	}
@@ -256,7 +274,11 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 		in = env.Config.OffsetsTopic
 	case ident.TransactionTopic:
 		in = env.Config.TransactionTopic
-		entries = [][2]string{{"cleanup.policy", "compact"}, {"compression.type", "uncompressed"}, {"unclean.leader.election.enable", "false"}}
+		entries = [][2]string{
+			{"cleanup.policy", "compact"},
+			{"compression.type", "uncompressed"},
+			{"unclean.leader.election.enable", "false"},
+		}
 	case ident.ShareTopic:
 		in = env.Config.ShareTopic
 		entries = [][2]string{{"cleanup.policy", "delete"}, {"compression.type", "producer"}, {"retention.ms", "-1"}}

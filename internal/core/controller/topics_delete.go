@@ -10,7 +10,9 @@ import (
 
 // DeleteTopics removes topics, identified by name or ID, from the metadata. Brokers delete the
 // files and other per-topic state when they apply the resulting Delta (C-43).
-func DeleteTopics(im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env) (*kmsg.DeleteTopicsResponse, []schema.Record) {
+func DeleteTopics(
+	im *metadata.Image, req *kmsg.DeleteTopicsRequest, env Env,
+) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.DeleteTopicsResponse)
 	targets := deleteTargets(im, req)
 	seen := map[deleteTarget]int{}

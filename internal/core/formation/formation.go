@@ -192,7 +192,8 @@ func decideFounding(self Report, results []Result) (Decision, error) {
 	var voters []Replica
 	for _, r := range results {
 		if r.Report == nil || r.Report.State != Empty || r.Report.Self.Address == "" {
-			return Decision{Wait: "waiting for all initial controllers, because a new cluster needs each of them once: " +
+			return Decision{Wait: "waiting for all initial controllers, " +
+				"because a new cluster needs each of them once: " +
 				describe(self, results)}, nil
 		}
 		v := r.Report.Self
@@ -218,10 +219,12 @@ func decideFounding(self Report, results []Result) (Decision, error) {
 	for _, r := range results {
 		theirs := r.Report.Controllers
 		if r.Report.Incarnation != self.Incarnation && !slices.Equal(theirs, d.Controllers) {
-			d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; it has found %v, and all nodes need the same list",
+			d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; "+
+				"it has found %v, and all nodes need the same list",
 				r.Seed, d.Controllers, theirs)
 			if len(theirs) == 0 {
-				d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; the log and /readyz of that node say what it waits for",
+				d.Wait = fmt.Sprintf("waiting for %s to reach the initial controllers %v; "+
+					"the log and /readyz of that node say what it waits for",
 					r.Seed, d.Controllers)
 			}
 			return d, nil
@@ -261,7 +264,8 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 	if ours, theirs := self.Listeners, r.Report.Listeners; len(ours) > 0 && len(theirs) > 0 &&
 		!(slices.Contains(ours, theirs[0]) && slices.Contains(theirs, ours[0])) {
 		return "", fmt.Errorf("the inter-broker listeners do not match: %s uses %s, and this node uses %s; "+
-			"give all brokers a listener of the same name and set inter.broker.listener.name to it", r.Seed, theirs[0], ours[0])
+			"give all brokers a listener of the same name and set inter.broker.listener.name to it",
+			r.Seed, theirs[0], ours[0])
 	}
 	u := r.Report.Unreachable
 	if u == nil {
@@ -271,7 +275,8 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 		return "", DuplicateError(u.Address)
 	}
 	if u.TimedOut || !IsLoopback(u.Address) {
-		return fmt.Sprintf("waiting until %s can reach this node at its advertised address %s (%s); check advertised.listeners",
+		return fmt.Sprintf("waiting until %s can reach this node at its advertised address %s (%s); "+
+			"check advertised.listeners",
 			r.Seed, u.Address, u.Cause), nil
 	}
 	if IsLoopback(r.Seed.Address) { // both nodes are on this machine
@@ -279,7 +284,8 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 			"check that advertised.listeners has the port of listeners", r.Seed, u.Address, u.Cause)
 	}
 	return "", fmt.Errorf("this node advertises the loopback address %s, at which %s cannot reach it (%s); "+
-		"set listeners and advertised.listeners to an address that the other nodes can reach", u.Address, r.Seed, u.Cause)
+		"set listeners and advertised.listeners to an address that the other nodes can reach",
+		u.Address, r.Seed, u.Cause)
 }
 
 // IsLoopback reports whether host:port names the machine on which it is used.

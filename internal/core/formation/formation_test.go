@@ -16,7 +16,12 @@ func replica(id ident.BrokerID) Replica {
 
 // empty returns the report of an empty controller that has heard from controllers 1 to 3.
 func empty(id ident.BrokerID, changes ...func(*Report)) *Report {
-	r := &Report{State: Empty, Self: replica(id), Incarnation: ident.UUID{byte(id)}, Controllers: []ident.BrokerID{1, 2, 3}}
+	r := &Report{
+		State:       Empty,
+		Self:        replica(id),
+		Incarnation: ident.UUID{byte(id)},
+		Controllers: []ident.BrokerID{1, 2, 3},
+	}
 	for _, change := range changes {
 		change(r)
 	}
@@ -55,15 +60,23 @@ func TestDecide(t *testing.T) {
 		{"two addresses of one node", empty(1), []*Report{empty(1), empty(1)}, "found with 1"},
 		{"seed is down", empty(1), []*Report{empty(1), empty(2), nil}, "host3:9093 is down"},
 		{"seed has lost its log", empty(1), []*Report{empty(1), empty(2), empty(3, lost)}, "has lost its metadata log"},
-		{"own log is lost", empty(1, lost), []*Report{empty(1, lost), empty(2), empty(3)}, "wait: waiting for a member"},
+		{"own log is lost", empty(1, lost), []*Report{empty(1, lost), empty(2), empty(3)},
+			"wait: waiting for a member"},
 		{"lists differ", empty(1), []*Report{empty(1), empty(2)}, "all nodes need the same list"},
 		{"one member suffices", empty(1), []*Report{empty(1), nil, empty(3, memberOf("a"))}, "adopt a"},
-		{"two clusters", empty(1), []*Report{empty(1), empty(2, memberOf("a")), empty(3, memberOf("b"))}, "error: cannot choose"},
-		{"other cluster", empty(1, lost), []*Report{empty(1, lost), empty(2, memberOf("b"))}, "error: wrong cluster ID"},
+		{"two clusters", empty(1), []*Report{
+			empty(1), empty(2, memberOf("a")), empty(3, memberOf("b")),
+		}, "error: cannot choose"},
+		{"other cluster", empty(1, lost), []*Report{empty(1, lost), empty(2, memberOf("b"))},
+			"error: wrong cluster ID"},
 		{"keeps its data", empty(1, lost), []*Report{empty(2, memberOf("b"))}, "keep its log directories"},
-		{"duplicate ID", empty(1), []*Report{empty(1), empty(2, func(r *Report) { r.Self.ID = 1 })}, "error: duplicate node ID"},
-		{"loopback", empty(1), []*Report{empty(2, memberOf("a"), unreachable("[::1]:1"))}, "error: this node advertises the loopback"},
-		{"unreachable", empty(1), []*Report{empty(2, memberOf("a"), unreachable("h:1"))}, "wait: waiting until host1:9093 can reach"},
+		{"duplicate ID", empty(1), []*Report{
+			empty(1), empty(2, func(r *Report) { r.Self.ID = 1 }),
+		}, "error: duplicate node ID"},
+		{"loopback", empty(1), []*Report{empty(2, memberOf("a"), unreachable("[::1]:1"))},
+			"error: this node advertises the loopback"},
+		{"unreachable", empty(1), []*Report{empty(2, memberOf("a"), unreachable("h:1"))},
+			"wait: waiting until host1:9093 can reach"},
 	} {
 		d, err := Decide(*c.self, resultsOf(c.seeds...), true)
 		got := "wait: " + d.Wait
@@ -97,7 +110,9 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 		var nodes [3]node
 		wipe := func(i, step int) {
 			id := ident.UUID{byte(i + 1), byte(step)}
-			nodes[i] = node{report: Report{State: Empty, Self: Replica{ident.BrokerID(i + 1), id, "address"}, Incarnation: id}}
+			nodes[i] = node{
+				report: Report{State: Empty, Self: Replica{ident.BrokerID(i + 1), id, "address"}, Incarnation: id},
+			}
 		}
 		for i := range nodes {
 			wipe(i, 0)
@@ -105,7 +120,8 @@ func TestAtMostOneClusterHasAMajority(t *testing.T) {
 		members := func(cluster string, foundersOnly bool) (n int) {
 			for _, o := range nodes {
 				r := o.report
-				if r.State == Member && r.ClusterID == cluster && (!foundersOnly || HasDirectory(r.Founders, r.Self.Directory)) {
+				if r.State == Member && r.ClusterID == cluster &&
+					(!foundersOnly || HasDirectory(r.Founders, r.Self.Directory)) {
 					n++
 				}
 			}

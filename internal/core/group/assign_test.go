@@ -14,7 +14,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-var assignors = map[string]func([]subscriber, map[ident.TopicID]int32) []assignment{"range": assignRange, "uniform": assignUniform}
+var assignors = map[string]func([]subscriber, map[ident.TopicID]int32) []assignment{
+	"range":   assignRange,
+	"uniform": assignUniform,
+}
 
 // TestAssignorsMatchKafka compares the assignors with results recorded from Apache Kafka's (G-25).
 // To record them, run go test ./assignors -record in the test directory; that package documents the
@@ -129,7 +132,8 @@ func TestRangeAssignorProperties(t *testing.T) {
 						t.Fatalf("seed %d: %d partitions where the share is %d", seed, len(list), share)
 					}
 					for other, n := range w.partitions {
-						if w.homogeneous && n == w.partitions[topic] && slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
+						if w.homogeneous && n == w.partitions[topic] &&
+							slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
 							t.Fatalf("seed %d: %v and %v are not co-partitioned", seed, list, a[other])
 						}
 					}
@@ -149,7 +153,12 @@ type randomGroup struct {
 }
 
 func newRandomGroup(seed uint64) *randomGroup {
-	w := &randomGroup{seed: seed, random: rand.New(rand.NewPCG(seed, 1)), homogeneous: seed%2 == 0, partitions: map[ident.TopicID]int32{}}
+	w := &randomGroup{
+		seed:        seed,
+		random:      rand.New(rand.NewPCG(seed, 1)),
+		homogeneous: seed%2 == 0,
+		partitions:  map[ident.TopicID]int32{},
+	}
 	for i := range 1 + w.random.IntN(5) {
 		w.partitions[topicNamed('A'+byte(i))] = w.random.Int32N(30)
 	}
@@ -168,7 +177,9 @@ func (g *randomGroup) step() {
 		if g.homogeneous && len(g.members) > 0 {
 			m.topics = g.members[0].topics
 		} else if !g.homogeneous {
-			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool { return g.random.IntN(3) == 0 })
+			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool {
+				return g.random.IntN(3) == 0
+			})
 		}
 		g.members = append(g.members, m)
 		slices.SortFunc(g.members, func(a, b subscriber) int { return strings.Compare(a.id, b.id) })
@@ -241,7 +252,8 @@ func (g *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 		for topic := range a {
 			for j, m := range g.members {
 				if load[i]-load[j] > 1 && slices.Contains(m.topics, topic) {
-					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v", g.seed, load[i], load[j], got)
+					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v",
+						g.seed, load[i], load[j], got)
 				}
 			}
 		}
@@ -300,7 +312,9 @@ func BenchmarkAssign(b *testing.B) {
 			for i := range members {
 				members[i] = subscriber{id: fmt.Sprintf("%04d", i), topics: all}
 				if kind == "uneven" {
-					members[i].topics = slices.DeleteFunc(slices.Clone(all), func(t ident.TopicID) bool { return int(t[15])%9 == i%10 })
+					members[i].topics = slices.DeleteFunc(slices.Clone(all), func(t ident.TopicID) bool {
+						return int(t[15])%9 == i%10
+					})
 				}
 			}
 			assign := assignors[strings.Replace(kind, "uneven", "uniform", 1)]

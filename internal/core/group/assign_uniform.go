@@ -38,7 +38,10 @@ type assignmentBuilder struct {
 // newAssignmentBuilder starts from the previous assignment, keeping the partitions of topics that
 // their owner still subscribes to.
 func newAssignmentBuilder(members []subscriber, partitions map[ident.TopicID]int32) *assignmentBuilder {
-	d := &assignmentBuilder{topics: subscribersByTopic(members, indexes(len(members)), partitions), load: make([]int32, len(members))}
+	d := &assignmentBuilder{
+		topics: subscribersByTopic(members, indexes(len(members)), partitions),
+		load:   make([]int32, len(members)),
+	}
 	topicIndex := make(map[ident.TopicID]int, len(d.topics))
 	d.owners = make([][]int32, len(d.topics))
 	for i, t := range d.topics {
@@ -174,7 +177,9 @@ const balanceRoundsMax = 16
 // balance moves partitions, topic by topic, from the most to the least loaded subscribers until no
 // topic allows an improvement.
 func (ab *assignmentBuilder) balance() {
-	order := slices.DeleteFunc(ab.topicsByPartitionsPerSubscriber(), func(t int) bool { return len(ab.topics[t].members) < 2 })
+	order := slices.DeleteFunc(ab.topicsByPartitionsPerSubscriber(), func(t int) bool {
+		return len(ab.topics[t].members) < 2
+	})
 	s := loadIndex{load: ab.load}
 	for i, balanced := 0, 0; i < balanceRoundsMax*len(order) && balanced < len(order); i++ {
 		balanced++

@@ -199,7 +199,9 @@ func (c *classicGroup) supportsProtocols(protocolType string, list []protocol) b
 		return true
 	}
 	counts := c.countSupporters()
-	return protocolType == c.protocolType && slices.ContainsFunc(list, func(p protocol) bool { return counts[p.name] == len(c.members) })
+	return protocolType == c.protocolType && slices.ContainsFunc(list, func(p protocol) bool {
+		return counts[p.name] == len(c.members)
+	})
 }
 
 // countSupporters returns the number of members that support each protocol.

@@ -102,7 +102,8 @@ func (s *classicSim) stepClient(r *classicClient, faults bool) {
 		s.consumeAndCommit(r, faults)
 	default:
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: r.id, Generation: r.generation}
-		a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
+		a, _ := s.send(faults,
+			func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
 		if a != nil {
 			s.handleError(r, a.ErrorCode)
 		}
@@ -146,9 +147,13 @@ func (s *classicSim) sync(r *classicClient, faults bool) {
 		for p := i; p < classicPartitions; p += len(r.members) {
 			list = append(list, strconv.Itoa(p))
 		}
-		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: id, MemberAssignment: []byte(strings.Join(list, " "))})
+		req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{
+			MemberID:         id,
+			MemberAssignment: []byte(strings.Join(list, " ")),
+		})
 	}
-	s.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] }) // a retry sends a different assignment
+	// a retry sends a different assignment
+	s.rand.Shuffle(len(r.members), func(i, j int) { r.members[i], r.members[j] = r.members[j], r.members[i] })
 	a, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Sync(s.now, to, req) }).(*kmsg.SyncGroupResponse)
 	if a == nil {
 		return // no response yet; the client will retry
@@ -180,7 +185,14 @@ func (s *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 	if next < s.committed[p] {
 		s.t.Fatalf("O1: the position of partition %d is %d, and %d was committed", p, next, s.committed[p])
 	}
-	c := &Commit{Group: "g", Member: r.id, Generation: r.generation, Version: 7, Retention: -1, Offsets: []CommitOffset{{Partition: at, Next: moldau.Offset(next + 1)}}}
+	c := &Commit{
+		Group:      "g",
+		Member:     r.id,
+		Generation: r.generation,
+		Version:    7,
+		Retention:  -1,
+		Offsets:    []CommitOffset{{Partition: at, Next: moldau.Offset(next + 1)}},
+	}
 	s.sent = append(s.sent, c)
 	codes, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code)
 	if codes == nil {
@@ -198,7 +210,9 @@ func (s *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 
 // resendStaleCommit redelivers a commit from an earlier generation and checks that it is rejected.
 func (s *classicSim) resendStaleCommit() {
-	old := slices.DeleteFunc(slices.Clone(s.sent), func(c *Commit) bool { return c.Generation >= s.lastCommitGeneration })
+	old := slices.DeleteFunc(slices.Clone(s.sent), func(c *Commit) bool {
+		return c.Generation >= s.lastCommitGeneration
+	})
 	if len(old) == 0 {
 		return
 	}
@@ -240,6 +254,7 @@ func (s *classicSim) checkConverges() {
 	}
 	slices.Sort(owned)
 	if len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
-		s.t.Errorf("G2: the owned partitions are %v of %d; the group is %s", owned, classicPartitions, s.m.getOrNew("g").classicGroup.state)
+		s.t.Errorf("G2: the owned partitions are %v of %d; the group is %s",
+			owned, classicPartitions, s.m.getOrNew("g").classicGroup.state)
 	}
 }

@@ -70,7 +70,9 @@ func (c *consumerGroup) clone() *consumerGroup {
 
 // exists reports whether any record of the group is live. c may be nil.
 func (c *consumerGroup) exists() bool {
-	return c != nil && (c.persisted || c.hasLegacyTopics || c.target != schema.TargetEpoch{} || len(c.members) > 0 || len(c.regexes) > 0)
+	return c != nil &&
+		(c.persisted || c.hasLegacyTopics || c.target != schema.TargetEpoch{} || len(c.members) > 0 ||
+			len(c.regexes) > 0)
 }
 
 func (c *consumerGroup) groupState() State {

@@ -108,7 +108,8 @@ func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consum
 		d.SubscribedTopicRegex = m.Expression
 		owned := m.assigned.partitions()
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
-			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...))) // owned until the revocation is acknowledged
+			// owned until the revocation is acknowledged
+			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...)))
 		}
 		d.Assignment = describeAssignment(owned, gs.cluster)
 		d.TargetAssignment = describeAssignment(m.target, gs.cluster)

@@ -20,7 +20,9 @@ import (
 
 // decodeClassicMember decodes the subscription and the owned partitions from the metadata of a
 // classic member's preferred protocol.
-func decodeClassicMember(classic *schema.ClassicMember, client Client) (*schema.ConsumerMember, []kmsg.ConsumerMemberMetadataOwnedPartition, error) {
+func decodeClassicMember(
+	classic *schema.ClassicMember, client Client,
+) (*schema.ConsumerMember, []kmsg.ConsumerMemberMetadataOwnedPartition, error) {
 	var s kmsg.ConsumerMemberMetadata
 	if len(classic.Protocols) == 0 {
 		return nil, nil, errors.New("the member has no protocols")
@@ -50,7 +52,8 @@ func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignment, 
 		return nil, fmt.Errorf("decode assignment: %w", err)
 	}
 	if len(a.UserData) > 0 {
-		return nil, errors.New("the assignment has user data from a custom assignor, which would be lost; switch to another assignor first")
+		return nil, errors.New("the assignment has user data from a custom assignor, which would be lost; " +
+			"switch to another assignor first")
 	}
 	for _, t := range a.Topics {
 		if topic := topics.Topic(t.Topic); topic != nil {
@@ -93,7 +96,9 @@ func (c *consumerGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg
 	t.reply(to, r)
 }
 
-func (op *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix string) (*kmsg.JoinGroupResponse, *rejection) {
+func (op *consumerOp) join(
+	client Client, req *kmsg.JoinGroupRequest, idSuffix string,
+) (*kmsg.JoinGroupResponse, *rejection) {
 	id := req.MemberID
 	if id == "" {
 		id = client.ID + "-" + idSuffix
@@ -101,11 +106,13 @@ func (op *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix s
 	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return op.c.supportsProtocol(p.Name) }
 	switch {
 	case !op.cfg.Consumers.Upgrade && !op.cfg.Consumers.Downgrade:
-		return nil, rejectf(errcode.InconsistentGroupProtocol, "group.consumer.migration.policy does not allow classic members")
+		return nil, rejectf(errcode.InconsistentGroupProtocol,
+			"group.consumer.migration.policy does not allow classic members")
 	case len(op.c.members) >= op.cfg.Consumers.MembersMax && op.c.members[id] == nil:
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
-		return nil, rejectf(errcode.InconsistentGroupProtocol, "the member's protocols are incompatible with the group's")
+		return nil, rejectf(errcode.InconsistentGroupProtocol,
+			"the member's protocols are incompatible with the group's")
 	case req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion:
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1}, nil
 	}
@@ -121,7 +128,9 @@ func (op *consumerOp) join(client Client, req *kmsg.JoinGroupRequest, idSuffix s
 }
 
 // joinClassicMember adds or updates a classic member, and reconciles it by one step.
-func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.JoinGroupRequest) (*kmsg.JoinGroupResponse, *rejection) {
+func (op *consumerOp) joinClassicMember(
+	id string, client Client, req *kmsg.JoinGroupRequest,
+) (*kmsg.JoinGroupResponse, *rejection) {
 	classic := &schema.ClassicMember{SessionTimeoutMs: req.SessionTimeoutMillis}
 	for _, p := range req.Protocols {
 		classic.Protocols = append(classic.Protocols, schema.ClassicProtocol{Name: p.Name, Metadata: p.Metadata})
@@ -155,7 +164,10 @@ func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.Join
 	}
 	op.reconcile(id, reported, changed)
 	op.updateDeadlines(id, func(p *memberDeadlines) {
-		*p = memberDeadlines{session: op.now.Add(millis(req.SessionTimeoutMillis)), sync: op.now.Add(millis(updated.RebalanceTimeoutMs))}
+		*p = memberDeadlines{
+			session: op.now.Add(millis(req.SessionTimeoutMillis)),
+			sync:    op.now.Add(millis(updated.RebalanceTimeoutMs)),
+		}
 	})
 	m := op.c.members[id]
 	protocolType := consumerProtocolType
@@ -163,7 +175,12 @@ func (op *consumerOp) joinClassicMember(id string, client Client, req *kmsg.Join
 	if op.shouldDowngrade() { // m replaced the last consumer protocol member
 		op.downgradeToClassic()
 	}
-	return &kmsg.JoinGroupResponse{Generation: m.epoch, ProtocolType: &protocolType, Protocol: &protocol, MemberID: id}, nil
+	return &kmsg.JoinGroupResponse{
+		Generation:   m.epoch,
+		ProtocolType: &protocolType,
+		Protocol:     &protocol,
+		MemberID:     id,
+	}, nil
 }
 
 // validateClassicMember returns the classic member that a request names, after checking its
@@ -184,7 +201,8 @@ func (c *consumerGroup) validateClassicMember(id string, instance *string, gener
 // needsRejoin reports whether a classic member must rejoin: the group has a new epoch, the member
 // must revoke partitions, or the partitions it awaits have been released.
 func (c *consumerGroup) needsRejoin(m *consumer) bool {
-	return m.epoch < c.epoch || m.state == schema.MemberRevoking || (m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m))
+	return m.epoch < c.epoch || m.state == schema.MemberRevoking ||
+		(m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m))
 }
 
 // hasUnreleasedPartitions reports whether another member still owns a partition of m's target.
@@ -216,7 +234,8 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 	if code == errcode.None {
 		protocol := m.Classic.Protocols[0].Name
 		switch {
-		case req.ProtocolType != nil && *req.ProtocolType != consumerProtocolType, req.Protocol != nil && *req.Protocol != protocol:
+		case req.ProtocolType != nil &&
+			*req.ProtocolType != consumerProtocolType, req.Protocol != nil && *req.Protocol != protocol:
 			code = errcode.InconsistentGroupProtocol
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
 			code = t.requestRejoin(m)
@@ -232,7 +251,11 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 		p.sync = time.Time{}
 		p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs))
 	})
-	t.reply(to, &kmsg.SyncGroupResponse{ProtocolType: req.ProtocolType, Protocol: req.Protocol, MemberAssignment: encodeClassicAssignment(m, t.cluster)})
+	t.reply(to, &kmsg.SyncGroupResponse{
+		ProtocolType:     req.ProtocolType,
+		Protocol:         req.Protocol,
+		MemberAssignment: encodeClassicAssignment(m, t.cluster),
+	})
 }
 
 func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {

@@ -21,11 +21,16 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 	members := before.members
 	switch {
 	case !op.cfg.Consumers.Upgrade:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades", op.id)
+		return rejectf(errcode.GroupIDNotFound,
+			"cannot upgrade classic group %s: it has members and group.consumer.migration.policy disables upgrades",
+			op.id)
 	case before.protocolType != consumerProtocolType:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: its protocol type is %q, not consumer", op.id, before.protocolType)
+		return rejectf(errcode.GroupIDNotFound,
+			"cannot upgrade classic group %s: its protocol type is %q, not consumer", op.id, before.protocolType)
 	case len(members) > op.cfg.Consumers.MembersMax:
-		return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d", op.id, len(members), op.cfg.Consumers.MembersMax)
+		return rejectf(errcode.GroupIDNotFound,
+			"cannot upgrade classic group %s: it has %d members and the limit for a consumer group is %d",
+			op.id, len(members), op.cfg.Consumers.MembersMax)
 	}
 	op.deleteClassicGroup()
 	for _, m := range members {
@@ -38,7 +43,11 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 		current := &schema.CurrentAssignment{Epoch: before.generation, Previous: before.generation}
 		for _, t := range assigned.toRecord().Topics {
 			since := slices.Repeat([]int32{before.generation}, len(t.Partitions))
-			current.Assigned = append(current.Assigned, schema.OwnedPartitions{Topic: t.Topic, Partitions: t.Partitions, AssignmentEpochs: since})
+			current.Assigned = append(current.Assigned, schema.OwnedPartitions{
+				Topic:            t.Topic,
+				Partitions:       t.Partitions,
+				AssignmentEpochs: since,
+			})
 		}
 		op.write(schema.CurrentAssignmentKind, m.id, current)
 		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = op.now.Add(m.sessionTimeout) })
@@ -83,7 +92,11 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 func (op *consumerOp) deleteClassicGroup() {
 	r := op.classicOp()
 	for _, m := range r.members {
-		r.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.RebalanceInProgress), MemberID: m.id, Generation: -1})
+		r.respondToJoin(m, &kmsg.JoinGroupResponse{
+			ErrorCode:  int16(errcode.RebalanceInProgress),
+			MemberID:   m.id,
+			Generation: -1,
+		})
 		r.failSync(m, errcode.RebalanceInProgress)
 	}
 	r.pendingMembers = nil
@@ -96,7 +109,8 @@ func (op *consumerOp) deleteClassicGroup() {
 // possible.
 func (op *consumerOp) shouldDowngrade() bool {
 	n := len(op.c.members)
-	return n > 0 && op.c.countMembers((*consumer).isClassic) == n && op.cfg.Consumers.Downgrade && n <= op.cfg.MembersMax && op.hasMetadata()
+	return n > 0 && op.c.countMembers((*consumer).isClassic) == n && op.cfg.Consumers.Downgrade &&
+		n <= op.cfg.MembersMax && op.hasMetadata()
 }
 
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader
@@ -149,7 +163,9 @@ func (c *consumerGroup) commonProtocol() string {
 // supportsProtocol reports whether all classic members support the protocol.
 func (c *consumerGroup) supportsProtocol(protocol string) bool {
 	return c.countMembers(func(m *consumer) bool {
-		return m.isClassic() && !slices.ContainsFunc(m.Classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
+		return m.isClassic() && !slices.ContainsFunc(m.Classic.Protocols, func(p schema.ClassicProtocol) bool {
+			return p.Name == protocol
+		})
 	}) == 0
 }
 
@@ -178,7 +194,8 @@ func (m *member) toConsumerMember(protocol string, topics *metadata.Image) (*sch
 	}
 	i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
 	if i > 0 {
-		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0] // the group's selected protocol must come first
+		// the group's selected protocol must come first
+		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0]
 	}
 	c, _, err := decodeClassicMember(classic, m.client)
 	if err != nil {

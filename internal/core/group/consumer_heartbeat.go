@@ -119,7 +119,8 @@ func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeat
 			return rejectf(errcode.FencedInstanceID, "instance ID %s now belongs to member %s", *req.InstanceID, old.id)
 		case old != nil && old.id != id:
 			if old.epoch != StaticLeaveEpoch && !old.isClassic() {
-				return rejectf(errcode.UnreleasedInstanceID, "instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
+				return rejectf(errcode.UnreleasedInstanceID,
+					"instance ID %s is still in use by member %s, which has not left", *req.InstanceID, old.id)
 			}
 			op.replaceStaticMember(old, id)
 		}
@@ -135,7 +136,9 @@ func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeat
 	case req.MemberEpoch == m.previousEpoch && isSubset(reportedPartitions(req.Topics), m.assigned):
 		return nil // the response that carried the new epoch was lost
 	}
-	return rejectf(errcode.FencedMemberEpoch, "the member epoch is %d, not %d; the member must abandon all its partitions and rejoin", m.epoch, req.MemberEpoch)
+	return rejectf(errcode.FencedMemberEpoch,
+		"the member epoch is %d, not %d; the member must abandon all its partitions and rejoin",
+		m.epoch, req.MemberEpoch)
 }
 
 // replaceStaticMember moves the subscription and assignments of old to the member ID id. If id is
@@ -146,7 +149,10 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	inherited := *old.ConsumerMember
 	op.write(schema.ConsumerMemberKind, id, &inherited)
 	op.write(schema.TargetAssignmentKind, id, old.target.toRecord())
-	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{State: old.state, Assigned: old.assigned.toRecord()})
+	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
+		State:    old.state,
+		Assigned: old.assigned.toRecord(),
+	})
 	if overwritten != nil {
 		op.maybeDeleteRegex(deref(overwritten.Expression))
 		op.maybeBumpEpoch(true)
@@ -232,7 +238,8 @@ func setIfPresent(into **string, value *string) {
 // once per assignment interval.
 func (op *consumerOp) maybeUpdateTarget() {
 	last := time.UnixMilli(int64(op.c.target.ComputedAt))
-	due := op.c.target.ComputedAt == 0 || op.now.Before(last) || !op.now.Before(last.Add(op.groupConfig().AssignmentInterval))
+	due := op.c.target.ComputedAt == 0 || op.now.Before(last) ||
+		!op.now.Before(last.Add(op.groupConfig().AssignmentInterval))
 	if op.c.target.Epoch < op.c.epoch && due {
 		op.updateTarget()
 	}
@@ -242,7 +249,12 @@ func (op *consumerOp) maybeUpdateTarget() {
 // changed. reported holds the partitions that the member claims to own, or is nil.
 func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChanged bool) {
 	m := op.c.members[id]
-	r := &reconciler{target: m.target, epoch: op.c.target.Epoch, reported: reported, subscriptionChanged: subscriptionChanged}
+	r := &reconciler{
+		target:              m.target,
+		epoch:               op.c.target.Epoch,
+		reported:            reported,
+		subscriptionChanged: subscriptionChanged,
+	}
 	r.subscribed = func() topicSet {
 		set := topicSet{}
 		for _, topic := range topicIDs(op.cluster, op.c.subscription(m)) {
@@ -272,19 +284,25 @@ func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChan
 
 // heartbeatResponse builds the response for m. It includes the assignment only if that differs from
 // before, the member is joining, or the request is a full heartbeat with all fields set (G-21).
-func (op *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *Heartbeat) *kmsg.ConsumerGroupHeartbeatResponse {
+func (op *consumerOp) heartbeatResponse(
+	m *consumer, before partitionEpochs, b *Heartbeat,
+) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
 	r.HeartbeatIntervalMillis = int32(op.heartbeatInterval(m).Milliseconds())
 	req := b.Request
-	full := req.RebalanceTimeoutMillis != -1 && (req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil) && req.Topics != nil
+	full := req.RebalanceTimeoutMillis != -1 &&
+		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil) && req.Topics != nil
 	assigned := m.assigned.partitions()
 	if req.MemberEpoch != JoinEpoch && !full && maps.EqualFunc(assigned, before.partitions(), slices.Equal) {
 		return r
 	}
 	r.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}
 	for _, topic := range sortedTopics(assigned) {
-		r.Assignment.Topics = append(r.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{TopicID: topic, Partitions: assigned[topic]})
+		r.Assignment.Topics = append(r.Assignment.Topics, kmsg.ConsumerGroupHeartbeatResponseAssignmentTopic{
+			TopicID:    topic,
+			Partitions: assigned[topic],
+		})
 	}
 	return r
 }
@@ -298,7 +316,8 @@ func (op *consumerOp) heartbeatResponse(m *consumer, before partitionEpochs, b *
 func (op *consumerOp) heartbeatInterval(m *consumer) time.Duration {
 	cfg := op.groupConfig()
 	computedAt := time.UnixMilli(int64(op.c.target.ComputedAt))
-	if m.isReconciledTo(op.c.epoch) && !op.isRegexStale(deref(m.Expression)) && !op.now.Before(computedAt.Add(fastIntervalWindow)) {
+	if m.isReconciledTo(op.c.epoch) && !op.isRegexStale(deref(m.Expression)) &&
+		!op.now.Before(computedAt.Add(fastIntervalWindow)) {
 		return cfg.HeartbeatInterval
 	}
 	return min(cfg.HeartbeatInterval, max(fastIntervalMin, time.Duration(len(op.c.members))*fastIntervalPerMember))
@@ -306,7 +325,9 @@ func (op *consumerOp) heartbeatInterval(m *consumer) time.Duration {
 
 // handleLeave removes a member. A static member that leaves with StaticLeaveEpoch instead keeps its
 // assignment until its session expires (G-24).
-func (op *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
+func (op *consumerOp) handleLeave(
+	req *kmsg.ConsumerGroupHeartbeatRequest,
+) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	if !op.consumerGroup.exists() {
 		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	}
@@ -319,7 +340,11 @@ func (op *consumerOp) handleLeave(req *kmsg.ConsumerGroupHeartbeatRequest) (*kms
 		for _, t := range kept {
 			clear(t.AssignmentEpochs) // the departed member must no longer be able to commit
 		}
-		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{Epoch: StaticLeaveEpoch, Previous: m.previousEpoch, Assigned: kept})
+		op.write(schema.CurrentAssignmentKind, m.id, &schema.CurrentAssignment{
+			Epoch:    StaticLeaveEpoch,
+			Previous: m.previousEpoch,
+			Assigned: kept,
+		})
 		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
 	} else {
 		op.removeMembers([]*consumer{m})

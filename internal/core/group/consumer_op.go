@@ -80,7 +80,8 @@ func (op *consumerOp) removeMembers(leaving []*consumer) {
 	op.maybeBumpEpoch(true)
 	if len(op.c.members) == 0 {
 		op.emptySince = op.now
-		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: op.c.epoch, ComputedAt: op.c.target.ComputedAt}) // an empty group needs no assignor run
+		// an empty group needs no assignor run
+		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: op.c.epoch, ComputedAt: op.c.target.ComputedAt})
 	}
 }
 

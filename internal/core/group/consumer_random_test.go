@@ -225,12 +225,23 @@ func (s *consumerSim) stepClient(m *simClient, faults bool) {
 	if m.epoch == 0 || m.needsReport || s.rand.IntN(5) == 0 {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		for _, at := range m.sortedOwned() {
-			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: at.topic, Partitions: []int32{at.partition}})
+			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{
+				TopicID:    at.topic,
+				Partitions: []int32{at.partition},
+			})
 		}
 		req.RebalanceTimeoutMillis, req.SubscribedTopicNames = 30_000, m.topics
 	}
 	r, _ := s.send(faults, func(to rsm.Ticket) Output {
-		return s.m.ConsumerHeartbeat(s.now, to, &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: func(string) bool { return true }})
+		return s.m.ConsumerHeartbeat(s.now, to, &Heartbeat{
+			Request: req,
+			Client:  Client{"c", "/host"},
+			CanDescribe: func(
+				string,
+			) bool {
+				return true
+			},
+		})
 	}).(*kmsg.ConsumerGroupHeartbeatResponse)
 	if r == nil {
 		m.needsReport = true
@@ -261,7 +272,8 @@ func (s *consumerSim) stepClient(m *simClient, faults bool) {
 func (s *consumerSim) stepClassicClient(m *simClient, faults bool) {
 	if m.epoch > 0 && m.synced {
 		req := &kmsg.HeartbeatRequest{Group: "g", MemberID: m.id, Generation: m.epoch}
-		r, _ := s.send(faults, func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
+		r, _ := s.send(faults,
+			func(to rsm.Ticket) Output { return s.m.Heartbeat(s.now, to, req) }).(*kmsg.HeartbeatResponse)
 		if r != nil {
 			s.handleClassicError(m, r.ErrorCode)
 		}
@@ -295,7 +307,8 @@ func (s *consumerSim) join(m *simClient, faults bool) {
 	subscription.Version, subscription.Topics = 1, m.topics
 	for _, at := range m.sortedOwned() {
 		if t := s.cluster.TopicByID(at.topic); t != nil {
-			subscription.OwnedPartitions = append(subscription.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Name, Partitions: []int32{at.partition}})
+			subscription.OwnedPartitions = append(subscription.OwnedPartitions,
+				kmsg.ConsumerMemberMetadataOwnedPartition{Topic: t.Name, Partitions: []int32{at.partition}})
 		}
 	}
 	req := kmsg.NewPtrJoinGroupRequest()
@@ -373,7 +386,8 @@ func (s *consumerSim) checkOwnership() {
 				continue
 			}
 			if _, has := known.revoking.epochOf(at.topic, at.partition); !has {
-				s.t.Fatalf("%s reads %s-%d, which the group has given to %q", m.id, s.topicName(at.topic), at.partition, c.owners[at.topic][at.partition])
+				s.t.Fatalf("%s reads %s-%d, which the group has given to %q",
+					m.id, s.topicName(at.topic), at.partition, c.owners[at.topic][at.partition])
 			}
 		}
 	}

@@ -62,7 +62,10 @@ func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
 // expression.
 func (gs *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
 	c := gs.getOrNew(id).consumerGroup
-	return Output{After: noOffset, Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}}}
+	return Output{
+		After:   noOffset,
+		Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}},
+	}
 }
 
 func (c *consumerGroup) hasRegexSubscriber(expression string) bool {
@@ -92,7 +95,11 @@ func (op *consumerOp) storeRegex(r *RegexResult) (changed bool) {
 	if stored := op.c.regexes[r.Expression]; stored != nil {
 		before = stored.Topics
 	}
-	next := &schema.RegularExpression{Topics: r.Topics, MetadataOffset: r.AsOf, ResolvedAt: moldau.Timestamp(op.now.UnixMilli())}
+	next := &schema.RegularExpression{
+		Topics:         r.Topics,
+		MetadataOffset: r.AsOf,
+		ResolvedAt:     moldau.Timestamp(op.now.UnixMilli()),
+	}
 	if r.Err != nil {
 		next.Topics = before
 	}

@@ -70,14 +70,22 @@ func (h *harness) consumerHeartbeat(w commandArgs, to rsm.Ticket) Output {
 		req.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{}
 		for _, word := range strings.FieldsFunc(deref(owned), func(c rune) bool { return c == ',' }) {
 			at := w.partition(word)
-			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{TopicID: h.topicID(at.Topic), Partitions: []int32{at.Partition}})
+			req.Topics = append(req.Topics, kmsg.ConsumerGroupHeartbeatRequestTopic{
+				TopicID:    h.topicID(at.Topic),
+				Partitions: []int32{at.Partition},
+			})
 		}
 	}
 	if req.MemberEpoch == 0 || w.keys["rebalance"] != "" {
 		req.RebalanceTimeoutMillis = w.millis("rebalance", time.Minute)
 	}
 	h.ids++
-	b := &Heartbeat{Request: req, Client: Client{"c", "/host"}, CanDescribe: canDescribe, NewMemberID: "generated-" + strconv.Itoa(h.ids)}
+	b := &Heartbeat{
+		Request:     req,
+		Client:      Client{"c", "/host"},
+		CanDescribe: canDescribe,
+		NewMemberID: "generated-" + strconv.Itoa(h.ids),
+	}
 	if expression := deref(req.SubscribedTopicRegex); expression != "" && w.keys["slow"] == "" {
 		b.Regex = h.resolveRegex(expression)
 	}
@@ -115,7 +123,10 @@ func (ca commandArgs) subscription(text string) []byte {
 	m.Version, m.Topics = 1, strings.Split(topics, "+")
 	for _, word := range strings.FieldsFunc(owned, func(c rune) bool { return c == '+' }) {
 		at := ca.partition(word)
-		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{Topic: at.Topic, Partitions: []int32{at.Partition}})
+		m.OwnedPartitions = append(m.OwnedPartitions, kmsg.ConsumerMemberMetadataOwnedPartition{
+			Topic:      at.Topic,
+			Partitions: []int32{at.Partition},
+		})
 	}
 	return m.AppendTo(nil)
 }
@@ -130,7 +141,10 @@ func (ca commandArgs) assignment(text string) []byte {
 	a := kmsg.NewConsumerMemberAssignment()
 	for _, word := range strings.Split(list, "+") {
 		at := ca.partition(word)
-		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{Topic: at.Topic, Partitions: []int32{at.Partition}})
+		a.Topics = append(a.Topics, kmsg.ConsumerMemberAssignmentTopic{
+			Topic:      at.Topic,
+			Partitions: []int32{at.Partition},
+		})
 	}
 	return a.AppendTo(nil)
 }
@@ -171,7 +185,8 @@ func (h *harness) formatOwned(list []schema.OwnedPartitions) string {
 
 // recordKindNames names the consumer group records by their key version.
 var recordKindNames = map[int]string{
-	3: "group metadata", 5: "member metadata", 6: "target assignment epoch", 7: "target assignment", 8: "current assignment", 16: "regex",
+	3: "group metadata", 5: "member metadata", 6: "target assignment epoch", 7: "target assignment",
+	8: "current assignment", 16: "regex",
 }
 
 func (h *harness) formatConsumerRecord(r *ConsumerGroupRecord) string {
@@ -223,7 +238,8 @@ func (h *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 	if r.ErrorCode != 0 {
 		return errcode.Code(r.ErrorCode).String()
 	}
-	out := fmt.Sprintf("%s epoch %d assignment epoch %d assignor %s", r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
+	out := fmt.Sprintf("%s epoch %d assignment epoch %d assignor %s",
+		r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
 	format := func(a kmsg.Assignment) string {
 		list := assignment{}
 		for _, t := range a.TopicPartitions {
@@ -232,7 +248,8 @@ func (h *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 		return h.formatAssignment(list)
 	}
 	for _, m := range r.Members {
-		out += fmt.Sprintf("\n    %s type %d epoch %d assigned %s target %s", m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
+		out += fmt.Sprintf("\n    %s type %d epoch %d assigned %s target %s",
+			m.MemberID, m.MemberType, m.MemberEpoch, format(m.Assignment), format(m.TargetAssignment))
 	}
 	return out
 }
@@ -256,9 +273,12 @@ func formatClassicAssignment(bytes []byte) string {
 
 // formatConsumerGroup formats all persistent state of a consumer group.
 func (h *harness) formatConsumerGroup(c *consumerGroup) string {
-	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n", c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
+	out := fmt.Sprintf("epoch %d hash %d target %+v outdated %t stored %t\n",
+		c.epoch, c.topicsHash, c.target, c.hasLegacyTopics, c.persisted)
 	for _, m := range c.sortedMembers() {
-		out += fmt.Sprintf("%s %x target %v assigned %v revoking %v epoch %d previous %d state %d\n", m.id, schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch, m.previousEpoch, m.state)
+		out += fmt.Sprintf("%s %x target %v assigned %v revoking %v epoch %d previous %d state %d\n", m.id,
+			schema.AppendGroupValue(nil, m.ConsumerMember), m.target, m.assigned, m.revoking, m.epoch,
+			m.previousEpoch, m.state)
 	}
 	for _, expression := range slices.Sorted(maps.Keys(c.regexes)) {
 		out += fmt.Sprintf("%s %+v\n", expression, *c.regexes[expression])

@@ -106,7 +106,10 @@ func (op *consumerOp) updateTarget() {
 			op.write(schema.TargetAssignmentKind, m.id, a.toRecord())
 		}
 	}
-	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: op.c.epoch, ComputedAt: moldau.Timestamp(op.now.UnixMilli())})
+	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
+		Epoch:      op.c.epoch,
+		ComputedAt: moldau.Timestamp(op.now.UnixMilli()),
+	})
 }
 
 // The server-side assignors, named as in Kafka (G-25).

@@ -85,5 +85,7 @@ func (o *offsets) areOfDeletedTopic(im *metadata.Image, tp moldau.TopicPartition
 }
 
 func (o *offsets) hasDeletedTopic(im *metadata.Image) bool {
-	return slices.ContainsFunc(o.allPartitions(), func(tp moldau.TopicPartition) bool { return o.areOfDeletedTopic(im, tp) })
+	return slices.ContainsFunc(o.allPartitions(), func(tp moldau.TopicPartition) bool {
+		return o.areOfDeletedTopic(im, tp)
+	})
 }

@@ -101,7 +101,8 @@ func (j *joinOp) run(idSuffix string) errcode.Code {
 		}
 	} else if j.req.Version >= memberIDRequiredVersion {
 		id := prefix + "-" + idSuffix
-		j.pendingMembers = append(j.pendingMembers, pendingMember{id, j.now.Add(pendingMemberWait), j.now.Add(millis(j.req.SessionTimeoutMillis))})
+		j.pendingMembers = append(j.pendingMembers,
+			pendingMember{id, j.now.Add(pendingMemberWait), j.now.Add(millis(j.req.SessionTimeoutMillis))})
 		j.reply(j.to, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1})
 		return errcode.None
 	}
@@ -183,7 +184,11 @@ func (j *joinOp) addMember(id string) {
 // deferResponse holds the response until the join phase ends. An earlier JoinGroup from the same
 // member is failed, because the client has abandoned it.
 func (j *joinOp) deferResponse(m *member) {
-	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.RebalanceInProgress), MemberID: m.id, Generation: -1})
+	j.respondToJoin(m, &kmsg.JoinGroupResponse{
+		ErrorCode:  int16(errcode.RebalanceInProgress),
+		MemberID:   m.id,
+		Generation: -1,
+	})
 	m.pendingJoin, m.joinVersion = j.to, j.req.Version
 	j.recordJoin(m)
 }
@@ -192,7 +197,11 @@ func (j *joinOp) deferResponse(m *member) {
 // A stable group does not rebalance unless the selected protocol changes (KIP-345).
 func (j *joinOp) replaceStaticMember(m *member, id string) {
 	old, wasLeader := m.id, j.leader == m.id
-	j.respondToJoin(m, &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.FencedInstanceID), MemberID: old, Generation: -1})
+	j.respondToJoin(m, &kmsg.JoinGroupResponse{
+		ErrorCode:  int16(errcode.FencedInstanceID),
+		MemberID:   old,
+		Generation: -1,
+	})
 	j.failSync(m, errcode.FencedInstanceID)
 	m.id = id
 	if wasLeader {
@@ -227,11 +236,22 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 // joinResponse builds m's response for the current generation. The leader's response also lists the
 // members and their metadata.
 func (op classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupResponse {
-	protocolType, protocol := op.protocolType, op.protocol // copies: the group may change before the response is encoded
-	r := &kmsg.JoinGroupResponse{Generation: op.generation, ProtocolType: &protocolType, Protocol: &protocol, LeaderID: op.leader, MemberID: m.id}
+	// copies: the group may change before the response is encoded
+	protocolType, protocol := op.protocolType, op.protocol
+	r := &kmsg.JoinGroupResponse{
+		Generation:   op.generation,
+		ProtocolType: &protocolType,
+		Protocol:     &protocol,
+		LeaderID:     op.leader,
+		MemberID:     m.id,
+	}
 	if asLeader {
 		for _, o := range op.members {
-			r.Members = append(r.Members, kmsg.JoinGroupResponseMember{MemberID: o.id, InstanceID: o.instance, ProtocolMetadata: o.metadata(op.protocol)})
+			r.Members = append(r.Members, kmsg.JoinGroupResponseMember{
+				MemberID:         o.id,
+				InstanceID:       o.instance,
+				ProtocolMetadata: o.metadata(op.protocol),
+			})
 		}
 	}
 	return r

@@ -121,7 +121,13 @@ func (m MemberIdentity) name() string {
 // newActiveRebalance starts a journal entry. paused lists the partitions that are already not being
 // consumed.
 func newActiveRebalance(group string, now time.Time, before owners, paused []pausedPartitions) *activeRebalance {
-	u := &activeRebalance{entry: Rebalance{Group: group, Began: now}, before: before, ownedBefore: map[string]int{}, paused: paused, unowned: map[topicIDPartition]pausedPartitions{}}
+	u := &activeRebalance{
+		entry:       Rebalance{Group: group, Began: now},
+		before:      before,
+		ownedBefore: map[string]int{},
+		paused:      paused,
+		unowned:     map[topicIDPartition]pausedPartitions{},
+	}
 	for _, name := range before { // order does not matter: they are counted
 		u.ownedBefore[name]++
 	}
@@ -146,7 +152,9 @@ func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, still
 // startPause records that some of a member's partitions are no longer consumed. Only the first call
 // for a member counts.
 func (r *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
-	if partitions > 0 && !slices.ContainsFunc(r.paused, func(i pausedPartitions) bool { return i.owner.name() == member.name() }) {
+	if partitions > 0 && !slices.ContainsFunc(r.paused, func(i pausedPartitions) bool {
+		return i.owner.name() == member.name()
+	}) {
 		r.paused = append(r.paused, pausedPartitions{member, partitions, since})
 	}
 }

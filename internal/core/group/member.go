@@ -57,7 +57,9 @@ func protocolsOf(req *kmsg.JoinGroupRequest) []protocol {
 }
 
 func equalProtocols(a, b []protocol) bool {
-	return slices.EqualFunc(a, b, func(a, b protocol) bool { return a.name == b.name && bytes.Equal(a.metadata, b.metadata) })
+	return slices.EqualFunc(a, b, func(a, b protocol) bool {
+		return a.name == b.name && bytes.Equal(a.metadata, b.metadata)
+	})
 }
 
 // updateFromJoin sets the member's client, timeouts and protocols from a JoinGroup request.

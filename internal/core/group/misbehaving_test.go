@@ -98,7 +98,8 @@ func (f *requestFuzzer) classicRequest() string {
 	switch f.rng.IntN(8) {
 	case 0, 1:
 		other, _, _ := f.randomSender()
-		return fmt.Sprintf("sync g %s %d %s=%s %s=@t-1+t-2", id, generation, id, f.pick("@t-0", "@t-0+t-0", "@t-77", "@u-1", "junk"), other)
+		return fmt.Sprintf("sync g %s %d %s=%s %s=@t-1+t-2",
+			id, generation, id, f.pick("@t-0", "@t-0+t-0", "@t-77", "@u-1", "junk"), other)
 	case 2:
 		return fmt.Sprintf("heartbeat g %s %d %s", id, generation, as)
 	case 3:
@@ -110,22 +111,26 @@ func (f *requestFuzzer) classicRequest() string {
 
 func (f *requestFuzzer) consumerRequest() string {
 	id, epoch, as := f.randomSender()
-	subscription := f.pick("topics=t", "topics=t,u", "topics=", "regex=.*", `regex=\Qt`, "regex=(", "regex=", "regex=.* slow=1")
+	subscription := f.pick("topics=t", "topics=t,u", "topics=", "regex=.*", `regex=\Qt`, "regex=(",
+		"regex=", "regex=.* slow=1")
 	switch n := f.rng.IntN(8); {
 	case n < 3:
-		return fmt.Sprintf("consumer-heartbeat g %s 0 %s %s %s %s", id, as, subscription, f.timeout(), f.pick("", "assignor=range"))
+		return fmt.Sprintf("consumer-heartbeat g %s 0 %s %s %s %s",
+			id, as, subscription, f.timeout(), f.pick("", "assignor=range"))
 	case n < 5 && as != "":
 		return fmt.Sprintf("consumer-heartbeat g %s -2 %s", id, as)
 	case n == 5:
 		return fmt.Sprintf("consumer-heartbeat g %s -1 %s", id, as)
 	}
-	return fmt.Sprintf("consumer-heartbeat g %s %d %s %s", id, epoch, as, f.pick("", "owned=", "owned=t-0,t-9", subscription))
+	return fmt.Sprintf("consumer-heartbeat g %s %d %s %s",
+		id, epoch, as, f.pick("", "owned=", "owned=t-0,t-9", subscription))
 }
 
 // otherCommand returns a random command that belongs to neither membership protocol.
 func (f *requestFuzzer) otherCommand() string {
 	id, epoch, _ := f.randomSender()
-	return f.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g", "consumer-describe g", "describe g", "delete-offsets g t-0",
+	return f.pick("wait 200ms", "wait 2s", "wait 7s", "wait 40s", "topic t 0", "topic t 5", "delete g",
+		"consumer-describe g", "describe g", "delete-offsets g t-0",
 		"resolve-regex g .*", `resolve-regex g \Qt`,
 		fmt.Sprintf("commit g %s %d t-0=1", id, epoch))
 }
@@ -172,6 +177,8 @@ func (f *requestFuzzer) checkCleanup() {
 // G-24
 func TestStaticMemberRejoiningWithSameIDTimesOut(t *testing.T) {
 	for wait, want := range map[string]string{"wait 44s": "g Stable", "wait 45s": "g Empty"} {
-		expectScriptOutput(t, want, "consumer-heartbeat g a 0 instance=x topics=t", "consumer-heartbeat g a -2 instance=x", "wait 30s", "consumer-heartbeat g a 0 instance=x topics=t", wait, "list")
+		expectScriptOutput(t, want, "consumer-heartbeat g a 0 instance=x topics=t",
+			"consumer-heartbeat g a -2 instance=x", "wait 30s",
+			"consumer-heartbeat g a 0 instance=x topics=t", wait, "list")
 	}
 }

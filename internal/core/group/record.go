@@ -131,7 +131,12 @@ func (r *ConsumerGroupRecord) AppendValue(dst []byte) []byte {
 
 // AppendKey implements rsm.Record.
 func (c *OffsetCommitRecord) AppendKey(dst []byte) []byte {
-	k := kmsg.OffsetCommitKey{Version: offsetKeyVersion, Group: c.ID, Topic: c.Partition.Topic, Partition: c.Partition.Partition}
+	k := kmsg.OffsetCommitKey{
+		Version:   offsetKeyVersion,
+		Group:     c.ID,
+		Topic:     c.Partition.Topic,
+		Partition: c.Partition.Partition,
+	}
 	return k.AppendTo(dst)
 }
 

@@ -200,7 +200,9 @@ func (ca commandArgs) partition(text string) moldau.TopicPartition {
 }
 
 func (h *harness) run(command string) string {
-	w := h.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client", "v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check", "producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
+	w := h.parse(command, "topics", "regex", "owned", "assignor", "assignment-interval", "policy", "instance", "client",
+		"v", "session", "rebalance", "type", "delay", "max-size", "retention", "retention-check",
+		"producer", "stable", "member", "epoch", "ago", "slow", "as-of", "watch")
 	name := w.positional[0]
 	switch name {
 	case "set":
@@ -217,7 +219,10 @@ func (h *harness) run(command string) string {
 		h.setTopic(w.positional[1], int(w.number(w.positional[2])))
 		return ""
 	case "write-marker":
-		e := &TxnMarker{Producer: rsm.Producer{ID: ident.ProducerID(w.number(w.positional[1]))}, Commit: w.positional[2] == "commit"}
+		e := &TxnMarker{
+			Producer: rsm.Producer{ID: ident.ProducerID(w.number(w.positional[1]))},
+			Commit:   w.positional[2] == "commit",
+		}
 		h.replay(e, e)
 		h.checkReload()
 		return ""
@@ -262,7 +267,10 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 		req.InstanceID = w.instance()
 		for _, word := range w.positional[4:] {
 			m, a, _ := strings.Cut(word, "=")
-			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{MemberID: m, MemberAssignment: w.assignment(a)})
+			req.GroupAssignment = append(req.GroupAssignment, kmsg.SyncGroupRequestGroupAssignment{
+				MemberID:         m,
+				MemberAssignment: w.assignment(a),
+			})
 		}
 		return h.m.Sync(h.now, to, req)
 	case "heartbeat":
@@ -286,7 +294,12 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 	case "commit":
 		return h.commit(w, to)
 	case "fetch":
-		f := &Fetch{Group: group, All: len(w.positional) == 2, Stable: w.keys["stable"] != "", Epoch: int32(w.int("epoch", -1))}
+		f := &Fetch{
+			Group:  group,
+			All:    len(w.positional) == 2,
+			Stable: w.keys["stable"] != "",
+			Epoch:  int32(w.int("epoch", -1)),
+		}
 		if member, ok := w.keys["member"]; ok {
 			f.Member = &member
 		}
@@ -331,7 +344,10 @@ func (h *harness) join(w commandArgs, to rsm.Ticket) Output {
 	}
 	for _, word := range w.positional[3:] {
 		name, metadata, _ := strings.Cut(word, ":")
-		req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{Name: name, Metadata: w.subscription(metadata)})
+		req.Protocols = append(req.Protocols, kmsg.JoinGroupRequestProtocol{
+			Name:     name,
+			Metadata: w.subscription(metadata),
+		})
 	}
 	client := "c"
 	if c, ok := w.keys["client"]; ok {
@@ -346,14 +362,27 @@ func (h *harness) commit(w commandArgs, to rsm.Ticket) Output {
 	if h.txnProducer != nil {
 		version = 5 // of TxnOffsetCommit
 	}
-	c := &Commit{Group: w.positional[1], Member: memberID(w.positional[2]), Generation: int32(w.number(w.positional[3])), Version: int16(w.int("v", version)), Retention: -1, Transactional: h.txnProducer != nil}
+	c := &Commit{
+		Group:         w.positional[1],
+		Member:        memberID(w.positional[2]),
+		Generation:    int32(w.number(w.positional[3])),
+		Version:       int16(w.int("v", version)),
+		Retention:     -1,
+		Transactional: h.txnProducer != nil,
+	}
 	if _, ok := w.keys["retention"]; ok {
 		c.Retention = time.Duration(w.millis("retention", 0)) * time.Millisecond
 	}
 	for _, word := range w.positional[4:] {
 		at, position, _ := strings.Cut(word, "=")
 		next, metadata, _ := strings.Cut(position, "/")
-		c.Offsets = append(c.Offsets, CommitOffset{Partition: w.partition(at), Topic: h.topicID(w.partition(at).Topic), Next: moldau.Offset(w.number(next)), Epoch: 7, Metadata: metadata})
+		c.Offsets = append(c.Offsets, CommitOffset{
+			Partition: w.partition(at),
+			Topic:     h.topicID(w.partition(at).Topic),
+			Next:      moldau.Offset(w.number(next)),
+			Epoch:     7,
+			Metadata:  metadata,
+		})
 	}
 	return h.m.CommitOffsets(h.now, to, c)
 }
@@ -512,13 +541,15 @@ func (h *harness) checkReload() {
 		_, value := rsm.Encode(h.log[i])
 		return h.survivesCompaction(i) && (value != nil || i >= h.lastStableOffset() || h.log[i].Group() == "")
 	}))
-	h.compareWith(h.load(func(i int) bool { return i < h.lastStableOffset()/2 || h.survivesCompaction(i) })) // a compaction finished halfway through the load
+	// a compaction finished halfway through the load
+	h.compareWith(h.load(func(i int) bool { return i < h.lastStableOffset()/2 || h.survivesCompaction(i) }))
 }
 
 func (h *harness) compareWith(reloaded *Groups) {
 	for _, g := range h.m.sorted() {
 		other := reloaded.getOrNew(g.id)
-		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty // a generation is not persisted during a rebalance
+		// a generation is not persisted during a rebalance
+		persisted := g.classicGroup.state == Stable || g.classicGroup.state == Empty
 		live := h.formatPersistentState(g, persisted)
 		loaded := h.formatPersistentState(other, persisted)
 		if live != loaded {
@@ -538,7 +569,8 @@ func (h *harness) formatPersistentState(g *group, generation bool) string {
 	var out strings.Builder
 	for _, at := range g.offsets.committedPartitions() {
 		o := g.offsets.byPartition[at]
-		fmt.Fprintf(&out, "%v=%d/%d/%q/%v/%v\n", at, o.Next, o.Epoch, o.Metadata, o.CommitTime.UnixMilli(), o.Expires.UnixMilli())
+		fmt.Fprintf(&out, "%v=%d/%d/%q/%v/%v\n",
+			at, o.Next, o.Epoch, o.Metadata, o.CommitTime.UnixMilli(), o.Expires.UnixMilli())
 	}
 	for _, at := range g.offsets.allPartitions() {
 		for _, id := range []ident.ProducerID{1, 2, 3} {
@@ -553,7 +585,8 @@ func (h *harness) formatPersistentState(g *group, generation bool) string {
 	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)
 		for _, m := range c.members {
-			fmt.Fprintf(&out, "%s %q %v %v %v %q %q\n", m.id, deref(m.instance), m.client, m.sessionTimeout, m.rebalanceTimeout, m.metadata(c.protocol), m.assignment)
+			fmt.Fprintf(&out, "%s %q %v %v %v %q %q\n", m.id, deref(m.instance), m.client,
+				m.sessionTimeout, m.rebalanceTimeout, m.metadata(c.protocol), m.assignment)
 		}
 	}
 	return out.String()
@@ -575,7 +608,8 @@ func (h *harness) formatRecord(r Record) string {
 		if r.Value == nil {
 			return r.ID + " classic metadata deleted"
 		}
-		out := fmt.Sprintf("%s generation %d protocol %q leader %q", r.ID, r.Value.Generation, deref(r.Value.Protocol), deref(r.Value.Leader))
+		out := fmt.Sprintf("%s generation %d protocol %q leader %q",
+			r.ID, r.Value.Generation, deref(r.Value.Protocol), deref(r.Value.Leader))
 		for _, m := range r.Value.Members {
 			out += fmt.Sprintf(" %s=%s", m.MemberID, formatClassicAssignment(m.Assignment))
 		}
@@ -619,7 +653,8 @@ func (h *harness) formatReply(response any) string {
 	case kmsg.DescribeGroupsResponseGroup:
 		out := fmt.Sprintf("%s %s %q %q", errcode.Code(r.ErrorCode), r.State, r.ProtocolType, r.Protocol)
 		for _, m := range r.Members {
-			out += fmt.Sprintf(" %s:%s=%s", m.MemberID, formatClassicAssignment(m.ProtocolMetadata), formatClassicAssignment(m.MemberAssignment))
+			out += fmt.Sprintf(" %s:%s=%s",
+				m.MemberID, formatClassicAssignment(m.ProtocolMetadata), formatClassicAssignment(m.MemberAssignment))
 		}
 		return out
 	case []kmsg.ListGroupsResponseGroup:

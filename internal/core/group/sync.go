@@ -33,7 +33,8 @@ func (op classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) errcod
 		return code
 	case req.Generation != op.generation:
 		return errcode.IllegalGeneration
-	case req.ProtocolType != nil && *req.ProtocolType != op.protocolType, req.Protocol != nil && *req.Protocol != op.protocol:
+	case req.ProtocolType != nil &&
+		*req.ProtocolType != op.protocolType, req.Protocol != nil && *req.Protocol != op.protocol:
 		return errcode.InconsistentGroupProtocol
 	}
 	switch op.state {
@@ -103,7 +104,11 @@ func (op classicOp) sendAssignment(m *member, assignment []byte) {
 	}
 	m.renewSession(op.now)
 	protocolType, protocol := op.protocolType, op.protocol // copies; see joinResponse
-	op.reply(m.pendingSync, &kmsg.SyncGroupResponse{ProtocolType: &protocolType, Protocol: &protocol, MemberAssignment: assignment})
+	op.reply(m.pendingSync, &kmsg.SyncGroupResponse{
+		ProtocolType:     &protocolType,
+		Protocol:         &protocol,
+		MemberAssignment: assignment,
+	})
 	m.pendingSync = rsm.NoTicket
 }
 

@@ -18,8 +18,12 @@ type acls struct {
 
 func emptyACLs() *acls {
 	return &acls{
-		byID: tree[ident.UUID, *schema.AccessControl]{compare: func(a, b ident.UUID) int { return bytes.Compare(a[:], b[:]) }},
-		ids:  tree[access.ACL, ident.UUID]{compare: access.Compare},
+		byID: tree[ident.UUID, *schema.AccessControl]{compare: func(
+			a, b ident.UUID,
+		) int {
+			return bytes.Compare(a[:], b[:])
+		}},
+		ids: tree[access.ACL, ident.UUID]{compare: access.Compare},
 	}
 }
 

@@ -223,7 +223,8 @@ func (ib *imageBuilder) addPartition(r *schema.Partition) {
 		Recovering:     r.Recovering == 1,
 		Elections:      r.Elections,
 	}
-	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding), nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
+	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding),
+		nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
 	t.Partitions = append(t.Partitions, p)
 	ib.im.partitions++
 	ib.countLeaderless(p, 1)

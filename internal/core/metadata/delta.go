@@ -232,9 +232,11 @@ func (c topicChange) appendTransitions(steps []Step, self ident.BrokerID) []Step
 		switch {
 		case same || !p.HasReplica(self):
 		case p.Leader == self:
-			steps = append(steps, BecomeLeader{c.id, c.name, int32(i), p.LeaderEpoch, p.PartitionEpoch, p.ISR, p.Replicas, p.Directory(self)})
+			steps = append(steps, BecomeLeader{c.id, c.name, int32(i), p.LeaderEpoch, p.PartitionEpoch,
+				p.ISR, p.Replicas, p.Directory(self)})
 		default:
-			steps = append(steps, BecomeFollower{c.id, c.name, int32(i), p.Leader, p.LeaderEpoch, p.PartitionEpoch, p.ISR, p.Replicas, p.Directory(self)})
+			steps = append(steps, BecomeFollower{c.id, c.name, int32(i), p.Leader, p.LeaderEpoch,
+				p.PartitionEpoch, p.ISR, p.Replicas, p.Directory(self)})
 		}
 	}
 	return steps

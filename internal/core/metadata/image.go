@@ -134,8 +134,10 @@ func (p *Partition) equal(o *Partition) bool {
 	a, b := p.ReassignmentAndELR(), o.ReassignmentAndELR()
 	return p == o || (p.Leader == o.Leader && p.LeaderEpoch == o.LeaderEpoch && p.PartitionEpoch == o.PartitionEpoch &&
 		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.ISR, o.ISR) && slices.Equal(a.Removing, b.Removing) &&
-		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.ELR, b.ELR) && slices.Equal(a.LastKnownELR, b.LastKnownELR) &&
-		slices.Equal(p.Directories, o.Directories) && slices.Equal(a.Original, b.Original) && p.Recovering == o.Recovering)
+		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.ELR, b.ELR) &&
+		slices.Equal(a.LastKnownELR, b.LastKnownELR) &&
+		slices.Equal(p.Directories, o.Directories) && slices.Equal(a.Original, b.Original) &&
+		p.Recovering == o.Recovering)
 }
 
 // Broker is one registered broker.

@@ -39,7 +39,12 @@ func drawRecord(t *rapid.T) schema.Record {
 	replicas := []ident.BrokerID{broker, broker%3 + 1}
 	switch small("kind", 14) {
 	case 1:
-		return &schema.RegisterBroker{Broker: broker, Incarnation: ident.UUID{byte(small("incarnation", 3))}, Epoch: epoch, Fenced: rapid.Bool().Draw(t, "fenced")}
+		return &schema.RegisterBroker{
+			Broker:      broker,
+			Incarnation: ident.UUID{byte(small("incarnation", 3))},
+			Epoch:       epoch,
+			Fenced:      rapid.Bool().Draw(t, "fenced"),
+		}
 	case 2:
 		return &schema.UnregisterBroker{Broker: broker, Epoch: epoch}
 	case 3:
@@ -47,11 +52,23 @@ func drawRecord(t *rapid.T) schema.Record {
 	case 4:
 		return &schema.UnfenceBroker{Broker: broker, Epoch: epoch}
 	case 5:
-		return &schema.BrokerRegistrationChange{Broker: broker, Epoch: epoch, Fenced: int8(small("fence", 3)) - 2, ShuttingDown: int8(small("down", 2)) - 1}
+		return &schema.BrokerRegistrationChange{
+			Broker:       broker,
+			Epoch:        epoch,
+			Fenced:       int8(small("fence", 3)) - 2,
+			ShuttingDown: int8(small("down", 2)) - 1,
+		}
 	case 6, 7:
 		return &schema.Topic{Name: fmt.Sprint("t", small("name", 4)), ID: topicID(topic)}
 	case 8, 9:
-		return &schema.Partition{Partition: part, TopicID: topicID(topic), Replicas: replicas, ISR: replicas, Leader: broker, ELR: []ident.BrokerID{}}
+		return &schema.Partition{
+			Partition: part,
+			TopicID:   topicID(topic),
+			Replicas:  replicas,
+			ISR:       replicas,
+			Leader:    broker,
+			ELR:       []ident.BrokerID{},
+		}
 	case 10:
 		c := schema.NewPartitionChange()
 		c.Partition, c.TopicID = part, topicID(topic)
@@ -68,7 +85,11 @@ func drawRecord(t *rapid.T) schema.Record {
 	case 11:
 		return &schema.RemoveTopic{TopicID: topicID(topic)}
 	case 12:
-		c := &schema.Config{ResourceType: schema.TopicResource, ResourceName: fmt.Sprint("t", topic), Name: fmt.Sprint("k", small("key", 2))}
+		c := &schema.Config{
+			ResourceType: schema.TopicResource,
+			ResourceName: fmt.Sprint("t", topic),
+			Name:         fmt.Sprint("k", small("key", 2)),
+		}
 		if rapid.Bool().Draw(t, "broker config") {
 			c.ResourceType, c.ResourceName = schema.BrokerResource, []string{"", "1", "2"}[part]
 		}
@@ -197,7 +218,8 @@ func TestLeaderEpochsAreMonotonic(t *testing.T) {
 				for i, p := range topic.Partitions {
 					q := after.Partitions[i]
 					if q.LeaderEpoch < p.LeaderEpoch || (q.Leader != p.Leader && q.LeaderEpoch == p.LeaderEpoch) {
-						t.Fatalf("%s-%d went from leader %d epoch %d to leader %d epoch %d", topic.Name, i, p.Leader, p.LeaderEpoch, q.Leader, q.LeaderEpoch)
+						t.Fatalf("%s-%d went from leader %d epoch %d to leader %d epoch %d",
+							topic.Name, i, p.Leader, p.LeaderEpoch, q.Leader, q.LeaderEpoch)
 					}
 					if q != p && q.PartitionEpoch <= p.PartitionEpoch {
 						t.Fatalf("%s-%d changed within partition epoch %d", topic.Name, i, p.PartitionEpoch)
@@ -235,20 +257,37 @@ func TestApplyCostIsIndependentOfClusterSize(t *testing.T) {
 func TestAccessors(t *testing.T) {
 	id, rack := ident.TopicID{1}, "r"
 	im, _ := Empty().Apply(9, 2, []schema.Record{
-		&schema.RegisterBroker{Broker: 1, Epoch: 3, Rack: &rack, Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: "h", Port: 1}}},
+		&schema.RegisterBroker{
+			Broker:    1,
+			Epoch:     3,
+			Rack:      &rack,
+			Endpoints: []schema.Endpoint{{Name: "PLAINTEXT", Host: "h", Port: 1}},
+		},
 		&schema.RegisterBroker{Broker: 2, Epoch: 4, Fenced: true},
 		&schema.Topic{Name: "b", ID: id},
-		&schema.Partition{TopicID: id, Replicas: []ident.BrokerID{2, 1}, ISR: []ident.BrokerID{1}, Leader: 1, Directories: []ident.UUID{{8}, {9}}},
+		&schema.Partition{
+			TopicID:     id,
+			Replicas:    []ident.BrokerID{2, 1},
+			ISR:         []ident.BrokerID{1},
+			Leader:      1,
+			Directories: []ident.UUID{{8}, {9}},
+		},
 		&schema.Topic{Name: "d", ID: ident.TopicID{2}},
 		&schema.Config{ResourceType: schema.TopicResource, ResourceName: "b", Name: "k", Value: new("v")},
 		&schema.Config{ResourceType: schema.BrokerResource, ResourceName: "", Name: "k", Value: new("v")},
 		&schema.FeatureLevel{Name: "metadata.version", Level: 30},
 	})
 	p := im.Partition(moldau.TopicPartition{Topic: "b"})
-	if p == nil || p.Directory(1) != (ident.UUID{9}) || !p.Directory(3).IsZero() || !p.HasReplica(2) || p.HasReplica(3) {
+	if p == nil || p.Directory(1) != (ident.UUID{9}) || !p.Directory(3).IsZero() || !p.HasReplica(2) ||
+		p.HasReplica(3) {
 		t.Errorf("partition %+v", p)
 	}
-	for _, tp := range []moldau.TopicPartition{{Topic: "b", Partition: 1}, {Topic: "b", Partition: -1}, {Topic: "x"}, {Topic: "d"}} {
+	for _, tp := range []moldau.TopicPartition{
+		{Topic: "b", Partition: 1},
+		{Topic: "b", Partition: -1},
+		{Topic: "x"},
+		{Topic: "d"},
+	} {
 		if im.Partition(tp) != nil {
 			t.Errorf("%v exists", tp)
 		}
@@ -264,7 +303,8 @@ func TestAccessors(t *testing.T) {
 	for topic := range im.TopicsFrom("c") {
 		names = append(names, topic.Name)
 	}
-	if !slices.Equal(names, []string{"d"}) || im.TopicCount() != 2 || im.PartitionCount() != 1 || im.BrokerCount() != 2 {
+	if !slices.Equal(names, []string{"d"}) || im.TopicCount() != 2 || im.PartitionCount() != 1 ||
+		im.BrokerCount() != 2 {
 		t.Errorf("topics from c: %v", names)
 	}
 	got := slices.Collect(im.Resources(schema.TopicResource))

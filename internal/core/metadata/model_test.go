@@ -22,7 +22,8 @@ type model struct {
 }
 
 func newModel() *model {
-	return &model{map[ident.BrokerID]schema.RegisterBroker{}, map[string]ident.TopicID{}, map[ident.TopicID][]schema.Partition{},
+	return &model{map[ident.BrokerID]schema.RegisterBroker{}, map[string]ident.TopicID{},
+		map[ident.TopicID][]schema.Partition{},
 		map[string]string{}, map[string]int16{}, 0}
 }
 

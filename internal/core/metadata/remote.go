@@ -95,7 +95,10 @@ func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 		}
 		// The log start offset never decreases.
 		keepStart := RemoteLogChange{Start: ib.im.RemoteLog(key.topic, key.partition).Start()}
-		ib.setRemoteLog(key, ib.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{RemoteLogChange: keepStart, Version: attached.Version}))
+		ib.setRemoteLog(key, ib.im.StagedRemoteLog(key.topic, key.partition).apply(&schema.RemoteLog{
+			RemoteLogChange: keepStart,
+			Version:         attached.Version,
+		}))
 		t := ib.mutableTopic(key.topic)
 		p := *t.Partitions[key.partition]
 		p.LeaderEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch)

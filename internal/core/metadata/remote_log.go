@@ -39,7 +39,10 @@ type remoteChunk [remoteChunkLen]RemoteSegment
 // NewRemoteLog returns a RemoteLog with the given content. It does not retain the slices.
 func NewRemoteLog(start moldau.Offset, version int64, segments []RemoteSegment, epochs []schema.EpochStart) *RemoteLog {
 	var empty *RemoteLog
-	return empty.apply(&schema.RemoteLog{RemoteLogChange: RemoteLogChange{Start: start, Append: segments, Epochs: epochs}, Version: version})
+	return empty.apply(&schema.RemoteLog{
+		RemoteLogChange: RemoteLogChange{Start: start, Append: segments, Epochs: epochs},
+		Version:         version,
+	})
 }
 
 // With returns the next version of r, which has the change c. It does not validate c, and does not

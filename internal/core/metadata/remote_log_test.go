@@ -33,7 +33,8 @@ func (m remoteModel) check(t *rapid.T, log *RemoteLog) {
 			}
 		}
 	}
-	if log.Start() != m.start || log.End() != end || log.Bytes() != bytes || !slices.Equal(slices.Collect(log.All()), m.segments) {
+	if log.Start() != m.start || log.End() != end || log.Bytes() != bytes ||
+		!slices.Equal(slices.Collect(log.All()), m.segments) {
 		t.Fatalf("the log has %d segments and %d bytes in [%d, %d), want %d and %d in [%d, %d)",
 			log.Len(), log.Bytes(), log.Start(), log.End(), len(m.segments), bytes, m.start, end)
 	}
@@ -60,7 +61,12 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 			}
 			end += rapid.SampledFrom([]moldau.Offset{0, 0, 0, 900}).Draw(t, "gap")
 			for range rapid.SampledFrom([]int{0, 1, 2, 63, 64, 65, 700}).Draw(t, "segments") {
-				rec.Append = append(rec.Append, RemoteSegment{Base: end, End: end + 9, Bytes: uint32(end), Nonce: uint64(step)})
+				rec.Append = append(rec.Append, RemoteSegment{
+					Base:  end,
+					End:   end + 9,
+					Bytes: uint32(end),
+					Nonce: uint64(step),
+				})
 				end = end + 9
 			}
 			for offset := moldau.Offset(0); offset < end+1000; offset += 700 {
@@ -68,7 +74,9 @@ func TestRemoteLogMatchesModel(t *testing.T) {
 			}
 			rec.Start = moldau.Offset(rapid.Int64Range(0, int64(end)+5).Draw(t, "start"))
 			m.start = max(m.start, rec.Start)
-			m.segments = slices.DeleteFunc(append(m.segments, rec.Append...), func(s RemoteSegment) bool { return s.End <= m.start })
+			m.segments = slices.DeleteFunc(append(m.segments, rec.Append...), func(s RemoteSegment) bool {
+				return s.End <= m.start
+			})
 			if len(m.segments) > 0 {
 				m.start = max(m.start, m.segments[0].Base)
 			}

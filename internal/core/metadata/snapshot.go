@@ -15,10 +15,12 @@ import (
 func (im *Image) Records() iter.Seq[schema.Record] {
 	return func(yield func(schema.Record) bool) {
 		_ = im.featureRecords(yield) && im.brokerRecords(yield) && im.topicRecords(yield) && im.configRecords(yield) &&
-			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) && yieldAll(im.ACLRecords(), yield) &&
+			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) &&
+			yieldAll(im.ACLRecords(), yield) &&
 			remoteLogRecords(im.remoteLogs, false, yield) && remoteLogRecords(im.stagedLogs, true, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
-			(im.nextProducerID == 0 || yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
+			(im.nextProducerID == 0 ||
+				yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
 			im.historyRecord(yield)
 	}
 }

@@ -94,7 +94,13 @@ type FetchPosition struct {
 // all earlier records. For a durable topic they must be on disk, so ok is false until the
 // caller has synced the log.
 func (f *Follower) NextFetch(log Log, durable bool) (pos FetchPosition, ok bool) {
-	pos = FetchPosition{Epoch: f.epoch, Offset: f.fetchOffset(log), LastFetchedEpoch: ident.NoEpoch, LogStart: log.Start(), DiskFull: f.DiskFull}
+	pos = FetchPosition{
+		Epoch:            f.epoch,
+		Offset:           f.fetchOffset(log),
+		LastFetchedEpoch: ident.NoEpoch,
+		LogStart:         log.Start(),
+		DiskFull:         f.DiskFull,
+	}
 	end := log.End()
 	if pos.LogStart < end {
 		pos.LastFetchedEpoch = log.EpochAt(end - 1)
@@ -216,7 +222,8 @@ func (f *Follower) HandleResponse(log Log, fetchOffset moldau.Offset, r FetchRes
 func (f *Follower) truncate(log Log, to moldau.Offset, r FetchResponse) Action {
 	switch {
 	case to < 0 || to >= log.End() || r.LogStart < 0:
-		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d", log.End(), to))
+		return f.Fail(fmt.Errorf("the leader rejects the log end offset %d, but its own log diverges at offset %d",
+			log.End(), to))
 	case to < log.Start():
 		return f.discardAll(log, r.LogStart, errNothingShared)
 	case f.Compacted && to < f.Committed: // only after an unclean election
@@ -255,7 +262,8 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 		case acceptsGaps, isComplete:
 			// Compaction never passes the end of a complete replica. The CRC does not cover the
 			// base offset, so this is corruption, for which a good log must not be discarded.
-			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d", ErrCorruptBatch, run.Base, run.End-1, end))
+			return f.Fail(fmt.Errorf("%w: offsets %d to %d do not continue the log at offset %d",
+				ErrCorruptBatch, run.Base, run.End-1, end))
 		default:
 			return f.restartAtGap(log, r.LogStart)
 		}

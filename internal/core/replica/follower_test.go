@@ -87,11 +87,19 @@ func TestFollowerHandlesResponse(t *testing.T) {
 		want   string
 	}{
 		{"the high watermark stops at the log end", logOf(0, 1, 1), true,
-			FetchResponse{HighWatermark: 9, LogStart: 1, Records: batchAt(2, 2, 1)}, "append to 4, high watermark 4, log start 1"},
+			FetchResponse{
+				HighWatermark: 9,
+				LogStart:      1,
+				Records:       batchAt(2, 2, 1),
+			}, "append to 4, high watermark 4, log start 1"},
 		{"an incomplete last batch is ignored", logOf(0, 1, 1), true,
-			FetchResponse{Records: slices.Concat(batchAt(2, 1, 1), batchAt(3, 1, 1)[:30])}, "append to 3, high watermark 0, log start 0"},
+			FetchResponse{
+				Records: slices.Concat(batchAt(2, 1, 1), batchAt(3, 1, 1)[:30]),
+			}, "append to 3, high watermark 0, log start 0"},
 		{"wrong CRC", logOf(0, 1, 1), true, FetchResponse{Records: flipped}, "corrupt"},
-		{"repeated offset", logOf(0), false, FetchResponse{Records: slices.Concat(batchAt(0, 2, 1), batchAt(1, 1, 1))}, "corrupt"},
+		{"repeated offset", logOf(0), false, FetchResponse{
+			Records: slices.Concat(batchAt(0, 2, 1), batchAt(1, 1, 1)),
+		}, "corrupt"},
 		{"epoch above the leader's", logOf(0, 1), true, FetchResponse{Records: batchAt(1, 1, 6)}, "corrupt"},
 		{"epoch below the log's", logOf(0, 2), true, FetchResponse{Records: batchAt(1, 1, 1)}, "corrupt"},
 		{"error", logOf(0, 1), true, FetchResponse{Code: errcode.UnknownLeaderEpoch}, "retry"},
@@ -100,16 +108,31 @@ func TestFollowerHandlesResponse(t *testing.T) {
 		{"the leader's epoch is unknown here", logOf(0, 1, 3, 3), true, diverging(2, 9), "truncate to 1"},
 		{"divergence below the log start", logOf(5, 1, 1), false, diverging(1, 3), "restart at 0"},
 		{"a divergence that removes nothing", logOf(0, 1, 1), true, diverging(1, 2), "retry"},
-		{"behind the leader's log start", logOf(0, 1), false, FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
-		{"empty and beyond the leader's log", logOf(20), false, FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 7, HighWatermark: 9}, "restart at 7"},
-		{"out of range never truncates to the high watermark", logOf(0, 1, 1), true, FetchResponse{Code: errcode.OffsetOutOfRange, HighWatermark: 1}, "retry"},
+		{"behind the leader's log start", logOf(0, 1), false, FetchResponse{
+			Code:          errcode.OffsetOutOfRange,
+			LogStart:      7,
+			HighWatermark: 9,
+		}, "restart at 7"},
+		{"empty and beyond the leader's log", logOf(20), false, FetchResponse{
+			Code:          errcode.OffsetOutOfRange,
+			LogStart:      7,
+			HighWatermark: 9,
+		}, "restart at 7"},
+		{"out of range never truncates to the high watermark", logOf(0, 1, 1), true, FetchResponse{
+			Code:          errcode.OffsetOutOfRange,
+			HighWatermark: 1,
+		}, "retry"},
 		{"a local epoch above the leader's", logOf(0, 1, 1, 65537), false,
 			FetchResponse{Code: errcode.OffsetOutOfRange}, "truncate to 2"},
 		{"a gap between batches", logOf(0, 1), false, FetchResponse{Records: batchAt(3, 1, 1)}, "restart at 0"},
-		{"a gap inside a batch", logOf(0, 1), false, FetchResponse{Records: record.BuildEmptyBatch(1, 2, 1)}, "restart at 0"},
-		{"a gap never empties an in-sync replica", logOf(0, 1), true, FetchResponse{Records: batchAt(3, 1, 1)}, "corrupt"},
-		{"a new replica accepts a gap", logOf(0), false, FetchResponse{Records: batchAt(3, 1, 1)}, "append to 4, high watermark 0, log start 0"},
-		{"an expired log may have open transactions", logOf(2), false, FetchResponse{LogStart: 2, Records: batchAt(3, 1, 1)}, "restart at 2"},
+		{"a gap inside a batch", logOf(0, 1), false,
+			FetchResponse{Records: record.BuildEmptyBatch(1, 2, 1)}, "restart at 0"},
+		{"a gap never empties an in-sync replica", logOf(0, 1), true,
+			FetchResponse{Records: batchAt(3, 1, 1)}, "corrupt"},
+		{"a new replica accepts a gap", logOf(0), false, FetchResponse{Records: batchAt(3, 1, 1)},
+			"append to 4, high watermark 0, log start 0"},
+		{"an expired log may have open transactions", logOf(2), false,
+			FetchResponse{LogStart: 2, Records: batchAt(3, 1, 1)}, "restart at 2"},
 	} {
 		f := NewFollower(5)
 		f.Electable = tc.inSync
@@ -133,7 +156,10 @@ func TestFollowerCopiesCompactedLog(t *testing.T) {
 		{logOf(0, 1, 1, 1, 1, 1), 4, 6, Restart}, // but the next gap may have held a tombstone
 		{logOf(0), 4, 1, Append},
 	} {
-		a := f.HandleResponse(step.log, step.log.End(), FetchResponse{Removals: Removals{step.removals, 100}, Records: batchAt(step.base, 1, 1)})
+		a := f.HandleResponse(step.log, step.log.End(), FetchResponse{
+			Removals: Removals{step.removals, 100},
+			Records:  batchAt(step.base, 1, 1),
+		})
 		if a.Kind != step.want {
 			t.Fatalf("step %d: %s", i, describeAction(a))
 		}
@@ -199,7 +225,12 @@ func TestFollowerPosition(t *testing.T) {
 
 func TestLeaderKeepsDeletionsForCopyingFollower(t *testing.T) {
 	now := time.Unix(1e9, 0)
-	l := NewLeader(Config{Self: 1, Replicas: []ident.BrokerID{1, 2}, InSync: []ident.BrokerID{1}, MinInSync: 1}, 100, 100, 100, now)
+	l := NewLeader(Config{
+		Self:      1,
+		Replicas:  []ident.BrokerID{1, 2},
+		InSync:    []ident.BrokerID{1},
+		MinInSync: 1,
+	}, 100, 100, 100, now)
 	if l.IsCopiedBelow(50, now) {
 		t.Error("an absent follower holds up compaction")
 	}

@@ -43,7 +43,10 @@ var modelFollowers = []ident.BrokerID{2, 3}
 
 func newCluster(minInSync int) *cluster {
 	all := []ident.BrokerID{1, 2, 3}
-	s := controllerState{Config{Self: 1, Replicas: all, InSync: all, MinInSync: minInSync, MaxLag: 30 * time.Second}, registrations{}}
+	s := controllerState{
+		Config{Self: 1, Replicas: all, InSync: all, MinInSync: minInSync, MaxLag: 30 * time.Second},
+		registrations{},
+	}
 	for _, id := range all {
 		s.brokers[id] = &metadata.Broker{ID: id, Epoch: 1}
 	}
@@ -146,17 +149,22 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"append": func(*rapid.T) { c.append() },
 			"wait": func(t *rapid.T) {
-				c.now = c.now.Add(rapid.SampledFrom([]time.Duration{retryDelay, 2 * time.Second, 31 * time.Second}).Draw(t, "time"))
+				c.now = c.now.Add(rapid.SampledFrom([]time.Duration{
+					retryDelay, 2 * time.Second, 31 * time.Second,
+				}).Draw(t, "time"))
 			},
 			"fetch": func(t *rapid.T) {
 				id := follower(t).ID
-				c.fetched(c.sendFetch(id, c.end-moldau.Offset(rapid.Int64Range(0, int64(c.end-c.logs[id])).Draw(t, "lag"))))
+				c.fetched(c.sendFetch(id,
+					c.end-moldau.Offset(rapid.Int64Range(0, int64(c.end-c.logs[id])).Draw(t, "lag"))))
 				c.propose()
 			},
-			"late fetch":    func(t *rapid.T) { c.fetched(c.fetches[recent(t, len(c.fetches))]) },
-			"propose":       func(*rapid.T) { c.propose() },
-			"respond":       func(*rapid.T) { c.answer(c.alterPartition) },
-			"time out":      func(*rapid.T) { c.answer(func(Proposal) errcode.Code { return errcode.RequestTimedOut }) },
+			"late fetch": func(t *rapid.T) { c.fetched(c.fetches[recent(t, len(c.fetches))]) },
+			"propose":    func(*rapid.T) { c.propose() },
+			"respond":    func(*rapid.T) { c.answer(c.alterPartition) },
+			"time out": func(*rapid.T) {
+				c.answer(func(Proposal) errcode.Code { return errcode.RequestTimedOut })
+			},
 			"late proposal": func(t *rapid.T) { c.alterPartition(c.proposals[recent(t, len(c.proposals))]) },
 			"publish":       func(t *rapid.T) { c.publish(c.seen + recent(t, len(c.history)-c.seen)) },
 			"fence or unfence": func(t *rapid.T) {
@@ -197,7 +205,8 @@ func TestCommittedRecordsAreOnTheControllersISR(t *testing.T) {
 		got := slices.Sorted(slices.Values(c.controller().cfg.InSync))
 		want := append([]ident.BrokerID{1}, live...)
 		if !slices.Equal(got, want) || c.leader.HighWatermark() != c.end || c.leader.Unsettled() {
-			t.Fatalf("ISR %v, want %v; high watermark %d, want %d; unsettled: %v", got, want, c.leader.HighWatermark(), c.end, c.leader.Unsettled())
+			t.Fatalf("ISR %v, want %v; high watermark %d, want %d; unsettled: %v",
+				got, want, c.leader.HighWatermark(), c.end, c.leader.Unsettled())
 		}
 	})
 }

@@ -38,13 +38,16 @@ func MatchesRemote(log Log, remote *metadata.RemoteLog, end moldau.Offset) bool 
 		return true
 	}
 	i := remote.Find(end - 1)
-	return i == remote.Len() || remote.At(i).Base >= end || end <= remote.Start() || log.EpochAt(end-1) == remote.EpochAt(end-1)
+	return i == remote.Len() || remote.At(i).Base >= end || end <= remote.Start() ||
+		log.EpochAt(end-1) == remote.EpochAt(end-1)
 }
 
 // RejectFetch returns the error code and the log start offset for a follower whose fetch offset is
 // outside the leader's local log, which begins at localStart. With OFFSET_MOVED_TO_TIERED_STORAGE
 // the offset is localStart.
-func RejectFetch(offset, localStart moldau.Offset, remote *metadata.RemoteLog) (code errcode.Code, logStart moldau.Offset) {
+func RejectFetch(
+	offset, localStart moldau.Offset, remote *metadata.RemoteLog,
+) (code errcode.Code, logStart moldau.Offset) {
 	switch {
 	case remote.Len() == 0 || localStart <= remote.Start() || localStart > remote.End():
 		return errcode.OffsetOutOfRange, localStart // no remote segment precedes the local log
@@ -57,7 +60,8 @@ func RejectFetch(offset, localStart moldau.Offset, remote *metadata.RemoteLog) (
 var (
 	errMovedToRemote = errors.New("the records that follow the local log are only in tiered storage; " +
 		"waiting for a producer snapshot from the object store")
-	errRemoteUnknown = errors.New("the leader has moved records to tiered storage that this broker's metadata does not list yet")
+	errRemoteUnknown = errors.New("the leader has moved records to tiered storage that this broker's metadata does " +
+		"not list yet")
 )
 
 // awaitSnapshot chooses the first remote segment after which the leader has all records locally.

@@ -43,8 +43,15 @@ func TestPlanRepair(t *testing.T) {
 		{"tiered on the only in-sync replica", OnlyRemote, true, 1, ids{1}, NoRepair},
 		{"replaced", Intact, false, 2, ids{2}, AssignDirectory},
 	} {
-		c := directories{registrations{1: {}, 2: {}, fenced: {Fenced: true}}, map[ident.BrokerID]bool{1: tc.online, 2: true, fenced: true}}
-		got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1, 2, fenced}, ISR: tc.isr}, 1, tc.condition)
+		c := directories{
+			registrations{1: {}, 2: {}, fenced: {Fenced: true}},
+			map[ident.BrokerID]bool{1: tc.online, 2: true, fenced: true},
+		}
+		got := PlanRepair(c, &metadata.Partition{
+			Leader:   tc.leader,
+			Replicas: ids{1, 2, fenced},
+			ISR:      tc.isr,
+		}, 1, tc.condition)
 		if got != tc.want {
 			t.Errorf("%s: got step %d, want %d", tc.name, got, tc.want)
 		}
@@ -54,7 +61,8 @@ func TestPlanRepair(t *testing.T) {
 		} else if tc.condition == OnlyRemote {
 			want = ReplaceLog
 		}
-		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1}}, 1, tc.condition); got != want {
+		if got := PlanRepair(c, &metadata.Partition{Leader: tc.leader, Replicas: ids{1}}, 1,
+			tc.condition); got != want {
 			t.Errorf("%s: got step %d for the only replica, want %d", tc.name, got, want)
 		}
 	}

@@ -23,7 +23,15 @@ func testLog() *Log {
 }
 
 func remoteSegment(base moldau.Offset, timestamp moldau.Timestamp) metadata.RemoteSegment {
-	return metadata.RemoteSegment{Base: base, End: base + 10, Bytes: 100, MaxTimestamp: timestamp, Modified: 2500, Epoch: 3, Nonce: 7}
+	return metadata.RemoteSegment{
+		Base:         base,
+		End:          base + 10,
+		Bytes:        100,
+		MaxTimestamp: timestamp,
+		Modified:     2500,
+		Epoch:        3,
+		Nonce:        7,
+	}
 }
 
 func remoteLog(start moldau.Offset, segments ...metadata.RemoteSegment) *metadata.RemoteLog {

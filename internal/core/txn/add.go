@@ -43,7 +43,9 @@ func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
 	code := t.checkProducer(req)
 	switch {
 	case code == errcode.ConcurrentTransactions && !req.VerifyOnly:
-		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), all(code), func(t *txnOp) { t.add(ticket, req) })
+		t.deferRequest(ticket, cmp.Or(req.MaxMarkerWait, t.cfg.MaxMarkerWait), all(code), func(t *txnOp) {
+			t.add(ticket, req)
+		})
 	case code != errcode.None:
 		t.reply(ticket, all(code))
 	case req.VerifyOnly:

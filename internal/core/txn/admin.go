@@ -38,7 +38,10 @@ func (tx *txn) describe() kmsg.DescribeTransactionsResponseTransactionState {
 		pending = tx.unmarked
 	}
 	for _, topic := range groupByTopic(pending) {
-		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{Topic: topic.Topic, Partitions: topic.Partitions})
+		r.Topics = append(r.Topics, kmsg.DescribeTransactionsResponseTransactionStateTopic{
+			Topic:      topic.Topic,
+			Partitions: topic.Partitions,
+		})
 	}
 	return r
 }

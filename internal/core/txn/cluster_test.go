@@ -32,7 +32,8 @@ func withTopic(im *metadata.Image, name string, partitions ...schema.Partition) 
 
 func TestRouteMarkers(t *testing.T) {
 	im := withTopic(metadata.Empty(), ident.TransactionTopic, schema.Partition{Leader: 1, LeaderEpoch: 4})
-	im = withTopic(im, "t", schema.Partition{Leader: 3}, schema.Partition{Leader: 2}, schema.Partition{Leader: ident.NoBroker}, schema.Partition{Leader: 3})
+	im = withTopic(im, "t", schema.Partition{Leader: 3}, schema.Partition{Leader: 2},
+		schema.Partition{Leader: ident.NoBroker}, schema.Partition{Leader: 3})
 	m := &Markers{Partitions: []moldau.TopicPartition{{Topic: "gone"}}}
 	for i := range int32(4) {
 		m.Partitions = append(m.Partitions, moldau.TopicPartition{Topic: "t", Partition: i})
@@ -70,8 +71,17 @@ func TestSuspectReplicas(t *testing.T) {
 		{"follower after a power loss", nil, follower, true, nil},
 		{"clean election after a power loss", &follower, leader, true, nil},
 		{"unclean election", &follower, recovering, false, []bool{false}},
-		{"election of a last known eligible replica", &schema.Partition{Replicas: all, Leader: ident.NoBroker, LastKnownELR: one}, recovering, false, []bool{true}},
-		{"election after an unfinished recovery", &schema.Partition{Replicas: all, Leader: ident.NoBroker, LastKnownELR: one, Recovering: 1}, recovering, false, []bool{false}},
+		{"election of a last known eligible replica", &schema.Partition{
+			Replicas:     all,
+			Leader:       ident.NoBroker,
+			LastKnownELR: one,
+		}, recovering, false, []bool{true}},
+		{"election after an unfinished recovery", &schema.Partition{
+			Replicas:     all,
+			Leader:       ident.NoBroker,
+			LastKnownELR: one,
+			Recovering:   1,
+		}, recovering, false, []bool{false}},
 		{"change during the recovery", &recovering, changed, true, nil},
 	} {
 		old := metadata.Empty()
@@ -79,7 +89,8 @@ func TestSuspectReplicas(t *testing.T) {
 			old = withTopic(old, "t", *c.before)
 		}
 		var got []bool
-		for _, s := range SuspectReplicas(metadata.Diff(old, withTopic(metadata.Empty(), "t", c.after)), 1, c.lostPower) {
+		for _, s := range SuspectReplicas(metadata.Diff(old, withTopic(metadata.Empty(), "t", c.after)),
+			1, c.lostPower) {
 			got = append(got, s.HadAllRecords)
 		}
 		if fmt.Sprint(got) != fmt.Sprint(c.hadAllRecords) {
@@ -105,7 +116,12 @@ func TestRepeatedLossReportIsIgnored(t *testing.T) {
 		id     byte
 		fenced int
 	}{{1, 1}, {1, 0}, {2, 1}} {
-		apply(s.InitProducer(now, 1, &Init{ID: "x", Timeout: time.Minute, Expected: rsm.NoProducer(), NewProducerID: ident.ProducerID(i)}))
+		apply(s.InitProducer(now, 1, &Init{
+			ID:            "x",
+			Timeout:       time.Minute,
+			Expected:      rsm.NoProducer(),
+			NewProducerID: ident.ProducerID(i),
+		}))
 		if n := apply(s.Recover(now, 1, &DataLoss{ID: ident.UUID{c.id}})); n != c.fenced {
 			t.Errorf("report %d fenced %d producers, want %d", i, n, c.fenced)
 		}

@@ -26,7 +26,13 @@ type copier struct {
 
 // spawn starts a copier, which fences the earlier copiers of the same input.
 func (sim *simulation) spawn(input int32) {
-	c := &copier{simulation: sim, input: input, name: fmt.Sprint("copier ", len(sim.copiers)), version: int16(2 * sim.rand.IntN(2)), producer: rsm.NoProducer()}
+	c := &copier{
+		simulation: sim,
+		input:      input,
+		name:       fmt.Sprint("copier ", len(sim.copiers)),
+		version:    int16(2 * sim.rand.IntN(2)),
+		producer:   rsm.NoProducer(),
+	}
 	sim.copiers = append(sim.copiers, c)
 	sim.tracef("%s of input %d starts, transaction version %d", c.name, input, c.version)
 	c.initProducer(rsm.NoProducer())
@@ -95,7 +101,12 @@ func call[T any](c *copier, request func(respond func(T)), then func(T)) {
 func (c *copier) initProducer(expected rsm.Producer) {
 	call(c, func(respond func(txn.ProducerReply)) {
 		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID ident.ProducerID) txn.Output {
-			return s.InitProducer(c.now, ticket, &txn.Init{ID: transactionalIDOf(c.input), Timeout: time.Minute, Expected: expected, NewProducerID: newID})
+			return s.InitProducer(c.now, ticket, &txn.Init{
+				ID:            transactionalIDOf(c.input),
+				Timeout:       time.Minute,
+				Expected:      expected,
+				NewProducerID: newID,
+			})
 		}, respond)
 	}, func(reply txn.ProducerReply) {
 		switch reply.Code {
@@ -112,19 +123,23 @@ func (c *copier) initProducer(expected rsm.Producer) {
 
 // submitWithProducerID submits a command, and resubmits it with a new producer ID if the
 // coordinator needs one.
-func (sim *simulation) submitWithProducerID(execute func(*txn.Transactions, rsm.Ticket, ident.ProducerID) txn.Output, respond func(txn.ProducerReply)) {
+func (sim *simulation) submitWithProducerID(
+	execute func(*txn.Transactions, rsm.Ticket, ident.ProducerID) txn.Output,
+	respond func(txn.ProducerReply),
+) {
 	var submit func(newID ident.ProducerID)
 	submit = func(newID ident.ProducerID) {
-		sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) }, func(r any, ok bool) {
-			switch {
-			case !ok:
-				respond(txn.ProducerReply{Code: errcode.CoordinatorNotAvailable})
-			case r.(txn.ProducerReply).NeedsProducerID:
-				submit(sim.newProducerID())
-			default:
-				respond(r.(txn.ProducerReply))
-			}
-		})
+		sim.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return execute(s, ticket, newID) },
+			func(r any, ok bool) {
+				switch {
+				case !ok:
+					respond(txn.ProducerReply{Code: errcode.CoordinatorNotAvailable})
+				case r.(txn.ProducerReply).NeedsProducerID:
+					submit(sim.newProducerID())
+				default:
+					respond(r.(txn.ProducerReply))
+				}
+			})
 	}
 	submit(ident.NoProducer)
 }
@@ -146,7 +161,11 @@ func (c *copier) afterBackoff(fn func()) { c.after(c.randomDelay(200*time.Millis
 func (c *copier) copy() {
 	call(c, func(respond func(group.FetchResult)) {
 		c.groups.submit(func(g *group.Groups, ticket rsm.Ticket) group.Output {
-			return g.FetchOffsets(c.now, ticket, &group.Fetch{Group: "g", Stable: true, Partitions: []moldau.TopicPartition{inputPartition(c.input)}})
+			return g.FetchOffsets(c.now, ticket, &group.Fetch{
+				Group:      "g",
+				Stable:     true,
+				Partitions: []moldau.TopicPartition{inputPartition(c.input)},
+			})
 		}, func(r any, ok bool) {
 			if ok {
 				respond(r.(group.FetchResult))
@@ -218,8 +237,17 @@ func (c *copier) verifyOrAdd(producer rsm.Producer, p *partition, verify bool, t
 }
 
 func (c *copier) add(producer rsm.Producer, tp moldau.TopicPartition, verify bool, respond func(errcode.Code)) {
-	add := &txn.Add{ID: transactionalIDOf(c.input), Producer: producer, Partitions: []moldau.TopicPartition{tp}, VerifyOnly: verify, Version: c.version}
-	c.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output { return s.AddPartitions(c.now, ticket, add) }, func(r any, ok bool) {
+	add := &txn.Add{
+		ID:         transactionalIDOf(c.input),
+		Producer:   producer,
+		Partitions: []moldau.TopicPartition{tp},
+		VerifyOnly: verify,
+		Version:    c.version,
+	}
+	c.txns.submit(func(s *txn.Transactions, ticket rsm.Ticket) txn.Output {
+		return s.AddPartitions(c.now,
+			ticket, add)
+	}, func(r any, ok bool) {
 		if !ok {
 			respond(errcode.CoordinatorNotAvailable)
 			return
@@ -277,7 +305,13 @@ func (c *copier) end(commit bool) {
 	producer := c.producer
 	call(c, func(respond func(txn.ProducerReply)) {
 		c.submitWithProducerID(func(s *txn.Transactions, ticket rsm.Ticket, newID ident.ProducerID) txn.Output {
-			return s.EndTransaction(c.now, ticket, &txn.End{ID: transactionalIDOf(c.input), Producer: producer, Commit: commit, Version: c.version, NewProducerID: newID})
+			return s.EndTransaction(c.now, ticket, &txn.End{
+				ID:            transactionalIDOf(c.input),
+				Producer:      producer,
+				Commit:        commit,
+				Version:       c.version,
+				NewProducerID: newID,
+			})
 		}, respond)
 	}, func(reply txn.ProducerReply) {
 		c.tracef("%s, %v: commit=%t: %+v", c.name, producer, commit, reply)

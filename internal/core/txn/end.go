@@ -44,12 +44,15 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a
 		// checkpoint.
 		t.handleRepeatedEnd(ticket, req)
-	case req.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(req.Producer) && req.Producer == t.producer:
+	case req.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(req.Producer) &&
+		req.Producer == t.producer:
 		t.handleRepeatedEnd(ticket, req)
-	case req.Producer.ID != t.producer.ID, t.isFencedByRecovery(req.Producer) && (req.Commit || req.ReinitsOnAbortError):
+	case req.Producer.ID != t.producer.ID, t.isFencedByRecovery(req.Producer) &&
+		(req.Commit || req.ReinitsOnAbortError):
 		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 	case t.isFencedByRecovery(req.Producer):
-		t.reply(ticket, ProducerReply{Producer: t.producer}) // already aborted; the client's next transaction gets the error
+		// already aborted; the client's next transaction gets the error
+		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case !t.isCurrentProducer(req.Producer):
 		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.state == Ongoing:
@@ -73,11 +76,14 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	case t.isNextProducer(req.Producer):
 		// This ends the next transaction, which has no partitions yet because it waits for the
 		// previous markers. A deferred Produce may still add one, so this request waits too.
-		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) { t.endV2(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) {
+			t.endV2(ticket, req)
+		})
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
-		t.reply(ticket, ProducerReply{Producer: t.producer}) // a retry of the abort that gave this client a new producer id
+		// a retry of the abort that gave this client a new producer id
+		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case t.isFencedByRecovery(req.Producer) && req.Commit:
 		t.reply(ticket, errorReply(errcode.TransactionAbortable))
 	case t.isFencedByRecovery(req.Producer):
@@ -105,7 +111,8 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 		return
 	}
 	// A repeated commit changes nothing, so that it can be repeated again after any restart.
-	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) { // a timeout or recovery could not allocate a new producer ID
+	// a timeout or recovery could not allocate a new producer ID
+	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) {
 		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())
 			return

@@ -58,7 +58,9 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 		if t.state == Ongoing {
 			t.abortAndFence()
 		}
-		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) { t.init(ticket, req) })
+		t.deferRequest(ticket, t.cfg.MaxMarkerWait, errorReply(errcode.ConcurrentTransactions), func(t *txnOp) {
+			t.init(ticket, req)
+		})
 	default:
 		t.assignProducer(ticket, req)
 	}
@@ -68,7 +70,8 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 // or the current owner of the transactional ID. A producer that was fenced by another must not
 // abort its successor's transaction.
 func (t *txnOp) mayInit(expected rsm.Producer) bool {
-	return !t.stored || expected == rsm.NoProducer() || t.isCurrentProducer(expected) || t.isRetryOfEpochBump(expected) || t.isNextProducer(expected) || t.isFencedByRecovery(expected)
+	return !t.stored || expected == rsm.NoProducer() || t.isCurrentProducer(expected) ||
+		t.isRetryOfEpochBump(expected) || t.isNextProducer(expected) || t.isFencedByRecovery(expected)
 }
 
 // assignProducer gives the client the next epoch, or a new producer ID if the current one cannot be

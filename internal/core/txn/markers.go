@@ -36,7 +36,9 @@ type MarkerRoute struct {
 // Only an image that includes the coordinator's election proves a deletion. It includes every topic
 // that an earlier coordinator added to a transaction, whereas an older image, or the image of
 // another broker, may just not know the topic yet.
-func (m *Markers) Route(im *metadata.Image, index int32, epoch ident.LeaderEpoch) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
+func (m *Markers) Route(
+	im *metadata.Image, index int32, epoch ident.LeaderEpoch,
+) (routes []MarkerRoute, deleted []moldau.TopicPartition) {
 	own := im.Partition(moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index})
 	for _, tp := range m.Partitions {
 		p := im.Partition(tp)
@@ -46,7 +48,9 @@ func (m *Markers) Route(im *metadata.Image, index int32, epoch ident.LeaderEpoch
 		if p == nil || p.Leader == ident.NoBroker {
 			continue
 		}
-		i, found := slices.BinarySearchFunc(routes, p.Leader, func(r MarkerRoute, id ident.BrokerID) int { return cmp.Compare(r.Broker, id) })
+		i, found := slices.BinarySearchFunc(routes, p.Leader, func(r MarkerRoute, id ident.BrokerID) int {
+			return cmp.Compare(r.Broker, id)
+		})
 		if !found {
 			routes = slices.Insert(routes, i, MarkerRoute{Broker: p.Leader})
 		}
@@ -107,7 +111,9 @@ func (t *txnOp) complete() {
 //
 // m must be the pointer that this state machine emitted last. Any other result is ignored: if it
 // completed the transaction, a marker that is still in flight could end the next one.
-func (ts *Transactions) OnMarkersWritten(now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition) Output {
+func (ts *Transactions) OnMarkersWritten(
+	now time.Time, ticket rsm.Ticket, m *Markers, written []moldau.TopicPartition,
+) Output {
 	return ts.step(ts.find(m.ID), now, func(t *txnOp) {
 		t.reply(ticket, errcode.None)
 		if t.inFlight != m {

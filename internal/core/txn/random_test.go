@@ -75,13 +75,25 @@ func (w *randomWalk) step() {
 		w.handleOutput(w.m.InitProducer(w.now, w.tickets, req), nil)
 	case 2, 3, 4, 5:
 		tp := moldau.TopicPartition{Topic: "t", Partition: w.rand.Int32N(3)}
-		w.handleOutput(w.m.AddPartitions(w.now, w.tickets, &Add{ID: "x", Producer: p, Partitions: []moldau.TopicPartition{tp}, Version: version}), &p)
+		w.handleOutput(w.m.AddPartitions(w.now, w.tickets, &Add{
+			ID:         "x",
+			Producer:   p,
+			Partitions: []moldau.TopicPartition{tp},
+			Version:    version,
+		}), &p)
 	case 6, 7:
 		w.waiting[w.tickets] = i
-		w.handleOutput(w.m.EndTransaction(w.now, w.tickets, &End{ID: "x", Producer: p, Commit: w.rand.IntN(2) == 0, Version: version, NewProducerID: w.newProducerID()}), &p)
+		w.handleOutput(w.m.EndTransaction(w.now, w.tickets, &End{
+			ID:            "x",
+			Producer:      p,
+			Commit:        w.rand.IntN(2) == 0,
+			Version:       version,
+			NewProducerID: w.newProducerID(),
+		}), &p)
 	case 8, 9:
 		if m := w.lastMarkers["x"]; m != nil {
-			w.handleOutput(w.m.OnMarkersWritten(w.now, rsm.NoTicket, m, m.Partitions[w.rand.IntN(len(m.Partitions)):]), nil)
+			w.handleOutput(w.m.OnMarkersWritten(w.now, rsm.NoTicket, m, m.Partitions[w.rand.IntN(len(m.Partitions)):]),
+				nil)
 		}
 	case 10:
 		w.m = w.reload()
@@ -100,7 +112,9 @@ func (w *randomWalk) newProducerID() ident.ProducerID {
 // handleOutput applies the output of a request from p. p is nil if the request carried no producer
 // ID.
 func (w *randomWalk) handleOutput(o Output, p *rsm.Producer) {
-	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && slices.ContainsFunc(o.Records, func(r Record) bool { return r != leadershipProof() }) {
+	if p != nil && p.ID == w.owner.ID && p.Epoch < w.owner.Epoch && slices.ContainsFunc(o.Records, func(r Record) bool {
+		return r != leadershipProof()
+	}) {
 		w.t.Fatalf("producer %v was fenced by %v, but caused the record %s", *p, w.owner, formatRecord(o.Records[0]))
 	}
 	w.apply(o)

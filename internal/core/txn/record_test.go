@@ -20,7 +20,11 @@ func TestRecordBytes(t *testing.T) {
 	x.state = PrepareCommit
 	x.version = 2
 	x.started = time.UnixMilli(5)
-	x.partitions = []moldau.TopicPartition{{Topic: "t", Partition: 0}, {Topic: "t", Partition: 1}, {Topic: "u", Partition: 2}}
+	x.partitions = []moldau.TopicPartition{
+		{Topic: "t", Partition: 0},
+		{Topic: "t", Partition: 1},
+		{Topic: "u", Partition: 2},
+	}
 	key, value := rsm.Encode(Record{"x", x.value(time.UnixMilli(6))})
 	if got, want := hex.EncodeToString(key), "0000"+"000178"; got != want {
 		t.Errorf("key %s, want %s", got, want)
@@ -28,7 +32,8 @@ func TestRecordBytes(t *testing.T) {
 	want := "0001" + "0000000000000007" + "0003" + "0000ea60" + "02" + // version, producer, epoch, timeout, state
 		"03" + "0274" + "03" + "00000000" + "00000001" + "00" + "0275" + "02" + "00000002" + "00" + // partitions
 		"0000000000000006" + "0000000000000005" + // updated, started
-		"03" + "0008" + "0000000000000007" + "0108" + "0000000000000009" + "0202" + "0002" // tags: previous, next, version
+		// tags: previous, next, version
+		"03" + "0008" + "0000000000000007" + "0108" + "0000000000000009" + "0202" + "0002"
 	if got := hex.EncodeToString(value); got != want {
 		t.Errorf("value\n%s, want\n%s", got, want)
 	}

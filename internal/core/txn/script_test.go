@@ -155,7 +155,13 @@ func (h *harness) request(words []string, keys map[string]string, ticket rsm.Tic
 			Version:    version,
 		})
 	case "commit", "abort":
-		return h.m.EndTransaction(h.now, ticket, &End{ID: id, Producer: producer(h.t, words[2]), Commit: words[0] == "commit", Version: version, NewProducerID: newID})
+		return h.m.EndTransaction(h.now, ticket, &End{
+			ID:            id,
+			Producer:      producer(h.t, words[2]),
+			Commit:        words[0] == "commit",
+			Version:       version,
+			NewProducerID: newID,
+		})
 	case "markers-written":
 		m := h.lastMarkers[id]
 		written := m.Partitions
@@ -291,7 +297,8 @@ func (h *harness) apply(o Output) string {
 			continue
 		}
 		h.lastMarkers[m.ID] = m
-		fmt.Fprintf(&out, "! %s %d/%d commit=%t v%d %v\n", m.ID, m.Producer.ID, m.Producer.Epoch, m.Commit, m.Version, m.Partitions)
+		fmt.Fprintf(&out, "! %s %d/%d commit=%t v%d %v\n",
+			m.ID, m.Producer.ID, m.Producer.Epoch, m.Commit, m.Version, m.Partitions)
 	}
 	h.checkReplay()
 	return out.String()
@@ -345,7 +352,8 @@ func (h *harness) checkReplay() {
 func persistentState(m *Transactions) string {
 	var out strings.Builder
 	for _, x := range m.sorted() {
-		fmt.Fprintf(&out, "%s %d %v %d %d %v %v %v %v %v v%d\n", x.id, x.lastOffset, x.producer, x.previous, x.next, x.timeout, x.state, x.partitions,
+		fmt.Fprintf(&out, "%s %d %v %d %d %v %v %v %v %v v%d\n",
+			x.id, x.lastOffset, x.producer, x.previous, x.next, x.timeout, x.state, x.partitions,
 			x.started.UnixMilli(), x.updated.UnixMilli(), x.version)
 	}
 	return out.String()

@@ -74,7 +74,14 @@ func runSimulation(t rapid.TB, c scenario) (appends int) {
 }
 
 func newSimulation(t rapid.TB, c scenario) *simulation {
-	w := &simulation{t: t, scenario: c, rand: rand.New(rand.NewPCG(c.seed, 0)), now: time.Unix(1_000_000, 0), offsets: newPartition(ident.OffsetsTopic, 0), lastProducerID: 100}
+	w := &simulation{
+		t:              t,
+		scenario:       c,
+		rand:           rand.New(rand.NewPCG(c.seed, 0)),
+		now:            time.Unix(1_000_000, 0),
+		offsets:        newPartition(ident.OffsetsTopic, 0),
+		lastProducerID: 100,
+	}
 	for i := range int32(outputs) {
 		w.outputs = append(w.outputs, newPartition("out", i))
 	}
@@ -85,7 +92,11 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		describe:   w.describeTransactions,
 		compact:    compactTransactions,
 		newMachine: func() *txn.Transactions {
-			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: 7 * 24 * time.Hour, MaxMarkerWait: 5 * time.Second})
+			return txn.New(txn.Config{
+				TimeoutMax:    15 * time.Minute,
+				Expiration:    7 * 24 * time.Hour,
+				MaxMarkerWait: 5 * time.Second,
+			})
 		},
 	}
 	if w.rand.IntN(2) == 0 { // start close to epoch exhaustion (KAFKA-9666, KAFKA-18660, KAFKA-19367)
@@ -97,7 +108,10 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 			v.TimeoutMillis = 60_000
 			v.StartTimestamp = -1
 			v.LastUpdateTimestamp = w.now.UnixMilli()
-			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{ID: transactionalIDOf(input), Value: &v}})
+			w.txns.log = append(w.txns.log, logged[txn.Record]{w.txns.next, txn.Record{
+				ID:    transactionalIDOf(input),
+				Value: &v,
+			}})
 			w.txns.next++
 		}
 	}
@@ -107,7 +121,11 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 		describe:   describePositions,
 		compact:    compactOffsets,
 		newMachine: func() *group.Groups {
-			return group.New(config.Groups{OffsetMetadataBytesMax: 100, OffsetRetention: 7 * 24 * time.Hour, OffsetRetentionCheck: time.Hour},
+			return group.New(config.Groups{
+				OffsetMetadataBytesMax: 100,
+				OffsetRetention:        7 * 24 * time.Hour,
+				OffsetRetentionCheck:   time.Hour,
+			},
 				func(*metadata.Image, string) config.Group { return config.Group{} })
 		},
 	}
@@ -178,7 +196,8 @@ func describePositions(m *group.Groups) string {
 func (sim *simulation) describeTransactions(m *txn.Transactions) string {
 	var out strings.Builder
 	for input := range int32(inputs) {
-		d := m.Describe(sim.now, 1, transactionalIDOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
+		d := m.Describe(sim.now, 1,
+			transactionalIDOf(input)).Replies[0].Response.(kmsg.DescribeTransactionsResponseTransactionState)
 		if strings.HasPrefix(d.State, "Prepare") {
 			d.Topics = nil // the set of partitions without a marker is not persisted
 		}
@@ -273,7 +292,10 @@ func (sim *simulation) writeMarker(m *txn.Markers, tp moldau.TopicPartition, epo
 		return
 	}
 	sim.groups.submit(func(_ *group.Groups, ticket rsm.Ticket) group.Output {
-		return group.Output{Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)}, Replies: []rsm.Reply{{To: ticket}}}
+		return group.Output{
+			Records: []group.Record{group.NewTxnMarker(m.Producer, m.Commit)},
+			Replies: []rsm.Reply{{To: ticket}},
+		}
 	}, func(_ any, ok bool) {
 		if ok {
 			done(errcode.None)

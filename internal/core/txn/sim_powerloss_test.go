@@ -49,7 +49,8 @@ func (sim *simulation) losePower() {
 		}
 	}
 	slices.SortFunc(openTxns, func(a, b openTxn) int {
-		return cmp.Or(cmp.Compare(a.partition.tp.Topic, b.partition.tp.Topic), cmp.Compare(a.partition.tp.Partition, b.partition.tp.Partition), cmp.Compare(a.producer.ID, b.producer.ID))
+		return cmp.Or(cmp.Compare(a.partition.tp.Topic, b.partition.tp.Topic),
+			cmp.Compare(a.partition.tp.Partition, b.partition.tp.Partition), cmp.Compare(a.producer.ID, b.producer.ID))
 	})
 	sim.abortOrphans(openTxns)
 	sim.after(sim.randomDelay(10*time.Minute), sim.losePower)
@@ -80,11 +81,12 @@ func (sim *simulation) abortOrphans(openTxns []openTxn) {
 				retry = append(retry, o)
 				continue
 			}
-			sim.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp, max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code errcode.Code) {
-				if code != errcode.None && code != errcode.InvalidProducerEpoch {
-					sim.after(sim.randomDelay(time.Second), func() { sim.abortOrphans([]openTxn{o}) })
-				}
-			})
+			sim.writeMarker(&txn.Markers{Producer: o.producer}, o.partition.tp,
+				max(o.partition.producers[o.producer.ID].coordinatorEpoch, 0), func(code errcode.Code) {
+					if code != errcode.None && code != errcode.InvalidProducerEpoch {
+						sim.after(sim.randomDelay(time.Second), func() { sim.abortOrphans([]openTxn{o}) })
+					}
+				})
 		}
 		sim.after(sim.randomDelay(time.Second), func() { sim.abortOrphans(retry) })
 	})

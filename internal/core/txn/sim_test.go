@@ -279,7 +279,11 @@ type logEntry struct {
 }
 
 func newPartition(topic string, index int32) *partition {
-	return &partition{tp: moldau.TopicPartition{Topic: topic, Partition: index}, producers: map[ident.ProducerID]*producerState{}, guards: map[rsm.Producer]int{}}
+	return &partition{
+		tp:        moldau.TopicPartition{Topic: topic, Partition: index},
+		producers: map[ident.ProducerID]*producerState{},
+		guards:    map[rsm.Producer]int{},
+	}
 }
 
 func (p *partition) stateOf(producer rsm.Producer) *producerState {
@@ -310,7 +314,8 @@ func (p *partition) append(producer rsm.Producer, guard, sequence int, value str
 		return errcode.InvalidProducerEpoch
 	case producer.Epoch == w.epoch && sequence >= 0 && sequence == w.sequence:
 		return errcode.None // a duplicate
-	case sequence >= 0 && ((producer.Epoch == w.epoch && sequence != w.sequence+1) || (producer.Epoch > w.epoch && sequence != 0)):
+	case sequence >= 0 &&
+		((producer.Epoch == w.epoch && sequence != w.sequence+1) || (producer.Epoch > w.epoch && sequence != 0)):
 		return errcode.OutOfOrderSequenceNumber
 	case !(w.open && w.epoch == producer.Epoch) && (guard == 0 || p.guards[producer] != guard):
 		return errcode.InvalidTxnState
@@ -339,7 +344,8 @@ func (p *partition) appendMarker(producer rsm.Producer, commit, bumped bool, coo
 	w.open = false
 	w.coordinatorEpoch = coordinatorEpoch
 	for guarded := range p.guards { // order does not matter: each is checked independently
-		if guarded.ID == producer.ID && (guarded.Epoch < producer.Epoch || (guarded.Epoch == producer.Epoch && !bumped)) {
+		if guarded.ID == producer.ID &&
+			(guarded.Epoch < producer.Epoch || (guarded.Epoch == producer.Epoch && !bumped)) {
 			delete(p.guards, guarded)
 		}
 	}

@@ -173,7 +173,13 @@ func (t *txnOp) deferRequest(ticket rsm.Ticket, wait time.Duration, timeoutReply
 		t.reply(ticket, timeoutReply)
 		return
 	}
-	t.deferred = append(t.deferred, deferredRequest{ticket: ticket, since: t.now, deadline: t.now.Add(wait), retry: retry, timeoutReply: timeoutReply})
+	t.deferred = append(t.deferred, deferredRequest{
+		ticket:       ticket,
+		since:        t.now,
+		deadline:     t.now.Add(wait),
+		retry:        retry,
+		timeoutReply: timeoutReply,
+	})
 }
 
 // handleDeadline times out deferred requests. It then does one of the following if it is due: write

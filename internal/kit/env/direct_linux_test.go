@@ -77,7 +77,14 @@ func TestDirectReaderBypassesPageCache(t *testing.T) {
 	if !bytes.Equal(got, want) {
 		t.Error("the direct read returned different bytes")
 	}
-	for _, c := range []struct{ off, n, want int }{{1, 10, 10}, {4095, 2, 2}, {size - 3, 3, 3}, {size - 3, 10, 3}, {size, 5, 0}, {100, 300_000, 300_000}} {
+	for _, c := range []struct{ off, n, want int }{
+		{1, 10, 10},
+		{4095, 2, 2},
+		{size - 3, 3, 3},
+		{size - 3, 10, 3},
+		{size, 5, 0},
+		{100, 300_000, 300_000},
+	} {
 		p := make([]byte, c.n)
 		n, err := direct.ReadAt(p, int64(c.off))
 		if n != c.want || !bytes.Equal(p[:n], want[c.off:c.off+n]) || (n < c.n) != errors.Is(err, io.EOF) {
@@ -130,7 +137,8 @@ func cachedPages(t *testing.T, fd, off, n int) (pages int) {
 	}
 	defer unix.Munmap(m)
 	in := make([]byte, (n+4095)/4096)
-	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(n), uintptr(unsafe.Pointer(&in[0])))
+	_, _, errno := unix.Syscall(unix.SYS_MINCORE, uintptr(unsafe.Pointer(&m[0])), uintptr(n),
+		uintptr(unsafe.Pointer(&in[0])))
 	if errno != 0 {
 		t.Fatal(errno)
 	}

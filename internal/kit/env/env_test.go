@@ -21,7 +21,8 @@ func TestSleep(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		stop := clock.AfterFunc(time.Second, cancel)
 		begun = clock.Now()
-		if err := env.Sleep(ctx, clock, time.Minute); !errors.Is(err, context.Canceled) || clock.Now().Sub(begun) != time.Second {
+		if err := env.Sleep(ctx, clock, time.Minute); !errors.Is(err, context.Canceled) ||
+			clock.Now().Sub(begun) != time.Second {
 			t.Errorf("slept %v, %v", clock.Now().Sub(begun), err)
 		}
 		if stop.C() != nil || stop.Stop() {

@@ -365,7 +365,8 @@ func TestWriteFileIsAtomic(t *testing.T) {
 			for seed := range uint64(20) {
 				got, rerr := env.ReadFile(fsys.Crash(keep, seed), "/a", 1<<20)
 				if rerr != nil || (!bytes.Equal(got, next) && (err == nil || !bytes.Equal(got, old))) {
-					t.Fatalf("failure at call %d (%v), keeping %v, seed %d: %.20q…, %v", calls, err, keep, seed, got, rerr)
+					t.Fatalf("failure at call %d (%v), keeping %v, seed %d: %.20q…, %v",
+						calls, err, keep, seed, got, rerr)
 				}
 			}
 		}

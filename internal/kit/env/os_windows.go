@@ -27,7 +27,9 @@ func lockFile(f *os.File) error {
 // NoSpace reports whether err indicates a full volume or an exceeded quota. The disk is healthy,
 // and a retry may succeed once space is freed.
 func NoSpace(err error) bool {
-	for _, full := range [...]error{windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED, syscall.ENOSPC} {
+	for _, full := range [...]error{
+		windows.ERROR_DISK_FULL, windows.ERROR_HANDLE_DISK_FULL, windows.ERROR_DISK_QUOTA_EXCEEDED, syscall.ENOSPC,
+	} {
 		if errors.Is(err, full) {
 			return true
 		}

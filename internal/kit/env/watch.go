@@ -36,7 +36,9 @@ func (w watcher) observeSync(err error) error {
 	if err == nil {
 		return nil
 	}
-	for _, benign := range [...]error{fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, syscall.ENAMETOOLONG, syscall.EMFILE, syscall.ENFILE} {
+	for _, benign := range [...]error{
+		fs.ErrNotExist, fs.ErrExist, fs.ErrClosed, syscall.ENAMETOOLONG, syscall.EMFILE, syscall.ENFILE,
+	} {
 		if errors.Is(err, benign) {
 			return err
 		}

@@ -45,7 +45,8 @@ func TestWatch(t *testing.T) {
 		failed, all int // expected onFailure calls, and total callbacks
 		syncFails   bool
 	}{
-		{syscall.EIO, 1, 1, true}, {syscall.EROFS, 1, 1, true}, {syscall.ENOSPC, 0, 1, true}, {syscall.EMFILE, 0, 0, false}, {syscall.ENOENT, 0, 0, false},
+		{syscall.EIO, 1, 1, true}, {syscall.EROFS, 1, 1, true}, {syscall.ENOSPC, 0, 1, true},
+		{syscall.EMFILE, 0, 0, false}, {syscall.ENOENT, 0, 0, false},
 		{syscall.ENOTEMPTY, 0, 0, false}, {syscall.ENAMETOOLONG, 0, 0, false},
 	} {
 		inner.Hook = func(memfs.Op) error { return c.err }
@@ -56,7 +57,8 @@ func TestWatch(t *testing.T) {
 				want = 1
 			}
 			if err := change(); err == nil || failed != want || failed+full != c.all {
-				t.Errorf("%s with injected %v: got %v, %d onFailure calls and %d onFull calls", kind, c.err, err, failed, full)
+				t.Errorf("%s with injected %v: got %v, %d onFailure calls and %d onFull calls",
+					kind, c.err, err, failed, full)
 			}
 		}
 		failed, full = 0, 0

@@ -53,7 +53,8 @@ func (h *Histogram) Observe(d time.Duration) {
 	d = max(d, 0)
 	h.count.Add(1)
 	h.sum.Add(int64(d))
-	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1) // round up, so that Quantile is an upper bound
+	// round up, so that Quantile is an upper bound
+	h.buckets[bucketOf(uint64((d+time.Microsecond-1)/time.Microsecond))].Add(1)
 }
 
 // Count returns the number of durations observed.
@@ -116,9 +117,11 @@ func (w *Writer) SparseSummary(name, help string, h *Histogram, count int64, lab
 	recent := h.recent(count, w.Now)
 	for _, q := range [...]float64{0.5, 0.95, 0.99, 0.999} {
 		v := strconv.FormatFloat(float64(recent.quantile(q))/float64(time.Millisecond), 'g', -1, 64)
-		w.writeSample(name, "summary", help, name, v, append(labels[:len(labels):len(labels)], "quantile", strconv.FormatFloat(q, 'g', -1, 64)))
+		w.writeSample(name, "summary", help, name, v,
+			append(labels[:len(labels):len(labels)], "quantile", strconv.FormatFloat(q, 'g', -1, 64)))
 	}
-	w.writeSample(name, "summary", help, name+"_sum", strconv.FormatFloat(float64(h.Sum())/float64(time.Millisecond), 'g', -1, 64), labels)
+	w.writeSample(name, "summary", help, name+"_sum",
+		strconv.FormatFloat(float64(h.Sum())/float64(time.Millisecond), 'g', -1, 64), labels)
 	w.writeSample(name, "summary", help, name+"_count", strconv.FormatInt(max(count, h.Count()), 10), labels)
 }
 
@@ -132,7 +135,8 @@ func (w *Writer) Histogram(name, help string, h *Histogram, labels ...string) {
 		for ; next < end; next++ {
 			count += h.buckets[next].Load()
 		}
-		w.writeSample(name, "histogram", help, name+"_bucket", strconv.FormatUint(count, 10), append(labels[:len(labels):len(labels)], "le", le))
+		w.writeSample(name, "histogram", help, name+"_bucket", strconv.FormatUint(count, 10),
+			append(labels[:len(labels):len(labels)], "le", le))
 	}
 	for exp := firstExp; exp <= lastExp; exp++ {
 		bucket(bucketOf(1<<exp), strconv.FormatFloat(float64(int(1)<<exp)/1e6, 'g', -1, 64))

@@ -20,7 +20,8 @@ func TestQuantile(t *testing.T) {
 		h.Observe(time.Duration(ms) * time.Millisecond)
 	}
 	for q, exact := range map[float64]time.Duration{
-		0: time.Millisecond, 0.01: time.Millisecond, 0.5: 50 * time.Millisecond, 0.99: 99 * time.Millisecond, 0.999: 100 * time.Millisecond, 1: 100 * time.Millisecond,
+		0: time.Millisecond, 0.01: time.Millisecond, 0.5: 50 * time.Millisecond,
+		0.99: 99 * time.Millisecond, 0.999: 100 * time.Millisecond, 1: 100 * time.Millisecond,
 	} {
 		if got := h.Quantile(q); got < exact || got > exact+exact/8 {
 			t.Errorf("quantile %v is %v, want %v to an eighth more", q, got, exact)
@@ -50,7 +51,8 @@ func TestBuckets(t *testing.T) {
 	for i := range bucketCount - 1 {
 		top := upperBound(i)
 		if bucketOf(top) != i || bucketOf(top+1) != i+1 {
-			t.Fatalf("bucket %d ends at %d, which belongs to %d, and the next to %d", i, top, bucketOf(top), bucketOf(top+1))
+			t.Fatalf("bucket %d ends at %d, which belongs to %d, and the next to %d",
+				i, top, bucketOf(top), bucketOf(top+1))
 		}
 		if i > 0 && (top-last)*8 > max(top, 8) {
 			t.Errorf("bucket %d is %d wide up to %d", i, top-last, top)
@@ -201,8 +203,10 @@ func TestHistogramBucketsAreCumulative(t *testing.T) {
 	var page strings.Builder
 	NewWriter(&page).Histogram("d", "help", &h, "k", "v")
 	for _, want := range []string{
-		"# TYPE d histogram", `d_bucket{k="v",le="6.4e-05"} 2`, `d_bucket{k="v",le="0.000128"} 3`, `d_bucket{k="v",le="0.524288"} 3`,
-		`d_bucket{k="v",le="1.048576"} 4`, `d_bucket{k="v",le="67.108864"} 4`, `d_bucket{k="v",le="+Inf"} 5`, `d_sum{k="v"} 3601.000128`, `d_count{k="v"} 5`,
+		"# TYPE d histogram", `d_bucket{k="v",le="6.4e-05"} 2`, `d_bucket{k="v",le="0.000128"} 3`,
+		`d_bucket{k="v",le="0.524288"} 3`,
+		`d_bucket{k="v",le="1.048576"} 4`, `d_bucket{k="v",le="67.108864"} 4`,
+		`d_bucket{k="v",le="+Inf"} 5`, `d_sum{k="v"} 3601.000128`, `d_count{k="v"} 5`,
 	} {
 		if !strings.Contains(page.String(), want+"\n") {
 			t.Errorf("no line %q in\n%s", want, &page)

@@ -61,7 +61,8 @@ func New(c Config, client *http.Client) (Mechanism, error) {
 			return oauth.Auth{Token: token, Extensions: c.Extensions}, nil
 		})}, nil
 	}
-	return nil, fmt.Errorf("unsupported SASL mechanism %.40q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER", c.Mechanism)
+	return nil, fmt.Errorf("unsupported SASL mechanism %.40q; use PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER",
+		c.Mechanism)
 }
 
 func (c Config) tokenSource(client *http.Client) func() (string, error) {
@@ -77,12 +78,18 @@ func (c Config) tokenSource(client *http.Client) func() (string, error) {
 	if client == nil {
 		client = &http.Client{Timeout: tokenTimeout}
 	}
-	grant := clientcredentials.Config{ClientID: c.ClientID, ClientSecret: c.ClientSecret, TokenURL: c.TokenEndpoint, Scopes: strings.Fields(c.Scope)}
+	grant := clientcredentials.Config{
+		ClientID:     c.ClientID,
+		ClientSecret: c.ClientSecret,
+		TokenURL:     c.TokenEndpoint,
+		Scopes:       strings.Fields(c.Scope),
+	}
 	source := grant.TokenSource(context.WithValue(context.Background(), oauth2.HTTPClient, client))
 	return func() (string, error) {
 		token, err := source.Token()
 		if rejected, ok := errors.AsType[*oauth2.RetrieveError](err); ok { // the body may repeat the secret
-			return "", errors.New(strings.TrimSpace("the endpoint responded with " + rejected.Response.Status + " " + rejected.ErrorCode))
+			return "", errors.New(
+				strings.TrimSpace("the endpoint responded with " + rejected.Response.Status + " " + rejected.ErrorCode))
 		}
 		if err != nil {
 			return "", err

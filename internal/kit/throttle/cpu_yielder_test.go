@@ -22,7 +22,12 @@ func TestCPUYielderYieldsAsLongAsItWorks(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var served int64
 			begun := time.Now()
-			c := CPUYielder{clock: env.Real().Clock, yieldProcessor: func() { time.Sleep(tt.yieldTime) }, requests: func() int64 { return served }, since: begun}
+			c := CPUYielder{
+				clock:          env.Real().Clock,
+				yieldProcessor: func() { time.Sleep(tt.yieldTime) },
+				requests:       func() int64 { return served },
+				since:          begun,
+			}
 			for range 10_000 {
 				time.Sleep(100 * time.Microsecond)
 				served += tt.requests

@@ -322,7 +322,13 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 }
 
 // appendBatch appends a validated batch and stores the outcome in p.results[index].
-func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partition.Partition, batch record.Batch, opts partition.AppendOptions) {
+func (p *produceOp) appendBatch(
+	index int,
+	topic *metadata.Topic,
+	part *partition.Partition,
+	batch record.Batch,
+	opts partition.AppendOptions,
+) {
 	res := &p.results[index]
 	stats := part.Stats()
 	var waiter partition.Waiter
@@ -336,7 +342,8 @@ func (p *produceOp) appendBatch(index int, topic *metadata.Topic, part *partitio
 	}
 	if code != errcode.None {
 		message := ""
-		if err != nil && (code != errcode.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) { // other storage errors are not exposed to clients
+		// other storage errors are not exposed to clients
+		if err != nil && (code != errcode.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) {
 			message = err.Error()
 		}
 		if errors.Is(err, commitlog.ErrNoSpace) {
@@ -465,7 +472,8 @@ func (p *produceOp) rejectBatch(res *wire.ProduceResult, rejection *record.Rejec
 func (p *produceOp) firstError() error {
 	for _, r := range p.results {
 		if r.Code != errcode.None {
-			return fmt.Errorf("a Produce request with acks=0 failed for partition %d: %s %s", r.Index, r.Code, r.ErrorMessage)
+			return fmt.Errorf("a Produce request with acks=0 failed for partition %d: %s %s",
+				r.Index, r.Code, r.ErrorMessage)
 		}
 	}
 	return nil

@@ -216,7 +216,8 @@ func (f *fetchOp) hasUrgentResult() bool {
 // isUrgent is true for records from the remote log, because more of them exist. It is false for a
 // failed download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *partitionResult) isUrgent() bool {
-	return (r.res.Code != errcode.None && r.res.Remote == nil) || r.res.Diverging || r.redirect != ident.NoBroker || r.batches != nil
+	return (r.res.Code != errcode.None && r.res.Remote == nil) || r.res.Diverging ||
+		r.redirect != ident.NoBroker || r.batches != nil
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
@@ -325,9 +326,11 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 	f.partitions.watch() // before reading, so that no append is missed; a no-op for sessions
 	for expired := false; ; {
 		if f.full {
-			f.readyWatches = f.partitions.ready.Drain(f.readyWatches) // only drains the list; a full fetch reads in request order
+			// only drains the list; a full fetch reads in request order
+			f.readyWatches = f.partitions.ready.Drain(f.readyWatches)
 		}
-		if f.tryComplete(expired) || (f.isWoken() && f.tryComplete(true)) { // in this order: draining clears the interrupt
+		// in this order: draining clears the interrupt
+		if f.tryComplete(expired) || (f.isWoken() && f.tryComplete(true)) {
 			return
 		}
 		want := f.minBytes // the ready list already counts the available bytes
@@ -410,7 +413,9 @@ func countTopics(results []partitionResult) int {
 	return n
 }
 
-func (f *fetchOp) writePartition(w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint) []wire.NodeEndpoint {
+func (f *fetchOp) writePartition(
+	w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint,
+) []wire.NodeEndpoint {
 	out := wire.FetchResult{
 		Index:            r.entry.Index,
 		Code:             r.res.Code,

@@ -141,7 +141,9 @@ type offsetLookup struct {
 }
 
 // open finds the partition and validates the request.
-func (ol *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest) (code errcode.Code) {
+func (ol *offsetLookup) open(
+	c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest,
+) (code errcode.Code) {
 	if ol.part, code = ol.b.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
 		return code
 	}
@@ -151,7 +153,8 @@ func (ol *offsetLookup) open(c *server.Call, topic *metadata.Topic, whole *kmsg.
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
 	deadline := c.Arrived.Add(ol.b.Config.RequestTimeout)
-	log, l, code := ol.b.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), replica != debuggingReplica, deadline)
+	log, l, code := ol.b.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch),
+		replica != debuggingReplica, deadline)
 	if code != errcode.None {
 		return code
 	}
@@ -217,7 +220,11 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 	}
 	switch ol.req.Timestamp {
 	case latestTimestamp:
-		return commitlog.TimestampAndOffset{Offset: ol.end, Timestamp: moldau.NoTimestamp, Epoch: ol.leadership.Epoch}, true, nil
+		return commitlog.TimestampAndOffset{
+			Offset:    ol.end,
+			Timestamp: moldau.NoTimestamp,
+			Epoch:     ol.leadership.Epoch,
+		}, true, nil
 	case earliestTimestamp:
 		return resultAt(t.Start, true)
 	case earliestLocalTimestamp:
@@ -237,14 +244,17 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 		if t.Start < t.LocalStart {
 			match, err = ol.b.Remote.MaxTimestamp(ctx, remoteLog(ol.part, t), match)
 		}
-		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err // not readable yet means no match; there is no fallback
+		// not readable yet means no match; there is no fallback
+		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err
 	default:
 		return ol.offsetForTimestamp(ctx, t, moldau.Timestamp(ol.req.Timestamp))
 	}
 }
 
 // offsetForTimestamp returns the first record below ol.end whose timestamp is at least ts.
-func (ol *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tiers, ts moldau.Timestamp) (commitlog.TimestampAndOffset, bool, error) {
+func (ol *offsetLookup) offsetForTimestamp(
+	ctx context.Context, t partition.Tiers, ts moldau.Timestamp,
+) (commitlog.TimestampAndOffset, bool, error) {
 	if t.Start < t.LocalStart {
 		match, found, err := ol.b.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end)
 		if found || err != nil {
@@ -258,7 +268,8 @@ func (ol *offsetLookup) offsetForTimestamp(ctx context.Context, t partition.Tier
 // logLocalError logs and returns an error of the local log. The remote reader logs its own.
 func (ol *offsetLookup) logLocalError(err error) error {
 	if err != nil && ol.part.InEpoch(ol.leadership) {
-		ol.b.Logger.Error("cannot look up an offset by time", "partition", ol.part.Name.String(), "timestamp", ol.req.Timestamp, "error", err)
+		ol.b.Logger.Error("cannot look up an offset by time",
+			"partition", ol.part.Name.String(), "timestamp", ol.req.Timestamp, "error", err)
 	}
 	return err
 }

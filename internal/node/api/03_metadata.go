@@ -69,7 +69,9 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 
 // topicsToAutoCreate returns the requested topics that do not exist and may be auto-created, and
 // the errors of those that the caller may not create.
-func (b *Broker) topicsToAutoCreate(c *server.Call, req *kmsg.MetadataRequest) (missing []string, denied map[string]errcode.Code) {
+func (b *Broker) topicsToAutoCreate(
+	c *server.Call, req *kmsg.MetadataRequest,
+) (missing []string, denied map[string]errcode.Code) {
 	if !b.Config.AutoCreateTopics || (c.Version >= 4 && !req.AllowAutoTopicCreation) {
 		return nil, nil
 	}
@@ -139,7 +141,9 @@ func (b *Broker) clusterOperations(c *server.Call) int32 {
 	return b.authorizedOperations(c, access.Cluster, access.ClusterName)
 }
 
-func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code) *kmsg.MetadataResponse {
+func (b *Broker) metadataResponse(
+	c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code,
+) *kmsg.MetadataResponse {
 	im := b.routingImage()
 	resp := b.metadataBrokers(c, req)
 	if req.Topics == nil || (c.Version == 0 && len(req.Topics) == 0) {
@@ -171,7 +175,9 @@ func (b *Broker) metadataResponse(c *server.Call, req *kmsg.MetadataRequest, cre
 	return resp
 }
 
-func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id ident.TopicID) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataByID(
+	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id ident.TopicID,
+) kmsg.MetadataResponseTopic {
 	t := im.TopicByID(id)
 	switch {
 	case t == nil:
@@ -182,7 +188,13 @@ func (b *Broker) metadataByID(c *server.Call, req *kmsg.MetadataRequest, im *met
 	return b.metadataTopic(c, req, im, t)
 }
 
-func (b *Broker) metadataByName(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, name string, createErrors map[string]errcode.Code) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataByName(
+	c *server.Call,
+	req *kmsg.MetadataRequest,
+	im *metadata.Image,
+	name string,
+	createErrors map[string]errcode.Code,
+) kmsg.MetadataResponseTopic {
 	if !b.allowedTopic(c, access.Describe, name) {
 		return metadataError(&name, ident.TopicID{}, errcode.TopicAuthorizationFailed)
 	}
@@ -212,7 +224,9 @@ func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.Metad
 	return t
 }
 
-func (b *Broker) metadataTopic(c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic) kmsg.MetadataResponseTopic {
+func (b *Broker) metadataTopic(
+	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic,
+) kmsg.MetadataResponseTopic {
 	out := metadataError(kmsg.StringPtr(t.Name), t.ID, errcode.None)
 	if req.IncludeTopicAuthorizedOperations {
 		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, t.Name)

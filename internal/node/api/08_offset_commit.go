@@ -43,10 +43,11 @@ func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) serv
 		b.ensureOffsetsTopic(c)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute, func(codes []errcode.Code, code errcode.Code) {
-			op.setResult(codes, code)
-			done()
-		})
+		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute,
+			func(codes []errcode.Code, code errcode.Code) {
+				op.setResult(codes, code)
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return op.resp })
 }
 
@@ -68,7 +69,9 @@ func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
 
 // resolveCommitTopic looks up a topic by name or ID and checks that the caller may commit offsets
 // for it.
-func (b *Broker) resolveCommitTopic(c *server.Call, im *metadata.Image, name string, id ident.TopicID, byID bool) (*metadata.Topic, errcode.Code) {
+func (b *Broker) resolveCommitTopic(
+	c *server.Call, im *metadata.Image, name string, id ident.TopicID, byID bool,
+) (*metadata.Topic, errcode.Code) {
 	topic := im.Topic(name)
 	if byID {
 		if topic = im.TopicByID(id); topic == nil {

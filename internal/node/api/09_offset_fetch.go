@@ -138,17 +138,24 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	if f.version == 0 {
 		f.b.ensureOffsetsTopic(f.call)
 	}
-	f.fetch = group.Fetch{Group: f.req.Group, All: f.req.Topics == nil, Stable: f.requireStable, Member: f.req.MemberID, Epoch: f.req.MemberEpoch}
+	f.fetch = group.Fetch{
+		Group:  f.req.Group,
+		All:    f.req.Topics == nil,
+		Stable: f.requireStable,
+		Member: f.req.MemberID,
+		Epoch:  f.req.MemberEpoch,
+	}
 	f.fetch.ProveLeadership = f.requireStable && f.shouldProveLeadership()
 	for _, t := range f.req.Topics {
 		f.addTopic(t, errcode.None)
 	}
-	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.FetchOffsets(now, ticket, &f.fetch)
-	}, func(r group.FetchResult, code errcode.Code) {
-		f.setResult(r, code)
-		done()
-	})
+	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.FetchOffsets(now, ticket, &f.fetch)
+		}, func(r group.FetchResult, code errcode.Code) {
+			f.setResult(r, code)
+			done()
+		})
 }
 
 // shouldProveLeadership reports whether another replica may have replaced the group's coordinator.

@@ -75,13 +75,17 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	default:
 		return ""
 	}
-	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool { return b.permitted(c, access.Describe, kind, key) }) {
+	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool {
+		return b.permitted(c, access.Describe, kind, key)
+	}) {
 		return ""
 	}
 	return name
 }
 
-func (b *Broker) fillCoordinators(c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse) {
+func (b *Broker) fillCoordinators(
+	c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse,
+) {
 	if c.Version < 4 {
 		result := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if result.ErrorCode == 0 {
@@ -112,7 +116,8 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 	case kind == groupCoordinator && !b.allowed(c, access.Describe, access.Group, key):
 		return reject(errcode.GroupAuthorizationFailed, "DESCRIBE permission on the group is required")
 	case kind == txnCoordinator && !b.allowed(c, access.Describe, access.TransactionalID, key):
-		return reject(errcode.TransactionalIDAuthorizationFailed, "DESCRIBE permission on the transactional ID is required")
+		return reject(errcode.TransactionalIDAuthorizationFailed,
+			"DESCRIBE permission on the transactional ID is required")
 	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
 		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
 	case kind < groupCoordinator || kind > shareCoordinator || (kind == shareCoordinator && c.Version < 6):
@@ -134,7 +139,8 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		return out
 	}
 	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
-		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported, "client", c.ClientID, "remote", c.Remote, "key", key)
+		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported,
+			"client", c.ClientID, "remote", c.Remote, "key", key)
 	}
 	return reject(errcode.CoordinatorNotAvailable, shareGroupsUnsupported)
 }

@@ -38,9 +38,10 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 		}
 		return resp
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.Join(now, ticket, client, req, memberIDSuffix)
-	})
+	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.Join(now, ticket, client, req, memberIDSuffix)
+		})
 }
 
 // clientOf returns the caller as group descriptions show it. Kafka prefixes the host with a slash.

@@ -22,7 +22,8 @@ func leaveGroup(b *Broker, c *server.Call, req *kmsg.LeaveGroupRequest) server.P
 	reject := func(code errcode.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.Leave(now, ticket, req)
-	})
+	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.Leave(now, ticket, req)
+		})
 }

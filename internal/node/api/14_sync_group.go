@@ -34,7 +34,8 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return respondNow(reject(errcode.InconsistentGroupProtocol), c.Version)
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.Sync(now, ticket, req)
-	})
+	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.Sync(now, ticket, req)
+		})
 }

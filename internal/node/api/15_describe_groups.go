@@ -45,19 +45,20 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 		if req.IncludeAuthorizedOperations {
 			operations = b.authorizedOperations(c, access.Group, req.Groups[i])
 		}
-		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.Describe(now, ticket, req.Groups[i], version)
-		}, func(r kmsg.DescribeGroupsResponseGroup, code errcode.Code) {
-			*out = r
-			if code != errcode.None {
-				reject(code)
-			} else if wantsJournal { // also for a group of another type, which is reported as not found
-				out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))
-			}
-			if out.ErrorCode == 0 {
-				out.AuthorizedOperations = operations
-			}
-			done()
-		})
+		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads,
+			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.Describe(now, ticket, req.Groups[i], version)
+			}, func(r kmsg.DescribeGroupsResponseGroup, code errcode.Code) {
+				*out = r
+				if code != errcode.None {
+					reject(code)
+				} else if wantsJournal { // also for a group of another type, which is reported as not found
+					out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))
+				}
+				if out.ErrorCode == 0 {
+					out.AuthorizedOperations = operations
+				}
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return resp })
 }

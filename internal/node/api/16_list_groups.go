@@ -29,16 +29,17 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 	canDescribeAll := b.permittedCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
-		return b.submitToGroupPartition(led[i], coordinator.MostlyReads, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
-			return g.List(ticket, filter)
-		}, func(response any, err error) {
-			if err != nil {
-				codes[i] = coordinator.ErrorCode(err)
-			} else {
-				lists[i] = response.([]kmsg.ListGroupsResponseGroup)
-			}
-			done()
-		})
+		return b.submitToGroupPartition(led[i], coordinator.MostlyReads,
+			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
+				return g.List(ticket, filter)
+			}, func(response any, err error) {
+				if err != nil {
+					codes[i] = coordinator.ErrorCode(err)
+				} else {
+					lists[i] = response.([]kmsg.ListGroupsResponseGroup)
+				}
+				done()
+			})
 	}).respond(c, func() kmsg.Response {
 		resp := kmsg.NewPtrListGroupsResponse()
 		for i, list := range lists {
@@ -54,7 +55,9 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 				}
 			}
 		}
-		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int { return cmp.Compare(a.Group, b.Group) })
+		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int {
+			return cmp.Compare(a.Group, b.Group)
+		})
 		return resp
 	})
 }

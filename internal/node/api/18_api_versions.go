@@ -27,7 +27,9 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 	if c.Version < 0 || c.Version > wire.ApiVersions.Apache().Max {
 		resp.ErrorCode = int16(errcode.UnsupportedVersion)
 		own := wire.ApiVersions.Apache()
-		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max}}
+		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{
+			{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max},
+		}
 		return respondNow(resp, 0)
 	}
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))

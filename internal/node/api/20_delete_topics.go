@@ -34,7 +34,9 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 			}
 			return out.ErrorCode != 0
 		}
-		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool { return reject(kmsg.DeleteTopicsRequestTopic{Topic: &name}) })
+		req.TopicNames = slices.DeleteFunc(req.TopicNames, func(name string) bool {
+			return reject(kmsg.DeleteTopicsRequestTopic{Topic: &name})
+		})
 		req.Topics = slices.DeleteFunc(req.Topics, reject)
 	}
 	env := b.controllerEnv()
@@ -78,7 +80,9 @@ func spareRecreatedTopics(
 // authorizeDeletion returns the response for a topic that the caller may not delete, or else one
 // without an error. Only a caller who may describe the topic learns its name and whether a topic
 // of that name exists (S-34).
-func (b *Broker) authorizeDeletion(c *server.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic) kmsg.DeleteTopicsResponseTopic {
+func (b *Broker) authorizeDeletion(
+	c *server.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic,
+) kmsg.DeleteTopicsResponseTopic {
 	out := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
 	fail := func(code errcode.Code, message string) kmsg.DeleteTopicsResponseTopic {
 		out.ErrorCode, out.ErrorMessage = int16(code), &message

@@ -44,7 +44,8 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := errcode.TopicAuthorizationFailed
 			if allowed {
-				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d", rp.Partition, rp.Offset)
+				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d",
+					rp.Partition, rp.Offset)
 				var change *metadata.RemoteLogChange
 				p.LowWatermark, change, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
 				if change != nil {
@@ -144,7 +145,12 @@ func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
 
 // deletePartitionRecords returns the new log start offset. For a tiered topic, that holds only once the
 // returned change is committed.
-func (b *Broker) deletePartitionRecords(c *server.Call, topic *metadata.Topic, req kmsg.DeleteRecordsRequestTopicPartition, deadline time.Time) (int64, *metadata.RemoteLogChange, errcode.Code) {
+func (b *Broker) deletePartitionRecords(
+	c *server.Call,
+	topic *metadata.Topic,
+	req kmsg.DeleteRecordsRequestTopicPartition,
+	deadline time.Time,
+) (int64, *metadata.RemoteLogChange, errcode.Code) {
 	p, code := b.leaderPartition(topic, req.Partition)
 	if code != errcode.None {
 		return -1, nil, code

@@ -49,7 +49,13 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 }
 
 // fillEpochEnd stores the end of the requested epoch in out, or returns an error code.
-func (b *Broker) fillEpochEnd(c *server.Call, topic *metadata.Topic, req kmsg.OffsetForLeaderEpochRequestTopicPartition, out *kmsg.OffsetForLeaderEpochResponseTopicPartition, deadline time.Time) errcode.Code {
+func (b *Broker) fillEpochEnd(
+	c *server.Call,
+	topic *metadata.Topic,
+	req kmsg.OffsetForLeaderEpochRequestTopicPartition,
+	out *kmsg.OffsetForLeaderEpochResponseTopicPartition,
+	deadline time.Time,
+) errcode.Code {
 	p, code := b.Partitions.Hosted(topic, req.Partition)
 	if code != errcode.None {
 		return code

@@ -39,9 +39,16 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 		}
 		txnVersion = transactions.V2
 	} else {
-		single := kmsg.AddPartitionsToTxnRequestTransaction{TransactionalID: req.TransactionalID, ProducerID: req.ProducerID, ProducerEpoch: req.ProducerEpoch}
+		single := kmsg.AddPartitionsToTxnRequestTransaction{
+			TransactionalID: req.TransactionalID,
+			ProducerID:      req.ProducerID,
+			ProducerEpoch:   req.ProducerEpoch,
+		}
 		for _, t := range req.Topics {
-			single.Topics = append(single.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: t.Topic, Partitions: t.Partitions})
+			single.Topics = append(single.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{
+				Topic:      t.Topic,
+				Partitions: t.Partitions,
+			})
 		}
 		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{single}
 	}
@@ -66,7 +73,12 @@ type addPartitionsOp struct {
 	code  errcode.Code // for partitions without an entry in codes
 }
 
-func (b *Broker) newAddPartitionsOp(c *server.Call, im *metadata.Image, req *kmsg.AddPartitionsToTxnRequestTransaction, txnVersion int16) *addPartitionsOp {
+func (b *Broker) newAddPartitionsOp(
+	c *server.Call,
+	im *metadata.Image,
+	req *kmsg.AddPartitionsToTxnRequestTransaction,
+	txnVersion int16,
+) *addPartitionsOp {
 	op := &addPartitionsOp{
 		req:   req,
 		codes: map[moldau.TopicPartition]errcode.Code{},
@@ -117,15 +129,16 @@ func (op *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
 		done()
 		return nil
 	}
-	return submitTxnCommand(b, op.add.ID, accessOf(&op.add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, ticket, &op.add)
-	}, func(codes []errcode.Code, code errcode.Code) {
-		op.code = code
-		for i, c := range codes {
-			op.codes[op.add.Partitions[i]] = c
-		}
-		done()
-	})
+	return submitTxnCommand(b, op.add.ID, accessOf(&op.add),
+		func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.AddPartitions(now, ticket, &op.add)
+		}, func(codes []errcode.Code, code errcode.Code) {
+			op.code = code
+			for i, c := range codes {
+				op.codes[op.add.Partitions[i]] = c
+			}
+			done()
+		})
 }
 
 // appendResults adds the results to resp. Before v4 they go in the top-level topic list.
@@ -139,7 +152,10 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 				code = op.code
 			}
 			code = fencedCode(code, version, 2)
-			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{Partition: index, ErrorCode: int16(code)})
+			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{
+				Partition: index,
+				ErrorCode: int16(code),
+			})
 		}
 		out.Topics = append(out.Topics, topic)
 	}
@@ -150,7 +166,10 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 	for _, t := range out.Topics {
 		topic := kmsg.AddPartitionsToTxnResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTopicPartition{Partition: p.Partition, ErrorCode: p.ErrorCode})
+			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTopicPartition{
+				Partition: p.Partition,
+				ErrorCode: p.ErrorCode,
+			})
 		}
 		resp.Topics = append(resp.Topics, topic)
 	}

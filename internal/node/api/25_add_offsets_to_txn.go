@@ -44,14 +44,15 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 		},
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitTxnCommand(b, add.ID, coordinator.Writes, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-			return s.AddPartitions(now, ticket, add)
-		}, func(codes []errcode.Code, code errcode.Code) {
-			if code == errcode.None {
-				code = codes[0]
-			}
-			resp.ErrorCode = int16(fencedCode(code, req.Version, 2))
-			done()
-		})
+		return submitTxnCommand(b, add.ID, coordinator.Writes,
+			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return s.AddPartitions(now, ticket, add)
+			}, func(codes []errcode.Code, code errcode.Code) {
+				if code == errcode.None {
+					code = codes[0]
+				}
+				resp.ErrorCode = int16(fencedCode(code, req.Version, 2))
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return resp })
 }

@@ -32,12 +32,15 @@ const markerCommitTimeout = 5 * time.Second
 func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
 	allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedCluster(c, access.Alter)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
-		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool { return len(t.Partitions) > 0 })
+		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool {
+			return len(t.Partitions) > 0
+		})
 	})
 	if allowed && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
 		for _, m := range req.Markers {
 			for _, t := range m.Topics {
-				b.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t", m.ProducerID, t.Partitions, m.Committed)
+				b.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t",
+					m.ProducerID, t.Partitions, m.Committed)
 			}
 		}
 		b.awaitMarkerPartitions(c, req)
@@ -55,7 +58,10 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 		var partitions []moldau.TopicPartition
 		var codeFields []*int16
 		for _, t := range m.Topics {
-			out := kmsg.WriteTxnMarkersResponseMarkerTopic{Topic: t.Topic, Partitions: make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions))}
+			out := kmsg.WriteTxnMarkersResponseMarkerTopic{
+				Topic:      t.Topic,
+				Partitions: make([]kmsg.WriteTxnMarkersResponseMarkerTopicPartition, len(t.Partitions)),
+			}
 			for j, index := range t.Partitions {
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: index})
 				out.Partitions[j].Partition = index
@@ -77,7 +83,9 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 				done()
 			})
 		}
-		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() { finish(func(int) errcode.Code { return errcode.RequestTimedOut }) })
+		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() {
+			finish(func(int) errcode.Code { return errcode.RequestTimedOut })
+		})
 		b.Markers.AppendMarkers(coordinator.Marker{
 			Producer:         producerOf(m.ProducerID, m.ProducerEpoch),
 			Commit:           m.Committed,

@@ -33,7 +33,13 @@ import (
 )
 
 func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
-	op := &txnOffsetCommitOp{b: b, req: req, version: c.Version, resp: kmsg.NewPtrTxnOffsetCommitResponse(), producer: producerOf(req.ProducerID, req.ProducerEpoch)}
+	op := &txnOffsetCommitOp{
+		b:        b,
+		req:      req,
+		version:  c.Version,
+		resp:     kmsg.NewPtrTxnOffsetCommitResponse(),
+		producer: producerOf(req.ProducerID, req.ProducerEpoch),
+	}
 	op.commit = group.Commit{
 		Group:         req.Group,
 		Member:        "",
@@ -84,7 +90,9 @@ type txnOffsetCommitOp struct {
 
 // addTopic adds one topic's offsets to the commit. If topicCode is an error, all its partitions get
 // that error instead.
-func (op *txnOffsetCommitOp) addTopic(topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode errcode.Code) {
+func (op *txnOffsetCommitOp) addTopic(
+	topic *metadata.Topic, t kmsg.TxnOffsetCommitRequestTopic, topicCode errcode.Code,
+) {
 	out := kmsg.NewTxnOffsetCommitResponseTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	for _, p := range t.Partitions {
@@ -181,7 +189,9 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 }
 
 // commitOffsets submits the offsets to the group coordinator and waits for the result.
-func (op *txnOffsetCommitOp) commitOffsets(index int32, guard partition.VerificationGuard, closed <-chan struct{}) ([]errcode.Code, errcode.Code) {
+func (op *txnOffsetCommitOp) commitOffsets(
+	index int32, guard partition.VerificationGuard, closed <-chan struct{},
+) ([]errcode.Code, errcode.Code) {
 	type outcome struct {
 		response any
 		err      error

@@ -52,7 +52,9 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 	return resp
 }
 
-func (b *Broker) alterReplicaLogDir(im *metadata.Image, topic string, index int32, dir string, cordoned []string) errcode.Code {
+func (b *Broker) alterReplicaLogDir(
+	im *metadata.Image, topic string, index int32, dir string, cordoned []string,
+) errcode.Code {
 	var p *partition.Partition
 	if t := im.Topic(topic); t != nil && index >= 0 && int(index) < len(t.Partitions) {
 		if p = b.Partitions.Get(t.ID, index); p == nil {

@@ -126,7 +126,12 @@ func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
 	scrubbed := b.Logs.ScrubStatus().ReasonByPartition()
 	showsReasons := b.permittedCluster(c, access.Describe)
 	for _, p := range b.Partitions.All() {
-		f := wire.ReplicaFault{Topic: p.Name.Topic, Partition: p.Name.Partition, Offline: p.IsOffline(), Reason: scrubbed[p.Name]}
+		f := wire.ReplicaFault{
+			Topic:     p.Name.Topic,
+			Partition: p.Name.Partition,
+			Offline:   p.IsOffline(),
+			Reason:    scrubbed[p.Name],
+		}
 		if f.Offline {
 			f.Reason = fmt.Sprint(p.Failure())
 		} else if err := p.Corruption(); err != nil {
@@ -162,7 +167,12 @@ func (b *Broker) isCordoned(dir logmanager.DirInfo) bool {
 
 // addLogDirPartition adds a partition to dir. Partitions of the same topic must be added
 // consecutively.
-func addLogDirPartition(dir *kmsg.DescribeLogDirsResponseDir, tp moldau.TopicPartition, r logmanager.FutureReplica, future bool) {
+func addLogDirPartition(
+	dir *kmsg.DescribeLogDirsResponseDir,
+	tp moldau.TopicPartition,
+	r logmanager.FutureReplica,
+	future bool,
+) {
 	if n := len(dir.Topics); n == 0 || dir.Topics[n-1].Topic != tp.Topic {
 		t := kmsg.NewDescribeLogDirsResponseDirTopic()
 		t.Topic = tp.Topic

@@ -31,14 +31,15 @@ func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) serv
 			return nil
 		}
 		b.auditRequest(c, "group", out.Group, "delete")
-		return submitGroupCommand(b, out.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.Delete(now, ticket, req.Groups[i])
-		}, func(result, code errcode.Code) {
-			out.ErrorCode = int16(result)
-			if code != errcode.None {
-				out.ErrorCode = int16(code)
-			}
-			done()
-		})
+		return submitGroupCommand(b, out.Group, coordinator.Writes,
+			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.Delete(now, ticket, req.Groups[i])
+			}, func(result, code errcode.Code) {
+				out.ErrorCode = int16(result)
+				if code != errcode.None {
+					out.ErrorCode = int16(code)
+				}
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return resp })
 }

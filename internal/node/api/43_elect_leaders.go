@@ -15,13 +15,16 @@ import (
 
 func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER permission on the cluster is required"), c.Version)
 	}
 	if req.Topics == nil {
-		b.auditRequest(c, "cluster", access.ClusterName, "elect the leaders of all partitions, unclean=%t", req.ElectionType == 1)
+		b.auditRequest(c, "cluster", access.ClusterName,
+			"elect the leaders of all partitions, unclean=%t", req.ElectionType == 1)
 	}
 	for _, t := range req.Topics {
-		b.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t", t.Partitions, req.ElectionType == 1)
+		b.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t",
+			t.Partitions, req.ElectionType == 1)
 	}
 	return b.askController(c, req, (*server.Reply).Fail)
 }

@@ -20,7 +20,8 @@ import (
 
 func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER permission on the cluster is required"), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 		return controller.AlterPartitionReassignments(head, req)
@@ -28,11 +29,17 @@ func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterParti
 }
 
 // failReassignments returns one result with the error for each partition of req.
-func failReassignments(req *kmsg.AlterPartitionAssignmentsRequest, code int16, message *string) (results []kmsg.AlterPartitionAssignmentsResponseTopic) {
+func failReassignments(
+	req *kmsg.AlterPartitionAssignmentsRequest, code int16, message *string,
+) (results []kmsg.AlterPartitionAssignmentsResponseTopic) {
 	for _, t := range req.Topics {
 		out := kmsg.AlterPartitionAssignmentsResponseTopic{Topic: t.Topic}
 		for _, p := range t.Partitions {
-			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{Partition: p.Partition, ErrorCode: code, ErrorMessage: message})
+			out.Partitions = append(out.Partitions, kmsg.AlterPartitionAssignmentsResponseTopicPartition{
+				Partition:    p.Partition,
+				ErrorCode:    code,
+				ErrorMessage: message,
+			})
 		}
 		results = append(results, out)
 	}

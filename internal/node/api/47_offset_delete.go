@@ -50,20 +50,21 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 		resp.Topics = append(resp.Topics, out)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.DeleteOffsets(now, ticket, req.Group, partitions)
-		}, func(r group.DeleteOffsetsResult, code errcode.Code) {
-			if code == errcode.None {
-				code = r.Code
-			}
-			resp.ErrorCode = int16(code)
-			if code != errcode.None {
-				resp.Topics = nil
-			}
-			for i, at := range responseIndexes[:len(r.Codes)] {
-				resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(r.Codes[i])
-			}
-			done()
-		})
+		return submitGroupCommand(b, req.Group, coordinator.Writes,
+			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.DeleteOffsets(now, ticket, req.Group, partitions)
+			}, func(r group.DeleteOffsetsResult, code errcode.Code) {
+				if code == errcode.None {
+					code = r.Code
+				}
+				resp.ErrorCode = int16(code)
+				if code != errcode.None {
+					resp.Topics = nil
+				}
+				for i, at := range responseIndexes[:len(r.Codes)] {
+					resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(r.Codes[i])
+				}
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return resp })
 }

@@ -35,10 +35,16 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 		}
 		var entry kmsg.DescribeClientQuotasResponseEntry
 		for _, c := range entity.Components() {
-			entry.Entity = append(entry.Entity, kmsg.DescribeClientQuotasResponseEntryEntity{Type: c.Type, Name: c.Name})
+			entry.Entity = append(entry.Entity, kmsg.DescribeClientQuotasResponseEntryEntity{
+				Type: c.Type,
+				Name: c.Name,
+			})
 		}
 		for _, key := range slices.Sorted(maps.Keys(quotas)) {
-			entry.Values = append(entry.Values, kmsg.DescribeClientQuotasResponseEntryValue{Key: key, Value: quotas[key]})
+			entry.Values = append(entry.Values, kmsg.DescribeClientQuotasResponseEntryValue{
+				Key:   key,
+				Value: quotas[key],
+			})
 		}
 		resp.Entries = append(resp.Entries, entry)
 	}
@@ -59,7 +65,8 @@ func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (e
 		case f.MatchType < kmsg.QuotasMatchTypeExact || f.MatchType > kmsg.QuotasMatchTypeAny:
 			return errcode.InvalidRequest, messagef("unknown match type %d", f.MatchType)
 		case (f.MatchType == kmsg.QuotasMatchTypeExact) != (f.Match != nil):
-			return errcode.InvalidRequest, messagef("a match name is required for match type 0 and not allowed for other types")
+			return errcode.InvalidRequest, messagef("a match name is required for match type 0 and not allowed for " +
+				"other types")
 		}
 		component.Present = true
 	}

@@ -20,7 +20,8 @@ import (
 
 func alterClientQuotas(b *Broker, c *server.Call, req *kmsg.AlterClientQuotasRequest) server.Pending {
 	if !b.allowedCluster(c, access.AlterConfigs) {
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER_CONFIGS permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER_CONFIGS permission on the cluster is required"), c.Version)
 	}
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
 		return controller.AlterClientQuotas(head, req)
@@ -28,7 +29,9 @@ func alterClientQuotas(b *Broker, c *server.Call, req *kmsg.AlterClientQuotasReq
 }
 
 // failQuotaEntries returns one result with the error for each entry of req.
-func failQuotaEntries(req *kmsg.AlterClientQuotasRequest, code int16, message *string) (results []kmsg.AlterClientQuotasResponseEntry) {
+func failQuotaEntries(
+	req *kmsg.AlterClientQuotasRequest, code int16, message *string,
+) (results []kmsg.AlterClientQuotasResponseEntry) {
 	for _, entry := range req.Entries {
 		result := kmsg.AlterClientQuotasResponseEntry{ErrorCode: code, ErrorMessage: message}
 		for _, c := range entry.Entity {

@@ -14,13 +14,18 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest) kmsg.Response {
+func describeUserScramCredentials(
+	b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest,
+) kmsg.Response {
 	resp := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
 	if !b.allowedCluster(c, access.Describe) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		for range req.Users { // Kafka omits the names too
-			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{ErrorCode: resp.ErrorCode, ErrorMessage: resp.ErrorMessage})
+			resp.Results = append(resp.Results, kmsg.DescribeUserSCRAMCredentialsResponseResult{
+				ErrorCode:    resp.ErrorCode,
+				ErrorMessage: resp.ErrorMessage,
+			})
 		}
 		return resp
 	}
@@ -45,7 +50,10 @@ func describeUserScramCredentials(b *Broker, c *server.Call, req *kmsg.DescribeU
 		for _, mechanism := range []int8{schema.ScramSHA256, schema.ScramSHA512} {
 			if credential := im.ScramCredential(user, mechanism); credential != nil && counts[user] <= 1 {
 				r.CredentialInfos = append(r.CredentialInfos,
-					kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{Mechanism: mechanism, Iterations: credential.Iterations})
+					kmsg.DescribeUserSCRAMCredentialsResponseResultCredentialInfo{
+						Mechanism:  mechanism,
+						Iterations: credential.Iterations,
+					})
 			}
 		}
 		if counts[user] > 1 {

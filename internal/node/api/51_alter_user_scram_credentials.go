@@ -25,7 +25,8 @@ import (
 
 func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER permission on the cluster is required"), c.Version)
 	}
 	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == selfPrincipal {
 		return changeMetadata(b, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
@@ -52,7 +53,9 @@ func (b *Broker) confirmStaticPasswords(c *server.Call, req *kmsg.AlterUserSCRAM
 }
 
 // failCredentialChanges returns one result with the error for each user of req.
-func failCredentialChanges(req *kmsg.AlterUserSCRAMCredentialsRequest, code int16, message *string) (results []kmsg.AlterUserSCRAMCredentialsResponseResult) {
+func failCredentialChanges(
+	req *kmsg.AlterUserSCRAMCredentialsRequest, code int16, message *string,
+) (results []kmsg.AlterUserSCRAMCredentialsResponseResult) {
 	users := map[string]bool{}
 	for _, d := range req.Deletions {
 		users[d.Name] = true
@@ -61,7 +64,11 @@ func failCredentialChanges(req *kmsg.AlterUserSCRAMCredentialsRequest, code int1
 		users[u.Name] = true
 	}
 	for _, user := range slices.Sorted(maps.Keys(users)) {
-		results = append(results, kmsg.AlterUserSCRAMCredentialsResponseResult{User: user, ErrorCode: code, ErrorMessage: message})
+		results = append(results, kmsg.AlterUserSCRAMCredentialsResponseResult{
+			User:         user,
+			ErrorCode:    code,
+			ErrorMessage: message,
+		})
 	}
 	return results
 }

@@ -97,12 +97,20 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 		node := kmsg.NewDescribeQuorumResponseNode()
 		node.NodeID = int32(v.ID)
 		for _, l := range b.voterListeners(v.Voter) {
-			node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: l.Name, Host: l.Host, Port: uint16(l.Port)})
+			node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{
+				Name: l.Name,
+				Host: l.Host,
+				Port: uint16(l.Port),
+			})
 		}
 		reg := im.Broker(v.ID)
 		if reg != nil && len(node.Listeners) == 0 { // no controller listener, so use the broker endpoints
 			for _, e := range reg.Endpoints {
-				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{Name: e.Name, Host: e.Host, Port: e.Port})
+				node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{
+					Name: e.Name,
+					Host: e.Host,
+					Port: e.Port,
+				})
 			}
 		}
 		resp.Nodes = append(resp.Nodes, node)

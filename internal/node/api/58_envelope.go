@@ -86,7 +86,8 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 			resp.UnknownTags.Set(repeatTag, []byte{1})
 		}
 		if errors.Is(err, net.ErrClosed) {
-			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w", quorum.ErrUnknownOutcome)
+			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w",
+				quorum.ErrUnknownOutcome)
 		}
 		if err != nil {
 			code := cluster.ChangeErrorCode(err)
@@ -205,7 +206,8 @@ func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response
 	switch code := errcode.Code(e.ErrorCode); code {
 	case errcode.None:
 	case errcode.SecurityDisabled:
-		return nil, 0, errors.New("the active controller cannot authorize the request; set authorizer.class.name on every node")
+		return nil, 0, errors.New("the active controller cannot authorize the request; " +
+			"set authorizer.class.name on every node")
 	default:
 		return nil, 0, fmt.Errorf("the active controller rejected the forwarded request with %s", code)
 	}

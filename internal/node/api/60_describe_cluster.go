@@ -44,7 +44,8 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		message := messagef("unknown endpoint type %d", requestedType)
 		if requestedType == other {
 			code = errcode.MismatchedEndpointType
-			message = messagef("the request asks for endpoints of type %d on a listener of type %d", requestedType, kind)
+			message = messagef("the request asks for endpoints of type %d on a listener of type %d",
+				requestedType, kind)
 		}
 		resp.ErrorCode, resp.ErrorMessage = int16(code), message
 		return resp
@@ -82,7 +83,9 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 }
 
 // controllerNodes returns the endpoints of the voters on the named controller listener.
-func (b *Broker) controllerNodes(voters []quorum.VoterStatus, listener string) (nodes []kmsg.DescribeClusterResponseBroker) {
+func (b *Broker) controllerNodes(
+	voters []quorum.VoterStatus, listener string,
+) (nodes []kmsg.DescribeClusterResponseBroker) {
 	for _, v := range voters {
 		for _, l := range b.voterListeners(v.Voter) {
 			if l.Name != listener {

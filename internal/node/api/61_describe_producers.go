@@ -51,7 +51,9 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 	return resp
 }
 
-func (b *Broker) activeProducers(topic *metadata.Topic, index int32) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, errcode.Code) {
+func (b *Broker) activeProducers(
+	topic *metadata.Topic, index int32,
+) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, errcode.Code) {
 	p, code := b.Partitions.Hosted(topic, index)
 	if code != errcode.None {
 		return nil, code

@@ -17,7 +17,8 @@ import (
 
 func unregisterBroker(b *Broker, c *server.Call, req *kmsg.UnregisterBrokerRequest) server.Pending {
 	if !b.allowedCluster(c, access.Alter) {
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER permission on the cluster is required"), c.Version)
 	}
 	b.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
 	return b.askController(c, req, (*server.Reply).Fail)

@@ -43,15 +43,16 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 			done()
 			return nil
 		}
-		return submitTxnCommand(b, id, coordinator.MostlyReads, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-			return s.Describe(now, ticket, id)
-		}, func(r kmsg.DescribeTransactionsResponseTransactionState, code errcode.Code) {
-			*out = r
-			if code != errcode.None {
-				reject(code)
-			}
-			done()
-		})
+		return submitTxnCommand(b, id, coordinator.MostlyReads,
+			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return s.Describe(now, ticket, id)
+			}, func(r kmsg.DescribeTransactionsResponseTransactionState, code errcode.Code) {
+				*out = r
+				if code != errcode.None {
+					reject(code)
+				}
+				done()
+			})
 	}).respond(c, func() kmsg.Response {
 		for i := range resp.TransactionStates {
 			s := &resp.TransactionStates[i]

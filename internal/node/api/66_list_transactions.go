@@ -103,8 +103,9 @@ func (b *Broker) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, pat
 		resp.ErrorCode = int16(errcode.InvalidRegularExpression)
 		return
 	}
-	resp.TransactionStates = slices.DeleteFunc(resp.TransactionStates, func(x kmsg.ListTransactionsResponseTransactionState) bool {
-		_, found := slices.BinarySearch(matched, x.TransactionalID)
-		return !found
-	})
+	resp.TransactionStates = slices.DeleteFunc(resp.TransactionStates,
+		func(x kmsg.ListTransactionsResponseTransactionState) bool {
+			_, found := slices.BinarySearch(matched, x.TransactionalID)
+			return !found
+		})
 }

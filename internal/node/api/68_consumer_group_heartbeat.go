@@ -71,7 +71,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	// regexLanes) runs before the heartbeat is submitted.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe), closed)
+		heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe),
+			closed)
 		if err != nil {
 			return reject(errcode.CoordinatorNotAvailable)
 		}
@@ -88,7 +89,8 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (errcode.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
 	switch {
-	case req.MemberID == "" && (req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch):
+	case req.MemberID == "" &&
+		(req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch):
 		return errcode.InvalidRequest, "the member id is empty"
 	case req.Group == "":
 		return errcode.InvalidRequest, "the group id is empty"
@@ -107,7 +109,8 @@ func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignor
 	case req.MemberEpoch == group.JoinEpoch && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
 		return errcode.InvalidRequest, "subscribed topic names or a regular expression are required when joining"
 	case req.ServerAssignor != nil && !slices.Contains(assignors, *req.ServerAssignor):
-		return errcode.UnsupportedAssignor, "unsupported assignor; the supported assignors are " + strings.Join(assignors, ", ")
+		return errcode.UnsupportedAssignor, "unsupported assignor; the supported assignors are " +
+			strings.Join(assignors, ", ")
 	}
 	return errcode.None, ""
 }

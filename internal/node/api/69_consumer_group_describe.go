@@ -43,21 +43,22 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
-		}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code errcode.Code) {
-			*out = r
-			if code != errcode.None {
-				reject(code)
-			} else if out.ErrorCode == 0 {
-				out.AuthorizedOperations = operationsOmitted
-				if req.IncludeAuthorizedOperations {
-					out.AuthorizedOperations = b.authorizedOperations(&caller, access.Group, out.Group)
+		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads,
+			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
+			}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code errcode.Code) {
+				*out = r
+				if code != errcode.None {
+					reject(code)
+				} else if out.ErrorCode == 0 {
+					out.AuthorizedOperations = operationsOmitted
+					if req.IncludeAuthorizedOperations {
+						out.AuthorizedOperations = b.authorizedOperations(&caller, access.Group, out.Group)
+					}
+					b.redactUnauthorizedGroup(&caller, out)
 				}
-				b.redactUnauthorizedGroup(&caller, out)
-			}
-			done()
-		})
+				done()
+			})
 	}).respond(c, func() kmsg.Response { return resp })
 }
 
@@ -65,7 +66,9 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 // caller may not describe one of their assigned topics.
 func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
-		for _, topics := range [][]kmsg.AssignmentTopicPartition{m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions} {
+		for _, topics := range [][]kmsg.AssignmentTopicPartition{
+			m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions,
+		} {
 			for _, t := range topics {
 				if !b.allowedTopic(c, access.Describe, t.Topic) {
 					message := "the group has members that consume topics which the caller may not describe"

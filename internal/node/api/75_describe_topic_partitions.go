@@ -55,7 +55,9 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 // topics, names one of them.
 func hasValidCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
 	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 ||
-		slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == req.Cursor.Topic }))
+		slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool {
+			return t.Topic == req.Cursor.Topic
+		}))
 }
 
 func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.DescribeTopicPartitionsResponse {
@@ -72,7 +74,9 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 
 // pagedTopics yields the requested topic names in order, starting at from. If the request lists no
 // topics, it yields all that the caller may describe.
-func (b *Broker) pagedTopics(c *server.Call, im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest, from string) iter.Seq[string] {
+func (b *Broker) pagedTopics(
+	c *server.Call, im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest, from string,
+) iter.Seq[string] {
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {
 			for t := range im.TopicsFrom(from) {
@@ -144,7 +148,9 @@ func (p *topicPage) setCursor(topic string, partition int32) {
 	p.resp.NextCursor = &next
 }
 
-func (p *topicPage) describe(index int32, state *metadata.Partition) kmsg.DescribeTopicPartitionsResponseTopicPartition {
+func (p *topicPage) describe(
+	index int32, state *metadata.Partition,
+) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
 	if p.b.leaderCode(p.im, p.c, state) != errcode.None {
 		leader = ident.NoBroker // unlike in Metadata, without an error code

@@ -42,7 +42,8 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 	case !b.allowedCluster(c, access.Alter):
 		return reject(errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
 	case clusterID != nil && *clusterID != b.Config.ClusterID:
-		return reject(errcode.InconsistentClusterID, "the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
+		return reject(errcode.InconsistentClusterID,
+			"the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
 	case v.ID < 0 || v.Directory.IsZero():
 		return reject(errcode.InvalidRequest, "the request must state the voter's node ID and directory ID")
 	}

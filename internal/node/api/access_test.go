@@ -22,12 +22,19 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.Produce: {func() kmsg.Request { return produceRequest("t", 0, 1, []byte("x")) }, topicAction(access.Write)},
 	wire.Fetch: {func() kmsg.Request {
 		r := kmsg.NewPtrFetchRequest()
-		r.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{kmsg.NewFetchRequestTopicPartition()}}}
+		r.Topics = []kmsg.FetchRequestTopic{
+			{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{kmsg.NewFetchRequestTopicPartition()}},
+		}
 		return r
 	}, topicAction(access.Read)},
 	wire.ListOffsets: {func() kmsg.Request {
 		r := kmsg.NewPtrListOffsetsRequest()
-		r.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{kmsg.NewListOffsetsRequestTopicPartition()}}}
+		r.Topics = []kmsg.ListOffsetsRequestTopic{
+			{
+				Topic:      "t",
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{kmsg.NewListOffsetsRequestTopicPartition()},
+			},
+		}
 		return r
 	}, topicAction(access.Describe)},
 	wire.Metadata: {func() kmsg.Request {
@@ -113,7 +120,11 @@ var requiredPermissions = map[wire.Key]struct {
 		r := kmsg.NewPtrCreateTopicsRequest()
 		r.Topics = []kmsg.CreateTopicsRequestTopic{{Topic: "new", NumPartitions: 1, ReplicationFactor: 1}}
 		return r
-	}, append(clusterAction(access.Create), access.Action{Operation: access.Create, Resource: access.Topic, Name: "new"})},
+	}, append(clusterAction(access.Create), access.Action{
+		Operation: access.Create,
+		Resource:  access.Topic,
+		Name:      "new",
+	})},
 	wire.DeleteTopics: {func() kmsg.Request {
 		r := kmsg.NewPtrDeleteTopicsRequest()
 		r.TopicNames = []string{"t"}
@@ -122,16 +133,25 @@ var requiredPermissions = map[wire.Key]struct {
 	}, append(clusterAction(access.Delete), topicAction(access.Delete)...)},
 	wire.DeleteRecords: {func() kmsg.Request {
 		r := kmsg.NewPtrDeleteRecordsRequest()
-		r.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}}}
+		r.Topics = []kmsg.DeleteRecordsRequestTopic{
+			{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{}}},
+		}
 		return r
 	}, topicAction(access.Delete)},
-	wire.InitProducerID: {func() kmsg.Request { return kmsg.NewPtrInitProducerIDRequest() }, clusterAction(access.IdempotentWrite)},
+	wire.InitProducerID: {func() kmsg.Request { return kmsg.NewPtrInitProducerIDRequest() },
+		clusterAction(access.IdempotentWrite)},
 	wire.OffsetForLeaderEpoch: {func() kmsg.Request {
 		r := kmsg.NewPtrOffsetForLeaderEpochRequest()
-		r.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{kmsg.NewOffsetForLeaderEpochRequestTopicPartition()}}}
+		r.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{
+			{
+				Topic:      "t",
+				Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{kmsg.NewOffsetForLeaderEpochRequestTopicPartition()},
+			},
+		}
 		return r
 	}, append(topicAction(access.Describe), clusterAction(access.ClusterAction)...)},
-	wire.DescribeAcls: {func() kmsg.Request { return kmsg.NewPtrDescribeACLsRequest() }, clusterAction(access.Describe)},
+	wire.DescribeAcls: {func() kmsg.Request { return kmsg.NewPtrDescribeACLsRequest() },
+		clusterAction(access.Describe)},
 	wire.CreateAcls: {func() kmsg.Request {
 		return &kmsg.CreateACLsRequest{Creations: make([]kmsg.CreateACLsRequestCreation, 1)}
 	}, clusterAction(access.Alter)},
@@ -140,25 +160,34 @@ var requiredPermissions = map[wire.Key]struct {
 	}, clusterAction(access.Alter)},
 	wire.DescribeConfigs: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeConfigsRequest()
-		r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}
+		r.Resources = []kmsg.DescribeConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"},
+		}
 		return r
 	}, topicAction(access.DescribeConfigs)},
 	wire.AlterConfigs: {func() kmsg.Request {
 		r := kmsg.NewPtrAlterConfigsRequest()
-		r.Resources = []kmsg.AlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}
+		r.Resources = []kmsg.AlterConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"},
+		}
 		return r
 	}, topicAction(access.AlterConfigs)},
 	wire.IncrementalAlterConfigs: {func() kmsg.Request {
 		r := kmsg.NewPtrIncrementalAlterConfigsRequest()
-		r.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1"}}
+		r.Resources = []kmsg.IncrementalAlterConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: "1"},
+		}
 		return r
 	}, clusterAction(access.AlterConfigs)},
 	wire.AlterReplicaLogDirs: {func() kmsg.Request {
 		r := kmsg.NewPtrAlterReplicaLogDirsRequest()
-		r.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{{Dir: "/data", Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: "t", Partitions: []int32{0}}}}}
+		r.Dirs = []kmsg.AlterReplicaLogDirsRequestDir{
+			{Dir: "/data", Topics: []kmsg.AlterReplicaLogDirsRequestDirTopic{{Topic: "t", Partitions: []int32{0}}}},
+		}
 		return r
 	}, clusterAction(access.Alter)},
-	wire.DescribeLogDirs: {func() kmsg.Request { return kmsg.NewPtrDescribeLogDirsRequest() }, clusterAction(access.Describe)},
+	wire.DescribeLogDirs: {func() kmsg.Request { return kmsg.NewPtrDescribeLogDirsRequest() },
+		clusterAction(access.Describe)},
 	wire.CreatePartitions: {func() kmsg.Request {
 		r := kmsg.NewPtrCreatePartitionsRequest()
 		r.Topics = []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 2}}
@@ -172,7 +201,9 @@ var requiredPermissions = map[wire.Key]struct {
 		return &kmsg.AlterClientQuotasRequest{Entries: make([]kmsg.AlterClientQuotasRequestEntry, 1)}
 	}, clusterAction(access.AlterConfigs)},
 	wire.AlterUserScramCredentials: {func() kmsg.Request {
-		return &kmsg.AlterUserSCRAMCredentialsRequest{Deletions: make([]kmsg.AlterUserSCRAMCredentialsRequestDeletion, 1)}
+		return &kmsg.AlterUserSCRAMCredentialsRequest{
+			Deletions: make([]kmsg.AlterUserSCRAMCredentialsRequestDeletion, 1),
+		}
 	}, clusterAction(access.Alter)},
 	wire.DescribeDelegationToken: {request: func() kmsg.Request { return kmsg.NewPtrDescribeDelegationTokenRequest() }},
 	wire.ElectLeaders: {func() kmsg.Request {
@@ -186,17 +217,28 @@ var requiredPermissions = map[wire.Key]struct {
 		clusterAction(access.DescribeConfigs)},
 	wire.DescribeUserScramCredentials: {func() kmsg.Request { return kmsg.NewPtrDescribeUserSCRAMCredentialsRequest() },
 		clusterAction(access.Describe)},
-	wire.DescribeQuorum:       {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() }, clusterAction(access.Describe)},
-	wire.AddRaftVoter:         {func() kmsg.Request { return kmsg.NewPtrAddRaftVoterRequest() }, clusterAction(access.Alter)},
-	wire.RemoveRaftVoter:      {func() kmsg.Request { return kmsg.NewPtrRemoveRaftVoterRequest() }, clusterAction(access.Alter)},
-	wire.UpdateFeatures:       {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() }, clusterAction(access.Alter)},
-	wire.Envelope:             {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() }, clusterAction(access.ClusterAction)},
-	wire.AlterPartition:       {func() kmsg.Request { return kmsg.NewPtrAlterPartitionRequest() }, clusterAction(access.ClusterAction)},
-	wire.BrokerRegistration:   {func() kmsg.Request { return kmsg.NewPtrBrokerRegistrationRequest() }, clusterAction(access.ClusterAction)},
-	wire.BrokerHeartbeat:      {func() kmsg.Request { return kmsg.NewPtrBrokerHeartbeatRequest() }, clusterAction(access.ClusterAction)},
-	wire.UnregisterBroker:     {func() kmsg.Request { return kmsg.NewPtrUnregisterBrokerRequest() }, clusterAction(access.Alter)},
-	wire.AllocateProducerIDs:  {func() kmsg.Request { return kmsg.NewPtrAllocateProducerIDsRequest() }, clusterAction(access.ClusterAction)},
-	wire.AssignReplicasToDirs: {func() kmsg.Request { return kmsg.NewPtrAssignReplicasToDirsRequest() }, clusterAction(access.ClusterAction)},
+	wire.DescribeQuorum: {func() kmsg.Request { return kmsg.NewPtrDescribeQuorumRequest() },
+		clusterAction(access.Describe)},
+	wire.AddRaftVoter: {func() kmsg.Request { return kmsg.NewPtrAddRaftVoterRequest() },
+		clusterAction(access.Alter)},
+	wire.RemoveRaftVoter: {func() kmsg.Request { return kmsg.NewPtrRemoveRaftVoterRequest() },
+		clusterAction(access.Alter)},
+	wire.UpdateFeatures: {func() kmsg.Request { return kmsg.NewPtrUpdateFeaturesRequest() },
+		clusterAction(access.Alter)},
+	wire.Envelope: {func() kmsg.Request { return kmsg.NewPtrEnvelopeRequest() },
+		clusterAction(access.ClusterAction)},
+	wire.AlterPartition: {func() kmsg.Request { return kmsg.NewPtrAlterPartitionRequest() },
+		clusterAction(access.ClusterAction)},
+	wire.BrokerRegistration: {func() kmsg.Request { return kmsg.NewPtrBrokerRegistrationRequest() },
+		clusterAction(access.ClusterAction)},
+	wire.BrokerHeartbeat: {func() kmsg.Request { return kmsg.NewPtrBrokerHeartbeatRequest() },
+		clusterAction(access.ClusterAction)},
+	wire.UnregisterBroker: {func() kmsg.Request { return kmsg.NewPtrUnregisterBrokerRequest() },
+		clusterAction(access.Alter)},
+	wire.AllocateProducerIDs: {func() kmsg.Request { return kmsg.NewPtrAllocateProducerIDsRequest() },
+		clusterAction(access.ClusterAction)},
+	wire.AssignReplicasToDirs: {func() kmsg.Request { return kmsg.NewPtrAssignReplicasToDirsRequest() },
+		clusterAction(access.ClusterAction)},
 	wire.DescribeCluster: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeClusterRequest()
 		r.IncludeClusterAuthorizedOperations, r.EndpointType = true, 1
@@ -225,13 +267,17 @@ var requiredPermissions = map[wire.Key]struct {
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.WriteTxnMarkers: {func() kmsg.Request {
 		r := kmsg.NewPtrWriteTxnMarkersRequest()
-		r.Markers = []kmsg.WriteTxnMarkersRequestMarker{{Committed: true, Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}}}
+		r.Markers = []kmsg.WriteTxnMarkersRequestMarker{
+			{Committed: true, Topics: []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}},
+		}
 		return r
 	}, append(clusterAction(access.Alter), clusterAction(access.ClusterAction)...)},
 	wire.TxnOffsetCommit: {func() kmsg.Request {
 		r := kmsg.NewPtrTxnOffsetCommitRequest()
 		r.TransactionalID, r.Group = "x", "g"
-		r.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1)}}
+		r.Topics = []kmsg.TxnOffsetCommitRequestTopic{
+			{Topic: "t", Partitions: make([]kmsg.TxnOffsetCommitRequestTopicPartition, 1)},
+		}
 		return r
 	}, []access.Action{{Operation: access.Write, Resource: access.TransactionalID, Name: "x"}}},
 	wire.DescribeTransactions: {func() kmsg.Request {
@@ -239,8 +285,9 @@ var requiredPermissions = map[wire.Key]struct {
 		r.TransactionalIDs = []string{"x"}
 		return r
 	}, []access.Action{{Operation: access.Describe, Resource: access.TransactionalID, Name: "x"}}},
-	wire.ListTransactions:    {func() kmsg.Request { return kmsg.NewPtrListTransactionsRequest() }, nil},
-	wire.ListConfigResources: {func() kmsg.Request { return kmsg.NewPtrListConfigResourcesRequest() }, clusterAction(access.DescribeConfigs)},
+	wire.ListTransactions: {func() kmsg.Request { return kmsg.NewPtrListTransactionsRequest() }, nil},
+	wire.ListConfigResources: {func() kmsg.Request { return kmsg.NewPtrListConfigResourcesRequest() },
+		clusterAction(access.DescribeConfigs)},
 	wire.DescribeTopicPartitions: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeTopicPartitionsRequest()
 		r.Topics = []kmsg.DescribeTopicPartitionsRequestTopic{{Topic: "t"}}
@@ -287,7 +334,8 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 				t.Errorf("%s v%d: no response: %v", r.Key, version, err)
 			}
 			// These requests filter their response instead of failing.
-			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster || (r.Key == wire.DescribeLogDirs && version < 3)
+			filters := r.Key == wire.ListGroups || r.Key == wire.DescribeCluster ||
+				(r.Key == wire.DescribeLogDirs && version < 3)
 			resp := req.ResponseKind()
 			if len(required.actions) > 0 && !filters && (resp.ReadFrom(body) != nil || !reportsDenial(resp)) {
 				t.Errorf("%s v%d was denied, but its response is %+v", r.Key, version, resp)
@@ -317,7 +365,8 @@ func TestEveryRouteAuthorizes(t *testing.T) {
 // reportsDenial reports whether any error code in resp is an authorization failure.
 func reportsDenial(resp kmsg.Response) bool {
 	return slices.ContainsFunc([]errcode.Code{
-		errcode.TopicAuthorizationFailed, errcode.GroupAuthorizationFailed, errcode.ClusterAuthorizationFailed, errcode.TransactionalIDAuthorizationFailed,
+		errcode.TopicAuthorizationFailed, errcode.GroupAuthorizationFailed,
+		errcode.ClusterAuthorizationFailed, errcode.TransactionalIDAuthorizationFailed,
 	}, func(code errcode.Code) bool {
 		return strings.Contains(fmt.Sprintf("%+v", resp), fmt.Sprintf("ErrorCode:%d ", int16(code)))
 	})

@@ -162,7 +162,9 @@ type handler func(*Broker, *server.Call) server.Pending
 
 // syncHandler adapts a function that takes a decoded request and returns a complete response.
 func syncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) kmsg.Response) handler {
-	return asyncHandler(func(b *Broker, c *server.Call, req Q) server.Pending { return respondNow(h(b, c, req), c.Version) })
+	return asyncHandler(func(b *Broker, c *server.Call, req Q) server.Pending {
+		return respondNow(h(b, c, req), c.Version)
+	})
 }
 
 // asyncHandler adapts a function that takes a decoded request and may respond later. A malformed
@@ -211,7 +213,9 @@ type throttledResponse interface {
 // changeMetadata runs a command on this node's controller and sends the command's response once its
 // records are committed. Only handlers of forwarded requests may call it: if the change fails, the
 // Envelope handler creates the response.
-func changeMetadata[R kmsg.Response](b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record)) server.Pending {
+func changeMetadata[R kmsg.Response](
+	b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record),
+) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
 		change := &metadataChange{client: auditClient(c), request: c.Key.String()}

@@ -84,7 +84,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 			}
 		case *schema.PartitionChange:
 			if !startsWithRemoteLog(recs[i+1:]) { // a new leader epoch is part of clearing the remote log
-				add(access.Topic, topicName(r.TopicID), fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
+				add(access.Topic, topicName(r.TopicID),
+					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}
 		case *schema.RemoteLog:
 			if r.Clear && r.Partition == 0 { // the others belong to the same change, or are only staged
@@ -94,7 +95,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 			add(access.Topic, r.Name, "delete the remote logs")
 		case *schema.AttachRemoteLogs:
 			if len(r.Partitions) > 0 {
-				add(access.Topic, topicName(r.TopicID), fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
+				add(access.Topic, topicName(r.TopicID),
+					fmt.Sprintf("attach the remote logs of %d partitions of topic ID %s", len(r.Partitions), r.TopicID))
 			}
 		case *schema.ProducerIDs:
 			add(access.Cluster, access.ClusterName, fmt.Sprintf("raise the next producer ID to %d", r.Next))
@@ -130,7 +132,8 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 			}
 			changes = append(changes, change)
 		default: // the fields of an unlisted record may be secret
-			add(access.Cluster, access.ClusterName, "write a "+strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema.")+" record")
+			add(access.Cluster, access.ClusterName,
+				"write a "+strings.TrimPrefix(fmt.Sprintf("%T", rec), "*schema.")+" record")
 		}
 	}
 	return changes

@@ -26,7 +26,8 @@ func (b *Broker) autoCreateTopics(ctx context.Context, c *server.Call, names []s
 func (b *Broker) createInternalTopic(ctx context.Context, name string) {
 	for _, t := range b.createWithDefaults(ctx, nil, []string{name}) {
 		if b.internalTopicWarnings.due(name, b.Env.Clock.Now()) {
-			b.Logger.Error("failed to create internal topic", "topic", name, "code", errcode.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
+			b.Logger.Error("failed to create internal topic",
+				"topic", name, "code", errcode.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)
 		}
 	}
 }
@@ -34,7 +35,9 @@ func (b *Broker) createInternalTopic(ctx context.Context, name string) {
 // createWithDefaults asks the controller to create topics on behalf of c, or of this node if c is
 // nil, and waits until they are usable here. It returns the topics that the controller rejected. A
 // topic can also remain missing for a transient reason, and the client then asks again.
-func (b *Broker) createWithDefaults(ctx context.Context, c *server.Call, names []string) (rejected []kmsg.CreateTopicsResponseTopic) {
+func (b *Broker) createWithDefaults(
+	ctx context.Context, c *server.Call, names []string,
+) (rejected []kmsg.CreateTopicsResponseTopic) {
 	if !b.ControllerClient.HasController() {
 		return nil // waiting would withhold the rest of the response, which needs no controller
 	}
@@ -50,7 +53,8 @@ func (b *Broker) createWithDefaults(ctx context.Context, c *server.Call, names [
 	b.awaitLogsLoaded(names, deadline, ctx.Done())
 	for _, t := range resp.Topics {
 		switch errcode.Code(t.ErrorCode) {
-		case errcode.None, errcode.TopicAlreadyExists, errcode.RequestTimedOut, errcode.KafkaStorageError, errcode.ThrottlingQuotaExceeded:
+		case errcode.None, errcode.TopicAlreadyExists, errcode.RequestTimedOut, errcode.KafkaStorageError,
+			errcode.ThrottlingQuotaExceeded:
 		default:
 			rejected = append(rejected, t)
 		}

@@ -31,7 +31,9 @@ func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.R
 // checkAlterConfig returns an error result if the caller may not alter the resource, or if the
 // resource is a broker logger, whose level is not stored in the metadata log. It returns nil if the
 // controller should process the resource.
-func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, name string) *kmsg.AlterConfigsResponseResource {
+func (b *Broker) checkAlterConfig(
+	c *server.Call, t kmsg.ConfigResourceType, name string,
+) *kmsg.AlterConfigsResponseResource {
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
 	code := b.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
@@ -41,7 +43,8 @@ func (b *Broker) checkAlterConfig(c *server.Call, t kmsg.ConfigResourceType, nam
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
 		code = errcode.InvalidRequest
 		out.ErrorMessage = messagef("named loggers are not supported; set moldau.log.level and restart the broker")
-	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]:
+	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource &&
+		name == c.ForwarderConfig["node.id"]:
 		code = errcode.InvalidRequest
 		out.ErrorMessage = messagef("%s", c.ForwarderRejection)
 	default:

@@ -57,7 +57,9 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 
 // previewConfigChange returns the records that an AlterConfigs or IncrementalAlterConfigs request
 // would write for one resource.
-func (b *Broker) previewConfigChange(im *metadata.Image, res metadata.Resource, req kmsg.Request) (recs []schema.Record) {
+func (b *Broker) previewConfigChange(
+	im *metadata.Image, res metadata.Resource, req kmsg.Request,
+) (recs []schema.Record) {
 	matches := func(t kmsg.ConfigResourceType, name string) bool {
 		return schema.ResourceType(t) == res.Type && name == res.Name
 	}
@@ -66,7 +68,8 @@ func (b *Broker) previewConfigChange(im *metadata.Image, res metadata.Resource, 
 		if i := slices.IndexFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
 			return matches(r.ResourceType, r.ResourceName)
 		}); i >= 0 {
-			_, recs = controller.AlterConfigs(im, &kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, b.controllerEnv())
+			_, recs = controller.AlterConfigs(im,
+				&kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, b.controllerEnv())
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
 		if i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {

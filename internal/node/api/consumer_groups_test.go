@@ -11,7 +11,9 @@ import (
 )
 
 // consumerHeartbeat sends a ConsumerGroupHeartbeat. modify sets any further fields of the request.
-func (h *harness) consumerHeartbeat(id, member string, epoch int32, modify func(*kmsg.ConsumerGroupHeartbeatRequest)) *kmsg.ConsumerGroupHeartbeatResponse {
+func (h *harness) consumerHeartbeat(
+	id, member string, epoch int32, modify func(*kmsg.ConsumerGroupHeartbeatRequest),
+) *kmsg.ConsumerGroupHeartbeatResponse {
 	h.t.Helper()
 	req := kmsg.NewPtrConsumerGroupHeartbeatRequest()
 	req.Group = id
@@ -34,8 +36,10 @@ func TestConsumerGroup(t *testing.T) {
 	topic := h.createTopic("t", 2)
 	h.findGroup("g")
 	joined := h.consumerHeartbeat("g", "m", 0, nil)
-	if joined.ErrorCode != 0 || joined.MemberEpoch != 2 || joined.Assignment == nil || len(joined.Assignment.Topics) != 1 ||
-		joined.Assignment.Topics[0].TopicID != topic || !slices.Equal(joined.Assignment.Topics[0].Partitions, []int32{0, 1}) {
+	if joined.ErrorCode != 0 || joined.MemberEpoch != 2 || joined.Assignment == nil ||
+		len(joined.Assignment.Topics) != 1 ||
+		joined.Assignment.Topics[0].TopicID != topic ||
+		!slices.Equal(joined.Assignment.Topics[0].Partitions, []int32{0, 1}) {
 		t.Fatalf("join: %+v", joined)
 	}
 	if r := h.consumerHeartbeat("g", "m", 2, nil); r.ErrorCode != 0 || r.Assignment != nil {
@@ -51,9 +55,13 @@ func TestConsumerGroup(t *testing.T) {
 	if len(list.Groups) != 1 || list.Groups[0].GroupType != "consumer" || list.Groups[0].GroupState != "Stable" {
 		t.Errorf("list: %+v", list.Groups)
 	}
-	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g", "none", ""}, IncludeAuthorizedOperations: true}, 1)
+	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{
+		Groups:                      []string{"g", "none", ""},
+		IncludeAuthorizedOperations: true,
+	}, 1)
 	g := described.Groups[0]
-	if g.State != "Stable" || g.Epoch != 2 || len(g.Members) != 1 || g.Members[0].MemberType != 1 || g.Members[0].Assignment.TopicPartitions[0].Topic != "t" ||
+	if g.State != "Stable" || g.Epoch != 2 || len(g.Members) != 1 || g.Members[0].MemberType != 1 ||
+		g.Members[0].Assignment.TopicPartitions[0].Topic != "t" ||
 		g.AuthorizedOperations != 3400 {
 		t.Errorf("describe: %+v", g)
 	}
@@ -80,17 +88,41 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 	}{
 		{"no member id", "", 0, nil, errcode.InvalidRequest},
 		{"no group id", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }, errcode.InvalidRequest},
-		{"empty instance", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.InstanceID = &empty }, errcode.InvalidRequest},
-		{"empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RackID = &empty }, errcode.InvalidRequest},
+		{"empty instance", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.InstanceID = &empty
+		}, errcode.InvalidRequest},
+		{"empty rack", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.RackID = &empty
+		}, errcode.InvalidRequest},
 		{"temporary leave by a dynamic member", "m", -2, nil, errcode.InvalidRequest},
 		{"no epoch", "m", -3, nil, errcode.InvalidRequest},
-		{"no rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.RebalanceTimeoutMillis = -1 }, errcode.InvalidRequest},
+		{"no rebalance timeout", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.RebalanceTimeoutMillis = -1
+		}, errcode.InvalidRequest},
 		{"owned partitions when joining", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{Partitions: []int32{1}}}
 		}, errcode.InvalidRequest},
-		{"no subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = nil }, errcode.InvalidRequest},
-		{"unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.ServerAssignor = &unknown }, errcode.UnsupportedAssignor},
-		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicRegex = kmsg.StringPtr("(") }, errcode.InvalidRegularExpression},
+		{"no subscription", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.SubscribedTopicNames = nil
+		}, errcode.InvalidRequest},
+		{"unknown assignor", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.ServerAssignor = &unknown
+		}, errcode.UnsupportedAssignor},
+		{"bad expression", "m", 0, func(
+			r *kmsg.ConsumerGroupHeartbeatRequest,
+		) {
+			r.SubscribedTopicRegex = kmsg.StringPtr("(")
+		}, errcode.InvalidRegularExpression},
 		{"no such group", "m", 1, nil, errcode.GroupIDNotFound},
 	} {
 		r := h.consumerHeartbeat("g", c.member, c.epoch, c.change)
@@ -114,7 +146,8 @@ func TestConsumerProtocolDisabled(t *testing.T) {
 	if errcode.Code(r.ErrorCode) != errcode.UnsupportedVersion || r.ErrorMessage == nil {
 		t.Errorf("heartbeat: %v", errcode.Code(r.ErrorCode))
 	}
-	described := call[*kmsg.ConsumerGroupDescribeResponse](h, &kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}, 1)
+	described := call[*kmsg.ConsumerGroupDescribeResponse](h,
+		&kmsg.ConsumerGroupDescribeRequest{Groups: []string{"g"}}, 1)
 	if code := errcode.Code(described.Groups[0].ErrorCode); code != errcode.UnsupportedVersion {
 		t.Errorf("describe: %v", code)
 	}

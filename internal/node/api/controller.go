@@ -30,7 +30,9 @@ func (b *Broker) askController(c *server.Call, req kmsg.Request, fail func(*serv
 }
 
 // respondWhenDone calls start, and responds with the result that it passes to done, then or later.
-func respondWhenDone(c *server.Call, fail func(*server.Reply, error), start func(done func(kmsg.Response, error))) server.Pending {
+func respondWhenDone(
+	c *server.Call, fail func(*server.Reply, error), start func(done func(kmsg.Response, error)),
+) server.Pending {
 	var resp kmsg.Response
 	var failure error
 	version, ready := c.Version, make(chan struct{})

@@ -26,7 +26,8 @@ func TestMetadataChangeRejectedWhenDiskFull(t *testing.T) {
 	id := kmsg.NewPtrInitProducerIDRequest()
 	id.SetVersion(4)
 	id.ProducerID, id.ProducerEpoch = -1, -1
-	if got := errcode.Code(h.finish(h.start(id), id).(*kmsg.InitProducerIDResponse).ErrorCode); got != errcode.CoordinatorLoadInProgress {
+	if got := errcode.Code(h.finish(h.start(id),
+		id).(*kmsg.InitProducerIDResponse).ErrorCode); got != errcode.CoordinatorLoadInProgress {
 		t.Errorf("InitProducerId: %v", got)
 	}
 	metadataReq := kmsg.NewPtrMetadataRequest()

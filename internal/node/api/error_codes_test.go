@@ -17,7 +17,9 @@ func TestForEachErrorCode(t *testing.T) {
 	}}
 	metadata := &kmsg.MetadataResponse{
 		Brokers: make([]kmsg.MetadataResponseBroker, 3), // brokers have no error code
-		Topics:  []kmsg.MetadataResponseTopic{{ErrorCode: 5, Partitions: []kmsg.MetadataResponseTopicPartition{{ErrorCode: 6}}}},
+		Topics: []kmsg.MetadataResponseTopic{
+			{ErrorCode: 5, Partitions: []kmsg.MetadataResponseTopicPartition{{ErrorCode: 6}}},
+		},
 	}
 	for _, c := range []struct {
 		resp kmsg.Response
@@ -36,7 +38,9 @@ func TestForEachErrorCode(t *testing.T) {
 }
 
 func BenchmarkForEachErrorCode(b *testing.B) {
-	resp := &kmsg.MetadataResponse{Topics: []kmsg.MetadataResponseTopic{{Partitions: make([]kmsg.MetadataResponseTopicPartition, 100)}}}
+	resp := &kmsg.MetadataResponse{
+		Topics: []kmsg.MetadataResponseTopic{{Partitions: make([]kmsg.MetadataResponseTopicPartition, 100)}},
+	}
 	b.ReportAllocs()
 	for b.Loop() {
 		forEachErrorCode(resp, func(errcode.Code) {})

@@ -24,14 +24,27 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 	case *kmsg.DeleteTopicsResponse:
 		req := req.(*kmsg.DeleteTopicsRequest)
 		for _, name := range req.TopicNames {
-			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: &name, ErrorCode: c, ErrorMessage: m})
+			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
+				Topic:        &name,
+				ErrorCode:    c,
+				ErrorMessage: m,
+			})
 		}
 		for _, t := range req.Topics {
-			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID, ErrorCode: c, ErrorMessage: m})
+			resp.Topics = append(resp.Topics, kmsg.DeleteTopicsResponseTopic{
+				Topic:        t.Topic,
+				TopicID:      t.TopicID,
+				ErrorCode:    c,
+				ErrorMessage: m,
+			})
 		}
 	case *kmsg.CreatePartitionsResponse:
 		for _, t := range req.(*kmsg.CreatePartitionsRequest).Topics {
-			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{Topic: t.Topic, ErrorCode: c, ErrorMessage: m})
+			resp.Topics = append(resp.Topics, kmsg.CreatePartitionsResponseTopic{
+				Topic:        t.Topic,
+				ErrorCode:    c,
+				ErrorMessage: m,
+			})
 		}
 	case *kmsg.AlterConfigsResponse:
 		for _, r := range req.(*kmsg.AlterConfigsRequest).Resources {
@@ -64,7 +77,11 @@ func errorResponse(req kmsg.Request, code errcode.Code, message string) kmsg.Res
 		for _, t := range req.(*kmsg.ElectLeadersRequest).Topics {
 			out := kmsg.ElectLeadersResponseTopic{Topic: t.Topic}
 			for _, p := range t.Partitions {
-				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{Partition: p, ErrorCode: c, ErrorMessage: m})
+				out.Partitions = append(out.Partitions, kmsg.ElectLeadersResponseTopicPartition{
+					Partition:    p,
+					ErrorCode:    c,
+					ErrorMessage: m,
+				})
 			}
 			resp.Topics = append(resp.Topics, out)
 		}

@@ -32,7 +32,12 @@ func (r *remoteFetch) reset() {
 
 // remoteLog returns the part of t that only the remote log has.
 func remoteLog(p *partition.Partition, t partition.Tiers) *remotereader.Log {
-	return &remotereader.Log{Partition: remote.Partition{Topic: p.ID, Index: p.Name.Partition}, Name: p.Name, Segments: t.Remote, End: t.LocalStart}
+	return &remotereader.Log{
+		Partition: remote.Partition{Topic: p.ID, Index: p.Name.Partition},
+		Name:      p.Name,
+		Segments:  t.Remote,
+		End:       t.LocalStart,
+	}
 }
 
 // readRemote completes a result whose records are in the remote log. It does not wait: if they are
@@ -43,7 +48,13 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 		f.remote.waiter.Wake = f.partitions.ready.Interrupt
 	}
 	tiers := *r.res.Remote
-	read := remotereader.Request{Offset: req.Offset, UpTo: r.res.End, MaxBytes: req.MaxBytes, MinOneBatch: req.MinOneBatch, Committed: req.Committed}
+	read := remotereader.Request{
+		Offset:      req.Offset,
+		UpTo:        r.res.End,
+		MaxBytes:    req.MaxBytes,
+		MinOneBatch: req.MinOneBatch,
+		Committed:   req.Committed,
+	}
 	if f.remote.pending < f.maxBytes/remote.ChunkBytes+extraDownloads {
 		read.Waiter = &f.remote.waiter
 	}
@@ -64,7 +75,8 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	case err != nil:
 		res.Batches.Release()
 		if res.LocalMarkers > 0 {
-			f.b.Logger.Error("cannot list aborted transactions for a remote read", "partition", r.part.Name.String(), "error", err)
+			f.b.Logger.Error("cannot list aborted transactions for a remote read",
+				"partition", r.part.Name.String(), "error", err)
 		}
 		r.res = partition.ErrorResult(errcode.KafkaStorageError)
 		r.res.Remote = &tiers

@@ -32,7 +32,9 @@ func (b *Broker) offsetsDelay() time.Duration {
 }
 
 // readForConsumer reads from p, or redirects the consumer to a follower in its rack.
-func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadRequest) (res partition.ReadResult, redirect ident.BrokerID) {
+func (f *fetchOp) readForConsumer(
+	p *partition.Partition, r partition.ReadRequest,
+) (res partition.ReadResult, redirect ident.BrokerID) {
 	r.FromFollower = f.replica == debuggingReplica || (f.version >= 11 && f.b.rackAwareReads())
 	redirect = ident.NoBroker
 	res = p.Read(r)
@@ -46,7 +48,11 @@ func (f *fetchOp) readForConsumer(p *partition.Partition, r partition.ReadReques
 	if id := p.ReadReplica(f.rack, r.Offset, im); id != ident.NoBroker {
 		if _, ok := endpointOf(im, f.caller.Listener, id); ok {
 			res.Region.Release()
-			return partition.ReadResult{HighWatermark: res.HighWatermark, LastStableOffset: res.LastStableOffset, LogStartOffset: res.LogStartOffset}, id
+			return partition.ReadResult{
+				HighWatermark:    res.HighWatermark,
+				LastStableOffset: res.LastStableOffset,
+				LogStartOffset:   res.LogStartOffset,
+			}, id
 		}
 	}
 	return res, redirect
@@ -64,8 +70,16 @@ func isAheadOfLog(p *partition.Partition, r partition.ReadRequest, res *partitio
 // readForFollower reads from p, records the follower's progress and applies the leader's
 // replication throttle. The bytes sent to an in-sync follower count towards the limit but are never
 // withheld.
-func (f *fetchOp) readForFollower(p *partition.Partition, r partition.ReadRequest, e *cachedPartition) partition.ReadResult {
-	from := partition.ReplicaRead{ID: f.replica, BrokerEpoch: f.replicaEpoch, LogStart: e.LogStart, Brokers: f.b.Metadata.Image(), DiskFull: e.MaxBytes == 0}
+func (f *fetchOp) readForFollower(
+	p *partition.Partition, r partition.ReadRequest, e *cachedPartition,
+) partition.ReadResult {
+	from := partition.ReplicaRead{
+		ID:          f.replica,
+		BrokerEpoch: f.replicaEpoch,
+		LogStart:    e.LogStart,
+		Brokers:     f.b.Metadata.Image(),
+		DiskFull:    e.MaxBytes == 0,
+	}
 	from.Suspected = f.b.isSuspectedFollower(f.replica)
 	r.Replica = &from
 	throttled := p.Settings().LeaderThrottled.Contains(p.Name.Partition)

@@ -78,7 +78,13 @@ type fetchPartitionKey struct {
 }
 
 func (f *fetchPartitions) add(t wire.FetchTopic, p wire.FetchPartition) *cachedPartition {
-	e := &cachedPartition{FetchPartition: normalizeEpochs(p), name: bytes.Clone(t.Name), id: t.ID, sentHighWatermark: -1, sentLogStart: -1}
+	e := &cachedPartition{
+		FetchPartition:    normalizeEpochs(p),
+		name:              bytes.Clone(t.Name),
+		id:                t.ID,
+		sentHighWatermark: -1,
+		sentLogStart:      -1,
+	}
 	e.watch = partition.NewWatch(&f.ready, e)
 	e.slot, f.order = len(f.order), append(f.order, e)
 	return e
@@ -212,7 +218,8 @@ func (p *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
 }
 
 func (b *Broker) canRead(f *fetchOp, topic string) bool {
-	return f.fromFollower() || (!f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch))
+	return f.fromFollower() ||
+		(!f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch))
 }
 
 // fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that
@@ -364,7 +371,9 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 
 // create adds a session and marks it busy. It returns nil if the cache is full and no session can
 // be evicted.
-func (c *fetchSessionCache) create(random func([]byte), set *fetchPartitions, usesTopicIDs bool, owner sessionOwner, now int64) *fetchSession {
+func (c *fetchSessionCache) create(
+	random func([]byte), set *fetchPartitions, usesTopicIDs bool, owner sessionOwner, now int64,
+) *fetchSession {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if owner.isFollower() {
@@ -446,7 +455,9 @@ func (c *fetchSessionCache) evictLocked(size int, owner sessionOwner, now int64)
 
 // acquire validates an incremental request against its session, advances the epoch and marks the
 // session busy until release.
-func (c *fetchSessionCache) acquire(id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64) (*fetchSession, errcode.Code) {
+func (c *fetchSessionCache) acquire(
+	id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64,
+) (*fetchSession, errcode.Code) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s := c.byID[id]

@@ -69,7 +69,8 @@ func TestBusyPartitionDoesNotStarveALargeBatch(t *testing.T) {
 	}
 	call[*kmsg.ProduceResponse](h, produceRequest("t", 1, acksOne, batchOf(t, strings.Repeat("x", 1000))), 9)
 	for round := range int32(3) {
-		for _, p := range fetch(session, round+1, map[int32]moldau.Offset{0: moldau.Offset(round)}).Topics[0].Partitions {
+		for _, p := range fetch(session, round+1,
+			map[int32]moldau.Offset{0: moldau.Offset(round)}).Topics[0].Partitions {
 			if p.Partition == 1 && len(p.RecordBatches) > 0 {
 				return
 			}

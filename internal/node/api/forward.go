@@ -174,7 +174,8 @@ func (b *Broker) forwarderEnv(c *server.Call) (controller.Env, error) {
 	}
 	resolved, err := config.ResolveBroker(c.ForwarderConfig)
 	if err != nil {
-		return e, fmt.Errorf("the active controller cannot interpret the static config of the forwarding broker: %w", err)
+		return e, fmt.Errorf("the active controller cannot interpret the static config of the forwarding broker: %w",
+			err)
 	}
 	e.Config, e.Static = &resolved, c.ForwarderConfig
 	return e, nil

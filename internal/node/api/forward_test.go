@@ -31,7 +31,9 @@ func TestForwardedRequestsFailWithoutController(t *testing.T) {
 		}
 		req := requiredPermissions[r.Key].request()
 		var codes []errcode.Code
-		forEachErrorCode(call[kmsg.Response](h, req, r.Advertised.Max), func(code errcode.Code) { codes = append(codes, code) })
+		forEachErrorCode(call[kmsg.Response](h, req, r.Advertised.Max), func(code errcode.Code) {
+			codes = append(codes, code)
+		})
 		codes = slices.Compact(codes)
 		if !slices.Equal(codes, []errcode.Code{errcode.RequestTimedOut}) {
 			t.Errorf("%s returned %v", r.Key, codes)
@@ -53,7 +55,8 @@ func TestForwardingReportsUnknownOutcome(t *testing.T) {
 			h := newHarness(t)
 			h.controllerErr, h.changeErr = test.controllerErr, test.changeErr
 			got := call[*kmsg.CreateTopicsResponse](h, requiredPermissions[wire.CreateTopics].request(), 7).Topics[0]
-			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut || !strings.Contains(*got.ErrorMessage, test.want) {
+			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut ||
+				!strings.Contains(*got.ErrorMessage, test.want) {
 				t.Errorf("%+v: got %s: %s", test, errcode.Code(got.ErrorCode), *got.ErrorMessage)
 			}
 		})
@@ -87,7 +90,9 @@ func TestForwardedRequestsOutliveTheController(t *testing.T) {
 		return attempt()
 	}
 	for _, r := range Routes() {
-		needsQuorum := slices.Contains([]wire.Key{wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter}, r.Key)
+		needsQuorum := slices.Contains([]wire.Key{
+			wire.UnregisterBroker, wire.AddRaftVoter, wire.RemoveRaftVoter,
+		}, r.Key)
 		if !r.Forwarded() || needsQuorum { // the harness has none
 			continue
 		}
@@ -154,7 +159,9 @@ func TestForwardedResponseWaitsForTheLocalMetadata(t *testing.T) {
 func TestEnvelope(t *testing.T) {
 	h := newHarness(t)
 	h.listener = server.Listener{Name: "CONTROLLER", Kind: server.ForControllers}
-	alice := &server.Call{Peer: &server.Peer{Listener: &server.Listener{Name: "EXTERNAL"}, Remote: "192.0.2.7", Principal: "User:alice"}}
+	alice := &server.Call{
+		Peer: &server.Peer{Listener: &server.Listener{Name: "EXTERNAL"}, Remote: "192.0.2.7", Principal: "User:alice"},
+	}
 	send := func(req kmsg.Request, version int16) *kmsg.EnvelopeResponse {
 		req.SetVersion(version)
 		return call[*kmsg.EnvelopeResponse](h, h.newEnvelope(alice, req), 0)
@@ -163,10 +170,18 @@ func TestEnvelope(t *testing.T) {
 
 	h.auth.deny = func(a access.Action) bool { return a.Principal == "User:alice" }
 	resp, _, err := enclosedResponse(create, send(create, 7))
-	if err != nil || errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode) != errcode.TopicAuthorizationFailed {
+	if err != nil ||
+		errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode) != errcode.TopicAuthorizationFailed {
 		t.Errorf("the forwarding node's permissions were used: %+v, %v", resp, err)
 	}
-	want := access.Action{Principal: "User:alice", Host: "192.0.2.7", Listener: "EXTERNAL", Operation: access.Create, Resource: access.Topic, Name: "new"}
+	want := access.Action{
+		Principal: "User:alice",
+		Host:      "192.0.2.7",
+		Listener:  "EXTERNAL",
+		Operation: access.Create,
+		Resource:  access.Topic,
+		Name:      "new",
+	}
 	if checked := h.auth.drain(); !slices.Contains(checked, want) {
 		t.Errorf("authorized %+v", checked)
 	}

@@ -118,7 +118,9 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
 // an error code. cancel is nil if the command was not submitted.
-func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code)) (cancel func()) {
+func submitGroupCommand[T any](
+	b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code),
+) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(ident.OffsetsTopic, id)
 	if code != errcode.None {
@@ -136,7 +138,9 @@ func submitGroupCommand[T any](b *Broker, id string, mode coordinator.Access, co
 
 // submitToGroupPartition runs a command on the state machine of one __consumer_offsets partition,
 // after passing it the current metadata image.
-func (b *Broker) submitToGroupPartition(index int32, mode coordinator.Access, command groupCommand, done func(any, error)) (cancel func()) {
+func (b *Broker) submitToGroupPartition(
+	index int32, mode coordinator.Access, command groupCommand, done func(any, error),
+) (cancel func()) {
 	im := b.Metadata.Image()
 	return b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
@@ -150,7 +154,14 @@ func (b *Broker) submitToGroupPartition(index int32, mode coordinator.Access, co
 
 // handleGroupRequest authorizes a request for one group, validates the group ID and responds with
 // the command's result. reject builds the response for an error code.
-func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) server.Pending {
+func handleGroupRequest[T kmsg.Response](
+	b *Broker,
+	c *server.Call,
+	id string,
+	mode coordinator.Access,
+	reject func(errcode.Code) T,
+	command groupCommand,
+) server.Pending {
 	code := b.authorizeGroup(c, access.Read, id)
 	if code == errcode.None && id == "" {
 		code = errcode.InvalidGroupID
@@ -163,13 +174,26 @@ func handleGroupRequest[T kmsg.Response](b *Broker, c *server.Call, id string, m
 
 // respondFromGroup is like handleGroupRequest for a request that is already authorized and
 // validated.
-func respondFromGroup[T kmsg.Response](b *Broker, c *server.Call, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) server.Pending {
+func respondFromGroup[T kmsg.Response](
+	b *Broker,
+	c *server.Call,
+	id string,
+	mode coordinator.Access,
+	reject func(errcode.Code) T,
+	command groupCommand,
+) server.Pending {
 	q, response := startGroupCommand(b, id, mode, reject, command)
 	return q.respond(c, response)
 }
 
 // startGroupCommand sends a command to a group's coordinator. response is valid once q is complete.
-func startGroupCommand[T kmsg.Response](b *Broker, id string, mode coordinator.Access, reject func(errcode.Code) T, command groupCommand) (q *fanOut, response func() kmsg.Response) {
+func startGroupCommand[T kmsg.Response](
+	b *Broker,
+	id string,
+	mode coordinator.Access,
+	reject func(errcode.Code) T,
+	command groupCommand,
+) (q *fanOut, response func() kmsg.Response) {
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(b, id, mode, command, func(r T, code errcode.Code) {

@@ -66,7 +66,9 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	req.MemberID = joined.MemberID
 	req.Generation = joined.Generation
 	req.ProtocolType, req.Protocol = kmsg.StringPtr("consumer"), kmsg.StringPtr("range")
-	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("mine")}}
+	req.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{
+		{MemberID: joined.MemberID, MemberAssignment: []byte("mine")},
+	}
 	synced := call[*kmsg.SyncGroupResponse](h, req, 5)
 	if synced.ErrorCode != 0 || string(synced.MemberAssignment) != "mine" || *synced.Protocol != "range" {
 		h.t.Fatalf("sync: %+v", synced)
@@ -74,7 +76,9 @@ func (h *harness) joinAndSync(id string) (member string, generation int32) {
 	return joined.MemberID, joined.Generation
 }
 
-func (h *harness) commitOffset(id, member string, generation int32, topic string, partition int32, offset int64, version int16) errcode.Code {
+func (h *harness) commitOffset(
+	id, member string, generation int32, topic string, partition int32, offset int64, version int16,
+) errcode.Code {
 	h.t.Helper()
 	req := kmsg.NewPtrOffsetCommitRequest()
 	req.Group = id
@@ -92,7 +96,9 @@ func (h *harness) commitOffset(id, member string, generation int32, topic string
 	p.Metadata = kmsg.StringPtr("note")
 	t.Partitions = append(t.Partitions, p)
 	req.Topics = append(req.Topics, t)
-	resp := retry(h, req, version, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
+	resp := retry(h, req, version, func(r *kmsg.OffsetCommitResponse) int16 {
+		return r.Topics[0].Partitions[0].ErrorCode
+	})
 	return errcode.Code(resp.Topics[0].Partitions[0].ErrorCode)
 }
 
@@ -149,7 +155,9 @@ func TestClassicGroupLifecycle(t *testing.T) {
 	}
 	list := kmsg.NewPtrListGroupsRequest()
 	list.StatesFilter = []string{"empty"}
-	if resp := retry(h, list, 5, func(r *kmsg.ListGroupsResponse) int16 { return r.ErrorCode }); len(resp.Groups) != 1 || resp.Groups[0].GroupState != "Empty" {
+	if resp := retry(h, list, 5, func(r *kmsg.ListGroupsResponse) int16 {
+		return r.ErrorCode
+	}); len(resp.Groups) != 1 || resp.Groups[0].GroupState != "Empty" {
 		t.Errorf("listed as %+v", resp)
 	}
 	if resp := call[*kmsg.DeleteGroupsResponse](h, remove, 2); resp.Groups[0].ErrorCode != 0 {
@@ -259,7 +267,9 @@ func TestOffsetDelete(t *testing.T) {
 	}
 	deleteReq := kmsg.NewPtrOffsetDeleteRequest()
 	deleteReq.Group = "g"
-	deleteReq.Topics = []kmsg.OffsetDeleteRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}}}
+	deleteReq.Topics = []kmsg.OffsetDeleteRequestTopic{
+		{Topic: "t", Partitions: []kmsg.OffsetDeleteRequestTopicPartition{{Partition: 0}, {Partition: 7}}},
+	}
 	r := call[*kmsg.OffsetDeleteResponse](h, deleteReq, 0)
 	p := r.Topics[0].Partitions
 	if r.ErrorCode != 0 || p[0].ErrorCode != 0 || errcode.Code(p[1].ErrorCode) != errcode.UnknownTopicOrPartition {
@@ -276,7 +286,15 @@ func TestOffsetDelete(t *testing.T) {
 // hash of "my-group" is negative, and that of "polygenelubricants" is MinInt32, which has no
 // absolute value.
 func TestPartitionOfGroup(t *testing.T) {
-	for key, want := range map[string]int32{"": 0, "g": 3, "my-group": 12, "größe": 7, "😀": 49, strings.Repeat("z", 40): 30, "polygenelubricants": 0} {
+	for key, want := range map[string]int32{
+		"":                      0,
+		"g":                     3,
+		"my-group":              12,
+		"größe":                 7,
+		"😀":                     49,
+		strings.Repeat("z", 40): 30,
+		"polygenelubricants":    0,
+	} {
 		if got := partitionOf(key, 50); got != want {
 			t.Errorf("group %q is in partition %d, want %d", key, got, want)
 		}
@@ -293,9 +311,15 @@ func TestMisplacedGroups(t *testing.T) {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
-	h.submitToGroupPartition(1-partitionOf("g", 2), coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.CommitOffsets(now, ticket, &group.Commit{Group: "g", Generation: -1, Retention: -1, Offsets: []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}}})
-	}, func(_ any, err error) { written <- err })
+	h.submitToGroupPartition(1-partitionOf("g", 2), coordinator.Writes,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.CommitOffsets(now, ticket, &group.Commit{
+				Group:      "g",
+				Generation: -1,
+				Retention:  -1,
+				Offsets:    []group.CommitOffset{{Partition: moldau.TopicPartition{Topic: "t"}, Next: 3}},
+			})
+		}, func(_ any, err error) { written <- err })
 	if err := <-written; err != nil {
 		t.Fatal(err)
 	}
@@ -350,7 +374,9 @@ func TestDeleteRecordsRejectsOffsetsTopic(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	req := kmsg.NewPtrDeleteRecordsRequest()
-	req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: ident.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}}}
+	req.Topics = []kmsg.DeleteRecordsRequestTopic{
+		{Topic: ident.OffsetsTopic, Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: -1}}},
+	}
 	code := errcode.Code(call[*kmsg.DeleteRecordsResponse](h, req, 2).Topics[0].Partitions[0].ErrorCode)
 	if code != errcode.InvalidTopicException {
 		t.Errorf("%v", code)

@@ -129,7 +129,12 @@ func TestAbortOrphanedSparesNextTransaction(t *testing.T) {
 		synctest.Wait()
 		x.withhold = nil
 		p, self := x.Partitions.Get(x.Image().Topic("t").ID, 0), []ident.BrokerID{1}
-		err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: p.Epoch() + 1, Replicas: self, InSync: self}, p.Settings())
+		err := p.BecomeLeader(partition.Leadership{
+			Self:     1,
+			Epoch:    p.Epoch() + 1,
+			Replicas: self,
+			InSync:   self,
+		}, p.Settings())
 		if err != nil {
 			t.Fatal(err)
 		}

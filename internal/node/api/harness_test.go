@@ -104,7 +104,12 @@ func newHarness(t testing.TB) *harness {
 			MinInSync:     1,
 			FlushMessages: 1 << 60,
 			DeleteAllowed: true,
-			Checks:        record.Policy{MessageBytesMax: 1 << 20, TimestampBeforeMaxMs: 1 << 62, TimestampAfterMaxMs: 3600_000, Codecs: &h.codecs},
+			Checks: record.Policy{
+				MessageBytesMax:      1 << 20,
+				TimestampBeforeMaxMs: 1 << 62,
+				TimestampAfterMaxMs:  3600_000,
+				Codecs:               &h.codecs,
+			},
 		}
 	}
 	e := env.Real()
@@ -133,7 +138,11 @@ func newHarness(t testing.TB) *harness {
 		Decode: txn.Decode,
 		New: func() *txn.Transactions {
 			h.awaitLoadGate()
-			return txn.New(txn.Config{TimeoutMax: 15 * time.Minute, Expiration: time.Hour, MaxMarkerWait: 5 * time.Second})
+			return txn.New(txn.Config{
+				TimeoutMax:    15 * time.Minute,
+				Expiration:    time.Hour,
+				MaxMarkerWait: 5 * time.Second,
+			})
 		},
 		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
 			if h.withhold == nil || !h.withhold(effect.(*txn.Markers)) {
@@ -142,7 +151,13 @@ func newHarness(t testing.TB) *harness {
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
 	table := partition.NewTable()
-	txnCluster := transactions.NewCluster(transactions.ClusterOptions{Env: e, Logger: logger, Self: 1, Image: h.Image, Coordinator: txns})
+	txnCluster := transactions.NewCluster(transactions.ClusterOptions{
+		Env:         e,
+		Logger:      logger,
+		Self:        1,
+		Image:       h.Image,
+		Coordinator: txns,
+	})
 	h.Broker = New(Options{
 		ScheduleISRUpdate: func(*partition.Partition) {},
 		LeaderThrottle:    new(throttle.Limiter),
@@ -187,7 +202,9 @@ func newHarness(t testing.TB) *harness {
 	registration.ClusterID = "test-cluster"
 	registration.IncarnationID = ident.NewUUID(env.Real().Rand)
 	registration.PreviousBrokerEpoch = -1
-	registration.Listeners = []kmsg.BrokerRegistrationRequestListener{{Name: "PLAINTEXT", Host: "127.0.0.1", Port: 9092}}
+	registration.Listeners = []kmsg.BrokerRegistrationRequestListener{
+		{Name: "PLAINTEXT", Host: "127.0.0.1", Port: 9092},
+	}
 	registration.LogDirs = [][16]byte{ident.NewUUID(env.Real().Rand)}
 	for _, f := range controller.SupportedFeatures() {
 		registration.Features = append(registration.Features, kmsg.BrokerRegistrationRequestFeature{
@@ -198,7 +215,8 @@ func newHarness(t testing.TB) *harness {
 	}
 	h.commit(func(*metadata.Image) []schema.Record { return controller.Bootstrap() })
 	h.commit(func(head *metadata.Image) []schema.Record {
-		resp, recs := controller.RegisterBroker(head, registration, controller.NewSessions(time.Hour, time.Time{}), time.Time{}, h.controllerEnv())
+		resp, recs := controller.RegisterBroker(head, registration,
+			controller.NewSessions(time.Hour, time.Time{}), time.Time{}, h.controllerEnv())
 		if resp.ErrorCode != 0 {
 			t.Fatalf("registration rejected: %s", errcode.Code(resp.ErrorCode))
 		}
@@ -257,10 +275,16 @@ func (h *harness) becomeLeader(s metadata.BecomeLeader) {
 	tp := moldau.TopicPartition{Topic: s.Topic, Partition: s.Partition}
 	p := h.Partitions.Get(s.TopicID, s.Partition)
 	if p == nil {
-		p = partition.New(tp, s.TopicID, partition.NewDirectory(h.dir), h.flusher, new(partition.TopicStats), h.settings(s.Topic))
+		p = partition.New(tp, s.TopicID, partition.NewDirectory(h.dir), h.flusher,
+			new(partition.TopicStats), h.settings(s.Topic))
 		h.Partitions.Add(p)
 	}
-	err := p.BecomeLeader(partition.Leadership{Self: 1, Epoch: s.LeaderEpoch, Replicas: s.Replicas, InSync: s.ISR}, p.Settings())
+	err := p.BecomeLeader(partition.Leadership{
+		Self:     1,
+		Epoch:    s.LeaderEpoch,
+		Replicas: s.Replicas,
+		InSync:   s.ISR,
+	}, p.Settings())
 	if err != nil {
 		h.t.Error(err)
 	}
@@ -347,7 +371,10 @@ func (h *harness) Handle(req kmsg.Request, done func(kmsg.Response, error)) {
 func (h *harness) AllocateProducerIDs(done func(ident.ProducerID, int32, error)) {
 	resp := new(kmsg.AllocateProducerIDsResponse)
 	h.Change(func(head *metadata.Image) (recs []schema.Record) {
-		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{BrokerID: 1, BrokerEpoch: int64(head.Broker(1).Epoch)}, 0)
+		resp, recs = controller.AllocateProducerIDs(head, &kmsg.AllocateProducerIDsRequest{
+			BrokerID:    1,
+			BrokerEpoch: int64(head.Broker(1).Epoch),
+		}, 0)
 		return recs
 	}, func(err error) { done(ident.ProducerID(resp.ProducerIDStart), resp.ProducerIDLen, err) })
 }

@@ -9,7 +9,13 @@ import (
 // of this cluster, its connection becomes internal and its message is passed to onNode. A caller from
 // another cluster detects that from the response, and is passed to onWrongCluster. A node serves
 // Hello before it has a Broker, and even before it has a cluster.
-func Hello(c *server.Call, self wire.Identity, authorized bool, onNode func(wire.HelloMessage), onWrongCluster func(wire.Identity)) server.Pending {
+func Hello(
+	c *server.Call,
+	self wire.Identity,
+	authorized bool,
+	onNode func(wire.HelloMessage),
+	onWrongCluster func(wire.Identity),
+) server.Pending {
 	caller, err := wire.ParseHello(c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
@@ -17,7 +23,9 @@ func Hello(c *server.Call, self wire.Identity, authorized bool, onNode func(wire
 	resp := wire.HelloMessage{Identity: self, CallerPort: c.RemotePort()}
 	switch {
 	case !authorized:
-		resp = wire.HelloMessage{Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; add it to super.users on every node"}
+		resp = wire.HelloMessage{
+			Rejected: c.Principal + " lacks the CLUSTER_ACTION permission; add it to super.users on every node",
+		}
 	case self.ClusterID == "" && caller.ClusterID != "":
 		resp.Rejected = "it has not joined a cluster yet"
 	case !self.SameCluster(caller.Identity):

@@ -15,7 +15,13 @@ import (
 
 // openLog waits until p has loaded and validates the client's current leader epoch. The caller
 // reads the log and then confirms with p.InEpoch that the leadership still holds.
-func (b *Broker) openLog(c *server.Call, p *partition.Partition, clientEpoch ident.LeaderEpoch, leaderOnly bool, deadline time.Time) (*commitlog.Log, *partition.Leadership, errcode.Code) {
+func (b *Broker) openLog(
+	c *server.Call,
+	p *partition.Partition,
+	clientEpoch ident.LeaderEpoch,
+	leaderOnly bool,
+	deadline time.Time,
+) (*commitlog.Log, *partition.Leadership, errcode.Code) {
 	if p.Loading() && (!p.IsLeader() || !b.awaitLoaded(c, p, deadline)) {
 		return nil, nil, errcode.NotLeaderOrFollower
 	}
@@ -31,7 +37,9 @@ func (b *Broker) openLog(c *server.Call, p *partition.Partition, clientEpoch ide
 
 // leaderOf returns a partition's current leader and that broker's endpoint on listener l (W-8). It
 // returns false if there is no such partition, leader or endpoint.
-func leaderOf(im *metadata.Image, l *server.Listener, topic *metadata.Topic, index int32) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
+func leaderOf(
+	im *metadata.Image, l *server.Listener, topic *metadata.Topic, index int32,
+) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	if topic == nil || index < 0 || int(index) >= len(topic.Partitions) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
@@ -56,7 +64,9 @@ func endpointOf(im *metadata.Image, l *server.Listener, id ident.BrokerID) (wire
 
 // leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
 // none. It adds that broker's endpoint to endpoints (KIP-951).
-func (b *Broker) leaderHint(l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint) (*wire.CurrentLeader, []wire.NodeEndpoint) {
+func (b *Broker) leaderHint(
+	l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
+) (*wire.CurrentLeader, []wire.NodeEndpoint) {
 	im := b.routingImage()
 	if b.abandonsPartition(partitionByID(im, id, index)) {
 		return nil, endpoints

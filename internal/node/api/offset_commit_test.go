@@ -20,7 +20,8 @@ func commitRequest(id string, partitions ...int32) *kmsg.OffsetCommitRequest {
 	req.Group = id
 	req.Topics = []kmsg.OffsetCommitRequestTopic{{Topic: "t"}}
 	for _, p := range partitions {
-		req.Topics[0].Partitions = append(req.Topics[0].Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: 1})
+		req.Topics[0].Partitions = append(req.Topics[0].Partitions,
+			kmsg.OffsetCommitRequestTopicPartition{Partition: p, Offset: 1})
 	}
 	return req
 }
@@ -34,7 +35,10 @@ func TestOffsetCommitReturnsCodePerPartition(t *testing.T) {
 	req.Topics[0].Partitions[3].Metadata = kmsg.StringPtr(strings.Repeat("m", 5000))
 	var got []errcode.Code
 	forEachErrorCode(call[*kmsg.OffsetCommitResponse](h, req, 9), func(code errcode.Code) { got = append(got, code) })
-	want := []errcode.Code{errcode.UnknownTopicOrPartition, errcode.None, errcode.UnknownTopicOrPartition, errcode.OffsetMetadataTooLarge, errcode.None}
+	want := []errcode.Code{
+		errcode.UnknownTopicOrPartition, errcode.None, errcode.UnknownTopicOrPartition,
+		errcode.OffsetMetadataTooLarge, errcode.None,
+	}
 	if !slices.Equal(got, want) {
 		t.Errorf("got %v, want %v", got, want)
 	}

@@ -35,7 +35,10 @@ func TestVersionsWithOldMessageFormatsAreRejected(t *testing.T) {
 
 func (h *harness) fetchOffset(id, topic string, version int16) kmsg.OffsetFetchResponseTopicPartition {
 	h.t.Helper()
-	req := &kmsg.OffsetFetchRequest{Group: id, Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}}}
+	req := &kmsg.OffsetFetchRequest{
+		Group:  id,
+		Topics: []kmsg.OffsetFetchRequestTopic{{Topic: topic, Partitions: []int32{0}}},
+	}
 	code := func(r *kmsg.OffsetFetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode }
 	return retry(h, req, version, code).Topics[0].Partitions[0]
 }
@@ -90,9 +93,10 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	}}
 	retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	fetched := make(chan group.FetchResult, 1)
-	submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-		return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
-	}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
+	submitGroupCommand(h.Broker, "g", coordinator.Writes,
+		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
+		}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
 	if got := (<-fetched).Offsets; len(got) != 1 || got[0].CommitTime.UnixMilli() != want || !got[0].Expires.IsZero() {
 		t.Errorf("stored %+v, want one offset with commit time %d and the broker's retention", got, want)
 	}
@@ -110,9 +114,10 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		before := time.Now().Add(-time.Minute)
 		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		fetched := make(chan group.FetchResult, 1)
-		submitGroupCommand(h.Broker, "g", coordinator.Writes, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
-			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
-		}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
+		submitGroupCommand(h.Broker, "g", coordinator.Writes,
+			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+				return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
+			}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
 		got := (<-fetched).Offsets
 		if len(got) != 1 || got[0].CommitTime.Before(before) || got[0].CommitTime.After(time.Now().Add(time.Minute)) {
 			t.Errorf("timestamp %d: stored %+v, want one offset that was committed now", timestamp, got)
@@ -132,11 +137,15 @@ func TestListOffsetsV0(t *testing.T) {
 	check := func(timestamp int64, limit int32, want ...int64) {
 		t.Helper()
 		req := &kmsg.ListOffsetsRequest{ReplicaID: -1, Topics: []kmsg.ListOffsetsRequestTopic{
-			{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp, MaxNumOffsets: limit}}},
+			{
+				Topic:      "t",
+				Partitions: []kmsg.ListOffsetsRequestTopicPartition{{Timestamp: timestamp, MaxNumOffsets: limit}},
+			},
 		}}
 		p := call[*kmsg.ListOffsetsResponse](h, req, 0).Topics[0].Partitions[0]
 		if p.ErrorCode != 0 || !slices.Equal(p.OldStyleOffsets, want) {
-			t.Errorf("%d offsets before %d: %v, %v; want %v", limit, timestamp, p.OldStyleOffsets, errcode.Code(p.ErrorCode), want)
+			t.Errorf("%d offsets before %d: %v, %v; want %v",
+				limit, timestamp, p.OldStyleOffsets, errcode.Code(p.ErrorCode), want)
 		}
 	}
 	check(latestTimestamp, 9, 0)
@@ -192,7 +201,9 @@ func TestTopicAdministrationV0(t *testing.T) {
 			Topic:             "t",
 			NumPartitions:     2,
 			ReplicationFactor: 1,
-			Configs:           []kmsg.CreateTopicsRequestTopicConfig{{Name: "retention.ms", Value: kmsg.StringPtr("5000")}},
+			Configs: []kmsg.CreateTopicsRequestTopicConfig{
+				{Name: "retention.ms", Value: kmsg.StringPtr("5000")},
+			},
 		}},
 	}
 	for _, c := range []struct {
@@ -206,7 +217,11 @@ func TestTopicAdministrationV0(t *testing.T) {
 		}
 	}
 
-	describe := &kmsg.DescribeConfigsRequest{Resources: []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"}}}
+	describe := &kmsg.DescribeConfigsRequest{
+		Resources: []kmsg.DescribeConfigsRequestResource{
+			{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t"},
+		},
+	}
 	var overrides []string
 	for _, c := range call[*kmsg.DescribeConfigsResponse](h, describe, 0).Resources[0].Configs {
 		if !c.IsDefault {
@@ -219,8 +234,10 @@ func TestTopicAdministrationV0(t *testing.T) {
 
 	h.produce("t", 0, "a", "b")
 	epochs := &kmsg.OffsetForLeaderEpochRequest{Topics: []kmsg.OffsetForLeaderEpochRequestTopic{{
-		Topic:      "t",
-		Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{LeaderEpoch: int32(h.Image().Topic("t").Partitions[0].LeaderEpoch)}},
+		Topic: "t",
+		Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{
+			{LeaderEpoch: int32(h.Image().Topic("t").Partitions[0].LeaderEpoch)},
+		},
 	}}}
 	for version := range int16(2) {
 		p := call[*kmsg.OffsetForLeaderEpochResponse](h, epochs, version).Topics[0].Partitions[0]

@@ -175,7 +175,11 @@ func TestFetchSessionForgets(t *testing.T) {
 	full := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 0}), 13)
 	forget := func(epoch int32, partitions ...int32) *kmsg.FetchResponse {
 		r := fetchRequest(id, full.SessionID, epoch, nil)
-		r.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: id, Partitions: partitions}, {Partitions: []int32{7}}}
+		//
+		r.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{
+			{TopicID: id, Partitions: partitions},
+			{Partitions: []int32{7}},
+		}
 		return call[*kmsg.FetchResponse](h, r, 13)
 	}
 	if resp := forget(1, 0); resp.SessionID != full.SessionID || resp.ErrorCode != 0 {
@@ -212,7 +216,8 @@ func TestFetchSessionDeletedTopic(t *testing.T) {
 	if got[0] != "INCONSISTENT_TOPIC_ID 0 records" {
 		t.Errorf("recreated topic: %v", got)
 	}
-	if got := summarizeFetch(call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
+	if got := summarizeFetch(call[*kmsg.FetchResponse](h,
+		fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0}), 13)); got[0] != "UNKNOWN_TOPIC_ID 0 records" {
 		t.Errorf("unknown topic ID in a new session: %v", got)
 	}
 }
@@ -468,7 +473,8 @@ func TestProduceRejections(t *testing.T) {
 		{"corrupt batch (L-2)", produceRequest("t", 0, -1, corrupt), errcode.CorruptMessage},
 		{"no batch", produceRequest("t", 0, -1, nil), errcode.InvalidRecord},
 		{"two batches", produceRequest("t", 0, -1, append(slices.Clone(good), good...)), errcode.InvalidRecord},
-		{"transactional without an id (L-23)", produceRequest("t", 0, -1, transactional), errcode.TransactionalIDAuthorizationFailed},
+		{"transactional without an id (L-23)", produceRequest("t", 0, -1, transactional),
+			errcode.TransactionalIDAuthorizationFailed},
 	} {
 		p := call[*kmsg.ProduceResponse](h, c.req, 9).Topics[0].Partitions[0]
 		if got := errcode.Code(p.ErrorCode); got != c.want || p.BaseOffset != -1 {

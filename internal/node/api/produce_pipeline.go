@@ -63,7 +63,8 @@ func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceReque
 				res.ErrorMessage = "the producer's previous batch was rejected; retry both"
 			}
 			switch res.Code {
-			case errcode.NotLeaderOrFollower, errcode.NotEnoughReplicas, errcode.KafkaStorageError, errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
+			case errcode.NotLeaderOrFollower, errcode.NotEnoughReplicas, errcode.KafkaStorageError,
+				errcode.UnknownTopicOrPartition, errcode.UnknownTopicID:
 				if rejected == nil || len(rejected) >= rejectedBatchesMax {
 					rejected = rejectedBatches{}
 					c.ProduceState = rejected

@@ -32,7 +32,13 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 		}
 		req := produceRequest("t", 0, -1, batch)
 		req.Version = 9
-		pending := h.Broker.produce(&server.Call{Key: wire.Produce, Version: 9, Body: req.AppendTo(nil), Arrived: time.Now(), Peer: connection})
+		pending := h.Broker.produce(&server.Call{
+			Key:     wire.Produce,
+			Version: 9,
+			Body:    req.AppendTo(nil),
+			Arrived: time.Now(),
+			Peer:    connection,
+		})
 		got := errcode.Code(h.finish(pending, req).(*kmsg.ProduceResponse).Topics[0].Partitions[0].ErrorCode)
 		if got != want {
 			t.Errorf("sequence %d: got %s, want %s", sequence, got, want)
@@ -42,7 +48,13 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 	expect(0, errcode.None)
 	p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: 1})
 	expect(1, errcode.NotLeaderOrFollower)
-	err := p.BecomeLeader(partition.Leadership{Self: 1, Leader: 1, Epoch: 2, Replicas: self, InSync: self}, p.Settings())
+	err := p.BecomeLeader(partition.Leadership{
+		Self:     1,
+		Leader:   1,
+		Epoch:    2,
+		Replicas: self,
+		InSync:   self,
+	}, p.Settings())
 	if err != nil {
 		t.Fatal(err)
 	}

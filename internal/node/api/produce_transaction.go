@@ -78,7 +78,8 @@ func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:
 	default:
 		u.part.Stats().CountFailed(errcode.NotEnoughReplicas)
-		p.reject(&p.results[u.index], u.topic, errcode.NotEnoughReplicas, "the transaction coordinator is unavailable: "+code.String())
+		p.reject(&p.results[u.index], u.topic, errcode.NotEnoughReplicas,
+			"the transaction coordinator is unavailable: "+code.String())
 		return
 	}
 	u.part.Stats().CountFailed(code)

@@ -79,7 +79,10 @@ func (f *fetchOp) chargeFetch() time.Duration {
 	if !f.metered {
 		return 0
 	}
-	return f.b.Quotas.Charge(quota.Fetch, quota.Client{Principal: f.caller.Principal, ClientID: f.clientID}, float64(f.bytes))
+	return f.b.Quotas.Charge(quota.Fetch, quota.Client{
+		Principal: f.caller.Principal,
+		ClientID:  f.clientID,
+	}, float64(f.bytes))
 }
 
 // mutationMeter charges the partitions that one request creates or deletes to the client's

@@ -123,7 +123,8 @@ func (l *regexLanes) matchAll(expression string, names []string, cancel <-chan s
 // approximate size of the program.
 func compileRegex(expression string) (re *regexp.Regexp, instructions int, err error) {
 	if len(expression) > group.StringBytesMax {
-		return nil, 0, fmt.Errorf("the regular expression has %d bytes, and the limit is %d", len(expression), group.StringBytesMax)
+		return nil, 0, fmt.Errorf("the regular expression has %d bytes, and the limit is %d",
+			len(expression), group.StringBytesMax)
 	}
 	tree, err := syntax.Parse(expression, syntax.Perl)
 	if err != nil {
@@ -131,7 +132,8 @@ func compileRegex(expression string) (re *regexp.Regexp, instructions int, err e
 	}
 	instructions = countInstructions(tree)
 	if instructions > regexInstructionsMax {
-		return nil, 0, fmt.Errorf("the regular expression compiles to more than %d instructions; use * or + instead of {n,m}", regexInstructionsMax)
+		return nil, 0, fmt.Errorf("the regular expression compiles to more than %d instructions; "+
+			"use * or + instead of {n,m}", regexInstructionsMax)
 	}
 	re, err = regexp.Compile(`\A(?:` + expression + `)\z`)
 	if err != nil {

@@ -93,7 +93,8 @@ func (b *Broker) resolveRegex(stale *group.StaleRegex) {
 		return
 	}
 	if result.Err != nil {
-		b.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics", "group", stale.Group, "error", result.Err)
+		b.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics",
+			"group", stale.Group, "error", result.Err)
 	}
 	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.UpdateRegex(now, ticket, stale.Group, result)

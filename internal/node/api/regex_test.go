@@ -29,7 +29,9 @@ func TestRegexMatchesWholeNames(t *testing.T) {
 			t.Errorf("%s matches %q (%v), want %q", expression, got, err, want)
 		}
 	}
-	for _, expression := range []string{"(", "a)(b", strings.Repeat(".{1000}", 200), "(" + strings.Repeat("t", 200) + "){1000,}"} {
+	for _, expression := range []string{
+		"(", "a)(b", strings.Repeat(".{1000}", 200), "(" + strings.Repeat("t", 200) + "){1000,}",
+	} {
 		if _, err := lanes.matchAll(expression, names, nil); err == nil {
 			t.Errorf("%.20s is accepted", expression)
 		}
@@ -98,7 +100,8 @@ func (h *harness) joinByRegex(member, expression string) *kmsg.ConsumerGroupHear
 // awaitAssignment sends heartbeats after resp until the member is assigned exactly one topic.
 func (h *harness) awaitAssignment(resp *kmsg.ConsumerGroupHeartbeatResponse, topic ident.TopicID) {
 	h.t.Helper()
-	for deadline := time.Now().Add(time.Minute); resp.Assignment == nil || len(resp.Assignment.Topics) == 0; runtime.Gosched() {
+	for deadline := time.Now().Add(time.Minute); resp.Assignment == nil ||
+		len(resp.Assignment.Topics) == 0; runtime.Gosched() {
 		if resp.ErrorCode != 0 || time.Now().After(deadline) {
 			h.t.Fatalf("no assignment: %+v", resp)
 		}
@@ -122,7 +125,9 @@ func TestExpensiveRegexDoesNotBlockItsGroup(t *testing.T) {
 	if len(expensive.Assignment.Topics) > 0 {
 		t.Fatalf("the expression ran outside the slow lane: %+v", expensive.Assignment)
 	}
-	ordinary := h.consumerHeartbeat("g", "ordinary", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.SubscribedTopicNames = []string{"a"} })
+	ordinary := h.consumerHeartbeat("g", "ordinary", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
+		r.SubscribedTopicNames = []string{"a"}
+	})
 	h.awaitAssignment(ordinary, short)
 	expensive = h.consumerHeartbeat("g", "expensive", expensive.MemberEpoch, nil)
 	if n := h.PendingRegexResolutions(); n != 1 {

@@ -41,11 +41,14 @@ func (b *Broker) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsRequest,
 	var attach schema.RemoteAttach
 	switch {
 	case !b.allowedCluster(c, access.Alter):
-		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
+			"ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
-		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"), c.Version)
+		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"),
+			c.Version)
 	case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, req.Topics[0].Topic):
-		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed, "CREATE permission on the topic is required"), c.Version)
+		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed,
+			"CREATE permission on the topic is required"), c.Version)
 	}
 	env := b.controllerEnv()
 	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {

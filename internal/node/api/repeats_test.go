@@ -29,7 +29,9 @@ func TestRepeatedNamesAreDeduplicated(t *testing.T) {
 		t.Fatal(code)
 	}
 	describeID := &kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{"g"}}
-	retry(h, describeID, 0, func(r *kmsg.DescribeTransactionsResponse) int16 { return r.TransactionStates[0].ErrorCode })
+	retry(h, describeID, 0, func(r *kmsg.DescribeTransactionsResponse) int16 {
+		return r.TransactionStates[0].ErrorCode
+	})
 
 	requests := func(n int) []kmsg.Request {
 		names, partitions := slices.Repeat([]string{"g"}, n), make([]int32, n)
@@ -37,20 +39,42 @@ func TestRepeatedNamesAreDeduplicated(t *testing.T) {
 			return slices.Repeat([]kmsg.OffsetFetchRequestGroup{{Group: "g", Topics: topics}}, n)
 		}
 		configs := func(keys ...string) []kmsg.DescribeConfigsRequestResource {
-			one := kmsg.DescribeConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: "t", ConfigNames: keys}
+			one := kmsg.DescribeConfigsRequestResource{
+				ResourceType: kmsg.ConfigResourceTypeTopic,
+				ResourceName: "t",
+				ConfigNames:  keys,
+			}
 			return slices.Repeat([]kmsg.DescribeConfigsRequestResource{one}, n)
 		}
 		return []kmsg.Request{
-			&kmsg.MetadataRequest{Version: 1, Topics: slices.Repeat([]kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("t")}}, n)},
+			&kmsg.MetadataRequest{
+				Version: 1,
+				Topics:  slices.Repeat([]kmsg.MetadataRequestTopic{{Topic: kmsg.StringPtr("t")}}, n),
+			},
 			&kmsg.DescribeGroupsRequest{Groups: names},
 			&kmsg.ConsumerGroupDescribeRequest{Groups: names},
 			&kmsg.DescribeTransactionsRequest{TransactionalIDs: names},
-			&kmsg.OffsetFetchRequest{Version: 1, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: partitions}}},
-			&kmsg.OffsetFetchRequest{Version: 5, Group: "g", Topics: slices.Repeat([]kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}, n)},
+			&kmsg.OffsetFetchRequest{
+				Version: 1,
+				Group:   "g",
+				Topics:  []kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: partitions}},
+			},
+			&kmsg.OffsetFetchRequest{
+				Version: 5,
+				Group:   "g",
+				Topics:  slices.Repeat([]kmsg.OffsetFetchRequestTopic{{Topic: "t", Partitions: []int32{0}}}, n),
+			},
 			&kmsg.OffsetFetchRequest{Version: 8, Groups: groups()},
-			&kmsg.OffsetFetchRequest{Version: 8, Groups: groups(kmsg.OffsetFetchRequestGroupTopic{Topic: "t", Partitions: []int32{0}})},
-			&kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: partitions}}},
-			&kmsg.DescribeProducersRequest{Topics: slices.Repeat([]kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}, n)},
+			&kmsg.OffsetFetchRequest{
+				Version: 8,
+				Groups:  groups(kmsg.OffsetFetchRequestGroupTopic{Topic: "t", Partitions: []int32{0}}),
+			},
+			&kmsg.DescribeProducersRequest{
+				Topics: []kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: partitions}},
+			},
+			&kmsg.DescribeProducersRequest{
+				Topics: slices.Repeat([]kmsg.DescribeProducersRequestTopic{{Topic: "t", Partitions: []int32{0}}}, n),
+			},
 			&kmsg.DescribeConfigsRequest{Version: 4, Resources: configs()},
 			&kmsg.DescribeConfigsRequest{Version: 4, Resources: configs("retention.ms")},
 		}
@@ -59,7 +83,8 @@ func TestRepeatedNamesAreDeduplicated(t *testing.T) {
 	for i, once := range requests(1) {
 		got, want := h.responseBytes(repeated[i]), h.responseBytes(once)
 		if !bytes.Equal(got, want) {
-			t.Errorf("request %d, %T: the response has %d bytes with repetitions and %d without", i, once, len(got), len(want))
+			t.Errorf("request %d, %T: the response has %d bytes with repetitions and %d without",
+				i, once, len(got), len(want))
 		}
 	}
 }
@@ -76,7 +101,10 @@ func TestOffsetFetchKeepsDistinctEntriesOfOneGroup(t *testing.T) {
 		}
 	}
 	entry := func(id string, partitions ...int32) kmsg.OffsetFetchRequestGroup {
-		return kmsg.OffsetFetchRequestGroup{Group: id, Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: partitions}}}
+		return kmsg.OffsetFetchRequestGroup{
+			Group:  id,
+			Topics: []kmsg.OffsetFetchRequestGroupTopic{{Topic: "t", Partitions: partitions}},
+		}
 	}
 	req := &kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{
 		entry("g", 1, 0, 1), entry("other", 1), entry("g", 0), entry("g", 0, 2), {Group: "g"},
@@ -104,9 +132,15 @@ func TestLongTopicNameIsNotRepeatedForEachPartition(t *testing.T) {
 		partitions[i] = int32(i)
 	}
 	for _, req := range []kmsg.Request{
-		&kmsg.DescribeProducersRequest{Topics: []kmsg.DescribeProducersRequestTopic{{Topic: name, Partitions: partitions}}},
+		&kmsg.DescribeProducersRequest{
+			Topics: []kmsg.DescribeProducersRequestTopic{{Topic: name, Partitions: partitions}},
+		},
 		&kmsg.ElectLeadersRequest{Topics: []kmsg.ElectLeadersRequestTopic{{Topic: name, Partitions: partitions}}},
-		&kmsg.OffsetFetchRequest{Version: 5, Group: "g", Topics: []kmsg.OffsetFetchRequestTopic{{Topic: name, Partitions: partitions}}},
+		&kmsg.OffsetFetchRequest{
+			Version: 5,
+			Group:   "g",
+			Topics:  []kmsg.OffsetFetchRequestTopic{{Topic: name, Partitions: partitions}},
+		},
 	} {
 		if n := len(h.responseBytes(req)); n > 1<<20 {
 			t.Errorf("%T: the response has %d bytes", req, n)
@@ -124,7 +158,8 @@ func TestFetchMergesRepeatedPartitions(t *testing.T) {
 	for _, version := range []int16{4, 12, 13} {
 		for _, epoch := range []int32{-1, 0} { // without and with a session
 			req := fetchRequest(id, 0, epoch, map[int32]moldau.Offset{0: 0, 1: 0})
-			req.Topics = append(slices.Repeat(req.Topics, 100), fetchRequest(id, 0, epoch, map[int32]moldau.Offset{0: 2}).Topics...)
+			req.Topics = append(slices.Repeat(req.Topics, 100),
+				fetchRequest(id, 0, epoch, map[int32]moldau.Offset{0: 2}).Topics...)
 			for i := range req.Topics {
 				req.Topics[i].Topic = "t"
 			}

@@ -78,7 +78,9 @@ func (r *replicatedTopic) setState(leader ident.BrokerID, inSync ...ident.Broker
 
 // follow sends the follower's next fetch. It mentions the partition unless offset is -1. edit may
 // change the partition's parameters.
-func (r *replicatedTopic) follow(offset moldau.Offset, edit ...func(*kmsg.FetchRequestTopicPartition)) (p kmsg.FetchResponseTopicPartition, took time.Duration) {
+func (r *replicatedTopic) follow(
+	offset moldau.Offset, edit ...func(*kmsg.FetchRequestTopicPartition),
+) (p kmsg.FetchResponseTopicPartition, took time.Duration) {
 	offsets := map[int32]moldau.Offset{0: offset}
 	maps.DeleteFunc(offsets, func(_ int32, o moldau.Offset) bool { return o == -1 })
 	req := fetchRequest(r.id, r.session, r.sessionEpoch, offsets)
@@ -110,7 +112,8 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 		expect := func(offset moldau.Offset, want string) {
 			t.Helper()
 			p, took := r.follow(offset)
-			got := fmt.Sprintf("%d records, high watermark %d, after %v", countRecords(p.RecordBatches), p.HighWatermark, took)
+			got := fmt.Sprintf("%d records, high watermark %d, after %v",
+				countRecords(p.RecordBatches), p.HighWatermark, took)
 			if got != want {
 				t.Errorf("fetch at %d: %s; want %s", offset, got, want)
 			}
@@ -131,7 +134,12 @@ func TestFollowerLearnsTheHighWatermarkPromptly(t *testing.T) {
 		}
 		r.appendOne()
 		time.AfterFunc(100*time.Millisecond, func() {
-			r.part.Read(partition.ReadRequest{Offset: 3, Epoch: -1, LastFetchedEpoch: -1, Replica: &partition.ReplicaRead{ID: 3, Brokers: r.Image()}})
+			r.part.Read(partition.ReadRequest{
+				Offset:           3,
+				Epoch:            -1,
+				LastFetchedEpoch: -1,
+				Replica:          &partition.ReplicaRead{ID: 3, Brokers: r.Image()},
+			})
 		})
 		expect(3, "0 records, high watermark 3, after 110ms")
 	})
@@ -194,7 +202,8 @@ func TestFollowerFetchWaitsForTheElection(t *testing.T) {
 func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
 	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
 		old := int32(r.part.Epoch())
-		session := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, 0, 0, map[int32]moldau.Offset{0: 0}), 16).SessionID
+		session := call[*kmsg.FetchResponse](r.harness,
+			fetchRequest(r.id, 0, 0, map[int32]moldau.Offset{0: 0}), 16).SessionID
 		produce := func() *kmsg.ProduceResponse {
 			return call[*kmsg.ProduceResponse](r.harness, produceRequest("t", 0, acksAll, batchOf(t, "v")), 10)
 		}
@@ -205,21 +214,30 @@ func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
 		for _, when := range []string{"waiting", "later"} {
 			resp := produce()
 			if p := resp.Topics[0].Partitions[0]; errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower ||
-				p.CurrentLeader.LeaderID != 2 || p.CurrentLeader.LeaderEpoch != old+1 || len(resp.Brokers) != 1 || resp.Brokers[0].Host != "two" {
+				p.CurrentLeader.LeaderID != 2 || p.CurrentLeader.LeaderEpoch != old+1 ||
+				len(resp.Brokers) != 1 || resp.Brokers[0].Host != "two" {
 				t.Errorf("%s produce: %+v", when, resp)
 			}
 		}
 		resp := call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, 1, nil), 16)
 		p := resp.Topics[0].Partitions[0]
-		if errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 || len(resp.Brokers) != 1 {
+		if errcode.Code(p.ErrorCode) != errcode.NotLeaderOrFollower || p.CurrentLeader.LeaderID != 2 ||
+			len(resp.Brokers) != 1 {
 			t.Errorf("fetch in an existing session: %+v", resp)
 		}
-		for epoch, want := range map[int32]errcode.Code{-1: errcode.NotLeaderOrFollower, old: errcode.FencedLeaderEpoch, old + 1: errcode.NotLeaderOrFollower} {
+		for epoch, want := range map[int32]errcode.Code{
+			-1:      errcode.NotLeaderOrFollower,
+			old:     errcode.FencedLeaderEpoch,
+			old + 1: errcode.NotLeaderOrFollower,
+		} {
 			req := kmsg.NewPtrOffsetForLeaderEpochRequest()
-			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: epoch}}}}
+			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{
+				{Topic: "t", Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{CurrentLeaderEpoch: epoch}}},
+			}
 			code := call[*kmsg.OffsetForLeaderEpochResponse](r.harness, req, 4).Topics[0].Partitions[0].ErrorCode
 			if listed := r.listLatest(-1, epoch).ErrorCode; errcode.Code(code) != want || errcode.Code(listed) != want {
-				t.Errorf("in epoch %d, OffsetForLeaderEpoch: %v, ListOffsets: %v; want %v", epoch, errcode.Code(code), errcode.Code(listed), want)
+				t.Errorf("in epoch %d, OffsetForLeaderEpoch: %v, ListOffsets: %v; want %v",
+					epoch, errcode.Code(code), errcode.Code(listed), want)
 			}
 		}
 		if p := r.listLatest(-2, -1); p.ErrorCode != 0 || p.Offset != 2 {
@@ -231,7 +249,14 @@ func TestFormerLeaderNamesItsSuccessor(t *testing.T) {
 func (r *replicatedTopic) listLatest(replica, epoch int32) kmsg.ListOffsetsResponseTopicPartition {
 	req := kmsg.NewPtrListOffsetsRequest()
 	req.ReplicaID = replica
-	req.Topics = []kmsg.ListOffsetsRequestTopic{{Topic: "t", Partitions: []kmsg.ListOffsetsRequestTopicPartition{{CurrentLeaderEpoch: epoch, Timestamp: latestTimestamp}}}}
+	req.Topics = []kmsg.ListOffsetsRequestTopic{
+		{
+			Topic: "t",
+			Partitions: []kmsg.ListOffsetsRequestTopicPartition{
+				{CurrentLeaderEpoch: epoch, Timestamp: latestTimestamp},
+			},
+		},
+	}
 	return call[*kmsg.ListOffsetsResponse](r.harness, req, 7).Topics[0].Partitions[0]
 }
 
@@ -258,17 +283,22 @@ func TestDeleteRecordsWaitsForFollowers(t *testing.T) {
 		expect := func(before int64, wantCode errcode.Code, wantLow int64) {
 			t.Helper()
 			req := kmsg.NewPtrDeleteRecordsRequest()
-			req.Topics = []kmsg.DeleteRecordsRequestTopic{{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}}}
+			req.Topics = []kmsg.DeleteRecordsRequestTopic{
+				{Topic: "t", Partitions: []kmsg.DeleteRecordsRequestTopicPartition{{Offset: before}}},
+			}
 			p := call[*kmsg.DeleteRecordsResponse](r.harness, req, 2).Topics[0].Partitions[0]
 			if errcode.Code(p.ErrorCode) != wantCode || p.LowWatermark != wantLow {
-				t.Errorf("%v with low watermark %d, want %v and %d", errcode.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
+				t.Errorf("%v with low watermark %d, want %v and %d",
+					errcode.Code(p.ErrorCode), p.LowWatermark, wantCode, wantLow)
 			}
 		}
 		expect(1, errcode.RequestTimedOut, 0)
 		if p, took := r.follow(-1); p.LogStartOffset != 1 || took != offsetsDelay {
 			t.Errorf("the follower got log start offset %d after %v", p.LogStartOffset, took)
 		}
-		time.AfterFunc(time.Second, func() { r.follow(2, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 1 }) })
+		time.AfterFunc(time.Second, func() {
+			r.follow(2, func(p *kmsg.FetchRequestTopicPartition) { p.LogStartOffset = 1 })
+		})
 		expect(1, errcode.None, 1)
 		time.AfterFunc(time.Second, func() { r.setState(2, 2) })
 		expect(2, errcode.NotLeaderOrFollower, -1)
@@ -286,7 +316,8 @@ func TestConsumerFetchesFromTheFollowerInItsRack(t *testing.T) {
 			req.Rack, req.MaxWaitMillis = rack, 1000
 			start := time.Now()
 			p := call[*kmsg.FetchResponse](r.harness, req, 16).Topics[0].Partitions[0]
-			got := fmt.Sprintf("%v, %d records, replica %d", errcode.Code(p.ErrorCode), countRecords(p.RecordBatches), p.PreferredReadReplica)
+			got := fmt.Sprintf("%v, %d records, replica %d",
+				errcode.Code(p.ErrorCode), countRecords(p.RecordBatches), p.PreferredReadReplica)
 			if got != want || time.Since(start) > 0 {
 				t.Errorf("rack %q: %s after %v; want %s", rack, got, time.Since(start), want)
 			}
@@ -333,7 +364,8 @@ func TestLeaderThrottleSparesInSyncFollowers(t *testing.T) {
 func TestFollowerSessionsArePrivileged(t *testing.T) {
 	withReplicatedTopic(t, func(t *testing.T, r *replicatedTopic) {
 		consume := func(session, epoch int32) *kmsg.FetchResponse {
-			return call[*kmsg.FetchResponse](r.harness, fetchRequest(r.id, session, epoch, map[int32]moldau.Offset{0: 0}), 16)
+			return call[*kmsg.FetchResponse](r.harness,
+				fetchRequest(r.id, session, epoch, map[int32]moldau.Offset{0: 0}), 16)
 		}
 		for range r.Config.FetchSessions {
 			consume(0, 0)
@@ -351,7 +383,8 @@ func TestFollowerSessionsArePrivileged(t *testing.T) {
 		}
 		r.follow(-1) // fails if the session was evicted
 		before := r.session
-		r.sessions.create(r.Env.Rand, new(fetchPartitions), true, sessionOwner{replica: 2, epoch: followerBrokerEpoch + 1}, time.Now().UnixNano())
+		r.sessions.create(r.Env.Rand, new(fetchPartitions), true,
+			sessionOwner{replica: 2, epoch: followerBrokerEpoch + 1}, time.Now().UnixNano())
 		if r.sessions.byID[before] != nil {
 			t.Error("the session of the follower's previous incarnation remains")
 		}

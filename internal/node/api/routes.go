@@ -89,13 +89,17 @@ var routes = [...]Route{
 	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
 	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
 	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(incrementalAlterConfigs)},
-	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterPartitionReassignments)},
-	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(listPartitionReassignments)},
+	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false,
+		asyncHandler(alterPartitionReassignments)},
+	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
+		syncHandler(listPartitionReassignments)},
 	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
 	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
 	{wire.AlterClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterClientQuotas)},
-	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, syncHandler(describeUserScramCredentials)},
-	{wire.AlterUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(alterUserScramCredentials)},
+	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
+		syncHandler(describeUserScramCredentials)},
+	{wire.AlterUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
+		asyncHandler(alterUserScramCredentials)},
 	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
 	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
 	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
@@ -112,7 +116,8 @@ var routes = [...]Route{
 	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupDescribe)},
 	{wire.AssignReplicasToDirs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
 	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
-	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeTopicPartitions)},
+	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false,
+		syncHandler(describeTopicPartitions)},
 	{wire.AddRaftVoter, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(addRaftVoter)},
 	{wire.RemoveRaftVoter, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(removeRaftVoter)},
 }
@@ -146,7 +151,14 @@ func (b *Broker) bindRoutes(routes []Route) {
 		if r.Forwarded() {
 			handle = asyncHandler(forward)
 		}
-		b.serverRoutes[r.Key] = server.Route{Handle: func(c *server.Call) server.Pending { return b.meterRequest(c, handle) }, Overlap: r.Overlap}
+		b.serverRoutes[r.Key] = server.Route{
+			Handle: func(
+				c *server.Call,
+			) server.Pending {
+				return b.meterRequest(c, handle)
+			},
+			Overlap: r.Overlap,
+		}
 	}
 }
 
@@ -164,7 +176,11 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 	}
 	// ApiVersions responds to an unknown version with its supported range (W-30).
 	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
-		return server.Route{}, &server.UnsupportedVersionError{Key: key, Version: version, Served: wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max}}
+		return server.Route{}, &server.UnsupportedVersionError{
+			Key:     key,
+			Version: version,
+			Served:  wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max},
+		}
 	}
 	if r.On&kind == 0 { // a node without a controller listener is a controller on its broker listener
 		return b.internalRoute(r.handle), nil

@@ -94,7 +94,9 @@ func (b *Broker) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsid
 	return b.readSetAside(c, stray, req.At)
 }
 
-func (b *Broker) readSetAside(c *server.Call, stray logdir.Stray, at wire.SegmentPosition) (wire.SetAsideResponse, error) {
+func (b *Broker) readSetAside(
+	c *server.Call, stray logdir.Stray, at wire.SegmentPosition,
+) (wire.SetAsideResponse, error) {
 	b.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s, from byte %d of segment %d",
 		stray.Dir, at.Byte, at.Segment)
 	cursor := logdir.Cursor{Segment: moldau.Offset(at.Segment), Byte: at.Byte}

@@ -83,7 +83,12 @@ func (h *tieredHarness) fill(name string, batches []record.Batch) {
 			h.check(err)
 		}
 		self := []ident.BrokerID{1}
-		h.check(p.BecomeLeader(partition.Leadership{Self: 1, Epoch: tieredEpoch, Replicas: self, InSync: self}, p.Settings()))
+		h.check(p.BecomeLeader(partition.Leadership{
+			Self:     1,
+			Epoch:    tieredEpoch,
+			Replicas: self,
+			InSync:   self,
+		}, p.Settings()))
 	}
 }
 
@@ -103,11 +108,22 @@ func (h *tieredHarness) offload(n, deleted int) {
 		if i < len(h.keptBatches) {
 			size = size / 5 * h.keptBatches[i]
 		}
-		o, err := remote.Build(remote.Source{Base: e.Base, End: e.End, FirstOpen: e.FirstOpen, Batches: e, Size: size, Aborted: e.Aborted, Snapshot: e.Snapshot}, tieredEpoch, 1)
+		o, err := remote.Build(remote.Source{
+			Base:      e.Base,
+			End:       e.End,
+			FirstOpen: e.FirstOpen,
+			Batches:   e,
+			Size:      size,
+			Aborted:   e.Aborted,
+			Snapshot:  e.Snapshot,
+		}, tieredEpoch, 1)
 		h.check(err)
 		h.check(remote.Upload(h.t.Context(), h.store.Client(), remote.Partition{Topic: h.id}, o))
 		e.Release()
-		p.SetRemoteLog(p.RemoteLog().With(metadata.RemoteLogChange{Append: []metadata.RemoteSegment{o.Segment}, Epochs: e.Epochs}))
+		p.SetRemoteLog(p.RemoteLog().With(metadata.RemoteLogChange{
+			Append: []metadata.RemoteSegment{o.Segment},
+			Epochs: e.Epochs,
+		}))
 		if i < deleted {
 			_, err = log.DeleteSegments(time.Now(), s.End, commitlog.Retention{})
 			h.check(err)
@@ -148,7 +164,10 @@ func randomBatches(r *rand.Rand, n int) (batches []record.Batch) {
 		} else {
 			b := record.NewBuilder(offset)
 			for range 1 + r.IntN(3) {
-				b.Add(record.Record{Timestamp: moldau.Timestamp(9 + trend*i/6 + r.IntN(12)), Value: make([]byte, r.IntN(40))})
+				b.Add(record.Record{
+					Timestamp: moldau.Timestamp(9 + trend*i/6 + r.IntN(12)),
+					Value:     make([]byte, r.IntN(40)),
+				})
 			}
 			if producer < len(open) && i < n {
 				b.Transactional = true
@@ -173,7 +192,8 @@ func (h *tieredHarness) consume(index int32, at moldau.Offset, isolation int8, m
 		req.IsolationLevel, req.Topics[0].Partitions[0].PartitionMaxBytes = isolation, maxBytes
 		p := call[*kmsg.FetchResponse](h.harness, req, 16).Topics[0].Partitions[0]
 		if len(p.RecordBatches) == 0 {
-			return append(seen, fmt.Sprint(at, errcode.Code(p.ErrorCode), p.LogStartOffset, p.LastStableOffset, p.HighWatermark))
+			return append(seen,
+				fmt.Sprint(at, errcode.Code(p.ErrorCode), p.LogStartOffset, p.LastStableOffset, p.HighWatermark))
 		}
 		aborted, pending := map[ident.ProducerID]bool{}, p.AbortedTransactions
 		for rest := p.RecordBatches; len(rest) > 0; {
@@ -212,7 +232,8 @@ func (h *tieredHarness) listOffsetsRequest(timestamp int64, indexes ...int32) *k
 func (h *tieredHarness) compare(what string, result func(index int32) any) {
 	h.t.Helper()
 	if got, want := result(0), result(1); !reflect.DeepEqual(got, want) {
-		h.t.Fatalf("%s, %s with local start %d:\ntiered: %+v\nplain:  %+v", h.name, what, h.tiered.Log().Start(), got, want)
+		h.t.Fatalf("%s, %s with local start %d:\ntiered: %+v\nplain:  %+v",
+			h.name, what, h.tiered.Log().Start(), got, want)
 	}
 }
 
@@ -227,7 +248,9 @@ func TestTieredPartitionRespondsLikeALocalOne(t *testing.T) {
 			}
 			for at := moldau.Offset(0); at <= h.plain.Log().End()+1; at += moldau.Offset(1 + r.IntN(8)) {
 				isolation, maxBytes := int8(r.IntN(2)), []int32{1, 300, 1 << 20}[r.IntN(3)]
-				h.compare(fmt.Sprint("Fetch ", at, isolation, maxBytes), func(index int32) any { return h.consume(index, at, isolation, maxBytes) })
+				h.compare(fmt.Sprint("Fetch ", at, isolation, maxBytes), func(index int32) any {
+					return h.consume(index, at, isolation, maxBytes)
+				})
 			}
 			for timestamp := int64(maxTimestamp); timestamp < 28; timestamp++ {
 				version, isolation := []int16{0, 11, 11}[r.IntN(3)], int8(r.IntN(2))
@@ -237,7 +260,9 @@ func TestTieredPartitionRespondsLikeALocalOne(t *testing.T) {
 					p := call[*kmsg.ListOffsetsResponse](h.harness, req, version).Topics[0].Partitions[0]
 					p.Partition = 0
 					if version == 0 && h.plain.LogStart() > 0 { // only a local log keeps a segment below the start
-						p.OldStyleOffsets = slices.DeleteFunc(p.OldStyleOffsets, func(o int64) bool { return o == int64(h.plain.LogStart()) })
+						p.OldStyleOffsets = slices.DeleteFunc(p.OldStyleOffsets, func(o int64) bool {
+							return o == int64(h.plain.LogStart())
+						})
 						return fmt.Sprint(p)
 					}
 					return p
@@ -252,7 +277,14 @@ func (h *tieredHarness) compareEpochs(r *rand.Rand) {
 	for _, epoch := range []int32{-1, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 50, tieredEpoch, tieredEpoch + 1} {
 		h.compare(fmt.Sprint("OffsetForLeaderEpoch ", epoch), func(index int32) any {
 			req := kmsg.NewPtrOffsetForLeaderEpochRequest()
-			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{{Topic: h.name, Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{{Partition: index, CurrentLeaderEpoch: -1, LeaderEpoch: epoch}}}}
+			req.Topics = []kmsg.OffsetForLeaderEpochRequestTopic{
+				{
+					Topic: h.name,
+					Partitions: []kmsg.OffsetForLeaderEpochRequestTopicPartition{
+						{Partition: index, CurrentLeaderEpoch: -1, LeaderEpoch: epoch},
+					},
+				},
+			}
 			p := call[*kmsg.OffsetForLeaderEpochResponse](h.harness, req, 4).Topics[0].Partitions[0]
 			return fmt.Sprint(p.ErrorCode, p.LeaderEpoch, p.EndOffset)
 		})
@@ -281,7 +313,9 @@ func (h *tieredHarness) fillSimple() {
 }
 
 // expectFetch sends req, and checks the results and the time that they took.
-func (h *tieredHarness) expectFetch(req *kmsg.FetchRequest, took time.Duration, want map[int32]string) *kmsg.FetchResponse {
+func (h *tieredHarness) expectFetch(
+	req *kmsg.FetchRequest, took time.Duration, want map[int32]string,
+) *kmsg.FetchResponse {
 	h.t.Helper()
 	start := time.Now()
 	resp := call[*kmsg.FetchResponse](h.harness, req, 16)
@@ -314,11 +348,17 @@ func TestRemoteFetchTiming(t *testing.T) {
 		"min bytes 0":                  {nil, 30, 10_000, 0, 2 * storeLatency, five, none},
 		"local records are at hand":    {hang, 25, 10_000, 1, 0, none, five},
 		"local records and max wait 0": {hang, 25, 0, 1 << 20, 0, none, five},
-		"local records arrive":         {produceLater, 30, 10_000, 1, 100 * time.Millisecond, none, records(errcode.None, 1)},
-		"they arrive after max wait":   {produceLater, 30, 10, 1 << 20, 100 * time.Millisecond, none, records(errcode.None, 1)},
-		"hung store, short wait":       {hang, 30, 10, 1, 500 * time.Millisecond, none, none},
-		"hung store, long wait":        {hang, 30, 10_000, 1, 10 * time.Second, none, none},
-		"outage":                       {func(h *tieredHarness) { h.store.SetDown(true) }, 30, 10_000, 1, 500 * time.Millisecond, failed, none},
+		"local records arrive": {produceLater, 30, 10_000, 1, 100 * time.Millisecond, none,
+			records(errcode.None, 1)},
+		"they arrive after max wait": {produceLater, 30, 10, 1 << 20, 100 * time.Millisecond, none,
+			records(errcode.None, 1)},
+		"hung store, short wait": {hang, 30, 10, 1, 500 * time.Millisecond, none, none},
+		"hung store, long wait":  {hang, 30, 10_000, 1, 10 * time.Second, none, none},
+		"outage": {func(
+			h *tieredHarness,
+		) {
+			h.store.SetDown(true)
+		}, 30, 10_000, 1, 500 * time.Millisecond, failed, none},
 		"missing object": {func(h *tieredHarness) {
 			h.check(h.store.Delete(h.t.Context(), h.store.Keys("")[0]))
 		}, 30, 100, 1, 100 * time.Millisecond, failed, none},
@@ -337,7 +377,8 @@ func TestRemoteFetchTiming(t *testing.T) {
 					req := fetchRequest(h.id, 0, -1, map[int32]moldau.Offset{0: 0, 1: tc.local})
 					want := map[int32]string{0: tc.remoteGot, 1: tc.localGot}
 					if incremental {
-						first := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 30, 1: 30}), 0, map[int32]string{0: none, 1: none})
+						first := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 30, 1: 30}),
+							0, map[int32]string{0: none, 1: none})
 						req.SessionID, req.SessionEpoch = first.SessionID, 1
 						for index := range want {
 							if want[index] == none {
@@ -377,7 +418,8 @@ func TestSessionReturnsRecordsThatArrivedBetweenFetches(t *testing.T) {
 		h.fillSimple()
 		h.offload(3, 3)
 		none, five := records(errcode.None, 0), records(errcode.None, 5)
-		session := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 25}), 0, map[int32]string{0: none, 1: five}).SessionID
+		session := h.expectFetch(fetchRequest(h.id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 25}), 0,
+			map[int32]string{0: none, 1: five}).SessionID
 		time.Sleep(time.Second)
 		h.expectFetch(fetchRequest(h.id, session, 1, nil), 0, map[int32]string{1: five})
 		time.Sleep(time.Second)
@@ -390,7 +432,8 @@ func TestListOffsetsOfTiers(t *testing.T) {
 		h.fillSimple()
 		expect := func(timestamp int64, offset int64, epoch int32) {
 			t.Helper()
-			p := call[*kmsg.ListOffsetsResponse](h.harness, h.listOffsetsRequest(timestamp, 0), 11).Topics[0].Partitions[0]
+			p := call[*kmsg.ListOffsetsResponse](h.harness, h.listOffsetsRequest(timestamp, 0),
+				11).Topics[0].Partitions[0]
 			if p.ErrorCode != 0 || p.Offset != offset || p.LeaderEpoch != epoch {
 				t.Errorf("timestamp %d: got %+v, want offset %d and epoch %d", timestamp, p, offset, epoch)
 			}

@@ -21,7 +21,9 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
-func submitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code)) (cancel func()) {
+func submitTxnCommand[T any](
+	b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code),
+) (cancel func()) {
 	var none T
 	index, code := b.coordinatorPartition(ident.TransactionTopic, id)
 	if code != errcode.None {
@@ -49,9 +51,17 @@ type commandResult[T any] struct {
 
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
-func awaitTxnCommand[T any](b *Broker, id string, mode coordinator.Access, command txnCommand, closed, timeout <-chan struct{}) (response T, code errcode.Code) {
+func awaitTxnCommand[T any](
+	b *Broker,
+	id string,
+	mode coordinator.Access,
+	command txnCommand,
+	closed, timeout <-chan struct{},
+) (response T, code errcode.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, mode, command, func(r T, code errcode.Code) { replies <- commandResult[T]{r, code} })
+	cancel := submitTxnCommand(b, id, mode, command, func(r T, code errcode.Code) {
+		replies <- commandResult[T]{r, code}
+	})
 	select {
 	case r := <-replies:
 		return r.response, r.code
@@ -74,9 +84,10 @@ func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{})
 			return b.TxnCluster.AddPartitions(leader, add, closed, timeout)
 		}
 	}
-	codes, code := awaitTxnCommand[[]errcode.Code](b, add.ID, accessOf(add), func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.AddPartitions(now, ticket, add)
-	}, closed, timeout)
+	codes, code := awaitTxnCommand[[]errcode.Code](b, add.ID, accessOf(add),
+		func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return s.AddPartitions(now, ticket, add)
+		}, closed, timeout)
 	if code != errcode.None {
 		return slices.Repeat([]errcode.Code{code}, len(add.Partitions))
 	}
@@ -98,17 +109,25 @@ func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, 
 			return server.CloseConnection(err)
 		}
 		var body []byte
-		return server.Poll(func(<-chan struct{}) { body = respond() }, func(r *server.Reply) { r.Buf = append(r.Buf, body...) }, nil)
+		return server.Poll(func(<-chan struct{}) { body = respond() }, func(r *server.Reply) {
+			r.Buf = append(r.Buf, body...)
+		}, nil)
 	}
 }
 
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
 // passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
 // with one.
-func (b *Broker) respondWithProducer(c *server.Call, id string, newCommand func(newID ident.ProducerID) txnCommand, write func(txn.ProducerReply) kmsg.Response) server.Pending {
+func (b *Broker) respondWithProducer(
+	c *server.Call,
+	id string,
+	newCommand func(newID ident.ProducerID) txnCommand,
+	write func(txn.ProducerReply) kmsg.Response,
+) server.Pending {
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		for newID := ident.NoProducer; ; {
-			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes, newCommand(newID), closed, nil)
+			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes,
+				newCommand(newID), closed, nil)
 			if code != errcode.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}

@@ -16,7 +16,10 @@ import (
 func TestAddPartitionsRejectsInternalTopic(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)
-	for topic, want := range map[string]errcode.Code{ident.TransactionTopic: errcode.TopicAuthorizationFailed, ident.OffsetsTopic: errcode.None} {
+	for topic, want := range map[string]errcode.Code{
+		ident.TransactionTopic: errcode.TopicAuthorizationFailed,
+		ident.OffsetsTopic:     errcode.None,
+	} {
 		req := kmsg.NewPtrAddPartitionsToTxnRequest()
 		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{{
 			TransactionalID: "x",
@@ -38,7 +41,9 @@ func TestProduceWithoutTimeoutBeginsATransaction(t *testing.T) {
 	for range 20 {
 		req := produceRequest("t", 0, -1, x.batch(0, "a"))
 		req.TransactionID, req.TimeoutMillis = kmsg.StringPtr("x"), 0
-		x.expectCode("produce", errcode.Code(call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions[0].ErrorCode), errcode.None)
+		x.expectCode("produce",
+			errcode.Code(call[*kmsg.ProduceResponse](x.harness, req, 12).Topics[0].Partitions[0].ErrorCode),
+			errcode.None)
 		x.expectCode("end", x.endTxn(true, 5), errcode.None)
 	}
 }
@@ -48,7 +53,9 @@ func TestMarkerWithInvalidProducerIsRejected(t *testing.T) {
 	x := newTransactionalClient(t)
 	for _, m := range []kmsg.WriteTxnMarkersRequestMarker{{ProducerID: -1}, {ProducerEpoch: -1}} {
 		m.Topics = []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}}
-		r := call[*kmsg.WriteTxnMarkersResponse](x.harness, &kmsg.WriteTxnMarkersRequest{Markers: []kmsg.WriteTxnMarkersRequestMarker{m}}, 1)
+		r := call[*kmsg.WriteTxnMarkersResponse](x.harness, &kmsg.WriteTxnMarkersRequest{
+			Markers: []kmsg.WriteTxnMarkersRequestMarker{m},
+		}, 1)
 		x.expectCode("marker", errcode.Code(r.Markers[0].Topics[0].Partitions[0].ErrorCode), errcode.InvalidRequest)
 	}
 }

@@ -148,7 +148,9 @@ func (c *transactionalClient) addOffsets() errcode.Code {
 
 // commit sends TxnOffsetCommit with offset next for group g and partition t-0. It commits as a
 // non-member unless modify changes the request.
-func (c *transactionalClient) commit(next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest)) errcode.Code {
+func (c *transactionalClient) commit(
+	next int64, version int16, modify ...func(*kmsg.TxnOffsetCommitRequest),
+) errcode.Code {
 	c.t.Helper()
 	req := kmsg.NewPtrTxnOffsetCommitRequest()
 	req.TransactionalID = "x"
@@ -158,7 +160,9 @@ func (c *transactionalClient) commit(next int64, version int16, modify ...func(*
 	req.Generation = -1
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = next
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "t", TopicID: c.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{
+		{Topic: "t", TopicID: c.Image().Topic("t").ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}},
+	}
 	for _, fn := range modify {
 		fn(req)
 	}
@@ -258,7 +262,8 @@ func TestTransactionsV2(t *testing.T) {
 	if want := (rsm.Producer{ID: initial.ID, Epoch: initial.Epoch + 3}); x.Producer != want {
 		t.Errorf("after three transactions the producer is %v, want %v", x.Producer, want)
 	}
-	x.expectCode("the next transaction", x.send(0, "open", 12), errcode.None) // success implies that the markers are written
+	// success implies that the markers are written
+	x.expectCode("the next transaction", x.send(0, "open", 12), errcode.None)
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a", "A", "c", "C"}) || stable != 9 {
 		t.Errorf("read_committed returned %q up to %d", values, stable)
 	}
@@ -340,7 +345,8 @@ func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
 		member string
 		epoch  int32
 		want   errcode.Code
-	}{{"m", joined.MemberEpoch, errcode.None}, {"m", joined.MemberEpoch - 1, errcode.IllegalGeneration}, {"m", joined.MemberEpoch + 1, errcode.IllegalGeneration},
+	}{{"m", joined.MemberEpoch, errcode.None}, {"m", joined.MemberEpoch - 1, errcode.IllegalGeneration},
+		{"m", joined.MemberEpoch + 1, errcode.IllegalGeneration},
 		{"stranger", joined.MemberEpoch, errcode.UnknownMemberID}} {
 		got := x.commit(5, 5, func(r *kmsg.TxnOffsetCommitRequest) { r.MemberID, r.Generation = c.member, c.epoch })
 		x.expectCode(c.member+"'s offsets", got, c.want)
@@ -358,7 +364,8 @@ func TestFencing(t *testing.T) {
 	fenced := *x
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None) // it waits for the abort
 	fenced.expectCode("produce by the fenced producer", fenced.send(0, "late", 12), errcode.InvalidProducerEpoch)
-	fenced.expectCode("produce by the fenced producer to another partition", fenced.send(1, "late", 12), errcode.InvalidProducerEpoch)
+	fenced.expectCode("produce by the fenced producer to another partition", fenced.send(1, "late", 12),
+		errcode.InvalidProducerEpoch)
 	fenced.expectCode("EndTxn by the fenced producer", fenced.endTxn(true, 5), errcode.ProducerFenced)
 	fenced.expectCode("EndTxn v1 by the fenced producer", fenced.endTxn(true, 1), errcode.InvalidProducerEpoch)
 	fenced.expectCode("TxnOffsetCommit by the fenced producer", fenced.commit(1, 5), errcode.InvalidProducerEpoch)
@@ -419,7 +426,8 @@ func TestOperatorAbortsHangingTransaction(t *testing.T) {
 			TransactionVersion: 2,
 			Topics:             []kmsg.WriteTxnMarkersRequestMarkerTopic{{Topic: "t", Partitions: []int32{0}}},
 		}}
-		return errcode.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req, 2).Markers[0].Topics[0].Partitions[0].ErrorCode)
+		return errcode.Code(call[*kmsg.WriteTxnMarkersResponse](x.harness, req,
+			2).Markers[0].Topics[0].Partitions[0].ErrorCode)
 	}
 	x.expectCode("the operator's abort marker", writeAbortMarker(5), errcode.None)
 	x.expectCode("a marker with a stale coordinator epoch", writeAbortMarker(4), errcode.TransactionCoordinatorFenced)
@@ -504,7 +512,8 @@ func TestMarkersThatCannotBeWritten(t *testing.T) {
 	x.deleteTopic("u")
 	x.Partitions.Get(x.Image().Topic("t").ID, 1).Fail(errors.New("the disk has failed"))
 	x.expectCode("end", x.endTxn(true, 5), errcode.None)
-	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) { // until only one of the three partitions lacks its marker
+	// until only one of the three partitions lacks its marker
+	for len(x.describeTxn().Topics) != 1 || !slices.Equal(x.describeTxn().Topics[0].Partitions, []int32{1}) {
 	}
 	if values, stable := x.readCommitted(0); !slices.Equal(values, []string{"a"}) || stable != 2 {
 		t.Errorf("read_committed returned %q up to %d", values, stable)
@@ -558,7 +567,8 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	x.expectCode("foreign record", errcode.Code(call[*kmsg.ProduceResponse](x.harness, produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), errcode.None)
+	x.expectCode("foreign record", errcode.Code(call[*kmsg.ProduceResponse](x.harness,
+		produceRequest("t", 1, -1, foreign), 12).Topics[0].Partitions[0].ErrorCode), errcode.None)
 	x.expectCode("end", x.endTxn(true, 5), errcode.None)
 	x.expectCode("the next transaction", x.send(0, "b", 12), errcode.None) // waits for the markers
 	if values, _ := x.readCommitted(0); !slices.Equal(values, []string{"a"}) {
@@ -570,10 +580,17 @@ func TestMarkerSkippedAfterLaterEpoch(t *testing.T) {
 // loading (W-11).
 func TestLoadingErrorCodeByVersion(t *testing.T) {
 	for version, want := range []errcode.Code{
-		errcode.CoordinatorNotAvailable, errcode.CoordinatorNotAvailable, errcode.CoordinatorLoadInProgress, errcode.CoordinatorLoadInProgress,
+		errcode.CoordinatorNotAvailable, errcode.CoordinatorNotAvailable,
+		errcode.CoordinatorLoadInProgress, errcode.CoordinatorLoadInProgress,
 	} {
-		op := &txnOffsetCommitOp{version: int16(version), resp: kmsg.NewPtrTxnOffsetCommitResponse(), responseIndexes: [][2]int{{0, 0}}}
-		op.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)}}
+		op := &txnOffsetCommitOp{
+			version:         int16(version),
+			resp:            kmsg.NewPtrTxnOffsetCommitResponse(),
+			responseIndexes: [][2]int{{0, 0}},
+		}
+		op.resp.Topics = []kmsg.TxnOffsetCommitResponseTopic{
+			{Partitions: make([]kmsg.TxnOffsetCommitResponseTopicPartition, 1)},
+		}
 		op.setResults(nil, errcode.CoordinatorLoadInProgress)
 		if got := errcode.Code(op.resp.Topics[0].Partitions[0].ErrorCode); got != want {
 			t.Errorf("version %d returned %s, want %s", version, got, want)

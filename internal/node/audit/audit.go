@@ -99,7 +99,8 @@ func (l *Log) Denied(c Client, d Denial) {
 	resource := truncate(d.Resource)
 	if l.admit(source{Denied, c.Principal, c.Host}, subject{d.Operation, d.ResourceType, resource}) {
 		l.write(Denied, c, slog.String("request", truncate(d.Request)), slog.String("operation", d.Operation),
-			slog.String("resource_type", d.ResourceType), slog.String("resource", resource), slog.String("rule", truncate(d.Rule())))
+			slog.String("resource_type", d.ResourceType), slog.String("resource", resource),
+			slog.String("rule", truncate(d.Rule())))
 	}
 }
 
@@ -158,7 +159,8 @@ func (l *Log) write(e Event, c Client, attrs ...slog.Attr) {
 		return
 	}
 	r := slog.NewRecord(l.clock.Now(), events[e].level, "audit", 0)
-	r.AddAttrs(slog.String("event", e.String()), slog.String("principal", truncate(c.Principal)), slog.String("host", c.Host))
+	r.AddAttrs(slog.String("event", e.String()), slog.String("principal", truncate(c.Principal)),
+		slog.String("host", c.Host))
 	if c.Listener != "" {
 		r.AddAttrs(slog.String("listener", c.Listener))
 	}

@@ -17,7 +17,13 @@ import (
 )
 
 func denial(topic string) Denial {
-	return Denial{Request: "Produce", Operation: "WRITE", ResourceType: "topic", Resource: topic, Rule: func() string { return "no ACL allows it" }}
+	return Denial{
+		Request:      "Produce",
+		Operation:    "WRITE",
+		ResourceType: "topic",
+		Resource:     topic,
+		Rule:         func() string { return "no ACL allows it" },
+	}
 }
 
 func TestFloodHidesNoOtherEvents(t *testing.T) {
@@ -27,7 +33,10 @@ func TestFloodHidesNoOtherEvents(t *testing.T) {
 		noisy := Client{Principal: "User:noisy", Host: "10.0.0.1"}
 		for i := range 1000 {
 			l.Denied(noisy, denial(fmt.Sprint("topic-", i/2)))
-			l.LoginFailed(Client{Principal: fmt.Sprint("User:guess-", i), Host: fmt.Sprint("host-", i)}, "PLAIN", errors.New("wrong password"))
+			l.LoginFailed(Client{
+				Principal: fmt.Sprint("User:guess-", i),
+				Host:      fmt.Sprint("host-", i),
+			}, "PLAIN", errors.New("wrong password"))
 			l.Changed(noisy, "CreateTopics", Committed, Change{"topic", "t", "create"})
 			l.Changed(noisy, "DeleteGroups", Requested, Change{"group", fmt.Sprint(i), "delete"})
 		}

@@ -93,5 +93,6 @@ func isBackedUp(name string) bool {
 		return true
 	}
 	base, _, ok := commitlog.BaseOf(name)
-	return ok && (name == commitlog.FileName(base, commitlog.SegmentExt) || name == commitlog.FileName(base, commitlog.SnapshotExt))
+	return ok && (name == commitlog.FileName(base, commitlog.SegmentExt) ||
+		name == commitlog.FileName(base, commitlog.SnapshotExt))
 }

@@ -149,12 +149,14 @@ func (m *Manager) openSession(ctx context.Context) (ident.UUID, error) {
 	m.mu.Lock()
 	if len(m.mu.sessions) >= sessionsMax {
 		m.mu.Unlock()
-		return id, fmt.Errorf("%d backups are already running; an abandoned one ends after %v", sessionsMax, IdleTimeout)
+		return id, fmt.Errorf("%d backups are already running; an abandoned one ends after %v",
+			sessionsMax, IdleTimeout)
 	}
 	m.mu.sessions[id] = s
 	s.expiry = m.opt.Env.Clock.AfterFunc(IdleTimeout, func() {
 		if m.closeSession(id) {
-			m.opt.Logger.Warn("backup abandoned by its client; compaction and retention resume", "idle_for", IdleTimeout)
+			m.opt.Logger.Warn("backup abandoned by its client; compaction and retention resume",
+				"idle_for", IdleTimeout)
 		}
 	})
 	m.mu.Unlock()

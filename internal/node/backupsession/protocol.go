@@ -127,9 +127,11 @@ type Log struct {
 
 // Errors of ParseResponse.
 var (
-	ErrNotAuthorized = errors.New("not authorized: a backup reads all records and credentials, so its principal needs the " +
+	ErrNotAuthorized = errors.New("not authorized: a backup reads all records and credentials, " +
+		"so its principal needs the " +
 		"DESCRIBE and CLUSTER_ACTION permissions on the cluster")
-	ErrUnsupported = errors.New("the broker does not support backups over the network; it is Apache Kafka or an earlier release")
+	ErrUnsupported = errors.New("the broker does not support backups over the network; " +
+		"it is Apache Kafka or an earlier release")
 )
 
 // Encode returns the Kafka request that carries r.

@@ -41,8 +41,10 @@ type aclCluster struct {
 func startACLCluster(t *testing.T, nodes int, overrides ...string) aclCluster {
 	c := aclCluster{testCluster: startCluster(t, nodes, append([]string{
 		"authorizer.class.name=" + config.StandardAuthorizer, "super.users=User:node;User:admin",
-		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT", "inter.broker.listener.name=PLAINTEXT",
-		"sasl.enabled.mechanisms=PLAIN", `sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required ` +
+		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+		"inter.broker.listener.name=PLAINTEXT",
+		"sasl.enabled.mechanisms=PLAIN",
+		`sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required ` +
 			`username="node" password="node-canary" user_node="node-canary" user_admin="admin-canary" user_alice="alice-canary";`,
 	}, overrides...)...)}
 	c.admin = c.clientAs("admin")
@@ -57,9 +59,23 @@ func (c aclCluster) clientAs(user string, opts ...kgo.Opt) *kgo.Client {
 }
 
 // addACL creates a literal ACL and waits until every serving node has it.
-func (c aclCluster) addACL(permission access.Permission, user string, op access.Operation, r access.Resource, name, host string) {
+func (c aclCluster) addACL(
+	permission access.Permission,
+	user string,
+	op access.Operation,
+	r access.Resource,
+	name, host string,
+) {
 	c.t.Helper()
-	a := access.ACL{Resource: r, Pattern: access.Literal, Name: name, Principal: "User:" + user, Host: host, Operation: op, Permission: permission}
+	a := access.ACL{
+		Resource:   r,
+		Pattern:    access.Literal,
+		Name:       name,
+		Principal:  "User:" + user,
+		Host:       host,
+		Operation:  op,
+		Permission: permission,
+	}
 	if _, err := c.admin.Request(c.context(), &kmsg.CreateACLsRequest{Creations: []kmsg.CreateACLsRequestCreation{{
 		ResourceType:        kmsg.ACLResourceType(r),
 		ResourceName:        name,
@@ -118,7 +134,9 @@ func (c aclCluster) connectAs(user, address string) (userConn, error) {
 	c.t.Cleanup(func() { raw.Close() })
 	conn := userConn{raw}
 	if _, err = conn.request(&kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"}); err == nil {
-		_, err = conn.request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00" + user + "\x00" + user + "-" + canary)})
+		_, err = conn.request(&kmsg.SASLAuthenticateRequest{
+			SASLAuthBytes: []byte("\x00" + user + "\x00" + user + "-" + canary),
+		})
 	}
 	return conn, err
 }
@@ -181,7 +199,9 @@ func TestForwardedRequestsAreAuthorizedAsTheClient(t *testing.T) {
 				resp := c.requestAs("alice", id, &kmsg.CreateTopicsRequest{
 					Version:       4,
 					TimeoutMillis: 10_000,
-					Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: 1, ReplicationFactor: 1}},
+					Topics: []kmsg.CreateTopicsRequestTopic{
+						{Topic: topic, NumPartitions: 1, ReplicationFactor: 1},
+					},
 				})
 				if got := errcode.Code(resp.(*kmsg.CreateTopicsResponse).Topics[0].ErrorCode); got != tc.want {
 					t.Errorf("creating %s through node %d gives %v, want %v", topic, id, got, tc.want)
@@ -190,8 +210,10 @@ func TestForwardedRequestsAreAuthorizedAsTheClient(t *testing.T) {
 		}
 		const alice = "principal=User:alice host=" + clientHost + " listener=PLAINTEXT "
 		c.expectLogged("event=login "+alice+"mechanism=PLAIN",
-			"event=denied "+alice+`request=CreateTopics operation=CREATE resource_type=topic resource=nodes2 rule="no ACL allows it"`,
-			"event=change "+alice+"request=CreateTopics resource_type=topic resource=client3 detail=create outcome=committed",
+			"event=denied "+
+				alice+`request=CreateTopics operation=CREATE resource_type=topic resource=nodes2 rule="no ACL allows it"`,
+			"event=change "+
+				alice+"request=CreateTopics resource_type=topic resource=client3 detail=create outcome=committed",
 			`detail="create ACL ALLOW User:alice CREATE on topic \"client1\" from 10.0.1.0/24"`)
 		if strings.Contains(c.logs(), "resource=nodes1 detail=create") {
 			t.Error("a denied request was audited as a change")
@@ -219,7 +241,8 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 				}
 				before := b.audit.Counts()
 				body, err := conn.exchange(wire.Hello, 0, (&wire.HelloMessage{Identity: b.identity()}).AppendTo(nil))
-				if err != nil || !strings.Contains(string(body), "lacks the CLUSTER_ACTION") || strings.Contains(string(body), b.identity().ClusterID) {
+				if err != nil || !strings.Contains(string(body), "lacks the CLUSTER_ACTION") ||
+					strings.Contains(string(body), b.identity().ClusterID) {
 					t.Fatalf("Hello on port %s returned %q, %v", port, body, err)
 				}
 				if key == wire.Hello {
@@ -236,7 +259,10 @@ func TestOnlyNodesSendInternalRequests(t *testing.T) {
 			{Topic: "orders", Partitions: []kmsg.FetchRequestTopicPartition{kmsg.NewFetchRequestTopicPartition()}},
 		}}
 		leader := c.leader("orders", 0)
-		for replica, want := range map[int32]errcode.Code{-1: errcode.None, int32(leader%3 + 1): errcode.TopicAuthorizationFailed} {
+		for replica, want := range map[int32]errcode.Code{
+			-1:                  errcode.None,
+			int32(leader%3 + 1): errcode.TopicAuthorizationFailed,
+		} {
 			fetch.ReplicaID = replica
 			got := c.requestAs("alice", leader, fetch).(*kmsg.FetchResponse).Topics[0].Partitions[0].ErrorCode
 			if errcode.Code(got) != want {
@@ -291,7 +317,13 @@ func TestNothingIsServedFromStaleACLs(t *testing.T) {
 		served := func() (what []string) {
 			for _, port := range []string{":9092", ":9093"} {
 				if conn, err := c.connectAs("alice", "10.0.0.3"+port); err == nil {
-					resp, err := conn.request(&kmsg.DescribeACLsRequest{Version: 1, ResourceType: 1, ResourcePatternType: 1, Operation: 1, PermissionType: 1})
+					resp, err := conn.request(&kmsg.DescribeACLsRequest{
+						Version:             1,
+						ResourceType:        1,
+						ResourcePatternType: 1,
+						Operation:           1,
+						PermissionType:      1,
+					})
 					if err == nil && resp.(*kmsg.DescribeACLsResponse).ErrorCode == 0 {
 						what = append(what, port)
 					}
@@ -364,7 +396,10 @@ func TestHTTPEndpointsAreAuthorized(t *testing.T) {
 func TestSecretsAreNeverShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		names := []string{"plugin.of.a.vendor.secret", "listener.name.plaintext.scram-sha-256.sasl.jaas.config"}
-		static := []string{"moldau.sasl.initial.users=first:" + canary, "ssl.key.password=" + canary, "listener.name.plaintext.ssl.keystore.password=" + canary}
+		static := []string{
+			"moldau.sasl.initial.users=first:" + canary, "ssl.key.password=" + canary,
+			"listener.name.plaintext.ssl.keystore.password=" + canary,
+		}
 		for _, k := range config.AllKeys(config.ScopeBroker) {
 			if k.Sensitive() {
 				names = append(names, k.Name, "listener.name.plaintext."+k.Name)
@@ -380,24 +415,38 @@ func TestSecretsAreNeverShown(t *testing.T) {
 		for _, id := range c.ids() {
 			for _, broker := range []string{"", fmt.Sprint(id)} {
 				for _, name := range names {
-					for _, op := range []kmsg.IncrementalAlterConfigOp{kmsg.IncrementalAlterConfigOpSet, kmsg.IncrementalAlterConfigOpAppend} {
-						show(id, &kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
-							ResourceType: kmsg.ConfigResourceTypeBroker,
-							ResourceName: broker,
-							Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: name, Op: op, Value: &value}},
-						}}})
+					for _, op := range []kmsg.IncrementalAlterConfigOp{
+						kmsg.IncrementalAlterConfigOpSet, kmsg.IncrementalAlterConfigOpAppend,
+					} {
+						show(id,
+							&kmsg.IncrementalAlterConfigsRequest{Resources: []kmsg.IncrementalAlterConfigsRequestResource{{
+								ResourceType: kmsg.ConfigResourceTypeBroker,
+								ResourceName: broker,
+								Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+									{Name: name, Op: op, Value: &value},
+								},
+							}}})
 					}
 				}
 				show(id, &kmsg.DescribeConfigsRequest{
 					Version:              3,
 					IncludeSynonyms:      true,
 					IncludeDocumentation: true,
-					Resources:            []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: broker}},
+					Resources: []kmsg.DescribeConfigsRequestResource{
+						{ResourceType: kmsg.ConfigResourceTypeBroker, ResourceName: broker},
+					},
 				})
 			}
-			show(id, &kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
-				{Name: "bob", Mechanism: 1, Iterations: 4096, Salt: []byte(canary), SaltedPassword: []byte(strings.Repeat(canary, 6)[:32])},
-			}})
+			show(id,
+				&kmsg.AlterUserSCRAMCredentialsRequest{Upsertions: []kmsg.AlterUserSCRAMCredentialsRequestUpsertion{
+					{
+						Name:           "bob",
+						Mechanism:      1,
+						Iterations:     4096,
+						Salt:           []byte(canary),
+						SaltedPassword: []byte(strings.Repeat(canary, 6)[:32]),
+					},
+				}})
 			show(id, kmsg.NewPtrDescribeUserSCRAMCredentialsRequest())
 			_, _ = c.connectAs("intruder", c.node(id).host+":9092") // fails, with the canary in the password
 			for _, path := range []string{"/", "/metrics", "/healthz", "/readyz"} {
@@ -407,12 +456,15 @@ func TestSecretsAreNeverShown(t *testing.T) {
 		}
 		c.stop(3)
 		c.start(3) // with the dynamic configs
-		c.expectLogged("event=login_failed principal=User:intruder", "ssl.key.password=(hidden)", `resource=bob detail="set the SCRAM-SHA-256 password"`)
+		c.expectLogged("event=login_failed principal=User:intruder", "ssl.key.password=(hidden)",
+			`resource=bob detail="set the SCRAM-SHA-256 password"`)
 		all := strings.Join(append(shown, c.logs()), "\n")
 		if !strings.Contains(all, "ssl.keystore.password") {
 			t.Error("no password key was described")
 		}
-		for _, encoded := range []string{canary, fmt.Sprintf("%x", canary), strings.Trim(fmt.Sprint([]byte(canary)), "[]"), "Y2FuYXJ5"} {
+		for _, encoded := range []string{
+			canary, fmt.Sprintf("%x", canary), strings.Trim(fmt.Sprint([]byte(canary)), "[]"), "Y2FuYXJ5",
+		} {
 			if i := strings.Index(all, encoded); i >= 0 {
 				t.Errorf("a secret is shown: %q", all[max(0, i-200):min(len(all), i+50)])
 			}

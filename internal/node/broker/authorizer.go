@@ -83,10 +83,14 @@ func (b *Broker) createGuard(context.Context) error {
 	if !c.Enabled {
 		return nil
 	}
-	b.acls = &aclAuthorizer{policy: access.Policy{SuperUsers: c.SuperUsers, AllowIfNoACL: c.AllowIfNoACL}, metadata: b.cluster}
+	b.acls = &aclAuthorizer{
+		policy:   access.Policy{SuperUsers: c.SuperUsers, AllowIfNoACL: c.AllowIfNoACL},
+		metadata: b.cluster,
+	}
 	b.guard.Authorizer = b.acls
 	if len(c.SuperUsers) == 0 {
-		b.logger.Warn("ACLs are enforced, but super.users is empty; other nodes cannot connect while this node starts, " +
+		b.logger.Warn("ACLs are enforced, but super.users is empty; " +
+			"other nodes cannot connect while this node starts, " +
 			"and a wrong ACL can lock out every administrator")
 	}
 	return nil

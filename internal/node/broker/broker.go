@@ -317,7 +317,11 @@ func (b *Broker) createPeers() {
 	b.brokerDialer = newDialer(b.config.InterBrokerSecurity())
 	b.controllerDialer = newDialer(b.config.ControllerSecurity())
 	b.controllerPool = peer.NewPool(b.controllerDialer)
-	b.brokers = &peer.Brokers{Pool: peer.NewPool(b.brokerDialer), Image: b.cluster.Image, Listener: b.config.InterBrokerListener}
+	b.brokers = &peer.Brokers{
+		Pool:     peer.NewPool(b.brokerDialer),
+		Image:    b.cluster.Image,
+		Listener: b.config.InterBrokerListener,
+	}
 	b.onStop(b.controllerPool.Close)
 	b.onStop(b.brokers.Pool.Close)
 }
@@ -373,27 +377,29 @@ func (b *Broker) createComponents(context.Context) error {
 	})
 	b.onStop(backups.Stop)
 	b.api = api.New(api.Options{
-		Env:               b.env,
-		Logger:            b.logger,
-		Metadata:          b.cluster,
-		Partitions:        b.partitions,
-		Groups:            b.groups,
-		Transactions:      b.transactions,
-		TxnCluster:        b.txnCluster,
-		Markers:           b.markers,
-		ProducerIDs:       b.producerIDs,
-		Guard:             b.guard,
-		Backups:           backups,
-		Tier:              b.tier,
-		Controller:        b.controller,
-		ControllerClient:  b.controllerClient,
-		Raft:              b.cluster.Raft,
-		Remote:            b.remoteReader,
-		Warnings:          b.warnings,
-		Health:            b.health,
-		Resolver:          b.resolver,
-		RemoveVoter:       b.cluster.RemoveVoter,
-		Journal:           func(group string) []byte { return status.EncodeJournal(statusSource{b}, b.startedAt, group) },
+		Env:              b.env,
+		Logger:           b.logger,
+		Metadata:         b.cluster,
+		Partitions:       b.partitions,
+		Groups:           b.groups,
+		Transactions:     b.transactions,
+		TxnCluster:       b.txnCluster,
+		Markers:          b.markers,
+		ProducerIDs:      b.producerIDs,
+		Guard:            b.guard,
+		Backups:          backups,
+		Tier:             b.tier,
+		Controller:       b.controller,
+		ControllerClient: b.controllerClient,
+		Raft:             b.cluster.Raft,
+		Remote:           b.remoteReader,
+		Warnings:         b.warnings,
+		Health:           b.health,
+		Resolver:         b.resolver,
+		RemoveVoter:      b.cluster.RemoveVoter,
+		Journal: func(group string) []byte {
+			return status.EncodeJournal(statusSource{b}, b.startedAt, group)
+		},
 		Controllers:       func() []config.Listener { return b.advertised(b.config.AdvertisedControllers) },
 		Logs:              b.logs,
 		NewUUID:           func() ident.UUID { return ident.NewUUID(b.env.Rand) },
@@ -552,8 +558,10 @@ func (b *Broker) serve(context.Context) error {
 		defer tasks.Done()
 		b.isr.Run(ctx)
 	})
-	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
-	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)
+	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval,
+		b.logs.CheckpointHighWatermarks)
+	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval,
+		b.logs.CheckpointRecoveryPoints)
 	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
 		b.logs.CheckpointLogStarts() // a failure is logged
 	})
@@ -570,7 +578,9 @@ func (b *Broker) serve(context.Context) error {
 
 // runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
 // nothing if interval is not positive.
-func (b *Broker) runPeriodically(ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func()) {
+func (b *Broker) runPeriodically(
+	ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func(),
+) {
 	if interval <= 0 {
 		return
 	}

@@ -30,7 +30,9 @@ func start(t *testing.T, dir string, overrides ...string) (b *Broker, stop func(
 
 func startWithEnv(t *testing.T, e env.Env, dir string, overrides ...string) (b *Broker, stop func()) {
 	t.Helper()
-	flags := append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, overrides...)
+	flags := append([]string{
+		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	}, overrides...)
 	settings, err := config.Merge(nil, nil, flags)
 	if err != nil {
 		t.Fatal(err)
@@ -82,7 +84,9 @@ func produce(t *testing.T, c *kgo.Client, topic string, values ...string) {
 // read returns at least n values of partition 0, starting at the beginning.
 func read(t *testing.T, b *Broker, topic string, n int, opts ...kgo.Opt) []string {
 	t.Helper()
-	c := client(t, b, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {0: kgo.NewOffset().AtStart()}}))...)
+	c := client(t, b, append(opts, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {0: kgo.NewOffset().AtStart()},
+	}))...)
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	var values []string
@@ -140,7 +144,9 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 	defer taken.Close()
 	dir := t.TempDir()
 	for _, state := range []string{"new", "closed cleanly"} {
-		settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://" + taken.Addr().String(), "moldau.http.listener="})
+		settings, err := config.Merge(nil, nil, []string{
+			"log.dirs=" + dir, "listeners=PLAINTEXT://" + taken.Addr().String(), "moldau.http.listener=",
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -159,7 +165,9 @@ func TestFailedStartLeavesACleanDirectoryClean(t *testing.T) {
 func TestSecondBrokerOnTheSameDirectory(t *testing.T) {
 	dir := t.TempDir()
 	start(t, dir)
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -195,7 +203,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 	b, _ = start(t, dirs)
 	for _, p := range b.partitions.All() {
 		if p.LogDir().Path != dirOf[p.Name.Partition] {
-			t.Errorf("partition %d was in %s, but is in %s after the restart", p.Name.Partition, dirOf[p.Name.Partition], p.LogDir().Path)
+			t.Errorf("partition %d was in %s, but is in %s after the restart",
+				p.Name.Partition, dirOf[p.Name.Partition], p.LogDir().Path)
 		}
 	}
 }
@@ -203,7 +212,8 @@ func TestSeveralLogDirectories(t *testing.T) {
 // A controller listener serves the controller's API keys and no others.
 func TestControllerListener(t *testing.T) {
 	b, _ := start(t, t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0",
-		"controller.listener.names=CONTROLLER", "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT")
+		"controller.listener.names=CONTROLLER",
+		"listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT")
 	bound := b.boundListeners["CONTROLLER"]
 	c, err := kgo.NewClient(kgo.SeedBrokers(net.JoinHostPort("127.0.0.1", fmt.Sprint(bound.port))))
 	if err != nil {
@@ -232,16 +242,20 @@ func TestControllerListener(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(nodes.Brokers) != 1 || fmt.Sprintf("node %d at %s:%d", nodes.Brokers[0].NodeID, nodes.Brokers[0].Host, nodes.Brokers[0].Port) != want {
+	if len(nodes.Brokers) != 1 ||
+		fmt.Sprintf("node %d at %s:%d", nodes.Brokers[0].NodeID, nodes.Brokers[0].Host, nodes.Brokers[0].Port) != want {
 		t.Errorf("the controllers are %+v, want %s", nodes.Brokers, want)
 	}
 	quorum := kmsg.NewPtrDescribeQuorumRequest()
-	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}}}
+	quorum.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: ident.MetadataTopic, Partitions: []kmsg.DescribeQuorumRequestTopicPartition{{}}},
+	}
 	voters, err := quorum.RequestWith(t.Context(), c.SeedBrokers()[0])
 	if err != nil {
 		t.Fatal(err)
 	}
-	if len(voters.Nodes) != 1 || len(voters.Nodes[0].Listeners) != 1 || voters.Nodes[0].Listeners[0].Port != uint16(bound.port) {
+	if len(voters.Nodes) != 1 || len(voters.Nodes[0].Listeners) != 1 ||
+		voters.Nodes[0].Listeners[0].Port != uint16(bound.port) {
 		t.Errorf("unexpected voter endpoints: %+v", voters.Nodes)
 	}
 }
@@ -275,7 +289,9 @@ func TestBrokerSettingsTakeEffect(t *testing.T) {
 	dir := t.TempDir()
 	b, stop := start(t, dir)
 	alter := func(key, value string) error {
-		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: key, Value: &value}}, 1)
+		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
+			{Name: key, Value: &value},
+		}, 1)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -308,7 +324,9 @@ func TestTopicSettingsTakeEffect(t *testing.T) {
 	c := client(t, b)
 	createTopic(t, c, "t", 1)
 	max := "100"
-	_, err := kadm.NewClient(c).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Name: "max.message.bytes", Value: &max}}, "t")
+	_, err := kadm.NewClient(c).AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
+		{Name: "max.message.bytes", Value: &max},
+	}, "t")
 	if err != nil {
 		t.Fatal(err)
 	}

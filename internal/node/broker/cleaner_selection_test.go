@@ -36,7 +36,11 @@ func produceDuplicateKeys(t *testing.T, c *kgo.Client, topic string, n int) {
 	t.Helper()
 	value := bytes.Repeat([]byte{'v'}, 300_000)
 	for i := range n {
-		err := c.ProduceSync(t.Context(), &kgo.Record{Topic: topic, Key: fmt.Appendf(nil, "key %d", i%2), Value: value}).FirstErr()
+		err := c.ProduceSync(t.Context(), &kgo.Record{
+			Topic: topic,
+			Key:   fmt.Appendf(nil, "key %d", i%2),
+			Value: value,
+		}).FirstErr()
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,7 +65,9 @@ func TestCleanerDynamicConfig(t *testing.T) {
 	eventually(t, "one pass is active", active(1))
 	alter := func(key, value string) {
 		t.Helper()
-		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{{Name: key, Value: &value}})
+		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
+			{Name: key, Value: &value},
+		})
 		if err != nil || resp[0].Err != nil {
 			t.Fatal(err, resp)
 		}
@@ -101,12 +107,17 @@ func (l *logBuffer) String() string {
 func TestUncleanableLog(t *testing.T) {
 	var lines logBuffer
 	dir := t.TempDir()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
-		"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
+	settings, err := config.Merge(nil, nil,
+		[]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
+			"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := Start(Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(&lines, nil)), Static: settings.Static()})
+	b, err := Start(Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.NewTextHandler(&lines, nil)),
+		Static: settings.Static(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -129,15 +140,18 @@ func TestUncleanableLog(t *testing.T) {
 	eventually(t, "the other log is compacted", func() bool { return good.Log().FirstDirty() > 0 })
 	eventually(t, "the metrics report the uncleanable log", func() bool {
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
-		return strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\""+dir+"\"} 1\n") &&
-			strings.Contains(text, fmt.Sprintf("kafka_log_logcleanermanager_uncleanable_bytes{logDirectory=%q} %v\n", dir, float64(size)))
+		return strings.Contains(text,
+			"kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\""+dir+"\"} 1\n") &&
+			strings.Contains(text,
+				fmt.Sprintf("kafka_log_logcleanermanager_uncleanable_bytes{logDirectory=%q} %v\n", dir, float64(size)))
 	})
 	timesLogged := func() int { return strings.Count(lines.String(), "the partition is uncleanable until restart") }
 	if timesLogged() != 1 || !strings.Contains(lines.String(), "partition=bad-0") {
 		t.Errorf("logged %d times: %s", timesLogged(), lines.String())
 	}
 	if bad.Log().FirstDirty() != 0 || bad.Log().Size() != size || bad.Log().Poisoned() != nil {
-		t.Errorf("uncleanable log changed: size was %d and is %d, first dirty offset %d, %v", size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
+		t.Errorf("uncleanable log changed: size was %d and is %d, first dirty offset %d, %v",
+			size, bad.Log().Size(), bad.Log().FirstDirty(), bad.Log().Poisoned())
 	}
 	produceDuplicateKeys(t, client(t, b), "bad", 1) // it still accepts writes
 }

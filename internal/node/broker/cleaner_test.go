@@ -20,21 +20,31 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 	b, stop := start(t, dir, "log.segment.bytes=1048576", backoff, "moldau.http.listener=127.0.0.1:0")
 	c := client(t, b, kgo.ProducerBatchCompression(kgo.NoCompression()))
 	policy, ratio := "compact", "0.01" // a low ratio, so that new segments trigger another pass
-	if _, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{"cleanup.policy": &policy, "min.cleanable.dirty.ratio": &ratio}, "t"); err != nil {
+	if _, err := kadm.NewClient(c).CreateTopic(t.Context(), 1, 1, map[string]*string{
+		"cleanup.policy":            &policy,
+		"min.cleanable.dirty.ratio": &ratio,
+	}, "t"); err != nil {
 		t.Fatal(err)
 	}
 	value := bytes.Repeat([]byte{'v'}, 300_000)
 	for i := range 16 {
-		r := &kgo.Record{Topic: "t", Key: fmt.Appendf(nil, "key %d", i%2), Value: append(fmt.Appendf(nil, "%d ", i), value...)}
+		r := &kgo.Record{
+			Topic: "t",
+			Key:   fmt.Appendf(nil, "key %d", i%2),
+			Value: append(fmt.Appendf(nil, "%d ", i), value...),
+		}
 		if err := c.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-	eventually(t, "the sealed segments are compacted", func() bool { return p.Log().FirstDirty() >= 12 && p.Log().Size() < 2_500_000 })
+	eventually(t, "the sealed segments are compacted", func() bool {
+		return p.Log().FirstDirty() >= 12 && p.Log().Size() < 2_500_000
+	})
 	eventually(t, "the metrics report a pass", func() bool { // a pass is counted only after its last commit
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
-		return !strings.Contains(text, "moldau_cleaner_passes_total 0") && strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count")
+		return !strings.Contains(text, "moldau_cleaner_passes_total 0") &&
+			strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count")
 	})
 	stop()
 	text, err := os.ReadFile(filepath.Join(dir, "cleaner-offset-checkpoint"))
@@ -65,14 +75,21 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 // max.compaction.lag.ms also applies to an idle topic, where no append rolls the active segment
 // (KIP-354).
 func TestIdleTopicIsCompactedInTime(t *testing.T) {
-	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50", "log.cleaner.backoff.ms=10",
+	b, _ := start(t, t.TempDir(), "log.cleanup.policy=compact", "log.cleaner.max.compaction.lag.ms=50",
+		"log.cleaner.backoff.ms=10",
 		"log.retention.check.interval.ms=10")
 	c := client(t, b)
 	createTopic(t, c, "t", 1)
 	key := []byte("customer")
-	err := c.ProduceSync(t.Context(), &kgo.Record{Topic: "t", Key: key, Value: []byte("secret")}, &kgo.Record{Topic: "t", Key: key}).FirstErr()
+	err := c.ProduceSync(t.Context(), &kgo.Record{
+		Topic: "t",
+		Key:   key,
+		Value: []byte("secret"),
+	}, &kgo.Record{Topic: "t", Key: key}).FirstErr()
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the record before the tombstone is dropped", func() bool { return b.logs.CleanerStatus().RecordsDropped == 1 })
+	eventually(t, "the record before the tombstone is dropped", func() bool {
+		return b.logs.CleanerStatus().RecordsDropped == 1
+	})
 }

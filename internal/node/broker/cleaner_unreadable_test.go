@@ -19,12 +19,17 @@ import (
 func TestUnreadableBatchIsReported(t *testing.T) {
 	var lines logBuffer
 	dir := t.TempDir()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
-		"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
+	settings, err := config.Merge(nil, nil,
+		[]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=127.0.0.1:0",
+			"log.segment.bytes=1048576", "log.cleaner.backoff.ms=5", "log.cleaner.min.compaction.lag.ms=3600000"})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := Start(Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(&lines, nil)), Static: settings.Static()})
+	b, err := Start(Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.NewTextHandler(&lines, nil)),
+		Static: settings.Static(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

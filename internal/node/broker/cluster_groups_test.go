@@ -22,7 +22,8 @@ import (
 // member's heartbeat and offset commit to the current coordinator, without retries.
 func (c *coordinatorTest) join() (heartbeat, commit func() errcode.Code) {
 	c.produce("orders", "a")
-	cl := c.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("orders"), kgo.InstanceID("static"), kgo.DisableAutoCommit(),
+	cl := c.client(kgo.ConsumerGroup("readers"), kgo.ConsumeTopics("orders"), kgo.InstanceID("static"),
+		kgo.DisableAutoCommit(),
 		kgo.SessionTimeout(10*time.Second), kgo.MaxVersions(c.versions))
 	c.check(cl.PollFetches(c.context()).Err())
 	member, generation := cl.GroupMetadata()
@@ -128,13 +129,17 @@ func TestOffsetsFollowTheirTopic(t *testing.T) {
 		move.Assign("orders", 0, []int32{int32(remote[0]), int32(remote[1])})
 		_, err := kadm.NewClient(c.client()).AlterPartitionAssignments(c.context(), move)
 		c.check(err)
-		c.awaitImages("the replica is removed", func(im *metadata.Image) bool { return len(im.Topic("orders").Partitions[0].Replicas) == 2 })
+		c.awaitImages("the replica is removed", func(im *metadata.Image) bool {
+			return len(im.Topic("orders").Partitions[0].Replicas) == 2
+		})
 		<-time.After(time.Second)
 		c.awaitOffset(7)
 		c.deleteTopic("orders")
 		c.await("the offset is deleted", func() bool {
 			offsets := 0
-			c.broker(c.leader(ident.OffsetsTopic, 0)).groups.Each(func(_ int32, g *group.Groups) { offsets += g.Count().Offsets })
+			c.broker(c.leader(ident.OffsetsTopic, 0)).groups.Each(func(_ int32, g *group.Groups) {
+				offsets += g.Count().Offsets
+			})
 			return offsets == 0
 		})
 	})

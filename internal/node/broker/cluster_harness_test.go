@@ -85,7 +85,8 @@ func newCluster(t *testing.T, n int, overrides ...string) *testCluster {
 	}
 	for id := 1; id <= n; id++ {
 		c.addNode(append([]string{
-			fmt.Sprintf("node.id=%d", id), fmt.Sprintf("listeners=PLAINTEXT://10.0.0.%d:9092,CONTROLLER://10.0.0.%[1]d:9093", id),
+			fmt.Sprintf("node.id=%d", id),
+			fmt.Sprintf("listeners=PLAINTEXT://10.0.0.%d:9092,CONTROLLER://10.0.0.%[1]d:9093", id),
 			"controller.listener.names=CONTROLLER", "controller.quorum.voters=" + strings.Join(voters, ","),
 		}, overrides...)...)
 	}
@@ -99,7 +100,8 @@ func (c *testCluster) addNode(overrides ...string) ident.BrokerID {
 	host := fmt.Sprintf("10.0.0.%d", id)
 	c.nodes = append(c.nodes, &testNode{host: host, config: append([]string{
 		"log.dirs=/data", "listeners=PLAINTEXT://" + host + ":9092", "moldau.http.listener=" + host + ":9644",
-		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3", "group.initial.rebalance.delay.ms=0",
+		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
+		"group.initial.rebalance.delay.ms=0",
 		"log.cleaner.dedupe.buffer.size=2097152",
 	}, overrides...)})
 	c.wipe(id)
@@ -398,7 +400,9 @@ func (c *testCluster) awaitImages(what string, ok func(*metadata.Image) bool) {
 func (c *testCluster) awaitBrokers(n int) {
 	c.t.Helper()
 	c.awaitImages(fmt.Sprintf("%d brokers are active", n), func(im *metadata.Image) bool {
-		return len(slices.DeleteFunc(slices.Collect(im.Brokers()), func(b *metadata.Broker) bool { return !b.Active() })) == n
+		return len(slices.DeleteFunc(slices.Collect(im.Brokers()), func(b *metadata.Broker) bool {
+			return !b.Active()
+		})) == n
 	})
 }
 

@@ -65,7 +65,9 @@ func (c *coordinatorTest) newProducer(id string) copier {
 func (c *coordinatorTest) awaitInSync() {
 	c.awaitImages("all replicas are in sync", func(im *metadata.Image) bool {
 		for topic := range im.Topics() {
-			if slices.ContainsFunc(topic.Partitions, func(p *metadata.Partition) bool { return len(p.ISR) < len(p.Replicas) }) {
+			if slices.ContainsFunc(topic.Partitions, func(p *metadata.Partition) bool {
+				return len(p.ISR) < len(p.Replicas)
+			}) {
 				return false
 			}
 		}
@@ -104,7 +106,9 @@ func (c *coordinatorTest) createTopicOn(name string, replicas ...ident.BrokerID)
 }
 
 func (c *coordinatorTest) setTopicConfig(topic, key, value string) {
-	r, err := kadm.NewClient(c.client()).AlterTopicConfigs(c.context(), []kadm.AlterConfig{{Name: key, Value: &value}}, topic)
+	r, err := kadm.NewClient(c.client()).AlterTopicConfigs(c.context(), []kadm.AlterConfig{
+		{Name: key, Value: &value},
+	}, topic)
 	c.check(err)
 	c.check(r[0].Err)
 }
@@ -158,7 +162,10 @@ func TestTransactionsSurviveFailovers(t *testing.T) {
 		idle := c.newProducer("idle")
 		c.begin(idle, "idle", "orders")
 		var values []string
-		for i, topic := range []string{ident.TransactionTopic, "copies", ident.OffsetsTopic, ident.TransactionTopic, "orders", ident.TransactionTopic} {
+		for i, topic := range []string{
+			ident.TransactionTopic, "copies", ident.OffsetsTopic, ident.TransactionTopic, "orders",
+			ident.TransactionTopic,
+		} {
 			values = append(values, fmt.Sprint(i))
 			c.begin(c.producer, values[i], "copies")
 			victim := c.leader(topic, 0)
@@ -220,7 +227,8 @@ func TestTransactionsLeaveASilentBroker(t *testing.T) {
 			c.t.Errorf("the marker took %v after the election", time.Since(start))
 		}
 	}, "broker.session.timeout.ms=2000", "broker.heartbeat.interval.ms=300",
-		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1") // the commit does not wait for the silent broker
+		// the commit does not wait for the silent broker
+		"transaction.state.log.replication.factor=1", "transaction.state.log.min.isr=1")
 }
 
 // TestLossOnAnotherBrokerFencesItsProducers crashes the machine of a partition's only replica,
@@ -258,7 +266,9 @@ func TestUncleanElectionFencesProducers(t *testing.T) {
 		c.awaitFailover()
 		c.await("the transaction is aborted", func() bool {
 			aborted := 0
-			c.broker(c.leader(ident.TransactionTopic, 0)).transactions.Each(func(_ int32, s *txn.Transactions) { aborted += s.Count().ByState[txn.CompleteAbort] })
+			c.broker(c.leader(ident.TransactionTopic, 0)).transactions.Each(func(_ int32, s *txn.Transactions) {
+				aborted += s.Count().ByState[txn.CompleteAbort]
+			})
 			return aborted == 1
 		})
 		if c.commit(c.producer) == nil {
@@ -282,7 +292,8 @@ func TestVerificationWaitsForTheCoordinator(t *testing.T) {
 		values := []string{"a", "b", "c", "d"}
 		results := make(chan error, len(values))
 		for _, v := range values {
-			c.producer.Produce(c.context(), &kgo.Record{Topic: "copies", Value: []byte(v)}, func(_ *kgo.Record, err error) { results <- err })
+			c.producer.Produce(c.context(), &kgo.Record{Topic: "copies", Value: []byte(v)},
+				func(_ *kgo.Record, err error) { results <- err })
 			<-time.After(time.Second)
 		}
 		c.produce("orders", "other producers are not affected")
@@ -422,7 +433,8 @@ func TestDeposedCoordinatorAbortsNothing(t *testing.T) {
 		}
 		versions := kversion.V3_8_0()
 		versions.SetMaxKeyVersion(add.Key(), 3)
-		successor := c.client(kgo.SeedBrokers(c.node(c.leader(ident.TransactionTopic, 0)).host+":9092"), kgo.MaxVersions(versions)).SeedBrokers()[0]
+		successor := c.client(kgo.SeedBrokers(c.node(c.leader(ident.TransactionTopic, 0)).host+":9092"),
+			kgo.MaxVersions(versions)).SeedBrokers()[0]
 		c.await("the partition is added", func() bool {
 			resp, err := add.RequestWith(c.context(), successor)
 			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
@@ -468,7 +480,12 @@ func TestDeposedCoordinatorGivesNoFinalResponse(t *testing.T) {
 			return err == nil && resp.Topics[0].Partitions[0].ErrorCode == 0
 		})
 		commitAt := func(b *kgo.Broker) error {
-			resp, err := (&kmsg.EndTxnRequest{TransactionalID: "copier", ProducerID: id, ProducerEpoch: epoch, Commit: true}).RequestWith(c.context(), b)
+			resp, err := (&kmsg.EndTxnRequest{
+				TransactionalID: "copier",
+				ProducerID:      id,
+				ProducerEpoch:   epoch,
+				Commit:          true,
+			}).RequestWith(c.context(), b)
 			c.check(err)
 			return kerr.ErrorForCode(resp.ErrorCode)
 		}
@@ -487,7 +504,10 @@ func TestDeposedCoordinatorServesNoStableOffsets(t *testing.T) {
 		fetchFrom := func(b ident.BrokerID) (int64, error) {
 			group := kmsg.NewOffsetFetchRequestGroup()
 			group.Group = "readers"
-			resp, err := (&kmsg.OffsetFetchRequest{Groups: []kmsg.OffsetFetchRequestGroup{group}, RequireStable: true}).RequestWith(c.context(), clientOf(b).SeedBrokers()[0])
+			resp, err := (&kmsg.OffsetFetchRequest{
+				Groups:        []kmsg.OffsetFetchRequestGroup{group},
+				RequireStable: true,
+			}).RequestWith(c.context(), clientOf(b).SeedBrokers()[0])
 			c.check(err)
 			if err := kerr.ErrorForCode(resp.Groups[0].ErrorCode); err != nil {
 				return 0, err

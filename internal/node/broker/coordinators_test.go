@@ -90,7 +90,9 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	}
 
 	b, stop = startOnDisk(t, crashed, "first", "moldau.http.listener=127.0.0.1:0")
-	await(t, "both coordinators have failed to load", func() bool { return b.groups.Stats().Failed == 1 && b.transactions.Stats().Failed == 1 })
+	await(t, "both coordinators have failed to load", func() bool {
+		return b.groups.Stats().Failed == 1 && b.transactions.Stats().Failed == 1
+	})
 	noRetries := client(t, b, kgo.RetryTimeout(time.Millisecond), kgo.RequestRetries(0))
 	if offset, err := committedOffset(t, noRetries); !errors.Is(err, kerr.NotCoordinator) {
 		t.Errorf("OffsetFetch returned %d, %v; want NOT_COORDINATOR", offset, err)
@@ -105,7 +107,8 @@ func TestCorruptCoordinatorLogs(t *testing.T) {
 	}
 	healthz := httpGet(t, "http://"+b.Info().HTTP+"/healthz")
 	for _, dir := range []string{"__consumer_offsets-0", "__transaction_state-0"} {
-		if !strings.Contains(healthz, "partition "+dir+" is corrupt: ") || !strings.Contains(healthz, "moldau log repair /data/"+dir) {
+		if !strings.Contains(healthz, "partition "+dir+" is corrupt: ") ||
+			!strings.Contains(healthz, "moldau log repair /data/"+dir) {
 			t.Errorf("healthz does not mention %s: %s", dir, healthz)
 		}
 	}
@@ -150,7 +153,8 @@ func TestCoordinatorsSurviveFullDisk(t *testing.T) {
 }
 
 func testCoordinatorsSurviveFullDisk(t *testing.T) {
-	c := newCluster(t, 1, "group.min.session.timeout.ms=1", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")
+	c := newCluster(t, 1, "group.min.session.timeout.ms=1", "offsets.topic.num.partitions=1",
+		"transaction.state.log.num.partitions=1")
 	disk, full := newFillableDisk(t)
 	c.node(1).disk = disk
 	c.start(1)
@@ -181,8 +185,11 @@ func testCoordinatorsSurviveFullDisk(t *testing.T) {
 	if code := heartbeat(); code != errcode.None {
 		t.Errorf("heartbeat returned %v", code)
 	}
-	await(t, "the rejected appends are retried", func() bool { return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2 })
-	if c.metric("moldau_group_appends_rejected_total", 1) == 0 || c.metric("moldau_transaction_appends_rejected_total", 1) == 0 {
+	await(t, "the rejected appends are retried", func() bool {
+		return b.groups.Stats().Rejected > 2 && b.transactions.Stats().Rejected > 2
+	})
+	if c.metric("moldau_group_appends_rejected_total", 1) == 0 ||
+		c.metric("moldau_transaction_appends_rejected_total", 1) == 0 {
 		t.Error("the metrics do not count the rejected appends")
 	}
 	full.Store("none")
@@ -225,7 +232,9 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 	sync.Generation = joined.Generation
 	sync.ProtocolType = joined.ProtocolType
 	sync.Protocol = joined.Protocol
-	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{{MemberID: joined.MemberID, MemberAssignment: []byte("all")}}
+	sync.GroupAssignment = []kmsg.SyncGroupRequestGroupAssignment{
+		{MemberID: joined.MemberID, MemberAssignment: []byte("all")},
+	}
 	if r, err := broker.Request(t.Context(), sync); err != nil || r.(*kmsg.SyncGroupResponse).ErrorCode != 0 {
 		t.Fatal(r, err)
 	}
@@ -247,7 +256,10 @@ func joinGroup(t *testing.T, cl *kgo.Client, session time.Duration) (heartbeat f
 // the incomplete commit.
 func TestPowerLossIsNotForgottenWhileTransactionsAreOffline(t *testing.T) {
 	const state = "/data/__transaction_state-0"
-	for name, missing := range map[string]string{"directory missing": state, "segment missing": state + "/00000000000000000000.log"} {
+	for name, missing := range map[string]string{
+		"directory missing": state,
+		"segment missing":   state + "/00000000000000000000.log",
+	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			disk, _ := newFillableDisk(t)

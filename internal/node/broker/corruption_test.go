@@ -79,7 +79,10 @@ func TestCorruptPartitionServesIntactPrefix(t *testing.T) {
 		if err := fetchAt(t, client(t, b), id, 2); !errors.Is(err, kerr.KafkaStorageError) {
 			t.Errorf("fetch after the corrupt offset: %v", err)
 		}
-		for page, want := range map[string]string{"healthz": "partition t-0 is corrupt: ", "metrics": "moldau_partitions_corrupt 1"} {
+		for page, want := range map[string]string{
+			"healthz": "partition t-0 is corrupt: ",
+			"metrics": "moldau_partitions_corrupt 1",
+		} {
 			if got := httpGet(t, "http://"+b.Info().HTTP+"/"+page); !strings.Contains(got, want) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
@@ -227,7 +230,13 @@ func TestMissingFirstSegmentIsDetected(t *testing.T) {
 // If any field of an entry in the middle of the metadata log is corrupt, startup fails and changes
 // nothing. Truncating there would discard committed entries (NATS 7556, NATS 4410).
 func TestCorruptMetadataIsNotTruncated(t *testing.T) {
-	for name, at := range map[string]int64{"size": 8, "low byte of the size": 11, "magic": 16, "content": 70, "offset": 7} {
+	for name, at := range map[string]int64{
+		"size":                 8,
+		"low byte of the size": 11,
+		"magic":                16,
+		"content":              70,
+		"offset":               7,
+	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
 			b, stop := start(t, dir)
@@ -249,7 +258,9 @@ func TestCorruptMetadataIsNotTruncated(t *testing.T) {
 			}
 			flipBit(t, log, second+at)
 			corrupted, _ := os.ReadFile(log)
-			settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+			settings, err := config.Merge(nil, nil, []string{
+				"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+			})
 			if err != nil {
 				t.Fatal(err)
 			}

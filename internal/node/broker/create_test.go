@@ -79,7 +79,10 @@ func TestUnwrittenPartitionsHaveNoFiles(t *testing.T) {
 	}
 	check(false)
 	stop()
-	for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", "moldau.manifest"} {
+	for _, name := range []string{
+		"recovery-point-offset-checkpoint", "replication-offset-checkpoint",
+		"log-start-offset-checkpoint", "moldau.manifest",
+	} {
 		text, err := os.ReadFile(filepath.Join(dir, name))
 		if strings.Contains(string(text), "t") && name != "moldau.manifest" {
 			t.Errorf("%s has entries: %s", name, text)
@@ -156,7 +159,11 @@ func TestFirstWritesShareSyncs(t *testing.T) {
 	disk.fail.Store(&count)
 	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ManualFlushing())
 	for i := range int32(partitions) {
-		c.Produce(t.Context(), &kgo.Record{Topic: "t", Partition: i, Value: []byte("a")}, func(_ *kgo.Record, err error) {
+		c.Produce(t.Context(), &kgo.Record{
+			Topic:     "t",
+			Partition: i,
+			Value:     []byte("a"),
+		}, func(_ *kgo.Record, err error) {
 			if err != nil {
 				t.Error(err)
 			}
@@ -181,7 +188,8 @@ func TestFirstWriteOnAFullVolume(t *testing.T) {
 	dir := t.TempDir()
 	disk := healthyDisk()
 	b, _ := startOnFaultyDisk(t, disk, dir)
-	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite(), kgo.RecordPartitioner(kgo.ManualPartitioner()))
+	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite(),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()))
 	createTopic(t, c, "t", 1)
 	for _, file := range []string{"moldau.manifest", "partition.metadata.tmp"} {
 		full := func(kind, name string) error {

@@ -102,7 +102,9 @@ func (c *crashTest) restartOn(disk *memfs.FS, overrides ...string) {
 
 // resendCommit sends the commit of the last transaction from a new client.
 func (c *crashTest) resendCommit(versions *kversion.Versions) errcode.Code {
-	cl := client(c.t, c.b, kgo.MaxVersions(versions), kgo.RetryBackoffFn(func(int) time.Duration { return 10 * time.Millisecond }))
+	cl := client(c.t, c.b, kgo.MaxVersions(versions), kgo.RetryBackoffFn(func(int) time.Duration {
+		return 10 * time.Millisecond
+	}))
 	var code errcode.Code
 	await(c.t, "the commit has a final response", func() bool {
 		request := c.request

@@ -70,7 +70,9 @@ func (f faultyFile) Sync() error {
 // receives the result of Run.
 func startOnFaultyDisk(t *testing.T, disk faultyDisk, dirs string) (b *Broker, done chan error) {
 	t.Helper()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dirs, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + dirs, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -83,7 +85,11 @@ func startOnFaultyDisk(t *testing.T, disk faultyDisk, dirs string) (b *Broker, d
 	ready := make(chan *Broker, 1)
 	done = make(chan error, 1)
 	go func() { // ends with ctx, or with the broker
-		err := Run(ctx, Options{Env: e, Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Static: settings.Static()}, func(b *Broker) { ready <- b })
+		err := Run(ctx, Options{
+			Env:    e,
+			Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+			Static: settings.Static(),
+		}, func(b *Broker) { ready <- b })
 		done <- err
 		close(done)
 	}()
@@ -157,7 +163,8 @@ func TestOneDirectoryFails(t *testing.T) {
 			var writers sync.WaitGroup
 			for i := range acked {
 				for range 2 {
-					c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.DisableIdempotentWrite(), kgo.RecordRetries(0))
+					c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()),
+						kgo.DisableIdempotentWrite(), kgo.RecordRetries(0))
 					writers.Add(1)
 					go func() { // ends with ctx
 						defer writers.Done()
@@ -181,7 +188,8 @@ func TestOneDirectoryFails(t *testing.T) {
 				}
 				return func() bool {
 					for i := range acked {
-						if (dirOf[int32(i)] != badDir || badDir.Failure() == nil) && acked[i].Load() < before[i]+minAcks {
+						if (dirOf[int32(i)] != badDir || badDir.Failure() == nil) &&
+							acked[i].Load() < before[i]+minAcks {
 							return false
 						}
 					}
@@ -247,7 +255,9 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 	if failedDirs != 1 {
 		t.Errorf("%d directories are reported as failed", failedDirs)
 	}
-	await(t, "the metadata lists only the healthy directory", func() bool { return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1 })
+	await(t, "the metadata lists only the healthy directory", func() bool {
+		return len(b.cluster.Image().Broker(b.config.NodeID).LogDirs) == 1
+	})
 	c := client(t, b)
 	createTopic(t, c, "new", 3)
 	for range 3 {
@@ -270,7 +280,8 @@ func TestLossOfTheMetadataStopsTheBroker(t *testing.T) {
 	}
 	disk.fail.Store(&fail)
 	// An idempotent producer would retry forever if the broker stopped without a response.
-	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
+	c := client(t, b, kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.RecordRetries(0),
+		kgo.DisableIdempotentWrite())
 	p := replicaIn(t, b, "t", first)
 	if err := produceTo(t.Context(), c, "t", p.Name.Partition, "x"); err == nil {
 		t.Error("a write to the failed directory was acknowledged")
@@ -291,7 +302,8 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			if err := os.Mkdir(dir, 0o755); err != nil {
 				return err
 			}
-			return os.WriteFile(filepath.Join(dir, "meta.properties"), []byte("version=1\nmoldau.version=1\ncluster.id=c\nnode.id=x\n"), 0o600)
+			return os.WriteFile(filepath.Join(dir, "meta.properties"),
+				[]byte("version=1\nmoldau.version=1\ncluster.id=c\nnode.id=x\n"), 0o600)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -321,7 +333,8 @@ func TestDirectoryMissingAtTheStart(t *testing.T) {
 			for _, p := range b.partitions.All() {
 				<-p.Loaded()
 				if p.Online() != (dirOf[p.Name.Partition] == a) {
-					t.Errorf("partition %v in %s: online is %v (%v)", p.Name, dirOf[p.Name.Partition], p.Online(), p.Failure())
+					t.Errorf("partition %v in %s: online is %v (%v)",
+						p.Name, dirOf[p.Name.Partition], p.Online(), p.Failure())
 				}
 			}
 			createTopic(t, client(t, b), "new", 2)
@@ -357,7 +370,9 @@ func TestForeignDirectoryFailsStartup(t *testing.T) {
 	stop()
 	_, stop = start(t, a)
 	stop()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + a + "," + foreign, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + a + "," + foreign, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -78,7 +78,8 @@ func TestInternalTopicGrowsWithTheCluster(t *testing.T) {
 		}
 		initProducer()
 		for _, id := range []string{"2", "3"} {
-			c.start(c.addNode("node.id="+id, "process.roles=broker", "controller.listener.names=CONTROLLER", "controller.quorum.voters=1@10.0.0.1:9093"))
+			c.start(c.addNode("node.id="+id, "process.roles=broker",
+				"controller.listener.names=CONTROLLER", "controller.quorum.voters=1@10.0.0.1:9093"))
 			initProducer()
 		}
 		for n := range int32(3) {
@@ -92,12 +93,17 @@ func TestCordonedBrokerGetsNoReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
 		admin, all := kadm.NewClient(c.client()), "*"
-		resp, err := admin.AlterBrokerConfigs(c.context(), []kadm.AlterConfig{{Name: "cordoned.log.dirs", Value: &all}}, 2)
+		resp, err := admin.AlterBrokerConfigs(c.context(), []kadm.AlterConfig{
+			{Name: "cordoned.log.dirs", Value: &all},
+		}, 2)
 		if err != nil || resp[0].Err != nil {
 			t.Fatal(resp, err)
 		}
-		c.awaitImages("broker 2 is cordoned", func(im *metadata.Image) bool { return len(im.Broker(2).CordonedLogDirs) == 1 })
-		if _, err := admin.CreateTopic(c.context(), 1, 3, nil, "three"); !errors.Is(err, kerr.InvalidReplicationFactor) {
+		c.awaitImages("broker 2 is cordoned", func(im *metadata.Image) bool {
+			return len(im.Broker(2).CordonedLogDirs) == 1
+		})
+		if _, err := admin.CreateTopic(c.context(), 1, 3, nil,
+			"three"); !errors.Is(err, kerr.InvalidReplicationFactor) {
 			t.Errorf("creating a topic on all brokers: %v", err)
 		}
 		c.createTopic("two", 6, 2)
@@ -116,14 +122,17 @@ func TestLeaderlessPartitionIsDescribed(t *testing.T) {
 		leader, follower := c.leaderAndFollower("t")
 		c.stop(follower)
 		c.stop(leader)
-		c.awaitImages("both are fenced", func(im *metadata.Image) bool { return im.Broker(leader).Fenced && im.Broker(follower).Fenced })
+		c.awaitImages("both are fenced", func(im *metadata.Image) bool {
+			return im.Broker(leader).Fenced && im.Broker(follower).Fenced
+		})
 		client := c.client(kgo.SeedBrokers(c.node(c.running()[1]).host + ":9092"))
 
 		topics, err := kadm.NewClient(client).ListTopics(c.context(), "t")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p := topics["t"].Partitions[0]; !errors.Is(p.Err, kerr.LeaderNotAvailable) || p.Leader != -1 || len(p.OfflineReplicas) != 2 {
+		if p := topics["t"].Partitions[0]; !errors.Is(p.Err, kerr.LeaderNotAvailable) || p.Leader != -1 ||
+			len(p.OfflineReplicas) != 2 {
 			t.Errorf("Metadata returned %+v", p)
 		}
 		req := kmsg.NewPtrDescribeTopicPartitionsRequest()
@@ -132,7 +141,8 @@ func TestLeaderlessPartitionIsDescribed(t *testing.T) {
 			t.Fatal(err)
 		}
 		p, last := resp.Topics[0].Partitions[0], []int32{int32(leader)}
-		if p.ErrorCode != 0 || p.LeaderID != -1 || len(p.ISR) > 0 || !slices.Equal(p.EligibleLeaderReplicas, last) || !slices.Equal(p.LastKnownELR, last) {
+		if p.ErrorCode != 0 || p.LeaderID != -1 || len(p.ISR) > 0 ||
+			!slices.Equal(p.EligibleLeaderReplicas, last) || !slices.Equal(p.LastKnownELR, last) {
 			t.Errorf("DescribeTopicPartitions returned %+v", p)
 		}
 	})

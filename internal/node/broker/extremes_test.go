@@ -43,32 +43,47 @@ type extremeOutcome struct {
 // of its extremes conflicts with another setting or forbids a step of the workload.
 var extremeOutcomes = map[string]extremeOutcome{
 	// Values that are rejected at startup or by IncrementalAlterConfigs.
-	"default.replication.factor max":        {fails: "must not be more than 32767"},
-	"offsets.topic.compression.codec min":   {fails: "choose 0 (none)"},
-	"offsets.topic.compression.codec max":   {fails: "choose 0 (none)"},
-	"log.cleaner.dedupe.buffer.size min":    {fails: "1 MiB for each"},
-	"max.connections min":                   {fails: "would lock out every client"},
-	"max.connection.creation.rate min":      {fails: "would lock out every client"},
-	"log.cleaner.threads min":               {staticOnly: true},
-	"log.cleaner.threads max":               {requires: "log.cleaner.dedupe.buffer.size=9223372036854775807", staticOnly: true},
+	"default.replication.factor max":      {fails: "must not be more than 32767"},
+	"offsets.topic.compression.codec min": {fails: "choose 0 (none)"},
+	"offsets.topic.compression.codec max": {fails: "choose 0 (none)"},
+	"log.cleaner.dedupe.buffer.size min":  {fails: "1 MiB for each"},
+	"max.connections min":                 {fails: "would lock out every client"},
+	"max.connection.creation.rate min":    {fails: "would lock out every client"},
+	"log.cleaner.threads min":             {staticOnly: true},
+	"log.cleaner.threads max": {
+		requires:   "log.cleaner.dedupe.buffer.size=9223372036854775807",
+		staticOnly: true,
+	},
 	"num.recovery.threads.per.data.dir max": {staticOnly: true},
 	"num.replica.fetchers max":              {staticOnly: true},
 	"replica.lag.time.max.ms min":           {fails: "idle followers would leave the ISR"},
 	"replica.fetch.wait.max.ms max":         {fails: "idle followers would leave the ISR"},
 
 	// Values that need another setting.
-	"max.connections.per.ip min":          {requires: "max.connections.per.ip.overrides=127.0.0.1:100"},
-	"moldau.request.memory.bytes min":     {requires: "socket.request.max.bytes=1048576"},
-	"log.local.retention.ms max":          {requires: "log.retention.ms=-1"},
-	"consumer.session.timeout.ms min":     {requires: "group.consumer.min.session.timeout.ms=1", fails: "must be more than"},
-	"consumer.session.timeout.ms max":     {requires: "group.consumer.max.session.timeout.ms=2147483647"},
-	"consumer.heartbeat.interval.ms min":  {requires: "group.consumer.min.heartbeat.interval.ms=1"},
-	"consumer.heartbeat.interval.ms max":  {requires: "group.consumer.max.heartbeat.interval.ms=2147483647", fails: "must be more than"},
+	"max.connections.per.ip min":      {requires: "max.connections.per.ip.overrides=127.0.0.1:100"},
+	"moldau.request.memory.bytes min": {requires: "socket.request.max.bytes=1048576"},
+	"log.local.retention.ms max":      {requires: "log.retention.ms=-1"},
+	"consumer.session.timeout.ms min": {
+		requires: "group.consumer.min.session.timeout.ms=1",
+		fails:    "must be more than",
+	},
+	"consumer.session.timeout.ms max":    {requires: "group.consumer.max.session.timeout.ms=2147483647"},
+	"consumer.heartbeat.interval.ms min": {requires: "group.consumer.min.heartbeat.interval.ms=1"},
+	"consumer.heartbeat.interval.ms max": {
+		requires: "group.consumer.max.heartbeat.interval.ms=2147483647",
+		fails:    "must be more than",
+	},
 	"consumer.assignment.interval.ms max": {requires: "group.consumer.max.assignment.interval.ms=2147483647"},
 
 	// Limits that reject a request of the workload.
-	"group.min.session.timeout.ms max":             {requires: "group.max.session.timeout.ms=2147483647", fails: "INVALID_SESSION_TIMEOUT"},
-	"group.max.session.timeout.ms min":             {requires: "group.min.session.timeout.ms=-2147483648", fails: "INVALID_SESSION_TIMEOUT"},
+	"group.min.session.timeout.ms max": {
+		requires: "group.max.session.timeout.ms=2147483647",
+		fails:    "INVALID_SESSION_TIMEOUT",
+	},
+	"group.max.session.timeout.ms min": {
+		requires: "group.min.session.timeout.ms=-2147483648",
+		fails:    "INVALID_SESSION_TIMEOUT",
+	},
 	"transaction.max.timeout.ms min":               {fails: "INVALID_TRANSACTION_TIMEOUT"},
 	"offset.metadata.max.bytes min":                {fails: "OFFSET_METADATA_TOO_LARGE"},
 	"socket.request.max.bytes min":                 {fails: "CreateTopics"},
@@ -223,7 +238,8 @@ func newWorkload(t *testing.T, settings ...string) *workload {
 	w.env.FS, w.env.Clock = disk, w.clock
 	w.settings = append([]string{"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
 		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
-		"group.initial.rebalance.delay.ms=0", fmt.Sprint("offsets.retention.check.interval.ms=", offsetCheck.Milliseconds())}, settings...)
+		"group.initial.rebalance.delay.ms=0",
+		fmt.Sprint("offsets.retention.check.interval.ms=", offsetCheck.Milliseconds())}, settings...)
 	t.Cleanup(func() {
 		cancel()
 		w.stop()
@@ -433,7 +449,8 @@ func (w *workload) joinClassicGroup() error {
 
 // ignoreLateMember drops the errors of a member that has exceeded its rebalance timeout.
 func ignoreLateMember(err error) error {
-	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.RebalanceInProgress) || errors.Is(err, kerr.IllegalGeneration) {
+	if errors.Is(err, kerr.UnknownMemberID) || errors.Is(err, kerr.RebalanceInProgress) ||
+		errors.Is(err, kerr.IllegalGeneration) {
 		return nil
 	}
 	return err
@@ -545,7 +562,9 @@ func (w *workload) fetch(topic string, maxWaitMs, minBytes, maxBytes int32) (key
 		req.MinBytes = minBytes
 		req.MaxBytes = maxBytes
 		req.SessionEpoch = 0
-		req.Topics = []kmsg.FetchRequestTopic{{TopicID: w.topicID(topic), Partitions: []kmsg.FetchRequestTopicPartition{part}}}
+		req.Topics = []kmsg.FetchRequestTopic{
+			{TopicID: w.topicID(topic), Partitions: []kmsg.FetchRequestTopicPartition{part}},
+		}
 		resp, err := send(w, req, func(r *kmsg.FetchResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		if err != nil {
 			return keys, err
@@ -629,7 +648,9 @@ func TestExtremeRequestTimes(t *testing.T) {
 				<-partition0(t, w.b, "spare").Writable()
 				return nil
 			}
-			err := runSteps(w.start, w.createTopics, spare, w.produce, w.commitOffset, func() error { return request(w) },
+			err := runSteps(w.start, w.createTopics, spare, w.produce, w.commitOffset, func() error {
+				return request(w)
+			},
 				w.maintain, w.verify, w.verifyIdle, w.start, w.maintain, w.verify)
 			if err != nil {
 				t.Error(err)
@@ -646,5 +667,7 @@ func TestZeroConnectionsPerIP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	eventually(t, "the connection is rejected", func() bool { return b.server.Metrics().ConnectionsRefused.Load() == 1 })
+	eventually(t, "the connection is rejected", func() bool {
+		return b.server.Metrics().ConnectionsRefused.Load() == 1
+	})
 }

@@ -117,7 +117,8 @@ func (c *faultClients) finish() {
 			committed, err := admin.FetchOffsets(c.ctx, group)
 			for p, end := range ends[plainTopic] {
 				if at := committed[plainTopic][p].At; err != nil || at != end.Offset {
-					return fmt.Errorf("group %s is at offset %d of %d in partition %d (error: %v)", group, at, end.Offset, p, err)
+					return fmt.Errorf("group %s is at offset %d of %d in partition %d (error: %v)",
+						group, at, end.Offset, p, err)
 				}
 			}
 		}
@@ -135,10 +136,14 @@ func (c *faultClients) close() {
 
 func (c *faultClients) options(opts ...kgo.Opt) []kgo.Opt {
 	return append([]kgo.Opt{
-		kgo.SeedBrokers(c.seeds...), kgo.Dialer(c.r.dial), kgo.WithContext(c.ctx), kgo.MetadataMinAge(250 * time.Millisecond),
-		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }), kgo.RequestTimeoutOverhead(3 * time.Second),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProduceRequestTimeout(3 * time.Second), kgo.UnknownTopicRetries(-1),
-		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DisableClientMetrics(),
+		kgo.SeedBrokers(c.seeds...), kgo.Dialer(c.r.dial), kgo.WithContext(c.ctx),
+		kgo.MetadataMinAge(250 * time.Millisecond),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 250 * time.Millisecond }),
+		kgo.RequestTimeoutOverhead(3 * time.Second),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProduceRequestTimeout(3 * time.Second),
+		kgo.UnknownTopicRetries(-1),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.DisableClientMetrics(),
 		kgo.AlwaysRetryEOF(), // a crash may precede the first response on a connection
 	}, opts...)
 }
@@ -238,7 +243,12 @@ func (c *faultClients) transact(rng *rand.Rand) {
 		for i := range 2 + rng.Int32N(3) {
 			value := fmt.Sprintf("%d.%d", n, i)
 			txn.values = append(txn.values, value)
-			records = append(records, &kgo.Record{Topic: txnTopic, Partition: i % faultPartitions, Key: []byte(value), Value: []byte(value)})
+			records = append(records, &kgo.Record{
+				Topic:     txnTopic,
+				Partition: i % faultPartitions,
+				Key:       []byte(value),
+				Value:     []byte(value),
+			})
 		}
 		err := client.BeginTransaction()
 		if err == nil {
@@ -274,7 +284,8 @@ func (c *faultClients) commitOffsets(rng *rand.Rand) {
 	defer admin.Close()
 	h := c.history
 	for n := int64(1); c.writers.next(rng, time.Second); n++ {
-		if fetched, err := admin.FetchOffsets(kadm.RequireStable(c.ctx), "offsets"); errors.Is(err, kerr.GroupIDNotFound) || (err == nil && fetched.Error() == nil) {
+		if fetched, err := admin.FetchOffsets(kadm.RequireStable(c.ctx),
+			"offsets"); errors.Is(err, kerr.GroupIDNotFound) || (err == nil && fetched.Error() == nil) {
 			event := offsetEvent{fetched: true, offset: fetched[plainTopic][0].At, at: time.Now()}
 			h.update(func() { h.offsets = append(h.offsets, event) })
 		}
@@ -299,7 +310,8 @@ func (c *faultClients) poll(client *kgo.Client) []*kgo.Record {
 
 // read follows all topics without a group. It prefers the replicas in the rack of node 5, if any.
 func (c *faultClients) read(rng *rand.Rand) {
-	client := c.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic), kgo.Rack("r5"))
+	client := c.newClient(kgo.ConsumeTopics(plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic),
+		kgo.Rack("r5"))
 	defer client.Close()
 	for c.readers.next(rng, 500*time.Millisecond) {
 		records := c.poll(client)
@@ -357,12 +369,16 @@ func (c *faultClients) administer(rng *rand.Rand) {
 	var created []string
 	for n := 0; c.admin.next(rng, 2*time.Second); n++ {
 		ctx, cancel := context.WithTimeout(c.admin.ctx, 5*time.Second)
-		topic := pickOne(rng, []string{plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic, "__consumer_offsets", "__transaction_state"})
+		topic := pickOne(rng, []string{
+			plainTopic, trimmedTopic, compactedTopic, txnTopic, copyTopic, "__consumer_offsets", "__transaction_state",
+		})
 		partition := rng.Int32N(faultPartitions)
 		switch choice := rng.IntN(6); {
 		case choice == 0 && len(created) < 3:
 			name := fmt.Sprint("temporary-", n)
-			_, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{"remote.storage.enable": kadm.StringPtr("true")}, name)
+			_, err := admin.CreateTopic(ctx, 2, 3, map[string]*string{
+				"remote.storage.enable": kadm.StringPtr("true"),
+			}, name)
 			if err == nil {
 				created = append(created, name)
 				h.update(func() { h.topicExists[name] = true })

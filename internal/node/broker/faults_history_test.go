@@ -101,7 +101,9 @@ func (r *faultRun) readReplicas(h *faultHistory) {
 			for i := range topic.Partitions {
 				tp := moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}
 				p := partitionOf(im, topic, i)
-				followers := slices.DeleteFunc(slices.Clone(p.Replicas), func(id ident.BrokerID) bool { return id == p.Leader })
+				followers := slices.DeleteFunc(slices.Clone(p.Replicas), func(id ident.BrokerID) bool {
+					return id == p.Leader
+				})
 				var ends []moldau.Offset
 				for _, id := range append([]ident.BrokerID{p.Leader}, followers...) {
 					records, end, err := readReplica(r.broker(id).partitions.Get(topic.ID, tp.Partition))
@@ -144,7 +146,10 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 		response := kmsg.FetchResponseTopicPartition{Partition: p.Name.Partition, RecordBatches: batches}
 		for _, a := range res.Aborted {
 			response.AbortedTransactions = append(response.AbortedTransactions,
-				kmsg.FetchResponseTopicPartitionAbortedTransaction{ProducerID: int64(a.Producer), FirstOffset: int64(a.First)})
+				kmsg.FetchResponseTopicPartitionAbortedTransaction{
+					ProducerID:  int64(a.Producer),
+					FirstOffset: int64(a.First),
+				})
 		}
 		fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
 			Offset:         int64(p.Log().Start()),
@@ -247,7 +252,8 @@ func (h *faultHistory) checkTransactions() {
 	for _, txn := range h.txns {
 		want := map[string]int{txnCommitted: 1, txnAborted: 0, txnUnknown: min(copies[txn.values[0]], 1)}[txn.outcome]
 		if i := slices.IndexFunc(txn.values, func(v string) bool { return copies[v] != want }); i >= 0 {
-			h.reportf("record %s of a transaction with the outcome %s is visible %d times", txn.values[i], txn.outcome, copies[txn.values[i]])
+			h.reportf("record %s of a transaction with the outcome %s is visible %d times",
+				txn.values[i], txn.outcome, copies[txn.values[i]])
 			return
 		}
 	}

@@ -118,10 +118,12 @@ func newFaultRun(t *testing.T, seed uint64) *faultRun {
 		}
 		r.stores[ident.BrokerID(i+1)] = newStoreFaults(t, r.bucket)
 		n.store = r.stores[ident.BrokerID(i+1)]
-		n.config = append(n.config, "moldau.remote.storage.url=file:///unused", "remote.log.manager.task.retry.backoff.max.ms=2000")
+		n.config = append(n.config, "moldau.remote.storage.url=file:///unused",
+			"remote.log.manager.task.retry.backoff.max.ms=2000")
 		n.config = append(n.config, "moldau.remote.storage.deletion.grace.ms=5000")
 		n.config = append(n.config, "log.dirs="+strings.Join(r.logDirs, ","), "min.insync.replicas=2",
-			fmt.Sprint("broker.rack=r", i+1), "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
+			fmt.Sprint("broker.rack=r", i+1),
+			"replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector",
 			"replica.lag.time.max.ms=4000", "leader.imbalance.check.interval.seconds=10",
 			"log.retention.check.interval.ms=2000", "log.cleaner.backoff.ms=2000", "log.segment.delete.delay.ms=1000",
 			"log.flush.offset.checkpoint.interval.ms=7000", "metadata.log.max.record.bytes.between.snapshots=8192",
@@ -398,7 +400,8 @@ func (r *faultRun) checkHealth(b *Broker) error {
 	for topic := range im.Topics() {
 		for i := range topic.Partitions {
 			if p := partitionOf(im, topic, i); len(p.ISR) != len(p.Replicas) {
-				return fmt.Errorf("node %d has %s-%d in the state %+v %+v", id, topic.Name, i, p, p.ReassignmentAndELR())
+				return fmt.Errorf("node %d has %s-%d in the state %+v %+v",
+					id, topic.Name, i, p, p.ReassignmentAndELR())
 			}
 		}
 	}

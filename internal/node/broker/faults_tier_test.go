@@ -79,7 +79,9 @@ func (r *faultRun) readRemoteLogs(w *faultClients) {
 		for i, local := range replicas {
 			remote := all
 			if len(local) > 0 {
-				remote = slices.DeleteFunc(slices.Clone(all), func(r faultRecord) bool { return r.offset >= local[0].offset })
+				remote = slices.DeleteFunc(slices.Clone(all), func(r faultRecord) bool {
+					return r.offset >= local[0].offset
+				})
 			}
 			replicas[i] = slices.Concat(remote, local)
 		}
@@ -90,7 +92,9 @@ func (r *faultRun) readRemoteLogs(w *faultClients) {
 
 // consumePartition returns the committed records of a partition that takes no more writes.
 func (r *faultRun) consumePartition(w *faultClients, tp moldau.TopicPartition) []faultRecord {
-	client := w.newClient(kgo.KeepControlRecords(), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{tp.Topic: {tp.Partition: kgo.NewOffset().AtStart()}}))
+	client := w.newClient(kgo.KeepControlRecords(), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		tp.Topic: {tp.Partition: kgo.NewOffset().AtStart()},
+	}))
 	defer client.Close()
 	logs, next := recordLogs{}, moldau.Offset(0)
 	r.eventually(func() error {

@@ -91,7 +91,8 @@ func (rt *replicatedTopic) awaitIdentical() {
 	rt.t.Helper()
 	rt.await("the replicas are in sync and identical", func() bool {
 		want := rt.batches(1)
-		return len(rt.state().ISR) == 3 && want != nil && bytes.Equal(rt.batches(2), want) && bytes.Equal(rt.batches(3), want)
+		return len(rt.state().ISR) == 3 && want != nil && bytes.Equal(rt.batches(2), want) &&
+			bytes.Equal(rt.batches(3), want)
 	})
 }
 
@@ -127,7 +128,8 @@ func TestFollowersTrackTransactions(t *testing.T) {
 		c.write(client, "k", "open")
 		c.awaitIdentical()
 		if p := c.replica(c.second); p.HighWatermark() != 2 || p.LastStableOffset() != 1 {
-			c.t.Fatalf("follower has high watermark %d and last stable offset %d, want 2 and 1", p.HighWatermark(), p.LastStableOffset())
+			c.t.Fatalf("follower has high watermark %d and last stable offset %d, want 2 and 1",
+				p.HighWatermark(), p.LastStableOffset())
 		}
 		c.kill(c.first)
 		c.check(client.EndTransaction(c.context(), kgo.TryAbort))
@@ -238,7 +240,9 @@ func TestWritesContinueWithoutAFullDisk(t *testing.T) {
 	withReplicatedTopic(t, prepare, []string{"min.insync.replicas=1"}, func(c *replicatedTopic) {
 		fill := func(id ident.BrokerID) {
 			c.check(env.WriteFile(c.node(id).disk, "/data", "filler", make([]byte, capacity*15/16)))
-			c.await("the disk is full", func() bool { return c.replica(id).LogDir().Space().Level == partition.SpaceFull })
+			c.await("the disk is full", func() bool {
+				return c.replica(id).LogDir().Space().Level == partition.SpaceFull
+			})
 		}
 		c.produce("t", "a")
 		start := time.Now()
@@ -302,7 +306,8 @@ func TestAbsentFollowerDoesNotKeepDeletedRecords(t *testing.T) {
 		c.start(c.third)
 		c.awaitISR("t", 0, 3)
 		p, got := c.replica(c.third), c.batches(c.third)
-		if bytes.Contains(got, []byte("deleted")) || bytes.Contains(got, []byte("aborted")) || !bytes.Contains(got, []byte("kept value")) {
+		if bytes.Contains(got, []byte("deleted")) || bytes.Contains(got, []byte("aborted")) ||
+			!bytes.Contains(got, []byte("kept value")) {
 			c.t.Errorf("the follower has the batches %q", got)
 		}
 		if p.LastStableOffset() != p.HighWatermark() {
@@ -400,10 +405,14 @@ func TestChangeNumberOfFetchers(t *testing.T) {
 		c.createTopic("wide", 12, 3)
 		client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()))
 		for _, n := range []string{"2", "3", "2"} {
-			_, err := kadm.NewClient(client).AlterBrokerConfigs(c.context(), []kadm.AlterConfig{{Name: "num.replica.fetchers", Value: kmsg.StringPtr(n)}})
+			_, err := kadm.NewClient(client).AlterBrokerConfigs(c.context(), []kadm.AlterConfig{
+				{Name: "num.replica.fetchers", Value: kmsg.StringPtr(n)},
+			})
 			c.check(err)
 			c.await("the config is applied", func() bool {
-				return !slices.ContainsFunc(c.serving(), func(b *Broker) bool { return fmt.Sprint(b.liveConfig().Replication.Fetchers) != n })
+				return !slices.ContainsFunc(c.serving(), func(b *Broker) bool {
+					return fmt.Sprint(b.liveConfig().Replication.Fetchers) != n
+				})
 			})
 			for i := range int32(12) {
 				c.check(client.ProduceSync(c.context(), &kgo.Record{Topic: "wide", Partition: i}).FirstErr())

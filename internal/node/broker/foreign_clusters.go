@@ -21,7 +21,8 @@ const (
 	// supersededWarningTime is the same for a node from before a recovery, which usually rejoins at once.
 	supersededWarningTime = 15 * time.Second
 
-	foreignRemedy = "if one of the two nodes has started with an empty disk, it has founded a cluster of its own: stop it, " +
+	foreignRemedy = "if one of the two nodes has started with an empty disk, " +
+		"it has founded a cluster of its own: stop it, " +
 		"move its log directories away, and start it with its node.id and --join; otherwise correct the addresses"
 )
 

@@ -75,7 +75,11 @@ func (b *Broker) form(ctx context.Context) (err error) {
 		b.static["broker.id"] = strconv.Itoa(int(id))
 		b.dynamic.Properties = b.static
 	}
-	return b.logs.Load(logdir.Identity{ClusterID: b.place.ClusterID, NodeID: b.config.NodeID, DirectoryID: b.place.Self.Directory})
+	return b.logs.Load(logdir.Identity{
+		ClusterID:   b.place.ClusterID,
+		NodeID:      b.config.NodeID,
+		DirectoryID: b.place.Self.Directory,
+	})
 }
 
 // startQuorum opens the metadata log and starts this node's replica. It does not wait for a leader.

@@ -71,9 +71,10 @@ func (c *testCluster) awaitVoters(ids ...ident.BrokerID) {
 		want = append(want, c.broker(id).place.Self)
 	}
 	c.await(fmt.Sprint("the voters are ", ids), func() bool {
-		return slices.EqualFunc(c.activeController().cluster.Quorum().Voters, want, func(v quorum.VoterStatus, w quorum.Voter) bool {
-			return v.ID == w.ID && v.Directory == w.Directory
-		})
+		return slices.EqualFunc(c.activeController().cluster.Quorum().Voters, want,
+			func(v quorum.VoterStatus, w quorum.Voter) bool {
+				return v.ID == w.ID && v.Directory == w.Directory
+			})
 	})
 }
 
@@ -109,7 +110,9 @@ func TestClusterSurvivesTheDeathOfEachNode(t *testing.T) {
 }
 
 func TestNodesStartInAnyOrder(t *testing.T) {
-	servers := []string{"controller.quorum.voters=", "controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093"}
+	servers := []string{
+		"controller.quorum.voters=", "controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093",
+	}
 	for name, overrides := range map[string][]string{"voters": nil, "bootstrap servers": servers} {
 		for _, order := range [][3]ident.BrokerID{{1, 2, 3}, {3, 2, 1}, {3, 1, 2}} {
 			t.Run(fmt.Sprint(name, order), func(t *testing.T) {
@@ -141,7 +144,10 @@ func TestWaitingNode(t *testing.T) {
 			c.stop(id)
 		}
 		c.wipe(2)
-		for id, reason := range []string{1: "waiting for the active controller", 2: "waiting for all initial controllers"} {
+		for id, reason := range []string{
+			1: "waiting for the active controller",
+			2: "waiting for all initial controllers",
+		} {
 			if id := ident.BrokerID(id); id > 0 {
 				c.launch(id)
 				c.expectWaiting(id, reason)
@@ -222,7 +228,8 @@ func TestDedicatedControllers(t *testing.T) {
 			n.config = append(n.config, "listeners=CONTROLLER://"+n.host+":9093")
 		}
 		for id := 4; id <= 5; id++ {
-			c.launch(c.addNode(fmt.Sprint("node.id=", id), "process.roles=broker", "controller.listener.names=CONTROLLER",
+			c.launch(c.addNode(fmt.Sprint("node.id=", id), "process.roles=broker",
+				"controller.listener.names=CONTROLLER",
 				"controller.quorum.bootstrap.servers=10.0.0.1:9093,10.0.0.2:9093,10.0.0.3:9093"))
 		}
 		c.expectWaiting(4, "waiting for all initial controllers")

@@ -77,7 +77,9 @@ func TestFencedFollowerRejoinsIdlePartitions(t *testing.T) {
 		_, follower := c.leaderAndFollower("t")
 		c.produce("t", "a")
 		c.net.Block(c.node(follower).host, c.node(1).host)
-		c.await("the follower has left the ISR", func() bool { return len(c.broker(1).cluster.Image().Topic("t").Partitions[0].ISR) == 2 })
+		c.await("the follower has left the ISR", func() bool {
+			return len(c.broker(1).cluster.Image().Topic("t").Partitions[0].ISR) == 2
+		})
 		time.Sleep(5 * time.Second)
 		c.net.Heal()
 		c.awaitISR("t", 0, 3)
@@ -112,7 +114,8 @@ func TestDeletedRecordsStayDeletedAfterAPowerLoss(t *testing.T) {
 
 func TestConsumerReadsFromItsRack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startBrokersOnlyCluster(t, "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector")
+		c := startBrokersOnlyCluster(t,
+			"replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector")
 		c.createTopic("t", 1, 3)
 		leader, follower := c.leaderAndFollower("t")
 		c.produce("t", "a")

@@ -32,7 +32,8 @@ func TestJournalIsBounded(t *testing.T) {
 	}
 	list := j.forGroup("restless")
 	if len(list) != journalGroupMax || list[0].Generation != 10 || len(j.forGroup("quiet")) != 1 {
-		t.Errorf("%d entries from generation %d on, and %d of another group", len(list), list[0].Generation, len(j.forGroup("quiet")))
+		t.Errorf("%d entries from generation %d on, and %d of another group",
+			len(list), list[0].Generation, len(j.forGroup("quiet")))
 	}
 	for g := range journalMax {
 		rebalance(fmt.Sprint("one of many ", g), 1)
@@ -42,7 +43,8 @@ func TestJournalIsBounded(t *testing.T) {
 		t.Errorf("%d entries in total", n)
 	}
 	s := j.totals()
-	if s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] || s.TotalPause < time.Hour {
+	if s.ByCause[group.CauseJoin] != journalMax+journalGroupMax+11 || s.Moved != 2*s.ByCause[group.CauseJoin] ||
+		s.TotalPause < time.Hour {
 		t.Errorf("totals: %+v", s)
 	}
 }

@@ -60,7 +60,10 @@ func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
 		heartbeat, _ := c.join()
 		fetch := &kmsg.OffsetFetchRequest{RequireStable: true}
 		for i := range proofsPerRound {
-			fetch.Groups = append(fetch.Groups, kmsg.OffsetFetchRequestGroup{Group: fmt.Sprint("g", i), MemberEpoch: -1})
+			fetch.Groups = append(fetch.Groups, kmsg.OffsetFetchRequestGroup{
+				Group:       fmt.Sprint("g", i),
+				MemberEpoch: -1,
+			})
 		}
 		fill()
 		for round := range proofRounds {
@@ -68,7 +71,8 @@ func TestStableOffsetFetchesDoNotBlockReadsOnFullDisk(t *testing.T) {
 			if code != errcode.NotCoordinator {
 				c.t.Fatalf("stable offsets: %v, want NOT_COORDINATOR", code)
 			}
-			list := errcode.Code(c.sendTo(ident.OffsetsTopic, new(kmsg.ListGroupsRequest)).(*kmsg.ListGroupsResponse).ErrorCode)
+			list := errcode.Code(c.sendTo(ident.OffsetsTopic,
+				new(kmsg.ListGroupsRequest)).(*kmsg.ListGroupsResponse).ErrorCode)
 			if h := heartbeat(); h != errcode.None || list != errcode.None {
 				c.t.Fatalf("round %d: heartbeat %v, ListGroups %v", round, h, list)
 			}
@@ -83,7 +87,9 @@ func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
 			verify.Transactions = append(verify.Transactions, kmsg.AddPartitionsToTxnRequestTransaction{
 				TransactionalID: fmt.Sprint("zombie", i),
 				VerifyOnly:      true,
-				Topics:          []kmsg.AddPartitionsToTxnRequestTransactionTopic{{Topic: "orders", Partitions: []int32{0}}},
+				Topics: []kmsg.AddPartitionsToTxnRequestTransactionTopic{
+					{Topic: "orders", Partitions: []int32{0}},
+				},
 			})
 		}
 		fill()
@@ -92,7 +98,8 @@ func TestRejectedVerificationsDoNotBlockReadsOnFullDisk(t *testing.T) {
 			if code := errcode.Code(result.Topics[0].Partitions[0].ErrorCode); code != errcode.CoordinatorNotAvailable {
 				c.t.Fatalf("verification: %v, want COORDINATOR_NOT_AVAILABLE", code)
 			}
-			code := errcode.Code(c.sendTo(ident.TransactionTopic, kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode)
+			code := errcode.Code(c.sendTo(ident.TransactionTopic,
+				kmsg.NewPtrListTransactionsRequest()).(*kmsg.ListTransactionsResponse).ErrorCode)
 			if code != errcode.None {
 				c.t.Fatalf("round %d: ListTransactions %v", round, code)
 			}

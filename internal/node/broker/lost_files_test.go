@@ -129,7 +129,10 @@ func TestCrashDuringFirstWrite(t *testing.T) {
 		createTopic(t, c, "t", 1)
 		produce(t, c, "t", "first")
 		stop()
-		for _, name := range []string{"recovery-point-offset-checkpoint", "replication-offset-checkpoint", "log-start-offset-checkpoint", ".kafka_cleanshutdown"} {
+		for _, name := range []string{
+			"recovery-point-offset-checkpoint", "replication-offset-checkpoint",
+			"log-start-offset-checkpoint", ".kafka_cleanshutdown",
+		} {
 			if err := os.Remove(filepath.Join(dir, name)); err != nil {
 				t.Fatal(err)
 			}
@@ -169,7 +172,9 @@ func (f mkdirHookFS) MkdirAll(dir string) error {
 // permanently.
 func TestDirectoryIsCreatedBeforeManifestEntry(t *testing.T) {
 	dir := t.TempDir()
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -211,12 +216,18 @@ func TestLostMetadataIsNotANewCluster(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, cluster.MetadataDir), filepath.Join(dir, "away")); err != nil {
 		t.Fatal(err)
 	}
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for range 2 {
-		b, err := Start(Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Static: settings.Static()})
+		b, err := Start(Options{
+			Env:    env.Real(),
+			Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+			Static: settings.Static(),
+		})
 		if err == nil {
 			_ = b.Stop()
 			t.Fatal("the broker started without its metadata")

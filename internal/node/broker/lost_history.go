@@ -27,7 +27,8 @@ func (b *Broker) failQuorum(err error) {
 	if errors.Is(err, quorum.ErrDiverged) {
 		b.logger.Error("the cluster's metadata history contradicts this node's; the node sets its metadata log aside "+
 			"and joins the cluster again, and it keeps every record that the cluster lacks", "error", err,
-			"remedy", "leave its directories as they are; then list and export the records with: moldau cluster set-aside")
+			"remedy", "leave its directories as they are; then list and export the records with: "+
+				"moldau cluster set-aside")
 		rejoin := &rejoinError{error: err, retention: retentionSettingsOf(b.cluster.Committed())}
 		for _, v := range b.cluster.Quorum().Voters {
 			if v.ID != b.config.NodeID && v.Address != "" {

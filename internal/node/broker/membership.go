@@ -22,7 +22,9 @@ func (b *Broker) createMembership() {
 		Env:      b.env,
 		Metadata: b.cluster,
 		Pool:     b.controllerPool,
-		Local:    func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) { return b.api.ServeLocal(ctx, req) },
+		Local: func(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+			return b.api.ServeLocal(ctx, req)
+		},
 	})
 	b.controller = cluster.NewController(cluster.ControllerOptions{
 		Env:          b.env,
@@ -67,7 +69,12 @@ func (b *Broker) register(ctx context.Context) error {
 		if l.Name == b.config.InterBrokerListener {
 			at = 0 // the controller watches the first endpoint
 		}
-		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port), SecurityProtocol: l.ProtocolID()})
+		r.Endpoints = slices.Insert(r.Endpoints, at, schema.Endpoint{
+			Name:             l.Name,
+			Host:             l.Host,
+			Port:             uint16(l.Port),
+			SecurityProtocol: l.ProtocolID(),
+		})
 	}
 	if err := b.member.Register(ctx, r); err != nil {
 		return err

@@ -247,7 +247,8 @@ func TestWithoutMajority(t *testing.T) {
 		for _, want := range []string{"may or may not", "was not executed"} { // before and after it steps down
 			begun := time.Now()
 			got := ask[*kmsg.CreateTopicsResponse](c, survivor, createTopicRequest("t"), 7).Topics[0]
-			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut || !strings.Contains(*got.ErrorMessage, want) || time.Since(begun) >= 10*time.Second {
+			if errcode.Code(got.ErrorCode) != errcode.RequestTimedOut ||
+				!strings.Contains(*got.ErrorMessage, want) || time.Since(begun) >= 10*time.Second {
 				t.Errorf("after %v: %s: %s", time.Since(begun), errcode.Code(got.ErrorCode), *got.ErrorMessage)
 			}
 		}
@@ -311,7 +312,11 @@ func TestBrokerStopsWhenItLosesItsRegistration(t *testing.T) {
 }
 
 func TestUnreachableAddressDoesNotCauseFencingLoop(t *testing.T) {
-	for name, address := range map[string]string{"refused": "10.0.0.4:1", "other node": "10.0.0.1:9092", "silent": "10.0.0.99:9092"} {
+	for name, address := range map[string]string{
+		"refused":    "10.0.0.4:1",
+		"other node": "10.0.0.1:9092",
+		"silent":     "10.0.0.99:9092",
+	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, 3)
@@ -351,13 +356,16 @@ func TestForwardedChangeIsVisibleInTheResponse(t *testing.T) {
 		auto.AllowAutoTopicCreation = true
 		got := ask[*kmsg.MetadataResponse](c, 4, auto, 12).Topics[0]
 		if got.ErrorCode != 0 || len(got.Partitions) != 5 {
-			t.Errorf("automatic topic creation returned %s and %d partitions", errcode.Code(got.ErrorCode), len(got.Partitions))
+			t.Errorf("automatic topic creation returned %s and %d partitions",
+				errcode.Code(got.ErrorCode), len(got.Partitions))
 		}
 		req := kmsg.NewPtrIncrementalAlterConfigsRequest()
 		req.Resources = []kmsg.IncrementalAlterConfigsRequestResource{{
 			ResourceType: kmsg.ConfigResourceTypeBroker,
 			ResourceName: "4",
-			Configs:      []kmsg.IncrementalAlterConfigsRequestResourceConfig{{Name: "max.connections", Value: kmsg.StringPtr("77")}},
+			Configs: []kmsg.IncrementalAlterConfigsRequestResourceConfig{
+				{Name: "max.connections", Value: kmsg.StringPtr("77")},
+			},
 		}}
 		altered := ask[*kmsg.IncrementalAlterConfigsResponse](c, 4, req, 1).Resources[0]
 		if altered.ErrorCode != 0 || c.broker(4).liveConfig().MaxConnections != 77 {
@@ -396,7 +404,9 @@ func TestProducerIDsAcrossBrokers(t *testing.T) {
 func TestProducerIDWithoutVoterMajority(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.awaitImages("every broker has reserved a block", func(im *metadata.Image) bool { return im.NextProducerID() == 3000 })
+		c.awaitImages("every broker has reserved a block", func(im *metadata.Image) bool {
+			return im.NextProducerID() == 3000
+		})
 		synctest.Wait()
 		c.kill(2)
 		c.kill(3)
@@ -482,7 +492,9 @@ func TestDirectoryAssignmentsAreBatched(t *testing.T) {
 		before := controller.server.Metrics().Request(wire.AssignReplicasToDirs).ByVersion[0].Load()
 		results := make(chan error, partitions+1)
 		for i := range int32(partitions + 1) {
-			b.member.AssignDirectory(b.cluster.Image().Topic("t").ID, i, b.logs.DirectoryIDs()[0], func(err error) { results <- err })
+			b.member.AssignDirectory(b.cluster.Image().Topic("t").ID, i, b.logs.DirectoryIDs()[0], func(err error) {
+				results <- err
+			})
 		}
 		for i := range partitions + 1 {
 			if err := <-results; (err != nil) != (i == partitions) { // the last partition does not exist

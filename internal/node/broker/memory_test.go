@@ -98,7 +98,8 @@ func (u usage) expectIdle(t *testing.T, n int) {
 	t.Helper()
 	t.Logf("%d bytes for each of %d partitions, and %d goroutines for all", u.bytes/n, n, u.goroutines)
 	if u.bytes/n > idleBytesMax || u.goroutines > idleGoroutinesMax {
-		t.Errorf("exceeded the budget of %d bytes per partition and %d goroutines in total", idleBytesMax, idleGoroutinesMax)
+		t.Errorf("exceeded the budget of %d bytes per partition and %d goroutines in total",
+			idleBytesMax, idleGoroutinesMax)
 	}
 }
 

@@ -63,7 +63,8 @@ func awaitMove(t *testing.T, b *Broker, p *partition.Partition, path string) {
 				return false
 			}
 		}
-		return p.LogDir().Path == path && b.cluster.Image().TopicByID(p.ID).Partitions[0].Directory(b.config.NodeID) == id
+		return p.LogDir().Path == path &&
+			b.cluster.Image().TopicByID(p.ID).Partitions[0].Directory(b.config.NodeID) == id
 	})
 }
 
@@ -88,7 +89,8 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 	dirs := []string{filepath.Join(root, "a"), filepath.Join(root, "b")}
 	b, stop := start(t, strings.Join(dirs, ","))
 	small := "1048576"
-	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "t")
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1,
+		map[string]*string{"segment.bytes": &small}, "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -102,7 +104,11 @@ func TestReplicaMovesUnderLoad(t *testing.T) {
 		go func() { // ends with ctx
 			defer writers.Done()
 			for i := 0; ctx.Err() == nil; i++ {
-				r := &kgo.Record{Topic: "t", Key: []byte(fmt.Sprint(w)), Value: []byte(fmt.Sprintf("%d %s", i, strings.Repeat("x", 2000)))}
+				r := &kgo.Record{
+					Topic: "t",
+					Key:   []byte(fmt.Sprint(w)),
+					Value: []byte(fmt.Sprintf("%d %s", i, strings.Repeat("x", 2000))),
+				}
 				if err := c.ProduceSync(t.Context(), r).FirstErr(); err != nil {
 					t.Errorf("record %d of writer %d: %v", i, w, err)
 					return
@@ -168,9 +174,14 @@ func checkOrder(t *testing.T, b *Broker, n int) {
 // is either complete or offline, but never empty.
 func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	disk := memfs.New()
-	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+	b, _ := startOnFaultyDisk(t, faultyDisk{
+		FS:   disk,
+		fail: new(atomic.Pointer[func(kind, name string) error]),
+	}, "/a,/b")
 	durable := "1"
-	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &durable}, "t")
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{
+		"flush.messages": &durable,
+	}, "t")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -223,7 +234,11 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	t.Logf("%d images", len(images))
 	for _, im := range images {
 		for _, lost := range []bool{false, true} {
-			checkImage(t, faultyDisk{FS: im.fs.Crash(memfs.All, 0), fail: new(atomic.Pointer[func(kind, name string) error]), boot: im.boot}, im.op, lost, records)
+			checkImage(t, faultyDisk{
+				FS:   im.fs.Crash(memfs.All, 0),
+				fail: new(atomic.Pointer[func(kind, name string) error]),
+				boot: im.boot,
+			}, im.op, lost, records)
 		}
 	}
 }
@@ -256,7 +271,10 @@ func checkImage(t *testing.T, disk faultyDisk, op string, lost bool, records mol
 func TestMoveRequestedDuringPromotion(t *testing.T) {
 	for _, last := range []string{"/a", "/b"} {
 		disk := memfs.New()
-		b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		b, _ := startOnFaultyDisk(t, faultyDisk{
+			FS:   disk,
+			fail: new(atomic.Pointer[func(kind, name string) error]),
+		}, "/a,/b")
 		c := client(t, b)
 		createTopic(t, c, "t", 1)
 		produce(t, c, "t", "one", "two")
@@ -294,7 +312,10 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 		if err := b.Stop(); err != nil {
 			t.Error(err)
 		}
-		b, _ = startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/a,/b")
+		b, _ = startOnFaultyDisk(t, faultyDisk{
+			FS:   disk,
+			fail: new(atomic.Pointer[func(kind, name string) error]),
+		}, "/a,/b")
 		p = onlyPartition(t, b, "t")
 		if !p.Online() || p.LogDir().Path != last || p.Log().End() != 2 {
 			t.Errorf("replica moved to %s is in %s after a restart: %v", last, p.LogDir().Path, p.Failure())
@@ -316,7 +337,8 @@ func TestInvalidMovesAreRejected(t *testing.T) {
 		topic, dir string
 		want       error
 	}{
-		{"t", "/nowhere", kerr.LogDirNotFound}, {"nothing", "/nowhere", kerr.LogDirNotFound}, {"nothing", a, kerr.UnknownTopicOrPartition}, {"t", dir.Path, nil},
+		{"t", "/nowhere", kerr.LogDirNotFound}, {"nothing", "/nowhere", kerr.LogDirNotFound},
+		{"nothing", a, kerr.UnknownTopicOrPartition}, {"t", dir.Path, nil},
 	} {
 		if err := requestMove(t, b, c.topic, c.dir); err != c.want {
 			t.Errorf("move %s to %s: %v, want %v", c.topic, c.dir, err, c.want)

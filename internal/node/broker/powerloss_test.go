@@ -25,7 +25,10 @@ import (
 // startOnDisk starts a broker on an in-memory disk with the given OS boot ID.
 func startOnDisk(t *testing.T, fs *memfs.FS, boot string, overrides ...string) (b *Broker, stop func()) {
 	t.Helper()
-	flags := append([]string{"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=", "offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1"}, overrides...)
+	flags := append([]string{
+		"log.dirs=/data", "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+	}, overrides...)
 	settings, err := config.Merge(nil, nil, flags)
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +61,8 @@ func TestDurabilityGuarantees(t *testing.T) {
 		{"machine crash with zero-extended files", memfs.Zeros, nil, false},
 		{"machine crash with all topics flushed", memfs.None, []string{"log.flush.interval.messages=1"}, true},
 	} {
-		for _, last := range []string{"ledger", "orders", "offsets", "transaction"} { // the write acknowledged right before the crash
+		// the write acknowledged right before the crash
+		for _, last := range []string{"ledger", "orders", "offsets", "transaction"} {
 			t.Run(c.name+", last "+last, func(t *testing.T) {
 				t.Parallel()
 				disk := memfs.New()
@@ -74,7 +78,8 @@ func TestDurabilityGuarantees(t *testing.T) {
 				}
 				one := "1"
 				for _, topic := range []string{"ledger", "transfers"} {
-					r, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, 1, map[string]*string{"flush.messages": &one}, topic)
+					r, err := kadm.NewClient(cl).CreateTopic(t.Context(), 1, 1,
+						map[string]*string{"flush.messages": &one}, topic)
 					if err != nil || r.Err != nil {
 						t.Fatal(err, r.Err)
 					}
@@ -256,7 +261,9 @@ func (c copier) sendOffset(offset int64) error {
 	req.Group = add.Group
 	p := kmsg.NewTxnOffsetCommitRequestTopicPartition()
 	p.Offset = offset
-	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}}}
+	req.Topics = []kmsg.TxnOffsetCommitRequestTopic{
+		{Topic: "orders", TopicID: topics["orders"].ID, Partitions: []kmsg.TxnOffsetCommitRequestTopicPartition{p}},
+	}
 	if c.usesTransactionV1() {
 		if r, err := add.RequestWith(c.t.Context(), c); err != nil {
 			return err
@@ -281,7 +288,10 @@ func (c copier) usesTransactionV1() bool {
 // then ends the transaction and continues. Exactly the acknowledged transactions must be committed,
 // each in full.
 func TestTransactionsAreAtomicAfterPowerLoss(t *testing.T) {
-	for name, versions := range map[string]*kversion.Versions{"version 1": kversion.V3_8_0(), "version 2": kversion.Stable()} {
+	for name, versions := range map[string]*kversion.Versions{
+		"version 1": kversion.V3_8_0(),
+		"version 2": kversion.Stable(),
+	} {
 		for _, commits := range []bool{true, false} {
 			t.Run(fmt.Sprintf("%s, commits %v", name, commits), func(t *testing.T) {
 				t.Parallel()
@@ -380,7 +390,9 @@ func TestInternalTopicsFlushWhileAnyTopicDoes(t *testing.T) {
 		{"two topics flush", func() { durable("transfers") }, true},
 		{"one of them was deleted", func() { drop("ledger") }, true},
 		{"the other one no longer flushes", func() {
-			_, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{{Op: kadm.DeleteConfig, Name: "flush.messages"}}, "transfers")
+			_, err := admin.AlterTopicConfigs(t.Context(), []kadm.AlterConfig{
+				{Op: kadm.DeleteConfig, Name: "flush.messages"},
+			}, "transfers")
 			if err != nil {
 				t.Fatal(err)
 			}

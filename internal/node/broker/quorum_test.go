@@ -31,7 +31,9 @@ func (c *testCluster) ask(id ident.BrokerID, req kmsg.Request) kmsg.Response {
 func (c *testCluster) describeQuorum(id ident.BrokerID) string {
 	c.t.Helper()
 	req := kmsg.NewPtrDescribeQuorumRequest()
-	req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+	req.Topics = []kmsg.DescribeQuorumRequestTopic{
+		{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+	}
 	resp := c.ask(id, req).(*kmsg.DescribeQuorumResponse)
 	p := resp.Topics[0].Partitions[0]
 	var parts []string
@@ -53,7 +55,8 @@ func TestVoterRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 2)
 		const seeds = "controller.quorum.bootstrap.servers=10.0.0.1:9093"
-		c.start(c.addNode("node.id=3", seeds, "controller.listener.names=CONTROLLER", "controller.quorum.auto.join.enable=false",
+		c.start(c.addNode("node.id=3", seeds, "controller.listener.names=CONTROLLER",
+			"controller.quorum.auto.join.enable=false",
 			"listeners=PLAINTEXT://10.0.0.3:9092,CONTROLLER://10.0.0.3:9093"))
 		c.start(c.addNode("node.id=4", seeds, "controller.listener.names=CONTROLLER", "process.roles=broker"))
 		expect := func(want string) {
@@ -75,7 +78,12 @@ func TestVoterRequests(t *testing.T) {
 			return self
 		}
 		add := func(id int32, dir ident.DirectoryID, cluster *string) errcode.Code {
-			req := &kmsg.AddRaftVoterRequest{ClusterID: cluster, TimeoutMillis: 5000, VoterID: id, VoterDirectoryID: dir}
+			req := &kmsg.AddRaftVoterRequest{
+				ClusterID:        cluster,
+				TimeoutMillis:    5000,
+				VoterID:          id,
+				VoterDirectoryID: dir,
+			}
 			return errcode.Code(c.ask(4, req).(*kmsg.AddRaftVoterResponse).ErrorCode)
 		}
 		remove := func(id int32, dir ident.DirectoryID) errcode.Code {
@@ -117,7 +125,8 @@ func TestDescribeClusterNamesTheActiveController(t *testing.T) {
 				t.Fatal(err)
 			}
 			resp := raw.(*kmsg.DescribeClusterResponse)
-			if resp.ControllerID != int32(c.controller()) || len(resp.Brokers) != 3 || resp.Brokers[2].Host != "10.0.0.3" || resp.Brokers[2].Port != 9093 {
+			if resp.ControllerID != int32(c.controller()) || len(resp.Brokers) != 3 ||
+				resp.Brokers[2].Host != "10.0.0.3" || resp.Brokers[2].Port != 9093 {
 				t.Errorf("node %d responds with %+v", id, resp)
 			}
 		}

@@ -91,7 +91,8 @@ func (r *rawConn) fetchBatch(offset int64) (served bool, throttle time.Duration)
 	req.Version = 12
 	req.Topics = []kmsg.FetchRequestTopic{{Topic: "t", Partitions: []kmsg.FetchRequestTopicPartition{p}}}
 	resp := mustRequest[*kmsg.FetchResponse](r, req)
-	return len(resp.Topics) > 0 && len(resp.Topics[0].Partitions[0].RecordBatches) > 0, time.Duration(resp.ThrottleMillis) * time.Millisecond
+	return len(resp.Topics) > 0 &&
+		len(resp.Topics[0].Partitions[0].RecordBatches) > 0, time.Duration(resp.ThrottleMillis) * time.Millisecond
 }
 
 // TestThrottledConsumersMakeProgress uses batches that are larger than the whole burst, which Apache
@@ -151,7 +152,9 @@ func TestControllerMutationQuota(t *testing.T) {
 				Version:       version,
 				TimeoutMillis: 10_000,
 				ValidateOnly:  validateOnly,
-				Topics:        []kmsg.CreateTopicsRequestTopic{{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1}},
+				Topics: []kmsg.CreateTopicsRequestTopic{
+					{Topic: topic, NumPartitions: partitions, ReplicationFactor: 1},
+				},
 			}
 		}
 		const exceeded = "THROTTLING_QUOTA_EXCEEDED 19s" // KO-28
@@ -162,7 +165,10 @@ func TestControllerMutationQuota(t *testing.T) {
 		}{
 			{"a", create(7, "t", 30, false), "NONE 0s"},
 			{"a", create(7, "u", 1, false), exceeded},
-			{"a", &kmsg.CreatePartitionsRequest{Version: 3, Topics: []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 31}}}, exceeded},
+			{"a", &kmsg.CreatePartitionsRequest{
+				Version: 3,
+				Topics:  []kmsg.CreatePartitionsRequestTopic{{Topic: "t", Count: 31}},
+			}, exceeded},
 			{"a", &kmsg.DeleteTopicsRequest{Version: 5, TopicNames: []string{"t"}}, exceeded},
 			{"a", create(7, "u", 1, true), "NONE 0s"},
 			{"a", create(5, "u", 2, false), "NONE 21s"},

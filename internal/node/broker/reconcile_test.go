@@ -14,12 +14,20 @@ func TestTopicCompressionSettings(t *testing.T) {
 	admin := kadm.NewClient(client(t, b))
 	for codec, want := range map[string]*record.Compression{
 		"producer": nil, "uncompressed": {Codec: record.Uncompressed}, "snappy": {Codec: record.Snappy},
-		"gzip": {Codec: record.Gzip, Level: 8}, "lz4": {Codec: record.LZ4, Level: 12}, "zstd": {Codec: record.Zstd, Level: 19},
+		"gzip": {Codec: record.Gzip, Level: 8}, "lz4": {Codec: record.LZ4, Level: 12}, "zstd": {
+			Codec: record.Zstd,
+			Level: 19,
+		},
 	} {
 		gzip := "8"
 		lz4 := "12"
 		zstd := "19"
-		set := map[string]*string{"compression.type": &codec, "compression.gzip.level": &gzip, "compression.lz4.level": &lz4, "compression.zstd.level": &zstd}
+		set := map[string]*string{
+			"compression.type":       &codec,
+			"compression.gzip.level": &gzip,
+			"compression.lz4.level":  &lz4,
+			"compression.zstd.level": &zstd,
+		}
 		if r, err := admin.CreateTopic(t.Context(), 1, 1, set, codec); err != nil || r.Err != nil {
 			t.Fatal(err, r.Err)
 		}

@@ -21,12 +21,20 @@ import (
 // with the permissions, and survives a restart from a snapshot.
 func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startACLCluster(t, 1, "moldau.remote.storage.url=file:///bucket", "metadata.log.max.record.bytes.between.snapshots=3000000")
+		c := startACLCluster(t, 1, "moldau.remote.storage.url=file:///bucket",
+			"metadata.log.max.record.bytes.between.snapshots=3000000")
 		large := admin.AttachPartition{LeaderEpoch: 70, Start: 5, Version: 9}
 		for i := range moldau.Offset(70_000) {
-			large.Segments = append(large.Segments, schema.RemoteSegment{Base: 10 * i, End: 10*i + 10, Nonce: uint64(i)})
+			large.Segments = append(large.Segments, schema.RemoteSegment{
+				Base:  10 * i,
+				End:   10*i + 10,
+				Nonce: uint64(i),
+			})
 			if i%1000 == 0 {
-				large.Epochs = append(large.Epochs, schema.EpochStart{Epoch: ident.LeaderEpoch(i / 1000), Start: max(10*i, 5)})
+				large.Epochs = append(large.Epochs, schema.EpochStart{
+					Epoch: ident.LeaderEpoch(i / 1000),
+					Start: max(10*i, 5),
+				})
 			}
 		}
 		topic := admin.AttachRequest{
@@ -60,8 +68,10 @@ func TestAttachAndDescribeRemoteLogs(t *testing.T) {
 		}
 		for i, want := range topic.Partitions {
 			got := logs[i]
-			if got.Start != want.Start || !slices.Equal(got.Segments, want.Segments) || !slices.Equal(got.Epochs, want.Epochs) {
-				t.Errorf("partition %d has %d segments from offset %d, and the epochs %v", i, len(got.Segments), got.Start, got.Epochs)
+			if got.Start != want.Start || !slices.Equal(got.Segments, want.Segments) ||
+				!slices.Equal(got.Epochs, want.Epochs) {
+				t.Errorf("partition %d has %d segments from offset %d, and the epochs %v",
+					i, len(got.Segments), got.Start, got.Epochs)
 			}
 		}
 

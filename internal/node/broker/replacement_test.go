@@ -44,7 +44,9 @@ func TestFirstNodeOfAGrownClusterLosesItsDisk(t *testing.T) {
 		first.config = append(first.config, join, "node.id=1")
 		c.start(1)
 		c.awaitVoters(1, 2, 3)
-		c.await("the end of the repair is logged", func() bool { return strings.Contains(first.log.String(), "the repair has finished") })
+		c.await("the end of the repair is logged", func() bool {
+			return strings.Contains(first.log.String(), "the repair has finished")
+		})
 		c.awaitISR("t", 0, 3)
 		log := first.log.String()[before:]
 		if strings.Contains(log, "delete the topic") || strings.Count(log, "replicas are offline") != 1 {

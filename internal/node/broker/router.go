@@ -39,7 +39,8 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 // isForControllers reports whether key is sent only by nodes, to the listener for controllers.
 func isForControllers(key wire.Key) bool {
 	switch key {
-	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope, wire.AlterPartition,
+	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope,
+		wire.AlterPartition,
 		wire.BrokerRegistration, wire.BrokerHeartbeat, wire.AllocateProducerIDs, wire.AssignReplicasToDirs:
 		return true
 	}

@@ -101,7 +101,8 @@ func (b *Broker) peerLogin(s config.Security) func(context.Context, *peer.Conn) 
 	return func(ctx context.Context, c *peer.Conn) error {
 		mechanism := b.sasl.logins[s.Listener]
 		if mechanism == nil {
-			return fmt.Errorf("this node has no credentials for listener %s; add them to sasl.jaas.config and restart it", s.Listener)
+			return fmt.Errorf("this node has no credentials for listener %s; "+
+				"add them to sasl.jaas.config and restart it", s.Listener)
 		}
 		return c.Login(ctx, mechanism)
 	}

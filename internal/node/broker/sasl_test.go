@@ -43,8 +43,10 @@ const (
 // admin-secret.
 func saslConfigs(overrides ...string) []string {
 	return append([]string{
-		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT", "inter.broker.listener.name=PLAINTEXT",
-		"sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN", scramJAAS + `username="node" password="node-secret";`,
+		"listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+		"inter.broker.listener.name=PLAINTEXT",
+		"sasl.enabled.mechanisms=SCRAM-SHA-512,SCRAM-SHA-256,PLAIN",
+		scramJAAS + `username="node" password="node-secret";`,
 		"moldau.sasl.initial.users=admin:admin-secret",
 	}, overrides...)
 }
@@ -89,7 +91,8 @@ func (r *rawConn) exchangeFrame(frame []byte) ([]byte, error) {
 }
 
 func (r *rawConn) request(req kmsg.Request) (kmsg.Response, error) {
-	frame, err := r.exchangeFrame(kmsg.NewRequestFormatter(kmsg.FormatterClientID(r.clientID)).AppendRequest(nil, req, 0))
+	frame, err := r.exchangeFrame(kmsg.NewRequestFormatter(kmsg.FormatterClientID(r.clientID)).AppendRequest(nil,
+		req, 0))
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +118,10 @@ func (r *rawConn) isServed() bool {
 // login authenticates after a SaslHandshake request of the given version, and returns the lifetime
 // of the session.
 func (r *rawConn) login(version int16, m sasl.Mechanism) (lifetime time.Duration, err error) {
-	handshake := mustRequest[*kmsg.SASLHandshakeResponse](r, &kmsg.SASLHandshakeRequest{Version: version, Mechanism: m.Name()})
+	handshake := mustRequest[*kmsg.SASLHandshakeResponse](r, &kmsg.SASLHandshakeRequest{
+		Version:   version,
+		Mechanism: m.Name(),
+	})
 	if handshake.ErrorCode != 0 {
 		return 0, kerr.ErrorForCode(handshake.ErrorCode)
 	}
@@ -124,7 +130,10 @@ func (r *rawConn) login(version int16, m sasl.Mechanism) (lifetime time.Duration
 		if version == 0 {
 			token, err = r.exchangeFrame(append(binary.BigEndian.AppendUint32(nil, uint32(len(token))), token...))
 		} else {
-			resp := mustRequest[*kmsg.SASLAuthenticateResponse](r, &kmsg.SASLAuthenticateRequest{Version: 2, SASLAuthBytes: token})
+			resp := mustRequest[*kmsg.SASLAuthenticateResponse](r, &kmsg.SASLAuthenticateRequest{
+				Version:       2,
+				SASLAuthBytes: token,
+			})
 			token = resp.SASLAuthBytes
 			lifetime = time.Duration(resp.SessionLifetimeMillis) * time.Millisecond
 			if resp.ErrorCode != 0 {
@@ -171,7 +180,8 @@ func TestSASLLogin(t *testing.T) {
 		c.setUser("a=b,c", "pass word é")
 		for _, version := range []int16{0, 1} {
 			for _, m := range []sasl.Mechanism{
-				plainLogin("admin", "admin-secret"), scramLogin("admin", "admin-secret"), scram.Auth{User: "admin", Pass: "admin-secret"}.AsSha256Mechanism(),
+				plainLogin("admin", "admin-secret"), scramLogin("admin", "admin-secret"),
+				scram.Auth{User: "admin", Pass: "admin-secret"}.AsSha256Mechanism(),
 				plainLogin("a=b,c", "pass word é"), scramLogin("a=b,c", "pass word é"),
 			} {
 				r := c.connect(1)
@@ -195,7 +205,11 @@ func TestSASLLogin(t *testing.T) {
 			{scramLogin("node", "wrong-secret"), wrong},
 			{scram.Auth{User: "a=b,c", Pass: "pass word é"}.AsSha256Mechanism(), wrong},
 			{plain.Auth{Zid: "node", User: "admin", Pass: "admin-secret"}.AsMechanism(), identity},
-			{scram.Auth{User: "admin", Pass: "admin-secret", IsToken: true}.AsSha512Mechanism(), "delegation tokens are not supported"},
+			{scram.Auth{
+				User:    "admin",
+				Pass:    "admin-secret",
+				IsToken: true,
+			}.AsSha512Mechanism(), "delegation tokens are not supported"},
 		} {
 			r, start := c.connect(1), time.Now()
 			_, err := r.login(1, tt.m)
@@ -243,7 +257,9 @@ func TestNothingIsServedBeforeTheLogin(t *testing.T) {
 				t.Errorf("a request was served after %s", name)
 			}
 		}
-		_, err := c.connect(1).request(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00admin\x00admin-secret")})
+		_, err := c.connect(1).request(&kmsg.SASLAuthenticateRequest{
+			SASLAuthBytes: []byte("\x00admin\x00admin-secret"),
+		})
 		if err == nil {
 			t.Error("a token was accepted without a handshake")
 		}
@@ -300,7 +316,13 @@ func (c *testCluster) startIdentityProviders() {
 	server := &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		var body any = jose.JSONWebKeySet{Keys: []jose.JSONWebKey{key.Public()}}
 		if client, _, _ := r.BasicAuth(); r.URL.Path == "/token" {
-			token, _ := jwt.Signed(signer).Claims(map[string]any{"iss": "provider", "aud": "moldau", "sub": client, "iat": 0, "exp": time.Now().Unix() + 5}).Serialize()
+			token, _ := jwt.Signed(signer).Claims(map[string]any{
+				"iss": "provider",
+				"aud": "moldau",
+				"sub": client,
+				"iat": 0,
+				"exp": time.Now().Unix() + 5,
+			}).Serialize()
 			body = map[string]any{"access_token": token, "expires_in": 5}
 		}
 		w.Header().Set("Content-Type", "application/json")
@@ -322,7 +344,8 @@ func TestTokenWithinTheClockSkewGetsNoSession(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, 1, saslConfigs("sasl.enabled.mechanisms=SCRAM-SHA-512,OAUTHBEARER",
 				"sasl.oauthbearer.expected.issuer=provider", "sasl.oauthbearer.expected.audience=moldau",
-				"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys", "connections.max.reauth.ms="+reauth)...)
+				"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys",
+				"connections.max.reauth.ms="+reauth)...)
 			c.startIdentityProviders()
 			c.start(1)
 			key := jose.JSONWebKey{KeyID: "1", Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))}
@@ -340,7 +363,8 @@ func TestTokenWithinTheClockSkewGetsNoSession(t *testing.T) {
 					t.Errorf("expiry in %d s: lifetime %s, error %v; want served: %t", seconds, lifetime, err, isValid)
 				}
 				credentials := saslclient.Config{Mechanism: "OAUTHBEARER", Token: token}
-				user, err := c.broker(1).sasl.authenticators["PLAINTEXT"].Check(t.Context(), prelogin.Origin{}, credentials)
+				user, err := c.broker(1).sasl.authenticators["PLAINTEXT"].Check(t.Context(),
+					prelogin.Origin{}, credentials)
 				if err != nil || (user != "") != isValid {
 					t.Errorf("expiry in %d s: the console gets the user %q, error %v", seconds, user, err)
 				}
@@ -360,22 +384,27 @@ func TestSASLBetweenNodes(t *testing.T) {
 			"listener.name.controller.plain." + plainJAAS + `username="node" password="y" user_node="y";`,
 		},
 		"OAUTHBEARER": {
-			"sasl.enabled.mechanisms=OAUTHBEARER,SCRAM-SHA-512", "sasl.oauthbearer.expected.issuer=provider", "sasl.oauthbearer.expected.audience=moldau",
-			"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys", "sasl.oauthbearer.token.endpoint.url=http://localhost:8080/token",
+			"sasl.enabled.mechanisms=OAUTHBEARER,SCRAM-SHA-512",
+			"sasl.oauthbearer.expected.issuer=provider", "sasl.oauthbearer.expected.audience=moldau",
+			"sasl.oauthbearer.jwks.endpoint.url=http://localhost:8080/keys",
+			"sasl.oauthbearer.token.endpoint.url=http://localhost:8080/token",
 			`sasl.jaas.config=org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required clientId="node" clientSecret="x";`,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := newCluster(t, 3, saslConfigs(slices.Concat(configs, []string{
-					"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:node;User:admin",
+					"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+					"super.users=User:node;User:admin",
 					"connections.max.reauth.ms=2000",
 				})...)...)
 				c.startIdentityProviders()
 				c.start(c.ids()...)
 				c.awaitBrokers(3)
 				client := c.client(kgo.SASL(scramLogin("admin", "admin-secret")))
-				_, err := kadm.NewClient(client).CreateTopic(c.context(), 1, 3, map[string]*string{"min.insync.replicas": new("3")}, "t")
+				_, err := kadm.NewClient(client).CreateTopic(c.context(), 1, 3, map[string]*string{
+					"min.insync.replicas": new("3"),
+				}, "t")
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -449,10 +478,12 @@ func TestInitialUsersDoNotReturn(t *testing.T) {
 // The controllers authenticate each other, but the listener for clients is open and has no ACLs.
 func TestAnonymousClientCannotUseTheQuorumsCredentials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, 1, saslConfigs("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT")...)
+		c := startCluster(t, 1,
+			saslConfigs("listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT")...)
 		send := func(key wire.Key, body string) (string, error) {
 			frame := binary.BigEndian.AppendUint32(nil, uint32(10+len(body)))
-			frame = append(binary.BigEndian.AppendUint16(frame, uint16(key)), make([]byte, 8)...) // version, correlation ID, client ID
+			// version, correlation ID, client ID
+			frame = append(binary.BigEndian.AppendUint16(frame, uint16(key)), make([]byte, 8)...)
 			response, err := c.connect(1).exchangeFrame(append(frame, body...))
 			return string(response), err
 		}
@@ -477,7 +508,8 @@ func TestRejectedClientHasTimeToReadTheError(t *testing.T) {
 		}
 		start := time.Now()
 		if n, _ := io.Copy(io.Discard, r); n != 0 || time.Since(start).Round(time.Second) != time.Second {
-			t.Errorf("the connection was closed after %v and %d more bytes, want one second and none", time.Since(start), n)
+			t.Errorf("the connection was closed after %v and %d more bytes, want one second and none",
+				time.Since(start), n)
 		}
 	})
 }

@@ -61,7 +61,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 		t.Errorf("the scrubber did not resume at the saved position: %+v", all)
 	}
 	stop()
-	if text, err := os.ReadFile(filepath.Join(dir, scrubFileName)); err != nil || !strings.HasPrefix(string(text), "version: 0\n") {
+	if text, err := os.ReadFile(filepath.Join(dir, scrubFileName)); err != nil ||
+		!strings.HasPrefix(string(text), "version: 0\n") {
 		t.Fatalf("%q %v", text, err)
 	}
 	if err := os.Remove(filepath.Join(dir, scrubFileName)); err != nil {
@@ -80,7 +81,10 @@ func TestScrubFindsCorruption(t *testing.T) {
 			t.Error("the partition is offline")
 		}
 		produce(t, client(t, b), "t", "y")
-		for page, want := range map[string]string{"healthz": "partition t-0 has corrupt records: offset 2, " + segment, "metrics": "moldau_scrub_corrupt_ranges 1"} {
+		for page, want := range map[string]string{
+			"healthz": "partition t-0 has corrupt records: offset 2, " + segment,
+			"metrics": "moldau_scrub_corrupt_ranges 1",
+		} {
 			if got := httpGet(t, "http://"+b.Info().HTTP+"/"+page); !strings.Contains(got, want) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
@@ -116,9 +120,15 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for offset, want := range []errcode.Code{errcode.None, errcode.KafkaStorageError, errcode.None} {
-		r := p.Read(partition.ReadRequest{Offset: moldau.Offset(offset), MaxBytes: 1 << 20, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch})
+		r := p.Read(partition.ReadRequest{
+			Offset:           moldau.Offset(offset),
+			MaxBytes:         1 << 20,
+			Epoch:            ident.NoEpoch,
+			LastFetchedEpoch: ident.NoEpoch,
+		})
 		if r.Code != want || (want == errcode.None && (r.Region.Len/300_000 != 1 || int(r.Region.Next) != offset+1)) {
-			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v", offset, r.Code, r.Region.Len, r.Region.Next, want)
+			t.Errorf("at offset %d: %v, and %d bytes up to offset %d; want %v",
+				offset, r.Code, r.Region.Len, r.Region.Next, want)
 		}
 		r.Region.Release()
 	}

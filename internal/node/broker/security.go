@@ -109,14 +109,16 @@ func (b *Broker) httpPrincipal(r *http.Request) string {
 func (b *Broker) certificateWarnings() (warnings []string) {
 	for _, s := range b.certs.Status() {
 		if s.Failure != "" {
-			warnings = append(warnings, fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
+			warnings = append(warnings,
+				fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
 		}
 		if s.PrincipalChange != "" {
 			warnings = append(warnings, s.PrincipalChange)
 		}
 		if !s.Expiry.IsZero() && s.Expiry.Sub(b.env.Clock.Now()) < expiryWarning {
-			warnings = append(warnings, fmt.Sprintf("the certificate of listener %s is valid only until %s; replace its key store",
-				s.Listener, s.Expiry.UTC().Format(time.RFC3339)))
+			warnings = append(warnings,
+				fmt.Sprintf("the certificate of listener %s is valid only until %s; replace its key store",
+					s.Listener, s.Expiry.UTC().Format(time.RFC3339)))
 		}
 	}
 	return warnings

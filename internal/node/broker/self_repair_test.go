@@ -51,7 +51,9 @@ func (rt *replicatedTopic) entries(id ident.BrokerID, dir, prefix string) (names
 func (rt *replicatedTopic) awaitRepaired(id ident.BrokerID) {
 	rt.t.Helper()
 	rt.awaitIdentical()
-	rt.await("the damaged copy is removed", func() bool { return slices.Equal(rt.entries(id, "/data", "t-0"), []string{"t-0"}) })
+	rt.await("the damaged copy is removed", func() bool {
+		return slices.Equal(rt.entries(id, "/data", "t-0"), []string{"t-0"})
+	})
 	rt.check(rt.replica(id).Fault())
 }
 
@@ -202,7 +204,9 @@ func TestRepairAfterDiskFailure(t *testing.T) {
 	withReplicatedTopic(t, prepare, nil, func(c *replicatedTopic) {
 		c.produce("t", "one")
 		b, p := c.broker(c.first), c.replica(c.first)
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
+		c.await("the replica is in /extra", func() bool {
+			return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b)
+		})
 		broken := func(id ident.BrokerID, op memfs.Op) error {
 			if id == c.first && strings.HasPrefix(op.Name, "/extra") {
 				return syscall.EIO
@@ -233,8 +237,12 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), nil, func(c *replicatedTopic) {
 		c.produce("t", "one")
 		b, p := c.broker(c.first), c.replica(c.first)
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
-		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
+		c.await("the replica is in /extra", func() bool {
+			return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b)
+		})
+		c.await("the move is recorded", func() bool {
+			return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first)
+		})
 		c.stop(c.first)
 		c.check(c.node(c.first).disk.RemoveAll("/extra"))
 		c.start(c.first)
@@ -244,22 +252,27 @@ func TestRepairAfterDiskReplacement(t *testing.T) {
 
 // An unmounted volume leaves an empty directory behind, which must not receive the new copy.
 func TestRepairAvoidsVanishedDirectory(t *testing.T) {
-	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), []string{"segment.ms=1000"}, func(c *replicatedTopic) {
-		c.produce("t", "one")
-		b := c.broker(c.first)
-		p := c.replica(c.first)
-		disk := c.node(c.first).disk
-		c.await("the replica is in /extra", func() bool { return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b) })
-		c.await("the move is recorded", func() bool { return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first) })
-		c.check(errors.Join(disk.RemoveAll("/extra"), disk.MkdirAll("/extra")))
-		<-time.After(2 * time.Second)
-		c.produce("t", "needs a new segment")
-		c.await("the replica is in /data", func() bool { return len(c.entries(c.first, "/data", "t-0")) > 0 })
-		c.awaitIdentical()
-		c.kill(c.first)
-		c.start(c.first)
-		c.awaitIdentical()
-	})
+	withReplicatedTopic(t, configureAll("log.dirs=/data,/extra"), []string{"segment.ms=1000"},
+		func(c *replicatedTopic) {
+			c.produce("t", "one")
+			b := c.broker(c.first)
+			p := c.replica(c.first)
+			disk := c.node(c.first).disk
+			c.await("the replica is in /extra", func() bool {
+				return b.logs.MoveReplica(p, "/extra") == errcode.None && !isMoving(b)
+			})
+			c.await("the move is recorded", func() bool {
+				return c.state().Directory(c.first) == b.logs.DirectoryID(p) && !listsMoves(c, c.first)
+			})
+			c.check(errors.Join(disk.RemoveAll("/extra"), disk.MkdirAll("/extra")))
+			<-time.After(2 * time.Second)
+			c.produce("t", "needs a new segment")
+			c.await("the replica is in /data", func() bool { return len(c.entries(c.first, "/data", "t-0")) > 0 })
+			c.awaitIdentical()
+			c.kill(c.first)
+			c.start(c.first)
+			c.awaitIdentical()
+		})
 }
 
 // listsMoves reports whether /data of a node still records a move of the topic.
@@ -294,7 +307,8 @@ func TestReplicasDeletedDuringDowntimeAreRemoved(t *testing.T) {
 		c.check(err)
 		c.start(c.third)
 		c.await("the replicas are removed", func() bool {
-			return len(slices.Concat(c.entries(c.third, "/data", "t-0"), c.entries(c.third, "/data", "gone"), c.entries(c.third, "/data", "again"))) == 0
+			return len(slices.Concat(c.entries(c.third, "/data", "t-0"),
+				c.entries(c.third, "/data", "gone"), c.entries(c.third, "/data", "again"))) == 0
 		})
 		c.produce("again", "new")
 		c.awaitISR("again", 0, 3)

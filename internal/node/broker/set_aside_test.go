@@ -84,7 +84,8 @@ func TestRecordsThatTheLeaderLacksAreSetAside(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				c := startBrokersOnlyCluster(t)
-				c.createTopic("t", 1, 3, "min.insync.replicas=3", fmt.Sprint("unclean.leader.election.enable=", test.unclean))
+				c.createTopic("t", 1, 3, "min.insync.replicas=3",
+					fmt.Sprint("unclean.leader.election.enable=", test.unclean))
 				c.produce("t", "a")
 				old := []*memfs.FS{c.node(3).disk.Crash(memfs.All, 0), c.node(4).disk.Crash(memfs.All, 0)}
 				c.produce("t", "b", "c")

@@ -34,7 +34,10 @@ func (f fakeSpaceFS) Space(string) (total, free int64, err error) { return 1 << 
 func TestDiskFillsAndRecovers(t *testing.T) {
 	disk := fakeSpaceFS{env.OS{}, new(atomic.Int64)}
 	disk.free.Store(1 << 30)
-	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, filepath.Join(t.TempDir(), "data"))
+	b, _ := startOnFaultyDisk(t, faultyDisk{
+		FS:   disk,
+		fail: new(atomic.Pointer[func(kind, name string) error]),
+	}, filepath.Join(t.TempDir(), "data"))
 	c := client(t, b, kgo.RecordRetries(0), kgo.DisableIdempotentWrite())
 	createTopic(t, client(t, b), "t", 1)
 	produce(t, c, "t", "a")
@@ -52,7 +55,8 @@ func TestDiskFillsAndRecovers(t *testing.T) {
 	}
 	probe := func() (int32, int16, string) {
 		t.Helper()
-		resp := produceOnce(t, client(t, b), b.cluster.Image().Topic("t").ID, "x") // a new connection, because throttled ones are muted
+		// a new connection, because throttled ones are muted
+		resp := produceOnce(t, client(t, b), b.cluster.Image().Topic("t").ID, "x")
 		p := resp.Topics[0].Partitions[0]
 		message := ""
 		if p.ErrorMessage != nil {
@@ -70,7 +74,8 @@ func TestDiskFillsAndRecovers(t *testing.T) {
 	}
 	setFreeSpace(10<<20, partition.SpaceFull)
 	ms, code, message := probe()
-	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) || !strings.Contains(message, "10485760 of") {
+	if ms != 1000 || code != kerr.NotEnoughReplicas.Code || !strings.Contains(message, home.Path) ||
+		!strings.Contains(message, "10485760 of") {
 		t.Errorf("full: throttled for %d ms, code %d, %s", ms, code, message)
 	}
 	if got := read(t, b, "t", 1); got[0] != "a" {
@@ -103,9 +108,13 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	}
 	disk := memfs.New()
 	disk.Capacity = 16 << 20
-	b, _ := startOnFaultyDisk(t, faultyDisk{FS: disk, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ := startOnFaultyDisk(t, faultyDisk{
+		FS:   disk,
+		fail: new(atomic.Pointer[func(kind, name string) error]),
+	}, "/data")
 	small := "1048576"
-	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1, map[string]*string{"segment.bytes": &small}, "old")
+	_, err := kadm.NewClient(client(t, b)).CreateTopic(t.Context(), 1, 1,
+		map[string]*string{"segment.bytes": &small}, "old")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -117,7 +126,8 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 		stats := partition0(t, b, topic).Stats()
 		for {
 			outcome, failedBefore := make(chan error, 1), stats.FailedProduce.Load()
-			c.Produce(t.Context(), &kgo.Record{Topic: topic, Value: make([]byte, 800<<10)}, func(_ *kgo.Record, err error) { outcome <- err })
+			c.Produce(t.Context(), &kgo.Record{Topic: topic, Value: make([]byte, 800<<10)},
+				func(_ *kgo.Record, err error) { outcome <- err })
 			for done := false; !done; {
 				select {
 				case err := <-outcome:
@@ -138,7 +148,9 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 		t.Errorf("read %d of %d records", len(got), sent)
 	}
 	createTopic(t, client(t, b), "new", 1) // metadata changes still work
-	if _, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"old": {0: {Topic: "old", At: int64(sent)}}}); err != nil {
+	if _, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{
+		"old": {0: {Topic: "old", At: int64(sent)}},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := kadm.NewClient(client(t, b)).DeleteTopics(t.Context(), "new"); err != nil {
@@ -158,7 +170,10 @@ func TestProducerSurvivesFullDisk(t *testing.T) {
 	if err := b.Stop(); err != nil {
 		t.Fatal(err)
 	}
-	b, _ = startOnFaultyDisk(t, faultyDisk{FS: crashed, fail: new(atomic.Pointer[func(kind, name string) error])}, "/data")
+	b, _ = startOnFaultyDisk(t, faultyDisk{
+		FS:   crashed,
+		fail: new(atomic.Pointer[func(kind, name string) error]),
+	}, "/data")
 	p = replicaIn(t, b, "new", "/data")
 	<-p.Loaded()
 	if !p.Online() || p.Log().End() != end {
@@ -198,7 +213,9 @@ func TestFullDirectoryAffectsOnlyItsOwnLogs(t *testing.T) {
 		t.Helper()
 		p := replicaIn(t, b, "t", dir)
 		first := filepath.Join(dir, p.Name.String(), "00000000000000000000.log")
-		deleted, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{"t": {p.Name.Partition: {Topic: "t", Partition: p.Name.Partition, At: 3}}})
+		deleted, err := kadm.NewClient(client(t, b)).DeleteRecords(t.Context(), kadm.Offsets{
+			"t": {p.Name.Partition: {Topic: "t", Partition: p.Name.Partition, At: 3}},
+		})
 		if err != nil || errors.Is(deleted["t"][p.Name.Partition].Err, kerr.KafkaStorageError) != full {
 			t.Errorf("%s: unexpected DeleteRecords result: %+v %v", dir, deleted, err)
 		}

@@ -115,7 +115,8 @@ func (b *Broker) serveStatus() {
 	b.env.Go("http", func() { // ends when the server is closed below
 		defer close(ended)
 		if err := b.prelogin.Serve(srv, b.statusListener, b.httpTLS()); !errors.Is(err, http.ErrServerClosed) {
-			b.logger.Error("the HTTP listener failed; metrics and health are not served", "address", b.statusAddress(), "error", err)
+			b.logger.Error("the HTTP listener failed; metrics and health are not served",
+				"address", b.statusAddress(), "error", err)
 		}
 	})
 	b.onStop(func() {
@@ -133,7 +134,8 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 	}
 	ln, err = b.env.Net.Listen(context.Background(), "127.0.0.1:0")
 	if err == nil {
-		b.logger.Warn("default address for metrics and health is in use; using a free port. Set "+statusKey+" to choose one",
+		b.logger.Warn(
+			"default address for metrics and health is in use; using a free port. Set "+statusKey+" to choose one",
 			"default_address", b.config.HTTPListener, "address", ln.Addr().String())
 	}
 	return ln, err
@@ -161,7 +163,12 @@ func (s statusSource) Roles() (broker, controller bool) {
 
 func (s statusSource) Replication() status.Replication {
 	isr := s.b.isr
-	r := status.Replication{Fetchers: s.b.fetchers.Stats(), ISRShrinks: isr.Shrinks.Load(), ISRExpands: isr.Expands.Load(), ISRFailures: isr.Failures.Load()}
+	r := status.Replication{
+		Fetchers:    s.b.fetchers.Stats(),
+		ISRShrinks:  isr.Shrinks.Load(),
+		ISRExpands:  isr.Expands.Load(),
+		ISRFailures: isr.Failures.Load(),
+	}
 	r.UnfinishedRepairs, r.ReplacedLogs = s.b.replicas.RepairStats()
 	return r
 }

@@ -56,8 +56,10 @@ func TestMetricsOfACluster(t *testing.T) {
 		fetches := func(kind string) float64 {
 			return c.metric(`kafka_network_requestmetrics_totaltimems_count{request="`+kind+`"}`, c.first)
 		}
-		if follower, consumer := fetches("FetchFollower"), fetches("FetchConsumer"); size == 0 || follower == 0 || consumer != 0 {
-			t.Errorf("%v bytes were produced, with %v fetches of followers and %v of consumers", size, follower, consumer)
+		if follower, consumer := fetches("FetchFollower"), fetches("FetchConsumer"); size == 0 ||
+			follower == 0 || consumer != 0 {
+			t.Errorf("%v bytes were produced, with %v fetches of followers and %v of consumers",
+				size, follower, consumer)
 		}
 		consumer := c.client(kgo.ConsumeTopics("t"))
 		consumer.PollFetches(c.context())

@@ -47,7 +47,8 @@ func withTieredCluster(t *testing.T, nodes int, configs []string, test func(*tie
 
 func newTieredCluster(t *testing.T, bucket *memstore.Store, nodes int, configs ...string) *tieredCluster {
 	c := &tieredCluster{store: bucket.Client(), bucket: bucket, testCluster: newCluster(t, nodes, append([]string{
-		"moldau.remote.storage.url=file:///unused", fmt.Sprint("log.retention.check.interval.ms=", tierInterval.Milliseconds()),
+		"moldau.remote.storage.url=file:///unused",
+		fmt.Sprint("log.retention.check.interval.ms=", tierInterval.Milliseconds()),
 		"log.segment.delete.delay.ms=0", "remote.log.manager.task.retry.backoff.max.ms=2000",
 		"moldau.remote.storage.deletion.grace.ms=0", // most tests expect an exact bucket right after a restart
 	}, configs...)...)}
@@ -102,7 +103,8 @@ func auditBucket(bucket *memstore.Store, im *metadata.Image) error {
 			p := remote.Partition{Topic: topic.ID, Index: int32(i)}
 			log := im.RemoteLog(topic.ID, int32(i))
 			m, end := newestManifest(bucket, p), moldau.Offset(0)
-			if m == nil || m.Version != log.Version() || m.Start != log.Start() || !slices.Equal(m.Segments, slices.Collect(log.All())) {
+			if m == nil || m.Version != log.Version() || m.Start != log.Start() ||
+				!slices.Equal(m.Segments, slices.Collect(log.All())) {
 				return fmt.Errorf("%s-%d has version %d and the manifest %+v", topic.Name, i, log.Version(), m)
 			}
 			for s := range log.All() {
@@ -159,11 +161,16 @@ func (c *tieredCluster) createTiered(configs ...string) {
 // fill writes n records of equal size, far enough apart to roll a segment each.
 func (c *tieredCluster) fill(n int) {
 	c.t.Helper()
-	client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
+	client := c.client(kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.ProducerLinger(0))
 	defer client.Close()
 	for range n {
 		value := fmt.Sprintf("%04d", len(c.values))
-		err := client.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(value), Value: []byte(value)}).FirstErr()
+		err := client.ProduceSync(c.context(), &kgo.Record{
+			Topic: "t",
+			Key:   []byte(value),
+			Value: []byte(value),
+		}).FirstErr()
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -190,10 +197,11 @@ func (c *tieredCluster) replica(id ident.BrokerID) *partition.Partition {
 func (c *tieredCluster) awaitTiered() {
 	c.t.Helper()
 	c.await("all records are only in the remote log", func() bool {
-		return c.remoteLog().End() >= moldau.Offset(len(c.values)) && !slices.ContainsFunc(c.running(), func(id ident.BrokerID) bool {
-			log := c.replica(id).Log()
-			return log == nil || log.Start() < c.remoteLog().End()
-		})
+		return c.remoteLog().End() >= moldau.Offset(len(c.values)) &&
+			!slices.ContainsFunc(c.running(), func(id ident.BrokerID) bool {
+				log := c.replica(id).Log()
+				return log == nil || log.Start() < c.remoteLog().End()
+			})
 	})
 }
 

@@ -42,7 +42,8 @@ func TestTierConsumerDuringDeletions(t *testing.T) {
 		c.createTiered("retention.ms=8000")
 		c.store.SetLatency(env.Real().Clock, 30*time.Millisecond)
 		p, filled := c.replica(1), make(chan struct{})
-		consumer := c.client(kgo.ConsumeTopics("t"), kgo.FetchMaxPartitionBytes(1), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
+		consumer := c.client(kgo.ConsumeTopics("t"), kgo.FetchMaxPartitionBytes(1),
+			kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		go func() {
 			defer close(filled)
 			c.fill(60)
@@ -55,8 +56,10 @@ func TestTierConsumerDuringDeletions(t *testing.T) {
 			}
 			cancel()
 			for _, r := range fetches.Records() {
-				if r.Offset < next || r.Offset > max(next, int64(p.LogStart())) || string(r.Value) != fmt.Sprintf("%04d", r.Offset) {
-					c.t.Errorf("got %q at offset %d, want offset %d; the log starts at %d", r.Value, r.Offset, next, p.LogStart())
+				if r.Offset < next || r.Offset > max(next, int64(p.LogStart())) ||
+					string(r.Value) != fmt.Sprintf("%04d", r.Offset) {
+					c.t.Errorf("got %q at offset %d, want offset %d; the log starts at %d",
+						r.Value, r.Offset, next, p.LogStart())
 				}
 				next = r.Offset + 1
 			}
@@ -70,7 +73,8 @@ func TestTierConsumerDuringDeletions(t *testing.T) {
 // Here each leader dies with uploads in flight, and the store loses some responses.
 func TestTierLeaderChangesLeaveNoGarbage(t *testing.T) {
 	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
-		c.createTiered("segment.ms=600", "segment.jitter.ms=500", "local.retention.ms=3000") // the replicas roll at different offsets
+		// the replicas roll at different offsets
+		c.createTiered("segment.ms=600", "segment.jitter.ms=500", "local.retention.ms=3000")
 		c.store.SetLatency(env.Real().Clock, 200*time.Millisecond)
 		var puts atomic.Int64
 		c.setHook(func(op memstore.Op) error {
@@ -130,7 +134,11 @@ func TestTierAfterCompaction(t *testing.T) {
 		producer := c.client()
 		for _, keys := range [][]string{{"a", "x"}, {"x", "x"}, {"b", "x"}, {"x"}, {"c"}} {
 			for _, key := range keys {
-				err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Key: []byte(key), Value: []byte(key)}).FirstErr()
+				err := producer.ProduceSync(c.context(), &kgo.Record{
+					Topic: "t",
+					Key:   []byte(key),
+					Value: []byte(key),
+				}).FirstErr()
 				if err != nil {
 					c.t.Fatal(err)
 				}
@@ -152,7 +160,8 @@ func TestTierAfterCompaction(t *testing.T) {
 // epoch. Here it lacks records that are in the remote log, and must continue after them.
 func TestTierUncleanElection(t *testing.T) {
 	withTieredCluster(t, 3, nil, func(c *tieredCluster) {
-		c.createTopic("t", 1, 2, "remote.storage.enable=true", "segment.ms=100", "local.retention.ms=1", "unclean.leader.election.enable=true")
+		c.createTopic("t", 1, 2, "remote.storage.enable=true", "segment.ms=100", "local.retention.ms=1",
+			"unclean.leader.election.enable=true")
 		leader := c.leader("t", 0)
 		replicas := c.image().Topic("t").Partitions[0].Replicas
 		follower := replicas[0] + replicas[1] - leader
@@ -176,7 +185,10 @@ func TestTierResumesAfterRetentionDuringAPause(t *testing.T) {
 	for name, pause := range map[string]func(c *tieredCluster, paused bool){
 		"outage": func(c *tieredCluster, paused bool) { c.store.SetDown(paused) },
 		"copy disabled": func(c *tieredCluster, paused bool) {
-			c.alter(fmt.Sprint("remote.log.copy.disable=", paused), map[bool]string{true: "local.retention.ms=-2", false: "local.retention.ms=1"}[paused])
+			c.alter(fmt.Sprint("remote.log.copy.disable=", paused), map[bool]string{
+				true:  "local.retention.ms=-2",
+				false: "local.retention.ms=1",
+			}[paused])
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -60,7 +60,8 @@ func TestTierConsumerWaitsAtAMissingObject(t *testing.T) {
 
 func TestTierConsumerReadsFromItsRack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newTieredCluster(t, memstore.New(), 3, "replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector")
+		c := newTieredCluster(t, memstore.New(), 3,
+			"replica.selector.class=org.apache.kafka.common.replica.RackAwareReplicaSelector")
 		for _, id := range c.ids() {
 			c.node(id).config = append(c.node(id).config, fmt.Sprint("broker.rack=r", id))
 		}
@@ -91,7 +92,8 @@ func TestTierFetchQuotaChangesAtRunTime(t *testing.T) {
 		if len(got) == 0 || len(got) > 3 {
 			c.t.Errorf("%d batches of 76 bytes in 10 seconds at 10 bytes per second", len(got))
 		}
-		_, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{"remote.log.manager.fetch.max.bytes.per.second=1000000"}))
+		_, err := c.admin().AlterBrokerConfigs(c.context(),
+			alterConfigs([]string{"remote.log.manager.fetch.max.bytes.per.second=1000000"}))
 		if err != nil {
 			c.t.Fatal(err)
 		}

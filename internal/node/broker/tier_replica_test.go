@@ -42,7 +42,8 @@ func TestTierOnlyReplicaContinuesFromTheRemoteLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withTieredCluster(t, 3, nil, func(c *tieredCluster) {
-				c.createTopic("t", 1, 1, "remote.storage.enable=true", "segment.ms=100", "local.retention.ms=1", "retention.ms=-1")
+				c.createTopic("t", 1, 1, "remote.storage.enable=true", "segment.ms=100",
+					"local.retention.ms=1", "retention.ms=-1")
 				c.fill(3)
 				c.await("the upload", func() bool { return c.remoteLog().End() == 3 })
 				leader := c.leader("t", 0)
@@ -75,7 +76,8 @@ func TestTierOnlyReplicaAbortsTheTransactionAtTheRemoteEnd(t *testing.T) {
 		c.createTiered()
 		c.fill(1)
 		producer := c.client(kgo.TransactionalID("x"))
-		err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+		err := errors.Join(producer.BeginTransaction(),
+			producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 		<-time.After(5 * tierInterval) // the marker gets a segment of its own
 		if err = errors.Join(err, producer.EndTransaction(c.context(), kgo.TryAbort)); err != nil {
 			c.t.Fatal(err)

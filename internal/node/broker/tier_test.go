@@ -28,7 +28,9 @@ const remoteMetric = "kafka_server_brokertopicmetrics_remote"
 // No pass runs during this test, so events alone drive the uploads and the local deletions.
 func TestTierUploadsSealedSegmentsAtOnce(t *testing.T) {
 	for _, nodes := range []int{1, 3} {
-		withTieredCluster(t, nodes, []string{"log.retention.check.interval.ms=3600000", "remote.log.manager.task.interval.ms=3600000"}, func(c *tieredCluster) {
+		withTieredCluster(t, nodes, []string{
+			"log.retention.check.interval.ms=3600000", "remote.log.manager.task.interval.ms=3600000",
+		}, func(c *tieredCluster) {
 			c.createTiered()
 			c.fill(5)
 			if end := c.remoteLog().End(); end != 4 {
@@ -129,7 +131,8 @@ func TestTierKeepsLocalSegmentsIfTheStoreIsNotShared(t *testing.T) {
 		}
 		c.awaitAudit()
 		// Without a manifest in its store, the follower would upload nothing as the leader.
-		_, err := remote.WriteManifest(c.context(), other, &newestManifest(c.bucket, c.keys()).ManifestHeader, c.remoteLog(), 1)
+		_, err := remote.WriteManifest(c.context(), other,
+			&newestManifest(c.bucket, c.keys()).ManifestHeader, c.remoteLog(), 1)
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -164,7 +167,9 @@ func TestTierStuckPartitionDoesNotBlockOthers(t *testing.T) {
 		c.alter("remote.log.copy.disable=false")
 		c.createTopic("other", 1, 1, "remote.storage.enable=true", "segment.ms=100")
 		c.produce("other", "a")
-		c.await("the other topic is uploaded", func() bool { return c.image().RemoteLog(c.image().Topic("other").ID, 0).Len() == 1 })
+		c.await("the other topic is uploaded", func() bool {
+			return c.image().RemoteLog(c.image().Topic("other").ID, 0).Len() == 1
+		})
 	})
 }
 
@@ -174,7 +179,8 @@ func TestTierCopyQuota(t *testing.T) {
 		c.fill(1)
 		c.awaitTiered()
 		setQuota := func(rate int64) {
-			resp, err := c.admin().AlterBrokerConfigs(c.context(), alterConfigs([]string{fmt.Sprint("remote.log.manager.copy.max.bytes.per.second=", rate)}))
+			resp, err := c.admin().AlterBrokerConfigs(c.context(),
+				alterConfigs([]string{fmt.Sprint("remote.log.manager.copy.max.bytes.per.second=", rate)}))
 			if err != nil || resp[0].Err != nil {
 				c.t.Fatal(err, resp)
 			}
@@ -215,7 +221,8 @@ func TestTierWaitsForOpenTransactions(t *testing.T) {
 		c.createTiered()
 		c.fill(1)
 		producer := c.client(kgo.TransactionalID("x"))
-		err := errors.Join(producer.BeginTransaction(), producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
+		err := errors.Join(producer.BeginTransaction(),
+			producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("aborted")}).FirstErr())
 		if err != nil {
 			c.t.Fatal(err)
 		}
@@ -280,7 +287,11 @@ func TestTierRetentionOfUnusualTimestamps(t *testing.T) {
 		c.createTiered("retention.ms=20000")
 		producer := c.client()
 		for _, timestamp := range []time.Time{time.UnixMilli(-1), time.Now().Add(50 * time.Second)} {
-			err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t", Value: []byte("v"), Timestamp: timestamp}).FirstErr()
+			err := producer.ProduceSync(c.context(), &kgo.Record{
+				Topic:     "t",
+				Value:     []byte("v"),
+				Timestamp: timestamp,
+			}).FirstErr()
 			if err != nil {
 				c.t.Fatal(err)
 			}
@@ -409,7 +420,9 @@ func TestTierDeletedTopic(t *testing.T) {
 		c.awaitTiered()
 		c.expectLog(0)
 		c.start(1)
-		c.awaitImages("the tombstone is removed", func(im *metadata.Image) bool { return im.RemoteTombstone(old.Topic) == nil })
+		c.awaitImages("the tombstone is removed", func(im *metadata.Image) bool {
+			return im.RemoteTombstone(old.Topic) == nil
+		})
 		if len(c.bucket.Keys(unknown)) != 1 {
 			c.t.Error("an object of an unknown topic was deleted")
 		}
@@ -466,7 +479,9 @@ func TestTierOwnershipGuard(t *testing.T) {
 		if _, err := c.admin().DeleteTopic(c.context(), "t"); err != nil {
 			c.t.Fatal(err)
 		}
-		c.awaitImages("the tombstone is removed", func(im *metadata.Image) bool { return im.TopicByID(id) == nil && im.RemoteTombstone(id) == nil })
+		c.awaitImages("the tombstone is removed", func(im *metadata.Image) bool {
+			return im.TopicByID(id) == nil && im.RemoteTombstone(id) == nil
+		})
 		if got := c.bucket.Keys(remote.TopicsPrefix); !slices.Equal(got, want) {
 			c.t.Errorf("the bucket has\n%v, want\n%v", got, want)
 		}

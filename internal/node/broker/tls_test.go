@@ -71,13 +71,22 @@ func (c *tlsCluster) check(err error) {
 }
 
 func (c *tlsCluster) newCA(name string) *pki.Certificate {
-	ca, err := pki.NewCA(pki.Request{Name: name, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().AddDate(1, 0, 0)})
+	ca, err := pki.NewCA(pki.Request{
+		Name:      name,
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().AddDate(1, 0, 0),
+	})
 	c.check(err)
 	return ca
 }
 
 func (c *tlsCluster) issue(name string, validity time.Duration, hosts ...string) *pki.Certificate {
-	cert, err := c.ca.Issue(pki.Request{Name: name, Hosts: hosts, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(validity)})
+	cert, err := c.ca.Issue(pki.Request{
+		Name:      name,
+		Hosts:     hosts,
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(validity),
+	})
 	c.check(err)
 	return cert
 }
@@ -115,7 +124,9 @@ func (c *tlsCluster) clientOf(name string, id ident.BrokerID, opts ...kgo.Opt) *
 }
 
 // get returns the status and the body of a page, or the error.
-func (c *tlsCluster) get(dial func(context.Context, string, string) (net.Conn, error), id ident.BrokerID, path string) string {
+func (c *tlsCluster) get(
+	dial func(context.Context, string, string) (net.Conn, error), id ident.BrokerID, path string,
+) string {
 	client := http.Client{Transport: &http.Transport{DialTLSContext: dial, DisableKeepAlives: true}}
 	resp, err := client.Get("https://" + c.node(id).host + ":9644" + path)
 	if err != nil {
@@ -148,7 +159,9 @@ func (c *tlsCluster) expectReplication(id ident.BrokerID, topic string, replicas
 	c.t.Helper()
 	client := c.clientOf("admin", id)
 	defer client.Close()
-	_, err := kadm.NewClient(client).CreateTopic(c.context(), 1, replicas, map[string]*string{"min.insync.replicas": new(fmt.Sprint(replicas))}, topic)
+	_, err := kadm.NewClient(client).CreateTopic(c.context(), 1, replicas, map[string]*string{
+		"min.insync.replicas": new(fmt.Sprint(replicas)),
+	}, topic)
 	c.check(err)
 	c.check(client.ProduceSync(c.context(), &kgo.Record{Topic: topic}).FirstErr())
 }
@@ -181,7 +194,8 @@ func TestCertificateAuthorityIsReplacedWithoutRestart(t *testing.T) {
 			c.writeFile(id, "keystore", cert.KeyStore())
 			c.awaitReload()
 			c.expectCertificate(id, cert)
-			c.expectPage("admin", id, "/metrics", `moldau_tls_certificate_expiry_timestamp_seconds{listener="CONTROLLER"} `)
+			c.expectPage("admin", id, "/metrics",
+				`moldau_tls_certificate_expiry_timestamp_seconds{listener="CONTROLLER"} `)
 			if got := c.broker(id).certs.Status()[0].Expiry; !got.Equal(cert.Leaf.NotAfter) {
 				t.Errorf("node %d reports the expiry %v", id, got)
 			}
@@ -218,11 +232,12 @@ func TestUnusableReplacementKeepsTheCertificate(t *testing.T) {
 		c.node(1).config = append(c.node(1).config, "listener.name.http.ssl.keystore.location=/http")
 		c.start(1)
 		for want, keyStore := range map[string][]byte{
-			"has expired":                   c.issue("node", -time.Minute, host).KeyStore(),
-			"incomplete or corrupt":         current.KeyStore()[:400],
-			"the file is empty":             nil,
-			"not name the advertised host":  c.issue("node", time.Hour, "elsewhere").KeyStore(),
-			"unknown certificate authority": (&tlsCluster{c.testCluster, c.newCA("other")}).issue("node", time.Hour, host).KeyStore(),
+			"has expired":                  c.issue("node", -time.Minute, host).KeyStore(),
+			"incomplete or corrupt":        current.KeyStore()[:400],
+			"the file is empty":            nil,
+			"not name the advertised host": c.issue("node", time.Hour, "elsewhere").KeyStore(),
+			"unknown certificate authority": (&tlsCluster{c.testCluster, c.newCA("other")}).issue("node",
+				time.Hour, host).KeyStore(),
 		} {
 			c.writeFile(1, "keystore", keyStore)
 			c.awaitReload()
@@ -300,7 +315,8 @@ func TestDedicatedControllerAndJoinWithTLS(t *testing.T) {
 		c.secure(1, "process.roles=controller", "listeners=CONTROLLER://HOST:9093", "inter.broker.listener.name=")
 		for _, how := range []string{"controller.quorum.voters=1@10.0.0.1:9093", config.JoinKey + "=10.0.0.2:9092"} {
 			id := c.addNode()
-			c.secure(id, fmt.Sprint("node.id=", id), "process.roles=broker", "listeners=CLIENT://HOST:9092", "controller.listener.names=CONTROLLER", how)
+			c.secure(id, fmt.Sprint("node.id=", id), "process.roles=broker",
+				"listeners=CLIENT://HOST:9092", "controller.listener.names=CONTROLLER", how)
 			c.start(1, id)
 		}
 		c.awaitBrokers(2)
@@ -324,15 +340,21 @@ func TestNodeWithUntrustedCertificateSaysWhyItWaits(t *testing.T) {
 		id := c.addNode()
 		c.secure(id, "listeners=CLIENT://HOST:9092", config.JoinKey+"=10.0.0.1:9092")
 		c.launch(id)
-		c.await("the node logs the cause", func() bool { return strings.Contains(c.node(id).log.String(), "unknown certificate authority") })
+		c.await("the node logs the cause", func() bool {
+			return strings.Contains(c.node(id).log.String(), "unknown certificate authority")
+		})
 	})
 }
 
 func TestMisconfiguredListenerStopsTheStart(t *testing.T) {
 	for want, change := range map[string]func(*tlsCluster) string{
-		"TLS needs a certificate":           func(*tlsCluster) string { return "ssl.keystore.location=" },
-		"listener CONTROLLER: ssl.keystore": func(*tlsCluster) string { return "listener.name.controller.ssl.keystore.location=/absent" },
-		"listener http: ssl.keystore":       func(*tlsCluster) string { return "listener.name.http.ssl.keystore.location=/truststore" },
+		"TLS needs a certificate": func(*tlsCluster) string { return "ssl.keystore.location=" },
+		"listener CONTROLLER: ssl.keystore": func(*tlsCluster) string {
+			return "listener.name.controller.ssl.keystore.location=/absent"
+		},
+		"listener http: ssl.keystore": func(*tlsCluster) string {
+			return "listener.name.http.ssl.keystore.location=/truststore"
+		},
 		"needs the certificate authorities": func(*tlsCluster) string { return "ssl.truststore.location=" },
 		"ssl.principal.mapping.rules":       func(*tlsCluster) string { return "ssl.principal.mapping.rules=RULE:x" },
 		"no listener uses TLS": func(*tlsCluster) string {

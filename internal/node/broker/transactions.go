@@ -17,7 +17,11 @@ const lateTxnMargin = 5 * time.Minute
 // newTxnCoordinator creates the transaction coordinator. It is idle until this broker leads a
 // partition of __transaction_state.
 func (b *Broker) newTxnCoordinator() *transactions.Coordinator {
-	settings := txn.Config{TimeoutMax: b.config.Transactions.TimeoutMax, Expiration: b.config.Transactions.Expiration, MaxMarkerWait: transactions.MaxMarkerWait}
+	settings := txn.Config{
+		TimeoutMax:    b.config.Transactions.TimeoutMax,
+		Expiration:    b.config.Transactions.Expiration,
+		MaxMarkerWait: transactions.MaxMarkerWait,
+	}
 	settings.Confirms = b.clock.Confirms
 	return coordinator.New(coordinator.Kind[*txn.Transactions, txn.Record]{
 		Name:   "transaction coordinator",

@@ -18,7 +18,8 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 	const writers, transactions, records = 6, 8, 3
 	var writing sync.WaitGroup
 	for w := range writers {
-		c := client(t, b, kgo.TransactionalID(fmt.Sprint("x-", w)), kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.DefaultProduceTopic("t"))
+		c := client(t, b, kgo.TransactionalID(fmt.Sprint("x-", w)),
+			kgo.ProducerBatchCompression(kgo.Lz4Compression()), kgo.DefaultProduceTopic("t"))
 		writing.Go(func() { // exits after its transactions
 			for n := range transactions {
 				if err := c.BeginTransaction(); err != nil {
@@ -27,11 +28,12 @@ func TestKAFKA15653WaitingBatchesStayIntact(t *testing.T) {
 				}
 				for r := range records {
 					key := fmt.Sprint(w, n, r)
-					c.Produce(t.Context(), &kgo.Record{Key: []byte(key), Value: randomValue(key)}, func(_ *kgo.Record, err error) {
-						if err != nil {
-							t.Errorf("record %s: %v", key, err)
-						}
-					})
+					c.Produce(t.Context(), &kgo.Record{Key: []byte(key), Value: randomValue(key)},
+						func(_ *kgo.Record, err error) {
+							if err != nil {
+								t.Errorf("record %s: %v", key, err)
+							}
+						})
 				}
 				if err := c.Flush(t.Context()); err != nil {
 					t.Error(err)

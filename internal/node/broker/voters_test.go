@@ -226,7 +226,8 @@ func TestTwoProcessesWithOneIDDoNotTakeTurns(t *testing.T) {
 func TestBrokerIsReconfiguredAsAVoter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3)
-		c.start(c.addNode("node.id=4", "process.roles=broker", "controller.listener.names=CONTROLLER", bootstrapServers))
+		c.start(c.addNode("node.id=4", "process.roles=broker", "controller.listener.names=CONTROLLER",
+			bootstrapServers))
 		c.stop(4)
 		c.configure(4, "process.roles=broker,controller",
 			"listeners=PLAINTEXT://10.0.0.4:9092,CONTROLLER://10.0.0.4:9093",

@@ -119,7 +119,8 @@ func (m *Manager) load(l *listener, settings config.TLS, cfg *config.Broker) (er
 		if l.forNodes {
 			return err
 		}
-		m.logger.Error("clients will reject the listener's certificate; replace the key store", "listener", l.name, "error", err)
+		m.logger.Error("clients will reject the listener's certificate; replace the key store",
+			"listener", l.name, "error", err)
 	}
 	if !l.forNodes {
 		return nil
@@ -152,7 +153,8 @@ func (m *Manager) read(settings config.TLS) (source, error) {
 func (m *Manager) decode(l *listener, s source) (*tlsconfig.Context, error) {
 	ctx, err := tlsconfig.New(s.settings, s.stores, m.env.Clock.Now)
 	if err == nil && l.served && ctx.Chain() == nil {
-		err = errors.New("TLS needs a certificate; set ssl.keystore.location, or ssl.keystore.key and ssl.keystore.certificate.chain")
+		err = errors.New("TLS needs a certificate; set ssl.keystore.location, " +
+			"or ssl.keystore.key and ssl.keystore.certificate.chain")
 	}
 	return ctx, err
 }
@@ -179,7 +181,8 @@ func (l *listener) checkReplacement(next *tlsconfig.Context, settings config.TLS
 		return err
 	}
 	if l.host != "" && current.NamesHost(l.host) && !next.NamesHost(l.host) && !settings.AllowSANChanges {
-		return fmt.Errorf("the new certificate does not name the advertised host %s; ssl.allow.san.changes allows that", l.host)
+		return fmt.Errorf("the new certificate does not name the advertised host %s; ssl.allow.san.changes allows that",
+			l.host)
 	}
 	return nil
 }
@@ -235,7 +238,8 @@ func (m *Manager) Reload(current func() *config.Broker) {
 		case err != nil:
 			message := err.Error()
 			if previous := l.failure.Swap(&message); previous == nil || *previous != message {
-				m.logger.Error("cannot reload the TLS stores; the listener keeps the previous ones", "listener", name, "error", err)
+				m.logger.Error("cannot reload the TLS stores; the listener keeps the previous ones",
+					"listener", name, "error", err)
 			}
 		case changed:
 			l.failure.Store(nil)
@@ -303,11 +307,13 @@ func (m *Manager) checkUpdate(l *listener, settings config.TLS) error {
 		was := tlsconfig.Subject(before[0])
 		is := tlsconfig.Subject(after[0])
 		if was != is && !settings.AllowDNChanges {
-			return fmt.Errorf("the certificate's distinguished name would change from %q to %q; ssl.allow.dn.changes allows that", was, is)
+			return fmt.Errorf("the certificate's distinguished name would change from %q to %q; "+
+				"ssl.allow.dn.changes allows that", was, is)
 		}
 		for _, name := range tlsconfig.AlternativeNames(before[0]) {
 			if !slices.Contains(tlsconfig.AlternativeNames(after[0]), name) && !settings.AllowSANChanges {
-				return fmt.Errorf("the new certificate lacks the subject alternative name %s; ssl.allow.san.changes allows that", name)
+				return fmt.Errorf("the new certificate lacks the subject alternative name %s; "+
+					"ssl.allow.san.changes allows that", name)
 			}
 		}
 	}

@@ -99,7 +99,8 @@ const (
 func (w *brokerWatch) reportExits(ctx context.Context) {
 	for w.awaitExit(ctx) == nil {
 		reported := make(chan struct{})
-		w.c.ProcessExited(w.broker.ID, w.broker.Incarnation, func(error) { close(reported) }) // after an error, the session expires
+		// after an error, the session expires
+		w.c.ProcessExited(w.broker.ID, w.broker.Incarnation, func(error) { close(reported) })
 		select {
 		case <-reported:
 		case <-ctx.Done():
@@ -136,8 +137,10 @@ func (w *brokerWatch) awaitReachable(ctx context.Context) {
 			failingSince = begun
 		case begun.Sub(failingSince)/2 > o.Config.Static.Membership.SessionTimeout:
 			w.unreachable.Do(func() {
-				o.Logger.Error("cannot reach a broker that sends heartbeats; the exit of its process will be detected late, "+
-					"and replication from it may fail. Check its advertised.listeners and the firewall", "broker", w.broker.ID, "address", w.addr, "error", err)
+				o.Logger.Error("cannot reach a broker that sends heartbeats; "+
+					"the exit of its process will be detected late, "+
+					"and replication from it may fail. Check its advertised.listeners and the firewall",
+					"broker", w.broker.ID, "address", w.addr, "error", err)
 			})
 		}
 		_ = env.Sleep(ctx, o.Env.Clock, backoff) // the next iteration notices the end of ctx

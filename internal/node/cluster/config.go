@@ -38,7 +38,10 @@ func (c Config) Broker(im *metadata.Image) *config.Broker {
 
 // Topic resolves the config of a topic from its overrides and the broker defaults.
 func (c Config) Topic(im *metadata.Image, topic string) config.Topic {
-	t, err := config.ResolveTopic(controller.TopicConfig(im, topic, controller.Env{Config: c.Static, Static: c.Properties}))
+	t, err := config.ResolveTopic(controller.TopicConfig(im, topic, controller.Env{
+		Config: c.Static,
+		Static: c.Properties,
+	}))
 	if err != nil {
 		c.Logger.Error("topic config is invalid; using defaults for the invalid values", "topic", topic, "error", err)
 	}

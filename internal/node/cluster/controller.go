@@ -283,7 +283,8 @@ func (c *Controller) recordElections(n controller.Elections, firstUnclean moldau
 	c.elrElections.Add(n.FromELR)
 	c.uncleanElections.Add(n.Unclean)
 	if n.Unclean > 0 {
-		c.o.Logger.Warn("elected leaders that may lack acknowledged records, because no replica known to be complete was available",
+		c.o.Logger.Warn("elected leaders that may lack acknowledged records, "+
+			"because no replica known to be complete was available",
 			"partitions", n.Unclean, "first_partition", firstUnclean)
 	}
 }

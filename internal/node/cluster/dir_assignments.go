@@ -107,7 +107,9 @@ func (m *Member) assignmentRequest(batch []assignment) *kmsg.AssignReplicasToDir
 			dir.Topics = append(dir.Topics, kmsg.AssignReplicasToDirsRequestDirectoryTopic{TopicID: a.replica.topic})
 		}
 		topic := &dir.Topics[len(dir.Topics)-1]
-		topic.Partitions = append(topic.Partitions, kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{Partition: a.replica.partition})
+		topic.Partitions = append(topic.Partitions, kmsg.AssignReplicasToDirsRequestDirectoryTopicPartition{
+			Partition: a.replica.partition,
+		})
 	}
 	return req
 }

@@ -147,7 +147,8 @@ func (m *Member) ShutDown(timeout time.Duration) {
 	m.update(func() { m.mu.stopping = true })
 	err := m.status.await(ctx, func(s memberStatus) bool { return s.state == controller.Stopped })
 	if err != nil {
-		m.o.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards", "error", err)
+		m.o.Logger.Warn("controlled shutdown did not complete; stopping anyway, and partitions fail over afterwards",
+			"error", err)
 	}
 }
 

@@ -52,7 +52,14 @@ func createTopic(t *testing.T, c *Metadata, name string) {
 	t.Helper()
 	id, replicas := ident.TopicID{name[0]}, []ident.BrokerID{1}
 	err := c.changeAndWait(func(*metadata.Image) []schema.Record {
-		return []schema.Record{&schema.Topic{Name: name, ID: id}, &schema.Partition{TopicID: id, Replicas: replicas, ISR: replicas, Leader: 1}}
+		return []schema.Record{
+			&schema.Topic{Name: name, ID: id}, &schema.Partition{
+				TopicID:  id,
+				Replicas: replicas,
+				ISR:      replicas,
+				Leader:   1,
+			},
+		}
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -92,7 +99,8 @@ func TestBlockedSubscriberDoesNotBlockTheQuorum(t *testing.T) {
 		unsubscribe()
 		createTopic(t, c, "e")
 		if want := []string{"a", "b", "cd"}; !slices.Equal(deltas, want) || c.Image().TopicCount() != 5 {
-			t.Errorf("the subscriber received %q, want %q; %d topics are published", deltas, want, c.Image().TopicCount())
+			t.Errorf("the subscriber received %q, want %q; %d topics are published",
+				deltas, want, c.Image().TopicCount())
 		}
 	})
 }

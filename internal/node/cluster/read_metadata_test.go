@@ -36,7 +36,10 @@ func (p *voterPair) settle(t *testing.T) {
 }
 
 func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
-	voters := []quorum.Voter{{ID: 0, Directory: ident.UUID{1}, Address: "a:1"}, {ID: 1, Directory: ident.UUID{2}, Address: "b:1"}}
+	voters := []quorum.Voter{
+		{ID: 0, Directory: ident.UUID{1}, Address: "a:1"},
+		{ID: 1, Directory: ident.UUID{2}, Address: "b:1"},
+	}
 	pair := new(voterPair)
 	machines := [2]*Metadata{NewMetadata(), NewMetadata()}
 	e := env.Real()
@@ -52,7 +55,14 @@ func TestReadMetadataCountsUnconfirmedEntries(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer log.Close()
-		pair.replicas[i], err = machines[i].Open(quorum.Options{Env: e, Dir: dir, Self: v, Voters: voters, Log: log, Transport: pair})
+		pair.replicas[i], err = machines[i].Open(quorum.Options{
+			Env:       e,
+			Dir:       dir,
+			Self:      v,
+			Voters:    voters,
+			Log:       log,
+			Transport: pair,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

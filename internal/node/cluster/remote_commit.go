@@ -88,7 +88,8 @@ func (m *Member) commitRemote(ctx context.Context, commit *schema.RemoteCommit) 
 	case resp.ErrorCode != 0 && (!ok || len(commit.Changes) == 0):
 		return nil, rejection(resp.ErrorCode)
 	case !ok:
-		return nil, fmt.Errorf("the response of the active controller has no valid results for %d remote log changes", len(commit.Changes))
+		return nil, fmt.Errorf("the response of the active controller has no valid results for %d remote log changes",
+			len(commit.Changes))
 	}
 	return results, nil
 }

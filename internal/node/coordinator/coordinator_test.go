@@ -281,7 +281,11 @@ func TestNonAtomicOutput(t *testing.T) {
 	long := strings.Repeat("x", 200<<10)
 	many := func(nonAtomic bool) func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 		return func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-			out := rsm.Output[pair]{After: r.lastOffset, NonAtomic: nonAtomic, Replies: []rsm.Reply{{To: to, Response: "all"}}}
+			out := rsm.Output[pair]{
+				After:     r.lastOffset,
+				NonAtomic: nonAtomic,
+				Replies:   []rsm.Reply{{To: to, Response: "all"}},
+			}
 			for i := range records {
 				out.Records = append(out.Records, pair{fmt.Sprint("k", i), long})
 			}
@@ -448,7 +452,12 @@ func TestKAFKA19862LoadDuringACompaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.onDecode = sync.OnceFunc(func() {
-		done, err := h.p.Compact(commitlog.CompactionOptions{Limit: h.p.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9},
+		done, err := h.p.Compact(commitlog.CompactionOptions{
+			Limit:    h.p.Log().RecoveryPoint(),
+			Now:      time.Now(),
+			MapBytes: 1 << 20,
+			MapLoad:  0.9,
+		},
 			func(int64) error { return nil })
 		if err != nil || done.RecordsDropped == 0 {
 			t.Errorf("compaction: %+v, %v", done, err)

@@ -45,7 +45,8 @@ func TestFullDisk(t *testing.T) {
 		time.Sleep(time.Minute)
 		synctest.Wait() // a retry is due at this instant
 		if n := h.failures(); executions != 1 || n < 50 || n > 100 || h.Stats().Rejected != n {
-			t.Errorf("in one minute: %d machine calls, %d append attempts, %d of them counted in Stats", executions, n, h.Stats().Rejected)
+			t.Errorf("in one minute: %d machine calls, %d append attempts, %d of them counted in Stats",
+				executions, n, h.Stats().Rejected)
 		}
 		if len(h.effects) > 0 {
 			t.Errorf("effect %s ran before its record was written", <-h.effects)
@@ -101,7 +102,12 @@ func TestFullDiskStopsSplitOutput(t *testing.T) {
 		h.failWith("write", syscall.ENOSPC)
 		o := h.do(func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
 			records := slices.Repeat([]pair{{"a", strings.Repeat("x", 600<<10)}}, 4)
-			return rsm.Output[pair]{After: r.lastOffset, NonAtomic: true, Records: records, Replies: []rsm.Reply{{To: to}}}
+			return rsm.Output[pair]{
+				After:     r.lastOffset,
+				NonAtomic: true,
+				Records:   records,
+				Replies:   []rsm.Reply{{To: to}},
+			}
 		})
 		synctest.Wait()
 		h.failOn("")

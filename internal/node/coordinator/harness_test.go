@@ -115,7 +115,12 @@ func newHarness(t *testing.T) *harness { return newHarnessWith(t, record.Uncompr
 
 // newHarnessWith is like newHarness with a compression codec.
 func newHarnessWith(t *testing.T, codec record.Codec) *harness {
-	h := &harness{t: t, fs: memfs.New(), effects: make(chan string, 10), flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)}
+	h := &harness{
+		t:       t,
+		fs:      memfs.New(),
+		effects: make(chan string, 10),
+		flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil),
+	}
 	h.fs.Hook = func(op memfs.Op) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
@@ -148,9 +153,13 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 			}
 			return pair{string(key), string(value)}, string(key) != "strange", nil
 		},
-		Codec:         codec,
-		InTransaction: func(p pair, producer rsm.Producer) pair { return pair{p.name, fmt.Sprint(p.value, " of ", producer)} },
-		Marker:        func(producer rsm.Producer, commit bool) pair { return pair{"ended", fmt.Sprint(producer, " ", commit)} },
+		Codec: codec,
+		InTransaction: func(p pair, producer rsm.Producer) pair {
+			return pair{p.name, fmt.Sprint(p.value, " of ", producer)}
+		},
+		Marker: func(producer rsm.Producer, commit bool) pair {
+			return pair{"ended", fmt.Sprint(producer, " ", commit)}
+		},
 		ResetTimeouts: func(r *register, _ time.Time) { r.values["timeouts reset"] = "yes" },
 		Effect: func(partition int32, epoch ident.LeaderEpoch, effect any) {
 			h.effects <- fmt.Sprint(partition, " ", epoch, " ", effect)
@@ -210,11 +219,17 @@ func (h *harness) lead(durable bool) {
 	h.t.Helper()
 	h.leaderEpoch++
 	name := moldau.TopicPartition{Topic: "__registers", Partition: index}
-	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, Checks: record.Policy{MessageBytesMax: 1 << 20}}
+	s := &partition.Settings{
+		Log:           commitlog.DefaultConfig(),
+		MinInSync:     1,
+		FlushMessages: math.MaxInt64,
+		Checks:        record.Policy{MessageBytesMax: 1 << 20},
+	}
 	if durable {
 		s.FlushMessages = 1
 	}
-	h.p = partition.New(name, ident.TopicID{1}, partition.NewDirectory("/data"), h.flusher, new(partition.TopicStats), s)
+	h.p = partition.New(name, ident.TopicID{1}, partition.NewDirectory("/data"), h.flusher,
+		new(partition.TopicStats), s)
 	h.becomeLeader()
 	log, err := commitlog.Open(commitlog.Options{
 		FS:        h.fs,
@@ -237,7 +252,12 @@ func (h *harness) lead(durable bool) {
 // becomeLeader makes the partition the leader at h.leaderEpoch.
 func (h *harness) becomeLeader() {
 	h.t.Helper()
-	err := h.p.BecomeLeader(partition.Leadership{Self: 1, Epoch: ident.LeaderEpoch(h.leaderEpoch), Replicas: []ident.BrokerID{1}, InSync: []ident.BrokerID{1}}, h.p.Settings())
+	err := h.p.BecomeLeader(partition.Leadership{
+		Self:     1,
+		Epoch:    ident.LeaderEpoch(h.leaderEpoch),
+		Replicas: []ident.BrokerID{1},
+		InSync:   []ident.BrokerID{1},
+	}, h.p.Settings())
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -250,7 +270,9 @@ type outcome struct {
 }
 
 // start submits a command without waiting for it.
-func (h *harness) start(execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) (result <-chan outcome, cancel func()) {
+func (h *harness) start(
+	execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair],
+) (result <-chan outcome, cancel func()) {
 	done := make(chan outcome, 1)
 	cancel = h.Do(index, coordinator.Command[*register, pair]{Execute: execute, Done: func(response any, err error) {
 		done <- outcome{response, err}

@@ -118,7 +118,8 @@ func TestHeldRepliesExpire(t *testing.T) {
 		start := time.Now()
 		written, _ := h.start(setWithEffect)
 		for _, o := range []outcome{h.read(get("a")), <-written} {
-			if coordinator.ErrorCode(o.err) != errcode.CoordinatorNotAvailable || o.err == nil || time.Since(start) != 5*time.Second {
+			if coordinator.ErrorCode(o.err) != errcode.CoordinatorNotAvailable || o.err == nil ||
+				time.Since(start) != 5*time.Second {
 				t.Errorf("got %+v after %v", o, time.Since(start))
 			}
 		}

@@ -40,7 +40,8 @@ func (l *loop[M, R]) reload(s *shard[M, R], cause error) {
 	if l.shards[s.p.Name.Partition] != s {
 		return
 	}
-	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log", "partition", s.p.Name.String(), "error", cause)
+	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log",
+		"partition", s.p.Name.String(), "error", cause)
 	l.discard(s, ErrAppendFailed)
 	l.reloads++
 	l.startLoad(s.p, s.epoch)
@@ -91,7 +92,8 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 	case s.isDeposed():
 		l.resign(index)
 	case err != nil:
-		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected", "partition", s.p.Name.String(), "error", err)
+		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected",
+			"partition", s.p.Name.String(), "error", err)
 		s.failed = true
 		l.retryDeferred(index)
 	default:
@@ -137,6 +139,7 @@ func (l *loop[M, R]) reportUnreadable(s *shard[M, R], ld *loader[M, R]) {
 		return
 	}
 	l.c.unreadable.Add(int64(ld.unreadable))
-	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy, "partition", s.p.Name.String(),
+	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy,
+		"partition", s.p.Name.String(),
 		"records", ld.unreadable, "first", errors.Join(ld.causes...))
 }

@@ -75,7 +75,9 @@ func (l *loop[M, R]) runRound(jobs []func(*loop[M, R])) {
 
 // sortedShards returns the shards ordered by partition index.
 func (l *loop[M, R]) sortedShards() []*shard[M, R] {
-	return slices.SortedFunc(maps.Values(l.shards), func(a, b *shard[M, R]) int { return cmp.Compare(a.p.Name.Partition, b.p.Name.Partition) })
+	return slices.SortedFunc(maps.Values(l.shards), func(a, b *shard[M, R]) int {
+		return cmp.Compare(a.p.Name.Partition, b.p.Name.Partition)
+	})
 }
 
 // execute runs cmd on a partition's machine. It defers or fails the command if the shard is not
@@ -87,7 +89,8 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 		return
 	}
 	if len(s.uncommitted) >= uncommittedMax && !cmd.Internal {
-		w.complete(nil, fmt.Errorf("%w: %d responses are waiting for their records to commit", ErrBusy, len(s.uncommitted)))
+		w.complete(nil,
+			fmt.Errorf("%w: %d responses are waiting for their records to commit", ErrBusy, len(s.uncommitted)))
 		return
 	}
 	l.markDirty(s)
@@ -102,7 +105,9 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 		l.applyOutput(s, ticket, out)
 		return
 	}
-	l.appendTxnBatch(s, ticket, func() (txnBatch[R], error) { return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now()) })
+	l.appendTxnBatch(s, ticket, func() (txnBatch[R], error) {
+		return s.buildTxnBatch(*cmd.TxnProducer, cmd.Guard, out, l.now())
+	})
 }
 
 // readyShard returns the partition's shard if it can execute commands, or an error that says why
@@ -154,7 +159,8 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		return
 	}
 	if limit := s.batchBytesMax(); len(txn.batch) > limit {
-		l.failOutput(ticket, txn.output.replies, &AppendError{errcode.MessageTooLarge, fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
+		l.failOutput(ticket, txn.output.replies, &AppendError{errcode.MessageTooLarge,
+			fmt.Errorf("batch of %d bytes exceeds max.message.bytes (%d)", len(txn.batch), limit)})
 		return
 	}
 	txn.opts.ExpectedEpoch = &s.epoch
@@ -183,7 +189,12 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 	}
 	encoded, size := l.encoder.encode(out.Records, l.now(), room)
 	if half := len(out.Records) / 2; size > room && out.NonAtomic && half > 0 {
-		l.applyOutput(s, ticket, rsm.Output[R]{Records: out.Records[:half], NonAtomic: true, Sync: out.Sync, After: out.After})
+		l.applyOutput(s, ticket, rsm.Output[R]{
+			Records:   out.Records[:half],
+			NonAtomic: true,
+			Sync:      out.Sync,
+			After:     out.After,
+		})
 		if s.active && !s.isStalled() { // otherwise the ticket has already failed
 			out.Records = out.Records[half:]
 			l.applyOutput(s, ticket, out)
@@ -191,7 +202,8 @@ func (l *loop[M, R]) applyOutput(s *shard[M, R], ticket rsm.Ticket, out rsm.Outp
 		return
 	}
 	if size > room {
-		l.failOutput(ticket, out.Replies, &AppendError{errcode.MessageTooLarge, fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
+		l.failOutput(ticket, out.Replies, &AppendError{errcode.MessageTooLarge,
+			fmt.Errorf("records of at least %d bytes exceed max.message.bytes (%d)", size, limit)})
 		return
 	}
 	if s.batch.Count() > 0 && s.batch.Size()+size > limit {
@@ -314,7 +326,8 @@ func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
 // panic to one shard, and reloads that shard so that no partly applied command remains.
 func (l *loop[M, R]) recoverPanic(s *shard[M, R]) {
 	if recovered := recover(); recovered != nil {
-		l.c.opt.Logger.Error("coordinator panicked; please report this bug", "partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
+		l.c.opt.Logger.Error("coordinator panicked; please report this bug",
+			"partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
 		l.reload(s, fmt.Errorf("panic: %v", recovered))
 	}
 }

@@ -60,7 +60,9 @@ type pendingOutput struct {
 	deadline time.Time // when the replies fail; the effects wait indefinitely
 }
 
-func newShard[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], p *partition.Partition, epoch ident.LeaderEpoch) *shard[M, R] {
+func newShard[M rsm.Machine[R], R rsm.Record](
+	kind Kind[M, R], p *partition.Partition, epoch ident.LeaderEpoch,
+) *shard[M, R] {
 	return &shard[M, R]{kind: kind, p: p, epoch: epoch, ended: make(chan struct{})}
 }
 
@@ -191,5 +193,7 @@ func (s *shard[M, R]) expireReplies(now time.Time, fail func([]rsm.Reply)) {
 		fail(s.uncommitted[i].replies)
 		s.uncommitted[i].replies = nil
 	}
-	s.uncommitted = slices.DeleteFunc(s.uncommitted, func(out pendingOutput) bool { return len(out.replies)+len(out.effects) == 0 })
+	s.uncommitted = slices.DeleteFunc(s.uncommitted, func(out pendingOutput) bool {
+		return len(out.replies)+len(out.effects) == 0
+	})
 }

@@ -50,7 +50,8 @@ func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
 // stall schedules a retry. The waiting commands fail with ErrAppendFailed, so that clients retry.
 func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
 	if !s.isStalled() && l.c.stalled.Add(1) == 1 {
-		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically", "partition", s.p.Name.String(), "error", cause)
+		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
+			"partition", s.p.Name.String(), "error", cause)
 	}
 	s.retryAt = l.now().Add(stallRetryBackoff)
 	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)

@@ -19,7 +19,13 @@ func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 // Stats returns a snapshot of the coordinator's metrics. It waits for one round of each loop.
 func (c *Coordinator[M, R]) Stats() rsm.Stats {
 	loops := len(c.loops)
-	sum := rsm.Stats{Loops: loops, WaitingMax: loops * inboxMax, AwaitingLoadMax: loops * deferredMax, UncommittedMax: uncommittedMax, Unreadable: c.Unreadable()}
+	sum := rsm.Stats{
+		Loops:           loops,
+		WaitingMax:      loops * inboxMax,
+		AwaitingLoadMax: loops * deferredMax,
+		UncommittedMax:  uncommittedMax,
+		Unreadable:      c.Unreadable(),
+	}
 	for _, l := range c.loops {
 		sum.Waiting += l.inbox.queueLength()
 	}

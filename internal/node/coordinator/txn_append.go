@@ -20,7 +20,9 @@ type txnBatch[R rsm.Record] struct {
 }
 
 // buildTxnBatch builds a batch with the records of out in the producer's transaction.
-func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time) (txnBatch[R], error) {
+func (s *shard[M, R]) buildTxnBatch(
+	producer rsm.Producer, guard partition.VerificationGuard, out rsm.Output[R], now time.Time,
+) (txnBatch[R], error) {
 	txn := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
 	b := s.newBuilder(s.next)
 	// sequence 0, as in Kafka; it is not checked
@@ -33,7 +35,11 @@ func (s *shard[M, R]) buildTxnBatch(producer rsm.Producer, guard partition.Verif
 		b.Add(record.Record{Timestamp: moldau.Timestamp(now.UnixMilli()), Key: key, Value: value})
 		txn.records = append(txn.records, s.kind.InTransaction(r, producer))
 	}
-	txn.output = pendingOutput{end: s.next + moldau.Offset(len(out.Records)), replies: out.Replies, effects: out.Effects}
+	txn.output = pendingOutput{
+		end:     s.next + moldau.Offset(len(out.Records)),
+		replies: out.Replies,
+		effects: out.Effects,
+	}
 	var err error
 	txn.batch, err = b.Build(&s.codecs)
 	return txn, err
@@ -52,7 +58,8 @@ func (s *shard[M, R]) buildMarkerBatch(m Marker, ticket rsm.Ticket, now time.Tim
 // appendAndReplay appends a txnBatch and replays it if the append succeeds. The shard's open batch
 // must be empty.
 func (s *shard[M, R]) appendAndReplay(l *loop[M, R], txn txnBatch[R]) error {
-	must.True(s.batch.Count() == 0, "%d records of %v are still unappended before a transactional batch", s.batch.Count(), s.p.Name)
+	must.True(s.batch.Count() == 0, "%d records of %v are still unappended before a transactional batch",
+		s.batch.Count(), s.p.Name)
 	baseOffset := s.next
 	if err := s.write(l, txn.batch, txn.opts); err != nil {
 		return err

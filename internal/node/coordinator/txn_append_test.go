@@ -13,7 +13,11 @@ import (
 )
 
 // doInTransaction runs a command whose records belong to the producer's transaction.
-func (h *harness) doInTransaction(producer rsm.Producer, guard partition.VerificationGuard, execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair]) outcome {
+func (h *harness) doInTransaction(
+	producer rsm.Producer,
+	guard partition.VerificationGuard,
+	execute func(*register, time.Time, rsm.Ticket) rsm.Output[pair],
+) outcome {
 	done := make(chan outcome, 1)
 	h.Do(index, coordinator.Command[*register, pair]{
 		Execute:     execute,
@@ -28,7 +32,12 @@ func (h *harness) doInTransaction(producer rsm.Producer, guard partition.Verific
 
 func (h *harness) writeMarker(producer rsm.Producer, coordinatorEpoch int32) error {
 	done := make(chan error, 1)
-	h.WriteMarker(index, coordinator.Marker{Producer: producer, Commit: true, CoordinatorEpoch: coordinatorEpoch, EpochBumped: true}, func(err error) { done <- err })
+	h.WriteMarker(index, coordinator.Marker{
+		Producer:         producer,
+		Commit:           true,
+		CoordinatorEpoch: coordinatorEpoch,
+		EpochBumped:      true,
+	}, func(err error) { done <- err })
 	return <-done
 }
 
@@ -50,7 +59,8 @@ func TestTransactions(t *testing.T) {
 	wantAppendError(t, h.doInTransaction(producer, partition.NoGuard, set("a", "2")).err, errcode.InvalidTxnState)
 	h.expect(get("a"), "1")
 	guard, _ := h.p.StartCoordinatorVerification(producer.ID, producer.Epoch)
-	wantAppendError(t, h.doInTransaction(producer, guard, set("a", strings.Repeat("x", 2<<20))).err, errcode.MessageTooLarge)
+	wantAppendError(t, h.doInTransaction(producer, guard, set("a", strings.Repeat("x", 2<<20))).err,
+		errcode.MessageTooLarge)
 	for _, value := range []string{"2", "3"} {
 		if o := h.doInTransaction(producer, guard, set("a", value)); o.err != nil {
 			t.Fatal(o.err)
@@ -79,9 +89,15 @@ func TestEffectsWaitForTheCommit(t *testing.T) {
 	h.lead(true)
 	h.expect(get("a"), "")
 	done, _ := h.start(func(r *register, _ time.Time, to rsm.Ticket) rsm.Output[pair] {
-		return rsm.Output[pair]{After: r.lastOffset, Records: []pair{{"a", "1"}}, Effects: []any{"ring"}, Replies: []rsm.Reply{{To: to}}}
+		return rsm.Output[pair]{
+			After:   r.lastOffset,
+			Records: []pair{{"a", "1"}},
+			Effects: []any{"ring"},
+			Replies: []rsm.Reply{{To: to}},
+		}
 	})
-	unanswered, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] { // by now the loop has appended the previous command
+	// by now the loop has appended the previous command
+	unanswered, _ := h.start(func(*register, time.Time, rsm.Ticket) rsm.Output[pair] {
 		return rsm.Output[pair]{After: -1, Effects: []any{"at once"}}
 	})
 	if e := <-h.effects; e != "5 1 at once" {

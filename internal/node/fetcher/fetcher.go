@@ -326,7 +326,12 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a replica.Action, now time.Time) {
 	f.delay(e, now, f.limitBackoff(a.Delay))
 	if errors.Is(a.Err, replica.ErrCorruptBatch) {
-		q := wire.VerifyLogRequest{Topic: e.key.topic, Index: e.key.index, Offset: e.pos.Offset, MaxBytes: f.m.config.Load().FetchMaxBytes}
+		q := wire.VerifyLogRequest{
+			Topic:    e.key.topic,
+			Index:    e.key.index,
+			Offset:   e.pos.Offset,
+			MaxBytes: f.m.config.Load().FetchMaxBytes,
+		}
 		_ = conn.Send(ctx, wire.VerifyLog, 0, q.AppendTo(nil)) // a broken connection fails the next fetch
 	}
 	if f.shouldWarn(a.Delay) {
@@ -362,9 +367,11 @@ func (l *removalLog) report(f *fetcher) {
 	}
 	f.m.truncations.Add(l.truncations)
 	f.m.restarts.Add(l.restarts)
-	logger := f.logger.With("example", l.example.p.Name.String(), "log_end", int64(l.from), "new_log_end", int64(l.action.Offset))
+	logger := f.logger.With("example", l.example.p.Name.String(), "log_end", int64(l.from), "new_log_end",
+		int64(l.action.Offset))
 	if l.restarts > 0 {
-		logger.Info("discarding logs to copy them from the leader", "partitions", l.restarts, "truncated_partitions", l.truncations, "reason", l.action.Err)
+		logger.Info("discarding logs to copy them from the leader",
+			"partitions", l.restarts, "truncated_partitions", l.truncations, "reason", l.action.Err)
 		return
 	}
 	logger.Info("truncating records that the leader does not have", "partitions", l.truncations)

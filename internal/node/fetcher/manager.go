@@ -185,7 +185,12 @@ type Stats struct {
 
 // Stats returns the current counters.
 func (m *Manager) Stats() Stats {
-	s := Stats{Bytes: m.bytes.Load(), ReassignmentBytes: m.reassignmentBytes.Load(), Truncations: m.truncations.Load(), Restarts: m.restarts.Load()}
+	s := Stats{
+		Bytes:             m.bytes.Load(),
+		ReassignmentBytes: m.reassignmentBytes.Load(),
+		Truncations:       m.truncations.Load(),
+		Restarts:          m.restarts.Load(),
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for p := range m.mu.assigned {

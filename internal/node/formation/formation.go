@@ -116,7 +116,8 @@ func (m *Manager) load() error {
 	switch {
 	case r.ClusterID != "":
 		if (cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID) || (cfg.NodeIDSet && cfg.NodeID != r.NodeID) {
-			return fmt.Errorf("%w: %s belongs to node %d of cluster %s: correct node.id or CLUSTER_ID, or use another directory",
+			return fmt.Errorf("%w: %s belongs to node %d of cluster %s: "+
+				"correct node.id or CLUSTER_ID, or use another directory",
 				logdir.ErrForeign, m.opt.Dir, r.NodeID, r.ClusterID)
 		}
 	case stored != nil:
@@ -154,12 +155,14 @@ func (m *Manager) Resolve(ctx context.Context) (Outcome, error) {
 	case m.hasOtherSeeds():
 		err = m.discover(ctx)
 	case state == formation.Lost:
-		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: the metadata was lost; "+
+		err = fmt.Errorf("the log directories belong to cluster %s, but %s has no metadata log: "+
+			"the metadata was lost; "+
 			"if the cluster has other nodes, start this one with --join and do not restore the log; "+
 			"on a single node, restore it, or keep these directories and set log.dirs to new ones",
 			m.opt.Stored.ClusterID, m.opt.Dir)
 	case !m.opt.Config.IsController():
-		err = errors.New("process.roles=broker needs a cluster to join; set controller.quorum.bootstrap.servers or use --join")
+		err = errors.New("process.roles=broker needs a cluster to join; " +
+			"set controller.quorum.bootstrap.servers or use --join")
 	default:
 		self := m.self()
 		self.Directory = ident.NewUUID(m.opt.Env.Rand)
@@ -423,5 +426,7 @@ func (m *Manager) isSelf(s formation.Seed) bool {
 
 // hasOtherSeeds reports whether the configuration refers to other nodes.
 func (m *Manager) hasOtherSeeds() bool {
-	return len(m.opt.Config.Quorum.Join) > 0 || slices.ContainsFunc(m.seeds, func(s formation.Seed) bool { return !m.isSelf(s) })
+	return len(m.opt.Config.Quorum.Join) > 0 || slices.ContainsFunc(m.seeds, func(s formation.Seed) bool {
+		return !m.isSelf(s)
+	})
 }

@@ -76,10 +76,12 @@ func (m *Manager) yieldTo(successor *formation.Report) error {
 	}
 	local, err := cluster.ReadMetadata(m.opt.Env.FS, filepath.Dir(m.opt.Dir))
 	if err != nil || !successor.Recovery.Includes(m.Identity(), local.End()) {
-		return errors.Join(err, fmt.Errorf("the metadata quorum was recovered without this node, and node %d runs with "+
-			"the recovered metadata. This node's log has changes that the recovered metadata may lack. "+
-			"'moldau cluster rejoin' gives them up and keeps the partitions; 'moldau cluster recover --help' says how "+
-			"to prefer this node's metadata instead", successor.Self.ID))
+		return errors.Join(err,
+			fmt.Errorf("the metadata quorum was recovered without this node, and node %d runs with "+
+				"the recovered metadata. This node's log has changes that the recovered metadata may lack. "+
+				"'moldau cluster rejoin' gives them up and keeps the partitions; "+
+				"'moldau cluster recover --help' says how "+
+				"to prefer this node's metadata instead", successor.Self.ID))
 	}
 	kept, err := m.retireLog()
 	if err != nil {

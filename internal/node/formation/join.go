@@ -19,7 +19,9 @@ import (
 
 // adopt makes the node a member of the cluster that member belongs to. It returns a reason to wait
 // and try again, or an error, or neither on success. results is the last round of probes.
-func (m *Manager) adopt(ctx context.Context, member *formation.Report, results []formation.Result) (wait string, err error) {
+func (m *Manager) adopt(
+	ctx context.Context, member *formation.Report, results []formation.Result,
+) (wait string, err error) {
 	r, _ := m.current()
 	r.ClusterID = member.ClusterID
 	r.Founders = member.Founders
@@ -61,7 +63,9 @@ func (m *Manager) isOwnResult(r formation.Result) bool {
 
 // checkAdmission verifies that this node and the cluster can reach each other, and that its node ID
 // is not in use. It returns the report of the quorum's leader, or else a reason to wait or an error.
-func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) (leader *formation.Report, wait string, err error) {
+func (m *Manager) checkAdmission(
+	ctx context.Context, member *formation.Report,
+) (leader *formation.Report, wait string, err error) {
 	if m.self().ID == ident.NoBroker && !m.opt.Config.IsBroker() {
 		return nil, "", errors.New("a dedicated controller is not assigned a node ID; set node.id")
 	}
@@ -84,7 +88,10 @@ func (m *Manager) checkAdmission(ctx context.Context, member *formation.Report) 
 	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 { // only a broker checks the inter-broker address
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
-			result = m.probe(ctx, m.brokers, formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}, true)
+			result = m.probe(ctx, m.brokers, formation.Seed{
+				ID:      leader.Brokers[i].ID,
+				Address: leader.Brokers[i].Address,
+			}, true)
 			if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 				return nil, wait, err
 			}
@@ -100,7 +107,8 @@ func (m *Manager) checkLeaderAddress(leader formation.Replica) error {
 		return nil
 	}
 	return fmt.Errorf("node %d of the cluster advertises the loopback address %s, at which this node cannot reach it; "+
-		"restart node %[1]d with advertised.listeners set to an address that the other nodes can reach", leader.ID, leader.Address)
+		"restart node %[1]d with advertised.listeners set to an address that the other nodes can reach",
+		leader.ID, leader.Address)
 }
 
 func (m *Manager) describeUnreachableLeader(leader formation.Replica, r formation.Result) string {
@@ -132,7 +140,8 @@ func (m *Manager) checkDuplicate(ctx context.Context, leader *formation.Report) 
 	}
 	for _, e := range endpoints {
 		other, err := m.identify(ctx, e.dialer, e.address)
-		if err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id && other.Incarnation != m.opt.Incarnation {
+		if err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id &&
+			other.Incarnation != m.opt.Incarnation {
 			return formation.DuplicateError(e.address)
 		}
 	}
@@ -152,7 +161,12 @@ type assignRequest struct {
 func (m *Manager) assignRequest(r record) assignRequest {
 	req := assignRequest{ClusterID: r.ClusterID, Directory: r.Directory, Rack: m.opt.Config.Rack}
 	for _, l := range m.opt.Listeners {
-		req.Endpoints = append(req.Endpoints, schema.Endpoint{Name: l.Name, Host: l.Host, Port: uint16(l.Port), SecurityProtocol: l.ProtocolID()})
+		req.Endpoints = append(req.Endpoints, schema.Endpoint{
+			Name:             l.Name,
+			Host:             l.Host,
+			Port:             uint16(l.Port),
+			SecurityProtocol: l.ProtocolID(),
+		})
 	}
 	return req
 }
@@ -196,7 +210,9 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (id
 		// The reservation gets no session, which would make the node's own registration a duplicate.
 		now := m.opt.Env.Clock.Now()
 		sessions := controller.NewSessions(m.opt.Config.Membership.SessionTimeout, now)
-		resp, recs := controller.RegisterBroker(head, reg.Request(), sessions, now, controller.Env{ClusterID: m.Identity().ClusterID})
+		resp, recs := controller.RegisterBroker(head, reg.Request(), sessions, now, controller.Env{
+			ClusterID: m.Identity().ClusterID,
+		})
 		if code := errcode.Code(resp.ErrorCode); code != errcode.None {
 			rejected = fmt.Errorf("cannot register node %d: %s", id, code)
 		}
@@ -217,7 +233,8 @@ func checkAddressUnused(im *metadata.Image, endpoints []schema.Endpoint) error {
 	for b := range im.Brokers() {
 		for _, e := range endpoints {
 			if slices.Contains(b.Endpoints, e) {
-				return fmt.Errorf("broker %d is registered at this node's address; set node.id=%[1]d if this node replaces it, "+
+				return fmt.Errorf("broker %d is registered at this node's address; "+
+					"set node.id=%[1]d if this node replaces it, "+
 					"and otherwise set an unused node.id or unregister that broker", b.ID)
 			}
 		}

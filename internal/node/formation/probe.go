@@ -113,14 +113,20 @@ func (m *Manager) handleProbe(ctx context.Context, req probeRequest) (formation.
 }
 
 // dialBack checks that sender answers at address, if there is one.
-func (m *Manager) dialBack(ctx context.Context, dialer *peer.Dialer, address string, sender wire.Identity) *formation.AddressError {
+func (m *Manager) dialBack(
+	ctx context.Context, dialer *peer.Dialer, address string, sender wire.Identity,
+) *formation.AddressError {
 	if address == "" {
 		return nil
 	}
 	remote, err := m.identify(ctx, dialer, address)
 	switch {
 	case err != nil:
-		return &formation.AddressError{Address: address, Cause: err.Error(), TimedOut: errors.Is(err, context.DeadlineExceeded)}
+		return &formation.AddressError{
+			Address:  address,
+			Cause:    err.Error(),
+			TimedOut: errors.Is(err, context.DeadlineExceeded),
+		}
 	case remote.Incarnation != sender.Incarnation:
 		return &formation.AddressError{
 			Address:   address,
@@ -201,7 +207,9 @@ type envelope[T any] struct {
 }
 
 // call sends one request over a new connection and decodes the result into the pointer result.
-func (m *Manager) call(ctx context.Context, dialer *peer.Dialer, to formation.Seed, key wire.Key, request, result any) error {
+func (m *Manager) call(
+	ctx context.Context, dialer *peer.Dialer, to formation.Seed, key wire.Key, request, result any,
+) error {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, requestTimeout)
 	defer cancel()
 	conn, err := dialer.Dial(ctx, to.Address, to.ID)

@@ -77,7 +77,8 @@ func (m *Manager) Recover(ctx context.Context, dirs []*logdir.Directory, dryRun 
 		return a, nil
 	}
 	if !m.opt.Config.IsController() {
-		return nil, errors.New("this node will be the only voter, so add controller to its process.roles, and name it " +
+		return nil, errors.New("this node will be the only voter, so add controller to its process.roles, " +
+			"and name it " +
 			"in the list of controllers on every node")
 	}
 	// A corrupt log is refused here. Reading it has stopped at the first invalid entry.

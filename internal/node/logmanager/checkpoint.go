@@ -26,9 +26,15 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 	file  logdir.Checkpoint
 	value func(*partition.Partition, *commitlog.Log) moldau.Offset
 }{
-	recoveryPoints: {logdir.RecoveryPoints, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.RecoveryPoint() }},
-	highWatermarks: {logdir.HighWatermarks, func(p *partition.Partition, _ *commitlog.Log) moldau.Offset { return p.HighWatermark() }},
-	logStarts:      {logdir.LogStarts, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset { return l.Start() }},
+	recoveryPoints: {logdir.RecoveryPoints, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset {
+		return l.RecoveryPoint()
+	}},
+	highWatermarks: {logdir.HighWatermarks, func(p *partition.Partition, _ *commitlog.Log) moldau.Offset {
+		return p.HighWatermark()
+	}},
+	logStarts: {logdir.LogStarts, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset {
+		return l.Start()
+	}},
 	firstDirty: {logdir.FirstDirty, func(p *partition.Partition, l *commitlog.Log) moldau.Offset {
 		if first := l.FirstDirty(); first > 0 || p.Settings().Log.CompactEnabled {
 			return first
@@ -80,7 +86,8 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 		}
 		if err := d.writeCheckpointLocked(c, all, checkpointKind.currentOffset); err != nil {
 			if !d.checkpointFailed[c] {
-				lm.logger.Error("failed to write checkpoint; will retry", "directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
+				lm.logger.Error("failed to write checkpoint; will retry",
+					"directory", d.path, "checkpoint", string(checkpointFiles[c].file), "error", err)
 			}
 			d.checkpointFailed[c] = true
 			failed[d.shared] = fmt.Errorf("checkpoint %s of log directory %s: %w", checkpointFiles[c].file, d.path, err)
@@ -88,7 +95,8 @@ func (lm *Manager) checkpoint(c checkpointKind) checkpointErrors {
 			continue
 		}
 		if d.checkpointFailed[c] {
-			lm.logger.Info("checkpoint write succeeded after earlier failures", "directory", d.path, "checkpoint", string(checkpointFiles[c].file))
+			lm.logger.Info("checkpoint write succeeded after earlier failures",
+				"directory", d.path, "checkpoint", string(checkpointFiles[c].file))
 		}
 		d.checkpointFailed[c] = false
 	}
@@ -113,7 +121,8 @@ func (lm *Manager) CheckpointRecoveryPoints() {
 		err := p.SaveResumePoint()
 		errs = appendFailure(errs, p, err)
 		if err != nil && !commitlog.IsTransient(err) {
-			lm.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment", "partition", p.Name.String(), "error", err)
+			lm.logger.Warn("failed to save resume point; recovery after a process crash will scan the active segment",
+				"partition", p.Name.String(), "error", err)
 		}
 	}
 	lm.failures.set("saving resume points", errs...)
@@ -123,7 +132,11 @@ func (lm *Manager) CheckpointRecoveryPoints() {
 // writeCheckpointLocked writes d's checkpoint of kind c and records the written offsets in
 // Partition.Checkpointed. all is every partition of the broker, and offsetOf returns the offset of
 // each one that is in d. The caller must hold Manager.checkpointMu.
-func (d *logDir) writeCheckpointLocked(c checkpointKind, all []*partition.Partition, offsetOf func(checkpointKind, *partition.Partition) moldau.Offset) error {
+func (d *logDir) writeCheckpointLocked(
+	c checkpointKind,
+	all []*partition.Partition,
+	offsetOf func(checkpointKind, *partition.Partition) moldau.Offset,
+) error {
 	offsets := make(map[moldau.TopicPartition]moldau.Offset)
 	for tp, saved := range d.unclaimed {
 		if saved[c] >= 0 {

@@ -105,7 +105,8 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
 			c.mu.unmeasurable[p] = err
 			if reported[p] == nil {
-				c.lm.logger.Error("cannot read a log to select it for compaction; it is uncleanable until that succeeds",
+				c.lm.logger.Error("cannot read a log to select it for compaction; "+
+					"it is uncleanable until that succeeds",
 					"partition", p.Name.String(), "error", err)
 			}
 		}
@@ -153,14 +154,17 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		if result.BytesRead > 0 {
 			s.RecopyLast = float64(result.BytesWritten) / float64(result.BytesRead)
 		}
-		c.lm.logger.Debug("compacted log", "partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
+		c.lm.logger.Debug("compacted log",
+			"partition", p.Name.String(), "from", int64(result.From), "to", int64(result.End),
 			"read", result.BytesRead, "written", result.BytesWritten, "dropped", result.RecordsDropped, "took", took)
 		return
 	}
 	switch {
-	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated):
+	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) ||
+		errors.Is(err, commitlog.ErrTruncated):
 	case errors.Is(err, commitlog.ErrPinned): // it is selected again after the backup
-	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed): // or it moved to another directory
+	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed):
+		// or it moved to another directory
 	case isRetriableCompaction(err):
 		c.lm.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
 		c.mu.failed[p] = err // back off, or it would be selected again immediately
@@ -171,7 +175,8 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		})
 	default:
 		c.mu.failed[p] = err
-		c.lm.logger.Error("log compaction failed; the partition is uncleanable until restart", "partition", p.Name.String(), "error", err)
+		c.lm.logger.Error("log compaction failed; the partition is uncleanable until restart",
+			"partition", p.Name.String(), "error", err)
 		if errors.Is(err, commitlog.ErrCorrupt) {
 			p.ReportFault(err)
 		}
@@ -201,7 +206,9 @@ var errNotDurable = errors.New("log could not be flushed and checkpointed before
 // compact flushes and checkpoints p's log, and then compacts it up to the checkpointed recovery
 // point. Compaction must not go further, because recovery treats an offset gap after the recovery
 // point as data loss.
-func (c *cleaner) compact(ctx context.Context, p *partition.Partition, cfg config.Cleaner) (commitlog.CompactionStats, error) {
+func (c *cleaner) compact(
+	ctx context.Context, p *partition.Partition, cfg config.Cleaner,
+) (commitlog.CompactionStats, error) {
 	lm := c.lm
 	if err := p.Flush(); err != nil {
 		return commitlog.CompactionStats{}, err

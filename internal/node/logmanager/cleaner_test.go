@@ -95,7 +95,8 @@ func TestCompactionNeedsOnlyItsOwnCheckpoints(t *testing.T) {
 	disk := memfs.New()
 	var full atomic.Bool
 	disk.Hook = func(op memfs.Op) error {
-		if full.Load() && op.Kind == "write" && strings.HasPrefix(op.Name, "/bad") && strings.Contains(op.Name, "offset-checkpoint") {
+		if full.Load() && op.Kind == "write" && strings.HasPrefix(op.Name, "/bad") &&
+			strings.Contains(op.Name, "offset-checkpoint") {
 			return syscall.ENOSPC
 		}
 		return nil

@@ -20,7 +20,8 @@ type Integrity struct {
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
 	readable := d != nil && p.Online() && p.Corruption() == nil && !p.Leadership().Restarting
-	intact := readable && !p.DiscardedTail() && (!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
+	intact := readable && !p.DiscardedTail() &&
+		(!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
 	return Integrity{Readable: readable, Intact: intact, Restored: !intact && (!readable || d.syncedAtStart == nil)}
 }
 

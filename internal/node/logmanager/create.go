@@ -34,7 +34,8 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 			createErr = log.Create(p.ID)
 		}
 		if createErr != nil && !p.IsGone() {
-			lm.logger.Error("failed to create partition files", "partition", p.Name.String(), "directory", d.path, "error", createErr)
+			lm.logger.Error("failed to create partition files",
+				"partition", p.Name.String(), "directory", d.path, "error", createErr)
 		}
 		p.FinishCreate(createErr)
 	})

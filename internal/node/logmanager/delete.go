@@ -69,7 +69,8 @@ func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.D
 		lm.env.Clock.AfterFunc(delay, func() { // after a shutdown, the next startup removes it
 			d.submit(tp, func() { // on the worker, or thousands of removals would each block a thread
 				if err := d.fs.RemoveAll(renamed); err != nil {
-					lm.logger.Error("failed to remove directory of deleted partition", "directory", renamed, "error", err)
+					lm.logger.Error("failed to remove directory of deleted partition",
+						"directory", renamed, "error", err)
 				}
 			})
 		})

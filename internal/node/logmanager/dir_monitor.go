@@ -36,14 +36,16 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 			}
 		}
 		lm.resubmitNoSpaceJobs()
-		wait := [...]time.Duration{partition.SpaceOK: time.Second, partition.SpaceLow: 200 * time.Millisecond, partition.SpaceThrottled: 50 * time.Millisecond,
+		wait := [...]time.Duration{partition.SpaceOK: time.Second,
+			partition.SpaceLow: 200 * time.Millisecond, partition.SpaceThrottled: 50 * time.Millisecond,
 			partition.SpaceFull: 50 * time.Millisecond}[worst]
 		timer := lm.env.Clock.NewTimer(env.UntilTick(lm.env.Clock, wait))
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
 		case <-lm.monitorWake:
-			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond) // rate limit: on a full disk every write wakes the monitor
+			// rate limit: on a full disk every write wakes the monitor
+			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond)
 		}
 		timer.Stop()
 	}
@@ -96,7 +98,8 @@ func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
 	if before.Level == partition.SpaceFull {
 		message += "; accepting produce requests again"
 	}
-	lm.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "total", now.Total, "reserved", now.Reserve)
+	lm.logger.Log(context.Background(), level, message, "directory", d.path, "free", now.Free, "total",
+		now.Total, "reserved", now.Reserve)
 }
 
 // retryOnNoSpace queues a worker job that failed on a full disk for the monitor to resubmit.
@@ -104,7 +107,8 @@ func (lm *Manager) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause err
 	lm.noSpaceRetries.Lock()
 	defer lm.noSpaceRetries.Unlock()
 	if len(lm.noSpaceRetries.jobs) == 0 {
-		lm.logger.Error("no disk space to open or remove log; will retry", "directory", d.path, "partition", tp.String(), "error", cause)
+		lm.logger.Error("no disk space to open or remove log; will retry",
+			"directory", d.path, "partition", tp.String(), "error", cause)
 	}
 	lm.noSpaceRetries.jobs = append(lm.noSpaceRetries.jobs, func() { d.submit(tp, job) })
 }
@@ -124,7 +128,8 @@ func (lm *Manager) resubmitNoSpaceJobs() {
 // requests. No write to the directory has been acknowledged since the failure. The failure is fatal
 // if the directory holds the metadata log or was the last one online.
 func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
-	lm.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker is restarted",
+	lm.logger.Error("log directory failed; its partitions are offline until the disk is repaired and the broker "+
+		"is restarted",
 		"directory", d.path, "error", cause)
 	for _, p := range lm.partitions.All() {
 		if p.LogDir() == d.shared {

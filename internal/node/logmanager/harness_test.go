@@ -84,10 +84,16 @@ func (acceptingController) Epoch() ident.BrokerEpoch { return 7 }
 // addDirtyPartition adds a compacted partition with segments of 1 MiB and appends n records.
 func (h *harness) addDirtyPartition(topic string, n int) *partition.Partition {
 	h.t.Helper()
-	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, DirtyRatioMin: 0.5}
+	s := &partition.Settings{
+		Log:           commitlog.DefaultConfig(),
+		MinInSync:     1,
+		FlushMessages: math.MaxInt64,
+		DirtyRatioMin: 0.5,
+	}
 	s.Log.SegmentBytes, s.Log.CompactEnabled = 1<<20, true
 	u := h.BeginUpdate()
-	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, ident.NewUUID(h.env.Rand), ident.DirectoryID{}, true, new(partition.TopicStats), s)
+	p := u.AddPartition(moldau.TopicPartition{Topic: topic}, ident.NewUUID(h.env.Rand),
+		ident.DirectoryID{}, true, new(partition.TopicStats), s)
 	u.Commit()
 	self := []ident.BrokerID{1}
 	if err := p.BecomeLeader(partition.Leadership{Self: 1, Replicas: self, InSync: self}, p.Settings()); err != nil {
@@ -103,7 +109,11 @@ func (h *harness) appendDuplicateKeys(p *partition.Partition, n int) {
 	h.t.Helper()
 	for i := range n {
 		b := record.NewBuilder(0)
-		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Key: fmt.Appendf(nil, "key %d", i%2), Value: make([]byte, 300_000)})
+		b.Add(record.Record{
+			Timestamp: moldau.Timestamp(time.Now().UnixMilli()),
+			Key:       fmt.Appendf(nil, "key %d", i%2),
+			Value:     make([]byte, 300_000),
+		})
 		batch, err := b.Build(nil)
 		if err != nil {
 			h.t.Fatal(err)

@@ -183,8 +183,10 @@ const automaticRepair = "none if another replica is in sync, which is then copie
 
 // logCorruption logs corruption that recovery must not repair by truncating.
 func (lm *Manager) logCorruption(partition string, d *commitlog.Corruption) {
-	lm.logger.Error("log is corrupt; records before the corruption are served and appends are rejected", "partition", partition,
-		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason, "batches_after", d.HasLaterBatches,
+	lm.logger.Error("log is corrupt; records before the corruption are served and appends are rejected",
+		"partition", partition,
+		"offset", int64(d.Offset), "file", d.File, "byte", d.Byte, "reason", d.Reason,
+		"batches_after", d.HasLaterBatches,
 		"remedy", automaticRepair+"stop the broker and run: moldau log repair "+filepath.Dir(d.File))
 }
 

@@ -19,13 +19,16 @@ import (
 // corrupt, or if the log may be in an offline directory. Such a partition must go offline rather
 // than restart empty. If the directory is known, it is returned with the error, so that its
 // checkpoints keep the partition's entries.
-func (lm *Manager) locatePartition(tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID) (d *logDir, hasLog bool, err error) {
+func (lm *Manager) locatePartition(
+	tp moldau.TopicPartition, id ident.TopicID, assigned ident.DirectoryID,
+) (d *logDir, hasLog bool, err error) {
 	lm.setAsideSuperseded(tp, id, assigned)
 	for _, d := range lm.dirs {
 		found, ok := d.found[tp]
 		delete(d.found, tp)
 		if m, moving := d.undecided[tp]; moving && m.TopicID == id {
-			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with directory.id=%v, "+
+			return d, true, fmt.Errorf("the partition was being moved from log directory %s to the one with "+
+				"directory.id=%v, "+
 				"which is missing: the location of its newest records is unknown; restore that directory", d.path, m.To)
 		}
 		if listed := d.listed[tp] == id; listed || (ok && (found.Err != nil || found.TopicID == id)) {
@@ -65,7 +68,8 @@ func (lm *Manager) locateAssigned(assigned ident.DirectoryID) (d *logDir, hasLog
 	case assigned.IsZero():
 		return nil, false, errors.New("no log directory is online")
 	}
-	return nil, false, missingLogError{fmt.Errorf("the partition's files are in the log directory with directory.id=%v, and log.dirs has "+
+	return nil, false, missingLogError{fmt.Errorf("the partition's files are in the log directory with "+
+		"directory.id=%v, and log.dirs has "+
 		"none with that id", assigned)}
 }
 
@@ -113,7 +117,8 @@ func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id ident.TopicID
 // removeUnused removes an empty partition directory that a crash left before it was added to the
 // manifest, and reports whether it did.
 func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
-	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil // Remove fails unless it is empty
+	// Remove fails unless it is empty
+	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil
 }
 
 // isLog reports whether a directory is more than something whose name looks like a partition's.
@@ -205,7 +210,8 @@ func (lm *Manager) pruneManifest(d *logDir) {
 		}
 	}
 	if err := d.RemoveFromManifest(deleted...); err != nil {
-		lm.logger.Error("failed to remove deleted partitions from the manifest", "directory", d.path, "partitions", len(deleted), "error", err)
+		lm.logger.Error("failed to remove deleted partitions from the manifest",
+			"directory", d.path, "partitions", len(deleted), "error", err)
 	}
 }
 

@@ -256,7 +256,8 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 		}
 		known := errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrCorrupt) // or never opened
 		if !known {
-			lm.logger.Error("failed to close log; it will be recovered at the next startup", "partition", p.Name.String(), "error", err)
+			lm.logger.Error("failed to close log; it will be recovered at the next startup",
+				"partition", p.Name.String(), "error", err)
 		}
 		mu.Lock()
 		defer mu.Unlock()

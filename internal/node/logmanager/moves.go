@@ -155,7 +155,8 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 		case errors.Is(err, errCancelled):
 			lm.logger.Info("replica move cancelled", "partition", m.p.Name.String(), "to", m.to.path)
 		case err != nil:
-			lm.logger.Error("replica move failed; the replica stays in its log directory", "partition", m.p.Name.String(), "to", m.to.path, "error", err)
+			lm.logger.Error("replica move failed; the replica stays in its log directory",
+				"partition", m.p.Name.String(), "to", m.to.path, "error", err)
 		default:
 			lm.logger.Info("moved replica to another log directory", "partition", m.p.Name.String(), "to", m.to.path)
 		}
@@ -360,7 +361,8 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 func (lm *Manager) assignDirectory(p *partition.Partition, to *logDir) {
 	lm.controller.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
 		if err != nil {
-			lm.logger.Error("failed to record replica move in the metadata; the next startup will record it", "partition", p.Name.String(),
+			lm.logger.Error("failed to record replica move in the metadata; the next startup will record it",
+				"partition", p.Name.String(),
 				"to", to.path, "error", err)
 			return
 		}
@@ -371,7 +373,8 @@ func (lm *Manager) assignDirectory(p *partition.Partition, to *logDir) {
 			from.submit(p.Name, func() {
 				err := lm.removeMoveEntry(from, logdir.Move{Partition: p.Name, TopicID: p.ID, To: to.id})
 				if err != nil {
-					lm.logger.Error("failed to remove completed move from the move list; the next startup will remove it", "directory", from.path, "error", err)
+					lm.logger.Error("failed to remove completed move from the move list; "+
+						"the next startup will remove it", "directory", from.path, "error", err)
 				}
 			})
 		}
@@ -388,7 +391,9 @@ func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 // maybeAssignDirectory records the directory in which p's files were found, if the metadata names
 // another one or a move list still has an entry for p.
 func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned ident.DirectoryID) {
-	if len(lm.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(p) })) {
+	if len(lm.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(lm.dirs, func(d *logDir) bool {
+		return d.hasMoveEntry(p)
+	})) {
 		lm.assignDirectory(p, in)
 	}
 }

@@ -76,10 +76,12 @@ func (lm *Manager) readIdentity() error {
 		case !ok:
 			continue
 		case lm.config.ClusterID != "" && lm.config.ClusterID != id.ClusterID:
-			return fmt.Errorf("%w: log directory %s belongs to cluster %s, but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
+			return fmt.Errorf("%w: log directory %s belongs to cluster %s, "+
+				"but CLUSTER_ID or moldau.cluster.id is %s: correct or unset it",
 				logdir.ErrForeign, d.path, id.ClusterID, lm.config.ClusterID)
 		case lm.config.NodeIDSet && lm.config.NodeID != id.NodeID:
-			return fmt.Errorf("%w: log directory %s belongs to node %d, not %d: set node.id=%[3]d, or log.dirs to another directory",
+			return fmt.Errorf("%w: log directory %s belongs to node %d, not %d: "+
+				"set node.id=%[3]d, or log.dirs to another directory",
 				logdir.ErrForeign, d.path, id.NodeID, lm.config.NodeID)
 		}
 		lm.stored = &id
@@ -105,7 +107,8 @@ func (lm *Manager) loadDir(d *logDir) error {
 	d.id = id.DirectoryID
 	for _, other := range lm.dirs {
 		if other.id == d.id {
-			return fmt.Errorf("%w: log directories %s and %s have the same directory id %s; one is a copy of the other: remove it from log.dirs",
+			return fmt.Errorf("%w: log directories %s and %s have the same directory id %s; "+
+				"one is a copy of the other: remove it from log.dirs",
 				logdir.ErrForeign, other.path, d.path, d.id)
 		}
 	}
@@ -119,7 +122,8 @@ func (lm *Manager) loadDir(d *logDir) error {
 	d.clean = clean
 	lm.cleanShutdown = lm.cleanShutdown && clean
 	if d.ManifestLost() {
-		lm.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a checkpoint lists it",
+		lm.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a "+
+			"checkpoint lists it",
 			"directory", d.path)
 	}
 	if d.lastShutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.formatted); err != nil {
@@ -167,7 +171,8 @@ func (lm *Manager) CheckUnused() error {
 			logs[tp] = found.TopicID
 		}
 		for tp := range logs {
-			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, such as %v: "+
+			return fmt.Errorf("the metadata log is empty, but log directory %s holds the logs of %d partitions, "+
+				"such as %v: "+
 				"the metadata was lost; in a cluster, move %s elsewhere and use --join; "+
 				"on a single node, restore it, or keep this directory and set log.dirs to a new one",
 				d.path, len(logs), tp, cluster.MetadataDir)

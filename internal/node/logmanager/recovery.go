@@ -26,7 +26,9 @@ type logProgress struct {
 
 // begin starts tracking a log. The log calls progress with the bytes scanned, the total bytes and
 // the number of segments left. The caller must call finish when loading ends.
-func (r *recoveryTracker) begin(directory string, tp moldau.TopicPartition) (progress func(done, total int64, segments int), finish func()) {
+func (r *recoveryTracker) begin(
+	directory string, tp moldau.TopicPartition,
+) (progress func(done, total int64, segments int), finish func()) {
 	entry := &logProgress{directory: directory}
 	r.mu.Lock()
 	if r.mu.active == nil {

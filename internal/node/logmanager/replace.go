@@ -73,10 +73,12 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	case env.NoSpace(err) && !lm.stopping.Load():
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.startEmptyLog(d, p) })
 	case err != nil:
-		lm.logger.Error("failed to replace damaged log; the partition is offline", "partition", p.Name.String(), "directory", d.path, "error", err)
+		lm.logger.Error("failed to replace damaged log; the partition is offline",
+			"partition", p.Name.String(), "directory", d.path, "error", err)
 		p.Fail(err)
 	default:
-		_ = p.FinishLoading(commitlog.New(lm.logOptions(d, p)), 0) // fails only if p is gone or offline, and there are no files to close
+		// fails only if p is gone or offline, and there are no files to close
+		_ = p.FinishLoading(commitlog.New(lm.logOptions(d, p)), 0)
 	}
 }
 
@@ -111,7 +113,8 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID
 		delete(d.listed, tp)
 		d.submit(tp, func() {
 			if err := lm.setAside(d, tp, id); err != nil {
-				lm.logger.Error("failed to set aside superseded log; the next startup retries", "partition", tp.String(), "directory", d.path, "error", err)
+				lm.logger.Error("failed to set aside superseded log; the next startup retries",
+					"partition", tp.String(), "directory", d.path, "error", err)
 			}
 			if p := lm.partitions.Get(id, tp.Partition); p != nil && lm.faulted != nil {
 				lm.faulted(p) // so that the copy is removed in time

@@ -42,7 +42,8 @@ func (lm *Manager) ApplyRetention() {
 		if r.FutureTimestamp > 0 {
 			lm.logger.Warn("retention is blocked by a future timestamp in the oldest segment, which is older than "+
 				"retention.ms; use DeleteRecords to remove it",
-				"partition", p.Name.String(), "start", int64(r.Start), "time", time.UnixMilli(int64(r.FutureTimestamp)).UTC())
+				"partition", p.Name.String(), "start", int64(r.Start),
+				"time", time.UnixMilli(int64(r.FutureTimestamp)).UTC())
 		}
 	}
 	// Recovery treats a log that starts above its checkpointed log start offset as having lost

@@ -73,7 +73,8 @@ type scrubPosition struct {
 }
 
 func (p scrubPosition) compare(q scrubPosition) int {
-	return cmp.Or(cmp.Compare(p.partition.Topic, q.partition.Topic), cmp.Compare(p.partition.Partition, q.partition.Partition), cmp.Compare(p.base, q.base))
+	return cmp.Or(cmp.Compare(p.partition.Topic, q.partition.Topic),
+		cmp.Compare(p.partition.Partition, q.partition.Partition), cmp.Compare(p.base, q.base))
 }
 
 // run first rechecks the segments that an earlier run found corrupt, and then scrubs in rounds
@@ -83,7 +84,8 @@ func (s *scrubber) run(ctx context.Context) {
 	for _, p := range corrupt {
 		for _, part := range s.partitionsFrom(scrubPosition{partition: p.partition}) {
 			if part.Name == p.partition {
-				s.scrubSegment(ctx, part, p.base, s.countRead) // unthrottled: consumers get corrupt data until it is found
+				// unthrottled: consumers get corrupt data until it is found
+				s.scrubSegment(ctx, part, p.base, s.countRead)
 			}
 		}
 	}
@@ -93,7 +95,8 @@ func (s *scrubber) run(ctx context.Context) {
 		position = scrubPosition{}
 		if ctx.Err() == nil {
 			s.save(position)
-			_ = env.Sleep(ctx, s.lm.env.Clock, minScrubInterval-s.lm.env.Clock.Now().Sub(start)) // fails only if ctx is done
+			// fails only if ctx is done
+			_ = env.Sleep(ctx, s.lm.env.Clock, minScrubInterval-s.lm.env.Clock.Now().Sub(start))
 		}
 	}
 }
@@ -103,7 +106,9 @@ func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	all := slices.DeleteFunc(s.lm.partitions.All(), func(p *partition.Partition) bool {
 		return p.LogDir() != s.dir.shared || scrubPosition{p.Name, from.base}.compare(from) < 0
 	})
-	slices.SortFunc(all, func(a, b *partition.Partition) int { return scrubPosition{a.Name, 0}.compare(scrubPosition{b.Name, 0}) })
+	slices.SortFunc(all, func(a, b *partition.Partition) int {
+		return scrubPosition{a.Name, 0}.compare(scrubPosition{b.Name, 0})
+	})
 	return all
 }
 
@@ -132,7 +137,12 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 // scrubSegment verifies p's first segment at or after base and returns the base to continue
 // from. ok is false if there is no such segment or the scrub was interrupted. onRead is called with
 // the size of each read.
-func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, base moldau.Offset, onRead func(context.Context, int64) error) (next moldau.Offset, ok bool) {
+func (s *scrubber) scrubSegment(
+	ctx context.Context,
+	p *partition.Partition,
+	base moldau.Offset,
+	onRead func(context.Context, int64) error,
+) (next moldau.Offset, ok bool) {
 	select {
 	case <-p.Loaded():
 	case <-ctx.Done():
@@ -148,7 +158,11 @@ func (s *scrubber) scrubSegment(ctx context.Context, p *partition.Partition, bas
 	case p.IsGone() || p.Log() != log: // deleted, replaced, or moved to another directory
 		return 0, false
 	case err != nil: // treat a read error as corruption
-		res.Corruptions = append(res.Corruptions, commitlog.Corruption{Offset: res.Base, File: log.Dir(), Reason: err.Error()})
+		res.Corruptions = append(res.Corruptions, commitlog.Corruption{
+			Offset: res.Base,
+			File:   log.Dir(),
+			Reason: err.Error(),
+		})
 	}
 	s.recordFindings(p, res)
 	if len(res.Corruptions) > 0 && !env.TooManyFiles(err) {
@@ -194,8 +208,11 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 	s.mu.Unlock()
 	for _, d := range res.Corruptions {
 		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
-			s.lm.logger.Error("found corruption in a segment; consumers can read only up to it", "partition", p.Name.String(), "offset", int64(d.Offset),
-				"file", d.File, "byte", d.Byte, "reason", d.Reason, "remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: moldau log repair "+logDirOf(p, d))
+			s.lm.logger.Error("found corruption in a segment; consumers can read only up to it",
+				"partition", p.Name.String(), "offset", int64(d.Offset),
+				"file", d.File, "byte", d.Byte, "reason", d.Reason,
+				"remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: "+
+					"moldau log repair "+logDirOf(p, d))
 		}
 	}
 	if len(before) != len(res.Corruptions) {
@@ -217,7 +234,10 @@ func (s *scrubber) currentFindings() []scrubFinding {
 	defer s.mu.Unlock()
 	s.mu.findings = slices.DeleteFunc(s.mu.findings, func(f scrubFinding) bool {
 		l := f.partition.Log()
-		return f.partition.IsGone() || (l != nil && !slices.ContainsFunc(l.Segments(), func(info commitlog.SegmentInfo) bool { return info.Base == f.base }))
+		return f.partition.IsGone() ||
+			(l != nil && !slices.ContainsFunc(l.Segments(), func(info commitlog.SegmentInfo) bool {
+				return info.Base == f.base
+			}))
 	})
 	return slices.Clone(s.mu.findings)
 }
@@ -254,7 +274,8 @@ func (p scrubPosition) String() string { return fmt.Sprintf("%s %d", p.partition
 func (s *scrubber) load() (position scrubPosition, corrupt []scrubPosition) {
 	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), 1<<20)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		s.lm.logger.Warn("failed to read scrub position; starting from the beginning", "directory", s.dir.path, "error", err)
+		s.lm.logger.Warn("failed to read scrub position; starting from the beginning",
+			"directory", s.dir.path, "error", err)
 	}
 	version, rest, _ := strings.Cut(string(b), "\n")
 	if version != scrubVersion {

@@ -30,7 +30,12 @@ func TestScrubIsThrottled(t *testing.T) {
 }
 
 func TestScrubPosition(t *testing.T) {
-	positions := []scrubPosition{{}, {moldau.TopicPartition{Topic: "a", Partition: 2}, 70}, {moldau.TopicPartition{Topic: "a", Partition: 10}, 0}, {moldau.TopicPartition{Topic: "b-c"}, 1}}
+	positions := []scrubPosition{
+		{},
+		{moldau.TopicPartition{Topic: "a", Partition: 2}, 70},
+		{moldau.TopicPartition{Topic: "a", Partition: 10}, 0},
+		{moldau.TopicPartition{Topic: "b-c"}, 1},
+	}
 	if !slices.IsSortedFunc(positions, scrubPosition.compare) {
 		t.Error("positions are not ordered by topic and partition number")
 	}

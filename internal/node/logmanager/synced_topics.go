@@ -105,7 +105,8 @@ func (t *syncedTopics) saveLocked() {
 		err := d.WriteSyncedTopics(next)
 		t.mu.stale[d] = err != nil
 		if err != nil {
-			t.logger.Warn("cannot update the list of synced topics; listed topics keep flush.messages=1 until the next metadata change",
+			t.logger.Warn("cannot update the list of synced topics; "+
+				"listed topics keep flush.messages=1 until the next metadata change",
 				"directory", d.path, "error", err)
 			// The file may have either content. Keep syncing the topics of both.
 			maps.Copy(next, old)

@@ -22,11 +22,17 @@ const followerEpoch = 3
 
 // addFollowers adds n partitions of one topic as followers, and waits until they are loaded.
 func (h *harness) addFollowers(n int32) (all []*partition.Partition) {
-	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: math.MaxInt64, FlushMs: math.MaxInt64}
+	s := &partition.Settings{
+		Log:           commitlog.DefaultConfig(),
+		MinInSync:     1,
+		FlushMessages: math.MaxInt64,
+		FlushMs:       math.MaxInt64,
+	}
 	s.Log.SegmentBytes = 300
 	u := h.BeginUpdate()
 	for i := range n {
-		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, ident.TopicID{1}, ident.DirectoryID{}, true, new(partition.TopicStats), s)
+		p := u.AddPartition(moldau.TopicPartition{Topic: "t", Partition: i}, ident.TopicID{1},
+			ident.DirectoryID{}, true, new(partition.TopicStats), s)
 		p.BecomeFollower(partition.Leadership{Self: 1, Leader: 2, Epoch: followerEpoch})
 		all = append(all, p)
 	}
@@ -90,7 +96,12 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 	}{
 		"truncate":       {replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 10}, 10, 10},
 		"restart higher": {replica.FetchResponse{Code: errcode.OffsetOutOfRange, LogStart: 50}, 50, 0},
-		"restart lower":  {replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 2, LogStart: 1}, 1, 0},
+		"restart lower": {replica.FetchResponse{
+			Diverging:      true,
+			DivergingEpoch: 1,
+			DivergingEnd:   2,
+			LogStart:       1,
+		}, 1, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			var mu sync.Mutex
@@ -159,7 +170,11 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 		p.HandleFetch(h.nextFetch(p), replica.FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1})
 	}
 	elected := all[19] // while its truncation waits for the checkpoint
-	err := elected.BecomeLeader(partition.Leadership{Self: 1, Epoch: followerEpoch + 1, Replicas: []ident.BrokerID{1}}, elected.Settings())
+	err := elected.BecomeLeader(partition.Leadership{
+		Self:     1,
+		Epoch:    followerEpoch + 1,
+		Replicas: []ident.BrokerID{1},
+	}, elected.Settings())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,9 +54,11 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 	lm.partitions.Add(p)
 	if err != nil {
 		if sole {
-			err = fmt.Errorf("%w; there is no other replica, so restore the files (their volume may not be mounted) or delete the topic", err)
+			err = fmt.Errorf("%w; there is no other replica, so restore the files (their volume may not be "+
+				"mounted) or delete the topic", err)
 			if settings.Tier.Enabled {
-				err = fmt.Errorf("%w; to continue with only the records in tiered storage, set unclean.leader.election.enable=true on the topic", err)
+				err = fmt.Errorf("%w; to continue with only the records in tiered storage, "+
+					"set unclean.leader.election.enable=true on the topic", err)
 			}
 			u.offlineSole = append(u.offlineSole, p)
 		} else {
@@ -100,7 +102,8 @@ func (u *Update) Commit() {
 	defer lm.syncedTopics.mu.Unlock()
 	lm.syncedTopics.saveLocked()
 	if all := u.offlineSole; len(all) > 0 {
-		lm.logger.Error("partitions are offline", "partitions", len(all), "example", all[0].Name.String(), "error", all[0].Failure())
+		lm.logger.Error("partitions are offline",
+			"partitions", len(all), "example", all[0].Name.String(), "error", all[0].Failure())
 	}
 	if all := u.offlineReplicated; len(all) > 0 {
 		lm.logger.Warn("replicas are offline until they can be copied from other brokers", "partitions", len(all),

@@ -72,7 +72,14 @@ func (w *worker) run() {
 func (lm *Manager) startWorkers(threads int) {
 	for _, d := range lm.dirs {
 		for range max(threads, 1) {
-			w := &worker{wake: make(chan struct{}, 1), create: func(partitions []*partition.Partition) { lm.createLogs(d, partitions) }}
+			w := &worker{
+				wake: make(chan struct{}, 1),
+				create: func(
+					partitions []*partition.Partition,
+				) {
+					lm.createLogs(d, partitions)
+				},
+			}
 			d.workers = append(d.workers, w)
 			lm.running.Add(1)
 			lm.env.Go("log directory", func() { // ends with stopWorkers

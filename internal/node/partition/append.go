@@ -48,7 +48,9 @@ func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (A
 }
 
 // AppendWith is like Append, with options for transactional batches and coordinator writes.
-func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, errcode.Code, error) {
+func (p *Partition) AppendWith(
+	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
+) (AppendResult, errcode.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
 	if code == errcode.OutOfOrderSequenceNumber {
 		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
@@ -62,7 +64,9 @@ func (p *Partition) AppendWith(opts AppendOptions, b record.Batch, acksAll bool,
 
 // appendAndAddWaiter is the part of an append that holds the mutex. The server recovers from panics
 // in request handlers, so a panic here must leave the partition offline and unlocked.
-func (p *Partition) appendAndAddWaiter(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, errcode.Code, error) {
+func (p *Partition) appendAndAddWaiter(
+	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
+) (AppendResult, notifications, errcode.Code, error) {
 	p.mu.Lock()
 	defer func() {
 		if panicValue := recover(); panicValue != nil {
@@ -89,7 +93,9 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == errcode.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
-func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, awaited bool) (AppendResult, notifications, errcode.Code, error) {
+func (p *Partition) appendLocked(
+	opts AppendOptions, b record.Batch, acksAll, awaited bool,
+) (AppendResult, notifications, errcode.Code, error) {
 	if code := p.unavailableCode(); code != errcode.None {
 		return AppendResult{}, notifications{}, code, p.failureLocked()
 	}
@@ -135,7 +141,9 @@ func (p *Partition) appendLocked(opts AppendOptions, b record.Batch, acksAll, aw
 
 // writeLocked appends b unless it duplicates a batch that is already in the log (L-20). For a
 // duplicate, it returns the original offsets and written is false.
-func (p *Partition) writeLocked(opts AppendOptions, b record.Batch, s *Settings) (res AppendResult, written bool, err error) {
+func (p *Partition) writeLocked(
+	opts AppendOptions, b record.Batch, s *Settings,
+) (res AppendResult, written bool, err error) {
 	res.Timestamp = moldau.NoTimestamp
 	dup, err := p.checkAppendLocked(opts, b)
 	if err != nil {

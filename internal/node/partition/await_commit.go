@@ -12,7 +12,9 @@ import (
 // It returns NOT_LEADER_OR_FOLLOWER unless this replica is the leader in epoch. Otherwise, pending
 // is false if the high watermark has reached end. If pending is true, w later receives the outcome
 // with index 0, as for an append.
-func (p *Partition) AwaitCommit(epoch ident.LeaderEpoch, end moldau.Offset, w Waiter) (pending bool, code errcode.Code) {
+func (p *Partition) AwaitCommit(
+	epoch ident.LeaderEpoch, end moldau.Offset, w Waiter,
+) (pending bool, code errcode.Code) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if code := p.unavailableCode(); code != errcode.None {

@@ -35,7 +35,9 @@ func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlo
 //
 // Compact returns ErrOffline, ErrNotCompacted, or an error from throttle or commitlog.Compaction. A
 // failed write takes the partition offline.
-func (p *Partition) Compact(o commitlog.CompactionOptions, throttle func(bytes int64) error) (commitlog.CompactionStats, error) {
+func (p *Partition) Compact(
+	o commitlog.CompactionOptions, throttle func(bytes int64) error,
+) (commitlog.CompactionStats, error) {
 	if !p.clusterClock().Confirms(o.Now) { // the pass would date and remove tombstones and markers
 		return commitlog.CompactionStats{}, nil
 	}

@@ -23,7 +23,11 @@ func newCompactedLeader(t *testing.T) *harness {
 	h := newLeader(t, s)
 	for i := range 40 {
 		b := record.NewBuilder(0)
-		b.Add(record.Record{Timestamp: moldau.Timestamp(time.Now().UnixMilli()), Key: []byte{byte('a' + i%3)}, Value: make([]byte, 200)})
+		b.Add(record.Record{
+			Timestamp: moldau.Timestamp(time.Now().UnixMilli()),
+			Key:       []byte{byte('a' + i%3)},
+			Value:     make([]byte, 200),
+		})
 		raw, err := b.Build(nil)
 		if err != nil {
 			t.Fatal(err)
@@ -37,7 +41,12 @@ func newCompactedLeader(t *testing.T) *harness {
 }
 
 func (h *harness) compact(throttle func(int64) error) (commitlog.CompactionStats, error) {
-	return h.Compact(commitlog.CompactionOptions{Limit: h.Log().RecoveryPoint(), Now: time.Now(), MapBytes: 1 << 20, MapLoad: 0.9}, throttle)
+	return h.Compact(commitlog.CompactionOptions{
+		Limit:    h.Log().RecoveryPoint(),
+		Now:      time.Now(),
+		MapBytes: 1 << 20,
+		MapLoad:  0.9,
+	}, throttle)
 }
 
 // A pass ends when compact is removed from cleanup.policy (KAFKA-12840). Afterwards reads and
@@ -76,7 +85,9 @@ func TestKAFKA12840PolicyChangeDuringCompaction(t *testing.T) {
 			t.Error("retention has deleted nothing")
 		}
 		h.Reconfigure(&before)
-		if done, err := h.compact(func(int64) error { return nil }); err != nil || h.Log().FirstDirty() != done.End || done.End <= done.From {
+		if done, err := h.compact(func(int64) error {
+			return nil
+		}); err != nil || h.Log().FirstDirty() != done.End || done.End <= done.From {
 			t.Errorf("compacted again: %+v, %v, up to %d", done, err, h.Log().FirstDirty())
 		}
 		res := h.read(h.Log().Start())

@@ -33,7 +33,13 @@ func TestReadCorruptBatch(t *testing.T) {
 		t.Fatal(err)
 	}
 	read := func(at moldau.Offset) errcode.Code {
-		res := h.Read(ReadRequest{Offset: at, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 100, MinOneBatch: true})
+		res := h.Read(ReadRequest{
+			Offset:           at,
+			Epoch:            ident.NoEpoch,
+			LastFetchedEpoch: ident.NoEpoch,
+			MaxBytes:         100,
+			MinOneBatch:      true,
+		})
 		res.Region.Release()
 		return res.Code
 	}

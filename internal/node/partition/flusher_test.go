@@ -37,7 +37,13 @@ type testDir struct {
 // newTestDir creates n leader partitions with settings s.
 func newTestDir(t *testing.T, n int, s Settings) *testDir {
 	t.Helper()
-	d := &testDir{t: t, fs: memfs.New(), logDir: NewDirectory("/data"), calls: map[string]int{}, fail: map[string]error{}}
+	d := &testDir{
+		t:      t,
+		fs:     memfs.New(),
+		logDir: NewDirectory("/data"),
+		calls:  map[string]int{},
+		fail:   map[string]error{},
+	}
 	d.watched = env.Watch(d.fs, func(err error) { d.logDir.Fail(err) }, func(error) {})
 	if err := d.fs.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
@@ -68,7 +74,13 @@ func (d *testDir) add(i int, s Settings) *harness {
 	h := &harness{t: d.t, fs: d.fs, flusher: d.flusher}
 	h.Partition = New(tp, ident.TopicID{1}, d.logDir, d.flusher, new(TopicStats), &s)
 	h.lead(1, 1)
-	log, err := commitlog.Open(commitlog.Options{FS: d.watched, Now: time.Now, Dir: "/data/" + tp.String(), Partition: tp, Config: s.Log})
+	log, err := commitlog.Open(commitlog.Options{
+		FS:        d.watched,
+		Now:       time.Now,
+		Dir:       "/data/" + tp.String(),
+		Partition: tp,
+		Config:    s.Log,
+	})
 	if err == nil {
 		err = h.FinishLoading(log, 0)
 	}
@@ -309,7 +321,8 @@ func TestBackgroundFlushTiming(t *testing.T) {
 				}
 				synctest.Wait()
 				if point, end := h.Log().RecoveryPoint(), h.Log().End(); point != end || d.flusher.Unsynced() != 0 {
-					t.Errorf("after %v the recovery point is %d of %d, %d bytes are unsynced", c.want, point, end, d.flusher.Unsynced())
+					t.Errorf("after %v the recovery point is %d of %d, %d bytes are unsynced",
+						c.want, point, end, d.flusher.Unsynced())
 				}
 				d.resetCalls("sync")
 				time.Sleep(time.Hour)
@@ -504,7 +517,8 @@ func TestFlusherUnderLoad(t *testing.T) {
 					panic(fmt.Sprint(code, err, at))
 				}
 				if code := <-result; code != errcode.None || h.Log().RecoveryPoint() <= at.Last {
-					panic(fmt.Sprintf("got %v with recovery point %d for append %+v", code, h.Log().RecoveryPoint(), at))
+					panic(fmt.Sprintf("got %v with recovery point %d for append %+v",
+						code, h.Log().RecoveryPoint(), at))
 				}
 			}
 		})

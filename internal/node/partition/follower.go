@@ -92,7 +92,9 @@ func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchRespon
 	return a
 }
 
-func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.FetchResponse) (replica.Action, notifications) {
+func (p *Partition) handleFetchLocked(
+	pos replica.FetchPosition, r replica.FetchResponse,
+) (replica.Action, notifications) {
 	f, log, err := p.followerLocked(pos.Epoch)
 	if err != nil || p.checkpointRequest.Load() != nil {
 		return replica.Action{Kind: replica.Retry}, notifications{} // NextFetch reports the reason
@@ -114,7 +116,11 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 	p.mu.restart = nil
 	switch {
 	case log.NeedsCreate() && (a.Kind != replica.Append || len(a.Records) > 0):
-		return replica.Action{Kind: replica.Retry, Err: commitlog.ErrNotCreated, Delay: f.Fail(nil).Delay}, notifications{}
+		return replica.Action{
+			Kind:  replica.Retry,
+			Err:   commitlog.ErrNotCreated,
+			Delay: f.Fail(nil).Delay,
+		}, notifications{}
 	case a.Kind != replica.Append:
 		p.requestTruncationLocked(log, pos.Epoch, a)
 		return a, notifications{}
@@ -138,7 +144,8 @@ func (p *Partition) handleFetchLocked(pos replica.FetchPosition, r replica.Fetch
 		p.checkpointRequest.Store(&CheckpointRequest{})
 	}
 	if err != nil {
-		p.flusher.logger.Error("append of replicated records failed; partition is offline", "partition", p.Name.String(), "error", err)
+		p.flusher.logger.Error("append of replicated records failed; partition is offline",
+			"partition", p.Name.String(), "error", err)
 		return replica.Action{Kind: replica.Retry}, p.failLocked(err)
 	}
 	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw))

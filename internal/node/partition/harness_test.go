@@ -117,7 +117,12 @@ func (h *harness) open() {
 
 func (h *harness) lead(epoch ident.LeaderEpoch, inSync ...ident.BrokerID) {
 	h.t.Helper()
-	err := h.BecomeLeader(Leadership{Self: 1, Epoch: epoch, Replicas: []ident.BrokerID{1}, InSync: inSync}, h.Settings())
+	err := h.BecomeLeader(Leadership{
+		Self:     1,
+		Epoch:    epoch,
+		Replicas: []ident.BrokerID{1},
+		InSync:   inSync,
+	}, h.Settings())
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -129,7 +134,9 @@ func (h *harness) batch(n, size int) record.Batch {
 	return h.fill(b, n, size)
 }
 
-func (h *harness) sequenced(id ident.ProducerID, epoch ident.ProducerEpoch, sequence ident.Sequence, n int) record.Batch {
+func (h *harness) sequenced(
+	id ident.ProducerID, epoch ident.ProducerEpoch, sequence ident.Sequence, n int,
+) record.Batch {
 	b := record.NewBuilder(0)
 	b.ProducerID = id
 	b.ProducerEpoch = epoch

@@ -12,7 +12,9 @@ import (
 // A producer whose requests to an isolated leader are still unanswered can have any number of later
 // batches acknowledged by the next leader. When it retries the earlier ones, the producer state has
 // forgotten them, and the Java client never recovers from their rejection (KAFKA-9199).
-func (p *Partition) appendLateRetry(opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, notifications, errcode.Code, error) {
+func (p *Partition) appendLateRetry(
+	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
+) (AppendResult, notifications, errcode.Code, error) {
 	p.mu.Lock()
 	log := p.log.Load()
 	var windowStart moldau.Offset

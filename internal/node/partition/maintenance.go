@@ -71,7 +71,9 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 		return start, nil
 	}
 	if p.Settings().Tier.Enabled {
-		return 0, &UncommittedStartError{metadata.RemoteLogChange{Topic: p.ID, Partition: p.Name.Partition, LeaderEpoch: p.Epoch(), Start: before}}
+		return 0, &UncommittedStartError{
+			metadata.RemoteLogChange{Topic: p.ID, Partition: p.Name.Partition, LeaderEpoch: p.Epoch(), Start: before},
+		}
 	}
 	if err := p.log.Load().AdvanceStart(before); err != nil {
 		return 0, err
@@ -94,7 +96,9 @@ func (p *Partition) ApplyRetention(now time.Time) (commitlog.RetentionResult, er
 
 // deleteSegments calls apply with the mutex held, and publishes its result. A transient error leaves
 // the partition online, and the next retention check retries.
-func (p *Partition) deleteSegments(apply func(*commitlog.Log) (commitlog.RetentionResult, error)) (commitlog.RetentionResult, error) {
+func (p *Partition) deleteSegments(
+	apply func(*commitlog.Log) (commitlog.RetentionResult, error),
+) (commitlog.RetentionResult, error) {
 	p.mu.Lock()
 	log := p.Log()
 	if log == nil || log.Corruption() != nil { // keep a corrupt log intact until an operator repairs it
@@ -169,7 +173,11 @@ func (p *Partition) setSettingsLocked(s *Settings) {
 //
 // The partition keeps its flusher until the broker restarts. The caller owns the old log, which
 // in-flight reads may still be using.
-func (p *Partition) Move(to *Directory, prepare func(*commitlog.Log) error, finish func(old *commitlog.Log) (*commitlog.Log, error)) error {
+func (p *Partition) Move(
+	to *Directory,
+	prepare func(*commitlog.Log) error,
+	finish func(old *commitlog.Log) (*commitlog.Log, error),
+) error {
 	p.mu.Lock()
 	n, err := p.moveLocked(to, prepare, finish)
 	p.mu.Unlock()
@@ -177,7 +185,11 @@ func (p *Partition) Move(to *Directory, prepare func(*commitlog.Log) error, fini
 	return err
 }
 
-func (p *Partition) moveLocked(to *Directory, prepare func(*commitlog.Log) error, finish func(old *commitlog.Log) (*commitlog.Log, error)) (notifications, error) {
+func (p *Partition) moveLocked(
+	to *Directory,
+	prepare func(*commitlog.Log) error,
+	finish func(old *commitlog.Log) (*commitlog.Log, error),
+) (notifications, error) {
 	if !p.Online() {
 		return notifications{}, ErrOffline
 	}

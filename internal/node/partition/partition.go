@@ -87,21 +87,23 @@ type Partition struct {
 
 	mu struct {
 		sync.Mutex
-		leader           *replica.Leader // nil while loading or not the leader
-		waiting          waitlist
-		follower         *replica.Follower                   // of the epoch that was fetched last; nil before the first fetch
-		restart          *remoteRestart                      // nil unless one is pending
-		deferredFetches  []func()                            // see NextFetch
-		unflushedRecords int64                               // records appended since the last flush request
-		unsyncedBytes    int64                               // this log's share of Flusher.unsynced
-		rolled           bool                                // a segment was rolled and needs a sync
-		flushScheduled   bool                                // a background flush is scheduled
-		discardedTail    bool                                // see DiscardedTail
-		failure          error                               // why the partition is offline
-		creating         chan struct{}                       // non-nil while the files are being created; closed when done
-		verifications    map[ident.ProducerID][]verification // see StartVerification
-		lastGuard        VerificationGuard                   // most recently issued guard
-		loaded           chan struct{}                       // closed when loading ends; created by the first waiter
+		leader  *replica.Leader // nil while loading or not the leader
+		waiting waitlist
+		// of the epoch that was fetched last; nil before the first fetch
+		follower         *replica.Follower
+		restart          *remoteRestart // nil unless one is pending
+		deferredFetches  []func()       // see NextFetch
+		unflushedRecords int64          // records appended since the last flush request
+		unsyncedBytes    int64          // this log's share of Flusher.unsynced
+		rolled           bool           // a segment was rolled and needs a sync
+		flushScheduled   bool           // a background flush is scheduled
+		discardedTail    bool           // see DiscardedTail
+		failure          error          // why the partition is offline
+		// non-nil while the files are being created; closed when done
+		creating      chan struct{}
+		verifications map[ident.ProducerID][]verification // see StartVerification
+		lastGuard     VerificationGuard                   // most recently issued guard
+		loaded        chan struct{}                       // closed when loading ends; created by the first waiter
 	}
 	watchers                  watchers
 	flusher                   *Flusher
@@ -117,7 +119,14 @@ type Partition struct {
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
 // FinishLoading.
-func New(name moldau.TopicPartition, id ident.TopicID, logDir *Directory, flusher *Flusher, stats *TopicStats, s *Settings) *Partition {
+func New(
+	name moldau.TopicPartition,
+	id ident.TopicID,
+	logDir *Directory,
+	flusher *Flusher,
+	stats *TopicStats,
+	s *Settings,
+) *Partition {
 	p := &Partition{
 		Name:         name,
 		ID:           id,
@@ -413,7 +422,8 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
 	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
-		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (R8)", p.Name, start, hw, end)
+		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (R8)",
+			p.Name, start, hw, end)
 	}
 	moved := p.highWatermark.Swap(int64(hw)) != int64(hw)
 	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved

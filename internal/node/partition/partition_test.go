@@ -17,7 +17,13 @@ import (
 )
 
 func (h *harness) read(at moldau.Offset) ReadResult {
-	res := h.Read(ReadRequest{Offset: at, Epoch: ident.NoEpoch, LastFetchedEpoch: ident.NoEpoch, MaxBytes: 1 << 20, MinOneBatch: true})
+	res := h.Read(ReadRequest{
+		Offset:           at,
+		Epoch:            ident.NoEpoch,
+		LastFetchedEpoch: ident.NoEpoch,
+		MaxBytes:         1 << 20,
+		MinOneBatch:      true,
+	})
 	res.Region.Release()
 	return res
 }
@@ -37,7 +43,8 @@ func TestAppendAndRead(t *testing.T) {
 		code errcode.Code
 		next moldau.Offset
 	}{
-		{0, errcode.None, 5}, {4, errcode.None, 5}, {5, errcode.None, 0}, {6, errcode.OffsetOutOfRange, 0}, {-1, errcode.OffsetOutOfRange, 0},
+		{0, errcode.None, 5}, {4, errcode.None, 5}, {5, errcode.None, 0},
+		{6, errcode.OffsetOutOfRange, 0}, {-1, errcode.OffsetOutOfRange, 0},
 	} {
 		if res := h.read(c.at); res.Code != c.code || res.Region.Next != c.next {
 			t.Errorf("read at %d: %v, next %d; want %v, %d", c.at, res.Code, res.Region.Next, c.code, c.next)
@@ -67,9 +74,16 @@ func TestReadChecksEpochs(t *testing.T) {
 		{"unknown last fetched epoch", 4, 9, 5, errcode.OffsetOutOfRange, -1},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			res := h.Read(ReadRequest{Offset: c.at, Epoch: c.epoch, LastFetchedEpoch: c.lastRead, MaxBytes: 1 << 20, MinOneBatch: true})
+			res := h.Read(ReadRequest{
+				Offset:           c.at,
+				Epoch:            c.epoch,
+				LastFetchedEpoch: c.lastRead,
+				MaxBytes:         1 << 20,
+				MinOneBatch:      true,
+			})
 			defer res.Region.Release()
-			if res.Code != c.code || res.Diverging != (c.diverges >= 0) || (res.Diverging && res.DivergeEnd != c.diverges) {
+			if res.Code != c.code || res.Diverging != (c.diverges >= 0) ||
+				(res.Diverging && res.DivergeEnd != c.diverges) {
 				t.Errorf("got %+v", res)
 			}
 		})
@@ -116,7 +130,8 @@ func TestRestartOfADurablePartition(t *testing.T) {
 	h.lead(2, 1)
 	h.open()
 	if h.HighWatermark() != 0 || h.HighWatermarkCaughtUp() {
-		t.Fatalf("high watermark %d, caught up %t; want 0 and false before the first sync", h.HighWatermark(), h.HighWatermarkCaughtUp())
+		t.Fatalf("high watermark %d, caught up %t; want 0 and false before the first sync",
+			h.HighWatermark(), h.HighWatermarkCaughtUp())
 	}
 	for at := range moldau.Offset(4) {
 		if res := h.read(at); res.Code != errcode.None || res.Region.Len != 0 {
@@ -168,7 +183,12 @@ func TestTooFewInSync(t *testing.T) {
 	s.MinInSync = 2
 	h := newHarness(t, s)
 	lead := func(inSync ...ident.BrokerID) {
-		err := h.BecomeLeader(Leadership{Self: 1, Epoch: 1, Replicas: []ident.BrokerID{1, 2}, InSync: inSync}, h.Settings())
+		err := h.BecomeLeader(Leadership{
+			Self:     1,
+			Epoch:    1,
+			Replicas: []ident.BrokerID{1, 2},
+			InSync:   inSync,
+		}, h.Settings())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -215,7 +235,9 @@ func TestDuplicateReturnsOriginalOffsets(t *testing.T) {
 		want  errcode.Code
 	}{
 		{"a gap", h.sequenced(7, 0, 9, 1), errcode.OutOfOrderSequenceNumber},
-		{"stale epoch", func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(), errcode.InvalidProducerEpoch},
+		{"stale epoch",
+			func() record.Batch { h.append(h.sequenced(8, 3, 0, 1), false, nil, 0); return h.sequenced(8, 2, 0, 1) }(),
+			errcode.InvalidProducerEpoch},
 	} {
 		if _, code, err := h.Append(c.batch, true, &w, 4); code != c.want || err == nil {
 			t.Errorf("%s: %v, %v, want %v", c.name, code, err, c.want)
@@ -330,7 +352,8 @@ func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 		}
 		_, err := h.ApplyRetention(time.Now())
 		if err != nil || h.HighWatermark() != committed || h.Log().Start() != committed {
-			t.Fatalf("retention has moved the start to %d: %v; the high watermark is %d, want %d", h.Log().Start(), err, h.HighWatermark(), committed)
+			t.Fatalf("retention has moved the start to %d: %v; the high watermark is %d, want %d",
+				h.Log().Start(), err, h.HighWatermark(), committed)
 		}
 		if err := h.Flush(); err != nil {
 			t.Fatal(err)
@@ -388,7 +411,12 @@ func TestFailedBecomeLeaderFailsWaiters(t *testing.T) {
 	if err := h.Log().Close(); err != nil {
 		t.Fatal(err)
 	}
-	err := h.BecomeLeader(Leadership{Self: 1, Epoch: 2, Replicas: []ident.BrokerID{1}, InSync: []ident.BrokerID{1}}, h.Settings())
+	err := h.BecomeLeader(Leadership{
+		Self:     1,
+		Epoch:    2,
+		Replicas: []ident.BrokerID{1},
+		InSync:   []ident.BrokerID{1},
+	}, h.Settings())
 	if !errors.Is(err, commitlog.ErrClosed) {
 		t.Fatalf("lead: %v", err)
 	}
@@ -569,7 +597,8 @@ func TestDeleteRecords(t *testing.T) {
 		before, start moldau.Offset
 		err           error
 	}{
-		{4, 4, nil}, {2, 4, nil}, {11, 4, ErrAboveHighWatermark}, {-2, 4, ErrAboveHighWatermark}, {-1, 10, nil}, {10, 10, nil},
+		{4, 4, nil}, {2, 4, nil}, {11, 4, ErrAboveHighWatermark}, {-2, 4, ErrAboveHighWatermark},
+		{-1, 10, nil}, {10, 10, nil},
 	} {
 		start, err := h.DeleteRecords(c.before)
 		if !errors.Is(err, c.err) || (err == nil && start != c.start) {

@@ -57,7 +57,13 @@ func (h *harness) serveDirectory() {
 func newWithoutFiles(t *testing.T) *harness {
 	h := newHarness(t, oneBatchPerSegment())
 	h.serveDirectory()
-	log := commitlog.New(commitlog.Options{FS: h.fs, Now: time.Now, Dir: "/data/pageviews-3", Partition: pageviews, Config: h.Settings().Log})
+	log := commitlog.New(commitlog.Options{
+		FS:        h.fs,
+		Now:       time.Now,
+		Dir:       "/data/pageviews-3",
+		Partition: pageviews,
+		Config:    h.Settings().Log,
+	})
 	if err := h.FinishLoading(log, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -77,8 +83,10 @@ func (h *harness) deliverSnapshot(snapshots map[moldau.Offset][]byte, want molda
 		h.t.Fatal(err)
 	}
 	log := h.Log()
-	if log.Start() != want || log.End() != want || h.HighWatermark() != want || h.ProducerCount() != 1 || h.LogStart() != 0 {
-		h.t.Fatalf("the local log has offsets %d to %d and %d producers, and the high watermark is %d", log.Start(), log.End(), h.ProducerCount(), h.HighWatermark())
+	if log.Start() != want || log.End() != want || h.HighWatermark() != want || h.ProducerCount() != 1 ||
+		h.LogStart() != 0 {
+		h.t.Fatalf("the local log has offsets %d to %d and %d producers, and the high watermark is %d",
+			log.Start(), log.End(), h.ProducerCount(), h.HighWatermark())
 	}
 }
 
@@ -121,8 +129,17 @@ func TestFollowerRestartsFromTheRemoteLog(t *testing.T) {
 	h.BecomeFollower(Leadership{Self: 2, Leader: 1, Epoch: 1})
 	fetch := func() replica.ActionKind {
 		pos, _ := h.NextFetch(1, nil)
-		res := leader.Read(ReadRequest{Offset: pos.Offset, Epoch: 1, LastFetchedEpoch: pos.LastFetchedEpoch, Replica: &ReplicaRead{ID: 2}})
-		return h.HandleFetch(pos, replica.FetchResponse{Code: res.Code, HighWatermark: res.HighWatermark, LogStart: res.LogStartOffset}).Kind
+		res := leader.Read(ReadRequest{
+			Offset:           pos.Offset,
+			Epoch:            1,
+			LastFetchedEpoch: pos.LastFetchedEpoch,
+			Replica:          &ReplicaRead{ID: 2},
+		})
+		return h.HandleFetch(pos, replica.FetchResponse{
+			Code:          res.Code,
+			HighWatermark: res.HighWatermark,
+			LogStart:      res.LogStartOffset,
+		}).Kind
 	}
 	if kind := fetch(); kind != replica.Retry {
 		t.Errorf("with outdated metadata, the action is %v", kind)
@@ -149,7 +166,8 @@ func TestKAFKA15241LeaderRestartsUnlessItContinuesTheRemoteLog(t *testing.T) {
 			_, code, _ := h.Append(h.batch(1, 10), false, nil, 0)
 			_, err := h.DeleteRecords(0)
 			read := h.Read(ReadRequest{Epoch: 2, FromFollower: true})
-			if h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code || !errors.Is(err, ErrNotLeader) {
+			if h.Serving() || code != errcode.NotLeaderOrFollower || read.Code != code ||
+				!errors.Is(err, ErrNotLeader) {
 				t.Errorf("before the restart, an append got %v, a read %v and DeleteRecords %v", code, read.Code, err)
 			}
 			h.deliverSnapshot(snapshots, 3)

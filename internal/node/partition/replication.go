@@ -24,7 +24,9 @@ type ReplicaRead struct {
 
 // recordFetch records that a follower has all records below r.Offset, and updates res. The caller
 // has validated r against the log in the given leader epoch.
-func (p *Partition) recordFetch(epoch ident.LeaderEpoch, r ReadRequest, res *ReadResult) (waitsFor bool, code errcode.Code) {
+func (p *Partition) recordFetch(
+	epoch ident.LeaderEpoch, r ReadRequest, res *ReadResult,
+) (waitsFor bool, code errcode.Code) {
 	now := p.flusher.env.Clock.Now()
 	from := r.Replica
 	var n notifications

@@ -123,7 +123,12 @@ func TestInvalidFetchCommitsNothing(t *testing.T) {
 	if res := h.fetchAs(4, 5, 3); res.Code != errcode.UnknownLeaderEpoch {
 		t.Errorf("a broker without a replica got %v", res.Code)
 	}
-	stale := ReadRequest{Offset: 5, Epoch: 1, LastFetchedEpoch: ident.NoEpoch, Replica: &ReplicaRead{ID: 2, Brokers: activeBrokers{}}}
+	stale := ReadRequest{
+		Offset:           5,
+		Epoch:            1,
+		LastFetchedEpoch: ident.NoEpoch,
+		Replica:          &ReplicaRead{ID: 2, Brokers: activeBrokers{}},
+	}
 	if res := h.Read(stale); res.Code != errcode.FencedLeaderEpoch {
 		t.Errorf("a fetch in an old epoch got %v", res.Code)
 	}

@@ -43,7 +43,11 @@ func DefaultReserve(total int64) int64 {
 // next returns the state after a new measurement. A level is entered below its threshold and left
 // only 25% above it. This hysteresis prevents flapping when retention and producers are in balance.
 func (s Space) next(total, free, reserve int64) Space {
-	bounds := [...]int64{SpaceLow: max(saturate.Mul(reserve, int64(4)), min(total/10, lowThresholdMax)), SpaceThrottled: saturate.Mul(reserve, int64(2)), SpaceFull: reserve}
+	bounds := [...]int64{
+		SpaceLow:       max(saturate.Mul(reserve, int64(4)), min(total/10, lowThresholdMax)),
+		SpaceThrottled: saturate.Mul(reserve, int64(2)),
+		SpaceFull:      reserve,
+	}
 	n := Space{Total: total, Free: free, Reserve: reserve}
 	for level := SpaceFull; level > SpaceOK; level-- {
 		bound := bounds[level]
@@ -92,5 +96,6 @@ func (d *Directory) Space() Space {
 func (d *Directory) FullMessage() string {
 	s := d.Space()
 	return fmt.Sprintf("log directory %s is full: %d of %d bytes are free and %d are reserved; delete topics or "+
-		"records, shorten retention, or enlarge the volume, and writes will resume automatically", d.Path, max(s.Free, 0), s.Total, s.Reserve)
+		"records, shorten retention, or enlarge the volume, and writes will resume automatically",
+		d.Path, max(s.Free, 0), s.Total, s.Reserve)
 }

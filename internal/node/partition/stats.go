@@ -50,7 +50,8 @@ func (s *TopicStats) Add(o *TopicStats) {
 		{&s.FetchRequests, &o.FetchRequests}, {&s.FailedProduce, &o.FailedProduce}, {&s.FailedFetch, &o.FailedFetch},
 		{&s.ReplicationBytesOut, &o.ReplicationBytesOut}, {&s.ReassignmentBytesOut, &o.ReassignmentBytesOut},
 		{&s.InvalidCRC, &o.InvalidCRC}, {&s.InvalidRecord, &o.InvalidRecord}, {&s.InvalidSequence, &o.InvalidSequence},
-		{&s.RemoteCopyBytes, &o.RemoteCopyBytes}, {&s.RemoteCopyRequests, &o.RemoteCopyRequests}, {&s.RemoteCopyErrors, &o.RemoteCopyErrors},
+		{&s.RemoteCopyBytes, &o.RemoteCopyBytes}, {&s.RemoteCopyRequests, &o.RemoteCopyRequests},
+		{&s.RemoteCopyErrors, &o.RemoteCopyErrors},
 		{&s.RemoteDeleteRequests, &o.RemoteDeleteRequests}, {&s.RemoteDeleteErrors, &o.RemoteDeleteErrors},
 		{&s.RemoteSnapshotRequests, &o.RemoteSnapshotRequests}, {&s.RemoteSnapshotErrors, &o.RemoteSnapshotErrors},
 	} {

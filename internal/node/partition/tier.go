@@ -89,7 +89,9 @@ func (p *Partition) SegmentToVerify(now time.Time) (metadata.RemoteSegment, bool
 // ApplyLocalRetention removes the local segments that exceed local.retention.* and end at or below
 // the end of verified. The next DeleteObsoleteFiles deletes their files. An I/O error takes the
 // partition offline.
-func (p *Partition) ApplyLocalRetention(now time.Time, verified metadata.RemoteSegment) (commitlog.RetentionResult, error) {
+func (p *Partition) ApplyLocalRetention(
+	now time.Time, verified metadata.RemoteSegment,
+) (commitlog.RetentionResult, error) {
 	return p.deleteSegments(func(log *commitlog.Log) (commitlog.RetentionResult, error) {
 		end, ok := p.localRetentionEndLocked(now, verified.End)
 		if !ok || !p.RemoteLog().Contains(verified) {
@@ -109,7 +111,8 @@ func (p *Partition) localRetentionEndLocked(now time.Time, limit moldau.Offset) 
 		return 0, false
 	}
 	end, err := log.StartAfterDeletion(now, min(limit, p.HighWatermark()), s.localRetention())
-	return end, err == nil && end > log.Start() && replica.MatchesRemote(log, remote, end) // the next pass retries after an error
+	// the next pass retries after an error
+	return end, err == nil && end > log.Start() && replica.MatchesRemote(log, remote, end)
 }
 
 // notifyTier calls Directory.Tier.

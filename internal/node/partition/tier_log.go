@@ -21,7 +21,13 @@ func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err
 			return tier.Log{}, ident.NoEpoch, false, nil
 		}
 		l = tier.Log{
-			Config:        tier.Config{CopyDisabled: s.Tier.CopyDisabled, RetentionMs: -1, RetentionBytes: -1, CopyLagMs: s.Tier.CopyLagMs, CopyLagBytes: s.Tier.CopyLagBytes},
+			Config: tier.Config{
+				CopyDisabled:   s.Tier.CopyDisabled,
+				RetentionMs:    -1,
+				RetentionBytes: -1,
+				CopyLagMs:      s.Tier.CopyLagMs,
+				CopyLagBytes:   s.Tier.CopyLagBytes,
+			},
 			Remote:        p.RemoteLog(),
 			Start:         p.LogStart(),
 			HighWatermark: p.HighWatermark(),
@@ -55,7 +61,12 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		if s.MaxTimestamp < 0 {
 			s.MaxTimestamp = max(s.Modified, undatedSince)
 		}
-		l.Sealed = append(l.Sealed, tier.LocalSegment{Base: max(s.Base, from), End: s.End, Bytes: s.Bytes, Time: s.MaxTimestamp})
+		l.Sealed = append(l.Sealed, tier.LocalSegment{
+			Base:  max(s.Base, from),
+			End:   s.End,
+			Bytes: s.Bytes,
+			Time:  s.MaxTimestamp,
+		})
 		total -= s.Bytes
 	}
 	var skipped int64

@@ -24,7 +24,8 @@ func TestTierLogCountsNoByteTwice(t *testing.T) {
 		h.append(h.batch(1, 100), false, nil, 0)
 	}
 	for remoteEnd := moldau.Offset(1); remoteEnd <= end; remoteEnd++ {
-		h.SetRemoteLog(metadata.NewRemoteLog(0, 1, []metadata.RemoteSegment{{End: remoteEnd}}, []schema.EpochStart{{Epoch: 1}}))
+		h.SetRemoteLog(metadata.NewRemoteLog(0, 1, []metadata.RemoteSegment{{End: remoteEnd}},
+			[]schema.EpochStart{{Epoch: 1}}))
 		l, _, ok, err := h.TierLog()
 		if !ok || len(l.Sealed) != int(6-min(remoteEnd, 6)+2)/3 {
 			t.Fatalf("remote end %d: %+v, %v", remoteEnd, l, err)

@@ -21,7 +21,8 @@ type Tiers struct {
 
 // Tiers returns the current view of log, the partition's local log.
 func (p *Partition) Tiers(log *commitlog.Log) Tiers {
-	t := Tiers{Local: log, LocalStart: log.Start()} // first, because a segment is committed before it is deleted locally
+	// first, because a segment is committed before it is deleted locally
+	t := Tiers{Local: log, LocalStart: log.Start()}
 	t.Remote = p.RemoteLog()
 	t.Start = logStart(t.Remote, t.LocalStart)
 	return t

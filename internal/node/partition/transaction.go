@@ -88,7 +88,9 @@ func (p *Partition) StartVerification(b record.Batch, transactionV2 bool) (g Ver
 
 // StartCoordinatorVerification is like StartVerification for a coordinator, which has not built its
 // batch yet.
-func (p *Partition) StartCoordinatorVerification(id ident.ProducerID, epoch ident.ProducerEpoch) (g VerificationGuard, needed bool) {
+func (p *Partition) StartCoordinatorVerification(
+	id ident.ProducerID, epoch ident.ProducerEpoch,
+) (g VerificationGuard, needed bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.Online() {
@@ -111,7 +113,9 @@ func (p *Partition) touchOpenTxnLocked(id ident.ProducerID, epoch ident.Producer
 	return open
 }
 
-func (p *Partition) startVerificationLocked(id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, transactionV2 bool) VerificationGuard {
+func (p *Partition) startVerificationLocked(
+	id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, transactionV2 bool,
+) VerificationGuard {
 	list := p.mu.verifications[id]
 	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
 	if i < 0 {
@@ -203,7 +207,8 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	if !opts.IdleSince.IsZero() && !slices.ContainsFunc(log.OpenTransactions(), func(o commitlog.OpenTransaction) bool {
 		return o.ID == b.ProducerID() && o.Epoch == b.ProducerEpoch() && o.IsIdleSince(opts.IdleSince)
 	}) {
-		return nil, fmt.Errorf("producer %d in %v: %w: no idle transaction is open", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
+		return nil, fmt.Errorf("producer %d in %v: %w: no idle transaction is open",
+			b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
 	}
 	if opts.FromCoordinator {
 		err = log.CheckCoordinatorBatch(b, opts.EpochBumped)
@@ -223,13 +228,16 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	e, ok := p.findVerificationLocked(b.ProducerID(), b.ProducerEpoch())
 	switch {
 	case !ok || e.guard != opts.Guard:
-		return nil, fmt.Errorf("producer %d in %v: %w: batch is not part of an ongoing transaction", b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
+		return nil, fmt.Errorf("producer %d in %v: %w: batch is not part of an ongoing transaction",
+			b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
 	case opts.FromCoordinator:
 	case b.BaseSequence() > e.lowestSequence:
-		return nil, fmt.Errorf("producer %d in %v: %w: got sequence %d while sequence %d is awaiting verification", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
+		return nil, fmt.Errorf("producer %d in %v: %w: got sequence %d while sequence %d is awaiting verification",
+			b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
 			b.BaseSequence(), e.lowestSequence)
 	case e.transactionV2 && !known && b.BaseSequence() != 0:
-		return nil, fmt.Errorf("producer %d in %v: %w: transaction starts at sequence %d instead of 0", b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
+		return nil, fmt.Errorf("producer %d in %v: %w: transaction starts at sequence %d instead of 0",
+			b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
 			b.BaseSequence())
 	}
 	return nil, nil

@@ -54,7 +54,8 @@ func (h txnHarness) startVerification(b record.Batch, want bool) VerificationGua
 	h.t.Helper()
 	g, needed := h.StartVerification(b, true)
 	if needed != want {
-		h.t.Errorf("sequence %d of epoch %d needs verification: %t, want %t", b.BaseSequence(), b.ProducerEpoch(), needed, want)
+		h.t.Errorf("sequence %d of epoch %d needs verification: %t, want %t",
+			b.BaseSequence(), b.ProducerEpoch(), needed, want)
 	}
 	return g
 }
@@ -122,7 +123,8 @@ func TestOnlyIdleTransactionsAreAbortedAsHanging(t *testing.T) {
 		before := time.Now() // a producer idle since this time counts as hanging
 		mark := func(epoch ident.ProducerEpoch, want errcode.Code) {
 			t.Helper()
-			_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before}, marker(epoch), true, nil, 0)
+			_, code, err := h.AppendWith(AppendOptions{FromCoordinator: true, IdleSince: before},
+				marker(epoch), true, nil, 0)
 			if code != want {
 				t.Errorf("marker of epoch %d: %v %v, want %v", epoch, code, err, want)
 			}

@@ -57,7 +57,8 @@ func fetchAll(t *testing.T, h *harness, total moldau.Offset, minBytes int) {
 			select {
 			case <-wake:
 			case <-giveUp:
-				t.Errorf("fetcher was not woken at offset %d of %d, with %d of %d bytes", at, total, res.Region.Len, want)
+				t.Errorf("fetcher was not woken at offset %d of %d, with %d of %d bytes",
+					at, total, res.Region.Len, want)
 				return
 			}
 		}

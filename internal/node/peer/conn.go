@@ -215,7 +215,9 @@ func (c *Conn) enqueue(r *call) (correlation int32, err error) {
 }
 
 // appendRequestHeader appends the frame length and the request header for a body of bodyLen bytes.
-func appendRequestHeader(dst []byte, key wire.Key, version int16, correlation int32, clientID string, bodyLen int) []byte {
+func appendRequestHeader(
+	dst []byte, key wire.Key, version int16, correlation int32, clientID string, bodyLen int,
+) []byte {
 	dst = append(dst, 0, 0, 0, 0)
 	dst = binary.BigEndian.AppendUint16(dst, uint16(key))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(version))

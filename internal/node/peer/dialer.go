@@ -98,10 +98,12 @@ func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*C
 // hello exchanges identities and checks the one that it receives, which it also returns with
 // ErrWrongCluster.
 func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wire.HelloMessage, error) {
-	body, err := c.RoundTrip(ctx, wire.Hello, 0, wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
+	body, err := c.RoundTrip(ctx, wire.Hello, 0,
+		wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
-			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, or it expects another security protocol "+
+			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, "+
+				"or it expects another security protocol "+
 				"(TLS or SASL) than this node uses", err)
 		}
 		return wire.HelloMessage{}, err
@@ -116,7 +118,8 @@ func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wi
 	case remote.Rejected != "":
 		return wire.HelloMessage{}, fmt.Errorf("the node rejected the connection: %s", remote.Rejected)
 	case want != ident.NoBroker && remote.NodeID != want:
-		return wire.HelloMessage{}, fmt.Errorf("%w: node %d answers at that address; check advertised.listeners of node %d",
+		return wire.HelloMessage{}, fmt.Errorf("%w: node %d answers at that address; "+
+			"check advertised.listeners of node %d",
 			ErrWrongNode, remote.NodeID, want)
 	}
 	return remote, nil

@@ -33,7 +33,8 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 	switch handshake := resp.(*kmsg.SASLHandshakeResponse); errcode.Code(handshake.ErrorCode) {
 	case errcode.None:
 	case errcode.UnsupportedSaslMechanism:
-		return fmt.Errorf("the node has only %s in sasl.enabled.mechanisms", strings.Join(handshake.SupportedMechanisms, ", "))
+		return fmt.Errorf("the node has only %s in sasl.enabled.mechanisms",
+			strings.Join(handshake.SupportedMechanisms, ", "))
 	default:
 		return errors.New("the listener does not use SASL; check listener.security.protocol.map on both nodes")
 	}

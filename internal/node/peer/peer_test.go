@@ -57,7 +57,10 @@ func envOn(p *memnet.Process) env.Env {
 // startNode starts node 2 of a cluster at remoteAddr. It allows one client connection and 1 KiB of
 // requests.
 func startNode(t *testing.T, network *memnet.Network, cluster string, incarnation byte) *node {
-	n := &node{id: Identity{ClusterID: cluster, NodeID: 2, Incarnation: ident.UUID{incarnation}}, process: network.NewProcess(remoteHost)}
+	n := &node{
+		id:      Identity{ClusterID: cluster, NodeID: 2, Incarnation: ident.UUID{incarnation}},
+		process: network.NewProcess(remoteHost),
+	}
 	n.server = server.New(server.Options{
 		Env:    envOn(n.process),
 		Logger: slog.New(slog.DiscardHandler),
@@ -80,7 +83,10 @@ func startNode(t *testing.T, network *memnet.Network, cluster string, incarnatio
 }
 
 func newDialer(network *memnet.Network) *Dialer {
-	return &Dialer{Env: envOn(network.NewProcess(localHost)), Self: func() Identity { return Identity{ClusterID: "a", NodeID: 1} }}
+	return &Dialer{
+		Env:  envOn(network.NewProcess(localHost)),
+		Self: func() Identity { return Identity{ClusterID: "a", NodeID: 1} },
+	}
 }
 
 func mustDial(t *testing.T, d *Dialer) *Conn {
@@ -210,7 +216,9 @@ func TestAwaitExit(t *testing.T) {
 			n.process.Kill()
 			startNode(t, network, "a", 2)
 		}, true},
-		"connection reset": {func(_ *testing.T, network *memnet.Network, _ *node) { network.Reset(localHost, remoteHost) }, false},
+		"connection reset": {func(_ *testing.T, network *memnet.Network, _ *node) {
+			network.Reset(localHost, remoteHost)
+		}, false},
 		"silent": {func(_ *testing.T, network *memnet.Network, n *node) {
 			network.Block(remoteHost, localHost)
 			n.process.Kill()

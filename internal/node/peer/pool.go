@@ -55,7 +55,9 @@ func (p *Pool) Request(ctx context.Context, addr string, id ident.BrokerID, req 
 }
 
 // RoundTrip is like Request, for encoded request and response bodies.
-func (p *Pool) RoundTrip(ctx context.Context, addr string, id ident.BrokerID, key wire.Key, version int16, body []byte) ([]byte, error) {
+func (p *Pool) RoundTrip(
+	ctx context.Context, addr string, id ident.BrokerID, key wire.Key, version int16, body []byte,
+) ([]byte, error) {
 	t := target{addr, id}
 	c, err := p.acquire(ctx, t)
 	if err != nil {

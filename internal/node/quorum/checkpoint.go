@@ -73,7 +73,8 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 		return checkpoint{}, err
 	}
 	for _, e := range entries {
-		if strings.HasSuffix(e.Name(), checkpointSuffix+".tmp") || strings.HasSuffix(e.Name(), checkpointSuffix+deletedSuffix) {
+		if strings.HasSuffix(e.Name(), checkpointSuffix+".tmp") ||
+			strings.HasSuffix(e.Name(), checkpointSuffix+deletedSuffix) {
 			if err := fsys.Remove(filepath.Join(dir, e.Name())); err != nil {
 				return checkpoint{}, err
 			}
@@ -100,7 +101,8 @@ func readCheckpoint(fsys env.FS, dir string, at entryID) (checkpoint, error) {
 		err = fmt.Errorf("%w: content belongs to checkpoint %s", errCorrupt, c.name())
 	}
 	if err != nil {
-		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: %s, restore it from a backup",
+		return checkpoint{}, fmt.Errorf("%s: %w; this file holds the only local copy of the earlier metadata: "+
+			"%s, restore it from a backup",
 			path, err, refetchAdvice(dir))
 	}
 	return c, nil
@@ -139,7 +141,11 @@ func removeCheckpoints(o Options, keep entryID) error {
 // restore loads the file of a checkpoint into the state machine.
 func (q *Quorum) restore(c checkpoint) error {
 	path := filepath.Join(q.o.Dir, c.name())
-	err := q.o.Machine.Restore(Snapshot{End: c.end(), Epoch: ident.LeaderEpoch(c.term), Records: checkpointRecords(q.o.Env.FS, path)})
+	err := q.o.Machine.Restore(Snapshot{
+		End:     c.end(),
+		Epoch:   ident.LeaderEpoch(c.term),
+		Records: checkpointRecords(q.o.Env.FS, path),
+	})
 	if err != nil {
 		return fmt.Errorf("restore %s: %w", path, err)
 	}
@@ -157,7 +163,8 @@ const snapshotRetryBackoff = time.Minute
 func (q *Quorum) maybeSnapshot() {
 	due := q.appliedBytes >= q.o.SnapshotBytes || q.snapshotWanted ||
 		q.o.Env.Clock.Now().Sub(q.snapshotAt) >= q.o.SnapshotInterval
-	if !due || q.snapshotting || q.applied.index == q.storage.snap.index || q.o.Env.Clock.Now().Before(q.snapshotNotBefore) {
+	if !due || q.snapshotting || q.applied.index == q.storage.snap.index ||
+		q.o.Env.Clock.Now().Before(q.snapshotNotBefore) {
 		return
 	}
 	if len(q.state.voters) == 0 || q.state.index > q.applied.index {

@@ -43,7 +43,8 @@ func writeCheckpoint(o Options, c checkpoint, records iter.Seq[[]byte]) (size in
 		header := fileHeaderStart(checkpointMagic, size)
 		crc := crc32.New(castagnoli)
 		crc.Write(header)
-		w := bufio.NewWriterSize(io.MultiWriter(crc, io.NewOffsetWriter(f, fileHeaderLen)), int(min(size, checkpointBufferBytes)))
+		w := bufio.NewWriterSize(io.MultiWriter(crc, io.NewOffsetWriter(f, fileHeaderLen)),
+			int(min(size, checkpointBufferBytes)))
 		_, _ = w.Write(prefix) // Flush returns the first error
 		for r := range records {
 			buf = AppendRecord(buf[:0], r)

@@ -521,7 +521,12 @@ func TestRestartAppliesVoterChangesKnownToBeCommitted(t *testing.T) {
 	}
 	for i, voters := range [][]Voter{all[:4], all} {
 		data, _ := proto.Marshal(&pb.ConfChange{Context: appendVoters(nil, voters)})
-		b, err := encodeEntry(&pb.Entry{Type: pb.EntryConfChange.Enum(), Term: new(uint64(1)), Index: new(uint64(i + 1)), Data: data}, 0, 0, 1)
+		b, err := encodeEntry(&pb.Entry{
+			Type:  pb.EntryConfChange.Enum(),
+			Term:  new(uint64(1)),
+			Index: new(uint64(i + 1)),
+			Data:  data,
+		}, 0, 0, 1)
 		if err != nil || log.Append(b) != nil {
 			t.Fatal(err)
 		}
@@ -547,7 +552,13 @@ func TestVoterWithTruncatedLogStops(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	beat := &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: new(raftID(voter(2).Directory)), To: &q.id, Term: new(uint64(1)), Commit: new(uint64(5))}
+	beat := &pb.Message{
+		Type:   pb.MsgHeartbeat.Enum(),
+		From:   new(raftID(voter(2).Directory)),
+		To:     &q.id,
+		Term:   new(uint64(1)),
+		Commit: new(uint64(5)),
+	}
 	if err := q.Receive((&message{from: voter(2), raft: beat}).encode(), nil); err != nil {
 		t.Fatal(err)
 	}

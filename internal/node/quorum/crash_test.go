@@ -147,7 +147,8 @@ func checkAfterCrash(t *testing.T, f *memfs.FS, first, second runResult, when st
 	required := append(slices.Clone(first.acked), second.acked...)
 	allowed := append(slices.Clone(first.acked), second.sent...)
 	if n := len(third.recovered); n < len(required) || n > len(allowed) || !slices.Equal(third.recovered, allowed[:n]) {
-		t.Errorf("%s: found %d entries, want between %d and %d:\n%q\nof\n%q", when, n, len(required), len(allowed), third.recovered, allowed)
+		t.Errorf("%s: found %d entries, want between %d and %d:\n%q\nof\n%q",
+			when, n, len(required), len(allowed), third.recovered, allowed)
 	}
 	if third.epoch <= first.epoch || (len(second.acked) > 0 && third.epoch <= second.epoch) {
 		t.Errorf("%s: epoch %d after %d and %d", when, third.epoch, first.epoch, second.epoch)
@@ -167,8 +168,10 @@ func TestCrashAtEveryChangeOfTheFirstStart(t *testing.T) {
 		for name, after := range crashStates(f, failAt) {
 			second := runVoter(t, after, "second", 1)
 			n := len(second.recovered)
-			if second.err != nil || n < len(first.acked) || n > len(first.sent) || !slices.Equal(second.recovered, first.sent[:n]) {
-				t.Fatalf("change %d, survival %s: %v, found %q, acknowledged %q", failAt, name, second.err, second.recovered, first.acked)
+			if second.err != nil || n < len(first.acked) || n > len(first.sent) ||
+				!slices.Equal(second.recovered, first.sent[:n]) {
+				t.Fatalf("change %d, survival %s: %v, found %q, acknowledged %q",
+					failAt, name, second.err, second.recovered, first.acked)
 			}
 		}
 		if first.err == nil {

@@ -32,7 +32,8 @@ func (q *Quorum) runElectionTimers() error {
 	e := &q.election
 	if q.now >= q.electionDeadline() && e.lead != raft.None && e.lead != q.id {
 		if q.isVoter() {
-			q.o.Logger.Warn("the leader of the metadata quorum is silent; starting an election", "timeout", q.o.ElectionTimeout, "epoch", e.term)
+			q.o.Logger.Warn("the leader of the metadata quorum is silent; starting an election",
+				"timeout", q.o.ElectionTimeout, "epoch", e.term)
 		}
 		q.forgetLeader()
 	}

@@ -75,7 +75,8 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Of
 		return nil, fmt.Errorf("entry at offset %d has unsupported type %v", entryOffset(e.GetIndex()), e.GetType())
 	}
 	if e.GetTerm() > math.MaxInt32 {
-		return nil, fmt.Errorf("entry at offset %d has term %d, which exceeds the maximum leader epoch", entryOffset(e.GetIndex()), e.GetTerm())
+		return nil, fmt.Errorf("entry at offset %d has term %d, which exceeds the maximum leader epoch",
+			entryOffset(e.GetIndex()), e.GetTerm())
 	}
 	b := record.NewBuilder(entryOffset(e.GetIndex()))
 	b.LeaderEpoch = ident.LeaderEpoch(e.GetTerm())
@@ -84,7 +85,10 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Of
 		Key:       []byte{kind},
 		Headers: []moldau.Header{
 			{Key: []byte(durableHeader), Value: binary.BigEndian.AppendUint64(nil, uint64(durable))},
-			{Key: []byte(committedHeader), Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex()))},
+			{
+				Key:   []byte(committedHeader),
+				Value: binary.BigEndian.AppendUint64(nil, min(uint64(committed), e.GetIndex())),
+			},
 		},
 	}
 	if len(e.GetData()) > 0 {
@@ -102,7 +106,8 @@ func decodeEntry(b record.Batch, at moldau.Offset) (*pb.Entry, error) {
 	case !b.CRCValid():
 		return nil, fmt.Errorf("the batch at offset %d has a wrong checksum", at)
 	case b.Count() != 1 || b.Codec() != record.Uncompressed || b.LeaderEpoch() < 0:
-		return nil, fmt.Errorf("batch at offset %d is not a Raft entry: %d records, codec %v, epoch %d", at, b.Count(), b.Codec(), b.LeaderEpoch())
+		return nil, fmt.Errorf("batch at offset %d is not a Raft entry: %d records, codec %v, epoch %d",
+			at, b.Count(), b.Codec(), b.LeaderEpoch())
 	}
 	for r, err := range b.Records(nil) {
 		if err != nil {

@@ -54,7 +54,11 @@ func (q *Quorum) runFetcher() {
 		q.cancelCall()
 	case f.call != nil || q.now < f.notBefore:
 	case f.download != nil:
-		q.startCall(f.download.from, true, &message{kind: chunkRequest, checkpoint: f.download.entryID, position: uint64(len(f.download.data))})
+		q.startCall(f.download.from, true, &message{
+			kind:       chunkRequest,
+			checkpoint: f.download.entryID,
+			position:   uint64(len(f.download.data)),
+		})
 	default:
 		q.sendFetch()
 	}
@@ -205,7 +209,8 @@ func (q *Quorum) backOff() {
 // learnLeader records that leader leads in term, unless a later term is known.
 func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 	f := &q.fetcher
-	if term < max(f.term, q.node.BasicStatus().GetTerm()) || leader.Directory == q.o.Self.Directory || leader.Address == "" {
+	if term < max(f.term, q.node.BasicStatus().GetTerm()) || leader.Directory == q.o.Self.Directory ||
+		leader.Address == "" {
 		return false
 	}
 	if term > f.term {
@@ -301,7 +306,8 @@ func (q *Quorum) startDownload(from Voter, m *pb.Message) {
 // addChunk continues the download. If the leader has deleted the file, it will name a newer one.
 func (q *Quorum) addChunk(m *message) {
 	d := q.fetcher.download
-	if d == nil || m.checkpoint != d.entryID || m.position != uint64(len(d.data)) || len(m.data) == 0 || m.size > checkpointBytesMax {
+	if d == nil || m.checkpoint != d.entryID || m.position != uint64(len(d.data)) || len(m.data) == 0 ||
+		m.size > checkpointBytesMax {
 		q.fetcher.download = nil
 		q.fetcher.notBefore = q.now + q.heartbeat
 		return
@@ -323,7 +329,8 @@ func (q *Quorum) installDownload() error {
 		err = errors.New("it has the content of another checkpoint")
 	}
 	if err != nil {
-		q.o.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader", "leader", d.from.ID, "file", d.name(), "error", err)
+		q.o.Logger.Error("the metadata snapshot from the leader is invalid; check that file on the leader",
+			"leader", d.from.ID, "file", d.name(), "error", err)
 		q.fetcher.notBefore = q.now + 10*q.o.ElectionTimeout
 		return nil
 	}

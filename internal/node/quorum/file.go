@@ -61,10 +61,12 @@ func parseFileHeader(b []byte, magic string, size int64) (version uint32, err er
 	case string(b[:8]) != magic:
 		err = fmt.Errorf("%w: magic is %q, expected %q", errCorrupt, b[:8], magic)
 	case version < 1 || version > fileVersion:
-		err = fmt.Errorf("the file has version %d and this program reads up to version %d: use the program that wrote it or a later one",
+		err = fmt.Errorf("the file has version %d and this program reads up to version %d: "+
+			"use the program that wrote it or a later one",
 			version, fileVersion)
 	case binary.BigEndian.Uint64(b[12:]) != uint64(size-fileHeaderLen):
-		err = fmt.Errorf("%w: body is %d bytes, expected %d", errCorrupt, size-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
+		err = fmt.Errorf("%w: body is %d bytes, expected %d",
+			errCorrupt, size-fileHeaderLen, binary.BigEndian.Uint64(b[12:]))
 	}
 	return version, err
 }

@@ -18,7 +18,9 @@ import (
 )
 
 func someState() state {
-	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{voter(1), voter(2), {ID: -1, Directory: voter(3).Directory}}, 14}
+	return state{voter(1).Directory, 7, raftID(voter(2).Directory), 12, []Voter{
+		voter(1), voter(2), {ID: -1, Directory: voter(3).Directory},
+	}, 14}
 }
 
 func someCheckpoint() checkpoint {
@@ -31,8 +33,11 @@ func TestCorruptFilesAreRejected(t *testing.T) {
 		bytes  []byte
 		decode func([]byte) error
 	}{
-		"state":      {encodeState(someState()), func(b []byte) error { _, err := decodeState(b); return err }},
-		"checkpoint": {encodeCheckpoint(someCheckpoint()), func(b []byte) error { _, err := decodeCheckpoint(b); return err }},
+		"state": {encodeState(someState()), func(b []byte) error { _, err := decodeState(b); return err }},
+		"checkpoint": {encodeCheckpoint(someCheckpoint()), func(b []byte) error {
+			_, err := decodeCheckpoint(b)
+			return err
+		}},
 	}
 	for name, f := range files {
 		if err := f.decode(f.bytes); err != nil {
@@ -67,7 +72,8 @@ func TestFilesRoundTrip(t *testing.T) {
 	}
 	c, err := decodeCheckpoint(encodeCheckpoint(someCheckpoint()))
 	want := someCheckpoint()
-	if err != nil || c.entryID != want.entryID || !slices.Equal(c.voters, want.voters) || !bytes.Equal(c.data, want.data) {
+	if err != nil || c.entryID != want.entryID || !slices.Equal(c.voters, want.voters) ||
+		!bytes.Equal(c.data, want.data) {
 		t.Errorf("checkpoint %+v, %v", c, err)
 	}
 	for _, at := range []entryID{{1, 1}, {12, 7}, {math.MaxInt64, math.MaxInt32}} {
@@ -75,8 +81,10 @@ func TestFilesRoundTrip(t *testing.T) {
 			t.Errorf("%s is read as %v, %v", at.name(), got, ok)
 		}
 	}
-	for _, name := range []string{"", ".checkpoint", "leader-epoch-checkpoint", "00000000000000000012-0000000007.checkpoint.tmp",
-		"00000000000000000000-0000000000.checkpoint", "0000000000000000012-00000000007.checkpoint", "-0000000000000000012-0000000007.checkpoint"} {
+	for _, name := range []string{"", ".checkpoint", "leader-epoch-checkpoint",
+		"00000000000000000012-0000000007.checkpoint.tmp",
+		"00000000000000000000-0000000000.checkpoint", "0000000000000000012-00000000007.checkpoint",
+		"-0000000000000000012-0000000007.checkpoint"} {
 		if _, ok := parseCheckpointName(name); ok {
 			t.Errorf("%q was parsed as a checkpoint name", name)
 		}
@@ -118,14 +126,35 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 		corrupt func(t *testing.T, o *Options) error
 		want    string
 	}{
-		"checkpoint corrupt": {func(t *testing.T, o *Options) error { return flipBit(newestCheckpointPath(t, o.Dir), 30) }, ".checkpoint: file is corrupt"},
-		"checkpoint gone":    {func(t *testing.T, o *Options) error { return os.Remove(newestCheckpointPath(t, o.Dir)) }, ".checkpoint is missing"},
+		"checkpoint corrupt": {func(
+			t *testing.T, o *Options,
+		) error {
+			return flipBit(newestCheckpointPath(t, o.Dir), 30)
+		}, ".checkpoint: file is corrupt"},
+		"checkpoint gone": {func(
+			t *testing.T, o *Options,
+		) error {
+			return os.Remove(newestCheckpointPath(t, o.Dir))
+		}, ".checkpoint is missing"},
 		"checkpoint renamed": {func(t *testing.T, o *Options) error {
 			return os.Rename(newestCheckpointPath(t, o.Dir), filepath.Join(o.Dir, entryID{3, 9}.name()))
 		}, "content belongs to checkpoint"},
-		"state corrupt":     {func(t *testing.T, o *Options) error { return flipBit(filepath.Join(o.Dir, StateFile), 30) }, "quorum-state: file is corrupt"},
-		"state gone":        {func(t *testing.T, o *Options) error { return os.Remove(filepath.Join(o.Dir, StateFile)) }, "quorum-state is missing"},
-		"another directory": {func(t *testing.T, o *Options) error { o.Self = voter(2); return nil }, "quorum-state belongs to the directory"},
+		"state corrupt": {func(
+			t *testing.T, o *Options,
+		) error {
+			return flipBit(filepath.Join(o.Dir, StateFile), 30)
+		}, "quorum-state: file is corrupt"},
+		"state gone": {func(
+			t *testing.T, o *Options,
+		) error {
+			return os.Remove(filepath.Join(o.Dir, StateFile))
+		}, "quorum-state is missing"},
+		"another directory": {func(
+			t *testing.T, o *Options,
+		) error {
+			o.Self = voter(2)
+			return nil
+		}, "quorum-state belongs to the directory"},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -134,7 +163,8 @@ func TestOpenFailsOnCorruptOrMissingFile(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err := tryStart(t, o)
-			if err == nil || !strings.Contains(err.Error(), c.want) || (!strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing") {
+			if err == nil || !strings.Contains(err.Error(), c.want) ||
+				(!strings.Contains(err.Error(), o.Dir) && c.want != ".checkpoint is missing") {
 				t.Errorf("got %v, want %q and the path", err, c.want)
 			}
 		})
@@ -174,7 +204,8 @@ func TestCheckpointThatIsAheadOfTheLog(t *testing.T) {
 			defer r.stop()
 			r.wantList("theirs")
 			st := r.Status()
-			if log.start != 6 || log.End() != 6 || st.Start != 6 || st.HighWatermark != 6 || len(st.Voters) != 2 || st.Leading || st.Epoch != 4 {
+			if log.start != 6 || log.End() != 6 || st.Start != 6 || st.HighWatermark != 6 ||
+				len(st.Voters) != 2 || st.Leading || st.Epoch != 4 {
 				t.Errorf("the log is [%d, %d), status %+v", log.start, log.End(), st)
 			}
 		})
@@ -192,7 +223,12 @@ func TestOpenRejectsInvalidOptions(t *testing.T) {
 	noTransport := options(t.TempDir(), log)
 	noTransport.Voters = append(noTransport.Voters, voter(2))
 	noLog := options(t.TempDir(), nil)
-	for want, o := range map[string]Options{"reserved": reserved, "share their first 8 bytes": collidingIDs, "no transport": noTransport, "are required": noLog} {
+	for want, o := range map[string]Options{
+		"reserved":                  reserved,
+		"share their first 8 bytes": collidingIDs,
+		"no transport":              noTransport,
+		"are required":              noLog,
+	} {
 		o.Machine = m
 		if _, err := Open(o); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -208,11 +244,13 @@ func TestEntryRoundTrip(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if b.BaseOffset() != 7 || b.LastOffset() != 7 || b.LeaderEpoch() != 3 || b.MaxTimestamp() != 99 || b.IsControl() {
+			if b.BaseOffset() != 7 || b.LastOffset() != 7 || b.LeaderEpoch() != 3 || b.MaxTimestamp() != 99 ||
+				b.IsControl() {
 				t.Errorf("batch %v", b)
 			}
 			e, err := decodeEntry(b, 7)
-			if err != nil || e.GetType() != kind || e.GetTerm() != 3 || e.GetIndex() != 8 || string(e.GetData()) != string(data) || (e.GetData() == nil) != (data == nil) {
+			if err != nil || e.GetType() != kind || e.GetTerm() != 3 || e.GetIndex() != 8 ||
+				string(e.GetData()) != string(data) || (e.GetData() == nil) != (data == nil) {
 				t.Errorf("entry %v, %v", e, err)
 			}
 			if _, err := decodeEntry(b, 8); err == nil {
@@ -297,7 +335,8 @@ func TestVersion1FilesAreRead(t *testing.T) {
 		t.Errorf("state %+v, %v", s, err)
 	}
 	c, err := decodeCheckpoint(asVersion1(checkpointMagic, number(12), []byte{0, 0, 0, 7}, voters, []byte("image")))
-	if err != nil || c.entryID != (entryID{12, 7}) || !slices.Equal(c.voters, []Voter{self}) || string(c.data) != "image" {
+	if err != nil || c.entryID != (entryID{12, 7}) || !slices.Equal(c.voters, []Voter{self}) ||
+		string(c.data) != "image" {
 		t.Errorf("checkpoint %+v, %v", c, err)
 	}
 }

@@ -70,15 +70,32 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 // The file layouts in docs/format/quorum.md have no gaps and match what the code writes.
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
-	state := encodeState(state{self: ident.DirectoryID{1, 2}, term: 7, vote: 9, index: 11, applied: 13, voters: []Voter{{3, ident.DirectoryID{4}, "h:1"}}})
-	check := encodeCheckpoint(checkpoint{entryID: entryID{4711, 3}, voters: []Voter{{3, ident.DirectoryID{4}, "h:1"}}, data: []byte("x")})
+	state := encodeState(state{
+		self:    ident.DirectoryID{1, 2},
+		term:    7,
+		vote:    9,
+		index:   11,
+		applied: 13,
+		voters:  []Voter{{3, ident.DirectoryID{4}, "h:1"}},
+	})
+	check := encodeCheckpoint(checkpoint{
+		entryID: entryID{4711, 3},
+		voters:  []Voter{{3, ident.DirectoryID{4}, "h:1"}},
+		data:    []byte("x"),
+	})
 	for _, file := range []struct {
 		title string
 		body  int // size of the fixed part
 		b     []byte
 		want  map[string]uint64
 	}{
-		{"quorum-state", 48, state, map[string]uint64{"directory id": 0, "term": 7, "vote": 9, "index": 11, "committed": 13}},
+		{"quorum-state", 48, state, map[string]uint64{
+			"directory id": 0,
+			"term":         7,
+			"vote":         9,
+			"index":        11,
+			"committed":    13,
+		}},
 		{"checkpoint", 12, check, map[string]uint64{"end offset": 4711, "leader epoch": 3}},
 	} {
 		for title, size := range map[string]int{"": fileHeaderLen, file.title: file.body} {
@@ -94,8 +111,10 @@ func TestFormatOfFiles(t *testing.T) {
 			}
 		}
 		head := d[""]
-		if string(file.b[:8]) != map[string]string{"quorum-state": stateMagic, "checkpoint": checkpointMagic}[file.title] ||
-			fieldValue(t, head, file.b, "version") != fileVersion || fieldValue(t, head, file.b, "length") != uint64(len(file.b)-fileHeaderLen) ||
+		if string(file.b[:8]) != map[string]string{"quorum-state": stateMagic,
+			"checkpoint": checkpointMagic}[file.title] ||
+			fieldValue(t, head, file.b, "version") != fileVersion ||
+			fieldValue(t, head, file.b, "length") != uint64(len(file.b)-fileHeaderLen) ||
 			fieldValue(t, head, file.b, "CRC") != uint64(binary.BigEndian.Uint32(file.b[fileCRCOffset:])) {
 			t.Errorf("the header of %s does not match the documentation: %x", file.title, file.b[:fileHeaderLen])
 		}
@@ -132,7 +151,8 @@ func documentedValue(t *testing.T, label string) string {
 func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	t.Helper()
 	widths := map[string]int{}
-	for _, m := range regexp.MustCompile(`([a-z][a-z ]*) \((\d+)\)`).FindAllStringSubmatch(documentedValue(t, "list of voters"), -1) {
+	for _, m := range regexp.MustCompile(`([a-z][a-z ]*) \((\d+)\)`).FindAllStringSubmatch(documentedValue(t,
+		"list of voters"), -1) {
 		widths[m[1]], _ = strconv.Atoi(m[2])
 	}
 	readField := func(name string) []byte {
@@ -146,7 +166,8 @@ func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 	}
 	got := make([]Voter, binary.BigEndian.Uint32(readField("count")))
 	for i := range got {
-		got[i] = Voter{ident.BrokerID(binary.BigEndian.Uint32(readField("node id"))), ident.DirectoryID(readField("directory id")), ""}
+		got[i] = Voter{ident.BrokerID(binary.BigEndian.Uint32(readField("node id"))),
+			ident.DirectoryID(readField("directory id")), ""}
 		widths["address"] = int(binary.BigEndian.Uint16(readField("address length")))
 		got[i].Address = string(readField("address"))
 	}
@@ -182,9 +203,12 @@ func TestFormatOfEntries(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if len(entry.Key) != 1 || entry.Key[0] != kinds[kind] || len(entry.Headers) != 2 || string(entry.Headers[1].Key) != committedHeader ||
-					binary.BigEndian.Uint64(entry.Headers[1].Value) != uint64(i) || string(entry.Headers[0].Key) != header[1] ||
-					strconv.Itoa(len(entry.Headers[0].Value)) != header[2] || binary.BigEndian.Uint64(entry.Headers[0].Value) != uint64(i) {
+				if len(entry.Key) != 1 || entry.Key[0] != kinds[kind] || len(entry.Headers) != 2 ||
+					string(entry.Headers[1].Key) != committedHeader ||
+					binary.BigEndian.Uint64(entry.Headers[1].Value) != uint64(i) ||
+					string(entry.Headers[0].Key) != header[1] ||
+					strconv.Itoa(len(entry.Headers[0].Value)) != header[2] ||
+					binary.BigEndian.Uint64(entry.Headers[0].Value) != uint64(i) {
 					t.Errorf("entry %d, of kind %s, has key %x and headers %q", i, kind, entry.Key, entry.Headers)
 				}
 				switch i {
@@ -199,7 +223,8 @@ func TestFormatOfEntries(t *testing.T) {
 				case 2:
 					var change pb.ConfChange
 					err := proto.Unmarshal(entry.Value, &change)
-					if err != nil || change.GetType() != pb.ConfChangeAddNode || change.GetNodeId() != raftID(voter(2).Directory) {
+					if err != nil || change.GetType() != pb.ConfChangeAddNode ||
+						change.GetNodeId() != raftID(voter(2).Directory) {
 						t.Errorf("the change of voters is %v: %v", &change, err)
 					}
 					checkVotersLayout(t, change.GetContext(), voter(1), voter(2))
@@ -241,7 +266,12 @@ func TestCorruptEntryAfterPowerLoss(t *testing.T) {
 			pos := 0
 			for i, durable := range c.durable {
 				index := uint64(i + 1)
-				b, err := encodeEntry(&pb.Entry{Type: &kind, Term: &term, Index: &index, Data: []byte("entry")}, 99, durable, 0)
+				b, err := encodeEntry(&pb.Entry{
+					Type:  &kind,
+					Term:  &term,
+					Index: &index,
+					Data:  []byte("entry"),
+				}, 99, durable, 0)
 				if err == nil {
 					err = log.Append(b)
 				}

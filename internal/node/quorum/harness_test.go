@@ -171,7 +171,11 @@ type replica struct {
 }
 
 func voter(n byte) Voter {
-	return Voter{ID: ident.BrokerID(n), Directory: ident.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n}, Address: fmt.Sprintf("node%d:9093", n)}
+	return Voter{
+		ID:        ident.BrokerID(n),
+		Directory: ident.UUID{n, n, n, n, n, n, 0x40, n, 0x80, n},
+		Address:   fmt.Sprintf("node%d:9093", n),
+	}
 }
 
 // options returns the Options for a sole voter.
@@ -237,7 +241,9 @@ func (w testWriter) Write(b []byte) (int, error) {
 var errDisk = errors.New("no space on the test's disk")
 
 // Do submits a command and waits for its result.
-func (q *Quorum) Do(ctx context.Context, decide func(moldau.Offset, ident.LeaderEpoch) []byte, adopt func()) (moldau.Offset, error) {
+func (q *Quorum) Do(
+	ctx context.Context, decide func(moldau.Offset, ident.LeaderEpoch) []byte, adopt func(),
+) (moldau.Offset, error) {
 	var at atomic.Int64
 	err := await(ctx, func(done func(error)) {
 		err := q.Submit(Command{decide, adopt, func(o moldau.Offset, err error) { at.Store(int64(o)); done(err) }})

@@ -328,7 +328,8 @@ func (q *Quorum) stepDown() {
 	q.leading = false
 	q.publishStatus() // a failed caller must not find this replica leading
 	q.o.Machine.BecomeFollower()
-	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed", ErrUnknownOutcome, q.epoch))
+	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed",
+		ErrUnknownOutcome, q.epoch))
 }
 
 // failPending completes all pending proposals with an error.

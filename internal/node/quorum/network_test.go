@@ -68,7 +68,8 @@ func onSite(t *testing.T, test func(*site)) {
 }
 
 func (s *site) voter(id int) Voter {
-	return Voter{ident.BrokerID(id), ident.DirectoryID{1, byte(id >> 8), byte(id)}, fmt.Sprintf("10.0.%d.%d:%d", id>>8, id&255, s.port)}
+	return Voter{ident.BrokerID(id), ident.DirectoryID{1, byte(id >> 8), byte(id)},
+		fmt.Sprintf("10.0.%d.%d:%d", id>>8, id&255, s.port)}
 }
 
 func (n *node) Route(key wire.Key, _ int16, _ server.Kind) (server.Route, error) {
@@ -126,7 +127,12 @@ func (s *site) start(id int, voters ...int) *node {
 	e := env.Real()
 	e.Net, e.FS = n.process, n.fs
 	n.open.Store(nil)
-	n.server = server.New(server.Options{Env: e, Logger: slog.New(slog.DiscardHandler), Router: n, Limits: server.Limits{FrameMax: 1 << 10, RequestMemory: 1 << 10}})
+	n.server = server.New(server.Options{
+		Env:    e,
+		Logger: slog.New(slog.DiscardHandler),
+		Router: n,
+		Limits: server.Limits{FrameMax: 1 << 10, RequestMemory: 1 << 10},
+	})
 	_, err := n.server.Listen(server.Listener{Name: "CONTROLLER", Kind: server.ForControllers, Address: n.self.Address})
 	s.must(err)
 	n.server.Serve()
@@ -280,7 +286,8 @@ func TestSilentLeaderIsReplacedAfterTheTimeout(t *testing.T) {
 		s.nodes[leader].propose("a")
 		time.Sleep(time.Minute)
 		st := s.nodes[old].Status()
-		if !errors.Is(st.NoLeader, ErrNoLeader) || !strings.Contains(st.NoLeader.Error(), s.nodes[leader].self.Address) {
+		if !errors.Is(st.NoLeader, ErrNoLeader) ||
+			!strings.Contains(st.NoLeader.Error(), s.nodes[leader].self.Address) {
 			s.t.Errorf("the isolated voter reports %v", st.NoLeader)
 		}
 		s.net.Heal()
@@ -422,7 +429,8 @@ func TestManyObservers(t *testing.T) {
 			s.t.Errorf("%d idle observers sent %d requests in 2 s", len(observers), got)
 		}
 		listed := leader.Observers()
-		if len(listed) != len(observers) || listed[0].Voter != s.voter(10) || listed[0].End != leader.Status().End || listed[0].LastCaughtUp <= 0 {
+		if len(listed) != len(observers) || listed[0].Voter != s.voter(10) ||
+			listed[0].End != leader.Status().End || listed[0].LastCaughtUp <= 0 {
 			s.t.Errorf("%d observers are listed: %+v", len(listed), listed[:min(1, len(listed))])
 		}
 		if st := s.nodes[10].Status(); st.IsVoter || len(st.Voters) != 3 {
@@ -486,7 +494,8 @@ func TestVoterChangesThatWouldStopTheQuorumAreRefused(t *testing.T) {
 		}
 		s.kill(dead)
 		time.Sleep(2 * time.Second)
-		if err := leader.RemoveVoter(context.Background(), s.voter(alive).Directory); !errors.Is(err, ErrVoterNotReady) {
+		if err := leader.RemoveVoter(context.Background(),
+			s.voter(alive).Directory); !errors.Is(err, ErrVoterNotReady) {
 			s.t.Errorf("removing one of the two live voters: %v", err)
 		}
 		s.must(leader.RemoveVoter(context.Background(), s.voter(dead).Directory))
@@ -607,7 +616,13 @@ func TestObserverOfAnotherLogStops(t *testing.T) {
 }
 
 func FuzzMessage(f *testing.F) {
-	f.Add((&message{kind: fetchResponse, from: voter(1), leader: new(voter(2)), voters: []Voter{voter(3)}, term: 7}).encode())
+	f.Add((&message{
+		kind:   fetchResponse,
+		from:   voter(1),
+		leader: new(voter(2)),
+		voters: []Voter{voter(3)},
+		term:   7,
+	}).encode())
 	f.Add((&message{kind: chunkResponse, from: voter(1), size: 9, data: []byte("x")}).encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := decodeMessage(b)
@@ -710,7 +725,11 @@ func TestLastVoterLearnsThatTheLeaderWasRemoved(t *testing.T) {
 		old.SubmitRemoveVoter(old.self.Directory, func(error) {})
 		time.Sleep(50 * time.Millisecond) // the follower has the entry and is syncing it
 		s.net.Block(old.host, s.nodes[last].host)
-		submit(s.t, old.replica, Command{Decide: func(moldau.Offset, ident.LeaderEpoch) []byte { return []byte("lost") }})
+		submit(s.t, old.replica, Command{Decide: func(
+			moldau.Offset, ident.LeaderEpoch,
+		) []byte {
+			return []byte("lost")
+		}})
 		s.within(time.Second, "the leader applies its removal", func() bool { return !old.Status().IsVoter })
 		s.kill(id)
 		s.net.Reset(old.host, s.nodes[last].host)

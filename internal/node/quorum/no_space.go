@@ -38,7 +38,8 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 	if !first {
 		return
 	}
-	q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed", "directory", q.o.Dir, "error", cause)
+	q.o.Logger.Error("no disk space for the metadata log; rejecting metadata changes until space is freed",
+		"directory", q.o.Dir, "error", cause)
 	// Entries already proposed may still be appended and committed, so their outcome is unknown.
 	q.failPending(fmt.Errorf("%w: %w: %w", ErrUnknownOutcome, ErrNoSpace, cause))
 	q.finishTransfer(ErrNoSpace)

@@ -40,10 +40,12 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	r := start(t, o)
 	r.propose("a")
 	full.Store(true)
-	if _, err := r.Propose(context.Background(), []byte("b")); !errors.Is(err, ErrUnknownOutcome) || !errors.Is(err, ErrNoSpace) {
+	if _, err := r.Propose(context.Background(), []byte("b")); !errors.Is(err, ErrUnknownOutcome) ||
+		!errors.Is(err, ErrNoSpace) {
 		t.Fatalf("command that hit the full disk: %v", err)
 	}
-	if _, err := r.Propose(context.Background(), []byte("c")); !errors.Is(err, ErrNoSpace) || errors.Is(err, ErrUnknownOutcome) {
+	if _, err := r.Propose(context.Background(), []byte("c")); !errors.Is(err, ErrNoSpace) ||
+		errors.Is(err, ErrUnknownOutcome) {
 		t.Fatalf("subsequent command: %v", err)
 	}
 	killed := fs.Crash(memfs.All, 0)

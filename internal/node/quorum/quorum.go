@@ -338,7 +338,8 @@ func checkIDs(self Voter, voters []Voter) error {
 			return fmt.Errorf("quorum: the address of node %d is longer than %d bytes", v.ID, addressLenMax)
 		}
 		if other, ok := seen[id]; ok && other != v.Directory {
-			return fmt.Errorf("quorum: directory IDs %s and %s share their first 8 bytes; replace one of them", other, v.Directory)
+			return fmt.Errorf("quorum: directory IDs %s and %s share their first 8 bytes; replace one of them",
+				other, v.Directory)
 		}
 		seen[id] = v.Directory
 	}

@@ -113,7 +113,13 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return q.encode(&message{kind: fetchResponse, term: term, voters: q.currentVoters(), votersIndex: q.state.index, raft: m}), nil
+	return q.encode(&message{
+		kind:        fetchResponse,
+		term:        term,
+		voters:      q.currentVoters(),
+		votersIndex: q.state.index,
+		raft:        m,
+	}), nil
 }
 
 // hasEntry reports whether the log contains the entry, or starts right after it.

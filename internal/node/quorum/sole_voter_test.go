@@ -27,7 +27,8 @@ func TestSoleVoterCommitsAndReplays(t *testing.T) {
 	}
 	r.wantList("a", "b")
 	st := r.Status()
-	if st.Leader == nil || *st.Leader != o.Self || !st.Leading || st.Epoch != 1 || st.HighWatermark != 3 || st.End != 3 {
+	if st.Leader == nil || *st.Leader != o.Self || !st.Leading || st.Epoch != 1 || st.HighWatermark != 3 ||
+		st.End != 3 {
 		t.Errorf("status %+v", st)
 	}
 	if len(st.Voters) != 1 || st.Voters[0].End != 3 || st.Voters[0].LastFetch <= 0 {
@@ -116,7 +117,8 @@ func TestCommandsAreDecidedInOrderAndShareASync(t *testing.T) {
 		submit(t, r, Command{
 			Decide: func(reserved moldau.Offset, epoch ident.LeaderEpoch) []byte {
 				if len(r.machine.mu.uncommitted) != i || epoch != 1 {
-					t.Errorf("command %d observed %d earlier commands in epoch %d", i, len(r.machine.mu.uncommitted), epoch)
+					t.Errorf("command %d observed %d earlier commands in epoch %d",
+						i, len(r.machine.mu.uncommitted), epoch)
 				}
 				at = reserved
 				return []byte(fmt.Sprint(i))
@@ -193,7 +195,9 @@ func TestRejectedCommands(t *testing.T) {
 	<-r.machine.elected
 	adopted := false
 	_, err := r.Do(context.Background(),
-		func(moldau.Offset, ident.LeaderEpoch) []byte { return make([]byte, EntryBytesMax+1) }, func() { adopted = true })
+		func(moldau.Offset, ident.LeaderEpoch) []byte { return make([]byte, EntryBytesMax+1) }, func() {
+			adopted = true
+		})
 	if !errors.Is(err, ErrTooLarge) || adopted {
 		t.Errorf("too large: %v, adopted %v", err, adopted)
 	}

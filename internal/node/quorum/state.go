@@ -41,7 +41,8 @@ type state struct {
 
 // equal compares the fields that must be durable before the replica acts on them.
 func (s state) equal(t state) bool {
-	return s.self == t.self && s.term == t.term && s.vote == t.vote && s.index == t.index && slices.Equal(s.voters, t.voters)
+	return s.self == t.self && s.term == t.term && s.vote == t.vote && s.index == t.index &&
+		slices.Equal(s.voters, t.voters)
 }
 
 func encodeState(s state) []byte {

@@ -107,7 +107,9 @@ func (q *Quorum) Observers() []VoterStatus {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return slices.DeleteFunc(slices.SortedFunc(maps.Values(p.mu.observers), compareReplicas), func(o VoterStatus) bool {
-		return o.LastFetch < oldest || slices.ContainsFunc(p.mu.status.Voters, func(v VoterStatus) bool { return v.Directory == o.Directory })
+		return o.LastFetch < oldest || slices.ContainsFunc(p.mu.status.Voters, func(v VoterStatus) bool {
+			return v.Directory == o.Directory
+		})
 	})
 }
 
@@ -178,7 +180,12 @@ func (q *Quorum) publishStatus() {
 		CommandsMax:   commandsMax,
 	}
 	for _, v := range q.currentVoters() {
-		s.Voters = append(s.Voters, VoterStatus{Voter: v, End: -1, LastFetch: moldau.NoTimestamp, LastCaughtUp: moldau.NoTimestamp})
+		s.Voters = append(s.Voters, VoterStatus{
+			Voter:        v,
+			End:          -1,
+			LastFetch:    moldau.NoTimestamp,
+			LastCaughtUp: moldau.NoTimestamp,
+		})
 	}
 	slices.SortFunc(s.Voters, compareReplicas)
 	if q.leading {
@@ -260,6 +267,7 @@ func (q *Quorum) logLeader(s Status) {
 		*l = leaderLog{epoch: s.Epoch, knownAt: q.now}
 	case !l.reported && q.now-l.knownAt >= leaderlessTimeouts*q.o.ElectionTimeout:
 		l.reported = true
-		q.o.Logger.Error("cluster metadata cannot change, so topics cannot be created and failed brokers are not replaced", "error", s.NoLeader)
+		q.o.Logger.Error("cluster metadata cannot change, so topics cannot be created and failed brokers are "+
+			"not replaced", "error", s.NoLeader)
 	}
 }

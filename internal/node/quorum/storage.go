@@ -65,7 +65,8 @@ func openStorage(log Log, clock env.Clock, snap entryID) (*storage, error) {
 	s := &storage{log: log, clock: clock, snap: snap}
 	start, end := log.Start(), log.End()
 	if start > snap.end() {
-		return nil, fmt.Errorf("the metadata log starts at offset %d and the newest checkpoint ends at %d: the checkpoint %020d-*%s is missing; restore it",
+		return nil, fmt.Errorf("the metadata log starts at offset %d and the newest checkpoint ends at %d: "+
+			"the checkpoint %020d-*%s is missing; restore it",
 			start, snap.end(), start, checkpointSuffix)
 	}
 	diverged := end < snap.end()
@@ -239,7 +240,8 @@ func (s *storage) append(entries []*pb.Entry, commit uint64) (rest []*pb.Entry, 
 		return nil, nil
 	}
 	first := entries[0].GetIndex()
-	must.True(first > s.snap.index && first <= s.last()+1, "entry %d appended to a log of (%d, %d]", first, s.snap.index, s.last())
+	must.True(first > s.snap.index && first <= s.last()+1, "entry %d appended to a log of (%d, %d]",
+		first, s.snap.index, s.last())
 	if first <= s.last() {
 		if err := s.log.Truncate(entryOffset(first)); err != nil {
 			return entries, fmt.Errorf("truncate the metadata log to offset %d: %w", entryOffset(first), err)
@@ -257,7 +259,8 @@ func (s *storage) append(entries []*pb.Entry, commit uint64) (rest []*pb.Entry, 
 			err = s.log.Append(b)
 		}
 		if err != nil {
-			return entries[i:], fmt.Errorf("append to the metadata log at offset %d: %w", entryOffset(e.GetIndex()), err)
+			return entries[i:], fmt.Errorf("append to the metadata log at offset %d: %w",
+				entryOffset(e.GetIndex()), err)
 		}
 		s.unsynced = true
 		s.addToCache(e)

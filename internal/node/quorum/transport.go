@@ -52,7 +52,8 @@ func (m *message) validate() error {
 	}
 	t := m.raft.GetType()
 	if m.raft.GetFrom() != raftID(m.from.Directory) || m.raft.GetTerm() == 0 || raft.IsLocalMsg(t) || t == pb.MsgProp {
-		return fmt.Errorf("%s sent the Raft message %v from %016x in term %d", m.from, t, m.raft.GetFrom(), m.raft.GetTerm())
+		return fmt.Errorf("%s sent the Raft message %v from %016x in term %d",
+			m.from, t, m.raft.GetFrom(), m.raft.GetTerm())
 	}
 	return nil
 }
@@ -91,7 +92,8 @@ func (q *Quorum) handleMessage(m *message, respond func([]byte)) error {
 	if m.raft.GetTo() != q.id {
 		if !q.warnedMisaddressed {
 			q.warnedMisaddressed = true
-			q.o.Logger.Info("the metadata quorum still lists an earlier disk of this node as a voter; a node with the controller "+
+			q.o.Logger.Info("the metadata quorum still lists an earlier disk of this node as a voter; "+
+				"a node with the controller "+
 				"role replaces that entry by itself", "directory_id", q.o.Self.Directory)
 		}
 		return nil
@@ -117,19 +119,27 @@ func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
 		return nil
 	}
 	st := q.node.BasicStatus()
-	fromLeader := m.GetTerm() >= st.GetTerm() && slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
+	fromLeader := m.GetTerm() >= st.GetTerm() &&
+		slices.Contains([]pb.MessageType{pb.MsgApp, pb.MsgHeartbeat, pb.MsgSnap}, m.GetType())
 	switch {
 	case m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() > q.storage.last():
 		return nil // from a replica of another history whose release does not say so
 	case !fromLeader:
 	case m.GetType() == pb.MsgHeartbeat && m.GetCommit() > q.storage.last():
-		return fmt.Errorf("the metadata log in %s ends at offset %d, but this voter has acknowledged offset %d to %s; the log was "+
+		return fmt.Errorf("the metadata log in %s ends at offset %d, "+
+			"but this voter has acknowledged offset %d to %s; the log was "+
 			"truncated or restored from a backup: move %[1]s elsewhere to fetch the metadata again",
 			q.o.Dir, q.storage.last(), entryOffset(m.GetCommit()), from)
 	case m.GetType() == pb.MsgSnap && m.GetSnapshot().GetMetadata().GetIndex() > st.GetCommit():
 		// The message only names the checkpoint. Until that is downloaded, it counts as a heartbeat.
 		q.startDownload(from, m)
-		m = &pb.Message{Type: pb.MsgHeartbeat.Enum(), From: m.From, To: m.To, Term: m.Term, Context: []byte(localContext)}
+		m = &pb.Message{
+			Type:    pb.MsgHeartbeat.Enum(),
+			From:    m.From,
+			To:      m.To,
+			Term:    m.Term,
+			Context: []byte(localContext),
+		}
 	}
 	if err := q.node.Step(m); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) {
 		q.o.Logger.Debug("rejected Raft message", "type", m.GetType().String(), "from", from.ID, "error", err)

@@ -77,14 +77,18 @@ func (q *Quorum) checkReady(v Voter) error {
 	case q.o.Transport == nil || q.o.Self.Address == "":
 		return fmt.Errorf("%w: the leader, node %d, has no controller listener", ErrInvalidVoterChange, q.o.Self.ID)
 	case c == nil || c.ID != v.ID || c.Directory != v.Directory:
-		return fmt.Errorf("%w: node %d with directory %s has not fetched the metadata log; start it first", ErrVoterNotReady, v.ID, v.Directory)
+		return fmt.Errorf("%w: node %d with directory %s has not fetched the metadata log; start it first",
+			ErrVoterNotReady, v.ID, v.Directory)
 	case c.Address == "":
-		return fmt.Errorf("%w: node %d has no controller listener; add controller to its process.roles", ErrInvalidVoterChange, v.ID)
+		return fmt.Errorf("%w: node %d has no controller listener; add controller to its process.roles",
+			ErrInvalidVoterChange, v.ID)
 	case !q.isCaughtUp(c):
-		return fmt.Errorf("%w: node %d has not caught up: it is at offset %d of %d", ErrVoterNotReady, v.ID, c.End, q.applied.end())
+		return fmt.Errorf("%w: node %d has not caught up: it is at offset %d of %d",
+			ErrVoterNotReady, v.ID, c.End, q.applied.end())
 	case c.probed != c.Voter || q.o.Env.Clock.Now().Sub(c.probedAt) > q.o.ElectionTimeout:
 		q.probe(c)
-		return fmt.Errorf("%w: the leader has not reached %s; check its advertised controller listener", ErrVoterNotReady, c.Voter)
+		return fmt.Errorf("%w: the leader has not reached %s; check its advertised controller listener",
+			ErrVoterNotReady, c.Voter)
 	}
 	return nil
 }
@@ -155,7 +159,11 @@ func (q *Quorum) proposeVoters(p proposal, changeType pb.ConfChangeType, v Voter
 	case 2*len(down) >= len(voters):
 		err = fmt.Errorf("%w: %d of the %d voters would be down: %v", ErrVoterNotReady, len(down), len(voters), down)
 	default:
-		err = q.node.ProposeConfChange(&pb.ConfChange{Type: &changeType, NodeId: new(raftID(v.Directory)), Context: appendVoters(nil, voters)})
+		err = q.node.ProposeConfChange(&pb.ConfChange{
+			Type:    &changeType,
+			NodeId:  new(raftID(v.Directory)),
+			Context: appendVoters(nil, voters),
+		})
 		if err != nil {
 			err = fmt.Errorf("%w: %w", ErrNotLeader, err)
 		}

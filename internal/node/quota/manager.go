@@ -32,7 +32,8 @@ const (
 // Key returns the name of the quota, such as producer_byte_rate.
 func (k Kind) Key() string {
 	return [...]string{
-		metadata.ProducerByteRate, metadata.ConsumerByteRate, metadata.RequestPercentage, metadata.ControllerMutationRate,
+		metadata.ProducerByteRate, metadata.ConsumerByteRate, metadata.RequestPercentage,
+		metadata.ControllerMutationRate,
 		metadata.ConnectionCreationRate,
 	}[k]
 }
@@ -218,7 +219,8 @@ func (m *Manager) bucketLocked(l limit, now time.Time) *bucket {
 			return m.mu.buckets[key]
 		}
 	}
-	key.entity.User.Name, key.entity.ClientID.Name = strings.Clone(key.entity.User.Name), strings.Clone(key.entity.ClientID.Name)
+	key.entity.User.Name, key.entity.ClientID.Name = strings.Clone(
+		key.entity.User.Name), strings.Clone(key.entity.ClientID.Name)
 	m.mu.buckets[key] = newBucket(now)
 	return m.mu.buckets[key]
 }

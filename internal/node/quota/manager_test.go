@@ -21,7 +21,10 @@ func newManager(kind Kind, quotas map[entity]float64) *Manager {
 		recs = append(recs, &schema.ClientQuota{Entity: e.Components(), Key: kind.Key(), Value: value})
 	}
 	im, _ := metadata.Empty().Apply(0, 0, recs)
-	return NewManager(env.Real().Clock, func() *metadata.Image { return im }, config.QuotaWindows{Count: 11, Size: time.Second})
+	return NewManager(env.Real().Clock, func() *metadata.Image { return im }, config.QuotaWindows{
+		Count: 11,
+		Size:  time.Second,
+	})
 }
 
 // TestPrecedence checks the order of S-50.
@@ -73,7 +76,13 @@ func TestThrottleTime(t *testing.T) {
 			after  time.Duration
 			amount float64
 			want   time.Duration
-		}{{0, 1000, 0}, {0, 250, 2500 * time.Millisecond}, {time.Second, 50, 2 * time.Second}, {time.Hour, 1100, time.Second}, {0, 1e18, throttleMax}} {
+		}{
+			{0, 1000, 0},
+			{0, 250, 2500 * time.Millisecond},
+			{time.Second, 50, 2 * time.Second},
+			{time.Hour, 1100, time.Second},
+			{0, 1e18, throttleMax},
+		} {
 			time.Sleep(step.after)
 			if got := m.Charge(Produce, Client{}, step.amount); got != step.want {
 				t.Errorf("step %d: throttle time %v, want %v", i, got, step.want)

@@ -255,7 +255,8 @@ func (r *Reader) trimIndexesLocked(now time.Time) {
 func (r *Reader) expireEntriesLocked(now time.Time) {
 	for _, e := range r.mu.entries {
 		idle := now.Sub(e.usedAt)
-		if (e.state == failed && idle >= errorLifetime) || (e.state == loaded && idle >= idleLifetime && e.isEvictable(now)) {
+		if (e.state == failed && idle >= errorLifetime) ||
+			(e.state == loaded && idle >= idleLifetime && e.isEvictable(now)) {
 			r.removeLocked(e)
 		}
 	}

@@ -204,7 +204,8 @@ func (r *Reader) loadIndex(e *entry) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	e.index = x
-	e.bytes = entryOverhead + int64(len(x.Chunks))*int64(unsafe.Sizeof(remote.Chunk{})) + int64(len(x.Aborted))*int64(unsafe.Sizeof(commitlog.AbortedTxn{}))
+	e.bytes = entryOverhead + int64(len(x.Chunks))*int64(unsafe.Sizeof(remote.Chunk{})) +
+		int64(len(x.Aborted))*int64(unsafe.Sizeof(commitlog.AbortedTxn{}))
 	r.mu.indexBytes += e.bytes
 	r.publishLocked(e, e.segment.IndexBytes)
 	r.trimIndexesLocked(e.usedAt)

@@ -112,7 +112,8 @@ func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (R
 			if e == nil {
 				return missing(err)
 			}
-			from, to, next := remote.SelectBatches(e.data, res.Next, req.UpTo, req.MaxBytes-b.Len(), req.MinOneBatch && b.Len() == 0)
+			from, to, next := remote.SelectBatches(e.data, res.Next, req.UpTo, req.MaxBytes-b.Len(),
+				req.MinOneBatch && b.Len() == 0)
 			if to > from {
 				b.addLocked(e, from, to)
 			}

@@ -106,7 +106,9 @@ func (r *Reader) fillWindowLocked(l *Log, at, end moldau.Offset, window int64, n
 // fillSegmentLocked downloads the missing chunks within window, and returns the rest of the window.
 // A request that would be cut short by the end of the window is left to a later call. It returns
 // false if read-ahead cannot continue.
-func (r *Reader) fillSegmentLocked(o *object, chunks []remote.Chunk, window, requestBytes int64, now time.Time) (left int64, ok bool) {
+func (r *Reader) fillSegmentLocked(
+	o *object, chunks []remote.Chunk, window, requestBytes int64, now time.Time,
+) (left int64, ok bool) {
 	for len(chunks) > 0 {
 		n, bytes := 0, int64(0) // of the missing chunks at the front
 		for n < len(chunks) && bytes < requestBytes && r.findLocked(o.key(chunks[n].Pos), now) == nil {

@@ -69,13 +69,21 @@ type testLog struct {
 
 func batchAt(offset moldau.Offset, partition int32, valueBytes int) record.Batch {
 	b := record.NewBuilder(offset)
-	b.Add(record.Record{Timestamp: moldau.Timestamp(offset), Value: bytes.Repeat([]byte{byte(offset) + byte(partition)}, valueBytes)})
+	b.Add(record.Record{
+		Timestamp: moldau.Timestamp(offset),
+		Value:     bytes.Repeat([]byte{byte(offset) + byte(partition)}, valueBytes),
+	})
 	batch, _ := b.Build(nil)
 	return batch
 }
 
 func (f *fixture) upload(partition int32, segments, batches, valueBytes int) *testLog {
-	l := &testLog{Log: Log{Partition: remote.Partition{Index: partition}, Name: moldau.TopicPartition{Topic: "t", Partition: partition}}}
+	l := &testLog{
+		Log: Log{
+			Partition: remote.Partition{Index: partition},
+			Name:      moldau.TopicPartition{Topic: "t", Partition: partition},
+		},
+	}
 	for range segments {
 		var data []byte
 		base := l.End
@@ -83,7 +91,13 @@ func (f *fixture) upload(partition int32, segments, batches, valueBytes int) *te
 			data, l.End = append(data, batchAt(l.End, partition, valueBytes)...), l.End+1
 		}
 		l.batchBytes = len(data) / batches
-		o, err := remote.Build(remote.Source{Base: base, End: l.End, FirstOpen: l.End, Batches: bytes.NewReader(data), Size: int64(len(data))}, 0, 1)
+		o, err := remote.Build(remote.Source{
+			Base:      base,
+			End:       l.End,
+			FirstOpen: l.End,
+			Batches:   bytes.NewReader(data),
+			Size:      int64(len(data)),
+		}, 0, 1)
 		if err == nil {
 			err = f.store.Client().Put(f.t.Context(), l.Partition.SegmentKey(o.Segment), o, o.Size())
 		}
@@ -101,7 +115,13 @@ func (f *fixture) fetch(l *testLog, at moldau.Offset, maxBytes int) (Result, err
 	w := &Waiter{Wake: func() { woken <- struct{}{} }}
 	defer f.Forget(w)
 	for {
-		res, err := f.Read(&l.Log, Request{Offset: at, UpTo: math.MaxInt64, MaxBytes: maxBytes, MinOneBatch: true, Waiter: w})
+		res, err := f.Read(&l.Log, Request{
+			Offset:      at,
+			UpTo:        math.MaxInt64,
+			MaxBytes:    maxBytes,
+			MinOneBatch: true,
+			Waiter:      w,
+		})
 		if !res.Pending {
 			return res, err
 		}
@@ -171,7 +191,8 @@ func TestReadAheadHidesLatency(t *testing.T) {
 				l := f.upload(0, tc.segments, tc.batches, tc.valueBytes)
 				took := elapsed(func() { f.consume(l, 0, l.End, mib, 100*time.Microsecond) })
 				if got := int(took / latency); got > tc.roundTrips {
-					f.t.Errorf("took %d round trips and %d requests, want at most %d", got, f.store.Requests("get"), tc.roundTrips)
+					f.t.Errorf("took %d round trips and %d requests, want at most %d",
+						got, f.store.Requests("get"), tc.roundTrips)
 				}
 				got := f.store.BytesRead()
 				want := l.Segments.Bytes() + int64(l.Segments.Len())*int64(l.Segments.At(0).IndexBytes)
@@ -231,7 +252,8 @@ func TestEveryReaderProgressesWithASmallCache(t *testing.T) {
 				readers.Go(func() { f.consume(l, 0, l.End, mib>>(i%3), time.Duration(i)*time.Millisecond) })
 			}
 			if took := elapsed(readers.Wait); took > 5*time.Second || f.store.BytesRead() > total*5/4 {
-				t.Errorf("cache of %d bytes: took %v and downloaded %d bytes of %d", cacheBytes, took, f.store.BytesRead(), total)
+				t.Errorf("cache of %d bytes: took %v and downloaded %d bytes of %d",
+					cacheBytes, took, f.store.BytesRead(), total)
 			}
 		})
 	}
@@ -315,11 +337,31 @@ func TestFailuresAreReportedUntilRepaired(t *testing.T) {
 		want    error
 		failsAt moldau.Offset
 	}{
-		"outage":        {func(f *fixture, _ string, _ metadata.RemoteSegment) { f.store.SetDown(true) }, objectstore.ErrUnavailable, 0},
-		"missing":       {func(f *fixture, key string, _ metadata.RemoteSegment) { _ = f.store.Delete(context.Background(), key) }, objectstore.ErrNotFound, 40},
-		"truncated":     {func(f *fixture, key string, _ metadata.RemoteSegment) { f.store.Truncate(key, mib) }, remote.ErrCorrupt, 40},
-		"corrupt index": {func(f *fixture, key string, s metadata.RemoteSegment) { f.store.Corrupt(key, int64(s.Bytes)) }, remote.ErrCorrupt, 40},
-		"corrupt chunk": {func(f *fixture, key string, _ metadata.RemoteSegment) { f.store.Corrupt(key, 2_500_000) }, remote.ErrCorrupt, 60},
+		"outage": {func(
+			f *fixture, _ string, _ metadata.RemoteSegment,
+		) {
+			f.store.SetDown(true)
+		}, objectstore.ErrUnavailable, 0},
+		"missing": {func(
+			f *fixture, key string, _ metadata.RemoteSegment,
+		) {
+			_ = f.store.Delete(context.Background(), key)
+		}, objectstore.ErrNotFound, 40},
+		"truncated": {func(
+			f *fixture, key string, _ metadata.RemoteSegment,
+		) {
+			f.store.Truncate(key, mib)
+		}, remote.ErrCorrupt, 40},
+		"corrupt index": {func(
+			f *fixture, key string, s metadata.RemoteSegment,
+		) {
+			f.store.Corrupt(key, int64(s.Bytes))
+		}, remote.ErrCorrupt, 40},
+		"corrupt chunk": {func(
+			f *fixture, key string, _ metadata.RemoteSegment,
+		) {
+			f.store.Corrupt(key, 2_500_000)
+		}, remote.ErrCorrupt, 60},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withReader(t, nil, func(f *fixture) {
@@ -337,7 +379,8 @@ func TestFailuresAreReportedUntilRepaired(t *testing.T) {
 					f.t.Errorf("300 fetches in 3 seconds caused %d requests", n)
 				}
 				errs := f.Warnings()
-				if len(errs) != 1 || !strings.Contains(errs[0], tc.want.Error()) || strings.Count(f.logs.String(), "partition=t-0") != 1 {
+				if len(errs) != 1 || !strings.Contains(errs[0], tc.want.Error()) ||
+					strings.Count(f.logs.String(), "partition=t-0") != 1 {
 					f.t.Errorf("failures %v, log:\n%s", errs, &f.logs)
 				}
 				f.store.SetDown(false)
@@ -408,11 +451,21 @@ func TestCommittedReadStopsAtATransactionThatIsOpenAtAGap(t *testing.T) {
 	} {
 		withReader(t, nil, func(f *fixture) {
 			batch := batchAt(0, 0, 10)
-			o, err := remote.Build(remote.Source{End: 1, FirstOpen: tc.firstOpen, Batches: bytes.NewReader(batch), Size: int64(len(batch))}, 0, 1)
+			o, err := remote.Build(remote.Source{
+				End:       1,
+				FirstOpen: tc.firstOpen,
+				Batches:   bytes.NewReader(batch),
+				Size:      int64(len(batch)),
+			}, 0, 1)
 			if err != nil {
 				f.t.Fatal(err)
 			}
-			l := &testLog{Log: Log{Segments: metadata.NewRemoteLog(0, 1, []metadata.RemoteSegment{o.Segment}, nil), End: tc.localStart}}
+			l := &testLog{
+				Log: Log{
+					Segments: metadata.NewRemoteLog(0, 1, []metadata.RemoteSegment{o.Segment}, nil),
+					End:      tc.localStart,
+				},
+			}
 			if err := remote.Upload(f.t.Context(), f.store, l.Partition, o); err != nil {
 				f.t.Fatal(err)
 			}

@@ -48,7 +48,8 @@ func (r *Reader) recordFailure(it *item, err error) {
 	_, known := r.mu.failures[key]
 	isNew := !known && len(r.mu.failures) < failuresMax
 	if known || isNew {
-		r.mu.failures[key] = failure{*it, fmt.Sprintf("tiered storage: cannot read %v: %v; %s", it.name, err, remedy), now}
+		r.mu.failures[key] = failure{*it,
+			fmt.Sprintf("tiered storage: cannot read %v: %v; %s", it.name, err, remedy), now}
 	}
 	r.mu.Unlock()
 	if isNew {
@@ -82,7 +83,8 @@ func (r *Reader) Warnings() []string {
 	}
 	slices.Sort(lines)
 	if more := len(lines) - warningsMax; more > 0 {
-		lines = append(lines[:warningsMax], fmt.Sprintf("tiered storage: and at least %d more objects cannot be read", more))
+		lines = append(lines[:warningsMax],
+			fmt.Sprintf("tiered storage: and at least %d more objects cannot be read", more))
 	}
 	return lines
 }

@@ -13,7 +13,9 @@ import (
 // OffsetForTimestamp returns the first record of l below upTo whose timestamp is at least ts, or
 // false if there is none. It waits for the downloads that it needs. If ctx ends first, it returns
 // ctx.Err(), and they continue.
-func (r *Reader) OffsetForTimestamp(ctx context.Context, l *Log, ts moldau.Timestamp, upTo moldau.Offset) (match commitlog.TimestampAndOffset, found bool, err error) {
+func (r *Reader) OffsetForTimestamp(
+	ctx context.Context, l *Log, ts moldau.Timestamp, upTo moldau.Offset,
+) (match commitlog.TimestampAndOffset, found bool, err error) {
 	start := l.Segments.Start()
 	for i := 0; ; i++ {
 		s, ok := l.segment(i)
@@ -49,13 +51,17 @@ func (r *Reader) OffsetForTimestamp(ctx context.Context, l *Log, ts moldau.Times
 //
 // The maximum of a segment or chunk is only an upper bound, because that record may have been
 // deleted. They are examined in descending order of it, which nearly always ends after the first.
-func (r *Reader) MaxTimestamp(ctx context.Context, l *Log, local commitlog.TimestampAndOffset) (commitlog.TimestampAndOffset, error) {
+func (r *Reader) MaxTimestamp(
+	ctx context.Context, l *Log, local commitlog.TimestampAndOffset,
+) (commitlog.TimestampAndOffset, error) {
 	best, start := local, l.Segments.Start()
 	canWin := func(ts moldau.Timestamp, from moldau.Offset) bool {
 		return ts > best.Timestamp || (ts == best.Timestamp && ts != moldau.NoTimestamp && from < best.Offset)
 	}
 	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len())
-	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp { return l.Segments.At(i).MaxTimestamp }) {
+	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp {
+		return l.Segments.At(i).MaxTimestamp
+	}) {
 		s := l.Segments.At(i)
 		if !canWin(s.MaxTimestamp, s.Base) {
 			break
@@ -64,7 +70,9 @@ func (r *Reader) MaxTimestamp(ctx context.Context, l *Log, local commitlog.Times
 		if err != nil {
 			return best, err
 		}
-		for j := range byDescendingTimestamp(len(chunks), func(j int) moldau.Timestamp { return chunks[j].MaxTimestamp }) {
+		for j := range byDescendingTimestamp(len(chunks), func(j int) moldau.Timestamp {
+			return chunks[j].MaxTimestamp
+		}) {
 			from := s.Base
 			if j > 0 {
 				from = chunks[j-1].End
@@ -93,7 +101,9 @@ func (r *Reader) MaxTimestamp(ctx context.Context, l *Log, local commitlog.Times
 // ascending index. Each step takes time proportional to n.
 func byDescendingTimestamp(n int, timestamp func(i int) moldau.Timestamp) iter.Seq[int] {
 	return func(yield func(int) bool) {
-		precedes := func(i, j int) bool { return timestamp(i) > timestamp(j) || (timestamp(i) == timestamp(j) && i < j) }
+		precedes := func(i, j int) bool {
+			return timestamp(i) > timestamp(j) || (timestamp(i) == timestamp(j) && i < j)
+		}
 		for last := -1; ; {
 			next := -1
 			for i := range n {

@@ -181,11 +181,13 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	}
 	u.Shrinks.Add(int64(len(shrunk) + len(handedOver)))
 	if len(handedOver) > 0 {
-		u.opt.Logger.Warn("gave up the leadership because the log directory is full; the replicas return to the ISR when it has space",
+		u.opt.Logger.Warn("gave up the leadership because the log directory is full; "+
+			"the replicas return to the ISR when it has space",
 			"partitions", len(handedOver), "first_partition", handedOver[0].Name.String())
 	}
 	if len(shrunk) > 0 {
-		u.opt.Logger.Warn("removed lagging followers from the ISR; check their disks and their connections to this broker",
+		u.opt.Logger.Warn("removed lagging followers from the ISR; "+
+			"check their disks and their connections to this broker",
 			"partitions", len(shrunk), "first_partition", shrunk[0].Name.String())
 	}
 	if err != nil && !u.failing && ctx.Err() == nil {
@@ -195,7 +197,9 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 }
 
 // AlterPartitionRequest returns the version 3 request that proposes changes.
-func AlterPartitionRequest(self ident.BrokerID, epoch ident.BrokerEpoch, changes []ISRChange) *kmsg.AlterPartitionRequest {
+func AlterPartitionRequest(
+	self ident.BrokerID, epoch ident.BrokerEpoch, changes []ISRChange,
+) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
 	req.Version = 3
 	req.BrokerID = int32(self)
@@ -214,7 +218,10 @@ func AlterPartitionRequest(self ident.BrokerID, epoch ident.BrokerEpoch, changes
 			PartitionEpoch: c.Proposal.PartitionEpoch,
 		}
 		for _, m := range c.Proposal.InSync {
-			p.NewEpochISR = append(p.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{BrokerID: int32(m.ID), BrokerEpoch: int64(m.Epoch)})
+			p.NewEpochISR = append(p.NewEpochISR, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{
+				BrokerID:    int32(m.ID),
+				BrokerEpoch: int64(m.Epoch),
+			})
 		}
 		req.Topics[i].Partitions = append(req.Topics[i].Partitions, p)
 	}

@@ -27,11 +27,22 @@ func leadersWithSilentFollower(t *testing.T, n int32, maxLag time.Duration) *par
 	table := partition.NewTable()
 	both := []ident.BrokerID{1, 2}
 	flusher := partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)
-	s := &partition.Settings{Log: commitlog.DefaultConfig(), MinInSync: 1, FlushMessages: 1 << 60, ReplicaLagMax: maxLag}
+	s := &partition.Settings{
+		Log:           commitlog.DefaultConfig(),
+		MinInSync:     1,
+		FlushMessages: 1 << 60,
+		ReplicaLagMax: maxLag,
+	}
 	for i := range n {
 		tp := moldau.TopicPartition{Topic: "t", Partition: i}
 		p := partition.New(tp, ident.TopicID{1}, partition.NewDirectory("/"), flusher, new(partition.TopicStats), s)
-		log, err := commitlog.Open(commitlog.Options{FS: fs, Now: time.Now, Dir: "/" + tp.String(), Partition: tp, Config: s.Log})
+		log, err := commitlog.Open(commitlog.Options{
+			FS:        fs,
+			Now:       time.Now,
+			Dir:       "/" + tp.String(),
+			Partition: tp,
+			Config:    s.Log,
+		})
 		if err == nil {
 			err = p.FinishLoading(log, 0)
 		}
@@ -77,7 +88,8 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 					if err := p.BecomeLeader(l, p.Settings()); err != nil {
 						t.Error(err)
 					}
-					answer.Partitions = append(answer.Partitions, kmsg.AlterPartitionResponseTopicPartition{Partition: rp.Partition})
+					answer.Partitions = append(answer.Partitions,
+						kmsg.AlterPartitionResponseTopicPartition{Partition: rp.Partition})
 				}
 				return &kmsg.AlterPartitionResponse{Topics: []kmsg.AlterPartitionResponseTopic{answer}}, nil
 			},
@@ -89,7 +101,8 @@ func TestISRUpdaterBatchesAndRetries(t *testing.T) {
 			t.Errorf("requests with %v partitions, want %v", sizes, want)
 		}
 		if u.Shrinks.Load() != n || u.Failures.Load() != n || u.Expands.Load() != 0 || len(u.mu.queue) > 0 {
-			t.Errorf("%d shrinks, %d failures, %d expansions, %d still polled", u.Shrinks.Load(), u.Failures.Load(), u.Expands.Load(), len(u.mu.queue))
+			t.Errorf("%d shrinks, %d failures, %d expansions, %d still polled",
+				u.Shrinks.Load(), u.Failures.Load(), u.Expands.Load(), len(u.mu.queue))
 		}
 		if count := strings.Count(log.String(), "cannot send"); count != 1 {
 			t.Errorf("the outage was logged %d times", count)

@@ -81,7 +81,8 @@ func (rec *reconciler) lead(p *partition.Partition) {
 	rec.m.fetchers.Unfollow(p)
 	rec.maybeScheduleRepair(p)
 	if err := p.BecomeLeader(rec.leadership(p), rec.topicSettings(p.Name.Topic)); err != nil {
-		rec.m.logger.Error("failed to become leader; the partition is offline", "partition", p.Name.String(), "error", err)
+		rec.m.logger.Error("failed to become leader; the partition is offline",
+			"partition", p.Name.String(), "error", err)
 		return
 	}
 	if p.Leadership().Recovering {
@@ -103,7 +104,9 @@ func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 }
 
 // replica returns this broker's replica of a partition, and adds it in dir if it is new.
-func (rec *reconciler) replica(id ident.TopicID, topic string, index int32, dir ident.DirectoryID) *partition.Partition {
+func (rec *reconciler) replica(
+	id ident.TopicID, topic string, index int32, dir ident.DirectoryID,
+) *partition.Partition {
 	if p := rec.m.partitions.Get(id, index); p != nil {
 		return p
 	}

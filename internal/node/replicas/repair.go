@@ -110,7 +110,8 @@ func (m *Manager) RunRepairs(ctx context.Context) {
 				replacements = 1
 			}
 			replacedAt = now
-			_ = env.Sleep(ctx, m.clock, min(replica.Backoff(replacements), replacePauseMax)) // fails only if ctx is done
+			// fails only if ctx is done
+			_ = env.Sleep(ctx, m.clock, min(replica.Backoff(replacements), replacePauseMax))
 		}
 		if pass.unfinished > 0 {
 			timer.Reset(repairRetryInterval)
@@ -155,7 +156,8 @@ func (m *Manager) repair() *repairPass {
 			"example", pass.lost[0].Name.String(), "cause", pass.lost[0].Fault())
 	}
 	if len(pass.replace) > 0 {
-		m.logger.Warn("replacing faulty replicas with copies from other brokers; any old files are kept as *-damaged until then",
+		m.logger.Warn("replacing faulty replicas with copies from other brokers; "+
+			"any old files are kept as *-damaged until then",
 			"partitions", len(pass.replace), "example", pass.replace[0].Name.String(), "cause", pass.replace[0].Fault())
 		pass.replaceLogs()
 	}
@@ -241,8 +243,10 @@ func (r *repairPass) replaceLogs() {
 		p.SetRemoteLog(old.RemoteLog())
 		l := c.leadership(p)
 		if len(l.Replicas) == 1 {
-			m.logger.Error("the files of a partition's only replica are missing; it continues from tiered storage, and records "+
-				"that were not uploaded are lost", "partition", p.Name.String(), "remote_log_end", int64(p.RemoteLog().End()))
+			m.logger.Error("the files of a partition's only replica are missing; "+
+				"it continues from tiered storage, and records "+
+				"that were not uploaded are lost",
+				"partition", p.Name.String(), "remote_log_end", int64(p.RemoteLog().End()))
 		}
 		if l.Leader == m.self { // only without other replicas
 			c.lead(p)

@@ -143,6 +143,10 @@ func compression(t config.Topic) *record.Compression {
 	if err != nil {
 		return nil // unreachable: ResolveTopic validates the name
 	}
-	level := map[record.Codec]int{record.Gzip: t.CompressionGzipLevel, record.LZ4: t.CompressionLZ4Level, record.Zstd: t.CompressionZstdLevel}[codec]
+	level := map[record.Codec]int{
+		record.Gzip: t.CompressionGzipLevel,
+		record.LZ4:  t.CompressionLZ4Level,
+		record.Zstd: t.CompressionZstdLevel,
+	}[codec]
 	return &record.Compression{Codec: codec, Level: level}
 }

@@ -96,7 +96,9 @@ func NewHTTPClient(e env.Env) *http.Client {
 			Proxy:               http.ProxyFromEnvironment,
 			DisableKeepAlives:   true,
 			TLSHandshakeTimeout: providerTimeout,
-			DialContext:         func(ctx context.Context, _, address string) (net.Conn, error) { return e.Net.Dial(ctx, address) },
+			DialContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+				return e.Net.Dial(ctx, address)
+			},
 		},
 	}
 }

@@ -57,7 +57,8 @@ func parseOAuthMessage(message string) (authorizationID, token string, err error
 	if terminated && (named || header == "n,") {
 		for pair := range strings.SplitSeq(pairs, "\x01") {
 			if scheme, token, _ := strings.Cut(pair, " "); strings.EqualFold(scheme, "auth=Bearer") {
-				return strings.NewReplacer("=2C", ",", "=3D", "=").Replace(authorizationID), strings.TrimSpace(token), nil
+				return strings.NewReplacer("=2C", ",", "=3D",
+					"=").Replace(authorizationID), strings.TrimSpace(token), nil
 			}
 		}
 	}

@@ -56,7 +56,13 @@ type claims = map[string]any
 
 // newToken returns a token of alice for ten minutes, with the changes applied. Nil removes a claim.
 func newToken(t testing.TB, key jose.JSONWebKey, changes claims) string {
-	all := claims{"sub": "alice", "iss": "provider", "aud": "moldau", "iat": time.Now().Unix() - 600, "exp": time.Now().Unix() + 600}
+	all := claims{
+		"sub": "alice",
+		"iss": "provider",
+		"aud": "moldau",
+		"iat": time.Now().Unix() - 600,
+		"exp": time.Now().Unix() + 600,
+	}
 	maps.Copy(all, changes)
 	maps.DeleteFunc(all, func(_ string, v any) bool { return v == nil })
 	payload, _ := json.Marshal(all)
@@ -105,7 +111,8 @@ func TestTokenValidation(t *testing.T) {
 			"no subject":              {newToken(t, key, claims{"sub": nil}), "no sub claim"},
 			"unknown key":             {newToken(t, signingKey("b"), nil), "signed with a key"},
 			"wrong signature":         {newToken(t, otherKey, nil), "signed with a key"},
-			"unsigned":                {base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." + payload + ".", "signed with a key"},
+			"unsigned": {base64.RawURLEncoding.EncodeToString([]byte(`{"alg":"none"}`)) + "." +
+				payload + ".", "signed with a key"},
 		} {
 			result, err := o.step(t.Context(), bearerMessage(tt.token))
 			switch {
@@ -113,12 +120,14 @@ func TestTokenValidation(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			case tt.rejection == "" && (!result.done || result.user != "alice" || result.expiry.IsZero()):
 				t.Errorf("%s: %+v", name, result)
-			case tt.rejection != "" && (result.done || result.rejected == nil || !strings.Contains(result.rejected.Error(), tt.rejection)):
+			case tt.rejection != "" &&
+				(result.done || result.rejected == nil || !strings.Contains(result.rejected.Error(), tt.rejection)):
 				t.Errorf("%s: %+v, want a rejection with %q", name, result, tt.rejection)
 			}
 		}
 		for id, accepted := range map[string]bool{"alice": true, "bob": false} {
-			result, _ := o.step(t.Context(), []byte("n,a="+id+",\x01host=h\x01auth=bearer "+newToken(t, key, nil)+"\x01x=y\x01\x01"))
+			result, _ := o.step(t.Context(),
+				[]byte("n,a="+id+",\x01host=h\x01auth=bearer "+newToken(t, key, nil)+"\x01x=y\x01\x01"))
 			if result.done != accepted {
 				t.Errorf("authorization ID %s: accepted is %v", id, result.done)
 			}

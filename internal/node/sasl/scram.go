@@ -69,8 +69,13 @@ func newKeyDeriver(mechanism int8, user, password string) *scram.Client {
 	return client
 }
 
-func deriveCredential(mechanism int8, user, password string, salt []byte, iterations int32) (*schema.ScramCredential, error) {
-	keys, err := newKeyDeriver(mechanism, user, password).GetStoredCredentialsWithError(scram.KeyFactors{Salt: string(salt), Iters: int(iterations)})
+func deriveCredential(
+	mechanism int8, user, password string, salt []byte, iterations int32,
+) (*schema.ScramCredential, error) {
+	keys, err := newKeyDeriver(mechanism, user, password).GetStoredCredentialsWithError(scram.KeyFactors{
+		Salt:  string(salt),
+		Iters: int(iterations),
+	})
 	return &schema.ScramCredential{
 		User:       user,
 		Mechanism:  mechanism,
@@ -89,7 +94,9 @@ func HasPassword(c *schema.ScramCredential, password string) bool {
 
 // NewCredentials returns the credentials of both SCRAM mechanisms for passwords by user name. random
 // provides the salts.
-func NewCredentials(passwords map[string]string, random func([]byte)) (credentials []*schema.ScramCredential, err error) {
+func NewCredentials(
+	passwords map[string]string, random func([]byte),
+) (credentials []*schema.ScramCredential, err error) {
 	for _, user := range slices.Sorted(maps.Keys(passwords)) {
 		for _, mechanism := range []int8{schema.ScramSHA256, schema.ScramSHA512} {
 			salt := make([]byte, saltBytes)
@@ -169,7 +176,8 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 	result := stepResult{user: e.conversation.Username()}
 	switch id := e.conversation.AuthzID(); {
 	case !strings.Contains(string(token), ","+e.nonce+","):
-		return result, errors.New("the client did not repeat the server's nonce; librdkafka before 2.6.1 has this bug, so upgrade it or use PLAIN")
+		return result, errors.New("the client did not repeat the server's nonce; " +
+			"librdkafka before 2.6.1 has this bug, so upgrade it or use PLAIN")
 	case err != nil || !e.conversation.Valid():
 		return result, errBadCredentials
 	case id != "" && id != result.user:
@@ -200,7 +208,8 @@ func (e *scramExchange) first(ctx context.Context, message string) (stepResult, 
 	e.conversation = server.NewConversation()
 	challenge, err := e.conversation.Step(message)
 	if err != nil && !errors.Is(err, errNotReady) { // the library's error quotes the message
-		err = errors.New("malformed message: expected a client-first message without channel binding, with = and , escaped in the username")
+		err = errors.New("malformed message: expected a client-first message without channel binding, with = and , " +
+			"escaped in the username")
 	}
 	e.nonce, _, _ = strings.Cut(challenge, ",")
 	return stepResult{challenge: []byte(challenge), user: e.conversation.Username()}, err

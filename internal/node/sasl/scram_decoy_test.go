@@ -15,9 +15,24 @@ import (
 )
 
 func TestUnknownUsersLookLikeStoredOnes(t *testing.T) {
-	java := &schema.ScramCredential{User: "a", Mechanism: schema.ScramSHA256, Salt: []byte("1abcdefghijklmnopqrstuvwxy"), Iterations: 8192}
-	binary := &schema.ScramCredential{User: "b", Mechanism: schema.ScramSHA256, Salt: []byte(strings.Repeat("\xff", 40)), Iterations: 5000}
-	otherMechanism := &schema.ScramCredential{User: "c", Mechanism: schema.ScramSHA512, Salt: []byte{1}, Iterations: 6000}
+	java := &schema.ScramCredential{
+		User:       "a",
+		Mechanism:  schema.ScramSHA256,
+		Salt:       []byte("1abcdefghijklmnopqrstuvwxy"),
+		Iterations: 8192,
+	}
+	binary := &schema.ScramCredential{
+		User:       "b",
+		Mechanism:  schema.ScramSHA256,
+		Salt:       []byte(strings.Repeat("\xff", 40)),
+		Iterations: 5000,
+	}
+	otherMechanism := &schema.ScramCredential{
+		User:       "c",
+		Mechanism:  schema.ScramSHA512,
+		Salt:       []byte{1},
+		Iterations: 6000,
+	}
 	another := *java
 	another.User = "d"
 	lookUp := func(user string, stored ...schema.Record) scram.KeyFactors {

@@ -64,7 +64,8 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		return server.CloseConnection(fmt.Errorf("the client sent %s instead of SaslHandshake", c.Key)), true
 	case !s.expiry.IsZero() && !c.Arrived.Before(s.expiry) && !c.Internal():
 		s.a.Expired.Add(1)
-		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, and the client has not re-authenticated", c.Principal)), true
+		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, "+
+			"and the client has not re-authenticated", c.Principal)), true
 	case s.needsHello && c.Key != wire.Hello:
 		return server.CloseConnection(errOnlyForNodes), true
 	default:
@@ -116,7 +117,8 @@ func (s *session) handshake(c *server.Call) server.Pending {
 	s.raw = c.Version == 0
 	m, ok := s.a.mechanisms[s.mechanism]
 	if !ok {
-		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s", s.mechanism, strings.Join(s.a.names, ", "))
+		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s",
+			s.mechanism, strings.Join(s.a.names, ", "))
 		s.reportFailure(c, "", err)
 		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0)
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)

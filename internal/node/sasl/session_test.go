@@ -56,7 +56,8 @@ func (s *testSession) handshake(version int16, mechanism string) {
 }
 
 func (s *testSession) authenticate(token []byte) *kmsg.SASLAuthenticateResponse {
-	body, _ := s.send(wire.SaslAuthenticate, 1, (&kmsg.SASLAuthenticateRequest{SASLAuthBytes: token}).AppendTo(nil), time.Now())
+	body, _ := s.send(wire.SaslAuthenticate, 1,
+		(&kmsg.SASLAuthenticateRequest{SASLAuthBytes: token}).AppendTo(nil), time.Now())
 	resp := &kmsg.SASLAuthenticateResponse{Version: 1}
 	_ = resp.ReadFrom(body) // empty if the connection is closed
 	return resp
@@ -87,7 +88,8 @@ func TestRejectedTokenIsFinal(t *testing.T) {
 	if resp.ErrorCode != 0 || string(resp.SASLAuthBytes) != `{"status":"invalid_token"}` {
 		t.Errorf("got %+v, want the error challenge of RFC 7628", resp)
 	}
-	if resp := s.authenticate(bearerMessage(newToken(t, signingKey("a"), nil))); resp.ErrorCode == 0 || s.isServed(time.Now()) {
+	if resp := s.authenticate(bearerMessage(newToken(t, signingKey("a"), nil))); resp.ErrorCode == 0 ||
+		s.isServed(time.Now()) {
 		t.Errorf("a second token was accepted: %+v", resp)
 	}
 }

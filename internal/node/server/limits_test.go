@@ -52,7 +52,10 @@ func TestHugeLengthTakesNoMemory(t *testing.T) {
 func TestFrameSizes(t *testing.T) {
 	h := overTCP(t, routes{wire.Metadata: {Handle: echo}}, nil)
 	nc := h.dial()
-	for _, size := range []int{0, 1, readAhead - 18, readAhead, frameInitialBytes - 14, frameInitialBytes, frameInitialBytes + 1, 3 * frameInitialBytes, 1<<21 + 1, 5<<20 + 3} {
+	for _, size := range []int{
+		0, 1, readAhead - 18, readAhead, frameInitialBytes - 14, frameInitialBytes, frameInitialBytes + 1,
+		3 * frameInitialBytes, 1<<21 + 1, 5<<20 + 3,
+	} {
 		body := bytes.Repeat([]byte{byte(size), 7, 13}, size/3+1)[:size]
 		var writing sync.WaitGroup
 		writing.Add(1)
@@ -107,7 +110,9 @@ func TestSlowClientsAreDisconnected(t *testing.T) {
 			}
 		}},
 		{"does not read an inline response", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(frame) }},
-		{"does not read a parked response", 33 * time.Second, func(nc net.Conn) { _, _ = nc.Write(request(wire.Produce, 1, nil)) }},
+		{"does not read a parked response", 33 * time.Second, func(nc net.Conn) {
+			_, _ = nc.Write(request(wire.Produce, 1, nil))
+		}},
 		{"keeps sending without reading", 33 * time.Second, func(nc net.Conn) {
 			for {
 				if _, err := nc.Write(request(wire.Produce, 1, make([]byte, 5000))); err != nil {
@@ -195,7 +200,8 @@ func TestBudget(t *testing.T) {
 		expect(t, waiter, 2)
 		synctest.Wait()
 		if m := h.Metrics().Request(wire.Metadata); m.MemoryWaitTime.Sum() != 20*time.Second || m.TotalTime.Sum() != 0 {
-			t.Errorf("MemoryWaitTime is %v and TotalTime is %v, want 20s and 0", m.MemoryWaitTime.Sum(), m.TotalTime.Sum())
+			t.Errorf("MemoryWaitTime is %v and TotalTime is %v, want 20s and 0",
+				m.MemoryWaitTime.Sum(), m.TotalTime.Sum())
 		}
 
 		send(t, holder, request(wire.Produce, 3, make([]byte, 900)))
@@ -292,7 +298,9 @@ func TestListenerConnectionLimit(t *testing.T) {
 		limit := func(n int) ConnectionLimits {
 			return ConnectionLimits{ListenerConnections: map[string]int{"PLAINTEXT": n, "OTHER": 0}}
 		}
-		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) { o.Limits.ConnectionLimits = limit(2) })
+		h := overPipes(t, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
+			o.Limits.ConnectionLimits = limit(2)
+		})
 		expectAccepted := func(want int) {
 			t.Helper()
 			synctest.Wait()
@@ -426,7 +434,8 @@ func TestConnectionLimitsChange(t *testing.T) {
 			expect(t, nc, 1)
 			return true
 		}
-		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.2") || !served("192.0.2.2") || served("192.0.2.2") || served("192.0.2.3") {
+		if !served("192.0.2.1") || served("192.0.2.1") || !served("192.0.2.2") || !served("192.0.2.2") ||
+			served("192.0.2.2") || served("192.0.2.3") {
 			t.Error("per-address overrides or the default limit were not enforced")
 		}
 		h.SetConnectionLimits(ConnectionLimits{ConnectionsPerIP: 2})

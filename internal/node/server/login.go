@@ -93,7 +93,8 @@ func (c *conn) checkAuthenticated(key wire.Key) error {
 	if c.peer.Authenticated() || key == wire.ApiVersions || isLoginRequest(key) {
 		return nil
 	}
-	return fmt.Errorf("request %s before a SASL login: set security.protocol of the client to SASL_PLAINTEXT or SASL_SSL", key)
+	return fmt.Errorf("request %s before a SASL login: set security.protocol of the client to SASL_PLAINTEXT "+
+		"or SASL_SSL", key)
 }
 
 // isLoggingIn reports whether the TLS handshake or the SASL login is still incomplete. Unlike

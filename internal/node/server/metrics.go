@@ -159,7 +159,8 @@ func (s *Server) countClients() []Clients {
 		all = append(all, group)
 	}
 	slices.SortFunc(all, func(a, b Clients) int {
-		return cmp.Or(cmp.Compare(a.Listener, b.Listener), cmp.Compare(a.Software, b.Software), cmp.Compare(a.Version, b.Version))
+		return cmp.Or(cmp.Compare(a.Listener, b.Listener), cmp.Compare(a.Software, b.Software),
+			cmp.Compare(a.Version, b.Version))
 	})
 	return all
 }

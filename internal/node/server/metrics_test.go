@@ -75,7 +75,8 @@ func TestWaitingIsNotWork(t *testing.T) {
 			worked := m.WorkTime.Sum()
 			waited := m.WaitTime.Sum()
 			if total != 7*time.Second || worked != 2*time.Second || waited != 5*time.Second {
-				t.Errorf("overlap %v: %v in all, %v of work, %v of waiting; want 7s, 2s and 5s", overlap, total, worked, waited)
+				t.Errorf("overlap %v: %v in all, %v of work, %v of waiting; want 7s, 2s and 5s",
+					overlap, total, worked, waited)
 			}
 		})
 	}

@@ -24,7 +24,8 @@ func (s *Server) reapConnections() {
 			switch {
 			case c.isStalled(now):
 				stalled = append(stalled, c)
-			case s.opt.Limits.Idle > 0 && !c.internal.Load() && !c.inFlight() && now-c.usedAt.Load() > int64(s.opt.Limits.Idle):
+			case s.opt.Limits.Idle > 0 && !c.internal.Load() && !c.inFlight() &&
+				now-c.usedAt.Load() > int64(s.opt.Limits.Idle):
 				idle = append(idle, c)
 			}
 		}

@@ -71,8 +71,10 @@ func (c *conn) frameSize() (int, error) {
 		limit = max(limit, internalFrameMax)
 	}
 	size, err := wire.FrameSize(prefix, limit)
-	if limit := int(c.srv.opt.Limits.LoginFrameMax); err == nil && !c.peer.Authenticated() && limit > 0 && size > limit {
-		err = fmt.Errorf("%w: %d bytes announced before the SASL login, and sasl.server.max.receive.size is %d", wire.ErrFrameSize, size, limit)
+	if limit := int(c.srv.opt.Limits.LoginFrameMax); err == nil && !c.peer.Authenticated() && limit > 0 &&
+		size > limit {
+		err = fmt.Errorf("%w: %d bytes announced before the SASL login, and sasl.server.max.receive.size is %d",
+			wire.ErrFrameSize, size, limit)
 	}
 	return size, err
 }
@@ -109,7 +111,8 @@ func (c *conn) readRest(f *Frame, got, size int) error {
 // truncatedRequestError converts an EOF in the middle of a request into a descriptive error.
 func truncatedRequestError(err error, got, size int) error {
 	if err == io.EOF {
-		return fmt.Errorf("the client closed the connection after %d of %d bytes of a request: %w", got, size, io.ErrUnexpectedEOF)
+		return fmt.Errorf("the client closed the connection after %d of %d bytes of a request: %w",
+			got, size, io.ErrUnexpectedEOF)
 	}
 	return err
 }

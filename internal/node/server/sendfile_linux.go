@@ -45,7 +45,8 @@ func (c *conn) sendfile(region Region) error {
 					sendErr = errors.ErrUnsupported
 					return true
 				case err == nil:
-					sendErr = fmt.Errorf("%w: %s has no byte %d: %w", errUnreadable, file.Name(), pos, io.ErrUnexpectedEOF)
+					sendErr = fmt.Errorf("%w: %s has no byte %d: %w",
+						errUnreadable, file.Name(), pos, io.ErrUnexpectedEOF)
 					return true
 				case err == unix.EIO || err == unix.EBADMSG || err == unix.EUCLEAN: // a socket returns none of these
 					sendErr = fmt.Errorf("%w: sendfile %s at %d: %w", errUnreadable, file.Name(), pos, err)

@@ -79,8 +79,9 @@ type Limits struct {
 
 // ConnectionLimits bounds connections. They can change while the server runs. Zero means no limit.
 type ConnectionLimits struct {
-	Connections      int            // max.connections
-	ConnectionsPerIP int            // max.connections.per.ip; negative rejects every address that is not in ConnectionsOf
+	Connections int // max.connections
+	// max.connections.per.ip; negative rejects every address that is not in ConnectionsOf
+	ConnectionsPerIP int
 	ConnectionsOf    map[string]int // max.connections.per.ip.overrides; 0 rejects the address
 	ConnectionRate   int            // max.connection.creation.rate, per second
 

@@ -56,7 +56,11 @@ func (c *conn) handshake() error {
 			c.completeLogin()
 		}
 		if c.peer.Principal != Anonymous {
-			c.srv.opt.Audit.Login(audit.Client{Principal: c.peer.Principal, Host: c.ip, Listener: c.listener.Name}, config.SSL)
+			c.srv.opt.Audit.Login(audit.Client{
+				Principal: c.peer.Principal,
+				Host:      c.ip,
+				Listener:  c.listener.Name,
+			}, config.SSL)
 		}
 		return nil
 	case errors.Is(err, net.ErrClosed):
@@ -81,7 +85,8 @@ func (c *conn) logFailedHandshake(err error) {
 	}
 	c.srv.opt.Audit.LoginFailed(audit.Client{Host: c.ip, Listener: c.listener.Name}, config.SSL, err)
 	if c.srv.loginLog.AllowN(c.srv.opt.Env.Clock.Now(), 1) {
-		c.srv.opt.Logger.Warn("TLS handshake failed", "listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
+		c.srv.opt.Logger.Warn("TLS handshake failed",
+			"listener", c.listener.Name, "remote", c.nc.RemoteAddr().String(), "reason", err.Error())
 	}
 }
 

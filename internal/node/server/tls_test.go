@@ -28,7 +28,12 @@ import (
 // has one for CN=alice.
 func mutualTLS(t testing.TB) (Listener, *tls.Config) {
 	t.Helper()
-	r := pki.Request{Name: "ca", Hosts: []string{"broker"}, NotBefore: time.Unix(0, 0), NotAfter: time.Now().AddDate(100, 0, 0)}
+	r := pki.Request{
+		Name:      "ca",
+		Hosts:     []string{"broker"},
+		NotBefore: time.Unix(0, 0),
+		NotAfter:  time.Now().AddDate(100, 0, 0),
+	}
 	ca, err := pki.NewCA(r)
 	if err != nil {
 		t.Fatal(err)
@@ -66,7 +71,9 @@ func TestTLSTransfersRequestsAndRegions(t *testing.T) {
 	f, open := segment(t, env.OS{}, filepath.Join(t.TempDir(), "segment"), 4<<20), new(atomic.Int64)
 	l, client := mutualTLS(t)
 	h := listenOverTCP(t, l, routes{
-		wire.Produce: {Handle: echo}, wire.Fetch: {Handle: regions(f, open)}, wire.Metadata: {Handle: respondWithPrincipal},
+		wire.Produce: {Handle: echo}, wire.Fetch: {Handle: regions(f, open)}, wire.Metadata: {
+			Handle: respondWithPrincipal,
+		},
 	}, nil)
 	random := rand.New(rand.NewPCG(1, 2))
 	size := func() int {
@@ -86,7 +93,8 @@ func TestTLSTransfersRequestsAndRegions(t *testing.T) {
 		sending.Go(func() { _, _ = nc.Write(bytes.Join(requests, nil)) }) // a failure shows as a missing response
 		for i := range want {
 			if correlation, got := response(t, nc); int(correlation) != i || !bytes.Equal(got, want[i]) {
-				t.Fatalf("response %d has correlation ID %d and %d bytes; want %d other bytes", i, correlation, len(got), len(want[i]))
+				t.Fatalf("response %d has correlation ID %d and %d bytes; want %d other bytes",
+					i, correlation, len(got), len(want[i]))
 			}
 		}
 		sending.Wait()
@@ -103,7 +111,9 @@ func TestStalledTLSReaders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		spans := []span{{0, 1 << 20}}
 		l, client := mutualTLS(t)
-		h := listenOverPipes(t, l, routes{wire.Fetch: {Handle: regions(segment(t, memfs.New(), "/segment", 1<<20), new(atomic.Int64))}}, nil)
+		h := listenOverPipes(t, l, routes{
+			wire.Fetch: {Handle: regions(segment(t, memfs.New(), "/segment", 1<<20), new(atomic.Int64))},
+		}, nil)
 		for range sendBudgetBytes/socketBatchBytes/2 + 10 {
 			send(t, tls.Client(h.dial(), client), spanRequest(1, spans))
 		}
@@ -136,7 +146,9 @@ func TestFailedHandshakesAreLogged(t *testing.T) {
 		"more than 32768 bytes during the hand": func(nc net.Conn) net.Conn { return tls.Client(nc, verbose) },
 	} {
 		var log bytes.Buffer
-		h := listenOverTCP(t, l, routes{wire.Metadata: {Handle: echo}}, func(o *Options) { o.Logger = slog.New(slog.NewTextHandler(&log, nil)) })
+		h := listenOverTCP(t, l, routes{wire.Metadata: {Handle: echo}}, func(o *Options) {
+			o.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		})
 		nc := secure(h.dial())
 		_, _ = nc.Write(request(wire.Metadata, 1, nil)) // may fail already
 		expectClosed(t, nc)
@@ -315,7 +327,12 @@ func FuzzBeforeAuthentication(f *testing.F) {
 			return NoResponse()
 		}
 		opt := Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Limits: limits()}
-		opt.Router = routes{wire.ApiVersions: {Handle: echo}, wire.Metadata: {Handle: guarded}, wire.Produce: {Handle: guarded}, wire.Hello: {Handle: guarded}}
+		opt.Router = routes{
+			wire.ApiVersions: {Handle: echo},
+			wire.Metadata:    {Handle: guarded},
+			wire.Produce:     {Handle: guarded},
+			wire.Hello:       {Handle: guarded},
+		}
 		withLoginLimits(&opt)
 		s := New(opt)
 		defer s.Close()

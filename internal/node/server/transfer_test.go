@@ -187,7 +187,9 @@ func TestSlowReader(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			var open atomic.Int64
-			h := overTCP(t, routes{wire.Fetch: {Handle: regions(f, &open)}}, func(o *Options) { o.Limits.SocketSendBytes = 64 << 10 })
+			h := overTCP(t, routes{wire.Fetch: {Handle: regions(f, &open)}}, func(o *Options) {
+				o.Limits.SocketSendBytes = 64 << 10
+			})
 			nc := h.dial()
 			_ = nc.(*net.TCPConn).SetReadBuffer(128 << 10) // smaller ones make the kernel wait for its timers
 			spans := []span{{1, 100}, {5, 1<<20 + 3}, {7, sendfileMin - 1}, {100, 300 << 10}}
@@ -237,7 +239,10 @@ func TestDisconnectReleasesRegions(t *testing.T) {
 		close(ready)
 		return Later(ready, p.write, nil)
 	}
-	h := overTCP(t, routes{wire.Fetch: {Handle: respond}, wire.Produce: {Handle: later, Overlap: true}}, func(o *Options) { o.Limits.SocketSendBytes = 8 << 10 })
+	h := overTCP(t, routes{
+		wire.Fetch:   {Handle: respond},
+		wire.Produce: {Handle: later, Overlap: true},
+	}, func(o *Options) { o.Limits.SocketSendBytes = 8 << 10 })
 	for _, key := range []wire.Key{wire.Fetch, wire.Produce} {
 		nc := h.dial()
 		frame := spanRequest(1, []span{{0, size}})

@@ -16,7 +16,8 @@ type UnsupportedVersionError struct {
 
 // Error implements error.
 func (e *UnsupportedVersionError) Error() string {
-	return fmt.Sprintf("%s version %d is not served, versions %d to %d are", e.Key, e.Version, e.Served.Min, e.Served.Max)
+	return fmt.Sprintf("%s version %d is not served, versions %d to %d are",
+		e.Key, e.Version, e.Served.Min, e.Served.Max)
 }
 
 // logUnsupportedVersion logs a rejected request once per client, API and version. The protocol has

@@ -23,19 +23,28 @@ func (s *scrape) writeCleaner() {
 		}
 	}
 	for _, d := range s.src.LogDirs() {
-		s.gauge(managerPrefix+"uncleanable_partitions_count", "Partitions whose compaction has failed", count[d.Path], "logDirectory", d.Path)
+		s.gauge(managerPrefix+"uncleanable_partitions_count", "Partitions whose compaction has failed",
+			count[d.Path], "logDirectory", d.Path)
 	}
 	for _, d := range s.src.LogDirs() {
-		s.Gauge(managerPrefix+"uncleanable_bytes", "Bytes of the partitions whose compaction has failed", float64(bytes[d.Path]), "logDirectory", d.Path)
+		s.Gauge(managerPrefix+"uncleanable_bytes", "Bytes of the partitions whose compaction has failed",
+			float64(bytes[d.Path]), "logDirectory", d.Path)
 	}
-	s.gauge(managerPrefix+"max_dirty_percent", "Highest dirty ratio among logs waiting to be compacted, in percent", int(100*c.DirtyRatioMax))
-	s.Gauge(managerPrefix+"time_since_last_run_ms", "Milliseconds since the last compaction ended", float64(c.SinceLast.Milliseconds()))
+	s.gauge(managerPrefix+"max_dirty_percent",
+		"Highest dirty ratio among logs waiting to be compacted, in percent", int(100*c.DirtyRatioMax))
+	s.Gauge(managerPrefix+"time_since_last_run_ms", "Milliseconds since the last compaction ended",
+		float64(c.SinceLast.Milliseconds()))
 	s.gauge(cleanerPrefix+"deadthreadcount", "Dead log cleaner threads; always 0", 0)
-	s.gauge(cleanerPrefix+"max_buffer_utilization_percent", "Offset map utilization in the last compaction, in percent", int(100*c.MapFillLast))
-	s.gauge(cleanerPrefix+"cleaner_recopy_percent", "Bytes written by the last compaction, as a percentage of bytes read", int(100*c.RecopyLast))
-	s.Gauge(cleanerPrefix+"max_clean_time_secs", "Duration of the last compaction, in seconds", c.LastDuration.Seconds())
-	s.Gauge(cleanerPrefix+"max_compaction_delay_secs", "Compaction delay of the most overdue log, in seconds", c.DelayMax.Seconds())
-	s.Gauge("moldau_cleaner_dirty_bytes", "Uncompacted bytes that are currently eligible for compaction", float64(dirtyBytes))
+	s.gauge(cleanerPrefix+"max_buffer_utilization_percent",
+		"Offset map utilization in the last compaction, in percent", int(100*c.MapFillLast))
+	s.gauge(cleanerPrefix+"cleaner_recopy_percent",
+		"Bytes written by the last compaction, as a percentage of bytes read", int(100*c.RecopyLast))
+	s.Gauge(cleanerPrefix+"max_clean_time_secs", "Duration of the last compaction, in seconds",
+		c.LastDuration.Seconds())
+	s.Gauge(cleanerPrefix+"max_compaction_delay_secs",
+		"Compaction delay of the most overdue log, in seconds", c.DelayMax.Seconds())
+	s.Gauge("moldau_cleaner_dirty_bytes", "Uncompacted bytes that are currently eligible for compaction",
+		float64(dirtyBytes))
 	s.gauge("moldau_log_maintenance_failing_tasks", "Retention and checkpoint tasks whose latest run has failed",
 		s.src.FailingTasks())
 	s.gauge("moldau_cleaner_passes_active", "Compactions in progress", c.ActivePasses)

@@ -24,6 +24,7 @@ func (s *scrape) writeClients(all []server.Clients) {
 	}
 	for _, c := range all {
 		s.gauge(prefix+"connections_software", "Client connections by reported software name and version", c.Count,
-			"clientSoftwareName", cmp.Or(c.Software, "unknown"), "clientSoftwareVersion", cmp.Or(c.Version, "unknown"), "listener", c.Listener)
+			"clientSoftwareName", cmp.Or(c.Software, "unknown"), "clientSoftwareVersion",
+			cmp.Or(c.Version, "unknown"), "listener", c.Listener)
 	}
 }

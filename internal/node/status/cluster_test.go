@@ -29,7 +29,8 @@ type ids = []ident.BrokerID
 func newClusterSource(t *testing.T, partitions ...schema.Partition) *fakeSource {
 	src, id := newSource(t), ident.TopicID{1}
 	recs := []schema.Record{
-		&schema.RegisterBroker{Broker: self}, &schema.RegisterBroker{Broker: healthy}, &schema.RegisterBroker{Broker: failedDisk},
+		&schema.RegisterBroker{Broker: self}, &schema.RegisterBroker{Broker: healthy},
+		&schema.RegisterBroker{Broker: failedDisk},
 		&schema.RegisterBroker{Broker: fenced, Fenced: true}, &schema.Topic{Name: "t", ID: id},
 	}
 	src.partitions = nil
@@ -73,7 +74,13 @@ func TestUnderReplicatedPartitionsByCause(t *testing.T) {
 		schema.Partition{Leader: self, Replicas: ids{self, healthy, failedDisk}, ISR: ids{self}},
 		schema.Partition{Leader: self, Replicas: ids{self, healthy}, ISR: ids{self}},
 		// A replica that is being added counts neither as missing nor for the minimum ISR.
-		schema.Partition{Leader: self, Replicas: ids{self, fenced}, ISR: ids{self}, Adding: ids{fenced}, Original: ids{self}},
+		schema.Partition{
+			Leader:   self,
+			Replicas: ids{self, fenced},
+			ISR:      ids{self},
+			Adding:   ids{fenced},
+			Original: ids{self},
+		},
 		// Only the leader reports a partition.
 		schema.Partition{Leader: healthy, Replicas: ids{healthy, self, fenced}, ISR: ids{healthy}},
 	)
@@ -118,7 +125,8 @@ func TestOnlyTheActiveControllerReportsTheCluster(t *testing.T) {
 	}
 	expectMetrics(t, src, gauges)
 	expectMetrics(t, src, map[string]string{
-		"moldau_quorum_replica_lag_entries" + voter: "4", "moldau_quorum_replica_silence_seconds" + voter: "2", "moldau_metadata_unapplied_entries": "3",
+		"moldau_quorum_replica_lag_entries" + voter:     "4",
+		"moldau_quorum_replica_silence_seconds" + voter: "2", "moldau_metadata_unapplied_entries": "3",
 	})
 
 	src.quorum.Leading = false
@@ -138,7 +146,11 @@ func TestMetricsDependOnTheRoles(t *testing.T) {
 	src.notBroker = false
 	src.notController = true
 	src.quorum.Leading = false
-	expectMetrics(t, src, map[string]string{ofBroker: "3", ofController: "", `kafka_server_raftmetrics_current_state{current_state="observer"}`: "1"})
+	expectMetrics(t, src, map[string]string{
+		ofBroker:     "3",
+		ofController: "",
+		`kafka_server_raftmetrics_current_state{current_state="observer"}`: "1",
+	})
 
 	src.stage = Stopping
 	src.image, _ = src.image.Apply(10, 2, []schema.Record{&schema.RegisterBroker{Broker: self, ShuttingDown: true}})
@@ -172,7 +184,13 @@ func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
 		return newClusterSource(t,
 			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: isr},
 			schema.Partition{Leader: ident.NoBroker, Replicas: ids{fenced, self}},
-			schema.Partition{Leader: healthy, Replicas: ids{healthy, self}, ISR: ids{healthy}, Adding: ids{self}, Original: ids{healthy}},
+			schema.Partition{
+				Leader:   healthy,
+				Replicas: ids{healthy, self},
+				ISR:      ids{healthy},
+				Adding:   ids{self},
+				Original: ids{healthy},
+			},
 		)
 	}
 	src := following(healthy)
@@ -208,7 +226,10 @@ func TestLeaderReportsAnOfflinePartitionThatTheMetadataDoesNotShow(t *testing.T)
 		p.Fail(errors.New("the files are missing"))
 	}
 	const byCause = `moldau_partitions_offline{cause="replica_offline"}`
-	expectMetrics(t, src, map[string]string{byCause: "1", "kafka_controller_kafkacontroller_offlinepartitionscount": "1"})
+	expectMetrics(t, src, map[string]string{
+		byCause: "1",
+		"kafka_controller_kafkacontroller_offlinepartitionscount": "1",
+	})
 	src.notController, src.quorum.Leading = true, false
 	expectMetrics(t, src, map[string]string{byCause: "1"})
 }

@@ -39,12 +39,17 @@ func (s *scrape) writeController() {
 	s.gauge(controller+"fencedbrokercount", "Brokers that are registered and fenced", fenced)
 	s.gauge(controller+"globaltopiccount", "Topics in the cluster", im.TopicCount())
 	s.gauge(controller+"globalpartitioncount", "Partitions in the cluster", im.PartitionCount())
-	s.gauge(controller+"preferredreplicaimbalancecount", "Partitions whose leader is not the preferred replica", imbalanced)
-	s.gauge(controller+"lastappliedrecordoffset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
-	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record", int(s.status.HighWatermark)-1)
+	s.gauge(controller+"preferredreplicaimbalancecount",
+		"Partitions whose leader is not the preferred replica", imbalanced)
+	s.gauge(controller+"lastappliedrecordoffset",
+		"Offset of the last metadata record that this node applied", int(s.image.Offset()))
+	s.gauge(controller+"lastcommittedrecordoffset", "Offset of the last committed metadata record",
+		int(s.status.HighWatermark)-1)
 	counters := s.src.Controller()
-	s.Counter(controller+"timedoutbrokerheartbeatcount", "Broker heartbeats that this node answered with REQUEST_TIMED_OUT", counters.TimedOutHeartbeats)
-	const fencings, fencingsHelp = "moldau_brokers_fenced_total", "Brokers that this node fenced because they had failed, by how it noticed"
+	s.Counter(controller+"timedoutbrokerheartbeatcount",
+		"Broker heartbeats that this node answered with REQUEST_TIMED_OUT", counters.TimedOutHeartbeats)
+	const fencings, fencingsHelp = "moldau_brokers_fenced_total", "Brokers that this node fenced because they had " +
+		"failed, by how it noticed"
 	s.Counter(fencings, fencingsHelp, counters.ExpiredSessions, "cause", "session_timeout")
 	s.Counter(fencings, fencingsHelp, counters.Exits, "cause", "process_exit")
 	for _, cause := range health.Causes() {
@@ -54,8 +59,10 @@ func (s *scrape) writeController() {
 	}
 	const stats = "kafka_controller_controllerstats_"
 	elections := counters.Elections
-	s.Counter(stats+"uncleanleaderelections_total", "Elections of a leader that may lack committed records", elections.Unclean)
-	s.Counter(stats+"electionfromeligibleleaderreplicas_total", "Elections of a leader from the eligible leader replicas", elections.FromELR)
+	s.Counter(stats+"uncleanleaderelections_total",
+		"Elections of a leader that may lack committed records", elections.Unclean)
+	s.Counter(stats+"electionfromeligibleleaderreplicas_total",
+		"Elections of a leader from the eligible leader replicas", elections.FromELR)
 }
 
 // writeOffline writes the partitions that have no working leader. The active controller counts those
@@ -67,10 +74,12 @@ func (s *scrape) writeOffline(isController bool) {
 	}
 	offline[replicaOffline] += countOfflineLeaders(s.image, s.src.Self(), s.src.Partitions())
 	if isController {
-		s.gauge("kafka_controller_kafkacontroller_offlinepartitionscount", "Partitions without a working leader", offline.total())
+		s.gauge("kafka_controller_kafkacontroller_offlinepartitionscount",
+			"Partitions without a working leader", offline.total())
 	}
 	for _, c := range [...]cause{brokerDown, replicaOffline, noEligibleLeader} {
-		s.gauge("moldau_partitions_offline", "Partitions without a working leader, by cause", offline[c], "cause", c.String())
+		s.gauge("moldau_partitions_offline", "Partitions without a working leader, by cause", offline[c],
+			"cause", c.String())
 	}
 }
 
@@ -96,7 +105,8 @@ func (s *scrape) writeQuorum() {
 		{"kafka_server_raft_metrics_", "state"},
 		{"kafka_server_raftmetrics_", "current_state"},
 	} {
-		s.gauge(family.prefix+"current_state", "The role of this node in the metadata quorum", 1, family.stateLabel, state)
+		s.gauge(family.prefix+"current_state", "The role of this node in the metadata quorum", 1,
+			family.stateLabel, state)
 		s.gauge(family.prefix+"current_leader", "ID of the metadata quorum's leader, or -1 if there is none", leader)
 		s.gauge(family.prefix+"current_vote", "ID of the node that this node voted for, or -1 if there is none", vote)
 		s.gauge(family.prefix+"number_of_voters", "Voters of the metadata quorum", len(s.status.Voters))
@@ -105,9 +115,11 @@ func (s *scrape) writeQuorum() {
 		s.gauge(family.prefix+"log_end_offset", "Log end offset of this node's metadata log", int(s.status.End))
 	}
 	for _, prefix := range [...]string{"kafka_server_broker_metadata_metrics_", "kafka_server_brokermetadatametrics_"} {
-		s.gauge(prefix+"last_applied_record_offset", "Offset of the last metadata record that this node applied", int(s.image.Offset()))
+		s.gauge(prefix+"last_applied_record_offset",
+			"Offset of the last metadata record that this node applied", int(s.image.Offset()))
 	}
-	s.gauge("moldau_metadata_unapplied_entries", "Committed metadata entries that this node has received but not yet applied to its partitions",
+	s.gauge("moldau_metadata_unapplied_entries",
+		"Committed metadata entries that this node has received but not yet applied to its partitions",
 		int(max(s.src.CommittedOffset()-s.image.Offset(), 0)))
 }
 
@@ -123,12 +135,14 @@ func (s *scrape) writeQuorumReplicas(now time.Time) {
 		return []string{"node", strconv.Itoa(int(r.ID)), "directory", r.Directory.String()}
 	}
 	for _, r := range replicas {
-		s.gauge("moldau_quorum_replica_lag_entries", "Committed metadata entries that a voter or observer is not known to have",
+		s.gauge("moldau_quorum_replica_lag_entries",
+			"Committed metadata entries that a voter or observer is not known to have",
 			int(max(s.status.HighWatermark-max(r.End, 0), 0)), labels(r)...)
 	}
 	for _, r := range replicas {
 		if r.LastFetch >= 0 {
-			s.Gauge("moldau_quorum_replica_silence_seconds", "Time since the active controller last heard from a voter or observer",
+			s.Gauge("moldau_quorum_replica_silence_seconds",
+				"Time since the active controller last heard from a voter or observer",
 				silence(r, now).Seconds(), labels(r)...)
 		}
 	}

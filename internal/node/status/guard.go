@@ -23,7 +23,8 @@ func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Han
 			resource = "the group"
 		}
 		if !authorize(r, group, false) {
-			writeResponse(w, http.StatusForbidden, "text/plain; charset=utf-8", []byte("DESCRIBE permission on "+resource+" is required\n"))
+			writeResponse(w, http.StatusForbidden, "text/plain; charset=utf-8",
+				[]byte("DESCRIBE permission on "+resource+" is required\n"))
 			return
 		}
 		next.ServeHTTP(w, r)
@@ -63,9 +64,12 @@ func (s *scrape) writeSecurity() {
 	s.gauge("moldau_acls", "ACLs in this node's metadata", s.image.ACLCount())
 	counts := s.src.AuditCounts()
 	for _, c := range counts {
-		s.Counter("moldau_audit_events_total", "Logins, failed logins, denials and administrative changes", c.Total, "event", c.Event.String())
+		s.Counter("moldau_audit_events_total",
+			"Logins, failed logins, denials and administrative changes", c.Total, "event", c.Event.String())
 	}
 	for _, c := range counts {
-		s.Counter("moldau_audit_events_omitted_total", "Events that the audit log counted in a summary instead of writing them", c.Omitted, "event", c.Event.String())
+		s.Counter("moldau_audit_events_omitted_total",
+			"Events that the audit log counted in a summary instead of writing them", c.Omitted, "event",
+			c.Event.String())
 	}
 }

@@ -50,7 +50,8 @@ func healthProblems(src Source) (all []string) {
 			all = append(all, fmt.Sprintf("log directory %s is offline: %v", d.Path, d.Failure))
 		}
 		if d.Space.Level == partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is full, produce requests are rejected: %d bytes of %d are free, %d are reserved",
+			all = append(all, fmt.Sprintf("log directory %s is full, produce requests are rejected: "+
+				"%d bytes of %d are free, %d are reserved",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
 	}
@@ -63,10 +64,13 @@ func healthProblems(src Source) (all []string) {
 	})...)
 	all = append(all, partitionProblems(rows, "corrupt", (*partition.Partition).Corruption)...)
 	incomplete := src.Cleaner().Incomplete
-	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error { return incomplete[p] })...)
+	all = append(all, partitionProblems(rows, "not fully compacted", func(p *partition.Partition) error {
+		return incomplete[p]
+	})...)
 	for i, d := range src.Scrubs().Corruptions {
 		if i == listedProblemsMax {
-			all = append(all, fmt.Sprintf("and %d more ranges in segments are corrupt", len(src.Scrubs().Corruptions)-i))
+			all = append(all,
+				fmt.Sprintf("and %d more ranges in segments are corrupt", len(src.Scrubs().Corruptions)-i))
 			break
 		}
 		all = append(all, fmt.Sprintf("partition %s has corrupt records: %s", d.Partition, d.Reason))
@@ -78,7 +82,8 @@ func healthProblems(src Source) (all []string) {
 func diskWarnings(src Source) (all []string) {
 	for _, d := range src.LogDirs() {
 		if d.Space.Level > partition.SpaceOK && d.Space.Level != partition.SpaceFull {
-			all = append(all, fmt.Sprintf("log directory %s is low on space: %d bytes of %d are free, produce requests are rejected below %d",
+			all = append(all, fmt.Sprintf("log directory %s is low on space: "+
+				"%d bytes of %d are free, produce requests are rejected below %d",
 				d.Path, d.Space.Free, d.Space.Total, d.Space.Reserve))
 		}
 	}
@@ -127,7 +132,8 @@ func clusterWarnings(src Source, now time.Time) (all []string) {
 	}
 	for b := range im.Brokers() {
 		if b.Fenced {
-			all = append(all, fmt.Sprintf("broker %d is down: it is stopped, starting, or cut off from the controller", b.ID))
+			all = append(all,
+				fmt.Sprintf("broker %d is down: it is stopped, starting, or cut off from the controller", b.ID))
 		}
 	}
 	if offline := countOffline(im); offline.total() > 0 {
@@ -138,7 +144,8 @@ func clusterWarnings(src Source, now time.Time) (all []string) {
 		all = append(all, "under-replicated partitions that this broker leads: "+led.underReplicated.String())
 	}
 	if led.underMinISR > 0 {
-		all = append(all, fmt.Sprintf("partitions that this broker leads and that reject acks=all because of min.insync.replicas: %d", led.underMinISR))
+		all = append(all, fmt.Sprintf("partitions that this broker leads and that reject acks=all because of "+
+			"min.insync.replicas: %d", led.underMinISR))
 	}
 	return all
 }

@@ -18,17 +18,21 @@ type Rebalances struct {
 
 // causes lists every cause, so that each series is exported before its first rebalance.
 var causes = [...]group.Cause{
-	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout, group.CauseRebalanceTimeout, group.CauseSubscription,
+	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout,
+	group.CauseRebalanceTimeout, group.CauseSubscription,
 	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
 }
 
 func (s *scrape) writeRebalances(r Rebalances) {
 	for _, c := range causes {
-		s.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c], "cause", string(c))
+		s.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c],
+			"cause", string(c))
 	}
-	s.Seconds("moldau_group_rebalance_seconds_total", "Time that groups spent rebalancing, that is, neither stable nor empty", r.Duration)
+	s.Seconds("moldau_group_rebalance_seconds_total",
+		"Time that groups spent rebalancing, that is, neither stable nor empty", r.Duration)
 	s.Counter("moldau_group_partitions_moved_total", "Partitions whose owner changed in a rebalance", r.Moved)
-	s.Seconds("moldau_group_partitions_stopped_seconds_total", "Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
+	s.Seconds("moldau_group_partitions_stopped_seconds_total",
+		"Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
 }
 
 // journalPage is the JSON response for a group's rebalance journal.
@@ -94,7 +98,13 @@ func (e *endpoints) journal(w http.ResponseWriter, r *http.Request) {
 // EncodeJournal returns the rebalances of one group as JSON, oldest first. startedAt is the time at
 // which the broker started.
 func EncodeJournal(src Source, startedAt time.Time, name string) []byte {
-	page := journalPage{Cluster: src.ClusterID(), Broker: int32(src.Self()), Since: startedAt.UTC(), Group: name, Rebalances: []journalEntry{}}
+	page := journalPage{
+		Cluster:    src.ClusterID(),
+		Broker:     int32(src.Self()),
+		Since:      startedAt.UTC(),
+		Group:      name,
+		Rebalances: []journalEntry{},
+	}
 	for _, r := range src.Journal(name) {
 		page.Rebalances = append(page.Rebalances, newJournalEntry(r))
 	}
@@ -103,7 +113,13 @@ func EncodeJournal(src Source, startedAt time.Time, name string) []byte {
 }
 
 func newJournalEntry(r group.Rebalance) journalEntry {
-	e := journalEntry{Began: r.Began.UTC(), Generation: r.Generation, Members: r.Members, Moves: []journalMove{}, Stops: []journalPause{}}
+	e := journalEntry{
+		Began:      r.Began.UTC(),
+		Generation: r.Generation,
+		Members:    r.Members,
+		Moves:      []journalMove{},
+		Stops:      []journalPause{},
+	}
 	for _, t := range r.Triggers {
 		e.Triggers = append(e.Triggers, journalTrigger{t.At.UTC(), t.Cause, journalMemberOf(t.Member), t.Reason})
 	}

@@ -67,9 +67,12 @@ var goMetrics = [...]struct {
 	counter             bool
 }{
 	{"go_goroutines", "Number of goroutines", "/sched/goroutines:goroutines", false},
-	{"go_memstats_heap_objects_bytes", "Heap bytes occupied by live objects and by dead objects that are not yet swept", "/memory/classes/heap/objects:bytes", false},
-	{"go_memstats_sys_bytes", "Bytes of memory obtained from the operating system", "/memory/classes/total:bytes", false},
-	{"go_memstats_heap_released_bytes", "Heap bytes released to the operating system", "/memory/classes/heap/released:bytes", false},
+	{"go_memstats_heap_objects_bytes", "Heap bytes occupied by live objects and by dead objects that are not yet swept",
+		"/memory/classes/heap/objects:bytes", false},
+	{"go_memstats_sys_bytes", "Bytes of memory obtained from the operating system",
+		"/memory/classes/total:bytes", false},
+	{"go_memstats_heap_released_bytes", "Heap bytes released to the operating system",
+		"/memory/classes/heap/released:bytes", false},
 	{"go_gc_heap_goal_bytes", "Heap size target for the end of the current GC cycle", "/gc/heap/goal:bytes", false},
 	{"go_memstats_alloc_bytes_total", "Cumulative bytes allocated on the heap", "/gc/heap/allocs:bytes", true},
 	{"go_gc_cycles_total", "Completed GC cycles", "/gc/cycles/total:gc-cycles", true},
@@ -87,8 +90,10 @@ func (s *scrape) writeProcess(opt Options) {
 		{"process_virtual_memory_bytes", "Virtual memory size in bytes", float64(p.VirtualBytes)},
 		{"process_open_fds", "Open file descriptors", float64(p.OpenFiles)},
 		{"process_max_fds", "Maximum number of open file descriptors", float64(p.OpenFilesMax)},
-		{"kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes that the process has read from disks", float64(p.DiskReadBytes)},
-		{"kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes that the process has written to disks", float64(p.DiskWriteBytes)},
+		{"kafka_server_kafkaserver_linux_disk_read_bytes", "Bytes that the process has read from disks",
+			float64(p.DiskReadBytes)},
+		{"kafka_server_kafkaserver_linux_disk_write_bytes", "Bytes that the process has written to disks",
+			float64(p.DiskWriteBytes)},
 	} {
 		if f.value >= 0 {
 			s.Gauge(f.name, f.help, f.value)
@@ -103,9 +108,11 @@ func (s *scrape) writeProcess(opt Options) {
 			opt.ClockSkew().Seconds())
 	}
 	if !opt.StartedAt.IsZero() {
-		s.Gauge("process_start_time_seconds", "Start time of the process, in seconds since the Unix epoch", float64(opt.StartedAt.UnixMilli())/1000)
+		s.Gauge("process_start_time_seconds",
+			"Start time of the process, in seconds since the Unix epoch", float64(opt.StartedAt.UnixMilli())/1000)
 		if opt.Now != nil {
-			s.Gauge("moldau_uptime_seconds", "Seconds since the process started", opt.Now().Sub(opt.StartedAt).Round(time.Millisecond).Seconds())
+			s.Gauge("moldau_uptime_seconds", "Seconds since the process started",
+				opt.Now().Sub(opt.StartedAt).Round(time.Millisecond).Seconds())
 		}
 	}
 	samples := make([]metrics.Sample, len(goMetrics))

@@ -14,7 +14,8 @@ import (
 func (s *scrape) writeQuotas(all []quota.Usage) {
 	slices.SortFunc(all, func(a, b quota.Usage) int {
 		return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Entity.User.Name, b.Entity.User.Name),
-			cmp.Compare(a.Entity.ClientID.Name, b.Entity.ClientID.Name), cmp.Compare(a.Entity.IP.Name, b.Entity.IP.Name))
+			cmp.Compare(a.Entity.ClientID.Name, b.Entity.ClientID.Name),
+			cmp.Compare(a.Entity.IP.Name, b.Entity.IP.Name))
 	})
 	// Buckets can have equal labels, such as a user's before and after a quota for its empty client ID.
 	all = slices.CompactFunc(all, func(a, b quota.Usage) bool { return slices.Equal(quotaLabels(a), quotaLabels(b)) })
@@ -24,10 +25,12 @@ func (s *scrape) writeQuotas(all []quota.Usage) {
 		s.Gauge("moldau_quota_limit", "The client's quota, in "+unit+" per second", u.Rate, quotaLabels(u)...)
 	}
 	for _, u := range all {
-		s.FloatCounter("moldau_quota_used_total", "Usage charged to the client's quota, in "+unit, u.Used, quotaLabels(u)...)
+		s.FloatCounter("moldau_quota_used_total", "Usage charged to the client's quota, in "+unit, u.Used,
+			quotaLabels(u)...)
 	}
 	for _, u := range all {
-		s.FloatCounter("moldau_quota_throttle_seconds_total", "Throttle times given to the client", u.ThrottledSeconds, quotaLabels(u)...)
+		s.FloatCounter("moldau_quota_throttle_seconds_total", "Throttle times given to the client",
+			u.ThrottledSeconds, quotaLabels(u)...)
 	}
 }
 
@@ -45,14 +48,27 @@ func (s *scrape) writeLogins(byListener map[string]*sasl.Counters) {
 		name, help string
 		value      func(*sasl.Counters) int64
 	}{
-		{"successful_authentication_total", "Successful SASL logins", func(c *sasl.Counters) int64 { return c.Logins.Load() }},
-		{"failed_authentication_total", "Failed SASL logins", func(c *sasl.Counters) int64 { return c.Failures.Load() }},
-		{"successful_reauthentication_total", "Successful SASL re-authentications", func(c *sasl.Counters) int64 { return c.Reauthentications.Load() }},
-		{"failed_reauthentication_total", "Failed SASL re-authentications", func(c *sasl.Counters) int64 { return c.ReauthsRejected.Load() }},
-		{"expired_connections_killed_count", "Connections closed for a request after their session expired", func(c *sasl.Counters) int64 { return c.Expired.Load() }},
+		{"successful_authentication_total", "Successful SASL logins", func(c *sasl.Counters) int64 {
+			return c.Logins.Load()
+		}},
+		{"failed_authentication_total", "Failed SASL logins", func(c *sasl.Counters) int64 {
+			return c.Failures.Load()
+		}},
+		{"successful_reauthentication_total", "Successful SASL re-authentications", func(c *sasl.Counters) int64 {
+			return c.Reauthentications.Load()
+		}},
+		{"failed_reauthentication_total", "Failed SASL re-authentications", func(c *sasl.Counters) int64 {
+			return c.ReauthsRejected.Load()
+		}},
+		{"expired_connections_killed_count", "Connections closed for a request after their session expired", func(
+			c *sasl.Counters,
+		) int64 {
+			return c.Expired.Load()
+		}},
 	} {
 		for _, listener := range slices.Sorted(maps.Keys(byListener)) {
-			s.Counter("kafka_server_socket_server_metrics_"+m.name, m.help, m.value(byListener[listener]), "listener", listener)
+			s.Counter("kafka_server_socket_server_metrics_"+m.name, m.help, m.value(byListener[listener]),
+				"listener", listener)
 		}
 	}
 }

@@ -35,7 +35,8 @@ func (e *endpoints) notReadyReasons() []string {
 		}
 	}
 	if open < len(all) {
-		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s", open, len(all), formatRecovery(src.Recovery()))}
+		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s",
+			open, len(all), formatRecovery(src.Recovery()))}
 	}
 	if self := src.Image().Broker(src.Self()); self != nil && self.Fenced {
 		return []string{"fenced: the active controller has not received this broker's heartbeats"}
@@ -47,7 +48,8 @@ func (e *endpoints) notReadyReasons() []string {
 		return nil
 	}
 	if n, example := countCatchingUp(src); n > 0 {
-		return []string{fmt.Sprintf("catching up: %d of %d replicas are not in sync yet, for example %s", n, len(all), example)}
+		return []string{fmt.Sprintf("catching up: %d of %d replicas are not in sync yet, for example %s",
+			n, len(all), example)}
 	}
 	e.caughtUp.Store(true)
 	return nil

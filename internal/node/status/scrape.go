@@ -43,7 +43,13 @@ func (p partitionInfo) labels() []string {
 }
 
 func newScrape(w *metric.Writer, src Source) *scrape {
-	s := &scrape{Writer: w, src: src, image: src.Image(), status: src.Quorum(), partitions: sortedPartitionInfos(src.Partitions())}
+	s := &scrape{
+		Writer:     w,
+		src:        src,
+		image:      src.Image(),
+		status:     src.Quorum(),
+		partitions: sortedPartitionInfos(src.Partitions()),
+	}
 	s.recovery = slices.ContainsFunc(s.partitions, func(r partitionInfo) bool { return r.Loading() })
 	return s
 }
@@ -71,14 +77,36 @@ var topicCounters = [...]topicCounter{
 	{"messagesin", "Records appended", func(s *partition.TopicStats) int64 { return s.MessagesIn.Load() }},
 	{"bytesin", "Bytes of batches appended", func(s *partition.TopicStats) int64 { return s.BytesIn.Load() }},
 	{"bytesout", "Bytes of batches sent to clients", func(s *partition.TopicStats) int64 { return s.BytesOut.Load() }},
-	{"bytesrejected", "Bytes of batches rejected as too large", func(s *partition.TopicStats) int64 { return s.BytesRejected.Load() }},
-	{"totalproducerequests", "Produce requests, counted for each partition", func(s *partition.TopicStats) int64 { return s.ProduceRequests.Load() }},
-	{"totalfetchrequests", "Fetch requests, counted for each partition", func(s *partition.TopicStats) int64 { return s.FetchRequests.Load() }},
-	{"failedproducerequests", "Produce requests that failed, counted for each partition", func(s *partition.TopicStats) int64 { return s.FailedProduce.Load() }},
-	{"failedfetchrequests", "Fetch requests that failed, counted for each partition", func(s *partition.TopicStats) int64 { return s.FailedFetch.Load() }},
-	{"invalidmessagecrcrecords", "Batches rejected for an invalid checksum", func(s *partition.TopicStats) int64 { return s.InvalidCRC.Load() }},
-	{"invalidmagicnumberrecords", "Batches rejected for invalid contents", func(s *partition.TopicStats) int64 { return s.InvalidRecord.Load() }},
-	{"invalidoffsetorsequencerecords", "Batches rejected for an invalid sequence number or producer epoch", func(s *partition.TopicStats) int64 { return s.InvalidSequence.Load() }},
+	{"bytesrejected", "Bytes of batches rejected as too large", func(s *partition.TopicStats) int64 {
+		return s.BytesRejected.Load()
+	}},
+	{"totalproducerequests", "Produce requests, counted for each partition", func(s *partition.TopicStats) int64 {
+		return s.ProduceRequests.Load()
+	}},
+	{"totalfetchrequests", "Fetch requests, counted for each partition", func(s *partition.TopicStats) int64 {
+		return s.FetchRequests.Load()
+	}},
+	{"failedproducerequests", "Produce requests that failed, counted for each partition", func(
+		s *partition.TopicStats,
+	) int64 {
+		return s.FailedProduce.Load()
+	}},
+	{"failedfetchrequests", "Fetch requests that failed, counted for each partition", func(
+		s *partition.TopicStats,
+	) int64 {
+		return s.FailedFetch.Load()
+	}},
+	{"invalidmessagecrcrecords", "Batches rejected for an invalid checksum", func(s *partition.TopicStats) int64 {
+		return s.InvalidCRC.Load()
+	}},
+	{"invalidmagicnumberrecords", "Batches rejected for invalid contents", func(s *partition.TopicStats) int64 {
+		return s.InvalidRecord.Load()
+	}},
+	{"invalidoffsetorsequencerecords", "Batches rejected for an invalid sequence number or producer epoch", func(
+		s *partition.TopicStats,
+	) int64 {
+		return s.InvalidSequence.Load()
+	}},
 }
 
 // writeTopics writes BrokerTopicMetrics: an unlabeled total, then one series per existing topic
@@ -123,7 +151,9 @@ func (s *scrape) writeReplicaManager() {
 	}
 	s.gauge("kafka_server_replicamanager_partitioncount", "Partitions on this broker", len(s.partitions))
 	s.gauge("kafka_server_replicamanager_offlinereplicacount", "Offline replicas on this broker", offline)
-	s.gauge("moldau_partitions_corrupt", "Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it", corrupt)
+	s.gauge("moldau_partitions_corrupt",
+		"Partitions with corrupt data: they serve only the records before it, or a read or the scrubber has found it",
+		corrupt)
 	if !s.diskBlocked {
 		s.gauge("kafka_server_replicamanager_produceridcount",
 			"Producer IDs tracked by the partitions on this broker", producers)
@@ -135,11 +165,14 @@ func (s *scrape) writeReplicaManager() {
 	case state == 7 && self != nil && self.ShuttingDown && !self.Fenced:
 		state = 6
 	}
-	s.gauge("kafka_server_kafkaserver_brokerstate", "1 starting, 2 recovering logs, 3 running, 6 in controlled shutdown, 7 shutting down", state)
+	s.gauge("kafka_server_kafkaserver_brokerstate",
+		"1 starting, 2 recovering logs, 3 running, 6 in controlled shutdown, 7 shutting down", state)
 	count, partitions, evictions := s.src.FetchSessions()
 	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchsessions", "Cached incremental fetch sessions", count)
-	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchpartitionscached", "Partitions in fetch sessions", partitions)
-	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total", "Fetch sessions evicted from the cache", evictions)
+	s.gauge("kafka_server_fetchsessioncache_numincrementalfetchpartitionscached",
+		"Partitions in fetch sessions", partitions)
+	s.Counter("kafka_server_fetchsessioncache_incrementalfetchsessionevictions_total",
+		"Fetch sessions evicted from the cache", evictions)
 }
 
 // partitionMetadata returns the cluster metadata of p, or nil.
@@ -159,13 +192,22 @@ func (s *scrape) writeLogs() {
 		name, help string
 		value      func(partitionInfo) int64
 	}{
-		{"kafka_log_log_size", "Size of the partition's log in bytes", func(r partitionInfo) int64 { return r.log.Size() }},
-		{"kafka_log_log_numlogsegments", "Number of segments in the partition's log", func(r partitionInfo) int64 { return int64(len(r.log.Segments())) }},
-		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 { return int64(r.LogStart()) }},
-		{"kafka_log_log_logendoffset", "Log end offset", func(r partitionInfo) int64 { return int64(r.log.End()) }},
-		{"kafka_cluster_partition_laststableoffsetlag", "Offsets between the last stable offset and the high watermark", func(r partitionInfo) int64 {
-			return int64(r.HighWatermark() - r.LastStableOffset())
+		{"kafka_log_log_size", "Size of the partition's log in bytes", func(r partitionInfo) int64 {
+			return r.log.Size()
 		}},
+		{"kafka_log_log_numlogsegments", "Number of segments in the partition's log", func(r partitionInfo) int64 {
+			return int64(len(r.log.Segments()))
+		}},
+		{"kafka_log_log_logstartoffset", "Log start offset", func(r partitionInfo) int64 {
+			return int64(r.LogStart())
+		}},
+		{"kafka_log_log_logendoffset", "Log end offset", func(r partitionInfo) int64 { return int64(r.log.End()) }},
+		{"kafka_cluster_partition_laststableoffsetlag",
+			"Offsets between the last stable offset and the high watermark", func(
+				r partitionInfo,
+			) int64 {
+				return int64(r.HighWatermark() - r.LastStableOffset())
+			}},
 	} {
 		for _, r := range s.partitions {
 			if r.log != nil && !r.unwritten {
@@ -189,7 +231,8 @@ func (s *scrape) writeLogDirs() {
 	}
 	s.gauge("kafka_log_logmanager_offlinelogdirectorycount", "Offline log directories", offline)
 	for _, d := range dirs {
-		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 if the log directory is offline", boolToInt(d.Failure != nil), "logDirectory", d.Path)
+		s.gauge("kafka_log_logmanager_logdirectoryoffline", "1 if the log directory is offline",
+			boolToInt(d.Failure != nil), "logDirectory", d.Path)
 	}
 	for _, d := range dirs {
 		recovering := 0
@@ -198,7 +241,8 @@ func (s *scrape) writeLogDirs() {
 				recovering++
 			}
 		}
-		s.gauge("kafka_log_logmanager_remaininglogstorecover", "Logs that are still to be loaded or recovered", recovering, "dir", d.Path)
+		s.gauge("kafka_log_logmanager_remaininglogstorecover",
+			"Logs that are still to be loaded or recovered", recovering, "dir", d.Path)
 	}
 	active := s.src.Recovery().Active
 	for _, d := range dirs {
@@ -208,41 +252,52 @@ func (s *scrape) writeLogDirs() {
 				segments += recovery.Segments
 			}
 		}
-		s.gauge("kafka_log_logmanager_remainingsegmentstorecover", "Segments remaining in the logs that are being recovered", segments, "dir", d.Path)
+		s.gauge("kafka_log_logmanager_remainingsegmentstorecover",
+			"Segments remaining in the logs that are being recovered", segments, "dir", d.Path)
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Summary("kafka_log_logflushstats_logflushrateandtimems", "Milliseconds per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
+			s.Summary("kafka_log_logflushstats_logflushrateandtimems",
+				"Milliseconds per log flush, which may cover several logs", &d.Flusher.SyncDuration,
+				"directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Histogram("moldau_log_sync_duration_seconds", "Time per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
+			s.Histogram("moldau_log_sync_duration_seconds",
+				"Time per log flush, which may cover several logs", &d.Flusher.SyncDuration, "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Flusher != nil {
-			s.Gauge("moldau_log_directory_unsynced_bytes", "Bytes appended but not yet synced to disk", float64(d.Flusher.Unsynced()), "directory", d.Path)
+			s.Gauge("moldau_log_directory_unsynced_bytes", "Bytes appended but not yet synced to disk",
+				float64(d.Flusher.Unsynced()), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Total >= 0 {
-			s.Gauge("moldau_log_directory_total_bytes", "Capacity of the log directory's volume in bytes", float64(d.Total), "directory", d.Path)
+			s.Gauge("moldau_log_directory_total_bytes", "Capacity of the log directory's volume in bytes",
+				float64(d.Total), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
 		if d.Free >= 0 {
-			s.Gauge("moldau_log_directory_free_bytes", "Free bytes on the log directory's volume", float64(d.Free), "directory", d.Path)
+			s.Gauge("moldau_log_directory_free_bytes", "Free bytes on the log directory's volume",
+				float64(d.Free), "directory", d.Path)
 		}
 	}
 	for _, d := range dirs {
-		s.gauge("moldau_log_directory_futures", "Future replicas that are being moved into the log directory", d.Futures, "directory", d.Path)
+		s.gauge("moldau_log_directory_futures",
+			"Future replicas that are being moved into the log directory", d.Futures, "directory", d.Path)
 	}
 	for _, d := range dirs {
-		s.Gauge("moldau_log_directory_reserve_bytes", "Reserved bytes on the volume that produce requests cannot use", float64(d.Space.Reserve), "directory", d.Path)
+		s.Gauge("moldau_log_directory_reserve_bytes", "Reserved bytes on the volume that produce requests cannot use",
+			float64(d.Space.Reserve), "directory", d.Path)
 	}
 	for _, d := range dirs {
-		s.gauge("moldau_log_directory_space_level", "Disk space level: 0 ample, 1 low, 2 producers are throttled, 3 produce requests are rejected", int(d.Space.Level), "directory", d.Path)
+		s.gauge("moldau_log_directory_space_level",
+			"Disk space level: 0 ample, 1 low, 2 producers are throttled, 3 produce requests are rejected",
+			int(d.Space.Level), "directory", d.Path)
 	}
 }
 
@@ -271,7 +326,8 @@ func (s *scrape) writeRequests() {
 		}
 		called = append(called, request{all.Request(key), key.String()})
 		if key == wire.Fetch {
-			called = append(called, request{&all.ConsumerFetches, "FetchConsumer"}, request{&all.FollowerFetches, "FetchFollower"})
+			called = append(called, request{&all.ConsumerFetches, "FetchConsumer"},
+				request{&all.FollowerFetches, "FetchFollower"})
 		}
 	}
 	for _, r := range called {
@@ -285,7 +341,8 @@ func (s *scrape) writeRequests() {
 	for _, r := range called {
 		for code := errcode.UnknownServerError; code < codesMax; code++ {
 			if n := r.CodeCount(code); n > 0 {
-				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition", n, "request", r.name, "error", code.String())
+				s.Counter(errors, "Error codes in responses, including NONE, counted per topic or partition",
+					n, "request", r.name, "error", code.String())
 			}
 		}
 	}
@@ -293,26 +350,61 @@ func (s *scrape) writeRequests() {
 		name, help string
 		of         func(*server.RequestMetrics) *metric.Histogram
 	}{
-		{"totaltimems", "Milliseconds from the arrival of a request to the end of its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.TotalTime }},
-		{"requestqueuetimems", "Milliseconds that a request waited for request memory before it was read; there is no other request queue", func(m *server.RequestMetrics) *metric.Histogram { return &m.MemoryWaitTime }},
-		{"localtimems", "Milliseconds spent processing a request and sending its response", func(m *server.RequestMetrics) *metric.Histogram { return &m.WorkTime }},
-		{"remotetimems", "Milliseconds that a response waited for its completion condition and for earlier responses on the connection", func(m *server.RequestMetrics) *metric.Histogram { return &m.WaitTime }},
-		{"responsequeuetimems", "Always 0: waiting for earlier responses counts as remote time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
-		{"responsesendtimems", "Always 0: sending counts as local time", func(*server.RequestMetrics) *metric.Histogram { return new(metric.Histogram) }},
-		{"throttletimems", "Milliseconds that a connection was muted after a throttled response", func(m *server.RequestMetrics) *metric.Histogram { return &m.MutedTime }},
+		{"totaltimems", "Milliseconds from the arrival of a request to the end of its response", func(
+			m *server.RequestMetrics,
+		) *metric.Histogram {
+			return &m.TotalTime
+		}},
+		{"requestqueuetimems",
+			"Milliseconds that a request waited for request memory before it was read; there is no other request queue",
+			func(
+				m *server.RequestMetrics,
+			) *metric.Histogram {
+				return &m.MemoryWaitTime
+			}},
+		{"localtimems", "Milliseconds spent processing a request and sending its response", func(
+			m *server.RequestMetrics,
+		) *metric.Histogram {
+			return &m.WorkTime
+		}},
+		{"remotetimems", "Milliseconds that a response waited for its completion condition and for earlier " +
+			"responses on the connection", func(
+			m *server.RequestMetrics,
+		) *metric.Histogram {
+			return &m.WaitTime
+		}},
+		{"responsequeuetimems", "Always 0: waiting for earlier responses counts as remote time", func(
+			*server.RequestMetrics,
+		) *metric.Histogram {
+			return new(metric.Histogram)
+		}},
+		{"responsesendtimems", "Always 0: sending counts as local time", func(
+			*server.RequestMetrics,
+		) *metric.Histogram {
+			return new(metric.Histogram)
+		}},
+		{"throttletimems", "Milliseconds that a connection was muted after a throttled response", func(
+			m *server.RequestMetrics,
+		) *metric.Histogram {
+			return &m.MutedTime
+		}},
 	} {
 		for _, r := range called {
-			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help, time.of(r.RequestMetrics), r.TotalTime.Count(), "request", r.name)
+			s.SparseSummary("kafka_network_requestmetrics_"+time.name, time.help,
+				time.of(r.RequestMetrics), r.TotalTime.Count(), "request", r.name)
 		}
 	}
 	for _, r := range called {
-		s.Histogram("moldau_request_duration_seconds", "Time from the arrival of a request to the end of its response", &r.TotalTime, "request", r.name)
+		s.Histogram("moldau_request_duration_seconds",
+			"Time from the arrival of a request to the end of its response", &r.TotalTime, "request", r.name)
 	}
 	for _, r := range called {
-		s.Histogram("moldau_request_work_seconds", "Time spent on a request, without waits such as long polls and replication", &r.WorkTime, "request", r.name)
+		s.Histogram("moldau_request_work_seconds",
+			"Time spent on a request, without waits such as long polls and replication", &r.WorkTime, "request", r.name)
 	}
 	for _, r := range called {
-		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received", r.Bytes.Load(), "request", r.name)
+		s.Counter("kafka_network_requestmetrics_requestbytes_total", "Request bytes received",
+			r.Bytes.Load(), "request", r.name)
 	}
 }
 
@@ -322,34 +414,44 @@ func (s *scrape) writeResourceUsage() {
 	m := s.src.Server()
 	s.writeClients(m.Clients())
 	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch} {
-		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize", "Delayed requests waiting for completion or timeout",
+		s.gauge("kafka_server_delayedoperationpurgatory_purgatorysize",
+			"Delayed requests waiting for completion or timeout",
 			int(m.Request(key).Parked.Load()), "delayedOperation", key.String())
 	}
 	s.gauge("moldau_connections", "Open client connections", int(m.Connections.Load()))
 	s.gauge("moldau_responses_parked", "Delayed responses, including long-polling fetches", int(m.Parked.Load()))
 	s.Counter("moldau_connections_accepted_total", "Connections accepted", m.ConnectionsAccepted.Load())
-	s.Counter("moldau_connections_rejected_total", "Connections rejected by a connection limit", m.ConnectionsRefused.Load())
-	s.Counter("moldau_connections_failed_total", "Connections closed because of an error; the broker log has the cause", m.ConnectionsFailed.Load())
+	s.Counter("moldau_connections_rejected_total", "Connections rejected by a connection limit",
+		m.ConnectionsRefused.Load())
+	s.Counter("moldau_connections_failed_total",
+		"Connections closed because of an error; the broker log has the cause", m.ConnectionsFailed.Load())
 	s.Counter("moldau_request_memory_waits_total", "Requests that had to wait for request memory", m.BudgetWaits.Load())
 	s.Counter("moldau_bytes_out_total", "Response bytes sent", m.BytesOut.Load())
-	s.Counter("moldau_cold_bytes_out_total", "Response bytes of old log data that bypassed the page cache", m.ColdBytesOut.Load())
-	s.Gauge("moldau_cold_buffers_used_ratio", "Fraction of the buffers for old log data in use; at 1, further reads use the page cache", float64(m.ColdBuffers.Load())/server.ColdBuffersMax)
+	s.Counter("moldau_cold_bytes_out_total",
+		"Response bytes of old log data that bypassed the page cache", m.ColdBytesOut.Load())
+	s.Gauge("moldau_cold_buffers_used_ratio",
+		"Fraction of the buffers for old log data in use; at 1, further reads use the page cache",
+		float64(m.ColdBuffers.Load())/server.ColdBuffersMax)
 	s.Counter("moldau_panics_total", "Panics in request handlers; each is a bug", m.Panics.Load())
 	budgets := m.Budgets()
 	listeners := slices.Sorted(maps.Keys(budgets))
 	for _, l := range listeners {
-		s.Gauge("moldau_request_memory_used_bytes", "Request memory in use, in bytes", float64(budgets[l].Used()), "listener", l)
+		s.Gauge("moldau_request_memory_used_bytes", "Request memory in use, in bytes",
+			float64(budgets[l].Used()), "listener", l)
 	}
 	for _, l := range listeners {
-		s.Gauge("moldau_request_memory_limit_bytes", "Request memory limit in bytes (moldau.request.memory.bytes)", float64(budgets[l].Limit()), "listener", l)
+		s.Gauge("moldau_request_memory_limit_bytes",
+			"Request memory limit in bytes (moldau.request.memory.bytes)", float64(budgets[l].Limit()), "listener", l)
 	}
 	files := s.src.Files()
 	s.gauge("moldau_open_files", "Open log files", files.Open)
-	s.gauge("moldau_open_files_limit", "Maximum number of open log files, derived from the process's file descriptor limit", files.Limit)
+	s.gauge("moldau_open_files_limit",
+		"Maximum number of open log files, derived from the process's file descriptor limit", files.Limit)
 	s.Counter("moldau_open_files_opened_total", "Log files opened by the file cache", files.Opens)
 	s.Counter("moldau_open_files_evicted_total", "Log files closed by cache eviction", files.Evictions)
 	s.gauge("moldau_controller_requests_queued", "Metadata changes queued for the controller", s.status.CommandsWaiting)
-	s.gauge("moldau_controller_requests_queued_limit", "Maximum number of metadata changes queued for the controller", s.status.CommandsMax)
+	s.gauge("moldau_controller_requests_queued_limit",
+		"Maximum number of metadata changes queued for the controller", s.status.CommandsMax)
 }
 
 // gauge is Gauge for an int value.

@@ -195,8 +195,12 @@ func Serves(path string) bool {
 // as in Options.
 func NewStarting(waiting func() string) http.Handler {
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { writeHealth(w, nil, waitingWarnings(waiting)) })
-	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) { writeCheckResult(w, "", startingReasons(waiting)) })
+	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
+		writeHealth(w, nil, waitingWarnings(waiting))
+	})
+	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) {
+		writeCheckResult(w, "", startingReasons(waiting))
+	})
 	return mux
 }
 
@@ -237,7 +241,8 @@ type endpoints struct {
 }
 
 func (e *endpoints) index(w http.ResponseWriter, _ *http.Request) {
-	writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
+	writeResponse(w, http.StatusOK, "text/plain; charset=utf-8",
+		[]byte("/metrics\n/healthz\n/readyz\n/groups/NAME/journal\n"))
 }
 
 func (e *endpoints) metrics(w http.ResponseWriter, r *http.Request) {
@@ -330,7 +335,8 @@ func writeCheckResult(w http.ResponseWriter, okText string, reasons []string) {
 		writeResponse(w, http.StatusOK, "text/plain; charset=utf-8", []byte(okText+"\n"))
 		return
 	}
-	writeResponse(w, http.StatusServiceUnavailable, "text/plain; charset=utf-8", []byte(strings.Join(reasons, "\n")+"\n"))
+	writeResponse(w, http.StatusServiceUnavailable, "text/plain; charset=utf-8",
+		[]byte(strings.Join(reasons, "\n")+"\n"))
 }
 
 func writeResponse(w http.ResponseWriter, code int, contentType string, body []byte) {

@@ -89,17 +89,40 @@ func (s *fakeSource) Transactions() Transactions {
 		AwaitingMarkers: 1,
 		LatePartitions:  2,
 		HangingAborted:  3,
-		Coordinator:     rsm.Stats{Active: 50, Unreadable: 4, Rejected: 8, Waiting: 3, WaitingMax: 10, AwaitingLoad: 7, AwaitingLoadMax: 11},
+		Coordinator: rsm.Stats{
+			Active:          50,
+			Unreadable:      4,
+			Rejected:        8,
+			Waiting:         3,
+			WaitingMax:      10,
+			AwaitingLoad:    7,
+			AwaitingLoadMax: 11,
+		},
 	}
 }
 
 func (s *fakeSource) Groups() Groups {
 	return Groups{
-		ByState:     map[group.State]int{group.Stable: 3, group.Empty: 1},
-		Consumers:   map[group.State]int{group.Reconciling: 2},
-		Offsets:     12,
-		Coordinator: rsm.Stats{Active: 47, Failed: 2, Loading: 1, Unreadable: 5, Rejected: 9, Waiting: 2, WaitingMax: 10, AwaitingLoad: 6, AwaitingLoadMax: 12},
-		Rebalances:  Rebalances{ByCause: map[group.Cause]int64{group.CauseJoin: 4}, Duration: 3 * time.Second, Moved: 6, TotalPause: 12 * time.Second},
+		ByState:   map[group.State]int{group.Stable: 3, group.Empty: 1},
+		Consumers: map[group.State]int{group.Reconciling: 2},
+		Offsets:   12,
+		Coordinator: rsm.Stats{
+			Active:          47,
+			Failed:          2,
+			Loading:         1,
+			Unreadable:      5,
+			Rejected:        9,
+			Waiting:         2,
+			WaitingMax:      10,
+			AwaitingLoad:    6,
+			AwaitingLoadMax: 12,
+		},
+		Rebalances: Rebalances{
+			ByCause:    map[group.Cause]int64{group.CauseJoin: 4},
+			Duration:   3 * time.Second,
+			Moved:      6,
+			TotalPause: 12 * time.Second,
+		},
 	}
 }
 func (s *fakeSource) FetchSessions() (count, partitions int, evictions int64) {
@@ -115,12 +138,34 @@ func newSource(t *testing.T) *fakeSource {
 		&schema.RegisterBroker{Broker: self},
 		&schema.RegisterBroker{Broker: 8, Fenced: true},
 		&schema.Topic{Name: "views", ID: id},
-		&schema.Partition{TopicID: id, Partition: 0, Leader: self, Replicas: []ident.BrokerID{self}, ISR: []ident.BrokerID{self}},
-		&schema.Partition{TopicID: id, Partition: 1, Leader: self, Replicas: []ident.BrokerID{8, self}, ISR: []ident.BrokerID{self}},
+		&schema.Partition{
+			TopicID:   id,
+			Partition: 0,
+			Leader:    self,
+			Replicas:  []ident.BrokerID{self},
+			ISR:       []ident.BrokerID{self},
+		},
+		&schema.Partition{
+			TopicID:   id,
+			Partition: 1,
+			Leader:    self,
+			Replicas:  []ident.BrokerID{8, self},
+			ISR:       []ident.BrokerID{self},
+		},
 		&schema.Topic{Name: "lost", ID: ident.TopicID{2}},
-		&schema.Partition{TopicID: ident.TopicID{2}, Partition: 0, Leader: ident.NoBroker, Replicas: []ident.BrokerID{8}, ISR: []ident.BrokerID{8}},
+		&schema.Partition{
+			TopicID:   ident.TopicID{2},
+			Partition: 0,
+			Leader:    ident.NoBroker,
+			Replicas:  []ident.BrokerID{8},
+			ISR:       []ident.BrokerID{8},
+		},
 	})
-	srv := server.New(server.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Limits: server.Limits{FrameMax: 1 << 20, RequestMemory: 1 << 25}})
+	srv := server.New(server.Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.DiscardHandler),
+		Limits: server.Limits{FrameMax: 1 << 20, RequestMemory: 1 << 25},
+	})
 	t.Cleanup(srv.Close)
 	_, err := srv.Listen(server.Listener{Name: "PLAINTEXT", Kind: server.ForBrokers, Address: "127.0.0.1:0"})
 	if err != nil {
@@ -140,7 +185,10 @@ func newSource(t *testing.T) *fakeSource {
 			CommandsMax:     100,
 		},
 		partitions: []*partition.Partition{newPartition("views", id, 1), newPartition("views", id, 0)},
-		topics:     map[string]*partition.TopicStats{"views": new(partition.TopicStats), "deleted": new(partition.TopicStats)},
+		topics: map[string]*partition.TopicStats{
+			"views":   new(partition.TopicStats),
+			"deleted": new(partition.TopicStats),
+		},
 		dirs: []LogDir{{
 			Path:    "/data/a",
 			Total:   1000,
@@ -159,7 +207,12 @@ func newPartition(topic string, id ident.TopicID, index int32) *partition.Partit
 // openLog gives a partition a log with one record.
 func openLog(t *testing.T, p *partition.Partition) {
 	t.Helper()
-	if err := p.BecomeLeader(partition.Leadership{Self: self, Epoch: 1, Replicas: []ident.BrokerID{self}, InSync: []ident.BrokerID{self}}, p.Settings()); err != nil {
+	if err := p.BecomeLeader(partition.Leadership{
+		Self:     self,
+		Epoch:    1,
+		Replicas: []ident.BrokerID{self},
+		InSync:   []ident.BrokerID{self},
+	}, p.Settings()); err != nil {
 		t.Fatal(err)
 	}
 	fs := memfs.New()
@@ -193,7 +246,15 @@ func get(t *testing.T, src Source, path string) (code int, body string) {
 		StartedAt: time.Unix(1000, 0),
 		Now:       func() time.Time { return time.Unix(1060, 0) },
 		Process: func() Process {
-			return Process{CPU: 1500 * time.Millisecond, ResidentBytes: 4096, VirtualBytes: -1, OpenFiles: 12, OpenFilesMax: 1024, DiskReadBytes: 512, DiskWriteBytes: 2048}
+			return Process{
+				CPU:            1500 * time.Millisecond,
+				ResidentBytes:  4096,
+				VirtualBytes:   -1,
+				OpenFiles:      12,
+				OpenFilesMax:   1024,
+				DiskReadBytes:  512,
+				DiskWriteBytes: 2048,
+			}
 		},
 	})
 	rec := httptest.NewRecorder()
@@ -227,7 +288,8 @@ func TestMetrics(t *testing.T) {
 	have := parseMetrics(t, body)
 	size := strconv.Itoa(len(batch(t)))
 	for name, want := range map[string]string{
-		`kafka_server_brokertopicmetrics_messagesin_total`:                               "23", // a deleted topic stays in the total
+		// a deleted topic stays in the total
+		`kafka_server_brokertopicmetrics_messagesin_total`:                               "23",
 		`kafka_server_brokertopicmetrics_messagesin_total{topic="views"}`:                "20",
 		`kafka_server_brokertopicmetrics_messagesin_total{topic="deleted"}`:              "",
 		`kafka_server_brokertopicmetrics_bytesin_total{topic="views"}`:                   "2000",
@@ -390,7 +452,12 @@ func TestHealth(t *testing.T) {
 	}
 	src.dirs[0].Failure = errors.New("input/output error")
 	src.partitions[0].Fail(errors.New("no space left on device"))
-	src.scrubs = logmanager.ScrubStatus{Bytes: 7, Corruptions: []logmanager.Corruption{{Partition: src.partitions[1].Name, Reason: "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"}}}
+	src.scrubs = logmanager.ScrubStatus{
+		Bytes: 7,
+		Corruptions: []logmanager.Corruption{
+			{Partition: src.partitions[1].Name, Reason: "offset 5, /data/a/views-0/0.log at byte 70: the CRC is wrong"},
+		},
+	}
 	code, body := get(t, src, "/healthz")
 	want := "log directory /data/a is offline: input/output error\n" +
 		"partition views-1 is offline: no space left on device\n" +
@@ -404,12 +471,14 @@ func TestHealth(t *testing.T) {
 		p.Fail(errors.New("gone"))
 		src.partitions = append(src.partitions, p)
 	}
-	if _, body := get(t, src, "/healthz"); !strings.Contains(body, "\nand 3 more partitions are offline\n") || strings.Count(body, "is offline") != 11 {
+	if _, body := get(t, src, "/healthz"); !strings.Contains(body, "\nand 3 more partitions are offline\n") ||
+		strings.Count(body, "is offline") != 11 {
 		t.Errorf("a long list is not truncated: %q", body)
 	}
 	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
 	if have["kafka_server_replicamanager_offlinereplicacount"] != "13" ||
-		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" || have["moldau_scrub_corrupt_ranges"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
+		have["kafka_log_logmanager_offlinelogdirectorycount"] != "1" ||
+		have["moldau_scrub_corrupt_ranges"] != "1" || have["moldau_scrub_bytes_total"] != "7" {
 		t.Error("the metrics do not count the offline directory or the corruption")
 	}
 }
@@ -461,12 +530,14 @@ func TestReady(t *testing.T) {
 			openLog(t, src.partitions[c.open-1])
 		}
 		code, body := get(t, src, "/readyz")
-		if (c.want == "" && (code != http.StatusOK || body != "ready\n")) || (c.want != "" && (code != http.StatusServiceUnavailable || body != c.want)) {
+		if (c.want == "" && (code != http.StatusOK || body != "ready\n")) ||
+			(c.want != "" && (code != http.StatusServiceUnavailable || body != c.want)) {
 			t.Errorf("stage %d, %d open: %d %q, want %q", c.stage, c.open, code, body, c.want)
 		}
 		have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
 		if have["kafka_server_kafkaserver_brokerstate"] != c.state {
-			t.Errorf("stage %d, %d open: broker state %s, want %s", c.stage, c.open, have["kafka_server_kafkaserver_brokerstate"], c.state)
+			t.Errorf("stage %d, %d open: broker state %s, want %s",
+				c.stage, c.open, have["kafka_server_kafkaserver_brokerstate"], c.state)
 		}
 	}
 }
@@ -477,7 +548,8 @@ func TestRouting(t *testing.T) {
 	src := newSource(t)
 	h := New(Options{Source: src, Now: time.Now})
 	for request, want := range map[string]int{
-		"GET /": 200, "GET /metrics": 200, "HEAD /metrics": 200, "GET /healthz": 200, "GET /nothing": 404, "POST /metrics": 405, "DELETE /": 405,
+		"GET /": 200, "GET /metrics": 200, "HEAD /metrics": 200, "GET /healthz": 200, "GET /nothing": 404,
+		"POST /metrics": 405, "DELETE /": 405,
 	} {
 		method, path, _ := strings.Cut(request, " ")
 		rec := httptest.NewRecorder()
@@ -494,7 +566,13 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 	src := newSource(t)
 	id := src.partitions[0].ID
 	src.image, _ = src.image.Apply(10, 2, []schema.Record{
-		&schema.Partition{TopicID: id, Partition: 2, Leader: self, Replicas: []ident.BrokerID{self}, ISR: []ident.BrokerID{self}},
+		&schema.Partition{
+			TopicID:   id,
+			Partition: 2,
+			Leader:    self,
+			Replicas:  []ident.BrokerID{self},
+			ISR:       []ident.BrokerID{self},
+		},
 	})
 	src.partitions = append(src.partitions, newPartition("views", id, 2))
 	for _, p := range src.partitions {
@@ -502,18 +580,24 @@ func TestUnwrittenPartitionsHaveNoSeries(t *testing.T) {
 			openLog(t, p)
 			continue
 		}
-		log := commitlog.New(commitlog.Options{Now: time.Now, Dir: "/data/a/" + p.Name.String(), Partition: p.Name, Config: commitlog.DefaultConfig()})
+		log := commitlog.New(commitlog.Options{
+			Now:       time.Now,
+			Dir:       "/data/a/" + p.Name.String(),
+			Partition: p.Name,
+			Config:    commitlog.DefaultConfig(),
+		})
 		if err := p.FinishLoading(log, 0); err != nil {
 			t.Fatal(err)
 		}
 	}
 	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
 	for name, want := range map[string]string{
-		`kafka_log_log_size{topic="views",partition="2"}`:                      strconv.Itoa(len(batch(t))),
-		`kafka_log_log_size{topic="views",partition="1"}`:                      "",
-		`kafka_log_log_logendoffset{topic="views",partition="1"}`:              "",
-		`kafka_cluster_partition_replicascount{topic="views",partition="0"}`:   "",
-		`kafka_cluster_partition_underreplicated{topic="views",partition="1"}`: "1", // reported because it is under-replicated
+		`kafka_log_log_size{topic="views",partition="2"}`:                    strconv.Itoa(len(batch(t))),
+		`kafka_log_log_size{topic="views",partition="1"}`:                    "",
+		`kafka_log_log_logendoffset{topic="views",partition="1"}`:            "",
+		`kafka_cluster_partition_replicascount{topic="views",partition="0"}`: "",
+		// reported because it is under-replicated
+		`kafka_cluster_partition_underreplicated{topic="views",partition="1"}`: "1",
 		`kafka_cluster_partition_replicascount{topic="views",partition="2"}`:   "1",
 		`kafka_server_replicamanager_partitioncount`:                           "3",
 		`kafka_server_replicamanager_underreplicatedpartitions`:                "1",
@@ -530,7 +614,8 @@ func TestMetricsHonorAcceptEncoding(t *testing.T) {
 	t.Parallel()
 	src := newSource(t)
 	for accept, want := range map[string]bool{
-		"": false, "gzip": true, "identity, GZIP;q=0.5": true, "deflate": false, "gzip;q=0": false, "gzip; q=0.0, br": false, "*": true, "*;q=0": false, "gzip;q=x": false,
+		"": false, "gzip": true, "identity, GZIP;q=0.5": true, "deflate": false, "gzip;q=0": false,
+		"gzip; q=0.0, br": false, "*": true, "*;q=0": false, "gzip;q=x": false,
 	} {
 		req := httptest.NewRequest(http.MethodGet, "/metrics", nil)
 		if accept != "" {
@@ -563,7 +648,8 @@ func TestReadProcess(t *testing.T) {
 	if p == unknownProcess() {
 		t.Skip("process statistics are unavailable on this platform")
 	}
-	if p.CPU <= 0 || p.ResidentBytes < 1<<20 || p.VirtualBytes < p.ResidentBytes || p.OpenFiles < 3 || p.OpenFilesMax < p.OpenFiles {
+	if p.CPU <= 0 || p.ResidentBytes < 1<<20 || p.VirtualBytes < p.ResidentBytes || p.OpenFiles < 3 ||
+		p.OpenFilesMax < p.OpenFiles {
 		t.Errorf("%+v", p)
 	}
 }
@@ -572,7 +658,8 @@ func TestReadProcess(t *testing.T) {
 func BenchmarkMetrics(b *testing.B) {
 	src := &fakeSource{stage: Serving, image: metadata.Empty(), server: new(server.Metrics)}
 	for i := range int32(1000) {
-		src.partitions = append(src.partitions, newPartition(fmt.Sprint("topic-", i%100), ident.TopicID{byte(i % 100)}, i/100))
+		src.partitions = append(src.partitions,
+			newPartition(fmt.Sprint("topic-", i%100), ident.TopicID{byte(i % 100)}, i/100))
 	}
 	p := &endpoints{Options: Options{Source: src, Process: ReadProcess, Now: time.Now}}
 	for b.Loop() {

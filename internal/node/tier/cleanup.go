@@ -63,7 +63,10 @@ func (m *Manager) describe(im *metadata.Image, topic *metadata.Topic, index int3
 
 // configs returns the topic config for the manifest.
 func (d description) configs() map[string]string {
-	c := map[string]string{"retention.ms": strconv.FormatInt(d.retentionMs, 10), "retention.bytes": strconv.FormatInt(d.retentionBytes, 10)}
+	c := map[string]string{
+		"retention.ms":    strconv.FormatInt(d.retentionMs, 10),
+		"retention.bytes": strconv.FormatInt(d.retentionBytes, 10),
+	}
 	if !d.deletes {
 		c["cleanup.policy"] = ""
 	}
@@ -72,7 +75,8 @@ func (d description) configs() map[string]string {
 }
 
 func (d description) equal(o description) bool {
-	return d.version == o.version && d.partitions == o.partitions && d.replicas == o.replicas && maps.Equal(d.overrides, o.overrides) &&
+	return d.version == o.version && d.partitions == o.partitions && d.replicas == o.replicas &&
+		maps.Equal(d.overrides, o.overrides) &&
 		d.retentionMs == o.retentionMs && d.retentionBytes == o.retentionBytes && d.deletes == o.deletes
 }
 
@@ -131,7 +135,12 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 	if err != nil {
 		return err
 	}
-	own := remote.Key{Partition: l.keys, Manifest: true, Version: d.version, Nonce: uint64(l.epoch)<<32 | uint64(l.cleanup.manifests)}
+	own := remote.Key{
+		Partition: l.keys,
+		Manifest:  true,
+		Version:   d.version,
+		Nonce:     uint64(l.epoch)<<32 | uint64(l.cleanup.manifests),
+	}
 	tiered := im.Tiered(l.name.Topic)
 	if !tiered || !d.equal(l.cleanup.written) || !slices.Contains(manifests, own) {
 		l.cleanup.manifests++
@@ -140,7 +149,8 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.mu.ownVersion = d.version
 		l.mu.Unlock()
 		if tiered {
-			_, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d), im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce)
+			_, err := remote.WriteManifest(l.ctx, m.Store, m.manifestHeader(l, im, d),
+				im.RemoteLog(l.keys.Topic, l.keys.Index), own.Nonce)
 			if err != nil {
 				return err
 			}
@@ -202,7 +212,9 @@ func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadat
 	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
 	orphans, cleaned := 0, l.cleaned.Load()
 	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
-		if k.Manifest || !tier.IsGarbage(log, l.epoch, metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+		if k.Manifest ||
+			!tier.IsGarbage(log, l.epoch,
+				metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
 			return false
 		}
 		if i := cleaned.Find(k.Base); i == cleaned.Len() || !k.Names(cleaned.At(i)) {
@@ -219,7 +231,9 @@ func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadat
 }
 
 // listKeys returns the keys below prefix that Moldau has written and that selected accepts.
-func (m *Manager) listKeys(ctx context.Context, prefix string, selected func(remote.Key) bool) iter.Seq2[string, error] {
+func (m *Manager) listKeys(
+	ctx context.Context, prefix string, selected func(remote.Key) bool,
+) iter.Seq2[string, error] {
 	return func(yield func(string, error) bool) {
 		for o, err := range m.Store.List(ctx, prefix) {
 			if err != nil {

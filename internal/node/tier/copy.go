@@ -60,7 +60,8 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 			return m.unlessOvertaken(l, due[0].Base, err)
 		}
 		if end := log.Remote.End(); log.Remote.Len() > 0 && due[0].Base > end {
-			m.Logger.Warn("the remote log gets a gap, which consumers skip: this replica had deleted those records before "+
+			m.Logger.Warn("the remote log gets a gap, which consumers skip: "+
+				"this replica had deleted those records before "+
 				"tiered storage was turned on, and the previous leader did not upload them",
 				"partition", l.name.String(), "gap_start", int64(end), "gap_end", int64(due[0].Base))
 		}
@@ -72,7 +73,8 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 // usually passes a segment within milliseconds after it was sealed. Longer waits are left to the pass.
 func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 	l.copy.pollDelay = max(2*l.copy.pollDelay, firstPollDelay)
-	if log.CopyDisabled || len(log.Sealed) == 0 || log.Sealed[0].End <= log.LastStable || l.copy.pollDelay >= m.interval {
+	if log.CopyDisabled || len(log.Sealed) == 0 || log.Sealed[0].End <= log.LastStable ||
+		l.copy.pollDelay >= m.interval {
 		l.copy.pollDelay = 0
 		return done
 	}
@@ -230,7 +232,8 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 	change := l.copy.uncommitted
 	codes, err := m.Controller.CommitRemoteLogs(l.ctx, []metadata.RemoteLogChange{change})
 	if err != nil {
-		return done, fmt.Errorf("the controller has not confirmed the upload from offset %d: %w", change.Append[0].Base, err)
+		return done, fmt.Errorf("the controller has not confirmed the upload from offset %d: %w",
+			change.Append[0].Base, err)
 	}
 	rejected := codes[0] != errcode.None
 	if l.copy.leftOrphans || rejected { // they become garbage when the remote log passes their base offset
@@ -238,7 +241,8 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 	}
 	l.copy = copyState{leftOrphans: rejected}
 	if rejected {
-		return m.unlessOvertaken(l, change.Append[0].Base, fmt.Errorf("the controller has rejected the upload from offset %d: %v", change.Append[0].Base, codes[0]))
+		return m.unlessOvertaken(l, change.Append[0].Base,
+			fmt.Errorf("the controller has rejected the upload from offset %d: %v", change.Append[0].Base, codes[0]))
 	}
 	return 0, nil
 }

@@ -79,7 +79,8 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
 		found = true
-		isForeign = isForeign || (k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index]))
+		isForeign = isForeign ||
+			(k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index]))
 		return k.Manifest
 	}) {
 		if err != nil {
@@ -88,7 +89,8 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 		manifests = append(manifests, key)
 	}
 	if isForeign {
-		m.Logger.Warn("the objects of a deleted topic are kept: their manifests are newer than this cluster's metadata, "+
+		m.Logger.Warn("the objects of a deleted topic are kept: "+
+			"their manifests are newer than this cluster's metadata, "+
 			"so another cluster may use them", "topic", t.Name, "prefix", prefix)
 	}
 	if isForeign || (!found && t.emptied && isKnownToAll) {

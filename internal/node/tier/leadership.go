@@ -64,7 +64,8 @@ const (
 // errForeign is the error of all tasks of a partition whose objects another cluster has taken over.
 var errForeign = errors.New("another cluster has restored the topic, " +
 	"this cluster was restored from an older backup or has lost metadata, " +
-	"or this broker is cut off and has not learned of a new leader. Uploads, retention and deletions are stopped to protect the objects; see docs/tiered-storage.md")
+	"or this broker is cut off and has not learned of a new leader. " +
+	"Uploads, retention and deletions are stopped to protect the objects; see docs/tiered-storage.md")
 
 // errWrongStore is the error of all tasks of a partition whose objects are not in this broker's store.
 var errWrongStore = errors.New("the store has neither its manifest nor its last segment; " +
@@ -76,7 +77,8 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 	keys := remote.Partition{Topic: id, Index: index}
 	topic := im.TopicByID(id)
 	log := im.RemoteLog(id, index)
-	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID && (log != nil || im.Tiered(topic.Name))
+	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID &&
+		(log != nil || im.Tiered(topic.Name))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	l := m.mu.leaderships[keys]
@@ -92,7 +94,11 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 	}
 	if l == nil {
 		now := m.Env.Clock.Now()
-		l = &leadership{keys: keys, name: moldau.TopicPartition{Topic: topic.Name, Partition: index}, epoch: topic.Partitions[index].LeaderEpoch}
+		l = &leadership{
+			keys:  keys,
+			name:  moldau.TopicPartition{Topic: topic.Name, Partition: index},
+			epoch: topic.Partitions[index].LeaderEpoch,
+		}
 		l.ctx, l.cancel = context.WithCancel(m.ctx)
 		l.cleaned.Store(log)
 		delay := max(m.mu.lastTakeover.Add(takeoverSpacing).Sub(now), 0)
@@ -168,7 +174,8 @@ func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 		return nil, err
 	case len(manifests) > 0 && manifests[0].Version > l.mu.ownVersion:
 		l.mu.ownership = foreign
-		return nil, fmt.Errorf("manifest %v is newer than version %d in the metadata: %w", manifests[0], l.mu.ownVersion, errForeign)
+		return nil, fmt.Errorf("manifest %v is newer than version %d in the metadata: %w",
+			manifests[0], l.mu.ownVersion, errForeign)
 	}
 	l.mu.ownership = owned
 	return manifests, nil

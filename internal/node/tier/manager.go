@@ -111,7 +111,11 @@ type Manager struct {
 
 // New returns a Manager that is idle until it observes the metadata. The caller must call Stop.
 func New(opt Options) *Manager {
-	m := &Manager{Options: opt, interval: opt.Config.Static.RemoteStorage.TaskInterval, copyQuotaTurn: make(chan struct{}, 1)}
+	m := &Manager{
+		Options:       opt,
+		interval:      opt.Config.Static.RemoteStorage.TaskInterval,
+		copyQuotaTurn: make(chan struct{}, 1),
+	}
 	if d := opt.Config.Static.RetentionCheckInterval; d > 0 {
 		m.interval = min(m.interval, d)
 	}
@@ -143,7 +147,13 @@ func New(opt Options) *Manager {
 }
 
 // initQueue prepares q. If describe is not nil, it words the warning about a failed task.
-func initQueue[K comparable](m *Manager, q *queue[K], name string, run func(K) (time.Duration, error), describe func(K, error) string) {
+func initQueue[K comparable](
+	m *Manager,
+	q *queue[K],
+	name string,
+	run func(K) (time.Duration, error),
+	describe func(K, error) string,
+) {
 	q.env = m.Env
 	q.name = name
 	q.config = m.Config.Static.RemoteStorage

@@ -15,7 +15,10 @@ import (
 func withQueue(t *testing.T, limit int, result func() error, test func(q *queue[string], started func() []string)) {
 	synctest.Test(t, func(*testing.T) {
 		begun, starts := time.Now(), make(chan string, 100)
-		q := &queue[string]{env: env.Real(), config: config.RemoteStorage{RetryBackoff: time.Second, RetryBackoffMax: 3 * time.Second}}
+		q := &queue[string]{
+			env:    env.Real(),
+			config: config.RemoteStorage{RetryBackoff: time.Second, RetryBackoffMax: 3 * time.Second},
+		}
 		q.onFailure = func(key string, _ error) { starts <- key + " fails" }
 		q.run = func(key string) (time.Duration, error) {
 			starts <- key + "@" + time.Since(begun).String()

@@ -39,8 +39,10 @@ func (m *Manager) warnAboutFutureTimestamp(l *leadership, log *tier.Log, now tim
 	}
 	if s := log.Remote.At(0); s.End != l.blockedAt && int64(s.MaxTimestamp)-now.UnixMilli() > log.RetentionMs {
 		l.blockedAt = s.End
-		m.Logger.Warn("retention is blocked by a future timestamp in the oldest remote segment; use DeleteRecords to remove it",
-			"partition", l.name.String(), "start", int64(log.Start), "time", time.UnixMilli(int64(s.MaxTimestamp)).UTC())
+		m.Logger.Warn("retention is blocked by a future timestamp in the oldest remote segment; "+
+			"use DeleteRecords to remove it",
+			"partition", l.name.String(), "start", int64(log.Start),
+			"time", time.UnixMilli(int64(s.MaxTimestamp)).UTC())
 	}
 }
 
@@ -49,7 +51,8 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 	for batch := range slices.Chunk(changes, changesPerCommit) {
 		if _, err := m.Controller.CommitRemoteLogs(m.ctx, batch); err != nil {
 			if m.ctx.Err() == nil {
-				m.Logger.Warn("retention of tiered topics is delayed: the controller does not respond", "partitions", len(changes), "error", err)
+				m.Logger.Warn("retention of tiered topics is delayed: the controller does not respond",
+					"partitions", len(changes), "error", err)
 			}
 			return
 		}

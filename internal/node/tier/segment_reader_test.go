@@ -23,7 +23,12 @@ func TestSegmentReaderWithDirectIO(t *testing.T) {
 		Dir:       t.TempDir(),
 		Partition: moldau.TopicPartition{Topic: "t"},
 		TopicID:   ident.TopicID{1},
-		Config:    commitlog.Config{SegmentBytes: 1 << 30, SegmentMs: 1 << 40, IndexIntervalBytes: 4096, IndexBytesMax: 1 << 20},
+		Config: commitlog.Config{
+			SegmentBytes:       1 << 30,
+			SegmentMs:          1 << 40,
+			IndexIntervalBytes: 4096,
+			IndexBytesMax:      1 << 20,
+		},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -58,7 +63,8 @@ func TestSegmentReaderWithDirectIO(t *testing.T) {
 		gotLen, gotErr := r.ReadAt(got, off)
 		wantLen, wantErr := region.ReadAt(want, off)
 		if gotLen != wantLen || !errors.Is(gotErr, wantErr) || !bytes.Equal(got, want) {
-			t.Fatalf("%d bytes at %d: got %d, %v; want %d, %v, and the same bytes", n, off, gotLen, gotErr, wantLen, wantErr)
+			t.Fatalf("%d bytes at %d: got %d, %v; want %d, %v, and the same bytes",
+				n, off, gotLen, gotErr, wantLen, wantErr)
 		}
 	}
 	r.close()

@@ -90,7 +90,8 @@ func hasReadOnlyTopics(im *metadata.Image) bool {
 func (m *Manager) setStoreFailure(err error) {
 	if err != nil {
 		if m.storeFailure.Swap(&err) == nil {
-			m.Logger.Warn("the remote store is unavailable; tiered topics keep their records on the local disks until it is back", "error", err)
+			m.Logger.Warn("the remote store is unavailable; tiered topics keep their records on the local disks "+
+				"until it is back", "error", err)
 		}
 		return
 	}
@@ -120,7 +121,8 @@ func (m *Manager) reportFailure(problem string) {
 	}
 	m.mu.Unlock()
 	if !quiet {
-		m.Logger.Warn("a tiered storage task failed and is retried; /healthz lists those that keep failing", "error", problem)
+		m.Logger.Warn("a tiered storage task failed and is retried; /healthz lists those that keep failing",
+			"error", problem)
 	}
 }
 
@@ -137,7 +139,8 @@ func verificationProblem(p *partition.Partition, err error) string {
 }
 
 func snapshotProblem(p *partition.Partition, err error) string {
-	return fmt.Sprintf("the replica of partition %v cannot start without a producer snapshot from the store: %v", p.Name, err)
+	return fmt.Sprintf("the replica of partition %v cannot start without a producer snapshot from the store: %v",
+		p.Name, err)
 }
 
 func topicDeletionProblem(t *deletedTopic, err error) string {
@@ -214,7 +217,10 @@ func (m *Manager) Status() Status {
 		StoreUp:        m.storeFailure.Load() == nil,
 		OrphansDeleted: m.orphansDeleted.Load(),
 		Topics:         make(map[string]*TopicStatus),
-		Queues:         []QueueStatus{m.copies.status(), m.cleanups.status(), m.verifications.status(), m.snapshots.status(), m.topicDeletions.status()},
+		Queues: []QueueStatus{
+			m.copies.status(), m.cleanups.status(), m.verifications.status(), m.snapshots.status(),
+			m.topicDeletions.status(),
+		},
 	}
 	s.ObjectsRepaired = m.objectsRepaired.Load()
 	for _, p := range m.Partitions.All() {

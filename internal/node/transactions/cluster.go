@@ -132,7 +132,8 @@ func (t queryType[T, R]) ask(c *Cluster, partitions []int32, body T) map[int32]R
 		} else if remote, err := t.send(c, id, q); err == nil {
 			maps.Copy(replies, remote)
 		} else {
-			c.opt.Logger.Debug("query to transaction coordinators failed", "request", t.key.String(), "broker", id, "error", err)
+			c.opt.Logger.Debug("query to transaction coordinators failed",
+				"request", t.key.String(), "broker", id, "error", err)
 		}
 	}
 	return replies

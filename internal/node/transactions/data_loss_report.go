@@ -45,7 +45,9 @@ func (r *lossReport) command() txnCommand {
 }
 
 func lossQuery() queryType[lossReport, errcode.Code] {
-	return queryType[lossReport, errcode.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand { return r.command() }}
+	return queryType[lossReport, errcode.Code]{wire.ReportDataLoss, func(r lossReport) txnCommand {
+		return r.command()
+	}}
 }
 
 // ServeReportDataLoss decodes a ReportDataLoss request. respond blocks until the coordinators have

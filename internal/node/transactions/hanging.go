@@ -31,7 +31,9 @@ import (
 // partition.AppendOptions). It also does so after a leader change, because the producer may have
 // written through another leader.
 func (w *MarkerWriter) AbortHanging(before time.Time) {
-	w.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction { return p.LateTransactions(before) })
+	w.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction {
+		return p.LateTransactions(before)
+	})
 }
 
 // AbortOrphanedTransactions aborts the transactions that were already open when this broker became
@@ -49,7 +51,9 @@ func (w *MarkerWriter) AbortOrphanedTransactions() (found bool) {
 // abortUnknown aborts each transaction returned by list that no coordinator knows, unless its
 // producer has been active since idleSince. It reports whether list returned any transaction, or may
 // do so once a leader has restarted from the remote log.
-func (w *MarkerWriter) abortUnknown(idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction) (found bool) {
+func (w *MarkerWriter) abortUnknown(
+	idleSince time.Time, list func(*partition.Partition) []commitlog.OpenTransaction,
+) (found bool) {
 	var participants []txn.Participant
 	var markers []coordinator.Marker
 	var open []commitlog.OpenTransaction
@@ -128,7 +132,8 @@ func (w *MarkerWriter) writeAbortMarker(tp moldau.TopicPartition, o commitlog.Op
 		}
 		w.hangingAborted.Add(1)
 		w.opt.Logger.Warn("aborted hanging transaction; no coordinator knew it and it blocked read_committed consumers",
-			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch), "first_offset", int64(o.TxnStart),
+			"partition", tp.String(), "producer", int64(o.ID), "epoch", int16(o.Epoch),
+			"first_offset", int64(o.TxnStart),
 			"idle_for", w.opt.Clock.Now().Sub(o.LastActive).Round(time.Second))
 	})
 }

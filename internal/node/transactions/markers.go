@@ -59,7 +59,12 @@ func (w *MarkerWriter) WriteMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 // writeMarkers makes one attempt. The coordinator repeats it for the partitions that are not
 // reported as written, with their leaders at that time.
 func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Markers) {
-	marker := coordinator.Marker{Producer: m.Producer, Commit: m.Commit, CoordinatorEpoch: int32(epoch), EpochBumped: m.Version >= V2}
+	marker := coordinator.Marker{
+		Producer:         m.Producer,
+		Commit:           m.Commit,
+		CoordinatorEpoch: int32(epoch),
+		EpochBumped:      m.Version >= V2,
+	}
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
 	codes := make([][]errcode.Code, len(routes))
 	var pending atomic.Int32
@@ -82,7 +87,12 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 
 // collectWritten appends the partitions that have their marker to written. It warns about a
 // transaction whose markers keep failing.
-func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, codes [][]errcode.Code, written []moldau.TopicPartition) []moldau.TopicPartition {
+func (w *MarkerWriter) collectWritten(
+	m *txn.Markers,
+	routes []txn.MarkerRoute,
+	codes [][]errcode.Code,
+	written []moldau.TopicPartition,
+) []moldau.TopicPartition {
 	cause := "a partition has no leader"
 	warn := m.Attempt%markerWarnAttempts == firstMarkerWarning
 	for i, route := range routes {
@@ -95,7 +105,8 @@ func (w *MarkerWriter) collectWritten(m *txn.Markers, routes []txn.MarkerRoute, 
 		}
 	}
 	if warn && len(written) < len(m.Partitions) {
-		w.opt.Logger.Warn("failed to write transaction marker; retrying, and the transactional ID is blocked until it succeeds",
+		w.opt.Logger.Warn("failed to write transaction marker; retrying, "+
+			"and the transactional ID is blocked until it succeeds",
 			"transactional_id", m.ID, "partitions", len(m.Partitions)-len(written), "error", cause)
 	}
 	return written
@@ -140,7 +151,9 @@ type markerWrite struct {
 // AppendMarkers appends m to the partitions and calls done once, from any goroutine, with one code
 // per partition. It does not block: a partition that is not writable yet yields
 // NOT_LEADER_OR_FOLLOWER, and the caller retries.
-func (w *MarkerWriter) AppendMarkers(m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code)) {
+func (w *MarkerWriter) AppendMarkers(
+	m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code),
+) {
 	write := &markerWrite{codes: make([]errcode.Code, len(partitions)), done: done}
 	write.pending.Store(int32(len(partitions)) + 1)
 	for i, tp := range partitions {
@@ -191,7 +204,8 @@ func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker,
 	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
 	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
-	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() { // otherwise the producer has become active again
+	// otherwise the producer has become active again
+	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
 	if code == errcode.None && !appended.Pending {

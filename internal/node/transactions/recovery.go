@@ -121,7 +121,8 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	for ctx.Err() == nil {
 		// A replica that waits for an election may still become a suspect, also after a restart.
 		// This is checked first, because the election is observed before the replica has a leader.
-		awaitsElection := !forgotten && r.opt.Logs.LostPower() && slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
+		awaitsElection := !forgotten && r.opt.Logs.LostPower() &&
+			slices.ContainsFunc(r.opt.Partitions.All(), isLeaderless)
 		if r.assessSuspects(ctx) {
 			orphans, backoff = true, minRecoveryBackoff
 		}
@@ -229,17 +230,24 @@ func (r *CrashRecovery) deliverReports(c *Cluster) bool {
 	for _, report := range reports {
 		acknowledged := lossQuery().ask(c, report.coordinators, report.lossReport)
 		r.mu.Lock()
-		report.coordinators = slices.DeleteFunc(report.coordinators, func(index int32) bool { _, ok := acknowledged[index]; return ok })
+		report.coordinators = slices.DeleteFunc(report.coordinators, func(index int32) bool {
+			_, ok := acknowledged[index]
+			return ok
+		})
 		r.mu.Unlock()
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.mu.reports = slices.DeleteFunc(r.mu.reports, func(report *pendingReport) bool { return len(report.coordinators) == 0 })
+	r.mu.reports = slices.DeleteFunc(r.mu.reports, func(report *pendingReport) bool {
+		return len(report.coordinators) == 0
+	})
 	return len(r.mu.reports)+len(r.mu.suspects) == 0
 }
 
 // Prepare implements coordinator.Kind.Prepare.
-func (r *CrashRecovery) Prepare(p *partition.Partition, canceled <-chan struct{}) func(*txn.Transactions, time.Time) txn.Output {
+func (r *CrashRecovery) Prepare(
+	p *partition.Partition, canceled <-chan struct{},
+) func(*txn.Transactions, time.Time) txn.Output {
 	if len(p.Leadership().Replicas) == 1 {
 		// A killed process may have left records unsynced that were written with Output.Sync. If
 		// this fails, the partition goes offline or its flusher retries.
@@ -281,8 +289,12 @@ func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
 // OnRecovered handles the effect txn.Recovered of one coordinator.
 func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 	if e.Fenced > 0 {
-		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, an unclean election or a restore; "+
+		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, "+
+			"an unclean election or a restore; "+
 			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
-			"partition", moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}.String(), "transactional_ids", e.Fenced)
+			"partition", moldau.TopicPartition{
+				Topic:     ident.TransactionTopic,
+				Partition: index,
+			}.String(), "transactional_ids", e.Fenced)
 	}
 }

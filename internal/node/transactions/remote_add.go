@@ -38,7 +38,9 @@ type queuedAdd struct {
 //
 // It returns REQUEST_TIMED_OUT once closed or timeout is closed. The partitions may then still be
 // added. Either channel may be nil.
-func (c *Cluster) AddPartitions(coordinator ident.BrokerID, add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
+func (c *Cluster) AddPartitions(
+	coordinator ident.BrokerID, add *txn.Add, closed, timeout <-chan struct{},
+) []errcode.Code {
 	all := func(code errcode.Code) []errcode.Code {
 		return slices.Repeat([]errcode.Code{code}, len(add.Partitions))
 	}
@@ -83,7 +85,10 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 			VerifyOnly:      e.VerifyOnly,
 		}
 		for topic, indexes := range byTopic(e.Partitions) {
-			x.Topics = append(x.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{Topic: topic, Partitions: indexes})
+			x.Topics = append(x.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{
+				Topic:      topic,
+				Partitions: indexes,
+			})
 		}
 		req.Transactions = append(req.Transactions, x)
 	}

@@ -20,7 +20,12 @@ type queuedMarker struct {
 
 // writeMarker is like MarkerWriter.AppendMarkers for partitions that another broker leads. The code
 // is BROKER_NOT_AVAILABLE if there was no response.
-func (c *Cluster) writeMarker(leader ident.BrokerID, m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code)) {
+func (c *Cluster) writeMarker(
+	leader ident.BrokerID,
+	m coordinator.Marker,
+	partitions []moldau.TopicPartition,
+	done func([]errcode.Code),
+) {
 	if !c.markers.add(leader, queuedMarker{m, partitions, done}) {
 		done(partitionCodes{}.list(partitions, errcode.BrokerNotAvailable))
 	}
@@ -68,7 +73,8 @@ func (c *Cluster) request(to ident.BrokerID, req kmsg.Request) kmsg.Response {
 	defer cancel()
 	resp, err := c.opt.Brokers.Request(ctx, to, req)
 	if err != nil {
-		c.opt.Logger.Debug("request to broker failed", "request", kmsg.NameForKey(req.Key()), "broker", to, "error", err)
+		c.opt.Logger.Debug("request to broker failed",
+			"request", kmsg.NameForKey(req.Key()), "broker", to, "error", err)
 		return nil
 	}
 	return resp

@@ -248,7 +248,8 @@ func (r *reader) readDirectories(b *Broker) {
 	}
 	for _, dir := range b.CordonedLogDirs {
 		if !slices.Contains(b.LogDirs, dir) {
-			r.fail("cordoned.log.dirs names %q, which is not in %s; list entries of %s, or set * for all", dir, key, key)
+			r.fail("cordoned.log.dirs names %q, which is not in %s; list entries of %s, or set * for all",
+				dir, key, key)
 		}
 	}
 	b.MetadataLogDir = r.get("metadata.log.dir")
@@ -291,14 +292,18 @@ func (r *reader) readCoordinators(b *Broker) {
 		VerifyPartitions: r.boolean("transaction.partition.verification.enable"),
 	}
 	if g := b.Groups; g.SessionTimeoutMin > g.SessionTimeoutMax {
-		r.fail("group.min.session.timeout.ms is greater than group.max.session.timeout.ms: no member could join a group")
+		r.fail("group.min.session.timeout.ms is greater than group.max.session.timeout.ms: " +
+			"no member could join a group")
 	}
 }
 
 // internalTopic reads the keys that start with prefix. minISR is the name of the topic's minimum
 // ISR key, or empty if it has none.
 func (r *reader) internalTopic(prefix, minISR string) InternalTopic {
-	t := InternalTopic{NumPartitions: r.i32(prefix + "num.partitions"), SegmentBytes: max(r.i32(prefix+"segment.bytes"), segmentBytesMin)}
+	t := InternalTopic{
+		NumPartitions: r.i32(prefix + "num.partitions"),
+		SegmentBytes:  max(r.i32(prefix+"segment.bytes"), segmentBytesMin),
+	}
 	if r.isSet(prefix + "replication.factor") {
 		t.ReplicationFactor = r.replicationFactor(prefix + "replication.factor")
 	}
@@ -330,7 +335,8 @@ func (r *reader) readRequestLimits(b *Broker) {
 	maxRequestBytes := int64(b.SocketRequestMaxBytes)
 	if r.isSet(memory) {
 		if b.RequestMemoryBytes < maxRequestBytes {
-			r.fail("%s=%d is less than socket.request.max.bytes=%d: the largest request could never be read", memory, b.RequestMemoryBytes, maxRequestBytes)
+			r.fail("%s=%d is less than socket.request.max.bytes=%d: the largest request could never be read",
+				memory, b.RequestMemoryBytes, maxRequestBytes)
 		}
 		return
 	}
@@ -353,7 +359,8 @@ func (r *reader) readConnectionLimits(b *Broker) {
 	}
 	b.MaxConnectionsPerIPOverrides = overrides
 	if b.MaxConnectionsPerIP == 0 && len(overrides) == 0 {
-		r.fail("max.connections.per.ip=0 rejects every client; list the allowed addresses in max.connections.per.ip.overrides")
+		r.fail("max.connections.per.ip=0 rejects every client; " +
+			"list the allowed addresses in max.connections.per.ip.overrides")
 	}
 	b.ListenerMaxConnections = r.listenerLimits(b, maxConnectionsKey)
 	b.ListenerConnectionCreationRate = r.listenerLimits(b, connectionRateKey)

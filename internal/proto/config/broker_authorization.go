@@ -16,13 +16,15 @@ var authorizationKeys = []keyDef{
 	{"allow.everyone.if.no.acl.found", TypeBoolean, "false", anyValue, static, implemented,
 		"Whether every principal may access a resource that has no ACLs; otherwise only super users may."},
 	{"authorizer.class.name", TypeString, "", anyValue, static, implemented,
-		"Set it to " + StandardAuthorizer + " to enforce ACLs; empty allows every request. Java plug-ins are not loaded."},
+		"Set it to " + StandardAuthorizer + " to enforce ACLs; empty allows every request. " +
+			"Java plug-ins are not loaded."},
 	{"moldau.audit.log.file", TypeString, "", anyValue, static, implemented,
 		"File for the audit log, with one JSON object per line; empty writes audit events to the node's log."},
 	{"moldau.audit.log.file.bytes", TypeLong, "104857600", atLeast(65536), static, implemented,
 		"Size at which the audit log file is rotated, in bytes; nine older files are kept."},
 	{"super.users", TypeString, "", anyValue, static, implemented,
-		"Principals that may do everything, separated by semicolons, such as User:admin;User:node. It must include the nodes."},
+		"Principals that may do everything, separated by semicolons, such as User:admin;User:node. " +
+			"It must include the nodes."},
 }
 
 // Authorization configures ACLs and the audit log.
@@ -36,7 +38,8 @@ type Authorization struct {
 
 func (r *reader) readAuthorization(b *Broker) {
 	b.Authorization = Authorization{
-		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer, // checkProtections rejects other classes
+		// checkProtections rejects other classes
+		Enabled:        strings.TrimSpace(r.get(authorizerKey)) == StandardAuthorizer,
 		SuperUsers:     SplitSuperUsers(r.get("super.users")),
 		AllowIfNoACL:   strings.EqualFold(r.get("allow.everyone.if.no.acl.found"), "true"),
 		AuditFile:      strings.TrimSpace(r.get("moldau.audit.log.file")),

@@ -145,7 +145,8 @@ func (r *reader) voters(b *Broker) []Voter {
 	switch listed := slices.ContainsFunc(all, func(v Voter) bool { return v.ID == b.NodeID }); {
 	case len(all) > 0 && b.IsController() && !listed:
 		r.fail("%s does not name this node, %d, although process.roles includes controller; correct node.id, or, "+
-			"for a new node, set process.roles=broker (a broker), add it to this list (a voter), or replace the list with "+
+			"for a new node, set process.roles=broker (a broker), add it to this list (a voter), "+
+			"or replace the list with "+
 			"controller.quorum.bootstrap.servers (a controller that does not vote yet)", key, b.NodeID)
 	case listed && !b.IsController():
 		r.fail("%s names this node, %d, although process.roles does not include controller; "+

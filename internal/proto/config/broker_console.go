@@ -37,14 +37,16 @@ func (r *reader) readConsole(b *Broker) {
 	}
 	for _, host := range c.AllowedHosts {
 		if host != "*" && strings.ContainsAny(strings.TrimPrefix(host, "*."), ":/*") {
-			r.fail("moldau.console.allowed.hosts lists %q; write a host name without scheme and port, *.example.com or *", abbreviate(host))
+			r.fail("moldau.console.allowed.hosts lists %q; "+
+				"write a host name without scheme and port, *.example.com or *", abbreviate(host))
 		}
 	}
 	for _, text := range c.RegistryURLs {
 		u, err := url.Parse(text)
 		isHTTP := err == nil && u.Host != "" && (u.Scheme == "http" || u.Scheme == "https")
 		if !isHTTP || redact.URL(text) != text {
-			r.fail("moldau.console.schema.registry.url must list URLs such as https://registry:8081, without credentials")
+			r.fail("moldau.console.schema.registry.url must list URLs such as https://registry:8081, " +
+				"without credentials")
 		}
 	}
 	switch {
@@ -53,7 +55,8 @@ func (r *reader) readConsole(b *Broker) {
 	case !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return l.Name == c.Listener }):
 		r.fail("%s=%s is not among this broker's listeners for clients", consoleListenerKey, abbreviate(c.Listener))
 	case b.Security[c.Listener].TLS.ClientAuth == ClientAuthRequired:
-		r.fail("%s=%s requires a client certificate, which the console does not have; name a SASL listener", consoleListenerKey, c.Listener)
+		r.fail("%s=%s requires a client certificate, which the console does not have; name a SASL listener",
+			consoleListenerKey, c.Listener)
 	}
 	b.Console = c
 }
@@ -70,7 +73,8 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 			internal = l
 		}
 		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
-		if s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired && cmp.Or(name, b.InterBrokerListener) == b.InterBrokerListener {
+		if s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired &&
+			cmp.Or(name, b.InterBrokerListener) == b.InterBrokerListener {
 			name = l.Name
 		}
 	}
@@ -79,9 +83,12 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 	case name != "":
 		return name, ""
 	case secured:
-		return "", "This cluster is secured, but the broker has no listener on which users can log in with a password or token. " +
+		return "", "This cluster is secured, but the broker has no listener on which users can log in with a " +
+			"password or token. " +
 			"Add a SASL listener that does not require client certificates."
-	case !isLoopback(httpHost) && !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return !isLoopback(l.Host) }):
+	case !isLoopback(httpHost) && !slices.ContainsFunc(b.Listeners, func(l Listener) bool {
+		return !isLoopback(l.Host)
+	}):
 		return "", "This broker accepts only local clients, but its HTTP listener is open to the network. " +
 			"To give everyone who reaches it full access, set " + consoleListenerKey + "=" + internal.Name + "."
 	}

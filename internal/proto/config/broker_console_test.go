@@ -37,7 +37,8 @@ func TestConsoleListener(t *testing.T) {
 			reason = err.Error()
 		}
 		isReason := strings.Contains(want, " ")
-		if (isReason && (!strings.Contains(reason, want) || b.Console.Listener != "")) || (!isReason && b.Console.Listener != want) {
+		if (isReason && (!strings.Contains(reason, want) || b.Console.Listener != "")) ||
+			(!isReason && b.Console.Listener != want) {
 			t.Errorf("%s: got the listener %q and %q, want %q", settings, b.Console.Listener, reason, want)
 		}
 	}

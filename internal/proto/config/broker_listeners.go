@@ -73,7 +73,8 @@ func (r *reader) protocolOf(name string, controllers []string) string {
 	case protocol != "":
 		return protocol
 	case r.isSet(protocolMapKey) || !slices.Contains(controllers, name):
-		r.fail("listeners: the protocol of %s is not known; add %[1]s:PLAINTEXT to %s, or one of %s instead of PLAINTEXT",
+		r.fail("listeners: the protocol of %s is not known; "+
+			"add %[1]s:PLAINTEXT to %s, or one of %s instead of PLAINTEXT",
 			name, protocolMapKey, strings.Join(protocols[1:], ", "))
 	case r.hasSecuredListenerName(controllers):
 		r.fail("listeners: the controller listener %s would accept everybody, although another listener is secured; "+
@@ -117,12 +118,15 @@ func (r *reader) readInterBrokerListener(b *Broker) {
 	case len(b.Listeners) == 0: // a dedicated controller, or an error that readListeners has reported
 		name = ""
 	case name == "" && r.isSet("security.inter.broker.protocol"):
-		at := slices.IndexFunc(b.Listeners, func(l Listener) bool { return l.Protocol == protocol && l.Name == protocol })
+		at := slices.IndexFunc(b.Listeners, func(l Listener) bool {
+			return l.Protocol == protocol && l.Name == protocol
+		})
 		if at < 0 {
 			at = slices.IndexFunc(b.Listeners, func(l Listener) bool { return l.Protocol == protocol })
 		}
 		if at < 0 {
-			r.fail("security.inter.broker.protocol: none of the listeners for brokers uses %s: %s", protocol, formatListeners(b.Listeners))
+			r.fail("security.inter.broker.protocol: none of the listeners for brokers uses %s: %s",
+				protocol, formatListeners(b.Listeners))
 			break
 		}
 		name = b.Listeners[at].Name
@@ -131,7 +135,8 @@ func (r *reader) readInterBrokerListener(b *Broker) {
 	case name == "":
 		name = b.Listeners[0].Name
 	case !hasListener(b.Listeners, name):
-		r.fail("inter.broker.listener.name: %s is not among the listeners for brokers: %s", name, formatListeners(b.Listeners))
+		r.fail("inter.broker.listener.name: %s is not among the listeners for brokers: %s",
+			name, formatListeners(b.Listeners))
 	}
 	b.InterBrokerListener = name
 }
@@ -149,7 +154,8 @@ func (r *reader) readAdvertisedListeners(b *Broker) {
 	if !r.isSet(key) {
 		for _, l := range b.Listeners {
 			if l.isWildcard() {
-				r.fail("listeners: %s listens on every interface, so it needs an advertised address; set %s=%s://HOST:%d", l, key, l.Name, l.Port)
+				r.fail("listeners: %s listens on every interface, so it needs an advertised address; "+
+					"set %s=%s://HOST:%d", l, key, l.Name, l.Port)
 			}
 		}
 		b.AdvertisedListeners = slices.Clone(b.Listeners)

@@ -195,7 +195,8 @@ func (r *reader) checkClientAuth(b *Broker) {
 		upper := strings.ToUpper(listener)
 		_, served := b.Security[upper]
 		if listener != strings.ToLower(listener) || (!served && byName[upper] == "" && upper != httpListenerName) {
-			r.fail("%s names no listener, so clients would connect without a certificate; write the listener's name in lower case",
+			r.fail("%s names no listener, so clients would connect without a certificate; "+
+				"write the listener's name in lower case",
 				abbreviate(name))
 		}
 	}

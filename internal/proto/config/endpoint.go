@@ -54,7 +54,8 @@ func parseEndpoints(value string) ([]Listener, error) {
 			return nil, fmt.Errorf("%q is not of the form NAME://host:port", abbreviate(e))
 		}
 		if !isListenerName(name) {
-			return nil, fmt.Errorf("the listener name %q has a character other than letters, digits, '.', '_' and '-'", abbreviate(name))
+			return nil, fmt.Errorf("the listener name %q has a character other than letters, digits, '.', '_' and '-'",
+				abbreviate(name))
 		}
 		host, port, err := splitHostPort(address)
 		if err != nil {
@@ -67,7 +68,8 @@ func parseEndpoints(value string) ([]Listener, error) {
 
 func isListenerName(name string) bool {
 	for _, c := range []byte(name) {
-		if !((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-') {
+		if !((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
+			c == '_' || c == '-') {
 			return false
 		}
 	}
@@ -86,7 +88,8 @@ func parseProtocolMap(value string) (map[string]string, error) {
 			return nil, fmt.Errorf("%q is not of the form NAME:PROTOCOL", abbreviate(pair))
 		}
 		if !slices.Contains(protocols, protocol) {
-			return nil, fmt.Errorf("the protocol of listener %s, %q, is none of: %s", name, abbreviate(protocol), strings.Join(protocols, ", "))
+			return nil, fmt.Errorf("the protocol of listener %s, %q, is none of: %s",
+				name, abbreviate(protocol), strings.Join(protocols, ", "))
 		}
 		if previous, ok := byName[name]; ok && previous != protocol {
 			return nil, fmt.Errorf("listener %s has two protocols, %s and %s", name, previous, protocol)

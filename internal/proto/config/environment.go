@@ -132,7 +132,8 @@ func (l *loader) deriveListeners() {
 		return
 	}
 	if advertised.From != FromKafkaEnvironment {
-		l.warn("%s: advertised.listeners is set and listeners is not, so the broker listens on 127.0.0.1 only", advertised.Where())
+		l.warn("%s: advertised.listeners is set and listeners is not, so the broker listens on 127.0.0.1 only",
+			advertised.Where())
 		return
 	}
 	listeners, err := parseEndpoints(advertised.Value)
@@ -150,7 +151,8 @@ func (l *loader) deriveListeners() {
 		From:     advertised.From,
 		Variable: advertised.Variable,
 	}
-	l.warn("%s: listeners is not set, so the broker listens on the advertised ports of every interface", advertised.Where())
+	l.warn("%s: listeners is not set, so the broker listens on the advertised ports of every interface",
+		advertised.Where())
 }
 
 // warnAboutDefaultLogDir warns about a container whose volume is probably mounted at the default
@@ -160,6 +162,7 @@ func (l *loader) warnAboutDefaultLogDir() {
 	_, hasDir := l.byKey["log.dir"]
 	fromImage := slices.ContainsFunc(l.All(), func(s Setting) bool { return s.From == FromKafkaEnvironment })
 	if fromImage && !hasDirs && !hasDir {
-		l.warn("log.dirs is not set, so data goes to ./moldau-data and not to the default directory of a Kafka image; set KAFKA_LOG_DIRS to a volume")
+		l.warn("log.dirs is not set, so data goes to ./moldau-data and not to the default directory of a Kafka " +
+			"image; set KAFKA_LOG_DIRS to a volume")
 	}
 }

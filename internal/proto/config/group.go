@@ -23,7 +23,10 @@ var assignorClasses = map[string]string{
 }
 
 func (r *reader) consumers() Consumers {
-	c := Consumers{MembersMax: int(r.i32("group.consumer.max.size")), RegexRefreshInterval: r.ms("group.consumer.regex.refresh.interval.ms")}
+	c := Consumers{
+		MembersMax:           int(r.i32("group.consumer.max.size")),
+		RegexRefreshInterval: r.ms("group.consumer.regex.refresh.interval.ms"),
+	}
 	enabled := r.list("group.coordinator.rebalance.protocols")
 	if !slices.Contains(enabled, "classic") {
 		r.fail("group.coordinator.rebalance.protocols omits classic, which cannot be disabled; add it")

@@ -10,12 +10,22 @@ import (
 func TestParseJAAS(t *testing.T) {
 	for line, want := range map[string]map[string]string{
 		`a.B required;`: {},
-		`a.B REQUIRED username="alice" password="s e;c=ret";`:             {"username": "alice", "password": "s e;c=ret"},
-		"a.B required\n  username = 'alice'\n  password=secret-1 ;  ":     {"username": "alice", "password": "secret-1"},
-		`a.B optional password="q\"\\\t'" "user_a@b.c"="" user_x.y="//";`: {"password": "q\"\\\t'", "user_a@b.c": "", "user_x.y": "//"},
-		"/* x; */ a.B required // y;\n k=\"v\";":                          {"k": "v"},
-		`a.B required k="\101\0618\477\351" l=a$_-.9é;`:                   {"k": "A18'7é", "l": "a$_-.9é"},
-		"a.B required k=a/b\n l=\"c\n;":                                   {"k": "a", "l": "c"},
+		`a.B REQUIRED username="alice" password="s e;c=ret";`: {
+			"username": "alice",
+			"password": "s e;c=ret",
+		},
+		"a.B required\n  username = 'alice'\n  password=secret-1 ;  ": {
+			"username": "alice",
+			"password": "secret-1",
+		},
+		`a.B optional password="q\"\\\t'" "user_a@b.c"="" user_x.y="//";`: {
+			"password":   "q\"\\\t'",
+			"user_a@b.c": "",
+			"user_x.y":   "//",
+		},
+		"/* x; */ a.B required // y;\n k=\"v\";":        {"k": "v"},
+		`a.B required k="\101\0618\477\351" l=a$_-.9é;`: {"k": "A18'7é", "l": "a$_-.9é"},
+		"a.B required k=a/b\n l=\"c\n;":                 {"k": "a", "l": "c"},
 	} {
 		if got, err := ParseJAAS(line); err != nil || got.Module != "a.B" || !maps.Equal(got.Options, want) {
 			t.Errorf("%s: got %v, %v", line, got, err)
@@ -56,23 +66,49 @@ func TestReadSASLLogin(t *testing.T) {
 		want       SASLLogin
 		err        string
 	}{
-		{properties{jaasKey: plainModule + ` required username="a" password="b";`}, SASLLogin{Mechanism: Plain, Username: "a", Password: "b"}, ""},
-		{properties{"sasl.mechanisms": "scram-sha-512", "sasl.username": "a", "sasl.password": "b"}, SASLLogin{Mechanism: ScramSHA512, Username: "a", Password: "b"}, ""},
+		{properties{
+			jaasKey: plainModule + ` required username="a" password="b";`,
+		}, SASLLogin{Mechanism: Plain, Username: "a", Password: "b"}, ""},
+		{properties{
+			"sasl.mechanisms": "scram-sha-512",
+			"sasl.username":   "a",
+			"sasl.password":   "b",
+		}, SASLLogin{Mechanism: ScramSHA512, Username: "a", Password: "b"}, ""},
 		{
-			properties{jaasKey: oauthModule + ` required clientId="a" clientSecret="b" scope="c" extension_d="e";`, endpoint: "https://idp"},
-			SASLLogin{Mechanism: OAuthBearer, TokenEndpoint: "https://idp", ClientID: "a", ClientSecret: "b", Scope: "c", Extensions: properties{"d": "e"}}, "",
+			properties{
+				jaasKey:  oauthModule + ` required clientId="a" clientSecret="b" scope="c" extension_d="e";`,
+				endpoint: "https://idp",
+			},
+			SASLLogin{
+				Mechanism:     OAuthBearer,
+				TokenEndpoint: "https://idp",
+				ClientID:      "a",
+				ClientSecret:  "b",
+				Scope:         "c",
+				Extensions:    properties{"d": "e"},
+			}, "",
 		},
-		{properties{"sasl.mechanism": OAuthBearer, endpoint: "file:///token"}, SASLLogin{Mechanism: OAuthBearer, TokenEndpoint: "file:///token"}, ""},
-		{properties: properties{jaasKey: scramModule + ` required username="a" password="b";`}, err: "sasl.mechanism is not set"},
+		{properties{
+			"sasl.mechanism": OAuthBearer,
+			endpoint:         "file:///token",
+		}, SASLLogin{Mechanism: OAuthBearer, TokenEndpoint: "file:///token"}, ""},
+		{
+			properties: properties{jaasKey: scramModule + ` required username="a" password="b";`},
+			err:        "sasl.mechanism is not set",
+		},
 		{properties: properties{"sasl.mechanism": Plain}, err: "needs a username"},
 		{properties: properties{"sasl.mechanism": "GSSAPI"}, err: "Kerberos"},
 		{properties: properties{jaasKey: "com.sun.security.auth.module.Krb5LoginModule required;"}, err: "Kerberos"},
 		{properties: properties{jaasKey: scramModule + ` required tokenauth="true";`}, err: "delegation tokens"},
 		{properties: properties{jaasKey: "a.B required;"}, err: "plug-ins"},
-		{properties: properties{jaasKey: oauthModule + ` required unsecuredLoginStringClaim_sub="a";`}, err: "unsigned tokens"},
+		{
+			properties: properties{jaasKey: oauthModule + ` required unsecuredLoginStringClaim_sub="a";`},
+			err:        "unsigned tokens",
+		},
 	} {
 		got, err := ReadSASLLogin(func(key string) string { return tc.properties[key] })
-		if (tc.err == "" && (err != nil || !reflect.DeepEqual(got, tc.want))) || (tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err))) {
+		if (tc.err == "" && (err != nil || !reflect.DeepEqual(got, tc.want))) ||
+			(tc.err != "" && (err == nil || !strings.Contains(err.Error(), tc.err))) {
 			t.Errorf("%v: got %+v, %v", tc.properties, got, err)
 		}
 	}

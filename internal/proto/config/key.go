@@ -64,7 +64,9 @@ const (
 	TypePassword
 )
 
-var typeNames = [...]string{"UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD"}
+var typeNames = [...]string{
+	"UNKNOWN", "BOOLEAN", "STRING", "INT", "SHORT", "LONG", "DOUBLE", "LIST", "CLASS", "PASSWORD",
+}
 
 func (t Type) String() string {
 	if t < 0 || int(t) >= len(typeNames) {
@@ -161,7 +163,8 @@ func (k *Key) Canonical(value string) (string, error) {
 func (k *Key) CheckAlter(perBroker bool) error {
 	switch {
 	case k.Update == UpdateStatic:
-		return fmt.Errorf("%s cannot be changed while the broker runs: set it in the configuration and start the broker again", k.Name)
+		return fmt.Errorf("%s cannot be changed while the broker runs: "+
+			"set it in the configuration and start the broker again", k.Name)
 	case k.Update == UpdatePerBroker && !perBroker:
 		return fmt.Errorf("%s can only be changed for one broker, not for all: name the broker", k.Name)
 	}
@@ -182,7 +185,9 @@ func Keys(scope Scope) []*Key {
 
 // AllKeys returns every key of scope, including the hidden ones, sorted by name.
 func AllKeys(scope Scope) []*Key {
-	return slices.SortedFunc(maps.Values(tables[scope].byName), func(a, b *Key) int { return strings.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(tables[scope].byName), func(a, b *Key) int {
+		return strings.Compare(a.Name, b.Name)
+	})
 }
 
 // Unknown returns a sensitive, read-only Key for an unrecognized name that a broker stores anyway

@@ -32,7 +32,8 @@ func TestKeysAreSortedAndUnique(t *testing.T) {
 	rows := len(logKeys) + len(networkKeys) + len(securityKeys) + len(authorizationKeys) +
 		len(clusterKeys) + len(groupCoordinatorKeys) + len(tierKeys)
 	if keys := Keys(ScopeBroker); len(keys) != rows || len(tables[ScopeBroker].byName) != rows+len(hiddenKeys) {
-		t.Errorf("%d definitions produced %d listed keys and %d names: a name is duplicated", rows, len(keys), len(tables[ScopeBroker].byName))
+		t.Errorf("%d definitions produced %d listed keys and %d names: a name is duplicated",
+			rows, len(keys), len(tables[ScopeBroker].byName))
 	}
 	for _, scope := range scopes {
 		keys := Keys(scope)
@@ -46,8 +47,10 @@ func TestKeysAreSortedAndUnique(t *testing.T) {
 
 // intentionalDifferences gives the reason for each default that differs from Kafka's.
 var intentionalDifferences = map[string]string{
-	"log.dirs": "no data under /tmp", "log.dir": "no data under /tmp", "listeners": "not open to the network by default",
-	"process.roles": "required by Kafka", "node.id": "required by Kafka", "controller.listener.names": "required by Kafka",
+	"log.dirs": "no data under /tmp", "log.dir": "no data under /tmp",
+	"listeners":     "not open to the network by default",
+	"process.roles": "required by Kafka", "node.id": "required by Kafka",
+	"controller.listener.names":   "required by Kafka",
 	"streams.assignor.name":       "Kafka defines no default, but describes the first of group.streams.assignors",
 	"socket.receive.buffer.bytes": "OS buffer autotuning cut the CPU per GB produced by an eighth; a fixed send buffer helps, as in Kafka",
 }
@@ -60,7 +63,12 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer file.Close()
-	scopeOf := map[string]Scope{"broker": ScopeBroker, "topic": ScopeTopic, "group": ScopeGroup, "client": ScopeClientMetrics}
+	scopeOf := map[string]Scope{
+		"broker": ScopeBroker,
+		"topic":  ScopeTopic,
+		"group":  ScopeGroup,
+		"client": ScopeClientMetrics,
+	}
 	seen := map[Scope]int{}
 	lines := bufio.NewScanner(file)
 	for lines.Scan() {
@@ -90,7 +98,8 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 	for _, scope := range scopes {
 		for _, k := range Keys(scope) {
 			// Kafka defines these two in its authorizer, not in the broker.
-			if !strings.HasPrefix(k.Name, "moldau.") && k.Name != "super.users" && k.Name != "allow.everyone.if.no.acl.found" {
+			if !strings.HasPrefix(k.Name, "moldau.") && k.Name != "super.users" &&
+				k.Name != "allow.everyone.if.no.acl.found" {
 				seen[scope]--
 			}
 		}
@@ -172,7 +181,8 @@ func TestCheckAndCanonical(t *testing.T) {
 		switch {
 		case c.err == "" && (err != nil || got != c.canon):
 			t.Errorf("%s=%q: got %q, %v; want %q", c.key, c.value, got, err, c.canon)
-		case c.err != "" && (err == nil || !strings.Contains(err.Error(), c.err) || !strings.Contains(err.Error(), c.key)):
+		case c.err != "" &&
+			(err == nil || !strings.Contains(err.Error(), c.err) || !strings.Contains(err.Error(), c.key)):
 			t.Errorf("%s=%q: got error %v; want one with %q", c.key, c.value, err, c.err)
 		}
 	}
@@ -184,7 +194,8 @@ func TestCheckAlter(t *testing.T) {
 		perBroker bool
 		err       string
 	}{
-		{"num.partitions", true, "while the broker runs"}, {"log.retention.ms", false, ""}, {"log.retention.ms", true, ""},
+		{"num.partitions", true, "while the broker runs"}, {"log.retention.ms", false, ""},
+		{"log.retention.ms", true, ""},
 		{"listeners", true, ""}, {"listeners", false, "one broker"},
 	} {
 		k, _ := Lookup(ScopeBroker, c.key)
@@ -221,7 +232,15 @@ func TestEditDistance(t *testing.T) {
 	for _, c := range []struct {
 		a, b string
 		want int
-	}{{"", "", 0}, {"a", "", 1}, {"abc", "abc", 0}, {"abc", "acb", 1}, {"abc", "axc", 1}, {"kitten", "sitting", 3}, {"a", "bcdefghijkl", 9}} {
+	}{
+		{"", "", 0},
+		{"a", "", 1},
+		{"abc", "abc", 0},
+		{"abc", "acb", 1},
+		{"abc", "axc", 1},
+		{"kitten", "sitting", 3},
+		{"a", "bcdefghijkl", 9},
+	} {
 		if got := editDistance(c.a, c.b, 9); got != c.want {
 			t.Errorf("editDistance(%q, %q) = %d; want %d", c.a, c.b, got, c.want)
 		}

@@ -31,13 +31,15 @@ var clusterKeys = []keyDef{
 	{"controller.quorum.append.linger.ms", TypeInt, "25", atLeast(0), static, noEffect,
 		"Time that the metadata leader accumulates records before writing them to disk, in milliseconds."},
 	{"controller.quorum.auto.join.enable", TypeBoolean, "false", anyValue, static, implemented,
-		"Whether a controller that joins an existing cluster becomes a voter; if unset, nodes added with --join do until there are three."},
+		"Whether a controller that joins an existing cluster becomes a voter; " +
+			"if unset, nodes added with --join do until there are three."},
 	{"controller.quorum.bootstrap.servers", TypeList, "", servers, static, implemented,
 		"Addresses of the initial controllers, as host:port; a new cluster forms once all of them have started."},
 	{"controller.quorum.election.backoff.max.ms", TypeInt, "1000", atLeast(0), static, noEffect,
 		"Maximum random backoff before a new election after a lost one, in milliseconds."},
 	{"controller.quorum.election.timeout.ms", TypeInt, "1000", atLeast(0), static, implemented,
-		"Maximum time that a candidate waits for a majority of votes before it starts a new election, in milliseconds."},
+		"Maximum time that a candidate waits for a majority of votes before it starts a new election, " +
+			"in milliseconds."},
 	{"controller.quorum.fetch.max.bytes", TypeInt, "1048576", atLeast(1), static, noEffect,
 		"Maximum bytes of the metadata log in one Fetch response to a quorum follower."},
 	{"controller.quorum.fetch.snapshot.max.bytes", TypeInt, "1048576", atLeast(1), static, implemented,
@@ -78,7 +80,8 @@ var clusterKeys = []keyDef{
 	{"moldau.join", TypeList, "", servers, static, implemented,
 		"Addresses of members of the cluster that a new node joins, as host:port of any listener; set by --join."},
 	{"node.id", TypeInt, "1", atLeast(0), static, implemented,
-		"ID of this node in the cluster; if unset, the stored ID is used, and a node that joins is assigned a free one."},
+		"ID of this node in the cluster; if unset, the stored ID is used, " +
+			"and a node that joins is assigned a free one."},
 	{"num.replica.alter.log.dirs.threads", TypeInt, null, anyValue, static, noEffect,
 		"Number of threads that move replicas between log directories; defaults to one per directory."},
 	{"num.replica.fetchers", TypeInt, "1", atLeast(1), clusterWide, implemented,
@@ -104,7 +107,8 @@ var clusterKeys = []keyDef{
 	{"replica.lag.time.max.ms", TypeLong, "30000", anyValue, static, implemented,
 		"Maximum time that a follower may lag before it is removed from the ISR, in milliseconds."},
 	{"replica.selector.class", TypeString, null, anyValue, static, implemented,
-		"Set to org.apache.kafka.common.replica.RackAwareReplicaSelector to let consumers fetch from a follower in their rack."},
+		"Set to org.apache.kafka.common.replica.RackAwareReplicaSelector to let consumers fetch from a follower in " +
+			"their rack."},
 	{"replica.socket.receive.buffer.bytes", TypeInt, "65536", anyValue, static, noEffect,
 		"Socket receive buffer size for replica fetchers, in bytes."},
 	{"replica.socket.timeout.ms", TypeInt, "30000", anyValue, static, implemented,

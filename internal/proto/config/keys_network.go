@@ -22,8 +22,11 @@ var networkKeys = []keyDef{
 		"Purge interval of the fetch purgatory, in requests."},
 	{"inter.broker.listener.name", TypeString, null, anyValue, static, implemented,
 		"Name of the listener for communication between brokers."},
-	{"listener.security.protocol.map", TypeString, "SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", protocolMap, perBroker, implemented,
-		"Security protocol of each listener name, as NAME:PROTOCOL pairs; the protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL."},
+	{"listener.security.protocol.map", TypeString,
+		"SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT", protocolMap,
+		perBroker, implemented,
+		"Security protocol of each listener name, as NAME:PROTOCOL pairs; " +
+			"the protocols are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL."},
 	{"listeners", TypeList, "PLAINTEXT://127.0.0.1:9092", endpoints, perBroker, implemented,
 		"Addresses on which the broker listens, as NAME://host:port; an empty host means every interface."},
 	{"max.connection.creation.rate", TypeInt, "2147483647", atLeast(0), clusterWide, implemented,
@@ -67,20 +70,24 @@ var networkKeys = []keyDef{
 	{"socket.send.buffer.bytes", TypeInt, "102400", atLeast(-1), static, implemented,
 		"Socket send buffer size for client connections, in bytes; -1 uses the operating system's default."},
 	{"moldau.console.allowed.hosts", TypeList, "", anyValue, static, implemented,
-		"Host names of the web console, besides IP addresses, localhost and the node's own; *.example.com matches subdomains, and * every name."},
+		"Host names of the web console, besides IP addresses, localhost and the node's own; " +
+			"*.example.com matches subdomains, and * every name."},
 	{"moldau.console.enable", TypeBoolean, "true", anyValue, static, implemented,
 		"Whether a broker serves the web console at / of its HTTP listener."},
 	{"moldau.console.listener.name", TypeString, "", anyValue, static, implemented,
-		"Listener to which the web console connects; by default one with SASL if there is any, because without SASL there is no login."},
+		"Listener to which the web console connects; " +
+			"by default one with SASL if there is any, because without SASL there is no login."},
 	{"moldau.console.schema.registry.basic.auth.user.info", TypePassword, null, anyValue, static, implemented,
 		"Credentials of the web console for the schema registry, as user:password."},
 	{"moldau.console.schema.registry.url", TypeList, "", anyValue, static, implemented,
-		"URLs of the schema registry with which the web console reads and writes Avro, Protobuf and JSON Schema records."},
+		"URLs of the schema registry with which the web console reads and writes Avro, " +
+			"Protobuf and JSON Schema records."},
 	{"moldau.disk.reserve.bytes", TypeLong, "-1", atLeast(-1), static, implemented,
 		"Bytes reserved on each log directory's volume that client writes cannot use; -1 reserves " +
 			"1% of the volume, between 16 MiB and 512 MiB."},
 	{"moldau.http.listener", TypeString, "127.0.0.1:9644", httpAddress, static, implemented,
-		"Address of the HTTP listener for the web console, metrics and health checks, as host:port; empty disables it."},
+		"Address of the HTTP listener for the web console, metrics and health checks, as host:port; " +
+			"empty disables it."},
 	{"moldau.http.security.protocol", TypeString, "PLAINTEXT", oneOf("PLAINTEXT", "SSL"), static, implemented,
 		"Whether the HTTP listener uses TLS; the prefix listener.name.http. gives it ssl.* settings of its own."},
 	{"moldau.log.format", TypeString, "text", oneOfFold("text", "json"), static, implemented,

@@ -3,19 +3,26 @@ package config
 // tierKeys are the broker keys of remote storage.
 var tierKeys = []keyDef{
 	{"log.remote.copy.lag.bytes", TypeLong, "-1", atLeast(-1), clusterWide, implemented,
-		"Bytes of newer data after which a segment may be copied to remote storage; -1 uses log.local.retention.bytes."},
+		"Bytes of newer data after which a segment may be copied to remote storage; " +
+			"-1 uses log.local.retention.bytes."},
 	{"log.remote.copy.lag.ms", TypeLong, "0", atLeast(-1), clusterWide, implemented,
 		"Age at which a segment may be copied to remote storage, in milliseconds; -1 uses log.local.retention.ms."},
-	{"moldau.remote.storage.addressing.style", TypeString, "auto", oneOf("auto", "path", "virtual"), static, implemented,
-		"Whether S3 requests name the bucket in the path or in the host name; auto uses the host name for Amazon, Google and Alibaba."},
+	{"moldau.remote.storage.addressing.style", TypeString, "auto", oneOf("auto", "path", "virtual"),
+		static, implemented,
+		"Whether S3 requests name the bucket in the path or in the host name; " +
+			"auto uses the host name for Amazon, Google and Alibaba."},
 	{"moldau.remote.storage.cache.bytes", TypeLong, "268435456", atLeast(1 << 20), static, implemented,
 		"Memory for record batches that were read, or read ahead, from remote storage, in bytes."},
 	{"moldau.remote.storage.class", TypeString, "", anyValue, static, implemented,
-		"S3 storage class of new objects, such as STANDARD_IA, which must allow immediate reads; empty uses the service's default."},
+		"S3 storage class of new objects, such as STANDARD_IA, which must allow immediate reads; " +
+			"empty uses the service's default."},
 	{RemoteGraceKey, TypeLong, "86400000", atLeast(0), clusterWide, implemented,
-		"Time in milliseconds for which no objects are deleted after a restart of all brokers or a takeover, because another cluster may need them."},
-	{"moldau.remote.storage.encryption", TypeString, "", oneOf("", "AES256", "aws:kms", "aws:kms:dsse"), static, implemented,
-		"Server-side encryption of new S3 objects; empty uses aws:kms if a KMS key is set, and otherwise the bucket's default."},
+		"Time in milliseconds for which no objects are deleted after a restart of all brokers or a takeover, " +
+			"because another cluster may need them."},
+	{"moldau.remote.storage.encryption", TypeString, "", oneOf("", "AES256", "aws:kms", "aws:kms:dsse"),
+		static, implemented,
+		"Server-side encryption of new S3 objects; empty uses aws:kms if a KMS key is set, " +
+			"and otherwise the bucket's default."},
 	{"moldau.remote.storage.endpoint", TypeString, "", anyValue, static, implemented,
 		"URL of the S3 service, such as https://minio.example.com:9000; empty uses AWS_ENDPOINT_URL or Amazon S3."},
 	{"moldau.remote.storage.kms.key.id", TypeString, "", anyValue, static, implemented,
@@ -23,11 +30,14 @@ var tierKeys = []keyDef{
 	{"moldau.remote.storage.region", TypeString, "", anyValue, static, implemented,
 		"Region of the S3 bucket; empty uses AWS_REGION or asks the service."},
 	{"moldau.remote.storage.timeout.ms", TypeInt, "20000", atLeast(1), static, implemented,
-		"Time after which an S3 request without progress fails, in milliseconds; for writes it grows with the size and with each timeout."},
+		"Time after which an S3 request without progress fails, in milliseconds; " +
+			"for writes it grows with the size and with each timeout."},
 	{RemoteStorageURLKey, TypeString, "", anyValue, static, implemented,
-		"Location of remote storage, as s3://bucket/prefix or file:///path, which all brokers must share; empty disables tiered storage."},
+		"Location of remote storage, as s3://bucket/prefix or file:///path, which all brokers must share; " +
+			"empty disables tiered storage."},
 	{"moldau.remote.storage.verify.records", TypeBoolean, "true", anyValue, clusterWide, implemented,
-		"Whether a leader downloads and checks an object before it deletes the local records; false checks only the size and the index."},
+		"Whether a leader downloads and checks an object before it deletes the local records; " +
+			"false checks only the size and the index."},
 	{"remote.fetch.max.wait.ms", TypeInt, "500", atLeast(1), clusterWide, implemented,
 		"Maximum time that a fetch waits for remote storage, in milliseconds."},
 	{"remote.list.offsets.request.timeout.ms", TypeLong, "30000", atLeast(1), clusterWide, implemented,
@@ -36,7 +46,8 @@ var tierKeys = []keyDef{
 		"Maximum memory for the indexes of remote segments, in bytes."},
 	{"remote.log.manager.copier.thread.pool.size", TypeInt, "10", atLeast(1), clusterWide, implemented,
 		"Number of threads that copy segments to remote storage."},
-	{"remote.log.manager.copy.max.bytes.per.second", TypeLong, "9223372036854775807", atLeast(1), clusterWide, implemented,
+	{"remote.log.manager.copy.max.bytes.per.second", TypeLong, "9223372036854775807", atLeast(1),
+		clusterWide, implemented,
 		"Maximum bytes per second copied to remote storage."},
 	{"remote.log.manager.copy.quota.window.num", TypeInt, "11", atLeast(1), static, noEffect,
 		"Number of samples retained to measure the rate of copies to remote storage."},
@@ -44,7 +55,8 @@ var tierKeys = []keyDef{
 		"Duration of each sample window for the rate of copies to remote storage, in seconds."},
 	{"remote.log.manager.expiration.thread.pool.size", TypeInt, "10", atLeast(1), clusterWide, implemented,
 		"Number of threads that delete expired segments from remote storage."},
-	{"remote.log.manager.fetch.max.bytes.per.second", TypeLong, "9223372036854775807", atLeast(1), clusterWide, implemented,
+	{"remote.log.manager.fetch.max.bytes.per.second", TypeLong, "9223372036854775807", atLeast(1),
+		clusterWide, implemented,
 		"Maximum bytes per second read from remote storage."},
 	{"remote.log.manager.fetch.quota.window.num", TypeInt, "11", atLeast(1), static, noEffect,
 		"Number of samples retained to measure the rate of reads from remote storage."},
@@ -58,7 +70,9 @@ var tierKeys = []keyDef{
 		"Number of threads for other remote storage tasks."},
 	{"remote.log.metadata.custom.metadata.max.bytes", TypeInt, "128", atLeast(0), static, noEffect,
 		"Maximum bytes of custom metadata that a remote storage plug-in may attach to a segment."},
-	{"remote.log.metadata.manager.class.name", TypeString, "org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager", notEmpty, static, noEffect,
+	{"remote.log.metadata.manager.class.name", TypeString,
+		"org.apache.kafka.server.log.remote.metadata.storage.TopicBasedRemoteLogMetadataManager",
+		notEmpty, static, noEffect,
 		"Java class of the remote log metadata manager; Java plug-ins are not loaded."},
 	{"remote.log.metadata.manager.class.path", TypeString, null, anyValue, static, noEffect,
 		"Class path of the remote log metadata manager."},
@@ -77,5 +91,6 @@ var tierKeys = []keyDef{
 	{"remote.log.storage.manager.impl.prefix", TypeString, "rsm.config.", notEmpty, static, noEffect,
 		"Prefix of the keys passed to the remote storage manager."},
 	{"remote.log.storage.system.enable", TypeBoolean, "false", anyValue, static, implemented,
-		"Whether tiered storage is enabled on the broker; true if moldau.remote.storage.url is set, which it requires."},
+		"Whether tiered storage is enabled on the broker; " +
+			"true if moldau.remote.storage.url is set, which it requires."},
 }

@@ -8,7 +8,8 @@ var topicKeys = []keyDef{
 		"Compression level when the broker compresses batches with gzip; -1 selects the codec's default."},
 	{"compression.lz4.level", TypeInt, "9", between(1, 17), clusterWide, implemented,
 		"Compression level when the broker compresses batches with lz4."},
-	{"compression.type", TypeString, "producer", oneOf("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), clusterWide, implemented,
+	{"compression.type", TypeString, "producer",
+		oneOf("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"), clusterWide, implemented,
 		"Compression codec of stored batches; producer keeps the codec that the producer used."},
 	{"compression.zstd.level", TypeInt, "3", between(-131072, 22), clusterWide, implemented,
 		"Compression level when the broker compresses batches with zstd."},
@@ -37,7 +38,8 @@ var topicKeys = []keyDef{
 		"Maximum time that a record stays uncompacted, in milliseconds; an idle partition may " +
 			"exceed it by log.retention.check.interval.ms."},
 	{"max.decompressed.message.bytes", TypeInt, "2147483639", between(1, 2147483639), clusterWide, implemented,
-		"Largest record that a producer may send in a compressed batch, in bytes after decompression; stored records are not affected."},
+		"Largest record that a producer may send in a compressed batch, in bytes after decompression; " +
+			"stored records are not affected."},
 	{"max.message.bytes", TypeInt, "1048588", atLeast(0), clusterWide, implemented,
 		"Maximum size of a record batch after compression, in bytes."},
 	{"message.timestamp.after.max.ms", TypeLong, "3600000", atLeast(0), clusterWide, implemented,

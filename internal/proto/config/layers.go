@@ -22,7 +22,8 @@ const (
 	SourceGroup                Source = 8
 )
 
-var sourceNames = [...]string{"unknown", "topic", "dynamic broker", "dynamic default broker", "static broker", "default",
+var sourceNames = [...]string{"unknown", "topic", "dynamic broker", "dynamic default broker",
+	"static broker", "default",
 	"broker logger", "client metrics", "group"}
 
 func (s Source) String() string {
@@ -91,7 +92,11 @@ type layer struct {
 }
 
 func (l Layers) brokerLayers() [3]layer {
-	return [3]layer{{l.Broker, SourceDynamicBroker}, {l.Default, SourceDynamicDefaultBroker}, {l.Static, SourceStaticBroker}}
+	return [3]layer{
+		{l.Broker, SourceDynamicBroker},
+		{l.Default, SourceDynamicDefaultBroker},
+		{l.Static, SourceStaticBroker},
+	}
 }
 
 // value returns the value of k without hiding sensitive values. Layer precedence outranks synonym
@@ -126,7 +131,11 @@ func (l Layers) contributions(k *Key) []Contribution {
 	for _, layer := range l.brokerLayers() {
 		for _, s := range k.Synonyms {
 			if v, ok := layer.values[s.Name]; ok {
-				set = append(set, Contribution{Name: s.Name, Value: brokerDisplayValue(s.Name, v), Source: layer.source})
+				set = append(set, Contribution{
+					Name:   s.Name,
+					Value:  brokerDisplayValue(s.Name, v),
+					Source: layer.source,
+				})
 			}
 		}
 	}

@@ -78,7 +78,8 @@ func (b *Broker) CheckListenerLimit(name string) error {
 	if slices.Contains(valid, name) {
 		return nil
 	}
-	return fmt.Errorf("%s names no listener, so the limit would not be enforced; use one of: %s", abbreviate(name), strings.Join(valid, ", "))
+	return fmt.Errorf("%s names no listener, so the limit would not be enforced; use one of: %s",
+		abbreviate(name), strings.Join(valid, ", "))
 }
 
 // listenerLimits returns the value of a limit by listener name, for the listeners that set it.

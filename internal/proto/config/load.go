@@ -133,7 +133,8 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
-		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s", s.Key, authorizerKey)
+		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
+			s.Key, authorizerKey)
 		return
 	}
 	_, isProtection := missingProtections[k.Name]
@@ -211,7 +212,8 @@ func (l *loader) warnAboutSASL() {
 var errUnresolved = errors.New("its placeholder no longer resolves; check the file that it names")
 
 // unresolvedMessage does not quote the placeholder, which may be part of a password.
-const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; check config.providers and the file or variable that it names"
+const unresolvedMessage = "%s has a ${...} placeholder that cannot be resolved; " +
+	"check config.providers and the file or variable that it names"
 
 // checkUnusedSecurity warns about security settings that nothing uses. The placeholders of unused TLS
 // and SASL settings need not resolve, so that one file can serve secured and open environments.
@@ -231,7 +233,8 @@ func (l *loader) checkUnusedSecurity() {
 		switch {
 		case !k.Effect: // add has warned
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
-			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything", authorizerKey)
+			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything",
+				authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
 			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
 		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
@@ -239,7 +242,8 @@ func (l *loader) checkUnusedSecurity() {
 		case slices.Contains(l.unresolved, s):
 			l.report(s, true, unresolvedMessage, s.Key)
 		case prefixed && err == nil && hasListenerEffect(s.Key) && !b.hasListenerOfKey(s.Key):
-			l.report(s, false, "%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
+			l.report(s, false,
+				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		case prefixed && err == nil && hasListenerEffect(s.Key) && b.hasUnknownMechanism(s.Key):
 			l.report(s, false, "%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
 		}
@@ -250,7 +254,8 @@ func (l *loader) checkUnusedSecurity() {
 // prefix.
 var removedKeys = []string{"message.format.version", "message.downconversion.enable", "log.message.format.version",
 	"log.message.downconversion.enable", "log.message.timestamp.difference.max.ms", "offsets.commit.required.acks",
-	"delegation.token.master.key", "zookeeper.", "inter.broker.protocol.version", "leader.imbalance.per.broker.percentage",
+	"delegation.token.master.key", "zookeeper.", "inter.broker.protocol.version",
+	"leader.imbalance.per.broker.percentage",
 	"control.plane.listener.name", "broker.id.generation.enable", "reserved.broker.max.id", "password.encoder.",
 	"controlled.shutdown.max.retries", "controlled.shutdown.retry.backoff.ms", "auto.include.jmx.reporter",
 	"quota.producer.default", "quota.consumer.default", "port", "host.name", "advertised.port", "advertised.host.name"}
@@ -339,10 +344,12 @@ func (l *loader) warnAboutReplicationFactors() {
 	for _, f := range [...]struct{ key, consequence string }{
 		{"default.replication.factor", "topics can be created only with an explicit replication factor"},
 		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets already exists"},
-		{"transaction.state.log.replication.factor", "transactions do not work unless __transaction_state already exists"},
+		{"transaction.state.log.replication.factor",
+			"transactions do not work unless __transaction_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
-			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers", s.Key, s.Shown(), f.consequence)
+			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
+				s.Key, s.Shown(), f.consequence)
 		}
 	}
 }

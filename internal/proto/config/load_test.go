@@ -116,7 +116,11 @@ func TestDeployments(t *testing.T) {
 			file: `sasl.enabled.mechanisms=PLAIN listener.name.client.plain.sasl.jaas.config=x ssl.client.auth=none
 			ssl.keystore.password=${secrets:a:b} allow.everyone.if.no.acl.found=true`,
 		},
-		{name: "derived TLS listener", listeners: "SSL://0.0.0.0:9093", environ: "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093"},
+		{
+			name:      "derived TLS listener",
+			listeners: "SSL://0.0.0.0:9093",
+			environ:   "KAFKA_ADVERTISED_LISTENERS=SSL://kafka:9093",
+		},
 		{
 			name:      "Bitnami with SASL",
 			listeners: "CLIENT://:9092",
@@ -179,7 +183,8 @@ func TestDeployments(t *testing.T) {
 func TestUnknownKeySuggestsMoldauKey(t *testing.T) {
 	_, s, err := resolve(t, "http.listener=:9644", "KAFKA_CLUSTER_ID=a")
 	got := strings.Join(s.UnknownKeys(), "\n")
-	if err != nil || !strings.Contains(got, "did you mean moldau.cluster.id?") || !strings.Contains(got, "did you mean moldau.http.listener?") {
+	if err != nil || !strings.Contains(got, "did you mean moldau.cluster.id?") ||
+		!strings.Contains(got, "did you mean moldau.http.listener?") {
 		t.Errorf("unknown keys %q, error %v", got, err)
 	}
 }
@@ -222,7 +227,8 @@ func TestMissingProtectionsPreventStartup(t *testing.T) {
 
 // A plug-in can enforce anything, so each key that names one must be classified.
 func TestEveryPluginKeyIsClassified(t *testing.T) {
-	harmless := regexp.MustCompile(`^(sasl|ssl|remote\.log|group\.share|group\.streams)\.|^(replica\.selector|moldau\.remote\.storage)\.class$`)
+	harmless := regexp.MustCompile(
+		`^(sasl|ssl|remote\.log|group\.share|group\.streams)\.|^(replica\.selector|moldau\.remote\.storage)\.class$`)
 	for name, k := range tables[ScopeBroker].byName {
 		_, isProtection := missingProtections[name]
 		if (k.Type == TypeClass || strings.Contains(name, ".class")) && !isProtection && !harmless.MatchString(name) {
@@ -235,7 +241,8 @@ func TestListenerLimitLayers(t *testing.T) {
 	b, err := ResolveBrokerLayers(Layers{
 		Broker:  map[string]string{"listener.name.a.max.connections": "0"},
 		Default: map[string]string{"listener.name.b.max.connection.creation.rate": " 4"},
-		Static: map[string]string{"listeners": "A://h:1,B://h:2", "listener.security.protocol.map": "A:PLAINTEXT,B:PLAINTEXT",
+		Static: map[string]string{"listeners": "A://h:1,B://h:2",
+			"listener.security.protocol.map":  "A:PLAINTEXT,B:PLAINTEXT",
 			"listener.name.a.max.connections": "2", "listener.name.b.max.connections": "3"},
 	})
 	if err != nil || !maps.Equal(b.ListenerMaxConnections, map[string]int32{"A": 0, "B": 3}) ||
@@ -269,7 +276,8 @@ func TestMistakesThatLeaveANodeOpen(t *testing.T) {
 
 func TestStrayLinesAreNotQuoted(t *testing.T) {
 	for _, lines := range []string{
-		`user_hidden="x";`, `password="hidden";`, `"hidden";`, `hidden";`, "hidden.a.b", "hidden+AAAA/BBBB==", "hidden x\nhidden y", `hidden\user`, `x=\uhidden`,
+		`user_hidden="x";`, `password="hidden";`, `"hidden";`, `hidden";`, "hidden.a.b",
+		"hidden+AAAA/BBBB==", "hidden x\nhidden y", `hidden\user`, `x=\uhidden`,
 	} {
 		var messages []string
 		file, err := ParseProperties("f", strings.NewReader("sasl.jaas.config=PlainLoginModule required\n  "+lines))

@@ -39,7 +39,9 @@ func writeRow(w io.Writer, k *Key) {
 	if !k.Effect {
 		hasEffect = "no"
 	}
-	cells := []string{"`" + k.Name + "`", strings.ToLower(k.Type.String()), value, k.Valid(), k.Update.String(), hasEffect, k.Doc}
+	cells := []string{
+		"`" + k.Name + "`", strings.ToLower(k.Type.String()), value, k.Valid(), k.Update.String(), hasEffect, k.Doc,
+	}
 	for i, c := range cells {
 		cells[i] = strings.ReplaceAll(c, "|", `\|`)
 	}

@@ -27,7 +27,8 @@ func ParseProperties(name string, r io.Reader) ([]Setting, error) {
 		return nil, fmt.Errorf("reading configuration %s: %w", name, err)
 	}
 	if len(content) > propertiesBytesMax {
-		return nil, fmt.Errorf("configuration %s is larger than %d MiB; is it the right file?", name, propertiesBytesMax>>20)
+		return nil, fmt.Errorf("configuration %s is larger than %d MiB; is it the right file?",
+			name, propertiesBytesMax>>20)
 	}
 	text := strings.TrimPrefix(string(content), "\ufeff")
 	isUTF8 := utf8.ValidString(text)

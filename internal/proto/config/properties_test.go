@@ -59,7 +59,8 @@ func FuzzParseProperties(f *testing.F) {
 	f.Add("a.b", "c d", "x=1\\\n 2")
 	f.Add("ä=:", "  \\u0041\n", "# c\r\n! d")
 	f.Fuzz(func(t *testing.T, key, value, arbitrary string) {
-		if _, err := ParseProperties("f", strings.NewReader(arbitrary)); err != nil && !strings.HasPrefix(err.Error(), "f:") {
+		if _, err := ParseProperties("f", strings.NewReader(arbitrary)); err != nil &&
+			!strings.HasPrefix(err.Error(), "f:") {
 			t.Fatalf("error has no location: %v", err)
 		}
 		if key == "" || !utf8.ValidString(key) || !utf8.ValidString(value) {

@@ -17,12 +17,15 @@ type protection struct {
 // missingProtections are the keys that request a protection that this broker does not provide.
 // Ignoring one would leave a broker more open than its operator believes, so it is an error.
 var missingProtections = map[string]protection{
-	"authorizer.class.name":          {[]string{StandardAuthorizer}, "its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
+	"authorizer.class.name": {[]string{StandardAuthorizer},
+		"its rules would not be enforced, because the only authorizer is " + StandardAuthorizer},
 	"create.topic.policy.class.name": {nil, "topics would be created without the policy's approval"},
 	"alter.config.policy.class.name": {nil, "configurations would be changed without the policy's approval"},
 	"client.quota.callback.class":    {nil, "the plug-in's quotas would not be enforced"},
-	"quota.producer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
-	"quota.consumer.default":         {[]string{"9223372036854775807"}, "these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
+	"quota.producer.default": {[]string{"9223372036854775807"},
+		"these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
+	"quota.consumer.default": {[]string{"9223372036854775807"},
+		"these defaults, unlike those of `moldau quota set --default-client-id`, would not be enforced"},
 	"ssl.engine.factory.class": {
 		[]string{"org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"},
 		"the checks of the Java TLS engine would not run",
@@ -42,13 +45,15 @@ var missingProtections = map[string]protection{
 func CheckProtection(name, value string) error {
 	base, value := baseName(name), strings.TrimSpace(value)
 	if n, err := strconv.Atoi(value); err == nil && n == 0 && (name == maxConnectionsKey || base == connectionRateKey) {
-		return fmt.Errorf("%s=0 is not supported: it would lock out every client; set a positive limit or remove the key", name)
+		return fmt.Errorf("%s=0 is not supported: it would lock out every client; "+
+			"set a positive limit or remove the key", name)
 	}
 	p, ok := missingProtections[base]
 	if !ok || value == "" || slices.Contains(p.disabledValues, value) {
 		return nil
 	}
-	return fmt.Errorf("%s requests a protection that is not supported yet: %s; remove the key to run without it", name, p.consequence)
+	return fmt.Errorf("%s requests a protection that is not supported yet: %s; remove the key to run without it",
+		name, p.consequence)
 }
 
 // restrictingProperties are the Java system properties that can make Kafka refuse TLS clients.

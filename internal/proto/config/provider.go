@@ -117,7 +117,8 @@ func (l *loader) extractProviders(src Sources) providers {
 		case "":
 			err = fmt.Errorf("%s%s.class is not set", providerPrefix, name)
 		default:
-			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider", abbreviate(class))
+			err = fmt.Errorf("class %s is not supported; use Kafka's EnvVarConfigProvider, "+
+				"FileConfigProvider or DirectoryConfigProvider", abbreviate(class))
 			for _, s := range l.All() {
 				if param, ok := strings.CutPrefix(s.Key, providerPrefix+name+".param."); ok {
 					popSetting("param." + param)

@@ -41,16 +41,22 @@ func TestResolveTopic(t *testing.T) {
 		t.Errorf("defaults:\n got %+v, %v\nwant %+v", got, err, want)
 	}
 	got, err = ResolveTopic(Layers{
-		Resource: map[string]string{"cleanup.policy": "compact, delete", "message.timestamp.type": "LogAppendTime", "unclean.leader.election.enable": "True"},
-		Default:  map[string]string{"log.roll.ms": "5"},
-		Static:   map[string]string{"log.retention.hours": "2", "log.flush.scheduler.interval.ms": "9"},
+		Resource: map[string]string{
+			"cleanup.policy":                 "compact, delete",
+			"message.timestamp.type":         "LogAppendTime",
+			"unclean.leader.election.enable": "True",
+		},
+		Default: map[string]string{"log.roll.ms": "5"},
+		Static:  map[string]string{"log.retention.hours": "2", "log.flush.scheduler.interval.ms": "9"},
 	})
-	if err != nil || got.CleanupPolicy != CleanupDelete|CleanupCompact || got.TimestampType != LogAppendTime || !got.UncleanLeaderElection ||
+	if err != nil || got.CleanupPolicy != CleanupDelete|CleanupCompact || got.TimestampType != LogAppendTime ||
+		!got.UncleanLeaderElection ||
 		got.SegmentMs != 5 || got.RetentionMs != 7200000 || got.FlushMs != 9 {
 		t.Errorf("got %+v, %v", got, err)
 	}
 	got, err = ResolveTopic(Layers{Resource: map[string]string{"cleanup.policy": "", "segment.ms": "x"}})
-	if err == nil || !strings.Contains(err.Error(), "segment.ms") || got.SegmentMs != 604800000 || got.CleanupPolicy != 0 {
+	if err == nil || !strings.Contains(err.Error(), "segment.ms") || got.SegmentMs != 604800000 ||
+		got.CleanupPolicy != 0 {
 		t.Errorf("got %+v, %v; want an error and the default", got, err)
 	}
 }
@@ -82,14 +88,20 @@ func TestResolveBrokerDefaults(t *testing.T) {
 		t.Fatal(err)
 	}
 	local := []Listener{{"PLAINTEXT", "PLAINTEXT", "127.0.0.1", 9092}}
-	if b.NodeID != 1 || !reflect.DeepEqual(b.Roles, []string{"broker", "controller"}) || !reflect.DeepEqual(b.Listeners, local) ||
-		!reflect.DeepEqual(b.AdvertisedListeners, local) || len(b.ControllerListeners) != 0 || b.InterBrokerListener != "PLAINTEXT" ||
-		b.HTTPListener != "127.0.0.1:9644" || !reflect.DeepEqual(b.LogDirs, []string{"./moldau-data"}) || b.MetadataLogDir != "./moldau-data" {
+	if b.NodeID != 1 || !reflect.DeepEqual(b.Roles, []string{"broker", "controller"}) ||
+		!reflect.DeepEqual(b.Listeners, local) ||
+		!reflect.DeepEqual(b.AdvertisedListeners, local) || len(b.ControllerListeners) != 0 ||
+		b.InterBrokerListener != "PLAINTEXT" ||
+		b.HTTPListener != "127.0.0.1:9644" || !reflect.DeepEqual(b.LogDirs, []string{"./moldau-data"}) ||
+		b.MetadataLogDir != "./moldau-data" {
 		t.Errorf("%+v", b)
 	}
-	if b.OffsetsTopic != (InternalTopic{NumPartitions: 50, SegmentBytes: 104857600}) || b.SocketRequestMaxBytes != 104857600 ||
-		b.RequestMemoryBytes != 268435456 || b.ConnectionsMaxIdle != 10*time.Minute || b.MaxConnections != math.MaxInt32 ||
-		b.HWCheckpointInterval != 5*time.Second || b.LogFormat != "text" || !b.AutoCreateTopics || b.DefaultReplicationFactor != 1 {
+	if b.OffsetsTopic != (InternalTopic{NumPartitions: 50, SegmentBytes: 104857600}) ||
+		b.SocketRequestMaxBytes != 104857600 ||
+		b.RequestMemoryBytes != 268435456 || b.ConnectionsMaxIdle != 10*time.Minute ||
+		b.MaxConnections != math.MaxInt32 ||
+		b.HWCheckpointInterval != 5*time.Second || b.LogFormat != "text" || !b.AutoCreateTopics ||
+		b.DefaultReplicationFactor != 1 {
 		t.Errorf("%+v", b)
 	}
 }
@@ -112,15 +124,18 @@ func TestResolveBrokerWithKafkaSampleConfig(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := formatListeners(b.Listeners) + " " + formatListeners(b.ControllerListeners) + " " + formatListeners(b.AdvertisedListeners) + " " + formatListeners(b.AdvertisedControllers)
+	got := formatListeners(b.Listeners) + " " + formatListeners(b.ControllerListeners) + " " +
+		formatListeners(b.AdvertisedListeners) + " " + formatListeners(b.AdvertisedControllers)
 	if got !=
 		"PLAINTEXT://:9092 CONTROLLER://:9093 PLAINTEXT://localhost:9092 CONTROLLER://localhost:9093" {
 		t.Errorf("listeners are %s", got)
 	}
-	if b.OffsetsTopic.ReplicationFactor != 1 || b.TransactionTopic.MinInSyncReplicas != 1 || b.LogDirs[0] != "/tmp/kraft-combined-logs" {
+	if b.OffsetsTopic.ReplicationFactor != 1 || b.TransactionTopic.MinInSyncReplicas != 1 ||
+		b.LogDirs[0] != "/tmp/kraft-combined-logs" {
 		t.Errorf("%+v", b)
 	}
-	if got := s.Warnings(); len(got) != 2 || !strings.Contains(got[0], "num.io.threads") || !strings.Contains(got[1], "num.network.threads") {
+	if got := s.Warnings(); len(got) != 2 || !strings.Contains(got[0], "num.io.threads") ||
+		!strings.Contains(got[1], "num.network.threads") {
 		t.Errorf("warnings: %q", got)
 	}
 }
@@ -129,9 +144,11 @@ func TestResolveBrokerCombinations(t *testing.T) {
 	for _, c := range []struct{ static, err string }{
 		{"process.roles=broker node.id=4 controller.listener.names=CONTROLLER controller.quorum.voters=1@a:1", ""},
 		{"process.roles=broker controller.quorum.voters=1@a:1", "does not include controller"},
-		{"process.roles=broker listeners=PLAINTEXT://h:1,C://h:2 controller.listener.names=C", "is a controller listener"},
+		{"process.roles=broker listeners=PLAINTEXT://h:1,C://h:2 controller.listener.names=C",
+			"is a controller listener"},
 		{"process.roles=controller", "needs controller listeners"},
-		{"process.roles=controller listeners=C://:2 controller.listener.names=C inter.broker.listener.name=PLAINTEXT", ""},
+		{"process.roles=controller listeners=C://:2 controller.listener.names=C inter.broker.listener.name=PLAINTEXT",
+			""},
 		{"moldau.join=a:1 controller.quorum.voters=1@a:1", "cannot be combined"},
 		{"replica.selector.class=com.example.Selector", "plug-ins are not loaded"},
 		{"replica.lag.time.max.ms=100", "idle followers would leave the ISR"},
@@ -191,15 +208,18 @@ func TestResolveBrokerCombinations(t *testing.T) {
 // The environments of the usual container setups: combined nodes, and dedicated controllers.
 func TestResolveContainerClusters(t *testing.T) {
 	common := []string{
-		"KAFKA_CONTROLLER_QUORUM_VOTERS=1@one:9093,2@two:9093,3@three:9093", "KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER",
+		"KAFKA_CONTROLLER_QUORUM_VOTERS=1@one:9093,2@two:9093,3@three:9093",
+		"KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER",
 		"KAFKA_INTER_BROKER_LISTENER_NAME=INTERNAL", "KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=3", "KAFKA_LOG_DIRS=/data",
-		"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,HOST:PLAINTEXT", "CLUSTER_ID=shared",
+		"KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=CONTROLLER:PLAINTEXT,INTERNAL:PLAINTEXT,HOST:PLAINTEXT",
+		"CLUSTER_ID=shared",
 	}
 	const advertised = " KAFKA_ADVERTISED_LISTENERS=HOST://localhost:29092,INTERNAL://node:19092"
 	for environ, want := range map[string]string{
 		"KAFKA_NODE_ID=2 KAFKA_PROCESS_ROLES=broker,controller KAFKA_LISTENERS=HOST://:9092,INTERNAL://:19092,CONTROLLER://:9093" + advertised: "true true INTERNAL",
-		"KAFKA_NODE_ID=4 KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=HOST://:9092,INTERNAL://:19092" + advertised:                               "true false INTERNAL",
-		"KAFKA_NODE_ID=3 KAFKA_PROCESS_ROLES=controller KAFKA_LISTENERS=CONTROLLER://0.0.0.0:9093":                                             "false true ",
+		"KAFKA_NODE_ID=4 KAFKA_PROCESS_ROLES=broker KAFKA_LISTENERS=HOST://:9092,INTERNAL://:19092" +
+			advertised: "true false INTERNAL",
+		"KAFKA_NODE_ID=3 KAFKA_PROCESS_ROLES=controller KAFKA_LISTENERS=CONTROLLER://0.0.0.0:9093": "false true ",
 	} {
 		s, err := Merge(nil, append(strings.Fields(environ), common...), nil)
 		if err != nil || len(s.Warnings()) > 0 {
@@ -214,7 +234,11 @@ func TestResolveContainerClusters(t *testing.T) {
 }
 
 func TestThrottledReplicas(t *testing.T) {
-	for value, want := range map[ThrottledReplicas][3]bool{"": {}, "*": {true, true, true}, "0:1, 1:2,2:1": {true, false, true}} {
+	for value, want := range map[ThrottledReplicas][3]bool{
+		"":             {},
+		"*":            {true, true, true},
+		"0:1, 1:2,2:1": {true, false, true},
+	} {
 		on := value.On(1)
 		if got := [3]bool{on(0), on(1), on(2)}; got != want {
 			t.Errorf("%q throttles partitions 0 to 2 of broker 1: %v, want %v", value, got, want)
@@ -226,14 +250,18 @@ func TestResolveBrokerValues(t *testing.T) {
 	b, err := ResolveBrokerLayers(Layers{
 		Broker:  map[string]string{"message.max.bytes": "3"},
 		Default: map[string]string{"message.max.bytes": "2", "max.connections": "5"},
-		Static: map[string]string{"message.max.bytes": "1", "broker.id": "4", "log.dir": "a,b", "queued.max.request.bytes": "1",
-			"connections.max.idle.ms": "-1", "max.connections.per.ip.overrides": "::1:7,10.0.0.1:8", "producer.id.expiration.ms": "1000"},
+		Static: map[string]string{"message.max.bytes": "1", "broker.id": "4", "log.dir": "a,b",
+			"queued.max.request.bytes": "1",
+			"connections.max.idle.ms":  "-1", "max.connections.per.ip.overrides": "::1:7,10.0.0.1:8",
+			"producer.id.expiration.ms": "1000"},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if b.MessageMaxBytes != 3 || b.MaxConnections != 5 || b.NodeID != 4 || b.MetadataLogDir != "a" || len(b.LogDirs) != 2 ||
-		b.RequestMemoryBytes != int64(b.SocketRequestMaxBytes) || b.ConnectionsMaxIdle >= 0 || b.ProducerIDExpiration != time.Second ||
+	if b.MessageMaxBytes != 3 || b.MaxConnections != 5 || b.NodeID != 4 || b.MetadataLogDir != "a" ||
+		len(b.LogDirs) != 2 ||
+		b.RequestMemoryBytes != int64(b.SocketRequestMaxBytes) || b.ConnectionsMaxIdle >= 0 ||
+		b.ProducerIDExpiration != time.Second ||
 		!reflect.DeepEqual(b.MaxConnectionsPerIPOverrides, map[string]int32{"::1": 7, "10.0.0.1": 8}) {
 		t.Errorf("%+v", b)
 	}
@@ -241,14 +269,21 @@ func TestResolveBrokerValues(t *testing.T) {
 
 // TestResolveGroup checks that group overrides are clamped to the broker's current bounds (C-35).
 func TestResolveGroup(t *testing.T) {
-	defaults := Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second, AssignmentInterval: time.Second}
+	defaults := Group{
+		SessionTimeout:     45 * time.Second,
+		HeartbeatInterval:  5 * time.Second,
+		AssignmentInterval: time.Second,
+	}
 	if got := ResolveGroup(Layers{}); got != defaults {
 		t.Errorf("defaults: %+v", got)
 	}
 	got := ResolveGroup(Layers{
 		Resource: map[string]string{"consumer.session.timeout.ms": "50000", "consumer.heartbeat.interval.ms": "9000"},
 		Default:  map[string]string{"group.consumer.assignment.interval.ms": "0"},
-		Static:   map[string]string{"group.consumer.max.heartbeat.interval.ms": "8000", "group.consumer.heartbeat.interval.ms": "100"},
+		Static: map[string]string{
+			"group.consumer.max.heartbeat.interval.ms": "8000",
+			"group.consumer.heartbeat.interval.ms":     "100",
+		},
 	})
 	if want := (Group{SessionTimeout: 50 * time.Second, HeartbeatInterval: 8 * time.Second}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
@@ -256,15 +291,22 @@ func TestResolveGroup(t *testing.T) {
 }
 
 func TestResolveGroupCoordinatorConfig(t *testing.T) {
-	b, err := ResolveBroker(map[string]string{"group.consumer.assignors": "org.apache.kafka.coordinator.group.assignor.RangeAssignor", "group.consumer.migration.policy": "Upgrade"})
+	b, err := ResolveBroker(map[string]string{
+		"group.consumer.assignors":        "org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+		"group.consumer.migration.policy": "Upgrade",
+	})
 	c := b.Groups.Consumers
 	if err != nil || !reflect.DeepEqual(c.Assignors, []string{"range"}) || !c.Upgrade || c.Downgrade {
 		t.Errorf("%+v, %v", c, err)
 	}
-	if _, err := ResolveBroker(map[string]string{"group.consumer.assignors": "clever"}); err == nil || !strings.Contains(err.Error(), "clever") {
+	if _, err := ResolveBroker(map[string]string{
+		"group.consumer.assignors": "clever",
+	}); err == nil || !strings.Contains(err.Error(), "clever") {
 		t.Errorf("unknown assignor: got error %v", err)
 	}
-	if _, err := ResolveBroker(map[string]string{"offsets.topic.compression.codec": "5"}); err == nil || !strings.Contains(err.Error(), "4 (zstd)") {
+	if _, err := ResolveBroker(map[string]string{
+		"offsets.topic.compression.codec": "5",
+	}); err == nil || !strings.Contains(err.Error(), "4 (zstd)") {
 		t.Errorf("unknown codec: got error %v", err)
 	}
 	b, err = ResolveBroker(map[string]string{"group.coordinator.rebalance.protocols": "classic"})

@@ -64,14 +64,16 @@ func ReadSASLLogin(get func(key string) string) (SASLLogin, error) {
 	const prefix = "sasl.oauthbearer."
 	l.TokenEndpoint = get(prefix + "token.endpoint.url")
 	l.ClientID = cmp.Or(get(prefix+"client.credentials.client.id"), get(prefix+"client.id"), jaas.Options["clientId"])
-	l.ClientSecret = cmp.Or(get(prefix+"client.credentials.client.secret"), get(prefix+"client.secret"), jaas.Options["clientSecret"])
+	l.ClientSecret = cmp.Or(get(prefix+"client.credentials.client.secret"), get(prefix+"client.secret"),
+		jaas.Options["clientSecret"])
 	l.Scope = cmp.Or(get(prefix+"scope"), jaas.Options["scope"])
 	l.Extensions = optionsWithPrefix(jaas, "extension_")
 	switch {
 	case l.TokenEndpoint == "":
 		return l, errors.New("OAUTHBEARER needs " + prefix + "token.endpoint.url; unsigned tokens are not supported")
 	case !strings.HasPrefix(l.TokenEndpoint, "file:") && (l.ClientID == "" || l.ClientSecret == ""):
-		return l, errors.New("OAUTHBEARER needs clientId and clientSecret in " + jaasKey + "; only the client credentials grant is supported")
+		return l, errors.New("OAUTHBEARER needs clientId and clientSecret in " + jaasKey +
+			"; only the client credentials grant is supported")
 	}
 	return l, nil
 }

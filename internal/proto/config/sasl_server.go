@@ -189,9 +189,11 @@ func (r *reader) oauth() (OAuth, error) {
 	case err != nil || !slices.Contains([]string{"http", "https", "file"}, u.Scheme):
 		return o, errors.New(prefix + "jwks.endpoint.url must be an http, https or file URL")
 	case o.Issuer == "" && !r.boolean(prefix+"allow.unverified.issuer"):
-		return o, errors.New(prefix + "expected.issuer is not set; set it, or set " + prefix + "allow.unverified.issuer=true")
+		return o, errors.New(
+			prefix + "expected.issuer is not set; set it, or set " + prefix + "allow.unverified.issuer=true")
 	case len(o.Audiences) == 0 && !r.boolean(prefix+"allow.unverified.audience"):
-		return o, errors.New(prefix + "expected.audience is not set, so tokens for other services would be accepted; set it, or set " +
+		return o, errors.New(prefix + "expected.audience is not set, so tokens for other services would be " +
+			"accepted; set it, or set " +
 			prefix + "allow.unverified.audience=true")
 	}
 	return o, nil
@@ -219,7 +221,8 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 	if bound && at < 0 {
 		switch {
 		case !slices.Contains(r.enabledMechanisms(listener), mechanism) && r.isSet(mechanismKey):
-			r.fail("%s: %.40s is not among the sasl.enabled.mechanisms of listener %s", mechanismKey, mechanism, listener)
+			r.fail("%s: %.40s is not among the sasl.enabled.mechanisms of listener %s",
+				mechanismKey, mechanism, listener)
 		case len(own) > 0 && !alone:
 			r.fail("listener %s: nodes cannot log in with %.40s; correct its JAAS configuration, or set %s",
 				listener, mechanism, mechanismKey)
@@ -254,7 +257,8 @@ func (r *reader) nodeLogin(listener, mechanism string) (login SASLLogin, err err
 // time. Ignoring such a change could leave a user enabled that the operator has removed.
 func CheckDynamicSASL(name string) error {
 	if key := baseName(name); strings.HasPrefix(key, "sasl.") || key == "connections.max.reauth.ms" {
-		return fmt.Errorf("%s cannot be changed while the broker runs; change the static config and restart", abbreviate(name))
+		return fmt.Errorf("%s cannot be changed while the broker runs; change the static config and restart",
+			abbreviate(name))
 	}
 	return nil
 }

@@ -14,19 +14,26 @@ func TestResolveSASLRejects(t *testing.T) {
 		"(Kerberos) is not supported": nil, // the default of sasl.enabled.mechanisms
 		"is empty":                    {mechanisms},
 		"unknown SASL mechanism":      {mechanisms + "PLAIN,DIGEST-MD5"},
-		"GSSAPI":                      {mechanisms + "PLAIN", "sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required;"},
-		"empty name or password":      {mechanisms + "PLAIN", "sasl.jaas.config=" + plainModule + ` required user_a="s3cret" user_b="";`},
-		"sasl.jaas.config":            {mechanisms + "PLAIN", "sasl.jaas.config=" + plainModule + ` required user_a="s3cret`},
-		"Java plug-in":                {mechanisms + "PLAIN", "listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class=com.example.Ldap"},
-		"NAME:PASSWORD":               {mechanisms + "PLAIN", "moldau.sasl.initial.users=s3cret"},
-		"is not among":                {mechanisms + "PLAIN", "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256"},
-		"cannot log in to other":      {mechanisms + "PLAIN", "moldau.join=other:9092"},
-		"unsigned tokens":             {oauth},
-		"expected.issuer is not set":  {oauth, keys},
-		"expected.audience is not":    {oauth, keys, issuer},
-		"":                            {oauth, keys, issuer, "sasl.oauthbearer.expected.audience=moldau"},
+		"GSSAPI": {mechanisms + "PLAIN",
+			"sasl.jaas.config=com.sun.security.auth.module.Krb5LoginModule required;"},
+		"empty name or password": {mechanisms + "PLAIN",
+			"sasl.jaas.config=" + plainModule + ` required user_a="s3cret" user_b="";`},
+		"sasl.jaas.config": {mechanisms + "PLAIN",
+			"sasl.jaas.config=" + plainModule + ` required user_a="s3cret`},
+		"Java plug-in": {mechanisms + "PLAIN",
+			"listener.name.sasl_plaintext.plain.sasl.server.callback.handler.class=com.example.Ldap"},
+		"NAME:PASSWORD":              {mechanisms + "PLAIN", "moldau.sasl.initial.users=s3cret"},
+		"is not among":               {mechanisms + "PLAIN", "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-256"},
+		"cannot log in to other":     {mechanisms + "PLAIN", "moldau.join=other:9092"},
+		"unsigned tokens":            {oauth},
+		"expected.issuer is not set": {oauth, keys},
+		"expected.audience is not":   {oauth, keys, issuer},
+		"":                           {oauth, keys, issuer, "sasl.oauthbearer.expected.audience=moldau"},
 	} {
-		static := map[string]string{"listeners": "SASL_PLAINTEXT://host:9092", "inter.broker.listener.name": "SASL_PLAINTEXT"}
+		static := map[string]string{
+			"listeners":                  "SASL_PLAINTEXT://host:9092",
+			"inter.broker.listener.name": "SASL_PLAINTEXT",
+		}
 		for _, pair := range settings {
 			key, value, _ := strings.Cut(pair, "=")
 			static[key] = value
@@ -35,7 +42,8 @@ func TestResolveSASLRejects(t *testing.T) {
 		if err == nil {
 			_, err = ResolveSASL(static, &b)
 		}
-		if (err == nil) != (want == "") || (err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret"))) {
+		if (err == nil) != (want == "") ||
+			(err != nil && (!strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "s3cret"))) {
 			t.Errorf("%q: got %v, want %q without the password", settings, err, want)
 		}
 	}

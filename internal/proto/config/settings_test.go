@@ -18,15 +18,17 @@ func parse(t *testing.T, text string) []Setting {
 func TestMergePrecedence(t *testing.T) {
 	s, err := Merge(
 		parse(t, "num.partitions=1\nlog.retention.ms=1\nbroker.rack=file\nlog.dirs=a\n"),
-		[]string{"PATH=/bin", "MOLDAU_LOG_RETENTION_MS=2", "MOLDAU_BROKER_RACK=env", "MOLDAU_HTTP_LISTENER=", "MOLDAU_MOLDAU_LOG_FORMAT=json",
+		[]string{"PATH=/bin", "MOLDAU_LOG_RETENTION_MS=2", "MOLDAU_BROKER_RACK=env",
+			"MOLDAU_HTTP_LISTENER=", "MOLDAU_MOLDAU_LOG_FORMAT=json",
 			"MOLDAU_BOOTSTRAP=h:1", "MOLDAU_CONTEXT=c", "MOLDAU_CONFIG=f", "MOLDAU_CONFIG_DIR=d"},
 		[]string{"broker.rack=flag", "num.partitions=8", "num.partitions=9"})
 	if err != nil {
 		t.Fatal(err)
 	}
 	for key, want := range map[string]string{
-		"num.partitions": "9 flag --set", "log.retention.ms": "2 environment MOLDAU_LOG_RETENTION_MS", "broker.rack": "flag flag --set",
-		"log.dirs": "a server.properties:4", "moldau.http.listener": " environment MOLDAU_HTTP_LISTENER",
+		"num.partitions": "9 flag --set", "log.retention.ms": "2 environment MOLDAU_LOG_RETENTION_MS",
+		"broker.rack": "flag flag --set",
+		"log.dirs":    "a server.properties:4", "moldau.http.listener": " environment MOLDAU_HTTP_LISTENER",
 		"moldau.log.format": "json environment MOLDAU_MOLDAU_LOG_FORMAT",
 	} {
 		set, ok := s.Explicit(key)
@@ -78,9 +80,10 @@ func TestMergeErrors(t *testing.T) {
 }
 
 func TestMergeWarnings(t *testing.T) {
-	s, err := Merge(parse(t, "zookeeper.connect=a\ninter.broker.protocol.version=3\nlistener.name.x.ssl.key.password=a\nlog4j.root=1\nmetrics.foo=1\n"+
-		"num.io.threads=8\nnum.io.threads=8\nunstable.api.versions.enable=true\nrsm.config.x=1\n"+
-		"offsets.topic.replication.factor=3\ntransaction.state.log.replication.factor=1\n"), nil, nil)
+	s, err := Merge(parse(t,
+		"zookeeper.connect=a\ninter.broker.protocol.version=3\nlistener.name.x.ssl.key.password=a\nlog4j.root=1\nmetrics.foo=1\n"+
+			"num.io.threads=8\nnum.io.threads=8\nunstable.api.versions.enable=true\nrsm.config.x=1\n"+
+			"offsets.topic.replication.factor=3\ntransaction.state.log.replication.factor=1\n"), nil, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,8 @@ type table struct {
 // tables holds the keys of every scope. It is immutable after initialization.
 var tables = map[Scope]table{
 	ScopeBroker: newTable(ScopeBroker,
-		slices.Concat(logKeys, networkKeys, securityKeys, authorizationKeys, clusterKeys, groupCoordinatorKeys, tierKeys), hiddenKeys),
+		slices.Concat(logKeys, networkKeys, securityKeys, authorizationKeys, clusterKeys,
+			groupCoordinatorKeys, tierKeys), hiddenKeys),
 	ScopeTopic:         newTable(ScopeTopic, topicKeys, nil),
 	ScopeGroup:         newTable(ScopeGroup, groupKeys, nil),
 	ScopeClientMetrics: newTable(ScopeClientMetrics, clientMetricsKeys, nil),

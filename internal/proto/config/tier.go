@@ -115,11 +115,13 @@ func (r *reader) readRemoteStorage(b *Broker) {
 		return
 	}
 	// Clients can read the URL, and the error must not repeat a secret.
-	if u, err := url.Parse(b.RemoteStorage.URL); err != nil || u.User != nil || (u.Scheme != "s3" && u.Scheme != "file") {
+	u, err := url.Parse(b.RemoteStorage.URL)
+	if err != nil || u.User != nil || (u.Scheme != "s3" && u.Scheme != "file") {
 		r.fail("%s must be s3://bucket/prefix or file:///path, without credentials", RemoteStorageURLKey)
 	}
 	if strings.Contains(b.RemoteStorage.Endpoint, "@") {
-		r.fail("moldau.remote.storage.endpoint must not contain credentials; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+		r.fail("moldau.remote.storage.endpoint must not contain credentials; " +
+			"set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
 	}
 	if r.isSet(systemEnableKey) && !r.boolean(systemEnableKey) {
 		r.fail("%s=false contradicts %s; remove one of them", systemEnableKey, RemoteStorageURLKey)
@@ -129,8 +131,10 @@ func (r *reader) readRemoteStorage(b *Broker) {
 // warnAboutRemoteStorage warns about a config that was written for a storage plug-in of Kafka.
 func (l *loader) warnAboutRemoteStorage() {
 	s := l.byKey[systemEnableKey]
-	if strings.EqualFold(strings.TrimSpace(s.Value), "true") && strings.TrimSpace(l.byKey[RemoteStorageURLKey].Value) == "" {
-		l.report(s, false, "%s has no effect without %s: tiered storage is built in and loads no Java plug-in", s.Key, RemoteStorageURLKey)
+	if strings.EqualFold(strings.TrimSpace(s.Value), "true") &&
+		strings.TrimSpace(l.byKey[RemoteStorageURLKey].Value) == "" {
+		l.report(s, false, "%s has no effect without %s: tiered storage is built in and loads no Java plug-in",
+			s.Key, RemoteStorageURLKey)
 	}
 }
 
@@ -153,7 +157,8 @@ func (r *reader) readTier(t *Topic) {
 	t.Tier.CopyLagBytes = resolve("remote.copy.lag.bytes", sameAsLocalRetention, t.Tier.LocalRetentionBytes)
 	// The controller cannot prevent a restart with another log.cleanup.policy.
 	if t.Tier.Enabled && t.CleanupPolicy.Has(CleanupCompact) {
-		r.fail("%s=true: tiered storage does not support compacted topics; set cleanup.policy=delete on the topic", RemoteStorageEnableKey)
+		r.fail("%s=true: tiered storage does not support compacted topics; set cleanup.policy=delete on the topic",
+			RemoteStorageEnableKey)
 		t.CleanupPolicy &^= CleanupCompact
 	}
 }
@@ -173,9 +178,12 @@ func (t *Topic) checkTier() error {
 	if err := t.checkLocalRetention(""); err != nil {
 		return err
 	}
-	if tier.CopyDisabled && (tier.LocalRetentionMs != t.RetentionMs || tier.LocalRetentionBytes != max(t.RetentionBytes, -1)) {
-		return fmt.Errorf("with remote.log.copy.disable=true, new records stay on the local disks until retention.* deletes them: "+
-			"set local.retention.ms and local.retention.bytes to %d or to the values of retention.ms and retention.bytes", sameAsRetention)
+	if tier.CopyDisabled &&
+		(tier.LocalRetentionMs != t.RetentionMs || tier.LocalRetentionBytes != max(t.RetentionBytes, -1)) {
+		return fmt.Errorf("with remote.log.copy.disable=true, new records stay on the local disks until "+
+			"retention.* deletes them: "+
+			"set local.retention.ms and local.retention.bytes to %d or to the values of retention.ms and "+
+			"retention.bytes", sameAsRetention)
 	}
 	return cmp.Or(
 		checkNotAbove("remote.copy.lag.ms", tier.CopyLagMs, "local.retention.ms", tier.LocalRetentionMs),
@@ -194,7 +202,8 @@ func CheckLocalRetentionDefaults(l Layers) error {
 func (t *Topic) checkLocalRetention(prefix string) error {
 	return cmp.Or(
 		checkNotAbove(prefix+"local.retention.ms", t.Tier.LocalRetentionMs, prefix+"retention.ms", t.RetentionMs),
-		checkNotAbove(prefix+"local.retention.bytes", t.Tier.LocalRetentionBytes, prefix+"retention.bytes", t.RetentionBytes))
+		checkNotAbove(prefix+"local.retention.bytes", t.Tier.LocalRetentionBytes,
+			prefix+"retention.bytes", t.RetentionBytes))
 }
 
 // checkNotAbove compares two limits, in which a negative number means that there is no limit.

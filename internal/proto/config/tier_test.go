@@ -32,7 +32,10 @@ func TestCheckTieredTopic(t *testing.T) {
 		{"remote.copy.lag.bytes=6 retention.bytes=5", "", "remote.copy.lag.bytes (6)"},
 		{"remote.copy.lag.bytes=6 remote.copy.lag.ms=-1", "", "<nil>"},
 	} {
-		err := CheckTopic(Layers{Resource: pairs("remote.storage.enable=true " + test.topic), Static: pairs(test.broker)})
+		err := CheckTopic(Layers{
+			Resource: pairs("remote.storage.enable=true " + test.topic),
+			Static:   pairs(test.broker),
+		})
 		if !strings.Contains(fmt.Sprint(err), test.want) {
 			t.Errorf("%+v: %v", test, err)
 		}

@@ -121,7 +121,8 @@ func CheckTopic(l Layers) error {
 		return err
 	}
 	if t.MinCompactionLagMs > t.MaxCompactionLagMs {
-		return fmt.Errorf("min.compaction.lag.ms (%d) must not be larger than max.compaction.lag.ms (%d)", t.MinCompactionLagMs, t.MaxCompactionLagMs)
+		return fmt.Errorf("min.compaction.lag.ms (%d) must not be larger than max.compaction.lag.ms (%d)",
+			t.MinCompactionLagMs, t.MaxCompactionLagMs)
 	}
 	return t.checkTier()
 }

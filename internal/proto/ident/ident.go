@@ -102,7 +102,8 @@ func ParseTopicPartition(s string) (moldau.TopicPartition, error) {
 	}
 	n, err := strconv.ParseUint(s[i+1:], 10, 31)
 	if err != nil || strconv.FormatUint(n, 10) != s[i+1:] {
-		return moldau.TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: %q is not a partition number", s, s[i+1:])
+		return moldau.TopicPartition{}, fmt.Errorf("%q is not of the form topic-partition: "+
+			"%q is not a partition number", s, s[i+1:])
 	}
 	return moldau.TopicPartition{Topic: s[:i], Partition: int32(n)}, nil
 }
@@ -123,7 +124,8 @@ func CheckTopicName(name string) error {
 	}
 	for i := range len(name) {
 		c := name[i]
-		ok := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' || c == '_' || c == '-'
+		ok := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
+			c == '_' || c == '-'
 		if !ok {
 			return fmt.Errorf("the topic name %.260q has a character other than a-z, A-Z, 0-9, '.', '_' and '-'", name)
 		}

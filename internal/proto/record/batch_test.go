@@ -33,7 +33,10 @@ func sample(n int) []Record {
 			Value:     fmt.Appendf(nil, "GET /page/%d HTTP/1.1 200 - a value that repeats itself, itself", i%7),
 		}
 		if i%3 == 0 {
-			records[i].Headers = []moldau.Header{{Key: []byte("trace"), Value: []byte{byte(i), 0}}, {Key: []byte{}, Value: nil}}
+			records[i].Headers = []moldau.Header{
+				{Key: []byte("trace"), Value: []byte{byte(i), 0}},
+				{Key: []byte{}, Value: nil},
+			}
 		}
 	}
 	return records
@@ -179,8 +182,10 @@ func TestBatchHeader(t *testing.T) {
 		txn, control    bool
 		appendT, horizn bool
 	}
-	ours := header{batch.BaseOffset(), batch.LastOffset(), batch.LeaderEpoch(), batch.BaseTimestamp(), batch.MaxTimestamp(),
-		batch.ProducerID(), batch.ProducerEpoch(), batch.BaseSequence(), int(batch.Count()), batch.Size(), batch.Magic(),
+	ours := header{batch.BaseOffset(), batch.LastOffset(), batch.LeaderEpoch(), batch.BaseTimestamp(),
+		batch.MaxTimestamp(),
+		batch.ProducerID(), batch.ProducerEpoch(), batch.BaseSequence(), int(batch.Count()), batch.Size(),
+		batch.Magic(),
 		batch.IsTransactional(), batch.IsControl(), batch.IsLogAppendTime(), batch.HasDeleteHorizon()}
 	theirs := header{moldau.Offset(k.FirstOffset), moldau.Offset(k.FirstOffset + int64(k.LastOffsetDelta)),
 		ident.LeaderEpoch(k.PartitionLeaderEpoch), moldau.Timestamp(k.FirstTimestamp), moldau.Timestamp(k.MaxTimestamp),
@@ -235,11 +240,19 @@ func franzRecords(b Batch) ([]Record, error) {
 	part := kmsg.NewFetchResponseTopicPartition()
 	part.RecordBatches = b
 	part.HighWatermark = 1 << 62
-	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{KeepControlRecords: true, Offset: -1 << 62}, &part,
+	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{
+		KeepControlRecords: true,
+		Offset:             -1 << 62,
+	}, &part,
 		kgo.DefaultDecompressor(), nil)
 	var records []Record
 	for _, r := range fetched.Records {
-		record := Record{Offset: moldau.Offset(r.Offset), Timestamp: moldau.Timestamp(r.Timestamp.UnixMilli()), Key: r.Key, Value: r.Value}
+		record := Record{
+			Offset:    moldau.Offset(r.Offset),
+			Timestamp: moldau.Timestamp(r.Timestamp.UnixMilli()),
+			Key:       r.Key,
+			Value:     r.Value,
+		}
 		for _, h := range r.Headers {
 			record.Headers = append(record.Headers, moldau.Header{Key: []byte(h.Key), Value: h.Value})
 		}

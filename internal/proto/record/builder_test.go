@@ -90,8 +90,10 @@ func TestMarkers(t *testing.T) {
 		if err != nil || got != m {
 			t.Errorf("%+v reads as %+v, %v", m, got, err)
 		}
-		if !b.IsControl() || !b.IsTransactional() || b.ProducerID() != 4711 || b.ProducerEpoch() != 3 || b.BaseSequence() != -1 ||
-			b.LastSequence() != -1 || b.Count() != 1 || b.LastOffset() != 41 || b.MaxTimestamp() != testNow || !b.CRCValid() {
+		if !b.IsControl() || !b.IsTransactional() || b.ProducerID() != 4711 || b.ProducerEpoch() != 3 ||
+			b.BaseSequence() != -1 ||
+			b.LastSequence() != -1 || b.Count() != 1 || b.LastOffset() != 41 || b.MaxTimestamp() != testNow ||
+			!b.CRCValid() {
 			t.Errorf("%v", b)
 		}
 		if !strings.HasSuffix(b.String(), "sequence -1..-1, transactional, control") {

@@ -44,13 +44,15 @@ func inputs() map[string][]byte {
 	r := rand.NewChaCha8([32]byte{1})
 	_, _ = r.Read(noise)
 	return map[string][]byte{
-		"empty": {}, "a byte": {7}, "noise": noise, "a repetition": bytes.Repeat([]byte("moldau "), 50_000), "records": kmsgRecords(sample(1000)),
+		"empty": {}, "a byte": {7}, "noise": noise,
+		"a repetition": bytes.Repeat([]byte("moldau "), 50_000), "records": kmsgRecords(sample(1000)),
 	}
 }
 
 func TestCompressAtEveryLevel(t *testing.T) {
 	levels := map[Codec][]int{
-		Uncompressed: {0}, Gzip: {0, -1, 1, 6, 9}, Snappy: {0}, LZ4: {0, 1, 8, 9, 10, 17}, Zstd: {0, -131072, 1, 3, 7, 22},
+		Uncompressed: {0}, Gzip: {0, -1, 1, 6, 9}, Snappy: {0}, LZ4: {0, 1, 8, 9, 10, 17},
+		Zstd: {0, -131072, 1, 3, 7, 22},
 	}
 	c := new(Codecs)
 	for name, in := range inputs() {
@@ -62,18 +64,29 @@ func TestCompressAtEveryLevel(t *testing.T) {
 				}
 				out, err := c.Decompress([]byte("front"), codec, packed[6:], int64(len(in)))
 				if err != nil || string(out) != "front"+string(in) {
-					t.Fatalf("%s, %v level %d: %d bytes of %d come back, %v", name, codec, level, len(out)-5, len(in), err)
+					t.Fatalf("%s, %v level %d: %d bytes of %d come back, %v",
+						name, codec, level, len(out)-5, len(in), err)
 				}
 				if len(in) > 1 {
 					out, err := c.Decompress([]byte("front"), codec, packed[6:], int64(len(in)-1))
 					if !errors.Is(err, ErrTooLarge) || string(out) != "front" {
-						t.Fatalf("%s, %v level %d: one byte less than needed gives %d bytes, %v", name, codec, level, len(out), err)
+						t.Fatalf("%s, %v level %d: one byte less than needed gives %d bytes, %v",
+							name, codec, level, len(out), err)
 					}
 				}
 			}
 		}
 	}
-	for _, how := range []Compression{{Gzip, 10}, {Gzip, -2}, {LZ4, 18}, {LZ4, -1}, {Zstd, 23}, {Zstd, -131073}, {5, 0}, {-1, 0}} {
+	for _, how := range []Compression{
+		{Gzip, 10},
+		{Gzip, -2},
+		{LZ4, 18},
+		{LZ4, -1},
+		{Zstd, 23},
+		{Zstd, -131073},
+		{5, 0},
+		{-1, 0},
+	} {
 		if _, err := c.Compress(nil, how, []byte("x")); err == nil {
 			t.Errorf("%v level %d is accepted", how.Codec, how.Level)
 		}
@@ -86,12 +99,14 @@ func TestCompressAtEveryLevel(t *testing.T) {
 // The compression level takes effect: each higher level produces smaller output.
 func TestHigherLevelsCompressBetter(t *testing.T) {
 	c, in := new(Codecs), text(300_000)
-	for codec, levels := range map[Codec][]int{Gzip: {1, 6, 9}, LZ4: {9, 1, 17}, Zstd: {1, 3, 7, 22}} { // 9 is the fast mode of lz4
+	// 9 is the fast mode of lz4
+	for codec, levels := range map[Codec][]int{Gzip: {1, 6, 9}, LZ4: {9, 1, 17}, Zstd: {1, 3, 7, 22}} {
 		last := len(in)
 		for _, level := range levels {
 			packed, err := c.Compress(nil, Compression{codec, level}, in)
 			if err != nil || len(packed) >= last {
-				t.Errorf("%v level %d produced %d bytes from %d, and the previous level %d: %v", codec, level, len(packed), len(in), last, err)
+				t.Errorf("%v level %d produced %d bytes from %d, and the previous level %d: %v",
+					codec, level, len(packed), len(in), last, err)
 			}
 			last = len(packed)
 		}
@@ -165,7 +180,8 @@ func TestForeignFrames(t *testing.T) {
 	}{
 		{"one bare block of snappy", Snappy, s2.EncodeSnappy(nil, in)},
 		{"xerial", Snappy, appendXerial(nil, in)},
-		{"4 MiB blocks with every checksum", LZ4, lz4Frame(lz4.BlockSizeOption(lz4.Block4Mb), lz4.BlockChecksumOption(true), lz4.ChecksumOption(true))},
+		{"4 MiB blocks with every checksum", LZ4,
+			lz4Frame(lz4.BlockSizeOption(lz4.Block4Mb), lz4.BlockChecksumOption(true), lz4.ChecksumOption(true))},
 		{"with the content's size", LZ4, lz4Frame(lz4.SizeOption(uint64(len(in))))},
 		{"64 KiB blocks", LZ4, lz4Frame(lz4.BlockSizeOption(lz4.Block64Kb))},
 		{"stdlib", Gzip, gzipOf(in)},
@@ -213,7 +229,9 @@ func bombs(t testing.TB) map[string]struct {
 	all := map[string]bomb{"gzip": packed(Gzip), "xerial": packed(Snappy), "lz4": packed(LZ4), "zstd": packed(Zstd)}
 	all["snappy that claims 4 GiB"] = bomb{Snappy, []byte{0xff, 0xff, 0xff, 0xff, 0x0f, 0}}
 	all["xerial block past its end"] = bomb{Snappy, append(appendXerial(nil, nil), 0x7f, 0xff, 0xff, 0xff, 0)}
-	all["zstd that claims 2 GiB of content"] = bomb{Zstd, []byte{0x28, 0xb5, 0x2f, 0xfd, 0b1010_0000, 0, 0, 0, 0x80, 1, 0, 0}}
+	all["zstd that claims 2 GiB of content"] = bomb{Zstd, []byte{
+		0x28, 0xb5, 0x2f, 0xfd, 0b1010_0000, 0, 0, 0, 0x80, 1, 0, 0,
+	}}
 	all["zstd with a window of 2 GiB"] = bomb{Zstd, []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 21 << 3, 1, 0, 0}}
 	// 2,000 RLE blocks, each of which encodes 128 KiB of zeros in four bytes.
 	rle := []byte{0x28, 0xb5, 0x2f, 0xfd, 0, 7 << 3}

@@ -17,7 +17,11 @@ func TestCursor(t *testing.T) {
 		b := NewBuilder(7)
 		b.Compression.Codec = codec
 		for i := range 50 {
-			r := Record{Timestamp: moldau.Timestamp(1000 - i), Key: fmt.Append(nil, "key ", i), Value: fmt.Append(nil, "value ", i)}
+			r := Record{
+				Timestamp: moldau.Timestamp(1000 - i),
+				Key:       fmt.Append(nil, "key ", i),
+				Value:     fmt.Append(nil, "value ", i),
+			}
 			if i%7 == 0 {
 				r.Key, r.Headers = nil, []moldau.Header{{Key: []byte("h"), Value: []byte{byte(i)}}}
 			}

@@ -102,12 +102,13 @@ func (f *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool)
 
 // rebuild returns a copy of b with only the kept records. highest is their max timestamp.
 func (f *RecordFilter) rebuild(b Batch, o FilterOptions, highest moldau.Timestamp, setHorizon bool) (Batch, error) {
-	batch, err := b.rewrite(f.out, f.codecs, Compression{Codec: b.Codec()}, o.MaxBytes, func(i int32, h *recordHead) bool {
-		if setHorizon {
-			h.timestampDelta += int64(b.BaseTimestamp() - o.Horizon)
-		}
-		return f.kept[i/64]&(1<<(i%64)) != 0
-	})
+	batch, err := b.rewrite(f.out, f.codecs, Compression{Codec: b.Codec()}, o.MaxBytes,
+		func(i int32, h *recordHead) bool {
+			if setHorizon {
+				h.timestampDelta += int64(b.BaseTimestamp() - o.Horizon)
+			}
+			return f.kept[i/64]&(1<<(i%64)) != 0
+		})
 	if err != nil {
 		return nil, err
 	}

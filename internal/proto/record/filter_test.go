@@ -27,32 +27,46 @@ func TestRecordFilter(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				list = append(list, Record{Offset: r.Offset, Timestamp: r.Timestamp, Key: bytes.Clone(r.Key), Value: bytes.Clone(r.Value)})
+				list = append(list, Record{
+					Offset:    r.Offset,
+					Timestamp: r.Timestamp,
+					Key:       bytes.Clone(r.Key),
+					Value:     bytes.Clone(r.Value),
+				})
 			}
 			return list
 		}
 		all := read(b)
 		const horizon = moldau.Timestamp(1 << 42)
-		got, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(it KeyInfo) bool { return it.Offset%2 == 0 })
-		if err != nil || got.Kept != 5 || !got.Batch.CRCValid() || got.Batch.LastOffset() != 78 || got.Batch.Codec() != codec ||
+		got, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(it KeyInfo) bool {
+			return it.Offset%2 == 0
+		})
+		if err != nil || got.Kept != 5 || !got.Batch.CRCValid() || got.Batch.LastOffset() != 78 ||
+			got.Batch.Codec() != codec ||
 			!got.Batch.HasDeleteHorizon() || got.Batch.BaseTimestamp() != horizon || !bytes.Equal(b, original) {
 			t.Fatalf("%v: %v %v", codec, got.Batch, err)
 		}
 		again := Batch(bytes.Clone(got.Batch))
 		for i, r := range read(again) {
 			w := all[2*i]
-			if r.Offset != w.Offset || r.Timestamp != w.Timestamp || !bytes.Equal(r.Key, w.Key) || (r.Value == nil) != (w.Value == nil) {
+			if r.Offset != w.Offset || r.Timestamp != w.Timestamp || !bytes.Equal(r.Key, w.Key) ||
+				(r.Value == nil) != (w.Value == nil) {
 				t.Errorf("%v: record %d is %+v, was %+v", codec, i, r, w)
 			}
 		}
-		if same, err := s.Filter(again, FilterOptions{Horizon: horizon + 5, MaxBytes: testLimit}, func(KeyInfo) bool { return true }); err != nil || &same.Batch[0] != &again[0] {
+		if same, err := s.Filter(again, FilterOptions{Horizon: horizon + 5, MaxBytes: testLimit}, func(KeyInfo) bool {
+			return true
+		}); err != nil || &same.Batch[0] != &again[0] {
 			t.Errorf("%v: an unchanged batch that already has a delete horizon was rebuilt: %v", codec, err)
 		}
-		if none, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(KeyInfo) bool { return false }); err != nil || none.Kept != 0 || none.Batch != nil {
+		if none, err := s.Filter(b, FilterOptions{Horizon: horizon, MaxBytes: testLimit}, func(KeyInfo) bool {
+			return false
+		}); err != nil || none.Kept != 0 || none.Batch != nil {
 			t.Errorf("%v: %+v %v", codec, none, err)
 		}
 		e := s.Empty(again)
-		if len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 || e.HasDeleteHorizon() || e.Codec() != Uncompressed {
+		if len(e) != HeaderLen || !e.CRCValid() || e.Count() != 0 || e.LastOffset() != 78 ||
+			e.HasDeleteHorizon() || e.Codec() != Uncompressed {
 			t.Errorf("%v: %v", codec, e)
 		}
 	}
@@ -65,7 +79,9 @@ func TestRecordFilterWithLatestDeleteHorizon(t *testing.T) {
 	b := build(t, Compression{}, Record{Timestamp: 1000, Key: []byte("a")}, Record{Timestamp: -2, Key: []byte("b")},
 		Record{Timestamp: 5, Key: []byte("c")})
 	for _, end := range []moldau.Offset{3, 2} {
-		got, err := s.Filter(b, FilterOptions{Horizon: math.MaxInt64, MaxBytes: testLimit}, func(it KeyInfo) bool { return it.Offset < end })
+		got, err := s.Filter(b, FilterOptions{Horizon: math.MaxInt64, MaxBytes: testLimit}, func(it KeyInfo) bool {
+			return it.Offset < end
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,7 +22,8 @@ import (
 // testdata/kafka-results.txt and the batches written by Java.
 //
 //	go test ./internal/proto/record -run TestValidateMatchesKafka -record "$(peers classpath)"
-var kafkaClassPath = flag.String("record", "", "class path of Apache Kafka; if set, record its validation results in testdata")
+var kafkaClassPath = flag.String("record", "",
+	"class path of Apache Kafka; if set, record its validation results in testdata")
 
 // differences lists the cases in which the result intentionally differs from Apache Kafka's, with
 // the reason.
@@ -112,7 +113,9 @@ func validationCases(t testing.TB) []validationCase {
 		named("valid batch and a truncated batch", plain("", slices.Concat(good, good[:len(good)-1]))),
 		named("valid batch and 5 bytes", plain("", slices.Concat(good, good[:5]))),
 		named("valid batch and 12 zero bytes", plain("", slices.Concat(good, make([]byte, 12)))),
-		named("valid batch and an invalid magic", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 9 })))),
+		named("valid batch and an invalid magic", plain("", slices.Concat(good, edit(good, func(b Batch) {
+			b[magicAt] = 9
+		})))),
 		named("valid batch and magic 1", plain("", slices.Concat(good, edit(good, func(b Batch) { b[magicAt] = 1 })))),
 		named("magic 1", plain("", edit(good, func(b Batch) { b[magicAt] = 1 }))),
 		named("magic 0", plain("", edit(good, func(b Batch) { b[magicAt] = 0 }))),
@@ -131,7 +134,8 @@ func validationCases(t testing.TB) []validationCase {
 		named("wrong CRC and too large", plain("max.message.bytes=100", badCRC(good))),
 		named("too large", plain("max.message.bytes=100", good)),
 		named("exactly the maximum size", plain("max.message.bytes="+strconv.Itoa(len(good)), good)),
-		named("too large once recompressed", plain(compress+"uncompressed,max.message.bytes="+strconv.Itoa(len(build(t, Compression{Codec: Gzip}, sample(50)...))),
+		named("too large once recompressed", plain(compress+"uncompressed,max.message.bytes="+strconv.Itoa(len(build(t,
+			Compression{Codec: Gzip}, sample(50)...))),
 			build(t, Compression{Codec: Gzip}, sample(50)...))),
 		named("too large for a segment", plain("internal.segment.bytes=100", good)),
 		named("leader epoch from a client", plain("", edit(good, put32(leaderEpochAt, 17)))),
@@ -146,8 +150,10 @@ func validationCases(t testing.TB) []validationCase {
 		named("count and delta too high", plain("", edit(edit(good, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
 		named("count and delta too low", plain("", edit(edit(good, put32(countAt, 2)), put32(lastOffsetDeltaAt, 1)))),
 		named("lz4 with a count too high", plain("", edit(edit(lz4, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
-		named("lz4 with a count too high, compacted", plain(compact, edit(edit(lz4, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
-		named("lz4 with a count too low, compacted", plain(compact, edit(edit(lz4, put32(countAt, 2)), put32(lastOffsetDeltaAt, 1)))),
+		named("lz4 with a count too high, compacted",
+			plain(compact, edit(edit(lz4, put32(countAt, 4)), put32(lastOffsetDeltaAt, 3)))),
+		named("lz4 with a count too low, compacted",
+			plain(compact, edit(edit(lz4, put32(countAt, 2)), put32(lastOffsetDeltaAt, 1)))),
 		named("control batch", plain("", edit(good, put16(attributesAt, controlBit)))),
 		named("transaction marker", plain("", BuildMarker(0, testNow, 5, 0, Marker{}))),
 		named("idempotent producer", plain("", edit(good, producer(5, 0, 0)))),
@@ -162,25 +168,32 @@ func validationCases(t testing.TB) []validationCase {
 		named("future timestamps, lz4, log append time", plain(appendTime, build(t, Compression{Codec: LZ4}, late...))),
 		named("timestamp at the upper limit", plain("message.timestamp.after.max.ms=2", good)),
 		named("timestamp 1 ms above the upper limit", plain("message.timestamp.after.max.ms=1", good)),
-		named("timestamp too old", plain("message.timestamp.before.max.ms=1000", build(t, Compression{}, Record{Timestamp: testNow - 1000}, Record{Timestamp: testNow - 1001}))),
-		named("timestamp too old, zstd", plain("message.timestamp.before.max.ms=1000", build(t, Compression{Codec: Zstd}, Record{Timestamp: testNow - 1001}, Record{Timestamp: testNow - 1000}))),
+		named("timestamp too old", plain("message.timestamp.before.max.ms=1000",
+			build(t, Compression{}, Record{Timestamp: testNow - 1000}, Record{Timestamp: testNow - 1001}))),
+		named("timestamp too old, zstd", plain("message.timestamp.before.max.ms=1000",
+			build(t, Compression{Codec: Zstd}, Record{Timestamp: testNow - 1001}, Record{Timestamp: testNow - 1000}))),
 		named("negative timestamp", plain("", build(t, Compression{}, Record{Timestamp: -7}))),
 		named("max timestamp too high", plain("", edit(good, put64(maxTimestampAt, 99_000_000_000_000)))),
 		named("lz4 with a max timestamp too high", plain("", edit(lz4, put64(maxTimestampAt, 99_000_000_000_000)))),
 		named("lz4 with a max timestamp below the base", plain("", edit(lz4, put64(maxTimestampAt, 5)))),
 		named("lz4 with a max timestamp too low", plain("", edit(lz4, put64(maxTimestampAt, int64(testNow)+1)))),
 		named("log append time from a client", plain("", edit(good, put16(attributesAt, logAppendTimeBit)))),
-		named("log append time from a client, log append time", plain(appendTime, edit(good, put16(attributesAt, logAppendTimeBit)))),
+		named("log append time from a client, log append time",
+			plain(appendTime, edit(good, put16(attributesAt, logAppendTimeBit)))),
 		named("null key", plain("", build(t, Compression{}, keyless...))),
 		named("null key, compacted", plain(compact, build(t, Compression{}, keyless...))),
 		named("null key, lz4, compacted", plain(compact, build(t, Compression{Codec: LZ4}, keyless...))),
 		named("null key and future timestamp, compacted", plain(compact, build(t, Compression{}, both...))),
-		named("empty keys, compacted", plain(compact, build(t, Compression{}, Record{Timestamp: testNow, Key: []byte{}}))),
+		named("empty keys, compacted", plain(compact, build(t, Compression{}, Record{
+			Timestamp: testNow,
+			Key:       []byte{},
+		}))),
 		named("deltas from 5", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(shift)))),
 		named("deltas all 0", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(zero)))),
 		named("lz4 with deltas from 5", plain("", pack(LZ4, shift))),
 		named("lz4 with deltas from 5, compacted", plain(compact, pack(LZ4, shift))),
-		named("deltas all 0, to lz4", plain(compress+"lz4", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(zero)))),
+		named("deltas all 0, to lz4",
+			plain(compress+"lz4", kmsgBatch(Uncompressed, 3, testNow, testNow+2, kmsgRecords(zero)))),
 		named("to lz4", plain(compress+"lz4", good)),
 		named("lz4 to lz4", plain(compress+"lz4", lz4)),
 		named("lz4 to zstd", plain(compress+"zstd", lz4)),
@@ -189,16 +202,25 @@ func validationCases(t testing.TB) []validationCase {
 		named("producer, lz4 to snappy", plain(compress+"snappy", edit(lz4, producer(5, 1, 0)))),
 		named("to lz4, log append time", plain(compress+"lz4,"+appendTime, good)),
 		named("lz4 garbage", plain("", kmsgBatch(LZ4, 3, testNow, testNow, []byte("garbage, this is")))),
-		named("lz4 garbage, compacted", plain(compact, kmsgBatch(LZ4, 3, testNow, testNow, []byte("garbage, this is")))),
-		named("zstd garbage, compacted", plain(compact, kmsgBatch(Zstd, 3, testNow, testNow, []byte("garbage, this is")))),
-		named("gzip garbage, compacted", plain(compact, kmsgBatch(Gzip, 3, testNow, testNow, []byte("garbage, this is")))),
-		named("snappy garbage, compacted", plain(compact, kmsgBatch(Snappy, 3, testNow, testNow, []byte("garbage, this is")))),
+		named("lz4 garbage, compacted",
+			plain(compact, kmsgBatch(LZ4, 3, testNow, testNow, []byte("garbage, this is")))),
+		named("zstd garbage, compacted",
+			plain(compact, kmsgBatch(Zstd, 3, testNow, testNow, []byte("garbage, this is")))),
+		named("gzip garbage, compacted",
+			plain(compact, kmsgBatch(Gzip, 3, testNow, testNow, []byte("garbage, this is")))),
+		named("snappy garbage, compacted",
+			plain(compact, kmsgBatch(Snappy, 3, testNow, testNow, []byte("garbage, this is")))),
 		named("record garbage", plain("", kmsgBatch(Uncompressed, 3, testNow, testNow, []byte("garbage, this is")))),
 		named("a record of length 0", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{0}))),
-		named("a record length that is too large", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{14, 0, 0, 0, 1, 1, 0, 0}))),
-		named("a negative header count", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 1, 1}))),
-		named("a value past the end", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 60, 0}))),
-		named("a header without key", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{16, 0, 0, 0, 1, 1, 2, 1, 1}))),
+		named("a record length that is too large",
+			plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{14, 0, 0, 0, 1, 1, 0, 0}))),
+		named("a negative header count",
+			plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 1, 1}))),
+		named("a value past the end",
+			plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{12, 0, 0, 0, 1, 60, 0}))),
+		named("a header without key", plain("", kmsgBatch(Uncompressed, 1, testNow, testNow, []byte{
+			16, 0, 0, 0, 1, 1, 2, 1, 1,
+		}))),
 	}
 }
 
@@ -271,8 +293,10 @@ func describeStored(t testing.TB, b Batch) string {
 	if err != nil {
 		return "0 " + hex.EncodeToString(b)
 	}
-	return fmt.Sprintf("0 %v %d..%d %d %d..%d %d/%d/%d attributes %#x %x", b.Codec(), b.BaseOffset(), b.LastOffset(), b.LeaderEpoch(),
-		b.BaseTimestamp(), b.MaxTimestamp(), b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(), b.attributes(), plain.payload())
+	return fmt.Sprintf("0 %v %d..%d %d %d..%d %d/%d/%d attributes %#x %x",
+		b.Codec(), b.BaseOffset(), b.LastOffset(), b.LeaderEpoch(),
+		b.BaseTimestamp(), b.MaxTimestamp(), b.ProducerID(), b.ProducerEpoch(), b.BaseSequence(),
+		b.attributes(), plain.payload())
 }
 
 // Validate matches Apache Kafka in the error code, the invalid records and the stored batch, except
@@ -351,7 +375,8 @@ func TestRejectionsHaveMessages(t *testing.T) {
 		if (b == nil) == (rejection == nil) {
 			t.Errorf("%s: batch %v, rejection %v", c.name, b, rejection)
 		}
-		if rejection != nil && (rejection.Message == "" || rejection.Code == errcode.None || strings.Contains(rejection.String(), "%!")) {
+		if rejection != nil &&
+			(rejection.Message == "" || rejection.Code == errcode.None || strings.Contains(rejection.String(), "%!")) {
 			t.Errorf("%s: %v", c.name, rejection)
 		}
 	}

@@ -23,7 +23,13 @@ const (
 
 // BuildMarker returns the control batch that ends the producer's transaction. The batch is
 // transactional and uncompressed, and has one record and no sequence number.
-func BuildMarker(base moldau.Offset, at moldau.Timestamp, id ident.ProducerID, epoch ident.ProducerEpoch, m Marker) Batch {
+func BuildMarker(
+	base moldau.Offset,
+	at moldau.Timestamp,
+	id ident.ProducerID,
+	epoch ident.ProducerEpoch,
+	m Marker,
+) Batch {
 	key := make([]byte, 4) // version 0, type
 	if m.Commit {
 		binary.BigEndian.PutUint16(key[2:], commitType)

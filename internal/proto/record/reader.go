@@ -85,7 +85,9 @@ func (b Batch) Excerpts(c *Codecs, limits Limits) iter.Seq2[Excerpt, error] {
 // FindTimestamp returns the offset and timestamp of the first record of b whose timestamp is at
 // least ts and whose offset is in [from, end). It uses bounded memory, and may wait for other
 // callers that share c. It returns ErrUnreadable if the records cannot be decoded.
-func (b Batch) FindTimestamp(c *Codecs, ts moldau.Timestamp, from, end moldau.Offset) (found Record, ok bool, err error) {
+func (b Batch) FindTimestamp(
+	c *Codecs, ts moldau.Timestamp, from, end moldau.Offset,
+) (found Record, ok bool, err error) {
 	if b.Codec() != Uncompressed {
 		defer c.admit(b).release()
 	}

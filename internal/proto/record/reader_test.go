@@ -21,7 +21,8 @@ func TestReadFranz(t *testing.T) {
 	records := sample(200)
 	plain := kmsgRecords(records)
 	for codec, choice := range map[Codec]kgo.CompressionCodec{
-		Gzip: kgo.GzipCompression(), Snappy: kgo.SnappyCompression(), LZ4: kgo.Lz4Compression(), Zstd: kgo.ZstdCompression(),
+		Gzip: kgo.GzipCompression(), Snappy: kgo.SnappyCompression(), LZ4: kgo.Lz4Compression(),
+		Zstd: kgo.ZstdCompression(),
 	} {
 		compress, err := kgo.DefaultCompressor(choice)
 		if err != nil {
@@ -110,7 +111,8 @@ func TestRecordErrors(t *testing.T) {
 		{"length 0", []byte{0}, 1, "record length is invalid"},
 		{"length overlong", []byte{0x80, 0x80, 0x80, 0x80, 0x80, 0}, 1, "varint"},
 		{"length truncated", []byte{0x80}, 1, "varint"},
-		{"timestamp overlong", record(0, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 0, 1, 1, 0), 1, "varint"},
+		{"timestamp overlong",
+			record(0, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0, 0, 1, 1, 0), 1, "varint"},
 		{"offset missing", record(0, 0), 1, "varint"},
 		{"key past the end", record(0, 0, 0, 20, 1, 0), 1, "key or value"},
 		{"value past the end", record(0, 0, 0, 1, 2, 0), 1, "headers"},

@@ -13,7 +13,13 @@ import (
 // fits there. The caller must update the CRC.
 //
 // rewrite returns ErrTooLarge as soon as the result exceeds maxBytes.
-func (b Batch) rewrite(mem []byte, c *Codecs, compression Compression, maxBytes int, edit func(i int32, h *recordHead) bool) (Batch, error) {
+func (b Batch) rewrite(
+	mem []byte,
+	c *Codecs,
+	compression Compression,
+	maxBytes int,
+	edit func(i int32, h *recordHead) bool,
+) (Batch, error) {
 	out := limitedBuffer{bytes: append(mem[:0], b[:HeaderLen]...), limit: min(maxBytes, math.MaxInt32)}
 	var count int32
 	err := c.compressTo(&out, compression, func(w io.Writer) error {

@@ -68,22 +68,32 @@ func TestFrameVariants(t *testing.T) {
 		payload []byte
 		want    string
 	}{
-		{"lz4 with all checksums", LZ4, library(lz4.ChecksumOption(true), lz4.BlockChecksumOption(true), lz4.SizeOption(uint64(len(plain)))), accepted},
+		{"lz4 with all checksums", LZ4,
+			library(lz4.ChecksumOption(true), lz4.BlockChecksumOption(true), lz4.SizeOption(uint64(len(plain)))),
+			accepted},
 		{"lz4 header checksum", LZ4, flip(library(), 6, 1), unreadable},
 		{"lz4 content checksum", LZ4, flip(library(lz4.ChecksumOption(true)), -1, 1), unreadable},
-		{"lz4 block checksum", LZ4, flip(library(lz4.ChecksumOption(false), lz4.BlockChecksumOption(true)), -5, 1), unreadable},
+		{"lz4 block checksum", LZ4,
+			flip(library(lz4.ChecksumOption(false), lz4.BlockChecksumOption(true)), -5, 1), unreadable},
 		{"lz4 content size", LZ4, lz4WithWrongContentSize(plain), onlyStored},
-		{"lz4 without an end mark", LZ4, handmadeLZ4(independent, lz4Block(lz4Uncompressed, plain))[:11+len(plain)], unreadable},
+		{"lz4 without an end mark", LZ4,
+			handmadeLZ4(independent, lz4Block(lz4Uncompressed, plain))[:11+len(plain)], unreadable},
 		{"lz4 with trailing bytes", LZ4, append(library(), 0), onlyStored},
-		{"lz4 with an empty block", LZ4, handmadeLZ4(independent, lz4Block(lz4Uncompressed, nil), lz4Block(lz4Uncompressed, plain)), onlyStored},
-		{"lz4 with linked blocks", LZ4, handmadeLZ4(lz4Version1, lz4Block(lz4Uncompressed, head), lz4Block(0, []byte{0x01, 1, 0, 0x50, 0, 0, 0, 0, 0})), onlyStored},
-		{"lz4 that ends in a match", LZ4, handmadeLZ4(independent, lz4Block(0, slices.Concat([]byte{byte(len(head)<<4 | 5)}, head, []byte{1, 0, 0x10, 0}))), onlyStored},
-		{"gzip in two members", Gzip, append(compressed(t, Gzip, head), compressed(t, Gzip, plain[len(head):])...), reencoded},
+		{"lz4 with an empty block", LZ4,
+			handmadeLZ4(independent, lz4Block(lz4Uncompressed, nil), lz4Block(lz4Uncompressed, plain)), onlyStored},
+		{"lz4 with linked blocks", LZ4, handmadeLZ4(lz4Version1, lz4Block(lz4Uncompressed, head),
+			lz4Block(0, []byte{0x01, 1, 0, 0x50, 0, 0, 0, 0, 0})), onlyStored},
+		{"lz4 that ends in a match", LZ4, handmadeLZ4(independent,
+			lz4Block(0, slices.Concat([]byte{byte(len(head)<<4 | 5)}, head, []byte{1, 0, 0x10, 0}))), onlyStored},
+		{"gzip in two members", Gzip,
+			append(compressed(t, Gzip, head), compressed(t, Gzip, plain[len(head):])...), reencoded},
 		{"gzip with a reserved flag", Gzip, flip(compressed(t, Gzip, plain), 3, 0x80), unreadable},
 		{"gzip with trailing bytes", Gzip, append(compressed(t, Gzip, plain), 0), onlyStored},
 		{"gzip checksum", Gzip, flip(compressed(t, Gzip, plain), -5, 1), unreadable},
 		{"raw snappy", Snappy, s2.EncodeSnappy(nil, plain), accepted},
-		{"snappy with an S2 repeat", Snappy, slices.Concat([]byte{byte(len(plain)), byte(len(head)-1) << 2}, head, []byte{0x05, 1, 0x05, 0}), unreadable},
+		{"snappy with an S2 repeat", Snappy,
+			slices.Concat([]byte{byte(len(plain)), byte(len(head)-1) << 2}, head, []byte{0x05, 1, 0x05, 0}),
+			unreadable},
 		{"xerial of version 0", Snappy, flip(appendXerial(nil, plain), 11, 1), onlyStored},
 		{"zstd with the largest window", Zstd, rawZstd(27), accepted},
 		{"zstd with a larger window", Zstd, rawZstd(28), unreadable},
@@ -152,7 +162,8 @@ func TestChunkBoundariesDoNotMatter(t *testing.T) {
 		for _, whole := range []bool{false, true} {
 			describe := func(codec Codec, payload []byte) (lines []string) {
 				err := kmsgBatch(codec, len(records), 0, 0, payload).forEach(c, whole, func(it rawRecord) bool {
-					lines = append(lines, fmt.Sprint(it.timestampDelta, it.offsetDelta, it.key, it.key == nil, it.value == nil))
+					lines = append(lines,
+						fmt.Sprint(it.timestampDelta, it.offsetDelta, it.key, it.key == nil, it.value == nil))
 					if whole {
 						lines = append(lines, fmt.Sprint(it.value, it.headers))
 					}
@@ -237,10 +248,11 @@ func TestLongKeysKeepTheirIdentity(t *testing.T) {
 		for _, key := range keys {
 			records = append(records, Record{Timestamp: testNow, Key: key})
 		}
-		err := NewRecordFilter(new(Codecs)).Each(build(t, Compression{Codec: codec}, records...), func(it KeyInfo) bool {
-			seen[fmt.Sprintf("%x", it.Key)] += 1 << (8 * it.Offset)
-			return true
-		})
+		err := NewRecordFilter(new(Codecs)).Each(build(t, Compression{Codec: codec}, records...),
+			func(it KeyInfo) bool {
+				seen[fmt.Sprintf("%x", it.Key)] += 1 << (8 * it.Offset)
+				return true
+			})
 		if err != nil {
 			t.Fatal(err)
 		}

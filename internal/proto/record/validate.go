@@ -69,7 +69,8 @@ func Validate(records []byte, now moldau.Timestamp, produceVersion int16, p *Pol
 	}
 	if p.SegmentBytesMax > 0 && len(batch) > p.SegmentBytesMax {
 		return nil, reject(errcode.RecordListTooLarge,
-			"the record batch has %d bytes, which exceeds the segment size (segment.bytes=%d)", len(batch), p.SegmentBytesMax)
+			"the record batch has %d bytes, which exceeds the segment size (segment.bytes=%d)",
+			len(batch), p.SegmentBytesMax)
 	}
 	return batch, nil
 }
@@ -82,17 +83,21 @@ func singleBatch(records []byte, produceVersion int16) (Batch, *Rejection) {
 		return nil, rejection
 	}
 	if size == 0 {
-		return nil, reject(errcode.InvalidRecord, "the request has no complete record batch for the partition (%d bytes)", len(records))
+		return nil, reject(errcode.InvalidRecord,
+			"the request has no complete record batch for the partition (%d bytes)", len(records))
 	}
 	if m := int8(records[magicAt]); m != magic {
-		return nil, reject(errcode.InvalidRecord, "the record batch has format version %d: only version 2 is accepted", m)
+		return nil, reject(errcode.InvalidRecord, "the record batch has format version %d: only version 2 is accepted",
+			m)
 	}
 	if size < HeaderLen {
-		return nil, reject(errcode.CorruptMessage, "the record batch has %d bytes, less than the header size of %d", size, HeaderLen)
+		return nil, reject(errcode.CorruptMessage, "the record batch has %d bytes, less than the header size of %d",
+			size, HeaderLen)
 	}
 	batch := Batch(records[:size:size])
 	if produceVersion < minZstdProduceVersion && batch.Codec() == Zstd {
-		return nil, reject(errcode.UnsupportedCompressionType, "Produce version %d cannot carry zstd: version %d is the first that can",
+		return nil, reject(errcode.UnsupportedCompressionType,
+			"Produce version %d cannot carry zstd: version %d is the first that can",
 			produceVersion, minZstdProduceVersion)
 	}
 	second, rejection := firstBatchSize(records[size:])
@@ -134,13 +139,15 @@ func firstBatchSize(b []byte) (int, *Rejection) {
 // checkHeader runs the checks that do not require decoding the records.
 func (p *Policy) checkHeader(b Batch) *Rejection {
 	if b.BaseOffset() != 0 {
-		return reject(errcode.InvalidRecord, "the record batch has base offset %d: a producer has to send 0", b.BaseOffset())
+		return reject(errcode.InvalidRecord, "the record batch has base offset %d: a producer has to send 0",
+			b.BaseOffset())
 	}
 	if rejection := p.checkSize(b); rejection != nil {
 		return rejection
 	}
 	if !b.CRCValid() {
-		return reject(errcode.CorruptMessage, "the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
+		return reject(errcode.CorruptMessage,
+			"the record batch of %d bytes is corrupt: its CRC %08x does not match its content",
 			len(b), b.CRC())
 	}
 	switch count := int64(b.LastOffsetDelta()) + 1; {
@@ -151,13 +158,17 @@ func (p *Policy) checkHeader(b Batch) *Rejection {
 	case b.Count() <= 0:
 		return reject(errcode.InvalidRecord, "the record batch has invalid record count %d", b.Count())
 	case int64(b.Count()) != count:
-		return reject(errcode.InvalidRecord, "the record batch has record count %d, which does not match last offset delta %d", b.Count(), b.LastOffsetDelta())
+		return reject(errcode.InvalidRecord,
+			"the record batch has record count %d, which does not match last offset delta %d",
+			b.Count(), b.LastOffsetDelta())
 	case b.IsControl():
 		return reject(errcode.InvalidRecord, "the record batch is a control batch, which only brokers may write")
 	case b.HasProducer() && b.BaseSequence() < 0:
-		return reject(errcode.InvalidRecord, "the record batch of producer %d has sequence %d", b.ProducerID(), b.BaseSequence())
+		return reject(errcode.InvalidRecord, "the record batch of producer %d has sequence %d",
+			b.ProducerID(), b.BaseSequence())
 	case b.IsLogAppendTime():
-		return rejectAll(b, errcode.InvalidTimestamp, "the record batch has timestamp type LogAppendTime, which only the broker may set")
+		return rejectAll(b, errcode.InvalidTimestamp,
+			"the record batch has timestamp type LogAppendTime, which only the broker may set")
 	}
 	return nil
 }
@@ -174,7 +185,8 @@ func rejectAll(b Batch, code errcode.Code, message string) *Rejection {
 
 func (p *Policy) checkSize(b Batch) *Rejection {
 	if p.MessageBytesMax > 0 && len(b) > p.MessageBytesMax {
-		return reject(errcode.MessageTooLarge, "the record batch has %d bytes, more than the topic accepts (max.message.bytes=%d)",
+		return reject(errcode.MessageTooLarge,
+			"the record batch has %d bytes, more than the topic accepts (max.message.bytes=%d)",
 			len(b), p.MessageBytesMax)
 	}
 	return nil
@@ -200,7 +212,8 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	case w.failed > 0:
 		return nil, w.rejection()
 	case !w.inOrder && b.Codec() != Uncompressed && b.Codec() == target.Codec: // as in Apache Kafka
-		return nil, reject(errcode.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d", b.Count()-1)
+		return nil, reject(errcode.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d",
+			b.Count()-1)
 	}
 	if !p.LogAppendTime && w.max != b.MaxTimestamp() {
 		b.SetMaxTimestamp(w.max)
@@ -236,7 +249,8 @@ func (p *Policy) reencode(b Batch, target Compression) (Batch, *Rejection) {
 	switch {
 	case errors.Is(err, ErrTooLarge):
 		return nil, reject(errcode.MessageTooLarge,
-			"with compression %v the record batch is larger than the topic accepts (max.message.bytes=%d)", target.Codec, limit)
+			"with compression %v the record batch is larger than the topic accepts (max.message.bytes=%d)",
+			target.Codec, limit)
 	case err != nil:
 		return nil, reject(errcode.UnknownServerError, "compress the record batch with %v: %v", target.Codec, err)
 	}

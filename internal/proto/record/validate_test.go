@@ -63,7 +63,8 @@ func TestValidateWrongRecordCount(t *testing.T) {
 	b := build(t, Compression{Codec: Zstd}, sample(10)...)
 	b = edit(edit(b, put32(countAt, math.MaxInt32)), put32(lastOffsetDeltaAt, math.MaxInt32-1))
 	_, rejection := Validate(b, testNow, 9, lenientPolicy())
-	if rejection == nil || rejection.Code != errcode.InvalidRecord || !strings.Contains(rejection.Message, "fewer records than") {
+	if rejection == nil || rejection.Code != errcode.InvalidRecord ||
+		!strings.Contains(rejection.Message, "fewer records than") {
 		t.Errorf("%v", rejection)
 	}
 }
@@ -105,7 +106,8 @@ func TestValidateBadLevel(t *testing.T) {
 	p := lenientPolicy()
 	p.Compression = &Compression{Codec: Gzip, Level: 77}
 	_, rejection := Validate(build(t, Compression{}, sample(1)...), testNow, 9, p)
-	if rejection == nil || rejection.Code != errcode.UnknownServerError || !strings.Contains(rejection.Message, "level 77") {
+	if rejection == nil || rejection.Code != errcode.UnknownServerError ||
+		!strings.Contains(rejection.Message, "level 77") {
 		t.Errorf("%v", rejection)
 	}
 }
@@ -137,7 +139,12 @@ func TestValidateKeepsRecords(t *testing.T) {
 			t.Fatal(err)
 		}
 		sent := kmsgBatch(codec, len(records), records[0].Timestamp, records[0].Timestamp, packed)
-		p := &Policy{TimestampBeforeMaxMs: math.MaxInt64, TimestampAfterMaxMs: math.MaxInt64, Compacted: true, Codecs: c}
+		p := &Policy{
+			TimestampBeforeMaxMs: math.MaxInt64,
+			TimestampAfterMaxMs:  math.MaxInt64,
+			Compacted:            true,
+			Codecs:               c,
+		}
 		if rapid.Bool().Draw(t, "recompress") {
 			p.Compression = &Compression{Codec: rapid.SampledFrom(allCodecs).Draw(t, "to")}
 			codec = p.Compression.Codec
@@ -213,7 +220,8 @@ func FuzzValidate(f *testing.F) {
 		if got, rest, err := Split(b); err != nil || len(rest) != 0 || len(got) != len(b) {
 			t.Fatalf("%v: %d bytes left, %v", got, len(rest), err)
 		}
-		if !b.CRCValid() || b.BaseOffset() != 0 || b.Count() <= 0 || b.LastOffsetDelta() != b.Count()-1 || b.IsControl() ||
+		if !b.CRCValid() || b.BaseOffset() != 0 || b.Count() <= 0 || b.LastOffsetDelta() != b.Count()-1 ||
+			b.IsControl() ||
 			b.IsLogAppendTime() || (p.Compression != nil && b.Codec() != p.Compression.Codec) {
 			t.Fatalf("accepted %v", b)
 		}
@@ -222,7 +230,8 @@ func FuzzValidate(f *testing.F) {
 			t.Fatalf("accepted %v: %v", b, err)
 		}
 		for i, r := range records {
-			if int(r.Offset) != i || (compacted && r.Key == nil) || (!appendTime && r.Timestamp > b.MaxTimestamp() && r.Timestamp != -1) {
+			if int(r.Offset) != i || (compacted && r.Key == nil) ||
+				(!appendTime && r.Timestamp > b.MaxTimestamp() && r.Timestamp != -1) {
 				t.Fatalf("accepted %v with record %d: %+v", b, i, r)
 			}
 		}

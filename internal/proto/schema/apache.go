@@ -53,7 +53,8 @@ func DecodeApache(value []byte) (Record, error) {
 		r.fields(&c)
 	}
 	if c.failed {
-		return nil, fmt.Errorf("%w: type %d (%d bytes) is truncated or has an invalid length", ErrCorrupt, typ, len(value))
+		return nil, fmt.Errorf("%w: type %d (%d bytes) is truncated or has an invalid length",
+			ErrCorrupt, typ, len(value))
 	}
 	return r, nil
 }

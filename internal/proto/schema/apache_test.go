@@ -15,7 +15,8 @@ func TestApacheRecords(t *testing.T) {
 	want := map[string]Record{
 		"token":        &DelegationToken{"User:alice", "t-1"},
 		"remove-token": &RemoveDelegationToken{"t-1"},
-		"quota":        &ClientQuota{[]QuotaEntity{{"user", ptr("alice")}, {"client-id", nil}}, "producer_byte_rate", 1000.5, true},
+		"quota": &ClientQuota{[]QuotaEntity{{"user", ptr("alice")}, {"client-id", nil}},
+			"producer_byte_rate", 1000.5, true},
 		"scram":        &ScramCredential{"alice", 2, []byte{1}, []byte{2}, []byte{3}, 4096},
 		"remove-scram": &RemoveScramCredential{"alice", 1},
 		"acl":          &AccessControl{idA, 2, "orders", 4, "User:alice", "*", 3, 2},

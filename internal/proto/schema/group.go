@@ -31,7 +31,8 @@ const (
 // hasName reports whether keys of this kind contain a member ID or a regular expression after the
 // group ID.
 func (k GroupKind) hasName() bool {
-	return k == ConsumerMemberKind || k == TargetAssignmentKind || k == CurrentAssignmentKind || k == RegularExpressionKind
+	return k == ConsumerMemberKind || k == TargetAssignmentKind || k == CurrentAssignmentKind ||
+		k == RegularExpressionKind
 }
 
 // GroupValue is the value of a consumer group record: a pointer to one of the structs below.
@@ -91,7 +92,8 @@ func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool,
 		name = c.readString16()
 	}
 	if c.failed || len(c.buf) > 0 {
-		return kind, "", "", false, fmt.Errorf("%w: key of kind %d (%d bytes) is truncated or has trailing bytes", ErrCorrupt, kind, len(key))
+		return kind, "", "", false, fmt.Errorf("%w: key of kind %d (%d bytes) is truncated or has trailing bytes",
+			ErrCorrupt, kind, len(key))
 	}
 	return kind, group, name, true, nil
 }
@@ -116,12 +118,14 @@ func DecodeGroupValue(kind GroupKind, value []byte) (GroupValue, error) {
 	c := codec{buf: value}
 	c.int16(&c.version)
 	if !c.failed && c.version != groupValueVersion {
-		return nil, fmt.Errorf("%w: kind %d version %d, only %d is known", ErrVersion, kind, c.version, groupValueVersion)
+		return nil, fmt.Errorf("%w: kind %d version %d, only %d is known",
+			ErrVersion, kind, c.version, groupValueVersion)
 	}
 	v := newGroupValue(kind)
 	v.fields(&c)
 	if c.failed || len(c.buf) > 0 {
-		return nil, fmt.Errorf("%w: value of kind %d (%d bytes) is truncated, has trailing bytes or has an invalid length", ErrCorrupt, kind, len(value))
+		return nil, fmt.Errorf("%w: value of kind %d (%d bytes) is truncated, "+
+			"has trailing bytes or has an invalid length", ErrCorrupt, kind, len(value))
 	}
 	return v, nil
 }
@@ -285,7 +289,9 @@ func (a *CurrentAssignment) fields(c *codec) {
 		array(c, list, partitionsSizeMin, func(t *OwnedPartitions) {
 			c.uuid(&t.Topic)
 			array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
-			c.tags(tag{0, len(t.AssignmentEpochs) > 0, func(c *codec) { nullableArray(c, &t.AssignmentEpochs, 4, func(e *int32) { int32Field(c, e) }) }})
+			c.tags(tag{0, len(t.AssignmentEpochs) > 0, func(c *codec) {
+				nullableArray(c, &t.AssignmentEpochs, 4, func(e *int32) { int32Field(c, e) })
+			}})
 		})
 	}
 	c.tags()

@@ -11,7 +11,12 @@ import (
 
 // groupSamples returns the records that testdata/groups.txt encodes, by name.
 func groupSamples() map[string]GroupValue {
-	member := ConsumerMember{ClientID: "c", ClientHost: "/127.0.0.1", Topics: []string{"a", "b"}, RebalanceTimeoutMs: 300000}
+	member := ConsumerMember{
+		ClientID:           "c",
+		ClientHost:         "/127.0.0.1",
+		Topics:             []string{"a", "b"},
+		RebalanceTimeoutMs: 300000,
+	}
 	all := member
 	all.Instance = ptr("i")
 	all.Rack = ptr("r")
@@ -31,9 +36,13 @@ func groupSamples() map[string]GroupValue {
 	current.Assigned = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}
 	current.Revoking = []OwnedPartitions{{idB, []int32{2}, []int32{4}}}
 	return map[string]GroupValue{
-		"group-without-topics": &ConsumerGroup{Epoch: 3}, "group": &ConsumerGroup{300, -2}, "member": &member, "member-with-all": &all,
-		"member-classic": &classic, "target-epoch-old": &TargetEpoch{Epoch: 7}, "target-epoch": &TargetEpoch{7, 1234567890123},
-		"target": &TargetAssignment{[]TopicPartitions{{idA, []int32{0, 300}}, {idB, []int32{1}}}}, "current-old": &old, "current": &current,
+		"group-without-topics": &ConsumerGroup{Epoch: 3}, "group": &ConsumerGroup{300, -2},
+		"member": &member, "member-with-all": &all,
+		"member-classic": &classic, "target-epoch-old": &TargetEpoch{Epoch: 7},
+		"target-epoch": &TargetEpoch{7, 1234567890123},
+		"target": &TargetAssignment{
+			[]TopicPartitions{{idA, []int32{0, 300}}, {idB, []int32{1}}},
+		}, "current-old": &old, "current": &current,
 		"expression": &RegularExpression{[]string{"t1", "t2"}, 99, 1234567890123},
 	}
 }

@@ -77,7 +77,9 @@ func (r *RegisterBroker) fields(c *codec) {
 		tagged = append(tagged, tag{0, len(r.LogDirs) > 0, func(c *codec) { c.uuids(&r.LogDirs) }})
 	}
 	if c.version >= 4 {
-		tagged = append(tagged, tag{1, r.CordonedLogDirs != nil, func(c *codec) { c.nullableUUIDs(&r.CordonedLogDirs) }},
+		tagged = append(tagged, tag{1, r.CordonedLogDirs != nil, func(c *codec) {
+			c.nullableUUIDs(&r.CordonedLogDirs)
+		}},
 			tag{moldauTag, len(r.Settings) > 0, func(c *codec) {
 				array(c, &r.Settings, 2, func(s *Setting) {
 					c.string(&s.Name)
@@ -360,7 +362,9 @@ func (r *BrokerRegistrationChange) fields(c *codec) {
 		tagged = append(tagged, tag{2, len(r.LogDirs) > 0, func(c *codec) { c.uuids(&r.LogDirs) }})
 	}
 	if c.version >= 3 {
-		tagged = append(tagged, tag{3, r.CordonedLogDirs != nil, func(c *codec) { c.nullableUUIDs(&r.CordonedLogDirs) }})
+		tagged = append(tagged, tag{3, r.CordonedLogDirs != nil, func(c *codec) {
+			c.nullableUUIDs(&r.CordonedLogDirs)
+		}})
 	}
 	c.tags(tagged...)
 }

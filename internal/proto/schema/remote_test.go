@@ -9,12 +9,15 @@ import (
 )
 
 func remoteSamples() []Message {
-	change := RemoteLogChange{idA, 1, 2, 3, []RemoteSegment{{4, 5, 6, 7, 8, 1<<64 - 1, 10, 1<<32 - 1, 12, 13}}, []EpochStart{{14, 15}}, false}
+	change := RemoteLogChange{idA, 1, 2, 3, []RemoteSegment{
+		{4, 5, 6, 7, 8, 1<<64 - 1, 10, 1<<32 - 1, 12, 13},
+	}, []EpochStart{{14, 15}}, false}
 	cursor := RemoteCursor{"t", 1, 2}
 	heartbeat := Heartbeat{idB, 1, 1<<64 - 1, 2}
 	owner := &OwnerChange{idA, heartbeat, heartbeat, true, []Claim{{idA, 3, idB}}, GraceStep{true, true, 4, 5}}
 	return []Message{
-		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true}, &RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
+		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true},
+		&RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
 		&AttachRemoteLogs{idA, []AttachedPartition{{1, 2, 3}}},
 		&RemoteCommit{[]RemoteLogChange{change}, []ident.TopicID{idB}, owner},
 		&RemoteCommit{Changes: make([]RemoteLogChange, 50)},
@@ -22,7 +25,9 @@ func remoteSamples() []Message {
 		&RemoteAttach{idA, true, false, []RemoteLogChange{change}, []RemoteAttachPartition{{1, 2, 3, 4}}, 5,
 			Ownership{true, 6, heartbeat}, true},
 		&RemoteDescribe{"u", true, cursor},
-		&RemoteDescribeResponse{1, []RemoteLogDescription{{change, "t", true, 1, 2, 3, 4, 5, 6, true, idA, idB}}, cursor},
+		&RemoteDescribeResponse{1, []RemoteLogDescription{
+			{change, "t", true, 1, 2, 3, 4, 5, 6, true, idA, idB},
+		}, cursor},
 		&RemoteDescribeResponse{Logs: make([]RemoteLogDescription, 50)},
 	}
 }

@@ -136,10 +136,12 @@ func Decode(value []byte) (Record, error) {
 	c.version = int16(version)
 	r.fields(&c)
 	if c.failed {
-		return nil, fmt.Errorf("%w: type %d version %d (%d bytes) is truncated or has an invalid length", ErrCorrupt, typ, version, len(value))
+		return nil, fmt.Errorf("%w: type %d version %d (%d bytes) is truncated or has an invalid length",
+			ErrCorrupt, typ, version, len(value))
 	}
 	if len(c.buf) > 0 {
-		return nil, fmt.Errorf("%w: type %d version %d is followed by %d stray bytes", ErrCorrupt, typ, version, len(c.buf))
+		return nil, fmt.Errorf("%w: type %d version %d is followed by %d stray bytes",
+			ErrCorrupt, typ, version, len(c.buf))
 	}
 	return r, nil
 }

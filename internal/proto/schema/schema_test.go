@@ -38,7 +38,15 @@ func samples() map[string]Record {
 	cordoned := dirsKnown
 	cordoned.CordonedLogDirs = []ident.UUID{idB}
 
-	part := Partition{Partition: 3, TopicID: idA, Replicas: brokers{1, 2, 300}, ISR: brokers{1, 2}, Leader: 1, LeaderEpoch: 4, PartitionEpoch: 9}
+	part := Partition{
+		Partition:      3,
+		TopicID:        idA,
+		Replicas:       brokers{1, 2, 300},
+		ISR:            brokers{1, 2},
+		Leader:         1,
+		LeaderEpoch:    4,
+		PartitionEpoch: 9,
+	}
 	moving := part
 	moving.Removing = brokers{1}
 	moving.Adding = brokers{300}
@@ -49,7 +57,15 @@ func samples() map[string]Record {
 	elr.ELR, elr.LastKnownELR = brokers{300}, brokers{2, 300}
 
 	none := PartitionChange{Partition: 1, TopicID: idB, Leader: NoLeaderChange, Recovering: NoRecoveryChange}
-	change := PartitionChange{Partition: 1, TopicID: idB, ISR: brokers{2}, Leader: 2, Replicas: brokers{2, 3}, Removing: brokers{}, Adding: brokers{3}}
+	change := PartitionChange{
+		Partition: 1,
+		TopicID:   idB,
+		ISR:       brokers{2},
+		Leader:    2,
+		Replicas:  brokers{2, 3},
+		Removing:  brokers{},
+		Adding:    brokers{3},
+	}
 	changeDirs := change
 	changeDirs.Directories = dirs
 	changeELR := changeDirs
@@ -65,16 +81,21 @@ func samples() map[string]Record {
 	regCordoned := regDirs
 	regCordoned.CordonedLogDirs = []ident.UUID{}
 	return map[string]Record{
-		"broker-small": &RegisterBroker{Broker: 1, Incarnation: idA, Epoch: 5}, "broker": &broker, "broker-shutdown": &down,
-		"broker-dirs": &dirsKnown, "broker-cordoned": &cordoned, "unregister": &UnregisterBroker{2, 77},
+		"broker-small": &RegisterBroker{Broker: 1, Incarnation: idA, Epoch: 5}, "broker": &broker,
+		"broker-shutdown": &down,
+		"broker-dirs":     &dirsKnown, "broker-cordoned": &cordoned, "unregister": &UnregisterBroker{2, 77},
 		"topic": &Topic{"page-views", idA}, "partition": &part, "partition-moving": &moving, "partition-dirs": &placed,
 		"partition-elr": &elr, "config": &Config{TopicResource, "page-views", "retention.ms", ptr("1000")},
-		"config-removed": &Config{BrokerResource, "", "message.max.bytes", nil}, "change-none": &none, "change": &change,
-		"change-dirs": &changeDirs, "change-elr": &changeELR, "fence": &FenceBroker{1, 9}, "unfence": &UnfenceBroker{1, 9},
-		"remove-topic": &RemoveTopic{idA}, "feature": &FeatureLevel{"metadata.version", 30}, "producer-ids": &ProducerIDs{1, 5, 2000},
+		"config-removed": &Config{BrokerResource, "", "message.max.bytes", nil}, "change-none": &none,
+		"change":      &change,
+		"change-dirs": &changeDirs, "change-elr": &changeELR, "fence": &FenceBroker{1, 9},
+		"unfence":      &UnfenceBroker{1, 9},
+		"remove-topic": &RemoveTopic{idA}, "feature": &FeatureLevel{"metadata.version", 30},
+		"producer-ids":             &ProducerIDs{1, 5, 2000},
 		"registration-change-none": &BrokerRegistrationChange{Broker: 1, Epoch: 5}, "registration-change": &reg,
-		"registration-change-shutdown": &regDown, "registration-change-dirs": &regDirs, "registration-change-cordoned": &regCordoned,
-		"noop": &NoOp{},
+		"registration-change-shutdown": &regDown, "registration-change-dirs": &regDirs,
+		"registration-change-cordoned": &regCordoned,
+		"noop":                         &NoOp{},
 	}
 }
 
@@ -158,7 +179,13 @@ func TestTruncatedAndTrailingBytes(t *testing.T) {
 }
 
 func TestNewerVersionIsNotReportedAsCorrupt(t *testing.T) {
-	for _, value := range [][]byte{{2, 2, 0}, {1, 200, 1, 0}, {1, 2, 9}, {1, 3, 3, 0}, {1, 0xff, 0xff, 0xff, 0xff, 7, 0}} {
+	for _, value := range [][]byte{
+		{2, 2, 0},
+		{1, 200, 1, 0},
+		{1, 2, 9},
+		{1, 3, 3, 0},
+		{1, 0xff, 0xff, 0xff, 0xff, 7, 0},
+	} {
 		if _, err := Decode(value); !errors.Is(err, ErrVersion) {
 			t.Errorf("%x: %v, want ErrVersion", value, err)
 		}

@@ -25,7 +25,8 @@ func TestHandshakeErrorsSayWhy(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		return append(more, "ssl.keystore.key="+string(cert.KeyPEM), "ssl.keystore.certificate.chain="+string(cert.CertPEM))
+		return append(more, "ssl.keystore.key="+string(cert.KeyPEM),
+			"ssl.keystore.certificate.chain="+string(cert.CertPEM))
 	}
 	expired := valid("old", "k1")
 	expired.NotAfter = now.Add(-time.Hour)
@@ -35,29 +36,38 @@ func TestHandshakeErrorsSayWhy(t *testing.T) {
 		server, client       []string
 		serverErr, clientErr string
 	}{
-		"valid":            {node, alice, "<nil>", "<nil>"},
-		"expired server":   {signed(ca, expired), alice, "expiry", hasExpired},
-		"expired client":   {node, signed(ca, expired), hasExpired, "because it has expired"},
-		"untrusted server": {signed(stranger, valid("node", "k1")), alice, "issuer", `unknown certificate authority, "CN=theirs"`},
-		"untrusted client": {node, signed(stranger, valid("eve")), `unknown certificate authority, "CN=theirs"`, "not in the trust store"},
-		"no certificate":   {node, nil, "didn't provide a certificate", "requires a client certificate"},
-		"other host":       {signed(ca, valid("k1", "k2")), alice, "host names", `not valid for the host name k1, only for "k2"`},
+		"valid":          {node, alice, "<nil>", "<nil>"},
+		"expired server": {signed(ca, expired), alice, "expiry", hasExpired},
+		"expired client": {node, signed(ca, expired), hasExpired, "because it has expired"},
+		"untrusted server": {signed(stranger, valid("node", "k1")), alice, "issuer",
+			`unknown certificate authority, "CN=theirs"`},
+		"untrusted client": {node, signed(stranger, valid("eve")),
+			`unknown certificate authority, "CN=theirs"`, "not in the trust store"},
+		"no certificate": {node, nil, "didn't provide a certificate", "requires a client certificate"},
+		"other host": {signed(ca, valid("k1", "k2")), alice, "host names",
+			`not valid for the host name k1, only for "k2"`},
 		"client's as host": {signed(ca, valid("k1")), alice, "key usage", "a listener needs serverAuth"},
-		"host not checked": {signed(ca, valid("node", "k2")), append(alice, "ssl.endpoint.identification.algorithm="), "<nil>", "<nil>"},
+		"host not checked": {signed(ca, valid("node", "k2")),
+			append(alice, "ssl.endpoint.identification.algorithm="), "<nil>", "<nil>"},
 		"issuer still checked": {
-			signed(stranger, valid("node", "k1")), append(alice, "ssl.endpoint.identification.algorithm="), "issuer", "unknown certificate authority",
+			signed(stranger, valid("node", "k1")),
+			append(alice, "ssl.endpoint.identification.algorithm="), "issuer", "unknown certificate authority",
 		},
 		"no common version": {
-			append(node, "ssl.enabled.protocols=TLSv1.3"), append(alice, "ssl.enabled.protocols=TLSv1.2"), "unsupported versions", "ssl.enabled.protocols",
+			append(node, "ssl.enabled.protocols=TLSv1.3"), append(alice, "ssl.enabled.protocols=TLSv1.2"),
+			"unsupported versions", "ssl.enabled.protocols",
 		},
-		"no mapping rule": {append(node, "ssl.principal.mapping.rules=RULE:CN=bob/b/"), alice, `matches the certificate of "CN=alice"`, "<nil>"},
+		"no mapping rule": {append(node, "ssl.principal.mapping.rules=RULE:CN=bob/b/"), alice,
+			`matches the certificate of "CN=alice"`, "<nil>"},
 	} {
 		trust := "ssl.truststore.certificates=" + string(ca.CertPEM)
 		server := mustLoad(t, append(c.server, trust, "ssl.client.auth=required")...)
 		client := mustLoad(t, append(c.client, trust)...)
 		_, serverErr, clientErr := connect(t, server, client.Client("k1:9093"))
-		if !strings.Contains(fmt.Sprint(serverErr), c.serverErr) || !strings.Contains(fmt.Sprint(clientErr), c.clientErr) {
-			t.Errorf("%s:\nserver: %v\nwant %s\nclient: %v\nwant %s", name, serverErr, c.serverErr, clientErr, c.clientErr)
+		if !strings.Contains(fmt.Sprint(serverErr), c.serverErr) ||
+			!strings.Contains(fmt.Sprint(clientErr), c.clientErr) {
+			t.Errorf("%s:\nserver: %v\nwant %s\nclient: %v\nwant %s",
+				name, serverErr, c.serverErr, clientErr, c.clientErr)
 		}
 	}
 }
@@ -70,9 +80,11 @@ func TestClientAuthModes(t *testing.T) {
 		client *Context
 		want   string
 	}{
-		{"none", with, Anonymous}, {"requested", with, "User:CN=openssl,O=Example"}, {"requested", without, Anonymous}, {"required", without, ""},
+		{"none", with, Anonymous}, {"requested", with, "User:CN=openssl,O=Example"},
+		{"requested", without, Anonymous}, {"required", without, ""},
 	} {
-		got, err, _ := connect(t, mustLoad(t, append(stores, "ssl.client.auth="+c.mode)...), c.client.Client("localhost:1"))
+		got, err, _ := connect(t, mustLoad(t, append(stores, "ssl.client.auth="+c.mode)...),
+			c.client.Client("localhost:1"))
 		if got != c.want || (err != nil) != (c.want == "") {
 			t.Errorf("%s: %q, %v, want %q", c.mode, got, err, c.want)
 		}
@@ -80,7 +92,8 @@ func TestClientAuthModes(t *testing.T) {
 }
 
 func TestWeakAlgorithmsAreRejected(t *testing.T) {
-	server := mustLoad(t, keyStoreIn+"openssl-pkcs8.pem", trustStoreIn+"ca.pem", "ssl.enabled.protocols=TLSv1,TLSv1.1,TLSv1.2")
+	server := mustLoad(t, keyStoreIn+"openssl-pkcs8.pem", trustStoreIn+"ca.pem",
+		"ssl.enabled.protocols=TLSv1,TLSv1.1,TLSv1.2")
 	for _, c := range []struct {
 		version, suite uint16
 		accepted       bool

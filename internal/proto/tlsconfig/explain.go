@@ -36,7 +36,8 @@ func Explain(err error) error {
 // responds to a handshake by closing the connection.
 func ExplainDial(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, syscall.ECONNRESET) {
-		const message = "the server closed the connection during the TLS handshake: the listener does not use TLS, or the server is stopping"
+		const message = "the server closed the connection during the TLS handshake: " +
+			"the listener does not use TLS, or the server is stopping"
 		return explained{message, errors.Join(ErrNotTLS, err)}
 	}
 	return Explain(err)
@@ -68,7 +69,8 @@ func describe(err error) string {
 	if e, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
 		switch e.Reason {
 		case x509.Expired:
-			return fmt.Sprintf("the certificate of %s has expired or is not valid yet: %s", subjectOf(e.Cert), validityOf(e.Cert))
+			return fmt.Sprintf("the certificate of %s has expired or is not valid yet: %s",
+				subjectOf(e.Cert), validityOf(e.Cert))
 		case x509.IncompatibleUsage:
 			return fmt.Sprintf("the extended key usage of the certificate of %s, or of one of its issuers, "+
 				"does not allow this use: a listener needs serverAuth, a client needs clientAuth, "+
@@ -84,12 +86,15 @@ func describe(err error) string {
 			return fmt.Sprintf("the certificate of %s names a known issuer, but the check failed with %.400s",
 				subjectOf(e.Cert), strings.TrimSuffix(hint, ")"))
 		}
-		return fmt.Sprintf("the certificate of %s is signed by an unknown certificate authority, %.200q; add that to the trust store",
+		return fmt.Sprintf("the certificate of %s is signed by an unknown certificate authority, %.200q; "+
+			"add that to the trust store",
 			subjectOf(e.Cert), distinguishedName(e.Cert.RawIssuer))
 	}
 	if e, ok := errors.AsType[x509.HostnameError](err); ok {
-		return fmt.Sprintf("the certificate of %s is not valid for the host name %s, only for %.300q; connect by one of these names, "+
-			"or add the name to the certificate", subjectOf(e.Certificate), e.Host, strings.Join(AlternativeNames(e.Certificate), ", "))
+		return fmt.Sprintf("the certificate of %s is not valid for the host name %s, only for %.300q; "+
+			"connect by one of these names, "+
+			"or add the name to the certificate",
+			subjectOf(e.Certificate), e.Host, strings.Join(AlternativeNames(e.Certificate), ", "))
 	}
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return "cannot verify the certificate: " + e.Err.Error()
@@ -138,11 +143,13 @@ func describeChain(chain []*x509.Certificate, err error) string {
 var weakSignatures = []x509.SignatureAlgorithm{x509.MD5WithRSA, x509.SHA1WithRSA, x509.DSAWithSHA1, x509.ECDSAWithSHA1}
 
 var alertMeanings = map[string]string{
-	"certificate required":           "requires a client certificate, and none is configured",
-	"expired certificate":            "rejected this side's certificate because it has expired or is not valid yet",
-	"unknown certificate authority":  "rejected this side's certificate because its certificate authority is not in the trust store there",
-	"unknown certificate":            "rejected this side's certificate; check its issuer, expiry and host names",
-	"bad certificate":                "rejected this side's certificate; check its issuer, expiry, key usage and host names",
+	"certificate required": "requires a client certificate, and none is configured",
+	"expired certificate":  "rejected this side's certificate because it has expired or is not valid yet",
+	"unknown certificate authority": "rejected this side's certificate because its certificate authority is not " +
+		"in the trust store there",
+	"unknown certificate": "rejected this side's certificate; check its issuer, expiry and host names",
+	"bad certificate": "rejected this side's certificate; " +
+		"check its issuer, expiry, key usage and host names",
 	"protocol version not supported": "supports none of the TLS versions in ssl.enabled.protocols",
 	"handshake failure":              "supports none of the enabled cipher suites, or requires a client certificate",
 }
@@ -166,7 +173,8 @@ func Subject(cert *x509.Certificate) string { return distinguishedName(cert.RawS
 func subjectOf(cert *x509.Certificate) string { return fmt.Sprintf("%.200q", Subject(cert)) }
 
 func validityOf(cert *x509.Certificate) string {
-	return fmt.Sprintf("it is valid from %s until %s", cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339))
+	return fmt.Sprintf("it is valid from %s until %s",
+		cert.NotBefore.UTC().Format(time.RFC3339), cert.NotAfter.UTC().Format(time.RFC3339))
 }
 
 func checkValidity(cert *x509.Certificate, now time.Time) error {

@@ -115,9 +115,13 @@ func TestEveryKeyStoreWorksWithEveryTrustStore(t *testing.T) {
 		principal string
 		keyStore  []string
 	}{
-		{byKeytool, []string{keyStoreIn + "keytool.jks", "ssl.keystore.password=störepass", "ssl.key.password=keypass"}},
+		{byKeytool, []string{
+			keyStoreIn + "keytool.jks", "ssl.keystore.password=störepass", "ssl.key.password=keypass",
+		}},
 		{byKeytool, []string{keyStoreIn + "keytool.p12", "ssl.keystore.password=storepass"}},
-		{byOpenSSL, []string{keyStoreIn + "openssl.p12", "ssl.keystore.password=storepass", "ssl.keystore.type=PKCS12"}},
+		{byOpenSSL, []string{
+			keyStoreIn + "openssl.p12", "ssl.keystore.password=storepass", "ssl.keystore.type=PKCS12",
+		}},
 		{byOpenSSL, []string{keyStoreIn + "openssl-legacy.p12", "ssl.keystore.password=storepass"}},
 		{byOpenSSL, []string{keyStoreIn + "openssl-no-password.p12"}},
 		{byOpenSSL, []string{keyStoreIn + "openssl-legacy-no-password.p12"}},
@@ -153,13 +157,20 @@ func TestInvalidSettingsNameTheKeyAndTheCause(t *testing.T) {
 		"ssl.key.password is wrong": {
 			{keyStoreIn + "keytool.jks", "ssl.keystore.password=störepass", "ssl.key.password=" + secret},
 			{keyStoreIn + "openssl-pkcs1-encrypted.pem", "ssl.key.password=" + secret},
-			{keyStoreIn + "openssl-pkcs8-encrypted.pem", "ssl.key.password=" + secret}, {keyStoreIn + "openssl-pkcs8-encrypted.pem"},
+			{keyStoreIn + "openssl-pkcs8-encrypted.pem", "ssl.key.password=" + secret},
+			{keyStoreIn + "openssl-pkcs8-encrypted.pem"},
 		},
-		"no private key":          {{keyStoreIn + "ca.pem"}, {keyStoreIn + "keytool-trust.jks", "ssl.keystore.password=storepass"}},
-		"matches the private key": {{"ssl.keystore.key=" + otherKey, "ssl.keystore.certificate.chain=" + readTestdata(t, "ca.pem")}},
-		"no certificate in it":    {{"ssl.truststore.certificates=" + otherKey}},
+		"no private key": {
+			{keyStoreIn + "ca.pem"},
+			{keyStoreIn + "keytool-trust.jks", "ssl.keystore.password=storepass"},
+		},
+		"matches the private key": {
+			{"ssl.keystore.key=" + otherKey, "ssl.keystore.certificate.chain=" + readTestdata(t, "ca.pem")},
+		},
+		"no certificate in it": {{"ssl.truststore.certificates=" + otherKey}},
 		"are both set": {
-			{keyStoreIn + "openssl-sec1.pem", "ssl.keystore.key=" + otherKey}, {trustStoreIn + "ca.pem", "ssl.truststore.certificates=x"},
+			{keyStoreIn + "openssl-sec1.pem", "ssl.keystore.key=" + otherKey},
+			{trustStoreIn + "ca.pem", "ssl.truststore.certificates=x"},
 		},
 		"ssl.keystore.location: open testdata/absent": {{keyStoreIn + "absent"}},
 		"none of PEM, PKCS#12 and JKS":                {{keyStoreIn + "Names.java"}},
@@ -167,7 +178,10 @@ func TestInvalidSettingsNameTheKeyAndTheCause(t *testing.T) {
 		"needs the certificate authorities":           {{keyStoreIn + "openssl-sec1.pem", "ssl.client.auth=required"}},
 		"has no supported version":                    {{"ssl.enabled.protocols=TLSv1,TLSv1.1"}},
 		"has no secure suite":                         {{"ssl.cipher.suites=TLS_RSA_WITH_RC4_128_SHA"}},
-		"ssl.principal.mapping.rules: ":               {{"ssl.principal.mapping.rules=RULE:(/x/"}, {"ssl.principal.mapping.rules=CN"}},
+		"ssl.principal.mapping.rules: ": {
+			{"ssl.principal.mapping.rules=RULE:(/x/"},
+			{"ssl.principal.mapping.rules=CN"},
+		},
 	} {
 		for _, properties := range cases {
 			_, err := load(properties...)

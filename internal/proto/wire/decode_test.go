@@ -126,7 +126,8 @@ func TestValidatorConsumesExactlyKmsgEncoding(t *testing.T) {
 			if !w.ok() || w.pos != len(body) {
 				t.Fatalf("v%d: validated %d of %d bytes: %v", version, w.pos, len(body), w.err(key))
 			}
-			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64) // W-3: trailing bytes are ignored
+			// W-3: trailing bytes are ignored
+			request, err := Decode(key, version, append(body, "rest"...), math.MaxInt64)
 			if err != nil {
 				t.Fatal(err)
 			}

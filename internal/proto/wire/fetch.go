@@ -71,7 +71,8 @@ type ForgottenTopic struct {
 // body.
 func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	if !FetchVersions.Contains(version) {
-		return FetchRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d", ErrUnknownVersion, Fetch, version,
+		return FetchRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d",
+			ErrUnknownVersion, Fetch, version,
 			FetchVersions.Min, FetchVersions.Max)
 	}
 	r := reader{src: body, flexible: Fetch.Flexible(version)}

@@ -189,7 +189,8 @@ func TestFetchResponseAgreesWithKmsg(t *testing.T) {
 				t.Fatalf("v%d: %+v\ngot  %x\nkmsg %x", version, want, got, expect)
 			}
 			if len(w.Splices) != len(records) || len(got) != len(buf)+w.Omitted {
-				t.Fatalf("v%d: %d splices for %d record sets; %d bytes and %d omitted, want %d in total", version, len(w.Splices), len(records),
+				t.Fatalf("v%d: %d splices for %d record sets; %d bytes and %d omitted, want %d in total",
+					version, len(w.Splices), len(records),
 					len(buf), w.Omitted, len(got))
 			}
 		}

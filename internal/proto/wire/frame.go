@@ -25,7 +25,8 @@ var (
 	ErrTLS = errors.New("a TLS client on a listener without TLS: set security.protocol of the client to PLAINTEXT or " +
 		"SASL_PLAINTEXT, or connect to an SSL listener")
 	// ErrHTTP means that the peer sent an HTTP request.
-	ErrHTTP = errors.New("an HTTP request on a Kafka listener: point browsers, health checks and scrapers at the HTTP " +
+	ErrHTTP = errors.New("an HTTP request on a Kafka listener: " +
+		"point browsers, health checks and scrapers at the HTTP " +
 		"listener")
 	// ErrFrameSize means that the frame size is negative or exceeds the limit.
 	ErrFrameSize = errors.New("frame size out of bounds")
@@ -43,7 +44,8 @@ func FrameSize(prefix [4]byte, limit int32) (int, error) {
 	case (prefix[0] == 0x15 || prefix[0] == 0x16) && prefix[1] == 3:
 		return 0, ErrTLS
 	case size < 0:
-		return 0, fmt.Errorf("%w: %d is negative; the peer does not use the Kafka protocol or has lost the frame boundary",
+		return 0, fmt.Errorf("%w: %d is negative; the peer does not use the Kafka protocol or has lost the "+
+			"frame boundary",
 			ErrFrameSize, size)
 	}
 	switch text := string(prefix[:]); text {

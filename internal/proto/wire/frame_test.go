@@ -132,15 +132,18 @@ var badFrames = []struct {
 	{"Produce version 2", framed(Produce, 2, int16(-1), int32(1), int32(0)), ErrUnknownVersion},
 	{"Produce version 14", framed(Produce, 14, "\x00"), ErrUnknownVersion},
 	{"Fetch version 3", framed(Fetch, 3, int32(-1)), ErrUnknownVersion},
-	{"future ApiVersions version", framed(ApiVersions, 99, "\x01\x01\x00"), ErrUnknownVersion}, // W-30: it still gets a response
+	// W-30: it still gets a response
+	{"future ApiVersions version", framed(ApiVersions, 99, "\x01\x01\x00"), ErrUnknownVersion},
 
 	// Varints.
 	{"compact length 2³²-1", framed(Metadata, 9, "\xff\xff\xff\xff\x0f"), ErrMalformed},
 	{"compact length 2³¹", framed(Metadata, 9, "\x80\x80\x80\x80\x08"), ErrMalformed},
 	{"compact length 2³¹-1", framed(Metadata, 9, "\xff\xff\xff\xff\x07"), ErrMalformed},
 	{"overlong number of 5 bytes", framed(ApiVersions, 3, "\x82\x80\x80\x80\x00", "a", "\x02", "b", "\x00"), nil},
-	{"number of 5 bytes and 33 bits", framed(ApiVersions, 3, "\x82\x80\x80\x80\x10", "a", "\x02", "b", "\x00"), ErrMalformed},
-	{"number of 33 bits in Produce", framed(Produce, 9, "\x80\x80\x80\x80\x10", int16(1), int32(1), "\x01\x00"), ErrMalformed},
+	{"number of 5 bytes and 33 bits",
+		framed(ApiVersions, 3, "\x82\x80\x80\x80\x10", "a", "\x02", "b", "\x00"), ErrMalformed},
+	{"number of 33 bits in Produce",
+		framed(Produce, 9, "\x80\x80\x80\x80\x10", int16(1), int32(1), "\x01\x00"), ErrMalformed},
 	{"overlong number of 10 bytes", framed(Metadata, 9, "\x81\x80\x80\x80\x80\x80\x80\x80\x80\x00"), ErrMalformed},
 	{"unterminated varint", framed(Metadata, 9, "\xff\xff"), ErrMalformed},
 
@@ -151,8 +154,11 @@ var badFrames = []struct {
 	{"null topics in Metadata v0", framed(Metadata, 0, int32(-1)), ErrMalformed},
 	{"null topics in Metadata v1", framed(Metadata, 1, int32(-1)), nil}, // all topics
 	{"null topics in Produce", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(-1)), ErrMalformed},
-	{"null topics in Fetch", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(-1)), ErrMalformed},
-	{"null configs in CreateTopics", framed(CreateTopics, 2, int32(1), int16(1), "t", int32(1), int16(1), int32(0), int32(-1), int32(0), byte(0)), ErrMalformed},
+	{"null topics in Fetch",
+		framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(-1)), ErrMalformed},
+	{"null configs in CreateTopics",
+		framed(CreateTopics, 2, int32(1), int16(1), "t", int32(1), int16(1), int32(0), int32(-1), int32(0), byte(0)),
+		ErrMalformed},
 	{"array of -2", framed(Metadata, 1, int32(-2)), ErrMalformed},
 	{"string of length -2", framed(FindCoordinator, 0, int16(-2)), ErrMalformed},
 	{"bytes of length -2", framed(SaslAuthenticate, 0, int32(-2)), ErrMalformed},
@@ -160,14 +166,24 @@ var badFrames = []struct {
 	{"SASL token of 100 MiB announced", framed(SaslAuthenticate, 0, int32(100<<20), "token"), ErrMalformed},
 	{"array of one more than there are bytes", framed(Metadata, 1, int32(3), int16(0)), ErrMalformed},
 	{"array of 2³¹-1", framed(Metadata, 1, int32(math.MaxInt32), int16(0)), ErrMalformed},
-	{"nested arrays of 2³¹-1 each", framed(OffsetFetch, 8, uv(math.MaxInt32), "\x02g", uv(math.MaxInt32), "\x02t", uv(math.MaxInt32), int32(0)), ErrMalformed},
-	{"nested arrays that share their bytes", framed(DeleteRecords, 0, int32(2), int16(1), "t", int32(2), int32(0), int64(1)), ErrMalformed},
-	{"Produce partitions of 2³¹-1", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(math.MaxInt32)), ErrMalformed},
-	{"Fetch partitions of 2³¹-1", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(1), int16(1), "t", int32(math.MaxInt32)), ErrMalformed},
-	{"forgotten partitions of 2³⁰", framed(Fetch, 7, make([]byte, 29), int32(1), int16(1), "t", int32(1<<30)), ErrMalformed},
-	{"negative records length", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(1), int32(0), int32(-2)), ErrMalformed},
-	{"records longer than the frame", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(1), int32(0), int32(1<<20), "x"), ErrMalformed},
-	{"null records", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(1), int32(0), int32(-1)), nil},
+	{"nested arrays of 2³¹-1 each",
+		framed(OffsetFetch, 8, uv(math.MaxInt32), "\x02g", uv(math.MaxInt32), "\x02t", uv(math.MaxInt32), int32(0)),
+		ErrMalformed},
+	{"nested arrays that share their bytes",
+		framed(DeleteRecords, 0, int32(2), int16(1), "t", int32(2), int32(0), int64(1)), ErrMalformed},
+	{"Produce partitions of 2³¹-1",
+		framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(math.MaxInt32)), ErrMalformed},
+	{"Fetch partitions of 2³¹-1", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0),
+		int32(1), int16(1), "t", int32(math.MaxInt32)), ErrMalformed},
+	{"forgotten partitions of 2³⁰",
+		framed(Fetch, 7, make([]byte, 29), int32(1), int16(1), "t", int32(1<<30)), ErrMalformed},
+	{"negative records length",
+		framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(1), int32(0), int32(-2)),
+		ErrMalformed},
+	{"records longer than the frame", framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1),
+		int16(1), "t", int32(1), int32(0), int32(1<<20), "x"), ErrMalformed},
+	{"null records",
+		framed(Produce, 3, int16(-1), int16(1), int32(1), int32(1), int16(1), "t", int32(1), int32(0), int32(-1)), nil},
 
 	// Tagged fields.
 	{"2³² tags", framed(ListGroups, 3, "\xff\xff\xff\xff\x0f"), ErrMalformed},
@@ -177,32 +193,48 @@ var badFrames = []struct {
 	{"tag of size 2³²-1", framed(ListGroups, 3, "\x01\x05\xff\xff\xff\xff\x0f"), ErrMalformed},
 	{"unknown tag", framed(ListGroups, 3, "\x01\x05\x03abc"), nil}, // W-3
 	{"duplicate unknown tags", framed(ListGroups, 3, "\x02\x05\x01a\x05\x01b"), nil},
-	{"known tag with a byte too many", framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x01\x00\x03\x02xy"), ErrMalformed},
-	{"known tag with a byte too few", framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x01\x00\x02\x03x"), ErrMalformed},
+	{"known tag with a byte too many",
+		framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x01\x00\x03\x02xy"), ErrMalformed},
+	{"known tag with a byte too few",
+		framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x01\x00\x02\x03x"), ErrMalformed},
 	{"duplicate known tags", framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x02\x00\x02\x02x\x00\x02\x02y"), nil},
 	{"200,000 unknown tags", framed(ListGroups, 3, uv(200_000), strings.Repeat("\x05\x00", 200_000)), ErrBudget},
 
 	// Invalid topic and group names.
 	{"topic name that is not UTF-8", framed(Metadata, 1, int32(1), int16(2), "\xc3\x28"), nil},
 	{"topic name of 32767 bytes", framed(Metadata, 1, int32(1), int16(32767), strings.Repeat("t", 32767)), nil},
-	{"compact string of 32767 bytes", framed(Metadata, 9, "\x02", uv(32768), strings.Repeat("t", 32767), "\x00\x01\x00\x00\x00"), nil},
-	{"compact string of 32768 bytes", framed(Metadata, 9, "\x02", uv(32769), strings.Repeat("t", 32768), "\x00\x01\x00\x00\x00"), ErrMalformed},
-	{"compact string of 32768 bytes in a list", framed(DescribeGroups, 5, "\x02", uv(32769), strings.Repeat("g", 32768), "\x00\x00"), ErrMalformed},
-	{"transactional id of 32768 bytes in Produce", framed(Produce, 9, uv(32769), strings.Repeat("x", 32768), int16(1), int32(0), "\x01\x00"), ErrMalformed},
-	{"rack of 32768 bytes in Fetch", framed(Fetch, 12, make([]byte, 25), "\x01\x01", uv(32769), strings.Repeat("r", 32768), "\x00"), ErrMalformed},
+	{"compact string of 32767 bytes",
+		framed(Metadata, 9, "\x02", uv(32768), strings.Repeat("t", 32767), "\x00\x01\x00\x00\x00"), nil},
+	{"compact string of 32768 bytes",
+		framed(Metadata, 9, "\x02", uv(32769), strings.Repeat("t", 32768), "\x00\x01\x00\x00\x00"), ErrMalformed},
+	{"compact string of 32768 bytes in a list",
+		framed(DescribeGroups, 5, "\x02", uv(32769), strings.Repeat("g", 32768), "\x00\x00"), ErrMalformed},
+	{"transactional id of 32768 bytes in Produce",
+		framed(Produce, 9, uv(32769), strings.Repeat("x", 32768), int16(1), int32(0), "\x01\x00"), ErrMalformed},
+	{"rack of 32768 bytes in Fetch",
+		framed(Fetch, 12, make([]byte, 25), "\x01\x01", uv(32769), strings.Repeat("r", 32768), "\x00"), ErrMalformed},
 	{"topic name with NUL", framed(Metadata, 1, int32(1), int16(3), "a\x00b"), nil},
 	{"topic called ..", framed(Metadata, 1, int32(1), int16(2), ".."), nil},
 
 	// Very large requests.
-	{"a million topics in Metadata", framed(Metadata, 1, int32(1_000_000), strings.Repeat("\x00\x01t", 1_000_000)), ErrBudget},
-	{"100,000 groups in DescribeGroups", framed(DescribeGroups, 0, int32(100_000), strings.Repeat("\x00\x01g", 100_000)), nil},
-	{"a million groups in DescribeGroups", framed(DescribeGroups, 0, int32(1_000_000), strings.Repeat("\x00\x01g", 1_000_000)), ErrBudget},
-	{"a million partitions in OffsetFetch", framed(OffsetFetch, 1, int16(1), "g", int32(1), int16(1), "t", int32(1_000_000), make([]byte, 4_000_000)), nil},
-	{"a million partitions in DeleteRecords", framed(DeleteRecords, 0, int32(1), int16(1), "t", int32(1_000_000), make([]byte, 12_000_000), int32(0)), ErrBudget},
-	{"a million partitions in Fetch", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0), int32(1), int16(1), "t", int32(1_000_000), make([]byte, 16_000_000)), nil},
-	{"100,000 forgotten topics", framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
+	{"a million topics in Metadata",
+		framed(Metadata, 1, int32(1_000_000), strings.Repeat("\x00\x01t", 1_000_000)), ErrBudget},
+	{"100,000 groups in DescribeGroups",
+		framed(DescribeGroups, 0, int32(100_000), strings.Repeat("\x00\x01g", 100_000)), nil},
+	{"a million groups in DescribeGroups",
+		framed(DescribeGroups, 0, int32(1_000_000), strings.Repeat("\x00\x01g", 1_000_000)), ErrBudget},
+	{"a million partitions in OffsetFetch",
+		framed(OffsetFetch, 1, int16(1), "g", int32(1), int16(1), "t", int32(1_000_000), make([]byte, 4_000_000)), nil},
+	{"a million partitions in DeleteRecords",
+		framed(DeleteRecords, 0, int32(1), int16(1), "t", int32(1_000_000), make([]byte, 12_000_000), int32(0)),
+		ErrBudget},
+	{"a million partitions in Fetch", framed(Fetch, 4, int32(-1), int32(0), int32(0), int32(0), byte(0),
+		int32(1), int16(1), "t", int32(1_000_000), make([]byte, 16_000_000)), nil},
+	{"100,000 forgotten topics",
+		framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
 	{"trailing bytes after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // W-3
-	{"Envelope inside Envelope", framed(Envelope, 0, uv(14), raw(int16(58), int16(0), int32(1), "\x00")[:13], "\x00\x01\x00"), nil},
+	{"Envelope inside Envelope",
+		framed(Envelope, 0, uv(14), raw(int16(58), int16(0), int32(1), "\x00")[:13], "\x00\x01\x00"), nil},
 }
 
 func TestBadFrames(t *testing.T) {
@@ -266,7 +298,10 @@ func FuzzFrame(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, conn []byte) {
 		err := readFrame(conn)
-		known := []error{nil, io.ErrUnexpectedEOF, ErrTLS, ErrHTTP, ErrFrameSize, ErrMalformed, ErrUnknownKey, ErrUnknownVersion, ErrBudget}
+		known := []error{
+			nil, io.ErrUnexpectedEOF, ErrTLS, ErrHTTP, ErrFrameSize, ErrMalformed, ErrUnknownKey,
+			ErrUnknownVersion, ErrBudget,
+		}
 		for _, k := range known {
 			if errors.Is(err, k) {
 				return

@@ -18,7 +18,8 @@ func TestParseHeaderOfEveryVersion(t *testing.T) {
 		request.SetVersion(version)
 		want := request.AppendTo(nil)
 		h, body, err := ParseHeader(formatter.AppendRequest(nil, request, 7)[4:])
-		if err != nil || h.Key != key || h.Version != version || h.CorrelationID != 7 || string(h.ClientID) != "zähler" ||
+		if err != nil || h.Key != key || h.Version != version || h.CorrelationID != 7 ||
+			string(h.ClientID) != "zähler" ||
 			!bytes.Equal(body, want) {
 			t.Errorf("v%d: %+v, body %x instead of %x, %v", version, h, body, want, err)
 		}

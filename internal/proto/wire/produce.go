@@ -47,7 +47,8 @@ type ProducePartition struct {
 // body.
 func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	if !ProduceVersions.Contains(version) {
-		return ProduceRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d", ErrUnknownVersion, Produce, version,
+		return ProduceRequest{}, fmt.Errorf("%w: %s v%d, supported versions are %d to %d",
+			ErrUnknownVersion, Produce, version,
 			ProduceVersions.Min, ProduceVersions.Max)
 	}
 	r := reader{src: body, flexible: Produce.Flexible(version)}

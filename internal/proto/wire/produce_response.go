@@ -72,7 +72,8 @@ func NewProduceResponse(dst []byte, version int16, topics int) ProduceResponse {
 
 // beginTopic writes a topic's ID or name, and its partition count.
 func (n *nesting) beginTopic(a *appender, byID bool, name []byte, id ident.TopicID, partitions int) {
-	must.True(n.topics > 0 && n.partitions == 0, "more topics than declared, or the previous topic lacks %d partitions", n.partitions)
+	must.True(n.topics > 0 && n.partitions == 0, "more topics than declared, or the previous topic lacks %d partitions",
+		n.partitions)
 	n.topics--
 	n.partitions = partitions
 	if byID {

@@ -23,7 +23,10 @@ func (r *ProduceRequest) toKmsg(version int16) *kmsg.ProduceRequest {
 	for topic := range r.Topics() {
 		t := kmsg.ProduceRequestTopic{Topic: string(topic.Name), TopicID: topic.ID}
 		for p := range topic.Partitions() {
-			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{Partition: p.Index, Records: p.Records})
+			t.Partitions = append(t.Partitions, kmsg.ProduceRequestTopicPartition{
+				Partition: p.Index,
+				Records:   p.Records,
+			})
 		}
 		out.Topics = append(out.Topics, t)
 	}

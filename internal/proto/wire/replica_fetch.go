@@ -133,7 +133,12 @@ func (rfr *ReplicaFetchResponse) Parse(body []byte) error {
 }
 
 func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
-	p := FetchedPartition{Topic: topic, Index: r.int32(), Code: errcode.Code(r.int16()), HighWatermark: moldau.Offset(r.int64())}
+	p := FetchedPartition{
+		Topic:         topic,
+		Index:         r.int32(),
+		Code:          errcode.Code(r.int16()),
+		HighWatermark: moldau.Offset(r.int64()),
+	}
 	r.int64() // last stable offset
 	p.LogStart = moldau.Offset(r.int64())
 	p.Diverging = EpochEndOffset{ident.NoEpoch, -1}
@@ -162,7 +167,8 @@ type WakeFetchRequest struct{ SessionID, SessionEpoch int32 }
 
 // AppendTo appends the request body to dst.
 func (r WakeFetchRequest) AppendTo(dst []byte) []byte {
-	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(r.SessionID)), uint32(r.SessionEpoch))
+	return binary.BigEndian.AppendUint32(binary.BigEndian.AppendUint32(dst, uint32(r.SessionID)),
+		uint32(r.SessionEpoch))
 }
 
 // ParseWakeFetch decodes a request body. It returns ErrMalformed if the body is too short.

@@ -13,7 +13,15 @@ import (
 
 func TestReplicaFetchMatchesKmsg(t *testing.T) {
 	a, b := ident.TopicID{1}, ident.TopicID{2}
-	position := FetchPartition{Index: 3, LeaderEpoch: 4, Offset: 5, LastFetchedEpoch: 6, LogStart: 7, MaxBytes: 8, HighWatermark: 9}
+	position := FetchPartition{
+		Index:            3,
+		LeaderEpoch:      4,
+		Offset:           5,
+		LastFetchedEpoch: 6,
+		LogStart:         7,
+		MaxBytes:         8,
+		HighWatermark:    9,
+	}
 	q := ReplicaFetch{
 		Replica:      10,
 		ReplicaEpoch: 11,
@@ -43,7 +51,10 @@ func TestReplicaFetchMatchesKmsg(t *testing.T) {
 	want.SessionID = 15
 	want.SessionEpoch = 16
 	want.Topics = []kmsg.FetchRequestTopic{
-		{TopicID: a, Partitions: []kmsg.FetchRequestTopicPartition{p, p}}, {TopicID: b, Partitions: []kmsg.FetchRequestTopicPartition{p}},
+		{
+			TopicID:    a,
+			Partitions: []kmsg.FetchRequestTopicPartition{p, p},
+		}, {TopicID: b, Partitions: []kmsg.FetchRequestTopicPartition{p}},
 	}
 	want.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: b, Partitions: []int32{3}}}
 	got := q.AppendTo(nil)
@@ -59,8 +70,19 @@ func sampleReplicaFetchResponse() []byte {
 	var w FetchResponse
 	w.Begin(nil, ReplicaFetchVersion, 0, errcode.None, 1, 1)
 	w.Topic(nil, ident.TopicID{2}, 2)
-	w.Partition(FetchResult{Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Aborted: []AbortedTransaction{{1, 1}}}, 2)
-	w.Partition(FetchResult{Index: 7, Code: errcode.FencedLeaderEpoch, Diverging: &EpochEndOffset{8, 9}, Leader: &CurrentLeader{}}, 0)
+	w.Partition(FetchResult{
+		Index:         3,
+		HighWatermark: 4,
+		LogStart:      5,
+		Removals:      Removals{6, 7},
+		Aborted:       []AbortedTransaction{{1, 1}},
+	}, 2)
+	w.Partition(FetchResult{
+		Index:     7,
+		Code:      errcode.FencedLeaderEpoch,
+		Diverging: &EpochEndOffset{8, 9},
+		Leader:    &CurrentLeader{},
+	}, 0)
 	body, at := w.End(nil), w.Splices[0].At
 	return bytes.Join([][]byte{body[:at], body[at:]}, []byte("ab"))
 }
@@ -69,8 +91,22 @@ func TestParseReplicaFetchResponse(t *testing.T) {
 	var got ReplicaFetchResponse
 	body := sampleReplicaFetchResponse()
 	want := ReplicaFetchResponse{SessionID: 1, Partitions: []FetchedPartition{
-		{Topic: ident.TopicID{2}, Index: 3, HighWatermark: 4, LogStart: 5, Removals: Removals{6, 7}, Diverging: EpochEndOffset{-1, -1}, Records: []byte("ab")},
-		{Topic: ident.TopicID{2}, Index: 7, Code: errcode.FencedLeaderEpoch, Diverging: EpochEndOffset{8, 9}, Records: []byte{}},
+		{
+			Topic:         ident.TopicID{2},
+			Index:         3,
+			HighWatermark: 4,
+			LogStart:      5,
+			Removals:      Removals{6, 7},
+			Diverging:     EpochEndOffset{-1, -1},
+			Records:       []byte("ab"),
+		},
+		{
+			Topic:     ident.TopicID{2},
+			Index:     7,
+			Code:      errcode.FencedLeaderEpoch,
+			Diverging: EpochEndOffset{8, 9},
+			Records:   []byte{},
+		},
 	}}
 	if err := got.Parse(body); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)

@@ -172,7 +172,8 @@ var fixedTypes = map[string]struct {
 	kind  reflect.Kind
 }{
 	"bool": {1, reflect.Bool}, "int8": {1, reflect.Int8}, "int16": {2, reflect.Int16}, "uint16": {2, reflect.Uint16},
-	"int32": {4, reflect.Int32}, "int64": {8, reflect.Int64}, "float64": {8, reflect.Float64}, "uuid": {16, reflect.Array},
+	"int32": {4, reflect.Int32}, "int64": {8, reflect.Int64}, "float64": {8, reflect.Float64},
+	"uuid": {16, reflect.Array},
 }
 
 // parseType parses the type of field f and checks it against the kmsg type t.
@@ -204,7 +205,8 @@ func (p *schemaParser) parseType(f *field, t reflect.Type) {
 		f.kind = kindFixedArray
 		f.width = fixedTypes[element].width
 		f.size = int64(t.Elem().Size())
-		must.True(t.Elem().Kind() == fixedTypes[element].kind, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
+		must.True(t.Elem().Kind() == fixedTypes[element].kind, "the schema of %s has %s %s, kmsg %s",
+			p.key, f.name, word, t)
 	default:
 		f.kind, f.width, want = kindFixed, fixedTypes[word].width, fixedTypes[word].kind
 	}

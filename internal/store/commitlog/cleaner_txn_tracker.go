@@ -30,7 +30,11 @@ type ongoingAbortedTxn struct {
 // place.
 func newTxnTracker(all []AbortedTxn) txnTracker {
 	slices.SortFunc(all, func(a, b AbortedTxn) int { return cmp.Compare(a.First, b.First) })
-	return txnTracker{upcoming: all, aborted: make(map[ident.ProducerID]*ongoingAbortedTxn), committed: make(map[ident.ProducerID]struct{})}
+	return txnTracker{
+		upcoming:  all,
+		aborted:   make(map[ident.ProducerID]*ongoingAbortedTxn),
+		committed: make(map[ident.ProducerID]struct{}),
+	}
 }
 
 // advanceTo activates the aborted transactions that begin at or before offset last.

@@ -473,7 +473,8 @@ func (c *Compaction) groupLen() (int, error) {
 		size = size + s.size
 		offsets = offsets + o + offsetEntryLen
 		times = times + t + timeEntryLen
-		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > MaxRelativeOffset || max(offsets, times) > c.cfg.IndexBytesMax) {
+		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > MaxRelativeOffset ||
+			max(offsets, times) > c.cfg.IndexBytesMax) {
 			return n, nil
 		}
 	}
@@ -592,7 +593,11 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 // horizon is left out; if it still does not fit, the pass fails instead of keeping the records.
 func (c *Compaction) filter(b record.Batch, marker bool) (record.FilterResult, error) {
 	unread := c.unread - int64(len(b))
-	o := record.FilterOptions{Horizon: c.deleteHorizon(), Marker: marker, MaxBytes: int(math.MaxInt32 - c.out.size - unread)}
+	o := record.FilterOptions{
+		Horizon:  c.deleteHorizon(),
+		Marker:   marker,
+		MaxBytes: int(math.MaxInt32 - c.out.size - unread),
+	}
 	keep := func(it record.KeyInfo) bool {
 		c.countRecord()
 		return b.IsControl() || c.shouldRetainRecord(b, it)

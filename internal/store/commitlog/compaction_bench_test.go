@@ -31,7 +31,11 @@ func BenchmarkCompaction(b *testing.B) {
 		for n := 0; n < records; n += batch {
 			bd := record.NewBuilder(0)
 			for range batch {
-				bd.Add(record.Record{Timestamp: 1, Key: binary.BigEndian.AppendUint64(nil, r.Uint64N(records/2)), Value: value})
+				bd.Add(record.Record{
+					Timestamp: 1,
+					Key:       binary.BigEndian.AppendUint64(nil, r.Uint64N(records/2)),
+					Value:     value,
+				})
 			}
 			raw, err := bd.Build(nil)
 			if err == nil {
@@ -46,7 +50,13 @@ func BenchmarkCompaction(b *testing.B) {
 		}
 		b.SetBytes(log.Size())
 		b.StartTimer()
-		pass, err := log.BeginCompaction(CompactionOptions{Limit: moldau.Offset(records), Now: time.Now(), MapBytes: 128 << 20, MapLoad: 0.9, BufferBytes: 256 << 10})
+		pass, err := log.BeginCompaction(CompactionOptions{
+			Limit:       moldau.Offset(records),
+			Now:         time.Now(),
+			MapBytes:    128 << 20,
+			MapLoad:     0.9,
+			BufferBytes: 256 << 10,
+		})
 		for err == nil {
 			var stage Stage
 			_, stage, err = pass.Step()

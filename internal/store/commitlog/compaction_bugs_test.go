@@ -205,7 +205,8 @@ func TestCompactionWaitsForDurableMarkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if first, open := w.log.FirstUnstable(w.end()); !open || first != 1 {
-		t.Fatalf("after the power loss the first unstable offset is %d %v, want that of the transaction, 1", first, open)
+		t.Fatalf("after the power loss the first unstable offset is %d %v, want that of the transaction, 1",
+			first, open)
 	}
 	if err := w.endTransaction(id, false); err != nil {
 		t.Fatal(err)
@@ -218,7 +219,8 @@ func TestCompactionWaitsForDurableMarkers(t *testing.T) {
 		t.Fatal(err)
 	}
 	if latest, _ := w.latestByKey(w.entries); len(latest["balance"].value) != 20 {
-		t.Errorf("the balance that is left has %d bytes, want the 20 from before the transaction", len(latest["balance"].value))
+		t.Errorf("the balance that is left has %d bytes, want the 20 from before the transaction",
+			len(latest["balance"].value))
 	}
 }
 
@@ -251,7 +253,9 @@ func TestTimeIndexIgnoresEmptiedBatch(t *testing.T) {
 			b := binary.BigEndian.AppendUint64(nil, uint64(ts))
 			return binary.BigEndian.AppendUint32(b, 1)
 		})
-		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f logtool.Finding) bool { return f.Kind == logtool.TemporaryFile })
+		found := slices.DeleteFunc(w.verify(t, true).Findings, func(f logtool.Finding) bool {
+			return f.Kind == logtool.TemporaryFile
+		})
 		if valid != (len(found) == 0) {
 			t.Errorf("an entry with time %d: %+v", ts, found)
 		}

@@ -61,7 +61,13 @@ func (h *harness) compact(pick chooser) error {
 // runPass runs a complete pass up to limit with an offset map of the given number of slots. It
 // calls betweenSteps before each step and commit.
 func (h *harness) runPass(limit moldau.Offset, slots int64, betweenSteps func() error) error {
-	c, err := h.log.BeginCompaction(CompactionOptions{Limit: limit, Now: h.now, MapBytes: offsetMapBytes(slots), MapLoad: 0.9, Secret: [16]byte{7}})
+	c, err := h.log.BeginCompaction(CompactionOptions{
+		Limit:    limit,
+		Now:      h.now,
+		MapBytes: offsetMapBytes(slots),
+		MapLoad:  0.9,
+		Secret:   [16]byte{7},
+	})
 	if err != nil || c == nil {
 		return err
 	}
@@ -126,7 +132,9 @@ func (h *harness) adoptCompacted(limit moldau.Offset) error {
 		return err
 	}
 	first := h.log.Segments()[0].Base
-	i, _ := slices.BinarySearchFunc(h.entries, first, func(e modelBatch, at moldau.Offset) int { return cmp.Compare(e.last(), at-1) })
+	i, _ := slices.BinarySearchFunc(h.entries, first, func(e modelBatch, at moldau.Offset) int {
+		return cmp.Compare(e.last(), at-1)
+	})
 	for i < len(h.entries) && h.entries[i].base() < first {
 		i++
 	}
@@ -146,7 +154,8 @@ func (h *harness) adoptCompacted(limit moldau.Offset) error {
 		}
 		after = append(after, e)
 	}
-	if err := errors.Join(h.checkLatestValues(before, after), h.checkRetainedBatches(before, after, limit)); err != nil {
+	if err := errors.Join(h.checkLatestValues(before, after),
+		h.checkRetainedBatches(before, after, limit)); err != nil {
 		return err
 	}
 	h.entries = append(h.entries[:i:i], after...)
@@ -159,8 +168,10 @@ func (h *harness) checkDerivedFrom(original, got modelBatch, limit moldau.Offset
 	if bytes.Equal(a, b) {
 		return nil
 	}
-	same := a.LastOffset() == b.LastOffset() && a.LeaderEpoch() == b.LeaderEpoch() && a.ProducerID() == b.ProducerID() &&
-		a.ProducerEpoch() == b.ProducerEpoch() && a.BaseSequence() == b.BaseSequence() && a.IsTransactional() == b.IsTransactional() &&
+	same := a.LastOffset() == b.LastOffset() && a.LeaderEpoch() == b.LeaderEpoch() &&
+		a.ProducerID() == b.ProducerID() &&
+		a.ProducerEpoch() == b.ProducerEpoch() && a.BaseSequence() == b.BaseSequence() &&
+		a.IsTransactional() == b.IsTransactional() &&
 		a.IsControl() == b.IsControl() && a.IsLogAppendTime() == b.IsLogAppendTime()
 	switch {
 	case !same:
@@ -251,11 +262,14 @@ func (h *harness) checkLatestValues(before, after []modelBatch) error {
 		switch {
 		case ok && g == f:
 		case !f.tombstone:
-			return fmt.Errorf("C1: the last value of %q was %d bytes at %d, it is %d bytes", key, len(f.value), batches[key].base()+f.delta, len(g.value))
+			return fmt.Errorf("C1: the last value of %q was %d bytes at %d, it is %d bytes",
+				key, len(f.value), batches[key].base()+f.delta, len(g.value))
 		case ok:
-			return fmt.Errorf("C1: key %q was deleted at %d, and has a value of %d bytes", key, batches[key].base()+f.delta, len(g.value))
+			return fmt.Errorf("C1: key %q was deleted at %d, and has a value of %d bytes",
+				key, batches[key].base()+f.delta, len(g.value))
 		case !batches[key].raw.HasDeleteHorizon() || int64(batches[key].raw.BaseTimestamp()) > h.now.UnixMilli():
-			return fmt.Errorf("C3: the tombstone of %q at %d is gone too early, %v", key, batches[key].base()+f.delta, batches[key].raw)
+			return fmt.Errorf("C3: the tombstone of %q at %d is gone too early, %v",
+				key, batches[key].base()+f.delta, batches[key].raw)
 		}
 	}
 	for key := range got {
@@ -329,7 +343,8 @@ func (h *harness) checkClean(end moldau.Offset) error {
 				continue
 			}
 			if f.keyless || ends[i] == txnAborted || newest[f.key] != o {
-				return fmt.Errorf("record %d of %v is superseded, aborted or without a key, and still there below %d", o, e.raw, end)
+				return fmt.Errorf("record %d of %v is superseded, aborted or without a key, and still there below %d",
+					o, e.raw, end)
 			}
 		}
 	}
@@ -354,7 +369,8 @@ func (h *harness) checkAbortedData(got []AbortedTxn) error {
 	for _, a := range got {
 		for i, end := range txnOutcomes(h.entries) {
 			e := h.entries[i]
-			if end == txnCommitted && e.raw.IsTransactional() && !e.raw.IsControl() && e.raw.ProducerID() == a.Producer &&
+			if end == txnCommitted && e.raw.IsTransactional() && !e.raw.IsControl() &&
+				e.raw.ProducerID() == a.Producer &&
 				e.base() >= a.First && e.last() < a.Last {
 				return fmt.Errorf("%v was committed, and %+v says that it was not", e.raw, a)
 			}

@@ -14,7 +14,11 @@ import (
 // fill appends a record that takes most of a segment of 1 MiB.
 func (h *harness) fill(t *testing.T) {
 	t.Helper()
-	h.store(t, record.Uncompressed, nil, record.Record{Timestamp: 500, Key: []byte("filler"), Value: make([]byte, 900_000)})
+	h.store(t, record.Uncompressed, nil, record.Record{
+		Timestamp: 500,
+		Key:       []byte("filler"),
+		Value:     make([]byte, 900_000),
+	})
 }
 
 // runPassWithHook compacts the log an hour later than before, and calls after with the result of

@@ -51,7 +51,8 @@ type Corruption struct {
 // Error describes the corruption and how to repair it.
 func (c *Corruption) Error() string {
 	return fmt.Sprintf("corrupt from offset %d, %s at byte %d: %s; earlier records are served, appends are "+
-		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s", c.Offset, c.File, c.Byte, c.Reason, filepath.Dir(c.File))
+		"rejected and nothing was deleted. Stop the broker and run: moldau log repair %s",
+		c.Offset, c.File, c.Byte, c.Reason, filepath.Dir(c.File))
 }
 
 // Unwrap returns ErrCorrupt.
@@ -88,7 +89,8 @@ func (r *recoverer) handleInvalidBatch(i int) error {
 // isTorn reports whether the data in s from byte at onward can be a write torn by the last
 // shutdown.
 func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bool, error) {
-	if !mayBeTorn(r.shutdownKind, r.clean || (r.requireComplete && s.next < r.recoveryPoint), following.found) || following.durable {
+	if !mayBeTorn(r.shutdownKind, r.clean || (r.requireComplete &&
+		s.next < r.recoveryPoint), following.found) || following.durable {
 		return false, nil
 	}
 	if r.shutdownKind != ShutdownKilled {
@@ -157,7 +159,11 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 		if j == 0 {
 			err = forEachBatchAfter(&r.scanner, s.file, at, s.size, batchValidator{base: s.base, next: s.next}, fn)
 		} else {
-			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{base: s.base, next: s.base, epoch: ident.NoEpoch}, fn)
+			err = forEachValidBatch(&r.scanner, s.file, 0, s.size, batchValidator{
+				base:  s.base,
+				next:  s.base,
+				epoch: ident.NoEpoch,
+			}, fn)
 		}
 		if err != nil || (b.later && r.durableAt == nil) || b.durable {
 			return b, err
@@ -183,7 +189,9 @@ func forEachBatchAfter(sc *scanner, f io.ReaderAt, at, size int64, c batchValida
 
 // partialBatchHeader returns the header at byte at if the validator accepts it and the batch
 // extends past the end of the file.
-func partialBatchHeader(sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator) (h record.Batch, ok bool, err error) {
+func partialBatchHeader(
+	sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator,
+) (h record.Batch, ok bool, err error) {
 	if size-at < record.HeaderLen {
 		return nil, false, nil
 	}
@@ -193,13 +201,20 @@ func partialBatchHeader(sc *scanner, f io.ReaderAt, at, size int64, validator ba
 		return nil, false, err
 	}
 	h = record.Batch(w)
-	plausible := h.Magic() == 2 && h.LastOffsetDelta() >= 0 && !validator.isImplausible(h) && h.LastOffset()-validator.base <= MaxRelativeOffset
+	plausible := h.Magic() == 2 && h.LastOffsetDelta() >= 0 && !validator.isImplausible(h) &&
+		h.LastOffset()-validator.base <= MaxRelativeOffset
 	return h, plausible && int64(h.Size()) > size-at, nil
 }
 
 // forEachValidBatch calls fn with each valid batch between from and end, skipping invalid data,
 // until fn returns false.
-func forEachValidBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchValidator, fn func(record.Batch) bool) error {
+func forEachValidBatch(
+	sc *scanner,
+	file io.ReaderAt,
+	from, end int64,
+	validator batchValidator,
+	fn func(record.Batch) bool,
+) error {
 	for from < end {
 		b, pos, err := findBatch(sc, file, from, end, validator)
 		if err != nil || b == nil {
@@ -261,7 +276,13 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 // corruption for a torn write.
 func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	l, s := r.l, r.segs[i]
-	d := &Corruption{Offset: s.next, File: s.path + logExt, Byte: at, Reason: r.reason, HasLaterBatches: hasLaterBatches}
+	d := &Corruption{
+		Offset:          s.next,
+		File:            s.path + logExt,
+		Byte:            at,
+		Reason:          r.reason,
+		HasLaterBatches: hasLaterBatches,
+	}
 	for _, later := range r.segs[i+1:] {
 		d.HasLaterBatches = d.HasLaterBatches || later.size > 0
 	}
@@ -274,7 +295,8 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 		return fmt.Errorf("write corruption marker: %w", err)
 	}
 	if s.next <= r.logStart {
-		return fmt.Errorf("%w: no readable records precede the corruption", d) // the partition must go offline, not appear empty
+		// the partition must go offline, not appear empty
+		return fmt.Errorf("%w: no readable records precede the corruption", d)
 	}
 	for _, later := range r.segs[i+1:] {
 		later.drop()

@@ -59,14 +59,38 @@ type corruptionCase struct {
 
 var corruptionCases = []corruptionCase{
 	{"bit flip midway", func(w *harness, b []byte) []byte { b[w.sizeOf(1)+200] ^= 1; return b }, 1, true},
-	{"size flipped to more than is left", func(w *harness, b []byte) []byte { b[w.sizeOf(1)+8] ^= 1; return b }, 1, false},
-	{"size flipped to less than a header", func(w *harness, b []byte) []byte { clear(b[w.sizeOf(1)+8 : w.sizeOf(1)+12]); return b }, 1, false},
+	{"size flipped to more than is left", func(
+		w *harness, b []byte,
+	) []byte {
+		b[w.sizeOf(1)+8] ^= 1
+		return b
+	}, 1, false},
+	{"size flipped to less than a header", func(
+		w *harness, b []byte,
+	) []byte {
+		clear(b[w.sizeOf(1)+8 : w.sizeOf(1)+12])
+		return b
+	}, 1, false},
 	{"size flipped by a little", func(w *harness, b []byte) []byte { b[w.sizeOf(1)+11] ^= 1; return b }, 1, false},
 	{"magic", func(w *harness, b []byte) []byte { b[w.sizeOf(2)+16] = 1; return b }, 2, false},
 	{"offset flipped (KAFKA-3955)", func(w *harness, b []byte) []byte { b[w.sizeOf(2)+7] = 3; return b }, 2, false},
-	{"512 bytes of zeros midway", func(w *harness, b []byte) []byte { clear(b[w.sizeOf(1) : w.sizeOf(1)+512]); return b }, 1, false},
-	{"stale block of an older file", func(w *harness, b []byte) []byte { copy(b[w.sizeOf(1):w.sizeOf(2)-17], b[100:]); return b }, 1, false},
-	{"bytes removed", func(w *harness, b []byte) []byte { return slices.Delete(b, w.sizeOf(1)+10, w.sizeOf(1)+90) }, 1, false},
+	{"512 bytes of zeros midway", func(
+		w *harness, b []byte,
+	) []byte {
+		clear(b[w.sizeOf(1) : w.sizeOf(1)+512])
+		return b
+	}, 1, false},
+	{"stale block of an older file", func(
+		w *harness, b []byte,
+	) []byte {
+		copy(b[w.sizeOf(1):w.sizeOf(2)-17], b[100:])
+		return b
+	}, 1, false},
+	{"bytes removed", func(
+		w *harness, b []byte,
+	) []byte {
+		return slices.Delete(b, w.sizeOf(1)+10, w.sizeOf(1)+90)
+	}, 1, false},
 }
 
 // Recovery neither skips nor truncates corruption in the middle of a log. The log serves the
@@ -92,7 +116,8 @@ func TestCorruptionIsNotTruncated(t *testing.T) {
 					}
 					if shutdown == ShutdownRebooted && !synced {
 						r := w.log.Recovery()
-						if w.log.Corruption() != nil || !r.DiscardedValidBatches || w.log.End() != w.entries[c.validBatches].base() {
+						if w.log.Corruption() != nil || !r.DiscardedValidBatches ||
+							w.log.End() != w.entries[c.validBatches].base() {
 							t.Fatalf("recovery %+v, corruption %v, end %d", r, w.log.Corruption(), w.log.End())
 						}
 						return
@@ -129,7 +154,8 @@ func TestCorruptOffsetOrEpochIsNotTruncated(t *testing.T) {
 					t.Fatal(err)
 				}
 				if w.log.Corruption() == nil || w.log.AssignEpoch(5) != nil {
-					t.Errorf("%s, shutdown kind %d, synced to %d: the log ends at %d", name, shutdown, point, w.log.End())
+					t.Errorf("%s, shutdown kind %d, synced to %d: the log ends at %d",
+						name, shutdown, point, w.log.End())
 				}
 				_ = w.log.Close()
 				if !sameFiles(before, w.logFiles()) {
@@ -148,7 +174,9 @@ func (h *harness) checkCorrupt(t *testing.T, n int) {
 	if d == nil || d.Offset != end || l.End() != end || !strings.HasSuffix(d.File, ".log") {
 		t.Fatalf("corruption %+v, the log ends at %d; want %d", d, l.End(), end)
 	}
-	for _, part := range []string{fmt.Sprint("offset ", end), d.File, fmt.Sprint("byte ", d.Byte), "moldau log repair /data/pageviews-0"} {
+	for _, part := range []string{
+		fmt.Sprint("offset ", end), d.File, fmt.Sprint("byte ", d.Byte), "moldau log repair /data/pageviews-0",
+	} {
 		if !strings.Contains(d.Error(), part) {
 			t.Errorf("message %q lacks %q", d, part)
 		}
@@ -192,7 +220,10 @@ func TestCorruptionMarkerPersists(t *testing.T) {
 	w := newClosedLog(t, DefaultConfig())
 	w.opt.RequireComplete, w.opt.ShutdownKind = true, ShutdownKilled
 	var original []byte
-	editFile(t, w.fs, firstLog, func(b []byte) []byte { original = slices.Clone(b); return corruptionCases[0].corrupt(w, b) })
+	editFile(t, w.fs, firstLog, func(b []byte) []byte {
+		original = slices.Clone(b)
+		return corruptionCases[0].corrupt(w, b)
+	})
 	for _, shutdown := range []ShutdownKind{ShutdownKilled, ShutdownRebooted, ShutdownUnknown} {
 		w.opt.ShutdownKind = shutdown
 		if err := w.openLog(false); err != nil {
@@ -224,10 +255,22 @@ func TestLastBatchAfterAKill(t *testing.T) {
 		{"partial header", ShutdownKilled, func(w *harness, b []byte) []byte { return b[:w.sizeOf(3)+20] }, false},
 		{"zeros", ShutdownKilled, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3):]); return b }, false},
 		{"flipped", ShutdownKilled, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, true},
-		{"flipped, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, false},
-		{"flipped, unknown", ShutdownUnknown, func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, false},
-		{"partly zeroed", ShutdownKilled, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, true},
-		{"partly zeroed, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte { clear(b[w.sizeOf(3)+100:]); return b }, false},
+		{"flipped, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte {
+			b[w.sizeOf(3)+200] ^= 1
+			return b
+		}, false},
+		{"flipped, unknown", ShutdownUnknown, func(w *harness, b []byte) []byte {
+			b[w.sizeOf(3)+200] ^= 1
+			return b
+		}, false},
+		{"partly zeroed", ShutdownKilled, func(w *harness, b []byte) []byte {
+			clear(b[w.sizeOf(3)+100:])
+			return b
+		}, true},
+		{"partly zeroed, power loss", ShutdownRebooted, func(w *harness, b []byte) []byte {
+			clear(b[w.sizeOf(3)+100:])
+			return b
+		}, false},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newClosedLog(t, DefaultConfig())
@@ -278,10 +321,13 @@ func TestTornBlocks(t *testing.T) {
 		w.fs = w.fs.Crash(memfs.All, 0)
 		editFile(t, w.fs, firstLog, func(b []byte) []byte { tear(b[len(big):]); return b })
 		if err := w.openLog(false); err != nil || w.log.End() != 1 || w.log.Corruption() != nil {
-			t.Errorf("%s in unsynced data: %v, the log ends at %d, corruption %v", name, err, w.log.End(), w.log.Corruption())
+			t.Errorf("%s in unsynced data: %v, the log ends at %d, corruption %v",
+				name, err, w.log.End(), w.log.Corruption())
 		}
 		_ = w.log.Close()
-		editFile(t, w.fs, firstLog, func(b []byte) []byte { return append(b[:len(big):len(big)], tornCopy(big, tear)...) })
+		editFile(t, w.fs, firstLog, func(b []byte) []byte {
+			return append(b[:len(big):len(big)], tornCopy(big, tear)...)
+		})
 		w.checkpointedRecoveryPoint = 2
 		if err := w.openLog(false); err != nil {
 			t.Fatal(err)

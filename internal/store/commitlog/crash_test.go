@@ -42,7 +42,8 @@ func crashOutcomes() (list []crashOutcome) {
 	for _, keep := range memfs.Keeps {
 		list = append(list, crashOutcome{keep, 1})
 	}
-	return append(list, crashOutcome{memfs.Some, 2}, crashOutcome{memfs.Some, 3}, crashOutcome{memfs.Some, 4}, crashOutcome{memfs.Ordered, 2})
+	return append(list, crashOutcome{memfs.Some, 2}, crashOutcome{memfs.Some, 3},
+		crashOutcome{memfs.Some, 4}, crashOutcome{memfs.Ordered, 2})
 }
 
 // runUntilPowerLoss runs random operations on a new log until power is lost at write n. It returns
@@ -175,7 +176,8 @@ func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome,
 func (h *harness) recoveredState() string {
 	l := h.log
 	aborted, err := l.AbortedIn(l.Start(), l.End())
-	state := fmt.Sprintf("[%d, %d) segments %v epoch %d aborted %+v %v", l.Start(), l.End(), l.Segments(), l.LatestEpoch(), aborted, err)
+	state := fmt.Sprintf("[%d, %d) segments %v epoch %d aborted %+v %v",
+		l.Start(), l.End(), l.Segments(), l.LatestEpoch(), aborted, err)
 	if l.Start() < l.End() {
 		state += fmt.Sprintf(" producers %+v", l.Producers())
 	}

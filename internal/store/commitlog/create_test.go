@@ -27,7 +27,10 @@ func TestLogWithoutFiles(t *testing.T) {
 		{"last timestamp", func(l *Log) (any, error) { return l.LastTimestamp() }},
 		{"aborted transactions", func(l *Log) (any, error) { return l.AbortedIn(0, 10) }},
 		{"a read at the end", func(l *Log) (any, error) { r, err := l.Read(0, 100, l.End(), true); return r.Len, err }},
-		{"a read above the end", func(l *Log) (any, error) { r, err := l.Read(1, 100, l.End(), true); return r.Len, err }},
+		{"a read above the end", func(l *Log) (any, error) {
+			r, err := l.Read(1, 100, l.End(), true)
+			return r.Len, err
+		}},
 		{"epoch end", func(l *Log) (any, error) { e, at := l.EpochEnd(3); return []any{e, at}, nil }},
 		{"producers", func(l *Log) (any, error) { return l.Producers(), nil }},
 		{"cleanable range", func(l *Log) (any, error) { return l.CleanableRange(now, l.End()) }},
@@ -40,7 +43,13 @@ func TestLogWithoutFiles(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			options := func() Options {
-				return Options{FS: memfs.New(), Now: func() time.Time { return now }, Dir: "/t-0", Partition: moldau.TopicPartition{Topic: "t"}, Config: DefaultConfig()}
+				return Options{
+					FS:        memfs.New(),
+					Now:       func() time.Time { return now },
+					Dir:       "/t-0",
+					Partition: moldau.TopicPartition{Topic: "t"},
+					Config:    DefaultConfig(),
+				}
 			}
 			o := options()
 			unwritten, empty := New(o), open(t, options())

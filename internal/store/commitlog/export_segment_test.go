@@ -19,7 +19,14 @@ func openOneBatchPerSegment(t *testing.T, fsys *memfs.FS, dir string) *Log {
 	t.Helper()
 	cfg := DefaultConfig()
 	cfg.SegmentBytes = 1
-	l, err := Open(Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(1000) }, Dir: dir, Config: cfg, RequireComplete: true, ShutdownKind: ShutdownRebooted})
+	l, err := Open(Options{
+		FS:              fsys,
+		Now:             func() time.Time { return time.UnixMilli(1000) },
+		Dir:             dir,
+		Config:          cfg,
+		RequireComplete: true,
+		ShutdownKind:    ShutdownRebooted,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +73,8 @@ func TestExport(t *testing.T) {
 	fsys := memfs.New()
 	l := newExportedLog(t, fsys)
 	e := mustExport(t, l, 2)
-	if e.End != 3 || e.FirstOpen != 1 || len(e.Aborted) != 0 || !slices.Equal(e.Epochs, []schema.EpochStart{{Epoch: 2, Start: 2}}) {
+	if e.End != 3 || e.FirstOpen != 1 || len(e.Aborted) != 0 ||
+		!slices.Equal(e.Epochs, []schema.EpochStart{{Epoch: 2, Start: 2}}) {
 		t.Errorf("inside the transaction: %+v", e)
 	}
 	if e := mustExport(t, l, 3); e.FirstOpen != 4 || len(e.Aborted) != 1 || e.Aborted[0].First != 1 {
@@ -112,8 +120,10 @@ func TestRestartAtSurvivesACrashAtEveryWrite(t *testing.T) {
 				l := openOneBatchPerSegment(t, fsys.Crash(keep, seed), "/log")
 				first, _ := l.FirstUnstable(l.End())
 				restarted := l.Start() == at && l.End() == at && l.ProducerCount() == 3 && first == 1
-				if !restarted && (finished || l.Start() != 0 || l.End() > 5 || (l.End() == 0 && l.ProducerCount() > 0)) {
-					t.Fatalf("after %d writes, keeping %v: offsets %d to %d with the producers %+v", writes, keep, l.Start(), l.End(), l.Producers())
+				if !restarted &&
+					(finished || l.Start() != 0 || l.End() > 5 || (l.End() == 0 && l.ProducerCount() > 0)) {
+					t.Fatalf("after %d writes, keeping %v: offsets %d to %d with the producers %+v",
+						writes, keep, l.Start(), l.End(), l.Producers())
 				}
 			}
 		}
@@ -139,7 +149,8 @@ func TestAbortOfTransactionBelowTheStartIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	check("after a move", future)
-	if err := errors.Join(old.DeleteObsoleteFiles(time.Time{}, 2), old.Close(), RebuildTxnIndexes(fsys, "/log")); err != nil {
+	if err := errors.Join(old.DeleteObsoleteFiles(time.Time{}, 2), old.Close(),
+		RebuildTxnIndexes(fsys, "/log")); err != nil {
 		t.Fatal(err)
 	}
 	if b, err := fsys.Stat("/log/" + filePrefix(3) + txnExt); err != nil || b.Size() != abortedEntryLen {
@@ -161,7 +172,8 @@ func TestProducerStateSurvivesAnUndoneDeletion(t *testing.T) {
 	}
 	l = openOneBatchPerSegment(t, fsys, "/log")
 	if aborted, _ := l.AbortedIn(1, 2); l.Start() != 2 || l.ProducerCount() != 4 || len(aborted) != 1 {
-		t.Errorf("the log starts at offset %d with the producers %+v and the aborted transactions %+v", l.Start(), l.Producers(), aborted)
+		t.Errorf("the log starts at offset %d with the producers %+v and the aborted transactions %+v",
+			l.Start(), l.Producers(), aborted)
 	}
 }
 

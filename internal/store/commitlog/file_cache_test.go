@@ -50,7 +50,8 @@ func TestManyLogsShareFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			r.Release()
-			if st, ok, err := l.OffsetForTimestamp(moldau.Timestamp(1000+n), l.End()); err != nil || !ok || st.Offset != moldau.Offset(n) {
+			if st, ok, err := l.OffsetForTimestamp(moldau.Timestamp(1000+n), l.End()); err != nil || !ok ||
+				st.Offset != moldau.Offset(n) {
 				t.Fatalf("offset for timestamp %d: %+v %v %v", 1000+n, st, ok, err)
 			}
 		}

@@ -14,12 +14,17 @@ func BenchmarkFindBatch(b *testing.B) {
 	random := make([]byte, size)
 	r := rand.NewChaCha8([32]byte{1})
 	_, _ = r.Read(random) // never fails
-	for name, content := range map[string][]byte{"zeros": make([]byte, size), "random": random, "text": bytes.Repeat([]byte("moldau "), size/7)} {
+	for name, content := range map[string][]byte{
+		"zeros":  make([]byte, size),
+		"random": random,
+		"text":   bytes.Repeat([]byte("moldau "), size/7),
+	} {
 		b.Run(name, func(b *testing.B) {
 			b.SetBytes(int64(len(content)))
 			var sc scanner
 			for b.Loop() {
-				found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)), batchValidator{epoch: ident.NoEpoch})
+				found, _, err := findBatch(&sc, bytes.NewReader(content), 0, int64(len(content)),
+					batchValidator{epoch: ident.NoEpoch})
 				if found != nil || err != nil {
 					b.Fatal(found, err)
 				}

@@ -146,7 +146,12 @@ func (l *Log) flushLocked() (err error) {
 
 // beginFlush captures the state that a subsequent sync covers.
 func (l *Log) beginFlush() pendingFlush {
-	f := pendingFlush{durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()), bytesAppended: l.bytesAppended.Load(), view: l.view.Load(), dirDirty: l.dirDirty.Swap(false)}
+	f := pendingFlush{
+		durableTxnEnd: moldau.Offset(l.firstOpenTxn.Load()),
+		bytesAppended: l.bytesAppended.Load(),
+		view:          l.view.Load(),
+		dirDirty:      l.dirDirty.Swap(false),
+	}
 	f.end = f.view.tail.end().next
 	f.durableTxnEnd = min(f.durableTxnEnd, f.end)
 	return f

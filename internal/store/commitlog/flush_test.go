@@ -88,7 +88,8 @@ func TestFlushTogether(t *testing.T) {
 	for i, err := range FlushTogether(s.volume, s.logs) {
 		l := s.logs[i]
 		if err != nil || l.RecoveryPoint() != l.End() || l.UnsyncedBytes() != 0 {
-			t.Errorf("log %d: %v, recovery point %d of %d, %d bytes unsynced", i, err, l.RecoveryPoint(), l.End(), l.UnsyncedBytes())
+			t.Errorf("log %d: %v, recovery point %d of %d, %d bytes unsynced",
+				i, err, l.RecoveryPoint(), l.End(), l.UnsyncedBytes())
 		}
 	}
 	FlushTogether(s.volume, s.logs)
@@ -135,7 +136,8 @@ func TestFlushTogetherErrors(t *testing.T) {
 		t.Fatal(errs)
 	}
 	if s.logs[0].RecoveryPoint() != 0 || s.logs[0].Poisoned() != nil || s.logs[1].RecoveryPoint() != 1 {
-		t.Errorf("recovery points %d, %d; %v", s.logs[0].RecoveryPoint(), s.logs[1].RecoveryPoint(), s.logs[0].Poisoned())
+		t.Errorf("recovery points %d, %d; %v",
+			s.logs[0].RecoveryPoint(), s.logs[1].RecoveryPoint(), s.logs[0].Poisoned())
 	}
 	s.append(2, 1)
 	errDisk := errors.New("the disk has failed")
@@ -147,7 +149,8 @@ func TestFlushTogetherErrors(t *testing.T) {
 	}
 	for i, err := range FlushTogether(s.volume, s.logs[:3]) {
 		if l := s.logs[i]; !errors.Is(err, errDisk) || l.Poisoned() == nil || (l.RecoveryPoint() == l.End() && i != 1) {
-			t.Errorf("log %d: %v, poisoned: %v, recovery point %d of %d", i, err, l.Poisoned(), l.RecoveryPoint(), l.End())
+			t.Errorf("log %d: %v, poisoned: %v, recovery point %d of %d",
+				i, err, l.Poisoned(), l.RecoveryPoint(), l.End())
 		}
 	}
 	s.fs.Hook = nil
@@ -177,7 +180,8 @@ func TestAppendDuringSync(t *testing.T) {
 					t.Fatal(err)
 				}
 				if l := s.logs[0]; l.RecoveryPoint() != durable || l.UnsyncedBytes() > 0 != (durable < 3) {
-					t.Errorf("recovery point %d, want %d of %d; %d bytes unsynced", l.RecoveryPoint(), durable, l.End(), l.UnsyncedBytes())
+					t.Errorf("recovery point %d, want %d of %d; %d bytes unsynced",
+						l.RecoveryPoint(), durable, l.End(), l.UnsyncedBytes())
 				}
 			}
 		})

@@ -42,23 +42,39 @@ func TestFormatOfLogs(t *testing.T) {
 		t.Fatal(err)
 	}
 	d["batch"].Expect(t, "a batch", batch, record.HeaderLen, map[string]any{
-		"base offset": int64(1000), "length": int64(len(batch) - record.Overhead), "leader epoch": int64(3), "magic": int64(2), "crc": int64(batch.CRC()),
-		"attributes": int64(0x10), "last offset delta": int64(1), "base timestamp": int64(111), "max timestamp": int64(222),
-		"producer id": int64(77), "producer epoch": int64(5), "base sequence": int64(9), "count": int64(2),
+		"base offset": int64(1000), "length": int64(len(batch) - record.Overhead),
+		"leader epoch": int64(3), "magic": int64(2), "crc": int64(batch.CRC()),
+		"attributes": int64(0x10), "last offset delta": int64(1), "base timestamp": int64(111),
+		"max timestamp": int64(222),
+		"producer id":   int64(77), "producer epoch": int64(5), "base sequence": int64(9), "count": int64(2),
 	}, "crc")
 	marker := record.BuildMarker(7, 1, 2, 3, record.Marker{Commit: true, CoordinatorEpoch: 6})
 	for r, err := range marker.Records(nil) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		d["marker key"].Expect(t, "the key of a marker", r.Key, len(r.Key), map[string]any{"version": int64(0), "type": int64(1)})
-		d["marker value"].Expect(t, "the value of a marker", r.Value, len(r.Value), map[string]any{"version": int64(0), "coordinator epoch": int64(6)})
+		d["marker key"].Expect(t, "the key of a marker", r.Key, len(r.Key), map[string]any{
+			"version": int64(0),
+			"type":    int64(1),
+		})
+		d["marker value"].Expect(t, "the value of a marker", r.Value, len(r.Value), map[string]any{
+			"version":           int64(0),
+			"coordinator epoch": int64(6),
+		})
 	}
-	d["index entry"].Expect(t, "an index entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
-	d["time index entry"].Expect(t, "a time index entry", timeEntry{1234, 5}.append(nil), timeEntryLen, map[string]any{"timestamp": int64(1234), "relative offset": int64(5)})
-	d["transaction index entry"].Expect(t, "a transaction index entry", AbortedTxn{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
-		"version": int64(abortedVersion), "producer id": int64(4), "first offset": int64(10), "last offset": int64(12), "last stable offset": int64(9),
+	d["index entry"].Expect(t, "an index entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{
+		"relative offset": int64(5),
+		"position":        int64(600),
 	})
+	d["time index entry"].Expect(t, "a time index entry", timeEntry{1234, 5}.append(nil), timeEntryLen, map[string]any{
+		"timestamp":       int64(1234),
+		"relative offset": int64(5),
+	})
+	d["transaction index entry"].Expect(t, "a transaction index entry",
+		AbortedTxn{4, 10, 12, 9}.append(nil), abortedEntryLen, map[string]any{
+			"version": int64(abortedVersion), "producer id": int64(4), "first offset": int64(10),
+			"last offset": int64(12), "last stable offset": int64(9),
+		})
 	checkSnapshotFormat(t, d, batch)
 	checkResumePointFormat(t, d, batch)
 
@@ -157,7 +173,8 @@ func TestFormatOfAttributes(t *testing.T) {
 		binary.BigEndian.PutUint16(b[at:], attributes)
 		return b
 	}
-	codecs, bits, _ := strings.Cut(strings.TrimPrefix(documentedText(t, "log.md", "attributes"), "bits 0 to 2: codec ("), ")")
+	codecs, bits, _ := strings.Cut(strings.TrimPrefix(documentedText(t, "log.md", "attributes"),
+		"bits 0 to 2: codec ("), ")")
 	for i, codec := range strings.Split(codecs, ", ") {
 		if got := fmt.Sprintf("%d %v", i, with(uint16(i)).Codec()); got != codec {
 			t.Errorf("codec %q is documented, but the code has %q", codec, got)
@@ -185,7 +202,11 @@ func TestFormatOfAttributes(t *testing.T) {
 func TestFormatOfRecords(t *testing.T) {
 	b := record.NewBuilder(0)
 	b.Add(record.Record{Timestamp: 100, Key: []byte("k")})
-	b.Add(record.Record{Timestamp: 300, Value: []byte("value"), Headers: []moldau.Header{{Key: []byte("h"), Value: []byte("xy")}, {Key: []byte("null")}}})
+	b.Add(record.Record{
+		Timestamp: 300,
+		Value:     []byte("value"),
+		Headers:   []moldau.Header{{Key: []byte("h"), Value: []byte("xy")}, {Key: []byte("null")}},
+	})
 	batch, err := b.Build(nil)
 	if err != nil {
 		t.Fatal(err)
@@ -232,7 +253,8 @@ func (r *recordDecoder) read(part string) {
 		case strings.HasSuffix(name, " (1 byte, 0)"):
 			r.fields = append(r.fields, fmt.Sprintf("%s=%d", strings.TrimSuffix(name, " (1 byte, 0)"), r.rest[0]))
 			r.rest = r.rest[1:]
-		case strings.HasSuffix(name, " length"), strings.HasSuffix(name, " delta"), strings.HasPrefix(name, "number of "):
+		case strings.HasSuffix(name, " length"), strings.HasSuffix(name, " delta"),
+			strings.HasPrefix(name, "number of "):
 			n, width := binary.Varint(r.rest)
 			r.last, r.rest = n, r.rest[max(width, 0):]
 			r.fields = append(r.fields, fmt.Sprintf("%s=%d", name, n))
@@ -252,10 +274,12 @@ func checkSnapshotFormat(t *testing.T, d map[string]*formatdoc.Diagram, batch re
 	table.apply(batch, time.Time{})
 	file := table.encode()
 	d["snapshot head"].Expect(t, "the head of a snapshot", file, snapshotHeadLen, map[string]any{
-		"version": int64(snapshotVersion), "crc": int64(binary.BigEndian.Uint32(file[snapshotCRCAt:])), "count": int64(1),
+		"version": int64(snapshotVersion), "crc": int64(binary.BigEndian.Uint32(file[snapshotCRCAt:])),
+		"count": int64(1),
 	}, "crc")
 	d["snapshot entry"].Expect(t, "an entry of a snapshot", file[snapshotHeadLen:], snapshotEntryLen, map[string]any{
-		"producer id": int64(77), "producer epoch": int64(5), "last sequence": int64(10), "last offset": int64(1001), "offset delta": int64(1),
+		"producer id": int64(77), "producer epoch": int64(5), "last sequence": int64(10),
+		"last offset": int64(1001), "offset delta": int64(1),
 		"timestamp": int64(222), "coordinator epoch": int64(-1), "transaction start": int64(1000),
 	})
 }
@@ -273,10 +297,13 @@ func checkResumePointFormat(t *testing.T, d map[string]*formatdoc.Diagram, batch
 	b := l.ResumePoint(1).section
 	snapshot := int64(snapshotHeadLen + snapshotEntryLen)
 	d["resume point"].Expect(t, "a resume point", b, resumeFrameLen+resumeHeadLen, map[string]any{
-		"length": int64(len(b) - resumeFrameLen), "crc": int64(binary.BigEndian.Uint32(b[4:])), "version": int64(resumeVersion),
-		"base": int64(1000), "next offset": int64(1002), "position": int64(len(batch)), "leader epoch": int64(3),
-		"first timestamp": int64(222), "max timestamp": int64(222), "relative offset": int64(1), "since index": int64(len(batch)),
-		"index entries": int64(0), "time index entries": int64(0), "transaction index entries": int64(0), "snapshot bytes": snapshot,
+		"length": int64(len(b) - resumeFrameLen), "crc": int64(binary.BigEndian.Uint32(b[4:])),
+		"version": int64(resumeVersion),
+		"base":    int64(1000), "next offset": int64(1002), "position": int64(len(batch)), "leader epoch": int64(3),
+		"first timestamp": int64(222), "max timestamp": int64(222), "relative offset": int64(1),
+		"since index":   int64(len(batch)),
+		"index entries": int64(0), "time index entries": int64(0), "transaction index entries": int64(0),
+		"snapshot bytes": snapshot,
 	}, "crc")
 }
 
@@ -287,7 +314,10 @@ func TestIncorrectDiagramIsDetected(t *testing.T) {
 	entry.Fields = slices.Clone(entry.Fields)
 	entry.Fields[0].Len, entry.Fields[1].At = 3, 3
 	var quiet testing.T
-	entry.Expect(&quiet, "a wrong entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{"relative offset": int64(5), "position": int64(600)})
+	entry.Expect(&quiet, "a wrong entry", offsetEntry{5, 600}.append(nil), offsetEntryLen, map[string]any{
+		"relative offset": int64(5),
+		"position":        int64(600),
+	})
 	if !quiet.Failed() {
 		t.Error("an incorrect diagram was accepted")
 	}

@@ -44,7 +44,8 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 			break
 		}
 		if !batch.CRCValid() {
-			return n, fmt.Errorf("copy log %v at offset %d: batch CRC mismatch: %w", l.partition, batch.BaseOffset(), ErrCorrupt)
+			return n, fmt.Errorf("copy log %v at offset %d: batch CRC mismatch: %w",
+				l.partition, batch.BaseOffset(), ErrCorrupt)
 		}
 		if err = l.maybeRestartAt(old, batch.BaseOffset()); err == nil {
 			_, err = l.AppendAsFollower(batch)
@@ -179,7 +180,12 @@ func (l *Log) persistCopiedProducers(end moldau.Offset) error {
 
 // clone returns a deep copy of t.
 func (t *producerTable) clone() producerTable {
-	c := producerTable{byID: maps.Clone(t.byID), open: slices.Clone(t.open), unreplicated: slices.Clone(t.unreplicated), end: t.end}
+	c := producerTable{
+		byID:         maps.Clone(t.byID),
+		open:         slices.Clone(t.open),
+		unreplicated: slices.Clone(t.unreplicated),
+		end:          t.end,
+	}
 	for id, p := range c.byID {
 		copied := *p
 		c.byID[id] = &copied

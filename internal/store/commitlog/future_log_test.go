@@ -23,7 +23,9 @@ func (h *harness) moveTo(dir string, pick chooser) error {
 		if _, err := future.CopyFrom(h.log, 1+pick("bytes", 2000)); err != nil {
 			return fmt.Errorf("follow: %w", err)
 		}
-		for _, step := range []func(chooser) error{h.append, h.appendMarker, h.append, h.advanceStart, h.applyRetention} {
+		for _, step := range []func(chooser) error{
+			h.append, h.appendMarker, h.append, h.advanceStart, h.applyRetention,
+		} {
 			if err := step(pick); err != nil {
 				return err
 			}

@@ -55,7 +55,8 @@ func FuzzIndex(f *testing.F) {
 
 // FuzzCheckpoints parses arbitrary bytes as a leader epoch checkpoint and as partition.metadata.
 func FuzzCheckpoints(f *testing.F) {
-	for _, s := range []string{"0\n1\na 0 7\n", "0\n2\n0 0\n5 100\n", "0\n0\n", "version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA",
+	for _, s := range []string{"0\n1\na 0 7\n", "0\n2\n0 0\n5 100\n", "0\n0\n",
+		"version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA",
 		"0\n999999999999\n"} {
 		f.Add([]byte(s))
 	}
@@ -134,13 +135,26 @@ func FuzzRecovery(f *testing.F) {
 		if err := fsys.MkdirAll("/d/t-0"); err != nil {
 			t.Fatal(err)
 		}
-		for name, content := range map[string][]byte{".log": segment, ".index": index, ".timeindex": index, ".txnindex": index, ".snapshot": index} {
+		for name, content := range map[string][]byte{
+			".log":       segment,
+			".index":     index,
+			".timeindex": index,
+			".txnindex":  index,
+			".snapshot":  index,
+		} {
 			file, _ := fsys.Create("/d/t-0/" + filePrefix(0) + name)
 			if _, err := file.WriteAt(content, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		o := Options{FS: fsys, Now: func() time.Time { return time.UnixMilli(0) }, Dir: "/d/t-0", Config: DefaultConfig(), RecoveryPoint: moldau.Offset(point), ShutdownKind: ShutdownRebooted}
+		o := Options{
+			FS:            fsys,
+			Now:           func() time.Time { return time.UnixMilli(0) },
+			Dir:           "/d/t-0",
+			Config:        DefaultConfig(),
+			RecoveryPoint: moldau.Offset(point),
+			ShutdownKind:  ShutdownRebooted,
+		}
 		o.RequireComplete = point%2 == 1 // without it, recovery truncates any invalid data after a reboot
 		l, err := Open(o)
 		if errors.Is(err, ErrCorrupt) || (err == nil && l.Corruption() != nil) {
@@ -211,19 +225,21 @@ func FuzzInspect(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		var in Inspector
 		at, last := int64(0), moldau.Offset(4)
-		_, _, err := in.Segment(bytes.NewReader(b), int64(len(b)), 5, ident.NoEpoch, func(pos int64, batch record.Batch) error {
-			if pos != at || batch.BaseOffset() <= last || !batch.CRCValid() || len(batch) != batch.Size() {
-				t.Fatalf("batch %v at byte %d, but the previous item ends at byte %d, offset %d", batch, pos, at, last)
-			}
-			at, last = pos+int64(len(batch)), batch.LastOffset()
-			return nil
-		}, func(st CorruptRange) error {
-			if st.From != at || st.To <= st.From || st.Offset != last+1 {
-				t.Fatalf("corrupt range %+v, but the previous item ends at byte %d, offset %d", st, at, last)
-			}
-			at = st.To
-			return nil
-		})
+		_, _, err := in.Segment(bytes.NewReader(b), int64(len(b)), 5, ident.NoEpoch,
+			func(pos int64, batch record.Batch) error {
+				if pos != at || batch.BaseOffset() <= last || !batch.CRCValid() || len(batch) != batch.Size() {
+					t.Fatalf("batch %v at byte %d, but the previous item ends at byte %d, offset %d",
+						batch, pos, at, last)
+				}
+				at, last = pos+int64(len(batch)), batch.LastOffset()
+				return nil
+			}, func(st CorruptRange) error {
+				if st.From != at || st.To <= st.From || st.Offset != last+1 {
+					t.Fatalf("corrupt range %+v, but the previous item ends at byte %d, offset %d", st, at, last)
+				}
+				at = st.To
+				return nil
+			})
 		if err != nil || at != int64(len(b)) {
 			t.Fatalf("%d of %d bytes were reported: %v", at, len(b), err)
 		}

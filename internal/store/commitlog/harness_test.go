@@ -72,7 +72,13 @@ var codecs record.Codecs // shared by all harnesses, because compressors are lar
 const codecCount = 5 // including no compression
 
 func newHarness(c Config) *harness {
-	w := &harness{fs: memfs.New(), codecs: &codecs, now: time.UnixMilli(1_000_000), seq: map[ident.ProducerID]ident.Sequence{}, open: map[ident.ProducerID]bool{}}
+	w := &harness{
+		fs:     memfs.New(),
+		codecs: &codecs,
+		now:    time.UnixMilli(1_000_000),
+		seq:    map[ident.ProducerID]ident.Sequence{},
+		open:   map[ident.ProducerID]bool{},
+	}
 	w.opt = Options{Dir: "/data/pageviews-0", Partition: topic, TopicID: ident.TopicID{1}, Config: c}
 	w.installClock()
 	return w
@@ -227,7 +233,8 @@ func decodeRecords(c *record.Codecs, b record.Batch) (list []modelRecord, err er
 		if err != nil {
 			return nil, err
 		}
-		list = append(list, modelRecord{r.Offset - b.BaseOffset(), r.Timestamp, string(r.Key), string(r.Value), r.Key == nil, r.Value == nil})
+		list = append(list, modelRecord{r.Offset - b.BaseOffset(), r.Timestamp, string(r.Key),
+			string(r.Value), r.Key == nil, r.Value == nil})
 	}
 	return list, nil
 }
@@ -306,7 +313,8 @@ func (h *harness) flush(pick chooser) error {
 		return err
 	}
 	if h.log.RecoveryPoint() != before || h.log.UnsyncedBytes() != 0 {
-		return fmt.Errorf("recovery point %d, want %d; %d bytes are not synced", h.log.RecoveryPoint(), before, h.log.UnsyncedBytes())
+		return fmt.Errorf("recovery point %d, want %d; %d bytes are not synced",
+			h.log.RecoveryPoint(), before, h.log.UnsyncedBytes())
 	}
 	h.durable = before
 	return nil
@@ -392,7 +400,8 @@ func (h *harness) truncate(pick chooser) error {
 	}
 	h.durable = min(h.durable, end)
 	h.start = h.log.Start()
-	h.maxStart = min(h.maxStart, h.start) // the truncation may have removed the batch that contained the log start offset
+	// the truncation may have removed the batch that contained the log start offset
+	h.maxStart = min(h.maxStart, h.start)
 	return nil
 }
 
@@ -418,7 +427,8 @@ func (h *harness) rebuildProducerModel() {
 	for _, e := range h.entries {
 		if id := e.raw.ProducerID(); id >= 0 && !e.raw.IsControl() {
 			h.seq[id] = e.raw.LastSequence() + 1
-			h.open[id] = id >= 100 && e.raw.Count() > 0 // an emptied batch belongs to an ended transaction, whose marker may be gone
+			// an emptied batch belongs to an ended transaction, whose marker may be gone
+			h.open[id] = id >= 100 && e.raw.Count() > 0
 		} else if id >= 0 {
 			h.open[id] = false
 		}
@@ -488,7 +498,9 @@ func (h *harness) recover(killed bool) error {
 	h.start = h.log.Start()
 	h.truncateModel(end)
 	if n := len(h.beforePass); n > 0 { // a committed swap that was not durable may be undone
-		tail := slices.DeleteFunc(slices.Clone(h.entries), func(e modelBatch) bool { return e.base() <= h.beforePass[n-1].base() })
+		tail := slices.DeleteFunc(slices.Clone(h.entries), func(e modelBatch) bool {
+			return e.base() <= h.beforePass[n-1].base()
+		})
 		h.entries, h.beforePass = append(h.beforePass, tail...), nil
 	}
 	if err := h.adoptCompacted(h.limit); err != nil {
@@ -538,7 +550,8 @@ func (h *harness) checkBounds() error {
 		stable = end
 	}
 	if start < h.maxStart || start > end || stable > end {
-		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d", start, h.maxStart, stable, end)
+		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d",
+			start, h.maxStart, stable, end)
 	}
 	h.maxStart = start
 	return nil
@@ -627,7 +640,8 @@ func (h *harness) checkRegion(r Region, at moldau.Offset, maxBytes int, upTo mol
 			break
 		}
 		if len(got) < n+len(e.raw) || !bytes.Equal(got[n:n+len(e.raw)], e.raw) {
-			return fmt.Errorf("the region has %d bytes and lacks batch [%d, %d] at byte %d", len(got), e.base(), e.last(), n)
+			return fmt.Errorf("the region has %d bytes and lacks batch [%d, %d] at byte %d",
+				len(got), e.base(), e.last(), n)
 		}
 		n += len(e.raw)
 		if r.Next <= e.last() && len(got) >= n {
@@ -687,7 +701,8 @@ func (h *harness) checkTimes(pick chooser) error {
 func (h *harness) checkEpochs() error {
 	for _, e := range h.entries {
 		if e.base() >= h.start && h.log.EpochAt(e.base()) != e.raw.LeaderEpoch() {
-			return fmt.Errorf("offset %d has leader epoch %d, want %d", e.base(), h.log.EpochAt(e.base()), e.raw.LeaderEpoch())
+			return fmt.Errorf("offset %d has leader epoch %d, want %d",
+				e.base(), h.log.EpochAt(e.base()), e.raw.LeaderEpoch())
 		}
 	}
 	if n := len(h.entries); n > 0 && h.entries[n-1].base() >= h.start {
@@ -740,7 +755,8 @@ func (h *harness) checkProducers() error {
 			}
 			dup, err := h.log.CheckProducer(e.raw)
 			if err != nil || dup == nil || dup.Base != e.base() || dup.Last != e.last() {
-				return fmt.Errorf("duplicate of batch [%d, %d] of producer %d: %+v %w", e.base(), e.last(), id, dup, err)
+				return fmt.Errorf("duplicate of batch [%d, %d] of producer %d: %+v %w",
+					e.base(), e.last(), id, dup, err)
 			}
 		}
 	}
@@ -789,7 +805,8 @@ func (h *harness) checkAborted(first moldau.Offset) error {
 	unstable, ok := h.log.FirstUnstable(h.end())
 	for id, at := range txnStarts {
 		if at >= h.start && (!ok || unstable > at) {
-			return fmt.Errorf("producer %d has an open transaction from offset %d, but FirstUnstable returned %d, %v", id, at, unstable, ok)
+			return fmt.Errorf("producer %d has an open transaction from offset %d, but FirstUnstable returned %d, %v",
+				id, at, unstable, ok)
 		}
 	}
 	return nil

@@ -156,7 +156,9 @@ func (ix *index[E]) close() {
 // search returns the last entry that satisfies atMost, which must hold for a prefix of the index.
 // guess estimates the entry's position as a fraction of the index, to save reads of a sealed index.
 // scratch must hold at least indexPage bytes.
-func (ix *index[E]) search(fsys *filecache.FS, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
+func (ix *index[E]) search(
+	fsys *filecache.FS, scratch []byte, guess float64, atMost func(E) bool,
+) (e E, ok bool, err error) {
 	if mem := ix.mem.Load(); mem != nil {
 		lo, hi := 0, mem.len()
 		for lo < hi {
@@ -184,7 +186,9 @@ const indexPage = 3072
 
 // searchFile implements search for an index file. It searches page by page, starting at the guessed
 // page.
-func searchFile[E entry[E]](f *indexFile, scratch []byte, guess float64, atMost func(E) bool) (e E, ok bool, err error) {
+func searchFile[E entry[E]](
+	f *indexFile, scratch []byte, guess float64, atMost func(E) bool,
+) (e E, ok bool, err error) {
 	width := e.size()
 	lo, hi := 0, int((f.size+indexPage-1)/indexPage) // pages that may hold the entry
 	mid := min(max(int(guess*float64(hi)), 0), hi-1)

@@ -87,9 +87,11 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 	if err == nil && c.checkOrder(h) == nil {
 		switch {
 		case h.BaseOffset() < base:
-			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch", base, h.BaseOffset())}
+			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch",
+				base, h.BaseOffset())}
 		case c.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
-			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch", epoch, h.LeaderEpoch())}
+			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch",
+				epoch, h.LeaderEpoch())}
 		}
 	}
 	return c.check(sc, 0)
@@ -97,7 +99,9 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 
 // skipCorruptRange finds the next valid batch, reports the bytes before it to onCorrupt and returns
 // its position.
-func (in *Inspector) skipCorruptRange(f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error) (int64, error) {
+func (in *Inspector) skipCorruptRange(
+	f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error,
+) (int64, error) {
 	st := CorruptRange{
 		From:   in.sc.pos,
 		To:     size,
@@ -133,7 +137,10 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 	validator := batchValidator{base: s.Base, next: r.Offset, epoch: r.Epoch}
 	hasLaterBatches := !c.LastRange || !c.LastSegment
 	if !hasLaterBatches {
-		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(record.Batch) bool { hasLaterBatches = true; return false })
+		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(record.Batch) bool {
+			hasLaterBatches = true
+			return false
+		})
 		if err != nil {
 			return false, err
 		}

@@ -178,7 +178,8 @@ func TestKAFKA8335OneEmptyBatchForEachProducer(t *testing.T) {
 // KAFKA-8724, KAFKA-9133).
 func TestKAFKA8764FirstDirtyAnywhere(t *testing.T) {
 	for _, c := range []struct{ dirty, start moldau.Offset }{
-		{0, 0}, {1, 0}, {3, 0}, {4, 2}, {10, 0}, {12, 15}, {20, 22}, {25, 0}, {26, 21}, {40, 0}, {1000, 0}, {0, 20}, {5, 1},
+		{0, 0}, {1, 0}, {3, 0}, {4, 2}, {10, 0}, {12, 15}, {20, 22}, {25, 0}, {26, 21}, {40, 0},
+		{1000, 0}, {0, 20}, {5, 1},
 	} {
 		t.Run(fmt.Sprintf("dirty from %d, start %d", c.dirty, c.start), func(t *testing.T) {
 			w := newCompactionHarness(t, 600)
@@ -267,7 +268,11 @@ func TestNATS8312EachCodecIsCompacted(t *testing.T) {
 				b := record.NewBuilder(0)
 				b.Compression.Codec = codec
 				for k := range 5 {
-					b.Add(record.Record{Timestamp: 1_000_000, Key: []byte{byte('a' + (i*2+k)%9)}, Value: bytes.Repeat([]byte{byte(i)}, 100)})
+					b.Add(record.Record{
+						Timestamp: 1_000_000,
+						Key:       []byte{byte('a' + (i*2+k)%9)},
+						Value:     bytes.Repeat([]byte{byte(i)}, 100),
+					})
 				}
 				raw, err := b.Build(w.codecs)
 				must(t, err)
@@ -313,7 +318,8 @@ func TestRedpanda10097AbortedStaysAborted(t *testing.T) {
 			w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
 		}
 		if latest, _ := w.latestByKey(w.entries); len(latest["k"].value) != 20 {
-			t.Errorf("marker after %d batches: the value has %d bytes, want the 20 from before the transaction", fill, len(latest["k"].value))
+			t.Errorf("marker after %d batches: the value has %d bytes, want the 20 from before the transaction",
+				fill, len(latest["k"].value))
 		}
 	}
 }

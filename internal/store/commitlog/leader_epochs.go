@@ -140,7 +140,8 @@ func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
 	}
 	e := epochStart{ident.LeaderEpoch(epoch), moldau.Offset(start)}
 	if n := len(t); n > 0 && (t[n-1].epoch >= e.epoch || t[n-1].start >= e.start) {
-		return e, fmt.Errorf("epoch %d from offset %d follows epoch %d from %d", e.epoch, e.start, t[n-1].epoch, t[n-1].start)
+		return e, fmt.Errorf("epoch %d from offset %d follows epoch %d from %d",
+			e.epoch, e.start, t[n-1].epoch, t[n-1].start)
 	}
 	return e, nil
 }

@@ -28,7 +28,8 @@ var (
 	// ErrNoSpace, the operation was rolled back and may be retried.
 	ErrNoFiles = errors.New("too many open files; raise the process limit (ulimit -n, LimitNOFILE)")
 	// ErrIncomplete is returned by Open if records that had been flushed are missing.
-	ErrIncomplete = errors.New("durable records are missing: restore the files, delete the topic, or stop the broker and " +
+	ErrIncomplete = errors.New("durable records are missing: restore the files, delete the topic, " +
+		"or stop the broker and " +
 		"keep the remaining records with: moldau log repair")
 	// ErrOutOfOrder is returned for a batch whose offset or leader epoch precedes the end of the
 	// log.
@@ -141,7 +142,8 @@ func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
 
 func (l *Log) appendBatch(b record.Batch, end boundary) (AppendInfo, error) {
 	if len(b) < record.HeaderLen || len(b) != b.Size() || b.LastOffsetDelta() < 0 {
-		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b) // guarded by the if, because boxing the arguments allocates
+		// guarded by the if, because boxing the arguments allocates
+		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b)
 	}
 	_, rolled, err := l.appendRun(b, end)
 	if err != nil {
@@ -180,7 +182,8 @@ func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err e
 		}
 	}
 	if err := l.writeBatches(v.active(), batches[:n], end.pos); err != nil {
-		return 0, rolled, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w", l.partition, end.next, err))
+		return 0, rolled, l.poisonUnlessTransient(fmt.Errorf("append to log %v at offset %d: %w",
+			l.partition, end.next, err))
 	}
 	for at := 0; at < n; at += len(b) {
 		b = firstBatch(batches[at:])
@@ -210,7 +213,8 @@ func (l *Log) checkAppend(b record.Batch, end boundary) error {
 	}
 	epochs := *l.epochs.Load()
 	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
-		return fmt.Errorf("append %v to log %v: %w: its last epoch is %d", b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
+		return fmt.Errorf("append %v to log %v: %w: its last epoch is %d",
+			b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
 	}
 	return nil
 }

@@ -28,7 +28,14 @@ func open(t testing.TB, o Options) *Log {
 }
 
 func options(t testing.TB) Options {
-	return Options{FS: env.OS{}, Now: time.Now, Dir: t.TempDir() + "/pageviews-0", Partition: topic, TopicID: ident.TopicID{1}, Config: DefaultConfig()}
+	return Options{
+		FS:        env.OS{},
+		Now:       time.Now,
+		Dir:       t.TempDir() + "/pageviews-0",
+		Partition: topic,
+		TopicID:   ident.TopicID{1},
+		Config:    DefaultConfig(),
+	}
 }
 
 func batch(t testing.TB, n int, ts moldau.Timestamp, size int) record.Batch {
@@ -133,11 +140,19 @@ func TestSegmentRollConditions(t *testing.T) {
 		config func(*Config)
 		want   []moldau.Offset // base offsets, for 1000-byte batches one second apart
 	}{
-		"never":                 {func(*Config) {}, []moldau.Offset{0}},
-		"segment.bytes":         {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
-		"segment.index.bytes":   {func(c *Config) { c.IndexBytesMax, c.IndexIntervalBytes = 8*5, 1 }, []moldau.Offset{0, 4, 8}},
-		"segment.ms":            {func(c *Config) { c.SegmentMs = 4000 }, []moldau.Offset{0, 5}},
-		"max.compaction.lag.ms": {func(c *Config) { c.CompactEnabled, c.MaxCompactionLagMs = true, 4000 }, []moldau.Offset{0, 5}},
+		"never":         {func(*Config) {}, []moldau.Offset{0}},
+		"segment.bytes": {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
+		"segment.index.bytes": {func(
+			c *Config,
+		) {
+			c.IndexBytesMax, c.IndexIntervalBytes = 8*5, 1
+		}, []moldau.Offset{0, 4, 8}},
+		"segment.ms": {func(c *Config) { c.SegmentMs = 4000 }, []moldau.Offset{0, 5}},
+		"max.compaction.lag.ms": {func(
+			c *Config,
+		) {
+			c.CompactEnabled, c.MaxCompactionLagMs = true, 4000
+		}, []moldau.Offset{0, 5}},
 		"segment.ms before the lag": {func(c *Config) {
 			c.CompactEnabled = true
 			c.MaxCompactionLagMs = 9000

@@ -136,18 +136,30 @@ func TestVerifyAndRepair(t *testing.T) {
 		fault{"leader epoch increased", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+13] = 1; return b })
 		}, logtool.CorruptData, []int{1}, 1},
-		fault{"third segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000020.log") }, logtool.Gap, []int{2}, 2},
+		fault{"third segment gone", small, func(
+			_ *testing.T, w *harness,
+		) {
+			_ = w.fs.Remove(dir + "00000000000000000020.log")
+		}, logtool.Gap, []int{2}, 2},
 		fault{"third segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func(b []byte) []byte { return b[:len(b)-9] })
 		}, logtool.CorruptData, []int{2}, 2},
 		fault{"third segment empty", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func([]byte) []byte { return nil })
 		}, logtool.Gap, []int{2}, 2},
-		fault{"last segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + "00000000000000000030.log") }, logtool.MissingEnd, []int{3}, 3},
+		fault{"last segment gone", small, func(
+			_ *testing.T, w *harness,
+		) {
+			_ = w.fs.Remove(dir + "00000000000000000030.log")
+		}, logtool.MissingEnd, []int{3}, 3},
 		fault{"last segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000030.log", func(b []byte) []byte { return b[:100] })
 		}, logtool.CorruptData, []int{3}, 3},
-		fault{"first segment gone", small, func(_ *testing.T, w *harness) { _ = w.fs.Remove(dir + firstLog) }, logtool.MissingStart, []int{0}, 4},
+		fault{"first segment gone", small, func(
+			_ *testing.T, w *harness,
+		) {
+			_ = w.fs.Remove(dir + firstLog)
+		}, logtool.MissingStart, []int{0}, 4},
 	)
 	for _, p := range all {
 		for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
@@ -215,19 +227,39 @@ func TestVerifyAndRepair(t *testing.T) {
 // recovery has run before.
 func TestVerifyAgreesWithRecovery(t *testing.T) {
 	more := append(slices.Clone(corruptionCases),
-		corruptionCase{"last batch flipped", func(w *harness, b []byte) []byte { b[w.sizeOf(3)+200] ^= 1; return b }, 3, true},
+		corruptionCase{"last batch flipped", func(w *harness, b []byte) []byte {
+			b[w.sizeOf(3)+200] ^= 1
+			return b
+		}, 3, true},
 		corruptionCase{"tail torn", func(w *harness, b []byte) []byte { return b[:len(b)-9] }, 3, false},
-		corruptionCase{"tail torn in a header", func(w *harness, b []byte) []byte { return b[:w.sizeOf(3)+30] }, 3, false},
-		corruptionCase{"tail of zeros", func(w *harness, b []byte) []byte { return append(b, make([]byte, 5000)...) }, 4, false},
-		corruptionCase{"garbage after the end", func(w *harness, b []byte) []byte { return append(b, bytes.Repeat([]byte("moldau"), 50)...) }, 4, false},
-		corruptionCase{"stale block after the end", func(w *harness, b []byte) []byte { return append(b, b[:w.sizeOf(1)]...) }, 4, false},
+		corruptionCase{"tail torn in a header", func(
+			w *harness, b []byte,
+		) []byte {
+			return b[:w.sizeOf(3)+30]
+		}, 3, false},
+		corruptionCase{"tail of zeros", func(
+			w *harness, b []byte,
+		) []byte {
+			return append(b, make([]byte, 5000)...)
+		}, 4, false},
+		corruptionCase{"garbage after the end", func(
+			w *harness, b []byte,
+		) []byte {
+			return append(b, bytes.Repeat([]byte("moldau"), 50)...)
+		}, 4, false},
+		corruptionCase{"stale block after the end", func(
+			w *harness, b []byte,
+		) []byte {
+			return append(b, b[:w.sizeOf(1)]...)
+		}, 4, false},
 		corruptionCase{"all gone", func(*harness, []byte) []byte { return nil }, 0, false},
 	)
 	for _, c := range more {
 		for _, shutdown := range []ShutdownKind{ShutdownUnknown, ShutdownKilled, ShutdownRebooted} {
 			for _, point := range []moldau.Offset{0, 20, 40} {
 				for _, recoveredBefore := range []bool{false, true} {
-					name := fmt.Sprintf("%s, shutdown kind %d, synced to %d, recovered before %v", c.name, shutdown, point, recoveredBefore)
+					name := fmt.Sprintf("%s, shutdown kind %d, synced to %d, recovered before %v",
+						c.name, shutdown, point, recoveredBefore)
 					w := newClosedLog(t, DefaultConfig())
 					w.opt.RequireComplete = true
 					w.opt.ShutdownKind = shutdown
@@ -245,10 +277,14 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 					if recoveredBefore && !corrupt {
 						continue // recovery truncated the fault
 					}
-					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f logtool.Finding) bool { return f.Kind.IsDataLoss() })
-					onlyByCRC := c.needsCRC && point > w.entries[c.validBatches].base() // recovery skips the CRCs of synced data
+					lost := slices.ContainsFunc(w.verify(t, false).Findings, func(f logtool.Finding) bool {
+						return f.Kind.IsDataLoss()
+					})
+					// recovery skips the CRCs of synced data
+					onlyByCRC := c.needsCRC && point > w.entries[c.validBatches].base()
 					if lost != corrupt && !onlyByCRC {
-						t.Errorf("%s: recovery reports corruption %v (%v), Verify %v: %+v", name, corrupt, startErr, lost, w.verify(t, false).Findings)
+						t.Errorf("%s: recovery reports corruption %v (%v), Verify %v: %+v",
+							name, corrupt, startErr, lost, w.verify(t, false).Findings)
 						continue
 					}
 					for _, mode := range []logtool.RepairMode{logtool.RepairTruncate, logtool.RepairSkipCorrupt} {
@@ -291,7 +327,8 @@ func allBytes(fsys env.FS) string {
 // Corrupt derived files are detected and rebuilt, without a repair mode and without losing records.
 func TestRepairRebuildsDerivedFiles(t *testing.T) {
 	for name, kind := range map[string]logtool.Kind{
-		"00000000000000000000.index": logtool.BadIndex, "00000000000000000020.timeindex": logtool.BadIndex, "00000000000000000040.snapshot": logtool.BadSnapshot,
+		"00000000000000000000.index":     logtool.BadIndex,
+		"00000000000000000020.timeindex": logtool.BadIndex, "00000000000000000040.snapshot": logtool.BadSnapshot,
 		"leader-epoch-checkpoint": logtool.BadEpochs, "00000000000000000010.txnindex": logtool.BadTxnIndex,
 	} {
 		for how, change := range map[string]func([]byte) []byte{
@@ -310,7 +347,8 @@ func TestRepairRebuildsDerivedFiles(t *testing.T) {
 				}
 				editFile(t, w.fs, name, change)
 				report := w.verify(t, true)
-				if len(report.Findings) != 1 || report.Findings[0].Kind != kind || !strings.HasSuffix(report.Findings[0].File, name) {
+				if len(report.Findings) != 1 || report.Findings[0].Kind != kind ||
+					!strings.HasSuffix(report.Findings[0].File, name) {
 					t.Fatalf("found %+v", report.Findings)
 				}
 				plan := w.repair(t, report, "")

@@ -45,7 +45,8 @@ func TestMetamorphic(t *testing.T) {
 			got := runHistory(t, history, v)
 			for i, result := range want {
 				if i >= len(got) || got[i] != result {
-					t.Fatalf("history %d, variant %d (%+v):\n%s, want\n%s", history, seed, v, append(got, "nothing")[i], result)
+					t.Fatalf("history %d, variant %d (%+v):\n%s, want\n%s",
+						history, seed, v, append(got, "nothing")[i], result)
 				}
 			}
 		}

@@ -161,7 +161,9 @@ func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 			}
 			return nil
 		}
-		if err := w.applyRetention(func(string, int) int { return 1 }); !errors.Is(err, ErrNoSpace) || w.log.Poisoned() != nil {
+		if err := w.applyRetention(func(string, int) int {
+			return 1
+		}); !errors.Is(err, ErrNoSpace) || w.log.Poisoned() != nil {
 			t.Fatal(err)
 		}
 		w.fs.Hook = nil

@@ -48,7 +48,11 @@ func newOffsetMap(memory int64, load float64, keysMax int64, secret [keySecretLe
 	if float64(homeSlots)*load > float64(keysMax) {
 		homeSlots = int64(float64(keysMax)/load) + 1
 	}
-	m := &offsetMap{homeSlots: uint64(homeSlots), limit: max(int(float64(homeSlots)*load), 1), buf: make([]byte, keySecretLen, 256)}
+	m := &offsetMap{
+		homeSlots: uint64(homeSlots),
+		limit:     max(int(float64(homeSlots)*load), 1),
+		buf:       make([]byte, keySecretLen, 256),
+	}
 	m.slots, m.free = env.OffHeap[slotEntry](int(homeSlots + overflowSlots))
 	copy(m.buf, secret[:])
 	return m

@@ -235,7 +235,8 @@ func parseTopicID(text string) (id ident.TopicID, err error) {
 		}
 	}
 	if version != "0" || !found {
-		return id, fmt.Errorf("invalid partition metadata: version %q, has topic id: %v; want version 0 and a topic id", version, found)
+		return id, fmt.Errorf("invalid partition metadata: version %q, has topic id: %v; want version 0 and a topic id",
+			version, found)
 	}
 	return id, nil
 }

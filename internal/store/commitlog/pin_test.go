@@ -18,7 +18,14 @@ func newPinTestLog(t *testing.T) (*Log, *memfs.FS) {
 	if err := fsys.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}
-	l, err := Open(Options{FS: fsys, Now: time.Now, Dir: "/data/orders-0", Partition: moldau.TopicPartition{Topic: "orders"}, TopicID: ident.TopicID{1}, Config: cfg})
+	l, err := Open(Options{
+		FS:        fsys,
+		Now:       time.Now,
+		Dir:       "/data/orders-0",
+		Partition: moldau.TopicPartition{Topic: "orders"},
+		TopicID:   ident.TopicID{1},
+		Config:    cfg,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -207,7 +207,8 @@ func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	if err != nil {
 		return err
 	}
-	otherTxnOpen := p.txnStart != noOffset && (b.ProducerEpoch() == p.epoch || (m.Commit && b.ProducerEpoch() > p.epoch+1))
+	otherTxnOpen := p.txnStart != noOffset &&
+		(b.ProducerEpoch() == p.epoch || (m.Commit && b.ProducerEpoch() > p.epoch+1))
 	if b.ProducerEpoch() < p.epoch || (transactionV2 && otherTxnOpen) {
 		return fmt.Errorf("%w: marker has %d, newest %d", ErrStaleProducerEpoch, b.ProducerEpoch(), p.epoch)
 	}
@@ -264,7 +265,9 @@ func (t *producerTable) apply(b record.Batch, now time.Time) {
 }
 
 func (t *producerTable) begin(txn transaction) {
-	i, _ := slices.BinarySearchFunc(t.open, txn.first, func(o transaction, first moldau.Offset) int { return cmp.Compare(o.first, first) })
+	i, _ := slices.BinarySearchFunc(t.open, txn.first, func(o transaction, first moldau.Offset) int {
+		return cmp.Compare(o.first, first)
+	})
 	t.open = slices.Insert(t.open, i, txn)
 }
 
@@ -280,7 +283,9 @@ func (t *producerTable) applyMarker(p *producer, b record.Batch) {
 	txn := transaction{id: p.id, first: p.txnStart, last: b.LastOffset()}
 	p.txnStart = noOffset
 	t.open = slices.DeleteFunc(t.open, func(o transaction) bool { return o.id == p.id })
-	i, _ := slices.BinarySearchFunc(t.unreplicated, txn.first, func(o transaction, first moldau.Offset) int { return cmp.Compare(o.first, first) })
+	i, _ := slices.BinarySearchFunc(t.unreplicated, txn.first, func(o transaction, first moldau.Offset) int {
+		return cmp.Compare(o.first, first)
+	})
 	t.unreplicated = slices.Insert(t.unreplicated, i, txn)
 }
 

@@ -15,7 +15,14 @@ import (
 )
 
 // producerBatch builds a batch of n records from the given producer.
-func producerBatch(t *testing.T, id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, n int, transactional bool) record.Batch {
+func producerBatch(
+	t *testing.T,
+	id ident.ProducerID,
+	epoch ident.ProducerEpoch,
+	first ident.Sequence,
+	n int,
+	transactional bool,
+) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(0)
 	b.ProducerID = id
@@ -66,9 +73,12 @@ func TestSequences(t *testing.T) {
 		}{
 			{"next", producerBatch(t, id, 3, 6, 1, false), -1, nil},
 			{"duplicate of the last batch", producerBatch(t, id, 3, 5, 1, false), 11, nil},
-			{"duplicate of the fifth last batch, whose sequence wraps", producerBatch(t, id, 3, math.MaxInt32-2, 5, false), 3, nil},
-			{"duplicate outside the window", producerBatch(t, id, 3, math.MaxInt32-5, 3, false), -1, ErrOutOfOrderSequence},
-			{"same base sequence, different record count", producerBatch(t, id, 3, 5, 2, false), -1, ErrOutOfOrderSequence},
+			{"duplicate of the fifth last batch, whose sequence wraps",
+				producerBatch(t, id, 3, math.MaxInt32-2, 5, false), 3, nil},
+			{"duplicate outside the window", producerBatch(t, id, 3, math.MaxInt32-5, 3, false), -1,
+				ErrOutOfOrderSequence},
+			{"same base sequence, different record count", producerBatch(t, id, 3, 5, 2, false), -1,
+				ErrOutOfOrderSequence},
 			{"gap", producerBatch(t, id, 3, 7, 1, false), -1, ErrOutOfOrderSequence},
 			{"older epoch", producerBatch(t, id, 2, 6, 1, false), -1, ErrStaleProducerEpoch},
 			{"newer epoch not from 0", producerBatch(t, id, 4, 6, 1, false), -1, ErrOutOfOrderSequence},
@@ -113,7 +123,8 @@ func TestExpiry(t *testing.T) {
 		t.Errorf("%d producers have expired, want only the one without a transaction", n)
 	}
 	open := w.log.OpenTransactions()
-	if len(open) != 1 || open[0].ID != 2 || open[0].TxnStart != 1 || !open[0].LastActive.Equal(w.now.Add(-24*time.Hour)) {
+	if len(open) != 1 || open[0].ID != 2 || open[0].TxnStart != 1 ||
+		!open[0].LastActive.Equal(w.now.Add(-24*time.Hour)) {
 		t.Errorf("open transactions: %+v", open)
 	}
 	if !open[0].IsIdleSince(w.now.Add(-23*time.Hour)) || open[0].IsIdleSince(w.now.Add(-24*time.Hour)) {
@@ -136,7 +147,10 @@ func TestTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	appendMarker := func(id ident.ProducerID, epoch ident.ProducerEpoch, coordinator int32, commit bool) AppendInfo {
-		return w.mustAppend(t, record.BuildMarker(0, 2000, id, epoch, record.Marker{Commit: commit, CoordinatorEpoch: coordinator}))
+		return w.mustAppend(t, record.BuildMarker(0, 2000, id, epoch, record.Marker{
+			Commit:           commit,
+			CoordinatorEpoch: coordinator,
+		}))
 	}
 	wantFirstUnstable := func(hw, want moldau.Offset) {
 		t.Helper()
@@ -162,7 +176,8 @@ func TestTransactions(t *testing.T) {
 		batch record.Batch
 		want  error
 	}{
-		"stale epoch":       {record.BuildMarker(0, 1, 1, -1, record.Marker{CoordinatorEpoch: 5}), ErrStaleProducerEpoch},
+		"stale epoch": {record.BuildMarker(0, 1, 1, -1, record.Marker{CoordinatorEpoch: 5}),
+			ErrStaleProducerEpoch},
 		"stale coordinator": {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 4}), ErrCoordinatorFenced},
 		"duplicate":         {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), nil},
 		"bumped":            {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 5}), nil},
@@ -176,14 +191,21 @@ func TestTransactions(t *testing.T) {
 		transactionV2 bool
 		want          error
 	}{
-		"marker with the open transaction's epoch":            {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), false, nil},
-		"late marker of the previous transaction":             {record.BuildMarker(0, 1, 2, 0, record.Marker{CoordinatorEpoch: 5}), true, ErrStaleProducerEpoch},
-		"marker with a bumped epoch":                          {record.BuildMarker(0, 1, 2, 1, record.Marker{CoordinatorEpoch: 5}), true, nil},
-		"duplicate marker before the next transaction begins": {record.BuildMarker(0, 1, 1, 0, record.Marker{CoordinatorEpoch: 5}), true, nil},
-		"marker from a stale coordinator":                     {record.BuildMarker(0, 1, 1, 1, record.Marker{CoordinatorEpoch: 4}), true, ErrCoordinatorFenced},
-		"marker for an unknown producer":                      {record.BuildMarker(0, 1, 9, 0, record.Marker{CoordinatorEpoch: 1}), true, nil},
-		"coordinator batch with an arbitrary sequence":        {producerBatch(t, 2, 0, 0, 1, true), false, nil},
-		"coordinator batch with a stale epoch":                {producerBatch(t, 2, -1, 0, 1, true), false, ErrStaleProducerEpoch},
+		"marker with the open transaction's epoch": {record.BuildMarker(0, 1, 2, 0,
+			record.Marker{CoordinatorEpoch: 5}), false, nil},
+		"late marker of the previous transaction": {record.BuildMarker(0, 1, 2, 0,
+			record.Marker{CoordinatorEpoch: 5}), true, ErrStaleProducerEpoch},
+		"marker with a bumped epoch": {record.BuildMarker(0, 1, 2, 1,
+			record.Marker{CoordinatorEpoch: 5}), true, nil},
+		"duplicate marker before the next transaction begins": {record.BuildMarker(0, 1, 1, 0,
+			record.Marker{CoordinatorEpoch: 5}), true, nil},
+		"marker from a stale coordinator": {record.BuildMarker(0, 1, 1, 1,
+			record.Marker{CoordinatorEpoch: 4}), true, ErrCoordinatorFenced},
+		"marker for an unknown producer": {record.BuildMarker(0, 1, 9, 0,
+			record.Marker{CoordinatorEpoch: 1}), true, nil},
+		"coordinator batch with an arbitrary sequence": {producerBatch(t, 2, 0, 0, 1, true), false, nil},
+		"coordinator batch with a stale epoch": {producerBatch(t, 2, -1, 0, 1, true),
+			false, ErrStaleProducerEpoch},
 	} {
 		if err := w.log.CheckCoordinatorBatch(m.batch, m.transactionV2); !errors.Is(err, m.want) {
 			t.Errorf("%s: %v, want %v", name, err, m.want)

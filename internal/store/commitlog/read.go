@@ -153,7 +153,9 @@ func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offs
 
 // readSegment implements Read for segment i, which the caller has acquired. An empty result does
 // not refer to the segment.
-func (l *Log) readSegment(v *view, i int, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
+func (l *Log) readSegment(
+	v *view, i int, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool,
+) (Region, error) {
 	s := v.segs[i]
 	end := v.bounds(i)
 	buf := l.pools.readBuffers.get()
@@ -229,7 +231,9 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 
 // lastBoundaryWithin returns the last batch boundary after from that is at or before byte limit.
 // With minOne it includes at least one batch. to is a known boundary after limit.
-func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to boundary, minOne bool, buf *readBuffer) (boundary, error) {
+func (l *Log) lastBoundaryWithin(
+	v *view, i int, from boundary, limit int64, to boundary, minOne bool, buf *readBuffer,
+) (boundary, error) {
 	s := v.segs[i]
 	if i == len(v.segs)-1 {
 		// Use the tail only if a batch fits. Otherwise minOne may need the size of the first batch.
@@ -238,7 +242,9 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 		}
 	}
 	guess := float64(limit) / float64(max(to.pos, 1))
-	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return int64(e.pos) <= limit })
+	e, indexed, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool {
+		return int64(e.pos) <= limit
+	})
 	if err != nil {
 		return boundary{}, err
 	}
@@ -268,7 +274,8 @@ func (l *Log) lastBoundaryWithin(v *view, i int, from boundary, limit int64, to 
 }
 
 func errIndexMismatch(s *segment, e offsetEntry) error {
-	return fmt.Errorf("index %s does not match the batch at byte %d; the index or the segment is invalid: %w", s.offsets.name(), e.pos, ErrCorrupt)
+	return fmt.Errorf("index %s does not match the batch at byte %d; the index or the segment is invalid: %w",
+		s.offsets.name(), e.pos, ErrCorrupt)
 }
 
 // headerWindowBytes is the number of bytes that walkHeaders reads at once: the default index
@@ -299,7 +306,8 @@ func (r *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(po
 		}
 		h := record.Batch(window[pos-at : pos-at+record.HeaderLen])
 		if h.Magic() != 2 || h.Size() < record.HeaderLen || int64(h.Size()) > end.pos-pos || h.BaseOffset() < s.base {
-			return fmt.Errorf("segment %d at byte %d: invalid batch header; the index or the segment is invalid: %w", s.base, pos, ErrCorrupt)
+			return fmt.Errorf("segment %d at byte %d: invalid batch header; the index or the segment is invalid: %w",
+				s.base, pos, ErrCorrupt)
 		}
 		if !fn(pos, h) {
 			return nil

@@ -41,7 +41,12 @@ func RebuildIndexes(fsys env.FS, file string) error {
 // RebuildTxnIndexes durably rebuilds the transaction indexes of all segments in the partition
 // directory dir from their batches. The log must be closed.
 func RebuildTxnIndexes(fsys env.FS, dir string) error {
-	l := &Log{fsys: filecache.New(0).Wrap(fsys), pools: new(Pools), now: func() time.Time { return time.Time{} }, dir: dir}
+	l := &Log{
+		fsys:  filecache.New(0).Wrap(fsys),
+		pools: new(Pools),
+		now:   func() time.Time { return time.Time{} },
+		dir:   dir,
+	}
 	l.Reconfigure(DefaultConfig())
 	files, _, err := SegmentFiles(fsys, dir)
 	if err != nil || len(files) == 0 {
@@ -63,7 +68,8 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 	if _, err := l.readSnapshot(segs[0].base); err == nil {
 		l.snapshots = append(l.snapshots, segs[0].base) // transactions may have begun in the remote log
 	}
-	if err := l.loadProducers(new(scanner), segs, segs[0].base, math.MaxInt64, nil, func(string, ...any) {}); err != nil {
+	if err := l.loadProducers(new(scanner), segs, segs[0].base, math.MaxInt64, nil,
+		func(string, ...any) {}); err != nil {
 		return err
 	}
 	for _, s := range segs {

@@ -199,19 +199,23 @@ func (r *recoverer) checkBounds() error {
 	hasSyncedRecords := r.recoveryPoint > 0 && r.recoveryPoint >= r.logStart
 	if n == 0 {
 		if hasSyncedRecords || (r.clean && r.logStart > 0) {
-			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w", max(r.recoveryPoint, r.logStart), ErrIncomplete)
+			return fmt.Errorf("no segments found, but the log was synced up to offset %d: %w",
+				max(r.recoveryPoint, r.logStart), ErrIncomplete)
 		}
 		return nil
 	}
 	last := r.segs[n-1]
 	switch {
 	case r.startKnown && r.segs[0].base > r.logStart:
-		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w", r.segs[0].base, r.logStart, LogStartCheckpointName, ErrIncomplete)
+		return fmt.Errorf("first segment begins at offset %d, above log start offset %d (%s): %w",
+			r.segs[0].base, r.logStart, LogStartCheckpointName, ErrIncomplete)
 	case hasSyncedRecords && last.next < r.recoveryPoint:
-		r.setReason("", fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
+		r.setReason("",
+			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
 		return r.markCorrupt(n-1, last.size, false)
 	case r.clean && last.next < r.logStart:
-		return fmt.Errorf("the log ends at offset %d, below the checkpointed log start offset %d: %w", last.next, r.logStart, ErrIncomplete)
+		return fmt.Errorf("the log ends at offset %d, below the checkpointed log start offset %d: %w",
+			last.next, r.logStart, ErrIncomplete)
 	}
 	return nil
 }
@@ -220,7 +224,8 @@ func (r *recoverer) checkBounds() error {
 // log whose recovered end is below its log start offset.
 func (r *recoverer) resetTo(logStart moldau.Offset) error {
 	if n := len(r.segs); n > 0 {
-		r.addNote("the log ended at offset %d, below log start offset %d, and was reset to the log start offset", r.segs[n-1].next, logStart)
+		r.addNote("the log ended at offset %d, below log start offset %d, and was reset to the log start offset",
+			r.segs[n-1].next, logStart)
 	}
 	if err := r.deleteSegmentsFrom(0); err != nil {
 		return err

@@ -78,7 +78,8 @@ func (r *recoverer) checkEpochAt(t epochTable, start moldau.Offset) error {
 				return nil
 			}
 			if e := h.LeaderEpoch(); e >= 0 && t.at(at) != e {
-				return fmt.Errorf("%s maps offset %d to epoch %d, but the batch has epoch %d", epochsName, at, t.at(at), e)
+				return fmt.Errorf("%s maps offset %d to epoch %d, but the batch has epoch %d",
+					epochsName, at, t.at(at), e)
 			}
 			return errStopIteration
 		})
@@ -162,7 +163,13 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 // below from and replays the later batches, skipping ahead to the resume point if resume is not
 // nil. It writes a snapshot for each segment start that it passes, and rebuilds the transaction
 // indexes of segments whose base offset is >= from.
-func (l *Log) loadProducers(sc *scanner, segs []*segment, from, end moldau.Offset, resume *resumeState, addNote func(string, ...any)) error {
+func (l *Log) loadProducers(
+	sc *scanner,
+	segs []*segment,
+	from, end moldau.Offset,
+	resume *resumeState,
+	addNote func(string, ...any),
+) error {
 	l.producers.reset(segs[0].base)
 	l.snapshotAt = segs[0].base
 	for _, at := range slices.Backward(slices.Clone(l.snapshots)) {

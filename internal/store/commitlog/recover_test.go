@@ -115,8 +115,16 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		{"half of the tail is zeros", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { clear(b[size(w, 3)+100:]); return b }
 		}, 3, false, "CRC"},
-		{"bit flip in the last batch", false, firstLog, func(w *harness) func([]byte) []byte { return flip(size(w, 3) + 200) }, 3, false, "CRC"},
-		{"bit flip midway", false, firstLog, func(w *harness) func([]byte) []byte { return flip(size(w, 1) + 200) }, 1, true, "CRC"},
+		{"bit flip in the last batch", false, firstLog, func(
+			w *harness,
+		) func([]byte) []byte {
+			return flip(size(w, 3) + 200)
+		}, 3, false, "CRC"},
+		{"bit flip midway", false, firstLog, func(
+			w *harness,
+		) func([]byte) []byte {
+			return flip(size(w, 1) + 200)
+		}, 1, true, "CRC"},
 		{"stale block after the end", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { return append(b, b[size(w, 1):size(w, 2)]...) }
 		}, 4, false, "below the expected minimum"},
@@ -139,7 +147,11 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		{"time index wrong", true, "00000000000000000000.timeindex", func(*harness) func([]byte) []byte {
 			return func(b []byte) []byte { b[0] = 0xff; return b }
 		}, 4, false, "has invalid entry"},
-		{"snapshot wrong", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte { return flip(20) }, 4, false, "CRC"},
+		{"snapshot wrong", true, "00000000000000000040.snapshot", func(
+			*harness,
+		) func([]byte) []byte {
+			return flip(20)
+		}, 4, false, "CRC"},
 		{"snapshot empty", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte {
 			return func([]byte) []byte { return nil }
 		}, 4, false, "less than the snapshot header"},
@@ -162,7 +174,8 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 			}
 			r := w.log.Recovery()
 			reported := r.Reason + strings.Join(r.Notes, "; ")
-			if !strings.Contains(reported, tt.reason) || (tt.reason == "" && reported != "") || r.DiscardedValidBatches != tt.discardsValid {
+			if !strings.Contains(reported, tt.reason) || (tt.reason == "" && reported != "") ||
+				r.DiscardedValidBatches != tt.discardsValid {
 				t.Errorf("recovery %+v, want %q", r, tt.reason)
 			}
 			if r.Reason != "" && (r.TruncatedBytes == 0 || r.TruncatedAt != w.log.End()) {
@@ -335,7 +348,8 @@ func TestPoison(t *testing.T) {
 					t.Fatal("no call has failed", err)
 				}
 				end := w.log.End()
-				if _, err := w.log.Append(batch(t, 2, 1000, 50), 99); !errors.Is(err, ErrPoisoned) || !errors.Is(err, broken) {
+				if _, err := w.log.Append(batch(t, 2, 1000, 50), 99); !errors.Is(err, ErrPoisoned) ||
+					!errors.Is(err, broken) {
 					t.Errorf("an append after the failure: %v", err)
 				}
 				if _, err := w.log.Flush(); !errors.Is(err, ErrPoisoned) {

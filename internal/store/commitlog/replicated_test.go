@@ -26,7 +26,9 @@ func openReplica(t *testing.T, disk *memfs.FS, dir string, c Config) *Log {
 }
 
 // replicatedBatch returns a batch with one record, whose key is k.
-func replicatedBatch(t *testing.T, offset moldau.Offset, epoch ident.LeaderEpoch, producer ident.ProducerID) record.Batch {
+func replicatedBatch(
+	t *testing.T, offset moldau.Offset, epoch ident.LeaderEpoch, producer ident.ProducerID,
+) record.Batch {
 	t.Helper()
 	b := record.NewBuilder(offset)
 	b.LeaderEpoch = epoch
@@ -143,7 +145,12 @@ func TestCompactionKeepsEpochBoundaries(t *testing.T) {
 	if _, err := leader.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	pass, err := leader.BeginCompaction(CompactionOptions{Limit: 20, Now: time.UnixMilli(2), MapBytes: 1 << 16, MapLoad: 0.9})
+	pass, err := leader.BeginCompaction(CompactionOptions{
+		Limit:    20,
+		Now:      time.UnixMilli(2),
+		MapBytes: 1 << 16,
+		MapLoad:  0.9,
+	})
 	for stage := Working; err == nil && stage != Done; {
 		_, stage, err = pass.Step()
 		if stage == ReadyToCommit {

@@ -74,7 +74,8 @@ func (l *Log) BytesSinceResumePoint() int64 {
 func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	v, before := l.view.Load(), l.resumeExtent.Load()
 	s, end := v.active(), v.tail.end()
-	if l.checkWritable() != nil || l.NeedsCreate() || before.uncoveredBytes(s, end) < intervalBytes*int64(1+len(l.producers.byID)/producersPerInterval) {
+	if l.checkWritable() != nil || l.NeedsCreate() ||
+		before.uncoveredBytes(s, end) < intervalBytes*int64(1+len(l.producers.byID)/producersPerInterval) {
 		return nil
 	}
 	aborted, err := s.loadAborted()
@@ -86,11 +87,18 @@ func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 		p.from = *before
 	}
 	offsets, times := s.offsets.mem.Load(), s.times.mem.Load()
-	p.covered = resumeExtent{base: s.base, pos: end.pos, offsets: offsets.len(), times: times.len(), aborted: len(aborted)}
+	p.covered = resumeExtent{
+		base:    s.base,
+		pos:     end.pos,
+		offsets: offsets.len(),
+		times:   times.len(),
+		aborted: len(aborted),
+	}
 	producers := l.producers.encode()
 
 	b := make([]byte, resumeFrameLen, resumeFrameLen+resumeHeadLen+len(producers)+
-		(p.covered.offsets-p.from.offsets)*offsetEntryLen+(p.covered.times-p.from.times)*timeEntryLen+(len(aborted)-p.from.aborted)*abortedEntryLen)
+		(p.covered.offsets-p.from.offsets)*offsetEntryLen+
+		(p.covered.times-p.from.times)*timeEntryLen+(len(aborted)-p.from.aborted)*abortedEntryLen)
 	b = binary.BigEndian.AppendUint16(b, resumeVersion)
 	b = binary.BigEndian.AppendUint64(b, uint64(s.base))
 	b = binary.BigEndian.AppendUint64(b, uint64(end.next))
@@ -165,7 +173,8 @@ func (l *Log) keepResumePointsIfValid(found *resumeState, s *segment) error {
 		!hasPrefix(s.offsets.mem.Load(), found.offsets) || !hasPrefix(s.times.mem.Load(), found.times) {
 		return l.removeResumePoints()
 	}
-	l.resumeExtent.Store(&resumeExtent{found.base, found.pos, len(found.offsets), len(found.times), len(found.aborted), found.size})
+	l.resumeExtent.Store(&resumeExtent{found.base, found.pos, len(found.offsets), len(found.times),
+		len(found.aborted), found.size})
 	return nil
 }
 

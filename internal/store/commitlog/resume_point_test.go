@@ -53,7 +53,8 @@ func TestRecoveryBeginsAtTheResumePoint(t *testing.T) {
 			want := w.log.BytesSinceResumePoint()
 			requireNoError(t, w.crash(memfs.All, 0))
 			if n := w.log.Recovery().Scanned; n != want || n != w.log.BytesSinceResumePoint() {
-				t.Errorf("seed %d: %d bytes were scanned, want %d; the next time %d", seed, n, want, w.log.BytesSinceResumePoint())
+				t.Errorf("seed %d: %d bytes were scanned, want %d; the next time %d",
+					seed, n, want, w.log.BytesSinceResumePoint())
 			}
 			requireNoError(t, w.check(pick))
 			requireNoError(t, w.append(pick))

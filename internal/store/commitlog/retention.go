@@ -118,7 +118,9 @@ func (l *Log) sealActive(now time.Time) error {
 
 // countDeletable returns how many of the oldest segments DeleteSegments deletes, and counts them by
 // reason in res. reason points to the counter of the last one.
-func (l *Log) countDeletable(v *view, now time.Time, limit moldau.Offset, r Retention, res *RetentionResult) (n int, reason *int, err error) {
+func (l *Log) countDeletable(
+	v *view, now time.Time, limit moldau.Offset, r Retention, res *RetentionResult,
+) (n int, reason *int, err error) {
 	excess := l.Size() - r.Bytes
 	for ; n < len(v.segs); n++ {
 		end := v.bounds(n)

@@ -99,7 +99,8 @@ func (s *scanner) header() (record.Batch, error) {
 	case b.Magic() != 2:
 		return nil, invalidBatchError{fmt.Sprintf("unsupported batch magic %d, want 2", b.Magic())}
 	case b.LastOffsetDelta() < 0 || b.BaseOffset() < 0 || b.LastOffset() < b.BaseOffset():
-		return nil, invalidBatchError{fmt.Sprintf("invalid batch offset range %d to %d", b.BaseOffset(), b.LastOffset())}
+		return nil, invalidBatchError{fmt.Sprintf("invalid batch offset range %d to %d",
+			b.BaseOffset(), b.LastOffset())}
 	}
 	return b, nil
 }

@@ -42,11 +42,18 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		if l.closed.Load() || !slices.Contains(l.view.Load().segs, s) {
 			bad, err = nil, nil // f may be another file, or may have been truncated
 		}
-		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) { // an aborted scrub does not clear earlier findings
+		// an aborted scrub does not clear earlier findings
+		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) {
 			s.corruptRanges.Store(&bad)
 		}
 		for _, st := range bad {
-			res.Corruptions = append(res.Corruptions, Corruption{Offset: st.Offset, File: s.path + logExt, Byte: st.From, Reason: st.Reason, HasLaterBatches: st.Next >= 0})
+			res.Corruptions = append(res.Corruptions, Corruption{
+				Offset:          st.Offset,
+				File:            s.path + logExt,
+				Byte:            st.From,
+				Reason:          st.Reason,
+				HasLaterBatches: st.Next >= 0,
+			})
 		}
 		return res, true, errors.Join(err, f.Close())
 	}
@@ -62,9 +69,16 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 		found = append(found, st)
 		return nil
 	}
-	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch, func(int64, record.Batch) error { return nil }, bad)
+	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch,
+		func(int64, record.Batch) error { return nil }, bad)
 	if err == nil && fileSize < size {
-		err = bad(CorruptRange{From: fileSize, To: size, Offset: next, Next: -1, Reason: fmt.Sprintf("the file has %d bytes, want %d", fileSize, size)})
+		err = bad(CorruptRange{
+			From:   fileSize,
+			To:     size,
+			Offset: next,
+			Next:   -1,
+			Reason: fmt.Sprintf("the file has %d bytes, want %d", fileSize, size),
+		})
 	}
 	return found, err
 }

@@ -42,9 +42,13 @@ func TestScrub(t *testing.T) {
 		func(b []byte) []byte { return b[:len(b)-1] },
 	} {
 		var original []byte
-		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte { original = append(original, b...); return change(b) })
+		editFile(t, w.fs, "00000000000000000010.log", func(b []byte) []byte {
+			original = append(original, b...)
+			return change(b)
+		})
 		bases, found, _ := scrub()
-		if len(bases) != 4 || len(found) == 0 || found[0].Offset != 10 || found[0].File != dir+"00000000000000000010.log" {
+		if len(bases) != 4 || len(found) == 0 || found[0].Offset != 10 ||
+			found[0].File != dir+"00000000000000000010.log" {
 			t.Errorf("segments %v, corruption %v", bases, found)
 		}
 		editFile(t, w.fs, "00000000000000000010.log", func([]byte) []byte { return original })

@@ -78,7 +78,13 @@ type segment struct {
 // newSegment returns a segment at base whose indexes are read from disk on demand. It does no I/O.
 func newSegment(fsys *filecache.FS, dir string, base moldau.Offset) *segment {
 	name := filepath.Join(dir, logName(base))
-	s := &segment{fsys: fsys, base: base, path: name[:len(name)-len(logExt)], next: base, firstTimestamp: moldau.NoTimestamp}
+	s := &segment{
+		fsys:           fsys,
+		base:           base,
+		path:           name[:len(name)-len(logExt)],
+		next:           base,
+		firstTimestamp: moldau.NoTimestamp,
+	}
 	s.file = fsys.File(name)
 	s.offsets.seg, s.times.seg = s, s
 	s.maxTimestamp.Store(timestampNotLoaded)

@@ -19,14 +19,16 @@ func (s *segment) checkIndexes() (offsetEntry, error) {
 		return e, err
 	}
 	if ok && (e.rel < 0 || int64(e.pos) >= s.size || e.pos <= 0) {
-		return e, fmt.Errorf("index %s ends with position %d, but the segment has %d bytes", s.offsets.name(), e.pos, s.size)
+		return e, fmt.Errorf("index %s ends with position %d, but the segment has %d bytes",
+			s.offsets.name(), e.pos, s.size)
 	}
 	t, ok, err := s.times.lastOnDisk(s.fsys)
 	if err != nil {
 		return e, err
 	}
 	if ok && (t.rel < 0 || s.base+moldau.Offset(t.rel) >= s.next) {
-		return e, fmt.Errorf("index %s ends with offset %d, outside the segment", s.times.name(), s.base+moldau.Offset(t.rel))
+		return e, fmt.Errorf("index %s ends with offset %d, outside the segment",
+			s.times.name(), s.base+moldau.Offset(t.rel))
 	}
 	return e, nil
 }
@@ -83,7 +85,8 @@ func (s *segment) loadActive(sc *scanner) error {
 			return fmt.Errorf("segment %d at byte %d: %w", s.base, sc.pos, err)
 		}
 		if h.BaseOffset() < s.next || !s.canHoldOffset(h.LastOffset()) {
-			return fmt.Errorf("segment %d at byte %d: offset %d is below the expected minimum %d", s.base, sc.pos, h.BaseOffset(), s.next)
+			return fmt.Errorf("segment %d at byte %d: offset %d is below the expected minimum %d",
+				s.base, sc.pos, h.BaseOffset(), s.next)
 		}
 		if n := offsets.len(); n > 0 && sc.pos == at && s.base+moldau.Offset(offsets.at(n-1).rel) < h.LastOffset() {
 			return fmt.Errorf("index %s does not match the batch at byte %d", s.offsets.name(), at)

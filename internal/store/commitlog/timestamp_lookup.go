@@ -137,7 +137,9 @@ func (v *view) largestTimestamp(i int) (moldau.Timestamp, error) {
 
 // searchSegment returns the first record in segment i between the log start offset and upTo whose
 // timestamp is >= ts.
-func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Offset) (st TimestampAndOffset, ok bool, err error) {
+func (l *Log) searchSegment(
+	v *view, i int, ts moldau.Timestamp, upTo moldau.Offset,
+) (st TimestampAndOffset, ok bool, err error) {
 	s := v.segs[i]
 	if err := s.acquire(); err != nil {
 		return st, false, err
@@ -177,7 +179,9 @@ func (l *Log) searchSegment(v *view, i int, ts moldau.Timestamp, upTo moldau.Off
 
 // searchBatch returns the first record in [from, upTo) with a timestamp >= ts in the batch at pos,
 // whose header is h.
-func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset) (TimestampAndOffset, bool, error) {
+func (l *Log) searchBatch(
+	s *segment, pos int64, h record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset,
+) (TimestampAndOffset, bool, error) {
 	b := make(record.Batch, h.Size())
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {
 		return TimestampAndOffset{}, false, fmt.Errorf("read segment %d at byte %d: %w", s.base, pos, err)
@@ -194,7 +198,9 @@ func (l *Log) searchBatch(s *segment, pos int64, h record.Batch, ts moldau.Times
 // SearchBatch returns the first record of b in [from, upTo) whose timestamp is >= ts. The caller
 // has checked the CRC, so a batch that cannot be decoded was appended in that state. Its first
 // offset then matches, so that the consumer skips no record.
-func SearchBatch(codecs *record.Codecs, b record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset) (TimestampAndOffset, bool) {
+func SearchBatch(
+	codecs *record.Codecs, b record.Batch, ts moldau.Timestamp, from, upTo moldau.Offset,
+) (TimestampAndOffset, bool) {
 	r, found, err := b.FindTimestamp(codecs, ts, from, upTo)
 	if err != nil {
 		r = record.Record{Offset: max(b.BaseOffset(), from), Timestamp: b.MaxTimestamp()}

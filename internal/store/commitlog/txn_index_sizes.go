@@ -133,7 +133,8 @@ func (r *recoverer) invalidateShortTxnIndexes() error {
 		if have >= want.indexBytes {
 			continue
 		}
-		r.addNote("rebuilding the transaction index of segment %d, which has %d of %d bytes", s.base, have, want.indexBytes)
+		r.addNote("rebuilding the transaction index of segment %d, which has %d of %d bytes",
+			s.base, have, want.indexBytes)
 		if err := r.l.fsys.Remove(s.path + indexExt); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}

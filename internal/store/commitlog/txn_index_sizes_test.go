@@ -45,7 +45,9 @@ func TestLostTransactionIndexIsRebuilt(t *testing.T) {
 	for name, damage := range map[string]func(*harness, string){
 		"removed": func(w *harness, name string) { requireNoError(t, w.fs.Remove(dir+name)) },
 		"emptied": func(w *harness, name string) { editFile(t, w.fs, name, func([]byte) []byte { return nil }) },
-		"short":   func(w *harness, name string) { editFile(t, w.fs, name, func(b []byte) []byte { return b[:len(b)-34] }) },
+		"short": func(w *harness, name string) {
+			editFile(t, w.fs, name, func(b []byte) []byte { return b[:len(b)-34] })
+		},
 	} {
 		w, want, indexes := closedLogWithAborts(t)
 		for _, index := range indexes {

@@ -44,7 +44,12 @@ func (h *harness) compactTwice(t *testing.T) (done CompactionStats) {
 			t.Fatal(err)
 		}
 		h.now = h.now.Add(time.Hour)
-		c, err := h.log.BeginCompaction(CompactionOptions{Limit: h.log.End(), Now: h.now, MapBytes: 1 << 20, MapLoad: 0.9})
+		c, err := h.log.BeginCompaction(CompactionOptions{
+			Limit:    h.log.End(),
+			Now:      h.now,
+			MapBytes: 1 << 20,
+			MapLoad:  0.9,
+		})
 		for stage := Working; err == nil && stage != Done; {
 			_, stage, err = c.Step()
 			if err == nil && stage == ReadyToCommit {
@@ -137,7 +142,8 @@ func TestCompactionOfUnreadableBatch(t *testing.T) {
 func TestLookupInUnreadableBatch(t *testing.T) {
 	w := newCompactionHarness(t, 1<<20)
 	w.store(t, record.Uncompressed, nil, record.Record{Timestamp: 100})
-	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200}, record.Record{Timestamp: 300})
+	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200},
+		record.Record{Timestamp: 300})
 	if st, ok, err := w.log.OffsetForTimestamp(250, math.MaxInt64); !ok || err != nil || st.Offset != 1 {
 		t.Errorf("got %v, %t, %v", st, ok, err)
 	}

@@ -22,7 +22,9 @@ func TestTail(t *testing.T) {
 					return
 				}
 				last = b
-				if b, ok := tl.find(last.next, func(b boundary) bool { return b.next < last.next }); ok && b.pos != int64(b.next)*7 {
+				if b, ok := tl.find(last.next, func(b boundary) bool {
+					return b.next < last.next
+				}); ok && b.pos != int64(b.next)*7 {
 					t.Errorf("found %+v", b)
 					return
 				}

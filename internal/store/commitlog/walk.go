@@ -119,5 +119,7 @@ func LogFiles(fsys env.FS, dir string) ([]LogFile, error) {
 // omits the new segment and may omit the segments it replaces.
 func HasSwapFile(fsys env.FS, dir string) (bool, error) {
 	entries, err := fsys.ReadDir(dir)
-	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.HasSuffix(e.Name(), logExt+swapExt) }), err
+	return slices.ContainsFunc(entries, func(e fs.DirEntry) bool {
+		return strings.HasSuffix(e.Name(), logExt+swapExt)
+	}), err
 }

@@ -63,7 +63,8 @@ func lockDirectory(fsys env.FS, path string) (*Directory, error) {
 	}
 	lock, err := fsys.Lock(filepath.Join(path, lockName))
 	if errors.Is(err, env.ErrLocked) {
-		return nil, fmt.Errorf("log directory %s is in use: %w; stop the broker that runs on it, or set log.dirs to another directory", path, err)
+		return nil, fmt.Errorf("log directory %s is in use: %w; stop the broker that runs on it, "+
+			"or set log.dirs to another directory", path, err)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("lock log directory %s: %w", path, err)
@@ -167,11 +168,13 @@ func (d *Directory) formatOrCheckIdentity(want Identity) error {
 	}
 	have := d.identity
 	if have.ClusterID != want.ClusterID {
-		return fmt.Errorf("%w: log directory %s belongs to cluster %s, not %s (cluster.id in %s): set log.dirs to a directory of this cluster",
+		return fmt.Errorf("%w: log directory %s belongs to cluster %s, not %s (cluster.id in %s): "+
+			"set log.dirs to a directory of this cluster",
 			ErrForeign, d.path, have.ClusterID, want.ClusterID, metaName)
 	}
 	if have.NodeID != want.NodeID {
-		return fmt.Errorf("%w: log directory %s belongs to node %d, not %d (node.id in %s): set node.id=%d, or log.dirs to another directory",
+		return fmt.Errorf("%w: log directory %s belongs to node %d, not %d (node.id in %s): "+
+			"set node.id=%d, or log.dirs to another directory",
 			ErrForeign, d.path, have.NodeID, want.NodeID, metaName, have.NodeID)
 	}
 	return nil

@@ -66,8 +66,12 @@ func TestIdentity(t *testing.T) {
 	if id, ok := d.Identity(); !ok || id != testIdentity {
 		t.Errorf("identity %+v %v", id, ok)
 	}
-	wantError(t, d.Claim(Identity{ClusterID: "other", NodeID: 1}), "belongs to cluster MkU3OEVBNTcwNTJENDM2Qg, not other")
-	wantError(t, d.Claim(Identity{ClusterID: testIdentity.ClusterID, NodeID: 2}), "belongs to node 1, not 2", "node.id=1")
+	wantError(t, d.Claim(Identity{ClusterID: "other", NodeID: 1}),
+		"belongs to cluster MkU3OEVBNTcwNTJENDM2Qg, not other")
+	wantError(t, d.Claim(Identity{
+		ClusterID: testIdentity.ClusterID,
+		NodeID:    2,
+	}), "belongs to node 1, not 2", "node.id=1")
 	if err := d.Claim(Identity{ClusterID: testIdentity.ClusterID, NodeID: 1}); err != nil {
 		t.Error(err)
 	}
@@ -138,7 +142,10 @@ func TestCheckpoints(t *testing.T) {
 	if m, err := d.ReadCheckpoint(HighWatermarks); err != nil || len(m) != 0 {
 		t.Error(m, err)
 	}
-	want := map[moldau.TopicPartition]moldau.Offset{{Topic: "a", Partition: 0}: 7, {Topic: "b-c", Partition: 12}: 1 << 40}
+	want := map[moldau.TopicPartition]moldau.Offset{
+		{Topic: "a", Partition: 0}:    7,
+		{Topic: "b-c", Partition: 12}: 1 << 40,
+	}
 	if err := d.WriteCheckpoint(HighWatermarks, want); err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +156,10 @@ func TestCheckpoints(t *testing.T) {
 	if m, err := d.ReadCheckpoint(HighWatermarks); err != nil || !maps.Equal(m, want) {
 		t.Error(m, err)
 	}
-	for _, content := range []string{"", "1\n0\n", "0\n1\n", "0\n1\na 0 7", "0\n1\na 0\n", "0\n0\na 0 7\n", "0\n1\na 0 -7\n", "0\n1\na x 7\n", "0\n-1\n"} {
+	for _, content := range []string{
+		"", "1\n0\n", "0\n1\n", "0\n1\na 0 7", "0\n1\na 0\n", "0\n0\na 0 7\n", "0\n1\na 0 -7\n",
+		"0\n1\na x 7\n", "0\n-1\n",
+	} {
 		writeDataFile(t, fsys, string(LogStarts), content)
 		_, err := d.ReadCheckpoint(LogStarts)
 		wantError(t, err, "log-start-offset-checkpoint")
@@ -190,19 +200,24 @@ func TestPartitionDirectories(t *testing.T) {
 	if err := d.AddToManifest(map[moldau.TopicPartition]ident.TopicID{tp: {9}, topic: {1}}); err != nil {
 		t.Fatal(err)
 	}
-	for _, dir := range []string{d.PartitionDir(tp), d.PartitionDir(topic), "/data/lost+found", "/data/a-1.0123456789abcdef0123456789abcdef-delete", "/data/my-delete"} {
+	for _, dir := range []string{
+		d.PartitionDir(tp), d.PartitionDir(topic), "/data/lost+found",
+		"/data/a-1.0123456789abcdef0123456789abcdef-delete", "/data/my-delete",
+	} {
 		if err := fsys.MkdirAll(dir); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if err := env.WriteFile(fsys, d.PartitionDir(topic), "partition.metadata", []byte("version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA")); err != nil {
+	if err := env.WriteFile(fsys, d.PartitionDir(topic), "partition.metadata",
+		[]byte("version: 0\ntopic_id: AQAAAAAAAAAAAAAAAAAAAA")); err != nil {
 		t.Fatal(err)
 	}
 	if err := env.WriteFile(fsys, d.PartitionDir(tp), "partition.metadata", []byte("version: 9")); err != nil {
 		t.Fatal(err)
 	}
 	ps, err := d.Partitions()
-	if err != nil || len(ps) != 2 || ps[0].Partition != topic || ps[0].TopicID != (ident.TopicID{1}) || ps[0].Err != nil || ps[1].Err == nil {
+	if err != nil || len(ps) != 2 || ps[0].Partition != topic || ps[0].TopicID != (ident.TopicID{1}) ||
+		ps[0].Err != nil || ps[1].Err == nil {
 		t.Errorf("%+v %v", ps, err)
 	}
 	gone, err := d.DeletePartition(tp, ident.UUID{0xab})

@@ -24,7 +24,8 @@ func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
 		return -1
 	}
 	var epoch ident.BrokerEpoch
-	if _, err := fmt.Sscanf(string(b), epochFormat, &epoch); err != nil || string(b) != fmt.Sprintf(epochFormat, epoch) {
+	if _, err := fmt.Sscanf(string(b), epochFormat, &epoch); err != nil ||
+		string(b) != fmt.Sprintf(epochFormat, epoch) {
 		return -1
 	}
 	return epoch

@@ -36,7 +36,10 @@ func TestFormatOfDirectories(t *testing.T) {
 		func() error { return dir.WriteBrokerEpoch(fsys, 12) },
 		func() error { return dir.WriteSyncedTopics(map[ident.TopicID]bool{{9}: true}) },
 		func() error {
-			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{orders(0): 40, orders(1): 7})
+			return dir.WriteCheckpoint(RecoveryPoints, map[moldau.TopicPartition]moldau.Offset{
+				orders(0): 40,
+				orders(1): 7,
+			})
 		},
 		func() error {
 			return dir.WriteMoves([]Move{{Partition: orders(1), TopicID: ident.TopicID{9}, To: ident.DirectoryID{3}}})
@@ -68,11 +71,15 @@ func TestFormatOfDirectories(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	d["manifest head"].Expect(t, "the head of the manifest", b, manifestHead, map[string]any{"magic": manifestMagic, "version": int64(manifestVersion)})
+	d["manifest head"].Expect(t, "the head of the manifest", b, manifestHead, map[string]any{
+		"magic":   manifestMagic,
+		"version": int64(manifestVersion),
+	})
 	entry := b[manifestHead:]
 	id := ident.TopicID{9}
 	d["manifest entry"].Expect(t, "an entry of the manifest", entry, entryHead+entryFixed, map[string]any{
-		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])), "operation": int64(addOp),
+		"length": int64(len(entry) - entryHead), "crc": int64(binary.BigEndian.Uint32(entry[4:])),
+		"operation": int64(addOp),
 		"partition": int64(5), "topic id": string(id[:]),
 	}, "crc")
 	if topic := string(entry[entryHead+entryFixed:]); topic != "orders" {

@@ -16,7 +16,8 @@ func FuzzDirectoryFiles(f *testing.F) {
 		"version=1\ncluster.id=x\nnode.id=1\ndirectory.id=AQAAAAAAAAAAAAAAAAAAAA\nmoldau.version=1\n"} {
 		f.Add([]byte(s))
 	}
-	f.Add(appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"}, ident.TopicID{1}))
+	f.Add(appendEntry([]byte(manifestMagic+"\x00\x00\x00\x01"), addOp, moldau.TopicPartition{Topic: "a"},
+		ident.TopicID{1}))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		fsys := memfs.New()
 		if err := env.WriteFile(fsys, "/", string(LogStarts), b); err != nil {

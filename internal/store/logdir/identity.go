@@ -77,7 +77,8 @@ func parseIdentity(text string) (id Identity, err error) {
 	case props["version"] != "1":
 		return id, fmt.Errorf("version is %q, want 1", props["version"])
 	case isMoldau && version != formatVersion:
-		return id, fmt.Errorf("%w: %s is %q, but this program supports only %s: use the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
+		return id, fmt.Errorf("%w: %s is %q, but this program supports only %s: "+
+			"use the version that wrote it, or a later one", ErrForeign, formatKey, version, formatVersion)
 	case props["cluster.id"] == "":
 		return id, errors.New("cluster.id is missing")
 	}

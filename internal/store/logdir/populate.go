@@ -21,7 +21,8 @@ var ErrNotEmpty = errors.New("the directory is not empty")
 // error messages. A directory left unfinished earlier is emptied first; any other non-empty
 // directory is rejected with ErrNotEmpty.
 func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
-	if err := CheckCanPopulate(fsys, path); err != nil { // check first, to avoid creating a lock file in an unrelated directory
+	// check first, to avoid creating a lock file in an unrelated directory
+	if err := CheckCanPopulate(fsys, path); err != nil {
 		return nil, err
 	}
 	d, err := lockDirectory(fsys, path)

@@ -79,7 +79,10 @@ func TestFileRootDisappears(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err := s.Stat(t.Context(), "a/key")
-	for i, err := range []error{err, s.Delete(t.Context(), "a/key"), objectstore.PutBytes(t.Context(), s, "b", nil), objectstore.Check(t.Context(), s, "1")} {
+	for i, err := range []error{
+		err, s.Delete(t.Context(), "a/key"), objectstore.PutBytes(t.Context(), s, "b", nil),
+		objectstore.Check(t.Context(), s, "1"),
+	} {
 		if !errors.Is(err, objectstore.ErrNoBucket) {
 			t.Errorf("operation %d: %v", i, err)
 		}
@@ -120,7 +123,8 @@ func TestParseURL(t *testing.T) {
 		"gs://bucket":           {},
 	} {
 		got, err := objectstore.ParseURL(url)
-		if got != want || (err != nil) != (want == objectstore.Location{}) || (err != nil && strings.Contains(err.Error(), "secret")) {
+		if got != want || (err != nil) != (want == objectstore.Location{}) ||
+			(err != nil && strings.Contains(err.Error(), "secret")) {
 			t.Errorf("ParseURL(%s) = %+v, %v", url, got, err)
 		}
 	}

@@ -45,8 +45,9 @@ func readAWSSettings() awsSettings {
 		stsEndpoint:              firstOf("AWS_ENDPOINT_URL_STS", "AWS_ENDPOINT_URL"),
 		instanceMetadataEndpoint: strings.TrimSuffix(os.Getenv("AWS_EC2_METADATA_SERVICE_ENDPOINT"), "/"),
 		webIdentity:              os.Getenv("AWS_WEB_IDENTITY_TOKEN_FILE") != "",
-		container:                firstOf("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI", "AWS_CONTAINER_CREDENTIALS_FULL_URI") != "",
-		instanceMetadata:         !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"),
+		container: firstOf("AWS_CONTAINER_CREDENTIALS_RELATIVE_URI",
+			"AWS_CONTAINER_CREDENTIALS_FULL_URI") != "",
+		instanceMetadata: !strings.EqualFold(os.Getenv("AWS_EC2_METADATA_DISABLED"), "true"),
 	}
 }
 
@@ -121,7 +122,10 @@ func (c *credentialChain) find() (value credentials.Value, source string, err er
 		return value, "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY", err
 	}
 	if c.settings.webIdentity {
-		value, err = (&credentials.IAM{Endpoint: c.settings.stsEndpoint, Region: c.settings.region}).RetrieveWithCredContext(request)
+		value, err = (&credentials.IAM{
+			Endpoint: c.settings.stsEndpoint,
+			Region:   c.settings.region,
+		}).RetrieveWithCredContext(request)
 		return value, "the web identity in AWS_WEB_IDENTITY_TOKEN_FILE", err
 	}
 	value, err = c.readProfile(request)

@@ -35,7 +35,8 @@ func (s *S3) classify(ctx context.Context, action string, err error) error {
 	case errors.As(err, &response) && response.StatusCode != 0:
 		return s.classifyResponse(action, response)
 	case errors.As(err, &certificate):
-		return fmt.Errorf("%w: the certificate of %s is not trusted: %v; correct the host name, or set AWS_CA_BUNDLE to the file of its authority",
+		return fmt.Errorf("%w: the certificate of %s is not trusted: %v; "+
+			"correct the host name, or set AWS_CA_BUNDLE to the file of its authority",
 			ErrEndpoint, endpoint, certificate.Err)
 	case errors.Is(err, http.ErrSchemeMismatch):
 		return fmt.Errorf("%w: %s does not use TLS; begin the endpoint with http://", ErrEndpoint, endpoint)
@@ -88,7 +89,8 @@ func (s *S3) classifyResponse(action string, r minio.ErrorResponse) error {
 	case "NoSuchBucket":
 		return fmt.Errorf("%w: %s has no bucket %q; create it or correct the URL", ErrNoBucket, endpoint, s.Bucket)
 	case "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "InvalidTokenId", "ExpiredToken":
-		return fmt.Errorf("%w: %s; correct the access key and the secret key from %s", ErrCredentials, detail, s.credentials.source())
+		return fmt.Errorf("%w: %s; correct the access key and the secret key from %s",
+			ErrCredentials, detail, s.credentials.source())
 	case "InvalidObjectState":
 		return fmt.Errorf("%w: %s; the object has been archived: restore it, and remove the lifecycle rule",
 			ErrUnavailable, detail)
@@ -103,8 +105,10 @@ func (s *S3) classifyResponse(action string, r minio.ErrorResponse) error {
 	case status == http.StatusUnauthorized:
 		return fmt.Errorf("%w: %s; correct the credentials from %s", ErrCredentials, detail, s.credentials.source())
 	case status == http.StatusForbidden:
-		return fmt.Errorf("%w: %s; allow %s on the bucket for the credentials from %s", ErrPermission, detail, action, s.credentials.source())
-	case status >= 500, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout, r.Code == "RequestTimeout":
+		return fmt.Errorf("%w: %s; allow %s on the bucket for the credentials from %s",
+			ErrPermission, detail, action, s.credentials.source())
+	case status >= 500, status == http.StatusTooManyRequests, status == http.StatusRequestTimeout,
+		r.Code == "RequestTimeout":
 		return fmt.Errorf("%w: %s", ErrUnavailable, detail)
 	case strings.HasPrefix(r.Code, fmt.Sprint(status)): // the body was not an S3 error
 		return fmt.Errorf("%w: %s; use the scheme, host and port of the S3 API", ErrEndpoint, detail)

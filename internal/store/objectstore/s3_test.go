@@ -56,7 +56,13 @@ func withServer(t *testing.T, variables []string, handler http.HandlerFunc, test
 	withOptions(t, Options{}, variables, handler, test)
 }
 
-func withOptions(t *testing.T, o Options, variables []string, handler http.HandlerFunc, test func(*testing.T, *S3, *pipeNet)) {
+func withOptions(
+	t *testing.T,
+	o Options,
+	variables []string,
+	handler http.HandlerFunc,
+	test func(*testing.T, *S3, *pipeNet),
+) {
 	o.Endpoint = "http://s3.test"
 	o.Region = "us-east-1"
 	for _, variable := range os.Environ() {
@@ -65,7 +71,9 @@ func withOptions(t *testing.T, o Options, variables []string, handler http.Handl
 		}
 	}
 	absent := t.TempDir() + "/absent"
-	for _, variable := range append([]string{"AWS_CONFIG_FILE=" + absent, "AWS_SHARED_CREDENTIALS_FILE=" + absent}, variables...) {
+	for _, variable := range append([]string{
+		"AWS_CONFIG_FILE=" + absent, "AWS_SHARED_CREDENTIALS_FILE=" + absent,
+	}, variables...) {
 		name, value, _ := strings.Cut(variable, "=")
 		t.Setenv(name, value)
 	}
@@ -125,14 +133,16 @@ func TestS3CheckErrors(t *testing.T) {
 		}, ErrPermission, "s3:PutObject"},
 		"other region": {s3Error(301, "PermanentRedirect"), ErrEndpoint, "region"},
 		"web server":   {respond(400, "no such page"), ErrEndpoint, "S3 API"},
-		"web page":     {respond(200, "<!DOCTYPE html><html><head><meta charset=utf-8></head></html>"), ErrEndpoint, "not an S3 server"},
-		"throttled":    {s3Error(503, "SlowDown"), ErrUnavailable, "SlowDown"},
-		"gateway":      {respond(502, "bad gateway"), ErrUnavailable, "502"},
+		"web page": {respond(200, "<!DOCTYPE html><html><head><meta charset=utf-8></head></html>"),
+			ErrEndpoint, "not an S3 server"},
+		"throttled": {s3Error(503, "SlowDown"), ErrUnavailable, "SlowDown"},
+		"gateway":   {respond(502, "bad gateway"), ErrUnavailable, "502"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withServer(t, staticKeys, c.handler, func(t *testing.T, s *S3, _ *pipeNet) {
 				err := Check(t.Context(), s, "1")
-				if !errors.Is(err, c.want) || IsConfigError(err) != (c.want != ErrUnavailable) || !strings.Contains(err.Error(), c.remedy) {
+				if !errors.Is(err, c.want) || IsConfigError(err) != (c.want != ErrUnavailable) ||
+					!strings.Contains(err.Error(), c.remedy) {
 					t.Errorf("got %v, want %v and %q", err, c.want, c.remedy)
 				}
 			})
@@ -304,7 +314,8 @@ func TestCredentialChain(t *testing.T) {
 	}
 	const profile = "[%s]\naws_access_key_id=%[1]s\naws_secret_access_key=s\n"
 	var (
-		files      = "AWS_SHARED_CREDENTIALS_FILE=" + writeFile(fmt.Sprintf(profile, "default")+fmt.Sprintf(profile, "other"))
+		files = "AWS_SHARED_CREDENTIALS_FILE=" + writeFile(fmt.Sprintf(profile,
+			"default")+fmt.Sprintf(profile, "other"))
 		noDefault  = "AWS_SHARED_CREDENTIALS_FILE=" + writeFile(fmt.Sprintf(profile, "other"))
 		onlyRegion = "AWS_CONFIG_FILE=" + writeFile("[default]\nregion=us-east-1\n")
 		web, sts   = "AWS_WEB_IDENTITY_TOKEN_FILE=" + writeFile("token"), "AWS_ENDPOINT_URL_STS=http://sts.test"

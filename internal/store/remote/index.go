@@ -107,7 +107,11 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	if chunks*chunkEntryLen+aborted*abortedEntryLen+snapshotBytes != int64(len(b)) {
 		return nil, fmt.Errorf("%w: the counts in the index do not match its size", ErrCorrupt)
 	}
-	x := &Index{Chunks: make([]Chunk, chunks), Aborted: make([]commitlog.AbortedTxn, aborted), FirstOpen: moldau.Offset(be.Uint64(trailer))}
+	x := &Index{
+		Chunks:    make([]Chunk, chunks),
+		Aborted:   make([]commitlog.AbortedTxn, aborted),
+		FirstOpen: moldau.Offset(be.Uint64(trailer)),
+	}
 	var pos uint32
 	for i := range x.Chunks {
 		x.Chunks[i] = Chunk{
@@ -149,7 +153,8 @@ func (ix *Index) check(s schema.RemoteSegment) error {
 		maxTimestamp = max(maxTimestamp, c.MaxTimestamp)
 	}
 	if bytes != int64(s.Bytes) || maxTimestamp != s.MaxTimestamp || ix.FirstOpen != s.FirstOpen {
-		return fmt.Errorf("the index has %d bytes of batches, max timestamp %d and first open offset %d, but the segment has %d, %d and %d",
+		return fmt.Errorf("the index has %d bytes of batches, max timestamp %d and first open offset %d, "+
+			"but the segment has %d, %d and %d",
 			bytes, maxTimestamp, ix.FirstOpen, s.Bytes, s.MaxTimestamp, s.FirstOpen)
 	}
 	next := s.Base

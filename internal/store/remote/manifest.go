@@ -183,7 +183,10 @@ func DecodeManifest(b []byte) (*Manifest, error) {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	for b = b[descriptionBytes:]; int64(len(m.Epochs)) < epochs; b = b[epochEntryLen:] {
-		m.Epochs = append(m.Epochs, schema.EpochStart{Epoch: ident.LeaderEpoch(be.Uint32(b)), Start: moldau.Offset(be.Uint64(b[4:]))})
+		m.Epochs = append(m.Epochs, schema.EpochStart{
+			Epoch: ident.LeaderEpoch(be.Uint32(b)),
+			Start: moldau.Offset(be.Uint64(b[4:])),
+		})
 	}
 	m.Segments = slices.Grow(m.Segments, int(segments))
 	for end := moldau.Offset(0); len(b) > 0; b = b[segmentEntryLen:] {
@@ -215,7 +218,13 @@ func (h *ManifestHeader) key(nonce uint64) Key {
 // WriteManifest stores a manifest with nonce, which orders the manifests of one version. It reads
 // the manifest back, because the caller is about to delete the previous one. Its memory does not
 // grow with the number of segments.
-func WriteManifest(ctx context.Context, store objectstore.Store, h *ManifestHeader, segments SegmentList, nonce uint64) (Key, error) {
+func WriteManifest(
+	ctx context.Context,
+	store objectstore.Store,
+	h *ManifestHeader,
+	segments SegmentList,
+	nonce uint64,
+) (Key, error) {
 	k := h.key(nonce)
 	e := newManifestEncoder(h, segments)
 	if err := store.Put(ctx, k.String(), e, e.size()); err != nil {
@@ -259,6 +268,8 @@ func ListManifests(ctx context.Context, store objectstore.Store, p Partition) ([
 			keys = append(keys, k)
 		}
 	}
-	slices.SortFunc(keys, func(a, b Key) int { return cmp.Or(cmp.Compare(b.Version, a.Version), cmp.Compare(b.Nonce, a.Nonce)) })
+	slices.SortFunc(keys, func(a, b Key) int {
+		return cmp.Or(cmp.Compare(b.Version, a.Version), cmp.Compare(b.Nonce, a.Nonce))
+	})
 	return keys, nil
 }

@@ -97,7 +97,8 @@ type batchOrder struct {
 
 func (o *batchOrder) check(b record.Batch) error {
 	if b.BaseOffset() < o.next || b.LastOffset() < o.base || b.LastOffset() >= o.end {
-		return fmt.Errorf("%w: offsets %d to %d are out of order", commitlog.ErrInvalidBatch, b.BaseOffset(), b.LastOffset())
+		return fmt.Errorf("%w: offsets %d to %d are out of order",
+			commitlog.ErrInvalidBatch, b.BaseOffset(), b.LastOffset())
 	}
 	o.next = b.LastOffset() + 1
 	return nil

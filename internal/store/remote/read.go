@@ -45,7 +45,9 @@ func IsDamaged(err error) bool {
 }
 
 // ReadIndex downloads and verifies the index of s.
-func ReadIndex(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) (x *Index, err error) {
+func ReadIndex(
+	ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment,
+) (x *Index, err error) {
 	key := p.SegmentKey(s)
 	b := make([]byte, s.IndexBytes)
 	if err = objectstore.ReadAt(ctx, store, key, b, int64(s.Bytes)); err == nil {
@@ -83,7 +85,13 @@ type ChunkReader struct {
 
 // OpenChunks requests chunks, a non-empty subslice of the index of s. The caller must close the
 // reader.
-func OpenChunks(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, chunks []Chunk) (*ChunkReader, error) {
+func OpenChunks(
+	ctx context.Context,
+	store objectstore.Store,
+	p Partition,
+	s schema.RemoteSegment,
+	chunks []Chunk,
+) (*ChunkReader, error) {
 	key := p.SegmentKey(s)
 	first := chunks[0]
 	last := chunks[len(chunks)-1]
@@ -114,7 +122,9 @@ func (r *ChunkReader) Next(buf []byte) ([]byte, error) {
 func (r *ChunkReader) Close() { _ = r.body.Close() }
 
 // ReadChunk downloads and verifies one chunk of s and returns its batches.
-func ReadChunk(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, c Chunk) ([]byte, error) {
+func ReadChunk(
+	ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment, c Chunk,
+) ([]byte, error) {
 	r, err := OpenChunks(ctx, store, p, s, []Chunk{c})
 	if err != nil {
 		return nil, err

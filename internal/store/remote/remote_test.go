@@ -97,7 +97,8 @@ func TestObjectRoundTrip(t *testing.T) {
 				got, ends = append(got, b...), append(ends, c.End)
 			}
 			if !bytes.Equal(got, data) || !slices.Equal(ends, tc.chunkEnds) {
-				t.Errorf("read %d of %d bytes in chunks that end at %v, want %v", len(got), len(data), ends, tc.chunkEnds)
+				t.Errorf("read %d of %d bytes in chunks that end at %v, want %v",
+					len(got), len(data), ends, tc.chunkEnds)
 			}
 			if want := source(data); !slices.Equal(x.Aborted, want.Aborted) || !bytes.Equal(x.Snapshot, want.Snapshot) {
 				t.Errorf("index %+v", x)
@@ -208,7 +209,20 @@ func testManifest() *Manifest {
 			Start:             11,
 			Epochs:            []schema.EpochStart{{Epoch: 2, Start: 11}},
 		},
-		Segments: []schema.RemoteSegment{{Base: 10, End: 20, FirstOpen: 15, MaxTimestamp: -1, Modified: 8, Nonce: 7, Epoch: 3, Bytes: 4, IndexBytes: 5, IndexCRC: 6}},
+		Segments: []schema.RemoteSegment{
+			{
+				Base:         10,
+				End:          20,
+				FirstOpen:    15,
+				MaxTimestamp: -1,
+				Modified:     8,
+				Nonce:        7,
+				Epoch:        3,
+				Bytes:        4,
+				IndexBytes:   5,
+				IndexCRC:     6,
+			},
+		},
 	}
 }
 
@@ -274,7 +288,8 @@ func TestWriteManifestDetectsCorruption(t *testing.T) {
 		"longer":     func(b []byte) []byte { return append(b, 0) },
 	} {
 		m := testManifest()
-		_, err := WriteManifest(t.Context(), alteringStore{memstore.New(), alter}, &m.ManifestHeader, segmentSlice(m.Segments), 1)
+		_, err := WriteManifest(t.Context(), alteringStore{memstore.New(), alter}, &m.ManifestHeader,
+			segmentSlice(m.Segments), 1)
 		if !errors.Is(err, ErrCorrupt) {
 			t.Errorf("%s: got %v", name, err)
 		}
@@ -320,10 +335,14 @@ func TestKeys(t *testing.T) {
 	if !ok || k.Partition != testPartition || !k.Names(s) || testPartition.SegmentKey(s) != segment {
 		t.Errorf("segment key: %+v, %v", k, ok)
 	}
-	if k, ok := ParseKey(manifest); !ok || !k.Manifest || k.Version != 9 || testPartition.ManifestKey(9, 0xfe) != manifest {
+	if k, ok := ParseKey(manifest); !ok || !k.Manifest || k.Version != 9 ||
+		testPartition.ManifestKey(9, 0xfe) != manifest {
 		t.Errorf("manifest key: %+v, %v", k, ok)
 	}
-	for _, foreign := range []string{"", prefix, segment + ".bak", segment + "/x", "x" + segment, strings.ToUpper(segment), strings.Replace(manifest, "manifests", "segments", 1)} {
+	for _, foreign := range []string{
+		"", prefix, segment + ".bak", segment + "/x", "x" + segment, strings.ToUpper(segment),
+		strings.Replace(manifest, "manifests", "segments", 1),
+	} {
 		if k, ok := ParseKey(foreign); ok {
 			t.Errorf("%q parsed as %+v", foreign, k)
 		}
@@ -336,23 +355,32 @@ func TestFormatDocument(t *testing.T) {
 	data := batches(t, 5)
 	_, o := upload(t, data)
 	b := content(t, o)[len(data):]
-	d["chunk"].Expect(t, "chunk", b, chunkEntryLen, fields{"length": int64(len(data)), "end": int64(102), "max timestamp": int64(1101), "crc": int64(checksum(data))}, "crc")
+	d["chunk"].Expect(t, "chunk", b, chunkEntryLen, fields{
+		"length":        int64(len(data)),
+		"end":           int64(102),
+		"max timestamp": int64(1101),
+		"crc":           int64(checksum(data)),
+	}, "crc")
 	d["aborted transaction"].Expect(t, "aborted transaction", b[chunkEntryLen:], abortedEntryLen, fields{
 		"producer id": int64(5), "first offset": int64(80), "last offset": int64(103), "last stable offset": int64(90),
 	})
 	d["trailer"].Expect(t, "trailer", b[chunkEntryLen+abortedEntryLen+len("snapshot"):], trailerLen, fields{
-		"first open offset": int64(90), "chunk count": int64(1), "aborted count": int64(1), "snapshot length": int64(8), "version": int64(1), "magic": int64(0x4d4c4453),
+		"first open offset": int64(90), "chunk count": int64(1), "aborted count": int64(1),
+		"snapshot length": int64(8), "version": int64(1), "magic": int64(0x4d4c4453),
 	})
 	b = testManifest().encode()
 	entries := b[len(b)-epochEntryLen-segmentEntryLen:]
 	d["manifest header"].Expect(t, "manifest header", b, manifestHeaderLen, fields{
 		"magic": int64(0x4d4c444d), "version": int64(1), "crc": int64(checksum(b[10:])),
-		"description length": int64(len(b) - len(entries) - manifestHeaderLen), "epoch count": int64(1), "segment count": int64(1),
+		"description length": int64(len(b) - len(entries) - manifestHeaderLen), "epoch count": int64(1),
+		"segment count": int64(1),
 	}, "crc")
 	d["epoch"].Expect(t, "epoch", entries, epochEntryLen, fields{"leader epoch": int64(2), "start offset": int64(11)})
 	d["segment"].Expect(t, "segment", entries[epochEntryLen:], segmentEntryLen, fields{
-		"base offset": int64(10), "end offset": int64(20), "first open offset": int64(15), "max timestamp": int64(-1), "modified": int64(8),
-		"nonce": int64(7), "leader epoch": int64(3), "batch bytes": int64(4), "index bytes": int64(5), "index crc": int64(6),
+		"base offset": int64(10), "end offset": int64(20), "first open offset": int64(15),
+		"max timestamp": int64(-1), "modified": int64(8),
+		"nonce": int64(7), "leader epoch": int64(3), "batch bytes": int64(4), "index bytes": int64(5),
+		"index crc": int64(6),
 	})
 	formatdoc.CheckAllUsed(t, d)
 }

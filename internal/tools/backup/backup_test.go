@@ -48,7 +48,8 @@ func TestBackupAndRestore(t *testing.T) {
 	if got := result.Partitions[len(result.Partitions)-2]; got.Start != 5 || got.End != 35 {
 		t.Errorf("backup of orders-0 has offsets %d to %d", got.Start, got.End)
 	}
-	if problems, err := Verify(t.Context(), directory{w.fs, "/repo"}, result.Manifest, nil); err != nil || len(problems) > 0 {
+	if problems, err := Verify(t.Context(), directory{w.fs, "/repo"}, result.Manifest, nil); err != nil ||
+		len(problems) > 0 {
 		t.Errorf("%v, %v", problems, err)
 	}
 	topic := w.topic("orders")
@@ -69,7 +70,9 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Errorf("the topic was %+v and is %+v", topic, got)
 	}
 	configs, err := kadm.NewClient(w.cl).DescribeTopicConfigs(t.Context(), "orders")
-	if err != nil || !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool { return c.Key == "retention.ms" && c.MaybeValue() == "123456789" }) {
+	if err != nil || !slices.ContainsFunc(configs[0].Configs, func(c kadm.Config) bool {
+		return c.Key == "retention.ms" && c.MaybeValue() == "123456789"
+	}) {
 		t.Errorf("configs %+v, %v", configs, err)
 	}
 	w.produce("orders", 1, 3, 2)
@@ -96,7 +99,13 @@ func TestRestoreReportsOpenTransactions(t *testing.T) {
 		t.Fatal(err)
 	}
 	var open []string
-	o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "restore it"}
+	o := RestoreOptions{
+		Env:     w.env,
+		Logger:  slog.New(slog.DiscardHandler),
+		Repo:    directory{w.env.FS, "/repo"},
+		To:      "/restored",
+		Command: "restore it",
+	}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
 	if err := w.backup(w.options()).Restore(t.Context(), o); err != nil {
 		t.Fatal(err)
@@ -124,9 +133,11 @@ func TestIncremental(t *testing.T) {
 	w.produce("orders", 0, 35, 10)
 	second := w.backup(w.options())
 	if second.Shared < 3_000_000 || second.Copied > 2_000_000 || first.Shared != 0 {
-		t.Errorf("first %d copied, %d shared; second %d copied, %d shared", first.Copied, first.Shared, second.Copied, second.Shared)
+		t.Errorf("first %d copied, %d shared; second %d copied, %d shared",
+			first.Copied, first.Shared, second.Copied, second.Shared)
 	}
-	if ids, err := List(t.Context(), directory{w.fs, "/repo"}); err != nil || !slices.Equal(ids, []string{first.ID, second.ID}) {
+	if ids, err := List(t.Context(), directory{w.fs, "/repo"}); err != nil ||
+		!slices.Equal(ids, []string{first.ID, second.ID}) {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 	if err := w.fs.RemoveAll("/repo/" + first.ID); err != nil {
@@ -158,13 +169,20 @@ func TestVerifyFindsEveryFlippedByte(t *testing.T) {
 		if err != nil || len(problems) != 1 || problems[0].File != name {
 			t.Errorf("%s: %v, %v", f.Name, problems, err)
 		}
-		o := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: fmt.Sprintf("/restored%d", i), Command: "it"}
+		o := RestoreOptions{
+			Env:     w.env,
+			Repo:    directory{w.env.FS, "/repo"},
+			To:      fmt.Sprintf("/restored%d", i),
+			Command: "it",
+		}
 		if err := result.Restore(t.Context(), o); err == nil || !strings.Contains(err.Error(), filepath.Base(f.Name)) {
 			t.Errorf("%s: restored, %v", f.Name, err)
 		}
 		w.rewrite(name, flip)
 	}
-	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte { return slices.Replace(b, 40, 41, 'x') })
+	w.rewrite(filepath.Join("/repo", result.ID, manifestName), func(b []byte) []byte {
+		return slices.Replace(b, 40, 41, 'x')
+	})
 	_, err := ReadManifest(t.Context(), directory{w.fs, "/repo"}, result.ID)
 	if err == nil || !strings.Contains(err.Error(), "is corrupt") {
 		t.Errorf("a manifest that changed: %v", err)
@@ -220,7 +238,8 @@ func TestCrashAnywhere(t *testing.T) {
 				if err != nil {
 					t.Fatalf("change %d, %v: %v", at, keep, err)
 				}
-				if problems, err := Verify(t.Context(), directory{after, "/repo"}, m, nil); err != nil || len(problems) > 0 {
+				if problems, err := Verify(t.Context(), directory{after, "/repo"}, m, nil); err != nil ||
+					len(problems) > 0 {
 					t.Fatalf("change %d, %v: %v, %v", at, keep, problems, err)
 				}
 			}
@@ -256,7 +275,13 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 			}
 			return nil
 		}
-		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "restore it"}
+		o := RestoreOptions{
+			Env:     w.env,
+			Logger:  slog.New(slog.DiscardHandler),
+			Repo:    directory{w.env.FS, "/repo"},
+			To:      "/restored",
+			Command: "restore it",
+		}
 		o.Env.FS = fsys
 		err := result.Restore(t.Context(), o)
 		fsys.Hook = nil
@@ -278,7 +303,8 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 					w.env.FS = o.Env.FS
 					b := w.start("/restored")
 					if got := w.readNumbers(b, "orders", 0); !slices.Equal(got, sequence(0, 2)) {
-						t.Fatalf("change %d, %v: broker accepted an incomplete directory with records %v", at, keep, got)
+						t.Fatalf("change %d, %v: broker accepted an incomplete directory with records %v",
+							at, keep, got)
 					}
 					if err := b.Stop(); err != nil {
 						t.Fatal(err)
@@ -296,8 +322,10 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 // fastMaintenance makes retention and compaction run every few milliseconds.
 func fastMaintenance() []string {
 	return []string{
-		"log.retention.check.interval.ms=10", "log.initial.task.delay.ms=0", "log.cleaner.backoff.ms=10", "log.segment.delete.delay.ms=0",
-		"log.flush.offset.checkpoint.interval.ms=10", "log.cleaner.min.cleanable.ratio=0.01", "log.cleaner.dedupe.buffer.size=4194304",
+		"log.retention.check.interval.ms=10", "log.initial.task.delay.ms=0", "log.cleaner.backoff.ms=10",
+		"log.segment.delete.delay.ms=0",
+		"log.flush.offset.checkpoint.interval.ms=10", "log.cleaner.min.cleanable.ratio=0.01",
+		"log.cleaner.dedupe.buffer.size=4194304",
 	}
 }
 
@@ -313,7 +341,10 @@ func TestRecordsAreNotLostDuringTheCopy(t *testing.T) {
 			}
 			shrink := func(topic string) {
 				w.produce(topic, 0, 25, 12)
-				configs := []kadm.AlterConfig{{Name: "cleanup.policy", Value: &policy}, {Name: "retention.bytes", Value: new("1")}}
+				configs := []kadm.AlterConfig{
+					{Name: "cleanup.policy", Value: &policy},
+					{Name: "retention.bytes", Value: new("1")},
+				}
 				if _, err := kadm.NewClient(w.cl).AlterTopicConfigs(t.Context(), configs, topic); err != nil {
 					t.Error(err)
 				}
@@ -360,14 +391,16 @@ func TestInterruptedBackupFails(t *testing.T) {
 	w := newHarness(t)
 	w.createTopic("orders", 1)
 	w.produce("orders", 0, 0, 1)
-	_, err := Create(t.Context(), w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
-		if req.Op == backupsession.OpRead {
-			return backupsession.Response{}, errors.New("connection reset")
-		}
-		return send()
-	}))
+	_, err := Create(t.Context(),
+		w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
+			if req.Op == backupsession.OpRead {
+				return backupsession.Response{}, errors.New("connection reset")
+			}
+			return send()
+		}))
 	ids, _ := List(t.Context(), directory{w.fs, "/repo"})
-	if len(ids) > 0 || err == nil || !strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
+	if len(ids) > 0 || err == nil ||
+		!strings.Contains(err.Error(), "3 times: copy partition orders-0: broker 1: connection reset") {
 		t.Errorf("backups %v, %v", ids, err)
 	}
 }
@@ -410,9 +443,10 @@ func TestTopicsCreatedAndDeletedDuringBackup(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	result := w.backup(w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
-		return create(req, func() (backupsession.Response, error) { return drop(req, send) })
-	}))
+	result := w.backup(
+		w.interceptedOptions(func(req backupsession.Request, send sendFunc) (backupsession.Response, error) {
+			return create(req, func() (backupsession.Response, error) { return drop(req, send) })
+		}))
 	if len(result.Partitions) != 2 || result.Partitions[1].Topic != "late" || result.Partitions[1].End != 0 {
 		t.Errorf("backup has %+v", result.Partitions)
 	}
@@ -472,7 +506,8 @@ func TestMissingPartitions(t *testing.T) {
 	w.produce("orders", 1, 0, 3)
 	o := w.interceptedOptions(failPartition1("its disk failed"))
 	result, err := Create(t.Context(), o)
-	if err != nil || len(result.Partitions) != 1 || len(result.Missing) != 1 || result.Missing[0].Reason != "its disk failed" {
+	if err != nil || len(result.Partitions) != 1 || len(result.Missing) != 1 ||
+		result.Missing[0].Reason != "its disk failed" {
 		t.Fatalf("%+v, %v", result.Manifest, err)
 	}
 	w.checkNoUnlistedDirs(result.Manifest)
@@ -500,7 +535,8 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 	w := newHarness(t)
 	o := w.options()
 	o.Transport = newHarness(t).transport
-	if _, err := Create(t.Context(), o); err == nil || !strings.Contains(err.Error(), "the queried broker belongs to cluster") {
+	if _, err := Create(t.Context(), o); err == nil ||
+		!strings.Contains(err.Error(), "the queried broker belongs to cluster") {
 		t.Errorf("a broker of another cluster: %v", err)
 	}
 	for _, repo := range []string{"/data/backups", "/data", "/"} {
@@ -510,7 +546,11 @@ func TestInvalidOptionsAreRejected(t *testing.T) {
 			t.Errorf("into %s: %v", repo, err)
 		}
 	}
-	if _, err := Create(t.Context(), Options{Env: w.env, Repo: directory{w.fs, "/data/backups"}, Transport: w.transport}); err == nil || !strings.Contains(err.Error(), "overlap") {
+	if _, err := Create(t.Context(), Options{
+		Env:       w.env,
+		Repo:      directory{w.fs, "/data/backups"},
+		Transport: w.transport,
+	}); err == nil || !strings.Contains(err.Error(), "overlap") {
 		t.Errorf("into the directory of a running broker: %v", err)
 	}
 	o.From = []string{"/nothing"}

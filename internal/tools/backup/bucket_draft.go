@@ -37,7 +37,12 @@ type bucketDraft struct {
 func (b *bucket) begin(ctx context.Context, id string) (draft, string, error) {
 	b.deleteAbandonedDrafts(ctx)
 	for range reserveAttemptsMax {
-		d := &bucketDraft{bucket: b, id: id, marker: markerPrefix + id + "/" + b.randomName(), dirs: make(map[string]bool)}
+		d := &bucketDraft{
+			bucket: b,
+			id:     id,
+			marker: markerPrefix + id + "/" + b.randomName(),
+			dirs:   make(map[string]bool),
+		}
 		if reserved, err := d.reserveID(ctx); err != nil {
 			return nil, "", err
 		} else if reserved {
@@ -77,7 +82,9 @@ func (d *bucketDraft) renewMarker(ctx context.Context) error {
 		return nil
 	}
 	d.renewed = now
-	return d.retry(ctx, func() error { return objectstore.PutBytes(ctx, d.store, d.marker, []byte(now.Format(time.RFC3339))) })
+	return d.retry(ctx, func() error {
+		return objectstore.PutBytes(ctx, d.store, d.marker, []byte(now.Format(time.RFC3339)))
+	})
 }
 
 // deleteAbandonedDrafts deletes expired markers, and their files unless the backup was finished. It
@@ -127,7 +134,8 @@ func (d *bucketDraft) create(ctx context.Context, name string) (draftFile, error
 }
 
 func (d *bucketDraft) stagingError(err error) error {
-	return fmt.Errorf("stage a file for %s: %w; set TMPDIR to a directory with space for the largest segment", d.url, err)
+	return fmt.Errorf("stage a file for %s: %w; set TMPDIR to a directory with space for the largest segment",
+		d.url, err)
 }
 
 // reuse copies the object within the server.
@@ -163,7 +171,8 @@ func (d *bucketDraft) commit(ctx context.Context, m *Manifest) error {
 	for _, f := range m.files() {
 		key := path.Join(d.id, f.Name)
 		if size, ok := sizes[key]; !ok || size != f.Bytes {
-			return fmt.Errorf("%s was deleted or changed during the backup; check the bucket's lifecycle rules and run the backup again", d.Path(key))
+			return fmt.Errorf("%s was deleted or changed during the backup; "+
+				"check the bucket's lifecycle rules and run the backup again", d.Path(key))
 		}
 	}
 	d.committing = true

@@ -76,7 +76,13 @@ func TestBucket(t *testing.T) {
 	}
 	m, err := Newest(t.Context(), repo, "")
 	if err == nil {
-		err = m.Restore(t.Context(), RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: repo, To: "/restored", Command: "it"})
+		err = m.Restore(t.Context(), RestoreOptions{
+			Env:     w.env,
+			Logger:  slog.New(slog.DiscardHandler),
+			Repo:    repo,
+			To:      "/restored",
+			Command: "it",
+		})
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -86,7 +92,8 @@ func TestBucket(t *testing.T) {
 	}
 
 	store.SetHook(func(memstore.Op) error { return objectstore.ErrPermission })
-	if problems, err := Verify(t.Context(), repo, m, nil); len(problems) > 0 || !errors.Is(err, objectstore.ErrPermission) {
+	if problems, err := Verify(t.Context(), repo, m, nil); len(problems) > 0 ||
+		!errors.Is(err, objectstore.ErrPermission) {
 		t.Errorf("verifying an inaccessible bucket: %v, %v", problems, err)
 	}
 	store.SetHook(nil)

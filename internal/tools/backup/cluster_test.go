@@ -102,10 +102,14 @@ func TestNodesOfDifferentRestoresDoNotMix(t *testing.T) {
 	w.restore(first, "/controller", layout(9))
 	w.restore(second, "/other", layout(2))
 	w.restore(first, "/broker", layout(2))
-	controller := w.start("/controller", "node.id=9", "process.roles=controller", "controller.listener.names=CONTROLLER",
+	controller := w.start("/controller", "node.id=9", "process.roles=controller",
+		"controller.listener.names=CONTROLLER",
 		"listeners=CONTROLLER://127.0.0.1:0")
 	_, address, _ := strings.Cut(controller.Info().Listeners[0], "://")
-	settings := []string{"node.id=2", "process.roles=broker", "controller.listener.names=CONTROLLER", "controller.quorum.bootstrap.servers=" + address}
+	settings := []string{
+		"node.id=2", "process.roles=broker", "controller.listener.names=CONTROLLER",
+		"controller.quorum.bootstrap.servers=" + address,
+	}
 	if _, err := w.tryStart("/other", settings...); err == nil || !strings.Contains(err.Error(), "wrong cluster") {
 		t.Errorf("a node of another backup: %v", err)
 	}
@@ -161,7 +165,9 @@ func newLoadedCluster(t *testing.T, transactionVersion int16) *loadedCluster {
 	if transactionVersion == 1 {
 		const safeDowngrade = 2
 		req := kmsg.NewPtrUpdateFeaturesRequest()
-		req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{{Feature: "transaction.version", MaxVersionLevel: 1, UpgradeType: safeDowngrade}}
+		req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{
+			{Feature: "transaction.version", MaxVersionLevel: 1, UpgradeType: safeDowngrade},
+		}
 		if resp, err := req.RequestWith(t.Context(), c.cl); err != nil || resp.ErrorCode != 0 {
 			t.Fatal(resp, err)
 		}
@@ -203,7 +209,8 @@ func (h *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Brok
 	h.Helper()
 	for _, id := range ids {
 		settings := []string{
-			fmt.Sprint("node.id=", id), "group.initial.rebalance.delay.ms=0", "min.insync.replicas=2", "controlled.shutdown.enable=false",
+			fmt.Sprint("node.id=", id), "group.initial.rebalance.delay.ms=0", "min.insync.replicas=2",
+			"controlled.shutdown.enable=false",
 			"offsets.topic.num.partitions=3", "offsets.topic.replication.factor=3",
 			"transaction.state.log.num.partitions=3", "transaction.state.log.replication.factor=3",
 		}
@@ -216,9 +223,12 @@ func (h *harness) startCluster(prefix string, ids []int32) (nodes []*broker.Brok
 	defer cl.Close()
 	h.await("the quorum has three voters", func() bool {
 		req := kmsg.NewPtrDescribeQuorumRequest()
-		req.Topics = []kmsg.DescribeQuorumRequestTopic{{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)}}
+		req.Topics = []kmsg.DescribeQuorumRequestTopic{
+			{Topic: ident.MetadataTopic, Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
+		}
 		resp, err := req.RequestWith(h.Context(), cl)
-		return len(ids) < 3 || (err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3)
+		return len(ids) < 3 ||
+			(err == nil && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions[0].CurrentVoters) == 3)
 	})
 	return nodes
 }
@@ -255,8 +265,10 @@ func stopAll(nodes []*broker.Broker) {
 // record key. It is a static member, so that a restart needs no rebalance.
 func (c *loadedCluster) runCopier(ctx context.Context, i int) error {
 	name := fmt.Sprint(i)
-	s, err := kgo.NewGroupTransactSession(seeds(c.nodes), fastRetries(), kgo.TransactionalID(name), kgo.ConsumerGroup(name), kgo.InstanceID(name),
-		kgo.ConsumeTopics("in"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0), kgo.MetadataMinAge(10*time.Millisecond))
+	s, err := kgo.NewGroupTransactSession(seeds(c.nodes), fastRetries(), kgo.TransactionalID(name),
+		kgo.ConsumerGroup(name), kgo.InstanceID(name),
+		kgo.ConsumeTopics("in"), kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerLinger(0),
+		kgo.MetadataMinAge(10*time.Millisecond))
 	if err != nil {
 		return err
 	}
@@ -320,10 +332,13 @@ func (c *loadedCluster) moveLeaders() {
 		c.Error(err)
 	}
 	c.await("the leaders have moved", func() bool {
-		_, _ = admin.ElectLeaders(c.Context(), kadm.ElectPreferredReplica, before.TopicsSet()) // the result is checked below
+		// the result is checked below
+		_, _ = admin.ElectLeaders(c.Context(), kadm.ElectPreferredReplica, before.TopicsSet())
 		after, err := admin.ListTopicsWithInternal(c.Context())
 		moved := err == nil
-		after.EachPartition(func(p kadm.PartitionDetail) { moved = moved && p.Leader == rotated[p.Topic][p.Partition][0] })
+		after.EachPartition(func(p kadm.PartitionDetail) {
+			moved = moved && p.Leader == rotated[p.Topic][p.Partition][0]
+		})
 		return moved
 	})
 }
@@ -345,7 +360,8 @@ func (c *loadedCluster) checkRestored(m *Manifest, brokers []int32) (problems []
 	defer stopAll(nodes)
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
-	cl := c.clusterClient(nodes, kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.FetchMaxWait(50*time.Millisecond))
+	cl := c.clusterClient(nodes, kgo.ConsumeTopics("out"), kgo.FetchIsolationLevel(kgo.ReadCommitted()),
+		kgo.FetchMaxWait(50*time.Millisecond))
 	defer cl.Close()
 	c.await("all replicas are in sync", func() bool {
 		topics, err := kadm.NewClient(cl).ListTopicsWithInternal(ctx)
@@ -379,7 +395,9 @@ func (c *loadedCluster) checkRestored(m *Manifest, brokers []int32) (problems []
 		})
 		for p := range written {
 			if n := written[p][fmt.Sprint(i)]; n != read.At {
-				problems = append(problems, fmt.Sprintf("copier %d committed input offset %d, but wrote %d records to partition %d", i, read.At, n, p))
+				problems = append(problems,
+					fmt.Sprintf("copier %d committed input offset %d, but wrote %d records to partition %d",
+						i, read.At, n, p))
 			}
 		}
 	}
@@ -409,7 +427,14 @@ func (c *loadedCluster) restoreCluster(m *Manifest, brokers []int32) []*broker.B
 
 func (h *harness) restore(m *Manifest, to string, layout Layout) {
 	h.Helper()
-	o := RestoreOptions{Env: h.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{h.env.FS, "/repo"}, To: to, Layout: layout, Command: "restore it"}
+	o := RestoreOptions{
+		Env:     h.env,
+		Logger:  slog.New(slog.DiscardHandler),
+		Repo:    directory{h.env.FS, "/repo"},
+		To:      to,
+		Layout:  layout,
+		Command: "restore it",
+	}
 	if err := m.Restore(h.Context(), o); err != nil {
 		h.Fatal(err)
 	}

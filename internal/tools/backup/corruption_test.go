@@ -57,7 +57,13 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			if err != nil || len(result.CorruptPartitions()) != 1 {
 				t.Fatalf("corruption was not reported: %+v, %v", result.Manifest, err)
 			}
-			o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: "/restored", Command: "it"}
+			o := RestoreOptions{
+				Env:     w.env,
+				Logger:  slog.New(slog.DiscardHandler),
+				Repo:    directory{w.env.FS, "/repo"},
+				To:      "/restored",
+				Command: "it",
+			}
 			if err := result.Restore(t.Context(), o); err != nil {
 				t.Fatal(err)
 			}
@@ -75,7 +81,11 @@ func TestCorruptionIsCopiedAndReported(t *testing.T) {
 			if got := w.segmentChecksums("/restored/orders-0"); !maps.Equal(got, want) {
 				t.Errorf("restored %v, want %v", got, want)
 			}
-			again, err := Create(t.Context(), Options{Env: w.env, Repo: directory{w.fs, "/again"}, From: []string{"/restored"}})
+			again, err := Create(t.Context(), Options{
+				Env:  w.env,
+				Repo: directory{w.fs, "/again"},
+				From: []string{"/restored"},
+			})
 			if err != nil || len(again.CorruptPartitions()) != 1 {
 				t.Errorf("the restore hid the corruption: %+v, %v", again.Manifest, err)
 			}

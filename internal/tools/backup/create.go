@@ -115,7 +115,8 @@ func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, e
 		case !isInterrupted(err) || ctx.Err() != nil:
 			return CreateResult{}, err
 		case attempt >= attemptsMax(len(t.snapshot.brokers)):
-			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; run it again when the cluster is stable", attempt, err)
+			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; "+
+				"run it again when the cluster is stable", attempt, err)
 		case o.OnRestart != nil:
 			o.OnRestart(err)
 		}
@@ -146,7 +147,8 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	want := dirs.identity.ClusterID
 	if got != want {
 		running.close()
-		return nil, fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s", got, dirs.metadataDir, want)
+		return nil, fmt.Errorf("the queried broker belongs to cluster %s, but %s belongs to cluster %s",
+			got, dirs.metadataDir, want)
 	}
 	return running, nil
 }
@@ -295,7 +297,8 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 	}
 	c.src.release(ctx, l, p.Corruption)
 	if err != nil {
-		c.manifest.Missing = append(c.manifest.Missing, Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
+		c.manifest.Missing = append(c.manifest.Missing,
+			Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
 		delete(c.sealed, l.name.String())
 		return c.draft.removeDir(ctx, l.name.String(), nil)
 	}

@@ -80,7 +80,8 @@ func (d directory) checkLocation(logDirs []string) error {
 	}
 	for _, dir := range dirs {
 		if env.Within(d.root, dir) || env.Within(dir, d.root) {
-			return fmt.Errorf("repository %s and log directory %s overlap; choose a separate directory, preferably on another disk", d.root, dir)
+			return fmt.Errorf("repository %s and log directory %s overlap; "+
+				"choose a separate directory, preferably on another disk", d.root, dir)
 		}
 	}
 	return nil

@@ -14,7 +14,9 @@ func TestFormatIsDocumented(t *testing.T) {
 		t.Fatal(err)
 	}
 	text := string(b)
-	words := []string{manifestName, manifestSum, recordsName, lockName, unfinishedName, "`\"" + manifestMagic + "\"`, 2."}
+	words := []string{
+		manifestName, manifestSum, recordsName, lockName, unfinishedName, "`\"" + manifestMagic + "\"`, 2.",
+	}
 	if manifestVersion != 2 {
 		t.Error("the manifest version differs from the documented one")
 	}

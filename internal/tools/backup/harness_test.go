@@ -58,7 +58,9 @@ func (h *harness) start(dir string, settings ...string) *broker.Broker {
 }
 
 func (h *harness) tryStart(dir string, settings ...string) (*broker.Broker, error) {
-	merged, err := config.Merge(nil, nil, append([]string{"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="}, settings...))
+	merged, err := config.Merge(nil, nil, append([]string{
+		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	}, settings...))
 	if err != nil {
 		return nil, err
 	}
@@ -91,8 +93,10 @@ func (h *harness) await(goal string, reached func() bool) {
 
 func (h *harness) client(b *broker.Broker, opts ...kgo.Opt) *kgo.Client {
 	h.Helper()
-	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.Info().Bootstrap), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()), kgo.MetadataMinAge(10 * time.Millisecond),
+	c, err := kgo.NewClient(append([]kgo.Opt{kgo.SeedBrokers(b.Info().Bootstrap),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(0), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		kgo.MetadataMinAge(10 * time.Millisecond),
 		kgo.AlwaysRetryEOF()}, opts...)...)
 	if err != nil {
 		h.Fatal(err)
@@ -118,7 +122,12 @@ func (h *harness) produce(topic string, partition int32, from, n int) {
 	h.Helper()
 	for i := from; i < from+n; i++ {
 		value := append(strconv.AppendInt(nil, int64(i), 10), ' ')
-		r := &kgo.Record{Topic: topic, Partition: partition, Key: []byte("k"), Value: append(value, make([]byte, 100_000)...)}
+		r := &kgo.Record{
+			Topic:     topic,
+			Partition: partition,
+			Key:       []byte("k"),
+			Value:     append(value, make([]byte, 100_000)...),
+		}
 		if err := h.cl.ProduceSync(h.Context(), r).FirstErr(); err != nil {
 			h.Fatal(err)
 		}
@@ -134,7 +143,13 @@ func (h *harness) transport(ctx context.Context, broker ident.BrokerID, req kmsg
 }
 
 func (h *harness) options() Options {
-	return Options{Env: h.env, Repo: directory{h.env.FS, "/repo"}, From: []string{"/data"}, Transport: h.transport, Wait: time.Minute}
+	return Options{
+		Env:       h.env,
+		Repo:      directory{h.env.FS, "/repo"},
+		From:      []string{"/data"},
+		Transport: h.transport,
+		Wait:      time.Minute,
+	}
 }
 
 // requestHook handles a request of a backup session. It calls send to pass it to the broker.
@@ -244,7 +259,9 @@ func (h *harness) readNumbers(b *broker.Broker, topic string, partition int32) (
 	h.Helper()
 	ctx, cancel := context.WithTimeout(h.Context(), time.Minute)
 	defer cancel()
-	c := h.client(b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{topic: {partition: kgo.NewOffset().AtStart()}}))
+	c := h.client(b, kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{
+		topic: {partition: kgo.NewOffset().AtStart()},
+	}))
 	ends, err := kadm.NewClient(c).ListEndOffsets(ctx, topic)
 	if err != nil {
 		h.Fatal(err)

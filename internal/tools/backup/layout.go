@@ -55,9 +55,11 @@ func (m *Manifest) Plan(l Layout) (Plan, error) {
 	case nodes[0] < 0 || len(slices.Compact(slices.Clone(p.Brokers))) < len(p.Brokers):
 		return p, fmt.Errorf("node IDs must be distinct and not negative, but are %v", nodes)
 	case l.Node == nil && len(nodes) > 1:
-		return p, fmt.Errorf("the restored cluster has the nodes %v; restore each of them with --node-id, or choose other brokers with --brokers", nodes)
+		return p, fmt.Errorf("the restored cluster has the nodes %v; "+
+			"restore each of them with --node-id, or choose other brokers with --brokers", nodes)
 	case !slices.Contains(nodes, p.Node):
-		return p, fmt.Errorf("node %d is not one of the restored cluster's nodes %v; list all brokers with --brokers", p.Node, nodes)
+		return p, fmt.Errorf("node %d is not one of the restored cluster's nodes %v; list all brokers with --brokers",
+			p.Node, nodes)
 	}
 	return p, nil
 }
@@ -75,7 +77,10 @@ func (p Plan) Nodes() []int32 {
 // would have partitions from different points in time.
 func (p Plan) founder(m *Manifest) formation.Replica {
 	sum := sha256.Sum256(fmt.Append(nil, m.ClusterID, " ", m.ID, " ", m.Metadata.SHA256, p.Brokers, p.Controller))
-	return formation.Replica{ID: ident.BrokerID(p.Controller), Directory: ident.DirectoryID(sum[:len(ident.DirectoryID{})])}
+	return formation.Replica{
+		ID:        ident.BrokerID(p.Controller),
+		Directory: ident.DirectoryID(sum[:len(ident.DirectoryID{})]),
+	}
 }
 
 // assign returns the replicas of r, which is the nth partition of the backup.

@@ -56,7 +56,12 @@ func (c *creator) copyPartition(ctx context.Context, from sourceLog) (Partition,
 }
 
 // copyLog runs copyFiles on a directory that has only the segments that copySealed can keep.
-func (c *creator) copyLog(ctx context.Context, from sourceLog, listing backupsession.Listing, copyFiles func(*logCopy, context.Context) error) (Partition, error) {
+func (c *creator) copyLog(
+	ctx context.Context,
+	from sourceLog,
+	listing backupsession.Listing,
+	copyFiles func(*logCopy, context.Context) error,
+) (Partition, error) {
 	l := logCopy{
 		t:       c,
 		from:    from,
@@ -144,7 +149,8 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		l.p.Start = min(max(l.p.Start, segments[0].Base), l.p.End)
 	}
 	if (segments[0].Base > l.p.Start && l.stopped == nil) || l.next < l.p.End {
-		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d", segments[0].Base, l.next, l.p.Start, l.p.End)
+		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d",
+			segments[0].Base, l.next, l.p.Start, l.p.End)
 	}
 	return nil
 }
@@ -152,7 +158,9 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 // selectFiles returns the segments that may have records from the start offset up to end, and their
 // producer snapshots. A running broker may delete the earlier ones at any time.
 func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupsession.File) {
-	segments = slices.DeleteFunc(slices.Clone(l.listing.Segments), func(f backupsession.File) bool { return f.Base > end })
+	segments = slices.DeleteFunc(slices.Clone(l.listing.Segments), func(f backupsession.File) bool {
+		return f.Base > end
+	})
 	for len(segments) > 1 && segments[1].Base <= l.p.Start {
 		segments = segments[1:]
 	}
@@ -215,7 +223,9 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 
 // writeSegment creates a segment file in the backup, calls fill to write it, and adds it to the
 // manifest. If source is nil, later backups cannot reuse the file.
-func (l *logCopy) writeSegment(ctx context.Context, f backupsession.File, source *Source, fill func(*segmentWriter) error) error {
+func (l *logCopy) writeSegment(
+	ctx context.Context, f backupsession.File, source *Source, fill func(*segmentWriter) error,
+) error {
 	out, err := l.t.draft.create(ctx, l.path(f.Name))
 	if err != nil {
 		return wrapRepoError(err)
@@ -248,7 +258,8 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 	in.zeroFill = !whole && l.stopped == nil
 	_, err := commitlog.Walk(in, 0, f.Bytes, func(_ int64, b record.Batch) error {
 		if b.BaseOffset() < l.next {
-			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d", l.path(f.Name), b.BaseOffset(), l.next)
+			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d",
+				l.path(f.Name), b.BaseOffset(), l.next)
 		}
 		if !whole && b.LastOffset() >= l.p.End {
 			return errReachedEnd

@@ -176,14 +176,16 @@ func ReadManifest(ctx context.Context, repo Repository, id string) (*Manifest, e
 		return nil, err
 	}
 	if got := sha256Hex(b); !bytes.HasPrefix(want, []byte(got)) {
-		return nil, fmt.Errorf("%s is corrupt: its SHA-256 is %s, but %s contains %.64s", repo.Path(name), got, manifestSum, want)
+		return nil, fmt.Errorf("%s is corrupt: its SHA-256 is %s, but %s contains %.64s",
+			repo.Path(name), got, manifestSum, want)
 	}
 	var m Manifest
 	if err := json.Unmarshal(b, &m); err != nil {
 		return nil, fmt.Errorf("%s: %w", repo.Path(name), err)
 	}
 	if m.Magic != manifestMagic || m.Version < 1 || m.Version > manifestVersion {
-		return nil, fmt.Errorf("%s has format version %d of %q, but this program reads up to version %d of %q; use the release "+
+		return nil, fmt.Errorf("%s has format version %d of %q, but this program reads up to version %d of %q; "+
+			"use the release "+
 			"that wrote it or a later one",
 			repo.Path(name), m.Version, m.Magic, manifestVersion, manifestMagic)
 	}
@@ -203,7 +205,8 @@ func (m *Manifest) validate() error {
 		}
 		for _, f := range p.Files {
 			if filepath.Dir(f.Name) != p.topicPartition().String() {
-				return fmt.Errorf("manifest lists file %q outside the directory of partition %v", f.Name, p.topicPartition())
+				return fmt.Errorf("manifest lists file %q outside the directory of partition %v",
+					f.Name, p.topicPartition())
 			}
 		}
 		files = append(files, p.Files...)

@@ -161,7 +161,8 @@ func Newest(ctx context.Context, repo Repository, id string) (*Manifest, error) 
 			return nil, err
 		}
 		if len(ids) == 0 {
-			return nil, fmt.Errorf("%s contains no complete backup; specify the repository, which has one directory per backup", repo.Path(""))
+			return nil, fmt.Errorf("%s contains no complete backup; specify the repository, "+
+				"which has one directory per backup", repo.Path(""))
 		}
 		id = ids[len(ids)-1]
 	}

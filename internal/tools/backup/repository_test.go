@@ -16,7 +16,8 @@ func TestRenamedBackup(t *testing.T) {
 	w.createTopic("orders", 1)
 	w.produce("orders", 0, 0, 1)
 	for _, name := range []string{"before-upgrade", "20991231T000000Z-copy"} {
-		if err := w.fs.Rename(filepath.Join("/repo", w.backup(w.options()).ID), filepath.Join("/repo", name)); err != nil {
+		if err := w.fs.Rename(filepath.Join("/repo", w.backup(w.options()).ID),
+			filepath.Join("/repo", name)); err != nil {
 			t.Fatal(err)
 		}
 		for range 2 {

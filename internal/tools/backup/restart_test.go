@@ -47,15 +47,23 @@ func TestRestartKeepsUnchangedSegments(t *testing.T) {
 			o.Repo = newBucket(store)
 		}
 		result, err := Create(t.Context(), o)
-		if err != nil || readAgain[first] || !readAgain[second] || !readAgain[third] || result.Copied/1e5 != result.Bytes()/1e5 {
-			t.Fatalf("the second attempt read %v, and %d bytes count as copied: %v", slices.Sorted(maps.Keys(readAgain)), result.Copied, err)
+		if err != nil || readAgain[first] || !readAgain[second] || !readAgain[third] ||
+			result.Copied/1e5 != result.Bytes()/1e5 {
+			t.Fatalf("the second attempt read %v, and %d bytes count as copied: %v",
+				slices.Sorted(maps.Keys(readAgain)), result.Copied, err)
 		}
 		if !inBucket {
 			w.checkNoUnlistedDirs(result.Manifest)
 		} else if got, want := len(store.Keys("")), len(result.files())+2; got != want {
 			t.Errorf("the bucket has %d objects, want %d: %v", got, want, store.Keys(""))
 		}
-		if err := result.Restore(t.Context(), RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: o.Repo, To: "/restored", Command: "it"}); err != nil {
+		if err := result.Restore(t.Context(), RestoreOptions{
+			Env:     w.env,
+			Logger:  slog.New(slog.DiscardHandler),
+			Repo:    o.Repo,
+			To:      "/restored",
+			Command: "it",
+		}); err != nil {
 			t.Fatal(err)
 		}
 		if got := w.readNumbers(w.start("/restored"), "orders", 0); !slices.Equal(got, sequence(0, 37)) {

@@ -39,7 +39,8 @@ const leaderEpochsSkippedMin = 10_000
 func (m *Manifest) skipAt(now time.Time) skip {
 	const ageMax = 10 * 365 * 24 * time.Hour // a wrong clock must not exhaust the leader epochs
 	age := min(max(now.Sub(time.UnixMilli(m.CreatedMs)), 0), ageMax)
-	return skip{leaderEpochsSkippedMin + ident.LeaderEpoch(age/time.Second), ident.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
+	return skip{leaderEpochsSkippedMin + ident.LeaderEpoch(age/time.Second),
+		ident.ProducerID(max(now.UnixMilli(), m.CreatedMs))}
 }
 
 // RestoreOptions configures Manifest.Restore.
@@ -95,7 +96,8 @@ func (m *Manifest) Restore(ctx context.Context, o RestoreOptions) error {
 
 func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer, error) {
 	if n := len(m.Missing); n > 0 && !o.Incomplete {
-		return nil, fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s", ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
+		return nil, fmt.Errorf("%w: it lacks %d partitions, such as %s-%d: %s",
+			ErrIncomplete, n, m.Missing[0].Topic, m.Missing[0].Partition, m.Missing[0].Reason)
 	}
 	plan, err := m.Plan(o.Layout)
 	if err != nil {
@@ -112,7 +114,9 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	recs, tiered := withReadOnlyTopics(recs)
 	share := *m
 	share.ReadOnlyTopics = tiered
-	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool { return !hosted[p.topicPartition()] })
+	share.Partitions = slices.DeleteFunc(slices.Clone(m.Partitions), func(p Partition) bool {
+		return !hosted[p.topicPartition()]
+	})
 	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
 		return !hosted[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}]
 	})
@@ -161,7 +165,8 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 	if err := r.dir.Claim(id); err != nil {
 		return err
 	}
-	err := formation.WriteRestored(r.o.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir), id.DirectoryID, founder)
+	err := formation.WriteRestored(r.o.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir),
+		id.DirectoryID, founder)
 	if err != nil {
 		return err
 	}
@@ -261,7 +266,8 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	case err != nil:
 		return err
 	case end != p.End || start != p.Start:
-		return fmt.Errorf("restored log has offsets %d to %d, but the manifest lists %d to %d", start, end, p.Start, p.End)
+		return fmt.Errorf("restored log has offsets %d to %d, but the manifest lists %d to %d",
+			start, end, p.Start, p.End)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

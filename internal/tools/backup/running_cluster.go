@@ -111,7 +111,9 @@ func (c *runningCluster) close() {
 }
 
 // call runs an operation in the session on a broker.
-func (c *runningCluster) call(ctx context.Context, broker ident.BrokerID, req backupsession.Request) (resp backupsession.Response, err error) {
+func (c *runningCluster) call(
+	ctx context.Context, broker ident.BrokerID, req backupsession.Request,
+) (resp backupsession.Response, err error) {
 	req.Session = c.sessions[broker]
 	attempts := 1
 	if req.Op == backupsession.OpList || req.Op == backupsession.OpRead {
@@ -169,7 +171,12 @@ func (c *runningCluster) list(ctx context.Context, l sourceLog) (backupsession.L
 }
 
 func (c *runningCluster) read(ctx context.Context, l sourceLog, name string, position int64) ([]byte, error) {
-	resp, err := c.call(ctx, l.broker, backupsession.Request{Op: backupsession.OpRead, Log: l.ID, File: name, Position: position})
+	resp, err := c.call(ctx, l.broker, backupsession.Request{
+		Op:       backupsession.OpRead,
+		Log:      l.ID,
+		File:     name,
+		Position: position,
+	})
 	return resp.Data, err
 }
 
@@ -193,7 +200,10 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 	}
 	var resp backupsession.Response
 	for _, broker := range c.brokers {
-		resp, err = c.call(ctx, broker, backupsession.Request{Op: backupsession.OpMetadata, MetadataEnd: max(end, committed)})
+		resp, err = c.call(ctx, broker, backupsession.Request{
+			Op:          backupsession.OpMetadata,
+			MetadataEnd: max(end, committed),
+		})
 		if err == nil {
 			break
 		}

@@ -102,7 +102,9 @@ func newReplicatedTopic(t *testing.T) (w *harness, nodes []*broker.Broker) {
 	nodes = w.startCluster("/data", []int32{1, 2})
 	w.cl = w.clusterClient(nodes)
 	w.await("the topic is created", func() bool {
-		_, err := kadm.NewClient(w.cl).CreateTopic(t.Context(), 1, 2, map[string]*string{"min.insync.replicas": new("2")}, "orders")
+		_, err := kadm.NewClient(w.cl).CreateTopic(t.Context(), 1, 2, map[string]*string{
+			"min.insync.replicas": new("2"),
+		}, "orders")
 		return err == nil
 	})
 	w.produce("orders", 0, 0, 3)
@@ -178,13 +180,22 @@ func TestBackupStartsTheRepairOfACorruptReplica(t *testing.T) {
 // A missing partition of a replicated topic is offline too, instead of starting again at offset 0.
 func TestMissingReplicatedPartitionIsNotRestoredEmpty(t *testing.T) {
 	w, nodes := newReplicatedTopic(t)
-	result, err := Create(t.Context(), w.interceptedOptions(editLogs(func(l *backupsession.Log) { l.Error = "its disk failed" })))
+	result, err := Create(t.Context(), w.interceptedOptions(editLogs(func(l *backupsession.Log) {
+		l.Error = "its disk failed"
+	})))
 	if err != nil {
 		t.Fatal(err)
 	}
 	stopAll(nodes)
 	for _, id := range []int32{1, 2} {
-		o := RestoreOptions{Env: w.env, Repo: directory{w.env.FS, "/repo"}, To: fmt.Sprint("/restored", id), Layout: Layout{Node: &id}, Incomplete: true, Command: "it"}
+		o := RestoreOptions{
+			Env:        w.env,
+			Repo:       directory{w.env.FS, "/repo"},
+			To:         fmt.Sprint("/restored", id),
+			Layout:     Layout{Node: &id},
+			Incomplete: true,
+			Command:    "it",
+		}
 		if err := result.Restore(t.Context(), o); err != nil {
 			t.Fatal(err)
 		}

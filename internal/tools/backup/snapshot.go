@@ -41,7 +41,8 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		case err != nil && (!reached || !isInterrupted(err)):
 			return nil, err
 		case late:
-			return nil, fmt.Errorf("cannot get consistent end offsets from the cluster: %w; run the backup again when all brokers are reachable", err)
+			return nil, fmt.Errorf("cannot get consistent end offsets from the cluster: %w; "+
+				"run the backup again when all brokers are reachable", err)
 		}
 		var jitter [1]byte // two backups would otherwise keep each other from pausing all brokers
 		o.Env.Rand(jitter[:])
@@ -113,7 +114,8 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 		for i, p := range topic.Partitions {
 			id := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}
 			leader := im.Leader(p)
-			l := sourceLog{backupsession.Log{ID: id}, moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
+			l := sourceLog{backupsession.Log{ID: id},
+				moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
 			switch report, ok := reported[replicaID{id, leader}]; {
 			case leader == ident.NoBroker:
 				l.Error, l.Temporary = "the partition has no leader", true

@@ -34,7 +34,12 @@ func TestValidateSnapshot(t *testing.T) {
 		im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
 			&schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.RegisterBroker{Broker: 3},
 			&schema.Topic{Name: ident.TransactionTopic, ID: id.Topic},
-			&schema.Partition{TopicID: id.Topic, Replicas: []ident.BrokerID{1, 2, 3}, Leader: c.leader, LeaderEpoch: c.epoch},
+			&schema.Partition{
+				TopicID:     id.Topic,
+				Replicas:    []ident.BrokerID{1, 2, 3},
+				Leader:      c.leader,
+				LeaderEpoch: c.epoch,
+			},
 		})
 		cluster, got := runningCluster{brokers: []ident.BrokerID{1, 2}}, "interrupted"
 		if err := cluster.validate(im, c.reported); !isInterrupted(err) {

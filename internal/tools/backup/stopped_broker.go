@@ -50,13 +50,15 @@ func inspectDirs(fsys env.FS, paths []string) (b brokerDirs, err error) {
 		case id.Apache:
 			return b, fmt.Errorf("%s: %w", path, logdir.ErrApache)
 		case id.ClusterID != b.identity.ClusterID || id.NodeID != b.identity.NodeID:
-			return b, fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; all directories must belong to one broker",
+			return b, fmt.Errorf("%s belongs to node %d of cluster %s, but %s does not; "+
+				"all directories must belong to one broker",
 				paths[0], b.identity.NodeID, b.identity.ClusterID, path)
 		}
 		b.dirs = append(b.dirs, d)
 	}
 	if b.metadataDir == "" || len(b.dirs) == 0 {
-		return b, fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory", strings.Join(paths, ", "))
+		return b, fmt.Errorf("none of %s contains the metadata log; also specify the metadata.log.dir directory",
+			strings.Join(paths, ", "))
 	}
 	return b, nil
 }
@@ -167,7 +169,8 @@ func (s *stoppedBroker) locatePartitions() error {
 				s.partitionDirs[p.Partition] = p.Dir
 			}
 		}
-		if err := errors.Join(mergeCheckpoint(s.starts, d, logdir.LogStarts), mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
+		if err := errors.Join(mergeCheckpoint(s.starts, d, logdir.LogStarts),
+			mergeCheckpoint(s.recoveryPoints, d, logdir.RecoveryPoints)); err != nil {
 			return err
 		}
 	}

@@ -12,7 +12,8 @@ func TestTieredTopic(t *testing.T) {
 	settings := []string{"moldau.remote.storage.url=file:///tier", "remote.log.manager.task.interval.ms=10",
 		"log.retention.check.interval.ms=10", "log.initial.task.delay.ms=0"}
 	w := newHarness(t, settings...)
-	w.createTopic("orders", 1, "segment.bytes", "1048576", "remote.storage.enable", "true", "local.retention.bytes", "0")
+	w.createTopic("orders", 1, "segment.bytes", "1048576", "remote.storage.enable", "true",
+		"local.retention.bytes", "0")
 	w.produce("orders", 0, 0, 25)
 	w.await("the first segment is deleted", func() bool {
 		_, err := w.fs.Stat("/data/orders-0/00000000000000000000.log")
@@ -27,7 +28,13 @@ func TestTieredTopic(t *testing.T) {
 		if p := m.Partitions[len(m.Partitions)-1]; p.Start == 0 || p.End != 25 {
 			t.Errorf("%s: the backup has offsets %d to %d", to, p.Start, p.End)
 		}
-		o := RestoreOptions{Env: w.env, Logger: slog.New(slog.DiscardHandler), Repo: directory{w.env.FS, "/repo"}, To: to, Command: "restore it"}
+		o := RestoreOptions{
+			Env:     w.env,
+			Logger:  slog.New(slog.DiscardHandler),
+			Repo:    directory{w.env.FS, "/repo"},
+			To:      to,
+			Command: "restore it",
+		}
 		share, err := m.Check(w.Context(), o)
 		if err != nil || !slices.Equal(share.ReadOnlyTopics, []string{"orders"}) {
 			t.Fatalf("%s: got %+v, %v", to, share, err)

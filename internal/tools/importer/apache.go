@@ -111,7 +111,8 @@ func (c *sourceCluster) readLog(fsys env.FS, dir string, clean bool) error {
 			continue // covered by the snapshot
 		}
 		if f.Base > c.end {
-			return fmt.Errorf("%s starts at offset %d, but the preceding metadata ends at %d: a snapshot or segment is missing", f.Name, f.Base, c.end)
+			return fmt.Errorf("%s starts at offset %d, but the preceding metadata ends at %d: "+
+				"a snapshot or segment is missing", f.Name, f.Base, c.end)
 		}
 		err := c.readFile(fsys, filepath.Join(dir, f.Name), c.end)
 		if errors.Is(err, commitlog.ErrInvalidBatch) && last && !clean {
@@ -159,7 +160,8 @@ func (c *sourceCluster) readBatch(b record.Batch, from moldau.Offset) error {
 		}
 		rec, err := schema.DecodeApache(r.Value)
 		if err != nil {
-			return fmt.Errorf("record at offset %d: %w; the directory may have been written by an Apache Kafka release newer than 4.4", r.Offset, err)
+			return fmt.Errorf("record at offset %d: %w; the directory may have been written by an Apache Kafka "+
+				"release newer than 4.4", r.Offset, err)
 		}
 		c.replay(rec)
 	}

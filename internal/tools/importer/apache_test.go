@@ -75,14 +75,30 @@ func TestRegistrationDoesNotBumpLeaderEpoch(t *testing.T) {
 // partitions.
 func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 	for want, p := range map[string]schema.Partition{
-		"is on the brokers [2 3] and not on 1":                         {Replicas: []ident.BrokerID{2, 3}, ISR: []ident.BrokerID{2}},
-		"on broker 1 was not in sync (ISR: [2])":                       {Replicas: []ident.BrokerID{1, 2}, ISR: []ident.BrokerID{2}},
-		"has no directory here; specify all of log.dirs":               {Replicas: []ident.BrokerID{1, 2}, ISR: []ident.BrokerID{1, 2}},
-		"partition 0 has no directory here; specify all of log.dirs":   {Replicas: []ident.BrokerID{1, 2}, ELR: []ident.BrokerID{1}},
-		"partition 0 has no directory here; specify all of log.dirs, ": {Replicas: []ident.BrokerID{1}, LastKnownELR: []ident.BrokerID{1}},
+		"is on the brokers [2 3] and not on 1": {
+			Replicas: []ident.BrokerID{2, 3},
+			ISR:      []ident.BrokerID{2},
+		},
+		"on broker 1 was not in sync (ISR: [2])": {
+			Replicas: []ident.BrokerID{1, 2},
+			ISR:      []ident.BrokerID{2},
+		},
+		"has no directory here; specify all of log.dirs": {
+			Replicas: []ident.BrokerID{1, 2},
+			ISR:      []ident.BrokerID{1, 2},
+		},
+		"partition 0 has no directory here; specify all of log.dirs": {
+			Replicas: []ident.BrokerID{1, 2},
+			ELR:      []ident.BrokerID{1},
+		},
+		"partition 0 has no directory here; specify all of log.dirs, ": {
+			Replicas:     []ident.BrokerID{1},
+			LastKnownELR: []ident.BrokerID{1},
+		},
 	} {
 		p.TopicID, p.Leader = topicID, ident.NoBroker
-		c := replayBatch(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2}, &schema.Topic{Name: "t", ID: topicID}, &p)
+		c := replayBatch(t, &schema.RegisterBroker{Broker: 1}, &schema.RegisterBroker{Broker: 2},
+			&schema.Topic{Name: "t", ID: topicID}, &p)
 		c.voters = 3
 		plan := &Plan{NodeID: 1, Clean: true}
 		if err := plan.build(memfs.New(), c, sourceLogs{}); err != nil {
@@ -114,7 +130,8 @@ func TestNoFalseWarnings(t *testing.T) {
 	}}
 	plan.addWarnings(&sourceCluster{voters: 1})
 	all := strings.Join(plan.Warnings, "\n")
-	if strings.Contains(all, "orders") || strings.Contains(all, ident.TransactionTopic) || !strings.Contains(all, ident.ShareTopic) {
+	if strings.Contains(all, "orders") || strings.Contains(all, ident.TransactionTopic) ||
+		!strings.Contains(all, ident.ShareTopic) {
 		t.Errorf("warned of:\n%s", all)
 	}
 }
@@ -123,7 +140,8 @@ func TestUnsupportedConfigsAreSkipped(t *testing.T) {
 	set := func(name, value string) schema.Record {
 		return &schema.Config{ResourceType: schema.TopicResource, ResourceName: "t", Name: name, Value: &value}
 	}
-	c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, set("retention.ms", "5"), set("no.such.key", "1"), set("segment.ms", "soon"),
+	c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, set("retention.ms", "5"),
+		set("no.such.key", "1"), set("segment.ms", "soon"),
 		set("remote.storage.enable", "true"))
 	supported, skipped := c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: "t"})
 	if len(supported) != 1 || supported["retention.ms"] != "5" || len(skipped) != 3 {
@@ -143,12 +161,24 @@ func TestTopicWithRemoteRecordsIsSkipped(t *testing.T) {
 		start   moldau.Offset
 		want    error
 	}{{"true", 40, ErrPartial}, {"TRUE", 0, ErrPartial}, {"true", 100, nil}, {"false", 0, nil}} {
-		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{TopicID: topicID, Replicas: []ident.BrokerID{1}},
-			&schema.Config{ResourceType: schema.TopicResource, ResourceName: "t", Name: "remote.storage.enable", Value: &test.enabled})
+		c := replayBatch(t, &schema.Topic{Name: "t", ID: topicID}, &schema.Partition{
+			TopicID:  topicID,
+			Replicas: []ident.BrokerID{1},
+		},
+			&schema.Config{
+				ResourceType: schema.TopicResource,
+				ResourceName: "t",
+				Name:         "remote.storage.enable",
+				Value:        &test.enabled,
+			})
 		plan := &Plan{NodeID: 1, Clean: true}
 		err := plan.build(fsys, c, sourceLogs{
-			found:       map[moldau.TopicPartition]logdir.PartitionDir{tp: {Partition: tp, Dir: "/t-0", TopicID: topicID}},
-			checkpoints: map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset{logdir.LogStarts: {tp: test.start}},
+			found: map[moldau.TopicPartition]logdir.PartitionDir{
+				tp: {Partition: tp, Dir: "/t-0", TopicID: topicID},
+			},
+			checkpoints: map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset{
+				logdir.LogStarts: {tp: test.start},
+			},
 		})
 		if err != nil {
 			t.Fatal(err)

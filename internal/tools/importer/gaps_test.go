@@ -16,7 +16,13 @@ import (
 // Apache Kafka's compaction can leave offset gaps between segments. After fillGaps, the log passes
 // the strict check for lost segments.
 func TestGapsAreFilled(t *testing.T) {
-	o := commitlog.Options{FS: env.OS{}, Now: time.Now, Dir: filepath.Join(t.TempDir(), "t-0"), Partition: moldau.TopicPartition{Topic: "t"}, Config: commitlog.DefaultConfig()}
+	o := commitlog.Options{
+		FS:        env.OS{},
+		Now:       time.Now,
+		Dir:       filepath.Join(t.TempDir(), "t-0"),
+		Partition: moldau.TopicPartition{Topic: "t"},
+		Config:    commitlog.DefaultConfig(),
+	}
 	o.Config.SegmentBytes = 1000
 	open := func() *commitlog.Log {
 		t.Helper()

@@ -106,7 +106,8 @@ func (p *Plan) Check(o Options) error {
 	}
 	for _, s := range p.Sources {
 		if env.Within(o.To, s.Path) {
-			return fmt.Errorf("%s is inside the source %s, which must not be modified; choose another directory", o.To, s.Path)
+			return fmt.Errorf("%s is inside the source %s, which must not be modified; choose another directory",
+				o.To, s.Path)
 		}
 	}
 	if err := logdir.CheckCanPopulate(o.Env.FS, o.To); err != nil {
@@ -243,7 +244,8 @@ func (r *importRun) reportProgress(n int64) {
 // recoverPartition opens the copied log with the same checks as a broker start, and records its
 // offsets.
 func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Partition) error {
-	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact") // offset gaps are legitimate
+	// offset gaps are legitimate
+	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
 	log, err := commitlog.Open(commitlog.Options{
 		FS:              r.o.Env.FS,
 		Now:             r.o.Env.Clock.Now,
@@ -287,7 +289,8 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: %s", tp, note))
 	}
 	if recovery.Reason != "" {
-		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s", tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
+		report.Recovered = append(report.Recovered, fmt.Sprintf("%v: truncated at offset %d, %d bytes: %s",
+			tp, recovery.TruncatedAt, recovery.TruncatedBytes, recovery.Reason))
 	}
 	if corruption != nil {
 		report.Corrupt = append(report.Corrupt, fmt.Sprintf("%v: %v", tp, corruption))
@@ -343,7 +346,11 @@ func (p *Plan) records() (recs []schema.Record) {
 	}
 	recs = append(recs, p.Security.records...)
 	if p.NextProducerID > 0 {
-		recs = append(recs, &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: ident.ProducerID(p.NextProducerID)})
+		recs = append(recs, &schema.ProducerIDs{
+			Broker: ident.NoBroker,
+			Epoch:  -1,
+			Next:   ident.ProducerID(p.NextProducerID),
+		})
 	}
 	return recs
 }

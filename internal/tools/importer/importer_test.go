@@ -117,12 +117,15 @@ func dumpTree(t *testing.T, fsys env.FS, dir string) (all []string) {
 func TestPlan(t *testing.T) {
 	p := mustPlan(t, env.OS{}, apache)
 	if p.ClusterID != "bW9sZGF1LXRlc3QtcGVlcg" || p.NodeID != 1 || !p.Clean || p.NextProducerID == 0 {
-		t.Errorf("the plan is of node %d of cluster %s, clean %t, next producer %d", p.NodeID, p.ClusterID, p.Clean, p.NextProducerID)
+		t.Errorf("the plan is of node %d of cluster %s, clean %t, next producer %d",
+			p.NodeID, p.ClusterID, p.Clean, p.NextProducerID)
 	}
 	var topics []string
 	for _, topic := range p.Topics {
 		topics = append(topics, fmt.Sprintf("%s/%d", topic.Name, len(topic.Partitions)))
-		if topic.Name == "orders" && (topic.Configs["retention.ms"] != "-1" || topic.Configs["segment.bytes"] != "1048576" || topic.Partitions[1].HighWatermark != 10) {
+		if topic.Name == "orders" &&
+			(topic.Configs["retention.ms"] != "-1" || topic.Configs["segment.bytes"] != "1048576" ||
+				topic.Partitions[1].HighWatermark != 10) {
 			t.Errorf("orders: %+v", topic)
 		}
 	}
@@ -138,7 +141,9 @@ func TestPlan(t *testing.T) {
 	if skipped != nil {
 		t.Errorf("skipped %q", skipped)
 	}
-	want := []string{`ALLOW User:alice READ on topic "orders" from *`, "alice: SCRAM-SHA-256", "user=alice: producer_byte_rate=1000"}
+	want := []string{
+		`ALLOW User:alice READ on topic "orders" from *`, "alice: SCRAM-SHA-256", "user=alice: producer_byte_rate=1000",
+	}
 	if got := slices.Concat(p.Security.ACLs, p.Security.Users, p.Security.Quotas); !slices.Equal(got, want) {
 		t.Errorf("imported %q, want %q", got, want)
 	}
@@ -153,7 +158,8 @@ func TestPlan(t *testing.T) {
 func TestOldFormatsAreSkipped(t *testing.T) {
 	for magic, old := range [][]byte{
 		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 15, 1, 2, 3, 4, 0, 0, 255, 255, 255, 255, 0, 0, 0, 1, 'a'},
-		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 23, 1, 2, 3, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 255, 255, 255, 255, 0, 0, 0, 1, 'a'},
+		{0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 23, 1, 2, 3, 4, 1, 0, 0, 0, 0, 0, 0, 0, 0, 9, 255, 255, 255,
+			255, 0, 0, 0, 1, 'a'},
 	} {
 		fsys, e := loadFixture(t)
 		if err := replaceFile(fsys, "/kafka/orders-1/00000000000000000000.log", old); err != nil {
@@ -161,7 +167,9 @@ func TestOldFormatsAreSkipped(t *testing.T) {
 		}
 		p := mustPlan(t, fsys, "/kafka")
 		want := fmt.Sprintf("partition 1 has records in message format v%d", magic)
-		if !slices.ContainsFunc(p.Skipped, func(l Skipped) bool { return l.Name == "orders" && strings.HasPrefix(l.Reason, want) }) {
+		if !slices.ContainsFunc(p.Skipped, func(l Skipped) bool {
+			return l.Name == "orders" && strings.HasPrefix(l.Reason, want)
+		}) {
 			t.Errorf("format v%d: skipped %+v", magic, p.Skipped)
 		}
 		o := options(e, "/moldau")
@@ -197,11 +205,17 @@ func TestImportIsServed(t *testing.T) {
 	if after := dumpTree(t, env.OS{}, apache); !slices.Equal(before, after) {
 		t.Error("the source was changed")
 	}
-	settings, err := config.Merge(nil, nil, []string{"log.dirs=" + to, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener="})
+	settings, err := config.Merge(nil, nil, []string{
+		"log.dirs=" + to, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.NewTextHandler(io.Discard, nil)), Static: settings.Static()})
+	b, err := broker.Start(broker.Options{
+		Env:    env.Real(),
+		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
+		Static: settings.Static(),
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -221,7 +235,11 @@ func TestImportIsServed(t *testing.T) {
 	defer c.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if r, err := c.ProduceSync(ctx, &kgo.Record{Topic: "orders", Partition: 1, Value: []byte("21")}).First(); err != nil || r.Offset != 10 {
+	if r, err := c.ProduceSync(ctx, &kgo.Record{
+		Topic:     "orders",
+		Partition: 1,
+		Value:     []byte("21"),
+	}).First(); err != nil || r.Offset != 10 {
 		t.Fatalf("appended at %+v, %v", r, err)
 	}
 	var got []string
@@ -305,7 +323,8 @@ func checkComplete(t *testing.T, d *logdir.Directory) {
 	clean, err := d.HasCleanMarker()
 	parts, err2 := d.Partitions()
 	if !clean || err != nil || err2 != nil || len(parts) != 5 || len(d.ManifestPartitions()) != 5 {
-		t.Fatalf("broker accepted an incomplete target: clean %t, %d partitions, %d listed, %v, %v", clean, len(parts), len(d.ManifestPartitions()), err, err2)
+		t.Fatalf("broker accepted an incomplete target: clean %t, %d partitions, %d listed, %v, %v",
+			clean, len(parts), len(d.ManifestPartitions()), err, err2)
 	}
 }
 
@@ -338,7 +357,8 @@ func TestUncleanSourceRequiresRecover(t *testing.T) {
 	if err := replaceFile(fsys, points, []byte("0\n0\n")); err != nil {
 		t.Fatal(err)
 	}
-	if err := replaceFile(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil { // empty until Kafka's first checkpoint
+	// empty until Kafka's first checkpoint
+	if err := replaceFile(fsys, "/kafka/replication-offset-checkpoint", nil); err != nil {
 		t.Fatal(err)
 	}
 	before := dumpTree(t, fsys, "/kafka")
@@ -356,7 +376,9 @@ func TestUncleanSourceRequiresRecover(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.ContainsFunc(report.Recovered, func(s string) bool { return strings.HasPrefix(s, "orders-1: truncated at offset 9") }) {
+	if !slices.ContainsFunc(report.Recovered, func(s string) bool {
+		return strings.HasPrefix(s, "orders-1: truncated at offset 9")
+	}) {
 		t.Errorf("recovered %q", report.Recovered)
 	}
 	if !slices.Equal(before, dumpTree(t, fsys, "/kafka")) {
@@ -383,7 +405,8 @@ func TestCorruptionIsReported(t *testing.T) {
 	o := options(e, "/moldau")
 	o.Recover = true
 	report, err := mustPlan(t, fsys, "/kafka").Run(t.Context(), o)
-	if err != nil || len(report.Corrupt) != 1 || !strings.HasPrefix(report.Corrupt[0], "orders-1: corrupt from offset ") {
+	if err != nil || len(report.Corrupt) != 1 ||
+		!strings.HasPrefix(report.Corrupt[0], "orders-1: corrupt from offset ") {
 		t.Fatalf("%+v, %v", report, err)
 	}
 	d, err := logdir.Open(fsys, "/moldau")
@@ -453,7 +476,8 @@ func TestInvalidSourcesAndTargetsAreRejected(t *testing.T) {
 	if err == nil || !strings.Contains(err.Error(), "is inside the source") {
 		t.Errorf("a target in the source: %v", err)
 	}
-	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil || !strings.Contains(err.Error(), "specified twice") {
+	if again, err := NewPlan(fsys, []string{"/kafka", "/kafka/"}); err == nil ||
+		!strings.Contains(err.Error(), "specified twice") {
 		t.Errorf("a source that is named twice: %+v, %v", again, err)
 	}
 	if got := dumpTree(t, fsys, "/used"); len(got) != 1 {
@@ -469,9 +493,11 @@ func TestSeveralDirectories(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, content := range map[string]string{
-		"meta.properties": string(readFile(t, fsys, "/kafka/meta.properties")), ".kafka_cleanshutdown": string(readFile(t, fsys, "/kafka/.kafka_cleanshutdown")),
-		"recovery-point-offset-checkpoint": "0\n1\norders 1 10\n", "replication-offset-checkpoint": "0\n1\norders 1 10\n",
-		"log-start-offset-checkpoint": "0\n1\norders 1 4\n",
+		"meta.properties":                  string(readFile(t, fsys, "/kafka/meta.properties")),
+		".kafka_cleanshutdown":             string(readFile(t, fsys, "/kafka/.kafka_cleanshutdown")),
+		"recovery-point-offset-checkpoint": "0\n1\norders 1 10\n",
+		"replication-offset-checkpoint":    "0\n1\norders 1 10\n",
+		"log-start-offset-checkpoint":      "0\n1\norders 1 4\n",
 	} {
 		if err := replaceFile(fsys, "/second/"+name, []byte(content)); err != nil {
 			t.Fatal(err)
@@ -483,7 +509,9 @@ func TestSeveralDirectories(t *testing.T) {
 	if err := replaceFile(fsys, "/kafka/log-start-offset-checkpoint", []byte("0\n1\norders 1 9\n")); err != nil {
 		t.Fatal(err)
 	}
-	if p := mustPlan(t, fsys, "/kafka"); !slices.ContainsFunc(p.Skipped, func(l Skipped) bool { return l.Name == "orders" && strings.Contains(l.Reason, "log.dirs") }) {
+	if p := mustPlan(t, fsys, "/kafka"); !slices.ContainsFunc(p.Skipped, func(l Skipped) bool {
+		return l.Name == "orders" && strings.Contains(l.Reason, "log.dirs")
+	}) {
 		t.Errorf("with one of two directories: %+v", p.Skipped)
 	} else if err := p.Close(); err != nil {
 		t.Fatal(err)
@@ -507,8 +535,10 @@ func TestFormerlyCompactedLog(t *testing.T) {
 		nextSegment = nextSegment[:len(nextSegment)/10]
 		nextSegment[7] = 20 // the base offset; the first segment ends at 10
 		for name, content := range map[string][]byte{
-			"orders-1/00000000000000000020.log": nextSegment, "recovery-point-offset-checkpoint": []byte("0\n1\norders 1 21\n"),
-			"cleaner-offset-checkpoint": fmt.Appendf(nil, "0\n1\norders %d 20\n", map[bool]int{true: 1, false: 0}[compacted]),
+			"orders-1/00000000000000000020.log": nextSegment,
+			"recovery-point-offset-checkpoint":  []byte("0\n1\norders 1 21\n"),
+			"cleaner-offset-checkpoint": fmt.Appendf(nil, "0\n1\norders %d 20\n",
+				map[bool]int{true: 1, false: 0}[compacted]),
 		} {
 			if err := replaceFile(fsys, "/kafka/"+name, content); err != nil {
 				t.Fatal(err)

@@ -97,7 +97,9 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 	}()
 	metadataDir := ""
 	for i, path := range paths {
-		if slices.ContainsFunc(paths[:i], func(other string) bool { return filepath.Clean(other) == filepath.Clean(path) }) {
+		if slices.ContainsFunc(paths[:i], func(other string) bool {
+			return filepath.Clean(other) == filepath.Clean(path)
+		}) {
 			return p, fmt.Errorf("%s is specified twice", path)
 		}
 		d, err := p.lockSource(fsys, path)
@@ -109,7 +111,8 @@ func NewPlan(fsys env.FS, paths []string) (p *Plan, err error) {
 		}
 	}
 	if metadataDir == "" {
-		return p, fmt.Errorf("none of %s contains %s; also specify the metadata.log.dir directory", strings.Join(paths, ", "), apacheMetadata)
+		return p, fmt.Errorf("none of %s contains %s; also specify the metadata.log.dir directory",
+			strings.Join(paths, ", "), apacheMetadata)
 	}
 	c, err := readCluster(fsys, metadataDir, p.Clean)
 	if err != nil {
@@ -130,7 +133,8 @@ func (p *Plan) lockSource(fsys env.FS, path string) (*logdir.Directory, error) {
 	}
 	id, _ := d.Identity()
 	if !id.Apache {
-		return nil, fmt.Errorf("%s is already a Moldau log directory; start it with 'moldau serve --set log.dirs=%s'", path, path)
+		return nil, fmt.Errorf("%s is already a Moldau log directory; start it with 'moldau serve --set log.dirs=%s'",
+			path, path)
 	}
 	if len(p.lockedDirs) == 0 {
 		p.ClusterID, p.NodeID = id.ClusterID, int32(id.NodeID)
@@ -183,13 +187,16 @@ func readSourceLogs(fsys env.FS, dirs []*logdir.Directory) (sourceLogs, error) {
 				continue
 			}
 			if other, ok := s.found[found.Partition]; ok {
-				return s, fmt.Errorf("partition %v is in %s and in %s: remove the one that is not in use", found.Partition, other.Dir, found.Dir)
+				return s, fmt.Errorf("partition %v is in %s and in %s: remove the one that is not in use",
+					found.Partition, other.Dir, found.Dir)
 			}
 			s.found[found.Partition] = found
 		}
 	}
 	for _, d := range dirs {
-		for _, kind := range [...]logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty} {
+		for _, kind := range [...]logdir.Checkpoint{
+			logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty,
+		} {
 			offsets, err := readCheckpoint(fsys, d, kind)
 			if err != nil {
 				return s, err
@@ -210,7 +217,9 @@ func readSourceLogs(fsys env.FS, dirs []*logdir.Directory) (sourceLogs, error) {
 // readCheckpoint treats an empty file as a checkpoint without entries. Apache Kafka creates empty
 // checkpoints on its first start, and a crash can leave them so. In a Moldau directory, an empty
 // checkpoint is corrupt.
-func readCheckpoint(fsys env.FS, d *logdir.Directory, c logdir.Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
+func readCheckpoint(
+	fsys env.FS, d *logdir.Directory, c logdir.Checkpoint,
+) (map[moldau.TopicPartition]moldau.Offset, error) {
 	if info, err := fsys.Stat(filepath.Join(d.Path(), string(c))); err == nil && info.Size() == 0 {
 		return nil, nil
 	}
@@ -235,7 +244,9 @@ func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 			p.Bytes += part.Bytes
 		}
 	}
-	for _, kind := range [...]schema.ResourceType{schema.BrokerResource, schema.ClientMetricsResource, schema.GroupResource} {
+	for _, kind := range [...]schema.ResourceType{
+		schema.BrokerResource, schema.ClientMetricsResource, schema.GroupResource,
+	} {
 		for r := range c.image.Resources(kind) {
 			supported, skipped := c.splitConfigs(r)
 			p.Skipped = append(p.Skipped, skipped...)
@@ -255,7 +266,8 @@ func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 func (s sourceLogs) strays(c *sourceCluster) (list []Skipped) {
 	for tp, found := range s.found {
 		t := c.image.Topic(tp.Topic)
-		if t != nil && int(tp.Partition) < len(t.Partitions) && found.Err == nil && (found.TopicID == t.ID || found.TopicID.IsZero()) {
+		if t != nil && int(tp.Partition) < len(t.Partitions) && found.Err == nil &&
+			(found.TopicID == t.ID || found.TopicID.IsZero()) {
 			continue
 		}
 		list = append(list, Skipped{"directory", found.Dir, strayReason(found, t)})
@@ -280,14 +292,17 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 		warnf("the metadata log ended in a torn write, which was never acknowledged")
 	}
 	if c.voters != 1 {
-		warnf("the metadata comes from a quorum of %s: the last changes before the shutdown may not have been committed", describeVoters(c.voters))
+		warnf("the metadata comes from a quorum of %s: "+
+			"the last changes before the shutdown may not have been committed", describeVoters(c.voters))
 	}
 	if len(c.brokers) > 1 {
-		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica", len(c.brokers))
+		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica",
+			len(c.brokers))
 	}
 	for _, t := range p.Topics {
 		if t.Name == ident.ShareTopic && t.SkipReason == "" {
-			warnf("the internal topic %s is imported unchanged, but this version has no coordinator that reads it", t.Name)
+			warnf("the internal topic %s is imported unchanged, but this version has no coordinator that reads it",
+				t.Name)
 		}
 	}
 }
@@ -302,7 +317,13 @@ func describeVoters(n int) string {
 // planTopic plans the import of one topic. The topic is skipped unless all its partitions can be
 // imported.
 func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sourceLogs) (Topic, error) {
-	topic := Topic{Name: t.Name, ID: t.ID.String(), Internal: ident.IsInternalTopic(t.Name), Partitions: []Partition{}, id: t.ID}
+	topic := Topic{
+		Name:       t.Name,
+		ID:         t.ID.String(),
+		Internal:   ident.IsInternalTopic(t.Name),
+		Partitions: []Partition{},
+		id:         t.ID,
+	}
 	var skipped []Skipped
 	topic.Configs, skipped = c.splitConfigs(metadata.Resource{Type: schema.TopicResource, Name: t.Name})
 	p.Skipped = append(p.Skipped, skipped...)
@@ -322,12 +343,14 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 			return topic, fmt.Errorf("inspect %s: %w", s.found[tp].Dir, err)
 		}
 		if magic < 2 {
-			topic.SkipReason = fmt.Sprintf("partition %d has records in message format v%d, from before Apache Kafka 0.11: "+
+			topic.SkipReason = fmt.Sprintf("partition %d has records in message format v%d, "+
+				"from before Apache Kafka 0.11: "+
 				"copy the topic with a client, or wait until its retention has deleted them", i, magic)
 			return topic, nil
 		}
 		if c.image.Tiered(t.Name) && moldau.Offset(part.LogStart) < part.localStart {
-			topic.SkipReason = fmt.Sprintf("the offsets %d to %d of partition %d are only in Apache Kafka's remote storage: copy the topic with a client, "+
+			topic.SkipReason = fmt.Sprintf("the offsets %d to %d of partition %d are only in Apache Kafka's remote "+
+				"storage: copy the topic with a client, "+
 				"or give them up with kafka-delete-records.sh", part.LogStart, part.localStart-1, i)
 			return topic, nil
 		}
@@ -339,13 +362,20 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 }
 
 // partitionSkipReason explains why a partition cannot be imported from this node, or returns "".
-func partitionSkipReason(reg *metadata.Partition, node ident.BrokerID, tp moldau.TopicPartition, id ident.TopicID, s sourceLogs) string {
+func partitionSkipReason(
+	reg *metadata.Partition,
+	node ident.BrokerID,
+	tp moldau.TopicPartition,
+	id ident.TopicID,
+	s sourceLogs,
+) string {
 	found, ok := s.found[tp]
 	switch {
 	case !reg.HasReplica(node):
 		return fmt.Sprintf("partition %d is on the brokers %v and not on %d", tp.Partition, reg.Replicas, node)
 	case !hasAllCommitted(reg, node):
-		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (ISR: %v)", tp.Partition, node, reg.ISR)
+		return fmt.Sprintf("the replica of partition %d on broker %d was not in sync (ISR: %v)",
+			tp.Partition, node, reg.ISR)
 	case !ok:
 		return fmt.Sprintf("partition %d has no directory here; specify all of log.dirs", tp.Partition)
 	case found.Err != nil:
@@ -360,7 +390,8 @@ func partitionSkipReason(reg *metadata.Partition, node ident.BrokerID, tp moldau
 // is in the ISR, is an eligible leader replica because it left the ISR at shutdown (KIP-966), or is
 // the only replica.
 func hasAllCommitted(reg *metadata.Partition, node ident.BrokerID) bool {
-	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) || len(reg.Replicas) == 1
+	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) ||
+		len(reg.Replicas) == 1
 }
 
 // planPartition lists the files to import for one log. After an unclean shutdown it includes the
@@ -427,7 +458,8 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 		}
 		if n > 0 {
 			magic := head.Magic()
-			if (magic == 0 || magic == 1) && head.Size() > record.Overhead { // the size check rules out zeros left by a crash
+			// the size check rules out zeros left by a crash
+			if (magic == 0 || magic == 1) && head.Size() > record.Overhead {
 				return magic, nil
 			}
 			break

@@ -26,11 +26,13 @@ type Skipped struct {
 func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
 	for _, t := range c.tokens {
-		list = append(list, Skipped{"token", fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner), "delegation tokens are not supported"})
+		list = append(list, Skipped{"token", fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner),
+			"delegation tokens are not supported"})
 	}
 	for name, level := range c.image.Features() {
 		if !slices.ContainsFunc(controller.SupportedFeatures(), func(f schema.Feature) bool { return f.Name == name }) {
-			list = append(list, Skipped{"feature", fmt.Sprintf("%s=%d", name, level), "this version does not support the feature, and clients would rely on it"})
+			list = append(list, Skipped{"feature", fmt.Sprintf("%s=%d", name, level),
+				"this version does not support the feature, and clients would rely on it"})
 		}
 	}
 	slices.SortFunc(list, func(a, b Skipped) int { return strings.Compare(a.Kind+" "+a.Name, b.Kind+" "+b.Name) })
@@ -45,7 +47,8 @@ func (c *sourceCluster) splitConfigs(r metadata.Resource) (supported map[string]
 	for _, name := range slices.Sorted(maps.Keys(set)) {
 		if reason := configSkipReason(config.Scope(r.Type), name, set[name]); reason != "" {
 			shown := config.Redact(config.Scope(r.Type), name, set[name])
-			skipped = append(skipped, Skipped{"config", strings.TrimPrefix(resourceName(r)+" "+name+"="+shown, " "), reason})
+			skipped = append(skipped,
+				Skipped{"config", strings.TrimPrefix(resourceName(r)+" "+name+"="+shown, " "), reason})
 			continue
 		}
 		supported[name] = set[name]
@@ -72,7 +75,8 @@ func configSkipReason(scope config.Scope, name, value string) string {
 	case !ok:
 		return "this version does not know the key"
 	case config.Tiered(map[string]string{name: value}):
-		return "Moldau cannot use the objects of Apache Kafka's remote storage; enable tiered storage again after the import"
+		return "Moldau cannot use the objects of Apache Kafka's remote storage; " +
+			"enable tiered storage again after the import"
 	}
 	if err := k.Check(value); err != nil {
 		return err.Error()

@@ -221,16 +221,25 @@ func (d *dumper) kindOf(path string) (string, func(string) error) {
 		return "leader epochs", d.dumpLeaderEpochs
 	case name == metaName:
 		return "identity of the log directory", d.dumpProperties
-	case name == "partition.metadata", name == bootName, name == logdir.EpochName, name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
+	case name == "partition.metadata", name == bootName, name == logdir.EpochName,
+		name == logdir.SyncedTopicsName, name == cleanName, name == "moldau.damaged":
 		return strings.TrimPrefix(name, "."), d.dumpText
-	case slices.Contains([]logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty}, logdir.Checkpoint(name)):
+	case slices.Contains([]logdir.Checkpoint{
+		logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty,
+	}, logdir.Checkpoint(name)):
 		return "offset checkpoint", d.dumpOffsetCheckpoint
 	}
 	return "", nil
 }
 
 // eachBatch walks the batches of a segment.
-func eachBatch(fsys env.FS, in *commitlog.Inspector, s commitlog.SegmentFile, fn func(int64, record.Batch) error, bad func(commitlog.CorruptRange) error) error {
+func eachBatch(
+	fsys env.FS,
+	in *commitlog.Inspector,
+	s commitlog.SegmentFile,
+	fn func(int64, record.Batch) error,
+	bad func(commitlog.CorruptRange) error,
+) error {
 	f, err := fsys.Open(s.Path)
 	if err != nil {
 		return err
@@ -247,20 +256,21 @@ func (d *dumper) dumpSegment(path string) error {
 	}
 	base, _, _ := commitlog.BaseOf(path)
 	metadata := holdsMetadata(filepath.Dir(path))
-	return eachBatch(d.fsys, &d.in, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()}, func(pos int64, b record.Batch) error {
-		if err := d.emit(batchItem(pos, b)); err != nil {
-			return err
-		}
-		if metadata {
-			return d.dumpMetadataEntry(b)
-		}
-		if d.o.Records || d.o.Keys {
-			return d.dumpRecords(b)
-		}
-		return nil
-	}, func(st commitlog.CorruptRange) error {
-		return d.emit(CorruptItem{st.From, st.To, st.Offset, st.Next, st.Reason})
-	})
+	return eachBatch(d.fsys, &d.in, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()},
+		func(pos int64, b record.Batch) error {
+			if err := d.emit(batchItem(pos, b)); err != nil {
+				return err
+			}
+			if metadata {
+				return d.dumpMetadataEntry(b)
+			}
+			if d.o.Records || d.o.Keys {
+				return d.dumpRecords(b)
+			}
+			return nil
+		}, func(st commitlog.CorruptRange) error {
+			return d.emit(CorruptItem{st.From, st.To, st.Offset, st.Next, st.Reason})
+		})
 }
 
 func batchItem(pos int64, b record.Batch) BatchItem {
@@ -288,7 +298,8 @@ func batchItem(pos int64, b record.Batch) BatchItem {
 func (d *dumper) dumpRecords(b record.Batch) error {
 	for r, err := range b.Records(&d.codecs) {
 		if err != nil {
-			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, "cannot decode records: " + err.Error()})
+			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1,
+				"cannot decode records: " + err.Error()})
 		}
 		it := RecordItem{Offset: r.Offset, Timestamp: r.Timestamp, KeyBytes: length(r.Key), Bytes: length(r.Value)}
 		if d.o.Keys || d.o.Records {
@@ -403,7 +414,8 @@ func (d *dumper) dumpTxnIndex(path string) error {
 func (d *dumper) dumpProducerSnapshot(path string) error {
 	list, err := commitlog.ReadProducers(d.fsys, path)
 	for _, p := range list {
-		err := d.emit(row("producerId", p.ID, "epoch", p.Epoch, "lastSequence", p.LastSequence, "lastTimestamp", p.LastTimestamp,
+		err := d.emit(row("producerId", p.ID, "epoch", p.Epoch, "lastSequence", p.LastSequence,
+			"lastTimestamp", p.LastTimestamp,
 			"coordinatorEpoch", p.CoordinatorEpoch, "transactionFrom", p.TxnStart))
 		if err != nil {
 			return err
@@ -475,7 +487,8 @@ func (d *dumper) dumpQuorumState(path string) error {
 	if err != nil {
 		return err
 	}
-	return d.emit(row("directoryId", s.Directory.String(), "term", s.Term, "vote", s.Vote, "votersAt", s.VotersAt, "voters", formatVoters(s.Voters)))
+	return d.emit(row("directoryId", s.Directory.String(), "term", s.Term, "vote", s.Vote, "votersAt",
+		s.VotersAt, "voters", formatVoters(s.Voters)))
 }
 
 func (d *dumper) dumpMetadataCheckpoint(path string) error {

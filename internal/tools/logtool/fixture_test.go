@@ -129,7 +129,13 @@ func (f *fixture) appendAbortedTxn(t *testing.T) {
 // verify runs VerifyLog with the options that the next openLog would use.
 func (f *fixture) verify(t *testing.T, clean bool) LogReport {
 	t.Helper()
-	report, err := VerifyLog(VerifyOptions{FS: f.fs, Dir: f.opt.Dir, RecoveryPoint: f.opt.RecoveryPoint, Clean: clean, ShutdownKind: f.opt.ShutdownKind})
+	report, err := VerifyLog(VerifyOptions{
+		FS:            f.fs,
+		Dir:           f.opt.Dir,
+		RecoveryPoint: f.opt.RecoveryPoint,
+		Clean:         clean,
+		ShutdownKind:  f.opt.ShutdownKind,
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

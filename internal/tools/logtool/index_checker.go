@@ -41,7 +41,8 @@ func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextOffsetEntry < len(c.offsets) && c.offsets[c.nextOffsetEntry].Position <= pos; c.nextOffsetEntry++ {
 		e := c.offsets[c.nextOffsetEntry]
 		if c.offsetMismatch == "" && (e.Position < pos || e.Offset != b.LastOffset()) {
-			c.offsetMismatch = fmt.Sprintf("entry %d maps offset %d to byte %d, where no batch with that last offset begins", c.nextOffsetEntry, e.Offset, e.Position)
+			c.offsetMismatch = fmt.Sprintf("entry %d maps offset %d to byte %d, "+
+				"where no batch with that last offset begins", c.nextOffsetEntry, e.Offset, e.Position)
 		}
 	}
 	if b.Count() > 0 {
@@ -52,7 +53,8 @@ func (c *indexChecker) observe(pos int64, b record.Batch) {
 	for ; c.nextTimeEntry < len(c.times) && c.times[c.nextTimeEntry].Offset <= b.LastOffset(); c.nextTimeEntry++ {
 		e := c.times[c.nextTimeEntry]
 		if c.timeMismatch == "" && e.Timestamp != c.highest && e.Timestamp != max(c.highest, c.highestEmpty) {
-			c.timeMismatch = fmt.Sprintf("entry %d says that the maximum timestamp up to offset %d is %d, but it is %d", c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
+			c.timeMismatch = fmt.Sprintf("entry %d says that the maximum timestamp up to offset %d is %d, but it is %d",
+				c.nextTimeEntry, e.Offset, e.Timestamp, c.highest)
 		}
 	}
 }

@@ -49,7 +49,8 @@ func (t *Target) PlanRepair(report *Report, mode RepairMode) (*Repair, error) {
 		if filepath.Base(l.Dir) == metadataDir && mode == RepairSkipCorrupt {
 			for _, f := range l.Findings {
 				if f.Kind.IsDataLoss() {
-					return nil, fmt.Errorf("cannot skip entries in the metadata log %s; restore the file from a copy, or use "+
+					return nil, fmt.Errorf("cannot skip entries in the metadata log %s; "+
+						"restore the file from a copy, or use "+
 						"--truncate to discard everything after the corruption", l.Dir)
 				}
 			}
@@ -111,7 +112,10 @@ func (r *Repair) Apply() error {
 		if !ok || r.target.Root == "" {
 			continue
 		}
-		for c, to := range map[logdir.Checkpoint]*moldau.Offset{logdir.RecoveryPoints: l.plan.RecoveryPoint, logdir.LogStarts: l.plan.LogStart} {
+		for c, to := range map[logdir.Checkpoint]*moldau.Offset{
+			logdir.RecoveryPoints: l.plan.RecoveryPoint,
+			logdir.LogStarts:      l.plan.LogStart,
+		} {
 			if to == nil {
 				continue
 			}

@@ -143,7 +143,8 @@ func (p *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	p.plan.RecoveryPoint = &first.Offset
 	p.plan.Lost += int64(max(report.End, first.Next) - first.Offset)
 	if first.Kind == MissingEnd {
-		p.addStep(func() error { return nil }, "accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
+		p.addStep(func() error { return nil },
+			"accept offset %d as the log end offset; offsets up to %d will be reassigned", first.Offset, first.Next)
 		return
 	}
 	segments, others, err := commitlog.SegmentFiles(p.fsys, p.dir)
@@ -153,15 +154,18 @@ func (p *repairPlanner) planTruncate(lost []Finding, report LogReport) {
 	}
 	for _, s := range slices.Backward(segments) {
 		if s.Path > first.File {
-			p.addStep(func() error { return p.setAside(s.Base) }, "set aside segment %s, %d bytes", filepath.Base(s.Path), s.Size)
+			p.addStep(func() error { return p.setAside(s.Base) }, "set aside segment %s, %d bytes",
+				filepath.Base(s.Path), s.Size)
 		}
 	}
 	for _, name := range others {
 		if at, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt && at > first.Offset {
-			p.addStep(func() error { return p.renameAside(name) }, "set aside %s, a producer snapshot after the truncation point", name)
+			p.addStep(func() error { return p.renameAside(name) },
+				"set aside %s, a producer snapshot after the truncation point", name)
 		}
 	}
-	p.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d", filepath.Base(first.File), first.From, first.Offset)
+	p.planRewrite(first.File, []edit{{first.From, math.MaxInt64, nil}}, "truncate %s at byte %d, offset %d",
+		filepath.Base(first.File), first.From, first.Offset)
 }
 
 // planSkipCorrupt plans to replace the corrupt ranges with empty batches.
@@ -185,7 +189,8 @@ func (p *repairPlanner) planSkipCorrupt(lost []Finding) {
 		for _, e := range edits[file] {
 			removedBytes += e.to - e.from
 		}
-		p.planRewrite(file, edits[file], "remove %d bytes from %s and fill the lost offsets with empty batches", removedBytes, filepath.Base(file))
+		p.planRewrite(file, edits[file], "remove %d bytes from %s and fill the lost offsets with empty batches",
+			removedBytes, filepath.Base(file))
 	}
 }
 
@@ -274,7 +279,9 @@ func (p *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) er
 
 // setAside renames the files of the segment at base to backup names.
 func (p *repairPlanner) setAside(base moldau.Offset) error {
-	for _, ext := range [...]string{commitlog.SegmentExt, commitlog.IndexExt, commitlog.TimeIndexExt, commitlog.TxnIndexExt} {
+	for _, ext := range [...]string{
+		commitlog.SegmentExt, commitlog.IndexExt, commitlog.TimeIndexExt, commitlog.TxnIndexExt,
+	} {
 		if err := p.renameAside(commitlog.FileName(base, ext)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -322,19 +329,23 @@ func (p *repairPlanner) planRebuild(findings []Finding, intact bool) {
 			file := filepath.Join(p.dir, commitlog.FileName(base, commitlog.SegmentExt))
 			if !slices.Contains(segments, file) {
 				segments = append(segments, file)
-				p.addStep(func() error { return commitlog.RebuildIndexes(p.fsys, file) }, "rebuild the indexes of segment %s", filepath.Base(file))
+				p.addStep(func() error { return commitlog.RebuildIndexes(p.fsys, file) },
+					"rebuild the indexes of segment %s", filepath.Base(file))
 			}
 		case BadMaxTimestamp:
 			if intact { // otherwise a second repair corrects them, once the segment is readable
-				p.addStep(func() error { return p.correctMaxTimestamps(f.File) }, "correct the max timestamps in segment %s", name)
+				p.addStep(func() error { return p.correctMaxTimestamps(f.File) },
+					"correct the max timestamps in segment %s", name)
 			}
 		case BadTxnIndex:
 			if !aborted {
 				aborted = true
-				p.addStep(func() error { return commitlog.RebuildTxnIndexes(p.fsys, p.dir) }, "rebuild the transaction indexes from the batches")
+				p.addStep(func() error { return commitlog.RebuildTxnIndexes(p.fsys, p.dir) },
+					"rebuild the transaction indexes from the batches")
 			}
 		case BadSnapshot, BadEpochs:
-			p.addStep(func() error { return p.renameAside(name) }, "set aside %s; the broker rebuilds it from the batches at startup", name)
+			p.addStep(func() error { return p.renameAside(name) },
+				"set aside %s; the broker rebuilds it from the batches at startup", name)
 		}
 	}
 }
@@ -380,5 +391,6 @@ func (p *repairPlanner) planRemoveMarker() {
 	if _, err := p.fsys.Stat(path); err != nil {
 		return
 	}
-	p.addStep(func() error { return errors.Join(p.fsys.Remove(path), p.fsys.SyncDir(p.dir)) }, "remove the corruption marker %s", commitlog.CorruptionMarkerName)
+	p.addStep(func() error { return errors.Join(p.fsys.Remove(path), p.fsys.SyncDir(p.dir)) },
+		"remove the corruption marker %s", commitlog.CorruptionMarkerName)
 }

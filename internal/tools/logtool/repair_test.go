@@ -91,7 +91,8 @@ func TestRepairSurvivesCrash(t *testing.T) {
 				w.fs = w.fs.Crash(s.keep, s.seed)
 				again := w.repair(t, w.verify(t, false), mode)
 				if err := w.openLog(false); err != nil || w.log.Corruption() != nil {
-					t.Fatalf("%s, change %d, %+v: Open reports %v, %v after %v", mode, n, s, err, w.log.Corruption(), again.Steps)
+					t.Fatalf("%s, change %d, %+v: Open reports %v, %v after %v",
+						mode, n, s, err, w.log.Corruption(), again.Steps)
 				}
 				want := map[RepairMode][]moldau.Offset{RepairTruncate: {0}, RepairSkipCorrupt: {0, 20, 30}}[mode]
 				if got := w.servedBatches(t); !slices.Equal(got, want) {
@@ -151,7 +152,8 @@ func TestVerifyComparesTransactionsWithMarkers(t *testing.T) {
 // corrects it.
 func TestRepairOfUnvalidatedBatches(t *testing.T) {
 	w := newLog(t, commitlog.DefaultConfig())
-	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) }, record.Record{Timestamp: 100}, record.Record{Timestamp: 900})
+	w.store(t, record.Gzip, func(b record.Batch) { b.SetMaxTimestamp(100) },
+		record.Record{Timestamp: 100}, record.Record{Timestamp: 900})
 	w.store(t, record.Zstd, func(b record.Batch) { b[record.HeaderLen]++ }, record.Record{Timestamp: 200})
 	if err := w.log.Close(); err != nil {
 		t.Fatal(err)

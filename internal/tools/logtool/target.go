@@ -94,7 +94,8 @@ func OpenUnlocked(fsys env.FS, path string) (*Target, error) {
 	_, named := partitionOf(path)
 	expected := p.Root != "" && (named || filepath.Base(path) == metadataDir) // a log even if it has lost all its files
 	if p.Partition && !expected && !isLog(fsys, path) {
-		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition directory (it has no segments)", path, metaName)
+		return nil, fmt.Errorf("%s is neither a log directory (it has no %s) nor a partition directory (it has "+
+			"no segments)", path, metaName)
 	}
 	return p, nil
 }

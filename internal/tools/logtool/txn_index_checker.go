@@ -86,16 +86,21 @@ func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
 		switch {
 		case !ok && m.first == noOffset: // an empty transaction needs no entry
 		case !ok:
-			return fmt.Sprintf("missing entry for the transaction of producer %d from offset %d, aborted by the marker at offset %d", m.producer, m.first, m.offset)
+			return fmt.Sprintf("missing entry for the transaction of producer %d from offset %d, "+
+				"aborted by the marker at offset %d", m.producer, m.first, m.offset)
 		case a.Producer != m.producer:
-			return fmt.Sprintf("entry names producer %d at offset %d, but the marker belongs to producer %d", a.Producer, m.offset, m.producer)
-		case m.first != noOffset && a.First > m.first, a.First <= m.prevMarker, a.First >= m.contiguousFrom && a.First != m.first:
-			return fmt.Sprintf("entry for producer %d with abort marker at offset %d has first offset %d, where no transaction begins", m.producer, m.offset, a.First)
+			return fmt.Sprintf("entry names producer %d at offset %d, but the marker belongs to producer %d",
+				a.Producer, m.offset, m.producer)
+		case m.first != noOffset &&
+			a.First > m.first, a.First <= m.prevMarker, a.First >= m.contiguousFrom && a.First != m.first:
+			return fmt.Sprintf("entry for producer %d with abort marker at offset %d has first offset %d, "+
+				"where no transaction begins", m.producer, m.offset, a.First)
 		}
 	}
 	for _, a := range list {
 		if _, left := indexed[a.Last]; left {
-			return fmt.Sprintf("entry for producer %d refers to offset %d, which holds no abort marker", a.Producer, a.Last)
+			return fmt.Sprintf("entry for producer %d refers to offset %d, which holds no abort marker",
+				a.Producer, a.Last)
 		}
 	}
 	return ""

@@ -55,7 +55,11 @@ type Progress func(done, total int64) error
 // Verify reads all files of the target and checks that they are valid and consistent with each
 // other. progress may be nil; an error from it aborts the verification.
 func (t *Target) Verify(progress Progress) (*Report, error) {
-	v := &dirVerifier{Target: t, report: &Report{Path: t.Path}, offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset)}
+	v := &dirVerifier{
+		Target:  t,
+		report:  &Report{Path: t.Path},
+		offsets: make(map[logdir.Checkpoint]map[moldau.TopicPartition]moldau.Offset),
+	}
 	if t.File {
 		return nil, fmt.Errorf("%s is a file: verify the directory of its partition, %s", t.Path, filepath.Dir(t.Path))
 	}
@@ -145,7 +149,9 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 	}
 	_, err = v.fsys.Stat(filepath.Join(v.Root, cleanName))
 	v.report.Clean = err == nil
-	for _, c := range []logdir.Checkpoint{logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty} {
+	for _, c := range []logdir.Checkpoint{
+		logdir.RecoveryPoints, logdir.HighWatermarks, logdir.LogStarts, logdir.FirstDirty,
+	} {
 		m, err := v.readOffsets(v.Root, c)
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			v.addFinding(BadCheckpoint, filepath.Join(v.Root, string(c)), "%v", err)
@@ -183,7 +189,8 @@ func (v *dirVerifier) checkRoot(dirs []string) {
 			return err == nil && found == id
 		}
 		if !present[tp.String()] && !slices.ContainsFunc(entries, deleted) {
-			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()), "listed in the manifest (topic id %v), but its directory is missing", id)
+			v.addFinding(LostPartition, filepath.Join(v.Root, tp.String()),
+				"listed in the manifest (topic id %v), but its directory is missing", id)
 		}
 	}
 }
@@ -221,13 +228,14 @@ func (v *dirVerifier) verifyLog(dir string) error {
 	if id, ok := v.listed[tp]; ok {
 		if found, err := commitlog.ReadTopicID(v.fsys, dir); err == nil && found != id {
 			report.Findings = append(report.Findings, Finding{
-				Kind:        BadTopicID,
-				File:        filepath.Join(dir, "partition.metadata"),
-				From:        -1,
-				To:          -1,
-				Offset:      -1,
-				Next:        -1,
-				Description: fmt.Sprintf("contains topic id %v, but %s lists the partition with topic id %v", found, manifestName, id),
+				Kind:   BadTopicID,
+				File:   filepath.Join(dir, "partition.metadata"),
+				From:   -1,
+				To:     -1,
+				Offset: -1,
+				Next:   -1,
+				Description: fmt.Sprintf("contains topic id %v, but %s lists the partition with topic id %v",
+					found, manifestName, id),
 			})
 		}
 	}

@@ -145,7 +145,8 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		return err
 	}
 	if misdated > 0 {
-		v.addFileFinding(BadMaxTimestamp, s.Path, "%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
+		v.addFileFinding(BadMaxTimestamp, s.Path,
+			"%d batches have a wrong max timestamp, which misleads retention and timestamp lookups", misdated)
 	}
 	v.epoch, v.end = epoch, end
 	v.report.End = max(v.report.End, end)
@@ -166,9 +167,12 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	switch {
 	case last:
 	case end > next:
-		v.add(Finding{CorruptData, s.Path, s.Size, s.Size, next, next, fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
-	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted && next-end <= commitlog.MaxRelativeOffset:
-		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next, fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
+		v.add(Finding{CorruptData, s.Path, s.Size, s.Size, next, next,
+			fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
+	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted &&
+		next-end <= commitlog.MaxRelativeOffset:
+		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next,
+			fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
 	}
 	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.o.Clean) {
 		v.verifyIndexes(s, check)
@@ -181,13 +185,16 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 func (v *logVerifier) checkRecords(s commitlog.SegmentFile, pos int64, b record.Batch) bool {
 	highest, err := b.CheckRecords(&v.codecs)
 	if err != nil {
-		v.add(Finding{Unreadable, s.Path, pos, pos + int64(len(b)), b.BaseOffset(), b.LastOffset() + 1, err.Error(), b.LeaderEpoch()})
+		v.add(Finding{Unreadable, s.Path, pos, pos + int64(len(b)), b.BaseOffset(), b.LastOffset() + 1,
+			err.Error(), b.LeaderEpoch()})
 	}
 	return err != nil || highest == b.MaxTimestamp()
 }
 
 // classifyRange distinguishes a torn write, which recovery would truncate, from corruption.
-func (v *logVerifier) classifyRange(st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool) (Kind, error) {
+func (v *logVerifier) classifyRange(
+	st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool,
+) (Kind, error) {
 	c := commitlog.RangeContext{
 		ShutdownKind: v.o.ShutdownKind,
 		Synced:       v.isTrusted(st.Offset + 1),
@@ -209,7 +216,10 @@ func (v *logVerifier) classifyRange(st commitlog.CorruptRange, f env.File, s com
 func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker) {
 	prefix := strings.TrimSuffix(s.Path, commitlog.SegmentExt)
 	if s.Size > 0 {
-		for ext, problem := range map[string]string{commitlog.IndexExt: check.offsetProblem(), commitlog.TimeIndexExt: check.timeProblem()} {
+		for ext, problem := range map[string]string{
+			commitlog.IndexExt:     check.offsetProblem(),
+			commitlog.TimeIndexExt: check.timeProblem(),
+		} {
 			if problem != "" {
 				v.addFileFinding(BadIndex, prefix+ext, "%s", problem)
 			}
@@ -225,12 +235,15 @@ func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker
 
 // checkEpoch compares a batch with the leader epoch checkpoint. It reports only the first mismatch.
 func (v *logVerifier) checkEpoch(b record.Batch) {
-	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart || !v.isTrusted(b.LastOffset()+1) {
+	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart ||
+		!v.isTrusted(b.LastOffset()+1) {
 		return
 	}
 	if at := max(v.o.LogStart, b.BaseOffset()); epochAt(v.epochs, at) != b.LeaderEpoch() {
 		v.epochMismatch = true
-		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName), "checkpoint maps offset %d to epoch %d, but the batch has epoch %d", at, epochAt(v.epochs, at), b.LeaderEpoch())
+		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName),
+			"checkpoint maps offset %d to epoch %d, but the batch has epoch %d",
+			at, epochAt(v.epochs, at), b.LeaderEpoch())
 	}
 }
 
@@ -254,7 +267,8 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 		size = segments[n-1].Size
 		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
 			v.add(Finding{MissingStart, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
-				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)", segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})
+				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)",
+					segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})
 		}
 	}
 	covered := false // a CorruptData finding already explains the missing end
@@ -268,7 +282,8 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.o.RecoveryPoint), v.epoch})
 	case v.o.Clean && end < v.o.LogStart:
 		v.add(Finding{MissingEnd, file, size, size, end, v.o.LogStart,
-			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)", end, v.o.LogStart, logdir.LogStarts), v.epoch})
+			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)",
+				end, v.o.LogStart, logdir.LogStarts), v.epoch})
 	}
 }
 
@@ -290,7 +305,8 @@ func (v *logVerifier) verifyOtherFiles(names []string) {
 	}
 	for _, name := range names {
 		if commitlog.IsTemporaryFile(name) {
-			v.addFileFinding(TemporaryFile, filepath.Join(v.o.Dir, name), "left by an interrupted file replacement or compaction")
+			v.addFileFinding(TemporaryFile, filepath.Join(v.o.Dir, name),
+				"left by an interrupted file replacement or compaction")
 		}
 	}
 }

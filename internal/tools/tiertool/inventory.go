@@ -113,7 +113,8 @@ func (p *Partition) add(k remote.Key, size int64) {
 			p.objects = map[remote.Key]int64{}
 		}
 		p.objects[k] = size
-	case !p.newest.Manifest || cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0:
+	case !p.newest.Manifest ||
+		cmp.Or(cmp.Compare(k.Version, p.newest.Version), cmp.Compare(k.Nonce, p.newest.Nonce)) > 0:
 		p.newest = k
 	}
 }

@@ -19,7 +19,8 @@ import (
 // The reasons for which a takeover is refused.
 var (
 	ErrOwnerAlive   = errors.New("another cluster is using its objects")
-	ErrOwnerUnknown = errors.New("its former cluster has left no heartbeat in this store, so it may still be running; " +
+	ErrOwnerUnknown = errors.New("its former cluster has left no heartbeat in this store, " +
+		"so it may still be running; " +
 		"earlier releases and clusters without tiered topics write none")
 )
 

@@ -62,7 +62,8 @@ type Problem struct {
 // The values of Problem.Remedy.
 const (
 	remedySegment = "run 'moldau tier verify --repair', which uploads the segments again from the brokers' disks"
-	remedyLost    = "start the replicas that are down, or put the segment objects back from an older version or a copy " +
+	remedyLost    = "start the replicas that are down, or put the segment objects back from an older " +
+		"version or a copy " +
 		"of the bucket; if there is none, give up their records with 'moldau topic trim-prefix'"
 	remedyManifest = "if the cluster still runs, restart the partition's leader, which writes a new manifest; " +
 		"otherwise put it back from a copy of the bucket"
@@ -138,7 +139,12 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 	r.Outdated = outdatedTopics(current, stored)
 	for _, l := range v.followOwners(current, stored) {
 		if message, remedy := cmp.Or(stored[l.Partition], &Partition{}).manifestProblem(l); message != "" {
-			r.Problems = append(r.Problems, Problem{Topic: l.Topic, Partition: l.Partition.Index, Message: message, Remedy: remedy})
+			r.Problems = append(r.Problems, Problem{
+				Topic:     l.Topic,
+				Partition: l.Partition.Index,
+				Message:   message,
+				Remedy:    remedy,
+			})
 		}
 		for _, s := range l.Segments {
 			if fault := faults[segmentKey(l.Partition, s)]; fault != nil {
@@ -255,7 +261,9 @@ func isStoreFailure(err error) bool {
 // unreferenced returns the number and size of the partition's segment objects that l does not name.
 func (p *Partition) unreferenced(l Log) (objects int, bytes int64) {
 	for k, size := range p.objects {
-		i, found := slices.BinarySearchFunc(l.Segments, k.Base, func(s schema.RemoteSegment, base moldau.Offset) int { return cmp.Compare(s.Base, base) })
+		i, found := slices.BinarySearchFunc(l.Segments, k.Base, func(s schema.RemoteSegment, base moldau.Offset) int {
+			return cmp.Compare(s.Base, base)
+		})
 		if !found || !k.Names(l.Segments[i]) {
 			objects, bytes = objects+1, bytes+size
 		}
@@ -272,7 +280,8 @@ func (p *Partition) manifestProblem(l Log) (message, remedy string) {
 	case p.Manifest == nil && len(p.objects) > 0:
 		return "the partition has segment objects but no manifest, so it cannot be restored from the bucket", remedyManifest
 	case p.Manifest != nil && p.Manifest.Version > l.Version && !l.ReadOnly:
-		return fmt.Sprintf("the bucket is ahead of this cluster: cluster %s has written version %d of the remote log, and this one has version %d",
+		return fmt.Sprintf("the bucket is ahead of this cluster: "+
+			"cluster %s has written version %d of the remote log, and this one has version %d",
 			p.Manifest.ClusterID, p.Manifest.Version, l.Version), remedyAhead
 	}
 	return "", ""

@@ -20,7 +20,9 @@ func TestVerifyManifestProblems(t *testing.T) {
 		"current": {Partition{Manifest: &remote.Manifest{ManifestHeader: remote.ManifestHeader{Version: 1}}}, "", 1},
 		"corrupt": {Partition{Err: remote.ErrCorrupt}, remedyManifest, 0},
 		"missing": {Partition{}, remedyManifest, 0},
-		"ahead":   {Partition{Manifest: &remote.Manifest{ManifestHeader: remote.ManifestHeader{Version: 2}}}, remedyAhead, 0},
+		"ahead": {Partition{
+			Manifest: &remote.Manifest{ManifestHeader: remote.ManifestHeader{Version: 2}},
+		}, remedyAhead, 0},
 	} {
 		test.stored.add(remote.Key{Partition: keys, End: 10}, 100)
 		v := Verifier{

@@ -38,7 +38,9 @@ func pair(a, b int64) int64 { return newValue(max(timeOf(a), timeOf(b)), mix(uin
 func withStart(value, start int64) int64 { return pair(value, start) }
 
 func sortByTime(events []event) []event {
-	return slices.SortedFunc(slices.Values(events), func(a, b event) int { return cmp.Or(cmp.Compare(a.value, b.value), cmp.Compare(a.key, b.key)) })
+	return slices.SortedFunc(slices.Values(events), func(a, b event) int {
+		return cmp.Or(cmp.Compare(a.value, b.value), cmp.Compare(a.key, b.key))
+	})
 }
 
 // lastByKey returns the rows that remain after the updates, without their timestamps.

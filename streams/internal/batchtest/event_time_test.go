@@ -57,13 +57,16 @@ func TestJoinOfBacklogWithOneRepartitionedSide(t *testing.T) {
 	for name, join := range map[string]func(l, r textStream) textStream{
 		"streams": func(l, r textStream) textStream { return streams.Join(l, r, streams.Within(time.Minute), concat) },
 		"left": func(l, r textStream) textStream {
-			return streams.LeftJoin(l, r, streams.Within(time.Minute), func(l string, r streams.Opt[string]) string { return l + r.String() })
+			return streams.LeftJoin(l, r, streams.Within(time.Minute), func(l string, r streams.Opt[string]) string {
+				return l + r.String()
+			})
 		},
 		"table": func(l, r textStream) textStream { return streams.JoinTable(l, r.ToTable(), concat) },
 	} {
 		t.Run(name, func(t *testing.T) {
 			b := streams.NewBuilder()
-			join(streams.SelectKey(textSource(b, "l"), func(k, _ string) string { return k }), textSource(b, "r")).To("out")
+			join(streams.SelectKey(textSource(b, "l"), func(k, _ string) string { return k }),
+				textSource(b, "r")).To("out")
 			d := streamtest.New(t, build(t, b))
 			l := streamtest.Input(d, "l", serde.String, serde.String)
 			r := streamtest.Input(d, "r", serde.String, serde.String)
@@ -98,7 +101,8 @@ func byValue(s textStream) streams.GroupedStream[string, string] {
 func driveCounts(t *testing.T, topology *streams.Topology, opts ...streamtest.Option) (
 	*streamtest.Driver, *streamtest.InputTopic[string, string], *streamtest.OutputTopic[string, string]) {
 	d := streamtest.New(t, topology, append(opts, streamtest.Partitions(4))...)
-	return d, streamtest.Input(d, "in", serde.String, serde.String), streamtest.Output(d, "out", serde.String, serde.String)
+	return d, streamtest.Input(d, "in", serde.String,
+		serde.String), streamtest.Output(d, "out", serde.String, serde.String)
 }
 
 func TestQuietPartitionsCloseTheirWindows(t *testing.T) {
@@ -169,7 +173,9 @@ func TestRunToEndLeavesTheNextDayOpen(t *testing.T) {
 		} else {
 			counts = streams.CountWindows(in, days, streams.EmitFinal())
 		}
-		streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) { return w.Key, fmt.Sprint(n) }).To("out")
+		streams.Map(counts.ToStream(), func(w streams.Windowed[string], n int64) (string, string) {
+			return w.Key, fmt.Sprint(n)
+		}).To("out")
 		d, in, out := driveCounts(t, build(t, b))
 		for day := 25; day <= 28; day++ {
 			for _, hour := range []int{0, 23} {
@@ -184,7 +190,9 @@ func TestRunToEndLeavesTheNextDayOpen(t *testing.T) {
 
 func TestAdvanceWhenIdleWithARepartitionedCopy(t *testing.T) {
 	t.Parallel()
-	topology := finalCounts(t, func(s textStream) streams.GroupedStream[string, string] { return s.Merge(s.Repartition()).GroupByKey() })
+	topology := finalCounts(t, func(s textStream) streams.GroupedStream[string, string] {
+		return s.Merge(s.Repartition()).GroupByKey()
+	})
 	d, in, out := driveCounts(t, topology, streamtest.IdleTimeout(10*time.Second), streamtest.AdvanceWhenIdle())
 	for _, at := range []time.Time{minute(0), minute(5)} {
 		in.SendAt(at, "k", "")
@@ -226,9 +234,14 @@ func TestWaitingCopyDoesNotBlockItsSource(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
 	in := streams.Source(b, "in", serde.String, serde.Int64)
-	streams.Join(in, streams.SelectKey(in, func(string, int64) string { return "k0" }), streams.Within(0), pair).To("out")
+	streams.Join(in, streams.SelectKey(in, func(string, int64) string { return "k0" }), streams.Within(0),
+		pair).To("out")
 	r := &generatedRun{generator: &generator{topics: []string{"in", "out"}}, t: t, cluster: memory.New()}
-	r.start(generatedPartitions, build(t, b).Plan(), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true})
+	r.start(generatedPartitions, build(t, b).Plan(), taskrunner.Config{
+		Application:    application,
+		CommitInterval: time.Hour,
+		ExactlyOnce:    true,
+	})
 	const records = 1000
 	for i := range int64(records) {
 		r.send(inputEvent{event: event{fmt.Sprint("k", i%10), newValue(1000+i, 1)}, topic: "in"})
@@ -240,7 +253,8 @@ func TestWaitingCopyDoesNotBlockItsSource(t *testing.T) {
 	r.settle()
 	results, end, err := r.cluster.Committed(moldau.TopicPartition{Topic: "out", Partition: last}, 0)
 	if commits := int(end) - len(results); err != nil || len(results) != records/10 || commits > 10 {
-		t.Errorf("got %d results in %d commits and error %v, want %d results in a few commits", len(results), commits, err, records/10)
+		t.Errorf("got %d results in %d commits and error %v, want %d results in a few commits",
+			len(results), commits, err, records/10)
 	}
 }
 
@@ -251,7 +265,12 @@ func TestMaxTaskIdleWaitsForALaggingProducer(t *testing.T) {
 	in := streams.Source(b, "in", serde.String, serde.Int64).Repartition()
 	streams.JoinTable(in, streams.TableSource(b, "table", serde.String, serde.Int64), pair).To("out")
 	r := &generatedRun{generator: &generator{topics: []string{"in", "table", "out"}}, t: t, cluster: memory.New()}
-	r.start(1, build(t, b).Plan(), taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true, MaxTaskIdle: time.Minute})
+	r.start(1, build(t, b).Plan(), taskrunner.Config{
+		Application:    application,
+		CommitInterval: time.Hour,
+		ExactlyOnce:    true,
+		MaxTaskIdle:    time.Minute,
+	})
 	runAt := func(d time.Duration) { r.instances[0].check(r.instances[0].runner.RunUntilIdle(fixedTime().Add(d))) }
 	r.send(inputEvent{event: event{"k", newValue(2000, 1)}, topic: "in"})
 	runAt(0)

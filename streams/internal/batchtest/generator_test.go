@@ -159,7 +159,13 @@ func (g *generator) source() *generatedStream {
 		return g.sources[g.IntN(len(g.sources))]
 	}
 	topic, events := g.addTopic()
-	s := &generatedStream{Stream: streams.Source(g.b, topic, serde.String, serde.Int64), want: events, text: topic, origins: 1 << len(g.sources), unique: true}
+	s := &generatedStream{
+		Stream:  streams.Source(g.b, topic, serde.String, serde.Int64),
+		want:    events,
+		text:    topic,
+		origins: 1 << len(g.sources),
+		unique:  true,
+	}
 	s = g.adaptSource(s)
 	g.sources = append(g.sources, s)
 	g.streamTopics = append(g.streamTopics, topic)
@@ -167,8 +173,14 @@ func (g *generator) source() *generatedStream {
 }
 
 // derive returns a stream that results from the inputs.
-func derive(s streams.Stream[string, int64], want []event, operator string, inputs ...*generatedStream) *generatedStream {
-	to := &generatedStream{Stream: s.WithKeySerde(serde.String).WithValueSerde(serde.Int64), want: want, unique: len(inputs) == 1}
+func derive(
+	s streams.Stream[string, int64], want []event, operator string, inputs ...*generatedStream,
+) *generatedStream {
+	to := &generatedStream{
+		Stream: s.WithKeySerde(serde.String).WithValueSerde(serde.Int64),
+		want:   want,
+		unique: len(inputs) == 1,
+	}
 	var texts []string
 	for _, in := range inputs {
 		to.origins = to.origins | in.origins
@@ -251,9 +263,13 @@ func (g *generator) join(depth int, mayDelay bool) *generatedStream {
 	case 0:
 		s = streams.Join(l.Stream, r.Stream, w, pair)
 	case 1:
-		s = streams.LeftJoin(l.Stream, r.Stream, w, func(l int64, r streams.Opt[int64]) int64 { return pair(l, orZero(r)) })
+		s = streams.LeftJoin(l.Stream, r.Stream, w, func(l int64, r streams.Opt[int64]) int64 {
+			return pair(l, orZero(r))
+		})
 	default:
-		s = streams.OuterJoin(l.Stream, r.Stream, w, func(l, r streams.Opt[int64]) int64 { return pair(orZero(l), orZero(r)) })
+		s = streams.OuterJoin(l.Stream, r.Stream, w, func(l, r streams.Opt[int64]) int64 {
+			return pair(orZero(l), orZero(r))
+		})
 	}
 	name := fmt.Sprintf("%s[%d,%d]", []string{"join", "leftJoin", "outerJoin"}[kind], before, after)
 	to := derive(s, batchJoin(l.want, r.want, before, after, kind > 0, kind > 1), name, l, r)
@@ -278,15 +294,19 @@ func (g *generator) lookup(depth int) *generatedStream {
 	}
 	var to *generatedStream
 	if g.IntN(2) == 0 {
-		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinTable{"+t.text+"}", s)
+		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false),
+			"joinTable{"+t.text+"}", s)
 	} else {
-		joined := streams.LeftJoinTable(s.Stream, t.Table, func(v int64, row streams.Opt[int64]) int64 { return pair(v, orZero(row)) })
+		joined := streams.LeftJoinTable(s.Stream, t.Table, func(v int64, row streams.Opt[int64]) int64 {
+			return pair(v, orZero(row))
+		})
 		to = derive(joined, batchLookup(s.want, t.updates, true), "leftJoinTable{"+t.text+"}", s)
 	}
 	to.origins |= origins
 	if g.IntN(4) == 0 { // the repartition topic leads back to the table's task
 		s = g.rekey(to)
-		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false), "joinSameTable", s)
+		to = derive(streams.JoinTable(s.Stream, t.Table, pair), batchLookup(s.want, t.updates, false),
+			"joinSameTable", s)
 	}
 	return to
 }
@@ -332,23 +352,29 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 	kind := g.IntN(7)
 	if kind == 0 && g.isOrdered() {
 		topic, events := g.addTopic()
-		return generatedTable{streams.TableSource(g.b, topic, serde.String, serde.Int64), events, "table(" + topic + ")"}
+		return generatedTable{streams.TableSource(g.b, topic, serde.String, serde.Int64), events,
+			"table(" + topic + ")"}
 	}
 	s := adapt(g.stream(depth, false))
 	switch isOrdered := s.unique && g.isOrdered(); {
 	case kind == 1 && isOrdered:
 		return generatedTable{s.ToTable(), sortByTime(s.want), "toTable(" + s.text + ")"}
 	case kind == 2 && isOrdered:
-		t := streams.Aggregate(s.GroupByKey(), zeroValue, func(_ string, v, aggregate int64) int64 { return pair(aggregate, v) })
+		t := streams.Aggregate(s.GroupByKey(), zeroValue, func(_ string, v, aggregate int64) int64 {
+			return pair(aggregate, v)
+		})
 		return generatedTable{t, batchFold(s.want, pair), "fold(" + s.text + ")"}
 	case kind == 3:
 		other := adapt(g.stream(depth, false))
-		t := streams.Cogroup(s.GroupByKey(), addValue).And(streams.Cogroup(other.GroupByKey(), addValue)).Aggregate(zeroValue)
-		return generatedTable{t, batchFold(slices.Concat(s.want, other.want), sum), "cogroup(" + s.text + ", " + other.text + ")"}
+		t := streams.Cogroup(s.GroupByKey(),
+			addValue).And(streams.Cogroup(other.GroupByKey(), addValue)).Aggregate(zeroValue)
+		return generatedTable{t, batchFold(slices.Concat(s.want, other.want), sum),
+			"cogroup(" + s.text + ", " + other.text + ")"}
 	case kind == 4:
 		other := adapt(g.stream(depth, false))
 		t := streams.JoinTables(s.GroupByKey().Reduce(sum), other.GroupByKey().Reduce(sum), pair)
-		return generatedTable{t, batchJoinTables(batchFold(s.want, sum), batchFold(other.want, sum)), "joinTables(" + s.text + ", " + other.text + ")"}
+		return generatedTable{t, batchJoinTables(batchFold(s.want, sum), batchFold(other.want, sum)),
+			"joinTables(" + s.text + ", " + other.text + ")"}
 	case kind == 5:
 		return g.regroup(s)
 	}
@@ -359,7 +385,9 @@ func (g *generator) table(depth int, adapt func(*generatedStream) *generatedStre
 func (g *generator) joinForeignKey(left, right generatedTable) generatedTable {
 	keys := g.keys
 	foreignKey := func(v int64) string { return keyOf(uint32(v), keys) }
-	t := streams.JoinForeignKey(left.Table, right.Table, func(_ string, v int64) (string, bool) { return foreignKey(v), true }, pair)
+	t := streams.JoinForeignKey(left.Table, right.Table, func(_ string, v int64) (string, bool) {
+		return foreignKey(v), true
+	}, pair)
 	rows := batchJoinForeignKey(lastByKey(left.updates), lastByKey(right.updates), foreignKey)
 	return generatedTable{t, rows, "joinForeignKey(" + left.text + ", " + right.text + ")"}
 }
@@ -376,7 +404,9 @@ func (g *generator) regroup(s *generatedStream) generatedTable {
 			return streams.None[int64]()
 		}
 	}
-	groups := streams.GroupTable(s.GroupByKey().Reduce(sum), func(_ string, v int64) (string, int64) { return group(v), v })
+	groups := streams.GroupTable(s.GroupByKey().Reduce(sum), func(_ string, v int64) (string, int64) {
+		return group(v), v
+	})
 	t := streams.AggregateTableOpt(groups, zeroValue, adder(1), adder(-1))
 	return generatedTable{t, batchRegroup(batchFold(s.want, sum), group), "regroup(" + s.text + ")"}
 }
@@ -437,13 +467,17 @@ func (g *generator) windows(depth int) *generatedStream {
 		t = streams.ReduceSessions(first.GroupByKey(), streams.Session(g.duration(size), g.grace()), sum, final)
 		rows = batchSessions(first.want, size)
 	case 4:
-		t = streams.Cogroup(first.GroupByKey(), addValue).And(streams.Cogroup(last.GroupByKey(), addValue)).AggregateWindows(w, zeroValue, final)
+		t = streams.Cogroup(first.GroupByKey(),
+			addValue).And(streams.Cogroup(last.GroupByKey(), addValue)).AggregateWindows(w, zeroValue, final)
 		rows = batch(slices.Concat(first.want, last.want))
 	default:
-		t = streams.JoinTables(streams.ReduceWindows(first.GroupByKey(), w, sum), streams.ReduceWindows(last.GroupByKey(), w, sum), pair)
+		t = streams.JoinTables(streams.ReduceWindows(first.GroupByKey(), w, sum),
+			streams.ReduceWindows(last.GroupByKey(), w, sum), pair)
 		rows = batchJoinWindows(batch(first.want), batch(last.want))
 	}
-	name := fmt.Sprintf("%s[%d,%d]", []string{"hopping", "hopping", "sliding", "sessions", "cogroupWindows", "joinWindows"}[kind], size, advance)
+	name := fmt.Sprintf("%s[%d,%d]", []string{
+		"hopping", "hopping", "sliding", "sessions", "cogroupWindows", "joinWindows",
+	}[kind], size, advance)
 	if suppress {
 		t, name = streams.SuppressUntilWindowCloses(t), name+"Suppressed"
 	}

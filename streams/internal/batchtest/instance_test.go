@@ -41,13 +41,21 @@ func (i *instance) Join(_ context.Context, r cluster.JoinRequest) (cluster.Joine
 	return cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{{ID: r.ID}}}, nil
 }
 
-func (i *instance) Sync(_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
-	return cluster.Assignment{Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool { return !i.owns(p.Partition) })}, nil
+func (i *instance) Sync(
+	_ context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
+) (cluster.Assignment, error) {
+	return cluster.Assignment{
+		Partitions: slices.DeleteFunc(assignments[by.ID].Partitions, func(p moldau.TopicPartition) bool {
+			return !i.owns(p.Partition)
+		}),
+	}, nil
 }
 
 func (i *instance) Heartbeat(context.Context, cluster.Member) error { return nil }
 
-func (i *instance) CommitOffsets(ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset) error {
+func (i *instance) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, _ cluster.Member, offsets []cluster.Offset,
+) error {
 	return i.Cluster.CommitOffsets(ctx, t, i.member, offsets)
 }
 

@@ -80,7 +80,8 @@ func (r *scenarioRun) check(read func(topic string) []record.Record) error {
 		r.lateRecords = len(late)
 		countsAgain := r.crashes > 0 // the records since the last commit
 		if counted < len(late) || (counted > len(late) && !countsAgain) {
-			return fmt.Errorf("%w: %d are counted, and %d are in the late stream", errWrongLateCount, counted, len(late))
+			return fmt.Errorf("%w: %d are counted, and %d are in the late stream",
+				errWrongLateCount, counted, len(late))
 		}
 	case r.late == oneLate && counted > 0:
 		r.lateRecords = counted

@@ -96,7 +96,12 @@ func runGenerated(t *testing.T, seed uint64, changePlan func(*taskrunner.Plan)) 
 	n := 1 + int(seed%3)
 	live := seed%2 == 1
 	bounded := seed%8 == 0
-	config := taskrunner.Config{Application: application, CommitInterval: time.Hour, ExactlyOnce: true, Bounded: bounded}
+	config := taskrunner.Config{
+		Application:    application,
+		CommitInterval: time.Hour,
+		ExactlyOnce:    true,
+		Bounded:        bounded,
+	}
 	if g.IntN(3) == 0 { // lanes overflow, and their records are fetched again
 		config.CacheBytes = 1 + g.Int64N(20_000)
 	}
@@ -129,7 +134,9 @@ func runGenerated(t *testing.T, seed uint64, changePlan func(*taskrunner.Plan)) 
 		}
 	}
 	r.settle()
-	if slices.ContainsFunc(r.owners[:generatedPartitions], func(owner int) bool { return !r.instances[owner].runner.HasReachedEnd() }) {
+	if slices.ContainsFunc(r.owners[:generatedPartitions], func(owner int) bool {
+		return !r.instances[owner].runner.HasReachedEnd()
+	}) {
 		err = errors.Join(err, errors.New("the bounded run does not end"))
 	}
 	if err = errors.Join(err, g.compare(true, r.read)); err != nil {
@@ -263,8 +270,10 @@ func (g *generator) compare(atEnd bool, read func(topic string) []record.Record)
 		}
 		missing, extra := subtractEvents(o.want, got), subtractEvents(got, o.want)
 		if len(missing)+len(extra) > 0 {
-			err = errors.Join(err, fmt.Errorf("%w in %s (at the end: %v): of %d records, %d are missing %v, and %d are extra %v",
-				errWrongOutput, o.topic, atEnd, len(o.want), len(missing), missing[:min(5, len(missing))], len(extra), extra[:min(5, len(extra))]))
+			err = errors.Join(err,
+				fmt.Errorf("%w in %s (at the end: %v): of %d records, %d are missing %v, and %d are extra %v",
+					errWrongOutput, o.topic, atEnd, len(o.want), len(missing), missing[:min(5, len(missing))],
+					len(extra), extra[:min(5, len(extra))]))
 		}
 	}
 	return err
@@ -309,7 +318,12 @@ func TestOnBroker(t *testing.T) {
 			produce := func() {
 				for _, e := range g.input {
 					r := e.record()
-					err := client.ProduceSync(t.Context(), &kgo.Record{Topic: e.topic, Key: r.Key, Value: r.Value, Timestamp: time.UnixMilli(int64(r.Timestamp))}).FirstErr()
+					err := client.ProduceSync(t.Context(), &kgo.Record{
+						Topic:     e.topic,
+						Key:       r.Key,
+						Value:     r.Value,
+						Timestamp: time.UnixMilli(int64(r.Timestamp)),
+					}).FirstErr()
 					if err != nil {
 						t.Fatal(err)
 					}
@@ -331,7 +345,9 @@ func TestOnBroker(t *testing.T) {
 			}
 			_, wait := startApps(ctx, t, topology, c, n, (*streams.App).RunToEnd)
 			wait()
-			if err := g.compare(true, func(topic string) []record.Record { return readToEnd(t, c, topic) }); err != nil {
+			if err := g.compare(true, func(topic string) []record.Record {
+				return readToEnd(t, c, topic)
+			}); err != nil {
 				t.Errorf("%d instances, %v\n%v", n, g, err)
 			}
 		})
@@ -339,10 +355,23 @@ func TestOnBroker(t *testing.T) {
 }
 
 // startApps calls run for n new instances. wait returns when all those calls have.
-func startApps(ctx context.Context, t *testing.T, topology *streams.Topology, c *moldautest.Cluster, n int, run func(*streams.App, context.Context) error) (apps []*streams.App, wait func()) {
+func startApps(
+	ctx context.Context,
+	t *testing.T,
+	topology *streams.Topology,
+	c *moldautest.Cluster,
+	n int,
+	run func(*streams.App, context.Context) error,
+) (apps []*streams.App, wait func()) {
 	var running sync.WaitGroup
 	for range n {
-		app, err := streams.New(topology, streams.Config{ApplicationID: application, Brokers: c.Addrs(), Workers: 2, CommitInterval: 10 * time.Millisecond, Logger: slog.New(slog.DiscardHandler)})
+		app, err := streams.New(topology, streams.Config{
+			ApplicationID:  application,
+			Brokers:        c.Addrs(),
+			Workers:        2,
+			CommitInterval: 10 * time.Millisecond,
+			Logger:         slog.New(slog.DiscardHandler),
+		})
 		if err != nil {
 			t.Fatal(err)
 		}

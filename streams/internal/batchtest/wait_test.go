@@ -40,7 +40,9 @@ func TestWaitForUpstreamTaskIsReported(t *testing.T) {
 		Logger:         logtest.To(func(msg string, err error) { fmt.Fprintln(&log, msg, err) }),
 	}
 	r := &generatedRun{generator: &generator{topics: []string{"in", "out"}}, t: t, cluster: memory.New()}
-	r.start(2, finalCounts(t, func(s textStream) streams.GroupedStream[string, string] { return s.Repartition().GroupByKey() }).Plan(), config)
+	r.start(2, finalCounts(t,
+		func(s textStream) streams.GroupedStream[string, string] { return s.Repartition().GroupByKey() }).Plan(),
+		config)
 	for _, key := range "abcdefghijkl" {
 		r.send(inputEvent{topic: "in", event: event{key: string(key)}})
 	}
@@ -79,7 +81,9 @@ func TestRetryOfWindowClosedByAnotherTask(t *testing.T) {
 	var calls atomic.Int32
 	b := streams.NewBuilder()
 	counts := streams.CountWindows(byValue(textSource(b, "in")), streams.Tumbling(time.Minute), streams.EmitFinal())
-	keys := streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) { return w.Key, w.Key })
+	keys := streams.Map(counts.ToStream(), func(w streams.Windowed[string], _ int64) (string, string) {
+		return w.Key, w.Key
+	})
 	streams.TryMapValues(keys, func(_ context.Context, key, _ string) (string, error) {
 		if key == "c" && calls.Add(1) <= failures {
 			return "", errors.Join(serde.ErrTemporary, errors.New("unavailable"))

@@ -29,7 +29,8 @@ func randomLines(r *rand.Rand, n int) (all []timedLine) {
 		for range r.IntN(6) {
 			words = append(words, fmt.Sprintf("w%d", int(r.ExpFloat64()*5)))
 		}
-		all = append(all, timedLine{now.Add(-time.Duration(r.IntN(60000)) * time.Millisecond), strings.Join(words, " ")})
+		all = append(all,
+			timedLine{now.Add(-time.Duration(r.IntN(60000)) * time.Millisecond), strings.Join(words, " ")})
 	}
 	return all
 }
@@ -52,7 +53,9 @@ func TestBatch(t *testing.T) {
 
 		b := streams.NewBuilder()
 		source := streams.Source(b, "lines", serde.String, serde.String)
-		words := streams.GroupBy(streams.FlatMapValues(source, strings.FieldsSeq), func(_, word string) string { return word })
+		words := streams.GroupBy(streams.FlatMapValues(source, strings.FieldsSeq), func(_, word string) string {
+			return word
+		})
 		words.Count(streams.Materialized("counts")).ToStream().To("counts")
 		minute := streams.Tumbling(time.Minute, streams.Grace(2*time.Minute))
 		streams.CountWindows(words, minute, streams.Materialized("minutes")).ToStream().To("minutes")
@@ -80,12 +83,15 @@ func TestBatch(t *testing.T) {
 			t.Errorf("seed %d: counts are %v, want %v", seed, got, counts)
 		}
 		keys := streams.TimeWindowedSerde(serde.String, streams.Tumbling(time.Minute))
-		if got := windowed(streamtest.Latest(streamtest.Output(d, "minutes", keys, serde.Int64))); !maps.Equal(got, minutes) {
+		if got := windowed(streamtest.Latest(streamtest.Output(d, "minutes", keys,
+			serde.Int64))); !maps.Equal(got, minutes) {
 			t.Errorf("seed %d: counts of minutes are %v, want %v", seed, got, minutes)
 		}
 		final := streamtest.Output(d, "final", keys, serde.Int64)
-		if got := windowed(streamtest.Latest(final)); len(got) != len(final.All()) || len(got) < len(minutes)/2 || !isSubset(got, minutes) {
-			t.Errorf("seed %d: %d final counts of %d rows are %v, want some of %v", seed, len(final.All()), len(got), got, minutes)
+		if got := windowed(streamtest.Latest(final)); len(got) != len(final.All()) ||
+			len(got) < len(minutes)/2 || !isSubset(got, minutes) {
+			t.Errorf("seed %d: %d final counts of %d rows are %v, want some of %v",
+				seed, len(final.All()), len(got), got, minutes)
 		}
 	}
 }

@@ -40,7 +40,13 @@ func (e unsupportedError) Error() string { return "the library has no " + string
 func buildPlan(p *plan) (*builder, error) { return buildPlanWith(p, false) }
 
 func buildPlanWith(p *plan, early bool) (*builder, error) {
-	b := &builder{handwritten: p.file == "named.txt", emitUnmatchedEarly: early, Builder: streams.NewBuilder(), handles: make(map[string]any), keys: make(map[string]byte)}
+	b := &builder{
+		handwritten:        p.file == "named.txt",
+		emitUnmatchedEarly: early,
+		Builder:            streams.NewBuilder(),
+		handles:            make(map[string]any),
+		keys:               make(map[string]byte),
+	}
 	for _, line := range p.operators {
 		c := readCall(line)
 		results, err := b.apply(c)
@@ -88,9 +94,11 @@ func (b *builder) apply(c call) ([]any, error) {
 		}
 		return one(streams.Source(b.Builder, c.word(0), serde.String, serde.String))
 	case "table":
-		return one(streams.TableSource(b.Builder, c.word(0), serde.String, serde.String, tableOptions[streams.TableSourceOption](c)...))
+		return one(streams.TableSource(b.Builder, c.word(0), serde.String, serde.String,
+			tableOptions[streams.TableSourceOption](c)...))
 	case "global":
-		return one(streams.GlobalTableSource(b.Builder, c.word(0), serde.String, serde.String, storeOptions[streams.GlobalTableOption](c)...))
+		return one(streams.GlobalTableSource(b.Builder, c.word(0), serde.String, serde.String,
+			storeOptions[streams.GlobalTableOption](c)...))
 	}
 	switch h := b.handles[c.word(0)].(type) {
 	case streams.Stream[string, string]:
@@ -128,7 +136,8 @@ func applyToStringStream(b *builder, s streams.Stream[string, string], c call) (
 	case "groupbykey":
 		return []any{s.GroupByKey(nameOptions(c)...)}, nil
 	case "groupby":
-		return []any{streams.GroupBy(s, func(k, v string) string { return key(c.word(1), k, v) }, nameOptions(c)...)}, nil
+		return []any{streams.GroupBy(s, func(k, v string) string { return key(c.word(1), k, v) },
+			nameOptions(c)...)}, nil
 	case "windows":
 		n, err := parseDurations(c.word(2))
 		if err != nil {
@@ -141,7 +150,9 @@ func applyToStringStream(b *builder, s streams.Stream[string, string], c call) (
 			return []any{windowsOf(s, t, b.keys[c.word(1)], n)}, nil
 		}
 	case "tick":
-		return []any{streams.Process(s, func() streams.Processor[string, string, string, string] { return &ticker{every: c.word(1)} })}, nil
+		return []any{streams.Process(s, func() streams.Processor[string, string, string, string] {
+			return &ticker{every: c.word(1)}
+		})}, nil
 	case "join", "leftjoin", "outerjoin":
 		switch other := b.handles[c.word(1)].(type) {
 		case streams.Stream[string, string]:
@@ -260,9 +271,11 @@ func applyToStringTable(b *builder, t streams.Table[string, string], c call) ([]
 		foreignKey := func(_, v string) (string, bool) { return head(v), true }
 		switch c.op {
 		case "fkjoin":
-			return []any{streams.JoinForeignKey(t, other, foreignKey, innerJoiner, tableOptions[streams.ForeignKeyJoinOption](c)...)}, nil
+			return []any{streams.JoinForeignKey(t, other, foreignKey, innerJoiner,
+				tableOptions[streams.ForeignKeyJoinOption](c)...)}, nil
 		case "fkleftjoin":
-			return []any{streams.LeftJoinForeignKey(t, other, foreignKey, leftJoiner, tableOptions[streams.ForeignKeyJoinOption](c)...)}, nil
+			return []any{streams.LeftJoinForeignKey(t, other, foreignKey, leftJoiner,
+				tableOptions[streams.ForeignKeyJoinOption](c)...)}, nil
 		}
 		return joinTables(t, other, c)
 	}
@@ -310,14 +323,21 @@ func applyToWindowedTable[V any](b *builder, t streams.Table[streams.Windowed[st
 		return joinTables(t, other, c)
 	}
 	if c.op == "groupby" {
-		return []any{streams.GroupTable(t, func(k streams.Windowed[string], v V) (string, string) { return key(c.word(1), k, v), fmt.Sprint(v) })}, nil
+		return []any{streams.GroupTable(t, func(k streams.Windowed[string], v V) (string, string) {
+			return key(c.word(1), k, v), fmt.Sprint(v)
+		})}, nil
 	}
 	return applyToTable(t, c)
 }
 
 // windowsOf replaces each record's value with the windows of its key in t that start from
 // timeRange[0] before to timeRange[1] after its timestamp.
-func windowsOf[V any](s streams.Stream[string, string], t streams.Table[streams.Windowed[string], V], keys byte, timeRange []time.Duration) any {
+func windowsOf[V any](
+	s streams.Stream[string, string],
+	t streams.Table[streams.Windowed[string], V],
+	keys byte,
+	timeRange []time.Duration,
+) any {
 	return streams.Process(s, func() streams.Processor[string, string, string, string] {
 		return &windowReader[V]{table: t, keys: keys, timeRange: timeRange}
 	}, streams.WithStores(t))
@@ -340,7 +360,8 @@ func (w *windowReader[V]) Process(c *streams.ProcessorContext[string, string], r
 		return nil
 	}
 	var found []string
-	for row, err := range streams.FetchWindows(w.view, r.Key, r.Time().Add(-w.timeRange[0]), r.Time().Add(w.timeRange[1])) {
+	for row, err := range streams.FetchWindows(w.view, r.Key, r.Time().Add(-w.timeRange[0]),
+		r.Time().Add(w.timeRange[1])) {
 		if err != nil {
 			return err
 		}
@@ -368,7 +389,8 @@ func applyToTable[K, V any](t streams.Table[K, V], c call) ([]any, error) {
 	case "filternot":
 		return one(t.FilterNot(test, storeOptions[streams.DerivedTableOption](c)...))
 	case "mapvalues":
-		return one(streams.MapTable(t, func(v V) string { return value(c.word(1), v) }, storeOptions[streams.DerivedTableOption](c)...))
+		return one(streams.MapTable(t, func(v V) string { return value(c.word(1), v) },
+			storeOptions[streams.DerivedTableOption](c)...))
 	}
 	return nil, unsupportedError(c.op + " of a table")
 }
@@ -406,7 +428,8 @@ func applyToGroupedTable(g streams.GroupedTable[string, string], c call) ([]any,
 	case "reduce":
 		return []any{g.Reduce(reducer("add"), reducer("sub"), tableOptions[streams.TableAggregateOption](c)...)}, nil
 	}
-	return []any{streams.AggregateTable(g, initializer, aggregator("add"), aggregator("sub"), tableOptions[streams.TableAggregateOption](c)...)}, nil
+	return []any{streams.AggregateTable(g, initializer, aggregator("add"), aggregator("sub"),
+		tableOptions[streams.TableAggregateOption](c)...)}, nil
 }
 
 func applyToGroupedStream(g streams.GroupedStream[string, string], c call) ([]any, error) {
@@ -420,7 +443,8 @@ func applyToGroupedStream(g streams.GroupedStream[string, string], c call) ([]an
 	case "reduce":
 		return []any{g.Reduce(f, tableOptions[streams.AggregateOption](c)...)}, nil
 	case "aggregate":
-		return []any{streams.Aggregate(g, initializer, func(_, v, a string) string { return f(a, v) }, tableOptions[streams.AggregateOption](c)...)}, nil
+		return []any{streams.Aggregate(g, initializer, func(_, v, a string) string { return f(a, v) },
+			tableOptions[streams.AggregateOption](c)...)}, nil
 	}
 	return nil, unsupportedError(c.op)
 }
@@ -446,7 +470,8 @@ func (b *builder) cogroup(c call) ([]any, error) {
 	case err != nil:
 		return nil, err
 	case sessions != nil:
-		return []any{all.AggregateSessions(*sessions, initializer, mergeSessions, tableOptions[streams.WindowCogroupOption](c)...)}, nil
+		return []any{all.AggregateSessions(*sessions, initializer, mergeSessions,
+			tableOptions[streams.WindowCogroupOption](c)...)}, nil
 	}
 	return []any{all.AggregateWindows(w, initializer, tableOptions[streams.WindowCogroupOption](c)...)}, nil
 }
@@ -499,7 +524,8 @@ func applyWindowedAggregation(g streams.GroupedStream[string, string], c call, w
 	case "reduce":
 		return []any{streams.ReduceWindows(g, w, f, tableOptions[streams.WindowAggregateOption](c)...)}, nil
 	case "aggregate":
-		return []any{streams.AggregateWindows(g, w, initializer, func(_, v, a string) string { return f(a, v) }, tableOptions[streams.WindowAggregateOption](c)...)}, nil
+		return []any{streams.AggregateWindows(g, w, initializer,
+			func(_, v, a string) string { return f(a, v) }, tableOptions[streams.WindowAggregateOption](c)...)}, nil
 	}
 	return nil, unsupportedError(c.op + " in windows")
 }
@@ -512,7 +538,8 @@ func applySessionAggregation(g streams.GroupedStream[string, string], c call, w 
 	case "reduce":
 		return []any{streams.ReduceSessions(g, w, f, tableOptions[streams.WindowAggregateOption](c)...)}, nil
 	case "aggregate":
-		return []any{streams.AggregateSessions(g, w, initializer, func(_, v, a string) string { return f(a, v) }, mergeSessions, tableOptions[streams.WindowAggregateOption](c)...)}, nil
+		return []any{streams.AggregateSessions(g, w, initializer, func(_, v, a string) string { return f(a, v) },
+			mergeSessions, tableOptions[streams.WindowAggregateOption](c)...)}, nil
 	}
 	return nil, unsupportedError(c.op + ", session")
 }

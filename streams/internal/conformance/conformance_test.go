@@ -18,7 +18,8 @@ import (
 	"github.com/moldau/moldau/streams/streamtest"
 )
 
-var rewrite = flag.Bool("rewrite", false, "update testdata/ours; review the changes against the reasons in differences_test.go")
+var rewrite = flag.Bool("rewrite", false,
+	"update testdata/ours; review the changes against the reasons in differences_test.go")
 
 // TestPlans checks that every plan has the same results as in Kafka Streams, apart from the listed
 // differences.
@@ -74,14 +75,16 @@ func checkPlan(t *testing.T, p *plan, b *builder, golden map[string]string) (dif
 		want, got = withoutViews(want), withoutViews(got)
 	}
 	if want != got {
-		t.Errorf("%s (%s) has a different description:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
+		t.Errorf("%s (%s) has a different description:\n%s\n%s",
+			p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 	}
 	diff, differs := differences[p.name]
 	switch {
 	case differs && ours == theirs:
 		t.Errorf("%s does not differ any more: take it out of differences_test.go", p.name)
 	case differs && diff.ours != "" && ours != diff.ours:
-		t.Errorf("%s is a known difference (%s), but has unexpected results:\n%s", p.name, diff.reason, compare(diff.ours, ours))
+		t.Errorf("%s is a known difference (%s), but has unexpected results:\n%s",
+			p.name, diff.reason, compare(diff.ours, ours))
 	case diff.reason == unmatchedTooEarly:
 		early, err := buildPlanWith(p, true)
 		if err != nil {
@@ -150,12 +153,15 @@ func TestPlansWithRestarts(t *testing.T) {
 	}
 	for _, p := range readPlans(t) {
 		b, err := buildPlan(p)
-		if err != nil || slices.ContainsFunc(p.operators, func(line string) bool { return readCall(line).op == "tick" }) {
+		if err != nil || slices.ContainsFunc(p.operators, func(line string) bool {
+			return readCall(line).op == "tick"
+		}) {
 			continue
 		}
 		want, _ := runPlan(t, p, b, false)
 		if got, _ := runPlan(t, p, b, true); sortByKey(got) != sortByKey(want) {
-			t.Errorf("%s (%s), with restarts:\n%s\n%s", p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
+			t.Errorf("%s (%s), with restarts:\n%s\n%s",
+				p.name, p.file, strings.Join(p.operators, "\n"), compare(want, got))
 		}
 	}
 }
@@ -166,7 +172,8 @@ func sortByKey(transcript string) string {
 	lines := strings.Split(transcript, "\n")
 	key := func(line string) string { return strings.Join(strings.SplitN(line, " ", 3)[:2], " ") }
 	for i := range lines {
-		for ; i > 0 && strings.HasPrefix(lines[i], ">") && strings.HasPrefix(lines[i-1], ">") && key(lines[i]) < key(lines[i-1]); i-- {
+		for ; i > 0 && strings.HasPrefix(lines[i], ">") && strings.HasPrefix(lines[i-1], ">") &&
+			key(lines[i]) < key(lines[i-1]); i-- {
 			lines[i-1], lines[i] = lines[i], lines[i-1]
 		}
 	}
@@ -218,7 +225,9 @@ func dropRedundantTombstones(transcript string) string {
 
 // asSets returns a transcript's results sorted, without the input lines.
 func asSets(transcript string) string {
-	lines := slices.DeleteFunc(strings.Split(transcript, "\n"), func(line string) bool { return strings.HasPrefix(line, "<") || strings.HasPrefix(line, "+") })
+	lines := slices.DeleteFunc(strings.Split(transcript, "\n"), func(line string) bool {
+		return strings.HasPrefix(line, "<") || strings.HasPrefix(line, "+")
+	})
 	slices.Sort(lines)
 	return strings.Join(lines, "\n")
 }
@@ -309,7 +318,9 @@ func storeRows(d *streamtest.Driver, p *plan, o output) string {
 			line = line[:strings.LastIndex(line, " ")] // a session's timestamp equals its end
 		}
 		last[string(r.Key)] = "=" + line + "\n"
-		if r.NullValue || (o.keyType != 's' && !slices.ContainsFunc(p.stores, func(row string) bool { return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ") })) {
+		if r.NullValue || (o.keyType != 's' && !slices.ContainsFunc(p.stores, func(row string) bool {
+			return strings.HasPrefix(row, o.name+" "+o.key(r.Key)+" ")
+		})) {
 			delete(last, string(r.Key))
 		}
 	}

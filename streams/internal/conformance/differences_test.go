@@ -223,10 +223,12 @@ var differences = map[string]difference{
 >out a 20=1,30=1 31
 =counts a@30 1 31
 `},
-	"fixed-0":     {reason: oneClock},
-	"fixed-45":    {reason: oneClock},
-	"sessions-4":  {reason: oneClock},
-	"sessions-40": {reason: "Kafka Streams retains sessions for a day here, so a late record merges with a session that closed long ago"},
+	"fixed-0":    {reason: oneClock},
+	"fixed-45":   {reason: oneClock},
+	"sessions-4": {reason: oneClock},
+	"sessions-40": {
+		reason: "Kafka Streams retains sessions for a day here, so a late record merges with a session that closed long ago",
+	},
 	"sliding-16":  {reason: oneClock},
 	"sliding-25":  {reason: oneClock + "; " + emittedTwice},
 	"sliding-34":  {reason: oneClock},

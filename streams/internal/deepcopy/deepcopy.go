@@ -124,7 +124,8 @@ func isShared(t reflect.Type) bool {
 		active = active || kind == reflect.Chan || kind == reflect.Func || kind == reflect.Interface
 	}
 	switch t.PkgPath() {
-	case "context", "log/slog", "net", "net/http", "net/netip", "os", "reflect", "regexp", "strings", "sync", "sync/atomic", "unique", "weak":
+	case "context", "log/slog", "net", "net/http", "net/netip", "os", "reflect", "regexp", "strings",
+		"sync", "sync/atomic", "unique", "weak":
 		return unexported
 	case "time":
 		return t.Name() != "Time" // a Time is data; its Location is shared
@@ -278,7 +279,10 @@ func (c compiler) compileMap(t reflect.Type) detacher {
 // plainMapWithKey returns a detacher for t if it is a common map with keys of type K. maps.Clone
 // copies the hash table as it is, which is about ten times faster than inserting each entry.
 func plainMapWithKey[K comparable](t reflect.Type) detacher {
-	for _, d := range []detacher{plainMap[K, string](t), plainMap[K, int](t), plainMap[K, int64](t), plainMap[K, float64](t), plainMap[K, bool](t), plainMap[K, struct{}](t)} {
+	for _, d := range []detacher{
+		plainMap[K, string](t), plainMap[K, int](t), plainMap[K, int64](t), plainMap[K, float64](t),
+		plainMap[K, bool](t), plainMap[K, struct{}](t),
+	} {
 		if d != nil {
 			return d
 		}

@@ -49,7 +49,8 @@ type everything struct {
 
 func newEverything() everything {
 	n, at := 1, time.UnixMilli(5)
-	return everything{[]byte("ab"), [][]int{{1}, nil}, []string{}, map[string]int{"a": 1}, map[int32][]string{1: {"a"}}, &n, [1][]int{{1}},
+	return everything{[]byte("ab"), [][]int{{1}, nil}, []string{}, map[string]int{"a": 1},
+		map[int32][]string{1: {"a"}}, &n, [1][]int{{1}},
 		map[string]any{"list": []any{1.5, &[]int{1}}}, big.NewInt(1 << 40), &at, []int{1}}
 }
 

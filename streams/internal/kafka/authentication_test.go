@@ -61,7 +61,8 @@ func TestDialFailsWithWrongPassword(t *testing.T) {
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	_, err = Dial(ctx, kgo.SeedBrokers(listener.Addr().String()), kgo.SASL(plain.Auth{User: "ann", Pass: "wrong"}.AsMechanism()))
+	_, err = Dial(ctx, kgo.SeedBrokers(listener.Addr().String()),
+		kgo.SASL(plain.Auth{User: "ann", Pass: "wrong"}.AsMechanism()))
 	if !errors.Is(err, kerr.SaslAuthenticationFailed) || ctx.Err() != nil {
 		t.Errorf("Dial returned %v", err)
 	}

@@ -38,7 +38,10 @@ func (c *Cluster) Configs(ctx context.Context, topics []string) (map[string]map[
 
 // SetConfigs sets some configs of a topic, and keeps the others.
 func (c *Cluster) SetConfigs(ctx context.Context, topic string, configs map[string]string) error {
-	resource := kmsg.IncrementalAlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic}
+	resource := kmsg.IncrementalAlterConfigsRequestResource{
+		ResourceType: kmsg.ConfigResourceTypeTopic,
+		ResourceName: topic,
+	}
 	for _, key := range slices.Sorted(maps.Keys(configs)) {
 		resource.Configs = append(resource.Configs, kmsg.IncrementalAlterConfigsRequestResourceConfig{
 			Name:  key,

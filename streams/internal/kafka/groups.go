@@ -38,7 +38,9 @@ func (c *Cluster) Groups(ctx context.Context) ([]string, error) {
 }
 
 // Offsets fetches stable offsets, which no open transaction can change (KIP-447).
-func (c *Cluster) Offsets(ctx context.Context, group string, partitions []moldau.TopicPartition) ([]cluster.Offset, error) {
+func (c *Cluster) Offsets(
+	ctx context.Context, group string, partitions []moldau.TopicPartition,
+) ([]cluster.Offset, error) {
 	groupReq := kmsg.NewOffsetFetchRequestGroup()
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewOffsetFetchRequestGroupTopic()
@@ -56,7 +58,9 @@ func (c *Cluster) AllOffsets(ctx context.Context, group string) ([]cluster.Offse
 	return c.fetchOffsets(ctx, group, kmsg.NewOffsetFetchRequestGroup(), false)
 }
 
-func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.OffsetFetchRequestGroup, stable bool) ([]cluster.Offset, error) {
+func (c *Cluster) fetchOffsets(
+	ctx context.Context, group string, groupReq kmsg.OffsetFetchRequestGroup, stable bool,
+) ([]cluster.Offset, error) {
 	r := kmsg.NewPtrOffsetFetchRequest()
 	r.RequireStable = stable
 	groupReq.Group = group
@@ -69,8 +73,13 @@ func (c *Cluster) fetchOffsets(ctx context.Context, group string, groupReq kmsg.
 	err := requestCoordinator(ctx, c, groupKey(group), r, func(resp *kmsg.OffsetFetchResponse) error {
 		err := cluster.ErrorFor(errcode.Code(resp.ErrorCode), "fetch offsets of group %s", group)
 		add := func(topic string, p kmsg.OffsetFetchResponseTopicPartition) {
-			err = cmp.Or(err, cluster.ErrorFor(errcode.Code(p.ErrorCode), "fetch offset of group %s in %s-%d", group, topic, p.Partition))
-			at := cluster.Position{TopicPartition: moldau.TopicPartition{Topic: topic, Partition: p.Partition}, Offset: moldau.Offset(p.Offset), Epoch: ident.LeaderEpoch(p.LeaderEpoch)}
+			err = cmp.Or(err, cluster.ErrorFor(errcode.Code(p.ErrorCode), "fetch offset of group %s in %s-%d",
+				group, topic, p.Partition))
+			at := cluster.Position{
+				TopicPartition: moldau.TopicPartition{Topic: topic, Partition: p.Partition},
+				Offset:         moldau.Offset(p.Offset),
+				Epoch:          ident.LeaderEpoch(p.LeaderEpoch),
+			}
 			offsets = append(offsets, cluster.Offset{Position: at, Metadata: stringOrEmpty(p.Metadata)})
 		}
 		for _, t := range resp.Topics {
@@ -171,7 +180,9 @@ func parseSubscription(member string, b []byte) (cluster.Subscription, error) {
 }
 
 // Sync sends the leader's assignments, if any, and returns the member's own.
-func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (cluster.Assignment, error) {
+func (c *Cluster) Sync(
+	ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
+) (cluster.Assignment, error) {
 	r := kmsg.NewPtrSyncGroupRequest()
 	r.Group = by.Group
 	r.Generation = by.Generation

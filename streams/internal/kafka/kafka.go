@@ -87,7 +87,8 @@ func (c *Cluster) fetchTransactionVersion(ctx context.Context) (int, error) {
 			return 1, nil
 		}
 		if isAuthenticationFailure(err) {
-			return 0, fmt.Errorf("authentication failed; check the TLS and SASL options in Config.ClientOptions: %w", err)
+			return 0, fmt.Errorf("authentication failed; check the TLS and SASL options in Config.ClientOptions: %w",
+				err)
 		}
 		if cause == nil || ctx.Err() == nil { // a cancellation must not hide the earlier error
 			cause = err

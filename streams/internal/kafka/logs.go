@@ -47,7 +47,9 @@ func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, wait time.
 	return nil, err
 }
 
-func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, wait time.Duration) ([]cluster.Fetched, error) {
+func (c *Cluster) fetch(
+	ctx context.Context, to route, from []cluster.Position, wait time.Duration,
+) ([]cluster.Fetched, error) {
 	r := kmsg.NewPtrFetchRequest()
 	r.MaxWaitMillis = int32(wait.Milliseconds())
 	r.MinBytes = 1
@@ -100,10 +102,17 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 				LastStable:     moldau.Offset(p.LastStableOffset),
 			}
 			if d := p.DivergingEpoch; d.EndOffset >= 0 {
-				f.Diverged = &cluster.Position{TopicPartition: f.TopicPartition, Offset: moldau.Offset(d.EndOffset), Epoch: ident.LeaderEpoch(d.Epoch)}
+				f.Diverged = &cluster.Position{
+					TopicPartition: f.TopicPartition,
+					Offset:         moldau.Offset(d.EndOffset),
+					Epoch:          ident.LeaderEpoch(d.Epoch),
+				}
 			}
 			for _, a := range p.AbortedTransactions {
-				f.Aborted = append(f.Aborted, cluster.Aborted{Producer: ident.ProducerID(a.ProducerID), First: moldau.Offset(a.FirstOffset)})
+				f.Aborted = append(f.Aborted, cluster.Aborted{
+					Producer: ident.ProducerID(a.ProducerID),
+					First:    moldau.Offset(a.FirstOffset),
+				})
 			}
 			c.checkLeader(f.TopicPartition, f.Code)
 			all = append(all, f)
@@ -113,7 +122,9 @@ func (c *Cluster) fetch(ctx context.Context, to route, from []cluster.Position, 
 }
 
 // Produce sends each leader its batches.
-func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
+func (c *Cluster) Produce(
+	ctx context.Context, transactionalID string, batches []cluster.Batch,
+) ([]cluster.Appended, error) {
 	partitionOf := func(b cluster.Batch) moldau.TopicPartition { return b.TopicPartition }
 	index := make(map[moldau.TopicPartition]int, len(batches))
 	appended := make([]cluster.Appended, len(batches))
@@ -147,7 +158,10 @@ func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches [
 				c.checkLeader(at, code)
 				result := cluster.Appended{Code: code, Base: moldau.Offset(p.BaseOffset)}
 				for _, r := range p.ErrorRecords {
-					result.RecordErrors = append(result.RecordErrors, cluster.RecordError{Index: r.RelativeOffset, Message: stringOrEmpty(r.ErrorMessage)})
+					result.RecordErrors = append(result.RecordErrors, cluster.RecordError{
+						Index:   r.RelativeOffset,
+						Message: stringOrEmpty(r.ErrorMessage),
+					})
 				}
 				appended[index[at]] = result
 			}
@@ -239,11 +253,14 @@ type listedOffset struct {
 	epoch  ident.LeaderEpoch
 }
 
-func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8) (map[moldau.TopicPartition]listedOffset, error) {
+func (c *Cluster) listOffsets(
+	ctx context.Context, partitions []moldau.TopicPartition, at int64, isolation int8,
+) (map[moldau.TopicPartition]listedOffset, error) {
 	var mu sync.Mutex
 	offsets := make(map[moldau.TopicPartition]listedOffset, len(partitions))
 	return offsets, fanOut(ctx, c, partitions, identity, func(to route, led []moldau.TopicPartition) error {
-		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to, newListOffsetsRequest(led, at, isolation))
+		resp, err := requestBroker[*kmsg.ListOffsetsResponse](ctx, c.client, to,
+			newListOffsetsRequest(led, at, isolation))
 		if err != nil {
 			return err
 		}
@@ -255,7 +272,8 @@ func (c *Cluster) listOffsets(ctx context.Context, partitions []moldau.TopicPart
 				if err != nil {
 					return err
 				}
-				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
+				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(
+					p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
 			}
 		}
 		return nil

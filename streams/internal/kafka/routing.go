@@ -81,7 +81,9 @@ type route struct {
 
 // requestBroker sends r to a specific broker. It returns errMoved if the broker loses its role
 // before it responds.
-func requestBroker[R kmsg.Response](ctx context.Context, client *kgo.Client, to route, r kmsg.Request) (resp R, err error) {
+func requestBroker[R kmsg.Response](
+	ctx context.Context, client *kgo.Client, to route, r kmsg.Request,
+) (resp R, err error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	stopped := make(chan struct{})
 	watchdog := time.AfterFunc(routeCheckInterval, func() {
@@ -129,14 +131,17 @@ func (c *Cluster) invalidateLeader(p moldau.TopicPartition) {
 // checkLeader invalidates the leader of p if code means that it or the topic ID may be out of date.
 func (c *Cluster) checkLeader(p moldau.TopicPartition, code errcode.Code) {
 	switch code {
-	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.FencedLeaderEpoch, errcode.LeaderNotAvailable,
+	case errcode.NotLeaderOrFollower, errcode.UnknownTopicOrPartition, errcode.FencedLeaderEpoch,
+		errcode.LeaderNotAvailable,
 		errcode.KafkaStorageError, errcode.UnknownTopicID, errcode.InconsistentTopicID:
 		c.invalidateLeader(p)
 	}
 }
 
 // refreshLeaders fetches the metadata of the topics of items.
-func refreshLeaders[T any](ctx context.Context, c *Cluster, items []T, partitionOf func(T) moldau.TopicPartition) error {
+func refreshLeaders[T any](
+	ctx context.Context, c *Cluster, items []T, partitionOf func(T) moldau.TopicPartition,
+) error {
 	topics := make(map[string]bool)
 	for _, item := range items {
 		topics[partitionOf(item).Topic] = true
@@ -147,7 +152,13 @@ func refreshLeaders[T any](ctx context.Context, c *Cluster, items []T, partition
 
 // fanOut groups items by the leader of their partition and calls send concurrently for each leader.
 // It returns one of the errors, if any. A partition without a leader is such an error.
-func fanOut[T any](ctx context.Context, c *Cluster, items []T, partitionOf func(T) moldau.TopicPartition, send func(route, []T) error) (err error) {
+func fanOut[T any](
+	ctx context.Context,
+	c *Cluster,
+	items []T,
+	partitionOf func(T) moldau.TopicPartition,
+	send func(route, []T) error,
+) (err error) {
 	groupByLeader := func() map[ident.BrokerID][]T {
 		groups := make(map[ident.BrokerID][]T)
 		for _, item := range items {
@@ -227,7 +238,9 @@ func (c *Cluster) findCoordinator(ctx context.Context, key coordinatorKey) (iden
 
 // requestCoordinator sends r to the coordinator of key and returns the error that check finds in
 // the response. If the coordinator may have moved, the next request looks it up again.
-func requestCoordinator[R kmsg.Response](ctx context.Context, c *Cluster, key coordinatorKey, r kmsg.Request, check func(R) error) (err error) {
+func requestCoordinator[R kmsg.Response](
+	ctx context.Context, c *Cluster, key coordinatorKey, r kmsg.Request, check func(R) error,
+) (err error) {
 	c.mu.Lock()
 	broker, known := c.mu.coordinators[key]
 	c.mu.Unlock()
@@ -245,7 +258,8 @@ func requestCoordinator[R kmsg.Response](ctx context.Context, c *Cluster, key co
 		err = check(resp)
 	}
 	code := cluster.CodeOf(err)
-	if err != nil && (code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
+	if err != nil &&
+		(code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.mu.coordinators, key)

@@ -123,7 +123,9 @@ func (c *Cluster) Describe(ctx context.Context, topic string) (cluster.Descripti
 	}
 	const key = "delete.retention.ms"
 	r := kmsg.NewPtrDescribeConfigsRequest()
-	r.Resources = []kmsg.DescribeConfigsRequestResource{{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{key}}}
+	r.Resources = []kmsg.DescribeConfigsRequestResource{
+		{ResourceType: kmsg.ConfigResourceTypeTopic, ResourceName: topic, ConfigNames: []string{key}},
+	}
 	configs, err := requestAny[*kmsg.DescribeConfigsResponse](ctx, c, r)
 	if err != nil {
 		return d, err
@@ -205,9 +207,10 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 	want := int16(min(len(metadata.Brokers), minDefaultReplicas))
 	for n := range r.Topics {
 		t := &r.Topics[n]
-		if t.ReplicationFactor < 0 && !slices.ContainsFunc(resp.Topics, func(result kmsg.CreateTopicsResponseTopic) bool {
-			return result.Topic == t.Topic && result.ReplicationFactor >= want
-		}) {
+		if t.ReplicationFactor < 0 &&
+			!slices.ContainsFunc(resp.Topics, func(result kmsg.CreateTopicsResponseTopic) bool {
+				return result.Topic == t.Topic && result.ReplicationFactor >= want
+			}) {
 			t.ReplicationFactor = want
 		}
 	}

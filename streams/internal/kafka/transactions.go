@@ -16,7 +16,9 @@ import (
 
 // InitProducer obtains a producer ID and epoch, and fences the previous holder of the transactional
 // ID.
-func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, timeout time.Duration) (cluster.Identity, error) {
+func (c *Cluster) InitProducer(
+	ctx context.Context, transactionalID string, timeout time.Duration,
+) (cluster.Identity, error) {
 	r := kmsg.NewPtrInitProducerIDRequest()
 	r.TransactionalID = nullable(transactionalID)
 	r.TransactionTimeoutMillis = saturate.Int32Millis(timeout)
@@ -54,7 +56,8 @@ func (c *Cluster) AddPartitions(ctx context.Context, t cluster.Transaction, part
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddPartitionsToTxnResponse) error {
 		for _, rt := range resp.Topics {
 			for _, p := range rt.Partitions {
-				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s", rt.Topic, p.Partition, t.ID)
+				err := cluster.ErrorFor(errcode.Code(p.ErrorCode), "add %s-%d to the transaction of %s",
+					rt.Topic, p.Partition, t.ID)
 				if err != nil {
 					return err
 				}
@@ -72,17 +75,21 @@ func (c *Cluster) AddOffsets(ctx context.Context, t cluster.Transaction, group s
 	r.ProducerEpoch = int16(t.Epoch)
 	r.Group = group
 	return requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.AddOffsetsToTxnResponse) error {
-		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s", group, t.ID)
+		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "add the offsets of group %s to the transaction of %s",
+			group, t.ID)
 	})
 }
 
 // CommitOffsets sends TxnOffsetCommit, or OffsetCommit if t has no ID. The two requests have the
 // same fields but distinct types.
-func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
+func (c *Cluster) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
+) error {
 	positionOf := func(o cluster.Offset) moldau.TopicPartition { return o.TopicPartition }
 	var firstErr error
 	check := func(topic string, partition int32, code int16) {
-		firstErr = cmp.Or(firstErr, cluster.ErrorFor(errcode.Code(code), "commit the offset of %s-%d", topic, partition))
+		firstErr = cmp.Or(firstErr,
+			cluster.ErrorFor(errcode.Code(code), "commit the offset of %s-%d", topic, partition))
 	}
 	if t.ID == "" {
 		r := kmsg.NewPtrOffsetCommitRequest()
@@ -93,7 +100,12 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 		byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
 			rt := kmsg.OffsetCommitRequestTopic{Topic: topic}
 			for _, o := range all {
-				rt.Partitions = append(rt.Partitions, kmsg.OffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Metadata})
+				rt.Partitions = append(rt.Partitions, kmsg.OffsetCommitRequestTopicPartition{
+					Partition:   o.Partition,
+					Offset:      int64(o.Offset),
+					LeaderEpoch: int32(o.Epoch),
+					Metadata:    &o.Metadata,
+				})
 			}
 			r.Topics = append(r.Topics, rt)
 		})
@@ -117,7 +129,12 @@ func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by c
 	byTopic(offsets, positionOf, func(topic string, all []cluster.Offset) {
 		rt := kmsg.TxnOffsetCommitRequestTopic{Topic: topic}
 		for _, o := range all {
-			rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{Partition: o.Partition, Offset: int64(o.Offset), LeaderEpoch: int32(o.Epoch), Metadata: &o.Metadata})
+			rt.Partitions = append(rt.Partitions, kmsg.TxnOffsetCommitRequestTopicPartition{
+				Partition:   o.Partition,
+				Offset:      int64(o.Offset),
+				LeaderEpoch: int32(o.Epoch),
+				Metadata:    &o.Metadata,
+			})
 		}
 		r.Topics = append(r.Topics, rt)
 	})
@@ -141,7 +158,10 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 	next := t.Identity
 	err := requestCoordinator(ctx, c, transactionKey(t.ID), r, func(resp *kmsg.EndTxnResponse) error {
 		if resp.ErrorCode == 0 && c.version >= 2 {
-			next = cluster.Identity{ID: ident.ProducerID(resp.ProducerID), Epoch: ident.ProducerEpoch(resp.ProducerEpoch)}
+			next = cluster.Identity{
+				ID:    ident.ProducerID(resp.ProducerID),
+				Epoch: ident.ProducerEpoch(resp.ProducerEpoch),
+			}
 		}
 		return cluster.ErrorFor(errcode.Code(resp.ErrorCode), "end the transaction of %s", t.ID)
 	})

@@ -120,7 +120,9 @@ func (g *modelGroup) settle(catchesUp func() bool) (moved int) {
 			continue // the old owners rejoin at once
 		}
 		g.advance(catchesUp)
-		if !slices.ContainsFunc(slices.Collect(maps.Values(g.members)), func(m *modelMember) bool { return len(m.WarmUp) > 0 }) {
+		if !slices.ContainsFunc(slices.Collect(maps.Values(g.members)), func(m *modelMember) bool {
+			return len(m.WarmUp) > 0
+		}) {
 			g.advance(func() bool { return true })
 			g.checkBalance()
 			return moved
@@ -140,7 +142,8 @@ func (g *modelGroup) checkBalance() {
 			for _, id := range y.Active {
 				excess[id.Sub]--
 			}
-			if len(x.Active) > len(y.Active)+1 || slices.ContainsFunc(slices.Collect(maps.Values(excess)), func(n int) bool { return n > 1 }) {
+			if len(x.Active) > len(y.Active)+1 ||
+				slices.ContainsFunc(slices.Collect(maps.Values(excess)), func(n int) bool { return n > 1 }) {
 				g.t.Fatalf("unbalanced members: %v and %v", x.Active, y.Active)
 			}
 		}
@@ -204,8 +207,16 @@ func TestAssignorMovesFewTasks(t *testing.T) {
 func TestAssignorWithOldMember(t *testing.T) {
 	first, second := TaskID{0, 0}, TaskID{0, 1}
 	old := &candidate{id: "old"}
-	owner := &candidate{id: "owner", owned: []TaskID{first, second}, state: &State{Positions: map[TaskID]moldau.Offset{first: 1e6, second: 1e6}}}
-	a := assignor{standbyReplicas: 1, members: []*candidate{old, owner}, tasks: []*placement{{id: first, logged: true}, {id: second, logged: true}}}
+	owner := &candidate{
+		id:    "owner",
+		owned: []TaskID{first, second},
+		state: &State{Positions: map[TaskID]moldau.Offset{first: 1e6, second: 1e6}},
+	}
+	a := assignor{
+		standbyReplicas: 1,
+		members:         []*candidate{old, owner},
+		tasks:           []*placement{{id: first, logged: true}, {id: second, logged: true}},
+	}
 	a.assign()
 	if len(owner.result.Active) != 1 || len(old.result.Replicated()) != 0 {
 		t.Errorf("the owner has %+v and the old member %+v", owner.result, old.result)

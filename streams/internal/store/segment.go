@@ -46,7 +46,12 @@ func (s *Store) Segments() (all []Segment, err error) {
 
 // ScanKey calls f for the committed entries of key in a segment whose time is at least from, in
 // time order. from must not be negative. The slices passed to f are valid only during the call.
-func (s *Store) ScanKey(segment Segment, key []byte, from moldau.Timestamp, f func(key, value []byte, at moldau.Timestamp) (more bool, err error)) error {
+func (s *Store) ScanKey(
+	segment Segment,
+	key []byte,
+	from moldau.Timestamp,
+	f func(key, value []byte, at moldau.Timestamp) (more bool, err error),
+) error {
 	prefix := slices.Clip(s.segmentKey(segment, key))
 	low := binary.BigEndian.AppendUint64(prefix, uint64(from))
 	high := binary.BigEndian.AppendUint64(prefix, uint64(s.SegmentStart(segment+1)))

@@ -273,9 +273,11 @@ func (s *Store) GetMany(keys [][]byte, found func(i int, value []byte, at moldau
 
 // DecodeError wraps a serde's error for a stored value with the store name and a remedy.
 func (s *Store) DecodeError(err error) error {
-	remedy := fmt.Sprintf("if the value type has changed, rename the store or run `moldau streams reset %s`", s.manager.config.Application)
+	remedy := fmt.Sprintf("if the value type has changed, rename the store or run `moldau streams reset %s`",
+		s.manager.config.Application)
 	if s.globalTopic != "" {
-		remedy = fmt.Sprintf("it was loaded from topic %s by another version; delete the state directory to load it again", s.globalTopic)
+		remedy = fmt.Sprintf("it was loaded from topic %s by another version; "+
+			"delete the state directory to load it again", s.globalTopic)
 	}
 	return &DecodeError{s.spec.Name, remedy, err}
 }
@@ -306,7 +308,12 @@ func (s *Store) splitTimestamp(row []byte) (value []byte, at moldau.Timestamp, e
 // Set writes an entry to the changelog and to the pending engine batch.
 func (s *Store) Set(key, value []byte, at moldau.Timestamp) {
 	if s.changelog != nil {
-		s.changelog.Add(&record.Record{Key: notNull(key), Value: notNull(value), Timestamp: at, Headers: s.spec.Headers})
+		s.changelog.Add(&record.Record{
+			Key:       notNull(key),
+			Value:     notNull(value),
+			Timestamp: at,
+			Headers:   s.spec.Headers,
+		})
 		s.recent.set(key, notNull(value))
 	}
 	s.put(key, value, at)
@@ -380,7 +387,8 @@ func (s *Store) restoreRecord(r *record.Record) error {
 	switch {
 	case r.Key == nil:
 	case len(r.Key) < s.spec.TimeSuffixLen:
-		return fmt.Errorf("changelog record at offset %d has a key of %d bytes, too short for its time suffix", r.Offset, len(r.Key))
+		return fmt.Errorf("changelog record at offset %d has a key of %d bytes, too short for its time suffix",
+			r.Offset, len(r.Key))
 	case r.Value == nil:
 		s.remove(r.Key)
 	default:

@@ -31,7 +31,10 @@ func (f Format) compare(before string) error {
 	if len(before) != len(now) {
 		return nil // another version wrote it
 	}
-	for i, what := range []string{"it now holds " + f.Layout, "its keys are now encoded as " + f.Keys, "its values are now encoded as " + f.Values} {
+	for i, what := range []string{
+		"it now holds " + f.Layout, "its keys are now encoded as " + f.Keys,
+		"its values are now encoded as " + f.Values,
+	} {
 		if a, b := before[4*i:][:4], now[4*i:][:4]; a != b && a != unknownFormat && b != unknownFormat {
 			return errors.New(what)
 		}
@@ -41,7 +44,8 @@ func (f Format) compare(before string) error {
 
 // IncompatibleError adds the remedy to an error about the format of the stored data.
 func (s *Store) IncompatibleError(cause error) error {
-	return fmt.Errorf("store %s was written by an incompatible version of the topology: %w; undo the change, rename the store "+
+	return fmt.Errorf("store %s was written by an incompatible version of the topology: %w; "+
+		"undo the change, rename the store "+
 		"to start it empty, or run `moldau streams reset %s`", s.spec.Name, cause, s.manager.config.Application)
 }
 

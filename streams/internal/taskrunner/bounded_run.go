@@ -209,7 +209,9 @@ func (t *Task) nextFlush(run int64, undrained []*Flow) (flush func() error) {
 	}
 	first := math.MaxInt
 	isNext := func(op *OperatorTime) bool {
-		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool { return slices.Contains(undrained, f) })
+		return op.Index < first && !slices.ContainsFunc(op.Sources, func(f *Flow) bool {
+			return slices.Contains(undrained, f)
+		})
 	}
 	for _, c := range t.clocks {
 		if c.onAdvance == nil || c.CloseAfter == nil || *c.high == moldau.NoTimestamp {

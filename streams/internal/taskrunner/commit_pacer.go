@@ -78,7 +78,8 @@ func (p *commitPacer) mustCommit() bool { return p.due.Load() || p.records >= p.
 func (p *commitPacer) waitDeadline() time.Time { return p.begun.Add(p.interval).Add(p.slack() / 2) }
 
 // errSlowCommit abandons a commit whose updates cannot be emitted within the transaction timeout.
-var errSlowCommit = errors.New("the functions downstream of a table are too slow for its updates; continuing with fewer records per commit")
+var errSlowCommit = errors.New("the functions downstream of a table are too slow for its updates; " +
+	"continuing with fewer records per commit")
 
 // paceEmit calls emit, which emits the buffered updates and returns how long the operators took,
 // and adapts the record limit to that time.

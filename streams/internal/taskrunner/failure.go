@@ -72,7 +72,8 @@ func (f Failure) wrap() error {
 	if f.In == nil {
 		return fmt.Errorf("task %v, %s: %w", f.Task, f.Node, f.Err)
 	}
-	return fmt.Errorf("task %v, %s at offset %d of %s-%d: %w", f.Task, f.Node, f.In.Offset, f.In.Topic, f.In.Partition, f.Err)
+	return fmt.Errorf("task %v, %s at offset %d of %s-%d: %w",
+		f.Task, f.Node, f.In.Offset, f.In.Topic, f.In.Partition, f.Err)
 }
 
 // withRemedy adds advice to err, which describes f and stops the application.

@@ -222,7 +222,9 @@ func (ft *Fetcher) planFetches(now time.Time) (requests []*fetchRequest) {
 			request.from = append(request.from, at)
 		}
 	}
-	return slices.DeleteFunc(requests, func(request *fetchRequest) bool { return !ft.brokers[request.leader].prepare(request, now) })
+	return slices.DeleteFunc(requests, func(request *fetchRequest) bool {
+		return !ft.brokers[request.leader].prepare(request, now)
+	})
 }
 
 // prepare sets the wait time and partition order of a request and reports whether to send it.
@@ -348,7 +350,9 @@ func (ft *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Posit
 // After log truncation it resumes at the truncation point; records that were already processed are
 // not undone (P-16). It returns errDeposedLeader if the log is only outdated, because the records
 // after its end would be processed twice.
-func (ft *Fetcher) resetPosition(ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool) (to cluster.Position, reason string, err error) {
+func (ft *Fetcher) resetPosition(
+	ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool,
+) (to cluster.Position, reason string, err error) {
 	const truncated = "the log was truncated below the consumed offset, for example by an unclean leader election"
 	if f.Diverged != nil && !recreated {
 		to = *f.Diverged

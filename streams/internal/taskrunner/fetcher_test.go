@@ -20,7 +20,9 @@ type endlessCluster struct {
 	fetches map[int32]int
 }
 
-func (c *endlessCluster) Fetch(_ context.Context, from []cluster.Position, _ time.Duration) (all []cluster.Fetched, _ error) {
+func (c *endlessCluster) Fetch(
+	_ context.Context, from []cluster.Position, _ time.Duration,
+) (all []cluster.Fetched, _ error) {
 	for _, p := range from {
 		c.fetches[p.Partition]++
 		b := record.NewBuilder(p.Offset)

@@ -30,7 +30,9 @@ func (e *globalRecordError) Permanent() {}
 //
 // During the initial load, a fatal failure is kept in t.failed, and forgotten if a later record
 // replaces its row. Otherwise producing a valid record could not repair the table.
-func (g *globals) convert(ctx context.Context, t *GlobalTable, from moldau.TopicPartition, r *record.Record) (ok bool, err error) {
+func (g *globals) convert(
+	ctx context.Context, t *GlobalTable, from moldau.TopicPartition, r *record.Record,
+) (ok bool, err error) {
 	raw := *r
 	if r.Key == nil {
 		g.instance.dropCounters(t.spec.Name).Null(true)
@@ -61,7 +63,10 @@ func (g *globals) convert(ctx context.Context, t *GlobalTable, from moldau.Topic
 
 // handleFailure applies an action other than a retry.
 func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, action FailureAction) error {
-	fatal := &globalRecordError{cluster.At(moldau.TopicPartition{Topic: f.In.Topic, Partition: f.In.Partition}, f.In.Offset), f.Err}
+	fatal := &globalRecordError{cluster.At(moldau.TopicPartition{
+		Topic:     f.In.Topic,
+		Partition: f.In.Partition,
+	}, f.In.Offset), f.Err}
 	switch {
 	case !action.Skip && g.loaded:
 		return fatal

@@ -137,7 +137,8 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("missing input or output topics; create them first, for example with `moldau topic create %s -p 4`", strings.Join(missing, " "))
+	return fmt.Errorf("missing input or output topics; create them first, "+
+		"for example with `moldau topic create %s -p 4`", strings.Join(missing, " "))
 }
 
 // metadataLagMax is how long a topic may be missing at startup. It may have just been created
@@ -145,13 +146,17 @@ func (i *Instance) checkExternalTopics(ctx context.Context) error {
 const metadataLagMax = 2 * time.Second
 
 // awaitTopics returns the partition counts of the topics once they all exist, or when wait has passed.
-func (i *Instance) awaitTopics(ctx context.Context, names []string, wait time.Duration) (counts map[string]int32, err error) {
+func (i *Instance) awaitTopics(
+	ctx context.Context, names []string, wait time.Duration,
+) (counts map[string]int32, err error) {
 	for waited := time.Duration(0); ; waited += retryDelay {
 		err = i.retry(ctx, func() (err error) {
 			counts, err = i.cluster.Partitions(ctx, names)
 			return err
 		})
-		if err != nil || waited >= wait || !slices.ContainsFunc(names, func(name string) bool { return counts[name] == 0 }) {
+		if err != nil || waited >= wait || !slices.ContainsFunc(names, func(name string) bool {
+			return counts[name] == 0
+		}) {
 			return counts, err
 		}
 		if err := backoff(ctx); err != nil {

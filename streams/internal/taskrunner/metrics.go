@@ -49,9 +49,11 @@ func (i *Instance) Metrics() []Metric {
 	i.fetcher.collect(&all)
 	i.collectWatermarks(&all)
 	lags := i.standbyLags()
-	all.gauge("standby_tasks", "Number of standby tasks on this instance, including those that are warming up.", float64(len(lags)))
+	all.gauge("standby_tasks",
+		"Number of standby tasks on this instance, including those that are warming up.", float64(len(lags)))
 	for _, id := range slices.SortedFunc(maps.Keys(lags), TaskID.Compare) {
-		all.gauge("standby_lag_records", "Committed changelog records that a standby task has not applied.", float64(lags[id]), "task", id.String())
+		all.gauge("standby_lag_records",
+			"Committed changelog records that a standby task has not applied.", float64(lags[id]), "task", id.String())
 	}
 	if sized, ok := i.config.Engine.(interface{ Size() int64 }); ok {
 		all.gauge("state_bytes", "Size of the state engine, in memory or on disk.", float64(sized.Size()))
@@ -63,7 +65,8 @@ func (s *stats) collect(all *metrics) {
 	all.add("commits_total", "Number of non-empty commits.", true, float64(s.commits.Count()))
 	all.add("commit_seconds_total", "Time that workers spent in commits.", true, s.commits.Sum().Seconds())
 	for _, q := range []float64{0.5, 0.99, 1} {
-		all.gauge("commit_seconds", "Commit latency since startup.", s.commits.Quantile(q).Seconds(), "quantile", strconv.FormatFloat(q, 'g', -1, 64))
+		all.gauge("commit_seconds", "Commit latency since startup.", s.commits.Quantile(q).Seconds(),
+			"quantile", strconv.FormatFloat(q, 'g', -1, 64))
 	}
 	all.counter("rollbacks_total", "Number of times a worker rolled back to its last commit.", &s.rollbacks)
 	all.counter("retries_total", "Number of times a failed call or record was tried again.", &s.retries)
@@ -72,10 +75,12 @@ func (s *stats) collect(all *metrics) {
 	defer s.mu.Unlock()
 	ids := slices.SortedFunc(maps.Keys(s.mu.processed), TaskID.Compare)
 	for _, id := range ids {
-		all.counter("processed_records_total", "Records that a task has processed.", s.mu.processed[id], "task", id.String())
+		all.counter("processed_records_total", "Records that a task has processed.", s.mu.processed[id],
+			"task", id.String())
 	}
 	for _, topic := range slices.Sorted(maps.Keys(s.mu.written)) {
-		all.counter("produced_records_total", "Records that were produced to a topic, changelogs included.", s.mu.written[topic], "topic", topic)
+		all.counter("produced_records_total",
+			"Records that were produced to a topic, changelogs included.", s.mu.written[topic], "topic", topic)
 	}
 	const dropped = "Records dropped by an operator, by reason."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
@@ -123,18 +128,22 @@ func (ft *Fetcher) collect(all *metrics) {
 	}
 	for _, q := range queues {
 		if at := q.time.Load(); at >= 0 {
-			all.gauge("partition_time_seconds", "Highest committed record timestamp of an input partition, in Unix seconds.", float64(at)/1000, q.labels()...)
+			all.gauge("partition_time_seconds",
+				"Highest committed record timestamp of an input partition, in Unix seconds.",
+				float64(at)/1000, q.labels()...)
 		}
 	}
 	for _, q := range queues {
-		all.gauge("wait_seconds", "Time for which a task has processed nothing because a partition may still deliver earlier records.",
+		all.gauge("wait_seconds",
+			"Time for which a task has processed nothing because a partition may still deliver earlier records.",
 			time.Duration(q.waited.Load()).Seconds(), q.labels()...)
 	}
 	for _, q := range queues {
 		q.mu.Lock()
 		fetched := q.mu.bytes
 		q.mu.Unlock()
-		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.", float64(int64(fetched)+q.laneBytes.Load()), q.labels()...)
+		all.gauge("buffered_bytes", "Memory of the input records that are fetched but not yet processed.",
+			float64(int64(fetched)+q.laneBytes.Load()), q.labels()...)
 	}
 	all.gauge("tasks", "Number of tasks running on this instance.", float64(len(tasks)))
 }

@@ -156,7 +156,8 @@ func shiftedNames(before map[string]Name, current []Name) (changes []string) {
 // remedy returns a hint on how to keep using the old name.
 func (n Name) remedy() string {
 	switch {
-	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"), strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
+	case strings.HasSuffix(n.Name, "-store"), strings.Contains(n.Name, "SUPPRESS-STATE"),
+		strings.Contains(n.Name, "FK-JOIN-SUBSCRIPTION"),
 		strings.HasSuffix(n.Name, "-history"):
 		return ", and starts empty under any name set with streams.Named or streams.Materialized"
 	case strings.Contains(n.Name, "-STATE-STORE"):

@@ -51,7 +51,8 @@ func noProgress() inputProgress {
 }
 
 func (p inputProgress) equal(other inputProgress) bool {
-	return p.head == other.head && p.floor == other.floor && p.scanned == other.scanned && p.run == other.run && slices.Equal(p.lanes, other.lanes)
+	return p.head == other.head && p.floor == other.floor && p.scanned == other.scanned && p.run == other.run &&
+		slices.Equal(p.lanes, other.lanes)
 }
 
 // progressMarker starts an inputProgress, which is a sequence of varints. Its first bytes are not a
@@ -74,7 +75,9 @@ func (p inputProgress) append(b []byte) []byte {
 	if p.run.finished {
 		finished = 1
 	}
-	for _, n := range []int64{int64(p.head), int64(p.floor), int64(p.scanned), p.run.number, int64(p.run.end), finished} {
+	for _, n := range []int64{
+		int64(p.head), int64(p.floor), int64(p.scanned), p.run.number, int64(p.run.end), finished,
+	} {
 		b = binary.AppendVarint(b, n)
 	}
 	for _, n := range p.lanes {

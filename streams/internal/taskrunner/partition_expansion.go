@@ -96,7 +96,8 @@ func (i *Instance) adoptPartitions(counts map[string]int32) (changed bool) {
 		}
 		i.log("reading partitions added to an input topic", nil, "topic", name, "from", known, "to", n)
 		i.recordExpansion(name, known, n)
-		changed = changed || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return i.reads(&sub, name) }) // a global table has no tasks
+		// a global table has no tasks
+		changed = changed || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return i.reads(&sub, name) })
 	}
 	if changed {
 		i.tasks = i.allTasks()
@@ -137,7 +138,9 @@ func (i *Instance) recordExpansion(topic string, known, n int32) {
 
 // hasStatefulReader reports whether a sub-topology with stores reads the topic.
 func (i *Instance) hasStatefulReader(topic string) bool {
-	return slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool { return len(sub.Stores) > 0 && i.reads(&sub, topic) })
+	return slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool {
+		return len(sub.Stores) > 0 && i.reads(&sub, topic)
+	})
 }
 
 // isInternal reports whether the topic is a repartition or changelog topic of the plan.
@@ -149,9 +152,12 @@ func (i *Instance) isInternal(topic string) bool {
 // isExternalInput reports whether the topic is a source or global table topic, and not a
 // repartition topic.
 func (i *Instance) isExternalInput(topic string) bool {
-	return slices.ContainsFunc(i.plan.Globals, func(g Global) bool { return g.Topic == topic }) || slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool {
-		return slices.ContainsFunc(sub.Sources, func(s Source) bool { return !s.Internal && slices.Contains(i.topicsOf(s), topic) })
-	})
+	return slices.ContainsFunc(i.plan.Globals, func(g Global) bool { return g.Topic == topic }) ||
+		slices.ContainsFunc(i.plan.Subs, func(sub Subtopology) bool {
+			return slices.ContainsFunc(sub.Sources, func(s Source) bool {
+				return !s.Internal && slices.Contains(i.topicsOf(s), topic)
+			})
+		})
 }
 
 // reads reports whether a sub-topology reads the topic.

@@ -52,7 +52,8 @@ func (i *Instance) resolvePatterns(ctx context.Context) error {
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
 			if len(i.topicsOf(source)) == 0 {
-				return fmt.Errorf("no topic matches %s, or all matching topics belong to other sources; create one before "+
+				return fmt.Errorf("no topic matches %s, or all matching topics belong to other sources; "+
+					"create one before "+
 					"starting the application", source.Topic)
 			}
 			if err := i.checkPatternPartitions(&sub, source); err != nil {

@@ -40,11 +40,17 @@ type poisonRecordSearch struct {
 // record is at fault, or if reprocessing is unsafe.
 func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	t, prev := cause.task, w.searches[cause.task.ID]
-	next := &poisonRecordSearch{candidates: t.uncommitted, commitSize: max(1, t.uncommitted/2), cause: cause, timer: t.wallClockFired}
+	next := &poisonRecordSearch{
+		candidates: t.uncommitted,
+		commitSize: max(1, t.uncommitted/2),
+		cause:      cause,
+		timer:      t.wallClockFired,
+	}
 	switch {
 	case t.uncommitted == 0, t.wallClockFired && prev != nil && prev.commitSize == 0:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
-	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce: // other changelogs already have the updates, which would be applied twice
+	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce:
+		// other changelogs already have the updates, which would be applied twice
 		return cause
 	case t.uncommitted == 1 && prev != nil && prev.commitSize == 1:
 		next.record = recordPosition(t.last)

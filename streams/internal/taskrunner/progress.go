@@ -118,7 +118,9 @@ func (s *progressSnapshot) hasAllEnds() bool {
 // took over a partition whose lanes are at different offsets, it would process records twice.
 func (s *progressSnapshot) hasOlderWriter() bool {
 	return slices.ContainsFunc(s.sources, func(source trackedSource) bool {
-		return source.publishesProgress() && slices.ContainsFunc(source.partitions, func(p moldau.TopicPartition) bool { return s.partitions[p].older })
+		return source.publishesProgress() && slices.ContainsFunc(source.partitions, func(p moldau.TopicPartition) bool {
+			return s.partitions[p].older
+		})
 	})
 }
 

@@ -273,7 +273,11 @@ func (pp *progressPoller) fetchBounds(ctx context.Context, partitions []moldau.T
 			if errs[n] == nil {
 				reachable = append(reachable, p)
 			} else {
-				unknown = append(unknown, cluster.Bounds{TopicPartition: p, LastStable: maxOffset, HighWatermark: maxOffset})
+				unknown = append(unknown, cluster.Bounds{
+					TopicPartition: p,
+					LastStable:     maxOffset,
+					HighWatermark:  maxOffset,
+				})
 			}
 		}
 	}

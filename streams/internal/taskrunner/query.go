@@ -165,7 +165,8 @@ func (i *Instance) LocalPartitions(store string) (partitions []int32, err error)
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.mu.joined {
-		return nil, fmt.Errorf("query store %s: %w: the instance is not a member of the group", store, ErrStoreUnavailable)
+		return nil, fmt.Errorf("query store %s: %w: the instance is not a member of the group",
+			store, ErrStoreUnavailable)
 	}
 	for _, id := range i.mu.assigned.Active {
 		if id.Sub == sub {
@@ -220,7 +221,8 @@ func (i *Instance) Locate(ctx context.Context, store string, partition int32, ma
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.mu.byTask == nil {
-		return Location{}, fmt.Errorf("locate partition %d of store %s: %w: %w", partition, store, ErrStoreUnavailable, err)
+		return Location{}, fmt.Errorf("locate partition %d of store %s: %w: %w",
+			partition, store, ErrStoreUnavailable, err)
 	}
 	l := c.mu.byTask[TaskID{Sub: sub, Partition: partition}]
 	l.Standbys = slices.Clone(l.Standbys)

@@ -87,7 +87,8 @@ func (q *queue) isRecreated(f *cluster.Fetched) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	none := ident.TopicID{} // old brokers send no topic IDs
-	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic && (f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange)
+	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic &&
+		(f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange)
 }
 
 // seek sets the next fetch position and the expected topic ID.

@@ -138,7 +138,11 @@ type pendingRetry struct {
 // scheduleRetry makes the task wait at the failed record once it is reopened.
 func (w *Worker) scheduleRetry(e *retryError) {
 	f, backoff := e.failure, w.backoffAfter(e.failure.Attempt)
-	r := &pendingRetry{record: recordPosition(f.In), attempts: f.Attempt, resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds())}
+	r := &pendingRetry{
+		record:   recordPosition(f.In),
+		attempts: f.Attempt,
+		resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds()),
+	}
 	if w.pacer.timer != nil {
 		// The failed call may have been slow.
 		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())

@@ -32,7 +32,12 @@ const maxConcurrentRestores = 4
 func (w *Worker) startRestore(ids []TaskID) *restoreJob {
 	ctx, cancel := context.WithCancel(w.ctx)
 	now := w.now
-	r := &restoreJob{ids: ids, cancel: cancel, tasks: make(chan *Task, len(ids)), slots: make(chan struct{}, maxConcurrentRestores)}
+	r := &restoreJob{
+		ids:    ids,
+		cancel: cancel,
+		tasks:  make(chan *Task, len(ids)),
+		slots:  make(chan struct{}, maxConcurrentRestores),
+	}
 	go func() { // ends with the last task, with an error, or with ctx
 		defer w.wakeUp()
 		defer close(r.tasks)
@@ -132,7 +137,9 @@ func (w *Worker) openRestored() error {
 		}
 	}
 	// Without transactions, a crash during a task's first commit would leave state without offsets.
-	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, func(t *Task) bool { return t.checkpoint.isFirst }) {
+	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, func(t *Task) bool {
+		return t.checkpoint.isFirst
+	}) {
 		return w.commit()
 	}
 	return nil
@@ -173,7 +180,9 @@ func (w *Worker) takeRestored() (tasks []*Task, err error) {
 }
 
 // restoreTask creates a task and restores its stores.
-func (w *Worker) restoreTask(ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp) (*Task, error) {
+func (w *Worker) restoreTask(
+	ctx context.Context, id TaskID, prior committedState, now moldau.Timestamp,
+) (*Task, error) {
 	t := &Task{
 		ID:         id,
 		worker:     w,

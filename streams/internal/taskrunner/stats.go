@@ -88,7 +88,8 @@ func (d *DropCounters) describeLate() error {
 	t := d.task
 	which := "the first is a deferred update"
 	if in := t.In; in != nil {
-		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s", in.Offset, in.Topic, in.Partition, formatTime(in.Time))
+		which = fmt.Sprintf("the first is at offset %d of %s-%d and has timestamp %s",
+			in.Offset, in.Topic, in.Partition, formatTime(in.Time))
 	}
 	if c := d.clock(); c != nil {
 		which += fmt.Sprintf("; the watermark in task %v is %s", t.ID, formatTime(c.reportedWatermark()))
@@ -104,7 +105,8 @@ func formatTime(t moldau.Timestamp) string {
 // first one includes the lookup key and the record's timestamp.
 func NoMatch[K any](l *DropCounters, key K, timestamp moldau.Timestamp) {
 	if l.noMatch.Add(1) == 1 {
-		l.logFirst("no matching row in the table", fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), formatTime(timestamp), errNoMatch))
+		l.logFirst("no matching row in the table",
+			fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), formatTime(timestamp), errNoMatch))
 	}
 }
 
@@ -139,7 +141,8 @@ var (
 		"increase streams.Grace if a partition is out of order, increase Config.IdleTimeout if its producer pauses, " +
 		"set Config.MaxTimestampLead if timestamps are too far ahead, or use App.CatchUp if RunToEnd closed them; " +
 		"to take back a watermark that is too far ahead, reset the application")
-	errNoMatch = errors.New("the table does not have the key, or receives it with a later timestamp; a left join keeps " +
+	errNoMatch = errors.New("the table does not have the key, or receives it with a later timestamp; " +
+		"a left join keeps " +
 		"such records, and a GlobalTable is fully loaded before processing starts")
 )
 

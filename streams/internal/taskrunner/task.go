@@ -99,7 +99,8 @@ func (t *Task) OnClose(node string, f func() error) { t.closers = append(t.close
 // of other tasks.
 func (t *Task) AssertOpen() {
 	if t.closed {
-		panic("processor's task is closed: a ProcessorContext cannot forward records or use stores during or after Close")
+		panic("processor's task is closed: a ProcessorContext cannot forward records or use stores during or " +
+			"after Close")
 	}
 }
 

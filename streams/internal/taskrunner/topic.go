@@ -30,7 +30,10 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 	}
 	if !internal {
 		outputs := t.worker.instance.plan.Outputs
-		return &Topic{topicBuffers: topic.topicBuffers, writer: t.newOutputWriter(name, cmp.Or(outputs[name], outputs[""]))}
+		return &Topic{
+			topicBuffers: topic.topicBuffers,
+			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[""])),
+		}
 	}
 	if f := t.sub.RepartitionSinks[name]; f != nil && f.Ordered {
 		writer := Once(t, f, func() *repartitionWriter {
@@ -86,7 +89,8 @@ func (t *Topic) Partitions() int { return len(t.buffers) }
 // CheckPartition returns an error if the topic has no such partition.
 func (t *Topic) CheckPartition(partition int) error {
 	if partition < 0 || partition >= len(t.buffers) {
-		return fmt.Errorf("the partitioner returned partition %d, but topic %s has %d partitions", partition, t.buffers[0].Topic, len(t.buffers))
+		return fmt.Errorf("the partitioner returned partition %d, but topic %s has %d partitions",
+			partition, t.buffers[0].Topic, len(t.buffers))
 	}
 	return nil
 }

@@ -110,7 +110,8 @@ func checkTopicConfig(key, value string, required map[string]string) error {
 	case "delete.retention.ms":
 		ms, err := strconv.ParseInt(value, 10, 64)
 		if err != nil || ms < minTombstoneRetention.Milliseconds() {
-			return fmt.Errorf("it must be at least %d, or a restore could miss deletions", minTombstoneRetention.Milliseconds())
+			return fmt.Errorf("it must be at least %d, or a restore could miss deletions",
+				minTombstoneRetention.Milliseconds())
 		}
 	}
 	return nil

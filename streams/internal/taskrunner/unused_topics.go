@@ -26,9 +26,11 @@ func (i *Instance) logUnusedTopics(ctx context.Context) {
 		return
 	}
 	for _, topic := range topics {
-		hint := errors.New("if the topology has changed, its remaining records will not be processed; otherwise it can be deleted")
+		hint := errors.New("if the topology has changed, its remaining records will not be processed; " +
+			"otherwise it can be deleted")
 		if store, ok := strings.CutSuffix(strings.TrimPrefix(topic, i.topicName("", true)), changelogSuffix); ok {
-			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; otherwise it can be deleted", store)
+			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; "+
+				"otherwise it can be deleted", store)
 		}
 		i.log("internal topic is no longer used", hint, "topic", topic)
 	}
@@ -42,7 +44,9 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	used := i.usedTopics()
-	topics = slices.DeleteFunc(topics, func(t string) bool { return used[t] || !isInternalTopicOf(i.config.Application, t) })
+	topics = slices.DeleteFunc(topics, func(t string) bool {
+		return used[t] || !isInternalTopicOf(i.config.Application, t)
+	})
 	if len(topics) == 0 {
 		return nil, nil
 	}
@@ -51,7 +55,9 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	topics = slices.DeleteFunc(topics, func(t string) bool {
-		return slices.ContainsFunc(groups, func(g string) bool { return strings.HasPrefix(g, i.topicName("", true)) && isInternalTopicOf(g, t) })
+		return slices.ContainsFunc(groups, func(g string) bool {
+			return strings.HasPrefix(g, i.topicName("", true)) && isInternalTopicOf(g, t)
+		})
 	})
 	slices.Sort(topics)
 	return topics, nil

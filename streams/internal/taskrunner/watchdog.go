@@ -57,7 +57,8 @@ func (s activitySample) location() string {
 	return fmt.Sprintf("offset %d of %v", s.offset, s.queue.TopicPartition)
 }
 
-var errStuck = errors.New("a function, processor or serde has not returned, and the other tasks of its worker are waiting; " +
+var errStuck = errors.New("a function, processor or serde has not returned, " +
+	"and the other tasks of its worker are waiting; " +
 	"give calls to other services a timeout")
 
 // watch reports the worker as stuck, in the log and in stuck, while one call of user code has

@@ -51,7 +51,13 @@ type Worker struct {
 }
 
 func newWorker(ctx context.Context, i *Instance, transactionalID string) *Worker {
-	w := &Worker{instance: i, ctx: ctx, wake: make(chan struct{}, 1), topics: make(map[string]*Topic), retries: make(map[TaskID]*pendingRetry)}
+	w := &Worker{
+		instance: i,
+		ctx:      ctx,
+		wake:     make(chan struct{}, 1),
+		topics:   make(map[string]*Topic),
+		retries:  make(map[TaskID]*pendingRetry),
+	}
 	w.pacer.init(&i.config)
 	w.producer = producer.New(ctx, producer.Config{
 		Cluster:          i.cluster,
@@ -150,7 +156,8 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if w.pending.TakeCommitRequest() {
 		w.commitAt = time.Time{}
 	}
-	if now.Before(w.commitAt) && !w.pacer.mustCommit() && !w.producer.HasRejected() { // rejected records are held in memory until the commit
+	// rejected records are held in memory until the commit
+	if now.Before(w.commitAt) && !w.pacer.mustCommit() && !w.producer.HasRejected() {
 		return busy, nil
 	}
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
@@ -340,15 +347,18 @@ func (w *Worker) recoverFrom(err error) error {
 // memberLostError reports that the member ID has changed, so the tasks may have another owner. It
 // uses the code that the coordinator would return.
 func (w *Worker) memberLostError(currentID string) error {
-	return cluster.ErrorFor(errcode.UnknownMemberID, "removed from the group: member ID was %s and is now %q", w.member, currentID)
+	return cluster.ErrorFor(errcode.UnknownMemberID, "removed from the group: member ID was %s and is now %q",
+		w.member, currentID)
 }
 
 // isAbortable reports whether err only dooms the current transaction, so that the worker can abort
 // and continue.
 func isAbortable(err error) bool {
 	switch cluster.CodeOf(err) {
-	case errcode.InvalidProducerEpoch, errcode.ProducerFenced, errcode.InvalidProducerIDMapping, errcode.UnknownProducerID, errcode.InvalidTxnState,
-		errcode.OutOfOrderSequenceNumber, errcode.TransactionAbortable, errcode.UnknownMemberID, errcode.FencedInstanceID, errcode.IllegalGeneration,
+	case errcode.InvalidProducerEpoch, errcode.ProducerFenced, errcode.InvalidProducerIDMapping,
+		errcode.UnknownProducerID, errcode.InvalidTxnState,
+		errcode.OutOfOrderSequenceNumber, errcode.TransactionAbortable, errcode.UnknownMemberID,
+		errcode.FencedInstanceID, errcode.IllegalGeneration,
 		errcode.RebalanceInProgress, errcode.DuplicateSequenceNumber:
 		return true
 	}

@@ -25,7 +25,8 @@ func (Message[T]) Append(dst []byte, v T) ([]byte, error) {
 func (Message[T]) Decode(b []byte) (T, error) {
 	var zero T
 	if any(zero) == nil {
-		return zero, errors.New("unknown message type: the serde's type parameter must be a generated message type, not an interface")
+		return zero, errors.New("unknown message type: the serde's type parameter must be a generated message " +
+			"type, not an interface")
 	}
 	v := zero.ProtoReflect().New().Interface().(T)
 	if err := proto.Unmarshal(b, v); err != nil {

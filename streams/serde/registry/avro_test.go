@@ -31,13 +31,18 @@ func TestAvroEvolution(t *testing.T) {
 		{`"type":"int"}`, `"type":"int"},{"name":"b","type":"string"}`, 3, "", "incompatible"},
 		{`"type":"long"}`, `"type":"int"}`, 3, "", "incompatible"},
 		{`"type":` + millis + `}`, `"type":["null",` + millis + `]}`, 1000, "map[a:1970-01-01 00:00:01 +0000 UTC]", ""},
-		{`"type":` + millis + `}`, `"type":` + micros + `}`, 1000, "", "field a: timestamp-millis would be read as timestamp-micros"},
-		{`"type":{"type":"array","items":` + millis + `}}`, `"type":["null",{"type":"array","items":` + micros + `}]}`, []int{1}, "", "would be read"},
-		{`"type":["null",` + nested(micros) + `]}`, `"type":["null",` + nested(millis) + `]}`, nil, "", "field a: field at: "},
-		{`"type":["null","R"]}`, `"type":["null","R"]},{"name":"b","type":"int","default":1}`, nil, "map[a:<nil> b:1]", ""},
+		{`"type":` + millis + `}`, `"type":` + micros + `}`, 1000, "",
+			"field a: timestamp-millis would be read as timestamp-micros"},
+		{`"type":{"type":"array","items":` + millis + `}}`,
+			`"type":["null",{"type":"array","items":` + micros + `}]}`, []int{1}, "", "would be read"},
+		{`"type":["null",` + nested(micros) + `]}`, `"type":["null",` + nested(millis) + `]}`, nil, "",
+			"field a: field at: "},
+		{`"type":["null","R"]}`, `"type":["null","R"]},{"name":"b","type":"int","default":1}`, nil,
+			"map[a:<nil> b:1]", ""},
 	} {
 		bind := func(fields string) serde.Serde[map[string]any] {
-			s := must(avro.Serde[map[string]any](client, `{"type":"record","name":"R","fields":[{"name":"a",`+fields+`]}`))
+			s := must(avro.Serde[map[string]any](client,
+				`{"type":"record","name":"R","fields":[{"name":"a",`+fields+`]}`))
 			return serde.Bind(s, serde.Context{Topic: fmt.Sprint(i)})
 		}
 		got, err := bind(c.reader).Decode(must(bind(c.writer).Append(nil, map[string]any{"a": c.value})))

@@ -16,9 +16,13 @@ func TestJSONSchema(t *testing.T) {
 	}
 	for _, id := range []string{"", `"$id":"https://example.com/schemas/order.json",`} {
 		fake, client := start(t)
-		schema := `{` + id + `"title":"Order","type":"object","properties":{"quantity":{"$ref":"count.json"},"pair":{"items":[{},{}]}}}`
+		schema := `{` + id +
+			`"title":"Order","type":"object","properties":{"quantity":{"$ref":"count.json"},"pair":{"items":[{},{}]}}}`
 		opts := []registry.Option{registry.Subjects(registry.RecordName),
-			registry.References(registry.Reference{Name: "count.json", Schema: registry.Schema{Text: `{"type":"integer","minimum":1}`}})}
+			registry.References(registry.Reference{
+				Name:   "count.json",
+				Schema: registry.Schema{Text: `{"type":"integer","minimum":1}`},
+			})}
 		s := serde.Bind(must(jsonschema.Serde[order](client, schema, opts...)), usersTopic)
 		b := must(s.Append([]byte("x"), order{2}))
 		if got := must(s.Decode(b[1:])); string(b) != "x\x00\x00\x00\x00\x02"+`{"quantity":2}` || got.Quantity != 2 {
@@ -30,7 +34,8 @@ func TestJSONSchema(t *testing.T) {
 
 		_, err := s.Append(nil, order{0})
 		expectError(t, err, "/quantity", false)
-		invalid := must(serde.Bind(must(jsonschema.Unvalidated[order](client, schema, opts...)), usersTopic).Append(nil, order{0}))
+		invalid := must(serde.Bind(must(jsonschema.Unvalidated[order](client, schema, opts...)), usersTopic).Append(nil,
+			order{0}))
 		_, err = s.Decode(invalid)
 		expectError(t, err, "minimum", false)
 		_, err = jsonschema.Serde[order](client, schema)

@@ -32,15 +32,21 @@ message Order {
 func shopMessage(name protoreflect.FullName) protoreflect.MessageDescriptor {
 	compiler := protocompile.Compiler{Resolver: protocompile.WithStandardImports(&protocompile.SourceResolver{
 		Accessor: protocompile.SourceAccessorFromMap(map[string]string{
-			"shop.proto": shopProto, "acme/money.proto": `syntax = "proto3"; package acme; message Money { int64 cents = 1; }`,
+			"shop.proto":       shopProto,
+			"acme/money.proto": `syntax = "proto3"; package acme; message Money { int64 cents = 1; }`,
 		})})}
-	return must(compiler.Compile(context.Background(), "shop.proto"))[0].FindDescriptorByName(name).(protoreflect.MessageDescriptor)
+	return must(compiler.Compile(context.Background(),
+		"shop.proto"))[0].FindDescriptorByName(name).(protoreflect.MessageDescriptor)
 }
 
 func TestProtobufIndexesAndImports(t *testing.T) {
 	t.Parallel()
 	fake, client := start(t)
-	for name, indexes := range map[protoreflect.FullName]string{"acme.Receipt": "00", "acme.Order": "0202", "acme.Order.Line": "040200"} {
+	for name, indexes := range map[protoreflect.FullName]string{
+		"acme.Receipt":    "00",
+		"acme.Order":      "0202",
+		"acme.Order.Line": "040200",
+	} {
 		message := shopMessage(name)
 		s := serde.Bind(must(protobuf.Dynamic(client, message, registry.Subjects(registry.RecordName))), usersTopic)
 		b := must(s.Append(nil, dynamicpb.NewMessage(message)))
@@ -70,7 +76,12 @@ func TestProtobufFromOtherClients(t *testing.T) {
 	const id, payload = "\x00\x00\x00\x00\x01", "\x0a\x01a"
 	expectItem(id + "\x04\x02\x00" + payload)
 	expectItem(id + "\x04\x02\x02" + payload)
-	for indexes, want := range map[string]string{"\x00": "is message [0]", "\x02\x02": "is message [1]", "\x7e": "indexes", "\x02\x01": "indexes"} {
+	for indexes, want := range map[string]string{
+		"\x00":     "is message [0]",
+		"\x02\x02": "is message [1]",
+		"\x7e":     "indexes",
+		"\x02\x01": "indexes",
+	} {
 		_, err := s.Decode([]byte(id + indexes + payload))
 		expectError(t, err, want, false)
 	}
@@ -100,14 +111,16 @@ func TestProtobufInStores(t *testing.T) {
 	item := line.Fields().Get(0)
 	newLine := dynamicpb.NewMessage(line)
 	newLine.Set(item, protoreflect.ValueOfString("a"))
-	lines := reduceThrice(t, must(protobuf.Dynamic(client, line)), newLine, func(sum, next *dynamicpb.Message) *dynamicpb.Message {
-		sum.Set(item, protoreflect.ValueOfString(sum.Get(item).String()+next.Get(item).String()))
-		return sum
-	})
-	list := reduceThrice(t, must(protobuf.Serde[*structpb.ListValue](client)), must(structpb.NewList([]any{1})), func(sum, next *structpb.ListValue) *structpb.ListValue {
-		proto.Merge(sum, next)
-		return sum
-	})
+	lines := reduceThrice(t, must(protobuf.Dynamic(client, line)), newLine,
+		func(sum, next *dynamicpb.Message) *dynamicpb.Message {
+			sum.Set(item, protoreflect.ValueOfString(sum.Get(item).String()+next.Get(item).String()))
+			return sum
+		})
+	list := reduceThrice(t, must(protobuf.Serde[*structpb.ListValue](client)),
+		must(structpb.NewList([]any{1})), func(sum, next *structpb.ListValue) *structpb.ListValue {
+			proto.Merge(sum, next)
+			return sum
+		})
 	if lines.Get(item).String() != "aaa" || len(list.GetValues()) != 3 {
 		t.Errorf("the sums are %v and %v", lines, list)
 	}

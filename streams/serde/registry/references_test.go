@@ -85,7 +85,8 @@ func TestSharedReferencesAreFetchedOnce(t *testing.T) {
 			var readers sync.WaitGroup
 			for range 4 {
 				readers.Go(func() {
-					_, err := transcoder.ToJSON(t.Context(), serde.Context{}, append([]byte{0, 0, 0, 0, id}, payload...))
+					_, err := transcoder.ToJSON(t.Context(), serde.Context{},
+						append([]byte{0, 0, 0, 0, id}, payload...))
 					if err != nil {
 						t.Error(kind, err)
 					}
@@ -105,12 +106,14 @@ func TestSharedReferencesAreRegisteredOnce(t *testing.T) {
 		fake, client := start(t)
 		s := seedChain(fake, sr.TypeAvro)
 		value := map[string]any{}
-		checkRoundTrips(t, fake, must(avro.Serde[map[string]any](client, s.Text, registry.References(s.References...))), value)
+		checkRoundTrips(t, fake,
+			must(avro.Serde[map[string]any](client, s.Text, registry.References(s.References...))), value)
 	})
 	t.Run("json", func(t *testing.T) {
 		fake, client := start(t)
 		s := seedChain(fake, sr.TypeJSON)
-		checkRoundTrips(t, fake, must(jsonschema.Serde[struct{}](client, s.Text, registry.References(s.References...))), struct{}{})
+		checkRoundTrips(t, fake,
+			must(jsonschema.Serde[struct{}](client, s.Text, registry.References(s.References...))), struct{}{})
 	})
 	t.Run("protobuf", func(t *testing.T) {
 		fake, client := start(t)

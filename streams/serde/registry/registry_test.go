@@ -82,13 +82,16 @@ func TestSubjects(t *testing.T) {
 		{usersTopic, []registry.Option{registry.UseLatest()}, "get a schema of subject users-value: HTTP 404"},
 		{changelog, []registry.Option{registry.LookUpOnly()}, "app-s-changelog-value"},
 		{changelog, []registry.Option{registry.UseLatest()}, "app-s-changelog-value"},
-		{changelog, []registry.Option{registry.LookUpOnly(), registry.Subject("s")}, "look up the schema in subject s: HTTP 404"},
+		{changelog, []registry.Option{
+			registry.LookUpOnly(), registry.Subject("s"),
+		}, "look up the schema in subject s: HTTP 404"},
 	} {
 		fake, client := start(t)
 		b, err := serde.Bind(users(client, c.opts...), c.context).Append([]byte{9}, user{"a"})
 		if err != nil {
 			expectError(t, err, c.want, false)
-		} else if got := subjects(fake); !slices.Equal(got, []string{c.want}) || hex.EncodeToString(b) != "09"+"0000000001"+"0261" {
+		} else if got := subjects(fake); !slices.Equal(got, []string{c.want}) ||
+			hex.EncodeToString(b) != "09"+"0000000001"+"0261" {
 			t.Errorf("wrote %x with the subjects %q, want %s", b, got, c.want)
 		}
 	}
@@ -100,7 +103,10 @@ func TestExistingSchemas(t *testing.T) {
 	fake.SeedSchema("users-value", 1, 0x101, sr.Schema{Schema: userSchema})
 	fake.SeedSchema("users-value", 2, 0x102, sr.Schema{Schema: userWithAge})
 	record := map[string]any{"name": "a"}
-	for want, opt := range map[string]registry.Option{"0000000101" + "0261": registry.LookUpOnly(), "0000000102" + "02610e": registry.UseLatest()} {
+	for want, opt := range map[string]registry.Option{
+		"0000000101" + "0261":   registry.LookUpOnly(),
+		"0000000102" + "02610e": registry.UseLatest(),
+	} {
 		s := serde.Bind(must(avro.Serde[map[string]any](client, userSchema, opt)), usersTopic)
 		b := must(s.Append(nil, record))
 		if got := must(s.Decode(b)); hex.EncodeToString(b) != want || !maps.Equal(got, record) {
@@ -224,11 +230,15 @@ func TestKeysAreStable(t *testing.T) {
 	store := serde.Context{Topic: "app-s-changelog", Key: true, Usage: serde.Store}
 	repartition := serde.Context{Topic: "app-s-repartition", Key: true, Usage: serde.Repartition}
 	encode := func(schema string, c serde.Context, opts ...registry.Option) (string, error) {
-		b, err := serde.Bind(must(avro.Serde[map[string]any](client, schema, opts...)), c).Append(nil, map[string]any{"name": "a"})
+		b, err := serde.Bind(must(avro.Serde[map[string]any](client, schema, opts...)), c).Append(nil,
+			map[string]any{"name": "a"})
 		return hex.EncodeToString(b), err
 	}
 	for _, schema := range []string{userSchema, documentedUser} {
-		got := []string{must(encode(schema, store)), must(encode(schema, repartition)), must(encode(schema, store, registry.FramedStoreKeys()))}
+		got := []string{
+			must(encode(schema, store)), must(encode(schema, repartition)),
+			must(encode(schema, store, registry.FramedStoreKeys())),
+		}
 		if want := []string{"0261", "00000000010261", "00000000010261"}; !slices.Equal(got, want) {
 			t.Errorf("the keys are %q, want %q", got, want)
 		}
@@ -247,9 +257,13 @@ func TestTopology(t *testing.T) {
 	b := streams.NewBuilder()
 	bosses := streams.GlobalTableSource(b, "bosses", ours, ours)
 	visits := streams.Source(b, "visits", serde.String, ours)
-	byBoss := streams.JoinGlobal(visits, bosses, func(_ string, u user) user { return u }, func(u, boss user) [2]user { return [2]user{boss, u} })
-	team := streams.Map(byBoss, func(_ string, pair [2]user) (user, user) { return pair[0], pair[1] }).WithKeySerde(ours).WithValueSerde(ours)
-	team.GroupByKey().Reduce(func(a, b user) user { return user{a.Name + b.Name} }, streams.Materialized("teams")).ToStream().To("teams")
+	byBoss := streams.JoinGlobal(visits, bosses, func(_ string, u user) user { return u }, func(u, boss user) [2]user {
+		return [2]user{boss, u}
+	})
+	team := streams.Map(byBoss,
+		func(_ string, pair [2]user) (user, user) { return pair[0], pair[1] }).WithKeySerde(ours).WithValueSerde(ours)
+	team.GroupByKey().Reduce(func(a, b user) user { return user{a.Name + b.Name} },
+		streams.Materialized("teams")).ToStream().To("teams")
 	d := streamtest.New(t, must(b.Build()), streamtest.Partitions(3))
 	bossInput := streamtest.Input(d, "bosses", theirs, theirs)
 	visitInput := streamtest.Input(d, "visits", serde.String, theirs)

@@ -45,7 +45,9 @@ type RecordType interface {
 
 // NewSerde returns a serde that writes values with schema s. newFormat receives s with the references
 // from opts. Applications call the Serde function of a subpackage instead.
-func NewSerde[T any](c *Client, s Schema, newFormat func(Schema) (Format[T], error), opts ...Option) (serde.Serde[T], error) {
+func NewSerde[T any](
+	c *Client, s Schema, newFormat func(Schema) (Format[T], error), opts ...Option,
+) (serde.Serde[T], error) {
 	u := &unboundSerde[T]{}
 	u.client = c
 	u.options = options{subject: TopicName, references: s.References}

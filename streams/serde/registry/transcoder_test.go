@@ -30,7 +30,10 @@ func TestTranscoder(t *testing.T) {
 		}
 		return strings.ReplaceAll(string(decoded.JSON), " ", "")
 	}
-	server.SeedSchema("money", 1, 100, sr.Schema{Type: sr.TypeProtobuf, Schema: `syntax = "proto3"; message Money { int32 cents = 1; }`})
+	server.SeedSchema("money", 1, 100, sr.Schema{
+		Type:   sr.TypeProtobuf,
+		Schema: `syntax = "proto3"; message Money { int32 cents = 1; }`,
+	})
 	for i, c := range []struct {
 		schema        sr.Schema
 		text, invalid string

@@ -59,7 +59,9 @@ func TestUnionWithSubjectPerType(t *testing.T) {
 	} {
 		fake, client := start(t)
 		union := events(client, registry.Subjects(strategy))
-		for _, c := range []serde.Context{eventsTopic, {Usage: serde.Transient}, {Topic: "s", Key: true, Usage: serde.Store}} {
+		for _, c := range []serde.Context{
+			eventsTopic, {Usage: serde.Transient}, {Topic: "s", Key: true, Usage: serde.Store},
+		} {
 			s := serde.Bind(union, c)
 			for _, event := range []any{paid{1}, created{2}, paid{3}} {
 				if got := must(s.Decode(must(s.Append(nil, event)))); got != event {
@@ -94,7 +96,8 @@ func TestUnionReadsOtherSchemas(t *testing.T) {
 	if got := must(returns.Decode([]byte{0, 0, 0, 0, 2, 2})); got != (refunded{1}) {
 		t.Errorf("read %#v under an alias", got)
 	}
-	_, err := serde.Bind(must(avro.Serde[paid](client, eventSchema("Paid"))), eventsTopic).Decode([]byte{0, 0, 0, 0, 2, 2})
+	_, err := serde.Bind(must(avro.Serde[paid](client, eventSchema("Paid"))),
+		eventsTopic).Decode([]byte{0, 0, 0, 0, 2, 2})
 	expectUnknownType(t, err, "registry.Union")
 }
 
@@ -109,7 +112,10 @@ func TestUnionInOneSubject(t *testing.T) {
 	}
 	fake.SeedSchema("events-value", 1, 9, top)
 	s := serde.Bind(events(client, registry.UseLatest()), eventsTopic)
-	for want, event := range map[string]any{"0000000009" + "02" + "0a": created{5}, "0000000009" + "04" + "0a": paid{5}} {
+	for want, event := range map[string]any{
+		"0000000009" + "02" + "0a": created{5},
+		"0000000009" + "04" + "0a": paid{5},
+	} {
 		b := must(s.Append(nil, event))
 		if got := must(s.Decode(b)); hex.EncodeToString(b) != want || got != event {
 			t.Errorf("%#v was written as %x and read as %#v", event, b, got)
@@ -160,7 +166,9 @@ func TestUnionOfMessages(t *testing.T) {
 		must(protobuf.Serde[*wrapperspb.BytesValue](client, byName)),
 		must(protobuf.Serde[*structpb.Value](client, byName)),
 	)), eventsTopic)
-	for _, m := range []proto.Message{wrapperspb.Bytes([]byte("a")), wrapperspb.String("a"), structpb.NewBoolValue(false)} {
+	for _, m := range []proto.Message{
+		wrapperspb.Bytes([]byte("a")), wrapperspb.String("a"), structpb.NewBoolValue(false),
+	} {
 		if got := must(s.Decode(must(s.Append(nil, m)))); !proto.Equal(got, m) {
 			t.Errorf("%T was read as %T %v", m, got, got)
 		}
@@ -200,7 +208,8 @@ func TestUnionInTopology(t *testing.T) {
 	in.ToTable(streams.Materialized("last"))
 	d := streamtest.New(t, must(b.Build()))
 	streamtest.Input(d, "events", serde.String, events(client, byName)).Send("a", created{1})
-	streamtest.Input(d, "events", serde.String, must(avro.Serde[refunded](client, eventSchema("Refunded"), byName))).Send("a", refunded{2})
+	streamtest.Input(d, "events", serde.String,
+		must(avro.Serde[refunded](client, eventSchema("Refunded"), byName))).Send("a", refunded{2})
 	d.Restart()
 	streamtest.Input(d, "events", serde.String, events(client, byName)).Send("b", paid{3})
 	got := streamtest.Store(d, "last", serde.String, events(client))

@@ -44,7 +44,8 @@ func TestDirectoryIsLocked(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer e.Close()
-	if _, err := Open(dir, Options{}); err == nil || !strings.Contains(err.Error(), "each process needs its own directory") {
+	if _, err := Open(dir, Options{}); err == nil ||
+		!strings.Contains(err.Error(), "each process needs its own directory") {
 		t.Errorf("opened twice: %v", err)
 	}
 }
@@ -84,7 +85,10 @@ func TestCrash(t *testing.T) {
 		}
 		seed := rapid.Uint64().Draw(t, "seed")
 		survivingPercent := rapid.SampledFrom([]int{0, 10, 50, 90, 100}).Draw(t, "kept")
-		after := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: survivingPercent, RNG: rand.New(rand.NewPCG(seed, seed))})
+		after := fs.CrashClone(vfs.CrashCloneCfg{
+			UnsyncedDataPercent: survivingPercent,
+			RNG:                 rand.New(rand.NewPCG(seed, seed)),
+		})
 		recovered := mustOpen(t, after)
 		n := 0
 		last := recovered.Scan([]byte("batch "), nil, true)

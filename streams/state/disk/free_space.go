@@ -21,7 +21,8 @@ func checkFreeSpace(fs vfs.FS, dir string, bytes uint64) error {
 		return err
 	}
 	if disk.AvailBytes < bytes {
-		return fmt.Errorf("%w: %d MiB are free and %d MiB needed; free up space or use a directory on another disk", state.ErrNoSpace,
+		return fmt.Errorf("%w: %d MiB are free and %d MiB needed; free up space or use a directory on another disk",
+			state.ErrNoSpace,
 			disk.AvailBytes>>20, (bytes+1<<20-1)>>20)
 	}
 	return nil

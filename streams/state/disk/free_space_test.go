@@ -26,7 +26,8 @@ func TestFullDisk(t *testing.T) {
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: memTableBytes, TotalBytes: 1 << 30})
 	_, err := open(fs, "state", Options{})
-	if err == nil || !strings.Contains(err.Error(), "12 MiB are free and 16 MiB needed") || !errors.Is(err, state.ErrNoSpace) {
+	if err == nil || !strings.Contains(err.Error(), "12 MiB are free and 16 MiB needed") ||
+		!errors.Is(err, state.ErrNoSpace) {
 		t.Fatalf("Open on a full disk: %v", err)
 	}
 	fs.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: 2 * memTableBytes, TotalBytes: 1 << 30})

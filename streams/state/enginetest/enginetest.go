@@ -39,7 +39,8 @@ func (m Model) Clone() Model { return maps.Clone(m) }
 func (m Model) Check(t rapid.TB, e state.Engine) {
 	t.Helper()
 	if have := read(t, e.Scan(nil, nil, false)); !slices.Equal(have, m.rows("", "", false)) {
-		t.Fatalf("the engine has %d rows, the model %d:\n%.2000q\n%.2000q", len(have), len(m), have, m.rows("", "", false))
+		t.Fatalf("the engine has %d rows, the model %d:\n%.2000q\n%.2000q",
+			len(have), len(m), have, m.rows("", "", false))
 	}
 }
 
@@ -83,7 +84,8 @@ func Keys() *rapid.Generator[string] {
 // Fill adds arbitrary changes to b.
 func Fill(t *rapid.T, b *state.Batch) {
 	value := rapid.Custom(func(t *rapid.T) []byte {
-		return bytes.Repeat([]byte{rapid.Byte().Draw(t, "byte")}, rapid.SampledFrom([]int{0, 1, 8, 100, 3000}).Draw(t, "size"))
+		return bytes.Repeat([]byte{rapid.Byte().Draw(t, "byte")},
+			rapid.SampledFrom([]int{0, 1, 8, 100, 3000}).Draw(t, "size"))
 	})
 	for range rapid.IntRange(0, 60).Draw(t, "changes") {
 		key := Keys().Draw(t, "key")
@@ -245,7 +247,8 @@ func testAtomicBatches(t *testing.T, e state.Engine) {
 		}
 		for _, r := range rows {
 			if r.value != rows[0].value {
-				t.Fatalf("key %s is from batch %d, but key %s is from batch %d", rows[0].key, rows[0].value[0], r.key, r.value[0])
+				t.Fatalf("key %s is from batch %d, but key %s is from batch %d",
+					rows[0].key, rows[0].value[0], r.key, r.value[0])
 			}
 		}
 	}

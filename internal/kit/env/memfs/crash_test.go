@@ -150,7 +150,8 @@ func TestRenameOrdering(t *testing.T) {
 		}
 		errs = errors.Join(errs, err, file.Sync())
 	}
-	errs = errors.Join(errs, f.SyncDir("/"), f.SyncDir("/d"), f.SyncDir("/e"), f.Rename("/d/a", "/d/b"), f.Rename("/d/b", "/d/c"), f.Rename("/d/m", "/e/m"))
+	errs = errors.Join(errs, f.SyncDir("/"), f.SyncDir("/d"), f.SyncDir("/e"), f.Rename("/d/a", "/d/b"),
+		f.Rename("/d/b", "/d/c"), f.Rename("/d/m", "/e/m"))
 	if errs != nil {
 		t.Fatal(errs)
 	}

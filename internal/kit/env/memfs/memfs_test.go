@@ -124,7 +124,11 @@ func TestCrash(t *testing.T) {
 		t.Fatal(err)
 	}
 	none, all := f.Crash(None, 0), f.Crash(All, 0)
-	for name, want := range map[string][2]string{"/a": {"synced", "none"}, "/b": {"none", "content without a name"}, "/c": {"none", "latest"}} {
+	for name, want := range map[string][2]string{
+		"/a": {"synced", "none"},
+		"/b": {"none", "content without a name"},
+		"/c": {"none", "latest"},
+	} {
 		if got := [2]string{read(none, name), read(all, name)}; got != want {
 			t.Errorf("%s: %q, want %q", name, got, want)
 		}

@@ -26,7 +26,8 @@ func TestFaults(t *testing.T) {
 		s.SetDown(false)
 
 		s.SetHook(func(Op) error { return ErrLostResponse })
-		if err := objectstore.PutBytes(t.Context(), s, "lost", []byte{1, 2, 3}); !errors.Is(err, objectstore.ErrUnavailable) {
+		if err := objectstore.PutBytes(t.Context(), s, "lost",
+			[]byte{1, 2, 3}); !errors.Is(err, objectstore.ErrUnavailable) {
 			t.Errorf("Put with a lost response: %v", err)
 		}
 		s.SetHook(nil)

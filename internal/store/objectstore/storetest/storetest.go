@@ -72,7 +72,17 @@ func testRanges(t *testing.T, s objectstore.Store) {
 		if got, err := s.Stat(t.Context(), key); got != size || err != nil {
 			t.Errorf("Stat(%s) = %d, %v", key, got, err)
 		}
-		for _, r := range [][2]int64{{0, size}, {0, 0}, {0, 1}, {size / 3, size / 2}, {max(size-1, 0), 1}, {size, 0}, {size, 1}, {size + 1, 0}, {size / 2, size + 1}} {
+		for _, r := range [][2]int64{
+			{0, size},
+			{0, 0},
+			{0, 1},
+			{size / 3, size / 2},
+			{max(size-1, 0), 1},
+			{size, 0},
+			{size, 1},
+			{size + 1, 0},
+			{size / 2, size + 1},
+		} {
 			offset, length := r[0], r[1]
 			body, err := s.Get(t.Context(), key, offset, length)
 			tooLong := offset+length > size
@@ -180,7 +190,8 @@ func testFailedSource(t *testing.T, s objectstore.Store) {
 			if source.remaining >= 0 && err == nil { // the store reads only once
 				continue
 			}
-			if err == nil || errors.Is(err, objectstore.ErrUnavailable) || (cause == failure && !errors.Is(err, failure)) {
+			if err == nil || errors.Is(err, objectstore.ErrUnavailable) ||
+				(cause == failure && !errors.Is(err, failure)) {
 				t.Errorf("Put with %q after %d bytes: %v", cause, failAfter, err)
 			}
 			expectMissing(t, s, key)

@@ -78,7 +78,9 @@ func (g *group) validateMember(by cluster.Member) error {
 
 // Offsets returns the committed offsets, or a retriable error if a transaction has pending ones
 // (KIP-447).
-func (c *Cluster) Offsets(ctx context.Context, name string, partitions []moldau.TopicPartition) (all []cluster.Offset, err error) {
+func (c *Cluster) Offsets(
+	ctx context.Context, name string, partitions []moldau.TopicPartition,
+) (all []cluster.Offset, err error) {
 	err = c.serve(ctx, "OffsetFetch", func() error {
 		for _, p := range c.mu.producers {
 			for _, o := range p.offsets[name] {
@@ -122,8 +124,17 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 		}
 		g.member = r.ID
 		g.generation++
-		g.described.Subscription = cluster.Subscription{ID: r.ID, Generation: r.Generation, Owned: r.Owned, UserData: r.UserData}
-		joined = cluster.Joined{Member: r.Member, Leader: true, Members: []cluster.Subscription{g.described.Subscription}}
+		g.described.Subscription = cluster.Subscription{
+			ID:         r.ID,
+			Generation: r.Generation,
+			Owned:      r.Owned,
+			UserData:   r.UserData,
+		}
+		joined = cluster.Joined{
+			Member:  r.Member,
+			Leader:  true,
+			Members: []cluster.Subscription{g.described.Subscription},
+		}
 		joined.Generation = g.generation
 		return nil
 	})
@@ -131,7 +142,9 @@ func (c *Cluster) Join(ctx context.Context, r cluster.JoinRequest) (joined clust
 }
 
 // Sync returns the caller's own entry of assignments.
-func (c *Cluster) Sync(ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment) (own cluster.Assignment, err error) {
+func (c *Cluster) Sync(
+	ctx context.Context, by cluster.Member, assignments map[string]cluster.Assignment,
+) (own cluster.Assignment, err error) {
 	err = c.serve(ctx, "SyncGroup", func() error {
 		own = assignments[by.ID]
 		c.group(by.Group).described.Assignment = own

@@ -222,7 +222,9 @@ func (c *Cluster) DeleteRecords(ctx context.Context, before []cluster.Position) 
 }
 
 // Fetch never waits.
-func (c *Cluster) Fetch(ctx context.Context, from []cluster.Position, _ time.Duration) (all []cluster.Fetched, err error) {
+func (c *Cluster) Fetch(
+	ctx context.Context, from []cluster.Position, _ time.Duration,
+) (all []cluster.Fetched, err error) {
 	err = c.serve(ctx, "Fetch", func() error {
 		for _, at := range from {
 			f := cluster.Fetched{TopicPartition: at.TopicPartition, ID: c.mu.described[at.Topic].ID}
@@ -266,7 +268,9 @@ func (c *Cluster) UpdateBounds(ctx context.Context, known []cluster.Bounds) ([]c
 }
 
 // Produce appends the batches whose producer epoch and sequence are valid, and rejects the others.
-func (c *Cluster) Produce(ctx context.Context, transactionalID string, batches []cluster.Batch) ([]cluster.Appended, error) {
+func (c *Cluster) Produce(
+	ctx context.Context, transactionalID string, batches []cluster.Batch,
+) ([]cluster.Appended, error) {
 	results := make([]cluster.Appended, len(batches))
 	for i := range results {
 		results[i].Code = errcode.LeaderNotAvailable
@@ -292,12 +296,16 @@ func (c *Cluster) addToTransaction(transactionalID string, b cluster.Batch) erro
 	if transactionalID == "" {
 		return nil
 	}
-	p, err := c.validateProducer(cluster.Transaction{ID: transactionalID, Identity: cluster.Identity{ID: b.Records.ProducerID(), Epoch: b.Records.ProducerEpoch()}})
+	p, err := c.validateProducer(cluster.Transaction{
+		ID:       transactionalID,
+		Identity: cluster.Identity{ID: b.Records.ProducerID(), Epoch: b.Records.ProducerEpoch()},
+	})
 	if err != nil {
 		return err
 	}
 	if !b.Records.IsTransactional() {
-		return cluster.ErrorFor(errcode.InvalidTxnState, "append a batch outside of the transaction of %s", transactionalID)
+		return cluster.ErrorFor(errcode.InvalidTxnState, "append a batch outside of the transaction of %s",
+			transactionalID)
 	}
 	if !slices.Contains(p.partitions, b.TopicPartition) {
 		p.partitions = append(p.partitions, b.TopicPartition)

@@ -60,7 +60,9 @@ func (p *partition) append(b record.Batch) (moldau.Offset, errcode.Code) {
 	if b.HasProducer() {
 		p.producers[b.ProducerID()] = producerState{epoch: b.ProducerEpoch(), last: b.LastSequence(), base: p.end}
 	}
-	if b.IsTransactional() && !slices.ContainsFunc(p.open, func(a cluster.Aborted) bool { return a.Producer == b.ProducerID() }) {
+	if b.IsTransactional() && !slices.ContainsFunc(p.open, func(a cluster.Aborted) bool {
+		return a.Producer == b.ProducerID()
+	}) {
 		p.open = append(p.open, cluster.Aborted{Producer: b.ProducerID(), First: p.end})
 	}
 	p.batches = append(p.batches, b)
@@ -133,7 +135,9 @@ func (p *partition) read(at cluster.Position, f *cluster.Fetched) {
 
 // batchesFrom returns the batches that end at or after an offset.
 func (p *partition) batchesFrom(at moldau.Offset) []record.Batch {
-	first, _ := slices.BinarySearchFunc(p.batches, at, func(b record.Batch, at moldau.Offset) int { return cmp.Compare(b.LastOffset(), at) })
+	first, _ := slices.BinarySearchFunc(p.batches, at, func(b record.Batch, at moldau.Offset) int {
+		return cmp.Compare(b.LastOffset(), at)
+	})
 	return p.batches[first:]
 }
 
@@ -180,6 +184,8 @@ func (p *partition) compact() error {
 			last[string(r.Key)] = kept
 		}
 	}
-	p.batches = append(slices.SortedFunc(maps.Values(last), func(a, b record.Batch) int { return cmp.Compare(a.BaseOffset(), b.BaseOffset()) }), tail)
+	p.batches = append(slices.SortedFunc(maps.Values(last), func(a, b record.Batch) int {
+		return cmp.Compare(a.BaseOffset(), b.BaseOffset())
+	}), tail)
 	return nil
 }

@@ -6,7 +6,9 @@ import (
 )
 
 // Committed returns a partition's committed records starting at from, and the next offset to read.
-func (c *Cluster) Committed(tp moldau.TopicPartition, from moldau.Offset) (all []record.Record, next moldau.Offset, err error) {
+func (c *Cluster) Committed(
+	tp moldau.TopicPartition, from moldau.Offset,
+) (all []record.Record, next moldau.Offset, err error) {
 	next, err = c.EachCommitted(tp, from, func(r *record.Record) error {
 		all = append(all, r.Clone())
 		return nil
@@ -17,7 +19,9 @@ func (c *Cluster) Committed(tp moldau.TopicPartition, from moldau.Offset) (all [
 // EachCommitted calls f for each committed record starting at from, until f returns an error. A
 // record is valid only during the call. f runs under the cluster's lock and must not call the
 // cluster.
-func (c *Cluster) EachCommitted(tp moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error) (next moldau.Offset, err error) {
+func (c *Cluster) EachCommitted(
+	tp moldau.TopicPartition, from moldau.Offset, f func(*record.Record) error,
+) (next moldau.Offset, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	p, err := c.partition(tp)

@@ -27,7 +27,9 @@ type producer struct {
 func (c *Cluster) TransactionVersion() int { return 2 }
 
 // InitProducer aborts any open transaction and bumps the epoch.
-func (c *Cluster) InitProducer(ctx context.Context, transactionalID string, _ time.Duration) (identity cluster.Identity, err error) {
+func (c *Cluster) InitProducer(
+	ctx context.Context, transactionalID string, _ time.Duration,
+) (identity cluster.Identity, err error) {
 	err = c.serve(ctx, "InitProducerId", func() error {
 		p := c.mu.producers[transactionalID]
 		if p == nil || transactionalID == "" {
@@ -79,7 +81,10 @@ func (c *Cluster) scheduleMarker(p *producer, topic string, write func()) {
 		return
 	}
 	p.pendingMarkers++
-	c.mu.pending = append(c.mu.pending, pendingMarker{c.mu.requests + c.Lag(topic), func() { write(); p.pendingMarkers-- }})
+	c.mu.pending = append(c.mu.pending, pendingMarker{c.mu.requests + c.Lag(topic), func() {
+		write()
+		p.pendingMarkers--
+	}})
 }
 
 // writeDueMarkers writes the pending markers whose delay has passed.
@@ -117,7 +122,9 @@ func (c *Cluster) AddOffsets(context.Context, cluster.Transaction, string) error
 }
 
 // EndTransaction commits or aborts. A retry gets the same response.
-func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, commit bool) (next cluster.Identity, err error) {
+func (c *Cluster) EndTransaction(
+	ctx context.Context, t cluster.Transaction, commit bool,
+) (next cluster.Identity, err error) {
 	err = c.serve(ctx, "EndTxn", func() error {
 		p, err := c.validateProducer(t)
 		if err != nil {
@@ -139,7 +146,9 @@ func (c *Cluster) EndTransaction(ctx context.Context, t cluster.Transaction, com
 }
 
 // CommitOffsets adds offsets to t, or commits them immediately if t has no ID.
-func (c *Cluster) CommitOffsets(ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset) error {
+func (c *Cluster) CommitOffsets(
+	ctx context.Context, t cluster.Transaction, by cluster.Member, offsets []cluster.Offset,
+) error {
 	return c.serve(ctx, "TxnOffsetCommit", func() error {
 		g := c.group(by.Group)
 		if err := g.validateMember(by); err != nil {

@@ -153,7 +153,8 @@ func (f format[T]) resolve(writer *avro.Schema) (func([]byte) (T, error), error)
 
 func (f format[T]) CheckKey() error {
 	if containsMap(f.schema.Root()) {
-		return errors.New("an Avro schema with a map cannot be used for keys, because the order of its entries is undefined")
+		return errors.New("an Avro schema with a map cannot be used for keys, " +
+			"because the order of its entries is undefined")
 	}
 	return nil
 }

@@ -21,7 +21,8 @@ func ExampleSerde() {
 	type Order struct {
 		Item string `avro:"item"`
 	}
-	values, err := avro.Serde[Order](client, `{"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}]}`)
+	values, err := avro.Serde[Order](client,
+		`{"type": "record", "name": "Order", "fields": [{"name": "item", "type": "string"}]}`)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -70,7 +70,8 @@ func compareBranchUnits(writer, reader []avro.SchemaNode) error {
 		at := slices.IndexFunc(reader, func(r avro.SchemaNode) bool { return r.Type == w.Type && r.Name == w.Name })
 		if at < 0 { // a widened number or a renamed record
 			at = slices.IndexFunc(reader, func(r avro.SchemaNode) bool {
-				return (w.Type == "int" && r.Type == "long") || slices.Contains(r.Aliases, w.Name) || slices.Contains(r.Aliases, fullName(&w))
+				return (w.Type == "int" && r.Type == "long") || slices.Contains(r.Aliases, w.Name) ||
+					slices.Contains(r.Aliases, fullName(&w))
 			})
 		}
 		if at >= 0 {

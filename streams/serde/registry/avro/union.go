@@ -118,7 +118,8 @@ func (f format[T]) branchDecoder(branches []branch) func([]byte) (T, error) {
 }
 
 func (f format[T]) unknownType(name string) error {
-	return fmt.Errorf("%w %q: the serde reads %s; combine several with registry.Union", registry.ErrUnknownType, name, f.name)
+	return fmt.Errorf("%w %q: the serde reads %s; combine several with registry.Union",
+		registry.ErrUnknownType, name, f.name)
 }
 
 // hasUnionOfRecords reports whether a union in n has several record types. records has the names of
@@ -142,7 +143,9 @@ func hasUnionOfRecords(n *avro.SchemaNode, records map[string]bool) bool {
 			count++
 		}
 	}
-	inField := slices.ContainsFunc(n.Fields, func(f avro.SchemaField) bool { return hasUnionOfRecords(&f.Type, records) })
+	inField := slices.ContainsFunc(n.Fields, func(f avro.SchemaField) bool {
+		return hasUnionOfRecords(&f.Type, records)
+	})
 	return count > 1 || inField || hasUnionOfRecords(n.Items, records) || hasUnionOfRecords(n.Values, records)
 }
 

@@ -26,7 +26,8 @@ import (
 func Serde[T proto.Message](c *registry.Client, opts ...registry.Option) (serde.Serde[T], error) {
 	var zero T
 	if any(zero) == nil {
-		return nil, errors.New("unknown message type: the type parameter must be a generated message type, not an interface")
+		return nil, errors.New("unknown message type: the type parameter must be a generated message type, " +
+			"not an interface")
 	}
 	return newSerde[T](c, zero.ProtoReflect().Type(), opts)
 }
@@ -35,11 +36,15 @@ func Serde[T proto.Message](c *registry.Client, opts ...registry.Option) (serde.
 //
 // The streams library cannot copy the lists, maps and nested messages in a dynamic message. Call
 // proto.Clone before you modify them.
-func Dynamic(c *registry.Client, message protoreflect.MessageDescriptor, opts ...registry.Option) (serde.Serde[*dynamicpb.Message], error) {
+func Dynamic(
+	c *registry.Client, message protoreflect.MessageDescriptor, opts ...registry.Option,
+) (serde.Serde[*dynamicpb.Message], error) {
 	return newSerde[*dynamicpb.Message](c, dynamicpb.NewMessageType(message), opts)
 }
 
-func newSerde[T proto.Message](c *registry.Client, message protoreflect.MessageType, opts []registry.Option) (serde.Serde[T], error) {
+func newSerde[T proto.Message](
+	c *registry.Client, message protoreflect.MessageType, opts []registry.Option,
+) (serde.Serde[T], error) {
 	schema, err := schemaOf(message.Descriptor().ParentFile(), make(map[string]registry.Schema))
 	if err != nil {
 		return nil, err

@@ -47,7 +47,8 @@ func schemaOf(file protoreflect.FileDescriptor, converted map[string]registry.Sc
 
 // isWellKnown reports whether registries and their clients have the file built in.
 func isWellKnown(path string) bool {
-	return strings.HasPrefix(path, "google/protobuf/") || strings.HasPrefix(path, "google/type/") || strings.HasPrefix(path, "confluent/")
+	return strings.HasPrefix(path, "google/protobuf/") || strings.HasPrefix(path, "google/type/") ||
+		strings.HasPrefix(path, "confluent/")
 }
 
 // normalize removes the default JSON names, which only some code generators add. It also moves the
