@@ -37,7 +37,9 @@ var globalSuffix = map[bool]string{true: " for global store (will not generate t
 // sort by descending subtree size, then by name. Kafka Streams sorts neighbors while iterating over
 // a Java HashMap, when subtree sizes are still incomplete; this function reproduces that order.
 func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successors map[*node][]*node) {
-	sizes, predecessors, successors = make(map[*node]int), make(map[*node][]*node), make(map[*node][]*node)
+	sizes = make(map[*node]int)
+	predecessors = make(map[*node][]*node)
+	successors = make(map[*node][]*node)
 	for _, n := range t.nodes {
 		sizes[n] = 1
 	}

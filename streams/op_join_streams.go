@@ -85,8 +85,16 @@ func OuterJoin[K, L, R, O any](
 
 // joinStreams builds a stream-stream join. leftOnly and rightOnly compute the result for an
 // unmatched record of their side; if nil, such records produce no output.
-func joinStreams[K, L, R, O any](left Stream[K, L], right Stream[K, R], windows JoinWindows, p joinPlan, joiner func(L, R) O, leftOnly func(L) O, rightOnly func(R) O,
-	o *options) Stream[K, O] {
+func joinStreams[K, L, R, O any](
+	left Stream[K, L],
+	right Stream[K, R],
+	windows JoinWindows,
+	p joinPlan,
+	joiner func(L, R) O,
+	leftOnly func(L) O,
+	rightOnly func(R) O,
+	o *options,
+) Stream[K, O] {
 	b := left.b
 	if windows.err != "" {
 		b.addError("%s", windows.err)

@@ -148,8 +148,16 @@ func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
 
 // addTableJoinSide adds the node that turns each change of side into a change of the join result by
 // looking up otherSide.
-func addTableJoinSide[K, V, W, O any](side Table[K, V], otherSide Table[K, W], merge *node, name string, needsMatch bool, sendOldValues *bool, f func(Opt[V], Opt[W]) Opt[O],
-	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]])) {
+func addTableJoinSide[K, V, W, O any](
+	side Table[K, V],
+	otherSide Table[K, W],
+	merge *node,
+	name string,
+	needsMatch bool,
+	sendOldValues *bool,
+	f func(Opt[V], Opt[W]) Opt[O],
+	openOutput func(*taskrunner.Task) func(*Record[K, Change[O]]),
+) {
 	n := side.b.addNamedNode(processorNode, name)
 	connect(n, merge)
 	sharedUpstream := shareUpstreamTable(side.out.node, otherSide.out.node, nil)

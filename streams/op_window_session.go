@@ -33,8 +33,14 @@ func ReduceSessions[K, V any](
 // AggregateSessions folds the values per key and session into an aggregate that starts as
 // initializer(). A record within the gap of two sessions merges them, and merge combines their
 // aggregates, the earlier one first. Records with a null value are dropped.
-func AggregateSessions[K, V, A any](g GroupedStream[K, V], w SessionWindows, initializer func() A, f func(K, V, A) A, merge func(K, A, A) A,
-	opts ...WindowAggregateOption) Table[Windowed[K], A] {
+func AggregateSessions[K, V, A any](
+	g GroupedStream[K, V],
+	w SessionWindows,
+	initializer func() A,
+	f func(K, V, A) A,
+	merge func(K, A, A) A,
+	opts ...WindowAggregateOption,
+) Table[Windowed[K], A] {
 	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f),
 		sessionMerger(initializer, merge), parseOptions(opts))
 }
@@ -52,8 +58,16 @@ func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K
 }
 
 // aggregateSessions builds an aggregation with one row per key and session.
-func aggregateSessions[K, V, A any](g aggregable[K, V], w SessionWindows, prefix string, values serde.Serde[A], countNulls bool,
-	f func(K, V, Opt[A]) Opt[A], merge func(K, Opt[A], Opt[A]) Opt[A], o *options) Table[Windowed[K], A] {
+func aggregateSessions[K, V, A any](
+	g aggregable[K, V],
+	w SessionWindows,
+	prefix string,
+	values serde.Serde[A],
+	countNulls bool,
+	f func(K, V, Opt[A]) Opt[A],
+	merge func(K, Opt[A], Opt[A]) Opt[A],
+	o *options,
+) Table[Windowed[K], A] {
 	b := g.builder()
 	f = isolateAggregator(f, o)
 	merge = isolateMerger(merge, o)

@@ -33,8 +33,15 @@ type slidingAggregator[K, V, A any] struct {
 	emitEach bool
 }
 
-func openSlidingAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
-	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
+func openSlidingAggregator[K, V, A any](
+	task *taskrunner.Task,
+	t Table[Windowed[K], A],
+	w Windows,
+	keys serde.Serde[K],
+	f func(K, V, Opt[A]) Opt[A],
+	late func(*Record[K, V]),
+	o *options,
+) func(*Record[K, V]) error {
 	a := &slidingAggregator[K, V, A]{
 		Windows:   w,
 		f:         f,

@@ -94,7 +94,9 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	}
 	switch {
 	case !w.unlimited:
-		n.grace, n.openFor, n.hasInclusiveEnd = &w.grace, w.size+w.grace, w.advance == 0
+		n.grace = &w.grace
+		n.openFor = w.size + w.grace
+		n.hasInclusiveEnd = w.advance == 0
 		spec.setRetention(b, n.openFor, o)
 		if spec.retention > 0 {
 			spec.retention += w.maxShortfall()
@@ -126,8 +128,15 @@ type windowAggregator[K, V, A any] struct {
 	dropped             *taskrunner.DropCounters
 }
 
-func openWindowAggregator[K, V, A any](task *taskrunner.Task, t Table[Windowed[K], A], w Windows, keys serde.Serde[K], f func(K, V, Opt[A]) Opt[A],
-	late func(*Record[K, V]), o *options) func(*Record[K, V]) error {
+func openWindowAggregator[K, V, A any](
+	task *taskrunner.Task,
+	t Table[Windowed[K], A],
+	w Windows,
+	keys serde.Serde[K],
+	f func(K, V, Opt[A]) Opt[A],
+	late func(*Record[K, V]),
+	o *options,
+) func(*Record[K, V]) error {
 	n, spec := t.out.node, t.store
 	a := &windowAggregator[K, V, A]{
 		Windows:   w,

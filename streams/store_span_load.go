@@ -30,7 +30,8 @@ func (s *spanCache[K, V]) spansFor(key K, from, last moldau.Timestamp) (ks *keyS
 	if s.key, err = s.keys.Append(s.key[:0], key); err != nil {
 		return nil, err
 	}
-	if ks = s.index[string(s.key)]; ks == nil {
+	ks = s.index[string(s.key)]
+	if ks == nil {
 		ks = s.newKeySpans(string(s.key))
 		ks.key = key
 		s.addKey(ks)

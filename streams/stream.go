@@ -42,7 +42,8 @@ func newStream[K, V any](
 // requireSerde is like serdeOrDefault, but records a build error if there is no serde. role is
 // "keys" or "values".
 func requireSerde[T any](b *Builder, s serde.Serde[T], role string) serde.Serde[T] {
-	if s = serdeOrDefault(b, s); s == nil {
+	s = serdeOrDefault(b, s)
+	if s == nil {
 		var v T
 		b.addError("no serde for %s of type %T: set one with WithKeySerde or WithValueSerde, or default to JSON "+
 			"with Builder.UseJSON", role, v)

@@ -144,7 +144,8 @@ func (c *conn) handle(frame []byte) error {
 	var request kmsg.Request
 	flexible := version >= 9 // correct for Produce; other requests override it below
 	if k != 0 {
-		if request = kmsg.RequestForKey(k); request == nil {
+		request = kmsg.RequestForKey(k)
+		if request == nil {
 			return fmt.Errorf("unknown API key %d", k)
 		}
 		request.SetVersion(version)

@@ -155,8 +155,11 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 	for p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.err == nil {
 		if before := p.scanned; !p.Backward {
 			p.err = p.readForward(ctx)
-		} else if p.err = p.readWindow(ctx, window); window < windowMax || p.scanned == before {
-			window *= 2 // also across a range that compaction has emptied
+		} else {
+			p.err = p.readWindow(ctx, window)
+			if window < windowMax || p.scanned == before {
+				window *= 2 // also across a range that compaction has emptied
+			}
 		}
 		if time.Now().After(p.deadline) {
 			return

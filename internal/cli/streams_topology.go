@@ -40,7 +40,8 @@ Use --dot or --mermaid to print a Graphviz or Mermaid diagram.`,
 			case len(a.Group.Members) == 0:
 				return &admin.Error{
 					Message: fmt.Sprintf("application %s is not running, so its topology is unavailable", a.Group.Name),
-					Hint:    "start an instance, or inspect its offsets and topics with: moldau streams describe " + a.Group.Name,
+					Hint: "start an instance, or inspect its offsets and topics with: " +
+						"moldau streams describe " + a.Group.Name,
 				}
 			}
 			return &admin.Error{

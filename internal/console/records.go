@@ -118,8 +118,15 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 
 // selectRanges returns the offsets that a query reads. It sets the page's Ends, and adds a warning for
 // each partition without a leader.
-func selectRanges(ctx context.Context, cl *admin.Client, q recordQuery, from admin.Position, backward bool, isolation int8,
-	page *recordPage) (map[int32]admin.OffsetRange, error) {
+func selectRanges(
+	ctx context.Context,
+	cl *admin.Client,
+	q recordQuery,
+	from admin.Position,
+	backward bool,
+	isolation int8,
+	page *recordPage,
+) (map[int32]admin.OffsetRange, error) {
 	details, err := cl.TopicDetails(ctx, q.Name)
 	if err != nil {
 		return nil, err

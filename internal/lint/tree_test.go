@@ -37,6 +37,7 @@ type source struct {
 	path     string // relative to the root, with forward slashes
 	dir      string // "." for the root
 	test     bool
+	text     string
 	file     *ast.File
 	fset     *token.FileSet
 	imports  map[string]string // local name → import path
@@ -89,6 +90,7 @@ func parse(name string, text []byte) (*source, error) {
 		return nil, err
 	}
 	s := &source{
+		text:     string(text),
 		path:     name,
 		dir:      path.Dir(name),
 		test:     strings.HasSuffix(name, "_test.go"),

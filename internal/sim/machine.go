@@ -143,7 +143,10 @@ func (n *node) finishCrash() {
 func (n *node) exit() {
 	n.tracef("exits")
 	m := n.machine
-	n.dead, m.node, m.previous, m.disk.fs.Hook = true, nil, n, nil
+	n.dead = true
+	m.node = nil
+	m.previous = n
+	m.disk.fs.Hook = nil
 }
 
 // announceExit does what the kernel does when a process ends: it resets the connections, from which

@@ -27,7 +27,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "ack-before-sync",
 		bug:     "a durable topic acknowledges and serves records before they are synced",
-		oldText: "Durable: s.durable(),",
+		oldText: "Durable:        s.durable(),",
 		newText: "Durable: false,",
 		tests:   []string{"TestDurableAcknowledgement"},
 	},
@@ -175,8 +175,8 @@ var brokerMutants = []mutant{
 	{
 		name:    "retention-above-watermark",
 		bug:     "retention deletes records above the high watermark",
-		oldText: "if end.next > limit || end.pos == 0",
-		newText: "if end.pos == 0",
+		oldText: "if end.next > limit || (end.pos == 0",
+		newText: "if (end.pos == 0",
 		tests:   []string{"TestKAFKA5634RetentionStopsAtTheHighWatermark"},
 	},
 	{
@@ -204,7 +204,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "swap-unsynced",
 		bug:     "the renames that swap in a compacted segment are not synced",
-		oldText: "return wrapNoFiles(w.l.fsys.SyncDir(w.l.dir))",
+		oldText: "return wrapNoFiles(c.l.fsys.SyncDir(c.l.dir))",
 		newText: "return nil",
 		tests:   []string{"TestCrashInCompaction"},
 	},

@@ -111,11 +111,10 @@ var replicationMutants = []mutant{
 		tests:   simulated,
 	},
 	{
-		name: "stale-broker-epoch-accepted",
-		bug:  "a follower joins the ISR with the progress of its previous incarnation",
-		oldText: "c.isAvailable(id) && (m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, " +
-			"m.BrokerEpoch) != nil)",
-		newText: "c.isAvailable(id) && true",
+		name:    "stale-broker-epoch-accepted",
+		bug:     "a follower joins the ISR with the progress of its previous incarnation",
+		oldText: "(m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)",
+		newText: "true",
 		tests:   simulated,
 	},
 	{
@@ -178,8 +177,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "epoch-start-moves",
 		bug:     "a leader epoch's start moves when a former leader replicates more of that epoch",
-		oldText: "t = t.truncateTo(start); t.latest() == epoch",
-		newText: "t = t.truncateTo(start); false",
+		oldText: "t = t.truncateTo(start)\n\tif t.latest() == epoch",
+		newText: "t = t.truncateTo(start)\n\tif false",
 		tests:   simulated,
 	},
 	{

@@ -89,7 +89,8 @@ func (n *node) update(path string, change func(*node)) *node {
 	}
 	var initial string
 	var replacement []*node
-	if child = child.update(path[len(child.label):], change).compact(); child != nil {
+	child = child.update(path[len(child.label):], change).compact()
+	if child != nil {
 		initial, replacement = child.label[:1], []*node{child}
 	}
 	next.initials = n.initials[:i] + initial + n.initials[end:]
@@ -181,8 +182,11 @@ func (ix *Index) Select(f Filter) (acls []ACL) {
 	for _, n := range ix.roots {
 		if f.Name == nil || f.Pattern == Match {
 			n.walk(add)
-		} else if n = n.find(*f.Name); n != nil {
-			(&node{literal: n.literal, prefixed: n.prefixed}).walk(add)
+		} else {
+			n = n.find(*f.Name)
+			if n != nil {
+				(&node{literal: n.literal, prefixed: n.prefixed}).walk(add)
+			}
 		}
 	}
 	return acls

@@ -204,8 +204,9 @@ func (d *configDescriber) entry(k *config.Key, e config.Entry) kmsg.DescribeConf
 	c.Name = k.Name
 	c.ReadOnly = k.ReadOnly()
 	c.IsSensitive = k.Sensitive()
-	c.Source, c.ConfigType, c.IsDefault = kmsg.ConfigSource(
-		e.Source), kmsg.ConfigType(k.Type), e.Source == config.SourceDefault
+	c.Source = kmsg.ConfigSource(e.Source)
+	c.ConfigType = kmsg.ConfigType(k.Type)
+	c.IsDefault = e.Source == config.SourceDefault
 	if !e.Null {
 		c.Value = &e.Value
 	}

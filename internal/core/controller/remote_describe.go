@@ -71,7 +71,9 @@ func describeRemoteLog(
 		FirstTimestamp: -1,
 		LastTimestamp:  -1,
 	}
-	d.Page.Topic, d.Page.Partition, d.Page.LeaderEpoch = t.ID, at.Partition, t.Partitions[at.Partition].LeaderEpoch
+	d.Page.Topic = t.ID
+	d.Page.Partition = at.Partition
+	d.Page.LeaderEpoch = t.Partitions[at.Partition].LeaderEpoch
 	if o := im.Ownership(t.ID); o.ReadOnly {
 		d.ReadOnly = true
 		d.Original = o.Former.Owner

@@ -94,7 +94,9 @@ func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consum
 		r.ErrorMessage = &message
 		return r
 	}
-	r.State, r.Epoch, r.AssignmentEpoch = string(c.groupState()), c.epoch, c.target.Epoch
+	r.State = string(c.groupState())
+	r.Epoch = c.epoch
+	r.AssignmentEpoch = c.target.Epoch
 	r.AssignorName = c.preferredAssignor(gs.cfg.Consumers.Assignors)
 	for _, m := range c.sortedMembers() {
 		d := kmsg.NewConsumerGroupDescribeResponseGroupMember()

@@ -293,7 +293,9 @@ func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Lea
 	}
 	for _, m := range req.Members {
 		lm := kmsg.NewLeaveGroupResponseMember()
-		lm.MemberID, lm.InstanceID, lm.ErrorCode = m.MemberID, m.InstanceID, int16(leave(m.MemberID, m.InstanceID))
+		lm.MemberID = m.MemberID
+		lm.InstanceID = m.InstanceID
+		lm.ErrorCode = int16(leave(m.MemberID, m.InstanceID))
 		r.Members = append(r.Members, lm)
 	}
 	if len(leaving) > 0 {

@@ -211,7 +211,8 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 	}
 	var topic *metadata.Topic
 	if p.version >= 13 {
-		if topic = p.im.TopicByID(t.ID); topic == nil {
+		topic = p.im.TopicByID(t.ID)
+		if topic == nil {
 			return nil, errcode.UnknownTopicID
 		}
 	} else {

@@ -91,8 +91,11 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 			}
 			if code != errcode.None {
 				*lookup.out = offsetsError(rp.Partition, code)
-			} else if *lookup.out = lookup.run(ended); errcode.Code(lookup.out.ErrorCode) == errcode.RequestTimedOut {
-				waiting = append(waiting, new(lookup))
+			} else {
+				*lookup.out = lookup.run(ended)
+				if errcode.Code(lookup.out.ErrorCode) == errcode.RequestTimedOut {
+					waiting = append(waiting, new(lookup))
+				}
 			}
 		}
 		resp.Topics = append(resp.Topics, out)

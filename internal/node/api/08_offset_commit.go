@@ -74,7 +74,8 @@ func (b *Broker) resolveCommitTopic(
 ) (*metadata.Topic, errcode.Code) {
 	topic := im.Topic(name)
 	if byID {
-		if topic = im.TopicByID(id); topic == nil {
+		topic = im.TopicByID(id)
+		if topic == nil {
 			return nil, errcode.UnknownTopicID
 		}
 		name = topic.Name

@@ -57,7 +57,8 @@ func (b *Broker) alterReplicaLogDir(
 ) errcode.Code {
 	var p *partition.Partition
 	if t := im.Topic(topic); t != nil && index >= 0 && int(index) < len(t.Partitions) {
-		if p = b.Partitions.Get(t.ID, index); p == nil {
+		p = b.Partitions.Get(t.ID, index)
+		if p == nil {
 			return errcode.ReplicaNotAvailable
 		}
 	}

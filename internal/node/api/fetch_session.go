@@ -364,7 +364,9 @@ func (s *fetchSession) forget(req wire.FetchRequest) {
 			}
 			order, last := s.partitions.order, len(s.partitions.order)-1
 			order[e.slot], order[last].slot = order[last], e.slot
-			order[last], s.partitions.order, e.forgotten = nil, order[:last], true
+			order[last] = nil
+			s.partitions.order = order[:last]
+			e.forgotten = true
 		}
 	}
 }

@@ -174,6 +174,7 @@ func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
 // import or a restore with an incomplete config.
 func (b *Broker) warnAboutIgnoredACLs() {
 	if n := b.cluster.Committed().ACLCount(); n > 0 && b.acls == nil {
-		b.logger.Warn("the cluster has ACLs, but this node does not enforce them; set authorizer.class.name="+config.StandardAuthorizer, "acls", n)
+		b.logger.Warn("the cluster has ACLs, but this node does not enforce them; "+
+			"set authorizer.class.name="+config.StandardAuthorizer, "acls", n)
 	}
 }

@@ -98,7 +98,10 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 		l.retryDeferred(index)
 	default:
 		l.reportUnreadable(s, ld)
-		s.machine, s.firstCommand, s.next, s.batch = m, ld.firstCommand, end, s.newBuilder(end)
+		s.machine = m
+		s.firstCommand = ld.firstCommand
+		s.next = end
+		s.batch = s.newBuilder(end)
 		l.awaitCommit(s)
 	}
 }

@@ -194,7 +194,8 @@ func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (id
 			}
 			highest = max(highest, b.ID)
 		}
-		if rejected = checkAddressUnused(head, req.Endpoints); rejected != nil {
+		rejected = checkAddressUnused(head, req.Endpoints)
+		if rejected != nil {
 			return nil
 		}
 		id = highest + 1

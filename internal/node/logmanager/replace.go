@@ -30,7 +30,8 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 	from := lm.dirOf(old.LogDir())
 	to := from
 	if from == nil || from.shared.Failure() != nil {
-		if to = lm.leastLoadedDir(); to == nil {
+		to = lm.leastLoadedDir()
+		if to == nil {
 			return nil
 		}
 		to.partitionCount++

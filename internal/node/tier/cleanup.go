@@ -212,9 +212,8 @@ func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadat
 	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
 	orphans, cleaned := 0, l.cleaned.Load()
 	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
-		if k.Manifest ||
-			!tier.IsGarbage(log, l.epoch,
-				metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+		uploaded := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}
+		if k.Manifest || !tier.IsGarbage(log, l.epoch, uploaded) {
 			return false
 		}
 		if i := cleaned.Find(k.Base); i == cleaned.Len() || !k.Names(cleaned.At(i)) {

@@ -131,8 +131,11 @@ func (q *queue[K]) finish(key K, t *task, again time.Duration, err error) (first
 	if err != nil {
 		t.failures++
 		again = q.backoff(t.failures)
-	} else if t.failures = 0; t.rerun {
-		again = 0
+	} else {
+		t.failures = 0
+		if t.rerun {
+			again = 0
+		}
 	}
 	if again == done || q.mu.closed {
 		delete(q.mu.tasks, key)

@@ -134,8 +134,11 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 		var retry <-chan time.Time
 		if !delivered {
 			retry = r.opt.Env.Clock.NewTimer(min(backoff, maxReportBackoff)).C()
-		} else if orphans = orphans && markers.AbortOrphanedTransactions(); orphans {
-			retry = r.opt.Env.Clock.NewTimer(backoff).C()
+		} else {
+			orphans = orphans && markers.AbortOrphanedTransactions()
+			if orphans {
+				retry = r.opt.Env.Clock.NewTimer(backoff).C()
+			}
 		}
 		select {
 		case <-retry:

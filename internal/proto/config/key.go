@@ -248,7 +248,8 @@ func editDistance(a, b string, limit int) int {
 		if rowMin >= limit {
 			return limit
 		}
-		before, prev, row = prev, row, before
+		before, prev = prev, before
+		prev, row = row, prev
 	}
 	return min(prev[len(b)], limit)
 }

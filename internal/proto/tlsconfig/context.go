@@ -221,8 +221,11 @@ func (c *Context) WithoutIdentity() *Context {
 	roots := c.roots
 	if roots != nil {
 		roots = roots.Clone()
-	} else if roots, _ = x509.SystemCertPool(); roots == nil { // the system may have none
-		roots = x509.NewCertPool()
+	} else {
+		roots, _ = x509.SystemCertPool()
+		if roots == nil { // the system may have none
+			roots = x509.NewCertPool()
+		}
 	}
 	for _, id := range c.identities {
 		for _, cert := range id.chain {

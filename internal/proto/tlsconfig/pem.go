@@ -22,7 +22,8 @@ func decodePEM(text string, open secrets) (store contents, err error) {
 	// pem.Decode skips a damaged block. A file that is half written must not yield half a trust store.
 	for range strings.Count(text, "-----BEGIN ") {
 		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
+		block, rest = pem.Decode(rest)
+		if block == nil {
 			return store, errors.New("a PEM block is incomplete or corrupt")
 		}
 		switch {

@@ -208,7 +208,9 @@ func (p *schemaParser) parseType(f *field, t reflect.Type) {
 		must.True(t.Elem().Kind() == fixedTypes[element].kind, "the schema of %s has %s %s, kmsg %s",
 			p.key, f.name, word, t)
 	default:
-		f.kind, f.width, want = kindFixed, fixedTypes[word].width, fixedTypes[word].kind
+		f.kind = kindFixed
+		f.width = fixedTypes[word].width
+		want = fixedTypes[word].kind
 	}
 	must.True(t.Kind() == want, "the schema of %s has %s %s, kmsg %s", p.key, f.name, word, t)
 }

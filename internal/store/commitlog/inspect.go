@@ -36,8 +36,14 @@ type Inspector struct {
 // position, and onCorrupt with each corrupt range. base is the segment's base offset and epoch the
 // leader epoch of the preceding batch. A batch is valid only during the call to fn. Segment returns
 // the offset after the last valid batch, and that batch's epoch.
-func (in *Inspector) Segment(f io.ReaderAt, size int64, base moldau.Offset, epoch ident.LeaderEpoch,
-	fn func(pos int64, b record.Batch) error, onCorrupt func(CorruptRange) error) (moldau.Offset, ident.LeaderEpoch, error) {
+func (in *Inspector) Segment(
+	f io.ReaderAt,
+	size int64,
+	base moldau.Offset,
+	epoch ident.LeaderEpoch,
+	fn func(pos int64, b record.Batch) error,
+	onCorrupt func(CorruptRange) error,
+) (moldau.Offset, ident.LeaderEpoch, error) {
 	c := batchValidator{base: base, next: base, epoch: epoch}
 	sc := &in.sc
 	for sc.reset(f, 0, size); ; {

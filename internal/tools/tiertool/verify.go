@@ -278,7 +278,8 @@ func (p *Partition) manifestProblem(l Log) (message, remedy string) {
 	case p.Err != nil:
 		return p.Err.Error(), remedyManifest
 	case p.Manifest == nil && len(p.objects) > 0:
-		return "the partition has segment objects but no manifest, so it cannot be restored from the bucket", remedyManifest
+		return "the partition has segment objects but no manifest, " +
+			"so it cannot be restored from the bucket", remedyManifest
 	case p.Manifest != nil && p.Manifest.Version > l.Version && !l.ReadOnly:
 		return fmt.Sprintf("the bucket is ahead of this cluster: "+
 			"cluster %s has written version %d of the remote log, and this one has version %d",

@@ -141,8 +141,11 @@ func (t *Task) handleFailure(in *Input) error {
 		f.Err = decided.failure.Err
 		f.Attempt = decided.failure.Attempt
 		action = decided.action
-	} else if f.Err = t.err; t.ctx.Err() == nil { // otherwise the cancellation may be the cause
-		action = t.worker.instance.decide(f)
+	} else {
+		f.Err = t.err
+		if t.ctx.Err() == nil { // otherwise the cancellation may be the cause
+			action = t.worker.instance.decide(f)
+		}
 	}
 	switch {
 	case action.Retry:

@@ -113,7 +113,9 @@ func (p *inputPartition) updatePosition() {
 // readFromRuns reads the lane's next record into in.raw and reports whether there was one.
 func (in *Input) readFromRuns() (bool, error) {
 	if in.remaining == 0 {
-		in.bytes, in.split.bytes, in.charged = in.bytes-in.charged, in.split.bytes-in.charged, 0
+		in.bytes -= in.charged
+		in.split.bytes -= in.charged
+		in.charged = 0
 		if len(in.runs) == 0 {
 			// release the batch
 			in.cursor = record.Cursor{}

@@ -161,7 +161,8 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 	defer func() {
 		if p := recover(); p != nil {
 			t.failWithPanic("a function", p)
-			if failed = t.In; failed == nil { // the panic came from a prefetch
+			failed = t.In
+			if failed == nil { // the panic came from a prefetch
 				err = t.handleFailure(nil)
 			}
 		}
