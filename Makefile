@@ -95,19 +95,18 @@ race: ## run the tests with the race detector (needs a C compiler)
 	CGO_ENABLED=1 $(GO) test -race ./...
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
-	$(GO) run ./bench/start $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/compaction $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/acls $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/logins $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/groups $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/cold $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/cluster $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/tier $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/compare -tls $(filter -quick,$(BENCHFLAGS))
-	$(GO) run ./bench/compare $(BENCHFLAGS)
+	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compaction $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench logins $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench groups $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench cold $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench cluster $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench tier $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compare -tls $(filter -quick,$(BENCHFLAGS))
+	$(GO) run ./bench compare $(BENCHFLAGS)
 
 bench-streams: ## benchmark the streams library against Kafka Streams (BENCHFLAGS=-quick for a short run)
-	$(GO) run ./bench/streams $(BENCHFLAGS)
+	$(GO) run ./bench streams $(BENCHFLAGS)
 
 fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	@grep -rnoE --include='*_test.go' '^func Fuzz[A-Za-z0-9_]+' . | sed -E 's|^(\./.*)/[^/]+:[0-9]+:func (.*)|\1 \2|' | sort | \

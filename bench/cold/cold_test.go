@@ -1,4 +1,4 @@
-package main
+package cold
 
 import (
 	"bytes"
@@ -16,8 +16,8 @@ import (
 
 // TestMain runs the reader subcommands when measure starts the test binary as the reader process.
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && (os.Args[1] == consume || os.Args[1] == plain) {
-		main()
+	if len(os.Args) > 1 && os.Args[1] == "cold" {
+		os.Exit(Run(os.Args[2:], os.Stdout, os.Stderr))
 	}
 	os.Exit(m.Run())
 }
@@ -83,7 +83,7 @@ func TestUsage(t *testing.T) {
 		{"stray 0 file", 1}, {"plain fast file", 1},
 		{"plain 0 /nonexistent/file", 1}, {"-only nobody", 1}, {"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
-		code := run(strings.Fields(c.args), &out, &errs)
+		code := Run(strings.Fields(c.args), &out, &errs)
 		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}

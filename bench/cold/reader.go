@@ -1,4 +1,4 @@
-package main
+package cold
 
 import (
 	"context"
@@ -95,7 +95,8 @@ func spawnReader(ctx context.Context, command string, rate float64, from []strin
 	if err != nil {
 		return r, err
 	}
-	c := exec.CommandContext(ctx, self, append([]string{command, strconv.FormatFloat(rate, 'f', 0, 64)}, from...)...)
+	args := []string{"cold", command, strconv.FormatFloat(rate, 'f', 0, 64)}
+	c := exec.CommandContext(ctx, self, append(args, from...)...)
 	c.Stderr = os.Stderr
 	out, err := c.Output()
 	if err == nil {

@@ -1,4 +1,4 @@
-package main
+package compare
 
 import (
 	"bytes"
@@ -86,7 +86,7 @@ func TestUsage(t *testing.T) {
 	}{{"--help", 0}, {"-reps 0", 2}, {"stray", 2}, {"-o yaml", 2}, {"-workloads nonsense", 1}, {"-only nobody", 1},
 		{"-only moldau -moldau /nonexistent/moldau", 1}} {
 		var out, errs bytes.Buffer
-		code := run(strings.Fields(c.args), &out, &errs)
+		code := Run(strings.Fields(c.args), &out, &errs)
 		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
@@ -103,7 +103,7 @@ func TestFloorAlone(t *testing.T) {
 	}
 	var out, progress bytes.Buffer
 	args := strings.Fields("-only floor -reps 1 -mib 2 -seconds 2 -warmup 10ms -o json -dir " + t.TempDir())
-	if code := run(args, &out, &progress); code != 0 {
+	if code := Run(args, &out, &progress); code != 0 {
 		t.Fatalf("code %d: %s", code, progress.String())
 	}
 	var r result

@@ -1,4 +1,4 @@
-package main
+package logins
 
 import (
 	"context"
@@ -37,7 +37,7 @@ func (f flood) start(ctx context.Context) (stop func() (failuresPerSecond float6
 	if err != nil {
 		return nil, err
 	}
-	command := exec.CommandContext(ctx, self)
+	command := exec.CommandContext(ctx, self, "logins")
 	command.Env = append(os.Environ(), floodVariable+"="+string(spec))
 	command.Stderr = os.Stderr
 	input, err := command.StdinPipe()

@@ -1,4 +1,4 @@
-package main
+package streams
 
 import (
 	"bytes"
@@ -77,7 +77,7 @@ func TestUsage(t *testing.T) {
 		{"-only nobody", 1},
 	} {
 		var out, errs bytes.Buffer
-		code := run(strings.Fields(c.args), &out, &errs)
+		code := Run(strings.Fields(c.args), &out, &errs)
 		if code != c.code || (code != 0 && errs.Len() == 0) || (code == 0 && out.Len() == 0) {
 			t.Errorf("%s: code %d, %q, %q", c.args, code, out.String(), errs.String())
 		}
@@ -93,7 +93,7 @@ func TestMoldauAlone(t *testing.T) {
 		t.Skip("CPU times come from /proc")
 	}
 	var out, progress bytes.Buffer
-	code := run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()),
+	code := Run(strings.Fields("-only moldau -reps 1 -records 4000 -seconds 4 -o json -dir "+t.TempDir()),
 		&out, &progress)
 	if code != 0 {
 		t.Fatalf("code %d: %s", code, progress.String())

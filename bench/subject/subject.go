@@ -166,13 +166,12 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 
 // Build compiles pkg to binary and returns that path. module is the directory of the Go module,
 // relative to the repository root. flags are passed to go build.
-func Build(binary, module, pkg string, flags ...string) (string, error) {
+func Build(binary, module, pkg string) (string, error) {
 	root, err := Root()
 	if err != nil {
 		return "", err
 	}
-	args := append([]string{"build", "-ldflags=-s -w", "-o", binary}, flags...) // stripped, as make build does
-	c := exec.Command("go", append(args, pkg)...)
+	c := exec.Command("go", "build", "-ldflags=-s -w", "-o", binary, pkg) // stripped, as make build does
 	c.Dir = filepath.Join(root, module)
 	if out, err := c.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build %s: %w\n%s", pkg, err, out)

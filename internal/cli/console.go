@@ -5,8 +5,7 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 )
 
-// newConsole is the only reference to the web console. bench/start replaces this file to build a
-// binary without it.
+// newConsole creates the web console for a broker, which must not import its clients.
 func newConsole(o broker.ConsoleOptions) (broker.Console, error) {
 	return console.New(console.Options(o))
 }

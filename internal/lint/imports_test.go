@@ -197,11 +197,6 @@ var importRules = []importRule{
 		reason:    "the measured application uses only the public API",
 	},
 	{
-		layer:     "bench/segments",
-		mayImport: anywhere,
-		reason:    "Kafka's protocol cannot attach remote logs",
-	},
-	{
 		layer:     "test",
 		mayImport: anywhere,
 		reason:    "black-box tests also inspect files and metadata",

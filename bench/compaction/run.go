@@ -1,6 +1,6 @@
-// Command compaction measures the cost of compacting a topic, and its effect on the latency of a
+// Package compaction measures the cost of compacting a topic, and its effect on the latency of a
 // producer to another topic.
-package main
+package compaction
 
 import (
 	"bytes"
@@ -31,11 +31,11 @@ topic. That takes several passes if the keys do not fit in the offset map. It th
 another topic at -rate, alternately without a compaction and for the duration of one.
 
 Usage:
-  compaction [flags]
+  bench compaction [flags]
 
 Examples:
-  go run ./bench/compaction
-  go run ./bench/compaction -quick
+  go run ./bench compaction
+  go run ./bench compaction -quick
 `
 
 type options struct {
@@ -43,10 +43,8 @@ type options struct {
 	keys, size, rate int
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("compaction", usage, "", "short run: one repetition, 1,000,000 keys")}
 	o.IntVar(&o.keys, "keys", 10_000_000,
 		"number of distinct keys; needs 2.5 * keys * size bytes of disk space, plus 4 GiB for the latency runs")

@@ -1,4 +1,4 @@
-// Command cold measures how a catch-up consumer of cold data affects a tailing consumer of another
+// Package cold measures how a catch-up consumer of cold data affects a tailing consumer of another
 // topic. It reports the tail's latency with and without the catch-up reader, and how much cold data
 // remains in the page cache afterwards, where it displaces hot data.
 //
@@ -9,7 +9,7 @@
 // Moldau and Apache Kafka run concurrently and are measured alternately. The cold data is evicted
 // from the page cache after each run. The reader is a separate process, so it shares neither a heap
 // nor a scheduler with the tail's client.
-package main
+package cold
 
 import (
 	"context"
@@ -27,12 +27,12 @@ import (
 const usage = `cold measures tail latency while another consumer reads cold data, on Moldau and Apache Kafka.
 
 Usage:
-  cold [flags]
+  bench cold [flags]
 
 Examples:
-  go run ./bench/cold
-  go run ./bench/cold -quick -only moldau
-  go run ./bench/cold -pace 100 -o json >cold.json
+  go run ./bench cold
+  go run ./bench cold -quick -only moldau
+  go run ./bench cold -pace 100 -o json >cold.json
 
 It needs Linux 6.5 or later, and twice -gib of free disk space. The subcommands consume and plain are for internal use.
 `
@@ -55,10 +55,8 @@ const (
 	evictPauseMin = 5 * time.Second
 )
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if len(args) > 0 && !strings.HasPrefix(args[0], "-") {

@@ -1,8 +1,8 @@
-// Command tier benchmarks tiered storage on three Moldau nodes and a real S3 server, with a delay
+// Package tier benchmarks tiered storage on three Moldau nodes and a real S3 server, with a delay
 // added to each request to the server.
 //
 // Each workload is compared with a baseline from the same run. The results are medians.
-package main
+package tier
 
 import (
 	"context"
@@ -25,12 +25,12 @@ const usage = `tier benchmarks tiered storage against a real S3 server, and prin
 It installs the server with micromamba, and needs about 2.5 times -mib of disk space.
 
 Usage:
-  tier [flags]
+  bench tier [flags]
 
 Examples:
-  go run ./bench/tier -quick
-  go run ./bench/tier -workloads replace -mib 4096
-  go run ./bench/tier -server seaweedfs -workloads read -o json
+  go run ./bench tier -quick
+  go run ./bench tier -workloads replace -mib 4096
+  go run ./bench tier -server seaweedfs -workloads read -o json
 
 Workloads:
 `
@@ -68,10 +68,8 @@ type benchmark struct {
 	metrics  subject.Metrics
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	help, names := usage, []string{}
 	for _, w := range workloads {
 		help = help + fmt.Sprintf("  %-9s %s\n", w.name, w.title)

@@ -1,6 +1,6 @@
-// Command streams benchmarks the streams library against Kafka Streams, by running equivalent
+// Package streams benchmarks the streams library against Kafka Streams, by running equivalent
 // applications one after the other on the same broker.
-package main
+package streams
 
 import (
 	"context"
@@ -25,13 +25,13 @@ default commit intervals, state on disk and default garbage collection settings.
 up before it is measured. For throughput, Kafka Streams uses the best of several configurations.
 
 Usage:
-  streams [flags]
+  bench streams [flags]
 
 Examples:
-  go run ./bench/streams -quick
-  go run ./bench/streams -workloads count -o json >streams.json
-  go run ./bench/streams -only moldau -baseline HEAD~10 -workloads count,windows
-  go run ./bench/streams -workloads latency,failover -reps 1
+  go run ./bench streams -quick
+  go run ./bench streams -workloads count -o json >streams.json
+  go run ./bench streams -only moldau -baseline HEAD~10 -workloads count,windows
+  go run ./bench streams -workloads latency,failover -reps 1
 
 Workloads:
 `
@@ -44,10 +44,8 @@ type options struct {
 	seconds   int
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	o, code := parse(args, stdout, stderr)
 	if o == nil {
 		return code

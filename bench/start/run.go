@@ -1,8 +1,7 @@
-// Command start measures broker startup. It times the listener opening on an empty directory, and
+// Package start measures broker startup. It times the listener opening on an empty directory, and
 // recovery after kill -9 with large logs or with 100,000 empty partitions. It also measures the
-// latency of listing those partitions, idle memory, the share of the web console in it, and the
-// binary size.
-package main
+// latency of listing those partitions, idle memory and the binary size.
+package start
 
 import (
 	"bytes"
@@ -24,16 +23,15 @@ import (
 )
 
 const usage = `start measures Moldau's startup time, recovery time after kill -9 with large logs or many partitions,
-idle memory, the memory of an unused web console, and binary size.
+idle memory, and binary size.
 
 Usage:
-  start [flags]
+  bench start [flags]
 
 Examples:
-  go run ./bench/start
-  go run ./bench/start -quick
-  go run ./bench/start -console
-  go run ./bench/start -partitions 10 -gib 5 -records 1 -idle 1
+  go run ./bench start
+  go run ./bench start -quick
+  go run ./bench start -partitions 10 -gib 5 -records 1 -idle 1
 `
 
 type options struct {
@@ -41,13 +39,10 @@ type options struct {
 	partitions, idle int
 	records          int
 	gib              float64
-	console          bool
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
 		Flags: subject.NewFlags("start", usage, "", "short run: one repetition, 1 GiB, 10,000 idle partitions"),
 	}
@@ -55,7 +50,6 @@ func run(args []string, stdout, stderr io.Writer) int {
 	o.Float64Var(&o.gib, "gib", 10, "total GiB in those partitions; needs as much disk space")
 	o.IntVar(&o.records, "records", 63, "1 KiB records per batch; smaller batches give recovery more headers to read")
 	o.IntVar(&o.idle, "idle", 100_000, "partitions without records")
-	o.BoolVar(&o.console, "console", false, "measure only the memory of an unused web console")
 	code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", func() bool {
 		return o.partitions >= 1 && o.gib > 0 && o.idle >= 1 && o.records >= 1
 	})
@@ -80,9 +74,6 @@ func measure(ctx context.Context, o *options) (*subject.Metrics, error) {
 	}
 	defer os.RemoveAll(dir)
 	f := new(subject.Metrics)
-	if err := measureConsole(ctx, dir, f); err != nil || o.console {
-		return f, err
-	}
 	if o.Moldau == "" {
 		if o.Moldau, err = subject.Build(filepath.Join(dir, "moldau"), ".", "./cmd/moldau"); err != nil {
 			return nil, err

@@ -1,7 +1,7 @@
-// Command logins measures how much clients without credentials delay those with credentials. A second
+// Package logins measures how much clients without credentials delay those with credentials. A second
 // process holds idle connections and failing logins on every port of a secured node, from the same
 // address and for the same user name as the measured client.
-package main
+package logins
 
 import (
 	"context"
@@ -20,12 +20,12 @@ const usage = `logins compares the latency of logins and produce requests with a
 connections and failing logins on every port: SASL_SSL, the controller's mutual TLS, and HTTPS.
 
 Usage:
-  logins [flags]
+  bench logins [flags]
 
 Examples:
-  go run ./bench/logins
-  go run ./bench/logins -quick
-  go run ./bench/logins -patience 50ms -o json
+  go run ./bench logins
+  go run ./bench logins -quick
+  go run ./bench logins -patience 50ms -o json
 `
 
 // targetRatio is how many times as long the 99th percentile may be during the flood.
@@ -37,15 +37,11 @@ type options struct {
 	duration time.Duration
 }
 
-func main() {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	if spec := os.Getenv(floodVariable); spec != "" {
-		os.Exit(runFlood(spec, os.Stdin, os.Stdout, os.Stderr))
+		return runFlood(spec, os.Stdin, stdout, stderr)
 	}
-	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
-}
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
 	o := &options{Flags: subject.NewFlags("logins", usage, "", "short run: one repetition of 3 seconds")}
 	o.IntVar(&o.flood.Idle, "idle", 2000, "idle connections on each port; a closed one is opened again")
 	o.IntVar(&o.flood.Failing, "failing", 200, "clients on each port that repeat a failing login without a pause")

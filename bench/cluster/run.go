@@ -1,9 +1,9 @@
-// Command cluster benchmarks a three-node Moldau cluster against a three-node Apache Kafka cluster on
+// Package cluster benchmarks a three-node Moldau cluster against a three-node Apache Kafka cluster on
 // one machine.
 //
 // Both clusters run concurrently, with three replicas, min.insync.replicas=2 and otherwise default
 // settings. Each workload runs against one cluster at a time, with acks=all. The results are medians.
-package main
+package cluster
 
 import (
 	"context"
@@ -22,13 +22,13 @@ import (
 const usage = `cluster benchmarks three Moldau nodes against three Apache Kafka nodes, and prints the ratios.
 
 Usage:
-  cluster [flags]
+  bench cluster [flags]
 
 Examples:
-  go run ./bench/cluster -quick
-  go run ./bench/cluster -workloads failover,silent -reps 5
-  go run ./bench/cluster -only moldau -workloads baseline -baseline /usr/local/bin/moldau
-  go run ./bench/cluster -only moldau -workloads partitions,saturated -o json
+  go run ./bench cluster -quick
+  go run ./bench cluster -workloads failover,silent -reps 5
+  go run ./bench cluster -only moldau -workloads baseline -baseline /usr/local/bin/moldau
+  go run ./bench cluster -only moldau -workloads partitions,saturated -o json
 
 Workloads:
 `
@@ -85,10 +85,8 @@ func (r *result) WriteTable(out io.Writer) error {
 	return r.Metrics.WriteTable(out)
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	help, names := usage, []string{}
 	for _, w := range workloads {
 		help = help + fmt.Sprintf("  %-12s %s\n", w.name, w.title)

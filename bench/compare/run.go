@@ -1,10 +1,10 @@
-// Command compare benchmarks Moldau against Apache Kafka and the baseline server (bench/floor) on
+// Package compare benchmarks Moldau against Apache Kafka and the baseline server (bench/floor) on
 // one machine.
 //
 // All three run concurrently. Each workload runs against one at a time, repeatedly and in rotating
 // order, so that noise affects them equally. The results are medians. CPU time is what the kernel
 // charged to the broker process and excludes the load generator.
-package main
+package compare
 
 import (
 	"context"
@@ -23,13 +23,13 @@ import (
 const usage = `compare benchmarks Moldau against Apache Kafka and the baseline server (floor), and prints the ratios.
 
 Usage:
-  compare [flags]
+  bench compare [flags]
 
 Examples:
-  go run ./bench/compare -quick
-  go run ./bench/compare -tls
-  go run ./bench/compare -only moldau,floor -workloads produce,fetch
-  go run ./bench/compare -o json >bench.json
+  go run ./bench compare -quick
+  go run ./bench compare -tls
+  go run ./bench compare -only moldau,floor -workloads produce,fetch
+  go run ./bench compare -o json >bench.json
 
 Workloads:
 `
@@ -43,10 +43,8 @@ type options struct {
 	tls          bool
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	o, code := parse(args, stdout, stderr)
 	if o == nil {
 		return code

@@ -1,8 +1,8 @@
-// Command groups benchmarks consumer groups on Moldau and Apache Kafka, which run concurrently and
+// Package groups benchmarks consumer groups on Moldau and Apache Kafka, which run concurrently and
 // are measured alternately. It measures the rebalance time when many members join at once, with the
 // classic and the consumer (KIP-848) protocols, and the broker's CPU cost of offset commits from
 // many groups.
-package main
+package groups
 
 import (
 	"context"
@@ -23,12 +23,12 @@ import (
 const usage = `groups measures rebalances and commits of consumer groups, on Moldau and on Apache Kafka.
 
 Usage:
-  groups [flags]
+  bench groups [flags]
 
 Examples:
-  go run ./bench/groups
-  go run ./bench/groups -quick -only moldau
-  go run ./bench/groups -members 300 -o json >groups.json
+  go run ./bench groups
+  go run ./bench groups -quick -only moldau
+  go run ./bench groups -members 300 -o json >groups.json
 `
 
 type options struct {
@@ -39,10 +39,8 @@ type options struct {
 	warmup          time.Duration
 }
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
-
-// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
-func run(args []string, stdout, stderr io.Writer) int {
+// Run runs the benchmark. It returns 0 on success, 1 on failure and 2 on a usage error.
+func Run(args []string, stdout, stderr io.Writer) int {
 	o := &options{
 		Flags: subject.NewFlags("groups", usage, "moldau,kafka", "short run: one repetition, 3 seconds of commits"),
 	}

@@ -1,0 +1,101 @@
+// Command bench runs one of Moldau's benchmarks. README.md describes how they measure.
+package main
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"github.com/moldau/moldau/bench/cluster"
+	"github.com/moldau/moldau/bench/cold"
+	"github.com/moldau/moldau/bench/compaction"
+	"github.com/moldau/moldau/bench/compare"
+	"github.com/moldau/moldau/bench/groups"
+	"github.com/moldau/moldau/bench/logins"
+	"github.com/moldau/moldau/bench/start"
+	"github.com/moldau/moldau/bench/streams"
+	"github.com/moldau/moldau/bench/tier"
+)
+
+type benchmark struct {
+	name    string
+	summary string
+	run     func(args []string, stdout, stderr io.Writer) (exitCode int)
+}
+
+func benchmarks() []benchmark {
+	return []benchmark{
+		{
+			name:    "compare",
+			summary: "throughput, latency, CPU and memory of one node, against Apache Kafka",
+			run:     compare.Run,
+		},
+		{
+			name:    "cluster",
+			summary: "replication and failover on three nodes, against Apache Kafka",
+			run:     cluster.Run,
+		},
+		{
+			name:    "streams",
+			summary: "the streams library, against Kafka Streams",
+			run:     streams.Run,
+		},
+		{
+			name:    "groups",
+			summary: "rebalances and offset commits, against Apache Kafka",
+			run:     groups.Run,
+		},
+		{
+			name:    "cold",
+			summary: "the effect of a catch-up consumer on a tailing one",
+			run:     cold.Run,
+		},
+		{
+			name:    "tier",
+			summary: "tiered storage on a real S3 server",
+			run:     tier.Run,
+		},
+		{
+			name:    "start",
+			summary: "startup, recovery and idle memory",
+			run:     start.Run,
+		},
+		{
+			name:    "compaction",
+			summary: "the rate of compaction, and its effect on producers",
+			run:     compaction.Run,
+		},
+		{
+			name:    "logins",
+			summary: "logins and produce requests during a flood of failing logins",
+			run:     logins.Run,
+		},
+	}
+}
+
+func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+
+// run returns the exit code: 0 on success, 1 on failure and 2 on a usage error.
+func run(args []string, stdout, stderr io.Writer) int {
+	if len(args) == 0 || slices.Contains([]string{"-h", "-help", "--help"}, args[0]) {
+		printUsage(stdout)
+		return 0
+	}
+	for _, b := range benchmarks() {
+		if b.name == args[0] {
+			return b.run(args[1:], stdout, stderr)
+		}
+	}
+	fmt.Fprintf(stderr, "bench: unknown benchmark %q\n\n", args[0])
+	printUsage(stderr)
+	return 2
+}
+
+func printUsage(w io.Writer) {
+	fmt.Fprint(w, "Usage:\n  bench BENCHMARK [flags]\n\nBenchmarks:\n")
+	for _, b := range benchmarks() {
+		fmt.Fprintf(w, "  %-11s %s\n", b.name, b.summary)
+	}
+	fmt.Fprint(w, "\nExamples:\n  go run ./bench compare -quick\n  go run ./bench cluster --help\n")
+}
