@@ -8,7 +8,8 @@
 // is never evicted in favour of a client.
 //
 // A [Conn] pipelines requests. A [Pool] lends each request a connection of its own, so that a slow
-// request delays no other. [Dialer.AwaitExit] detects the death of another node's process.
+// request delays no other. [BrokerQueues] collects entries for each broker into few requests.
+// [Dialer.AwaitExit] detects the death of another node's process.
 package peer
 
 import (

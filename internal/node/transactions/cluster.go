@@ -24,8 +24,8 @@ import (
 // Cluster sends the requests that transactions need between brokers. It is safe for concurrent use.
 type Cluster struct {
 	opt     ClusterOptions
-	adds    *brokerQueues[*queuedAdd]
-	markers *brokerQueues[queuedMarker]
+	adds    *peer.BrokerQueues[*queuedAdd]
+	markers *peer.BrokerQueues[queuedMarker]
 	// ctx ends with Stop, and with it every request.
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -47,20 +47,20 @@ type ClusterOptions struct {
 func NewCluster(opt ClusterOptions) *Cluster {
 	c := &Cluster{opt: opt}
 	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.adds = newBrokerQueues(opt.Env, "AddPartitionsToTxn", c.sendAdds)
-	c.markers = newBrokerQueues(opt.Env, "WriteTxnMarkers", c.sendMarkers)
+	c.adds = peer.NewBrokerQueues(opt.Env, "AddPartitionsToTxn", c.sendAdds)
+	c.markers = peer.NewBrokerQueues(opt.Env, "WriteTxnMarkers", c.sendMarkers)
 	return c
 }
 
 // Stop fails all requests and waits for its goroutines. It is idempotent.
 func (c *Cluster) Stop() {
 	c.cancel()
-	c.adds.stop()
-	c.markers.stop()
+	c.adds.Stop()
+	c.markers.Stop()
 }
 
 // Queued returns the numbers of verifications and of markers that wait to be sent to other brokers.
-func (c *Cluster) Queued() (verifications, markers int) { return c.adds.len(), c.markers.len() }
+func (c *Cluster) Queued() (verifications, markers int) { return c.adds.Len(), c.markers.Len() }
 
 const (
 	// requestTimeout limits a request to another broker. It exceeds the time for which that broker

@@ -50,7 +50,7 @@ func (c *Cluster) AddPartitions(
 	defer entry.abandoned.Store(true)
 	var retry <-chan time.Time
 	for backoff := minAddBackoff; ; {
-		if retry == nil && !c.adds.add(coordinator, entry) {
+		if retry == nil && !c.adds.Add(coordinator, entry) {
 			return all(errcode.CoordinatorNotAvailable)
 		}
 		select {

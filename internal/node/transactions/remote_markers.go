@@ -26,7 +26,7 @@ func (c *Cluster) writeMarker(
 	partitions []moldau.TopicPartition,
 	done func([]errcode.Code),
 ) {
-	if !c.markers.add(leader, queuedMarker{m, partitions, done}) {
+	if !c.markers.Add(leader, queuedMarker{m, partitions, done}) {
 		done(partitionCodes{}.list(partitions, errcode.BrokerNotAvailable))
 	}
 }

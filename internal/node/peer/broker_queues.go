@@ -1,4 +1,4 @@
-package transactions
+package peer
 
 import (
 	"slices"
@@ -16,10 +16,10 @@ const (
 	batchEntriesMax = 1000
 )
 
-// brokerQueues batches entries for other brokers. An entry is sent at once if a sender is free, and
-// otherwise with all entries that arrive until one is. The callers bound the queues: there is at
-// most one entry per transactional ID or client connection.
-type brokerQueues[T any] struct {
+// BrokerQueues batches entries for other brokers. An entry is sent at once if a sender is free, and
+// otherwise with all entries that arrive until one is. The caller must bound the queues, for
+// example to one entry per transactional ID or client connection. It is safe for concurrent use.
+type BrokerQueues[T any] struct {
 	env  env.Env
 	name string
 	// send sends one request and reports the outcome of every entry, also if the request fails.
@@ -37,14 +37,16 @@ type brokerQueue[T any] struct {
 	senders int
 }
 
-func newBrokerQueues[T any](e env.Env, name string, send func(ident.BrokerID, []T)) *brokerQueues[T] {
-	qs := &brokerQueues[T]{env: e, name: name, send: send}
+// NewBrokerQueues returns empty queues for one type of request, whose name appears in goroutine
+// names. The caller must call Stop.
+func NewBrokerQueues[T any](e env.Env, name string, send func(ident.BrokerID, []T)) *BrokerQueues[T] {
+	qs := &BrokerQueues[T]{env: e, name: name, send: send}
 	qs.mu.byBroker = make(map[ident.BrokerID]*brokerQueue[T])
 	return qs
 }
 
-// add queues an entry. It does not block, and returns false after stop.
-func (qs *brokerQueues[T]) add(to ident.BrokerID, entry T) bool {
+// Add queues an entry. It does not block, and returns false after Stop.
+func (qs *BrokerQueues[T]) Add(to ident.BrokerID, entry T) bool {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	if qs.mu.stopped {
@@ -70,7 +72,7 @@ func (qs *brokerQueues[T]) add(to ident.BrokerID, entry T) bool {
 }
 
 // take removes the next batch. If there is none, it returns nil and the calling sender must exit.
-func (qs *brokerQueues[T]) take(to ident.BrokerID) []T {
+func (qs *BrokerQueues[T]) take(to ident.BrokerID) []T {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	q := qs.mu.byBroker[to]
@@ -86,7 +88,8 @@ func (qs *brokerQueues[T]) take(to ident.BrokerID) []T {
 	return nil
 }
 
-func (qs *brokerQueues[T]) len() (entries int) {
+// Len returns the number of entries that wait for a sender.
+func (qs *BrokerQueues[T]) Len() (entries int) {
 	qs.mu.Lock()
 	defer qs.mu.Unlock()
 	for _, q := range qs.mu.byBroker {
@@ -95,8 +98,8 @@ func (qs *brokerQueues[T]) len() (entries int) {
 	return entries
 }
 
-// stop rejects further entries and waits until the queued ones have been passed to send.
-func (qs *brokerQueues[T]) stop() {
+// Stop rejects further entries and waits until the queued ones have been passed to send.
+func (qs *BrokerQueues[T]) Stop() {
 	qs.mu.Lock()
 	qs.mu.stopped = true
 	qs.mu.Unlock()

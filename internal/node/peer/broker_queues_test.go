@@ -1,4 +1,4 @@
-package transactions
+package peer
 
 import (
 	"slices"
@@ -14,26 +14,26 @@ import (
 func TestBrokerQueues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		sent, unblock := make(chan []int, 100), make(chan struct{})
-		qs := newBrokerQueues(env.Real(), "test", func(to ident.BrokerID, batch []int) {
+		qs := NewBrokerQueues(env.Real(), "test", func(to ident.BrokerID, batch []int) {
 			sent <- batch
 			if to == 1 {
 				<-unblock
 			}
 		})
 		for i := range sendersMax {
-			qs.add(1, i)
+			qs.Add(1, i)
 			<-sent
 		}
-		qs.add(1, 10)
-		qs.add(1, 11)
-		qs.add(2, 20)
+		qs.Add(1, 10)
+		qs.Add(1, 11)
+		qs.Add(2, 20)
 		synctest.Wait()
-		if got := <-sent; !slices.Equal(got, []int{20}) || len(sent) > 0 || qs.len() != 2 {
-			t.Errorf("sent %v and %d more batches, and %d entries are queued", got, len(sent), qs.len())
+		if got := <-sent; !slices.Equal(got, []int{20}) || len(sent) > 0 || qs.Len() != 2 {
+			t.Errorf("sent %v and %d more batches, and %d entries are queued", got, len(sent), qs.Len())
 		}
 		close(unblock)
-		qs.stop()
-		if got := <-sent; !slices.Equal(got, []int{10, 11}) || qs.add(1, 12) {
+		qs.Stop()
+		if got := <-sent; !slices.Equal(got, []int{10, 11}) || qs.Add(1, 12) {
 			t.Errorf("sent %v, or an entry was accepted after stop", got)
 		}
 	})
