@@ -33,6 +33,31 @@ const (
 	shareCoordinator = 2
 )
 
+// keyType describes the keys of one type of coordinator.
+type keyType struct {
+	topic string // the internal topic whose partition leaders are the coordinators
+	// The caller needs DESCRIBE permission on the resource that the key names.
+	resource      access.Resource
+	deniedCode    errcode.Code
+	deniedMessage string
+}
+
+// keyTypes holds the types of coordinator that this broker runs.
+var keyTypes = map[int8]keyType{
+	groupCoordinator: {
+		topic:         ident.OffsetsTopic,
+		resource:      access.Group,
+		deniedCode:    errcode.GroupAuthorizationFailed,
+		deniedMessage: "DESCRIBE permission on the group is required",
+	},
+	txnCoordinator: {
+		topic:         ident.TransactionTopic,
+		resource:      access.TransactionalID,
+		deniedCode:    errcode.TransactionalIDAuthorizationFailed,
+		deniedMessage: "DESCRIBE permission on the transactional ID is required",
+	},
+}
+
 const shareGroupsUnsupported = "this broker does not serve share groups yet"
 
 func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest) server.Pending {
@@ -67,20 +92,15 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
 	}
-	name, kind := ident.OffsetsTopic, access.Group
-	switch req.CoordinatorType {
-	case groupCoordinator:
-	case txnCoordinator:
-		name, kind = ident.TransactionTopic, access.TransactionalID
-	default:
+	keys, ok := keyTypes[req.CoordinatorType]
+	if !ok {
 		return ""
 	}
-	if !slices.ContainsFunc(req.CoordinatorKeys, func(key string) bool {
-		return b.permitted(c, access.Describe, kind, key)
-	}) {
+	mayDescribe := func(key string) bool { return b.permitted(c, access.Describe, keys.resource, key) }
+	if !slices.ContainsFunc(req.CoordinatorKeys, mayDescribe) {
 		return ""
 	}
-	return name
+	return keys.topic
 }
 
 func (b *Broker) fillCoordinators(
@@ -112,31 +132,27 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
 	}
-	switch {
-	case kind == groupCoordinator && !b.allowed(c, access.Describe, access.Group, key):
-		return reject(errcode.GroupAuthorizationFailed, "DESCRIBE permission on the group is required")
-	case kind == txnCoordinator && !b.allowed(c, access.Describe, access.TransactionalID, key):
-		return reject(errcode.TransactionalIDAuthorizationFailed,
-			"DESCRIBE permission on the transactional ID is required")
-	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
-		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
-	case kind < groupCoordinator || kind > shareCoordinator || (kind == shareCoordinator && c.Version < 6):
-		return reject(errcode.InvalidRequest, "unknown type of coordinator")
-	case kind == shareCoordinator && !isSharePartitionKey(key):
-		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")
-	case kind != shareCoordinator:
-		name := ident.OffsetsTopic
-		if kind == txnCoordinator {
-			name = ident.TransactionTopic
+	if keys, ok := keyTypes[kind]; ok {
+		if !b.allowed(c, access.Describe, keys.resource, key) {
+			return reject(keys.deniedCode, keys.deniedMessage)
 		}
-		leader, endpoint, ok := b.coordinatorEndpoint(c, name, key)
+		leader, endpoint, ok := b.coordinatorEndpoint(c, keys.topic, key)
 		if !ok {
-			return reject(errcode.CoordinatorNotAvailable, "the partition of "+name+" that holds "+key+" has no leader")
+			return reject(errcode.CoordinatorNotAvailable,
+				"the partition of "+keys.topic+" that holds "+key+" has no leader")
 		}
 		out.NodeID = int32(leader.ID)
 		out.Host = endpoint.Host
 		out.Port = endpoint.Port
 		return out
+	}
+	switch {
+	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
+		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
+	case kind != shareCoordinator || c.Version < 6:
+		return reject(errcode.InvalidRequest, "unknown type of coordinator")
+	case !isSharePartitionKey(key):
+		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")
 	}
 	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
 		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported,
