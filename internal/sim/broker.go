@@ -8,7 +8,10 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/txn"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -28,8 +31,11 @@ type broker struct {
 
 	image    *metadata.Image // the metadata that the replicas reflect; nil before the registration
 	replicas []*localReplica
-	coordinators
-	monitor monitor
+	monitor  monitor
+
+	coordinators coordinator.Table
+	groups       *coordinator.Coordinator[*group.Groups, group.Record]
+	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run; see localReplica.settle

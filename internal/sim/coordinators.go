@@ -10,7 +10,6 @@ import (
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
-	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -19,12 +18,6 @@ import (
 
 // transactionVersion is the transaction protocol of the clients (KIP-890).
 const transactionVersion = 2
-
-// coordinators holds a broker's group and transaction coordinators.
-type coordinators struct {
-	groups       *coordinator.Coordinator[*group.Groups, group.Record]
-	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
-}
 
 // coordinatorPartition returns the partition of an internal topic that holds all keys.
 func coordinatorPartition(topic string) moldau.TopicPartition {
@@ -61,32 +54,22 @@ func (b *broker) startCoordinators() {
 			b.sendMarkers(index, epoch, effect.(*txn.Markers))
 		},
 	}, options)
+	b.coordinators.Add(ident.TransactionTopic, b.transactions)
+	b.coordinators.Add(ident.OffsetsTopic, b.groups)
 }
 
 func (b *broker) stepCoordinators() {
-	for b.transactions.Step() || b.groups.Step() {
+	for b.coordinators.Step() {
 	}
 }
 
 // notifyCoordinator tells the coordinator of an internal partition about the replica's role. A
 // coordinator waits for a log that is not open, so it is told only once the log is.
 func (r *localReplica) notifyCoordinator() {
-	var c interface {
-		Lead(*partition.Partition)
-		Resign(int32)
-	}
-	switch r.Name.Topic {
-	case ident.OffsetsTopic:
-		c = r.b.groups
-	case ident.TransactionTopic:
-		c = r.b.transactions
-	default:
-		return
-	}
 	if r.IsLeader() && r.Online() {
-		c.Lead(r.Partition)
+		r.b.coordinators.Lead(r.Partition)
 	} else {
-		c.Resign(r.Name.Partition)
+		r.b.coordinators.Resign(r.Name.Topic, r.Name.Partition)
 	}
 }
 

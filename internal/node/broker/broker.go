@@ -31,6 +31,7 @@ import (
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -114,6 +115,7 @@ type Broker struct {
 
 	remoteReader *remotereader.Reader // nil without tiered storage
 
+	coordinators   coordinator.Table // by internal topic
 	groups         *api.GroupCoordinator
 	journal        groupJournal // recent group rebalances
 	transactions   *transactions.Coordinator

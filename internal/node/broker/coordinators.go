@@ -5,9 +5,10 @@ import (
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/transactions"
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// newCoordinators creates the two coordinators and the components that transactions need.
+// newCoordinators creates the coordinators and the components that transactions need.
 func (b *Broker) newCoordinators() {
 	self := b.config.NodeID
 	b.txnRecovery = transactions.NewCrashRecovery(transactions.RecoveryOptions{
@@ -18,7 +19,10 @@ func (b *Broker) newCoordinators() {
 		Logs:               b.logs,
 		ProducerExpiration: func() time.Duration { return b.liveConfig().ProducerIDExpiration },
 	})
-	b.groups, b.transactions = b.newGroupCoordinator(), b.newTxnCoordinator()
+	b.groups = b.newGroupCoordinator()
+	b.transactions = b.newTxnCoordinator()
+	b.coordinators.Add(ident.OffsetsTopic, b.groups)
+	b.coordinators.Add(ident.TransactionTopic, b.transactions)
 	b.txnCluster = transactions.NewCluster(transactions.ClusterOptions{
 		Env:         b.env,
 		Logger:      b.logger,
@@ -40,11 +44,12 @@ func (b *Broker) newCoordinators() {
 	b.onStop(b.stopCoordinators)
 }
 
-// stopCoordinators stops both coordinators and their requests to other brokers. It is idempotent.
+// stopCoordinators stops the coordinators and their requests to other brokers. The transaction
+// coordinator goes first, because it uses the others to write markers. It is idempotent.
 func (b *Broker) stopCoordinators() {
 	b.transactions.Stop()
 	b.txnCluster.Stop()
-	b.groups.Stop()
+	b.coordinators.Stop()
 }
 
 // onMetadata applies a metadata change to the replicas. A coordinator that the change elects can

@@ -4,7 +4,6 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
-	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // replicaListener passes the events of the replica manager to the coordinators and the server.
@@ -12,14 +11,7 @@ type replicaListener struct{ b *Broker }
 
 // OnLeader hands a partition that this broker now leads to its coordinator, if it belongs
 // to an internal topic.
-func (l replicaListener) OnLeader(p *partition.Partition) {
-	switch p.Name.Topic {
-	case ident.OffsetsTopic:
-		l.b.groups.Lead(p)
-	case ident.TransactionTopic:
-		l.b.transactions.Lead(p)
-	}
-}
+func (l replicaListener) OnLeader(p *partition.Partition) { l.b.coordinators.Lead(p) }
 
 // OnFollower unloads the coordinator of a partition that this broker does not lead.
 func (l replicaListener) OnFollower(p *partition.Partition) {
@@ -28,14 +20,7 @@ func (l replicaListener) OnFollower(p *partition.Partition) {
 
 // OnRemoved unloads the coordinator of a partition that this broker no longer hosts, if
 // there is one.
-func (l replicaListener) OnRemoved(topic string, index int32) {
-	switch topic {
-	case ident.OffsetsTopic:
-		l.b.groups.Resign(index)
-	case ident.TransactionTopic:
-		l.b.transactions.Resign(index)
-	}
-}
+func (l replicaListener) OnRemoved(topic string, index int32) { l.b.coordinators.Resign(topic, index) }
 
 func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOffsets(im) }
 

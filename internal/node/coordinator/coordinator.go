@@ -1,6 +1,7 @@
 // Package coordinator is the runtime shared by the group and transaction coordinators. It runs one
 // state machine (rsm.Machine) for each partition of an internal topic that this broker leads, with
-// that partition as the machine's log.
+// that partition as the machine's log. A broker keeps its coordinators in a [Table], which passes
+// each change of leadership to the coordinator of the partition's topic.
 //
 // # Loops and shards
 //
