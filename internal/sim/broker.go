@@ -38,7 +38,7 @@ type broker struct {
 	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
 
 	directory *partition.Directory
-	flusher   *partition.Flusher // never run; see localReplica.settle
+	flusher   *partition.Flusher // never run; see localReplica.runPendingWork
 	stats     partition.TopicStats
 	store     *memstore.Store // nil without tiered storage
 
@@ -88,8 +88,8 @@ func (b *broker) replica(tp moldau.TopicPartition) *localReplica {
 	return nil
 }
 
-// settle does the work that the last event has made possible.
-func (b *broker) settle() {
+// runPendingWork does the work that the last event has made possible.
+func (b *broker) runPendingWork() {
 	if b.dead {
 		return
 	}
@@ -99,7 +99,7 @@ func (b *broker) settle() {
 	}
 	b.stepCoordinators()
 	for _, r := range b.replicas {
-		r.settle()
+		r.runPendingWork()
 	}
 	b.pollLifecycle()
 }
@@ -132,7 +132,7 @@ func (b *broker) pollLifecycle() {
 		if epoch := b.lifecycle.Epoch(); epoch >= 0 {
 			b.machine.disk.intactEpoch = epoch
 		}
-		b.pollDue = b.after(b.lifecycle.Deadline().Sub(b.Now()), func() {}) // settle polls again
+		b.pollDue = b.after(b.lifecycle.Deadline().Sub(b.Now()), func() {}) // runPendingWork polls again
 	})
 }
 

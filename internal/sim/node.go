@@ -71,7 +71,7 @@ func newNode(m *machine) *node {
 	}
 	m.disk.clean = false
 	m.disk.lastShutdown = commitlog.ShutdownKilled
-	n.afterEvent = n.settle
+	n.afterEvent = n.runPendingWork
 	n.wakeQuorum()
 	return n
 }
@@ -130,11 +130,11 @@ func (n *node) spawn(name string, fn func()) {
 	})
 }
 
-// settle runs after each event of the node. It does the work for which a real node would wake a
+// runPendingWork runs after each event of the node. It does the work for which a real node would wake a
 // goroutine, and checks the invariants.
-func (n *node) settle() {
+func (n *node) runPendingWork() {
 	if b := n.broker; b != nil {
-		b.settle()
+		b.runPendingWork()
 		n.sim.checkReplicas(b)
 	}
 	if n.dead && n.onCrash != nil {

@@ -204,8 +204,8 @@ func (r *localReplica) delete() {
 	delete(r.b.machine.disk.logs, r.Name)
 }
 
-// settle does the work that the last event has made possible.
-func (r *localReplica) settle() {
+// runPendingWork does the work that the last event has made possible.
+func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
 	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() ||
