@@ -17,9 +17,7 @@ func (e Env) Parallel(name string, n, workers int, fn func(i int) error) error {
 	}
 	var wg sync.WaitGroup
 	for range min(workers, n) {
-		wg.Add(1)
-		e.Go(name, func() { // exits when no index is left
-			defer wg.Done()
+		e.Spawn(&wg, name, func() { // exits when no index is left
 			for i, ok := nextIndex(); ok; i, ok = nextIndex() {
 				if err := fn(i); err != nil {
 					mu.Lock()

@@ -53,9 +53,7 @@ func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
 		return
 	}
 	r.mu.pending[key] = true
-	r.running.Add(1)
-	b.Env.Go("regex resolution", func() { // ends with StopRegexResolutions at the latest
-		defer r.running.Done()
+	b.Env.Spawn(&r.running, "regex resolution", func() { // ends with StopRegexResolutions at the latest
 		b.resolveRegex(stale)
 		r.mu.Lock()
 		defer r.mu.Unlock()

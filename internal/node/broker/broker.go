@@ -20,7 +20,6 @@ import (
 	"math"
 	"net"
 	"net/http"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -272,13 +271,9 @@ func (b *Broker) runStartupSteps(ctx context.Context) error {
 
 // startTask calls run on a new goroutine. stop ends run's context and waits until it has returned.
 func (b *Broker) startTask(name string, run func(context.Context)) (stop func()) {
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-	b.env.Go(name, func() {
-		defer close(ended)
-		run(ctx)
-	})
-	return func() { cancel(); <-ended }
+	tasks := env.NewTasks(context.Background(), b.env)
+	tasks.Go(name, run)
+	return tasks.Stop
 }
 
 // runTask calls run on a new goroutine, until the shutdown reaches this point.
@@ -538,9 +533,8 @@ func (b *Broker) serve(context.Context) error {
 		Tier:          b.notifyTier,
 	})
 	b.onStopChecked(func() error { return b.logs.Stop(b.member.Epoch()) })
-	ctx, cancel := context.WithCancel(context.Background())
-	var tasks sync.WaitGroup
-	b.onStop(func() { cancel(); tasks.Wait() })
+	tasks := env.NewTasks(context.Background(), b.env)
+	b.onStop(tasks.Stop)
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
 	b.onStop(b.fetchers.Stop)
 	b.onStop(b.stopTier)
@@ -550,49 +544,18 @@ func (b *Broker) serve(context.Context) error {
 			"recovered, see /readyz", "partitions", b.partitions.Len())
 	}
 	b.logs.StartMaintenance()
-	tasks.Add(1)
-	b.env.Go("replica repairs", func() { // ends with ctx
-		defer tasks.Done()
-		b.replicas.RunRepairs(ctx)
-	})
-	tasks.Add(1)
-	b.env.Go("ISR updates", func() { // ends with ctx
-		defer tasks.Done()
-		b.isr.Run(ctx)
-	})
-	b.runPeriodically(ctx, &tasks, "checkpoint high watermarks", b.config.HWCheckpointInterval,
-		b.logs.CheckpointHighWatermarks)
-	b.runPeriodically(ctx, &tasks, "checkpoint recovery points", b.config.FlushCheckpointInterval,
-		b.logs.CheckpointRecoveryPoints)
-	b.runPeriodically(ctx, &tasks, "checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
+	tasks.Go("replica repairs", b.replicas.RunRepairs)
+	tasks.Go("ISR updates", b.isr.Run)
+	tasks.Every("checkpoint high watermarks", b.config.HWCheckpointInterval, b.logs.CheckpointHighWatermarks)
+	tasks.Every("checkpoint recovery points", b.config.FlushCheckpointInterval, b.logs.CheckpointRecoveryPoints)
+	tasks.Every("checkpoint log starts", b.config.StartOffsetCheckpointInterval, func() {
 		b.logs.CheckpointLogStarts() // a failure is logged
 	})
-	b.runPeriodically(ctx, &tasks, "producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
-	b.runPeriodically(ctx, &tasks, "hanging transactions", b.hangingTxnMargin(), b.abortHanging)
-	tasks.Add(1)
-	b.env.Go("crash recovery", func() { // ends with ctx
-		defer tasks.Done()
-		b.txnRecovery.Run(ctx, b.markers)
-	})
+	tasks.Every("producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
+	tasks.Every("hanging transactions", b.hangingTxnMargin(), b.abortHanging)
+	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })
 	b.leaveOnStop() // before the logs close, so that clients see no storage errors
 	return nil
-}
-
-// runPeriodically starts a goroutine that calls fn once per interval until ctx is done. It does
-// nothing if interval is not positive.
-func (b *Broker) runPeriodically(
-	ctx context.Context, tasks *sync.WaitGroup, name string, interval time.Duration, fn func(),
-) {
-	if interval <= 0 {
-		return
-	}
-	tasks.Add(1)
-	b.env.Go(name, func() { // exits when ctx is done; shutdown waits for tasks
-		defer tasks.Done()
-		for env.Sleep(ctx, b.env.Clock, interval) == nil {
-			fn()
-		}
-	})
 }
 
 // Stop shuts the broker down cleanly. It hands its leaderships to other nodes, closes the listeners

@@ -40,8 +40,8 @@ func (c *Controller) watchBrokers(ctx context.Context) {
 			watchCtx, cancel := context.WithCancel(ctx)
 			watches[r] = cancel
 			w := c.newBrokerWatch(b)
-			spawn(c.o.Env, &tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
-			spawn(c.o.Env, &tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
+			c.o.Env.Spawn(&tasks, "broker exit watch", func() { w.reportExits(watchCtx) })
+			c.o.Env.Spawn(&tasks, "broker address check", func() { w.awaitReachable(watchCtx) })
 		}
 		select {
 		case <-changed:

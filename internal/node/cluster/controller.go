@@ -5,7 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"reflect"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -66,28 +65,17 @@ func NewController(o ControllerOptions) *Controller { return &Controller{o: o, e
 func (c *Controller) Run(ctx context.Context) {
 	for ctx.Err() == nil {
 		epoch, changed := c.o.Metadata.activeEpoch.watch()
-		active, deactivate := context.WithCancel(ctx)
-		var tasks sync.WaitGroup
+		tasks := env.NewTasks(ctx, c.o.Env)
 		if epoch != notActive {
-			spawn(c.o.Env, &tasks, "controller ticks", func() { c.runTicks(active) })
-			spawn(c.o.Env, &tasks, "broker watches", func() { c.watchBrokers(active) })
+			tasks.Go("controller ticks", c.runTicks)
+			tasks.Go("broker watches", c.watchBrokers)
 		}
 		select {
 		case <-changed:
 		case <-ctx.Done():
 		}
-		deactivate()
-		tasks.Wait()
+		tasks.Stop()
 	}
-}
-
-// spawn runs fn on a new goroutine that tasks waits for.
-func spawn(e env.Env, tasks *sync.WaitGroup, name string, fn func()) {
-	tasks.Add(1)
-	e.Go(name, func() {
-		defer tasks.Done()
-		fn()
-	})
 }
 
 func (c *Controller) runTicks(ctx context.Context) {

@@ -18,8 +18,8 @@ import (
 type Health struct {
 	o             HealthOptions
 	status        atomic.Pointer[health.Status]
-	reportChanged chan struct{} // wakes the heartbeat loop; capacity 1
-	probeWanted   chan struct{} // capacity 1
+	reportChanged env.Signal // wakes the heartbeat loop
+	probeWanted   env.Signal
 
 	mu struct {
 		sync.Mutex
@@ -49,7 +49,7 @@ const redialTimeout = 3 * time.Second
 
 // NewHealth returns the Health of a broker, which is healthy until Run is called.
 func NewHealth(o HealthOptions) *Health {
-	h := &Health{o: o, reportChanged: make(chan struct{}, 1), probeWanted: make(chan struct{}, 1)}
+	h := &Health{o: o, reportChanged: env.NewSignal(), probeWanted: env.NewSignal()}
 	membership := o.Config.Static.Membership
 	timeout := max(membership.SessionTimeout, 2*membership.HeartbeatInterval)
 	h.mu.monitor = health.NewMonitor(timeout, o.Env.Clock.Now())
@@ -79,7 +79,7 @@ func (h *Health) MayBeDeposed(p *metadata.Partition) bool {
 func (h *Health) answered(v health.Verdict) {
 	h.update(func(m *health.Monitor, now time.Time) {
 		if m.Answered(v, now) {
-			signal(h.probeWanted)
+			h.probeWanted.Notify()
 		}
 	})
 }
@@ -92,16 +92,9 @@ func (h *Health) update(change func(m *health.Monitor, now time.Time)) {
 	before := h.status.Swap(&after)
 	h.mu.Unlock()
 	if !before.Report.Equal(after.Report) {
-		signal(h.reportChanged)
+		h.reportChanged.Notify()
 	}
 	h.logChanges(before, &after)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Run samples the broker's disks and fetchers until ctx ends. The broker must be registered.
@@ -117,7 +110,7 @@ func (h *Health) Run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-h.probeWanted:
-			spawn(h.o.Env, &tasks, "disk probe", h.probe)
+			h.o.Env.Spawn(&tasks, "disk probe", h.probe)
 			continue
 		case <-timer.C():
 		}
@@ -127,7 +120,7 @@ func (h *Health) Run(ctx context.Context) {
 			if _, busy := dialing.LoadOrStore(o.Broker, true); busy {
 				continue
 			}
-			spawn(h.o.Env, &tasks, "leader probe", func() {
+			h.o.Env.Spawn(&tasks, "leader probe", func() {
 				defer dialing.Delete(o.Broker)
 				h.redial(ctx, o.Broker)
 			})

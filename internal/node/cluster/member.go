@@ -28,7 +28,7 @@ type Member struct {
 	ctx    context.Context // ends with Close, or with the error that ended the membership
 	cancel context.CancelCauseFunc
 	tasks  sync.WaitGroup
-	wake   chan struct{} // makes the heartbeat loop look at mu; capacity 1
+	wake   env.Signal // makes the heartbeat loop look at mu
 	status watched[memberStatus]
 
 	mu struct {
@@ -76,7 +76,7 @@ var errClosed = errors.New("the broker is stopping")
 
 // NewMember returns a Member that is not registered yet. The caller must close it.
 func NewMember(o MemberOptions) *Member {
-	m := &Member{o: o, wake: make(chan struct{}, 1)}
+	m := &Member{o: o, wake: env.NewSignal()}
 	m.ctx, m.cancel = context.WithCancelCause(context.Background())
 	m.status.store(memberStatus{state: controller.Registering, epoch: -1})
 	return m
@@ -176,7 +176,7 @@ func (m *Member) spawn(name string, fn func()) {
 	m.mu.Lock()
 	open := m.ctx.Err() == nil
 	if open {
-		spawn(m.o.Env, &m.tasks, name, fn)
+		m.o.Env.Spawn(&m.tasks, name, fn)
 	}
 	m.mu.Unlock()
 	if !open {
@@ -196,10 +196,7 @@ func (m *Member) update(change func()) {
 	m.mu.Lock()
 	change()
 	m.mu.Unlock()
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	m.wake.Notify()
 }
 
 // sendHeartbeats performs the I/O of the lifecycle until it has stopped or the Member is closed. It

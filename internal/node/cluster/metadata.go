@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -70,7 +71,7 @@ func NewMetadata() *Metadata {
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine = md
 	md.self = o.Self
-	md.publisher.spawn = o.Env.Go
+	md.publisher.env = o.Env
 	o.History = md
 	md.rand = o.Env.Rand
 	q, err := quorum.Open(o)
@@ -88,15 +89,13 @@ func (md *Metadata) Start(o quorum.Options, onFailure func(error)) (stop func(),
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	ended := make(chan struct{})
-	o.Env.Go("quorum", func() { // ends with ctx
-		defer close(ended)
+	tasks := env.NewTasks(context.Background(), o.Env)
+	tasks.Go("quorum", func(ctx context.Context) {
 		if err := q.Run(ctx); err != nil {
 			onFailure(fmt.Errorf("metadata log %s: %w", o.Dir, err))
 		}
 	})
-	return func() { cancel(); <-ended }, nil
+	return tasks.Stop, nil
 }
 
 // Image returns the latest committed metadata that the subscriber has processed. A reader that sees

@@ -4,13 +4,14 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // publisher passes committed changes to the subscriber and then publishes their image. The
 // subscriber takes partition locks that are held across disk writes, so it runs on a goroutine of
 // its own: on the quorum's loop, a slow data disk would delay Raft heartbeats and cause elections.
 type publisher struct {
-	spawn     func(name string, fn func())
+	env       env.Env
 	published watched[*metadata.Image]
 	running   sync.WaitGroup
 
@@ -41,9 +42,7 @@ func (p *publisher) scheduleLocked() {
 	default:
 		delta, subscriber := p.mu.latest, p.mu.subscriber
 		p.mu.latest, p.mu.busy = nil, true
-		p.running.Add(1)
-		p.spawn("metadata publisher", func() { // unsubscribe waits for it
-			defer p.running.Done()
+		p.env.Spawn(&p.running, "metadata publisher", func() { // unsubscribe waits for it
 			if old := p.published.load(); delta.Old != old {
 				delta = metadata.Diff(old, delta.New)
 			}

@@ -139,11 +139,7 @@ const concurrentLoadsMax = 2
 func New[M rsm.Machine[R], R rsm.Record](kind Kind[M, R], opt Options) *Coordinator[M, R] {
 	c := NewStepped(kind, opt)
 	for _, l := range c.loops {
-		c.goroutines.Add(1)
-		opt.Env.Go(kind.Name+" loop", func() { // ends with Stop
-			defer c.goroutines.Done()
-			l.run()
-		})
+		opt.Env.Spawn(&c.goroutines, kind.Name+" loop", l.run) // ends with Stop
 	}
 	return c
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/env"
 )
 
 // inboxMax is the queue length at which a loop rejects client commands.
@@ -12,7 +13,7 @@ const inboxMax = 10_000
 
 // inbox is the job queue of a loop. Any goroutine may add jobs; only the loop removes them.
 type inbox[M rsm.Machine[R], R rsm.Record] struct {
-	wake chan struct{} // one slot
+	wake env.Signal
 
 	mu struct {
 		sync.Mutex
@@ -22,7 +23,7 @@ type inbox[M rsm.Machine[R], R rsm.Record] struct {
 }
 
 func newInbox[M rsm.Machine[R], R rsm.Record]() *inbox[M, R] {
-	return &inbox[M, R]{wake: make(chan struct{}, 1)}
+	return &inbox[M, R]{wake: env.NewSignal()}
 }
 
 // put queues a client's job. It returns ErrBusy if the queue is full and ErrNotCoordinator if it is
@@ -87,9 +88,6 @@ func (in *inbox[M, R]) unlockAndWake() {
 	hasWork := in.hasWorkLocked()
 	in.mu.Unlock()
 	if hasWork {
-		select {
-		case in.wake <- struct{}{}:
-		default:
-		}
+		in.wake.Notify()
 	}
 }

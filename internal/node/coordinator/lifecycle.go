@@ -65,9 +65,8 @@ func (l *loop[M, R]) startLoad(p *partition.Partition, epoch ident.LeaderEpoch) 
 	}
 	s := newShard[M, R](l.c.kind, p, epoch)
 	l.shards[p.Name.Partition] = s
-	l.c.goroutines.Add(1)
-	l.c.opt.Env.Go("load "+l.c.kind.Name, func() { // exits when the log has been read, or s is discarded
-		defer l.c.goroutines.Done()
+	// The goroutine exits when the log has been read, or s is discarded.
+	l.c.opt.Env.Spawn(&l.c.goroutines, "load "+l.c.kind.Name, func() {
 		ld := &loader[M, R]{kind: l.c.kind, p: p, canceled: s.ended}
 		start := l.now()
 		m, end, err := ld.load(l.c.loadSlots)

@@ -67,7 +67,7 @@ func newFetcher(m *Manager, id fetcherID, cancel context.CancelFunc) *fetcher {
 		cancel:  cancel,
 		clock:   m.opt.Env.Clock,
 		logger:  m.opt.Logger.With("leader", int32(id.source)),
-		inbox:   inbox{changed: make(chan struct{}, 1), interrupt: make(chan struct{}, 1)},
+		inbox:   inbox{changed: env.NewSignal(), interrupt: env.NewSignal()},
 		session: session{entries: make(map[key]*entry)},
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync"
 
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -27,8 +28,8 @@ type inbox struct {
 		polling *peer.Conn // set during a long poll that has not been interrupted
 		poll    wire.WakeFetchRequest
 	}
-	changed   chan struct{} // wakes a fetcher that has nothing to fetch
-	interrupt chan struct{} // wakes interruptPolls
+	changed   env.Signal // wakes a fetcher that has nothing to fetch
+	interrupt env.Signal // wakes interruptPolls
 }
 
 func (in *inbox) add(c change) {
@@ -36,16 +37,9 @@ func (in *inbox) add(c change) {
 	in.mu.changes = append(in.mu.changes, c)
 	polling := in.mu.polling != nil
 	in.mu.Unlock()
-	signal(in.changed)
+	in.changed.Notify()
 	if polling {
-		signal(in.interrupt)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		in.interrupt.Notify()
 	}
 }
 

@@ -139,13 +139,10 @@ func (m *Manager) fetcherLocked(id fetcherID) *fetcher {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := newFetcher(m, id, cancel)
 	m.mu.fetchers[id] = f
-	m.running.Add(2)
-	m.opt.Env.Go("replica fetcher", func() { // ends with its last partition, or with Stop
-		defer m.running.Done()
+	m.opt.Env.Spawn(&m.running, "replica fetcher", func() { // ends with its last partition, or with Stop
 		f.run(ctx)
 	})
-	m.opt.Env.Go("replica fetcher wake-ups", func() { // likewise
-		defer m.running.Done()
+	m.opt.Env.Spawn(&m.running, "replica fetcher wake-ups", func() { // likewise
 		f.inbox.interruptPolls(ctx)
 	})
 	return f

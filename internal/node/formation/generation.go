@@ -186,9 +186,7 @@ func (m *Manager) probeKnown(
 	results := make([]formation.Result, len(addresses))
 	var probes sync.WaitGroup
 	for i, address := range addresses {
-		probes.Add(1)
-		m.opt.Env.Go("probe", func() {
-			defer probes.Done()
+		m.opt.Env.Spawn(&probes, "probe", func() {
 			results[i] = m.probe(ctx, dialers[address], formation.Seed{ID: ident.NoBroker, Address: address}, false)
 		})
 	}

@@ -48,9 +48,7 @@ func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Res
 			results[i] = formation.Result{Seed: seed, Report: &self}
 			continue
 		}
-		probes.Add(1)
-		m.opt.Env.Go("probe", func() {
-			defer probes.Done()
+		m.opt.Env.Spawn(&probes, "probe", func() {
 			results[i] = m.probe(ctx, dialer, seed, dialBack)
 		})
 	}

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/saturate"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -24,7 +25,7 @@ type cleaner struct {
 	lm        *Manager
 	secret    [16]byte // seed for hashing record keys; random per process
 	throttler *throttler
-	wake      chan struct{} // signaled when a pass ends or the config changes
+	wake      env.Signal // signaled when a pass ends or the config changes
 
 	mu struct {
 		sync.Mutex
@@ -40,7 +41,7 @@ type cleaner struct {
 }
 
 func newCleaner(lm *Manager) *cleaner {
-	c := &cleaner{lm: lm, throttler: newThrottler(lm.env.Clock), wake: make(chan struct{}, 1)}
+	c := &cleaner{lm: lm, throttler: newThrottler(lm.env.Clock), wake: env.NewSignal()}
 	lm.env.Rand(c.secret[:])
 	c.mu.active = make(map[*partition.Partition]bool)
 	c.mu.failed = make(map[*partition.Partition]error)
@@ -51,10 +52,7 @@ func newCleaner(lm *Manager) *cleaner {
 
 // wakeUp makes the cleaner check for work immediately. It does not block.
 func (c *cleaner) wakeUp() {
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	c.wake.Notify()
 }
 
 // run schedules compaction passes until ctx is done. It then waits for the active passes, which ctx
@@ -67,9 +65,7 @@ func (c *cleaner) run(ctx context.Context) {
 		c.throttler.setRate(live.Cleaner.BytesPerSecond)
 		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
-			passes.Add(1)
-			c.lm.env.Go("compaction", func() { // exits when the pass ends or ctx is done
-				defer passes.Done()
+			c.lm.env.Spawn(&passes, "compaction", func() { // exits when the pass ends or ctx is done
 				c.runPass(ctx, p, live.Cleaner)
 				c.wakeUp()
 			})

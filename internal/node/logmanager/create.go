@@ -48,9 +48,8 @@ func (lm *Manager) forEachParallel(n int, fn func(i int)) {
 	var running sync.WaitGroup
 	for i := range n {
 		slots <- struct{}{}
-		running.Add(1)
-		lm.env.Go("log files", func() { // waited for below
-			defer func() { <-slots; running.Done() }()
+		lm.env.Spawn(&running, "log files", func() {
+			defer func() { <-slots }()
 			fn(i)
 		})
 	}

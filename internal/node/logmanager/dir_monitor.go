@@ -14,10 +14,7 @@ import (
 
 // wakeMonitor makes the directory monitor run immediately. It does not block.
 func (lm *Manager) wakeMonitor() {
-	select {
-	case lm.monitorWake <- struct{}{}:
-	default:
-	}
+	lm.monitorWake.Notify()
 }
 
 // monitorLogDirs checks the log directories for failures and free space until ctx is done. It polls
@@ -72,10 +69,7 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 	now := lm.env.Clock.Now()
 	if space.Level > partition.SpaceOK && now.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
 		d.lastEarlyRetention = now
-		select {
-		case lm.retentionDue <- struct{}{}:
-		default:
-		}
+		lm.retentionDue.Notify()
 	}
 	return space.Level
 }

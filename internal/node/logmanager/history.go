@@ -28,10 +28,7 @@ func (u *Update) DependOn(im *metadata.Image) {
 
 // scheduleMarks makes saveMarks run soon.
 func (lm *Manager) scheduleMarks() {
-	select {
-	case lm.marksDue <- struct{}{}:
-	default:
-	}
+	lm.marksDue.Notify()
 }
 
 // saveMarks keeps the marks of all directories current until ctx is done.

@@ -78,9 +78,7 @@ type Manager struct {
 	startupImage  *metadata.Image
 	deletedTopics map[ident.TopicID]bool
 	syncedTopics  *syncedTopics
-	ctx           context.Context // done when Stop is called
-	cancel        context.CancelFunc
-	tasks         sync.WaitGroup
+	tasks         *env.Tasks // from Start until Stop
 
 	cleaner            *cleaner
 	scrubbers          atomic.Pointer[[]*scrubber]
@@ -89,14 +87,14 @@ type Manager struct {
 	damaged            damagedCopies
 	strays             strayList
 	mark               atomic.Pointer[logdir.HistoryMark] // see Update.DependOn
-	marksDue           chan struct{}
-	retentionDue       chan struct{} // triggers retention ahead of schedule
+	marksDue           env.Signal
+	retentionDue       env.Signal // triggers retention ahead of schedule
 
 	files *filecache.Cache // shared by all logs
 	pools commitlog.Pools  // shared by all logs
 	// monitorWake wakes the directory monitor when a directory fails or a write finds the disk
 	// full.
-	monitorWake chan struct{}
+	monitorWake env.Signal
 	// noSpaceRetries holds the jobs that failed because the disk was full.
 	noSpaceRetries struct {
 		sync.Mutex
@@ -136,13 +134,13 @@ func Open(opt Options) (*Manager, error) {
 		fail:         opt.Fail,
 		takenMarkers: make(map[*logDir]ident.BrokerEpoch),
 		files:        filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
-		monitorWake:  make(chan struct{}, 1),
-		retentionDue: make(chan struct{}, 1),
+		monitorWake:  env.NewSignal(),
+		retentionDue: env.NewSignal(),
 		moves:        newMoveQueue(),
 	}
 	lm.cleaner = newCleaner(lm)
-	lm.checkpointRequests.wake = make(chan struct{}, 1)
-	lm.marksDue = make(chan struct{}, 1)
+	lm.checkpointRequests.wake = env.NewSignal()
+	lm.marksDue = env.NewSignal()
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
 		return nil, err
@@ -193,41 +191,31 @@ func (lm *Manager) Start(opt StartOptions) {
 	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
-	lm.ctx, lm.cancel = context.WithCancel(context.Background())
-	lm.startTask("log directories", lm.monitorLogDirs)
-	lm.startTask("history marks", lm.saveMarks)
-	lm.startTask("truncate logs", lm.serveCheckpointRequests)
+	lm.tasks = env.NewTasks(context.Background(), lm.env)
+	lm.tasks.Go("log directories", lm.monitorLogDirs)
+	lm.tasks.Go("history marks", lm.saveMarks)
+	lm.tasks.Go("truncate logs", lm.serveCheckpointRequests)
 	for _, d := range lm.dirs {
-		lm.startTask("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
+		lm.tasks.Go("flusher", func(ctx context.Context) { d.flusher.Run(ctx.Done(), lm.CheckpointRecoveryPoints) })
 	}
 }
 
 // StartMaintenance starts retention, scrubbing, compaction and replica moves. It must follow the
 // first Update, because these tasks resume work on the partitions that it adds.
 func (lm *Manager) StartMaintenance() {
-	lm.startTask("retention", func(ctx context.Context) { lm.runRetentionLoop(ctx, lm.config.RetentionCheckInterval) })
+	lm.tasks.Go("retention", func(ctx context.Context) { lm.runRetentionLoop(ctx, lm.config.RetentionCheckInterval) })
 	lm.startScrubbers()
 	if lm.config.Cleaner.Enabled {
-		lm.startTask("cleaner", lm.cleaner.run)
+		lm.tasks.Go("cleaner", lm.cleaner.run)
 	}
-	lm.startTask("move replicas", lm.runMoveLoop)
-}
-
-// startTask calls run on a new goroutine. run must return when its context is done.
-func (lm *Manager) startTask(name string, run func(context.Context)) {
-	lm.tasks.Add(1)
-	lm.env.Go(name, func() { // ends with Stop
-		defer lm.tasks.Done()
-		run(lm.ctx)
-	})
+	lm.tasks.Go("move replicas", lm.runMoveLoop)
 }
 
 // Stop ends the background tasks and closes the logs. epoch is stored in the clean shutdown
 // markers. It returns what has failed meanwhile; a directory that was offline before is no error.
 func (lm *Manager) Stop(epoch ident.BrokerEpoch) error {
 	online := slices.DeleteFunc(slices.Clone(lm.dirs), func(d *logDir) bool { return d.shared.Failure() != nil })
-	lm.cancel()
-	lm.tasks.Wait()
+	lm.tasks.Stop()
 	failures := lm.closeLogs(epoch)
 	var errs []error
 	for _, d := range online {

@@ -27,7 +27,7 @@ type moveQueue struct {
 		sync.Mutex
 		all map[*partition.Partition]*move // at most one move per partition
 	}
-	wake chan struct{}
+	wake env.Signal
 }
 
 // move is a request to move one replica to another log directory.
@@ -40,7 +40,7 @@ type move struct {
 }
 
 func newMoveQueue() *moveQueue {
-	m := &moveQueue{wake: make(chan struct{}, 1)}
+	m := &moveQueue{wake: env.NewSignal()}
 	m.mu.all = make(map[*partition.Partition]*move)
 	return m
 }
@@ -83,10 +83,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 		pending.cancelled.Store(true)
 	}
 	m.mu.all[p] = &move{p: p, to: to, requestedAt: now}
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	m.wake.Notify()
 }
 
 // oldest returns the move that was requested first, or nil.

@@ -312,7 +312,7 @@ func (lm *Manager) startScrubbers() {
 	for _, d := range lm.dirs {
 		s := &scrubber{lm: lm, dir: d, rate: lm.config.ScrubBytesPerSecond}
 		all = append(all, s)
-		lm.startTask("scrub", s.run)
+		lm.tasks.Go("scrub", s.run)
 	}
 }
 

@@ -21,7 +21,7 @@ type checkpointQueue struct {
 		sync.Mutex
 		partitions []*partition.Partition
 	}
-	wake     chan struct{}
+	wake     env.Signal
 	warnedAt time.Time // of the last failure to set records aside; owned by the consumer
 }
 
@@ -29,10 +29,7 @@ func (q *checkpointQueue) add(p *partition.Partition) {
 	q.mu.Lock()
 	q.mu.partitions = append(q.mu.partitions, p)
 	q.mu.Unlock()
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	q.wake.Notify()
 }
 
 func (q *checkpointQueue) takeAll() []*partition.Partition {

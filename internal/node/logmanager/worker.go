@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
@@ -23,7 +24,7 @@ type worker struct {
 	create func([]*partition.Partition)
 	mu     sync.Mutex
 	tasks  []task
-	wake   chan struct{}
+	wake   env.Signal
 }
 
 // task is either a function to run or a partition whose files must be created. The zero task stops
@@ -37,10 +38,7 @@ func (w *worker) add(t task) {
 	w.mu.Lock()
 	w.tasks = append(w.tasks, t)
 	w.mu.Unlock()
-	select {
-	case w.wake <- struct{}{}:
-	default:
-	}
+	w.wake.Notify()
 }
 
 func (w *worker) run() {
@@ -73,7 +71,7 @@ func (lm *Manager) startWorkers(threads int) {
 	for _, d := range lm.dirs {
 		for range max(threads, 1) {
 			w := &worker{
-				wake: make(chan struct{}, 1),
+				wake: env.NewSignal(),
 				create: func(
 					partitions []*partition.Partition,
 				) {
@@ -81,11 +79,7 @@ func (lm *Manager) startWorkers(threads int) {
 				},
 			}
 			d.workers = append(d.workers, w)
-			lm.running.Add(1)
-			lm.env.Go("log directory", func() { // ends with stopWorkers
-				defer lm.running.Done()
-				w.run()
-			})
+			lm.env.Spawn(&lm.running, "log directory", w.run) // ends with stopWorkers
 		}
 	}
 }

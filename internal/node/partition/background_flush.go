@@ -104,10 +104,7 @@ func (f *Flusher) unschedule(p *Partition) {
 
 // wakeBackground wakes the background flush loop without blocking.
 func (f *Flusher) wakeBackground() {
-	select {
-	case f.wake <- struct{}{}:
-	default:
-	}
+	f.wake.Notify()
 }
 
 // runBackground flushes logs as they become due, and calls checkpoint after every unsyncedMax

@@ -50,7 +50,7 @@ type Flusher struct {
 		noRoundsUntil time.Time     // logs are synced individually until this time
 		stopped       bool
 	}
-	wake                  chan struct{} // wakes runBackground
+	wake                  env.Signal // wakes runBackground
 	unsyncedMax           int64
 	unsynced              atomic.Int64 // total bytes over all logs
 	syncedSinceCheckpoint atomic.Int64 // bytes synced since the last recovery point checkpoint
@@ -69,7 +69,7 @@ func NewFlusher(e env.Env, logger *slog.Logger, volume env.Volume) *Flusher {
 		volume:      volume,
 		startTime:   e.Clock.Now(),
 		unsyncedMax: unsyncedMax,
-		wake:        make(chan struct{}, 1),
+		wake:        env.NewSignal(),
 	}
 	f.mu.workAvailable.L = &f.mu
 	return f
@@ -113,15 +113,10 @@ func (f *Flusher) enqueueLocked(p *Partition) {
 // to shorten recovery significantly.
 func (f *Flusher) Run(stop <-chan struct{}, checkpoint func()) {
 	var running sync.WaitGroup
-	running.Add(syncWorkers + 1)
 	for range syncWorkers {
-		f.env.Go("flush worker", func() { // ends with stop
-			defer running.Done()
-			f.runWorker()
-		})
+		f.env.Spawn(&running, "flush worker", f.runWorker) // ends with stop
 	}
-	f.env.Go("background flush", func() { // ends with stop
-		defer running.Done()
+	f.env.Spawn(&running, "background flush", func() { // ends with stop
 		f.runBackground(stop, checkpoint)
 	})
 	<-stop

@@ -60,9 +60,7 @@ func (qs *BrokerQueues[T]) Add(to ident.BrokerID, entry T) bool {
 	q.entries = append(q.entries, entry)
 	if len(q.entries) == 1 && q.senders < sendersMax { // with more entries, a sender is about to take them
 		q.senders++
-		qs.senders.Add(1)
-		qs.env.Go(qs.name+" sender", func() { // exits when the queue is empty
-			defer qs.senders.Done()
+		qs.env.Spawn(&qs.senders, qs.name+" sender", func() { // exits when the queue is empty
 			for batch := qs.take(to); batch != nil; batch = qs.take(to) {
 				qs.send(to, batch)
 			}

@@ -36,7 +36,7 @@ func (l *Limiter) Serve(srv *http.Server, ln net.Listener, settings func() *tls.
 	}
 	defer limited.tasks.Wait()
 	defer limited.Close()
-	limited.spawn("http accept", limited.acceptAll)
+	l.env.Spawn(&limited.tasks, "http accept", limited.acceptAll)
 
 	srv.Protocols = new(http.Protocols)
 	srv.Protocols.SetHTTP1(true) // the streams of HTTP/2 would multiply what one connection can cost
@@ -170,14 +170,6 @@ func (l *httpListener) Close() error {
 	return l.Listener.Close()
 }
 
-func (l *httpListener) spawn(name string, fn func()) {
-	l.tasks.Add(1)
-	l.limiter.env.Go(name, func() { // ends with l.ctx
-		defer l.tasks.Done()
-		fn()
-	})
-}
-
 func (l *httpListener) acceptAll() {
 	for l.ctx.Err() == nil {
 		nc, err := l.Listener.Accept()
@@ -203,7 +195,7 @@ func (l *httpListener) admit(nc net.Conn) {
 		l.deliver(acceptResult{conn: c})
 		return
 	}
-	l.spawn("http handshake", func() {
+	l.limiter.env.Spawn(&l.tasks, "http handshake", func() {
 		stop := context.AfterFunc(c.ctx, func() { _ = nc.Close() })
 		if c.AwaitHello() != nil {
 			_ = c.Close() // nothing has been sent

@@ -178,7 +178,7 @@ func (q *Quorum) maybeSnapshot() {
 	q.o.Env.Go("quorum-snapshot", func() {
 		n, err := writeCheckpoint(q.o, c, records)
 		q.snapshotDone <- snapshotResult{c.entryID, n, err}
-		q.inbox.signal()
+		q.inbox.wake.Notify()
 	})
 }
 

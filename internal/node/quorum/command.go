@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -57,19 +58,12 @@ type event func() error
 
 // inbox queues proposals and events for the Run loop.
 type inbox struct {
-	wake chan struct{} // one slot
+	wake env.Signal
 	mu   struct {
 		sync.Mutex
 		proposals []proposal
 		events    []event
 		closed    bool
-	}
-}
-
-func (in *inbox) signal() {
-	select {
-	case in.wake <- struct{}{}:
-	default:
 	}
 }
 
@@ -85,7 +79,7 @@ func (in *inbox) putProposal(p proposal) error {
 	}
 	in.mu.proposals = append(in.mu.proposals, p)
 	in.mu.Unlock()
-	in.signal()
+	in.wake.Notify()
 	return nil
 }
 
@@ -97,7 +91,7 @@ func (in *inbox) putEvent(e event) {
 		in.mu.events = append(in.mu.events, e)
 	}
 	in.mu.Unlock()
-	in.signal()
+	in.wake.Notify()
 }
 
 func (in *inbox) takeEvents() []event {

@@ -46,7 +46,7 @@ type network struct {
 // link is the queue for one destination. network.mu guards queue and bytes.
 type link struct {
 	to    Voter
-	wake  chan struct{} // one slot
+	wake  env.Signal
 	queue [][]byte
 	bytes int
 }
@@ -65,18 +65,10 @@ func (n *network) close() {
 	n.pool.Close()
 }
 
-func (n *network) spawn(name string, fn func()) {
-	n.goroutines.Add(1)
-	n.dialer.Env.Go(name, func() { // close waits for it
-		defer n.goroutines.Done()
-		fn()
-	})
-}
-
 // Call implements Transport.
 func (n *network) Call(to Voter, request []byte, done func([]byte, error)) (cancel func()) {
 	ctx, cancel := context.WithCancel(n.ctx)
-	n.spawn("quorum-call", func() {
+	n.dialer.Env.Spawn(&n.goroutines, "quorum-call", func() {
 		defer cancel()
 		done(n.pool.RoundTrip(ctx, to.Address, to.ID, wire.QuorumRequest, 0, request))
 	})
@@ -89,19 +81,16 @@ func (n *network) Send(to Voter, message []byte) {
 	defer n.mu.Unlock()
 	l := n.mu.links[to]
 	if l == nil {
-		l = &link{to: to, wake: make(chan struct{}, 1)}
+		l = &link{to: to, wake: env.NewSignal()}
 		n.mu.links[to] = l
-		n.spawn("quorum-link", func() { n.runLink(l) })
+		n.dialer.Env.Spawn(&n.goroutines, "quorum-link", func() { n.runLink(l) })
 	}
 	if len(l.queue) > 0 && (len(l.queue) >= linkMessagesMax || l.bytes+len(message) > linkBytesMax) {
 		return
 	}
 	l.queue = append(l.queue, message)
 	l.bytes = l.bytes + len(message)
-	select {
-	case l.wake <- struct{}{}:
-	default:
-	}
+	l.wake.Notify()
 }
 
 func (n *network) take(l *link) [][]byte {
@@ -123,7 +112,7 @@ func (n *network) runLink(l *link) {
 	conn, err := n.dialer.Dial(ctx, l.to.Address, l.to.ID)
 	if err == nil {
 		timeout.Reset(linkTimeout)
-		n.spawn("quorum-check", func() { n.checkLink(ctx, conn) })
+		n.dialer.Env.Spawn(&n.goroutines, "quorum-check", func() { n.checkLink(ctx, conn) })
 		for n.write(ctx, l, conn) {
 			timeout.Reset(linkTimeout)
 		}

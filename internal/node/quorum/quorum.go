@@ -266,7 +266,7 @@ func Open(o Options) (q *Quorum, err error) {
 		snapshotDone: make(chan snapshotResult, 1),
 		snapshotAt:   o.Env.Clock.Now(),
 	}
-	q.inbox.wake = make(chan struct{}, 1)
+	q.inbox.wake = env.NewSignal()
 	if q.storage, err = openStorage(o.Log, o.Env.Clock, snap.entryID); err != nil {
 		return nil, fmt.Errorf("quorum: %w", err)
 	}

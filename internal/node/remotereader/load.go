@@ -90,15 +90,10 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 
 // await waits until it is loaded, and calls useLocked with its entry.
 func (r *Reader) await(ctx context.Context, it item, useLocked func(*entry)) error {
-	woken := make(chan struct{}, 1)
+	woken := env.NewSignal()
 	w := &Waiter{
 		blocks: true,
-		Wake: func() {
-			select {
-			case woken <- struct{}{}:
-			default:
-			}
-		},
+		Wake:   woken.Notify,
 	}
 	defer r.Forget(w)
 	for {
@@ -178,9 +173,7 @@ func (r *Reader) startLocked(entries []*entry, now time.Time) {
 	}
 	r.mu.running++
 	r.topicLocked(entries[0].name.Topic).Requests++
-	r.loads.Add(1)
-	r.opt.Env.Go("remote log reader", func() {
-		defer r.loads.Done()
+	r.opt.Env.Spawn(&r.loads, "remote log reader", func() {
 		var unloaded []*entry
 		var err error
 		if entries[0].isIndex() {

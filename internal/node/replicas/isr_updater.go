@@ -44,7 +44,7 @@ type ISROptions struct {
 // AlterPartition request in flight, and the proposals that become due meanwhile form the next one.
 type ISRUpdater struct {
 	opt  ISROptions
-	wake chan struct{}
+	wake env.Signal
 	mu   struct {
 		sync.Mutex
 		queue  []*partition.Partition // to be asked for a proposal
@@ -59,16 +59,13 @@ type ISRUpdater struct {
 
 // NewISRUpdater returns an ISRUpdater. The caller must call Run.
 func NewISRUpdater(opt ISROptions) *ISRUpdater {
-	return &ISRUpdater{opt: opt, wake: make(chan struct{}, 1)}
+	return &ISRUpdater{opt: opt, wake: env.NewSignal()}
 }
 
 // Schedule makes the updater ask p for proposals until its ISR is settled. It does not block.
 func (u *ISRUpdater) Schedule(p *partition.Partition) {
 	if u.enqueue(p) {
-		select {
-		case u.wake <- struct{}{}:
-		default:
-		}
+		u.wake.Notify()
 	}
 }
 

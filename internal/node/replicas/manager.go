@@ -104,7 +104,7 @@ func New(opt Options) *Manager {
 		flushingTopics:  make(map[string]bool),
 	}
 	m.repairs.mu.requested = make(map[*partition.Partition]int32)
-	m.repairs.wake = make(chan struct{}, 1)
+	m.repairs.wake = env.NewSignal()
 	m.repairs.reported = make(chan struct{})
 	m.LeaderThrottle.SetRate(opt.Config.Static.Replication.LeaderThrottledRate)
 	return m

@@ -32,7 +32,7 @@ type repairQueue struct {
 		// has succeeded, or -1.
 		requested map[*partition.Partition]int32
 	}
-	wake     chan struct{}
+	wake     env.Signal
 	reported chan struct{} // see AwaitLostReports
 
 	// copying holds the replacements that have not joined the ISR yet. Manager.updating guards it.
@@ -55,14 +55,7 @@ func (m *Manager) ScheduleRepair(p *partition.Partition) {
 		q.mu.requested[p] = -1
 	}
 	q.mu.Unlock()
-	q.wakeUp()
-}
-
-func (q *repairQueue) wakeUp() {
-	select {
-	case q.wake <- struct{}{}:
-	default:
-	}
+	q.wake.Notify()
 }
 
 // takeAll empties the queue. A fault that is reported from now on adds its replica again.

@@ -1,6 +1,10 @@
 package server
 
-import "sync/atomic"
+import (
+	"sync/atomic"
+
+	"github.com/moldau/moldau/internal/kit/env"
+)
 
 // Budget bounds the bytes of requests that a listener holds in memory.
 type Budget struct {
@@ -8,12 +12,12 @@ type Budget struct {
 	used  atomic.Int64
 	// freed wakes one waiter. It buffers one signal, so a release between a failed tryAcquire and
 	// the wait is not missed.
-	freed chan struct{}
+	freed env.Signal
 }
 
 // NewBudget returns a budget of limit bytes.
 func NewBudget(limit int64) *Budget {
-	return &Budget{limit: limit, freed: make(chan struct{}, 1)}
+	return &Budget{limit: limit, freed: env.NewSignal()}
 }
 
 // Used returns the number of bytes currently acquired.
@@ -42,20 +46,13 @@ func (b *Budget) tryAcquire(n int) bool {
 // release returns n bytes and wakes one waiter if usage drops below the limit.
 func (b *Budget) release(n int) {
 	if left := b.used.Add(-int64(n)); left < b.limit && left+int64(n) >= b.limit {
-		b.wake()
+		b.freed.Notify()
 	}
 }
 
 // wakeNext wakes another waiter if the budget still has room.
 func (b *Budget) wakeNext() {
 	if b.used.Load() < b.limit {
-		b.wake()
-	}
-}
-
-func (b *Budget) wake() {
-	select {
-	case b.freed <- struct{}{}:
-	default:
+		b.freed.Notify()
 	}
 }

@@ -99,7 +99,7 @@ func startListener(t testing.TB, n env.Net, l Listener, r Router, change func(*O
 	h := &harness{Server: New(opt), t: t}
 	t.Cleanup(h.Close)
 	if opt.Prelogin != nil {
-		h.spawn("prelogin", func() { opt.Prelogin.Run(h.ctx) })
+		h.opt.Env.Spawn(&h.tasks, "prelogin", func() { opt.Prelogin.Run(h.ctx) })
 	}
 	l.Kind, l.Address = ForBrokers, "127.0.0.1:0"
 	addr, err := h.Listen(l)

@@ -166,9 +166,9 @@ func (c *conn) park(p pendingResponse) error {
 	}
 	if c.queue == nil {
 		c.queue = make(chan pendingResponse, parkedMax)
-		c.writing.Add(1)
 		queue := c.queue
-		c.srv.opt.Env.Go("server responses", func() { c.writeLoop(queue) }) // exits when stopWriter closes the queue
+		// The goroutine exits when stopWriter closes the queue.
+		c.srv.opt.Env.Spawn(&c.writing, "server responses", func() { c.writeLoop(queue) })
 	}
 	c.countParked(p.key, 1)
 	p.parkedAt = c.srv.opt.Env.Clock.Now()
@@ -191,7 +191,6 @@ func (c *conn) countParked(key wire.Key, by int32) {
 
 // writeLoop writes responses first in, first out, each when it is ready.
 func (c *conn) writeLoop(queue <-chan pendingResponse) {
-	defer c.writing.Done()
 	reply := Reply{Buf: buffers.get(4 << 10)[:0]}
 	for p := range queue {
 		if err := c.writeParked(&reply, &p); isDisconnect(err) {

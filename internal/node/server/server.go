@@ -192,7 +192,7 @@ func New(opt Options) *Server {
 	s.mu.conns = make(map[*conn]struct{})
 	s.mu.connectionRate = newConnectionLimiter()
 	s.mu.perIP = make(map[string]int)
-	s.spawn("server sweep", s.reapConnections) // ends with ctx
+	s.opt.Env.Spawn(&s.tasks, "server sweep", s.reapConnections) // ends with ctx
 	return s
 }
 
@@ -204,15 +204,6 @@ func (s *Server) SetConnectionLimits(l ConnectionLimits) {
 	defer s.mu.Unlock()
 	s.limits.Store(&l)
 	s.slotFreed.Broadcast()
-}
-
-// spawn starts a task that Close waits for.
-func (s *Server) spawn(name string, fn func()) {
-	s.tasks.Add(1)
-	s.opt.Env.Go(name, func() {
-		defer s.tasks.Done()
-		fn()
-	})
 }
 
 type boundListener struct {
@@ -252,7 +243,7 @@ func (s *Server) Serve() {
 		}
 		b.serving = true
 		ln, config := b.Listener, b.config
-		s.spawn("server accept", func() { s.accept(ln, config) }) // ends when Close closes ln
+		s.opt.Env.Spawn(&s.tasks, "server accept", func() { s.accept(ln, config) }) // ends when Close closes ln
 	}
 }
 

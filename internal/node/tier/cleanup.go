@@ -260,9 +260,7 @@ func (m *Manager) deleteObjects(ctx context.Context, stats *partition.TopicStats
 		if ctx.Err() != nil {
 			break
 		}
-		running.Add(1)
-		m.Env.Go("tier delete", func() {
-			defer running.Done()
+		m.Env.Spawn(&running, "tier delete", func() {
 			defer func() { <-slots }()
 			stats.RemoteDeleteRequests.Add(1)
 			if err := m.Store.Delete(ctx, key); err != nil && ctx.Err() == nil {

@@ -102,9 +102,7 @@ func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err er
 	uploads := make([]upload, 1+extra)
 	var running sync.WaitGroup
 	for i := range uploads {
-		running.Add(1)
-		m.Env.Go("tier upload", func() {
-			defer running.Done()
+		m.Env.Spawn(&running, "tier upload", func() {
 			uploads[i].err = m.uploadSegment(l, p, due[i], &uploads[i])
 		})
 	}

@@ -72,9 +72,8 @@ const replicaTasksMax = 16
 type Manager struct {
 	Options
 	interval time.Duration   // between passes
-	ctx      context.Context // ends with Stop
-	cancel   context.CancelFunc
-	passes   sync.WaitGroup
+	ctx      context.Context // that of tasks, which ends with Stop
+	tasks    *env.Tasks
 	image    atomic.Pointer[metadata.Image] // the last one observed
 
 	copies, cleanups         queue[*leadership]
@@ -120,7 +119,8 @@ func New(opt Options) *Manager {
 		m.interval = min(m.interval, d)
 	}
 	m.interval = min(m.interval, 24*time.Hour) // so that multiples of it cannot overflow
-	m.ctx, m.cancel = context.WithCancel(context.Background())
+	m.tasks = env.NewTasks(context.Background(), m.Env)
+	m.ctx = m.tasks.Context()
 	m.image.Store(metadata.Empty())
 	m.guard = newGuard(m, opt.Store)
 	m.Store = m.guard
@@ -180,20 +180,13 @@ func (m *Manager) setLimits(c config.RemoteStorage) {
 func (m *Manager) Start() {
 	m.guard.start()
 	m.probes.schedule(struct{}{}, 0)
-	m.passes.Add(1)
-	m.Env.Go("tier passes", func() { // Stop waits for it
-		defer m.passes.Done()
-		for env.Sleep(m.ctx, m.Env.Clock, m.interval) == nil {
-			m.runPass()
-		}
-	})
+	m.tasks.Every("tier passes", m.interval, m.runPass)
 }
 
 // Stop interrupts all tasks and waits for them. It may be called at any time, also before Start and
 // more than once, and needs neither the store nor the controller to respond.
 func (m *Manager) Stop() {
-	m.cancel()
-	m.passes.Wait()
+	m.tasks.Stop()
 	m.copies.close()
 	m.cleanups.close()
 	m.verifications.close()

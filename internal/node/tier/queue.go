@@ -111,9 +111,7 @@ func (q *queue[K]) dispatchLocked() {
 		t := q.mu.tasks[key]
 		t.running, t.rerun = true, false
 		q.mu.busy++
-		q.workers.Add(1)
-		q.env.Go("tier "+q.name, func() { // close waits for it
-			defer q.workers.Done()
+		q.env.Spawn(&q.workers, "tier "+q.name, func() { // close waits for it
 			again, err := q.run(key)
 			if q.finish(key, t, again, err) {
 				q.onFailure(key, err)

@@ -33,7 +33,7 @@ import (
 //  4. Open transactions in this broker's partitions that no coordinator knows are aborted.
 type CrashRecovery struct {
 	opt  RecoveryOptions
-	wake chan struct{} // capacity 1
+	wake env.Signal
 
 	mu struct {
 		sync.Mutex
@@ -79,7 +79,7 @@ type Logs interface {
 // NewCrashRecovery returns a CrashRecovery. The caller must connect Prepare and OnRecovered to the
 // transaction coordinator, pass every metadata change to Observe, and call Run after the first.
 func NewCrashRecovery(opt RecoveryOptions) *CrashRecovery {
-	return &CrashRecovery{opt: opt, wake: make(chan struct{}, 1)}
+	return &CrashRecovery{opt: opt, wake: env.NewSignal()}
 }
 
 // Observe looks for suspect replicas in a metadata change, and calls apply to make the change take
@@ -95,10 +95,7 @@ func (r *CrashRecovery) Observe(delta *metadata.Delta, apply func(*metadata.Delt
 	}
 	apply(delta)
 	if len(suspects) > 0 || !r.opt.Logs.CrashForgotten() {
-		select {
-		case r.wake <- struct{}{}:
-		default:
-		}
+		r.wake.Notify()
 	}
 }
 

@@ -77,11 +77,9 @@ func (c *runningCluster) openSessions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	done := make(chan struct{})
-	c.stopKeepAlive = func() { cancel(); <-done }
-	c.env.Go("backup keep-alive", func() {
-		defer close(done)
+	tasks := env.NewTasks(ctx, c.env)
+	c.stopKeepAlive = tasks.Stop
+	tasks.Go("backup keep-alive", func(ctx context.Context) {
 		// Each broker has its own loop, so that a silent one does not cost the others their sessions.
 		_ = c.env.Parallel("backup keep-alive", len(c.brokers), len(c.brokers), func(i int) error {
 			c.keepAlive(ctx, c.brokers[i])

@@ -1,0 +1,18 @@
+package env
+
+// A Signal tells one goroutine that its state has changed. That goroutine receives from the channel
+// and then reads the state. Notifications that arrive in between merge into one, so the sender never
+// blocks and no change is missed. A Signal is created by NewSignal.
+type Signal chan struct{}
+
+// NewSignal returns a Signal without a pending notification.
+func NewSignal() Signal { return make(Signal, 1) }
+
+// Notify wakes the receiver, now or at its next receive. It does not block, so the caller may hold a
+// lock.
+func (s Signal) Notify() {
+	select {
+	case s <- struct{}{}:
+	default:
+	}
+}
