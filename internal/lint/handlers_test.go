@@ -94,32 +94,41 @@ func parseHeader(s *source) (handlerHeader, bool) {
 	return h, true
 }
 
-// parseRoutes adds the rows of the routing table to routes. A row has the form
-// {wire.Key, wire.Range{Min: a, Max: b}, from, listeners, overlap, handler}.
+// parseRoutes adds the rows of the routing table to routes. A row is a literal with the fields Key
+// and Advertised.
 func parseRoutes(s *source, routes map[string]route) {
 	ast.Inspect(s.file, func(n ast.Node) bool {
-		row, ok := n.(*ast.CompositeLit)
-		if !ok || len(row.Elts) != 6 {
+		row := literalFields(n)
+		key, isKey := row["Key"].(*ast.SelectorExpr)
+		last := literalFields(row["Advertised"])["Max"]
+		if !isKey || last == nil {
 			return true
 		}
-		key, isKey := row.Elts[0].(*ast.SelectorExpr)
-		advertised, isRange := row.Elts[1].(*ast.CompositeLit)
-		from, isNumber := row.Elts[2].(*ast.BasicLit)
-		if !isKey || !isRange || !isNumber || len(advertised.Elts) != 2 {
-			return true
+		r := route{from: "0", last: types.ExprString(last), listeners: types.ExprString(row["On"])}
+		if from := row["ServedFrom"]; from != nil {
+			r.from = types.ExprString(from)
 		}
-		last := advertised.Elts[1]
-		if kv, ok := last.(*ast.KeyValueExpr); ok {
-			last = kv.Value
+		if overlap := row["Overlap"]; overlap != nil {
+			r.overlap = types.ExprString(overlap) == "true"
 		}
-		routes[strings.ToLower(key.Sel.Name)] = route{
-			from:      from.Value,
-			last:      types.ExprString(last),
-			listeners: types.ExprString(row.Elts[3]),
-			overlap:   types.ExprString(row.Elts[4]) == "true",
-		}
+		routes[strings.ToLower(key.Sel.Name)] = r
 		return false
 	})
+}
+
+// literalFields returns the values of a composite literal by field name, or nil for another node.
+func literalFields(n ast.Node) map[string]ast.Expr {
+	literal, ok := n.(*ast.CompositeLit)
+	if !ok {
+		return nil
+	}
+	fields := make(map[string]ast.Expr)
+	for _, element := range literal.Elts {
+		if field, ok := element.(*ast.KeyValueExpr); ok {
+			fields[types.ExprString(field.Key)] = field.Value
+		}
+	}
+	return fields
 }
 
 // snake turns DescribeAcls into describe_acls.

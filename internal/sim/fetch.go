@@ -166,14 +166,14 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 		return false
 	}
 	f.respond(replica.FetchResponse{
-		Code:           result.Code,
-		HighWatermark:  result.HighWatermark,
-		LogStart:       result.LogStartOffset,
-		Removals:       result.Removals,
-		Records:        r.copyRecords(result),
-		Diverging:      result.Diverging,
-		DivergingEpoch: result.DivergeEpoch,
-		DivergingEnd:   result.DivergeEnd,
+		Code:               result.Code,
+		HighWatermark:      result.HighWatermark,
+		LogStart:           result.LogStartOffset,
+		CompactionRemovals: result.CompactionRemovals,
+		Records:            r.copyRecords(result),
+		Diverging:          result.Diverging,
+		DivergingEpoch:     result.DivergeEpoch,
+		DivergingEnd:       result.DivergeEnd,
 	})
 	return true
 }

@@ -31,7 +31,7 @@ type Log interface {
 //
 // Compaction eventually removes tombstones and transaction markers. A follower that had copied the
 // records before them, and then missed them, would keep deleted keys and unfinished transactions.
-// Such a follower always meets a gap in the leader's offsets below Removals.End, so it discards its
+// Such a follower always meets a gap in the leader's offsets below CompactionRemovals.End, so it discards its
 // log at such a gap and copies the leader's from the start. During that copy gaps are harmless, as
 // long as the leader removes no further tombstone or marker (ADR 0027).
 type Follower struct {
@@ -69,8 +69,8 @@ type Local struct {
 	Unverified bool
 }
 
-// Removals describes the tombstones and markers that compaction has removed from a log.
-type Removals struct {
+// CompactionRemovals describes the tombstones and markers that compaction has removed from a log.
+type CompactionRemovals struct {
 	Count int64         // changes with every removal
 	End   moldau.Offset // none was removed at or above this offset
 }
@@ -131,10 +131,10 @@ type FetchResponse struct {
 	HighWatermark, LogStart moldau.Offset
 	// Diverging reports that the follower's last record is not in the leader's log, where
 	// DivergingEpoch ends at DivergingEnd.
-	Diverging      bool
-	DivergingEpoch ident.LeaderEpoch
-	DivergingEnd   moldau.Offset
-	Removals       Removals // of the leader's log
+	Diverging          bool
+	DivergingEpoch     ident.LeaderEpoch
+	DivergingEnd       moldau.Offset
+	CompactionRemovals CompactionRemovals // of the leader's log
 	// Records holds batches, of which the last may be incomplete.
 	Records []byte
 }
@@ -244,12 +244,12 @@ func (f *Follower) restart(at, leaderStart moldau.Offset, reason error) Action {
 func (f *Follower) append(log Log, r FetchResponse) Action {
 	end, restarted := log.End(), f.isRestarted(log)
 	if restarted {
-		f.copying, f.removalCount = true, r.Removals.Count
+		f.copying, f.removalCount = true, r.CompactionRemovals.Count
 	}
-	f.copying = f.copying && f.removalCount == r.Removals.Count
+	f.copying = f.copying && f.removalCount == r.CompactionRemovals.Count
 	// A member of the ELR that lacks committed records has a bad disk, and catches up like any other.
 	isComplete := f.Electable && end >= r.HighWatermark
-	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.Removals.End)
+	acceptsGaps := f.copying || (f.Compacted && !isComplete && end >= r.CompactionRemovals.End)
 	run, err := CheckBatches(r.Records, log.EpochAt(end-1), f.epoch)
 	if err != nil {
 		return f.Fail(err)

@@ -157,8 +157,8 @@ func TestFollowerCopiesCompactedLog(t *testing.T) {
 		{logOf(0), 4, 1, Append},
 	} {
 		a := f.HandleResponse(step.log, step.log.End(), FetchResponse{
-			Removals: Removals{step.removals, 100},
-			Records:  batchAt(step.base, 1, 1),
+			CompactionRemovals: CompactionRemovals{step.removals, 100},
+			Records:            batchAt(step.base, 1, 1),
 		})
 		if a.Kind != step.want {
 			t.Fatalf("step %d: %s", i, describeAction(a))
@@ -168,7 +168,7 @@ func TestFollowerCopiesCompactedLog(t *testing.T) {
 
 func TestFollowerOfCompactedTopic(t *testing.T) {
 	gap := func(removalsEnd moldau.Offset) FetchResponse {
-		return FetchResponse{Removals: Removals{End: removalsEnd}, Records: batchAt(4, 1, 1)}
+		return FetchResponse{CompactionRemovals: CompactionRemovals{End: removalsEnd}, Records: batchAt(4, 1, 1)}
 	}
 	diverging := FetchResponse{Diverging: true, DivergingEpoch: 1, DivergingEnd: 1}
 	for _, tc := range []struct {
@@ -193,7 +193,7 @@ func TestFollowerOfCompactedTopic(t *testing.T) {
 }
 
 func TestUnexplainedGapSetsTheLogAside(t *testing.T) {
-	gap := FetchResponse{Removals: Removals{End: 3}, Records: batchAt(4, 1, 1)}
+	gap := FetchResponse{CompactionRemovals: CompactionRemovals{End: 3}, Records: batchAt(4, 1, 1)}
 	for compacted, want := range map[bool]Cause{true: Explained, false: Committed} {
 		f := NewFollower(5)
 		f.Local = Local{Compacted: compacted, Committed: 2}

@@ -50,12 +50,12 @@ const (
 	acksAll  = -1
 )
 
-func (b *Broker) produce(c *server.Call) server.Pending {
+func (h *Handlers) produce(c *server.Call) server.Pending {
 	req, err := wire.ParseProduce(c.Version, c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	p := newProduceOp(b, c, req)
+	p := newProduceOp(h, c, req)
 	p.requestCode = p.validateRequest(&req)
 	for t := range req.Topics() {
 		topic, code := p.resolveTopic(t)
@@ -68,7 +68,7 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 	if slices.ContainsFunc(p.results, func(r wire.ProduceResult) bool { return r.Code != errcode.None }) {
 		p.repeatRetriableErrors(c, &req)
 	}
-	throttle := b.chargeProduce(c)
+	throttle := h.chargeProduce(c)
 	if req.Acks == acksNone {
 		failed := p.firstError()
 		p.recycle()
@@ -85,7 +85,7 @@ func (b *Broker) produce(c *server.Call) server.Pending {
 
 // produceOp is the state of one Produce request.
 type produceOp struct {
-	b              *Broker
+	handlers       *Handlers
 	im             *metadata.Image
 	version        int16
 	acks           int16
@@ -128,14 +128,14 @@ type producedTopic struct {
 
 var produceOpPool sync.Pool // of *produceOp
 
-func newProduceOp(b *Broker, c *server.Call, req wire.ProduceRequest) *produceOp {
+func newProduceOp(h *Handlers, c *server.Call, req wire.ProduceRequest) *produceOp {
 	p, ok := produceOpPool.Get().(*produceOp)
 	if !ok {
 		p = new(produceOp)
 		p.reply = p.write
 	}
-	p.b = b
-	p.im = b.Metadata.Image()
+	p.handlers = h
+	p.im = h.Metadata.Image()
 	p.call = c
 	p.version = c.Version
 	p.acks = req.Acks
@@ -176,7 +176,7 @@ func (p *produceOp) validateRequest(req *wire.ProduceRequest) errcode.Code {
 	switch producers := countTxnProducers(req); {
 	case producers > 0 && p.txnID == nil:
 		return errcode.TransactionalIDAuthorizationFailed // transactional batches need a transactional ID
-	case producers > 0 && !p.b.allowed(p.call, access.Write, access.TransactionalID, string(p.txnID)):
+	case producers > 0 && !p.handlers.authorize(p.call, access.Write, access.TransactionalID, string(p.txnID)):
 		return errcode.TransactionalIDAuthorizationFailed
 	case producers > 1:
 		return errcode.InvalidProducerIDMapping // L-25
@@ -223,7 +223,7 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 		name = topic.Name
 	}
 	switch {
-	case !p.b.allowedTopic(p.call, access.Write, name):
+	case !p.handlers.authorizeTopic(p.call, access.Write, name):
 		return nil, errcode.TopicAuthorizationFailed
 	case ident.IsInternalTopic(name):
 		return nil, errcode.InvalidTopicException
@@ -251,14 +251,14 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		}
 		return
 	}
-	part, code := p.b.leaderPartition(topic, req.Index)
+	part, code := p.handlers.leaderPartition(topic, req.Index)
 	if code != errcode.None {
 		p.reject(res, topic, code, "")
 		return
 	}
 	stats := part.Stats()
 	stats.ProduceRequests.Add(1)
-	if !p.b.awaitLoaded(p.call, part, p.deadline) {
+	if !p.handlers.awaitLoaded(p.call, part, p.deadline) {
 		p.reject(res, topic, errcode.NotLeaderOrFollower, "the partition is being recovered, see /readyz")
 		stats.FailedProduce.Add(1)
 		return
@@ -267,7 +267,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 	case space.Level == partition.SpaceFull:
 		p.throttle = max(p.throttle, space.Delay)
 		if part.RequestHandover() {
-			p.b.ScheduleISRUpdate(part)
+			p.handlers.ScheduleISRUpdate(part)
 		}
 		p.reject(res, topic, errcode.NotEnoughReplicas, part.LogDir().FullMessage())
 		stats.FailedProduce.Add(1)
@@ -275,12 +275,12 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 	case space.Level == partition.SpaceThrottled:
 		p.throttle = max(p.throttle, space.Delay)
 	}
-	if !p.b.awaitSignal(p.call, p.writable(part), p.deadline) {
+	if !p.handlers.awaitSignal(p.call, p.writable(part), p.deadline) {
 		p.reject(res, topic, errcode.NotLeaderOrFollower, "the partition's files are being created")
 		stats.FailedProduce.Add(1)
 		return
 	}
-	now := moldau.Timestamp(p.b.Env.ClusterClock().Now().UnixMilli())
+	now := moldau.Timestamp(p.handlers.Env.ClusterClock().Now().UnixMilli())
 	batch, rejection := record.Validate(req.Records, now, p.version, &part.Settings().Checks)
 	if rejection != nil {
 		p.rejectBatch(res, rejection)
@@ -313,7 +313,7 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 		for t := range req.Topics() {
 			topic, _ := p.resolveTopic(t)
 			for reqPartition := range t.Partitions() {
-				if other, code := p.b.leaderPartition(topic, reqPartition.Index); code == errcode.None {
+				if other, code := p.handlers.leaderPartition(topic, reqPartition.Index); code == errcode.None {
 					other.Writable()
 				}
 			}
@@ -385,7 +385,7 @@ func (p *produceOp) wait() server.Pending {
 	if p.pending.Add(-1) == 0 { // drop the handler's count
 		return server.Now(p.write)
 	}
-	timer := p.b.Env.Clock.AfterFunc(p.deadline.Sub(p.b.Env.Clock.Now()), func() {
+	timer := p.handlers.Env.Clock.AfterFunc(p.deadline.Sub(p.handlers.Env.Clock.Now()), func() {
 		p.done.Do(func() { close(p.ready) })
 	})
 	return server.Later(p.ready, func(r *server.Reply) {
@@ -446,7 +446,7 @@ func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code 
 	if topic == nil {
 		return
 	}
-	if code == errcode.OutOfOrderSequenceNumber && p.b.mayBeDeposed(topic.ID, res.Index) {
+	if code == errcode.OutOfOrderSequenceNumber && p.handlers.mayBeDeposed(topic.ID, res.Index) {
 		res.Code = errcode.NotLeaderOrFollower
 		res.ErrorMessage = "another broker may have received the producer's previous batch"
 	}
@@ -457,7 +457,7 @@ func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code 
 // (KIP-951).
 func (p *produceOp) addLeaderHint(res *wire.ProduceResult, topic ident.TopicID) {
 	if res.Code == errcode.NotLeaderOrFollower && p.version >= 10 {
-		res.Leader, p.endpoints = p.b.leaderHint(p.listener, topic, res.Index, p.endpoints)
+		res.Leader, p.endpoints = p.handlers.leaderHint(p.listener, topic, res.Index, p.endpoints)
 	}
 }
 

@@ -36,13 +36,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func (b *Broker) fetch(c *server.Call) server.Pending {
+func (h *Handlers) fetch(c *server.Call) server.Pending {
 	req, err := wire.ParseFetch(c.Version, c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
 	}
 	f := &fetchOp{
-		b:             b,
+		handlers:      h,
 		version:       c.Version,
 		caller:        *c.Peer,
 		clientID:      c.ClientID,
@@ -51,16 +51,16 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 		readCommitted: req.Isolation == 1,
 		minBytes:      int(req.MinBytes),
 		arrived:       c.Arrived,
-		maxBytes:      min(int(max(req.MaxBytes, 0)), b.Config.FetchMaxBytes),
+		maxBytes:      min(int(max(req.MaxBytes, 0)), h.Config.FetchMaxBytes),
 		deadline:      c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
 	}
-	if f.fromFollower() && !b.allowedCluster(c, access.ClusterAction) { // CVE-2018-1288
+	if f.fromFollower() && !h.authorizeCluster(c, access.ClusterAction) { // CVE-2018-1288
 		f.replica, f.impostor = ident.NoBroker, true
 	}
-	if f.fromFollower() && b.Health != nil {
-		b.Health.Fetched(f.replica, f.deadline)
+	if f.fromFollower() && h.Health != nil {
+		h.Health.Fetched(f.replica, f.deadline)
 	}
-	if b.rackAwareReads() {
+	if h.rackAwareReads() {
 		f.rack = string(req.Rack)
 	}
 	if throttle := f.applyQuota(c); throttle > 0 {
@@ -83,7 +83,7 @@ func (b *Broker) fetch(c *server.Call) server.Pending {
 
 // fetchOp is the state of one Fetch request.
 type fetchOp struct {
-	b             *Broker
+	handlers      *Handlers
 	version       int16
 	caller        server.Peer
 	clientID      string
@@ -157,7 +157,7 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	f.loading = f.loading[:0]
 	f.unfinished = f.unfinished[:0]
 	f.remote.reset()
-	if !f.full && !f.fromFollower() && f.b.isTroubled() {
+	if !f.full && !f.fromFollower() && f.handlers.isTroubled() {
 		f.markLostLeaderships()
 	}
 	if f.full {
@@ -252,13 +252,13 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 // broker. The partition marks its watches when either changes.
 func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bool) {
 	r.entry, r.redirect = e, ident.NoBroker
-	p, code := f.b.resolveFetchPartition(f, e)
+	p, code := f.handlers.resolveFetchPartition(f, e)
 	if code != errcode.None {
 		r.res = partition.ErrorResult(code)
 		return r, true
 	}
 	r.part = p
-	if p.IsLeader() && !f.fromFollower() && f.b.hasLostLeadership(p.ID, p.Name.Partition) {
+	if p.IsLeader() && !f.fromFollower() && f.handlers.hasLostLeadership(p.ID, p.Name.Partition) {
 		r.res = partition.ErrorResult(errcode.NotLeaderOrFollower)
 		return r, true
 	}
@@ -321,7 +321,7 @@ func (f *fetchOp) discardResults() {
 // wait blocks until the response is ready or the connection closes.
 func (f *fetchOp) wait(closed <-chan struct{}) {
 	timerEnd := f.deadline
-	timer := f.b.Env.Clock.NewTimer(timerEnd.Sub(f.b.Env.Clock.Now()))
+	timer := f.handlers.Env.Clock.NewTimer(timerEnd.Sub(f.handlers.Env.Clock.Now()))
 	defer timer.Stop()
 	f.partitions.watch() // before reading, so that no append is missed; a no-op for sessions
 	for expired := false; ; {
@@ -338,10 +338,10 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 			want -= f.bytes
 		}
 		if f.fromFollower() {
-			f.partitions.ready.ShortenOnOffsets(timer, f.b.offsetsDelay())
+			f.partitions.ready.ShortenOnOffsets(timer, f.handlers.offsetsDelay())
 		} else if f.deadline != timerEnd { // a remote read has moved it
 			timerEnd = f.deadline
-			timer.Reset(timerEnd.Sub(f.b.Env.Clock.Now()))
+			timer.Reset(timerEnd.Sub(f.handlers.Env.Clock.Now()))
 		}
 		expired = false
 		if wake := f.partitions.ready.Wait(want); wake != nil {
@@ -353,7 +353,7 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 				return
 			}
 		}
-		expired = expired || !f.b.Env.Clock.Now().Before(f.deadline)
+		expired = expired || !f.handlers.Env.Clock.Now().Before(f.deadline)
 	}
 }
 
@@ -417,13 +417,13 @@ func (f *fetchOp) writePartition(
 	w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint,
 ) []wire.NodeEndpoint {
 	out := wire.FetchResult{
-		Index:            r.entry.Index,
-		Code:             r.res.Code,
-		HighWatermark:    r.res.HighWatermark,
-		LastStable:       r.res.LastStableOffset,
-		LogStart:         r.res.LogStartOffset,
-		PreferredReplica: r.redirect,
-		Removals:         wire.Removals(r.res.Removals),
+		Index:              r.entry.Index,
+		Code:               r.res.Code,
+		HighWatermark:      r.res.HighWatermark,
+		LastStable:         r.res.LastStableOffset,
+		LogStart:           r.res.LogStartOffset,
+		PreferredReplica:   r.redirect,
+		CompactionRemovals: wire.CompactionRemovals(r.res.CompactionRemovals),
 	}
 	if f.readCommitted && r.res.Code == errcode.None {
 		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)
@@ -450,7 +450,7 @@ func (f *fetchOp) writePartition(
 		}
 	}
 	if (r.res.Code == errcode.NotLeaderOrFollower || r.res.Code == errcode.FencedLeaderEpoch) && f.version >= 16 {
-		out.Leader, endpoints = f.b.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
+		out.Leader, endpoints = f.handlers.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
 	}
 	w.Partition(out, r.bytes())
 	return endpoints

@@ -56,9 +56,9 @@ var timestampMinVersion = map[int64]int16{
 // remoteLookups is the number of a request's partitions that wait for remote storage at a time.
 const remoteLookups = 32
 
-func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server.Pending {
+func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) server.Pending {
 	resp := kmsg.NewPtrListOffsetsResponse()
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	type partitionKey struct {
 		topic     string
 		partition int32
@@ -77,9 +77,15 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
-		allowed := b.allowedTopic(c, access.Describe, t.Topic)
+		allowed := h.authorizeTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
-			lookup := offsetLookup{b: b, version: c.Version, arrived: c.Arrived, req: rp, out: &out.Partitions[i]}
+			lookup := offsetLookup{
+				handlers: h,
+				version:  c.Version,
+				arrived:  c.Arrived,
+				req:      rp,
+				out:      &out.Partitions[i],
+			}
 			var code errcode.Code
 			switch {
 			case !allowed:
@@ -103,15 +109,15 @@ func listOffsets(b *Broker, c *server.Call, req *kmsg.ListOffsetsRequest) server
 	if len(waiting) == 0 {
 		return respondNow(resp, c.Version)
 	}
-	timeout := b.Remote.Settings().ListOffsetsTimeout
+	timeout := h.Remote.Settings().ListOffsetsTimeout
 	if c.Version >= 10 && req.TimeoutMillis > 0 {
 		timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
 	}
 	deadline := c.Arrived.Add(timeout)
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
-		ctx, cancel := env.WithTimeout(ctx, b.Env.Clock, deadline.Sub(b.Env.Clock.Now()))
+		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, deadline.Sub(h.Env.Clock.Now()))
 		defer cancel()
-		_ = b.Env.Parallel("remote offset lookup", len(waiting), remoteLookups, func(i int) error { // never fails
+		_ = h.Env.Parallel("remote offset lookup", len(waiting), remoteLookups, func(i int) error { // never fails
 			*waiting[i].out = waiting[i].run(ctx)
 			return nil
 		})
@@ -131,11 +137,11 @@ func offsetsError(index int32, code errcode.Code) kmsg.ListOffsetsResponseTopicP
 
 // offsetLookup is the part of a ListOffsets request that concerns one partition.
 type offsetLookup struct {
-	b       *Broker
-	version int16
-	arrived time.Time
-	req     kmsg.ListOffsetsRequestTopicPartition
-	out     *kmsg.ListOffsetsResponseTopicPartition
+	handlers *Handlers
+	version  int16
+	arrived  time.Time
+	req      kmsg.ListOffsetsRequestTopicPartition
+	out      *kmsg.ListOffsetsResponseTopicPartition
 
 	part       *partition.Partition
 	leadership *partition.Leadership
@@ -147,7 +153,7 @@ type offsetLookup struct {
 func (ol *offsetLookup) open(
 	c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest,
 ) (code errcode.Code) {
-	if ol.part, code = ol.b.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
+	if ol.part, code = ol.handlers.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
 		return code
 	}
 	since, special := timestampMinVersion[ol.req.Timestamp]
@@ -155,8 +161,8 @@ func (ol *offsetLookup) open(
 		return errcode.UnsupportedVersion
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
-	deadline := c.Arrived.Add(ol.b.Config.RequestTimeout)
-	log, l, code := ol.b.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch),
+	deadline := c.Arrived.Add(ol.handlers.Config.RequestTimeout)
+	log, l, code := ol.handlers.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch),
 		replica != debuggingReplica, deadline)
 	if code != errcode.None {
 		return code
@@ -245,7 +251,7 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 			match.Timestamp = moldau.NoTimestamp
 		}
 		if t.Start < t.LocalStart {
-			match, err = ol.b.Remote.MaxTimestamp(ctx, remoteLog(ol.part, t), match)
+			match, err = ol.handlers.Remote.MaxTimestamp(ctx, remoteLog(ol.part, t), match)
 		}
 		// not readable yet means no match; there is no fallback
 		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err
@@ -259,7 +265,7 @@ func (ol *offsetLookup) offsetForTimestamp(
 	ctx context.Context, t partition.Tiers, ts moldau.Timestamp,
 ) (commitlog.TimestampAndOffset, bool, error) {
 	if t.Start < t.LocalStart {
-		match, found, err := ol.b.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end)
+		match, found, err := ol.handlers.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end)
 		if found || err != nil {
 			return match, found, err
 		}
@@ -271,7 +277,7 @@ func (ol *offsetLookup) offsetForTimestamp(
 // logLocalError logs and returns an error of the local log. The remote reader logs its own.
 func (ol *offsetLookup) logLocalError(err error) error {
 	if err != nil && ol.part.InEpoch(ol.leadership) {
-		ol.b.Logger.Error("cannot look up an offset by time",
+		ol.handlers.Logger.Error("cannot look up an offset by time",
 			"partition", ol.part.Name.String(), "timestamp", ol.req.Timestamp, "error", err)
 	}
 	return err

@@ -29,18 +29,18 @@ import (
 // operationsOmitted is the value of an authorized operations field that was not requested.
 const operationsOmitted = -1 << 31
 
-func describeMetadata(b *Broker, c *server.Call, req *kmsg.MetadataRequest) server.Pending {
+func describeMetadata(h *Handlers, c *server.Call, req *kmsg.MetadataRequest) server.Pending {
 	if bad := hasUnsupportedTopicIDs(req, c.Version); bad {
 		return respondNow(invalidMetadataResponse(req), c.Version)
 	}
-	missing, codes := b.topicsToAutoCreate(c, req)
+	missing, codes := h.topicsToAutoCreate(c, req)
 	if len(missing) == 0 {
-		return respondNow(b.metadataResponse(c, req, codes), c.Version)
+		return respondNow(h.metadataResponse(c, req, codes), c.Version)
 	}
 	caller := *c // c is reused for the next request before the response is built
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
-		maps.Copy(codes, b.autoCreateTopics(ctx, &caller, missing))
-		return b.metadataResponse(&caller, req, codes)
+		maps.Copy(codes, h.autoCreateTopics(ctx, &caller, missing))
+		return h.metadataResponse(&caller, req, codes)
 	})
 }
 
@@ -69,21 +69,21 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 
 // topicsToAutoCreate returns the requested topics that do not exist and may be auto-created, and
 // the errors of those that the caller may not create.
-func (b *Broker) topicsToAutoCreate(
+func (h *Handlers) topicsToAutoCreate(
 	c *server.Call, req *kmsg.MetadataRequest,
 ) (missing []string, denied map[string]errcode.Code) {
-	if !b.Config.AutoCreateTopics || (c.Version >= 4 && !req.AllowAutoTopicCreation) {
+	if !h.Config.AutoCreateTopics || (c.Version >= 4 && !req.AllowAutoTopicCreation) {
 		return nil, nil
 	}
-	im, denied := b.Metadata.Image(), map[string]errcode.Code{}
+	im, denied := h.Metadata.Image(), map[string]errcode.Code{}
 	for _, t := range req.Topics {
 		if t.Topic == nil || *t.Topic == "" || im.Topic(*t.Topic) != nil || ident.CheckTopicName(*t.Topic) != nil {
 			continue
 		}
 		name := *t.Topic
 		switch {
-		case !b.canSeeTopic(c, name): // metadataByName rejects it
-		case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, name):
+		case !h.canSeeTopic(c, name): // metadataByName rejects it
+		case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, name):
 			denied[name] = errcode.TopicAuthorizationFailed
 		case !slices.Contains(missing, name):
 			missing = append(missing, name)
@@ -92,14 +92,14 @@ func (b *Broker) topicsToAutoCreate(
 	return missing, denied
 }
 
-func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
-	im := b.routingImage()
+func (h *Handlers) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
+	im := h.routingImage()
 	resp := kmsg.NewPtrMetadataResponse()
-	resp.ClusterID = kmsg.StringPtr(b.Config.ClusterID)
-	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
+	resp.ClusterID = kmsg.StringPtr(h.Config.ClusterID)
+	resp.ControllerID = int32(h.adminBroker(im, c.Listener))
 	resp.AuthorizedOperations = operationsOmitted
 	if req.IncludeClusterAuthorizedOperations {
-		resp.AuthorizedOperations = b.clusterOperations(c)
+		resp.AuthorizedOperations = h.clusterOperations(c)
 	}
 	for node := range im.Brokers() {
 		endpoint, ok := node.Endpoint(c.Listener.Name)
@@ -118,12 +118,12 @@ func (b *Broker) metadataBrokers(c *server.Call, req *kmsg.MetadataRequest) *kms
 
 // adminBroker returns the broker that responses name as the controller, or NoBroker. Clients send
 // admin requests to it, and every broker forwards them, so it only has to be reachable on l.
-func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) ident.BrokerID {
+func (h *Handlers) adminBroker(im *metadata.Image, l *server.Listener) ident.BrokerID {
 	usable := func(node *metadata.Broker) bool {
 		_, ok := node.Endpoint(l.Name)
 		return ok && node.Active()
 	}
-	if self := im.Broker(b.Config.Self); self != nil && usable(self) {
+	if self := im.Broker(h.Config.Self); self != nil && usable(self) {
 		return self.ID
 	}
 	for node := range im.Brokers() {
@@ -134,22 +134,22 @@ func (b *Broker) adminBroker(im *metadata.Image, l *server.Listener) ident.Broke
 	return ident.NoBroker
 }
 
-func (b *Broker) clusterOperations(c *server.Call) int32 {
-	if !b.permittedCluster(c, access.Describe) {
+func (h *Handlers) clusterOperations(c *server.Call) int32 {
+	if !h.isAuthorizedOnCluster(c, access.Describe) {
 		return 0
 	}
-	return b.authorizedOperations(c, access.Cluster, access.ClusterName)
+	return h.authorizedOperations(c, access.Cluster, access.ClusterName)
 }
 
-func (b *Broker) metadataResponse(
+func (h *Handlers) metadataResponse(
 	c *server.Call, req *kmsg.MetadataRequest, createErrors map[string]errcode.Code,
 ) *kmsg.MetadataResponse {
-	im := b.routingImage()
-	resp := b.metadataBrokers(c, req)
+	im := h.routingImage()
+	resp := h.metadataBrokers(c, req)
 	if req.Topics == nil || (c.Version == 0 && len(req.Topics) == 0) {
 		for t := range im.Topics() {
-			if b.canSeeTopic(c, t.Name) {
-				resp.Topics = append(resp.Topics, b.metadataTopic(c, req, im, t))
+			if h.canSeeTopic(c, t.Name) {
+				resp.Topics = append(resp.Topics, h.metadataTopic(c, req, im, t))
 			}
 		}
 		return resp
@@ -159,7 +159,7 @@ func (b *Broker) metadataResponse(
 	for _, t := range req.Topics {
 		if t.Topic == nil || !ident.TopicID(t.TopicID).IsZero() {
 			if !seenIDs[t.TopicID] {
-				resp.Topics = append(resp.Topics, b.metadataByID(c, req, im, t.TopicID))
+				resp.Topics = append(resp.Topics, h.metadataByID(c, req, im, t.TopicID))
 			}
 			seenIDs[t.TopicID] = true
 			continue
@@ -169,37 +169,37 @@ func (b *Broker) metadataResponse(
 			continue
 		}
 		seenNames[name] = true
-		resp.Topics = append(resp.Topics, b.metadataByName(c, req, im, name, createErrors))
+		resp.Topics = append(resp.Topics, h.metadataByName(c, req, im, name, createErrors))
 	}
-	b.referToOtherBrokers(resp)
+	h.referToOtherBrokers(resp)
 	return resp
 }
 
-func (b *Broker) metadataByID(
+func (h *Handlers) metadataByID(
 	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, id ident.TopicID,
 ) kmsg.MetadataResponseTopic {
 	t := im.TopicByID(id)
 	switch {
 	case t == nil:
 		return metadataError(nil, id, errcode.UnknownTopicID)
-	case !b.allowedTopic(c, access.Describe, t.Name):
+	case !h.authorizeTopic(c, access.Describe, t.Name):
 		return metadataError(nil, id, errcode.TopicAuthorizationFailed) // without the name (S-34)
 	}
-	return b.metadataTopic(c, req, im, t)
+	return h.metadataTopic(c, req, im, t)
 }
 
-func (b *Broker) metadataByName(
+func (h *Handlers) metadataByName(
 	c *server.Call,
 	req *kmsg.MetadataRequest,
 	im *metadata.Image,
 	name string,
 	createErrors map[string]errcode.Code,
 ) kmsg.MetadataResponseTopic {
-	if !b.allowedTopic(c, access.Describe, name) {
+	if !h.authorizeTopic(c, access.Describe, name) {
 		return metadataError(&name, ident.TopicID{}, errcode.TopicAuthorizationFailed)
 	}
 	if t := im.Topic(name); t != nil {
-		return b.metadataTopic(c, req, im, t)
+		return h.metadataTopic(c, req, im, t)
 	}
 	code := errcode.UnknownTopicOrPartition
 	if r, ok := createErrors[name]; ok {
@@ -209,7 +209,7 @@ func (b *Broker) metadataByName(
 	}
 	out := metadataError(&name, ident.TopicID{}, code)
 	if req.IncludeTopicAuthorizedOperations && code != errcode.TopicAuthorizationFailed {
-		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, name)
+		out.AuthorizedOperations = h.authorizedOperations(c, access.Topic, name)
 	}
 	return out
 }
@@ -224,16 +224,16 @@ func metadataError(name *string, id ident.TopicID, code errcode.Code) kmsg.Metad
 	return t
 }
 
-func (b *Broker) metadataTopic(
+func (h *Handlers) metadataTopic(
 	c *server.Call, req *kmsg.MetadataRequest, im *metadata.Image, t *metadata.Topic,
 ) kmsg.MetadataResponseTopic {
 	out := metadataError(kmsg.StringPtr(t.Name), t.ID, errcode.None)
 	if req.IncludeTopicAuthorizedOperations {
-		out.AuthorizedOperations = b.authorizedOperations(c, access.Topic, t.Name)
+		out.AuthorizedOperations = h.authorizedOperations(c, access.Topic, t.Name)
 	}
 	out.Partitions = make([]kmsg.MetadataResponseTopicPartition, len(t.Partitions))
 	for i, p := range t.Partitions {
-		code := b.leaderCode(im, c, p)
+		code := h.leaderCode(im, c, p)
 		leader := p.Leader
 		if code != errcode.None {
 			leader = ident.NoBroker

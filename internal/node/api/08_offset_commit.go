@@ -28,22 +28,22 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func offsetCommit(b *Broker, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
+func offsetCommit(h *Handlers, c *server.Call, req *kmsg.OffsetCommitRequest) server.Pending {
 	op := &offsetCommitOp{commit: commitOf(req), resp: kmsg.NewPtrOffsetCommitResponse()}
-	im := b.Metadata.Image()
-	groupCode := b.authorizeGroup(c, access.Read, req.Group)
+	im := h.Metadata.Image()
+	groupCode := h.authorizeGroup(c, access.Read, req.Group)
 	for _, t := range req.Topics {
-		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 10)
+		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 10)
 		op.addTopic(topic, t, cmp.Or(groupCode, code))
 	}
 	if len(op.commit.Offsets) == 0 {
 		return respondNow(op.resp, c.Version)
 	}
 	if c.Version == 0 {
-		b.ensureOffsetsTopic(c)
+		h.ensureOffsetsTopic(c)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, coordinator.Writes, op.execute,
+		return submitGroupCommand(h, req.Group, coordinator.Writes, op.execute,
 			func(codes []errcode.Code, code errcode.Code) {
 				op.setResult(codes, code)
 				done()
@@ -69,7 +69,7 @@ func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
 
 // resolveCommitTopic looks up a topic by name or ID and checks that the caller may commit offsets
 // for it.
-func (b *Broker) resolveCommitTopic(
+func (h *Handlers) resolveCommitTopic(
 	c *server.Call, im *metadata.Image, name string, id ident.TopicID, byID bool,
 ) (*metadata.Topic, errcode.Code) {
 	topic := im.Topic(name)
@@ -81,7 +81,7 @@ func (b *Broker) resolveCommitTopic(
 		name = topic.Name
 	}
 	switch {
-	case !b.allowedTopic(c, access.Read, name):
+	case !h.authorizeTopic(c, access.Read, name):
 		return nil, errcode.TopicAuthorizationFailed
 	case topic == nil:
 		return nil, errcode.UnknownTopicOrPartition

@@ -28,7 +28,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server.Pending {
+func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) server.Pending {
 	if c.Version < 8 {
 		reqGroup := kmsg.NewOffsetFetchRequestGroup()
 		reqGroup.Group = req.Group
@@ -43,12 +43,12 @@ func offsetFetch(b *Broker, c *server.Call, req *kmsg.OffsetFetchRequest) server
 		req.Groups = []kmsg.OffsetFetchRequestGroup{reqGroup}
 	}
 	req.Groups = distinctOffsets(req.Groups)
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	results := make([]kmsg.OffsetFetchResponseGroup, len(req.Groups))
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		f := &offsetFetchOp{
-			b:             b,
+			handlers:      h,
 			call:          &caller,
 			im:            im,
 			req:           &req.Groups[i],
@@ -113,7 +113,7 @@ func offsetFetchResponse(version int16, results []kmsg.OffsetFetchResponseGroup)
 
 // offsetFetchOp is the state of an OffsetFetch request for one group.
 type offsetFetchOp struct {
-	b               *Broker
+	handlers        *Handlers
 	call            *server.Call
 	im              *metadata.Image
 	req             *kmsg.OffsetFetchRequestGroup
@@ -127,7 +127,7 @@ type offsetFetchOp struct {
 func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	f.out.Default()
 	f.out.Group = f.req.Group
-	if code := f.b.authorizeGroup(f.call, access.Describe, f.req.Group); code != errcode.None {
+	if code := f.handlers.authorizeGroup(f.call, access.Describe, f.req.Group); code != errcode.None {
 		for _, t := range f.req.Topics {
 			f.addTopic(t, code)
 		}
@@ -136,7 +136,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 		return nil
 	}
 	if f.version == 0 {
-		f.b.ensureOffsetsTopic(f.call)
+		f.handlers.ensureOffsetsTopic(f.call)
 	}
 	f.fetch = group.Fetch{
 		Group:  f.req.Group,
@@ -149,7 +149,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 	for _, t := range f.req.Topics {
 		f.addTopic(t, errcode.None)
 	}
-	return submitGroupCommand(f.b, f.req.Group, coordinator.MostlyReads,
+	return submitGroupCommand(f.handlers, f.req.Group, coordinator.MostlyReads,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, &f.fetch)
 		}, func(r group.FetchResult, code errcode.Code) {
@@ -165,7 +165,7 @@ func (f *offsetFetchOp) shouldProveLeadership() bool {
 	if topic == nil {
 		return false
 	}
-	p, code := f.b.leaderPartition(topic, partitionOf(f.req.Group, len(topic.Partitions)))
+	p, code := f.handlers.leaderPartition(topic, partitionOf(f.req.Group, len(topic.Partitions)))
 	return code == errcode.None && len(p.Leadership().Replicas) > 1 && p.CanAppend()
 }
 
@@ -182,7 +182,7 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code errco
 			code = errcode.UnknownTopicID
 		}
 	}
-	if code == errcode.None && !f.b.allowedTopic(f.call, access.Describe, name) {
+	if code == errcode.None && !f.handlers.authorizeTopic(f.call, access.Describe, name) {
 		code = errcode.TopicAuthorizationFailed
 	}
 	// An illegal name has no offsets. It can be 32 KiB long, and the coordinator would hash it once
@@ -255,7 +255,7 @@ func (f *offsetFetchOp) reject(code errcode.Code) {
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, tp := range r.Partitions {
 		topic := f.im.Topic(tp.Topic)
-		if !f.b.canSeeTopic(f.call, tp.Topic) || (f.version >= 10 && topic == nil) {
+		if !f.handlers.canSeeTopic(f.call, tp.Topic) || (f.version >= 10 && topic == nil) {
 			continue
 		}
 		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {

@@ -60,17 +60,17 @@ var keyTypes = map[int8]keyType{
 
 const shareGroupsUnsupported = "this broker does not serve share groups yet"
 
-func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest) server.Pending {
+func findCoordinator(h *Handlers, c *server.Call, req *kmsg.FindCoordinatorRequest) server.Pending {
 	resp := kmsg.NewPtrFindCoordinatorResponse()
-	name := b.coordinatorTopic(c, req)
-	if name == "" || b.Metadata.Image().Topic(name) != nil {
-		b.fillCoordinators(c, req, resp)
+	name := h.coordinatorTopic(c, req)
+	if name == "" || h.Metadata.Image().Topic(name) != nil {
+		h.fillCoordinators(c, req, resp)
 		return respondNow(resp, c.Version)
 	}
 	caller := *c // c is reused before the topic is created
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
-		b.createInternalTopic(ctx, name)
-		b.fillCoordinators(&caller, req, resp)
+		h.createInternalTopic(ctx, name)
+		h.fillCoordinators(&caller, req, resp)
 		return resp
 	})
 }
@@ -79,16 +79,16 @@ func findCoordinator(b *Broker, c *server.Call, req *kmsg.FindCoordinatorRequest
 // and OffsetFetch v0 never send the FindCoordinator request that normally creates it. After a
 // failure the topic is still missing, and the caller responds that the coordinator is not
 // available.
-func (b *Broker) ensureOffsetsTopic(c *server.Call) {
-	if b.Metadata.Image().Topic(ident.OffsetsTopic) != nil {
+func (h *Handlers) ensureOffsetsTopic(c *server.Call) {
+	if h.Metadata.Image().Topic(ident.OffsetsTopic) != nil {
 		return
 	}
-	b.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), ident.OffsetsTopic)
+	h.createInternalTopic(server.ContextUntil(c.PrepareToBlock()), ident.OffsetsTopic)
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
 // has no topic or the caller may describe none of the keys.
-func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
+func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
 	}
@@ -96,18 +96,18 @@ func (b *Broker) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReque
 	if !ok {
 		return ""
 	}
-	mayDescribe := func(key string) bool { return b.permitted(c, access.Describe, keys.resource, key) }
+	mayDescribe := func(key string) bool { return h.isAuthorized(c, access.Describe, keys.resource, key) }
 	if !slices.ContainsFunc(req.CoordinatorKeys, mayDescribe) {
 		return ""
 	}
 	return keys.topic
 }
 
-func (b *Broker) fillCoordinators(
+func (h *Handlers) fillCoordinators(
 	c *server.Call, req *kmsg.FindCoordinatorRequest, resp *kmsg.FindCoordinatorResponse,
 ) {
 	if c.Version < 4 {
-		result := b.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
+		result := h.findCoordinatorForKey(c, req.CoordinatorType, req.CoordinatorKey)
 		if result.ErrorCode == 0 {
 			result.ErrorMessage = messagef("%s", errcode.None) // Kafka sends this message in these versions
 		}
@@ -119,11 +119,13 @@ func (b *Broker) fillCoordinators(
 		return
 	}
 	for _, key := range req.CoordinatorKeys {
-		resp.Coordinators = append(resp.Coordinators, b.findCoordinatorForKey(c, req.CoordinatorType, key))
+		resp.Coordinators = append(resp.Coordinators, h.findCoordinatorForKey(c, req.CoordinatorType, key))
 	}
 }
 
-func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) kmsg.FindCoordinatorResponseCoordinator {
+func (h *Handlers) findCoordinatorForKey(
+	c *server.Call, kind int8, key string,
+) kmsg.FindCoordinatorResponseCoordinator {
 	out := kmsg.NewFindCoordinatorResponseCoordinator()
 	out.Key = key
 	out.NodeID = -1
@@ -133,10 +135,10 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		return out
 	}
 	if keys, ok := keyTypes[kind]; ok {
-		if !b.allowed(c, access.Describe, keys.resource, key) {
+		if !h.authorize(c, access.Describe, keys.resource, key) {
 			return reject(keys.deniedCode, keys.deniedMessage)
 		}
-		leader, endpoint, ok := b.coordinatorEndpoint(c, keys.topic, key)
+		leader, endpoint, ok := h.coordinatorEndpoint(c, keys.topic, key)
 		if !ok {
 			return reject(errcode.CoordinatorNotAvailable,
 				"the partition of "+keys.topic+" that holds "+key+" has no leader")
@@ -147,15 +149,15 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 		return out
 	}
 	switch {
-	case kind == shareCoordinator && !b.allowedCluster(c, access.ClusterAction):
+	case kind == shareCoordinator && !h.authorizeCluster(c, access.ClusterAction):
 		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
 	case kind != shareCoordinator || c.Version < 6:
 		return reject(errcode.InvalidRequest, "unknown type of coordinator")
 	case !isSharePartitionKey(key):
 		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")
 	}
-	if b.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
-		b.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported,
+	if h.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
+		h.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported,
 			"client", c.ClientID, "remote", c.Remote, "key", key)
 	}
 	return reject(errcode.CoordinatorNotAvailable, shareGroupsUnsupported)
@@ -163,10 +165,10 @@ func (b *Broker) findCoordinatorForKey(c *server.Call, kind int8, key string) km
 
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
 // endpoint on the caller's listener (W-8).
-func (b *Broker) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
-	im := b.routingImage()
+func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
+	im := h.routingImage()
 	topic := im.Topic(name)
-	if topic == nil || b.abandonsPartition(topic.Partitions[partitionOf(key, len(topic.Partitions))]) {
+	if topic == nil || h.abandonsPartition(topic.Partitions[partitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
 	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))

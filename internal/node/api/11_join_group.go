@@ -25,12 +25,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pending {
+func joinGroup(h *Handlers, c *server.Call, req *kmsg.JoinGroupRequest) server.Pending {
 	for i := range req.Protocols {
 		req.Protocols[i].Metadata = bytes.Clone(req.Protocols[i].Metadata) // the group outlives the request frame
 	}
 	client := clientOf(c)
-	memberIDSuffix := b.NewUUID().String()
+	memberIDSuffix := h.NewUUID().String()
 	reject := func(code errcode.Code) *kmsg.JoinGroupResponse {
 		resp := &kmsg.JoinGroupResponse{ErrorCode: int16(code), Generation: -1}
 		if code != errcode.GroupAuthorizationFailed {
@@ -38,7 +38,7 @@ func joinGroup(b *Broker, c *server.Call, req *kmsg.JoinGroupRequest) server.Pen
 		}
 		return resp
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Join(now, ticket, client, req, memberIDSuffix)
 		})

@@ -26,7 +26,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func heartbeat(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest) server.Pending {
+func heartbeat(h *Handlers, c *server.Call, req *kmsg.HeartbeatRequest) server.Pending {
 	reject := func(code errcode.Code) *kmsg.HeartbeatResponse {
 		if code == errcode.CoordinatorLoadInProgress {
 			code = errcode.None
@@ -36,17 +36,17 @@ func heartbeat(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest) server.Pen
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.Heartbeat(now, ticket, req)
 	}
-	if timeout, ok := wire.DisconnectTimeout(req); ok && b.permitted(c, access.Read, access.Group, req.Group) {
-		watch := watchConnection(b, c, req, timeout)
+	if timeout, ok := wire.DisconnectTimeout(req); ok && h.isAuthorized(c, access.Read, access.Group, req.Group) {
+		watch := watchConnection(h, c, req, timeout)
 		command = func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.HeartbeatWithWatch(now, ticket, req, watch)
 		}
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.MostlyReads, reject, command)
+	return handleGroupRequest(h, c, req.Group, coordinator.MostlyReads, reject, command)
 }
 
 // watchConnection arranges to tell the coordinator when the connection of c closes.
-func watchConnection(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest, timeout time.Duration) group.Watch {
+func watchConnection(h *Handlers, c *server.Call, req *kmsg.HeartbeatRequest, timeout time.Duration) group.Watch {
 	watch := group.Watch{
 		Group:      req.Group,
 		Member:     req.MemberID,
@@ -57,7 +57,7 @@ func watchConnection(b *Broker, c *server.Call, req *kmsg.HeartbeatRequest, time
 		return g.Disconnect(now, ticket, watch)
 	}
 	c.OnClose(func() { // if the command fails, the session timeout applies
-		submitGroupCommand(b, watch.Group, coordinator.MostlyReads, disconnect, func(struct{}, errcode.Code) {})
+		submitGroupCommand(h, watch.Group, coordinator.MostlyReads, disconnect, func(struct{}, errcode.Code) {})
 	})
 	return watch
 }

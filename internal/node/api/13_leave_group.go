@@ -18,11 +18,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func leaveGroup(b *Broker, c *server.Call, req *kmsg.LeaveGroupRequest) server.Pending {
+func leaveGroup(h *Handlers, c *server.Call, req *kmsg.LeaveGroupRequest) server.Pending {
 	reject := func(code errcode.Code) *kmsg.LeaveGroupResponse {
 		return &kmsg.LeaveGroupResponse{ErrorCode: int16(code)}
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Leave(now, ticket, req)
 		})

@@ -23,7 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pending {
+func syncGroup(h *Handlers, c *server.Call, req *kmsg.SyncGroupRequest) server.Pending {
 	for i := range req.GroupAssignment {
 		a := &req.GroupAssignment[i].MemberAssignment
 		*a = bytes.Clone(*a) // the group outlives the request frame
@@ -34,7 +34,7 @@ func syncGroup(b *Broker, c *server.Call, req *kmsg.SyncGroupRequest) server.Pen
 	if c.Version >= 5 && (req.ProtocolType == nil || req.Protocol == nil) {
 		return respondNow(reject(errcode.InconsistentGroupProtocol), c.Version)
 	}
-	return handleGroupRequest(b, c, req.Group, coordinator.Writes, reject,
+	return handleGroupRequest(h, c, req.Group, coordinator.Writes, reject,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.Sync(now, ticket, req)
 		})

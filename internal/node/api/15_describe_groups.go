@@ -24,7 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) server.Pending {
+func describeGroups(h *Handlers, c *server.Call, req *kmsg.DescribeGroupsRequest) server.Pending {
 	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrDescribeGroupsResponse()
 	resp.Groups = make([]kmsg.DescribeGroupsResponseGroup, len(req.Groups))
@@ -36,16 +36,16 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 			*out = kmsg.NewDescribeGroupsResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
-		if code := b.authorizeGroup(c, access.Describe, req.Groups[i]); code != errcode.None {
+		if code := h.authorizeGroup(c, access.Describe, req.Groups[i]); code != errcode.None {
 			reject(code)
 			done()
 			return nil
 		}
 		operations := int32(operationsOmitted)
 		if req.IncludeAuthorizedOperations {
-			operations = b.authorizedOperations(c, access.Group, req.Groups[i])
+			operations = h.authorizedOperations(c, access.Group, req.Groups[i])
 		}
-		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads,
+		return submitGroupCommand(h, req.Groups[i], coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.Describe(now, ticket, req.Groups[i], version)
 			}, func(r kmsg.DescribeGroupsResponseGroup, code errcode.Code) {
@@ -53,7 +53,7 @@ func describeGroups(b *Broker, c *server.Call, req *kmsg.DescribeGroupsRequest) 
 				if code != errcode.None {
 					reject(code)
 				} else if wantsJournal { // also for a group of another type, which is reported as not found
-					out.UnknownTags.Set(wire.JournalTag, b.Journal(req.Groups[i]))
+					out.UnknownTags.Set(wire.JournalTag, h.Journal(req.Groups[i]))
 				}
 				if out.ErrorCode == 0 {
 					out.AuthorizedOperations = operations

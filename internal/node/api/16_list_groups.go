@@ -21,15 +21,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.Pending {
+func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server.Pending {
 	filter := group.Filter{States: req.StatesFilter, Types: req.TypesFilter}
-	led, partitions := b.ledPartitions(ident.OffsetsTopic)
+	led, partitions := h.ledPartitions(ident.OffsetsTopic)
 	lists := make([][]kmsg.ListGroupsResponseGroup, len(led))
 	codes := make([]errcode.Code, len(led))
-	canDescribeAll := b.permittedCluster(c, access.Describe)
+	canDescribeAll := h.isAuthorizedOnCluster(c, access.Describe)
 	caller := *c // copied for authorization after the handler returns
 	return startFanOut(len(led), func(i int, done func()) func() {
-		return b.submitToGroupPartition(led[i], coordinator.MostlyReads,
+		return h.submitToGroupPartition(led[i], coordinator.MostlyReads,
 			func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 				return g.List(ticket, filter)
 			}, func(response any, err error) {
@@ -50,13 +50,13 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 				if partitionOf(g.Group, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable until it expires
 				}
-				if canDescribeAll || b.permitted(&caller, access.Describe, access.Group, g.Group) {
+				if canDescribeAll || h.isAuthorized(&caller, access.Describe, access.Group, g.Group) {
 					resp.Groups = append(resp.Groups, g)
 				}
 			}
 		}
-		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int {
-			return cmp.Compare(a.Group, b.Group)
+		slices.SortFunc(resp.Groups, func(a, h kmsg.ListGroupsResponseGroup) int {
+			return cmp.Compare(a.Group, h.Group)
 		})
 		return resp
 	})
@@ -64,13 +64,13 @@ func listGroups(b *Broker, c *server.Call, req *kmsg.ListGroupsRequest) server.P
 
 // ledPartitions returns the partitions of a topic that this broker leads and the topic's partition
 // count. Both are empty for an unknown topic.
-func (b *Broker) ledPartitions(name string) (led []int32, total int) {
-	topic := b.Metadata.Image().Topic(name)
+func (h *Handlers) ledPartitions(name string) (led []int32, total int) {
+	topic := h.Metadata.Image().Topic(name)
 	if topic == nil {
 		return nil, 0
 	}
 	for i, p := range topic.Partitions {
-		if p.Leader == b.Config.Self {
+		if p.Leader == h.Config.Self {
 			led = append(led, int32(i))
 		}
 	}

@@ -16,7 +16,7 @@ import (
 )
 
 // saslHandshake receives only the requests that package sasl does not intercept.
-func saslHandshake(_ *Broker, _ *server.Call, _ *kmsg.SASLHandshakeRequest) kmsg.Response {
+func saslHandshake(_ *Handlers, _ *server.Call, _ *kmsg.SASLHandshakeRequest) kmsg.Response {
 	resp := kmsg.NewPtrSASLHandshakeResponse()
 	resp.ErrorCode = int16(errcode.IllegalSaslState)
 	return resp

@@ -22,7 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func apiVersions(b *Broker, c *server.Call) server.Pending {
+func apiVersions(h *Handlers, c *server.Call) server.Pending {
 	resp := kmsg.NewPtrApiVersionsResponse()
 	if c.Version < 0 || c.Version > wire.ApiVersions.Apache().Max {
 		resp.ErrorCode = int16(errcode.UnsupportedVersion)
@@ -37,14 +37,14 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		return server.CloseConnection(fmt.Errorf("malformed ApiVersions request, version %d: %w", c.Version, err))
 	}
 	if versionsReq := req.(*kmsg.ApiVersionsRequest); c.Version >= 3 {
-		if code := b.checkAPIVersionsRequest(versionsReq); code != errcode.None {
+		if code := h.checkAPIVersionsRequest(versionsReq); code != errcode.None {
 			resp.ErrorCode = int16(code)
 			return respondNow(resp, c.Version)
 		}
 		c.SetClientSoftware(versionsReq.ClientSoftwareName, versionsReq.ClientSoftwareVersion)
 	}
-	for i := range b.routes {
-		if r := &b.routes[i]; r.On&c.Listener.Kind != 0 {
+	for i := range h.routes {
+		if r := &h.routes[i]; r.On&c.Listener.Kind != 0 {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey:     int16(r.Key),
 				MinVersion: r.Advertised.Min,
@@ -53,26 +53,26 @@ func apiVersions(b *Broker, c *server.Call) server.Pending {
 		}
 	}
 	if c.Version >= 3 {
-		b.addFeatures(resp, c.Version)
+		h.addFeatures(resp, c.Version)
 	}
 	return respondNow(resp, c.Version)
 }
 
 // checkAPIVersionsRequest validates the client's software name and version, and checks that the
 // client has reached the broker that it expects. Before v5 a request has no expectation.
-func (b *Broker) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode.Code {
+func (h *Handlers) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode.Code {
 	hasCluster := req.ClusterID != nil
 	hasNode := req.NodeID != int32(ident.NoBroker)
 	switch {
 	case !isSoftwareName(req.ClientSoftwareName), !isSoftwareName(req.ClientSoftwareVersion), hasCluster != hasNode:
 		return errcode.InvalidRequest
-	case hasCluster && (*req.ClusterID != b.Config.ClusterID || req.NodeID != int32(b.Config.Self)):
+	case hasCluster && (*req.ClusterID != h.Config.ClusterID || req.NodeID != int32(h.Config.Self)):
 		return errcode.RebootstrapRequired
 	}
 	return errcode.None
 }
 
-func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
+func (h *Handlers) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 	for _, f := range controller.SupportedFeatures() {
 		if f.Min == 0 && version < 4 {
 			continue
@@ -83,7 +83,7 @@ func (b *Broker) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 			MaxVersion: f.Max,
 		})
 	}
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	resp.FinalizedFeaturesEpoch = int64(im.Offset())
 	for name, level := range im.Features() {
 		resp.FinalizedFeatures = append(resp.FinalizedFeatures, kmsg.ApiVersionsResponseFinalizedFeature{

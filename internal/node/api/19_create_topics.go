@@ -27,14 +27,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
+func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) server.Pending {
 	if attach := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); attach != nil {
-		return b.attachRemoteLogs(c, req, attach)
+		return h.attachRemoteLogs(c, req, attach)
 	}
 	var rejected []kmsg.CreateTopicsResponseTopic
-	if !b.permittedCluster(c, access.Create) {
+	if !h.isAuthorizedOnCluster(c, access.Create) {
 		req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreateTopicsRequestTopic) bool {
-			if b.allowedTopic(c, access.Create, t.Topic) {
+			if h.authorizeTopic(c, access.Create, t.Topic) {
 				return false
 			}
 			out := kmsg.NewCreateTopicsResponseTopic()
@@ -46,14 +46,14 @@ func createTopics(b *Broker, c *server.Call, req *kmsg.CreateTopicsRequest) serv
 			return true
 		})
 	}
-	env := b.controllerEnv()
-	mutations := b.newMutationMeter(c, 6)
+	env := h.controllerEnv()
+	mutations := h.newMutationMeter(c, 6)
 	env.AdmitMutation = mutations.admit
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
 		for i := range resp.Topics {
-			if !b.permitted(c, access.DescribeConfigs, access.Topic, resp.Topics[i].Topic) {
+			if !h.isAuthorized(c, access.DescribeConfigs, access.Topic, resp.Topics[i].Topic) {
 				controller.HideConfigs(&resp.Topics[i])
 			}
 		}

@@ -23,12 +23,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) server.Pending {
+func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) server.Pending {
 	var rejected []kmsg.DeleteTopicsResponseTopic
-	if !b.permittedCluster(c, access.Delete) {
-		im := b.Metadata.Committed()
+	if !h.isAuthorizedOnCluster(c, access.Delete) {
+		im := h.Metadata.Committed()
 		reject := func(t kmsg.DeleteTopicsRequestTopic) bool {
-			out := b.authorizeDeletion(c, im, t)
+			out := h.authorizeDeletion(c, im, t)
 			if out.ErrorCode != 0 {
 				rejected = append(rejected, out)
 			}
@@ -39,11 +39,11 @@ func deleteTopics(b *Broker, c *server.Call, req *kmsg.DeleteTopicsRequest) serv
 		})
 		req.Topics = slices.DeleteFunc(req.Topics, reject)
 	}
-	env := b.controllerEnv()
-	mutations := b.newMutationMeter(c, 5)
+	env := h.controllerEnv()
+	mutations := h.newMutationMeter(c, 5)
 	env.AdmitMutation = mutations.admit
 	originals := c.OriginalTopics
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
 		rejected = append(rejected, spareRecreatedTopics(head, req, originals)...)
 		resp, recs := controller.DeleteTopics(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
@@ -80,7 +80,7 @@ func spareRecreatedTopics(
 // authorizeDeletion returns the response for a topic that the caller may not delete, or else one
 // without an error. Only a caller who may describe the topic learns its name and whether a topic
 // of that name exists (S-34).
-func (b *Broker) authorizeDeletion(
+func (h *Handlers) authorizeDeletion(
 	c *server.Call, im *metadata.Image, t kmsg.DeleteTopicsRequestTopic,
 ) kmsg.DeleteTopicsResponseTopic {
 	out := kmsg.DeleteTopicsResponseTopic{Topic: t.Topic, TopicID: t.TopicID}
@@ -96,8 +96,8 @@ func (b *Broker) authorizeDeletion(
 		}
 		name = &topic.Name
 	}
-	mayDelete := b.allowedTopic(c, access.Delete, *name)
-	if (mayDelete && !b.allowedTopic(c, access.Describe, *name)) || !b.canSeeTopic(c, *name) { // audits one denial
+	mayDelete := h.authorizeTopic(c, access.Delete, *name)
+	if (mayDelete && !h.authorizeTopic(c, access.Describe, *name)) || !h.canSeeTopic(c, *name) { // audits one denial
 		return fail(errcode.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
 	}
 	out.Topic = name

@@ -29,25 +29,25 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) server.Pending {
+func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteRecordsResponse()
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	deadline := c.Arrived.Add(time.Duration(req.TimeoutMillis) * time.Millisecond)
 	var tiered tieredDeletions
 	for _, t := range req.Topics {
 		out := kmsg.NewDeleteRecordsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
-		allowed := b.allowedTopic(c, access.Delete, t.Topic)
+		allowed := h.authorizeTopic(c, access.Delete, t.Topic)
 		for i, rp := range t.Partitions {
 			p := &out.Partitions[i]
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := errcode.TopicAuthorizationFailed
 			if allowed {
-				b.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d",
+				h.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d",
 					rp.Partition, rp.Offset)
 				var change *metadata.RemoteLogChange
-				p.LowWatermark, change, code = b.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
+				p.LowWatermark, change, code = h.deletePartitionRecords(c, im.Topic(t.Topic), rp, deadline)
 				if change != nil {
 					tiered.changes = append(tiered.changes, *change)
 					tiered.results = append(tiered.results, p)
@@ -57,8 +57,8 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 		}
 		resp.Topics = append(resp.Topics, out)
 	}
-	b.commitDeletions(c, tiered)
-	checkpointErrors := b.Logs.CheckpointLogStarts()
+	h.commitDeletions(c, tiered)
+	checkpointErrors := h.Logs.CheckpointLogStarts()
 	var waiting []pendingDeletion
 	for _, t := range resp.Topics {
 		for i := range t.Partitions {
@@ -66,7 +66,7 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			if out.ErrorCode != 0 {
 				continue
 			}
-			part, code := b.leaderPartition(im.Topic(t.Topic), out.Partition)
+			part, code := h.leaderPartition(im.Topic(t.Topic), out.Partition)
 			if code == errcode.None && checkpointErrors[part.LogDir()] != nil {
 				code = errcode.KafkaStorageError
 			}
@@ -77,19 +77,19 @@ func deleteRecords(b *Broker, c *server.Call, req *kmsg.DeleteRecordsRequest) se
 			waiting = append(waiting, pendingDeletion{part, moldau.Offset(out.LowWatermark), out})
 		}
 	}
-	waiting = b.updateDeletions(waiting)
+	waiting = h.updateDeletions(waiting)
 	if len(waiting) == 0 {
 		return respondNow(resp, c.Version)
 	}
 	resp.SetVersion(c.Version)
 	return server.Poll(func(closed <-chan struct{}) {
-		timer := b.Env.Clock.NewTimer(lowWatermarkPollInterval)
+		timer := h.Env.Clock.NewTimer(lowWatermarkPollInterval)
 		defer timer.Stop()
-		for len(waiting) > 0 && b.Env.Clock.Now().Before(deadline) {
+		for len(waiting) > 0 && h.Env.Clock.Now().Before(deadline) {
 			select {
 			case <-timer.C():
 				timer.Reset(lowWatermarkPollInterval)
-				waiting = b.updateDeletions(waiting)
+				waiting = h.updateDeletions(waiting)
 			case <-closed:
 				return
 			}
@@ -109,8 +109,8 @@ type pendingDeletion struct {
 }
 
 // updateDeletions sets the result of each deletion and returns those that are not finished.
-func (b *Broker) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
-	im := b.Metadata.Image()
+func (h *Handlers) updateDeletions(waiting []pendingDeletion) []pendingDeletion {
+	im := h.Metadata.Image()
 	return slices.DeleteFunc(waiting, func(d pendingDeletion) bool {
 		low, code := d.part.LowWatermark(im)
 		if code == errcode.None && low < d.start {
@@ -130,12 +130,12 @@ type tieredDeletions struct {
 
 // commitDeletions commits the changes and records those that failed. The controller's timeout limits
 // the wait.
-func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
+func (h *Handlers) commitDeletions(c *server.Call, d tieredDeletions) {
 	if len(d.changes) == 0 {
 		return
 	}
 	c.PrepareToBlock()
-	for i, code := range b.Tier.DeleteRecords(d.changes) {
+	for i, code := range h.Tier.DeleteRecords(d.changes) {
 		if code != errcode.None {
 			d.results[i].ErrorCode = int16(code)
 			d.results[i].LowWatermark = -1
@@ -145,20 +145,20 @@ func (b *Broker) commitDeletions(c *server.Call, d tieredDeletions) {
 
 // deletePartitionRecords returns the new log start offset. For a tiered topic, that holds only once the
 // returned change is committed.
-func (b *Broker) deletePartitionRecords(
+func (h *Handlers) deletePartitionRecords(
 	c *server.Call,
 	topic *metadata.Topic,
 	req kmsg.DeleteRecordsRequestTopicPartition,
 	deadline time.Time,
 ) (int64, *metadata.RemoteLogChange, errcode.Code) {
-	p, code := b.leaderPartition(topic, req.Partition)
+	p, code := h.leaderPartition(topic, req.Partition)
 	if code != errcode.None {
 		return -1, nil, code
 	}
 	if ident.IsInternalTopic(topic.Name) { // a coordinator would lose state on its next load
 		return -1, nil, errcode.InvalidTopicException
 	}
-	if !b.awaitLoaded(c, p, deadline) {
+	if !h.awaitLoaded(c, p, deadline) {
 		return -1, nil, errcode.RequestTimedOut
 	}
 	if !p.Settings().DeleteAllowed {
@@ -169,14 +169,14 @@ func (b *Broker) deletePartitionRecords(
 	switch {
 	case err == nil:
 		return int64(low), nil, errcode.None
-	case errors.As(err, &uncommitted) && b.Tier != nil:
+	case errors.As(err, &uncommitted) && h.Tier != nil:
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, nil, errcode.OffsetOutOfRange
 	case errors.Is(err, partition.ErrNotLeader), errors.Is(err, partition.ErrOffline) && p.IsGone():
 		return -1, nil, errcode.NotLeaderOrFollower
 	default:
-		b.Logger.Error("cannot delete records", "partition", p.Name.String(), "before", req.Offset, "error", err)
+		h.Logger.Error("cannot delete records", "partition", p.Name.String(), "before", req.Offset, "error", err)
 		return -1, nil, errcode.KafkaStorageError
 	}
 }

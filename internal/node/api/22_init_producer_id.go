@@ -25,7 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
+func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
 	version := c.Version
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
@@ -42,14 +42,14 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 		expected = producerOf(req.ProducerID, req.ProducerEpoch)
 	}
 	if req.TransactionalID != nil {
-		code := b.checkTransactionalID(c, *req.TransactionalID)
+		code := h.checkTransactionalID(c, *req.TransactionalID)
 		switch {
 		case code != errcode.None:
 			return reject(code)
 		case (expected.ID == ident.NoProducer) != (expected.Epoch == -1):
 			return reject(errcode.InvalidRequest)
 		}
-		return b.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
+		return h.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 			initReq := &txn.Init{
 				ID:            *req.TransactionalID,
 				Timeout:       time.Duration(req.TransactionTimeoutMillis) * time.Millisecond,
@@ -63,13 +63,13 @@ func initProducerID(b *Broker, c *server.Call, req *kmsg.InitProducerIDRequest) 
 	}
 	writeAnyTopic := actionOf(c.Peer, access.Write, access.Topic, "")
 	writeAnyTopic.AnyName = true
-	if !b.permittedCluster(c, access.IdempotentWrite) && !b.require(writeAnyTopic, c.Key) { // KIP-679
+	if !h.isAuthorizedOnCluster(c, access.IdempotentWrite) && !h.authorizeAction(writeAnyTopic, c.Key) { // KIP-679
 		return reject(errcode.ClusterAuthorizationFailed)
 	}
 	if (expected.ID == ident.NoProducer) != (expected.Epoch == -1) {
 		return reject(errcode.InvalidRequest)
 	}
-	id, err := b.ProducerIDs.Allocate(c.PrepareToBlock())
+	id, err := h.ProducerIDs.Allocate(c.PrepareToBlock())
 	if err != nil {
 		return reject(errcode.CoordinatorLoadInProgress) // the client retries
 	}

@@ -23,14 +23,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
+func offsetForLeaderEpoch(h *Handlers, c *server.Call, req *kmsg.OffsetForLeaderEpochRequest) kmsg.Response {
 	resp := kmsg.NewPtrOffsetForLeaderEpochResponse()
-	im := b.Metadata.Image()
-	deadline := c.Arrived.Add(b.Config.RequestTimeout)
+	im := h.Metadata.Image()
+	deadline := c.Arrived.Add(h.Config.RequestTimeout)
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
-		allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedTopic(c, access.Describe, t.Topic)
+		allowed := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeTopic(c, access.Describe, t.Topic)
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			p.Partition = rp.Partition
@@ -38,7 +38,7 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 			p.EndOffset = -1
 			code := errcode.TopicAuthorizationFailed
 			if allowed {
-				code = b.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
+				code = h.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
 			}
 			p.ErrorCode = int16(code)
 			out.Partitions = append(out.Partitions, p)
@@ -49,23 +49,23 @@ func offsetForLeaderEpoch(b *Broker, c *server.Call, req *kmsg.OffsetForLeaderEp
 }
 
 // fillEpochEnd stores the end of the requested epoch in out, or returns an error code.
-func (b *Broker) fillEpochEnd(
+func (h *Handlers) fillEpochEnd(
 	c *server.Call,
 	topic *metadata.Topic,
 	req kmsg.OffsetForLeaderEpochRequestTopicPartition,
 	out *kmsg.OffsetForLeaderEpochResponseTopicPartition,
 	deadline time.Time,
 ) errcode.Code {
-	p, code := b.Partitions.Hosted(topic, req.Partition)
+	p, code := h.Partitions.Hosted(topic, req.Partition)
 	if code != errcode.None {
 		return code
 	}
-	log, l, code := b.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
+	log, l, code := h.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
 	if code != errcode.None {
 		return code
 	}
 	epoch, end := ident.LeaderEpoch(req.LeaderEpoch), log.End()
-	if epoch > l.Epoch && b.mayBeDeposed(topic.ID, req.Partition) {
+	if epoch > l.Epoch && h.mayBeDeposed(topic.ID, req.Partition) {
 		return errcode.NotLeaderOrFollower
 	}
 	if epoch != l.Epoch {

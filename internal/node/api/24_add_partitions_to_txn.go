@@ -29,11 +29,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
+func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	txnVersion := int16(0)
 	if c.Version >= 4 {
-		if !b.allowedCluster(c, access.ClusterAction) {
+		if !h.authorizeCluster(c, access.ClusterAction) {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 			return respondNow(resp, c.Version)
 		}
@@ -52,11 +52,11 @@ func addPartitionsToTxn(b *Broker, c *server.Call, req *kmsg.AddPartitionsToTxnR
 		}
 		req.Transactions = []kmsg.AddPartitionsToTxnRequestTransaction{single}
 	}
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	ops := make([]*addPartitionsOp, len(req.Transactions))
 	return startFanOut(len(ops), func(i int, done func()) func() {
-		ops[i] = b.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
-		return ops[i].start(b, done)
+		ops[i] = h.newAddPartitionsOp(c, im, &req.Transactions[i], txnVersion)
+		return ops[i].start(h, done)
 	}).respond(c, func() kmsg.Response {
 		for _, op := range ops {
 			op.appendResults(resp, req.Version)
@@ -73,7 +73,7 @@ type addPartitionsOp struct {
 	code  errcode.Code // for partitions without an entry in codes
 }
 
-func (b *Broker) newAddPartitionsOp(
+func (h *Handlers) newAddPartitionsOp(
 	c *server.Call,
 	im *metadata.Image,
 	req *kmsg.AddPartitionsToTxnRequestTransaction,
@@ -93,7 +93,7 @@ func (b *Broker) newAddPartitionsOp(
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}
 	if c.Version < 4 {
-		op.code = b.checkTransactionalID(c, req.TransactionalID)
+		op.code = h.checkTransactionalID(c, req.TransactionalID)
 	} else if req.TransactionalID == "" {
 		op.code = errcode.InvalidRequest
 	}
@@ -104,7 +104,7 @@ func (b *Broker) newAddPartitionsOp(
 		topic := im.Topic(t.Topic)
 		allowed := c.Version >= 4 && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
 		if !ident.IsInternalTopic(t.Topic) {
-			allowed = c.Version >= 4 || b.allowedTopic(c, access.Write, t.Topic)
+			allowed = c.Version >= 4 || h.authorizeTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
@@ -124,12 +124,12 @@ func (b *Broker) newAddPartitionsOp(
 	return op
 }
 
-func (op *addPartitionsOp) start(b *Broker, done func()) (cancel func()) {
+func (op *addPartitionsOp) start(h *Handlers, done func()) (cancel func()) {
 	if op.code != errcode.None || len(op.add.Partitions) == 0 {
 		done()
 		return nil
 	}
-	return submitTxnCommand(b, op.add.ID, accessOf(&op.add),
+	return submitTxnCommand(h, op.add.ID, accessOf(&op.add),
 		func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, &op.add)
 		}, func(codes []errcode.Code, code errcode.Code) {

@@ -22,18 +22,18 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest) server.Pending {
+func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddOffsetsToTxnResponse()
-	code := b.checkTransactionalID(c, req.TransactionalID)
+	code := h.checkTransactionalID(c, req.TransactionalID)
 	if code == errcode.None {
-		code = b.authorizeGroup(c, access.Read, req.Group)
+		code = h.authorizeGroup(c, access.Read, req.Group)
 	}
 	if code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
-	partitions := int(b.Config.Broker.OffsetsTopic.NumPartitions) // a later FindCoordinator may create the topic
-	if offsets := b.Metadata.Image().Topic(ident.OffsetsTopic); offsets != nil {
+	partitions := int(h.Config.Broker.OffsetsTopic.NumPartitions) // a later FindCoordinator may create the topic
+	if offsets := h.Metadata.Image().Topic(ident.OffsetsTopic); offsets != nil {
 		partitions = len(offsets.Partitions)
 	}
 	add := &txn.Add{
@@ -44,7 +44,7 @@ func addOffsetsToTxn(b *Broker, c *server.Call, req *kmsg.AddOffsetsToTxnRequest
 		},
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitTxnCommand(b, add.ID, coordinator.Writes,
+		return submitTxnCommand(h, add.ID, coordinator.Writes,
 			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.AddPartitions(now, ticket, add)
 			}, func(codes []errcode.Code, code errcode.Code) {

@@ -24,7 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
+func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 	version := c.Version
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
@@ -33,14 +33,14 @@ func endTxn(b *Broker, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
 		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
 	}
-	if code := b.checkTransactionalID(c, req.TransactionalID); code != errcode.None {
+	if code := h.checkTransactionalID(c, req.TransactionalID); code != errcode.None {
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	txnVersion := int16(0)
 	if version >= 5 {
 		txnVersion = transactions.V2
 	}
-	return b.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
+	return h.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
 		endReq := &txn.End{
 			ID:                  req.TransactionalID,
 			Producer:            producerOf(req.ProducerID, req.ProducerEpoch),

@@ -29,8 +29,8 @@ import (
 // markerCommitTimeout is how long a response waits for a marker to commit in all its partitions.
 const markerCommitTimeout = 5 * time.Second
 
-func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
-	allowed := b.permittedCluster(c, access.ClusterAction) || b.allowedCluster(c, access.Alter)
+func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
+	allowed := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeCluster(c, access.Alter)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool {
 			return len(t.Partitions) > 0
@@ -39,11 +39,11 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 	if allowed && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
 		for _, m := range req.Markers {
 			for _, t := range m.Topics {
-				b.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t",
+				h.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t",
 					m.ProducerID, t.Partitions, m.Committed)
 			}
 		}
-		b.awaitMarkerPartitions(c, req)
+		h.awaitMarkerPartitions(c, req)
 	}
 	resp := kmsg.NewPtrWriteTxnMarkersResponse()
 	return startFanOut(len(req.Markers), func(i int, done func()) func() {
@@ -83,10 +83,10 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 				done()
 			})
 		}
-		timer := b.Env.Clock.AfterFunc(markerCommitTimeout, func() {
+		timer := h.Env.Clock.AfterFunc(markerCommitTimeout, func() {
 			finish(func(int) errcode.Code { return errcode.RequestTimedOut })
 		})
-		b.Markers.AppendMarkers(coordinator.Marker{
+		h.Markers.AppendMarkers(coordinator.Marker{
 			Producer:         producerOf(m.ProducerID, m.ProducerEpoch),
 			Commit:           m.Committed,
 			CoordinatorEpoch: m.CoordinatorEpoch,
@@ -101,14 +101,14 @@ func writeTxnMarkers(b *Broker, c *server.Call, req *kmsg.WriteTxnMarkersRequest
 
 // awaitMarkerPartitions waits until the request's partitions are writable. A partition that has
 // never been written must create its files first.
-func (b *Broker) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
-	im := b.Metadata.Image()
-	deadline := c.Arrived.Add(b.Config.RequestTimeout)
+func (h *Handlers) awaitMarkerPartitions(c *server.Call, req *kmsg.WriteTxnMarkersRequest) {
+	im := h.Metadata.Image()
+	deadline := c.Arrived.Add(h.Config.RequestTimeout)
 	for _, m := range req.Markers {
 		for _, t := range m.Topics {
 			for _, index := range t.Partitions {
-				p, code := b.leaderPartition(im.Topic(t.Topic), index)
-				if code == errcode.None && !b.awaitSignal(c, p.Writable(), deadline) {
+				p, code := h.leaderPartition(im.Topic(t.Topic), index)
+				if code == errcode.None && !h.awaitSignal(c, p.Writable(), deadline) {
 					return
 				}
 			}

@@ -32,9 +32,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
+func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitRequest) server.Pending {
 	op := &txnOffsetCommitOp{
-		b:        b,
+		handlers: h,
 		req:      req,
 		version:  c.Version,
 		resp:     kmsg.NewPtrTxnOffsetCommitResponse(),
@@ -53,16 +53,16 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 		op.commit.Generation = req.Generation
 		op.commit.Instance = req.InstanceID
 	}
-	requestCode := b.checkTransactionalID(c, req.TransactionalID)
+	requestCode := h.checkTransactionalID(c, req.TransactionalID)
 	if requestCode == errcode.None {
-		requestCode = b.authorizeGroup(c, access.Read, req.Group)
+		requestCode = h.authorizeGroup(c, access.Read, req.Group)
 	}
 	if requestCode == errcode.None && req.Group == "" {
 		requestCode = errcode.InvalidGroupID
 	}
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	for _, t := range req.Topics {
-		topic, code := b.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
+		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
 		op.addTopic(topic, t, cmp.Or(requestCode, code))
 	}
 	if len(op.commit.Offsets) == 0 {
@@ -79,7 +79,7 @@ func txnOffsetCommit(b *Broker, c *server.Call, req *kmsg.TxnOffsetCommitRequest
 
 // txnOffsetCommitOp is the state of one TxnOffsetCommit request.
 type txnOffsetCommitOp struct {
-	b               *Broker
+	handlers        *Handlers
 	req             *kmsg.TxnOffsetCommitRequest
 	version         int16
 	resp            *kmsg.TxnOffsetCommitResponse
@@ -127,12 +127,12 @@ const implicitAddOffsetsVersion = 5
 // run verifies the partition with the transaction coordinator if needed, and then commits the
 // offsets through the group coordinator.
 func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
-	index, code := op.b.coordinatorPartition(ident.OffsetsTopic, op.commit.Group)
+	index, code := op.handlers.coordinatorPartition(ident.OffsetsTopic, op.commit.Group)
 	if code != errcode.None {
 		op.setResults(nil, code)
 		return
 	}
-	p, code := op.b.leaderPartition(op.b.Metadata.Image().Topic(ident.OffsetsTopic), index)
+	p, code := op.handlers.leaderPartition(op.handlers.Metadata.Image().Topic(ident.OffsetsTopic), index)
 	if code != errcode.None {
 		op.setResults(nil, errcode.NotCoordinator)
 		return
@@ -167,7 +167,7 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 		VerifyOnly: op.version < implicitAddOffsetsVersion,
 		Version:    transactions.V2,
 	}
-	code := op.b.addToTransaction(add, closed, nil)[0]
+	code := op.handlers.addToTransaction(add, closed, nil)[0]
 	switch code {
 	case errcode.None, errcode.TransactionAbortable, errcode.InvalidTxnState, errcode.InvalidRequest:
 	case errcode.CoordinatorLoadInProgress: // the client retries here, whichever coordinator is loading
@@ -197,8 +197,8 @@ func (op *txnOffsetCommitOp) commitOffsets(
 		err      error
 	}
 	done := make(chan outcome, 1)
-	im := op.b.Metadata.Image()
-	cancel := op.b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
+	im := op.handlers.Metadata.Image()
+	cancel := op.handlers.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		TxnProducer: &op.producer,
 		Guard:       guard,
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {

@@ -18,9 +18,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func describeACLs(b *Broker, c *server.Call, req *kmsg.DescribeACLsRequest) kmsg.Response {
-	if code, message := b.checkACLRequest(c, access.Describe); code != errcode.None {
+func describeACLs(h *Handlers, c *server.Call, req *kmsg.DescribeACLsRequest) kmsg.Response {
+	if code, message := h.checkACLRequest(c, access.Describe); code != errcode.None {
 		return &kmsg.DescribeACLsResponse{ErrorCode: int16(code), ErrorMessage: &message}
 	}
-	return controller.DescribeACLs(b.Metadata.Committed(), req)
+	return controller.DescribeACLs(h.Metadata.Committed(), req)
 }

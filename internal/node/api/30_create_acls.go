@@ -22,11 +22,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func createACLs(b *Broker, c *server.Call, req *kmsg.CreateACLsRequest) server.Pending {
-	if code, message := b.checkACLRequest(c, access.Alter); code != errcode.None {
+func createACLs(h *Handlers, c *server.Call, req *kmsg.CreateACLsRequest) server.Pending {
+	if code, message := h.checkACLRequest(c, access.Alter); code != errcode.None {
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
-		return controller.CreateACLs(head, req, b.NewUUID)
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
+		return controller.CreateACLs(head, req, h.NewUUID)
 	})
 }

@@ -20,11 +20,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func deleteACLs(b *Broker, c *server.Call, req *kmsg.DeleteACLsRequest) server.Pending {
-	if code, message := b.checkACLRequest(c, access.Alter); code != errcode.None {
+func deleteACLs(h *Handlers, c *server.Call, req *kmsg.DeleteACLsRequest) server.Pending {
+	if code, message := h.checkACLRequest(c, access.Alter); code != errcode.None {
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.DeleteACLsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteACLsResponse, []schema.Record) {
 		return controller.DeleteACLs(head, req)
 	})
 }

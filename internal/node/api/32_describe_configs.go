@@ -22,10 +22,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest) kmsg.Response {
+func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsRequest) kmsg.Response {
 	var rejected []kmsg.DescribeConfigsResponseResource
 	req.Resources = slices.DeleteFunc(distinctConfigs(req.Resources), func(r kmsg.DescribeConfigsRequestResource) bool {
-		code := b.authorizeConfig(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
+		code := h.authorizeConfig(c, access.DescribeConfigs, schema.ResourceType(r.ResourceType), r.ResourceName)
 		if code == errcode.None {
 			return false
 		}
@@ -37,7 +37,7 @@ func describeConfigs(b *Broker, c *server.Call, req *kmsg.DescribeConfigsRequest
 		rejected = append(rejected, out)
 		return true
 	})
-	resp := controller.DescribeConfigs(b.Metadata.Image(), req, b.controllerEnv(), nil)
+	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), nil)
 	resp.Resources = append(resp.Resources, rejected...)
 	return resp
 }

@@ -21,13 +21,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDirsRequest) kmsg.Response {
+func alterReplicaLogDirs(h *Handlers, c *server.Call, req *kmsg.AlterReplicaLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrAlterReplicaLogDirsResponse()
-	allowed := b.allowedCluster(c, access.Alter)
-	im := b.Metadata.Image()
+	allowed := h.authorizeCluster(c, access.Alter)
+	im := h.Metadata.Image()
 	var cordoned []string
-	for _, dir := range b.Logs.DescribeDirs() {
-		if b.isCordoned(dir) {
+	for _, dir := range h.Logs.DescribeDirs() {
+		if h.isCordoned(dir) {
 			cordoned = append(cordoned, dir.Path)
 		}
 	}
@@ -40,8 +40,8 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 				p.Partition = index
 				code := errcode.ClusterAuthorizationFailed
 				if allowed {
-					b.auditRequest(c, "topic", topic.Topic, "move partition %d to %s", index, dir.Dir)
-					code = b.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
+					h.auditRequest(c, "topic", topic.Topic, "move partition %d to %s", index, dir.Dir)
+					code = h.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
 				}
 				p.ErrorCode = int16(code)
 				t.Partitions = append(t.Partitions, p)
@@ -52,12 +52,12 @@ func alterReplicaLogDirs(b *Broker, c *server.Call, req *kmsg.AlterReplicaLogDir
 	return resp
 }
 
-func (b *Broker) alterReplicaLogDir(
+func (h *Handlers) alterReplicaLogDir(
 	im *metadata.Image, topic string, index int32, dir string, cordoned []string,
 ) errcode.Code {
 	var p *partition.Partition
 	if t := im.Topic(topic); t != nil && index >= 0 && int(index) < len(t.Partitions) {
-		p = b.Partitions.Get(t.ID, index)
+		p = h.Partitions.Get(t.ID, index)
 		if p == nil {
 			return errcode.ReplicaNotAvailable
 		}
@@ -65,5 +65,5 @@ func (b *Broker) alterReplicaLogDir(
 	if p != nil && p.LogDir().Path != dir && slices.Contains(cordoned, dir) {
 		return errcode.InvalidReplicaAssignment
 	}
-	return b.Logs.MoveReplica(p, dir)
+	return h.Logs.MoveReplica(p, dir)
 }

@@ -37,42 +37,42 @@ import (
 // was just created. Logs that take longer, such as those in crash recovery, are omitted.
 const logDirsWait = time.Second
 
-func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
+func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	if wire.TaggedField(&req.UnknownTags, wire.ReplicaFaultsTag) != nil {
-		encoded, _ := json.Marshal(b.replicaFaults(c)) // cannot fail for this type
+		encoded, _ := json.Marshal(h.replicaFaults(c)) // cannot fail for this type
 		resp.UnknownTags.Set(wire.ReplicaFaultsTag, encoded)
 		return resp
 	}
 	if operation := wire.TaggedField(&req.UnknownTags, wire.SetAsideOperationTag); operation != nil {
-		return b.serveSetAside(c, operation)
+		return h.serveSetAside(c, operation)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.RemoteRepairTag); request != nil {
-		return b.serveRemoteRepair(c, request)
+		return h.serveRemoteRepair(c, request)
 	}
 	// A backup reads all records and credentials, as only another node may.
 	isBackup := backupsession.IsRequest(req)
-	if !b.allowedCluster(c, access.Describe) || (isBackup && !b.allowedCluster(c, access.ClusterAction)) {
+	if !h.authorizeCluster(c, access.Describe) || (isBackup && !h.authorizeCluster(c, access.ClusterAction)) {
 		if c.Version >= 3 {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		}
 		return resp
 	}
 	if isBackup {
-		return b.serveBackup(c, req)
+		return h.serveBackup(c, req)
 	}
 	if wire.TaggedField(&req.UnknownTags, wire.WarningsTag) != nil {
-		encoded, _ := json.Marshal(b.Warnings()) // cannot fail for this type
+		encoded, _ := json.Marshal(h.Warnings()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.WarningsTag, encoded)
 		return resp
 	}
 	if wire.TaggedField(&req.UnknownTags, wire.SuspectsTag) != nil {
-		encoded, _ := json.Marshal(b.suspects()) // cannot fail for this type
+		encoded, _ := json.Marshal(h.suspects()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.SuspectsTag, encoded)
 		return resp
 	}
 	if wire.TaggedField(&req.UnknownTags, wire.SetAsideListTag) != nil {
-		encoded, _ := json.Marshal(b.listSetAside()) // cannot fail for this type
+		encoded, _ := json.Marshal(h.listSetAside()) // cannot fail for this type
 		resp.UnknownTags.Set(wire.SetAsideListTag, encoded)
 		return resp
 	}
@@ -86,7 +86,7 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		}
 		wanted = func(tp moldau.TopicPartition) bool { return set[tp] }
 	}
-	parts := b.Partitions.All()
+	parts := h.Partitions.All()
 	slices.SortFunc(parts, func(x, y *partition.Partition) int {
 		if d := strings.Compare(x.Name.Topic, y.Name.Topic); d != 0 {
 			return d
@@ -94,17 +94,17 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 		return int(x.Name.Partition) - int(y.Name.Partition)
 	})
 	deadline := c.Arrived.Add(logDirsWait)
-	for _, dir := range b.Logs.DescribeDirs() {
+	for _, dir := range h.Logs.DescribeDirs() {
 		out := kmsg.NewDescribeLogDirsResponseDir()
 		out.Dir = dir.Path
 		out.TotalBytes = dir.Total
 		out.UsableBytes = dir.Free
-		out.IsCordoned = b.isCordoned(dir)
+		out.IsCordoned = h.isCordoned(dir)
 		if dir.Failure != nil {
 			out.ErrorCode = int16(errcode.KafkaStorageError)
 		}
 		for _, p := range parts {
-			if p.LogDir().Path != dir.Path || !wanted(p.Name) || !b.awaitLoaded(c, p, deadline) {
+			if p.LogDir().Path != dir.Path || !wanted(p.Name) || !h.awaitLoaded(c, p, deadline) {
 				continue
 			}
 			if log := p.Log(); log != nil {
@@ -122,10 +122,10 @@ func describeLogDirs(b *Broker, c *server.Call, req *kmsg.DescribeLogDirsRequest
 }
 
 // replicaFaults returns the offline and corrupt replicas of the topics that the caller may describe.
-func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
-	scrubbed := b.Logs.ScrubStatus().ReasonByPartition()
-	showsReasons := b.permittedCluster(c, access.Describe)
-	for _, p := range b.Partitions.All() {
+func (h *Handlers) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
+	scrubbed := h.Logs.ScrubStatus().ReasonByPartition()
+	showsReasons := h.isAuthorizedOnCluster(c, access.Describe)
+	for _, p := range h.Partitions.All() {
 		f := wire.ReplicaFault{
 			Topic:     p.Name.Topic,
 			Partition: p.Name.Partition,
@@ -137,7 +137,7 @@ func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
 		} else if err := p.Corruption(); err != nil {
 			f.Reason = err.Error()
 		}
-		if f.Reason == "" || !b.canSeeTopic(c, f.Topic) {
+		if f.Reason == "" || !h.canSeeTopic(c, f.Topic) {
 			continue
 		}
 		if !showsReasons {
@@ -148,20 +148,20 @@ func (b *Broker) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
 	return faults
 }
 
-func (b *Broker) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
+func (h *Handlers) serveBackup(c *server.Call, req *kmsg.DescribeLogDirsRequest) kmsg.Response {
 	op, err := backupsession.ParseRequest(req)
 	if err != nil {
 		return backupsession.Response{Error: err.Error()}.Encode()
 	}
 	if op.Op == backupsession.OpOpen || op.Op == backupsession.OpMetadata {
-		b.auditRequest(c, "cluster", access.ClusterName, "back up the cluster: %s", op.Op)
+		h.auditRequest(c, "cluster", access.ClusterName, "back up the cluster: %s", op.Op)
 	}
-	return b.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
+	return h.Backups.Serve(server.ContextUntil(c.PrepareToBlock()), op).Encode()
 }
 
 // isCordoned reports whether the controller has recorded that dir gets no new replicas.
-func (b *Broker) isCordoned(dir logmanager.DirInfo) bool {
-	self := b.Metadata.Image().Broker(b.Config.Self)
+func (h *Handlers) isCordoned(dir logmanager.DirInfo) bool {
+	self := h.Metadata.Image().Broker(h.Config.Self)
 	return self != nil && slices.Contains(self.CordonedLogDirs, dir.ID)
 }
 

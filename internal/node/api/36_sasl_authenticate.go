@@ -17,7 +17,7 @@ import (
 )
 
 // saslAuthenticate receives only the requests that package sasl does not intercept.
-func saslAuthenticate(_ *Broker, _ *server.Call, _ *kmsg.SASLAuthenticateRequest) kmsg.Response {
+func saslAuthenticate(_ *Handlers, _ *server.Call, _ *kmsg.SASLAuthenticateRequest) kmsg.Response {
 	return &kmsg.SASLAuthenticateResponse{
 		ErrorCode: int16(errcode.IllegalSaslState),
 		ErrorMessage: messagef("no SASL exchange is in progress: the listener does not use SASL, " +

@@ -20,10 +20,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsRequest) server.Pending {
+func createPartitions(h *Handlers, c *server.Call, req *kmsg.CreatePartitionsRequest) server.Pending {
 	var rejected []kmsg.CreatePartitionsResponseTopic
 	req.Topics = slices.DeleteFunc(req.Topics, func(t kmsg.CreatePartitionsRequestTopic) bool {
-		if b.allowedTopic(c, access.Alter, t.Topic) {
+		if h.authorizeTopic(c, access.Alter, t.Topic) {
 			return false
 		}
 		out := kmsg.NewCreatePartitionsResponseTopic()
@@ -33,10 +33,10 @@ func createPartitions(b *Broker, c *server.Call, req *kmsg.CreatePartitionsReque
 		rejected = append(rejected, out)
 		return true
 	})
-	env := b.controllerEnv()
-	mutations := b.newMutationMeter(c, 3)
+	env := h.controllerEnv()
+	mutations := h.newMutationMeter(c, 3)
 	env.AdmitMutation = mutations.admit
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)
 		resp.ThrottleMillis = mutations.throttleMillis()
 		resp.Topics = append(resp.Topics, rejected...)

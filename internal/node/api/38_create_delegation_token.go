@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-func createDelegationToken(_ *Broker, c *server.Call, _ *kmsg.CreateDelegationTokenRequest) kmsg.Response {
+func createDelegationToken(_ *Handlers, c *server.Call, _ *kmsg.CreateDelegationTokenRequest) kmsg.Response {
 	resp := &kmsg.CreateDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
 	resp.PrincipalType, resp.PrincipalName, _ = strings.Cut(c.Principal, ":")
 	resp.TokenRequesterPrincipalType = resp.PrincipalType

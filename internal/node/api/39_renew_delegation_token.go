@@ -10,6 +10,6 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-func renewDelegationToken(_ *Broker, c *server.Call, _ *kmsg.RenewDelegationTokenRequest) kmsg.Response {
+func renewDelegationToken(_ *Handlers, c *server.Call, _ *kmsg.RenewDelegationTokenRequest) kmsg.Response {
 	return &kmsg.RenewDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
 }

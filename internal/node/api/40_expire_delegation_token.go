@@ -10,6 +10,6 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-func expireDelegationToken(_ *Broker, c *server.Call, _ *kmsg.ExpireDelegationTokenRequest) kmsg.Response {
+func expireDelegationToken(_ *Handlers, c *server.Call, _ *kmsg.ExpireDelegationTokenRequest) kmsg.Response {
 	return &kmsg.ExpireDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func describeDelegationToken(_ *Broker, c *server.Call, _ *kmsg.DescribeDelegationTokenRequest) kmsg.Response {
+func describeDelegationToken(_ *Handlers, c *server.Call, _ *kmsg.DescribeDelegationTokenRequest) kmsg.Response {
 	return &kmsg.DescribeDelegationTokenResponse{ErrorCode: delegationTokenError(c)}
 }
 

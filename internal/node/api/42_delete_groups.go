@@ -19,19 +19,19 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func deleteGroups(b *Broker, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
+func deleteGroups(h *Handlers, c *server.Call, req *kmsg.DeleteGroupsRequest) server.Pending {
 	resp := kmsg.NewPtrDeleteGroupsResponse()
 	resp.Groups = make([]kmsg.DeleteGroupsResponseGroup, len(req.Groups))
 	return startFanOut(len(req.Groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.Group = req.Groups[i]
-		if code := b.authorizeGroup(c, access.Delete, out.Group); code != errcode.None {
+		if code := h.authorizeGroup(c, access.Delete, out.Group); code != errcode.None {
 			out.ErrorCode = int16(code)
 			done()
 			return nil
 		}
-		b.auditRequest(c, "group", out.Group, "delete")
-		return submitGroupCommand(b, out.Group, coordinator.Writes,
+		h.auditRequest(c, "group", out.Group, "delete")
+		return submitGroupCommand(h, out.Group, coordinator.Writes,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.Delete(now, ticket, req.Groups[i])
 			}, func(result, code errcode.Code) {

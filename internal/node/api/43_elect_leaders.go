@@ -13,18 +13,18 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func electLeaders(b *Broker, c *server.Call, req *kmsg.ElectLeadersRequest) server.Pending {
-	if !b.allowedCluster(c, access.Alter) {
+func electLeaders(h *Handlers, c *server.Call, req *kmsg.ElectLeadersRequest) server.Pending {
+	if !h.authorizeCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	if req.Topics == nil {
-		b.auditRequest(c, "cluster", access.ClusterName,
+		h.auditRequest(c, "cluster", access.ClusterName,
 			"elect the leaders of all partitions, unclean=%t", req.ElectionType == 1)
 	}
 	for _, t := range req.Topics {
-		b.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t",
+		h.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t",
 			t.Partitions, req.ElectionType == 1)
 	}
-	return b.askController(c, req, (*server.Reply).Fail)
+	return h.askController(c, req, (*server.Reply).Fail)
 }

@@ -17,20 +17,20 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func incrementalAlterConfigs(b *Broker, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
+func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalAlterConfigsRequest) server.Pending {
 	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
-		rejection := b.checkAlterConfig(c, r.ResourceType, r.ResourceName)
+		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
 		if rejection != nil {
 			rejected = append(rejected, kmsg.IncrementalAlterConfigsResponseResource(*rejection))
 		}
 		return rejection != nil
 	})
-	env, err := b.forwarderEnv(c)
+	env, err := h.forwarderEnv(c)
 	if err != nil {
 		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.IncrementalAlterConfigsResponse, []schema.Record) {
 		resp, recs := controller.IncrementalAlterConfigs(head, req, env)
 		resp.Resources = append(resp.Resources, rejected...)
 		return resp, recs

@@ -18,12 +18,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func alterPartitionReassignments(b *Broker, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest) server.Pending {
-	if !b.allowedCluster(c, access.Alter) {
+func alterPartitionReassignments(
+	h *Handlers, c *server.Call, req *kmsg.AlterPartitionAssignmentsRequest,
+) server.Pending {
+	if !h.authorizeCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 		return controller.AlterPartitionReassignments(head, req)
 	})
 }

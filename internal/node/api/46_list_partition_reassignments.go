@@ -13,12 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func listPartitionReassignments(b *Broker, c *server.Call, req *kmsg.ListPartitionReassignmentsRequest) kmsg.Response {
-	if !b.allowedCluster(c, access.Describe) {
+func listPartitionReassignments(
+	h *Handlers, c *server.Call, req *kmsg.ListPartitionReassignmentsRequest,
+) kmsg.Response {
+	if !h.authorizeCluster(c, access.Describe) {
 		resp := kmsg.NewPtrListPartitionReassignmentsResponse()
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
-	return controller.ListPartitionReassignments(b.Metadata.Committed(), req)
+	return controller.ListPartitionReassignments(h.Metadata.Committed(), req)
 }

@@ -19,13 +19,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) server.Pending {
+func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) server.Pending {
 	resp := kmsg.NewPtrOffsetDeleteResponse()
-	if code := b.authorizeGroup(c, access.Delete, req.Group); code != errcode.None {
+	if code := h.authorizeGroup(c, access.Delete, req.Group); code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
 	}
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	var partitions []moldau.TopicPartition
 	var responseIndexes [][2]int
 	for _, t := range req.Topics {
@@ -36,12 +36,12 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 			rp := kmsg.NewOffsetDeleteResponseTopicPartition()
 			rp.Partition = p.Partition
 			switch {
-			case !b.allowedTopic(c, access.Read, t.Topic):
+			case !h.authorizeTopic(c, access.Read, t.Topic):
 				rp.ErrorCode = int16(errcode.TopicAuthorizationFailed)
 			case topic == nil || p.Partition < 0 || int(p.Partition) >= len(topic.Partitions):
 				rp.ErrorCode = int16(errcode.UnknownTopicOrPartition)
 			default:
-				b.auditRequest(c, "group", req.Group, "delete the offset of %s-%d", t.Topic, p.Partition)
+				h.auditRequest(c, "group", req.Group, "delete the offset of %s-%d", t.Topic, p.Partition)
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
 				responseIndexes = append(responseIndexes, [2]int{len(resp.Topics), len(out.Partitions)})
 			}
@@ -50,7 +50,7 @@ func offsetDelete(b *Broker, c *server.Call, req *kmsg.OffsetDeleteRequest) serv
 		resp.Topics = append(resp.Topics, out)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, req.Group, coordinator.Writes,
+		return submitGroupCommand(h, req.Group, coordinator.Writes,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.DeleteOffsets(now, ticket, req.Group, partitions)
 			}, func(r group.DeleteOffsetsResult, code errcode.Code) {

@@ -18,9 +18,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuotasRequest) kmsg.Response {
+func describeClientQuotas(h *Handlers, c *server.Call, req *kmsg.DescribeClientQuotasRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClientQuotasResponse()
-	if !b.allowedCluster(c, access.DescribeConfigs) {
+	if !h.authorizeCluster(c, access.DescribeConfigs) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
@@ -29,7 +29,7 @@ func describeClientQuotas(b *Broker, c *server.Call, req *kmsg.DescribeClientQuo
 		return resp
 	}
 	resp.Entries = []kmsg.DescribeClientQuotasResponseEntry{}
-	for entity, quotas := range b.Metadata.Committed().AllQuotas() {
+	for entity, quotas := range h.Metadata.Committed().AllQuotas() {
 		if !matchesQuotaFilter(entity, req) {
 			continue
 		}

@@ -18,12 +18,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func alterClientQuotas(b *Broker, c *server.Call, req *kmsg.AlterClientQuotasRequest) server.Pending {
-	if !b.allowedCluster(c, access.AlterConfigs) {
+func alterClientQuotas(h *Handlers, c *server.Call, req *kmsg.AlterClientQuotasRequest) server.Pending {
+	if !h.authorizeCluster(c, access.AlterConfigs) {
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER_CONFIGS permission on the cluster is required"), c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
 		return controller.AlterClientQuotas(head, req)
 	})
 }

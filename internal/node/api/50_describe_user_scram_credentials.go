@@ -15,10 +15,10 @@ import (
 )
 
 func describeUserScramCredentials(
-	b *Broker, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest,
+	h *Handlers, c *server.Call, req *kmsg.DescribeUserSCRAMCredentialsRequest,
 ) kmsg.Response {
 	resp := kmsg.NewPtrDescribeUserSCRAMCredentialsResponse()
-	if !b.allowedCluster(c, access.Describe) {
+	if !h.authorizeCluster(c, access.Describe) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		for range req.Users { // Kafka omits the names too
@@ -29,7 +29,7 @@ func describeUserScramCredentials(
 		}
 		return resp
 	}
-	im := b.Metadata.Committed()
+	im := h.Metadata.Committed()
 	var users []string
 	counts := make(map[string]int)
 	for _, u := range req.Users {

@@ -23,33 +23,33 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func alterUserScramCredentials(b *Broker, c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) server.Pending {
-	if !b.allowedCluster(c, access.Alter) {
+func alterUserScramCredentials(h *Handlers, c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) server.Pending {
+	if !h.authorizeCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
 	if declaration, ok := controller.ParseUserDeclaration(req); ok && c.Principal == selfPrincipal {
-		return changeMetadata(b, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
+		return changeMetadata(h, c, func(head *metadata.Image) (kmsg.Response, []schema.Record) {
 			return req.ResponseKind(), declaration.Records(head)
 		})
 	}
-	env := b.controllerEnv()
-	env.QuorumReplicas = b.Metadata.Replicas()
-	env.StaticUsers = b.Config.StaticUsers
+	env := h.controllerEnv()
+	env.QuorumReplicas = h.Metadata.Replicas()
+	env.StaticUsers = h.Config.StaticUsers
 	env.ConfirmedUsers = c.ForwarderConfirmedUsers
 	env.ConfirmedBy = c.ForwarderID
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterUserSCRAMCredentialsResponse, []schema.Record) {
 		return controller.AlterUserScramCredentials(head, req, env)
 	})
 }
 
 // confirmStaticPasswords returns the users whose password req sets to the one in this node's static
 // config. The receiving node checks that, because the controller may not have those passwords.
-func (b *Broker) confirmStaticPasswords(c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) []string {
-	if len(b.Config.StaticUsers) == 0 || !b.permitted(c, access.Alter, access.Cluster, access.ClusterName) {
+func (h *Handlers) confirmStaticPasswords(c *server.Call, req *kmsg.AlterUserSCRAMCredentialsRequest) []string {
+	if len(h.Config.StaticUsers) == 0 || !h.isAuthorized(c, access.Alter, access.Cluster, access.ClusterName) {
 		return nil
 	}
-	return controller.ConfirmStaticPasswords(req, b.Config.StaticUsers)
+	return controller.ConfirmStaticPasswords(req, h.Config.StaticUsers)
 }
 
 // failCredentialChanges returns one result with the error for each user of req.

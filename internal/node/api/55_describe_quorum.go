@@ -24,21 +24,21 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
+func describeQuorum(h *Handlers, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeQuorumResponse()
-	if !b.allowedCluster(c, access.Describe) {
+	if !h.authorizeCluster(c, access.Describe) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("DESCRIBE permission on the cluster is required")
 		return resp
 	}
 	valid := namesOnlyMetadataPartition(req)
-	status := b.Metadata.Quorum()
+	status := h.Metadata.Quorum()
 	for _, t := range req.Topics {
 		out := kmsg.NewDescribeQuorumResponseTopic()
 		out.Topic = t.Topic
 		for _, p := range t.Partitions {
 			if valid {
-				out.Partitions = append(out.Partitions, quorumPartition(status, b.Raft().Observers()))
+				out.Partitions = append(out.Partitions, quorumPartition(status, h.Raft().Observers()))
 				continue
 			}
 			rejection := kmsg.NewDescribeQuorumResponseTopicPartition()
@@ -50,7 +50,7 @@ func describeQuorum(b *Broker, c *server.Call, req *kmsg.DescribeQuorumRequest) 
 		resp.Topics = append(resp.Topics, out)
 	}
 	if valid {
-		b.addQuorumNodes(resp, status)
+		h.addQuorumNodes(resp, status)
 	}
 	return resp
 }
@@ -91,12 +91,12 @@ func replicaState(v quorum.VoterStatus) kmsg.DescribeQuorumResponseTopicPartitio
 	return r
 }
 
-func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum.Status) {
-	im := b.Metadata.Image()
+func (h *Handlers) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum.Status) {
+	im := h.Metadata.Image()
 	for _, v := range status.Voters {
 		node := kmsg.NewDescribeQuorumResponseNode()
 		node.NodeID = int32(v.ID)
-		for _, l := range b.voterListeners(v.Voter) {
+		for _, l := range h.voterListeners(v.Voter) {
 			node.Listeners = append(node.Listeners, kmsg.DescribeQuorumResponseNodeListener{
 				Name: l.Name,
 				Host: l.Host,
@@ -120,18 +120,18 @@ func (b *Broker) addQuorumNodes(resp *kmsg.DescribeQuorumResponse, status quorum
 // voterListeners returns the controller listeners of a voter. Of another node, only the first one is
 // known, and its name is the same on all nodes. A listener without an advertised host is reported at
 // the address that the other voters use, because they may be unable to resolve the host name.
-func (b *Broker) voterListeners(v quorum.Voter) []config.Listener {
-	own := b.Controllers()
+func (h *Handlers) voterListeners(v quorum.Voter) []config.Listener {
+	own := h.Controllers()
 	host, port, _ := net.SplitHostPort(v.Address)
-	if v.ID == b.Config.Self && host != "" {
-		for _, configured := range b.Config.Broker.AdvertisedControllers {
+	if v.ID == h.Config.Self && host != "" {
+		for _, configured := range h.Config.Broker.AdvertisedControllers {
 			i := slices.IndexFunc(own, func(l config.Listener) bool { return l.Name == configured.Name })
 			if i >= 0 && configured.Host == "" {
 				own[i].Host = host
 			}
 		}
 	}
-	if v.ID == b.Config.Self || len(own) == 0 {
+	if v.ID == h.Config.Self || len(own) == 0 {
 		return own
 	}
 	number, err := strconv.ParseUint(port, 10, 16)

@@ -16,14 +16,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-func updateFeatures(b *Broker, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
-	if !b.allowedCluster(c, access.Alter) {
+func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest) server.Pending {
+	if !h.authorizeCluster(c, access.Alter) {
 		resp := kmsg.NewPtrUpdateFeaturesResponse()
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return respondNow(resp, c.Version)
 	}
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
 		return controller.UpdateFeatures(head, req)
 	})
 }

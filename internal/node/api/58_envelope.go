@@ -67,9 +67,9 @@ type origin struct {
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
 }
 
-func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
+func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pending {
 	resp := kmsg.NewPtrEnvelopeResponse()
-	inner, code := b.openEnvelope(c, req)
+	inner, code := h.openEnvelope(c, req)
 	if code != errcode.None {
 		resp.ErrorCode = int16(code)
 		return respondNow(resp, c.Version)
@@ -79,7 +79,7 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return respondNow(resp, c.Version)
 	}
-	pending := b.byKey[inner.Key].handle(b, &inner.Call)
+	pending := h.byKey[inner.Key].handle(h, &inner.Call)
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		body, err := pending.Await(ctx.Done())
 		if errors.Is(err, quorum.ErrUnknownOutcome) {
@@ -98,7 +98,7 @@ func envelope(b *Broker, c *server.Call, req *kmsg.EnvelopeRequest) server.Pendi
 			body = errorResponse(innerReq, code, "the metadata change did not complete: "+err.Error()).AppendTo(nil)
 		}
 		resp.ResponseData = append(wire.AppendResponseHeader(nil, inner.Key, inner.Version, inner.correlation), body...)
-		resp.UnknownTags.Set(envelopeTag, binary.BigEndian.AppendUint64(nil, uint64(b.Metadata.Committed().Offset())))
+		resp.UnknownTags.Set(envelopeTag, binary.BigEndian.AppendUint64(nil, uint64(h.Metadata.Committed().Offset())))
 		return resp
 	})
 }
@@ -112,25 +112,25 @@ type enclosedCall struct {
 // openEnvelope authorizes an Envelope and returns the request inside it, as if the client had sent
 // it to this node. A request without a principal is the forwarding node's own. It needs no further
 // permission, because a node could state any principal.
-func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, errcode.Code) {
+func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclosedCall, errcode.Code) {
 	switch {
-	case !b.allowedCluster(c, access.ClusterAction):
+	case !h.authorizeCluster(c, access.ClusterAction):
 		return nil, errcode.ClusterAuthorizationFailed
-	case !b.Metadata.IsActive():
+	case !h.Metadata.IsActive():
 		return nil, errcode.NotController
 	}
-	h, body, err := wire.ParseHeader(req.RequestData)
-	if err != nil || h.Key >= keyEnd || b.byKey[h.Key] == nil || !b.byKey[h.Key].Forwarded() {
+	header, body, err := wire.ParseHeader(req.RequestData)
+	if err != nil || header.Key >= keyEnd || h.byKey[header.Key] == nil || !h.byKey[header.Key].Forwarded() {
 		return nil, errcode.InvalidRequest
 	}
-	if _, err := b.Route(h.Key, h.Version, onBoth); err != nil {
+	if _, err := h.Route(header.Key, header.Version, onBoth); err != nil {
 		return nil, errcode.UnsupportedVersion
 	}
 	from := origin{Listener: c.Listener.Name}
 	if tag := wire.TaggedField(&req.UnknownTags, envelopeTag); tag != nil && json.Unmarshal(tag, &from) != nil {
 		return nil, errcode.InvalidRequest
 	}
-	if from.EnforcesACLs && !b.Config.Broker.Authorization.Enabled {
+	if from.EnforcesACLs && !h.Config.Broker.Authorization.Enabled {
 		return nil, errcode.SecurityDisabled
 	}
 	client := &server.Peer{
@@ -158,18 +158,18 @@ func (b *Broker) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enclo
 		client.Remote = host.String()
 	}
 	return &enclosedCall{server.Call{
-		Key:      h.Key,
-		Version:  h.Version,
-		ClientID: string(h.ClientID),
+		Key:      header.Key,
+		Version:  header.Version,
+		ClientID: string(header.ClientID),
 		Body:     body,
 		Arrived:  c.Arrived,
 		Peer:     client,
-	}, h.CorrelationID}, errcode.None
+	}, header.CorrelationID}, errcode.None
 }
 
 // newEnvelope encloses req, whose version is set. c is the client's call, or nil if the request is
 // this node's own.
-func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeRequest {
+func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeRequest {
 	e := kmsg.NewPtrEnvelopeRequest()
 	const sizeLen = 4
 	var clientID string // for the client's quotas
@@ -186,14 +186,14 @@ func (b *Broker) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeReq
 	if host, err := netip.ParseAddr(c.Remote); err == nil {
 		e.ClientHostAddress = host.AsSlice()
 	}
-	from := origin{Listener: c.Listener.Name, EnforcesACLs: b.Config.Broker.Authorization.Enabled}
+	from := origin{Listener: c.Listener.Name, EnforcesACLs: h.Config.Broker.Authorization.Enabled}
 	if key := wire.Key(req.Key()); key == wire.AlterConfigs || key == wire.IncrementalAlterConfigs {
-		from.Config = b.forwarderConfig()
-		from.Rejection = b.checkOwnConfig(c, req)
+		from.Config = h.forwarderConfig()
+		from.Rejection = h.checkOwnConfig(c, req)
 	}
 	if change, ok := req.(*kmsg.AlterUserSCRAMCredentialsRequest); ok {
-		from.ConfirmedUsers = b.confirmStaticPasswords(c, change)
-		from.NodeID = b.Config.Self
+		from.ConfirmedUsers = h.confirmStaticPasswords(c, change)
+		from.NodeID = h.Config.Self
 	}
 	tag, _ := json.Marshal(from) // strings always encode
 	e.UnknownTags.Set(envelopeTag, tag)

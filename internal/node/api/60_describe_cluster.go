@@ -22,7 +22,7 @@ const (
 	controllerEndpoints = 2
 )
 
-func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
+func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeClusterResponse()
 	resp.ClusterAuthorizedOperations = operationsOmitted
 	kind := int8(brokerEndpoints)
@@ -30,7 +30,7 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 	if c.Listener.Kind&server.ForBrokers == 0 {
 		kind, other = other, kind
 	}
-	if kind == controllerEndpoints && !b.allowedCluster(c, access.Alter) {
+	if kind == controllerEndpoints && !h.authorizeCluster(c, access.Alter) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return resp
@@ -51,21 +51,21 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 		return resp
 	}
 	resp.EndpointType = requestedType
-	resp.ClusterID = b.Config.ClusterID
+	resp.ClusterID = h.Config.ClusterID
 	resp.ControllerID = int32(ident.NoBroker)
 	if req.IncludeClusterAuthorizedOperations {
-		resp.ClusterAuthorizedOperations = b.clusterOperations(c)
+		resp.ClusterAuthorizedOperations = h.clusterOperations(c)
 	}
 	if kind == controllerEndpoints {
-		status := b.Metadata.Quorum()
+		status := h.Metadata.Quorum()
 		if status.Leader != nil {
 			resp.ControllerID = int32(status.Leader.ID)
 		}
-		resp.Brokers = b.controllerNodes(status.Voters, c.Listener.Name)
+		resp.Brokers = h.controllerNodes(status.Voters, c.Listener.Name)
 		return resp
 	}
-	im := b.routingImage()
-	resp.ControllerID = int32(b.adminBroker(im, c.Listener))
+	im := h.routingImage()
+	resp.ControllerID = int32(h.adminBroker(im, c.Listener))
 	for node := range im.Brokers() {
 		endpoint, ok := node.Endpoint(c.Listener.Name)
 		if !ok || (node.Fenced && !req.IncludeFencedBrokers) {
@@ -83,17 +83,17 @@ func describeCluster(b *Broker, c *server.Call, req *kmsg.DescribeClusterRequest
 }
 
 // controllerNodes returns the endpoints of the voters on the named controller listener.
-func (b *Broker) controllerNodes(
+func (h *Handlers) controllerNodes(
 	voters []quorum.VoterStatus, listener string,
 ) (nodes []kmsg.DescribeClusterResponseBroker) {
 	for _, v := range voters {
-		for _, l := range b.voterListeners(v.Voter) {
+		for _, l := range h.voterListeners(v.Voter) {
 			if l.Name != listener {
 				continue
 			}
 			node := kmsg.DescribeClusterResponseBroker{NodeID: int32(v.ID), Host: l.Host, Port: l.Port}
-			if v.ID == b.Config.Self && b.Config.Broker.Rack != "" {
-				node.Rack = &b.Config.Broker.Rack
+			if v.ID == h.Config.Self && h.Config.Broker.Rack != "" {
+				node.Rack = &h.Config.Broker.Rack
 			}
 			nodes = append(nodes, node)
 		}

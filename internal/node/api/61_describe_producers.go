@@ -18,9 +18,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
+func describeProducers(h *Handlers, c *server.Call, req *kmsg.DescribeProducersRequest) kmsg.Response {
 	resp := kmsg.NewPtrDescribeProducersResponse()
-	im := b.Metadata.Image()
+	im := h.Metadata.Image()
 	seen := requested[string, int32]{}
 	for _, t := range req.Topics {
 		if seen.dropRepeats(t.Topic, &t.Partitions) {
@@ -28,7 +28,7 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 		}
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
-		allowed := b.allowedTopic(c, access.Read, t.Topic)
+		allowed := h.authorizeTopic(c, access.Read, t.Topic)
 		for _, index := range t.Partitions {
 			p := kmsg.NewDescribeProducersResponseTopicPartition()
 			p.Partition = index
@@ -38,7 +38,7 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 			case ident.CheckTopicName(t.Topic) != nil:
 				code = errcode.InvalidTopicException
 			default:
-				p.ActiveProducers, code = b.activeProducers(im.Topic(t.Topic), index)
+				p.ActiveProducers, code = h.activeProducers(im.Topic(t.Topic), index)
 			}
 			p.ErrorCode = int16(code)
 			if code != errcode.None {
@@ -51,14 +51,14 @@ func describeProducers(b *Broker, c *server.Call, req *kmsg.DescribeProducersReq
 	return resp
 }
 
-func (b *Broker) activeProducers(
+func (h *Handlers) activeProducers(
 	topic *metadata.Topic, index int32,
 ) ([]kmsg.DescribeProducersResponseTopicPartitionActiveProducer, errcode.Code) {
-	p, code := b.Partitions.Hosted(topic, index)
+	p, code := h.Partitions.Hosted(topic, index)
 	if code != errcode.None {
 		return nil, code
 	}
-	if p.IsLeader() && b.hasLostLeadership(topic.ID, index) {
+	if p.IsLeader() && h.hasLostLeadership(topic.ID, index) {
 		return nil, errcode.NotLeaderOrFollower
 	}
 	var active []kmsg.DescribeProducersResponseTopicPartitionActiveProducer

@@ -15,11 +15,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func unregisterBroker(b *Broker, c *server.Call, req *kmsg.UnregisterBrokerRequest) server.Pending {
-	if !b.allowedCluster(c, access.Alter) {
+func unregisterBroker(h *Handlers, c *server.Call, req *kmsg.UnregisterBrokerRequest) server.Pending {
+	if !h.authorizeCluster(c, access.Alter) {
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
-	b.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
-	return b.askController(c, req, (*server.Reply).Fail)
+	h.auditRequest(c, "broker", strconv.Itoa(int(req.BrokerID)), "unregister")
+	return h.askController(c, req, (*server.Reply).Fail)
 }

@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransactionsRequest) server.Pending {
+func describeTransactions(h *Handlers, c *server.Call, req *kmsg.DescribeTransactionsRequest) server.Pending {
 	req.TransactionalIDs = distinct(req.TransactionalIDs)
 	resp := kmsg.NewPtrDescribeTransactionsResponse()
 	resp.TransactionStates = make([]kmsg.DescribeTransactionsResponseTransactionState, len(req.TransactionalIDs))
@@ -34,7 +34,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 			out.TransactionalID, out.ErrorCode = id, int16(code)
 		}
 		switch {
-		case !b.allowed(c, access.Describe, access.TransactionalID, id):
+		case !h.authorize(c, access.Describe, access.TransactionalID, id):
 			reject(errcode.TransactionalIDAuthorizationFailed)
 			done()
 			return nil
@@ -43,7 +43,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 			done()
 			return nil
 		}
-		return submitTxnCommand(b, id, coordinator.MostlyReads,
+		return submitTxnCommand(h, id, coordinator.MostlyReads,
 			func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.Describe(now, ticket, id)
 			}, func(r kmsg.DescribeTransactionsResponseTransactionState, code errcode.Code) {
@@ -57,7 +57,7 @@ func describeTransactions(b *Broker, c *server.Call, req *kmsg.DescribeTransacti
 		for i := range resp.TransactionStates {
 			s := &resp.TransactionStates[i]
 			s.Topics = slices.DeleteFunc(s.Topics, func(t kmsg.DescribeTransactionsResponseTransactionStateTopic) bool {
-				return !b.canSeeTopic(&caller, t.Topic)
+				return !h.canSeeTopic(&caller, t.Topic)
 			})
 		}
 		return resp

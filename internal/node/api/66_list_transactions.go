@@ -24,15 +24,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
+func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsRequest) server.Pending {
 	resp := kmsg.NewPtrListTransactionsResponse()
 	filter := transactionFilter(req, resp)
-	led, partitions := b.ledPartitions(ident.TransactionTopic)
+	led, partitions := h.ledPartitions(ident.TransactionTopic)
 	lists := make([][]kmsg.ListTransactionsResponseTransactionState, len(led))
 	codes := make([]errcode.Code, len(led))
 	caller := *c // copied for authorization after the handler returns
 	queries := startFanOut(len(led), func(i int, done func()) func() {
-		return b.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
+		return h.Transactions.Do(led[i], coordinator.Command[*txn.Transactions, txn.Record]{
 			Access: coordinator.MostlyReads,
 			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 				return s.List(now, ticket, filter)
@@ -59,16 +59,16 @@ func listTransactions(b *Broker, c *server.Call, req *kmsg.ListTransactionsReque
 				if partitionOf(x.TransactionalID, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable
 				}
-				if b.permitted(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
+				if h.isAuthorized(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {
 					resp.TransactionStates = append(resp.TransactionStates, x)
 				}
 			}
 		}
-		slices.SortFunc(resp.TransactionStates, func(a, b kmsg.ListTransactionsResponseTransactionState) int {
-			return cmp.Compare(a.TransactionalID, b.TransactionalID)
+		slices.SortFunc(resp.TransactionStates, func(a, h kmsg.ListTransactionsResponseTransactionState) int {
+			return cmp.Compare(a.TransactionalID, h.TransactionalID)
 		})
 		if pattern := req.TransactionalIDPattern; pattern != nil && *pattern != "" {
-			b.filterTransactionalIDs(resp, *pattern, closed)
+			h.filterTransactionalIDs(resp, *pattern, closed)
 		}
 		if resp.ErrorCode != 0 {
 			resp.TransactionStates = nil
@@ -93,12 +93,12 @@ func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransac
 }
 
 // filterTransactionalIDs keeps the entries of resp, which are sorted by id, that match the pattern.
-func (b *Broker) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, pattern string, closed <-chan struct{}) {
+func (h *Handlers) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, pattern string, closed <-chan struct{}) {
 	ids := make([]string, len(resp.TransactionStates))
 	for i, x := range resp.TransactionStates {
 		ids[i] = x.TransactionalID
 	}
-	matched, err := b.regexes.matchAll(pattern, ids, closed)
+	matched, err := h.regexes.matchAll(pattern, ids, closed)
 	if err != nil { // after errRegexCanceled the response is not sent
 		resp.ErrorCode = int16(errcode.InvalidRegularExpression)
 		return

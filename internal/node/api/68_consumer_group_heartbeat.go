@@ -30,25 +30,25 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHeartbeatRequest) server.Pending {
+func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupHeartbeatRequest) server.Pending {
 	reject := func(code errcode.Code) *kmsg.ConsumerGroupHeartbeatResponse {
 		return &kmsg.ConsumerGroupHeartbeatResponse{ErrorCode: int16(code)}
 	}
-	if !b.Config.Broker.Groups.Consumers.Enabled {
+	if !h.Config.Broker.Groups.Consumers.Enabled {
 		resp := reject(errcode.UnsupportedVersion)
 		message := "the consumer protocol is disabled: group.coordinator.rebalance.protocols does not list it"
 		resp.ErrorMessage = &message
 		return respondNow(resp, c.Version)
 	}
-	if code := b.authorizeGroup(c, access.Read, req.Group); code != errcode.None {
+	if code := h.authorizeGroup(c, access.Read, req.Group); code != errcode.None {
 		return respondNow(reject(code), c.Version)
 	}
 	for _, topic := range req.SubscribedTopicNames {
-		if !b.allowedTopic(c, access.Describe, topic) {
+		if !h.authorizeTopic(c, access.Describe, topic) {
 			return respondNow(reject(errcode.TopicAuthorizationFailed), c.Version)
 		}
 	}
-	code, message := validateConsumerHeartbeat(req, b.Config.Broker.Groups.Consumers.Assignors)
+	code, message := validateConsumerHeartbeat(req, h.Config.Broker.Groups.Consumers.Assignors)
 	if code != errcode.None {
 		resp := reject(code)
 		resp.ErrorMessage = &message
@@ -58,25 +58,25 @@ func consumerGroupHeartbeat(b *Broker, c *server.Call, req *kmsg.ConsumerGroupHe
 	heartbeatReq := &group.Heartbeat{
 		Request:     req,
 		Client:      clientOf(c),
-		NewMemberID: b.NewUUID().String(),
-		CanDescribe: func(topic string) bool { return b.canSeeTopic(&caller, topic) },
+		NewMemberID: h.NewUUID().String(),
+		CanDescribe: func(topic string) bool { return h.canSeeTopic(&caller, topic) },
 	}
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)
 	}
 	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
-		return respondFromGroup(b, c, req.Group, coordinator.MostlyReads, reject, command)
+		return respondFromGroup(h, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
 	// The response must report an invalid expression, so the first time slice of the match (see
 	// regexLanes) runs before the heartbeat is submitted.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		heartbeatReq.Regex, err = b.matchTopics(b.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe),
+		heartbeatReq.Regex, err = h.matchTopics(h.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe),
 			closed)
 		if err != nil {
 			return reject(errcode.CoordinatorNotAvailable)
 		}
-		pending, response := startGroupCommand(b, req.Group, coordinator.MostlyReads, reject, command)
+		pending, response := startGroupCommand(h, req.Group, coordinator.MostlyReads, reject, command)
 		if !pending.wait(closed) {
 			return reject(errcode.CoordinatorNotAvailable)
 		}

@@ -20,7 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDescribeRequest) server.Pending {
+func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupDescribeRequest) server.Pending {
 	req.Groups = distinct(req.Groups)
 	resp := kmsg.NewPtrConsumerGroupDescribeResponse()
 	resp.Groups = make([]kmsg.ConsumerGroupDescribeResponseGroup, len(req.Groups))
@@ -31,9 +31,9 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			*out = kmsg.NewConsumerGroupDescribeResponseGroup()
 			out.Group, out.ErrorCode = req.Groups[i], int16(code)
 		}
-		code := b.authorizeGroup(c, access.Describe, req.Groups[i])
+		code := h.authorizeGroup(c, access.Describe, req.Groups[i])
 		switch {
-		case !b.Config.Broker.Groups.Consumers.Enabled:
+		case !h.Config.Broker.Groups.Consumers.Enabled:
 			code = errcode.UnsupportedVersion
 		case code == errcode.None && req.Groups[i] == "":
 			code = errcode.InvalidGroupID
@@ -43,7 +43,7 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 			done()
 			return nil
 		}
-		return submitGroupCommand(b, req.Groups[i], coordinator.MostlyReads,
+		return submitGroupCommand(h, req.Groups[i], coordinator.MostlyReads,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.DescribeConsumerGroup(now, ticket, req.Groups[i])
 			}, func(r kmsg.ConsumerGroupDescribeResponseGroup, code errcode.Code) {
@@ -53,9 +53,9 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 				} else if out.ErrorCode == 0 {
 					out.AuthorizedOperations = operationsOmitted
 					if req.IncludeAuthorizedOperations {
-						out.AuthorizedOperations = b.authorizedOperations(&caller, access.Group, out.Group)
+						out.AuthorizedOperations = h.authorizedOperations(&caller, access.Group, out.Group)
 					}
-					b.redactUnauthorizedGroup(&caller, out)
+					h.redactUnauthorizedGroup(&caller, out)
 				}
 				done()
 			})
@@ -64,13 +64,13 @@ func consumerGroupDescribe(b *Broker, c *server.Call, req *kmsg.ConsumerGroupDes
 
 // redactUnauthorizedGroup replaces the description with TOPIC_AUTHORIZATION_FAILED if the
 // caller may not describe one of their assigned topics.
-func (b *Broker) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
+func (h *Handlers) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
 		for _, topics := range [][]kmsg.AssignmentTopicPartition{
 			m.Assignment.TopicPartitions, m.TargetAssignment.TopicPartitions,
 		} {
 			for _, t := range topics {
-				if !b.allowedTopic(c, access.Describe, t.Topic) {
+				if !h.authorizeTopic(c, access.Describe, t.Topic) {
 					message := "the group has members that consume topics which the caller may not describe"
 					*g = kmsg.ConsumerGroupDescribeResponseGroup{
 						Group:                g.Group,

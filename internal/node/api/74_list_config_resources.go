@@ -14,11 +14,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-func listConfigResources(b *Broker, c *server.Call, req *kmsg.ListConfigResourcesRequest) kmsg.Response {
-	if !b.allowedCluster(c, access.DescribeConfigs) {
+func listConfigResources(h *Handlers, c *server.Call, req *kmsg.ListConfigResourcesRequest) kmsg.Response {
+	if !h.authorizeCluster(c, access.DescribeConfigs) {
 		resp := kmsg.NewPtrListConfigResourcesResponse()
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
-	return controller.ListConfigResources(b.Metadata.Image(), req)
+	return controller.ListConfigResources(h.Metadata.Image(), req)
 }

@@ -24,12 +24,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicPartitionsRequest) kmsg.Response {
+func describeTopicPartitions(h *Handlers, c *server.Call, req *kmsg.DescribeTopicPartitionsRequest) kmsg.Response {
 	if describe := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); describe != nil {
-		return b.describeRemoteLogs(c, describe)
+		return h.describeRemoteLogs(c, describe)
 	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
-	im := b.routingImage()
+	im := h.routingImage()
 	from, first := "", int32(0)
 	if req.Cursor != nil {
 		if !hasValidCursor(req) {
@@ -37,9 +37,9 @@ func describeTopicPartitions(b *Broker, c *server.Call, req *kmsg.DescribeTopicP
 		}
 		from, first = req.Cursor.Topic, req.Cursor.Partition
 	}
-	page := topicPage{b: b, c: c, im: im, resp: resp}
-	page.remaining = min(max(int(req.ResponsePartitionLimit), 1), b.Config.PartitionsPerResponse)
-	for name := range b.pagedTopics(c, im, req, from) {
+	page := topicPage{handlers: h, c: c, im: im, resp: resp}
+	page.remaining = min(max(int(req.ResponsePartitionLimit), 1), h.Config.PartitionsPerResponse)
+	for name := range h.pagedTopics(c, im, req, from) {
 		start := int32(0)
 		if name == from {
 			start = first
@@ -74,13 +74,13 @@ func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.Descr
 
 // pagedTopics yields the requested topic names in order, starting at from. If the request lists no
 // topics, it yields all that the caller may describe.
-func (b *Broker) pagedTopics(
+func (h *Handlers) pagedTopics(
 	c *server.Call, im *metadata.Image, req *kmsg.DescribeTopicPartitionsRequest, from string,
 ) iter.Seq[string] {
 	if len(req.Topics) == 0 {
 		return func(yield func(string) bool) {
 			for t := range im.TopicsFrom(from) {
-				if b.canSeeTopic(c, t.Name) && !yield(t.Name) {
+				if h.canSeeTopic(c, t.Name) && !yield(t.Name) {
 					return
 				}
 			}
@@ -97,7 +97,7 @@ func (b *Broker) pagedTopics(
 
 // topicPage builds one page of a DescribeTopicPartitions response.
 type topicPage struct {
-	b         *Broker
+	handlers  *Handlers
 	c         *server.Call
 	im        *metadata.Image
 	resp      *kmsg.DescribeTopicPartitionsResponse
@@ -115,9 +115,9 @@ func (p *topicPage) add(name string, start int32) bool {
 	out := kmsg.NewDescribeTopicPartitionsResponseTopic()
 	out.Topic = &name
 	out.IsInternal = ident.IsInternalTopic(name)
-	out.AuthorizedOperations = p.b.authorizedOperations(p.c, access.Topic, name)
+	out.AuthorizedOperations = p.handlers.authorizedOperations(p.c, access.Topic, name)
 	switch {
-	case !p.b.allowedTopic(p.c, access.Describe, name):
+	case !p.handlers.authorizeTopic(p.c, access.Describe, name):
 		out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
 		out.AuthorizedOperations = operationsOmitted
 	case topic == nil && ident.CheckTopicName(name) != nil:
@@ -152,7 +152,7 @@ func (p *topicPage) describe(
 	index int32, state *metadata.Partition,
 ) kmsg.DescribeTopicPartitionsResponseTopicPartition {
 	leader := state.Leader
-	if p.b.leaderCode(p.im, p.c, state) != errcode.None {
+	if p.handlers.leaderCode(p.im, p.c, state) != errcode.None {
 		leader = ident.NoBroker // unlike in Metadata, without an error code
 	}
 	return kmsg.DescribeTopicPartitionsResponseTopicPartition{

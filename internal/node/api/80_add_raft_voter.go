@@ -23,15 +23,15 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func addRaftVoter(b *Broker, c *server.Call, req *kmsg.AddRaftVoterRequest) server.Pending {
+func addRaftVoter(h *Handlers, c *server.Call, req *kmsg.AddRaftVoterRequest) server.Pending {
 	v := quorum.Voter{ID: ident.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
-	return b.changeVoters(c, req, req.ClusterID, v, func(ctx context.Context, v quorum.Voter) error {
-		return b.Raft().AddVoter(ctx, v)
+	return h.changeVoters(c, req, req.ClusterID, v, func(ctx context.Context, v quorum.Voter) error {
+		return h.Raft().AddVoter(ctx, v)
 	})
 }
 
 // changeVoters validates a request to add or remove v, makes the change and responds.
-func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *string, v quorum.Voter,
+func (h *Handlers) changeVoters(c *server.Call, req kmsg.Request, clusterID *string, v quorum.Voter,
 	change func(context.Context, quorum.Voter) error,
 ) server.Pending {
 	version := c.Version
@@ -39,22 +39,22 @@ func (b *Broker) changeVoters(c *server.Call, req kmsg.Request, clusterID *strin
 		return respondNow(errorResponse(req, code, message), version)
 	}
 	switch {
-	case !b.allowedCluster(c, access.Alter):
+	case !h.authorizeCluster(c, access.Alter):
 		return reject(errcode.ClusterAuthorizationFailed, "ALTER permission on the cluster is required")
-	case clusterID != nil && *clusterID != b.Config.ClusterID:
+	case clusterID != nil && *clusterID != h.Config.ClusterID:
 		return reject(errcode.InconsistentClusterID,
-			"the request is for cluster "+*clusterID+", but this is cluster "+b.Config.ClusterID)
+			"the request is for cluster "+*clusterID+", but this is cluster "+h.Config.ClusterID)
 	case v.ID < 0 || v.Directory.IsZero():
 		return reject(errcode.InvalidRequest, "the request must state the voter's node ID and directory ID")
 	}
-	b.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
+	h.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
 	// The forwarding node must still be waiting when the reason for a timeout is sent.
-	timeout := b.forwardTimeout(req) * 9 / 10
+	timeout := h.forwardTimeout(req) * 9 / 10
 	repeated := c.Repeated
 	var failure error
 	var interrupted bool // by a loss of leadership
 	return server.Poll(func(closed <-chan struct{}) {
-		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), b.Env.Clock, timeout)
+		ctx, cancel := env.WithTimeout(server.ContextUntil(closed), h.Env.Clock, timeout)
 		defer cancel()
 		failure = change(ctx, v)
 		interrupted = errors.Is(failure, quorum.ErrUnknownOutcome) && ctx.Err() == nil

@@ -16,7 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-func removeRaftVoter(b *Broker, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
+func removeRaftVoter(h *Handlers, c *server.Call, req *kmsg.RemoveRaftVoterRequest) server.Pending {
 	v := quorum.Voter{ID: ident.BrokerID(req.VoterID), Directory: req.VoterDirectoryID}
-	return b.changeVoters(c, req, req.ClusterID, v, b.RemoveVoter)
+	return h.changeVoters(c, req, req.ClusterID, v, h.RemoveVoter)
 }

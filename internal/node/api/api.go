@@ -90,7 +90,7 @@ type Config struct {
 	StaticUsers           []config.StaticUser // of all SASL listeners
 }
 
-// Options holds the dependencies of a Broker.
+// Options holds the dependencies of the Handlers.
 type Options struct {
 	Guard
 	Env          env.Env
@@ -133,8 +133,8 @@ type Options struct {
 	ControllerClient ControllerClient
 }
 
-// Broker handles Kafka requests. It implements server.Router.
-type Broker struct {
+// Handlers serves the Kafka requests of one node. It implements server.Router.
+type Handlers struct {
 	Options
 	routes       []Route
 	byKey        [keyEnd]*Route
@@ -147,35 +147,35 @@ type Broker struct {
 	resolutions *regexResolutions
 }
 
-// New returns a Broker that serves every route in the routing table.
-func New(opt Options) *Broker {
-	b := &Broker{Options: opt}
-	b.regexes = newRegexLanes(opt.Env.Clock)
-	b.resolutions = newRegexResolutions()
-	b.sessions = newFetchSessionCache(opt.Config.FetchSessions)
-	b.bindRoutes(routes[:])
-	return b
+// New returns Handlers that serve every route in the routing table.
+func New(opt Options) *Handlers {
+	h := &Handlers{Options: opt}
+	h.regexes = newRegexLanes(opt.Env.Clock)
+	h.resolutions = newRegexResolutions()
+	h.sessions = newFetchSessionCache(opt.Config.FetchSessions)
+	h.bindRoutes(routes[:])
+	return h
 }
 
 // handler processes one request and returns its pending response.
-type handler func(*Broker, *server.Call) server.Pending
+type handler func(*Handlers, *server.Call) server.Pending
 
 // syncHandler adapts a function that takes a decoded request and returns a complete response.
-func syncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) kmsg.Response) handler {
-	return asyncHandler(func(b *Broker, c *server.Call, req Q) server.Pending {
-		return respondNow(h(b, c, req), c.Version)
+func syncHandler[Q kmsg.Request](handle func(*Handlers, *server.Call, Q) kmsg.Response) handler {
+	return asyncHandler(func(h *Handlers, c *server.Call, req Q) server.Pending {
+		return respondNow(handle(h, c, req), c.Version)
 	})
 }
 
 // asyncHandler adapts a function that takes a decoded request and may respond later. A malformed
 // request closes the connection.
-func asyncHandler[Q kmsg.Request](h func(*Broker, *server.Call, Q) server.Pending) handler {
-	return func(b *Broker, c *server.Call) server.Pending {
+func asyncHandler[Q kmsg.Request](handle func(*Handlers, *server.Call, Q) server.Pending) handler {
+	return func(h *Handlers, c *server.Call) server.Pending {
 		req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 		if err != nil {
 			return server.CloseConnection(fmt.Errorf("malformed %s request, version %d: %w", c.Key, c.Version, err))
 		}
-		return h(b, c, req.(Q))
+		return handle(h, c, req.(Q))
 	}
 }
 
@@ -214,16 +214,16 @@ type throttledResponse interface {
 // records are committed. Only handlers of forwarded requests may call it: if the change fails, the
 // Envelope handler creates the response.
 func changeMetadata[R kmsg.Response](
-	b *Broker, c *server.Call, command func(head *metadata.Image) (R, []schema.Record),
+	h *Handlers, c *server.Call, command func(head *metadata.Image) (R, []schema.Record),
 ) server.Pending {
 	return respondWhenDone(c, (*server.Reply).Fail, func(done func(kmsg.Response, error)) {
 		var resp R
 		change := &metadataChange{client: auditClient(c), request: c.Key.String()}
-		b.Metadata.Change(func(head *metadata.Image) []schema.Record {
+		h.Metadata.Change(func(head *metadata.Image) []schema.Record {
 			change.before = head
 			resp, change.recs = command(head)
 			return change.recs
-		}, func(err error) { b.auditMetadataChange(change, err, func() { done(resp, err) }) })
+		}, func(err error) { h.auditMetadataChange(change, err, func() { done(resp, err) }) })
 	})
 }
 
@@ -237,9 +237,9 @@ func respondAfterContext(c *server.Call, wait func(context.Context) kmsg.Respons
 // awaitLogsLoaded waits until the logs of newly created topics are open, so that a client can use a
 // topic as soon as it receives the response. It gives up at the deadline; later requests for those
 // partitions then wait individually.
-func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-chan struct{}) {
-	im := b.Metadata.Image()
-	timer := b.Env.Clock.NewTimer(deadline.Sub(b.Env.Clock.Now()))
+func (h *Handlers) awaitLogsLoaded(topics []string, deadline time.Time, closed <-chan struct{}) {
+	im := h.Metadata.Image()
+	timer := h.Env.Clock.NewTimer(deadline.Sub(h.Env.Clock.Now()))
 	defer timer.Stop()
 	for _, name := range topics {
 		topic := im.Topic(name)
@@ -247,7 +247,7 @@ func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-c
 			continue
 		}
 		for i := range topic.Partitions {
-			p := b.Partitions.Get(topic.ID, int32(i))
+			p := h.Partitions.Get(topic.ID, int32(i))
 			if p == nil {
 				continue
 			}
@@ -266,24 +266,24 @@ func (b *Broker) awaitLogsLoaded(topics []string, deadline time.Time, closed <-c
 const maxNewLogWait = 10 * time.Second
 
 // controllerEnv returns the environment for a controller command, with a new random seed.
-func (b *Broker) controllerEnv() controller.Env {
+func (h *Handlers) controllerEnv() controller.Env {
 	var seed [8]byte
-	b.Env.Rand(seed[:])
+	h.Env.Rand(seed[:])
 	return controller.Env{
-		ClusterID:      b.Config.ClusterID,
-		Config:         b.Config.Broker,
-		Static:         b.Config.Static,
-		NewTopicID:     b.NewUUID,
+		ClusterID:      h.Config.ClusterID,
+		Config:         h.Config.Broker,
+		Static:         h.Config.Static,
+		NewTopicID:     h.NewUUID,
 		Seed:           binary.LittleEndian.Uint64(seed[:]),
-		OutdatedVoters: b.Metadata.OutdatedVoters(),
+		OutdatedVoters: h.Metadata.OutdatedVoters(),
 	}
 }
 
 // leaderPartition returns the local replica of a partition that this broker leads; see
 // partition.Table.Led.
-func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code) {
-	p, code := b.Partitions.Led(topic, index, b.Config.Self)
-	if code == errcode.None && b.hasLostLeadership(topic.ID, index) {
+func (h *Handlers) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code) {
+	p, code := h.Partitions.Led(topic, index, h.Config.Self)
+	if code == errcode.None && h.hasLostLeadership(topic.ID, index) {
 		return nil, errcode.NotLeaderOrFollower
 	}
 	return p, code
@@ -291,19 +291,19 @@ func (b *Broker) leaderPartition(topic *metadata.Topic, index int32) (*partition
 
 // awaitLoaded waits until the partition has finished loading its log. It returns false if the
 // deadline passes or the connection closes first.
-func (b *Broker) awaitLoaded(c *server.Call, p *partition.Partition, deadline time.Time) bool {
-	return !p.Loading() || b.awaitSignal(c, p.Loaded(), deadline)
+func (h *Handlers) awaitLoaded(c *server.Call, p *partition.Partition, deadline time.Time) bool {
+	return !p.Loading() || h.awaitSignal(c, p.Loaded(), deadline)
 }
 
 // awaitSignal waits until signal is closed. It returns false if the deadline passes or the
 // connection closes first.
-func (b *Broker) awaitSignal(c *server.Call, signal <-chan struct{}, deadline time.Time) bool {
+func (h *Handlers) awaitSignal(c *server.Call, signal <-chan struct{}, deadline time.Time) bool {
 	select {
 	case <-signal:
 		return true
 	default:
 	}
-	t := b.Env.Clock.NewTimer(deadline.Sub(b.Env.Clock.Now()))
+	t := h.Env.Clock.NewTimer(deadline.Sub(h.Env.Clock.Now()))
 	defer t.Stop()
 	select {
 	case <-signal:

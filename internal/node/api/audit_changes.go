@@ -22,9 +22,9 @@ func auditClient(c *server.Call) audit.Client {
 
 // auditRequest records an authorized change that does not go through changeMetadata. Handlers call
 // it before they start the change, so that a client cannot avoid the entry by disconnecting.
-func (b *Broker) auditRequest(c *server.Call, resourceType, resource, format string, args ...any) {
-	if b.Audit != nil {
-		b.Audit.Changed(auditClient(c), c.Key.String(), audit.Requested, audit.Change{
+func (h *Handlers) auditRequest(c *server.Call, resourceType, resource, format string, args ...any) {
+	if h.Audit != nil {
+		h.Audit.Changed(auditClient(c), c.Key.String(), audit.Requested, audit.Change{
 			ResourceType: resourceType,
 			Resource:     resource,
 			Detail:       fmt.Sprintf(format, args...),
@@ -42,19 +42,19 @@ type metadataChange struct {
 
 // auditMetadataChange records a change that has ended with err, and then calls done. It does not
 // block, because it runs on the quorum's loop.
-func (b *Broker) auditMetadataChange(m *metadataChange, err error, done func()) {
+func (h *Handlers) auditMetadataChange(m *metadataChange, err error, done func()) {
 	outcome := audit.Committed
 	if errors.Is(err, quorum.ErrUnknownOutcome) {
 		outcome, err = audit.Unknown, nil
 	}
-	if b.Audit == nil || err != nil || len(m.recs) == 0 {
+	if h.Audit == nil || err != nil || len(m.recs) == 0 {
 		done()
 		return
 	}
-	b.Env.Go("audit", func() { // the response waits for it
+	h.Env.Go("audit", func() { // the response waits for it
 		defer done()
 		for _, change := range describeChanges(m.before, m.recs) {
-			b.Audit.Changed(m.client, m.request, outcome, change)
+			h.Audit.Changed(m.client, m.request, outcome, change)
 		}
 	})
 }

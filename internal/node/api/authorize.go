@@ -49,56 +49,59 @@ func actionOf(p *server.Peer, op access.Operation, r access.Resource, name strin
 	}
 }
 
-func (b *Broker) decide(a access.Action) access.Decision {
+func (h *Handlers) decide(a access.Action) access.Decision {
 	if a.Principal == selfPrincipal {
 		return access.Decision{Allowed: true, Reason: access.SuperUser}
 	}
-	return b.Authorizer.Authorize(a)
+	return h.Authorizer.Authorize(a)
 }
 
-// require reports whether a is allowed, and audits a denial.
-func (b *Broker) require(a access.Action, request wire.Key) bool {
-	d := b.decide(a)
+// authorizeAction reports whether a is allowed, and audits a denial.
+func (h *Handlers) authorizeAction(a access.Action, request wire.Key) bool {
+	d := h.decide(a)
 	if !d.Allowed {
-		b.auditDenial(a, d, request.String())
+		h.auditDenial(a, d, request.String())
 	}
 	return d.Allowed
 }
 
-// allowed reports whether the caller may perform op on the named resource (S-32). A denial is
-// audited, so it must fail the request or a part of it.
-func (b *Broker) allowed(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return b.require(actionOf(c.Peer, op, r, name), c.Key)
+// authorize reports whether the caller may perform op on the named resource (S-32). It writes a
+// denial to the audit log, so a denial must fail the request or a part of it.
+func (h *Handlers) authorize(c *server.Call, op access.Operation, r access.Resource, name string) bool {
+	return h.authorizeAction(actionOf(c.Peer, op, r, name), c.Key)
 }
 
-func (b *Broker) allowedCluster(c *server.Call, op access.Operation) bool {
-	return b.allowed(c, op, access.Cluster, access.ClusterName)
+// authorizeCluster is authorize for the cluster resource. It audits a denial.
+func (h *Handlers) authorizeCluster(c *server.Call, op access.Operation) bool {
+	return h.authorize(c, op, access.Cluster, access.ClusterName)
 }
 
-func (b *Broker) allowedTopic(c *server.Call, op access.Operation, topic string) bool {
-	return b.allowed(c, op, access.Topic, topic)
+// authorizeTopic is authorize for a topic. It audits a denial.
+func (h *Handlers) authorizeTopic(c *server.Call, op access.Operation, topic string) bool {
+	return h.authorize(c, op, access.Topic, topic)
 }
 
-// permitted is like allowed, but does not audit a denial (S-35). It is for checks that filter a
-// listing, and for permissions that have an alternative.
-func (b *Broker) permitted(c *server.Call, op access.Operation, r access.Resource, name string) bool {
-	return b.decide(actionOf(c.Peer, op, r, name)).Allowed
+// isAuthorized is like authorize, but does not audit a denial (S-35). It is for checks that filter
+// a listing, and for permissions that have an alternative.
+func (h *Handlers) isAuthorized(c *server.Call, op access.Operation, r access.Resource, name string) bool {
+	return h.decide(actionOf(c.Peer, op, r, name)).Allowed
 }
 
-func (b *Broker) permittedCluster(c *server.Call, op access.Operation) bool {
-	return b.permitted(c, op, access.Cluster, access.ClusterName)
+// isAuthorizedOnCluster is isAuthorized for the cluster resource. It does not audit a denial.
+func (h *Handlers) isAuthorizedOnCluster(c *server.Call, op access.Operation) bool {
+	return h.isAuthorized(c, op, access.Cluster, access.ClusterName)
 }
 
-// canSeeTopic reports whether a listing may show the topic to the caller.
-func (b *Broker) canSeeTopic(c *server.Call, topic string) bool {
-	return b.permitted(c, access.Describe, access.Topic, topic)
+// canSeeTopic reports whether a listing may show the topic to the caller. It does not audit.
+func (h *Handlers) canSeeTopic(c *server.Call, topic string) bool {
+	return h.isAuthorized(c, access.Describe, access.Topic, topic)
 }
 
 // authorizedOperations returns the operations that the caller may perform on a resource, as the bit
 // set of an authorized operations field (KIP-430).
-func (b *Broker) authorizedOperations(c *server.Call, r access.Resource, name string) (set int32) {
+func (h *Handlers) authorizedOperations(c *server.Call, r access.Resource, name string) (set int32) {
 	for _, op := range r.Operations() {
-		if b.permitted(c, op, r, name) {
+		if h.isAuthorized(c, op, r, name) {
 			set |= 1 << op
 		}
 	}
@@ -106,11 +109,11 @@ func (b *Broker) authorizedOperations(c *server.Call, r access.Resource, name st
 }
 
 // checkACLRequest returns the error of a request that needs op on the cluster and an authorizer.
-func (b *Broker) checkACLRequest(c *server.Call, op access.Operation) (code errcode.Code, message string) {
+func (h *Handlers) checkACLRequest(c *server.Call, op access.Operation) (code errcode.Code, message string) {
 	switch {
-	case !b.allowedCluster(c, op):
+	case !h.authorizeCluster(c, op):
 		return errcode.ClusterAuthorizationFailed, op.String() + " permission on the cluster is required"
-	case !b.Config.Broker.Authorization.Enabled:
+	case !h.Config.Broker.Authorization.Enabled:
 		return errcode.SecurityDisabled, "no authorizer is configured; set authorizer.class.name on every node"
 	}
 	return errcode.None, ""

@@ -10,18 +10,20 @@ import (
 )
 
 // authorizeConfig returns the authorization error for op on a resource's config, or None.
-func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.ResourceType, name string) errcode.Code {
+func (h *Handlers) authorizeConfig(
+	c *server.Call, op access.Operation, t schema.ResourceType, name string,
+) errcode.Code {
 	switch t {
 	case schema.TopicResource:
-		if !b.allowedTopic(c, op, name) {
+		if !h.authorizeTopic(c, op, name) {
 			return errcode.TopicAuthorizationFailed
 		}
 	case schema.GroupResource:
-		if !b.allowed(c, op, access.Group, name) {
+		if !h.authorize(c, op, access.Group, name) {
 			return errcode.GroupAuthorizationFailed
 		}
 	default:
-		if !b.allowedCluster(c, op) {
+		if !h.authorizeCluster(c, op) {
 			return errcode.ClusterAuthorizationFailed
 		}
 	}
@@ -31,12 +33,12 @@ func (b *Broker) authorizeConfig(c *server.Call, op access.Operation, t schema.R
 // checkAlterConfig returns an error result if the caller may not alter the resource, or if the
 // resource is a broker logger, whose level is not stored in the metadata log. It returns nil if the
 // controller should process the resource.
-func (b *Broker) checkAlterConfig(
+func (h *Handlers) checkAlterConfig(
 	c *server.Call, t kmsg.ConfigResourceType, name string,
 ) *kmsg.AlterConfigsResponseResource {
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
-	code := b.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
+	code := h.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
 	switch {
 	case code != errcode.None:
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")

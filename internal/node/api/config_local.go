@@ -19,20 +19,20 @@ import (
 // checkOwnConfig returns why this node could not apply what req changes in its own dynamic config,
 // or "". Only this node can open a key store on its disk, so it checks before it forwards the
 // request. The controller reports the reason, and makes all other checks.
-func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
-	if b.CheckOwnConfig == nil {
+func (h *Handlers) checkOwnConfig(c *server.Call, req kmsg.Request) string {
+	if h.CheckOwnConfig == nil {
 		return ""
 	}
-	im := b.Metadata.Committed()
-	own := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(b.Config.Self))}
-	recs := b.previewConfigChange(im, own, req)
-	if len(recs) == 0 || b.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != errcode.None {
+	im := h.Metadata.Committed()
+	own := metadata.Resource{Type: schema.BrokerResource, Name: strconv.Itoa(int(h.Config.Self))}
+	recs := h.previewConfigChange(im, own, req)
+	if len(recs) == 0 || h.authorizeConfig(c, access.AlterConfigs, own.Type, own.Name) != errcode.None {
 		return ""
 	}
 	layers := config.Layers{
 		Broker:  map[string]string{},
 		Default: im.Config(metadata.Resource{Type: own.Type}),
-		Static:  b.Config.Static,
+		Static:  h.Config.Static,
 	}
 	maps.Copy(layers.Broker, im.Config(own))
 	var changed []string
@@ -49,7 +49,7 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 	if err != nil {
 		return "" // the controller finds this too
 	}
-	if err := b.CheckOwnConfig(&next, changed); err != nil {
+	if err := h.CheckOwnConfig(&next, changed); err != nil {
 		return err.Error()
 	}
 	return ""
@@ -57,7 +57,7 @@ func (b *Broker) checkOwnConfig(c *server.Call, req kmsg.Request) string {
 
 // previewConfigChange returns the records that an AlterConfigs or IncrementalAlterConfigs request
 // would write for one resource.
-func (b *Broker) previewConfigChange(
+func (h *Handlers) previewConfigChange(
 	im *metadata.Image, res metadata.Resource, req kmsg.Request,
 ) (recs []schema.Record) {
 	matches := func(t kmsg.ConfigResourceType, name string) bool {
@@ -69,14 +69,14 @@ func (b *Broker) previewConfigChange(
 			return matches(r.ResourceType, r.ResourceName)
 		}); i >= 0 {
 			_, recs = controller.AlterConfigs(im,
-				&kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, b.controllerEnv())
+				&kmsg.AlterConfigsRequest{Resources: req.Resources[i : i+1]}, h.controllerEnv())
 		}
 	case *kmsg.IncrementalAlterConfigsRequest:
 		if i := slices.IndexFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 			return matches(r.ResourceType, r.ResourceName)
 		}); i >= 0 {
 			only := &kmsg.IncrementalAlterConfigsRequest{Resources: req.Resources[i : i+1]}
-			_, recs = controller.IncrementalAlterConfigs(im, only, b.controllerEnv())
+			_, recs = controller.IncrementalAlterConfigs(im, only, h.controllerEnv())
 		}
 	}
 	return recs

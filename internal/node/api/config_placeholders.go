@@ -11,15 +11,15 @@ import (
 
 // resolvePublicPlaceholders replaces the placeholders of public config providers in a request that
 // changes this broker's config or the default of all brokers. The controller rejects any that remain.
-func (b *Broker) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
+func (h *Handlers) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
 	resolve := func(t kmsg.ConfigResourceType, resource, name string, value *string) {
-		isOwn := t == kmsg.ConfigResourceTypeBroker && (resource == "" || resource == strconv.Itoa(int(b.Config.Self)))
-		if !isOwn || value == nil || !b.permittedCluster(c, access.AlterConfigs) {
+		isOwn := t == kmsg.ConfigResourceTypeBroker && (resource == "" || resource == strconv.Itoa(int(h.Config.Self)))
+		if !isOwn || value == nil || !h.isAuthorizedOnCluster(c, access.AlterConfigs) {
 			return
 		}
-		resolved, err := b.Resolver.ResolvePublic(name, *value)
+		resolved, err := h.Resolver.ResolvePublic(name, *value)
 		if err != nil { // it tells which files exist, so the client does not get it
-			b.Logger.Warn("cannot resolve a placeholder in a dynamic config", "key", name, "error", err)
+			h.Logger.Warn("cannot resolve a placeholder in a dynamic config", "key", name, "error", err)
 			return
 		}
 		*value = resolved

@@ -15,18 +15,18 @@ type Controller interface {
 }
 
 // brokerRequest handles every request that brokers send to the active controller.
-func brokerRequest(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
-	if !b.allowedCluster(c, access.ClusterAction) {
+func brokerRequest(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
+	if !h.authorizeCluster(c, access.ClusterAction) {
 		return respondNow(cluster.ErrorResponse(req, errcode.ClusterAuthorizationFailed), c.Version)
 	}
-	return b.askController(c, req, func(r *server.Reply, err error) {
+	return h.askController(c, req, func(r *server.Reply, err error) {
 		encodeResponse(r, cluster.ErrorResponse(req, cluster.ChangeErrorCode(err)))
 	})
 }
 
 // askController responds with the controller's response to req, or calls fail if there is none.
-func (b *Broker) askController(c *server.Call, req kmsg.Request, fail func(*server.Reply, error)) server.Pending {
-	return respondWhenDone(c, fail, func(done func(kmsg.Response, error)) { b.Controller.Handle(req, done) })
+func (h *Handlers) askController(c *server.Call, req kmsg.Request, fail func(*server.Reply, error)) server.Pending {
+	return respondWhenDone(c, fail, func(done func(kmsg.Response, error)) { h.Controller.Handle(req, done) })
 }
 
 // respondWhenDone calls start, and responds with the result that it passes to done, then or later.

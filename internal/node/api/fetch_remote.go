@@ -44,7 +44,7 @@ func remoteLog(p *partition.Partition, t partition.Tiers) *remotereader.Log {
 // not cached, the result stays empty, and the end of the download wakes the fetch.
 func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	if f.remote == nil {
-		f.remote = &remoteFetch{deadline: f.arrived.Add(min(f.b.Remote.Settings().FetchMaxWait, maxWait))}
+		f.remote = &remoteFetch{deadline: f.arrived.Add(min(f.handlers.Remote.Settings().FetchMaxWait, maxWait))}
 		f.remote.waiter.Wake = f.partitions.ready.Interrupt
 	}
 	tiers := *r.res.Remote
@@ -58,7 +58,7 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	if f.remote.pending < f.maxBytes/remote.ChunkBytes+extraDownloads {
 		read.Waiter = &f.remote.waiter
 	}
-	res, err := f.b.Remote.Read(remoteLog(r.part, tiers), read)
+	res, err := f.handlers.Remote.Read(remoteLog(r.part, tiers), read)
 	if err == nil && res.LocalMarkers > 0 {
 		var local []commitlog.AbortedTxn
 		local, err = tiers.Local.AbortedIn(res.LocalMarkers, res.Next)
@@ -75,7 +75,7 @@ func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
 	case err != nil:
 		res.Batches.Release()
 		if res.LocalMarkers > 0 {
-			f.b.Logger.Error("cannot list aborted transactions for a remote read",
+			f.handlers.Logger.Error("cannot list aborted transactions for a remote read",
 				"partition", r.part.Name.String(), "error", err)
 		}
 		r.res = partition.ErrorResult(errcode.KafkaStorageError)
@@ -103,7 +103,8 @@ func (f *fetchOp) readRecords(r *partitionResult, req partition.ReadRequest) {
 // remote.fetch.max.wait.ms, even if the client asked for a shorter wait (O-43). From then on, any
 // record completes it.
 func (f *fetchOp) extendWaitForRemote() bool {
-	if f.remote == nil || f.remote.pending == 0 || f.bytes > 0 || !f.b.Env.Clock.Now().Before(f.remote.deadline) {
+	isOnlyRemote := f.remote != nil && f.remote.pending != 0 && f.bytes <= 0
+	if !isOnlyRemote || !f.handlers.Env.Clock.Now().Before(f.remote.deadline) {
 		return false
 	}
 	f.deadline, f.minBytes = f.remote.deadline, 1
@@ -112,6 +113,6 @@ func (f *fetchOp) extendWaitForRemote() bool {
 
 func (f *fetchOp) stopWaitingForRemote() {
 	if f.remote != nil {
-		f.b.Remote.Forget(&f.remote.waiter)
+		f.handlers.Remote.Forget(&f.remote.waiter)
 	}
 }

@@ -22,10 +22,10 @@ const debuggingReplica ident.BrokerID = -2
 func (f *fetchOp) fromFollower() bool { return f.replica >= 0 }
 
 // rackAwareReads reports whether replica.selector.class enables follower fetching (KIP-392).
-func (b *Broker) rackAwareReads() bool { return b.Config.Broker.Replication.RackAwareReads }
+func (h *Handlers) rackAwareReads() bool { return h.Config.Broker.Replication.RackAwareReads }
 
-func (b *Broker) offsetsDelay() time.Duration {
-	if b.rackAwareReads() {
+func (h *Handlers) offsetsDelay() time.Duration {
+	if h.rackAwareReads() {
 		return offsetsDelayRackAware
 	}
 	return offsetsDelay
@@ -35,16 +35,16 @@ func (b *Broker) offsetsDelay() time.Duration {
 func (f *fetchOp) readForConsumer(
 	p *partition.Partition, r partition.ReadRequest,
 ) (res partition.ReadResult, redirect ident.BrokerID) {
-	r.FromFollower = f.replica == debuggingReplica || (f.version >= 11 && f.b.rackAwareReads())
+	r.FromFollower = f.replica == debuggingReplica || (f.version >= 11 && f.handlers.rackAwareReads())
 	redirect = ident.NoBroker
 	res = p.Read(r)
-	if isAheadOfLog(p, r, &res) && f.b.mayBeDeposed(p.ID, p.Name.Partition) {
+	if isAheadOfLog(p, r, &res) && f.handlers.mayBeDeposed(p.ID, p.Name.Partition) {
 		return partition.ErrorResult(errcode.NotLeaderOrFollower), redirect
 	}
 	if f.rack == "" || res.Code != errcode.None || res.Diverging {
 		return res, redirect
 	}
-	im := f.b.Metadata.Image()
+	im := f.handlers.Metadata.Image()
 	if id := p.ReadReplica(f.rack, r.Offset, im); id != ident.NoBroker {
 		if _, ok := endpointOf(im, f.caller.Listener, id); ok {
 			res.Region.Release()
@@ -77,16 +77,16 @@ func (f *fetchOp) readForFollower(
 		ID:          f.replica,
 		BrokerEpoch: f.replicaEpoch,
 		LogStart:    e.LogStart,
-		Brokers:     f.b.Metadata.Image(),
+		Brokers:     f.handlers.Metadata.Image(),
 		DiskFull:    e.MaxBytes == 0,
 	}
-	from.Suspected = f.b.isSuspectedFollower(f.replica)
+	from.Suspected = f.handlers.isSuspectedFollower(f.replica)
 	r.Replica = &from
 	throttled := p.Settings().LeaderThrottled.Contains(p.Name.Partition)
 	var now time.Time
 	if throttled {
-		now = f.b.Env.Clock.Now()
-		delay := f.b.LeaderThrottle.Delay(now)
+		now = f.handlers.Env.Clock.Now()
+		delay := f.handlers.LeaderThrottle.Delay(now)
 		from.Throttled = delay > 0
 		if from.Throttled && now.Add(delay).Before(f.deadline) {
 			f.deadline = now.Add(delay)
@@ -94,10 +94,10 @@ func (f *fetchOp) readForFollower(
 	}
 	res := p.Read(r)
 	if throttled {
-		f.b.LeaderThrottle.Record(now, res.Region.Len)
+		f.handlers.LeaderThrottle.Record(now, res.Region.Len)
 	}
 	if res.ISRUnsettled {
-		f.b.ScheduleISRUpdate(p)
+		f.handlers.ScheduleISRUpdate(p)
 	}
 	return res
 }

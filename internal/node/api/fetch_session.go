@@ -154,9 +154,9 @@ func (f *fetchPartitions) unwatch() {
 // resolveFetchPartition authorizes an entry and returns its partition. It looks the partition up
 // again if the cached one has been removed. The partition checks its role and its replicas on every
 // read.
-func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, errcode.Code) {
+func (h *Handlers) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partition.Partition, errcode.Code) {
 	if e.part != nil && !e.part.IsGone() {
-		if !b.canRead(f, e.topic) {
+		if !h.canRead(f, e.topic) {
 			return nil, errcode.TopicAuthorizationFailed
 		}
 		return e.part, errcode.None
@@ -165,15 +165,15 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 		e.part.Unwatch(e.watch)
 		e.part = nil
 	}
-	im := b.Metadata.Image()
-	topic, code := b.resolveFetchTopic(im, f, e)
+	im := h.Metadata.Image()
+	topic, code := h.resolveFetchTopic(im, f, e)
 	if code != errcode.None {
 		return nil, code
 	}
 	if topic != nil {
 		e.topicID, e.topic = topic.ID, topic.Name
 	}
-	p, code := b.Partitions.Hosted(topic, e.Index)
+	p, code := h.Partitions.Hosted(topic, e.Index)
 	if code != errcode.None {
 		return nil, code
 	}
@@ -186,7 +186,9 @@ func (b *Broker) resolveFetchPartition(f *fetchOp, e *cachedPartition) (*partiti
 
 // resolveFetchTopic authorizes and looks up an entry's topic, by ID since v13 and by name before
 // (W-43).
-func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPartition) (*metadata.Topic, errcode.Code) {
+func (h *Handlers) resolveFetchTopic(
+	im *metadata.Image, f *fetchOp, e *cachedPartition,
+) (*metadata.Topic, errcode.Code) {
 	if f.version >= 13 {
 		topic := im.TopicByID(e.id)
 		switch {
@@ -194,12 +196,12 @@ func (b *Broker) resolveFetchTopic(im *metadata.Image, f *fetchOp, e *cachedPart
 			return nil, errcode.TopicAuthorizationFailed
 		case topic == nil:
 			return nil, e.missingTopicCode(im)
-		case !b.canRead(f, topic.Name):
+		case !h.canRead(f, topic.Name):
 			return nil, errcode.TopicAuthorizationFailed
 		}
 		return topic, errcode.None
 	}
-	if !b.canRead(f, string(e.name)) {
+	if !h.canRead(f, string(e.name)) {
 		return nil, errcode.TopicAuthorizationFailed
 	}
 	return im.Topic(string(e.name)), errcode.None
@@ -217,9 +219,9 @@ func (p *cachedPartition) missingTopicCode(im *metadata.Image) errcode.Code {
 	return errcode.InconsistentTopicID
 }
 
-func (b *Broker) canRead(f *fetchOp, topic string) bool {
+func (h *Handlers) canRead(f *fetchOp, topic string) bool {
 	return f.fromFollower() ||
-		(!f.impostor && b.require(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch))
+		(!f.impostor && h.authorizeAction(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch))
 }
 
 // fetchSession is an incremental fetch session (KIP-227). It caches a client's partitions so that
@@ -272,7 +274,7 @@ const evictionAge = int64(2 * time.Minute)
 // attachSession finds or creates the request's session and applies the request's partition changes
 // to it. The fetch is sessionless if the client wants no session or the cache is full (W-40).
 func (f *fetchOp) attachSession(req wire.FetchRequest) errcode.Code {
-	cache := f.b.sessions
+	cache := f.handlers.sessions
 	if req.SessionEpoch != 0 && req.SessionEpoch != -1 { // any other epoch, even a negative one, is incremental
 		return f.resumeSession(cache, req)
 	}
@@ -295,7 +297,7 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) errcode.Code {
 		return errcode.None
 	}
 	owner := sessionOwner{f.replica, f.replicaEpoch, f.caller.Principal}
-	f.session = cache.create(f.b.Env.Rand, f.partitions, f.version >= 13, owner, f.arrived.UnixNano())
+	f.session = cache.create(f.handlers.Env.Rand, f.partitions, f.version >= 13, owner, f.arrived.UnixNano())
 	if f.session == nil {
 		f.resolveAll()
 		return errcode.None
@@ -310,7 +312,7 @@ func (f *fetchOp) attachSession(req wire.FetchRequest) errcode.Code {
 // each partition is read.
 func (f *fetchOp) resolveAll() {
 	for _, e := range f.partitions.order {
-		_, _ = f.b.resolveFetchPartition(f, e)
+		_, _ = f.handlers.resolveFetchPartition(f, e)
 	}
 }
 
@@ -330,7 +332,7 @@ func (f *fetchOp) resumeSession(cache *fetchSessionCache, req wire.FetchRequest)
 			if e == nil {
 				e = s.partitions.add(t, p)
 				s.partitions.byKey[k] = e
-				_, _ = f.b.resolveFetchPartition(f, e)
+				_, _ = f.handlers.resolveFetchPartition(f, e)
 			}
 			e.FetchPartition = normalizeEpochs(p)
 			if f.fromFollower() { // it may have discarded a response
@@ -509,8 +511,8 @@ func (c *fetchSessionCache) removeLocked(s *fetchSession) {
 
 // FetchSessions returns the number of fetch sessions, the total number of partitions in them, and
 // the number of evictions since startup.
-func (b *Broker) FetchSessions() (count, partitions int, evictions int64) {
-	t := b.sessions
+func (h *Handlers) FetchSessions() (count, partitions int, evictions int64) {
+	t := h.sessions
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, s := range t.byID {
@@ -519,4 +521,4 @@ func (b *Broker) FetchSessions() (count, partitions int, evictions int64) {
 	return len(t.byID), partitions, t.evictions
 }
 
-var _ server.Router = (*Broker)(nil)
+var _ server.Router = (*Handlers)(nil)

@@ -6,14 +6,14 @@ import (
 )
 
 // wakeFetch makes a follower's Fetch complete without waiting. The Fetch may not have arrived yet.
-func wakeFetch(b *Broker, c *server.Call) server.Pending {
+func wakeFetch(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseWakeFetch(c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	b.sessions.mu.Lock()
-	s := b.sessions.byID[req.SessionID]
-	b.sessions.mu.Unlock()
+	h.sessions.mu.Lock()
+	s := h.sessions.byID[req.SessionID]
+	h.sessions.mu.Unlock()
 	if s != nil && s.owner.isFollower() {
 		s.wokenEpoch.Store(req.SessionEpoch)
 		s.partitions.ready.Interrupt()
@@ -28,13 +28,13 @@ func (f *fetchOp) isWoken() bool {
 
 // verifyLog checks records that a follower has found corrupt. The network may be the cause, so the
 // leader believes only its own disk.
-func verifyLog(b *Broker, c *server.Call) server.Pending {
+func verifyLog(h *Handlers, c *server.Call) server.Pending {
 	req, err := wire.ParseVerifyLog(c.Body)
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	if p := b.Partitions.Get(req.Topic, req.Index); p != nil {
-		p.Verify(req.Offset, min(int(max(req.MaxBytes, 1)), b.Config.FetchMaxBytes))
+	if p := h.Partitions.Get(req.Topic, req.Index); p != nil {
+		p.Verify(req.Offset, min(int(max(req.MaxBytes, 1)), h.Config.FetchMaxBytes))
 	}
 	return server.NoResponse()
 }

@@ -23,24 +23,24 @@ import (
 
 // forward sends a client's admin request to the active controller, which may be this node, and
 // returns the controller's response once the change is visible on this broker.
-func forward(b *Broker, c *server.Call, req kmsg.Request) server.Pending {
-	b.resolvePublicPlaceholders(c, req)
-	e := b.newEnvelope(c, req)
-	timeout := b.forwardTimeout(req)
+func forward(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
+	h.resolvePublicPlaceholders(c, req)
+	e := h.newEnvelope(c, req)
+	timeout := h.forwardTimeout(req)
 	logDeadline := c.Arrived.Add(min(clientTimeout(req), maxNewLogWait))
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
-		ctx, cancel := env.WithTimeout(ctx, b.Env.Clock, timeout)
+		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, timeout)
 		defer cancel()
-		resp := b.sendEnvelope(ctx, e, req)
-		b.awaitLogsLoaded(topicsWithNewPartitions(resp), logDeadline, ctx.Done())
+		resp := h.sendEnvelope(ctx, e, req)
+		h.awaitLogsLoaded(topicsWithNewPartitions(resp), logDeadline, ctx.Done())
 		return resp
 	})
 }
 
 // sendEnvelope sends e, which encloses req, and waits until this node has applied the change. It
 // returns the response to req, which reports any failure.
-func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request) kmsg.Response {
-	outer, err := b.repeatUntilAnswered(ctx, e, req)
+func (h *Handlers) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request) kmsg.Response {
+	outer, err := h.repeatUntilAnswered(ctx, e, req)
 	if err != nil {
 		return errorResponse(req, errcode.RequestTimedOut, err.Error())
 	}
@@ -49,20 +49,20 @@ func (b *Broker) sendEnvelope(ctx context.Context, e *kmsg.EnvelopeRequest, req 
 		return errorResponse(req, errcode.UnknownServerError, err.Error())
 	}
 	// The change is committed, so the response is correct even if this node does not apply it in time.
-	_ = b.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= offset })
+	_ = h.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= offset })
 	return resp
 }
 
 // repeatUntilAnswered sends e until a controller reports its outcome or ctx ends. Like Apache Kafka,
 // it also repeats a request that a failed controller may have executed. The response is then that of
 // a second execution, such as TOPIC_ALREADY_EXISTS.
-func (b *Broker) repeatUntilAnswered(
+func (h *Handlers) repeatUntilAnswered(
 	ctx context.Context, e *kmsg.EnvelopeRequest, req kmsg.Request,
 ) (*kmsg.EnvelopeResponse, error) {
-	before := b.Metadata.Image()
+	before := h.Metadata.Image()
 	outcome := "was not executed"
 	for backoff := repeatBackoffMin; ; backoff = min(2*backoff, repeatBackoffMax) {
-		resp, err := b.ControllerClient.Request(ctx, e)
+		resp, err := h.ControllerClient.Request(ctx, e)
 		if err == nil && !isInterrupted(resp.(*kmsg.EnvelopeResponse)) {
 			return resp.(*kmsg.EnvelopeResponse), nil
 		}
@@ -72,7 +72,7 @@ func (b *Broker) repeatUntilAnswered(
 		if !errors.Is(err, cluster.ErrNoController) {
 			outcome = "may or may not have been executed"
 		}
-		if errors.Is(err, cluster.ErrNoController) || env.Sleep(ctx, b.Env.Clock, backoff) != nil {
+		if errors.Is(err, cluster.ErrNoController) || env.Sleep(ctx, h.Env.Clock, backoff) != nil {
 			return nil, fmt.Errorf("the request %s: %w", outcome, err)
 		}
 		markRepeated(e, topicsToDelete(before, req))
@@ -112,16 +112,16 @@ const (
 
 // forwardTimeout returns how long to wait for the controller. It is a little shorter than the
 // client's timeout, so that the client receives the error instead of giving up on the connection.
-func (b *Broker) forwardTimeout(req kmsg.Request) time.Duration {
+func (h *Handlers) forwardTimeout(req kmsg.Request) time.Duration {
 	if describe, ok := req.(*kmsg.DescribeQuorumRequest); ok {
 		if wait, ok := wire.QuorumWait(describe); ok {
-			return min(wait, b.Config.RequestTimeout)
+			return min(wait, h.Config.RequestTimeout)
 		}
 		return describeQuorumTimeout
 	}
 	timeout := clientTimeout(req)
 	if timeout == 0 {
-		timeout = b.Config.RequestTimeout
+		timeout = h.Config.RequestTimeout
 	}
 	return max(timeout-timeout/10, minForwardTimeout)
 }
@@ -154,9 +154,9 @@ func topicsWithNewPartitions(resp kmsg.Response) (topics []string) {
 }
 
 // forwarderConfig returns this node's static config without passwords and unknown keys.
-func (b *Broker) forwarderConfig() map[string]string {
-	static := map[string]string{"node.id": strconv.Itoa(int(b.Config.Self))}
-	for name, value := range b.Config.Static {
+func (h *Handlers) forwarderConfig() map[string]string {
+	static := map[string]string{"node.id": strconv.Itoa(int(h.Config.Self))}
+	for name, value := range h.Config.Static {
 		if k, _, ok := config.LookupBroker(name); ok && k.Type != config.TypePassword {
 			static[name] = config.Redact(config.ScopeBroker, name, value)
 		}
@@ -167,8 +167,8 @@ func (b *Broker) forwarderConfig() map[string]string {
 // forwarderEnv returns the environment for a config change. Whether a value is valid depends on the
 // static config that it overrides, and a client sends a broker's own configs to that broker. The
 // controller therefore uses the static config of the forwarding broker instead of its own.
-func (b *Broker) forwarderEnv(c *server.Call) (controller.Env, error) {
-	e := b.controllerEnv()
+func (h *Handlers) forwarderEnv(c *server.Call) (controller.Env, error) {
+	e := h.controllerEnv()
 	if c.ForwarderConfig == nil {
 		return e, nil
 	}
@@ -187,9 +187,9 @@ const selfPrincipal = "self"
 
 // ServeLocal handles a request of this node itself, without a connection. req must have a served
 // key and version. An error means that the outcome is unknown.
-func (b *Broker) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+func (h *Handlers) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
 	key, version := wire.Key(req.Key()), req.GetVersion()
-	route, err := b.Route(key, version, onBoth)
+	route, err := h.Route(key, version, onBoth)
 	if err != nil {
 		return nil, err
 	}
@@ -197,7 +197,7 @@ func (b *Broker) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Respons
 		Key:     key,
 		Version: version,
 		Body:    req.AppendTo(nil),
-		Arrived: b.Env.Clock.Now(),
+		Arrived: h.Env.Clock.Now(),
 		Peer:    &server.Peer{Listener: &server.Listener{Kind: onBoth}, Principal: selfPrincipal},
 	}).Await(ctx.Done())
 	if err != nil {

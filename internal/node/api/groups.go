@@ -25,13 +25,13 @@ type groupCommand func(*group.Groups, time.Time, rsm.Ticket) group.Output
 
 // coordinatorPartition returns the partition of the named internal topic that owns key. It returns
 // an error code if the topic does not exist or this broker does not lead that partition.
-func (b *Broker) coordinatorPartition(name, key string) (int32, errcode.Code) {
-	topic := b.Metadata.Image().Topic(name)
+func (h *Handlers) coordinatorPartition(name, key string) (int32, errcode.Code) {
+	topic := h.Metadata.Image().Topic(name)
 	if topic == nil {
 		return 0, errcode.CoordinatorNotAvailable
 	}
 	index := partitionOf(key, len(topic.Partitions))
-	if topic.Partitions[index].Leader != b.Config.Self || b.hasLostLeadership(topic.ID, index) {
+	if topic.Partitions[index].Leader != h.Config.Self || h.hasLostLeadership(topic.ID, index) {
 		return 0, errcode.NotCoordinator
 	}
 	return index, errcode.None
@@ -119,15 +119,15 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
 // an error code. cancel is nil if the command was not submitted.
 func submitGroupCommand[T any](
-	b *Broker, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code),
+	h *Handlers, id string, mode coordinator.Access, command groupCommand, done func(T, errcode.Code),
 ) (cancel func()) {
 	var none T
-	index, code := b.coordinatorPartition(ident.OffsetsTopic, id)
+	index, code := h.coordinatorPartition(ident.OffsetsTopic, id)
 	if code != errcode.None {
 		done(none, code)
 		return nil
 	}
-	return b.submitToGroupPartition(index, mode, command, func(response any, err error) {
+	return h.submitToGroupPartition(index, mode, command, func(response any, err error) {
 		if err != nil {
 			done(none, coordinator.ErrorCode(err))
 			return
@@ -138,11 +138,11 @@ func submitGroupCommand[T any](
 
 // submitToGroupPartition runs a command on the state machine of one __consumer_offsets partition,
 // after passing it the current metadata image.
-func (b *Broker) submitToGroupPartition(
+func (h *Handlers) submitToGroupPartition(
 	index int32, mode coordinator.Access, command groupCommand, done func(any, error),
 ) (cancel func()) {
-	im := b.Metadata.Image()
-	return b.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
+	im := h.Metadata.Image()
+	return h.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
 		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			g.OnMetadataUpdate(now, im)
 			return command(g, now, ticket)
@@ -155,40 +155,40 @@ func (b *Broker) submitToGroupPartition(
 // handleGroupRequest authorizes a request for one group, validates the group ID and responds with
 // the command's result. reject builds the response for an error code.
 func handleGroupRequest[T kmsg.Response](
-	b *Broker,
+	h *Handlers,
 	c *server.Call,
 	id string,
 	mode coordinator.Access,
 	reject func(errcode.Code) T,
 	command groupCommand,
 ) server.Pending {
-	code := b.authorizeGroup(c, access.Read, id)
+	code := h.authorizeGroup(c, access.Read, id)
 	if code == errcode.None && id == "" {
 		code = errcode.InvalidGroupID
 	}
 	if code != errcode.None {
 		return respondNow(reject(code), c.Version)
 	}
-	return respondFromGroup(b, c, id, mode, reject, command)
+	return respondFromGroup(h, c, id, mode, reject, command)
 }
 
 // respondFromGroup is like handleGroupRequest for a request that is already authorized and
 // validated.
 func respondFromGroup[T kmsg.Response](
-	b *Broker,
+	h *Handlers,
 	c *server.Call,
 	id string,
 	mode coordinator.Access,
 	reject func(errcode.Code) T,
 	command groupCommand,
 ) server.Pending {
-	q, response := startGroupCommand(b, id, mode, reject, command)
+	q, response := startGroupCommand(h, id, mode, reject, command)
 	return q.respond(c, response)
 }
 
 // startGroupCommand sends a command to a group's coordinator. response is valid once q is complete.
 func startGroupCommand[T kmsg.Response](
-	b *Broker,
+	h *Handlers,
 	id string,
 	mode coordinator.Access,
 	reject func(errcode.Code) T,
@@ -196,7 +196,7 @@ func startGroupCommand[T kmsg.Response](
 ) (q *fanOut, response func() kmsg.Response) {
 	var resp T
 	return startFanOut(1, func(_ int, done func()) func() {
-		return submitGroupCommand(b, id, mode, command, func(r T, code errcode.Code) {
+		return submitGroupCommand(h, id, mode, command, func(r T, code errcode.Code) {
 			resp = r
 			if code != errcode.None {
 				resp = reject(code)
@@ -206,8 +206,8 @@ func startGroupCommand[T kmsg.Response](
 	}), func() kmsg.Response { return resp }
 }
 
-func (b *Broker) authorizeGroup(c *server.Call, op access.Operation, id string) errcode.Code {
-	if !b.allowed(c, op, access.Group, id) {
+func (h *Handlers) authorizeGroup(c *server.Call, op access.Operation, id string) errcode.Code {
+	if !h.authorize(c, op, access.Group, id) {
 		return errcode.GroupAuthorizationFailed
 	}
 	return errcode.None

@@ -33,7 +33,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// harness runs a Broker without sockets, using real partitions and a metadata log that commits
+// harness runs the Handlers without sockets, using real partitions and a metadata log that commits
 // immediately.
 type harness struct {
 	StrayLogs // nil unless a test sets it
@@ -41,7 +41,7 @@ type harness struct {
 	changeErr     error         // if set, every metadata change fails with it
 	controllerErr error         // if set, every request to the controller fails with it
 	loadGate      chan struct{} // if set, coordinators load until it is closed
-	*Broker
+	*Handlers
 	t        testing.TB
 	dir      string
 	auth     *recordingAuthorizer
@@ -158,7 +158,7 @@ func newHarness(t testing.TB) *harness {
 		Image:       h.Image,
 		Coordinator: txns,
 	})
-	h.Broker = New(Options{
+	h.Handlers = New(Options{
 		ScheduleISRUpdate: func(*partition.Partition) {},
 		LeaderThrottle:    new(throttle.Limiter),
 		Env:               e,

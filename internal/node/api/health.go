@@ -20,19 +20,19 @@ type Health interface {
 	MayBeDeposed(p *metadata.Partition) bool
 }
 
-func (b *Broker) isTroubled() bool { return b.Health != nil && b.Health.Status().IsTroubled() }
+func (h *Handlers) isTroubled() bool { return h.Health != nil && h.Health.Status().IsTroubled() }
 
-func (b *Broker) isSuspectedFollower(id ident.BrokerID) bool {
-	return b.Health != nil && !b.Health.Status().Verdict.CanFollow(id, b.Config.Self)
+func (h *Handlers) isSuspectedFollower(id ident.BrokerID) bool {
+	return h.Health != nil && !h.Health.Status().Verdict.CanFollow(id, h.Config.Self)
 }
 
 // suspects lists the suspects of the controller, and this broker if its disk hangs.
-func (b *Broker) suspects() (all []wire.Suspect) {
-	if b.Health == nil {
+func (h *Handlers) suspects() (all []wire.Suspect) {
+	if h.Health == nil {
 		return nil
 	}
 	const hung = "has a disk that hangs"
-	status, self := b.Health.Status(), b.Config.Self
+	status, self := h.Health.Status(), h.Config.Self
 	for _, s := range status.Verdict.Suspects {
 		suspect := wire.Suspect{Broker: int32(s.Broker), Message: s.String()}
 		switch {
@@ -53,37 +53,37 @@ func (b *Broker) suspects() (all []wire.Suspect) {
 
 // routingImage returns the metadata from which clients learn the leaders. A broker cannot apply
 // metadata to a replica that is blocked on its disk, and then uses what it has received.
-func (b *Broker) routingImage() *metadata.Image {
-	if b.isTroubled() {
-		return b.Metadata.Committed()
+func (h *Handlers) routingImage() *metadata.Image {
+	if h.isTroubled() {
+		return h.Metadata.Committed()
 	}
-	return b.Metadata.Image()
+	return h.Metadata.Image()
 }
 
 // hasLostLeadership reports whether this broker must turn away the clients of a partition although
 // its replica still acts as the leader. It takes no lock of the partition.
-func (b *Broker) hasLostLeadership(id ident.TopicID, index int32) bool {
-	if !b.isTroubled() {
+func (h *Handlers) hasLostLeadership(id ident.TopicID, index int32) bool {
+	if !h.isTroubled() {
 		return false
 	}
-	p := partitionByID(b.Metadata.Committed(), id, index)
-	return p == nil || p.Leader != b.Config.Self || b.abandonsPartition(p)
+	p := partitionByID(h.Metadata.Committed(), id, index)
+	return p == nil || p.Leader != h.Config.Self || h.abandonsPartition(p)
 }
 
 // mayBeDeposed is Health.MayBeDeposed by ID. While it holds, a client that is ahead
 // of the log gets NOT_LEADER_OR_FOLLOWER. The usual errors would make it reset its offset or its
 // sequence numbers, and so repeat or skip records.
-func (b *Broker) mayBeDeposed(id ident.TopicID, index int32) bool {
-	p := partitionByID(b.Metadata.Image(), id, index)
-	if p == nil || b.Health == nil {
+func (h *Handlers) mayBeDeposed(id ident.TopicID, index int32) bool {
+	p := partitionByID(h.Metadata.Image(), id, index)
+	if p == nil || h.Health == nil {
 		return false
 	}
-	return b.Health.MayBeDeposed(p)
+	return h.Health.MayBeDeposed(p)
 }
 
 // abandonsPartition is health.Status.Abandons for this broker. p may be nil.
-func (b *Broker) abandonsPartition(p *metadata.Partition) bool {
-	return b.Health != nil && p != nil && b.Health.Status().Abandons(b.Config.Self, p)
+func (h *Handlers) abandonsPartition(p *metadata.Partition) bool {
+	return h.Health != nil && p != nil && h.Health.Status().Abandons(h.Config.Self, p)
 }
 
 func partitionByID(im *metadata.Image, id ident.TopicID, index int32) *metadata.Partition {
@@ -98,7 +98,7 @@ func partitionByID(im *metadata.Image, id ident.TopicID, index int32) *metadata.
 // serves. Nothing else would, because their replicas do not change.
 func (f *fetchOp) markLostLeaderships() {
 	for _, e := range f.partitions.order {
-		if p := e.part; p != nil && p.IsLeader() && f.b.hasLostLeadership(p.ID, p.Name.Partition) {
+		if p := e.part; p != nil && p.IsLeader() && f.handlers.hasLostLeadership(p.ID, p.Name.Partition) {
 			e.watch.Mark(1)
 		}
 	}
@@ -108,18 +108,18 @@ func (f *fetchOp) markLostLeaderships() {
 // it is isolated and serves none of their partitions.
 // Clients that keep asking the broker to which they are connected then ask another one, which knows
 // the new leaders. Tools, which name no topics, still find this broker.
-func (b *Broker) referToOtherBrokers(resp *kmsg.MetadataResponse) {
-	if !b.isTroubled() || len(resp.Topics) == 0 || len(resp.Brokers) < 2 {
+func (h *Handlers) referToOtherBrokers(resp *kmsg.MetadataResponse) {
+	if !h.isTroubled() || len(resp.Topics) == 0 || len(resp.Brokers) < 2 {
 		return
 	}
-	im, self := b.routingImage(), int32(b.Config.Self)
-	isolated := b.Health.Status().IsAlone()
+	im, self := h.routingImage(), int32(h.Config.Self)
+	isolated := h.Health.Status().IsAlone()
 	for _, t := range resp.Topics {
 		for _, p := range t.Partitions {
 			if p.Leader == self {
 				return
 			}
-			isolated = isolated || b.abandonsPartition(partitionByID(im, t.TopicID, p.Partition))
+			isolated = isolated || h.abandonsPartition(partitionByID(im, t.TopicID, p.Partition))
 		}
 	}
 	if !isolated {

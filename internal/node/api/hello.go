@@ -8,7 +8,7 @@ import (
 // Hello responds with self, the identity of this node. If the caller is authorized to act as a node
 // of this cluster, its connection becomes internal and its message is passed to onNode. A caller from
 // another cluster detects that from the response, and is passed to onWrongCluster. A node serves
-// Hello before it has a Broker, and even before it has a cluster.
+// Hello before it has Handlers, and even before it has a cluster.
 func Hello(
 	c *server.Call,
 	self wire.Identity,

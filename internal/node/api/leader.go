@@ -15,14 +15,14 @@ import (
 
 // openLog waits until p has loaded and validates the client's current leader epoch. The caller
 // reads the log and then confirms with p.InEpoch that the leadership still holds.
-func (b *Broker) openLog(
+func (h *Handlers) openLog(
 	c *server.Call,
 	p *partition.Partition,
 	clientEpoch ident.LeaderEpoch,
 	leaderOnly bool,
 	deadline time.Time,
 ) (*commitlog.Log, *partition.Leadership, errcode.Code) {
-	if p.Loading() && (!p.IsLeader() || !b.awaitLoaded(c, p, deadline)) {
+	if p.Loading() && (!p.IsLeader() || !h.awaitLoaded(c, p, deadline)) {
 		return nil, nil, errcode.NotLeaderOrFollower
 	}
 	log, l := p.Log(), p.Leadership()
@@ -64,15 +64,15 @@ func endpointOf(im *metadata.Image, l *server.Listener, id ident.BrokerID) (wire
 
 // leaderHint returns a partition's current leader for an error response, or nil if leaderOf finds
 // none. It adds that broker's endpoint to endpoints (KIP-951).
-func (b *Broker) leaderHint(
+func (h *Handlers) leaderHint(
 	l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
 ) (*wire.CurrentLeader, []wire.NodeEndpoint) {
-	im := b.routingImage()
-	if b.abandonsPartition(partitionByID(im, id, index)) {
+	im := h.routingImage()
+	if h.abandonsPartition(partitionByID(im, id, index)) {
 		return nil, endpoints
 	}
 	leader, endpoint, ok := leaderOf(im, l, im.TopicByID(id), index)
-	if p := b.Partitions.Get(id, index); p != nil {
+	if p := h.Partitions.Get(id, index); p != nil {
 		if local := p.Leadership(); local.Epoch > leader.Epoch { // a replica changes before the image is published
 			leader = wire.CurrentLeader{ID: local.Leader, Epoch: local.Epoch}
 			endpoint, ok = endpointOf(im, l, local.Leader)
@@ -89,9 +89,9 @@ func (b *Broker) leaderHint(
 
 // leaderCode returns the error code for a partition whose leader is unavailable or has no endpoint
 // on the caller's listener, or None (W-8).
-func (b *Broker) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) errcode.Code {
+func (h *Handlers) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Partition) errcode.Code {
 	leader := im.Broker(im.Leader(p))
-	if leader == nil || b.abandonsPartition(p) {
+	if leader == nil || h.abandonsPartition(p) {
 		return errcode.LeaderNotAvailable
 	}
 	if _, ok := leader.Endpoint(c.Listener.Name); ok {

@@ -93,7 +93,7 @@ func TestOffsetCommitV1StoresItsTimestamp(t *testing.T) {
 	}}
 	retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 	fetched := make(chan group.FetchResult, 1)
-	submitGroupCommand(h.Broker, "g", coordinator.Writes,
+	submitGroupCommand(h.Handlers, "g", coordinator.Writes,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 		}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })
@@ -114,7 +114,7 @@ func TestOffsetCommitV1WithExtremeTimestamps(t *testing.T) {
 		before := time.Now().Add(-time.Minute)
 		retry(h, req, 1, func(r *kmsg.OffsetCommitResponse) int16 { return r.Topics[0].Partitions[0].ErrorCode })
 		fetched := make(chan group.FetchResult, 1)
-		submitGroupCommand(h.Broker, "g", coordinator.Writes,
+		submitGroupCommand(h.Handlers, "g", coordinator.Writes,
 			func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 				return g.FetchOffsets(now, ticket, &group.Fetch{Group: "g", All: true})
 			}, func(r group.FetchResult, _ errcode.Code) { fetched <- r })

@@ -32,7 +32,7 @@ func TestPipelinedBatchRepeatsRetriableError(t *testing.T) {
 		}
 		req := produceRequest("t", 0, -1, batch)
 		req.Version = 9
-		pending := h.Broker.produce(&server.Call{
+		pending := h.Handlers.produce(&server.Call{
 			Key:     wire.Produce,
 			Version: 9,
 			Body:    req.AppendTo(nil),

@@ -58,9 +58,11 @@ const minVerifyWait = time.Second
 // addPartitions sends add to the coordinator and waits until the request's deadline.
 func (p *produceOp) addPartitions(c *server.Call, add *txn.Add) []errcode.Code {
 	timeout := make(chan struct{})
-	timer := p.b.Env.Clock.AfterFunc(max(p.deadline.Sub(p.b.Env.Clock.Now()), minVerifyWait), func() { close(timeout) })
+	clock := p.handlers.Env.Clock
+	wait := max(p.deadline.Sub(clock.Now()), minVerifyWait)
+	timer := clock.AfterFunc(wait, func() { close(timeout) })
 	defer timer.Stop()
-	return p.b.addToTransaction(add, c.PrepareToBlock(), timeout)
+	return p.handlers.addToTransaction(add, c.PrepareToBlock(), timeout)
 }
 
 // finishVerification appends or rejects a batch according to the coordinator's code. Coordinator

@@ -4,8 +4,8 @@ import "github.com/moldau/moldau/internal/node/server"
 
 // quorumMessage passes a Raft message to this node's replica of the metadata log. Before the replica
 // is open, the message is dropped; Raft retransmits.
-func quorumMessage(b *Broker, c *server.Call) server.Pending {
-	if q := b.Raft(); q != nil {
+func quorumMessage(h *Handlers, c *server.Call) server.Pending {
+	if q := h.Raft(); q != nil {
 		if err := q.Receive(c.Body, nil); err != nil {
 			return server.CloseConnection(err)
 		}
@@ -15,8 +15,8 @@ func quorumMessage(b *Broker, c *server.Call) server.Pending {
 
 // quorumRequest passes a request to this node's replica of the metadata log, which may hold it until
 // there is a new commit or leader.
-func quorumRequest(b *Broker, c *server.Call) server.Pending {
-	q := b.Raft()
+func quorumRequest(h *Handlers, c *server.Call) server.Pending {
+	q := h.Raft()
 	if q == nil || len(c.Body) == 0 {
 		return server.Now(func(*server.Reply) {})
 	}

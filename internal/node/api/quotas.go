@@ -10,8 +10,8 @@ import (
 
 // quotaClient returns the identity under which the caller's quotas are looked up. ok is false if no
 // quota can apply: the cluster has none, or the caller is a node.
-func (b *Broker) quotaClient(c *server.Call) (client quota.Client, ok bool) {
-	if !b.Quotas.Enabled() || c.Internal() || c.Principal == selfPrincipal {
+func (h *Handlers) quotaClient(c *server.Call) (client quota.Client, ok bool) {
+	if !h.Quotas.Enabled() || c.Internal() || c.Principal == selfPrincipal {
 		return client, false
 	}
 	return quota.Client{Principal: c.Principal, ClientID: c.ClientID}, true
@@ -20,34 +20,34 @@ func (b *Broker) quotaClient(c *server.Call) (client quota.Client, ok bool) {
 // meterRequest runs a handler and charges its time to the caller's request_percentage (KIP-124). The
 // time until the handler returns or blocks decides the throttle time of this response. The time to
 // encode the response is charged afterwards.
-func (b *Broker) meterRequest(c *server.Call, handle handler) server.Pending {
-	client, ok := b.quotaClient(c)
+func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
+	client, ok := h.quotaClient(c)
 	if !ok || c.Key == wire.ApiVersions { // a client sends ApiVersions before it logs in
-		return handle(b, c)
+		return handle(h, c)
 	}
-	if _, limited := b.Quotas.PerWindow(quota.Request, client); !limited {
-		return handle(b, c)
+	if _, limited := h.Quotas.PerWindow(quota.Request, client); !limited {
+		return handle(h, c)
 	}
-	start := b.Env.Clock.Now()
-	p := handle(b, c)
+	start := h.Env.Clock.Now()
+	p := handle(h, c)
 	if !p.HasResponse() { // W-7
 		return p
 	}
 	end := c.BlockedAt
 	if end.Before(start) {
-		end = b.Env.Clock.Now()
+		end = h.Env.Clock.Now()
 	}
-	return p.Throttled(b.Quotas.Charge(quota.Request, client, end.Sub(start).Seconds())).
-		AfterEncoding(func(took time.Duration) { b.Quotas.Charge(quota.Request, client, took.Seconds()) })
+	return p.Throttled(h.Quotas.Charge(quota.Request, client, end.Sub(start).Seconds())).
+		AfterEncoding(func(took time.Duration) { h.Quotas.Charge(quota.Request, client, took.Seconds()) })
 }
 
 // chargeProduce charges a Produce request to its sender and returns the throttle time.
-func (b *Broker) chargeProduce(c *server.Call) time.Duration {
-	client, ok := b.quotaClient(c)
+func (h *Handlers) chargeProduce(c *server.Call) time.Duration {
+	client, ok := h.quotaClient(c)
 	if !ok {
 		return 0
 	}
-	return b.Quotas.Charge(quota.Produce, client, float64(len(c.Body)))
+	return h.Quotas.Charge(quota.Produce, client, float64(len(c.Body)))
 }
 
 // applyQuota limits the response to one window of the consumer's quota, which keeps throttle times
@@ -57,17 +57,17 @@ func (b *Broker) chargeProduce(c *server.Call) time.Duration {
 // was paid for. That is not true of a new connection, so the first fetch on it only receives the
 // throttle time. Otherwise a consumer could escape its quota by reconnecting.
 func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
-	client, ok := f.b.quotaClient(c)
+	client, ok := f.handlers.quotaClient(c)
 	if !ok || f.fromFollower() {
 		return 0
 	}
-	perWindow, limited := f.b.Quotas.PerWindow(quota.Fetch, client)
+	perWindow, limited := f.handlers.Quotas.PerWindow(quota.Fetch, client)
 	if !limited {
 		return 0
 	}
 	if !c.FetchedUnderQuota {
 		c.FetchedUnderQuota = true
-		throttle = f.b.Quotas.Charge(quota.Fetch, client, 0)
+		throttle = f.handlers.Quotas.Charge(quota.Fetch, client, 0)
 	}
 	f.metered = throttle == 0
 	f.maxBytes = int(min(float64(f.maxBytes), max(perWindow, 1)))
@@ -79,7 +79,7 @@ func (f *fetchOp) chargeFetch() time.Duration {
 	if !f.metered {
 		return 0
 	}
-	return f.b.Quotas.Charge(quota.Fetch, quota.Client{
+	return f.handlers.Quotas.Charge(quota.Fetch, quota.Client{
 		Principal: f.caller.Principal,
 		ClientID:  f.clientID,
 	}, float64(f.bytes))
@@ -97,12 +97,12 @@ type mutationMeter struct {
 }
 
 // newMutationMeter returns the meter for a request whose versions are strict from strictFrom on.
-func (b *Broker) newMutationMeter(c *server.Call, strictFrom int16) *mutationMeter {
-	client, ok := b.quotaClient(c)
+func (h *Handlers) newMutationMeter(c *server.Call, strictFrom int16) *mutationMeter {
+	client, ok := h.quotaClient(c)
 	if !ok {
 		return &mutationMeter{}
 	}
-	return &mutationMeter{quotas: b.Quotas, client: client, strict: c.Version >= strictFrom}
+	return &mutationMeter{quotas: h.Quotas, client: client, strict: c.Version >= strictFrom}
 }
 
 // admit implements controller.Env.AdmitMutation.

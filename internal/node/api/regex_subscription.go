@@ -44,8 +44,8 @@ func newRegexResolutions() *regexResolutions {
 // topics in the background and passes the result to the group. It does not block, and does nothing
 // if the same resolution is already running. A failed resolution is not retried here, because the
 // group requests it again with the next heartbeat.
-func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
-	r := b.resolutions
+func (h *Handlers) ResolveRegex(stale *group.StaleRegex) {
+	r := h.resolutions
 	key := regexSubscription{stale.Group, stale.Expression}
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -53,8 +53,8 @@ func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
 		return
 	}
 	r.mu.pending[key] = true
-	b.Env.Spawn(&r.running, "regex resolution", func() { // ends with StopRegexResolutions at the latest
-		b.resolveRegex(stale)
+	h.Env.Spawn(&r.running, "regex resolution", func() { // ends with StopRegexResolutions at the latest
+		h.resolveRegex(stale)
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		delete(r.mu.pending, key)
@@ -63,43 +63,43 @@ func (b *Broker) ResolveRegex(stale *group.StaleRegex) {
 
 // StopRegexResolutions cancels the background resolutions and waits for their current time slices.
 // The group coordinator must be stopped first. It may be called more than once.
-func (b *Broker) StopRegexResolutions() {
-	b.resolutions.stopOnce.Do(func() { close(b.resolutions.stop) })
-	b.resolutions.running.Wait()
+func (h *Handlers) StopRegexResolutions() {
+	h.resolutions.stopOnce.Do(func() { close(h.resolutions.stop) })
+	h.resolutions.running.Wait()
 }
 
 // PendingRegexResolutions returns the number of background resolutions, running or waiting.
-func (b *Broker) PendingRegexResolutions() int {
-	b.resolutions.mu.Lock()
-	defer b.resolutions.mu.Unlock()
-	return len(b.resolutions.mu.pending)
+func (h *Handlers) PendingRegexResolutions() int {
+	h.resolutions.mu.Lock()
+	defer h.resolutions.mu.Unlock()
+	return len(h.resolutions.mu.pending)
 }
 
-func (b *Broker) resolveRegex(stale *group.StaleRegex) {
-	m := b.newTopicMatch(stale.Expression, stale.CanDescribe)
-	result, err := b.matchTopics(m, b.resolutions.stop)
+func (h *Handlers) resolveRegex(stale *group.StaleRegex) {
+	m := h.newTopicMatch(stale.Expression, stale.CanDescribe)
+	result, err := h.matchTopics(m, h.resolutions.stop)
 	for err == nil && result == nil {
-		subscribed, _ := b.awaitGroup(stale.Group, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
+		subscribed, _ := h.awaitGroup(stale.Group, func(g *group.Groups, _ time.Time, ticket rsm.Ticket) group.Output {
 			return g.HasRegexSubscriber(ticket, stale.Group, stale.Expression)
 		})
 		if !subscribed {
 			return
 		}
-		result, err = b.matchTopics(m, b.resolutions.stop)
+		result, err = h.matchTopics(m, h.resolutions.stop)
 	}
 	if err != nil {
 		return
 	}
 	if result.Err != nil {
-		b.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics",
+		h.Logger.Warn("cannot compile a stored regex subscription; it matches no new topics",
 			"group", stale.Group, "error", result.Err)
 	}
-	_, err = b.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+	_, err = h.awaitGroup(stale.Group, func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.UpdateRegex(now, ticket, stale.Group, result)
 	})
 	if _, rejected := errors.AsType[*coordinator.AppendError](err); rejected {
-		b.Logger.Warn("cannot store the topics of a regex subscription; retrying", "group", stale.Group, "error", err)
-		waitOrStop(b.Env.Clock, regexRejectedBackoff, b.resolutions.stop)
+		h.Logger.Warn("cannot store the topics of a regex subscription; retrying", "group", stale.Group, "error", err)
+		waitOrStop(h.Env.Clock, regexRejectedBackoff, h.resolutions.stop)
 	}
 }
 
@@ -110,8 +110,8 @@ type topicMatch struct {
 	canDescribe    func(topic string) bool
 }
 
-func (b *Broker) newTopicMatch(expression string, canDescribe func(topic string) bool) topicMatch {
-	im := b.Metadata.Image()
+func (h *Handlers) newTopicMatch(expression string, canDescribe func(topic string) bool) topicMatch {
+	im := h.Metadata.Image()
 	names := make([]string, 0, im.TopicCount())
 	for t := range im.Topics() {
 		names = append(names, t.Name)
@@ -121,8 +121,8 @@ func (b *Broker) newTopicMatch(expression string, canDescribe func(topic string)
 
 // matchTopics runs one time slice of m. The result is nil if m needs more slices. The only error is
 // errRegexCanceled; an invalid expression is a result.
-func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.RegexResult, error) {
-	err := b.regexes.runSlice(m.regexMatch, cancel)
+func (h *Handlers) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.RegexResult, error) {
+	err := h.regexes.runSlice(m.regexMatch, cancel)
 	switch {
 	case errors.Is(err, errRegexCanceled):
 		return nil, err
@@ -134,13 +134,13 @@ func (b *Broker) matchTopics(m topicMatch, cancel <-chan struct{}) (*group.Regex
 }
 
 // awaitGroup runs a command that replies with a bool, and waits for the reply.
-func (b *Broker) awaitGroup(id string, command groupCommand) (reply bool, err error) {
-	index, code := b.coordinatorPartition(ident.OffsetsTopic, id)
+func (h *Handlers) awaitGroup(id string, command groupCommand) (reply bool, err error) {
+	index, code := h.coordinatorPartition(ident.OffsetsTopic, id)
 	if code != errcode.None {
 		return false, coordinator.ErrNotCoordinator
 	}
 	done := make(chan struct{})
-	b.submitToGroupPartition(index, coordinator.Writes, command, func(response any, failure error) {
+	h.submitToGroupPartition(index, coordinator.Writes, command, func(response any, failure error) {
 		reply, _ = response.(bool)
 		err = failure
 		close(done)

@@ -16,15 +16,15 @@ import (
 const remotePageLen = 1 << 16
 
 // describeRemoteLogs handles a DescribeTopicPartitions request that carries a schema.RemoteDescribe.
-func (b *Broker) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Response {
+func (h *Handlers) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Response {
 	var req schema.RemoteDescribe
 	page := &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
 	if schema.DecodeMessage(encoded, &req) == nil {
-		page = controller.DescribeRemoteLogs(b.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
+		page = controller.DescribeRemoteLogs(h.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
 			if req.Topic == "" {
-				return b.permitted(c, access.Describe, access.Topic, topic)
+				return h.isAuthorized(c, access.Describe, access.Topic, topic)
 			}
-			return b.allowedTopic(c, access.Describe, topic)
+			return h.authorizeTopic(c, access.Describe, topic)
 		})
 	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
@@ -37,21 +37,21 @@ func (b *Broker) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Respons
 //
 // The caller can expose any records in remote storage under a topic name of its choice, so it needs
 // ALTER on the cluster, the permission that also changes ACLs.
-func (b *Broker) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsRequest, encoded []byte) server.Pending {
+func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsRequest, encoded []byte) server.Pending {
 	var attach schema.RemoteAttach
 	switch {
-	case !b.allowedCluster(c, access.Alter):
+	case !h.authorizeCluster(c, access.Alter):
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
 		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"),
 			c.Version)
-	case !b.permittedCluster(c, access.Create) && !b.allowedTopic(c, access.Create, req.Topics[0].Topic):
+	case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, req.Topics[0].Topic):
 		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed,
 			"CREATE permission on the topic is required"), c.Version)
 	}
-	env := b.controllerEnv()
-	return changeMetadata(b, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
+	env := h.controllerEnv()
+	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		result, recs := controller.AttachRemoteLogs(head, &req.Topics[0], &attach, env)
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		resp.Topics = append(resp.Topics, result)

@@ -14,13 +14,13 @@ import (
 )
 
 // serveRemoteRepair answers a wire.RemoteRepairRequest.
-func (b *Broker) serveRemoteRepair(c *server.Call, encoded []byte) kmsg.Response {
+func (h *Handlers) serveRemoteRepair(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
-	if !b.allowedCluster(c, access.Alter) {
+	if !h.authorizeCluster(c, access.Alter) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		return resp
 	}
-	finished, err := b.repairRemoteSegment(c, encoded)
+	finished, err := h.repairRemoteSegment(c, encoded)
 	result := wire.RemoteRepairResponse{Finished: finished}
 	if err != nil {
 		result.Error = err.Error()
@@ -30,23 +30,23 @@ func (b *Broker) serveRemoteRepair(c *server.Call, encoded []byte) kmsg.Response
 	return resp
 }
 
-func (b *Broker) repairRemoteSegment(c *server.Call, encoded []byte) (finished bool, err error) {
+func (h *Handlers) repairRemoteSegment(c *server.Call, encoded []byte) (finished bool, err error) {
 	var req wire.RemoteRepairRequest
 	if err := json.Unmarshal(encoded, &req); err != nil {
 		return true, err
 	}
 	errNoReplica := errors.New("this broker has no replica of that tiered partition")
-	topic := b.Metadata.Image().Topic(req.Topic)
-	if topic == nil || b.Tier == nil {
+	topic := h.Metadata.Image().Topic(req.Topic)
+	if topic == nil || h.Tier == nil {
 		return true, errNoReplica
 	}
-	p := b.Partitions.Get(topic.ID, req.Partition)
+	p := h.Partitions.Get(topic.ID, req.Partition)
 	if p == nil {
 		return true, errNoReplica
 	}
-	finished, err = b.Tier.Repair(req.ID, p, moldau.Offset(req.Offset))
+	finished, err = h.Tier.Repair(req.ID, p, moldau.Offset(req.Offset))
 	if finished && err == nil {
-		b.auditRequest(c, "topic", req.Topic, "repair the remote segment at offset %d of partition %d",
+		h.auditRequest(c, "topic", req.Topic, "repair the remote segment at offset %d of partition %d",
 			req.Offset, req.Partition)
 	}
 	return finished, err

@@ -48,78 +48,413 @@ func (r *Route) Forwarded() bool {
 // The versions that Kafka 4.0 removed (KIP-896) are served too, except for those of Produce and
 // Fetch, which carry the message formats v0 and v1, and of AlterPartition, which only nodes send.
 var routes = [...]Route{
-	{wire.Produce, wire.Range{Min: 0, Max: 13}, 3, onBroker, true, (*Broker).produce},
-	{wire.Fetch, wire.Range{Min: 4, Max: 18}, 4, onBroker, true, (*Broker).fetch},
-	{wire.ListOffsets, wire.Range{Min: 0, Max: 11}, 0, onBroker, false, asyncHandler(listOffsets)},
-	{wire.Metadata, wire.Range{Min: 0, Max: 13}, 0, onBroker, false, asyncHandler(describeMetadata)},
-	{wire.OffsetCommit, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, asyncHandler(offsetCommit)},
-	{wire.OffsetFetch, wire.Range{Min: 0, Max: 10}, 0, onBroker, false, asyncHandler(offsetFetch)},
-	{wire.FindCoordinator, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(findCoordinator)},
-	{wire.JoinGroup, wire.Range{Min: 0, Max: 9}, 0, onBroker, false, asyncHandler(joinGroup)},
-	{wire.Heartbeat, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, asyncHandler(heartbeat)},
-	{wire.LeaveGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(leaveGroup)},
-	{wire.SyncGroup, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(syncGroup)},
-	{wire.DescribeGroups, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(describeGroups)},
-	{wire.ListGroups, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(listGroups)},
-	{wire.SaslHandshake, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, syncHandler(saslHandshake)},
-	{wire.ApiVersions, wire.Range{Min: 0, Max: 5}, 0, onBoth, false, apiVersions},
-	{wire.CreateTopics, wire.Range{Min: 0, Max: 7}, 0, onBoth, false, asyncHandler(createTopics)},
-	{wire.DeleteTopics, wire.Range{Min: 0, Max: 6}, 0, onBoth, false, asyncHandler(deleteTopics)},
-	{wire.DeleteRecords, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(deleteRecords)},
-	{wire.InitProducerID, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(initProducerID)},
-	{wire.OffsetForLeaderEpoch, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, syncHandler(offsetForLeaderEpoch)},
-	{wire.AddPartitionsToTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(addPartitionsToTxn)},
-	{wire.AddOffsetsToTxn, wire.Range{Min: 0, Max: 4}, 0, onBroker, false, asyncHandler(addOffsetsToTxn)},
-	{wire.EndTxn, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, asyncHandler(endTxn)},
-	{wire.WriteTxnMarkers, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(writeTxnMarkers)},
-	{wire.TxnOffsetCommit, wire.Range{Min: 0, Max: 6}, 0, onBroker, false, asyncHandler(txnOffsetCommit)},
-	{wire.DescribeAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeACLs)},
-	{wire.CreateAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createACLs)},
-	{wire.DeleteAcls, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(deleteACLs)},
-	{wire.DescribeConfigs, wire.Range{Min: 0, Max: 4}, 0, onBoth, false, syncHandler(describeConfigs)},
-	{wire.AlterConfigs, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(alterConfigs)},
-	{wire.AlterReplicaLogDirs, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, syncHandler(alterReplicaLogDirs)},
-	{wire.DescribeLogDirs, wire.Range{Min: 0, Max: 5}, 0, onBroker, false, syncHandler(describeLogDirs)},
-	{wire.SaslAuthenticate, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(saslAuthenticate)},
-	{wire.CreatePartitions, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, asyncHandler(createPartitions)},
-	{wire.CreateDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(createDelegationToken)},
-	{wire.RenewDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(renewDelegationToken)},
-	{wire.ExpireDelegationToken, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(expireDelegationToken)},
-	{wire.DescribeDelegationToken, wire.Range{Min: 0, Max: 3}, 0, onBoth, false, syncHandler(describeDelegationToken)},
-	{wire.DeleteGroups, wire.Range{Min: 0, Max: 3}, 0, onBroker, false, asyncHandler(deleteGroups)},
-	{wire.ElectLeaders, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(electLeaders)},
-	{wire.IncrementalAlterConfigs, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(incrementalAlterConfigs)},
-	{wire.AlterPartitionReassignments, wire.Range{Min: 0, Max: 1}, 0, onBoth, false,
-		asyncHandler(alterPartitionReassignments)},
-	{wire.ListPartitionReassignments, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
-		syncHandler(listPartitionReassignments)},
-	{wire.OffsetDelete, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(offsetDelete)},
-	{wire.DescribeClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(describeClientQuotas)},
-	{wire.AlterClientQuotas, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(alterClientQuotas)},
-	{wire.DescribeUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
-		syncHandler(describeUserScramCredentials)},
-	{wire.AlterUserScramCredentials, wire.Range{Min: 0, Max: 0}, 0, onBoth, false,
-		asyncHandler(alterUserScramCredentials)},
-	{wire.DescribeQuorum, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeQuorum)},
-	{wire.AlterPartition, wire.Range{Min: 2, Max: 3}, 2, onController, false, asyncHandler(brokerRequest)},
-	{wire.UpdateFeatures, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, asyncHandler(updateFeatures)},
-	{wire.Envelope, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(envelope)},
-	{wire.DescribeCluster, wire.Range{Min: 0, Max: 2}, 0, onBoth, false, syncHandler(describeCluster)},
-	{wire.DescribeProducers, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, syncHandler(describeProducers)},
-	{wire.BrokerRegistration, wire.Range{Min: 0, Max: 4}, 0, onController, false, asyncHandler(brokerRequest)},
-	{wire.BrokerHeartbeat, wire.Range{Min: 0, Max: 2}, 0, onController, false, asyncHandler(brokerRequest)},
-	{wire.UnregisterBroker, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(unregisterBroker)},
-	{wire.DescribeTransactions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false, asyncHandler(describeTransactions)},
-	{wire.ListTransactions, wire.Range{Min: 0, Max: 2}, 0, onBroker, false, asyncHandler(listTransactions)},
-	{wire.AllocateProducerIDs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
-	{wire.ConsumerGroupHeartbeat, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupHeartbeat)},
-	{wire.ConsumerGroupDescribe, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, asyncHandler(consumerGroupDescribe)},
-	{wire.AssignReplicasToDirs, wire.Range{Min: 0, Max: 0}, 0, onController, false, asyncHandler(brokerRequest)},
-	{wire.ListConfigResources, wire.Range{Min: 0, Max: 1}, 0, onBroker, false, syncHandler(listConfigResources)},
-	{wire.DescribeTopicPartitions, wire.Range{Min: 0, Max: 0}, 0, onBroker, false,
-		syncHandler(describeTopicPartitions)},
-	{wire.AddRaftVoter, wire.Range{Min: 0, Max: 1}, 0, onBoth, false, asyncHandler(addRaftVoter)},
-	{wire.RemoveRaftVoter, wire.Range{Min: 0, Max: 0}, 0, onBoth, false, asyncHandler(removeRaftVoter)},
+	{
+		Key:        wire.Produce,
+		Advertised: wire.Range{Min: 0, Max: 13},
+		ServedFrom: 3,
+		On:         onBroker,
+		Overlap:    true,
+		handle:     (*Handlers).produce,
+	},
+	{
+		Key:        wire.Fetch,
+		Advertised: wire.Range{Min: 4, Max: 18},
+		ServedFrom: 4,
+		On:         onBroker,
+		Overlap:    true,
+		handle:     (*Handlers).fetch,
+	},
+	{
+		Key:        wire.ListOffsets,
+		Advertised: wire.Range{Min: 0, Max: 11},
+		On:         onBroker,
+		handle:     asyncHandler(listOffsets),
+	},
+	{
+		Key:        wire.Metadata,
+		Advertised: wire.Range{Min: 0, Max: 13},
+		On:         onBroker,
+		handle:     asyncHandler(describeMetadata),
+	},
+	{
+		Key:        wire.OffsetCommit,
+		Advertised: wire.Range{Min: 0, Max: 10},
+		On:         onBroker,
+		handle:     asyncHandler(offsetCommit),
+	},
+	{
+		Key:        wire.OffsetFetch,
+		Advertised: wire.Range{Min: 0, Max: 10},
+		On:         onBroker,
+		handle:     asyncHandler(offsetFetch),
+	},
+	{
+		Key:        wire.FindCoordinator,
+		Advertised: wire.Range{Min: 0, Max: 6},
+		On:         onBroker,
+		handle:     asyncHandler(findCoordinator),
+	},
+	{
+		Key:        wire.JoinGroup,
+		Advertised: wire.Range{Min: 0, Max: 9},
+		On:         onBroker,
+		handle:     asyncHandler(joinGroup),
+	},
+	{
+		Key:        wire.Heartbeat,
+		Advertised: wire.Range{Min: 0, Max: 4},
+		On:         onBroker,
+		handle:     asyncHandler(heartbeat),
+	},
+	{
+		Key:        wire.LeaveGroup,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(leaveGroup),
+	},
+	{
+		Key:        wire.SyncGroup,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(syncGroup),
+	},
+	{
+		Key:        wire.DescribeGroups,
+		Advertised: wire.Range{Min: 0, Max: 6},
+		On:         onBroker,
+		handle:     asyncHandler(describeGroups),
+	},
+	{
+		Key:        wire.ListGroups,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(listGroups),
+	},
+	{
+		Key:        wire.SaslHandshake,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBoth,
+		handle:     syncHandler(saslHandshake),
+	},
+	{
+		Key:        wire.ApiVersions,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBoth,
+		handle:     apiVersions,
+	},
+	{
+		Key:        wire.CreateTopics,
+		Advertised: wire.Range{Min: 0, Max: 7},
+		On:         onBoth,
+		handle:     asyncHandler(createTopics),
+	},
+	{
+		Key:        wire.DeleteTopics,
+		Advertised: wire.Range{Min: 0, Max: 6},
+		On:         onBoth,
+		handle:     asyncHandler(deleteTopics),
+	},
+	{
+		Key:        wire.DeleteRecords,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBroker,
+		handle:     asyncHandler(deleteRecords),
+	},
+	{
+		Key:        wire.InitProducerID,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(initProducerID),
+	},
+	{
+		Key:        wire.OffsetForLeaderEpoch,
+		Advertised: wire.Range{Min: 0, Max: 4},
+		On:         onBroker,
+		handle:     syncHandler(offsetForLeaderEpoch),
+	},
+	{
+		Key:        wire.AddPartitionsToTxn,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(addPartitionsToTxn),
+	},
+	{
+		Key:        wire.AddOffsetsToTxn,
+		Advertised: wire.Range{Min: 0, Max: 4},
+		On:         onBroker,
+		handle:     asyncHandler(addOffsetsToTxn),
+	},
+	{
+		Key:        wire.EndTxn,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     asyncHandler(endTxn),
+	},
+	{
+		Key:        wire.WriteTxnMarkers,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBroker,
+		handle:     asyncHandler(writeTxnMarkers),
+	},
+	{
+		Key:        wire.TxnOffsetCommit,
+		Advertised: wire.Range{Min: 0, Max: 6},
+		On:         onBroker,
+		handle:     asyncHandler(txnOffsetCommit),
+	},
+	{
+		Key:        wire.DescribeAcls,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     syncHandler(describeACLs),
+	},
+	{
+		Key:        wire.CreateAcls,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     asyncHandler(createACLs),
+	},
+	{
+		Key:        wire.DeleteAcls,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     asyncHandler(deleteACLs),
+	},
+	{
+		Key:        wire.DescribeConfigs,
+		Advertised: wire.Range{Min: 0, Max: 4},
+		On:         onBoth,
+		handle:     syncHandler(describeConfigs),
+	},
+	{
+		Key:        wire.AlterConfigs,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     asyncHandler(alterConfigs),
+	},
+	{
+		Key:        wire.AlterReplicaLogDirs,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBroker,
+		handle:     syncHandler(alterReplicaLogDirs),
+	},
+	{
+		Key:        wire.DescribeLogDirs,
+		Advertised: wire.Range{Min: 0, Max: 5},
+		On:         onBroker,
+		handle:     syncHandler(describeLogDirs),
+	},
+	{
+		Key:        wire.SaslAuthenticate,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     syncHandler(saslAuthenticate),
+	},
+	{
+		Key:        wire.CreatePartitions,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     asyncHandler(createPartitions),
+	},
+	{
+		Key:        wire.CreateDelegationToken,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     syncHandler(createDelegationToken),
+	},
+	{
+		Key:        wire.RenewDelegationToken,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     syncHandler(renewDelegationToken),
+	},
+	{
+		Key:        wire.ExpireDelegationToken,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     syncHandler(expireDelegationToken),
+	},
+	{
+		Key:        wire.DescribeDelegationToken,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBoth,
+		handle:     syncHandler(describeDelegationToken),
+	},
+	{
+		Key:        wire.DeleteGroups,
+		Advertised: wire.Range{Min: 0, Max: 3},
+		On:         onBroker,
+		handle:     asyncHandler(deleteGroups),
+	},
+	{
+		Key:        wire.ElectLeaders,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     asyncHandler(electLeaders),
+	},
+	{
+		Key:        wire.IncrementalAlterConfigs,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBoth,
+		handle:     asyncHandler(incrementalAlterConfigs),
+	},
+	{
+		Key:        wire.AlterPartitionReassignments,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBoth,
+		handle:     asyncHandler(alterPartitionReassignments),
+	},
+	{
+		Key:        wire.ListPartitionReassignments,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     syncHandler(listPartitionReassignments),
+	},
+	{
+		Key:        wire.OffsetDelete,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(offsetDelete),
+	},
+	{
+		Key:        wire.DescribeClientQuotas,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     syncHandler(describeClientQuotas),
+	},
+	{
+		Key:        wire.AlterClientQuotas,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBoth,
+		handle:     asyncHandler(alterClientQuotas),
+	},
+	{
+		Key:        wire.DescribeUserScramCredentials,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     syncHandler(describeUserScramCredentials),
+	},
+	{
+		Key:        wire.AlterUserScramCredentials,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     asyncHandler(alterUserScramCredentials),
+	},
+	{
+		Key:        wire.DescribeQuorum,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     syncHandler(describeQuorum),
+	},
+	{
+		Key:        wire.AlterPartition,
+		Advertised: wire.Range{Min: 2, Max: 3},
+		ServedFrom: 2,
+		On:         onController,
+		handle:     asyncHandler(brokerRequest),
+	},
+	{
+		Key:        wire.UpdateFeatures,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     asyncHandler(updateFeatures),
+	},
+	{
+		Key:        wire.Envelope,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onController,
+		handle:     asyncHandler(envelope),
+	},
+	{
+		Key:        wire.DescribeCluster,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBoth,
+		handle:     syncHandler(describeCluster),
+	},
+	{
+		Key:        wire.DescribeProducers,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     syncHandler(describeProducers),
+	},
+	{
+		Key:        wire.BrokerRegistration,
+		Advertised: wire.Range{Min: 0, Max: 4},
+		On:         onController,
+		handle:     asyncHandler(brokerRequest),
+	},
+	{
+		Key:        wire.BrokerHeartbeat,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onController,
+		handle:     asyncHandler(brokerRequest),
+	},
+	{
+		Key:        wire.UnregisterBroker,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     asyncHandler(unregisterBroker),
+	},
+	{
+		Key:        wire.DescribeTransactions,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(describeTransactions),
+	},
+	{
+		Key:        wire.ListTransactions,
+		Advertised: wire.Range{Min: 0, Max: 2},
+		On:         onBroker,
+		handle:     asyncHandler(listTransactions),
+	},
+	{
+		Key:        wire.AllocateProducerIDs,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onController,
+		handle:     asyncHandler(brokerRequest),
+	},
+	{
+		Key:        wire.ConsumerGroupHeartbeat,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(consumerGroupHeartbeat),
+	},
+	{
+		Key:        wire.ConsumerGroupDescribe,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(consumerGroupDescribe),
+	},
+	{
+		Key:        wire.AssignReplicasToDirs,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onController,
+		handle:     asyncHandler(brokerRequest),
+	},
+	{
+		Key:        wire.ListConfigResources,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     syncHandler(listConfigResources),
+	},
+	{
+		Key:        wire.DescribeTopicPartitions,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     syncHandler(describeTopicPartitions),
+	},
+	{
+		Key:        wire.AddRaftVoter,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBoth,
+		handle:     asyncHandler(addRaftVoter),
+	},
+	{
+		Key:        wire.RemoveRaftVoter,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBoth,
+		handle:     asyncHandler(removeRaftVoter),
+	},
 }
 
 // privateRoutes lists the handlers of the private API keys, which only other nodes send. They are
@@ -140,22 +475,20 @@ func Routes() []Route { return routes[:] }
 // keyEnd is an exclusive upper bound on the supported API keys.
 const keyEnd = 128
 
-// bindRoutes indexes the routes by key and binds their handlers to b. Handlers read the table
-// through b, because a direct reference would be an initialization cycle.
-func (b *Broker) bindRoutes(routes []Route) {
-	b.routes = routes
+// bindRoutes indexes the routes by key and binds their handlers to h. Handlers read the table
+// through h, because a direct reference would be an initialization cycle.
+func (h *Handlers) bindRoutes(routes []Route) {
+	h.routes = routes
 	for i := range routes {
 		r := &routes[i]
-		b.byKey[r.Key] = r
+		h.byKey[r.Key] = r
 		handle := r.handle
 		if r.Forwarded() {
 			handle = asyncHandler(forward)
 		}
-		b.serverRoutes[r.Key] = server.Route{
-			Handle: func(
-				c *server.Call,
-			) server.Pending {
-				return b.meterRequest(c, handle)
+		h.serverRoutes[r.Key] = server.Route{
+			Handle: func(c *server.Call) server.Pending {
+				return h.meterRequest(c, handle)
 			},
 			Overlap: r.Overlap,
 		}
@@ -163,14 +496,14 @@ func (b *Broker) bindRoutes(routes []Route) {
 }
 
 // Route implements server.Router (W-4).
-func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
+func (h *Handlers) Route(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
 	if handle := privateRoutes[key]; handle != nil && version == 0 {
-		return b.internalRoute(handle), nil
+		return h.internalRoute(handle), nil
 	}
-	if key < 0 || key >= keyEnd || b.byKey[key] == nil {
+	if key < 0 || key >= keyEnd || h.byKey[key] == nil {
 		return server.Route{}, fmt.Errorf("request %s (key %d) is not served", key, int16(key))
 	}
-	r := b.byKey[key]
+	r := h.byKey[key]
 	if r.On&kind == 0 && r.On != onController {
 		return server.Route{}, fmt.Errorf("request %s is not served on this kind of listener", key)
 	}
@@ -183,18 +516,18 @@ func (b *Broker) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 		}
 	}
 	if r.On&kind == 0 { // a node without a controller listener is a controller on its broker listener
-		return b.internalRoute(r.handle), nil
+		return h.internalRoute(r.handle), nil
 	}
-	return b.serverRoutes[key], nil
+	return h.serverRoutes[key], nil
 }
 
 // internalRoute returns a route that closes the connection unless the caller is another node. The
 // permission is checked again, because it may have been revoked since the connection's Hello.
-func (b *Broker) internalRoute(handle handler) server.Route {
+func (h *Handlers) internalRoute(handle handler) server.Route {
 	return server.Route{Handle: func(c *server.Call) server.Pending {
-		if !b.allowedCluster(c, access.ClusterAction) || !c.Internal() {
+		if !h.authorizeCluster(c, access.ClusterAction) || !c.Internal() {
 			return server.CloseConnection(fmt.Errorf("request %s is served only to nodes of this cluster", c.Key))
 		}
-		return handle(b, c)
+		return handle(h, c)
 	}}
 }

@@ -30,12 +30,12 @@ type StrayLogs interface {
 }
 
 // listSetAside returns the records that this broker has set aside.
-func (b *Broker) listSetAside() []wire.SetAside {
+func (h *Handlers) listSetAside() []wire.SetAside {
 	var all []wire.SetAside
-	for _, s := range b.Logs.Strays() {
+	for _, s := range h.Logs.Strays() {
 		cause := replica.Cause(s.Cause)
 		all = append(all, wire.SetAside{
-			Broker:        int32(b.Config.Self),
+			Broker:        int32(h.Config.Self),
 			Name:          filepath.Base(s.Dir),
 			Directory:     s.Dir,
 			Topic:         s.Topic,
@@ -52,9 +52,9 @@ func (b *Broker) listSetAside() []wire.SetAside {
 }
 
 // serveSetAside answers a wire.SetAsideRequest.
-func (b *Broker) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
+func (h *Handlers) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
-	result, err := b.operateOnSetAside(c, encoded)
+	result, err := h.operateOnSetAside(c, encoded)
 	if errors.Is(err, errSetAsideDenied) {
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 	}
@@ -68,39 +68,39 @@ func (b *Broker) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
 
 // operateOnSetAside needs ALTER on the cluster, because the records may belong to a topic that no
 // longer exists, or to an earlier topic of the same name. It needs READ or DELETE on that name too.
-func (b *Broker) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsideResponse, error) {
+func (h *Handlers) operateOnSetAside(c *server.Call, encoded []byte) (wire.SetAsideResponse, error) {
 	var none wire.SetAsideResponse
 	var req wire.SetAsideRequest
 	if err := json.Unmarshal(encoded, &req); err != nil {
 		return none, err
 	}
-	if !b.allowedCluster(c, access.Alter) {
+	if !h.authorizeCluster(c, access.Alter) {
 		return none, errSetAsideDenied
 	}
-	stray, err := b.Logs.FindStray(req.Name)
+	stray, err := h.Logs.FindStray(req.Name)
 	if err != nil {
 		return none, err
 	}
 	switch {
-	case req.Delete && b.allowedTopic(c, access.Delete, stray.Topic):
-		b.auditRequest(c, "topic", stray.Topic, "delete the records that were set aside in %s", stray.Dir)
-		return none, b.Logs.DeleteStray(stray)
-	case req.Delete || !b.allowedTopic(c, access.Read, stray.Topic):
+	case req.Delete && h.authorizeTopic(c, access.Delete, stray.Topic):
+		h.auditRequest(c, "topic", stray.Topic, "delete the records that were set aside in %s", stray.Dir)
+		return none, h.Logs.DeleteStray(stray)
+	case req.Delete || !h.authorizeTopic(c, access.Read, stray.Topic):
 		return none, errSetAsideDenied
 	case stray.Topic == ident.MetadataTopic:
 		return none, errors.New("a metadata log holds credentials and is not exported; read it on the node with: " +
 			"moldau log dump " + stray.Dir)
 	}
-	return b.readSetAside(c, stray, req.At)
+	return h.readSetAside(c, stray, req.At)
 }
 
-func (b *Broker) readSetAside(
+func (h *Handlers) readSetAside(
 	c *server.Call, stray logdir.Stray, at wire.SegmentPosition,
 ) (wire.SetAsideResponse, error) {
-	b.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s, from byte %d of segment %d",
+	h.auditRequest(c, "topic", stray.Topic, "export the records that were set aside in %s, from byte %d of segment %d",
 		stray.Dir, at.Byte, at.Segment)
 	cursor := logdir.Cursor{Segment: moldau.Offset(at.Segment), Byte: at.Byte}
-	page, err := logdir.ReadPage(b.Env.FS, stray.Dir, cursor, setAsidePageBytes)
+	page, err := logdir.ReadPage(h.Env.FS, stray.Dir, cursor, setAsidePageBytes)
 	result := wire.SetAsideResponse{Batches: page.Batches, Damage: page.Damage}
 	if page.Next != nil {
 		result.Next = &wire.SegmentPosition{Segment: int64(page.Next.Segment), Byte: page.Next.Byte}

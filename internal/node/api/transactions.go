@@ -22,15 +22,15 @@ type txnCommand func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output
 // submitTxnCommand runs a command on the coordinator of a transactional ID. done receives either
 // the result or an error code. cancel is nil if the command was not submitted.
 func submitTxnCommand[T any](
-	b *Broker, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code),
+	h *Handlers, id string, mode coordinator.Access, command txnCommand, done func(T, errcode.Code),
 ) (cancel func()) {
 	var none T
-	index, code := b.coordinatorPartition(ident.TransactionTopic, id)
+	index, code := h.coordinatorPartition(ident.TransactionTopic, id)
 	if code != errcode.None {
 		done(none, code)
 		return nil
 	}
-	return b.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
+	return h.Transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Execute: command,
 		Access:  mode,
 		Done: func(response any, err error) {
@@ -52,14 +52,14 @@ type commandResult[T any] struct {
 // awaitTxnCommand is the blocking form of submitTxnCommand. If either channel is closed first, it
 // cancels the command and returns REQUEST_TIMED_OUT.
 func awaitTxnCommand[T any](
-	b *Broker,
+	h *Handlers,
 	id string,
 	mode coordinator.Access,
 	command txnCommand,
 	closed, timeout <-chan struct{},
 ) (response T, code errcode.Code) {
 	replies := make(chan commandResult[T], 1)
-	cancel := submitTxnCommand(b, id, mode, command, func(r T, code errcode.Code) {
+	cancel := submitTxnCommand(h, id, mode, command, func(r T, code errcode.Code) {
 		replies <- commandResult[T]{r, code}
 	})
 	select {
@@ -77,14 +77,14 @@ func awaitTxnCommand[T any](
 // addToTransaction adds partitions to a transaction, or verifies them, at its coordinator on this
 // or another broker. It returns one code per partition, which is REQUEST_TIMED_OUT if either
 // channel is closed first.
-func (b *Broker) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
-	if topic := b.Metadata.Image().Topic(ident.TransactionTopic); topic != nil {
+func (h *Handlers) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
+	if topic := h.Metadata.Image().Topic(ident.TransactionTopic); topic != nil {
 		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader
-		if leader != b.Config.Self && leader != ident.NoBroker {
-			return b.TxnCluster.AddPartitions(leader, add, closed, timeout)
+		if leader != h.Config.Self && leader != ident.NoBroker {
+			return h.TxnCluster.AddPartitions(leader, add, closed, timeout)
 		}
 	}
-	codes, code := awaitTxnCommand[[]errcode.Code](b, add.ID, accessOf(add),
+	codes, code := awaitTxnCommand[[]errcode.Code](h, add.ID, accessOf(add),
 		func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.AddPartitions(now, ticket, add)
 		}, closed, timeout)
@@ -103,8 +103,8 @@ func accessOf(add *txn.Add) coordinator.Access {
 
 // coordinatorQuery returns the handler of a private request to the transaction coordinators.
 func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, error)) handler {
-	return func(b *Broker, c *server.Call) server.Pending {
-		respond, err := serve(b.TxnCluster, c.Body)
+	return func(h *Handlers, c *server.Call) server.Pending {
+		respond, err := serve(h.TxnCluster, c.Body)
 		if err != nil {
 			return server.CloseConnection(err)
 		}
@@ -118,7 +118,7 @@ func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, 
 // respondWithProducer runs a transaction command that may need a new producer ID. The first attempt
 // passes NoProducer to newCommand. If the coordinator asks for a new ID, the command is repeated
 // with one.
-func (b *Broker) respondWithProducer(
+func (h *Handlers) respondWithProducer(
 	c *server.Call,
 	id string,
 	newCommand func(newID ident.ProducerID) txnCommand,
@@ -126,7 +126,7 @@ func (b *Broker) respondWithProducer(
 ) server.Pending {
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		for newID := ident.NoProducer; ; {
-			granted, code := awaitTxnCommand[txn.ProducerReply](b, id, coordinator.Writes,
+			granted, code := awaitTxnCommand[txn.ProducerReply](h, id, coordinator.Writes,
 				newCommand(newID), closed, nil)
 			if code != errcode.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
@@ -135,7 +135,7 @@ func (b *Broker) respondWithProducer(
 				return write(granted)
 			}
 			var err error
-			if newID, err = b.ProducerIDs.Allocate(closed); err != nil { // the client retries
+			if newID, err = h.ProducerIDs.Allocate(closed); err != nil { // the client retries
 				return write(txn.ProducerReply{Code: errcode.CoordinatorLoadInProgress, Producer: rsm.NoProducer()})
 			}
 		}
@@ -144,9 +144,9 @@ func (b *Broker) respondWithProducer(
 
 // checkTransactionalID checks that the caller has WRITE permission on the transactional ID and that
 // the ID is not empty (T-3).
-func (b *Broker) checkTransactionalID(c *server.Call, id string) errcode.Code {
+func (h *Handlers) checkTransactionalID(c *server.Call, id string) errcode.Code {
 	switch {
-	case !b.allowed(c, access.Write, access.TransactionalID, id):
+	case !h.authorize(c, access.Write, access.TransactionalID, id):
 		return errcode.TransactionalIDAuthorizationFailed
 	case id == "":
 		return errcode.InvalidRequest

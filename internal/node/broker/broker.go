@@ -123,7 +123,7 @@ type Broker struct {
 	txnRecovery    *transactions.CrashRecovery
 	txnCluster     *transactions.Cluster
 	reconciling    atomic.Pointer[metadata.Image] // see onMetadata
-	api            *api.Broker
+	api            *api.Handlers
 	server         *server.Server
 	prelogin       *prelogin.Limiter
 	boundListeners map[string]boundListener // by listener name

@@ -287,14 +287,14 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			continue
 		}
 		a := e.p.HandleFetch(e.pos, replica.FetchResponse{
-			Code:           r.Code,
-			HighWatermark:  r.HighWatermark,
-			LogStart:       r.LogStart,
-			Removals:       replica.Removals(r.Removals),
-			Records:        r.Records,
-			Diverging:      r.Diverging.EndOffset >= 0,
-			DivergingEpoch: r.Diverging.Epoch,
-			DivergingEnd:   r.Diverging.EndOffset,
+			Code:               r.Code,
+			HighWatermark:      r.HighWatermark,
+			LogStart:           r.LogStart,
+			CompactionRemovals: replica.CompactionRemovals(r.CompactionRemovals),
+			Records:            r.Records,
+			Diverging:          r.Diverging.EndOffset >= 0,
+			DivergingEpoch:     r.Diverging.Epoch,
+			DivergingEnd:       r.Diverging.EndOffset,
 		})
 		appended += len(a.Records)
 		if isThrottled(e.p) {

@@ -128,7 +128,7 @@ func (p *Partition) handleFetchLocked(
 	if p.unverified.Load() { // the log is empty
 		p.unverified.Store(false)
 	}
-	p.raiseRemovalsEndLocked(r.Removals.End) // a copy lacks what its source lacks
+	p.raiseRemovalsEndLocked(r.CompactionRemovals.End) // a copy lacks what its source lacks
 	err = p.appendReplicatedLocked(log, a.Records)
 	hw := min(a.HighWatermark, log.End())
 	start := min(a.LogStart, log.End())

@@ -114,7 +114,7 @@ type Partition struct {
 	leaderHighWatermark       atomic.Int64                      // see Lag
 	unverified                atomic.Bool                       // see MarkUnverified
 	reportedFault             atomic.Pointer[error]             // see ReportFault
-	removalCount, removalsEnd atomic.Int64                      // see replica.Removals; stored with the mutex held
+	removalCount, removalsEnd atomic.Int64                      // replica.CompactionRemovals; stored under the mutex
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to

@@ -48,8 +48,8 @@ type ReadResult struct {
 	OutOfSync bool
 	// ISRUnsettled is true if the caller must arrange for ProposeISR to be called.
 	ISRUnsettled bool
-	// Removals is set only for a follower.
-	Removals replica.Removals
+	// CompactionRemovals is set only for a follower.
+	CompactionRemovals replica.CompactionRemovals
 }
 
 // ErrorResult returns a ReadResult that carries only an error code.
@@ -69,7 +69,10 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		removalCount := p.removalCount.Load()
 		res, err := p.readFrom(log, l, r)
 		if r.Replica != nil {
-			res.Removals = replica.Removals{Count: removalCount, End: moldau.Offset(p.removalsEnd.Load())}
+			res.CompactionRemovals = replica.CompactionRemovals{
+				Count: removalCount,
+				End:   moldau.Offset(p.removalsEnd.Load()),
+			}
 		}
 		switch {
 		case r.Replica != nil && p.removalCount.Load() != removalCount:

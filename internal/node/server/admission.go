@@ -128,7 +128,7 @@ func (s *Server) clientLimit() (limit int, setting string) {
 // and ordinary clients that connect at the same time do not evict each other.
 func (s *Server) evictionVictimLocked() *conn {
 	candidates := s.mu.clients.Largest()
-	silent := slices.DeleteFunc(slices.Clone(candidates), func(c *conn) bool { return c.heard.Load() })
+	silent := slices.DeleteFunc(slices.Clone(candidates), func(c *conn) bool { return c.receivedData.Load() })
 	if len(silent) > max(len(candidates)/4, 1) {
 		candidates = silent
 	}

@@ -63,7 +63,7 @@ type conn struct {
 	loggingIn     atomic.Bool  // see isLoggingIn
 	readDeadline  ioDeadline   // for receiving the rest of a request
 	writeDeadline ioDeadline   // for sending the current response
-	heard         atomic.Bool  // the client has sent something
+	receivedData  atomic.Bool  // the client has sent something
 	busy          atomic.Bool  // a request is being served
 
 	closed   chan struct{}

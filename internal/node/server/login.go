@@ -77,7 +77,7 @@ func (c *conn) completeLogin() {
 
 // closeBeforeLogin closes a connection that has exceeded a limit of package prelogin.
 func (c *conn) closeBeforeLogin(cause error) {
-	if !c.heard.Load() {
+	if !c.receivedData.Load() {
 		cause = nil // the connection only watches or checks the port
 	}
 	c.closeWithError(cause)

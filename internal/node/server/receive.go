@@ -171,8 +171,8 @@ func (c *conn) fill(n int) error {
 		}
 		m, err := c.read(c.in[c.w:], 0)
 		c.w += m
-		if m > 0 && !c.heard.Load() {
-			c.heard.Store(true)
+		if m > 0 && !c.receivedData.Load() {
+			c.receivedData.Store(true)
 		}
 		if err != nil && c.w < n {
 			if c.w > 0 {

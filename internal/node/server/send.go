@@ -67,35 +67,35 @@ func (c *conn) send(r *Reply) error {
 	if len(r.splices) == 0 {
 		return c.write(r.Buf)
 	}
-	g := &r.batch
-	defer g.recycle()
+	batch := &r.batch
+	defer batch.recycle()
 	from := 0
-	for _, k := range r.splices {
-		if k.at > from {
-			g.pieces = append(g.pieces, r.Buf[from:k.at])
-			from = k.at
+	for _, splice := range r.splices {
+		if splice.at > from {
+			batch.pieces = append(batch.pieces, r.Buf[from:splice.at])
+			from = splice.at
 		}
-		if err := c.sendRegion(g, k.region); err != nil {
-			return k.region.reportIfUnreadable(err)
+		if err := c.sendRegion(batch, splice.region); err != nil {
+			return splice.region.reportIfUnreadable(err)
 		}
 	}
 	if from < len(r.Buf) {
-		g.pieces = append(g.pieces, r.Buf[from:])
+		batch.pieces = append(batch.pieces, r.Buf[from:])
 	}
-	return c.writev(g, false)
+	return c.writev(batch, false)
 }
 
-// sendRegion either flushes g and sends the region directly from its file or source, or copies the
-// region into g.
-func (c *conn) sendRegion(g *writeBatch, region Region) error {
+// sendRegion either flushes the batch and sends the region directly from its file or source, or
+// copies the region into the batch.
+func (c *conn) sendRegion(batch *writeBatch, region Region) error {
 	if region.Source != nil {
-		if err := c.writev(g, true); err != nil {
+		if err := c.writev(batch, true); err != nil {
 			return err
 		}
 		return region.Source.Send(ContextUntil(c.closed), c.write)
 	}
 	if region.Len >= sendfileMin && c.canSendfile(region) {
-		if err := c.writev(g, true); err != nil {
+		if err := c.writev(batch, true); err != nil {
 			return err
 		}
 		if c.isColdRead(region) {
@@ -111,15 +111,15 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	}
 	for at := 0; at < region.Len; {
 		b := buffers.get(min(region.Len-at, gatherMax))
-		g.copies = append(g.copies, b)
+		batch.copies = append(batch.copies, b)
 		if err := region.read(b, at); err != nil {
 			return err
 		}
-		g.pieces = append(g.pieces, b)
-		g.size += len(b)
+		batch.pieces = append(batch.pieces, b)
+		batch.size += len(b)
 		at += len(b)
-		if g.size >= gatherMax {
-			if err := c.writev(g, true); err != nil {
+		if batch.size >= gatherMax {
+			if err := c.writev(batch, true); err != nil {
 				return err
 			}
 		}
@@ -127,22 +127,22 @@ func (c *conn) sendRegion(g *writeBatch, region Region) error {
 	return nil
 }
 
-// writev writes and resets g. more indicates that further bytes of the same response follow
-// immediately.
-func (c *conn) writev(g *writeBatch, more bool) error {
-	if len(g.pieces) == 0 {
+// writev writes and resets the batch. more indicates that further bytes of the same response
+// follow immediately.
+func (c *conn) writev(batch *writeBatch, more bool) error {
+	if len(batch.pieces) == 0 {
 		return nil
 	}
-	defer g.recycle()
-	if len(g.pieces) == 1 && more {
-		return c.writeMore(g.pieces[0])
+	defer batch.recycle()
+	if len(batch.pieces) == 1 && more {
+		return c.writeMore(batch.pieces[0])
 	}
-	if len(g.pieces) == 1 {
-		return c.write(g.pieces[0])
+	if len(batch.pieces) == 1 {
+		return c.write(batch.pieces[0])
 	}
-	c.writeDeadline.arm(g.size)
+	c.writeDeadline.arm(batch.size)
 	defer c.writeDeadline.disarm()
-	pieces := g.pieces // WriteTo consumes it
+	pieces := batch.pieces // WriteTo consumes it
 	_, err := pieces.WriteTo(c.nc)
 	return err
 }

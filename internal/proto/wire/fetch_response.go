@@ -41,20 +41,20 @@ type FetchResult struct {
 	PreferredReplica ident.BrokerID
 
 	// The remaining fields are optional tagged fields of v12 and later.
-	Diverging *EpochEndOffset // where the fetcher's log diverges from the leader's (KIP-595)
-	Leader    *CurrentLeader  // the leader to retry with
-	Snapshot  *EpochEndOffset // the metadata snapshot to fetch instead
-	Removals  Removals        // a Moldau extension for followers; omitted if it is zero
+	Diverging          *EpochEndOffset    // where the fetcher's log diverges from the leader's (KIP-595)
+	Leader             *CurrentLeader     // the leader to retry with
+	Snapshot           *EpochEndOffset    // the metadata snapshot to fetch instead
+	CompactionRemovals CompactionRemovals // a Moldau extension for followers; omitted if it is zero
 }
 
-// Removals describes the tombstones and markers that compaction has removed from the leader's log
+// CompactionRemovals describes the tombstones and markers that compaction has removed from the leader's log
 // (ADR 0027).
-type Removals struct {
+type CompactionRemovals struct {
 	Count int64         // changes with every removal
 	End   moldau.Offset // none was removed at or above this offset
 }
 
-// removalsTag is the tag of FetchResult.Removals. It lies far above Kafka's tags.
+// removalsTag is the tag of FetchResult.CompactionRemovals. It lies far above Kafka's tags.
 const removalsTag = 10000
 
 // FetchResponse encodes a Fetch response body incrementally and omits the record data. Splices
@@ -138,7 +138,8 @@ func (r *FetchResponse) aborted(list []AbortedTransaction) {
 
 func (r *FetchResponse) partitionTags(p *FetchResult) {
 	n := 0
-	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, p.Removals != (Removals{})} {
+	hasRemovals := p.CompactionRemovals != (CompactionRemovals{})
+	for _, set := range [...]bool{p.Diverging != nil, p.Leader != nil, p.Snapshot != nil, hasRemovals} {
 		if set {
 			n++
 		}
@@ -159,10 +160,10 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 		r.int32(int32(s.Epoch))
 		r.tagCount(0)
 	}
-	if p.Removals != (Removals{}) {
+	if hasRemovals {
 		r.tag(removalsTag, 8+8)
-		r.int64(p.Removals.Count)
-		r.int64(int64(p.Removals.End))
+		r.int64(p.CompactionRemovals.Count)
+		r.int64(int64(p.CompactionRemovals.End))
 	}
 }
 

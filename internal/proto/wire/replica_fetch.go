@@ -106,7 +106,7 @@ type FetchedPartition struct {
 	Code                    errcode.Code
 	HighWatermark, LogStart moldau.Offset
 	Diverging               EpochEndOffset // EndOffset is -1 if the logs do not diverge
-	Removals                Removals
+	CompactionRemovals      CompactionRemovals
 	Records                 []byte
 }
 
@@ -155,7 +155,7 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
-			p.Removals = Removals{r.int64(), moldau.Offset(r.int64())}
+			p.CompactionRemovals = CompactionRemovals{r.int64(), moldau.Offset(r.int64())}
 		}
 		r.closeTag(outer, tag == 0 || tag == removalsTag)
 	}

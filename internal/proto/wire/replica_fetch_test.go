@@ -71,11 +71,11 @@ func sampleReplicaFetchResponse() []byte {
 	w.Begin(nil, ReplicaFetchVersion, 0, errcode.None, 1, 1)
 	w.Topic(nil, ident.TopicID{2}, 2)
 	w.Partition(FetchResult{
-		Index:         3,
-		HighWatermark: 4,
-		LogStart:      5,
-		Removals:      Removals{6, 7},
-		Aborted:       []AbortedTransaction{{1, 1}},
+		Index:              3,
+		HighWatermark:      4,
+		LogStart:           5,
+		CompactionRemovals: CompactionRemovals{6, 7},
+		Aborted:            []AbortedTransaction{{1, 1}},
 	}, 2)
 	w.Partition(FetchResult{
 		Index:     7,
@@ -92,13 +92,13 @@ func TestParseReplicaFetchResponse(t *testing.T) {
 	body := sampleReplicaFetchResponse()
 	want := ReplicaFetchResponse{SessionID: 1, Partitions: []FetchedPartition{
 		{
-			Topic:         ident.TopicID{2},
-			Index:         3,
-			HighWatermark: 4,
-			LogStart:      5,
-			Removals:      Removals{6, 7},
-			Diverging:     EpochEndOffset{-1, -1},
-			Records:       []byte("ab"),
+			Topic:              ident.TopicID{2},
+			Index:              3,
+			HighWatermark:      4,
+			LogStart:           5,
+			CompactionRemovals: CompactionRemovals{6, 7},
+			Diverging:          EpochEndOffset{-1, -1},
+			Records:            []byte("ab"),
 		},
 		{
 			Topic:     ident.TopicID{2},
