@@ -26,6 +26,7 @@ import (
 
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // timeout limits each method that waits for the brokers.
@@ -237,16 +238,16 @@ func check(t testing.TB, err error) {
 func await(goal string, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	var last error
-	for ctx.Err() == nil {
+	var cause error // the last error that says more than that the time is up
+	succeeded := poll.Every(10 * time.Millisecond).For(timeout).Wait(func() bool {
 		err := try(ctx)
-		if err == nil {
-			return nil
+		if cause == nil || !errors.Is(err, context.DeadlineExceeded) {
+			cause = err
 		}
-		if last == nil || !errors.Is(err, context.DeadlineExceeded) {
-			last = err
-		}
-		<-time.After(10 * time.Millisecond)
+		return err == nil
+	})
+	if !succeeded {
+		return fmt.Errorf("timed out waiting until %s: %w", goal, cause)
 	}
-	return fmt.Errorf("timed out waiting until %s: %w", goal, last)
+	return nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 const (
@@ -19,11 +21,12 @@ const (
 
 // Retry calls check until it returns nil or RecoveryTimeout has passed.
 func Retry(ctx context.Context, check func() error) error {
-	for start := time.Now(); ; time.Sleep(retryInterval) {
-		if err := check(); err == nil || ctx.Err() != nil || time.Since(start) > RecoveryTimeout {
-			return err
-		}
-	}
+	var err error
+	poll.Every(retryInterval).For(RecoveryTimeout).Wait(func() bool {
+		err = check()
+		return err == nil || ctx.Err() != nil
+	})
+	return err
 }
 
 // NewClient returns a client that notices a leader change quickly. The caller must close it.

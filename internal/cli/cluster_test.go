@@ -7,12 +7,14 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // The tests with several nodes, and with failures, are in test/cluster.
@@ -79,7 +81,7 @@ func awaitBrokers(t *testing.T, address string, n int) {
 		t.Fatal(err)
 	}
 	defer cl.Close()
-	await(t, "the broker knows the other brokers", func() bool {
+	poll.Every(10*time.Millisecond).Until(t, "the broker knows the other brokers", func() bool {
 		m, err := kmsg.NewPtrMetadataRequest().RequestWith(t.Context(), cl.SeedBrokers()[0])
 		return err == nil && len(m.Brokers) == n
 	})
@@ -103,7 +105,8 @@ func TestHealthReportsAFaultyOnlyReplica(t *testing.T) {
 		}
 		s, stop := startBrokerInDir(t, dir)
 		var r result
-		await(t, "the broker has found the fault", func() bool { // it loads and scrubs logs in the background
+		// The broker loads and scrubs its logs in the background.
+		poll.Every(10*time.Millisecond).Until(t, "the broker has found the fault", func() bool {
 			r = s.run("", "cluster", "health")
 			return r.code != exitOK
 		})

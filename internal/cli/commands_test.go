@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
@@ -50,16 +49,6 @@ func startTestBroker(t *testing.T) string {
 		}
 	})
 	return b.Info().Bootstrap
-}
-
-// await polls until ok returns true, and fails the test after a minute.
-func await(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); <-time.After(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until " + what)
-		}
-	}
 }
 
 // deleteTopic deletes a test topic. It works after the test's context is cancelled.

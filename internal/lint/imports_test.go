@@ -37,7 +37,9 @@ const (
 	upToCore  = upToStore + " internal/core"
 	pureCode  = ".$ internal/proto internal/kit/must internal/kit/redact internal/kit/saturate"
 	// clients are the directories whose code talks to brokers through the protocol.
-	clients = "bench internal/admin internal/cli internal/console internal/loadgen moldautest"
+	clients = "bench internal/admin internal/cli internal/console internal/loadgen internal/testkit moldautest"
+	// testKit may be imported by the tests of every layer.
+	testKit = "internal/testkit"
 	// belowNode are the directories that only the broker and its tools use.
 	belowNode  = "internal/core internal/proto internal/store"
 	brokerCode = belowNode + " internal/node internal/sim internal/tools"
@@ -143,8 +145,12 @@ var importRules = []importRule{
 		reason:    "the checks read the source instead of linking it, so that they are quick",
 	},
 	{
+		layer:  testKit,
+		reason: "the tests of every layer import these packages",
+	},
+	{
 		layer:          "moldautest",
-		mayImport:      "internal/kit internal/node/broker internal/proto/config internal/store/objectstore",
+		mayImport:      "internal/kit internal/node/broker internal/proto/config internal/store/objectstore " + testKit,
 		testsMayImport: anywhere,
 		reason:         "moldautest starts whole brokers and otherwise acts as a client",
 	},
@@ -188,7 +194,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:     "bench",
-		mayImport: "examples internal/kit/pki internal/loadgen",
+		mayImport: "examples internal/kit/pki internal/loadgen internal/testkit/poll",
 		reason:    "a benchmark must not share code with the broker that it measures",
 	},
 	{
@@ -211,6 +217,11 @@ var importRules = []importRule{
 		imports: "internal/node/broker",
 		notIn:   "internal/node internal/tools",
 		reason:  "broker wires the components together; no component or tool depends on it",
+	},
+	{
+		imports: testKit,
+		onlyIn:  "bench moldautest " + testKit,
+		reason:  "the binary and the streams library contain no test code",
 	},
 	{
 		imports: "examples",
@@ -359,7 +370,7 @@ func checkImport(dir string, isTest bool, imported string) error {
 	if isOwn {
 		imported = strings.TrimPrefix(strings.Replace(imported, module, ".", 1), "./")
 		isAllowed := includes(layer.layer+" "+layer.mayImport, imported)
-		isAllowedInTest := isTest && includes(layer.testsMayImport, imported)
+		isAllowedInTest := isTest && includes(layer.testsMayImport+" "+testKit, imported)
 		if !isAllowed && !isAllowedInTest {
 			return fmt.Errorf("must not import %s: %s", imported, layer.reason)
 		}
@@ -425,6 +436,8 @@ func TestCheckImport(t *testing.T) {
 		{"internal/node/api", false, "github.com/twmb/franz-go/pkg/kgo", false},
 		{"internal/node/api", true, "github.com/twmb/franz-go/pkg/kgo", true},
 		{"internal/node/api", true, "example.com/library", false},
+		{"internal/node/broker", true, module + "/internal/testkit/poll", true},
+		{"internal/node/broker", false, module + "/internal/testkit/poll", false},
 		{".", false, module + "/internal/kit/must", false},
 		{"internal/new", false, "fmt", false},
 	} {

@@ -68,7 +68,8 @@ var (
 	// clientDirs are the packages under internal that are not part of the broker. They may start
 	// goroutines directly.
 	clientDirs = []string{
-		"internal/admin", "internal/cli", "internal/console", "internal/loadgen", "internal/tools/tiertool",
+		"internal/admin", "internal/cli", "internal/console", "internal/loadgen", "internal/testkit",
+		"internal/tools/tiertool",
 	}
 	// synchronousDirs may use neither goroutines nor channels.
 	synchronousDirs = []string{"internal/core", "internal/proto", "internal/store"}

@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -136,11 +137,7 @@ func TestUnderLoad(t *testing.T) {
 	var backups []backupInfo
 	for len(backups) < 3 {
 		written := l.ends()[0] + 2500
-		for start := time.Now(); l.ends()[0] < written; time.Sleep(5 * time.Millisecond) {
-			if time.Since(start) > time.Minute {
-				t.Fatalf("no progress within a minute: %v", l.ends())
-			}
-		}
+		poll.Until(t, fmt.Sprint("the log reaches offset ", written), func() bool { return l.ends()[0] >= written })
 		backups = append(backups, createBackup(t, b, repo, l))
 		if len(backups) == 1 {
 			checkKilledBackup(t, b, repo, backups[0].id)
@@ -207,15 +204,10 @@ func checkKilledBackup(t *testing.T, b *subject.Broker, repo, id string) {
 	if err := c.Start(); err != nil {
 		t.Fatal(err)
 	}
-	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	poll.Until(t, "the backup to be killed has started", func() bool {
 		copied, err := filepath.Glob(filepath.Join(repo, "*.unfinished", "*", "*.log"))
-		if err == nil && len(copied) > 0 {
-			break
-		}
-		if time.Since(start) > time.Minute {
-			t.Fatal("the backup to be killed did not start within a minute")
-		}
-	}
+		return err == nil && len(copied) > 0
+	})
 	if err := c.Process.Kill(); err != nil {
 		t.Fatal(err)
 	}

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -73,15 +75,13 @@ func TestEncryptedBucket(t *testing.T) {
 
 	topic := subject.CreateTopic(t, b.Address, 1, "segment.bytes=1048576", "remote.storage.enable=true")
 	produceNumbered(t, b.Address, topic, 0, 25)
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).UntilNoError(t, "the segments are uploaded", func() error {
 		stdout, _, _ := subject.RunCommand(t, "tier", "verify", "-b", b.Address)
-		if strings.Contains(stdout, "checked 2 segments") {
-			break
+		if !strings.Contains(stdout, "checked 2 segments") {
+			return errors.New(stdout + b.Output())
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the segments were not uploaded:\n%s%s", stdout, b.Output())
-		}
-	}
+		return nil
+	})
 	err := client.RemoveObject(t.Context(), server.Bucket, list("/segments/")[0], minio.RemoveObjectOptions{})
 	if err != nil {
 		t.Fatal(err)

@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"github.com/twmb/franz-go/pkg/kversion"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -133,11 +134,9 @@ func newPartition(t *testing.T, address string, config []string) *partition {
 		kgo.ProduceRequestTimeout(time.Minute)))
 	t.Cleanup(client.Close)
 	p := &partition{t: t, client: client, topic: subject.CreateTopic(t, address, 1, config...)}
-	for deadline := time.Now().Add(time.Minute); p.listOffset(-1).ErrorCode != 0; time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("topic %s on %s has no leader", p.topic, address)
-		}
-	}
+	poll.Every(20*time.Millisecond).Until(t, "topic "+p.topic+" has a leader on "+address, func() bool {
+		return p.listOffset(-1).ErrorCode == 0
+	})
 	return p
 }
 

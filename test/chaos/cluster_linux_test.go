@@ -19,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -230,7 +231,7 @@ func (n *node) stop() {
 // await retries check until it returns nil, and fails the test after recoveryTimeout.
 func (c *cluster) await(condition string, check func(context.Context) error) {
 	c.t.Helper()
-	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).For(recoveryTimeout).UntilNoError(c.t, condition, func() error {
 		for _, n := range c.nodes {
 			n.replaceRejectedDisk()
 			if !n.isDamaged {
@@ -238,15 +239,9 @@ func (c *cluster) await(condition string, check func(context.Context) error) {
 			}
 		}
 		ctx, cancel := context.WithTimeout(c.t.Context(), 10*time.Second)
-		err := check(ctx)
-		cancel()
-		if err == nil {
-			return
-		}
-		if time.Since(start) > recoveryTimeout {
-			c.t.Fatalf("waited %s until %s: %v", recoveryTimeout, condition, err)
-		}
-	}
+		defer cancel()
+		return check(ctx)
+	})
 }
 
 // awaitHealthy waits until every node reports all replicas in sync, and all voters are caught up.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -99,15 +100,10 @@ func TestReassignPartitions(t *testing.T) {
 			t.Fatal(out)
 		}
 	}
-	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) { // the broker removes the old logs in the background
-		at, err := filepath.Glob(filepath.Join(dirs[0], topic+"-[01]"))
-		if err == nil && len(at) == 0 {
-			break
-		}
-		if time.Since(start) > time.Minute {
-			t.Fatalf("%s still has %v %v", dirs[0], at, err)
-		}
-	}
+	poll.Every(10*time.Millisecond).Until(t, "the broker has removed the old logs from "+dirs[0], func() bool {
+		left, err := filepath.Glob(filepath.Join(dirs[0], topic+"-[01]"))
+		return err == nil && len(left) == 0
+	})
 	if out := run(dirs[0], "2", "--execute"); !strings.Contains(out, "2") ||
 		!strings.Contains(out, "Unknown broker id") {
 		t.Errorf("reassignment to an unknown broker: %s", out)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -148,19 +149,14 @@ func (rt *rebalanceTest) awaitReaders(n int) {
 // await calls onPoll repeatedly until holdsLocked, which runs with mu held, returns true.
 func (rt *rebalanceTest) await(condition string, onPoll func(), holdsLocked func() bool) {
 	rt.t.Helper()
-	tick := time.Tick(10 * time.Millisecond)
-	for deadline := time.Now().Add(time.Minute); ; <-tick {
+	poll.Every(10*time.Millisecond).UntilNoError(rt.t, condition, func() error {
 		onPoll()
 		rt.mu.Lock()
-		holds := holdsLocked()
-		state := fmt.Sprintf("owners %v, readers %v, %d of %d records read",
+		defer rt.mu.Unlock()
+		if holdsLocked() {
+			return nil
+		}
+		return fmt.Errorf("owners %v, readers %v, %d of %d records read",
 			rt.mu.owner, rt.mu.reader, len(rt.mu.read), rt.written)
-		rt.mu.Unlock()
-		if holds {
-			return
-		}
-		if time.Now().After(deadline) {
-			rt.t.Fatalf("timed out waiting until %s: %s", condition, state)
-		}
-	}
+	})
 }

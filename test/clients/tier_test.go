@@ -1,6 +1,7 @@
 package clients
 
 import (
+	"errors"
 	"fmt"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -88,14 +90,12 @@ func writeTieredTransactions(t *testing.T, address, topic string) (committed []s
 	}
 	localStart = offsets[len(offsets)-3]
 	const earliestLocal = -4 // KIP-405
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	poll.Every(20*time.Millisecond).UntilNoError(t, "the uploaded segments are deleted", func() error {
 		listed, err := kadm.NewClient(committer).ListOffsetsAfterMilli(t.Context(), earliestLocal, topic)
-		got, _ := listed.Lookup(topic, 0)
-		if got.Offset == localStart {
-			return committed, localStart
+		if got, _ := listed.Lookup(topic, 0); got.Offset != localStart {
+			return errors.Join(fmt.Errorf("the local log starts at %+v, want offset %d", got, localStart), err)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the local log starts at %+v (%v), want offset %d", got, err, localStart)
-		}
-	}
+		return nil
+	})
+	return committed, localStart
 }

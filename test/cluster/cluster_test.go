@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -109,15 +110,12 @@ func (temporaryError) Temporary() bool { return true }
 func (c *cluster) await(want string, observe func() string) {
 	c.t.Helper()
 	re := regexp.MustCompile(want)
-	for deadline := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
-		got := observe()
-		if re.MatchString(got) {
-			return
+	poll.Every(50*time.Millisecond).For(timeout).UntilNoError(c.t, fmt.Sprintf("%q matches", want), func() error {
+		if got := observe(); !re.MatchString(got) {
+			return fmt.Errorf("last saw:\n%s", got)
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out waiting for %q; last saw:\n%s", want, got)
-		}
-	}
+		return nil
+	})
 }
 
 // expect checks that text matches each of the regular expressions.
@@ -152,16 +150,15 @@ func (c *cluster) moldau(line string) string {
 // expressions. The diagnostic commands report a node as unreachable if it stalls for a few seconds.
 func (c *cluster) awaitOutput(line string, want ...string) {
 	c.t.Helper()
-	for deadline := time.Now().Add(timeout); ; time.Sleep(50 * time.Millisecond) {
+	poll.Every(50*time.Millisecond).For(timeout).UntilNoError(c.t, "the output matches", func() error {
 		got := c.run(line)
-		i := slices.IndexFunc(want, func(w string) bool { return !regexp.MustCompile(w).MatchString(got) })
-		if i < 0 {
-			return
+		for _, w := range want {
+			if !regexp.MustCompile(w).MatchString(got) {
+				return fmt.Errorf("want %q from %q; last saw:\n%s", w, line, got)
+			}
 		}
-		if time.Now().After(deadline) {
-			c.t.Fatalf("timed out waiting for %q from %q; last saw:\n%s", want[i], line, got)
-		}
-	}
+		return nil
+	})
 }
 
 // run runs a command line with the addresses of all nodes, running or not. It returns the output,

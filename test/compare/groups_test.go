@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // groupScript exercises classic groups. Each broker generates its own member IDs, so the transcript
@@ -30,7 +32,7 @@ func scriptGroups(r *runner) {
 
 // awaitCoordinator waits until the group coordinator has loaded.
 func (g groupScript) awaitCoordinator() {
-	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+	poll.Every(20*time.Millisecond).For(setupTimeout).Until(g, "the group coordinator has loaded", func() bool {
 		g.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorKeys: []string{"any"}})
 		served := true
 		for i := range 60 { // sample many partitions of __consumer_offsets
@@ -38,13 +40,8 @@ func (g groupScript) awaitCoordinator() {
 				&kmsg.DescribeGroupsRequest{Groups: []string{fmt.Sprint("name-", i)}}).(*kmsg.DescribeGroupsResponse)
 			served = served && d.Groups[0].ErrorCode == 0
 		}
-		if served {
-			return
-		}
-		if time.Since(start) > setupTimeout {
-			g.Fatal("timed out waiting for the group coordinator to load")
-		}
-	}
+		return served
+	})
 }
 
 func newJoin(id, member string, opts ...func(*kmsg.JoinGroupRequest)) *kmsg.JoinGroupRequest {
@@ -274,15 +271,13 @@ func (g groupScript) sendConcurrently(step string, v int16, first, second kmsg.R
 // awaitState waits until a group is in the given state.
 func (g groupScript) awaitState(id, state string) {
 	g.Helper()
-	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	poll.Every(5*time.Millisecond).For(setupTimeout).UntilNoError(g, "group "+id+" is "+state, func() error {
 		d := g.sendUnrecorded(5, &kmsg.DescribeGroupsRequest{Groups: []string{id}}).(*kmsg.DescribeGroupsResponse)
-		if d.Groups[0].State == state {
-			return
+		if d.Groups[0].State != state {
+			return fmt.Errorf("its state is %s", d.Groups[0].State)
 		}
-		if time.Since(start) > setupTimeout {
-			g.Fatalf("group %s is in state %s, want %s", id, d.Groups[0].State, state)
-		}
-	}
+		return nil
+	})
 }
 
 // staticMembers covers rejoining, fencing and removing a static member.

@@ -1,10 +1,13 @@
 package compare
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // secondDirSuffix is appended to the path of the first log directory to form that of the second.
@@ -66,7 +69,7 @@ func scriptLogDirMoves(r *runner) {
 // awaitMoved waits until the partitions are in the target directory and in no other.
 func (r *runner) awaitMoved(to dirMove) {
 	r.Helper()
-	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
+	poll.Every(10*time.Millisecond).For(setupTimeout).UntilNoError(r, "the move has ended", func() error {
 		resp := r.sendUnrecorded(4, &kmsg.DescribeLogDirsRequest{
 			Topics: []kmsg.DescribeLogDirsRequestTopic{{Topic: to.topic, Partitions: to.partitions}},
 		}).(*kmsg.DescribeLogDirsResponse)
@@ -85,12 +88,10 @@ func (r *runner) awaitMoved(to dirMove) {
 		}
 		slices.Sort(arrived)
 		if elsewhere == 0 && slices.Equal(arrived, to.partitions) {
-			return
+			return nil
 		}
-		if time.Since(start) > setupTimeout {
-			r.Fatalf("the partitions %v are not in %s: %+v", to.partitions, to.dir, resp.Dirs)
-		}
-	}
+		return fmt.Errorf("the partitions %v are not in %s: %+v", to.partitions, to.dir, resp.Dirs)
+	})
 }
 
 // scriptReassignments requests reassignments in a one-broker cluster, where each is a no-op or

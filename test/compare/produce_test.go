@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 type (
@@ -309,13 +311,10 @@ func fetchAll(id [16]byte, partition int32) *kmsg.FetchRequest {
 // first use.
 func (r *runner) awaitProducerIDs() {
 	r.Helper()
-	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(10 * time.Millisecond) {
+	poll.Every(10*time.Millisecond).For(setupTimeout).Until(r, "InitProducerId succeeds", func() bool {
 		req := &kmsg.InitProducerIDRequest{TransactionTimeoutMillis: 60000, ProducerID: -1, ProducerEpoch: -1}
-		if r.sendUnrecorded(4, req).(*kmsg.InitProducerIDResponse).ErrorCode == 0 {
-			return
-		}
-	}
-	r.Fatal("timed out waiting for InitProducerId to succeed")
+		return r.sendUnrecorded(4, req).(*kmsg.InitProducerIDResponse).ErrorCode == 0
+	})
 }
 
 // scriptIdempotence sends idempotent batches in order, out of order and as duplicates.

@@ -5,12 +5,13 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"slices"
 	"strconv"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // script is a named sequence of requests whose responses are recorded in the transcript.
@@ -237,17 +238,15 @@ func (r *runner) awaitPartitions(name string, partitions int32) {
 	for p := range partitions {
 		lookups = append(lookups, atTimestamp(p, -1))
 	}
-	for start := time.Now(); ; time.Sleep(5 * time.Millisecond) {
+	poll.Every(5*time.Millisecond).For(setupTimeout).UntilNoError(r, "topic "+name+" is ready", func() error {
 		resp := r.sendUnrecorded(9, newListOffsets(name, lookups...)).(*kmsg.ListOffsetsResponse)
-		if !slices.ContainsFunc(resp.Topics[0].Partitions, func(p kmsg.ListOffsetsResponseTopicPartition) bool {
-			return p.ErrorCode != 0
-		}) {
-			return
+		for _, p := range resp.Topics[0].Partitions {
+			if p.ErrorCode != 0 {
+				return fmt.Errorf("%s: %+v", r.script, resp.Topics[0].Partitions)
+			}
 		}
-		if time.Since(start) > setupTimeout {
-			r.Fatalf("%s: topic %s is not ready: %+v", r.script, name, resp.Topics[0].Partitions)
-		}
-	}
+		return nil
+	})
 }
 
 const barrierTopic = "barrier"
@@ -276,15 +275,12 @@ func (r *runner) awaitMetadata() {
 			ResourceName: barrierTopic,
 			ConfigNames:  []string{"delete.retention.ms"},
 		}}}
-		for start := time.Now(); ; time.Sleep(2 * time.Millisecond) {
+		goal := "the broker has applied the metadata of " + r.script
+		poll.Every(2*time.Millisecond).For(setupTimeout).Until(r, goal, func() bool {
 			resp := r.sendUnrecorded(4, &describe).(*kmsg.DescribeConfigsResponse)
-			if c := resp.Resources[0].Configs; len(c) == 1 && deref(c[0].Value) == value {
-				break
-			}
-			if time.Since(start) > setupTimeout {
-				r.Fatalf("%s: timed out waiting for the broker to apply its metadata", r.script)
-			}
-		}
+			configs := resp.Resources[0].Configs
+			return len(configs) == 1 && deref(configs[0].Value) == value
+		})
 	}
 }
 

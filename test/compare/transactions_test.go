@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // txnScript exercises the transaction APIs. Producer IDs differ between brokers, so only their sign
@@ -39,7 +41,7 @@ func scriptTransactions(r *runner) {
 
 // awaitCoordinator waits until the transaction coordinator has loaded.
 func (s txnScript) awaitCoordinator() {
-	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
+	poll.Every(20*time.Millisecond).For(setupTimeout).Until(s, "the transaction coordinator has loaded", func() bool {
 		s.sendUnrecorded(4, &kmsg.FindCoordinatorRequest{CoordinatorType: 1, CoordinatorKeys: []string{"any"}})
 		served := true
 		for i := range 60 { // sample many partitions of __transaction_state
@@ -48,25 +50,17 @@ func (s txnScript) awaitCoordinator() {
 			}).(*kmsg.DescribeTransactionsResponse)
 			served = served && d.TransactionStates[0].ErrorCode == 105
 		}
-		if served {
-			return
-		}
-		if time.Since(start) > setupTimeout {
-			s.Fatal("timed out waiting for the transaction coordinator to load")
-		}
-	}
+		return served
+	})
 }
 
 // awaitMarkers waits until the markers of a transactional ID have been written.
 func (s txnScript) awaitMarkers(id string) {
-	for start := time.Now(); time.Since(start) < setupTimeout; time.Sleep(5 * time.Millisecond) {
+	poll.Every(5*time.Millisecond).For(setupTimeout).Until(s, "the markers of "+id+" are written", func() bool {
 		d := s.sendUnrecorded(0,
 			&kmsg.DescribeTransactionsRequest{TransactionalIDs: []string{id}}).(*kmsg.DescribeTransactionsResponse)
-		if !strings.HasPrefix(d.TransactionStates[0].State, "Prepare") {
-			return
-		}
-	}
-	s.Fatalf("timed out waiting for the transaction markers of %s", id)
+		return !strings.HasPrefix(d.TransactionStates[0].State, "Prepare")
+	})
 }
 
 func newInitProducerID(id string, p producer) *kmsg.InitProducerIDRequest {
@@ -82,16 +76,16 @@ var noProducer = producer{-1, -1}
 
 // initProducer obtains a producer ID and epoch for a transactional ID.
 func (s txnScript) initProducer(id string) producer {
-	for start := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-		r := s.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse)
-		switch {
-		case r.ErrorCode == 0:
-			return producer{r.ProducerID, r.ProducerEpoch}
-		case r.ErrorCode != 14 || time.Since(start) > setupTimeout:
-			// 14: the broker is still allocating its first producer IDs
-			s.Fatalf("init of %s: code %d", id, r.ErrorCode)
-		}
+	const loadInProgress = 14 // the broker is still allocating its first producer IDs
+	var r *kmsg.InitProducerIDResponse
+	poll.Every(20 * time.Millisecond).For(setupTimeout).Wait(func() bool {
+		r = s.sendUnrecorded(5, newInitProducerID(id, noProducer)).(*kmsg.InitProducerIDResponse)
+		return r.ErrorCode != loadInProgress
+	})
+	if r.ErrorCode != 0 {
+		s.Fatalf("init of %s: code %d", id, r.ErrorCode)
 	}
+	return producer{r.ProducerID, r.ProducerEpoch}
 }
 
 func (p producer) nextEpoch() producer { return producer{p.id, p.epoch + 1} }

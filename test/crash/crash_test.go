@@ -17,6 +17,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/history"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -141,19 +142,18 @@ func killRepeatedly(t *testing.T, b *subject.Broker, kills int, background func(
 // awaitAcks waits until want records have been acknowledged.
 func awaitAcks(t *testing.T, b *subject.Broker, h *recordingProducer, want int64) {
 	t.Helper()
-	for start := time.Now(); ; time.Sleep(time.Millisecond) {
+	poll.Every(time.Millisecond).UntilNoError(t, "the producer makes progress", func() error {
 		n, failed := h.acked.Load(), h.failed.Load()
 		switch {
 		case failed != nil:
 			t.Fatalf("after %d acknowledgements the producer failed: %v", n, *failed)
 		case n >= want:
-			return
+			return nil
 		case !b.Alive():
 			t.Fatalf("after %d acknowledgements the broker exited unexpectedly", n)
-		case time.Since(start) > time.Minute:
-			t.Fatalf("no progress within a minute: %d records acknowledged, %d wanted", n, want)
 		}
-	}
+		return fmt.Errorf("%d records acknowledged, %d wanted", n, want)
+	})
 }
 
 // checkLeaderEpochBumped checks that the leader epoch is higher than before the restart, and

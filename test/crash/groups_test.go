@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/history"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -274,12 +275,11 @@ func produceInput(t *testing.T, h *history.History, address, topic string) {
 // waitUntil polls done. It fails the test if the broker exits or a minute passes.
 func waitUntil(t *testing.T, b *subject.Broker, condition string, done func() bool) {
 	t.Helper()
-	for start := time.Now(); !done(); time.Sleep(time.Millisecond) {
-		switch {
-		case !b.Alive():
+	poll.Every(time.Millisecond).Until(t, condition, func() bool {
+		isDone := done()
+		if !isDone && !b.Alive() {
 			t.Fatalf("the broker exited before %s", condition)
-		case time.Since(start) > time.Minute:
-			t.Fatalf("timed out after a minute waiting until %s", condition)
 		}
-	}
+		return isDone
+	})
 }

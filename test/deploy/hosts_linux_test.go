@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -58,15 +59,15 @@ func (n *network) command(args ...string) *exec.Cmd {
 // await repeats a shell script until it succeeds, and returns its output.
 func (n *network) await(script string) string {
 	n.t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		out, err := n.command("sh", "-c", script).CombinedOutput()
-		if err == nil {
-			return string(out)
+	var out []byte
+	poll.Every(100*time.Millisecond).UntilNoError(n.t, "the script succeeds", func() (err error) {
+		out, err = n.command("sh", "-c", script).CombinedOutput()
+		if err != nil {
+			return fmt.Errorf("%s: %w\n%s", script, err, out)
 		}
-		if time.Now().After(deadline) {
-			n.t.Fatalf("%s: %v\n%s", script, err, out)
-		}
-	}
+		return nil
+	})
+	return string(out)
 }
 
 // host is a network namespace with a volume at /var/lib/moldau.

@@ -13,6 +13,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // fault is a set of failures that occur together. Processes are killed with SIGKILL.
@@ -159,13 +161,18 @@ func (d *deployment) isRunning() (running bool) {
 // await polls until done returns true.
 func (d *deployment) await(what string, done func(context.Context) bool) {
 	d.t.Helper()
-	ctx, cancel := context.WithTimeout(d.t.Context(), 10*time.Minute)
+	const timeout = 10 * time.Minute
+	ctx, cancel := context.WithTimeout(d.t.Context(), timeout)
 	defer cancel()
-	for ; !done(ctx); time.Sleep(20 * time.Millisecond) {
-		d.isRunning()
-		if ctx.Err() != nil {
-			d.t.Fatalf("timed out waiting for %s", what)
+	succeeded := poll.Every(20 * time.Millisecond).For(timeout).Wait(func() bool {
+		if done(ctx) {
+			return true
 		}
+		d.isRunning()
+		return false
+	})
+	if !succeeded {
+		d.t.Fatalf("timed out waiting for %s", what)
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 )
 
@@ -91,16 +92,16 @@ func awaitLeaders(t *testing.T, address string) {
 	t.Helper()
 	admin := kadm.NewClient(newClient(t, address, kgo.MetadataMinAge(50*time.Millisecond)))
 	for _, topic := range topics {
-		for start := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		poll.Every(50*time.Millisecond).UntilNoError(t, "topic "+topic.name+" is ready", func() error {
 			ends, err := admin.ListEndOffsets(t.Context(), topic.name)
-			err = errors.Join(err, ends.Error())
-			if err == nil && len(ends[topic.name]) == int(topic.partitions) {
-				break
+			if err := errors.Join(err, ends.Error()); err != nil {
+				return err
 			}
-			if time.Since(start) > time.Minute {
-				t.Fatalf("topic %s is not ready: %v", topic.name, err)
+			if n := len(ends[topic.name]); n != int(topic.partitions) {
+				return fmt.Errorf("it has %d partitions", n)
 			}
-		}
+			return nil
+		})
 	}
 }
 
@@ -294,15 +295,11 @@ func checkCompacted(t *testing.T, stage string, have, want []consumedRecord) {
 // awaitCleaner waits until Apache Kafka's log cleaner has compacted the topic "keyed".
 func awaitCleaner(t *testing.T, k *peers.Broker) {
 	t.Helper()
-	for start := time.Now(); ; time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).Until(t, "Apache Kafka's cleaner has run", func() bool {
 		all := readAll(t, k.Address, false)["keyed"][0]
-		if n := all[len(all)-1].offset + 1; int64(len(all)) < n*3/4 {
-			return
-		}
-		if time.Since(start) > time.Minute {
-			t.Fatal("Apache Kafka's cleaner has not run within a minute")
-		}
-	}
+		written := all[len(all)-1].offset + 1
+		return int64(len(all)) < written*3/4
+	})
 }
 
 // activeProducers returns the ID, epoch and last sequence of each producer of a partition.

@@ -3,6 +3,7 @@ package monitoring
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -17,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -193,22 +195,24 @@ func startPrometheus(t *testing.T, nodes []*subject.Node) prometheus {
 	cmd.Dir, cmd.Stderr = dir, log
 	must(t, cmd.Start())
 	t.Cleanup(func() { _ = cmd.Wait() }) // the context kills it
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
+	var address string
+	poll.Every(100*time.Millisecond).UntilNoError(t, "Prometheus has started", func() error {
 		text, err := os.ReadFile(log.Name())
 		must(t, err)
-		if m := regexp.MustCompile(`address=(127\.0\.0\.1:[1-9]\d*)`).FindSubmatch(text); m != nil {
-			return prometheus{t, string(m[1])}
+		m := regexp.MustCompile(`address=(127\.0\.0\.1:[1-9]\d*)`).FindSubmatch(text)
+		if m == nil {
+			return fmt.Errorf("its log has no address:\n%s", text)
 		}
-		if time.Now().After(deadline) {
-			t.Fatalf("Prometheus did not start:\n%s", text)
-		}
-	}
+		address = string(m[1])
+		return nil
+	})
+	return prometheus{t, address}
 }
 
 // await repeats a query until it returns series, or until it returns none.
 func (p prometheus) await(query string, wantSeries bool) {
 	p.t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).For(2*time.Minute).UntilNoError(p.t, "the result is as expected", func() error {
 		var body struct {
 			Status, Error string
 			Data          struct{ Result []any }
@@ -219,10 +223,11 @@ func (p prometheus) await(query string, wantSeries bool) {
 			_ = resp.Body.Close()
 		}
 		if body.Status == "success" && (len(body.Data.Result) > 0) == wantSeries {
-			return
+			return nil
 		}
-		if body.Error != "" || time.Now().After(deadline) {
-			p.t.Fatalf("%s: got %v, want series: %t (%v %s)", query, body.Data.Result, wantSeries, err, body.Error)
+		if body.Error != "" {
+			p.t.Fatalf("%s: %s", query, body.Error)
 		}
-	}
+		return errors.Join(fmt.Errorf("%s: got %v, want series: %t", query, body.Data.Result, wantSeries), err)
+	})
 }

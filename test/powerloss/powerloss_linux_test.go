@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -478,22 +479,22 @@ func (h *harness) checkNonDurableTopic(
 
 // endOffsets returns the end offsets of all partitions, retrying until every log is loaded.
 func (h *harness) endOffsets(admin *kadm.Client) (map[string]map[int32]int64, error) {
-	var last error
-	for start := time.Now(); time.Since(start) < 30*time.Second; time.Sleep(20 * time.Millisecond) {
-		listed, err := admin.ListEndOffsets(h.t.Context(), "ledger", "accounts", "pageviews")
-		if last = errors.Join(err, listed.Error()); last != nil {
-			continue
-		}
-		ends := map[string]map[int32]int64{}
-		listed.Each(func(o kadm.ListedOffset) {
-			if ends[o.Topic] == nil {
-				ends[o.Topic] = map[int32]int64{}
-			}
-			ends[o.Topic][o.Partition] = o.Offset
-		})
-		return ends, nil
+	var listed kadm.ListedOffsets
+	err := poll.Every(20 * time.Millisecond).For(30 * time.Second).Retry(func() (err error) {
+		listed, err = admin.ListEndOffsets(h.t.Context(), "ledger", "accounts", "pageviews")
+		return errors.Join(err, listed.Error())
+	})
+	if err != nil {
+		return nil, err
 	}
-	return nil, last
+	ends := map[string]map[int32]int64{}
+	listed.Each(func(o kadm.ListedOffset) {
+		if ends[o.Topic] == nil {
+			ends[o.Topic] = map[int32]int64{}
+		}
+		ends[o.Topic][o.Partition] = o.Offset
+	})
+	return ends, nil
 }
 
 // readAll reads every partition from its start to its end.

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/state/disk"
@@ -118,10 +119,10 @@ func awaitAssignments(t *testing.T, address, group string, processes int) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
+	poll.Every(100*time.Millisecond).Until(t, "all processes have tasks", func() bool {
 		groups, err := kadm.NewClient(client).DescribeGroups(t.Context(), group)
 		if err != nil {
-			continue // the coordinator may still be loading
+			return false // the coordinator may still be loading
 		}
 		busy := 0
 		for _, m := range groups[group].Members {
@@ -129,11 +130,8 @@ func awaitAssignments(t *testing.T, address, group string, processes int) {
 				busy++
 			}
 		}
-		if busy == processes {
-			return
-		}
-	}
-	t.Fatal("timed out waiting for all processes to get tasks")
+		return busy == processes
+	})
 }
 
 // produceAtOnce writes records in one transaction, so that they become visible together. It honors

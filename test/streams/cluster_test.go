@@ -8,6 +8,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -115,9 +116,7 @@ func (inst *instance) metric(name string) (sum float64) {
 // await polls until done returns true, for at most two minutes.
 func await(t *testing.T, what string, done func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
+	if !poll.Every(20 * time.Millisecond).For(2 * time.Minute).Wait(done) {
+		t.Fatalf("timed out waiting for %s", what)
 	}
 }

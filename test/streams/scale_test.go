@@ -2,9 +2,11 @@ package streams
 
 import (
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/streams"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -88,13 +90,12 @@ func scale(t *testing.T, address string) {
 // awaitTasks waits until every instance is running a task.
 func awaitTasks(t *testing.T, instances []*instance) {
 	t.Helper()
-	deadline := time.Now().Add(time.Minute)
 	for _, w := range instances {
-		for s := w.app.Status(); !s.Ready || len(s.Running) == 0; s = w.app.Status() {
-			if time.Now().After(deadline) {
-				t.Fatalf("timed out waiting for an instance to run a task: %+v", s)
+		poll.Every(10*time.Millisecond).UntilNoError(t, "an instance runs a task", func() error {
+			if s := w.app.Status(); !s.Ready || len(s.Running) == 0 {
+				return fmt.Errorf("its status is %+v", s)
 			}
-			time.Sleep(10 * time.Millisecond)
-		}
+			return nil
+		})
 	}
 }

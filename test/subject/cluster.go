@@ -1,6 +1,7 @@
 package subject
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -8,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // Node is a Moldau process that is part of a cluster. Its addresses are stable across restarts.
@@ -62,15 +65,12 @@ func AwaitMetadata(t testing.TB, nodes ...*Node) {
 		newest = max(newest, offset)
 	}
 	for _, n := range nodes {
-		for deadline := time.Now().Add(time.Minute); ; time.Sleep(10 * time.Millisecond) {
-			offset, ok := n.appliedOffset()
-			if !ok || offset >= newest {
-				break
+		poll.Every(10*time.Millisecond).UntilNoError(t, "the metadata has reached "+n.Address, func() error {
+			if offset, ok := n.appliedOffset(); ok && offset < newest {
+				return fmt.Errorf("the node has applied it up to offset %d, want %d", offset, newest)
 			}
-			if time.Now().After(deadline) {
-				t.Fatalf("the node at %s has applied the metadata up to offset %d, want %d", n.Address, offset, newest)
-			}
-		}
+			return nil
+		})
 	}
 }
 
@@ -132,13 +132,14 @@ func (n *Node) Page(path string) (code int, body string) {
 // AwaitReady waits until /readyz succeeds. It fails the test if the process exits, or after a minute.
 func (n *Node) AwaitReady(t testing.TB) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+	poll.Every(20*time.Millisecond).UntilNoError(t, "the node at "+n.Address+" is ready", func() error {
 		code, body := n.Page("/readyz")
 		if code == http.StatusOK {
-			return
+			return nil
 		}
-		if !n.Alive() || time.Now().After(deadline) {
-			t.Fatalf("the node at %s is not ready: %s", n.Address, body)
+		if !n.Alive() {
+			t.Fatalf("the node at %s has exited before it was ready: %s", n.Address, body)
 		}
-	}
+		return errors.New(body)
+	})
 }

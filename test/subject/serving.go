@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // AwaitServing waits until the broker at address responds. Moldau opens its port early, and resets
@@ -15,12 +17,9 @@ import (
 func AwaitServing(t testing.TB, address string) {
 	t.Helper()
 	deadline := time.Now().Add(startTimeout)
-	for err := probe(address, deadline); err != nil; err = probe(address, deadline) {
-		time.Sleep(10 * time.Millisecond)
-		if time.Now().After(deadline) {
-			t.Fatalf("the broker at %s does not respond: %v", address, err)
-		}
-	}
+	poll.Every(10*time.Millisecond).For(startTimeout).UntilNoError(t, address+" responds", func() error {
+		return probe(address, deadline)
+	})
 }
 
 // probe sends ApiVersions on a new connection and waits for the start of the response.

@@ -29,6 +29,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/freeport"
 )
 
@@ -436,9 +437,12 @@ func CreateTopic(t testing.TB, address string, partitions int32, config ...strin
 // before it writes the markers, so the last stable offsets may not yet cover a committed transaction.
 func AwaitMarkers(t testing.TB, client *kgo.Client, topics ...string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+	const timeout = 2 * time.Minute
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
-	for admin := kadm.NewClient(client); ; time.Sleep(20 * time.Millisecond) {
+	admin := kadm.NewClient(client)
+	goal := fmt.Sprintf("%q have their transaction markers", topics)
+	poll.Every(20*time.Millisecond).For(timeout).UntilNoError(t, goal, func() error {
 		stable, stableErr := admin.ListCommittedOffsets(ctx, topics...)
 		ends, endErr := admin.ListEndOffsets(ctx, topics...)
 		err := errors.Join(stableErr, endErr, stable.Error(), ends.Error())
@@ -447,13 +451,8 @@ func AwaitMarkers(t testing.TB, client *kgo.Client, topics ...string) {
 				err = fmt.Errorf("%s-%d has an open transaction at offset %d", end.Topic, end.Partition, at.Offset)
 			}
 		})
-		if err == nil {
-			return
-		}
-		if ctx.Err() != nil {
-			t.Fatalf("wait for the transaction markers of %q: %v", topics, err)
-		}
-	}
+		return err
+	})
 }
 
 // outputBuffer collects the output of a process. It is safe for concurrent use.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -133,16 +134,13 @@ func (c *client) expectClosed(after string) {
 // eventually calls try until it returns "". After limit it fails the test with the last problem.
 func eventually(t testing.TB, limit time.Duration, try func() (problem string)) {
 	t.Helper()
-	start := time.Now()
-	for {
-		problem := try()
-		if problem == "" {
-			return
-		}
-		if time.Since(start) > limit {
-			t.Fatalf("after %v: %s", limit, problem)
-		}
-		time.Sleep(5 * time.Millisecond)
+	var problem string
+	solved := poll.Every(5 * time.Millisecond).For(limit).Wait(func() bool {
+		problem = try()
+		return problem == ""
+	})
+	if !solved {
+		t.Fatalf("after %v: %s", limit, problem)
 	}
 }
 

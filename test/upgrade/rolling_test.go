@@ -14,6 +14,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -125,12 +126,9 @@ func (c *rollingCluster) await(what string, try func(context.Context) error) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
-	for err := try(ctx); err != nil; err = try(ctx) {
-		select {
-		case <-ctx.Done():
-			c.t.Fatalf("timed out waiting for %s: %v", what, err)
-		case <-time.After(50 * time.Millisecond):
-		}
+	err := poll.Every(50 * time.Millisecond).For(timeout).Retry(func() error { return try(ctx) })
+	if err != nil {
+		c.t.Fatalf("timed out waiting for %s: %v", what, err)
 	}
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // createDirtyTopic creates a compacted topic with one partition and writes n records of 300 kB,
@@ -62,7 +63,7 @@ func TestCleanerDynamicConfig(t *testing.T) {
 		createDirtyTopic(t, b, topic, 8)
 	}
 	active := func(n int) func() bool { return func() bool { return b.logs.CleanerStatus().ActivePasses == n } }
-	eventually(t, "one pass is active", active(1))
+	poll.Until(t, "one pass is active", active(1))
 	alter := func(key, value string) {
 		t.Helper()
 		resp, err := kadm.NewClient(client(t, b)).AlterBrokerConfigs(t.Context(), []kadm.AlterConfig{
@@ -76,12 +77,12 @@ func TestCleanerDynamicConfig(t *testing.T) {
 		t.Error("one thread compacts two logs")
 	}
 	alter("log.cleaner.threads", "2")
-	eventually(t, "two passes are active", active(2))
+	poll.Until(t, "two passes are active", active(2))
 	if passes := b.logs.CleanerStatus().Passes; passes != 0 {
 		t.Errorf("%d passes over a megabyte finished at one byte per second", passes)
 	}
 	alter("log.cleaner.io.max.bytes.per.second", "1e9")
-	eventually(t, "both logs are compacted", func() bool { return active(0)() && b.logs.CleanerStatus().Passes >= 2 })
+	poll.Until(t, "both logs are compacted", func() bool { return active(0)() && b.logs.CleanerStatus().Passes >= 2 })
 }
 
 // logBuffer collects a broker's log output. It is safe for concurrent use.
@@ -137,8 +138,8 @@ func TestUncleanableLog(t *testing.T) {
 	for _, p := range []*partition.Partition{bad, good} {
 		changeSettings(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
 	}
-	eventually(t, "the other log is compacted", func() bool { return good.Log().FirstDirty() > 0 })
-	eventually(t, "the metrics report the uncleanable log", func() bool {
+	poll.Until(t, "the other log is compacted", func() bool { return good.Log().FirstDirty() > 0 })
+	poll.Until(t, "the metrics report the uncleanable log", func() bool {
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
 		return strings.Contains(text,
 			"kafka_log_logcleanermanager_uncleanable_partitions_count{logDirectory=\""+dir+"\"} 1\n") &&

@@ -10,6 +10,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // Compaction removes superseded records while the topic is being written, and the last value of
@@ -38,10 +40,10 @@ func TestCompactedTopicKeepsTheLastOfEachKey(t *testing.T) {
 		}
 	}
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
-	eventually(t, "the sealed segments are compacted", func() bool {
+	poll.Until(t, "the sealed segments are compacted", func() bool {
 		return p.Log().FirstDirty() >= 12 && p.Log().Size() < 2_500_000
 	})
-	eventually(t, "the metrics report a pass", func() bool { // a pass is counted only after its last commit
+	poll.Until(t, "the metrics report a pass", func() bool { // a pass is counted only after its last commit
 		text := httpGet(t, "http://"+b.Info().HTTP+"/metrics")
 		return !strings.Contains(text, "moldau_cleaner_passes_total 0") &&
 			strings.Contains(text, "kafka_log_logcleanermanager_uncleanable_partitions_count")
@@ -89,7 +91,7 @@ func TestIdleTopicIsCompactedInTime(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the record before the tombstone is dropped", func() bool {
+	poll.Until(t, "the record before the tombstone is dropped", func() bool {
 		return b.logs.CleanerStatus().RecordsDropped == 1
 	})
 }

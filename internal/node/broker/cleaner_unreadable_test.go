@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // The cleaner continues past an unreadable batch, logs it once, and fails the health check.
@@ -56,7 +57,7 @@ func TestUnreadableBatchIsReported(t *testing.T) {
 	}
 
 	changeSettings(p, func(s *partition.Settings) { s.Log.MinCompactionLagMs = 0 })
-	eventually(t, "the health check names the batch", func() bool {
+	poll.Until(t, "the health check names the batch", func() bool {
 		resp, err := http.Get("http://" + b.Info().HTTP + "/healthz")
 		if err != nil {
 			t.Fatal(err)

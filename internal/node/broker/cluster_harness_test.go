@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // clusterDeadline limits every wait of a test cluster.
@@ -381,11 +382,7 @@ func (c *testCluster) expectRecords(topic string, want ...string) {
 // await polls until ok returns true.
 func (c *testCluster) await(what string, ok func() bool) {
 	c.t.Helper()
-	for deadline := time.Now().Add(clusterDeadline); !ok(); <-time.After(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatal("timed out waiting until " + what)
-		}
-	}
+	poll.Every(5*time.Millisecond).For(clusterDeadline).Until(c.t, what, ok)
 }
 
 // awaitImages waits until the metadata of every serving node satisfies ok.

@@ -21,6 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // faultyDisk is a file system whose writes and syncs return the error that the fail hook returns.
@@ -106,15 +107,10 @@ func healthyDisk() faultyDisk {
 	return faultyDisk{FS: env.OS{}, fail: new(atomic.Pointer[func(kind, name string) error])}
 }
 
-// await polls until ok returns true, and fails the test after a minute.
+// await is poll.Until with an interval of one millisecond.
 func await(t *testing.T, what string, ok func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); {
-		if time.Now().After(deadline) {
-			t.Fatal("timed out waiting until: " + what)
-		}
-		<-time.After(time.Millisecond)
-	}
+	poll.Every(time.Millisecond).Until(t, what, ok)
 }
 
 // replicaIn returns a partition of the topic that is stored in dir.

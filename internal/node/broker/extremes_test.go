@@ -27,6 +27,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // An extremeOutcome describes an extreme value that legitimately changes the workload's result.
@@ -512,7 +513,7 @@ const offsetCheck = 2 * time.Millisecond
 // them. Its next deadline is then more than one interval after the start of this call.
 func (w *workload) awaitOffsetCheck() error {
 	due := time.Now().Add(offsetCheck)
-	eventually(w.t, "the offsets are checked for expiry", func() bool {
+	poll.Until(w.t, "the offsets are checked for expiry", func() bool {
 		var done atomic.Bool
 		w.b.groups.Each(func(_ int32, groups *group.Groups) {
 			next, _ := groups.Deadline()
@@ -667,7 +668,7 @@ func TestZeroConnectionsPerIP(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	eventually(t, "the connection is rejected", func() bool {
+	poll.Until(t, "the connection is rejected", func() bool {
 		return b.server.Metrics().ConnectionsRefused.Load() == 1
 	})
 }

@@ -22,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // TestFaults runs whole clusters with franz-go clients in virtual time and injects random faults. A
@@ -415,13 +416,7 @@ func partitionOf(im *metadata.Image, topic *metadata.Topic, i int) *metadata.Par
 // eventually waits until check returns nil.
 func (r *faultRun) eventually(check func() error) {
 	r.t.Helper()
-	deadline := time.Now().Add(2 * clusterDeadline)
-	for err := check(); err != nil; err = check() {
-		if time.Now().After(deadline) {
-			r.t.Fatalf("the cluster has not healed: %v", err)
-		}
-		<-time.After(250 * time.Millisecond)
-	}
+	poll.Every(250*time.Millisecond).For(2*clusterDeadline).UntilNoError(r.t, "the cluster has healed", check)
 }
 
 // diskFaults injects faults into the disk calls of one process.

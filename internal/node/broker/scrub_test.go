@@ -5,7 +5,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
@@ -13,24 +12,10 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 const scrubFileName = "moldau.scrub"
-
-// eventually polls until ok returns true, and fails the test after a minute.
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	timeout := time.After(time.Minute)
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-timeout:
-			t.Fatal("timed out waiting until: " + what)
-		}
-	}
-}
 
 // The scrubber finds a corrupt batch in a sealed segment. The partition stays online, /healthz and
 // /metrics report the corruption, and a restart rechecks that segment first. The report clears once
@@ -56,7 +41,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 	const fastScrub = "moldau.scrub.bytes.per.second=1000000000"
 	b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
 	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
-	eventually(t, "the segment at the saved position is read", sealed)
+	poll.Until(t, "the segment at the saved position is read", sealed)
 	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 2_100_000 {
 		t.Errorf("the scrubber did not resume at the saved position: %+v", all)
 	}
@@ -76,7 +61,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 			}
 		}
 		b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
-		eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+		poll.Until(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 		if p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0); !p.Online() {
 			t.Error("the partition is offline")
 		}
@@ -89,7 +74,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 				t.Errorf("%s lacks %q: %s", page, want, got)
 			}
 		}
-		eventually(t, "the corruption is saved for the next startup", func() bool {
+		poll.Until(t, "the corruption is saved for the next startup", func() bool {
 			text, _ := os.ReadFile(filepath.Join(dir, scrubFileName))
 			return strings.Contains(string(text), "damaged: t-0 2\n")
 		})
@@ -99,7 +84,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir, fastScrub)
-	eventually(t, "the restored segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
+	poll.Until(t, "the restored segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
 	if d := (statusSource{b}).Scrubs().Corruptions; len(d) > 0 {
 		t.Errorf("findings after the restore: %v", d)
 	}
@@ -117,7 +102,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	stop()
 	flipBit(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
-	eventually(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+	poll.Until(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for offset, want := range []errcode.Code{errcode.None, errcode.KafkaStorageError, errcode.None} {
 		r := p.Read(partition.ReadRequest{

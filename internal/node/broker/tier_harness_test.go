@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/store/remote"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // tieredCluster is a cluster whose nodes share a bucket in memory. Its methods concern partition 0 of
@@ -131,13 +132,11 @@ func auditBucket(bucket *memstore.Store, im *metadata.Image) error {
 // awaitAudit waits until auditBucket succeeds.
 func (c *tieredCluster) awaitAudit() {
 	c.t.Helper()
-	deadline := time.Now().Add(5 * clusterDeadline)
-	for err := errors.ErrUnsupported; err != nil; <-time.After(250 * time.Millisecond) {
-		err = auditBucket(c.bucket, c.image())
-		if err != nil && time.Now().After(deadline) {
-			c.t.Fatal(err)
-		}
-	}
+	const interval = 250 * time.Millisecond
+	poll.Every(interval).For(5*clusterDeadline).UntilNoError(c.t, "the bucket passes the audit", func() error {
+		return auditBucket(c.bucket, c.image())
+	})
+	<-time.After(interval) // callers expect the background tasks to have had another turn
 }
 
 func (c *tieredCluster) setHook(hook func(memstore.Op) error) {

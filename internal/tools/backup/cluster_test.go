@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 const (
@@ -306,7 +307,7 @@ func (c *loadedCluster) awaitCommits(timeout time.Duration) bool {
 	for i := range before {
 		before[i] = c.commits[i].Load()
 	}
-	return poll(timeout, func() bool {
+	return poll.Every(10 * time.Millisecond).For(timeout).Wait(func() bool {
 		for i := range before {
 			if c.commits[i].Load() < before[i]+3 {
 				return false

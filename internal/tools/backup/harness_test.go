@@ -22,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 // harness runs a broker on an in-memory file system for the tests to back up.
@@ -71,22 +72,10 @@ func (h *harness) tryStart(dir string, settings ...string) (*broker.Broker, erro
 	return b, err
 }
 
-// poll reports whether reached returns true within the timeout.
-func poll(timeout time.Duration, reached func() bool) bool {
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for start := time.Now(); !reached(); <-tick.C {
-		if time.Since(start) > timeout {
-			return false
-		}
-	}
-	return true
-}
-
 // await may be called from any goroutine.
 func (h *harness) await(goal string, reached func() bool) {
 	h.Helper()
-	if !poll(time.Minute, reached) {
+	if !poll.Every(10 * time.Millisecond).Wait(reached) {
 		h.Errorf("timed out waiting until %s", goal)
 	}
 }
