@@ -140,7 +140,7 @@ chaos: ## inject faults into a three-node cluster under real clients for CHAOS_T
 mutate: ## check that the tests catch each deliberate bug in test/mutant
 	cd test && $(GO) run ./mutant
 
-docs: ## regenerate docs/ref from the code
+docs: ## regenerate docs/reference from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
 
 cross: ## vet the code for macOS, Windows and linux/arm64

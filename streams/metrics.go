@@ -15,7 +15,7 @@ type Metric struct {
 }
 
 // Metrics returns the current metrics of this instance, with samples of the same name adjacent. It
-// returns nil unless Run is in progress. docs/streams/operations.md describes each metric.
+// returns nil unless Run is in progress. docs/develop/streams/operations.md describes each metric.
 func (a *App) Metrics() []Metric {
 	i := a.instance.Load()
 	if i == nil {

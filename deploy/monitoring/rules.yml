@@ -1,5 +1,5 @@
 # Prometheus recording and alerting rules for Moldau. Each cluster is one job whose name starts with
-# "moldau". docs/runbook.md has a section for each alert.
+# "moldau". docs/operate/runbook.md has a section for each alert.
 groups:
   - name: moldau-lag
     rules:
@@ -33,55 +33,55 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "No job whose name starts with moldau has targets, so no other alert can fire"
-          runbook: docs/runbook.md#moldaunotscraped
+          runbook: docs/operate/runbook.md#moldaunotscraped
       - alert: MoldauNodeDown
         expr: up{job=~"moldau.*"} == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}"
-          runbook: docs/runbook.md#moldaunodedown
+          runbook: docs/operate/runbook.md#moldaunodedown
       - alert: MoldauBrokerFenced
         expr: sum by (job) (kafka_controller_kafkacontroller_fencedbrokercount{job=~"moldau.*"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} brokers of {{ $labels.job }} are down"
-          runbook: docs/runbook.md#moldaubrokerfenced
+          runbook: docs/operate/runbook.md#moldaubrokerfenced
       - alert: MoldauNoActiveController
         expr: sum by (job) (kafka_controller_kafkacontroller_activecontrollercount{job=~"moldau.*"}) != 1
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} has {{ $value }} active controllers"
-          runbook: docs/runbook.md#moldaunoactivecontroller
+          runbook: docs/operate/runbook.md#moldaunoactivecontroller
       - alert: MoldauPartitionsOffline
         expr: sum by (job, cause) (moldau_partitions_offline{job=~"moldau.*"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} are offline ({{ $labels.cause }})"
-          runbook: docs/runbook.md#moldaupartitionsoffline
+          runbook: docs/operate/runbook.md#moldaupartitionsoffline
       - alert: MoldauPartitionsUnderMinISR
         expr: sum by (job) (kafka_server_replicamanager_underminisrpartitioncount{job=~"moldau.*"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} reject writes with acks=all"
-          runbook: docs/runbook.md#moldaupartitionsunderminisr
+          runbook: docs/operate/runbook.md#moldaupartitionsunderminisr
       - alert: MoldauPartitionsUnderReplicated
         expr: sum by (job, cause) (moldau_partitions_under_replicated{job=~"moldau.*"}) > 0
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions of {{ $labels.job }} lack a copy ({{ $labels.cause }})"
-          runbook: docs/runbook.md#moldaupartitionsunderreplicated
+          runbook: docs/operate/runbook.md#moldaupartitionsunderreplicated
       - alert: MoldauUncleanElection
         expr: sum by (job) (increase(kafka_controller_controllerstats_uncleanleaderelections_total{job=~"moldau.*"}[15m])) > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} elected a leader that may lack acknowledged records"
-          runbook: docs/runbook.md#moldauuncleanelection
+          runbook: docs/operate/runbook.md#moldauuncleanelection
       - alert: MoldauVoterSilent
         # A removed node is reported for five more minutes, which must not be enough.
         expr: moldau_quorum_replica_silence_seconds{job=~"moldau.*"} > 90
@@ -89,7 +89,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Node {{ $labels.node }} of {{ $labels.job }} does not replicate the metadata"
-          runbook: docs/runbook.md#moldauvotersilent
+          runbook: docs/operate/runbook.md#moldauvotersilent
       - alert: MoldauQuorumAtRisk
         # A single node has nothing to repair.
         expr: moldau_quorum_failures_tolerated{job=~"moldau.*"} == 0 and on (job, instance) kafka_server_raft_metrics_number_of_voters > 1
@@ -97,88 +97,88 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The metadata quorum of {{ $labels.job }} cannot take the failure of another voter"
-          runbook: docs/runbook.md#moldauquorumatrisk
+          runbook: docs/operate/runbook.md#moldauquorumatrisk
       - alert: MoldauDiskHung
         expr: moldau_disk_blocked_seconds{job=~"moldau.*"} > 4
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "A disk of {{ $labels.instance }} hangs"
-          runbook: docs/runbook.md#moldaudiskhung
+          runbook: docs/operate/runbook.md#moldaudiskhung
       - alert: MoldauBrokerSuspected
         expr: moldau_broker_suspected{job=~"moldau.*"} > 0
         for: 1m
         labels: {severity: warning}
         annotations:
           summary: "The controller keeps work away from {{ $labels.instance }}"
-          runbook: docs/runbook.md#moldaubrokersuspected
+          runbook: docs/operate/runbook.md#moldaubrokersuspected
       - alert: MoldauClockSkewed
         expr: abs(moldau_clock_skew_seconds{job=~"moldau.*"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "The clock of {{ $labels.instance }} differs from the cluster's time"
-          runbook: docs/runbook.md#moldauclockskewed
+          runbook: docs/operate/runbook.md#moldauclockskewed
       - alert: MoldauDiskFillingUp
         expr: moldau_log_directory_free_bytes{job=~"moldau.*"} / moldau_log_directory_total_bytes < 0.15
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.directory }} on {{ $labels.instance }} has {{ $value | humanizePercentage }} free"
-          runbook: docs/runbook.md#moldaudiskfillingup
+          runbook: docs/operate/runbook.md#moldaudiskfillingup
       - alert: MoldauDiskFull
         expr: moldau_log_directory_space_level{job=~"moldau.*"} >= 2
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.directory }} on {{ $labels.instance }} throttles or rejects producers"
-          runbook: docs/runbook.md#moldaudiskfull
+          runbook: docs/operate/runbook.md#moldaudiskfull
       - alert: MoldauLogDirectoryOffline
         expr: kafka_log_logmanager_offlinelogdirectorycount{job=~"moldau.*"} > 0
         labels: {severity: critical}
         annotations:
           summary: "A log directory on {{ $labels.instance }} has failed"
-          runbook: docs/runbook.md#moldaulogdirectoryoffline
+          runbook: docs/operate/runbook.md#moldaulogdirectoryoffline
       - alert: MoldauCorruptLog
         expr: moldau_partitions_corrupt{job=~"moldau.*"} > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} replicas on {{ $labels.instance }} are corrupt"
-          runbook: docs/runbook.md#moldaucorruptlog
+          runbook: docs/operate/runbook.md#moldaucorruptlog
       - alert: MoldauReplicaRepaired
         expr: increase(moldau_replica_repairs_total{job=~"moldau.*"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} replaced a faulty replica"
-          runbook: docs/runbook.md#moldaureplicarepaired
+          runbook: docs/operate/runbook.md#moldaureplicarepaired
       - alert: MoldauRecordsSetAside
         expr: moldau_set_aside_logs{job=~"moldau.*"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} has set aside records that the cluster no longer has"
-          runbook: docs/runbook.md#moldaurecordssetaside
+          runbook: docs/operate/runbook.md#moldaurecordssetaside
       - alert: MoldauCompactionFailing
         expr: kafka_log_logcleanermanager_uncleanable_partitions_count{job=~"moldau.*"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} partitions on {{ $labels.instance }} cannot be compacted"
-          runbook: docs/runbook.md#moldaucompactionfailing
+          runbook: docs/operate/runbook.md#moldaucompactionfailing
       - alert: MoldauMaintenanceFailing
         expr: moldau_log_maintenance_failing_tasks{job=~"moldau.*"} > 0
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "Retention or a checkpoint keeps failing on {{ $labels.instance }}"
-          runbook: docs/runbook.md#moldaumaintenancefailing
+          runbook: docs/operate/runbook.md#moldaumaintenancefailing
       - alert: MoldauRemoteStoreDown
         expr: moldau_tier_store_up{job=~"moldau.*"} == 0
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} cannot use the remote store"
-          runbook: docs/runbook.md#moldauremotestoredown
+          runbook: docs/operate/runbook.md#moldauremotestoredown
       - alert: MoldauRemoteUploadsBehind
         # At the recent rate, the backlog takes more than 30 minutes to upload.
         expr: |
@@ -188,20 +188,20 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value | humanize1024 }}B of {{ $labels.topic }} wait for their upload"
-          runbook: docs/runbook.md#moldauremoteuploadsbehind
+          runbook: docs/operate/runbook.md#moldauremoteuploadsbehind
       - alert: MoldauRemoteTasksFailing
         expr: moldau_tier_failing_partitions{job=~"moldau.*"} > 0 and moldau_tier_store_up == 1
         for: 15m
         labels: {severity: warning}
         annotations:
           summary: "Tiered storage keeps failing for {{ $value }} partitions on {{ $labels.instance }}"
-          runbook: docs/runbook.md#moldauremotetasksfailing
+          runbook: docs/operate/runbook.md#moldauremotetasksfailing
       - alert: MoldauRemoteObjectUnreadable
         expr: moldau_tier_unreadable_objects{job=~"moldau.*"} > 0
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} found {{ $value }} remote segments missing or corrupt"
-          runbook: docs/runbook.md#moldauremoteobjectunreadable
+          runbook: docs/operate/runbook.md#moldauremoteobjectunreadable
       - alert: MoldauRemoteLogHasAnotherOwner
         # A fenced broker that still runs mistakes the manifests of its successors for foreign ones.
         expr: |
@@ -211,14 +211,14 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "Another cluster owns the objects of {{ $value }} partitions of {{ $labels.job }}"
-          runbook: docs/runbook.md#moldauremoteloghasanotherowner
+          runbook: docs/operate/runbook.md#moldauremoteloghasanotherowner
       - alert: MoldauHangingTransaction
         expr: kafka_server_replicamanager_partitionswithlatetransactionscount{job=~"moldau.*"} > 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "A transaction on {{ $labels.instance }} is open beyond its timeout"
-          runbook: docs/runbook.md#moldauhangingtransaction
+          runbook: docs/operate/runbook.md#moldauhangingtransaction
       - alert: MoldauConsumerGroupStalled
         # By partition: one can be stuck while the others advance, and the transaction markers at the
         # ends of many idle partitions add up.
@@ -231,7 +231,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Group {{ $labels.consumergroup }} is {{ $value }} records behind in partitions of {{ $labels.topic }} that do not advance"
-          runbook: docs/runbook.md#moldauconsumergroupstalled
+          runbook: docs/operate/runbook.md#moldauconsumergroupstalled
       - alert: MoldauRecordsDeletedUnread
         # A single offset is usually a transaction marker. The two offsets are scraped at different times,
         # and streams applications delete what they have committed, so the deletion must be a minute old.
@@ -245,23 +245,23 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} read them"
-          runbook: docs/runbook.md#moldaurecordsdeletedunread
+          runbook: docs/operate/runbook.md#moldaurecordsdeletedunread
       - alert: MoldauProduceLatencyHigh
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
           summary: "1% of the produce requests on {{ $labels.instance }} take over {{ $value | humanizeDuration }}"
-          runbook: docs/runbook.md#moldauproducelatencyhigh
+          runbook: docs/operate/runbook.md#moldauproducelatencyhigh
       - alert: MoldauCertificateExpiring
         expr: moldau_tls_certificate_expiry_timestamp_seconds{job=~"moldau.*"} - time() < 14 * 86400
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}"
-          runbook: docs/runbook.md#moldaucertificateexpiring
+          runbook: docs/operate/runbook.md#moldaucertificateexpiring
       - alert: MoldauPanic
         expr: increase(moldau_panics_total{job=~"moldau.*"}[1h]) > 0
         labels: {severity: warning}
         annotations:
           summary: "A request handler on {{ $labels.instance }} panicked"
-          runbook: docs/runbook.md#moldaupanic
+          runbook: docs/operate/runbook.md#moldaupanic

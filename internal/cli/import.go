@@ -30,7 +30,7 @@ ACLs, SCRAM users and quotas are preserved. Pass each of the node's log.dirs as 
 
 The source directories are never modified, so Kafka can be restarted on them.
 Records produced after the import are not in the source; to roll back with them, see
-docs/migrating-from-kafka.md. Metadata that this version does not support, such as
+docs/start/migrating-from-kafka.md. Metadata that this version does not support, such as
 delegation tokens, is listed and skipped.`,
 		Example: `  moldau import /var/lib/kafka --to /var/lib/moldau --dry-run
   moldau import /var/lib/kafka --to /var/lib/moldau

@@ -66,12 +66,13 @@ var ruleID = regexp.MustCompile(`\b[A-Z]-\d+\b`)
 // contracts lists the documents that define rules, and the paths that may cite each of them. IDs
 // are not unique across documents: the prefix S means security in one and streams in the other.
 var contracts = []struct{ path, in string }{
-	{"docs/contract.md", "."},
-	{"docs/streams/contract.md", "streams"},
-	{"docs/streams/contract.md", "docs/streams"},
-	{"docs/streams/contract.md", "test/streams"},
-	{"docs/streams/contract.md", "internal/cli/streams_test.go"},
-	{"docs/streams/contract.md", "internal/cli"},
+	{"docs/internals/contract.md", "."},
+	{"docs/internals/streams-contract.md", "streams"},
+	{"docs/internals/streams-contract.md", "docs/internals"},
+	{"docs/internals/streams-contract.md", "docs/develop/streams"},
+	{"docs/internals/streams-contract.md", "test/streams"},
+	{"docs/internals/streams-contract.md", "internal/cli/streams_test.go"},
+	{"docs/internals/streams-contract.md", "internal/cli"},
 }
 
 // TestRuleIDs checks that every cited rule is defined in a contract, so that a reader can look it
@@ -95,7 +96,7 @@ func TestRuleIDs(t *testing.T) {
 			if !slices.ContainsFunc(contracts, func(b struct{ path, in string }) bool {
 				return (b.in == "." || within(name, []string{b.in})) && rules[b.path][id]
 			}) {
-				t.Errorf("%s:%d cites the rule %s, which no contract defines (docs/contract.md, docs/streams/contract.md)", name, line, id)
+				t.Errorf("%s:%d cites the rule %s, which no contract defines (docs/internals/contract.md, docs/internals/streams-contract.md)", name, line, id)
 			}
 		}
 	}

@@ -16,22 +16,22 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-var rewrite = flag.Bool("rewrite", false, "regenerate docs/ref")
+var rewrite = flag.Bool("rewrite", false, "regenerate docs/reference")
 
-// TestProtocolReference checks that docs/ref/protocol.md matches the handler headers.
+// TestProtocolReference checks that docs/reference/protocol.md matches the handler headers.
 func TestProtocolReference(t *testing.T) {
 	t.Parallel()
-	checkReference(t, "docs/ref/protocol.md", renderProtocol(parseAPI(t)))
+	checkReference(t, "docs/reference/protocol.md", renderProtocol(parseAPI(t)))
 }
 
-// TestConfigReference checks that docs/ref/config.md matches the table of configuration keys.
+// TestConfigReference checks that docs/reference/config.md matches the table of configuration keys.
 func TestConfigReference(t *testing.T) {
 	t.Parallel()
 	var text bytes.Buffer
 	if err := config.WriteMarkdown(&text); err != nil {
 		t.Fatal(err)
 	}
-	checkReference(t, "docs/ref/config.md", text.Bytes())
+	checkReference(t, "docs/reference/config.md", text.Bytes())
 }
 
 func checkReference(t *testing.T, name string, want []byte) {

@@ -8,11 +8,11 @@ import (
 	"testing"
 )
 
-// TestVerification checks that every test named in docs/verification.md exists, and that each bug
+// TestVerification checks that every test named in docs/internals/verification.md exists, and that each bug
 // in its tables is cited by one of the tests in the same row.
 func TestVerification(t *testing.T) {
 	t.Parallel()
-	const page = "docs/verification.md"
+	const page = "docs/internals/verification.md"
 	text, err := os.ReadFile(page)
 	if err != nil {
 		t.Fatal(err)

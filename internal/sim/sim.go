@@ -1,4 +1,4 @@
-// Package sim is a deterministic simulator of a Moldau cluster. docs/simulator.md describes what it
+// Package sim is a deterministic simulator of a Moldau cluster. docs/internals/simulator.md describes what it
 // checks and what it leaves out, and ADR 0029 explains the design.
 //
 // A run executes the production code of the metadata quorum, the controller, the partitions, the

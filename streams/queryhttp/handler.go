@@ -19,7 +19,7 @@ import (
 //
 //	http.Handle("/query/", http.StripPrefix("/query", queryhttp.Handler(app, nil)))
 //
-// The handler has these routes. docs/streams/queries.md describes the responses.
+// The handler has these routes. docs/develop/streams/queries.md describes the responses.
 //
 //	GET /stores                              the queryable stores
 //	GET /stores/NAME?key=K                   the value of a key, or all its windows

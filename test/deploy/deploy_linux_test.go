@@ -201,7 +201,7 @@ func TestChartRejectsOneVoterAmongSeveralNodes(t *testing.T) {
 	}
 }
 
-// The commands are those of docs/deployment.md.
+// The commands are those of docs/operate/deployment.md.
 func TestSecuredChart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "secure")
 	moldau := subject.NewCommand(t, t.Context()).Path

@@ -1,6 +1,6 @@
 // Package differential gives the same security settings and credentials to Moldau and to Apache
 // Kafka's own classes, and compares who is admitted under which principal. Every difference must be
-// in docs/security-differences.md, and in none may Moldau admit a client that Kafka refuses.
+// in docs/secure/differences.md, and in none may Moldau admit a client that Kafka refuses.
 package differential
 
 import (
@@ -182,7 +182,7 @@ func documentedDifferences(t *testing.T, heading string) map[string][2]string {
 	t.Helper()
 	_, section, found := strings.Cut(document, "\n## "+heading+"\n")
 	if !found {
-		t.Fatalf("docs/security-differences.md has no heading %q", heading)
+		t.Fatalf("docs/secure/differences.md has no heading %q", heading)
 	}
 	section, _, _ = strings.Cut(section, "\n## ")
 	_, table, _ := strings.Cut(section, "---|\n")
@@ -197,7 +197,7 @@ func documentedDifferences(t *testing.T, heading string) map[string][2]string {
 
 // document is read before any test changes the working directory.
 var document = func() string {
-	content, err := os.ReadFile("../../docs/security-differences.md")
+	content, err := os.ReadFile("../../docs/secure/differences.md")
 	if err != nil {
 		panic(err)
 	}

@@ -192,7 +192,7 @@ func checkLinkedImport(t *testing.T, from string) {
 }
 
 // exportToKafka copies the partitions and checkpoints back to Apache Kafka's log directory, as
-// described in docs/migrating-from-kafka.md.
+// described in docs/start/migrating-from-kafka.md.
 func exportToKafka(t *testing.T, from, to string) {
 	t.Helper()
 	for _, name := range []string{

@@ -79,7 +79,7 @@ func TestMirrorMaker(t *testing.T) {
 	consume(kafka, "current", "39")
 	consume(kafka, "behind", "39")
 
-	guide, err := os.ReadFile("../../docs/migrating-from-kafka.md")
+	guide, err := os.ReadFile("../../docs/start/migrating-from-kafka.md")
 	check(err)
 	properties := regexp.MustCompile("(?s)```properties\n(clusters=.*?)```").FindSubmatch(guide)[1]
 	stopMirror := peers.StartMirrorMaker(t,

@@ -39,7 +39,7 @@ func readFile(t *testing.T, name string) string {
 }
 
 func TestEveryAlertHasARunbookSection(t *testing.T) {
-	rules, runbook := readFile(t, "deploy/monitoring/rules.yml"), readFile(t, "docs/runbook.md")
+	rules, runbook := readFile(t, "deploy/monitoring/rules.yml"), readFile(t, "docs/operate/runbook.md")
 	alerts := regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(rules, -1)
 	for _, alert := range alerts {
 		if !strings.Contains(runbook, "\n## "+alert[1]+"\n") ||

@@ -1,6 +1,6 @@
 package main
 
-// simulated names the test that runs the cluster simulator; see docs/simulator.md.
+// simulated names the test that runs the cluster simulator; see docs/internals/simulator.md.
 var simulated = []string{"TestSeeds"}
 
 // replicationMutants are bugs in the replication protocol. The simulator must catch most of them.

@@ -23,9 +23,9 @@ import (
 
 func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 
-// guideCommands returns the first code block under a heading of docs/security.md.
+// guideCommands returns the first code block under a heading of docs/secure/security.md.
 func guideCommands(t *testing.T, heading string) string {
-	guide, err := os.ReadFile("../../docs/security.md")
+	guide, err := os.ReadFile("../../docs/secure/security.md")
 	_, section, foundHeading := strings.Cut(string(guide), "# "+heading+"\n")
 	_, block, foundBlock := strings.Cut(section, "```sh\n")
 	if err != nil || !foundHeading || !foundBlock {

@@ -30,14 +30,14 @@ serviceAccountName: ""
 security:
   # The name of a Secret with a PEM key store and CA certificate. If it is set, clients use SASL_SSL
   # with SCRAM on port 9092, nodes and administrators use mutual TLS on port 9093, the HTTP port uses
-  # TLS, and ACLs are enforced. See docs/deployment.md.
+  # TLS, and ACLs are enforced. See docs/operate/deployment.md.
   secretName: ""
   keystoreKey: keystore.pem
   caKey: ca.pem
   # They must include the principal of the nodes' certificate, which is its common name.
   superUsers: ["User:node", "User:admin"]
 
-# Kubernetes does not allow changing these after the installation; see docs/deployment.md.
+# Kubernetes does not allow changing these after the installation; see docs/operate/deployment.md.
 storage:
   size: 100Gi
   className: "" # the cluster's default if empty

@@ -102,7 +102,7 @@ func findStaticUsers(im *metadata.Image, env Env) staticUsers {
 // nodeLoginAdvice precedes the advice to edit a static config. The other nodes would refuse a node
 // that restarts with a new password for its own login.
 const nodeLoginAdvice = "if nodes log in as this user, switch them to a second user first " +
-	`(see "Between nodes" in docs/security-sasl.md)`
+	`(see "Between nodes" in docs/secure/sasl.md)`
 
 func (s staticUsers) checkDeletion(name string) *apiError {
 	if len(s[name]) == 0 {

@@ -56,5 +56,5 @@
 // moved partitions and the time for which partitions were not consumed. The journal is diagnostic
 // and is not persisted.
 //
-// Rule IDs such as G-1 refer to docs/contract.md.
+// Rule IDs such as G-1 refer to docs/internals/contract.md.
 package group

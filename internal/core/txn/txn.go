@@ -1,7 +1,7 @@
 // Package txn implements the transaction coordinator (KIP-98) as a deterministic state machine over
 // one partition of __transaction_state. It does no I/O and reads no clock. Each command returns an
 // [Output]: the records to append, the replies to send once those records are committed, and
-// effects for the caller to perform. Rule IDs such as T-1 refer to docs/contract.md.
+// effects for the caller to perform. Rule IDs such as T-1 refer to docs/internals/contract.md.
 //
 // # States
 //

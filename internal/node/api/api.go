@@ -8,7 +8,7 @@
 // server reuses the server.Call and releases the request frame after the handler returns, so a
 // handler that responds later copies the data that it still needs.
 //
-// The comment at the top of each handler file is the source of docs/ref/protocol.md.
+// The comment at the top of each handler file is the source of docs/reference/protocol.md.
 package api
 
 import (

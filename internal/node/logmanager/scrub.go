@@ -257,7 +257,7 @@ func (s *scrubber) save(position scrubPosition) {
 	}
 }
 
-// encodeScrubFile returns the content of moldau.scrub (docs/format/directory.md).
+// encodeScrubFile returns the content of moldau.scrub (docs/internals/format/directory.md).
 func encodeScrubFile(position scrubPosition, corrupt []scrubPosition) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s\nat: %s\n", scrubVersion, position)

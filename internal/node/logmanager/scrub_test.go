@@ -44,7 +44,7 @@ func TestScrubPosition(t *testing.T) {
 			t.Errorf("%v became %v", p, got)
 		}
 	}
-	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "directory.md"))
+	page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "internals", "format", "directory.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -56,7 +56,7 @@ func TestScrubPosition(t *testing.T) {
 		example += "    | " + line
 	}
 	if !strings.Contains(string(page), example) {
-		t.Errorf("docs/format/directory.md does not show the file as written:\n%s", example)
+		t.Errorf("docs/internals/format/directory.md does not show the file as written:\n%s", example)
 	}
 	for _, text := range []string{"", "a-1", "a 1", "a-1 x", positions[0].String()} {
 		if p, ok := parseScrubPosition(text); ok {

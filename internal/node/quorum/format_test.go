@@ -21,7 +21,7 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// docField is a field in a layout table of docs/format/quorum.md, written as "offset length name".
+// docField is a field in a layout table of docs/internals/format/quorum.md, written as "offset length name".
 type docField struct {
 	name    string
 	at, len int
@@ -31,7 +31,7 @@ type docField struct {
 // key "".
 func documentedLayouts(t *testing.T) map[string][]docField {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
+	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "internals", "format", "quorum.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func fieldValue(t *testing.T, fields []docField, b []byte, name string) (n uint6
 	return 0
 }
 
-// The file layouts in docs/format/quorum.md have no gaps and match what the code writes.
+// The file layouts in docs/internals/format/quorum.md have no gaps and match what the code writes.
 func TestFormatOfFiles(t *testing.T) {
 	d := documentedLayouts(t)
 	state := encodeState(state{
@@ -132,10 +132,10 @@ func TestFormatOfFiles(t *testing.T) {
 	checkVotersLayout(t, state[fileHeaderLen+48:], Voter{3, ident.DirectoryID{4}, "h:1"})
 }
 
-// documentedValue returns the text that follows label on its line in docs/format/quorum.md.
+// documentedValue returns the text that follows label on its line in docs/internals/format/quorum.md.
 func documentedValue(t *testing.T, label string) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", "quorum.md"))
+	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "internals", "format", "quorum.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -177,7 +177,7 @@ func checkVotersLayout(t *testing.T, b []byte, want ...Voter) {
 }
 
 // A leader's initial entry, a record entry and a voter change are all encoded as
-// docs/format/quorum.md describes.
+// docs/internals/format/quorum.md describes.
 func TestFormatOfEntries(t *testing.T) {
 	kinds := map[string]byte{}
 	for _, m := range regexp.MustCompile(` (\d) (\w+)`).FindAllStringSubmatch(documentedValue(t, "record key"), -1) {

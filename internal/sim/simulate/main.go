@@ -1,4 +1,4 @@
-// Command simulate runs the cluster simulator. See docs/simulator.md.
+// Command simulate runs the cluster simulator. See docs/internals/simulator.md.
 //
 //	simulate -seed 7        run one seed and print its trace; the same as make sim SEED=7
 //	simulate -seeds 20000   run the seeds from 1 on all cores; the same as make sim SEEDS=20000

@@ -22,10 +22,10 @@ import (
 
 func readDiagrams(t *testing.T, page string) map[string]*formatdoc.Diagram {
 	t.Helper()
-	return formatdoc.Read(t, os.DirFS("../../../docs/format"), page)
+	return formatdoc.Read(t, os.DirFS("../../../docs/internals/format"), page)
 }
 
-// TestFormatOfLogs compares docs/format/log.md with the constants of the code and with what the
+// TestFormatOfLogs compares docs/internals/format/log.md with the constants of the code and with what the
 // code writes.
 func TestFormatOfLogs(t *testing.T) {
 	d := readDiagrams(t, "log.md")
@@ -142,7 +142,7 @@ func checkCorruptionMarkerFormat(t *testing.T, d *formatdoc.Diagram) {
 // continuation lines.
 func documentedText(t *testing.T, page, label string) string {
 	t.Helper()
-	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "format", page))
+	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "internals", "format", page))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -153,7 +153,7 @@ func documentedText(t *testing.T, page, label string) string {
 	return strings.Join(strings.Fields(string(m[1])), " ")
 }
 
-// TestFormatOfAttributes sets each attribute bit documented in docs/format/log.md and checks how
+// TestFormatOfAttributes sets each attribute bit documented in docs/internals/format/log.md and checks how
 // the code interprets it.
 func TestFormatOfAttributes(t *testing.T) {
 	b := record.NewBuilder(0)
@@ -198,7 +198,7 @@ func TestFormatOfAttributes(t *testing.T) {
 	}
 }
 
-// TestFormatOfRecords decodes the records of a batch as documented in docs/format/log.md.
+// TestFormatOfRecords decodes the records of a batch as documented in docs/internals/format/log.md.
 func TestFormatOfRecords(t *testing.T) {
 	b := record.NewBuilder(0)
 	b.Add(record.Record{Timestamp: 100, Key: []byte("k")})

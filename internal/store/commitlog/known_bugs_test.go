@@ -14,7 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// This file has regression tests for bugs of other systems (docs/verification.md) that no broader
+// This file has regression tests for bugs of other systems (docs/internals/verification.md) that no broader
 // test is named after.
 
 // must fails the test on an error.

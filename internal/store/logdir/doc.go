@@ -1,6 +1,6 @@
 // Package logdir manages one of a broker's log directories (log.dirs). It owns the files at the top
 // of the directory and the names of the partition directories. Package commitlog owns the content
-// of each partition directory. docs/format/directory.md describes the formats.
+// of each partition directory. docs/internals/format/directory.md describes the formats.
 //
 // # Files
 //

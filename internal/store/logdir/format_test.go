@@ -13,9 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// TestFormatOfDirectories compares docs/format/directory.md with what the code writes.
+// TestFormatOfDirectories compares docs/internals/format/directory.md with what the code writes.
 func TestFormatOfDirectories(t *testing.T) {
-	d := formatdoc.Read(t, os.DirFS("../../../docs/format"), "directory.md")
+	d := formatdoc.Read(t, os.DirFS("../../../docs/internals/format"), "directory.md")
 	fsys := memfs.New()
 	dir, err := Open(fsys, "/d")
 	if err != nil {

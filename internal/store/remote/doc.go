@@ -1,5 +1,5 @@
 // Package remote defines the objects of tiered storage (KIP-405): their keys, the segment object
-// and the manifest. docs/format/remote.md specifies them.
+// and the manifest. docs/internals/format/remote.md specifies them.
 //
 // A segment object holds the batches of an offset range exactly as they are in the local log,
 // followed by an index. The index divides the batches into chunks of about 1 MiB, each with a

@@ -350,7 +350,7 @@ func TestKeys(t *testing.T) {
 }
 
 func TestFormatDocument(t *testing.T) {
-	d := formatdoc.Read(t, os.DirFS("../../../docs/format"), "remote.md")
+	d := formatdoc.Read(t, os.DirFS("../../../docs/internals/format"), "remote.md")
 	type fields = map[string]any
 	data := batches(t, 5)
 	_, o := upload(t, data)

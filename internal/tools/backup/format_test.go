@@ -7,9 +7,9 @@ import (
 	"testing"
 )
 
-// docs/format/backup.md must mention every file name and manifest key.
+// docs/internals/format/backup.md must mention every file name and manifest key.
 func TestFormatIsDocumented(t *testing.T) {
-	b, err := os.ReadFile("../../../docs/format/backup.md")
+	b, err := os.ReadFile("../../../docs/internals/format/backup.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestFormatIsDocumented(t *testing.T) {
 	}
 	for _, word := range words {
 		if !strings.Contains(text, word) {
-			t.Errorf("docs/format/backup.md does not mention %s", word)
+			t.Errorf("docs/internals/format/backup.md does not mention %s", word)
 		}
 	}
 }

@@ -17,7 +17,7 @@ import (
 )
 
 // A repository has one subdirectory per backup. Each backup is self-contained, because shared files
-// are hard links or copies. See docs/format/backup.md for the layout.
+// are hard links or copies. See docs/internals/format/backup.md for the layout.
 const (
 	manifestName   = "manifest.json"
 	manifestSum    = "manifest.sha256"

@@ -16,7 +16,7 @@ import (
 
 // A generated topology is built twice, operator by operator: with the library, and as a batch
 // evaluation of the whole input (batch_test.go). The generator keeps to the conditions in
-// docs/streams/event-time.md.
+// docs/develop/streams/event-time.md.
 
 // generatedStream is a stream with the records that it must have.
 type generatedStream struct {

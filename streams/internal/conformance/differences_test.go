@@ -1,7 +1,7 @@
 package conformance
 
 // difference is an intentional deviation from Kafka Streams in one plan. IDs such as J3 refer to
-// docs/streams/contract.md.
+// docs/internals/streams-contract.md.
 type difference struct {
 	reason string
 	ours   string // the expected transcript; if empty, see testdata/ours

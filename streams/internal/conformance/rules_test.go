@@ -15,12 +15,12 @@ import (
 
 const root = "../../.."
 
-// TestRules checks that every rule of docs/streams/contract.md is covered by a supported plan, or
+// TestRules checks that every rule of docs/internals/streams-contract.md is covered by a supported plan, or
 // by a test whose doc comment has its ID. Rules about unsupported features must be marked in the
 // contract.
 func TestRules(t *testing.T) {
 	t.Parallel()
-	text, err := os.ReadFile(filepath.Join(root, "docs/streams/contract.md"))
+	text, err := os.ReadFile(filepath.Join(root, "docs/internals/streams-contract.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

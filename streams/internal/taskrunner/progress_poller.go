@@ -131,7 +131,8 @@ func (i *Instance) logTurnTaking() {
 	for n, sub := range i.plan.Subs {
 		if sub.TakesTurns {
 			i.log("sub-topology waits for a repartition topic that it feeds itself, so each turn between its inputs "+
-				"takes a commit; if it is slow, see \"Costs\" in docs/streams/event-time.md", warning, "subtopology", n)
+				"takes a commit; if it is slow, see \"Costs\" in docs/develop/streams/event-time.md",
+				warning, "subtopology", n)
 		}
 	}
 }
