@@ -15,7 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/test/history"
+	"github.com/moldau/moldau/internal/testkit/history"
 )
 
 // copyPrefix precedes the value of a record that a copier has copied.

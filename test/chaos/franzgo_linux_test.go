@@ -13,7 +13,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/test/history"
+	"github.com/moldau/moldau/internal/testkit/history"
 )
 
 // franzGoCommand is the first argument that makes the test binary run as a client.

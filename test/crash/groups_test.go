@@ -11,8 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"github.com/moldau/moldau/internal/testkit/history"
 	"github.com/moldau/moldau/internal/testkit/poll"
-	"github.com/moldau/moldau/test/history"
 	"github.com/moldau/moldau/test/subject"
 )
 

@@ -20,7 +20,7 @@ func TestMutantsApply(t *testing.T) {
 	}
 }
 
-// TestHistoryDetectsMutant checks that the rules of test/history detect a bug in a real broker from
+// TestHistoryDetectsMutant checks that the rules of package history detect a bug in a real broker from
 // what real clients observe. A copier is fenced between TxnOffsetCommit and EndTxn. If its aborted
 // offsets take effect, its successor skips records.
 func TestHistoryDetectsMutant(t *testing.T) {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau/test/history"
+	"github.com/moldau/moldau/internal/testkit/history"
 	"github.com/moldau/moldau/test/subject"
 )
 
