@@ -14,10 +14,10 @@ import (
 )
 
 // TestAllocations checks that a record passes through operators, a store and the output batch
-// without allocating. Per-batch and per-commit allocations are amortized over the records (P-6).
+// without allocating. Per-batch and per-commit allocations are amortized over the records (ST-P6).
 //
 // The test uses integers. Decoding a string or slice must allocate, because tables retain the value
-// after its batch is released (D-2).
+// after its batch is released (ST-D2).
 func TestAllocations(t *testing.T) {
 	b := NewBuilder()
 	numbers := Source(b, "numbers", serde.Int64, serde.Int64)

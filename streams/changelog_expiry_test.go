@@ -12,7 +12,7 @@ import (
 
 // TestExpiredChangelog checks that a window changelog drops only the windows that have expired in
 // event time, regardless of the wall clock, so that another instance can restore the open windows
-// (S-95).
+// (ST-95).
 func TestExpiredChangelog(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -108,7 +108,7 @@ func (ta *testApp) restartAt(old *deposedLeader) (reconnect func()) {
 }
 
 // TestDeposedInputLeader checks that a task does not take the short log of a deposed leader for a
-// truncated one, which would make it process records twice (P-16).
+// truncated one, which would make it process records twice (ST-P16).
 func TestDeposedInputLeader(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -180,7 +180,7 @@ func TestDeposedRepartitionLeader(t *testing.T) {
 }
 
 // TestDeposedChangelogLeader checks that a store is restored from the current leader if a deposed
-// one lacks committed updates (E2).
+// one lacks committed updates (INV-E2).
 func TestDeposedChangelogLeader(t *testing.T) {
 	t.Parallel()
 	for _, when := range []string{"before the restore", "during the restore"} {

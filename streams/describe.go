@@ -10,7 +10,7 @@ import (
 
 // Describe returns the topology in the text format of Kafka Streams' Topology.describe, so existing
 // visualizers can read it. The order of a node's predecessors and successors may occasionally
-// differ from that of Kafka Streams (S-97).
+// differ from that of Kafka Streams (ST-97).
 func (t *Topology) Describe() string {
 	var out strings.Builder
 	out.WriteString("Topologies:\n ") // the first sub-topology is indented one more space

@@ -127,7 +127,7 @@ func (noopProcessor) Process(*ProcessorContext[string, string], Record[string, s
 
 // TestDescribe compares names, numbering, edges and their order with the output of Kafka Streams
 // 4.3.1 for the same topologies. To regenerate that output from testdata/Describe.java, run `go
-// test ./conformance -record` in the test directory (S-94, S-96, S-97).
+// test ./conformance -record` in the test directory (ST-94, ST-96, ST-97).
 func TestDescribe(t *testing.T) {
 	t.Parallel()
 	recorded, err := os.ReadFile("testdata/describe.txt")

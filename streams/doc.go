@@ -26,7 +26,8 @@
 //
 // [Process] adds a custom [Processor], which can use state stores and timers. Package
 // streamtest runs a topology without a broker, and package moldautest starts brokers in a test. The
-// guide is docs/develop/streams/README.md. IDs such as S-48 refer to the rules in docs/internals/streams-contract.md.
+// guide is docs/develop/streams/README.md. IDs such as ST-48 refer to the rules in
+// docs/internals/streams-contract.md.
 //
 // A topology is split into sub-topologies at repartition topics, and each sub-topology runs as one
 // task per partition. Generated names of operators, stores and internal topics match those of Kafka

@@ -40,7 +40,7 @@ func encodeInt64(n int64) []byte {
 
 // TestDeadLetters checks that records that fail to deserialize, panic or cause an error go to the
 // dead letter topic with the cause, while processing continues. Each is committed exactly once,
-// even if there is no other output (S-16, S-104, S-105).
+// even if there is no other output (ST-16, ST-104, ST-105).
 func TestDeadLetters(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -88,7 +88,7 @@ in/0/6 *errors.errorString: deserialize value: int64 of 11 bytes, want 8`
 }
 
 // TestFailureIncludesRecord checks that OnFailure receives the whole record, both for a processing
-// failure and for a rejected write (S-104).
+// failure and for a rejected write (ST-104).
 func TestFailureIncludesRecord(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -192,7 +192,7 @@ func concat(sum, next string) string {
 
 // TestFailureIsIsolated checks that skipping a failed record loses nothing else. A deferred change
 // that fails when it is emitted affects neither the record that triggered it nor later changes
-// (S-16, S-53, S-70).
+// (ST-16, ST-53, ST-70).
 func TestFailureIsIsolated(t *testing.T) {
 	t.Parallel()
 	empty := func() string { return "" }

@@ -17,7 +17,7 @@ type GlobalTable[K, V any] struct {
 // GlobalTableSource reads a topic as a GlobalTable. An instance loads the topic's existing records
 // before it joins the first record, and applies later updates as they arrive, regardless of
 // timestamps. The topic also serves as the table's changelog, and rows are looked up by serialized
-// key. Each key must stay in one partition; otherwise the record that is read last wins (S-66).
+// key. Each key must stay in one partition; otherwise the record that is read last wins (ST-66).
 //
 // A record that cannot be deserialized is passed to Config.OnFailure by every instance that reads
 // it. If it is skipped, its key keeps the previous row.

@@ -52,7 +52,7 @@ func (ta *testApp) sendShop(partition int32, shop, country string) {
 }
 
 // TestGlobalTable checks that every task sees the whole table, that the table follows its topic,
-// and that it survives a restart without being reread (S-66, S-76).
+// and that it survives a restart without being reread (ST-66, ST-76).
 func TestGlobalTable(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, shopTopology(), 3, "shops", "orders", "countries", "known")

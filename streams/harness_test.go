@@ -146,7 +146,7 @@ func (ta *testApp) processAll() {
 	}
 }
 
-// checkStores verifies that every store's contents match its changelog (E2).
+// checkStores verifies that every store's contents match its changelog (INV-E2).
 func (ta *testApp) checkStores() {
 	ta.t.Helper()
 	ta.opened.Range(func(changelog, store any) bool {

@@ -17,7 +17,7 @@ import (
 
 // TestInputRecreatedOrTruncated checks that a recreated topic is consumed from its start, and a
 // truncated one from the truncation point. That must hold however many records were appended since,
-// and whether or not the application was running (P-16).
+// and whether or not the application was running (ST-P16).
 func TestInputRecreatedOrTruncated(t *testing.T) {
 	t.Parallel()
 	in := moldau.TopicPartition{Topic: "in"}

@@ -87,7 +87,7 @@ func (q KeyValueQuery[K, V]) All(opts ...ScanOption) iter.Seq2[KeyValue[K, V], e
 }
 
 // Range is like All for the keys in [low, high). The key serde must preserve order, as
-// serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (D-5).
+// serde.SortedInt64 does and serde.Int64 does not; otherwise Range yields an error (ST-D5).
 func (q KeyValueQuery[K, V]) Range(low, high K, opts ...ScanOption) iter.Seq2[KeyValue[K, V], error] {
 	return keyValues[V](q.q.scan(storeRequest{keys: keysBetween[any](low, high, opts)}), plainKey[K])
 }

@@ -143,7 +143,7 @@ func TestQueryKeyValue(t *testing.T) {
 }
 
 // TestQueriesSeeOnlyCommittedState queries while a transaction is open, and after it has failed
-// (S-114).
+// (ST-114).
 func TestQueriesSeeOnlyCommittedState(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

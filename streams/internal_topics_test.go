@@ -62,7 +62,8 @@ func TestOutputPartitionsAdded(t *testing.T) {
 	}
 }
 
-// TestRepartitionTopicIsPurged checks the purges of an idle application and of one that stops (S-95).
+// TestRepartitionTopicIsPurged checks the purges of an idle application and of one that stops
+// (ST-95).
 func TestRepartitionTopicIsPurged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -60,7 +60,7 @@ var bufferingTopologies = map[string]func(b *Builder, in, other Stream[string, s
 
 // TestEvictionPreservesResults checks that the output is identical, record by record, when buffered
 // state is evicted from a small cache and reloaded, and when the instance is killed and restarted
-// with or without its local state (P-2, E1).
+// with or without its local state (ST-P2, INV-E1).
 func TestEvictionPreservesResults(t *testing.T) {
 	t.Parallel()
 	for _, name := range slices.Sorted(maps.Keys(bufferingTopologies)) {
@@ -130,7 +130,7 @@ func TestEvictionPreservesResults(t *testing.T) {
 }
 
 // TestMemoryIsBounded buffers ten times the cache size and checks that the heap stays near the
-// configured limit (P-2). It measures the process heap, so it cannot run in parallel.
+// configured limit (ST-P2). It measures the process heap, so it cannot run in parallel.
 func TestMemoryIsBounded(t *testing.T) {
 	if testing.Short() {
 		t.Skip("writes 100 MB")

@@ -43,7 +43,7 @@ func (ta *testApp) expectMetrics(want map[string]float64) {
 }
 
 // TestMetrics checks the task metrics, the counts of dropped records by reason, and that a paused
-// instance processes nothing (S-106, S-110, S-116).
+// instance processes nothing (ST-106, ST-110, ST-116).
 func TestMetrics(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

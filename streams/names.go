@@ -10,7 +10,7 @@ import (
 
 // numberedNames returns the numbered names of a sub-topology's stores and of the repartition topics
 // that it reads. Each comes with a fingerprint of the external topics upstream and downstream,
-// which identifies the operator if its number changes (S-94).
+// which identifies the operator if its number changes (ST-94).
 func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 	add := func(n *node, name string) {
 		generated := taskrunner.GeneratedPrefix(name)

@@ -86,7 +86,7 @@ const (
 
 // generateName returns prefix followed by the next name index, as Kafka Streams does. Every
 // operator consumes an index, even if it is named, so a ported application keeps its internal topic
-// names (S-94).
+// names (ST-94).
 func (b *Builder) generateName(prefix string) string {
 	name := fmt.Sprintf("%s%010d", prefix, b.nextNameIndex)
 	b.nextNameIndex++

@@ -29,7 +29,7 @@ func Aggregate[K, V, A any](
 }
 
 // AggregateOpt is like Aggregate, but f may return None to delete the row, as when an open order is
-// closed. The next record for that key starts again from initializer() (S-11).
+// closed. The next record for that key starts again from initializer() (ST-11).
 func AggregateOpt[K, V, A any](
 	g GroupedStream[K, V], initializer func() A, f func(K, V, A) Opt[A], opts ...AggregateOption,
 ) Table[K, A] {
@@ -63,8 +63,8 @@ func optAggregator[K, V, A any](initializer func() A, f func(K, V, A) Opt[A]) fu
 }
 
 // aggregate builds a non-windowed aggregation. f receives the key's current aggregate, and a result
-// of None deletes the row. Records with a null key or value are dropped (S-10, S-33). A row's
-// timestamp is the highest timestamp of its records (S-13).
+// of None deletes the row. Records with a null key or value are dropped (ST-10, ST-33). A row's
+// timestamp is the highest timestamp of its records (ST-13).
 func aggregate[K, V, A any](
 	g aggregable[K, V],
 	prefix string,

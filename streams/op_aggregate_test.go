@@ -9,7 +9,7 @@ import (
 )
 
 // TestEmitEach checks that EmitEach emits every update, and that by default only the last update of
-// each commit is emitted (S-15, S-52).
+// each commit is emitted (ST-15, ST-52).
 func TestEmitEach(t *testing.T) {
 	t.Parallel()
 	for _, each := range []bool{false, true} {
@@ -43,7 +43,7 @@ func TestEmitEach(t *testing.T) {
 }
 
 // TestAggregateInPlace checks that old values stay intact when an aggregator modifies its aggregate
-// in place (S-38).
+// in place (ST-38).
 func TestAggregateInPlace(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -69,7 +69,7 @@ func TestAggregateInPlace(t *testing.T) {
 }
 
 // TestAggregateOpt checks that None deletes the row, and that the key's next record starts a new
-// aggregate with its own timestamp (S-11).
+// aggregate with its own timestamp (ST-11).
 func TestAggregateOpt(t *testing.T) {
 	t.Parallel()
 	start := func() string { return "i" }

@@ -43,7 +43,7 @@ func (c CogroupedStream[K, A]) And(others ...CogroupedStream[K, A]) CogroupedStr
 }
 
 // Aggregate folds the records of each key into an aggregate that starts as initializer(). Records
-// with a null value are dropped (S-34).
+// with a null value are dropped (ST-34).
 func (c CogroupedStream[K, A]) Aggregate(initializer func() A, opts ...AggregateOption) Table[K, A] {
 	return aggregate(c, cogroupPrefix, nil, aggregator(initializer, applyAggregator[K, A]), opts)
 }

@@ -37,7 +37,7 @@ func activityCogroup(b *streams.Builder) streams.CogroupedStream[string, string]
 func emptyString() string { return "" }
 
 // TestCogroup checks that streams of different types update one aggregate per key, across
-// partitions, crashes and restarts (S-34).
+// partitions, crashes and restarts (ST-34).
 func TestCogroup(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()
@@ -72,7 +72,7 @@ func TestCogroup(t *testing.T) {
 }
 
 // TestCogroupInWindows checks that the inputs share one stream time, so that a final window is not
-// emitted again (S-34, J9).
+// emitted again (ST-34, ST-J9).
 func TestCogroupInWindows(t *testing.T) {
 	t.Parallel()
 	b := streams.NewBuilder()

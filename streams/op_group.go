@@ -50,7 +50,7 @@ func (g GroupedStream[K, V]) WithValueSerde(values serde.Serde[V]) GroupedStream
 
 // maybeRepartition returns the stream partitioned by key. name names the repartition topic of an
 // unnamed grouping, and generated says whether name was generated. All aggregations of a named
-// grouping share one topic (S-29).
+// grouping share one topic (ST-29).
 func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Stream[K, V] {
 	if !g.stream.repartitionRequired {
 		return g.stream
@@ -71,7 +71,7 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
 // repartition routes the stream through an internal repartition topic. Records with a null key are
-// dropped unless a downstream join needs them (S-9, S-26).
+// dropped unless a downstream join needs them (ST-9, ST-26).
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"

@@ -7,7 +7,7 @@ import (
 
 // GroupedTable is a table regrouped by a new key for aggregation, like KGroupedTable. When a row
 // changes, its old value is subtracted from its old group and its new value is added to its new
-// group (S-35).
+// group (ST-35).
 type GroupedTable[K, V any] struct {
 	b       *Builder
 	changes *nodeOutput[K, Change[V]]
@@ -93,7 +93,7 @@ func AggregateTable[K, V, A any](
 
 // AggregateTableOpt is like AggregateTable, but add and subtract may return None to delete the
 // result row, for example when a group becomes empty. For an update within a group subtract runs
-// first; if it deletes the row, add starts again from initializer() (S-11).
+// first; if it deletes the row, add starts again from initializer() (ST-11).
 func AggregateTableOpt[K, V, A any](
 	g GroupedTable[K, V],
 	initializer func() A,

@@ -21,7 +21,7 @@ import (
 //
 // Unless it is Materialized, the result may emit a tombstone for a key that it does not have. If a
 // left row changes while its previous update is in transit, the newer result is emitted twice
-// (S-78, J12). Windowed tables cannot be joined by foreign key.
+// (ST-78, ST-J12). Windowed tables cannot be joined by foreign key.
 func JoinForeignKey[K, L, F, R, O any](
 	left Table[K, L],
 	right Table[F, R],
@@ -266,7 +266,7 @@ func (c *foreignKeyCodec[K, L, F]) foreignKeyOf(key K, row Opt[L], prefix *[]byt
 	return foreign, err
 }
 
-// subscriber turns the changes of the left table into subscriptions (S-79).
+// subscriber turns the changes of the left table into subscriptions (ST-79).
 type subscriber[K, L, F any] struct {
 	foreignKeyCodec[K, L, F]
 	leftJoin                  bool

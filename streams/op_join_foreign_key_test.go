@@ -100,7 +100,7 @@ var foreignKeyTopologies = map[string]struct {
 
 // TestForeignKeyJoinEqualsBatch compares the final table with the relational join. One to three
 // instances run in random order and are killed at random requests, so that subscriptions and
-// responses overtake each other (S-78, S-79, J7, J12).
+// responses overtake each other (ST-78, ST-79, ST-J7, ST-J12).
 func TestForeignKeyJoinEqualsBatch(t *testing.T) {
 	t.Parallel()
 	for name, topology := range foreignKeyTopologies {
@@ -206,7 +206,7 @@ func (r *foreignKeyRun) settle(want tableRows) (got tableRows) {
 }
 
 // TestForeignKeyJoinDeletesAfterQuickUpdates changes a row's foreign key to one without a match,
-// and changes its value before the response arrives. Kafka Streams keeps the old result (J12).
+// and changes its value before the response arrives. Kafka Streams keeps the old result (ST-J12).
 func TestForeignKeyJoinDeletesAfterQuickUpdates(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -227,7 +227,7 @@ func TestForeignKeyJoinDeletesAfterQuickUpdates(t *testing.T) {
 }
 
 // TestForeignKeyFormats compares the messages with those of Kafka Streams 4.4.0, and checks that a
-// response of Kafka Streams is accepted only for the current left value (S-90c).
+// response of Kafka Streams is accepted only for the current left value (ST-90c).
 func TestForeignKeyFormats(t *testing.T) {
 	t.Parallel()
 	const hashOfA1 = "353e0e4f3af5ce6b8fb80c06f3fdc584"

@@ -4,7 +4,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 
 // JoinGlobal joins each record with the row of t under the key that the key function returns; f
 // computes the result. Records keep their own keys. Records with a null value or no matching row
-// are dropped (S-76).
+// are dropped (ST-76).
 func JoinGlobal[K, V, L, T, R any](
 	s Stream[K, V], t GlobalTable[L, T], key func(K, V) L, f func(V, T) R, opts ...Option,
 ) Stream[K, R] {

@@ -5,7 +5,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // JoinTable joins each record with the row of t that has the same key; f computes the result.
 // Records without a matching row are dropped. The lookup sees the table's current state in the
 // task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
-// row as of the record's timestamp; see also Grace (S-74, S-75).
+// row as of the record's timestamp; see also Grace (ST-74, ST-75).
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...JoinTableOption) Stream[K, R] {
 	return joinTable(s, t, false, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
@@ -81,7 +81,7 @@ func joinTable[K, V, T, R any](
 
 // repartitionForJoin returns the stream partitioned by key, as a join requires. name names the
 // repartition topic; an unnamed join reuses the stream's most recent one. If keepNullKeys is set,
-// records with a null key are forwarded too (S-9).
+// records with a null key are forwarded too (ST-9).
 func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[K, V] {
 	if !s.repartitionRequired {
 		return s

@@ -35,7 +35,7 @@ func (w JoinWindows) spansBySide() joinLookAhead {
 
 // Join is a windowed inner join: it calls f for each pair of records that have the same key and are
 // within the join window. Both inputs advance one stream time. A record remains joinable until
-// stream time passes the end of its window plus the grace period (S-70).
+// stream time passes the end of its window plus the grace period (ST-70).
 func Join[K, L, R, O any](
 	left Stream[K, L], right Stream[K, R], windows JoinWindows, f func(L, R) O, opts ...JoinOption,
 ) Stream[K, O] {
@@ -48,7 +48,7 @@ func Join[K, L, R, O any](
 }
 
 // LeftJoin is like Join, but also calls f with None for each left record that is still unmatched
-// when its window closes. A record with a null key never matches (S-71).
+// when its window closes. A record with a null key never matches (ST-71).
 func LeftJoin[K, L, R, O any](
 	left Stream[K, L],
 	right Stream[K, R],
@@ -65,7 +65,7 @@ func LeftJoin[K, L, R, O any](
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, parseOptions(opts))
 }
 
-// OuterJoin is like LeftJoin, but emits the unmatched records of both streams (S-72).
+// OuterJoin is like LeftJoin, but emits the unmatched records of both streams (ST-72).
 func OuterJoin[K, L, R, O any](
 	left Stream[K, L],
 	right Stream[K, R],

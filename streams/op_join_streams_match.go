@@ -17,7 +17,7 @@ type joinOutput[K, O any] struct {
 	unmatched *unmatchedStore // nil for an inner join
 	// streamTime is set only with EmitUnmatchedEarly. A record that arrives after streamTime has
 	// passed its join window is then emitted as unmatched without waiting for the grace period
-	// (J4).
+	// (ST-J4).
 	streamTime *taskrunner.Clock
 	dropped    *taskrunner.DropCounters
 	task       *taskrunner.Task
@@ -49,7 +49,7 @@ type joinMatcher[K, A, B, O any] struct {
 
 // process joins r with the buffered records of the other side and buffers r for future matches. A
 // record whose own window has closed still matches buffered records but is not buffered. No record
-// is therefore emitted as both matched and unmatched (S-70).
+// is therefore emitted as both matched and unmatched (ST-70).
 func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -146,7 +146,8 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 }
 
 // timestampSeqLayout is the key suffix of window stores: a timestamp and a sequence number that
-// distinguishes records with the same timestamp (section 1.9).
+// distinguishes records with the same timestamp (section 1.9 of
+// docs/internals/streams-contract.md).
 var timestampSeqLayout = spanLayout{
 	size:        windowSuffixSize,
 	timestamped: true,

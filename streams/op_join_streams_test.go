@@ -19,8 +19,8 @@ import (
 
 // TestJoinsMatchKafkaStreams compares join output with that of Kafka Streams 4.3.1, once with a
 // single instance and once with a new instance for each record. To regenerate the cases from
-// testdata/Joins.java, run `go test ./conformance -record` in the test directory (S-70, S-71, S-72,
-// S-74).
+// testdata/Joins.java, run `go test ./conformance -record` in the test directory (ST-70, ST-71,
+// ST-72, ST-74).
 func TestJoinsMatchKafkaStreams(t *testing.T) {
 	t.Parallel()
 	recorded, err := os.ReadFile("testdata/joins.txt")
@@ -86,7 +86,7 @@ func streamJoinTopology(joinType string, windows JoinWindows) *Builder {
 }
 
 // compareJoin sends one record at a time and compares the output. If atEnd is set, it compares only
-// the sorted total output, because Kafka Streams may emit unmatched records later (J5).
+// the sorted total output, because Kafka Streams may emit unmatched records later (ST-J5).
 func compareJoin(t *testing.T, b *Builder, steps []string, restartEach, atEnd bool) {
 	s := newTestApp(t, b, 1, "left", "right", "out")
 	var all, wanted []string
@@ -130,7 +130,7 @@ func bytesOrNull(s string) []byte {
 }
 
 // TestCopartitioning checks that a join's repartition topic gets the partition count of the other
-// input, and that existing input topics must have equal counts (S-92).
+// input, and that existing input topics must have equal counts (ST-92).
 func TestCopartitioning(t *testing.T) {
 	t.Parallel()
 	begin := func(byUser bool) (*memory.Cluster, error) {
@@ -176,7 +176,7 @@ func TestCopartitioning(t *testing.T) {
 }
 
 // TestStreamSelfJoin checks that a self-join emits each pair in both orders and each record with
-// itself (S-73).
+// itself (ST-73).
 func TestStreamSelfJoin(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -195,7 +195,7 @@ func TestStreamSelfJoin(t *testing.T) {
 }
 
 // TestJoinOutOfOrder checks that, within the grace period, a join emits each pair and each
-// unmatched record exactly once, regardless of arrival order and crashes (J4, J5, J6).
+// unmatched record exactly once, regardless of arrival order and crashes (ST-J4, ST-J5, ST-J6).
 func TestJoinOutOfOrder(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(rt *rapid.T) {
@@ -259,8 +259,8 @@ func TestJoinOutOfOrder(t *testing.T) {
 }
 
 // TestJoinLate checks that both inputs share one stream time, and that a late record is neither
-// buffered nor matched with expired records (J6, S-70). It also checks that the stores use Kafka
-// Streams' format (section 1.9).
+// buffered nor matched with expired records (ST-J6, ST-70). It also checks that the stores use
+// Kafka Streams' format (section 1.9 of docs/internals/streams-contract.md).
 func TestJoinLate(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, streamJoinTopology("outer", Within(millis(5), Grace(millis(1)))), 1, "left", "right", "out")
@@ -292,7 +292,7 @@ func TestJoinLate(t *testing.T) {
 }
 
 // TestJoinCommitsEarly checks that a full join buffer triggers a commit before the commit interval
-// ends (P-2).
+// ends (ST-P2).
 func TestJoinCommitsEarly(t *testing.T) {
 	t.Parallel()
 	for cache, early := range map[int64]bool{1 << 30: false, 64 << 10: true} {

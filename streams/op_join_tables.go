@@ -7,7 +7,7 @@ import (
 )
 
 // JoinTables is an inner table-table join. The result has a row, computed by f, for each key
-// present in both tables, and is updated when either changes (S-77).
+// present in both tables, and is updated when either changes (ST-77).
 //
 // Windowed tables are joined on key and window start, so both should use the same windows;
 // different windows match if they start at the same time. Session tables are joined on key, start

@@ -260,7 +260,7 @@ func sumTable[K any](t Table[K, int64]) Table[string, int64] {
 }
 
 // TestSelfJoinDeletesRow checks that a tombstone that reaches both sides of a join deletes the row
-// from the result and from downstream tables (S-77).
+// from the result and from downstream tables (ST-77).
 func TestSelfJoinDeletesRow(t *testing.T) {
 	t.Parallel()
 	type table = Table[string, string]
@@ -291,7 +291,7 @@ func TestSelfJoinDeletesRow(t *testing.T) {
 }
 
 // TestSelfJoinRetractsExtendedSession checks that an extended session does not remain in the join
-// under its old bounds (S-44, S-77).
+// under its old bounds (ST-44, ST-77).
 func TestSelfJoinRetractsExtendedSession(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -3,7 +3,7 @@ package streams
 import "github.com/moldau/moldau/streams/internal/taskrunner"
 
 // Merge returns a stream with the records of both streams. The order within each input is
-// preserved; the order between them is unspecified (S-25).
+// preserved; the order between them is unspecified (ST-25).
 func (s Stream[K, V]) Merge(other Stream[K, V], opts ...Option) Stream[K, V] {
 	n := s.b.addNode(processorNode, "KSTREAM-MERGE-", parseOptions(opts))
 	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired ||

@@ -65,7 +65,7 @@ func (c *ProcessorContext[K, V]) callback(f func(at time.Time) error) func(molda
 }
 
 // Forward sends a copy of r downstream. If r.Timestamp is 0, the copy has the timestamp of the record
-// being processed, or the time of the timer or punctuation that is firing (S-2). Forward panics if
+// being processed, or the time of the timer or punctuation that is firing (ST-2). Forward panics if
 // the task is closed, which includes calls from Close.
 func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 	c.task.AssertOpen()
@@ -90,7 +90,7 @@ func (c *ProcessorContext[K, V]) Forward(r Record[K, V]) {
 // Config.DrainTimeout after the context of App.Run is done.
 func (c *ProcessorContext[K, V]) Context() context.Context { return c.task.Context() }
 
-// RecordMetadata returns the position of the current input record. ok is false in a timer (S-1).
+// RecordMetadata returns the position of the current input record. ok is false in a timer (ST-1).
 func (c *ProcessorContext[K, V]) RecordMetadata() (topic string, partition int32, offset moldau.Offset, ok bool) {
 	if in := c.task.In; in != nil {
 		return in.Topic, in.Partition, in.Offset, true
@@ -128,13 +128,13 @@ type Punctuation struct{ timer *taskrunner.Timer }
 func (p *Punctuation) Cancel() { p.timer.Stop() }
 
 // ScheduleStreamTime calls f whenever the Watermark passes a multiple of d. If it jumps over
-// several multiples, f is called once (S-84).
+// several multiples, f is called once (ST-84).
 func (c *ProcessorContext[K, V]) ScheduleStreamTime(d time.Duration, f func(at time.Time) error) *Punctuation {
 	return &Punctuation{c.task.ScheduleStreamTime(c.node.name, d, c.callback(f))}
 }
 
 // ScheduleWallClock calls f every d of wall-clock time, between records. Missed calls are skipped
-// (S-85).
+// (ST-85).
 func (c *ProcessorContext[K, V]) ScheduleWallClock(d time.Duration, f func(at time.Time) error) *Punctuation {
 	return &Punctuation{c.task.ScheduleWallClock(c.node.name, d, c.callback(f))}
 }
@@ -166,7 +166,7 @@ func Process[K, V, L, W any](
 }
 
 // ProcessValues is like Process, but every forwarded record gets the key of the input record, so no
-// repartitioning is needed afterwards (S-23).
+// repartitioning is needed afterwards (ST-23).
 func ProcessValues[K, V, W any](
 	s Stream[K, V], supplier func() Processor[K, V, K, W], opts ...ProcessOption,
 ) Stream[K, W] {

@@ -35,7 +35,7 @@ func (p *hookProcessor) Close() error { return p.close(p) }
 
 // TestProcessorInitAndCloseFailures checks that the application stops with an error that names the
 // processor if it panics in Init or Close, or forwards or stores in Close, after the last commit
-// (S-83).
+// (ST-83).
 func TestProcessorInitAndCloseFailures(t *testing.T) {
 	t.Parallel()
 	succeed := func(*hookProcessor) error { return nil }

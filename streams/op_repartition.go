@@ -2,7 +2,7 @@ package streams
 
 // Repartition routes the records through an internal topic that is partitioned by key. Use it with
 // Partitions to change the number of downstream tasks, or with Partitioner to choose the task of
-// each key. Records with a null key are dropped (S-26).
+// each key. Records with a null key are dropped (ST-26).
 func (s Stream[K, V]) Repartition(opts ...RepartitionOption) Stream[K, V] {
 	o := parseOptions(opts)
 	name := o.name

@@ -19,7 +19,7 @@ func (s Stream[K, V]) To(topic string, opts ...SinkOption) {
 }
 
 // ToFunc writes each record to the topic that f returns, like a TopicNameExtractor. The topic must
-// exist. The record passed to f is borrowed and may have a null key or value (S-27).
+// exist. The record passed to f is borrowed and may have a null key or value (ST-27).
 func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkOption) {
 	n := s.addSinkNode(opts)
 	keys := requireSerde(s.b, s.keys, "keys")

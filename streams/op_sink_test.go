@@ -6,7 +6,7 @@ import (
 )
 
 // TestToFunc checks that each record goes to the topic that the function returns, and that a
-// missing or invalid topic is a failure (S-27).
+// missing or invalid topic is a failure (ST-27).
 func TestToFunc(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

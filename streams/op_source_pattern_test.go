@@ -16,7 +16,7 @@ import (
 
 // TestSourcePattern checks that all matching topics are consumed, except those that other sources
 // read or the topology writes. A topic created later joins the existing tasks and stores, unless
-// its partition count differs (S-20).
+// its partition count differs (ST-20).
 func TestSourcePattern(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -27,7 +27,7 @@ func (ta *testApp) outputs(topic string) string {
 }
 
 // TestTimestampExtractor checks that the extracted timestamp is used, except for null values, and
-// that a negative timestamp is a failure that can be skipped (S-3).
+// that a negative timestamp is a failure that can be skipped (ST-3).
 func TestTimestampExtractor(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -64,7 +64,7 @@ func (streamTimeProcessor) Process(c *ProcessorContext[string, string], r Record
 }
 
 // TestOrder checks that a partition is processed in offset order and that stream time never
-// decreases, even across a restart (S-4, S-8).
+// decreases, even across a restart (ST-4, ST-8).
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -94,7 +94,7 @@ func (c singlePartitionFetchCluster) Fetch(
 }
 
 // TestOldestFirst checks that a task processes its inputs in timestamp order and waits for inputs
-// that it has not fetched yet (S-7).
+// that it has not fetched yet (ST-7).
 func TestOldestFirst(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -113,7 +113,7 @@ func TestOldestFirst(t *testing.T) {
 }
 
 // TestFromLatest checks that a source starts at the end of its topic and resumes from that position
-// after a restart (S-20).
+// after a restart (ST-20).
 func TestFromLatest(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -19,7 +19,7 @@ type branch[K, V any] struct {
 }
 
 // Split routes each record to the first branch whose predicate returns true. Other records go to
-// the DefaultBranch, or are dropped if there is none (S-24). Predicates decide on tombstones as in
+// the DefaultBranch, or are dropped if there is none (ST-24). Predicates decide on tombstones as in
 // Filter, except that one that panics does not match. See PassNullValues.
 func (s Stream[K, V]) Split(opts ...SplitOption) BranchedStream[K, V] {
 	o := parseOptions(opts)

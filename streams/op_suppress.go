@@ -15,7 +15,7 @@ import (
 
 // Suppress buffers the updates of each key until stream time has advanced by d since the first one,
 // and then emits the latest. With MaxRecords, the oldest keys are emitted early when the buffer is
-// full (S-56).
+// full (ST-56).
 //
 // Joins and processors that read the result see the rows as they were last emitted. This needs an
 // additional store if the reader also receives t's updates by another path, or if t derives from a
@@ -29,7 +29,7 @@ func (t Table[K, V]) Suppress(d time.Duration, opts ...SuppressOption) Table[K, 
 // window closes. EmitFinal does the same without a second store. A row that was deleted before its
 // window closed is never emitted. Updates and deletions that arrive after the close, from an
 // upstream join or Suppress, are emitted immediately. See Table.Suppress for how readers see the
-// result (S-55), and EmitEarly for results before the close.
+// result (ST-55), and EmitEarly for results before the close.
 func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...SuppressWindowsOption) Table[Windowed[K], V] {
 	o := parseOptions(opts)
 	grace, open := t.out.node.upstreamGrace()

@@ -14,7 +14,7 @@ import (
 
 // TestSuppress checks that a change is emitted when its wait ends or the buffer is full, that the
 // changelog has the format of Kafka Streams 4.3.1, and that a new instance restores the buffer
-// (S-56, S-57).
+// (ST-56, ST-57).
 func TestSuppress(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -69,7 +69,7 @@ func TestSuppress(t *testing.T) {
 	}
 }
 
-// TestSuppressedRecordTruncated checks that every truncated encoding is rejected (S-90e).
+// TestSuppressedRecordTruncated checks that every truncated encoding is rejected (ST-90e).
 func TestSuppressedRecordTruncated(t *testing.T) {
 	t.Parallel()
 	whole := (&suppressedRecord{prior: []byte("p"), old: []byte("p"), new: []byte("n"), topic: "in"}).append(nil)
@@ -83,7 +83,7 @@ func TestSuppressedRecordTruncated(t *testing.T) {
 	}
 }
 
-// TestSuppressUntilWindowCloses checks that a window is emitted once, when it closes (S-55).
+// TestSuppressUntilWindowCloses checks that a window is emitted once, when it closes (ST-55).
 func TestSuppressUntilWindowCloses(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -107,7 +107,7 @@ func TestSuppressUntilWindowCloses(t *testing.T) {
 }
 
 // TestSuppressedValueIsNotVisibleEarly checks that a suppressed value is hidden even from readers
-// that receive the update before the suppress operator does (S-57).
+// that receive the update before the suppress operator does (ST-57).
 func TestSuppressedValueIsNotVisibleEarly(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -125,7 +125,7 @@ func TestSuppressedValueIsNotVisibleEarly(t *testing.T) {
 }
 
 // TestDeletionAfterWindowCloses checks that a row emitted as final is still deleted when a lagging
-// side of an upstream join removes it (S-55).
+// side of an upstream join removes it (ST-55).
 func TestDeletionAfterWindowCloses(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -6,7 +6,7 @@ import (
 )
 
 // Filter returns a table with the rows for which f returns true. A row that stops matching is
-// deleted from the result (S-62).
+// deleted from the result (ST-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...DerivedTableOption) Table[K, V] {
 	f = isolate2(f)
 	return transformTable(t, "KTABLE-FILTER-", *t.values, true, func(k K, v V) Opt[V] {
@@ -23,7 +23,7 @@ func (t Table[K, V]) FilterNot(f func(K, V) bool, opts ...DerivedTableOption) Ta
 }
 
 // MapTable returns a table with each value replaced by the result of f, like KTable.mapValues
-// (S-63).
+// (ST-63).
 func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...DerivedTableOption) Table[K, W] {
 	return MapTableWithKey(t, func(_ K, v V) W { return f(v) }, opts...)
 }

@@ -4,7 +4,7 @@ import "github.com/moldau/moldau/streams/serde"
 
 // TableSource reads a topic as a table. A record with a null value deletes its row, and one with a
 // null key is dropped. Updates apply in offset order, regardless of timestamps, unless the table
-// is Versioned. It is materialized only if its store is named or an operator reads it (S-60).
+// is Versioned. It is materialized only if its store is named or an operator reads it (ST-60).
 func TableSource[K, V any](
 	b *Builder, topic string, keys serde.Serde[K], values serde.Serde[V], opts ...TableSourceOption,
 ) Table[K, V] {

@@ -17,7 +17,7 @@ import (
 //
 // The table emits every update immediately. An update that is older than the current row reaches
 // ToStream, but not joins, aggregations or Suppress. Filter and MapTable return a versioned table,
-// unless they are Materialized (S-36, S-61, S-80).
+// unless they are Materialized (ST-36, ST-61, ST-80).
 func Versioned(historyRetention time.Duration) interface {
 	TableSourceOption
 	ToTableOption

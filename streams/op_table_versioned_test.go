@@ -86,7 +86,7 @@ func (vc *versionClient) Process(c *streams.ProcessorContext[string, string], r 
 }
 
 // TestVersionedStoreEqualsModel compares random writes and lookups with a map of all versions
-// (S-61).
+// (ST-61).
 func TestVersionedStoreEqualsModel(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(10) {
@@ -125,8 +125,8 @@ func TestVersionedStoreEqualsModel(t *testing.T) {
 	}
 }
 
-// TestVersionedTableUpdates checks which operators see out-of-order and late updates (S-36, S-61,
-// S-80).
+// TestVersionedTableUpdates checks which operators see out-of-order and late updates (ST-36, ST-61,
+// ST-80).
 func TestVersionedTableUpdates(t *testing.T) {
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 0))
@@ -179,7 +179,7 @@ func TestVersionedTableUpdates(t *testing.T) {
 
 // TestTemporalJoinEqualsBatch joins an out-of-order stream with an out-of-order table, and compares
 // the result with a join that knows all versions in advance. The stream pauses for longer than the
-// history retention, which must not cost the buffered records their matches (S-75).
+// history retention, which must not cost the buffered records their matches (ST-75).
 func TestTemporalJoinEqualsBatch(t *testing.T) {
 	t.Parallel()
 	const disorder = 15

@@ -4,7 +4,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 
 // ToTable interprets the records as table updates. A record with a null value deletes its row, and
 // one with a null key is dropped. The table is materialized only if its store is named or an
-// operator reads it (S-28).
+// operator reads it (ST-28).
 func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 	b := s.b
 	o := parseOptions(opts)

@@ -9,7 +9,7 @@ import (
 )
 
 // CountSessions counts the records per key and session. As in Kafka Streams, records with a null
-// value are counted; see SkipNullValues (S-10).
+// value are counted; see SkipNullValues (ST-10).
 func CountSessions[K, V any](
 	g GroupedStream[K, V], w SessionWindows, opts ...WindowCountOption,
 ) Table[Windowed[K], int64] {
@@ -46,7 +46,7 @@ func AggregateSessions[K, V, A any](
 }
 
 // sessionMerger adapts merge to start from initializer(), as Kafka Streams does for every record.
-// merge is therefore called even if the record touches only one session (S-44).
+// merge is therefore called even if the record touches only one session (ST-44).
 func sessionMerger[K, A any](initializer func() A, merge func(K, A, A) A) func(K, Opt[A], Opt[A]) Opt[A] {
 	copyInitial := copier[A]()
 	return func(k K, sum, next Opt[A]) Opt[A] {
@@ -121,7 +121,7 @@ func aggregateSessions[K, V, A any](
 			spanCache:      openSpanCache(task, t, inner, sessionLayout, grace, o),
 		}
 		if !o.emitFinal {
-			a.mergeableFor = w.gap // an on-time record can still extend such a session (S-45)
+			a.mergeableFor = w.gap // an on-time record can still extend such a session (ST-45)
 		}
 		a.retention = max(a.retention, a.mergeableFor)
 		a.register(task, n)
@@ -150,7 +150,7 @@ type sessionAggregator[K, V, A any] struct {
 }
 
 // process merges r and all sessions within the gap into one session. It drops r as late if the
-// merged session would already be closed (S-44).
+// merged session would already be closed (ST-44).
 func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	ts := r.Timestamp
 	if err := checkEventTime(ts); err != nil {
@@ -222,7 +222,8 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	return nil
 }
 
-// sessionLayout is the key suffix of session stores: the end, then the start (section 1.9).
+// sessionLayout is the key suffix of session stores: the end, then the start (section 1.9 of
+// docs/internals/streams-contract.md).
 var sessionLayout = spanLayout{size: 16,
 	append: func(dst []byte, start, end moldau.Timestamp, _ uint32) []byte {
 		return appendSessionSuffix(dst, start, end)

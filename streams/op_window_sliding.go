@@ -13,7 +13,7 @@ import (
 // Sliding returns windows for each distinct set of a key's records that are at most difference
 // apart. Each record defines a window that ends at its timestamp, and one that starts just after it
 // if that window contains other records. Both bounds are inclusive. Windows that would start before
-// time 0 are combined into one that starts at 0 (S-42).
+// time 0 are combined into one that starts at 0 (ST-42).
 func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 	w := Windows{size: milliseconds(difference)}
 	w.grace, w.err = parseOptions(opts).windowGrace()

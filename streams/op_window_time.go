@@ -6,7 +6,7 @@ import (
 )
 
 // CountWindows counts the records per key and window. As in Kafka Streams, records with a null
-// value are counted, except in Sliding windows; see SkipNullValues (S-10).
+// value are counted, except in Sliding windows; see SkipNullValues (ST-10).
 func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...WindowCountOption) Table[Windowed[K], int64] {
 	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], parseOptions(opts))
 }
@@ -42,7 +42,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	inner := requireSerde(b, a.keys, "keys")
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
 	if w.advance == 0 {
-		spec.segmentInterval = 2*w.size + w.grace // (S-48)
+		spec.segmentInterval = 2*w.size + w.grace // the retention of sliding windows (ST-48)
 		if o.emitFinal {
 			spec.appendExpiryKey = slidingLayout(w.size).appendExpiryKey
 		}
@@ -176,8 +176,8 @@ func openWindowAggregator[K, V, A any](
 	return a.process
 }
 
-// process adds r to each window that contains it, in order of window start (S-41), skipping closed
-// windows (S-40).
+// process adds r to each window that contains it, in order of window start (ST-41), skipping closed
+// windows (ST-40).
 func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 	if err := checkEventTime(r.Timestamp); err != nil {
 		return err

@@ -22,8 +22,8 @@ import (
 
 // TestWindowsMatchKafkaStreams compares windowed and session aggregations with Kafka Streams 4.3.1:
 // the output's order, bytes and timestamps, and the changelog. To regenerate the cases from
-// testdata/Windows.java, run `go test ./conformance -record` in the test directory (S-13, S-40,
-// S-41, S-42, S-44, S-53, S-90a).
+// testdata/Windows.java, run `go test ./conformance -record` in the test directory (ST-13, ST-40,
+// ST-41, ST-42, ST-44, ST-53, ST-90a).
 func TestWindowsMatchKafkaStreams(t *testing.T) {
 	t.Parallel()
 	for i, c := range recordedWindows(t) {
@@ -70,8 +70,8 @@ func concatTopology(kind string, a, b time.Duration, grace WindowOption, emit Wi
 
 // compareWindows sends one record at a time and compares the output and changelog with the
 // recording. The result must be the same for each memory mode: everything cached, nothing cached,
-// or a new instance per record that restores from the changelog and the committed offsets (S-5,
-// S-6).
+// or a new instance per record that restores from the changelog and the committed offsets (ST-5,
+// ST-6).
 func compareWindows(t *testing.T, b *Builder, steps []string, memory string, unordered bool) {
 	s := newTestApp(t, b, 1, "in", "out")
 	if memory == "none" {
@@ -100,7 +100,7 @@ func compareWindows(t *testing.T, b *Builder, steps []string, memory string, uno
 }
 
 // TestWindowsEmitOnCommit checks that emitting at commits yields the same table as emitting every
-// update, and never retracts a row that was not emitted (S-14).
+// update, and never retracts a row that was not emitted (ST-14).
 func TestWindowsEmitOnCommit(t *testing.T) {
 	t.Parallel()
 	for i, c := range recordedWindows(t) {
@@ -204,7 +204,7 @@ func formatLines(topic string, records []record.Record) (lines []string) {
 }
 
 // TestWindowsContainingTimestamp checks that firstStartContaining leads to exactly the windows that
-// contain a timestamp (S-40).
+// contain a timestamp (ST-40).
 func TestWindowsContainingTimestamp(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -238,7 +238,7 @@ func windowCounts(opts ...WindowCountOption) *Builder {
 }
 
 // TestCountWindows checks that a window is emitted once per commit, that null values are counted
-// and null keys are not (S-9, S-10), that a key's windows go to its partition (S-90d), and that
+// and null keys are not (ST-9, ST-10), that a key's windows go to its partition (ST-90d), and that
 // closed windows are deleted from the engine.
 func TestCountWindows(t *testing.T) {
 	t.Parallel()
@@ -278,7 +278,7 @@ func TestCountWindows(t *testing.T) {
 }
 
 // TestGrace checks that a window accepts records until stream time reaches its end plus the grace
-// period (S-46).
+// period (ST-46).
 func TestGrace(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -302,7 +302,7 @@ func TestGrace(t *testing.T) {
 	}
 }
 
-// TestSkipNullValues checks that SkipNullValues excludes null values from counts (J8).
+// TestSkipNullValues checks that SkipNullValues excludes null values from counts (ST-J8).
 func TestSkipNullValues(t *testing.T) {
 	t.Parallel()
 	for _, skipNulls := range []bool{false, true} {
@@ -427,7 +427,7 @@ func TestWindowBuildErrors(t *testing.T) {
 }
 
 // TestCountSessions checks that merged sessions become one row with the combined aggregate, and
-// that null values are counted (S-10).
+// that null values are counted (ST-10).
 func TestCountSessions(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -455,7 +455,7 @@ func TestCountSessions(t *testing.T) {
 	}
 }
 
-// TestTimeWindowedSerde checks the encoding of windowed keys (S-90a, S-90e).
+// TestTimeWindowedSerde checks the encoding of windowed keys (ST-90a, ST-90e).
 func TestTimeWindowedSerde(t *testing.T) {
 	t.Parallel()
 	w := newWindowed("k", 60_000, 120_000)
@@ -533,7 +533,7 @@ func TestCatchUp(t *testing.T) {
 }
 
 // TestHistoricalWindows checks that windows with old timestamps stay in the changelog while they
-// are open and are removed afterwards, regardless of the wall clock (J10).
+// are open and are removed afterwards, regardless of the wall clock (ST-J10).
 func TestHistoricalWindows(t *testing.T) {
 	t.Parallel()
 	for name, build := range map[string]func(GroupedStream[string, string]) Stream[Windowed[string], int64]{

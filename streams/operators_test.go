@@ -40,7 +40,7 @@ func parseRecord(s string) (r record.Record) {
 }
 
 // TestOperators sends records through each operator, commits after each record, and checks the
-// output (S-2, S-21, S-22).
+// output (ST-2, ST-21, ST-22).
 func TestOperators(t *testing.T) {
 	t.Parallel()
 	splitChars := func(v string) iter.Seq[string] { return slices.Values(strings.Split(v, "")) }
@@ -178,7 +178,7 @@ func (p *dedupProcessor) Process(c *ProcessorContext[string, string], r Record[s
 }
 
 // TestProcess checks that a processor can read record metadata, use a store and schedule
-// punctuations (S-1, S-84, S-85).
+// punctuations (ST-1, ST-84, ST-85).
 func TestProcess(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -223,7 +223,7 @@ func (l lifecycleRecorder) recordCall(call string) error {
 }
 
 // TestProcessorLifecycle checks that each task creates its own processor and calls Init and Close
-// (S-83).
+// (ST-83).
 func TestProcessorLifecycle(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -291,7 +291,7 @@ func (upperProcessor) Process(c *ProcessorContext[string, string], r Record[stri
 }
 
 // TestProcessValues checks that ProcessValues preserves the key, so that no repartitioning is
-// required (S-23).
+// required (ST-23).
 func TestProcessValues(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

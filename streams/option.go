@@ -132,7 +132,7 @@ func InPlace() interface {
 
 // EmitFinal makes a windowed table emit each row once, when its window closes, ordered by window
 // end and then by serialized key. The last windows are not emitted until a later record arrives,
-// unless Config.AdvanceWhenIdle is set or App.RunToEnd reaches the end of the input (S-53, S-58).
+// unless Config.AdvanceWhenIdle is set or App.RunToEnd reaches the end of the input (ST-53, ST-58).
 func EmitFinal() interface {
 	WindowCountOption
 	WindowAggregateOption
@@ -144,7 +144,7 @@ func EmitFinal() interface {
 // Retention keeps windows for d after their start, and sessions for d after their end, for the
 // joins, processors and interactive queries that read them. d must be at least the window size (or
 // session gap) plus the grace period. The default is twice that sum if a join or a processor reads
-// the table. Otherwise a window is deleted when it closes (S-48).
+// the table. Otherwise a window is deleted when it closes (ST-48).
 func Retention(d time.Duration) interface {
 	WindowCountOption
 	WindowAggregateOption
@@ -162,13 +162,13 @@ func MaxRecords(n int) SuppressOption {
 
 // EmitUnmatchedEarly makes LeftJoin and OuterJoin emit a late record as unmatched immediately, and
 // again as matched if a match arrives within the grace period. This is Kafka Streams' behavior; use
-// it to compare outputs during a migration (J4).
+// it to compare outputs during a migration (ST-J4).
 func EmitUnmatchedEarly() OuterJoinOption {
 	return optionFunc(func(o *options) { o.emitUnmatchedEarly = true })
 }
 
 // SkipNullValues makes CountWindows and CountSessions drop records with a null value, as all other
-// aggregations do (J8). It also applies to Filter and FilterNot.
+// aggregations do (ST-J8). It also applies to Filter and FilterNot.
 func SkipNullValues() interface {
 	FilterOption
 	WindowCountOption

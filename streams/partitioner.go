@@ -20,7 +20,7 @@ import (
 //
 // Joined topics must be partitioned alike, so Build rejects a join whose inputs have different
 // functions. A repartition topic without the option takes the partitioner of the topics that it is
-// joined with. Interactive queries use the partitioner to find a key (S-26, S-27, S-92).
+// joined with. Interactive queries use the partitioner to find a key (ST-26, ST-27, ST-92).
 func Partitioner[K any](f func(key K, partitions int) int) interface {
 	SourceOption
 	TableSourceOption
@@ -76,7 +76,8 @@ func HashPartitioner(h Hash) interface {
 
 // SkipKeyCheck turns off the check that the keys of a source are in the partitions where joins and
 // queries look for them. By default a misplaced key stops the application. With this option, results
-// that depend on such a key are wrong without notice. docs/develop/streams/tables.md describes the check.
+// that depend on such a key are wrong without notice. docs/develop/streams/tables.md describes the
+// check.
 func SkipKeyCheck() interface {
 	SourceOption
 	TableSourceOption
@@ -86,7 +87,7 @@ func SkipKeyCheck() interface {
 
 // Multicast makes To or ToFunc write each record to all partitions that f returns (KIP-837). These
 // must be in [0, partitions). If f returns none, the record is not written. The record may have a
-// null key or value (S-27).
+// null key or value (ST-27).
 func Multicast[K, V any](f func(r Record[K, V], partitions int) []int) SinkOption {
 	copyRecord := recordCopier[K, V]()
 	route := func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) error {

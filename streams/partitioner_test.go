@@ -31,7 +31,7 @@ func (ta *testApp) keysByPartition(topic string) (all []string) {
 	return slices.Compact(all)
 }
 
-// TestPartitionersChoosePartitions checks sinks and repartition topics (S-26, S-27).
+// TestPartitionersChoosePartitions checks sinks and repartition topics (ST-26, ST-27).
 func TestPartitionersChoosePartitions(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()
@@ -58,7 +58,7 @@ func TestPartitionersChoosePartitions(t *testing.T) {
 }
 
 // TestCustomPartitioningEqualsBatch joins a rekeyed stream with a table that has a partitioner, and
-// counts a merge of differently partitioned streams (S-92).
+// counts a merge of differently partitioned streams (ST-92).
 func TestCustomPartitioningEqualsBatch(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -25,7 +25,7 @@ var failingSerde = serde.Of(func(dst []byte, v string) ([]byte, error) {
 }, func(b []byte) (string, error) { return string(b), nil })
 
 // TestPoisonRecordAtCommit checks that when a commit cannot write a store, the responsible record
-// is passed to OnFailure and has no effects. All other records count once (S-16, S-104).
+// is passed to OnFailure and has no effects. All other records count once (ST-16, ST-104).
 func TestPoisonRecordAtCommit(t *testing.T) {
 	t.Parallel()
 	empty := func() string { return "" }

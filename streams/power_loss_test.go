@@ -61,7 +61,7 @@ func (e *powerLossEngine) afterPowerLoss(t *testing.T, lost int) state.Engine {
 
 // TestPowerLoss checks that entries and their changelog offset are written atomically. Wherever the
 // power fails and however many writes are lost, the restarted instance counts every record exactly
-// once (E2).
+// once (INV-E2).
 func TestPowerLoss(t *testing.T) {
 	t.Parallel()
 	for lost := range 4 {

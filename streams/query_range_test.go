@@ -51,7 +51,7 @@ func (p *rangeProcessor) Process(c *ProcessorContext[string, string], r Record[s
 }
 
 // TestRanges checks that scans return entries in order, whether they are committed, dirty, both, or
-// evicted (S-91).
+// evicted (ST-91).
 func TestRanges(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -61,7 +61,7 @@ func scanReaderRange[K, V any](r tableReader[K, V], keys keyRange[K], yield func
 // readerSupplier provides the rows of a table that has no key-value store of its own, like
 // KTableValueGetterSupplier in Kafka Streams. A windowed table reads the store of its aggregation.
 // A derived table that is not materialized computes its rows from its parents on each lookup
-// (S-63).
+// (ST-63).
 type readerSupplier[K, V any] struct {
 	stores        []*storeSpec
 	windowed      bool               // derives from a windowed table; cannot be materialized

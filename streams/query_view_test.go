@@ -207,7 +207,7 @@ func TestViewOfJoinedTables(t *testing.T) {
 }
 
 // TestViewOfSuppressedDeletion checks that a row whose deletion is suppressed still appears in
-// scans (S-57).
+// scans (ST-57).
 func TestViewOfSuppressedDeletion(t *testing.T) {
 	t.Parallel()
 	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] { return rows })
@@ -217,7 +217,7 @@ func TestViewOfSuppressedDeletion(t *testing.T) {
 }
 
 // TestViewOfSuppressedSelfJoin checks that a suppressed row has its last emitted value, not a
-// partially updated one (S-57).
+// partially updated one (ST-57).
 func TestViewOfSuppressedSelfJoin(t *testing.T) {
 	t.Parallel()
 	got := listSuppressed(t, func(rows Table[string, string]) Table[string, string] {

@@ -27,7 +27,7 @@ func (s *storeSpec) setRetention(b *Builder, open moldau.Timestamp, o *options) 
 
 // retentionAfterClose returns how long the store keeps closed windows. It is valid once the
 // topology is built. With readers, the default equals the time that a window is open: updates reach
-// readers at commit, when the window may have closed, and other input topics may lag (S-48).
+// readers at commit, when the window may have closed, and other input topics may lag (ST-48).
 func (s *storeSpec) retentionAfterClose() moldau.Timestamp {
 	switch {
 	case s.retention > 0:

@@ -38,7 +38,7 @@ func windowedCounts() map[string]windowedCountFunc {
 
 // TestJoinedWindows checks a join of windowed tables, and an aggregate of it, against a model. Both
 // sides may change and windows may close within one commit, and the instance restarts with and
-// without local state (S-48, S-77).
+// without local state (ST-48, ST-77).
 func TestJoinedWindows(t *testing.T) {
 	t.Parallel()
 	for name, counts := range windowedCounts() {
@@ -264,8 +264,8 @@ func (p *windowLookupProcessor) Process(c *ProcessorContext[string, string], r R
 }
 
 // TestReadWindows checks that a processor sees the windows of a table and of derived tables until
-// they expire, whether they are dirty, cached or only in the store, and after a restart (S-48,
-// S-91).
+// they expire, whether they are dirty, cached or only in the store, and after a restart (ST-48,
+// ST-91).
 func TestReadWindows(t *testing.T) {
 	t.Parallel()
 	const retain = 60
@@ -397,7 +397,7 @@ func (windowPunctuator) Process(*ProcessorContext[string, string], Record[string
 }
 
 // TestTimersReadWindows checks that a punctuation does not see expired windows, although the store
-// keeps them until the commit (S-48).
+// keeps them until the commit (ST-48).
 func TestTimersReadWindows(t *testing.T) {
 	t.Parallel()
 	for name, counts := range windowedCounts() {
@@ -453,7 +453,7 @@ func TestJoinWindowedWithKeyValueTable(t *testing.T) {
 }
 
 // TestFetchWindowsWithSuppressedDeletion checks that both FetchWindows and All return a window
-// whose deletion is suppressed (S-57).
+// whose deletion is suppressed (ST-57).
 func TestFetchWindowsWithSuppressedDeletion(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

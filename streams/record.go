@@ -84,7 +84,7 @@ func (o Opt[T]) String() string {
 }
 
 // Change is an update to a table row. New is None if the row was deleted. Old is set only if a
-// downstream operator needs old values (S-12).
+// downstream operator needs old values (ST-12).
 type Change[V any] struct {
 	New, Old Opt[V]
 }

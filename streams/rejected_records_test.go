@@ -57,7 +57,7 @@ func (ta *testApp) restartWith(c cluster.Cluster) {
 
 // TestRejectedRecords checks that each record that a broker rejects is passed to OnFailure and
 // skipped individually. All other records are written and counted once and in order, even if a
-// request gets no response (S-104, L-21).
+// request gets no response (ST-104, L-21).
 func TestRejectedRecords(t *testing.T) {
 	t.Parallel()
 	large, huge := strings.Repeat("l", 4<<10), strings.Repeat("h", 20<<10)

@@ -40,7 +40,7 @@ func (c slowChangelogCluster) Fetch(
 }
 
 // TestRestoreProgressIsReported checks that the remaining changelog records are exposed as a
-// metric, and logged if restoration is slow (S-112).
+// metric, and logged if restoration is slow (ST-112).
 func TestRestoreProgressIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

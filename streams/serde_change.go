@@ -9,7 +9,7 @@ import (
 
 // changeSerde encodes the changes in the repartition topic of a table aggregation, in Kafka
 // Streams' format: the new value, the old value, and a flag byte that says which are present. If
-// both are, the new value is prefixed with its varint length (S-90b).
+// both are, the new value is prefixed with its varint length (ST-90b).
 type changeSerde[V any] struct{ values serde.Serde[V] }
 
 // Values of the flag byte. Kafka Streams' versioned tables use three more, starting at versioned,

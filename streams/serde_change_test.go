@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestChangeSerde compares the encoding with that of Kafka Streams 4.3.1 (S-90b).
+// TestChangeSerde compares the encoding with that of Kafka Streams 4.3.1 (ST-90b).
 func TestChangeSerde(t *testing.T) {
 	t.Parallel()
 	s := changeSerde[string]{serde.String}

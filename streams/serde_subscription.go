@@ -8,7 +8,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// The messages of a foreign-key join have the formats of Kafka Streams (S-90c). Unlike other
+// The messages of a foreign-key join have the formats of Kafka Streams (ST-90c). Unlike other
 // serdes, those in this file return slices of their input, which the join does not retain.
 
 // subscription asks the task of a right row to start or stop sending that row to a left row.
@@ -145,7 +145,8 @@ func (borrowedBytes) Append(dst, b []byte) ([]byte, error) { return append(dst, 
 func (borrowedBytes) Decode(b []byte) ([]byte, error)      { return b, nil }
 
 // appendSubscriptionPrefix appends the part that the store keys of all subscriptions to a foreign
-// key share: its length and its bytes. The primary key follows (section 1.9).
+// key share: its length and its bytes. The primary key follows (section 1.9 of
+// docs/internals/streams-contract.md).
 func appendSubscriptionPrefix[F any](dst []byte, keys serde.Serde[F], key F) ([]byte, error) {
 	at := len(dst)
 	all, err := keys.Append(append(dst, 0, 0, 0, 0), key)

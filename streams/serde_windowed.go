@@ -10,7 +10,7 @@ import (
 
 // TimeWindowedSerde returns a serde for the keys of the windows w in Kafka Streams' format: the key,
 // then the window start as eight big-endian bytes. The end is not encoded, but computed from w
-// (S-90a). For a WindowStore, pass Tumbling windows of its size.
+// (ST-90a). For a WindowStore, pass Tumbling windows of its size.
 func TimeWindowedSerde[K any](keys serde.Serde[K], w Windows) serde.Serde[Windowed[K]] {
 	return timeWindowedSerde[K]{keys, w}
 }
@@ -39,11 +39,11 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	return newWindowed(key, start, s.windows.endOf(start)), err
 }
 
-// partitionKey returns the inner key, so that all windows of a key go to its partition (S-90d).
+// partitionKey returns the inner key, so that all windows of a key go to its partition (ST-90d).
 func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-8] }
 
 // SessionWindowedSerde returns a serde for session keys in Kafka Streams' format: the key, then the
-// end and the start as eight big-endian bytes each (S-90a).
+// end and the start as eight big-endian bytes each (ST-90a).
 func SessionWindowedSerde[K any](keys serde.Serde[K]) serde.Serde[Windowed[K]] {
 	return sessionWindowedSerde[K]{keys}
 }

@@ -62,7 +62,7 @@ func engineRows(t *testing.T, e state.Engine, space byte) map[string]string {
 
 // TestStandbyExpiresAndTakesOver follows stores whose entries expire without tombstones. The standby
 // must have everything that the active task has, must not grow without bound, and must give the
-// same results after a takeover (S-113).
+// same results after a takeover (ST-113).
 func TestStandbyExpiresAndTakesOver(t *testing.T) {
 	t.Parallel()
 	const rounds = 40

@@ -10,7 +10,7 @@ import (
 )
 
 // TestStatus checks that an instance reports its assigned tasks, restoration progress, readiness
-// and shutdown (S-109).
+// and shutdown (ST-109).
 func TestStatus(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

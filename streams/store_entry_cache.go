@@ -14,7 +14,7 @@ import (
 // entryCache is a task's write-back cache of deserialized entries over a key-value store. A value
 // is decoded when its key is first used and encoded once per commit, however often it changes.
 // Uncommitted writes exist only here, so an abort just discards the cache. Clean entries are
-// evicted when the cache is full and reloaded on demand (P-2).
+// evicted when the cache is full and reloaded on demand (ST-P2).
 type entryCache[K, V any] struct {
 	store  *taskrunner.Store
 	keys   serde.Serde[K]
@@ -168,7 +168,7 @@ func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
 }
 
 // enablePrefetch arranges for the keys of source's records to be loaded in batches before the
-// records are processed. It does nothing unless source is a source node (P-1).
+// records are processed. It does nothing unless source is a source node (ST-P1).
 func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	if source.kind == sourceNode {
 		taskrunner.Once(task, prefetchKey{source}, func() func([][]byte) error { return c.prefetch })

@@ -13,7 +13,7 @@ import (
 // depend on a key's records: a session, a sliding window, or a buffered join record.
 //
 // The spans of a key are cached together, in time order. When the cache is full, keys that were not
-// used recently are evicted after a commit, and reloaded as far as they are needed (P-2, P-9).
+// used recently are evicted after a commit, and reloaded as far as they are needed (ST-P2, ST-P9).
 type spanCache[K, V any] struct {
 	task            *taskrunner.Task
 	store           *taskrunner.Store

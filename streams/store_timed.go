@@ -9,7 +9,7 @@ import (
 )
 
 // timedStore implements WindowStore and SessionStore in one task. An entry expires when its end is
-// more than the retention before stream time (S-48, S-91).
+// more than the retention before stream time (ST-48, ST-91).
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey func(K) K

@@ -21,7 +21,7 @@ type VersionedStore[K, V any] struct {
 
 // NewVersionedStore declares a versioned store. It accepts writes, and answers lookups, for times
 // up to historyRetention before the highest timestamp written. The latest version of a key never
-// expires. The earlier ones are in a second store, whose name ends in "-history" (S-61).
+// expires. The earlier ones are in a second store, whose name ends in "-history" (ST-61).
 func NewVersionedStore[K, V any](
 	name string, keys serde.Serde[K], values serde.Serde[V], historyRetention time.Duration,
 ) VersionedStore[K, V] {
@@ -137,7 +137,7 @@ func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) version
 // version that arrives later.
 //
 // Kafka Streams logs all versions under the record key, and relies on min.compaction.lag.ms to keep
-// them. That would lose the history of an application that processes old data; compare J10.
+// them. That would lose the history of an application that processes old data; compare ST-J10.
 type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
 	history *spanCache[string, Opt[any]] // by the encoded keys of latest; see boxedSerde

@@ -13,7 +13,7 @@ import (
 
 // windowCache is a task's write-back cache over a store of fixed-size windows. Each open window has
 // its own entryCache, so a closed window is dropped as a whole, and a new window needs no store
-// lookups (P-9).
+// lookups (ST-P9).
 type windowCache[K, V any] struct {
 	Windows
 	task          *taskrunner.Task
@@ -46,7 +46,7 @@ type window[K, V any] struct {
 
 // windowSuffixSize is the size of the suffix that follows a key in a window store: the window start
 // and a sequence number. The sequence number distinguishes duplicates and is 0 in aggregations
-// (section 1.9).
+// (section 1.9 of docs/internals/streams-contract.md).
 const windowSuffixSize = 8 + 4
 
 func appendWindowSuffix(dst []byte, start moldau.Timestamp) []byte {

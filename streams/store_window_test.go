@@ -117,7 +117,7 @@ func formatRows(
 }
 
 // TestWindowStores checks against a model that entries are visible until their retention ends,
-// whether they are committed, dirty or evicted, and after each kind of restart (S-48, S-91).
+// whether they are committed, dirty or evicted, and after each kind of restart (ST-48, ST-91).
 func TestWindowStores(t *testing.T) {
 	t.Parallel()
 	for _, sessions := range []bool{false, true} {
@@ -265,7 +265,7 @@ func (m *windowStoreModel) expectRows(match func(Windowed[string]) bool) {
 }
 
 // TestWindowStoreBytes checks that the changelogs use Kafka Streams' format and that entries expire
-// by event time (section 1.9).
+// by event time (section 1.9 of docs/internals/streams-contract.md).
 func TestWindowStoreBytes(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

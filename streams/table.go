@@ -29,7 +29,7 @@ type storeSpec struct {
 	name              string
 	changelog         bool
 	timestamped       bool
-	sendOldValues     bool                                // a downstream operator needs old values (S-12)
+	sendOldValues     bool                                // a downstream operator needs old values (ST-12)
 	emitEach          bool                                // a derived table is read between commits
 	keySuffixSize     int                                 // bytes of window bounds at the end of each key
 	hasReaders        bool                                // joins or processors read it, which extends retention
@@ -121,7 +121,7 @@ func (t Table[K, V]) requireExactOldValues() {
 func (t Table[K, V]) hasExactOldValues() bool { return t.supplier == nil || !t.supplier.readsAhead }
 
 // enableOldValues makes the table's changes carry old values and reports whether it succeeded. If
-// that requires materializing a table, it does so only if force is set (S-12).
+// that requires materializing a table, it does so only if force is set (ST-12).
 func (t Table[K, V]) enableOldValues(force bool) bool {
 	if t.enableParentOldValues != nil {
 		return t.enableParentOldValues(force)

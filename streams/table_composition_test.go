@@ -17,7 +17,7 @@ import (
 
 // TestComposedTables builds random compositions of table operators. Wherever commits and crashes
 // occur, the final table and a sum over it must match a model computed from all records, and a
-// processor that reads the table must see the emitted rows (S-57, S-62, S-63, S-77).
+// processor that reads the table must see the emitted rows (ST-57, ST-62, ST-63, ST-77).
 func TestComposedTables(t *testing.T) {
 	checkRepeatedly(t, func(rt *rapid.T) {
 		c := &composition[string]{t: t, rt: rt, b: streams.NewBuilder()}
@@ -38,7 +38,7 @@ func TestComposedTables(t *testing.T) {
 }
 
 // TestComposedWindows is like TestComposedTables for windowed tables. Build may reject some of the
-// topologies (S-48, S-55).
+// topologies (ST-48, ST-55).
 func TestComposedWindows(t *testing.T) {
 	checkRepeatedly(t, func(rt *rapid.T) {
 		c := &composition[windowKey]{t: t, rt: rt, b: streams.NewBuilder(), windows: true}

@@ -19,7 +19,7 @@ func (s Stream[K, V]) WithTimestampExtractor(f func(K, V) time.Time) Stream[K, V
 
 // WithRecordTimestampExtractor is like WithTimestampExtractor, but f receives every record,
 // tombstones included, with its headers and its timestamp in the topic. partitionTime is the highest
-// timestamp that precedes the record in its partition, or the Unix epoch (S-3).
+// timestamp that precedes the record in its partition, or the Unix epoch (ST-3).
 func (s Stream[K, V]) WithRecordTimestampExtractor(
 	f func(r Record[K, V], partitionTime time.Time) time.Time,
 ) Stream[K, V] {

@@ -26,7 +26,7 @@ func newTopology(nodes []*node, generated map[string]bool) *Topology {
 }
 
 // splitSubtopologies returns the sets of nodes that are connected by edges or share a state store. As
-// in Kafka Streams, they are numbered in creation order (S-96).
+// in Kafka Streams, they are numbered in creation order (ST-96).
 func splitSubtopologies(nodes []*node) (subs [][]*node) {
 	subOf := make(map[*node]int)
 	var visit func(n *node)
@@ -141,7 +141,7 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 }
 
 // copartitionGroups returns the groups of sources whose records meet by key and must be
-// co-partitioned. A source is identified by its index among the source nodes (S-92).
+// co-partitioned. A source is identified by its index among the source nodes (ST-92).
 func copartitionGroups(nodes []*node) [][]int {
 	return groupSources(nodes, (*node).needsCopartitioning)
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // TestSharedStore checks that operators that share a store are in one sub-topology, even if they
-// are not otherwise connected (S-88).
+// are not otherwise connected (ST-88).
 func TestSharedStore(t *testing.T) {
 	t.Parallel()
 	for _, shared := range []bool{false, true} {
@@ -55,8 +55,8 @@ func (c topicRecordingCluster) CreateTopics(ctx context.Context, topics []cluste
 }
 
 // TestInternalTopicConfigs checks the configs of internal topics. Window changelogs have no
-// time-based retention (J10) but allow deletion, other changelogs are compacted, and repartition
-// topics retain all unconsumed records (S-48, S-93, S-95, S-99).
+// time-based retention (ST-J10) but allow deletion, other changelogs are compacted, and repartition
+// topics retain all unconsumed records (ST-48, ST-93, ST-95, ST-99).
 func TestInternalTopicConfigs(t *testing.T) {
 	t.Parallel()
 	b := NewBuilder()

@@ -33,12 +33,12 @@ type SessionWindows struct {
 
 // Grace sets how far records may be out of order, in event time. The default is zero.
 //
-// A window still accepts records for d after its end (S-46).
+// A window still accepts records for d after its end (ST-46).
 //
 // JoinTable and LeftJoinTable buffer each stream record until the stream's time is d past its
 // timestamp, so that table updates may be out of order by d (KIP-923). They join the records in
 // timestamp order. A record is joined sooner if the table is about to expire its version. The table
-// must be Versioned, with a history retention of at least d (S-75).
+// must be Versioned, with a history retention of at least d (ST-75).
 //
 // Deduplicate remembers each record for d longer, so that duplicates may be out of order by d.
 func Grace(d time.Duration) interface {
@@ -93,7 +93,7 @@ func Hopping(size, advance time.Duration, opts ...FixedWindowOption) Windows {
 }
 
 // Unlimited returns a single window that starts at from and never closes. Earlier records are
-// dropped. Its end is math.MaxInt64 milliseconds after the Unix epoch (S-46).
+// dropped. Its end is math.MaxInt64 milliseconds after the Unix epoch (ST-46).
 func Unlimited(from time.Time) Windows {
 	w := Windows{unlimited: true, from: timestamp(from)}
 	if w.from < 0 {

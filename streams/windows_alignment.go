@@ -13,7 +13,7 @@ import (
 // milliseconds since 1970-01-01 00:00 on the clock. Without a zone, the clock shows UTC.
 //
 // No window starts before timestamp 0. The window that would start last before 0 starts at 0
-// instead, so that every timestamp is in a window (S-40).
+// instead, so that every timestamp is in a window (ST-40).
 
 const (
 	hourMillis moldau.Timestamp = 60 * 60 * 1000

@@ -200,7 +200,7 @@ func (e *readCountingEngine) GetMany(keys [][]byte, found func(int, []byte)) err
 
 // TestFailures fails each request of a run once, before and after it reaches the cluster, with and
 // without killing the instance. Every word must be counted exactly once, the changelog must match
-// the table, and no count may decrease (E1, E2).
+// the table, and no count may decrease (INV-E1, INV-E2).
 func TestFailures(t *testing.T) {
 	t.Parallel()
 	for _, kill := range []bool{false, true} {
@@ -259,7 +259,7 @@ func checkCounts(t *testing.T, s *testApp, where string) {
 
 // TestTakeOver moves the tasks to an instance without local state right after a commit. The
 // changelog gets its transaction marker last, so the offsets are committed before the changelog
-// records become readable (E2).
+// records become readable (INV-E2).
 func TestTakeOver(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")
@@ -326,7 +326,7 @@ func TestStaleStateWithoutChangelog(t *testing.T) {
 }
 
 // TestRecreatedChangelog checks that local state from a deleted changelog is discarded, even if the
-// new changelog of the same name is longer (E2).
+// new changelog of the same name is longer (INV-E2).
 func TestRecreatedChangelog(t *testing.T) {
 	t.Parallel()
 	for _, texts := range []int64{1, 4} {
@@ -356,7 +356,7 @@ func TestRecreatedChangelog(t *testing.T) {
 
 // TestStaleStoreIsRebuilt checks that deleted rows do not reappear when a store returns after its
 // changelog's tombstones were compacted away or the log start offset moved past it. A store that
-// was offline briefly, or missed nothing, keeps its rows (E2).
+// was offline briefly, or missed nothing, keeps its rows (INV-E2).
 func TestStaleStoreIsRebuilt(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct {
@@ -446,7 +446,7 @@ func TestStaleStoreIsRebuilt(t *testing.T) {
 }
 
 // TestLostOffsets checks that an application that has state but has lost its committed offsets
-// fails instead of counting its input again (P-15).
+// fails instead of counting its input again (ST-P15).
 func TestLostOffsets(t *testing.T) {
 	t.Parallel()
 	s := newTestApp(t, wordCount(), 2, "lines", "words")

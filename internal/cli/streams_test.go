@@ -18,7 +18,7 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// TestStreamsApplicationLifecycle runs, inspects and resets an application. (S-117)
+// TestStreamsApplicationLifecycle runs, inspects and resets an application. (ST-117)
 func TestStreamsApplicationLifecycle(t *testing.T) {
 	if testing.Short() {
 		t.Skip("waits for rebalances")

@@ -6,7 +6,6 @@ import (
 	"os"
 	"path"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -51,64 +50,6 @@ func TestLinks(t *testing.T) {
 		for _, m := range link.FindAllSubmatch(goBlock.ReplaceAll(text, nil), -1) {
 			if to := path.Join(path.Dir(name), string(m[1])); !exists(to) {
 				t.Errorf("%s links to %s, which does not exist", name, m[1])
-			}
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// ruleID matches a reference to a rule of a contract.
-var ruleID = regexp.MustCompile(`\b[A-Z]-\d+\b`)
-
-// contracts lists the documents that define rules, and the paths that may cite each of them. IDs
-// are not unique across documents: the prefix S means security in one and streams in the other.
-var contracts = []struct{ path, in string }{
-	{"docs/internals/contract.md", "."},
-	{"docs/internals/streams-contract.md", "streams"},
-	{"docs/internals/streams-contract.md", "docs/internals"},
-	{"docs/internals/streams-contract.md", "docs/develop/streams"},
-	{"docs/internals/streams-contract.md", "test/streams"},
-	{"docs/internals/streams-contract.md", "internal/cli/streams_test.go"},
-	{"docs/internals/streams-contract.md", "internal/cli"},
-}
-
-// TestRuleIDs checks that every cited rule is defined in a contract, so that a reader can look it
-// up.
-func TestRuleIDs(t *testing.T) {
-	t.Parallel()
-	defined := regexp.MustCompile(`\*\*(` + ruleID.String() + `)\*\*`)
-	rules := make(map[string]map[string]bool)
-	for _, contract := range contracts {
-		text, err := os.ReadFile(contract.path)
-		if err != nil {
-			t.Fatal(err)
-		}
-		rules[contract.path] = make(map[string]bool)
-		for _, id := range defined.FindAllSubmatch(text, -1) {
-			rules[contract.path][string(id[1])] = true
-		}
-	}
-	check := func(name string, line int, text string) {
-		for _, id := range ruleID.FindAllString(text, -1) {
-			if !slices.ContainsFunc(contracts, func(b struct{ path, in string }) bool {
-				return (b.in == "." || within(name, []string{b.in})) && rules[b.path][id]
-			}) {
-				t.Errorf("%s:%d cites the rule %s, which no contract defines (docs/internals/contract.md, docs/internals/streams-contract.md)", name, line, id)
-			}
-		}
-	}
-	for _, s := range sources(t) {
-		for line, comment := range s.comments {
-			check(s.path, line, comment)
-		}
-	}
-	err := walk(func(name string, text []byte) error {
-		if path.Ext(name) == ".md" {
-			for i, line := range strings.Split(string(text), "\n") {
-				check(name, i+1, line)
 			}
 		}
 		return nil

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// TestVerification checks that every test named in docs/internals/verification.md exists, and that each bug
-// in its tables is cited by one of the tests in the same row.
+// TestVerification checks that every test named in docs/internals/verification.md exists, and that
+// each bug in its tables is cited by one of the tests in the same row.
 func TestVerification(t *testing.T) {
 	t.Parallel()
 	const page = "docs/internals/verification.md"
@@ -25,7 +25,7 @@ func TestVerification(t *testing.T) {
 				t.Errorf("%s:%d names %s, which does not exist", page, n+1, name)
 			}
 		}
-		if m := catalogueRow.FindStringSubmatch(line); m != nil && len(names) > 0 {
+		if m := catalogueRow.FindStringSubmatch(line); m != nil && len(names) > 0 && !ruleID.MatchString(m[1]) {
 			for _, id := range strings.Split(m[1], ", ") {
 				if !cites(tests, names, id) {
 					t.Errorf("%s:%d: none of the tests of %s cites it, in its name or in its comment", page, n+1, id)

@@ -259,7 +259,7 @@ func (b *broker) allocateProducerID(respond func(ident.ProducerID, errcode.Code)
 		}
 		id := ident.ProducerID(response.ProducerIDStart)
 		if b.sim.producerIDs[id] {
-			b.s.failf("M5: producer ID %d was allocated twice", id)
+			b.s.failf("INV-M5: producer ID %d was allocated twice", id)
 		}
 		b.sim.producerIDs[id] = true
 		respond(id, errcode.None)

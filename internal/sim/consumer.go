@@ -45,9 +45,9 @@ type consumed struct {
 	aborted []commitlog.AbortedTxn
 }
 
-// checkConsumed checks that a response holds the committed batches from offset onward (R1, R6, R7).
-// For read_committed it filters them as a client does, which must leave exactly the committed
-// transactions (T1, T2). It returns the next offset.
+// checkConsumed checks that a response holds the committed batches from offset onward (INV-R1,
+// INV-R6, INV-R7). For read_committed it filters them as a client does, which must leave exactly
+// the committed transactions (INV-T1, INV-T2). It returns the next offset.
 func (c *client) checkConsumed(
 	tp moldau.TopicPartition, offset moldau.Offset, result consumed, readCommitted bool,
 ) moldau.Offset {
@@ -58,7 +58,8 @@ func (c *client) checkConsumed(
 		}
 		known := c.sim.ledgers[tp].at(offset)
 		if known == nil || !known.matches(b) {
-			c.s.failf("R7: %s read batch %v at offset %d of %v, which is not the committed one", c.name, b, offset, tp)
+			c.s.failf("INV-R7: %s read batch %v at offset %d of %v, which is not the committed one",
+				c.name, b, offset, tp)
 			break
 		}
 		offset = b.LastOffset() + 1
@@ -95,7 +96,8 @@ func batches(data []byte) func(func(record.Batch) bool) {
 }
 
 // runOffsetCommitter commits increasing offsets for a group, and checks that a fetch returns the
-// last acknowledged one (O1, O2). A commit without a response may take effect at any later time.
+// last acknowledged one (INV-O1, INV-O2). A commit without a response may take effect at any later
+// time.
 func runOffsetCommitter(c *client) {
 	tp := coordinatorPartition(ident.OffsetsTopic)
 	acknowledged := moldau.Offset(-1)
@@ -116,7 +118,7 @@ func runOffsetCommitter(c *client) {
 		}
 		c.sleep(3 * thinkTime)
 		if got := c.fetchOffset(c.name); got != acknowledged && !slices.Contains(unknown, got) {
-			c.s.failf("O1: group %s has offset %d, but %d was acknowledged", c.name, got, acknowledged)
+			c.s.failf("INV-O1: group %s has offset %d, but %d was acknowledged", c.name, got, acknowledged)
 		}
 	}
 }

@@ -26,7 +26,7 @@ func (n *node) maybeStartTicking() {
 		epoch := n.quorum.Status().Epoch
 		n.tracef("becomes the active controller in epoch %d", epoch)
 		if other := n.sim.controllers[epoch]; other != nil {
-			n.s.failf("M1: %s and %s are both the active controller in epoch %d", other.name, n.name, epoch)
+			n.s.failf("INV-M1: %s and %s are both the active controller in epoch %d", other.name, n.name, epoch)
 		}
 		n.sim.controllers[epoch] = n
 		n.sim.count(controllerElections)

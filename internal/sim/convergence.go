@@ -14,13 +14,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// awaitConvergence runs until the cluster has fully recovered (V1, V2), and then checks that all
-// copies of the metadata and of each partition are identical (M2, R10).
+// awaitConvergence runs until the cluster has fully recovered (INV-V2), and then checks
+// that all copies of the metadata and of each partition are identical (INV-M2, INV-R10).
 func (sim *simulation) awaitConvergence() {
 	deadline := sim.now + convergenceTimeout
 	for err := sim.checkRecovered(); err != nil; err = sim.checkRecovered() {
 		if sim.now >= deadline {
-			sim.failf("V2: %v after the last repair, %v", convergenceTimeout, err)
+			sim.failf("INV-V2: %v after the last repair, %v", convergenceTimeout, err)
 		}
 		if sim.failure != nil {
 			return
@@ -28,12 +28,12 @@ func (sim *simulation) awaitConvergence() {
 		sim.runFor(200 * time.Millisecond)
 	}
 	if missing := controller.Upgrade(sim.committed); missing != nil {
-		sim.failf("V2: %d features were never finalized", len(missing))
+		sim.failf("INV-V2: %d features were never finalized", len(missing))
 	}
 	want := cluster.EncodeRecords(sim.committed.Records())
 	for _, m := range sim.machines {
 		if !bytes.Equal(cluster.EncodeRecords(m.node.metadata.Committed().Records()), want) {
-			sim.failf("M2: the final metadata of node %d differs from that of another node", m.id)
+			sim.failf("INV-M2: the final metadata of node %d differs from that of another node", m.id)
 		}
 	}
 	for tp, p := range partitionsOf(sim.committed) {
@@ -50,13 +50,13 @@ func (sim *simulation) awaitConvergence() {
 }
 
 // compareReplicas checks that r has the same bytes as the leader. Replicas are compacted
-// independently, so for a compacted topic it checks the latest value of each key (C1).
+// independently, so for a compacted topic it checks the latest value of each key (INV-C1).
 func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	from := max(r.log.Start(), leader.log.Start())
 	end := r.log.End()
 	if r.Name.Topic != compactedTopic {
 		if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
-			sim.failf("R10: the replica of %v on broker %d differs from that of the leader %d",
+			sim.failf("INV-R10: the replica of %v on broker %d differs from that of the leader %d",
 				r.Name, r.b.id, leader.b.id)
 		}
 		return
@@ -65,7 +65,7 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
 		result, code := r.b.consume(r.Name, offset, false)
 		if code != errcode.None || len(result.records) == 0 {
-			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
 		}
 		for b := range batches(result.records) {
 			values.apply(b)
@@ -79,7 +79,7 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 		maps.DeleteFunc(values, func(key, _ string) bool { return r.ledger.values[key] == "" })
 	}
 	if !maps.Equal(values, r.ledger.values) {
-		sim.failf("C1: broker %d has the values %x in %v, but %x were committed",
+		sim.failf("INV-C1: broker %d has the values %x in %v, but %x were committed",
 			r.b.id, values, r.Name, r.ledger.values)
 	}
 }

@@ -206,7 +206,7 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	}
 	result := r.Read(request)
 	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
-		b.s.failf("S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
+		b.s.failf("INV-S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
 			offset, tp, b.id, r.LogStart())
 	}
 	if result.Remote == nil {

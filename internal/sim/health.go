@@ -193,7 +193,7 @@ func (b *broker) abandons(tp moldau.TopicPartition) bool {
 	return p != nil && status.Abandons(b.id, p)
 }
 
-// checkSuspicion checks a change of a partition that has no cause other than suspicion (H1): no
+// checkSuspicion checks a change of a partition that has no cause other than suspicion (INV-H1): no
 // broker, replica or config has changed, and the leader has proposed nothing. It must leave a leader
 // from the ISR and at least the min ISR.
 func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPartition) {
@@ -211,6 +211,6 @@ func (sim *simulation) checkSuspicion(old, im *metadata.Image, tp moldau.TopicPa
 	sim.count(suspectsRemoved)
 	minISR := p.MinISR(int(sim.topicConfig(im, tp.Topic).MinInSyncReplicas))
 	if !slices.Contains(before.ISR, p.Leader) || len(p.ISR) < minISR {
-		sim.failf("H1: suspicion has taken %v from %s to %s", tp, describe(before), describe(p))
+		sim.failf("INV-H1: suspicion has taken %v from %s to %s", tp, describe(before), describe(p))
 	}
 }

@@ -77,16 +77,16 @@ func (s sickScenario) leaders() (all string) {
 	return all
 }
 
-// expectCalm checks that no leader moves for the time d (H2).
+// expectCalm checks that no leader moves for the time d (INV-H2).
 func (s sickScenario) expectCalm(d time.Duration) {
 	before := s.leaders()
 	s.runFor(d)
 	if after := s.leaders(); after != before {
-		s.failf("H2: the leaders and their epochs have changed from %s to %s", before, after)
+		s.failf("INV-H2: the leaders and their epochs have changed from %s to %s", before, after)
 	}
 }
 
-// expectWithin checks that all partitions satisfy ok within the time d (H3).
+// expectWithin checks that all partitions satisfy ok within the time d (INV-H3).
 func (s sickScenario) expectWithin(d time.Duration, what string, ok func(*metadata.Partition) bool) {
 	done := func() bool {
 		for t := range s.committed.Topics() {
@@ -97,7 +97,7 @@ func (s sickScenario) expectWithin(d time.Duration, what string, ok func(*metada
 		return true
 	}
 	if !done() && !s.runUntil(s.now+d, done) {
-		s.failf("H3: after %v, not all partitions %s", d, what)
+		s.failf("INV-H3: after %v, not all partitions %s", d, what)
 	}
 }
 
@@ -113,7 +113,7 @@ func (s sickScenario) expectWrites() {
 	s.runFor(time.Second)
 	before := s.coverage[batchesAcknowledged]
 	if !s.runUntil(s.now+10*time.Second, func() bool { return s.coverage[batchesAcknowledged] > before }) {
-		s.failf("H3: writes have not resumed")
+		s.failf("INV-H3: writes have not resumed")
 	}
 }
 

@@ -13,12 +13,12 @@ import (
 // checkImage checks a committed image of node n against those of the other nodes.
 func (sim *simulation) checkImage(n *node, im *metadata.Image) {
 	if n.checked != nil && im.Offset() < n.checked.Offset() {
-		sim.failf("M1: the metadata of %s went back from offset %d to %d", n.name, n.checked.Offset(), im.Offset())
+		sim.failf("INV-M1: the metadata of %s went back from offset %d to %d", n.name, n.checked.Offset(), im.Offset())
 	}
 	if first := sim.images[im.Offset()]; first == nil {
 		sim.images[im.Offset()] = im
 	} else if !sameImage(first, im) {
-		sim.failf("M2: the metadata of %s at offset %d differs from that of another node", n.name, im.Offset())
+		sim.failf("INV-M2: the metadata of %s at offset %d differs from that of another node", n.name, im.Offset())
 	}
 	old := sim.committed
 	if im.Offset() <= old.Offset() {
@@ -86,7 +86,7 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		}
 		if before != nil &&
 			(b.Epoch < before.Epoch || (b.Epoch == before.Epoch && b.Incarnation != before.Incarnation)) {
-			sim.failf("M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
+			sim.failf("INV-M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
 		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation && !m.isStopping() {
 			m.lossUnreported = false
@@ -107,7 +107,7 @@ func isInAllISRs(im *metadata.Image, id ident.BrokerID) bool {
 	return true
 }
 
-// checkPartition checks the new state p of a partition (R12), and counts the transition from
+// checkPartition checks the new state p of a partition (INV-R12), and counts the transition from
 // before, which is nil for a new partition.
 func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
@@ -120,18 +120,19 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 		valid = valid && p.HasReplica(id) && !slices.Contains(p.ISR, id)
 	}
 	if !valid {
-		sim.failf("R12: %v has %s", tp, describe(p))
+		sim.failf("INV-R12: %v has %s", tp, describe(p))
 	}
 	if before == nil {
 		return
 	}
 	if p.LeaderEpoch < before.LeaderEpoch || (p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader) {
-		sim.failf("R15: %v went from %s to %s", tp, describe(before), describe(p))
+		sim.failf("INV-R15: %v went from %s to %s", tp, describe(before), describe(p))
 	}
 	for _, id := range p.ISR {
 		if id != p.Leader && !slices.Contains(before.ISR, id) &&
 			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
-			sim.failf("R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up", id, tp)
+			sim.failf("INV-R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up",
+				id, tp)
 		}
 	}
 	sim.countTransition(before, p)
@@ -162,7 +163,8 @@ func (sim *simulation) countTransition(before, p *metadata.Partition) {
 // checkSoleLeader checks that r is the only process that ever leads its partition in its epoch.
 func (sim *simulation) checkSoleLeader(r *localReplica) {
 	if other := r.ledger.leaders[r.Epoch()]; other != nil && other != r.b {
-		sim.failf("R15: two processes, on nodes %d and %d, lead %v in epoch %d", other.id, r.b.id, r.Name, r.Epoch())
+		sim.failf("INV-R15: two processes, on nodes %d and %d, lead %v in epoch %d",
+			other.id, r.b.id, r.Name, r.Epoch())
 	}
 	r.ledger.leaders[r.Epoch()] = r.b
 }
@@ -182,11 +184,11 @@ func (sim *simulation) checkReplicas(b *broker) {
 		}
 		l, end := r.ledger, r.log.End()
 		if end < r.verified {
-			sim.failf("R14: broker %d truncated %v to offset %d, below its high watermark %d",
+			sim.failf("INV-R14: broker %d truncated %v to offset %d, below its high watermark %d",
 				b.id, r.Name, end, r.verified)
 		}
 		if r.LogStart() > 0 && r.Name.Topic != trimmedTopic {
-			sim.failf("R8: the log of %v on broker %d starts at offset %d, although no records were deleted",
+			sim.failf("INV-R8: the log of %v on broker %d starts at offset %d, although no records were deleted",
 				r.Name, b.id, r.LogStart())
 		}
 		r.synced = max(r.synced, r.log.RecoveryPoint())
@@ -200,7 +202,7 @@ func (sim *simulation) checkReplicas(b *broker) {
 		r.checkedEnd = end
 		if r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp() &&
 			r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
-			sim.failf("R13: broker %d reports %d as the latest offset of %v, but %d is committed",
+			sim.failf("INV-R13: broker %d reports %d as the latest offset of %v, but %d is committed",
 				b.id, r.HighWatermark(), r.Name, l.end)
 		}
 	}
@@ -214,7 +216,7 @@ func (sim *simulation) verifyCommitted(r *localReplica) {
 	}
 	r.verified = hw
 	if hw > r.ledger.end {
-		sim.failf("R8: broker %d has the high watermark %d in %v, but only %d is committed",
+		sim.failf("INV-R8: broker %d has the high watermark %d in %v, but only %d is committed",
 			r.b.id, hw, r.Name, r.ledger.end)
 	}
 }
@@ -235,7 +237,7 @@ func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
 }
 
 // checkCandidates checks that every replica that the controller could elect, which is every member
-// of the ISR and the ELR, has all committed records (R11), and for a synced topic on its disk.
+// of the ISR and the ELR, has all committed records (INV-R11), and for a synced topic on its disk.
 // Replicas whose log is not open are checked when it is opened.
 func (sim *simulation) checkCandidates(l *ledger) {
 	if l.end == 0 {
@@ -255,12 +257,12 @@ func (sim *simulation) checkCandidates(l *ledger) {
 				continue
 			}
 			if r.log.End() < l.end || (r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch) {
-				sim.failf("R11: broker %d lacks the committed offset %d of %v from epoch %d; "+
+				sim.failf("INV-R11: broker %d lacks the committed offset %d of %v from epoch %d; "+
 					"its log ends at %d, and the partition has %s",
 					id, last.last, l.name, last.epoch, r.log.End(), describe(p))
 			}
 			if sim.plan.synced && r.synced < l.end {
-				sim.failf("R11: offset %d of %v is committed, but broker %d has synced only the offsets below %d, "+
+				sim.failf("INV-R11: offset %d of %v is committed, but broker %d has synced only the offsets below %d, "+
 					"and the partition has %s",
 					last.last, l.name, id, r.synced, describe(p))
 			}

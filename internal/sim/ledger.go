@@ -90,13 +90,14 @@ func (l *ledger) at(offset moldau.Offset) *committedBatch {
 func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b record.Batch) {
 	if known := l.at(b.BaseOffset()); known != nil {
 		if !known.matches(b) && (l.name.Topic != compactedTopic || known.epoch != b.LeaderEpoch()) {
-			sim.failf("R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
+			sim.failf("INV-R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
 				broker, b, l.name, known.base, known.last, known.epoch)
 		}
 		return
 	}
 	if b.BaseOffset() != l.end {
-		sim.failf("R6: broker %d has committed %v in %v, which leaves a gap after offset %d", broker, b, l.name, l.end)
+		sim.failf("INV-R6: broker %d has committed %v in %v, which leaves a gap after offset %d",
+			broker, b, l.name, l.end)
 	}
 	c := &committedBatch{base: b.BaseOffset(), last: b.LastOffset(), epoch: b.LeaderEpoch(), crc: b.CRC(), size: len(b)}
 	l.batches = append(l.batches, c)
@@ -109,7 +110,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 		producer := rsm.Producer{ID: b.ProducerID(), Epoch: b.ProducerEpoch()}
 		c.transaction = sim.transactions[producer]
 		if c.transaction == nil {
-			sim.failf("R3: %v has a batch of producer %v, which began no transaction", l.name, producer)
+			sim.failf("INV-R3: %v has a batch of producer %v, which began no transaction", l.name, producer)
 			return
 		}
 		l.open[producer.ID] = append(l.open[producer.ID], c)
@@ -136,7 +137,7 @@ func (kv keyValues) apply(b record.Batch) {
 	}
 }
 
-// recordProduced checks that a client's batches are committed once and in order (R4, R5).
+// recordProduced checks that a client's batches are committed once and in order (INV-R4, INV-R5).
 func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Batch) {
 	for r, err := range b.Records(nil) {
 		must.NoError(err, "read a committed batch")
@@ -145,7 +146,7 @@ func (sim *simulation) recordProduced(l *ledger, c *committedBatch, b record.Bat
 	}
 	// A replica that was rebuilt after retention has deleted a batch cannot recognize its retry.
 	if last := l.serials[c.id.client]; c.id.serial <= last && l.name.Topic != trimmedTopic {
-		sim.failf("R4, R5: %v has batch %d of %s at offset %d, after its batch %d",
+		sim.failf("INV-R4, INV-R5: %v has batch %d of %s at offset %d, after its batch %d",
 			l.name, c.id.serial, sim.clients[c.id.client].name, c.base, last)
 	}
 	l.serials[c.id.client] = c.id.serial
@@ -165,16 +166,16 @@ func (sim *simulation) recordMarker(l *ledger, b record.Batch) {
 
 func (sim *simulation) beginTransaction(producer rsm.Producer) *transaction {
 	if sim.transactions[producer] != nil {
-		sim.failf("T7: two transactions have the producer ID and epoch %v", producer)
+		sim.failf("INV-T7: two transactions have the producer ID and epoch %v", producer)
 	}
 	t := &transaction{producer: producer, outcome: undecided}
 	sim.transactions[producer] = t
 	return t
 }
 
-// decide records the outcome of t according to source. All sources must agree (T1, T2). A producer
-// requests a commit only after all its writes were acknowledged, so a committed transaction is
-// complete.
+// decide records the outcome of t according to source. All sources must agree (INV-T1, INV-T2). A
+// producer requests a commit only after all its writes were acknowledged, so a committed
+// transaction is complete.
 func (sim *simulation) decide(t *transaction, commit bool, source string) {
 	o, total := aborted, transactionsAborted
 	if commit {
@@ -182,24 +183,25 @@ func (sim *simulation) decide(t *transaction, commit bool, source string) {
 	}
 	switch {
 	case commit && !t.commitRequested:
-		sim.failf("T1: transaction %v is committed according to %s, but its producer did not commit it",
+		sim.failf("INV-T1: transaction %v is committed according to %s, but its producer did not commit it",
 			t.producer, source)
 	case t.outcome == undecided:
 		t.outcome = o
 		sim.count(total)
 	case t.outcome != o:
-		sim.failf("T1: transaction %v was %s, but is %s according to %s", t.producer, t.outcome, o, source)
+		sim.failf("INV-T1: transaction %v was %s, but is %s according to %s", t.producer, t.outcome, o, source)
 	}
 }
 
-// checkAcknowledged checks that an acknowledged batch is committed at the reported offset (R2, T8).
+// checkAcknowledged checks that an acknowledged batch is committed at the reported offset (INV-R2,
+// INV-T8).
 func (sim *simulation) checkAcknowledged(tp moldau.TopicPartition, id batchID, base moldau.Offset) {
 	sim.count(batchesAcknowledged)
 	if sim.plan.lossy {
 		return
 	}
 	if c := sim.ledgers[tp].at(base); c == nil || c.base != base || c.id != id {
-		sim.failf("R2: batch %d of %s was acknowledged at offset %d of %v, but is not committed there",
+		sim.failf("INV-R2: batch %d of %s was acknowledged at offset %d of %v, but is not committed there",
 			id.serial, sim.clients[id.client].name, base, tp)
 	}
 }

@@ -253,7 +253,8 @@ func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitio
 }
 
 // checkTransactionalOffset checks that the group's stable offset is that of the last committed
-// transaction (O3). The producer has just initialized, so all its transactions have their markers.
+// transaction (INV-O3). The producer has just initialized, so all its transactions have their
+// markers.
 func (p *producer) checkTransactionalOffset(history []*transaction) {
 	want := moldau.Offset(-1)
 	for i, t := range history {
@@ -262,6 +263,6 @@ func (p *producer) checkTransactionalOffset(history []*transaction) {
 		}
 	}
 	if got := p.fetchOffset(p.name); got != want {
-		p.s.failf("O3: group %s has offset %d, but its last committed transaction wrote %d", p.name, got, want)
+		p.s.failf("INV-O3: group %s has offset %d, but its last committed transaction wrote %d", p.name, got, want)
 	}
 }

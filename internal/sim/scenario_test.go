@@ -51,7 +51,7 @@ func TestObserversReturnToSoleVoter(t *testing.T) {
 }
 
 // TestFollowerMissesTombstones keeps a follower away until compaction has removed the tombstones of
-// keys that it has. The keys must not come back (C1).
+// keys that it has. The keys must not come back (INV-C1).
 func TestFollowerMissesTombstones(t *testing.T) {
 	t.Parallel()
 	p := scenarioPlan()

@@ -74,7 +74,7 @@ type tenantBroker struct {
 	keeper  *tier.Keeper
 }
 
-// runSharedBucket returns the first violation of the invariants S6 to S9.
+// runSharedBucket returns the first violation of the invariants INV-S6 to INV-S9.
 func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s := &sharedBucket{scheduler: newScheduler(seed, trace), coverage: coverage, bucket: memstore.New()}
 	s.operator = &process{s: s.scheduler, name: "operator"}
@@ -101,7 +101,7 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 		s.runFor(s.between(0, pick(s.scheduler, 200*time.Millisecond, 10*time.Second)))
 	}
 	if s.isCalm && !s.clusters[0].image().Owns(s.topic) {
-		s.failf("S7: the original has lost its topic without a fault")
+		s.failf("INV-S7: the original has lost its topic without a fault")
 	}
 	s.awaitSoleOwner()
 	return s.failure
@@ -168,7 +168,7 @@ func (s *sharedBucket) awaitSoleOwner() {
 			return
 		}
 	}
-	s.failf("S8: %s is the only running cluster, but cannot become the owner", survivor.name)
+	s.failf("INV-S8: %s is the only running cluster, but cannot become the owner", survivor.name)
 }
 
 func (s *sharedBucket) listOwners() *schema.Owners {
@@ -195,12 +195,13 @@ func (s *sharedBucket) permit(b *tenantBroker, listedAt time.Duration) {
 	}
 	s.tenures[i].last = s.now
 	if s.isCalm && b.cluster != s.clusters[0] {
-		s.failf("S7: %s may change the objects of an original that is running", b.name)
+		s.failf("INV-S7: %s may change the objects of an original that is running", b.name)
 	}
 	for j, other := range s.tenures {
 		isSuccessor := cmp.Or(cmp.Compare(other.claim.Generation, claim.Generation), cmp.Compare(j, i)) > 0
 		if isSuccessor && other.cluster != b.cluster && other.start < listedAt {
-			s.failf("S6: %s may change the objects, although %s did so before its listing", b.name, other.cluster.name)
+			s.failf("INV-S6: %s may change the objects, although %s did so before its listing",
+				b.name, other.cluster.name)
 		}
 	}
 }
@@ -346,7 +347,7 @@ func (b *tenantBroker) checkDeletion() {
 	}
 	s.coverage[gracePeriodsEnded]++
 	if elapsed := s.now - c.gapAt; elapsed < sharedGrace-2*sharedHeartbeatInterval {
-		s.failf("S9: %s may delete objects %v after a gap in its ownership", b.name, elapsed)
+		s.failf("INV-S9: %s may delete objects %v after a gap in its ownership", b.name, elapsed)
 	}
 }
 

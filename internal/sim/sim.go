@@ -1,5 +1,5 @@
-// Package sim is a deterministic simulator of a Moldau cluster. docs/internals/simulator.md describes what it
-// checks and what it leaves out, and ADR 0029 explains the design.
+// Package sim is a deterministic simulator of a Moldau cluster. docs/internals/simulator.md
+// describes what it checks and what it leaves out, and ADR 0029 explains the design.
 //
 // A run executes the production code of the metadata quorum, the controller, the partitions, the
 // coordinators and the commit log on one thread, with a virtual clock, an in-memory file system and

@@ -38,7 +38,7 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 		sim.committed.Offset(), tp, log.Start(), log.End(), log.Len())
 	switch {
 	case log.Start() < before.Start() || log.Version() < before.Version():
-		sim.failf("S4: the remote log of %v went from start %d in version %d to start %d in version %d",
+		sim.failf("INV-S4: the remote log of %v went from start %d in version %d to start %d in version %d",
 			tp, before.Start(), before.Version(), log.Start(), log.Version())
 	case log.Start() > before.Start():
 		sim.count(remoteStartsRaised)
@@ -51,7 +51,7 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 	end := moldau.Offset(-1)
 	for s := range log.All() {
 		if s.Base < end || (end >= 0 && s.Base > end && !sim.mayHaveGaps(tp)) {
-			sim.failf("S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d",
+			sim.failf("INV-S3: in the remote log of %v, a segment that ends at offset %d is followed by one at %d",
 				tp, end, s.Base)
 		}
 		end = s.End
@@ -59,7 +59,7 @@ func (sim *simulation) checkRemoteLog(old *metadata.Image, t *metadata.Topic, tp
 			continue
 		}
 		if s.Epoch < oldEpoch || s.Epoch > epoch {
-			sim.failf("S5: an upload of %v from leader epoch %d was committed between the epochs %d and %d",
+			sim.failf("INV-S5: an upload of %v from leader epoch %d was committed between the epochs %d and %d",
 				tp, s.Epoch, oldEpoch, epoch)
 		}
 		sim.count(segmentsUploaded)
@@ -80,7 +80,7 @@ func (sim *simulation) checkObject(
 	ctx := context.Background()
 	index, err := remote.ReadIndex(ctx, sim.bucket, keys, s)
 	if err = errors.Join(err, remote.Verify(ctx, sim.bucket, keys, s)); err != nil {
-		sim.failf("S3: a committed segment of %v is unreadable: %v", l.name, err)
+		sim.failf("INV-S3: a committed segment of %v is unreadable: %v", l.name, err)
 		return
 	}
 	for _, c := range index.Chunks {
@@ -88,10 +88,10 @@ func (sim *simulation) checkObject(
 		for b := range batches(chunk) {
 			known := l.at(b.BaseOffset())
 			if !sim.plan.lossy && (known == nil || (!known.matches(b) && l.name.Topic != compactedTopic)) {
-				sim.failf("S1: the remote log of %v has %v, which is not committed", l.name, b)
+				sim.failf("INV-S1: the remote log of %v has %v, which is not committed", l.name, b)
 			}
 			if b.LastOffset() >= log.Start() && log.EpochAt(b.LastOffset()) != b.LeaderEpoch() {
-				sim.failf("S1: the remote log of %v lists epoch %d for %v", l.name, log.EpochAt(b.LastOffset()), b)
+				sim.failf("INV-S1: the remote log of %v lists epoch %d for %v", l.name, log.EpochAt(b.LastOffset()), b)
 			}
 			if l.name.Topic == dataTopic {
 				l.archive.add(b)
@@ -116,7 +116,7 @@ func (sim *simulation) committedRemoteLog(tp moldau.TopicPartition) *metadata.Re
 func (sim *simulation) checkDeletion(r *localReplica, key string) {
 	for s := range sim.committedRemoteLog(r.Name).All() {
 		if r.keys().SegmentKey(s) == key {
-			sim.failf("S3: broker %d deletes %s, which is in the remote log of %v", r.b.id, key, r.Name)
+			sim.failf("INV-S3: broker %d deletes %s, which is in the remote log of %v", r.b.id, key, r.Name)
 		}
 	}
 }
@@ -124,7 +124,7 @@ func (sim *simulation) checkDeletion(r *localReplica, key string) {
 // checkStoreError checks that a request for the object of s has failed for a valid reason.
 func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.RemoteSegment, err error) {
 	if !errors.Is(err, objectstore.ErrUnavailable) && sim.committedRemoteLog(tp).Contains(s) {
-		sim.failf("S3: a committed segment of %v is unreadable: %v", tp, err)
+		sim.failf("INV-S3: a committed segment of %v is unreadable: %v", tp, err)
 	}
 }
 
@@ -132,7 +132,7 @@ func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.Remo
 // The ledger may lack the leader's last records, and a segment may begin before the log start.
 func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 	if r.Name.Topic != trimmedTopic {
-		sim.failf("S4: broker %d expires the records of %v below offset %d", r.b.id, r.Name, start)
+		sim.failf("INV-S4: broker %d expires the records of %v below offset %d", r.b.id, r.Name, start)
 		return
 	}
 	localStart := max(start, r.log.Start())
@@ -143,7 +143,8 @@ func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 		}
 	}
 	if kept < sim.plan.trimmedRetentionBytes() && !sim.plan.lossy {
-		sim.failf("S4: broker %d expires %v below offset %d, which leaves only %d bytes", r.b.id, r.Name, start, kept)
+		sim.failf("INV-S4: broker %d expires %v below offset %d, which leaves only %d bytes",
+			r.b.id, r.Name, start, kept)
 	}
 }
 
@@ -152,7 +153,7 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	a, id := &r.ledger.archive, r.b.id
 	if r.Serving() {
 		if r.Epoch() >= a.startEpoch && r.LogStart() < a.start {
-			sim.failf("S4: the log start offset of %v went back from %d to %d on the leader %d",
+			sim.failf("INV-S4: the log start offset of %v went back from %d to %d on the leader %d",
 				r.Name, a.start, r.LogStart(), id)
 		}
 		if start := r.RemoteLog().Start(); start > a.start {
@@ -164,7 +165,8 @@ func (sim *simulation) checkTiers(r *localReplica) {
 		return
 	}
 	if r.LogStart() != 0 {
-		sim.failf("S4: %v starts at offset %d on broker %d, although no records were deleted", r.Name, r.LogStart(), id)
+		sim.failf("INV-S4: %v starts at offset %d on broker %d, although no records were deleted",
+			r.Name, r.LogStart(), id)
 	}
 	if r.Serving() && r.Epoch() != r.continuedIn && r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
 		r.continuedIn = r.Epoch()
@@ -175,7 +177,7 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	}
 	r.checkedStart = r.log.Start()
 	if end := sim.committedRemoteLog(r.Name).End(); r.checkedStart > end {
-		sim.failf("S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d",
+		sim.failf("INV-S2: the local log of %v starts at offset %d on broker %d, but the remote log ends at %d",
 			r.Name, r.checkedStart, id, end)
 	}
 	want := 0
@@ -186,7 +188,7 @@ func (sim *simulation) checkTiers(r *localReplica) {
 	}
 	// Without its first snapshot, a log forgets the producers that have no local batch, as if they had expired.
 	if r.log.ProducerCount() < want && !r.stored.lostFile {
-		sim.failf("S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d",
+		sim.failf("INV-S1: broker %d knows %d producers of %v, but %d wrote below its local log start offset %d",
 			id, r.log.ProducerCount(), r.Name, want, r.checkedStart)
 	}
 }
@@ -202,7 +204,7 @@ func (sim *simulation) compareWithArchive(r *localReplica) {
 	}
 	end := sim.committedRemoteLog(r.Name).End()
 	if r.log.End() < end || !bytes.Equal(r.readLog(r.log.Start(), end), want) {
-		sim.failf("S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, "+
+		sim.failf("INV-S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, "+
 			"which ends at %d",
 			r.Name, r.b.id, r.log.Start(), r.log.End(), end)
 	}
@@ -233,7 +235,7 @@ func (sim *simulation) checkTiersSettled() error {
 	}
 	slices.Sort(referenced)
 	if keys := sim.bucket.Keys(""); !slices.Equal(keys, referenced) {
-		return fmt.Errorf("S3: the bucket has %d objects, but the remote logs have %d segments",
+		return fmt.Errorf("INV-S3: the bucket has %d objects, but the remote logs have %d segments",
 			len(keys), len(referenced))
 	}
 	return nil
@@ -247,14 +249,14 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	for offset := moldau.Offset(0); offset < r.log.End() && sim.failure == nil; {
 		result, code := r.b.consume(r.Name, offset, true)
 		if code != errcode.None || len(result.records) == 0 {
-			sim.failf("S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
 		}
 		if !sim.plan.lossy {
 			sim.clients[0].checkConsumed(r.Name, offset, result, true)
 		}
 		for b := range batches(result.records) {
 			if b.BaseOffset() != offset {
-				sim.failf("S1: broker %d returns %v for offset %d of %v", r.b.id, b, offset, r.Name)
+				sim.failf("INV-S1: broker %d returns %v for offset %d of %v", r.b.id, b, offset, r.Name)
 			}
 			offset = b.LastOffset() + 1
 			if b.HasProducer() {
@@ -267,7 +269,7 @@ func (sim *simulation) auditTiers(r *localReplica) {
 		return b == nil || b.ProducerEpoch() != p.Epoch || (!b.IsControl() && b.LastSequence() != p.LastSequence)
 	}
 	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
-		sim.failf("S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v",
+		sim.failf("INV-S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v",
 			r.Name, r.b.id, len(last), producers)
 	}
 }

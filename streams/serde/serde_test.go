@@ -12,7 +12,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// TestJavaBytes checks the encodings against the serializers of Apache Kafka 4.3.1 (D-1).
+// TestJavaBytes checks the encodings against the serializers of Apache Kafka 4.3.1 (ST-D1).
 func TestJavaBytes(t *testing.T) {
 	t.Parallel()
 	type id [16]byte
@@ -90,7 +90,7 @@ func roundTrip[T comparable](s Serde[T], values *rapid.Generator[T]) func(*rapid
 	}
 }
 
-// TestOrder checks that exactly the order-preserving serdes report themselves as Ordered (D-5).
+// TestOrder checks that exactly the order-preserving serdes report themselves as Ordered (ST-D5).
 func TestOrder(t *testing.T) {
 	t.Parallel()
 	t.Run("int32", rapid.MakeCheck(func(t *rapid.T) {
@@ -146,7 +146,7 @@ func TestDecodeErrors(t *testing.T) {
 	expectError("unsupported type", err)
 }
 
-// TestDecodeDoesNotAlias checks that decoded values do not share memory with the input (D-2).
+// TestDecodeDoesNotAlias checks that decoded values do not share memory with the input (ST-D2).
 func TestDecodeDoesNotAlias(t *testing.T) {
 	t.Parallel()
 	b := []byte("abc")
@@ -161,7 +161,7 @@ func TestDecodeDoesNotAlias(t *testing.T) {
 	}
 }
 
-// TestFor checks the default serdes (D-3).
+// TestFor checks the default serdes (ST-D3).
 func TestFor(t *testing.T) {
 	t.Parallel()
 	if s, ok := For[int64](); !ok || s != Int64 {

@@ -103,7 +103,7 @@ func (b *Batch) keyOffset(i int) int {
 
 // Steps iterates over the batch in groups that are cheap to apply. A group is either a single
 // DeleteRange, or point changes in key order with only the last change of each key. Changes that
-// were added in key order are not sorted again (P-4). A group is valid until the next one is
+// were added in key order are not sorted again (ST-P4). A group is valid until the next one is
 // yielded.
 func (b *Batch) Steps() iter.Seq[[]Change] {
 	return func(yield func([]Change) bool) {

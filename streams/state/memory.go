@@ -13,7 +13,7 @@ import (
 // It is a copy-on-write B+ tree. Apply copies the nodes that a batch touches and publishes them by
 // replacing the root, so readers need no lock and every Scan is a snapshot. A leaf stores its rows
 // in one pointer-free slice, which gives the garbage collector about a hundredth of the work of a
-// map of slices (P-11).
+// map of slices (ST-P11).
 type Memory struct {
 	root atomic.Pointer[node] // nil if the tree is empty
 	mu   struct {

@@ -35,7 +35,7 @@ func wordCount(t testing.TB) *streams.Topology {
 }
 
 // TestDriver checks that records count once across crashes, restarts and rebalances, and that the
-// changelog matches the output (S-118, E1, E2).
+// changelog matches the output (ST-118, INV-E1, INV-E2).
 func TestDriver(t *testing.T) {
 	t.Parallel()
 	for _, partitions := range []int{1, 3} {

@@ -12,7 +12,7 @@ import org.apache.kafka.streams.test.TestRecord;
  * output that it caused.
  *
  * <p>Stream-stream joins get their records in timestamp order, because Kafka Streams may emit an
- * out-of-order record first as unmatched and then as matched (J4, J6). Their last record advances
+ * out-of-order record first as unmatched and then as matched (ST-J4, ST-J6). Their last record advances
  * stream time far enough to close all windows.
  */
 public class Joins {

@@ -15,7 +15,7 @@ import org.apache.kafka.streams.test.TestRecord;
  * shows the order of aggregation.
  *
  * <p>The stores have more than the minimum retention, because a session that is extended at its
- * exact limit would otherwise restart (J2). Sessions that are emitted on close get only one extra
+ * exact limit would otherwise restart (ST-J2). Sessions that are emitted on close get only one extra
  * millisecond. With more, they could be extended after emission and be emitted again.
  */
 public class Windows {

@@ -92,7 +92,8 @@ func newCA(name string) (*pki.Certificate, error) {
 	})
 }
 
-// rotate replaces the nodes' authority and all certificates, in the three steps of docs/secure/security.md.
+// rotate replaces the nodes' authority and all certificates, in the three steps of
+// docs/secure/security.md.
 func (c *certificates) rotate() (err error) {
 	previous := c.nodeCA
 	if c.nodeCA, err = newCA(fmt.Sprint("nodes ", c.rotations.Add(1))); err != nil {

@@ -15,8 +15,8 @@ import (
 
 // TestMembersShareATopic adds four members one by one and then removes the first three, while
 // records are produced. After each change, every member must be consuming and every partition must
-// have exactly one owner. Each record must be read once (G1, G2). It covers the eager, cooperative
-// and consumer (KIP-848) protocols.
+// have exactly one owner. Each record must be read once (INV-G1, INV-G2). It covers the eager,
+// cooperative and consumer (KIP-848) protocols.
 func TestMembersShareATopic(t *testing.T) {
 	for _, balancer := range []kgo.GroupBalancer{kgo.RangeBalancer(), kgo.CooperativeStickyBalancer()} {
 		t.Run(balancer.ProtocolName(), func(t *testing.T) { testRebalances(t, kgo.Balancers(balancer)) })

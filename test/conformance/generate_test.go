@@ -15,7 +15,7 @@ type handle struct {
 	key            byte   // s: a string, w: in a time window, x: in a session
 	value          byte   // s: a string, l: a number
 	nulls          bool   // values may be null
-	exactOldValues bool   // not a stream aggregation with an initializer (J3)
+	exactOldValues bool   // not a stream aggregation with an initializer (ST-J3)
 	span           int    // of the window, in units
 	close          bool   // only final results
 	used           bool
@@ -115,7 +115,7 @@ func (g *generator) store() string {
 }
 
 // windowStore returns an option that names a window store with a retention of one day. With its
-// default retention, Kafka Streams expires windows and sessions too early (J1, J2); named.txt
+// default retention, Kafka Streams expires windows and sessions too early (ST-J1, ST-J2); named.txt
 // covers that.
 func (g *generator) windowStore() string {
 	g.stores++
@@ -304,7 +304,7 @@ func (g *generator) onTable() {
 	switch pick(g, "filter", "mapvalues", "changes", "suppress", "nothing") {
 	case "filter":
 		if !t.exactOldValues {
-			return // a filter would expose J3, which named.txt covers
+			return // a filter would expose ST-J3, which named.txt covers
 		}
 		g.addOperator(h, "%s %s %s%s", pick(g, "filter", "filternot"), t, pick(g, "short", "early"), store)
 	case "mapvalues":
@@ -367,7 +367,7 @@ func (g *generator) joinStreams() {
 	grace := pick(g, 0, 0, 3, 10)
 	g.span = max(g.span, before+after+grace)
 	// Kafka Streams has no defined result for records later than the grace period: it depends on
-	// each side's progress (J6).
+	// each side's progress (ST-J6).
 	g.late = min(g.late, grace)
 	g.addOperator(handle{kind: "stream", key: 's', value: 's'}, "%s %s %s window=%d:%d:%d",
 		pick(g, "join", "join", "leftjoin", "outerjoin"), l, r,

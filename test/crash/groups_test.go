@@ -20,7 +20,7 @@ const (
 	groupPartitions = 4
 	groupRecords    = 60_000
 	// sessionTimeout must outlast a stall of the machine. A member whose session has expired may
-	// report a normal revocation after its successor has started, which rule G1 rejects.
+	// report a normal revocation after its successor has started, which rule INV-G1 rejects.
 	sessionTimeout = 15 * time.Second
 )
 
@@ -145,8 +145,8 @@ func (w *groupWorkload) commit(ctx context.Context, c *kgo.Client, member string
 }
 
 // TestKillNineWithGroups kills the broker while group members consume and commit, and replaces one
-// member after each restart. No acknowledged commit may be lost (O1, O2; a bug found in Bufstream),
-// and every record must be read. It covers the classic and the consumer protocol.
+// member after each restart. No acknowledged commit may be lost (INV-O1, INV-O2; a bug found in
+// Bufstream), and every record must be read. It covers the classic and the consumer protocol.
 func TestKillNineWithGroups(t *testing.T) {
 	if testing.Short() {
 		t.Skip("kills and restarts a broker eight times")

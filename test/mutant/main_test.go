@@ -44,8 +44,8 @@ func TestHistoryDetectsMutant(t *testing.T) {
 	}
 	test := exec.Command("go", "test", "-count=1", "-run", "^TestZombies$/^version_2$", "../transactions")
 	test.Env = append(os.Environ(), "MOLDAU_TEST_BINARY="+binary, "MOLDAU_TEST_BOOTSTRAP=")
-	if out, err := test.CombinedOutput(); err == nil || !regexp.MustCompile(`T5 \(.*\): not copied`).Match(out) {
-		t.Errorf("rule T5 did not report a skipped record (%v):\n%s", err, out)
+	if out, err := test.CombinedOutput(); err == nil || !regexp.MustCompile(`INV-T5 \(.*\): not copied`).Match(out) {
+		t.Errorf("rule INV-T5 did not report a skipped record (%v):\n%s", err, out)
 	}
 }
 

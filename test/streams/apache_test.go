@@ -10,7 +10,7 @@ import (
 
 // TestApacheKafka runs applications against Apache Kafka. They scale from one process to four and
 // back, and must survive a killed process and one that is frozen until another has taken over its
-// tasks (E1, E2).
+// tasks (INV-E1, INV-E2).
 //
 // The broker is not killed during transactions, because Kafka does not write the marker of a
 // partition that has no leader (findings/kafka-skips-markers-of-leaderless-partition.sh). TestKills

@@ -135,7 +135,7 @@ type broker interface {
 }
 
 // TestKills counts and joins out-of-order input while counters and the broker are killed, and while
-// one counter is frozen until the other takes over. It checks (E1, E2):
+// one counter is frozen until the other takes over. It checks (INV-E1, INV-E2):
 //   - Committed counts only increase.
 //   - The final counts in the outputs and changelogs equal a batch computation.
 //   - Every line is joined with its mark, in stream and table joins.

@@ -17,7 +17,7 @@ import (
 )
 
 // TestRemainInGroup checks that a stopped instance stays a group member only if RemainInGroup is
-// set (S-111).
+// set (ST-111).
 func TestRemainInGroup(t *testing.T) {
 	address := subject.Address(t)
 	members := func(name string) int {
@@ -99,7 +99,7 @@ func TestDuplicateInstanceID(t *testing.T) {
 }
 
 // TestReplication checks that internal topics are created with the configured replication factor,
-// by requesting more replicas than there are brokers (S-95).
+// by requesting more replicas than there are brokers (ST-95).
 func TestReplication(t *testing.T) {
 	address := subject.Address(t)
 	for topic, add := range map[string]func(streams.Stream[string, string]){
@@ -133,7 +133,7 @@ func TestReplication(t *testing.T) {
 }
 
 // TestShiftedNames checks that inserting an operator before an unnamed store is rejected until the
-// application is reset (S-94).
+// application is reset (ST-94).
 func TestShiftedNames(t *testing.T) {
 	address := subject.Address(t)
 	from := subject.CreateTopic(t, address, 1)

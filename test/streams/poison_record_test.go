@@ -15,7 +15,7 @@ import (
 )
 
 // TestPoisonRecord has one record among many produce a sum that cannot be serialized. It must be
-// found and sent to the dead letter topic, and all others counted once (S-104).
+// found and sent to the dead letter topic, and all others counted once (ST-104).
 func TestPoisonRecord(t *testing.T) {
 	if testing.Short() {
 		t.Skip("slow: isolates one poison record among 50,000")

@@ -15,7 +15,7 @@ import (
 )
 
 // TestRejectedRecords writes to a topic that rejects oversized, keyless and old records. Those go
-// to the dead letter topic, and all others are written once (S-104).
+// to the dead letter topic, and all others are written once (ST-104).
 func TestRejectedRecords(t *testing.T) {
 	address := subject.Address(t)
 	in, dead := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)

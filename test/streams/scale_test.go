@@ -46,7 +46,8 @@ func (inst *instance) shutdown(t *testing.T) {
 }
 
 // TestScale scales from one instance to four and back while counting and joining. The session
-// timeout is longer than the test, so a stopping instance must release its tasks immediately (E1).
+// timeout is longer than the test, so a stopping instance must release its tasks immediately
+// (INV-E1).
 func TestScale(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for rebalances")

@@ -250,7 +250,7 @@ func watchCounts(t *testing.T, s *queryServer) {
 }
 
 // TestStandbysAndQueries queries an application over HTTP while its processes are added, killed and
-// restarted without state (S-113, S-114).
+// restarted without state (ST-113, ST-114).
 func TestStandbysAndQueries(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it waits for a session timeout")

@@ -13,7 +13,7 @@ import (
 
 // TestStaticMemberGetsNewInputs restarts a static member within its session, so that it gets its
 // old assignment. It must also process a newly subscribed topic and partitions added in the
-// meantime (S-111).
+// meantime (ST-111).
 func TestStaticMemberGetsNewInputs(t *testing.T) {
 	address := subject.Address(t)
 	first, second := subject.CreateTopic(t, address, 1), subject.CreateTopic(t, address, 1)

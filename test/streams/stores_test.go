@@ -16,7 +16,7 @@ import (
 
 // checkStores compares every store on the counters' disks with a replay of its changelog up to the
 // store's position. This includes leftovers of tasks that moved. For each partition, some counter
-// must be fully caught up (E2).
+// must be fully caught up (INV-E2).
 func checkStores(t *testing.T, address string, ts topics, counters ...*counter) {
 	t.Helper()
 	var engines []*disk.Engine

@@ -17,7 +17,7 @@ import (
 // TestTakeOver migrates an application from Kafka Streams to this library and back under one
 // application ID, keeping its offsets and its total and windowed counts. The stores are unnamed, so
 // the generated names must match. The names in the offset metadata must survive Java's commits
-// (S-6, S-93, S-94).
+// (ST-6, ST-93, ST-94).
 func TestTakeOver(t *testing.T) {
 	if testing.Short() {
 		t.Skip("starts a JVM")

@@ -15,7 +15,7 @@ import (
 )
 
 // TestInputTruncated restarts a broker without the last records of an input topic. The application
-// must process all records written in their place, and later those of a recreated topic (P-16).
+// must process all records written in their place, and later those of a recreated topic (ST-P16).
 func TestInputTruncated(t *testing.T) {
 	if testing.Short() {
 		t.Skip("it kills a broker")

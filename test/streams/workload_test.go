@@ -71,7 +71,7 @@ func (w *workload) write(round int) {
 }
 
 // check waits for the output of all rounds and verifies it, along with the changelogs of the counts
-// (E1).
+// (INV-E1).
 func (w *workload) check(id string) {
 	counts, minutes := make(map[string]int64), make(map[string]int64)
 	for i := range distinctWords {

@@ -19,8 +19,8 @@ import (
 	"github.com/moldau/moldau/test/subject"
 )
 
-// TestZombies checks that a fenced copier that resumes has no effect (T4). For each pause point in
-// a transaction:
+// TestZombies checks that a fenced copier that resumes has no effect (INV-T4). For each pause point
+// in a transaction:
 //
 //  1. Copier A is suspended at that point.
 //  2. Copier B takes over the transactional ID and is suspended while producing in a transaction.

@@ -72,7 +72,8 @@ func TestX30ForgottenTopicWithZeroID(t *testing.T) {
 	forgetAll := newIncrementalFetch(first, 3)
 	forgetAll.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: id, Partitions: []int32{0}}}
 	last := roundTrip[*kmsg.FetchResponse](c, 13, forgetAll)
-	if last.ErrorCode != 0 || last.SessionID != 0 { // W-44
+	// Removing the last partition closes the session (W-44).
+	if last.ErrorCode != 0 || last.SessionID != 0 {
 		t.Errorf("a session without partitions was not closed: error %d, session %d", last.ErrorCode, last.SessionID)
 	}
 }

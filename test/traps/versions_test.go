@@ -151,7 +151,7 @@ func TestX6EveryVersionOfEveryReleaseIsSupported(t *testing.T) {
 	for key, k := range keys {
 		for v := k.MinVersion; v <= k.MaxVersion; v++ {
 			switch {
-			case kmsg.Key(key) == kmsg.Produce && v < 3:
+			case kmsg.Key(key) == kmsg.Produce && v < 3: // advertised only for old librdkafka
 				continue
 			case kmsg.Key(key) == kmsg.AddPartitionsToTxn && v >= 4:
 				// inter-broker only; Kafka 4.3 does not respond to an empty one

@@ -22,7 +22,8 @@ func topicACL(permission Permission, principal string, op Operation, pattern Pat
 	return ACL{Topic, pattern, name, principal, host, op, permission}
 }
 
-// S-32
+// Super users are allowed, a matching DENY wins over an ALLOW, and the default applies only to a
+// resource without ACLs (S-32).
 func TestDecide(t *testing.T) {
 	const alice = "User:alice"
 	read := topicACL(Allow, alice, Read, Literal, "orders", "*")

@@ -33,7 +33,8 @@ func RegisterBroker(
 		return resp, nil
 	}
 	rec := registrationRecord(req, ident.BrokerEpoch(im.Offset()+1))
-	if !hasRemoteStorage(rec.Settings) && hasTieredTopics(im) { // O-45
+	// A broker without remote storage could not serve the tiered topics (O-45).
+	if !hasRemoteStorage(rec.Settings) && hasTieredTopics(im) {
 		resp.ErrorCode = int16(errcode.InvalidConfig)
 		return resp, nil
 	}

@@ -40,12 +40,12 @@ type classicClient struct {
 const classicPartitions = 5
 
 // TestClassicGroupRandomized checks these properties:
-//   - A partition has one owner per generation (G1).
-//   - A commit from an older generation is rejected (G3).
-//   - The next owner resumes from the committed offset (O1, O2).
-//   - A load recovers the current state (O4).
-//   - Once faults stop, every partition has an owner (G2; KAFKA-9752, KAFKA-12890) and the group
-//     stops rebalancing (KAFKA-14382, KAFKA-13406).
+//   - A partition has one owner per generation (INV-G1).
+//   - A commit from an older generation is rejected (INV-G3).
+//   - The next owner resumes from the committed offset (INV-O1, INV-O2).
+//   - A load recovers the current state (INV-O4).
+//   - Once faults stop, every partition has an owner (INV-G2; KAFKA-9752, KAFKA-12890) and the
+//     group stops rebalancing (KAFKA-14382, KAFKA-13406).
 func TestClassicGroupRandomized(t *testing.T) {
 	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateClassic(t, simParams{seed: seed, compareEvery: 40}) })
 }
@@ -168,7 +168,7 @@ func (s *classicSim) sync(r *classicClient, faults bool) {
 		r.owned = append(r.owned, p)
 		at := fmt.Sprint(r.generation, " ", p)
 		if owner, ok := s.owners[at]; ok && owner != r.id {
-			s.t.Fatalf("G1: in generation %d partition %d is given to %s and %s", r.generation, p, owner, r.id)
+			s.t.Fatalf("INV-G1: in generation %d partition %d is given to %s and %s", r.generation, p, owner, r.id)
 		}
 		s.owners[at] = r.id
 	}
@@ -183,7 +183,7 @@ func (s *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 	}).(FetchResult)
 	next := max(int(f.Offsets[0].Next), 0)
 	if next < s.committed[p] {
-		s.t.Fatalf("O1: the position of partition %d is %d, and %d was committed", p, next, s.committed[p])
+		s.t.Fatalf("INV-O1: the position of partition %d is %d, and %d was committed", p, next, s.committed[p])
 	}
 	c := &Commit{
 		Group:      "g",
@@ -203,7 +203,7 @@ func (s *classicSim) consumeAndCommit(r *classicClient, faults bool) {
 		return
 	}
 	if r.generation < s.lastCommitGeneration {
-		s.t.Fatalf("G3: %s commits in generation %d, and %d has begun", r.id, r.generation, s.lastCommitGeneration)
+		s.t.Fatalf("INV-G3: %s commits in generation %d, and %d has begun", r.id, r.generation, s.lastCommitGeneration)
 	}
 	s.committed[p], s.lastCommitGeneration = next+1, r.generation
 }
@@ -219,7 +219,7 @@ func (s *classicSim) resendStaleCommit() {
 	c := old[s.rand.IntN(len(old))]
 	codes := s.call(func(to rsm.Ticket) Output { return s.m.CommitOffsets(s.now, to, c) }).([]errcode.Code)
 	if codes[0] == errcode.None {
-		s.t.Fatalf("G3: a commit of generation %d was accepted in generation %d", c.Generation, s.lastCommitGeneration)
+		s.t.Fatalf("INV-G3: a commit of generation %d was accepted in generation %d", c.Generation, s.lastCommitGeneration)
 	}
 }
 
@@ -254,7 +254,7 @@ func (s *classicSim) checkConverges() {
 	}
 	slices.Sort(owned)
 	if len(owned) != classicPartitions || len(slices.Compact(owned)) != classicPartitions {
-		s.t.Errorf("G2: the owned partitions are %v of %d; the group is %s",
+		s.t.Errorf("INV-G2: the owned partitions are %v of %d; the group is %s",
 			owned, classicPartitions, s.m.getOrNew("g").classicGroup.state)
 	}
 }

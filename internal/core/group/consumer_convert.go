@@ -61,7 +61,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 }
 
 // awaitRevocation marks as pending revocation the partitions that a classic member owned at its
-// last join and that are now unassigned. This prevents two owners (G1) in the following race:
+// last join and that are now unassigned. This prevents two owners (INV-G1) in the following race:
 //  1. A cooperative leader revokes a partition from A by assigning it to no member (KIP-429).
 //  2. A keeps consuming until it receives the assignment, and acknowledges it by rejoining.
 //  3. Before A rejoins, B upgrades the group. B must not get the partition yet.

@@ -56,11 +56,11 @@ func (c *simClient) sortedOwned() []simPartition {
 
 // TestConsumerGroupRandomized checks these properties:
 //   - A member consumes only partitions that the group records as its own, so no partition has two
-//     consumers (G1, KAFKA-16147).
-//   - A load recovers the current state, across protocol changes and compaction (O4, KAFKA-20254,
-//     KAFKA-19862).
+//     consumers (INV-G1, KAFKA-16147).
+//   - A load recovers the current state, across protocol changes and compaction (INV-O4,
+//     KAFKA-20254, KAFKA-19862).
 //   - An empty group has no pending target assignment (KAFKA-20442).
-//   - Once faults stop, every partition has an owner (G2) and the group stops rebalancing
+//   - Once faults stop, every partition has an owner (INV-G2) and the group stops rebalancing
 //     (KAFKA-14382, KAFKA-13406).
 func TestConsumerGroupRandomized(t *testing.T) {
 	runWithSeeds(t, func(t rapid.TB, seed uint64) { simulateConsumers(t, simParams{seed: seed, compareEvery: 25}) })

@@ -18,8 +18,8 @@ type simParams struct {
 	written      bool // whether that append reaches the log
 }
 
-// TestCrashAtEveryAppend first runs each simulation with a reload check after every step (O4). It
-// then reruns it twice for each append before the convergence phase, crashing the coordinator at
+// TestCrashAtEveryAppend first runs each simulation with a reload check after every step (INV-O4).
+// It then reruns it twice for each append before the convergence phase, crashing the coordinator at
 // that append with and without its records written.
 func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {

@@ -30,7 +30,7 @@ func TestZeroRebalanceTimeoutDoesNotBusyLoop(t *testing.T) {
 		"join g - v=3 rebalance=0s range:b", "leave g c-2", "wait 1m", "list")
 }
 
-// G-3
+// A member that lists a protocol twice has one vote when the group selects its protocol (G-3).
 func TestDuplicateProtocolCountsOnce(t *testing.T) {
 	expectScriptOutput(t, "generation 1 range as c-1, led by c-1 c-1:a", "join g - v=3 range:a range:b")
 	expectScriptOutput(t, "generation 2 range", "join g - v=3 range:a", "join g - v=3 range:b range:b",
@@ -57,7 +57,8 @@ func TestTakingOverInstanceIDReassignsOldPartitions(t *testing.T) {
 		"consumer-heartbeat g b 0 instance=x topics=t")
 }
 
-// G-26
+// A regex subscription is resolved again when a topic is created, even while its static member is
+// away (G-26).
 func TestStaticMemberGetsTopicCreatedDuringAbsence(t *testing.T) {
 	expectScriptOutput(t, "assigned new-0", "consumer-heartbeat g a 0 instance=x regex=new",
 		"consumer-heartbeat g b 0 topics=t", "consumer-heartbeat g a -2 instance=x", "topic new 1",
@@ -112,7 +113,7 @@ func TestCommitWithExcessiveNameBytesIsRejected(t *testing.T) {
 	}
 }
 
-// G-29
+// The migration to the consumer protocol leaves no classic group behind (G-29).
 func TestUpgradeDuringInitialDelayDeletesClassicGroup(t *testing.T) {
 	expectScriptOutput(t, "GROUP_ID_NOT_FOUND", "set delay=3s", "commit g - -1 t-0=1",
 		"join g - instance=x range:a", "leave g - instance=x", "consumer-heartbeat g a 0 topics=t",

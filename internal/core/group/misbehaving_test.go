@@ -174,7 +174,7 @@ func (f *requestFuzzer) checkCleanup() {
 	f.checkResponsesUnchanged()
 }
 
-// G-24
+// A static member that returns after a temporary leave gets a new session timeout (G-24).
 func TestStaticMemberRejoiningWithSameIDTimesOut(t *testing.T) {
 	for wait, want := range map[string]string{"wait 44s": "g Stable", "wait 45s": "g Empty"} {
 		expectScriptOutput(t, want, "consumer-heartbeat g a 0 instance=x topics=t",

@@ -58,7 +58,7 @@ import (
 //	    Discard the state machine and load it from the log.
 //
 // A request prints its ticket number N. Replies follow "N ←" and records follow "+". After each
-// command, the state machine is compared with one loaded from the log (O4, KAFKA-20254).
+// command, the state machine is compared with one loaded from the log (INV-O4, KAFKA-20254).
 //
 // Regression cases: transactions.txt checks that an offset with a pending replacement does not
 // expire (Redpanda CORE-16998, CORE-17000). limits.txt covers KAFKA-9844, expiry.txt KAFKA-8069 and
@@ -528,7 +528,7 @@ func (h *harness) findMarker(id ident.ProducerID, i int) *TxnMarker {
 }
 
 // checkReload verifies that a restart would recover the current state, from the full log and from
-// several stages of compaction (O4).
+// several stages of compaction (INV-O4).
 func (h *harness) checkReload() {
 	h.steps++
 	if h.compareEvery > 0 && h.steps%h.compareEvery != 0 {

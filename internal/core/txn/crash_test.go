@@ -18,8 +18,8 @@ type scenario struct {
 }
 
 // TestCrashAtEveryAppend runs the simulation once, checking replay equivalence after each step
-// (O4). For every append of either coordinator, it then reruns the simulation with a crash at that
-// append, once with the records written and once without. The invariants of
+// (INV-O4). For every append of either coordinator, it then reruns the simulation with a crash at
+// that append, once with the records written and once without. The invariants of
 // TestExactlyOnceSimulation must hold in every run.
 func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {

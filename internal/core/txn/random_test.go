@@ -30,9 +30,9 @@ type client struct {
 	old      []rsm.Producer
 }
 
-// TestRandomWalk checks that a fenced producer can change nothing (T4), that the state always
-// equals the replay of the log (O4), that epochs never decrease (T7), and that every transaction
-// eventually ends (T6).
+// TestRandomWalk checks that a fenced producer can change nothing (INV-T4), that the state always
+// equals the replay of the log (INV-O4), that epochs never decrease (INV-T7), and that every
+// transaction eventually ends (INV-T6).
 func TestRandomWalk(t *testing.T) {
 	once := func(t rapid.TB, seed uint64) {
 		w := &randomWalk{

@@ -38,7 +38,7 @@ import (
 //
 // Each request prints its ticket number. Replies follow "N ←", records follow "+" and effects
 // follow "!". New producer IDs are allocated from 100. After each command, the harness handles due
-// deadlines and compares the state machine with one rebuilt from the records (O4).
+// deadlines and compares the state machine with one rebuilt from the records (INV-O4).
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		s := newHarness(t)
@@ -304,7 +304,7 @@ func (h *harness) apply(o Output) string {
 	return out.String()
 }
 
-// checkEpoch checks that the epoch of a producer ID never decreases (T7).
+// checkEpoch checks that the epoch of a producer ID never decreases (INV-T7).
 func (h *harness) checkEpoch(r Record) {
 	if r.Value == nil {
 		return
@@ -327,7 +327,7 @@ func (h *harness) reload() *Transactions {
 }
 
 // checkReplay checks that the live state equals the state rebuilt from the log, with and without
-// compaction (O4).
+// compaction (INV-O4).
 func (h *harness) checkReplay() {
 	reloaded := h.reload()
 	compacted := New(h.cfg)

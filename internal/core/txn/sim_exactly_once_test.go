@@ -28,9 +28,9 @@ const (
 
 // TestExactlyOnceSimulation has copiers compete for each input while requests and markers are lost,
 // delayed and duplicated, and coordinators crash. At the end, each record has been copied once and
-// in order (T1, T4, T5), the group's offsets are at the end of the inputs (O1, O3), and no
-// transaction is open (T6). Throughout, each coordinator's state equals the replay of its log,
-// compacted or not (O4). `make soak` tries new seeds.
+// in order (INV-T1, INV-T4, INV-T5), the group's offsets are at the end of the inputs (INV-O1,
+// INV-O3), and no transaction is open (INV-T6). Throughout, each coordinator's state equals the
+// replay of its log, compacted or not (INV-O4). `make soak` tries new seeds.
 //
 // The test targets these known bugs, and a power loss that truncates only the transaction log:
 //   - Offsets that change after compaction (KAFKA-5247, KAFKA-14505) or a second load (Redpanda
@@ -147,7 +147,7 @@ func (sim *simulation) checkInvariants() {
 	for _, p := range sim.outputs {
 		values, open := p.committed()
 		if len(open) > 0 {
-			sim.fail("T6: %v has open transactions of producers %v", p.tp, open)
+			sim.fail("INV-T6: %v has open transactions of producers %v", p.tp, open)
 		}
 		for _, v := range values {
 			input, number, _ := strings.Cut(v, "/")
@@ -155,17 +155,17 @@ func (sim *simulation) checkInvariants() {
 			_, _ = fmt.Sscan(number, &n) // the test wrote it
 			route := fmt.Sprint(input, " to ", p.tp)
 			if before, ok := last[route]; copied[v] || (ok && n <= before) {
-				sim.fail("T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
+				sim.fail("INV-T5: %s is copied twice, or in the wrong order: %v has %q", v, p.tp, values)
 			}
 			copied[v], last[route] = true, n
 		}
 	}
 	if len(copied) != inputs*sim.scenario.records {
-		sim.fail("T5: only %d of %d records were copied", len(copied), inputs*sim.scenario.records)
+		sim.fail("INV-T5: only %d of %d records were copied", len(copied), inputs*sim.scenario.records)
 	}
 	states := sim.describeTransactions(sim.txns.m)
 	if strings.Contains(states, "Prepare") || strings.Contains(states, "Ongoing") {
-		sim.fail("T6: a transaction hangs:\n%s", states)
+		sim.fail("INV-T6: a transaction hangs:\n%s", states)
 	}
 }
 

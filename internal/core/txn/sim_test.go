@@ -193,7 +193,7 @@ func (c *coordinator[M, R]) apply(out rsm.Output[R]) {
 	}
 	if interval := c.scenario.checkEvery; interval == 0 || (len(out.Records) > 0 && c.appends%interval == 0) {
 		if live, replayed := c.describe(c.m), c.describe(c.replayed()); live != replayed {
-			c.fail("O4: live state of the %s:\n%s\ndiffers from the replay of its log:\n%s", c.name, live, replayed)
+			c.fail("INV-O4: live state of the %s:\n%s\ndiffers from the replay of its log:\n%s", c.name, live, replayed)
 		}
 	}
 	epoch := c.epoch

@@ -118,7 +118,8 @@ type Net interface {
 type realNet struct{}
 
 func (realNet) Listen(ctx context.Context, address string) (net.Listener, error) {
-	lc := net.ListenConfig{KeepAlive: 30 * time.Second}
+	// Keepalive stops load balancers from silently dropping idle connections.
+	lc := net.ListenConfig{KeepAlive: 30 * time.Second}
 	return lc.Listen(ctx, "tcp", address)
 }
 

@@ -1,5 +1,5 @@
-// Package formatdoc lets tests compare the layouts in docs/internals/format with the bytes that the code
-// writes, so that the documents cannot drift from the implementation.
+// Package formatdoc lets tests compare the layouts in docs/internals/format with the bytes that the
+// code writes, so that the documents cannot drift from the implementation.
 //
 // A diagram is a title indented by four spaces. It is followed either by binary fields, one per
 // line as "position length  name", or by the lines of a text file, each prefixed with "|".
@@ -15,7 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Diagram is a structure as documented in docs/internals/format: binary fields, or the lines of a text file.
+// Diagram is a structure as documented in docs/internals/format: binary fields, or the lines of a
+// text file.
 type Diagram struct {
 	Fields []Field
 	end    int // position after the last fixed-length field

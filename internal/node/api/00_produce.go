@@ -179,7 +179,8 @@ func (p *produceOp) validateRequest(req *wire.ProduceRequest) errcode.Code {
 	case producers > 0 && !p.handlers.authorize(p.call, access.Write, access.TransactionalID, string(p.txnID)):
 		return errcode.TransactionalIDAuthorizationFailed
 	case producers > 1:
-		return errcode.InvalidProducerIDMapping // L-25
+		// A transactional request has a single producer ID (L-25).
+		return errcode.InvalidProducerIDMapping
 	}
 	return errcode.None
 }

@@ -210,7 +210,8 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 		case !ol.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || (timestamp >= 0 && !found)),
 			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
 			if ol.version < 5 {
-				return offsetsError(ol.req.Partition, errcode.LeaderNotAvailable) // W-11
+				// Older clients do not know OFFSET_NOT_AVAILABLE (W-11).
+				return offsetsError(ol.req.Partition, errcode.LeaderNotAvailable)
 			}
 			return offsetsError(ol.req.Partition, errcode.OffsetNotAvailable)
 		case found:

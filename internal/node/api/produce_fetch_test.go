@@ -127,8 +127,9 @@ func TestFetchSession(t *testing.T) {
 	}
 	byName := fetchRequest(id, full.SessionID, next, nil)
 	resp := call[*kmsg.FetchResponse](h, byName, 12)
+	// A session uses either topic IDs or topic names (W-43).
 	if errcode.Code(resp.ErrorCode) != errcode.FetchSessionTopicIDError {
-		t.Errorf("topic name in a session that uses topic IDs: %s", errcode.Code(resp.ErrorCode)) // W-43
+		t.Errorf("topic name in a session that uses topic IDs: %s", errcode.Code(resp.ErrorCode))
 	}
 }
 
@@ -175,7 +176,7 @@ func TestFetchSessionForgets(t *testing.T) {
 	full := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, map[int32]moldau.Offset{0: 0, 1: 0}), 13)
 	forget := func(epoch int32, partitions ...int32) *kmsg.FetchResponse {
 		r := fetchRequest(id, full.SessionID, epoch, nil)
-		//
+		// A client may forget a topic that is not in the session.
 		r.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{
 			{TopicID: id, Partitions: partitions},
 			{Partitions: []int32{7}},

@@ -74,7 +74,8 @@ func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 		p.appendBatch(u.index, u.topic, u.part, u.batch, u.opts)
 		return
 	case errcode.ProducerFenced:
-		code = errcode.InvalidProducerEpoch // L-22
+		// A Produce response never has PRODUCER_FENCED (L-22).
+		code = errcode.InvalidProducerEpoch
 	case errcode.TransactionAbortable:
 		code = abortableCode(code, p.version, 11)
 	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:

@@ -30,7 +30,8 @@ func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
 	}
 	start := h.Env.Clock.Now()
 	p := handle(h, c)
-	if !p.HasResponse() { // W-7
+	// The request quota does not apply to a Produce with acks=0 (W-7).
+	if !p.HasResponse() {
 		return p
 	}
 	end := c.BlockedAt

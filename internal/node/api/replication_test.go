@@ -265,7 +265,8 @@ func TestNewLeaderHidesItsHighWatermarkUntilItHasCaughtUp(t *testing.T) {
 		r.appendOne()
 		r.setState(2, 1, 2)
 		r.setState(1, 1, 2)
-		if code := errcode.Code(r.listLatest(-1, -1).ErrorCode); code != errcode.OffsetNotAvailable {
+		// A new leader reports no latest offset until its high watermark has caught up.
+		if code := errcode.Code(r.listLatest(-1, -1).ErrorCode); code != errcode.OffsetNotAvailable {
 			t.Errorf("before the follower has fetched: %v", code)
 		}
 		r.follow(1)

@@ -356,7 +356,7 @@ func TestTxnOffsetCommitWithStaleMemberEpoch(t *testing.T) {
 }
 
 // TestFencing checks that a new producer with the same transactional ID aborts its predecessor's
-// transaction (T-3, T4).
+// transaction (T-3, INV-T4).
 func TestFencing(t *testing.T) {
 	x := newTransactionalClient(t)
 	x.expectCode("init", x.initProducer(rsm.NoProducer()), errcode.None)

@@ -129,9 +129,9 @@ func produceTo(ctx context.Context, c *kgo.Client, topic string, partition int32
 	return c.ProduceSync(ctx, &kgo.Record{Topic: topic, Partition: partition, Value: []byte(value)}).FirstErr()
 }
 
-// A single write or sync fails in one of two directories, under many concurrent producers (INV L4,
-// KAFKA-10778, fsyncgate). No later write to that directory is acknowledged, although the disk
-// would accept it, and the other directory keeps working. All acknowledged records survive a
+// A single write or sync fails in one of two directories, under many concurrent producers (INV
+// INV-L4, KAFKA-10778, fsyncgate). No later write to that directory is acknowledged, although the
+// disk would accept it, and the other directory keeps working. All acknowledged records survive a
 // restart.
 func TestOneDirectoryFails(t *testing.T) {
 	if testing.Short() {

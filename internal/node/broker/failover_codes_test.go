@@ -13,8 +13,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// These tests check the error codes in docs/internals/contract.md, G-11a. Unless a comment says otherwise, they
-// are those that Apache Kafka 4.4 returns in the same situation.
+// These tests check the error codes in docs/internals/contract.md, G-11a. Unless a comment says
+// otherwise, they are those that Apache Kafka 4.4 returns in the same situation.
 
 // slowSuspicion keeps a silent follower in the ISR for the length of a test.
 var slowSuspicion = []string{"broker.session.timeout.ms=600000", "replica.lag.time.max.ms=600000"}

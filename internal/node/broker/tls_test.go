@@ -274,7 +274,7 @@ func TestReloadThatChangesThePrincipalWarns(t *testing.T) {
 	})
 }
 
-// S-4
+// AlterConfigs replaces a key store without a restart (S-4).
 func TestKeyStoreIsChangedByDynamicConfig(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTLSCluster(t, 3)

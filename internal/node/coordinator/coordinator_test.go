@@ -31,7 +31,8 @@ func TestCommandsGetResponses(t *testing.T) {
 	}
 }
 
-// TestLoad checks that a load recovers the machine's state (O4) and that appends continue after it.
+// TestLoad checks that a load recovers the machine's state (INV-O4) and that appends continue after
+// it.
 func TestLoad(t *testing.T) {
 	h := newHarness(t)
 	h.lead(false)

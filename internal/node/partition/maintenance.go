@@ -41,7 +41,7 @@ func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
 }
 
 // publishLogStartLocked is called after the log start offset has advanced. If the first records of
-// an open transaction were deleted, the last stable offset advances too (R8).
+// an open transaction were deleted, the last stable offset advances too (INV-R8).
 func (p *Partition) publishLogStartLocked() notifications {
 	var n notifications
 	if p.mu.leader != nil {

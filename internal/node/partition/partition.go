@@ -422,7 +422,7 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 		stable = max(first, min(p.LogStart(), hw)) // it may lie in the remote log
 	}
 	if start, end := p.log.Load().Start(), p.log.Load().End(); hw < start || hw > end {
-		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (R8)",
+		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)
 	}
 	moved := p.highWatermark.Swap(int64(hw)) != int64(hw)

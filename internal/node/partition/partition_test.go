@@ -338,7 +338,7 @@ func TestFailedRetentionFailsAllWaiters(t *testing.T) {
 }
 
 // Retention keeps expired but uncommitted records, so the log start offset never passes the high
-// watermark (R8).
+// watermark (INV-R8).
 func TestKAFKA5634RetentionStopsAtTheHighWatermark(t *testing.T) {
 	s := syncedSettings()
 	s.Log = commitlog.DefaultConfig()

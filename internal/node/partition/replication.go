@@ -58,7 +58,8 @@ func (p *Partition) recordFetch(
 	p.mu.Unlock()
 	p.notify(n)
 	if code == errcode.UnknownLeaderEpoch && r.Epoch == ident.NoEpoch {
-		code = errcode.NotLeaderOrFollower
+		// A replica that sent no leader epoch cannot be told that its epoch is unknown.
+		code = errcode.NotLeaderOrFollower
 	}
 	return waitsFor, code
 }

@@ -236,7 +236,7 @@ func TestOpenTransactionAboveTheHighWatermark(t *testing.T) {
 }
 
 // The last stable offset never stays below the log start offset, even if the first records of an
-// open transaction are deleted (R8).
+// open transaction are deleted (INV-R8).
 func TestLastStableOffsetFollowsLogStart(t *testing.T) {
 	for name, advance := range map[string]func(txnHarness) error{
 		"DeleteRecords": func(h txnHarness) error { _, err := h.DeleteRecords(-1); return err },

@@ -21,7 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// docField is a field in a layout table of docs/internals/format/quorum.md, written as "offset length name".
+// docField is a field in a layout table of docs/internals/format/quorum.md, written as "offset
+// length name".
 type docField struct {
 	name    string
 	at, len int
@@ -132,7 +133,8 @@ func TestFormatOfFiles(t *testing.T) {
 	checkVotersLayout(t, state[fileHeaderLen+48:], Voter{3, ident.DirectoryID{4}, "h:1"})
 }
 
-// documentedValue returns the text that follows label on its line in docs/internals/format/quorum.md.
+// documentedValue returns the text that follows label on its line in
+// docs/internals/format/quorum.md.
 func documentedValue(t *testing.T, label string) string {
 	t.Helper()
 	b, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "internals", "format", "quorum.md"))

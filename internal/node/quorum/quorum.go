@@ -17,7 +17,8 @@
 //
 // Snapshots are written in the background as checkpoint files, after which the log is compacted. A
 // replica that needs compacted entries downloads the leader's checkpoint in chunks.
-// docs/internals/format/quorum.md describes the files and the mapping from Raft indexes to log offsets.
+// docs/internals/format/quorum.md describes the files and the mapping from Raft indexes to log
+// offsets.
 package quorum
 
 import (

@@ -140,7 +140,7 @@ func (b *Builder) BuildIn(mem []byte, c *Codecs) (Batch, error) {
 	binary.BigEndian.PutUint32(h[countAt:], uint32(b.count))
 	compression := b.Compression
 	if b.Control {
-		compression = Compression{} // L-7
+		compression = Compression{} // control batches are never compressed (L-7)
 	}
 	out, err := Batch(h).withPayload(mem, c, compression, b.records)
 	if err != nil {

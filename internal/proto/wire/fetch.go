@@ -25,7 +25,7 @@ type FetchRequest struct {
 	MinBytes     int32
 	MaxBytes     int32
 	Isolation    int8  // 0 read_uncommitted, 1 read_committed
-	SessionID    int32 // W-40
+	SessionID    int32 // 0 if the client has no fetch session (W-40)
 	SessionEpoch int32
 	// TopicCount and ForgottenCount count topics. PartitionCount counts the partitions to fetch.
 	TopicCount, ForgottenCount, PartitionCount int

@@ -191,7 +191,7 @@ var badFrames = []struct {
 	{"2³¹ tags in Fetch", framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01", uv(1<<31)), ErrMalformed},
 	{"tag past the end", framed(ListGroups, 3, "\x01\x05\x7fabc"), ErrMalformed},
 	{"tag of size 2³²-1", framed(ListGroups, 3, "\x01\x05\xff\xff\xff\xff\x0f"), ErrMalformed},
-	{"unknown tag", framed(ListGroups, 3, "\x01\x05\x03abc"), nil}, // W-3
+	{"unknown tag", framed(ListGroups, 3, "\x01\x05\x03abc"), nil}, // tolerated (W-3)
 	{"duplicate unknown tags", framed(ListGroups, 3, "\x02\x05\x01a\x05\x01b"), nil},
 	{"known tag with a byte too many",
 		framed(Fetch, 12, make([]byte, 25), "\x01\x01\x01\x01\x00\x03\x02xy"), ErrMalformed},
@@ -232,7 +232,7 @@ var badFrames = []struct {
 		int32(1), int16(1), "t", int32(1_000_000), make([]byte, 16_000_000)), nil},
 	{"100,000 forgotten topics",
 		framed(Fetch, 7, make([]byte, 29), int32(100_000), strings.Repeat("\x00\x01t\x00\x00\x00\x00", 100_000)), nil},
-	{"trailing bytes after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // W-3
+	{"trailing bytes after the message", framed(Metadata, 1, int32(0), "GET / HTTP/1.1"), nil}, // tolerated (W-3)
 	{"Envelope inside Envelope",
 		framed(Envelope, 0, uv(14), raw(int16(58), int16(0), int32(1), "\x00")[:13], "\x00\x01\x00"), nil},
 }

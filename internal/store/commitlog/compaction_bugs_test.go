@@ -92,7 +92,7 @@ func (h *harness) countRecords(key string) (n int) {
 }
 
 // A tombstone is kept for delete.retention.ms after the first pass that sees it, and the next pass
-// removes it (C3).
+// removes it (INV-C3).
 func TestKAFKA4529TombstoneKeptUntilDeleteHorizon(t *testing.T) {
 	w := newCompactionHarness(t, 300)
 	w.appendKeyed(t, 0, "gone", 20)

@@ -125,7 +125,7 @@ func (h *harness) stepAll(c *Compaction, limit moldau.Offset, betweenSteps func(
 }
 
 // adoptCompacted checks that the batches on disk are a valid compaction of the model below limit
-// (invariants C1, C2 and C3), and then copies them into the model.
+// (invariants INV-C1, INV-C2 and INV-C3), and then copies them into the model.
 func (h *harness) adoptCompacted(limit moldau.Offset) error {
 	batches, err := h.log.Batches()
 	if err != nil {
@@ -252,8 +252,8 @@ func (h *harness) latestByKey(list []modelBatch) (map[string]modelRecord, map[st
 	return records, batches
 }
 
-// checkLatestValues checks C1: every key keeps its latest value. A tombstone may be dropped after
-// its delete horizon (C3).
+// checkLatestValues checks INV-C1: every key keeps its latest value. A tombstone may be dropped
+// after its delete horizon (INV-C3).
 func (h *harness) checkLatestValues(before, after []modelBatch) error {
 	want, batches := h.latestByKey(before)
 	got, _ := h.latestByKey(after)
@@ -262,26 +262,26 @@ func (h *harness) checkLatestValues(before, after []modelBatch) error {
 		switch {
 		case ok && g == f:
 		case !f.tombstone:
-			return fmt.Errorf("C1: the last value of %q was %d bytes at %d, it is %d bytes",
+			return fmt.Errorf("INV-C1: the last value of %q was %d bytes at %d, it is %d bytes",
 				key, len(f.value), batches[key].base()+f.delta, len(g.value))
 		case ok:
-			return fmt.Errorf("C1: key %q was deleted at %d, and has a value of %d bytes",
+			return fmt.Errorf("INV-C1: key %q was deleted at %d, and has a value of %d bytes",
 				key, batches[key].base()+f.delta, len(g.value))
 		case !batches[key].raw.HasDeleteHorizon() || int64(batches[key].raw.BaseTimestamp()) > h.now.UnixMilli():
-			return fmt.Errorf("C3: the tombstone of %q at %d is gone too early, %v",
+			return fmt.Errorf("INV-C3: the tombstone of %q at %d is gone too early, %v",
 				key, batches[key].base()+f.delta, batches[key].raw)
 		}
 	}
 	for key := range got {
 		if _, ok := want[key]; !ok {
-			return fmt.Errorf("C1: key %q appeared", key)
+			return fmt.Errorf("INV-C1: key %q appeared", key)
 		}
 	}
 	return nil
 }
 
-// checkRetainedBatches checks C2: all batches that must be retained are present, and all remaining
-// transactional data has its marker.
+// checkRetainedBatches checks INV-C2: all batches that must be retained are present, and all
+// remaining transactional data has its marker.
 func (h *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.Offset) error {
 	if len(before) == 0 {
 		return nil
@@ -299,20 +299,20 @@ func (h *harness) checkRetainedBatches(before, after []modelBatch, limit moldau.
 			last[e.raw.ProducerID()] = e
 		}
 		if e.last() >= limit && !has[e.base()] {
-			return fmt.Errorf("C2: %v was dropped, but only batches below %d may be", e.raw, limit)
+			return fmt.Errorf("INV-C2: %v was dropped, but only batches below %d may be", e.raw, limit)
 		}
 	}
 	for id, e := range last {
 		if !has[e.base()] && !h.truncatedAfterCompaction {
-			return fmt.Errorf("C2: the last batch of producer %d is gone, %v", id, e.raw)
+			return fmt.Errorf("INV-C2: the last batch of producer %d is gone, %v", id, e.raw)
 		}
 	}
 	if e := before[len(before)-1]; !has[e.base()] {
-		return fmt.Errorf("C2: the last batch of the log is gone, %v", e.raw)
+		return fmt.Errorf("INV-C2: the last batch of the log is gone, %v", e.raw)
 	}
 	for i, e := range after {
 		if len(e.records) > 0 && !e.raw.IsControl() && now[i] != decided[e.base()] {
-			return fmt.Errorf("C2: %v has lost its marker", e.raw)
+			return fmt.Errorf("INV-C2: %v has lost its marker", e.raw)
 		}
 	}
 	for _, s := range h.log.Segments()[:len(h.log.Segments())-1] {

@@ -129,7 +129,7 @@ type doubleCrash struct {
 }
 
 // crash recovers a crashed copy of w and calls then on it. It also repeats the recovery with a
-// second crash at several of its writes, and checks that the result is the same (L3). w is not
+// second crash at several of its writes, and checks that the result is the same (INV-L3). w is not
 // modified.
 func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, crashOutcome) error) error {
 	once := w.crashedCopy(s)

@@ -159,7 +159,7 @@ func TestFlushTogetherErrors(t *testing.T) {
 	}
 }
 
-// A batch appended during a sync may not be covered by it, and is left to the next flush (L1).
+// A batch appended during a sync may not be covered by it, and is left to the next flush (INV-L1).
 func TestAppendDuringSync(t *testing.T) {
 	for kind, flush := range map[string]func(*volumeLogs) error{
 		"sync":       func(s *volumeLogs) error { _, err := s.logs[0].Flush(); return err },

@@ -25,8 +25,8 @@ func readDiagrams(t *testing.T, page string) map[string]*formatdoc.Diagram {
 	return formatdoc.Read(t, os.DirFS("../../../docs/internals/format"), page)
 }
 
-// TestFormatOfLogs compares docs/internals/format/log.md with the constants of the code and with what the
-// code writes.
+// TestFormatOfLogs compares docs/internals/format/log.md with the constants of the code and with
+// what the code writes.
 func TestFormatOfLogs(t *testing.T) {
 	d := readDiagrams(t, "log.md")
 	b := record.NewBuilder(1000)
@@ -153,8 +153,8 @@ func documentedText(t *testing.T, page, label string) string {
 	return strings.Join(strings.Fields(string(m[1])), " ")
 }
 
-// TestFormatOfAttributes sets each attribute bit documented in docs/internals/format/log.md and checks how
-// the code interprets it.
+// TestFormatOfAttributes sets each attribute bit documented in docs/internals/format/log.md and
+// checks how the code interprets it.
 func TestFormatOfAttributes(t *testing.T) {
 	b := record.NewBuilder(0)
 	b.Add(record.Record{})

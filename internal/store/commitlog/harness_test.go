@@ -540,8 +540,8 @@ func (h *harness) check(pick chooser) error {
 	return errors.Join(h.checkBounds(), h.checkReads(pick), h.checkTimes(pick), h.checkEpochs(), h.checkProducers())
 }
 
-// checkBounds checks the log's part of R8: log start offset ≤ last stable offset ≤ log end offset,
-// and the log start offset never decreases.
+// checkBounds checks the log's part of INV-R8: log start offset ≤ last stable offset ≤ log end
+// offset, and the log start offset never decreases.
 func (h *harness) checkBounds() error {
 	start, end := h.log.Start(), h.log.End()
 	// use the lowest possible high watermark, since the call discards state below it
@@ -550,7 +550,7 @@ func (h *harness) checkBounds() error {
 		stable = end
 	}
 	if start < h.maxStart || start > end || stable > end {
-		return fmt.Errorf("R8: the log start is %d, was %d, the last stable offset %d, the log end %d",
+		return fmt.Errorf("INV-R8: the log start is %d, was %d, the last stable offset %d, the log end %d",
 			start, h.maxStart, stable, end)
 	}
 	h.maxStart = start

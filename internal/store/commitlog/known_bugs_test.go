@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// This file has regression tests for bugs of other systems (docs/internals/verification.md) that no broader
-// test is named after.
+// This file has regression tests for bugs of other systems (docs/internals/verification.md) that no
+// broader test is named after.
 
 // must fails the test on an error.
 func must(t *testing.T, errs ...error) {

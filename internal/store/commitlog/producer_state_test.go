@@ -353,7 +353,7 @@ func TestKAFKA9144MarkersPreventProducerExpiry(t *testing.T) {
 }
 
 // The first batch after an aborted transaction is not a duplicate, although it has the same
-// sequence as that transaction's first batch (T8).
+// sequence as that transaction's first batch (INV-T8).
 func TestRedpanda8cd0bc66NextTransactionIsNoDuplicate(t *testing.T) {
 	w := newHarness(DefaultConfig())
 	if err := w.openLog(false); err != nil {

@@ -1,5 +1,5 @@
 // Package history records what the clients of a broker observe and checks it against the invariants
-// in docs/internals/verification.md (R1, T1, O1, G1 and so on).
+// in docs/internals/verification.md (INV-R1, INV-T1, INV-O1, INV-G1 and so on).
 //
 // A client records an event for each response and for each request that got none. The rules know
 // nothing about the broker, the injected faults or the workload. Each rule is a short function in

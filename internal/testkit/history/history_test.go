@@ -88,57 +88,57 @@ var mutations = []struct {
 	rule, name string
 	apply      func(*editableHistory)
 }{
-	{"R1", "two consumers read different records at one offset", func(s *editableHistory) {
+	{"INV-R1", "two consumers read different records at one offset", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 0}, Value: "B"})
 	}},
-	{"R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
-	{"R2", "a record that was acknowledged without an offset is lost", func(s *editableHistory) {
+	{"INV-R2", "an acknowledged record is lost", func(s *editableHistory) { s.drop(Log, "b") }},
+	{"INV-R2", "a record that was acknowledged without an offset is lost", func(s *editableHistory) {
 		s.find(Send, "b").Offset = -1
 		s.drop(Log, "b")
 	}},
-	{"R2", "a record is not at its acknowledged offset", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
-	{"R2", "a retry is acknowledged with another record's offset (T8)", func(s *editableHistory) {
+	{"INV-R2", "a record is not at its acknowledged offset", func(s *editableHistory) { s.find(Send, "c").Offset = 7 }},
+	{"INV-R2", "a retry is acknowledged with another record's offset (INV-T8)", func(s *editableHistory) {
 		s.find(Send, "B").Offset = 0
 	}},
-	{"R3", "the log has a record that was never sent", func(s *editableHistory) {
+	{"INV-R3", "the log has a record that was never sent", func(s *editableHistory) {
 		s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "?"})
 	}},
-	{"R3", "the log has a rejected record", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
-	{"R4", "a record is duplicated", func(s *editableHistory) {
+	{"INV-R3", "the log has a rejected record", func(s *editableHistory) { s.find(Send, "c").Result = Failed }},
+	{"INV-R4", "a record is duplicated", func(s *editableHistory) {
 		s.add(Event{Kind: Log, Location: Location{"in", 0, 3}, Value: "c"})
 	}},
-	{"R5", "two records are reordered", func(s *editableHistory) { s.swap(Log, "a", "b") }},
-	{"R6", "a reader skips a record", func(s *editableHistory) { s.drop(Read, "B") }},
-	{"R6", "a consumer moves backwards", func(s *editableHistory) {
+	{"INV-R5", "two records are reordered", func(s *editableHistory) { s.swap(Log, "a", "b") }},
+	{"INV-R6", "a reader skips a record", func(s *editableHistory) { s.drop(Read, "B") }},
+	{"INV-R6", "a consumer moves backwards", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "reader", Location: Location{"out", 0, 0}, Value: "A"})
 	}},
-	{"R7", "a consumed record is missing from the final log", func(s *editableHistory) { s.drop(Log, "C") }},
-	{"R8", "the high watermark decreases", func(s *editableHistory) {
+	{"INV-R7", "a consumed record is missing from the final log", func(s *editableHistory) { s.drop(Log, "C") }},
+	{"INV-R8", "the high watermark decreases", func(s *editableHistory) {
 		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6})
 	}},
-	{"R8", "the last stable offset exceeds the high watermark", func(s *editableHistory) {
+	{"INV-R8", "the last stable offset exceeds the high watermark", func(s *editableHistory) {
 		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 9}, Until: 8})
 	}},
-	{"R9", "an acknowledged record is beyond the high watermark", func(s *editableHistory) {
+	{"INV-R9", "an acknowledged record is beyond the high watermark", func(s *editableHistory) {
 		s.add(Event{Kind: Bounds, Location: Location{"in", 0, 2}, Until: 2})
 	}},
-	{"T1", "a transaction with an unknown outcome is partly visible", func(s *editableHistory) {
+	{"INV-T1", "a transaction with an unknown outcome is partly visible", func(s *editableHistory) {
 		s.end("copier-1", 1).Result = Unknown
 		s.drop(Log, "B")
 	}},
-	{"T1", "an aborted record is visible", func(s *editableHistory) {
+	{"INV-T1", "an aborted record is visible", func(s *editableHistory) {
 		s.add(Event{Kind: Log, Location: Location{"out", 0, 3}, Value: "lost", Source: "c"})
 	}},
-	{"T1", "a record of an unfinished transaction is visible", func(s *editableHistory) {
+	{"INV-T1", "a record of an unfinished transaction is visible", func(s *editableHistory) {
 		s.end("copier-2", 2).Txn = 9
 	}},
-	{"T2", "a record is read before its commit", func(s *editableHistory) {
+	{"INV-T2", "a record is read before its commit", func(s *editableHistory) {
 		s.find(Read, "A").From, s.find(Read, "A").To = 91, 95
 	}},
-	{"T2", "an aborted record is read", func(s *editableHistory) {
+	{"INV-T2", "an aborted record is read", func(s *editableHistory) {
 		s.add(Event{Kind: Read, Client: "other", Location: Location{"out", 0, 3}, Value: "lost"})
 	}},
-	{"T2", "two transactions read each other (T3)", func(s *editableHistory) {
+	{"INV-T2", "two transactions read each other (INV-T3)", func(s *editableHistory) {
 		s.add(Event{Kind: Begin, Client: "y", ID: "y", Result: OK})
 		s.add(Event{Kind: Read, Client: "y", Location: Location{"in", 1, 0}, Value: "of z"})
 		s.add(Event{Kind: Read, Client: "z", Location: Location{"in", 1, 1}, Value: "of y"})
@@ -163,39 +163,39 @@ var mutations = []struct {
 		s.add(Event{Kind: End, Client: "y", ID: "y", Txn: 1, Result: OK})
 		s.add(Event{Kind: End, Client: "z", ID: "z", Txn: 1, Result: OK})
 	}},
-	{"T4", "a client that was fenced commits a record", func(s *editableHistory) { s.find(Send, "B").From = 1000 }},
-	{"T5", "a record is copied twice", func(s *editableHistory) { s.find(Log, "B").Source = "a" }},
-	{"T5", "a record is not copied", func(s *editableHistory) { s.drop(Log, "B") }},
-	{"T5", "the group would read a record again", func(s *editableHistory) {
+	{"INV-T4", "a client that was fenced commits a record", func(s *editableHistory) { s.find(Send, "B").From = 1000 }},
+	{"INV-T5", "a record is copied twice", func(s *editableHistory) { s.find(Log, "B").Source = "a" }},
+	{"INV-T5", "a record is not copied", func(s *editableHistory) { s.drop(Log, "B") }},
+	{"INV-T5", "the group would read a record again", func(s *editableHistory) {
 		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}})
 	}},
-	{"T6", "a transaction never completes", func(s *editableHistory) {
+	{"INV-T6", "a transaction never completes", func(s *editableHistory) {
 		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 7}, Until: 9})
 	}},
-	{"T7", "a producer epoch decreases", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
-	{"T7", "an older coordinator writes a marker", func(s *editableHistory) {
+	{"INV-T7", "a producer epoch decreases", func(s *editableHistory) { s.batch(5).Producer.Epoch = 0 }},
+	{"INV-T7", "an older coordinator writes a marker", func(s *editableHistory) {
 		s.batch(4).Producer.CoordinatorEpoch = 1
 	}},
-	{"T7", "a batch is missing", func(s *editableHistory) { s.batch(5).Producer.Sequence = 2 }},
-	{"O1", "an offset commit is lost", func(s *editableHistory) {
+	{"INV-T7", "a batch is missing", func(s *editableHistory) { s.batch(5).Producer.Sequence = 2 }},
+	{"INV-O1", "an offset commit is lost", func(s *editableHistory) {
 		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, -1}})
 	}},
-	{"O1", "the committed offset reverts to an older one", func(s *editableHistory) {
+	{"INV-O1", "the committed offset reverts to an older one", func(s *editableHistory) {
 		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 2}})
 	}},
-	{"O1", "a fetched offset was never committed", func(s *editableHistory) {
+	{"INV-O1", "a fetched offset was never committed", func(s *editableHistory) {
 		s.add(Event{Kind: Position, Group: "g", Location: Location{"in", 0, 1}})
 	}},
-	{"O3", "an offset from an aborted transaction is visible", func(s *editableHistory) {
+	{"INV-O3", "an offset from an aborted transaction is visible", func(s *editableHistory) {
 		s.end("copier-2", 2).Abort = true
 	}},
-	{"G1", "two members own the same partition", func(s *editableHistory) {
+	{"INV-G1", "two members own the same partition", func(s *editableHistory) {
 		s.add(Event{Kind: Revoke, Client: "copier-1", Group: "g", Location: Location{"in", 0, 0}, Result: OK})
 	}},
-	{"G2", "a partition has no member", func(s *editableHistory) {
+	{"INV-G2", "a partition has no member", func(s *editableHistory) {
 		s.add(Event{Kind: Stable, Group: "g"})
 	}},
-	{"G3", "a commit from an older generation is accepted", func(s *editableHistory) {
+	{"INV-G3", "a commit from an older generation is accepted", func(s *editableHistory) {
 		s.add(Event{
 			Kind:       Commit,
 			Client:     "copier-1",
@@ -205,7 +205,7 @@ var mutations = []struct {
 			Result:     OK,
 		})
 	}},
-	{"G4", "an offset is committed past an unread record", func(s *editableHistory) { s.drop(Read, "a") }},
+	{"INV-G4", "an offset is committed past an unread record", func(s *editableHistory) { s.drop(Read, "a") }},
 }
 
 // editableHistory is a list of events with helpers for mutating it.

@@ -6,7 +6,7 @@ import (
 )
 
 var groupRules = []Rule{
-	{"O1", "a group's fetched offset is its latest committed offset", func(s *index, report reportFunc) {
+	{"INV-O1", "a group's fetched offset is its latest committed offset", func(s *index, report reportFunc) {
 		for _, p := range s.byKind[Position] {
 			if !slices.ContainsFunc(s.byKind[Commit], func(c *Event) bool { return c.Group == p.Group }) {
 				continue // the group's client does not record commits
@@ -35,7 +35,7 @@ var groupRules = []Rule{
 			}
 		}
 	}},
-	{"O3", "transactional offsets become visible only with the commit", func(s *index, report reportFunc) {
+	{"INV-O3", "transactional offsets become visible only with the commit", func(s *index, report reportFunc) {
 		for _, p := range s.byKind[Position] {
 			var uncommitted *Event
 			for _, c := range s.commitsOf(p) {
@@ -53,7 +53,7 @@ var groupRules = []Rule{
 			}
 		}
 	}},
-	{"G1", "a partition has at most one owner in a group", func(s *index, report reportFunc) {
+	{"INV-G1", "a partition has at most one owner in a group", func(s *index, report reportFunc) {
 		for _, list := range s.ownerships() {
 			slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
 			for i, t := range list[1:] {
@@ -64,7 +64,7 @@ var groupRules = []Rule{
 			}
 		}
 	}},
-	{"G2", "after faults stop, every partition has an owner", func(s *index, report reportFunc) {
+	{"INV-G2", "after faults stop, every partition has an owner", func(s *index, report reportFunc) {
 		for _, stable := range s.byKind[Stable] {
 			last := map[Location]*Event{} // latest assignment per partition
 			for _, a := range s.byKind[Assign] {
@@ -79,7 +79,7 @@ var groupRules = []Rule{
 			}
 		}
 	}},
-	{"G3", "a commit from an older generation is rejected", func(s *index, report reportFunc) {
+	{"INV-G3", "a commit from an older generation is rejected", func(s *index, report reportFunc) {
 		newest := map[string]*Event{} // per group, the commit with the highest generation
 		for _, e := range s.byKind[Commit] {
 			if e.Result != OK || e.Generation == 0 {
@@ -93,7 +93,7 @@ var groupRules = []Rule{
 			}
 		}
 	}},
-	{"G4", "every record below a committed offset was read", func(s *index, report reportFunc) {
+	{"INV-G4", "every record below a committed offset was read", func(s *index, report reportFunc) {
 		read := map[Location]*Event{}
 		for _, e := range s.byKind[Read] {
 			if read[e.Location] == nil {

@@ -6,7 +6,7 @@ import (
 )
 
 var recordRules = []Rule{
-	{"R1", "all consumers read the same record at an offset", func(s *index, report reportFunc) {
+	{"INV-R1", "all consumers read the same record at an offset", func(s *index, report reportFunc) {
 		first := map[Location]*Event{}
 		for _, e := range s.byKind[Read] {
 			if before := first[e.Location]; before == nil {
@@ -16,7 +16,7 @@ var recordRules = []Rule{
 			}
 		}
 	}},
-	{"R2", "an acknowledged record is at its acknowledged offset", func(s *index, report reportFunc) {
+	{"INV-R2", "an acknowledged record is at its acknowledged offset", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Send] {
 			found := s.logAt[e.Location]
 			if e.Offset < 0 { // librdkafka reports no offset for a batch that a later one has acknowledged
@@ -27,21 +27,21 @@ var recordRules = []Rule{
 			}
 		}
 	}},
-	{"R3", "the log contains only records that were sent", func(s *index, report reportFunc) {
+	{"INV-R3", "the log contains only records that were sent", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Log] {
 			if sent := s.sent[e.Value]; (sent == nil && e.Source == "") || (sent != nil && sent.Result == Failed) {
 				report("never sent, or rejected", e)
 			}
 		}
 	}},
-	{"R4", "no record is duplicated", func(s *index, report reportFunc) {
+	{"INV-R4", "no record is duplicated", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Log] {
 			if first := s.log[e.Value]; first != e {
 				report("duplicate record", first, e)
 			}
 		}
 	}},
-	{"R5", "a partition preserves each client's send order", func(s *index, report reportFunc) {
+	{"INV-R5", "a partition preserves each client's send order", func(s *index, report reportFunc) {
 		type producerPartition struct {
 			client    string
 			partition Location
@@ -59,7 +59,7 @@ var recordRules = []Rule{
 			last[k] = sent
 		}
 	}},
-	{"R6", "a consumer receives records in order and without gaps", func(s *index, report reportFunc) {
+	{"INV-R6", "a consumer receives records in order and without gaps", func(s *index, report reportFunc) {
 		next := map[Location]*Event{} // successor of each record in the log
 		last := map[Location]*Event{}
 		for _, e := range s.byKind[Log] {
@@ -75,14 +75,14 @@ var recordRules = []Rule{
 			}
 		})
 	}},
-	{"R7", "a consumed record stays in the log", func(s *index, report reportFunc) {
+	{"INV-R7", "a consumed record stays in the log", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Read] {
 			if found := s.logAt[e.Location]; found == nil || found.Value != e.Value {
 				report("missing from the final log", e)
 			}
 		}
 	}},
-	{"R8", "the last stable offset is at most the high watermark, and neither decreases", func(
+	{"INV-R8", "the last stable offset is at most the high watermark, and neither decreases", func(
 		s *index, report reportFunc,
 	) {
 		last := map[Location]*Event{}
@@ -97,10 +97,10 @@ var recordRules = []Rule{
 			last[e.partition()] = e
 		}
 	}},
-	{"R9", "the high watermark is above every previously acknowledged record", checkHighWatermarkCoversAcks},
+	{"INV-R9", "the high watermark is above every previously acknowledged record", checkHighWatermarkCoversAcks},
 }
 
-// checkHighWatermarkCoversAcks implements R9.
+// checkHighWatermarkCoversAcks implements INV-R9.
 func checkHighWatermarkCoversAcks(s *index, report reportFunc) {
 	for _, b := range s.byKind[Bounds] {
 		for _, e := range s.byKind[Send] {

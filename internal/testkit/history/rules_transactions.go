@@ -6,7 +6,7 @@ import (
 )
 
 var transactionRules = []Rule{
-	{"T1", "a transaction is atomic", func(s *index, report reportFunc) {
+	{"INV-T1", "a transaction is atomic", func(s *index, report reportFunc) {
 		present, missing := map[txn]*Event{}, map[txn]*Event{}
 		for _, e := range s.byKind[Send] {
 			k := txn{e.Client, e.Txn}
@@ -26,7 +26,7 @@ var transactionRules = []Rule{
 			}
 		}
 	}},
-	{"T2", "uncommitted records are never read", func(s *index, report reportFunc) {
+	{"INV-T2", "uncommitted records are never read", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Read] {
 			sent := s.sent[e.Value]
 			if sent == nil || sent.Txn == 0 {
@@ -37,7 +37,7 @@ var transactionRules = []Rule{
 			}
 		}
 	}},
-	{"T4", "writes of a fenced producer have no effect", func(s *index, report reportFunc) {
+	{"INV-T4", "writes of a fenced producer have no effect", func(s *index, report reportFunc) {
 		for _, e := range s.byKind[Send] {
 			if e.Txn == 0 || s.log[e.Value] == nil {
 				continue
@@ -57,7 +57,7 @@ var transactionRules = []Rule{
 			}
 		}
 	}},
-	{"T5", "each record is copied exactly once, in order, and its offset is committed", func(
+	{"INV-T5", "each record is copied exactly once, in order, and its offset is committed", func(
 		s *index, report reportFunc,
 	) {
 		copies, sources := map[string]*Event{}, map[string]bool{}
@@ -98,7 +98,7 @@ var transactionRules = []Rule{
 			}
 		}
 	}},
-	{"T6", "no transaction hangs", func(s *index, report reportFunc) {
+	{"INV-T6", "no transaction hangs", func(s *index, report reportFunc) {
 		last := map[Location]*Event{}
 		for _, e := range s.byKind[Bounds] {
 			last[e.partition()] = e
@@ -109,7 +109,9 @@ var transactionRules = []Rule{
 			}
 		}
 	}},
-	{"T7", "a producer's epochs never decrease and its sequences are contiguous", func(s *index, report reportFunc) {
+	{"INV-T7", "a producer's epochs never decrease and its sequences are contiguous", func(
+		s *index, report reportFunc,
+	) {
 		type writer struct {
 			id        int64
 			partition Location

@@ -36,7 +36,7 @@ func randomLines(r *rand.Rand, n int) (all []timedLine) {
 }
 
 // TestBatch compares total and per-minute word counts with a batch computation, for random
-// partition counts, crashes and restarts. Final results must be emitted once (E1, E2).
+// partition counts, crashes and restarts. Final results must be emitted once (INV-E1, INV-E2).
 func TestBatch(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(6) {

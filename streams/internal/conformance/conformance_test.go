@@ -208,7 +208,7 @@ func (p *plan) emitsUnmatched() bool {
 }
 
 // dropRedundantTombstones removes the outputs that delete a key without a value. The libraries emit
-// different ones from an inner foreign-key join (S-79).
+// different ones from an inner foreign-key join (ST-79).
 func dropRedundantTombstones(transcript string) string {
 	present := make(map[[2]string]bool)
 	return strings.Join(slices.DeleteFunc(strings.Split(transcript, "\n"), func(line string) bool {

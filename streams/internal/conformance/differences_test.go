@@ -1,6 +1,6 @@
 package conformance
 
-// difference is an intentional deviation from Kafka Streams in one plan. IDs such as J3 refer to
+// difference is an intentional deviation from Kafka Streams in one plan. IDs such as ST-J3 refer to
 // docs/internals/streams-contract.md.
 type difference struct {
 	reason string
@@ -100,14 +100,14 @@ var differences = map[string]difference{
 >out a y 2
 >out a y 2
 `},
-	"emit-on-close-in-memory": {"J1, with in-memory stores and no grace: Kafka Streams emits nothing", `<in a x 5
+	"emit-on-close-in-memory": {"ST-J1, with in-memory stores and no grace: Kafka Streams emits nothing", `<in a x 5
 <in a x 12
 >out a@0 1 5
 <in a x 25
 >out a@10 1 12
 =windows a@20 1 25
 `},
-	"emit-on-close-after-a-jump": {"J1, with persistent stores", `<in a x 5
+	"emit-on-close-after-a-jump": {"ST-J1, with persistent stores", `<in a x 5
 <in a x 45
 >out a@0 1 5
 <in a x 55
@@ -115,7 +115,7 @@ var differences = map[string]difference{
 =windows a@40 1 45
 =windows a@50 1 55
 `},
-	"session-at-its-limit": {"J2: Kafka Streams accepts the record but has already expired its session", `<in a x 10
+	"session-at-its-limit": {"ST-J2: Kafka Streams accepts the record but has already expired its session", `<in a x 10
 >out a@10/10 1 10
 <in b x 25
 >out b@25/25 1 25
@@ -127,7 +127,7 @@ var differences = map[string]difference{
 <in a x 10
 =sessions b@25/26 2
 `},
-	"first-change-has-no-old-value": {"J3: Kafka Streams reports the initializer's value, which was never emitted, as the old " +
+	"first-change-has-no-old-value": {"ST-J3: Kafka Streams reports the initializer's value, which was never emitted, as the old " +
 		"value of a key's first update", `<in a x 1
 >out all i+x 1
 <in b y 2
@@ -138,7 +138,7 @@ var differences = map[string]difference{
 =last b y 2
 =all all i+x+y-x+z 3
 `},
-	"filter-of-an-aggregate": {"J3, seen through a filter: Kafka Streams deletes a row that never existed", `<in a xx 1
+	"filter-of-an-aggregate": {"ST-J3, seen through a filter: Kafka Streams deletes a row that never existed", `<in a xx 1
 <in a x 2
 >out a x 2
 <in a yy 3
@@ -152,14 +152,14 @@ var differences = map[string]difference{
 >out a L0|R5 5
 <r b R60 60
 `},
-	"left-join-due": {"J5: Kafka Streams emits an unmatched record later than it is due", `<l c L0 0
+	"left-join-due": {"ST-J5: Kafka Streams emits an unmatched record later than it is due", `<l c L0 0
 <r c R2 2
 >out c L0|~ 0
 <l c L2 2
 >out c L2|R2 2
 <l c L20 20
 `},
-	"unmatched-and-matched": {"J6: a late record matches a record that was already emitted as unmatched", `<l c L4 4
+	"unmatched-and-matched": {"ST-J6: a late record matches a record that was already emitted as unmatched", `<l c L4 4
 <l a L7 7
 >out c L4|~ 4
 <r c R5 5
@@ -169,7 +169,7 @@ var differences = map[string]difference{
 >out a L7|~ 7
 >out b L9|~ 9
 `},
-	"joined-although-late": {"J6: the other side's time has passed the join window of both records", `<l a L10 10
+	"joined-although-late": {"ST-J6: the other side's time has passed the join window of both records", `<l a L10 10
 <r b R30 30
 <r a R11 11
 `},
@@ -200,7 +200,7 @@ var differences = map[string]difference{
 <in1 a z 5
 =windows a@41/45 i&i+x-y
 `},
-	"group-of-sessions": {"J11: Kafka Streams does not subtract the old value of a single-timestamp session that is " +
+	"group-of-sessions": {"ST-J11: Kafka Streams does not subtract the old value of a single-timestamp session that is " +
 		"updated at the same timestamp", `<in a x 5
 >out all x 5
 <in a y 5
@@ -277,19 +277,19 @@ var differences = map[string]difference{
 }
 
 const suppressedTooEarly = "Kafka Streams releases a suppressed session or sliding window 1 ms before it closes, " +
-	"and emits it again if a record then changes it (S-55)"
+	"and emits it again if a record then changes it (ST-55)"
 
-const noOrder = "records with equal timestamps in two topics have no defined order (S-7)"
+const noOrder = "records with equal timestamps in two topics have no defined order (ST-7)"
 
-const tableFirst = "a table's update precedes a stream record with the same timestamp (S-7)"
+const tableFirst = "a table's update precedes a stream record with the same timestamp (ST-7)"
 
 const emptyForeignValue = "a foreign-key join in Kafka Streams mistakes an empty right value for an absent row"
 
-const oneClock = "J9: the streams of a cogroup share one clock; Kafka Streams has one for each"
+const oneClock = "ST-J9: the streams of a cogroup share one clock; Kafka Streams has one for each"
 
-const unmatchedTooEarly = "J4: Kafka Streams emits a record as unmatched before its grace period ends, and then as matched"
+const unmatchedTooEarly = "ST-J4: Kafka Streams emits a record as unmatched before its grace period ends, and then as matched"
 
-const lostAtWindowEdge = "J6: a self-join loses records that are exactly the window size apart"
+const lostAtWindowEdge = "ST-J6: a self-join loses records that are exactly the window size apart"
 
 const emittedTwice = "Kafka Streams creates a sliding window twice if it starts just after one record and ends " +
 	"at the next, and emits its row twice"

@@ -16,7 +16,7 @@
 // A plan ends with an empty line. The start of each line determines its meaning:
 //
 //	plan NAME             the name of the plan
-//	rules S-13 S-33       the rules of docs/internals/streams-contract.md that the plan covers
+//	rules ST-13 ST-33       the rules of docs/internals/streams-contract.md that the plan covers
 //	memory                Kafka Streams uses in-memory stores instead of RocksDB
 //	x = filter a short    an operator: result, operator name, input and arguments
 //	to x out              writes a stream to a topic

@@ -15,9 +15,9 @@ import (
 
 const root = "../../.."
 
-// TestRules checks that every rule of docs/internals/streams-contract.md is covered by a supported plan, or
-// by a test whose doc comment has its ID. Rules about unsupported features must be marked in the
-// contract.
+// TestRules checks that every rule of docs/internals/streams-contract.md is covered by a supported
+// plan, or by a test whose doc comment has its ID. Rules about unsupported features must be marked
+// in the contract.
 func TestRules(t *testing.T) {
 	t.Parallel()
 	text, err := os.ReadFile(filepath.Join(root, "docs/internals/streams-contract.md"))
@@ -40,7 +40,7 @@ func TestRules(t *testing.T) {
 			}
 		}
 	}
-	rules := regexp.MustCompile(`(?m)^\| \**([SJ]-?\d+[a-z]?)\** \| (.*)`).FindAllStringSubmatch(string(text), -1)
+	rules := regexp.MustCompile(`(?m)^\| \**(ST-J?\d+[a-z]?)\** \| (.*)`).FindAllStringSubmatch(string(text), -1)
 	if len(rules) < 100 {
 		t.Fatalf("only %d rules were found", len(rules))
 	}
@@ -70,7 +70,7 @@ func collectTestRules(t *testing.T, root string, coveredBy map[string]string) {
 		}
 		for _, d := range file.Decls {
 			if f, ok := d.(*ast.FuncDecl); ok && strings.HasPrefix(f.Name.Name, "Test") {
-				for _, id := range regexp.MustCompile(`\b(S-|J)\d+[a-z]?\b`).FindAllString(f.Doc.Text(), -1) {
+				for _, id := range regexp.MustCompile(`\bST-J?\d+[a-z]?\b`).FindAllString(f.Doc.Text(), -1) {
 					coveredBy[id] = f.Name.Name
 				}
 			}

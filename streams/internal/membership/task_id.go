@@ -5,7 +5,7 @@ import (
 	"fmt"
 )
 
-// TaskID identifies a task by sub-topology index and partition (S-96).
+// TaskID identifies a task by sub-topology index and partition (ST-96).
 type TaskID struct {
 	Sub       int
 	Partition int32

@@ -237,7 +237,8 @@ func (b *Buffer) makeRoom(r *record.Record) {
 func (b *Buffer) sealBatch(send bool) {
 	p := b.producer
 	batch, err := p.build(b.builder, b.buildSequence, &p.codecs)
-	b.buildSequence = (b.buildSequence + ident.Sequence(b.builder.Count())) & 0x7fffffff // L-21
+	// Sequence numbers wrap from the largest int32 to 0 (L-21).
+	b.buildSequence = (b.buildSequence + ident.Sequence(b.builder.Count())) & 0x7fffffff
 	b.written.Add(int64(b.builder.Count()))
 	b.builder.Reset(0)
 	p.inTransaction = true
@@ -336,7 +337,8 @@ func (p *Producer) produce(buffers []*Buffer, batches []cluster.Batch) error {
 			case batchErr == nil:
 				b.overwrote = b.overwrote || results[i].Base < b.end
 				b.end = results[i].Base + moldau.Offset(batches[i].Records.Count())
-				b.sendSequence = (b.sendSequence + ident.Sequence(batches[i].Records.Count())) & 0x7fffffff // L-21
+				// Sequence numbers wrap from the largest int32 to 0 (L-21).
+				b.sendSequence = (b.sendSequence + ident.Sequence(batches[i].Records.Count())) & 0x7fffffff
 			case cluster.IsRetriable(batchErr):
 				if err := p.checkTopic(b.Topic); err != nil {
 					return err

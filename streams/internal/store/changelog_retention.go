@@ -12,7 +12,7 @@ import (
 //
 // Window entries expire by event time, but broker retention uses the wall clock. An application
 // that processes old data would lose entries that it still needs. So the application deletes the
-// changelog's prefixes itself, once all their entries have expired (J10).
+// changelog's prefixes itself, once all their entries have expired (ST-J10).
 type changelogPrefix struct {
 	end    moldau.Offset
 	latest moldau.Timestamp

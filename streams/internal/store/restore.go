@@ -221,7 +221,7 @@ func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now 
 }
 
 // restoreBatchBytes is the amount of changelog data per engine write. It is large enough for the
-// disk engine to ingest the batch as a file (P-12).
+// disk engine to ingest the batch as a file (ST-P12).
 const restoreBatchBytes = 8 << 20
 
 // fetchResult is the outcome of fetching one changelog partition.

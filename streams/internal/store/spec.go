@@ -9,7 +9,7 @@ type Spec struct {
 	Name      string
 	Changelog bool
 	// Timestamped stores prefix each value in the engine with its timestamp. In the changelog it is
-	// the record timestamp (section 1.9).
+	// the record timestamp (section 1.9 of docs/internals/streams-contract.md).
 	Timestamped bool
 	// TimeSuffixLen is the number of bytes at the end of each key that encode its time. The engine
 	// key has them first, so that entries sort by time and expire with one range deletion.

@@ -14,7 +14,7 @@ import (
 
 // staleReason returns why the store must be rebuilt, or "" if it can resume from its position.
 // Resuming is only safe if the rest of the changelog still has every later update. If a tombstone
-// has been removed, for example, the deleted entry would stay in the store forever (P-14).
+// has been removed, for example, the deleted entry would stay in the store forever (ST-P14).
 func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now moldau.Timestamp) string {
 	marker := moldau.Offset(0) // a transaction marker follows the last record
 	if s.manager.config.ExactlyOnce {

@@ -12,7 +12,7 @@ import (
 
 // Clock is an operator's event time, which for example decides which windows are closed. It is the
 // operator's watermark minus a lag, and never decreases. It is committed in the offset metadata, so
-// that the task's next owner resumes from the same time (S-5, S-6).
+// that the task's next owner resumes from the same time (ST-5, ST-6).
 //
 // Between two commits, a clock advances only with the operator's records, and not beyond them.
 type Clock struct {

@@ -6,7 +6,7 @@ import (
 )
 
 // Joined topics must be co-partitioned: with equal partition counts, a key reaches the same task
-// from each of them (S-92).
+// from each of them (ST-92).
 
 // repartitionCount returns the partition count for a repartition topic. If the topic is joined with
 // one whose count is fixed, it takes that count. Otherwise it takes the largest count upstream of

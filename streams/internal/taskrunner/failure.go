@@ -162,7 +162,7 @@ func (t *Task) handleFailure(in *Input) error {
 }
 
 // newDeadLetter returns the failed record with added error headers, which have the same names as in
-// Kafka Streams (S-105).
+// Kafka Streams (ST-105).
 func newDeadLetter(f Failure) *record.Record {
 	r := *f.Raw
 	r.Headers = append([]moldau.Header(nil), r.Headers...)

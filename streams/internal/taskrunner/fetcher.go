@@ -348,7 +348,7 @@ func (ft *Fetcher) awaitLeader(ctx context.Context, q *queue, from cluster.Posit
 
 // resetPosition returns where to resume a partition that cannot be read at from, and the reason.
 // After log truncation it resumes at the truncation point; records that were already processed are
-// not undone (P-16). It returns errDeposedLeader if the log is only outdated, because the records
+// not undone (ST-P16). It returns errDeposedLeader if the log is only outdated, because the records
 // after its end would be processed twice.
 func (ft *Fetcher) resetPosition(
 	ctx context.Context, from cluster.Position, f *cluster.Fetched, recreated bool,

@@ -37,7 +37,7 @@ func (c *endlessCluster) Fetch(
 }
 
 // TestReadAheadIsBounded checks that only empty queues are fetched above the read-ahead limit, and
-// that draining a queue wakes the fetcher (P-6).
+// that draining a queue wakes the fetcher (ST-P6).
 func TestReadAheadIsBounded(t *testing.T) {
 	t.Parallel()
 	c := &endlessCluster{Cluster: memory.New(), t: t, fetches: make(map[int32]int)}

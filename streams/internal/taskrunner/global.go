@@ -15,7 +15,7 @@ import (
 )
 
 // GlobalTable holds the latest value of each key from all partitions of a topic. All tasks of an
-// instance share it (S-66).
+// instance share it (ST-66).
 //
 // The rows are in the engine. Tasks cache their lookups and call Changed to invalidate them.
 type GlobalTable struct {

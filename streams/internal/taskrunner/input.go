@@ -21,7 +21,7 @@ type inputPartition struct {
 	// later record. A broker with a lower epoch is a deposed leader.
 	epoch     ident.LeaderEpoch
 	purged    moldau.Offset       // records below this offset have been deleted
-	time      moldau.Timestamp    // partition time: the highest timestamp processed (S-4)
+	time      moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
 	recent    [2]moldau.Timestamp // of the last two records; see floor
 	published inputProgress       // as of the last commit
 	run       runState

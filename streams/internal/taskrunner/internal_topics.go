@@ -12,7 +12,7 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// TopicName prefixes the names of internal topics with the application ID (S-94).
+// TopicName prefixes the names of internal topics with the application ID (ST-94).
 func TopicName(application, name string, internal bool) string {
 	if internal {
 		return application + "-" + name
@@ -63,7 +63,7 @@ func (i *Instance) prepareTopics(ctx context.Context) error {
 }
 
 // ensureSourceTopics resolves the partition count of every source topic and creates the repartition
-// topics. Their counts derive from upstream topics, so it iterates until all are known (S-92).
+// topics. Their counts derive from upstream topics, so it iterates until all are known (ST-92).
 func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 	stuck := false // a cycle blocks progress; decide from the counts known so far
 	for unknown := true; unknown; {
@@ -98,7 +98,7 @@ func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 	return nil
 }
 
-// createChangelogs creates the missing changelog topics, with one partition per task (S-93).
+// createChangelogs creates the missing changelog topics, with one partition per task (ST-93).
 func (i *Instance) createChangelogs(ctx context.Context) error {
 	for _, sub := range i.plan.Subs {
 		tasks := i.taskCount(&sub, false)

@@ -8,7 +8,7 @@ import (
 )
 
 // merge chooses a task's next record among its inputs and their lanes: the one with the lowest
-// timestamp, once no empty lane can still receive an earlier one (S-7).
+// timestamp, once no empty lane can still receive an earlier one (ST-7).
 type merge struct {
 	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
 	empty []*Input

@@ -15,7 +15,7 @@ import (
 
 // Name is the generated name of a store or repartition topic. It contains the operator's index in
 // the topology, so inserting an operator shifts the names of all operators that are built after it
-// (S-94).
+// (ST-94).
 type Name struct {
 	Name     string
 	Explicit bool // the user chose the name, and it only looks generated
@@ -38,7 +38,7 @@ func stripIndex(name string) string {
 }
 
 // namePrefix distinguishes names from clocks in the offset metadata. Kafka Streams preserves
-// entries that it does not know (S-6).
+// entries that it does not know (ST-6).
 const namePrefix = "#"
 
 // recordNames adds the generated names to the offset metadata of partition 0 of each sub-topology

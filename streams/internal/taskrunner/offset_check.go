@@ -114,7 +114,7 @@ func hasOwnOffset(offsets []cluster.Offset) bool {
 }
 
 // checkStateHasOffsets rejects a restored task that has state but no offset that a task has
-// committed (P-15).
+// committed (ST-P15).
 func (t *Task) checkStateHasOffsets() error {
 	if len(t.committed) == 0 || hasOwnOffset(t.committed) {
 		return nil

@@ -16,7 +16,7 @@ import (
 
 // The metadata of a committed offset carries the partition time, so that it survives a restart. The
 // format is that of Kafka Streams: base64 of a version byte, the time and, in version 2, a map from
-// processor names to 64-bit values (S-6). An inputProgress may follow the map. Kafka Streams
+// processor names to 64-bit values (ST-6). An inputProgress may follow the map. Kafka Streams
 // ignores it.
 const metadataVersion = 2
 

@@ -11,7 +11,7 @@ import (
 )
 
 // TestOffsetMetadata checks that offset metadata round-trips and starts with the bytes that Kafka
-// Streams 4.3.1 writes (S-6).
+// Streams 4.3.1 writes (ST-6).
 func TestOffsetMetadata(t *testing.T) {
 	t.Parallel()
 	const at = 1_700_000_000_123

@@ -41,7 +41,7 @@ type Plan struct {
 // Plan returns p. It gives access to a Plan that is embedded in another type.
 func (p *Plan) Plan() *Plan { return p }
 
-// Global is a topic that every instance reads completely into a store (S-66).
+// Global is a topic that every instance reads completely into a store (ST-66).
 type Global struct {
 	Topic string
 	Store StoreSpec
@@ -88,7 +88,7 @@ type Source struct {
 	// Latest starts at the end of a partition that has no committed offset.
 	Latest bool
 	// Internal marks a repartition topic, which the application creates with its ID as a prefix.
-	// Partitions is its partition count; 0 means the largest count upstream (S-92).
+	// Partitions is its partition count; 0 means the largest count upstream (ST-92).
 	Internal   bool
 	Partitions int32
 	Flow       *Flow

@@ -8,7 +8,7 @@ import (
 )
 
 // purgeInterval is how often, in milliseconds, consumed records are deleted from internal topics.
-// These topics have no retention limit of their own (S-95).
+// These topics have no retention limit of their own (ST-95).
 const purgeInterval = moldau.Timestamp(30_000)
 
 // maybePurge deletes repartition records below the committed offsets, and expired prefixes of

@@ -82,7 +82,7 @@ func (q *queue) delayFetch(now time.Time) {
 }
 
 // isRecreated reports whether f has a different topic ID than earlier responses, which means that
-// the topic was deleted and recreated (P-16).
+// the topic was deleted and recreated (ST-P16).
 func (q *queue) isRecreated(f *cluster.Fetched) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()

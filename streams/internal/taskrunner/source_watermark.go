@@ -93,7 +93,8 @@ var ErrFutureTimestamp = errors.New("the timestamp is too far in the future")
 // checkTimestamp returns an error if the decoded record of in must not be processed.
 func (t *Task) checkTimestamp(in *Input) error {
 	if in.Time < 0 {
-		return fmt.Errorf("the timestamp is negative: %d", in.Time) // S-3
+		// As with Kafka Streams' default extractor, this is an error (ST-3).
+		return fmt.Errorf("the timestamp is negative: %d", in.Time)
 	}
 	lead := t.worker.instance.config.MaxTimestampLead
 	if lead == 0 || in.source.Internal || saturate.Millis(in.Time-t.worker.now) <= lead {

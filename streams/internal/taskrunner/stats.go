@@ -13,7 +13,7 @@ import (
 )
 
 // stats holds an instance's counters. Callers look a counter up once and keep the pointer, so that
-// a record costs at most one atomic add (P-7).
+// a record costs at most one atomic add (ST-P7).
 type stats struct {
 	commits            metric.Histogram
 	rollbacks, retries atomic.Int64

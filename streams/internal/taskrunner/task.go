@@ -16,7 +16,7 @@ type Task struct {
 	// In is the input of the current record. It is nil outside record processing, for example
 	// during a commit.
 	In *Input
-	// StreamTime is the highest timestamp processed so far (S-4).
+	// StreamTime is the highest timestamp processed so far (ST-4).
 	StreamTime moldau.Timestamp
 
 	worker           *Worker

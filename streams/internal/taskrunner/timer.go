@@ -22,12 +22,12 @@ type Timer struct {
 const maxTimestamp = moldau.Timestamp(math.MaxInt64)
 
 // ScheduleStreamTime calls f as soon as stream time is known, and then whenever it passes a
-// multiple of d. A jump over several multiples causes one call (S-84).
+// multiple of d. A jump over several multiples causes one call (ST-84).
 func (t *Task) ScheduleStreamTime(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
 	return t.addTimer(&Timer{task: t, node: node, interval: moldau.Timestamp(d.Milliseconds()), f: f})
 }
 
-// ScheduleWallClock calls f every d of wall-clock time (S-85).
+// ScheduleWallClock calls f every d of wall-clock time (ST-85).
 func (t *Task) ScheduleWallClock(node string, d time.Duration, f func(at moldau.Timestamp) error) *Timer {
 	interval := moldau.Timestamp(d.Milliseconds())
 	return t.addTimer(&Timer{

@@ -59,7 +59,7 @@ func (t *Task) TopicName(name string, internal bool) string {
 }
 
 // Send copies r to the partition that Java's default partitioner chooses for its key. Records with
-// a null key stick to one partition for 4096 records (S-27).
+// a null key stick to one partition for 4096 records (ST-27).
 func (t *Topic) Send(r *record.Record) {
 	if r.Key != nil {
 		t.SendBy(partitioning.Murmur2, r.Key, r)

@@ -35,12 +35,12 @@ func (c TopicConfigs) forTopic(name string) map[string]string {
 }
 
 // requiredConfigs returns, for each internal topic by its name without the application ID, the
-// configs without which the brokers would delete records or change their timestamps (S-95).
+// configs without which the brokers would delete records or change their timestamps (ST-95).
 func (p *Plan) requiredConfigs() map[string]map[string]string {
 	all := make(map[string]map[string]string)
 	add := func(name, policy string) {
 		all[name] = map[string]string{"cleanup.policy": policy, "message.timestamp.type": "CreateTime"}
-		if policy != "compact" { // maybePurge deletes by offset or event time, which retention cannot do (J10)
+		if policy != "compact" { // maybePurge deletes by offset or event time, which retention cannot do (ST-J10)
 			all[name]["retention.ms"] = "-1"
 			all[name]["retention.bytes"] = "-1"
 		}
