@@ -102,6 +102,11 @@ var importRules = []importRule{
 		reason:    "the coordinator runtime is independent of the state machines that it runs",
 	},
 	{
+		layer:     "internal/node/status",
+		mayImport: upToCore + " internal/node/partition internal/node/prelogin",
+		reason:    "components write their own metrics and warnings, so status does not know them",
+	},
+	{
 		layer:     "internal/tools",
 		mayImport: upToCore + " internal/node",
 		reason:    "offline tools work on files, with the same code as the broker",

@@ -95,6 +95,20 @@ func (w *Writer) Gauge(name, help string, value float64, labels ...string) {
 	w.writeSample(name, "gauge", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)
 }
 
+// IntGauge writes a gauge that counts something.
+func (w *Writer) IntGauge(name, help string, value int, labels ...string) {
+	w.Gauge(name, help, float64(value), labels...)
+}
+
+// BoolGauge writes a gauge that is 1 if value is true, and otherwise 0.
+func (w *Writer) BoolGauge(name, help string, value bool, labels ...string) {
+	n := 0
+	if value {
+		n = 1
+	}
+	w.IntGauge(name, help, n, labels...)
+}
+
 // FloatCounter writes a floating-point counter.
 func (w *Writer) FloatCounter(name, help string, value float64, labels ...string) {
 	w.writeSample(name, "counter", help, name, strconv.FormatFloat(value, 'g', -1, 64), labels)

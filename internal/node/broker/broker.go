@@ -128,6 +128,7 @@ type Broker struct {
 	prelogin       *prelogin.Limiter
 	boundListeners map[string]boundListener // by listener name
 	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
+	reporting      status.Components
 	statusPages    atomic.Pointer[http.Handler]
 	console        atomic.Pointer[Console] // nil while there is none
 	version        string
@@ -361,6 +362,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Partitions:      b.partitions,
 		Logs:            b.logs,
 		Listener:        replicaListener{b},
+		TopicExists:     b.topicExists,
 	})
 	b.newCoordinators()
 	b.producerIDs = transactions.NewProducerIDPool(b.member)
@@ -418,6 +420,7 @@ func (b *Broker) createComponents(context.Context) error {
 		},
 	})
 	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
+	b.reporting = b.reportingComponents()
 	return nil
 }
 

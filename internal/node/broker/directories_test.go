@@ -243,7 +243,7 @@ func checkOffline(t *testing.T, b *Broker, dir string) {
 		}
 	})
 	failedDirs := 0
-	for _, d := range (statusSource{b}).LogDirs() {
+	for _, d := range b.logs.DescribeDirs() {
 		if d.Failure != nil {
 			failedDirs++
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
@@ -37,26 +36,6 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 			}
 		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
-}
-
-// Groups implements status.Source.
-func (s statusSource) Groups() status.Groups {
-	g := status.Groups{ByState: make(map[group.State]int), Consumers: make(map[group.State]int)}
-	g.Coordinator = s.b.groups.Stats()
-	s.b.groups.Each(func(_ int32, m *group.Groups) {
-		c := m.Count()
-		for state, n := range c.ByState {
-			g.ByState[state] += n
-		}
-		for state, n := range c.Consumers {
-			g.Consumers[state] += n
-		}
-		g.Offsets += c.Offsets
-		g.Positions = m.AppendPositions(g.Positions)
-	})
-	g.Rebalances = s.b.journal.totals()
-	g.PendingRegexes = s.b.api.PendingRegexResolutions()
-	return g
 }
 
 // deleteTopicOffsets makes the group coordinators of this broker delete the offsets of the topics

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"github.com/moldau/moldau/internal/core/group"
-	"github.com/moldau/moldau/internal/node/status"
 )
 
 // The journal's entry limits, per group and in total. An entry takes a few kilobytes at most, so
@@ -22,7 +21,7 @@ type groupJournal struct {
 	mu struct {
 		sync.Mutex
 		entries []*group.Rebalance
-		totals  status.Rebalances
+		totals  rebalanceTotals
 	}
 }
 
@@ -78,13 +77,10 @@ func (j *groupJournal) forGroup(name string) []group.Rebalance {
 	return list
 }
 
-func (j *groupJournal) totals() status.Rebalances {
+func (j *groupJournal) totals() rebalanceTotals {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	s := j.mu.totals
 	s.ByCause = maps.Clone(s.ByCause)
 	return s
 }
-
-// Journal implements status.Source.
-func (s statusSource) Journal(name string) []group.Rebalance { return s.b.journal.forGroup(name) }

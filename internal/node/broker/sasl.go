@@ -19,7 +19,7 @@ import (
 type nodeSASL struct {
 	config         config.SASL
 	logins         map[string]saslclient.Mechanism // for connections to other nodes, by listener name
-	authenticators map[string]*sasl.Authenticator  // by listener name
+	authenticators sasl.Authenticators
 	initialUsers   []*schema.ScramCredential
 }
 
@@ -41,7 +41,7 @@ func (b *Broker) loadSASL() (err error) {
 
 // createAuthenticators creates the authenticator of each SASL listener.
 func (b *Broker) createAuthenticators(ctx context.Context) (err error) {
-	b.sasl.authenticators = make(map[string]*sasl.Authenticator)
+	b.sasl.authenticators = make(sasl.Authenticators)
 	for listener, mechanisms := range b.sasl.config.Listeners {
 		b.sasl.authenticators[listener], err = sasl.New(ctx, sasl.Options{
 			Env:          b.env,
@@ -148,12 +148,4 @@ func hasOtherPassword(im *metadata.Image, user, password string) bool {
 		stored := im.ScramCredential(user, mechanism)
 		return stored != nil && !sasl.HasPassword(stored, password)
 	})
-}
-
-func (b *Broker) loginCounts() map[string]*sasl.Counters {
-	counts := make(map[string]*sasl.Counters)
-	for listener, a := range b.sasl.authenticators {
-		counts[listener] = &a.Counters
-	}
-	return counts
 }

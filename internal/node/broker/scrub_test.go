@@ -40,9 +40,9 @@ func TestScrubFindsCorruption(t *testing.T) {
 	}
 	const fastScrub = "moldau.scrub.bytes.per.second=1000000000"
 	b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
-	sealed := func() bool { return statusSource{b}.Scrubs().Bytes >= 500_000 }
+	sealed := func() bool { return b.logs.ScrubStatus().Bytes >= 500_000 }
 	poll.Until(t, "the segment at the saved position is read", sealed)
-	if all := (statusSource{b}).Scrubs(); len(all.Corruptions) > 0 || all.Bytes > 2_100_000 {
+	if all := b.logs.ScrubStatus(); len(all.Corruptions) > 0 || all.Bytes > 2_100_000 {
 		t.Errorf("the scrubber did not resume at the saved position: %+v", all)
 	}
 	stop()
@@ -61,7 +61,7 @@ func TestScrubFindsCorruption(t *testing.T) {
 			}
 		}
 		b, stop = start(t, dir, fastScrub, "moldau.http.listener=127.0.0.1:0")
-		poll.Until(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+		poll.Until(t, "the corruption is found", func() bool { return len(b.logs.ScrubStatus().Corruptions) > 0 })
 		if p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0); !p.Online() {
 			t.Error("the partition is offline")
 		}
@@ -84,8 +84,8 @@ func TestScrubFindsCorruption(t *testing.T) {
 		t.Fatal(err)
 	}
 	b, _ = start(t, dir, fastScrub)
-	poll.Until(t, "the restored segment is read", func() bool { return statusSource{b}.Scrubs().Bytes >= 1_000_000 })
-	if d := (statusSource{b}).Scrubs().Corruptions; len(d) > 0 {
+	poll.Until(t, "the restored segment is read", func() bool { return b.logs.ScrubStatus().Bytes >= 1_000_000 })
+	if d := b.logs.ScrubStatus().Corruptions; len(d) > 0 {
 		t.Errorf("findings after the restore: %v", d)
 	}
 }
@@ -102,7 +102,7 @@ func TestKnownCorruptionIsNotServed(t *testing.T) {
 	stop()
 	flipBit(t, filepath.Join(dir, "t-0", "00000000000000000000.log"), 400_000)
 	b, _ = start(t, dir, "moldau.scrub.bytes.per.second=1000000000")
-	poll.Until(t, "the corruption is found", func() bool { return len(statusSource{b}.Scrubs().Corruptions) > 0 })
+	poll.Until(t, "the corruption is found", func() bool { return len(b.logs.ScrubStatus().Corruptions) > 0 })
 	p := b.partitions.Get(b.cluster.Image().Topic("t").ID, 0)
 	for offset, want := range []errcode.Code{errcode.None, errcode.KafkaStorageError, errcode.None} {
 		r := p.Read(partition.ReadRequest{

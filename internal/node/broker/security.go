@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"strings"
@@ -17,13 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
-const (
-	// reloadInterval is the time between two checks of the key store and trust store files.
-	reloadInterval = time.Second
-	// expiryWarning is how long before a certificate expires /healthz warns about it. Short-lived
-	// certificates are commonly valid for a day or more and renewed after two thirds of that.
-	expiryWarning = 6 * time.Hour
-)
+// reloadInterval is the time between two checks of the key store and trust store files.
+const reloadInterval = time.Second
 
 // CheckConfig returns the error with which the static config, or a key store or trust store that it
 // names, would stop the start of a node on this machine.
@@ -103,23 +97,4 @@ func (b *Broker) httpPrincipal(r *http.Request) string {
 		}
 	}
 	return server.Anonymous
-}
-
-// certificateWarnings describes, for /healthz, the listeners whose certificates need attention.
-func (b *Broker) certificateWarnings() (warnings []string) {
-	for _, s := range b.certs.Status() {
-		if s.Failure != "" {
-			warnings = append(warnings,
-				fmt.Sprintf("listener %s cannot reload its TLS stores: %s", s.Listener, s.Failure))
-		}
-		if s.PrincipalChange != "" {
-			warnings = append(warnings, s.PrincipalChange)
-		}
-		if !s.Expiry.IsZero() && s.Expiry.Sub(b.env.Clock.Now()) < expiryWarning {
-			warnings = append(warnings,
-				fmt.Sprintf("the certificate of listener %s is valid only until %s; replace its key store",
-					s.Listener, s.Expiry.UTC().Format(time.RFC3339)))
-		}
-	}
-	return warnings
 }

@@ -7,21 +7,17 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"slices"
 	"syscall"
 
-	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/node/audit"
-	"github.com/moldau/moldau/internal/node/cluster"
-	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/kit/metric"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/prelogin"
-	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/ident"
-	"github.com/moldau/moldau/internal/store/filecache"
 )
 
 // statusKey is the config key for the address of the status pages.
@@ -64,37 +60,65 @@ func (b *Broker) reportedStaticConfig() map[string]string {
 // openStatus switches to the complete status pages, which need all components.
 func (b *Broker) openStatus() {
 	pages := status.New(status.Options{
-		Source:       statusSource{b},
-		Version:      b.version,
-		StartedAt:    b.startedAt,
-		Now:          b.env.Clock.Now,
-		Waiting:      b.waiting,
-		Quotas:       b.quotas.Usage,
-		Logins:       b.loginCounts,
-		Warnings:     b.warnings,
-		Prelogin:     b.prelogin,
-		Health:       b.health.Status,
-		ClockSkew:    b.clock.Skew,
-		Strays:       b.logs.Strays,
-		Certificates: b.certs.Status,
-		Tier:         b.tier,
-		RemoteReader: b.remoteReader,
+		Source:     statusSource{b},
+		Storage:    b.logs,
+		Components: b.reporting,
+		Version:    b.version,
+		StartedAt:  b.startedAt,
+		Now:        b.env.Clock.Now,
+		Waiting:    b.waiting,
+		Health:     b.health.Status,
 	})
 	b.statusPages.Store(&pages)
 }
 
-// warnings describes the problems of this node that its replicas do not show.
-func (b *Broker) warnings() []string {
-	return slices.Concat(b.health.Warnings(), b.foreignWarnings(), b.formation.Warnings(),
-		b.certificateWarnings(), b.tierWarnings(), b.logs.Warnings(),
-		b.clockWarnings(), b.lostRetentionWarnings())
+// reportingComponents lists the components that have metrics or warnings, in the order of the warnings.
+func (b *Broker) reportingComponents() (c status.Components) {
+	c.Add(b.health)
+	c.Add(status.WarningsFunc(b.foreignWarnings))
+	c.Add(b.formation)
+	if b.certs.Enabled() {
+		c.Add(b.certs)
+		c.Add(status.MetricsFunc(b.server.Metrics().WriteTLSMetrics))
+	}
+	if b.tier != nil {
+		c.Add(b.tier)
+		c.Add(b.remoteReader)
+	}
+	c.Add(b.logs)
+	if b.config.IsBroker() {
+		c.Add(b.clock)
+		c.Add(b.replicas)
+		c.Add(b.isr)
+		c.Add(b.fetchers)
+		c.Add(status.MetricsFunc(b.writeFetchSessions))
+		c.Add(groupMetrics{b})
+		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
+	} else {
+		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
+	}
+	if b.config.IsController() {
+		c.Add(b.controller)
+	}
+	c.Add(status.WarningsFunc(b.lostRetentionWarnings))
+	c.Add(b.cluster)
+	c.Add(b.server.Metrics())
+	c.Add(b.prelogin)
+	c.Add(b.sasl.authenticators)
+	c.Add(b.audit)
+	c.Add(b.quotas)
+	return c
 }
 
-func (b *Broker) clockWarnings() []string {
-	if !b.config.IsBroker() {
-		return nil // the brokers report the clock of a dedicated controller
-	}
-	return b.clock.Warnings()
+// warnings describes the problems of this node that its replicas do not show.
+func (b *Broker) warnings() []string { return b.reporting.Warnings() }
+
+// topicExists reports whether the published metadata has a topic with that name.
+func (b *Broker) topicExists(name string) bool { return b.cluster.Image().Topic(name) != nil }
+
+func (b *Broker) writeFetchSessions(w *metric.Writer) {
+	count, partitions, evictions := b.api.FetchSessions()
+	writeFetchSessions(w, count, partitions, evictions)
 }
 
 func (b *Broker) serveStatus() {
@@ -144,64 +168,15 @@ func (b *Broker) listenStatus() (net.Listener, error) {
 // statusSource adapts a Broker to status.Source.
 type statusSource struct{ b *Broker }
 
-func (s statusSource) Stage() status.Stage                 { return status.Stage(s.b.stage.Load()) }
-func (s statusSource) Self() ident.BrokerID                { return s.b.config.NodeID }
-func (s statusSource) ClusterID() string                   { return s.b.logs.ClusterID() }
-func (s statusSource) Image() *metadata.Image              { return s.b.cluster.Image() }
-func (s statusSource) Controller() cluster.ControllerStats { return s.b.controller.Stats() }
-func (s statusSource) CommittedOffset() moldau.Offset      { return s.b.cluster.Committed().Offset() }
-func (s statusSource) Quorum() quorum.Status               { return s.b.cluster.Quorum() }
-func (s statusSource) Partitions() []*partition.Partition  { return s.b.partitions.All() }
-func (s statusSource) Server() *server.Metrics             { return s.b.server.Metrics() }
-func (s statusSource) FetchSessions() (sessions, partitions int, evictions int64) {
-	return s.b.api.FetchSessions()
-}
+func (s statusSource) Stage() status.Stage                   { return status.Stage(s.b.stage.Load()) }
+func (s statusSource) Self() ident.BrokerID                  { return s.b.config.NodeID }
+func (s statusSource) ClusterID() string                     { return s.b.logs.ClusterID() }
+func (s statusSource) Image() *metadata.Image                { return s.b.cluster.Image() }
+func (s statusSource) Partitions() []*partition.Partition    { return s.b.partitions.All() }
+func (s statusSource) IsActiveController() bool              { return s.b.cluster.Quorum().Leading }
+func (s statusSource) QuorumWarnings() []string              { return s.b.controller.QuorumWarnings() }
+func (s statusSource) Journal(name string) []group.Rebalance { return s.b.journal.forGroup(name) }
 
 func (s statusSource) Roles() (broker, controller bool) {
 	return s.b.config.IsBroker(), s.b.config.IsController()
-}
-
-func (s statusSource) Replication() status.Replication {
-	isr := s.b.isr
-	r := status.Replication{
-		Fetchers:    s.b.fetchers.Stats(),
-		ISRShrinks:  isr.Shrinks.Load(),
-		ISRExpands:  isr.Expands.Load(),
-		ISRFailures: isr.Failures.Load(),
-	}
-	r.UnfinishedRepairs, r.ReplacedLogs = s.b.replicas.RepairStats()
-	return r
-}
-
-func (s statusSource) Observers() []quorum.VoterStatus { return s.b.cluster.Raft().Observers() }
-
-func (s statusSource) AuditCounts() []audit.Count { return s.b.audit.Counts() }
-
-func (s statusSource) Files() filecache.Stats { return s.b.logs.FileStats() }
-
-func (s statusSource) Topics() map[string]*partition.TopicStats { return s.b.replicas.TopicStats() }
-
-func (s statusSource) Cleaner() logmanager.CleanerStatus { return s.b.logs.CleanerStatus() }
-
-// FailingTasks implements status.Source.
-func (s statusSource) FailingTasks() int { return len(s.b.logs.FailingTasks()) }
-
-func (s statusSource) Scrubs() logmanager.ScrubStatus { return s.b.logs.ScrubStatus() }
-
-func (s statusSource) Recovery() logmanager.RecoveryStatus { return s.b.logs.RecoveryStatus() }
-
-func (s statusSource) LogDirs() []status.LogDir {
-	var dirs []status.LogDir
-	for _, d := range s.b.logs.DescribeDirs() {
-		dirs = append(dirs, status.LogDir{
-			Path:    d.Path,
-			Total:   d.Total,
-			Free:    d.Free,
-			Failure: d.Failure,
-			Space:   d.Space,
-			Flusher: d.Flusher,
-			Futures: len(d.Futures),
-		})
-	}
-	return dirs
 }

@@ -55,13 +55,15 @@ func (b *Broker) createTier() {
 		Controller: b.member,
 		Partitions: b.partitions,
 		Requests:   b.server.Metrics().Transfers,
+		TopicStats: func() map[string]*partition.TopicStats { return b.replicas.TopicStats() },
 	})
 	b.onStop(b.stopTier)
 	b.remoteReader = remotereader.New(remotereader.Options{
-		Env:      b.env,
-		Logger:   b.logger,
-		Store:    b.objects,
-		Settings: b.config.RemoteStorage,
+		Env:         b.env,
+		Logger:      b.logger,
+		Store:       b.objects,
+		Settings:    b.config.RemoteStorage,
+		TopicExists: b.topicExists,
 		IsCommitted: func(p remote.Partition, s metadata.RemoteSegment) bool {
 			return b.cluster.Committed().RemoteLog(p.Topic, p.Index).Contains(s)
 		},
@@ -102,11 +104,4 @@ func (b *Broker) notifyTier(p *partition.Partition) {
 	if b.tier != nil {
 		b.tier.Notify(p)
 	}
-}
-
-func (b *Broker) tierWarnings() []string {
-	if b.tier == nil {
-		return nil
-	}
-	return append(b.tier.Warnings(), b.remoteReader.Warnings()...)
 }

@@ -5,7 +5,6 @@ import (
 
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
-	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
@@ -51,26 +50,4 @@ func (b *Broker) hangingTxnMargin() time.Duration {
 // coordinator will end.
 func (b *Broker) abortHanging() {
 	b.markers.AbortHanging(b.clock.Now().Add(-b.config.Transactions.TimeoutMax - b.hangingTxnMargin()))
-}
-
-// Transactions implements status.Source.
-func (s statusSource) Transactions() status.Transactions {
-	t := status.Transactions{ByState: make(map[txn.State]int)}
-	t.Coordinator = s.b.transactions.Stats()
-	s.b.transactions.Each(func(_ int32, m *txn.Transactions) {
-		c := m.Count()
-		for state, n := range c.ByState {
-			t.ByState[state] += n
-		}
-		t.AwaitingMarkers += c.Deferred
-	})
-	before := s.b.clock.Now().Add(-s.b.config.Transactions.TimeoutMax - lateTxnMargin)
-	for _, p := range s.b.partitions.All() {
-		if p.IsLeader() && len(p.LateTransactions(before)) > 0 {
-			t.LatePartitions++
-		}
-	}
-	t.HangingAborted = s.b.markers.HangingAborted()
-	t.QueuedVerifications, t.QueuedMarkers = s.b.txnCluster.Queued()
-	return t
 }

@@ -105,3 +105,8 @@ func (t *Table) Hosted(topic *metadata.Topic, index int32) (*Partition, errcode.
 	}
 	return p, errcode.None
 }
+
+// CompareByName orders partitions by topic and index.
+func CompareByName(a, b *Partition) int {
+	return cmp.Or(cmp.Compare(a.Name.Topic, b.Name.Topic), cmp.Compare(a.Name.Partition, b.Name.Partition))
+}

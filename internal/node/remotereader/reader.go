@@ -39,6 +39,8 @@ type Options struct {
 	// IsCommitted reports whether s is in the newest known remote log of p. The object of any other
 	// segment may be missing. IsCommitted must not block.
 	IsCommitted func(p remote.Partition, s metadata.RemoteSegment) bool
+	// TopicExists selects the topics that get series of their own in the metrics.
+	TopicExists func(topic string) bool
 }
 
 // Reader reads remote logs. It is safe for concurrent use.

@@ -39,6 +39,7 @@ type Manager struct {
 	fetchers        *fetcher.Manager
 	clock           env.Clock
 	assignDirectory AssignDirectoryFunc
+	topicExists     func(topic string) bool
 
 	updating chan struct{}   // one slot; held by Reconcile and by a repair pass
 	image    *metadata.Image // the last one reconciled; guarded by updating
@@ -81,6 +82,8 @@ type Options struct {
 	Fetchers        *fetcher.Manager
 	Clock           env.Clock
 	AssignDirectory AssignDirectoryFunc
+	// TopicExists selects the topics that get series of their own in the metrics.
+	TopicExists func(topic string) bool
 }
 
 // AssignDirectoryFunc asks the controller to record the log directory of a replica. It does not
@@ -100,6 +103,7 @@ func New(opt Options) *Manager {
 		fetchers:        opt.Fetchers,
 		clock:           opt.Clock,
 		assignDirectory: opt.AssignDirectory,
+		topicExists:     opt.TopicExists,
 		updating:        make(chan struct{}, 1),
 		flushingTopics:  make(map[string]bool),
 	}

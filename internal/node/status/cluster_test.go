@@ -8,8 +8,7 @@ import (
 	"testing"
 
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/node/logmanager"
-	"github.com/moldau/moldau/internal/node/quorum"
+	"github.com/moldau/moldau/internal/kit/metric/metrictest"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -56,9 +55,9 @@ func newClusterSource(t *testing.T, partitions ...schema.Partition) *fakeSource 
 }
 
 // expectMetrics checks the values of series. An empty value means that the series is absent.
-func expectMetrics(t *testing.T, src Source, want map[string]string) {
+func expectMetrics(t *testing.T, src *fakeSource, want map[string]string) {
 	t.Helper()
-	have := parseMetrics(t, bodyOf(get(t, src, "/metrics")))
+	have := metrictest.Parse(t, bodyOf(get(t, src, "/metrics")))
 	for name, value := range want {
 		if have[name] != value {
 			t.Errorf("%s is %q, want %q", name, have[name], value)
@@ -108,48 +107,34 @@ func TestOnlyTheActiveControllerReportsTheCluster(t *testing.T) {
 		schema.Partition{Leader: ident.NoBroker, Replicas: ids{fenced, healthy}},
 		schema.Partition{Leader: healthy, Replicas: ids{fenced, healthy}, ISR: ids{healthy}},
 	)
-	src.quorum.IsVoter = true
-	src.quorum.Voters = []quorum.VoterStatus{{Voter: quorum.Voter{ID: healthy}, End: 6, LastFetch: 1_058_000}}
-	const controller, voter = "kafka_controller_kafkacontroller_", `{node="1",directory="AAAAAAAAAAAAAAAAAAAAAA"}`
 	gauges := map[string]string{
-		controller + "activecontrollercount":                    "1",
-		controller + "activebrokercount":                        "3",
-		controller + "fencedbrokercount":                        "1",
-		controller + "globaltopiccount":                         "1",
-		controller + "globalpartitioncount":                     "5",
-		controller + "offlinepartitionscount":                   "4",
-		controller + "preferredreplicaimbalancecount":           "3",
-		`moldau_partitions_offline{cause="broker_down"}`:        "2",
-		`moldau_partitions_offline{cause="replica_offline"}`:    "1",
-		`moldau_partitions_offline{cause="no_eligible_leader"}`: "1",
+		"kafka_controller_kafkacontroller_offlinepartitionscount": "4",
+		`moldau_partitions_offline{cause="broker_down"}`:          "2",
+		`moldau_partitions_offline{cause="replica_offline"}`:      "1",
+		`moldau_partitions_offline{cause="no_eligible_leader"}`:   "1",
 	}
 	expectMetrics(t, src, gauges)
-	expectMetrics(t, src, map[string]string{
-		"moldau_quorum_replica_lag_entries" + voter:     "4",
-		"moldau_quorum_replica_silence_seconds" + voter: "2", "moldau_metadata_unapplied_entries": "3",
-	})
 
-	src.quorum.Leading = false
+	src.leading = false
 	for name := range gauges {
 		gauges[name] = "0"
 	}
-	gauges["moldau_quorum_replica_lag_entries"+voter] = ""
 	expectMetrics(t, src, gauges)
 }
 
 func TestMetricsDependOnTheRoles(t *testing.T) {
 	t.Parallel()
-	const ofBroker, ofController = "kafka_server_kafkaserver_brokerstate", "kafka_controller_kafkacontroller_activecontrollercount"
+	const ofBroker = "kafka_server_kafkaserver_brokerstate"
+	const ofController = "kafka_controller_kafkacontroller_offlinepartitionscount"
 	src := newClusterSource(t)
 	src.notBroker = true
-	expectMetrics(t, src, map[string]string{ofBroker: "", ofController: "1"})
+	expectMetrics(t, src, map[string]string{ofBroker: "", ofController: "0"})
 	src.notBroker = false
 	src.notController = true
-	src.quorum.Leading = false
+	src.leading = false
 	expectMetrics(t, src, map[string]string{
 		ofBroker:     "3",
 		ofController: "",
-		`kafka_server_raftmetrics_current_state{current_state="observer"}`: "1",
 	})
 
 	src.stage = Stopping
@@ -172,10 +157,8 @@ func TestFailuresOfOtherNodesAreWarnings(t *testing.T) {
 			t.Errorf("not ready: %s", body)
 		}
 	}
-	src.quorum.Voters = []quorum.VoterStatus{{Voter: quorum.Voter{ID: 20, Address: "c:1"}, LastFetch: 1_000_000}}
+	src.quorumWarnings = []string{"voter 20 at c:1 does not respond"}
 	expect("broker 2 is down", "voter 20 at c:1 does not respond", "min.insync.replicas: 1")
-	src.quorum = quorum.Status{NoLeader: errors.New("voters 1 and 2 are unreachable")}
-	expect("voters 1 and 2 are unreachable")
 }
 
 func TestReadyOnceTheReplicasHaveCaughtUp(t *testing.T) {
@@ -230,13 +213,6 @@ func TestLeaderReportsAnOfflinePartitionThatTheMetadataDoesNotShow(t *testing.T)
 		byCause: "1",
 		"kafka_controller_kafkacontroller_offlinepartitionscount": "1",
 	})
-	src.notController, src.quorum.Leading = true, false
+	src.notController, src.leading = true, false
 	expectMetrics(t, src, map[string]string{byCause: "1"})
-}
-
-func TestCorruptionThatTheScrubberFoundIsCounted(t *testing.T) {
-	t.Parallel()
-	src := newClusterSource(t, schema.Partition{Leader: self, Replicas: ids{self}, ISR: ids{self}})
-	src.scrubs.Corruptions = []logmanager.Corruption{{Partition: src.partitions[0].Name, Reason: "the CRC is wrong"}}
-	expectMetrics(t, src, map[string]string{"moldau_partitions_corrupt": "1"})
 }

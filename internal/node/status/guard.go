@@ -59,17 +59,3 @@ type statusRecorder struct {
 func (s *statusRecorder) Header() http.Header         { return s.header }
 func (s *statusRecorder) Write(p []byte) (int, error) { return len(p), nil }
 func (s *statusRecorder) WriteHeader(code int)        { s.code = code }
-
-func (s *scrape) writeSecurity() {
-	s.gauge("moldau_acls", "ACLs in this node's metadata", s.image.ACLCount())
-	counts := s.src.AuditCounts()
-	for _, c := range counts {
-		s.Counter("moldau_audit_events_total",
-			"Logins, failed logins, denials and administrative changes", c.Total, "event", c.Event.String())
-	}
-	for _, c := range counts {
-		s.Counter("moldau_audit_events_omitted_total",
-			"Events that the audit log counted in a summary instead of writing them", c.Omitted, "event",
-			c.Event.String())
-	}
-}

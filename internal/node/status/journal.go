@@ -8,33 +8,6 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 )
 
-// Rebalances holds totals over the rebalances that this broker has coordinated since startup.
-type Rebalances struct {
-	ByCause    map[group.Cause]int64
-	Duration   time.Duration
-	Moved      int64         // partitions whose owner changed
-	TotalPause time.Duration // time not consumed, summed over partitions
-}
-
-// causes lists every cause, so that each series is exported before its first rebalance.
-var causes = [...]group.Cause{
-	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout,
-	group.CauseRebalanceTimeout, group.CauseSubscription,
-	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
-}
-
-func (s *scrape) writeRebalances(r Rebalances) {
-	for _, c := range causes {
-		s.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c],
-			"cause", string(c))
-	}
-	s.Seconds("moldau_group_rebalance_seconds_total",
-		"Time that groups spent rebalancing, that is, neither stable nor empty", r.Duration)
-	s.Counter("moldau_group_partitions_moved_total", "Partitions whose owner changed in a rebalance", r.Moved)
-	s.Seconds("moldau_group_partitions_stopped_seconds_total",
-		"Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
-}
-
 // journalPage is the JSON response for a group's rebalance journal.
 type journalPage struct {
 	Cluster    string         `json:"clusterId"`

@@ -96,14 +96,3 @@ func (p *probeCache) statusOf(next http.Handler, r *http.Request) int {
 	p.validUntil = end.Add(min(9*end.Sub(start), probeAgeMax))
 	return p.code
 }
-
-func (s *scrape) writePrelogin(stats prelogin.Stats) {
-	s.gauge("moldau_prelogin_connections", "Connections that have not logged in, and all HTTP connections",
-		stats.Connections)
-	s.gauge("moldau_prelogin_connections_limit", "Maximum number of connections that have not logged in",
-		stats.ConnectionsMax)
-	s.Counter("moldau_prelogin_evicted_total", "Connections closed before their login because there were too many",
-		stats.Evicted)
-	s.Counter("moldau_prelogin_delayed_failures_total", "Failed logins reported late because there were too many",
-		stats.DelayedFailures)
-}

@@ -102,11 +102,6 @@ func (s *scrape) writeProcess(opt Options) {
 	if p.CPU >= 0 {
 		s.Seconds("process_cpu_seconds_total", "CPU time in user and system mode", p.CPU)
 	}
-	if opt.ClockSkew != nil {
-		s.Gauge("moldau_clock_skew_seconds",
-			"How far this broker's clock is ahead of the cluster's time; negative if behind, and 0 within 10 seconds",
-			opt.ClockSkew().Seconds())
-	}
 	if !opt.StartedAt.IsZero() {
 		s.Gauge("process_start_time_seconds",
 			"Start time of the process, in seconds since the Unix epoch", float64(opt.StartedAt.UnixMilli())/1000)
@@ -130,6 +125,6 @@ func (s *scrape) writeProcess(opt Options) {
 			s.Gauge(m.name, m.help, float64(v))
 		}
 	}
-	s.gauge("go_info", "Go version that Moldau was built with", 1, "version", runtime.Version())
-	s.gauge("moldau_build_info", "Moldau version", 1, "version", opt.Version)
+	s.IntGauge("go_info", "Go version that Moldau was built with", 1, "version", runtime.Version())
+	s.IntGauge("moldau_build_info", "Moldau version", 1, "version", opt.Version)
 }

@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
@@ -36,7 +35,7 @@ func (e *endpoints) notReadyReasons() []string {
 	}
 	if open < len(all) {
 		return []string{fmt.Sprintf("recovering: %d of %d partitions are open%s",
-			open, len(all), formatRecovery(src.Recovery()))}
+			open, len(all), e.Storage.RecoveryProgress())}
 	}
 	if self := src.Image().Broker(src.Self()); self != nil && self.Fenced {
 		return []string{"fenced: the active controller has not received this broker's heartbeats"}
@@ -62,39 +61,16 @@ func countCatchingUp(src Source) (n int, example moldau.TopicPartition) {
 	im, self := src.Image(), src.Self()
 	for _, p := range src.Partitions() {
 		meta := partitionMetadata(im, p)
-		if meta == nil || im.Leader(meta) == ident.NoBroker || p.IsOffline() || !meta.HasReplica(self) ||
-			slices.Contains(meta.ISR, self) || slices.Contains(meta.ReassignmentAndELR().Adding, self) {
+		if meta == nil {
 			continue
 		}
-		n, example = n+1, p.Name
+		canFetch := im.Leader(meta) != ident.NoBroker && !p.IsOffline()
+		isOutOfSync := meta.HasReplica(self) && !slices.Contains(meta.ISR, self)
+		isBeingAdded := slices.Contains(meta.ReassignmentAndELR().Adding, self)
+		if canFetch && isOutOfSync && !isBeingAdded {
+			n++
+			example = p.Name
+		}
 	}
 	return n, example
 }
-
-// formatRecovery describes the progress of log recovery. It returns "" if no bytes have been read.
-func formatRecovery(r logmanager.RecoveryStatus) string {
-	done := r.Read
-	for _, u := range r.Active {
-		done += u.Done
-	}
-	if done == 0 {
-		return ""
-	}
-	text := fmt.Sprintf(", %s verified", mebibytes(done))
-	for i, u := range r.Active {
-		if i == listedRecoveriesMax {
-			return text + fmt.Sprintf(" and of %d more logs", len(r.Active)-i)
-		}
-		sep := ", "
-		if i == 0 {
-			sep = "; now "
-		}
-		text += fmt.Sprintf("%s%s of %s of %s", sep, mebibytes(u.Done), mebibytes(u.Total), u.Partition)
-	}
-	return text
-}
-
-// listedRecoveriesMax is the number of recovering logs that /readyz lists.
-const listedRecoveriesMax = 3
-
-func mebibytes(n int64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }

@@ -9,33 +9,41 @@ func (s *scrape) writePartitionReplicas() {
 		name, help string
 		value      func(p *metadata.Partition, minISR int) int
 	}{
-		{"replicascount", "Replicas of a partition that this broker leads", func(p *metadata.Partition, _ int) int {
-			return len(p.Replicas)
-		}},
-		{"insyncreplicascount", "In-sync replicas of a partition that this broker leads", func(
-			p *metadata.Partition, _ int,
-		) int {
-			return len(p.ISR)
-		}},
-		{"underreplicated", "1 if this broker leads the partition and it has an out-of-sync replica", func(
-			p *metadata.Partition, _ int,
-		) int {
-			return boolToInt(isUnderReplicated(p))
-		}},
-		{"underminisr", "1 if the ISR is smaller than min.insync.replicas", func(
-			p *metadata.Partition, minISR int,
-		) int {
-			return boolToInt(len(p.ISR) < minISR)
-		}},
-		{"atminisr", "1 if the ISR size equals min.insync.replicas", func(p *metadata.Partition, minISR int) int {
-			return boolToInt(len(p.ISR) == minISR)
-		}},
+		{
+			name:  "replicascount",
+			help:  "Replicas of a partition that this broker leads",
+			value: func(p *metadata.Partition, _ int) int { return len(p.Replicas) },
+		},
+		{
+			name:  "insyncreplicascount",
+			help:  "In-sync replicas of a partition that this broker leads",
+			value: func(p *metadata.Partition, _ int) int { return len(p.ISR) },
+		},
+		{
+			name:  "underreplicated",
+			help:  "1 if this broker leads the partition and it has an out-of-sync replica",
+			value: func(p *metadata.Partition, _ int) int { return boolToInt(isUnderReplicated(p)) },
+		},
+		{
+			name:  "underminisr",
+			help:  "1 if the ISR is smaller than min.insync.replicas",
+			value: func(p *metadata.Partition, minISR int) int { return boolToInt(len(p.ISR) < minISR) },
+		},
+		{
+			name:  "atminisr",
+			help:  "1 if the ISR size equals min.insync.replicas",
+			value: func(p *metadata.Partition, minISR int) int { return boolToInt(len(p.ISR) == minISR) },
+		},
 	} {
 		for _, r := range s.partitions {
 			meta := partitionMetadata(s.image, r.Partition)
-			if meta != nil && meta.Leader == s.src.Self() && !(r.unwritten && len(meta.ISR) == len(meta.Replicas)) {
+			if meta == nil || meta.Leader != s.src.Self() {
+				continue
+			}
+			isFullyReplicated := len(meta.ISR) == len(meta.Replicas)
+			if !r.unwritten || !isFullyReplicated {
 				minISR := meta.MinISR(r.Settings().MinInSync)
-				s.gauge("kafka_cluster_partition_"+g.name, g.help, g.value(meta, minISR), r.labels()...)
+				s.IntGauge("kafka_cluster_partition_"+g.name, g.help, g.value(meta, minISR), r.labels()...)
 			}
 		}
 	}
@@ -45,48 +53,54 @@ func (s *scrape) writePartitionReplicas() {
 func (s *scrape) writeLeaders() {
 	const prefix = "kafka_server_replicamanager_"
 	led := countLed(s.image, s.src.Self(), s.src.Partitions())
-	s.gauge(prefix+"leadercount", "Partitions that this broker leads", led.total)
-	s.gauge(prefix+"underreplicatedpartitions", "Under-replicated partitions that this broker leads",
+	s.IntGauge(prefix+"leadercount", "Partitions that this broker leads", led.total)
+	s.IntGauge(prefix+"underreplicatedpartitions", "Under-replicated partitions that this broker leads",
 		led.underReplicated.total())
 	for _, c := range [...]cause{brokerDown, replicaOffline, lagging} {
-		s.gauge("moldau_partitions_under_replicated",
+		s.IntGauge("moldau_partitions_under_replicated",
 			"Under-replicated partitions that this broker leads, by cause", led.underReplicated[c], "cause", c.String())
 	}
-	s.gauge(prefix+"underminisrpartitioncount",
+	s.IntGauge(prefix+"underminisrpartitioncount",
 		"Partitions that this broker leads whose ISR is smaller than min.insync.replicas", led.underMinISR)
-	s.gauge(prefix+"atminisrpartitioncount",
+	s.IntGauge(prefix+"atminisrpartitioncount",
 		"Partitions that this broker leads whose ISR size equals min.insync.replicas", led.atMinISR)
-	s.gauge(prefix+"reassigningpartitions",
+	s.IntGauge(prefix+"reassigningpartitions",
 		"Partitions that this broker leads and that are being reassigned", led.reassigning)
 }
 
-// writeReplication writes the traffic between brokers, the ISR changes and the repairs.
-func (s *scrape) writeReplication() {
-	r := s.src.Replication()
-	var sent, sentToAdding int64
-	for _, stats := range s.src.Topics() {
-		sent += stats.ReplicationBytesOut.Load()
-		sentToAdding += stats.ReassignmentBytesOut.Load()
+// writeLeaderOffsets writes the partitions' side of consumer lag, with the names that kafka_exporter
+// uses. A group's coordinator writes the committed offsets, and a recording rule subtracts them.
+func (s *scrape) writeLeaderOffsets() {
+	var led []partitionInfo
+	for _, r := range s.partitions {
+		meta := partitionMetadata(s.image, r.Partition)
+		isLeader := meta != nil && meta.Leader == s.src.Self()
+		if isLeader && r.log != nil && !r.unwritten {
+			s.Gauge("kafka_topic_partition_current_offset",
+				"High watermark of a partition that this broker leads", float64(r.HighWatermark()), r.labels()...)
+			led = append(led, r)
+		}
 	}
-	const traffic, manager = "kafka_server_brokertopicmetrics_", "kafka_server_replicamanager_"
-	s.Counter(traffic+"replicationbytesin_total", "Bytes replicated from other brokers", r.Fetchers.Bytes)
-	s.Counter(traffic+"replicationbytesout_total", "Bytes replicated to other brokers", sent)
-	s.Counter(traffic+"reassignmentbytesin_total", "Bytes replicated from other brokers by reassignments",
-		r.Fetchers.ReassignmentBytes)
-	s.Counter(traffic+"reassignmentbytesout_total", "Bytes replicated to other brokers by reassignments", sentToAdding)
-	s.Counter(manager+"isrshrinks_total",
-		"ISR shrinks that this broker requested; the controller itself removes fenced brokers", r.ISRShrinks)
-	s.Counter(manager+"isrexpands_total", "ISR expansions", r.ISRExpands)
-	s.Counter(manager+"failedisrupdates_total",
-		"ISR updates that the controller rejected or did not answer", r.ISRFailures)
-	s.Gauge("kafka_server_replicafetchermanager_maxlag",
-		"Maximum lag of this broker's follower replicas, in records", float64(r.Fetchers.MaxLag), "clientId", "Replica")
-	s.Counter("moldau_follower_truncations_total",
-		"Truncations of records that a new leader does not have", r.Fetchers.Truncations)
-	s.Counter("moldau_follower_restarts_total",
-		"Logs that were discarded and copied from the leader's log start offset", r.Fetchers.Restarts)
-	s.Gauge("moldau_replica_repairs_pending",
-		"Faulty replicas that wait for the controller or for another broker to lead", float64(r.UnfinishedRepairs))
-	s.Counter("moldau_replica_repairs_total",
-		"Faulty replicas that were set aside to be copied from another broker", r.ReplacedLogs)
+	for _, r := range led {
+		s.Gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition that this broker leads",
+			float64(r.LogStart()), r.labels()...)
+	}
+}
+
+// writeOffline writes the partitions that have no working leader. The active controller counts those
+// that the metadata shows, and each broker the others that it leads, so that the sum is right.
+func (s *scrape) writeOffline(isController bool) {
+	var offline causeCounts
+	if s.src.IsActiveController() {
+		offline = countOffline(s.image)
+	}
+	offline[replicaOffline] += countOfflineLeaders(s.image, s.src.Self(), s.src.Partitions())
+	if isController {
+		s.IntGauge("kafka_controller_kafkacontroller_offlinepartitionscount",
+			"Partitions without a working leader", offline.total())
+	}
+	for _, c := range [...]cause{brokerDown, replicaOffline, noEligibleLeader} {
+		s.IntGauge("moldau_partitions_offline", "Partitions without a working leader, by cause", offline[c],
+			"cause", c.String())
+	}
 }

@@ -1,10 +1,6 @@
 package status
 
-import (
-	"time"
-
-	"github.com/moldau/moldau/internal/core/health"
-)
+import "time"
 
 // hungDiskMax is how long a file operation may be blocked before /healthz fails even though no other
 // broker has taken over.
@@ -44,18 +40,4 @@ func (e *endpoints) sicknessReason() string {
 		return "isolated: this broker has lost contact with the active controller and with the other replicas"
 	}
 	return ""
-}
-
-// writeSickness writes a broker's view of its own health.
-func (s *scrape) writeSickness(status *health.Status) {
-	self := s.src.Self()
-	s.Gauge("moldau_disk_blocked_seconds",
-		"Duration of the slowest recent file operation if it is a second or more, and otherwise 0",
-		status.Report.Disk.Latency.Seconds())
-	s.gauge("moldau_broker_suspected", "1 if the active controller suspects this broker and keeps work away from it",
-		boolToInt(status.Verdict.Suspect(self) != nil))
-	s.gauge("moldau_broker_cut_off",
-		"1 if this broker has lost contact with the active controller", boolToInt(status.CutOff))
-	s.gauge("moldau_unreachable_leaders",
-		"Unfenced brokers that do not respond to this broker's fetches", len(status.Report.Unreachable))
 }

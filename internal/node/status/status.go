@@ -1,9 +1,14 @@
 // Package status serves a broker's HTTP status endpoints: /metrics, /healthz, /readyz and the
 // rebalance journal of each group.
 //
-// There is no metric registry. Each request reads the current values from a [Source], so partitions
-// and topics cost nothing between scrapes. The endpoints are read-only, and [Guard] authorizes
-// them. The listener binds to the loopback address unless configured otherwise.
+// There is no metric registry. Each request asks the [Components] for their current values, so
+// partitions and topics cost nothing between scrapes. This package itself reports only the process
+// and how the node's partitions compare with the metadata. The endpoints are read-only, and [Guard]
+// authorizes them. The listener binds to the loopback address unless configured otherwise.
+//
+// Metric names are those that the JMX exporter's usual rules derive from Apache Kafka's MBeans, so
+// existing dashboards and alerts work (O-20 to O-25): names are lower case, PerSec becomes _total, and
+// a percentile becomes a quantile label. Kafka metrics without an equivalent here are omitted.
 //
 // In a cluster, the sum of a metric over all nodes counts nothing twice: a partition is reported by
 // its leader, and the state of the whole cluster by the active controller. /healthz fails only for
@@ -21,29 +26,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/health"
 	"github.com/moldau/moldau/internal/core/metadata"
-	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/kit/metric"
-	"github.com/moldau/moldau/internal/node/audit"
-	"github.com/moldau/moldau/internal/node/certs"
-	"github.com/moldau/moldau/internal/node/cluster"
-	"github.com/moldau/moldau/internal/node/fetcher"
-	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/prelogin"
-	"github.com/moldau/moldau/internal/node/quorum"
-	"github.com/moldau/moldau/internal/node/quota"
-	"github.com/moldau/moldau/internal/node/remotereader"
-	"github.com/moldau/moldau/internal/node/sasl"
-	"github.com/moldau/moldau/internal/node/server"
-	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/proto/ident"
-	"github.com/moldau/moldau/internal/store/filecache"
-	"github.com/moldau/moldau/internal/store/logdir"
 )
 
 // Stage is the lifecycle stage of a broker.
@@ -56,48 +44,7 @@ const (
 	Stopping
 )
 
-// LogDir is one of the broker's log directories.
-type LogDir struct {
-	Path        string
-	Total, Free int64 // bytes on its volume; -1 if unknown
-	Failure     error // why it is offline, or nil
-	Space       partition.Space
-	Futures     int // replicas that are being moved here
-	// Flusher syncs the directory's logs. It is nil if the directory could not be opened.
-	Flusher *partition.Flusher
-}
-
-// Groups holds the metrics of the group coordinator.
-type Groups struct {
-	ByState     map[group.State]int // classic groups
-	Consumers   map[group.State]int // consumer groups (KIP-848)
-	Offsets     int                 // committed
-	Coordinator rsm.Stats
-	Rebalances  Rebalances
-	Positions   []group.Position // in any order
-
-	PendingRegexes int // regex subscriptions that are being resolved in the background
-}
-
-// Transactions holds the metrics of the transaction coordinator.
-type Transactions struct {
-	ByState         map[txn.State]int
-	AwaitingMarkers int // requests waiting for the previous transaction's markers
-	LatePartitions  int // partitions with a transaction open beyond the maximum timeout
-	HangingAborted  int // hanging transactions that the broker aborted
-	// QueuedVerifications and QueuedMarkers wait to be sent to other brokers.
-	QueuedVerifications, QueuedMarkers int
-	Coordinator                        rsm.Stats
-}
-
-// Replication holds the counters of a broker's leaders and followers.
-type Replication struct {
-	Fetchers                            fetcher.Stats
-	ISRShrinks, ISRExpands, ISRFailures int64
-	UnfinishedRepairs, ReplacedLogs     int64 // see replicas.Manager.RepairStats
-}
-
-// Source provides the broker state that the endpoints report. Its methods may be called from any
+// Source describes the node and its place in the cluster. Its methods may be called from any
 // goroutine at any time, including during startup and shutdown.
 type Source interface {
 	Stage() Stage
@@ -106,65 +53,39 @@ type Source interface {
 	ClusterID() string
 	// Image is the newest committed metadata that this broker has applied.
 	Image() *metadata.Image
-	// CommittedOffset is the offset that Image will have once the broker has applied all that it has
-	// received.
-	CommittedOffset() moldau.Offset
-	Quorum() quorum.Status
-	// Observers returns the observers of the quorum. Only its leader knows them.
-	Observers() []quorum.VoterStatus
-	Controller() cluster.ControllerStats
-	Replication() Replication
 	// Partitions returns the replicas on this broker, in any order.
 	Partitions() []*partition.Partition
-	// Topics returns the counters of every topic since startup. It includes deleted topics, so that
-	// totals never decrease.
-	Topics() map[string]*partition.TopicStats
-	LogDirs() []LogDir
-	Scrubs() logmanager.ScrubStatus
-	Cleaner() logmanager.CleanerStatus
-	// FailingTasks returns the number of logmanager.Manager.FailingTasks.
-	FailingTasks() int
-	Recovery() logmanager.RecoveryStatus
-	Server() *server.Metrics
-	Groups() Groups
+	IsActiveController() bool
+	// QuorumWarnings describes a metadata quorum without a leader, or its silent voters.
+	QuorumWarnings() []string
 	// Journal returns the recorded rebalances of a group, oldest first.
 	Journal(group string) []group.Rebalance
-	Transactions() Transactions
-	// FetchSessions returns the number of fetch sessions, of partitions in them, and of evictions.
-	FetchSessions() (count, partitions int, evictions int64)
-	// Files returns the statistics of the cache of open log files.
-	Files() filecache.Stats
-	AuditCounts() []audit.Count
+}
+
+// Storage describes the node's log directories and logs. Each string is a line of /healthz.
+type Storage interface {
+	// Problems returns what makes the node unhealthy.
+	Problems() []string
+	SpaceWarnings() []string
+	SetAsideWarnings() []string
+	// RecoveryProgress returns the end of the line that /readyz shows during log recovery.
+	RecoveryProgress() string
 }
 
 // Options configures the handler.
 type Options struct {
-	Source    Source
-	Version   string    // program version; empty if unknown
-	StartedAt time.Time // of the process
-	// ClockSkew returns how far the node's clock is ahead of the cluster's time. It may be nil.
-	ClockSkew func() time.Duration
-	Process   func() Process   // defaults to ReadProcess
-	Now       func() time.Time // the broker's clock
+	Source  Source
+	Storage Storage
+	// Components report all other metrics and warnings.
+	Components Components
+	Version    string           // program version; empty if unknown
+	StartedAt  time.Time        // of the process
+	Process    func() Process   // defaults to ReadProcess
+	Now        func() time.Time // the broker's clock
 	// Waiting says what a starting node is waiting for, or returns "". It may be nil.
 	Waiting func() string
-	// Warnings returns further warnings for /healthz. It may be nil.
-	Warnings func() []string
 	// Health returns the broker's view of its own and the other brokers' health. It may be nil.
 	Health func() *health.Status
-	// Strays returns the records that the node has set aside. It may be nil.
-	Strays func() []logdir.Stray
-	// Quotas returns the usage of the client quotas, and Logins the counters of the SASL listeners by
-	// name. Both may be nil.
-	Quotas func() []quota.Usage
-	Logins func() map[string]*sasl.Counters
-	// Prelogin holds the connections that have not logged in. It may be nil.
-	Prelogin *prelogin.Limiter
-	// Certificates describes the listeners that use TLS. It may be nil.
-	Certificates func() []certs.Status
-	// Tier and RemoteReader are nil unless the broker has tiered storage.
-	Tier         *tier.Manager
-	RemoteReader *remotereader.Reader
 }
 
 // New returns the handler for the status endpoints.
@@ -284,46 +205,16 @@ func (e *endpoints) writeMetrics(w io.Writer) {
 	s.diskBlocked = e.Health().Report.Disk.For >= blockedScrapeAfter
 	isBroker, isController := e.Source.Roles()
 	if isBroker {
-		s.writeTopics()
 		s.writeReplicaManager()
 		s.writeLeaders()
 		s.writePartitionReplicas()
-		s.writeReplication()
-		s.writeSickness(e.Health())
 		s.writeLogs()
-		s.writeLogDirs()
 	}
 	if isBroker && !s.diskBlocked {
-		s.writeCleaner()
-		s.writeGroups()
-		s.writeTransactions()
-	}
-	s.writeStrays(e.undecidedStrays())
-	if e.Tier != nil {
-		s.writeTier(e.Tier.Status())
-		s.writeRemoteReads(e.RemoteReader)
-	}
-	if e.Quotas != nil {
-		s.writeQuotas(e.Quotas())
-	}
-	if e.Logins != nil {
-		s.writeLogins(e.Logins())
-	}
-	if isController {
-		s.writeController()
-		s.writeQuorumReplicas(e.Now())
+		s.writeLeaderOffsets()
 	}
 	s.writeOffline(isController)
-	s.writeQuorum()
-	s.writeRequests()
-	s.writeSecurity()
-	s.writeResourceUsage()
-	if e.Prelogin != nil {
-		s.writePrelogin(e.Prelogin.Stats())
-	}
-	if e.Certificates != nil {
-		s.writeTLS(e.Certificates())
-	}
+	e.Components.writeMetrics(out, s.diskBlocked)
 	s.writeIdleRatio(e.Options, &e.idle)
 	s.writeProcess(e.Options)
 }

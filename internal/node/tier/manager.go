@@ -63,6 +63,8 @@ type Options struct {
 	// Requests returns the number of requests that the broker has served. Uploads yield the CPU while
 	// it grows.
 	Requests func() int64
+	// TopicStats returns the counters of all topics since startup, for the metrics.
+	TopicStats func() map[string]*partition.TopicStats
 }
 
 // replicaTasksMax limits the concurrent verifications, and also the snapshot downloads.

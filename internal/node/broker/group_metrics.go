@@ -1,0 +1,131 @@
+package broker
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// groupMetrics reports on the groups that this broker coordinates (O-24).
+type groupMetrics struct{ b *Broker }
+
+// groupSnapshot holds the values of one scrape.
+type groupSnapshot struct {
+	classic     map[group.State]int
+	consumer    map[group.State]int // groups with the protocol of KIP-848
+	offsets     int                 // committed
+	positions   []group.Position    // in any order
+	coordinator rsm.Stats
+	rebalances  rebalanceTotals
+
+	pendingRegexes int // regex subscriptions that are being resolved in the background
+}
+
+// WriteBlockingMetrics waits for the coordinator's event loops, which may be waiting for the disk.
+func (m groupMetrics) WriteBlockingMetrics(w *metric.Writer) { m.collect().write(w) }
+
+func (m groupMetrics) collect() groupSnapshot {
+	g := groupSnapshot{classic: make(map[group.State]int), consumer: make(map[group.State]int)}
+	g.coordinator = m.b.groups.Stats()
+	m.b.groups.Each(func(_ int32, machine *group.Groups) {
+		c := machine.Count()
+		for state, n := range c.ByState {
+			g.classic[state] += n
+		}
+		for state, n := range c.Consumers {
+			g.consumer[state] += n
+		}
+		g.offsets += c.Offsets
+		g.positions = machine.AppendPositions(g.positions)
+	})
+	g.rebalances = m.b.journal.totals()
+	g.pendingRegexes = m.b.api.PendingRegexResolutions()
+	return g
+}
+
+func (g groupSnapshot) write(w *metric.Writer) {
+	total := 0
+	for _, n := range g.classic {
+		total += n
+	}
+	classic := total
+	for _, n := range g.consumer {
+		total += n
+	}
+	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
+	w.IntGauge(prefix+"numgroups", "Groups that this broker coordinates", total)
+	w.IntGauge(prefix+"numoffsets", "Committed offsets stored for the groups that this broker coordinates", g.offsets)
+	w.IntGauge("moldau_group_regex_resolutions_pending",
+		"Regex subscriptions that are being resolved in the background, running or waiting", g.pendingRegexes)
+	for _, state := range [...]struct {
+		group.State
+		name string
+	}{
+		{group.Empty, "empty"}, {group.Preparing, "preparingrebalance"}, {group.Completing, "completingrebalance"},
+		{group.Stable, "stable"}, {group.Dead, "dead"},
+	} {
+		w.IntGauge(prefix+"numgroups"+state.name, "Classic groups in state "+string(state.State),
+			g.classic[state.State])
+	}
+	const counts = "kafka_server_group_coordinator_metrics_"
+	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", classic, "protocol", "classic")
+	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", total-classic, "protocol", "consumer")
+	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
+		w.IntGauge(counts+"consumer_group_count", "Consumer groups (KIP-848) by state", g.consumer[state],
+			"state", strings.ToLower(string(state)))
+	}
+	coordinator.WriteStats(w, "group", counts+"num_partitions", ident.OffsetsTopic, g.coordinator)
+	g.rebalances.write(w)
+	writeCommittedOffsets(w, g.positions)
+}
+
+// writeCommittedOffsets writes one side of consumer lag, with the name that kafka_exporter uses. A
+// partition's leader writes the other side, and a recording rule subtracts them. A scrape therefore
+// never waits for another broker.
+func writeCommittedOffsets(w *metric.Writer, positions []group.Position) {
+	slices.SortFunc(positions, func(a, b group.Position) int {
+		return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Topic, b.Topic),
+			cmp.Compare(a.Partition, b.Partition))
+	})
+	for _, p := range positions {
+		w.Gauge("kafka_consumergroup_current_offset",
+			"Committed offset of a group that this broker coordinates", float64(p.Next),
+			"consumergroup", strings.ToValidUTF8(p.Group, "\uFFFD"), "topic", p.Topic, "partition",
+			strconv.Itoa(int(p.Partition)))
+	}
+}
+
+// rebalanceTotals holds totals over the rebalances that this broker has coordinated since startup.
+type rebalanceTotals struct {
+	ByCause    map[group.Cause]int64
+	Duration   time.Duration
+	Moved      int64         // partitions whose owner changed
+	TotalPause time.Duration // time not consumed, summed over partitions
+}
+
+// rebalanceCauses lists every cause, so that each series is exported before its first rebalance.
+var rebalanceCauses = [...]group.Cause{
+	group.CauseJoin, group.CauseLeave, group.CauseRemoval, group.CauseSessionTimeout,
+	group.CauseRebalanceTimeout, group.CauseSubscription,
+	group.CauseAssignor, group.CauseRelease, group.CauseTopics, group.CauseProtocol, group.CauseRequest,
+}
+
+func (r rebalanceTotals) write(w *metric.Writer) {
+	for _, c := range rebalanceCauses {
+		w.Counter("moldau_group_rebalances_total", "Completed group rebalances, by cause", r.ByCause[c],
+			"cause", string(c))
+	}
+	w.Seconds("moldau_group_rebalance_seconds_total",
+		"Time that groups spent rebalancing, that is, neither stable nor empty", r.Duration)
+	w.Counter("moldau_group_partitions_moved_total", "Partitions whose owner changed in a rebalance", r.Moved)
+	w.Seconds("moldau_group_partitions_stopped_seconds_total",
+		"Time that partitions were not consumed because of a rebalance, summed over partitions", r.TotalPause)
+}

@@ -1,0 +1,16 @@
+package prelogin
+
+import "github.com/moldau/moldau/internal/kit/metric"
+
+// WriteMetrics writes the usage of the limits.
+func (l *Limiter) WriteMetrics(w *metric.Writer) {
+	stats := l.Stats()
+	w.IntGauge("moldau_prelogin_connections", "Connections that have not logged in, and all HTTP connections",
+		stats.Connections)
+	w.IntGauge("moldau_prelogin_connections_limit", "Maximum number of connections that have not logged in",
+		stats.ConnectionsMax)
+	w.Counter("moldau_prelogin_evicted_total", "Connections closed before their login because there were too many",
+		stats.Evicted)
+	w.Counter("moldau_prelogin_delayed_failures_total", "Failed logins reported late because there were too many",
+		stats.DelayedFailures)
+}
