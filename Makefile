@@ -37,7 +37,7 @@ release: ## build an archive for each of PLATFORMS, and their checksums, in bin/
 	@set -e; for platform in $(PLATFORMS); do \
 		name=moldau-$(VERSION)-$${platform%/*}-$${platform#*/}; echo $$name; \
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/release/$$name/ ./cmd/moldau; \
-		cp -R LICENSE README.md SECURITY.md docs deploy bin/release/$$name; \
+		cp -R LICENSE README.md CHANGELOG.md RELEASES.md SECURITY.md docs deploy bin/release/$$name; \
 		tar -C bin/release -czf bin/release/$$name.tar.gz $$name; rm -r bin/release/$$name; \
 	done
 	cd bin/release && { sha256sum *.tar.gz 2>/dev/null || shasum -a 256 *.tar.gz; } > SHA256SUMS
