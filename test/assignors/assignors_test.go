@@ -1,5 +1,5 @@
 // Package assignors records the output of Apache Kafka's assignors. The tests in
-// internal/core/group compare Moldau's assignors with it.
+// internal/core/assignor compare Moldau's assignors with it.
 package assignors
 
 import (
@@ -14,7 +14,7 @@ import (
 
 var record = flag.Bool("record", false, "regenerate the random cases and record the output of Apache Kafka's assignors")
 
-const goldenDir = "../../internal/core/group/testdata/assignors"
+const goldenDir = "../../internal/core/assignor/testdata"
 
 // TestRecorded checks that the golden files match Apache Kafka's assignors. Each line has the form
 // "input -> result". The input lists the assignor, the topics with their partition counts, and the

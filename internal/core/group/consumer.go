@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -36,7 +37,7 @@ type consumerGroup struct {
 type consumer struct {
 	id string
 	*schema.ConsumerMember
-	target               assignment
+	target               assignor.Assignment
 	epoch, previousEpoch int32
 	state                int8
 	assigned             partitionEpochs
@@ -288,15 +289,15 @@ func (c *consumerGroup) isOwnedByOther(topic ident.TopicID, partition int32, id 
 	return owner != "" && owner != id
 }
 
-func assignmentOf(v *schema.TargetAssignment) assignment {
-	a := make(assignment, len(v.Topics))
+func assignmentOf(v *schema.TargetAssignment) assignor.Assignment {
+	a := make(assignor.Assignment, len(v.Topics))
 	for _, t := range v.Topics {
 		a[t.Topic] = t.Partitions
 	}
 	return a
 }
 
-func (a assignment) toRecord() *schema.TargetAssignment {
+func targetRecordOf(a assignor.Assignment) *schema.TargetAssignment {
 	v := &schema.TargetAssignment{}
 	for _, topic := range sortedTopics(a) {
 		v.Topics = append(v.Topics, schema.TopicPartitions{Topic: topic, Partitions: a[topic]})
@@ -306,7 +307,7 @@ func (a assignment) toRecord() *schema.TargetAssignment {
 
 // sortedTopics returns the keys of byTopic in ascending order.
 func sortedTopics[P any](byTopic map[ident.TopicID]P) []ident.TopicID {
-	return slices.SortedFunc(maps.Keys(byTopic), compareTopics)
+	return slices.SortedFunc(maps.Keys(byTopic), assignor.CompareTopics)
 }
 
 // partitionEpochsOf converts the partitions of a record. Older records have no assignment epochs,
@@ -338,8 +339,8 @@ func (e partitionEpochs) toRecord() (list []schema.OwnedPartitions) {
 }
 
 // partitions returns the partitions of e without their epochs.
-func (e partitionEpochs) partitions() assignment {
-	a := make(assignment, len(e))
+func (e partitionEpochs) partitions() assignor.Assignment {
+	a := make(assignor.Assignment, len(e))
 	for topic, partitions := range e { // order does not matter: they go into a map
 		a[topic] = slices.Sorted(maps.Keys(partitions))
 	}

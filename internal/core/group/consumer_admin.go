@@ -6,6 +6,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -125,7 +126,7 @@ func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consum
 }
 
 // describeAssignment converts a for a response, omitting deleted topics.
-func describeAssignment(a assignment, topics *metadata.Image) kmsg.Assignment {
+func describeAssignment(a assignor.Assignment, topics *metadata.Image) kmsg.Assignment {
 	r := kmsg.NewAssignment()
 	for _, id := range sortedTopics(a) {
 		if topic := topics.TopicByID(id); topic != nil && len(a[id]) > 0 {

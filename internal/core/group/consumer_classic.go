@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -42,8 +43,8 @@ func decodeClassicMember(
 
 // decodeClassicAssignment decodes a classic member's assignment, omitting deleted topics. It
 // rejects an assignment with user data, which a consumer group cannot preserve.
-func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignment, error) {
-	assigned := assignment{}
+func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignor.Assignment, error) {
+	assigned := assignor.Assignment{}
 	if len(bytes) == 0 {
 		return assigned, nil
 	}
@@ -156,7 +157,7 @@ func (op *consumerOp) joinClassicMember(
 	if op.c.target.Epoch < op.c.epoch {
 		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}
-	reported := assignment{}
+	reported := assignor.Assignment{}
 	for _, t := range owned {
 		if topic := op.cluster.Topic(t.Topic); topic != nil {
 			reported[topic.ID] = append(reported[topic.ID], t.Partitions...)

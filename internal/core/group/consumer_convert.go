@@ -5,6 +5,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -39,9 +40,9 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 			return rejectf(errcode.GroupIDNotFound, "cannot upgrade classic group %s: member %s: %v", op.id, m.id, err)
 		}
 		op.write(schema.ConsumerMemberKind, m.id, info)
-		op.write(schema.TargetAssignmentKind, m.id, assigned.toRecord())
+		op.write(schema.TargetAssignmentKind, m.id, targetRecordOf(assigned))
 		current := &schema.CurrentAssignment{Epoch: before.generation, Previous: before.generation}
-		for _, t := range assigned.toRecord().Topics {
+		for _, t := range targetRecordOf(assigned).Topics {
 			since := slices.Repeat([]int32{before.generation}, len(t.Partitions))
 			current.Assigned = append(current.Assigned, schema.OwnedPartitions{
 				Topic:            t.Topic,
@@ -187,7 +188,9 @@ func (op classicOp) rebalanceAfterDowngrade() {
 
 // toConsumerMember converts a classic member's metadata and assignment to their consumer group
 // form.
-func (m *member) toConsumerMember(protocol string, topics *metadata.Image) (*schema.ConsumerMember, assignment, error) {
+func (m *member) toConsumerMember(
+	protocol string, topics *metadata.Image,
+) (*schema.ConsumerMember, assignor.Assignment, error) {
 	classic := &schema.ClassicMember{SessionTimeoutMs: int32(m.sessionTimeout.Milliseconds())}
 	for _, p := range m.protocols {
 		classic.Protocols = append(classic.Protocols, schema.ClassicProtocol{Name: p.name, Metadata: p.metadata})

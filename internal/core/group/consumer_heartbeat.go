@@ -8,6 +8,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -148,7 +149,7 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	op.removeRecords(old) // the successor inherits the expression, so its result stays
 	inherited := *old.ConsumerMember
 	op.write(schema.ConsumerMemberKind, id, &inherited)
-	op.write(schema.TargetAssignmentKind, id, old.target.toRecord())
+	op.write(schema.TargetAssignmentKind, id, targetRecordOf(old.target))
 	op.write(schema.CurrentAssignmentKind, id, &schema.CurrentAssignment{
 		State:    old.state,
 		Assigned: old.assigned.toRecord(),
@@ -162,7 +163,7 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 
 // isSubset reports whether all reported partitions are in assigned. It returns false if the member
 // reported nothing (nil).
-func isSubset(reported assignment, assigned partitionEpochs) bool {
+func isSubset(reported assignor.Assignment, assigned partitionEpochs) bool {
 	if reported == nil {
 		return false
 	}
@@ -176,11 +177,11 @@ func isSubset(reported assignment, assigned partitionEpochs) bool {
 
 // reportedPartitions converts a heartbeat's owned partitions. It returns nil if the heartbeat omits
 // them.
-func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assignment {
+func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assignor.Assignment {
 	if topics == nil {
 		return nil
 	}
-	a := assignment{}
+	a := assignor.Assignment{}
 	for _, t := range topics {
 		a[t.TopicID] = append(a[t.TopicID], t.Partitions...)
 	}
@@ -247,7 +248,7 @@ func (op *consumerOp) maybeUpdateTarget() {
 
 // reconcile moves a member one step towards its target assignment and writes a record if its state
 // changed. reported holds the partitions that the member claims to own, or is nil.
-func (op *consumerOp) reconcile(id string, reported assignment, subscriptionChanged bool) {
+func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscriptionChanged bool) {
 	m := op.c.members[id]
 	r := &reconciler{
 		target:              m.target,

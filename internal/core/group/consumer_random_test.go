@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 	"pgregory.net/rapid"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -50,7 +51,7 @@ type simPartition struct {
 // a classic member's metadata and cause an extra record.
 func (c *simClient) sortedOwned() []simPartition {
 	return slices.SortedFunc(maps.Keys(c.owned), func(a, b simPartition) int {
-		return cmp.Or(compareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
+		return cmp.Or(assignor.CompareTopics(a.topic, b.topic), cmp.Compare(a.partition, b.partition))
 	})
 }
 

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -12,11 +13,11 @@ import (
 // revokes the partitions that are not in its target, and then acquires target partitions as their
 // previous owners release them.
 type reconciler struct {
-	target              assignment
+	target              assignor.Assignment
 	epoch               int32           // epoch of target
 	subscribed          func() topicSet // the member's subscribed topics
 	subscriptionChanged bool
-	reported            assignment // owned partitions in the request; nil if omitted
+	reported            assignor.Assignment // owned partitions in the request; nil if omitted
 	isOwnedByOther      func(ident.TopicID, int32) bool
 }
 

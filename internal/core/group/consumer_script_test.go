@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -157,7 +158,7 @@ func (h *harness) topicName(id ident.TopicID) string {
 	return "deleted"
 }
 
-func (h *harness) formatAssignment(a assignment) string {
+func (h *harness) formatAssignment(a assignor.Assignment) string {
 	var out []string
 	for _, id := range sortedTopics(a) {
 		for _, p := range a[id] {
@@ -225,7 +226,7 @@ func (h *harness) formatHeartbeatResponse(r *kmsg.ConsumerGroupHeartbeatResponse
 		out += fmt.Sprint(" interval ", millis(r.HeartbeatIntervalMillis))
 	}
 	if r.Assignment != nil {
-		a := assignment{}
+		a := assignor.Assignment{}
 		for _, t := range r.Assignment.Topics {
 			a[t.TopicID] = t.Partitions
 		}
@@ -241,7 +242,7 @@ func (h *harness) formatConsumerDescribe(r kmsg.ConsumerGroupDescribeResponseGro
 	out := fmt.Sprintf("%s epoch %d assignment epoch %d assignor %s",
 		r.State, r.Epoch, r.AssignmentEpoch, r.AssignorName)
 	format := func(a kmsg.Assignment) string {
-		list := assignment{}
+		list := assignor.Assignment{}
 		for _, t := range a.TopicPartitions {
 			list[t.TopicID] = t.Partitions
 		}

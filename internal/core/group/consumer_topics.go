@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/assignor"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -55,7 +56,7 @@ func topicIDs(topics *metadata.Image, names []string) []ident.TopicID {
 			ids = append(ids, t.ID)
 		}
 	}
-	slices.SortFunc(ids, compareTopics)
+	slices.SortFunc(ids, assignor.CompareTopics)
 	return ids
 }
 
@@ -81,7 +82,7 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 // target epoch.
 func (op *consumerOp) updateTarget() {
 	members := op.c.sortedMembers()
-	list := make([]subscriber, len(members))
+	list := make([]assignor.Member, len(members))
 	partitions := map[ident.TopicID]int32{}
 	idsBySubscription := map[string][]ident.TopicID{} // most members have the same subscription
 	for i, m := range members {
@@ -95,15 +96,15 @@ func (op *consumerOp) updateTarget() {
 				partitions[id] = int32(len(op.cluster.TopicByID(id).Partitions))
 			}
 		}
-		list[i] = subscriber{id: m.id, instance: deref(m.Instance), topics: ids, owned: m.target}
+		list[i] = assignor.Member{ID: m.id, Instance: deref(m.Instance), Topics: ids, Owned: m.target}
 	}
-	assignor := assignUniform
+	assign := assignor.Uniform
 	if op.c.preferredAssignor(op.cfg.Consumers.Assignors) == rangeAssignor {
-		assignor = assignRange
+		assign = assignor.Range
 	}
-	for i, a := range assignor(list, partitions) {
+	for i, a := range assign(list, partitions) {
 		if m := members[i]; m.target == nil || !maps.EqualFunc(a, m.target, slices.Equal) {
-			op.write(schema.TargetAssignmentKind, m.id, a.toRecord())
+			op.write(schema.TargetAssignmentKind, m.id, targetRecordOf(a))
 		}
 	}
 	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
@@ -112,11 +113,8 @@ func (op *consumerOp) updateTarget() {
 	})
 }
 
-// The server-side assignors, named as in Kafka (G-25).
-const (
-	uniformAssignor = "uniform"
-	rangeAssignor   = "range"
-)
+// rangeAssignor is Kafka's name for assignor.Range. The only other assignor is "uniform" (G-25).
+const rangeAssignor = "range"
 
 // preferredAssignor returns the assignor that the most members request. A tie, or no request at
 // all, goes to the earliest in configured.

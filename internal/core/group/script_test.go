@@ -119,7 +119,7 @@ func newHarness(t rapid.TB) *harness {
 	s.cluster = metadata.Empty()
 	s.groupConfig = config.Group{SessionTimeout: 45 * time.Second, HeartbeatInterval: 5 * time.Second}
 	s.cfg.Consumers = config.Consumers{
-		Assignors:            []string{uniformAssignor, rangeAssignor},
+		Assignors:            []string{"uniform", rangeAssignor},
 		MembersMax:           100,
 		Upgrade:              true,
 		Downgrade:            true,

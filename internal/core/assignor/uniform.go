@@ -1,4 +1,4 @@
-package group
+package assignor
 
 import (
 	"cmp"
@@ -10,24 +10,23 @@ import (
 // noMember is the owner of an unassigned partition.
 const noMember = -1
 
-// assignUniform balances the members' partition counts to within one and moves as few partitions as
+// Uniform balances the members' partition counts to within one and moves as few partitions as
 // it can. If subscriptions differ, that balance may be impossible and is approximated (G-25).
 //
-// members must be sorted by ID, and partitions holds each topic's partition count. The result is
-// parallel to members. It matches Apache Kafka's UniformAssignor, except where that depends on hash
-// table order.
-func assignUniform(members []subscriber, partitions map[ident.TopicID]int32) []assignment {
-	d := newAssignmentBuilder(members, partitions)
+// It is a [Func]. Its result matches Apache Kafka's UniformAssignor, except where that depends on
+// hash table order.
+func Uniform(members []Member, partitions map[ident.TopicID]int32) []Assignment {
+	ab := newAssignmentBuilder(members, partitions)
 	if len(members) > 0 && isHomogeneous(members) {
-		d.assignHomogeneous()
+		ab.assignHomogeneous()
 	} else {
-		d.assignUnowned()
-		d.balance()
+		ab.assignUnowned()
+		ab.balance()
 	}
-	return d.assignments()
+	return ab.assignments()
 }
 
-// assignmentBuilder tracks the owner of each partition while assignUniform runs. Topics and members
+// assignmentBuilder tracks the owner of each partition while Uniform runs. Topics and members
 // are identified by index.
 type assignmentBuilder struct {
 	topics []topicSubscribers
@@ -37,33 +36,33 @@ type assignmentBuilder struct {
 
 // newAssignmentBuilder starts from the previous assignment, keeping the partitions of topics that
 // their owner still subscribes to.
-func newAssignmentBuilder(members []subscriber, partitions map[ident.TopicID]int32) *assignmentBuilder {
-	d := &assignmentBuilder{
+func newAssignmentBuilder(members []Member, partitions map[ident.TopicID]int32) *assignmentBuilder {
+	ab := &assignmentBuilder{
 		topics: subscribersByTopic(members, indexes(len(members)), partitions),
 		load:   make([]int32, len(members)),
 	}
-	topicIndex := make(map[ident.TopicID]int, len(d.topics))
-	d.owners = make([][]int32, len(d.topics))
-	for i, t := range d.topics {
+	topicIndex := make(map[ident.TopicID]int, len(ab.topics))
+	ab.owners = make([][]int32, len(ab.topics))
+	for i, t := range ab.topics {
 		topicIndex[t.topic] = i
-		d.owners[i] = slices.Repeat([]int32{noMember}, int(t.partitions))
+		ab.owners[i] = slices.Repeat([]int32{noMember}, int(t.partitions))
 	}
 	for m := range members {
 		// order does not matter: topics are independent.
-		for t, list := range members[m].owned {
-			if _, ok := slices.BinarySearchFunc(members[m].topics, t, compareTopics); !ok {
+		for t, list := range members[m].Owned {
+			if _, ok := slices.BinarySearchFunc(members[m].Topics, t, CompareTopics); !ok {
 				continue
 			}
-			owners := d.owners[topicIndex[t]]
+			owners := ab.owners[topicIndex[t]]
 			for _, p := range list {
 				if int(p) < len(owners) && owners[p] == noMember {
 					owners[p] = int32(m)
-					d.load[m]++
+					ab.load[m]++
 				}
 			}
 		}
 	}
-	return d
+	return ab
 }
 
 func (ab *assignmentBuilder) assign(topic int, partition, to int32) {
@@ -75,10 +74,10 @@ func (ab *assignmentBuilder) assign(topic int, partition, to int32) {
 	ab.load[to]++
 }
 
-func (ab *assignmentBuilder) assignments() []assignment {
-	out := make([]assignment, len(ab.load))
+func (ab *assignmentBuilder) assignments() []Assignment {
+	out := make([]Assignment, len(ab.load))
 	for m := range out {
-		out[m] = assignment{}
+		out[m] = Assignment{}
 	}
 	for t, owners := range ab.owners {
 		id := ab.topics[t].topic
@@ -111,8 +110,8 @@ func (ab *assignmentBuilder) assignHomogeneous() {
 		}
 	}
 	total := len(free)
-	for _, h := range ownedBy {
-		total += len(h)
+	for _, owned := range ownedBy {
+		total += len(owned)
 	}
 	minQuota, extra := total/len(ownedBy), total%len(ownedBy)
 	deficit := make([]int, len(ownedBy))
@@ -139,7 +138,7 @@ func (ab *assignmentBuilder) assignHomogeneous() {
 // assignUnowned gives each unassigned partition to the least loaded subscriber. Topics with many
 // partitions per subscriber go first, so that the more flexible topics can even out the imbalance.
 func (ab *assignmentBuilder) assignUnowned() {
-	s := loadIndex{load: ab.load}
+	loads := loadIndex{load: ab.load}
 	for _, t := range ab.topicsByPartitionsPerSubscriber() {
 		indexed := false
 		for p, owner := range ab.owners[t] {
@@ -147,10 +146,10 @@ func (ab *assignmentBuilder) assignUnowned() {
 				continue
 			}
 			if !indexed {
-				s.reset(ab.topics[t].members)
+				loads.reset(ab.topics[t].members)
 				indexed = true
 			}
-			ab.assign(t, int32(p), s.nextLeastLoaded())
+			ab.assign(t, int32(p), loads.nextLeastLoaded())
 		}
 	}
 }
@@ -180,35 +179,35 @@ func (ab *assignmentBuilder) balance() {
 	order := slices.DeleteFunc(ab.topicsByPartitionsPerSubscriber(), func(t int) bool {
 		return len(ab.topics[t].members) < 2
 	})
-	s := loadIndex{load: ab.load}
+	loads := loadIndex{load: ab.load}
 	for i, balanced := 0, 0; i < balanceRoundsMax*len(order) && balanced < len(order); i++ {
 		balanced++
-		if ab.balanceTopic(order[i%len(order)], &s) {
+		if ab.balanceTopic(order[i%len(order)], &loads) {
 			balanced = 1
 		}
 	}
 }
 
-func (ab *assignmentBuilder) balanceTopic(t int, s *loadIndex) (moved bool) {
-	if s.imbalance(ab.topics[t].members) <= 1 {
+func (ab *assignmentBuilder) balanceTopic(t int, loads *loadIndex) (moved bool) {
+	if loads.imbalance(ab.topics[t].members) <= 1 {
 		return false
 	}
-	s.reset(ab.topics[t].members)
+	loads.reset(ab.topics[t].members)
 	ownedBy := map[int32][]int32{} // partitions of this topic, by member
 	for p, m := range ab.owners[t] {
 		ownedBy[m] = append(ownedBy[m], int32(p))
 	}
 	for {
-		from := s.nextMostLoaded()
+		from := loads.nextMostLoaded()
 		for from != noMember && len(ownedBy[from]) == 0 {
-			s.excludeLastDonor()
-			from = s.nextMostLoaded()
+			loads.excludeLastDonor()
+			from = loads.nextMostLoaded()
 		}
 		if from == noMember {
 			return moved
 		}
-		to := s.nextLeastLoaded()
-		if s.maxLoad-s.minLoad <= 1 {
+		to := loads.nextLeastLoaded()
+		if loads.maxLoad-loads.minLoad <= 1 {
 			return moved
 		}
 		last := len(ownedBy[from]) - 1

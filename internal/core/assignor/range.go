@@ -1,18 +1,17 @@
-package group
+package assignor
 
 import "github.com/moldau/moldau/internal/proto/ident"
 
-// assignRange splits each topic into one contiguous range per subscriber, as evenly as possible,
+// Range splits each topic into one contiguous range per subscriber, as evenly as possible,
 // with the longer ranges first. Topics with the same partition count and subscribers are split
 // identically, so members can join co-partitioned topics. Previous assignments are ignored, but
 // static members keep their ranges across restarts because they are ordered by instance ID (G-25).
 //
-// members must be sorted by ID, and partitions holds each topic's partition count. The result is
-// parallel to members and matches Apache Kafka's RangeAssignor.
-func assignRange(members []subscriber, partitions map[ident.TopicID]int32) []assignment {
-	out := make([]assignment, len(members))
+// It is a [Func], and its result matches Apache Kafka's RangeAssignor.
+func Range(members []Member, partitions map[ident.TopicID]int32) []Assignment {
+	out := make([]Assignment, len(members))
 	for i := range out {
-		out[i] = assignment{}
+		out[i] = Assignment{}
 	}
 	var longest int32
 	topics := subscribersByTopic(members, orderByInstanceID(members), partitions)

@@ -1,4 +1,4 @@
-package group
+package assignor
 
 import (
 	"fmt"
@@ -14,16 +14,16 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-var assignors = map[string]func([]subscriber, map[ident.TopicID]int32) []assignment{
-	"range":   assignRange,
-	"uniform": assignUniform,
+var assignors = map[string]Func{
+	"range":   Range,
+	"uniform": Uniform,
 }
 
 // TestAssignorsMatchKafka compares the assignors with results recorded from Apache Kafka's (G-25).
 // To record them, run go test ./assignors -record in the test directory; that package documents the
 // format.
 func TestAssignorsMatchKafka(t *testing.T) {
-	files, err := filepath.Glob("testdata/assignors/*.txt")
+	files, err := filepath.Glob("testdata/*.txt")
 	if err != nil || len(files) < 2 {
 		t.Fatal(files, err)
 	}
@@ -53,7 +53,7 @@ func TestAssignorsMatchKafka(t *testing.T) {
 func runAssignor(problem string) string {
 	words := strings.Fields(problem)
 	partitions := map[ident.TopicID]int32{}
-	var members []subscriber
+	var members []Member
 	for _, w := range words[1:] {
 		if w[1] == '=' {
 			n, _ := strconv.Atoi(w[2:])
@@ -61,15 +61,15 @@ func runAssignor(problem string) string {
 			continue
 		}
 		parts := strings.Split(w, ":")
-		m := subscriber{owned: assignment{}}
-		m.id, m.instance, _ = strings.Cut(parts[0], "/")
+		m := Member{Owned: Assignment{}}
+		m.ID, m.Instance, _ = strings.Cut(parts[0], "/")
 		for _, t := range []byte(parts[1]) {
-			m.topics = append(m.topics, topicNamed(t))
+			m.Topics = append(m.Topics, topicNamed(t))
 		}
 		for p := range strings.SplitSeq(parts[2], ",") {
 			if p != "" {
 				n, _ := strconv.Atoi(p[1:])
-				m.owned[topicNamed(p[0])] = append(m.owned[topicNamed(p[0])], int32(n))
+				m.Owned[topicNamed(p[0])] = append(m.Owned[topicNamed(p[0])], int32(n))
 			}
 		}
 		members = append(members, m)
@@ -77,12 +77,12 @@ func runAssignor(problem string) string {
 	var out []string
 	for i, a := range assignors[words[0]](members, partitions) {
 		var assigned []string
-		for _, t := range slices.SortedFunc(maps.Keys(a), compareTopics) {
+		for _, t := range slices.SortedFunc(maps.Keys(a), CompareTopics) {
 			for _, p := range a[t] {
 				assigned = append(assigned, fmt.Sprintf("%c%d", t[15]+'A'-1, p))
 			}
 		}
-		out = append(out, members[i].id+":"+strings.Join(assigned, ","))
+		out = append(out, members[i].ID+":"+strings.Join(assigned, ","))
 	}
 	return strings.Join(out, " ")
 }
@@ -97,16 +97,16 @@ func TestUniformAssignorProperties(t *testing.T) {
 		w := newRandomGroup(seed)
 		for range 15 {
 			w.step()
-			got := assignUniform(w.members, w.partitions)
+			got := Uniform(w.members, w.partitions)
 			load := w.checkOwners(t, got)
 			w.checkBalance(t, got, load)
 			if w.homogeneous {
 				w.checkMoves(t, got, load)
 			}
 			for i := range w.members {
-				w.members[i].owned = got[i]
+				w.members[i].Owned = got[i]
 			}
-			if again := assignUniform(w.members, w.partitions); !equalAssignments(got, again) {
+			if again := Uniform(w.members, w.partitions); !equalAssignments(got, again) {
 				t.Fatalf("seed %d: nothing changed and yet partitions moved\n%v\n%v", seed, got, again)
 			}
 		}
@@ -120,7 +120,7 @@ func TestRangeAssignorProperties(t *testing.T) {
 		w := newRandomGroup(seed)
 		for range 15 {
 			w.step()
-			got := assignRange(w.members, w.partitions)
+			got := Range(w.members, w.partitions)
 			w.checkOwners(t, got)
 			for i, a := range got {
 				for topic, list := range a {
@@ -133,7 +133,7 @@ func TestRangeAssignorProperties(t *testing.T) {
 					}
 					for other, n := range w.partitions {
 						if w.homogeneous && n == w.partitions[topic] &&
-							slices.Contains(w.members[i].topics, other) && !slices.Equal(list, a[other]) {
+							slices.Contains(w.members[i].Topics, other) && !slices.Equal(list, a[other]) {
 							t.Fatalf("seed %d: %v and %v are not co-partitioned", seed, list, a[other])
 						}
 					}
@@ -149,7 +149,7 @@ type randomGroup struct {
 	random      *rand.Rand
 	homogeneous bool // all members have the same subscription
 	partitions  map[ident.TopicID]int32
-	members     []subscriber
+	members     []Member
 }
 
 func newRandomGroup(seed uint64) *randomGroup {
@@ -166,23 +166,23 @@ func newRandomGroup(seed uint64) *randomGroup {
 }
 
 func (g *randomGroup) step() {
-	topics := slices.SortedFunc(maps.Keys(g.partitions), compareTopics)
+	topics := slices.SortedFunc(maps.Keys(g.partitions), CompareTopics)
 	changed := topics[g.random.IntN(len(topics))]
 	switch n := g.random.IntN(10); {
 	case n < 5 || len(g.members) == 0:
-		m := subscriber{id: fmt.Sprint(g.random.Uint32()), topics: topics}
+		m := Member{ID: fmt.Sprint(g.random.Uint32()), Topics: topics}
 		if g.random.IntN(3) == 0 {
-			m.instance = fmt.Sprint("i", g.random.Uint32())
+			m.Instance = fmt.Sprint("i", g.random.Uint32())
 		}
 		if g.homogeneous && len(g.members) > 0 {
-			m.topics = g.members[0].topics
+			m.Topics = g.members[0].Topics
 		} else if !g.homogeneous {
-			m.topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool {
+			m.Topics = slices.DeleteFunc(slices.Clone(topics), func(ident.TopicID) bool {
 				return g.random.IntN(3) == 0
 			})
 		}
 		g.members = append(g.members, m)
-		slices.SortFunc(g.members, func(a, b subscriber) int { return strings.Compare(a.id, b.id) })
+		slices.SortFunc(g.members, func(a, b Member) int { return strings.Compare(a.ID, b.ID) })
 	case n < 7 && len(g.members) > 1:
 		at := g.random.IntN(len(g.members))
 		g.members = slices.Delete(g.members, at, at+1)
@@ -191,11 +191,11 @@ func (g *randomGroup) step() {
 	default:
 		for i := range g.members {
 			if m := &g.members[i]; g.homogeneous || g.random.IntN(2) == 0 {
-				m.topics = slices.Clone(m.topics)
-				if at, found := slices.BinarySearchFunc(m.topics, changed, compareTopics); found {
-					m.topics = slices.Delete(m.topics, at, at+1)
+				m.Topics = slices.Clone(m.Topics)
+				if at, found := slices.BinarySearchFunc(m.Topics, changed, CompareTopics); found {
+					m.Topics = slices.Delete(m.Topics, at, at+1)
 				} else {
-					m.topics = slices.Insert(m.topics, at, changed)
+					m.Topics = slices.Insert(m.Topics, at, changed)
 				}
 			}
 		}
@@ -204,7 +204,7 @@ func (g *randomGroup) step() {
 
 func (g *randomGroup) subscribers(topic ident.TopicID) (n int) {
 	for _, m := range g.members {
-		if slices.Contains(m.topics, topic) {
+		if slices.Contains(m.Topics, topic) {
 			n++
 		}
 	}
@@ -213,13 +213,13 @@ func (g *randomGroup) subscribers(topic ident.TopicID) (n int) {
 
 // checkOwners verifies that each partition of a subscribed topic is assigned once, to a subscriber.
 // It returns each member's partition count.
-func (g *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
+func (g *randomGroup) checkOwners(t *testing.T, got []Assignment) (load []int) {
 	t.Helper()
 	for topic, n := range g.partitions {
 		var given []int32
 		for i, a := range got {
-			if len(a[topic]) > 0 && !slices.Contains(g.members[i].topics, topic) {
-				t.Fatalf("seed %d: %s has a topic that it does not subscribe to", g.seed, g.members[i].id)
+			if len(a[topic]) > 0 && !slices.Contains(g.members[i].Topics, topic) {
+				t.Fatalf("seed %d: %s has a topic that it does not subscribe to", g.seed, g.members[i].ID)
 			}
 			if !slices.IsSorted(a[topic]) {
 				t.Fatalf("seed %d: not ascending: %v", g.seed, a[topic])
@@ -246,12 +246,12 @@ func (g *randomGroup) checkOwners(t *testing.T, got []assignment) (load []int) {
 
 // checkBalance verifies that no partition could move to a subscriber that has at least two fewer
 // partitions than its owner.
-func (g *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
+func (g *randomGroup) checkBalance(t *testing.T, got []Assignment, load []int) {
 	t.Helper()
 	for i, a := range got {
 		for topic := range a {
 			for j, m := range g.members {
-				if load[i]-load[j] > 1 && slices.Contains(m.topics, topic) {
+				if load[i]-load[j] > 1 && slices.Contains(m.Topics, topic) {
 					t.Fatalf("seed %d: a member with %d partitions could give one to a member with %d: %v",
 						g.seed, load[i], load[j], got)
 				}
@@ -261,7 +261,7 @@ func (g *randomGroup) checkBalance(t *testing.T, got []assignment, load []int) {
 }
 
 // checkMoves verifies that no more partitions moved than an even balance requires.
-func (g *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
+func (g *randomGroup) checkMoves(t *testing.T, got []Assignment, load []int) {
 	t.Helper()
 	total := 0
 	for _, n := range load {
@@ -271,8 +271,8 @@ func (g *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	moved, need := 0, 0
 	for i, m := range g.members {
 		had := 0
-		for topic, list := range m.owned {
-			if slices.Contains(m.topics, topic) {
+		for topic, list := range m.Owned {
+			if slices.Contains(m.Topics, topic) {
 				had += len(list)
 				moved += len(list)
 				for _, p := range list {
@@ -293,8 +293,8 @@ func (g *randomGroup) checkMoves(t *testing.T, got []assignment, load []int) {
 	}
 }
 
-func equalAssignments(a, b []assignment) bool {
-	return slices.EqualFunc(a, b, func(a, b assignment) bool { return maps.EqualFunc(a, b, slices.Equal) })
+func equalAssignments(a, b []Assignment) bool {
+	return slices.EqualFunc(a, b, func(a, b Assignment) bool { return maps.EqualFunc(a, b, slices.Equal) })
 }
 
 // BenchmarkAssign measures one member joining a large group.
@@ -308,18 +308,18 @@ func BenchmarkAssign(b *testing.B) {
 			partitions[id] = int32(10_000 / topics)
 		}
 		for _, kind := range []string{"range", "uniform", "uneven"} {
-			members := make([]subscriber, 1000)
+			members := make([]Member, 1000)
 			for i := range members {
-				members[i] = subscriber{id: fmt.Sprintf("%04d", i), topics: all}
+				members[i] = Member{ID: fmt.Sprintf("%04d", i), Topics: all}
 				if kind == "uneven" {
-					members[i].topics = slices.DeleteFunc(slices.Clone(all), func(t ident.TopicID) bool {
+					members[i].Topics = slices.DeleteFunc(slices.Clone(all), func(t ident.TopicID) bool {
 						return int(t[15])%9 == i%10
 					})
 				}
 			}
 			assign := assignors[strings.Replace(kind, "uneven", "uniform", 1)]
 			for i, a := range assign(members[:999], partitions) {
-				members[i].owned = a
+				members[i].Owned = a
 			}
 			b.Run(fmt.Sprintf("%s/topics=%d", kind, topics), func(b *testing.B) {
 				for b.Loop() {
