@@ -32,7 +32,8 @@ func (gs *Groups) Describe(_ time.Time, to rsm.Ticket, id string, version int16)
 func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	r := kmsg.NewDescribeGroupsResponseGroup()
 	r.Group = v.id
-	if !v.exists || v.consumer != nil { // consumer groups use ConsumerGroupDescribe
+	c, isClassic := v.membership.(*classicGroup)
+	if !v.exists || !isClassic { // other types have their own describe request
 		r.State = string(Dead)
 		if version >= 6 {
 			message := "classic group not found: " + v.id
@@ -41,7 +42,6 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 		}
 		return r
 	}
-	c := v.classic
 	r.State, r.ProtocolType = string(c.state), c.protocolType
 	stable := c.state == Stable
 	if stable {
@@ -65,12 +65,6 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 // Filter selects groups by state and type, ignoring case. An empty list matches every group.
 type Filter struct{ States, Types []string }
 
-// Group types, as ListGroups reports them.
-const (
-	groupTypeClassic  = "classic"
-	groupTypeConsumer = "consumer"
-)
-
 // List handles ListGroups, from the committed state. The reply is a []kmsg.ListGroupsResponseGroup
 // ordered by group ID.
 func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
@@ -81,8 +75,9 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	for _, g := range gs.committedGroups() {
 		l := kmsg.NewListGroupsResponseGroup()
 		l.Group = g.id
-		l.GroupState = string(g.membership().groupState())
-		l.GroupType, l.ProtocolType = g.membership().types()
+		l.GroupState = string(g.membership.groupState())
+		l.GroupType = string(g.membership.groupType())
+		l.ProtocolType = g.membership.memberProtocolType()
 		if !matches(f.States, l.GroupState) || !matches(f.Types, l.GroupType) {
 			continue
 		}
@@ -91,7 +86,7 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	return replyNow(to, list)
 }
 
-// Delete deletes an empty group and its offsets. The reply is a errcode.Code.
+// Delete deletes an empty group and its offsets. The reply is an errcode.Code.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
 		code := errcode.None
@@ -121,12 +116,10 @@ type Counts struct {
 // Count counts the groups, for metrics.
 func (gs *Groups) Count() Counts {
 	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}}
+	byType := map[groupType]map[State]int{groupTypeClassic: c.ByState, groupTypeConsumer: c.Consumers}
 	for _, g := range gs.byID { // order does not matter: they are counted
-		states := c.ByState
-		if g.consumerGroup != nil {
-			states = c.Consumers
-		}
-		states[g.membership().groupState()]++
+		m := g.membership()
+		byType[m.groupType()][m.groupState()]++
 		c.Offsets += len(g.offsets.byPartition)
 	}
 	return c

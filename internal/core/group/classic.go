@@ -68,7 +68,20 @@ func (op *groupOp) classicOp() classicOp { return classicOp{op, &op.group.classi
 
 func (c *classicGroup) groupState() State { return c.state }
 
-func (c *classicGroup) types() (group, protocol string) { return groupTypeClassic, c.protocolType }
+func (c *classicGroup) groupType() groupType { return groupTypeClassic }
+
+func (c *classicGroup) memberProtocolType() string { return c.protocolType }
+
+func (c *classicGroup) snapshot() membership {
+	copied := *c
+	copied.members = nil
+	for _, m := range c.members {
+		copiedMember := *m
+		copiedMember.protocols = slices.Clone(m.protocols)
+		copied.members = append(copied.members, &copiedMember)
+	}
+	return &copied
+}
 
 func (c *classicGroup) isPersisted() bool { return c.persisted }
 

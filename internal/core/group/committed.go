@@ -31,42 +31,19 @@ type optionalOffset struct {
 
 // groupView is the membership of a group, for reading.
 type groupView struct {
-	id       string
-	exists   bool
-	classic  *classicGroup
-	consumer *consumerGroup // nil unless the group uses the consumer protocol
+	id         string
+	exists     bool
+	membership membership
 }
 
 func (g *group) view() groupView {
-	return groupView{
-		id:       g.id,
-		exists:   g.consumerGroup != nil || g.classicGroup.exists() || g.offsets.hasAny(),
-		classic:  &g.classicGroup,
-		consumer: g.consumerGroup,
-	}
+	return groupView{id: g.id, exists: g.isVisible(), membership: g.membership()}
 }
 
 // clone returns a view that later records and operations do not change.
 func (v groupView) clone() groupView {
-	classic := *v.classic
-	classic.members = nil
-	for _, m := range v.classic.members {
-		copied := *m
-		copied.protocols = slices.Clone(m.protocols)
-		classic.members = append(classic.members, &copied)
-	}
-	v.classic = &classic
-	if v.consumer != nil {
-		v.consumer = v.consumer.clone()
-	}
+	v.membership = v.membership.snapshot()
 	return v
-}
-
-func (v groupView) membership() membership {
-	if v.consumer != nil {
-		return v.consumer
-	}
-	return v.classic
 }
 
 // Committed implements rsm.Machine.

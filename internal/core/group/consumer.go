@@ -1,7 +1,6 @@
 package group
 
 import (
-	"cmp"
 	"maps"
 	"slices"
 	"time"
@@ -12,21 +11,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// States that a consumer group has in addition to Empty and Stable (G-30).
-const (
-	Assigning   State = "Assigning"   // the target assignment is older than the group epoch
-	Reconciling State = "Reconciling" // members are converging on the target assignment
-)
-
 // consumerGroup is the persistent state of a group that uses the consumer protocol (KIP-848). Each
 // record sets an independent part of it, so replay works for any order of records that compaction
 // leaves (KAFKA-20254).
 type consumerGroup struct {
-	persisted       bool // the group epoch record exists
-	epoch           int32
-	topicsHash      int64
-	target          schema.TargetEpoch // epoch and time of the target assignment
-	members         map[string]*consumer
+	heartbeatState[*consumer]
 	regexes         map[string]*schema.RegularExpression
 	owners          map[ident.TopicID]map[int32]string // member IDs; includes partitions pending revocation
 	hasLegacyTopics bool                               // a pre-4.1 SubscribedTopics record needs a tombstone
@@ -37,25 +26,20 @@ type consumerGroup struct {
 type consumer struct {
 	id string
 	*schema.ConsumerMember
-	target               assignor.Assignment
-	epoch, previousEpoch int32
-	state                int8
-	assigned             partitionEpochs
-	revoking             partitionEpochs // pending revocation
+	memberProgress
+	target   assignor.Assignment
+	assigned partitionEpochs
+	revoking partitionEpochs // pending revocation
 }
 
 // partitionEpochs maps a member's partitions to the epoch in which each was assigned.
 type partitionEpochs map[ident.TopicID]map[int32]int32
 
-// initialGroupEpoch is the epoch of a group before its first member joins, as in Kafka.
-const initialGroupEpoch = 1
-
 func newConsumerGroup() *consumerGroup {
 	return &consumerGroup{
-		epoch:   initialGroupEpoch,
-		members: map[string]*consumer{},
-		regexes: map[string]*schema.RegularExpression{},
-		owners:  map[ident.TopicID]map[int32]string{},
+		heartbeatState: newHeartbeatState[*consumer](),
+		regexes:        map[string]*schema.RegularExpression{},
+		owners:         map[ident.TopicID]map[int32]string{},
 	}
 }
 
@@ -63,64 +47,29 @@ func newConsumerGroup() *consumerGroup {
 // maps of owners are shared, and are copied on write.
 func (c *consumerGroup) clone() *consumerGroup {
 	copied := *c
-	copied.members = maps.Clone(c.members)
+	copied.heartbeatState = c.heartbeatState.clone()
 	copied.regexes = maps.Clone(c.regexes)
 	copied.owners = maps.Clone(c.owners)
 	return &copied
 }
 
-// exists reports whether any record of the group is live. c may be nil.
+func (c *consumerGroup) snapshot() membership { return c.clone() }
+
+// exists reports whether any record of the group is live.
 func (c *consumerGroup) exists() bool {
-	return c != nil &&
-		(c.persisted || c.hasLegacyTopics || c.target != schema.TargetEpoch{} || len(c.members) > 0 ||
-			len(c.regexes) > 0)
+	return c.hasRecords() || c.hasLegacyTopics || len(c.regexes) > 0
 }
 
-func (c *consumerGroup) groupState() State {
-	switch {
-	case len(c.members) == 0:
-		return Empty
-	case c.epoch > c.target.Epoch:
-		return Assigning
-	}
-	for _, m := range c.members { // order does not matter: any will do
-		if !m.isReconciledTo(c.target.Epoch) {
-			return Reconciling
-		}
-	}
-	return Stable
-}
+func (c *consumerGroup) groupType() groupType { return groupTypeConsumer }
 
-func (c *consumerGroup) types() (group, protocol string) {
-	return groupTypeConsumer, consumerProtocolType
-}
+func (c *consumerGroup) memberProtocolType() string { return consumerProtocolType }
 
 func (c *consumerGroup) isPersisted() bool { return true }
 
 func (c *consumerGroup) writeTombstones(t *groupOp) { t.consumerOp().deleteGroup() }
 
-// member returns the member with the given ID, or nil. c may be nil.
-func (c *consumerGroup) member(id string) *consumer {
-	if c == nil {
-		return nil
-	}
-	return c.members[id]
-}
-
-// isReconciledTo reports whether the member has reached its target assignment for the given epoch.
-func (c *consumer) isReconciledTo(epoch int32) bool {
-	return c.state == schema.MemberStable && c.epoch == epoch
-}
-
 // isClassic reports whether the member uses the classic protocol.
 func (c *consumer) isClassic() bool { return c.Classic != nil }
-
-// sortedMembers returns the members ordered by ID.
-func (c *consumerGroup) sortedMembers() []*consumer {
-	return slices.SortedFunc(maps.Values(c.members), compareConsumers)
-}
-
-func compareConsumers(a, b *consumer) int { return cmp.Compare(a.id, b.id) }
 
 // staticMember returns the member with the given instance ID, or nil. id may be nil.
 func (c *consumerGroup) staticMember(id *string) *consumer {
@@ -132,47 +81,50 @@ func (c *consumerGroup) staticMember(id *string) *consumer {
 	return nil
 }
 
-func (c *consumerGroup) countMembers(match func(*consumer) bool) (n int) {
-	for _, m := range c.members { // order does not matter: they are counted
-		if match(m) {
-			n++
-		}
-	}
-	return n
-}
-
 // replayConsumerRecord applies r, creating or deleting the consumer group as necessary.
 func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
-	if g.consumerGroup == nil {
-		g.consumerGroup = newConsumerGroup()
+	c := g.consumerGroup()
+	if c == nil {
+		c = newConsumerGroup()
+		g.heartbeatGroup = c
 	}
 	if r.Kind == schema.ConsumerMemberKind && r.Value == nil {
-		delete(g.deadlines, r.Name) // done here because a consumerOp may still be rejected
+		g.deadlines.remove(r.Name) // done here because a consumerOp may still be rejected
 	}
-	g.consumerGroup.replay(r)
-	if !g.consumerGroup.exists() {
-		g.consumerGroup = nil
+	c.replay(r)
+	if !c.exists() {
+		g.heartbeatGroup = nil
 	}
 }
 
-// resetMemberDeadlines restarts the timeouts of all members after a load. It drops members that
-// have assignment records but no member record.
-func (g *group) resetMemberDeadlines(now time.Time, cfg config.Group) {
-	if g.consumerGroup == nil {
-		return
-	}
-	g.emptySince = now // the real time is not persisted
-	maps.DeleteFunc(g.consumerGroup.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
-	for id, m := range g.consumerGroup.members { // order does not matter: members are independent
-		g.updateDeadlines(id, func(p *memberDeadlines) {
-			p.session = now.Add(cfg.SessionTimeout)
+// restartDeadlines also drops the members that have assignment records but no member record.
+func (c *consumerGroup) restartDeadlines(deadlines *deadlineTable, now time.Time, cfg config.Group) {
+	maps.DeleteFunc(c.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
+	for id, m := range c.members { // order does not matter: members are independent
+		deadlines.update(id, func(d *memberDeadlines) {
+			d.session = now.Add(cfg.SessionTimeout)
 			if m.isClassic() {
-				p.session = now.Add(millis(m.Classic.SessionTimeoutMs))
+				d.session = now.Add(millis(m.Classic.SessionTimeoutMs))
 			} else if m.state == schema.MemberRevoking {
-				p.revoke = now.Add(millis(m.RebalanceTimeoutMs))
+				d.revoke = now.Add(millis(m.RebalanceTimeoutMs))
 			}
 		})
 	}
+}
+
+func (c *consumerGroup) sessionTimeout(op *groupOp, id string) time.Duration {
+	if m := c.members[id]; m.isClassic() {
+		return millis(m.Classic.SessionTimeoutMs)
+	}
+	return op.groupConfig().SessionTimeout
+}
+
+func (c *consumerGroup) removeExpired(op *groupOp, ids []string) {
+	expired := make([]*consumer, len(ids))
+	for i, id := range ids {
+		expired[i] = c.members[id]
+	}
+	op.consumerOp().removeMembers(expired)
 }
 
 func (c *consumerGroup) replay(r *ConsumerGroupRecord) {
@@ -225,9 +177,7 @@ func (c *consumerGroup) replayTombstone(r *ConsumerGroupRecord) {
 	case schema.CurrentAssignmentKind:
 		c.updateMember(r.Name, func(m *consumer) {
 			c.removeOwner(m)
-			m.epoch = 0
-			m.previousEpoch = 0
-			m.state = schema.MemberStable
+			m.memberProgress = memberProgress{state: schema.MemberStable}
 			m.assigned = nil
 			m.revoking = nil
 		})

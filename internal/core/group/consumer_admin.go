@@ -83,7 +83,8 @@ func (c *consumerGroup) validateFetch(f *Fetch) errcode.Code {
 // DescribeConsumerGroup handles ConsumerGroupDescribe for one group, from the committed state. The
 // reply is a kmsg.ConsumerGroupDescribeResponseGroup (G-30).
 func (gs *Groups) DescribeConsumerGroup(_ time.Time, to rsm.Ticket, id string) Output {
-	return replyNow(to, gs.describeConsumerGroup(id, gs.committedGroup(id).consumer))
+	c, _ := gs.committedGroup(id).membership.(*consumerGroup)
+	return replyNow(to, gs.describeConsumerGroup(id, c))
 }
 
 func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.ConsumerGroupDescribeResponseGroup {

@@ -109,7 +109,7 @@ func (op *consumerOp) join(
 	case !op.cfg.Consumers.Upgrade && !op.cfg.Consumers.Downgrade:
 		return nil, rejectf(errcode.InconsistentGroupProtocol,
 			"group.consumer.migration.policy does not allow classic members")
-	case len(op.c.members) >= op.cfg.Consumers.MembersMax && op.c.members[id] == nil:
+	case !op.c.hasRoomFor(id, op.cfg.Consumers.MembersMax):
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
 		return nil, rejectf(errcode.InconsistentGroupProtocol,
@@ -154,7 +154,7 @@ func (op *consumerOp) joinClassicMember(
 	}
 	changed := op.writeMember(id, before, updated)
 	op.maybeBumpEpoch(changed || !op.c.persisted)
-	if op.c.target.Epoch < op.c.epoch {
+	if op.c.isTargetStale() {
 		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}
 	reported := assignor.Assignment{}
@@ -164,7 +164,7 @@ func (op *consumerOp) joinClassicMember(
 		}
 	}
 	op.reconcile(id, reported, changed)
-	op.updateDeadlines(id, func(p *memberDeadlines) {
+	op.deadlines.update(id, func(p *memberDeadlines) {
 		*p = memberDeadlines{
 			session: op.now.Add(millis(req.SessionTimeoutMillis)),
 			sync:    op.now.Add(millis(updated.RebalanceTimeoutMs)),
@@ -221,7 +221,7 @@ func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 // requestRejoin starts m's rejoin deadline, unless it is already running, and returns
 // REBALANCE_IN_PROGRESS.
 func (op *groupOp) requestRejoin(m *consumer) errcode.Code {
-	op.updateDeadlines(m.id, func(p *memberDeadlines) {
+	op.deadlines.update(m.id, func(p *memberDeadlines) {
 		if p.join.IsZero() {
 			p.join = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
@@ -248,7 +248,7 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 		return
 	}
-	t.updateDeadlines(m.id, func(p *memberDeadlines) {
+	t.deadlines.update(m.id, func(p *memberDeadlines) {
 		p.sync = time.Time{}
 		p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs))
 	})
@@ -264,7 +264,7 @@ func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcod
 	if code != errcode.None {
 		return code
 	}
-	t.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs)) })
+	t.deadlines.update(m.id, func(p *memberDeadlines) { p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs)) })
 	if c.needsRejoin(m) {
 		return t.requestRejoin(m)
 	}

@@ -51,7 +51,7 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 			})
 		}
 		op.write(schema.CurrentAssignmentKind, m.id, current)
-		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.session = op.now.Add(m.sessionTimeout) })
+		op.deadlines.update(m.id, func(p *memberDeadlines) { p.session = op.now.Add(m.sessionTimeout) })
 	}
 	for _, m := range members {
 		op.awaitRevocation(op.c.members[m.id])

@@ -25,23 +25,6 @@ type Heartbeat struct {
 	NewMemberID string                  // used if the request has no member ID
 }
 
-// Special member epochs with which a heartbeat joins or leaves the group (G-20).
-const (
-	JoinEpoch        = 0
-	LeaveEpoch       = -1
-	StaticLeaveEpoch = -2 // a static member that intends to rejoin
-)
-
-const (
-	// During a rebalance, the heartbeat interval is fastIntervalPerMember times the group size, and
-	// at least fastIntervalMin.
-	fastIntervalMin       = 100 * time.Millisecond
-	fastIntervalPerMember = 2 * time.Millisecond
-	// fastIntervalWindow is how long all members keep the short interval after a new target
-	// assignment.
-	fastIntervalWindow = 2 * time.Second
-)
-
 // ConsumerHeartbeat handles ConsumerGroupHeartbeat, with which a member joins, leaves, or reports
 // its owned partitions and receives its assignment (G-20 to G-26). The reply is a
 // *kmsg.ConsumerGroupHeartbeatResponse.
@@ -71,7 +54,7 @@ func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbea
 	if id == "" {
 		id = b.NewMemberID
 	}
-	if limit := op.cfg.Consumers.MembersMax; len(op.c.members) >= limit && op.c.members[id] == nil {
+	if limit := op.cfg.Consumers.MembersMax; !op.c.hasRoomFor(id, limit) {
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
 	if rej := op.validateMember(id, req); rej != nil {
@@ -85,7 +68,7 @@ func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbea
 	op.maybeUpdateTarget()
 	before := op.c.members[id].assigned
 	op.reconcile(id, reportedPartitions(req.Topics), changed)
-	op.updateDeadlines(id, func(p *memberDeadlines) { p.session = op.now.Add(op.groupConfig().SessionTimeout) })
+	op.deadlines.update(id, func(p *memberDeadlines) { p.session = op.now.Add(op.groupConfig().SessionTimeout) })
 	op.requestStaleRegexes(op.c.members[id], b.CanDescribe)
 	return op.heartbeatResponse(op.c.members[id], before, b), nil
 }
@@ -94,7 +77,7 @@ func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbea
 // upgrades a classic group (G-12, G-29).
 func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
-	case op.consumerGroup.exists():
+	case op.hasConsumerRecords():
 		return nil
 	case !joins:
 		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
@@ -238,10 +221,7 @@ func setIfPresent(into **string, value *string) {
 // maybeUpdateTarget recomputes the target assignment if it is older than the group epoch, at most
 // once per assignment interval.
 func (op *consumerOp) maybeUpdateTarget() {
-	last := time.UnixMilli(int64(op.c.target.ComputedAt))
-	due := op.c.target.ComputedAt == 0 || op.now.Before(last) ||
-		!op.now.Before(last.Add(op.groupConfig().AssignmentInterval))
-	if op.c.target.Epoch < op.c.epoch && due {
+	if op.c.isTargetStale() && op.c.mayRunAssignor(op.now, op.groupConfig().AssignmentInterval) {
 		op.updateTarget()
 	}
 }
@@ -275,8 +255,8 @@ func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscri
 		Assigned: next.assigned.toRecord(),
 		Revoking: next.revoking.toRecord(),
 	})
-	op.updateDeadlines(id, func(p *memberDeadlines) {
-		p.revoke = (time.Time{})
+	op.deadlines.update(id, func(p *memberDeadlines) {
+		p.revoke = time.Time{}
 		if next.state == schema.MemberRevoking && !m.isClassic() {
 			p.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
@@ -290,7 +270,9 @@ func (op *consumerOp) heartbeatResponse(
 ) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
-	r.HeartbeatIntervalMillis = int32(op.heartbeatInterval(m).Milliseconds())
+	expectsChange := !m.isReconciledTo(op.c.epoch) || op.isRegexStale(deref(m.Expression))
+	interval := op.c.heartbeatInterval(op.now, op.groupConfig().HeartbeatInterval, expectsChange)
+	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	req := b.Request
 	full := req.RebalanceTimeoutMillis != -1 &&
 		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil) && req.Topics != nil
@@ -308,28 +290,12 @@ func (op *consumerOp) heartbeatResponse(
 	return r
 }
 
-// heartbeatInterval returns when m should send its next heartbeat.
-//
-// A member that is reconciling or waiting for a regex gets a short interval, so that a rebalance
-// does not take several full intervals. The short interval grows with the group to cap the load at
-// 500 heartbeats per second. All members get it briefly after a new target assignment, because
-// members tend to start together and the next one will need partitions from the others.
-func (op *consumerOp) heartbeatInterval(m *consumer) time.Duration {
-	cfg := op.groupConfig()
-	computedAt := time.UnixMilli(int64(op.c.target.ComputedAt))
-	if m.isReconciledTo(op.c.epoch) && !op.isRegexStale(deref(m.Expression)) &&
-		!op.now.Before(computedAt.Add(fastIntervalWindow)) {
-		return cfg.HeartbeatInterval
-	}
-	return min(cfg.HeartbeatInterval, max(fastIntervalMin, time.Duration(len(op.c.members))*fastIntervalPerMember))
-}
-
 // handleLeave removes a member. A static member that leaves with StaticLeaveEpoch instead keeps its
 // assignment until its session expires (G-24).
 func (op *consumerOp) handleLeave(
 	req *kmsg.ConsumerGroupHeartbeatRequest,
 ) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
-	if !op.consumerGroup.exists() {
+	if !op.hasConsumerRecords() {
 		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	}
 	m, rej := op.c.findMember(req.MemberID, req.InstanceID)
@@ -346,7 +312,7 @@ func (op *consumerOp) handleLeave(
 			Previous: m.previousEpoch,
 			Assigned: kept,
 		})
-		op.updateDeadlines(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
+		op.deadlines.update(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
 	} else {
 		op.removeMembers([]*consumer{m})
 	}
@@ -367,7 +333,7 @@ func (c *consumerGroup) findMember(id string, instance *string) (*consumer, *rej
 			return m, nil
 		}
 	}
-	if m := c.member(id); m != nil {
+	if m := c.members[id]; m != nil {
 		return m, nil
 	}
 	return nil, rejectf(errcode.UnknownMemberID, "member %s is not in the group", id)

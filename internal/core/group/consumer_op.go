@@ -17,10 +17,10 @@ type consumerOp struct {
 }
 
 func (op *groupOp) consumerOp() *consumerOp {
-	if op.consumerGroup == nil {
-		return &consumerOp{op, newConsumerGroup(), true}
+	if c := op.consumerGroup(); c != nil {
+		return &consumerOp{groupOp: op, c: c}
 	}
-	return &consumerOp{op, op.consumerGroup, false}
+	return &consumerOp{groupOp: op, c: newConsumerGroup(), cloned: true}
 }
 
 // write adds a record to the output and applies it to op.c. A nil v writes a tombstone.
@@ -44,20 +44,11 @@ func rejectf(code errcode.Code, format string, args ...any) *rejection {
 	return &rejection{code, fmt.Sprintf(format, args...)}
 }
 
-// hasMetadata reports whether a metadata image has been installed. After a load, the first image
-// arrives with a request.
-func (op *groupOp) hasMetadata() bool { return op.cluster.Offset() >= 0 }
-
 // maybeBumpEpoch bumps the group epoch if the members or subscriptions changed, as the caller
 // reports, or if the hash of the subscribed topics changed. It is the only place that increments
 // the epoch. A bump makes the target assignment stale.
 func (op *consumerOp) maybeBumpEpoch(changed bool) {
-	hash := op.c.topicsHash
-	if op.hasMetadata() && (changed || op.topicsHashedAt != op.cluster.Offset()) {
-		topics, _ := op.c.subscribedTopics()
-		hash = hashTopics(op.cluster, topics)
-		op.topicsHashedAt = op.cluster.Offset()
-	}
+	hash := op.currentTopicsHash(op.c, op.c.topicsHash, changed)
 	if !changed && hash == op.c.topicsHash {
 		return
 	}
@@ -115,4 +106,11 @@ func (op *consumerOp) deleteGroup() {
 	}
 	op.write(schema.TargetEpochKind, "", nil)
 	op.write(schema.ConsumerGroupKind, "", nil)
+}
+
+// hasConsumerRecords reports whether the group is a consumer group with a live record. One that
+// consisted only of incomplete members has none after a load.
+func (g *group) hasConsumerRecords() bool {
+	c := g.consumerGroup()
+	return c != nil && c.exists()
 }

@@ -366,7 +366,7 @@ func (s *consumerSim) leave(m *simClient) {
 
 // checkOwnership verifies that clients consume only partitions that the group records as theirs.
 func (s *consumerSim) checkOwnership() {
-	c := s.m.getOrNew("g").consumerGroup
+	c := s.m.getOrNew("g").consumerGroup()
 	if c == nil {
 		return
 	}
@@ -374,7 +374,7 @@ func (s *consumerSim) checkOwnership() {
 		s.t.Fatalf("KAFKA-20442: the empty group has epoch %d but target assignment epoch %d", c.epoch, c.target.Epoch)
 	}
 	for _, m := range s.members {
-		known := c.member(m.id)
+		known := c.members[m.id]
 		m.evicted = known == nil || (m.evicted && m.classic && !m.synced)
 		if m.evicted || (m.epoch != known.epoch && m.epoch != known.previousEpoch) {
 			continue // evicted; the client will find out
@@ -426,10 +426,10 @@ func (s *consumerSim) checkConverges() {
 func (s *consumerSim) checkStopsRebalancing(rounds int, round func()) {
 	epoch := func() int32 {
 		g := s.m.getOrNew("g")
-		if g.consumerGroup == nil {
+		if g.consumerGroup() == nil {
 			return g.classicGroup.generation
 		}
-		return g.consumerGroup.epoch
+		return g.consumerGroup().epoch
 	}
 	for range rounds {
 		round()

@@ -61,7 +61,7 @@ func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
 // HasRegexSubscriber replies with a bool: whether a member of the group subscribes to the
 // expression.
 func (gs *Groups) HasRegexSubscriber(to rsm.Ticket, id, expression string) Output {
-	c := gs.getOrNew(id).consumerGroup
+	c := gs.getOrNew(id).consumerGroup()
 	return Output{
 		After:   noOffset,
 		Replies: []rsm.Reply{{To: to, Response: c != nil && c.hasRegexSubscriber(expression)}},

@@ -2,8 +2,6 @@ package group
 
 import (
 	"cmp"
-	"encoding/binary"
-	"hash/fnv"
 	"maps"
 	"slices"
 	"strings"
@@ -58,24 +56,6 @@ func topicIDs(topics *metadata.Image, names []string) []ident.TopicID {
 	}
 	slices.SortFunc(ids, assignor.CompareTopics)
 	return ids
-}
-
-// hashTopics hashes the IDs and partition counts of the named topics (G-28). It returns 0 only if
-// none exists. Kafka also hashes the replicas' racks, which its assignors no longer use.
-func hashTopics(topics *metadata.Image, names []string) int64 {
-	hash := fnv.New64a()
-	found := false
-	for _, name := range names {
-		if t := topics.Topic(name); t != nil {
-			found = true
-			hash.Write(t.ID[:])
-			hash.Write(binary.BigEndian.AppendUint32(nil, uint32(len(t.Partitions))))
-		}
-	}
-	if !found {
-		return 0
-	}
-	return int64(hash.Sum64() | 1)
 }
 
 // updateTarget runs the assignor and writes the target assignments that changed, followed by the

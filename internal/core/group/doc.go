@@ -15,6 +15,14 @@
 // offsets. Waiting requests and timers are not persisted. After a load every member gets a new
 // session timeout, and clients retry the requests that were in flight.
 //
+// # Group types
+//
+// The part of a group that depends on its type is behind the interfaces in membership.go. Every
+// type implements membership, and a type that serves JoinGroup implements classicProtocol. A type
+// in which the coordinator assigns and members only send heartbeats implements heartbeatMembership.
+// Its members, epochs and topic hash are in heartbeat_state.go, and its timeouts in
+// heartbeat_deadlines.go.
+//
 // # Classic protocol
 //
 // A classic group (classicGroup) rebalances in two phases. In the join phase (join.go) the
@@ -29,7 +37,8 @@
 // In a consumer group (consumerGroup, KIP-848) the coordinator computes the assignment, and there
 // is no group-wide barrier. Three epochs track progress:
 //   - The group epoch is bumped when members, subscriptions or subscribed topics change.
-//   - The target assignment epoch is the group epoch for which an assignor last ran.
+//   - The target assignment epoch is the group epoch for which an assignor (package assignor) last
+//     ran.
 //   - A member's epoch advances to the target epoch after the member has revoked the partitions
 //     that are not in its target.
 //

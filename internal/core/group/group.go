@@ -7,7 +7,6 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
 // State is the lifecycle state of a group (G-1).
@@ -30,13 +29,13 @@ type group struct {
 	lastMembershipRecord moldau.Offset
 	membershipSaved      bool // the undo log has the membership from before the latest operation
 
-	classicGroup  classicGroup   // used if consumerGroup is nil
-	consumerGroup *consumerGroup // nil unless the group uses the consumer protocol
-	emptySince    time.Time      // when the last member left
+	// The membership method chooses between these two. A conversion replaces one with the other.
+	classicGroup   classicGroup
+	heartbeatGroup heartbeatMembership // nil for a classic group
+	emptySince     time.Time           // when the last member left
 
-	deadlines        map[string]*memberDeadlines // of consumer group members, by member ID
-	earliestDeadline time.Time                   // lower bound of deadlines; zero if there are none
-	topicsHashedAt   moldau.Offset               // metadata offset at which the topics hash was computed
+	deadlines      deadlineTable // of the members of heartbeatGroup
+	topicsHashedAt moldau.Offset // metadata offset at which the topics hash was computed
 
 	offsets offsets
 	sweepAt time.Time // when to delete expired offsets; zero if not scheduled
@@ -46,50 +45,18 @@ type group struct {
 	timer rsm.QueueEntry
 }
 
-// membership is the protocol-specific part of a group. It is implemented by *classicGroup and
-// *consumerGroup.
-type membership interface {
-	groupState() State
-	// types returns the group type and the protocol type, as ListGroups reports them.
-	types() (group, protocol string)
-	// isPersisted reports whether the log has a record of the group itself.
-	isPersisted() bool
-	// subscribedTopics returns the sorted topics that members subscribe to. all is false if the
-	// list may be incomplete because a subscription cannot be decoded.
-	subscribedTopics() (topics []string, all bool)
-	// topicUsage returns a function that reports whether the group's offsets for a topic are
-	// unused, and since when (G-8). A zero time means that retention counts from the commit.
-	// emptied is when the last member left.
-	topicUsage(emptied time.Time) func(topic string) (since time.Time, unused bool)
-
-	// join, sync, heartbeat and leave handle the requests of the classic protocol.
-	join(t *groupOp, to rsm.Ticket, c Client, req *kmsg.JoinGroupRequest, unique string)
-	sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest)
-	heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code
-	leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse
-	// validateCommit checks that the sender may commit offsets. The result applies to the whole
-	// commit.
-	validateCommit(t *groupOp, c *Commit) errcode.Code
-	// validateFetch checks that the sender may fetch offsets.
-	validateFetch(f *Fetch) errcode.Code
-	// writeTombstones deletes the metadata of an empty group. It does not delete the offsets.
-	writeTombstones(t *groupOp)
-}
-
 func newGroup(id string) *group {
 	return &group{id: id, lastRecord: noOffset, topicsHashedAt: noOffset, classicGroup: classicGroup{state: Empty}}
 }
 
-func (g *group) membership() membership {
-	if g.consumerGroup != nil {
-		return g.consumerGroup
-	}
-	return &g.classicGroup
-}
+// exists reports whether the group has any state, including the deadlines that a rejected request
+// has left.
+func (g *group) exists() bool { return g.isVisible() || !g.deadlines.isEmpty() }
 
-// exists reports whether the group has any state: a record, members, pending member IDs or offsets.
-func (g *group) exists() bool {
-	return g.consumerGroup != nil || len(g.deadlines) > 0 || g.classicGroup.exists() || g.offsets.hasAny()
+// isVisible reports whether clients can see the group: it has a record, members, pending member IDs
+// or offsets.
+func (g *group) isVisible() bool {
+	return g.heartbeatGroup != nil || g.classicGroup.exists() || g.offsets.hasAny()
 }
 
 // QueueEntry implements rsm.Scheduled.
@@ -106,14 +73,14 @@ func (g *group) Due() (at time.Time, ok bool) {
 	if g.classicGroup.isLeaderless() {
 		consider(g.emptySince)
 	}
-	consider(g.earliestDeadline)
+	consider(g.deadlines.earliest)
 	consider(g.sweepAt)
 	return at, ok
 }
 
 // replayGroupMetadata applies the record of a classic group. A nil v is a tombstone.
 func (g *group) replayGroupMetadata(v *kmsg.GroupMetadataValue) {
-	g.emptySince = (time.Time{})
+	g.emptySince = time.Time{}
 	if v != nil {
 		g.emptySince = time.UnixMilli(v.CurrentStateTimestamp)
 	}

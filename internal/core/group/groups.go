@@ -119,10 +119,7 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 func (gs *Groups) Loaded(now time.Time) {
 	gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 	for _, g := range gs.sorted() {
-		for _, m := range g.classicGroup.members {
-			m.renewSession(now)
-		}
-		g.resetMemberDeadlines(now, gs.lookupConfig(gs.cluster, g.id))
+		g.restartDeadlines(now, gs.lookupConfig(gs.cluster, g.id))
 		gs.timers.Schedule(g)
 	}
 }
@@ -215,13 +212,17 @@ type groupOp struct {
 
 // handleTimeouts processes all of the group's deadlines that have passed.
 func (op *groupOp) handleTimeouts() {
-	op.expireConsumers()
+	op.expireHeartbeatMembers()
 	op.classicOp().handleTimeouts()
 	if !op.sweepAt.IsZero() && !op.now.Before(op.sweepAt) {
 		op.sweepAt = time.Time{}
 		op.deleteExpiredOffsets()
 	}
 }
+
+// hasMetadata reports whether a metadata image has been installed. After a load, the first image
+// arrives with a request.
+func (op *groupOp) hasMetadata() bool { return op.cluster.Offset() >= 0 }
 
 func (op *groupOp) groupConfig() config.Group { return op.lookupConfig(op.cluster, op.id) }
 

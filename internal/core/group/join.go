@@ -52,7 +52,7 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 	}
 	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
 		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
-		t.membership().join(t, to, c, req, idSuffix)
+		t.classicProtocol().join(t, to, c, req, idSuffix)
 	})
 }
 

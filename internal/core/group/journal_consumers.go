@@ -17,12 +17,6 @@ func (c *consumer) identity() MemberIdentity {
 	return w
 }
 
-// memberExpiry holds why a member timed out, and since when its partitions count as paused.
-type memberExpiry struct {
-	cause Cause
-	since time.Time
-}
-
 // updateConsumerJournal maintains the journal of a consumer group. It compares the state before and
 // after the operation, so individual handlers need not report changes. A rebalance lasts from a
 // group epoch bump until all members have reached their target assignment.
@@ -30,7 +24,7 @@ func (op *groupOp) updateConsumerJournal() {
 	if op.updated == nil || len(op.out.Records) == 0 {
 		return // nothing changed, or the request was rejected
 	}
-	before, after := op.consumerGroup, op.updated
+	before, after := op.consumerGroup(), op.updated
 	if before == nil {
 		before = newConsumerGroup()
 	}
@@ -175,7 +169,7 @@ func (r *activeRebalance) addPause(owner MemberIdentity, d time.Duration) {
 		*pauses = append(*pauses, Pause{Member: owner})
 	}
 	s := &(*pauses)[at]
-	s.Partitions = s.Partitions + 1
+	s.Partitions++
 	s.Duration = max(s.Duration, d)
 	r.entry.TotalPause += d
 }

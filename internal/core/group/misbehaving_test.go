@@ -79,8 +79,8 @@ func (f *requestFuzzer) randomSender() (id string, epoch int32, as string) {
 	for _, p := range g.classicGroup.pendingMembers {
 		all = append(all, sender{id: p.id})
 	}
-	if g.consumerGroup != nil {
-		for _, m := range g.consumerGroup.sortedMembers() {
+	if g.consumerGroup() != nil {
+		for _, m := range g.consumerGroup().sortedMembers() {
 			all = append(all, sender{m.id, max(m.epoch, 0), m.Instance})
 		}
 	}
@@ -145,11 +145,11 @@ func (f *requestFuzzer) checkInvariants() {
 	for _, m := range g.classicGroup.members {
 		instances[deref(m.instance)]++
 	}
-	if g.consumerGroup != nil {
+	if g.consumerGroup() != nil {
 		if len(g.classicGroup.members) > 0 {
 			f.t.Fatal("the group has both classic and consumer state")
 		}
-		for _, m := range g.consumerGroup.sortedMembers() {
+		for _, m := range g.consumerGroup().sortedMembers() {
 			instances[deref(m.Instance)]++
 		}
 	}

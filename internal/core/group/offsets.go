@@ -264,7 +264,7 @@ func (gs *Groups) FetchOffsets(_ time.Time, to rsm.Ticket, f *Fetch) Output {
 }
 
 func (gs *Groups) fetch(f *Fetch, g groupView, stored offsets) FetchResult {
-	if code := g.membership().validateFetch(f); code != errcode.None {
+	if code := g.membership.validateFetch(f); code != errcode.None {
 		return FetchResult{Code: code}
 	}
 	r := FetchResult{Partitions: f.Partitions}
@@ -301,7 +301,7 @@ type DeleteOffsetsResult struct {
 func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
 		subscribed, all := t.membership().subscribedTopics()
-		_, protocol := t.membership().types()
+		protocol := t.membership().memberProtocolType()
 		switch {
 		case !t.exists():
 			t.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})

@@ -579,8 +579,8 @@ func (h *harness) formatPersistentState(g *group, generation bool) string {
 			}
 		}
 	}
-	if g.consumerGroup != nil {
-		out.WriteString(h.formatConsumerGroup(g.consumerGroup))
+	if g.consumerGroup() != nil {
+		out.WriteString(h.formatConsumerGroup(g.consumerGroup()))
 	}
 	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)

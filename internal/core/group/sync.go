@@ -16,7 +16,7 @@ import (
 func (gs *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
 		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
-		t.membership().sync(t, to, req)
+		t.classicProtocol().sync(t, to, req)
 	})
 }
 
@@ -122,7 +122,7 @@ func (op classicOp) failSync(m *member, code errcode.Code) {
 // REBALANCE_IN_PROGRESS if the member must rejoin.
 func (gs *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
 	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
-		code := t.membership().heartbeat(t, req)
+		code := t.classicProtocol().heartbeat(t, req)
 		t.out.After = t.lastMembershipRecord
 		if code == errcode.None || code == errcode.RebalanceInProgress {
 			t.out.After = noOffset // these tell the member nothing that a lost record could take back
@@ -151,7 +151,7 @@ func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode
 // Leave handles LeaveGroup. A member is named by its member ID or, if an administrator removes it,
 // by its instance ID alone (G-7).
 func (gs *Groups) Leave(now time.Time, to rsm.Ticket, req *kmsg.LeaveGroupRequest) Output {
-	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) { t.reply(to, t.membership().leave(t, req)) })
+	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) { t.reply(to, t.classicProtocol().leave(t, req)) })
 }
 
 func (c *classicGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
