@@ -102,6 +102,12 @@ var importRules = []importRule{
 		reason:    "the coordinator runtime is independent of the state machines that it runs",
 	},
 	{
+		layer:          "internal/node/httpserver",
+		mayImport:      upToProto + " internal/node/prelogin internal/node/sasl",
+		testsMayImport: "internal/core/metadata",
+		reason:         "httpserver routes and authenticates requests, and does not know the handlers",
+	},
+	{
 		layer:     "internal/node/status",
 		mayImport: upToCore + " internal/node/partition internal/node/prelogin",
 		reason:    "components write their own metrics and warnings, so status does not know them",

@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -154,7 +155,7 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
 	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
 	a := access.Action{
-		Principal: b.httpPrincipal(r),
+		Principal: httpserver.Principal(r),
 		Host:      host,
 		Listener:  "HTTP",
 		Operation: access.Describe,

@@ -18,7 +18,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"net"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -33,6 +32,7 @@ import (
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
+	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/peer"
@@ -127,10 +127,11 @@ type Broker struct {
 	server         *server.Server
 	prelogin       *prelogin.Limiter
 	boundListeners map[string]boundListener // by listener name
-	statusListener net.Listener             // HTTP listener for metrics and health; nil if disabled
+	http           *httpserver.Server       // nil if the HTTP listener is disabled
+	httpAddress    string
 	reporting      status.Components
 	statusPages    atomic.Pointer[http.Handler]
-	console        atomic.Pointer[Console] // nil while there is none
+	hasConsole     bool
 	version        string
 	resolver       *config.Resolver // may be nil
 	stage          atomic.Int32     // a status.Stage
@@ -437,7 +438,7 @@ func (b *Broker) bind(context.Context) error {
 		AdmitConnection: b.quotas.AdmitConnection,
 	})
 	b.runTask("login deadlines", b.prelogin.Run)
-	err := b.bindStatus()
+	err := b.bindHTTP()
 	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@ import (
 	"slices"
 
 	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -79,7 +80,12 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	if err != nil {
 		return fmt.Errorf("cannot start the web console: %w", err)
 	}
-	b.console.Store(&console)
+	b.hasConsole = true
+	if b.http != nil {
+		// The console has its own login form. A certificate only identifies the connection to prelogin.
+		login := httpserver.Login{Certificate: true, Anonymous: true}
+		b.http.SetDefault(httpserver.Route{Handler: console, Login: login})
+	}
 	b.onStop(console.Close)
 	return nil
 }
@@ -98,7 +104,7 @@ func (b *Broker) passwordVersion(user string) string {
 
 // consoleURL returns the address of the web console for a browser on this machine, or "".
 func (b *Broker) consoleURL() string {
-	if b.console.Load() == nil {
+	if !b.hasConsole {
 		return ""
 	}
 	scheme := "http"
@@ -106,6 +112,6 @@ func (b *Broker) consoleURL() string {
 		scheme = "https"
 	}
 	host, _, _ := net.SplitHostPort(b.config.HTTPListener) // a certificate may have only the name
-	_, port, _ := net.SplitHostPort(b.statusAddress())
+	_, port, _ := net.SplitHostPort(b.httpAddress)
 	return scheme + "://" + net.JoinHostPort(localHost(host), port) + "/"
 }

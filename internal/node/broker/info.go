@@ -68,7 +68,7 @@ func (b *Broker) Info() Info {
 		ClusterID:   b.logs.ClusterID(),
 		NodeID:      int32(b.config.NodeID),
 		LogDirs:     slices.Clone(b.config.LogDirs),
-		HTTP:        b.statusAddress(),
+		HTTP:        b.httpAddress,
 		HTTPS:       b.config.HTTPSecurity.UsesTLS(),
 		StartupTime: b.startupTime,
 		Recovered:   b.logs.Unclean(),

@@ -2,17 +2,14 @@ package broker
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"log/slog"
-	"net/http"
 	"strings"
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/peer"
-	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/config"
 )
 
@@ -77,24 +74,4 @@ func (b *Broker) checkTLSUpdate(next *config.Broker, changed []string) error {
 // peerSecurity returns how this node secures its connections to a listener of other nodes.
 func (b *Broker) peerSecurity(s config.Security) peer.Security {
 	return peer.Security{TLS: b.certs.Source(s.Listener), Login: b.peerLogin(s)}
-}
-
-// httpTLS returns the source of the HTTP listener's TLS settings, or nil if it has no TLS.
-func (b *Broker) httpTLS() func() *tls.Config {
-	current := b.certs.Source(certs.HTTP)
-	if current == nil {
-		return nil
-	}
-	return func() *tls.Config { return current().Server() }
-}
-
-// httpPrincipal returns the principal of the request's client certificate. A client without one, or
-// with one that no mapping rule matches, is anonymous.
-func (b *Broker) httpPrincipal(r *http.Request) string {
-	if r.TLS != nil {
-		if principal, err := b.certs.Source(certs.HTTP)().Principal(r.TLS); err == nil {
-			return principal
-		}
-	}
-	return server.Anonymous
 }

@@ -19,7 +19,6 @@ import (
 	"bufio"
 	"compress/gzip" // already linked in by net/http
 	"io"
-	"log/slog"
 	"net/http"
 	"strconv"
 	"strings"
@@ -108,8 +107,8 @@ func New(opt Options) http.Handler {
 
 // Serves reports whether path belongs to a status endpoint other than the index.
 func Serves(path string) bool {
-	return path == "/metrics" || path == "/healthz" || path == "/readyz" ||
-		(strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal"))
+	isJournal := strings.HasPrefix(path, "/groups/") && strings.HasSuffix(path, "/journal")
+	return path == "/metrics" || path == "/healthz" || path == "/readyz" || isJournal
 }
 
 // NewStarting returns the handler for a node that has no components to report on yet. waiting is
@@ -140,19 +139,6 @@ func waitingWarnings(waiting func() string) []string {
 		}
 	}
 	return nil
-}
-
-// NewServer returns an HTTP server for handler with timeouts and a header size limit, for use with
-// prelogin.Limiter.Serve. That closes connections without a request sooner than these timeouts do.
-func NewServer(handler http.Handler, logger *slog.Logger) *http.Server {
-	return &http.Server{
-		Handler:        handler,
-		ErrorLog:       slog.NewLogLogger(logger.Handler(), slog.LevelDebug),
-		ReadTimeout:    15 * time.Second,
-		WriteTimeout:   30 * time.Second,
-		IdleTimeout:    3 * time.Minute,
-		MaxHeaderBytes: 16 << 10,
-	}
 }
 
 type endpoints struct {

@@ -1,0 +1,86 @@
+package broker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"net/http"
+	"syscall"
+
+	"github.com/moldau/moldau/internal/node/certs"
+	"github.com/moldau/moldau/internal/node/httpserver"
+	"github.com/moldau/moldau/internal/node/status"
+)
+
+// httpListenerKey is the config key for the address of the HTTP listener.
+const httpListenerKey = "moldau.http.listener"
+
+// bindHTTP binds the HTTP listener, if one is configured, and mounts the status pages. Until
+// openStatus, they only say what the node is waiting for.
+func (b *Broker) bindHTTP() error {
+	if b.config.HTTPListener == "" {
+		return nil
+	}
+	ln, err := b.listenHTTP()
+	if err != nil {
+		return fmt.Errorf("%s: cannot listen on %s: %w", httpListenerKey, b.config.HTTPListener, err)
+	}
+	b.httpAddress = ln.Addr().String()
+	starting := status.NewStarting(b.waiting)
+	b.statusPages.Store(&starting)
+	currentPages := func(w http.ResponseWriter, r *http.Request) { (*b.statusPages.Load()).ServeHTTP(w, r) }
+	pages := httpserver.Route{
+		Handler: status.Guard(http.HandlerFunc(currentPages), b.authorizeHTTP, b.env.Clock),
+		Login:   httpserver.Login{Certificate: true, Anonymous: true},
+	}
+	b.http = httpserver.Start(ln, httpserver.Options{
+		Env:      b.env,
+		Logger:   b.logger,
+		Prelogin: b.prelogin,
+		TLS:      b.httpTLS(),
+		Default:  pages, // until the console takes its place
+	})
+	b.http.Mount(status.Serves, pages)
+	b.onStop(b.http.Close)
+	return nil
+}
+
+// httpTLS returns the source of the HTTP listener's TLS settings, or nil if it has no TLS.
+func (b *Broker) httpTLS() func() httpserver.TLSContext {
+	current := b.certs.Source(certs.HTTP)
+	if current == nil {
+		return nil
+	}
+	return func() httpserver.TLSContext { return current() }
+}
+
+// listenHTTP binds the configured address. If that is the default address and it is in use, for
+// example by another broker on this machine, it falls back to a free port.
+func (b *Broker) listenHTTP() (net.Listener, error) {
+	ln, err := b.env.Net.Listen(context.Background(), b.config.HTTPListener)
+	_, isExplicit := b.static[httpListenerKey]
+	if isExplicit || !errors.Is(err, syscall.EADDRINUSE) {
+		return ln, err
+	}
+	ln, err = b.env.Net.Listen(context.Background(), "127.0.0.1:0")
+	if err == nil {
+		b.logger.Warn(
+			"default address for metrics and health is in use; using a free port. Set "+httpListenerKey+" to choose one",
+			"default_address", b.config.HTTPListener, "address", ln.Addr().String())
+	}
+	return ln, err
+}
+
+// reportedStaticConfig returns the static config as reported to clients. The address of the HTTP
+// listener is replaced with the bound address, so that tools can find it.
+func (b *Broker) reportedStaticConfig() map[string]string {
+	if b.http == nil || b.httpAddress == b.config.HTTPListener {
+		return b.static
+	}
+	reported := map[string]string{}
+	maps.Copy(reported, b.static)
+	reported[httpListenerKey] = b.httpAddress
+	return reported
+}

@@ -1,0 +1,121 @@
+package httpserver
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/node/prelogin"
+	"github.com/moldau/moldau/internal/node/sasl"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+// Login says how the clients of a route may authenticate. The zero value admits nobody.
+//
+// An Authorization header with an enabled scheme decides alone: if it is wrong, the client is rejected
+// even if it has a certificate or could be anonymous. Other schemes are ignored. HTTP has no session,
+// so each request with such a header is one SASL login, with its cost, its limits and its entry in the
+// audit log. Without TLS the header is readable on the network.
+type Login struct {
+	// Certificate accepts the principal of a client certificate.
+	Certificate bool
+	// BasicMechanism enables a user name and a password (RFC 7617), and names the SASL mechanism that
+	// checks them, such as SCRAM-SHA-256.
+	BasicMechanism string
+	// Bearer enables OAuth tokens (RFC 6750), which the mechanism OAUTHBEARER checks.
+	Bearer bool
+	// SASL checks the credentials of Basic and Bearer, and is needed only for them.
+	SASL *sasl.Authenticator
+	// Anonymous admits a client without credentials as User:ANONYMOUS.
+	Anonymous bool
+}
+
+// errUnauthenticated means that the credentials are missing or wrong. Any other error of a login means
+// that they could not be checked.
+var errUnauthenticated = errors.New("valid credentials are required")
+
+type principalKey struct{}
+
+// Principal returns the client of a request that a Server has passed to a handler, such as User:alice.
+// It is User:ANONYMOUS for any other request.
+func Principal(r *http.Request) string {
+	if principal, ok := r.Context().Value(principalKey{}).(string); ok {
+		return principal
+	}
+	return tlsconfig.Anonymous
+}
+
+// authenticate returns the principal of r. The connection of a known user then counts as that user's
+// in the pre-login limits.
+func (s *Server) authenticate(r *http.Request, login Login) (string, error) {
+	principal := tlsconfig.Anonymous
+	credentials, hasCredentials := login.credentialsOf(r)
+	switch {
+	case hasCredentials:
+		user, err := login.SASL.Check(r.Context(), prelogin.HTTPOrigin(r), credentials)
+		if err != nil {
+			return "", err
+		}
+		if user == "" {
+			return "", errUnauthenticated
+		}
+		principal = "User:" + user
+	case login.Certificate:
+		principal = s.certificatePrincipal(r)
+	}
+	if principal != tlsconfig.Anonymous {
+		prelogin.Identify(r, principal)
+	} else if !login.Anonymous {
+		return "", errUnauthenticated
+	}
+	return principal, nil
+}
+
+// credentialsOf returns the contents of r's Authorization header, if l enables its scheme. A malformed
+// header yields empty credentials, which no mechanism accepts.
+func (l Login) credentialsOf(r *http.Request) (credentials saslclient.Config, ok bool) {
+	scheme, value, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+	switch {
+	case l.BasicMechanism != "" && strings.EqualFold(scheme, "Basic"):
+		user, password, _ := r.BasicAuth()
+		return saslclient.Config{Mechanism: l.BasicMechanism, Username: user, Password: password}, true
+	case l.Bearer && strings.EqualFold(scheme, "Bearer"):
+		return saslclient.Config{Mechanism: config.OAuthBearer, Token: strings.TrimSpace(value)}, true
+	}
+	return saslclient.Config{}, false
+}
+
+// certificatePrincipal returns the principal of the request's client certificate. A client without one,
+// or with one that no mapping rule matches, is anonymous.
+func (s *Server) certificatePrincipal(r *http.Request) string {
+	if r.TLS == nil {
+		return tlsconfig.Anonymous
+	}
+	principal, err := s.opt.TLS().Principal(r.TLS)
+	if err != nil {
+		return tlsconfig.Anonymous
+	}
+	return principal
+}
+
+// reject responds to a request whose login has failed with cause. It does not tell the client why
+// credentials are wrong; the audit log does.
+func (l Login) reject(w http.ResponseWriter, cause error) {
+	if !errors.Is(cause, errUnauthenticated) {
+		w.Header().Set("Retry-After", "1")
+		http.Error(w, "the credentials cannot be checked now; try again", http.StatusServiceUnavailable)
+		return
+	}
+	code := http.StatusForbidden // 401 requires a challenge, and certificates have none
+	if l.BasicMechanism != "" {
+		w.Header().Add("WWW-Authenticate", `Basic realm="moldau", charset="UTF-8"`)
+		code = http.StatusUnauthorized
+	}
+	if l.Bearer {
+		w.Header().Add("WWW-Authenticate", `Bearer realm="moldau"`)
+		code = http.StatusUnauthorized
+	}
+	http.Error(w, cause.Error(), code)
+}
