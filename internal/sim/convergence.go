@@ -101,13 +101,13 @@ func partitionsOf(im *metadata.Image) func(func(moldau.TopicPartition, *metadata
 func (sim *simulation) checkRecovered() error {
 	im := sim.committed
 	for _, m := range sim.machines {
-		switch b := im.Broker(m.id); {
-		case m.node == nil || m.node.onCrash != nil || m.node.paused || m.isStopping():
+		switch {
+		case !m.isUp() || m.node.paused || m.isStopping():
 			return fmt.Errorf("node %d is not running", m.id)
 		case m.node.metadata.Image().Offset() != im.Offset():
 			return fmt.Errorf("node %d has the metadata up to offset %d instead of %d",
 				m.id, m.node.metadata.Image().Offset(), im.Offset())
-		case m.isBroker && (b == nil || !b.Active() || b.Incarnation != m.node.incarnation || !m.broker().isServing()):
+		case m.isBroker && !m.isActiveBroker(im):
 			return fmt.Errorf("broker %d is not active", m.id)
 		case m.isBroker && m.broker().hasDamagedReplica():
 			return fmt.Errorf("broker %d has not replaced a damaged replica", m.id)
@@ -137,10 +137,18 @@ func (sim *simulation) checkRecovered() error {
 	return nil
 }
 
+// isActiveBroker reports whether the running node of m is registered, unfenced and serving.
+func (m *machine) isActiveBroker(im *metadata.Image) bool {
+	b := im.Broker(m.id)
+	isRegistered := b != nil && b.Incarnation == m.node.incarnation
+	return isRegistered && b.Active() && m.broker().isServing()
+}
+
 func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *metadata.Partition) error {
 	extra := p.ReassignmentAndELR()
-	if p.Leader == ident.NoBroker || p.Recovering || len(p.ISR) < len(p.Replicas) ||
-		len(extra.Adding)+len(extra.Removing) > 0 {
+	isUnderReplicated := len(p.ISR) < len(p.Replicas)
+	isReassigning := len(extra.Adding)+len(extra.Removing) > 0
+	if p.Leader == ident.NoBroker || p.Recovering || isUnderReplicated || isReassigning {
 		return fmt.Errorf("%v has %s", tp, describe(p))
 	}
 	end := sim.ledgers[tp].end

@@ -77,7 +77,7 @@ func (sim *simulation) maybeTriggerFault(m *machine) {
 
 func (sim *simulation) injectFault(m *machine) {
 	f := pick(sim.scheduler, sim.plan.faults...)
-	if sim.injecting && m.node != nil && m.node.onCrash == nil && f.inject(sim, m) {
+	if sim.injecting && m.isUp() && f.inject(sim, m) {
 		sim.operator.tracef("fault at node %d: %v", m.id, f.name)
 		sim.count(f.name)
 	}
@@ -150,7 +150,8 @@ func (sim *simulation) crashAll(*machine) bool {
 // damageReplica reports corruption in one of m's logs, which must then be replaced.
 func (sim *simulation) damageReplica(m *machine) bool {
 	b := m.broker()
-	if b == nil || len(b.replicas) == 0 || sim.plan.lossy || !sim.toleratesLoss(m) {
+	hasReplicas := b != nil && len(b.replicas) > 0
+	if !hasReplicas || sim.plan.lossy || !sim.toleratesLoss(m) {
 		return false
 	}
 	r := pick(sim.scheduler, b.replicas...)
@@ -166,12 +167,13 @@ func (sim *simulation) damageReplica(m *machine) bool {
 // emptyDisk replaces the disk of m. A voter's disk is replaced only while the other voters keep a
 // majority; see administer for the repair.
 func (sim *simulation) emptyDisk(m *machine) bool {
-	if !sim.toleratesLoss(m) || (int(m.id) < sim.plan.seeds() && !sim.toleratesVoterLoss()) {
+	isSeed := int(m.id) < sim.plan.seeds()
+	if !sim.toleratesLoss(m) || (isSeed && !sim.toleratesVoterLoss()) {
 		return false
 	}
 	n := m.node
 	m.degraded = m.isBroker
-	sim.replacingVoter = sim.replacingVoter || int(m.id) < sim.plan.seeds()
+	sim.replacingVoter = sim.replacingVoter || isSeed
 	m.crash(func() {
 		m.lossUnreported = m.isBroker
 		m.installDisk()
@@ -182,7 +184,9 @@ func (sim *simulation) emptyDisk(m *machine) bool {
 }
 
 func (sim *simulation) toleratesVoterLoss() bool {
-	return sim.plan.voters >= 3 && !sim.plan.has(voterChangeFault) && !sim.replacingVoter && len(sim.clients) > 0
+	votersMayChange := sim.plan.has(voterChangeFault) || sim.replacingVoter
+	clientsStarted := len(sim.clients) > 0
+	return sim.plan.voters >= 3 && !votersMayChange && clientsStarted
 }
 
 func (sim *simulation) shutDown(m *machine) bool {

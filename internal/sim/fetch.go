@@ -160,8 +160,9 @@ func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
 	if result.ISRUnsettled {
 		r.b.scheduleISRCheck()
 	}
-	if !expired && result.Code == errcode.None && !result.Diverging && result.Region.Len == 0 &&
-		result.HighWatermark <= f.knownHighWatermark {
+	failed := result.Code != errcode.None || result.Diverging
+	hasNews := result.Region.Len != 0 || result.HighWatermark > f.knownHighWatermark
+	if !expired && !failed && !hasNews {
 		f.readAt = r.state()
 		return false
 	}

@@ -58,22 +58,35 @@ func describe(p *metadata.Partition) string {
 // sameImage compares the parts of two images that replication depends on. awaitConvergence
 // compares the complete images.
 func sameImage(a, b *metadata.Image) bool {
-	same := a.Epoch() == b.Epoch() && a.BrokerCount() == b.BrokerCount() && a.PartitionCount() == b.PartitionCount() &&
-		a.NextProducerID() == b.NextProducerID()
+	sameCounts := a.BrokerCount() == b.BrokerCount() && a.PartitionCount() == b.PartitionCount()
+	if !sameCounts || a.Epoch() != b.Epoch() || a.NextProducerID() != b.NextProducerID() {
+		return false
+	}
 	for x := range a.Brokers() {
-		y := b.Broker(x.ID)
-		same = same && y != nil && x.Epoch == y.Epoch && x.Fenced == y.Fenced && x.ShuttingDown == y.ShuttingDown
+		if y := b.Broker(x.ID); y == nil || !sameBroker(x, y) {
+			return false
+		}
 	}
 	for t := range a.Topics() {
 		for i, x := range t.Partitions {
 			y := b.Partition(moldau.TopicPartition{Topic: t.Name, Partition: int32(i)})
-			same = same && y != nil && x.Leader == y.Leader && x.LeaderEpoch == y.LeaderEpoch &&
-				x.PartitionEpoch == y.PartitionEpoch &&
-				slices.Equal(x.Replicas, y.Replicas) && slices.Equal(x.ISR, y.ISR) &&
-				slices.Equal(x.ReassignmentAndELR().ELR, y.ReassignmentAndELR().ELR)
+			if y == nil || !samePartition(x, y) {
+				return false
+			}
 		}
 	}
-	return same
+	return true
+}
+
+func sameBroker(a, b *metadata.Broker) bool {
+	return a.Epoch == b.Epoch && a.Fenced == b.Fenced && a.ShuttingDown == b.ShuttingDown
+}
+
+func samePartition(a, b *metadata.Partition) bool {
+	sameLeader := a.Leader == b.Leader && a.LeaderEpoch == b.LeaderEpoch
+	sameReplicas := slices.Equal(a.Replicas, b.Replicas) && slices.Equal(a.ISR, b.ISR)
+	sameELR := slices.Equal(a.ReassignmentAndELR().ELR, b.ReassignmentAndELR().ELR)
+	return a.PartitionEpoch == b.PartitionEpoch && sameLeader && sameReplicas && sameELR
 }
 
 // checkBrokers checks that broker epochs increase, and notes which brokers have recovered from a
@@ -84,11 +97,12 @@ func (sim *simulation) checkBrokers(old, im *metadata.Image) {
 		if before == nil || before.Epoch != b.Epoch || before.Fenced != b.Fenced {
 			sim.operator.tracef("metadata %d: broker %d has epoch=%d fenced=%t", im.Offset(), b.ID, b.Epoch, b.Fenced)
 		}
-		if before != nil &&
-			(b.Epoch < before.Epoch || (b.Epoch == before.Epoch && b.Incarnation != before.Incarnation)) {
+		epochWentBack := before != nil && b.Epoch < before.Epoch
+		epochReused := before != nil && b.Epoch == before.Epoch && b.Incarnation != before.Incarnation
+		if epochWentBack || epochReused {
 			sim.failf("INV-M3: the epoch of broker %d went from %d to %d", b.ID, before.Epoch, b.Epoch)
 		}
-		if m.node != nil && m.node.onCrash == nil && m.node.incarnation == b.Incarnation && !m.isStopping() {
+		if m.isUp() && m.node.incarnation == b.Incarnation && !m.isStopping() {
 			m.lossUnreported = false
 			m.degraded = m.degraded && (!isInAllISRs(im, b.ID) || m.broker().hasDamagedReplica())
 			m.badDisk = m.badDisk && m.degraded
@@ -111,10 +125,13 @@ func isInAllISRs(im *metadata.Image, id ident.BrokerID) bool {
 // before, which is nil for a new partition.
 func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metadata.Partition) {
 	extra := p.ReassignmentAndELR()
-	valid := slices.Contains(p.ISR, p.Leader) || (p.Leader == ident.NoBroker && len(p.ISR) == 0)
+	isOffline := p.Leader == ident.NoBroker && len(p.ISR) == 0
+	valid := isOffline || slices.Contains(p.ISR, p.Leader)
 	for _, id := range p.ISR {
 		b := sim.committed.Broker(id)
-		valid = valid && p.HasReplica(id) && (len(p.Replicas) == 1 || (b != nil && !b.Fenced))
+		isUnfenced := b != nil && !b.Fenced
+		mayBeInSync := isUnfenced || len(p.Replicas) == 1
+		valid = valid && p.HasReplica(id) && mayBeInSync
 	}
 	for _, id := range extra.ELR {
 		valid = valid && p.HasReplica(id) && !slices.Contains(p.ISR, id)
@@ -125,12 +142,13 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	if before == nil {
 		return
 	}
-	if p.LeaderEpoch < before.LeaderEpoch || (p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader) {
+	epochReused := p.LeaderEpoch == before.LeaderEpoch && p.Leader != before.Leader
+	if p.LeaderEpoch < before.LeaderEpoch || epochReused {
 		sim.failf("INV-R15: %v went from %s to %s", tp, describe(before), describe(p))
 	}
 	for _, id := range p.ISR {
-		if id != p.Leader && !slices.Contains(before.ISR, id) &&
-			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
+		joinedAsFollower := id != p.Leader && !slices.Contains(before.ISR, id)
+		if joinedAsFollower && !sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
 			sim.failf("INV-R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up",
 				id, tp)
 		}
@@ -200,12 +218,17 @@ func (sim *simulation) checkReplicas(b *broker) {
 			sim.checkCandidates(l)
 		}
 		r.checkedEnd = end
-		if r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp() &&
-			r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
+		reportsStaleOffset := r.HighWatermark() < l.end && r.IsLeader() && r.HighWatermarkCaughtUp()
+		if reportsStaleOffset && sim.isInCurrentEpoch(r) {
 			sim.failf("INV-R13: broker %d reports %d as the latest offset of %v, but %d is committed",
 				b.id, r.HighWatermark(), r.Name, l.end)
 		}
 	}
+}
+
+// isInCurrentEpoch reports whether r has the leader epoch of the committed metadata.
+func (sim *simulation) isInCurrentEpoch(r *localReplica) bool {
+	return r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch
 }
 
 // verifyCommitted passes the batches that r's high watermark has newly passed to the ledger.
@@ -256,7 +279,9 @@ func (sim *simulation) checkCandidates(l *ledger) {
 			if r == nil || r.log == nil {
 				continue
 			}
-			if r.log.End() < l.end || (r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch) {
+			isShort := r.log.End() < l.end
+			hasDiverged := !isShort && r.log.Start() < l.end && r.log.EpochAt(last.last) != last.epoch
+			if isShort || hasDiverged {
 				sim.failf("INV-R11: broker %d lacks the committed offset %d of %v from epoch %d; "+
 					"its log ends at %d, and the partition has %s",
 					id, last.last, l.name, last.epoch, r.log.End(), describe(p))

@@ -40,8 +40,8 @@ type committedBatch struct {
 }
 
 func (c *committedBatch) matches(b record.Batch) bool {
-	return c.base == b.BaseOffset() && c.last == b.LastOffset() && c.epoch == b.LeaderEpoch() &&
-		c.crc == b.CRC() && b.CRCValid()
+	sameOffsets := c.base == b.BaseOffset() && c.last == b.LastOffset()
+	return sameOffsets && c.epoch == b.LeaderEpoch() && c.crc == b.CRC() && b.CRCValid()
 }
 
 // outcome is the state of a transaction.
@@ -89,7 +89,8 @@ func (l *ledger) at(offset moldau.Offset) *committedBatch {
 // or adds it to the ledger.
 func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b record.Batch) {
 	if known := l.at(b.BaseOffset()); known != nil {
-		if !known.matches(b) && (l.name.Topic != compactedTopic || known.epoch != b.LeaderEpoch()) {
+		mayBeCompacted := l.name.Topic == compactedTopic && known.epoch == b.LeaderEpoch()
+		if !known.matches(b) && !mayBeCompacted {
 			sim.failf("INV-R1: broker %d has committed %v in %v, but offsets %d to %d were committed in epoch %d",
 				broker, b, l.name, known.base, known.last, known.epoch)
 		}

@@ -89,6 +89,9 @@ func (m *machine) broker() *broker {
 // isStopping reports whether the broker of a running node has begun a controlled shutdown.
 func (m *machine) isStopping() bool { return m.isBroker && m.broker().onStopped != nil }
 
+// isUp reports whether m has a node that is not about to crash. The node may be paused.
+func (m *machine) isUp() bool { return m.node != nil && m.node.onCrash == nil }
+
 // start starts a node unless one is running.
 func (m *machine) start() {
 	if m.node == nil {

@@ -130,8 +130,8 @@ func (n *node) spawn(name string, fn func()) {
 	})
 }
 
-// runPendingWork runs after each event of the node. It does the work for which a real node would wake a
-// goroutine, and checks the invariants.
+// runPendingWork runs after each event of the node. It does the work for which a real node would
+// wake a goroutine, and checks the invariants.
 func (n *node) runPendingWork() {
 	if b := n.broker; b != nil {
 		b.runPendingWork()
@@ -230,7 +230,8 @@ func (n *node) receive(message []byte, respond func([]byte)) {
 type traceHandler struct{ node *node }
 
 func (h *traceHandler) Enabled(_ context.Context, level slog.Level) bool {
-	return level >= slog.LevelError || (level >= slog.LevelInfo && h.node.s.trace != nil)
+	isTraced := level >= slog.LevelInfo && h.node.s.trace != nil
+	return level >= slog.LevelError || isTraced
 }
 
 func (h *traceHandler) Handle(_ context.Context, r slog.Record) error {

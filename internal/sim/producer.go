@@ -114,9 +114,10 @@ func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
 	p.sendWindow(tp, window)
 	for i := range window {
 		for retried := false; window[i].code != errcode.None; retried = true {
-			// A deposed leader may lack the preceding batch.
 			code := window[i].code
-			if isRetriable(code) || (code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp)) {
+			// A deposed leader may lack the preceding batch.
+			mayBeDeposed := code == errcode.OutOfOrderSequenceNumber && p.keepsSequence(tp)
+			if isRetriable(code) || mayBeDeposed {
 				p.refreshMetadata()
 			} else if retried {
 				return window[i].code

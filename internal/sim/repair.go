@@ -18,7 +18,10 @@ const repairInterval = 100 * time.Millisecond
 // log, and assign the replicas of an emptied disk to the new one.
 func (r *localReplica) scheduleRepair() {
 	b := r.b
-	if !r.repairing && (r.Fault() != nil || !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id)) {
+	if r.repairing {
+		return
+	}
+	if r.Fault() != nil || !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
 		r.repairing = true
 		b.after(b.s.between(0, repairInterval), r.repair)
 	}

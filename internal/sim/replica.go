@@ -208,8 +208,9 @@ func (r *localReplica) delete() {
 func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
-	if r.syncing || r.log == nil || r.log.RecoveryPoint() >= r.log.End() ||
-		(!r.b.sim.plan.synced && r.Name.Topic != ident.TransactionTopic) {
+	mustSync := r.b.sim.plan.synced || r.Name.Topic == ident.TransactionTopic
+	hasUnsynced := r.log != nil && r.log.RecoveryPoint() < r.log.End()
+	if r.syncing || !mustSync || !hasUnsynced {
 		return
 	}
 	r.syncing = true

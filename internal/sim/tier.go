@@ -107,7 +107,8 @@ func (r *localReplica) upload() {
 // last segment or the first failure.
 func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.RemoteLogChange) {
 	b := r.b
-	if len(due) == 0 || r.IsGone() || due[0].Base < r.log.Start() || r.Epoch() != change.LeaderEpoch {
+	hasSegment := len(due) > 0 && !r.IsGone() && due[0].Base >= r.log.Start()
+	if !hasSegment || r.Epoch() != change.LeaderEpoch {
 		r.tasks.uploading = len(change.Append) > 0
 		if r.tasks.uploading {
 			b.afterStoreRequest(func(context.Context) {
@@ -225,7 +226,10 @@ func (r *localReplica) applyLocalRetention() {
 func (r *localReplica) sweep() {
 	b := r.b
 	log, epoch := r.RemoteLog(), r.Epoch()
-	if !r.IsLeader() || r.tasks.sweeping || (log == nil && !r.Settings().Tier.Enabled) {
+	if !r.IsLeader() || r.tasks.sweeping {
+		return
+	}
+	if log == nil && !r.Settings().Tier.Enabled {
 		return
 	}
 	r.tasks.sweeping = true

@@ -87,7 +87,8 @@ func (sim *simulation) checkObject(
 		chunk, _ := remote.ReadChunk(ctx, sim.bucket, keys, s, c) // verified above
 		for b := range batches(chunk) {
 			known := l.at(b.BaseOffset())
-			if !sim.plan.lossy && (known == nil || (!known.matches(b) && l.name.Topic != compactedTopic)) {
+			isCommitted := known != nil && (known.matches(b) || l.name.Topic == compactedTopic)
+			if !sim.plan.lossy && !isCommitted {
 				sim.failf("INV-S1: the remote log of %v has %v, which is not committed", l.name, b)
 			}
 			if b.LastOffset() >= log.Start() && log.EpochAt(b.LastOffset()) != b.LeaderEpoch() {
@@ -168,7 +169,7 @@ func (sim *simulation) checkTiers(r *localReplica) {
 		sim.failf("INV-S4: %v starts at offset %d on broker %d, although no records were deleted",
 			r.Name, r.LogStart(), id)
 	}
-	if r.Serving() && r.Epoch() != r.continuedIn && r.Epoch() == sim.committed.Partition(r.Name).LeaderEpoch {
+	if r.Serving() && r.Epoch() != r.continuedIn && sim.isInCurrentEpoch(r) {
 		r.continuedIn = r.Epoch()
 		sim.compareWithArchive(r)
 	}
@@ -220,7 +221,9 @@ func (sim *simulation) checkTiersSettled() error {
 		}
 		now := leader.b.clock.Now()
 		log, _, ok := leader.tierLog()
-		if ok && (len(log.Uploads(now)) > 0 || log.RetentionStart(now, leader.b.clock.Confirms(now)) > log.Start) {
+		uploadsDue := ok && len(log.Uploads(now)) > 0
+		retentionDue := ok && log.RetentionStart(now, leader.b.clock.Confirms(now)) > log.Start
+		if uploadsDue || retentionDue {
 			return fmt.Errorf("%v has uploads or retention due", tp)
 		}
 		for _, id := range p.Replicas {
@@ -266,7 +269,10 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	}
 	differs := func(p commitlog.Producer) bool {
 		b := last[p.ID]
-		return b == nil || b.ProducerEpoch() != p.Epoch || (!b.IsControl() && b.LastSequence() != p.LastSequence)
+		if b == nil || b.ProducerEpoch() != p.Epoch {
+			return true
+		}
+		return !b.IsControl() && b.LastSequence() != p.LastSequence
 	}
 	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
 		sim.failf("INV-S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v",

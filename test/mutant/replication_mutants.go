@@ -50,8 +50,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "isr-proposal-forgotten",
 		bug:     "the leader stops waiting for a proposed follower although the proposal may still commit",
-		oldText: "f.membership == joining && (now.Sub(",
-		newText: "f.membership != inSync && (now.Sub(",
+		oldText: "if f.membership != joining {",
+		newText: "if f.membership == inSync {",
 		tests:   simulated,
 	},
 	{
@@ -113,7 +113,7 @@ var replicationMutants = []mutant{
 	{
 		name:    "stale-broker-epoch-accepted",
 		bug:     "a follower joins the ISR with the progress of its previous incarnation",
-		oldText: "(m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)",
+		oldText: "m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil",
 		newText: "true",
 		tests:   simulated,
 	},

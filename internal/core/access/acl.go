@@ -175,11 +175,12 @@ func (f Filter) Check() error {
 // Matches reports whether the filter selects a.
 func (f Filter) Matches(a ACL) bool {
 	matchesName := f.Name == nil || *f.Name == a.Name || (f.Pattern == Match && a.appliesTo(*f.Name))
-	return matchesName &&
-		(f.Resource == AnyResource || f.Resource == a.Resource) &&
-		(f.Pattern == AnyPattern || f.Pattern == Match || f.Pattern == a.Pattern) &&
-		(f.Principal == nil || *f.Principal == a.Principal) &&
-		(f.Host == nil || *f.Host == a.Host) &&
-		(f.Operation == AnyOperation || f.Operation == a.Operation) &&
-		(f.Permission == AnyPermission || f.Permission == a.Permission)
+	matchesResource := f.Resource == AnyResource || f.Resource == a.Resource
+	matchesPattern := f.Pattern == AnyPattern || f.Pattern == Match || f.Pattern == a.Pattern
+	matchesPrincipal := f.Principal == nil || *f.Principal == a.Principal
+	matchesHost := f.Host == nil || *f.Host == a.Host
+	matchesOperation := f.Operation == AnyOperation || f.Operation == a.Operation
+	matchesPermission := f.Permission == AnyPermission || f.Permission == a.Permission
+	return matchesName && matchesResource && matchesPattern &&
+		matchesPrincipal && matchesHost && matchesOperation && matchesPermission
 }

@@ -167,8 +167,15 @@ func (n *node) walk(yield func(*entry) bool) bool {
 		return true
 	}
 	stops := func(e *entry) bool { return !yield(e) }
-	return !slices.ContainsFunc(n.literal, stops) && !slices.ContainsFunc(n.prefixed, stops) &&
-		!slices.ContainsFunc(n.children, func(child *node) bool { return !child.walk(yield) })
+	if slices.ContainsFunc(n.literal, stops) || slices.ContainsFunc(n.prefixed, stops) {
+		return false
+	}
+	for _, child := range n.children {
+		if !child.walk(yield) {
+			return false
+		}
+	}
+	return true
 }
 
 // Select returns the ACLs that f matches, in the order of Compare.

@@ -104,8 +104,11 @@ func skipTo(list []*entry, principal string) []*entry {
 
 // covers reports whether the entry applies to the operation and the host of a.
 func (e *entry) covers(a *Action) bool {
-	return e.coversOperation(a.Operation) &&
-		(e.Host == Wildcard || e.Host == a.Host || e.hosts.Contains(parseAddr(a.Host)))
+	return e.coversOperation(a.Operation) && e.coversHost(a.Host)
+}
+
+func (e *entry) coversHost(host string) bool {
+	return e.Host == Wildcard || e.Host == host || e.hosts.Contains(parseAddr(host))
 }
 
 // unusedSuffix turns a prefix into a resource name that no more specific ACL matches in practice.
@@ -119,7 +122,8 @@ func (p *Policy) decideAnyName(acls *Index, a *Action) Decision {
 		return d
 	}
 	acls.roots[a.Resource].walk(func(e *entry) bool {
-		if e.Permission == Allow && (e.Principal == a.Principal || e.Principal == WildcardPrincipal) && e.covers(a) {
+		coversPrincipal := e.Principal == a.Principal || e.Principal == WildcardPrincipal
+		if e.Permission == Allow && coversPrincipal && e.covers(a) {
 			name := e.Name
 			if e.Pattern == Prefixed {
 				name += unusedSuffix

@@ -108,13 +108,17 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 			eligible = false
 		}
 		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
-		eligible = eligible && c.isAvailable(id) &&
-			(m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil)
+		isSameProcess := m.BrokerEpoch == -1 || currentBroker(c.batch.im, m.BrokerID, m.BrokerEpoch) != nil
+		eligible = eligible && c.isAvailable(id) && isSameProcess
 	}
 	recovering := req.LeaderRecoveryState != 0
+	leaderLeaves := !slices.Contains(isr, sender)
+	onlyShrinks := len(isr) > 0 && len(without(isr, p.ISR)) == 0
+	mayBeRecovering := p.Recovering && len(isr) <= 1
 	switch {
-	case !slices.Contains(isr, sender) &&
-		(len(isr) == 0 || len(without(isr, p.ISR)) > 0), recovering && (!p.Recovering || len(isr) > 1):
+	case leaderLeaves && !onlyShrinks:
+		return errcode.InvalidRequest
+	case recovering && !mayBeRecovering:
 		return errcode.InvalidRequest
 	case !eligible:
 		return errcode.IneligibleReplica

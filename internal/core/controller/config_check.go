@@ -142,10 +142,12 @@ func (a *alteration) checkGroup() *apiError {
 	for _, protocol := range []string{"consumer", "share", "streams"} {
 		session := protocol + ".session.timeout.ms"
 		heartbeat := protocol + ".heartbeat.interval.ms"
-		s := intValue(layers, config.ScopeGroup, session)
-		b := intValue(layers, config.ScopeGroup, heartbeat)
-		if s <= b && (slices.Contains(a.set, session) || slices.Contains(a.set, heartbeat)) {
-			return apiErrorf(errcode.InvalidConfig, "%s=%d must be more than %s=%d", session, s, heartbeat, b)
+		sessionMs := intValue(layers, config.ScopeGroup, session)
+		heartbeatMs := intValue(layers, config.ScopeGroup, heartbeat)
+		setsEither := slices.Contains(a.set, session) || slices.Contains(a.set, heartbeat)
+		if setsEither && sessionMs <= heartbeatMs {
+			return apiErrorf(errcode.InvalidConfig, "%s=%d must be more than %s=%d",
+				session, sessionMs, heartbeat, heartbeatMs)
 		}
 	}
 	return nil

@@ -145,9 +145,10 @@ func (l *Lifecycle) BeginShutdown() {
 // changes, and at the Deadline. The outcome of each request must be passed to HandleResponse.
 func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 	self := currentBroker(status.Image, int32(l.registration.Broker), int64(l.epoch))
+	hasRegistered := l.state == CatchingUp || l.state == Running
+	imageCoversRegistration := status.Image.Offset() >= moldau.Offset(l.epoch)
 	switch {
-	case (l.state == CatchingUp || l.state == Running) && self == nil &&
-		status.Image.Offset() >= moldau.Offset(l.epoch):
+	case hasRegistered && imageCoversRegistration && self == nil:
 		l.state, l.err = Failed, l.lostRegistration(status.Image)
 	case l.state == CatchingUp && self != nil && !self.Fenced:
 		l.state = Running
@@ -155,7 +156,8 @@ func (l *Lifecycle) Poll(now time.Time, status BrokerStatus) kmsg.Request {
 		l.state = CatchingUp
 	}
 	due := !now.Before(l.deadline)
-	if l.inFlight || l.state >= Stopped || (!due && (l.backoff > 0 || l.state == Registering)) {
+	mustAwaitDeadline := l.backoff > 0 || l.state == Registering
+	if l.inFlight || l.state >= Stopped || (mustAwaitDeadline && !due) {
 		return nil
 	}
 	if l.state == Registering {
@@ -349,7 +351,8 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 
 func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 	code := errcode.Code(resp.ErrorCode)
-	if l.state == ShuttingDown && (code == errcode.StaleBrokerEpoch || (code == errcode.None && resp.ShouldShutdown)) {
+	shutdownApproved := code == errcode.None && resp.ShouldShutdown
+	if l.state == ShuttingDown && (shutdownApproved || code == errcode.StaleBrokerEpoch) {
 		l.state = Stopped
 	}
 	if code != errcode.None {

@@ -206,7 +206,8 @@ func (c *partitionChange) addRecord() {
 		Removing:     ifChanged(extra.Removing, c.Removing, 4, &size),
 		Original:     ifChanged(extra.Original, c.Original, 4, &size),
 	}
-	if size == 0 && c.recovering == old.Recovering && !c.changesLeaderEpoch() && !c.bumpPartitionEpoch {
+	isUnchanged := size == 0 && c.recovering == old.Recovering && !c.changesLeaderEpoch()
+	if isUnchanged && !c.bumpPartitionEpoch {
 		return
 	}
 	if c.changesLeaderEpoch() {

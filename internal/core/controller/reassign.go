@@ -127,8 +127,9 @@ func (c *partitionChange) completeReassignment() bool {
 	}
 	target := without(c.replicas, c.Removing)
 	isr := intersect(c.isr, target)
-	if len(isr) == 0 || len(without(c.Adding, isr)) > 0 ||
-		len(isr) < min(len(target), len(intersect(c.isr, c.Original))) {
+	isCatchingUp := len(without(c.Adding, isr)) > 0
+	wouldShrinkISR := len(isr) < min(len(target), len(intersect(c.isr, c.Original)))
+	if len(isr) == 0 || isCatchingUp || wouldShrinkISR {
 		return false
 	}
 	c.endReassignment(target)

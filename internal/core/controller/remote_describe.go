@@ -26,7 +26,10 @@ func DescribeRemoteLogs(
 		if req.Topic != "" && t.Name != req.Topic {
 			break
 		}
-		if (!im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID)) || (req.Topic == "" && !allowed(t.Name)) {
+		if !im.Tiered(t.Name) && !im.HasRemoteLogs(t.ID) {
+			continue
+		}
+		if req.Topic == "" && !allowed(t.Name) {
 			continue
 		}
 		at := schema.RemoteCursor{Topic: t.Name}

@@ -94,8 +94,8 @@ func (a *alteration) checkTieredTopics() *apiError {
 func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
 	enables := func(r schema.Record) bool {
 		c, ok := r.(*schema.Config)
-		return ok && c.ResourceType == schema.TopicResource && c.Value != nil &&
-			config.Tiered(map[string]string{c.Name: *c.Value})
+		setsTopicConfig := ok && c.ResourceType == schema.TopicResource && c.Value != nil
+		return setsTopicConfig && config.Tiered(map[string]string{c.Name: *c.Value})
 	}
 	if im.Feature(moldauVersionFeature) >= moldauTieringVersion || !slices.ContainsFunc(recs, enables) {
 		return recs

@@ -131,7 +131,10 @@ func (p replicaPlacer) extend(n uint64, replicas []ident.BrokerID, factor int) [
 	for pass := range 2 { // the first pass accepts only unused racks
 		for i := range candidates {
 			b := candidates[(n+uint64(i))%uint64(len(candidates))]
-			if len(replicas) < factor && !slices.Contains(replicas, b.ID) && (pass == 1 || !usesRack(rackOf(b))) {
+			if len(replicas) >= factor || slices.Contains(replicas, b.ID) {
+				continue
+			}
+			if pass == 1 || !usesRack(rackOf(b)) {
 				replicas = append(replicas, b.ID)
 			}
 		}

@@ -94,8 +94,9 @@ func (r *Report) Identity() wire.Identity {
 
 // IsAlone reports whether the reporting node is the only node of its cluster.
 func (r *Report) IsAlone() bool {
-	return len(r.Voters) == 1 && r.Voters[0].ID == r.Self.ID &&
-		!slices.ContainsFunc(r.Brokers, func(b Broker) bool { return b.ID != r.Self.ID })
+	isOnlyVoter := len(r.Voters) == 1 && r.Voters[0].ID == r.Self.ID
+	isOtherNode := func(b Broker) bool { return b.ID != r.Self.ID }
+	return isOnlyVoter && !slices.ContainsFunc(r.Brokers, isOtherNode)
 }
 
 // Broker is a registered broker.
@@ -261,8 +262,8 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 	if r.Report == nil {
 		return "", nil
 	}
-	if ours, theirs := self.Listeners, r.Report.Listeners; len(ours) > 0 && len(theirs) > 0 &&
-		!(slices.Contains(ours, theirs[0]) && slices.Contains(theirs, ours[0])) {
+	ours, theirs := self.Listeners, r.Report.Listeners
+	if listenersMismatch(ours, theirs) {
 		return "", fmt.Errorf("the inter-broker listeners do not match: %s uses %s, and this node uses %s; "+
 			"give all brokers a listener of the same name and set inter.broker.listener.name to it",
 			r.Seed, theirs[0], ours[0])
@@ -288,11 +289,21 @@ func CheckConnectivity(self Report, r Result) (wait string, err error) {
 		u.Address, r.Seed, u.Cause)
 }
 
+// listenersMismatch reports whether one of two brokers lacks the other's inter-broker listener, which
+// is the first in each list of names.
+func listenersMismatch(ours, theirs []string) bool {
+	if len(ours) == 0 || len(theirs) == 0 {
+		return false
+	}
+	return !slices.Contains(ours, theirs[0]) || !slices.Contains(theirs, ours[0])
+}
+
 // IsLoopback reports whether host:port names the machine on which it is used.
 func IsLoopback(address string) bool {
 	host, _, _ := strings.Cut(address, ":")
 	ip, err := netip.ParseAddrPort(address)
-	return strings.EqualFold(host, "localhost") || (err == nil && ip.Addr().IsLoopback())
+	isLoopbackIP := err == nil && ip.Addr().IsLoopback()
+	return strings.EqualFold(host, "localhost") || isLoopbackIP
 }
 
 // CheckCluster returns an error if most seeds belong to another cluster than self. One foreign seed

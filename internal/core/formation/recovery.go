@@ -59,7 +59,9 @@ func CheckRecoverable(self Report, voters []Replica, results []Result) error {
 		if other == nil || other.State != Member || other.ClusterID != self.ClusterID {
 			continue
 		}
-		if other.Leader != nil && (other.Leader.ID != self.Self.ID || other.Self.ID == self.Self.ID) {
+		// This node is stopped, so another node that still names it as the leader is out of date.
+		namesStoppedLeader := other.Leader != nil && other.Leader.ID == self.Self.ID && other.Self.ID != self.Self.ID
+		if other.Leader != nil && !namesStoppedLeader {
 			return fmt.Errorf("%w: %s says that node %d is the active controller; start this node instead",
 				ErrQuorumAlive, r.Seed, other.Leader.ID)
 		}

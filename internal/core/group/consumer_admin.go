@@ -32,7 +32,7 @@ func (c *consumerGroup) checkCommit(commit *Commit, o CommitOffset) errcode.Code
 	if commit.Generation < 0 && len(c.members) == 0 {
 		return errcode.None // an admin client, or a consumer with manual assignment
 	}
-	if commit.Transactional && commit.Generation < 0 && commit.Member == "" && commit.Instance == nil {
+	if commit.Transactional && commit.namesNoMember() {
 		return errcode.None // old producers send only the group ID
 	}
 	m := c.members[commit.Member]

@@ -202,8 +202,10 @@ func (c *consumerGroup) validateClassicMember(id string, instance *string, gener
 // needsRejoin reports whether a classic member must rejoin: the group has a new epoch, the member
 // must revoke partitions, or the partitions it awaits have been released.
 func (c *consumerGroup) needsRejoin(m *consumer) bool {
-	return m.epoch < c.epoch || m.state == schema.MemberRevoking ||
-		(m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m))
+	if m.epoch < c.epoch || m.state == schema.MemberRevoking {
+		return true
+	}
+	return m.state == schema.MemberAwaiting && !c.hasUnreleasedPartitions(m)
 }
 
 // hasUnreleasedPartitions reports whether another member still owns a partition of m's target.
@@ -233,10 +235,10 @@ func (op *groupOp) requestRejoin(m *consumer) errcode.Code {
 func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code == errcode.None {
-		protocol := m.Classic.Protocols[0].Name
+		wrongType := req.ProtocolType != nil && *req.ProtocolType != consumerProtocolType
+		wrongProtocol := req.Protocol != nil && *req.Protocol != m.Classic.Protocols[0].Name
 		switch {
-		case req.ProtocolType != nil &&
-			*req.ProtocolType != consumerProtocolType, req.Protocol != nil && *req.Protocol != protocol:
+		case wrongType || wrongProtocol:
 			code = errcode.InconsistentGroupProtocol
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
 			code = t.requestRejoin(m)

@@ -72,7 +72,8 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 	for _, t := range owned {
 		topic := op.cluster.Topic(t.Topic)
 		for _, p := range t.Partitions {
-			if topic != nil && p >= 0 && int(p) < len(topic.Partitions) && op.c.owners[topic.ID][p] == "" {
+			exists := topic != nil && p >= 0 && int(p) < len(topic.Partitions)
+			if exists && op.c.owners[topic.ID][p] == "" {
 				revoking.put(topic.ID, p, m.epoch)
 			}
 		}
@@ -110,8 +111,9 @@ func (op *consumerOp) deleteClassicGroup() {
 // possible.
 func (op *consumerOp) shouldDowngrade() bool {
 	n := len(op.c.members)
-	return n > 0 && op.c.countMembers((*consumer).isClassic) == n && op.cfg.Consumers.Downgrade &&
-		n <= op.cfg.MembersMax && op.hasMetadata()
+	allClassic := n > 0 && op.c.countMembers((*consumer).isClassic) == n
+	isAllowed := op.cfg.Consumers.Downgrade && n <= op.cfg.MembersMax
+	return allClassic && isAllowed && op.hasMetadata()
 }
 
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader

@@ -274,10 +274,11 @@ func (op *consumerOp) heartbeatResponse(
 	interval := op.c.heartbeatInterval(op.now, op.groupConfig().HeartbeatInterval, expectsChange)
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
 	req := b.Request
-	full := req.RebalanceTimeoutMillis != -1 &&
-		(req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil) && req.Topics != nil
+	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil
+	isFullRequest := req.RebalanceTimeoutMillis != -1 && hasSubscription && req.Topics != nil
+	wantsAssignment := req.MemberEpoch == JoinEpoch || isFullRequest
 	assigned := m.assigned.partitions()
-	if req.MemberEpoch != JoinEpoch && !full && maps.EqualFunc(assigned, before.partitions(), slices.Equal) {
+	if !wantsAssignment && maps.EqualFunc(assigned, before.partitions(), slices.Equal) {
 		return r
 	}
 	r.Assignment = &kmsg.ConsumerGroupHeartbeatResponseAssignment{}

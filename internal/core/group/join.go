@@ -306,7 +306,8 @@ func (op classicOp) extendInitialDelay() {
 // awaited. An initial rebalance always waits for its deadline, because the number of members to
 // expect is unknown.
 func (op classicOp) maybeCompleteJoin() {
-	if (op.initialRebalance && op.now.Before(op.joinDeadline)) || op.awaitsPendingMember() {
+	inInitialDelay := op.initialRebalance && op.now.Before(op.joinDeadline)
+	if inInitialDelay || op.awaitsPendingMember() {
 		return
 	}
 	for _, m := range op.members {

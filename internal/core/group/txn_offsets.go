@@ -88,7 +88,8 @@ func (o *offsets) allPartitions() []moldau.TopicPartition {
 // ID. Unlike a plain commit, it does not renew the session, and it is accepted during a rebalance
 // so that a member can finish the work of its generation.
 func (op classicOp) checkTxnCommit(c *Commit) errcode.Code {
-	if c.Generation < 0 && (op.state == Empty || (c.Member == "" && c.Instance == nil)) {
+	isManualAssignment := c.Generation < 0 && op.state == Empty
+	if isManualAssignment || c.namesNoMember() {
 		return errcode.None
 	}
 	if _, code := op.validateMember(c.Member, c.Instance); code != errcode.None {
@@ -99,3 +100,6 @@ func (op classicOp) checkTxnCommit(c *Commit) errcode.Code {
 	}
 	return errcode.None
 }
+
+// namesNoMember reports whether the commit has neither a generation, a member ID nor an instance ID.
+func (c *Commit) namesNoMember() bool { return c.Generation < 0 && c.Member == "" && c.Instance == nil }

@@ -217,7 +217,10 @@ func (s *Status) Abandons(self ident.BrokerID, p *metadata.Partition) bool {
 
 // HasGivenUpDisk reports whether a disk of the broker self hangs and other brokers have taken over.
 func (s *Status) HasGivenUpDisk(self ident.BrokerID, im *metadata.Image) bool {
-	return s.Report.Disk.IsStuck() && (s.Verdict.IsSick(self) || s.IsIsolated(self, im))
+	if !s.Report.Disk.IsStuck() {
+		return false
+	}
+	return s.Verdict.IsSick(self) || s.IsIsolated(self, im)
 }
 
 // IsAlone reports whether the broker has lost the controller, its leaders and its followers.

@@ -131,13 +131,20 @@ func (p *Partition) Directory(broker ident.BrokerID) ident.DirectoryID {
 }
 
 func (p *Partition) equal(o *Partition) bool {
+	if p == o {
+		return true
+	}
 	a, b := p.ReassignmentAndELR(), o.ReassignmentAndELR()
-	return p == o || (p.Leader == o.Leader && p.LeaderEpoch == o.LeaderEpoch && p.PartitionEpoch == o.PartitionEpoch &&
-		slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.ISR, o.ISR) && slices.Equal(a.Removing, b.Removing) &&
-		slices.Equal(a.Adding, b.Adding) && slices.Equal(a.ELR, b.ELR) &&
-		slices.Equal(a.LastKnownELR, b.LastKnownELR) &&
-		slices.Equal(p.Directories, o.Directories) && slices.Equal(a.Original, b.Original) &&
-		p.Recovering == o.Recovering)
+	sameLeader := p.Leader == o.Leader && p.LeaderEpoch == o.LeaderEpoch && p.Recovering == o.Recovering
+	if !sameLeader || p.PartitionEpoch != o.PartitionEpoch {
+		return false
+	}
+	sameReplicas := slices.Equal(p.Replicas, o.Replicas) && slices.Equal(p.Directories, o.Directories)
+	sameELR := slices.Equal(a.ELR, b.ELR) && slices.Equal(a.LastKnownELR, b.LastKnownELR)
+	sameReassignment := slices.Equal(a.Adding, b.Adding) &&
+		slices.Equal(a.Removing, b.Removing) &&
+		slices.Equal(a.Original, b.Original)
+	return sameReplicas && slices.Equal(p.ISR, o.ISR) && sameELR && sameReassignment
 }
 
 // Broker is one registered broker.

@@ -14,15 +14,26 @@ import (
 // registering them does not bump leader epochs. The records share slices with the Image.
 func (im *Image) Records() iter.Seq[schema.Record] {
 	return func(yield func(schema.Record) bool) {
-		_ = im.featureRecords(yield) && im.brokerRecords(yield) && im.topicRecords(yield) && im.configRecords(yield) &&
-			yieldAll(im.ScramCredentials(), yield) && yieldAll(im.QuotaRecords(), yield) &&
+		_ = im.featureRecords(yield) &&
+			im.brokerRecords(yield) &&
+			im.topicRecords(yield) &&
+			im.configRecords(yield) &&
+			yieldAll(im.ScramCredentials(), yield) &&
+			yieldAll(im.QuotaRecords(), yield) &&
 			yieldAll(im.ACLRecords(), yield) &&
-			remoteLogRecords(im.remoteLogs, false, yield) && remoteLogRecords(im.stagedLogs, true, yield) &&
+			remoteLogRecords(im.remoteLogs, false, yield) &&
+			remoteLogRecords(im.stagedLogs, true, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
-			(im.nextProducerID == 0 ||
-				yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})) &&
+			im.producerIDsRecord(yield) &&
 			im.historyRecord(yield)
 	}
+}
+
+func (im *Image) producerIDsRecord(yield func(schema.Record) bool) bool {
+	if im.nextProducerID == 0 {
+		return true
+	}
+	return yield(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: im.nextProducerID})
 }
 
 // yieldAll passes recs to yield and reports whether the iteration should continue.

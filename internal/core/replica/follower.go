@@ -322,7 +322,7 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 			return run, fmt.Errorf("%w: CRC mismatch at offset %d", ErrCorruptBatch, b.BaseOffset())
 		case b.BaseOffset() < run.End || b.LastOffset() < b.BaseOffset():
 			return run, fmt.Errorf("%w: offset %d follows offset %d", ErrCorruptBatch, b.BaseOffset(), run.End-1)
-		case b.LeaderEpoch() > maxEpoch || (b.LeaderEpoch() >= 0 && b.LeaderEpoch() < minEpoch):
+		case !isEpochInRange(b.LeaderEpoch(), minEpoch, maxEpoch):
 			return run, fmt.Errorf("%w: leader epoch %d at offset %d is not between %d and %d",
 				ErrCorruptBatch, b.LeaderEpoch(), b.BaseOffset(), minEpoch, maxEpoch)
 		}
@@ -335,4 +335,11 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 		minEpoch = max(minEpoch, b.LeaderEpoch())
 	}
 	return run, nil
+}
+
+// isEpochInRange reports whether a batch may have the leader epoch. A batch without an epoch, which
+// has a negative one, is exempt from the lower bound.
+func isEpochInRange(epoch, minEpoch, maxEpoch ident.LeaderEpoch) bool {
+	wentBack := epoch >= 0 && epoch < minEpoch
+	return !wentBack && epoch <= maxEpoch
 }

@@ -149,11 +149,14 @@ func (l *Leader) Answered(p Proposal, code errcode.Code, now time.Time) {
 func (l *Leader) Unsettled() bool {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.membership == joining || f.membership == proposed || (f.membership == inSync && l.cannotKeepUp(f)) {
+		isEntering := f.membership == joining || f.membership == proposed
+		mustLeave := f.membership == inSync && l.cannotKeepUp(f)
+		if isEntering || mustLeave {
 			return true
 		}
 	}
-	return l.cfg.Recovering || l.wantsHandover || l.proposal.inFlight || !l.proposal.notBefore.IsZero()
+	isProposing := l.proposal.inFlight || !l.proposal.notBefore.IsZero()
+	return l.cfg.Recovering || l.wantsHandover || isProposing
 }
 
 // WaitsFor reports whether the follower id is in the maximal ISR.
@@ -168,7 +171,8 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 		return
 	}
 	hasCommitted := f.end >= max(l.highWatermark, l.epochStart)
-	if (hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax) && l.isEligible(f, brokers) {
+	nearlyCaughtUp := hasCommitted || now.Sub(f.caughtUpAt) <= joinLagMax
+	if nearlyCaughtUp && l.isEligible(f, brokers) {
 		f.membership = joining
 		if hasCommitted {
 			f.caughtUpAt = now
@@ -180,7 +184,11 @@ func (l *Leader) maybeStartJoining(f *progress, brokers Brokers, now time.Time) 
 func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.membership == joining && (now.Sub(f.caughtUpAt) > joinLagMax || !l.isEligible(f, brokers)) {
+		if f.membership != joining {
+			continue
+		}
+		fellBehind := now.Sub(f.caughtUpAt) > joinLagMax
+		if fellBehind || !l.isEligible(f, brokers) {
 			f.membership = outOfSync
 		}
 	}
@@ -194,7 +202,11 @@ func (l *Leader) isEligible(f *progress, brokers Brokers) bool {
 		return false
 	}
 	b := brokers.Broker(f.id)
-	return !f.diskFull && b != nil && b.Active() && (f.brokerEpoch == -1 || f.brokerEpoch == b.Epoch)
+	if f.diskFull || b == nil || !b.Active() {
+		return false
+	}
+	epochUnknown := f.brokerEpoch == -1
+	return epochUnknown || f.brokerEpoch == b.Epoch
 }
 
 // isLagging reports whether f must leave the maximal ISR.
@@ -208,5 +220,7 @@ func (l *Leader) isLagging(f *progress, now time.Time) bool {
 
 // cannotKeepUp reports whether f has lost a committed record, or has no space for the next one.
 func (l *Leader) cannotKeepUp(f *progress) bool {
-	return (f.end >= 0 && f.end < l.highWatermark) || (f.diskFull && f.end < l.end)
+	lostCommitted := f.end >= 0 && f.end < l.highWatermark
+	lacksSpace := f.diskFull && f.end < l.end
+	return lostCommitted || lacksSpace
 }

@@ -106,10 +106,12 @@ func (l *Leader) Reconfigured(cfg Config, now time.Time) {
 		if known := l.follower(id); known != nil {
 			f = *known
 		}
-		switch committed := slices.Contains(cfg.InSync, id); {
+		committed := slices.Contains(cfg.InSync, id)
+		proposalFailed := f.membership == proposed && proposalsVoid
+		switch {
 		case committed && f.membership != inSync:
 			f.membership, f.caughtUpAt = inSync, now // it needs time to find a new leader
-		case !committed && (f.membership == inSync || (f.membership == proposed && proposalsVoid)):
+		case !committed && (f.membership == inSync || proposalFailed):
 			// The controller may have removed the follower because it lost data, so only a later
 			// fetch can bring it back.
 			f = progress{id: id, brokerEpoch: f.brokerEpoch, logStart: f.logStart, end: -1}
@@ -290,7 +292,8 @@ func (l *Leader) ReadReplica(rack string, offset, remoteEnd moldau.Offset, broke
 	}
 	for i := range l.followers {
 		f := &l.followers[i]
-		if f.membership == inSync && f.logStart <= max(offset, remoteEnd) && f.end > bestEnd && inRack(f.id) {
+		canServe := f.membership == inSync && f.logStart <= max(offset, remoteEnd)
+		if canServe && f.end > bestEnd && inRack(f.id) {
 			best, bestEnd = f.id, f.end
 		}
 	}

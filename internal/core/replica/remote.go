@@ -23,8 +23,11 @@ type LeaderLog interface {
 // of unsynced records or of a disk, and for a topic that was restored from the bucket.
 func ContinuesRemote(log LeaderLog, remote *metadata.RemoteLog) bool {
 	end := remote.End()
+	if log.End() < end {
+		return false
+	}
 	// A replica that copied a compacted log does not know the epochs of the offsets in its gaps.
-	return log.End() >= end && (MatchesRemote(log, remote, end) || !log.HasBatchAt(end-1))
+	return MatchesRemote(log, remote, end) || !log.HasBatchAt(end-1)
 }
 
 // MatchesRemote reports whether log has the same records below offset end as remote, as far as both
@@ -38,8 +41,8 @@ func MatchesRemote(log Log, remote *metadata.RemoteLog, end moldau.Offset) bool 
 		return true
 	}
 	i := remote.Find(end - 1)
-	return i == remote.Len() || remote.At(i).Base >= end || end <= remote.Start() ||
-		log.EpochAt(end-1) == remote.EpochAt(end-1)
+	remoteHasLast := i < remote.Len() && remote.At(i).Base < end && remote.Start() < end
+	return !remoteHasLast || log.EpochAt(end-1) == remote.EpochAt(end-1)
 }
 
 // RejectFetch returns the error code and the log start offset for a follower whose fetch offset is

@@ -53,15 +53,17 @@ type Cluster interface {
 func PlanRepair(im Cluster, p *metadata.Partition, self ident.BrokerID, c Condition) RepairStep {
 	online := im.ReplicaOnline(p, self)
 	missing := c == Missing || c == OnlyRemote
+	missingOnFollower := missing && p.Leader != self
+	hasOtherLeader := p.Leader != ident.NoBroker && p.Leader != self
 	switch {
 	case c == Intact && !online:
 		return AssignDirectory
 	case c == OnlyRemote && len(p.Replicas) == 1:
 		return ReplaceLog
 	case c == Intact, len(p.Replicas) == 1:
-	case online && (hasOtherCompleteReplica(im, p, self) || (missing && p.Leader != self)):
+	case online && (hasOtherCompleteReplica(im, p, self) || missingOnFollower):
 		return ReportLost
-	case !online && ((p.Leader != ident.NoBroker && p.Leader != self) || missing):
+	case !online && (hasOtherLeader || missing):
 		return ReplaceLog
 	}
 	return NoRepair

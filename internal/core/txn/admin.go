@@ -73,9 +73,10 @@ func (ts *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output
 }
 
 func (f *Filter) matches(x *txn, now time.Time) bool {
-	return (len(f.States) == 0 || slices.Contains(f.States, x.state.String())) &&
-		(len(f.Producers) == 0 || slices.Contains(f.Producers, int64(x.producer.ID))) &&
-		(f.MinDuration < 0 || now.Sub(x.started) > f.MinDuration)
+	matchesState := len(f.States) == 0 || slices.Contains(f.States, x.state.String())
+	matchesProducer := len(f.Producers) == 0 || slices.Contains(f.Producers, int64(x.producer.ID))
+	matchesDuration := f.MinDuration < 0 || now.Sub(x.started) > f.MinDuration
+	return matchesState && matchesProducer && matchesDuration
 }
 
 // Participant is a partition in which a producer has a transaction open.

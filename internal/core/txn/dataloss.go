@@ -67,7 +67,9 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 		// That is not a reason to abort an intact transaction unless such a transaction is known.
 		markerLost := open[x.producer.ID] || (unreadable && x.state != Ongoing)
 		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(x.partitions, loss.affects)
-		if !commitLost && (!affected || (x.needsNewProducerID() && x.state != Ongoing)) {
+		alreadyFenced := x.needsNewProducerID() && x.state != Ongoing
+		mustFence := affected && !alreadyFenced
+		if !commitLost && !mustFence {
 			continue
 		}
 		after := *x

@@ -39,18 +39,20 @@ func (ts *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *En
 
 // endV1 handles EndTxn under transaction version 1, in which the client keeps its epoch (T-5).
 func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
-	switch code := t.repeatedEndCode(req.Commit); {
-	case req.Commit && t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(req.Producer):
-		// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a
-		// checkpoint.
+	code := t.repeatedEndCode(req.Commit)
+	fencedByRecovery := t.isFencedByRecovery(req.Producer)
+	// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a checkpoint.
+	committedWithV2 := t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(req.Producer)
+	committedWithV1 := t.version < transactionV2 && t.confirmsCommit() && req.Producer == t.producer
+	committedBeforeRecovery := committedWithV1 && fencedByRecovery
+	switch {
+	case req.Commit && (committedWithV2 || committedBeforeRecovery):
 		t.handleRepeatedEnd(ticket, req)
-	case req.Commit && t.version < transactionV2 && t.confirmsCommit() && t.isFencedByRecovery(req.Producer) &&
-		req.Producer == t.producer:
-		t.handleRepeatedEnd(ticket, req)
-	case req.Producer.ID != t.producer.ID, t.isFencedByRecovery(req.Producer) &&
-		(req.Commit || req.ReinitsOnAbortError):
+	case req.Producer.ID != t.producer.ID:
 		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
-	case t.isFencedByRecovery(req.Producer):
+	case fencedByRecovery && (req.Commit || req.ReinitsOnAbortError):
+		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
+	case fencedByRecovery:
 		// already aborted; the client's next transaction gets the error
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case !t.isCurrentProducer(req.Producer):

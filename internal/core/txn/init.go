@@ -70,8 +70,9 @@ func (t *txnOp) init(ticket rsm.Ticket, req *Init) {
 // or the current owner of the transactional ID. A producer that was fenced by another must not
 // abort its successor's transaction.
 func (t *txnOp) mayInit(expected rsm.Producer) bool {
-	return !t.stored || expected == rsm.NoProducer() || t.isCurrentProducer(expected) ||
-		t.isRetryOfEpochBump(expected) || t.isNextProducer(expected) || t.isFencedByRecovery(expected)
+	isNewClient := !t.stored || expected == rsm.NoProducer()
+	isOwner := t.isCurrentProducer(expected) || t.isRetryOfEpochBump(expected) || t.isNextProducer(expected)
+	return isNewClient || isOwner || t.isFencedByRecovery(expected)
 }
 
 // assignProducer gives the client the next epoch, or a new producer ID if the current one cannot be

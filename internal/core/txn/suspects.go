@@ -38,15 +38,23 @@ func SuspectReplicas(delta *metadata.Delta, self ident.BrokerID, lostPower bool)
 		if t := delta.Old.TopicByID(s.TopicID); t != nil && int(s.Partition) < len(t.Partitions) {
 			before = *t.Partitions[s.Partition]
 		}
-		switch after := delta.New.TopicByID(s.TopicID).Partitions[s.Partition]; {
-		case after.Recovering && !(before.Recovering && before.Leader == self):
+		after := delta.New.TopicByID(s.TopicID).Partitions[s.Partition]
+		wasRecoveringLeader := before.Recovering && before.Leader == self
+		startsAsOnlyReplica := starting && len(s.Replicas) == 1
+		switch {
+		case after.Recovering && !wasRecoveringLeader:
 			// If an earlier recovery did not finish, its loss may not have been reported.
 			eligible := before.ReassignmentAndELR()
 			wasInSync := slices.Contains(eligible.ELR, self) || slices.Contains(eligible.LastKnownELR, self)
 			hadAll := wasInSync && !before.Recovering
-			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, hadAll, true})
-		case starting && len(s.Replicas) == 1 && (lostPower || delta.New.RemoteLog(s.TopicID, s.Partition).Len() > 0):
-			suspects = append(suspects, SuspectReplica{s.TopicID, s.Partition, true, false})
+			suspects = append(suspects, SuspectReplica{
+				TopicID:       s.TopicID,
+				Partition:     s.Partition,
+				HadAllRecords: hadAll,
+				Elected:       true,
+			})
+		case startsAsOnlyReplica && (lostPower || delta.New.RemoteLog(s.TopicID, s.Partition).Len() > 0):
+			suspects = append(suspects, SuspectReplica{TopicID: s.TopicID, Partition: s.Partition, HadAllRecords: true})
 		}
 	}
 	return suspects

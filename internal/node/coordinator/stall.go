@@ -21,8 +21,10 @@ const stallRetryBackoff = time.Second
 // isRetriable reports whether err stalls a shard.
 func isRetriable(err error) bool {
 	var rejection *AppendError
-	return errors.As(err, &rejection) &&
-		(rejection.Code == errcode.NotEnoughReplicas || rejection.Code == errcode.NotEnoughReplicasAfterAppend)
+	if !errors.As(err, &rejection) {
+		return false
+	}
+	return rejection.Code == errcode.NotEnoughReplicas || rejection.Code == errcode.NotEnoughReplicasAfterAppend
 }
 
 // checkAppendable reports whether s can append. If its partition has stopped accepting records, it

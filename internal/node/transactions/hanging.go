@@ -60,7 +60,8 @@ func (w *MarkerWriter) abortUnknown(
 	for _, p := range w.opt.Partitions.All() {
 		role := p.Leadership()
 		// The only replica of a tiered partition may be offline until an operator gives up its files.
-		if role.Restarting || (len(role.Replicas) == 1 && p.RemoteLog().Len() > 0 && !p.Serving()) {
+		isOnlyTieredReplica := len(role.Replicas) == 1 && p.RemoteLog().Len() > 0
+		if role.Restarting || (isOnlyTieredReplica && !p.Serving()) {
 			found = true
 			continue
 		}
