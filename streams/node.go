@@ -11,43 +11,54 @@ import (
 // node is an operator in the topology graph. Describe prints nodes, and sub-topologies consist of
 // them. The record handlers are attached to the nodeOutput of each parent.
 type node struct {
-	name          string
-	kind          nodeKind
-	topic         string // of a source or sink
-	internal      bool   // topic is internal and prefixed with the application ID
-	partitions    int32  // of an internal topic; 0 inherits the upstream count
-	parents       []*node
-	children      []*node
-	stores        []*storeSpec
-	grace         *moldau.Timestamp // time from the end of its windows until they close
-	openFor       moldau.Timestamp  // maximum time from a window's last record until it closes
-	maxDelay      moldau.Timestamp  // how far its output may lag behind its stream time
-	zonedWindows  *Windows          // its windows, if their length depends on a time zone or the calendar
-	awaitsWindows bool              // it holds each row until the row's window closes
-	expiresRows   bool              // a table that deletes its rows by event time
-	joinedWith    []*node           // join inputs other than the parents
-	partitioner   *partitioner      // of a source's topic or an external sink; nil for murmur2
-	// a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
-	openRouter      any
-	onOpen          []func(*taskrunner.Task) // called before a processor is created
-	addView         func()                   // gives a join a delayedView of its table; nil for other nodes
-	viewStore       *storeSpec               // of that view; nil if the join reads the table itself
-	source          *source
-	cogroup         *node     // the result of the cogroup whose input it aggregates, or nil
-	keyCheck        *keyCheck // nil if nothing depends on the partitions of the keys that it emits
-	rekeyed         bool      // the keys that it emits may not be those by which its input was partitioned
-	table           bool      // emits table changes
-	toStream        bool      // turns table changes into records
-	custom          bool      // runs a user's Processor
-	anyOrder        bool      // its final result does not depend on the order of its input
-	hasInclusiveEnd bool      // a window is still open when the clock is at its end
-	global          bool      // belongs to a global table, not to a task
-	keepNullKeys    bool      // a join needs null keys from this repartition source
-	async           bool      // AsyncMapValues
-	synchronous     bool      // its calls must not overlap; see orderAsyncNodes
-	recordsForView  bool      // it writes the updates of its parent to a delayedView
-	advancesView    bool      // it applies the markers of a delayedView
-	index           int       // in creation order
+	// The place in the graph. connect keeps parents and children symmetric.
+	name       string
+	kind       nodeKind
+	index      int // in Builder.nodes, which is in creation order
+	parents    []*node
+	children   []*node
+	joinedWith []*node // join inputs other than the parents
+	cogroup    *node   // the result of the cogroup whose input it aggregates, or nil
+	global     bool    // belongs to a global table, not to a task
+
+	// The topic of a source or a sink.
+	topic        string
+	internal     bool         // topic is internal and prefixed with the application ID
+	partitions   int32        // of an internal topic; 0 inherits the upstream count
+	partitioner  *partitioner // of a source's topic or an external sink; nil for murmur2
+	openRouter   any          // a sink's func(*taskrunner.Task) router[K, V]; it overrides the partitioner
+	source       *source
+	keepNullKeys bool // a join needs null keys from this repartition source
+
+	// What the operator is and what it emits. Build plans the order of records from these
+	// properties.
+	stores      []*storeSpec
+	onOpen      []func(*taskrunner.Task) // called before a processor is created
+	table       bool                     // emits table changes
+	toStream    bool                     // turns table changes into records
+	custom      bool                     // runs a user's Processor
+	anyOrder    bool                     // its final result does not depend on the order of its input
+	async       bool                     // AsyncMapValues
+	synchronous bool                     // its calls must not overlap; see orderAsyncNodes
+
+	// Its keys.
+	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned
+	keyCheck *keyCheck // nil if nothing depends on the partitions of the keys that it emits
+
+	// Its use of event time. The durations are in milliseconds.
+	grace           *moldau.Timestamp // time from the end of its windows until they close
+	openFor         moldau.Timestamp  // maximum time from a window's last record until it closes
+	maxDelay        moldau.Timestamp  // how far its output may lag behind its stream time
+	zonedWindows    *Windows          // its windows, if their length depends on a time zone or the calendar
+	hasInclusiveEnd bool              // a window is still open when the clock is at its end
+	awaitsWindows   bool              // it holds each row until the row's window closes
+	expiresRows     bool              // a table that deletes its rows by event time
+
+	// Its part in a delayedView.
+	addView        func()     // gives a join a delayedView of its table; nil for other nodes
+	viewStore      *storeSpec // of that view; nil if the join reads the table itself
+	recordsForView bool       // it writes the updates of its parent to a delayedView
+	advancesView   bool       // it applies the markers of a delayedView
 }
 
 // connect adds an edge to the graph.

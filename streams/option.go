@@ -4,33 +4,42 @@ import "time"
 
 // options holds the parsed options of one operator.
 type options struct {
-	name               string
-	store              string
-	partitions         int32
-	latest             bool
+	// Names and stores.
+	name            string     // Named
+	store           string     // Materialized
+	stores          []AnyStore // WithStores
+	loggingDisabled bool
+	inPlace         bool
+	retention       time.Duration
+	versioned       Opt[time.Duration] // the history retention
+	timeToLive      Opt[timeToLive]
+
+	// Topics and partitioning.
+	partitions   int32
+	latest       bool // FromLatest
+	partitioner  *partitioner
+	multicast    any // a func(*taskrunner.Task) router[K, V]
+	skipKeyCheck bool
+
+	// When results are emitted.
 	emitEach           bool
-	retries            int
-	timeout            time.Duration
-	inPlace            bool
-	loggingDisabled    bool
 	emitFinal          bool
-	maxRecords         int
+	earlyInterval      Opt[time.Duration] // EmitEarly
 	emitUnmatchedEarly bool
-	retention          time.Duration
-	skipNullValues     bool
-	passNullValues     bool
-	stores             []AnyStore
-	late               [2]any // the *Stream for late records, by join side; other operators use leftSide
-	partitioner        *partitioner
-	skipKeyCheck       bool
-	multicast          any
-	versioned          Opt[time.Duration] // the history retention
-	timeToLive         Opt[timeToLive]
-	earlyInterval      Opt[time.Duration]
-	firstMonth         Opt[time.Month]
-	grace              Opt[time.Duration]
-	offset             time.Duration
-	zone               Opt[*time.Location]
+	maxRecords         int
+
+	// Windows and late records.
+	grace      Opt[time.Duration]
+	offset     time.Duration
+	zone       Opt[*time.Location]
+	firstMonth Opt[time.Month]
+	late       [2]any // the *Stream for late records, by join side; other operators use leftSide
+
+	// Null values, and calls that may fail.
+	skipNullValues bool
+	passNullValues bool
+	retries        int
+	timeout        time.Duration
 }
 
 // optionSetter is the part that all option types share.

@@ -15,34 +15,40 @@ import (
 // The spans of a key are cached together, in time order. When the cache is full, keys that were not
 // used recently are evicted after a commit, and reloaded as far as they are needed (ST-P2, ST-P9).
 type spanCache[K, V any] struct {
-	task            *taskrunner.Task
-	store           *taskrunner.Store
-	keys            serde.Serde[K]
-	values          serde.Serde[V]
-	copyValue       func(V) V // nil in the buffer of a join, whose values are never modified
-	layout          spanLayout
+	task      *taskrunner.Task
+	store     *taskrunner.Store
+	keys      serde.Serde[K]
+	values    serde.Serde[V]
+	copyValue func(V) V // nil in the buffer of a join, whose values are never modified
+	layout    spanLayout
+
+	// When spans close and expire.
 	closeTime       *taskrunner.Clock // spans that end earlier are closed
 	retention       moldau.Timestamp  // how long closed spans remain readable
 	hasReaders      bool              // joins or processors read the store
 	committedExpiry moldau.Timestamp  // spans that end earlier had expired at the last commit
+	expiry          expiryIndex       // spans awaiting their final emit
+	lastExpired     string            // last key popped from expiry, to skip duplicates
 
+	// What is sent downstream.
 	forward       func(Windowed[K], Change[V], moldau.Timestamp)
 	emitOnCommit  bool
 	emitFinal     bool // each span is emitted once, when it closes
 	sendOldValues bool // a downstream operator needs old values
 	dropped       *taskrunner.DropCounters
 
+	// The cached keys. index and ring have the same keys, and ring[ks.ringIndex] is ks. Keys are
+	// evicted only after a commit, so a dirty span is always in memory.
 	index            map[string]*keySpans[K, V] // by serialized key
-	ring             []*keySpans[K, V]          // CLOCK eviction ring over the same keys
+	ring             []*keySpans[K, V]          // for CLOCK eviction
 	clockHand        int
-	memBytes         int                  // estimated bytes in memory
-	uncachedSegments []taskrunner.Segment // store segments that may hold uncached spans, ascending
 	dirty            []*span[K, V]        // in order of first modification
+	uncachedSegments []taskrunner.Segment // store segments that may hold uncached spans, ascending
+	memBytes         int                  // estimated bytes in memory
 	avgValueSize     int                  // in bytes, as of the last commit
-	expiry           expiryIndex          // spans awaiting their final emit
-	lastExpired      string               // last key popped from expiry, to skip duplicates
-	key              []byte               // scratch
-	value            []byte               // scratch
+
+	key   []byte // scratch
+	value []byte // scratch
 }
 
 // keySpans holds the cached spans of one key.

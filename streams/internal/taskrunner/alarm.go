@@ -58,7 +58,7 @@ func (t *Task) fireAlarms(wallClock bool, now moldau.Timestamp) error {
 	for _, a := range t.alarms {
 		for a.wallClock == wallClock && a.at <= now { // the callback may set the alarm to a time that is already due
 			a.at = maxTimestamp
-			t.wallClockFired = t.wallClockFired || wallClock
+			t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 			if err := t.runCallback(a.node, a.f, now); err != nil {
 				return err
 			}

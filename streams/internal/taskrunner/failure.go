@@ -92,13 +92,13 @@ func (i *Instance) withRemedy(err error, f Failure) error {
 // Fail records an error for the current record. Only the first error is kept. Downstream operators
 // must do no further work for the record.
 func (t *Task) Fail(node string, err error) {
-	if t.err == nil {
-		t.err, t.failedNode = err, node
+	if t.failure.err == nil {
+		t.failure = operatorFailure{node: node, err: err}
 	}
 }
 
 // Failed reports whether the current record has failed.
-func (t *Task) Failed() bool { return t.err != nil }
+func (t *Task) Failed() bool { return t.failure.err != nil }
 
 // Stopped reports whether a failure has ended the task, which will be closed without a commit.
 func (t *Task) Stopped() bool { return t.fatal != nil }
@@ -123,26 +123,26 @@ func (t *Task) Guard(node string, f func() error) {
 // lifecycleError returns the error recorded while opening or closing the task. Such errors are
 // fatal and bypass Config.OnFailure.
 func (t *Task) lifecycleError() error {
-	if t.err == nil {
+	if t.failure.err == nil {
 		return nil
 	}
-	return fmt.Errorf("task %v, %s: %w", t.ID, t.failedNode, t.err)
+	return fmt.Errorf("task %v, %s: %w", t.ID, t.failure.node, t.failure.err)
 }
 
 // handleFailure applies the failure handler to the recorded error, if there is one. in is nil if no
 // input record was being processed. A non-nil result means that the task cannot continue.
 func (t *Task) handleFailure(in *Input) error {
-	if t.err == nil {
+	if t.failure.err == nil {
 		return nil
 	}
-	f := t.newFailure(t.failedNode, in)
+	f := t.newFailure(t.failure.node, in)
 	action := FailureAction{}
-	if decided, ok := errors.AsType[*decidedError](t.err); ok {
+	if decided, ok := errors.AsType[*decidedError](t.failure.err); ok {
 		f.Err = decided.failure.Err
 		f.Attempt = decided.failure.Attempt
 		action = decided.action
 	} else {
-		f.Err = t.err
+		f.Err = t.failure.err
 		if t.ctx.Err() == nil { // otherwise the cancellation may be the cause
 			action = t.worker.instance.decide(f)
 		}
@@ -153,7 +153,8 @@ func (t *Task) handleFailure(in *Input) error {
 	case !action.Skip:
 		return t.worker.instance.withRemedy(f.wrap(), f)
 	}
-	t.err, t.commitNeeded = nil, true
+	t.failure.err = nil
+	t.commitNeeded = true
 	t.DropCounters(f.Node).Failed.Add(1)
 	if action.DeadLetter == "" || in == nil {
 		return nil

@@ -95,7 +95,7 @@ func (t *Task) loadNext(in *Input) error {
 			return err
 		}
 		in.advance() // skip the failed record
-		if t.poisonHandled {
+		if t.uncommitted.poisonHandled {
 			return nil
 		}
 	}

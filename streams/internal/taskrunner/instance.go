@@ -22,27 +22,40 @@ import (
 
 // Config configures an Instance.
 type Config struct {
+	// Identity and group membership.
 	Application string // the group ID, and the prefix of internal topics and transactional IDs
 	InstanceID  string // unique in the application; a restart with the same ID fences the previous run
 	// Static enables static membership (KIP-345): a restarted instance gets its tasks back at once,
 	// and they are not reassigned before the session times out.
-	Static          bool
-	RemainInGroup   bool // do not send LeaveGroup on shutdown
+	Static           bool
+	RemainInGroup    bool // do not send LeaveGroup on shutdown
+	SessionTimeout   time.Duration
+	RebalanceTimeout time.Duration
+	// StandbyReplicas is the number of standbys of each task. The group leader's value applies.
+	StandbyReplicas int
+	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
+	// task without a warm-up.
+	AcceptableRecoveryLag moldau.Offset
+	// QueryEndpoint is published to the other members; see Locate.
+	QueryEndpoint string
+
+	// Workers and commits.
 	Workers         int
 	PreviousWorkers int // number of workers in the previous run
+	ExactlyOnce     bool
 	CommitInterval  time.Duration
 	// MinCommitInterval, if not 0, lets a worker commit early, but no more often; see early_commit.go.
 	MinCommitInterval  time.Duration
 	TransactionTimeout time.Duration // must exceed CommitInterval; 0 means 10 s more
-	ExactlyOnce        bool
-	SessionTimeout     time.Duration
-	RebalanceTimeout   time.Duration
 	DrainTimeout       time.Duration // limit for the final commits; 0 means defaultDrainTimeout
-	Compression        record.Compression
-	Replicas           int16 // replication factor of internal topics; 0 means the default of cluster.Topic
-	TopicConfigs       TopicConfigs
-	Engine             state.Engine
-	CacheBytes         int64 // memory for cached committed entries, in addition to the engine's
+
+	// Topics and state.
+	Compression  record.Compression
+	Replicas     int16 // replication factor of internal topics; 0 means the default of cluster.Topic
+	TopicConfigs TopicConfigs
+	Engine       state.Engine
+	CacheBytes   int64 // memory for cached committed entries, in addition to the engine's
+
 	// MaxTaskIdle is how long records wait for an empty partition of an input topic.
 	MaxTaskIdle time.Duration
 	// ArrivalOrder keeps records from waiting for earlier ones.
@@ -58,19 +71,12 @@ type Config struct {
 	// UnrelatedClock means that the clock is simulated, and does not tell which timestamps lie in the
 	// future.
 	UnrelatedClock bool
+
 	// Bounded stops the instance at the end of the input; see bounded_run.go. KeepOpen leaves the
 	// windows at that end open.
 	Bounded  bool
 	KeepOpen bool
-	// StandbyReplicas is the number of standbys of each task. The group leader's value applies.
-	StandbyReplicas int
-	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
-	// task without a warm-up.
-	AcceptableRecoveryLag moldau.Offset
-	// QueryEndpoint is published to the other members; see Locate.
-	QueryEndpoint string
-	// VerifySerdes checks every stored value, and fails if its serde loses data. It is for tests.
-	VerifySerdes bool
+
 	// OnFailure decides how to handle a failed record. If it is nil, a failure stops the
 	// application.
 	OnFailure func(Failure) FailureAction
@@ -80,6 +86,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Clock is the real one if it is nil.
 	Clock env.Clock
+	// VerifySerdes checks every stored value, and fails if its serde loses data. It is for tests.
+	VerifySerdes bool
 	// Trace, if set, is called with each record that an operator emits. It must not retain the
 	// record.
 	Trace func(node string, record any)
@@ -87,33 +95,42 @@ type Config struct {
 
 // Instance executes a Plan as one member of an application.
 type Instance struct {
-	plan            *Plan
-	config          Config
-	cluster         cluster.Cluster
-	group           *membership.Group
-	stores          *store.Manager
-	retrier         cluster.Retrier
-	fetcher         *Fetcher
-	workers         []*Worker
-	stuck           []atomic.Pointer[Task] // by worker; see Worker.watch
-	tasks           []TaskID               // of the whole application; only the group goroutine modifies it
-	loggedCounts    map[string]int32       // by topic; see logOncePerCount
-	splitPartitions atomic.Int64           // open input partitions that have lanes
-	globals         globals
-	poller          progressPoller
-	topicWatch      topicWatch
-	lostTasks       sync.Map // by TaskID; see awaitRefills
-	watermarks      watermarkBoard
-	stats           stats
+	// These are set by New, and do not change.
+	plan    *Plan
+	config  Config
+	cluster cluster.Cluster
+	retrier cluster.Retrier
 
+	// These are set before the goroutines start.
+	ctx     context.Context // of the workers; it outlives the context of Run
+	manual  bool            // see StartManual
+	workers []*Worker
+
+	// The components that the workers share.
+	group      *membership.Group
+	stores     *store.Manager
 	standbys   *store.Standbys
+	fetcher    *Fetcher
+	globals    globals
+	poller     progressPoller
+	topicWatch topicWatch
 	queries    queryState
 	locations  locationCache
-	manual     bool        // see StartManual
-	hasStarted atomic.Bool // the partition counts of all inputs are known
+
+	// What the group goroutine knows about the input topics.
+	tasks        []TaskID         // of the whole application; only the group goroutine modifies it
+	loggedCounts map[string]int32 // by topic; see logOncePerCount
+
+	// These are safe for concurrent use.
+	stuck           []atomic.Pointer[Task] // by worker; see Worker.watch
+	lostTasks       sync.Map               // by TaskID; see awaitRefills
+	splitPartitions atomic.Int64           // open input partitions that have lanes
+	hasStarted      atomic.Bool            // the partition counts of all inputs are known
 	// outputGrowths counts the times that an output topic has gained partitions.
 	outputGrowths atomic.Int64
 	shared        sync.Map // see Shared
+	watermarks    watermarkBoard
+	stats         stats
 
 	mu struct {
 		sync.Mutex
@@ -124,7 +141,6 @@ type Instance struct {
 		joined   bool // an assignment has been received
 		assigned membership.Assignment
 	}
-	ctx context.Context
 }
 
 // New returns an instance that is ready to Run.

@@ -48,7 +48,7 @@ func (t *Task) nextInput() (*Input, error) {
 	m := &t.merge
 	if len(m.heads) > 0 {
 		if in := m.heads[0]; !in.ready {
-			if err := t.loadNext(in); err != nil || t.poisonHandled {
+			if err := t.loadNext(in); err != nil || t.uncommitted.poisonHandled {
 				return nil, err
 			}
 			if !in.ready {
@@ -68,7 +68,7 @@ func (t *Task) nextInput() (*Input, error) {
 func (t *Task) searchNextInput() (*Input, error) {
 	m := &t.merge
 	for range maxFillSteps {
-		if err := t.loadEmptyInputs(); err != nil || t.poisonHandled {
+		if err := t.loadEmptyInputs(); err != nil || t.uncommitted.poisonHandled {
 			return nil, err
 		}
 		if len(m.parked) == 0 {
@@ -144,7 +144,7 @@ func (t *Task) fillInputs(selected func(*Flow) bool) (changed bool, err error) {
 // loadEmptyInputs moves the inputs that have received records to the heap.
 func (t *Task) loadEmptyInputs() error {
 	m := &t.merge
-	for i := 0; i < len(m.empty) && !t.poisonHandled; i++ {
+	for i := 0; i < len(m.empty) && !t.uncommitted.poisonHandled; i++ {
 		in := m.empty[i]
 		if err := t.loadNext(in); err != nil {
 			return err

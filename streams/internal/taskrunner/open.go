@@ -77,7 +77,8 @@ func (t *Task) close() error {
 	defer t.worker.activity.enter(nil)
 	t.cancel()
 	t.goroutines.Wait()
-	t.closed, t.err = true, nil // an earlier error has already been reported
+	t.closed = true
+	t.failure.err = nil // an earlier error has already been reported
 	for _, c := range t.closers {
 		t.Guard(c.node, func() error {
 			if err := c.f(); err != nil {

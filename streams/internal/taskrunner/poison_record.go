@@ -41,20 +41,21 @@ type poisonRecordSearch struct {
 func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	t, prev := cause.task, w.searches[cause.task.ID]
 	next := &poisonRecordSearch{
-		candidates: t.uncommitted,
-		commitSize: max(1, t.uncommitted/2),
+		candidates: t.uncommitted.records,
+		commitSize: max(1, t.uncommitted.records/2),
 		cause:      cause,
-		timer:      t.wallClockFired,
+		timer:      t.uncommitted.wallClockFired,
 	}
+	allCandidatesCommitted := prev != nil && prev.commitSize == 0
 	switch {
-	case t.uncommitted == 0, t.wallClockFired && prev != nil && prev.commitSize == 0:
+	case t.uncommitted.records == 0, t.uncommitted.wallClockFired && allCandidatesCommitted:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
 	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce:
 		// other changelogs already have the updates, which would be applied twice
 		return cause
-	case t.uncommitted == 1 && prev != nil && prev.commitSize == 1:
-		next.record = recordPosition(t.last)
-	case prev == nil || prev.commitSize == 0:
+	case t.uncommitted.records == 1 && prev != nil && prev.commitSize == 1:
+		next.record = recordPosition(t.lastInput)
+	case prev == nil || allCandidatesCommitted:
 		w.instance.log("commit failed; reprocessing from the last commit to find the record that caused it", cause)
 	}
 	if w.searches == nil {
@@ -73,7 +74,8 @@ func (t *Task) markPoisonRecord(in *Input) bool {
 	if !t.searching() || t.search.record != recordPosition(in) {
 		return false
 	}
-	t.poisonHandled, t.worker.commitAt = true, time.Time{}
+	t.uncommitted.poisonHandled = true
+	t.worker.commitAt = time.Time{}
 	t.Fail("store "+t.search.cause.store, t.search.cause.err)
 	return true
 }
@@ -89,27 +91,25 @@ func (t *Task) searchBudget() int {
 	switch {
 	case !t.searching():
 		return maxRoundRecords
-	case t.poisonHandled: // commit the skip now; a second poison record would roll it back
+	case t.uncommitted.poisonHandled: // commit the skip now; a second poison record would roll it back
 		return 0
 	}
-	return min(maxRoundRecords, t.search.commitSize-t.uncommitted)
+	return min(maxRoundRecords, t.search.commitSize-t.uncommitted.records)
 }
 
 // onCommitted updates the search and resets the per-commit counters.
 func (t *Task) onCommitted() {
 	t.advanceRetry()
 	if s := t.search; t.searching() {
-		s.candidates -= t.uncommitted
+		s.candidates -= t.uncommitted.records
 		s.commitSize = max(1, s.candidates/2)
-		if t.poisonHandled || s.candidates <= 0 {
+		if t.uncommitted.poisonHandled || s.candidates <= 0 {
 			s.commitSize = 0
 		}
-		if t.poisonHandled || (s.commitSize == 0 && !s.timer) {
+		if t.uncommitted.poisonHandled || (s.commitSize == 0 && !s.timer) {
 			delete(t.worker.searches, t.ID)
 			t.search = nil
 		}
 	}
-	t.uncommitted = 0
-	t.poisonHandled = false
-	t.wallClockFired = false
+	t.uncommitted = uncommittedWork{}
 }

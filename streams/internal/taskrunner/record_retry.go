@@ -148,7 +148,7 @@ func (w *Worker) scheduleRetry(e *retryError) {
 		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())
 	}
 	if f.In != nil && !f.In.suspended {
-		r.before = e.task.uncommitted
+		r.before = e.task.uncommitted.records
 	}
 	w.retries[f.Task] = r
 	delete(w.searches, f.Task) // the poison record must be processed again
@@ -175,13 +175,13 @@ func (t *Task) attempt(in *Input) int {
 // retryBudget returns how many records the task may process before it must wait for a retry.
 func (t *Task) retryBudget() int {
 	r := t.retry
-	if r != nil && r.before <= 0 && t.uncommitted == 0 && t.worker.now >= r.resumeAt {
+	if r != nil && r.before <= 0 && t.uncommitted.records == 0 && t.worker.now >= r.resumeAt {
 		r.resumeAt = 0
 	}
 	if r == nil || r.resumeAt == 0 {
 		return maxRoundRecords
 	}
-	return r.before - t.uncommitted
+	return r.before - t.uncommitted.records
 }
 
 // advanceRetry accounts for a commit.
@@ -190,8 +190,8 @@ func (t *Task) advanceRetry() {
 	if r == nil {
 		return
 	}
-	r.before -= t.uncommitted
-	if r.resumeAt == 0 && r.record.Topic == "" && t.uncommitted > 0 { // the next failure is another one
+	r.before -= t.uncommitted.records
+	if r.resumeAt == 0 && r.record.Topic == "" && t.uncommitted.records > 0 { // the next failure is another one
 		delete(t.worker.retries, t.ID)
 		t.retry = nil
 	}

@@ -67,16 +67,15 @@ func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
 		return
 	}
 	current := t.recordContext()
-	err := t.err
-	failedNode := t.failedNode
+	currentFailure := t.failure
 	t.setRecordContext(s)
-	t.err = nil
+	t.failure.err = nil
 	t.Guard(node, f)
 	if fatal := t.handleFailure(s.blamed()); t.fatal == nil {
 		t.fatal = fatal
 	}
 	t.setRecordContext(current)
-	t.err, t.failedNode = err, failedNode
+	t.failure = currentFailure
 }
 
 // drainer resumes all suspended records of an operator.

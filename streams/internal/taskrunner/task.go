@@ -10,55 +10,92 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// Task runs one partition of a sub-topology. Only its worker's goroutine may use it.
+// Task runs one partition of a sub-topology. Only its worker's goroutine may use it once it is
+// open.
+//
+// A task is restored, opened and closed once each. A rollback closes it and creates another Task
+// from the last commit, so nothing here is ever undone. What must survive a rollback belongs to the
+// Worker.
 type Task struct {
-	ID TaskID
+	ID     TaskID
+	sub    *Subtopology
+	worker *Worker
+
+	// What the restore found. The inputs start from here, and commits do not update these fields.
+	committed  []cluster.Offset                          // the group's offsets of the inputs
+	bounds     partitionBounds                           // of the inputs, at the end of the restore
+	savedLanes map[moldau.TopicPartition][]moldau.Offset // see loadLanePositions
+
+	// The inputs and outputs.
+	inputs []*inputPartition
+	merge  merge // chooses the input of the next record
+	wait   inputWait
+	sinks  []*sinkWatermark
+
+	// The state. A commit makes the stores, the metadata and the input positions durable together.
+	stores     []*Store
+	caches     []registeredCache // at most one per store; sorted upstream first when the task opens
+	checkpoint taskCheckpoint
+	metadata   map[string]*moldau.Timestamp // committed with the offsets
+
+	// StreamTime is the highest timestamp processed so far (ST-4). While a suspended record is
+	// resumed, it has the value that it had for that record.
+	StreamTime     moldau.Timestamp
+	clocks         []*Clock // in topological order
+	processorClock *Clock   // nil without processors
+
+	// nextTimer and nextAlarm are the earliest stream-time deadlines in timers and alarms, or
+	// maxTimestamp. They spare each record a scan, and are recomputed whenever a deadline changes.
+	timers    []*Timer
+	alarms    []*Alarm
+	nextTimer moldau.Timestamp
+	nextAlarm moldau.Timestamp
+
 	// In is the input of the current record. It is nil outside record processing, for example
 	// during a commit.
 	In *Input
-	// StreamTime is the highest timestamp processed so far (ST-4).
-	StreamTime moldau.Timestamp
 
-	worker           *Worker
-	ctx              context.Context // see Context
-	cancel           context.CancelFunc
-	goroutines       sync.WaitGroup // see Go
-	drainers         []drainer
-	retry            *pendingRetry // nil if no failure was retried by rollback
-	sub              *Subtopology
-	committed        []cluster.Offset                          // the offsets at which the inputs start
-	bounds           partitionBounds                           // of the inputs, at the end of the restore
-	savedLanes       map[moldau.TopicPartition][]moldau.Offset // see loadLanePositions
-	inputs           []*inputPartition
-	merge            merge
-	wait             inputWait
-	sinks            []*sinkWatermark
-	stores           []*Store
-	checkpoint       taskCheckpoint
-	caches           []registeredCache
-	singletons       map[any]any                  // see Once
-	metadata         map[string]*moldau.Timestamp // committed with the offsets
-	clocks           []*Clock                     // in topological order
-	processorClock   *Clock                       // nil without processors
-	timers           []*Timer
-	nextTimer        moldau.Timestamp // earliest stream-time timer deadline
-	alarms           []*Alarm
-	nextAlarm        moldau.Timestamp // earliest stream-time alarm deadline
-	closers          []closer
-	closed           bool
-	emittingBuffered bool // see EmittingBuffered
+	// The rest of the current record. Resume and RunIsolated process other work in the middle of a
+	// record, and put back the fields that they replace.
 	update           bufferedUpdate
-	commitNeeded     bool
-	processed        *atomic.Int64       // total records, for metrics
-	uncommitted      int                 // records processed since the last commit
-	last             *Input              // the input of the record that was processed last
-	wallClockFired   bool                // a wall-clock timer or alarm fired since the last commit
-	search           *poisonRecordSearch // nil if no search is in progress
-	poisonHandled    bool                // the poison record was passed to the failure handler
+	emittingBuffered bool // see EmittingBuffered
+	failure          operatorFailure
 
-	err        error // of the current record
-	fatal      error // stops the application
-	failedNode string
+	// The work since the last commit. A commit includes the task's offsets only if commitNeeded is
+	// set, so whatever changes its positions, output or metadata must set it.
+	commitNeeded bool
+	uncommitted  uncommittedWork
+	lastInput    *Input        // of the record that was processed last
+	processed    *atomic.Int64 // all records, for metrics
+
+	// Failures that outlast a record. retry and search point into the worker's maps. Once fatal is
+	// set, the task is closed without a commit, and the worker rolls back or stops.
+	retry  *pendingRetry       // nil if no failure was retried by rollback
+	search *poisonRecordSearch // nil if no search is in progress
+	fatal  error
+
+	// What operators have registered. close cancels ctx, waits for the goroutines, sets closed and
+	// then runs the closers.
+	singletons map[any]any     // see Once
+	drainers   []drainer       // sorted by order; see Drain
+	ctx        context.Context // see Context
+	cancel     context.CancelFunc
+	goroutines sync.WaitGroup // see Go
+	closers    []closer
+	closed     bool
+}
+
+// uncommittedWork describes what a task has done since its last commit.
+type uncommittedWork struct {
+	records        int
+	wallClockFired bool // a wall-clock timer or alarm has fired
+	poisonHandled  bool // the poison record was passed to the failure handler
+}
+
+// operatorFailure is the first error of the current record, timer or buffered update.
+type operatorFailure struct {
+	err  error  // nil if nothing has failed
+	node string // the operator that failed; meaningless if err is nil
 }
 
 // Store returns the task's store with the given name, or nil.
@@ -169,7 +206,7 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		t.In = nil
 	}()
 	if startsRound {
-		if err := t.startRound(); err != nil || t.poisonHandled {
+		if err := t.startRound(); err != nil || t.uncommitted.poisonHandled {
 			return nil, 0, err
 		}
 	}
@@ -181,11 +218,12 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		if err := t.advanceToRecord(in); err != nil {
 			return nil, n, err
 		}
-		t.In, t.last = in, in
+		t.In = in
+		t.lastInput = in
 		t.worker.activity.at(in)
 		in.handler.Process()
 		t.In = nil
-		if t.err != nil {
+		if t.failure.err != nil {
 			return in, n, nil
 		}
 		if t.fatal != nil {
@@ -264,17 +302,14 @@ func (t *Task) RunIsolated(node string, send func()) {
 		return
 	}
 	t.worker.pacer.emitted++
-	// of the record
-	err := t.err
-	failedNode := t.failedNode
+	recordFailure := t.failure
 	outer := t.update
-	t.err = nil
+	t.failure.err = nil
 	t.update = bufferedUpdate{true, t.worker.pending.TakeRowName()}
 	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
 		t.fatal = fatal
 	}
-	t.err = err
-	t.failedNode = failedNode
+	t.failure = recordFailure
 	t.update = outer
 }
 

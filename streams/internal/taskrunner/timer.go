@@ -73,7 +73,7 @@ func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 		if timer.wallClock != wallClock || timer.next > now || timer.next == maxTimestamp {
 			continue
 		}
-		t.wallClockFired = t.wallClockFired || wallClock
+		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
 		timer.next = saturate.Add(now-(now-timer.next)%timer.interval, timer.interval)
 		if err := t.runCallback(timer.node, timer.f, now); err != nil {
 			return err

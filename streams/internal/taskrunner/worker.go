@@ -15,32 +15,49 @@ import (
 )
 
 // Worker is a goroutine that processes a set of tasks and commits them in one transaction.
+//
+// Other goroutines assign tasks through mu, and use wake. The watchdog also uses pacer, activity
+// and producer. A rollback discards the tasks together with pending, caches and topics; see
+// discardTasks.
 type Worker struct {
-	instance         *Instance
-	ctx              context.Context
-	producer         *producer.Producer
-	pending          store.Pending // what the stores have written since the last commit
-	tasks            []*Task
-	restoring        *restoreJob       // nil if no restore is running
-	caches           []registeredCache // of all tasks, in engine key order; nil if it must be rebuilt
+	instance *Instance
+	ctx      context.Context // outlives stop, so that the final commit can run
+	stop     <-chan struct{} // closed at shutdown
+	wake     chan struct{}   // there is something to do
+
+	// The tasks are open and belong to the member ID member. If the group has another ID for this
+	// instance, they may have moved, and must not commit.
+	tasks     []*Task
+	member    string
+	restoring *restoreJob // nil if no restore is running
+	nextTask  int         // index of the task that runs first in the next iteration
+
+	// The open transaction, which all tasks share.
+	producer      *producer.Producer
+	producerReady bool              // the producer has an ID
+	pending       store.Pending     // what the stores have written since the last commit
+	caches        []registeredCache // of all tasks, in engine key order; nil if it must be rebuilt
+
+	// The output topics.
 	topics           map[string]*Topic
 	outputGrowths    int64 // the value of Instance.outputGrowths that topics reflects
 	deadLetterTopics map[string]bool
-	searches         map[TaskID]*poisonRecordSearch
-	retries          map[TaskID]*pendingRetry
-	pacer            commitPacer
-	early            earlyCommits
-	activity         activity
-	nextTask         int             // index of the task that runs first in the next iteration
-	stop             <-chan struct{} // closed at shutdown
-	member           string          // the member ID that the tasks were assigned to
-	producerReady    bool            // the producer has an ID
-	now              moldau.Timestamp
-	purgeAt          moldau.Timestamp
-	commitAt         time.Time
-	timeAdvanced     bool          // the last iteration ended with a commit and advanceTime
-	progressed       bool          // a task did other work than processing a record, and may have more
-	wake             chan struct{} // there is something to do
+
+	// The state of failed tasks, which survives rollbacks.
+	searches map[TaskID]*poisonRecordSearch
+	retries  map[TaskID]*pendingRetry
+
+	// When to commit and to purge repartition topics.
+	commitAt time.Time // zero requests a commit in this iteration
+	pacer    commitPacer
+	early    earlyCommits
+	purgeAt  moldau.Timestamp
+
+	// The current iteration.
+	now          moldau.Timestamp // the wall-clock time at which it began
+	timeAdvanced bool             // the last iteration ended with a commit and advanceTime
+	progressed   bool             // a task did other work than processing a record, and may have more
+	activity     activity
 
 	mu struct {
 		sync.Mutex
@@ -190,9 +207,9 @@ func (w *Worker) runRounds() (busy bool, err error) {
 		w.activity.enter(t)
 		n, err := t.runRound()
 		t.processed.Add(int64(n))
-		t.uncommitted += n
+		t.uncommitted.records += n
 		w.pacer.records += n
-		if t.uncommitted > 0 && t.recordBudget() <= 0 {
+		if t.uncommitted.records > 0 && t.recordBudget() <= 0 {
 			w.commitAt = time.Time{}
 		}
 		if err != nil {
