@@ -170,7 +170,8 @@ func New(t *Topology, c Config) (*App, error) {
 		return nil, errors.New("invalid config: StandbyReplicas and AcceptableRecoveryLag must not be negative")
 	}
 	u, err := url.Parse(c.QueryEndpoint)
-	if c.QueryEndpoint != "" && (err != nil || u.Scheme == "" || u.Hostname() == "") {
+	isURL := err == nil && u.Scheme != "" && u.Hostname() != ""
+	if c.QueryEndpoint != "" && !isURL {
 		return nil, fmt.Errorf("invalid config: QueryEndpoint %q is not a URL like http://host:port/path",
 			c.QueryEndpoint)
 	}

@@ -119,7 +119,11 @@ func (g *flowGraph) feeders(source *node) []*node {
 // receivesChanges reports whether the input of n consists of table changes.
 func (g *flowGraph) receivesChanges(n *node) bool {
 	from := g.predecessors(n)
-	return len(from) > 0 && (from[0].table || (!from[0].toStream && g.receivesChanges(from[0])))
+	if len(from) == 0 {
+		return false
+	}
+	parent := from[0]
+	return parent.table || (!parent.toStream && g.receivesChanges(parent))
 }
 
 // dependsOnOrder reports whether the final result of n depends on how the records of different
@@ -128,7 +132,9 @@ func (g *flowGraph) dependsOnOrder(n *node) bool {
 	if n.maxDelay > 0 || n.expiresRows || n.advancesView {
 		return true
 	}
-	return !n.anyOrder && !g.receivesChanges(n) && (n.table || n.custom || len(n.stores) > 0 || len(n.parents) > 1)
+	mayKeepState := n.table || n.custom || len(n.stores) > 0
+	mergesInputs := len(n.parents) > 1
+	return !n.anyOrder && !g.receivesChanges(n) && (mayKeepState || mergesInputs)
 }
 
 // lookedUpBy returns the tables in which n looks up the records of a stream.

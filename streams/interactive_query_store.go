@@ -342,7 +342,10 @@ func mergeRows(inputs []iter.Seq2[storeRow, error], reverse bool) iter.Seq2[stor
 		defer stop()
 		right, rightErr, more := next()
 		for left, err := range mergeRows(inputs[:len(inputs)/2], reverse) {
-			for err == nil && more && (rightErr != nil || comesBefore(right.position, left.position, reverse)) {
+			rightIsNext := func() bool {
+				return more && (rightErr != nil || comesBefore(right.position, left.position, reverse))
+			}
+			for err == nil && rightIsNext() {
 				if !yield(right, rightErr) {
 					return
 				}
@@ -368,7 +371,9 @@ func (q *storeQuery) read(
 			if err == nil && q.window != nil {
 				row.start, row.end = q.window(e.Suffix)
 			}
-			if err == nil && ((r.to.ok && row.start > r.to.value) || (r.asOf.ok && row.start > r.asOf.value)) {
+			afterRange := r.to.ok && row.start > r.to.value
+			afterAsOf := r.asOf.ok && row.start > r.asOf.value
+			if err == nil && (afterRange || afterAsOf) {
 				continue
 			}
 			if err == nil {

@@ -130,8 +130,8 @@ func (c *checkedTopic) takeTurn() bool {
 // openKeyChecker returns the checker for the output of n, or nil if nothing depends on it.
 func openKeyChecker(t *taskrunner.Task, n *node) *keyChecker {
 	g := n.keyCheck.group
-	meetsOthers := (n.keyCheck.joined || n.keyCheck.merged) &&
-		(len(g.sources) > 1 || g.sources[0].source.pattern != nil)
+	mayReadSeveralTopics := func() bool { return len(g.sources) > 1 || g.sources[0].source.pattern != nil }
+	meetsOthers := (n.keyCheck.joined || n.keyCheck.merged) && mayReadSeveralTopics()
 	if !meetsOthers && len(n.keyCheck.queried) == 0 {
 		return nil
 	}

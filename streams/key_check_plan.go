@@ -34,7 +34,8 @@ type keyCheck struct {
 
 // isKeyed reports whether n is a built-in operator that keeps or reads state by the key of its input.
 func (n *node) isKeyed() bool {
-	return !n.custom && !n.global && (n.table || len(n.stores) > 0 || len(n.joinedWith) > 0)
+	usesState := n.table || len(n.stores) > 0 || len(n.joinedWith) > 0
+	return usesState && !n.custom && !n.global
 }
 
 // isPlacedByKey reports whether n is a source other than the responses of a foreign-key join, which
@@ -82,7 +83,8 @@ func planKeyChecks(nodes []*node) {
 	sources := selectNodes(nodes, func(n *node) bool { return n.kind == sourceNode })
 	groupOf := make(map[*node]*keyGroup)
 	meets := func(n *node) bool {
-		return n.source != nil || len(n.joinedWith) > 0 || (n.isKeyed() && len(n.stores) > 0)
+		keepsStateByKey := n.isKeyed() && len(n.stores) > 0
+		return n.source != nil || len(n.joinedWith) > 0 || keepsStateByKey
 	}
 	for _, indexes := range groupSources(nodes, meets) {
 		g := &keyGroup{}

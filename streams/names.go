@@ -59,7 +59,8 @@ func (t *Topology) reachableTopics(from *node, end nodeKind, next func(*node) []
 			topics = append(topics, n.topic)
 		}
 		for _, other := range t.nodes {
-			if (n.internal && other.internal && other.topic == n.topic) || slices.Contains(next(n), other) {
+			sharesInternalTopic := n.internal && other.internal && other.topic == n.topic
+			if sharesInternalTopic || slices.Contains(next(n), other) {
 				walk(other)
 			}
 		}

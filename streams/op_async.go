@@ -103,8 +103,7 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 		}
 		c.rawKey = Some(string(key))
 	}
-	for len(m.pending) > 0 && (len(m.pending) >= m.concurrency || m.pending[0].isDone() ||
-		(c.rawKey.ok && len(m.byKey[c.rawKey.value]) >= maxCallsPerKey)) {
+	for m.shouldForwardBefore(c) {
 		m.forwardOldest()
 	}
 	switch {
@@ -119,6 +118,18 @@ func (m *asyncMapper[K, V, W]) process(r *Record[K, V]) {
 	if m.node.synchronous {
 		m.drain()
 	}
+}
+
+// shouldForwardBefore reports whether the oldest pending call is to be forwarded before next starts,
+// because it is done or because next would exceed a limit.
+func (m *asyncMapper[K, V, W]) shouldForwardBefore(next *asyncCall[K, W]) bool {
+	if len(m.pending) == 0 {
+		return false
+	}
+	if len(m.pending) >= m.concurrency || m.pending[0].isDone() {
+		return true
+	}
+	return next.rawKey.ok && len(m.byKey[next.rawKey.value]) >= maxCallsPerKey
 }
 
 func (c *asyncCall[K, W]) isDone() bool {
@@ -189,7 +200,8 @@ func orderAsyncNodes(nodes []*node) {
 			continue
 		}
 		for _, n := range nodes {
-			if (len(n.stores) == 0 && !n.internal) || !slices.Contains(n.ancestors(nil), async) {
+			orderMatters := len(n.stores) > 0 || n.internal
+			if !orderMatters || !slices.Contains(n.ancestors(nil), async) {
 				continue
 			}
 			async.synchronous = async.synchronous || slices.ContainsFunc(n.stores, func(s *storeSpec) bool {

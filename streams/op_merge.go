@@ -6,8 +6,9 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // preserved; the order between them is unspecified (ST-25).
 func (s Stream[K, V]) Merge(other Stream[K, V], opts ...Option) Stream[K, V] {
 	n := s.b.addNode(processorNode, "KSTREAM-MERGE-", parseOptions(opts))
-	to := newStream(s.b, n, s.keys, s.values, s.repartitionRequired ||
-		other.repartitionRequired || !partitionedAlike(s.out.node, other.out.node))
+	eitherRekeyed := s.repartitionRequired || other.repartitionRequired
+	repartitionRequired := eitherRekeyed || !partitionedAlike(s.out.node, other.out.node)
+	to := newStream(s.b, n, s.keys, s.values, repartitionRequired)
 	open := oncePerTask(n, func(t *taskrunner.Task) func(*Record[K, V]) { return to.out.open(t) })
 	s.out.addChild(n, open)
 	other.out.addChild(n, open)

@@ -96,8 +96,11 @@ func (n *node) delaysWindows() bool {
 // mayReorderWindows reports whether a window's updates can reach n after later updates have closed
 // it, because they were delayed or arrive by several paths.
 func (n *node) mayReorderWindows() bool {
-	return n.grace == nil &&
-		(n.maxDelay > 0 || len(n.parents) > 1 || slices.ContainsFunc(n.parents, (*node).mayReorderWindows))
+	if n.grace != nil {
+		return false
+	}
+	reordersItself := n.maxDelay > 0 || len(n.parents) > 1
+	return reordersItself || slices.ContainsFunc(n.parents, (*node).mayReorderWindows)
 }
 
 // suppress adds a suppress operator. It emits a buffered change when stream time is wait past the
@@ -296,7 +299,10 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 		if err == nil {
 			value, _, err = r.get(row.Key, true)
 		}
-		return (err == nil && !value.ok) || yield(KeyValue[K, V]{row.Key, value.value}, err)
+		if err == nil && !value.ok {
+			return true // the row is absent downstream
+		}
+		return yield(KeyValue[K, V]{row.Key, value.value}, err)
 	}
 }
 
@@ -435,7 +441,8 @@ func (s *suppressBuffer[K, V]) release(row *cacheEntry[K, suppressedRecord]) {
 	s.cache.remove(row)
 	row.time = buffered.time
 	s.count--
-	mayHaveEmitted := s.windowEnd == nil || (s.early.interval > 0 && (buffered.prior != nil || !s.exactOldValues))
+	mayHaveEmittedEarly := s.early.interval > 0 && (buffered.prior != nil || !s.exactOldValues)
+	mayHaveEmitted := s.windowEnd == nil || mayHaveEmittedEarly
 	if buffered.new == nil && !mayHaveEmitted {
 		return // no tombstone is needed
 	}

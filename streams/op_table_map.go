@@ -74,8 +74,9 @@ func transformTable[K, V, W any](
 	}
 	to.enableParentEmitEach = t.enableEmitEach
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		next := to.openForwarder(task, filter && sendOldValues &&
-			to.versions == nil && (to.isMaterialized() || t.hasExactOldValues()))
+		knowsOldValues := sendOldValues && (to.isMaterialized() || t.hasExactOldValues())
+		omitsRepeatedTombstones := filter && to.versions == nil && knowsOldValues
+		next := to.openForwarder(task, omitsRepeatedTombstones)
 		out := new(Record[K, Change[W]])
 		transformOld := sendOldValues && !to.isMaterialized()
 		return func(r *Record[K, Change[V]]) {

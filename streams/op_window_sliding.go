@@ -114,7 +114,10 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 		}
 	}
 	createPreviousRightWindow := func() { // starts just after the previous record
-		if next := previous + 1; previous >= 0 && next != start && next+a.size >= ts && !windows.hasStart(next) {
+		next := previous + 1
+		isLeftWindow := next == start
+		containsRecord := next+a.size >= ts
+		if previous >= 0 && !isLeftWindow && containsRecord && !windows.hasStart(next) {
 			a.add(a.newWindow(windows, next), None[A](), r)
 		}
 	}

@@ -280,11 +280,12 @@ func (j mergeJoinReader[K, L, R, O]) merge(
 	}
 	advanceRight()
 	var key []byte
+	rightIsNext := func() bool { return more && (err != nil || comesBefore(rightKey, key, reverse)) }
 	for left, leftErr := range lefts {
 		if leftErr == nil {
 			key, leftErr = j.keys.Append(key[:0], left.Key)
 		}
-		for leftErr == nil && more && (err != nil || comesBefore(rightKey, key, reverse)) {
+		for leftErr == nil && rightIsNext() {
 			if !j.joinRow(right.Key, None[L](), Some(right.Value), err, yield) {
 				return
 			}

@@ -149,7 +149,10 @@ func (c *windowCache[K, V]) fetch(
 	for start := c.firstStartFrom(from); start <= last; start = c.nextStart(start) {
 		key = newWindowed(key.Key, start, c.endOf(start))
 		value, _, err := c.get(key, false)
-		if (value.ok || err != nil) && (!yield(KeyValue[Windowed[K], V]{key, value.value}, err) || err != nil) {
+		if !value.ok && err == nil {
+			continue
+		}
+		if !yield(KeyValue[Windowed[K], V]{key, value.value}, err) || err != nil {
 			return
 		}
 	}

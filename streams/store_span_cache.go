@@ -294,7 +294,9 @@ func (s *spanCache[K, V]) markDirty(sp *span[K, V]) {
 // trackResize must be called before sp gets the bounds start and end, or is merged into a span with
 // those bounds. It lets joins find sp by its old bounds until the commit.
 func (s *spanCache[K, V]) trackResize(sp *span[K, V], start, end moldau.Timestamp) {
-	if s.emitOnCommit && s.sendOldValues && sp.emitted && !sp.isSuperseded() && (sp.start != start || sp.end != end) {
+	emitsOldValuesAtCommit := s.emitOnCommit && s.sendOldValues
+	boundsChange := sp.start != start || sp.end != end
+	if emitsOldValuesAtCommit && boundsChange && sp.emitted && !sp.isSuperseded() {
 		sp.owner.resized = append(sp.owner.resized, sp)
 	}
 }
@@ -445,8 +447,12 @@ func (s *spanCache[K, V]) Committed() {
 // twice.
 func (s *spanCache[K, V]) sweep(minSteps int) {
 	maxSize := s.store.CacheBytes()
-	for maxSteps := 2 * len(s.ring); len(s.ring) > 0 &&
-		(minSteps > 0 || (s.memBytes > maxSize && maxSteps > 0)); minSteps, maxSteps = minSteps-1, maxSteps-1 {
+	maxSteps := 2 * len(s.ring)
+	for step := 0; len(s.ring) > 0; step++ {
+		keepsEvicting := s.memBytes > maxSize && step < maxSteps
+		if step >= minSteps && !keepsEvicting {
+			return
+		}
 		s.clockHand %= len(s.ring)
 		ks := s.ring[s.clockHand]
 		s.dropExpired(ks)

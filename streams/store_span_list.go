@@ -41,9 +41,13 @@ func (l *spanList[K, V]) searchEnd(end moldau.Timestamp) int {
 // insert adds sp after the spans that start at the same time or earlier.
 func (l *spanList[K, V]) insert(sp *span[K, V]) {
 	i, n := l.search(sp.start+1), len(l.list)
-	l.nested = l.nested || (i > 0 && l.list[i-1].end > sp.end) || (i < n && l.list[i].end < sp.end)
+	isInsidePrevious := i > 0 && l.list[i-1].end > sp.end
+	containsNext := i < n && l.list[i].end < sp.end
+	l.nested = l.nested || isInsidePrevious || containsNext
 	front := i < n/2
-	if (front && cap(l.list) == cap(l.buf)) || (!front && cap(l.list) == n) {
+	frontIsFull := cap(l.list) == cap(l.buf)
+	backIsFull := cap(l.list) == n
+	if (front && frontIsFull) || (!front && backIsFull) {
 		l.center()
 	}
 	if front {

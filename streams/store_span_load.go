@@ -67,11 +67,16 @@ func (s *spanCache[K, V]) use(ks *keySpans[K, V], from, last moldau.Timestamp) e
 // the only one that can start by last and end later.
 func (s *spanCache[K, V]) loadThrough(ks *keySpans[K, V], last moldau.Timestamp) error {
 	for len(ks.unloaded) > 0 {
-		h, i := ks.firstUnloaded(last+1), ks.searchEnd(last+1)
-		if h == len(ks.unloaded) || (i < len(ks.list) && ks.list[i].end < ks.unloaded[h].from) {
+		gap := ks.firstUnloaded(last + 1)
+		if gap == len(ks.unloaded) {
 			break
 		}
-		from := max(last+1, ks.unloaded[h].from)
+		i := ks.searchEnd(last + 1)
+		isCached := i < len(ks.list) && ks.list[i].end < ks.unloaded[gap].from
+		if isCached {
+			break
+		}
+		from := max(last+1, ks.unloaded[gap].from)
 		if err := s.load(ks, from, from, spanReadAhead); err != nil {
 			return err
 		}

@@ -143,10 +143,13 @@ func parseValues(b []byte) (values [][]byte, err error) {
 	}
 	n := binary.BigEndian.Uint32(b[1:])
 	for b = b[5:]; n > 0; n-- {
-		if len(b) < 4 || uint64(len(b)-4) < uint64(binary.BigEndian.Uint32(b)) || binary.BigEndian.Uint32(b) == 0 {
+		if len(b) < 4 {
 			return nil, errInvalid
 		}
 		size := binary.BigEndian.Uint32(b)
+		if size == 0 || uint64(size) > uint64(len(b)-4) {
+			return nil, errInvalid
+		}
 		values = append(values, slices.Clone(b[4:4+size]))
 		b = b[4+size:]
 	}

@@ -45,7 +45,8 @@ func (g *flowGraph) needsView(n *node) bool {
 // changesWithTime reports whether a reader of the rows of n may see something else than n has emitted.
 func (n *node) changesWithTime() bool {
 	isVersioned := slices.ContainsFunc(n.stores, func(s *storeSpec) bool { return s.history != nil })
-	return n.table && (isVersioned || n.grace != nil || n.maxDelay > 0 || n.expiresRows)
+	hasClock := n.grace != nil || n.maxDelay > 0 || n.expiresRows
+	return n.table && (isVersioned || hasClock)
 }
 
 func sharesNode(a, b []*node) bool {
@@ -119,7 +120,8 @@ func (g *flowGraph) toleratesSkew(a, b *node) bool {
 	}
 	return !slices.ContainsFunc(reachable(g.successors, common...), func(n *node) bool {
 		isPlainTable := n.table && n.grace == nil && (n.maxDelay == 0 || n.expiresRows)
-		return n.custom || len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) || (isPlainTable && g.dependsOnOrder(n))
+		isPartOfLookup := func() bool { return len(g.lookedUpBy(n)) > 0 || g.isLookedUp(n) }
+		return n.custom || isPartOfLookup() || (isPlainTable && g.dependsOnOrder(n))
 	})
 }
 

@@ -92,7 +92,9 @@ func (g *flowGraph) processorsUpstreamOf(nodes []*node) []string {
 // sinksOfSameTopic returns the sinks that may write the topic of sink.
 func (g *flowGraph) sinksOfSameTopic(sink *node) []*node {
 	return filterNodes(g.nodes, func(n *node) bool {
-		return n.kind == sinkNode && n.internal == sink.internal && (n.topic == sink.topic || n.topic == "")
+		choosesTopicPerRecord := n.topic == ""
+		mayWriteTopic := n.topic == sink.topic || choosesTopicPerRecord
+		return n.kind == sinkNode && n.internal == sink.internal && mayWriteTopic
 	})
 }
 

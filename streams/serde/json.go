@@ -44,9 +44,7 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 	if t.PkgPath() == "github.com/moldau/moldau/streams" && strings.HasPrefix(t.Name(), "Windowed[") {
 		return checkJSONType(t.Field(0).Type, key, seen) // its marshaler encodes the inner key as usual
 	}
-	p := reflect.PointerTo(t)
-	if seen[t] || p.Implements(reflect.TypeFor[json.Marshaler]()) ||
-		p.Implements(reflect.TypeFor[encoding.TextMarshaler]()) {
+	if seen[t] || hasMarshaler(t) {
 		return nil
 	}
 	seen[t] = true
@@ -58,11 +56,13 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 	}
 	omitted, encoded := "", false
 	for f := range t.Fields() {
+		hasNoData := f.Name == "_" || f.Type.Size() == 0 || f.Type.PkgPath() == "sync"
+		isEmbeddedStruct := f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer)
 		switch {
-		case f.Tag.Get("json") == "-" || f.Name == "_" || f.Type.Size() == 0 || f.Type.PkgPath() == "sync":
+		case f.Tag.Get("json") == "-" || hasNoData:
 		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"): // the state of a generated message
 			key, encoded = false, true
-		case f.IsExported() || (f.Anonymous && (f.Type.Kind() == reflect.Struct || f.Type.Kind() == reflect.Pointer)):
+		case f.IsExported() || isEmbeddedStruct:
 			encoded = true
 			if err := checkJSONType(f.Type, key, seen); err != nil {
 				return err
@@ -76,4 +76,10 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 			"json.Unmarshaler, or tag it `json:\"-\"` to omit it", omitted, t)
 	}
 	return nil
+}
+
+// hasMarshaler reports whether encoding/json leaves the encoding of t to a method.
+func hasMarshaler(t reflect.Type) bool {
+	p := reflect.PointerTo(t)
+	return p.Implements(reflect.TypeFor[json.Marshaler]()) || p.Implements(reflect.TypeFor[encoding.TextMarshaler]())
 }

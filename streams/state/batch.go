@@ -113,7 +113,10 @@ func (b *Batch) Steps() iter.Seq[[]Change] {
 			if c.op != DeleteRange {
 				continue
 			}
-			if (from < i && !yield(b.appendSorted(step, from, i))) || !yield([]Change{b.at(i)}) {
+			if from < i && !yield(b.appendSorted(step, from, i)) {
+				return
+			}
+			if !yield([]Change{b.at(i)}) {
 				return
 			}
 			from = i + 1

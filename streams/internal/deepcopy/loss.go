@@ -88,7 +88,8 @@ func (c *comparison) compareElements(a, b reflect.Value) string {
 }
 
 func isEmpty(v reflect.Value) bool {
-	return v.IsZero() || ((v.Kind() == reflect.Slice || v.Kind() == reflect.Map) && v.Len() == 0)
+	isCollection := v.Kind() == reflect.Slice || v.Kind() == reflect.Map
+	return v.IsZero() || (isCollection && v.Len() == 0)
 }
 
 func marshalsItself(t reflect.Type) bool {

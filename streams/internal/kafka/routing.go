@@ -258,8 +258,9 @@ func requestCoordinator[R kmsg.Response](
 		err = check(resp)
 	}
 	code := cluster.CodeOf(err)
-	if err != nil &&
-		(code == errcode.None || code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable) {
+	failedWithoutCode := err != nil && code == errcode.None
+	isWrongBroker := code == errcode.NotCoordinator || code == errcode.CoordinatorNotAvailable
+	if failedWithoutCode || isWrongBroker {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		delete(c.mu.coordinators, key)

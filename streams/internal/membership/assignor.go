@@ -221,7 +221,8 @@ func (a *assignor) placeStandbys() {
 						x.standby-y.standby,
 					)
 				})
-				if keepOnly && (m.standby >= share || m.position(t) == 0 || a.lag(m, t) > 0) {
+				hasCurrentState := func() bool { return m.position(t) != 0 && a.lag(m, t) <= 0 }
+				if keepOnly && (m.standby >= share || !hasCurrentState()) {
 					break
 				}
 				m.standby++

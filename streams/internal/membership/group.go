@@ -323,7 +323,8 @@ func (g *Group) decode(encoded cluster.Assignment) Assignment {
 	a := parseAssignment(encoded)
 	a.Active = topology.TasksOf(encoded.Partitions)
 	isInvalid := func(id TaskID) bool {
-		return !slices.Contains(topology.Tasks(), id) || !topology.HasChangelog(id) || slices.Contains(a.Active, id)
+		canHaveStandby := slices.Contains(topology.Tasks(), id) && topology.HasChangelog(id)
+		return !canHaveStandby || slices.Contains(a.Active, id)
 	}
 	a.Standby = slices.DeleteFunc(a.Standby, isInvalid)
 	a.WarmUp = slices.DeleteFunc(a.WarmUp, isInvalid)

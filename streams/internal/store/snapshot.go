@@ -196,7 +196,11 @@ func (s *snapshotScan) selects(e Entry) bool {
 	if s.Key != nil && !bytes.Equal(e.Key, s.Key) {
 		return false
 	}
-	return len(e.Suffix) == 0 || (s.First <= s.store.timeOf(e.Suffix) && s.store.timeOf(e.Suffix) <= s.Last)
+	if len(e.Suffix) == 0 {
+		return true
+	}
+	at := s.store.timeOf(e.Suffix)
+	return s.First <= at && at <= s.Last
 }
 
 // splitPosition returns the key and the time suffix in an engine key without its prefix.

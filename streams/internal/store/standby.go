@@ -350,7 +350,8 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	if lag > 0 && len(f.Records) > 0 {
 		s.pollAt = time.Time{}
 	}
-	if lag == 0 && (advanced || now-s.caughtUpAt > moldau.Timestamp(standbyCheckInterval.Milliseconds())) {
+	isRefreshDue := now-s.caughtUpAt > moldau.Timestamp(standbyCheckInterval.Milliseconds())
+	if lag == 0 && (advanced || isRefreshDue) {
 		s.caughtUpAt, advanced = now, true
 	}
 	if advanced {

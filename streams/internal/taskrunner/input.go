@@ -178,7 +178,8 @@ func (p *inputPartition) floor() moldau.Timestamp { return min(p.recent[0], p.re
 // according to the progress of its writers, or NoTimestamp. At low rates it is well ahead of floor,
 // whose lag would otherwise add up over a chain of repartition topics.
 func (p *inputPartition) writersFloor() moldau.Timestamp {
-	if p.split == nil || len(p.lanes) == 1 || !p.lanes[0].isEmpty() || p.lanes[0].isBehind() {
+	hasWriterLanes := p.split != nil && len(p.lanes) != 1
+	if !hasWriterLanes || !p.lanes[0].isEmpty() || p.lanes[0].isBehind() {
 		return moldau.NoTimestamp
 	}
 	lowest := maxTimestamp

@@ -154,9 +154,8 @@ func (i *Instance) awaitTopics(
 			counts, err = i.cluster.Partitions(ctx, names)
 			return err
 		})
-		if err != nil || waited >= wait || !slices.ContainsFunc(names, func(name string) bool {
-			return counts[name] == 0
-		}) {
+		isMissing := func(name string) bool { return counts[name] == 0 }
+		if err != nil || waited >= wait || !slices.ContainsFunc(names, isMissing) {
 			return counts, err
 		}
 		if err := backoff(ctx); err != nil {

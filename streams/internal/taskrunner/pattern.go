@@ -16,11 +16,16 @@ import (
 func (i *Instance) matchPatterns(topics []string) map[string]*regexp.Regexp {
 	matched := make(map[string]*regexp.Regexp)
 	used := i.usedTopics()
+	isExcluded := func(topic string) bool {
+		return used[topic] || strings.HasPrefix(topic, "__") || isInternalTopicOf(i.config.Application, topic)
+	}
 	for _, sub := range i.plan.Subs {
 		for _, source := range sub.Sources {
+			if source.Pattern == nil {
+				continue
+			}
 			for _, topic := range topics {
-				if source.Pattern != nil && matched[topic] == nil && source.Pattern.MatchString(topic) &&
-					!used[topic] && !strings.HasPrefix(topic, "__") && !isInternalTopicOf(i.config.Application, topic) {
+				if matched[topic] == nil && source.Pattern.MatchString(topic) && !isExcluded(topic) {
 					matched[topic] = source.Pattern
 				}
 			}

@@ -87,8 +87,9 @@ func (q *queue) isRecreated(f *cluster.Fetched) bool {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	none := ident.TopicID{} // old brokers send no topic IDs
-	return q.mu.topic != none && f.ID != none && f.ID != q.mu.topic &&
-		(f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange)
+	hasOtherID := q.mu.topic != none && f.ID != none && f.ID != q.mu.topic
+	topicExists := f.Code == errcode.None || f.Code == errcode.OffsetOutOfRange
+	return hasOtherID && topicExists
 }
 
 // seek sets the next fetch position and the expected topic ID.

@@ -175,7 +175,8 @@ func (t *Task) attempt(in *Input) int {
 // retryBudget returns how many records the task may process before it must wait for a retry.
 func (t *Task) retryBudget() int {
 	r := t.retry
-	if r != nil && r.before <= 0 && t.uncommitted.records == 0 && t.worker.now >= r.resumeAt {
+	isAtFailure := r != nil && r.before <= 0 && t.uncommitted.records == 0
+	if isAtFailure && t.worker.now >= r.resumeAt {
 		r.resumeAt = 0
 	}
 	if r == nil || r.resumeAt == 0 {

@@ -71,7 +71,8 @@ func (t *Task) Resume(s SuspendedRecord, node string, f func() error) {
 	t.setRecordContext(s)
 	t.failure.err = nil
 	t.Guard(node, f)
-	if fatal := t.handleFailure(s.blamed()); t.fatal == nil {
+	fatal := t.handleFailure(s.blamed())
+	if t.fatal == nil {
 		t.fatal = fatal
 	}
 	t.setRecordContext(current)

@@ -172,17 +172,18 @@ func (t *Task) runRound() (n int, err error) {
 	// Doubling keeps clock reads rare.
 	for chunk := 1; n < limit && i.now().Sub(began) < maxRoundTime; chunk *= 2 {
 		chunkLimit := min(chunk, limit-n)
-		in, done, err := t.process(chunkLimit, n == 0)
+		failed, done, err := t.process(chunkLimit, n == 0)
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
-		if err != nil || (in == nil && done < chunkLimit) {
+		stoppedEarly := failed == nil && done < chunkLimit
+		if err != nil || stoppedEarly {
 			return n, err
 		}
-		if in != nil {
-			if err := t.handleFailure(in); err != nil { // the record failed partway through the operators
+		if failed != nil { // partway through the operators
+			if err := t.handleFailure(failed); err != nil {
 				return n, err
 			}
-			in.advance()
+			failed.advance()
 			n++
 		}
 		if t.worker.pacer.due.Load() {
@@ -305,8 +306,13 @@ func (t *Task) RunIsolated(node string, send func()) {
 	recordFailure := t.failure
 	outer := t.update
 	t.failure.err = nil
-	t.update = bufferedUpdate{true, t.worker.pending.TakeRowName()}
-	if fatal := t.runCallback(node, func(moldau.Timestamp) error { send(); return nil }, 0); t.fatal == nil {
+	t.update = bufferedUpdate{active: true, row: t.worker.pending.TakeRowName()}
+	callback := func(moldau.Timestamp) error {
+		send()
+		return nil
+	}
+	fatal := t.runCallback(node, callback, 0)
+	if t.fatal == nil {
 		t.fatal = fatal
 	}
 	t.failure = recordFailure

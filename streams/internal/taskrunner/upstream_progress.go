@@ -56,12 +56,18 @@ func (pp *progressPoller) fetchUpstreamOffsets(ctx context.Context, application 
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	offsets, err := pp.instance.cluster.AllOffsets(limited, application)
-	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !pp.loggedUpstream {
+	if isPermanentError(ctx, err) && !pp.loggedUpstream {
 		pp.loggedUpstream = true
 		pp.instance.log("cannot read the offsets of an upstream application, so its watermark advances only with "+
 			"its records; allow this application to describe that group", err, "upstream", application)
 	}
 	return decodeOffsets(offsets), err == nil
+}
+
+// isPermanentError reports whether a request has failed for another reason than a transient one or
+// the end of ctx.
+func isPermanentError(ctx context.Context, err error) bool {
+	return err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil
 }
 
 // hasPendingOutput reports whether an upstream sink with the given inputs and watermark may still
@@ -85,7 +91,7 @@ func (pp *progressPoller) hasPendingOutput(ctx context.Context, inputs []committ
 	limited, cancel := context.WithTimeout(ctx, upstreamTimeout)
 	defer cancel()
 	bounds, err := pp.instance.cluster.Bounds(limited, partitions)
-	if err != nil && !cluster.IsRetriable(err) && ctx.Err() == nil && !pp.loggedUpstream {
+	if isPermanentError(ctx, err) && !pp.loggedUpstream {
 		pp.loggedUpstream = true
 		pp.instance.log("cannot read the end offsets of an upstream application's input, so its output never counts "+
 			"as idle; allow this application to describe those topics", err)

@@ -144,11 +144,17 @@ func (w *Worker) run(ctx context.Context) error {
 func (w *Worker) drain() error {
 	w.purgeAt = 0 // there may be no next owner to purge the repartition topics
 	err := w.commit()
-	if err != nil && w.ctx.Err() == nil && (isAbortable(err) || isTemporary(err) || errors.As(err, new(*retryError))) {
+	if err != nil && w.ctx.Err() == nil && isResolvedByReprocessing(err) {
 		w.instance.log("final commit was rejected", err)
 		err = nil
 	}
 	return errors.Join(err, w.discardTasks())
+}
+
+// isResolvedByReprocessing reports whether a commit that failed with err may succeed if the records
+// are processed again.
+func isResolvedByReprocessing(err error) bool {
+	return isAbortable(err) || isTemporary(err) || errors.As(err, new(*retryError))
 }
 
 // runOnce is one iteration of the worker loop: it applies the assignment, gives each task a round

@@ -67,7 +67,9 @@ func NewClient(c Config) (*Client, error) {
 		return nil, errors.New("invalid schema registry config: URLs is empty")
 	}
 	for i, text := range c.URLs {
-		if u, err := url.Parse(text); err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		u, err := url.Parse(text)
+		isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+		if !isHTTP || u.Host == "" {
 			return nil, fmt.Errorf("invalid schema registry config: URLs[%d] must look like https://host:8081", i)
 		}
 	}

@@ -132,7 +132,8 @@ func (u *unboundSerde[T]) isBare(c serde.Context) bool {
 	if c.Key && u.keyErr != nil {
 		return false // newWriter reports the error
 	}
-	return c.Usage == serde.Transient || (c.Usage == serde.Store && c.Key && !u.framedStoreKeys)
+	isStoreKey := c.Usage == serde.Store && c.Key
+	return c.Usage == serde.Transient || (isStoreKey && !u.framedStoreKeys)
 }
 
 // newWriter chooses the schema for a topic.

@@ -96,7 +96,8 @@ func (c *compactionScheduler) endBurst() {
 
 // canRunLocked reports whether a compaction may start now.
 func (c *compactionScheduler) canRunLocked() bool {
-	return c.mu.open && !c.mu.running && (c.mu.ingests == 0 || c.mu.ingests > maxBurstIngests)
+	yieldsToIngests := c.mu.ingests != 0 && c.mu.ingests <= maxBurstIngests
+	return c.mu.open && !c.mu.running && !yieldsToIngests
 }
 
 // Register implements pebble.CompactionScheduler.

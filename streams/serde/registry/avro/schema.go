@@ -68,10 +68,11 @@ func compareUnits(writer, reader *avro.SchemaNode) error {
 func compareBranchUnits(writer, reader []avro.SchemaNode) error {
 	for _, w := range writer {
 		at := slices.IndexFunc(reader, func(r avro.SchemaNode) bool { return r.Type == w.Type && r.Name == w.Name })
-		if at < 0 { // a widened number or a renamed record
+		if at < 0 {
 			at = slices.IndexFunc(reader, func(r avro.SchemaNode) bool {
-				return (w.Type == "int" && r.Type == "long") || slices.Contains(r.Aliases, w.Name) ||
-					slices.Contains(r.Aliases, fullName(&w))
+				isWidened := w.Type == "int" && r.Type == "long"
+				isRenamed := slices.Contains(r.Aliases, w.Name) || slices.Contains(r.Aliases, fullName(&w))
+				return isWidened || isRenamed
 			})
 		}
 		if at >= 0 {

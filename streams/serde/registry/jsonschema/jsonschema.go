@@ -139,7 +139,8 @@ func (l referenceLoader) Load(location string) (any, error) {
 	for _, r := range l {
 		// A relative name has been resolved against the $id of the referring schema.
 		name := strings.TrimLeft(r.Name, "./")
-		if (location == name || strings.HasSuffix(unescaped, "/"+name)) && len(name) > bestLen {
+		matches := location == name || strings.HasSuffix(unescaped, "/"+name)
+		if matches && len(name) > bestLen {
 			best, bestLen = r.Text, len(name)
 		}
 	}
