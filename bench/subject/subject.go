@@ -165,7 +165,7 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 }
 
 // Build compiles pkg to binary and returns that path. module is the directory of the Go module,
-// relative to the repository root. flags are passed to go build.
+// relative to the repository root.
 func Build(binary, module, pkg string) (string, error) {
 	root, err := Root()
 	if err != nil {
