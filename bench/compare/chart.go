@@ -25,7 +25,8 @@ func (r *result) chart() ([]byte, error) {
 	y := chartHeader
 	for _, x := range r.Rows {
 		ours, theirs := x.Median["moldau"], x.Median["kafka"]
-		if (x.Workload != memory && !strings.HasPrefix(x.Metric, "CPU")) || ours == 0 || theirs == 0 {
+		isCost := x.Workload == memory || strings.HasPrefix(x.Metric, "CPU")
+		if !isCost || ours == 0 || theirs == 0 {
 			continue
 		}
 		fmt.Fprintf(&bars, `<text x="16" y="%d" font-weight="bold">%s</text>`+"\n", y+13, html.EscapeString(x.Workload))

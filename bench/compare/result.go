@@ -119,7 +119,10 @@ func (r *row) checkTargets() {
 			continue
 		}
 		v := verdict{Against: b.against, Ratio: ours / other, Target: b.factor, AtLeast: b.atLeast()}
-		v.Pass = (v.AtLeast && v.Ratio >= v.Target) || (!v.AtLeast && v.Ratio <= v.Target)
+		v.Pass = v.Ratio <= v.Target
+		if v.AtLeast {
+			v.Pass = v.Ratio >= v.Target
+		}
 		r.Targets = append(r.Targets, v)
 	}
 }

@@ -52,8 +52,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		"total commits per second; a broker that cannot keep up is measured at its maximum")
 	o.DurationVar(&o.duration, "duration", 10*time.Second, "how long the groups commit")
 	o.DurationVar(&o.warmup, "warmup", subject.DefaultWarmupLimit, subject.WarmupUsage)
-	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive",
-		func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }); !ok {
+	isValid := func() bool { return o.members >= 1 && o.groups >= 1 && o.rate > 0 && o.duration > 0 && o.delay >= 0 }
+	if code, ok := o.ParseArgs(args, stdout, stderr, "other numbers must be positive", isValid); !ok {
 		return code
 	}
 	if o.Quick {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 )
 
 // Flags holds the flags common to all benchmark commands, and prints results in the selected
@@ -57,7 +58,7 @@ func (f *Flags) ParseArgs(
 		return 0, false
 	case err != nil:
 		return 2, false
-	case f.NArg() > 0 || f.Reps < 1 || (f.format != "table" && f.format != "json") || !valid():
+	case f.NArg() > 0 || f.Reps < 1 || !slices.Contains([]string{"table", "json"}, f.format) || !valid():
 		fmt.Fprintf(stderr,
 			"%s: takes flags only; -reps must be at least 1, %s, -o must be table or json; see %[1]s --help\n",
 			f.Name(), constraints)

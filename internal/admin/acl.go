@@ -234,8 +234,9 @@ func explain(a access.Action, d access.Decision) Explanation {
 // hostNotes names the ACLs that would change the decision for a client on another host.
 func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []string) {
 	for _, acl := range acls {
-		if acl.Host == access.Wildcard || acl.Resource != a.Resource ||
-			(acl.Permission == access.Allow) == d.Allowed || (!d.Allowed && d.ACL != nil) {
+		agreesWithDecision := (acl.Permission == access.Allow) == d.Allowed
+		isDeniedExplicitly := !d.Allowed && d.ACL != nil
+		if acl.Host == access.Wildcard || acl.Resource != a.Resource || agreesWithDecision || isDeniedExplicitly {
 			continue
 		}
 		anyHost := acl

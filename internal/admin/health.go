@@ -242,8 +242,10 @@ func diagnose(
 	leaderFault, leaderIsFaulty := faults.of(p, p.Leader)
 	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "),
 		leaderFault.Reason, p.Leader, p.Replicas, p.ISR}
+	leaderIsDown := p.Leader < 0 || down[p.Leader] != ""
+	leaderLogIsOffline := slices.Contains(p.OfflineReplicas, p.Leader) || leaderFault.Offline
 	switch {
-	case p.Leader < 0 || down[p.Leader] != "" || slices.Contains(p.OfflineReplicas, p.Leader) || leaderFault.Offline:
+	case leaderIsDown || leaderLogIsOffline:
 		problem.Condition = Offline
 	case leaderIsFaulty:
 		problem.Condition = Corrupt

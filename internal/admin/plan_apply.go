@@ -161,7 +161,9 @@ type runningMove struct {
 // start, and a broker may still report that after a cancellation. So the added replicas must be in
 // sync, unless the metadata is known to be current.
 func (m Move) isComplete(p kadm.PartitionDetail, isCurrent bool) bool {
-	return slices.Equal(p.Replicas, m.To) && (isCurrent || len(without(without(m.To, m.From), p.ISR)) == 0)
+	added := without(m.To, m.From)
+	addedAreInSync := len(without(added, p.ISR)) == 0
+	return slices.Equal(p.Replicas, m.To) && (isCurrent || addedAreInSync)
 }
 
 // step notices finished moves and starts further ones. It can be repeated after an error.
@@ -206,8 +208,9 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		case isListed && slices.Equal(without(r.Replicas, r.Removing), m.To):
 			m.Bytes, m.copied = sizes.progress(tp, without(m.To, m.From))
 			m.unlisted = time.Time{}
-		case (!isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent)) ||
-			errors.Is(topic.Err, kerr.UnknownTopicOrPartition):
+		case !isListed && m.isComplete(topic.Partitions[tp.Partition], isCurrent):
+			a.finish(m.Move)
+		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition): // the topic was deleted
 			a.finish(m.Move)
 		case m.unlisted.IsZero():
 			m.unlisted, settled = time.Now(), false

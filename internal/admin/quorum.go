@@ -96,7 +96,8 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 	if err == nil {
 		err = kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode)
 	}
-	if err != nil && ctx.Err() == nil && (limited.Err() != nil || kerr.IsRetriable(err)) {
+	isUnanswered := err != nil && (limited.Err() != nil || kerr.IsRetriable(err))
+	if isUnanswered && ctx.Err() == nil {
 		return Quorum{}, &Error{
 			Message: "partition leaders and topics cannot change: " + reason,
 			Hint:    "a majority of the controllers must be running and reach each other",

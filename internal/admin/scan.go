@@ -153,9 +153,10 @@ func (p *partitionScan[T]) run(ctx context.Context) {
 	}()
 	window := int64(p.Limit)
 	for p.rest.Start < p.rest.End && len(p.matches) < p.Limit && p.err == nil {
-		if before := p.scanned; !p.Backward {
+		if !p.Backward {
 			p.err = p.readForward(ctx)
 		} else {
+			before := p.scanned
 			p.err = p.readWindow(ctx, window)
 			if window < windowMax || p.scanned == before {
 				window *= 2 // also across a range that compaction has emptied

@@ -15,6 +15,10 @@ import (
 // findings/franz-go-reports-data-loss-after-a-marker.sh.
 func IsHarmlessRewind(err error, next int64) bool {
 	var loss *kgo.ErrDataLoss
-	return errors.As(err, &loss) && loss.ResetToEpoch == loss.ConsumedToEpoch && next <= loss.ResetTo &&
-		loss.ResetTo < loss.ConsumedTo
+	if !errors.As(err, &loss) {
+		return false
+	}
+	isInSameEpoch := loss.ResetToEpoch == loss.ConsumedToEpoch
+	keepsConsumedRecords := next <= loss.ResetTo
+	return isInSameEpoch && keepsConsumedRecords && loss.ResetTo < loss.ConsumedTo
 }

@@ -107,10 +107,11 @@ func (s aclSelection) selects(a access.ACL, names access.Pattern) bool {
 			Permission: access.AnyPermission,
 		}.Matches(a)
 	}
-	return (s.principals == nil || slices.Contains(s.principals, a.Principal)) &&
-		(s.hosts == nil || slices.Contains(s.hosts, a.Host)) &&
-		(s.operations == nil || slices.Contains(s.operations, a.Operation)) &&
-		(s.resources == nil || slices.ContainsFunc(s.resources, matchesResource))
+	hasPrincipal := s.principals == nil || slices.Contains(s.principals, a.Principal)
+	hasHost := s.hosts == nil || slices.Contains(s.hosts, a.Host)
+	hasOperation := s.operations == nil || slices.Contains(s.operations, a.Operation)
+	hasResource := s.resources == nil || slices.ContainsFunc(s.resources, matchesResource)
+	return hasPrincipal && hasHost && hasOperation && hasResource
 }
 
 // expand returns an ACL without a permission for each combination of the selected values in which
@@ -193,7 +194,8 @@ func (f *aclFlags) actions() (actions []access.Action, err error) {
 		return nil, err
 	}
 	for _, a := range acls {
-		if a.Host != "" && (strings.Contains(a.Host, "/") || !access.ParseHost(a.Host).IsValid()) {
+		isAddress := access.ParseHost(a.Host).IsValid() && !strings.Contains(a.Host, "/")
+		if a.Host != "" && !isAddress {
 			return nil, usagef("--host %s is not an IP address", a.Host)
 		}
 		actions = append(actions, access.Action{

@@ -76,8 +76,9 @@ func (c *cli) chooseContext() (namedContext, error) {
 	name := c.context
 	if name == "" {
 		list := splitList(c.env.get("MOLDAU_BOOTSTRAP"))
-		if len(list) > 0 || len(c.bootstrap) > 0 ||
-			cmp.Or(c.credentials.CommandConfig, c.env.get("MOLDAU_COMMAND_CONFIG")) != "" {
+		hasBootstrap := len(list) > 0 || len(c.bootstrap) > 0
+		hasCommandConfig := c.credentials.CommandConfig != "" || c.env.get("MOLDAU_COMMAND_CONFIG") != ""
+		if hasBootstrap || hasCommandConfig {
 			return namedContext{Bootstrap: list}, nil
 		}
 		name = c.env.get("MOLDAU_CONTEXT")

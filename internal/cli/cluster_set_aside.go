@@ -90,7 +90,8 @@ func findSetAside(ctx context.Context, cl *client, broker int32, names []string)
 		return nil, err
 	}
 	found := slices.DeleteFunc(list.Logs, func(s wire.SetAside) bool {
-		return !slices.Contains(names, s.Name) || (broker != anyBroker && s.Broker != broker)
+		isOnOtherBroker := broker != anyBroker && s.Broker != broker
+		return isOnOtherBroker || !slices.Contains(names, s.Name)
 	})
 	for _, name := range names {
 		if !slices.ContainsFunc(found, func(s wire.SetAside) bool { return s.Name == name }) {

@@ -110,7 +110,9 @@ func (cs credentials) connector(properties map[string]string, env environ) (c ad
 		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
 			cs.CommandConfig, protocol.Protocol)
 	}
-	if protocol.UsesTLS() || cs.TLS || cs.SkipHostname || cs.CA+cs.Cert+cs.Key != "" {
+	hasTLSFile := cs.CA != "" || cs.Cert != "" || cs.Key != ""
+	hasTLSFlag := cs.TLS || cs.SkipHostname || hasTLSFile
+	if protocol.UsesTLS() || hasTLSFlag {
 		if c.TLS, err = cs.tlsContext(properties, env); err != nil {
 			return c, fmt.Errorf("invalid TLS settings: %w", err)
 		}
@@ -200,8 +202,11 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 		mechanism = cmp.Or(mechanism, config.ScramSHA512)
 	}
 	p["sasl.mechanism"] = cmp.Or(cs.Mechanism, mechanism)
-	if p["sasl.jaas.config"] == "" && !strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer) &&
-		!strings.EqualFold(p["sasl.mechanism"], "GSSAPI") && (p["sasl.username"] == "" || p["sasl.password"] == "") {
+	usesToken := strings.EqualFold(p["sasl.mechanism"], config.OAuthBearer)
+	usesKerberos := strings.EqualFold(p["sasl.mechanism"], "GSSAPI")
+	needsPassword := !usesToken && !usesKerberos && p["sasl.jaas.config"] == ""
+	hasPassword := p["sasl.username"] != "" && p["sasl.password"] != ""
+	if needsPassword && !hasPassword {
 		return nil, errors.New("a login needs --sasl-username, and a password in --sasl-password-file or " +
 			"MOLDAU_SASL_PASSWORD")
 	}

@@ -166,7 +166,8 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 		return response[:n], err
 	}
 	size := int(binary.BigEndian.Uint32(response))
-	if binary.BigEndian.Uint32(response[4:]) != probeCorrelationID || size < 4 || size > maxProbeResponseBytes {
+	answersProbe := binary.BigEndian.Uint32(response[4:]) == probeCorrelationID
+	if !answersProbe || size < 4 || size > maxProbeResponseBytes {
 		return response, nil
 	}
 	response = append(response, make([]byte, size-4)...)
@@ -180,8 +181,9 @@ func checkProbeResponse(address string, response []byte) error {
 	if len(response) > 8 && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
 		return checkAPIKeys(address, response[8:])
 	}
-	// a TLS alert or handshake
-	if len(response) >= 2 && response[1] == 3 && (response[0] == 0x15 || response[0] == 0x16) {
+	isTLSAlert := bytes.HasPrefix(response, []byte{0x15, 3})
+	isTLSHandshake := bytes.HasPrefix(response, []byte{0x16, 3})
+	if isTLSAlert || isTLSHandshake {
 		return tlsRequiredError(address, nil)
 	}
 	for _, known := range protocolSignatures {

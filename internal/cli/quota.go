@@ -123,7 +123,8 @@ func parseQuota(arg string) (key string, value float64, err error) {
 		unit = byteUnits[text[len(number):]]
 	}
 	value, err = strconv.ParseFloat(number, 64)
-	if err != nil || unit == 0 || (number != text && !strings.HasSuffix(key, "_byte_rate")) {
+	hasMisplacedUnit := number != text && !strings.HasSuffix(key, "_byte_rate")
+	if err != nil || unit == 0 || hasMisplacedUnit {
 		return "", 0, usagef("invalid quota %q; expected KEY=NUMBER, such as producer_byte_rate=10MiB", arg)
 	}
 	if unit > 1 {

@@ -206,8 +206,9 @@ func newTopicList(c *cli) *cobra.Command {
 			faults := cl.admin.Faults(cmd.Context(), details)
 			for _, d := range details.Sorted() {
 				t := admin.SummarizeTopic(d, faults)
-				if (t.Internal && !internal) || (underReplicated && t.UnderReplicated == 0) ||
-					(offline && t.Offline == 0) {
+				isHidden := t.Internal && !internal
+				lacksWantedFault := (underReplicated && t.UnderReplicated == 0) || (offline && t.Offline == 0)
+				if isHidden || lacksWantedFault {
 					continue
 				}
 				topics = append(topics, t)

@@ -150,8 +150,10 @@ func (c *cli) setPassword(ctx context.Context, name string, create bool, o passw
 func (o passwordOptions) credentials(existing []admin.Credential) (credentials []admin.Credential) {
 	for _, mechanism := range []string{config.ScramSHA256, config.ScramSHA512} {
 		at := slices.IndexFunc(existing, func(c admin.Credential) bool { return c.Mechanism == mechanism })
-		wanted := slices.Contains(o.mechanisms, mechanism) ||
-			(len(o.mechanisms) == 0 && (at >= 0 || len(existing) == 0))
+		wanted := slices.Contains(o.mechanisms, mechanism)
+		if len(o.mechanisms) == 0 { // a user keeps its mechanisms, and a new one gets both
+			wanted = at >= 0 || len(existing) == 0
+		}
 		if !wanted {
 			continue
 		}

@@ -77,10 +77,9 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	headers := serde.Headers(r.Headers)
 	key := d.decode(ctx, serde.Context{Key: true, Headers: &headers}, r.Key)
 	value := d.decode(ctx, serde.Context{Headers: &headers}, r.Value)
-	if !d.filter.matches(key.data) && !d.filter.matches(value.data) &&
-		!slices.ContainsFunc(r.Headers, func(h moldau.Header) bool {
-			return d.filter.matches(h.Key) || d.filter.matches(h.Value)
-		}) {
+	headerMatches := func(h moldau.Header) bool { return d.filter.matches(h.Key) || d.filter.matches(h.Value) }
+	dataMatches := d.filter.matches(key.data) || d.filter.matches(value.data)
+	if !dataMatches && !slices.ContainsFunc(r.Headers, headerMatches) {
 		return record{}, false
 	}
 	limit := previewBytes
@@ -224,6 +223,9 @@ func newFilter(text string) filter {
 }
 
 func (f filter) matches(b []byte) bool {
-	return len(f.lower) == 0 || bytes.Contains(bytes.ToLower(b), f.lower) ||
-		(len(f.binary) > 0 && bytes.Contains(b, f.binary) && detectFormat(b) == "hex")
+	if len(f.lower) == 0 || bytes.Contains(bytes.ToLower(b), f.lower) {
+		return true
+	}
+	containsBinary := len(f.binary) > 0 && bytes.Contains(b, f.binary)
+	return containsBinary && detectFormat(b) == "hex"
 }

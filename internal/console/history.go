@@ -204,7 +204,8 @@ func (h *history) view(name string, metrics []metric) (times []time.Time, series
 	for len(h.mu.series) > seriesMax {
 		var oldest seriesKey
 		for key := range h.mu.series {
-			if key.name != "" && (oldest.name == "" || h.mu.viewedAt[key].Before(h.mu.viewedAt[oldest])) {
+			isOldestSoFar := oldest.name == "" || h.mu.viewedAt[key].Before(h.mu.viewedAt[oldest])
+			if key.name != "" && isOldestSoFar {
 				oldest = key
 			}
 		}

@@ -64,7 +64,9 @@ func NewBatch(records, valueLen, plainMax int, codec string, fill []byte) (Batch
 			from++
 		}
 		longer := appendRecord(body, int64(n), 0, nil, value)
-		if (records > 0 && n == records) || (records == 0 && n > 0 && headerLen+len(longer) > plainMax) {
+		hasEnoughRecords := records > 0 && n == records
+		isFull := records == 0 && n > 0 && headerLen+len(longer) > plainMax
+		if hasEnoughRecords || isFull {
 			break
 		}
 		body = longer

@@ -55,8 +55,9 @@ func (c Cluster) Consume(ctx context.Context, s ConsumeSpec) (*Report, error) {
 		report := &Report{}
 		start := time.Now()
 		expired := func() bool {
-			return (s.Duration > 0 && time.Since(start) >= s.Duration) ||
-				(s.Records > 0 && s.Meter.Records()-before >= s.Records)
+			timeIsUp := s.Duration > 0 && time.Since(start) >= s.Duration
+			hasEnoughRecords := s.Records > 0 && s.Meter.Records()-before >= s.Records
+			return timeIsUp || hasEnoughRecords
 		}
 		for pass := 0; (s.Passes == 0 || pass < s.Passes) && !expired(); pass++ {
 			if err := consumeOnce(conn, s, all[i].partitions, report, expired); err != nil {

@@ -59,7 +59,9 @@ func (c Cluster) Transactions(ctx context.Context, s TransactionSpec) (*Report, 
 	var started atomic.Int64
 	return runConcurrently(ctx, cancel, len(all), func(i int) (*Report, error) {
 		r := &Report{}
-		for (s.Duration == 0 || time.Now().Before(end)) && (s.Count == 0 || started.Add(1) <= s.Count) {
+		hasTime := func() bool { return s.Duration == 0 || time.Now().Before(end) }
+		claimNext := func() bool { return s.Count == 0 || started.Add(1) <= s.Count }
+		for hasTime() && claimNext() {
 			if err := r.runTransaction(ctx, all[i], s.Value); err != nil {
 				return r, err
 			}

@@ -19,8 +19,9 @@ func (c *cluster) balanceLeaders(partitions []*partition) {
 				}
 				return cmp.Compare(a.leaders, b.leaders)
 			})
-			if from.leaders-to.leaders >= 2 &&
-				(!spreadTopics || p.topic.leaders[from.index]-p.topic.leaders[to.index] >= 2) {
+			evensBrokers := from.leaders-to.leaders >= 2
+			evensTopic := p.topic.leaders[from.index]-p.topic.leaders[to.index] >= 2
+			if evensBrokers && (evensTopic || !spreadTopics) {
 				p.prefer(to)
 			}
 		}

@@ -176,7 +176,10 @@ func (p *partition) move(from, to *broker) {
 
 // canMove reports whether a replica can move without making the spread over racks less even.
 func (p *partition) canMove(from, to *broker) bool {
-	return !slices.Contains(p.replicas, to) && (from.Rack == to.Rack || p.inRack(to.Rack) < p.inRack(from.Rack))
+	if slices.Contains(p.replicas, to) {
+		return false
+	}
+	return from.Rack == to.Rack || p.inRack(to.Rack) < p.inRack(from.Rack)
 }
 
 func (p *partition) inRack(rack string) (n int) {

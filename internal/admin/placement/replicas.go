@@ -60,8 +60,10 @@ func (c *cluster) balanceReplicas() {
 	// a replica again, or back, copies nothing more.
 	efficient := func(p *partition, from, to *broker) bool {
 		size := float64(p.Bytes)
-		return p.Bytes == 0 || p.copies(to) <= p.copies(from) ||
-			(float64(from.bytes)-size/2 >= c.bytes.mean && float64(to.bytes)+size/2 <= c.bytes.mean)
+		copiesNothingMore := p.Bytes == 0 || p.copies(to) <= p.copies(from)
+		sourceNearsMean := float64(from.bytes)-size/2 >= c.bytes.mean
+		targetNearsMean := float64(to.bytes)+size/2 <= c.bytes.mean
+		return copiesNothingMore || (sourceNearsMean && targetNearsMean)
 	}
 	// Partitions of one topic usually have similar traffic, so spreading each topic evens that out.
 	spreadsTopic := func(p *partition, from, to *broker) bool {
@@ -69,11 +71,16 @@ func (c *cluster) balanceReplicas() {
 	}
 	smallestFirst := slices.Clone(c.bySize)
 	slices.Reverse(smallestFirst)
-	for c.moveReplicas(c.bySize, spreadsTopic) || c.moveReplicas(c.bySize, efficient) || c.swapReplicas() ||
-		c.moveReplicas(smallestFirst, func(p *partition, from, to *broker) bool {
-			// Evening out the replica counts is not worth making the bytes less even.
-			return c.gain(from, to, p.Bytes, 0) >= 0
-		}) {
+	// Evening out the replica counts is not worth making the bytes less even.
+	keepsBytesEven := func(p *partition, from, to *broker) bool { return c.gain(from, to, p.Bytes, 0) >= 0 }
+	// improve tries the kinds of change in order of preference, and stops at the first that helps.
+	improve := func() bool {
+		return c.moveReplicas(c.bySize, spreadsTopic) ||
+			c.moveReplicas(c.bySize, efficient) ||
+			c.swapReplicas() ||
+			c.moveReplicas(smallestFirst, keepsBytesEven)
+	}
+	for improve() {
 	}
 }
 

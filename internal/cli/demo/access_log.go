@@ -93,7 +93,8 @@ func requestedPage(line string) (page string, ok bool) {
 		_, path, _ := strings.Cut(rest, "/")
 		page = "/" + path
 	}
-	return page, quoted && page != "" && method != "" && strings.Trim(method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
+	isMethod := method != "" && strings.Trim(method, "ABCDEFGHIJKLMNOPQRSTUVWXYZ") == ""
+	return page, quoted && page != "" && isMethod
 }
 
 // countDirectly counts the views per page without a broker.
