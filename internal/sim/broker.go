@@ -116,7 +116,7 @@ func (b *broker) pollLifecycle() {
 	})
 	switch b.lifecycle.State() {
 	case controller.Failed:
-		b.s.failf("%s cannot register: %v", b.name, b.lifecycle.Err())
+		b.scheduler.failf("%s cannot register: %v", b.name, b.lifecycle.Err())
 	case controller.Stopped:
 		b.stop()
 	}
@@ -168,7 +168,7 @@ func (b *broker) stop() {
 		clean = r.close() && clean
 	}
 	if err := b.metadataLog.Close(); err != nil {
-		b.s.failf("%s cannot close its metadata log: %v", b.name, err)
+		b.scheduler.failf("%s cannot close its metadata log: %v", b.name, err)
 	}
 	b.machine.disk.clean = clean
 	b.exit()
@@ -206,7 +206,7 @@ const isrCheckDelay = 50 * time.Millisecond
 func (b *broker) scheduleISRCheck() {
 	if !b.isrCheckPending && b.isServing() {
 		b.isrCheckPending = true
-		b.after(b.s.between(0, isrCheckDelay), b.proposeISRChanges)
+		b.after(b.scheduler.between(0, isrCheckDelay), b.proposeISRChanges)
 	}
 }
 
@@ -259,7 +259,7 @@ func (b *broker) allocateProducerID(respond func(ident.ProducerID, errcode.Code)
 		}
 		id := ident.ProducerID(response.ProducerIDStart)
 		if b.sim.producerIDs[id] {
-			b.s.failf("INV-M5: producer ID %d was allocated twice", id)
+			b.scheduler.failf("INV-M5: producer ID %d was allocated twice", id)
 		}
 		b.sim.producerIDs[id] = true
 		respond(id, errcode.None)

@@ -57,7 +57,7 @@ func (c *client) wake() { c.resume() }
 
 // sleep suspends the body for a random time of at most d.
 func (c *client) sleep(d time.Duration) {
-	c.after(c.s.between(0, d), c.wake)
+	c.after(c.scheduler.between(0, d), c.wake)
 	c.wait()
 }
 
@@ -122,7 +122,7 @@ func (c *client) refreshMetadata() {
 	}
 }
 
-func (c *client) randomBroker() ident.BrokerID { return pick(c.s, c.sim.brokers...).id }
+func (c *client) randomBroker() ident.BrokerID { return pick(c.scheduler, c.sim.brokers...).id }
 
 // leader returns the leader of tp according to the client's metadata, or NoBroker.
 func (c *client) leader(tp moldau.TopicPartition) ident.BrokerID {

@@ -15,12 +15,13 @@ import (
 func runConsumer(c *client, partitions []moldau.TopicPartition) {
 	positions := make([]moldau.Offset, len(partitions))
 	for !c.sim.finishing {
-		i := c.s.rand.IntN(len(partitions))
+		i := c.scheduler.rand.IntN(len(partitions))
 		tp, from := partitions[i], c.leader(partitions[i])
-		if p := c.image.Partition(tp); p != nil && c.s.chance(0.5) {
-			from = pick(c.s, p.Replicas...)
+		if p := c.image.Partition(tp); p != nil && c.scheduler.chance(0.5) {
+			from = pick(c.scheduler, p.Replicas...)
 		}
-		offset, readCommitted := positions[i], c.s.chance(0.7)
+		offset := positions[i]
+		readCommitted := c.scheduler.chance(0.7)
 		result, code := ask(c, from, func(b *broker, respond func(consumed, errcode.Code)) {
 			respond(b.consume(tp, offset, readCommitted))
 		})
@@ -32,8 +33,9 @@ func runConsumer(c *client, partitions []moldau.TopicPartition) {
 			continue
 		}
 		positions[i] = c.checkConsumed(tp, offset, result, readCommitted)
-		if l := c.sim.ledgers[tp]; c.s.chance(0.1) && len(l.batches) > 0 {
-			positions[i] = pick(c.s, l.batches...).base // read old records again, perhaps from a rebuilt replica
+		if l := c.sim.ledgers[tp]; c.scheduler.chance(0.1) && len(l.batches) > 0 {
+			// read old records again, perhaps from a rebuilt replica
+			positions[i] = pick(c.scheduler, l.batches...).base
 		}
 		c.sleep(thinkTime)
 	}
@@ -58,7 +60,7 @@ func (c *client) checkConsumed(
 		}
 		known := c.sim.ledgers[tp].at(offset)
 		if known == nil || !known.matches(b) {
-			c.s.failf("INV-R7: %s read batch %v at offset %d of %v, which is not the committed one",
+			c.scheduler.failf("INV-R7: %s read batch %v at offset %d of %v, which is not the committed one",
 				c.name, b, offset, tp)
 			break
 		}
@@ -118,7 +120,7 @@ func runOffsetCommitter(c *client) {
 		}
 		c.sleep(3 * thinkTime)
 		if got := c.fetchOffset(c.name); got != acknowledged && !slices.Contains(unknown, got) {
-			c.s.failf("INV-O1: group %s has offset %d, but %d was acknowledged", c.name, got, acknowledged)
+			c.scheduler.failf("INV-O1: group %s has offset %d, but %d was acknowledged", c.name, got, acknowledged)
 		}
 	}
 }
@@ -139,7 +141,7 @@ func (c *client) fetchOffset(group string) moldau.Offset {
 			b.fetchOffset(group, respond)
 		})
 		if code != errcode.None {
-			c.s.failf("%s cannot fetch its offset: %v", c.name, code)
+			c.scheduler.failf("%s cannot fetch its offset: %v", c.name, code)
 		}
 		if got.epoch >= epoch {
 			return got.next

@@ -26,7 +26,7 @@ func (n *node) maybeStartTicking() {
 		epoch := n.quorum.Status().Epoch
 		n.tracef("becomes the active controller in epoch %d", epoch)
 		if other := n.sim.controllers[epoch]; other != nil {
-			n.s.failf("INV-M1: %s and %s are both the active controller in epoch %d", other.name, n.name, epoch)
+			n.scheduler.failf("INV-M1: %s and %s are both the active controller in epoch %d", other.name, n.name, epoch)
 		}
 		n.sim.controllers[epoch] = n
 		n.sim.count(controllerElections)
@@ -60,8 +60,8 @@ func (n *node) askController(request kmsg.Request, done func(kmsg.Response)) {
 	}
 	var delay time.Duration
 	_, ok := request.(*kmsg.AlterPartitionRequest)
-	if ok && n.sim.injecting && n.s.chance(n.sim.plan.proposalDelayRate) {
-		delay = n.s.between(0, n.sim.plan.timeouts.request*3/2)
+	if ok && n.sim.injecting && n.scheduler.chance(n.sim.plan.proposalDelayRate) {
+		delay = n.scheduler.between(0, n.sim.plan.timeouts.request*3/2)
 	}
 	call(n.process, n.sim.machines[leader.ID], rpc[kmsg.Response]{
 		kind:        kmsg.NameForKey(request.Key()),

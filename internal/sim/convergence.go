@@ -57,15 +57,15 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	if r.Name.Topic != compactedTopic {
 		if !bytes.Equal(r.readLog(from, end), leader.readLog(from, end)) {
 			sim.failf("INV-R10: the replica of %v on broker %d differs from that of the leader %d",
-				r.Name, r.b.id, leader.b.id)
+				r.Name, r.broker.id, leader.broker.id)
 		}
 		return
 	}
 	values := make(keyValues)
 	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
-		result, code := r.b.consume(r.Name, offset, false)
+		result, code := r.broker.consume(r.Name, offset, false)
 		if code != errcode.None || len(result.records) == 0 {
-			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.broker.id, offset, r.Name, code)
 		}
 		for b := range batches(result.records) {
 			values.apply(b)
@@ -80,7 +80,7 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	}
 	if !maps.Equal(values, r.ledger.values) {
 		sim.failf("INV-C1: broker %d has the values %x in %v, but %x were committed",
-			r.b.id, values, r.Name, r.ledger.values)
+			r.broker.id, values, r.Name, r.ledger.values)
 	}
 }
 

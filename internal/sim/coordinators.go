@@ -67,9 +67,9 @@ func (b *broker) stepCoordinators() {
 // coordinator waits for a log that is not open, so it is told only once the log is.
 func (r *localReplica) notifyCoordinator() {
 	if r.IsLeader() && r.Online() {
-		r.b.coordinators.Lead(r.Partition)
+		r.broker.coordinators.Lead(r.Partition)
 	} else {
-		r.b.coordinators.Resign(r.Name.Topic, r.Name.Partition)
+		r.broker.coordinators.Resign(r.Name.Topic, r.Name.Partition)
 	}
 }
 
@@ -102,8 +102,8 @@ func errorCode(err error) errcode.Code {
 }
 
 func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, errcode.Code)) {
-	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.InitProducer(now, ticket, &request)
+	runTxnCommand(b, func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return ts.InitProducer(now, ticket, &request)
 	}, func(reply txn.ProducerReply, code errcode.Code) {
 		switch {
 		case code != errcode.None:
@@ -124,8 +124,8 @@ func (b *broker) initTransactions(request txn.Init, respond func(rsm.Producer, e
 }
 
 func (b *broker) endTransaction(request txn.End, respond func(rsm.Producer, errcode.Code)) {
-	runTxnCommand(b, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-		return s.EndTransaction(now, ticket, &request)
+	runTxnCommand(b, func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return ts.EndTransaction(now, ticket, &request)
 	}, func(reply txn.ProducerReply, code errcode.Code) {
 		if code == errcode.None {
 			code = reply.Code
@@ -147,8 +147,8 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 		leader = p.Leader
 	}
 	send(b.sim, b.process, leader, func(to *broker, respond func([]errcode.Code, errcode.Code)) {
-		runTxnCommand(to, func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-			return s.AddPartitions(now, ticket, request)
+		runTxnCommand(to, func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return ts.AddPartitions(now, ticket, request)
 		}, respond)
 	}, func(codes []errcode.Code, code errcode.Code) {
 		if code == errcode.None {
@@ -195,8 +195,8 @@ func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Marker
 func (b *broker) reportMarkers(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	b.transactions.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Internal: true,
-		Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-			return s.OnMarkersWritten(now, ticket, m, written)
+		Execute: func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return ts.OnMarkersWritten(now, ticket, m, written)
 		},
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrAppendFailed) {

@@ -26,13 +26,13 @@ func (r *localReplica) startFetching(l partition.Leadership) {
 	if l.Leader != ident.NoBroker && l.Epoch != r.fetchEpoch {
 		r.fetchEpoch = l.Epoch
 		r.responseDue = 0
-		r.b.after(0, func() { r.fetch(r.b.sim.machines[l.Leader], l.Epoch, 0) })
+		r.broker.after(0, func() { r.fetch(r.broker.sim.machines[l.Leader], l.Epoch, 0) })
 	}
 }
 
 // fetch sends one fetch and applies its response. failures counts the preceding network errors.
 func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures int) {
-	b := r.b
+	b := r.broker
 	again := func(delay time.Duration, failures int) {
 		b.after(min(delay, fetchBackoffMax), func() { r.fetch(leader, epoch, failures) })
 	}
@@ -76,7 +76,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		r.fetch(leader, epoch, 0)
 	}
 	if failures == 0 {
-		r.responseDue = b.s.now + b.sim.plan.timeouts.fetchWait
+		r.responseDue = b.scheduler.now + b.sim.plan.timeouts.fetchWait
 	}
 	call(b.process, leader, rpc[replica.FetchResponse]{
 		interBroker: true,
@@ -154,11 +154,11 @@ func (r *localReplica) serveWaitingFetches() {
 
 // tryRespond reads for f, and responds if the result is news for the follower or f has expired.
 func (r *localReplica) tryRespond(f *waitingFetch, expired bool) bool {
-	f.read.Replica.Brokers = r.b.image
-	f.read.Replica.Suspected = !r.b.monitor.Status().Verdict.CanFollow(f.read.Replica.ID, r.b.id)
+	f.read.Replica.Brokers = r.broker.image
+	f.read.Replica.Suspected = !r.broker.monitor.Status().Verdict.CanFollow(f.read.Replica.ID, r.broker.id)
 	result := r.Read(f.read)
 	if result.ISRUnsettled {
-		r.b.scheduleISRCheck()
+		r.broker.scheduleISRCheck()
 	}
 	failed := result.Code != errcode.None || result.Diverging
 	hasNews := result.Region.Len != 0 || result.HighWatermark > f.knownHighWatermark
@@ -207,7 +207,7 @@ func (b *broker) consume(tp moldau.TopicPartition, offset moldau.Offset, readCom
 	}
 	result := r.Read(request)
 	if result.Code == errcode.OffsetOutOfRange && offset >= r.LogStart() && offset <= r.HighWatermark() {
-		b.s.failf("INV-S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
+		b.scheduler.failf("INV-S1: offset %d of %v is out of range on broker %d, whose log starts at %d",
 			offset, tp, b.id, r.LogStart())
 	}
 	if result.Remote == nil {

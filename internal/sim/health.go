@@ -124,7 +124,7 @@ func (b *broker) startMonitor() {
 
 // onDisk runs fn once the disk has completed an operation, which a healthy one does at once.
 func (b *broker) onDisk(fn func()) {
-	m, begun := b.machine, b.s.now
+	m, begun := b.machine, b.scheduler.now
 	delay := max(m.diskHungUntil-begun, 0)
 	if begun < m.diskSlowUntil {
 		delay += m.diskLatency
@@ -151,11 +151,11 @@ func (b *broker) sampleHealth() {
 	}
 	b.monitor.diskLatency = 0
 	if ops := b.monitor.diskOps; len(ops) > 0 {
-		s.Latency = max(s.Latency, b.s.now-ops[0])
+		s.Latency = max(s.Latency, b.scheduler.now-ops[0])
 	}
 	for _, r := range b.replicas {
 		if l := r.Leadership(); r.responseDue > 0 && l.Epoch == r.fetchEpoch {
-			s.Overdue = append(s.Overdue, health.Outage{Broker: l.Leader, For: b.s.now - r.responseDue})
+			s.Overdue = append(s.Overdue, health.Outage{Broker: l.Leader, For: b.scheduler.now - r.responseDue})
 		}
 	}
 	b.monitor.Observe(s, b.Now())

@@ -148,7 +148,8 @@ func (sim *simulation) checkPartition(tp moldau.TopicPartition, before, p *metad
 	}
 	for _, id := range p.ISR {
 		joinedAsFollower := id != p.Leader && !slices.Contains(before.ISR, id)
-		if joinedAsFollower && !sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
+		if joinedAsFollower &&
+			!sim.ledgers[tp].caughtUp[replica.Member{ID: id, Epoch: sim.committed.Broker(id).Epoch}] {
 			sim.failf("INV-R12: broker %d joined the ISR of %v, but only an earlier process of it has caught up",
 				id, tp)
 		}
@@ -180,11 +181,11 @@ func (sim *simulation) countTransition(before, p *metadata.Partition) {
 
 // checkSoleLeader checks that r is the only process that ever leads its partition in its epoch.
 func (sim *simulation) checkSoleLeader(r *localReplica) {
-	if other := r.ledger.leaders[r.Epoch()]; other != nil && other != r.b {
+	if other := r.ledger.leaders[r.Epoch()]; other != nil && other != r.broker {
 		sim.failf("INV-R15: two processes, on nodes %d and %d, lead %v in epoch %d",
-			other.id, r.b.id, r.Name, r.Epoch())
+			other.id, r.broker.id, r.Name, r.Epoch())
 	}
-	r.ledger.leaders[r.Epoch()] = r.b
+	r.ledger.leaders[r.Epoch()] = r.broker
 }
 
 // checkReplicas compares the replicas of a broker with the ledgers. It runs after each of the
@@ -235,12 +236,12 @@ func (sim *simulation) isInCurrentEpoch(r *localReplica) bool {
 func (sim *simulation) verifyCommitted(r *localReplica) {
 	hw := r.HighWatermark()
 	for b := range batches(r.readLog(max(r.verified, r.log.Start()), hw)) {
-		sim.recordCommitted(r.ledger, r.b.id, b)
+		sim.recordCommitted(r.ledger, r.broker.id, b)
 	}
 	r.verified = hw
 	if hw > r.ledger.end {
 		sim.failf("INV-R8: broker %d has the high watermark %d in %v, but only %d is committed",
-			r.b.id, hw, r.Name, r.ledger.end)
+			r.broker.id, hw, r.Name, r.ledger.end)
 	}
 }
 

@@ -17,7 +17,7 @@ var (
 // connection. A delayed or held message stands for one on an older connection, so later messages
 // overtake it.
 type network struct {
-	s                      *scheduler
+	scheduler              *scheduler
 	latencyMin, latencyMax time.Duration
 	lossRate, delayRate    float64 // probability per message
 	links                  [][]link
@@ -38,7 +38,7 @@ type traffic struct{ messages, bytes int }
 const delayMax = 4 * time.Second
 
 func newNetwork(s *scheduler, machines int) *network {
-	n := &network{s: s, links: make([][]link, machines)}
+	n := &network{scheduler: s, links: make([][]link, machines)}
 	for i := range n.links {
 		n.links[i] = make([]link, machines)
 	}
@@ -56,7 +56,7 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 		return
 	}
 	n.measure(kind, size)
-	s := n.s
+	s := n.scheduler
 	l := &n.links[from.address][to.address]
 	e := &event{owner: to, run: deliver}
 	switch {
@@ -73,8 +73,8 @@ func (n *network) send(from, to *process, kind string, size func() int, deliver 
 }
 
 func (n *network) enqueueInOrder(l *link, e *event) {
-	l.lastArrival = max(l.lastArrival, n.s.now+n.s.between(n.latencyMin, n.latencyMax))
-	n.s.enqueue(e, l.lastArrival)
+	l.lastArrival = max(l.lastArrival, n.scheduler.now+n.scheduler.between(n.latencyMin, n.latencyMax))
+	n.scheduler.enqueue(e, l.lastArrival)
 }
 
 func (n *network) measure(kind string, size func() int) {
@@ -97,10 +97,10 @@ func (n *network) cut(from, to int) (restore func()) {
 		if l.cuts > 0 {
 			return
 		}
-		late := n.s.chance(0.3) // the retransmission timer has backed off
+		late := n.scheduler.chance(0.3) // the retransmission timer has backed off
 		for _, e := range l.held {
 			if late {
-				n.s.enqueue(e, n.s.now+n.s.between(0, delayMax))
+				n.scheduler.enqueue(e, n.scheduler.now+n.scheduler.between(0, delayMax))
 			} else {
 				n.enqueueInOrder(l, e)
 			}

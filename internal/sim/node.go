@@ -118,9 +118,9 @@ func (l countingLog) Reset(to moldau.Offset) error {
 
 // spawn implements env.Env.Go. fn runs as one event after a short delay.
 func (n *node) spawn(name string, fn func()) {
-	delay := n.s.between(0, n.sim.plan.syncTimeMax)
+	delay := n.scheduler.between(0, n.sim.plan.syncTimeMax)
 	if strings.HasPrefix(name, "metadata") {
-		delay += max(n.metadataStalledUntil-n.s.now, 0)
+		delay += max(n.metadataStalledUntil-n.scheduler.now, 0)
 	}
 	n.after(delay, func() {
 		fn()
@@ -144,11 +144,11 @@ func (n *node) runPendingWork() {
 
 // wakeQuorum steps the quorum soon. Messages that arrive until then share the step.
 func (n *node) wakeQuorum() {
-	n.scheduleStep(n.s.between(0, n.sim.plan.syncTimeMax))
+	n.scheduleStep(n.scheduler.between(0, n.sim.plan.syncTimeMax))
 }
 
 func (n *node) scheduleStep(d time.Duration) {
-	if e := n.nextStep; e != nil && e.run != nil && e.at <= n.s.now+d {
+	if e := n.nextStep; e != nil && e.run != nil && e.at <= n.scheduler.now+d {
 		return
 	}
 	n.nextStep.cancel()
@@ -158,7 +158,7 @@ func (n *node) scheduleStep(d time.Duration) {
 func (n *node) stepQuorum() {
 	wait, err := n.quorum.Step()
 	if err != nil && !n.dead {
-		n.s.failf("the quorum of %s failed: %v", n.name, err)
+		n.scheduler.failf("the quorum of %s failed: %v", n.name, err)
 	}
 	n.scheduleStep(wait)
 	if im := n.metadata.Committed(); im != n.checked {
@@ -230,7 +230,7 @@ func (n *node) receive(message []byte, respond func([]byte)) {
 type traceHandler struct{ node *node }
 
 func (h *traceHandler) Enabled(_ context.Context, level slog.Level) bool {
-	isTraced := level >= slog.LevelInfo && h.node.s.trace != nil
+	isTraced := level >= slog.LevelInfo && h.node.scheduler.trace != nil
 	return level >= slog.LevelError || isTraced
 }
 
@@ -241,7 +241,7 @@ func (h *traceHandler) Handle(_ context.Context, r slog.Record) error {
 	}
 	h.node.tracef("log: %s", line)
 	if strings.Contains(r.Message, "panic") {
-		h.node.s.failf("%s logged: %s", h.node.name, line)
+		h.node.scheduler.failf("%s logged: %s", h.node.name, line)
 	}
 	return nil
 }

@@ -62,7 +62,7 @@ func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch)
 func (r *localReplica) append(
 	options partition.AppendOptions, batch record.Batch, respond func(moldau.Offset, errcode.Code),
 ) {
-	r.b.onDisk(func() {
+	r.broker.onDisk(func() {
 		w := &appendWaiter{respond: respond}
 		result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
 		w.base = result.Base

@@ -50,10 +50,10 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 		}
 		p.setIdentity(rsm.Producer{ID: id})
 		for code == errcode.None && !c.sim.finishing {
-			tp := pick(c.s, partitions...)
+			tp := pick(c.scheduler, partitions...)
 			code = p.produce(tp)
 			if code != errcode.None && p.keepsSequence(tp) {
-				c.s.failf("%s got %v from %v", c.name, code, tp)
+				c.scheduler.failf("%s got %v from %v", c.name, code, tp)
 			}
 			c.sleep(thinkTime)
 		}
@@ -66,14 +66,17 @@ func runIdempotentProducer(c *client, partitions []moldau.TopicPartition) {
 func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 	for n := 0; !c.sim.finishing; n++ {
 		// The keys drift, so that a later value does not hide a lost tombstone.
-		r := record.Record{Timestamp: moldau.Timestamp(c.Now().UnixMilli()), Key: []byte{byte(n/4 + c.s.rand.IntN(4))}}
-		if c.s.chance(0.6) {
-			r.Value = binary.BigEndian.AppendUint64(nil, c.s.rand.Uint64())
+		r := record.Record{
+			Timestamp: moldau.Timestamp(c.Now().UnixMilli()),
+			Key:       []byte{byte(n/4 + c.scheduler.rand.IntN(4))},
+		}
+		if c.scheduler.chance(0.6) {
+			r.Value = binary.BigEndian.AppendUint64(nil, c.scheduler.rand.Uint64())
 		}
 		b := record.NewBuilder(0)
 		b.Add(r)
 		batch := mustBuild(b)
-		tp := pick(c.s, partitions...)
+		tp := pick(c.scheduler, partitions...)
 		for _, m := range c.sim.brokers {
 			if n := m.node; n != nil && n.broker.leads(tp) {
 				c.sim.net.send(c.process, n.process, "", nil, func() { n.broker.produceWithoutAck(tp, batch) })
@@ -104,7 +107,7 @@ type outgoingBatch struct {
 // produce pipelines up to three batches to tp, and then retries them one at a time until all are
 // acknowledged or one fails permanently.
 func (p *producer) produce(tp moldau.TopicPartition) errcode.Code {
-	window := make([]outgoingBatch, pick(p.s, 1, 1, 2, 3))
+	window := make([]outgoingBatch, pick(p.scheduler, 1, 1, 2, 3))
 	if p.sequences[tp] == 0 {
 		window = window[:1] // as in Kafka, a partition accepts any sequence from an unknown producer
 	}
@@ -166,11 +169,11 @@ func (p *producer) nextBatch(tp moldau.TopicPartition) outgoingBatch {
 	b.ProducerEpoch = p.identity.Epoch
 	b.BaseSequence = p.sequences[tp]
 	b.Transactional = p.transactionalID != ""
-	for range pick(p.s, 1, 1, 3) {
+	for range pick(p.scheduler, 1, 1, 3) {
 		b.Add(record.Record{
 			Timestamp: moldau.Timestamp(p.Now().UnixMilli()),
 			Key:       id.encode(),
-			Value:     make([]byte, p.s.rand.IntN(100)),
+			Value:     make([]byte, p.scheduler.rand.IntN(100)),
 		})
 		p.sequences[tp]++
 	}
@@ -216,28 +219,28 @@ func (p *producer) initTransactions() {
 		func(b *broker, respond func(rsm.Producer, errcode.Code)) { b.initTransactions(request, respond) })
 	p.tracef("initialized as %v: %v", identity, code)
 	if code != errcode.None {
-		p.s.failf("%s cannot initialize: %v", p.name, code)
+		p.scheduler.failf("%s cannot initialize: %v", p.name, code)
 	}
 	p.setIdentity(identity)
 }
 
 // runTransaction reports whether the producer can continue without initializing again.
 func (p *producer) runTransaction(t *transaction, number moldau.Offset, partitions []moldau.TopicPartition) bool {
-	for range pick(p.s, 1, 2, 3) {
-		if p.produce(pick(p.s, partitions...)) != errcode.None {
+	for range pick(p.scheduler, 1, 2, 3) {
+		if p.produce(pick(p.scheduler, partitions...)) != errcode.None {
 			return false
 		}
 	}
 	commit := offsetCommit{group: p.name, next: number, transactionalID: p.transactionalID, producer: p.identity}
 	_, code := askLeader(p.client, coordinatorPartition(ident.OffsetsTopic),
 		func(b *broker, respond func(struct{}, errcode.Code)) { b.commitOffset(commit, respond) })
-	if code != errcode.None || p.s.chance(0.05) { // the application crashes
+	if code != errcode.None || p.scheduler.chance(0.05) { // the application crashes
 		return false
 	}
 	request := txn.End{
 		ID:            p.transactionalID,
 		Producer:      p.identity,
-		Commit:        p.s.chance(0.75),
+		Commit:        p.scheduler.chance(0.75),
 		Version:       transactionVersion,
 		NewProducerID: ident.NoProducer,
 	}
@@ -264,6 +267,7 @@ func (p *producer) checkTransactionalOffset(history []*transaction) {
 		}
 	}
 	if got := p.fetchOffset(p.name); got != want {
-		p.s.failf("INV-O3: group %s has offset %d, but its last committed transaction wrote %d", p.name, got, want)
+		p.scheduler.failf("INV-O3: group %s has offset %d, but its last committed transaction wrote %d",
+			p.name, got, want)
 	}
 }

@@ -17,18 +17,18 @@ const repairInterval = 100 * time.Millisecond
 // scheduleRepair takes the steps of replica.PlanRepair until r is healthy. They replace a damaged
 // log, and assign the replicas of an emptied disk to the new one.
 func (r *localReplica) scheduleRepair() {
-	b := r.b
+	b := r.broker
 	if r.repairing {
 		return
 	}
 	if r.Fault() != nil || !b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
 		r.repairing = true
-		b.after(b.s.between(0, repairInterval), r.repair)
+		b.after(b.scheduler.between(0, repairInterval), r.repair)
 	}
 }
 
 func (r *localReplica) repair() {
-	b := r.b
+	b := r.broker
 	again := func() {
 		r.repairing = false
 		if !r.IsGone() {
@@ -58,7 +58,7 @@ func (r *localReplica) repair() {
 }
 
 func (r *localReplica) assignDirectory(dir ident.DirectoryID, done func()) {
-	b := r.b
+	b := r.broker
 	b.tracef("assigns %v to directory %v", r.Name, dir)
 	b.askController(&kmsg.AssignReplicasToDirsRequest{
 		BrokerID:    int32(b.id),

@@ -21,7 +21,7 @@ import (
 // flusher.
 type localReplica struct {
 	*partition.Partition
-	b                  *broker
+	broker             *broker
 	stored             *storedLog
 	log                *commitlog.Log // nil until it is open
 	syncing, repairing bool
@@ -63,7 +63,7 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 	}
 	r := &localReplica{
 		Partition:   partition.New(tp, id, b.directory, b.flusher, &b.stats, b.settings(tp.Topic)),
-		b:           b,
+		broker:      b,
 		stored:      d.logs[tp],
 		fetchEpoch:  ident.NoEpoch,
 		ledger:      b.sim.ledgers[tp],
@@ -73,10 +73,10 @@ func (b *broker) ensureReplica(id ident.TopicID, tp moldau.TopicPartition) *loca
 	r.SetRemoteLog(b.image.RemoteLog(id, tp.Partition))
 	b.replicas = append(b.replicas, r)
 	openTimeMax := 10 * b.sim.plan.syncTimeMax
-	if b.sim.injecting && b.s.chance(b.sim.plan.slowOpenRate) {
+	if b.sim.injecting && b.scheduler.chance(b.sim.plan.slowOpenRate) {
 		openTimeMax = 2 * time.Second
 	}
-	b.after(b.s.between(0, openTimeMax), r.open)
+	b.after(b.scheduler.between(0, openTimeMax), r.open)
 	return r
 }
 
@@ -117,7 +117,7 @@ func (r *localReplica) open() {
 	if r.IsGone() {
 		return
 	}
-	b, stored := r.b, r.stored
+	b, stored := r.broker, r.stored
 	clean := stored.closed
 	stored.closed = false
 	log, err := commitlog.Open(commitlog.Options{
@@ -168,22 +168,22 @@ func (r *localReplica) open() {
 // failOn reports whether err is an error. The simulator injects no I/O errors into a live process,
 // so that is then a violation.
 func (r *localReplica) failOn(err error, operation string) bool {
-	if err != nil && !r.b.dead {
-		r.b.s.failf("%s cannot %s %v: %v", r.b.name, operation, r.Name, err)
+	if err != nil && !r.broker.dead {
+		r.broker.scheduler.failf("%s cannot %s %v: %v", r.broker.name, operation, r.Name, err)
 	}
 	return err != nil
 }
 
 // applyLeadership gives the replica the role that the broker's metadata assigns to it.
 func (r *localReplica) applyLeadership() {
-	b := r.b
+	b := r.broker
 	l := partition.LeadershipOf(b.id, b.image.Partition(r.Name))
 	if l.Leader != b.id {
 		r.BecomeFollower(l)
 		if b.image.ReplicaOnline(b.image.Partition(r.Name), b.id) {
 			r.startFetching(l)
 		}
-	} else if !r.failOn(r.BecomeLeader(l, r.b.settings(r.Name.Topic)), "lead") {
+	} else if !r.failOn(r.BecomeLeader(l, r.broker.settings(r.Name.Topic)), "lead") {
 		b.sim.checkSoleLeader(r)
 		if l.Recovering {
 			b.scheduleISRCheck()
@@ -194,21 +194,21 @@ func (r *localReplica) applyLeadership() {
 }
 
 func (r *localReplica) delete() {
-	r.b.replicas = slices.DeleteFunc(r.b.replicas, func(other *localReplica) bool { return other == r })
-	r.b.tracef("deletes %v", r.Name)
+	r.broker.replicas = slices.DeleteFunc(r.broker.replicas, func(other *localReplica) bool { return other == r })
+	r.broker.tracef("deletes %v", r.Name)
 	if log := r.MarkGone(); log != nil {
 		log.Discard()
 	}
 	r.notifyCoordinator()
 	r.serveWaitingFetches()
-	delete(r.b.machine.disk.logs, r.Name)
+	delete(r.broker.machine.disk.logs, r.Name)
 }
 
 // runPendingWork does the work that the last event has made possible.
 func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
 	// The transaction coordinator syncs some of its records in every topic configuration.
-	mustSync := r.b.sim.plan.synced || r.Name.Topic == ident.TransactionTopic
+	mustSync := r.broker.sim.plan.synced || r.Name.Topic == ident.TransactionTopic
 	hasUnsynced := r.log != nil && r.log.RecoveryPoint() < r.log.End()
 	if r.syncing || !mustSync || !hasUnsynced {
 		return
@@ -222,8 +222,8 @@ func (r *localReplica) runPendingWork() {
 
 // afterDiskWrite runs fn after the time that a sync takes, unless the replica is deleted first.
 func (r *localReplica) afterDiskWrite(fn func()) {
-	b := r.b
-	b.after(max(b.diskStalledUntil-b.s.now, 0)+b.s.between(0, b.sim.plan.syncTimeMax), func() {
+	b := r.broker
+	b.after(max(b.diskStalledUntil-b.scheduler.now, 0)+b.scheduler.between(0, b.sim.plan.syncTimeMax), func() {
 		b.onDisk(func() {
 			if !r.IsGone() {
 				fn()
@@ -238,7 +238,7 @@ func (b *broker) maintainLogs() {
 		if !r.Online() {
 			continue
 		}
-		if b.s.chance(0.2) {
+		if b.scheduler.chance(0.2) {
 			r.failOn(r.FlushIfDirty(), "sync")
 		}
 		if r.Settings().Log.DeleteEnabled || r.Settings().Tier.Enabled {
@@ -246,7 +246,7 @@ func (b *broker) maintainLogs() {
 			_, err := r.ApplyRetention(b.clock.Now())
 			r.failOn(err, "trim")
 		}
-		if b.s.chance(0.5) {
+		if b.scheduler.chance(0.5) {
 			r.checkpoint()
 		}
 		if r.Settings().Log.CompactEnabled {
@@ -259,26 +259,26 @@ func (b *broker) maintainLogs() {
 func (r *localReplica) compact() {
 	r.failOn(r.FlushIfDirty(), "sync")
 	r.checkpoint()
-	if r.b.dead {
+	if r.broker.dead {
 		return
 	}
-	r.b.sim.checkReplicas(r.b) // before it removes records that the sync has just committed
+	r.broker.sim.checkReplicas(r.broker) // before it removes records that the sync has just committed
 	stats, err := r.Compact(commitlog.CompactionOptions{
 		Limit:       r.stored.recoveryPoint,
-		Now:         r.b.clock.Now(),
+		Now:         r.broker.clock.Now(),
 		MapBytes:    1 << 20,
 		MapLoad:     0.9,
 		BufferBytes: 16 << 10,
 	}, func(int64) error { return nil })
 	if !r.failOn(err, "compact") && stats.RecordsDropped > 0 {
-		r.b.tracef("compacts %v below offset %d", r.Name, stats.End)
-		r.b.sim.count(compactions)
+		r.broker.tracef("compacts %v below offset %d", r.Name, stats.End)
+		r.broker.sim.count(compactions)
 	}
 }
 
 // checkpoint saves the replica's offsets, within the limits of a pending truncation.
 func (r *localReplica) checkpoint() {
-	if r.b.dead {
+	if r.broker.dead {
 		return
 	}
 	s := r.stored

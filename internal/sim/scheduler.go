@@ -101,7 +101,7 @@ func pick[T any](s *scheduler, choices ...T) T { return choices[s.rand.IntN(len(
 // process owns events. The events of a dead process never run, and those of a paused process wait.
 // It implements env.Clock.
 type process struct {
-	s          *scheduler
+	scheduler  *scheduler
 	name       string
 	address    int           // identifies its machine in the network
 	skew       time.Duration // of its wall clock
@@ -114,7 +114,7 @@ type process struct {
 // after schedules run for d from now.
 func (p *process) after(d time.Duration, run func()) *event {
 	e := &event{owner: p, run: run}
-	p.s.enqueue(e, p.s.now+max(d, 0))
+	p.scheduler.enqueue(e, p.scheduler.now+max(d, 0))
 	return e
 }
 
@@ -122,29 +122,30 @@ func (p *process) after(d time.Duration, run func()) *event {
 func (p *process) every(d time.Duration, run func()) {
 	var repeat func()
 	repeat = func() {
-		p.after(p.s.between(d*8/10, d*12/10), repeat)
+		p.after(p.scheduler.between(d*8/10, d*12/10), repeat)
 		run()
 	}
-	p.after(p.s.between(0, d), repeat)
+	p.after(p.scheduler.between(0, d), repeat)
 }
 
 // resume ends a pause. The postponed events run in their original order.
 func (p *process) resume() {
 	for _, e := range p.postponed {
-		p.s.enqueue(e, p.s.now)
+		p.scheduler.enqueue(e, p.scheduler.now)
 	}
 	p.paused, p.postponed = false, nil
 }
 
 // tracef adds a line to the trace.
 func (p *process) tracef(format string, args ...any) {
-	if p.s.trace != nil {
-		fmt.Fprintf(p.s.trace, "%10.6f %-11s %s\n", p.s.now.Seconds(), p.name, fmt.Sprintf(format, args...))
+	if p.scheduler.trace != nil {
+		fmt.Fprintf(p.scheduler.trace, "%10.6f %-11s %s\n",
+			p.scheduler.now.Seconds(), p.name, fmt.Sprintf(format, args...))
 	}
 }
 
 // Now implements env.Clock.
-func (p *process) Now() time.Time { return time.UnixMilli(startMs).UTC().Add(p.s.now + p.skew) }
+func (p *process) Now() time.Time { return time.UnixMilli(startMs).UTC().Add(p.scheduler.now + p.skew) }
 
 // AfterFunc implements env.Clock. f runs as an event, so it must not block.
 func (p *process) AfterFunc(d time.Duration, f func()) env.Timer {

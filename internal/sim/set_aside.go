@@ -8,7 +8,7 @@ import (
 
 // setAside does the log manager's work for partition.Partition.SetAside.
 func (r *localReplica) setAside(log *commitlog.Log, d replica.Discard) error {
-	r.b.tracef("sets aside offsets %d to %d of %v: %s", d.From, log.End(), r.Name, d.Cause)
+	r.broker.tracef("sets aside offsets %d to %d of %v: %s", d.From, log.End(), r.Name, d.Cause)
 	note := logdir.StrayNote{
 		Topic:     r.Name.Topic,
 		Partition: r.Name.Partition,
@@ -16,6 +16,6 @@ func (r *localReplica) setAside(log *commitlog.Log, d replica.Discard) error {
 		Cause:     string(d.Cause),
 		From:      d.From,
 	}
-	_, err := logdir.CopyToStray(r.b.env.FS, "/", log, note)
+	_, err := logdir.CopyToStray(r.broker.env.FS, "/", log, note)
 	return err
 }

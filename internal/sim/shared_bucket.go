@@ -77,7 +77,7 @@ type tenantBroker struct {
 // runSharedBucket returns the first violation of the invariants INV-S6 to INV-S9.
 func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s := &sharedBucket{scheduler: newScheduler(seed, trace), coverage: coverage, bucket: memstore.New()}
-	s.operator = &process{s: s.scheduler, name: "operator"}
+	s.operator = &process{scheduler: s.scheduler, name: "operator"}
 	s.topic = ident.NewUUID(s.fill)
 	s.isCalm = s.chance(0.3)
 	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
@@ -244,7 +244,7 @@ func (t *tenant) restart(delay time.Duration) {
 	t.gapAt = t.s.now + delay
 	t.inherits = t.image().HasRemoteLogs(t.s.topic)
 	for i := range t.brokers {
-		b := &tenantBroker{process: &process{s: t.s.scheduler, name: fmt.Sprint(t.name, "/", i)}, cluster: t}
+		b := &tenantBroker{process: &process{scheduler: t.s.scheduler, name: fmt.Sprint(t.name, "/", i)}, cluster: t}
 		b.skew = t.s.between(0, 48*time.Hour)
 		t.brokers[i] = b
 		b.after(delay, func() {

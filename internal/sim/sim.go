@@ -142,7 +142,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 }
 
 func (sim *simulation) newProcess(name string, address int) *process {
-	return &process{s: sim.scheduler, name: name, address: address}
+	return &process{scheduler: sim.scheduler, name: name, address: address}
 }
 
 // topicConfig resolves the config that im gives a topic.

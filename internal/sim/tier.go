@@ -38,10 +38,10 @@ func (b *broker) startTiering() {
 	b.store = sim.bucket.Client()
 	b.store.SetHook(func(memstore.Op) error {
 		switch {
-		case b.dead || b.s.now < b.machine.storeDownUntil:
+		case b.dead || b.scheduler.now < b.machine.storeDownUntil:
 			return objectstore.ErrUnavailable
-		case sim.injecting && b.s.chance(sim.plan.tiering.errorRate):
-			return pick(b.s, objectstore.ErrUnavailable, memstore.ErrLostResponse)
+		case sim.injecting && b.scheduler.chance(sim.plan.tiering.errorRate):
+			return pick(b.scheduler, objectstore.ErrUnavailable, memstore.ErrLostResponse)
 		}
 		return nil
 	})
@@ -67,10 +67,10 @@ func (b *broker) startTiering() {
 // afterStoreRequest runs fn after the time that a request to the store takes.
 func (b *broker) afterStoreRequest(fn func(context.Context)) {
 	latency := b.sim.plan.tiering.latencyMax
-	if b.sim.injecting && b.s.chance(0.05) {
+	if b.sim.injecting && b.scheduler.chance(0.05) {
 		latency = delayMax
 	}
-	b.after(b.s.between(0, latency), func() { fn(context.Background()) })
+	b.after(b.scheduler.between(0, latency), func() { fn(context.Background()) })
 }
 
 func (r *localReplica) keys() remote.Partition {
@@ -93,11 +93,11 @@ func (r *localReplica) upload() {
 	if !ok || r.tasks.uploading {
 		return
 	}
-	if due := log.Uploads(r.b.clock.Now()); len(due) > 0 {
+	if due := log.Uploads(r.broker.clock.Now()); len(due) > 0 {
 		r.tasks.uploading = true
-		r.b.sim.maybeTriggerTierFault(r.b.machine)
-		if r.b.sim.injecting {
-			due = due[:min(len(due), pick(r.b.s, 1, 8))]
+		r.broker.sim.maybeTriggerTierFault(r.broker.machine)
+		if r.broker.sim.injecting {
+			due = due[:min(len(due), pick(r.broker.scheduler, 1, 8))]
 		}
 		r.uploadNext(due, r.change(epoch))
 	}
@@ -106,7 +106,7 @@ func (r *localReplica) upload() {
 // uploadNext uploads the first segment of due and adds it to change. It commits change after the
 // last segment or the first failure.
 func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.RemoteLogChange) {
-	b := r.b
+	b := r.broker
 	hasSegment := len(due) > 0 && !r.IsGone() && due[0].Base >= r.log.Start()
 	if !hasSegment || r.Epoch() != change.LeaderEpoch {
 		r.tasks.uploading = len(change.Append) > 0
@@ -129,7 +129,7 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 		Size:      int64(e.Len),
 		Aborted:   e.Aborted,
 		Snapshot:  e.Snapshot,
-	}, change.LeaderEpoch, b.s.rand.Uint64())
+	}, change.LeaderEpoch, b.scheduler.rand.Uint64())
 	if r.failOn(err, "build an object of") {
 		return
 	}
@@ -152,7 +152,7 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 
 // commit sends a change to the controller, and may repeat it if the outcome is unknown.
 func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode.Code)) {
-	b := r.b
+	b := r.broker
 	request := controller.RemoteCommitRequest(b.id, b.lifecycle.Epoch(), &schema.RemoteCommit{
 		Changes: []metadata.RemoteLogChange{change},
 	})
@@ -166,13 +166,13 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode
 		b.tracef("commits start %d and %d segments of %v in epoch %d: %v",
 			change.Start, len(change.Append), r.Name, change.LeaderEpoch, code)
 		switch {
-		case code == errcode.RequestTimedOut && b.s.chance(0.5):
+		case code == errcode.RequestTimedOut && b.scheduler.chance(0.5):
 			r.commit(change, done)
 			return
 		case code == errcode.FencedLeaderEpoch:
 			b.sim.count(commitsFenced)
 		case code == errcode.InvalidRequest:
-			b.s.failf("the controller finds a change of %v malformed: %+v", r.Name, change)
+			b.scheduler.failf("the controller finds a change of %v malformed: %+v", r.Name, change)
 		}
 		done(code)
 	})
@@ -182,10 +182,10 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode
 func (r *localReplica) expire() {
 	if log, epoch, ok := r.tierLog(); ok {
 		change := r.change(epoch)
-		now := r.b.clock.Now()
-		change.Start = log.RetentionStart(now, r.b.clock.Confirms(now))
+		now := r.broker.clock.Now()
+		change.Start = log.RetentionStart(now, r.broker.clock.Confirms(now))
 		if change.Start > log.Start {
-			r.b.sim.checkExpiry(r, change.Start)
+			r.broker.sim.checkExpiry(r, change.Start)
 			r.commit(change, func(errcode.Code) {})
 		}
 	}
@@ -193,16 +193,17 @@ func (r *localReplica) expire() {
 
 // deleteRecords serves a DeleteRecords request for a random offset.
 func (r *localReplica) deleteRecords() {
-	before := r.LogStart() + moldau.Offset(r.b.s.rand.Int64N(max(int64(r.HighWatermark()-r.LogStart()), 0)+1))
+	committedRecords := max(int64(r.HighWatermark()-r.LogStart()), 0)
+	before := r.LogStart() + moldau.Offset(r.broker.scheduler.rand.Int64N(committedRecords+1))
 	_, err := r.DeleteRecords(before)
-	r.b.tracef("deletes the records of %v before offset %d: %v", r.Name, before, err)
+	r.broker.tracef("deletes the records of %v before offset %d: %v", r.Name, before, err)
 	if uncommitted, ok := errors.AsType[*partition.UncommittedStartError](err); ok {
 		r.commit(uncommitted.Change, func(errcode.Code) {})
 	}
 }
 
 func (r *localReplica) applyLocalRetention() {
-	b := r.b
+	b := r.broker
 	s, ok := r.SegmentToVerify(b.clock.Now())
 	if !ok {
 		return
@@ -224,7 +225,7 @@ func (r *localReplica) applyLocalRetention() {
 
 // sweep lists the partition's objects and deletes the garbage. Its image is old by then.
 func (r *localReplica) sweep() {
-	b := r.b
+	b := r.broker
 	log, epoch := r.RemoteLog(), r.Epoch()
 	if !r.IsLeader() || r.tasks.sweeping {
 		return
@@ -257,7 +258,7 @@ func (r *localReplica) sweep() {
 }
 
 func (r *localReplica) downloadSnapshot() {
-	b := r.b
+	b := r.broker
 	s, ok := r.WantedSnapshot()
 	if !ok || r.tasks.downloading {
 		return
@@ -301,7 +302,7 @@ func (r *localReplica) readRemote(
 			c.records, found = chunk[from:to], true
 		}
 		if err != nil {
-			r.b.sim.checkStoreError(r.Name, s, err)
+			r.broker.sim.checkStoreError(r.Name, s, err)
 			return consumed{}, false, err
 		}
 		if !found {

@@ -117,7 +117,7 @@ func (sim *simulation) committedRemoteLog(tp moldau.TopicPartition) *metadata.Re
 func (sim *simulation) checkDeletion(r *localReplica, key string) {
 	for s := range sim.committedRemoteLog(r.Name).All() {
 		if r.keys().SegmentKey(s) == key {
-			sim.failf("INV-S3: broker %d deletes %s, which is in the remote log of %v", r.b.id, key, r.Name)
+			sim.failf("INV-S3: broker %d deletes %s, which is in the remote log of %v", r.broker.id, key, r.Name)
 		}
 	}
 }
@@ -133,7 +133,7 @@ func (sim *simulation) checkStoreError(tp moldau.TopicPartition, s metadata.Remo
 // The ledger may lack the leader's last records, and a segment may begin before the log start.
 func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 	if r.Name.Topic != trimmedTopic {
-		sim.failf("INV-S4: broker %d expires the records of %v below offset %d", r.b.id, r.Name, start)
+		sim.failf("INV-S4: broker %d expires the records of %v below offset %d", r.broker.id, r.Name, start)
 		return
 	}
 	localStart := max(start, r.log.Start())
@@ -145,13 +145,13 @@ func (sim *simulation) checkExpiry(r *localReplica, start moldau.Offset) {
 	}
 	if kept < sim.plan.trimmedRetentionBytes() && !sim.plan.lossy {
 		sim.failf("INV-S4: broker %d expires %v below offset %d, which leaves only %d bytes",
-			r.b.id, r.Name, start, kept)
+			r.broker.id, r.Name, start, kept)
 	}
 }
 
 // checkTiers checks a replica against the remote log. It also runs in lossy plans.
 func (sim *simulation) checkTiers(r *localReplica) {
-	a, id := &r.ledger.archive, r.b.id
+	a, id := &r.ledger.archive, r.broker.id
 	if r.Serving() {
 		if r.Epoch() >= a.startEpoch && r.LogStart() < a.start {
 			sim.failf("INV-S4: the log start offset of %v went back from %d to %d on the leader %d",
@@ -207,7 +207,7 @@ func (sim *simulation) compareWithArchive(r *localReplica) {
 	if r.log.End() < end || !bytes.Equal(r.readLog(r.log.Start(), end), want) {
 		sim.failf("INV-S1: the log of %v on broker %d, with offsets %d to %d, does not continue the remote log, "+
 			"which ends at %d",
-			r.Name, r.b.id, r.log.Start(), r.log.End(), end)
+			r.Name, r.broker.id, r.log.Start(), r.log.End(), end)
 	}
 }
 
@@ -219,16 +219,16 @@ func (sim *simulation) checkTiersSettled() error {
 		if !leader.Serving() {
 			return fmt.Errorf("the leader of %v does not serve it", tp)
 		}
-		now := leader.b.clock.Now()
+		now := leader.broker.clock.Now()
 		log, _, ok := leader.tierLog()
 		uploadsDue := ok && len(log.Uploads(now)) > 0
-		retentionDue := ok && log.RetentionStart(now, leader.b.clock.Confirms(now)) > log.Start
+		retentionDue := ok && log.RetentionStart(now, leader.broker.clock.Confirms(now)) > log.Start
 		if uploadsDue || retentionDue {
 			return fmt.Errorf("%v has uploads or retention due", tp)
 		}
 		for _, id := range p.Replicas {
 			r := sim.machines[id].broker().replica(tp)
-			if _, due := r.SegmentToVerify(r.b.clock.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
+			if _, due := r.SegmentToVerify(r.broker.clock.Now()); due || r.log.Start() < leader.RemoteLog().Start() {
 				return fmt.Errorf("broker %d has not deleted old local segments of %v", id, tp)
 			}
 		}
@@ -250,16 +250,16 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	sim.compareWithArchive(r)
 	last := make(map[ident.ProducerID]record.Batch)
 	for offset := moldau.Offset(0); offset < r.log.End() && sim.failure == nil; {
-		result, code := r.b.consume(r.Name, offset, true)
+		result, code := r.broker.consume(r.Name, offset, true)
 		if code != errcode.None || len(result.records) == 0 {
-			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.b.id, offset, r.Name, code)
+			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.broker.id, offset, r.Name, code)
 		}
 		if !sim.plan.lossy {
 			sim.clients[0].checkConsumed(r.Name, offset, result, true)
 		}
 		for b := range batches(result.records) {
 			if b.BaseOffset() != offset {
-				sim.failf("INV-S1: broker %d returns %v for offset %d of %v", r.b.id, b, offset, r.Name)
+				sim.failf("INV-S1: broker %d returns %v for offset %d of %v", r.broker.id, b, offset, r.Name)
 			}
 			offset = b.LastOffset() + 1
 			if b.HasProducer() {
@@ -276,6 +276,6 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	}
 	if producers := r.log.Producers(); len(producers) != len(last) || slices.ContainsFunc(producers, differs) {
 		sim.failf("INV-S1: the producer state of %v on broker %d does not match the batches of its %d producers: %+v",
-			r.Name, r.b.id, len(last), producers)
+			r.Name, r.broker.id, len(last), producers)
 	}
 }

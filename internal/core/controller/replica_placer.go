@@ -20,14 +20,14 @@ type replicaPlacer struct {
 }
 
 func newReplicaPlacer(im *metadata.Image) replicaPlacer {
-	var s replicaPlacer
+	var placer replicaPlacer
 	byRack := map[string][]*metadata.Broker{}
 	var racks []string
 	for b := range im.Brokers() {
 		switch {
 		case isCordoned(b):
 		case b.Fenced: // also once its controlled shutdown has ended
-			s.fenced = append(s.fenced, b)
+			placer.fenced = append(placer.fenced, b)
 		case b.ShuttingDown:
 		default:
 			rack := rackOf(b)
@@ -39,15 +39,15 @@ func newReplicaPlacer(im *metadata.Image) replicaPlacer {
 	}
 	slices.SortFunc(racks, strings.Compare)
 	for i := 0; ; i++ {
-		before := len(s.active)
+		before := len(placer.active)
 		for _, rack := range racks {
 			if i < len(byRack[rack]) {
-				s.active = append(s.active, byRack[rack][i])
+				placer.active = append(placer.active, byRack[rack][i])
 			}
 		}
-		if len(s.active) == before {
-			s.racks = len(racks)
-			return s
+		if len(placer.active) == before {
+			placer.racks = len(racks)
+			return placer
 		}
 	}
 }

@@ -88,21 +88,21 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 
 // Delete deletes an empty group and its offsets. The reply is an errcode.Code.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
-	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
+	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		code := errcode.None
 		switch {
-		case !t.exists():
+		case !op.exists():
 			code = errcode.GroupIDNotFound
-		case t.membership().groupState() != Empty:
+		case op.membership().groupState() != Empty:
 			code = errcode.NonEmptyGroup
 		default:
-			t.out.NonAtomic = true // safe to split: the group's tombstone comes last
-			for _, tp := range t.offsets.allPartitions() {
-				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
+			op.out.NonAtomic = true // safe to split: the group's tombstone comes last
+			for _, tp := range op.offsets.allPartitions() {
+				op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
 			}
-			t.membership().writeTombstones(t)
+			op.membership().writeTombstones(op)
 		}
-		t.reply(to, code)
+		op.reply(to, code)
 	})
 }
 

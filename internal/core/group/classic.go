@@ -154,7 +154,7 @@ func (op classicOp) persistGroup(assignments map[string][]byte) {
 
 func (c *classicGroup) validateFetch(*Fetch) errcode.Code { return errcode.None }
 
-func (c *classicGroup) writeTombstones(t *groupOp) { t.appendRecord(&GroupMetadataRecord{ID: t.id}) }
+func (c *classicGroup) writeTombstones(op *groupOp) { op.appendRecord(&GroupMetadataRecord{ID: op.id}) }
 
 func (c *classicGroup) member(id string) *member {
 	for _, m := range c.members {

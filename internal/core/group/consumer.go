@@ -66,7 +66,7 @@ func (c *consumerGroup) memberProtocolType() string { return consumerProtocolTyp
 
 func (c *consumerGroup) isPersisted() bool { return true }
 
-func (c *consumerGroup) writeTombstones(t *groupOp) { t.consumerOp().deleteGroup() }
+func (c *consumerGroup) writeTombstones(op *groupOp) { op.consumerOp().deleteGroup() }
 
 // isClassic reports whether the member uses the classic protocol.
 func (c *consumer) isClassic() bool { return c.Classic != nil }
@@ -201,8 +201,8 @@ func (c *consumerGroup) updateMember(id string, fn func(*consumer)) {
 
 // addOwner makes m the owner of its assigned and revoking partitions.
 func (c *consumerGroup) addOwner(m *consumer) {
-	for _, h := range []partitionEpochs{m.assigned, m.revoking} {
-		for topic, partitions := range h { // order does not matter: topics are independent
+	for _, epochs := range []partitionEpochs{m.assigned, m.revoking} {
+		for topic, partitions := range epochs { // order does not matter: topics are independent
 			owners := maps.Clone(c.owners[topic])
 			if owners == nil {
 				owners = map[int32]string{}
@@ -218,8 +218,8 @@ func (c *consumerGroup) addOwner(m *consumer) {
 // removeOwner clears m's ownership of its partitions. A partition that another member has acquired
 // since keeps that owner.
 func (c *consumerGroup) removeOwner(m *consumer) {
-	for _, h := range []partitionEpochs{m.assigned, m.revoking} {
-		for topic, partitions := range h { // order does not matter: topics are independent
+	for _, epochs := range []partitionEpochs{m.assigned, m.revoking} {
+		for topic, partitions := range epochs { // order does not matter: topics are independent
 			owners := maps.Clone(c.owners[topic])
 			maps.DeleteFunc(owners, func(p int32, owner string) bool {
 				_, had := partitions[p]
@@ -263,18 +263,18 @@ func sortedTopics[P any](byTopic map[ident.TopicID]P) []ident.TopicID {
 // partitionEpochsOf converts the partitions of a record. Older records have no assignment epochs,
 // and the member's epoch is used instead.
 func partitionEpochsOf(list []schema.OwnedPartitions, epoch int32) partitionEpochs {
-	h := make(partitionEpochs, len(list))
+	epochs := make(partitionEpochs, len(list))
 	for _, t := range list {
-		h[t.Topic] = make(map[int32]int32, len(t.Partitions))
+		epochs[t.Topic] = make(map[int32]int32, len(t.Partitions))
 		for i, p := range t.Partitions {
 			since := epoch
 			if i < len(t.AssignmentEpochs) {
 				since = t.AssignmentEpochs[i]
 			}
-			h[t.Topic][p] = since
+			epochs[t.Topic][p] = since
 		}
 	}
-	return h
+	return epochs
 }
 
 func (e partitionEpochs) toRecord() (list []schema.OwnedPartitions) {

@@ -24,21 +24,21 @@ import (
 func decodeClassicMember(
 	classic *schema.ClassicMember, client Client,
 ) (*schema.ConsumerMember, []kmsg.ConsumerMemberMetadataOwnedPartition, error) {
-	var s kmsg.ConsumerMemberMetadata
+	var subscription kmsg.ConsumerMemberMetadata
 	if len(classic.Protocols) == 0 {
 		return nil, nil, errors.New("the member has no protocols")
 	}
-	if err := s.ReadFrom(classic.Protocols[0].Metadata); err != nil {
+	if err := subscription.ReadFrom(classic.Protocols[0].Metadata); err != nil {
 		return nil, nil, fmt.Errorf("decode subscription: %w", err)
 	}
 	return &schema.ConsumerMember{
-		Rack:       s.Rack,
+		Rack:       subscription.Rack,
 		ClientID:   client.ID,
 		ClientHost: client.Host,
-		Topics:     slices.Compact(slices.Sorted(slices.Values(s.Topics))),
+		Topics:     slices.Compact(slices.Sorted(slices.Values(subscription.Topics))),
 		Expression: new(string),
 		Classic:    classic,
-	}, s.OwnedPartitions, nil
+	}, subscription.OwnedPartitions, nil
 }
 
 // decodeClassicAssignment decodes a classic member's assignment, omitting deleted topics. It
@@ -69,10 +69,10 @@ func decodeClassicAssignment(bytes []byte, topics *metadata.Image) (assignor.Ass
 
 // encodeClassicAssignment encodes m's current assignment for a classic client.
 func encodeClassicAssignment(m *consumer, topics *metadata.Image) []byte {
-	var s kmsg.ConsumerMemberMetadata
+	var subscription kmsg.ConsumerMemberMetadata
 	a := kmsg.NewConsumerMemberAssignment()
-	if s.ReadFrom(m.Classic.Protocols[0].Metadata) == nil {
-		a.Version = min(s.Version, 2) // the highest version that is written
+	if subscription.ReadFrom(m.Classic.Protocols[0].Metadata) == nil {
+		a.Version = min(subscription.Version, 2) // the highest version that is written
 	}
 	assigned := m.assigned.partitions()
 	for _, id := range sortedTopics(assigned) {
@@ -83,18 +83,18 @@ func encodeClassicAssignment(m *consumer, topics *metadata.Image) []byte {
 	return a.AppendTo(nil)
 }
 
-func (c *consumerGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
+func (c *consumerGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
 	if len(c.members) == 0 {
-		c.writeTombstones(t)
-		t.classicGroup.join(t, to, client, req, idSuffix)
+		c.writeTombstones(op)
+		op.classicGroup.join(op, to, client, req, idSuffix)
 		return
 	}
-	r, rej := t.consumerOp().join(client, req, idSuffix)
+	r, rej := op.consumerOp().join(client, req, idSuffix)
 	if rej != nil {
-		t.out.Records = nil
+		op.out.Records = nil
 		r = &kmsg.JoinGroupResponse{ErrorCode: int16(rej.code), Generation: -1}
 	}
-	t.reply(to, r)
+	op.reply(to, r)
 }
 
 func (op *consumerOp) join(
@@ -104,12 +104,12 @@ func (op *consumerOp) join(
 	if id == "" {
 		id = client.ID + "-" + idSuffix
 	}
-	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return op.c.supportsProtocol(p.Name) }
+	isSupported := func(p kmsg.JoinGroupRequestProtocol) bool { return op.working.supportsProtocol(p.Name) }
 	switch {
 	case !op.cfg.Consumers.Upgrade && !op.cfg.Consumers.Downgrade:
 		return nil, rejectf(errcode.InconsistentGroupProtocol,
 			"group.consumer.migration.policy does not allow classic members")
-	case !op.c.hasRoomFor(id, op.cfg.Consumers.MembersMax):
+	case !op.working.hasRoomFor(id, op.cfg.Consumers.MembersMax):
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size")
 	case req.ProtocolType != consumerProtocolType || !slices.ContainsFunc(req.Protocols, isSupported):
 		return nil, rejectf(errcode.InconsistentGroupProtocol,
@@ -117,7 +117,7 @@ func (op *consumerOp) join(
 	case req.MemberID == "" && req.InstanceID == nil && req.Version >= memberIDRequiredVersion:
 		return &kmsg.JoinGroupResponse{ErrorCode: int16(errcode.MemberIDRequired), MemberID: id, Generation: -1}, nil
 	}
-	if old := op.c.staticMember(req.InstanceID); old != nil && old.id != id {
+	if old := op.working.staticMember(req.InstanceID); old != nil && old.id != id {
 		if req.MemberID != "" {
 			return nil, rejectf(errcode.FencedInstanceID, "the instance ID now belongs to member %s", old.id)
 		}
@@ -146,15 +146,15 @@ func (op *consumerOp) joinClassicMember(
 		updated.RebalanceTimeoutMs = req.SessionTimeoutMillis // version 0 has no rebalance timeout (G-2)
 	}
 	before := &schema.ConsumerMember{}
-	if m := op.c.members[id]; m != nil {
+	if m := op.working.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
 	if updated.Instance == nil {
 		updated.Instance = before.Instance // an omitted instance ID keeps its value
 	}
 	changed := op.writeMember(id, before, updated)
-	op.maybeBumpEpoch(changed || !op.c.persisted)
-	if op.c.isTargetStale() {
+	op.maybeBumpEpoch(changed || !op.working.persisted)
+	if op.working.isTargetStale() {
 		op.updateTarget() // ignore the interval: with a stale epoch the client would rejoin in a loop
 	}
 	reported := assignor.Assignment{}
@@ -164,13 +164,13 @@ func (op *consumerOp) joinClassicMember(
 		}
 	}
 	op.reconcile(id, reported, changed)
-	op.deadlines.update(id, func(p *memberDeadlines) {
-		*p = memberDeadlines{
+	op.deadlines.update(id, func(d *memberDeadlines) {
+		*d = memberDeadlines{
 			session: op.now.Add(millis(req.SessionTimeoutMillis)),
 			sync:    op.now.Add(millis(updated.RebalanceTimeoutMs)),
 		}
 	})
-	m := op.c.members[id]
+	m := op.working.members[id]
 	protocolType := consumerProtocolType
 	protocol := classic.Protocols[0].Name
 	if op.shouldDowngrade() { // m replaced the last consumer protocol member
@@ -223,16 +223,16 @@ func (c *consumerGroup) hasUnreleasedPartitions(m *consumer) bool {
 // requestRejoin starts m's rejoin deadline, unless it is already running, and returns
 // REBALANCE_IN_PROGRESS.
 func (op *groupOp) requestRejoin(m *consumer) errcode.Code {
-	op.deadlines.update(m.id, func(p *memberDeadlines) {
-		if p.join.IsZero() {
-			p.join = op.now.Add(millis(m.RebalanceTimeoutMs))
+	op.deadlines.update(m.id, func(d *memberDeadlines) {
+		if d.join.IsZero() {
+			d.join = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})
 	return errcode.RebalanceInProgress
 }
 
 // sync handles SyncGroup by returning the member's current assignment.
-func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
+func (c *consumerGroup) sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code == errcode.None {
 		wrongType := req.ProtocolType != nil && *req.ProtocolType != consumerProtocolType
@@ -241,41 +241,41 @@ func (c *consumerGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupReque
 		case wrongType || wrongProtocol:
 			code = errcode.InconsistentGroupProtocol
 		case m.epoch < c.epoch && m.state != schema.MemberRevoking:
-			code = t.requestRejoin(m)
-		case !t.hasMetadata():
+			code = op.requestRejoin(m)
+		case !op.hasMetadata():
 			code = errcode.CoordinatorNotAvailable
 		}
 	}
 	if code != errcode.None {
-		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
+		op.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 		return
 	}
-	t.deadlines.update(m.id, func(p *memberDeadlines) {
-		p.sync = time.Time{}
-		p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs))
+	op.deadlines.update(m.id, func(d *memberDeadlines) {
+		d.sync = time.Time{}
+		d.session = op.now.Add(millis(m.Classic.SessionTimeoutMs))
 	})
-	t.reply(to, &kmsg.SyncGroupResponse{
+	op.reply(to, &kmsg.SyncGroupResponse{
 		ProtocolType:     req.ProtocolType,
 		Protocol:         req.Protocol,
-		MemberAssignment: encodeClassicAssignment(m, t.cluster),
+		MemberAssignment: encodeClassicAssignment(m, op.cluster),
 	})
 }
 
-func (c *consumerGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
+func (c *consumerGroup) heartbeat(op *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
 	m, code := c.validateClassicMember(req.MemberID, req.InstanceID, req.Generation)
 	if code != errcode.None {
 		return code
 	}
-	t.deadlines.update(m.id, func(p *memberDeadlines) { p.session = t.now.Add(millis(m.Classic.SessionTimeoutMs)) })
+	op.deadlines.update(m.id, func(d *memberDeadlines) { d.session = op.now.Add(millis(m.Classic.SessionTimeoutMs)) })
 	if c.needsRejoin(m) {
-		return t.requestRejoin(m)
+		return op.requestRejoin(m)
 	}
 	return errcode.None
 }
 
 // leave handles LeaveGroup. It accepts members of either protocol, because administrators use it to
 // remove members.
-func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
+func (c *consumerGroup) leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
 	var leaving []*consumer
 	leave := func(id string, instance *string) errcode.Code {
@@ -302,7 +302,7 @@ func (c *consumerGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Lea
 		r.Members = append(r.Members, lm)
 	}
 	if len(leaving) > 0 {
-		t.consumerOp().removeMembers(leaving)
+		op.consumerOp().removeMembers(leaving)
 	}
 	return r
 }

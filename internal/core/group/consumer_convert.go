@@ -51,10 +51,10 @@ func (op *consumerOp) upgradeFromClassic() *rejection {
 			})
 		}
 		op.write(schema.CurrentAssignmentKind, m.id, current)
-		op.deadlines.update(m.id, func(p *memberDeadlines) { p.session = op.now.Add(m.sessionTimeout) })
+		op.deadlines.update(m.id, func(d *memberDeadlines) { d.session = op.now.Add(m.sessionTimeout) })
 	}
 	for _, m := range members {
-		op.awaitRevocation(op.c.members[m.id])
+		op.awaitRevocation(op.working.members[m.id])
 	}
 	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: before.generation})
 	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: before.generation})
@@ -73,7 +73,7 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 		topic := op.cluster.Topic(t.Topic)
 		for _, p := range t.Partitions {
 			exists := topic != nil && p >= 0 && int(p) < len(topic.Partitions)
-			if exists && op.c.owners[topic.ID][p] == "" {
+			if exists && op.working.owners[topic.ID][p] == "" {
 				revoking.put(topic.ID, p, m.epoch)
 			}
 		}
@@ -92,17 +92,17 @@ func (op *consumerOp) awaitRevocation(m *consumer) {
 // deleteClassicGroup writes the classic group's tombstone. Members that are blocked in JoinGroup or
 // SyncGroup are told to rejoin, and then find the consumer group.
 func (op *consumerOp) deleteClassicGroup() {
-	r := op.classicOp()
-	for _, m := range r.members {
-		r.respondToJoin(m, &kmsg.JoinGroupResponse{
+	classic := op.classicOp()
+	for _, m := range classic.members {
+		classic.respondToJoin(m, &kmsg.JoinGroupResponse{
 			ErrorCode:  int16(errcode.RebalanceInProgress),
 			MemberID:   m.id,
 			Generation: -1,
 		})
-		r.failSync(m, errcode.RebalanceInProgress)
+		classic.failSync(m, errcode.RebalanceInProgress)
 	}
-	r.pendingMembers = nil
-	if r.exists() || r.state == Preparing { // the initial delay can outlast the last member
+	classic.pendingMembers = nil
+	if classic.exists() || classic.state == Preparing { // the initial delay can outlast the last member
 		op.appendRecord(&GroupMetadataRecord{ID: op.id})
 	}
 }
@@ -110,8 +110,8 @@ func (op *consumerOp) deleteClassicGroup() {
 // shouldDowngrade reports whether all remaining members are classic and a downgrade is allowed and
 // possible.
 func (op *consumerOp) shouldDowngrade() bool {
-	n := len(op.c.members)
-	allClassic := n > 0 && op.c.countMembers((*consumer).isClassic) == n
+	n := len(op.working.members)
+	allClassic := n > 0 && op.working.countMembers((*consumer).isClassic) == n
 	isAllowed := op.cfg.Consumers.Downgrade && n <= op.cfg.MembersMax
 	return allClassic && isAllowed && op.hasMetadata()
 }
@@ -119,29 +119,29 @@ func (op *consumerOp) shouldDowngrade() bool {
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader
 // triggers an immediate rebalance; see isLeaderless.
 func (op *consumerOp) downgradeToClassic() {
-	members := op.c.sortedMembers()
-	protocol := op.c.commonProtocol()
+	members := op.working.sortedMembers()
+	protocol := op.working.commonProtocol()
 	v := kmsg.NewGroupMetadataValue()
 	v.Version = groupValueVersion
 	v.ProtocolType = consumerProtocolType
-	v.Generation = op.c.epoch
+	v.Generation = op.working.epoch
 	v.Protocol = &protocol
 	v.CurrentStateTimestamp = op.now.UnixMilli()
 	for _, m := range members {
-		s := kmsg.NewGroupMetadataValueMember()
-		s.MemberID = m.id
-		s.InstanceID = m.Instance
-		s.ClientID = m.ClientID
-		s.ClientHost = m.ClientHost
-		s.RebalanceTimeoutMillis = m.RebalanceTimeoutMs
-		s.SessionTimeoutMillis = m.Classic.SessionTimeoutMs
+		stored := kmsg.NewGroupMetadataValueMember()
+		stored.MemberID = m.id
+		stored.InstanceID = m.Instance
+		stored.ClientID = m.ClientID
+		stored.ClientHost = m.ClientHost
+		stored.RebalanceTimeoutMillis = m.RebalanceTimeoutMs
+		stored.SessionTimeoutMillis = m.Classic.SessionTimeoutMs
 		for _, p := range m.Classic.Protocols {
 			if p.Name == protocol {
-				s.Subscription = p.Metadata
+				stored.Subscription = p.Metadata
 			}
 		}
-		s.Assignment = encodeClassicAssignment(m, op.cluster)
-		v.Members = append(v.Members, s)
+		stored.Assignment = encodeClassicAssignment(m, op.cluster)
+		v.Members = append(v.Members, stored)
 	}
 	op.deleteGroup()
 	op.appendRecord(&GroupMetadataRecord{ID: op.id, Value: &v})

@@ -28,22 +28,22 @@ type Heartbeat struct {
 // ConsumerHeartbeat handles ConsumerGroupHeartbeat, with which a member joins, leaves, or reports
 // its owned partitions and receives its assignment (G-20 to G-26). The reply is a
 // *kmsg.ConsumerGroupHeartbeatResponse.
-func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, b *Heartbeat) Output {
-	return gs.runOp(gs.getOrNew(b.Request.Group), now, func(t *groupOp) {
-		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
-		d := t.consumerOp()
-		r, rej := d.handleHeartbeat(b)
+func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, hb *Heartbeat) Output {
+	return gs.runOp(gs.getOrNew(hb.Request.Group), now, func(op *groupOp) {
+		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		consumers := op.consumerOp()
+		r, rej := consumers.handleHeartbeat(hb)
 		if rej != nil {
-			t.out.Records = nil // a rejected request writes nothing
+			op.out.Records = nil // a rejected request writes nothing
 			r = kmsg.NewPtrConsumerGroupHeartbeatResponse()
 			r.ErrorCode, r.ErrorMessage = int16(rej.code), &rej.message
 		}
-		t.reply(to, r)
+		op.reply(to, r)
 	})
 }
 
-func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
-	req := b.Request
+func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
+	req := hb.Request
 	if req.MemberEpoch < JoinEpoch {
 		return op.handleLeave(req)
 	}
@@ -52,25 +52,25 @@ func (op *consumerOp) handleHeartbeat(b *Heartbeat) (*kmsg.ConsumerGroupHeartbea
 	}
 	id := req.MemberID
 	if id == "" {
-		id = b.NewMemberID
+		id = hb.NewMemberID
 	}
-	if limit := op.cfg.Consumers.MembersMax; !op.c.hasRoomFor(id, limit) {
+	if limit := op.cfg.Consumers.MembersMax; !op.working.hasRoomFor(id, limit) {
 		return nil, rejectf(errcode.GroupMaxSizeReached, "the group has reached its maximum size of %d members", limit)
 	}
 	if rej := op.validateMember(id, req); rej != nil {
 		return nil, rej
 	}
-	changed, rej := op.updateMemberFromHeartbeat(id, b)
+	changed, rej := op.updateMemberFromHeartbeat(id, hb)
 	if rej != nil {
 		return nil, rej
 	}
-	op.maybeBumpEpoch(changed || !op.c.persisted)
+	op.maybeBumpEpoch(changed || !op.working.persisted)
 	op.maybeUpdateTarget()
-	before := op.c.members[id].assigned
+	before := op.working.members[id].assigned
 	op.reconcile(id, reportedPartitions(req.Topics), changed)
-	op.deadlines.update(id, func(p *memberDeadlines) { p.session = op.now.Add(op.groupConfig().SessionTimeout) })
-	op.requestStaleRegexes(op.c.members[id], b.CanDescribe)
-	return op.heartbeatResponse(op.c.members[id], before, b), nil
+	op.deadlines.update(id, func(d *memberDeadlines) { d.session = op.now.Add(op.groupConfig().SessionTimeout) })
+	op.requestStaleRegexes(op.working.members[id], hb.CanDescribe)
+	return op.heartbeatResponse(op.working.members[id], before, hb), nil
 }
 
 // ensureConsumerGroup checks that the consumer group exists. A joining member creates it, or
@@ -93,9 +93,9 @@ func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 // classic member.
 func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeatRequest) *rejection {
 	joins := req.MemberEpoch == JoinEpoch
-	m := op.c.members[id]
+	m := op.working.members[id]
 	if req.InstanceID != nil {
-		old := op.c.staticMember(req.InstanceID)
+		old := op.working.staticMember(req.InstanceID)
 		switch {
 		case old == nil && !joins:
 			return rejectf(errcode.UnknownMemberID, "instance ID %s is unknown", *req.InstanceID)
@@ -108,7 +108,7 @@ func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeat
 			}
 			op.replaceStaticMember(old, id)
 		}
-		m = op.c.members[id]
+		m = op.working.members[id]
 	}
 	switch {
 	case joins:
@@ -128,7 +128,7 @@ func (op *consumerOp) validateMember(id string, req *kmsg.ConsumerGroupHeartbeat
 // replaceStaticMember moves the subscription and assignments of old to the member ID id. If id is
 // already a member, its previous state is overwritten and the group epoch is bumped.
 func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
-	overwritten := op.c.members[id]
+	overwritten := op.working.members[id]
 	op.removeRecords(old) // the successor inherits the expression, so its result stays
 	inherited := *old.ConsumerMember
 	op.write(schema.ConsumerMemberKind, id, &inherited)
@@ -173,15 +173,15 @@ func reportedPartitions(topics []kmsg.ConsumerGroupHeartbeatRequestTopic) assign
 
 // updateMemberFromHeartbeat merges a heartbeat into the member's metadata; omitted fields keep
 // their values (G-21). It reports whether the subscription changed.
-func (op *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (changed bool, rej *rejection) {
-	req := b.Request
+func (op *consumerOp) updateMemberFromHeartbeat(id string, hb *Heartbeat) (changed bool, rej *rejection) {
+	req := hb.Request
 	before := &schema.ConsumerMember{RebalanceTimeoutMs: -1, Expression: new(string)}
-	if m := op.c.members[id]; m != nil {
+	if m := op.working.members[id]; m != nil {
 		before = m.ConsumerMember
 	}
 	updated := *before
-	updated.ClientID = b.Client.ID
-	updated.ClientHost = b.Client.Host
+	updated.ClientID = hb.Client.ID
+	updated.ClientHost = hb.Client.Host
 	updated.Classic = nil
 	setIfPresent(&updated.Instance, req.InstanceID)
 	setIfPresent(&updated.Rack, req.RackID)
@@ -194,14 +194,14 @@ func (op *consumerOp) updateMemberFromHeartbeat(id string, b *Heartbeat) (change
 		updated.Topics = slices.Compact(slices.Sorted(slices.Values(req.SubscribedTopicNames)))
 	}
 	changed = op.writeMember(id, before, &updated)
-	topicsChanged, rej := op.acceptRegex(b.Regex)
+	topicsChanged, rej := op.acceptRegex(hb.Regex)
 	return changed || topicsChanged, rej
 }
 
 // writeMember writes the member's record if it is new or modified, and deletes a regex that has
 // lost its last subscriber. It reports whether the subscription changed.
 func (op *consumerOp) writeMember(id string, before, updated *schema.ConsumerMember) (changed bool) {
-	if op.c.members[id] == nil || !reflect.DeepEqual(before, updated) {
+	if op.working.members[id] == nil || !reflect.DeepEqual(before, updated) {
 		op.write(schema.ConsumerMemberKind, id, updated)
 	}
 	old := deref(before.Expression)
@@ -221,7 +221,7 @@ func setIfPresent(into **string, value *string) {
 // maybeUpdateTarget recomputes the target assignment if it is older than the group epoch, at most
 // once per assignment interval.
 func (op *consumerOp) maybeUpdateTarget() {
-	if op.c.isTargetStale() && op.c.mayRunAssignor(op.now, op.groupConfig().AssignmentInterval) {
+	if op.working.isTargetStale() && op.working.mayRunAssignor(op.now, op.groupConfig().AssignmentInterval) {
 		op.updateTarget()
 	}
 }
@@ -229,21 +229,21 @@ func (op *consumerOp) maybeUpdateTarget() {
 // reconcile moves a member one step towards its target assignment and writes a record if its state
 // changed. reported holds the partitions that the member claims to own, or is nil.
 func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscriptionChanged bool) {
-	m := op.c.members[id]
+	m := op.working.members[id]
 	r := &reconciler{
 		target:              m.target,
-		epoch:               op.c.target.Epoch,
+		epoch:               op.working.target.Epoch,
 		reported:            reported,
 		subscriptionChanged: subscriptionChanged,
 	}
 	r.subscribed = func() topicSet {
 		set := topicSet{}
-		for _, topic := range topicIDs(op.cluster, op.c.subscription(m)) {
+		for _, topic := range topicIDs(op.cluster, op.working.subscription(m)) {
 			set[topic] = true
 		}
 		return set
 	}
-	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return op.c.isOwnedByOther(topic, p, id) }
+	r.isOwnedByOther = func(topic ident.TopicID, p int32) bool { return op.working.isOwnedByOther(topic, p, id) }
 	next := r.step(*m)
 	if m.assigned != nil && reflect.DeepEqual(&next, m) {
 		return
@@ -255,10 +255,10 @@ func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscri
 		Assigned: next.assigned.toRecord(),
 		Revoking: next.revoking.toRecord(),
 	})
-	op.deadlines.update(id, func(p *memberDeadlines) {
-		p.revoke = time.Time{}
+	op.deadlines.update(id, func(d *memberDeadlines) {
+		d.revoke = time.Time{}
 		if next.state == schema.MemberRevoking && !m.isClassic() {
-			p.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
+			d.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 		}
 	})
 }
@@ -266,14 +266,14 @@ func (op *consumerOp) reconcile(id string, reported assignor.Assignment, subscri
 // heartbeatResponse builds the response for m. It includes the assignment only if that differs from
 // before, the member is joining, or the request is a full heartbeat with all fields set (G-21).
 func (op *consumerOp) heartbeatResponse(
-	m *consumer, before partitionEpochs, b *Heartbeat,
+	m *consumer, before partitionEpochs, hb *Heartbeat,
 ) *kmsg.ConsumerGroupHeartbeatResponse {
 	r := kmsg.NewPtrConsumerGroupHeartbeatResponse()
 	r.MemberID, r.MemberEpoch = &m.id, m.epoch
-	expectsChange := !m.isReconciledTo(op.c.epoch) || op.isRegexStale(deref(m.Expression))
-	interval := op.c.heartbeatInterval(op.now, op.groupConfig().HeartbeatInterval, expectsChange)
+	expectsChange := !m.isReconciledTo(op.working.epoch) || op.isRegexStale(deref(m.Expression))
+	interval := op.working.heartbeatInterval(op.now, op.groupConfig().HeartbeatInterval, expectsChange)
 	r.HeartbeatIntervalMillis = int32(interval.Milliseconds())
-	req := b.Request
+	req := hb.Request
 	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil
 	isFullRequest := req.RebalanceTimeoutMillis != -1 && hasSubscription && req.Topics != nil
 	wantsAssignment := req.MemberEpoch == JoinEpoch || isFullRequest
@@ -299,7 +299,7 @@ func (op *consumerOp) handleLeave(
 	if !op.hasConsumerRecords() {
 		return nil, rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	}
-	m, rej := op.c.findMember(req.MemberID, req.InstanceID)
+	m, rej := op.working.findMember(req.MemberID, req.InstanceID)
 	if rej != nil {
 		return nil, rej
 	}
@@ -313,7 +313,7 @@ func (op *consumerOp) handleLeave(
 			Previous: m.previousEpoch,
 			Assigned: kept,
 		})
-		op.deadlines.update(m.id, func(p *memberDeadlines) { p.revoke = time.Time{} })
+		op.deadlines.update(m.id, func(d *memberDeadlines) { d.revoke = time.Time{} })
 	} else {
 		op.removeMembers([]*consumer{m})
 	}

@@ -8,30 +8,30 @@ import (
 )
 
 // consumerOp is an operation on a consumer group. Each record that it writes is immediately
-// replayed on c, a copy of the group, so later steps see the change. The group itself changes only
-// when the runtime replays the records.
+// replayed on a working copy of the group, so later steps see the change. The group itself changes
+// only when the runtime replays the records.
 type consumerOp struct {
 	*groupOp
-	c      *consumerGroup
-	cloned bool // c is private to this operation
+	working *consumerGroup // the group itself until the first write
+	cloned  bool           // working is private to this operation
 }
 
 func (op *groupOp) consumerOp() *consumerOp {
 	if c := op.consumerGroup(); c != nil {
-		return &consumerOp{groupOp: op, c: c}
+		return &consumerOp{groupOp: op, working: c}
 	}
-	return &consumerOp{groupOp: op, c: newConsumerGroup(), cloned: true}
+	return &consumerOp{groupOp: op, working: newConsumerGroup(), cloned: true}
 }
 
-// write adds a record to the output and applies it to op.c. A nil v writes a tombstone.
+// write adds a record to the output and applies it to op.working. A nil v writes a tombstone.
 func (op *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupValue) {
 	if !op.cloned {
-		op.c, op.cloned = op.c.clone(), true
+		op.working, op.cloned = op.working.clone(), true
 	}
 	r := &ConsumerGroupRecord{ID: op.id, Kind: kind, Name: name, Value: v}
 	op.appendRecord(r)
-	op.c.replay(r)
-	op.updated = op.c
+	op.working.replay(r)
+	op.updated = op.working
 }
 
 // rejection is the error code and message of a rejected request.
@@ -48,12 +48,12 @@ func rejectf(code errcode.Code, format string, args ...any) *rejection {
 // reports, or if the hash of the subscribed topics changed. It is the only place that increments
 // the epoch. A bump makes the target assignment stale.
 func (op *consumerOp) maybeBumpEpoch(changed bool) {
-	hash := op.currentTopicsHash(op.c, op.c.topicsHash, changed)
-	if !changed && hash == op.c.topicsHash {
+	hash := op.currentTopicsHash(op.working, op.working.topicsHash, changed)
+	if !changed && hash == op.working.topicsHash {
 		return
 	}
-	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: op.c.epoch + 1, TopicsHash: hash})
-	if op.c.hasLegacyTopics {
+	op.write(schema.ConsumerGroupKind, "", &schema.ConsumerGroup{Epoch: op.working.epoch + 1, TopicsHash: hash})
+	if op.working.hasLegacyTopics {
 		op.write(schema.SubscribedTopicsKind, "", nil)
 	}
 }
@@ -69,10 +69,13 @@ func (op *consumerOp) removeMembers(leaving []*consumer) {
 		return
 	}
 	op.maybeBumpEpoch(true)
-	if len(op.c.members) == 0 {
+	if len(op.working.members) == 0 {
 		op.emptySince = op.now
 		// an empty group needs no assignor run
-		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{Epoch: op.c.epoch, ComputedAt: op.c.target.ComputedAt})
+		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
+			Epoch:      op.working.epoch,
+			ComputedAt: op.working.target.ComputedAt,
+		})
 	}
 }
 
@@ -91,17 +94,17 @@ func (op *consumerOp) removeRecords(m *consumer) {
 
 // maybeDeleteRegex deletes the stored result of a regex that has no subscriber left.
 func (op *consumerOp) maybeDeleteRegex(expression string) {
-	if op.c.regexes[expression] != nil && !op.c.hasRegexSubscriber(expression) {
+	if op.working.regexes[expression] != nil && !op.working.hasRegexSubscriber(expression) {
 		op.write(schema.RegularExpressionKind, expression, nil)
 	}
 }
 
 // deleteGroup writes tombstones for all of the group's records except its offsets.
 func (op *consumerOp) deleteGroup() {
-	for _, m := range op.c.sortedMembers() {
+	for _, m := range op.working.sortedMembers() {
 		op.removeMember(m)
 	}
-	if op.c.hasLegacyTopics {
+	if op.working.hasLegacyTopics {
 		op.write(schema.SubscribedTopicsKind, "", nil)
 	}
 	op.write(schema.TargetEpochKind, "", nil)

@@ -41,20 +41,20 @@ type RegexResult struct {
 // UpdateRegex stores the result of a background resolution, and bumps the group epoch if the topics
 // changed. The reply is a bool: false if no member subscribes to the expression any more.
 func (gs *Groups) UpdateRegex(now time.Time, to rsm.Ticket, id string, r *RegexResult) Output {
-	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
-		d := t.consumerOp()
-		subscribed := d.c.hasRegexSubscriber(r.Expression)
-		if subscribed && !d.hasNewerRegex(r) {
-			d.maybeBumpEpoch(d.storeRegex(r))
+	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
+		consumers := op.consumerOp()
+		subscribed := consumers.working.hasRegexSubscriber(r.Expression)
+		if subscribed && !consumers.hasNewerRegex(r) {
+			consumers.maybeBumpEpoch(consumers.storeRegex(r))
 		}
-		t.reply(to, subscribed)
+		op.reply(to, subscribed)
 	})
 }
 
 // hasNewerRegex reports whether a heartbeat has stored a result for later metadata while r was
 // being matched. An offset beyond the current metadata comes from an import and does not count.
 func (op *consumerOp) hasNewerRegex(r *RegexResult) bool {
-	stored := op.c.regexes[r.Expression]
+	stored := op.working.regexes[r.Expression]
 	return stored != nil && r.AsOf < stored.MetadataOffset && stored.MetadataOffset <= op.cluster.Offset()
 }
 
@@ -78,7 +78,7 @@ func (op *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection)
 	if r == nil {
 		return false, nil
 	}
-	stored := op.c.regexes[r.Expression]
+	stored := op.working.regexes[r.Expression]
 	switch {
 	case stored == nil && r.Err != nil:
 		return false, rejectf(errcode.InvalidRegularExpression, "%v", r.Err)
@@ -92,7 +92,7 @@ func (op *consumerOp) acceptRegex(r *RegexResult) (changed bool, rej *rejection)
 // does not compile keeps its topics; it can only come from data imported from Apache Kafka.
 func (op *consumerOp) storeRegex(r *RegexResult) (changed bool) {
 	var before []string
-	if stored := op.c.regexes[r.Expression]; stored != nil {
+	if stored := op.working.regexes[r.Expression]; stored != nil {
 		before = stored.Topics
 	}
 	next := &schema.RegularExpression{
@@ -114,8 +114,8 @@ func (op *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) 
 	if own == "" {
 		return
 	}
-	expressions := slices.Sorted(maps.Keys(op.c.regexes))
-	if op.c.regexes[own] == nil {
+	expressions := slices.Sorted(maps.Keys(op.working.regexes))
+	if op.working.regexes[own] == nil {
 		expressions = append(expressions, own)
 	}
 	for _, expression := range expressions {
@@ -128,7 +128,7 @@ func (op *consumerOp) requestStaleRegexes(m *consumer, canDescribe func(string) 
 // isRegexStale reports whether an expression has no result, or one that predates a topic. Results
 // also expire after a while, because permissions can change.
 func (op *consumerOp) isRegexStale(expression string) bool {
-	e := op.c.regexes[expression]
+	e := op.working.regexes[expression]
 	if e == nil {
 		return expression != ""
 	}

@@ -61,12 +61,12 @@ func topicIDs(topics *metadata.Image, names []string) []ident.TopicID {
 // updateTarget runs the assignor and writes the target assignments that changed, followed by the
 // target epoch.
 func (op *consumerOp) updateTarget() {
-	members := op.c.sortedMembers()
+	members := op.working.sortedMembers()
 	list := make([]assignor.Member, len(members))
 	partitions := map[ident.TopicID]int32{}
 	idsBySubscription := map[string][]ident.TopicID{} // most members have the same subscription
 	for i, m := range members {
-		names := op.c.subscription(m)
+		names := op.working.subscription(m)
 		key := strings.Join(names, "/") // a topic name cannot contain a slash
 		ids, ok := idsBySubscription[key]
 		if !ok {
@@ -79,7 +79,7 @@ func (op *consumerOp) updateTarget() {
 		list[i] = assignor.Member{ID: m.id, Instance: deref(m.Instance), Topics: ids, Owned: m.target}
 	}
 	assign := assignor.Uniform
-	if op.c.preferredAssignor(op.cfg.Consumers.Assignors) == rangeAssignor {
+	if op.working.preferredAssignor(op.cfg.Consumers.Assignors) == rangeAssignor {
 		assign = assignor.Range
 	}
 	for i, a := range assign(list, partitions) {
@@ -88,7 +88,7 @@ func (op *consumerOp) updateTarget() {
 		}
 	}
 	op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
-		Epoch:      op.c.epoch,
+		Epoch:      op.working.epoch,
 		ComputedAt: moldau.Timestamp(op.now.UnixMilli()),
 	})
 }

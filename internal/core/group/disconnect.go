@@ -32,15 +32,15 @@ func (gs *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.Hea
 // Disconnect shortens the session of the member whose watched connection has closed. It does nothing
 // if the member has since sent a heartbeat on another connection. The reply is an empty struct.
 func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
-	return gs.runOp(gs.getOrNew(w.Group), now, func(t *groupOp) {
-		m, code := t.group.classicGroup.validateMember(w.Member, nil)
+	return gs.runOp(gs.getOrNew(w.Group), now, func(op *groupOp) {
+		m, code := op.group.classicGroup.validateMember(w.Member, nil)
 		expires := now.Add(w.Timeout)
 		if code == errcode.None && m.connection == w.Connection && expires.Before(m.expires) {
 			m.expires = expires
 			m.disconnectedAt = now
 		}
-		t.out.After = noOffset
-		t.reply(to, struct{}{})
+		op.out.After = noOffset
+		op.reply(to, struct{}{})
 	})
 }
 

@@ -154,7 +154,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 // runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
 // group, or removes it if it has no state left.
 func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
-	t := &groupOp{
+	op := &groupOp{
 		cfg:          &gs.cfg,
 		lookupConfig: gs.lookupConfig,
 		cluster:      gs.cluster,
@@ -164,16 +164,16 @@ func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 		out:          Output{After: g.lastRecord},
 	}
 	g.membershipSaved = false
-	fn(t)
-	t.updateConsumerJournal()
+	fn(op)
+	op.updateConsumerJournal()
 	if g.exists() {
 		gs.byID[g.id] = g
 		gs.timers.Schedule(g)
-	} else if len(t.out.Records) == 0 {
-		t.classicOp().finishJournalEntry((*member).currentAssignment)
+	} else if len(op.out.Records) == 0 {
+		op.classicOp().finishJournalEntry((*member).currentAssignment)
 		gs.removeGroup(g)
 	}
-	return t.out
+	return op.out
 }
 
 // getOrNew returns the group with the given ID, or a new group that is not yet registered in byID.

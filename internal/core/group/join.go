@@ -50,17 +50,17 @@ func (gs *Groups) Join(now time.Time, to rsm.Ticket, c Client, req *kmsg.JoinGro
 	if max(len(deref(req.InstanceID)), len(c.ID))+len("-")+len(idSuffix) > StringBytesMax {
 		return reject(errcode.InvalidRequest)
 	}
-	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
-		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
-		t.classicProtocol().join(t, to, c, req, idSuffix)
+	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
+		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		op.classicProtocol().join(op, to, c, req, idSuffix)
 	})
 }
 
-func (c *classicGroup) join(t *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
-	j := joinOp{classicOp: t.classicOp(), to: to, client: client, req: req, protocols: protocolsOf(req)}
+func (c *classicGroup) join(op *groupOp, to rsm.Ticket, client Client, req *kmsg.JoinGroupRequest, idSuffix string) {
+	j := joinOp{classicOp: op.classicOp(), to: to, client: client, req: req, protocols: protocolsOf(req)}
 	if code := j.run(idSuffix); code != errcode.None {
-		t.out.Records = nil
-		t.reply(to, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1})
+		op.out.Records = nil
+		op.reply(to, &kmsg.JoinGroupResponse{ErrorCode: int16(code), MemberID: req.MemberID, Generation: -1})
 	}
 }
 

@@ -121,7 +121,7 @@ func (m MemberIdentity) name() string {
 // newActiveRebalance starts a journal entry. paused lists the partitions that are already not being
 // consumed.
 func newActiveRebalance(group string, now time.Time, before owners, paused []pausedPartitions) *activeRebalance {
-	u := &activeRebalance{
+	rebalance := &activeRebalance{
 		entry:       Rebalance{Group: group, Began: now},
 		before:      before,
 		ownedBefore: map[string]int{},
@@ -129,9 +129,9 @@ func newActiveRebalance(group string, now time.Time, before owners, paused []pau
 		unowned:     map[topicIDPartition]pausedPartitions{},
 	}
 	for _, name := range before { // order does not matter: they are counted
-		u.ownedBefore[name]++
+		rebalance.ownedBefore[name]++
 	}
-	return u
+	return rebalance
 }
 
 func (r *activeRebalance) addTrigger(t Trigger) {
@@ -152,8 +152,8 @@ func (r *activeRebalance) recordJoin(now time.Time, member MemberIdentity, still
 // startPause records that some of a member's partitions are no longer consumed. Only the first call
 // for a member counts.
 func (r *activeRebalance) startPause(member MemberIdentity, partitions int, since time.Time) {
-	if partitions > 0 && !slices.ContainsFunc(r.paused, func(i pausedPartitions) bool {
-		return i.owner.name() == member.name()
+	if partitions > 0 && !slices.ContainsFunc(r.paused, func(paused pausedPartitions) bool {
+		return paused.owner.name() == member.name()
 	}) {
 		r.paused = append(r.paused, pausedPartitions{member, partitions, since})
 	}
@@ -173,8 +173,8 @@ func (r *activeRebalance) finish(now time.Time, after owners) Rebalance {
 	if e.Members == 0 { // an empty group never resumes consuming
 		return e
 	}
-	for _, i := range r.paused {
-		s := Pause{i.owner, i.partitions, now.Sub(i.since)}
+	for _, paused := range r.paused {
+		s := Pause{paused.owner, paused.partitions, now.Sub(paused.since)}
 		e.Pauses = append(e.Pauses, s)
 		e.TotalPause = saturate.Add(e.TotalPause, saturate.Mul(int64(s.Duration), time.Duration(s.Partitions)))
 	}

@@ -47,18 +47,19 @@ func (op classicOp) finishJournalEntry(assignment func(*member) []byte) {
 	if op.rebalance == nil {
 		return // the group was loaded during the rebalance
 	}
-	u, after := op.rebalance, op.decodeOwners(assignment)
+	rebalance := op.rebalance
+	after := op.decodeOwners(assignment)
 	op.rebalance = nil
-	u.entry.Generation = op.generation
-	u.entry.Members = len(op.members)
-	op.out.Effects = append(op.out.Effects, u.finish(op.now, after))
+	rebalance.entry.Generation = op.generation
+	rebalance.entry.Members = len(op.members)
+	op.out.Effects = append(op.out.Effects, rebalance.finish(op.now, after))
 	if after == nil {
 		return
 	}
 	// A cooperative assignor revokes a partition in one generation and reassigns it in the next, so
 	// the pause carries over to the next entry.
 	revoked := map[string]int{}
-	for at, name := range u.before { // order does not matter: they are counted
+	for at, name := range rebalance.before { // order does not matter: they are counted
 		if after[at] == "" {
 			revoked[name]++
 		}
@@ -97,14 +98,14 @@ func (op classicOp) decodeOwners(assignment func(*member) []byte) owners {
 
 // decodeSubscription decodes the metadata of the first protocol and counts the partitions that it
 // lists as owned. It returns zero values if decoding fails.
-func (op classicOp) decodeSubscription(list []protocol) (s kmsg.ConsumerMemberMetadata, ownedCount int) {
-	if op.protocolType != consumerProtocolType || len(list) == 0 || s.ReadFrom(list[0].metadata) != nil {
+func (op classicOp) decodeSubscription(list []protocol) (subscription kmsg.ConsumerMemberMetadata, ownedCount int) {
+	if op.protocolType != consumerProtocolType || len(list) == 0 || subscription.ReadFrom(list[0].metadata) != nil {
 		return kmsg.ConsumerMemberMetadata{}, 0
 	}
-	for _, topic := range s.OwnedPartitions {
+	for _, topic := range subscription.OwnedPartitions {
 		ownedCount += len(topic.Partitions)
 	}
-	return s, ownedCount
+	return subscription, ownedCount
 }
 
 // rejoinCause infers why a member rejoined by comparing its old and new protocols.

@@ -9,12 +9,12 @@ import (
 )
 
 func (c *consumer) identity() MemberIdentity {
-	w := MemberIdentity{Member: c.id}
+	who := MemberIdentity{Member: c.id}
 	if c.ConsumerMember != nil {
-		w.Instance = deref(c.Instance)
-		w.Client = Client{c.ClientID, c.ClientHost}
+		who.Instance = deref(c.Instance)
+		who.Client = Client{c.ClientID, c.ClientHost}
 	}
-	return w
+	return who
 }
 
 // updateConsumerJournal maintains the journal of a consumer group. It compares the state before and
@@ -42,11 +42,11 @@ func (op *groupOp) updateConsumerJournal() {
 		op.recordAcquired(before.members[id], after.members[id])
 	}
 	if state := after.groupState(); state == Stable || state == Empty {
-		u := op.rebalance
+		rebalance := op.rebalance
 		op.rebalance = nil
-		u.entry.Generation = after.epoch
-		u.entry.Members = len(after.members)
-		op.out.Effects = append(op.out.Effects, u.finish(op.now, op.consumerOwners(after)))
+		rebalance.entry.Generation = after.epoch
+		rebalance.entry.Members = len(after.members)
+		op.out.Effects = append(op.out.Effects, rebalance.finish(op.now, op.consumerOwners(after)))
 	}
 }
 
@@ -111,9 +111,9 @@ func (op *groupOp) recordRevoked(old, next *consumer) {
 	if old != nil && next == nil && !op.expired[old.id].since.IsZero() {
 		since = op.expired[old.id].since
 	}
-	old.forEachOwned(func(s topicIDPartition) {
-		if !next.owns(s) {
-			op.rebalance.unowned[s] = pausedPartitions{old.identity(), 1, since}
+	old.forEachOwned(func(tp topicIDPartition) {
+		if !next.owns(tp) {
+			op.rebalance.unowned[tp] = pausedPartitions{old.identity(), 1, since}
 		}
 	})
 }
@@ -121,10 +121,10 @@ func (op *groupOp) recordRevoked(old, next *consumer) {
 // recordAcquired ends the pause of each partition that the member has acquired. If the member has
 // reached its target, it becomes the entry's LastToJoin.
 func (op *groupOp) recordAcquired(old, next *consumer) {
-	next.forEachOwned(func(s topicIDPartition) {
-		if i, ok := op.rebalance.unowned[s]; ok && !old.owns(s) {
-			op.rebalance.addPause(i.owner, op.now.Sub(i.since))
-			delete(op.rebalance.unowned, s)
+	next.forEachOwned(func(tp topicIDPartition) {
+		if paused, ok := op.rebalance.unowned[tp]; ok && !old.owns(tp) {
+			op.rebalance.addPause(paused.owner, op.now.Sub(paused.since))
+			delete(op.rebalance.unowned, tp)
 		}
 	})
 	if next != nil && next.isReconciledTo(op.updated.epoch) {
@@ -139,8 +139,8 @@ func (c *consumer) forEachOwned(fn func(topicIDPartition)) {
 	if c == nil {
 		return
 	}
-	for _, h := range []partitionEpochs{c.assigned, c.revoking} {
-		for topic, partitions := range h { // order does not matter: partitions are independent
+	for _, epochs := range []partitionEpochs{c.assigned, c.revoking} {
+		for topic, partitions := range epochs { // order does not matter: partitions are independent
 			for p := range partitions { // order does not matter: likewise
 				fn(topicIDPartition{topic, p})
 			}
@@ -148,12 +148,12 @@ func (c *consumer) forEachOwned(fn func(topicIDPartition)) {
 	}
 }
 
-func (c *consumer) owns(s topicIDPartition) bool {
+func (c *consumer) owns(tp topicIDPartition) bool {
 	if c == nil {
 		return false
 	}
-	_, assigned := c.assigned.epochOf(s.topic, s.partition)
-	_, revoking := c.revoking.epochOf(s.topic, s.partition)
+	_, assigned := c.assigned.epochOf(tp.topic, tp.partition)
+	_, revoking := c.revoking.epochOf(tp.topic, tp.partition)
 	return assigned || revoking
 }
 

@@ -37,11 +37,11 @@ func (o *offsets) remove(tp moldau.TopicPartition) {
 	o.dropPending(tp)
 }
 
-func (o *offsets) set(tp moldau.TopicPartition, c Offset) {
+func (o *offsets) set(tp moldau.TopicPartition, offset Offset) {
 	if o.byPartition == nil {
 		o.byPartition = map[moldau.TopicPartition]Offset{}
 	}
-	o.byPartition[tp] = c
+	o.byPartition[tp] = offset
 }
 
 // offsetOf converts an offset commit record, which is not a tombstone, at the given log offset.
@@ -135,27 +135,27 @@ func (c *Commit) checkSize() errcode.Code {
 // CommitOffsets handles OffsetCommit and TxnOffsetCommit. The reply is a []errcode.Code with one
 // code per element of c.Offsets (G-8, G-9).
 func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output {
-	return gs.runOp(gs.getOrNew(c.Group), now, func(t *groupOp) {
-		t.out.NonAtomic = true
+	return gs.runOp(gs.getOrNew(c.Group), now, func(op *groupOp) {
+		op.out.NonAtomic = true
 		codes := make([]errcode.Code, len(c.Offsets))
-		t.out.Records = slices.Grow(t.out.Records, len(c.Offsets))
+		op.out.Records = slices.Grow(op.out.Records, len(c.Offsets))
 		// avoids two allocations per offset
 		records := make([]OffsetCommitRecord, len(c.Offsets))
 		values := make([]kmsg.OffsetCommitValue, len(c.Offsets))
-		commitErr := cmp.Or(t.membership().validateCommit(t, c), c.checkSize())
+		commitErr := cmp.Or(op.membership().validateCommit(op, c), c.checkSize())
 		for i, o := range c.Offsets {
 			switch {
 			case commitErr != errcode.None:
 				codes[i] = commitErr
-			case len(o.Metadata) > t.cfg.OffsetMetadataBytesMax:
+			case len(o.Metadata) > op.cfg.OffsetMetadataBytesMax:
 				codes[i] = errcode.OffsetMetadataTooLarge
 			default:
-				values[i] = t.newOffsetValue(c, o)
-				records[i] = OffsetCommitRecord{ID: t.id, Partition: o.Partition, Value: &values[i]}
-				t.appendRecord(&records[i])
+				values[i] = op.newOffsetValue(c, o)
+				records[i] = OffsetCommitRecord{ID: op.id, Partition: o.Partition, Value: &values[i]}
+				op.appendRecord(&records[i])
 			}
 		}
-		t.reply(to, codes)
+		op.reply(to, codes)
 	})
 }
 
@@ -180,8 +180,8 @@ func (op *groupOp) newOffsetValue(c *Commit, o CommitOffset) kmsg.OffsetCommitVa
 
 // validateCommit checks the sender's membership; the partitions do not matter in a classic group. A
 // valid non-transactional commit also renews the member's session.
-func (c *classicGroup) validateCommit(t *groupOp, commit *Commit) errcode.Code {
-	return t.classicOp().checkCommit(commit)
+func (c *classicGroup) validateCommit(op *groupOp, commit *Commit) errcode.Code {
+	return op.classicOp().checkCommit(commit)
 }
 
 func (op classicOp) checkCommit(c *Commit) errcode.Code {
@@ -299,31 +299,31 @@ type DeleteOffsetsResult struct {
 // DeleteOffsets handles OffsetDelete for one group. It rejects partitions of subscribed topics, and
 // all partitions if the subscriptions cannot be decoded.
 func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partitions []moldau.TopicPartition) Output {
-	return gs.runOp(gs.getOrNew(id), now, func(t *groupOp) {
-		subscribed, all := t.membership().subscribedTopics()
-		protocol := t.membership().memberProtocolType()
+	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
+		subscribed, all := op.membership().subscribedTopics()
+		protocol := op.membership().memberProtocolType()
 		switch {
-		case !t.exists():
-			t.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})
+		case !op.exists():
+			op.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})
 			return
-		case t.membership().groupState() == Empty:
+		case op.membership().groupState() == Empty:
 			subscribed, all = nil, true
 		case protocol != consumerProtocolType:
-			t.reply(to, DeleteOffsetsResult{Code: errcode.NonEmptyGroup})
+			op.reply(to, DeleteOffsetsResult{Code: errcode.NonEmptyGroup})
 			return
 		}
-		t.out.NonAtomic = true
+		op.out.NonAtomic = true
 		codes := make([]errcode.Code, len(partitions))
 		deleted := map[moldau.TopicPartition]bool{}
 		for i, tp := range partitions {
-			if _, known := t.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
+			if _, known := op.offsets.byPartition[tp]; !all || slices.Contains(subscribed, tp.Topic) {
 				codes[i] = errcode.GroupSubscribedToTopic
-			} else if !deleted[tp] && (known || t.offsets.hasPending(tp)) {
+			} else if !deleted[tp] && (known || op.offsets.hasPending(tp)) {
 				deleted[tp] = true
-				t.appendRecord(&OffsetCommitRecord{ID: t.id, Partition: tp})
+				op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
 			}
 		}
-		t.reply(to, DeleteOffsetsResult{Codes: codes})
+		op.reply(to, DeleteOffsetsResult{Codes: codes})
 	})
 }
 
@@ -335,12 +335,12 @@ func (c *classicGroup) subscribedTopics() (topics []string, all bool) {
 	all = c.protocolType == consumerProtocolType
 	for _, m := range c.members {
 		for _, p := range m.protocols {
-			var s kmsg.ConsumerMemberMetadata
-			if !all || s.ReadFrom(p.metadata) != nil {
+			var subscription kmsg.ConsumerMemberMetadata
+			if !all || subscription.ReadFrom(p.metadata) != nil {
 				all = false
 				continue
 			}
-			topics = append(topics, s.Topics...)
+			topics = append(topics, subscription.Topics...)
 		}
 	}
 	slices.Sort(topics)

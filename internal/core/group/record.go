@@ -173,13 +173,13 @@ func decodeConsumerGroupRecord(key, value []byte) (Record, bool, error) {
 	if err != nil || !known {
 		return nil, false, err
 	}
-	k := &ConsumerGroupRecord{ID: group, Kind: kind, Name: name}
+	r := &ConsumerGroupRecord{ID: group, Kind: kind, Name: name}
 	if value != nil {
-		if k.Value, err = schema.DecodeGroupValue(kind, value); err != nil {
+		if r.Value, err = schema.DecodeGroupValue(kind, value); err != nil {
 			return nil, false, fmt.Errorf("group %q, %q: %w", group, name, err)
 		}
 	}
-	return k, true, nil
+	return r, true, nil
 }
 
 func decodeOffsetCommit(key, value []byte) (Record, error) {
@@ -203,13 +203,13 @@ func decodeGroupMetadata(key, value []byte) (Record, error) {
 	if err := k.ReadFrom(key); err != nil {
 		return nil, fmt.Errorf("decode group metadata key: %w", err)
 	}
-	s := &GroupMetadataRecord{ID: k.Group}
+	r := &GroupMetadataRecord{ID: k.Group}
 	if value == nil {
-		return s, nil
+		return r, nil
 	}
-	s.Value = new(kmsg.GroupMetadataValue)
-	if err := s.Value.ReadFrom(bytes.Clone(value)); err != nil { // ReadFrom aliases its input
-		return nil, fmt.Errorf("group %q: %w", s.ID, err)
+	r.Value = new(kmsg.GroupMetadataValue)
+	if err := r.Value.ReadFrom(bytes.Clone(value)); err != nil { // ReadFrom aliases its input
+		return nil, fmt.Errorf("group %q: %w", r.ID, err)
 	}
-	return s, nil
+	return r, nil
 }

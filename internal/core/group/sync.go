@@ -14,15 +14,15 @@ import (
 // any member receives its part (G-5). The reply is a *kmsg.SyncGroupResponse and may come from a
 // later operation.
 func (gs *Groups) Sync(now time.Time, to rsm.Ticket, req *kmsg.SyncGroupRequest) Output {
-	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
-		t.out.After = t.lastMembershipRecord // the response does not depend on offsets
-		t.classicProtocol().sync(t, to, req)
+	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
+		op.out.After = op.lastMembershipRecord // the response does not depend on offsets
+		op.classicProtocol().sync(op, to, req)
 	})
 }
 
-func (c *classicGroup) sync(t *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
-	if code := t.classicOp().syncMember(to, req); code != errcode.None {
-		t.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
+func (c *classicGroup) sync(op *groupOp, to rsm.Ticket, req *kmsg.SyncGroupRequest) {
+	if code := op.classicOp().syncMember(to, req); code != errcode.None {
+		op.reply(to, &kmsg.SyncGroupResponse{ErrorCode: int16(code)})
 	}
 }
 
@@ -121,17 +121,17 @@ func (op classicOp) failSync(m *member, code errcode.Code) {
 // Heartbeat handles the classic Heartbeat request. It renews the member's session, and replies with
 // REBALANCE_IN_PROGRESS if the member must rejoin.
 func (gs *Groups) Heartbeat(now time.Time, to rsm.Ticket, req *kmsg.HeartbeatRequest) Output {
-	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) {
-		code := t.classicProtocol().heartbeat(t, req)
-		t.out.After = t.lastMembershipRecord
+	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
+		code := op.classicProtocol().heartbeat(op, req)
+		op.out.After = op.lastMembershipRecord
 		if code == errcode.None || code == errcode.RebalanceInProgress {
-			t.out.After = noOffset // these tell the member nothing that a lost record could take back
+			op.out.After = noOffset // these tell the member nothing that a lost record could take back
 		}
-		t.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(code)})
+		op.reply(to, &kmsg.HeartbeatResponse{ErrorCode: int16(code)})
 	})
 }
 
-func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
+func (c *classicGroup) heartbeat(op *groupOp, req *kmsg.HeartbeatRequest) errcode.Code {
 	m, code := c.validateMember(req.MemberID, req.InstanceID)
 	switch {
 	case code != errcode.None:
@@ -141,7 +141,7 @@ func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode
 	case c.state == Empty:
 		return errcode.UnknownMemberID
 	}
-	m.renewSession(t.now)
+	m.renewSession(op.now)
 	if c.state == Preparing {
 		return errcode.RebalanceInProgress
 	}
@@ -151,18 +151,20 @@ func (c *classicGroup) heartbeat(t *groupOp, req *kmsg.HeartbeatRequest) errcode
 // Leave handles LeaveGroup. A member is named by its member ID or, if an administrator removes it,
 // by its instance ID alone (G-7).
 func (gs *Groups) Leave(now time.Time, to rsm.Ticket, req *kmsg.LeaveGroupRequest) Output {
-	return gs.runOp(gs.getOrNew(req.Group), now, func(t *groupOp) { t.reply(to, t.classicProtocol().leave(t, req)) })
+	return gs.runOp(gs.getOrNew(req.Group), now, func(op *groupOp) {
+		op.reply(to, op.classicProtocol().leave(op, req))
+	})
 }
 
-func (c *classicGroup) leave(t *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
+func (c *classicGroup) leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
 	if req.Version < 3 {
-		r.ErrorCode = int16(t.classicOp().leaveMember(req.MemberID, nil, nil))
+		r.ErrorCode = int16(op.classicOp().leaveMember(req.MemberID, nil, nil))
 	}
 	for _, m := range req.Members {
 		lm := kmsg.NewLeaveGroupResponseMember()
 		lm.MemberID, lm.InstanceID = m.MemberID, m.InstanceID
-		lm.ErrorCode = int16(t.classicOp().leaveMember(m.MemberID, m.InstanceID, m.Reason))
+		lm.ErrorCode = int16(op.classicOp().leaveMember(m.MemberID, m.InstanceID, m.Reason))
 		r.Members = append(r.Members, lm)
 	}
 	return r

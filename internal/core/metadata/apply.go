@@ -19,12 +19,18 @@ import (
 func (im *Image) Apply(offset moldau.Offset, epoch ident.LeaderEpoch, recs []schema.Record) (*Image, *Delta) {
 	next := *im
 	next.offset, next.epoch = offset, epoch
-	e := imageBuilder{im: &next, topics: map[ident.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
+	ib := imageBuilder{im: &next, topics: map[ident.TopicID]*Topic{}, configs: map[Resource]map[string]string{}}
 	for _, r := range recs {
-		e.apply(r)
+		ib.apply(r)
 		next.history.add(r, epoch, offset)
 	}
-	return e.im, &Delta{Old: im, New: e.im, topics: e.topicOrder, resources: e.configOrder, remoteLogs: e.remoteLogs}
+	return ib.im, &Delta{
+		Old:        im,
+		New:        ib.im,
+		topics:     ib.topicOrder,
+		resources:  ib.configOrder,
+		remoteLogs: ib.remoteLogs,
+	}
 }
 
 // imageBuilder builds the next Image by copy-on-write. It modifies its own copies in place until

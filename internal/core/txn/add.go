@@ -100,13 +100,13 @@ func (t *txnOp) addToTransaction(req *Add) {
 	// synced. If a crash removed it, the commit of the new transaction would look like a retry, and
 	// markers of the old transaction could commit part of the new one.
 	t.out.Sync = t.state == CompleteCommit && t.version < transactionV2
-	t.emitRecord(func(x *txn) {
-		if x.state != Ongoing {
-			x.started, x.partitions = t.now, nil
+	t.emitRecord(func(tx *txn) {
+		if tx.state != Ongoing {
+			tx.started, tx.partitions = t.now, nil
 		}
-		x.state, x.version = Ongoing, req.Version
-		x.partitions = slices.Concat(x.partitions, req.Partitions)
-		slices.SortFunc(x.partitions, comparePartitions)
-		x.partitions = slices.Compact(x.partitions)
+		tx.state, tx.version = Ongoing, req.Version
+		tx.partitions = slices.Concat(tx.partitions, req.Partitions)
+		slices.SortFunc(tx.partitions, comparePartitions)
+		tx.partitions = slices.Compact(tx.partitions)
 	})
 }

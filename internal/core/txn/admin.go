@@ -58,24 +58,24 @@ type Filter struct {
 func (ts *Transactions) List(now time.Time, ticket rsm.Ticket, f *Filter) Output {
 	out := Output{After: noOffset}
 	list := []kmsg.ListTransactionsResponseTransactionState{}
-	for _, x := range ts.allCommitted() {
-		if !f.matches(x, now) {
+	for _, tx := range ts.allCommitted() {
+		if !f.matches(tx, now) {
 			continue
 		}
 		list = append(list, kmsg.ListTransactionsResponseTransactionState{
-			TransactionalID:  x.id,
-			ProducerID:       int64(x.producer.ID),
-			TransactionState: x.state.String(),
+			TransactionalID:  tx.id,
+			ProducerID:       int64(tx.producer.ID),
+			TransactionState: tx.state.String(),
 		})
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: list}}
 	return out
 }
 
-func (f *Filter) matches(x *txn, now time.Time) bool {
-	matchesState := len(f.States) == 0 || slices.Contains(f.States, x.state.String())
-	matchesProducer := len(f.Producers) == 0 || slices.Contains(f.Producers, int64(x.producer.ID))
-	matchesDuration := f.MinDuration < 0 || now.Sub(x.started) > f.MinDuration
+func (f *Filter) matches(tx *txn, now time.Time) bool {
+	matchesState := len(f.States) == 0 || slices.Contains(f.States, tx.state.String())
+	matchesProducer := len(f.Producers) == 0 || slices.Contains(f.Producers, int64(tx.producer.ID))
+	matchesDuration := f.MinDuration < 0 || now.Sub(tx.started) > f.MinDuration
 	return matchesState && matchesProducer && matchesDuration
 }
 
@@ -93,12 +93,12 @@ type Participant struct {
 func (ts *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset, Records: []Record{leadershipProof()}, ProofOnly: true}
 	known := make([]bool, len(list))
-	for _, x := range ts.byID { // order does not matter: each ID is checked independently
-		if x.state != Ongoing && !x.isPreparing() {
+	for _, tx := range ts.byID { // order does not matter: each ID is checked independently
+		if tx.state != Ongoing && !tx.isPreparing() {
 			continue
 		}
 		for i, o := range list {
-			known[i] = known[i] || (x.producer.ID == o.Producer && x.hasPartitions(o.Partition))
+			known[i] = known[i] || (tx.producer.ID == o.Producer && tx.hasPartitions(o.Partition))
 		}
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: known}}
@@ -115,9 +115,9 @@ type Counts struct {
 // Count returns the counts that are exported as metrics.
 func (ts *Transactions) Count() Counts {
 	c := Counts{ByState: map[State]int{}}
-	for _, x := range ts.byID { // order does not matter: they are counted
-		c.ByState[x.state]++
-		c.Deferred += len(x.deferred)
+	for _, tx := range ts.byID { // order does not matter: they are counted
+		c.ByState[tx.state]++
+		c.Deferred += len(tx.deferred)
 	}
 	return c
 }

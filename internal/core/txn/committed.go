@@ -10,11 +10,11 @@ import (
 // Committed implements rsm.Machine.
 func (ts *Transactions) Committed(end moldau.Offset) { ts.undo.Commit(end) }
 
-// saveState keeps the state of x until the record at an offset, which changes it, is committed. A
+// saveState keeps the state of tx until the record at an offset, which changes it, is committed. A
 // shallow copy is enough, because replaying a record replaces the slices.
-func (ts *Transactions) saveState(at moldau.Offset, x *txn) {
+func (ts *Transactions) saveState(at moldau.Offset, tx *txn) {
 	if ts.undo.IsActive() {
-		ts.undo.Add(at, x.id, *x)
+		ts.undo.Add(at, tx.id, *tx)
 	}
 }
 
@@ -31,9 +31,9 @@ func (ts *Transactions) findCommitted(id string) *txn {
 func (ts *Transactions) allCommitted() []*txn {
 	replaced := ts.undo.Replaced(func(string) bool { return true })
 	var list []*txn
-	for id, x := range ts.byID { // order does not matter: they are sorted below
+	for id, tx := range ts.byID { // order does not matter: they are sorted below
 		if _, ok := replaced[id]; !ok {
-			list = append(list, x)
+			list = append(list, tx)
 		}
 	}
 	for _, x := range replaced { // order does not matter: they are sorted below

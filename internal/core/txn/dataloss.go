@@ -61,34 +61,34 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 	}
 	ts.recovered[loss.ID] = !loss.ID.IsZero()
 	open, unreadable := loss.openProducers()
-	for _, x := range ts.sorted() {
-		commitLost := x.confirmsCommit() && loss.affectsCommit(x, now)
+	for _, tx := range ts.sorted() {
+		commitLost := tx.confirmsCommit() && loss.affectsCommit(tx, now)
 		// An earlier transaction that lost its marker would become part of the producer's next one.
 		// That is not a reason to abort an intact transaction unless such a transaction is known.
-		markerLost := open[x.producer.ID] || (unreadable && x.state != Ongoing)
-		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(x.partitions, loss.affects)
-		alreadyFenced := x.needsNewProducerID() && x.state != Ongoing
+		markerLost := open[tx.producer.ID] || (unreadable && tx.state != Ongoing)
+		affected := !loss.StateIntact || markerLost || slices.ContainsFunc(tx.partitions, loss.affects)
+		alreadyFenced := tx.needsNewProducerID() && tx.state != Ongoing
 		mustFence := affected && !alreadyFenced
 		if !commitLost && !mustFence {
 			continue
 		}
-		after := *x
+		after := *tx
 		after.previous = ident.NoProducer
 		switch {
-		case x.state == Ongoing:
+		case tx.state == Ongoing:
 			after.state = PrepareAbort
 			after.version = 0
 			after.next = ident.NoProducer
 		case commitLost:
 			after.started = time.Time{} // see confirmsCommit
-			after.partitions = slices.DeleteFunc(slices.Clone(x.partitions), func(tp moldau.TopicPartition) bool {
+			after.partitions = slices.DeleteFunc(slices.Clone(tx.partitions), func(tp moldau.TopicPartition) bool {
 				// A commit marker would end an older transaction there, which may have been
 				// aborted.
-				p := loss.Partitions[tp][x.producer.ID]
-				return p.Open && p.Epoch < x.commit.dataEpoch()
+				p := loss.Partitions[tp][tx.producer.ID]
+				return p.Open && p.Epoch < tx.commit.dataEpoch()
 			})
 		}
-		out.Records = append(out.Records, Record{x.id, after.value(now)})
+		out.Records = append(out.Records, Record{tx.id, after.value(now)})
 	}
 	out.Effects = []any{Recovered{Fenced: len(out.Records)}}
 	return out
@@ -116,25 +116,25 @@ func (l *DataLoss) openProducers() (open map[ident.ProducerID]bool, unreadable b
 
 // affectsCommit reports whether the loss may include records or markers of x's committed
 // transaction. A retried commit must then not be acknowledged.
-func (l *DataLoss) affectsCommit(x *txn, now time.Time) bool {
-	if l.Restored && x.version < transactionV2 {
+func (l *DataLoss) affectsCommit(tx *txn, now time.Time) bool {
+	if l.Restored && tx.version < transactionV2 {
 		return true // possibly a later transaction at the same epoch; see addToTransaction
 	}
-	return slices.ContainsFunc(x.commit.partitions, func(tp moldau.TopicPartition) bool {
+	return slices.ContainsFunc(tx.commit.partitions, func(tp moldau.TopicPartition) bool {
 		producers := l.Partitions[tp]
 		if producers == nil {
 			return false
 		}
-		p, ok := producers[x.commit.marker.ID]
+		p, ok := producers[tx.commit.marker.ID]
 		switch {
 		case !ok:
-			return now.Sub(x.started) < l.ProducerExpiration
-		case p.Open && p.Epoch == x.commit.dataEpoch():
-			return x.state == CompleteCommit // the marker was lost, and is not written again
-		case p.Epoch == x.commit.marker.Epoch && !x.commit.bumped:
-			return int64(p.Timestamp) < x.started.UnixMilli() // the last marker is that of an earlier transaction
+			return now.Sub(tx.started) < l.ProducerExpiration
+		case p.Open && p.Epoch == tx.commit.dataEpoch():
+			return tx.state == CompleteCommit // the marker was lost, and is not written again
+		case p.Epoch == tx.commit.marker.Epoch && !tx.commit.bumped:
+			return int64(p.Timestamp) < tx.started.UnixMilli() // the last marker is that of an earlier transaction
 		}
-		return p.Epoch < x.commit.marker.Epoch
+		return p.Epoch < tx.commit.marker.Epoch
 	})
 }
 

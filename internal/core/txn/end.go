@@ -58,10 +58,10 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	case !t.isCurrentProducer(req.Producer):
 		t.reply(ticket, errorReply(errcode.ProducerFenced))
 	case t.state == Ongoing:
-		t.emitRecord(func(x *txn) {
-			x.state = prepareState(req.Commit)
-			x.version = req.Version
-			x.next = ident.NoProducer
+		t.emitRecord(func(tx *txn) {
+			tx.state = prepareState(req.Commit)
+			tx.version = req.Version
+			tx.next = ident.NoProducer
 		})
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case code == errcode.None:
@@ -121,7 +121,7 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 		}
 		p = rsm.Producer{ID: req.NewProducerID}
 		t.bumpedFrom, t.bumpedTo = req.Producer, p
-		t.emitRecord(func(x *txn) { x.producer, x.previous = p, t.producer.ID })
+		t.emitRecord(func(tx *txn) { tx.producer, tx.previous = p, t.producer.ID })
 	}
 	t.reply(ticket, ProducerReply{Producer: p})
 }
@@ -162,14 +162,14 @@ func (t *txnOp) abortAndFence() { t.prepare(PrepareAbort, transactionV2, ident.N
 
 // prepare emits a Prepare record with the next epoch.
 func (t *txnOp) prepare(state State, version int16, next ident.ProducerID) {
-	t.emitRecord(func(x *txn) {
-		if x.state != Ongoing {
-			x.started, x.partitions = t.now, nil
+	t.emitRecord(func(tx *txn) {
+		if tx.state != Ongoing {
+			tx.started, tx.partitions = t.now, nil
 		}
-		x.state = state
-		x.version = version
-		x.next = next
-		x.producer.Epoch++
+		tx.state = state
+		tx.version = version
+		tx.next = next
+		tx.producer.Epoch++
 	})
 }
 

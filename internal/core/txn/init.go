@@ -90,13 +90,13 @@ func (t *txnOp) assignProducer(ticket rsm.Ticket, req *Init) {
 		p = rsm.Producer{ID: req.NewProducerID}
 	}
 	t.bumpedFrom, t.bumpedTo = req.Expected, p
-	t.emitRecord(func(x *txn) {
-		x.producer = p
-		x.timeout = req.Timeout
-		x.state = Empty
-		x.partitions = nil
-		x.started = time.Time{}
-		x.previous, x.next = t.producer.ID, ident.NoProducer
+	t.emitRecord(func(tx *txn) {
+		tx.producer = p
+		tx.timeout = req.Timeout
+		tx.state = Empty
+		tx.partitions = nil
+		tx.started = time.Time{}
+		tx.previous, tx.next = t.producer.ID, ident.NoProducer
 	})
 	t.reply(ticket, ProducerReply{Producer: p})
 }

@@ -95,12 +95,12 @@ func (t *txnOp) sendMarkers() {
 
 // complete records that all markers are written (T-9).
 func (t *txnOp) complete() {
-	t.emitRecord(func(x *txn) {
-		x.state = completeState(x.state == PrepareCommit)
-		x.partitions = nil
-		if x.next != ident.NoProducer {
-			x.producer = rsm.Producer{ID: x.next}
-			x.next = ident.NoProducer
+	t.emitRecord(func(tx *txn) {
+		tx.state = completeState(tx.state == PrepareCommit)
+		tx.partitions = nil
+		if tx.next != ident.NoProducer {
+			tx.producer = rsm.Producer{ID: tx.next}
+			tx.next = ident.NoProducer
 		}
 	})
 }

@@ -57,27 +57,27 @@ func (ts *Transactions) Replay(offset moldau.Offset, r Record) {
 	if r == leadershipProof() {
 		return // it removes nothing, so no other reply has to wait for it
 	}
-	x := ts.find(r.ID)
-	ts.saveState(offset, x)
+	tx := ts.find(r.ID)
+	ts.saveState(offset, tx)
 	if r.Value == nil {
 		ts.lastRemoval = offset
 		delete(ts.byID, r.ID)
-		ts.deadlines.Cancel(ts.scheduled(x))
+		ts.deadlines.Cancel(ts.scheduled(tx))
 		return
 	}
-	ts.byID[r.ID] = x
-	x.replay(r.Value)
-	x.lastOffset = offset
-	ts.deadlines.Schedule(ts.scheduled(x))
+	ts.byID[r.ID] = tx
+	tx.replay(r.Value)
+	tx.lastOffset = offset
+	ts.deadlines.Schedule(ts.scheduled(tx))
 }
 
 // Loaded implements rsm.Machine. Replay has already scheduled the markers of every prepared
 // transaction. A transaction that a wrong clock has dated in the future times out from now.
 func (ts *Transactions) Loaded(now time.Time) {
 	for _, id := range slices.Sorted(maps.Keys(ts.byID)) {
-		if x := ts.byID[id]; x.state == Ongoing && x.started.After(now) {
-			x.loadedAt = now
-			ts.deadlines.Schedule(ts.scheduled(x))
+		if tx := ts.byID[id]; tx.state == Ongoing && tx.started.After(now) {
+			tx.loadedAt = now
+			ts.deadlines.Schedule(ts.scheduled(tx))
 		}
 	}
 }
@@ -87,28 +87,28 @@ func (ts *Transactions) Deadline() (time.Time, bool) { return ts.deadlines.Next(
 
 // Tick implements rsm.Machine. It handles at most one transactional ID whose deadline has passed.
 func (ts *Transactions) Tick(now time.Time) Output {
-	if x, ok := ts.deadlines.PopExpired(now); ok {
-		return ts.step(x.txn, now, (*txnOp).handleDeadline)
+	if tx, ok := ts.deadlines.PopExpired(now); ok {
+		return ts.step(tx.txn, now, (*txnOp).handleDeadline)
 	}
 	return Output{After: noOffset}
 }
 
-// step runs the command fn on x and reschedules x's deadline.
-func (ts *Transactions) step(x *txn, now time.Time, fn func(*txnOp)) Output {
-	t := &txnOp{txn: x, cfg: &ts.cfg, now: now, out: Output{After: x.lastOffset}}
+// step runs the command fn on tx and reschedules tx's deadline.
+func (ts *Transactions) step(tx *txn, now time.Time, fn func(*txnOp)) Output {
+	t := &txnOp{txn: tx, cfg: &ts.cfg, now: now, out: Output{After: tx.lastOffset}}
 	fn(t)
-	if x.stored {
-		ts.deadlines.Schedule(ts.scheduled(x))
+	if tx.stored {
+		ts.deadlines.Schedule(ts.scheduled(tx))
 	}
 	return t.out
 }
 
-func (ts *Transactions) scheduled(x *txn) scheduledTxn { return scheduledTxn{x, &ts.cfg} }
+func (ts *Transactions) scheduled(tx *txn) scheduledTxn { return scheduledTxn{tx, &ts.cfg} }
 
 // find returns the state of a transactional ID, or a new, unregistered state if the ID is unknown.
 func (ts *Transactions) find(id string) *txn {
-	if x := ts.byID[id]; x != nil {
-		return x
+	if tx := ts.byID[id]; tx != nil {
+		return tx
 	}
 	x := newTxn(id)
 	x.lastOffset = ts.lastRemoval
@@ -118,8 +118,8 @@ func (ts *Transactions) find(id string) *txn {
 // lastOffset returns the offset of the latest record.
 func (ts *Transactions) lastOffset() moldau.Offset {
 	last := ts.lastRemoval
-	for _, x := range ts.byID { // order does not matter: this computes a maximum
-		last = max(last, x.lastOffset)
+	for _, tx := range ts.byID { // order does not matter: this computes a maximum
+		last = max(last, tx.lastOffset)
 	}
 	return last
 }
@@ -127,8 +127,8 @@ func (ts *Transactions) lastOffset() moldau.Offset {
 // sorted returns all transactional IDs in order, so that output is deterministic.
 func (ts *Transactions) sorted() []*txn {
 	list := make([]*txn, 0, len(ts.byID))
-	for _, x := range ts.byID { // order does not matter: they are sorted below
-		list = append(list, x)
+	for _, tx := range ts.byID { // order does not matter: they are sorted below
+		list = append(list, tx)
 	}
 	slices.SortFunc(list, func(a, b *txn) int { return cmp.Compare(a.id, b.id) })
 	return list

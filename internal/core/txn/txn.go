@@ -209,21 +209,21 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 			at, ok = t, true
 		}
 	}
-	x := s.txn
+	tx := s.txn
 	switch {
-	case !x.stored:
+	case !tx.stored:
 		return at, false
-	case x.isPreparing() && x.inFlight == nil:
-		sooner(x.retryAt)
-	case x.isPreparing():
-	case len(x.deferred) > 0:
-		sooner(x.deferred[0].since) // the markers are written, so it is due now
-	case x.state == Ongoing:
-		sooner(x.timeoutAt())
+	case tx.isPreparing() && tx.inFlight == nil:
+		sooner(tx.retryAt)
+	case tx.isPreparing():
+	case len(tx.deferred) > 0:
+		sooner(tx.deferred[0].since) // the markers are written, so it is due now
+	case tx.state == Ongoing:
+		sooner(tx.timeoutAt())
 	default:
-		sooner(x.expiryAt(s.cfg.Expiration))
+		sooner(tx.expiryAt(s.cfg.Expiration))
 	}
-	for _, req := range x.deferred {
+	for _, req := range tx.deferred {
 		sooner(req.deadline)
 	}
 	return at, ok

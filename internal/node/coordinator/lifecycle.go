@@ -14,7 +14,7 @@ import (
 func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 	switch s := l.shards[p.Name.Partition]; {
 	case s == nil:
-	case s.p != p || s.epoch != epoch || s.failed:
+	case s.partition != p || s.epoch != epoch || s.failed:
 		l.discard(s, ErrNotCoordinator)
 	case s.isStalled():
 		l.markDirty(s)
@@ -37,25 +37,25 @@ func (l *loop[M, R]) resign(partition int32) {
 // reload discards a machine that may differ from its log, fails its waiting commands and loads it
 // again.
 func (l *loop[M, R]) reload(s *shard[M, R], cause error) {
-	if l.shards[s.p.Name.Partition] != s {
+	if l.shards[s.partition.Name.Partition] != s {
 		return
 	}
-	l.c.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log",
-		"partition", s.p.Name.String(), "error", cause)
+	l.coordinator.opt.Logger.Warn("reloading coordinator: its in-memory state may be ahead of its log",
+		"partition", s.partition.Name.String(), "error", cause)
 	l.discard(s, ErrAppendFailed)
 	l.reloads++
-	l.startLoad(s.p, s.epoch)
+	l.startLoad(s.partition, s.epoch)
 }
 
 // discard removes s from the loop, cancels its load, and fails its waiting commands with cause.
 func (l *loop[M, R]) discard(s *shard[M, R], cause error) {
 	if s.isStalled() {
-		l.c.stalled.Add(-1)
+		l.coordinator.stalled.Add(-1)
 	}
 	s.active, s.retryAt = false, time.Time{}
 	close(s.ended)
-	delete(l.shards, s.p.Name.Partition)
-	l.tickets.failPartition(s.p.Name.Partition, cause)
+	delete(l.shards, s.partition.Name.Partition)
+	l.tickets.failPartition(s.partition.Name.Partition, cause)
 }
 
 // startLoad creates a shard for p, which must have none, and loads it in the background.
@@ -63,16 +63,16 @@ func (l *loop[M, R]) startLoad(p *partition.Partition, epoch ident.LeaderEpoch) 
 	if l.stopped {
 		return
 	}
-	s := newShard[M, R](l.c.kind, p, epoch)
+	s := newShard[M, R](l.coordinator.kind, p, epoch)
 	l.shards[p.Name.Partition] = s
 	// The goroutine exits when the log has been read, or s is discarded.
-	l.c.opt.Env.Spawn(&l.c.goroutines, "load "+l.c.kind.Name, func() {
-		ld := &loader[M, R]{kind: l.c.kind, p: p, canceled: s.ended}
+	l.coordinator.opt.Env.Spawn(&l.coordinator.goroutines, "load "+l.coordinator.kind.Name, func() {
+		ld := &loader[M, R]{kind: l.coordinator.kind, partition: p, canceled: s.ended}
 		start := l.now()
-		m, end, err := ld.load(l.c.loadSlots)
+		m, end, err := ld.load(l.coordinator.loadSlots)
 		elapsed := l.now().Sub(start)
-		if err == nil && l.c.kind.Prepare != nil {
-			ld.firstCommand = l.c.kind.Prepare(p, s.ended)
+		if err == nil && l.coordinator.kind.Prepare != nil {
+			ld.firstCommand = l.coordinator.kind.Prepare(p, s.ended)
 		}
 		l.inbox.putInternal(func(l *loop[M, R]) {
 			l.loadTimeMax = max(l.loadTimeMax, elapsed)
@@ -85,14 +85,14 @@ func (l *loop[M, R]) startLoad(p *partition.Partition, epoch ident.LeaderEpoch) 
 // the shard as failed. The wait also confirms that the replica is still the leader in the shard's
 // epoch, so the log was not truncated while it was read.
 func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end moldau.Offset, err error) {
-	index := s.p.Name.Partition
+	index := s.partition.Name.Partition
 	switch {
 	case l.shards[index] != s: // the shard was replaced or resigned during the load
 	case s.isDeposed():
 		l.resign(index)
 	case err != nil:
-		l.c.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected",
-			"partition", s.p.Name.String(), "error", err)
+		l.coordinator.opt.Logger.Error("failed to load coordinator; requests for this partition will be rejected",
+			"partition", s.partition.Name.String(), "error", err)
 		s.failed = true
 		l.retryDeferred(index)
 	default:
@@ -106,7 +106,9 @@ func (l *loop[M, R]) finishLoad(s *shard[M, R], ld *loader[M, R], m M, end molda
 }
 
 // isDeposed reports whether the shard's leader epoch has ended.
-func (s *shard[M, R]) isDeposed() bool { return !s.p.IsLeader() || s.p.Epoch() != s.epoch }
+func (s *shard[M, R]) isDeposed() bool {
+	return !s.partition.IsLeader() || s.partition.Epoch() != s.epoch
+}
 
 // activate starts the machine of s, whose log is committed, and retries the commands that waited
 // for the load.
@@ -119,7 +121,7 @@ func (l *loop[M, R]) activate(s *shard[M, R]) {
 		l.runFirstCommand(s, s.firstCommand)
 		s.firstCommand = nil
 	}
-	l.retryDeferred(s.p.Name.Partition)
+	l.retryDeferred(s.partition.Name.Partition)
 }
 
 // runFirstCommand runs the command from Kind.Prepare. Its records are applied one at a time, so
@@ -140,8 +142,9 @@ func (l *loop[M, R]) reportUnreadable(s *shard[M, R], ld *loader[M, R]) {
 	if ld.unreadable == 0 {
 		return
 	}
-	l.c.unreadable.Add(int64(ld.unreadable))
-	l.c.opt.Logger.Error("found unreadable records while loading; their contents are lost: "+l.c.kind.Remedy,
-		"partition", s.p.Name.String(),
+	l.coordinator.unreadable.Add(int64(ld.unreadable))
+	l.coordinator.opt.Logger.Error(
+		"found unreadable records while loading; their contents are lost: "+l.coordinator.kind.Remedy,
+		"partition", s.partition.Name.String(),
 		"records", ld.unreadable, "first", errors.Join(ld.causes...))
 }

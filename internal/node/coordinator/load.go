@@ -14,10 +14,10 @@ import (
 
 // loader replays a log into a new state machine.
 type loader[M rsm.Machine[R], R rsm.Record] struct {
-	kind     Kind[M, R]
-	p        *partition.Partition
-	canceled <-chan struct{}
-	codecs   record.Codecs
+	kind      Kind[M, R]
+	partition *partition.Partition
+	canceled  <-chan struct{}
+	codecs    record.Codecs
 	// firstCommand is the command that Kind.Prepare returned. It runs before any other.
 	firstCommand func(M, time.Time) rsm.Output[R]
 	// unreadable counts the records and batches that could not be decoded. causes holds the first
@@ -34,12 +34,12 @@ type loader[M rsm.Machine[R], R rsm.Record] struct {
 // corruption.
 func (ld *loader[M, R]) load(slots chan struct{}) (m M, end moldau.Offset, err error) {
 	select {
-	case <-ld.p.Loaded():
+	case <-ld.partition.Loaded():
 	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
 	select {
-	case <-ld.p.Writable(): // wait here so that the loop never blocks on an append
+	case <-ld.partition.Writable(): // wait here so that the loop never blocks on an append
 	case <-ld.canceled:
 		return m, 0, ErrNotCoordinator
 	}
@@ -49,13 +49,13 @@ func (ld *loader[M, R]) load(slots chan struct{}) (m M, end moldau.Offset, err e
 		return m, 0, ErrNotCoordinator
 	}
 	defer func() { <-slots }()
-	log := ld.p.Log()
+	log := ld.partition.Log()
 	if log == nil {
-		return m, 0, fmt.Errorf("partition %v: %w", ld.p.Name, partition.ErrOffline)
+		return m, 0, fmt.Errorf("partition %v: %w", ld.partition.Name, partition.ErrOffline)
 	}
 	m, end, err = ld.read(log)
 	if errors.Is(err, commitlog.ErrCorrupt) {
-		ld.p.ReportCorruption(err) // another replica takes over, if there is one
+		ld.partition.ReportCorruption(err) // another replica takes over, if there is one
 	}
 	return m, end, err
 }
@@ -122,7 +122,7 @@ func (ld *loader[M, R]) replay(m M, batches []byte) error {
 		batches = rest
 		if !b.CRCValid() { // log recovery does not check batches that were already synced
 			err := fmt.Errorf("%w: batch at offset %d: checksum mismatch", commitlog.ErrCorrupt, b.BaseOffset())
-			if len(ld.p.Leadership().Replicas) > 1 {
+			if len(ld.partition.Leadership().Replicas) > 1 {
 				return err
 			}
 			ld.recordUnreadable(err)

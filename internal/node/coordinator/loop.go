@@ -20,16 +20,16 @@ import (
 // one batch for each shard that produced records. All fields except inbox are accessed only by the
 // loop's goroutine.
 type loop[M rsm.Machine[R], R rsm.Record] struct {
-	c         *Coordinator[M, R]
-	inbox     *inbox[M, R]
-	tickets   tickets
-	encoder   encoder[R]
-	timer     wakeupTimer
-	shards    map[int32]*shard[M, R]
-	dirty     []*shard[M, R]    // shards to flush at the end of this round
-	deferred  []deferredCommand // commands that wait for a load, ordered by deadline
-	stopped   bool
-	lastRound time.Time
+	coordinator *Coordinator[M, R]
+	inbox       *inbox[M, R]
+	tickets     tickets
+	encoder     encoder[R]
+	timer       wakeupTimer
+	shards      map[int32]*shard[M, R]
+	dirty       []*shard[M, R]    // shards to flush at the end of this round
+	deferred    []deferredCommand // commands that wait for a load, ordered by deadline
+	stopped     bool
+	lastRound   time.Time
 
 	// For rsm.Stats.
 	reloads, rejectedAppends int
@@ -39,15 +39,15 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 func newLoop[M rsm.Machine[R], R rsm.Record](c *Coordinator[M, R]) *loop[M, R] {
 	in := newInbox[M, R]()
 	return &loop[M, R]{
-		c:       c,
-		inbox:   in,
-		timer:   wakeupTimer{clock: c.opt.Env.ClusterClock(), fire: func() { in.putInternal((*loop[M, R]).tick) }},
-		shards:  map[int32]*shard[M, R]{},
-		tickets: tickets{holders: map[rsm.Ticket]holder{}},
+		coordinator: c,
+		inbox:       in,
+		timer:       wakeupTimer{clock: c.opt.Env.ClusterClock(), fire: func() { in.putInternal((*loop[M, R]).tick) }},
+		shards:      map[int32]*shard[M, R]{},
+		tickets:     tickets{holders: map[rsm.Ticket]holder{}},
 	}
 }
 
-func (l *loop[M, R]) now() time.Time { return l.c.opt.Env.ClusterClock().Now() }
+func (l *loop[M, R]) now() time.Time { return l.coordinator.opt.Env.ClusterClock().Now() }
 
 // run executes rounds until the inbox is closed, and then fails all remaining commands.
 func (l *loop[M, R]) run() {
@@ -57,7 +57,7 @@ func (l *loop[M, R]) run() {
 	}
 	l.stopped = true
 	for _, s := range l.sortedShards() {
-		l.resign(s.p.Name.Partition)
+		l.resign(s.partition.Name.Partition)
 	}
 	for _, job := range jobs {
 		job(l) // with no shards left, a command fails with ErrNotCoordinator
@@ -76,7 +76,7 @@ func (l *loop[M, R]) runRound(jobs []func(*loop[M, R])) {
 // sortedShards returns the shards ordered by partition index.
 func (l *loop[M, R]) sortedShards() []*shard[M, R] {
 	return slices.SortedFunc(maps.Values(l.shards), func(a, b *shard[M, R]) int {
-		return cmp.Compare(a.p.Name.Partition, b.p.Name.Partition)
+		return cmp.Compare(a.partition.Name.Partition, b.partition.Name.Partition)
 	})
 }
 
@@ -124,7 +124,7 @@ func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], e
 	case l.checkAppendable(s):
 	case l.shards[partition] != s:
 		return nil, ErrNotCoordinator // checkAppendable has resigned
-	case access == Writes || !s.p.Online() || s.batch.Size() >= batchFlushBytes:
+	case access == Writes || !s.partition.Online() || s.batch.Size() >= batchFlushBytes:
 		// Reject the command before it modifies the machine, because its records could not be
 		// written.
 		return nil, ErrAppendFailed
@@ -164,7 +164,7 @@ func (l *loop[M, R]) appendTxnBatch(s *shard[M, R], ticket rsm.Ticket, build fun
 		return
 	}
 	txn.opts.ExpectedEpoch = &s.epoch
-	if code, err := s.p.CheckAppend(txn.opts, txn.batch); code != errcode.None {
+	if code, err := s.partition.CheckAppend(txn.opts, txn.batch); code != errcode.None {
 		l.failOutput(ticket, txn.output.replies, &AppendError{code, err})
 		return
 	}
@@ -266,14 +266,14 @@ func (l *loop[M, R]) flushShard(s *shard[M, R]) {
 
 // awaitCommit arranges for onCommit to be called for all records that s has loaded or appended.
 func (l *loop[M, R]) awaitCommit(s *shard[M, R]) {
-	if pending, code := s.p.AwaitCommit(s.epoch, s.next, commitWaiter[M, R]{l, s, s.next}); !pending {
+	if pending, code := s.partition.AwaitCommit(s.epoch, s.next, commitWaiter[M, R]{l, s, s.next}); !pending {
 		l.onCommit(s, s.next, code)
 	}
 }
 
 // onCommit handles the outcome of waiting for the records below end.
 func (l *loop[M, R]) onCommit(s *shard[M, R], end moldau.Offset, code errcode.Code) {
-	if l.shards[s.p.Name.Partition] != s {
+	if l.shards[s.partition.Name.Partition] != s {
 		return
 	}
 	if code != errcode.None {
@@ -296,7 +296,7 @@ func (l *loop[M, R]) recoverFrom(s *shard[M, R], cause error) {
 		l.rejectedAppends++
 		l.stall(s, cause)
 	case errors.As(cause, &rejection) && rejection.Code == errcode.NotLeaderOrFollower:
-		l.resign(s.p.Name.Partition)
+		l.resign(s.partition.Name.Partition)
 	default:
 		l.reload(s, cause)
 	}
@@ -317,7 +317,7 @@ func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
 			l.tickets.respond(r.To, r.Response)
 		}
 		for _, e := range out.effects {
-			l.c.kind.Effect(s.p.Name.Partition, s.epoch, e)
+			l.coordinator.kind.Effect(s.partition.Name.Partition, s.epoch, e)
 		}
 	})
 }
@@ -326,8 +326,8 @@ func (l *loop[M, R]) releaseCommitted(s *shard[M, R]) {
 // panic to one shard, and reloads that shard so that no partly applied command remains.
 func (l *loop[M, R]) recoverPanic(s *shard[M, R]) {
 	if recovered := recover(); recovered != nil {
-		l.c.opt.Logger.Error("coordinator panicked; please report this bug",
-			"partition", s.p.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
+		l.coordinator.opt.Logger.Error("coordinator panicked; please report this bug",
+			"partition", s.partition.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
 		l.reload(s, fmt.Errorf("panic: %v", recovered))
 	}
 }

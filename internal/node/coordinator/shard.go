@@ -29,13 +29,13 @@ const commitTimeout = 5 * time.Second
 
 // shard is a partition of the internal topic and its state machine.
 type shard[M rsm.Machine[R], R rsm.Record] struct {
-	kind    Kind[M, R]
-	p       *partition.Partition
-	epoch   ident.LeaderEpoch // the only leader epoch in which the shard appends
-	machine M
-	active  bool          // loaded and not yet discarded
-	failed  bool          // the load failed
-	ended   chan struct{} // closed when the shard is discarded
+	kind      Kind[M, R]
+	partition *partition.Partition
+	epoch     ident.LeaderEpoch // the only leader epoch in which the shard appends
+	machine   M
+	active    bool          // loaded and not yet discarded
+	failed    bool          // the load failed
+	ended     chan struct{} // closed when the shard is discarded
 	// firstCommand is the command that Kind.Prepare returned. It runs on activation.
 	firstCommand func(M, time.Time) rsm.Output[R]
 
@@ -63,7 +63,7 @@ type pendingOutput struct {
 func newShard[M rsm.Machine[R], R rsm.Record](
 	kind Kind[M, R], p *partition.Partition, epoch ident.LeaderEpoch,
 ) *shard[M, R] {
-	return &shard[M, R]{kind: kind, p: p, epoch: epoch, ended: make(chan struct{})}
+	return &shard[M, R]{kind: kind, partition: p, epoch: epoch, ended: make(chan struct{})}
 }
 
 func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
@@ -74,7 +74,7 @@ func (s *shard[M, R]) newBuilder(base moldau.Offset) *record.Builder {
 
 // batchBytesMax returns the topic's max.message.bytes. The output of a Tick is not checked against
 // it.
-func (s *shard[M, R]) batchBytesMax() int { return s.p.Settings().Checks.MessageBytesMax }
+func (s *shard[M, R]) batchBytesMax() int { return s.partition.Settings().Checks.MessageBytesMax }
 
 func (s *shard[M, R]) isStalled() bool { return !s.retryAt.IsZero() }
 
@@ -144,12 +144,14 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 // wraps an *AppendError.
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
 	opts.ExpectedEpoch = &s.epoch
-	appended, code, err := s.p.AppendWith(opts, b, true, commitWaiter[M, R]{l, s, s.next + moldau.Offset(b.Count())}, 0)
+	appended, code, err := s.partition.AppendWith(opts, b, true,
+		commitWaiter[M, R]{l, s, s.next + moldau.Offset(b.Count())}, 0)
 	if code != errcode.None {
-		return fmt.Errorf("append to %v: %w", s.p.Name, &AppendError{code, err})
+		return fmt.Errorf("append to %v: %w", s.partition.Name, &AppendError{code, err})
 	}
 	if appended.Base != s.next { // checked first, because boxing the arguments allocates
-		must.True(false, "coordinator of %v appended at offset %d, expected %d", s.p.Name, appended.Base, s.next)
+		must.True(false, "coordinator of %v appended at offset %d, expected %d",
+			s.partition.Name, appended.Base, s.next)
 	}
 	s.next, s.sync = appended.Last+1, false
 	s.batch.Reset(s.next)
@@ -162,14 +164,14 @@ func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.Append
 // commitWaiter is a partition.Waiter that forwards the outcome for the records below end to the
 // shard's loop.
 type commitWaiter[M rsm.Machine[R], R rsm.Record] struct {
-	l   *loop[M, R]
-	s   *shard[M, R]
-	end moldau.Offset
+	loop  *loop[M, R]
+	shard *shard[M, R]
+	end   moldau.Offset
 }
 
 // Committed implements partition.Waiter.
 func (c commitWaiter[M, R]) Committed(_ int, code errcode.Code) {
-	c.l.inbox.putInternal(func(l *loop[M, R]) { l.onCommit(c.s, c.end, code) })
+	c.loop.inbox.putInternal(func(l *loop[M, R]) { l.onCommit(c.shard, c.end, code) })
 }
 
 // releaseCommitted removes the outputs whose records are committed and passes them to deliver.

@@ -30,7 +30,7 @@ func isRetriable(err error) bool {
 // checkAppendable reports whether s can append. If its partition has stopped accepting records, it
 // stalls or resigns s.
 func (l *loop[M, R]) checkAppendable(s *shard[M, R]) bool {
-	if !s.isStalled() && !s.p.CanAppend() {
+	if !s.isStalled() && !s.partition.CanAppend() {
 		l.stallOrResign(s)
 	}
 	return s.active && !s.isStalled()
@@ -39,10 +39,10 @@ func (l *loop[M, R]) checkAppendable(s *shard[M, R]) bool {
 // stallOrResign handles a partition that accepts no records.
 func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
 	if s.isDeposed() {
-		l.resign(s.p.Name.Partition)
+		l.resign(s.partition.Name.Partition)
 		return
 	}
-	cause := s.p.Failure()
+	cause := s.partition.Failure()
 	if cause == nil {
 		cause = errors.New("it has fewer in-sync replicas than min.insync.replicas")
 	}
@@ -51,19 +51,19 @@ func (l *loop[M, R]) stallOrResign(s *shard[M, R]) {
 
 // stall schedules a retry. The waiting commands fail with ErrAppendFailed, so that clients retry.
 func (l *loop[M, R]) stall(s *shard[M, R], cause error) {
-	if !s.isStalled() && l.c.stalled.Add(1) == 1 {
-		l.c.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
-			"partition", s.p.Name.String(), "error", cause)
+	if !s.isStalled() && l.coordinator.stalled.Add(1) == 1 {
+		l.coordinator.opt.Logger.Warn("coordinator stalled: its log is rejecting appends; retrying automatically",
+			"partition", s.partition.Name.String(), "error", cause)
 	}
 	s.retryAt = l.now().Add(stallRetryBackoff)
-	l.tickets.failPartition(s.p.Name.Partition, ErrAppendFailed)
+	l.tickets.failPartition(s.partition.Name.Partition, ErrAppendFailed)
 	l.scheduleWakeup(s)
 }
 
 // retryStalled ends the stall if the open batch can be appended.
 func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
 	defer l.recoverPanic(s)
-	if !s.p.CanAppend() {
+	if !s.partition.CanAppend() {
 		l.stallOrResign(s)
 		return
 	}
@@ -72,11 +72,12 @@ func (l *loop[M, R]) retryStalled(s *shard[M, R]) {
 		return
 	}
 	s.retryAt = time.Time{}
-	if l.c.stalled.Add(-1) == 0 {
-		l.c.opt.Logger.Info("coordinator resumed: its log is accepting appends again", "partition", s.p.Name.String())
+	if l.coordinator.stalled.Add(-1) == 0 {
+		l.coordinator.opt.Logger.Info("coordinator resumed: its log is accepting appends again",
+			"partition", s.partition.Name.String())
 	}
-	if s.active && l.c.kind.ResetTimeouts != nil {
-		l.c.kind.ResetTimeouts(s.machine, l.now())
+	if s.active && l.coordinator.kind.ResetTimeouts != nil {
+		l.coordinator.kind.ResetTimeouts(s.machine, l.now())
 	}
 	l.awaitCommit(s) // the partition may have failed the earlier waiters
 }

@@ -10,7 +10,7 @@ func (c *Coordinator[M, R]) Each(visit func(partition int32, m M)) {
 	c.eachLoop(func(l *loop[M, R]) {
 		for _, s := range l.sortedShards() {
 			if s.active {
-				visit(s.p.Name.Partition, s.machine)
+				visit(s.partition.Name.Partition, s.machine)
 			}
 		}
 	})

@@ -59,7 +59,7 @@ func (s *shard[M, R]) buildMarkerBatch(m Marker, ticket rsm.Ticket, now time.Tim
 // must be empty.
 func (s *shard[M, R]) appendAndReplay(l *loop[M, R], txn txnBatch[R]) error {
 	must.True(s.batch.Count() == 0, "%d records of %v are still unappended before a transactional batch",
-		s.batch.Count(), s.p.Name)
+		s.batch.Count(), s.partition.Name)
 	baseOffset := s.next
 	if err := s.write(l, txn.batch, txn.opts); err != nil {
 		return err

@@ -165,8 +165,8 @@ func (t queryType[T, R]) run(c *Cluster, q query[T]) map[int32]R {
 	pending.Add(len(q.Partitions))
 	for _, index := range q.Partitions {
 		c.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
-			Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-				return command(index, s, now, ticket)
+			Execute: func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+				return command(index, ts, now, ticket)
 			},
 			Done: func(response any, err error) {
 				defer pending.Done()

@@ -32,9 +32,9 @@ func (r *lossReport) command() txnCommand {
 	for _, p := range r.Partitions {
 		partitions[p.Name] = p.Producers
 	}
-	return func(index int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+	return func(index int32, ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 		restored, lost := r.States[index]
-		return s.Recover(now, ticket, &txn.DataLoss{
+		return ts.Recover(now, ticket, &txn.DataLoss{
 			ID:                 r.ID,
 			StateIntact:        !lost,
 			Restored:           restored,

@@ -111,11 +111,11 @@ func (c *Cluster) checkParticipants(open []txn.Participant) (known []bool, ok bo
 
 func (c *Cluster) participantQuery() queryType[[]txn.Participant, []bool] {
 	return queryType[[]txn.Participant, []bool]{wire.CheckTxnParticipants, func(open []txn.Participant) txnCommand {
-		return func(_ int32, s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+		return func(_ int32, ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			if c.opt.Coordinator.Unreadable() > 0 { // an unreadable record may be the commit
-				return s.CheckParticipants(now, ticket, nil) // an incomplete reply
+				return ts.CheckParticipants(now, ticket, nil) // an incomplete reply
 			}
-			return s.CheckParticipants(now, ticket, open)
+			return ts.CheckParticipants(now, ticket, open)
 		}
 	}}
 }

@@ -128,8 +128,8 @@ const markerReportBackoff = time.Second
 func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written []moldau.TopicPartition) {
 	w.opt.Coordinator.Do(index, coordinator.Command[*txn.Transactions, txn.Record]{
 		Internal: true,
-		Execute: func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
-			return s.OnMarkersWritten(now, ticket, m, written)
+		Execute: func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
+			return ts.OnMarkersWritten(now, ticket, m, written)
 		},
 		Done: func(_ any, err error) {
 			if errors.Is(err, coordinator.ErrAppendFailed) {
@@ -174,28 +174,30 @@ func (w *markerWrite) Committed(index int, code errcode.Code) {
 	w.completeOne()
 }
 
-func (w *MarkerWriter) routeMarker(k *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
+func (w *MarkerWriter) routeMarker(write *markerWrite, i int, m coordinator.Marker, tp moldau.TopicPartition) {
 	p, code := w.opt.Partitions.Led(w.opt.Image().Topic(tp.Topic), tp.Partition, w.opt.Self)
 	switch {
 	case code != errcode.None:
 	case tp.Topic == ident.OffsetsTopic:
 		// Only the group coordinator appends to this topic, and its state machine must see the
 		// marker.
-		w.opt.Groups.WriteMarker(tp.Partition, m, func(err error) { k.Committed(i, markerErrorCode(err)) })
+		w.opt.Groups.WriteMarker(tp.Partition, m, func(err error) { write.Committed(i, markerErrorCode(err)) })
 		return
 	case ident.IsInternalTopic(tp.Topic):
 		code = errcode.InvalidTopicException
 	default:
-		code = w.appendMarker(k, i, m, p)
+		code = w.appendMarker(write, i, m, p)
 		if code == errcode.None {
 			return
 		}
 	}
-	k.Committed(i, code)
+	write.Committed(i, code)
 }
 
 // appendMarker appends m to p. If it returns None, w receives the outcome through Committed.
-func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker, p *partition.Partition) errcode.Code {
+func (w *MarkerWriter) appendMarker(
+	write *markerWrite, i int, m coordinator.Marker, p *partition.Partition,
+) errcode.Code {
 	select {
 	case <-p.Writable():
 	default:
@@ -203,13 +205,13 @@ func (w *MarkerWriter) appendMarker(k *markerWrite, i int, m coordinator.Marker,
 	}
 	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
-	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, k, i)
+	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, write, i)
 	// otherwise the producer has become active again
 	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}
 	if code == errcode.None && !appended.Pending {
-		k.Committed(i, errcode.None)
+		write.Committed(i, errcode.None)
 	}
 	return code
 }

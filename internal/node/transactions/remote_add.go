@@ -78,19 +78,19 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 	}
 	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}
 	for _, e := range batch {
-		x := kmsg.AddPartitionsToTxnRequestTransaction{
+		transaction := kmsg.AddPartitionsToTxnRequestTransaction{
 			TransactionalID: e.ID,
 			ProducerID:      int64(e.Producer.ID),
 			ProducerEpoch:   int16(e.Producer.Epoch),
 			VerifyOnly:      e.VerifyOnly,
 		}
 		for topic, indexes := range byTopic(e.Partitions) {
-			x.Topics = append(x.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{
+			transaction.Topics = append(transaction.Topics, kmsg.AddPartitionsToTxnRequestTransactionTopic{
 				Topic:      topic,
 				Partitions: indexes,
 			})
 		}
-		req.Transactions = append(req.Transactions, x)
+		req.Transactions = append(req.Transactions, transaction)
 	}
 	var results []kmsg.AddPartitionsToTxnResponseTransaction
 	if resp := c.request(to, req); resp != nil {
