@@ -530,3 +530,33 @@ func TestProduceAllocations(t *testing.T) {
 		t.Errorf("%v allocations for one Produce", n)
 	}
 }
+
+func TestFetchAllocations(t *testing.T) {
+	h := newHarness(t)
+	id := h.createTopic("t", 2)
+	call[*kmsg.ProduceResponse](h, produceRequest("t", 0, acksOne, batchOf(t, "some value")), 9)
+	offsets := map[int32]moldau.Offset{0: 0, 1: 0}
+	session := call[*kmsg.FetchResponse](h, fetchRequest(id, 0, 0, offsets), 18).SessionID
+	// The limits include the harness: request encoding, the Call and the authorizer.
+	for _, c := range []struct {
+		name  string
+		req   *kmsg.FetchRequest
+		limit float64
+	}{
+		{name: "sessionless", req: fetchRequest(id, 0, -1, offsets), limit: 35},
+		{name: "incremental", req: fetchRequest(id, session, 0, offsets), limit: 28},
+	} {
+		c.req.SetVersion(18)
+		n := testing.AllocsPerRun(200, func() {
+			if c.req.SessionID != 0 {
+				c.req.SessionEpoch++
+			}
+			if _, err := h.start(c.req).Await(nil); err != nil {
+				t.Fatal(err)
+			}
+		})
+		if n > c.limit {
+			t.Errorf("%v allocations for one %s Fetch, want at most %v", n, c.name, c.limit)
+		}
+	}
+}
