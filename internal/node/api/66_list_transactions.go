@@ -98,8 +98,8 @@ func (h *Handlers) filterTransactionalIDs(resp *kmsg.ListTransactionsResponse, p
 	for i, x := range resp.TransactionStates {
 		ids[i] = x.TransactionalID
 	}
-	matched, err := h.regexes.matchAll(pattern, ids, closed)
-	if err != nil { // after errRegexCanceled the response is not sent
+	matched, err := h.regexLanes.MatchAll(pattern, ids, closed)
+	if err != nil { // after regex.ErrCanceled the response is not sent
 		resp.ErrorCode = int16(errcode.InvalidRegularExpression)
 		return
 	}

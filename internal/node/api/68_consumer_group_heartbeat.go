@@ -68,11 +68,10 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 		return respondFromGroup(h, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
 	// The response must report an invalid expression, so the first time slice of the match (see
-	// regexLanes) runs before the heartbeat is submitted.
+	// package regex) runs before the heartbeat is submitted.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
-		heartbeatReq.Regex, err = h.matchTopics(h.newTopicMatch(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe),
-			closed)
+		heartbeatReq.Regex, err = h.Regexes.TryResolve(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe, closed)
 		if err != nil {
 			return reject(errcode.CoordinatorNotAvailable)
 		}

@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/regex"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/node/tier"
@@ -143,19 +144,28 @@ type Handlers struct {
 
 	shareWarnings, internalTopicWarnings warningLimiter
 
-	regexes     *regexLanes
-	resolutions *regexResolutions
+	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
+	Regexes    *regex.Resolver
+	regexLanes *regex.Lanes
 }
 
 // New returns Handlers that serve every route in the routing table.
 func New(opt Options) *Handlers {
 	h := &Handlers{Options: opt}
-	h.regexes = newRegexLanes(opt.Env.Clock)
-	h.resolutions = newRegexResolutions()
+	h.regexLanes = regex.NewLanes(opt.Env.Clock)
+	h.Regexes = regex.NewResolver(regex.Options{
+		Env:        opt.Env,
+		Logger:     opt.Logger,
+		Lanes:      h.regexLanes,
+		Image:      h.image,
+		AwaitGroup: h.awaitGroup,
+	})
 	h.sessions = newFetchSessionCache(opt.Config.FetchSessions)
 	h.bindRoutes(routes[:])
 	return h
 }
+
+func (h *Handlers) image() *metadata.Image { return h.Metadata.Image() }
 
 // handler processes one request and returns its pending response.
 type handler func(*Handlers, *server.Call) server.Pending

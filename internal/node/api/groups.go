@@ -12,6 +12,7 @@ import (
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/regex"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -211,4 +212,20 @@ func (h *Handlers) authorizeGroup(c *server.Call, op access.Operation, id string
 		return errcode.GroupAuthorizationFailed
 	}
 	return errcode.None
+}
+
+// awaitGroup runs a command that replies with a bool, and waits for the reply.
+func (h *Handlers) awaitGroup(id string, command regex.GroupCommand) (reply bool, err error) {
+	index, code := h.coordinatorPartition(ident.OffsetsTopic, id)
+	if code != errcode.None {
+		return false, coordinator.ErrNotCoordinator
+	}
+	done := make(chan struct{})
+	h.submitToGroupPartition(index, coordinator.Writes, command, func(response any, failure error) {
+		reply, _ = response.(bool)
+		err = failure
+		close(done)
+	})
+	<-done // the coordinator also replies when it stops
+	return reply, err
 }

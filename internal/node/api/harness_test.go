@@ -129,7 +129,7 @@ func newHarness(t testing.TB) *harness {
 		Marker:        group.NewTxnMarker,
 		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
 			if stale, ok := effect.(*group.StaleRegex); ok { // other effects are not handled here
-				h.ResolveRegex(stale)
+				h.Regexes.Resolve(stale)
 			}
 		},
 	}, coordinator.Options{Env: e, Logger: logger, Loops: 2})
@@ -228,7 +228,7 @@ func newHarness(t testing.TB) *harness {
 		}
 		txns.Stop()
 		groups.Stop()
-		h.StopRegexResolutions()
+		h.Regexes.Stop()
 		for _, p := range h.Partitions.All() {
 			if log := p.MarkGone(); log != nil {
 				_ = log.Close()

@@ -1,9 +1,7 @@
 package api
 
 import (
-	"errors"
 	"runtime"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -11,75 +9,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 )
-
-// A regular expression must match the whole name, and an invalid or oversized one is rejected
-// (G-26).
-func TestRegexMatchesWholeNames(t *testing.T) {
-	lanes, names := newRegexLanes(env.Real().Clock), []string{"at", "t", "tt"}
-	for expression, want := range map[string]string{
-		`\Qt`: "t", `t|tt`: "t tt", `^t+?`: "t tt", `a`: "", `.*?`: "at t tt", `[a-z]{1,249}`: "at t tt",
-		`(?i)t` + strings.Repeat(`\p{Lu}?`, 20): "t tt",
-	} {
-		got, err := lanes.matchAll(expression, names, nil)
-		if err != nil || strings.Join(got, " ") != want {
-			t.Errorf("%s matches %q (%v), want %q", expression, got, err, want)
-		}
-	}
-	for _, expression := range []string{
-		"(", "a)(b", strings.Repeat(".{1000}", 200), "(" + strings.Repeat("t", 200) + "){1000,}",
-	} {
-		if _, err := lanes.matchAll(expression, names, nil); err == nil {
-			t.Errorf("%.20s is accepted", expression)
-		}
-	}
-}
-
-// steppingClock advances by one time slice whenever it is read.
-type steppingClock struct {
-	env.Clock
-	now time.Time
-}
-
-func (c *steppingClock) Now() time.Time {
-	c.now = c.now.Add(regexSlice)
-	return c.now
-}
-
-func TestRegexContinuesInSlowLane(t *testing.T) {
-	lanes := newRegexLanes(&steppingClock{})
-	m := newRegexMatch("t.*", []string{"t1", "a", "t2"})
-	if err := lanes.runSlice(m, nil); err != nil || len(m.remaining) != 2 || !m.slow {
-		t.Fatalf("after the first slice: %+v, %v", m, err)
-	}
-	for range regexFastSlots {
-		lanes.fast <- struct{}{}
-	}
-	for !m.isComplete() {
-		if err := lanes.runSlice(m, nil); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if !slices.Equal(m.matched, []string{"t1", "t2"}) {
-		t.Errorf("matched %q", m.matched)
-	}
-	canceled := make(chan struct{})
-	close(canceled)
-	if err := lanes.runSlice(m, canceled); !errors.Is(err, errRegexCanceled) {
-		t.Errorf("a canceled slice returned %v", err)
-	}
-}
-
-func TestRegexThatIsSlowToParseAvoidsFastLane(t *testing.T) {
-	for _, part := range []string{`[B-\x{1E942}]`, "[B-\U0001E942]", `\p{Lu}`, strings.Repeat("t", 300)} {
-		if newRegexMatch("(?i)"+part, nil).slow || !newRegexMatch("(?i)"+strings.Repeat(part, 20), nil).slow {
-			t.Errorf("%.20s: once must use the fast lane, and 20 times the slow lane", part)
-		}
-	}
-}
 
 // expensiveRegex matches names that consist of t. It is too large for the fast lane if a name is
 // long.
@@ -119,7 +51,7 @@ func TestExpensiveRegexDoesNotBlockItsGroup(t *testing.T) {
 	long, short := h.createTopic(strings.Repeat("t", 200), 1), h.createTopic("a", 1)
 	h.createTopic("tt", 1)
 	h.auth.deny = func(a access.Action) bool { return a.Name == "tt" }
-	h.regexes.slow <- struct{}{}
+	h.regexLanes.Slow <- struct{}{}
 
 	expensive := h.joinByRegex("expensive", expensiveRegex)
 	if len(expensive.Assignment.Topics) > 0 {
@@ -130,11 +62,11 @@ func TestExpensiveRegexDoesNotBlockItsGroup(t *testing.T) {
 	})
 	h.awaitAssignment(ordinary, short)
 	expensive = h.consumerHeartbeat("g", "expensive", expensive.MemberEpoch, nil)
-	if n := h.PendingRegexResolutions(); n != 1 {
+	if n := h.Regexes.Pending(); n != 1 {
 		t.Errorf("%d resolutions after two heartbeats, want 1", n)
 	}
 
-	<-h.regexes.slow
+	<-h.regexLanes.Slow
 	h.awaitAssignment(expensive, long)
 }
 
@@ -151,6 +83,6 @@ func TestStopCancelsRegexResolution(t *testing.T) {
 	h := newHarness(t)
 	h.findGroup("g")
 	h.createTopic(strings.Repeat("t", 200), 1)
-	h.regexes.slow <- struct{}{}
+	h.regexLanes.Slow <- struct{}{}
 	h.joinByRegex("m", expensiveRegex)
 }

@@ -420,7 +420,7 @@ func (b *Broker) createComponents(context.Context) error {
 			StaticUsers:           b.sasl.config.StaticUsers(),
 		},
 	})
-	b.onStop(b.api.StopRegexResolutions) // runs after serve's cleanup has stopped the coordinators
+	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
 	b.reporting = b.reportingComponents()
 	return nil
 }

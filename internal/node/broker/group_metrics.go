@@ -47,7 +47,7 @@ func (m groupMetrics) collect() groupSnapshot {
 		g.positions = machine.AppendPositions(g.positions)
 	})
 	g.rebalances = m.b.journal.totals()
-	g.pendingRegexes = m.b.api.PendingRegexResolutions()
+	g.pendingRegexes = m.b.api.Regexes.Pending()
 	return g
 }
 

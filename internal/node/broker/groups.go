@@ -32,7 +32,7 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 			case group.Rebalance:
 				b.journal.add(e)
 			case *group.StaleRegex:
-				b.api.ResolveRegex(e)
+				b.api.Regexes.Resolve(e)
 			}
 		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})
