@@ -97,6 +97,16 @@ var importRules = []importRule{
 		reason:    "a partition joins one log to its replica state and does not know its callers",
 	},
 	{
+		layer:     "internal/node/logreader",
+		mayImport: upToCore + " internal/node/partition internal/node/remotereader",
+		reason:    "logreader knows neither connections nor sessions, so that any kind of request can use it",
+	},
+	{
+		layer:     "internal/node/fetchsession",
+		mayImport: upToProto + " internal/node/partition",
+		reason:    "a fetch session remembers partitions; the handler authorizes and reads them",
+	},
+	{
 		layer:     "internal/node/coordinator",
 		mayImport: upToStore + " internal/core/rsm internal/node/partition",
 		reason:    "the coordinator runtime is independent of the state machines that it runs",

@@ -149,7 +149,7 @@ func newProduceOp(h *Handlers, c *server.Call, req wire.ProduceRequest) *produce
 	return p
 }
 
-// maxWait caps the timeouts of Produce and Fetch requests.
+// maxWait caps the timeout of a Produce request.
 const maxWait = 10 * time.Minute
 
 // recycle returns p to the pool. No other goroutine may hold a reference to p.

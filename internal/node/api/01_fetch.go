@@ -24,12 +24,12 @@ package api
 // read many partitions from there.
 
 import (
-	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/fetchsession"
+	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/node/partition"
-	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -41,37 +41,22 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	f := &fetchOp{
-		handlers:      h,
-		version:       c.Version,
-		caller:        *c.Peer,
-		clientID:      c.ClientID,
-		replica:       req.Replica,
-		replicaEpoch:  req.ReplicaEpoch,
-		readCommitted: req.Isolation == 1,
-		minBytes:      int(req.MinBytes),
-		arrived:       c.Arrived,
-		maxBytes:      min(int(max(req.MaxBytes, 0)), h.Config.FetchMaxBytes),
-		deadline:      c.Arrived.Add(min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, maxWait)),
-	}
-	if f.fromFollower() && !h.authorizeCluster(c, access.ClusterAction) { // CVE-2018-1288
-		f.replica, f.impostor = ident.NoBroker, true
-	}
+	f := h.newFetchOp(c, &req)
 	if f.fromFollower() && h.Health != nil {
-		h.Health.Fetched(f.replica, f.deadline)
-	}
-	if h.rackAwareReads() {
-		f.rack = string(req.Rack)
+		h.Health.Fetched(f.replica, f.reader.Deadline)
 	}
 	if throttle := f.applyQuota(c); throttle > 0 {
 		return server.Now(f.write).Throttled(throttle)
 	}
-	f.minBytes = min(f.minBytes, f.maxBytes)
-	if code := f.attachSession(req); code != errcode.None {
-		f.code = code
+	f.reader.MinBytes = min(int(req.MinBytes), f.reader.MaxBytes)
+	owner := fetchsession.Owner{Replica: f.replica, BrokerEpoch: f.replicaEpoch, Principal: f.caller.Principal}
+	f.session, f.code = h.sessions.NewContext(req, c.Version, owner, c.Arrived, f.bindReplica)
+	if f.code != errcode.None {
 		return server.Now(f.write)
 	}
-	if f.tryComplete(f.minBytes <= 0 || req.MaxWaitMs <= 0) {
+	f.reader.Ready = f.session.Ready()
+	doesNotWait := f.reader.MinBytes <= 0 || req.MaxWaitMs <= 0
+	if f.tryComplete(doesNotWait) {
 		return server.Now(f.write)
 	}
 	pending := server.Poll(f.wait, f.write, f.abandon)
@@ -81,71 +66,78 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	return pending
 }
 
-// fetchOp is the state of one Fetch request.
+// fetchOp is the state of one Fetch request. The session says which partitions to read, and the reader
+// reads them and decides how long to wait.
 type fetchOp struct {
-	handlers      *Handlers
-	version       int16
-	caller        server.Peer
-	clientID      string
-	replica       ident.BrokerID
-	replicaEpoch  ident.BrokerEpoch
-	impostor      bool   // the caller claims to be a follower without permission, and may read nothing
-	rack          string // the consumer's; empty unless follower fetching is enabled
-	readCommitted bool
-	metered       bool // the response is charged to a consumer_byte_rate
-	minBytes      int
-	maxBytes      int
-	arrived       time.Time
-	deadline      time.Time
+	handlers     *Handlers
+	version      int16
+	caller       server.Peer
+	clientID     string
+	replica      ident.BrokerID // negative for a consumer
+	replicaEpoch ident.BrokerEpoch
+	// isUnauthorizedFollower is true if the caller claims to be a follower without permission. It counts
+	// as a consumer that may read nothing.
+	isUnauthorizedFollower bool
+	metered                bool // the response is charged to a consumer_byte_rate
 
-	partitions   *fetchPartitions
-	session      *fetchSession // nil for a sessionless fetch
-	sessionEpoch int32         // of an incremental request
-	full         bool          // the response includes unchanged partitions too
+	session fetchsession.Context
+	reader  logreader.Fetch
+	code    errcode.Code // top-level error
 
-	code         errcode.Code // top-level error
+	// The state of the current attempt. The next attempt reuses the memory.
 	results      []partitionResult
-	bytes        int
 	readyWatches []*partition.Watch
-	loading      []*cachedPartition // partitions that are not ready; see readPartition
 	unfinished   []unfinishedPartition
-	remote       *remoteFetch // nil until a partition is read from the remote log
 }
 
 // unfinishedPartition is a partition that still has data or an error to return after this response,
 // or whose follower is not in the ISR. It must go back on the session's ready list, because no
 // further event may occur to put it there.
 type unfinishedPartition struct {
-	entry *cachedPartition
+	entry *fetchsession.Partition
 	bytes int // record bytes in this response
 }
 
 // partitionResult is the result of reading one partition.
 type partitionResult struct {
-	entry    *cachedPartition
-	part     *partition.Partition // the source of res.Region
-	res      partition.ReadResult
-	redirect ident.BrokerID        // preferred read replica, or NoBroker
-	batches  *remotereader.Batches // replaces res.Region if the records are from the remote log
+	logreader.Result
+	entry  *fetchsession.Partition
+	source *partition.Partition // the replica that was read, or nil
 }
 
-// bytes returns the size of the records.
-func (r *partitionResult) bytes() int { return r.res.Region.Len + r.batches.Len() }
-
-// region returns the records, which must not be empty.
-func (r *partitionResult) region() server.Region {
-	if r.batches != nil {
-		return server.Region{Source: r.batches, Len: r.batches.Len(), Release: r.batches.Release}
+// newFetchOp returns the state of a request, after authorizing a caller that claims to be a follower.
+func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
+	wait := min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, logreader.MaxWait)
+	f := &fetchOp{
+		handlers:     h,
+		version:      c.Version,
+		caller:       *c.Peer,
+		clientID:     c.ClientID,
+		replica:      req.Replica,
+		replicaEpoch: req.ReplicaEpoch,
+		reader: logreader.Fetch{
+			Broker:        &h.reads,
+			MaxBytes:      min(int(max(req.MaxBytes, 0)), h.Config.FetchMaxBytes),
+			Arrived:       c.Arrived,
+			Deadline:      c.Arrived.Add(wait),
+			ReadCommitted: req.Isolation == 1,
+		},
 	}
-	g := r.res.Region
-	return server.Region{
-		File:    g.File(),
-		Pos:     g.Pos,
-		Len:     g.Len,
-		Reads:   g.ReadTracker(),
-		Release: g.Release,
-		Owner:   r.part,
+	if f.fromFollower() && !h.authorizeCluster(c, access.ClusterAction) { // CVE-2018-1288
+		f.replica = ident.NoBroker
+		f.isUnauthorizedFollower = true
 	}
+	if f.fromFollower() {
+		f.reader.OffsetsDelay = h.offsetsDelay()
+		return f
+	}
+	canBeRedirected := c.Version >= 11 && h.rackAwareReads()
+	f.reader.AnyReplica = canBeRedirected || f.replica == debuggingReplica
+	if canBeRedirected {
+		f.reader.Rack = string(req.Rack)
+		f.reader.Listener = c.Listener.Name
+	}
+	return f
 }
 
 // tryComplete reads the partitions and reports whether the response is ready. If the request should
@@ -153,36 +145,16 @@ func (r *partitionResult) region() server.Region {
 // and may still wait for remote storage.
 func (f *fetchOp) tryComplete(force bool) bool {
 	f.results = f.results[:0]
-	f.bytes = 0
-	f.loading = f.loading[:0]
 	f.unfinished = f.unfinished[:0]
-	f.remote.reset()
-	if !f.full && !f.fromFollower() && f.handlers.isTroubled() {
-		f.markLostLeaderships()
-	}
-	if f.full {
-		for _, e := range f.partitions.order {
-			f.addResult(e, force)
+	f.reader.BeginAttempt()
+	if f.session.IsFull() {
+		for _, entry := range f.session.Partitions() {
+			f.addResult(entry, force)
 		}
 	} else {
-		f.readyWatches = f.partitions.ready.Drain(f.readyWatches)
-		moveSkippedFirst(f.readyWatches)
-		for i, w := range f.readyWatches {
-			if f.bytes >= f.maxBytes && f.bytes > 0 {
-				for _, rest := range f.readyWatches[i:] {
-					rest.Mark(1) // keep it on the ready list for the next response
-				}
-				break
-			}
-			f.addResult(w.Entry.(*cachedPartition), force)
-		}
-		if force {
-			for _, e := range f.loading {
-				f.addResult(e, true)
-			}
-		}
+		f.addIncrementalResults(force)
 	}
-	if (f.bytes >= f.minBytes && f.bytes > 0) || f.hasUrgentResult() || (force && !f.extendWaitForRemote()) {
+	if f.reader.IsComplete(force) {
 		f.commitResults()
 		return true
 	}
@@ -190,59 +162,53 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	return false
 }
 
-// moveSkippedFirst moves the partitions whose next batch did not fit into the last response to the
-// front, in their order. Only the first batch of a response may exceed the limits (KIP-74), so a
-// busy partition could otherwise keep a large batch waiting indefinitely.
-func moveSkippedFirst(watches []*partition.Watch) {
-	front := 0
-	for i, w := range watches {
-		if w.Entry.(*cachedPartition).skipped {
-			watches[front], watches[i] = w, watches[front]
-			front++
+// addIncrementalResults reads the partitions on the session's ready list until the response is full.
+func (f *fetchOp) addIncrementalResults(force bool) {
+	if !f.fromFollower() && f.handlers.isTroubled() {
+		f.markLostLeaderships()
+	}
+	f.readyWatches = f.session.Ready().Drain(f.readyWatches)
+	fetchsession.MoveSkippedFirst(f.readyWatches)
+	for _, w := range f.readyWatches {
+		if f.reader.IsFull() {
+			w.Mark(1) // keep it on the ready list for the next response
+			continue
 		}
+		f.addResult(fetchsession.PartitionOf(w), force)
 	}
 }
 
-// hasUrgentResult reports whether a result must be returned without waiting for min_bytes (W-45).
-func (f *fetchOp) hasUrgentResult() bool {
-	for i := range f.results {
-		if f.results[i].isUrgent() {
-			return true
+// markLostLeaderships makes an incremental fetch read the partitions that this broker no longer
+// serves. Nothing else would, because their replicas do not change.
+func (f *fetchOp) markLostLeaderships() {
+	for _, entry := range f.session.Partitions() {
+		p := entry.Replica()
+		if p != nil && p.IsLeader() && f.handlers.hasLostLeadership(p.ID, p.Name.Partition) {
+			entry.MarkReady(1)
 		}
 	}
-	return false
-}
-
-// isUrgent is true for records from the remote log, because more of them exist. It is false for a
-// failed download: clients retry at once, and would flood the broker during an outage of the store.
-func (r *partitionResult) isUrgent() bool {
-	return (r.res.Code != errcode.None && r.res.Remote == nil) || r.res.Diverging ||
-		r.redirect != ident.NoBroker || r.batches != nil
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
 // only those that changed (W-41).
-func (f *fetchOp) addResult(e *cachedPartition, force bool) {
-	if e.forgotten {
+func (f *fetchOp) addResult(entry *fetchsession.Partition, force bool) {
+	if entry.IsForgotten() {
 		return
 	}
-	r, ready := f.readPartition(e)
+	r, ready := f.readPartition(entry)
 	if !ready && !force {
-		if !f.full {
-			f.loading = append(f.loading, e)
-		}
 		return
 	}
-	res := &r.res
-	f.bytes += r.bytes()
-	e.skipped = r.bytes() == 0 && e.Offset < res.End
+	f.reader.Add(&r.Result)
 	// Records count as unread until the client fetches past them. That includes the records in this
 	// response, because the client may request the same offset again.
-	changed := r.isUrgent() || res.Code != errcode.None || r.bytes() > 0
-	if changed || e.Offset < res.End || res.OutOfSync {
-		f.unfinished = append(f.unfinished, unfinishedPartition{e, r.bytes()})
+	hasUnread := entry.Offset < r.End
+	entry.Skipped = hasUnread && r.Bytes() == 0
+	changed := r.IsUrgent() || r.Code != errcode.None || r.Bytes() > 0
+	if changed || hasUnread || r.OutOfSync {
+		f.unfinished = append(f.unfinished, unfinishedPartition{entry, r.Bytes()})
 	}
-	if f.full || changed || e.offsetsChanged(res) {
+	if f.session.IsFull() || changed || entry.OffsetsChanged(&r.ReadResult) {
 		f.results = append(f.results, r)
 	}
 }
@@ -250,208 +216,98 @@ func (f *fetchOp) addResult(e *cachedPartition, force bool) {
 // readPartition reads from one partition. If ready is false, the result is an error that is worth
 // waiting out: the log is still loading, or a follower has learned of an election before this
 // broker. The partition marks its watches when either changes.
-func (f *fetchOp) readPartition(e *cachedPartition) (r partitionResult, ready bool) {
-	r.entry, r.redirect = e, ident.NoBroker
-	p, code := f.handlers.resolveFetchPartition(f, e)
+func (f *fetchOp) readPartition(entry *fetchsession.Partition) (r partitionResult, ready bool) {
+	r.entry = entry
+	p, code := f.resolveReplica(entry)
 	if code != errcode.None {
-		r.res = partition.ErrorResult(code)
+		r.Result = logreader.ErrorResult(code)
 		return r, true
 	}
-	r.part = p
-	if p.IsLeader() && !f.fromFollower() && f.handlers.hasLostLeadership(p.ID, p.Name.Partition) {
-		r.res = partition.ErrorResult(errcode.NotLeaderOrFollower)
-		return r, true
+	r.source = p
+	if f.fromFollower() {
+		r.Result, ready = f.readForFollower(p, entry)
+	} else {
+		r.Result, ready = f.reader.Read(p, positionOf(entry))
 	}
-	if p.Loading() {
-		r.res = partition.ErrorResult(errcode.NotLeaderOrFollower)
-		return r, !p.IsLeader()
+	return r, ready
+}
+
+func positionOf(entry *fetchsession.Partition) logreader.Position {
+	return logreader.Position{
+		Offset:           entry.Offset,
+		LeaderEpoch:      entry.LeaderEpoch,
+		LastFetchedEpoch: entry.LastFetchedEpoch,
+		MaxBytes:         int(entry.MaxBytes),
 	}
-	req := partition.ReadRequest{
-		Offset:           e.Offset,
-		Epoch:            e.LeaderEpoch,
-		LastFetchedEpoch: e.LastFetchedEpoch,
-		MaxBytes:         min(int(max(e.MaxBytes, 0)), max(f.maxBytes-f.bytes, 0)),
-		MinOneBatch:      f.bytes == 0,
-		Committed:        f.readCommitted,
-	}
-	if !f.fromFollower() {
-		f.readRecords(&r, req)
-		return r, true
-	}
-	r.res = f.readForFollower(p, req, e)
-	return r, r.res.Code != errcode.UnknownLeaderEpoch
 }
 
 // commitResults makes the results final. It records the offsets that the client will receive and
 // puts unfinished partitions back on the session's ready list.
 func (f *fetchOp) commitResults() {
-	f.stopWaitingForRemote()
+	f.reader.Close()
 	for i := range f.results {
-		f.results[i].entry.recordSent(&f.results[i].res)
+		r := &f.results[i]
+		r.entry.RecordSent(&r.ReadResult)
 	}
-	if f.session == nil {
-		f.partitions.unwatch()
-		return
-	}
-	for _, u := range f.unfinished {
-		u.entry.watch.Mark(u.bytes)
+	if f.session.HasSession() {
+		f.markUnfinished()
+	} else {
+		f.session.StopWatching()
 	}
 }
 
-// discardResults releases the file regions of the results. For an incremental fetch it puts
-// unfinished partitions back on the ready list.
+// discardResults releases the records of the results. For an incremental fetch it puts unfinished
+// partitions back on the ready list.
 func (f *fetchOp) discardResults() {
 	for i := range f.results {
 		r := &f.results[i]
-		r.res.Region.Release()
-		r.batches.Release()
-		if f.fromFollower() && f.offsetsAreNew(r.entry, &r.res) {
-			r.entry.watch.MarkOffsets()
+		r.Release()
+		if f.fromFollower() && f.offsetsAreNew(r) {
+			r.entry.MarkOffsets()
 		}
 	}
 	clear(f.results)
 	f.results = f.results[:0]
-	if !f.full {
-		for _, u := range f.unfinished {
-			u.entry.watch.Mark(u.bytes)
-		}
+	if !f.session.IsFull() {
+		f.markUnfinished()
+	}
+}
+
+func (f *fetchOp) markUnfinished() {
+	for _, u := range f.unfinished {
+		u.entry.MarkReady(u.bytes)
 	}
 }
 
 // wait blocks until the response is ready or the connection closes.
 func (f *fetchOp) wait(closed <-chan struct{}) {
-	timerEnd := f.deadline
-	timer := f.handlers.Env.Clock.NewTimer(timerEnd.Sub(f.handlers.Env.Clock.Now()))
-	defer timer.Stop()
-	f.partitions.watch() // before reading, so that no append is missed; a no-op for sessions
-	for expired := false; ; {
-		if f.full {
-			// only drains the list; a full fetch reads in request order
-			f.readyWatches = f.partitions.ready.Drain(f.readyWatches)
-		}
-		// in this order: draining clears the interrupt
-		if f.tryComplete(expired) || (f.isWoken() && f.tryComplete(true)) {
-			return
-		}
-		want := f.minBytes // the ready list already counts the available bytes
-		if f.full {
-			want -= f.bytes
-		}
-		if f.fromFollower() {
-			f.partitions.ready.ShortenOnOffsets(timer, f.handlers.offsetsDelay())
-		} else if f.deadline != timerEnd { // a remote read has moved it
-			timerEnd = f.deadline
-			timer.Reset(timerEnd.Sub(f.handlers.Env.Clock.Now()))
-		}
-		expired = false
-		if wake := f.partitions.ready.Wait(want); wake != nil {
-			select {
-			case <-wake:
-			case <-timer.C():
-				expired = true
-			case <-closed:
-				return
-			}
-		}
-		expired = expired || !f.handlers.Env.Clock.Now().Before(f.deadline)
+	f.session.Watch() // before reading, so that no append is missed
+	f.reader.Wait(closed, f.attempt)
+}
+
+// attempt is one attempt of a waiting fetch; see logreader.Fetch.Wait.
+func (f *fetchOp) attempt(expired bool) (complete bool, missingBytes int) {
+	if f.session.IsFull() {
+		// A full fetch reads in request order, and uses the ready list only to wake up.
+		f.readyWatches = f.session.Ready().Drain(f.readyWatches)
 	}
+	if f.tryComplete(expired) {
+		return true, 0
+	}
+	// This check must follow the drain, which clears the interrupt of a WakeFetch.
+	if f.session.IsWoken() && f.tryComplete(true) {
+		return true, 0
+	}
+	if f.session.IsFull() {
+		return false, f.reader.MinBytes - f.reader.Bytes()
+	}
+	return false, f.reader.MinBytes // the ready list already counts the available bytes
 }
 
 // abandon releases the request's resources after its connection has closed.
 func (f *fetchOp) abandon() {
-	f.stopWaitingForRemote()
+	f.reader.Close()
 	f.discardResults()
-	if f.session == nil {
-		f.partitions.unwatch()
-	} else {
-		f.session.release()
-	}
-}
-
-// write encodes the response.
-func (f *fetchOp) write(r *server.Reply) {
-	var w wire.FetchResponse
-	sessionID := int32(0)
-	if f.session != nil {
-		sessionID = f.session.id
-	}
-	r.Mute(f.chargeFetch())
-	w.Begin(r.Buf, f.version, r.ThrottleMillis(), f.code, sessionID, countTopics(f.results))
-	var endpoints []wire.NodeEndpoint
-	for i := 0; i < len(f.results); {
-		n := 1
-		for i+n < len(f.results) && f.results[i+n].entry.sameTopic(f.results[i].entry) {
-			n++
-		}
-		w.Topic(f.results[i].entry.name, f.results[i].entry.id, n)
-		for _, result := range f.results[i : i+n] {
-			r.Outcome(result.res.Code)
-			endpoints = f.writePartition(&w, result, endpoints)
-		}
-		i += n
-	}
-	r.Buf = w.End(endpoints)
-	splice := 0
-	for i := range f.results {
-		if result := &f.results[i]; result.bytes() > 0 {
-			r.SpliceAt(w.Splices[splice].At, result.region())
-			splice++
-		}
-	}
-	if f.session != nil {
-		f.session.release()
-	}
-}
-
-func countTopics(results []partitionResult) int {
-	n := 0
-	for i := range results {
-		if i == 0 || !results[i].entry.sameTopic(results[i-1].entry) {
-			n++
-		}
-	}
-	return n
-}
-
-func (f *fetchOp) writePartition(
-	w *wire.FetchResponse, r partitionResult, endpoints []wire.NodeEndpoint,
-) []wire.NodeEndpoint {
-	out := wire.FetchResult{
-		Index:              r.entry.Index,
-		Code:               r.res.Code,
-		HighWatermark:      r.res.HighWatermark,
-		LastStable:         r.res.LastStableOffset,
-		LogStart:           r.res.LogStartOffset,
-		PreferredReplica:   r.redirect,
-		CompactionRemovals: wire.CompactionRemovals(r.res.CompactionRemovals),
-	}
-	if f.readCommitted && r.res.Code == errcode.None {
-		out.Aborted = make([]wire.AbortedTransaction, len(r.res.Aborted)) // empty, not null (L-29)
-		for i, a := range r.res.Aborted {
-			out.Aborted[i] = wire.AbortedTransaction{ProducerID: a.Producer, FirstOffset: a.First}
-		}
-	}
-	if r.res.Diverging {
-		out.Diverging = &wire.EpochEndOffset{Epoch: r.res.DivergeEpoch, EndOffset: r.res.DivergeEnd}
-	}
-	if r.entry.part != nil {
-		stats := r.entry.part.Stats()
-		stats.FetchRequests.Add(1)
-		if f.fromFollower() {
-			stats.ReplicationBytesOut.Add(int64(r.res.Region.Len))
-			if slices.Contains(r.entry.part.Leadership().NewReplicas, f.replica) {
-				stats.ReassignmentBytesOut.Add(int64(r.res.Region.Len))
-			}
-		} else {
-			stats.BytesOut.Add(int64(r.bytes()))
-		}
-		if r.res.Code != errcode.None {
-			stats.FailedFetch.Add(1)
-		}
-	}
-	if (r.res.Code == errcode.NotLeaderOrFollower || r.res.Code == errcode.FencedLeaderEpoch) && f.version >= 16 {
-		out.Leader, endpoints = f.handlers.leaderHint(f.caller.Listener, r.entry.topicID, r.entry.Index, endpoints)
-	}
-	w.Partition(out, r.bytes())
-	return endpoints
+	f.session.StopWatching()
+	f.session.Release()
 }

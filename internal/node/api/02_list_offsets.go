@@ -30,6 +30,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -252,7 +253,7 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 			match.Timestamp = moldau.NoTimestamp
 		}
 		if t.Start < t.LocalStart {
-			match, err = ol.handlers.Remote.MaxTimestamp(ctx, remoteLog(ol.part, t), match)
+			match, err = ol.handlers.Remote.MaxTimestamp(ctx, logreader.RemoteLog(ol.part, t), match)
 		}
 		// not readable yet means no match; there is no fallback
 		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err
@@ -266,7 +267,7 @@ func (ol *offsetLookup) offsetForTimestamp(
 	ctx context.Context, t partition.Tiers, ts moldau.Timestamp,
 ) (commitlog.TimestampAndOffset, bool, error) {
 	if t.Start < t.LocalStart {
-		match, found, err := ol.handlers.Remote.OffsetForTimestamp(ctx, remoteLog(ol.part, t), ts, ol.end)
+		match, found, err := ol.handlers.Remote.OffsetForTimestamp(ctx, logreader.RemoteLog(ol.part, t), ts, ol.end)
 		if found || err != nil {
 			return match, found, err
 		}

@@ -25,7 +25,9 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/fetchsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
+	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
@@ -140,7 +142,8 @@ type Handlers struct {
 	routes       []Route
 	byKey        [keyEnd]*Route
 	serverRoutes [keyEnd]server.Route
-	sessions     *fetchSessionCache
+	sessions     *fetchsession.Cache
+	reads        logreader.Broker
 
 	shareWarnings, internalTopicWarnings warningLimiter
 
@@ -148,6 +151,8 @@ type Handlers struct {
 	Regexes    *regex.Resolver
 	regexLanes *regex.Lanes
 }
+
+var _ server.Router = (*Handlers)(nil)
 
 // New returns Handlers that serve every route in the routing table.
 func New(opt Options) *Handlers {
@@ -160,9 +165,23 @@ func New(opt Options) *Handlers {
 		Image:      h.image,
 		AwaitGroup: h.awaitGroup,
 	})
-	h.sessions = newFetchSessionCache(opt.Config.FetchSessions)
+	h.sessions = fetchsession.NewCache(opt.Config.FetchSessions, opt.Env.Rand)
+	h.reads = logreader.Broker{
+		Clock:             opt.Env.Clock,
+		Logger:            opt.Logger,
+		Remote:            opt.Remote,
+		Image:             h.image,
+		HasLostLeadership: h.hasLostLeadership,
+		MayBeDeposed:      h.mayBeDeposed,
+	}
 	h.bindRoutes(routes[:])
 	return h
+}
+
+// FetchSessions returns the number of fetch sessions, the total number of partitions in them, and
+// the number of evictions since startup.
+func (h *Handlers) FetchSessions() (count, partitions int, evictions int64) {
+	return h.sessions.Stats()
 }
 
 func (h *Handlers) image() *metadata.Image { return h.Metadata.Image() }

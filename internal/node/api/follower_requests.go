@@ -11,19 +11,8 @@ func wakeFetch(h *Handlers, c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	h.sessions.mu.Lock()
-	s := h.sessions.byID[req.SessionID]
-	h.sessions.mu.Unlock()
-	if s != nil && s.owner.isFollower() {
-		s.wokenEpoch.Store(req.SessionEpoch)
-		s.partitions.ready.Interrupt()
-	}
+	h.sessions.Wake(req.SessionID, req.SessionEpoch)
 	return server.NoResponse()
-}
-
-// isWoken reports whether a WakeFetch has named this request.
-func (f *fetchOp) isWoken() bool {
-	return !f.full && f.session != nil && f.session.wokenEpoch.Load() == f.sessionEpoch
 }
 
 // verifyLog checks records that a follower has found corrupt. The network may be the cause, so the

@@ -94,16 +94,6 @@ func partitionByID(im *metadata.Image, id ident.TopicID, index int32) *metadata.
 	return t.Partitions[index]
 }
 
-// markLostLeaderships makes an incremental fetch read the partitions that this broker no longer
-// serves. Nothing else would, because their replicas do not change.
-func (f *fetchOp) markLostLeaderships() {
-	for _, e := range f.partitions.order {
-		if p := e.part; p != nil && p.IsLeader() && f.handlers.hasLostLeadership(p.ID, p.Name.Partition) {
-			e.watch.Mark(1)
-		}
-	}
-}
-
 // referToOtherBrokers removes this broker from the response to a Metadata request that names topics, if
 // it is isolated and serves none of their partitions.
 // Clients that keep asking the broker to which they are connected then ask another one, which knows

@@ -71,7 +71,7 @@ func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
 		throttle = f.handlers.Quotas.Charge(quota.Fetch, client, 0)
 	}
 	f.metered = throttle == 0
-	f.maxBytes = int(min(float64(f.maxBytes), max(perWindow, 1)))
+	f.reader.MaxBytes = int(min(float64(f.reader.MaxBytes), max(perWindow, 1)))
 	return throttle
 }
 
@@ -80,10 +80,8 @@ func (f *fetchOp) chargeFetch() time.Duration {
 	if !f.metered {
 		return 0
 	}
-	return f.handlers.Quotas.Charge(quota.Fetch, quota.Client{
-		Principal: f.caller.Principal,
-		ClientID:  f.clientID,
-	}, float64(f.bytes))
+	client := quota.Client{Principal: f.caller.Principal, ClientID: f.clientID}
+	return f.handlers.Quotas.Charge(quota.Fetch, client, float64(f.reader.Bytes()))
 }
 
 // mutationMeter charges the partitions that one request creates or deletes to the client's

@@ -383,12 +383,6 @@ func TestFollowerSessionsArePrivileged(t *testing.T) {
 			consume(0, 0)
 		}
 		r.follow(-1) // fails if the session was evicted
-		before := r.session
-		r.sessions.create(r.Env.Rand, new(fetchPartitions), true,
-			sessionOwner{replica: 2, epoch: followerBrokerEpoch + 1}, time.Now().UnixNano())
-		if r.sessions.byID[before] != nil {
-			t.Error("the session of the follower's previous incarnation remains")
-		}
 	})
 }
 

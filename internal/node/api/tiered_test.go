@@ -50,6 +50,7 @@ func withTiers(t *testing.T, test func(h *tieredHarness)) {
 			Settings:    h.Config.Broker.RemoteStorage,
 			IsCommitted: func(remote.Partition, metadata.RemoteSegment) bool { return true },
 		})
+		h.reads.Remote = h.Remote
 		defer h.Remote.Stop()
 		defaults := h.settings
 		h.settings = func(topic string) *partition.Settings {

@@ -1,4 +1,4 @@
-package api
+package logreader
 
 import (
 	"cmp"
@@ -17,21 +17,15 @@ import (
 // limit keeps a consumer of many partitions from downloading chunks that are evicted unread.
 const extraDownloads = 16
 
-// remoteFetch is the state of a fetch that reads from the remote log.
-type remoteFetch struct {
+// remoteState is the state of a fetch that reads from the remote log.
+type remoteState struct {
 	waiter   remotereader.Waiter
 	deadline time.Time // from remote.fetch.max.wait.ms
 	pending  int       // partitions that waited for a download in the current attempt
 }
 
-func (r *remoteFetch) reset() {
-	if r != nil {
-		r.pending = 0
-	}
-}
-
-// remoteLog returns the part of t that only the remote log has.
-func remoteLog(p *partition.Partition, t partition.Tiers) *remotereader.Log {
+// RemoteLog returns the part of t that only the remote log has.
+func RemoteLog(p *partition.Partition, t partition.Tiers) *remotereader.Log {
 	return &remotereader.Log{
 		Partition: remote.Partition{Topic: p.ID, Index: p.Name.Partition},
 		Name:      p.Name,
@@ -42,77 +36,71 @@ func remoteLog(p *partition.Partition, t partition.Tiers) *remotereader.Log {
 
 // readRemote completes a result whose records are in the remote log. It does not wait: if they are
 // not cached, the result stays empty, and the end of the download wakes the fetch.
-func (f *fetchOp) readRemote(r *partitionResult, req partition.ReadRequest) {
+func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.ReadRequest) {
 	if f.remote == nil {
-		f.remote = &remoteFetch{deadline: f.arrived.Add(min(f.handlers.Remote.Settings().FetchMaxWait, maxWait))}
-		f.remote.waiter.Wake = f.partitions.ready.Interrupt
+		wait := min(f.Broker.Remote.Settings().FetchMaxWait, MaxWait)
+		f.remote = &remoteState{deadline: f.Arrived.Add(wait)}
+		f.remote.waiter.Wake = f.Ready.Interrupt
 	}
-	tiers := *r.res.Remote
+	tiers := *r.Remote
 	read := remotereader.Request{
 		Offset:      req.Offset,
-		UpTo:        r.res.End,
+		UpTo:        r.End,
 		MaxBytes:    req.MaxBytes,
 		MinOneBatch: req.MinOneBatch,
 		Committed:   req.Committed,
 	}
-	if f.remote.pending < f.maxBytes/remote.ChunkBytes+extraDownloads {
+	if f.remote.pending < f.MaxBytes/remote.ChunkBytes+extraDownloads {
 		read.Waiter = &f.remote.waiter
 	}
-	res, err := f.handlers.Remote.Read(remoteLog(r.part, tiers), read)
-	if err == nil && res.LocalMarkers > 0 {
+	res, err := f.Broker.Remote.Read(RemoteLog(p, tiers), read)
+	// A transaction in these batches may have its abort marker in the local log.
+	needsLocalMarkers := res.LocalMarkers > 0
+	if err == nil && needsLocalMarkers {
 		var local []commitlog.AbortedTxn
 		local, err = tiers.Local.AbortedIn(res.LocalMarkers, res.Next)
 		res.Aborted = append(res.Aborted, local...)
 	}
 	switch {
-	case res.Exhausted:
+	case res.Exhausted: // compaction has removed the rest of the remote log
 		req.Offset = tiers.LocalStart
 		req.LastFetchedEpoch = ident.NoEpoch
-		f.readRecords(r, req)
-	case res.LocalMarkers > 0 && (tiers.Changed() || r.part.Log() != tiers.Local):
+		f.read(r, p, req)
+	case needsLocalMarkers && (tiers.Changed() || p.Log() != tiers.Local): // the markers may be gone
 		res.Batches.Release()
-		f.readRecords(r, req)
+		f.read(r, p, req)
 	case err != nil:
 		res.Batches.Release()
-		if res.LocalMarkers > 0 {
-			f.handlers.Logger.Error("cannot list aborted transactions for a remote read",
-				"partition", r.part.Name.String(), "error", err)
+		if needsLocalMarkers {
+			f.Broker.Logger.Error("cannot list aborted transactions for a remote read",
+				"partition", p.Name.String(), "error", err)
 		}
-		r.res = partition.ErrorResult(errcode.KafkaStorageError)
-		r.res.Remote = &tiers
-		if f.remote.deadline.Before(f.deadline) {
-			f.deadline = f.remote.deadline
+		*r = ErrorResult(errcode.KafkaStorageError)
+		r.Remote = &tiers // so that the error is not urgent
+		if f.remote.deadline.Before(f.Deadline) {
+			f.Deadline = f.remote.deadline
 		}
 	case res.Pending:
 		f.remote.pending++
 	default:
 		slices.SortFunc(res.Aborted, func(a, b commitlog.AbortedTxn) int { return cmp.Compare(a.First, b.First) })
-		r.batches, r.res.Aborted = res.Batches, res.Aborted
-	}
-}
-
-// readRecords reads a partition for a consumer from the tier that has the offset.
-func (f *fetchOp) readRecords(r *partitionResult, req partition.ReadRequest) {
-	r.res, r.redirect = f.readForConsumer(r.part, req)
-	if r.res.Remote != nil {
-		f.readRemote(r, req)
+		r.Batches = res.Batches
+		r.Aborted = res.Aborted
 	}
 }
 
 // extendWaitForRemote lets a fetch that would be empty wait for its downloads until
 // remote.fetch.max.wait.ms, even if the client asked for a shorter wait (O-43). From then on, any
 // record completes it.
-func (f *fetchOp) extendWaitForRemote() bool {
-	isOnlyRemote := f.remote != nil && f.remote.pending != 0 && f.bytes <= 0
-	if !isOnlyRemote || !f.handlers.Env.Clock.Now().Before(f.remote.deadline) {
+func (f *Fetch) extendWaitForRemote() bool {
+	awaitsDownload := f.remote != nil && f.remote.pending > 0
+	if !awaitsDownload || f.bytes > 0 {
 		return false
 	}
-	f.deadline, f.minBytes = f.remote.deadline, 1
-	return true
-}
-
-func (f *fetchOp) stopWaitingForRemote() {
-	if f.remote != nil {
-		f.handlers.Remote.Forget(&f.remote.waiter)
+	if !f.Broker.Clock.Now().Before(f.remote.deadline) {
+		return false
 	}
+	f.Deadline = f.remote.deadline
+	f.MinBytes = 1
+	return true
 }

@@ -1,0 +1,85 @@
+package api
+
+import (
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/node/fetchsession"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// bindReplica looks up the replica of an entry so that it can be watched. An error is reported later,
+// when the entry is read.
+func (f *fetchOp) bindReplica(entry *fetchsession.Partition) { _, _ = f.resolveReplica(entry) }
+
+// resolveReplica authorizes an entry and returns its replica. It looks the replica up again if the
+// cached one has been removed. The replica checks its role and its followers on every read.
+func (f *fetchOp) resolveReplica(entry *fetchsession.Partition) (*partition.Partition, errcode.Code) {
+	if p := entry.Replica(); p != nil && !p.IsGone() {
+		if !f.authorizeRead(entry.Topic) {
+			return nil, errcode.TopicAuthorizationFailed
+		}
+		return p, errcode.None
+	}
+	entry.Unbind()
+	topic, code := f.resolveTopic(entry)
+	if code != errcode.None {
+		return nil, code
+	}
+	if topic != nil {
+		entry.TopicID, entry.Topic = topic.ID, topic.Name
+	}
+	p, code := f.handlers.Partitions.Hosted(topic, entry.Index)
+	if code != errcode.None {
+		return nil, code
+	}
+	entry.Bind(p)
+	return p, errcode.None
+}
+
+// resolveTopic authorizes and looks up an entry's topic, by ID since v13 and by name before (W-43).
+// For an unknown name, it returns nil without an error.
+func (f *fetchOp) resolveTopic(entry *fetchsession.Partition) (*metadata.Topic, errcode.Code) {
+	im := f.handlers.Metadata.Image()
+	if f.version >= 13 {
+		topic := im.TopicByID(entry.RequestedID)
+		switch {
+		case f.isUnauthorizedFollower:
+			return nil, errcode.TopicAuthorizationFailed
+		case topic == nil:
+			return nil, missingTopicCode(im, entry)
+		case !f.authorizeRead(topic.Name):
+			return nil, errcode.TopicAuthorizationFailed
+		}
+		return topic, errcode.None
+	}
+	if !f.authorizeRead(string(entry.RequestedName)) {
+		return nil, errcode.TopicAuthorizationFailed
+	}
+	return im.Topic(string(entry.RequestedName)), errcode.None
+}
+
+// missingTopicCode returns the error for a topic ID that does not resolve. It distinguishes an ID
+// that never resolved, a deleted topic and a recreated topic.
+func missingTopicCode(im *metadata.Image, entry *fetchsession.Partition) errcode.Code {
+	switch {
+	case entry.Topic == "":
+		return errcode.UnknownTopicID
+	case im.Topic(entry.Topic) == nil:
+		return errcode.UnknownTopicOrPartition
+	}
+	return errcode.InconsistentTopicID
+}
+
+// authorizeRead reports whether the caller may read the topic, and audits a consumer's denial. A
+// follower has been authorized once for the whole request.
+func (f *fetchOp) authorizeRead(topic string) bool {
+	switch {
+	case f.fromFollower():
+		return true
+	case f.isUnauthorizedFollower:
+		return false
+	}
+	return f.handlers.authorizeAction(actionOf(&f.caller, access.Read, access.Topic, topic), wire.Fetch)
+}

@@ -1,0 +1,227 @@
+package fetchsession
+
+import (
+	"cmp"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// Cache holds at most max.incremental.fetch.session.cache.slots sessions. A follower's
+// session takes the slot of any consumer's.
+type Cache struct {
+	slots  int
+	random func([]byte)
+
+	mu   sync.Mutex // guards the fields below
+	byID map[int32]*session
+	// evictions counts the sessions evicted to free a slot.
+	evictions int64
+}
+
+// NewCache returns an empty cache. random fills a slice with the random bytes of a session ID.
+func NewCache(slots int, random func([]byte)) *Cache {
+	return &Cache{slots: slots, random: random, byID: make(map[int32]*session)}
+}
+
+// session is an incremental fetch session (KIP-227). It caches a client's partitions so that
+// requests and responses can omit the unchanged ones.
+type session struct {
+	id           int32
+	usesTopicIDs bool // created by Fetch v13 or later
+	partitions   *partitionSet
+	cache        *Cache
+	owner        Owner
+	wokenEpoch   atomic.Int32 // the request with this epoch does not wait; see Cache.Wake
+
+	// Guarded by cache.mu.
+	epoch     int32 // expected in the next request
+	busy      bool  // a request is in progress
+	removed   bool  // closed or evicted
+	usedAt    int64 // Unix nanoseconds
+	createdAt int64
+	// size is the number of partitions when the session was last idle. The cache must not read
+	// partitions instead, because a busy session's request modifies them without the lock.
+	size int
+}
+
+// Owner identifies the client that created a session.
+type Owner struct {
+	Replica     ident.BrokerID    // negative for a consumer
+	BrokerEpoch ident.BrokerEpoch // of a follower
+	Principal   string
+}
+
+func (o Owner) isFollower() bool { return o.Replica >= 0 }
+
+// evictionAge is the idle time or age, in nanoseconds, after which a session can be evicted (W-42).
+const evictionAge = int64(2 * time.Minute)
+
+// isIdle reports whether the session has had no request for evictionAge. The cache must be locked.
+func (s *session) isIdle(now int64) bool { return now-s.usedAt > evictionAge }
+
+// create adds a session and marks it busy. It returns nil if the cache is full and no session can
+// be evicted.
+func (c *Cache) create(set *partitionSet, usesTopicIDs bool, owner Owner, now int64) *session {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if owner.isFollower() {
+		c.removeAbandonedLocked(owner, now)
+	}
+	if len(c.byID) >= c.slots && !c.evictLocked(len(set.order), owner, now) {
+		return nil
+	}
+	s := &session{
+		usesTopicIDs: usesTopicIDs,
+		partitions:   set,
+		cache:        c,
+		epoch:        1,
+		busy:         true,
+		usedAt:       now,
+		createdAt:    now,
+		owner:        owner,
+		size:         len(set.order),
+	}
+	for s.id == 0 || c.byID[s.id] != nil {
+		var raw [4]byte
+		c.random(raw[:])
+		s.id = int32(raw[0])<<23 | int32(raw[1])<<15 | int32(raw[2])<<7 | int32(raw[3])>>1
+	}
+	c.byID[s.id] = s
+	return s
+}
+
+// removeAbandonedLocked removes the sessions that a follower left behind when it restarted or lost
+// a connection. They are large, and nothing evicts them unless the cache is full.
+func (c *Cache) removeAbandonedLocked(owner Owner, now int64) {
+	for _, s := range c.byID {
+		isAbandoned := s.owner.BrokerEpoch < owner.BrokerEpoch || s.isIdle(now)
+		if s.owner.Replica == owner.Replica && isAbandoned {
+			c.removeLocked(s)
+		}
+	}
+}
+
+// evictLocked tries to free a slot. It evicts the session that has been idle longest, or else the
+// smallest session with fewer than size partitions; the idle time or age must exceed evictionAge.
+// Only a follower can evict a follower's session, and it can evict a consumer's of any size and age.
+//
+// One principal cannot take the cache from the others: its size does not count against a principal with
+// fewer sessions, and as a last resort the principal with the most sessions gives one up.
+func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
+	held := make(map[string]int) // sessions of consumers, by principal
+	for _, s := range c.byID {
+		if !s.owner.isFollower() {
+			held[s.owner.Principal]++
+		}
+	}
+	var idle, small, surplus *session
+	for _, s := range c.byID {
+		if s.owner.isFollower() && !owner.isFollower() {
+			continue
+		}
+		if s.isIdle(now) && (idle == nil || s.usedAt < idle.usedAt) {
+			idle = s
+		}
+		// lead is how many more sessions its principal has than the new owner's.
+		lead := held[s.owner.Principal] - held[owner.Principal]
+		isOld := now-s.createdAt > evictionAge
+		sizeCounts := owner.isFollower() || lead >= 0
+		isOutgrown := isOld && sizeCounts && s.size < size
+		isOutranked := owner.isFollower() && !s.owner.isFollower()
+		if (isOutgrown || isOutranked) && (small == nil || s.size < small.size) {
+			small = s
+		}
+		isSurplus := !s.owner.isFollower() && lead > 1
+		if isSurplus && (surplus == nil || held[s.owner.Principal] > held[surplus.owner.Principal]) {
+			surplus = s
+		}
+	}
+	victim := cmp.Or(idle, small, surplus)
+	if victim == nil {
+		return false
+	}
+	c.evictions++
+	c.removeLocked(victim)
+	return true
+}
+
+// acquire validates an incremental request against its session, advances the epoch and marks the
+// session busy until release.
+func (c *Cache) acquire(
+	id, epoch int32, replica ident.BrokerID, usesTopicIDs bool, now int64,
+) (*session, errcode.Code) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	s := c.byID[id]
+	switch {
+	case s == nil || max(s.owner.Replica, ident.NoBroker) != max(replica, ident.NoBroker):
+		return nil, errcode.FetchSessionIDNotFound
+	case s.usesTopicIDs != usesTopicIDs:
+		return nil, errcode.FetchSessionTopicIDError
+	case s.epoch != epoch || s.busy:
+		return nil, errcode.InvalidFetchSessionEpoch
+	}
+	s.busy = true
+	s.usedAt = now
+	s.epoch++
+	if s.epoch < 0 {
+		s.epoch = 1
+	}
+	return s, errcode.None
+}
+
+// release ends the session's current request. If the session was removed in the meantime, it
+// unregisters the watches.
+func (s *session) release() {
+	s.cache.mu.Lock()
+	defer s.cache.mu.Unlock()
+	s.busy = false
+	s.size = len(s.partitions.order)
+	if s.removed {
+		s.partitions.unwatch()
+	}
+}
+
+// close removes the session if it exists.
+func (c *Cache) close(id int32) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if s := c.byID[id]; s != nil {
+		c.removeLocked(s)
+	}
+}
+
+func (c *Cache) removeLocked(s *session) {
+	delete(c.byID, s.id)
+	s.removed = true
+	if !s.busy {
+		s.partitions.unwatch()
+	}
+}
+
+// Wake makes the request of a follower's session with the given epoch complete without waiting. The
+// request may not have arrived yet.
+func (c *Cache) Wake(id, epoch int32) {
+	c.mu.Lock()
+	s := c.byID[id]
+	c.mu.Unlock()
+	if s != nil && s.owner.isFollower() {
+		s.wokenEpoch.Store(epoch)
+		s.partitions.ready.Interrupt()
+	}
+}
+
+// Stats returns the number of sessions, the total number of partitions in them, and the number of
+// evictions since startup.
+func (c *Cache) Stats() (sessions, partitions int, evictions int64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.byID {
+		partitions += s.size
+	}
+	return len(c.byID), partitions, c.evictions
+}
