@@ -47,7 +47,8 @@ func uploadedLeader(t *testing.T) (h *harness, remote *metadata.RemoteLog, snaps
 func (h *harness) serveDirectory() {
 	h.LogDir().Create = func(p *Partition) { p.FinishCreate(p.Log().Create(p.ID)) }
 	h.LogDir().Checkpoint = func(p *Partition) {
-		if err := p.FinishCheckpoint(true); err != nil {
+		setAsideErr := p.SetAside(func(*commitlog.Log, replica.Discard) error { return nil })
+		if err := errors.Join(setAsideErr, p.FinishCheckpoint(true)); err != nil {
 			h.t.Error(err)
 		}
 	}
