@@ -204,9 +204,8 @@ func hasTimers(n *node) bool {
 // depend on when the commits happen.
 func (g *flowGraph) forceEmitEach() {
 	for _, n := range g.nodes {
-		if !n.table || !slices.ContainsFunc(g.downstream(n)[1:], func(d *node) bool {
-			return g.observesEachUpdate(d, n)
-		}) {
+		observesEachUpdate := func(d *node) bool { return g.observesEachUpdate(d, n) }
+		if !n.table || !slices.ContainsFunc(g.downstream(n)[1:], observesEachUpdate) {
 			continue
 		}
 		stores := n.stores

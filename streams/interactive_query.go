@@ -73,8 +73,8 @@ func (q KeyValueQuery[K, V]) Get(key K) (value V, ok bool, err error) {
 // versioned. Before the history retention, it may find only the latest version.
 func (q KeyValueQuery[K, V]) GetAsOf(key K, at time.Time) (v Version[V], ok bool, err error) {
 	for row, err := range q.q.scan(storeRequest{key: Some[any](key), asOf: Some(timestamp(at))}) {
-		return version[V]{Opt[V]{unbox[V](row.value), err == nil}, row.start,
-			row.end}.export(func(v V) V { return v }), err == nil, err
+		found := version[V]{value: Opt[V]{unbox[V](row.value), err == nil}, start: row.start, end: row.end}
+		return found.export(func(v V) V { return v }), err == nil, err
 	}
 	return v, false, nil
 }
@@ -159,7 +159,9 @@ func findStoreQuery[K, V any](app *App, name string, windowed bool, opts []Query
 	}
 	format := spec.query
 	sameTypes := format.keys.valueType() == reflect.TypeFor[K]() && format.values.valueType() == reflect.TypeFor[V]()
-	if have := format.describe(spec); !sameTypes || windowed != (format.window != nil) {
+	have := format.describe(spec)
+	sameKind := windowed == (format.window != nil)
+	if !sameTypes || !sameKind {
 		function := "QueryKeyValue"
 		if have.Kind == kindWindow || have.Kind == kindSession {
 			function = "QueryWindows"

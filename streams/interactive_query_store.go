@@ -406,7 +406,8 @@ func (q *storeQuery) readHistory(
 			row.start, row.end, _ = sessionLayout.parse(e.Suffix)
 			value, err = q.versions.Decode(e.Value)
 		}
-		row.value, row.timestamp = value.value, row.start
+		row.value = value.value
+		row.timestamp = row.start
 		if err != nil || (value.ok && row.start <= r.asOf.value) {
 			yield(row, q.wrapReadError(err))
 		}

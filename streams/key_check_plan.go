@@ -138,9 +138,8 @@ func (g *keyGroup) chooseEncodings() {
 		return 0
 	}
 	encodings := make(map[reflect.Type]*keyEncoding)
-	for _, n := range slices.SortedStableFunc(slices.Values(g.sources), func(a, b *node) int {
-		return rank(a) - rank(b)
-	}) {
+	byRank := func(a, b *node) int { return rank(a) - rank(b) }
+	for _, n := range slices.SortedStableFunc(slices.Values(g.sources), byRank) {
 		keyType := n.source.keys.valueType()
 		e := encodings[keyType]
 		if e == nil {

@@ -14,9 +14,8 @@ import (
 func (t *Topology) numberedNames(sub []*node) (names []taskrunner.Name) {
 	add := func(n *node, name string) {
 		generated := taskrunner.GeneratedPrefix(name)
-		if generated == "" || slices.ContainsFunc(names, func(other taskrunner.Name) bool {
-			return other.Name == name
-		}) {
+		hasSameName := func(other taskrunner.Name) bool { return other.Name == name }
+		if generated == "" || slices.ContainsFunc(names, hasSameName) {
 			return
 		}
 		entry := taskrunner.Name{Name: name, Explicit: !t.generated[generated]}

@@ -170,7 +170,8 @@ func (m *asyncMapper[K, V, W]) start(c *asyncCall[K, W], value V) {
 // forwardOldest waits for the oldest pending call and forwards its result.
 func (m *asyncMapper[K, V, W]) forwardOldest() {
 	c := m.pending[0]
-	m.pending[0], m.pending = nil, m.pending[1:]
+	m.pending[0] = nil
+	m.pending = m.pending[1:]
 	if key, ok := c.rawKey.Get(); ok {
 		m.byKey[key] = slices.Delete(m.byKey[key], 0, 1)
 		if len(m.byKey[key]) == 0 {
@@ -219,9 +220,8 @@ func orderAsyncNodes(nodes []*node) {
 // without passing through async.
 func competingSources(nodes []*node, n, async *node) (sources []*node) {
 	for _, other := range nodes {
-		if other != n && !slices.ContainsFunc(other.stores, func(s *storeSpec) bool {
-			return slices.Contains(n.stores, s)
-		}) {
+		isShared := func(s *storeSpec) bool { return slices.Contains(n.stores, s) }
+		if other != n && !slices.ContainsFunc(other.stores, isShared) {
 			continue
 		}
 		for _, ancestor := range other.ancestors(async) {

@@ -42,7 +42,8 @@ func Deduplicate[K, V, I any](
 	id = isolate2(id)
 	ids := requireSerde[I](b, nil, "IDs")
 	s = s.repartition(name, generated, o.partitions)
-	s.out.node.keepNullKeys, s.repartitionRequired = true, true
+	s.out.node.keepNullKeys = true
+	s.repartitionRequired = true
 	b.sinkOf(s.out.node).openRouter = func(*taskrunner.Task) router[K, V] {
 		ids, buf := transient(ids), []byte(nil)
 		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {

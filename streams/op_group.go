@@ -103,6 +103,7 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 	sink.internal = true
 	withKey.addSink(sink, topic)
 	source = b.addNamedNode(sourceNode, names[2])
-	source.internal, source.partitions = true, partitions
+	source.internal = true
+	source.partitions = partitions
 	return newSourceStream(b, source, topic, s.keys, s.values, &options{})
 }

@@ -68,9 +68,9 @@ func (g GroupedTable[K, V]) WithValueSerde(values serde.Serde[V]) GroupedTable[K
 // Count returns a table with the number of rows in each group.
 func (g GroupedTable[K, V]) Count(opts ...TableAggregateOption) Table[K, int64] {
 	zero := func() int64 { return 0 }
-	return AggregateTable(g, zero, func(_ K, _ V, n int64) int64 { return n + 1 }, func(_ K, _ V, n int64) int64 {
-		return n - 1
-	}, opts...)
+	add := func(_ K, _ V, n int64) int64 { return n + 1 }
+	subtract := func(_ K, _ V, n int64) int64 { return n - 1 }
+	return AggregateTable(g, zero, add, subtract, opts...)
 }
 
 // Reduce combines the values of each group. The first value becomes the aggregate; add is called

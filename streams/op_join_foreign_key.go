@@ -129,7 +129,8 @@ const foreignKeyPrefix = "KTABLE-FK-JOIN-"
 
 // generateName returns the generated name with the given prefix, or the join's name with suffix.
 func (j *foreignKeyJoin[K, L, F, R, O]) generateName(prefix, suffix string) string {
-	if generated := j.left.b.generateName(prefix); j.name == "" {
+	generated := j.left.b.generateName(prefix) // a named join consumes a name index too
+	if j.name == "" {
 		return generated
 	}
 	return j.name + suffix
@@ -377,7 +378,8 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		}
 	}
 	if r.Value.instruction == unsubscribeAndRespond {
-		row, res.prefix = None[R](), res.prefix[:0]
+		row = None[R]()
+		res.prefix = res.prefix[:0]
 	}
 	if err := res.prepareResponse(row, r.Headers); err != nil {
 		return err

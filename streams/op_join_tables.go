@@ -132,9 +132,8 @@ func joinTables[K, L, R, O any](
 
 // validateJoinSide records a build error if joining side with other could produce wrong rows.
 func validateJoinSide[K, V, W any](side Table[K, V], other Table[K, W]) {
-	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), func(s *storeSpec) bool {
-		return s.openFor > 0 && s.retention == 0
-	}) {
+	hasDefaultWindowRetention := func(s *storeSpec) bool { return s.openFor > 0 && s.retention == 0 }
+	if side.out.node.delaysWindows() && slices.ContainsFunc(other.backingStores(), hasDefaultWindowRetention) {
 		side.b.addError("cannot join a table that delays its windows with one whose windows may have expired by " +
 			"then: remove the delay and put SuppressUntilWindowCloses after the join, or set a " +
 			"Retention on the other table that exceeds the longest pause between records")

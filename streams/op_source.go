@@ -81,7 +81,8 @@ func initSource[K, V any](
 		open: func(t *taskrunner.Task) func(topic string) taskrunner.SourceHandler {
 			next := out.open(t)
 			extract, _ := n.source.extractTime.(timestampExtractor[K, V])
-			if process := next; n.source.drainFirst {
+			if n.source.drainFirst {
+				process := next
 				next = func(r *Record[K, V]) {
 					if t.Drain() == nil {
 						process(r)
@@ -111,7 +112,8 @@ func (b *Builder) registerSource(n *node, topic string) {
 	if b.topics[topic] != nil {
 		b.addError("topic %s already has a source: reuse the Stream that Source returned", topic)
 	}
-	b.topics[topic], n.topic = n, topic
+	b.topics[topic] = n
+	n.topic = topic
 }
 
 // sourceDecoder deserializes the records of a partition and passes them downstream.
@@ -127,7 +129,8 @@ type sourceDecoder[K, V any] struct {
 
 func (d *sourceDecoder[K, V]) Decode(raw *record.Record) (moldau.Timestamp, error) {
 	r := &d.record
-	r.Timestamp, r.Headers = raw.Timestamp, raw.Headers
+	r.Timestamp = raw.Timestamp
+	r.Headers = raw.Headers
 	r.NullKey, r.NullValue = raw.Key == nil, raw.Value == nil
 	var err error
 	if r.NullKey {

@@ -118,7 +118,8 @@ func suppress[K, V any](
 		name = o.name
 	}
 	n := b.addNamedNode(processorNode, name)
-	n.maxDelay, n.awaitsWindows = maxDelay, windowEnd != nil
+	n.maxDelay = maxDelay
+	n.awaitsWindows = windowEnd != nil
 	spec := &storeSpec{
 		name:            storeName,
 		changelog:       !o.loggingDisabled,

@@ -108,7 +108,8 @@ func aggregateSessions[K, V, A any](
 	n.openFor = grace
 	n.hasInclusiveEnd = true
 	if o.emitFinal {
-		n.maxDelay, n.awaitsWindows = n.openFor, true
+		n.maxDelay = n.openFor
+		n.awaitsWindows = true
 	}
 	late := in.addLateOutput(o)
 	in.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
@@ -202,7 +203,8 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 		a.markDirty(sessions.list[i])
 	} else {
 		for _, sp := range overlapping[1:] {
-			sp.removed, sp.time = true, ts
+			sp.removed = true
+			sp.time = ts
 			a.releaseSize(sp)
 		}
 		sessions.remove(i+1, n)

@@ -83,7 +83,8 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 	containing := slices.Clone(windows.list[i:windows.search(ts+1)])
 	var leftWindow *span[K, A]
 	if len(containing) > 0 && containing[0].start == start {
-		leftWindow, containing = containing[0], containing[1:]
+		leftWindow = containing[0]
+		containing = containing[1:]
 	}
 	// Find the previous record's timestamp and the seeds of the left and right windows.
 	leftSeed, previous := None[A](), moldau.NoTimestamp
@@ -192,7 +193,8 @@ func (a *slidingAggregator[K, V, A]) set(sp *span[K, A], value A, ts moldau.Time
 		a.scheduleFinalEmit(sp)
 	}
 	a.markDirty(sp)
-	sp.value, sp.time = value, ts
+	sp.value = value
+	sp.time = ts
 	if a.emitEach {
 		a.emitSpan(sp)
 	}

@@ -102,7 +102,8 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 			spec.retention += w.maxShortfall()
 		}
 		if w.varyInLength() {
-			n.openFor, n.zonedWindows = n.openFor+maxClockChange, &w
+			n.openFor += maxClockChange
+			n.zonedWindows = &w
 		}
 	case o.emitFinal:
 		b.addError("EmitFinal would never emit: an Unlimited window never closes")
@@ -113,7 +114,8 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 		n.grace = &never
 	}
 	if o.emitFinal {
-		n.maxDelay, n.awaitsWindows = n.openFor, true
+		n.maxDelay = n.openFor
+		n.awaitsWindows = true
 	}
 }
 

@@ -186,7 +186,8 @@ func (n *node) declaredPartition(topic string, key []byte, partitions int32) (in
 // setPartitioner applies the Partitioner and Multicast options to n, a source or sink of records
 // with keys of type K and values of type V.
 func setPartitioner[K, V any](b *Builder, n *node, o *options) {
-	n.partitioner, n.openRouter = o.partitioner, o.multicast
+	n.partitioner = o.partitioner
+	n.openRouter = o.multicast
 	if want, ok := o.multicast.(func(*taskrunner.Task) router[K, V]); o.multicast != nil && !ok {
 		b.addError("the function of Multicast must take a %v", reflect.TypeOf(want).Out(0).In(0).Elem())
 	}

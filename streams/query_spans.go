@@ -147,7 +147,8 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 		if ks != nil { // loaded during the iteration, and possibly modified
 			var current Opt[V]
 			current, _, err = s.get(r.Key, false)
-			r.Value, present = current.value, current.ok
+			r.Value = current.value
+			present = current.ok
 		} else if r.Value, err = s.values.Decode(value); err != nil {
 			err = s.store.DecodeError(err)
 		}

@@ -18,7 +18,8 @@ func (s *storeSpec) prepareWindowReader(emitted bool) {
 // setRetention records how long windows stay open and how long they are retained, and rejects a
 // retention that is too short.
 func (s *storeSpec) setRetention(b *Builder, open moldau.Timestamp, o *options) {
-	s.openFor, s.retention = open, milliseconds(o.retention)
+	s.openFor = open
+	s.retention = milliseconds(o.retention)
 	if o.retention != 0 && s.retention < open {
 		b.addError("retention of store %s is %v, but must be at least the time that its windows are open, %v",
 			s.name, o.retention, duration(open))

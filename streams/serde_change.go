@@ -53,7 +53,8 @@ func (s changeSerde[V]) Decode(b []byte) (c Change[V], err error) {
 	}
 	flag, rest := b[len(b)-1], b[:len(b)-1]
 	if flag >= versioned && len(rest) > 0 {
-		flag, rest = flag-versioned, rest[:len(rest)-1]
+		flag -= versioned
+		rest = rest[:len(rest)-1]
 	}
 	switch flag {
 	case onlyOld:

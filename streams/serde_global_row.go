@@ -113,7 +113,8 @@ func cutHeaders(b []byte) (headers serde.Headers, rest []byte, ok bool) {
 			}
 			b = b[n:]
 			if size >= 0 {
-				*field, b = b[:size:size], b[size:]
+				*field = b[:size:size]
+				b = b[size:]
 			}
 		}
 	}

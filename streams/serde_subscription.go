@@ -120,7 +120,8 @@ func (subscriptionSerde) Decode(b []byte) (s subscription, err error) {
 	if end < 0 {
 		return s, errInvalidSubscription
 	}
-	s.primaryKey, s.partition = s.primaryKey[:end], int32(binary.BigEndian.Uint32(s.primaryKey[end:]))
+	s.partition = int32(binary.BigEndian.Uint32(s.primaryKey[end:]))
+	s.primaryKey = s.primaryKey[:end]
 	return s, nil
 }
 

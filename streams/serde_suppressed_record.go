@@ -108,7 +108,8 @@ type fieldDecoder struct {
 
 func (d *fieldDecoder) readBytes(n int) []byte {
 	if n < 0 || n > len(d.rest) {
-		d.truncated, d.rest = true, nil
+		d.truncated = true
+		d.rest = nil
 		return make([]byte, 8)[:max(0, min(n, 8))]
 	}
 	b := d.rest[:n:n]

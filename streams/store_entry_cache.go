@@ -236,7 +236,8 @@ func (c *entryCache[K, V]) preload() error {
 // add inserts r. c.value must hold its serialized value.
 func (c *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
 	if n := len(c.free); n > 0 {
-		r.slot, c.free = c.free[n-1], c.free[:n-1]
+		r.slot = c.free[n-1]
+		c.free = c.free[:n-1]
 	} else {
 		r.slot = int32(len(c.slots))
 		c.slots = append(c.slots, r)
@@ -399,7 +400,8 @@ func (c *entryCache[K, V]) Committed() {
 func (c *entryCache[K, V]) markClean() {
 	for _, slot := range c.dirty {
 		r := &c.slots[slot]
-		r.dirty, r.stored = false, r.present
+		r.dirty = false
+		r.stored = r.present
 		if !r.present {
 			c.freeSlot(r)
 		}

@@ -95,7 +95,8 @@ func (e *expiryIndex) loadMore() error {
 			return false
 		}
 		if budget < 0 {
-			e.unloadedFrom, e.hasUnloaded = string(key), true
+			e.unloadedFrom = string(key)
+			e.hasUnloaded = true
 			return false
 		}
 		budget -= expiryKeyOverhead + len(key)
@@ -135,7 +136,8 @@ func (e *expiryIndex) Committed() {
 	for i, key := range e.keys {
 		if (e.hasUnloaded && key >= e.unloadedFrom) || e.size > e.maxBytes()/2 {
 			if !e.hasUnloaded || key < e.unloadedFrom {
-				e.unloadedFrom, e.hasUnloaded = key, true
+				e.unloadedFrom = key
+				e.hasUnloaded = true
 			}
 			clear(e.keys[i:])
 			e.keys = e.keys[:i]

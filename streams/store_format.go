@@ -158,7 +158,8 @@ func jsonFields(object []byte, prefix string) map[string]bool {
 	_ = json.Unmarshal(object, &fields) // other values have no fields
 	paths := make(map[string]bool)
 	for name, value := range fields {
-		if path := prefix + strings.ToLower(name); value[0] == '{' {
+		path := prefix + strings.ToLower(name)
+		if value[0] == '{' {
 			maps.Copy(paths, jsonFields(value, path+"."))
 		} else {
 			paths[path] = !slices.Contains([]string{"0", "0.0", `""`, "null", "false", "[]"}, string(value))

@@ -184,7 +184,8 @@ func (s *spanCache[K, V]) preload() error {
 		return err
 	}
 	clear(s.index) // the loaded keys may be incomplete
-	s.ring, s.memBytes = nil, 0
+	s.ring = nil
+	s.memBytes = 0
 	s.uncachedSegments, err = s.store.Segments()
 	return err
 }
@@ -212,7 +213,8 @@ func (s *spanCache[K, V]) evictKey(ks *keySpans[K, V]) {
 		s.releaseSize(sp)
 	}
 	last := s.ring[len(s.ring)-1]
-	s.ring[ks.ringIndex], last.ringIndex = last, ks.ringIndex
+	s.ring[ks.ringIndex] = last
+	last.ringIndex = ks.ringIndex
 	s.ring[len(s.ring)-1] = nil
 	s.ring = s.ring[:len(s.ring)-1]
 	delete(s.index, ks.rawKey)
@@ -316,7 +318,9 @@ func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 		ts = sp.time
 	}
 	change := Change[V]{New: Some(sp.value), Old: sp.old}
-	sp.emitted, sp.old = true, None[V]() // before forwarding: the receiver may look up the span
+	// The span is updated before it is forwarded, because the receiver may look it up.
+	sp.emitted = true
+	sp.old = None[V]()
 	if s.emitOnCommit || s.emitFinal {
 		s.store.NameRow(sp.owner.rawKey)
 	}
@@ -326,7 +330,8 @@ func (s *spanCache[K, V]) emitSpan(sp *span[K, V]) {
 // emitTombstone retracts the window of sp that had the bounds start and end.
 func (s *spanCache[K, V]) emitTombstone(sp *span[K, V], start, end moldau.Timestamp) {
 	change := Change[V]{Old: sp.old}
-	sp.emitted, sp.old = false, None[V]()
+	sp.emitted = false
+	sp.old = None[V]()
 	s.forward(newWindowed(sp.owner.key, start, end), change, end)
 }
 
@@ -409,7 +414,8 @@ func (s *spanCache[K, V]) Save() (err error) {
 		if sp.size > 0 {
 			s.updateSize(sp, len(s.value))
 		}
-		written, valueBytes = written+1, valueBytes+len(s.value)
+		written++
+		valueBytes += len(s.value)
 		s.key = s.layout.append(append(s.key[:0], sp.owner.rawKey...), sp.start, sp.end, sp.seq)
 		s.store.Set(s.key, s.value, sp.time)
 	}

@@ -83,7 +83,8 @@ func (s *timedStore[K, V]) remove(key K, start, end moldau.Timestamp) error {
 	}
 	sp := ks.list[i]
 	s.markDirty(sp)
-	sp.removed, sp.time = true, changelogTimestamp(s.task)
+	sp.removed = true
+	sp.time = changelogTimestamp(s.task)
 	s.releaseSize(sp)
 	ks.remove(i, i+1)
 	return nil

@@ -57,7 +57,8 @@ func (u *unmatchedStore) add(side byte, ts moldau.Timestamp, key string, value [
 		u.expiry.add(string(u.lookAhead.appendExpiryKey(nil, []byte(row.rawKey), nil)))
 	}
 	u.markDirty(row)
-	row.present, row.time = true, ts
+	row.present = true
+	row.time = ts
 	row.value = append(row.value, slices.Concat([]byte{side}, value))
 	return nil
 }

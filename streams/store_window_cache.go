@@ -112,7 +112,8 @@ func (c *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K,
 // lookupIn returns the entry of w for key, whose serialized form is rawKey.
 func (c *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*cacheEntry[K, V], error) {
 	if !w.used {
-		w.used, c.used = true, append(c.used, w)
+		w.used = true
+		c.used = append(c.used, w)
 	}
 	w.key = append(w.key[:0], rawKey...)
 	r, err := w.lookup(key)

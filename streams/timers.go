@@ -126,8 +126,9 @@ func (t *TimersHandle[K]) lastDeadline() (moldau.Timestamp, error) {
 
 func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 	defer func() { // a failing callback must not disable the remaining timers
-		if e := t.resetAlarm(); err == nil {
-			err = e
+		resetErr := t.resetAlarm()
+		if err == nil {
+			err = resetErr
 		}
 	}()
 	for limit := expiryPrefix(now + 1); ; {

@@ -109,9 +109,8 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 				sub.Sinks = append(sub.Sinks, n.topic)
 			}
 			for _, s := range n.stores {
-				if !slices.ContainsFunc(sub.Stores, func(spec taskrunner.StoreSpec) bool {
-					return spec.Name == s.name
-				}) {
+				hasSameName := func(spec taskrunner.StoreSpec) bool { return spec.Name == s.name }
+				if !slices.ContainsFunc(sub.Stores, hasSameName) {
 					sub.Stores = append(sub.Stores, taskrunner.StoreSpec{
 						Name:              s.name,
 						Changelog:         s.changelog,

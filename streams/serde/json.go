@@ -61,7 +61,8 @@ func checkJSONType(t reflect.Type, key bool, seen map[reflect.Type]bool) error {
 		switch {
 		case f.Tag.Get("json") == "-" || hasNoData:
 		case strings.HasPrefix(f.Type.PkgPath(), "google.golang.org/protobuf/"): // the state of a generated message
-			key, encoded = false, true
+			key = false
+			encoded = true
 		case f.IsExported() || isEmbeddedStruct:
 			encoded = true
 			if err := checkJSONType(f.Type, key, seen); err != nil {

@@ -196,7 +196,8 @@ func Output[K, V any](d *Driver, topic string, keys serde.Serde[K], values serde
 	if strings.HasPrefix(topic, application+"-") {
 		c.Usage = serde.Repartition
 		if strings.HasSuffix(topic, "-changelog") {
-			c.Usage, c.Headers = serde.Store, nil
+			c.Usage = serde.Store
+			c.Headers = nil
 		}
 	}
 	out.keys, out.values = bind(c, keys, values)
@@ -288,9 +289,8 @@ func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values se
 	d.t.Helper()
 	out := Output(d, application+"-"+name+"-changelog", keys, values)
 	for _, sub := range d.plan.Subs {
-		if slices.ContainsFunc(sub.Stores, func(s taskrunner.StoreSpec) bool {
-			return s.Name == name && s.TimeSuffixLen == 8+seqSize
-		}) {
+		hasSequenceSuffix := func(s taskrunner.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }
+		if slices.ContainsFunc(sub.Stores, hasSequenceSuffix) {
 			out.keySuffix = seqSize
 		}
 	}

@@ -272,8 +272,8 @@ func (c *Cluster) listOffsets(
 				if err != nil {
 					return err
 				}
-				offsets[moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}] = listedOffset{moldau.Offset(
-					p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
+				partition := moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition}
+				offsets[partition] = listedOffset{moldau.Offset(p.Offset), ident.LeaderEpoch(p.LeaderEpoch)}
 			}
 		}
 		return nil

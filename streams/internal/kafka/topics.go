@@ -207,10 +207,10 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 	want := int16(min(len(metadata.Brokers), minDefaultReplicas))
 	for n := range r.Topics {
 		t := &r.Topics[n]
-		if t.ReplicationFactor < 0 &&
-			!slices.ContainsFunc(resp.Topics, func(result kmsg.CreateTopicsResponseTopic) bool {
-				return result.Topic == t.Topic && result.ReplicationFactor >= want
-			}) {
+		hasEnoughReplicas := func(result kmsg.CreateTopicsResponseTopic) bool {
+			return result.Topic == t.Topic && result.ReplicationFactor >= want
+		}
+		if t.ReplicationFactor < 0 && !slices.ContainsFunc(resp.Topics, hasEnoughReplicas) {
 			t.ReplicationFactor = want
 		}
 	}

@@ -269,7 +269,8 @@ func (a *assignor) assignTask(t *placement) {
 	for _, m := range a.membersWithout(t) {
 		if missing > 0 && m != active && m.position(t) > 0 && a.lag(m, t) == 0 {
 			m.result.Standby = append(m.result.Standby, t.id)
-			missing, replacing = missing-1, true
+			missing--
+			replacing = true
 		}
 	}
 	for _, m := range t.standbys {

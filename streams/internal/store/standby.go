@@ -352,7 +352,8 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	}
 	isRefreshDue := now-s.caughtUpAt > moldau.Timestamp(standbyCheckInterval.Milliseconds())
 	if lag == 0 && (advanced || isRefreshDue) {
-		s.caughtUpAt, advanced = now, true
+		s.caughtUpAt = now
+		advanced = true
 	}
 	if advanced {
 		s.setPosition(next.Offset)

@@ -143,9 +143,11 @@ func (t *Task) syncRun() {
 			}
 		}
 		for _, in := range p.lanes {
-			in.known, in.awaited = nil, nil
+			in.known = nil
+			in.awaited = nil
 		}
-		p.grant, t.worker.progressed = grant{}, true
+		p.grant = grant{}
+		t.worker.progressed = true
 	}
 }
 

@@ -234,7 +234,8 @@ func (b *brokerFetchState) prepare(request *fetchRequest, now time.Time) bool {
 		if len(request.from) == 0 || now.Before(b.globalsAt) {
 			return false
 		}
-		request.wait, b.globalsAt = 0, now.Add(retryDelay)
+		request.wait = 0
+		b.globalsAt = now.Add(retryDelay)
 	} else if request.skipped {
 		request.wait = shortFetchWait
 	}

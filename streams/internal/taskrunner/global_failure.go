@@ -63,10 +63,8 @@ func (g *globals) convert(
 
 // handleFailure applies an action other than a retry.
 func (g *globals) handleFailure(ctx context.Context, t *GlobalTable, f Failure, action FailureAction) error {
-	fatal := &globalRecordError{cluster.At(moldau.TopicPartition{
-		Topic:     f.In.Topic,
-		Partition: f.In.Partition,
-	}, f.In.Offset), f.Err}
+	partition := moldau.TopicPartition{Topic: f.In.Topic, Partition: f.In.Partition}
+	fatal := &globalRecordError{at: cluster.At(partition, f.In.Offset), err: f.Err}
 	switch {
 	case !action.Skip && g.loaded:
 		return fatal

@@ -78,7 +78,8 @@ func (t *Task) loadNext(in *Input) error {
 		if in.raw.Offset < in.next {
 			continue
 		}
-		in.Offset, in.Headers = in.raw.Offset, in.raw.Headers
+		in.Offset = in.raw.Offset
+		in.Headers = in.raw.Headers
 		t.In = in
 		if err = t.decode(in); err != nil {
 			t.Fail("the source", err)
@@ -88,7 +89,9 @@ func (t *Task) loadNext(in *Input) error {
 			if !in.source.Internal {
 				t.confirmTime(in)
 			}
-			in.ready, t.In = true, nil // timers may fire before the record is processed
+			// Timers may fire before the record is processed.
+			in.ready = true
+			t.In = nil
 			return nil
 		}
 		if err := t.handleFailure(in); err != nil {
@@ -158,7 +161,8 @@ func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
 
 // advance moves the input past the current record.
 func (in *Input) advance() {
-	in.ready, in.next = false, in.Offset+1
+	in.ready = false
+	in.next = in.Offset + 1
 	if in.split == nil {
 		in.position = in.next
 	}

@@ -80,7 +80,8 @@ func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 				if source.Internal && want == 0 {
 					want = i.repartitionCount(source.Topic, stuck)
 					if want == 0 {
-						unknown, missing = true, name
+						unknown = true
+						missing = name
 						continue
 					}
 				}

@@ -127,7 +127,8 @@ func (in *Input) readFromRuns() (bool, error) {
 		in.cursor = run.cursor
 		in.remaining = run.count
 		in.charged = run.bytes
-		*run, in.runs = recordRun{}, in.runs[1:]
+		*run = recordRun{}
+		in.runs = in.runs[1:]
 	}
 	in.remaining--
 	return in.cursor.Next(&in.raw)
@@ -287,13 +288,15 @@ func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchByt
 			in.split.full = true
 			return
 		}
-		in.lastBatch, run.bytes = batch, run.bytes+batchBytes
+		in.lastBatch = batch
+		run.bytes += batchBytes
 	}
 	if in.isEmpty() {
 		in.next = max(in.next, in.scanned)
 	}
 	in.runs = append(in.runs, run)
-	in.bytes, in.split.bytes = in.bytes+run.bytes, in.split.bytes+run.bytes
+	in.bytes += run.bytes
+	in.split.bytes += run.bytes
 }
 
 // refresh moves a lane of a repartition partition on to the newest snapshot whose records it has all

@@ -222,12 +222,14 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 			g.offset = min(g.offset, c.offsets[head.queue.TopicPartition])
 		}
 		if key := (mergeKey{bound, in.order}); bound != maxTimestamp && key.less(g.key) {
-			g.key, awaited = key, in
+			g.key = key
+			awaited = in
 		}
 	}
 	for _, in := range t.merge.parked {
 		if head.source.Flow.waitsFor(in.source.Flow) && in.key().less(g.key) {
-			g.key, awaited = in.key(), in
+			g.key = in.key()
+			awaited = in
 		}
 	}
 	head.grant = g

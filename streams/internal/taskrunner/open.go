@@ -98,7 +98,8 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	if p.source.Latest && !i.isAddedPartition(p.queue.TopicPartition) {
 		from.Offset = bounds.LastStable
 	}
-	p.time, p.published = moldau.NoTimestamp, noProgress()
+	p.time = moldau.NoTimestamp
+	p.published = noProgress()
 	p.watermark = moldau.NoTimestamp
 	noOffset := true
 	var committed entries

@@ -51,7 +51,7 @@ func (w *Worker) narrowSearch(cause *storeCommitError) error {
 	case t.uncommitted.records == 0, t.uncommitted.wallClockFired && allCandidatesCommitted:
 		return fmt.Errorf("%w (caused by a wall-clock timer, not by a record; fix the timer's callback)", cause)
 	case cluster.CodeOf(cause) != errcode.None && !w.instance.config.ExactlyOnce:
-		// other changelogs already have the updates, which would be applied twice
+		// Other changelogs already have the updates, which would be applied twice.
 		return cause
 	case t.uncommitted.records == 1 && prev != nil && prev.commitSize == 1:
 		next.record = recordPosition(t.lastInput)
@@ -100,7 +100,8 @@ func (t *Task) searchBudget() int {
 // onCommitted updates the search and resets the per-commit counters.
 func (t *Task) onCommitted() {
 	t.advanceRetry()
-	if s := t.search; t.searching() {
+	if t.searching() {
+		s := t.search
 		s.candidates -= t.uncommitted.records
 		s.commitSize = max(1, s.candidates/2)
 		if t.uncommitted.poisonHandled || s.candidates <= 0 {

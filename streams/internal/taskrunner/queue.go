@@ -96,7 +96,8 @@ func (q *queue) isRecreated(f *cluster.Fetched) bool {
 func (q *queue) seek(to cluster.Position, topic ident.TopicID) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.next, q.mu.topic = to, topic
+	q.mu.next = to
+	q.mu.topic = topic
 }
 
 // rewind discards the queued batches and continues fetching at another position, which may also be

@@ -136,10 +136,9 @@ func (w *Worker) openRestored() error {
 			return err
 		}
 	}
+	needsFirstCheckpoint := func(t *Task) bool { return t.checkpoint.isFirst }
 	// Without transactions, a crash during a task's first commit would leave state without offsets.
-	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, func(t *Task) bool {
-		return t.checkpoint.isFirst
-	}) {
+	if !w.instance.config.ExactlyOnce && slices.ContainsFunc(tasks, needsFirstCheckpoint) {
 		return w.commit()
 	}
 	return nil
@@ -171,7 +170,8 @@ func (w *Worker) takeRestored() (tasks []*Task, err error) {
 				continue
 			}
 			w.restoring.cancel()
-			w.restoring, err = nil, w.restoring.err
+			err = w.restoring.err
+			w.restoring = nil
 		default:
 			return tasks, nil
 		}

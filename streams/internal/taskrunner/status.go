@@ -52,7 +52,8 @@ func (i *Instance) setAssigned(joined bool, a membership.Assignment) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if !i.mu.draining {
-		i.mu.joined, i.mu.assigned = joined, a
+		i.mu.joined = joined
+		i.mu.assigned = a
 	}
 }
 

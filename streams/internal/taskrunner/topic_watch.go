@@ -180,10 +180,9 @@ func (w *topicWatch) deletionError(topic, problem string) error {
 	i := w.instance
 	remedy := fmt.Sprintf("Make sure that it exists, for example with `moldau topic create %s`, and start the "+
 		"application again, or deploy a topology that does not use it", topic)
+	isOfTopic := func(p moldau.TopicPartition) bool { return p.Topic == topic }
 	switch {
-	case slices.ContainsFunc(i.changelogs(i.allTasks()), func(p moldau.TopicPartition) bool {
-		return p.Topic == topic
-	}):
+	case slices.ContainsFunc(i.changelogs(i.allTasks()), isOfTopic):
 		remedy = "Keep the state directories and start the instances again, which refills the changelog from them"
 	case i.isInternal(topic):
 		remedy = fmt.Sprintf("The records that were not read from it are lost. Stop all instances, and process the "+

@@ -34,7 +34,8 @@ func (t *Task) reportWait(processed int) {
 		if w.logged {
 			i.log("task is no longer waiting", nil, "task", t.ID)
 		}
-		*w, awaited = inputWait{}, nil
+		*w = inputWait{}
+		awaited = nil
 	case w.logAfter == 0:
 		*w = inputWait{since: t.worker.now, logAfter: i.config.longWait()}
 	}
@@ -50,7 +51,8 @@ func (t *Task) reportWait(processed int) {
 		}
 	}
 	if awaited != nil && waited >= w.logAfter {
-		w.logAfter, w.logged = 2*waited, true
+		w.logAfter = 2 * waited
+		w.logged = true
 		i.log("task is waiting for earlier records", i.explainWait(awaited),
 			"task", t.ID, "partition", awaited.queue.TopicPartition, "elapsed", waited.Round(time.Second))
 	}

@@ -179,8 +179,9 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	if w.pending.TakeCommitRequest() {
 		w.commitAt = time.Time{}
 	}
-	// rejected records are held in memory until the commit
-	if now.Before(w.commitAt) && !w.pacer.mustCommit() && !w.producer.HasRejected() {
+	// Rejected records are held in memory until the commit, so they make it due.
+	isCommitDue := !now.Before(w.commitAt) || w.pacer.mustCommit() || w.producer.HasRejected()
+	if !isCommitDue {
 		return busy, nil
 	}
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
@@ -351,7 +352,8 @@ func (w *Worker) recoverFrom(err error) error {
 		err = nil
 	case errors.As(err, &storeErr) && isTemporary(err):
 		f := storeErr.task.newFailure("store "+storeErr.store, nil)
-		f.Err, err = storeErr.err, nil
+		f.Err = storeErr.err
+		err = nil
 		w.scheduleRetry(&retryError{storeErr.task, f})
 	case storeErr != nil:
 		err = w.narrowSearch(storeErr)
@@ -379,11 +381,11 @@ func (w *Worker) memberLostError(currentID string) error {
 func isAbortable(err error) bool {
 	switch cluster.CodeOf(err) {
 	case errcode.InvalidProducerEpoch, errcode.ProducerFenced, errcode.InvalidProducerIDMapping,
-		errcode.UnknownProducerID, errcode.InvalidTxnState,
-		errcode.OutOfOrderSequenceNumber, errcode.TransactionAbortable, errcode.UnknownMemberID,
-		errcode.FencedInstanceID, errcode.IllegalGeneration,
-		errcode.RebalanceInProgress, errcode.DuplicateSequenceNumber:
-		return true
+		errcode.UnknownProducerID, errcode.InvalidTxnState, errcode.TransactionAbortable,
+		errcode.OutOfOrderSequenceNumber, errcode.DuplicateSequenceNumber:
+		return true // the producer must be initialized again
+	case errcode.UnknownMemberID, errcode.FencedInstanceID, errcode.IllegalGeneration, errcode.RebalanceInProgress:
+		return true // the group has rejected the offsets
 	}
 	return errors.Is(err, errSlowCommit) || errors.Is(err, errMatchedTopicDeleted)
 }

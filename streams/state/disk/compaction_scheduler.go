@@ -58,7 +58,8 @@ func (c *compactionScheduler) grant() {
 		c.mu.Unlock()
 		started := c.db.Schedule(c)
 		c.mu.Lock()
-		c.mu.running, c.mu.granting = started, false
+		c.mu.running = started
+		c.mu.granting = false
 		again := c.mu.denied && !started
 		c.mu.idle.Broadcast()
 		c.mu.Unlock()

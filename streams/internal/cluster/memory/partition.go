@@ -60,9 +60,8 @@ func (p *partition) append(b record.Batch) (moldau.Offset, errcode.Code) {
 	if b.HasProducer() {
 		p.producers[b.ProducerID()] = producerState{epoch: b.ProducerEpoch(), last: b.LastSequence(), base: p.end}
 	}
-	if b.IsTransactional() && !slices.ContainsFunc(p.open, func(a cluster.Aborted) bool {
-		return a.Producer == b.ProducerID()
-	}) {
+	isOfProducer := func(a cluster.Aborted) bool { return a.Producer == b.ProducerID() }
+	if b.IsTransactional() && !slices.ContainsFunc(p.open, isOfProducer) {
 		p.open = append(p.open, cluster.Aborted{Producer: b.ProducerID(), First: p.end})
 	}
 	p.batches = append(p.batches, b)

@@ -49,7 +49,8 @@ func (c *Cluster) InitProducer(
 
 // completeTxn bumps the epoch and writes or schedules the markers.
 func (c *Cluster) completeTxn(p *producer, commit bool) {
-	p.last.Identity, p.last.commit = p.Identity, commit
+	p.last.Identity = p.Identity
+	p.last.commit = commit
 	p.Epoch++
 	identity := p.Identity
 	for _, at := range p.partitions {
