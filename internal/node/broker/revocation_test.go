@@ -261,6 +261,16 @@ func TestOnlyNodesUseTheLoginOfNodes(t *testing.T) {
 			if disguised.mustLogin(tt.login).isServed() {
 				t.Errorf("%s: a client with the ID of a node is served", tt.login.Name())
 			}
+			foreign := c.connect(1)
+			foreign.clientID = disguised.clientID
+			hello := wire.HelloMessage{Identity: wire.Identity{ClusterID: "another"}}
+			foreign.mustLogin(tt.login)
+			if _, err := (userConn{Conn: foreign.Conn}).exchange(wire.Hello, 0, hello.AppendTo(nil)); err != nil {
+				t.Fatal(err)
+			}
+			if foreign.isServed() {
+				t.Errorf("%s: a client whose Hello was not accepted is served", tt.login.Name())
+			}
 			c.setUser("node", "node-secret")
 			c.expectLogin(1, tt.login, true)
 		})

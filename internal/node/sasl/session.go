@@ -43,7 +43,7 @@ type session struct {
 	expiry               time.Time // zero if the login does not expire
 	reauthenticatedAt    time.Time
 	confirm              func(*metadata.Image) bool // see stepResult.confirm; nil once it has been called
-	needsHello           bool                       // the login is only for nodes, which send Hello first
+	isNodeLogin          bool                       // see stepResult.isNodeLogin
 }
 
 // ExpectsRawToken implements server.Session.
@@ -66,10 +66,9 @@ func (s *session) Intercept(c *server.Call) (p server.Pending, handled bool) {
 		s.a.Expired.Add(1)
 		return server.CloseConnection(fmt.Errorf("the session of %.100q has expired, "+
 			"and the client has not re-authenticated", c.Principal)), true
-	case s.needsHello && c.Key != wire.Hello:
+	case s.isNodeLogin && !c.Internal() && !c.Key.FormsCluster():
 		return server.CloseConnection(errOnlyForNodes), true
 	default:
-		s.needsHello = false
 		return s.confirmLogin(c)
 	}
 	return p, false
@@ -187,7 +186,7 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 	s.loginMechanism = s.mechanism
 	s.expiry = time.Time{}
 	s.confirm = result.confirm
-	s.needsHello = result.isNodeLogin && !c.Internal()
+	s.isNodeLogin = result.isNodeLogin
 	lifetime = s.a.mechanisms[s.mechanism].sessionMax
 	if lifetime > 0 {
 		s.expiry = now.Add(lifetime)

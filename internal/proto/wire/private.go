@@ -54,6 +54,12 @@ var privateKeyNames = map[Key]string{
 // Private reports whether k is one of the private keys.
 func (k Key) Private() bool { return k >= Hello && privateKeyNames[k] != "" }
 
+// FormsCluster reports whether k is Hello or a request of cluster formation. A node sends no other
+// request on a connection until the receiver has accepted its Hello.
+func (k Key) FormsCluster() bool {
+	return k == Hello || k == ProbeCluster || k == AssignNodeID || k == PromoteVoter
+}
+
 // NodeClientIDPrefix precedes the node ID in the client ID of the requests between nodes.
 const NodeClientIDPrefix = "moldau-node-"
 
