@@ -28,7 +28,7 @@ func (r *reader) get(name string) string {
 	for _, prefix := range r.prefixes {
 		prefixed := *k
 		prefixed.Name = prefix + name
-		if r.isSet(prefixed.Name) {
+		if r.hasKey(prefixed.Name) {
 			value, isNull, source = r.layers.value(&prefixed)
 		}
 	}
@@ -56,8 +56,18 @@ func (r *reader) fail(format string, args ...any) {
 
 func (r *reader) err() error { return errors.Join(r.errs...) }
 
-// isSet reports whether any layer sets the broker key explicitly.
+// isSet reports whether the broker key is set explicitly. Like get, it considers the current prefixes.
 func (r *reader) isSet(name string) bool {
+	for _, prefix := range r.prefixes {
+		if r.hasKey(prefix + name) {
+			return true
+		}
+	}
+	return r.hasKey(name)
+}
+
+// hasKey reports whether any layer has a broker key of exactly this name.
+func (r *reader) hasKey(name string) bool {
 	for _, layer := range r.layers.brokerLayers() {
 		if _, ok := layer.values[name]; ok {
 			return true
