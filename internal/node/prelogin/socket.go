@@ -30,6 +30,7 @@ type handshake struct {
 	hasTurn bool
 	broken  bool   // the client has gone
 	unsent  []byte // sent before the next read, so that a final alert can be delayed
+	onWrite func() // see OnNextWrite
 }
 
 const (
@@ -110,8 +111,19 @@ func (s *Socket) Write(p []byte) (int, error) {
 	if h == nil {
 		return s.Conn.Write(p)
 	}
+	if h.onWrite != nil {
+		h.onWrite()
+		h.onWrite = nil
+	}
 	h.unsent = append(h.unsent, p...)
 	return len(p), nil
+}
+
+// OnNextWrite implements tlsconfig.WriteObserver. It has no effect outside of Handshake.
+func (s *Socket) OnNextWrite(f func()) {
+	if s.handshake != nil {
+		s.handshake.onWrite = f
+	}
 }
 
 // receive sends what has been written, reads the client's answer, and waits for the turn to compute.

@@ -70,6 +70,13 @@ func parseSuites(list string) (suites12, suites13 []uint16) {
 	return suites12, suites13
 }
 
+// A WriteObserver is a connection under crypto/tls that can tell when the server answers. Without one,
+// a listener with only some suites of TLS 1.3 may fail a handshake that needs a HelloRetryRequest.
+type WriteObserver interface {
+	// OnNextWrite makes the next Write call f, on the goroutine of the handshake.
+	OnNextWrite(f func())
+}
+
 // restrictOfferedSuites makes the server select a listed suite of TLS 1.3, and rejects a client that
 // offers none. crypto/tls has no setting for the suites of that version, but it selects from the very
 // slice that it passes here, and hashes the bytes that it has received. That is not documented, so
@@ -81,6 +88,12 @@ func (c *Context) restrictOfferedSuites(hello *tls.ClientHelloInfo) (*tls.Config
 	first := slices.IndexFunc(hello.CipherSuites, func(suite uint16) bool { return slices.Contains(c.suites13, suite) })
 	if first < 0 {
 		return nil, errors.New("the client offers none of the TLS 1.3 suites in ssl.cipher.suites")
+	}
+	// After a HelloRetryRequest, crypto/tls requires the second ClientHello to have the suites of the
+	// first. It has selected one by the time that it writes, so the offer can be restored then.
+	if conn, ok := hello.Conn.(WriteObserver); ok {
+		offer := slices.Clone(hello.CipherSuites)
+		conn.OnNextWrite(func() { copy(hello.CipherSuites, offer) })
 	}
 	for i, suite := range hello.CipherSuites {
 		if c.isUnlisted(suite) {

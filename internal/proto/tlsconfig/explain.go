@@ -56,11 +56,6 @@ func (e explained) Error() string { return e.message }
 func (e explained) Unwrap() error { return e.cause }
 
 func describe(err error) string {
-	// crypto/tls compares the second ClientHello with the first one as restrictOfferedSuites has left it.
-	if err != nil && strings.Contains(err.Error(), "illegally modified second ClientHello") {
-		return "the client's second ClientHello was refused; if ssl.cipher.suites lists only some suites of TLS 1.3, " +
-			"list all three, or have the client offer only those or start with a key share such as X25519"
-	}
 	if e, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		if reason := describeChain(e.UnverifiedCertificates, e.Err); reason != "" {
 			return reason
