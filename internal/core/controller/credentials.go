@@ -92,7 +92,9 @@ func AlterUserScramCredentials(
 		}
 		resp.Results = append(resp.Results, result)
 	}
-	recs = append(recs, im.RevocationRecords(formerCredentials(im, recs))...)
+	if former := formerCredentials(im, recs); len(former) > 0 {
+		recs = append(recs, im.RevocationRecords(former, static.has)...)
+	}
 	return resp, withSecurityRecords(im, recs)
 }
 

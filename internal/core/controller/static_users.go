@@ -99,13 +99,15 @@ func findStaticUsers(im *metadata.Image, env Env) staticUsers {
 	return users
 }
 
+func (s staticUsers) has(name string) bool { return len(s[name]) > 0 }
+
 // nodeLoginAdvice precedes the advice to edit a static config. The other nodes would refuse a node
 // that restarts with a new password for its own login.
 const nodeLoginAdvice = "if nodes log in as this user, switch them to a second user first " +
 	`(see "Between nodes" in docs/secure/sasl.md)`
 
 func (s staticUsers) checkDeletion(name string) *apiError {
-	if len(s[name]) == 0 {
+	if !s.has(name) {
 		return nil
 	}
 	return apiErrorf(errcode.PolicyViolation, "the user %.100q could still log in, because the JAAS "+

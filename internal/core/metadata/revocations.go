@@ -15,6 +15,7 @@ import (
 // config still has such a password can refuse it (ADR 0048). Each is an entry of RevokedResource. Its
 // name is a sequence number of fixed width and the user, and its value is the record in base64.
 const (
+	// revokedMax limits the entries of users that no known node has in its static config.
 	revokedMax = 1000
 	// revokedPerUserMax limits the keys that a node derives to check one password.
 	revokedPerUserMax = 16
@@ -46,25 +47,58 @@ func (im *Image) RevokedCredentials(user string) (credentials []*schema.ScramCre
 }
 
 // RevocationRecords returns the records that remember credentials as revoked, and forget the oldest
-// ones beyond the limit.
-func (im *Image) RevocationRecords(credentials []*schema.ScramCredential) (recs []schema.Record) {
-	names := slices.Sorted(maps.Keys(im.revoked()))
+// ones beyond the limits. isStatic reports whether some node has a static password for a user. The
+// entries of other users never displace that user's, because the password would be valid again.
+func (im *Image) RevocationRecords(
+	credentials []*schema.ScramCredential, isStatic func(user string) bool,
+) (recs []schema.Record) {
+	stored := slices.Sorted(maps.Keys(im.revoked()))
 	var sequence int64
-	if len(names) > 0 {
-		digits, _, _ := strings.Cut(names[len(names)-1], " ")
+	if len(stored) > 0 {
+		digits, _, _ := strings.Cut(stored[len(stored)-1], " ")
 		sequence, _ = strconv.ParseInt(digits, 10, 64) // formatted below
 	}
-	credentials = credentials[:min(len(credentials), revokedMax)]
-	for _, name := range names[:max(len(names)+len(credentials)-revokedMax, 0)] {
-		recs = append(recs, &schema.Config{ResourceType: schema.RevokedResource, Name: name})
-	}
+	var added []string
 	for _, c := range credentials {
 		sequence++
-		former := *c
+		added = append(added, fmt.Sprintf("%018d %s", sequence, c.User))
+	}
+	isKept := revocationsToKeep(slices.Concat(stored, added), isStatic)
+	for _, name := range stored {
+		if !isKept[name] {
+			recs = append(recs, &schema.Config{ResourceType: schema.RevokedResource, Name: name})
+		}
+	}
+	for i, name := range added {
+		if !isKept[name] {
+			continue
+		}
+		former := *credentials[i]
 		former.ServerKey = nil
 		value := base64.StdEncoding.EncodeToString(schema.Append(nil, &former))
-		name := fmt.Sprintf("%018d %s", sequence, c.User)
 		recs = append(recs, &schema.Config{ResourceType: schema.RevokedResource, Name: name, Value: &value})
 	}
 	return recs
+}
+
+// revocationsToKeep returns the latest entries that fit into the limits. names has the oldest first.
+func revocationsToKeep(names []string, isStatic func(user string) bool) map[string]bool {
+	isKept := map[string]bool{}
+	keptOfUser := map[string]int{}
+	room := revokedMax
+	for _, name := range slices.Backward(names) {
+		_, user, _ := strings.Cut(name, " ")
+		if keptOfUser[user] == revokedPerUserMax {
+			continue
+		}
+		if !isStatic(user) {
+			if room == 0 {
+				continue
+			}
+			room--
+		}
+		keptOfUser[user]++
+		isKept[name] = true
+	}
+	return isKept
 }

@@ -10,7 +10,7 @@ import (
 func TestOnlyTheLatestRevocationsAreKept(t *testing.T) {
 	im := Empty()
 	revoke := func(credentials ...*schema.ScramCredential) {
-		im, _ = im.Apply(im.Offset()+1, 1, im.RevocationRecords(credentials))
+		im, _ = im.Apply(im.Offset()+1, 1, im.RevocationRecords(credentials, func(string) bool { return false }))
 	}
 	for i := range int32(revokedPerUserMax + 1) {
 		revoke(&schema.ScramCredential{User: "a b", Iterations: i, ServerKey: []byte("key")})
