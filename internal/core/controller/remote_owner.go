@@ -2,8 +2,12 @@ package controller
 
 import (
 	"cmp"
+	"math"
+	"strconv"
+	"strings"
 
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -29,7 +33,11 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 	keepsOwner := own.Owner.IsZero() || c.Next.Owner == own.Owner
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
 		recs = append(recs, metadata.SetHeartbeat(c.Next))
-		if grace := nextGrace(im.Grace(), c.Grace); grace != im.Grace() {
+		step := c.Grace
+		if im.Grace().Disputed { // one broker's setting must not decide a dispute
+			step.LengthMs = clusterWideGraceMs(im)
+		}
+		if grace := nextGrace(im.Grace(), step); grace != im.Grace() {
 			recs = append(recs, metadata.SetGrace(grace))
 		}
 	}
@@ -87,6 +95,17 @@ func nextGrace(g schema.Grace, step schema.GraceStep) schema.Grace {
 		return schema.Grace{}
 	}
 	return g
+}
+
+// clusterWideGraceMs returns the length of the grace period that is set dynamically for all brokers, or
+// math.MaxInt64 if there is none.
+func clusterWideGraceMs(im *metadata.Image) int64 {
+	value := im.Config(metadata.Resource{Type: schema.BrokerResource})[config.RemoteGraceKey]
+	lengthMs, err := strconv.ParseInt(strings.TrimSpace(value), 10, 64)
+	if err != nil {
+		return math.MaxInt64
+	}
+	return lengthMs
 }
 
 // RestartGrace returns the record that accompanies a takeover. The former owner may only have been unable

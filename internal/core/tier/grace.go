@@ -16,11 +16,14 @@ import (
 
 // DefersDeletions reports whether the broker must keep all segment objects and deleted topics, because
 // another cluster may need them. It is final only while Permits is true. graceMs is the configured length
-// of the grace period.
+// of the grace period, which does not count during a dispute.
 //
 // A broker that is not confirmed only gets this far while its controller is of a release without
 // heartbeats, and then cannot know whether it belongs to a copy.
 func (k *Keeper) DefersDeletions(im *metadata.Image, graceMs int64) bool {
+	if im.Grace().Disputed {
+		return true
+	}
 	isUnproven := k.inheritsObjects && !k.IsConfirmed(im)
 	return graceMs > 0 && (im.Grace().Active || isUnproven)
 }

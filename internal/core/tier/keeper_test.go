@@ -87,3 +87,11 @@ func TestKeeperDefersDeletionsAfterAnUpgrade(t *testing.T) {
 		}
 	}
 }
+
+func TestDisputeDefersDeletionsOnABrokerWithoutAGracePeriod(t *testing.T) {
+	disputed := metadata.SetGrace(schema.Grace{Active: true, Disputed: true})
+	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{disputed})
+	if !NewKeeper(im, time.Time{}, time.Second).DefersDeletions(im, 0) {
+		t.Error("the broker may delete objects")
+	}
+}

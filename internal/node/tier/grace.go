@@ -51,13 +51,11 @@ func (m *Manager) graceWarning(im *metadata.Image) string {
 	left := time.Duration(m.graceMs.Load()-grace.ElapsedMs) * time.Millisecond
 	remedy := fmt.Sprintf("set %s=0 for all brokers, and remove that setting after a minute", config.RemoteGraceKey)
 	switch {
-	case !grace.Active || left <= 0:
-		return ""
 	case grace.Disputed:
 		return "another cluster has regarded the same objects as its own, so none are deleted. One of the two is a " +
 			"copy or a successor of the other. If the other cluster is the right owner, stop this one and run there: " +
 			"moldau tier take-ownership --keep-local. Otherwise " + remedy
-	case m.hasPendingDeletions(im):
+	case grace.Active && left > 0 && m.hasPendingDeletions(im):
 		return fmt.Sprintf("objects are not deleted for another %v, because after a restart of all brokers, "+
 			"an upgrade or a takeover, another cluster may still need them. If there is no such cluster, you can %s",
 			left.Round(time.Second), remedy)
