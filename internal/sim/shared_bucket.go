@@ -353,9 +353,10 @@ func (b *tenantBroker) checkDeletion() {
 
 // keepOwnership does the work of the heartbeat task of node/tier.
 func (b *tenantBroker) keepOwnership() {
-	if owner := b.keeper.Dispute(b.image()); !owner.IsZero() {
-		b.keeper.EndDispute(owner)
-		b.put(remote.DisputeKey(owner), b.keepOwnership)
+	if pending := b.image().PendingDisputes(); len(pending) > 0 {
+		b.put(remote.DisputeKey(pending[0]), func() {
+			b.changeOwner(&schema.OwnerChange{DisputeWritten: pending[0]}, b.keepOwnership)
+		})
 		return
 	}
 	if !b.image().Owns(b.cluster.s.topic) {

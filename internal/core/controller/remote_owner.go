@@ -3,6 +3,7 @@ package controller
 import (
 	"cmp"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,23 +14,37 @@ import (
 )
 
 // ChangeOwner returns the records for what a broker has found in the bucket (ADR 0050). It commits at
-// most one heartbeat for each sequence number, and makes topics read-only that another cluster uses.
+// most one heartbeat for each sequence number, and makes topics read-only that another cluster uses. The
+// dispute with that cluster is pending until a broker reports that it has written it.
 func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
+	if !c.DisputeWritten.IsZero() {
+		return removePendingDispute(im, c.DisputeWritten)
+	}
 	own := im.Heartbeat()
 	if c.Owner != own.Owner {
 		return nil
 	}
 	if isRival(own, c) {
-		return withSkippedEpochs(im, DisownAsCopy(im))
+		recs := withSkippedEpochs(im, DisownAsCopy(im))
+		return append(recs, addPendingDisputes(im, []ident.UUID{own.Owner})...)
 	}
 	var recs []schema.Record
+	var winners []ident.UUID
+	winnerOf := map[ident.TopicID]ident.UUID{}
+	for _, claim := range c.LostTo {
+		winnerOf[claim.Topic] = claim.Owner
+	}
 	for _, claim := range c.Lost {
 		if im.Owns(claim.Topic) && im.Ownership(claim.Topic).Generation == claim.Generation {
 			former := im.Ownership(claim.Topic).Former
 			recs = append(recs, disownTopic(im, claim.Topic, former.Owner)...)
+			if im.TopicByID(claim.Topic) != nil { // the objects of a deleted topic are not worth a dispute
+				winners = append(winners, winnerOf[claim.Topic])
+			}
 		}
 	}
 	recs = withSkippedEpochs(im, recs)
+	recs = append(recs, addPendingDisputes(im, winners)...)
 	keepsOwner := own.Owner.IsZero() || c.Next.Owner == own.Owner
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
 		recs = append(recs, metadata.SetHeartbeat(c.Next))
@@ -42,6 +57,35 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 		}
 	}
 	return recs
+}
+
+// pendingDisputesMax limits the pending disputes of a cluster that can never write them.
+const pendingDisputesMax = 64
+
+// addPendingDisputes returns the record, if one is needed, that makes the brokers write a dispute for each
+// owner ID other than zero.
+func addPendingDisputes(im *metadata.Image, owners []ident.UUID) []schema.Record {
+	pending := im.PendingDisputes()
+	before := len(pending)
+	for _, owner := range owners {
+		if !owner.IsZero() && !slices.Contains(pending, owner) {
+			pending = append(pending, owner)
+		}
+	}
+	if len(pending) == before {
+		return nil
+	}
+	latest := pending[max(len(pending)-pendingDisputesMax, 0):]
+	return []schema.Record{metadata.SetPendingDisputes(latest)}
+}
+
+func removePendingDispute(im *metadata.Image, owner ident.UUID) []schema.Record {
+	pending := im.PendingDisputes()
+	i := slices.Index(pending, owner)
+	if i < 0 {
+		return nil
+	}
+	return []schema.Record{metadata.SetPendingDisputes(slices.Delete(pending, i, i+1))}
 }
 
 // withSkippedEpochs returns recs, which make topics read-only, and records that raise the leader epochs

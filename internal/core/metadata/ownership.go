@@ -11,11 +11,12 @@ import (
 
 // The ownership of remote objects (ADR 0050) is stored as JSON in configs of a private resource type,
 // which earlier releases replicate without reading. The heartbeat belongs to the resource without a
-// name, and the grace period to graceName. The other resources are named by topic ID, because they
-// outlive a deleted topic.
+// name, the grace period to graceName, and the pending disputes to disputesName. The other resources are
+// named by topic ID, because they outlive a deleted topic.
 const (
-	ownerKey  = "state"
-	graceName = "grace"
+	ownerKey     = "state"
+	graceName    = "grace"
+	disputesName = "disputes"
 )
 
 func ownerValue(im *Image, name string) string {
@@ -57,6 +58,24 @@ func (im *Image) Grace() schema.Grace {
 // SetGrace returns the record that sets the cluster's grace period.
 func SetGrace(g schema.Grace) schema.Record { return ownerRecord(graceName, g) }
 
+// PendingDisputes returns the owner IDs of the clusters that have displaced this one, and for which the
+// bucket has no dispute yet. The oldest is first.
+func (im *Image) PendingDisputes() (owners []ident.UUID) {
+	if value := ownerValue(im, disputesName); value == "" || json.Unmarshal([]byte(value), &owners) != nil {
+		return nil
+	}
+	return owners
+}
+
+// SetPendingDisputes returns the record that sets the result of PendingDisputes.
+func SetPendingDisputes(owners []ident.UUID) schema.Record {
+	value := &owners
+	if len(owners) == 0 {
+		value = nil
+	}
+	return ownerRecord(disputesName, value)
+}
+
 // Ownership returns the cluster's relation to the remote objects of a topic.
 func (im *Image) Ownership(topic ident.TopicID) schema.Ownership {
 	var o schema.Ownership
@@ -76,7 +95,7 @@ func (im *Image) ReadOnlyTopics() iter.Seq[*Topic] {
 	return func(yield func(*Topic) bool) {
 		for r := range im.Resources(schema.OwnerResource) {
 			id, err := ident.ParseUUID(r.Name)
-			if err != nil { // the heartbeat or the grace period
+			if err != nil { // the resource is not a topic
 				continue
 			}
 			if t := im.TopicByID(id); t != nil && im.Ownership(id).ReadOnly && !yield(t) {

@@ -52,51 +52,17 @@ func NeedsHeartbeats(im *metadata.Image) bool {
 	return false
 }
 
-// suspect is a cluster that seems to have displaced this one.
-type suspect struct {
-	owner ident.UUID
-	topic ident.TopicID // whose claim it holds, or zero if it uses this cluster's owner ID
-}
-
-// noteSuspects remembers the clusters that a report is about.
-func (k *Keeper) noteSuspects(listing *schema.Owners, report *schema.OwnerChange) {
-	if report.Rival.Sequence > 0 {
-		k.noteSuspect(suspect{owner: report.Owner})
-	}
-	for _, lost := range report.Lost {
-		holder, _ := Holder(listing, lost.Topic)
-		isForeign := !holder.Owner.IsZero() && holder.Owner != report.Owner
-		if isForeign && holder.Generation >= lost.Generation {
-			k.noteSuspect(suspect{owner: holder.Owner, topic: lost.Topic})
+// winningClaims returns the claims of other clusters that have prevailed over the lost ones. A takeover
+// that was only cancelled has none.
+func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schema.Claim) {
+	for _, own := range lost {
+		holder, _ := Holder(listing, own.Topic)
+		isForeign := !holder.Owner.IsZero() && holder.Owner != own.Owner
+		if isForeign && holder.Generation >= own.Generation {
+			winners = append(winners, holder)
 		}
 	}
-}
-
-func (k *Keeper) noteSuspect(s suspect) {
-	k.EndDispute(s.owner)
-	k.suspects = append(k.suspects, s)
-}
-
-// Dispute returns the owner ID of a cluster to which this one has lost objects, or zero. The broker
-// writes a dispute for it, and then calls EndDispute.
-//
-// A report is not enough, because a broker whose metadata is behind also reports its own cluster.
-func (k *Keeper) Dispute(im *metadata.Image) ident.UUID {
-	for _, s := range k.suspects {
-		hasLost := im.Heartbeat().Owner != s.owner
-		if !s.topic.IsZero() {
-			hasLost = im.Ownership(s.topic).ReadOnly
-		}
-		if hasLost {
-			return s.owner
-		}
-	}
-	return ident.UUID{}
-}
-
-// EndDispute records that the dispute for an owner ID needs no further attempt.
-func (k *Keeper) EndDispute(owner ident.UUID) {
-	k.suspects = slices.DeleteFunc(k.suspects, func(s suspect) bool { return s.owner == owner })
+	return winners
 }
 
 // HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. Outside a grace

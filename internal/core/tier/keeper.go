@@ -39,7 +39,6 @@ type Keeper struct {
 	lastAt time.Time
 	// confirmed is the owner of a heartbeat that was committed after the start and has passed rule 2.
 	confirmed ident.UUID
-	suspects  []suspect // at most one for each owner ID
 }
 
 // NewKeeper returns the Keeper of a broker that has just caught up with the metadata. interval is the
@@ -99,7 +98,7 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 	case !NeedsHeartbeats(im) && len(obsoleteClaims(im, listing)) == 0:
 		return Plan{}
 	case report.Rival.Sequence > 0 || len(report.Lost) > 0:
-		k.noteSuspects(listing, &report)
+		report.LostTo = winningClaims(listing, report.Lost)
 		return Plan{Report: &report}
 	case own.Sequence == 0:
 		return Plan{Advance: true}

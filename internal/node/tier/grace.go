@@ -7,6 +7,7 @@ import (
 
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/store/remote"
 )
@@ -21,28 +22,36 @@ func (g *guard) defersDeletions() bool {
 	return g.mu.keeper == nil || g.mu.keeper.DefersDeletions(g.m.image.Load(), g.m.graceMs.Load())
 }
 
+// refusedDisputeIntervals is the number of heartbeat intervals between the attempts to write a dispute
+// that the store has refused.
+const refusedDisputeIntervals = 6
+
 // writeDispute tells a cluster that has displaced this one to keep the objects. It reports whether the
-// heartbeat task must run again for that.
+// heartbeat task must run again for that. A failure is not reported, because a rehearsal may have
+// read-only credentials.
 func (g *guard) writeDispute() (isPending bool) {
 	g.mu.Lock()
-	keeper := g.mu.keeper
-	if keeper == nil {
-		g.mu.Unlock()
-		return false
-	}
-	owner := keeper.Dispute(g.m.image.Load())
+	isStarted := g.mu.keeper != nil
 	g.mu.Unlock()
-	if owner.IsZero() {
+	if !isStarted {
 		return false
 	}
-	err := g.putOwner(remote.DisputeKey(owner))
-	if err != nil && !errors.Is(err, objectstore.ErrPermission) { // a rehearsal may have read-only credentials
+	pending := g.m.image.Load().PendingDisputes()
+	if len(pending) == 0 {
+		return false
+	}
+	now := g.m.Env.Clock.Now()
+	if now.Before(g.nextDisputeAt) {
 		return true
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	keeper.EndDispute(owner)
-	return !keeper.Dispute(g.m.image.Load()).IsZero()
+	err := g.putOwner(remote.DisputeKey(pending[0]))
+	switch {
+	case err == nil:
+		_, _ = g.changeOwner(&schema.OwnerChange{DisputeWritten: pending[0]}) // a failure leaves it pending
+	case errors.Is(err, objectstore.ErrPermission):
+		g.nextDisputeAt = now.Add(refusedDisputeIntervals * g.interval)
+	}
+	return true
 }
 
 // graceWarning describes the grace period if it is disputed or delays a deletion, and otherwise returns "".

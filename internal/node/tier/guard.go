@@ -29,6 +29,8 @@ type guard struct {
 	interval time.Duration // between heartbeats
 	// writeTime is the duration of the last write of a heartbeat. The heartbeat task owns it.
 	writeTime time.Duration
+	// nextDisputeAt is the earliest time to repeat a refused dispute. The heartbeat task owns it.
+	nextDisputeAt time.Time
 
 	listingTurn chan struct{} // one slot, held during a listing
 

@@ -182,7 +182,7 @@ func (g *guard) hasFencedOthers(sequence int64) bool {
 	return g.mu.isUnsupported || own.Sequence >= sequence+2
 }
 
-// observeOwnership handles a new heartbeat or grace period, or a change of the ownership of a topic.
+// observeOwnership handles a new heartbeat, grace period or dispute, or a change of a topic's ownership.
 func (m *Manager) observeOwnership(im *metadata.Image, r metadata.Resource) {
 	id, err := ident.ParseUUID(r.Name)
 	if err != nil {

@@ -87,6 +87,10 @@ type OwnerChange struct {
 	// Lost has the claims of this cluster that another cluster has overridden or contested.
 	Lost  []Claim
 	Grace GraceStep // applies together with Next
+	// LostTo has the claims of other clusters that have prevailed over those in Lost.
+	LostTo []Claim
+	// DisputeWritten is an owner ID for which the broker has written a pending dispute, or zero.
+	DisputeWritten ident.UUID
 }
 
 func (o *OwnerChange) fields(c *codec) {
@@ -94,12 +98,20 @@ func (o *OwnerChange) fields(c *codec) {
 	o.Next.fields(c)
 	o.Rival.fields(c)
 	c.bool(&o.RivalAppeared)
-	array(c, &o.Lost, 40, func(l *Claim) {
+	claimsField(c, &o.Lost)
+	c.tags(
+		tag{0, o.Grace != GraceStep{}, o.Grace.fields},
+		tag{1, len(o.LostTo) > 0, func(c *codec) { claimsField(c, &o.LostTo) }},
+		tag{2, !o.DisputeWritten.IsZero(), func(c *codec) { c.uuid(&o.DisputeWritten) }},
+	)
+}
+
+func claimsField(c *codec, claims *[]Claim) {
+	array(c, claims, 40, func(l *Claim) {
 		c.uuid(&l.Topic)
 		int64Field(c, &l.Generation)
 		c.uuid(&l.Owner)
 	})
-	c.tags(tag{0, o.Grace != GraceStep{}, o.Grace.fields})
 }
 
 // ownerTag is the tagged field with which messages and records carry what ownership has added.

@@ -14,7 +14,16 @@ func remoteSamples() []Message {
 	}, []EpochStart{{14, 15}}, false}
 	cursor := RemoteCursor{"t", 1, 2}
 	heartbeat := Heartbeat{idB, 1, 1<<64 - 1, 2}
-	owner := &OwnerChange{idA, heartbeat, heartbeat, true, []Claim{{idA, 3, idB}}, GraceStep{true, true, 4, 5}}
+	owner := &OwnerChange{
+		Owner:          idA,
+		Next:           heartbeat,
+		Rival:          heartbeat,
+		RivalAppeared:  true,
+		Lost:           []Claim{{idA, 3, idB}},
+		Grace:          GraceStep{true, true, 4, 5},
+		LostTo:         []Claim{{idA, 4, idA}},
+		DisputeWritten: idB,
+	}
 	return []Message{
 		&RemoteLog{change, 16, true, false}, &RemoteLog{Staged: true},
 		&RemoteTombstone{idA, "t", []int64{0, 9}}, &RemoveRemoteTombstone{idB},
