@@ -26,6 +26,9 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if recs := Upgrade(im); len(recs) > 0 {
 		return recs
 	}
+	if recs := skipRemainingEpochs(im); len(recs) > 0 {
+		return recs
+	}
 	batch := newChangeBatch(im, s)
 	batch.reconcile()
 	if len(batch.recs) > 0 {

@@ -91,6 +91,7 @@ func removePendingDispute(im *metadata.Image, owner ident.UUID) []schema.Record 
 // withSkippedEpochs returns recs, which make topics read-only, and records that raise the leader epochs
 // of those topics by restoredEpochGap. A cluster and its copy would otherwise write different records in
 // the same epochs, and a replica could not tell its own from those of a replaced remote log.
+// The topics that do not fit into one operation are marked for skipRemainingEpochs.
 func withSkippedEpochs(im *metadata.Image, recs []schema.Record) []schema.Record {
 	if len(recs) == 0 {
 		return nil
@@ -106,17 +107,41 @@ func withSkippedEpochs(im *metadata.Image, recs []schema.Record) []schema.Record
 		if im.Ownership(t.ID).ReadOnly {
 			continue
 		}
-		for i, p := range t.Partitions {
-			if len(recs) >= operationRecordsMax {
-				return recs
-			}
-			skip := schema.NewPartitionChange()
-			skip.TopicID = t.ID
-			skip.Partition = int32(i)
-			skip.Leader = p.Leader
-			skip.SkippedEpochs = restoredEpochGap
-			recs = append(recs, skip)
+		if len(recs) < operationRecordsMax {
+			recs = append(recs, skipEpochs(t)...)
+			continue
 		}
+		ownership := after.Ownership(t.ID)
+		ownership.NeedsEpochSkip = true
+		recs = append(recs, metadata.SetOwnership(t.ID, ownership))
+	}
+	return recs
+}
+
+// skipRemainingEpochs returns the next records for the topics that withSkippedEpochs has marked.
+func skipRemainingEpochs(im *metadata.Image) (recs []schema.Record) {
+	for t := range im.ReadOnlyTopics() {
+		if len(recs) >= operationRecordsMax {
+			break
+		}
+		if ownership := im.Ownership(t.ID); ownership.NeedsEpochSkip {
+			ownership.NeedsEpochSkip = false
+			recs = append(recs, metadata.SetOwnership(t.ID, ownership))
+			recs = append(recs, skipEpochs(t)...)
+		}
+	}
+	return recs
+}
+
+// skipEpochs returns the records that raise all leader epochs of t by restoredEpochGap.
+func skipEpochs(t *metadata.Topic) (recs []schema.Record) {
+	for i, p := range t.Partitions {
+		skip := schema.NewPartitionChange()
+		skip.TopicID = t.ID
+		skip.Partition = int32(i)
+		skip.Leader = p.Leader
+		skip.SkippedEpochs = restoredEpochGap
+		recs = append(recs, skip)
 	}
 	return recs
 }

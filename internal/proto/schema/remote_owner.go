@@ -67,6 +67,9 @@ type Ownership struct {
 	// cancels a takeover whose claim is not yet in the bucket, and so does the claim of a third cluster.
 	// For a read-only topic it has only the owner ID of this cluster's original, if that is known.
 	Former Heartbeat `json:"former,omitzero"`
+	// NeedsEpochSkip is set while the controller has yet to raise the leader epochs of a topic that has
+	// become read-only. It exists only in the metadata, not in requests.
+	NeedsEpochSkip bool `json:"needs_epoch_skip,omitempty"`
 }
 
 func (o *Ownership) fields(c *codec) {

@@ -32,7 +32,7 @@ func remoteSamples() []Message {
 		&RemoteCommit{Changes: make([]RemoteLogChange, 50)},
 		&RemoteCommitResponse{[]RemoteCommitResult{{1, 2}}, true},
 		&RemoteAttach{idA, true, false, []RemoteLogChange{change}, []RemoteAttachPartition{{1, 2, 3, 4}}, 5,
-			Ownership{true, 6, heartbeat}, true},
+			Ownership{ReadOnly: true, Generation: 6, Former: heartbeat}, true},
 		&RemoteDescribe{"u", true, cursor},
 		&RemoteDescribeResponse{1, []RemoteLogDescription{
 			{change, "t", true, 1, 2, 3, 4, 5, 6, true, idA, idB},
