@@ -27,7 +27,7 @@ func (sim *simulation) awaitConvergence() {
 		}
 		sim.runFor(200 * time.Millisecond)
 	}
-	if missing := controller.Upgrade(sim.committed); missing != nil {
+	if missing := controller.Upgrade(sim.committed, nil); missing != nil {
 		sim.failf("INV-V2: %d features were never finalized", len(missing))
 	}
 	want := cluster.EncodeRecords(sim.committed.Records())

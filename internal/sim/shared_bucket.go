@@ -135,7 +135,7 @@ func (s *sharedBucket) disturb() {
 func (s *sharedBucket) startCopy(c *tenant) {
 	im := pick(s.scheduler, c.image(), pick(s.scheduler, c.history...))
 	if s.chance(0.3) {
-		im, _ = im.Apply(0, 0, controller.DisownAsCopy(im))
+		im, _ = im.Apply(0, 0, controller.DisownAsCopy(im, nil))
 	}
 	s.coverage[copiesStarted]++
 	s.startCluster(im)
@@ -312,7 +312,7 @@ func (b *tenantBroker) put(key string, next func()) {
 func (b *tenantBroker) changeOwner(change *schema.OwnerChange, next func()) {
 	c, index := b.cluster, 0
 	b.request(func() {
-		c.commit(controller.ChangeOwner(c.image(), change)...)
+		c.commit(controller.ChangeOwner(c.image(), change, nil)...)
 		index = len(c.history) - 1
 	}, func() {
 		b.apply(index)

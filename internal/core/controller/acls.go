@@ -13,11 +13,11 @@ import (
 // CreateACLs creates the valid ACLs of a request. Creating an ACL that exists succeeds and changes
 // nothing. newID returns a random ID.
 func CreateACLs(
-	im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() ident.UUID,
+	im *metadata.Image, req *kmsg.CreateACLsRequest, newID func() ident.UUID, voters VoterVersions,
 ) (*kmsg.CreateACLsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateACLsResponse)
 	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
-	requestErr := checkSecurityRecords(im)
+	requestErr := checkSecurityRecords(im, voters)
 	var recs []schema.Record
 	created := map[access.ACL]bool{}
 	for i, c := range req.Creations {

@@ -33,7 +33,7 @@ func createTopicACLs(im *metadata.Image, prefix string, n int) (*metadata.Image,
 		next++
 		binary.BigEndian.PutUint64(id[:], next)
 		return id
-	})
+	}, nil)
 	return applyEntry(im, recs), errcode.Code(resp.Results[n-1].ErrorCode)
 }
 

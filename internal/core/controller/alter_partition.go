@@ -22,7 +22,7 @@ import (
 //
 // A request from RemoteCommitRequest changes remote logs instead; see CommitRemoteLogs.
 func AlterPartition(
-	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions,
+	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions, voters VoterVersions,
 ) (*kmsg.AlterPartitionResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionResponse)
 	sender := currentBroker(im, req.BrokerID, req.BrokerEpoch)
@@ -31,7 +31,7 @@ func AlterPartition(
 		return resp, nil
 	}
 	if commit := wire.TaggedField(&req.UnknownTags, schema.RemoteTag); commit != nil {
-		return resp, serveRemoteCommit(im, sender.ID, commit, resp)
+		return resp, serveRemoteCommit(im, sender.ID, commit, resp, voters)
 	}
 	batch := newChangeBatch(im, s)
 	for _, topic := range req.Topics {

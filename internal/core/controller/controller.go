@@ -33,8 +33,8 @@ type Env struct {
 	NewTopicID func() ident.TopicID // random, never zero or reserved (C-42)
 	Seed       uint64               // random starting point for replica placement
 	Sessions   *Sessions            // of the active controller; nil elsewhere
-	// OutdatedVoters are the voters of the metadata quorum whose release cannot read remote logs.
-	OutdatedVoters []ident.BrokerID
+	// VoterVersions tell which levels of moldau.version the controllers support.
+	VoterVersions VoterVersions
 	// StaticUsers are the users in the static config of the active controller. ConfirmedUsers is the
 	// result of ConfirmStaticPasswords on the node ConfirmedBy, which received the request.
 	StaticUsers    []config.StaticUser

@@ -69,7 +69,7 @@ func AlterUserScramCredentials(
 			remaining++
 		}
 	}
-	requestErr := checkSecurityRecords(im)
+	requestErr := checkSecurityRecords(im, env.VoterVersions)
 	if remaining == 0 && im.ScramCredentialCount() > 0 && hasInitialUsers(im, env) {
 		requestErr = apiErrorf(errcode.InvalidRequest, "deleting the last credential would create the users "+
 			"of %s again, "+
@@ -159,8 +159,10 @@ func newCredential(u kmsg.AlterUserSCRAMCredentialsRequestUpsertion) (*schema.Sc
 }
 
 // CreateInitialUsers returns the records that store credentials if the cluster has no SCRAM user.
-func CreateInitialUsers(im *metadata.Image, credentials []*schema.ScramCredential) (recs []schema.Record) {
-	if len(credentials) == 0 || im.ScramCredentialCount() > 0 || checkSecurityRecords(im) != nil {
+func CreateInitialUsers(
+	im *metadata.Image, credentials []*schema.ScramCredential, voters VoterVersions,
+) (recs []schema.Record) {
+	if len(credentials) == 0 || im.ScramCredentialCount() > 0 || checkSecurityRecords(im, voters) != nil {
 		return nil
 	}
 	for _, c := range credentials {

@@ -6,6 +6,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
 	"github.com/twmb/franz-go/pkg/kmsg"
 )
 
@@ -45,7 +46,7 @@ func SupportedFeatures() []schema.Feature {
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
-		{Name: moldauVersionFeature, Min: 0, Max: moldauOwnershipVersion},
+		{Name: moldauVersionFeature, Min: 0, Max: wire.MoldauVersionMax},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
@@ -63,15 +64,15 @@ func Bootstrap() []schema.Record {
 }
 
 // Upgrade returns the bootstrap feature records that a cluster created by an older release lacks,
-// once all registered brokers support them. It keeps any level that was set explicitly, including
+// once all nodes support them. It keeps any level that was set explicitly, including
 // level 0.
-func Upgrade(im *metadata.Image) (recs []schema.Record) {
+func Upgrade(im *metadata.Image, voters VoterVersions) (recs []schema.Record) {
 	for _, r := range Bootstrap() {
 		f := r.(*schema.FeatureLevel)
 		if f.Name == moldauVersionFeature && im.BrokerCount() < 2 {
 			continue // a single node has no followers
 		}
-		if !im.HasFeatureLevel(f.Name) && brokerWithout(im, f.Name, f.Level) == nil {
+		if !im.HasFeatureLevel(f.Name) && nodeWithout(im, voters, f.Name, f.Level) == nil {
 			recs = append(recs, f)
 		}
 	}
@@ -90,13 +91,13 @@ func tieringLevel() schema.Record {
 	return &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauTieringVersion}
 }
 
-// checkSecurityRecords returns an error while a registered broker cannot read ACLs, SCRAM
+// checkSecurityRecords returns an error while a node cannot read ACLs, SCRAM
 // credentials and quotas.
-func checkSecurityRecords(im *metadata.Image) *apiError {
-	b := brokerWithout(im, moldauVersionFeature, moldauSecurityVersion)
-	if b != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
+func checkSecurityRecords(im *metadata.Image, voters VoterVersions) *apiError {
+	node := nodeWithout(im, voters, moldauVersionFeature, moldauSecurityVersion)
+	if node != nil && im.Feature(moldauVersionFeature) < moldauSecurityVersion {
 		return apiErrorf(errcode.UnsupportedVersion,
-			"broker %d runs a release without ACLs, SCRAM users and quotas: upgrade or unregister it first", b.ID)
+			"%s runs a release without ACLs, SCRAM users and quotas: %s", node, node.remedy())
 	}
 	return nil
 }
@@ -111,7 +112,7 @@ func withSecurityRecords(im *metadata.Image, recs []schema.Record) []schema.Reco
 
 // UpdateFeatures changes finalized feature levels. It applies all updates or none (C-20).
 func UpdateFeatures(
-	im *metadata.Image, req *kmsg.UpdateFeaturesRequest,
+	im *metadata.Image, req *kmsg.UpdateFeaturesRequest, voters VoterVersions,
 ) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.UpdateFeaturesResponse)
 	var recs []schema.Record
@@ -128,7 +129,7 @@ func UpdateFeatures(
 				kind = safeDowngrade
 			}
 		}
-		if apiErr := checkLevel(im, u.Feature, level, u.MaxVersionLevel, kind); apiErr != nil {
+		if apiErr := checkLevel(im, voters, u.Feature, level, u.MaxVersionLevel, kind); apiErr != nil {
 			apiErr.writeTo(&resp.ErrorCode, &resp.ErrorMessage)
 			resp.Results = nil
 			return resp, nil
@@ -163,7 +164,7 @@ func finalizedLevel(im *metadata.Image, feature string) int16 {
 	return im.Feature(feature)
 }
 
-func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8) *apiError {
+func checkLevel(im *metadata.Image, voters VoterVersions, feature string, level, want int16, kind int8) *apiError {
 	bad := func(format string, args ...any) *apiError {
 		apiErr := apiErrorf(errcode.InvalidUpdateVersion, format, args...)
 		apiErr.message = "nothing was changed: " + apiErr.message
@@ -186,18 +187,8 @@ func checkLevel(im *metadata.Image, feature string, level, want int16, kind int8
 	case want < level && feature != transactionVersionFeature:
 		return bad("%s cannot be downgraded from %d to %d: metadata would be lost", feature, level, want)
 	}
-	if b := brokerWithout(im, feature, want); b != nil {
-		return bad("%s cannot be %d: broker %d does not support it", feature, want, b.ID)
-	}
-	return nil
-}
-
-// brokerWithout returns a registered broker that does not support a feature level, or nil.
-func brokerWithout(im *metadata.Image, feature string, level int16) *metadata.Broker {
-	for b := range im.Brokers() {
-		if f, ok := findFeature(b.Features, feature); !ok || level < f.Min || level > f.Max {
-			return b
-		}
+	if node := nodeWithout(im, voters, feature, want); node != nil {
+		return bad("%s cannot be %d: %s does not support it", feature, want, node)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ func TestUpgrade(t *testing.T) {
 		Name:  MetadataVersionFeature,
 		Level: 30,
 	}})
-	recs := Upgrade(old)
+	recs := Upgrade(old, nil)
 	upgraded, _ := old.Apply(2, 1, recs)
 	for _, f := range []schema.FeatureLevel{
 		{Name: transactionVersionFeature, Level: transactionVersion},
@@ -32,7 +32,7 @@ func TestUpgrade(t *testing.T) {
 			Level: level,
 		}})
 		restored, _ := metadata.Empty().Apply(3, 1, slices.Collect(chosen.Records()))
-		if recs := append(Upgrade(chosen), Upgrade(restored)...); len(recs) > 0 {
+		if recs := append(Upgrade(chosen, nil), Upgrade(restored, nil)...); len(recs) > 0 {
 			t.Errorf("Upgrade overrode the explicitly set level %d: %v", level, recs)
 		}
 	}
@@ -50,7 +50,7 @@ func TestUpgradeWaitsForAllBrokers(t *testing.T) {
 		{schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}, moldauVersion},
 	} {
 		im = applyEntry(im, []schema.Record{&step.registration})
-		im = applyEntry(im, Upgrade(im))
+		im = applyEntry(im, Upgrade(im, nil))
 		if im.Feature(moldauVersionFeature) != step.want {
 			t.Errorf("step %d: the level is %d, want %d", i, im.Feature(moldauVersionFeature), step.want)
 		}

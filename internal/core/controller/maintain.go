@@ -14,7 +14,7 @@ import (
 // Maintain returns the next batch of records that no request triggers. Call it periodically, and
 // again at once if it returns records. In this order, it
 //
-//  1. finalizes the features of this release, once all brokers support them,
+//  1. finalizes the features of this release, once all nodes support them,
 //  2. makes the partition changes that did not fit into the batch of an earlier command, and
 //  3. adds replicas to the internal topics.
 //
@@ -23,7 +23,7 @@ func Maintain(im *metadata.Image, s *Sessions, env Env) []schema.Record {
 	if s.maintained == im.Offset() {
 		return nil
 	}
-	if recs := Upgrade(im); len(recs) > 0 {
+	if recs := Upgrade(im, env.VoterVersions); len(recs) > 0 {
 		return recs
 	}
 	if recs := skipRemainingEpochs(im); len(recs) > 0 {

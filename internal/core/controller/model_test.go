@@ -138,11 +138,13 @@ func (m *clusterModel) do(action string, id ident.BrokerID) {
 		if leads && before.HasReplica(id) && !m.im.Broker(id).Fenced {
 			m.logs[id] = slices.Clone(m.logs[before.Leader])
 			m.highWatermarks[id] = m.highWatermarks[before.Leader]
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, union(before.ISR, []ident.BrokerID{id})), m.sessions)
+			req := proposal(m.im, t, 0, union(before.ISR, []ident.BrokerID{id}))
+			_, recs = AlterPartition(m.im, req, m.sessions, nil)
 		}
 	case "shrink":
 		if leads {
-			_, recs = AlterPartition(m.im, proposal(m.im, t, 0, without(before.ISR, []ident.BrokerID{id})), m.sessions)
+			req := proposal(m.im, t, 0, without(before.ISR, []ident.BrokerID{id}))
+			_, recs = AlterPartition(m.im, req, m.sessions, nil)
 		}
 	case "heartbeat", "shutdown":
 		req := heartbeatOf(m.im, id)

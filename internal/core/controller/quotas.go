@@ -13,7 +13,7 @@ import (
 
 // AlterClientQuotas sets and removes quotas, atomically per entity (C-50, KIP-546).
 func AlterClientQuotas(
-	im *metadata.Image, req *kmsg.AlterClientQuotasRequest,
+	im *metadata.Image, req *kmsg.AlterClientQuotasRequest, voters VoterVersions,
 ) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterClientQuotasResponse)
 	type change struct {
@@ -45,7 +45,7 @@ func AlterClientQuotas(
 		resp.Entries = append(resp.Entries, result)
 		operations = operations + len(c.recs)
 	}
-	requestErr := checkSecurityRecords(im)
+	requestErr := checkSecurityRecords(im, voters)
 	if operations > operationRecordsMax {
 		requestErr = tooLarge(operations, "records")
 	}

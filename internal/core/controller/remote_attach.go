@@ -90,10 +90,9 @@ func (a *attacher) run() *apiError {
 // check validates the topic, and returns its config overrides if it is new.
 func (a *attacher) check() (map[string]string, *apiError) {
 	name, id := a.topic.Topic, a.req.TopicID
-	if b := brokerWithout(a.im, moldauVersionFeature, moldauOwnershipVersion); b != nil {
+	if node := nodeWithout(a.im, a.env.VoterVersions, moldauVersionFeature, moldauOwnershipVersion); node != nil {
 		return nil, apiErrorf(errcode.UnsupportedVersion,
-			"broker %d runs a release that could delete the objects of another cluster; "+
-				"upgrade or unregister it first", b.ID)
+			"%s runs a release that could delete the objects of another cluster; %s", node, node.remedy())
 	}
 	switch existing := a.im.TopicByID(id); {
 	case isReservedID(id) || a.topic.NumPartitions < 1:

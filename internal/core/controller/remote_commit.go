@@ -24,7 +24,7 @@ import (
 //     gets another index is not in it
 //   - INVALID_REQUEST if the change is malformed
 func CommitRemoteLogs(
-	im *metadata.Image, sender ident.BrokerID, commit *schema.RemoteCommit,
+	im *metadata.Image, sender ident.BrokerID, commit *schema.RemoteCommit, voters VoterVersions,
 ) (results []schema.RemoteCommitResult, recs []schema.Record) {
 	for _, c := range commit.Changes {
 		changed, code := changeRemoteLog(im, sender, c)
@@ -45,7 +45,7 @@ func CommitRemoteLogs(
 		}
 	}
 	if commit.Owner != nil {
-		recs = append(recs, ChangeOwner(im, commit.Owner)...)
+		recs = append(recs, ChangeOwner(im, commit.Owner, voters)...)
 	}
 	return results, recs
 }
@@ -191,14 +191,14 @@ func KnowsOwners(resp *kmsg.AlterPartitionResponse) bool {
 
 // serveRemoteCommit handles an AlterPartition request that carries an encoded RemoteCommit.
 func serveRemoteCommit(
-	im *metadata.Image, sender ident.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse,
+	im *metadata.Image, sender ident.BrokerID, encoded []byte, resp *kmsg.AlterPartitionResponse, voters VoterVersions,
 ) []schema.Record {
 	var commit schema.RemoteCommit
 	if schema.DecodeMessage(encoded, &commit) != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)
 		return nil
 	}
-	results, recs := CommitRemoteLogs(im, sender, &commit)
+	results, recs := CommitRemoteLogs(im, sender, &commit, voters)
 	response := &schema.RemoteCommitResponse{Results: results, KnowsOwners: true}
 	resp.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(response))
 	return recs

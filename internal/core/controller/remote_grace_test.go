@@ -27,7 +27,7 @@ func TestOnlyTheClusterWideLengthEndsADispute(t *testing.T) {
 		next := c.im.Heartbeat()
 		next.Sequence++
 		change := &schema.OwnerChange{Owner: next.Owner, Next: next, Grace: schema.GraceStep{LengthMs: 0}}
-		c.apply(ChangeOwner(c.im, change)...)
+		c.apply(ChangeOwner(c.im, change, nil)...)
 		if got := c.im.Grace(); got.Disputed != test.wantDisputed {
 			t.Errorf("with %q for all brokers, got %+v", test.clusterWide, got)
 		}

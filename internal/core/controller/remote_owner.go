@@ -16,7 +16,7 @@ import (
 // ChangeOwner returns the records for what a broker has found in the bucket (ADR 0050). It commits at
 // most one heartbeat for each sequence number, and makes topics read-only that another cluster uses. The
 // dispute with that cluster is pending until a broker reports that it has written it.
-func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
+func ChangeOwner(im *metadata.Image, c *schema.OwnerChange, voters VoterVersions) []schema.Record {
 	if !c.DisputeWritten.IsZero() {
 		return removePendingDispute(im, c.DisputeWritten)
 	}
@@ -25,7 +25,7 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 		return nil
 	}
 	if isRival(own, c) {
-		recs := withSkippedEpochs(im, DisownAsCopy(im))
+		recs := withSkippedEpochs(im, DisownAsCopy(im, voters), voters)
 		return append(recs, addPendingDisputes(im, []ident.UUID{own.Owner})...)
 	}
 	var recs []schema.Record
@@ -43,7 +43,7 @@ func ChangeOwner(im *metadata.Image, c *schema.OwnerChange) []schema.Record {
 			}
 		}
 	}
-	recs = withSkippedEpochs(im, recs)
+	recs = withSkippedEpochs(im, recs, voters)
 	recs = append(recs, addPendingDisputes(im, winners)...)
 	keepsOwner := own.Owner.IsZero() || c.Next.Owner == own.Owner
 	if keepsOwner && c.Next.Sequence == own.Sequence+1 {
@@ -92,16 +92,16 @@ func removePendingDispute(im *metadata.Image, owner ident.UUID) []schema.Record 
 // of those topics by restoredEpochGap. A cluster and its copy would otherwise write different records in
 // the same epochs, and a replica could not tell its own from those of a replaced remote log.
 // The topics that do not fit into one operation are marked for skipRemainingEpochs.
-func withSkippedEpochs(im *metadata.Image, recs []schema.Record) []schema.Record {
+func withSkippedEpochs(im *metadata.Image, recs []schema.Record, voters VoterVersions) []schema.Record {
 	if len(recs) == 0 {
 		return nil
 	}
+	if nodeWithout(im, voters, moldauVersionFeature, moldauOwnershipVersion) != nil {
+		return recs // that node would ignore SkippedEpochs, and compute other epochs
+	}
 	after, _ := im.Apply(im.Offset(), im.Epoch(), recs)
 	if after.Feature(moldauVersionFeature) < moldauOwnershipVersion {
-		if brokerWithout(im, moldauVersionFeature, moldauOwnershipVersion) != nil {
-			return recs
-		}
-		recs = withOwnershipLevel(im, recs)
+		recs = withOwnershipLevel(im, recs, voters)
 	}
 	for t := range after.ReadOnlyTopics() {
 		if im.Ownership(t.ID).ReadOnly {
@@ -195,8 +195,8 @@ func isRival(own schema.Heartbeat, c *schema.OwnerChange) bool {
 // DisownAsCopy is Disown for a cluster whose original may be running. Both have the same topic IDs, so
 // it also marks the topics without tiered storage. If the copy tiered one of them first, the original
 // would later find foreign records in its place.
-func DisownAsCopy(im *metadata.Image) []schema.Record {
-	recs := Disown(im)
+func DisownAsCopy(im *metadata.Image, voters VoterVersions) []schema.Record {
+	recs := Disown(im, voters)
 	for t := range im.Topics() {
 		if !hasRemoteObjects(im, t) && !ident.IsInternalTopic(t.Name) {
 			original := cmp.Or(im.Heartbeat().Owner, im.Ownership(t.ID).Former.Owner)
@@ -233,12 +233,12 @@ func hasRemoteObjects(im *metadata.Image, t *metadata.Topic) bool {
 
 // Disown returns the records for a cluster that cannot be sure that it is the owner of its objects.
 // All its topics with remote objects become read-only. Those that it creates later get a new owner ID.
-func Disown(im *metadata.Image) []schema.Record {
+func Disown(im *metadata.Image, voters VoterVersions) []schema.Record {
 	var recs []schema.Record
 	for id := range im.OwnedTopics() {
 		recs = append(recs, disownTopic(im, id, im.Heartbeat().Owner)...)
 	}
-	recs = withOwnershipLevel(im, recs)
+	recs = withOwnershipLevel(im, recs, voters)
 	if im.Heartbeat().Sequence > 0 {
 		recs = append(recs, metadata.SetHeartbeat(schema.Heartbeat{}))
 	}
@@ -265,10 +265,10 @@ func forgetOwnership(im *metadata.Image, id ident.TopicID) []schema.Record {
 }
 
 // withOwnershipLevel returns recs, which change the ownership of topics. They are preceded by the level
-// that keeps earlier releases out, unless such a broker is registered already.
-func withOwnershipLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
+// that keeps earlier releases out, unless a node runs one already.
+func withOwnershipLevel(im *metadata.Image, recs []schema.Record, voters VoterVersions) []schema.Record {
 	isNeeded := len(recs) > 0 && im.Feature(moldauVersionFeature) < moldauOwnershipVersion
-	if !isNeeded || brokerWithout(im, moldauVersionFeature, moldauOwnershipVersion) != nil {
+	if !isNeeded || nodeWithout(im, voters, moldauVersionFeature, moldauOwnershipVersion) != nil {
 		return recs
 	}
 	level := &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauOwnershipVersion}

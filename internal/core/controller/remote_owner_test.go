@@ -37,7 +37,7 @@ func TestChangeOwner(t *testing.T) {
 		c := newTieredCluster(t)
 		c.alter("t", tiered, "")
 		c.apply(metadata.SetHeartbeat(own))
-		c.apply(ChangeOwner(c.im, &test.change)...)
+		c.apply(ChangeOwner(c.im, &test.change, nil)...)
 		if got := c.im.Heartbeat(); got != test.want || c.im.Owns(tieredID) == test.readOnly {
 			t.Errorf("%s: got %+v and %+v", name, got, c.im.Ownership(tieredID))
 		}
@@ -53,7 +53,7 @@ func TestOnlyATakeoverFromTheOriginalReleasesUntieredTopics(t *testing.T) {
 		c.alter("t", tiered, "")
 		plain := ident.TopicID{99}
 		c.apply(&schema.Topic{Name: "plain", ID: plain}, metadata.SetHeartbeat(original))
-		c.apply(DisownAsCopy(c.im)...)
+		c.apply(DisownAsCopy(c.im, nil)...)
 		if !c.im.Ownership(plain).ReadOnly {
 			t.Fatal("the copy may tier a topic of its original")
 		}

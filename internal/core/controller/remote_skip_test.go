@@ -23,7 +23,7 @@ func TestDisplacedClusterSkipsTheEpochsOfAllPartitions(t *testing.T) {
 	}
 	im := applyEntry(c.im, recs)
 	change := &schema.OwnerChange{Owner: own.Owner, Rival: schema.Heartbeat{Owner: own.Owner, Sequence: 2}}
-	im = applyEntry(im, ChangeOwner(im, change))
+	im = applyEntry(im, ChangeOwner(im, change, nil))
 	sessions := NewSessions(time.Second, time.Time{})
 	for range 3 {
 		im = applyEntry(im, Maintain(im, sessions, c.env))

@@ -82,7 +82,8 @@ func (c *tieredCluster) commit(
 	changes ...metadata.RemoteLogChange,
 ) {
 	c.Helper()
-	resp, recs := AlterPartition(c.im, RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes}), nil)
+	req := RemoteCommitRequest(broker, epoch, &schema.RemoteCommit{Changes: changes})
+	resp, recs := AlterPartition(c.im, req, nil, nil)
 	if results, ok := RemoteCommitResults(resp, len(changes)); !ok || results[len(changes)-1].Code != want {
 		c.Fatalf("commit %+v: got %+v, want %v", changes, results, want)
 	}
@@ -146,9 +147,9 @@ func TestTieringPreconditions(t *testing.T) {
 	c.alter("t", tiered, "broker 2 has no remote storage")
 	c.apply(brokerWithStore(2), &schema.Topic{Name: ident.ShareTopic, ID: ident.TopicID{8}})
 	c.alter(ident.ShareTopic, tiered, "internal topic")
-	c.env.OutdatedVoters = []ident.BrokerID{9}
+	c.env.VoterVersions = VoterVersions{9: moldauSecurityVersion}
 	c.alter("t", tiered, "controller 9 runs a release without")
-	c.env.OutdatedVoters = nil
+	c.env.VoterVersions = VoterVersions{9: moldauTieringVersion}
 
 	register := func(static map[string]string) errcode.Code {
 		r := Registration{ClusterID: c.env.ClusterID, Broker: 3, LogDirs: []ident.DirectoryID{{3}}, Static: static}
@@ -195,7 +196,7 @@ func TestRemoteTombstones(t *testing.T) {
 				Pages: []metadata.RemoteLogChange{upload(0, 0, 1)},
 			})
 		}
-		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []ident.TopicID{tieredID}})
+		_, recs = CommitRemoteLogs(c.im, 1, &schema.RemoteCommit{Cleaned: []ident.TopicID{tieredID}}, nil)
 		c.apply(recs...)
 		if c.im.RemoteTombstone(tieredID) != nil {
 			t.Errorf("%q: the tombstone stays", configs)

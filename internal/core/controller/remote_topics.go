@@ -43,11 +43,8 @@ func checkTieringPossible(im *metadata.Image, env Env, topic string) *apiError {
 	if ident.IsInternalTopic(topic) {
 		return bad("the internal topic %s cannot use tiered storage", topic)
 	}
-	if b := brokerWithout(im, moldauVersionFeature, moldauTieringVersion); b != nil {
-		return bad("broker %d runs a release without tiered storage; upgrade or unregister it first", b.ID)
-	}
-	if len(env.OutdatedVoters) > 0 {
-		return bad("controller %d runs a release without tiered storage; upgrade it first", env.OutdatedVoters[0])
+	if node := nodeWithout(im, env.VoterVersions, moldauVersionFeature, moldauTieringVersion); node != nil {
+		return bad("%s runs a release without tiered storage; %s", node, node.remedy())
 	}
 	for b := range im.Brokers() {
 		if !hasRemoteStorage(b.Settings) {

@@ -39,7 +39,7 @@ func (s *scriptState) runClusterCommand(name string, args []string) string {
 			isr = append(isr, s.broker(arg))
 		}
 		resp, recs := AlterPartition(s.im,
-			proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr), s.sessions)
+			proposal(s.im, s.im.Topic(args[0]), int32(s.number(args[1])), isr), s.sessions, nil)
 		s.apply(recs)
 		out = formatCode(resp.Topics[0].Partitions[0].ErrorCode)
 	case "assign":

@@ -237,13 +237,13 @@ func (s *scriptState) request(name, args string) string {
 	case *kmsg.ListPartitionReassignmentsRequest:
 		resp = ListPartitionReassignments(s.im, req)
 	case *kmsg.AlterPartitionRequest:
-		resp, recs = AlterPartition(s.im, req, s.sessions)
+		resp, recs = AlterPartition(s.im, req, s.sessions, nil)
 	case *kmsg.AllocateProducerIDsRequest:
 		resp, recs = AllocateProducerIDs(s.im, req, 0)
 	case *kmsg.UnregisterBrokerRequest:
 		resp, recs = UnregisterBroker(s.im, req)
 	case *kmsg.UpdateFeaturesRequest:
-		resp, recs = UpdateFeatures(s.im, req)
+		resp, recs = UpdateFeatures(s.im, req, nil)
 	case *kmsg.IncrementalAlterConfigsRequest:
 		resp, recs = IncrementalAlterConfigs(s.im, req, s.env)
 	case *kmsg.AlterConfigsRequest:

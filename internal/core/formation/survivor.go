@@ -129,7 +129,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	for b := range s.Image.Brokers() {
 		changes = append(changes, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
-	changes = append(changes, controller.Disown(s.Image)...)
+	changes = append(changes, controller.Disown(s.Image, nil)...)
 	start := r.Start()
 	im, _ := s.Image.Apply(start.Offset-1, start.Epoch, changes)
 	return func(yield func(schema.Record) bool) {

@@ -27,6 +27,6 @@ func createACLs(h *Handlers, c *server.Call, req *kmsg.CreateACLsRequest) server
 		return respondNow(errorResponse(req, code, message), c.Version)
 	}
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateACLsResponse, []schema.Record) {
-		return controller.CreateACLs(head, req, h.NewUUID)
+		return controller.CreateACLs(head, req, h.NewUUID, h.Metadata.VoterVersions())
 	})
 }

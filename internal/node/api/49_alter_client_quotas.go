@@ -24,7 +24,7 @@ func alterClientQuotas(h *Handlers, c *server.Call, req *kmsg.AlterClientQuotasR
 			"ALTER_CONFIGS permission on the cluster is required"), c.Version)
 	}
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.AlterClientQuotasResponse, []schema.Record) {
-		return controller.AlterClientQuotas(head, req)
+		return controller.AlterClientQuotas(head, req, h.Metadata.VoterVersions())
 	})
 }
 

@@ -24,6 +24,6 @@ func updateFeatures(h *Handlers, c *server.Call, req *kmsg.UpdateFeaturesRequest
 		return respondNow(resp, c.Version)
 	}
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.UpdateFeaturesResponse, []schema.Record) {
-		return controller.UpdateFeatures(head, req)
+		return controller.UpdateFeatures(head, req, h.Metadata.VoterVersions())
 	})
 }

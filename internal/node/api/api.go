@@ -58,8 +58,8 @@ type Metadata interface {
 	Change(decide func(head *metadata.Image) []schema.Record, done func(error))
 	// Quorum returns the status of the metadata quorum.
 	Quorum() quorum.Status
-	// OutdatedVoters returns the voters whose release cannot read remote logs.
-	OutdatedVoters() []ident.BrokerID
+	// VoterVersions returns the highest level of moldau.version that each voter supports.
+	VoterVersions() controller.VoterVersions
 	// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
 	Replicas() []ident.BrokerID
 }
@@ -299,12 +299,12 @@ func (h *Handlers) controllerEnv() controller.Env {
 	var seed [8]byte
 	h.Env.Rand(seed[:])
 	return controller.Env{
-		ClusterID:      h.Config.ClusterID,
-		Config:         h.Config.Broker,
-		Static:         h.Config.Static,
-		NewTopicID:     h.NewUUID,
-		Seed:           binary.LittleEndian.Uint64(seed[:]),
-		OutdatedVoters: h.Metadata.OutdatedVoters(),
+		ClusterID:     h.Config.ClusterID,
+		Config:        h.Config.Broker,
+		Static:        h.Config.Static,
+		NewTopicID:    h.NewUUID,
+		Seed:          binary.LittleEndian.Uint64(seed[:]),
+		VoterVersions: h.Metadata.VoterVersions(),
 	}
 }
 

@@ -343,7 +343,7 @@ func (h *harness) Await(_ context.Context, reached func(*metadata.Image) bool) e
 // IsActive implements Metadata.
 func (h *harness) IsActive() bool { return true }
 
-func (h *harness) OutdatedVoters() []ident.BrokerID { return nil }
+func (h *harness) VoterVersions() controller.VoterVersions { return nil }
 
 func (h *harness) Replicas() []ident.BrokerID { return nil }
 

@@ -118,11 +118,13 @@ func (c *Controller) Tick(done func(next time.Time)) {
 }
 
 func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
-	if recs := controller.CreateInitialUsers(head, c.o.InitialUsers); len(recs) > 0 {
+	commandEnv := c.commandEnv()
+	commandEnv.VoterVersions = c.o.Metadata.VoterVersions()
+	if recs := controller.CreateInitialUsers(head, c.o.InitialUsers, commandEnv.VoterVersions); len(recs) > 0 {
 		c.o.Logger.Info("creating the users of moldau.sasl.initial.users, because the cluster has no SCRAM user")
 		return recs
 	}
-	recs := controller.Maintain(head, c.sessions, c.commandEnv())
+	recs := controller.Maintain(head, c.sessions, commandEnv)
 	elections := c.o.Config.Static.Elections
 	if len(recs) > 0 || !elections.AutoRebalance || now.Before(c.rebalanceAt) {
 		return recs
@@ -213,7 +215,7 @@ func (c *Controller) decide(head *metadata.Image, now time.Time, req kmsg.Reques
 	case *kmsg.BrokerHeartbeatRequest:
 		return controller.BrokerHeartbeat(head, req, c.sessions, now)
 	case *kmsg.AlterPartitionRequest:
-		return controller.AlterPartition(head, req, c.sessions)
+		return controller.AlterPartition(head, req, c.sessions, c.o.Metadata.VoterVersions())
 	case *kmsg.AllocateProducerIDsRequest:
 		return controller.AllocateProducerIDs(head, req, c.producerIDFloor)
 	case *kmsg.AssignReplicasToDirsRequest:

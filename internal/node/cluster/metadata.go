@@ -50,9 +50,9 @@ type Metadata struct {
 	deletions deletions
 	committed watched[*metadata.Image]
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
-	activeEpoch     watched[ident.LeaderEpoch]
-	head            *metadata.Image // accessed only by the quorum's loop; nil unless leader
-	readsRemoteLogs sync.Map        // node ID to bool; see RecordHello
+	activeEpoch  watched[ident.LeaderEpoch]
+	head         *metadata.Image // accessed only by the quorum's loop; nil unless leader
+	nodeVersions sync.Map        // node ID to int16; see RecordHello
 }
 
 const notActive ident.LeaderEpoch = -1

@@ -1,22 +1,22 @@
 package cluster
 
 import (
-	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // RecordHello notes the release of a node of this cluster that has connected to this one.
 func (md *Metadata) RecordHello(m wire.HelloMessage) {
-	md.readsRemoteLogs.Store(m.NodeID, m.ReadsRemoteLogs)
+	md.nodeVersions.Store(m.NodeID, m.Version)
 }
 
-// OutdatedVoters returns the voters whose last connection to this node came from a release that
-// cannot read remote logs. Dedicated controllers have no registration that would show it.
-func (md *Metadata) OutdatedVoters() (ids []ident.BrokerID) {
+// VoterVersions returns the version that each voter announced when it last connected to this node.
+func (md *Metadata) VoterVersions() controller.VoterVersions {
+	versions := controller.VoterVersions{}
 	for _, v := range md.Quorum().Voters {
-		if reads, ok := md.readsRemoteLogs.Load(v.ID); ok && !reads.(bool) {
-			ids = append(ids, v.ID)
+		if version, ok := md.nodeVersions.Load(v.ID); ok {
+			versions[v.ID] = version.(int16)
 		}
 	}
-	return ids
+	return versions
 }

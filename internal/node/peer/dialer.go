@@ -100,7 +100,7 @@ func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*C
 // ErrWrongCluster.
 func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wire.HelloMessage, error) {
 	body, err := c.RoundTrip(ctx, wire.Hello, 0,
-		wire.HelloMessage{Identity: self, ReadsRemoteLogs: true}.AppendTo(nil), nil)
+		wire.HelloMessage{Identity: self, Version: wire.MoldauVersionMax}.AppendTo(nil), nil)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
 			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, "+

@@ -134,8 +134,9 @@ func (id Identity) Cluster(other Identity) string {
 // releases can add fields.
 type HelloMessage struct {
 	Identity
-	// ReadsRemoteLogs is set in a request by the releases that know the metadata records of tiered storage.
-	ReadsRemoteLogs bool `json:"reads_remote_logs,omitempty"`
+	// Version is set in a request. It is the highest level of moldau.version that the caller supports, or
+	// 0 if its release is too early to say.
+	Version int16 `json:"version,omitempty"`
 	// CallerPort is set in a response. It is the port from which the connection came, which differs
 	// from the caller's own if there is a proxy in between. Earlier releases leave it out.
 	CallerPort int `json:"caller_port,omitempty"`
@@ -143,23 +144,40 @@ type HelloMessage struct {
 	Rejected string `json:"rejected,omitempty"`
 }
 
+const (
+	// MoldauVersionMax is the highest level of the feature moldau.version that this release supports.
+	MoldauVersionMax = 4
+	// remoteLogsVersion is the level that encodedHello.ReadsRemoteLogs stands for.
+	remoteLogsVersion = 3
+)
+
+// encodedHello adds the flag that the releases of level 3 write and read instead of a version.
+type encodedHello struct {
+	HelloMessage
+	ReadsRemoteLogs bool `json:"reads_remote_logs,omitempty"`
+}
+
 // helloBytesMax limits the size of a HelloMessage.
 const helloBytesMax = 4 << 10
 
 // AppendTo appends the encoded message to dst.
 func (m HelloMessage) AppendTo(dst []byte) []byte {
-	b, _ := json.Marshal(m) // strings, integers and a UUID always encode
+	encoded := encodedHello{HelloMessage: m, ReadsRemoteLogs: m.Version >= remoteLogsVersion}
+	b, _ := json.Marshal(encoded) // strings, integers and a UUID always encode
 	return append(dst, b...)
 }
 
 // ParseHello decodes a HelloMessage. It returns ErrMalformed for any other input.
 func ParseHello(body []byte) (HelloMessage, error) {
-	var m HelloMessage
 	if len(body) > helloBytesMax {
-		return m, fmt.Errorf("%w: Hello of %d bytes", ErrMalformed, len(body))
+		return HelloMessage{}, fmt.Errorf("%w: Hello of %d bytes", ErrMalformed, len(body))
 	}
+	var m encodedHello
 	if err := json.Unmarshal(body, &m); err != nil {
 		return HelloMessage{}, fmt.Errorf("%w: Hello: %w", ErrMalformed, err)
 	}
-	return m, nil
+	if m.ReadsRemoteLogs {
+		m.Version = max(m.Version, remoteLogsVersion)
+	}
+	return m.HelloMessage, nil
 }

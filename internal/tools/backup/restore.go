@@ -132,7 +132,7 @@ func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics [
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}
-	return append(recs, controller.DisownAsCopy(im)...), topics
+	return append(recs, controller.DisownAsCopy(im, nil)...), topics
 }
 
 // restorer holds the state of a restore in progress.

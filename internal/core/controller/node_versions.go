@@ -1,0 +1,55 @@
+package controller
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// VoterVersions holds the highest level of moldau.version that each voter of the metadata quorum
+// supports. A dedicated controller has no registration, so this comes from its Hello. A voter is absent
+// if it has not connected to this node since this node's start. nil suits a cluster that is not running.
+type VoterVersions map[ident.BrokerID]int16
+
+// outdatedNode is a node whose release lacks a feature level.
+type outdatedNode struct {
+	id       ident.BrokerID
+	isBroker bool
+}
+
+func (n *outdatedNode) String() string {
+	if n.isBroker {
+		return fmt.Sprint("broker ", n.id)
+	}
+	return fmt.Sprint("controller ", n.id)
+}
+
+// remedy tells an operator how to make the level available.
+func (n *outdatedNode) remedy() string {
+	if n.isBroker {
+		return "upgrade or unregister it first"
+	}
+	return "upgrade it first"
+}
+
+// nodeWithout returns a registered broker or a voter that does not support a feature level, or nil.
+// Voters announce only moldau.version.
+func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level int16) *outdatedNode {
+	for b := range im.Brokers() {
+		if f, ok := findFeature(b.Features, feature); !ok || level < f.Min || level > f.Max {
+			return &outdatedNode{id: b.ID, isBroker: true}
+		}
+	}
+	if feature != moldauVersionFeature {
+		return nil
+	}
+	for _, id := range slices.Sorted(maps.Keys(voters)) {
+		if voters[id] < level {
+			return &outdatedNode{id: id}
+		}
+	}
+	return nil
+}
