@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/offsetmeta"
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
@@ -18,10 +19,13 @@ import (
 // format. The next owner compares it with the changelog, so it need not know what has happened to
 // that. Compaction changes neither the start nor the last record, unless that is a tombstone.
 
-// EntryPrefix starts the names of the metadata entries that belong to checkpoints. A store has two:
+// EntryPrefix starts the names of the metadata entries that belong to checkpoints. A store has three:
 //   - The hash of its name and the hashes of its format. The value is the changelog's end.
 //   - "~", the hash of its name, the hash of the last record, and "x" if the commit was a
 //     transaction or else "-". The value is the changelog's start. Earlier versions lack this entry.
+//   - "@" and the hash of its name. The value has the generation in its upper 32 bits, and the hash
+//     of the changelog's topic ID in the others. Earlier versions lack this entry, and a task omits it
+//     if the metadata has no room.
 const EntryPrefix = offsetmeta.CheckpointPrefix
 
 // CommittedEntry is an entry in the metadata of a committed offset.
@@ -38,19 +42,52 @@ type checkpoint struct {
 	start         moldau.Offset // the task itself has given up the records below it
 	transactional bool          // no record can have been committed after last
 	isAccepted    bool          // the operator has accepted any mismatch, so only a refill uses it
+	topicHash     uint32        // of the changelog's topic ID; 0 if unknown
+	generation    uint32        // see nextGeneration; 0 if unknown
 }
 
-func (s *Store) entryPrefixes() (ofEnd, ofStart string) {
-	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.spec.Name)))
-	return EntryPrefix + name, EntryPrefix + "~" + name
+// hashTopicID returns 0 for an unknown ID.
+func hashTopicID(id ident.TopicID) uint32 {
+	if id == (ident.TopicID{}) {
+		return 0
+	}
+	return max(crc32.ChecksumIEEE(id[:]), 1)
 }
+
+// areDifferentTopics reports whether two results of hashTopicID are known and differ.
+func areDifferentTopics(a, b uint32) bool { return a != 0 && b != 0 && a != b }
+
+// nextGeneration returns the generation of the checkpoints that follow c if the changelog's end may
+// have moved back: after a refill, after an accepted mismatch, or if there is no checkpoint. It is at
+// least the Unix time in seconds, so that it also exceeds those of inputs that the task now lacks.
+func (c checkpoint) nextGeneration(now moldau.Timestamp) uint32 {
+	return max(c.generation+1, uint32(max(now, 0)/1000))
+}
+
+// compare orders checkpoints from older to newer.
+func (c checkpoint) compare(other checkpoint) int {
+	return cmp.Or(
+		cmp.Compare(c.generation, other.generation),
+		cmp.Compare(c.last.end, other.last.end),
+		cmp.Compare(c.start, other.start),
+	)
+}
+
+func (s *Store) entryPrefixes() (ofEnd, ofStart, ofTopic string) {
+	name := fmt.Sprintf("%08x", crc32.ChecksumIEEE([]byte(s.spec.Name)))
+	return EntryPrefix + name, EntryPrefix + "~" + name, EntryPrefix + "@" + name
+}
+
+// RequiredEntries is how many of the entries of Store.Checkpoint must be committed together. The one
+// that follows is optional.
+const RequiredEntries = 2
 
 // Checkpoint returns the entries of an open store that has a changelog. Their names have a constant
 // length. The producer must be flushed. It returns an error if the changelog has lost records while
 // the task was running.
-func (s *Store) Checkpoint() ([2]CommittedEntry, error) {
+func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 	if s.changelog.Overwrote() {
-		return [2]CommittedEntry{}, s.lostStateError("it had reached offset %d, but then gave a lower one to a "+
+		return [3]CommittedEntry{}, s.lostStateError("it had reached offset %d, but then gave a lower one to a "+
 			"new record", s.position)
 	}
 	if s.recent.isSet {
@@ -61,10 +98,11 @@ func (s *Store) Checkpoint() ([2]CommittedEntry, error) {
 	if s.manager.config.ExactlyOnce {
 		mode = "x"
 	}
-	ofEnd, ofStart := s.entryPrefixes()
-	return [2]CommittedEntry{
+	ofEnd, ofStart, ofTopic := s.entryPrefixes()
+	return [3]CommittedEntry{
 		{Name: ofEnd + s.spec.Format.hashes(), Value: int64(s.last.end)},
 		{Name: fmt.Sprintf("%s%08x%s", ofStart, s.last.hash, mode), Value: int64(s.start)},
+		{Name: ofTopic, Value: int64(s.generation)<<32 | int64(hashTopicID(s.changelogID))},
 	}, nil
 }
 
@@ -74,7 +112,7 @@ func (s *Store) NeedsCheckpoint() bool { return s.recent.isSet }
 // findCheckpoint returns the store's checkpoint among the entries of a task's inputs. The offset of
 // an input that the topology did not have for a while has an older one.
 func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
-	ofEnd, ofStart := s.entryPrefixes()
+	ofEnd, ofStart, ofTopic := s.entryPrefixes()
 	for _, entries := range byInput {
 		var c checkpoint
 		for _, e := range entries {
@@ -91,9 +129,12 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 				c.start = moldau.Offset(e.Value)
 				c.transactional = rest[8] == 'x'
 			}
+			if name == ofTopic {
+				c.generation = uint32(e.Value >> 32)
+				c.topicHash = uint32(e.Value)
+			}
 		}
-		order := cmp.Or(cmp.Compare(c.last.end, newest.last.end), cmp.Compare(c.start, newest.start))
-		if order > 0 || newest.format == "" {
+		if c.compare(newest) > 0 || newest.format == "" {
 			newest = c
 		}
 	}
@@ -102,13 +143,20 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 
 // checkChangelog returns an error if the changelog lacks records that c assumes. It does not touch
 // the local rows, which may be the last copy.
-func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster.Bounds) error {
+func (s *Store) checkChangelog(ctx context.Context, c checkpoint, bounds cluster.Bounds, current ident.TopicID) error {
 	if c.last.end == 0 {
 		return nil
 	}
 	if bounds.HighWatermark < c.last.end {
 		return s.lostStateError("it was committed up to offset %d, but now ends at %d (if its leader is cut off "+
 			"from the other brokers, start again when that is resolved)", c.last.end, bounds.HighWatermark)
+	}
+	committedTopic := c.topicHash
+	if committedTopic == 0 && s.hasRowsOf(c) {
+		committedTopic = hashTopicID(s.changelogID)
+	}
+	if areDifferentTopics(committedTopic, hashTopicID(current)) {
+		return s.lostStateError("its topic was recreated after offset %d was committed", c.last.end)
 	}
 	if c.hasStart && bounds.LogStart > c.start {
 		return s.lostStateError("it is needed from offset %d, but now starts at %d, because of DeleteRecords or "+

@@ -30,14 +30,19 @@ const refillCommitBytes = 4 << 20
 // MatchesCheckpoint reports whether the local rows are the state that was committed with entries.
 // The store's position must be loaded, as it is when Config.IsCommitted is called.
 func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
-	c := s.findCheckpoint(entries)
-	return c.last.hash != 0 && c.last == s.last
+	return s.hasRowsOf(s.findCheckpoint(entries))
+}
+
+// hasRowsOf reports whether the local rows end with the last record of c, in the same topic.
+func (s *Store) hasRowsOf(c checkpoint) bool {
+	hasLastRecord := c.last.hash != 0 && c.last == s.last
+	return hasLastRecord && !areDifferentTopics(c.topicHash, hashTopicID(s.changelogID))
 }
 
 // canRefill reports whether the local rows replace a changelog that has lost records. A changelog
 // that only ends early may be that of a deposed leader, so the operator must accept that loss first.
 func (s *Store) canRefill(c checkpoint, bounds cluster.Bounds, current ident.TopicID) bool {
-	isIntact := c.last.hash != 0 && c.last == s.last && s.storedLayout == s.layout
+	isIntact := s.hasRowsOf(c) && s.storedLayout == s.layout
 	mayBeDeposed := bounds.HighWatermark < c.last.end && current == s.changelogID
 	return isIntact && (c.isAccepted || !mayBeDeposed)
 }
@@ -152,15 +157,28 @@ func (s *Store) Refill(commit func() error) error {
 // isLastCopy reports whether the store has committed rows that its changelog has lost. They must stay
 // until the task's owner has refilled the changelog, or has committed without them.
 func (s *Store) isLastCopy(ctx context.Context, bounds cluster.Bounds) (bool, error) {
+	if s.position == 0 {
+		return false, nil
+	}
+	isLost, err := s.hasReadLostRecords(ctx, bounds)
+	if err != nil || !isLost {
+		return false, err
+	}
+	return s.manager.config.IsCommitted(ctx, s)
+}
+
+// hasReadLostRecords reports whether the changelog was recreated or truncated after the store has
+// read it. A refill that is not complete may since have taken it past the store's position.
+func (s *Store) hasReadLostRecords(ctx context.Context, bounds cluster.Bounds) (bool, error) {
 	log, err := s.manager.describe(ctx, bounds.Topic)
 	if err != nil {
 		return false, err
 	}
-	hasLostRecords := s.changelogID != log.ID || s.position > bounds.HighWatermark
-	if s.position == 0 || !hasLostRecords {
-		return false, nil
+	if s.changelogID != log.ID || s.position > bounds.HighWatermark {
+		return true, nil
 	}
-	return s.manager.config.IsCommitted(ctx, s)
+	found, err := s.find(ctx, s.last, bounds)
+	return found == anchorReplaced, err
 }
 
 // IsLostState reports whether err says that a changelog has lost records.

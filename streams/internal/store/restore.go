@@ -60,16 +60,20 @@ func (s *Store) restoreOnce(
 	if err := s.checkFormat(committed); err != nil {
 		return err
 	}
-	lost := s.checkChangelog(ctx, committed, bounds)
-	if IsLostState(lost) {
-		log, err := s.manager.describe(ctx, bounds.Topic)
-		if err != nil {
-			return err
-		}
-		if s.canRefill(committed, bounds, log.ID) {
-			s.changelogID = log.ID
-			return s.prepareRefill(ctx, bounds, &refill{cause: lost.(*MismatchError).cause, now: now})
-		}
+	log, err := s.manager.describe(ctx, bounds.Topic)
+	if err != nil {
+		return err
+	}
+	lost := s.checkChangelog(ctx, committed, bounds, log.ID)
+	refills := IsLostState(lost) && s.canRefill(committed, bounds, log.ID)
+	hasCheckpoint := committed.format != ""
+	s.generation = committed.generation
+	if refills || committed.isAccepted || !hasCheckpoint {
+		s.generation = committed.nextGeneration(now)
+	}
+	if refills {
+		s.changelogID = log.ID
+		return s.prepareRefill(ctx, bounds, &refill{cause: lost.(*MismatchError).cause, now: now})
 	}
 	if committed.isAccepted && (lost == nil || IsLostState(lost)) {
 		committed = checkpoint{}

@@ -23,6 +23,7 @@ type fixture struct {
 	t         *testing.T
 	cluster   *memory.Cluster
 	committed []CommittedEntry
+	outdated  []CommittedEntry // of an input that was removed and added back
 	rebuilds  atomic.Int64
 	warnings  strings.Builder
 
@@ -57,7 +58,7 @@ func (f *fixture) newStore(engine state.Engine) *Store {
 		Logger:         slog.New(slog.NewTextHandler(&f.warnings, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		ChangelogTopic: func(name string) string { return name },
 		IsCommitted: func(_ context.Context, s *Store) (bool, error) {
-			return s.MatchesCheckpoint([][]CommittedEntry{f.committed}), nil
+			return s.MatchesCheckpoint([][]CommittedEntry{f.outdated, f.committed}), nil
 		},
 	})
 	return m.Store(Spec{Name: changelog.Topic, Changelog: true}, 0)
@@ -67,7 +68,7 @@ func (f *fixture) restore(engine state.Engine) (*Store, error) {
 	s := f.newStore(engine)
 	bounds, err := s.manager.fetchBounds(f.t.Context(), changelog)
 	f.check(err)
-	return s, s.Restore(f.t.Context(), [][]CommittedEntry{f.committed}, bounds[0], now())
+	return s, s.Restore(f.t.Context(), [][]CommittedEntry{f.outdated, f.committed}, bounds[0], now())
 }
 
 func now() moldau.Timestamp { return moldau.Timestamp(time.Now().UnixMilli()) }
@@ -77,14 +78,7 @@ func (f *fixture) commit(engine state.Engine, keys ...string) {
 	f.t.Helper()
 	s, err := f.restore(engine)
 	f.check(err)
-	p := producer.New(f.t.Context(), producer.Config{
-		Cluster: f.cluster,
-		Clock:   env.Real().Clock,
-		Written: func(string) *atomic.Int64 { return new(atomic.Int64) },
-	})
-	f.check(p.Init(time.Minute))
-	var pending Pending
-	s.Open(&pending, p)
+	p, pending := f.open(s)
 	for _, key := range keys {
 		if deleted, ok := strings.CutPrefix(key, "-"); ok {
 			s.Delete([]byte(deleted), 0)
@@ -94,11 +88,28 @@ func (f *fixture) commit(engine state.Engine, keys ...string) {
 		_, err = p.Flush()
 		f.check(err)
 	}
+	f.commitCheckpoint(s, pending)
+}
+
+func (f *fixture) open(s *Store) (*producer.Producer, *Pending) {
+	p := producer.New(f.t.Context(), producer.Config{
+		Cluster: f.cluster,
+		Clock:   env.Real().Clock,
+		Written: func(string) *atomic.Int64 { return new(atomic.Int64) },
+	})
+	f.check(p.Init(time.Minute))
+	pending := new(Pending)
+	s.Open(pending, p)
+	return p, pending
+}
+
+func (f *fixture) commitCheckpoint(s *Store, pending *Pending) {
+	f.t.Helper()
 	entries, err := s.Checkpoint()
 	f.check(err)
 	f.committed = entries[:]
 	s.AdvancePosition(now(), 0)
-	f.check(s.manager.Apply(f.t.Context(), &pending))
+	f.check(s.manager.Apply(f.t.Context(), pending))
 }
 
 func (f *fixture) expect(engine state.Engine, want string, rebuilds int64) {

@@ -286,7 +286,11 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		if err := store.loadPosition(); err != nil {
 			return err
 		}
+		store.intact = anchor{}
 		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
+		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
+			return errStandbyRetry
+		}
 		if err != nil {
 			return err
 		}
@@ -299,7 +303,6 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 			}
 			store.isStale = false
 		}
-		store.intact = anchor{}
 		err = store.prepareReplay(ctx, bounds[n], now)
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return errStandbyRetry

@@ -39,6 +39,7 @@ type Store struct {
 	position      moldau.Offset    // the entries reflect the changelog below this offset
 	caughtUpAt    moldau.Timestamp // wall-clock time when position was last the changelog's end
 	changelogID   ident.TopicID    // detects a recreated changelog
+	generation    uint32           // of its checkpoints; see checkpoint.nextGeneration
 	firstSegment  Segment          // earlier segments have been deleted
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp

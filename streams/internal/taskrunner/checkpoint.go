@@ -46,9 +46,9 @@ func hashTopicID(id ident.TopicID) moldau.Timestamp {
 // taskCheckpoint is what a running task needs to write its checkpoint.
 type taskCheckpoint struct {
 	feedsState bool
-	isFirst    bool     // an input was opened without a checkpoint
-	stores     []*Store // those whose entries fit into the metadata
-	names      []string // of their entries in Task.metadata
+	isFirst    bool           // an input was opened without a checkpoint
+	fitting    map[*Store]int // how many of each store's entries fit into the metadata
+	names      []string       // of those entries in Task.metadata
 	// uncommitted has the partition counts of the topics that have no topic entry yet.
 	uncommitted map[string]int32
 }
@@ -133,18 +133,24 @@ func (t *Task) openCheckpoint() error {
 	t.metadataEntry(offsetEntry)
 	t.metadataEntry(topicIDEntry)
 	t.metadataEntry(initialEndEntry)
+	c.fitting = make(map[*Store]int)
 	room := t.metadataRoom()
-	for _, s := range t.stores {
-		if !s.Spec().Changelog {
-			continue
-		}
-		both, err := s.Checkpoint()
-		if err != nil {
-			return err
-		}
-		room -= entryBytes(both[0].Name) + entryBytes(both[1].Name)
-		if room >= 0 {
-			c.stores = append(c.stores, s)
+	// The optional entries get only the room that the required ones of all stores leave.
+	for _, count := range []int{store.RequiredEntries, store.RequiredEntries + 1} {
+		for _, s := range t.stores {
+			if !s.Spec().Changelog {
+				continue
+			}
+			all, err := s.Checkpoint()
+			if err != nil {
+				return err
+			}
+			for _, e := range all[c.fitting[s]:count] {
+				room -= entryBytes(e.Name)
+			}
+			if room >= 0 {
+				c.fitting[s] = count
+			}
 		}
 	}
 	if t.ID.Partition == 0 && t.sub.hasChangelog() {
@@ -189,14 +195,11 @@ func (t *Task) updateCheckpoint() error {
 		if !s.Spec().Changelog {
 			continue
 		}
-		both, err := s.Checkpoint()
+		all, err := s.Checkpoint()
 		if err != nil {
 			return fmt.Errorf("task %v: %w", t.ID, err)
 		}
-		if !slices.Contains(c.stores, s) {
-			continue
-		}
-		for _, e := range both {
+		for _, e := range all[:c.fitting[s]] {
 			*t.metadataEntry(e.Name) = moldau.Timestamp(e.Value)
 			c.names = append(c.names, e.Name)
 		}
