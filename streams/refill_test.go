@@ -11,7 +11,9 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/streams/internal/cluster"
+	"github.com/moldau/moldau/streams/internal/taskrunner"
 	"github.com/moldau/moldau/streams/state"
+	"github.com/moldau/moldau/streams/state/disk"
 )
 
 var rowsChangelog = moldau.TopicPartition{Topic: "app-rows-changelog"}
@@ -20,6 +22,23 @@ func storedTable() *Builder {
 	b := NewBuilder()
 	stringSource(b, "in").ToTable(Materialized("rows"))
 	return b
+}
+
+// onBothEngines runs test on applications of one partition, with the state in memory and on disk.
+func onBothEngines(t *testing.T, build func() *Builder, test func(*testing.T, *testApp)) {
+	t.Run("memory", func(t *testing.T) { test(t, newTestApp(t, build(), 1, "in", "out")) })
+	t.Run("disk", func(t *testing.T) {
+		if testing.Short() {
+			t.Skip("syncs files")
+		}
+		s := newTestApp(t, build(), 1, "in", "out")
+		engine, err := disk.Open(t.TempDir(), disk.Options{CacheBytes: 1 << 20})
+		s.must(err)
+		t.Cleanup(func() { s.must(engine.Close()) })
+		s.config.Engine = engine
+		s.restart()
+		test(t, s)
+	})
 }
 
 // rows returns the content of the running store.
@@ -72,23 +91,24 @@ func TestLocalRowsRefillTheChangelog(t *testing.T) {
 		for name, damage := range damages {
 			for _, exactlyOnce := range []bool{true, false} {
 				t.Run(fmt.Sprint(topology, ", ", name, ", ", exactlyOnce), func(t *testing.T) {
-					s := newTestApp(t, build(), 1, "in", "out")
-					s.config.ExactlyOnce = exactlyOnce
-					s.restart()
-					for _, input := range []string{"a=1@1", "b=2@2", "c=3@3", "b=4@4"} {
-						s.send("in", 0, parseRecord(input))
-						s.processAll()
-					}
-					s.send("in", 0, record.Record{Key: []byte("a"), Timestamp: 5})
-					s.processAll()
-					want := s.rows()
-					s.kill()
-					damage(s)
-					for range 2 {
+					onBothEngines(t, build, func(_ *testing.T, s *testApp) {
+						s.config.ExactlyOnce = exactlyOnce
 						s.restart()
+						for _, input := range []string{"a=1@1", "b=2@2", "c=3@3", "b=4@4"} {
+							s.send("in", 0, parseRecord(input))
+							s.processAll()
+						}
+						s.send("in", 0, record.Record{Key: []byte("a"), Timestamp: 5})
 						s.processAll()
-					}
-					s.expectRestored(want)
+						want := s.rows()
+						s.kill()
+						damage(s)
+						for range 2 {
+							s.restart()
+							s.processAll()
+						}
+						s.expectRestored(want)
+					})
 				})
 			}
 		}
@@ -117,7 +137,10 @@ func TestOutdatedRowsDoNotRefill(t *testing.T) {
 // A refill of several transactions is killed after the first one that has rows.
 func TestInterruptedRefill(t *testing.T) {
 	t.Parallel()
-	s := newTestApp(t, storedTable(), 1, "in")
+	onBothEngines(t, storedTable, testInterruptedRefill)
+}
+
+func testInterruptedRefill(t *testing.T, s *testApp) {
 	for n := range 10 {
 		s.send("in", 0, record.Record{Key: fmt.Append(nil, n), Value: make([]byte, 500_000)})
 	}
@@ -151,4 +174,52 @@ func TestInterruptedRefill(t *testing.T) {
 	s.restart()
 	s.processAll()
 	s.expectRestored(want)
+}
+
+// The recreated changelog has a lower max.message.bytes, and the failure handler skips everything.
+func TestRejectedRowStopsTheRefill(t *testing.T) {
+	t.Parallel()
+	onBothEngines(t, storedTable, func(t *testing.T, s *testApp) {
+		s.send("in", 0, record.Record{Key: []byte("large"), Value: make([]byte, 20<<10)})
+		s.send("in", 0, parseRecord("small=1@1"))
+		s.processAll()
+		want := s.rows()
+		s.kill()
+		s.cluster.DeleteTopic(rowsChangelog.Topic)
+		s.config.OnFailure = func(taskrunner.Failure) taskrunner.FailureAction {
+			return taskrunner.FailureAction{Skip: true}
+		}
+		s.client = rejectingCluster{s.cluster}
+		s.restart()
+		err := s.app.RunUntilIdle(s.now)
+		if err == nil || !strings.Contains(err.Error(), "raise max.message.bytes of topic "+rowsChangelog.Topic) {
+			t.Errorf("got %v", err)
+		}
+		s.kill()
+		s.client = s.cluster
+		s.restart()
+		s.processAll()
+		s.expectRestored(want)
+	})
+}
+
+// The new changelog has the committed record at the committed offset, so only its ID shows the loss.
+func TestRecreatedChangelogIsNoticedByItsID(t *testing.T) {
+	t.Parallel()
+	s := newTestApp(t, storedTable(), 1, "in")
+	s.config.ExactlyOnce = false
+	s.restart()
+	s.send("in", 0, parseRecord("a=1@1"))
+	s.send("in", 0, parseRecord("b=2@2"))
+	s.processAll()
+	s.kill()
+	s.recreate(rowsChangelog.Topic)
+	for range 2 {
+		s.send(rowsChangelog.Topic, 0, parseRecord("b=2@2"))
+	}
+	s.config.Engine = state.NewMemory()
+	s.restart()
+	if err := s.app.RunUntilIdle(s.now); err == nil || !strings.Contains(err.Error(), "its topic was recreated") {
+		t.Errorf("got %v", err)
+	}
 }

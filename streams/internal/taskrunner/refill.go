@@ -2,6 +2,7 @@ package taskrunner
 
 import (
 	"context"
+	"fmt"
 	"slices"
 
 	"github.com/moldau/moldau/streams/internal/cluster"
@@ -26,7 +27,7 @@ func (t *Task) refillChangelogs() error {
 			continue
 		}
 		if err := s.Refill(commit); err != nil {
-			return err
+			return fmt.Errorf("refill changelog %v: %w", s.Changelog(), err)
 		}
 		t.commitNeeded = true
 	}

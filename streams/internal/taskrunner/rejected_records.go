@@ -30,20 +30,35 @@ func (w *Worker) flush() error {
 	}
 }
 
-// checkChangelogRejection returns a storeCommitError if r is a changelog record. Those cannot be
-// skipped, because a restore would then miss the entry.
+// checkChangelogRejection returns an error if r is a changelog record. Those cannot be skipped,
+// because a restore would then miss the entry. If a store's cache has written r, the error is a
+// storeCommitError, so that the worker looks for the input record that caused it.
 func (w *Worker) checkChangelogRejection(r *producer.Rejected) error {
-	for _, k := range w.caches {
-		if !k.store.Spec().Changelog || k.store.Changelog() != r.To {
-			continue
-		}
-		err := fmt.Errorf("changelog rejected the entry for key %.100q (%d bytes): %w", r.Record.Key, r.Size(), r.Err)
-		if r.IsTooLarge() {
-			err = fmt.Errorf("%w: store smaller values or raise max.message.bytes of topic %s", err, r.To.Topic)
-		}
-		return &storeCommitError{k.task, k.store.Spec().Name, err}
+	if !w.instance.isChangelog(r.To.Topic) {
+		return nil
 	}
-	return nil
+	err := fmt.Errorf("changelog rejected the entry for key %.100q (%d bytes): %w", r.Record.Key, r.Size(), r.Err)
+	if r.IsTooLarge() {
+		err = fmt.Errorf("%w: store smaller values or raise max.message.bytes of topic %s", err, r.To.Topic)
+	}
+	for _, k := range w.caches {
+		if k.store.Changelog() == r.To {
+			return &storeCommitError{k.task, k.store.Spec().Name, err}
+		}
+	}
+	return err // of a refill, for which no input record is at fault
+}
+
+// isChangelog reports whether topic is the changelog of one of the application's stores.
+func (i *Instance) isChangelog(topic string) bool {
+	for n := range i.plan.Subs {
+		for _, spec := range i.plan.Subs[n].Stores {
+			if spec.Changelog && i.changelog(spec.Name) == topic {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // handleRejected applies the failure handler to a rejected record. A rejected dead letter is
