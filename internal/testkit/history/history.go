@@ -77,9 +77,11 @@ type Event struct {
 	Result Result `json:"result,omitempty"`
 	Location
 	Value      string        `json:"value,omitempty"`
-	Source     string        `json:"of,omitempty"`  // value of the record that this one was copied from
-	ID         string        `json:"id,omitempty"`  // transactional ID
-	Txn        int           `json:"txn,omitempty"` // the client's transaction number, from 1; 0 if none
+	Key        string        `json:"key,omitempty"`       // optional; if one event of a record has it, all must
+	Timestamp  int64         `json:"timestamp,omitempty"` // of the record, in Unix milliseconds; optional like Key
+	Source     string        `json:"of,omitempty"`        // value of the record that this one was copied from
+	ID         string        `json:"id,omitempty"`        // transactional ID
+	Txn        int           `json:"txn,omitempty"`       // the client's transaction number, from 1; 0 if none
 	Abort      bool          `json:"abort,omitempty"`
 	Group      string        `json:"group,omitempty"`
 	Generation int32         `json:"generation,omitempty"` // 0 if unknown
@@ -95,6 +97,11 @@ type ProducerInfo struct {
 	Marker   bool  `json:"marker,omitempty"`
 	// CoordinatorEpoch is the epoch of the transaction coordinator that wrote the marker.
 	CoordinatorEpoch int32 `json:"coordinator_epoch,omitempty"`
+}
+
+// hasSameRecord reports whether two events show a record with the same content.
+func (e *Event) hasSameRecord(other *Event) bool {
+	return e.Value == other.Value && e.Key == other.Key && e.Timestamp == other.Timestamp
 }
 
 func (e *Event) String() string {
@@ -195,101 +202,4 @@ func (h *History) sorted() []*Event {
 	}
 	slices.SortStableFunc(list, func(a, b *Event) int { return cmp.Compare(a.From, b.From) })
 	return list
-}
-
-// Rule is an invariant that every history must satisfy.
-type Rule struct {
-	Name        string // ID in docs/internals/verification.md
-	Description string
-	check       func(*index, reportFunc)
-}
-
-// reportFunc reports one violation of a rule, with the events that prove it.
-type reportFunc func(message string, evidence ...*Event)
-
-// Rules returns all rules.
-func Rules() []Rule { return slices.Concat(recordRules, transactionRules, groupRules) }
-
-// maxViolationsPerRule limits the output, because one bug can cause thousands of violations.
-const maxViolationsPerRule = 5
-
-// Check evaluates all rules and returns a description of each violation.
-func (h *History) Check() (violations []string) {
-	s := buildIndex(h.sorted())
-	for _, r := range Rules() {
-		n := 0
-		r.check(s, func(message string, evidence ...*Event) {
-			n++
-			if n > maxViolationsPerRule {
-				return
-			}
-			text := r.Name + " (" + r.Description + "): " + message
-			for _, e := range evidence {
-				text += "\n\t" + e.String()
-			}
-			violations = append(violations, text)
-		})
-		if n > maxViolationsPerRule {
-			violations = append(violations, fmt.Sprintf("%s: and %d more", r.Name, n-maxViolationsPerRule))
-		}
-	}
-	return violations
-}
-
-// index organizes the events of a history for the rules.
-type index struct {
-	byKind map[Kind][]*Event   // ordered by request time
-	sent   map[string]*Event   // Send events by value
-	log    map[string]*Event   // first Log event with each value
-	logAt  map[Location]*Event // Log events by location
-	ends   map[txn]*Event      // latest End event of each transaction
-}
-
-// txn identifies the n-th transaction of a client.
-type txn struct {
-	client string
-	n      int
-}
-
-func buildIndex(events []*Event) *index {
-	s := &index{
-		byKind: map[Kind][]*Event{},
-		sent:   map[string]*Event{},
-		log:    map[string]*Event{},
-		logAt:  map[Location]*Event{},
-		ends:   map[txn]*Event{},
-	}
-	for _, e := range events {
-		s.byKind[e.Kind] = append(s.byKind[e.Kind], e)
-		switch e.Kind {
-		case Send:
-			s.sent[e.Value] = e
-		case Log:
-			s.logAt[e.Location] = e
-			if s.log[e.Value] == nil {
-				s.log[e.Value] = e
-			}
-		case End:
-			s.ends[txn{e.Client, e.Txn}] = e
-		}
-	}
-	return s
-}
-
-// commitPoint returns the event at which e takes effect: e itself, or the commit of its
-// transaction. It returns nil if the transaction was aborted or its commit was never requested.
-func (ix *index) commitPoint(e *Event) *Event {
-	if e.Txn == 0 {
-		return e
-	}
-	if end := ix.ends[txn{e.Client, e.Txn}]; end != nil && !end.Abort {
-		return end
-	}
-	return nil
-}
-
-// tookEffect reports whether e and its commit point were both acknowledged.
-func (ix *index) tookEffect(e *Event) bool {
-	end := ix.commitPoint(e)
-	return e.Result == OK && end != nil && end.Result == OK
 }

@@ -113,6 +113,8 @@ var mutations = []struct {
 		s.add(Event{Kind: Read, Client: "reader", Location: Location{"out", 0, 0}, Value: "A"})
 	}},
 	{"INV-R7", "a consumed record is missing from the final log", func(s *editableHistory) { s.drop(Log, "C") }},
+	{"INV-R7", "a consumed record has another key", func(s *editableHistory) { s.find(Log, "C").Key = "k" }},
+	{"INV-R7", "a consumed record has another timestamp", func(s *editableHistory) { s.find(Log, "C").Timestamp = 1 }},
 	{"INV-R8", "the high watermark decreases", func(s *editableHistory) {
 		s.add(Event{Kind: Bounds, Location: Location{"out", 0, 6}, Until: 6})
 	}},
@@ -269,6 +271,16 @@ func TestRulesDetectViolations(t *testing.T) {
 		}
 		if !found {
 			t.Errorf("no mutation shows that %s can fail", r.Name)
+		}
+	}
+}
+
+func TestCheckOnly(t *testing.T) {
+	h := New(nil)
+	h.Record(Event{Kind: Log, Value: "never sent"})
+	for id, want := range map[string]int{NoDuplicates: 0, NoPhantomRecords: 1, "no such rule": 1} {
+		if got := h.CheckOnly(id); len(got) != want {
+			t.Errorf("%s: got the violations %q, want %d", id, got, want)
 		}
 	}
 }

@@ -6,113 +6,153 @@ import (
 )
 
 var groupRules = []Rule{
-	{"INV-O1", "a group's fetched offset is its latest committed offset", func(s *index, report reportFunc) {
-		for _, p := range s.byKind[Position] {
-			if !slices.ContainsFunc(s.byKind[Commit], func(c *Event) bool { return c.Group == p.Group }) {
-				continue // the group's client does not record commits
-			}
-			// Find the newest commit acknowledged before fetch p began. A commit that completed
-			// before that one began must no longer be visible.
-			var newest *Event
-			for _, c := range s.commitsOf(p) {
-				if s.tookEffect(c) && s.commitPoint(c).To < p.From &&
-					(newest == nil || s.commitPoint(c).From > s.commitPoint(newest).From) {
-					newest = c
-				}
-			}
-			valid := newest == nil && p.Offset == -1
-			for _, c := range s.commitsOf(p) {
-				end := s.commitPoint(c)
-				valid = valid || (c.Offset == p.Offset && end != nil && end.From < p.To &&
-					(newest == nil || end.Result == Unknown || end.To >= s.commitPoint(newest).From))
-			}
-			switch {
-			case valid:
-			case newest == nil:
-				report("the offset was never committed", p)
-			default:
-				report("the offset is stale or missing", newest, p)
+	{
+		Name:        LatestCommittedOffset,
+		Description: "a group's fetched offset is its latest committed offset",
+		check:       checkLatestCommittedOffset,
+	},
+	{
+		Name:        AtomicOffsetCommits,
+		Description: "transactional offsets become visible only with the commit",
+		check:       checkAtomicOffsetCommits,
+	},
+	{
+		Name:        SingleOwner,
+		Description: "a partition has at most one owner in a group",
+		check:       checkSingleOwner,
+	},
+	{
+		Name:        EveryPartitionOwned,
+		Description: "after faults stop, every partition has an owner",
+		check:       checkEveryPartitionOwned,
+	},
+	{
+		Name:        GenerationFencing,
+		Description: "a commit from an older generation is rejected",
+		check:       checkGenerationFencing,
+	},
+	{
+		Name:        NoSkippedRecords,
+		Description: "every record below a committed offset was read",
+		check:       checkNoSkippedRecords,
+	},
+}
+
+func checkLatestCommittedOffset(ix *index, report reportFunc) {
+	for _, p := range ix.byKind[Position] {
+		if !slices.ContainsFunc(ix.byKind[Commit], func(c *Event) bool { return c.Group == p.Group }) {
+			continue // the group's client does not record commits
+		}
+		// Find the newest commit acknowledged before fetch p began. A commit that completed
+		// before that one began must no longer be visible.
+		var newest *Event
+		for _, c := range ix.commitsOf(p) {
+			wasAckedBefore := ix.tookEffect(c) && ix.commitPoint(c).To < p.From
+			if wasAckedBefore && (newest == nil || ix.commitPoint(c).From > ix.commitPoint(newest).From) {
+				newest = c
 			}
 		}
-	}},
-	{"INV-O3", "transactional offsets become visible only with the commit", func(s *index, report reportFunc) {
-		for _, p := range s.byKind[Position] {
-			var uncommitted *Event
-			for _, c := range s.commitsOf(p) {
-				if c.Offset != p.Offset {
-					continue
-				}
-				if end := s.commitPoint(c); end != nil && end.From < p.To {
-					uncommitted = nil
-					break
-				}
-				uncommitted = c
-			}
-			if uncommitted != nil {
-				report("the offset is from an uncommitted transaction", uncommitted, p)
-			}
-		}
-	}},
-	{"INV-G1", "a partition has at most one owner in a group", func(s *index, report reportFunc) {
-		for _, list := range s.ownerships() {
-			slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
-			for i, t := range list[1:] {
-				if before := list[i]; before.until.From > t.from.To && before.from.Client != t.from.Client {
-					report("ownership from the first to the second event overlaps the third", before.from,
-						before.until, t.from)
-				}
-			}
-		}
-	}},
-	{"INV-G2", "after faults stop, every partition has an owner", func(s *index, report reportFunc) {
-		for _, stable := range s.byKind[Stable] {
-			last := map[Location]*Event{} // latest assignment per partition
-			for _, a := range s.byKind[Assign] {
-				if a.Group == stable.Group && a.To < stable.From {
-					last[a.partition()] = a
-				}
-			}
-			for _, a := range last {
-				if s.revokedBefore(a, stable) {
-					report("the partition was revoked and not reassigned", a, stable)
-				}
-			}
-		}
-	}},
-	{"INV-G3", "a commit from an older generation is rejected", func(s *index, report reportFunc) {
-		newest := map[string]*Event{} // per group, the commit with the highest generation
-		for _, e := range s.byKind[Commit] {
-			if e.Result != OK || e.Generation == 0 {
+		valid := newest == nil && p.Offset == -1
+		for _, c := range ix.commitsOf(p) {
+			end := ix.commitPoint(c)
+			beganBefore := end != nil && end.From < p.To
+			if c.Offset != p.Offset || !beganBefore {
 				continue
 			}
-			switch before := newest[e.Group]; {
-			case before == nil || e.Generation > before.Generation:
-				newest[e.Group] = e
-			case e.Generation < before.Generation && before.To < e.From:
-				report("the second commit was accepted", before, e)
-			}
+			isOverwritten := newest != nil && end.Result != Unknown && end.To < ix.commitPoint(newest).From
+			valid = valid || !isOverwritten
 		}
-	}},
-	{"INV-G4", "every record below a committed offset was read", func(s *index, report reportFunc) {
-		read := map[Location]*Event{}
-		for _, e := range s.byKind[Read] {
-			if read[e.Location] == nil {
-				read[e.Location] = e
-			}
+		switch {
+		case valid:
+		case newest == nil:
+			report("the offset was never committed", p)
+		default:
+			report("the offset is stale or missing", newest, p)
 		}
-		done := map[groupPartition]int64{}
-		for _, c := range s.byKind[Commit] {
-			if c.Result != OK {
+	}
+}
+
+func checkAtomicOffsetCommits(ix *index, report reportFunc) {
+	for _, p := range ix.byKind[Position] {
+		var uncommitted *Event
+		for _, c := range ix.commitsOf(p) {
+			if c.Offset != p.Offset {
 				continue
 			}
-			for at := c.Location; done[c.groupPartition()] < c.Offset; done[c.groupPartition()]++ {
-				at.Offset = done[c.groupPartition()]
-				if r := read[at]; s.logAt[at] != nil && (r == nil || r.From > c.To) {
-					report("the record in the second event had not been read", c, s.logAt[at])
-				}
+			if end := ix.commitPoint(c); end != nil && end.From < p.To {
+				uncommitted = nil
+				break
+			}
+			uncommitted = c
+		}
+		if uncommitted != nil {
+			report("the offset is from an uncommitted transaction", uncommitted, p)
+		}
+	}
+}
+
+func checkSingleOwner(ix *index, report reportFunc) {
+	for _, list := range ix.ownerships() {
+		slices.SortFunc(list, func(a, b ownership) int { return cmp.Compare(a.from.To, b.from.To) })
+		for i, t := range list[1:] {
+			if before := list[i]; before.until.From > t.from.To && before.from.Client != t.from.Client {
+				report("ownership from the first to the second event overlaps the third", before.from,
+					before.until, t.from)
 			}
 		}
-	}},
+	}
+}
+
+func checkEveryPartitionOwned(ix *index, report reportFunc) {
+	for _, stable := range ix.byKind[Stable] {
+		last := map[Location]*Event{} // latest assignment per partition
+		for _, a := range ix.byKind[Assign] {
+			if a.Group == stable.Group && a.To < stable.From {
+				last[a.partition()] = a
+			}
+		}
+		for _, a := range last {
+			if ix.revokedBefore(a, stable) {
+				report("the partition was revoked and not reassigned", a, stable)
+			}
+		}
+	}
+}
+
+func checkGenerationFencing(ix *index, report reportFunc) {
+	newest := map[string]*Event{} // per group, the commit with the highest generation
+	for _, e := range ix.byKind[Commit] {
+		if e.Result != OK || e.Generation == 0 {
+			continue
+		}
+		switch before := newest[e.Group]; {
+		case before == nil || e.Generation > before.Generation:
+			newest[e.Group] = e
+		case e.Generation < before.Generation && before.To < e.From:
+			report("the second commit was accepted", before, e)
+		}
+	}
+}
+
+func checkNoSkippedRecords(ix *index, report reportFunc) {
+	read := map[Location]*Event{}
+	for _, e := range ix.byKind[Read] {
+		if read[e.Location] == nil {
+			read[e.Location] = e
+		}
+	}
+	done := map[groupPartition]int64{}
+	for _, c := range ix.byKind[Commit] {
+		if c.Result != OK {
+			continue
+		}
+		for at := c.Location; done[c.groupPartition()] < c.Offset; done[c.groupPartition()]++ {
+			at.Offset = done[c.groupPartition()]
+			if r := read[at]; ix.logAt[at] != nil && (r == nil || r.From > c.To) {
+				report("the record in the second event had not been read", c, ix.logAt[at])
+			}
+		}
+	}
 }
 
 // commitsOf returns the commits that may be visible to the offset fetch p.
@@ -128,8 +168,8 @@ func (ix *index) commitsOf(p *Event) (list []*Event) {
 // revokedBefore reports whether the assignment was revoked before the event at.
 func (ix *index) revokedBefore(assignment, at *Event) bool {
 	return slices.ContainsFunc(ix.byKind[Revoke], func(r *Event) bool {
-		return r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition() &&
-			r.From > assignment.To && r.From < at.From
+		isSameOwnership := r.Client == assignment.Client && r.groupPartition() == assignment.groupPartition()
+		return isSameOwnership && r.From > assignment.To && r.From < at.From
 	})
 }
 
@@ -150,7 +190,8 @@ func (ix *index) ownerships() map[groupPartition][]ownership {
 			t.until = ix.byKind[Revoke][end]
 		} else {
 			for _, c := range ix.byKind[Commit] {
-				if isLaterBySameMember(c) && c.Result == OK && (end < 0 || c.From < ix.byKind[Revoke][end].From) {
+				precedesLoss := end < 0 || c.From < ix.byKind[Revoke][end].From
+				if isLaterBySameMember(c) && c.Result == OK && precedesLoss {
 					t.until = c
 				}
 			}

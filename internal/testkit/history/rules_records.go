@@ -6,105 +6,159 @@ import (
 )
 
 var recordRules = []Rule{
-	{"INV-R1", "all consumers read the same record at an offset", func(s *index, report reportFunc) {
-		first := map[Location]*Event{}
-		for _, e := range s.byKind[Read] {
-			if before := first[e.Location]; before == nil {
-				first[e.Location] = e
-			} else if before.Value != e.Value {
-				report("different values at one offset", before, e)
-			}
-		}
-	}},
-	{"INV-R2", "an acknowledged record is at its acknowledged offset", func(s *index, report reportFunc) {
-		for _, e := range s.byKind[Send] {
-			found := s.logAt[e.Location]
-			if e.Offset < 0 { // librdkafka reports no offset for a batch that a later one has acknowledged
-				found = s.log[e.Value]
-			}
-			if s.tookEffect(e) && (found == nil || found.Value != e.Value) {
-				report("lost", e)
-			}
-		}
-	}},
-	{"INV-R3", "the log contains only records that were sent", func(s *index, report reportFunc) {
-		for _, e := range s.byKind[Log] {
-			if sent := s.sent[e.Value]; (sent == nil && e.Source == "") || (sent != nil && sent.Result == Failed) {
-				report("never sent, or rejected", e)
-			}
-		}
-	}},
-	{"INV-R4", "no record is duplicated", func(s *index, report reportFunc) {
-		for _, e := range s.byKind[Log] {
-			if first := s.log[e.Value]; first != e {
-				report("duplicate record", first, e)
-			}
-		}
-	}},
-	{"INV-R5", "a partition preserves each client's send order", func(s *index, report reportFunc) {
-		type producerPartition struct {
-			client    string
-			partition Location
-		}
-		last := map[producerPartition]*Event{}
-		for _, e := range s.byKind[Log] {
-			sent := s.sent[e.Value]
-			if sent == nil {
-				continue
-			}
-			k := producerPartition{sent.Client, e.partition()}
-			if before := last[k]; before != nil && sent.From < before.From {
-				report(fmt.Sprintf("out of order at %v", e.Location), before, sent)
-			}
-			last[k] = sent
-		}
-	}},
-	{"INV-R6", "a consumer receives records in order and without gaps", func(s *index, report reportFunc) {
-		next := map[Location]*Event{} // successor of each record in the log
-		last := map[Location]*Event{}
-		for _, e := range s.byKind[Log] {
-			if before := last[e.partition()]; before != nil {
-				next[before.Location] = e
-			}
-			last[e.partition()] = e
-		}
-		s.forEachReadPair(func(before, e *Event) {
-			want := next[before.Location]
-			if e.Offset <= before.Offset || (want != nil && want.Location != e.Location) {
-				report("the second read does not directly follow the first", before, e)
-			}
-		})
-	}},
-	{"INV-R7", "a consumed record stays in the log", func(s *index, report reportFunc) {
-		for _, e := range s.byKind[Read] {
-			if found := s.logAt[e.Location]; found == nil || found.Value != e.Value {
-				report("missing from the final log", e)
-			}
-		}
-	}},
-	{"INV-R8", "the last stable offset is at most the high watermark, and neither decreases", func(
-		s *index, report reportFunc,
-	) {
-		last := map[Location]*Event{}
-		for _, e := range s.byKind[Bounds] {
-			before := last[e.partition()]
-			if e.Offset > e.Until {
-				report("last stable offset above the high watermark", e)
-			}
-			if before != nil && before.To < e.From && (e.Offset < before.Offset || e.Until < before.Until) {
-				report("offset decreased", before, e)
-			}
-			last[e.partition()] = e
-		}
-	}},
-	{"INV-R9", "the high watermark is above every previously acknowledged record", checkHighWatermarkCoversAcks},
+	{
+		Name:        ConsistentReads,
+		Description: "all consumers read the same record at an offset",
+		check:       checkConsistentReads,
+	},
+	{
+		Name:        NoLostWrites,
+		Description: "an acknowledged record is at its acknowledged offset",
+		check:       checkNoLostWrites,
+	},
+	{
+		Name:        NoPhantomRecords,
+		Description: "the log contains only records that were sent",
+		check:       checkNoPhantomRecords,
+	},
+	{
+		Name:        NoDuplicates,
+		Description: "no record is duplicated",
+		check:       checkNoDuplicates,
+	},
+	{
+		Name:        SendOrder,
+		Description: "a partition preserves each client's send order",
+		check:       checkSendOrder,
+	},
+	{
+		Name:        ReadOrder,
+		Description: "a consumer receives records in order and without gaps",
+		check:       checkReadOrder,
+	},
+	{
+		Name:        DurableReads,
+		Description: "a consumed record stays in the log",
+		check:       checkDurableReads,
+	},
+	{
+		Name:        MonotonicBounds,
+		Description: "the last stable offset is at most the high watermark, and neither decreases",
+		check:       checkMonotonicBounds,
+	},
+	{
+		Name:        HighWatermarkCoversAcks,
+		Description: "the high watermark is above every previously acknowledged record",
+		check:       checkHighWatermarkCoversAcks,
+	},
 }
 
-// checkHighWatermarkCoversAcks implements INV-R9.
-func checkHighWatermarkCoversAcks(s *index, report reportFunc) {
-	for _, b := range s.byKind[Bounds] {
-		for _, e := range s.byKind[Send] {
-			if e.Result == OK && e.partition() == b.partition() && e.To < b.From && e.Offset >= b.Until {
+func checkConsistentReads(ix *index, report reportFunc) {
+	first := map[Location]*Event{}
+	for _, e := range ix.byKind[Read] {
+		if before := first[e.Location]; before == nil {
+			first[e.Location] = e
+		} else if !before.hasSameRecord(e) {
+			report("different values at one offset", before, e)
+		}
+	}
+}
+
+func checkNoLostWrites(ix *index, report reportFunc) {
+	for _, e := range ix.byKind[Send] {
+		found := ix.logAt[e.Location]
+		if e.Offset < 0 { // librdkafka reports no offset for a batch that a later one has acknowledged
+			found = ix.log[e.Value]
+		}
+		if ix.tookEffect(e) && (found == nil || !found.hasSameRecord(e)) {
+			report("lost", e)
+		}
+	}
+}
+
+func checkNoPhantomRecords(ix *index, report reportFunc) {
+	for _, e := range ix.byKind[Log] {
+		sent := ix.sent[e.Value]
+		hasNoOrigin := sent == nil && e.Source == ""
+		wasRejected := sent != nil && sent.Result == Failed
+		if hasNoOrigin || wasRejected {
+			report("never sent, or rejected", e)
+		}
+	}
+}
+
+func checkNoDuplicates(ix *index, report reportFunc) {
+	for _, e := range ix.byKind[Log] {
+		if first := ix.log[e.Value]; first != e {
+			report("duplicate record", first, e)
+		}
+	}
+}
+
+func checkSendOrder(ix *index, report reportFunc) {
+	type producerPartition struct {
+		client    string
+		partition Location
+	}
+	last := map[producerPartition]*Event{}
+	for _, e := range ix.byKind[Log] {
+		sent := ix.sent[e.Value]
+		if sent == nil {
+			continue
+		}
+		k := producerPartition{sent.Client, e.partition()}
+		if before := last[k]; before != nil && sent.From < before.From {
+			report(fmt.Sprintf("out of order at %v", e.Location), before, sent)
+		}
+		last[k] = sent
+	}
+}
+
+func checkReadOrder(ix *index, report reportFunc) {
+	next := map[Location]*Event{} // successor of each record in the log
+	last := map[Location]*Event{}
+	for _, e := range ix.byKind[Log] {
+		if before := last[e.partition()]; before != nil {
+			next[before.Location] = e
+		}
+		last[e.partition()] = e
+	}
+	ix.forEachReadPair(func(before, e *Event) {
+		want := next[before.Location]
+		if e.Offset <= before.Offset || (want != nil && want.Location != e.Location) {
+			report("the second read does not directly follow the first", before, e)
+		}
+	})
+}
+
+func checkDurableReads(ix *index, report reportFunc) {
+	for _, e := range ix.byKind[Read] {
+		if found := ix.logAt[e.Location]; found == nil || !found.hasSameRecord(e) {
+			report("missing from the final log", e)
+		}
+	}
+}
+
+func checkMonotonicBounds(ix *index, report reportFunc) {
+	last := map[Location]*Event{}
+	for _, e := range ix.byKind[Bounds] {
+		before := last[e.partition()]
+		if e.Offset > e.Until {
+			report("last stable offset above the high watermark", e)
+		}
+		isLaterRequest := before != nil && before.To < e.From
+		if isLaterRequest && (e.Offset < before.Offset || e.Until < before.Until) {
+			report("offset decreased", before, e)
+		}
+		last[e.partition()] = e
+	}
+}
+
+func checkHighWatermarkCoversAcks(ix *index, report reportFunc) {
+	for _, b := range ix.byKind[Bounds] {
+		for _, e := range ix.byKind[Send] {
+			wasAckedBefore := e.Result == OK && e.To < b.From
+			if wasAckedBefore && e.partition() == b.partition() && e.Offset >= b.Until {
 				report("the high watermark does not cover an acknowledged record", e, b)
 			}
 		}
