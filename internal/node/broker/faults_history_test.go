@@ -3,11 +3,11 @@
 package broker
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -20,9 +20,12 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/history"
 )
 
-// faultHistory is what the clients of a faultRun observed, and the cluster's final state.
+// faultHistory is what the clients of a faultRun observed, and the cluster's final state. Package
+// history judges the records, transactions and offsets. This file adds what needs the replicas, or
+// knowledge of retention and compaction.
 type faultHistory struct {
 	mu           sync.Mutex
 	violations   []string
@@ -165,36 +168,18 @@ func readReplica(p *partition.Partition) ([]faultRecord, moldau.Offset, error) {
 	return logs[p.Name], end, nil
 }
 
-// check returns the violated guarantees, at most one for each rule and partition.
+// check returns the violated guarantees.
 func (h *faultHistory) check() []string {
 	for tp, replicas := range h.replicas {
 		h.checkReplicas(tp, replicas)
-		final := replicas[0]
-		h.checkPresent("acknowledged", tp, h.acked[tp], final)
-		h.checkPresent("read", tp, slices.Concat(h.read[tp], h.consumed[tp]), final)
-		if !isIncreasing(h.read[tp], func(r faultRecord) int64 { return r.offset }) {
-			h.reportf("%s: the consumer's offsets went back", tp)
-		}
+		h.checkProducer(tp)
+		h.checkConsumers(tp)
 		switch tp.Topic {
 		case plainTopic:
-			if !isIncreasing(final, func(r faultRecord) int64 { n, _ := strconv.ParseInt(r.value, 10, 64); return n }) {
-				h.reportf("%s: records are duplicated or reordered", tp)
-			}
-			if r, ok := firstMissing(final, h.consumed[tp]); ok {
-				h.reportf("%s: the group skipped %v", tp, r)
-			}
-			copied := h.replicas[moldau.TopicPartition{Topic: copyTopic, Partition: tp.Partition}][0]
-			if !slices.Equal(valuesOf(final), valuesOf(copied)) {
-				h.reportf("%s: the copy differs:\n%v\n%v", tp, valuesOf(final), valuesOf(copied))
-			}
+			h.checkCopy(tp)
 		case compactedTopic:
-			if got, want := latestValues(final), latestValues(h.acked[tp]); !maps.Equal(got, want) {
+			if got, want := latestValues(h.finalLog(tp)), latestValues(h.acked[tp]); !maps.Equal(got, want) {
 				h.reportf("%s: the latest values are\n%v, want\n%v", tp, got, want)
-			}
-		}
-		if n := len(h.read[tp]); n > 0 && tp.Topic != trimmedTopic && tp.Topic != compactedTopic {
-			if r, ok := firstMissing(final, h.read[tp]); ok && r.offset < h.read[tp][n-1].offset {
-				h.reportf("%s: the consumer skipped %v", tp, r)
 			}
 		}
 	}
@@ -206,6 +191,164 @@ func (h *faultHistory) check() []string {
 	h.checkTransactions()
 	h.checkOffsets()
 	return h.violations
+}
+
+// finalLog returns the committed records of the partition's leader.
+func (h *faultHistory) finalLog(tp moldau.TopicPartition) []faultRecord { return h.replicas[tp][0] }
+
+// checkRules applies rules of package history to events that happened one after the other.
+func (h *faultHistory) checkRules(subject string, events []history.Event, rules ...string) {
+	recorded := history.New(nil)
+	var now int64
+	for _, e := range events {
+		now = max(now+1, e.To) // virtual time may stand still between two events
+		e.To = now
+		recorded.Record(e)
+	}
+	for _, violation := range recorded.CheckOnly(rules...) {
+		h.reportf("%s: %s", subject, violation)
+	}
+}
+
+func locationOf(tp moldau.TopicPartition, offset int64) history.Location {
+	return history.Location{Topic: tp.Topic, Partition: tp.Partition, Offset: offset}
+}
+
+// eventsOf returns a successful event for each record.
+func eventsOf(kind history.Kind, tp moldau.TopicPartition, records []faultRecord) (events []history.Event) {
+	for _, r := range records {
+		events = append(events, history.Event{
+			Kind:      kind,
+			Result:    history.OK,
+			Location:  locationOf(tp, r.offset),
+			Value:     r.value,
+			Key:       r.key,
+			Timestamp: r.unixMilli,
+		})
+	}
+	return events
+}
+
+// withoutRemoved omits the records that the final log lacks because their topic may remove them.
+func (h *faultHistory) withoutRemoved(tp moldau.TopicPartition, records []faultRecord) []faultRecord {
+	return slices.DeleteFunc(slices.Clone(records), func(r faultRecord) bool {
+		if slices.ContainsFunc(h.finalLog(tp), func(f faultRecord) bool { return f.offset == r.offset }) {
+			return false
+		}
+		if tp.Topic == trimmedTopic {
+			hasExpired := h.endedAt.Sub(time.UnixMilli(r.unixMilli)) >= faultRetention
+			return hasExpired || r.offset < h.deletedBelow[tp.Partition]
+		}
+		return tp.Topic == compactedTopic
+	})
+}
+
+// checkProducer compares the final log with the acknowledged records.
+func (h *faultHistory) checkProducer(tp moldau.TopicPartition) {
+	acked := h.withoutRemoved(tp, h.acked[tp])
+	if i := slices.IndexFunc(acked, func(r faultRecord) bool { return r.offset < 0 }); i >= 0 {
+		h.reportf("%s: %v was acknowledged without an offset", tp, acked[i])
+	}
+	rules := []string{history.NoLostWrites}
+	if tp.Topic == plainTopic {
+		rules = append(rules, history.NoPhantomRecords, history.NoDuplicates, history.SendOrder)
+	}
+	events := slices.Concat(eventsOf(history.Send, tp, acked), eventsOf(history.Log, tp, h.finalLog(tp)))
+	h.checkRules("the producer", events, rules...)
+}
+
+// checkConsumers compares the final log with what the consumer without a group and the group have read.
+func (h *faultHistory) checkConsumers(tp moldau.TopicPartition) {
+	read := h.read[tp]
+	final := h.finalLog(tp)
+	h.checkRules("the consumer", eventsOf(history.Read, tp, read), history.ReadOrder)
+
+	var consumerEnd int64
+	mayRemoveUnread := tp.Topic == trimmedTopic || tp.Topic == compactedTopic
+	if len(read) > 0 && !mayRemoveUnread {
+		consumerEnd = read[len(read)-1].offset
+	}
+	h.checkReads("the consumer", tp, read, consumerEnd)
+
+	var groupEnd int64
+	if len(final) > 0 && tp.Topic == plainTopic {
+		groupEnd = final[len(final)-1].offset + 1
+	}
+	h.checkReads("the group", tp, h.consumed[tp], groupEnd)
+}
+
+// checkReads checks that the final log has the records that were read, and that they include all of
+// its records below end. To the rules, end is a committed offset.
+func (h *faultHistory) checkReads(reader string, tp moldau.TopicPartition, read []faultRecord, end int64) {
+	events := eventsOf(history.Read, tp, h.withoutRemoved(tp, read))
+	events = append(events, history.Event{Kind: history.Commit, Result: history.OK, Location: locationOf(tp, end)})
+	events = append(events, eventsOf(history.Log, tp, h.finalLog(tp))...)
+	h.checkRules(reader, events, history.DurableReads, history.NoSkippedRecords)
+}
+
+// checkCopy compares a partition of plainTopic with the same partition of copyTopic.
+func (h *faultHistory) checkCopy(source moldau.TopicPartition) {
+	target := moldau.TopicPartition{Topic: copyTopic, Partition: source.Partition}
+	originals := eventsOf(history.Log, source, h.finalLog(source))
+	copies := eventsOf(history.Log, target, h.finalLog(target))
+	if len(copies) != len(originals) { // the rule overlooks a partition without any copy
+		h.reportf("%s has %d copies of %d records", target, len(copies), len(originals))
+	}
+	for i := range copies {
+		copies[i].Source = copies[i].Value
+		copies[i].Value = "copy of " + copies[i].Value
+	}
+	h.checkRules("the copier", slices.Concat(originals, copies), history.ExactlyOnceCopy)
+}
+
+// checkTransactions checks that each transaction is visible once or not at all, as its outcome says.
+func (h *faultHistory) checkTransactions() {
+	var events []history.Event
+	for i, txn := range h.txns {
+		for _, value := range txn.values {
+			events = append(events, history.Event{
+				Kind:     history.Send,
+				Result:   history.OK,
+				Location: history.Location{Topic: txnTopic, Offset: -1}, // the rules search by value
+				Value:    value,
+				Txn:      i + 1,
+			})
+		}
+		end := history.Event{Kind: history.End, Txn: i + 1, Abort: txn.outcome == txnAborted}
+		if txn.outcome != txnUnknown {
+			end.Result = history.OK
+		}
+		events = append(events, end)
+	}
+	for p := range int32(faultPartitions) {
+		tp := moldau.TopicPartition{Topic: txnTopic, Partition: p}
+		for _, r := range h.finalLog(tp) {
+			at := locationOf(tp, r.offset)
+			events = append(events, history.Event{Kind: history.Log, Location: at, Value: r.value})
+		}
+	}
+	h.checkRules("the transactions", events, history.NoLostWrites, history.NoDuplicates, history.AtomicTransactions)
+}
+
+// checkOffsets checks that each fetch returns the last acknowledged commit, or one with an unknown
+// outcome, which may take effect at any later time.
+func (h *faultHistory) checkOffsets() {
+	var events []history.Event
+	for _, e := range h.offsets {
+		event := history.Event{
+			Kind:     history.Commit,
+			To:       e.at.UnixNano(),
+			Location: history.Location{Topic: plainTopic, Offset: cmp.Or(e.offset, -1)},
+		}
+		if e.fetched {
+			event.Kind = history.Position
+		}
+		if !e.unknown {
+			event.Result = history.OK
+		}
+		events = append(events, event)
+	}
+	h.checkRules("the offsets", events, history.LatestCommittedOffset)
 }
 
 // checkReplicas compares the replicas. Each applies retention and compaction by itself.
@@ -228,81 +371,6 @@ func (h *faultHistory) checkReplicas(tp moldau.TopicPartition, replicas [][]faul
 	}
 }
 
-// checkPresent checks that the final log has the records, unless their topic may remove them.
-func (h *faultHistory) checkPresent(how string, tp moldau.TopicPartition, records, final []faultRecord) {
-	records = slices.DeleteFunc(slices.Clone(records), func(r faultRecord) bool {
-		if slices.ContainsFunc(final, func(f faultRecord) bool { return f.offset == r.offset }) {
-			return false
-		}
-		return tp.Topic == compactedTopic || (tp.Topic == trimmedTopic &&
-			(r.offset < h.deletedBelow[tp.Partition] || h.endedAt.Sub(time.UnixMilli(r.unixMilli)) >= faultRetention))
-	})
-	if r, ok := firstMissing(records, final); ok {
-		h.reportf("%s: %v was %s but is not in the log", tp, r, how)
-	}
-}
-
-func (h *faultHistory) checkTransactions() {
-	copies := make(map[string]int)
-	for p := range int32(faultPartitions) {
-		for _, r := range h.replicas[moldau.TopicPartition{Topic: txnTopic, Partition: p}][0] {
-			copies[r.value]++
-		}
-	}
-	for _, txn := range h.txns {
-		want := map[string]int{txnCommitted: 1, txnAborted: 0, txnUnknown: min(copies[txn.values[0]], 1)}[txn.outcome]
-		if i := slices.IndexFunc(txn.values, func(v string) bool { return copies[v] != want }); i >= 0 {
-			h.reportf("record %s of a transaction with the outcome %s is visible %d times",
-				txn.values[i], txn.outcome, copies[txn.values[i]])
-			return
-		}
-	}
-}
-
-// checkOffsets checks that each fetch returns the last acknowledged commit, or one with an unknown
-// outcome, which may take effect at any later time.
-func (h *faultHistory) checkOffsets() {
-	var acked offsetEvent
-	unknown := make(map[int64]bool)
-	for _, e := range h.offsets {
-		switch {
-		case e.unknown:
-			unknown[e.offset] = true
-		case !e.fetched:
-			acked = e
-		case e.offset != acked.offset && !unknown[e.offset]:
-			h.reportf("the committed offset is %d at %s, after a commit of %d at %s",
-				e.offset, e.at.Format(time.StampMilli), acked.offset, acked.at.Format(time.StampMilli))
-			return
-		}
-	}
-}
-
-func firstMissing(records, from []faultRecord) (faultRecord, bool) {
-	for _, r := range records {
-		if !slices.Contains(from, r) {
-			return r, true
-		}
-	}
-	return faultRecord{}, false
-}
-
-func isIncreasing(records []faultRecord, by func(faultRecord) int64) bool {
-	for i := 1; i < len(records); i++ {
-		if by(records[i]) <= by(records[i-1]) {
-			return false
-		}
-	}
-	return true
-}
-
-func valuesOf(records []faultRecord) (values []string) {
-	for _, r := range records {
-		values = append(values, r.value)
-	}
-	return values
-}
-
 func latestValues(records []faultRecord) map[string]string {
 	latest := make(map[string]string)
 	for _, r := range records {
@@ -323,7 +391,11 @@ func TestFaultHistoryDetectsViolations(t *testing.T) {
 	if violations := h.check(); len(violations) > 0 {
 		t.Fatal(violations)
 	}
-	plain, last := moldau.TopicPartition{Topic: plainTopic}, h.txns[len(h.txns)-1]
+	plain := moldau.TopicPartition{Topic: plainTopic}
+	copied := moldau.TopicPartition{Topic: copyTopic}
+	addTxn := func(outcome string, values ...string) {
+		h.txns = append(h.txns, faultTxn{values: values, outcome: outcome})
+	}
 	appendTo := func(topic string, r faultRecord) {
 		tp := moldau.TopicPartition{Topic: topic}
 		h.replicas[tp][0] = append(h.replicas[tp][0], r)
@@ -332,17 +404,30 @@ func TestFaultHistoryDetectsViolations(t *testing.T) {
 		want string
 		edit func()
 	}{
-		{"consumer skipped", func() { h.read[plain] = h.read[plain][1:] }},
-		{"offsets went back", func() { h.read[plain] = append(h.read[plain], h.read[plain][0]) }},
-		{"group skipped", func() { h.consumed[plain] = nil }},
+		{"the consumer: " + history.NoSkippedRecords, func() { h.read[plain] = h.read[plain][1:] }},
+		{"the consumer: " + history.ReadOrder, func() { h.read[plain] = append(h.read[plain], h.read[plain][0]) }},
+		{"the consumer: " + history.DurableReads, func() { h.read[plain][0].value = "x" }},
+		{"the group: " + history.DurableReads, func() { h.consumed[plain][0].unixMilli++ }},
+		{"the group: " + history.NoSkippedRecords, func() { h.consumed[plain] = nil }},
 		{"replicas differ", func() { h.replicas[plain][2][0].value = "x" }},
-		{"copy differs", func() { appendTo(copyTopic, faultRecord{}) }},
-		{"duplicated", func() { appendTo(plainTopic, h.acked[plain][0]) }},
-		{"was acknowledged", func() { h.acked[plain][0].offset = -1 }},
-		{"was read", func() { h.read[plain][0].value = "x" }},
+		{"the copier: " + history.ExactlyOnceCopy, func() { h.finalLog(copied)[0].value = "x" }},
+		{"has 0 copies", func() { h.replicas[copied][0] = nil }},
+		{"the producer: " + history.SendOrder, func() { slices.Reverse(h.acked[plain]) }},
+		{"the producer: " + history.NoDuplicates, func() { appendTo(plainTopic, h.acked[plain][0]) }},
+		{"the producer: " + history.NoLostWrites, func() { h.acked[plain][0].offset++ }},
+		{"without an offset", func() { h.acked[plain][0].offset = -1 }},
+		{"the producer: " + history.NoPhantomRecords, func() { appendTo(plainTopic, faultRecord{value: "y"}) }},
 		{"latest values", func() { appendTo(compactedTopic, faultRecord{key: "deleted", value: "x"}) }},
-		{"is visible", func() { appendTo(txnTopic, faultRecord{value: last.values[0]}) }},
-		{"committed offset", func() { h.offsets = append(h.offsets, offsetEvent{fetched: true}) }},
+		{"the transactions: " + history.NoLostWrites, func() { addTxn(txnCommitted, "lost") }},
+		{"the transactions: " + history.AtomicTransactions, func() {
+			addTxn(txnUnknown, "visible", "missing")
+			appendTo(txnTopic, faultRecord{value: "visible"})
+		}},
+		{"the transactions: " + history.NoDuplicates, func() { appendTo(txnTopic, faultRecord{value: "visible"}) }},
+		{"its transaction was aborted", func() { h.txns[len(h.txns)-1].outcome = txnAborted }},
+		{"the offsets: " + history.LatestCommittedOffset, func() {
+			h.offsets = append(h.offsets, offsetEvent{fetched: true, at: h.endedAt})
+		}},
 		{"exists", func() { h.topicExists["lost"] = true }},
 	} {
 		for _, want := range []bool{false, true} {
