@@ -136,13 +136,8 @@ func (c *Cluster) Stop() {
 
 // Crash kills the broker with SIGKILL, if it is running. Launch starts it again.
 func (s *Subject) Crash() {
-	if s.exited == nil {
+	if s.child == nil || s.child.HasExited() {
 		return
-	}
-	select {
-	case <-s.exited:
-		return
-	default:
 	}
 	if broker, err := os.FindProcess(s.PID); err == nil {
 		_ = broker.Kill() // fails only if it has already exited

@@ -4,14 +4,15 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"os"
 	"os/exec"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // Moldau is a Moldau process for benchmarks that measure its startup or read its HTTP metrics.
@@ -31,25 +32,21 @@ func StartMoldau(binary, dir string, settings ...string) (*Moldau, error) {
 		return nil, err
 	}
 	m := &Moldau{Address: "127.0.0.1:" + ports[0], status: "127.0.0.1:" + ports[1]}
-	m.command, err = serveCommand(binary, m.Address, dir,
+	command, err := serveCommand(binary, m.Address, dir,
 		append([]string{"moldau.http.listener=" + m.status}, settings...))
 	if err != nil {
 		return nil, err
 	}
-	m.command.Stderr = os.Stderr
+	command.Stderr = os.Stderr
 	m.Started = time.Now()
-	if err := m.start(); err != nil {
+	if err := m.start(command); err != nil {
 		return nil, err
 	}
-	for time.Since(m.Started) < 30*time.Second {
-		if conn, err := net.Dial("tcp", m.Address); err == nil {
-			m.Opened = time.Since(m.Started)
-			return m, conn.Close()
-		}
-		time.Sleep(500 * time.Microsecond)
+	if err := m.child.AwaitPort(m.Address, poll.Every(500*time.Microsecond).For(30*time.Second)); err != nil {
+		return nil, fmt.Errorf("start %s: %w", binary, err)
 	}
-	m.Kill()
-	return nil, fmt.Errorf("%s did not open its port in 30 s", binary)
+	m.Opened = time.Since(m.Started)
+	return m, nil
 }
 
 // serveCommand returns the command that runs the broker.
@@ -57,17 +54,8 @@ func serveCommand(binary, address, dir string, settings []string) (*exec.Cmd, er
 	if _, err := os.Stat(binary); err != nil {
 		return nil, fmt.Errorf("binary %s not found: run make build first, or set -moldau", binary)
 	}
-	args := []string{"serve", "--set", "listeners=PLAINTEXT://" + address, "--set", "log.dirs=" + dir}
-	for _, s := range settings {
-		args = append(args, "--set", s)
-	}
-	c := exec.Command(binary, args...)
-	// Drop MOLDAU_* variables, which the broker would read as configuration.
-	c.Env = slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") ||
-			strings.HasPrefix(kv, "CLUSTER_ID=")
-	})
-	return c, nil
+	configs := append([]string{"listeners=PLAINTEXT://" + address, "log.dirs=" + dir}, settings...)
+	return process.ServeCommand(binary, configs...), nil
 }
 
 // AwaitReady waits until /readyz reports that all partitions are online.

@@ -6,52 +6,43 @@ import (
 	"os"
 	"os/exec"
 	"strconv"
-	"syscall"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // Process is a running broker or client application whose resource usage is measured.
 type Process struct {
-	PID     int // the measured process, which may be a child of command
-	command *exec.Cmd
-	exited  chan struct{}
+	PID   int              // the measured process, which may be a descendant of child
+	child *process.Process // nil before the first start
 }
 
 // Run starts command. The caller must stop the process.
 func Run(command *exec.Cmd) (*Process, error) {
-	p := &Process{command: command}
-	return p, p.start()
+	p := &Process{}
+	return p, p.start(command)
 }
 
 // Exited is closed when the process has ended.
-func (p *Process) Exited() <-chan struct{} { return p.exited }
+func (p *Process) Exited() <-chan struct{} { return p.child.Exited() }
 
-// start runs the command.
-func (p *Process) start() error {
-	if err := p.command.Start(); err != nil {
+func (p *Process) start(command *exec.Cmd) error {
+	child, err := process.Start(command)
+	if err != nil {
 		return err
 	}
-	p.PID, p.exited = p.command.Process.Pid, make(chan struct{})
-	go func() { // ends with the process
-		_ = p.command.Wait() // the process's log shows how it exited
-		close(p.exited)
-	}()
+	p.child = child
+	p.PID = child.PID()
 	return nil
 }
 
 // Kill kills the process and waits for it to exit.
-func (p *Process) Kill() {
-	_ = p.command.Process.Kill() // fails only if it has already exited
-	<-p.exited
-}
+func (p *Process) Kill() { p.child.Kill() }
 
 // Stop sends SIGTERM, which run-kafka forwards, and kills the process if it has not exited after 40
 // seconds.
 func (p *Process) Stop() {
-	_ = p.command.Process.Signal(syscall.SIGTERM) // fails only if it has already exited
-	select {
-	case <-p.exited:
-	case <-time.After(40 * time.Second):
+	if !p.child.Terminate(40 * time.Second) {
 		p.Kill()
 	}
 }
@@ -83,26 +74,10 @@ func cpuTime(pid int) (time.Duration, error) {
 }
 
 // Memory returns the resident set size in bytes. It requires Linux.
-func (p *Process) Memory() (int64, error) { return p.memory("VmRSS:") }
+func (p *Process) Memory() (int64, error) { return process.Memory(p.PID, process.Resident) }
 
 // MemoryAnonymous returns the part of Memory that no file backs: mainly the heap and the stacks.
-func (p *Process) MemoryAnonymous() (int64, error) { return p.memory("RssAnon:") }
+func (p *Process) MemoryAnonymous() (int64, error) { return process.Memory(p.PID, process.Anonymous) }
 
 // MemoryPeak returns the peak resident set size in bytes. It requires Linux.
-func (p *Process) MemoryPeak() (int64, error) { return p.memory("VmHWM:") }
-
-func (p *Process) memory(field string) (int64, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID))
-	if err != nil {
-		return 0, fmt.Errorf("memory of process %d: %w", p.PID, err)
-	}
-	for line := range bytes.Lines(text) {
-		if rest, ok := bytes.CutPrefix(line, []byte(field)); ok {
-			if f := bytes.Fields(rest); len(f) > 0 {
-				kib, err := strconv.ParseInt(string(f[0]), 10, 64)
-				return kib << 10, err
-			}
-		}
-	}
-	return 0, fmt.Errorf("memory of process %d: no %s in its status", p.PID, field)
-}
+func (p *Process) MemoryPeak() (int64, error) { return process.Memory(p.PID, process.PeakResident) }

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/moldau/moldau/internal/loadgen"
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // Subject is a running broker under test.
@@ -111,7 +112,8 @@ const startTimeout = 5 * time.Minute
 
 // Launch starts the broker's process, again after Crash, and waits until it responds.
 func (s *Subject) Launch(ctx context.Context) (err error) {
-	if s.command, err = s.newCommand(); err != nil {
+	command, err := s.newCommand()
+	if err != nil {
 		return err
 	}
 	if err := os.MkdirAll(s.Dir, 0o755); err != nil {
@@ -122,16 +124,16 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 		return err
 	}
 	defer log.Close() // the process has its own descriptor
-	s.command.Stderr = log
+	command.Stderr = log
 	var ready io.Reader
 	if s.Name == "kafka" { // run-kafka starts the broker as a child and prints its PID
-		if ready, err = s.command.StdoutPipe(); err != nil {
+		if ready, err = command.StdoutPipe(); err != nil {
 			return err
 		}
 	} else {
-		s.command.Stdout = log
+		command.Stdout = log
 	}
-	if err := s.start(); err != nil {
+	if err := s.start(command); err != nil {
 		return err
 	}
 	if ready != nil {
@@ -148,7 +150,7 @@ func (s *Subject) Launch(ctx context.Context) (err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	exited := s.exited
+	exited := s.Exited()
 	go func() { // ends with ctx, at the end of Launch
 		select {
 		case <-exited:
@@ -180,13 +182,7 @@ func Build(binary, module, pkg string) (string, error) {
 }
 
 // Root returns the root directory of this repository.
-func Root() (string, error) {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/moldau/moldau").Output()
-	if err != nil {
-		return "", fmt.Errorf("this command must run inside the Moldau repository: %w", err)
-	}
-	return strings.TrimSpace(string(root)), nil
-}
+func Root() (string, error) { return process.ModuleRoot() }
 
 // FreePorts returns n different ports that are not in use.
 func FreePorts(n int) (ports []string, err error) {

@@ -215,7 +215,7 @@ var importRules = []importRule{
 	},
 	{
 		layer:     "bench",
-		mayImport: "examples internal/kit/pki internal/loadgen internal/testkit/poll",
+		mayImport: "examples internal/kit/pki internal/loadgen internal/testkit/poll internal/testkit/process",
 		reason:    "a benchmark must not share code with the broker that it measures",
 	},
 	{

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -20,6 +19,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/subject"
 )
 
@@ -71,8 +71,7 @@ type node struct {
 	config  string // path of the properties file
 	logPath string
 
-	process *exec.Cmd // nil while the test has stopped the node
-	exited  chan struct{}
+	process *process.Process // nil while the test has stopped the node
 	// isDamaged is true while the node's disk is faulty. It may then refuse to run, and gets a new disk.
 	isDamaged bool
 }
@@ -109,7 +108,7 @@ func startCluster(t *testing.T, dir string) *cluster {
 			if n.process != nil && t.Failed() {
 				n.signal(syscall.SIGQUIT) // appends the goroutine stacks to the log
 				n.signal(syscall.SIGCONT)
-				<-n.exited
+				n.process.Wait()
 			}
 			n.kill()
 			if t.Failed() {
@@ -161,69 +160,51 @@ func (n *node) startBinary(path string, environment ...string) {
 	out, err := os.OpenFile(n.logPath, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o644)
 	must(n.t, err)
 	defer out.Close()
-	serve := subject.NewCommand(n.t, context.Background(), "serve", "--config", n.config)
-	serve.Args[0] = path
-	process, exited := inNamespace(n.host, serve.Args...), make(chan struct{})
-	process.Env = append(serve.Env, environment...)
-	process.Stdout, process.Stderr = out, out
-	must(n.t, process.Start())
-	n.process, n.exited = process, exited
-	go func() { // exits with the process
-		_ = process.Wait()
-		close(exited)
-	}()
+	command := inNamespace(n.host, path, "serve", "--config", n.config)
+	command.Env = append(process.Environment(), environment...)
+	command.Stdout, command.Stderr = out, out
+	n.process, err = process.Start(command)
+	must(n.t, err)
 }
 
-func (n *node) signal(s syscall.Signal) { _ = n.process.Process.Signal(s) } // checkRunning reports an exit
+func (n *node) signal(s syscall.Signal) { _ = n.process.Signal(s) } // checkRunning reports an exit
+
+// hasExited reports whether the process has ended although the test has not stopped it.
+func (n *node) hasExited() bool { return n.process != nil && n.process.HasExited() }
 
 // checkRunning fails the test if the process has exited by itself.
 func (n *node) checkRunning() {
-	if n.process == nil {
-		return
-	}
-	select {
-	case <-n.exited:
-		if !n.t.Failed() {
-			n.t.Fatalf("%s exited by itself (%s); see %s", n, n.process.ProcessState, n.logPath)
-		}
-	default:
+	if n.hasExited() && !n.t.Failed() {
+		n.t.Fatalf("%s exited by itself (%s); see %s", n, n.process.Wait(), n.logPath)
 	}
 }
 
 // replaceRejectedDisk starts a damaged node with an empty disk if it has refused to run.
 func (n *node) replaceRejectedDisk() {
-	if !n.isDamaged || n.process == nil {
+	if !n.isDamaged || !n.hasExited() {
 		return
 	}
-	select {
-	case <-n.exited:
-		n.t.Logf("%s has exited (%s) and gets an empty disk", n, n.process.ProcessState)
-		n.isDamaged = false
-		must(n.t, os.RemoveAll(n.dataDir()))
-		n.start()
-	default:
-	}
+	n.t.Logf("%s has exited (%s) and gets an empty disk", n, n.process.Wait())
+	n.isDamaged = false
+	must(n.t, os.RemoveAll(n.dataDir()))
+	n.start()
 }
 
 func (n *node) kill() {
 	if n.process != nil {
 		n.checkRunning()
-		n.signal(syscall.SIGKILL)
-		<-n.exited
+		n.process.Kill()
 		n.process = nil
 	}
 }
 
 // stop shuts the node down with SIGTERM.
 func (n *node) stop() {
-	n.signal(syscall.SIGTERM)
-	select {
-	case <-n.exited:
-	case <-time.After(time.Minute):
+	if !n.process.Terminate(time.Minute) {
 		n.t.Fatalf("%s did not stop within a minute", n)
 	}
-	if !n.process.ProcessState.Success() {
-		n.t.Fatalf("%s ended with %s after SIGTERM; see %s", n, n.process.ProcessState, n.logPath)
+	if state := n.process.Wait(); !state.Success() {
+		n.t.Fatalf("%s ended with %s after SIGTERM; see %s", n, state, n.logPath)
 	}
 	n.process = nil
 }

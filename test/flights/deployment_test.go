@@ -15,6 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // fault is a set of failures that occur together. Processes are killed with SIGKILL.
@@ -111,7 +112,7 @@ func (d *deployment) restartBroker(b broker, freeze bool) {
 
 func (d *deployment) signalInstances(signal os.Signal) {
 	for _, in := range d.instances {
-		_ = in.command.Process.Signal(signal) // fails only if already exited
+		_ = in.process.Signal(signal) // fails only if already exited
 	}
 }
 
@@ -147,8 +148,8 @@ func (d *deployment) awaitFullReplication() {
 func (d *deployment) isRunning() (running bool) {
 	for i, in := range d.instances {
 		select {
-		case <-in.exited:
-			if state := in.command.ProcessState; !state.Success() {
+		case <-in.process.Exited():
+			if state := in.process.Wait(); !state.Success() {
 				d.t.Fatalf("instance %d: %v", i, state)
 			}
 		default:
@@ -180,10 +181,9 @@ func (d *deployment) await(what string, done func(context.Context) bool) {
 type instance struct {
 	t       *testing.T
 	args    []string
-	state   string   // the directory
-	log     *os.File // the output of all its processes
-	command *exec.Cmd
-	exited  chan struct{} // closed when the process exits
+	state   string           // the directory
+	log     *os.File         // the output of all its processes
+	process *process.Process // the latest run
 }
 
 func startInstance(t *testing.T, program string, brokers []broker) *instance {
@@ -206,22 +206,16 @@ func startInstance(t *testing.T, program string, brokers []broker) *instance {
 }
 
 func (in *instance) start() {
-	command, exited := exec.Command(in.args[0], in.args[1:]...), make(chan struct{})
+	command := exec.Command(in.args[0], in.args[1:]...)
 	command.Stderr = in.log
-	if err := command.Start(); err != nil {
+	started, err := process.Start(command)
+	if err != nil {
 		in.t.Fatal(err)
 	}
-	in.command, in.exited = command, exited
-	go func() { // exits with the process
-		_ = command.Wait() // isRunning checks the exit status
-		close(exited)
-	}()
+	in.process = started
 }
 
-func (in *instance) kill() {
-	_ = in.command.Process.Kill() // fails only if already exited
-	<-in.exited
-}
+func (in *instance) kill() { in.process.Kill() }
 
 func (in *instance) restart(loseState bool) {
 	in.kill()

@@ -11,10 +11,10 @@ import (
 	"path/filepath"
 	"sort"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/freeport"
 )
 
@@ -38,9 +38,8 @@ type Broker struct {
 	DataDir string
 
 	args    []string // of the JVM
-	command *exec.Cmd
 	logPath string
-	exited  chan struct{} // closed when the process exits
+	process *process.Process // the latest run
 }
 
 // startTimeout bounds the time from process start until the broker is ready.
@@ -95,16 +94,14 @@ func (b *Broker) Launch(ctx context.Context) error {
 		return err
 	}
 	defer out.Close() // the child has its own descriptor
-	b.command = exec.Command("java", b.args...)
-	b.command.Stdout, b.command.Stderr = out, out
-	if err := b.command.Start(); err != nil {
+	command := exec.Command("java", b.args...)
+	command.Stdout, command.Stderr = out, out
+	started, err := process.Start(command)
+	if err != nil {
 		return fmt.Errorf("start Apache Kafka: %w", err)
 	}
-	b.PID, b.exited = b.command.Process.Pid, make(chan struct{})
-	go func() { // exits with the process
-		_ = b.command.Wait() // the log shows why it exited
-		close(b.exited)
-	}()
+	b.process = started
+	b.PID = started.PID()
 	deadline := time.After(startTimeout)
 	for {
 		text, err := os.ReadFile(b.logPath)
@@ -115,7 +112,7 @@ func (b *Broker) Launch(ctx context.Context) error {
 			return nil
 		}
 		select {
-		case <-b.exited:
+		case <-b.process.Exited():
 			return fmt.Errorf("the Apache Kafka broker exited during startup; tail of %s:\n%s", b.logPath, tail(text))
 		case <-deadline:
 			b.Kill()
@@ -131,19 +128,13 @@ func (b *Broker) Launch(ctx context.Context) error {
 
 // Stop sends SIGTERM and waits for the broker to exit. It kills the broker after two minutes.
 func (b *Broker) Stop() {
-	_ = b.command.Process.Signal(syscall.SIGTERM) // fails only if already exited
-	select {
-	case <-b.exited:
-	case <-time.After(2 * time.Minute):
+	if !b.process.Terminate(2 * time.Minute) {
 		b.Kill()
 	}
 }
 
 // Kill sends SIGKILL and waits for the broker to exit.
-func (b *Broker) Kill() {
-	_ = b.command.Process.Kill() // fails only if already exited
-	<-b.exited
-}
+func (b *Broker) Kill() { b.process.Kill() }
 
 // Log returns the broker's output so far.
 func (b *Broker) Log() string {

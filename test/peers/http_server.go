@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // httpStartTimeout bounds the start of an HTTP server. Keycloak takes minutes on a busy machine.
@@ -23,24 +25,20 @@ func runHTTPServer(t Owner, name string, command *exec.Cmd, readyURL string) {
 	command.Stdout = &output
 	command.Stderr = &output
 	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	if err := command.Start(); err != nil {
+	server, err := process.Start(command)
+	if err != nil {
 		t.Fatal(err)
 	}
-	exited := make(chan struct{})
-	go func() {
-		_ = command.Wait() // the output shows why it exited
-		close(exited)
-	}()
 	t.Cleanup(func() {
-		_ = syscall.Kill(-command.Process.Pid, syscall.SIGKILL) // fails only if already exited
-		<-exited
+		_ = syscall.Kill(-server.PID(), syscall.SIGKILL) // fails only if already exited
+		server.Wait()
 		if t.Failed() {
 			t.Logf("output of %s:\n%s", name, tail(output.Bytes()))
 		}
 	})
 	for deadline := time.After(httpStartTimeout); !responds(readyURL); {
 		select {
-		case <-exited:
+		case <-server.Exited():
 			t.Fatalf("%s exited during startup", name)
 		case <-deadline:
 			t.Fatalf("%s is not ready after %v", name, httpStartTimeout)

@@ -104,14 +104,14 @@ func mustFreeAddresses(t testing.TB, n int) []string {
 
 func startNode(t testing.TB, binary, address, pages string, configs []string) *Node {
 	t.Helper()
-	b := &Broker{Address: address, Dir: t.TempDir(), Binary: binary, output: &outputBuffer{}}
+	b := &Broker{Address: address, Dir: t.TempDir(), Binary: binary}
 	b.Restart(t, append([]string{"moldau.http.listener=" + pages}, configs...)...)
 	b.killAtEnd(t)
 	return &Node{Broker: b, HTTP: pages}
 }
 
 // Signal sends a signal to the process.
-func (n *Node) Signal(sig os.Signal) error { return n.command.Process.Signal(sig) }
+func (n *Node) Signal(sig os.Signal) error { return n.process.Signal(sig) }
 
 // Page returns the status code and body of a status page such as "/metrics". If there is no
 // response, it returns 0 and the error text.

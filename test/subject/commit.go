@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // BuildCommit returns the path of a moldau binary built from a commit of this repository. It builds
@@ -22,7 +24,7 @@ func BuildCommit(t testing.TB, commit string) string {
 	if _, err := os.Stat(path); err == nil {
 		return path
 	}
-	root, err := moduleRoot()
+	root, err := process.ModuleRoot()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -57,15 +59,6 @@ func buildCommit(root, commit, path string) error {
 		return err
 	}
 	return os.Rename(filepath.Join(source, "built"), path)
-}
-
-// moduleRoot returns the directory of the broker's module.
-func moduleRoot() (string, error) {
-	root, err := exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "github.com/moldau/moldau").Output()
-	if err != nil {
-		return "", fmt.Errorf("find the module of the broker: %w", err)
-	}
-	return strings.TrimSpace(string(root)), nil
 }
 
 func runIn(dir, program string, args ...string) error {

@@ -12,15 +12,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -30,6 +27,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/freeport"
 )
 
@@ -61,7 +59,7 @@ func binary() (string, error) {
 	if built.path != "" {
 		return built.path, nil
 	}
-	root, err := moduleRoot()
+	root, err := process.ModuleRoot()
 	if err != nil {
 		return "", err
 	}
@@ -94,9 +92,9 @@ func Main(m *testing.M) int {
 	shared.Lock()
 	defer shared.Unlock()
 	if shared.broker != nil {
-		shared.broker.kill()
+		shared.broker.Kill()
 		if code != 0 {
-			fmt.Printf("tail of the broker log:\n%s\n", shared.broker.output.tail())
+			fmt.Printf("tail of the broker log:\n%s\n", shared.broker.output.Tail())
 		}
 		_ = os.RemoveAll(shared.broker.Dir) // best-effort cleanup
 	}
@@ -140,9 +138,8 @@ type Broker struct {
 	Binary  string // of the next start; empty for the build under test
 
 	configs []string
-	command *exec.Cmd
-	exited  chan struct{}
-	output  *outputBuffer
+	process *process.Process // the latest run
+	output  process.Output   // of all runs
 }
 
 // Start runs a broker on the log directory dir until the test ends. Each config is "key=value",
@@ -160,9 +157,9 @@ func Start(t testing.TB, dir string, configs ...string) *Broker {
 
 func (b *Broker) killAtEnd(t testing.TB) {
 	t.Cleanup(func() {
-		b.kill()
+		b.Kill()
 		if t.Failed() {
-			t.Logf("tail of the log of the broker at %s:\n%s", b.Address, b.output.tail())
+			t.Logf("tail of the log of the broker at %s:\n%s", b.Address, b.output.Tail())
 		}
 	})
 }
@@ -172,7 +169,7 @@ func launch(dir string, configs []string) (*Broker, error) {
 	if err != nil {
 		return nil, err
 	}
-	b := &Broker{Address: addresses[0], Dir: dir, configs: configs, output: &outputBuffer{}}
+	b := &Broker{Address: addresses[0], Dir: dir, configs: configs}
 	return b, b.startProcess()
 }
 
@@ -188,7 +185,6 @@ func StartWithSASL(t testing.TB, configs ...string) (b *Broker, saslAddress stri
 	b = &Broker{
 		Address: addresses[0],
 		Dir:     t.TempDir(),
-		output:  &outputBuffer{},
 		configs: append([]string{
 			"listeners=CLIENT://" + addresses[1] + ",PLAINTEXT://" + addresses[0],
 			"listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,PLAINTEXT:PLAINTEXT",
@@ -227,71 +223,38 @@ func (b *Broker) startProcess() error {
 	if err != nil {
 		return err
 	}
-	args := []string{"serve"}
-	for _, kv := range append([]string{
-		"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener=",
-	}, b.configs...) {
-		args = append(args, "--set", strings.ReplaceAll(kv, "<address>", b.Address))
+	configs := []string{"listeners=PLAINTEXT://" + b.Address, "log.dirs=" + b.Dir, "moldau.http.listener="}
+	for _, config := range b.configs {
+		configs = append(configs, strings.ReplaceAll(config, "<address>", b.Address))
 	}
-	b.command = exec.Command(path, args...)
-	b.command.Env = environment()
-	b.command.Stdout, b.command.Stderr = b.output, b.output
-	if err := b.command.Start(); err != nil {
+	command := process.ServeCommand(path, configs...)
+	command.Stdout, command.Stderr = &b.output, &b.output
+	started, err := process.Start(command)
+	if err != nil {
 		return fmt.Errorf("start moldau: %w", err)
 	}
-	exited := make(chan struct{})
-	b.exited = exited
-	command := b.command
-	go func() { // exits with the process
-		_ = command.Wait() // the log shows why it exited
-		close(exited)
-	}()
-	for start := time.Now(); time.Since(start) < startTimeout; time.Sleep(2 * time.Millisecond) {
-		c, err := net.Dial("tcp", b.Address)
-		if err == nil {
-			return c.Close()
-		}
-		select {
-		case <-exited:
-			return fmt.Errorf("moldau exited before opening its port:\n%s", b.output.tail())
-		default:
-		}
+	b.process = started
+	if err := b.process.AwaitPort(b.Address, poll.Every(2*time.Millisecond).For(startTimeout)); err != nil {
+		return fmt.Errorf("start moldau: %w:\n%s", err, b.output.Tail())
 	}
-	b.kill()
-	return fmt.Errorf("moldau did not open its port within %v:\n%s", startTimeout, b.output.tail())
-}
-
-// environment returns this process's environment without the variables that the broker would read
-// as configuration.
-func environment() []string {
-	return slices.DeleteFunc(os.Environ(), func(kv string) bool {
-		return strings.HasPrefix(kv, "MOLDAU_") || strings.HasPrefix(kv, "KAFKA_") ||
-			strings.HasPrefix(kv, "CLUSTER_ID=")
-	})
-}
-
-func (b *Broker) kill() {
-	_ = b.command.Process.Kill() // fails only if already exited
-	<-b.exited
+	return nil
 }
 
 // Kill sends SIGKILL to the broker and waits for it to exit.
-func (b *Broker) Kill() { b.kill() }
+func (b *Broker) Kill() { b.process.Kill() }
 
 // Stop shuts the broker down with SIGTERM. It fails the test unless the broker exits with code 0
 // within a minute.
 func (b *Broker) Stop(t testing.TB) {
 	t.Helper()
-	if err := b.command.Process.Signal(syscall.SIGTERM); err != nil {
-		t.Fatal(err)
+	if b.process.HasExited() {
+		t.Fatalf("moldau exited before it was stopped:\n%s", b.output.Tail())
 	}
-	select {
-	case <-b.exited:
-	case <-time.After(time.Minute):
-		t.Fatalf("moldau did not stop within a minute:\n%s", b.output.tail())
+	if !b.process.Terminate(time.Minute) {
+		t.Fatalf("moldau did not stop within a minute:\n%s", b.output.Tail())
 	}
-	if code := b.command.ProcessState.ExitCode(); code != 0 {
-		t.Errorf("moldau exited with code %d after SIGTERM:\n%s", code, b.output.tail())
+	if code := b.process.Wait().ExitCode(); code != 0 {
+		t.Errorf("moldau exited with code %d after SIGTERM:\n%s", code, b.output.Tail())
 	}
 }
 
@@ -330,46 +293,19 @@ func (b *Broker) UseTransactionsV1(t testing.TB) {
 }
 
 // Alive reports whether the broker process is running.
-func (b *Broker) Alive() bool {
-	select {
-	case <-b.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (b *Broker) Alive() bool { return !b.process.HasExited() }
 
 // Output returns everything that the broker has printed, across restarts.
-func (b *Broker) Output() string {
-	b.output.mu.Lock()
-	defer b.output.mu.Unlock()
-	return b.output.text.String()
-}
+func (b *Broker) Output() string { return b.output.String() }
 
 // RSS returns the current and peak resident set size of the broker in bytes. It requires Linux.
 func (b *Broker) RSS() (current, peak int64, err error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", b.command.Process.Pid))
+	current, err = process.Memory(b.process.PID(), process.Resident)
 	if err != nil {
 		return 0, 0, err
 	}
-	for line := range bytes.Lines(text) {
-		name, rest, _ := bytes.Cut(line, []byte(":"))
-		f := bytes.Fields(rest)
-		if len(f) == 0 {
-			continue
-		}
-		kib, _ := strconv.ParseInt(string(f[0]), 10, 64)
-		switch string(name) {
-		case "VmRSS":
-			current = kib << 10
-		case "VmHWM":
-			peak = kib << 10
-		}
-	}
-	if peak == 0 {
-		return 0, 0, errors.New("no VmHWM in the process's status")
-	}
-	return current, peak, nil
+	peak, err = process.Memory(b.process.PID(), process.PeakResident)
+	return current, peak, err
 }
 
 // NewCommand returns a command that runs the moldau binary with args. The caller starts it.
@@ -380,7 +316,7 @@ func NewCommand(t testing.TB, ctx context.Context, args ...string) *exec.Cmd {
 		t.Fatal(err)
 	}
 	c := exec.CommandContext(ctx, path, args...)
-	c.Env = environment()
+	c.Env = process.Environment()
 	return c
 }
 
@@ -453,23 +389,4 @@ func AwaitMarkers(t testing.TB, client *kgo.Client, topics ...string) {
 		})
 		return err
 	})
-}
-
-// outputBuffer collects the output of a process. It is safe for concurrent use.
-type outputBuffer struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (o *outputBuffer) Write(p []byte) (int, error) {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	return o.text.Write(p)
-}
-
-func (o *outputBuffer) tail() string {
-	o.mu.Lock()
-	defer o.mu.Unlock()
-	b := o.text.Bytes()
-	return string(b[max(0, len(b)-6000):])
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/testkit/history"
+	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/peers"
 	"github.com/moldau/moldau/test/subject"
 )
@@ -47,49 +48,38 @@ type copier struct {
 	t       *testing.T
 	args    []string
 	env     string
-	out     io.Writer // standard output; may be nil
-	command *exec.Cmd
-	exited  chan struct{}
+	out     io.Writer        // standard output; may be nil
+	process *process.Process // the latest run
 
 	stderr bytes.Buffer // accumulated across restarts
 }
 
 func (c *copier) start() {
 	c.t.Helper()
-	c.command = exec.Command(c.args[0], c.args[1:]...)
-	c.command.Env = append(os.Environ(), c.env)
-	c.command.Stdout, c.command.Stderr = c.out, &c.stderr
-	if err := c.command.Start(); err != nil {
+	command := exec.Command(c.args[0], c.args[1:]...)
+	command.Env = append(os.Environ(), c.env)
+	command.Stdout, command.Stderr = c.out, &c.stderr
+	started, err := process.Start(command)
+	if err != nil {
 		c.t.Fatal(err)
 	}
-	exited := make(chan struct{})
-	c.exited = exited
-	command := c.command
-	go func() { // exits with the process
-		_ = command.Wait() // it was killed or has printed its error
-		close(exited)
-	}()
+	c.process = started
 }
 
 // kill sends SIGKILL and waits for the process to exit.
-func (c *copier) kill() {
-	_ = c.command.Process.Kill() // fails only if already exited
-	<-c.exited
-}
+func (c *copier) kill() { c.process.Kill() }
 
 func (c *copier) signal(s os.Signal) {
 	c.t.Helper()
-	if err := c.command.Process.Signal(s); err != nil {
+	if err := c.process.Signal(s); err != nil {
 		c.t.Fatal(err)
 	}
 }
 
 // restartIfExited restarts a copier that gave up, as an operator would.
 func (c *copier) restartIfExited() {
-	select {
-	case <-c.exited:
+	if c.process.HasExited() {
 		c.start()
-	default:
 	}
 }
 
@@ -283,7 +273,7 @@ func TestClientsSurvivePowerLoss(t *testing.T) {
 			b := newBroker(t)
 			copyWithFaults(t, b, 3, program, func(c *copier) {
 				select {
-				case <-c.exited:
+				case <-c.process.Exited():
 					t.Fatal("the client exited with a fatal error")
 				default:
 				}

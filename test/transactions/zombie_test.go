@@ -58,7 +58,7 @@ func copyAmongZombies(t *testing.T, b *subject.Broker) {
 		if zombie != nil {
 			zombie.signal(syscall.SIGCONT)
 			select {
-			case <-zombie.exited:
+			case <-zombie.process.Exited():
 			case <-time.After(time.Minute):
 				t.Fatal("a fenced copier did not exit")
 			}
@@ -94,7 +94,7 @@ func (n pauseNotifier) suspendWhenPaused(c *copier) {
 	select {
 	case <-n:
 		c.signal(syscall.SIGSTOP)
-	case <-c.exited:
+	case <-c.process.Exited():
 		c.t.Fatal("a copier exited without having been fenced")
 	case <-time.After(time.Minute):
 		c.t.Fatal("the copier did not reach its pause point")
