@@ -170,10 +170,15 @@ var importRules = []importRule{
 		reason: "the tests of every layer import these packages",
 	},
 	{
+		layer:     "internal/testkit/cluster",
+		mayImport: "internal/kit internal/node/broker internal/proto/config internal/store/objectstore " + testKit,
+		reason:    "a test cluster starts whole brokers and otherwise acts as a client",
+	},
+	{
 		layer:          "moldautest",
-		mayImport:      "internal/kit internal/node/broker internal/proto/config internal/store/objectstore " + testKit,
+		mayImport:      "internal/store/objectstore internal/testkit/cluster",
 		testsMayImport: anywhere,
-		reason:         "moldautest starts whole brokers and otherwise acts as a client",
+		reason:         "moldautest wraps the test cluster and otherwise acts as a client",
 	},
 	{
 		layer:          "streams",

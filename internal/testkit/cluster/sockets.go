@@ -1,4 +1,4 @@
-package moldautest
+package cluster
 
 import (
 	"context"
