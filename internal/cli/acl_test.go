@@ -2,36 +2,20 @@ package cli
 
 import (
 	"encoding/json"
-	"log/slog"
 	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/moldau/moldau/internal/admin"
-	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // aclShell starts a broker that enforces ACLs. The shell's principal is User:ANONYMOUS.
 func aclShell(t *testing.T, dir, superUsers string) shell {
 	t.Helper()
-	b, err := broker.Start(broker.Options{
-		Env:    env.Real(),
-		Logger: slog.New(slog.DiscardHandler),
-		Static: map[string]string{
-			"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-			"authorizer.class.name": config.StandardAuthorizer, "super.users": superUsers,
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	b := cluster.StartBroker(t, cluster.BrokerOptions(t, dir,
+		"authorizer.class.name="+config.StandardAuthorizer, "super.users="+superUsers))
 	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap)
 }
 

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"log/slog"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -12,8 +11,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
-	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -51,25 +49,14 @@ func TestDecommissionReplacesAVoterOnlyWithAController(t *testing.T) {
 		"broker,controller": "to add: 2",
 	} {
 		first := startTestBroker(t)
-		second, err := broker.Start(broker.Options{
-			Env:    env.Real(),
-			Logger: slog.New(slog.DiscardHandler),
-			Static: map[string]string{
-				"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-				"node.id": "2", "process.roles": roles, "moldau.join": first,
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		second := cluster.StartBroker(t, cluster.BrokerOptions(t, t.TempDir(),
+			"node.id=2", "process.roles="+roles, "moldau.join="+first))
 		awaitBrokers(t, first, 2)
 		r := newShell(t).run("", "cluster", "decommission", "1", "--dry-run", "-b", second.Info().Bootstrap)
 		if !strings.Contains(r.stdout+r.stderr, want) {
 			t.Errorf("with process.roles=%s, want %q in\n%s%s", roles, want, r.stdout, r.stderr)
 		}
-		if err := second.Stop(); err != nil {
-			t.Error(err)
-		}
+		cluster.StopBroker(t, second)
 	}
 }
 

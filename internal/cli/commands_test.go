@@ -5,15 +5,13 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
-	"log/slog"
 	"os"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/moldau/moldau/internal/admin"
-	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // brokerShell returns a shell connected to a broker, and an unused topic name. It uses the
@@ -32,23 +30,9 @@ func brokerShell(t *testing.T) (shell, string) {
 // startTestBroker starts an in-process broker and returns its address.
 func startTestBroker(t *testing.T) string {
 	t.Helper()
-	b, err := broker.Start(broker.Options{
-		Env:    env.Real(),
-		Logger: slog.New(slog.DiscardHandler),
-		Static: map[string]string{
-			"log.dirs": t.TempDir(), "listeners": "PLAINTEXT://127.0.0.1:0",
-			"moldau.http.listener": "127.0.0.1:0", "group.initial.rebalance.delay.ms": "0",
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := b.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
-	return b.Info().Bootstrap
+	options := cluster.BrokerOptions(t, t.TempDir(),
+		"moldau.http.listener=127.0.0.1:0", "group.initial.rebalance.delay.ms=0")
+	return cluster.StartBroker(t, options).Info().Bootstrap
 }
 
 // deleteTopic deletes a test topic. It works after the test's context is cancelled.

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"context"
-	"log/slog"
 	"net"
 	"strings"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // slowNet delays the responses on the connections that a node opens, and thus its metadata.
@@ -45,33 +45,16 @@ func (c slowConn) Read(p []byte) (int, error) {
 // the metadata late. It returns their addresses.
 func startLaggingCluster(t *testing.T) (current, lagging string) {
 	t.Helper()
-	start := func(e env.Env, static map[string]string) string {
-		static["log.dirs"] = t.TempDir()
-		static["listeners"] = "PLAINTEXT://127.0.0.1:0"
-		static["moldau.http.listener"] = ""
-		static["authorizer.class.name"] = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
-		static["super.users"] = "User:ANONYMOUS"
-		static["broker.session.timeout.ms"] = "60000"
-		b, err := broker.Start(broker.Options{Env: e, Logger: slog.New(slog.DiscardHandler), Static: static})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := b.Stop(); err != nil {
-				t.Error(err)
-			}
-		})
-		return b.Info().Bootstrap
+	optionsWith := func(configs ...string) broker.Options {
+		return cluster.BrokerOptions(t, t.TempDir(), append(configs,
+			"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+			"super.users=User:ANONYMOUS", "broker.session.timeout.ms=60000")...)
 	}
-	current = start(env.Real(), map[string]string{"node.id": "1"})
+	current = cluster.StartBroker(t, optionsWith("node.id=1")).Info().Bootstrap
 	var delay atomic.Int64
-	slow := env.Real()
-	slow.Net = slowNet{slow.Net, &delay}
-	lagging = start(slow, map[string]string{
-		"node.id":                             "2",
-		"process.roles":                       "broker",
-		"controller.quorum.bootstrap.servers": current,
-	})
+	slow := optionsWith("node.id=2", "process.roles=broker", "controller.quorum.bootstrap.servers="+current)
+	slow.Env.Net = slowNet{slow.Env.Net, &delay}
+	lagging = cluster.StartBroker(t, slow).Info().Bootstrap
 	delay.Store(int64(50 * time.Millisecond))
 	t.Cleanup(func() { delay.Store(0) })
 	return current, lagging

@@ -4,7 +4,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,9 +11,8 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/kit/env"
-	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // setUpLogDir returns the log directory of a stopped broker. Its topic orders has three batches of
@@ -59,27 +57,8 @@ func (p partitionedRecords) OnProduceRecordPartitioned(r *kgo.Record, _ int32) {
 // startBrokerInDir runs a broker on dir until stop is called or the test ends.
 func startBrokerInDir(t *testing.T, dir string) (s shell, stop func()) {
 	t.Helper()
-	b, err := broker.Start(broker.Options{
-		Env:    env.Real(),
-		Logger: slog.New(slog.DiscardHandler),
-		Static: map[string]string{
-			"log.dirs": dir, "listeners": "PLAINTEXT://127.0.0.1:0", "moldau.http.listener": "",
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	stopped := false
-	stop = func() {
-		if !stopped {
-			stopped = true
-			if err := b.Stop(); err != nil {
-				t.Error(err)
-			}
-		}
-	}
-	t.Cleanup(stop)
-	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap), stop
+	b := cluster.StartBroker(t, cluster.BrokerOptions(t, dir))
+	return newShell(t, "MOLDAU_BOOTSTRAP="+b.Info().Bootstrap), func() { cluster.StopBroker(t, b) }
 }
 
 // corruptSecondBatch flips a bit in byte at of a segment's second batch and returns the batch's

@@ -2,7 +2,6 @@ package cli
 
 import (
 	"encoding/json"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -10,10 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/pki"
-	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // securedBroker is the one node of a directory that `moldau security init` has created, with a
@@ -26,13 +24,13 @@ type securedBroker struct {
 
 func startSecuredBroker(t *testing.T) securedBroker {
 	b := securedBroker{shell: newShell(t), dir: t.TempDir()}
-	var cluster securedCluster
+	var secured securedCluster
 	if err := json.Unmarshal([]byte(b.mustRun("", "security", "init", b.dir, "--nodes", "127.0.0.1", "-o", "json")),
-		&cluster); err != nil {
+		&secured); err != nil {
 		t.Fatal(err)
 	}
-	b.mustRun("", "config", "check", "--config", cluster.Nodes[0].Config)
-	sources, err := (&configFlags{file: cluster.Nodes[0].Config}).sources(nil)
+	b.mustRun("", "config", "check", "--config", secured.Nodes[0].Config)
+	sources, err := (&configFlags{file: secured.Nodes[0].Config}).sources(nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,15 +48,9 @@ func startSecuredBroker(t *testing.T) securedBroker {
 	static["group.initial.rebalance.delay.ms"] = "0"
 	static["offsets.topic.num.partitions"] = "1"
 	static["transaction.state.log.num.partitions"] = "1"
-	node, err := broker.Start(broker.Options{Env: env.Real(), Logger: slog.New(slog.DiscardHandler), Static: static})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := node.Stop(); err != nil {
-			t.Error(err)
-		}
-	})
+	options := cluster.BrokerOptions(t, static["log.dirs"])
+	options.Static = static
+	node := cluster.StartBroker(t, options)
 	for i, address := range []*string{&b.sasl, &b.mutual, &b.without} {
 		_, *address, _ = strings.Cut(node.Info().Listeners[i], "://")
 	}

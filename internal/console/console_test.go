@@ -5,16 +5,15 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"log/slog"
 	"net/http"
 	"net/http/cookiejar"
 	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/broker"
 	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // browser sends requests to the console of a broker, as the console's scripts do.
@@ -27,24 +26,15 @@ type browser struct {
 
 func startBroker(t *testing.T, configs ...string) *browser {
 	t.Helper()
-	settings, err := config.Merge(nil, nil,
-		append([]string{"log.dirs=" + t.TempDir(), "listeners=PLAINTEXT://127.0.0.1:0",
-			"moldau.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"}, configs...))
-	must(t, err)
 	jar, _ := cookiejar.New(nil)
 	b := &browser{t: t, client: &http.Client{Jar: jar, Transport: &http.Transport{DisableKeepAlives: true}}}
-	node, err := broker.Start(broker.Options{
-		Env:    env.Real(),
-		Logger: slog.New(slog.DiscardHandler),
-		Static: settings.Static(),
-		NewConsole: func(o broker.ConsoleOptions) (_ broker.Console, err error) {
-			b.console, err = New(Options(o))
-			return b.console, err
-		},
-	})
-	must(t, err)
-	t.Cleanup(func() { must(t, node.Stop()) })
-	b.info = node.Info()
+	defaults := []string{"moldau.http.listener=127.0.0.1:0", "offsets.topic.num.partitions=1"}
+	options := cluster.BrokerOptions(t, t.TempDir(), append(defaults, configs...)...)
+	options.NewConsole = func(o broker.ConsoleOptions) (_ broker.Console, err error) {
+		b.console, err = New(Options(o))
+		return b.console, err
+	}
+	b.info = cluster.StartBroker(t, options).Info()
 	return b
 }
 

@@ -1,7 +1,6 @@
 package broker
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -26,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore"
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/process"
 )
 
 // clusterDeadline limits every wait of a test cluster.
@@ -50,7 +50,7 @@ type testNode struct {
 	config []string          // key=value for the next start; a later element overrides an earlier one
 	store  objectstore.Store // replaces the configured remote store; may be nil
 	adapt  func(*env.Env)    // changes the environment of the next start; may be nil
-	log    lockedBuffer
+	log    process.Output
 	boots  int
 	run    *nodeRun // nil while the node is down
 }
@@ -447,27 +447,9 @@ func (c *testCluster) leader(topic string, partition int32) (leader ident.Broker
 	return leader
 }
 
-// lockedBuffer is a bytes.Buffer that is safe for concurrent use.
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
 // runLog drops what a process logs after it was killed.
 type runLog struct {
-	to     *lockedBuffer
+	to     *process.Output
 	killed <-chan struct{}
 }
 

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"log/slog"
 	"path/filepath"
 	"strconv"
 	"sync"
@@ -20,8 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/node/backupsession"
 	"github.com/moldau/moldau/internal/node/broker"
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
@@ -59,17 +58,10 @@ func (h *harness) start(dir string, settings ...string) *broker.Broker {
 }
 
 func (h *harness) tryStart(dir string, settings ...string) (*broker.Broker, error) {
-	merged, err := config.Merge(nil, nil, append([]string{
-		"log.dirs=" + dir, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
-	}, settings...))
-	if err != nil {
-		return nil, err
-	}
-	b, err := broker.Start(broker.Options{Env: h.env, Logger: slog.New(slog.DiscardHandler), Static: merged.Static()})
-	if err == nil {
-		h.Cleanup(func() { _ = b.Stop() }) // some tests stop it themselves
-	}
-	return b, err
+	h.Helper()
+	options := cluster.BrokerOptions(h, dir, settings...)
+	options.Env = h.env
+	return cluster.TryStartBroker(h, options)
 }
 
 // await may be called from any goroutine.

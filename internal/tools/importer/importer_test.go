@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -20,9 +19,8 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
-	"github.com/moldau/moldau/internal/node/broker"
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/store/logdir"
+	"github.com/moldau/moldau/internal/testkit/cluster"
 )
 
 // testdata/apache was written by Apache Kafka 4.3.1. In the folder test:
@@ -205,25 +203,7 @@ func TestImportIsServed(t *testing.T) {
 	if after := dumpTree(t, env.OS{}, apache); !slices.Equal(before, after) {
 		t.Error("the source was changed")
 	}
-	settings, err := config.Merge(nil, nil, []string{
-		"log.dirs=" + to, "listeners=PLAINTEXT://127.0.0.1:0", "moldau.http.listener=",
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	b, err := broker.Start(broker.Options{
-		Env:    env.Real(),
-		Logger: slog.New(slog.NewTextHandler(io.Discard, nil)),
-		Static: settings.Static(),
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer func() {
-		if err := b.Stop(); err != nil {
-			t.Error(err)
-		}
-	}()
+	b := cluster.StartBroker(t, cluster.BrokerOptions(t, to))
 	if info := b.Info(); info.ClusterID != p.ClusterID || info.Recovered {
 		t.Errorf("started as %+v", info)
 	}
