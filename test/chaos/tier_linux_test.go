@@ -188,7 +188,8 @@ func (c *cluster) checkBucket() {
 		segments := len(slices.DeleteFunc(slices.Clone(keys), func(key string) bool {
 			return !strings.Contains(key, "/segments/")
 		}))
-		if err == nil && (segments != report.Segments || len(keys)-segments != report.Partitions) {
+		matchesReport := segments == report.Segments && len(keys)-segments == report.Partitions
+		if err == nil && !matchesReport {
 			time.Sleep(2 * time.Second) // each attempt downloads everything
 			err = fmt.Errorf("it has %d segments and %d other objects, and the cluster has %+v",
 				segments, len(keys)-segments, report)

@@ -105,7 +105,9 @@ func TestOldSaramaAdmin(t *testing.T) {
 	check("ListTopics", err)
 	got := topics[topic]
 	retention := got.ConfigEntries["retention.ms"]
-	if got.NumPartitions != 3 || retention == nil || *retention != day || got.ConfigEntries["segment.ms"] != nil {
+	hasNewRetention := retention != nil && *retention == day
+	listsDefault := got.ConfigEntries["segment.ms"] != nil
+	if got.NumPartitions != 3 || !hasNewRetention || listsDefault {
 		t.Errorf("ListTopics: %+v, want 3 partitions, the new retention.ms and no default values", got)
 	}
 

@@ -169,7 +169,8 @@ func TestOffsetsDirsAndDeletion(t *testing.T) {
 	found := false
 	for _, d := range dirs.Brokers[0].LogDirs {
 		for _, p := range d.Partitions {
-			found = found || (p.Partition == topic+"-0" && p.Size > 0 && d.Error == nil)
+			isListedWithData := p.Partition == topic+"-0" && p.Size > 0 && d.Error == nil
+			found = found || isListedWithData
 		}
 	}
 	if !found {

@@ -19,8 +19,8 @@ type difference struct {
 }
 
 func (diff difference) covers(d deviation) bool {
-	return int16(diff.key) == d.key && matches(diff.step, d.step) && matches(diff.field, d.path) &&
-		matches(diff.kafka, d.kafka) && matches(diff.moldau, d.moldau)
+	isSameField := int16(diff.key) == d.key && matches(diff.step, d.step) && matches(diff.field, d.path)
+	return isSameField && matches(diff.kafka, d.kafka) && matches(diff.moldau, d.moldau)
 }
 
 func matches(expression, s string) bool {

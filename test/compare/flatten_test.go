@@ -61,12 +61,14 @@ func (fl *flattener) addStruct(parent string, v reflect.Value) {
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name
 		f := v.Field(i)
+		isRawRecords := name == "Records" && f.Type() == reflect.TypeFor[[]byte]()
+		isSliceOrPointer := f.Kind() == reflect.Slice || f.Kind() == reflect.Pointer
+		holdsStructs := isSliceOrPointer && f.Type().Elem().Kind() == reflect.Struct
 		switch {
 		case skipped[name]:
-		case name == "RecordBatches" || (name == "Records" && f.Type() == reflect.TypeFor[[]byte]()):
+		case name == "RecordBatches" || isRawRecords:
 			lists = append(lists, i)
-		case f.Kind() == reflect.Slice && f.Type().Elem().Kind() == reflect.Struct, f.Kind() == reflect.Struct,
-			f.Kind() == reflect.Pointer && f.Type().Elem().Kind() == reflect.Struct:
+		case f.Kind() == reflect.Struct || holdsStructs:
 			lists = append(lists, i)
 		case name == "ErrorMessage" && f.Kind() == reflect.Pointer && !f.IsNil() && f.Elem().Len() == 0:
 			// an empty message counts as none
@@ -160,7 +162,9 @@ func (fl *flattener) elementLabel(v reflect.Value, index int) string {
 		}
 		if names[0] == "Topic" && len(parts) == 2 { // prefer the topic name to the ID
 			f := v.FieldByName("Topic")
-			if (f.Kind() == reflect.Pointer && !f.IsNil()) || (f.Kind() == reflect.String && f.Len() > 0) {
+			hasNullableName := f.Kind() == reflect.Pointer && !f.IsNil()
+			hasName := f.Kind() == reflect.String && f.Len() > 0
+			if hasNullableName || hasName {
 				parts = parts[:1]
 			} else {
 				parts = parts[1:]

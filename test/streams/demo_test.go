@@ -16,8 +16,8 @@ func TestDemo(t *testing.T) {
 	dir := t.TempDir()
 	for _, lines := range []string{"20000", "1"} {
 		out, errs, code := subject.RunCommand(t, "demo", "--once", "--lines", lines, "--dir", dir)
-		if code != 0 || !strings.Contains(out, "counter was killed") ||
-			!strings.Contains(out, "leader, was killed") || !strings.Contains(out, lines+" views of ") {
+		showsBothKills := strings.Contains(out, "counter was killed") && strings.Contains(out, "leader, was killed")
+		if code != 0 || !showsBothKills || !strings.Contains(out, lines+" views of ") {
 			t.Errorf("demo of %s lines: exit code %d\n%s%s", lines, code, out, errs)
 		}
 	}

@@ -364,8 +364,10 @@ func warmUp(t *testing.T, address string) {
 				}
 				location, err := q.Locate(t.Context(), word(n))
 				count, _, getErr := q.Get(word(n))
-				if err != nil || owners[location.Active] == nil || (location.Active == endpoint && count != 2) ||
-					(location.Active != endpoint && !errors.Is(getErr, streams.ErrNotOwner)) {
+				isLocated := err == nil && owners[location.Active] != nil
+				answersAsOwner := location.Active == endpoint && count == 2
+				refersToOwner := location.Active != endpoint && errors.Is(getErr, streams.ErrNotOwner)
+				if !isLocated || (!answersAsOwner && !refersToOwner) {
 					return false
 				}
 			}

@@ -125,7 +125,9 @@ type pauser struct {
 
 func (p *pauser) shouldPause(at pausePoint) bool {
 	n := p.transaction.Load()
-	return p.zombiePoint != "" && ((n == 1 && at == amidRecords) || (n == 2 && at == p.zombiePoint))
+	isFirstPause := n == 1 && at == amidRecords
+	isSecondPause := n == 2 && at == p.zombiePoint
+	return p.zombiePoint != "" && (isFirstPause || isSecondPause)
 }
 
 // maybePause blocks until SIGCONT if the copier should pause at this point.

@@ -218,7 +218,8 @@ func TestX53CreateTopicsReturnsItsConfigs(t *testing.T) {
 					want, source = value, sourceTopic
 				}
 				config, ok := got[k.name]
-				if !ok || stringOrEmpty(config.Value) != want || (config.Source != source && k.name != minISRKey) {
+				hasWrongSource := config.Source != source && k.name != minISRKey
+				if !ok || stringOrEmpty(config.Value) != want || hasWrongSource {
 					t.Errorf("v%d: %s is %q from source %d, want %q from source %d",
 						v, k.name, stringOrEmpty(config.Value), config.Source, want, source)
 				}

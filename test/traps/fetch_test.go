@@ -135,8 +135,8 @@ func TestX31SessionOverARecreatedTopic(t *testing.T) {
 	swap.Topics = []kmsg.FetchRequestTopic{fetchTopicByID(newID, 0)}
 	swap.ForgottenTopics = []kmsg.FetchRequestForgottenTopic{{TopicID: old, Partitions: []int32{0}}}
 	resp := roundTrip[*kmsg.FetchResponse](c, 13, swap)
-	if resp.ErrorCode != 0 || len(resp.Topics) != 1 || resp.Topics[0].TopicID != newID ||
-		resp.Topics[0].Partitions[0].ErrorCode != 0 {
+	hasOnlyNewTopic := len(resp.Topics) == 1 && resp.Topics[0].TopicID == newID
+	if resp.ErrorCode != 0 || !hasOnlyNewTopic || resp.Topics[0].Partitions[0].ErrorCode != 0 {
 		t.Errorf("the session with the new id: %+v", resp)
 	}
 	unknown := roundTrip[*kmsg.FetchResponse](other, 13, newSessionFetch(fetchTopicByID(old, 0)))
@@ -192,8 +192,9 @@ func TestX32OffsetsAreSetInFullResponses(t *testing.T) {
 					}
 					p := resp.Topics[0].Partitions[0]
 					end := int64(records)
-					if p.ErrorCode != 0 || p.HighWatermark != end || p.LastStableOffset != end ||
-						(v >= 5 && p.LogStartOffset != 0) {
+					hasWrongEnd := p.HighWatermark != end || p.LastStableOffset != end
+					hasWrongStart := v >= 5 && p.LogStartOffset != 0
+					if p.ErrorCode != 0 || hasWrongEnd || hasWrongStart {
 						t.Errorf("v%d, session epoch %d, isolation %d: %+v, want end %d", v, epoch, isolation, p, end)
 					}
 				}

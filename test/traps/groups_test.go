@@ -80,8 +80,9 @@ func TestX4JoinGroupZeroAndOneAreServed(t *testing.T) {
 		r := retryWhileLoading(c, v, newJoinRequest(id, "", nil), func(r *kmsg.JoinGroupResponse) int16 {
 			return r.ErrorCode
 		})
-		if r.ErrorCode != 0 || r.MemberID == "" || r.LeaderID != r.MemberID || len(r.Members) != 1 ||
-			string(r.Members[0].ProtocolMetadata) != "subscription" {
+		isLeader := r.MemberID != "" && r.LeaderID == r.MemberID
+		seesOwnSubscription := len(r.Members) == 1 && string(r.Members[0].ProtocolMetadata) == "subscription"
+		if r.ErrorCode != 0 || !isLeader || !seesOwnSubscription {
 			t.Errorf("JoinGroup v%d: %+v", v, r)
 		}
 	}

@@ -287,8 +287,8 @@ func TestX8ClusterOperationsAndQuorum(t *testing.T) {
 			t.Fatalf("DescribeQuorum v%d: %+v", v, resp)
 		}
 		p := resp.Topics[0].Partitions[0]
-		if p.ErrorCode != 0 || len(p.CurrentVoters) != 1 || p.LeaderID != p.CurrentVoters[0].ReplicaID ||
-			p.HighWatermark <= 0 {
+		onlyVoterLeads := len(p.CurrentVoters) == 1 && p.LeaderID == p.CurrentVoters[0].ReplicaID
+		if p.ErrorCode != 0 || !onlyVoterLeads || p.HighWatermark <= 0 {
 			t.Errorf("DescribeQuorum v%d: %+v", v, p)
 		}
 	}
