@@ -25,39 +25,52 @@ const (
 // Store is the durable part of a task's state store: its entries in the engine, and its changelog.
 // Operators keep decoded values in a cache, which writes to the Store at commit.
 type Store struct {
-	spec      Spec
-	partition int32
-	engine    state.Engine
-	changelog *producer.Buffer // nil without one, and unless the task is running
-	batch     *state.Batch     // the worker's pending engine batch
+	spec        Spec
+	partition   int32
+	globalTopic string // of a global table; otherwise empty
+	manager     *Manager
 
-	manager       *Manager
-	pending       *Pending         // of the worker; nil unless the task is running
-	prefix        []byte           // engine key prefix of the entries
-	expiryPrefix  []byte           // engine key prefix of the expiry index
-	positionKey   []byte           // engine key of position, caughtUpAt, changelogID and layout
-	position      moldau.Offset    // the entries reflect the changelog below this offset
-	caughtUpAt    moldau.Timestamp // wall-clock time when position was last the changelog's end
-	changelogID   ident.TopicID    // detects a recreated changelog
-	generation    uint32           // of its checkpoints; see checkpoint.nextGeneration
+	// Where the store is in the engine.
+	engine       state.Engine
+	prefix       []byte // engine key prefix of the entries
+	expiryPrefix []byte // engine key prefix of the expiry index
+	positionKey  []byte // engine key of position, caughtUpAt, changelogID and layout
+	layout       uint32 // see Spec.engineLayout
+	storedLayout uint32 // that the entries in the engine have
+
+	// Where writes go. Those of a running task reach the engine only after its commit.
+	batch     *state.Batch     // that of pending while the task is running
+	pending   *Pending         // of the worker; nil unless the task is running
+	changelog *producer.Buffer // nil without one, and unless the task is running
+
+	// How much of the changelog the entries reflect. The position is written in the same batch as the
+	// entries, so the two agree after a crash.
+	position    moldau.Offset    // the entries reflect the changelog below this offset
+	caughtUpAt  moldau.Timestamp // wall-clock time when position was last the changelog's end
+	changelogID ident.TopicID    // detects a recreated changelog
+
+	// Evidence that the entries belong to the changelog's current history.
+	generation uint32        // of its checkpoints; see checkpoint.nextGeneration
+	last       anchor        // the last changelog record below position
+	recent     recentRecord  // replaces last once its offset is final
+	intact     anchor        // was found in the changelog by the current restore
+	rebuiltTo  moldau.Offset // where the changelog ended when the store was empty; see missedCompacted
+	refill     *refill       // nil unless Refill is due
+
+	// Expiry of the entries, by event time.
 	firstSegment  Segment          // earlier segments have been deleted
 	expiredBefore moldau.Timestamp // entries with earlier times have expired
 	latest        moldau.Timestamp // the highest key timestamp
-	prefixes      []changelogPrefix
-	start         moldau.Offset // the changelog is needed from this offset, as of the last checkpoint
-	purged        moldau.Offset // the last result of PopExpiredPrefix
-	last          anchor        // the last changelog record below position
-	recent        recentRecord  // replaces last once its offset is final
-	intact        anchor        // was found in the changelog by the current restore
-	rebuiltTo     moldau.Offset // where the changelog ended when the store was empty; see missedCompacted
-	refill        *refill       // nil unless Refill is due
-	loan          cacheLoan
-	globalTopic   string // of a global table; otherwise empty
-	layout        uint32 // see Spec.engineLayout
-	storedLayout  uint32 // that the entries in the engine have
-	writes        int    // see SampleWrite
-	key           []byte // scratch
-	value         []byte // scratch
+
+	// Expiry of the changelog.
+	prefixes []changelogPrefix
+	start    moldau.Offset // the changelog is needed from this offset, as of the last checkpoint
+	purged   moldau.Offset // the last result of PopExpiredPrefix
+
+	loan   cacheLoan
+	writes int    // see SampleWrite
+	key    []byte // scratch
+	value  []byte // scratch
 }
 
 // ChangelogTopic returns the name of the store's changelog, whether or not logging is enabled.
@@ -406,7 +419,8 @@ func (s *Store) loadPosition() error {
 	row, found, err := s.engine.Get(s.positionKey, nil)
 	s.storedLayout = s.layout
 	if len(row) == positionBytes { // earlier versions wrote no layout
-		row, s.storedLayout = row[:positionBytes-4], binary.BigEndian.Uint32(row[positionBytes-4:])
+		s.storedLayout = binary.BigEndian.Uint32(row[positionBytes-4:])
+		row = row[:positionBytes-4]
 	}
 	switch {
 	case err != nil:
@@ -429,7 +443,8 @@ func (s *Store) loadPosition() error {
 // setPosition adds the changelog position to the pending batch, so that it is applied atomically
 // with the entries.
 func (s *Store) setPosition(position moldau.Offset) {
-	s.position, s.storedLayout = position, s.layout
+	s.position = position
+	s.storedLayout = s.layout
 	row := binary.BigEndian.AppendUint64(make([]byte, 0, positionBytes), uint64(position))
 	row = binary.BigEndian.AppendUint64(row, uint64(s.caughtUpAt))
 	s.batch.Set(s.positionKey, binary.BigEndian.AppendUint32(append(row, s.changelogID[:]...), s.layout))
