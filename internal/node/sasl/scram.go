@@ -175,7 +175,7 @@ func (e *scramExchange) step(ctx context.Context, token []byte) (stepResult, err
 	challenge, err := e.conversation.Step(string(token))
 	result := stepResult{user: e.conversation.Username()}
 	switch id := e.conversation.AuthzID(); {
-	case !strings.Contains(string(token), ","+e.nonce+","):
+	case !strings.Contains(string(token), ","+e.nonce+","): // Kafka is as strict
 		return result, errors.New("the client did not repeat the server's nonce; " +
 			"librdkafka before 2.6.1 has this bug, so upgrade it or use PLAIN")
 	case err != nil || !e.conversation.Valid():
