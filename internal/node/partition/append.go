@@ -166,7 +166,7 @@ func (p *Partition) writeLocked(
 		return AppendResult{}, false, err
 	}
 	if at.Rolled {
-		p.mu.rolled = true
+		p.mu.unsynced.rolled = true
 		p.notifySealedLocked()
 	}
 	p.clearVerificationsLocked(opts, b)
@@ -181,24 +181,24 @@ func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	if p.flusher.unsynced.Add(bytes) > p.flusher.unsyncedMax {
 		p.flusher.wakeBackground()
 	}
-	p.mu.unsyncedBytes += bytes
+	p.mu.unsynced.bytes += bytes
 	if s.durable() {
 		p.flusher.enqueue(p)
 		return
 	}
-	p.mu.unflushedRecords += records
+	p.mu.unsynced.records += records
 	switch {
-	case p.mu.rolled || p.mu.unflushedRecords >= s.FlushMessages:
-		p.mu.rolled, p.mu.unflushedRecords = false, 0
+	case p.mu.unsynced.rolled || p.mu.unsynced.records >= s.FlushMessages:
+		p.mu.unsynced.rolled, p.mu.unsynced.records = false, 0
 		p.scheduleFlushLocked(0)
-	case !p.mu.flushScheduled:
+	case !p.mu.unsynced.flushScheduled:
 		p.scheduleFlushLocked(s.flushInterval())
 	}
 }
 
 // scheduleFlushLocked schedules a background flush of the log after d.
 func (p *Partition) scheduleFlushLocked(d time.Duration) {
-	p.mu.flushScheduled = true
+	p.mu.unsynced.flushScheduled = true
 	p.flusher.schedule(p, p.flusher.env.Clock.Now().Add(d))
 }
 
@@ -248,17 +248,17 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.resumeFetchesLocked()
 		}
 		remaining := log.UnsyncedBytes()
-		if p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsyncedBytes-remaining, 0)) >= p.flusher.unsyncedMax {
+		if p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsynced.bytes-remaining, 0)) >= p.flusher.unsyncedMax {
 			p.flusher.wakeBackground()
 		}
 		p.setUnsyncedLocked(remaining)
 		switch {
 		case err != nil:
 			p.scheduleFlushLocked(flushRetryInterval)
-		case p.mu.unsyncedBytes > 0 && !p.settings.Load().durable():
+		case p.mu.unsynced.bytes > 0 && !p.settings.Load().durable():
 			p.scheduleFlushLocked(p.settings.Load().flushInterval())
-		case p.mu.flushScheduled:
-			p.mu.flushScheduled = false
+		case p.mu.unsynced.flushScheduled:
+			p.mu.unsynced.flushScheduled = false
 			p.flusher.unschedule(p)
 		}
 		n.restart = p.mu.restart != nil // see FinishCreate
@@ -270,8 +270,8 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 
 // setUnsyncedLocked sets this log's unsynced byte count to n and adjusts the flusher's total.
 func (p *Partition) setUnsyncedLocked(n int64) {
-	p.flusher.unsynced.Add(n - p.mu.unsyncedBytes)
-	p.mu.unsyncedBytes = n
+	p.flusher.unsynced.Add(n - p.mu.unsynced.bytes)
+	p.mu.unsynced.bytes = n
 }
 
 // errorCodeFor maps a log error to a protocol error code. The protocol has no code for a full disk.

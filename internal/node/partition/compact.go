@@ -89,8 +89,8 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
 	if end := c.RemovedDeletionsEnd(); end > 0 {
 		p.raiseRemovalsEndLocked(end)
-		p.removalCount.Add(1)
-		defer p.removalCount.Add(1)
+		p.removals.count.Add(1)
+		defer p.removals.count.Add(1)
 	}
 	p.maybeKeepDeletionsLocked(c)
 	return c.Commit()
@@ -98,7 +98,7 @@ func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
 
 // raiseRemovalsEndLocked records that the log may lack tombstones or markers below end.
 func (p *Partition) raiseRemovalsEndLocked(end moldau.Offset) {
-	p.removalsEnd.Store(max(p.removalsEnd.Load(), int64(end)))
+	p.removals.end.Store(max(p.removals.end.Load(), int64(end)))
 }
 
 // maybeKeepDeletionsLocked stops c from removing tombstones and markers if a follower is copying the

@@ -18,7 +18,7 @@ func (p *Partition) Fault() error {
 	if err := p.Corruption(); err != nil {
 		return err
 	}
-	if err := p.reportedFault.Load(); err != nil {
+	if err := p.faults.reported.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -27,7 +27,7 @@ func (p *Partition) Fault() error {
 // ReportFault records damage that a background task has found and logged. The replica keeps
 // serving what it can until it is replaced.
 func (p *Partition) ReportFault(err error) {
-	p.reportedFault.Store(&err)
+	p.faults.reported.Store(&err)
 	p.notifyFault()
 }
 

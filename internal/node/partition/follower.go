@@ -101,7 +101,7 @@ func (p *Partition) handleFetchLocked(
 	}
 	a := f.HandleResponse(log, pos.Offset, r)
 	if r.HighWatermark >= 0 {
-		p.leaderHighWatermark.Store(int64(r.HighWatermark))
+		p.offsets.leaderHighWatermark.Store(int64(r.HighWatermark))
 	}
 	switch {
 	case a.Kind == replica.Retry:
@@ -161,7 +161,7 @@ func (p *Partition) Lag() int64 {
 	if log == nil {
 		return 0
 	}
-	return max(p.leaderHighWatermark.Load()-int64(log.End()), 0)
+	return max(p.offsets.leaderHighWatermark.Load()-int64(log.End()), 0)
 }
 
 // isDiskFull reports whether a follower must not append. Like a producer, it leaves the reserve of
@@ -180,7 +180,7 @@ func (p *Partition) appendReplicatedLocked(log *commitlog.Log, batches []byte) e
 	}
 	end := log.End()
 	rolled, err := log.AppendReplicated(batches)
-	p.mu.rolled = p.mu.rolled || rolled
+	p.mu.unsynced.rolled = p.mu.unsynced.rolled || rolled
 	if records := int64(log.End() - end); records > 0 {
 		p.requestFlushLocked(int64(len(batches)), records, p.settings.Load())
 	}
@@ -256,7 +256,7 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 	// Readers take no lock. Hide the records first, so that none reads their replacements as
 	// committed.
 	if r.Restarts {
-		p.highWatermark.Store(int64(min(log.Start(), r.to)))
+		p.offsets.highWatermark.Store(int64(min(log.Start(), r.to)))
 		var snapshot []byte
 		if r.restart != nil {
 			snapshot = r.restart.snapshot
@@ -264,7 +264,7 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 		err = log.RestartAt(r.to, snapshot)
 		hw = r.to // KAFKA-9491
 	} else {
-		p.highWatermark.Store(int64(min(hw, r.to)))
+		p.offsets.highWatermark.Store(int64(min(hw, r.to)))
 		_, err = log.TruncateTo(r.to, func() error {
 			if log.RecoveryPoint() < r.Floor {
 				return errFloorMoved

@@ -159,7 +159,7 @@ func (p *Partition) setSettingsLocked(s *Settings) {
 		return
 	}
 	p.log.Load().Reconfigure(s.Log)
-	if p.mu.flushScheduled {
+	if p.mu.unsynced.flushScheduled {
 		p.flusher.scheduleIfEarlier(p, p.flusher.env.Clock.Now().Add(s.flushInterval()))
 	}
 }

@@ -64,57 +64,90 @@ type CheckpointedOffsets [NumCheckpoints]moldau.Offset
 var NotCheckpointed = CheckpointedOffsets{-1, -1, -1, -1}
 
 // Partition is a replica hosted on this broker. All methods are safe for concurrent use.
+//
+// These invariants hold whenever the mutex is free:
+//
+//   - The state only advances, in the order loading, online, offline, gone. It may skip steps.
+//   - An online partition has a log, and its high watermark lies between the start and the end of
+//     that log.
+//   - An online partition has mu.leader exactly if the leadership names this broker and is not
+//     Restarting. Both then have the same leader epoch.
+//   - Only an online leader has waiters. The step that ends this role also removes them.
+//   - A follower gets no fetch position while a checkpointRequest or mu.creating is pending. The
+//     step that ends either one calls mu.deferredFetches.
 type Partition struct {
 	Name moldau.TopicPartition
 	ID   ident.TopicID
-
-	logDir     atomic.Pointer[Directory]
-	flusherDir *Directory // the directory passed to New, which the flusher belongs to
-	stats      *TopicStats
-
 	// Checkpointed is owned and synchronized by the code that writes the checkpoint files.
 	Checkpointed CheckpointedOffsets
 
-	// These fields are read without the mutex. log is set before state becomes online. The high
-	// watermark and last stable offset are stored only after the records below them are readable.
-	state            atomic.Int32
-	leadership       atomic.Pointer[Leadership] // stored with the mutex held
-	log              atomic.Pointer[commitlog.Log]
-	remote           atomic.Pointer[metadata.RemoteLog] // stored with the mutex held
-	highWatermark    atomic.Int64
-	lastStableOffset atomic.Int64 // no transaction is open below this offset (L-28)
-	epochStartOffset atomic.Int64 // log end offset when the current leader epoch began
+	// These fields are stored with the mutex held and read without it.
+	state             atomic.Int32
+	logDir            atomic.Pointer[Directory]     // a move stores it before log
+	log               atomic.Pointer[commitlog.Log] // stored before the state becomes online
+	remote            atomic.Pointer[metadata.RemoteLog]
+	leadership        atomic.Pointer[Leadership]
+	settings          atomic.Pointer[Settings]
+	checkpointRequest atomic.Pointer[CheckpointRequest] // nil unless one is unfinished
+	offsets           publishedOffsets
+	removals          struct{ count, end atomic.Int64 } // of tombstones and markers; see replica.Removals
+
+	// These fields need no mutex.
+	stats      *TopicStats
+	watchers   watchers
+	unverified atomic.Bool // see MarkUnverified
+	// faults holds damage that leaves the partition online.
+	faults struct {
+		foundByRead atomic.Pointer[error] // the most recent corruption
+		reported    atomic.Pointer[error] // see ReportFault
+	}
+
+	// A partition keeps its flusher when it moves to another directory.
+	flusher    *Flusher
+	flusherDir *Directory // the directory passed to New, which the flusher belongs to
+	flushState flushState // guarded by flusher.mu
 
 	mu struct {
 		sync.Mutex
-		leader  *replica.Leader // nil while loading or not the leader
-		waiting waitlist
-		// of the epoch that was fetched last; nil before the first fetch
-		follower         *replica.Follower
-		restart          *remoteRestart // nil unless one is pending
-		deferredFetches  []func()       // see NextFetch
-		unflushedRecords int64          // records appended since the last flush request
-		unsyncedBytes    int64          // this log's share of Flusher.unsynced
-		rolled           bool           // a segment was rolled and needs a sync
-		flushScheduled   bool           // a background flush is scheduled
-		discardedTail    bool           // see DiscardedTail
-		failure          error          // why the partition is offline
-		// non-nil while the files are being created; closed when done
-		creating      chan struct{}
+
+		// These fields describe the log's files.
+		loaded   chan struct{}  // closed when loading ends; created by the first waiter
+		creating chan struct{}  // non-nil while the files are being created; closed when done
+		restart  *remoteRestart // nil unless one is pending
+		failure  error          // why the partition is offline
+		unsynced unsyncedWrites
+
+		// These fields belong to the role of leader.
+		leader        *replica.Leader
+		waiting       waitlist
 		verifications map[ident.ProducerID][]verification // see StartVerification
 		lastGuard     VerificationGuard                   // most recently issued guard
-		loaded        chan struct{}                       // closed when loading ends; created by the first waiter
+		discardedTail bool                                // see DiscardedTail
+
+		// These fields belong to the role of follower.
+		follower        *replica.Follower // of the epoch that was fetched last; nil before the first fetch
+		deferredFetches []func()          // see NextFetch
 	}
-	watchers                  watchers
-	flusher                   *Flusher
-	flushState                flushState // guarded by flusher.mu
-	settings                  atomic.Pointer[Settings]
-	checkpointRequest         atomic.Pointer[CheckpointRequest] // stored with the mutex held
-	readCorruption            atomic.Pointer[error]             // corruption that a read found most recently
-	leaderHighWatermark       atomic.Int64                      // see Lag
-	unverified                atomic.Bool                       // see MarkUnverified
-	reportedFault             atomic.Pointer[error]             // see ReportFault
-	removalCount, removalsEnd atomic.Int64                      // replica.CompactionRemovals; stored under the mutex
+}
+
+// publishedOffsets holds the offsets that requests read without the partition's mutex.
+//
+// The high watermark and the last stable offset are raised only after the records below them are
+// readable. Only a truncation or restart of the log lowers the high watermark, before it removes any
+// record. lastStable is higher for that moment, so readers use the lower of the two.
+type publishedOffsets struct {
+	highWatermark       atomic.Int64
+	lastStable          atomic.Int64 // no transaction is open below this offset (L-28)
+	epochStart          atomic.Int64 // log end offset at the start of the last epoch that this replica led
+	leaderHighWatermark atomic.Int64 // from the last response that this replica got as a follower
+}
+
+// unsyncedWrites decides when a log is flushed in the background.
+type unsyncedWrites struct {
+	bytes          int64 // this log's share of Flusher.unsynced; 0 once the partition is offline or gone
+	records        int64 // appended since flush.messages or a roll last caused a flush
+	rolled         bool  // a segment was rolled and needs a sync
+	flushScheduled bool
 }
 
 // New returns a partition in logDir in the loading state. The caller opens the log and passes it to
@@ -175,8 +208,8 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 	p.log.Store(log)
 	p.raiseRemovalsEndLocked(log.End()) // earlier processes have left no record of their removals
 	hw = max(log.Start(), min(hw, log.End()))
-	p.highWatermark.Store(int64(hw))
-	p.lastStableOffset.Store(int64(hw))
+	p.offsets.highWatermark.Store(int64(hw))
+	p.offsets.lastStable.Store(int64(hw))
 	var n notifications
 	var err error
 	if p.IsLeader() {
@@ -258,7 +291,7 @@ func (p *Partition) MarkGone() *commitlog.Log {
 // cancelFlushLocked removes this log from the flusher's schedule and byte count.
 func (p *Partition) cancelFlushLocked() {
 	p.setUnsyncedLocked(0)
-	p.mu.flushScheduled = false
+	p.mu.unsynced.flushScheduled = false
 	p.flusher.unschedule(p)
 }
 
@@ -330,18 +363,20 @@ func (p *Partition) Corruption() error {
 	if log := p.Log(); log != nil && log.Corruption() != nil {
 		return log.Corruption()
 	}
-	if readErr := p.readCorruption.Load(); readErr != nil && p.Online() {
+	if readErr := p.faults.foundByRead.Load(); readErr != nil && p.Online() {
 		return *readErr
 	}
 	return nil
 }
 
 // HighWatermark returns the offset below which all records are committed.
-func (p *Partition) HighWatermark() moldau.Offset { return moldau.Offset(p.highWatermark.Load()) }
+func (p *Partition) HighWatermark() moldau.Offset {
+	return moldau.Offset(p.offsets.highWatermark.Load())
+}
 
 // LastStableOffset returns the exclusive upper bound for read_committed fetches (L-28).
 func (p *Partition) LastStableOffset() moldau.Offset {
-	return min(moldau.Offset(p.lastStableOffset.Load()), p.HighWatermark())
+	return min(moldau.Offset(p.offsets.lastStable.Load()), p.HighWatermark())
 }
 
 // Log returns the partition's log, or nil if the partition is not online.
@@ -425,8 +460,8 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)
 	}
-	moved := p.highWatermark.Swap(int64(hw)) != int64(hw)
-	moved = p.lastStableOffset.Swap(int64(stable)) != int64(stable) || moved
+	moved := p.offsets.highWatermark.Swap(int64(hw)) != int64(hw)
+	moved = p.offsets.lastStable.Swap(int64(stable)) != int64(stable) || moved
 	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
 		n.committed = -1

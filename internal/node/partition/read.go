@@ -66,16 +66,16 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		}
 		log := p.log.Load()
 		l := p.Leadership()
-		removalCount := p.removalCount.Load()
+		removalCount := p.removals.count.Load()
 		res, err := p.readFrom(log, l, r)
 		if r.Replica != nil {
 			res.CompactionRemovals = replica.CompactionRemovals{
 				Count: removalCount,
-				End:   moldau.Offset(p.removalsEnd.Load()),
+				End:   moldau.Offset(p.removals.end.Load()),
 			}
 		}
 		switch {
-		case r.Replica != nil && p.removalCount.Load() != removalCount:
+		case r.Replica != nil && p.removals.count.Load() != removalCount:
 			res.Region.Release() // the count must describe the segment that was read
 		case !p.InEpoch(l) || (r.Replica == nil && p.HighWatermark() < res.HighWatermark):
 			res.Region.Release() // the log may have been truncated during the read
@@ -136,7 +136,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 		return p.positionError(log, r, res.Code), nil
 	}
 	// Load these offsets before reading the log: the records below them were published first.
-	stable := moldau.Offset(p.lastStableOffset.Load())
+	stable := moldau.Offset(p.offsets.lastStable.Load())
 	res.HighWatermark = p.HighWatermark()
 	res.LastStableOffset = min(stable, res.HighWatermark)
 	switch {
@@ -218,7 +218,7 @@ func (p *Partition) handleReadError(err error) ReadResult {
 
 // ReportCorruption records that a reader of the log found corrupt data; see Corruption.
 func (p *Partition) ReportCorruption(err error) {
-	before := p.readCorruption.Swap(&err)
+	before := p.faults.foundByRead.Swap(&err)
 	if before == nil || (*before).Error() != err.Error() { // log once, although clients retry
 		p.flusher.logger.Error("read found corrupt data", "partition", p.Name.String(), "error", err)
 		p.notifyFault()

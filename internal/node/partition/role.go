@@ -96,7 +96,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 			return p.failLocked(err), err
 		}
 		p.unverified.Store(false) // the other replicas now follow this log
-		p.epochStartOffset.Store(int64(p.log.Load().End()))
+		p.offsets.epochStart.Store(int64(p.log.Load().End()))
 		p.mu.verifications = nil // a new epoch invalidates all verification guards
 	}
 	n := p.configureLeaderLocked(&l)
@@ -174,7 +174,7 @@ func (p *Partition) leadsLocked(opts AppendOptions) bool {
 // current leader epoch. Until then, records acknowledged by the previous leader, or by this broker
 // before a restart, may be above it, so it must not be reported as the latest offset.
 func (p *Partition) HighWatermarkCaughtUp() bool {
-	return p.highWatermark.Load() >= p.epochStartOffset.Load()
+	return p.offsets.highWatermark.Load() >= p.offsets.epochStart.Load()
 }
 
 // Check validates a client's current leader epoch (W-46), where NoEpoch is always valid. With

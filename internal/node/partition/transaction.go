@@ -251,7 +251,7 @@ func (p *Partition) LateTransactions(before time.Time) []commitlog.OpenTransacti
 
 // InheritedTransactions returns the open transactions that started before the current leader epoch.
 func (p *Partition) InheritedTransactions() []commitlog.OpenTransaction {
-	epochStart := moldau.Offset(p.epochStartOffset.Load())
+	epochStart := moldau.Offset(p.offsets.epochStart.Load())
 	return p.openTransactions(func(o commitlog.OpenTransaction) bool { return o.TxnStart < epochStart })
 }
 
