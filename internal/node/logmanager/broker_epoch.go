@@ -11,7 +11,7 @@ import (
 //
 // No write is lost if all directories were shut down cleanly, or if only the process was killed: no
 // directory had failed and the operating system, with its page cache, is still the same.
-func (lm *Manager) PreviousEpoch() ident.BrokerEpoch { return lm.previousEpoch }
+func (lm *Manager) PreviousEpoch() ident.BrokerEpoch { return lm.previousRun.epoch }
 
 // findPreviousEpoch computes PreviousEpoch. All directories must agree on the epoch and on how the
 // run ended.
@@ -23,12 +23,12 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 	for i, d := range lm.dirs {
 		own := ident.BrokerEpoch(-1)
 		switch {
-		case d.clean:
-			own = lm.takenMarkers[d]
-		case d.formatted && d.lastShutdown == commitlog.ShutdownKilled:
+		case d.previousRun.clean:
+			own = lm.previousRun.takenMarkers[d]
+		case d.previousRun.formatted && d.previousRun.shutdown == commitlog.ShutdownKilled:
 			own = d.ReadBrokerEpoch()
 		}
-		if i > 0 && (own != epoch || d.clean != lm.dirs[0].clean) {
+		if i > 0 && (own != epoch || d.previousRun.clean != lm.dirs[0].previousRun.clean) {
 			return -1
 		}
 		epoch = own

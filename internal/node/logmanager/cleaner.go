@@ -61,7 +61,7 @@ func (c *cleaner) run(ctx context.Context) {
 	var passes sync.WaitGroup
 	defer passes.Wait()
 	for ctx.Err() == nil {
-		live := c.lm.liveConfig()
+		live := c.lm.broker.liveConfig()
 		c.throttler.setRate(live.Cleaner.BytesPerSecond)
 		p := c.selectDirtiestLog(live.Cleaner)
 		if p != nil {
@@ -221,7 +221,7 @@ func (c *cleaner) compact(
 	threads := int64(max(cfg.Threads, 1))
 	clock := lm.env.Clock
 	now := lm.env.ClusterClock().Now()
-	yielder := throttle.NewCPUYielder(clock, lm.requests)
+	yielder := throttle.NewCPUYielder(clock, lm.broker.requests)
 	result, err := p.Compact(commitlog.CompactionOptions{
 		Limit:       limit,
 		Now:         now,
@@ -275,7 +275,7 @@ func (lm *Manager) WakeCleaner() { lm.cleaner.wakeUp() }
 // CompactOnce runs one compaction pass on the caller's goroutine, if a log is due and a cleaner
 // thread is free. CleanerStatus reports the outcome.
 func (lm *Manager) CompactOnce(ctx context.Context) {
-	o := lm.liveConfig().Cleaner
+	o := lm.broker.liveConfig().Cleaner
 	if p := lm.cleaner.selectDirtiestLog(o); p != nil {
 		lm.cleaner.runPass(ctx, p, o)
 	}

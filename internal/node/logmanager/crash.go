@@ -19,10 +19,14 @@ type Integrity struct {
 // Integrity assesses p's log. It is meaningful after WaitLoaded (ADR 0019).
 func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	d := lm.dirOf(p.LogDir())
-	readable := d != nil && p.Online() && p.Corruption() == nil && !p.Leadership().Restarting
-	intact := readable && !p.DiscardedTail() &&
-		(!d.lostPower() || d.syncedAtStart[p.ID] || lm.startupImage.TopicByID(p.ID) == nil)
-	return Integrity{Readable: readable, Intact: intact, Restored: !intact && (!readable || d.syncedAtStart == nil)}
+	isServed := d != nil && p.Online() && !p.Leadership().Restarting
+	if !isServed || p.Corruption() != nil {
+		return Integrity{Restored: true}
+	}
+	existedAtStart := lm.atStart.image.TopicByID(p.ID) != nil
+	mayLackWrites := d.lostPower() && existedAtStart && !d.previousRun.syncedTopics[p.ID]
+	intact := !p.DiscardedTail() && !mayLackWrites
+	return Integrity{Readable: true, Intact: intact, Restored: !intact && d.previousRun.syncedTopics == nil}
 }
 
 // WaitLoaded waits until every log that existed at startup is open or has failed to open. It
@@ -30,7 +34,7 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 func (lm *Manager) WaitLoaded(ctx context.Context) error {
 	for _, d := range lm.dirs {
 		select {
-		case <-d.opened:
+		case <-d.loading.done:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -51,14 +55,14 @@ func (lm *Manager) ForgetCrash() {
 			cleared = cleared && d.shared.Failure() != nil
 		}
 	}
-	lm.recovered.Store(cleared)
+	lm.crashForgotten.Store(cleared)
 	if cleared {
 		lm.syncedTopics.finishRecovery()
 	}
 }
 
 // CrashForgotten reports whether ForgetCrash has succeeded in every directory that is online.
-func (lm *Manager) CrashForgotten() bool { return lm.recovered.Load() }
+func (lm *Manager) CrashForgotten() bool { return lm.crashForgotten.Load() }
 
 // moveHidesCrash reports whether moving p to the directory to would make p look intact, although it
 // may have lost records in a crash whose recovery has not finished.

@@ -45,7 +45,7 @@ func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	}
 	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
 	if err != nil {
-		d.unjudged.Add(1)
+		d.history.unjudged.Add(1)
 		lm.logger.Error("failed to set aside a log; the next startup retries", "directory", path, "error", err)
 	}
 	return err == nil
@@ -76,7 +76,7 @@ func (lm *Manager) removeFiles(d *logDir, tp moldau.TopicPartition, delay time.D
 		})
 	}
 	switch {
-	case env.NoSpace(err) && !lm.stopping.Load():
+	case env.NoSpace(err) && !lm.workers.stopping.Load():
 		lm.retryOnNoSpace(d, tp, err, func() { lm.removeFiles(d, tp, delay) })
 	case err != nil:
 		lm.logger.Error("failed to rename directory of deleted partition", "partition", tp.String(), "error", err)

@@ -19,24 +19,31 @@ import (
 // same worker, so the log of a recreated topic is opened only after the old log was removed.
 type logDir struct {
 	*logdir.Directory
-	path   string
-	shared *partition.Directory // the state shared with the directory's partitions
-	fs     env.FS               // used for all I/O; an I/O failure takes the directory offline
-	id     ident.DirectoryID
-	// clean is true if the directory had a clean shutdown marker at startup.
-	clean bool
-	// formatted is true if an earlier run has used the directory.
-	formatted bool
-	// lastShutdown is how the previous run ended, if it was unclean. pendingLoads counts the logs
-	// that are still loading, plus one until the first Update has determined which logs
-	// exist. loaded is set when the count reaches zero.
-	lastShutdown commitlog.ShutdownKind
-	pendingLoads atomic.Int64
-	loaded       atomic.Bool
-	opened       chan struct{} // closed when loaded is set
-	// syncedAtStart is the list of topics with flush.messages=1 found at startup (see
-	// syncedTopics), or nil if the directory had no list.
-	syncedAtStart map[ident.TopicID]bool
+	path    string
+	id      ident.DirectoryID
+	shared  *partition.Directory // the state shared with the directory's partitions
+	fs      env.FS               // used for all I/O; an I/O failure takes the directory offline
+	volume  env.Volume           // nil if the OS cannot sync a whole file system
+	flusher *partition.Flusher
+	workers []*worker
+
+	// previousRun describes the last process that used the directory. It is immutable after Load.
+	previousRun struct {
+		formatted bool                   // there was one
+		clean     bool                   // it left a clean shutdown marker
+		shutdown  commitlog.ShutdownKind // how it ended, if not cleanly
+		// syncedTopics is its list of the topics with flush.messages=1, or nil if it left none.
+		syncedTopics map[ident.TopicID]bool
+	}
+
+	// loading tracks the logs that are being opened.
+	loading struct {
+		// pending counts them, plus one until the first Update has determined which logs exist.
+		pending  atomic.Int64
+		finished atomic.Bool   // pending has reached zero once, before Stop
+		done     chan struct{} // closed when finished is set
+	}
+
 	// The content of the checkpoint files is mirrored in Partition.Checkpointed, or in unclaimed
 	// for partitions that are not registered yet. stale has one bit per checkpointKind whose file
 	// may have an obsolete entry for the name, such as that of a deleted partition. These fields
@@ -44,40 +51,42 @@ type logDir struct {
 	unclaimed        map[moldau.TopicPartition]partition.CheckpointedOffsets
 	stale            map[moldau.TopicPartition]uint8
 	checkpointFailed [partition.NumCheckpoints]bool // the last write failed, and that was logged
-	// found holds the partition directories found at startup that no partition in the metadata has
-	// claimed yet. listed holds the partitions that the manifest lists.
-	found  map[moldau.TopicPartition]logdir.PartitionDir
-	listed map[moldau.TopicPartition]ident.TopicID
-	// moves lists the partitions that moved from this directory to another, and is guarded by
-	// manifestMu. undecided holds the moves whose outcome startup could not determine. futures
-	// holds the unfinished future logs that the previous run left here.
-	moves          []logdir.Move
-	undecided      map[moldau.TopicPartition]logdir.Move
-	futures        []logdir.PartitionDir
-	partitionCount int // number of assigned partitions, for balancing new ones
-	// markAtStart is the history mark of the previous run. unjudged counts the unassigned logs that
-	// it is still needed for, plus one until the first Update has found them.
-	markAtStart logdir.HistoryMark
-	unjudged    atomic.Int64
-	markMu      sync.Mutex
-	savedMark   logdir.HistoryMark // guarded by markMu
-	// lostHistory is true if the cluster lacks the metadata at markAtStart. Start sets it.
-	lostHistory bool
-	// manifestMu serializes the workers' changes to the manifest.
-	manifestMu sync.Mutex
 
-	volume  env.Volume // nil if the OS cannot sync a whole file system
-	flusher *partition.Flusher
-	workers []*worker
+	// Load fills these maps from the disk, and the Updates match them with the metadata.
+	found     map[moldau.TopicPartition]logdir.PartitionDir // directories that no partition has claimed yet
+	listed    map[moldau.TopicPartition]ident.TopicID       // the partitions that the manifest listed
+	undecided map[moldau.TopicPartition]logdir.Move         // moves whose outcome Load could not determine
+
+	futures        []logdir.PartitionDir // the unfinished future logs that the previous run left here
+	partitionCount int                   // number of assigned partitions, for balancing new ones
+
+	// manifestMu serializes the workers' changes to the manifest, and guards moves.
+	manifestMu sync.Mutex
+	moves      []logdir.Move // of the partitions that moved from this directory to another
+
+	// history tracks the mark that says on which metadata the directory's logs depend. The mark
+	// on disk does not advance while unjudged is above zero.
+	history struct {
+		atStart logdir.HistoryMark // the mark of the previous run
+		lost    bool               // the cluster lacks the metadata of atStart; set by Start
+		// unjudged counts the unassigned logs that atStart is still needed for, plus one until the
+		// first Update has found them.
+		unjudged atomic.Int64
+		mu       sync.Mutex
+		saved    logdir.HistoryMark // the mark on disk; guarded by mu
+	}
+
 	// Only the directory monitor accesses these fields.
-	failureHandled     bool
-	lastEarlyRetention time.Time
+	monitor struct {
+		failureHandled     bool
+		lastEarlyRetention time.Time
+	}
 }
 
 // lostPower reports whether the previous run may have ended in a power loss or an operating system
 // crash.
 func (d *logDir) lostPower() bool {
-	return d.formatted && !d.clean && d.lastShutdown != commitlog.ShutdownKilled
+	return d.previousRun.formatted && !d.previousRun.clean && d.previousRun.shutdown != commitlog.ShutdownKilled
 }
 
 // openDir opens and locks a log directory. Its content is loaded later, after the clean shutdown
@@ -85,7 +94,7 @@ func (d *logDir) lostPower() bool {
 // (KAFKA-10471).
 func (lm *Manager) openDir(path string) (*logDir, error) {
 	d := &logDir{path: path, shared: partition.NewDirectory(path), stale: make(map[moldau.TopicPartition]uint8)}
-	d.opened = make(chan struct{})
+	d.loading.done = make(chan struct{})
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
 	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.shared.Checkpoint = lm.checkpointRequests.add
@@ -97,8 +106,8 @@ func (lm *Manager) openDir(path string) (*logDir, error) {
 	if d.Directory, err = logdir.Open(d.fs, path); err != nil {
 		return nil, err
 	}
-	_, d.formatted = d.Identity()
-	d.pendingLoads.Store(1) // released after the first Update
+	_, d.previousRun.formatted = d.Identity()
+	d.loading.pending.Store(1) // released after the first Update
 	d.volume, err = d.fs.OpenVolume(path)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
 		d.release()
@@ -131,12 +140,12 @@ func (d *logDir) load() (err error) {
 	if d.moves, err = d.ReadMoves(); err != nil {
 		return err
 	}
-	if d.syncedAtStart, err = d.ReadSyncedTopics(); err != nil {
+	if d.previousRun.syncedTopics, err = d.ReadSyncedTopics(); err != nil {
 		return err
 	}
-	d.markAtStart = d.ReadHistoryMark()
-	d.savedMark = d.markAtStart
-	d.unjudged.Store(1)
+	d.history.atStart = d.ReadHistoryMark()
+	d.history.saved = d.history.atStart
+	d.history.unjudged.Store(1)
 	parts, err := d.Partitions()
 	if err != nil {
 		return err

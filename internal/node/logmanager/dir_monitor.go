@@ -14,7 +14,7 @@ import (
 
 // wakeMonitor makes the directory monitor run immediately. It does not block.
 func (lm *Manager) wakeMonitor() {
-	lm.monitorWake.Notify()
+	lm.monitor.wake.Notify()
 }
 
 // monitorLogDirs checks the log directories for failures and free space until ctx is done. It polls
@@ -27,8 +27,8 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 			switch cause := d.shared.Failure(); {
 			case cause == nil:
 				worst = max(worst, lm.checkDiskSpace(d))
-			case !d.failureHandled:
-				d.failureHandled = true
+			case !d.monitor.failureHandled:
+				d.monitor.failureHandled = true
 				lm.handleLogDirFailure(d, cause)
 			}
 		}
@@ -40,7 +40,7 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
-		case <-lm.monitorWake:
+		case <-lm.monitor.wake:
 			// rate limit: on a full disk every write wakes the monitor
 			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond)
 		}
@@ -67,8 +67,8 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 		lm.logSpaceChange(d, before, space)
 	}
 	now := lm.env.Clock.Now()
-	if space.Level > partition.SpaceOK && now.Sub(d.lastEarlyRetention) >= earlyRetentionInterval {
-		d.lastEarlyRetention = now
+	if space.Level > partition.SpaceOK && now.Sub(d.monitor.lastEarlyRetention) >= earlyRetentionInterval {
+		d.monitor.lastEarlyRetention = now
 		lm.retentionDue.Notify()
 	}
 	return space.Level
@@ -98,21 +98,21 @@ func (lm *Manager) logSpaceChange(d *logDir, before, now partition.Space) {
 
 // retryOnNoSpace queues a worker job that failed on a full disk for the monitor to resubmit.
 func (lm *Manager) retryOnNoSpace(d *logDir, tp moldau.TopicPartition, cause error, job func()) {
-	lm.noSpaceRetries.Lock()
-	defer lm.noSpaceRetries.Unlock()
-	if len(lm.noSpaceRetries.jobs) == 0 {
+	lm.monitor.noSpaceRetries.Lock()
+	defer lm.monitor.noSpaceRetries.Unlock()
+	if len(lm.monitor.noSpaceRetries.jobs) == 0 {
 		lm.logger.Error("no disk space to open or remove log; will retry",
 			"directory", d.path, "partition", tp.String(), "error", cause)
 	}
-	lm.noSpaceRetries.jobs = append(lm.noSpaceRetries.jobs, func() { d.submit(tp, job) })
+	lm.monitor.noSpaceRetries.jobs = append(lm.monitor.noSpaceRetries.jobs, func() { d.submit(tp, job) })
 }
 
 // resubmitNoSpaceJobs returns the jobs that failed on a full disk to their workers.
 func (lm *Manager) resubmitNoSpaceJobs() {
-	lm.noSpaceRetries.Lock()
-	jobs := lm.noSpaceRetries.jobs
-	lm.noSpaceRetries.jobs = nil
-	lm.noSpaceRetries.Unlock()
+	lm.monitor.noSpaceRetries.Lock()
+	jobs := lm.monitor.noSpaceRetries.jobs
+	lm.monitor.noSpaceRetries.jobs = nil
+	lm.monitor.noSpaceRetries.Unlock()
 	for _, job := range jobs {
 		job()
 	}
@@ -131,7 +131,7 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 		}
 	}
 	lm.recordEpoch(-1) // unsynced writes may be lost
-	lm.controller.ReportOfflineDir(d.id)
+	lm.broker.controller.ReportOfflineDir(d.id)
 	switch {
 	case d.path == lm.metadataLogDirPath():
 		lm.fail(fmt.Errorf("the log directory that holds the metadata log failed: %w", cause))

@@ -23,12 +23,12 @@ const markInterval = 100 * time.Millisecond
 // DependOn records that the logs may from now on depend on the metadata im. The directories' marks
 // follow in the background, but before any log is created.
 func (u *Update) DependOn(im *metadata.Image) {
-	u.lm.mark.Store(&logdir.HistoryMark{Position: im.Position(), NextProducerID: im.NextProducerID()})
+	u.lm.history.mark.Store(&logdir.HistoryMark{Position: im.Position(), NextProducerID: im.NextProducerID()})
 }
 
 // scheduleMarks makes saveMarks run soon.
 func (lm *Manager) scheduleMarks() {
-	lm.marksDue.Notify()
+	lm.history.due.Notify()
 }
 
 // saveMarks keeps the marks of all directories current until ctx is done.
@@ -37,7 +37,7 @@ func (lm *Manager) saveMarks(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-lm.marksDue:
+		case <-lm.history.due:
 		}
 		if !lm.saveAllMarks() {
 			lm.scheduleMarks()
@@ -61,20 +61,20 @@ func (lm *Manager) saveAllMarks() bool {
 // saveMark brings the mark of d up to date. It leaves the old one while that is still needed to
 // judge a log after a crash: an unassigned one, or one that no leader has confirmed.
 func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
-	d.markMu.Lock()
-	defer d.markMu.Unlock()
-	mark := lm.mark.Load()
-	if mark == nil || *mark == d.savedMark {
+	d.history.mu.Lock()
+	defer d.history.mu.Unlock()
+	mark := lm.history.mark.Load()
+	if mark == nil || *mark == d.history.saved {
 		return true, nil
 	}
 	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.shared && p.Unverified() }
-	if d.unjudged.Load() > 0 || (d.lostHistory && slices.ContainsFunc(lm.partitions.All(), isUnverified)) {
+	if d.history.unjudged.Load() > 0 || (d.history.lost && slices.ContainsFunc(lm.partitions.All(), isUnverified)) {
 		return false, nil
 	}
 	if err := d.WriteHistoryMark(*mark); err != nil {
 		return false, err
 	}
-	d.savedMark = *mark
+	d.history.saved = *mark
 	return true, nil
 }
 
@@ -82,7 +82,7 @@ func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 // must follow Load.
 func (lm *Manager) HistoryMarks() (marks []schema.Position) {
 	for _, d := range lm.dirs {
-		marks = append(marks, d.markAtStart.Position)
+		marks = append(marks, d.history.atStart.Position)
 	}
 	return marks
 }
@@ -91,8 +91,8 @@ func (lm *Manager) HistoryMarks() (marks []schema.Position) {
 // changes had allocated the producer IDs below nextProducerID. It must follow Load.
 func (lm *Manager) LostHistory(im *metadata.Image) (nextProducerID ident.ProducerID, lost bool) {
 	for _, d := range lm.dirs {
-		if im.Lineage(d.markAtStart.Position) == metadata.Contradicts {
-			nextProducerID = max(nextProducerID, d.markAtStart.NextProducerID)
+		if im.Lineage(d.history.atStart.Position) == metadata.Contradicts {
+			nextProducerID = max(nextProducerID, d.history.atStart.NextProducerID)
 			lost = true
 		}
 	}

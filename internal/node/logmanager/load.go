@@ -55,16 +55,16 @@ func (d *logDir) ensureInManifest(batch *loadBatch) error {
 
 // loadLogs opens the batch's logs in the background.
 func (lm *Manager) loadLogs(d *logDir, a *loadBatch) {
-	d.pendingLoads.Add(int64(len(a.partitions)))
+	d.loading.pending.Add(int64(len(a.partitions)))
 	for _, p := range a.partitions {
-		d.submit(p.Name, func() { lm.loadLog(d, a, p, d.clean) })
+		d.submit(p.Name, func() { lm.loadLog(d, a, p, d.previousRun.clean) })
 	}
 }
 
 // loadLog opens p's log. If the disk is full, it schedules a retry. Any other error takes p
 // offline.
 func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clean bool) {
-	if p.IsGone() || lm.stopping.Load() {
+	if p.IsGone() || lm.workers.stopping.Load() {
 		lm.finishLoad(d)
 		return
 	}
@@ -84,10 +84,10 @@ func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clea
 	lm.finishLoad(d)
 }
 
-// finishLoad decrements d.pendingLoads and closes d.opened when it reaches zero.
+// finishLoad decrements d.loading.pending and closes d.loading.done when it reaches zero.
 func (lm *Manager) finishLoad(d *logDir) {
-	if d.pendingLoads.Add(-1) == 0 && !lm.stopping.Load() && !d.loaded.Swap(true) {
-		close(d.opened)
+	if d.loading.pending.Add(-1) == 0 && !lm.workers.stopping.Load() && !d.loading.finished.Swap(true) {
+		close(d.loading.done)
 	}
 }
 
@@ -116,7 +116,7 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	o.Clean = clean
 	o.RecoveryPoint = max(saved[recoveryPoints], 0)
 	o.RequireComplete = true
-	o.ShutdownKind = d.lastShutdown
+	o.ShutdownKind = d.previousRun.shutdown
 	o.LogStart = max(saved[logStarts], 0)
 	o.LogStartKnown = saved[logStarts] >= 0
 	o.FirstDirty = max(saved[firstDirty], 0)

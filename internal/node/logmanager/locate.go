@@ -169,7 +169,7 @@ func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.C
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
 		return replica.UnknownLog
 	}
-	cause := replica.JudgeUnassigned(lm.startupImage, d.markAtStart.Position, lm.deletedTopics[id])
+	cause := replica.JudgeUnassigned(lm.atStart.image, d.history.atStart.Position, lm.atStart.deletedTopics[id])
 	if cause != replica.Explained && !logdir.HasRecords(d.fs, found.Dir) {
 		return replica.Explained
 	}
@@ -188,7 +188,7 @@ func (lm *Manager) setAsideLeftover(d *logDir, found logdir.PartitionDir, cause 
 	tp := found.Partition
 	note := lm.noteFor(tp, found.TopicID, replica.Discard{Cause: cause})
 	if err := lm.setAsideDir(d.fs, found.Dir, note); err != nil {
-		d.unjudged.Add(1)
+		d.history.unjudged.Add(1)
 		return err
 	}
 	lm.removeLeftover(d, tp) // only the manifest entry is left

@@ -50,67 +50,91 @@ import (
 )
 
 // Manager owns the log directories and the goroutines that open, maintain and remove logs in them.
+//
+// These invariants hold once Load has succeeded:
+//
+//   - Each path in log.dirs is in either dirs or unopened, and neither list changes any more. A
+//     directory that fails later stays in dirs.
+//   - dirs includes the directory of metadataLogDirPath, so it is never empty.
+//   - No directory in dirs has a clean shutdown marker until Stop writes one, or until Close
+//     restores it because Start was never called.
 type Manager struct {
-	env    env.Env
-	logger *slog.Logger
-	config *config.Broker
-	fail   func(error)
-	// partitions holds all partitions of the broker.
-	partitions *partition.Table
-	dirs       []*logDir // the directories that were opened
-	// unopened lists the directories that failed to open, with the errors.
-	unopened []DirInfo
-	locked   []*logDir // dirs, and the directories that were locked but failed to load
+	// These fields are set by Open.
+	env        env.Env
+	logger     *slog.Logger
+	config     *config.Broker
+	fail       func(error)
+	partitions *partition.Table // all partitions of the broker
+	files      *filecache.Cache // shared by all logs
+	pools      commitlog.Pools  // shared by all logs
 
-	identity      logdir.Identity
-	cleanShutdown bool             // the previous shutdown was clean
-	stored        *logdir.Identity // nil unless an earlier run used the log directories
-	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. It
-	// is cleared when logs may be opened.
-	takenMarkers  map[*logDir]ident.BrokerEpoch
-	previousEpoch ident.BrokerEpoch
+	// These fields are complete after Load.
+	identity    logdir.Identity
+	dirs        []*logDir // the directories that were loaded
+	unopened    []DirInfo // the directories that failed to open or to load, with the errors
+	locked      []*logDir // dirs, and the directories that were locked but failed to load
+	previousRun previousRun
 
-	// These fields are set by Start.
-	controller    Controller
-	liveConfig    func() *config.Broker
-	requests      func() int64
-	faulted       func(*partition.Partition)
-	startupImage  *metadata.Image
-	deletedTopics map[ident.TopicID]bool
-	syncedTopics  *syncedTopics
-	tasks         *env.Tasks // from Start until Stop
-
-	cleaner            *cleaner
-	scrubbers          atomic.Pointer[[]*scrubber]
-	moves              *moveQueue
-	checkpointRequests checkpointQueue
-	damaged            damagedCopies
-	strays             strayList
-	mark               atomic.Pointer[logdir.HistoryMark] // see Update.DependOn
-	marksDue           env.Signal
-	retentionDue       env.Signal // triggers retention ahead of schedule
-
-	files *filecache.Cache // shared by all logs
-	pools commitlog.Pools  // shared by all logs
-	// monitorWake wakes the directory monitor when a directory fails or a write finds the disk
-	// full.
-	monitorWake env.Signal
-	// noSpaceRetries holds the jobs that failed because the disk was full.
-	noSpaceRetries struct {
-		sync.Mutex
-		jobs []func()
+	// These fields are set by Start. See StartOptions for the first two.
+	broker struct {
+		controller Controller
+		liveConfig func() *config.Broker
+		requests   func() int64
+		faulted    func(*partition.Partition)
+	}
+	atStart struct {
+		image         *metadata.Image
+		deletedTopics map[ident.TopicID]bool
+	}
+	syncedTopics *syncedTopics // its mutex also serializes the Updates
+	tasks        *env.Tasks    // the background tasks; Stop ends them before the workers
+	workers      struct {
+		running  sync.WaitGroup
+		stopping atomic.Bool // queued logs are no longer opened
 	}
 
-	failures taskFailures
+	// These fields track the recovery at startup.
+	firstUpdate    sync.Once
+	recovery       recoveryTracker
+	crashForgotten atomic.Bool // recovery from a machine crash has finished
+
 	// checkpointMu guards the checkpoints of all directories, both in memory and on disk.
-	checkpointMu sync.Mutex
+	checkpointMu       sync.Mutex
+	checkpointRequests checkpointQueue
 
-	firstUpdate sync.Once
-	recovery    recoveryTracker
-	recovered   atomic.Bool // recovery from a machine crash has finished
+	// These fields list the logs that are kept although they belong to no replica.
+	damaged damagedCopies
+	strays  strayList
 
-	stopping atomic.Bool
-	running  sync.WaitGroup // the workers
+	// These fields belong to the background tasks.
+	cleaner      *cleaner
+	scrubbers    atomic.Pointer[[]*scrubber]
+	moves        *moveQueue
+	retentionDue env.Signal // triggers retention ahead of schedule
+	history      struct {
+		mark atomic.Pointer[logdir.HistoryMark] // see Update.DependOn
+		due  env.Signal                         // the directories' marks may be older
+	}
+	monitor struct {
+		wake env.Signal // a directory has failed, or a write has found the disk full
+		// noSpaceRetries holds the jobs that failed because the disk was full.
+		noSpaceRetries struct {
+			sync.Mutex
+			jobs []func()
+		}
+	}
+	failures taskFailures
+}
+
+// previousRun is what the log directories say about the last process that used them. If a directory
+// could not be loaded, clean is false and epoch is -1.
+type previousRun struct {
+	identity *logdir.Identity  // nil if all directories are new
+	clean    bool              // every directory had a clean shutdown marker
+	epoch    ident.BrokerEpoch // see Manager.PreviousEpoch
+	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. Start
+	// clears it, because logs may be opened from then on.
+	takenMarkers map[*logDir]ident.BrokerEpoch
 }
 
 // Options holds the arguments of Open.
@@ -132,15 +156,15 @@ func Open(opt Options) (*Manager, error) {
 		config:       opt.Config,
 		partitions:   opt.Partitions,
 		fail:         opt.Fail,
-		takenMarkers: make(map[*logDir]ident.BrokerEpoch),
 		files:        filecache.New(maxOpenLogFiles(opt.Env.FilesMax())),
-		monitorWake:  env.NewSignal(),
 		retentionDue: env.NewSignal(),
 		moves:        newMoveQueue(),
 	}
+	lm.previousRun.takenMarkers = make(map[*logDir]ident.BrokerEpoch)
+	lm.monitor.wake = env.NewSignal()
 	lm.cleaner = newCleaner(lm)
 	lm.checkpointRequests.wake = env.NewSignal()
-	lm.marksDue = env.NewSignal()
+	lm.history.due = env.NewSignal()
 	if err := lm.openDirs(); err != nil {
 		lm.Close()
 		return nil, err
@@ -177,17 +201,17 @@ type StartOptions struct {
 
 // Start starts the goroutines that an Update needs. The caller must call Stop before Close.
 func (lm *Manager) Start(opt StartOptions) {
-	lm.controller = opt.Controller
-	lm.liveConfig = opt.LiveConfig
-	lm.requests = opt.Requests
-	lm.startupImage = opt.Image
-	lm.faulted = opt.Faulted
-	lm.deletedTopics = opt.DeletedTopics
+	lm.broker.controller = opt.Controller
+	lm.broker.liveConfig = opt.LiveConfig
+	lm.broker.requests = opt.Requests
+	lm.atStart.image = opt.Image
+	lm.broker.faulted = opt.Faulted
+	lm.atStart.deletedTopics = opt.DeletedTopics
 	for _, d := range lm.dirs {
 		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
-		d.lostHistory = opt.Image.Lineage(d.markAtStart.Position) == metadata.Contradicts
+		d.history.lost = opt.Image.Lineage(d.history.atStart.Position) == metadata.Contradicts
 	}
-	clear(lm.takenMarkers) // from now on, closeLogs writes the markers
+	clear(lm.previousRun.takenMarkers) // from now on, closeLogs writes the markers
 	lm.recordEpoch(opt.Controller.Epoch())
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
@@ -274,7 +298,7 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 // use, it restores the clean shutdown markers: the logs are unchanged and need no recovery.
 func (lm *Manager) Close() {
 	for _, d := range lm.locked {
-		if epoch, taken := lm.takenMarkers[d]; taken {
+		if epoch, taken := lm.previousRun.takenMarkers[d]; taken {
 			if err := d.WriteCleanMarker(epoch); err != nil {
 				lm.logger.Error("failed to write clean shutdown marker", "directory", d.path, "error", err)
 			}
@@ -288,7 +312,7 @@ func (lm *Manager) ClusterID() string { return lm.identity.ClusterID }
 
 // Unclean reports whether an earlier run used the log directories and did not close all of them
 // cleanly.
-func (lm *Manager) Unclean() bool { return lm.stored != nil && !lm.cleanShutdown }
+func (lm *Manager) Unclean() bool { return lm.previousRun.identity != nil && !lm.previousRun.clean }
 
 // FileStats returns the statistics of the cache of open log files.
 func (lm *Manager) FileStats() filecache.Stats { return lm.files.Stats() }

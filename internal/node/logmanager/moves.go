@@ -283,7 +283,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 		pause := time.Second // wait for disk space
 		if err == nil {
 			if now := lm.env.Clock.Now(); now.Sub(rateReadAt) >= time.Second { // each read may log an invalid config
-				bytesPerSecond = max(lm.liveConfig().MoveBytesPerSecond, 1)
+				bytesPerSecond = max(lm.broker.liveConfig().MoveBytesPerSecond, 1)
 				rateReadAt = now
 			}
 			pause = time.Duration(float64(n) / float64(bytesPerSecond) * float64(time.Second))
@@ -356,7 +356,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 // assignDirectory records p's log directory in the metadata. It then removes the move list entries
 // that recorded the location until now.
 func (lm *Manager) assignDirectory(p *partition.Partition, to *logDir) {
-	lm.controller.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
+	lm.broker.controller.AssignDirectory(p.ID, p.Name.Partition, to.id, func(err error) {
 		if err != nil {
 			lm.logger.Error("failed to record replica move in the metadata; the next startup will record it",
 				"partition", p.Name.String(),

@@ -16,7 +16,7 @@ import (
 
 // openDirs locks the log directories and reads their identity.
 func (lm *Manager) openDirs() error {
-	lm.cleanShutdown = true
+	lm.previousRun.clean = true
 	for _, path := range lm.config.LogDirs {
 		d, err := lm.openDir(path)
 		if err == nil {
@@ -46,8 +46,8 @@ func (lm *Manager) Load(id logdir.Identity) error {
 			return err
 		}
 	}
-	lm.previousEpoch = lm.findPreviousEpoch()
-	lm.recordEpoch(lm.previousEpoch) // in case the process is killed before it registers
+	lm.previousRun.epoch = lm.findPreviousEpoch()
+	lm.recordEpoch(lm.previousRun.epoch) // in case the process is killed before it registers
 	lm.disposeFutureLogs()
 	return lm.recoverMoves()
 }
@@ -61,7 +61,7 @@ func (lm *Manager) markDirOffline(path string, cause error) error {
 		errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign) {
 		return cause
 	}
-	lm.cleanShutdown = false
+	lm.previousRun.clean = false
 	lm.unopened = append(lm.unopened, DirInfo{Path: path, Total: -1, Free: -1, Failure: cause})
 	lm.logger.Error("cannot open log directory; its partitions are offline", "directory", path, "error", cause)
 	return nil
@@ -84,14 +84,14 @@ func (lm *Manager) readIdentity() error {
 				"set node.id=%[3]d, or log.dirs to another directory",
 				logdir.ErrForeign, d.path, id.NodeID, lm.config.NodeID)
 		}
-		lm.stored = &id
+		lm.previousRun.identity = &id
 		break
 	}
 	return nil
 }
 
 // StoredIdentity returns the identity that Open found in the log directories, or nil if all are new.
-func (lm *Manager) StoredIdentity() *logdir.Identity { return lm.stored }
+func (lm *Manager) StoredIdentity() *logdir.Identity { return lm.previousRun.identity }
 
 // loadDir formats a new log directory or verifies the identity of an existing one. It then consumes
 // the clean shutdown marker and loads the directory's state.
@@ -116,17 +116,17 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if err != nil {
 		return err
 	}
-	if clean || !d.formatted {
-		lm.takenMarkers[d] = epoch
+	if clean || !d.previousRun.formatted {
+		lm.previousRun.takenMarkers[d] = epoch
 	}
-	d.clean = clean
-	lm.cleanShutdown = lm.cleanShutdown && clean
+	d.previousRun.clean = clean
+	lm.previousRun.clean = lm.previousRun.clean && clean
 	if d.ManifestLost() {
 		lm.logger.Warn("log directory manifest is missing; a lost partition directory is detected only if a "+
 			"checkpoint lists it",
 			"directory", d.path)
 	}
-	if d.lastShutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.formatted); err != nil {
+	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.previousRun.formatted); err != nil {
 		return err
 	}
 	if err := d.load(); err != nil {
@@ -191,5 +191,5 @@ func (lm *Manager) MetadataLogDir() (id ident.DirectoryID, e env.Env, shutdown c
 		return d.id, e, commitlog.ShutdownUnknown
 	}
 	e.FS = d.fs
-	return d.id, e, d.lastShutdown
+	return d.id, e, d.previousRun.shutdown
 }

@@ -71,7 +71,7 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 	}
 	err := lm.setAside(d, p.Name, p.ID)
 	switch {
-	case env.NoSpace(err) && !lm.stopping.Load():
+	case env.NoSpace(err) && !lm.workers.stopping.Load():
 		lm.retryOnNoSpace(d, p.Name, err, func() { lm.startEmptyLog(d, p) })
 	case err != nil:
 		lm.logger.Error("failed to replace damaged log; the partition is offline",
@@ -117,8 +117,8 @@ func (lm *Manager) setAsideSuperseded(tp moldau.TopicPartition, id ident.TopicID
 				lm.logger.Error("failed to set aside superseded log; the next startup retries",
 					"partition", tp.String(), "directory", d.path, "error", err)
 			}
-			if p := lm.partitions.Get(id, tp.Partition); p != nil && lm.faulted != nil {
-				lm.faulted(p) // so that the copy is removed in time
+			if p := lm.partitions.Get(id, tp.Partition); p != nil && lm.broker.faulted != nil {
+				lm.broker.faulted(p) // so that the copy is removed in time
 			}
 		})
 	}
@@ -208,7 +208,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 				end = 0 // nothing can be read from it
 			}
 			local := p.Local(log)
-			local.Unverified = c.dir.lostHistory
+			local.Unverified = c.dir.history.lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
 		})
 	}
@@ -232,12 +232,13 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 			continue
 		}
 		for _, c := range lm.damaged.take(id) {
-			cause := replica.JudgeUnassigned(lm.startupImage, c.dir.markAtStart.Position, lm.deletedTopics[id.topic])
+			isDeleted := lm.atStart.deletedTopics[id.topic]
+			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.atStart.Position, isDeleted)
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
-			c.dir.unjudged.Add(1)
+			c.dir.history.unjudged.Add(1)
 			c.dir.submit(c.partition, func() {
 				if lm.disposeDamaged(c, note) {
-					c.dir.unjudged.Add(-1)
+					c.dir.history.unjudged.Add(-1)
 				}
 			})
 		}

@@ -47,7 +47,7 @@ func newSyncedTopics(lm *Manager, atStart *metadata.Image) *syncedTopics {
 	t.mu.postponed = make(map[ident.TopicID]*partition.Settings)
 	t.mu.recovering = atStart
 	for _, d := range lm.dirs {
-		t.mu.listed[d] = d.syncedAtStart
+		t.mu.listed[d] = d.previousRun.syncedTopics
 	}
 	return t
 }

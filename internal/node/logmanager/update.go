@@ -73,7 +73,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 		}
 		return p
 	}
-	if dir.lostHistory {
+	if dir.history.lost {
 		p.MarkUnverified()
 	}
 	lm.maybeAssignDirectory(p, dir, assigned)
@@ -120,7 +120,7 @@ func (u *Update) Commit() {
 			lm.pruneManifest(d)
 			lm.shrinkStartupMaps(d)
 			lm.finishLoad(d)
-			d.unjudged.Add(-1)
+			d.history.unjudged.Add(-1)
 		}
 	})
 	lm.scheduleMarks()

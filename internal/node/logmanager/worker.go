@@ -79,18 +79,18 @@ func (lm *Manager) startWorkers(threads int) {
 				},
 			}
 			d.workers = append(d.workers, w)
-			lm.env.Spawn(&lm.running, "log directory", w.run) // ends with stopWorkers
+			lm.env.Spawn(&lm.workers.running, "log directory", w.run) // ends with stopWorkers
 		}
 	}
 }
 
 // stopWorkers waits for the queued jobs to finish. Logs that have not been opened yet are skipped.
 func (lm *Manager) stopWorkers() {
-	lm.stopping.Store(true)
+	lm.workers.stopping.Store(true)
 	for _, d := range lm.dirs {
 		for _, w := range d.workers {
 			w.add(task{})
 		}
 	}
-	lm.running.Wait()
+	lm.workers.running.Wait()
 }
