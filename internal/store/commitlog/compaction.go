@@ -105,39 +105,46 @@ const (
 //   - If retention deletes a segment of the current group, that group is skipped.
 //   - If the log is truncated, the pass fails with ErrTruncated.
 type Compaction struct {
-	l            *Log
-	o            CompactionOptions
-	cfg          Config
-	cleanable    CleanableRange
-	truncations  int64 // Log.truncations when the pass began
-	segs         []*segment
-	reading      *segment // the acquired segment that sc reads
-	lastBatches  map[ident.ProducerID]lastBatch
-	keys         *offsetMap
-	recordFilter *record.RecordFilter
-	sc           scanner
-	txns         txnTracker
-
-	stage        func() (Stage, error)
-	group        []*segment // the segments being copied
-	at           int        // index of the current segment: in segs, later in group
-	remaining    []*segment // the segments after group
-	out          *cleanedSegment
-	unread       int64 // bytes of the group from the current batch on
-	skippedDirty bool  // a group in the dirty range was skipped
-	stepIOBytes  int64 // bytes read and written in the current step
-	recordsSeen  int   // in both phases
-	end          moldau.Offset
-	// keepTombstones is set once the pass has left records in place without looking at them. Any
-	// later tombstone may delete one of them, and removing it would resurrect the key.
-	keepTombstones      bool
-	keepMarkers         bool          // see KeepDeletions
-	removedDeletionsEnd moldau.Offset // see RemovedDeletionsEnd
+	// These fields describe the log when the pass began, and do not change.
+	l           *Log
+	o           CompactionOptions
+	cfg         Config
+	cleanable   CleanableRange
+	truncations int64 // the pass fails once Log.truncations differs
+	lastBatches map[ident.ProducerID]lastBatch
 	// prevFirstDirty is the first dirty offset when the pass began. Only markers below it may be
 	// dropped. Recovery assumes that transactions that began below the first dirty offset have
 	// ended, because it may load a snapshot that predates a dropped marker.
 	prevFirstDirty moldau.Offset
-	stats          CompactionStats
+
+	// Both phases use these fields.
+	stage        func() (Stage, error) // what the next Step does
+	segs         []*segment
+	at           int      // index of the current segment: in segs, later in group
+	reading      *segment // the acquired segment that sc reads
+	sc           scanner
+	txns         txnTracker
+	recordFilter *record.RecordFilter
+	stepIOBytes  int64 // bytes read and written in the current step
+	recordsSeen  int
+	stats        CompactionStats
+
+	// The first phase maps the keys of the dirty range.
+	keys *offsetMap
+	end  moldau.Offset // cleanable.To, or lower if the map does not cover the whole range
+
+	// The second phase copies segs in groups, each of which becomes one segment. group and remaining
+	// are adjacent parts of segs.
+	group               []*segment // the segments being copied
+	remaining           []*segment // the segments after group
+	out                 *cleanedSegment
+	unread              int64         // bytes of the group from the current batch on
+	removedDeletionsEnd moldau.Offset // of the group; see RemovedDeletionsEnd
+	skippedDirty        bool          // a group in the dirty range was skipped
+	// keepTombstones is set once the pass has left records in place without looking at them. Any
+	// later tombstone may delete one of them, and removing it would resurrect the key.
+	keepTombstones bool
+	keepMarkers    bool // see KeepDeletions
 }
 
 // lastBatch identifies the batch that must be kept to preserve a producer's state: the data batch

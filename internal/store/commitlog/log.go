@@ -38,58 +38,65 @@ var (
 
 // Log is the log of one partition. The caller must serialize method calls unless a method's
 // documentation says otherwise.
+//
+// Unless the log is corrupt or poisoned, these invariants hold between calls:
+//
+//   - recoveryPoint and firstDirty are at most the log end offset. A truncation lowers them.
+//   - bytesSynced is at most bytesAppended, and neither decreases.
 type Log struct {
-	fsys      *filecache.FS
-	now       func() time.Time
-	dir       string
-	partition moldau.TopicPartition
-	pools     *Pools
+	// These fields are immutable after Open.
+	fsys       *filecache.FS
+	now        func() time.Time
+	dir        string
+	partition  moldau.TopicPartition
+	pools      *Pools
+	recovery   *Recovery // nil if Open did no recovery work
+	corruption *Corruption
+	repaired   bool
 
-	// The following fields may be read from any goroutine.
-	view          atomic.Pointer[view]
-	epochs        atomic.Pointer[epochTable]
+	// The atomic fields may be read from any goroutine. These describe the log as a whole.
+	view        atomic.Pointer[view]
+	epochs      atomic.Pointer[epochTable]
+	cfg         atomic.Pointer[Config]
+	failure     atomic.Pointer[error]         // what has poisoned the log, or nil
+	deletions   atomic.Pointer[deletionQueue] // nil until the first deletion
+	closed      atomic.Bool
+	needsCreate atomic.Bool // the log has no files yet
+
+	// These fields say what is durable.
 	recoveryPoint atomic.Int64
-	bytesAppended atomic.Int64 // bytes appended since Open
-	bytesSynced   atomic.Int64 // bytesAppended when the last completed flush began
-	failure       atomic.Pointer[error]
-	cfg           atomic.Pointer[Config]
-	closed        atomic.Bool
-	needsCreate   atomic.Bool // the log has no files yet
-	repaired      bool        // immutable after Open
-	hasTxnSizes   bool        // the file txnSizesName may exist; guarded by flushMu
-	txnSizesStale atomic.Bool // the sealed segments have changed since that file was written
+	durableTxnEnd atomic.Int64                 // transactions that began below it have durable markers
+	bytesAppended atomic.Int64                 // bytes appended since Open
+	bytesSynced   atomic.Int64                 // bytesAppended when the last completed flush began
+	resumeExtent  atomic.Pointer[resumeExtent] // nil if there are no resume points
+	dirDirty      atomic.Bool                  // the directory has unsynced entries
+	txnSizesStale atomic.Bool                  // the sealed segments have changed since txnSizesName was written
 
-	// linked has the base offsets of the segments whose files CopyTail has linked, which must not shrink
-	// in place. It is guarded by flushMu.
-	linked map[moldau.Offset]bool
-
-	// flushMu is held for the duration of a flush, a truncation or a file deletion. Appends do not
-	// take it.
-	flushMu     sync.Mutex
-	epochsSaved *epochTable // content of leader-epoch-checkpoint; guarded by flushMu
-	dirDirty    atomic.Bool // the directory has unsynced entries
-
-	bytesAtIdleCheck int64 // bytesAppended at the last shrinkTailIfIdle
-	producers        producerTable
-	snapshots        []moldau.Offset // offsets of the snapshot files, ascending
-	// snapshotAt is the last offset at which recovery can obtain the producer state without replay:
-	// the offset of the latest snapshot, or the start of an empty log.
-	snapshotAt      moldau.Offset
-	snapshotDurable moldau.Offset // offset of the last synced snapshot, or noOffset
-	recovery        *Recovery     // nil if Open did no recovery work
-	corruption      *Corruption   // immutable after Open
-
-	firstDirty    atomic.Int64 // first offset that has not been compacted
-	firstOpenTxn  atomic.Int64 // first offset of the oldest open transaction, or MaxInt64
-	durableTxnEnd atomic.Int64 // transactions that began below it have durable markers
-	truncations   atomic.Int64 // count; like firstDirty, it changes under flushMu
-
+	// Compactions and copies, which run alongside appends, use these fields.
+	firstDirty   atomic.Int64 // first offset that has not been compacted
+	firstOpenTxn atomic.Int64 // first offset of the oldest open transaction, or MaxInt64
+	truncations  atomic.Int64 // count; like firstDirty, it changes under flushMu
 	// lowestTruncation is the lowest log end offset that a truncation has left since CopyFrom last
 	// read this log: noOffset if the log was emptied, and nil if there was no truncation.
 	lowestTruncation atomic.Pointer[moldau.Offset]
 
-	resumeExtent atomic.Pointer[resumeExtent]  // nil if there are no resume points
-	deletions    atomic.Pointer[deletionQueue] // nil until the first deletion
+	// flushMu is held for the duration of a flush, a truncation or a file deletion, and guards the
+	// fields of this group. Appends do not take it.
+	flushMu     sync.Mutex
+	epochsSaved *epochTable // content of leader-epoch-checkpoint
+	hasTxnSizes bool        // the file txnSizesName may exist
+	// linked has the base offsets of the segments whose files CopyTail has linked, which must not shrink
+	// in place.
+	linked map[moldau.Offset]bool
+
+	// Only the serialized methods use these fields.
+	producers producerTable
+	snapshots []moldau.Offset // offsets of the snapshot files, ascending
+	// snapshotAt is the last offset at which recovery can obtain the producer state without replay:
+	// the offset of the latest snapshot, or the start of an empty log.
+	snapshotAt       moldau.Offset
+	snapshotDurable  moldau.Offset // offset of the last synced snapshot, or noOffset
+	bytesAtIdleCheck int64         // bytesAppended at the last shrinkTailIfIdle
 }
 
 // AppendInfo describes an appended batch.
