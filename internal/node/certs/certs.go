@@ -128,9 +128,11 @@ func (m *Manager) load(l *listener, settings config.TLS, cfg *config.Broker) (er
 	// A node that is alone never connects to a listener, and often has no trust store.
 	q := cfg.Quorum
 	inCluster := len(q.Join) > 0 || len(q.Voters)+len(q.BootstrapServers) > 1 || !cfg.IsController()
-	if err := checkSelfTrust(l, ctx); err != nil && inCluster && l.name == cfg.InterBrokerListener {
+	err = checkSelfTrust(l, ctx)
+	if inCluster && l.name == cfg.InterBrokerListener {
 		return err
-	} else if err != nil {
+	}
+	if err != nil {
 		m.logger.Warn("the node does not trust its own certificate", "listener", l.name, "error", err)
 	}
 	return nil
@@ -180,7 +182,8 @@ func (l *listener) checkReplacement(next *tlsconfig.Context, settings config.TLS
 	if err := checkSelfTrust(l, next); err != nil && checkSelfTrust(l, current) == nil {
 		return err
 	}
-	if l.host != "" && current.NamesHost(l.host) && !next.NamesHost(l.host) && !settings.AllowSANChanges {
+	dropsHost := l.host != "" && current.NamesHost(l.host) && !next.NamesHost(l.host)
+	if dropsHost && !settings.AllowSANChanges {
 		return fmt.Errorf("the new certificate does not name the advertised host %s; ssl.allow.san.changes allows that",
 			l.host)
 	}

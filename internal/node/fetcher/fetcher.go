@@ -109,7 +109,8 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 		return err
 	}
 	defer conn.Close()
-	for watchdog.Stop(); f.awaitActive(ctx); {
+	watchdog.Stop()
+	for f.awaitActive(ctx) {
 		watchdog.Reset(timeout)
 		err := f.fetch(ctx, conn)
 		watchdog.Stop()
@@ -223,7 +224,11 @@ func (f *fetcher) limitBackoff(d time.Duration) time.Duration {
 
 // shouldWarn reports whether to log an error that has caused the given backoff.
 func (f *fetcher) shouldWarn(backoff time.Duration) bool {
-	if backoff < persistentBackoff || (!f.warnedAt.IsZero() && f.clock.Now().Sub(f.warnedAt) < warnInterval) {
+	if backoff < persistentBackoff {
+		return false
+	}
+	warnedRecently := !f.warnedAt.IsZero() && f.clock.Now().Sub(f.warnedAt) < warnInterval
+	if warnedRecently {
 		return false
 	}
 	f.warnedAt = f.clock.Now()
@@ -261,10 +266,11 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 		return fmt.Errorf("fetch session %d: %w", q.SessionID, replica.LeaderError(f.response.Code))
 	}
 	f.session.advance(f.response.SessionID)
+	isIdle := len(f.response.Partitions) == 0 && len(q.Partitions) == 0
 	switch {
 	case cap(frame) > cap(f.frame):
 		f.frame = make([]byte, 0, cap(frame)+cap(frame)/2) // responses grow in small steps
-	case len(f.response.Partitions) == 0 && len(q.Partitions) == 0 && cap(f.frame) > idleBufferMax:
+	case isIdle && cap(f.frame) > idleBufferMax:
 		f.frame = nil
 		f.body = nil
 		f.request = wire.ReplicaFetch{}
@@ -278,7 +284,7 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 	now := f.clock.Now()
 	var appended, throttled int
-	var removals removalLog
+	var report truncationReport
 	f.handled = f.handled[:0]
 	for i := range f.response.Partitions {
 		r := &f.response.Partitions[i]
@@ -307,7 +313,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		case replica.Retry, replica.AwaitSnapshot:
 			f.backOff(ctx, conn, e, a, now)
 		case replica.Truncate, replica.Restart:
-			removals.add(e, a)
+			report.add(e, a)
 		}
 		f.handled = append(f.handled, e)
 	}
@@ -319,7 +325,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		f.refresh(e, now)
 	}
 	f.m.bytes.Add(int64(appended))
-	removals.report(f)
+	report.publish(f)
 }
 
 // backOff delays the next fetch of e after the Retry a.
@@ -340,39 +346,40 @@ func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a repl
 	}
 }
 
-// removalLog collects the truncations and restarts that one response causes, to log them once.
-type removalLog struct {
+// truncationReport collects the truncations and restarts that one response causes, to log them once.
+type truncationReport struct {
 	truncations, restarts int64
 	example               *entry
 	from                  moldau.Offset
 	action                replica.Action
 }
 
-func (l *removalLog) add(e *entry, a replica.Action) {
+func (r *truncationReport) add(e *entry, a replica.Action) {
 	if a.Kind == replica.Truncate {
-		l.truncations++
+		r.truncations++
 	} else {
-		l.restarts++
+		r.restarts++
 	}
-	if l.example == nil || a.Kind == replica.Restart {
-		l.example = e
-		l.from = e.pos.Offset
-		l.action = a
+	if r.example == nil || a.Kind == replica.Restart {
+		r.example = e
+		r.from = e.pos.Offset
+		r.action = a
 	}
 }
 
-func (l *removalLog) report(f *fetcher) {
-	if l.example == nil {
+// publish adds the report to the statistics, and logs it.
+func (r *truncationReport) publish(f *fetcher) {
+	if r.example == nil {
 		return
 	}
-	f.m.truncations.Add(l.truncations)
-	f.m.restarts.Add(l.restarts)
-	logger := f.logger.With("example", l.example.p.Name.String(), "log_end", int64(l.from), "new_log_end",
-		int64(l.action.Offset))
-	if l.restarts > 0 {
+	f.m.truncations.Add(r.truncations)
+	f.m.restarts.Add(r.restarts)
+	logger := f.logger.With("example", r.example.p.Name.String(),
+		"log_end", int64(r.from), "new_log_end", int64(r.action.Offset))
+	if r.restarts > 0 {
 		logger.Info("discarding logs to copy them from the leader",
-			"partitions", l.restarts, "truncated_partitions", l.truncations, "reason", l.action.Err)
+			"partitions", r.restarts, "truncated_partitions", r.truncations, "reason", r.action.Err)
 		return
 	}
-	logger.Info("truncating records that the leader does not have", "partitions", l.truncations)
+	logger.Info("truncating records that the leader does not have", "partitions", r.truncations)
 }

@@ -105,7 +105,8 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 // advance records a successful response with the given session ID, which is 0 if the leader keeps
 // no session.
 func (s *session) advance(id int32) {
-	s.id, s.epoch = id, s.epoch%math.MaxInt32+1
+	s.id = id
+	s.epoch = s.epoch%math.MaxInt32 + 1 // wraps to 1, because 0 asks for a new session
 	if id == 0 {
 		s.reset()
 	}

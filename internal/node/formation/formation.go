@@ -115,7 +115,9 @@ func (m *Manager) load() error {
 	state := formation.Member
 	switch {
 	case r.ClusterID != "":
-		if (cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID) || (cfg.NodeIDSet && cfg.NodeID != r.NodeID) {
+		isOtherCluster := cfg.ClusterID != "" && cfg.ClusterID != r.ClusterID
+		isOtherNode := cfg.NodeIDSet && cfg.NodeID != r.NodeID
+		if isOtherCluster || isOtherNode {
 			return fmt.Errorf("%w: %s belongs to node %d of cluster %s: "+
 				"correct node.id or CLUSTER_ID, or use another directory",
 				logdir.ErrForeign, m.opt.Dir, r.NodeID, r.ClusterID)
@@ -280,7 +282,8 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 		dialer = m.controllers
 	}
 	old := m.probe(ctx, dialer, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
-	if old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation && !old.IsAlone() {
+	originalRuns := old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation
+	if originalRuns && !old.IsAlone() {
 		return formation.DuplicateError(r.Address)
 	}
 	if err := m.store(r); err != nil { // a full disk must not prevent the start
@@ -374,7 +377,8 @@ func (m *Manager) quorumAddress() string {
 	}
 	for _, v := range cfg.Quorum.Voters {
 		// The usual single-node configuration names localhost, which other nodes could not use.
-		if v.ID == cfg.NodeID && (len(cfg.Quorum.Voters) > 1 || !formation.IsLoopback(v.Address)) {
+		isLocalOnly := len(cfg.Quorum.Voters) == 1 && formation.IsLoopback(v.Address)
+		if v.ID == cfg.NodeID && !isLocalOnly {
 			return v.Address
 		}
 	}

@@ -75,8 +75,7 @@ func (m *Manager) checkAdmission(
 	}
 	result := m.probe(ctx, m.controllers, formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}, true)
 	leader = result.Report
-	if leader == nil || !leader.Identity().SameCluster(member.Identity()) || leader.Self.ID != member.Leader.ID ||
-		leader.Leader == nil || leader.Leader.ID != leader.Self.ID {
+	if leader == nil || !isLeaderOf(leader, member) {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
 	}
 	if err := m.checkDuplicate(ctx, leader); err != nil {
@@ -88,16 +87,22 @@ func (m *Manager) checkAdmission(
 	if m.opt.Config.IsBroker() && len(leader.Listeners) == 0 { // only a broker checks the inter-broker address
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
-			result = m.probe(ctx, m.brokers, formation.Seed{
-				ID:      leader.Brokers[i].ID,
-				Address: leader.Brokers[i].Address,
-			}, true)
+			broker := formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}
+			result = m.probe(ctx, m.brokers, broker, true)
 			if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 				return nil, wait, err
 			}
 		}
 	}
 	return leader, "", nil
+}
+
+// isLeaderOf reports whether r comes from the node that member names as its leader, and whether that
+// node still leads.
+func isLeaderOf(r, member *formation.Report) bool {
+	isNamedNode := r.Identity().SameCluster(member.Identity()) && r.Self.ID == member.Leader.ID
+	isLeading := r.Leader != nil && r.Leader.ID == r.Self.ID
+	return isNamedNode && isLeading
 }
 
 // checkLeaderAddress returns an error if the leader advertises a loopback address although this node
@@ -140,8 +145,8 @@ func (m *Manager) checkDuplicate(ctx context.Context, leader *formation.Report) 
 	}
 	for _, e := range endpoints {
 		other, err := m.identify(ctx, e.dialer, e.address)
-		if err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id &&
-			other.Incarnation != m.opt.Incarnation {
+		hasSameID := err == nil && other.ClusterID == leader.ClusterID && other.NodeID == id
+		if hasSameID && other.Incarnation != m.opt.Incarnation {
 			return formation.DuplicateError(e.address)
 		}
 	}

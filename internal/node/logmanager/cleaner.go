@@ -116,7 +116,9 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		if overdue {
 			delay = max(delay, now.Sub(time.UnixMilli(int64(d.Oldest)))-saturate.Millis(s.Log.MaxCompactionLagMs))
 		}
-		if (overdue || ratio > s.DirtyRatioMin) && (best == nil || ratio > highest) {
+		needsCleaning := overdue || ratio > s.DirtyRatioMin
+		isDirtiest := best == nil || ratio > highest
+		if needsCleaning && isDirtiest {
 			best, highest = p, ratio
 		}
 	}
@@ -156,8 +158,8 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 		return
 	}
 	switch {
-	case ctx.Err() != nil || p.IsGone() || errors.Is(err, partition.ErrNotCompacted) ||
-		errors.Is(err, commitlog.ErrTruncated):
+	case ctx.Err() != nil || p.IsGone():
+	case errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated): // the pass is obsolete
 	case errors.Is(err, commitlog.ErrPinned): // it is selected again after the backup
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed):
 		// or it moved to another directory

@@ -68,7 +68,10 @@ func (lm *Manager) saveMark(d *logDir) (saved bool, err error) {
 		return true, nil
 	}
 	isUnverified := func(p *partition.Partition) bool { return p.LogDir() == d.shared && p.Unverified() }
-	if d.history.unjudged.Load() > 0 || (d.history.lost && slices.ContainsFunc(lm.partitions.All(), isUnverified)) {
+	if d.history.unjudged.Load() > 0 {
+		return false, nil
+	}
+	if d.history.lost && slices.ContainsFunc(lm.partitions.All(), isUnverified) {
 		return false, nil
 	}
 	if err := d.WriteHistoryMark(*mark); err != nil {

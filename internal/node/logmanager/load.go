@@ -54,26 +54,26 @@ func (d *logDir) ensureInManifest(batch *loadBatch) error {
 }
 
 // loadLogs opens the batch's logs in the background.
-func (lm *Manager) loadLogs(d *logDir, a *loadBatch) {
-	d.loading.pending.Add(int64(len(a.partitions)))
-	for _, p := range a.partitions {
-		d.submit(p.Name, func() { lm.loadLog(d, a, p, d.previousRun.clean) })
+func (lm *Manager) loadLogs(d *logDir, batch *loadBatch) {
+	d.loading.pending.Add(int64(len(batch.partitions)))
+	for _, p := range batch.partitions {
+		d.submit(p.Name, func() { lm.loadLog(d, batch, p, d.previousRun.clean) })
 	}
 }
 
 // loadLog opens p's log. If the disk is full, it schedules a retry. Any other error takes p
 // offline.
-func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clean bool) {
+func (lm *Manager) loadLog(d *logDir, batch *loadBatch, p *partition.Partition, clean bool) {
 	if p.IsGone() || lm.workers.stopping.Load() {
 		lm.finishLoad(d)
 		return
 	}
-	err := d.ensureInManifest(a)
+	err := d.ensureInManifest(batch)
 	if err == nil {
 		err = lm.openLog(d, p, clean)
 	}
 	if env.NoSpace(err) && d.shared.Failure() == nil {
-		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, a, p, false) })
+		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, batch, p, false) })
 		return
 	}
 	if err != nil && !errors.Is(err, partition.ErrGone) {
@@ -86,7 +86,12 @@ func (lm *Manager) loadLog(d *logDir, a *loadBatch, p *partition.Partition, clea
 
 // finishLoad decrements d.loading.pending and closes d.loading.done when it reaches zero.
 func (lm *Manager) finishLoad(d *logDir) {
-	if d.loading.pending.Add(-1) == 0 && !lm.workers.stopping.Load() && !d.loading.finished.Swap(true) {
+	pending := d.loading.pending.Add(-1)
+	if pending != 0 || lm.workers.stopping.Load() {
+		return
+	}
+	wasFinished := d.loading.finished.Swap(true)
+	if !wasFinished {
 		close(d.loading.done)
 	}
 }

@@ -31,7 +31,9 @@ func (lm *Manager) locatePartition(
 				"directory.id=%v, "+
 				"which is missing: the location of its newest records is unknown; restore that directory", d.path, m.To)
 		}
-		if listed := d.listed[tp] == id; listed || (ok && (found.Err != nil || found.TopicID == id)) {
+		isListed := d.listed[tp] == id
+		mayBeOnDisk := ok && (found.Err != nil || found.TopicID == id)
+		if isListed || mayBeOnDisk {
 			d.partitionCount++
 			return d, true, d.checkFound(found, ok, id)
 		}
@@ -124,7 +126,8 @@ func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
 // isLog reports whether a directory is more than something whose name looks like a partition's.
 func (d *logDir) isLog(found logdir.PartitionDir) bool {
 	_, listed := d.listed[found.Partition]
-	return listed || found.Err != nil || !found.TopicID.IsZero() || logdir.HasRecords(d.fs, found.Dir)
+	hasTopicIDFile := found.Err != nil || !found.TopicID.IsZero()
+	return listed || hasTopicIDFile || logdir.HasRecords(d.fs, found.Dir)
 }
 
 // makeWay disposes of a log that has the name of a current partition but another topic ID.

@@ -284,7 +284,8 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 	for _, d := range lm.dirs {
 		// A clean marker would hide a machine crash from the next start while producers are not
 		// fenced.
-		if dirty[d.shared] || d.shared.Failure() != nil || (d.lostPower() && !lm.CrashForgotten()) {
+		isRecovering := d.lostPower() && !lm.CrashForgotten()
+		if dirty[d.shared] || d.shared.Failure() != nil || isRecovering {
 			continue
 		}
 		if err := d.WriteCleanMarker(epoch); err != nil {

@@ -77,8 +77,10 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	defer m.mu.Unlock()
 	pending := m.mu.all[p]
 	switch {
-	case (pending == nil && p.LogDir() == to.shared) || (pending != nil && pending.to == to):
-		return
+	case pending == nil && p.LogDir() == to.shared:
+		return // it is there already
+	case pending != nil && pending.to == to:
+		return // it is on its way
 	case pending != nil:
 		pending.cancelled.Store(true)
 	}
@@ -388,9 +390,11 @@ func (d *logDir) hasMoveEntry(p *partition.Partition) bool {
 // maybeAssignDirectory records the directory in which p's files were found, if the metadata names
 // another one or a move list still has an entry for p.
 func (lm *Manager) maybeAssignDirectory(p *partition.Partition, in *logDir, assigned ident.DirectoryID) {
-	if len(lm.config.LogDirs) > 1 && (assigned != in.id || slices.ContainsFunc(lm.dirs, func(d *logDir) bool {
-		return d.hasMoveEntry(p)
-	})) {
+	if len(lm.config.LogDirs) <= 1 {
+		return
+	}
+	listsMove := func(d *logDir) bool { return d.hasMoveEntry(p) }
+	if assigned != in.id || slices.ContainsFunc(lm.dirs, listsMove) {
 		lm.assignDirectory(p, in)
 	}
 }
@@ -501,7 +505,9 @@ func (lm *Manager) recoverMoves() error {
 // deleteMovedLog removes the source files of a partition that has moved to another directory.
 func (lm *Manager) deleteMovedLog(from *logDir, m logdir.Move) error {
 	found, exists := from.found[m.Partition]
-	if from.listed[m.Partition] != m.TopicID && (!exists || found.TopicID != m.TopicID) {
+	isListed := from.listed[m.Partition] == m.TopicID
+	isOnDisk := exists && found.TopicID == m.TopicID
+	if !isListed && !isOnDisk {
 		return nil
 	}
 	delete(from.found, m.Partition)

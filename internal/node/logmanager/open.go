@@ -57,8 +57,9 @@ func (lm *Manager) Load(id logdir.Identity) error {
 // one left. It also does so if the directory is locked or belongs to another broker, because the
 // operator must notice that mistake immediately.
 func (lm *Manager) markDirOffline(path string, cause error) error {
-	if path == lm.metadataLogDirPath() || len(lm.unopened) == len(lm.config.LogDirs)-1 ||
-		errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign) {
+	isLast := len(lm.unopened) == len(lm.config.LogDirs)-1
+	isMistake := errors.Is(cause, env.ErrLocked) || errors.Is(cause, logdir.ErrForeign)
+	if path == lm.metadataLogDirPath() || isLast || isMistake {
 		return cause
 	}
 	lm.previousRun.clean = false

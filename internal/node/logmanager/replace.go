@@ -52,7 +52,10 @@ func (u *Update) ReplacePartition(old *partition.Partition) *partition.Partition
 // leastLoadedDir returns the online directory with the fewest partitions, or nil.
 func (lm *Manager) leastLoadedDir() (least *logDir) {
 	for _, d := range lm.dirs {
-		if d.shared.Failure() == nil && (least == nil || d.partitionCount < least.partitionCount) {
+		if d.shared.Failure() != nil {
+			continue
+		}
+		if least == nil || d.partitionCount < least.partitionCount {
 			least = d
 		}
 	}

@@ -234,10 +234,11 @@ func (s *scrubber) currentFindings() []scrubFinding {
 	defer s.mu.Unlock()
 	s.mu.findings = slices.DeleteFunc(s.mu.findings, func(f scrubFinding) bool {
 		l := f.partition.Log()
-		return f.partition.IsGone() ||
-			(l != nil && !slices.ContainsFunc(l.Segments(), func(info commitlog.SegmentInfo) bool {
-				return info.Base == f.base
-			}))
+		if f.partition.IsGone() {
+			return true
+		}
+		isAffected := func(info commitlog.SegmentInfo) bool { return info.Base == f.base }
+		return l != nil && !slices.ContainsFunc(l.Segments(), isAffected)
 	})
 	return slices.Clone(s.mu.findings)
 }

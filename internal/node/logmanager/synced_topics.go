@@ -95,7 +95,8 @@ func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
 		// The absence of the file is itself information that recovery needs; see Integrity.
-		if d.shared.Failure() != nil || (old == nil && d.lostPower() && t.mu.recovering != nil) {
+		mustStayAbsent := old == nil && d.lostPower() && t.mu.recovering != nil
+		if d.shared.Failure() != nil || mustStayAbsent {
 			continue
 		}
 		next := t.flushUnlistedLocked(old)
@@ -130,7 +131,8 @@ func (t *syncedTopics) flushUnlistedLocked(listed map[ident.TopicID]bool) map[id
 		if !next[p.ID] || listed[p.ID] {
 			continue
 		}
-		if (t.mu.recovering != nil && t.mu.recovering.TopicByID(p.ID) != nil) || p.FlushIfDirty() != nil {
+		isRecovering := t.mu.recovering != nil && t.mu.recovering.TopicByID(p.ID) != nil
+		if isRecovering || p.FlushIfDirty() != nil {
 			delete(next, p.ID)
 		}
 	}

@@ -71,12 +71,8 @@ func (lm *Manager) startWorkers(threads int) {
 	for _, d := range lm.dirs {
 		for range max(threads, 1) {
 			w := &worker{
-				wake: env.NewSignal(),
-				create: func(
-					partitions []*partition.Partition,
-				) {
-					lm.createLogs(d, partitions)
-				},
+				wake:   env.NewSignal(),
+				create: func(partitions []*partition.Partition) { lm.createLogs(d, partitions) },
 			}
 			d.workers = append(d.workers, w)
 			lm.env.Spawn(&lm.workers.running, "log directory", w.run) // ends with stopWorkers

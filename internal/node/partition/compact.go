@@ -16,7 +16,8 @@ var ErrNotCompacted = errors.New("topic's cleanup.policy does not include compac
 // corrupt or pinned by a backup, or if the cluster does not confirm the time now.
 func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlog.CleanableRange, bool, error) {
 	log := p.Log()
-	if log == nil || log.Corruption() != nil || log.Pinned() || !p.Settings().Log.CompactEnabled {
+	canRewrite := log != nil && log.Corruption() == nil && !log.Pinned()
+	if !canRewrite || !p.Settings().Log.CompactEnabled {
 		return commitlog.CleanableRange{}, false, nil
 	}
 	if !p.clusterClock().Confirms(now) {

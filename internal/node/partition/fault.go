@@ -54,7 +54,8 @@ func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
 		return
 	}
 	run, err := replica.CheckBatches(batches, log.EpochAt(offset-1), l.Epoch)
-	if err == nil && run.Bytes > 0 && (run.End > region.Next || run.End <= offset) {
+	endsInRegion := offset < run.End && run.End <= region.Next
+	if err == nil && run.Bytes > 0 && !endsInRegion {
 		err = errors.New("a batch has the wrong base offset")
 	}
 	if err != nil && p.InEpoch(l) { // a leader's log is not truncated

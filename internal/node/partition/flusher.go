@@ -221,8 +221,11 @@ func (f *Flusher) logSyncError(p *Partition, err error) {
 // tryBeginRoundLocked starts a round if one is allowed and reports whether it did. Only one round
 // runs at a time, because a round locks its logs in arbitrary order.
 func (f *Flusher) tryBeginRoundLocked() bool {
-	if f.volume == nil || f.mu.inRound ||
-		(!f.mu.noRoundsUntil.IsZero() && f.env.Clock.Now().Before(f.mu.noRoundsUntil)) {
+	if f.volume == nil || f.mu.inRound {
+		return false
+	}
+	isSuspended := !f.mu.noRoundsUntil.IsZero() && f.env.Clock.Now().Before(f.mu.noRoundsUntil)
+	if isSuspended {
 		return false
 	}
 	f.mu.inRound = true

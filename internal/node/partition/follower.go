@@ -262,7 +262,7 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 			snapshot = r.restart.snapshot
 		}
 		err = log.RestartAt(r.to, snapshot)
-		hw = r.to // KAFKA-9491
+		hw = r.to // it must not stay below the new log start offset (KAFKA-9491)
 	} else {
 		p.offsets.highWatermark.Store(int64(min(hw, r.to)))
 		_, err = log.TruncateTo(r.to, func() error {

@@ -77,8 +77,10 @@ func (p *Partition) Read(r ReadRequest) ReadResult {
 		switch {
 		case r.Replica != nil && p.removals.count.Load() != removalCount:
 			res.Region.Release() // the count must describe the segment that was read
-		case !p.InEpoch(l) || (r.Replica == nil && p.HighWatermark() < res.HighWatermark):
+		case !p.InEpoch(l):
 			res.Region.Release() // the log may have been truncated during the read
+		case r.Replica == nil && p.HighWatermark() < res.HighWatermark:
+			res.Region.Release() // a truncation has lowered the high watermark during the read
 		case err == nil:
 			return res
 		case p.log.Load() == log:

@@ -102,7 +102,9 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 func (p *Partition) continueRestart() {
 	p.mu.Lock()
 	r, log := p.mu.restart, p.Log()
-	if r == nil || r.needsSnapshot() || log == nil || p.checkpointRequest.Load() != nil {
+	isDue := r != nil && !r.needsSnapshot()
+	isLogFree := log != nil && p.checkpointRequest.Load() == nil
+	if !isDue || !isLogFree {
 		p.mu.Unlock()
 		return
 	}

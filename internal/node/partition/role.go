@@ -88,7 +88,8 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if log := p.log.Load(); log.Corruption() == nil && !replica.ContinuesRemote(log, p.RemoteLog()) {
 		return p.suspendLeaderLocked(l), nil
 	}
-	l.Restarting, p.mu.restart = false, nil
+	l.Restarting = false
+	p.mu.restart = nil
 	defer p.leadership.Store(&l)
 	newEpoch := p.mu.leader == nil || p.mu.leader.Epoch() != l.Epoch
 	if newEpoch {
@@ -158,7 +159,8 @@ func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
 	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
 	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
-		n.readable, p.mu.restart = -1, nil
+		n.readable = -1
+		p.mu.restart = nil
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
 	p.mu.Unlock()
@@ -167,7 +169,10 @@ func (p *Partition) BecomeFollower(l Leadership) {
 
 // leadsLocked reports whether this replica is the leader in the epoch that opts expects.
 func (p *Partition) leadsLocked(opts AppendOptions) bool {
-	return p.mu.leader != nil && (opts.ExpectedEpoch == nil || *opts.ExpectedEpoch == p.mu.leader.Epoch())
+	if p.mu.leader == nil {
+		return false
+	}
+	return opts.ExpectedEpoch == nil || *opts.ExpectedEpoch == p.mu.leader.Epoch()
 }
 
 // HighWatermarkCaughtUp reports whether the high watermark has reached the start offset of the

@@ -107,7 +107,8 @@ func (p *Partition) localRetentionEndLocked(now time.Time, limit moldau.Offset) 
 	log := p.Log()
 	remote := p.RemoteLog()
 	s := p.Settings()
-	if log == nil || log.Corruption() != nil || !s.Tier.Enabled || remote.Len() == 0 {
+	hasRemoteCopy := s.Tier.Enabled && remote.Len() > 0
+	if log == nil || log.Corruption() != nil || !hasRemoteCopy {
 		return 0, false
 	}
 	end, err := log.StartAfterDeletion(now, min(limit, p.HighWatermark()), s.localRetention())

@@ -70,7 +70,9 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		total -= s.Bytes
 	}
 	var skipped int64
-	if (len(sealed) > 0 && sealed[0].Base < from) || (len(sealed) == 0 && l.RetentionBytes >= 0) {
+	startsInSealed := len(sealed) > 0 && sealed[0].Base < from
+	needsActiveSize := len(sealed) == 0 && l.RetentionBytes >= 0
+	if startsInSealed || needsActiveSize {
 		first, err := log.Read(from, 0, log.End(), true)
 		if err != nil && !errors.Is(err, commitlog.ErrOutOfRange) { // out of range: deleted meanwhile
 			return err

@@ -154,8 +154,9 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 	if !b.IsTransactional() || p.mu.verifications[id] == nil {
 		return
 	}
+	hasNextEpoch := b.IsControl() && opts.EpochBumped
 	remaining := slices.DeleteFunc(p.mu.verifications[id], func(e verification) bool {
-		return e.epoch < epoch || (e.epoch == epoch && !(b.IsControl() && opts.EpochBumped))
+		return e.epoch < epoch || (e.epoch == epoch && !hasNextEpoch)
 	})
 	p.mu.verifications[id] = remaining
 	if len(remaining) == 0 {

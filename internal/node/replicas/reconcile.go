@@ -16,16 +16,16 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 	m.updating <- struct{}{}
 	defer func() { <-m.updating }()
 	m.image = delta.New
-	c := m.newReconciler(delta.New)
-	c.logs.DependOn(delta.New)
+	rec := m.newReconciler(delta.New)
+	rec.logs.DependOn(delta.New)
 	flushingChanged := m.trackFlushingTopics(delta)
 	topicsDeleted := false
 	for _, step := range delta.Steps(m.self) {
 		switch s := step.(type) {
 		case metadata.BecomeLeader:
-			c.becomeLeader(s)
+			rec.becomeLeader(s)
 		case metadata.BecomeFollower:
-			c.becomeFollower(s)
+			rec.becomeFollower(s)
 		case metadata.SetRemoteLog:
 			if p := m.partitions.Get(s.TopicID, s.Partition); p != nil {
 				p.SetRemoteLog(s.Log)
@@ -34,21 +34,21 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 			m.listener.OnRemoved(s.Topic, s.Partition)
 			m.fetchers.Unfollow(m.partitions.Get(s.TopicID, s.Partition))
 			m.endCopy(m.partitions.Get(s.TopicID, s.Partition))
-			c.logs.DeletePartition(s.TopicID, s.Partition)
+			rec.logs.DeletePartition(s.TopicID, s.Partition)
 		case metadata.TopicDeleted:
 			m.stats.retire(s.Topic)
 			topicsDeleted = true
 		case metadata.Reconfigure:
-			c.reconfigure(s.Resource)
+			rec.reconfigure(s.Resource)
 		}
 	}
 	if topicsDeleted {
 		m.listener.OnTopicsDeleted(delta.New)
 	}
 	if flushingChanged {
-		c.reconfigureInternal()
+		rec.reconfigureInternal()
 	}
-	c.logs.Commit() // not deferred: after a panic it would persist a partial update
+	rec.logs.Commit() // not deferred: after a panic it would persist a partial update
 }
 
 // reconciler holds the state needed while one metadata delta is applied.

@@ -223,9 +223,9 @@ func (r *repairPass) replaceLogs() {
 	if m.repairs.copying == nil {
 		m.repairs.copying = make(map[*partition.Partition]bool)
 	}
-	c := m.newReconciler(m.image)
+	rec := m.newReconciler(m.image)
 	for _, old := range r.replace {
-		p := c.logs.ReplacePartition(old)
+		p := rec.logs.ReplacePartition(old)
 		if p == nil {
 			continue // no directory is online, which stops the broker
 		}
@@ -234,7 +234,7 @@ func (r *repairPass) replaceLogs() {
 		m.repairs.copying[p] = true
 		m.fetchers.Unfollow(old)
 		p.SetRemoteLog(old.RemoteLog())
-		l := c.leadership(p)
+		l := rec.leadership(p)
 		if len(l.Replicas) == 1 {
 			m.logger.Error("the files of a partition's only replica are missing; "+
 				"it continues from tiered storage, and records "+
@@ -242,14 +242,14 @@ func (r *repairPass) replaceLogs() {
 				"partition", p.Name.String(), "remote_log_end", int64(p.RemoteLog().End()))
 		}
 		if l.Leader == m.self { // only without other replicas
-			c.lead(p)
+			rec.lead(p)
 		} else {
 			p.BecomeFollower(l)
 			m.listener.OnFollower(p)
 		}
 		r.keep(p, -1)
 	}
-	c.logs.Commit()
+	rec.logs.Commit()
 }
 
 // endCopy records that p is in sync or has left this broker, and logs the end of the last copy.
@@ -265,7 +265,8 @@ func (m *Manager) endCopy(p *partition.Partition) {
 
 // maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
 func (rec *reconciler) maybeScheduleRepair(p *partition.Partition) {
-	if !rec.isOnline(p) || p.Fault() != nil || rec.m.repairs.copying[p] || rec.m.logs.HasDamagedCopy(p) {
+	isFaulty := !rec.isOnline(p) || p.Fault() != nil
+	if isFaulty || rec.m.repairs.copying[p] || rec.m.logs.HasDamagedCopy(p) {
 		rec.m.ScheduleRepair(p)
 	}
 }

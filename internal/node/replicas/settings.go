@@ -17,8 +17,8 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 		return s
 	}
 	s := rec.m.resolveSettings(rec.im, topic, rec.brokerConfig())
-	if ident.IsInternalTopic(topic) && len(rec.m.flushingTopics) > 0 &&
-		rec.im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"] == "" {
+	followsUserTopics := ident.IsInternalTopic(topic) && flushOverride(rec.im, topic) == ""
+	if followsUserTopics && len(rec.m.flushingTopics) > 0 {
 		s.FlushMessages = 1
 	}
 	if t := rec.im.Topic(topic); t != nil {
@@ -28,6 +28,11 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 	return s
 }
 
+// flushOverride returns the topic's own value of flush.messages, or "" if it has none.
+func flushOverride(im *metadata.Image, topic string) string {
+	return im.Config(metadata.Resource{Type: schema.TopicResource, Name: topic})["flush.messages"]
+}
+
 // trackFlushingTopics updates flushingTopics, and reports whether it became empty or ceased to be.
 // A coordinator serves transactions on topics of which its broker has no replica, so all topics
 // count.
@@ -35,7 +40,7 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 	wasFlushing := len(m.flushingTopics) > 0
 	bySetting := map[string]bool{} // by the topic's override, which is "" for most topics
 	flushes := func(name string) bool {
-		setting := delta.New.Config(metadata.Resource{Type: schema.TopicResource, Name: name})["flush.messages"]
+		setting := flushOverride(delta.New, name)
 		if _, ok := bySetting[setting]; !ok {
 			bySetting[setting] = m.config.Topic(delta.New, name).FlushMessages == 1
 		}
@@ -48,7 +53,8 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 			delete(m.flushingTopics, name)
 		}
 	}
-	return len(m.flushingTopics) > 0 != wasFlushing
+	isFlushing := len(m.flushingTopics) > 0
+	return isFlushing != wasFlushing
 }
 
 // reconfigureInternal recomputes the settings of the internal topics, which flush every write as
