@@ -40,8 +40,10 @@ func (r CleanableRange) Overdue(now time.Time, maxLagMs int64) bool {
 // none, and a tombstone must take effect in time (KIP-354).
 func (l *Log) isActiveSegmentOverdue(now time.Time) bool {
 	cfg, v := l.cfg.Load(), l.view.Load()
-	return cfg.CompactEnabled && v.tail.end().pos > 0 &&
-		CleanableRange{Oldest: v.active().firstTimestamp}.Overdue(now, cfg.MaxCompactionLagMs)
+	if !cfg.CompactEnabled || v.tail.end().pos == 0 {
+		return false
+	}
+	return CleanableRange{Oldest: v.active().firstTimestamp}.Overdue(now, cfg.MaxCompactionLagMs)
 }
 
 // FirstDirty returns the first offset that has not been compacted, for the caller to checkpoint. It

@@ -52,7 +52,10 @@ func (c *cleanedSegment) isUnchanged() bool {
 
 // add appends kept, the retained part of original. kept may be nil.
 func (c *cleanedSegment) add(kept, original record.Batch) error {
-	if !c.created && !(len(c.old) == 1 && len(kept) == len(original) && &kept[0] == &original[0]) {
+	// A group of one segment needs no new file until a batch changes.
+	isUnchanged := len(kept) == len(original) && &kept[0] == &original[0]
+	needsFile := len(c.old) != 1 || !isUnchanged
+	if needsFile && !c.created {
 		if err := c.create(); err != nil {
 			return err
 		}

@@ -477,11 +477,12 @@ func (c *Compaction) groupLen() (int, error) {
 		if err != nil {
 			return 0, wrapSegmentError(s, 0, err)
 		}
-		size = size + s.size
-		offsets = offsets + o + offsetEntryLen
-		times = times + t + timeEntryLen
-		if n > 0 && (size > c.cfg.SegmentBytes || s.next-1-first.base > MaxRelativeOffset ||
-			max(offsets, times) > c.cfg.IndexBytesMax) {
+		size += s.size
+		offsets += o + offsetEntryLen
+		times += t + timeEntryLen
+		filesFit := size <= c.cfg.SegmentBytes && max(offsets, times) <= c.cfg.IndexBytesMax
+		offsetsFit := s.next-1-first.base <= MaxRelativeOffset
+		if n > 0 && (!filesFit || !offsetsFit) {
 			return n, nil
 		}
 	}
@@ -627,7 +628,8 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	if !c.txns.onControlBatch(b) {
 		return false, false
 	}
-	discard = b.HasDeleteHorizon() && c.horizonPassed(b) && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
+	isExpired := b.HasDeleteHorizon() && c.horizonPassed(b)
+	discard = isExpired && b.LastOffset() < c.prevFirstDirty && !c.keepMarkers
 	if discard {
 		c.removedDeletionsEnd = b.LastOffset() + 1
 	}
@@ -670,7 +672,9 @@ func (c *Compaction) mustRetainBatch(b record.Batch) bool {
 	if before := c.l.EpochAt(b.BaseOffset() - 1); before != ident.NoEpoch && before < b.LeaderEpoch() {
 		return true
 	}
-	if b.LastOffset()+1 == c.end || (c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end) {
+	endsPass := b.LastOffset()+1 == c.end
+	endsGroup := c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end
+	if endsPass || endsGroup {
 		return true
 	}
 	last, live := c.lastBatches[b.ProducerID()]

@@ -201,8 +201,8 @@ func partialBatchHeader(
 		return nil, false, err
 	}
 	h = record.Batch(w)
-	plausible := h.Magic() == 2 && h.LastOffsetDelta() >= 0 && !validator.isImplausible(h) &&
-		h.LastOffset()-validator.base <= MaxRelativeOffset
+	isWellFormed := h.Magic() == 2 && h.LastOffsetDelta() >= 0
+	plausible := isWellFormed && !validator.isImplausible(h) && h.LastOffset()-validator.base <= MaxRelativeOffset
 	return h, plausible && int64(h.Size()) > size-at, nil
 }
 

@@ -73,7 +73,10 @@ func (l *Log) readCopy(at moldau.Offset, bytesMax int) ([]byte, error) {
 func (l *Log) noteTruncation(to moldau.Offset) {
 	for {
 		lowest := l.lowestTruncation.Load()
-		if (lowest != nil && *lowest <= to) || l.lowestTruncation.CompareAndSwap(lowest, &to) {
+		if lowest != nil && *lowest <= to {
+			return
+		}
+		if l.lowestTruncation.CompareAndSwap(lowest, &to) {
 			return
 		}
 	}

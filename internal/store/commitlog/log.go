@@ -321,9 +321,9 @@ func (l *Log) shouldRoll(v *view, end boundary, b record.Batch, now time.Time) b
 	if s.firstTimestamp >= 0 && b.MaxTimestamp() >= 0 {
 		ageMs = int64(b.MaxTimestamp() - s.firstTimestamp)
 	}
-	return end.pos+int64(len(b)) > cfg.SegmentBytes ||
-		ageMs > cfg.rollMs()-cfg.jitter(l.partition, s.base) ||
-		s.isIndexFull(cfg.IndexBytesMax)
+	isFull := end.pos+int64(len(b)) > cfg.SegmentBytes
+	isOld := ageMs > cfg.rollMs()-cfg.jitter(l.partition, s.base)
+	return isFull || isOld || s.isIndexFull(cfg.IndexBytesMax)
 }
 
 // roll seals the active segment and creates an empty one at base. base is the log end offset, or

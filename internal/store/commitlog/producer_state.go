@@ -207,8 +207,9 @@ func (p *producer) checkMarker(b record.Batch, transactionV2 bool) error {
 	if err != nil {
 		return err
 	}
-	otherTxnOpen := p.txnStart != noOffset &&
-		(b.ProducerEpoch() == p.epoch || (m.Commit && b.ProducerEpoch() > p.epoch+1))
+	isForEarlierTxn := b.ProducerEpoch() == p.epoch
+	commitsLaterTxn := m.Commit && b.ProducerEpoch() > p.epoch+1
+	otherTxnOpen := p.txnStart != noOffset && (isForEarlierTxn || commitsLaterTxn)
 	if b.ProducerEpoch() < p.epoch || (transactionV2 && otherTxnOpen) {
 		return fmt.Errorf("%w: marker has %d, newest %d", ErrStaleProducerEpoch, b.ProducerEpoch(), p.epoch)
 	}

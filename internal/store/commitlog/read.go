@@ -305,7 +305,8 @@ func (r *readBuffer) walkHeaders(s *segment, pos int64, end boundary, fn func(po
 			window, at = b, pos
 		}
 		h := record.Batch(window[pos-at : pos-at+record.HeaderLen])
-		if h.Magic() != 2 || h.Size() < record.HeaderLen || int64(h.Size()) > end.pos-pos || h.BaseOffset() < s.base {
+		hasValidSize := h.Size() >= record.HeaderLen && int64(h.Size()) <= end.pos-pos
+		if h.Magic() != 2 || !hasValidSize || h.BaseOffset() < s.base {
 			return fmt.Errorf("segment %d at byte %d: invalid batch header; the index or the segment is invalid: %w",
 				s.base, pos, ErrCorrupt)
 		}

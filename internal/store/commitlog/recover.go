@@ -349,7 +349,9 @@ func (r *recoverer) reconcileResumePoints() error {
 		return nil
 	}
 	err := r.l.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1])
-	if err != nil || r.l.resumeExtent.Load() != nil || r.clean || r.shutdownKind == ShutdownKilled {
+	wereRemoved := r.l.resumeExtent.Load() == nil
+	mayHaveLostPower := !r.clean && r.shutdownKind != ShutdownKilled
+	if err != nil || !wereRemoved || !mayHaveLostPower {
 		return err
 	}
 	return r.l.fsys.SyncDir(r.l.dir)

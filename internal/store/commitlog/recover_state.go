@@ -195,7 +195,8 @@ func (l *Log) loadProducers(
 	begin := l.producers.end
 	for i, s := range segs {
 		rebuild := s.base >= from
-		if !rebuild && (s.size == 0 || (i+1 < len(segs) && segs[i+1].base <= begin)) {
+		precedesSnapshot := i+1 < len(segs) && segs[i+1].base <= begin
+		if !rebuild && (s.size == 0 || precedesSnapshot) {
 			continue
 		}
 		if s.base > begin && l.corruption == nil && !slices.Contains(l.snapshots, s.base) {

@@ -74,8 +74,11 @@ func (l *Log) BytesSinceResumePoint() int64 {
 func (l *Log) ResumePoint(intervalBytes int64) *ResumePoint {
 	v, before := l.view.Load(), l.resumeExtent.Load()
 	s, end := v.active(), v.tail.end()
-	if l.checkWritable() != nil || l.NeedsCreate() ||
-		before.uncoveredBytes(s, end) < intervalBytes*int64(1+len(l.producers.byID)/producersPerInterval) {
+	if l.checkWritable() != nil || l.NeedsCreate() {
+		return nil
+	}
+	thresholdBytes := intervalBytes * int64(1+len(l.producers.byID)/producersPerInterval)
+	if before.uncoveredBytes(s, end) < thresholdBytes {
 		return nil
 	}
 	aborted, err := s.loadAborted()
@@ -169,8 +172,12 @@ func (l *Log) addResumeSection(p *ResumePoint) error {
 // trusted once the recovery point passed it. The index entries can also differ, for example after
 // index.interval.bytes changed.
 func (l *Log) keepResumePointsIfValid(found *resumeState, s *segment) error {
-	if found == nil || found.base != s.base || found.next > s.next || found.checkAborted(s) != nil ||
-		!hasPrefix(s.offsets.mem.Load(), found.offsets) || !hasPrefix(s.times.mem.Load(), found.times) {
+	isInSegment := found != nil && found.base == s.base && found.next <= s.next
+	if !isInSegment || found.checkAborted(s) != nil {
+		return l.removeResumePoints()
+	}
+	indexesMatch := hasPrefix(s.offsets.mem.Load(), found.offsets) && hasPrefix(s.times.mem.Load(), found.times)
+	if !indexesMatch {
 		return l.removeResumePoints()
 	}
 	l.resumeExtent.Store(&resumeExtent{found.base, found.pos, len(found.offsets), len(found.times),

@@ -102,7 +102,9 @@ func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
 		return false, l.poisonUnlessTransient(wrapNoFiles(err))
 	}
 	firstAppendMs := max(s.createdMs, min(int64(s.firstTimestamp), s.modifiedMs)) // an estimate
-	if !expired && r.Bytes != 0 && now.UnixMilli()-firstAppendMs <= cfg.SegmentMs-cfg.jitter(l.partition, s.base) {
+	isRetained := !expired && r.Bytes != 0
+	isYoung := now.UnixMilli()-firstAppendMs <= cfg.SegmentMs-cfg.jitter(l.partition, s.base)
+	if isRetained && isYoung {
 		return false, nil
 	}
 	err = l.sealActive(now)
@@ -220,7 +222,8 @@ func (r Retention) isExpired(s *segment, now time.Time) (bool, error) {
 // futureTimestamp returns RetentionResult.FutureTimestamp for the unexpired segment s.
 func (r Retention) futureTimestamp(s *segment, now time.Time) moldau.Timestamp {
 	ts := s.maxTimestamp.Load()
-	if r.Ms < 0 || s.futureReported || ts <= now.UnixMilli() || now.UnixMilli()-s.createdMs <= r.Ms {
+	isOverdue := r.Ms >= 0 && now.UnixMilli()-s.createdMs > r.Ms
+	if !isOverdue || s.futureReported || ts <= now.UnixMilli() {
 		return 0
 	}
 	return moldau.Timestamp(ts)

@@ -59,13 +59,16 @@ func (s *segment) loadActive(sc *scanner) error {
 	}
 	const indexLimit = math.MaxInt32
 	offsets, err := s.offsets.load(s.fsys, indexLimit, func(before, e offsetEntry, first bool) bool {
-		return e.pos > 0 && int64(e.pos) < s.size && e.rel >= 0 && (first || (e.rel > before.rel && e.pos > before.pos))
+		isInSegment := e.pos > 0 && int64(e.pos) < s.size && e.rel >= 0
+		ascends := first || (e.rel > before.rel && e.pos > before.pos)
+		return isInSegment && ascends
 	})
 	if err != nil {
 		return err
 	}
 	times, err := s.times.load(s.fsys, indexLimit, func(before, e timeEntry, first bool) bool {
-		return e.rel >= 0 && e.ts >= 0 && (first || (e.ts > before.ts && e.rel > before.rel))
+		ascends := first || (e.ts > before.ts && e.rel > before.rel)
+		return e.rel >= 0 && e.ts >= 0 && ascends
 	})
 	if err != nil {
 		return err

@@ -124,7 +124,8 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id ident.To
 		return 0
 	}
 	p := b[entryHead : entryHead+int(n)]
-	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || (p[0] != addOp && p[0] != removeOp) {
+	isKnownOp := p[0] == addOp || p[0] == removeOp
+	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || !isKnownOp {
 		return 0
 	}
 	tp := moldau.TopicPartition{Topic: string(p[entryFixed:]), Partition: int32(binary.BigEndian.Uint32(p[1:]))}

@@ -105,8 +105,8 @@ func (d *Directory) PurgeDeleted() error {
 // IsDeletedDirOf reports whether name is one that DeletePartition gives to the directory of tp.
 func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
 	pattern := deletedName(tp, ident.UUID{})
-	return isDeletedName(name) && len(name) == len(pattern) &&
-		strings.HasPrefix(pattern, name[:strings.LastIndexByte(name, '.')+1])
+	beforeUUID := name[:strings.LastIndexByte(name, '.')+1]
+	return isDeletedName(name) && len(name) == len(pattern) && strings.HasPrefix(pattern, beforeUUID)
 }
 
 // isDeletedName reports whether name has the full format of deletedName, not just its suffix.

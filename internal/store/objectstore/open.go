@@ -45,16 +45,18 @@ func ParseURL(rawURL string) (Location, error) {
 		// The URL is not quoted, because it may contain a secret.
 		return Location{}, errors.New("invalid object store URL: " + forms + ", without credentials or parameters")
 	}
+	isLocalFile := u.Scheme == "file" && (u.Host == "" || u.Host == "localhost")
+	isBucket := u.Scheme == "s3" && u.Host != "" && u.Port() == ""
 	switch prefix := strings.Trim(u.Path, "/"); {
-	case u.Scheme == "file" && (u.Host == "" || u.Host == "localhost") && prefix != "":
+	case isLocalFile && prefix != "":
 		path := filepath.FromSlash(u.Path)
 		if filepath.VolumeName(path[1:]) != "" { // file:///C:/data
 			path = path[1:]
 		}
 		return Location{Path: filepath.Clean(path)}, nil
-	case u.Scheme == "s3" && u.Host != "" && u.Port() == "" && prefix == "":
+	case isBucket && prefix == "":
 		return Location{Bucket: u.Host}, nil
-	case u.Scheme == "s3" && u.Host != "" && u.Port() == "" && checkKey(prefix) == nil:
+	case isBucket && checkKey(prefix) == nil:
 		return Location{Bucket: u.Host, Path: prefix + "/"}, nil
 	}
 	return Location{}, fmt.Errorf("invalid object store URL %q: %s", rawURL, forms)

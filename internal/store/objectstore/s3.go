@@ -103,8 +103,9 @@ func parseEndpoint(endpoint string) (*url.URL, error) {
 		endpoint = "https://" + endpoint
 	}
 	u, err := url.Parse(strings.TrimSuffix(endpoint, "/"))
-	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" || u.User != nil ||
-		u.RequestURI() != "/" {
+	isHTTP := err == nil && (u.Scheme == "http" || u.Scheme == "https")
+	isOnlyHost := isHTTP && u.Host != "" && u.User == nil && u.RequestURI() == "/"
+	if !isOnlyHost {
 		// The endpoint is not quoted, because it may contain a secret.
 		return nil, errors.New("invalid S3 endpoint: use https://HOST:PORT or http://HOST:PORT, " +
 			"without a path or credentials")
@@ -126,8 +127,8 @@ func (s *S3) Put(ctx context.Context, key string, r io.ReaderAt, size int64) err
 	for attempt := 1; ; attempt++ {
 		// MinIO may deny a write while a concurrent delete removes the last object of its folder.
 		err := s.upload(ctx, key, r, size, checksum)
-		if !errors.Is(err, ErrPermission) || attempt == deniedPutAttempts ||
-			env.Sleep(ctx, s.clock, deniedPutBackoff) != nil {
+		mayRetry := errors.Is(err, ErrPermission) && attempt < deniedPutAttempts
+		if !mayRetry || env.Sleep(ctx, s.clock, deniedPutBackoff) != nil {
 			return s.wrap("put", key, err)
 		}
 	}

@@ -93,6 +93,7 @@ func (c *credentialChain) Retrieve() (credentials.Value, error) {
 func (c *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
 	value, source, err := c.find()
 	now := c.clock.Now()
+	isExpired := !c.current.Expiration.IsZero() && !c.current.Expiration.After(now)
 	switch {
 	case err == nil:
 		c.current = value
@@ -101,7 +102,7 @@ func (c *credentialChain) RetrieveWithCredContext(*credentials.CredContext) (cre
 			c.refreshAt = now.Add(value.Expiration.Sub(now) / 2)
 		}
 		c.sourceName.Store(source)
-	case c.current.AccessKeyID != "" && (c.current.Expiration.IsZero() || c.current.Expiration.After(now)):
+	case c.current.AccessKeyID != "" && !isExpired:
 		c.refreshAt = now.Add(refreshBackoff)
 	case errors.As(err, new(*url.Error)):
 		return value, credentialError{fmt.Errorf("%w: cannot get credentials from %s: %v", ErrUnavailable, source, err)}
@@ -167,8 +168,10 @@ func (c *credentialChain) readProfile(request *credentials.CredContext) (credent
 // no default section. The library has no error values for the first and the last.
 func isProfileAbsent(err error) bool {
 	_, homeErr := os.UserHomeDir()
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) ||
-		(homeErr != nil && err.Error() == homeErr.Error()) || err.Error() == `section "default" does not exist`
+	noHome := homeErr != nil && err.Error() == homeErr.Error()
+	noFile := errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission)
+	noSection := err.Error() == `section "default" does not exist`
+	return noHome || noFile || noSection
 }
 
 // outageTransport converts the temporary failures of a credential service to network errors, so
@@ -177,8 +180,11 @@ type outageTransport struct{ next http.RoundTripper }
 
 func (t outageTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	response, err := t.next.RoundTrip(request)
-	if err == nil && (response.StatusCode >= 500 || response.StatusCode == http.StatusTooManyRequests) {
+	if err != nil {
+		return response, err
+	}
+	if response.StatusCode >= 500 || response.StatusCode == http.StatusTooManyRequests {
 		return nil, errors.Join(errors.New(response.Status), response.Body.Close())
 	}
-	return response, err
+	return response, nil
 }

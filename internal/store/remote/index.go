@@ -148,7 +148,7 @@ func (ix *Index) check(s schema.RemoteSegment) error {
 		if c.Len < record.HeaderLen || c.End <= end || c.End > s.End {
 			return fmt.Errorf("invalid chunk of %d bytes that ends at offset %d", c.Len, c.End)
 		}
-		bytes = bytes + int64(c.Len)
+		bytes += int64(c.Len)
 		end = c.End
 		maxTimestamp = max(maxTimestamp, c.MaxTimestamp)
 	}

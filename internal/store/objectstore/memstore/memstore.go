@@ -184,7 +184,8 @@ func (s *Store) Get(ctx context.Context, key string, offset, length int64) (io.R
 	var data []byte
 	err := s.do(ctx, Op{Kind: "get", Key: key, Offset: offset, Length: length}, func() (err error) {
 		data, err = s.bucket.get(key)
-		if err == nil && (offset < 0 || length < 0 || length > int64(len(data))-offset) {
+		isInRange := offset >= 0 && length >= 0 && length <= int64(len(data))-offset
+		if err == nil && !isInRange {
 			err = fmt.Errorf("%w: it has %d bytes", objectstore.ErrRange, len(data))
 		}
 		return err

@@ -190,8 +190,8 @@ func testFailedSource(t *testing.T, s objectstore.Store) {
 			if source.remaining >= 0 && err == nil { // the store reads only once
 				continue
 			}
-			if err == nil || errors.Is(err, objectstore.ErrUnavailable) ||
-				(cause == failure && !errors.Is(err, failure)) {
+			hidesCause := cause == failure && !errors.Is(err, failure)
+			if err == nil || errors.Is(err, objectstore.ErrUnavailable) || hidesCause {
 				t.Errorf("Put with %q after %d bytes: %v", cause, failAfter, err)
 			}
 			expectMissing(t, s, key)
