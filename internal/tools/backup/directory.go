@@ -121,8 +121,13 @@ func (d directoryDraft) create(_ context.Context, name string) (draftFile, error
 func (d directoryDraft) reuse(_ context.Context, id string, f File) bool {
 	from := d.repo.Path(path.Join(id, f.Name))
 	info, err := d.fsys.Stat(from)
-	return err == nil && info.Size() == f.Bytes &&
-		d.fsys.MkdirAll(d.Path(path.Dir(f.Name))) == nil && d.fsys.Link(from, d.Path(f.Name)) == nil
+	if err != nil || info.Size() != f.Bytes {
+		return false
+	}
+	if err := d.fsys.MkdirAll(d.Path(path.Dir(f.Name))); err != nil {
+		return false
+	}
+	return d.fsys.Link(from, d.Path(f.Name)) == nil
 }
 
 func (d directoryDraft) finishDir(dir string) error {

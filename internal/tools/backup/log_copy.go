@@ -195,7 +195,8 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 	name := l.path(f.Name)
 	kept, ok := l.sealed[name]
 	old, has := l.t.reuse[l.p.TopicID+" "+name]
-	if !ok && has && *old.Source == *source && l.t.draft.reuse(ctx, l.t.previousID, old) {
+	isReusable := !ok && has && *old.Source == *source
+	if isReusable && l.t.draft.reuse(ctx, l.t.previousID, old) {
 		kept = sealedFile{old, true}
 		ok = true
 		l.sealed[name] = kept

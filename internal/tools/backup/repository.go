@@ -129,7 +129,8 @@ const idLayout = "20060102T150405Z"
 func isAssignedID(id string) bool {
 	stem, count, hasCount := strings.Cut(id, "-")
 	_, err := time.Parse(idLayout, stem)
-	return err == nil && (!hasCount || (len(count) == len("002") && strings.Trim(count, "0123456789") == ""))
+	isThreeDigits := len(count) == 3 && strings.Trim(count, "0123456789") == ""
+	return err == nil && (!hasCount || isThreeDigits)
 }
 
 // List returns the IDs of the finished backups in a repository: first those that an operator has

@@ -32,7 +32,8 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		c := &runningCluster{env: o.Env, transport: o.Transport}
 		err := c.takeSnapshot(ctx)
 		late := !o.Env.Clock.Now().Before(deadline)
-		if err == nil && (late || !slices.ContainsFunc(c.state.logs, func(l sourceLog) bool { return l.Temporary })) {
+		mayImprove := func(l sourceLog) bool { return l.Temporary }
+		if err == nil && (late || !slices.ContainsFunc(c.state.logs, mayImprove)) {
 			return c, nil
 		}
 		c.close()

@@ -165,7 +165,8 @@ func (s *stoppedBroker) locatePartitions() error {
 		}
 		for _, p := range parts {
 			topic := s.state.image.Topic(p.Partition.Topic)
-			if topic != nil && (p.TopicID == topic.ID || (p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "")) {
+			isFallback := p.TopicID.IsZero() && s.partitionDirs[p.Partition] == "" // until one has the topic's ID
+			if topic != nil && (p.TopicID == topic.ID || isFallback) {
 				s.partitionDirs[p.Partition] = p.Dir
 			}
 		}

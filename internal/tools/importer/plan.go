@@ -266,8 +266,9 @@ func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 func (s sourceLogs) strays(c *sourceCluster) (list []Skipped) {
 	for tp, found := range s.found {
 		t := c.image.Topic(tp.Topic)
-		if t != nil && int(tp.Partition) < len(t.Partitions) && found.Err == nil &&
-			(found.TopicID == t.ID || found.TopicID.IsZero()) {
+		isInMetadata := t != nil && int(tp.Partition) < len(t.Partitions)
+		isSameTopic := isInMetadata && (found.TopicID == t.ID || found.TopicID.IsZero())
+		if isSameTopic && found.Err == nil {
 			continue
 		}
 		list = append(list, Skipped{"directory", found.Dir, strayReason(found, t)})
@@ -390,8 +391,8 @@ func partitionSkipReason(
 // is in the ISR, is an eligible leader replica because it left the ISR at shutdown (KIP-966), or is
 // the only replica.
 func hasAllCommitted(reg *metadata.Partition, node ident.BrokerID) bool {
-	return slices.Contains(reg.ISR, node) || slices.Contains(reg.ReassignmentAndELR().ELR, node) ||
-		len(reg.Replicas) == 1
+	isEligible := slices.Contains(reg.ReassignmentAndELR().ELR, node)
+	return slices.Contains(reg.ISR, node) || isEligible || len(reg.Replicas) == 1
 }
 
 // planPartition lists the files to import for one log. After an unclean shutdown it includes the

@@ -164,13 +164,15 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		}
 		v.add(Finding{kind, s.Path, st.From, st.To, st.Offset, st.Next, st.Reason, st.Epoch})
 	}
+	endsInDamage := len(bad) > 0 && bad[len(bad)-1].To >= s.Size
+	// Compaction leaves gaps, and so does a roll for an offset that does not fit the segment's index.
+	mayHaveGap := v.o.Compacted || next-end > commitlog.MaxRelativeOffset
 	switch {
 	case last:
 	case end > next:
 		v.add(Finding{CorruptData, s.Path, s.Size, s.Size, next, next,
 			fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
-	case end < next && (len(bad) == 0 || bad[len(bad)-1].To < s.Size) && !v.o.Compacted &&
-		next-end <= commitlog.MaxRelativeOffset:
+	case end < next && !endsInDamage && !mayHaveGap:
 		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next,
 			fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
 	}
@@ -235,8 +237,11 @@ func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker
 
 // checkEpoch compares a batch with the leader epoch checkpoint. It reports only the first mismatch.
 func (v *logVerifier) checkEpoch(b record.Batch) {
-	if v.epochMismatch || v.epochsErr != nil || b.LeaderEpoch() < 0 || b.LastOffset() < v.o.LogStart ||
-		!v.isTrusted(b.LastOffset()+1) {
+	if v.epochMismatch || v.epochsErr != nil {
+		return
+	}
+	isInCheckpoint := b.LeaderEpoch() >= 0 && b.LastOffset() >= v.o.LogStart && v.isTrusted(b.LastOffset()+1)
+	if !isInCheckpoint {
 		return
 	}
 	if at := max(v.o.LogStart, b.BaseOffset()); epochAt(v.epochs, at) != b.LeaderEpoch() {

@@ -178,7 +178,11 @@ func (p *Partition) findNewObjects(ctx context.Context, store objectstore.Store)
 // the highest partition count is among the most recent.
 func (t *Topic) describe() {
 	for _, p := range t.Partitions {
-		if m := p.Manifest; m != nil && (t.Description == nil || m.Partitions > t.Description.Partitions) {
+		m := p.Manifest
+		if m == nil {
+			continue
+		}
+		if t.Description == nil || m.Partitions > t.Description.Partitions {
 			t.Description = m
 		}
 	}

@@ -122,8 +122,8 @@ func (v Verifier) Verify(ctx context.Context, logs []Log) (Report, error) {
 		if p := stored[l.Partition]; p != nil && !l.ReadOnly {
 			if message, _ := p.manifestProblem(l); message == "" {
 				objects, bytes := p.unreferenced(l)
-				r.Unreferenced = r.Unreferenced + objects
-				r.UnreferencedBytes = r.UnreferencedBytes + bytes
+				r.Unreferenced += objects
+				r.UnreferencedBytes += bytes
 			}
 		}
 	}
