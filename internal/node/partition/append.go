@@ -55,7 +55,7 @@ func (p *Partition) AppendWith(
 	if code == errcode.OutOfOrderSequenceNumber {
 		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
 	}
-	if err != nil && code == errcode.KafkaStorageError && n.readable != 0 { // this append took the partition offline
+	if err != nil && code == errcode.KafkaStorageError && n.stateChanged { // this append took the partition offline
 		p.flusher.logger.Error("append failed; partition is offline", "partition", p.Name.String(), "error", err)
 	}
 	p.notify(n)

@@ -150,7 +150,7 @@ func (p *Partition) handleFetchLocked(
 	}
 	n := p.publishOffsetsLocked(max(p.HighWatermark(), hw))
 	if start > pos.LogStart {
-		n.readable = -1 // wake fetches that are now out of range (W-45)
+		n.stateChanged = true // wake fetches that are now out of range (W-45)
 	}
 	return a, n
 }
@@ -277,7 +277,7 @@ func (p *Partition) truncateLocked(r *CheckpointRequest) (n notifications, err e
 	}
 	// Any other error has left the log unchanged. The next fetch finds the divergence again.
 	n = p.publishOffsetsLocked(max(log.Start(), min(hw, log.End())))
-	n.readable = -1
+	n.stateChanged = true
 	p.scheduleFlushLocked(p.settings.Load().flushInterval()) // raises the recovery point again
 	return n, nil
 }

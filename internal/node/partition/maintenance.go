@@ -49,7 +49,7 @@ func (p *Partition) publishLogStartLocked() notifications {
 	} else {
 		n = p.publishOffsetsLocked(p.HighWatermark())
 	}
-	n.readable = -1 // wake fetches that are now out of range (W-45)
+	n.stateChanged = true // wake fetches that are now out of range (W-45)
 	return n
 }
 

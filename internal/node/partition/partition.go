@@ -234,7 +234,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 			p.notifyFault()
 		}
 		p.signalLoadedLocked()
-		n.readable = -1
+		n.stateChanged = true
 	}
 	p.mu.Unlock()
 	p.notify(n)
@@ -264,7 +264,7 @@ func (p *Partition) failLocked(cause error) notifications {
 	p.mu.failure = cause
 	p.notifyFault()
 	p.cancelFlushLocked()
-	return notifications{done: p.mu.waiting.popAll(), code: errcode.KafkaStorageError, readable: -1}
+	return notifications{done: p.mu.waiting.popAll(), code: errcode.KafkaStorageError, stateChanged: true}
 }
 
 // MarkGone permanently stops the partition and fails its waiters. It returns the log, if one was
@@ -277,7 +277,7 @@ func (p *Partition) MarkGone() *commitlog.Log {
 		p.signalLoadedLocked()
 	}
 	p.mu.leader = nil
-	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, readable: -1}
+	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, stateChanged: true}
 	log := p.log.Load()
 	p.cancelFlushLocked()
 	p.mu.Unlock()
@@ -416,8 +416,8 @@ func (p *Partition) unavailableCode() errcode.Code {
 type notifications struct {
 	done []waiter // waiters to complete with code
 	code errcode.Code
-	// readable is negative if the partition's state has changed, which wakes all fetches.
-	readable int
+	// stateChanged wakes all fetches, because their results may have changed without new records.
+	stateChanged bool
 	// committed and appended are the bytes that became readable for consumers and for followers. A
 	// negative value wakes those fetches regardless of their minimum.
 	committed, appended int
@@ -430,7 +430,7 @@ func (p *Partition) notify(n notifications) {
 		w.Committed(w.index, n.code)
 	}
 	switch {
-	case n.readable != 0:
+	case n.stateChanged:
 		p.watchers.mark(-1, -1)
 	case n.committed != 0 || n.appended != 0:
 		p.watchers.mark(n.committed, n.appended)

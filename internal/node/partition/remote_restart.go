@@ -94,7 +94,12 @@ func (p *Partition) suspendLeaderLocked(l Leadership) notifications {
 	p.mu.leader = nil
 	p.mu.verifications = nil
 	p.mu.discardedTail = true
-	return notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower, readable: -1, restart: true}
+	return notifications{
+		done:         p.mu.waiting.popAll(),
+		code:         errcode.NotLeaderOrFollower,
+		stateChanged: true,
+		restart:      true,
+	}
 }
 
 // continueRestart starts step 2 or 3 of the pending restart, if it can take one. The caller must

@@ -104,7 +104,7 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	p.applyRemoteStartLocked()
 	n.appended = -1 // a follower that has left the ISR can only return by a new read
 	if newEpoch {
-		n.readable = -1 // wake fetches in the old epoch so that they are fenced (W-45)
+		n.stateChanged = true // wake fetches in the old epoch so that they are fenced (W-45)
 	}
 	return n, nil
 }
@@ -159,7 +159,7 @@ func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
 	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
 	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
-		n.readable = -1
+		n.stateChanged = true
 		p.mu.restart = nil
 	}
 	p.mu.leader, p.mu.verifications = nil, nil
