@@ -59,36 +59,26 @@ type corruptionCase struct {
 
 var corruptionCases = []corruptionCase{
 	{"bit flip midway", func(w *harness, b []byte) []byte { b[w.sizeOf(1)+200] ^= 1; return b }, 1, true},
-	{"size flipped to more than is left", func(
-		w *harness, b []byte,
-	) []byte {
+	{"size flipped to more than is left", func(w *harness, b []byte) []byte {
 		b[w.sizeOf(1)+8] ^= 1
 		return b
 	}, 1, false},
-	{"size flipped to less than a header", func(
-		w *harness, b []byte,
-	) []byte {
+	{"size flipped to less than a header", func(w *harness, b []byte) []byte {
 		clear(b[w.sizeOf(1)+8 : w.sizeOf(1)+12])
 		return b
 	}, 1, false},
 	{"size flipped by a little", func(w *harness, b []byte) []byte { b[w.sizeOf(1)+11] ^= 1; return b }, 1, false},
 	{"magic", func(w *harness, b []byte) []byte { b[w.sizeOf(2)+16] = 1; return b }, 2, false},
 	{"offset flipped (KAFKA-3955)", func(w *harness, b []byte) []byte { b[w.sizeOf(2)+7] = 3; return b }, 2, false},
-	{"512 bytes of zeros midway", func(
-		w *harness, b []byte,
-	) []byte {
+	{"512 bytes of zeros midway", func(w *harness, b []byte) []byte {
 		clear(b[w.sizeOf(1) : w.sizeOf(1)+512])
 		return b
 	}, 1, false},
-	{"stale block of an older file", func(
-		w *harness, b []byte,
-	) []byte {
+	{"stale block of an older file", func(w *harness, b []byte) []byte {
 		copy(b[w.sizeOf(1):w.sizeOf(2)-17], b[100:])
 		return b
 	}, 1, false},
-	{"bytes removed", func(
-		w *harness, b []byte,
-	) []byte {
+	{"bytes removed", func(w *harness, b []byte) []byte {
 		return slices.Delete(b, w.sizeOf(1)+10, w.sizeOf(1)+90)
 	}, 1, false},
 }

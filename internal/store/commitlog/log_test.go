@@ -142,15 +142,11 @@ func TestSegmentRollConditions(t *testing.T) {
 	}{
 		"never":         {func(*Config) {}, []moldau.Offset{0}},
 		"segment.bytes": {func(c *Config) { c.SegmentBytes = 4000 }, []moldau.Offset{0, 4, 8}},
-		"segment.index.bytes": {func(
-			c *Config,
-		) {
+		"segment.index.bytes": {func(c *Config) {
 			c.IndexBytesMax, c.IndexIntervalBytes = 8*5, 1
 		}, []moldau.Offset{0, 4, 8}},
 		"segment.ms": {func(c *Config) { c.SegmentMs = 4000 }, []moldau.Offset{0, 5}},
-		"max.compaction.lag.ms": {func(
-			c *Config,
-		) {
+		"max.compaction.lag.ms": {func(c *Config) {
 			c.CompactEnabled, c.MaxCompactionLagMs = true, 4000
 		}, []moldau.Offset{0, 5}},
 		"segment.ms before the lag": {func(c *Config) {

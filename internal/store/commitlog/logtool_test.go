@@ -136,9 +136,7 @@ func TestVerifyAndRepair(t *testing.T) {
 		fault{"leader epoch increased", DefaultConfig(), func(t *testing.T, w *harness) {
 			editFile(t, w.fs, firstLog, func(b []byte) []byte { b[w.sizeOf(1)+13] = 1; return b })
 		}, logtool.CorruptData, []int{1}, 1},
-		fault{"third segment gone", small, func(
-			_ *testing.T, w *harness,
-		) {
+		fault{"third segment gone", small, func(_ *testing.T, w *harness) {
 			_ = w.fs.Remove(dir + "00000000000000000020.log")
 		}, logtool.Gap, []int{2}, 2},
 		fault{"third segment torn", small, func(t *testing.T, w *harness) {
@@ -147,17 +145,13 @@ func TestVerifyAndRepair(t *testing.T) {
 		fault{"third segment empty", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000020.log", func([]byte) []byte { return nil })
 		}, logtool.Gap, []int{2}, 2},
-		fault{"last segment gone", small, func(
-			_ *testing.T, w *harness,
-		) {
+		fault{"last segment gone", small, func(_ *testing.T, w *harness) {
 			_ = w.fs.Remove(dir + "00000000000000000030.log")
 		}, logtool.MissingEnd, []int{3}, 3},
 		fault{"last segment torn", small, func(t *testing.T, w *harness) {
 			editFile(t, w.fs, "00000000000000000030.log", func(b []byte) []byte { return b[:100] })
 		}, logtool.CorruptData, []int{3}, 3},
-		fault{"first segment gone", small, func(
-			_ *testing.T, w *harness,
-		) {
+		fault{"first segment gone", small, func(_ *testing.T, w *harness) {
 			_ = w.fs.Remove(dir + firstLog)
 		}, logtool.MissingStart, []int{0}, 4},
 	)
@@ -232,24 +226,16 @@ func TestVerifyAgreesWithRecovery(t *testing.T) {
 			return b
 		}, 3, true},
 		corruptionCase{"tail torn", func(w *harness, b []byte) []byte { return b[:len(b)-9] }, 3, false},
-		corruptionCase{"tail torn in a header", func(
-			w *harness, b []byte,
-		) []byte {
+		corruptionCase{"tail torn in a header", func(w *harness, b []byte) []byte {
 			return b[:w.sizeOf(3)+30]
 		}, 3, false},
-		corruptionCase{"tail of zeros", func(
-			w *harness, b []byte,
-		) []byte {
+		corruptionCase{"tail of zeros", func(w *harness, b []byte) []byte {
 			return append(b, make([]byte, 5000)...)
 		}, 4, false},
-		corruptionCase{"garbage after the end", func(
-			w *harness, b []byte,
-		) []byte {
+		corruptionCase{"garbage after the end", func(w *harness, b []byte) []byte {
 			return append(b, bytes.Repeat([]byte("moldau"), 50)...)
 		}, 4, false},
-		corruptionCase{"stale block after the end", func(
-			w *harness, b []byte,
-		) []byte {
+		corruptionCase{"stale block after the end", func(w *harness, b []byte) []byte {
 			return append(b, b[:w.sizeOf(1)]...)
 		}, 4, false},
 		corruptionCase{"all gone", func(*harness, []byte) []byte { return nil }, 0, false},

@@ -115,14 +115,10 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		{"half of the tail is zeros", false, firstLog, func(w *harness) func([]byte) []byte {
 			return func(b []byte) []byte { clear(b[size(w, 3)+100:]); return b }
 		}, 3, false, "CRC"},
-		{"bit flip in the last batch", false, firstLog, func(
-			w *harness,
-		) func([]byte) []byte {
+		{"bit flip in the last batch", false, firstLog, func(w *harness) func([]byte) []byte {
 			return flip(size(w, 3) + 200)
 		}, 3, false, "CRC"},
-		{"bit flip midway", false, firstLog, func(
-			w *harness,
-		) func([]byte) []byte {
+		{"bit flip midway", false, firstLog, func(w *harness) func([]byte) []byte {
 			return flip(size(w, 1) + 200)
 		}, 1, true, "CRC"},
 		{"stale block after the end", false, firstLog, func(w *harness) func([]byte) []byte {
@@ -147,9 +143,7 @@ func TestRecoveryAfterPowerLoss(t *testing.T) {
 		{"time index wrong", true, "00000000000000000000.timeindex", func(*harness) func([]byte) []byte {
 			return func(b []byte) []byte { b[0] = 0xff; return b }
 		}, 4, false, "has invalid entry"},
-		{"snapshot wrong", true, "00000000000000000040.snapshot", func(
-			*harness,
-		) func([]byte) []byte {
+		{"snapshot wrong", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte {
 			return flip(20)
 		}, 4, false, "CRC"},
 		{"snapshot empty", true, "00000000000000000040.snapshot", func(*harness) func([]byte) []byte {
