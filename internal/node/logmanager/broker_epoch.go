@@ -28,7 +28,8 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 		case d.previousRun.formatted && d.previousRun.shutdown == commitlog.ShutdownKilled:
 			own = d.ReadBrokerEpoch()
 		}
-		if i > 0 && (own != epoch || d.previousRun.clean != lm.dirs[0].previousRun.clean) {
+		agrees := own == epoch && d.previousRun.clean == lm.dirs[0].previousRun.clean
+		if i > 0 && !agrees {
 			return -1
 		}
 		epoch = own

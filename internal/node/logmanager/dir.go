@@ -86,7 +86,8 @@ type logDir struct {
 // lostPower reports whether the previous run may have ended in a power loss or an operating system
 // crash.
 func (d *logDir) lostPower() bool {
-	return d.previousRun.formatted && !d.previousRun.clean && d.previousRun.shutdown != commitlog.ShutdownKilled
+	hasCrashed := d.previousRun.formatted && !d.previousRun.clean
+	return hasCrashed && d.previousRun.shutdown != commitlog.ShutdownKilled
 }
 
 // openDir opens and locks a log directory. Its content is loaded later, after the clean shutdown
