@@ -204,7 +204,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "swap-unsynced",
 		bug:     "the renames that swap in a compacted segment are not synced",
-		oldText: "return wrapNoFiles(c.l.fsys.SyncDir(c.l.dir))",
+		oldText: "return wrapNoFiles(c.log.fsys.SyncDir(c.log.dir))",
 		newText: "return nil",
 		tests:   []string{"TestCrashInCompaction"},
 	},
@@ -218,7 +218,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "tombstone-removed-early",
 		bug:     "compaction ignores the delete horizon of a tombstone",
-		oldText: "return int64(b.BaseTimestamp()) <= c.o.Now.UnixMilli()",
+		oldText: "return int64(b.BaseTimestamp()) <= c.opt.Now.UnixMilli()",
 		newText: "return true",
 		tests:   []string{"TestKAFKA4529TombstoneKeptUntilDeleteHorizon"},
 	},

@@ -37,7 +37,7 @@ var errTimeout = errors.New("no response within replica.socket.timeout.ms")
 
 // fetcher copies a set of partitions from one source broker.
 type fetcher struct {
-	m          *Manager
+	manager    *Manager
 	id         fetcherID
 	cancel     context.CancelFunc
 	partitions int // guarded by m.mu
@@ -62,7 +62,7 @@ type fetcher struct {
 
 func newFetcher(m *Manager, id fetcherID, cancel context.CancelFunc) *fetcher {
 	return &fetcher{
-		m:       m,
+		manager: m,
 		id:      id,
 		cancel:  cancel,
 		clock:   m.opt.Env.Clock,
@@ -93,18 +93,18 @@ func (f *fetcher) run(ctx context.Context) {
 
 // connectAndFetch fetches over one connection until that fails or ctx is done.
 func (f *fetcher) connectAndFetch(ctx context.Context) error {
-	addr, err := f.m.opt.Address(f.id.source)
+	addr, err := f.manager.opt.Address(f.id.source)
 	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	c := f.m.config.Load()
+	c := f.manager.config.Load()
 	timeout := c.SocketTimeout + max(c.FetchWaitMax, 0)
 	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer watchdog.Stop()
 	f.wait.begin(nil, f.clock.Now())
-	conn, err := f.m.opt.Dialer.Dial(ctx, addr, f.id.source)
+	conn, err := f.manager.opt.Dialer.Dial(ctx, addr, f.id.source)
 	if err != nil {
 		return err
 	}
@@ -160,7 +160,7 @@ func (f *fetcher) untilRetry(limit time.Duration) time.Duration {
 
 func (f *fetcher) applyChange(c change, now time.Time) {
 	e := f.session.entries[c.key]
-	if e == nil && c.p == nil {
+	if e == nil && c.partition == nil {
 		return
 	}
 	if e == nil {
@@ -169,7 +169,7 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 		f.session.entries[c.key] = e
 	}
 	if c.assign {
-		e.p = c.p
+		e.partition = c.partition
 		e.epoch = c.epoch
 		e.retryAt = time.Time{}
 		f.session.deactivate(e)
@@ -179,14 +179,14 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 
 // refresh decides whether and from where the next request fetches e.
 func (f *fetcher) refresh(e *entry, now time.Time) {
-	if e.p == nil || now.Before(e.retryAt) {
+	if e.partition == nil || now.Before(e.retryAt) {
 		return // it is inactive already
 	}
-	if delay := f.throttleDelay(e.p, now); delay > 0 {
+	if delay := f.throttleDelay(e.partition, now); delay > 0 {
 		f.delay(e, now, min(delay, throttleRecheck))
 		return
 	}
-	pos, err := e.p.NextFetch(e.epoch, e.resume)
+	pos, err := e.partition.NextFetch(e.epoch, e.resume)
 	if err != nil { // e.resume or the next change of metadata brings it back
 		f.session.deactivate(e)
 		return
@@ -201,10 +201,10 @@ func (f *fetcher) refresh(e *entry, now time.Time) {
 // throttleDelay returns how long p must wait for follower.replication.throttled.rate. The traffic
 // of an in-sync replica counts, but is never delayed.
 func (f *fetcher) throttleDelay(p *partition.Partition, now time.Time) time.Duration {
-	if !isThrottled(p) || slices.Contains(p.Leadership().InSync, f.m.opt.Self) {
+	if !isThrottled(p) || slices.Contains(p.Leadership().InSync, f.manager.opt.Self) {
 		return 0
 	}
-	return f.m.throttle.Delay(now)
+	return f.manager.throttle.Delay(now)
 }
 
 func isThrottled(p *partition.Partition) bool {
@@ -219,7 +219,7 @@ func (f *fetcher) delay(e *entry, now time.Time, d time.Duration) {
 }
 
 func (f *fetcher) limitBackoff(d time.Duration) time.Duration {
-	return min(d, max(f.m.config.Load().FetchBackoff, time.Millisecond))
+	return min(d, max(f.manager.config.Load().FetchBackoff, time.Millisecond))
 }
 
 // shouldWarn reports whether to log an error that has caused the given backoff.
@@ -237,7 +237,7 @@ func (f *fetcher) shouldWarn(backoff time.Duration) bool {
 
 // fetch sends the next request of the session and decodes the response into f.response.
 func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
-	c, q := f.m.config.Load(), &f.request
+	c, q := f.manager.config.Load(), &f.request
 	f.session.fill(q, max(c.FetchMaxBytes, 1))
 	wait := f.untilRetry(max(c.FetchWaitMax, time.Millisecond))
 	switch {
@@ -246,8 +246,8 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	case !f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch}):
 		wait = 0
 	}
-	q.Replica = f.m.opt.Self
-	q.ReplicaEpoch = f.m.opt.BrokerEpoch()
+	q.Replica = f.manager.opt.Self
+	q.ReplicaEpoch = f.manager.opt.BrokerEpoch()
 	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds())
 	q.MinBytes = max(c.FetchMinBytes, 1)
 	q.MaxBytes = max(c.FetchResponseMaxBytes, 1)
@@ -292,7 +292,7 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 		if e == nil || !e.active {
 			continue
 		}
-		a := e.p.HandleFetch(e.pos, replica.FetchResponse{
+		a := e.partition.HandleFetch(e.pos, replica.FetchResponse{
 			Code:               r.Code,
 			HighWatermark:      r.HighWatermark,
 			LogStart:           r.LogStart,
@@ -303,11 +303,11 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 			DivergingEnd:       r.Diverging.EndOffset,
 		})
 		appended += len(a.Records)
-		if isThrottled(e.p) {
+		if isThrottled(e.partition) {
 			throttled += len(r.Records)
 		}
-		if slices.Contains(e.p.Leadership().NewReplicas, f.m.opt.Self) {
-			f.m.reassignmentBytes.Add(int64(len(a.Records)))
+		if slices.Contains(e.partition.Leadership().NewReplicas, f.manager.opt.Self) {
+			f.manager.reassignmentBytes.Add(int64(len(a.Records)))
 		}
 		switch a.Kind {
 		case replica.Retry, replica.AwaitSnapshot:
@@ -319,12 +319,12 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 	}
 	clear(f.response.Partitions) // they refer to the frame
 	if throttled > 0 {
-		f.m.throttle.Record(now, throttled)
+		f.manager.throttle.Record(now, throttled)
 	}
 	for _, e := range f.handled {
 		f.refresh(e, now)
 	}
-	f.m.bytes.Add(int64(appended))
+	f.manager.bytes.Add(int64(appended))
 	report.publish(f)
 }
 
@@ -336,13 +336,13 @@ func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a repl
 			Topic:    e.key.topic,
 			Index:    e.key.index,
 			Offset:   e.pos.Offset,
-			MaxBytes: f.m.config.Load().FetchMaxBytes,
+			MaxBytes: f.manager.config.Load().FetchMaxBytes,
 		}
 		_ = conn.Send(ctx, wire.VerifyLog, 0, q.AppendTo(nil)) // a broken connection fails the next fetch
 	}
 	if f.shouldWarn(a.Delay) {
 		f.logger.Warn("cannot replicate a partition; it falls behind until the cause is removed, and others may too",
-			"partition", e.p.Name.String(), "offset", int64(e.pos.Offset), "error", a.Err)
+			"partition", e.partition.Name.String(), "offset", int64(e.pos.Offset), "error", a.Err)
 	}
 }
 
@@ -372,9 +372,9 @@ func (r *truncationReport) publish(f *fetcher) {
 	if r.example == nil {
 		return
 	}
-	f.m.truncations.Add(r.truncations)
-	f.m.restarts.Add(r.restarts)
-	logger := f.logger.With("example", r.example.p.Name.String(),
+	f.manager.truncations.Add(r.truncations)
+	f.manager.restarts.Add(r.restarts)
+	logger := f.logger.With("example", r.example.partition.Name.String(),
 		"log_end", int64(r.from), "new_log_end", int64(r.action.Offset))
 	if r.restarts > 0 {
 		logger.Info("discarding logs to copy them from the leader",

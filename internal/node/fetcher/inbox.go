@@ -12,12 +12,12 @@ import (
 )
 
 // change asks a fetcher to look at a partition again. With assign, it first replaces the replica
-// and its leader epoch; p is nil to remove the partition.
+// and its leader epoch; a nil partition removes it.
 type change struct {
-	key    key
-	assign bool
-	p      *partition.Partition
-	epoch  ident.LeaderEpoch
+	key       key
+	assign    bool
+	partition *partition.Partition
+	epoch     ident.LeaderEpoch
 }
 
 // inbox passes changes to a fetcher and interrupts whatever the fetcher is waiting for.

@@ -105,7 +105,7 @@ func (m *Manager) followLocked(p *partition.Partition) {
 		return
 	}
 	m.mu.assigned[p] = assignment{a.fetcher, l.Epoch}
-	a.fetcher.inbox.add(change{key: keyOf(p), assign: true, p: p, epoch: l.Epoch})
+	a.fetcher.inbox.add(change{key: keyOf(p), assign: true, partition: p, epoch: l.Epoch})
 }
 
 // Unfollow stops fetching p. A response that is in flight may still be applied, unless p has left

@@ -19,11 +19,11 @@ func keyOf(p *partition.Partition) key { return key{p.ID, p.Name.Partition} }
 
 // entry is one partition of a fetcher.
 type entry struct {
-	key     key
-	p       *partition.Partition // nil once removed
-	epoch   ident.LeaderEpoch
-	resume  func()    // for Partition.NextFetch
-	retryAt time.Time // the partition is not fetched before this time
+	key       key
+	partition *partition.Partition // nil once removed
+	epoch     ident.LeaderEpoch
+	resume    func()    // for Partition.NextFetch
+	retryAt   time.Time // the partition is not fetched before this time
 	// recheckAt is when the partition is looked at again while its disk is full.
 	recheckAt time.Time
 
@@ -85,7 +85,7 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 			p.LastFetchedEpoch = e.pos.LastFetchedEpoch
 			p.LogStart = e.pos.LogStart
 			p.MaxBytes = partitionMaxBytes
-			p.HighWatermark = e.p.HighWatermark()
+			p.HighWatermark = e.partition.HighWatermark()
 			if e.pos.DiskFull {
 				p.MaxBytes = 0
 			}
@@ -94,7 +94,7 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 			q.Forgotten = append(q.Forgotten, p)
 		}
 		e.inSession, e.dirty = e.active, false
-		if e.p == nil {
+		if e.partition == nil {
 			delete(s.entries, e.key)
 		}
 	}

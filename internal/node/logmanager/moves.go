@@ -32,7 +32,7 @@ type moveQueue struct {
 
 // move is a request to move one replica to another log directory.
 type move struct {
-	p           *partition.Partition
+	partition   *partition.Partition
 	to          *logDir
 	cancelled   atomic.Bool
 	future      atomic.Pointer[commitlog.Log] // the future log; nil until copying starts
@@ -84,7 +84,7 @@ func (m *moveQueue) enqueue(p *partition.Partition, to *logDir, now time.Time) {
 	case pending != nil:
 		pending.cancelled.Store(true)
 	}
-	m.mu.all[p] = &move{p: p, to: to, requestedAt: now}
+	m.mu.all[p] = &move{partition: p, to: to, requestedAt: now}
 	m.wake.Notify()
 }
 
@@ -104,8 +104,8 @@ func (m *moveQueue) oldest() (first *move) {
 func (m *moveQueue) remove(done *move) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.mu.all[done.p] == done {
-		delete(m.mu.all, done.p)
+	if m.mu.all[done.partition] == done {
+		delete(m.mu.all, done.partition)
 	}
 }
 
@@ -114,11 +114,11 @@ func (m *moveQueue) futureReplicas(d *logDir) (list []FutureReplica) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, mv := range m.mu.all {
-		log := mv.p.Log()
-		if mv.to != d || log == nil || mv.p.LogDir() == d.shared {
+		log := mv.partition.Log()
+		if mv.to != d || log == nil || mv.partition.LogDir() == d.shared {
 			continue
 		}
-		f := FutureReplica{Partition: mv.p.Name, Lag: int64(log.End() - log.Start())}
+		f := FutureReplica{Partition: mv.partition.Name, Lag: int64(log.End() - log.Start())}
 		if future := mv.future.Load(); future != nil {
 			f.Size = future.Size()
 			f.Lag = int64(max(log.End()-future.End(), 0))
@@ -141,7 +141,7 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 			}
 			continue
 		}
-		if m.p.LogDir() == m.to.shared { // the move that this one replaced was cancelled in time
+		if m.partition.LogDir() == m.to.shared { // the move that this one replaced was cancelled in time
 			lm.moves.remove(m)
 			continue
 		}
@@ -152,12 +152,13 @@ func (lm *Manager) runMoveLoop(ctx context.Context) {
 		lm.moves.remove(m)
 		switch {
 		case errors.Is(err, errCancelled):
-			lm.logger.Info("replica move cancelled", "partition", m.p.Name.String(), "to", m.to.path)
+			lm.logger.Info("replica move cancelled", "partition", m.partition.Name.String(), "to", m.to.path)
 		case err != nil:
 			lm.logger.Error("replica move failed; the replica stays in its log directory",
-				"partition", m.p.Name.String(), "to", m.to.path, "error", err)
+				"partition", m.partition.Name.String(), "to", m.to.path, "error", err)
 		default:
-			lm.logger.Info("moved replica to another log directory", "partition", m.p.Name.String(), "to", m.to.path)
+			lm.logger.Info("moved replica to another log directory",
+				"partition", m.partition.Name.String(), "to", m.to.path)
 		}
 	}
 }
@@ -195,9 +196,9 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 	if err := lm.awaitPreviousMove(ctx, m); err != nil {
 		return err
 	}
-	from := lm.dirOf(m.p.LogDir())
-	dir := filepath.Join(m.to.path, logdir.FutureName(m.p.Name, ident.NewUUID(lm.env.Rand)))
-	future, err := lm.openFutureLog(m.to, m.p, dir, false)
+	from := lm.dirOf(m.partition.LogDir())
+	dir := filepath.Join(m.to.path, logdir.FutureName(m.partition.Name, ident.NewUUID(lm.env.Rand)))
+	future, err := lm.openFutureLog(m.to, m.partition, dir, false)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
 	}
@@ -217,9 +218,9 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 // ensureLogFiles creates the files of a replica that was never written, because a replica without
 // files cannot be moved.
 func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
-	for log := m.p.Log(); log != nil && log.NeedsCreate(); log = m.p.Log() {
+	for log := m.partition.Log(); log != nil && log.NeedsCreate(); log = m.partition.Log() {
 		select {
-		case <-m.p.Writable():
+		case <-m.partition.Writable():
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -235,18 +236,18 @@ func (lm *Manager) ensureLogFiles(ctx context.Context, m *move) error {
 // Its old files must be gone too, because this move may return to that directory.
 func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 	for backoff := time.Millisecond; ; backoff = min(2*backoff, time.Second) {
-		if m.cancelled.Load() || m.p.IsGone() {
+		if m.cancelled.Load() || m.partition.IsGone() {
 			return errCancelled
 		}
-		listed := slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(m.p) })
-		_, err := m.to.fs.Stat(m.to.PartitionDir(m.p.Name))
+		listed := slices.ContainsFunc(lm.dirs, func(d *logDir) bool { return d.hasMoveEntry(m.partition) })
+		_, err := m.to.fs.Stat(m.to.PartitionDir(m.partition.Name))
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			return err
 		case err != nil && !listed:
 			return nil
 		case listed && backoff == time.Second: // retry the metadata update
-			lm.assignDirectory(m.p, lm.dirOf(m.p.LogDir()))
+			lm.assignDirectory(m.partition, lm.dirOf(m.partition.LogDir()))
 		}
 		if err := env.Sleep(ctx, lm.env.Clock, backoff); err != nil {
 			return err
@@ -261,9 +262,9 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 	bytesPerSecond := int64(0)
 	rateReadAt := time.Time{}
 	for {
-		log := m.p.Log()
+		log := m.partition.Log()
 		switch {
-		case m.cancelled.Load() || m.p.IsGone():
+		case m.cancelled.Load() || m.partition.IsGone():
 			return errCancelled
 		case log == nil:
 			return partition.ErrOffline
@@ -301,7 +302,7 @@ func (lm *Manager) catchUpFutureLog(ctx context.Context, m *move, future *commit
 // it in the destination (see logdir.Move). If a log directory fails meanwhile, the partition
 // still ends up in exactly one of the two (KAFKA-16297).
 func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log, dir string) error {
-	p := m.p
+	p := m.partition
 	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
 	replaced := make(chan struct{})
 	err := p.Move(m.to.shared, func(old *commitlog.Log) error {

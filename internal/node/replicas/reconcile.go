@@ -53,8 +53,8 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 
 // reconciler holds the state needed while one metadata delta is applied.
 type reconciler struct {
-	m        *Manager
-	im       *metadata.Image
+	manager  *Manager
+	image    *metadata.Image
 	live     *config.Broker                 // cached result of brokerConfig
 	settings map[string]*partition.Settings // by topic
 	logs     *logmanager.Update
@@ -62,13 +62,18 @@ type reconciler struct {
 
 // newReconciler begins an update of the logs, which the caller must commit.
 func (m *Manager) newReconciler(im *metadata.Image) *reconciler {
-	return &reconciler{m: m, im: im, settings: make(map[string]*partition.Settings), logs: m.logs.BeginUpdate()}
+	return &reconciler{
+		manager:  m,
+		image:    im,
+		settings: make(map[string]*partition.Settings),
+		logs:     m.logs.BeginUpdate(),
+	}
 }
 
 // brokerConfig returns the broker config with the delta's dynamic overrides applied.
 func (rec *reconciler) brokerConfig() *config.Broker {
 	if rec.live == nil {
-		rec.live = rec.m.config.Broker(rec.im)
+		rec.live = rec.manager.config.Broker(rec.image)
 	}
 	return rec.live
 }
@@ -78,28 +83,28 @@ func (rec *reconciler) becomeLeader(s metadata.BecomeLeader) {
 }
 
 func (rec *reconciler) lead(p *partition.Partition) {
-	rec.m.fetchers.Unfollow(p)
+	rec.manager.fetchers.Unfollow(p)
 	rec.maybeScheduleRepair(p)
 	if err := p.BecomeLeader(rec.leadership(p), rec.topicSettings(p.Name.Topic)); err != nil {
-		rec.m.logger.Error("failed to become leader; the partition is offline",
+		rec.manager.logger.Error("failed to become leader; the partition is offline",
 			"partition", p.Name.String(), "error", err)
 		return
 	}
 	if p.Leadership().Recovering {
-		rec.m.isr.Schedule(p)
+		rec.manager.isr.Schedule(p)
 	}
-	rec.m.listener.OnLeader(p)
+	rec.manager.listener.OnLeader(p)
 }
 
 func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 	p := rec.replica(s.TopicID, s.Topic, s.Partition, s.Directory)
 	p.BecomeFollower(rec.leadership(p))
-	rec.m.listener.OnFollower(p)
+	rec.manager.listener.OnFollower(p)
 	rec.maybeScheduleRepair(p)
 	if rec.isOnline(p) {
-		rec.m.fetchers.Follow(p)
+		rec.manager.fetchers.Follow(p)
 	} else {
-		rec.m.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
+		rec.manager.fetchers.Unfollow(p) // the leader must not count a log that is about to be replaced
 	}
 }
 
@@ -107,17 +112,17 @@ func (rec *reconciler) becomeFollower(s metadata.BecomeFollower) {
 func (rec *reconciler) replica(
 	id ident.TopicID, topic string, index int32, dir ident.DirectoryID,
 ) *partition.Partition {
-	if p := rec.m.partitions.Get(id, index); p != nil {
+	if p := rec.manager.partitions.Get(id, index); p != nil {
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	sole := len(rec.im.TopicByID(id).Partitions[index].Replicas) == 1
-	p := rec.logs.AddPartition(tp, id, dir, sole, rec.m.stats.forTopic(topic), rec.topicSettings(topic))
-	p.SetRemoteLog(rec.im.RemoteLog(id, index))
+	sole := len(rec.image.TopicByID(id).Partitions[index].Replicas) == 1
+	p := rec.logs.AddPartition(tp, id, dir, sole, rec.manager.stats.forTopic(topic), rec.topicSettings(topic))
+	p.SetRemoteLog(rec.image.RemoteLog(id, index))
 	return p
 }
 
 // leadership returns the state of p in the new metadata.
 func (rec *reconciler) leadership(p *partition.Partition) partition.Leadership {
-	return partition.LeadershipOf(rec.m.self, rec.im.TopicByID(p.ID).Partitions[p.Name.Partition])
+	return partition.LeadershipOf(rec.manager.self, rec.image.TopicByID(p.ID).Partitions[p.Name.Partition])
 }

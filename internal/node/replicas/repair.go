@@ -126,7 +126,7 @@ func (m *Manager) AwaitLostReports(ctx context.Context) error {
 
 // repairPass takes one step for each replica in the queue.
 type repairPass struct {
-	m          *Manager
+	manager    *Manager
 	unfinished int
 	requests   int
 	answered   chan struct{} // receives one value per request
@@ -138,7 +138,7 @@ func (m *Manager) repair() *repairPass {
 	m.updating <- struct{}{}
 	defer func() { <-m.updating }()
 	queued := m.repairs.takeAll()
-	pass := &repairPass{m: m, answered: make(chan struct{}, len(queued))}
+	pass := &repairPass{manager: m, answered: make(chan struct{}, len(queued))}
 	for p, requested := range queued {
 		if !p.IsGone() {
 			pass.step(p, requested)
@@ -159,7 +159,7 @@ func (m *Manager) repair() *repairPass {
 }
 
 func (r *repairPass) step(p *partition.Partition, requested int32) {
-	m := r.m
+	m := r.manager
 	state := m.image.TopicByID(p.ID).Partitions[p.Name.Partition]
 	loading, condition := p.Loading(), conditionOf(p) // in this order, because loading may find a fault
 	step := replica.PlanRepair(m.image, state, m.self, condition)
@@ -202,7 +202,7 @@ func conditionOf(p *partition.Partition) replica.Condition {
 
 // keep leaves p in the queue for the next pass.
 func (r *repairPass) keep(p *partition.Partition, requested int32) {
-	r.m.repairs.put(p, requested)
+	r.manager.repairs.put(p, requested)
 	r.unfinished++
 }
 
@@ -210,16 +210,16 @@ func (r *repairPass) keep(p *partition.Partition, requested int32) {
 func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, dir ident.DirectoryID) {
 	r.keep(p, state.PartitionEpoch)
 	r.requests++
-	r.m.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
+	r.manager.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
 		if err != nil {
-			r.m.repairs.put(p, -1)
+			r.manager.repairs.put(p, -1)
 		}
 		r.answered <- struct{}{}
 	})
 }
 
 func (r *repairPass) replaceLogs() {
-	m := r.m
+	m := r.manager
 	if m.repairs.copying == nil {
 		m.repairs.copying = make(map[*partition.Partition]bool)
 	}
@@ -266,12 +266,12 @@ func (m *Manager) endCopy(p *partition.Partition) {
 // maybeScheduleRepair schedules p if it is faulty or a repair of it is unfinished.
 func (rec *reconciler) maybeScheduleRepair(p *partition.Partition) {
 	isFaulty := !rec.isOnline(p) || p.Fault() != nil
-	if isFaulty || rec.m.repairs.copying[p] || rec.m.logs.HasDamagedCopy(p) {
-		rec.m.ScheduleRepair(p)
+	if isFaulty || rec.manager.repairs.copying[p] || rec.manager.logs.HasDamagedCopy(p) {
+		rec.manager.ScheduleRepair(p)
 	}
 }
 
 // isOnline reports whether the metadata assigns p to an online log directory.
 func (rec *reconciler) isOnline(p *partition.Partition) bool {
-	return rec.im.ReplicaOnline(rec.im.TopicByID(p.ID).Partitions[p.Name.Partition], rec.m.self)
+	return rec.image.ReplicaOnline(rec.image.TopicByID(p.ID).Partitions[p.Name.Partition], rec.manager.self)
 }

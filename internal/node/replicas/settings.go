@@ -16,12 +16,12 @@ func (rec *reconciler) topicSettings(topic string) *partition.Settings {
 	if s := rec.settings[topic]; s != nil {
 		return s
 	}
-	s := rec.m.resolveSettings(rec.im, topic, rec.brokerConfig())
-	followsUserTopics := ident.IsInternalTopic(topic) && flushOverride(rec.im, topic) == ""
-	if followsUserTopics && len(rec.m.flushingTopics) > 0 {
+	s := rec.manager.resolveSettings(rec.image, topic, rec.brokerConfig())
+	followsUserTopics := ident.IsInternalTopic(topic) && flushOverride(rec.image, topic) == ""
+	if followsUserTopics && len(rec.manager.flushingTopics) > 0 {
 		s.FlushMessages = 1
 	}
-	if t := rec.im.Topic(topic); t != nil {
+	if t := rec.image.Topic(topic); t != nil {
 		s = rec.logs.ConfigureTopic(t.ID, s)
 	}
 	rec.settings[topic] = s
@@ -62,7 +62,7 @@ func (m *Manager) trackFlushingTopics(delta *metadata.Delta) (changed bool) {
 // its committed offsets.
 func (rec *reconciler) reconfigureInternal() {
 	clear(rec.settings)
-	for _, p := range rec.m.partitions.All() {
+	for _, p := range rec.manager.partitions.All() {
 		if ident.IsInternalTopic(p.Name.Topic) {
 			p.Reconfigure(rec.topicSettings(p.Name.Topic))
 		}
@@ -74,17 +74,17 @@ func (rec *reconciler) reconfigure(r metadata.Resource) {
 	if r.Type != schema.TopicResource && r.Type != schema.BrokerResource {
 		return
 	}
-	defer rec.m.logs.WakeCleaner()
+	defer rec.manager.logs.WakeCleaner()
 	if r.Type == schema.BrokerResource {
-		rec.m.LeaderThrottle.SetRate(rec.brokerConfig().Replication.LeaderThrottledRate)
-		rec.m.fetchers.Reconfigure(rec.brokerConfig().Replication)
-		rec.m.listener.OnBrokerConfig(rec.brokerConfig())
+		rec.manager.LeaderThrottle.SetRate(rec.brokerConfig().Replication.LeaderThrottledRate)
+		rec.manager.fetchers.Reconfigure(rec.brokerConfig().Replication)
+		rec.manager.listener.OnBrokerConfig(rec.brokerConfig())
 	}
-	for _, p := range rec.m.partitions.All() {
+	for _, p := range rec.manager.partitions.All() {
 		if topic := p.Name.Topic; r.Type == schema.BrokerResource || topic == r.Name {
 			p.Reconfigure(rec.topicSettings(topic))
 			if conditionOf(p) == replica.OnlyRemote {
-				rec.m.ScheduleRepair(p)
+				rec.manager.ScheduleRepair(p)
 			}
 		}
 	}

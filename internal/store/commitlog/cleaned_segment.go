@@ -15,7 +15,7 @@ import (
 // files have the suffix .cleaned until swapFiles renames them. The log file is created only once
 // the output differs from the input, so an unchanged segment is not copied.
 type cleanedSegment struct {
-	l           *Log
+	log         *Log
 	old         []*segment
 	seg         *segment
 	created     bool  // the log file exists
@@ -36,7 +36,13 @@ type cleanedSegment struct {
 const cleanedSyncBytes = 16 << 20
 
 func newCleanedSegment(l *Log, old []*segment, buffer int, yield func()) *cleanedSegment {
-	w := &cleanedSegment{l: l, old: old, bufferBytes: buffer, yield: yield, seg: newSegment(l.fsys, l.dir, old[0].base)}
+	w := &cleanedSegment{
+		log:         l,
+		old:         old,
+		bufferBytes: buffer,
+		yield:       yield,
+		seg:         newSegment(l.fsys, l.dir, old[0].base),
+	}
 	w.seg.clearIndexes()
 	for _, s := range old {
 		w.seg.createdMs = max(w.seg.createdMs, s.createdMs)
@@ -63,7 +69,7 @@ func (c *cleanedSegment) add(kept, original record.Batch) error {
 	if len(kept) == 0 {
 		return nil
 	}
-	c.seg.indexBatch(kept, c.size, c.l.cfg.Load().IndexIntervalBytes)
+	c.seg.indexBatch(kept, c.size, c.log.cfg.Load().IndexIntervalBytes)
 	c.size += int64(len(kept))
 	if !c.created {
 		return nil
@@ -81,11 +87,11 @@ func (c *cleanedSegment) add(kept, original record.Batch) error {
 // create creates the log file and copies the unchanged batches added so far.
 func (c *cleanedSegment) create() error {
 	name := c.seg.path + logExt + cleanedExt
-	if err := c.l.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := c.log.fsys.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	c.seg.file.Drop()
-	c.seg.file = c.l.fsys.File(name)
+	c.seg.file = c.log.fsys.File(name)
 	if err := c.seg.file.Create(); err != nil {
 		return err
 	}
@@ -143,8 +149,8 @@ func (c *cleanedSegment) finish() error {
 	s := c.seg
 	s.maybeAddTimeEntry()
 	var err error
-	if err = s.offsets.saveAs(c.l.fsys, s.offsets.name()+cleanedExt); err == nil {
-		err = s.times.saveAs(c.l.fsys, s.times.name()+cleanedExt)
+	if err = s.offsets.saveAs(c.log.fsys, s.offsets.name()+cleanedExt); err == nil {
+		err = s.times.saveAs(c.log.fsys, s.times.name()+cleanedExt)
 	}
 	if err != nil {
 		return fmt.Errorf("write the indexes of segment %d: %w", s.base, err)
@@ -153,7 +159,7 @@ func (c *cleanedSegment) finish() error {
 	s.indexSynced.Store(true)
 	s.aborted.Store(&c.aborted)
 	if len(c.aborted) > 0 {
-		if err := writeAborted(c.l.fsys, s.path+txnExt+cleanedExt, c.aborted); err != nil {
+		if err := writeAborted(c.log.fsys, s.path+txnExt+cleanedExt, c.aborted); err != nil {
 			return fmt.Errorf("write the transaction index of segment %d: %w", s.base, err)
 		}
 	}
@@ -243,7 +249,7 @@ func (c *cleanedSegment) discard() {
 		return
 	}
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
-		_ = c.l.fsys.Remove(c.seg.path + ext + cleanedExt)
+		_ = c.log.fsys.Remove(c.seg.path + ext + cleanedExt)
 	}
 }
 
@@ -272,7 +278,7 @@ func (l *Log) replaceSegments(w *cleanedSegment) bool {
 // After a crash, recovery finds the old segments, the .log.swap file or the new segment. swapFiles
 // may be retried after an error. The caller must hold flushMu.
 func (c *cleanedSegment) swapFiles() error {
-	fsys, path := c.l.fsys, c.seg.path
+	fsys, path := c.log.fsys, c.seg.path
 	if c.swapStep == 0 {
 		if err := c.rename(logExt+cleanedExt, logExt+swapExt); err != nil {
 			return err
@@ -281,7 +287,7 @@ func (c *cleanedSegment) swapFiles() error {
 	}
 	if c.swapStep == 1 {
 		for _, s := range c.old {
-			if err := c.l.renameFiles(s); err != nil {
+			if err := c.log.renameFiles(s); err != nil {
 				return err
 			}
 		}
@@ -293,7 +299,7 @@ func (c *cleanedSegment) swapFiles() error {
 				return WrapTransient(err)
 			}
 		}
-		if err := fsys.SyncDir(c.l.dir); err != nil {
+		if err := fsys.SyncDir(c.log.dir); err != nil {
 			return wrapNoFiles(err)
 		}
 		c.swapStep++
@@ -316,8 +322,8 @@ func (c *cleanedSegment) swapFiles() error {
 }
 
 func (c *cleanedSegment) rename(from, to string) error {
-	if err := c.l.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
+	if err := c.log.fsys.Rename(c.seg.path+from, c.seg.path+to); err != nil {
 		return WrapTransient(err)
 	}
-	return wrapNoFiles(c.l.fsys.SyncDir(c.l.dir))
+	return wrapNoFiles(c.log.fsys.SyncDir(c.log.dir))
 }

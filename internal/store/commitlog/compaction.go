@@ -106,8 +106,8 @@ const (
 //   - If the log is truncated, the pass fails with ErrTruncated.
 type Compaction struct {
 	// These fields describe the log when the pass began, and do not change.
-	l           *Log
-	o           CompactionOptions
+	log         *Log
+	opt         CompactionOptions
 	cfg         Config
 	cleanable   CleanableRange
 	truncations int64 // the pass fails once Log.truncations differs
@@ -121,8 +121,8 @@ type Compaction struct {
 	stage        func() (Stage, error) // what the next Step does
 	segs         []*segment
 	at           int      // index of the current segment: in segs, later in group
-	reading      *segment // the acquired segment that sc reads
-	sc           scanner
+	reading      *segment // the acquired segment that scanner reads
+	scanner      scanner
 	txns         txnTracker
 	recordFilter *record.RecordFilter
 	stepIOBytes  int64 // bytes read and written in the current step
@@ -186,8 +186,8 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 		o.Yield = func() {}
 	}
 	c := &Compaction{
-		l:              l,
-		o:              o,
+		log:            l,
+		opt:            o,
 		cfg:            *l.cfg.Load(),
 		cleanable:      cleanable,
 		end:            cleanable.To,
@@ -234,11 +234,11 @@ func (c *Compaction) RemovedDeletionsEnd() moldau.Offset { return c.removedDelet
 func (c *Compaction) Step() (ioBytes int64, next Stage, err error) {
 	c.stepIOBytes = 0
 	next, err = c.stage()
-	if c.l.truncations.Load() != c.truncations {
+	if c.log.truncations.Load() != c.truncations {
 		err = ErrTruncated // takes precedence: the truncation may have caused err
 	}
 	if err != nil {
-		err = fmt.Errorf("compact log %v: %w", c.l.partition, err)
+		err = fmt.Errorf("compact log %v: %w", c.log.partition, err)
 	}
 	return c.stepIOBytes, next, err
 }
@@ -258,12 +258,12 @@ func (c *Compaction) Abandon() {
 
 // beginKeys allocates the offset map and starts the first phase.
 func (c *Compaction) beginKeys() (Stage, error) {
-	aborted, err := c.l.AbortedIn(c.cleanable.From, c.cleanable.To)
+	aborted, err := c.log.AbortedIn(c.cleanable.From, c.cleanable.To)
 	if err != nil {
 		return Working, err
 	}
 	c.txns = newTxnTracker(aborted)
-	c.keys = newOffsetMap(c.o.MapBytes, c.o.MapLoad, int64(c.cleanable.To-c.cleanable.From), c.o.Secret)
+	c.keys = newOffsetMap(c.opt.MapBytes, c.opt.MapLoad, int64(c.cleanable.To-c.cleanable.From), c.opt.Secret)
 	for c.at = 0; c.segs[c.at].next <= c.cleanable.From; c.at++ {
 	}
 	c.stage = c.collectKeys
@@ -277,8 +277,8 @@ func (c *Compaction) open(s *segment) error {
 		return err
 	}
 	c.reading = s
-	c.sc.reset(s.file, 0, s.size)
-	c.sc.readAhead = c.o.BufferBytes
+	c.scanner.reset(s.file, 0, s.size)
+	c.scanner.readAhead = c.opt.BufferBytes
 	return nil
 }
 
@@ -299,7 +299,7 @@ func (c *Compaction) openDirty() error {
 			continue // deleted records supersede nothing
 		}
 		if err == nil && s.base < c.cleanable.From {
-			c.sc.pos, err = c.l.floorPosition(s, c.cleanable.From)
+			c.scanner.pos, err = c.log.floorPosition(s, c.cleanable.From)
 		}
 		return err
 	}
@@ -319,12 +319,12 @@ func (c *Compaction) collectKeys() (Stage, error) {
 		}
 		full, err := c.addKeys(b)
 		if err != nil {
-			return Working, wrapSegmentError(c.reading, c.sc.pos, err)
+			return Working, wrapSegmentError(c.reading, c.scanner.pos, err)
 		}
 		if full {
 			return Working, c.beginCopy()
 		}
-		c.sc.skip(b.Size())
+		c.scanner.skip(b.Size())
 	}
 	return Working, nil
 }
@@ -351,10 +351,10 @@ func (c *Compaction) nextBatch(open func() error) (record.Batch, error) {
 // readBatch reads the batch at the scanner's position and verifies its CRC. It returns io.EOF at
 // the end of s.
 func (c *Compaction) readBatch(s *segment) (record.Batch, error) {
-	c.sc.needRecords = true
-	b, err := c.sc.header()
+	c.scanner.needRecords = true
+	b, err := c.scanner.header()
 	if err == nil {
-		b, err = c.sc.readBatch(b)
+		b, err = c.scanner.readBatch(b)
 	}
 	c.yieldIfLarge(b)
 	if err == nil && !b.CRCValid() {
@@ -364,9 +364,9 @@ func (c *Compaction) readBatch(s *segment) (record.Batch, error) {
 	case errors.Is(err, io.EOF):
 		return nil, io.EOF
 	case errors.As(err, new(invalidBatchError)):
-		return nil, wrapSegmentError(s, c.sc.pos, fmt.Errorf("%w: %w", ErrCorrupt, err))
+		return nil, wrapSegmentError(s, c.scanner.pos, fmt.Errorf("%w: %w", ErrCorrupt, err))
 	case err != nil:
-		return nil, wrapSegmentError(s, c.sc.pos, err)
+		return nil, wrapSegmentError(s, c.scanner.pos, err)
 	}
 	c.stepIOBytes += int64(b.Size())
 	c.stats.BytesRead += int64(b.Size())
@@ -412,14 +412,14 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 func (c *Compaction) countRecord() {
 	c.recordsSeen++
 	if c.recordsSeen%yieldRecords == 0 {
-		c.o.Yield()
+		c.opt.Yield()
 	}
 }
 
 // yieldIfLarge yields after a large batch was read or built.
 func (c *Compaction) yieldIfLarge(b record.Batch) {
 	if len(b) >= yieldBytes {
-		c.o.Yield()
+		c.opt.Yield()
 	}
 }
 
@@ -431,7 +431,7 @@ func (c *Compaction) beginCopy() error {
 	for n := len(c.segs); n > 0 && c.segs[n-1].base >= c.end; n-- { // not covered by the offset map
 		c.segs = c.segs[:n-1]
 	}
-	aborted, err := c.l.AbortedIn(c.segs[0].base, c.segs[len(c.segs)-1].next)
+	aborted, err := c.log.AbortedIn(c.segs[0].base, c.segs[len(c.segs)-1].next)
 	if err != nil {
 		return err
 	}
@@ -454,7 +454,7 @@ func (c *Compaction) beginGroup() error {
 	c.group = c.remaining[:n]
 	c.remaining = c.remaining[n:]
 	c.at = 0
-	c.out = newCleanedSegment(c.l, c.group, c.o.BufferBytes, c.o.Yield)
+	c.out = newCleanedSegment(c.log, c.group, c.opt.BufferBytes, c.opt.Yield)
 	c.unread, c.removedDeletionsEnd = 0, 0
 	for _, s := range c.group {
 		c.unread += s.size
@@ -530,15 +530,15 @@ func (c *Compaction) copyBatches() (Stage, error) {
 		s := c.reading
 		kept, err := c.filterBatch(b)
 		if err != nil {
-			return Working, wrapSegmentError(s, c.sc.pos, err)
+			return Working, wrapSegmentError(s, c.scanner.pos, err)
 		}
 		c.yieldIfLarge(kept)
 		if err := c.out.add(kept, b); err != nil {
-			return Working, c.l.poisonUnlessTransient(WrapTransient(err))
+			return Working, c.log.poisonUnlessTransient(WrapTransient(err))
 		}
 		c.stepIOBytes += int64(len(kept))
 		c.unread -= int64(len(b))
-		c.sc.skip(b.Size())
+		c.scanner.skip(b.Size())
 	}
 	return Working, nil
 }
@@ -655,12 +655,12 @@ func (c *Compaction) shouldRetainRecord(b record.Batch, it record.KeyInfo) bool 
 // horizonPassed reports whether the delete horizon of b, which is stored in its base timestamp, has
 // passed.
 func (c *Compaction) horizonPassed(b record.Batch) bool {
-	return int64(b.BaseTimestamp()) <= c.o.Now.UnixMilli()
+	return int64(b.BaseTimestamp()) <= c.opt.Now.UnixMilli()
 }
 
 // deleteHorizon returns the delete horizon for tombstones and markers that have none yet.
 func (c *Compaction) deleteHorizon() moldau.Timestamp {
-	return moldau.Timestamp(saturate.Add(c.o.Now.UnixMilli(), c.cfg.DeleteRetentionMs))
+	return moldau.Timestamp(saturate.Add(c.opt.Now.UnixMilli(), c.cfg.DeleteRetentionMs))
 }
 
 // mustRetainBatch reports whether b must be kept even if it has no records left (L-64). The last
@@ -669,11 +669,11 @@ func (c *Compaction) deleteHorizon() moldau.Timestamp {
 // one. The first batch of a leader epoch shows a follower that copies the log where the previous
 // epoch ends; it needs that to find diverging replicas if it becomes the leader.
 func (c *Compaction) mustRetainBatch(b record.Batch) bool {
-	if before := c.l.EpochAt(b.BaseOffset() - 1); before != ident.NoEpoch && before < b.LeaderEpoch() {
+	if before := c.log.EpochAt(b.BaseOffset() - 1); before != ident.NoEpoch && before < b.LeaderEpoch() {
 		return true
 	}
 	endsPass := b.LastOffset()+1 == c.end
-	endsGroup := c.at == len(c.group)-1 && c.sc.pos+int64(b.Size()) == c.sc.end
+	endsGroup := c.at == len(c.group)-1 && c.scanner.pos+int64(b.Size()) == c.scanner.end
 	if endsPass || endsGroup {
 		return true
 	}
@@ -697,7 +697,7 @@ func (c *Compaction) endGroup() (Stage, error) {
 	}
 	c.out.aborted = c.txns.index
 	if err := c.out.finish(); err != nil {
-		return Working, c.l.poisonUnlessTransient(WrapTransient(err))
+		return Working, c.log.poisonUnlessTransient(WrapTransient(err))
 	}
 	c.stats.BytesWritten += c.out.size
 	c.stage = c.swapFiles
@@ -710,16 +710,16 @@ func (c *Compaction) endGroup() (Stage, error) {
 //
 // Commit returns ErrClosed, ErrPoisoned or ErrTruncated. The caller must then call Abandon.
 func (c *Compaction) Commit() error {
-	if err := c.l.checkWritable(); err != nil {
+	if err := c.log.checkWritable(); err != nil {
 		return fmt.Errorf("compact: %w", err)
 	}
-	if c.l.truncations.Load() != c.truncations {
-		return fmt.Errorf("compact log %v: %w", c.l.partition, ErrTruncated)
+	if c.log.truncations.Load() != c.truncations {
+		return fmt.Errorf("compact log %v: %w", c.log.partition, ErrTruncated)
 	}
-	if c.l.Pinned() {
-		return fmt.Errorf("compact log %v: %w", c.l.partition, ErrPinned)
+	if c.log.Pinned() {
+		return fmt.Errorf("compact log %v: %w", c.log.partition, ErrPinned)
 	}
-	if !c.l.replaceSegments(c.out) {
+	if !c.log.replaceSegments(c.out) {
 		c.out.discard()
 		c.recordSkippedGroup()
 	}
@@ -729,7 +729,7 @@ func (c *Compaction) Commit() error {
 
 // swapFiles renames the files of the committed segment and starts the next group.
 func (c *Compaction) swapFiles() (Stage, error) {
-	if err := c.l.renameObsolete(); err != nil {
+	if err := c.log.renameObsolete(); err != nil {
 		return Working, err
 	}
 	return Working, c.beginGroup()
@@ -751,7 +751,7 @@ func (l *Log) renameObsolete() error {
 // finish advances the first dirty offset, unless a dirty group was skipped or the log was
 // truncated. After a truncation the range may hold new records that the pass has not seen.
 func (c *Compaction) finish() (Stage, error) {
-	l := c.l
+	l := c.log
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
 	if l.truncations.Load() == c.truncations && !c.skippedDirty {

@@ -275,7 +275,7 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 // syncs them and writes the corruption marker file, so that no later recovery mistakes the
 // corruption for a torn write.
 func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
-	l, s := r.l, r.segs[i]
+	l, s := r.log, r.segs[i]
 	d := &Corruption{
 		Offset:          s.next,
 		File:            s.path + logExt,
@@ -310,9 +310,9 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 // maybeClearCorruptionMarker removes the corruption marker file if the log is valid again, for
 // example after its files were restored.
 func (r *recoverer) maybeClearCorruptionMarker() error {
-	if !r.markedCorrupt || r.l.corruption != nil {
+	if !r.markedCorrupt || r.log.corruption != nil {
 		return nil
 	}
 	r.addNote("the previously detected corruption is no longer present")
-	return errors.Join(r.l.fsys.Remove(filepath.Join(r.l.dir, corruptionMarkerName)), r.l.fsys.SyncDir(r.l.dir))
+	return errors.Join(r.log.fsys.Remove(filepath.Join(r.log.dir, corruptionMarkerName)), r.log.fsys.SyncDir(r.log.dir))
 }

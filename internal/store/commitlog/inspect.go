@@ -26,7 +26,7 @@ type CorruptRange struct {
 // Inspector reads segments batch by batch with the same checks as recovery. Unlike recovery, it
 // continues after corrupt data.
 type Inspector struct {
-	sc scanner
+	scanner scanner
 	// Read, if not nil, is called with the size of each valid batch read. Its error aborts the
 	// inspection.
 	Read func(n int64) error
@@ -45,7 +45,7 @@ func (in *Inspector) Segment(
 	onCorrupt func(CorruptRange) error,
 ) (moldau.Offset, ident.LeaderEpoch, error) {
 	c := batchValidator{base: base, next: base, epoch: epoch}
-	sc := &in.sc
+	sc := &in.scanner
 	for sc.reset(f, 0, size); ; {
 		b, err := in.checkWithLookahead(c)
 		if errors.Is(err, io.EOF) {
@@ -78,7 +78,7 @@ func (in *Inspector) Segment(
 // epoch. If one of them jumps up and the next batch continues from the old value, this batch is
 // corrupt rather than all the following ones.
 func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) {
-	sc := &in.sc
+	sc := &in.scanner
 	b, err := c.check(sc, 0)
 	if err != nil || (b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch) {
 		return b, err
@@ -109,14 +109,14 @@ func (in *Inspector) skipCorruptRange(
 	f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error,
 ) (int64, error) {
 	st := CorruptRange{
-		From:   in.sc.pos,
+		From:   in.scanner.pos,
 		To:     size,
 		Offset: c.next,
 		Next:   -1,
 		Epoch:  c.epoch,
 		Reason: reason,
 	}
-	b, pos, err := findBatch(&in.sc, f, st.From+1, size, *c)
+	b, pos, err := findBatch(&in.scanner, f, st.From+1, size, *c)
 	if err != nil {
 		return 0, err
 	}
@@ -143,7 +143,7 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 	validator := batchValidator{base: s.Base, next: r.Offset, epoch: r.Epoch}
 	hasLaterBatches := !c.LastRange || !c.LastSegment
 	if !hasLaterBatches {
-		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(record.Batch) bool {
+		err := forEachBatchAfter(&in.scanner, f, r.From, s.Size, validator, func(record.Batch) bool {
 			hasLaterBatches = true
 			return false
 		})
@@ -156,7 +156,7 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 	}
 	if c.DurableAt != nil && hasLaterBatches {
 		durable := !c.LastSegment
-		err := forEachBatchAfter(&in.sc, f, r.From, s.Size, validator, func(b record.Batch) bool {
+		err := forEachBatchAfter(&in.scanner, f, r.From, s.Size, validator, func(b record.Batch) bool {
 			durable = durable || c.DurableAt(b) > r.Offset
 			return !durable
 		})
@@ -165,7 +165,7 @@ func (in *Inspector) IsTornWrite(f env.File, s SegmentFile, r CorruptRange, c Ra
 		}
 	}
 	if c.ShutdownKind == ShutdownKilled {
-		return isBatchPrefixOrZeros(&in.sc, f, r.From, s.Size, batchValidator{base: s.Base, next: r.Offset})
+		return isBatchPrefixOrZeros(&in.scanner, f, r.From, s.Size, batchValidator{base: s.Base, next: r.Offset})
 	}
 	return true, nil
 }

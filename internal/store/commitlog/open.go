@@ -109,7 +109,7 @@ func (l *Log) open(o Options) error {
 	l.repaired = files.names[repairedName]
 	l.hasTxnSizes = files.names[txnSizesName]
 	r := recoverer{
-		l:               l,
+		log:             l,
 		clean:           o.Clean,
 		requireComplete: o.RequireComplete,
 		compacted:       o.Compacted,

@@ -80,7 +80,7 @@ func (l *Log) Recovery() Recovery {
 // file, so that a later reboot cannot make the corruption look like a torn write. The log serves
 // the records before the corruption and rejects all changes.
 type recoverer struct {
-	l               *Log
+	log             *Log
 	clean           bool
 	requireComplete bool          // see Options.RequireComplete
 	compacted       bool          // see Options.Compacted
@@ -122,7 +122,7 @@ func (r *recoverer) setReason(where, reason string) {
 
 func (r *recoverer) openSegments(f dirListing) error {
 	for _, base := range f.bases {
-		s, err := openSegment(r.l.fsys, r.l.dir, base)
+		s, err := openSegment(r.log.fsys, r.log.dir, base)
 		if err != nil {
 			return err
 		}
@@ -137,7 +137,7 @@ func (r *recoverer) openSegments(f dirListing) error {
 
 // run recovers the log and publishes its view.
 func (r *recoverer) run() error {
-	l := r.l
+	l := r.log
 	r.firstScanned = math.MaxInt64
 	if err := r.invalidateShortTxnIndexes(); err != nil {
 		return err
@@ -191,7 +191,7 @@ func (r *recoverer) run() error {
 // that begins above its log start offset, or ends below it after a clean shutdown, fails with
 // ErrIncomplete. A log that ends below its recovery point is marked corrupt.
 func (r *recoverer) checkBounds() error {
-	if r.l.corruption != nil || !r.requireComplete {
+	if r.log.corruption != nil || !r.requireComplete {
 		return nil
 	}
 	// If all synced records are deleted, an earlier recovery may have crashed in resetTo.
@@ -230,11 +230,11 @@ func (r *recoverer) resetTo(logStart moldau.Offset) error {
 	if err := r.deleteSegmentsFrom(0); err != nil {
 		return err
 	}
-	s, err := createSegment(r.l.fsys, r.l.dir, logStart, r.l.now())
+	s, err := createSegment(r.log.fsys, r.log.dir, logStart, r.log.now())
 	if err != nil {
 		return err
 	}
-	r.l.dirDirty.Store(true)
+	r.log.dirDirty.Store(true)
 	r.segs = append(r.segs, s)
 	r.firstScanned = math.MaxInt64 // no scanned segment remains
 	return nil
@@ -247,7 +247,7 @@ func (r *recoverer) deleteSegmentsFrom(i int) error {
 		s := r.segs[n]
 		r.segs = slices.Clip(r.segs[:n])
 		s.aborted.CompareAndSwap(nil, new([]AbortedTxn)) // there are no readers, so skip loading the file
-		if err := r.l.renameForDeletion(s); err != nil {
+		if err := r.log.renameForDeletion(s); err != nil {
 			return err
 		}
 	}
@@ -323,7 +323,7 @@ func (r *recoverer) loadResumePoints() error {
 		return nil
 	}
 	last := r.segs[n-1]
-	below, all, err := r.l.readResumeFile(last, r.recoveryPoint)
+	below, all, err := r.log.readResumeFile(last, r.recoveryPoint)
 	if err == nil {
 		r.resumePoints = all
 	} else if !errors.Is(err, errResumePoint) {
@@ -332,7 +332,7 @@ func (r *recoverer) loadResumePoints() error {
 	if below == nil || r.clean || r.markedCorrupt {
 		return nil
 	}
-	fits, err := below.validate(last, &r.scanner, r.l.now())
+	fits, err := below.validate(last, &r.scanner, r.log.now())
 	if fits {
 		r.resume = below
 	} else {
@@ -348,13 +348,13 @@ func (r *recoverer) reconcileResumePoints() error {
 	if !r.hasResumeFile {
 		return nil
 	}
-	err := r.l.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1])
-	wereRemoved := r.l.resumeExtent.Load() == nil
+	err := r.log.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1])
+	wereRemoved := r.log.resumeExtent.Load() == nil
 	mayHaveLostPower := !r.clean && r.shutdownKind != ShutdownKilled
 	if err != nil || !wereRemoved || !mayHaveLostPower {
 		return err
 	}
-	return r.l.fsys.SyncDir(r.l.dir)
+	return r.log.fsys.SyncDir(r.log.dir)
 }
 
 // crcFrom returns the offset from which a scan checks CRCs.
@@ -420,7 +420,7 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 // durable. Until then, a crash causes the segment to be scanned again. A corrupt log keeps the
 // indexes in memory.
 func (r *recoverer) saveRebuiltIndexes() error {
-	if len(r.rebuilt) == 0 || r.l.corruption != nil {
+	if len(r.rebuilt) == 0 || r.log.corruption != nil {
 		return nil
 	}
 	for _, s := range r.segs {
@@ -428,7 +428,7 @@ func (r *recoverer) saveRebuiltIndexes() error {
 			return err
 		}
 	}
-	if err := r.l.fsys.SyncDir(r.l.dir); err != nil {
+	if err := r.log.fsys.SyncDir(r.log.dir); err != nil {
 		return err
 	}
 	for _, s := range r.rebuilt {
@@ -517,7 +517,7 @@ func (r *recoverer) scan(s *segment, crcFrom moldau.Offset) (valid bool, err err
 			r.epochs = append(r.epochs, epochStart{e, h.BaseOffset()})
 			r.epoch = e
 		}
-		s.indexBatch(h, sc.pos, r.l.cfg.Load().IndexIntervalBytes)
+		s.indexBatch(h, sc.pos, r.log.cfg.Load().IndexIntervalBytes)
 		s.next = h.LastOffset() + 1
 		r.report.Scanned += int64(h.Size())
 		if r.progress != nil {

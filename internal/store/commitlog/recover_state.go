@@ -16,7 +16,7 @@ import (
 // checkpoint is missing, corrupt or does not cover the first or the last batch, it rebuilds the table from all
 // batch headers.
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
-	l := r.l
+	l := r.log
 	saved, err := readEpochs(l.fsys, l.dir)
 	t := saved.merge(r.epochs)
 	if err == nil {
@@ -68,7 +68,7 @@ func (r *recoverer) checkEpochAt(t epochTable, start moldau.Offset) error {
 		if s.next <= start || s.size == 0 {
 			continue
 		}
-		pos, err := r.l.floorPosition(s, start)
+		pos, err := r.log.floorPosition(s, start)
 		if err != nil {
 			return err
 		}
@@ -134,7 +134,7 @@ func (r *recoverer) forEachHeader(s *segment, pos int64, fn func(h record.Batch)
 // recoverProducers removes stale snapshots, loads the newest usable one and replays the batches
 // after it.
 func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
-	l := r.l
+	l := r.log
 	for _, at := range slices.Clone(l.snapshots) {
 		if l.corruption != nil {
 			break // delete nothing in a corrupt log

@@ -113,10 +113,10 @@ func (l *Log) readTxnIndexSizes() (map[moldau.Offset]txnIndexSize, error) {
 // and restores that file only after the rebuilt transaction indexes are durable, so the rebuild
 // survives a crash.
 func (r *recoverer) invalidateShortTxnIndexes() error {
-	if !r.l.hasTxnSizes {
+	if !r.log.hasTxnSizes {
 		return nil
 	}
-	sizes, err := r.l.readTxnIndexSizes()
+	sizes, err := r.log.readTxnIndexSizes()
 	if err != nil {
 		r.addNote("could not check the sizes of the transaction indexes: %v", err)
 		return nil
@@ -135,10 +135,10 @@ func (r *recoverer) invalidateShortTxnIndexes() error {
 		}
 		r.addNote("rebuilding the transaction index of segment %d, which has %d of %d bytes",
 			s.base, have, want.indexBytes)
-		if err := r.l.fsys.Remove(s.path + indexExt); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		if err := r.log.fsys.Remove(s.path + indexExt); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
-		if err := r.l.fsys.SyncDir(r.l.dir); err != nil {
+		if err := r.log.fsys.SyncDir(r.log.dir); err != nil {
 			return err
 		}
 	}

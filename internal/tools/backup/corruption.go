@@ -26,11 +26,11 @@ func corruptionf(format string, args ...any) error {
 // copyVerbatim copies every byte of a corrupt log. It ignores the end offset that the broker
 // reported, which may be where the corruption starts.
 func (l *logCopy) copyVerbatim(ctx context.Context) error {
-	l.p.Start = max(l.p.Start, l.listing.CheckpointedStart)
+	l.partition.Start = max(l.partition.Start, l.listing.CheckpointedStart)
 	if l.stopped != nil {
-		l.p.End = 0
+		l.partition.End = 0
 	}
-	l.p.End = max(l.p.Start, l.p.End, l.listing.RecoveryPoint)
+	l.partition.End = max(l.partition.Start, l.partition.End, l.listing.RecoveryPoint)
 	segments, snapshots := l.selectFiles(math.MaxInt64)
 	if err := l.copyAuxFiles(ctx, snapshots, commitlog.TopicIDName, commitlog.CorruptionMarkerName); err != nil {
 		return err
@@ -53,7 +53,7 @@ func (l *logCopy) copyBytes(ctx context.Context, f backupsession.File, w *segmen
 		if _, err := in.ReadAt(b, w.at); err != nil {
 			return fmt.Errorf("read segment %s at byte %d: %w", l.path(f.Name), w.at, err)
 		}
-		if err := errors.Join(wrapRepoError(w.write(b)), l.t.throttle(ctx, int64(len(b)))); err != nil {
+		if err := errors.Join(wrapRepoError(w.write(b)), l.creator.throttle(ctx, int64(len(b)))); err != nil {
 			return err
 		}
 	}
@@ -79,7 +79,7 @@ func (l *logCopy) checkTail() error {
 		FS:            l.stopped.fsys,
 		Dir:           dir,
 		RecoveryPoint: l.listing.RecoveryPoint,
-		ShutdownKind:  logdir.LastShutdownKind(l.stopped.fsys, filepath.Dir(dir), l.t.o.Env.BootID()),
+		ShutdownKind:  logdir.LastShutdownKind(l.stopped.fsys, filepath.Dir(dir), l.creator.opt.Env.BootID()),
 	})
 	for _, f := range report.Findings {
 		if f.Kind.IsDataLoss() {

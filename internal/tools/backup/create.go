@@ -106,7 +106,7 @@ func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, e
 		if err != nil {
 			return CreateResult{}, err
 		}
-		t := &creator{work: w, o: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
+		t := &creator{work: w, opt: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
 		err = t.create(ctx)
 		src.close()
 		switch {
@@ -156,7 +156,7 @@ func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 // creator holds the state of one attempt to create a backup.
 type creator struct {
 	*work
-	o          Options
+	opt        Options
 	src        source
 	snapshot   snapshot
 	manifest   Manifest
@@ -170,7 +170,7 @@ type creator struct {
 }
 
 func (c *creator) create(ctx context.Context) error {
-	ids, err := List(ctx, c.o.Repo)
+	ids, err := List(ctx, c.opt.Repo)
 	if err != nil {
 		return err
 	}
@@ -194,7 +194,7 @@ func (c *creator) create(ctx context.Context) error {
 // beginDraft starts the manifest. In the first attempt it also starts the draft, with an ID that is
 // based on the current time and sorts after the existing ids.
 func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
-	now := c.o.Env.Clock.Now().UTC()
+	now := c.opt.Env.Clock.Now().UTC()
 	c.started = now
 	id := now.Format(idLayout)
 	if n := len(ids); n > 0 && isAssignedID(ids[n-1]) && ids[n-1] >= id {
@@ -213,7 +213,7 @@ func (c *creator) beginDraft(ctx context.Context, ids []string) (err error) {
 	}
 	c.manifest.StoppedMember = c.snapshot.member
 	if c.draft == nil {
-		c.draft, c.id, err = c.o.Repo.begin(ctx, id)
+		c.draft, c.id, err = c.opt.Repo.begin(ctx, id)
 	}
 	c.manifest.ID = c.id
 	return err
@@ -236,7 +236,7 @@ func (c *creator) removeUnlistedDirs(ctx context.Context) error {
 // reused.
 func (c *creator) loadPreviousBackup(ctx context.Context, ids []string) {
 	for _, id := range slices.Backward(ids) {
-		m, err := ReadManifest(ctx, c.o.Repo, id)
+		m, err := ReadManifest(ctx, c.opt.Repo, id)
 		if err != nil || m.ClusterID != c.manifest.ClusterID {
 			continue // unusable here; Verify reports corrupt backups
 		}
@@ -307,8 +307,8 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 }
 
 func (c *creator) reportProgress() {
-	if c.o.Progress != nil {
-		c.o.Progress(c.done, len(c.snapshot.logs), c.copied+c.copiedBefore)
+	if c.opt.Progress != nil {
+		c.opt.Progress(c.done, len(c.snapshot.logs), c.copied+c.copiedBefore)
 	}
 }
 

@@ -63,10 +63,10 @@ func (c *creator) copyLog(
 	copyFiles func(*logCopy, context.Context) error,
 ) (Partition, error) {
 	l := logCopy{
-		t:       c,
+		creator: c,
 		from:    from,
 		listing: listing,
-		p: Partition{
+		partition: Partition{
 			Topic:      from.name.Topic,
 			Partition:  from.name.Partition,
 			TopicID:    from.ID.Topic.String(),
@@ -78,36 +78,36 @@ func (c *creator) copyLog(
 	}
 	l.stopped, _ = c.src.(*stoppedBroker)
 	if err := wrapRepoError(l.removeOutdatedFiles(ctx)); err != nil {
-		return l.p, err
+		return l.partition, err
 	}
 	if err := copyFiles(&l, ctx); err != nil {
-		return l.p, err
+		return l.partition, err
 	}
-	slices.SortFunc(l.p.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
-	return l.p, wrapRepoError(c.draft.finishDir(from.name.String()))
+	slices.SortFunc(l.partition.Files, func(a, b File) int { return strings.Compare(a.Name, b.Name) })
+	return l.partition, wrapRepoError(c.draft.finishDir(from.name.String()))
 }
 
 // logCopy is one attempt to copy a log.
 type logCopy struct {
-	t       *creator
-	from    sourceLog
-	listing backupsession.Listing
-	stopped *stoppedBroker // the source, or nil if it is running
-	p       Partition
-	sealed  map[string]sealedFile // the log's entry in work.sealed
-	next    moldau.Offset         // offset after the last copied batch
+	creator   *creator
+	from      sourceLog
+	listing   backupsession.Listing
+	stopped   *stoppedBroker // the source, or nil if it is running
+	partition Partition
+	sealed    map[string]sealedFile // the log's entry in work.sealed
+	next      moldau.Offset         // offset after the last copied batch
 }
 
 // removeOutdatedFiles removes the files that an earlier attempt has written for the log, except for
 // the sealed segments that the source still has.
 func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 	dir := l.from.name.String()
-	before := l.t.sealed[dir]
+	before := l.creator.sealed[dir]
 	l.sealed = make(map[string]sealedFile)
-	l.t.sealed[dir] = sealedSegments{l.p.TopicID, l.sealed}
+	l.creator.sealed[dir] = sealedSegments{l.partition.TopicID, l.sealed}
 	var keep []string
-	if before.topicID == l.p.TopicID && l.listing.Corruption == "" {
-		segments, _ := l.selectFiles(l.p.End)
+	if before.topicID == l.partition.TopicID && l.listing.Corruption == "" {
+		segments, _ := l.selectFiles(l.partition.End)
 		for i, f := range segments[:max(len(segments)-1, 0)] {
 			old, ok := before.files[l.path(f.Name)]
 			if ok && *old.Source == (Source{f.Bytes, f.ModifiedNs, segments[i+1].Base}) {
@@ -116,7 +116,7 @@ func (l *logCopy) removeOutdatedFiles(ctx context.Context) error {
 			}
 		}
 	}
-	return l.t.draft.removeDir(ctx, dir, keep)
+	return l.creator.draft.removeDir(ctx, dir, keep)
 }
 
 // copyValidated copies the batches from the start offset up to the end offset.
@@ -124,7 +124,7 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 	if l.from.Error != "" {
 		return errors.New(l.from.Error)
 	}
-	segments, snapshots := l.selectFiles(l.p.End)
+	segments, snapshots := l.selectFiles(l.partition.End)
 	if len(segments) == 0 {
 		return l.checkEmpty()
 	}
@@ -145,12 +145,12 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		if err := l.checkEnds(segments[0]); err != nil {
 			return err
 		}
-		l.p.End = l.next
-		l.p.Start = min(max(l.p.Start, segments[0].Base), l.p.End)
+		l.partition.End = l.next
+		l.partition.Start = min(max(l.partition.Start, segments[0].Base), l.partition.End)
 	}
-	if (segments[0].Base > l.p.Start && l.stopped == nil) || l.next < l.p.End {
+	if (segments[0].Base > l.partition.Start && l.stopped == nil) || l.next < l.partition.End {
 		return fmt.Errorf("the log's files have offsets %d to %d, but should have %d to %d",
-			segments[0].Base, l.next, l.p.Start, l.p.End)
+			segments[0].Base, l.next, l.partition.Start, l.partition.End)
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupse
 	segments = slices.DeleteFunc(slices.Clone(l.listing.Segments), func(f backupsession.File) bool {
 		return f.Base > end
 	})
-	for len(segments) > 1 && segments[1].Base <= l.p.Start {
+	for len(segments) > 1 && segments[1].Base <= l.partition.Start {
 		segments = segments[1:]
 	}
 	return segments, slices.DeleteFunc(slices.Clone(l.listing.Snapshots), func(f backupsession.File) bool {
@@ -171,7 +171,8 @@ func (l *logCopy) selectFiles(end moldau.Offset) (segments, snapshots []backupse
 
 // open returns a reader for a file of the log.
 func (l *logCopy) open(ctx context.Context, name string) *sourceFile {
-	return &sourceFile{read: func(position int64) ([]byte, error) { return l.t.src.read(ctx, l.from, name, position) }}
+	read := func(position int64) ([]byte, error) { return l.creator.src.read(ctx, l.from, name, position) }
+	return &sourceFile{read: read}
 }
 
 // path returns the name of a file of the log, relative to a log directory or a backup.
@@ -180,10 +181,10 @@ func (l *logCopy) path(name string) string { return l.from.name.String() + "/" +
 // checkEmpty handles a log without files, which is valid only if its offset range is empty.
 func (l *logCopy) checkEmpty() error {
 	if l.stopped != nil {
-		l.p.End = max(l.p.Start, l.listing.RecoveryPoint)
+		l.partition.End = max(l.partition.Start, l.listing.RecoveryPoint)
 	}
-	if l.p.Start != l.p.End {
-		return fmt.Errorf("log has no files, but should contain offsets %d to %d", l.p.Start, l.p.End)
+	if l.partition.Start != l.partition.End {
+		return fmt.Errorf("log has no files, but should contain offsets %d to %d", l.partition.Start, l.partition.End)
 	}
 	return nil
 }
@@ -194,20 +195,20 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 	source := &Source{f.Bytes, f.ModifiedNs, end}
 	name := l.path(f.Name)
 	kept, ok := l.sealed[name]
-	old, has := l.t.reuse[l.p.TopicID+" "+name]
+	old, has := l.creator.reuse[l.partition.TopicID+" "+name]
 	isReusable := !ok && has && *old.Source == *source
-	if isReusable && l.t.draft.reuse(ctx, l.t.previousID, old) {
+	if isReusable && l.creator.draft.reuse(ctx, l.creator.previousID, old) {
 		kept = sealedFile{old, true}
 		ok = true
 		l.sealed[name] = kept
 	}
 	if ok {
 		if kept.shared {
-			l.t.shared += kept.Bytes
+			l.creator.shared += kept.Bytes
 		} else {
-			l.t.copiedBefore += kept.Bytes
+			l.creator.copiedBefore += kept.Bytes
 		}
-		l.p.Files = append(l.p.Files, kept.File)
+		l.partition.Files = append(l.partition.Files, kept.File)
 		l.next = max(l.next, f.Base)
 		return nil
 	}
@@ -218,7 +219,7 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 	if l.next != end {
 		return corruptionf("segment %s ends at offset %d, and the next one begins at %d", name, l.next, end)
 	}
-	l.sealed[name] = sealedFile{File: l.p.Files[len(l.p.Files)-1]}
+	l.sealed[name] = sealedFile{File: l.partition.Files[len(l.partition.Files)-1]}
 	return nil
 }
 
@@ -227,7 +228,7 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 func (l *logCopy) writeSegment(
 	ctx context.Context, f backupsession.File, source *Source, fill func(*segmentWriter) error,
 ) error {
-	out, err := l.t.draft.create(ctx, l.path(f.Name))
+	out, err := l.creator.draft.create(ctx, l.path(f.Name))
 	if err != nil {
 		return wrapRepoError(err)
 	}
@@ -242,7 +243,8 @@ func (l *logCopy) writeSegment(
 	if err := out.finish(ctx); err != nil {
 		return wrapRepoError(err)
 	}
-	l.p.Files = append(l.p.Files, File{l.path(f.Name), w.at, hex.EncodeToString(w.sum.Sum(nil)), source})
+	checksum := hex.EncodeToString(w.sum.Sum(nil))
+	l.partition.Files = append(l.partition.Files, File{l.path(f.Name), w.at, checksum, source})
 	return nil
 }
 
@@ -250,7 +252,7 @@ func (l *logCopy) writeSegment(
 // otherwise those below the backup's end offset.
 func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole bool, w *segmentWriter) error {
 	l.next = max(l.next, f.Base)
-	if !whole && l.next >= l.p.End {
+	if !whole && l.next >= l.partition.End {
 		return nil
 	}
 	// Walk reads ahead of the end offset, where a former leader may have truncated its log since the
@@ -262,17 +264,17 @@ func (l *logCopy) copyBatches(ctx context.Context, f backupsession.File, whole b
 			return corruptionf("segment %s: batch at offset %d is out of order, expected at least %d",
 				l.path(f.Name), b.BaseOffset(), l.next)
 		}
-		if !whole && b.LastOffset() >= l.p.End {
+		if !whole && b.LastOffset() >= l.partition.End {
 			return errReachedEnd
 		}
 		if err := w.write(b); err != nil {
 			return wrapRepoError(err)
 		}
 		l.next = b.LastOffset() + 1
-		if err := l.t.throttle(ctx, int64(len(b))); err != nil {
+		if err := l.creator.throttle(ctx, int64(len(b))); err != nil {
 			return err
 		}
-		if !whole && l.next >= l.p.End { // the following bytes may be a write in progress
+		if !whole && l.next >= l.partition.End { // the following bytes may be a write in progress
 			return errReachedEnd
 		}
 		return nil
@@ -304,19 +306,19 @@ func (l *logCopy) copyAuxFiles(ctx context.Context, snapshots []backupsession.Fi
 		if err != nil {
 			return err
 		}
-		f, err := writeFile(ctx, l.t.draft, l.path(name), b)
+		f, err := writeFile(ctx, l.creator.draft, l.path(name), b)
 		if err != nil {
 			return wrapRepoError(err)
 		}
-		l.t.copied += f.Bytes
-		l.p.Files = append(l.p.Files, f)
+		l.creator.copied += f.Bytes
+		l.partition.Files = append(l.partition.Files, f)
 	}
 	return nil
 }
 
 func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte, err error) {
 	for len(content) <= auxFileBytesMax {
-		piece, err := l.t.src.read(ctx, l.from, name, int64(len(content)))
+		piece, err := l.creator.src.read(ctx, l.from, name, int64(len(content)))
 		content = append(content, piece...)
 		if err != nil || len(piece) < backupsession.ReadBytesMax {
 			return content, err
@@ -332,12 +334,12 @@ func (c *creator) throttle(ctx context.Context, n int64) error {
 		c.reportedMiB = mib
 		c.reportProgress()
 	}
-	if c.o.BytesPerSecond <= 0 {
+	if c.opt.BytesPerSecond <= 0 {
 		return ctx.Err()
 	}
-	due := c.started.Add(time.Duration(float64(c.copied) / float64(c.o.BytesPerSecond) * float64(time.Second)))
-	if ahead := due.Sub(c.o.Env.Clock.Now()); ahead > 10*time.Millisecond {
-		return env.Sleep(ctx, c.o.Env.Clock, ahead)
+	due := c.started.Add(time.Duration(float64(c.copied) / float64(c.opt.BytesPerSecond) * float64(time.Second)))
+	if ahead := due.Sub(c.opt.Env.Clock.Now()); ahead > 10*time.Millisecond {
+		return env.Sleep(ctx, c.opt.Env.Clock, ahead)
 	}
 	return ctx.Err()
 }

@@ -74,7 +74,7 @@ func (m *Manifest) Check(ctx context.Context, o RestoreOptions) (*Manifest, erro
 	if err != nil {
 		return nil, err
 	}
-	return r.m, nil
+	return r.manifest, nil
 }
 
 // Restore creates the log directory of one node from the backup, with the replicas that o.Layout
@@ -120,7 +120,7 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 	share.Missing = slices.DeleteFunc(slices.Clone(m.Missing), func(l Missing) bool {
 		return !hosted[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}]
 	})
-	r := &restorer{m: &share, o: o, plan: plan, records: recs, total: share.Bytes()}
+	r := &restorer{manifest: &share, opt: o, plan: plan, records: recs, total: share.Bytes()}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	return r, nil
 }
@@ -137,12 +137,12 @@ func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics [
 
 // restorer holds the state of a restore in progress.
 type restorer struct {
-	m       *Manifest // with only the partitions of this node
-	plan    Plan
-	records []schema.Record // the metadata of the restored cluster
-	o       RestoreOptions
-	dir     *logdir.Directory
-	total   int64
+	manifest *Manifest // with only the partitions of this node
+	plan     Plan
+	records  []schema.Record // the metadata of the restored cluster
+	opt      RestoreOptions
+	dir      *logdir.Directory
+	total    int64
 
 	mu struct {
 		sync.Mutex
@@ -156,22 +156,26 @@ type restorer struct {
 const restoreConcurrency = 16
 
 func (r *restorer) restoreAll(ctx context.Context) error {
-	founder := r.plan.founder(r.m)
-	id := logdir.Identity{ClusterID: r.m.ClusterID, NodeID: ident.BrokerID(r.plan.Node), DirectoryID: founder.Directory}
+	founder := r.plan.founder(r.manifest)
+	id := logdir.Identity{
+		ClusterID:   r.manifest.ClusterID,
+		NodeID:      ident.BrokerID(r.plan.Node),
+		DirectoryID: founder.Directory,
+	}
 	joins := id.NodeID != founder.ID
 	if joins {
-		id.DirectoryID = ident.NewUUID(r.o.Env.Rand)
+		id.DirectoryID = ident.NewUUID(r.opt.Env.Rand)
 	}
 	if err := r.dir.Claim(id); err != nil {
 		return err
 	}
-	err := formation.WriteRestored(r.o.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir),
+	err := formation.WriteRestored(r.opt.Env.FS, filepath.Join(r.dir.Path(), cluster.MetadataDir),
 		id.DirectoryID, founder)
 	if err != nil {
 		return err
 	}
-	err = r.o.Env.Parallel("restore", len(r.m.Partitions), restoreConcurrency, func(i int) error {
-		p := r.m.Partitions[i]
+	err = r.opt.Env.Parallel("restore", len(r.manifest.Partitions), restoreConcurrency, func(i int) error {
+		p := r.manifest.Partitions[i]
 		if err := r.restorePartition(ctx, p); err != nil {
 			return fmt.Errorf("restore partition %v: %w", p.topicPartition(), err)
 		}
@@ -181,14 +185,14 @@ func (r *restorer) restoreAll(ctx context.Context) error {
 		return err
 	}
 	lost := make(map[moldau.TopicPartition]ident.TopicID)
-	for _, l := range r.m.Missing {
+	for _, l := range r.manifest.Missing {
 		id, err := ident.ParseUUID(l.TopicID)
 		if err != nil {
 			return err
 		}
 		lost[moldau.TopicPartition{Topic: l.Topic, Partition: l.Partition}] = id
 	}
-	return cluster.Bootstrap(r.o.Env, r.o.Logger, r.dir, cluster.BootstrapState{
+	return cluster.Bootstrap(r.opt.Env, r.opt.Logger, r.dir, cluster.BootstrapState{
 		Records: r.records,
 		Joins:   joins,
 		Logs:    r.mu.logs,
@@ -217,7 +221,7 @@ func (m *Manifest) readMetadata(ctx context.Context, repo Repository) (recs []sc
 
 // restorePartition copies one log into place and recovers it.
 func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
-	fsys, tp := r.o.Env.FS, p.topicPartition()
+	fsys, tp := r.opt.Env.FS, p.topicPartition()
 	to := r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
@@ -244,7 +248,7 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	// which allows offset gaps left by compaction.
 	log, err := commitlog.Open(commitlog.Options{
 		FS:            fsys,
-		Now:           r.o.Env.Clock.Now,
+		Now:           r.opt.Env.Clock.Now,
 		Dir:           to,
 		Partition:     tp,
 		TopicID:       id,
@@ -273,8 +277,8 @@ func (r *restorer) restorePartition(ctx context.Context, p Partition) error {
 	defer r.mu.Unlock()
 	r.mu.logs[tp] = cluster.BootstrapLog{TopicID: id, RecoveryPoint: end, HighWatermark: end, Start: start}
 	for _, line := range cluster.OpenTransactions(tp, producers) {
-		if r.o.OnOpenTransaction != nil {
-			r.o.OnOpenTransaction(line)
+		if r.opt.OnOpenTransaction != nil {
+			r.opt.OnOpenTransaction(line)
 		}
 	}
 	return nil
@@ -284,20 +288,20 @@ func (r *restorer) reportProgress(n int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.done += n
-	if r.o.Progress != nil {
-		r.o.Progress(r.mu.done, r.total)
+	if r.opt.Progress != nil {
+		r.opt.Progress(r.mu.done, r.total)
 	}
 }
 
 // restoreFile copies a file from the backup and verifies its checksum.
 func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
-	fsys := r.o.Env.FS
+	fsys := r.opt.Env.FS
 	out, err := fsys.Create(to)
 	if err != nil {
 		return err
 	}
 	at := int64(0)
-	err = f.read(ctx, r.o.Repo, r.m.ID, func(b []byte) error {
+	err = f.read(ctx, r.opt.Repo, r.manifest.ID, func(b []byte) error {
 		_, err := out.WriteAt(b, at)
 		at += int64(len(b))
 		r.reportProgress(int64(len(b)))
@@ -307,7 +311,7 @@ func (r *restorer) restoreFile(ctx context.Context, f File, to string) error {
 		err = out.Sync()
 	}
 	if err = errors.Join(err, out.Close()); err != nil {
-		return fmt.Errorf("%s: %w", r.o.Repo.Path(path.Join(r.m.ID, f.Name)), err)
+		return fmt.Errorf("%s: %w", r.opt.Repo.Path(path.Join(r.manifest.ID, f.Name)), err)
 	}
 	return nil
 }

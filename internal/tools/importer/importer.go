@@ -80,7 +80,7 @@ func (p *Plan) Run(ctx context.Context, o Options) (Report, error) {
 	if err != nil {
 		return Report{}, err
 	}
-	r := importRun{plan: p, o: o, dir: dir}
+	r := importRun{plan: p, opt: o, dir: dir}
 	r.mu.report = Report{To: o.To, Recovered: []string{}, Corrupt: []string{}, Open: []string{}}
 	r.mu.logs = make(map[moldau.TopicPartition]cluster.BootstrapLog)
 	err = r.importAll(ctx)
@@ -133,7 +133,7 @@ func nearestExistingDir(fsys env.FS, path string) string {
 // importRun holds the state of an import in progress.
 type importRun struct {
 	plan *Plan
-	o    Options
+	opt  Options
 	dir  *logdir.Directory
 
 	mu struct {
@@ -148,7 +148,7 @@ type importRun struct {
 const importConcurrency = 16
 
 func (r *importRun) importAll(ctx context.Context) error {
-	e := r.o.Env
+	e := r.opt.Env
 	id := logdir.Identity{
 		ClusterID:   r.plan.ClusterID,
 		NodeID:      ident.BrokerID(r.plan.NodeID),
@@ -185,7 +185,7 @@ func (r *importRun) importAll(ctx context.Context) error {
 		return err
 	}
 	r.mu.report.sort()
-	return cluster.Bootstrap(e, r.o.Logger, r.dir, cluster.BootstrapState{
+	return cluster.Bootstrap(e, r.opt.Logger, r.dir, cluster.BootstrapState{
 		Records: r.plan.records(),
 		Logs:    r.mu.logs,
 		Clean:   len(r.mu.report.Corrupt) == 0, // an unclean start detects the corruption again
@@ -201,7 +201,7 @@ func (r *Report) sort() {
 
 // copyPartition copies or links a partition's files into the target and syncs them.
 func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition, part Partition) error {
-	fsys, to := r.o.Env.FS, r.dir.PartitionDir(tp)
+	fsys, to := r.opt.Env.FS, r.dir.PartitionDir(tp)
 	if err := fsys.MkdirAll(to); err != nil {
 		return err
 	}
@@ -218,7 +218,7 @@ func (r *importRun) copyPartition(ctx context.Context, tp moldau.TopicPartition,
 		if err != nil {
 			return err
 		}
-		if r.o.Link && part.linkable[name] {
+		if r.opt.Link && part.linkable[name] {
 			if err := fsys.Link(from, filepath.Join(to, name)); err != nil {
 				return fmt.Errorf("%w; omit --link to copy the file instead", err)
 			}
@@ -236,8 +236,8 @@ func (r *importRun) reportProgress(n int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.report.Bytes += n
-	if r.o.Progress != nil {
-		r.o.Progress(min(r.mu.report.Bytes, r.plan.Bytes), r.plan.Bytes)
+	if r.opt.Progress != nil {
+		r.opt.Progress(min(r.mu.report.Bytes, r.plan.Bytes), r.plan.Bytes)
 	}
 }
 
@@ -247,8 +247,8 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 	// offset gaps are legitimate
 	compacted := part.compacted || strings.Contains(t.Configs["cleanup.policy"], "compact")
 	log, err := commitlog.Open(commitlog.Options{
-		FS:              r.o.Env.FS,
-		Now:             r.o.Env.Clock.Now,
+		FS:              r.opt.Env.FS,
+		Now:             r.opt.Env.Clock.Now,
 		Dir:             r.dir.PartitionDir(tp),
 		Partition:       tp,
 		TopicID:         t.id,
@@ -271,7 +271,7 @@ func (r *importRun) recoverPartition(tp moldau.TopicPartition, t Topic, part Par
 		return err
 	}
 	if compacted && corruption == nil {
-		if err := fillGaps(r.o.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
+		if err := fillGaps(r.opt.Env.FS, r.dir.PartitionDir(tp), end); err != nil {
 			return err
 		}
 	}

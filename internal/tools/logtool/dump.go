@@ -121,7 +121,7 @@ type Content []byte
 // Dump calls emit for each item in the target, which may be a file, a partition or a whole log
 // directory.
 func (t *Target) Dump(o DumpOptions, emit func(Item) error) error {
-	d := &dumper{Target: t, o: o, emit: emit}
+	d := &dumper{Target: t, opt: o, emit: emit}
 	if t.File {
 		return d.dumpFile(t.Path, true)
 	}
@@ -130,10 +130,10 @@ func (t *Target) Dump(o DumpOptions, emit func(Item) error) error {
 
 type dumper struct {
 	*Target
-	o      DumpOptions
-	emit   func(Item) error
-	in     commitlog.Inspector
-	codecs record.Codecs
+	opt       DumpOptions
+	emit      func(Item) error
+	inspector commitlog.Inspector
+	codecs    record.Codecs
 }
 
 // dumpDir dumps the recognized files in dir and, for a log directory, in its logs.
@@ -256,7 +256,7 @@ func (d *dumper) dumpSegment(path string) error {
 	}
 	base, _, _ := commitlog.BaseOf(path)
 	metadata := holdsMetadata(filepath.Dir(path))
-	return eachBatch(d.fsys, &d.in, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()},
+	return eachBatch(d.fsys, &d.inspector, commitlog.SegmentFile{Base: base, Path: path, Size: info.Size()},
 		func(pos int64, b record.Batch) error {
 			if err := d.emit(batchItem(pos, b)); err != nil {
 				return err
@@ -264,7 +264,7 @@ func (d *dumper) dumpSegment(path string) error {
 			if metadata {
 				return d.dumpMetadataEntry(b)
 			}
-			if d.o.Records || d.o.Keys {
+			if d.opt.Records || d.opt.Keys {
 				return d.dumpRecords(b)
 			}
 			return nil
@@ -302,10 +302,10 @@ func (d *dumper) dumpRecords(b record.Batch) error {
 				"cannot decode records: " + err.Error()})
 		}
 		it := RecordItem{Offset: r.Offset, Timestamp: r.Timestamp, KeyBytes: length(r.Key), Bytes: length(r.Value)}
-		if d.o.Keys || d.o.Records {
+		if d.opt.Keys || d.opt.Records {
 			it.Key = content(r.Key)
 		}
-		if d.o.Records {
+		if d.opt.Records {
 			it.Value = content(r.Value)
 			for _, h := range r.Headers {
 				it.Headers = append(it.Headers, HeaderItem{h.Key, h.Value})

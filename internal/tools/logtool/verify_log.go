@@ -59,7 +59,12 @@ type VerifyOptions struct {
 // VerifyLog checks every batch of a log and all its auxiliary files without modifying anything.
 // Problems in the files are reported as findings. An error means that reading could not continue.
 func VerifyLog(o VerifyOptions) (LogReport, error) {
-	v := &logVerifier{o: o, in: commitlog.Inspector{Read: o.Read}, report: LogReport{Dir: o.Dir}, epoch: ident.NoEpoch}
+	v := &logVerifier{
+		opt:       o,
+		inspector: commitlog.Inspector{Read: o.Read},
+		report:    LogReport{Dir: o.Dir},
+		epoch:     ident.NoEpoch,
+	}
 	v.aborted.reset()
 	segments, others, err := commitlog.SegmentFiles(o.FS, o.Dir)
 	if err != nil {
@@ -87,8 +92,8 @@ func VerifyLog(o VerifyOptions) (LogReport, error) {
 }
 
 type logVerifier struct {
-	o             VerifyOptions
-	in            commitlog.Inspector
+	opt           VerifyOptions
+	inspector     commitlog.Inspector
 	report        LogReport
 	epoch         ident.LeaderEpoch
 	end           moldau.Offset // end offset of the last verified segment
@@ -116,10 +121,10 @@ func (v *logVerifier) addFileFinding(kind Kind, file, format string, args ...any
 }
 
 // isTrusted reports whether recovery trusts the data below offset o without scanning it.
-func (v *logVerifier) isTrusted(o moldau.Offset) bool { return v.o.Clean || o <= v.o.RecoveryPoint }
+func (v *logVerifier) isTrusted(o moldau.Offset) bool { return v.opt.Clean || o <= v.opt.RecoveryPoint }
 
 func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset) error {
-	f, err := v.o.FS.Open(s.Path)
+	f, err := v.opt.FS.Open(s.Path)
 	if err != nil {
 		return err
 	}
@@ -127,16 +132,16 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	last := next == math.MaxInt64
 	var bad []commitlog.CorruptRange
 	misdated := 0
-	check := newIndexChecker(v.o.FS, s)
+	check := newIndexChecker(v.opt.FS, s)
 	v.aborted.markers = nil
-	end, epoch, err := v.in.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
+	end, epoch, err := v.inspector.Segment(f, s.Size, s.Base, v.epoch, func(pos int64, b record.Batch) error {
 		v.report.Batches++
 		v.report.Records += int64(b.Count())
 		v.report.Bytes += int64(b.Size())
 		check.observe(pos, b)
 		v.aborted.observe(b)
 		v.checkEpoch(b)
-		if v.o.Records && !v.checkRecords(s, pos, b) {
+		if v.opt.Records && !v.checkRecords(s, pos, b) {
 			misdated++
 		}
 		return nil
@@ -159,14 +164,14 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		case st.Next >= 0:
 		case !last:
 			st.Next = next
-		case v.o.RecoveryPoint > st.Offset:
-			st.Next = v.o.RecoveryPoint
+		case v.opt.RecoveryPoint > st.Offset:
+			st.Next = v.opt.RecoveryPoint
 		}
 		v.add(Finding{kind, s.Path, st.From, st.To, st.Offset, st.Next, st.Reason, st.Epoch})
 	}
 	endsInDamage := len(bad) > 0 && bad[len(bad)-1].To >= s.Size
 	// Compaction leaves gaps, and so does a roll for an offset that does not fit the segment's index.
-	mayHaveGap := v.o.Compacted || next-end > commitlog.MaxRelativeOffset
+	mayHaveGap := v.opt.Compacted || next-end > commitlog.MaxRelativeOffset
 	switch {
 	case last:
 	case end > next:
@@ -176,7 +181,7 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next,
 			fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
 	}
-	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.o.Clean) {
+	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.opt.Clean) {
 		v.verifyIndexes(s, check)
 	}
 	return nil
@@ -198,16 +203,16 @@ func (v *logVerifier) classifyRange(
 	st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool,
 ) (Kind, error) {
 	c := commitlog.RangeContext{
-		ShutdownKind: v.o.ShutdownKind,
+		ShutdownKind: v.opt.ShutdownKind,
 		Synced:       v.isTrusted(st.Offset + 1),
 		LastSegment:  lastSegment,
 		LastRange:    lastRange,
-		DurableAt:    v.o.DurableAt,
+		DurableAt:    v.opt.DurableAt,
 	}
 	if v.markedCorrupt { // recovery does not reclassify recorded corruption after a reboot
 		c.ShutdownKind = commitlog.ShutdownKilled
 	}
-	torn, err := v.in.IsTornWrite(f, s, st, c)
+	torn, err := v.inspector.IsTornWrite(f, s, st, c)
 	if err != nil || !torn {
 		return CorruptData, err
 	}
@@ -227,7 +232,7 @@ func (v *logVerifier) verifyIndexes(s commitlog.SegmentFile, check *indexChecker
 			}
 		}
 	}
-	list, err := commitlog.ReadAborted(v.o.FS, prefix+commitlog.TxnIndexExt)
+	list, err := commitlog.ReadAborted(v.opt.FS, prefix+commitlog.TxnIndexExt)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		v.addFileFinding(BadTxnIndex, prefix+commitlog.TxnIndexExt, "%v", err)
 	} else if problem := v.aborted.findMismatch(list); problem != "" {
@@ -240,13 +245,13 @@ func (v *logVerifier) checkEpoch(b record.Batch) {
 	if v.epochMismatch || v.epochsErr != nil {
 		return
 	}
-	isInCheckpoint := b.LeaderEpoch() >= 0 && b.LastOffset() >= v.o.LogStart && v.isTrusted(b.LastOffset()+1)
+	isInCheckpoint := b.LeaderEpoch() >= 0 && b.LastOffset() >= v.opt.LogStart && v.isTrusted(b.LastOffset()+1)
 	if !isInCheckpoint {
 		return
 	}
-	if at := max(v.o.LogStart, b.BaseOffset()); epochAt(v.epochs, at) != b.LeaderEpoch() {
+	if at := max(v.opt.LogStart, b.BaseOffset()); epochAt(v.epochs, at) != b.LeaderEpoch() {
 		v.epochMismatch = true
-		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName),
+		v.addFileFinding(BadEpochs, filepath.Join(v.opt.Dir, commitlog.EpochsName),
 			"checkpoint maps offset %d to epoch %d, but the batch has epoch %d",
 			at, epochAt(v.epochs, at), b.LeaderEpoch())
 	}
@@ -264,53 +269,54 @@ func epochAt(epochs []commitlog.Epoch, o moldau.Offset) ident.LeaderEpoch {
 // verifyBounds checks for records missing at either end of the log.
 func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 	end := moldau.Offset(0)
-	file := v.o.Dir
+	file := v.opt.Dir
 	size := int64(-1)
 	if n := len(segments); n > 0 {
 		end = v.end
 		file = segments[n-1].Path
 		size = segments[n-1].Size
-		if v.o.LogStartKnown && segments[0].Base > v.o.LogStart {
-			v.add(Finding{MissingStart, v.o.Dir, -1, -1, v.o.LogStart, segments[0].Base,
+		if v.opt.LogStartKnown && segments[0].Base > v.opt.LogStart {
+			v.add(Finding{MissingStart, v.opt.Dir, -1, -1, v.opt.LogStart, segments[0].Base,
 				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)",
-					segments[0].Base, v.o.LogStart, logdir.LogStarts), v.epoch})
+					segments[0].Base, v.opt.LogStart, logdir.LogStarts), v.epoch})
 		}
 	}
 	covered := false // a CorruptData finding already explains the missing end
 	for _, f := range v.report.Findings {
-		covered = covered || (f.Kind == CorruptData && f.Next >= v.o.RecoveryPoint)
+		covered = covered || (f.Kind == CorruptData && f.Next >= v.opt.RecoveryPoint)
 	}
 	switch {
 	case covered:
-	case end < v.o.RecoveryPoint:
-		v.add(Finding{MissingEnd, file, size, size, end, v.o.RecoveryPoint,
-			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.o.RecoveryPoint), v.epoch})
-	case v.o.Clean && end < v.o.LogStart:
-		v.add(Finding{MissingEnd, file, size, size, end, v.o.LogStart,
+	case end < v.opt.RecoveryPoint:
+		v.add(Finding{MissingEnd, file, size, size, end, v.opt.RecoveryPoint,
+			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.opt.RecoveryPoint),
+			v.epoch})
+	case v.opt.Clean && end < v.opt.LogStart:
+		v.add(Finding{MissingEnd, file, size, size, end, v.opt.LogStart,
 			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)",
-				end, v.o.LogStart, logdir.LogStarts), v.epoch})
+				end, v.opt.LogStart, logdir.LogStarts), v.epoch})
 	}
 }
 
 // verifyOtherFiles checks the files that do not belong to a segment.
 func (v *logVerifier) verifyOtherFiles(names []string) {
 	if v.epochsErr != nil && !errors.Is(v.epochsErr, fs.ErrNotExist) {
-		v.addFileFinding(BadEpochs, filepath.Join(v.o.Dir, commitlog.EpochsName), "%v", v.epochsErr)
+		v.addFileFinding(BadEpochs, filepath.Join(v.opt.Dir, commitlog.EpochsName), "%v", v.epochsErr)
 	}
-	if _, err := commitlog.ReadTopicID(v.o.FS, v.o.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		v.addFileFinding(BadTopicID, filepath.Join(v.o.Dir, commitlog.TopicIDName), "%v", err)
+	if _, err := commitlog.ReadTopicID(v.opt.FS, v.opt.Dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		v.addFileFinding(BadTopicID, filepath.Join(v.opt.Dir, commitlog.TopicIDName), "%v", err)
 	}
 	for _, name := range names {
 		if _, ext, ok := commitlog.BaseOf(name); ok && ext == commitlog.SnapshotExt {
-			path := filepath.Join(v.o.Dir, name)
-			if _, err := commitlog.ReadProducers(v.o.FS, path); err != nil {
+			path := filepath.Join(v.opt.Dir, name)
+			if _, err := commitlog.ReadProducers(v.opt.FS, path); err != nil {
 				v.addFileFinding(BadSnapshot, path, "%v", err)
 			}
 		}
 	}
 	for _, name := range names {
 		if commitlog.IsTemporaryFile(name) {
-			v.addFileFinding(TemporaryFile, filepath.Join(v.o.Dir, name),
+			v.addFileFinding(TemporaryFile, filepath.Join(v.opt.Dir, name),
 				"left by an interrupted file replacement or compaction")
 		}
 	}
