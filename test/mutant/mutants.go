@@ -125,7 +125,7 @@ var brokerMutants = []mutant{
 	{
 		name:    "long-poll-not-woken",
 		bug:     "a partition that is ready waits for the end of its fetcher's long poll",
-		oldText: "s.wokenEpoch.Store(req.SessionEpoch)",
+		oldText: "s.wokenEpoch.Store(epoch)",
 		newText: "",
 		tests:   []string{"TestFollowersDoNotWaitForLongPolls"},
 	},
