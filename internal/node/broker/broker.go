@@ -5,8 +5,8 @@
 // passes the metadata to the replica manager (replicas) and admits clients (api). A dedicated
 // controller stops after the quorum. [Broker.Stop] first hands the node's leaderships to other nodes
 // and then undoes these steps in reverse order.
-// The package also creates the two coordinators, schedules the periodic tasks, and adapts the
-// components to the status pages.
+// The package also creates the two coordinators, schedules the periodic tasks, and lists the
+// components for the status pages.
 //
 // Its tests run a whole broker and cover behaviour that spans several components.
 package broker
@@ -17,7 +17,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -69,87 +68,101 @@ type Options struct {
 }
 
 // Broker is one running node.
+//
+// Its fields are grouped by the startup step that sets them. A field is zero before that step, and is
+// not assigned again unless its comment says so. The startup runs on one goroutine, so there is no
+// lock: any other goroutine uses a field only if it was started after that step, or has passed one of
+// the router's gates.
 type Broker struct {
-	env     env.Env
-	logger  *slog.Logger
-	config  config.Broker
-	static  map[string]string
-	dynamic cluster.Config // resolves dynamic configs
-
+	// Set by StartContext before the steps. Afterwards the config is valid and the credentials are
+	// loaded. No log directory or port is in use, and the metadata and the partition table are empty.
+	env           env.Env
+	logger        *slog.Logger
+	version       string
+	config        config.Broker      // locateMetadataLog may change MetadataLogDir, and form NodeID
+	static        map[string]string  // form may replace it, to add the node ID
+	dynamic       cluster.Config     // resolves dynamic configs
+	resolver      *config.Resolver   // may be nil
 	lostRetention []retentionSetting // see Options
+	startedAt     time.Time
+	clock         *cluster.Clock    // env.Cluster; unused on a dedicated controller
+	cluster       *cluster.Metadata // has no quorum until startQuorum
+	partitions    *partition.Table  // empty until serve
+	router        router
+	quotas        *quota.Manager
+	prelogin      *prelogin.Limiter
+	certs         *certs.Manager
+	sasl          nodeSASL // createAuthenticators adds the authenticators
 
-	guard      api.Guard
-	acls       *aclAuthorizer // nil if ACLs are not enforced
-	audit      *audit.Log     // nil if there is none
-	quotas     *quota.Manager
-	sasl       nodeSASL
-	router     router
-	formation  *formation.Manager
-	place      formation.Outcome
-	waitingFor atomic.Pointer[func() string] // see setWaiting
-
+	// Set by createPeers, also before the steps. The dialers are not used before form.
 	incarnation ident.UUID // new for every start
-	certs       *certs.Manager
 	// Connections to inter-broker listeners and to controller listeners may differ in security.
 	brokerDialer, controllerDialer *peer.Dialer
 	controllerPool                 *peer.Pool
 	brokers                        *peer.Brokers
-	foreign                        foreignClusters
 
-	clock            *cluster.Clock // env.Cluster; unused on a dedicated controller
-	controller       *cluster.Controller
-	controllerClient *cluster.ControllerClient
+	// Set by lockLogs. Afterwards no other process can use the log directories, which are unchanged.
+	logs      *logmanager.Manager // opens no log until serve
+	diskTimer *env.DiskTimer      // times the I/O in the log directories
 
-	logs       *logmanager.Manager
-	cluster    *cluster.Metadata
-	member     *cluster.Member // never registered on a dedicated controller
-	health     *cluster.Health
-	diskTimer  *env.DiskTimer // times the I/O in the log directories
-	partitions *partition.Table
-	replicas   *replicas.Manager
-	isr        *replicas.ISRUpdater
-	fetchers   *fetcher.Manager
-	objects    objectstore.Store // nil without tiered storage
-	tier       *tier.Manager     // nil without tiered storage
+	// Set by createGuard and openObjectStore. Afterwards requests can be authorized and audited, but
+	// the ACLs apply only from loadACLs on.
+	guard   api.Guard
+	acls    *aclAuthorizer    // nil if ACLs are not enforced
+	audit   *audit.Log        // nil if there is none
+	objects objectstore.Store // nil without tiered storage
 
-	remoteReader *remotereader.Reader // nil without tiered storage
-
-	coordinators   coordinator.Table // by internal topic
-	groups         *api.GroupCoordinator
-	journal        groupJournal // recent group rebalances
-	transactions   *transactions.Coordinator
-	producerIDs    *transactions.ProducerIDPool
-	markers        *transactions.MarkerWriter
-	txnRecovery    *transactions.CrashRecovery
-	txnCluster     *transactions.Cluster
-	reconciling    atomic.Pointer[metadata.Image] // see onMetadata
-	api            *api.Handlers
+	// Set by bind. Afterwards the port numbers are known, and the HTTP listener says what the node is
+	// waiting for. The other listeners accept no connection until form.
 	server         *server.Server
-	prelogin       *prelogin.Limiter
 	boundListeners map[string]boundListener // by listener name
 	http           *httpserver.Server       // nil if the HTTP listener is disabled
-	httpAddress    string
-	reporting      status.Components
-	statusPages    atomic.Pointer[http.Handler]
-	hasConsole     bool
-	version        string
-	resolver       *config.Resolver // may be nil
-	stage          atomic.Int32     // a status.Stage
+	httpAddress    string                   // as bound, or ""
 
-	startedAt   time.Time
+	// Set by form. Afterwards the node ID and the cluster ID are final, the log directories carry
+	// them, and the listeners answer the probes of other nodes.
+	formation *formation.Manager
+	place     formation.Outcome
+
+	// Set by createComponents, also on a dedicated controller. Afterwards all components exist, but
+	// they are idle until the steps that runStartupSteps describes.
+	controller       *cluster.Controller
+	controllerClient *cluster.ControllerClient
+	member           *cluster.Member // never registered on a dedicated controller
+	health           *cluster.Health
+	replicas         *replicas.Manager
+	isr              *replicas.ISRUpdater
+	fetchers         *fetcher.Manager
+	tier             *tier.Manager        // nil without tiered storage
+	remoteReader     *remotereader.Reader // nil without tiered storage
+	coordinators     coordinator.Table    // by internal topic
+	groups           *api.GroupCoordinator
+	transactions     *transactions.Coordinator
+	producerIDs      *transactions.ProducerIDPool
+	markers          *transactions.MarkerWriter
+	txnRecovery      *transactions.CrashRecovery
+	txnCluster       *transactions.Cluster
+	api              *api.Handlers
+	reporting        status.Components // those with metrics or warnings
+
+	// Set by StartContext after the steps.
+	hasConsole  bool
 	startupTime time.Duration // time from startup until the ports opened
-	stopFuncs   []func()      // cleanup functions, run in reverse order
-	stopErrors  []error       // what has failed in them
+
+	// These change while the node runs, and any goroutine may use them.
+	stage       atomic.Int32                   // a status.Stage
+	waitingFor  atomic.Pointer[func() string]  // see setWaiting
+	statusPages atomic.Pointer[http.Handler]   // set by bind, and replaced by startQuorum
+	reconciling atomic.Pointer[metadata.Image] // see onMetadata; nil until serve
+	foreign     foreignClusters
+	journal     groupJournal // recent group rebalances
 	// running ends with the first fatal error as its cause, which is passed to fail.
 	running context.Context
 	fail    context.CancelCauseFunc
-}
 
-// boundListener is a configured listener and the port that it was bound to.
-type boundListener struct {
-	listener config.Listener
-	kind     server.Kind
-	port     int
+	// Only the goroutines that call StartContext and Stop use these.
+	stopFuncs  []func() // cleanup functions, run in reverse order
+	stopErrors []error  // what has failed in them
 }
 
 // Run runs a node until ctx is done or a fatal error occurs. If ready is not nil, Run calls it once
@@ -248,19 +261,36 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 	return b, nil
 }
 
-// runStartupSteps runs the steps in order. Their context ends with ctx or with a fatal error.
+// runStartupSteps runs the steps in order. The comment of each says what holds after it. Their context
+// ends with ctx or with a fatal error. Each step registers its own cleanup with onStop.
 func (b *Broker) runStartupSteps(ctx context.Context) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(b.running, func() { cancel(context.Cause(b.running)) })()
 	defer b.startTask("startup log", b.logWaiting)()
 	steps := []func(context.Context) error{
-		b.locateMetadataLog, b.lockLogs,
-		b.createGuard, b.createAuthenticators, b.openObjectStore, b.bind, b.form, b.createComponents,
-		b.checkObjectStore, b.startQuorum, b.awaitQuorum, b.loadACLs,
+		b.locateMetadataLog,    // the config names the directory that has the metadata log
+		b.lockLogs,             // the log directories are locked
+		b.createGuard,          // the audit log is open
+		b.createAuthenticators, // the SASL listeners can check logins
+		b.openObjectStore,      // the store has a client, which has sent nothing
+		b.bind,                 // the ports are bound
+		b.form,                 // the node knows its cluster and its ID
+		b.createComponents,     // all components exist
+		b.checkObjectStore,     // the store has not rejected the configuration
+		b.startQuorum,          // the metadata log is open; other nodes and all status pages are served
+		b.awaitQuorum,          // the active controller is known
+		b.loadACLs,             // the ACLs are current and apply
 	}
 	if b.config.IsBroker() {
-		steps = append(steps, b.register, b.skipLostProducerIDs, b.serve, b.skipLostEpochs, b.unfence, b.startTier)
+		steps = append(steps,
+			b.register,            // the broker is registered as fenced, and sends heartbeats
+			b.skipLostProducerIDs, // no new producer gets an ID that the logs have from lost metadata
+			b.serve,               // the replicas follow the metadata, and their logs open in the background
+			b.skipLostEpochs,      // the broker cannot be elected in an epoch that it knows to be used
+			b.unfence,             // the broker can be elected as a leader
+			b.startTier,           // uploads and deletions run
+		)
 	}
 	steps = append(steps, b.declareUsers)
 	for _, step := range steps {
@@ -352,7 +382,8 @@ func (b *Broker) createComponents(context.Context) error {
 	b.createHealth()
 	b.createMembership()
 	b.createTier()
-	b.isr, b.fetchers = b.newISRUpdater(), b.newFetchers()
+	b.isr = b.newISRUpdater()
+	b.fetchers = b.newFetchers()
 	b.replicas = replicas.New(replicas.Options{
 		ISR:             b.isr,
 		Fetchers:        b.fetchers,
@@ -423,102 +454,6 @@ func (b *Broker) createComponents(context.Context) error {
 	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
 	b.reporting = b.reportingComponents()
 	return nil
-}
-
-// bind binds the listeners, so that their port numbers are known, and starts the status pages.
-func (b *Broker) bind(context.Context) error {
-	b.server = server.New(server.Options{
-		Env:             b.env,
-		Logger:          b.logger,
-		Audit:           b.audit,
-		Router:          &b.router,
-		Limits:          b.limits(),
-		Prelogin:        b.prelogin,
-		ClientsMax:      b.descriptorsForClients,
-		AdmitConnection: b.quotas.AdmitConnection,
-	})
-	b.runTask("login deadlines", b.prelogin.Run)
-	err := b.bindHTTP()
-	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
-	if err != nil {
-		return err
-	}
-	for _, l := range b.config.Listeners {
-		if err := b.listen(l, server.ForBrokers); err != nil {
-			return err
-		}
-	}
-	for _, l := range b.config.ControllerListeners {
-		if err := b.listen(l, server.ForControllers); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (b *Broker) listen(l config.Listener, kind server.Kind) error {
-	addr, err := b.server.Listen(server.Listener{
-		Name:       l.Name,
-		Kind:       kind,
-		Address:    l.Addr(),
-		TLS:        b.certs.Source(l.Name),
-		NewSession: b.saslSessions(l),
-	})
-	if err != nil {
-		return err
-	}
-	port, err := portOf(addr)
-	if err != nil {
-		return err
-	}
-	b.boundListeners[l.Name] = boundListener{l, kind, port}
-	return nil
-}
-
-func (b *Broker) limits() server.Limits {
-	c := b.config
-	return server.Limits{
-		FrameMax:           c.SocketRequestMaxBytes,
-		RequestMemory:      c.RequestMemoryBytes,
-		ConnectionLimits:   connectionLimits(&c),
-		Idle:               c.ConnectionsMaxIdle,
-		RequestArrival:     30 * time.Second,
-		SocketSendBytes:    int(c.SocketSendBufferBytes),
-		SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
-		LoginFrameMax:      c.UnauthenticatedRequestMaxBytes,
-	}
-}
-
-func connectionLimits(c *config.Broker) server.ConnectionLimits {
-	l := server.ConnectionLimits{
-		Connections:            translateLimit(c.MaxConnections),
-		ConnectionsPerIP:       translateLimit(c.MaxConnectionsPerIP),
-		ConnectionRate:         translateLimit(c.MaxConnectionCreationRate),
-		ConnectionsOf:          make(map[string]int),
-		ListenerConnections:    make(map[string]int),
-		ListenerConnectionRate: make(map[string]int),
-	}
-	if c.MaxConnectionsPerIP == 0 {
-		l.ConnectionsPerIP = -1
-	}
-	for address, n := range c.MaxConnectionsPerIPOverrides {
-		l.ConnectionsOf[address] = int(n)
-	}
-	for name, n := range c.ListenerMaxConnections {
-		l.ListenerConnections[name] = int(n)
-	}
-	for name, n := range c.ListenerConnectionCreationRate {
-		l.ListenerConnectionRate[name] = translateLimit(n)
-	}
-	return l
-}
-
-// translateLimit maps Kafka's value for "no limit", math.MaxInt32, to the server's, which is 0.
-func translateLimit(n int32) int {
-	if n == math.MaxInt32 {
-		return 0
-	}
-	return int(n)
 }
 
 // liveConfig returns the static broker config with the current dynamic overrides applied.

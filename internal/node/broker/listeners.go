@@ -1,0 +1,113 @@
+package broker
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// bind binds the listeners, so that their port numbers are known, and starts the HTTP listener.
+func (b *Broker) bind(context.Context) error {
+	b.server = server.New(server.Options{
+		Env:             b.env,
+		Logger:          b.logger,
+		Audit:           b.audit,
+		Router:          &b.router,
+		Limits:          b.limits(),
+		Prelogin:        b.prelogin,
+		ClientsMax:      b.descriptorsForClients,
+		AdmitConnection: b.quotas.AdmitConnection,
+	})
+	b.runTask("login deadlines", b.prelogin.Run)
+	err := b.bindHTTP()
+	b.onStop(b.server.Close) // in case startup fails; Close is idempotent
+	if err != nil {
+		return err
+	}
+	for _, l := range b.config.Listeners {
+		if err := b.listen(l, server.ForBrokers); err != nil {
+			return err
+		}
+	}
+	for _, l := range b.config.ControllerListeners {
+		if err := b.listen(l, server.ForControllers); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Broker) listen(l config.Listener, kind server.Kind) error {
+	addr, err := b.server.Listen(server.Listener{
+		Name:       l.Name,
+		Kind:       kind,
+		Address:    l.Addr(),
+		TLS:        b.certs.Source(l.Name),
+		NewSession: b.saslSessions(l),
+	})
+	if err != nil {
+		return err
+	}
+	port, err := portOf(addr)
+	if err != nil {
+		return err
+	}
+	b.boundListeners[l.Name] = boundListener{l, kind, port}
+	return nil
+}
+
+// boundListener is a configured listener and the port that it was bound to.
+type boundListener struct {
+	listener config.Listener
+	kind     server.Kind
+	port     int
+}
+
+func (b *Broker) limits() server.Limits {
+	c := b.config
+	return server.Limits{
+		FrameMax:           c.SocketRequestMaxBytes,
+		RequestMemory:      c.RequestMemoryBytes,
+		ConnectionLimits:   connectionLimits(&c),
+		Idle:               c.ConnectionsMaxIdle,
+		RequestArrival:     30 * time.Second,
+		SocketSendBytes:    int(c.SocketSendBufferBytes),
+		SocketReceiveBytes: int(c.SocketReceiveBufferBytes),
+		LoginFrameMax:      c.UnauthenticatedRequestMaxBytes,
+	}
+}
+
+func connectionLimits(c *config.Broker) server.ConnectionLimits {
+	l := server.ConnectionLimits{
+		Connections:            translateLimit(c.MaxConnections),
+		ConnectionsPerIP:       translateLimit(c.MaxConnectionsPerIP),
+		ConnectionRate:         translateLimit(c.MaxConnectionCreationRate),
+		ConnectionsOf:          make(map[string]int),
+		ListenerConnections:    make(map[string]int),
+		ListenerConnectionRate: make(map[string]int),
+	}
+	if c.MaxConnectionsPerIP == 0 {
+		l.ConnectionsPerIP = -1
+	}
+	for address, n := range c.MaxConnectionsPerIPOverrides {
+		l.ConnectionsOf[address] = int(n)
+	}
+	for name, n := range c.ListenerMaxConnections {
+		l.ListenerConnections[name] = int(n)
+	}
+	for name, n := range c.ListenerConnectionCreationRate {
+		l.ListenerConnectionRate[name] = translateLimit(n)
+	}
+	return l
+}
+
+// translateLimit maps Kafka's value for "no limit", math.MaxInt32, to the server's, which is 0.
+func translateLimit(n int32) int {
+	if n == math.MaxInt32 {
+		return 0
+	}
+	return int(n)
+}
