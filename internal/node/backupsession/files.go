@@ -93,6 +93,10 @@ func isBackedUp(name string) bool {
 		return true
 	}
 	base, _, ok := commitlog.BaseOf(name)
-	return ok && (name == commitlog.FileName(base, commitlog.SegmentExt) ||
-		name == commitlog.FileName(base, commitlog.SnapshotExt))
+	if !ok {
+		return false
+	}
+	isSegment := name == commitlog.FileName(base, commitlog.SegmentExt)
+	isProducerSnapshot := name == commitlog.FileName(base, commitlog.SnapshotExt)
+	return isSegment || isProducerSnapshot
 }

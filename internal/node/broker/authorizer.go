@@ -144,7 +144,8 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 	if resp.ErrorMessage != nil && resp.ErrorCode != 0 {
 		return 0, fmt.Errorf("%s: %s", errcode.Code(resp.ErrorCode), *resp.ErrorMessage)
 	}
-	if len(resp.Topics) != 1 || len(resp.Topics[0].Partitions) != 1 || resp.Topics[0].Partitions[0].ErrorCode != 0 {
+	hasOnePartition := len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1
+	if !hasOnePartition || resp.Topics[0].Partitions[0].ErrorCode != 0 {
 		return 0, fmt.Errorf("the active controller has not described the quorum: %s", errcode.Code(resp.ErrorCode))
 	}
 	return moldau.Offset(resp.Topics[0].Partitions[0].HighWatermark), nil

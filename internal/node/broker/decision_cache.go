@@ -39,7 +39,9 @@ func newDecisionCache(policy *access.Policy, acls *access.Index) *decisionCache 
 
 // decide returns the same as Policy.Decide. It is safe for concurrent use.
 func (c *decisionCache) decide(a *access.Action) access.Decision {
-	if (a.Operation != access.Read && a.Operation != access.Write) || len(a.Principal)+len(a.Name) > cachedNamesMax {
+	isReadOrWrite := a.Operation == access.Read || a.Operation == access.Write
+	hasShortNames := len(a.Principal)+len(a.Name) <= cachedNamesMax
+	if !isReadOrWrite || !hasShortNames {
 		return c.policy.Decide(&c.acls, *a)
 	}
 	hash := maphash.String(c.seed, a.Principal) + 3*maphash.String(c.seed, a.Host) + 5*maphash.String(c.seed, a.Name) +

@@ -90,7 +90,8 @@ func (f *foreignClusters) record(cluster string, contact foreignContact) (first 
 
 // foreignWarnings returns a line for /healthz about each cluster with a recent contact.
 func (b *Broker) foreignWarnings() (all []string) {
-	f, now := &b.foreign, b.env.Clock.Now()
+	f := &b.foreign
+	now := b.env.Clock.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, cluster := range slices.Sorted(maps.Keys(f.mu.contacts)) {

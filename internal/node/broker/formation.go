@@ -70,7 +70,8 @@ func (b *Broker) form(ctx context.Context) (err error) {
 		return err
 	}
 	if id := b.place.Self.ID; id != b.config.NodeID {
-		b.config.NodeID, b.static = id, maps.Clone(b.static)
+		b.config.NodeID = id
+		b.static = maps.Clone(b.static)
 		b.static["node.id"] = strconv.Itoa(int(id))
 		b.static["broker.id"] = strconv.Itoa(int(id))
 		b.dynamic.Properties = b.static

@@ -42,7 +42,8 @@ func (j *groupJournal) add(r group.Rebalance) {
 			*o = r
 			return
 		}
-		oldest, entries = i, entries+1
+		oldest = i
+		entries++
 	}
 	if entries == journalGroupMax {
 		j.mu.entries = slices.Delete(j.mu.entries, oldest, oldest+1)

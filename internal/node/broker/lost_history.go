@@ -58,7 +58,8 @@ func (b *Broker) setAsideDivergedLog() {
 func (e *rejoinError) withPeers(opt Options) Options {
 	c, err := config.ResolveBroker(opt.Static)
 	q := c.Quorum
-	if err != nil || len(q.Voters) > 1 || len(q.BootstrapServers)+len(q.Join) > 0 || len(e.peers) == 0 {
+	namesOtherNodes := len(q.Voters) > 1 || len(q.BootstrapServers) > 0 || len(q.Join) > 0
+	if err != nil || namesOtherNodes || len(e.peers) == 0 {
 		return opt
 	}
 	opt.Static = maps.Clone(opt.Static)

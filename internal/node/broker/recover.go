@@ -105,8 +105,9 @@ func (n *stoppedNode) lockDirs() (stored logdir.Identity, err error) {
 		if len(n.dirs) == 0 {
 			stored = id
 		}
-		wrongNode := id.NodeID != stored.NodeID || (n.config.NodeIDSet && id.NodeID != n.config.NodeID)
-		if id.Apache || id.ClusterID != stored.ClusterID || wrongNode {
+		differsFromFirst := id.ClusterID != stored.ClusterID || id.NodeID != stored.NodeID
+		differsFromConfig := n.config.NodeIDSet && id.NodeID != n.config.NodeID
+		if id.Apache || differsFromFirst || differsFromConfig {
 			return stored, fmt.Errorf("%w: %s belongs to node %d of cluster %s; check log.dirs and node.id",
 				logdir.ErrForeign, path, id.NodeID, id.ClusterID)
 		}

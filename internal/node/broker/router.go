@@ -98,7 +98,8 @@ func (r *router) authorized(handle server.Handler) server.Handler {
 // serveWhenOpen serves a request that arrives during startup.
 func (r *router) serveWhenOpen(c *server.Call) server.Pending {
 	open := r.clientsOpen
-	if c.Internal() || (c.Listener.Kind == server.ForControllers && r.b.isAuthorizedEarly(c.Principal)) {
+	onControllerListener := c.Listener.Kind == server.ForControllers
+	if c.Internal() || (onControllerListener && r.b.isAuthorizedEarly(c.Principal)) {
 		open = r.nodesOpen
 	}
 	timer := r.b.env.Clock.NewTimer(startupWaitMax)

@@ -138,7 +138,8 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 func firstBatch(recs []schema.Record) []schema.Record {
 	n, size := 0, 0
 	for value := range EncodeEach(slices.Values(recs)) {
-		n, size = n+1, size+len(value)
+		n++
+		size += len(value)
 		if size >= batchBytes {
 			break
 		}

@@ -71,7 +71,8 @@ func (c *Controller) newBrokerWatch(b *metadata.Broker) *brokerWatch {
 		plaintext := *c.o.Dialer
 		plaintext.Security = peer.Security{}
 		e = b.Endpoints[0]
-		w.dialer, w.portOnly = &plaintext, e.SecurityProtocol != 0
+		w.dialer = &plaintext
+		w.portOnly = e.SecurityProtocol != 0
 	}
 	w.addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
 	return w

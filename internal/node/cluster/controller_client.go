@@ -61,7 +61,8 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
 		leader, changed := c.o.Metadata.Raft().WatchLeader()
 		if changed != previous {
-			previous, backoff = changed, retryBackoffMin
+			previous = changed
+			backoff = retryBackoffMin
 		}
 		var cause error
 		if leader == nil {

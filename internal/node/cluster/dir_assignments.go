@@ -54,11 +54,13 @@ func (m *Member) AssignDirectory(topic ident.TopicID, partition int32, dir ident
 func (m *Member) takeAssignments() []assignment {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	queue, n := m.mu.assignments, 0
+	queue := m.mu.assignments
+	n := 0
 	for seen := make(map[replicaID]bool); n < min(len(queue), assignmentsPerRequest) && !seen[queue[n].replica]; n++ {
 		seen[queue[n].replica] = true
 	}
-	m.mu.assignments, m.mu.assigning = queue[n:], n > 0
+	m.mu.assignments = queue[n:]
+	m.mu.assigning = n > 0
 	if n == len(queue) {
 		m.mu.assignments = nil
 	}

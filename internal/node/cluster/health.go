@@ -164,7 +164,8 @@ func (h *Health) Warnings() (all []string) {
 }
 
 func (h *Health) logChanges(before, after *health.Status) {
-	logger, self := h.o.Logger, h.o.Config.Static.NodeID
+	logger := h.o.Logger
+	self := h.o.Config.Static.NodeID
 	switch disk := after.Report.Disk; {
 	case disk.IsStuck() && !before.Report.Disk.IsStuck():
 		logger.Error("a disk hangs or is very slow; check the device and its file system",

@@ -136,7 +136,11 @@ func (m *Member) ReportOfflineDir(dir ident.DirectoryID) {
 // leaderships and the broker has applied that change. It gives up after timeout, or earlier if
 // there is no active controller; the leaderships then move when the process has exited.
 func (m *Member) ShutDown(timeout time.Duration) {
-	if !m.o.Config.Static.Membership.ControlledShutdown || m.Epoch() < 0 || m.ctx.Err() != nil || !m.hasActivePeer() {
+	if !m.o.Config.Static.Membership.ControlledShutdown {
+		return
+	}
+	isMember := m.Epoch() >= 0 && m.ctx.Err() == nil
+	if !isMember || !m.hasActivePeer() {
 		return
 	}
 	ctx, cancel := env.WithTimeout(m.ctx, m.o.Env.Clock, timeout)

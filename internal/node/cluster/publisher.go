@@ -41,7 +41,8 @@ func (p *publisher) scheduleLocked() {
 		p.mu.latest = nil
 	default:
 		delta, subscriber := p.mu.latest, p.mu.subscriber
-		p.mu.latest, p.mu.busy = nil, true
+		p.mu.latest = nil
+		p.mu.busy = true
 		p.env.Spawn(&p.running, "metadata publisher", func() { // unsubscribe waits for it
 			if old := p.published.load(); delta.Old != old {
 				delta = metadata.Diff(old, delta.New)
@@ -63,7 +64,8 @@ func (p *publisher) publish(subscriber func(*metadata.Delta), delta *metadata.De
 
 func (p *publisher) subscribe(subscriber func(*metadata.Delta)) {
 	p.mu.Lock()
-	p.mu.subscriber, p.mu.busy = subscriber, true
+	p.mu.subscriber = subscriber
+	p.mu.busy = true
 	p.mu.Unlock()
 	p.publish(subscriber, metadata.Diff(metadata.Empty(), p.published.load()))
 }

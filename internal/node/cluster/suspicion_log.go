@@ -21,7 +21,8 @@ type suspicionLog struct {
 func (l *suspicionLog) record(logger *slog.Logger, v health.Verdict, im *metadata.Image) {
 	for _, s := range v.Suspects {
 		old := l.last.Suspect(s.Broker)
-		isKnown := old != nil && !old.Recovering && old.Cause == s.Cause && len(old.From) >= len(s.From)
+		wasSuspected := old != nil && !old.Recovering
+		isKnown := wasSuspected && old.Cause == s.Cause && len(old.From) >= len(s.From)
 		if isKnown || s.Recovering {
 			continue
 		}

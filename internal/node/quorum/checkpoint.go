@@ -161,10 +161,13 @@ const snapshotRetryBackoff = time.Minute
 // maybeSnapshot starts writing a snapshot if one is due. It does nothing if no entry has been
 // applied since the last snapshot.
 func (q *Quorum) maybeSnapshot() {
-	due := q.appliedBytes >= q.o.SnapshotBytes || q.snapshotWanted ||
-		q.o.Env.Clock.Now().Sub(q.snapshotAt) >= q.o.SnapshotInterval
-	if !due || q.snapshotting || q.applied.index == q.storage.snap.index ||
-		q.o.Env.Clock.Now().Before(q.snapshotNotBefore) {
+	now := q.o.Env.Clock.Now()
+	isDueBySize := q.appliedBytes >= q.o.SnapshotBytes
+	isDueByAge := now.Sub(q.snapshotAt) >= q.o.SnapshotInterval
+	isDue := isDueBySize || isDueByAge || q.snapshotWanted
+	hasNewEntries := q.applied.index != q.storage.snap.index
+	isBackingOff := now.Before(q.snapshotNotBefore)
+	if !isDue || !hasNewEntries || q.snapshotting || isBackingOff {
 		return
 	}
 	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
@@ -173,7 +176,8 @@ func (q *Quorum) maybeSnapshot() {
 	records := q.o.Machine.Snapshot()
 	c := checkpoint{entryID: q.applied, voters: q.state.voters}
 	q.snapshotting, q.snapshotWanted = true, false
-	q.appliedBytes, q.snapshotAt = 0, q.o.Env.Clock.Now()
+	q.appliedBytes = 0
+	q.snapshotAt = q.o.Env.Clock.Now()
 	// Run waits for snapshotDone before it returns, so this goroutine does not outlive it.
 	q.o.Env.Go("quorum-snapshot", func() {
 		n, err := writeCheckpoint(q.o, c, records)

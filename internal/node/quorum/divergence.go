@@ -93,7 +93,9 @@ func (q *Quorum) hasAgreeingMajority() bool {
 	agreeing := 0
 	for _, v := range q.state.voters {
 		id := raftID(v.Directory)
-		if id == q.id || (q.isAlive(id) && q.contacts[id].followedIn == q.epoch && !q.contacts[id].diverged) {
+		c := q.contacts[id]
+		sharesHistory := c != nil && c.followedIn == q.epoch && !c.diverged
+		if id == q.id || (sharesHistory && q.isAlive(id)) {
 			agreeing++
 		}
 	}

@@ -70,7 +70,8 @@ func (q *Quorum) leaderSilenceMax() time.Duration { return q.o.ElectionTimeout +
 
 // observeRole restarts the timers if Raft's leader, term or vote has changed.
 func (q *Quorum) observeRole() {
-	e, st := &q.election, q.node.BasicStatus()
+	e := &q.election
+	st := q.node.BasicStatus()
 	switch {
 	case st.Lead != raft.None:
 		e.preVotes, e.rounds = 0, 0
@@ -114,7 +115,8 @@ func (q *Quorum) randomize(d time.Duration) time.Duration {
 func (q *Quorum) forgetLeader() {
 	_ = q.node.ForgetLeader() // never fails
 	if f := &q.fetcher; q.isVoter() && f.leader != nil {
-		f.suspect, f.leader = f.leader, nil
+		f.suspect = f.leader
+		f.leader = nil
 	}
 	q.observeRole()
 }

@@ -179,7 +179,8 @@ func (q *Quorum) failCall(err error) {
 	f := &q.fetcher
 	c := f.call
 	q.cancelCall()
-	f.download, f.lastError = nil, err
+	f.download = nil
+	f.lastError = err
 	timedOut := errors.Is(err, errNoResponse)
 	if c.toLeader {
 		if f.leader != nil && f.leader.Directory != c.to.Directory {
@@ -209,8 +210,9 @@ func (q *Quorum) backOff() {
 // learnLeader records that leader leads in term, unless a later term is known.
 func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 	f := &q.fetcher
-	if term < max(f.term, q.node.BasicStatus().GetTerm()) || leader.Directory == q.o.Self.Directory ||
-		leader.Address == "" {
+	isStale := term < max(f.term, q.node.BasicStatus().GetTerm())
+	isSelf := leader.Directory == q.o.Self.Directory
+	if isStale || isSelf || leader.Address == "" {
 		return false
 	}
 	if term > f.term {
@@ -269,7 +271,9 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 // Raft takes a commit index only from a leader, so the response is passed to it as a heartbeat.
 func (q *Quorum) learnCommit(m *message) error {
 	st := q.node.BasicStatus()
-	if st.Lead != raft.None || m.applied.index <= st.GetCommit() || !q.hasEntry(m.applied) || q.stalled != nil {
+	hasLeader := st.Lead != raft.None
+	isKnownCommit := m.applied.index <= st.GetCommit()
+	if hasLeader || isKnownCommit || !q.hasEntry(m.applied) || q.stalled != nil {
 		return nil
 	}
 	defer q.forgetLeader()
@@ -294,7 +298,8 @@ type download struct {
 
 // startDownload starts copying the checkpoint that m names, unless that is already happening.
 func (q *Quorum) startDownload(from Voter, m *pb.Message) {
-	f, meta := &q.fetcher, m.GetSnapshot().GetMetadata()
+	f := &q.fetcher
+	meta := m.GetSnapshot().GetMetadata()
 	at := entryID{meta.GetIndex(), meta.GetTerm()}
 	if f.download == nil || f.download.entryID != at || f.download.from != from {
 		q.cancelCall()
@@ -306,8 +311,8 @@ func (q *Quorum) startDownload(from Voter, m *pb.Message) {
 // addChunk continues the download. If the leader has deleted the file, it will name a newer one.
 func (q *Quorum) addChunk(m *message) {
 	d := q.fetcher.download
-	if d == nil || m.checkpoint != d.entryID || m.position != uint64(len(d.data)) || len(m.data) == 0 ||
-		m.size > checkpointBytesMax {
+	isNextChunk := d != nil && m.checkpoint == d.entryID && m.position == uint64(len(d.data))
+	if !isNextChunk || len(m.data) == 0 || m.size > checkpointBytesMax {
 		q.fetcher.download = nil
 		q.fetcher.notBefore = q.now + q.heartbeat
 		return

@@ -62,7 +62,8 @@ func (q *Quorum) startKeepalive() {
 	k := &q.keepalive
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	step, blocked := k.mu.step, time.Duration(0)
+	step := k.mu.step
+	blocked := time.Duration(0)
 	k.mu.timer = q.o.Env.Clock.AfterFunc(q.heartbeat, func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()

@@ -73,7 +73,9 @@ func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	}
 	var latest *contact
 	for _, c := range q.contacts { // a node with a new disk has two
-		if c.ID == node && c.steppedAt >= l.steppedSince && (latest == nil || c.steppedAt > latest.steppedAt) {
+		wasHeard := c.ID == node && c.steppedAt >= l.steppedSince
+		isLatest := latest == nil || c.steppedAt > latest.steppedAt
+		if wasHeard && isLatest {
 			latest = c
 		}
 	}

@@ -68,7 +68,8 @@ func refetchAdvice(dir string) string {
 // logConfig disables retention: the log is only deleted up to a checkpoint.
 func logConfig() commitlog.Config {
 	c := commitlog.DefaultConfig()
-	c.SegmentBytes, c.SegmentMs = segmentBytes, math.MaxInt64
+	c.SegmentBytes = segmentBytes
+	c.SegmentMs = math.MaxInt64
 	c.RetentionMs = -1
 	c.RetentionBytes = -1
 	c.DeleteEnabled = true

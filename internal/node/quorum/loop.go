@@ -97,10 +97,19 @@ func (q *Quorum) Step() (wait time.Duration, err error) {
 		return min(q.heartbeat, noSpaceBackoff), nil
 	case q.canPropose() || q.node.HasReady():
 		return 0, nil
-	case q.isSoleVoter() && q.leading && len(q.parked) == 0 && !q.expectsObserver():
+	case q.leadsAlone():
 		return idleWait, nil
 	}
 	return max(0, min(q.heartbeat, q.electionDeadline()-q.now, q.fetchDeadline()-q.now)), nil
+}
+
+// leadsAlone reports whether this replica is the leader and has no other replica to send heartbeats
+// or fetch responses to.
+func (q *Quorum) leadsAlone() bool {
+	if !q.isSoleVoter() || !q.leading {
+		return false
+	}
+	return len(q.parked) == 0 && !q.expectsObserver()
 }
 
 // advanceTime updates q.now. A pause of this process or a slow write counts as two heartbeat
@@ -242,7 +251,9 @@ func (q *Quorum) persist(rd *raft.Ready) error {
 			return err
 		}
 	}
-	mustFlush := len(rd.Entries) > 0 || len(rd.Messages) > 0 || len(rd.CommittedEntries) > 0 || q.stalled != nil
+	hasWork := len(rd.Entries) > 0 || len(rd.Messages) > 0 || len(rd.CommittedEntries) > 0
+	isRetry := q.stalled != nil
+	mustFlush := hasWork || isRetry
 	var err error
 	rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit())
 	if err != nil || !mustFlush {

@@ -31,6 +31,15 @@ const (
 
 func (k messageKind) isRequest() bool { return fetchRequest <= k && k <= probeRequest }
 
+// isExpected reports whether a replica may receive this kind: a request if the sender awaits a
+// response, and otherwise a Raft message.
+func (k messageKind) isExpected(awaitsResponse bool) bool {
+	if awaitsResponse {
+		return k.isRequest()
+	}
+	return k == raftMessage
+}
+
 // message is everything that replicas send to each other. All kinds share one encoding, in which
 // unused fields are zero. Every message states its sender, from which replicas learn addresses.
 type message struct {

@@ -85,11 +85,12 @@ func (n *network) Send(to Voter, message []byte) {
 		n.mu.links[to] = l
 		n.dialer.Env.Spawn(&n.goroutines, "quorum-link", func() { n.runLink(l) })
 	}
-	if len(l.queue) > 0 && (len(l.queue) >= linkMessagesMax || l.bytes+len(message) > linkBytesMax) {
+	exceedsLimit := len(l.queue) >= linkMessagesMax || l.bytes+len(message) > linkBytesMax
+	if exceedsLimit && len(l.queue) > 0 { // an empty queue takes a message of any size
 		return
 	}
 	l.queue = append(l.queue, message)
-	l.bytes = l.bytes + len(message)
+	l.bytes += len(message)
 	l.wake.Notify()
 }
 

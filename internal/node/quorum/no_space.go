@@ -27,7 +27,8 @@ type stalledReady struct {
 // isNoSpace reports whether a write failed on a full disk or with another transient log error, and
 // may be retried.
 func isNoSpace(err error) bool {
-	return commitlog.IsTransient(err) || (env.NoSpace(err) && !errors.Is(err, commitlog.ErrPoisoned))
+	isLogUsable := !errors.Is(err, commitlog.ErrPoisoned)
+	return commitlog.IsTransient(err) || (env.NoSpace(err) && isLogUsable)
 }
 
 // stall keeps rd for a retry, because a Ready cannot be abandoned. Until it succeeds, the replica

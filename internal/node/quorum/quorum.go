@@ -241,7 +241,8 @@ func Open(o Options) (q *Quorum, err error) {
 	}
 	// A crash while a downloaded checkpoint replaces the log also leaves it empty.
 	downloaded := slices.ContainsFunc(snap.voters, func(v Voter) bool { return v.Directory != o.Self.Directory })
-	if o.CheckEmptyLog != nil && len(o.Voters) > 0 && o.Log.End() == 0 && !downloaded {
+	startsFromScratch := len(o.Voters) > 0 && o.Log.End() == 0 && !downloaded
+	if startsFromScratch && o.CheckEmptyLog != nil {
 		if err := o.CheckEmptyLog(); err != nil {
 			return nil, err
 		}

@@ -146,7 +146,8 @@ func (p *published) setLocked(s Status) {
 		p.mu.observers = nil
 	}
 	sameLeader := old.Leader == s.Leader || (old.Leader != nil && s.Leader != nil && *old.Leader == *s.Leader)
-	if p.mu.changed != nil && (!sameLeader || old.Epoch != s.Epoch || old.Leading != s.Leading) {
+	leadershipChanged := !sameLeader || old.Epoch != s.Epoch || old.Leading != s.Leading
+	if leadershipChanged && p.mu.changed != nil {
 		close(p.mu.changed)
 		p.mu.changed = nil
 	}

@@ -152,10 +152,14 @@ func (s *storage) Term(index uint64) (uint64, error) {
 
 // cached returns the entry at index from the cache, or nil.
 func (s *storage) cached(index uint64) *pb.Entry {
-	if len(s.tail) == 0 || index < s.tail[0].GetIndex() || index-s.tail[0].GetIndex() >= uint64(len(s.tail)) {
+	if len(s.tail) == 0 {
 		return nil
 	}
-	return s.tail[index-s.tail[0].GetIndex()]
+	first := s.tail[0].GetIndex()
+	if index < first || index-first >= uint64(len(s.tail)) {
+		return nil
+	}
+	return s.tail[index-first]
 }
 
 // read reads the entry at index from the log.
@@ -296,7 +300,8 @@ func (s *storage) flush() error {
 	if err := s.log.Flush(); err != nil {
 		return fmt.Errorf("sync the metadata log: %w", err)
 	}
-	s.unsynced, s.durable = false, s.log.End()
+	s.unsynced = false
+	s.durable = s.log.End()
 	return nil
 }
 

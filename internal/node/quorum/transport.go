@@ -33,7 +33,7 @@ func (q *Quorum) Receive(message []byte, respond func(response []byte)) error {
 	m, err := decodeMessage(message)
 	switch {
 	case err != nil:
-	case (respond == nil && m.kind != raftMessage) || (respond != nil && !m.kind.isRequest()):
+	case !m.kind.isExpected(respond != nil):
 		err = fmt.Errorf("unexpected kind %d", m.kind)
 	default:
 		err = m.validate()
@@ -51,7 +51,9 @@ func (m *message) validate() error {
 		return err
 	}
 	t := m.raft.GetType()
-	if m.raft.GetFrom() != raftID(m.from.Directory) || m.raft.GetTerm() == 0 || raft.IsLocalMsg(t) || t == pb.MsgProp {
+	isFromSender := m.raft.GetFrom() == raftID(m.from.Directory)
+	isNeverSent := m.raft.GetTerm() == 0 || raft.IsLocalMsg(t) || t == pb.MsgProp
+	if !isFromSender || isNeverSent {
 		return fmt.Errorf("%s sent the Raft message %v from %016x in term %d",
 			m.from, t, m.raft.GetFrom(), m.raft.GetTerm())
 	}
@@ -243,8 +245,11 @@ func (q *Quorum) isTrackedBy(id uint64) bool {
 
 // isAlive reports whether a replica is this one or has sent a message within the election timeout.
 func (q *Quorum) isAlive(id uint64) bool {
+	if id == q.id {
+		return true
+	}
 	c := q.contacts[id]
-	return id == q.id || (c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout)
+	return c != nil && q.o.Env.Clock.Now().Sub(c.heardAt) <= q.o.ElectionTimeout
 }
 
 // replica returns the replica with a Raft ID. The address that it has stated itself takes

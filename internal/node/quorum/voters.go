@@ -203,7 +203,9 @@ func (q *Quorum) applyConfChange(e *pb.Entry) error {
 // adoptVoters takes the voter set from the leader if this replica knows none. The initial set is not
 // in the log. The set must be valid at this replica's position, so index must have been applied.
 func (q *Quorum) adoptVoters(voters []Voter, index uint64) {
-	if len(q.state.voters) == 0 && len(voters) > 0 && index <= q.applied.index && q.stalled == nil {
+	isFirstSet := len(q.state.voters) == 0 && len(voters) > 0
+	isApplied := index <= q.applied.index
+	if isFirstSet && isApplied && q.stalled == nil {
 		q.setVoters(voters, index)
 	}
 }

@@ -40,7 +40,8 @@ func (i *idleRatio) measure(now, started time.Time, cpu time.Duration, processor
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	if i.at.IsZero() {
-		i.at, i.ratio = started, 1
+		i.at = started
+		i.ratio = 1
 	}
 	if d := now.Sub(i.at); d >= idleWindow {
 		i.ratio = min(max(1-float64(cpu-i.cpu)/float64(d)/float64(processors), 0), 1)

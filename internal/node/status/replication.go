@@ -35,15 +35,15 @@ func (s *scrape) writePartitionReplicas() {
 			value: func(p *metadata.Partition, minISR int) int { return boolToInt(len(p.ISR) == minISR) },
 		},
 	} {
-		for _, r := range s.partitions {
-			meta := partitionMetadata(s.image, r.Partition)
+		for _, p := range s.partitions {
+			meta := partitionMetadata(s.image, p.Partition)
 			if meta == nil || meta.Leader != s.src.Self() {
 				continue
 			}
 			isFullyReplicated := len(meta.ISR) == len(meta.Replicas)
-			if !r.unwritten || !isFullyReplicated {
-				minISR := meta.MinISR(r.Settings().MinInSync)
-				s.IntGauge("kafka_cluster_partition_"+g.name, g.help, g.value(meta, minISR), r.labels()...)
+			if !p.unwritten || !isFullyReplicated {
+				minISR := meta.MinISR(p.Settings().MinInSync)
+				s.IntGauge("kafka_cluster_partition_"+g.name, g.help, g.value(meta, minISR), p.labels()...)
 			}
 		}
 	}
@@ -72,18 +72,18 @@ func (s *scrape) writeLeaders() {
 // uses. A group's coordinator writes the committed offsets, and a recording rule subtracts them.
 func (s *scrape) writeLeaderOffsets() {
 	var led []partitionInfo
-	for _, r := range s.partitions {
-		meta := partitionMetadata(s.image, r.Partition)
+	for _, p := range s.partitions {
+		meta := partitionMetadata(s.image, p.Partition)
 		isLeader := meta != nil && meta.Leader == s.src.Self()
-		if isLeader && r.log != nil && !r.unwritten {
+		if isLeader && p.log != nil && !p.unwritten {
 			s.Gauge("kafka_topic_partition_current_offset",
-				"High watermark of a partition that this broker leads", float64(r.HighWatermark()), r.labels()...)
-			led = append(led, r)
+				"High watermark of a partition that this broker leads", float64(p.HighWatermark()), p.labels()...)
+			led = append(led, p)
 		}
 	}
-	for _, r := range led {
+	for _, p := range led {
 		s.Gauge("kafka_topic_partition_oldest_offset", "Log start offset of a partition that this broker leads",
-			float64(r.LogStart()), r.labels()...)
+			float64(p.LogStart()), p.labels()...)
 	}
 }
 

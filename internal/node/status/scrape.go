@@ -40,29 +40,29 @@ func newScrape(w *metric.Writer, src Source) *scrape {
 		image:      src.Image(),
 		partitions: sortedPartitionInfos(src.Partitions()),
 	}
-	s.recovery = slices.ContainsFunc(s.partitions, func(r partitionInfo) bool { return r.Loading() })
+	s.recovery = slices.ContainsFunc(s.partitions, func(p partitionInfo) bool { return p.Loading() })
 	return s
 }
 
 // sortedPartitionInfos captures the partitions, ordered by topic and index.
 func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
-	rows := make([]partitionInfo, len(all))
+	infos := make([]partitionInfo, len(all))
 	for i, p := range all {
 		log := p.Log()
-		rows[i] = partitionInfo{p, log, log != nil && log.NeedsCreate()}
+		infos[i] = partitionInfo{p, log, log != nil && log.NeedsCreate()}
 	}
-	slices.SortFunc(rows, func(a, b partitionInfo) int { return partition.CompareByName(a.Partition, b.Partition) })
-	return rows
+	slices.SortFunc(infos, func(a, b partitionInfo) int { return partition.CompareByName(a.Partition, b.Partition) })
+	return infos
 }
 
 // writeReplicaManager writes the ReplicaManager metrics for the partitions on this broker (O-21).
 func (s *scrape) writeReplicaManager() {
 	var offline, producers int
-	for _, r := range s.partitions {
-		if !r.unwritten && !s.diskBlocked {
-			producers += r.ProducerCount()
+	for _, p := range s.partitions {
+		if !p.unwritten && !s.diskBlocked {
+			producers += p.ProducerCount()
 		}
-		if r.IsOffline() {
+		if p.IsOffline() {
 			offline++
 		}
 	}
@@ -121,32 +121,32 @@ func (s *scrape) writeLogs() {
 		{
 			name:  "kafka_log_log_size",
 			help:  "Size of the partition's log in bytes",
-			value: func(r partitionInfo) int64 { return r.log.Size() },
+			value: func(p partitionInfo) int64 { return p.log.Size() },
 		},
 		{
 			name:  "kafka_log_log_numlogsegments",
 			help:  "Number of segments in the partition's log",
-			value: func(r partitionInfo) int64 { return int64(len(r.log.Segments())) },
+			value: func(p partitionInfo) int64 { return int64(len(p.log.Segments())) },
 		},
 		{
 			name:  "kafka_log_log_logstartoffset",
 			help:  "Log start offset",
-			value: func(r partitionInfo) int64 { return int64(r.LogStart()) },
+			value: func(p partitionInfo) int64 { return int64(p.LogStart()) },
 		},
 		{
 			name:  "kafka_log_log_logendoffset",
 			help:  "Log end offset",
-			value: func(r partitionInfo) int64 { return int64(r.log.End()) },
+			value: func(p partitionInfo) int64 { return int64(p.log.End()) },
 		},
 		{
 			name:  "kafka_cluster_partition_laststableoffsetlag",
 			help:  "Offsets between the last stable offset and the high watermark",
-			value: func(r partitionInfo) int64 { return int64(r.HighWatermark() - r.LastStableOffset()) },
+			value: func(p partitionInfo) int64 { return int64(p.HighWatermark() - p.LastStableOffset()) },
 		},
 	} {
-		for _, r := range s.partitions {
-			if r.log != nil && !r.unwritten {
-				s.Gauge(g.name, g.help, float64(g.value(r)), r.labels()...)
+		for _, p := range s.partitions {
+			if p.log != nil && !p.unwritten {
+				s.Gauge(g.name, g.help, float64(g.value(p)), p.labels()...)
 			}
 		}
 	}

@@ -158,7 +158,8 @@ func (m *Manager) replaceManifests(l *leadership, im *metadata.Image, d descript
 		l.cleanup.written = d
 	}
 	for _, k := range manifests {
-		if k.Version < own.Version || (k.Version == own.Version && k.Nonce < own.Nonce) {
+		isSuperseded := k.Version < own.Version || (k.Version == own.Version && k.Nonce < own.Nonce)
+		if isSuperseded {
 			if err := m.Store.Delete(l.ctx, k.String()); err != nil {
 				return err
 			}
@@ -210,7 +211,8 @@ func droppedKeys(keys remote.Partition, old, later *metadata.RemoteLog) iter.Seq
 // sweep lists the partition's segment objects and deletes those that are garbage with respect to log.
 func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadata.RemoteLog) error {
 	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
-	orphans, cleaned := 0, l.cleaned.Load()
+	orphans := 0
+	cleaned := l.cleaned.Load()
 	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
 		uploaded := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}
 		if k.Manifest || !tier.IsGarbage(log, l.epoch, uploaded) {

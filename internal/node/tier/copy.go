@@ -73,8 +73,8 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 // usually passes a segment within milliseconds after it was sealed. Longer waits are left to the pass.
 func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 	l.copy.pollDelay = max(2*l.copy.pollDelay, firstPollDelay)
-	if log.CopyDisabled || len(log.Sealed) == 0 || log.Sealed[0].End <= log.LastStable ||
-		l.copy.pollDelay >= m.interval {
+	awaitsLastStable := len(log.Sealed) > 0 && log.Sealed[0].End > log.LastStable
+	if log.CopyDisabled || !awaitsLastStable || l.copy.pollDelay >= m.interval {
 		l.copy.pollDelay = 0
 		return done
 	}

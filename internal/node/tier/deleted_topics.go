@@ -21,6 +21,13 @@ type deletedTopic struct {
 	sequence int64
 }
 
+// predates reports whether a manifest has a partition or a version that the topic did not have when it
+// was deleted. Another cluster has then written it.
+func (t *deletedTopic) predates(manifest remote.Key) bool {
+	index := int(manifest.Partition.Index)
+	return index >= len(t.Versions) || manifest.Version > t.Versions[index]
+}
+
 // updateDeletedTopics schedules the deletion of the topics that this broker is responsible for.
 func (m *Manager) updateDeletedTopics(im *metadata.Image) {
 	m.mu.Lock()
@@ -79,8 +86,7 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
 		found = true
-		isForeign = isForeign ||
-			(k.Manifest && (int(k.Partition.Index) >= len(t.Versions) || k.Version > t.Versions[k.Partition.Index]))
+		isForeign = isForeign || (k.Manifest && t.predates(k))
 		return k.Manifest
 	}) {
 		if err != nil {

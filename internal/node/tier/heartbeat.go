@@ -102,8 +102,9 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 			return g.interval, err
 		}
 	}
+	hasWritten := len(claims) > 0 || plan.Heartbeat.Sequence > 0
 	switch {
-	case len(claims) > 0 || plan.Heartbeat.Sequence > 0 || (plan.Advance && !isConfirmed):
+	case hasWritten || (plan.Advance && !isConfirmed):
 		return confirmationPause, nil
 	case plan.Advance:
 		return max(g.interval-g.writeTime, 0), nil

@@ -77,19 +77,19 @@ func (m *Manager) updatePartition(im *metadata.Image, id ident.TopicID, index in
 	keys := remote.Partition{Topic: id, Index: index}
 	topic := im.TopicByID(id)
 	log := im.RemoteLog(id, index)
-	leads := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID &&
-		(log != nil || im.Tiered(topic.Name))
+	isLeader := topic != nil && topic.Partitions[index].Leader == m.Config.Static.NodeID
+	leadsTiered := isLeader && (log != nil || im.Tiered(topic.Name))
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	l := m.mu.leaderships[keys]
-	if l != nil && (!leads || l.epoch != topic.Partitions[index].LeaderEpoch) {
+	if l != nil && (!leadsTiered || l.epoch != topic.Partitions[index].LeaderEpoch) {
 		delete(m.mu.leaderships, keys)
 		l.cancel()
 		m.copies.retry(l) // the tasks end at once, and their failures are forgotten
 		m.cleanups.retry(l)
 		l = nil
 	}
-	if !leads {
+	if !leadsTiered {
 		return
 	}
 	if l == nil {

@@ -100,7 +100,8 @@ func (q *queue[K]) delayLocked(key K, t *task, delay time.Duration) {
 			q.delayLocked(key, t, 0)
 		}
 	})
-	t.timer, t.due = timer, q.env.Clock.Now().Add(delay)
+	t.timer = timer
+	t.due = q.env.Clock.Now().Add(delay)
 }
 
 // dispatchLocked starts ready tasks while there are free slots.
@@ -125,7 +126,8 @@ func (q *queue[K]) finish(key K, t *task, again time.Duration, err error) (first
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.mu.busy--
-	t.running, t.err = false, err
+	t.running = false
+	t.err = err
 	if err != nil {
 		t.failures++
 		again = q.backoff(t.failures)

@@ -90,7 +90,8 @@ func (f *FS) beforeOp(op Op) error {
 			return err
 		}
 	}
-	if f.SyncTime > 0 && (op.Kind == "sync" || op.Kind == "syncdir" || op.Kind == "syncvolume") {
+	isSync := op.Kind == "sync" || op.Kind == "syncdir" || op.Kind == "syncvolume"
+	if isSync && f.SyncTime > 0 {
 		time.Sleep(f.SyncTime)
 	}
 	return nil
