@@ -66,8 +66,8 @@ func (b *Broker) listenHTTP() (net.Listener, error) {
 	}
 	ln, err = b.env.Net.Listen(context.Background(), "127.0.0.1:0")
 	if err == nil {
-		b.logger.Warn(
-			"default address for metrics and health is in use; using a free port. Set "+httpListenerKey+" to choose one",
+		b.logger.Warn("default address for metrics and health is in use; using a free port. "+
+			"Set "+httpListenerKey+" to choose one",
 			"default_address", b.config.HTTPListener, "address", ln.Addr().String())
 	}
 	return ln, err
