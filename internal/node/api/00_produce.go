@@ -344,8 +344,9 @@ func (p *produceOp) appendBatch(
 	}
 	if code != errcode.None {
 		message := ""
-		// other storage errors are not exposed to clients
-		if err != nil && (code != errcode.KafkaStorageError || errors.Is(err, commitlog.ErrCorrupt)) {
+		// Clients do not get the details of a storage error, except for corruption.
+		hidesCause := code == errcode.KafkaStorageError && !errors.Is(err, commitlog.ErrCorrupt)
+		if err != nil && !hidesCause {
 			message = err.Error()
 		}
 		if errors.Is(err, commitlog.ErrNoSpace) {

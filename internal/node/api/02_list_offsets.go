@@ -50,8 +50,12 @@ const (
 
 // timestampMinVersion maps each special timestamp to the first version that supports it.
 var timestampMinVersion = map[int64]int16{
-	latestTimestamp: 0, earliestTimestamp: 0, maxTimestamp: 7, earliestLocalTimestamp: 8, latestTieredTimestamp: 9,
-	earliestPendingUpload: 11,
+	latestTimestamp:        0,
+	earliestTimestamp:      0,
+	maxTimestamp:           7,
+	earliestLocalTimestamp: 8,
+	latestTieredTimestamp:  9,
+	earliestPendingUpload:  11,
 }
 
 // remoteLookups is the number of a request's partitions that wait for remote storage at a time.
@@ -78,7 +82,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
-		allowed := h.authorizeTopic(c, access.Describe, t.Topic)
+		authorized := h.authorizeTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
 			lookup := offsetLookup{
 				handlers: h,
@@ -89,7 +93,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 			}
 			var code errcode.Code
 			switch {
-			case !allowed:
+			case !authorized:
 				code = errcode.TopicAuthorizationFailed
 			case seen[partitionKey{t.Topic, rp.Partition}] > 1:
 				code = errcode.InvalidRequest
@@ -154,11 +158,14 @@ type offsetLookup struct {
 func (ol *offsetLookup) open(
 	c *server.Call, topic *metadata.Topic, whole *kmsg.ListOffsetsRequest,
 ) (code errcode.Code) {
-	if ol.part, code = ol.handlers.Partitions.Hosted(topic, ol.req.Partition); code != errcode.None {
+	ol.part, code = ol.handlers.Partitions.Hosted(topic, ol.req.Partition)
+	if code != errcode.None {
 		return code
 	}
-	since, special := timestampMinVersion[ol.req.Timestamp]
-	if (special && ol.version < since) || (!special && ol.req.Timestamp < 0) {
+	minVersion, isSpecial := timestampMinVersion[ol.req.Timestamp]
+	isTooNew := isSpecial && ol.version < minVersion
+	isUnknown := !isSpecial && ol.req.Timestamp < 0
+	if isTooNew || isUnknown {
 		return errcode.UnsupportedVersion
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
@@ -168,8 +175,8 @@ func (ol *offsetLookup) open(
 	if code != errcode.None {
 		return code
 	}
-	// first, so that it applies to end
 	ol.leadership = l
+	// This check precedes the read of the high watermark, so that its result applies to end.
 	ol.caughtUp = ol.part.HighWatermarkCaughtUp()
 	ol.end = ol.part.HighWatermark()
 	switch {
@@ -199,17 +206,21 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 		} else {
 			match, found, err = ol.findOffset(ctx, tiers)
 		}
+		dependsOnEnd := timestamp == latestTimestamp || timestamp == maxTimestamp || (timestamp >= 0 && !found)
+		awaitsHighWatermark := dependsOnEnd && !ol.caughtUp
+		belowLogStart := found && match.Offset < tiers.Start // the local log has not followed a deletion yet
 		switch {
 		case !p.InEpoch(ol.leadership):
 			return offsetsError(ol.req.Partition, errcode.NotLeaderOrFollower)
-		case tiers.Changed() || p.LogStart() != tiers.Start || (err != nil && p.Log() != log):
-			continue // records were deleted or have moved during the lookup
+		case tiers.Changed() || p.LogStart() != tiers.Start:
+			continue // records were deleted or have moved to the remote log during the lookup
+		case err != nil && p.Log() != log:
+			continue // the log was replaced during the lookup
 		case err != nil && errors.Is(err, ctx.Err()):
 			return offsetsError(ol.req.Partition, errcode.RequestTimedOut)
 		case err != nil:
 			return offsetsError(ol.req.Partition, errcode.KafkaStorageError)
-		case !ol.caughtUp && (timestamp == latestTimestamp || timestamp == maxTimestamp || (timestamp >= 0 && !found)),
-			found && match.Offset < tiers.Start: // the local log has not followed a deletion yet
+		case awaitsHighWatermark || belowLogStart:
 			if ol.version < 5 {
 				// Older clients do not know OFFSET_NOT_AVAILABLE (W-11).
 				return offsetsError(ol.req.Partition, errcode.LeaderNotAvailable)
@@ -255,7 +266,7 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 		if t.Start < t.LocalStart {
 			match, err = ol.handlers.Remote.MaxTimestamp(ctx, logreader.RemoteLog(ol.part, t), match)
 		}
-		// not readable yet means no match; there is no fallback
+		// If the client may not read that record yet, nothing matches. No older record replaces it.
 		return match, match.Timestamp != moldau.NoTimestamp && match.Offset < ol.end, err
 	default:
 		return ol.offsetForTimestamp(ctx, t, moldau.Timestamp(ol.req.Timestamp))

@@ -72,15 +72,21 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 func (h *Handlers) topicsToAutoCreate(
 	c *server.Call, req *kmsg.MetadataRequest,
 ) (missing []string, denied map[string]errcode.Code) {
-	if !h.Config.AutoCreateTopics || (c.Version >= 4 && !req.AllowAutoTopicCreation) {
+	clientAllows := c.Version < 4 || req.AllowAutoTopicCreation
+	if !h.Config.AutoCreateTopics || !clientAllows {
 		return nil, nil
 	}
-	im, denied := h.Metadata.Image(), map[string]errcode.Code{}
+	im := h.Metadata.Image()
+	denied = map[string]errcode.Code{}
 	for _, t := range req.Topics {
-		if t.Topic == nil || *t.Topic == "" || im.Topic(*t.Topic) != nil || ident.CheckTopicName(*t.Topic) != nil {
+		if t.Topic == nil || *t.Topic == "" {
 			continue
 		}
 		name := *t.Topic
+		exists := im.Topic(name) != nil
+		if exists || ident.CheckTopicName(name) != nil {
+			continue
+		}
 		switch {
 		case !h.canSeeTopic(c, name): // metadataByName rejects it
 		case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, name):

@@ -119,7 +119,7 @@ type offsetFetchOp struct {
 	req             *kmsg.OffsetFetchRequestGroup
 	out             *kmsg.OffsetFetchResponseGroup
 	version         int16
-	requireStable   bool // KIP-447
+	requireStable   bool // pending transactional commits give UNSTABLE_OFFSET_COMMIT (KIP-447)
 	fetch           group.Fetch
 	responseIndexes [][2]int // topic and partition index in out, per fetch.Partitions entry
 }
@@ -255,7 +255,8 @@ func (f *offsetFetchOp) reject(code errcode.Code) {
 func (f *offsetFetchOp) setAllOffsets(r group.FetchResult) {
 	for i, tp := range r.Partitions {
 		topic := f.im.Topic(tp.Topic)
-		if !f.handlers.canSeeTopic(f.call, tp.Topic) || (f.version >= 10 && topic == nil) {
+		lacksID := f.version >= 10 && topic == nil
+		if !f.handlers.canSeeTopic(f.call, tp.Topic) || lacksID {
 			continue
 		}
 		if n := len(f.out.Topics); n == 0 || f.out.Topics[n-1].Topic != tp.Topic {

@@ -63,10 +63,13 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 func (h *Handlers) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode.Code {
 	hasCluster := req.ClusterID != nil
 	hasNode := req.NodeID != int32(ident.NoBroker)
+	hasValidSoftware := isSoftwareName(req.ClientSoftwareName) && isSoftwareName(req.ClientSoftwareVersion)
 	switch {
-	case !isSoftwareName(req.ClientSoftwareName), !isSoftwareName(req.ClientSoftwareVersion), hasCluster != hasNode:
+	case !hasValidSoftware || hasCluster != hasNode:
 		return errcode.InvalidRequest
-	case hasCluster && (*req.ClusterID != h.Config.ClusterID || req.NodeID != int32(h.Config.Self)):
+	case !hasCluster:
+		return errcode.None
+	case *req.ClusterID != h.Config.ClusterID || req.NodeID != int32(h.Config.Self):
 		return errcode.RebootstrapRequired
 	}
 	return errcode.None
@@ -104,8 +107,9 @@ func (h *Handlers) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 func isSoftwareName(s string) bool {
 	for i := range len(s) {
 		c := s[i]
-		alnum := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
-		if !alnum && ((c != '.' && c != '-') || i == 0 || i == len(s)-1) {
+		isAlphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		isInnerSeparator := (c == '.' || c == '-') && i > 0 && i < len(s)-1
+		if !isAlphanumeric && !isInnerSeparator {
 			return false
 		}
 	}

@@ -97,7 +97,9 @@ func (h *Handlers) authorizeDeletion(
 		name = &topic.Name
 	}
 	mayDelete := h.authorizeTopic(c, access.Delete, *name)
-	if (mayDelete && !h.authorizeTopic(c, access.Describe, *name)) || !h.canSeeTopic(c, *name) { // audits one denial
+	// The audit log gets one denial, so DESCRIBE is audited only if DELETE is allowed.
+	deniedOnlyDescribe := mayDelete && !h.authorizeTopic(c, access.Describe, *name)
+	if deniedOnlyDescribe || !h.canSeeTopic(c, *name) {
 		return fail(errcode.TopicAuthorizationFailed, "DELETE and DESCRIBE permissions on the topic are required")
 	}
 	out.Topic = name

@@ -38,12 +38,12 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 		out := kmsg.NewDeleteRecordsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.DeleteRecordsResponseTopicPartition, len(t.Partitions))
-		allowed := h.authorizeTopic(c, access.Delete, t.Topic)
+		authorized := h.authorizeTopic(c, access.Delete, t.Topic)
 		for i, rp := range t.Partitions {
 			p := &out.Partitions[i]
 			p.Partition, p.LowWatermark = rp.Partition, -1
 			code := errcode.TopicAuthorizationFailed
-			if allowed {
+			if authorized {
 				h.auditRequest(c, "topic", t.Topic, "delete the records of partition %d before offset %d",
 					rp.Partition, rp.Offset)
 				var change *metadata.RemoteLogChange

@@ -63,7 +63,8 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 	}
 	writeAnyTopic := actionOf(c.Peer, access.Write, access.Topic, "")
 	writeAnyTopic.AnyName = true
-	if !h.isAuthorizedOnCluster(c, access.IdempotentWrite) && !h.authorizeAction(writeAnyTopic, c.Key) { // KIP-679
+	// WRITE on any topic is an alternative to IDEMPOTENT_WRITE (KIP-679).
+	if !h.isAuthorizedOnCluster(c, access.IdempotentWrite) && !h.authorizeAction(writeAnyTopic, c.Key) {
 		return reject(errcode.ClusterAuthorizationFailed)
 	}
 	if (expected.ID == ident.NoProducer) != (expected.Epoch == -1) {

@@ -30,14 +30,14 @@ func offsetForLeaderEpoch(h *Handlers, c *server.Call, req *kmsg.OffsetForLeader
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetForLeaderEpochResponseTopic()
 		out.Topic = t.Topic
-		allowed := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeTopic(c, access.Describe, t.Topic)
+		authorized := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeTopic(c, access.Describe, t.Topic)
 		for _, rp := range t.Partitions {
 			p := kmsg.NewOffsetForLeaderEpochResponseTopicPartition()
 			p.Partition = rp.Partition
 			p.LeaderEpoch = -1
 			p.EndOffset = -1
 			code := errcode.TopicAuthorizationFailed
-			if allowed {
+			if authorized {
 				code = h.fillEpochEnd(c, im.Topic(t.Topic), rp, &p, deadline)
 			}
 			p.ErrorCode = int16(code)

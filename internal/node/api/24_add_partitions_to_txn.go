@@ -102,14 +102,14 @@ func (h *Handlers) newAddPartitionsOp(
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		allowed := c.Version >= 4 && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
+		authorized := c.Version >= 4 && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
 		if !ident.IsInternalTopic(t.Topic) {
-			allowed = c.Version >= 4 || h.authorizeTopic(c, access.Write, t.Topic)
+			authorized = c.Version >= 4 || h.authorizeTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
 			switch {
-			case !allowed:
+			case !authorized:
 				op.codes[tp] = errcode.TopicAuthorizationFailed
 			case topic == nil || index < 0 || int(index) >= len(topic.Partitions):
 				op.codes[tp] = errcode.UnknownTopicOrPartition

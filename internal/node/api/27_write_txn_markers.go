@@ -30,13 +30,13 @@ import (
 const markerCommitTimeout = 5 * time.Second
 
 func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersRequest) server.Pending {
-	allowed := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeCluster(c, access.Alter)
+	authorized := h.isAuthorizedOnCluster(c, access.ClusterAction) || h.authorizeCluster(c, access.Alter)
 	req.Markers = slices.DeleteFunc(req.Markers, func(m kmsg.WriteTxnMarkersRequestMarker) bool {
 		return !slices.ContainsFunc(m.Topics, func(t kmsg.WriteTxnMarkersRequestMarkerTopic) bool {
 			return len(t.Partitions) > 0
 		})
 	})
-	if allowed && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
+	if authorized && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
 		for _, m := range req.Markers {
 			for _, t := range m.Topics {
 				h.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t",
@@ -50,7 +50,7 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 		m := &req.Markers[i]
 		resp.Markers = append(resp.Markers, kmsg.WriteTxnMarkersResponseMarker{ProducerID: m.ProducerID})
 		rejectCode := errcode.None
-		if !allowed {
+		if !authorized {
 			rejectCode = errcode.ClusterAuthorizationFailed
 		} else if m.ProducerID < 0 || m.ProducerEpoch < 0 {
 			rejectCode = errcode.InvalidRequest

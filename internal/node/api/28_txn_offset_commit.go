@@ -143,7 +143,8 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	}
 	epoch := p.Epoch()
 	guard, needed := p.StartCoordinatorVerification(op.producer.ID, op.producer.Epoch)
-	if needed && (op.version >= implicitAddOffsetsVersion || !p.Settings().SkipTxnVerification) {
+	addsPartition := op.version >= implicitAddOffsetsVersion
+	if needed && (addsPartition || !p.Settings().SkipTxnVerification) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != errcode.None {

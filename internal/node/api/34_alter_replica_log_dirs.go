@@ -23,7 +23,7 @@ import (
 
 func alterReplicaLogDirs(h *Handlers, c *server.Call, req *kmsg.AlterReplicaLogDirsRequest) kmsg.Response {
 	resp := kmsg.NewPtrAlterReplicaLogDirsResponse()
-	allowed := h.authorizeCluster(c, access.Alter)
+	authorized := h.authorizeCluster(c, access.Alter)
 	im := h.Metadata.Image()
 	var cordoned []string
 	for _, dir := range h.Logs.DescribeDirs() {
@@ -39,7 +39,7 @@ func alterReplicaLogDirs(h *Handlers, c *server.Call, req *kmsg.AlterReplicaLogD
 				p := kmsg.NewAlterReplicaLogDirsResponseTopicPartition()
 				p.Partition = index
 				code := errcode.ClusterAuthorizationFailed
-				if allowed {
+				if authorized {
 					h.auditRequest(c, "topic", topic.Topic, "move partition %d to %s", index, dir.Dir)
 					code = h.alterReplicaLogDir(im, topic.Topic, index, dir.Dir, cordoned)
 				}

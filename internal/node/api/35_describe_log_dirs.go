@@ -50,9 +50,13 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	if request := wire.TaggedField(&req.UnknownTags, wire.RemoteRepairTag); request != nil {
 		return h.serveRemoteRepair(c, request)
 	}
-	// A backup reads all records and credentials, as only another node may.
 	isBackup := backupsession.IsRequest(req)
-	if !h.authorizeCluster(c, access.Describe) || (isBackup && !h.authorizeCluster(c, access.ClusterAction)) {
+	authorized := h.authorizeCluster(c, access.Describe)
+	if authorized && isBackup {
+		// A backup reads all records and credentials, as only another node may.
+		authorized = h.authorizeCluster(c, access.ClusterAction)
+	}
+	if !authorized {
 		if c.Version >= 3 {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		}

@@ -120,7 +120,11 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 		return nil, errcode.NotController
 	}
 	header, body, err := wire.ParseHeader(req.RequestData)
-	if err != nil || header.Key >= keyEnd || h.byKey[header.Key] == nil || !h.byKey[header.Key].Forwarded() {
+	if err != nil {
+		return nil, errcode.InvalidRequest
+	}
+	route := h.routeOf(header.Key)
+	if route == nil || !route.Forwarded() {
 		return nil, errcode.InvalidRequest
 	}
 	if _, err := h.Route(header.Key, header.Version, onBoth); err != nil {
@@ -214,7 +218,8 @@ func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response
 	resp := req.ResponseKind()
 	offset := wire.TaggedField(&e.UnknownTags, envelopeTag)
 	headerLen := len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), req.GetVersion(), 0))
-	if len(offset) != 8 || len(e.ResponseData) < headerLen || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
+	isComplete := len(offset) == 8 && len(e.ResponseData) >= headerLen
+	if !isComplete || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
 		return nil, 0, errors.New("the response of the active controller is malformed")
 	}
 	return resp, moldau.Offset(binary.BigEndian.Uint64(offset)), nil

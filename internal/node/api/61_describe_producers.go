@@ -28,13 +28,13 @@ func describeProducers(h *Handlers, c *server.Call, req *kmsg.DescribeProducersR
 		}
 		out := kmsg.NewDescribeProducersResponseTopic()
 		out.Topic = t.Topic
-		allowed := h.authorizeTopic(c, access.Read, t.Topic)
+		authorized := h.authorizeTopic(c, access.Read, t.Topic)
 		for _, index := range t.Partitions {
 			p := kmsg.NewDescribeProducersResponseTopicPartition()
 			p.Partition = index
 			code := errcode.TopicAuthorizationFailed
 			switch {
-			case !allowed:
+			case !authorized:
 			case ident.CheckTopicName(t.Topic) != nil:
 				code = errcode.InvalidTopicException
 			default:

@@ -64,7 +64,9 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 	command := func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 		return g.ConsumerHeartbeat(now, ticket, heartbeatReq)
 	}
-	if req.SubscribedTopicRegex == nil || *req.SubscribedTopicRegex == "" || req.MemberEpoch < group.JoinEpoch {
+	hasRegex := req.SubscribedTopicRegex != nil && *req.SubscribedTopicRegex != ""
+	isLeaving := req.MemberEpoch < group.JoinEpoch
+	if !hasRegex || isLeaving {
 		return respondFromGroup(h, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
 	// The response must report an invalid expression, so the first time slice of the match (see
@@ -87,9 +89,13 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 // error code and a message (G-20).
 func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (errcode.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
+	isJoining := req.MemberEpoch == group.JoinEpoch
+	// In v0 the coordinator generates the ID of a joining member, and a static one may leave without it.
+	needsMemberID := req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch
+	ownsEmptyList := req.Topics != nil && len(req.Topics) == 0
+	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil
 	switch {
-	case req.MemberID == "" &&
-		(req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch):
+	case needsMemberID && req.MemberID == "":
 		return errcode.InvalidRequest, "the member id is empty"
 	case req.Group == "":
 		return errcode.InvalidRequest, "the group id is empty"
@@ -101,11 +107,11 @@ func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignor
 		return errcode.InvalidRequest, "the instance id is required to leave temporarily as a static member"
 	case req.MemberEpoch < group.StaticLeaveEpoch:
 		return errcode.InvalidRequest, "the member epoch is invalid"
-	case req.MemberEpoch == group.JoinEpoch && req.RebalanceTimeoutMillis == -1:
+	case isJoining && req.RebalanceTimeoutMillis == -1:
 		return errcode.InvalidRequest, "the rebalance timeout is required when joining"
-	case req.MemberEpoch == group.JoinEpoch && (req.Topics == nil || len(req.Topics) > 0):
+	case isJoining && !ownsEmptyList:
 		return errcode.InvalidRequest, "the owned partitions must be an empty list when joining"
-	case req.MemberEpoch == group.JoinEpoch && req.SubscribedTopicNames == nil && req.SubscribedTopicRegex == nil:
+	case isJoining && !hasSubscription:
 		return errcode.InvalidRequest, "subscribed topic names or a regular expression are required when joining"
 	case req.ServerAssignor != nil && !slices.Contains(assignors, *req.ServerAssignor):
 		return errcode.UnsupportedAssignor, "unsupported assignor; the supported assignors are " +

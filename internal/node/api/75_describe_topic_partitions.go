@@ -54,10 +54,11 @@ func describeTopicPartitions(h *Handlers, c *server.Call, req *kmsg.DescribeTopi
 // hasValidCursor reports whether the cursor has a non-negative partition and, if the request lists
 // topics, names one of them.
 func hasValidCursor(req *kmsg.DescribeTopicPartitionsRequest) bool {
-	return req.Cursor.Partition >= 0 && (len(req.Topics) == 0 ||
-		slices.ContainsFunc(req.Topics, func(t kmsg.DescribeTopicPartitionsRequestTopic) bool {
-			return t.Topic == req.Cursor.Topic
-		}))
+	if req.Cursor.Partition < 0 {
+		return false
+	}
+	isCursorTopic := func(t kmsg.DescribeTopicPartitionsRequestTopic) bool { return t.Topic == req.Cursor.Topic }
+	return len(req.Topics) == 0 || slices.ContainsFunc(req.Topics, isCursorTopic)
 }
 
 func invalidCursorResponse(req *kmsg.DescribeTopicPartitionsRequest) *kmsg.DescribeTopicPartitionsResponse {

@@ -39,14 +39,14 @@ func (h *Handlers) checkAlterConfig(
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
 	code := h.authorizeConfig(c, access.AlterConfigs, schema.ResourceType(t), name)
+	isForwardingBroker := schema.ResourceType(t) == schema.BrokerResource && name == c.ForwarderConfig["node.id"]
 	switch {
 	case code != errcode.None:
 		out.ErrorMessage = messagef("ALTER_CONFIGS permission is required")
 	case schema.ResourceType(t) == schema.BrokerLoggerResource:
 		code = errcode.InvalidRequest
 		out.ErrorMessage = messagef("named loggers are not supported; set moldau.log.level and restart the broker")
-	case c.ForwarderRejection != "" && schema.ResourceType(t) == schema.BrokerResource &&
-		name == c.ForwarderConfig["node.id"]:
+	case isForwardingBroker && c.ForwarderRejection != "":
 		code = errcode.InvalidRequest
 		out.ErrorMessage = messagef("%s", c.ForwarderRejection)
 	default:

@@ -13,7 +13,8 @@ import (
 // changes this broker's config or the default of all brokers. The controller rejects any that remain.
 func (h *Handlers) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
 	resolve := func(t kmsg.ConfigResourceType, resource, name string, value *string) {
-		isOwn := t == kmsg.ConfigResourceTypeBroker && (resource == "" || resource == strconv.Itoa(int(h.Config.Self)))
+		namesThisBroker := resource == "" || resource == strconv.Itoa(int(h.Config.Self)) // "" is all brokers
+		isOwn := t == kmsg.ConfigResourceTypeBroker && namesThisBroker
 		if !isOwn || value == nil || !h.isAuthorizedOnCluster(c, access.AlterConfigs) {
 			return
 		}

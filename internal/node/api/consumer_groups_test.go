@@ -88,39 +88,27 @@ func TestConsumerHeartbeatValidation(t *testing.T) {
 	}{
 		{"no member id", "", 0, nil, errcode.InvalidRequest},
 		{"no group id", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) { r.Group = "" }, errcode.InvalidRequest},
-		{"empty instance", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"empty instance", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.InstanceID = &empty
 		}, errcode.InvalidRequest},
-		{"empty rack", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"empty rack", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.RackID = &empty
 		}, errcode.InvalidRequest},
 		{"temporary leave by a dynamic member", "m", -2, nil, errcode.InvalidRequest},
 		{"no epoch", "m", -3, nil, errcode.InvalidRequest},
-		{"no rebalance timeout", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"no rebalance timeout", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.RebalanceTimeoutMillis = -1
 		}, errcode.InvalidRequest},
 		{"owned partitions when joining", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.Topics = []kmsg.ConsumerGroupHeartbeatRequestTopic{{Partitions: []int32{1}}}
 		}, errcode.InvalidRequest},
-		{"no subscription", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"no subscription", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.SubscribedTopicNames = nil
 		}, errcode.InvalidRequest},
-		{"unknown assignor", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"unknown assignor", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.ServerAssignor = &unknown
 		}, errcode.UnsupportedAssignor},
-		{"bad expression", "m", 0, func(
-			r *kmsg.ConsumerGroupHeartbeatRequest,
-		) {
+		{"bad expression", "m", 0, func(r *kmsg.ConsumerGroupHeartbeatRequest) {
 			r.SubscribedTopicRegex = kmsg.StringPtr("(")
 		}, errcode.InvalidRegularExpression},
 		{"no such group", "m", 1, nil, errcode.GroupIDNotFound},

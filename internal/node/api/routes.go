@@ -500,25 +500,35 @@ func (h *Handlers) Route(key wire.Key, version int16, kind server.Kind) (server.
 	if handle := privateRoutes[key]; handle != nil && version == 0 {
 		return h.internalRoute(handle), nil
 	}
-	if key < 0 || key >= keyEnd || h.byKey[key] == nil {
+	r := h.routeOf(key)
+	if r == nil {
 		return server.Route{}, fmt.Errorf("request %s (key %d) is not served", key, int16(key))
 	}
-	r := h.byKey[key]
-	if r.On&kind == 0 && r.On != onController {
+	isOtherListener := r.On&kind == 0
+	if isOtherListener && r.On != onController {
 		return server.Route{}, fmt.Errorf("request %s is not served on this kind of listener", key)
 	}
+	isServedVersion := version >= r.ServedFrom && version <= r.Advertised.Max
 	// ApiVersions responds to an unknown version with its supported range (W-30).
-	if (version < r.ServedFrom || version > r.Advertised.Max) && key != wire.ApiVersions {
+	if !isServedVersion && key != wire.ApiVersions {
 		return server.Route{}, &server.UnsupportedVersionError{
 			Key:     key,
 			Version: version,
 			Served:  wire.Range{Min: r.ServedFrom, Max: r.Advertised.Max},
 		}
 	}
-	if r.On&kind == 0 { // a node without a controller listener is a controller on its broker listener
+	if isOtherListener { // a node without a controller listener is a controller on its broker listener
 		return h.internalRoute(r.handle), nil
 	}
 	return h.serverRoutes[key], nil
+}
+
+// routeOf returns the route of a public API key, or nil if the key is not supported.
+func (h *Handlers) routeOf(key wire.Key) *Route {
+	if key < 0 || key >= keyEnd {
+		return nil
+	}
+	return h.byKey[key]
 }
 
 // internalRoute returns a route that closes the connection unless the caller is another node. The

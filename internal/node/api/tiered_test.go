@@ -355,9 +355,7 @@ func TestRemoteFetchTiming(t *testing.T) {
 			records(errcode.None, 1)},
 		"hung store, short wait": {hang, 30, 10, 1, 500 * time.Millisecond, none, none},
 		"hung store, long wait":  {hang, 30, 10_000, 1, 10 * time.Second, none, none},
-		"outage": {func(
-			h *tieredHarness,
-		) {
+		"outage": {func(h *tieredHarness) {
 			h.store.SetDown(true)
 		}, 30, 10_000, 1, 500 * time.Millisecond, failed, none},
 		"missing object": {func(h *tieredHarness) {

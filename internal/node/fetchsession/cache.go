@@ -136,7 +136,8 @@ func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
 			small = s
 		}
 		isSurplus := !s.owner.isFollower() && lead > 1
-		if isSurplus && (surplus == nil || held[s.owner.Principal] > held[surplus.owner.Principal]) {
+		holdsMost := surplus == nil || held[s.owner.Principal] > held[surplus.owner.Principal]
+		if isSurplus && holdsMost {
 			surplus = s
 		}
 	}

@@ -262,7 +262,8 @@ func (c *Conn) readResponse(in *bufio.Reader) error {
 	correlation := int32(binary.BigEndian.Uint32(head[4:]))
 	_, _ = in.Discard(8) // the bytes are buffered
 	r := c.oldestCall()
-	if r == nil || r.correlation != correlation || size < 0 || size > responseBytesMax {
+	isExpected := r != nil && r.correlation == correlation
+	if !isExpected || size < 0 || size > responseBytesMax {
 		return fmt.Errorf("unexpected response of %d bytes with correlation ID %d", size, correlation)
 	}
 	if r.flexible {

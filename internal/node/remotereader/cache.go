@@ -220,7 +220,8 @@ func (r *Reader) newBuffer(c remote.Chunk) []byte {
 // size of an empty cache.
 func (r *Reader) makeRoomLocked(n int64, requested bool, now time.Time) bool {
 	fits := func() bool {
-		return r.mu.chunkBytes+n <= r.mu.settings.CacheBytes || (requested && r.mu.chunkBytes == 0)
+		mayExceed := requested && r.mu.chunkBytes == 0
+		return mayExceed || r.mu.chunkBytes+n <= r.mu.settings.CacheBytes
 	}
 	for el := r.mu.chunks.Front(); el != nil && !fits(); {
 		e := el.Value.(*entry)
@@ -255,8 +256,9 @@ func (r *Reader) trimIndexesLocked(now time.Time) {
 func (r *Reader) expireEntriesLocked(now time.Time) {
 	for _, e := range r.mu.entries {
 		idle := now.Sub(e.usedAt)
-		if (e.state == failed && idle >= errorLifetime) ||
-			(e.state == loaded && idle >= idleLifetime && e.isEvictable(now)) {
+		isOldFailure := e.state == failed && idle >= errorLifetime
+		isUnused := e.state == loaded && idle >= idleLifetime && e.isEvictable(now)
+		if isOldFailure || isUnused {
 			r.removeLocked(e)
 		}
 	}

@@ -83,7 +83,8 @@ func (r *Reader) read(l *Log, req Request) (Result, error) {
 	} else {
 		res.Batches = b
 	}
-	if err == nil && (res.Batches != nil || (res.Pending && req.Waiter != nil)) {
+	awaitsDownload := res.Pending && req.Waiter != nil
+	if err == nil && (res.Batches != nil || awaitsDownload) {
 		r.readAheadLocked(l, req, &res, now)
 	}
 	return res, err

@@ -137,8 +137,12 @@ func (r *Reader) fillSegmentLocked(
 // canReadAheadLocked reports whether a download may start that no reader waits for. One thread is
 // kept for the others.
 func (r *Reader) canReadAheadLocked(now time.Time) bool {
-	return r.mu.running < max(int(r.mu.settings.ReaderThreads)-1, 1) && r.mu.chunkQueue.Len() == 0 &&
-		r.ctx.Err() == nil && r.quota.Delay(now) == 0
+	hasSpareThread := r.mu.running < max(int(r.mu.settings.ReaderThreads)-1, 1)
+	hasWaitingReader := r.mu.chunkQueue.Len() > 0
+	if !hasSpareThread || hasWaitingReader {
+		return false
+	}
+	return r.ctx.Err() == nil && r.quota.Delay(now) == 0
 }
 
 func (r *Reader) expireStreamsLocked(now time.Time) {

@@ -337,29 +337,19 @@ func TestFailuresAreReportedUntilRepaired(t *testing.T) {
 		want    error
 		failsAt moldau.Offset
 	}{
-		"outage": {func(
-			f *fixture, _ string, _ metadata.RemoteSegment,
-		) {
+		"outage": {func(f *fixture, _ string, _ metadata.RemoteSegment) {
 			f.store.SetDown(true)
 		}, objectstore.ErrUnavailable, 0},
-		"missing": {func(
-			f *fixture, key string, _ metadata.RemoteSegment,
-		) {
+		"missing": {func(f *fixture, key string, _ metadata.RemoteSegment) {
 			_ = f.store.Delete(context.Background(), key)
 		}, objectstore.ErrNotFound, 40},
-		"truncated": {func(
-			f *fixture, key string, _ metadata.RemoteSegment,
-		) {
+		"truncated": {func(f *fixture, key string, _ metadata.RemoteSegment) {
 			f.store.Truncate(key, mib)
 		}, remote.ErrCorrupt, 40},
-		"corrupt index": {func(
-			f *fixture, key string, s metadata.RemoteSegment,
-		) {
+		"corrupt index": {func(f *fixture, key string, s metadata.RemoteSegment) {
 			f.store.Corrupt(key, int64(s.Bytes))
 		}, remote.ErrCorrupt, 40},
-		"corrupt chunk": {func(
-			f *fixture, key string, _ metadata.RemoteSegment,
-		) {
+		"corrupt chunk": {func(f *fixture, key string, _ metadata.RemoteSegment) {
 			f.store.Corrupt(key, 2_500_000)
 		}, remote.ErrCorrupt, 60},
 	} {

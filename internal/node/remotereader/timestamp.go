@@ -54,9 +54,11 @@ func (r *Reader) OffsetForTimestamp(
 func (r *Reader) MaxTimestamp(
 	ctx context.Context, l *Log, local commitlog.TimestampAndOffset,
 ) (commitlog.TimestampAndOffset, error) {
-	best, start := local, l.Segments.Start()
+	best := local
+	start := l.Segments.Start()
 	canWin := func(ts moldau.Timestamp, from moldau.Offset) bool {
-		return ts > best.Timestamp || (ts == best.Timestamp && ts != moldau.NoTimestamp && from < best.Offset)
+		isTie := ts == best.Timestamp && ts != moldau.NoTimestamp
+		return ts > best.Timestamp || (isTie && from < best.Offset)
 	}
 	segments := min(l.Segments.Find(l.End-1)+1, l.Segments.Len())
 	for i := range byDescendingTimestamp(segments, func(i int) moldau.Timestamp {

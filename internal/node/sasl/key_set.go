@@ -82,7 +82,8 @@ func loadKeySet(ctx context.Context, e env.Env, logger *slog.Logger, c config.OA
 		if err == nil {
 			return k, nil
 		}
-		if u.Scheme == "file" || backoff > deadline.Sub(e.Clock.Now()) || env.Sleep(ctx, e.Clock, backoff) != nil {
+		canRetry := u.Scheme != "file" && backoff <= deadline.Sub(e.Clock.Now())
+		if !canRetry || env.Sleep(ctx, e.Clock, backoff) != nil {
 			return nil, fmt.Errorf("cannot load the key set from %s: %w", redact.URL(c.KeySetURL), err)
 		}
 	}

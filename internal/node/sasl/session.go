@@ -142,7 +142,9 @@ func (s *session) authenticate(c *server.Call) server.Pending {
 		return s.reject(ctx, c, s.rejected)
 	}
 	result, err := s.exchange.step(ctx, token)
-	if err == nil && result.done && s.user != "" && (result.user != s.user || s.mechanism != s.loginMechanism) {
+	isReauthenticated := err == nil && result.done && s.user != ""
+	changesLogin := result.user != s.user || s.mechanism != s.loginMechanism
+	if isReauthenticated && changesLogin {
 		err = errors.New("a re-authentication cannot change the user or the mechanism")
 	}
 	switch {
@@ -191,7 +193,8 @@ func (s *session) login(c *server.Call, result stepResult) (lifetime time.Durati
 	if lifetime > 0 {
 		s.expiry = now.Add(lifetime)
 	}
-	if !result.expiry.IsZero() && (s.expiry.IsZero() || result.expiry.Before(s.expiry)) {
+	credentialExpires := !result.expiry.IsZero()
+	if credentialExpires && (s.expiry.IsZero() || result.expiry.Before(s.expiry)) {
 		s.expiry = result.expiry
 		lifetime = max(s.expiry.Sub(now), 0)
 	}

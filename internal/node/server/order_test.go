@@ -186,9 +186,7 @@ func TestCloseWhileResponsesWait(t *testing.T) {
 		cancel := func() { cancelled.Add(1) }
 		region := func(r *Reply) { r.SpliceAt(len(r.Buf), Region{Len: 10, Release: func() { released.Add(1) }}) }
 		h := overPipes(t, routes{
-			wire.Produce: {Overlap: true, Handle: func(
-				*Call,
-			) Pending {
+			wire.Produce: {Overlap: true, Handle: func(*Call) Pending {
 				return Later(make(chan struct{}), func(*Reply) {}, cancel)
 			}},
 			wire.Fetch: {Overlap: true, Handle: func(*Call) Pending {

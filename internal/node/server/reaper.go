@@ -24,8 +24,7 @@ func (s *Server) reapConnections() {
 			switch {
 			case c.isStalled(now):
 				stalled = append(stalled, c)
-			case s.opt.Limits.Idle > 0 && !c.internal.Load() && !c.inFlight() &&
-				now-c.usedAt.Load() > int64(s.opt.Limits.Idle):
+			case c.isIdleTooLong(now):
 				idle = append(idle, c)
 			}
 		}
@@ -81,6 +80,16 @@ func (s *Server) CloseBlockedClients(d time.Duration) {
 // inFlight reports whether a request or a response is under way.
 func (c *conn) inFlight() bool {
 	return c.busy.Load() || c.waiting.Load() > 0 || c.readDeadline.isArmed() || c.writeDeadline.isArmed()
+}
+
+// isIdleTooLong reports whether a client has not used the connection for connections.max.idle.ms. The
+// connections of other nodes are exempt.
+func (c *conn) isIdleTooLong(now int64) bool {
+	limit := int64(c.srv.opt.Limits.Idle)
+	if limit <= 0 || c.internal.Load() || c.inFlight() {
+		return false
+	}
+	return now-c.usedAt.Load() > limit
 }
 
 // isStalled reports whether the connection's read or write deadline has expired.

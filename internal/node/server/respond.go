@@ -87,7 +87,9 @@ func (c *conn) respondInline(p pendingResponse) error {
 		return err
 	}
 	size := c.out.Size() - start
-	if len(c.out.splices) > 0 || c.out.Size() > flushThreshold || c.out.mute > 0 || !c.hasBufferedRequest() {
+	// A small response without file regions or a throttle time can share a write with the next one.
+	canWait := len(c.out.splices) == 0 && c.out.Size() <= flushThreshold && c.out.mute <= 0
+	if !canWait || !c.hasBufferedRequest() {
 		p.muted = c.out.mute
 		if err := c.flush(); err != nil {
 			return err

@@ -41,7 +41,7 @@ func (c *conn) sendfile(region Region) error {
 				case err == unix.EAGAIN:
 					return false // wait until the socket is writable
 				case err == unix.EINTR:
-				case remaining == region.Len && (err == unix.EINVAL || err == unix.ENOSYS || err == unix.EOPNOTSUPP):
+				case remaining == region.Len && isSendfileUnsupported(err):
 					sendErr = errors.ErrUnsupported
 					return true
 				case err == nil:
@@ -97,4 +97,9 @@ func (c *conn) writeMore(b []byte) error {
 		return err
 	}
 	return sendErr
+}
+
+// isSendfileUnsupported reports whether err means that sendfile cannot use this file or socket.
+func isSendfileUnsupported(err error) bool {
+	return err == unix.EINVAL || err == unix.ENOSYS || err == unix.EOPNOTSUPP
 }

@@ -72,9 +72,10 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 		if l.Name == b.InterBrokerListener {
 			internal = l
 		}
+		acceptsPasswords := s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired
 		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
-		if s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired &&
-			cmp.Or(name, b.InterBrokerListener) == b.InterBrokerListener {
+		hasBetterChoice := cmp.Or(name, b.InterBrokerListener) != b.InterBrokerListener
+		if acceptsPasswords && !hasBetterChoice {
 			name = l.Name
 		}
 	}

@@ -39,10 +39,12 @@ func (r *reader) checkListenerRoles(b *Broker) {
 		r.fail("listeners: %s is a controller listener, but process.roles does not include controller; remove it",
 			b.ControllerListeners[0])
 	}
+	isOnlyController := b.IsController() && !b.IsBroker()
+	hasOnlyControllerListeners := len(b.ControllerListeners) > 0 && len(b.Listeners) == 0
 	switch {
 	case b.IsBroker() && len(b.Listeners) == 0:
 		r.fail("listeners has none for clients; add one, such as PLAINTEXT://127.0.0.1:9092")
-	case !b.IsBroker() && b.IsController() && (len(b.Listeners) > 0 || len(b.ControllerListeners) == 0):
+	case isOnlyController && !hasOnlyControllerListeners:
 		r.fail("process.roles=controller needs controller listeners and allows no others; " +
 			"set listeners=CONTROLLER://HOST:9093 and controller.listener.names=CONTROLLER")
 	}

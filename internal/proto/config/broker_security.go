@@ -181,9 +181,10 @@ func (r *reader) checkClientAuth(b *Broker) {
 		r.fail("%s=required, but no listener uses TLS: clients would connect without a certificate; "+
 			"use an SSL listener, or remove the key", key)
 	}
-	if name := prefixOf(httpListenerName) + key; strings.TrimSpace(values[name]) == ClientAuthRequired &&
-		!b.HTTPSecurity.UsesTLS() && !b.Security[httpListenerName].UsesTLS() {
-		r.fail("%s=required needs moldau.http.security.protocol=SSL", name)
+	httpKey := prefixOf(httpListenerName) + key
+	httpUsesTLS := b.HTTPSecurity.UsesTLS() || b.Security[httpListenerName].UsesTLS()
+	if strings.TrimSpace(values[httpKey]) == ClientAuthRequired && !httpUsesTLS {
+		r.fail("%s=required needs moldau.http.security.protocol=SSL", httpKey)
 	}
 	for name, value := range values {
 		listener, ok := strings.CutSuffix(strings.TrimPrefix(name, listenerPrefix), "."+key)
@@ -194,7 +195,8 @@ func (r *reader) checkClientAuth(b *Broker) {
 		byName, _ := parseProtocolMap(r.get(protocolMapKey))
 		upper := strings.ToUpper(listener)
 		_, served := b.Security[upper]
-		if listener != strings.ToLower(listener) || (!served && byName[upper] == "" && upper != httpListenerName) {
+		isKnown := served || byName[upper] != "" || upper == httpListenerName
+		if !isKnown || listener != strings.ToLower(listener) {
 			r.fail("%s names no listener, so clients would connect without a certificate; "+
 				"write the listener's name in lower case",
 				abbreviate(name))

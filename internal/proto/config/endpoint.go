@@ -68,8 +68,8 @@ func parseEndpoints(value string) ([]Listener, error) {
 
 func isListenerName(name string) bool {
 	for _, c := range []byte(name) {
-		if !((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-			c == '_' || c == '-') {
+		isAlphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		if !isAlphanumeric && c != '.' && c != '_' && c != '-' {
 			return false
 		}
 	}

@@ -46,8 +46,9 @@ func IsListenerLimit(name string) bool {
 // hasListenerEffect reports whether name is a key that takes effect with a listener prefix.
 func hasListenerEffect(name string) bool {
 	base := baseName(name)
-	return IsListenerLimit(name) || base == "connections.max.reauth.ms" ||
-		strings.HasPrefix(base, "ssl.") || (strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size")
+	isTLSKey := strings.HasPrefix(base, "ssl.")
+	isSASLKey := strings.HasPrefix(base, "sasl.") && base != "sasl.server.max.receive.size"
+	return isTLSKey || isSASLKey || IsListenerLimit(name) || base == "connections.max.reauth.ms"
 }
 
 // prefixOf returns the prefix of the keys that apply to one listener.

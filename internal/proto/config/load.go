@@ -31,7 +31,8 @@ func Load(src Sources) (*Settings, error) {
 	slices.SortStableFunc(all, func(a, b Setting) int { return cmp.Compare(a.From, b.From) })
 	for _, s := range all {
 		previous, ok := l.byKey[s.Key]
-		if ok && previous.From == s.From && previous.Value != s.Value && !isStrayLine(s) {
+		conflictsInSource := ok && previous.From == s.From && previous.Value != s.Value
+		if conflictsInSource && !isStrayLine(s) {
 			l.warn("%s: %s was set before (%s); using this value", s.Where(), s.Key, previous.Where())
 		}
 		l.byKey[s.Key] = s
@@ -138,7 +139,8 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	_, isProtection := missingProtections[k.Name]
-	ignored := !isProtection && (!k.Effect || (prefixed && !hasListenerEffect(s.Key)))
+	hasEffect := k.Effect && (!prefixed || hasListenerEffect(s.Key))
+	ignored := !isProtection && !hasEffect
 	if ignored {
 		l.report(s, false, "%s has no effect here", s.Key)
 	}
@@ -230,6 +232,7 @@ func (l *loader) checkUnusedSecurity() {
 	}
 	for _, s := range slices.Concat(l.All(), l.unresolved) {
 		k, prefixed, _ := LookupBroker(s.Key)
+		checksPrefix := prefixed && err == nil && hasListenerEffect(s.Key) // after an error, b may lack listeners
 		switch {
 		case !k.Effect: // add has warned
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
@@ -241,10 +244,10 @@ func (l *loader) checkUnusedSecurity() {
 			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
 		case slices.Contains(l.unresolved, s):
 			l.report(s, true, unresolvedMessage, s.Key)
-		case prefixed && err == nil && hasListenerEffect(s.Key) && !b.hasListenerOfKey(s.Key):
+		case checksPrefix && !b.hasListenerOfKey(s.Key):
 			l.report(s, false,
 				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
-		case prefixed && err == nil && hasListenerEffect(s.Key) && b.hasUnknownMechanism(s.Key):
+		case checksPrefix && b.hasUnknownMechanism(s.Key):
 			l.report(s, false, "%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
 		}
 	}
@@ -303,7 +306,11 @@ func isStrayLine(s Setting) bool {
 	if _, _, known := LookupBroker(s.Key); known || s.From != FromFile {
 		return false
 	}
-	return s.Value == "" || (!dottedKey.MatchString(s.Key) && Nearest(ScopeBroker, s.Key) == "")
+	if s.Value == "" {
+		return true
+	}
+	resemblesKey := dottedKey.MatchString(s.Key) || Nearest(ScopeBroker, s.Key) != ""
+	return !resemblesKey
 }
 
 // isMisspelledProtection reports whether a setting with an unknown key has a value that turns on ACLs
@@ -338,7 +345,9 @@ func (l *loader) warnAboutReplicationFactors() {
 	_, joins := l.byKey[JoinKey]
 	roles, hasRoles := l.byKey["process.roles"]
 	controllers := l.byKey["controller.quorum.voters"].Value + l.byKey["controller.quorum.bootstrap.servers"].Value
-	if joins || (hasRoles && len(splitList(roles.Value)) == 1) || strings.Contains(controllers, ",") {
+	hasOneRole := hasRoles && len(splitList(roles.Value)) == 1
+	hasSeveralControllers := strings.Contains(controllers, ",")
+	if joins || hasOneRole || hasSeveralControllers {
 		return
 	}
 	for _, f := range [...]struct{ key, consequence string }{

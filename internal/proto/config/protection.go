@@ -43,8 +43,11 @@ var missingProtections = map[string]protection{
 // CheckProtection returns an error if setting the broker key name to value requests a protection
 // that this broker does not provide. name may have a listener prefix.
 func CheckProtection(name, value string) error {
-	base, value := baseName(name), strings.TrimSpace(value)
-	if n, err := strconv.Atoi(value); err == nil && n == 0 && (name == maxConnectionsKey || base == connectionRateKey) {
+	base := baseName(name)
+	value = strings.TrimSpace(value)
+	limitsAllClients := name == maxConnectionsKey || base == connectionRateKey
+	n, err := strconv.Atoi(value)
+	if limitsAllClients && err == nil && n == 0 {
 		return fmt.Errorf("%s=0 is not supported: it would lock out every client; "+
 			"set a positive limit or remove the key", name)
 	}

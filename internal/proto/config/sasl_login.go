@@ -68,10 +68,12 @@ func ReadSASLLogin(get func(key string) string) (SASLLogin, error) {
 		jaas.Options["clientSecret"])
 	l.Scope = cmp.Or(get(prefix+"scope"), jaas.Options["scope"])
 	l.Extensions = optionsWithPrefix(jaas, "extension_")
+	readsTokenFile := strings.HasPrefix(l.TokenEndpoint, "file:")
+	hasCredentials := l.ClientID != "" && l.ClientSecret != ""
 	switch {
 	case l.TokenEndpoint == "":
 		return l, errors.New("OAUTHBEARER needs " + prefix + "token.endpoint.url; unsigned tokens are not supported")
-	case !strings.HasPrefix(l.TokenEndpoint, "file:") && (l.ClientID == "" || l.ClientSecret == ""):
+	case !readsTokenFile && !hasCredentials:
 		return l, errors.New("OAUTHBEARER needs clientId and clientSecret in " + jaasKey +
 			"; only the client credentials grant is supported")
 	}

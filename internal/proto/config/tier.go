@@ -116,7 +116,8 @@ func (r *reader) readRemoteStorage(b *Broker) {
 	}
 	// Clients can read the URL, and the error must not repeat a secret.
 	u, err := url.Parse(b.RemoteStorage.URL)
-	if err != nil || u.User != nil || (u.Scheme != "s3" && u.Scheme != "file") {
+	isSupported := err == nil && (u.Scheme == "s3" || u.Scheme == "file")
+	if !isSupported || u.User != nil {
 		r.fail("%s must be s3://bucket/prefix or file:///path, without credentials", RemoteStorageURLKey)
 	}
 	if strings.Contains(b.RemoteStorage.Endpoint, "@") {
@@ -178,8 +179,9 @@ func (t *Topic) checkTier() error {
 	if err := t.checkLocalRetention(""); err != nil {
 		return err
 	}
-	if tier.CopyDisabled &&
-		(tier.LocalRetentionMs != t.RetentionMs || tier.LocalRetentionBytes != max(t.RetentionBytes, -1)) {
+	hasOwnLocalRetention := tier.LocalRetentionMs != t.RetentionMs ||
+		tier.LocalRetentionBytes != max(t.RetentionBytes, -1)
+	if tier.CopyDisabled && hasOwnLocalRetention {
 		return fmt.Errorf("with remote.log.copy.disable=true, new records stay on the local disks until "+
 			"retention.* deletes them: "+
 			"set local.retention.ms and local.retention.bytes to %d or to the values of retention.ms and "+

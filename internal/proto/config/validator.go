@@ -289,13 +289,19 @@ func checkThrottledReplicas(_ Type, value string) error {
 // isoDuration is ISO 8601 as java.time.Duration reads it, without signs.
 var isoDuration = regexp.MustCompile(`^(?i)P(\d+D)?(T(\d+H)?(\d+M)?(\d+([.,]\d{0,9})?S)?)?$`)
 
+// isISODuration reports whether s is an ISO 8601 duration. The pattern alone also accepts P and P1DT.
+func isISODuration(s string) bool {
+	hasNumber := strings.ContainsAny(s, "0123456789")
+	hasEmptyTime := strings.HasSuffix(strings.ToUpper(s), "T")
+	return isoDuration.MatchString(s) && hasNumber && !hasEmptyTime
+}
+
 func checkOffsetReset(_ Type, value string) error {
 	period, byDuration := strings.CutPrefix(value, "by_duration:")
 	switch {
 	case value == "latest", value == "earliest":
 		return nil
-	case byDuration && isoDuration.MatchString(period) && strings.ContainsAny(period, "0123456789") &&
-		!strings.HasSuffix(strings.ToUpper(period), "T"):
+	case byDuration && isISODuration(period):
 		return nil
 	}
 	return errors.New("must be latest, earliest, or by_duration: and an ISO 8601 period such as PT1H30M")

@@ -124,9 +124,8 @@ func CheckTopicName(name string) error {
 	}
 	for i := range len(name) {
 		c := name[i]
-		ok := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '.' ||
-			c == '_' || c == '-'
-		if !ok {
+		isAlphanumeric := (c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9')
+		if !isAlphanumeric && c != '.' && c != '_' && c != '-' {
 			return fmt.Errorf("the topic name %.260q has a character other than a-z, A-Z, 0-9, '.', '_' and '-'", name)
 		}
 	}

@@ -86,7 +86,8 @@ func (f *RecordFilter) Filter(b Batch, o FilterOptions, keep func(KeyInfo) bool)
 	if err != nil {
 		return FilterResult{}, err
 	}
-	setHorizon := (tombstones || o.Marker) && !b.HasDeleteHorizon() && o.Horizon != moldau.NoTimestamp
+	needsHorizon := tombstones || o.Marker
+	setHorizon := needsHorizon && !b.HasDeleteHorizon() && o.Horizon != moldau.NoTimestamp
 	switch {
 	case result.Kept == 0:
 		return result, nil

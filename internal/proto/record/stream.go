@@ -213,7 +213,8 @@ func (s *stream) fieldLen(err error) int {
 }
 
 func (s *stream) readKey(n int) []byte {
-	if s.source == nil && n <= inlineBytesMax && n <= len(s.bytes)-s.at && s.more() {
+	isInOnlyChunk := s.source == nil && n <= inlineBytesMax && n <= len(s.bytes)-s.at
+	if isInOnlyChunk && s.more() {
 		return s.consume(n) // the only chunk stays valid
 	}
 	buf := &s.scratch

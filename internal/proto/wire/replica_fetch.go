@@ -110,18 +110,18 @@ type FetchedPartition struct {
 	Records                 []byte
 }
 
-// Parse decodes a response body into rfr, reusing the capacity of rfr.Partitions. The records alias
+// Parse decodes a response body into resp, reusing the capacity of resp.Partitions. The records alias
 // body. It returns ErrMalformed for an invalid body.
-func (rfr *ReplicaFetchResponse) Parse(body []byte) error {
+func (resp *ReplicaFetchResponse) Parse(body []byte) error {
 	r := reader{src: body, flexible: true}
 	r.int32() // throttle time
-	rfr.Code = errcode.Code(r.int16())
-	rfr.SessionID = r.int32()
-	rfr.Partitions = rfr.Partitions[:0]
+	resp.Code = errcode.Code(r.int16())
+	resp.SessionID = r.int32()
+	resp.Partitions = resp.Partitions[:0]
 	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
 		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
-			rfr.Partitions = append(rfr.Partitions, readFetchedPartition(&r, topic))
+			resp.Partitions = append(resp.Partitions, readFetchedPartition(&r, topic))
 		}
 		r.skipTags()
 	}
