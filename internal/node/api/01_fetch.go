@@ -66,8 +66,8 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	return pending
 }
 
-// fetchOp is the state of one Fetch request. The session says which partitions to read, and the reader
-// reads them and decides how long to wait.
+// fetchOp is the state of one Fetch request. The session says which partitions to read, and the
+// reader reads them and decides how long to wait.
 type fetchOp struct {
 	handlers     *Handlers
 	version      int16
@@ -75,8 +75,8 @@ type fetchOp struct {
 	clientID     string
 	replica      ident.BrokerID // negative for a consumer
 	replicaEpoch ident.BrokerEpoch
-	// isUnauthorizedFollower is true if the caller claims to be a follower without permission. It counts
-	// as a consumer that may read nothing.
+	// isUnauthorizedFollower is true if the caller claims to be a follower without permission. It
+	// counts as a consumer that may read nothing.
 	isUnauthorizedFollower bool
 	metered                bool // the response is charged to a consumer_byte_rate
 
@@ -105,7 +105,8 @@ type partitionResult struct {
 	source *partition.Partition // the replica that was read, or nil
 }
 
-// newFetchOp returns the state of a request, after authorizing a caller that claims to be a follower.
+// newFetchOp returns the state of a request, after authorizing a caller that claims to be a
+// follower.
 func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
 	wait := min(time.Duration(max(req.MaxWaitMs, 0))*time.Millisecond, logreader.MaxWait)
 	f := &fetchOp{
@@ -162,7 +163,8 @@ func (f *fetchOp) tryComplete(force bool) bool {
 	return false
 }
 
-// addIncrementalResults reads the partitions on the session's ready list until the response is full.
+// addIncrementalResults reads the partitions on the session's ready list until the response is
+// full.
 func (f *fetchOp) addIncrementalResults(force bool) {
 	if !f.fromFollower() && f.handlers.isTroubled() {
 		f.markLostLeaderships()

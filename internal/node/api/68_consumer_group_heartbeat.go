@@ -90,7 +90,8 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 func validateConsumerHeartbeat(req *kmsg.ConsumerGroupHeartbeatRequest, assignors []string) (errcode.Code, string) {
 	empty := func(s *string) bool { return s != nil && *s == "" }
 	isJoining := req.MemberEpoch == group.JoinEpoch
-	// In v0 the coordinator generates the ID of a joining member, and a static one may leave without it.
+	// In v0 the coordinator generates the ID of a joining member, and a static one may leave
+	// without it.
 	needsMemberID := req.Version >= 1 || req.MemberEpoch > group.JoinEpoch || req.MemberEpoch == group.LeaveEpoch
 	ownsEmptyList := req.Topics != nil && len(req.Topics) == 0
 	hasSubscription := req.SubscribedTopicNames != nil || req.SubscribedTopicRegex != nil

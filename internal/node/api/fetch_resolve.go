@@ -9,8 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// bindReplica looks up the replica of an entry so that it can be watched. An error is reported later,
-// when the entry is read.
+// bindReplica looks up the replica of an entry so that it can be watched. An error is reported
+// later, when the entry is read.
 func (f *fetchOp) bindReplica(entry *fetchsession.Partition) { _, _ = f.resolveReplica(entry) }
 
 // resolveReplica authorizes an entry and returns its replica. It looks the replica up again if the

@@ -50,8 +50,8 @@ func countTopics(results []partitionResult) int {
 	return n
 }
 
-// writePartition encodes one result without its records. If it names the current leader, it adds that
-// broker to endpoints (KIP-951).
+// writePartition encodes one result without its records. If it names the current leader, it adds
+// that broker to endpoints (KIP-951).
 func (f *fetchOp) writePartition(
 	w *wire.FetchResponse, r *partitionResult, endpoints []wire.NodeEndpoint,
 ) []wire.NodeEndpoint {

@@ -107,10 +107,11 @@ func (c *Cache) removeAbandonedLocked(owner Owner, now int64) {
 
 // evictLocked tries to free a slot. It evicts the session that has been idle longest, or else the
 // smallest session with fewer than size partitions; the idle time or age must exceed evictionAge.
-// Only a follower can evict a follower's session, and it can evict a consumer's of any size and age.
+// Only a follower can evict a follower's session, and it can evict a consumer's of any size and
+// age.
 //
-// One principal cannot take the cache from the others: its size does not count against a principal with
-// fewer sessions, and as a last resort the principal with the most sessions gives one up.
+// One principal cannot take the cache from the others: its size does not count against a principal
+// with fewer sessions, and as a last resort the principal with the most sessions gives one up.
 func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
 	held := make(map[string]int) // sessions of consumers, by principal
 	for _, s := range c.byID {

@@ -1,12 +1,14 @@
-// Package fetchsession implements the broker's side of incremental fetch sessions (KIP-227). A session
-// caches the partitions of a client, so that requests and responses can omit the unchanged ones.
+// Package fetchsession implements the broker's side of incremental fetch sessions (KIP-227). A
+// session caches the partitions of a client, so that requests and responses can omit the unchanged
+// ones.
 //
-// Each Fetch request gets a [Context] from the [Cache], whether it has a session or not. The context
-// holds the partitions to read. Each of them watches its replica, and joins a ready list when it may
-// have something new to return, so an incremental fetch costs nothing for idle partitions.
+// Each Fetch request gets a [Context] from the [Cache], whether it has a session or not. The
+// context holds the partitions to read. Each of them watches its replica, and joins a ready list
+// when it may have something new to return, so an incremental fetch costs nothing for idle
+// partitions.
 //
-// A session serves one request at a time, which owns the session's partitions without a lock until it
-// calls Release. The package does not read logs, look up topics or authorize.
+// A session serves one request at a time, which owns the session's partitions without a lock until
+// it calls Release. The package does not read logs, look up topics or authorize.
 package fetchsession
 
 import (
@@ -17,7 +19,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// The session epochs that make a request a full fetch. Any other, even a negative one, is incremental.
+// The session epochs that make a request a full fetch. Any other, even a negative one, is
+// incremental.
 const (
 	initialEpoch = 0  // asks for a new session
 	finalEpoch   = -1 // asks for no session
@@ -29,8 +32,8 @@ const (
 	topicIDsVersion = 13
 )
 
-// Context holds the partitions of one Fetch request, like Kafka's FetchContext. The zero value is the
-// context of a rejected request, and supports only SessionID and Release.
+// Context holds the partitions of one Fetch request, like Kafka's FetchContext. The zero value is
+// the context of a rejected request, and supports only SessionID and Release.
 type Context struct {
 	partitions *partitionSet
 	session    *session // nil for a sessionless fetch
@@ -39,10 +42,11 @@ type Context struct {
 }
 
 // NewContext finds or creates the request's session and applies the request's partition changes to
-// it. The fetch is sessionless if the client wants no session or the cache is full (W-40). An error is
-// the top-level error of the response. The caller must release the context.
+// it. The fetch is sessionless if the client wants no session or the cache is full (W-40). An error
+// is the top-level error of the response. The caller must release the context.
 //
-// resolve is called for each partition that is new to the context, and should bind it to its replica.
+// resolve is called for each partition that is new to the context, and should bind it to its
+// replica.
 func (c *Cache) NewContext(
 	req wire.FetchRequest, version int16, owner Owner, now time.Time, resolve func(*Partition),
 ) (Context, errcode.Code) {
@@ -104,8 +108,8 @@ func (s *session) resume(req wire.FetchRequest, resolve func(*Partition)) Contex
 	return Context{partitions: set, session: s, epoch: req.SessionEpoch}
 }
 
-// IsFull reports whether the response includes every partition. An incremental one includes only those
-// that have changed (W-41).
+// IsFull reports whether the response includes every partition. An incremental one includes only
+// those that have changed (W-41).
 func (c *Context) IsFull() bool { return c.isFull }
 
 // HasSession reports whether the partitions outlive this request.
@@ -119,15 +123,15 @@ func (c *Context) SessionID() int32 {
 	return c.session.id
 }
 
-// Partitions returns all partitions. Those of a full fetch are in the order of the request. The caller
-// must not modify the slice.
+// Partitions returns all partitions. Those of a full fetch are in the order of the request. The
+// caller must not modify the slice.
 func (c *Context) Partitions() []*Partition { return c.partitions.order }
 
 // Ready returns the list of the partitions that may have something new to return; see PartitionOf.
 func (c *Context) Ready() *partition.ReadyList { return &c.partitions.ready }
 
-// Watch makes changes of the replicas add their partitions to the ready list. A session always watches
-// them. A sessionless fetch calls Watch only if it has to wait, and before it reads again.
+// Watch makes changes of the replicas add their partitions to the ready list. A session always
+// watches them. A sessionless fetch calls Watch only if it has to wait, and before it reads again.
 func (c *Context) Watch() { c.partitions.watch() }
 
 // StopWatching undoes Watch. It does nothing for a session.

@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Partition is one partition of a fetch, like Kafka's CachedPartition: the client's parameters and the
-// offsets last sent to the client.
+// Partition is one partition of a fetch, like Kafka's CachedPartition: the client's parameters and
+// the offsets last sent to the client.
 type Partition struct {
 	wire.FetchPartition
 	// The topic as the request names it: by name up to v12, and by ID since v13.
@@ -72,7 +72,8 @@ func (p *Partition) MarkReady(bytes int) { p.watch.Mark(bytes) }
 // MarkOffsets puts the partition of a follower on the ready list; see partition.Watch.MarkOffsets.
 func (p *Partition) MarkOffsets() { p.watch.MarkOffsets() }
 
-// OffsetsChanged reports whether res has another high watermark or log start offset than was last sent.
+// OffsetsChanged reports whether res has another high watermark or log start offset than was last
+// sent.
 func (p *Partition) OffsetsChanged(res *partition.ReadResult) bool {
 	return res.HighWatermark != p.sentHighWatermark || res.LogStartOffset != p.sentLogStart
 }

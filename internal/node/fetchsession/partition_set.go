@@ -10,8 +10,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// partitionSet holds the partitions of a session or of a sessionless fetch. Its ready list holds those
-// that may have something new to return.
+// partitionSet holds the partitions of a session or of a sessionless fetch. Its ready list holds
+// those that may have something new to return.
 type partitionSet struct {
 	ready    partition.ReadyList
 	byKey    map[partitionKey]*Partition // nil for most sessionless fetches
@@ -117,7 +117,8 @@ func (s *partitionSet) buildIndex() {
 	s.order = kept
 }
 
-// watch registers with every bound replica, so that later changes add its partition to the ready list.
+// watch registers with every bound replica, so that later changes add its partition to the ready
+// list.
 func (s *partitionSet) watch() {
 	if s.watching {
 		return

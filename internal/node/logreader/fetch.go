@@ -1,6 +1,6 @@
 // Package logreader reads partitions for a consumer: from the local or the remote log, with the
-// aborted transactions, within the byte limits of one response, and waiting until there is enough to
-// return. It knows neither the protocol of the request nor who may read what.
+// aborted transactions, within the byte limits of one response, and waiting until there is enough
+// to return. It knows neither the protocol of the request nor who may read what.
 //
 // A caller fills in a [Fetch] and makes attempts. One attempt has these steps:
 //
@@ -9,8 +9,8 @@
 //  3. If IsComplete, call Close and send the results. Otherwise release them.
 //
 // If the first attempt is not complete, the caller watches the partitions with Fetch.Ready and
-// passes further attempts to Wait. Nothing else blocks, so a fetch that has data needs no goroutine.
-// An attempt locates the records without copying them, which makes it cheap to discard.
+// passes further attempts to Wait. Nothing else blocks, so a fetch that has data needs no
+// goroutine. An attempt locates the records without copying them, which makes it cheap to discard.
 package logreader
 
 import (
@@ -34,8 +34,8 @@ type Broker struct {
 	Remote *remotereader.Reader // nil without tiered storage
 	// Image returns the latest metadata that the broker has applied.
 	Image func() *metadata.Image
-	// HasLostLeadership reports whether the broker must turn away the clients of a partition although
-	// its replica still acts as the leader.
+	// HasLostLeadership reports whether the broker must turn away the clients of a partition
+	// although its replica still acts as the leader.
 	HasLostLeadership func(topic ident.TopicID, index int32) bool
 	// MayBeDeposed reports whether the partition may have a newer leader than the broker knows of.
 	MayBeDeposed func(topic ident.TopicID, index int32) bool
@@ -45,25 +45,26 @@ type Broker struct {
 // exported fields before the first attempt. A Fetch is not safe for concurrent use.
 type Fetch struct {
 	Broker *Broker
-	// Ready is the list that the watches of the partitions join. The end of a download interrupts it.
+	// Ready is the list that the watches of the partitions join. The end of a download interrupts
+	// it.
 	Ready *partition.ReadyList
 
-	// The fetch waits for MinBytes of records, and returns at most MaxBytes. Only the first batch of
-	// the response may exceed that (KIP-74).
+	// The fetch waits for MinBytes of records, and returns at most MaxBytes. Only the first batch
+	// of the response may exceed that (KIP-74).
 	MinBytes, MaxBytes int
 	Arrived            time.Time
 	// Deadline ends the wait. Reads of the remote log may move it in either direction.
 	Deadline time.Time
-	// OffsetsDelay, unless it is 0, shortens the wait once there is a new high watermark or log start
-	// offset to return; see partition.ReadyList.ShortenOnOffsets. Only followers need that.
+	// OffsetsDelay, unless it is 0, shortens the wait once there is a new high watermark or log
+	// start offset to return; see partition.ReadyList.ShortenOnOffsets. Only followers need that.
 	OffsetsDelay time.Duration
 
 	// ReadCommitted reads up to the last stable offset, and lists the aborted transactions.
 	ReadCommitted bool
 	// AnyReplica lets the consumer read from this broker even if it is a follower (KIP-392).
 	AnyReplica bool
-	// Rack is the consumer's rack. Unless it is empty, the leader redirects the consumer to an in-sync
-	// follower in that rack that has an endpoint on the listener with the name Listener.
+	// Rack is the consumer's rack. Unless it is empty, the leader redirects the consumer to an
+	// in-sync follower in that rack that has an endpoint on the listener with the name Listener.
 	Rack, Listener string
 
 	// The results that the current attempt has added.
@@ -82,7 +83,8 @@ func (f *Fetch) BeginAttempt() {
 	}
 }
 
-// Add counts a result towards the response. It must precede the next Read, whose limit depends on it.
+// Add counts a result towards the response. It must precede the next Read, whose limit depends on
+// it.
 func (f *Fetch) Add(r *Result) {
 	f.bytes += r.Bytes()
 	f.hasUrgent = f.hasUrgent || r.IsUrgent()
@@ -94,9 +96,9 @@ func (f *Fetch) Bytes() int { return f.bytes }
 // IsFull reports whether the response has no room for more records.
 func (f *Fetch) IsFull() bool { return f.bytes > 0 && f.bytes >= f.MaxBytes }
 
-// IsComplete reports whether the results of the current attempt are the response. expired means that
-// the client's wait is over. The fetch then completes, unless it has nothing to return and extends its
-// deadline for a download.
+// IsComplete reports whether the results of the current attempt are the response. expired means
+// that the client's wait is over. The fetch then completes, unless it has nothing to return and
+// extends its deadline for a download.
 func (f *Fetch) IsComplete(expired bool) bool {
 	hasMinBytes := f.bytes > 0 && f.bytes >= f.MinBytes
 	if hasMinBytes || f.hasUrgent {
@@ -109,7 +111,8 @@ func (f *Fetch) IsComplete(expired bool) bool {
 // has passed. It returns when an attempt is complete or cancel is closed.
 //
 // attempt must drain Ready before it reads, so that no append is missed. It passes expired to
-// IsComplete. If it is not complete, it returns how many bytes Ready must count before the next one.
+// IsComplete. If it is not complete, it returns how many bytes Ready must count before the next
+// one.
 func (f *Fetch) Wait(cancel <-chan struct{}, attempt func(expired bool) (complete bool, missingBytes int)) {
 	clock := f.Broker.Clock
 	timerEnd := f.Deadline

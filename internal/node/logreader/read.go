@@ -16,8 +16,8 @@ type Position struct {
 	MaxBytes         int               // of this partition
 }
 
-// Result is the outcome of reading one partition. Its records are either in Region or in Batches, and
-// the caller must release them, after sending them or with Release.
+// Result is the outcome of reading one partition. Its records are either in Region or in Batches,
+// and the caller must release them, after sending them or with Release.
 type Result struct {
 	partition.ReadResult
 	// Batches holds the records if they are from the remote log, and is nil otherwise.
@@ -44,8 +44,8 @@ func (r *Result) Release() {
 }
 
 // IsUrgent reports whether the result must be returned without waiting for MinBytes (W-45). It is
-// true for records from the remote log, because more of them exist. It is false for a failed download:
-// clients retry at once, and would flood the broker during an outage of the store.
+// true for records from the remote log, because more of them exist. It is false for a failed
+// download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *Result) IsUrgent() bool {
 	hasLocalError := r.Code != errcode.None && r.Remote == nil
 	isRedirect := r.PreferredReplica != ident.NoBroker
@@ -54,8 +54,8 @@ func (r *Result) IsUrgent() bool {
 
 // Read locates the records of one partition in the tier that has the offset. It does not wait.
 //
-// If ready is false, the result is an error that is worth waiting out: the leader is still loading its
-// log, and marks its watches when it has finished.
+// If ready is false, the result is an error that is worth waiting out: the leader is still loading
+// its log, and marks its watches when it has finished.
 func (f *Fetch) Read(p *partition.Partition, at Position) (r Result, ready bool) {
 	if p.IsLeader() && f.Broker.HasLostLeadership(p.ID, p.Name.Partition) {
 		return ErrorResult(errcode.NotLeaderOrFollower), true
@@ -107,8 +107,8 @@ func isAheadOfLog(p *partition.Partition, offset moldau.Offset, r *Result) bool 
 	return log != nil && offset >= log.Start()
 }
 
-// redirectToRack replaces the records of r with a preferred read replica, if the consumer can reach a
-// follower in its rack that has the offset.
+// redirectToRack replaces the records of r with a preferred read replica, if the consumer can reach
+// a follower in its rack that has the offset.
 func (f *Fetch) redirectToRack(r *Result, p *partition.Partition, offset moldau.Offset) {
 	im := f.Broker.Image()
 	id := p.ReadReplica(f.Rack, offset, im)

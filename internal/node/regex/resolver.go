@@ -27,8 +27,8 @@ type Options struct {
 	Lanes  *Lanes
 	// Image returns the latest metadata that this broker has applied.
 	Image func() *metadata.Image
-	// AwaitGroup runs a command on the coordinator of a group, and waits for its reply. It must also
-	// return when the coordinator stops.
+	// AwaitGroup runs a command on the coordinator of a group, and waits for its reply. It must
+	// also return when the coordinator stops.
 	AwaitGroup func(id string, command GroupCommand) (reply bool, err error)
 }
 

@@ -82,8 +82,8 @@ func (c *conn) inFlight() bool {
 	return c.busy.Load() || c.waiting.Load() > 0 || c.readDeadline.isArmed() || c.writeDeadline.isArmed()
 }
 
-// isIdleTooLong reports whether a client has not used the connection for connections.max.idle.ms. The
-// connections of other nodes are exempt.
+// isIdleTooLong reports whether a client has not used the connection for connections.max.idle.ms.
+// The connections of other nodes are exempt.
 func (c *conn) isIdleTooLong(now int64) bool {
 	limit := int64(c.srv.opt.Limits.Idle)
 	if limit <= 0 || c.internal.Load() || c.inFlight() {

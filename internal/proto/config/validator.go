@@ -289,7 +289,8 @@ func checkThrottledReplicas(_ Type, value string) error {
 // isoDuration is ISO 8601 as java.time.Duration reads it, without signs.
 var isoDuration = regexp.MustCompile(`^(?i)P(\d+D)?(T(\d+H)?(\d+M)?(\d+([.,]\d{0,9})?S)?)?$`)
 
-// isISODuration reports whether s is an ISO 8601 duration. The pattern alone also accepts P and P1DT.
+// isISODuration reports whether s is an ISO 8601 duration. The pattern alone also accepts P and
+// P1DT.
 func isISODuration(s string) bool {
 	hasNumber := strings.ContainsAny(s, "0123456789")
 	hasEmptyTime := strings.HasSuffix(strings.ToUpper(s), "T")

@@ -47,8 +47,8 @@ type FetchResult struct {
 	CompactionRemovals CompactionRemovals // a Moldau extension for followers; omitted if it is zero
 }
 
-// CompactionRemovals describes the tombstones and markers that compaction has removed from the leader's log
-// (ADR 0027).
+// CompactionRemovals describes the tombstones and markers that compaction has removed from the
+// leader's log (ADR 0027).
 type CompactionRemovals struct {
 	Count int64         // changes with every removal
 	End   moldau.Offset // none was removed at or above this offset

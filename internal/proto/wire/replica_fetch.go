@@ -110,8 +110,8 @@ type FetchedPartition struct {
 	Records                 []byte
 }
 
-// Parse decodes a response body into resp, reusing the capacity of resp.Partitions. The records alias
-// body. It returns ErrMalformed for an invalid body.
+// Parse decodes a response body into resp, reusing the capacity of resp.Partitions. The records
+// alias body. It returns ErrMalformed for an invalid body.
 func (resp *ReplicaFetchResponse) Parse(body []byte) error {
 	r := reader{src: body, flexible: true}
 	r.int32() // throttle time
