@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // These scenarios use Kafka's default timeouts. Each runs with combined and with dedicated
@@ -21,10 +22,7 @@ type sickScenario struct {
 
 func runSick(t *testing.T, adjust func(*plan), script func(sickScenario)) {
 	t.Parallel()
-	seeds := uint64(3)
-	if testing.Short() {
-		seeds = 1
-	}
+	seeds := soak.Seeds{Short: 1, Regular: 1, Soak: 3}.Count()
 	for _, dedicated := range []bool{false, true} {
 		for seed := range seeds {
 			p := scenarioPlan()

@@ -18,6 +18,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 const defaultTimeout = 2 * time.Minute
@@ -97,10 +99,8 @@ func testMutant(tree *sourceTree, m mutant, timeout time.Duration) (string, erro
 	if slices.Contains(tree.packagesWithTestText(`"pgregory.net/rapid"`), pkg) {
 		cmd.Args = append(cmd.Args, "-rapid.nofailfile") // do not save the failure as a regression case
 	}
-	if slices.Equal(m.tests, simulated) {
-		cmd.Args = append(cmd.Args, "-seeds", "3000") // it stops at the first failure, which is rare for some mutants
-	}
-	cmd.Dir, cmd.Env = pkg, env
+	cmd.Dir = pkg
+	cmd.Env = append(env, soak.Variable+"=1") // some mutants fail only in rare cases
 	out, err := cmd.CombinedOutput()
 	if err == nil {
 		return "", errors.New("the tests pass")

@@ -1,14 +1,13 @@
 package group
 
 import (
-	"flag"
 	"fmt"
 	"testing"
 
 	"pgregory.net/rapid"
-)
 
-var seeds = flag.Uint64("seeds", 3, "number of seeds for TestCrashAtEveryAppend")
+	"github.com/moldau/moldau/internal/testkit/soak"
+)
 
 // simParams configures one run of a randomized simulation.
 type simParams struct {
@@ -25,7 +24,8 @@ func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	for seed := range *seeds {
+	seeds := soak.Seeds{Regular: 1, Soak: 3}.Count()
+	for seed := range seeds {
 		t.Run(fmt.Sprint("classic-", seed), func(t *testing.T) { crashAtEveryAppend(t, seed, simulateClassic) })
 		t.Run(fmt.Sprint("consumer-", seed), func(t *testing.T) { crashAtEveryAppend(t, seed, simulateConsumers) })
 	}

@@ -1,12 +1,11 @@
 package txn_test
 
 import (
-	"flag"
 	"fmt"
 	"testing"
-)
 
-var seeds = flag.Uint64("seeds", 3, "number of seeds for TestCrashAtEveryAppend")
+	"github.com/moldau/moldau/internal/testkit/soak"
+)
 
 // scenario holds the parameters of one simulation run.
 type scenario struct {
@@ -25,7 +24,8 @@ func TestCrashAtEveryAppend(t *testing.T) {
 	if testing.Short() {
 		t.Skip("takes seconds")
 	}
-	for seed := range *seeds {
+	seeds := soak.Seeds{Regular: 1, Soak: 3}.Count()
+	for seed := range seeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) { crashAtEveryAppend(t, seed) })
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // TestFaultyDisks checks that no acknowledged record is lost while at most one machine has a faulty
@@ -22,7 +23,7 @@ import (
 // A voter that has lost the end of its metadata log can form a majority with voters that never had it.
 // No protocol can prevent that, so such a round ends the run with a weaker check; see checkPreserved.
 func TestFaultyDisks(t *testing.T) {
-	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
+	forEachSeed(t, soak.Seeds{Short: 1, Regular: 2, Soak: 4}, func(t *testing.T, seed uint64) {
 		r := startDiskRun(t, seed)
 		r.clients = startFaultClients(r.faultRun)
 		defer r.clients.close()

@@ -16,13 +16,14 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // TestFaultyHosts is like TestFaults, but its nodes are sick rather than dead: their disks hang or are
 // slow, a clock is wrong by days, their proxies restart, or the other nodes cannot connect to them. No
 // disk loses data.
 func TestFaultyHosts(t *testing.T) {
-	forEachSeed(t, 2, func(t *testing.T, seed uint64) {
+	forEachSeed(t, soak.Seeds{Short: 1, Regular: 1, Soak: 4}, func(t *testing.T, seed uint64) {
 		r := startHostRun(t, seed)
 		h := r.run(func() {
 			for range 8 {

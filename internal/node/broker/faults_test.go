@@ -23,6 +23,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 	"github.com/moldau/moldau/internal/testkit/poll"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // TestFaults runs whole clusters with franz-go clients in virtual time and injects random faults. A
@@ -34,7 +35,7 @@ import (
 // synctest fails the run if a goroutine outlives the nodes and the clients.
 // This test covers KAFKA-13254 and KAFKA-16424.
 func TestFaults(t *testing.T) {
-	forEachSeed(t, 4, func(t *testing.T, seed uint64) {
+	forEachSeed(t, soak.Seeds{Short: 1, Regular: 4, Soak: 8}, func(t *testing.T, seed uint64) {
 		r := startFaultRun(t, seed)
 		h := r.run(func() {
 			for range 10 {
@@ -48,12 +49,10 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-// forEachSeed runs test in virtual time for the seeds of MOLDAU_TEST_FAULTS, or else for 1 to last.
-func forEachSeed(t *testing.T, last uint64, test func(t *testing.T, seed uint64)) {
+// forEachSeed runs test in virtual time for the seeds of MOLDAU_TEST_FAULTS, or else from 1.
+func forEachSeed(t *testing.T, count soak.Seeds, test func(t *testing.T, seed uint64)) {
 	first := uint64(1)
-	if testing.Short() {
-		last = min(last, 1)
-	}
+	last := count.Count()
 	if seeds := os.Getenv("MOLDAU_TEST_FAULTS"); seeds != "" {
 		if _, err := fmt.Sscanf(seeds, "%d-%d", &first, &last); err != nil {
 			t.Fatalf("MOLDAU_TEST_FAULTS must be FIRST-LAST: %v", err)

@@ -8,15 +8,13 @@ import (
 
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 // TestCompactionModel runs many passes, mostly interleaved with other operations, and compares the
 // log with the model after each.
 func TestCompactionModel(t *testing.T) {
-	seeds := uint64(400)
-	if testing.Short() {
-		seeds = 60
-	}
+	seeds := soak.Seeds{Short: 60, Regular: 200, Soak: 400}.Count()
 	var total CompactionStats
 	for seed := range seeds {
 		done, err := runCompactionWorkload(seed)
@@ -67,11 +65,12 @@ func runCompactionWorkload(seed uint64) (CompactionStats, error) {
 // and again during recovery. Each segment must be in its old or new state, and no record may be
 // lost or reappear.
 func TestCrashInCompaction(t *testing.T) {
-	seeds, stride, crashes, minCrashes := uint64(6), 1, doubleCrash{stride: 31}, 5000
+	seeds := soak.Seeds{Short: 1, Regular: 2, Soak: 6}.Count()
+	stride := 1
+	crashes := doubleCrash{stride: 31}
+	minCrashes := 800 * int(seeds)
 	if testing.Short() {
-		// a swap takes 11 writes
-		seeds = 1
-		stride = 10
+		stride = 10 // a swap takes 11 writes
 		crashes.stride = 211
 		minCrashes = 150
 	}

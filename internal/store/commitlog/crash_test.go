@@ -9,6 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env/memfs"
 	"github.com/moldau/moldau/internal/proto/record"
 	. "github.com/moldau/moldau/internal/store/commitlog"
+	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
 var errPowerLoss = errors.New("power lost")
@@ -80,11 +81,10 @@ func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err 
 // and again at a rotating sample of the writes of recovery. The leader epoch checkpoint must also
 // stay intact (KAFKA-16541).
 func TestCrashAtEveryChange(t *testing.T) {
-	seeds := uint64(12)
+	seeds := soak.Seeds{Short: 2, Regular: 4, Soak: 12}.Count()
 	steps := 50
 	crashes := doubleCrash{stride: 5}
 	if testing.Short() {
-		seeds = 2
 		steps = 20
 		crashes.stride = 37
 	}

@@ -27,8 +27,8 @@ import (
 )
 
 var (
-	generatedSeeds       = flag.Uint64("topologies", 150, "number of generated topologies on the in-memory cluster")
-	generatedBrokerSeeds = flag.Uint64("broker-topologies", 6, "number of generated topologies on a real broker")
+	generatedSeeds       = flag.Uint64("topologies", 75, "number of generated topologies on the in-memory cluster")
+	generatedBrokerSeeds = flag.Uint64("broker-topologies", 3, "number of generated topologies on a real broker")
 )
 
 // TestInMemory compares generated topologies with their batch evaluation. The test

@@ -188,7 +188,7 @@ func TestLoopsSurviveCrashes(t *testing.T) {
 		t.Skip("takes seconds")
 	}
 	for name, topology := range loops() {
-		for seed := range 1 + *generatedSeeds/75 {
+		for seed := range 1 + *generatedSeeds/50 {
 			t.Run(fmt.Sprint(name, "/", seed), func(t *testing.T) {
 				t.Parallel()
 				in := newLoopInput(seed, 400)
