@@ -60,8 +60,11 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	factor := int(cmp.Or(settings.ReplicationFactor, defaultInternalFactor))
 	from, to := 0, 0
 	for n, p := range t.Partitions {
-		if batch.full() || len(p.Replicas) >= factor || p.ReassignmentAndELR().Original != nil ||
-			batch.im.Leader(p) == ident.NoBroker {
+		if batch.full() || len(p.Replicas) >= factor {
+			continue
+		}
+		isReassigning := p.ReassignmentAndELR().Original != nil
+		if isReassigning || batch.im.Leader(p) == ident.NoBroker {
 			continue
 		}
 		target := placer.extend(uint64(n), p.Replicas, factor)
@@ -79,8 +82,9 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	// Raise a min ISR that AutoTopic lowered. For each partition, it takes effect when the
 	// reassignment completes; see metadata.Partition.MinISR.
 	current := batch.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[minISRKey]
-	if t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0 && from < defaultInternalMinISR &&
-		to > from && current == strconv.Itoa(from) {
+	usesDefaultMinISR := t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0
+	wasLowered := from < defaultInternalMinISR && current == strconv.Itoa(from)
+	if usesDefaultMinISR && wasLowered && to > from {
 		value := strconv.Itoa(defaultInternalMinISR)
 		batch.recs = append(batch.recs, &schema.Config{
 			ResourceType: schema.TopicResource,

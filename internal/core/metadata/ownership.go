@@ -112,7 +112,8 @@ func (im *Image) Owns(topic ident.TopicID) bool {
 	if t == nil {
 		return im.RemoteTombstone(topic) != nil
 	}
-	return (im.Tiered(t.Name) || im.HasRemoteLogs(topic)) && !im.Ownership(topic).ReadOnly
+	mayHaveObjects := im.Tiered(t.Name) || im.HasRemoteLogs(topic)
+	return mayHaveObjects && !im.Ownership(topic).ReadOnly
 }
 
 // OwnedTopics iterates over the topics for which Owns is true.

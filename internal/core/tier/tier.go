@@ -62,8 +62,9 @@ func (c *Config) isCopyDue(ageMs, newerBytes int64) bool {
 	if c.CopyLagMs < 0 && c.CopyLagBytes < 0 {
 		return true
 	}
-	return (c.CopyLagMs >= 0 && (ageMs >= c.CopyLagMs || ageMs < 0)) ||
-		(c.CopyLagBytes >= 0 && newerBytes >= c.CopyLagBytes)
+	dueByAge := c.CopyLagMs >= 0 && (ageMs >= c.CopyLagMs || ageMs < 0)
+	dueBySize := c.CopyLagBytes >= 0 && newerBytes >= c.CopyLagBytes
+	return dueByAge || dueBySize
 }
 
 // RetentionStart returns the log start offset that retention.ms and retention.bytes ask for, which is
