@@ -94,7 +94,13 @@ func TestImperfectInput(t *testing.T) {
 			t.Parallel()
 			lateRecords := 0
 			ran := uint64(0)
-			for seed := range seeds {
+			// Many topologies have no operator for which a record can be late, so run more if necessary.
+			const extraSeedsMax = 56
+			for seed := range seeds + extraSeedsMax {
+				needsLateRecord := s.late != 0 && lateRecords == 0
+				if seed >= seeds && !needsLateRecord {
+					break
+				}
 				t.Run(fmt.Sprint(seed), func(t *testing.T) {
 					r := runScenario(t, seed, s, idleTimeout)
 					if err := r.check(r.read); err != nil {
