@@ -15,12 +15,19 @@ GOLANGCI_VERSION := v2.15.0
 GOLANGCI_DIR     := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/moldau/golangci-lint-$(GOLANGCI_VERSION)
 GOLANGCI         := $(GOLANGCI_DIR)/golangci-lint
 
+# `make lint` runs vet.
+TEST = $(GO) test -vet=off
+
 # The fault tests run in virtual time, which stops while a goroutine waits for a sync.Mutex. franz-go
 # holds mutexes across requests, and replaces them with channels under this build tag.
-FAULTS = $(GO) test -tags synctests ./internal/node/broker -run '^TestFault'
+FAULTS = $(TEST) -tags synctests ./internal/node/broker -run '^TestFault'
 
 # Moldau does not need cgo. With cgo enabled, Pebble would compile the C version of zstd.
 export CGO_ENABLED ?= 0
+
+# Nothing that make builds is used with a debugger. Generating debug information takes a tenth of the
+# compile time, and all targets share one build cache.
+export GOFLAGS := $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false
 
 .DEFAULT_GOAL := help
 .PHONY: help build demo lint check test test-interop test-registry test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
@@ -48,25 +55,25 @@ demo: ## start a broker and count page views from a sample access log
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
 	"$(GOLANGCI)" run ./...
 	cd test && "$(GOLANGCI)" run ./...
-	$(GO) test ./internal/lint
+	$(TEST) ./internal/lint
 
 $(GOLANGCI):
 	GOBIN="$(GOLANGCI_DIR)" $(GO) install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
 check: lint ## run lint and the short tests; use this before each commit
-	$(GO) test -short ./...
+	$(TEST) -short ./...
 	$(FAULTS) -short
 
 # A fixed seed makes the property tests reproducible. `make soak` uses random seeds.
 test test-interop: export RAPID_SEED ?= 1
 
 test: ## run the unit and integration tests (needs only Go)
-	$(GO) test ./...
+	$(TEST) ./...
 	$(FAULTS)
 
 test-interop: ## test against other clients, Apache Kafka and Flink, and run the long crash tests
-	cd test && $(GO) test -v -p 2 -count=1 -timeout 30m ./...
-	MOLDAU_TEST_BENCH=1 $(GO) test -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
+	cd test && $(TEST) -v -p 2 -count=1 -timeout 30m ./...
+	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
 
 test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
 	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
@@ -94,7 +101,7 @@ test-console: ## test every flow of the web console in headless Chromium
 RACEFLAGS ?= -short
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	CGO_ENABLED=1 $(GO) test -race $(RACEFLAGS) -timeout 30m ./...
+	CGO_ENABLED=1 $(TEST) -race $(RACEFLAGS) -timeout 30m ./...
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
@@ -118,7 +125,7 @@ fuzz: ## run each fuzz target for FUZZTIME (make fuzz FUZZTIME=30s)
 	done
 
 soak: ## run the randomized tests at full length, and each property test on SOAK_CHECKS new cases
-	MOLDAU_TEST_SOAK=1 $(GO) test -count=1 -timeout 0 ./...
+	MOLDAU_TEST_SOAK=1 $(TEST) -count=1 -timeout 0 ./...
 	MOLDAU_TEST_SOAK=1 $(FAULTS) -count=1 -timeout 0
 	RAPID_CHECKS=$(SOAK_CHECKS) $(GO) test -count=1 -timeout 0 $$(grep -rl --include=*_test.go '"pgregory.net/rapid"' cmd internal streams | xargs -n 1 dirname | sort -u | sed 's|^|./|')
 
@@ -133,7 +140,7 @@ sim: ## simulate a cluster with faults for SEEDS seeds, or print the trace of on
 faults: ## run whole brokers and clients under random faults for SEEDS seeds, or for one SEED
 	cd test && $(GO) run ./overlay "$(CURDIR)" "$(CURDIR)/bin/overlay"
 	MOLDAU_TEST_SLOW_DISKS=1 MOLDAU_TEST_FAULTS=$(if $(SEED),$(SEED)-$(SEED),1-$(SEEDS)) \
-		$(FAULTS) -overlay bin/overlay/overlay.json -vet=off -count=1 -timeout 0 -failfast
+		$(FAULTS) -overlay bin/overlay/overlay.json -count=1 -timeout 0 -failfast
 
 powerloss: ## simulate power loss under load for POWERLOSS_TIME (needs root and /dev/fuse)
 	cd test && POWERLOSS_TIME=$(POWERLOSS_TIME) $(GO) test -v -count=1 -timeout 0 ./powerloss
@@ -147,10 +154,13 @@ mutate: ## check that the tests catch each deliberate bug in test/mutant
 docs: ## regenerate docs/reference from the code
 	$(GO) test -count=1 -run 'Reference$$' ./internal/lint -rewrite
 
-cross: ## vet the code for macOS, Windows and linux/arm64
-	GOOS=darwin GOARCH=arm64 $(GO) vet ./cmd/... ./internal/...
-	GOOS=windows GOARCH=amd64 $(GO) vet ./cmd/... ./internal/...
-	GOOS=linux GOARCH=arm64 $(GO) vet ./cmd/... ./internal/...
+# Nothing runs this code, so it is compiled without optimization, which takes half the time. vet also
+# type-checks the tests; `make lint` runs its other analyzers.
+CROSS = $(GO) vet -gcflags='all=-N -l -dwarf=false' -buildtag -unsafeptr ./cmd/... ./internal/...
+cross: ## check that the code compiles for macOS, Windows and linux/arm64
+	GOOS=darwin GOARCH=arm64 $(CROSS)
+	GOOS=windows GOARCH=amd64 $(CROSS)
+	GOOS=linux GOARCH=arm64 $(CROSS)
 
 clean: ## remove bin/
 	rm -rf bin
