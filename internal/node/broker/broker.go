@@ -172,22 +172,27 @@ type Broker struct {
 // log. So does one that a recovery of the quorum has superseded. ready is not called a
 // second time.
 func Run(ctx context.Context, opt Options, ready func(*Broker)) error {
-	err := runOnce(ctx, opt, func(b *Broker) {
+	return runWithRejoins(ctx, opt, func(b *Broker) {
 		if ready != nil {
 			ready(b)
 		}
 		ready = nil
 	})
+}
+
+// runWithRejoins is Run, but calls ready after each start, with the Broker that now serves.
+func runWithRejoins(ctx context.Context, opt Options, ready func(*Broker)) error {
+	err := runOnce(ctx, opt, ready)
 	if errors.Is(err, formation.ErrSuperseded) {
 		opt.Logger.Warn("the node starts again in order to join the recovered cluster", "cause", err)
-		return Run(ctx, opt, ready)
+		return runWithRejoins(ctx, opt, ready)
 	}
 	var rejoin *rejoinError
 	if !errors.As(err, &rejoin) || !rejoin.isSetAside {
 		return err
 	}
 	opt.lostRetention = rejoin.retention
-	return Run(ctx, rejoin.withPeers(opt), ready)
+	return runWithRejoins(ctx, rejoin.withPeers(opt), ready)
 }
 
 func runOnce(ctx context.Context, opt Options, ready func(*Broker)) error {

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -62,9 +63,9 @@ type nodeRun struct {
 	process *memnet.Process
 	cancel  context.CancelFunc
 	killed  chan struct{}
-	ready   chan struct{} // closed after broker is set
-	broker  *Broker
-	ended   chan struct{} // closed after err is set
+	ready   chan struct{}          // closed after broker is first set
+	broker  atomic.Pointer[Broker] // replaced when the node rejoins its cluster within the process
+	ended   chan struct{}          // closed after err is set
 	err     error
 }
 
@@ -146,7 +147,7 @@ func (c *testCluster) serving() (all []*Broker) {
 	for _, id := range c.running() {
 		select {
 		case <-c.node(id).run.ready:
-			all = append(all, c.node(id).run.broker)
+			all = append(all, c.node(id).run.broker.Load())
 		default:
 		}
 	}
@@ -189,9 +190,11 @@ func (c *testCluster) launch(id ident.BrokerID) {
 			Resolver:    settings.Resolver(),
 			ObjectStore: store,
 		}
-		run.err = Run(ctx, opt, func(b *Broker) {
-			run.broker = b
-			close(run.ready)
+		run.err = runWithRejoins(ctx, opt, func(b *Broker) {
+			previous := run.broker.Swap(b)
+			if previous == nil {
+				close(run.ready)
+			}
 		})
 		if run.err != nil {
 			logger.Error("the node has exited", "error", run.err)
@@ -223,7 +226,7 @@ func (c *testCluster) broker(id ident.BrokerID) *Broker {
 	case <-time.After(clusterDeadline):
 		c.t.Fatalf("node %d did not start", id)
 	}
-	return run.broker
+	return run.broker.Load()
 }
 
 // awaitExit waits until a node has ended by itself, and returns its error.

@@ -156,7 +156,7 @@ func (r *diskRun) takeDown(id ident.BrokerID) {
 	run := r.node(id).run
 	select {
 	case <-run.ready:
-		r.stopped[id] = run.broker
+		r.stopped[id] = run.broker.Load()
 	default:
 	}
 	switch choice := r.rand.IntN(5); {
@@ -192,7 +192,7 @@ func (r *diskRun) metadataOffsets(ids []ident.BrokerID) (offsets []moldau.Offset
 		if run := r.node(id).run; run != nil {
 			select {
 			case <-run.ready:
-				b = run.broker
+				b = run.broker.Load()
 			default:
 			}
 		}

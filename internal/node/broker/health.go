@@ -31,7 +31,14 @@ func (b *Broker) createHealth() {
 		ProbeDisks:     b.probeDisks,
 		Dial:           b.dialBroker,
 		ReleaseClients: func() { b.server.CloseBlockedClients(blockedClientsAfter) },
+		ReleaseWrites:  b.releaseWrites,
 	})
+}
+
+func (b *Broker) releaseWrites(topic ident.TopicID, index int32) {
+	if p := b.partitions.Get(topic, index); p != nil {
+		p.TryFailWaiters()
+	}
 }
 
 // probeDisks writes, syncs and removes a small file in each log directory. Only the duration matters:

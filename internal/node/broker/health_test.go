@@ -205,6 +205,27 @@ func TestClientsLeaveAnIsolatedBroker(t *testing.T) {
 	})
 }
 
+func TestIsolatedBrokerFailsWaitingWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 3)
+		c.createTopic("t", 1, 3, "min.insync.replicas=2")
+		producer := c.client(kgo.ProduceRequestTimeout(time.Minute))
+		produce := func() {
+			if err := producer.ProduceSync(c.context(), &kgo.Record{Topic: "t"}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		produce()
+
+		begun := time.Now()
+		c.isolate(c.leader("t", 0))
+		produce()
+		if took := time.Since(begun); took > 2*defaultSessionTimeout {
+			t.Errorf("the write reached the new leader after %v", took)
+		}
+	})
+}
+
 // The disk holds the metadata log too. The test runs in real time, because synctest does not advance
 // its clock while a goroutine waits for the mutex of a blocked partition. It covers LavinMQ issue 2151.
 func TestLeaderWithHungDiskIsReplaced(t *testing.T) {

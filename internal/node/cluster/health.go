@@ -42,6 +42,8 @@ type HealthOptions struct {
 	Dial func(context.Context, ident.BrokerID) error
 	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
 	ReleaseClients func()
+	// ReleaseWrites is called after each sample for each partition that the broker has abandoned.
+	ReleaseWrites func(topic ident.TopicID, index int32)
 }
 
 // redialTimeout limits an attempt to reach an unreachable broker.
@@ -133,8 +135,24 @@ func (h *Health) sample() {
 	s := health.Sample{Image: h.o.Metadata.Committed(), Overdue: h.o.Overdue(), HasController: leader != nil}
 	s.File, s.Latency = h.o.SlowestFile()
 	h.update(func(m *health.Monitor, now time.Time) { m.Observe(s, now) })
-	if h.Status().HasGivenUpDisk(h.o.Config.Static.NodeID, s.Image) {
+	status := h.Status()
+	if status.HasGivenUpDisk(h.o.Config.Static.NodeID, s.Image) {
 		h.o.ReleaseClients()
+	}
+	if status.CutOff {
+		h.releaseAbandonedWrites(status, s.Image)
+	}
+}
+
+// releaseAbandonedWrites ends the writes that wait for followers which have stopped fetching. Their
+// producers would otherwise wait for their request timeout before they look for the new leader.
+func (h *Health) releaseAbandonedWrites(status *health.Status, im *metadata.Image) {
+	for topic := range im.Topics() {
+		for index, p := range topic.Partitions {
+			if status.Abandons(h.o.Config.Static.NodeID, p) {
+				h.o.ReleaseWrites(topic.ID, int32(index))
+			}
+		}
 	}
 }
 

@@ -29,3 +29,15 @@ func (p *Partition) AwaitCommit(
 	p.mu.waiting.add(waiter{end, w, 0})
 	return true, errcode.None
 }
+
+// TryFailWaiters ends the pending appends with NOT_ENOUGH_REPLICAS_AFTER_APPEND. Their records stay in
+// the log and may still be committed. It does nothing while the mutex is held, possibly by a write to
+// a hung disk, so the caller must repeat it.
+func (p *Partition) TryFailWaiters() {
+	if !p.mu.TryLock() {
+		return
+	}
+	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotEnoughReplicasAfterAppend}
+	p.mu.Unlock()
+	p.notify(n)
+}
