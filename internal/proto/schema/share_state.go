@@ -1,0 +1,179 @@
+package schema
+
+import (
+	"cmp"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// ShareKey identifies a share partition: one partition of a topic, as one share group consumes it
+// (KIP-932).
+type ShareKey struct {
+	Group     string
+	Topic     ident.TopicID
+	Partition int32
+}
+
+// String returns group:topicId:partition, the key that selects the share coordinator.
+func (k ShareKey) String() string {
+	return k.Group + ":" + k.Topic.String() + ":" + strconv.Itoa(int(k.Partition))
+}
+
+// Compare orders keys by group, topic ID and partition.
+func (k ShareKey) Compare(other ShareKey) int {
+	return cmp.Or(
+		strings.Compare(k.Group, other.Group),
+		strings.Compare(string(k.Topic[:]), string(other.Topic[:])),
+		cmp.Compare(k.Partition, other.Partition))
+}
+
+// DeliveryState is the state of a record in a share partition. The numbers are Kafka's.
+type DeliveryState int8
+
+// The delivery states. Acquired is never stored, because locks end with their leader.
+const (
+	Available    DeliveryState = 0
+	Acquired     DeliveryState = 1
+	Acknowledged DeliveryState = 2
+	Archiving    DeliveryState = 3 // its dead letter has yet to be written (KIP-1191)
+	Archived     DeliveryState = 4
+)
+
+func (s DeliveryState) String() string {
+	names := [...]string{"available", "acquired", "acknowledged", "archiving", "archived"}
+	if s < 0 || int(s) >= len(names) {
+		return fmt.Sprintf("state %d", s)
+	}
+	return names[s]
+}
+
+// StateBatch is a range of offsets that have the same state.
+type StateBatch struct {
+	First, Last   moldau.Offset
+	State         DeliveryState
+	DeliveryCount int16
+
+	// The remaining fields are Moldau's, and are tagged.
+
+	// AvailableAt is when the backoff of available records ends, or 0.
+	AvailableAt moldau.Timestamp
+	// Cause says why the records are archiving. core/share defines the values other than 0.
+	Cause int8
+}
+
+// NoStartOffset is the start offset of a share partition whose leader has yet to choose one.
+const NoStartOffset moldau.Offset = -1
+
+// ShareState is the durable state of a share partition, or a change of it. A change lists only the
+// changed Batches, and replaces all other fields.
+type ShareState struct {
+	// Start is the offset below which all records are finished, or NoStartOffset.
+	Start moldau.Offset
+	// CompleteCount is the number of finished offsets from Start on, or -1 if unknown (KIP-1226).
+	CompleteCount int32
+	// Batches are sorted and do not overlap. An offset in none of them has never been delivered.
+	Batches []StateBatch
+
+	// The remaining fields are Moldau's, and are tagged.
+
+	// LogEpoch is the leader epoch of the last record that the state refers to, or ident.NoEpoch.
+	// Offsets from the end of that epoch on hold other records, because the log was truncated.
+	LogEpoch ident.LeaderEpoch
+	// Redriven holds the unfinished offsets that were made deliverable again. They may lie below
+	// Start.
+	Redriven []StateBatch
+}
+
+// NewShareState returns the state of a share partition that has delivered nothing.
+func NewShareState(start moldau.Offset) ShareState {
+	s := ShareState{Start: start, LogEpoch: ident.NoEpoch}
+	if start == NoStartOffset {
+		s.CompleteCount = -1
+	}
+	return s
+}
+
+// FencingToken orders the requests of the successive leaders of a partition.
+type FencingToken struct {
+	Epoch ident.LeaderEpoch
+	// Sequence increases with each request in an epoch. It is 0 in the requests and records of
+	// Apache Kafka, which have no order within an epoch.
+	Sequence int64
+}
+
+// NoToken returns the token that precedes all others.
+func NoToken() FencingToken { return FencingToken{Epoch: ident.NoEpoch} }
+
+// Compare returns a negative number if t precedes other, 0 if they are equal, and otherwise a
+// positive number.
+func (t FencingToken) Compare(other FencingToken) int {
+	return cmp.Or(cmp.Compare(t.Epoch, other.Epoch), cmp.Compare(t.Sequence, other.Sequence))
+}
+
+// Moldau's tags in share state. They are numbered far above Kafka's.
+const (
+	availableAtTag = 10000
+	causeTag       = 10001
+
+	sequenceTag    = 10000
+	initializerTag = 10001
+	logEpochTag    = 10010
+	redrivenTag    = 10011
+)
+
+const stateBatchSizeMin = 20
+
+func (k *ShareKey) fields(c *codec) {
+	c.string(&k.Group)
+	c.uuid(&k.Topic)
+	int32Field(c, &k.Partition)
+}
+
+func (t *FencingToken) fields(c *codec) {
+	int32Field(c, &t.Epoch)
+	int64Field(c, &t.Sequence)
+}
+
+func (b *StateBatch) fields(c *codec) {
+	int64Field(c, &b.First)
+	int64Field(c, &b.Last)
+	c.int8((*int8)(&b.State))
+	c.int16(&b.DeliveryCount)
+	c.tags(
+		tag{availableAtTag, b.AvailableAt != 0, func(c *codec) { int64Field(c, &b.AvailableAt) }},
+		tag{causeTag, b.Cause != 0, func(c *codec) { c.int8(&b.Cause) }})
+}
+
+func (c *codec) stateBatches(v *[]StateBatch) {
+	array(c, v, stateBatchSizeMin, func(b *StateBatch) { b.fields(c) })
+}
+
+// tags reads or writes the tagged fields of the state, together with two of the message that
+// contains it.
+func (s *ShareState) tags(c *codec, sequence, initializer tag) {
+	if !c.writing {
+		s.CompleteCount = -1
+		s.LogEpoch = ident.NoEpoch
+	}
+	c.tags(
+		tag{0, s.CompleteCount != -1, func(c *codec) { int32Field(c, &s.CompleteCount) }},
+		sequence,
+		initializer,
+		tag{logEpochTag, s.LogEpoch != ident.NoEpoch, func(c *codec) { int32Field(c, &s.LogEpoch) }},
+		tag{redrivenTag, len(s.Redriven) > 0, func(c *codec) { c.stateBatches(&s.Redriven) }})
+}
+
+func (s *ShareState) fields(c *codec) {
+	int64Field(c, &s.Start)
+	c.stateBatches(&s.Batches)
+	s.tags(c, skippedTag(sequenceTag), skippedTag(initializerTag))
+}
+
+// skippedTag returns a tagged field that is not written, and is ignored when it is read.
+func skippedTag(id uint64) tag {
+	return tag{id, false, func(c *codec) { c.consume(len(c.buf)) }}
+}

@@ -1,0 +1,93 @@
+package schema
+
+import (
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// ShareOp is an operation of the share coordinator on the state of one share partition.
+type ShareOp int8
+
+// The operations. Each can be repeated or delayed without harm, provided that its token has a
+// sequence number.
+const (
+	// InitializeShare sets the start offset to State.Start, and discards all other state. With
+	// NoStartOffset it only creates the state if there is none. The group coordinator sends it.
+	InitializeShare ShareOp = iota + 1
+	// DeleteShare deletes the state, if there is any. The group coordinator sends it.
+	DeleteShare
+	// ReadShare returns the state to the partition's leader, and fences all earlier writes.
+	ReadShare
+	// UpdateShare applies the change in State.
+	UpdateShare
+	// ReplaceShare is like UpdateShare, but State is the whole state.
+	ReplaceShare
+	// SummarizeShare returns the committed start offset and complete count, and changes nothing.
+	// Without state it returns NoStartOffset. It needs no token.
+	SummarizeShare
+)
+
+// ShareRequest is a request to the share coordinator.
+type ShareRequest struct {
+	Op  ShareOp
+	Key ShareKey
+	// Token has the sender's leader epoch: that of the group's partition of __consumer_offsets for
+	// the group coordinator, and that of the topic's partition for its leader.
+	Token FencingToken
+	// StateEpoch is, for a write, the state epoch that was read. For InitializeShare it is the group
+	// epoch: a request with the group epoch and start offset of the previous one is a repetition.
+	StateEpoch int32
+	State      ShareState
+}
+
+// ShareResult is the outcome of a ShareRequest.
+type ShareResult struct {
+	// Code is one of:
+	//   - FENCED_LEADER_EPOCH: a later request has been executed, usually that of a new leader.
+	//   - FENCED_STATE_EPOCH: the state was reset or deleted since the writer read it.
+	//   - UNKNOWN_TOPIC_OR_PARTITION: the coordinator's metadata lacks the partition.
+	//   - GROUP_ID_NOT_FOUND: ReadShare found no state, because it has not been initialized.
+	//   - INVALID_REQUEST: the request is malformed.
+	//   - The error of an unavailable coordinator. The request may still take effect.
+	Code    errcode.Code
+	Message string // explains Code
+
+	// The remaining fields are the result of ReadShare and SummarizeShare.
+
+	// StateEpoch differs after each initialization, also if the state was deleted in between. State
+	// epochs have no order.
+	StateEpoch  int32
+	LeaderEpoch ident.LeaderEpoch
+	State       ShareState
+}
+
+// ShareRequests is the body of the private request that carries a batch to a share coordinator.
+type ShareRequests []ShareRequest
+
+// ShareResults is the response to ShareRequests, in the same order.
+type ShareResults []ShareResult
+
+const (
+	shareRequestSizeMin = 48
+	shareResultSizeMin  = 21
+)
+
+func (rs *ShareRequests) fields(c *codec) {
+	array(c, (*[]ShareRequest)(rs), shareRequestSizeMin, func(r *ShareRequest) {
+		c.int8((*int8)(&r.Op))
+		r.Key.fields(c)
+		r.Token.fields(c)
+		int32Field(c, &r.StateEpoch)
+		r.State.fields(c)
+	})
+}
+
+func (rs *ShareResults) fields(c *codec) {
+	array(c, (*[]ShareResult)(rs), shareResultSizeMin, func(r *ShareResult) {
+		c.int16((*int16)(&r.Code))
+		c.string(&r.Message)
+		int32Field(c, &r.StateEpoch)
+		int32Field(c, &r.LeaderEpoch)
+		r.State.fields(c)
+	})
+}
