@@ -32,7 +32,7 @@ func (b *broker) startCoordinators() {
 		InTransaction: group.InTransaction,
 		Marker:        group.NewTxnMarker,
 		New: func() *group.Groups {
-			noOverrides := func(*metadata.Image, string) config.Group { return config.Group{} }
+			noOverrides := func(*metadata.Image, string, config.GroupType) config.Group { return config.Group{} }
 			groups := group.New(b.sim.config.Config.Groups, noOverrides)
 			groups.Confirms = b.clock.Confirms
 			return groups

@@ -27,6 +27,8 @@ const (
 	// groupVersionFeature enables the consumer group protocol from level 1 (KIP-848).
 	groupVersionFeature = "group.version"
 	groupVersion        = 1
+	// shareVersion is the highest level of metadata.ShareVersionFeature.
+	shareVersion = 2
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
 	// At level 3, it can hold remote logs. At level 4, the objects of a topic can belong to another
@@ -39,14 +41,15 @@ const (
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.
-// share.version and streams.version are absent because they are not implemented, and
-// eligible.leader.replicas.version because it cannot be turned off.
+// streams.version is absent because it is not implemented, and eligible.leader.replicas.version
+// because it cannot be turned off.
 func SupportedFeatures() []schema.Feature {
 	return []schema.Feature{
 		{Name: groupVersionFeature, Min: 0, Max: groupVersion},
 		{Name: KRaftVersionFeature, Min: 0, Max: KRaftVersion},
 		{Name: MetadataVersionFeature, Min: 7, Max: MetadataVersion},
 		{Name: moldauVersionFeature, Min: 0, Max: wire.MoldauVersionMax},
+		{Name: metadata.ShareVersionFeature, Min: 0, Max: shareVersion},
 		{Name: transactionVersionFeature, Min: 0, Max: transactionVersion},
 	}
 }
@@ -60,6 +63,7 @@ func Bootstrap() []schema.Record {
 		&schema.FeatureLevel{Name: groupVersionFeature, Level: groupVersion},
 		&schema.FeatureLevel{Name: transactionVersionFeature, Level: transactionVersion},
 		&schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauVersion},
+		&schema.FeatureLevel{Name: metadata.ShareVersionFeature, Level: shareVersion},
 	}
 }
 
@@ -184,13 +188,18 @@ func checkLevel(im *metadata.Image, voters VoterVersions, feature string, level,
 		return bad("%s is at level %d; lowering it to %d requires a downgrade type", feature, level, want)
 	case want > level && kind != upgrade:
 		return bad("%s is at level %d; raising it to %d requires upgrade type 1", feature, level, want)
-	case want < level && feature != transactionVersionFeature:
+	case want < level && !canDowngrade(feature):
 		return bad("%s cannot be downgraded from %d to %d: metadata would be lost", feature, level, want)
 	}
 	if node := nodeWithout(im, voters, feature, want); node != nil {
 		return bad("%s cannot be %d: %s does not support it", feature, want, node)
 	}
 	return nil
+}
+
+// canDowngrade reports whether a lower level of the feature leaves all metadata readable.
+func canDowngrade(feature string) bool {
+	return feature == transactionVersionFeature || feature == metadata.ShareVersionFeature
 }
 
 func findFeature(features []schema.Feature, name string) (schema.Feature, bool) {

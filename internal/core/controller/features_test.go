@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -20,6 +22,7 @@ func TestUpgrade(t *testing.T) {
 	for _, f := range []schema.FeatureLevel{
 		{Name: transactionVersionFeature, Level: transactionVersion},
 		{Name: groupVersionFeature, Level: groupVersion},
+		{Name: metadata.ShareVersionFeature, Level: shareVersion},
 		{Name: MetadataVersionFeature, Level: 30}, // unchanged, so that the older program can still start
 	} {
 		if level := upgraded.Feature(f.Name); level != f.Level {
@@ -54,5 +57,37 @@ func TestUpgradeWaitsForAllBrokers(t *testing.T) {
 		if im.Feature(moldauVersionFeature) != step.want {
 			t.Errorf("step %d: the level is %d, want %d", i, im.Feature(moldauVersionFeature), step.want)
 		}
+	}
+}
+
+// In a rolling upgrade, share groups stay disabled until the last broker supports them. An operator
+// can then disable them again, which lets the older release register.
+func TestShareVersionInRollingUpgrade(t *testing.T) {
+	older := slices.DeleteFunc(SupportedFeatures(), func(f schema.Feature) bool {
+		return f.Name == metadata.ShareVersionFeature
+	})
+	im := applyEntry(metadata.Empty(), []schema.Record{
+		&schema.RegisterBroker{Broker: 1, Features: SupportedFeatures()},
+		&schema.RegisterBroker{Broker: 2, Features: older, Fenced: true},
+	})
+	im = applyEntry(im, Upgrade(im, nil))
+	if im.ShareGroupsEnabled() {
+		t.Fatal("share groups are enabled while a broker lacks them")
+	}
+	im = applyEntry(im, []schema.Record{&schema.RegisterBroker{Broker: 2, Features: SupportedFeatures()}})
+	im = applyEntry(im, Upgrade(im, nil))
+	if !im.ShareGroupsEnabled() {
+		t.Fatal("share groups are disabled although all brokers support them")
+	}
+	req := kmsg.NewPtrUpdateFeaturesRequest()
+	req.Version = 2
+	req.FeatureUpdates = []kmsg.UpdateFeaturesRequestFeatureUpdate{
+		{Feature: metadata.ShareVersionFeature, UpgradeType: safeDowngrade},
+	}
+	_, recs := UpdateFeatures(im, req, nil)
+	im = applyEntry(im, recs)
+	im = applyEntry(im, Upgrade(im, nil))
+	if im.ShareGroupsEnabled() {
+		t.Fatal("share groups are enabled after a downgrade to level 0")
 	}
 }

@@ -98,15 +98,13 @@ func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 }
 
 // restartDeadlines also drops the members that have assignment records but no member record.
-func (c *consumerGroup) restartDeadlines(deadlines *deadlineTable, now time.Time, cfg config.Group) {
+func (c *consumerGroup) restartDeadlines(op *groupOp) {
 	maps.DeleteFunc(c.members, func(_ string, m *consumer) bool { return m.ConsumerMember == nil })
 	for id, m := range c.members { // order does not matter: members are independent
-		deadlines.update(id, func(d *memberDeadlines) {
-			d.session = now.Add(cfg.SessionTimeout)
-			if m.isClassic() {
-				d.session = now.Add(millis(m.Classic.SessionTimeoutMs))
-			} else if m.state == schema.MemberRevoking {
-				d.revoke = now.Add(millis(m.RebalanceTimeoutMs))
+		op.deadlines.update(id, func(d *memberDeadlines) {
+			d.session = op.now.Add(c.sessionTimeout(op, id))
+			if !m.isClassic() && m.state == schema.MemberRevoking {
+				d.revoke = op.now.Add(millis(m.RebalanceTimeoutMs))
 			}
 		})
 	}
@@ -116,7 +114,7 @@ func (c *consumerGroup) sessionTimeout(op *groupOp, id string) time.Duration {
 	if m := c.members[id]; m.isClassic() {
 		return millis(m.Classic.SessionTimeoutMs)
 	}
-	return op.groupConfig().SessionTimeout
+	return op.configOf(config.ConsumerGroup).SessionTimeout
 }
 
 func (c *consumerGroup) removeExpired(op *groupOp, ids []string) {

@@ -3,6 +3,7 @@ package group
 import (
 	"fmt"
 
+	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -22,6 +23,8 @@ func (op *groupOp) consumerOp() *consumerOp {
 	}
 	return &consumerOp{groupOp: op, working: newConsumerGroup(), cloned: true}
 }
+
+func (op *consumerOp) groupConfig() config.Group { return op.configOf(config.ConsumerGroup) }
 
 // write adds a record to the output and applies it to op.working. A nil v writes a tombstone.
 func (op *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupValue) {

@@ -10,9 +10,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// ConfigLookup returns the timeouts and intervals of a consumer group, including the overrides that
-// are set for it in the cluster metadata.
-type ConfigLookup func(cluster *metadata.Image, group string) config.Group
+// ConfigLookup returns the timeouts and intervals of a consumer group or share group, including the
+// overrides that are set for it in the cluster metadata.
+type ConfigLookup func(cluster *metadata.Image, group string, groupType config.GroupType) config.Group
 
 // Output holds the records, replies and effects of one operation on [Groups].
 type Output = rsm.Output[Record]
@@ -119,7 +119,7 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 func (gs *Groups) Loaded(now time.Time) {
 	gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 	for _, g := range gs.sorted() {
-		g.restartDeadlines(now, gs.lookupConfig(gs.cluster, g.id))
+		gs.newOp(g, now).restartDeadlines()
 		gs.timers.Schedule(g)
 	}
 }
@@ -154,15 +154,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 // runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
 // group, or removes it if it has no state left.
 func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
-	op := &groupOp{
-		cfg:          &gs.cfg,
-		lookupConfig: gs.lookupConfig,
-		cluster:      gs.cluster,
-		group:        g,
-		now:          now,
-		confirms:     gs.Confirms,
-		out:          Output{After: g.lastRecord},
-	}
+	op := gs.newOp(g, now)
 	g.membershipSaved = false
 	fn(op)
 	op.updateConsumerJournal()
@@ -174,6 +166,18 @@ func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 		gs.removeGroup(g)
 	}
 	return op.out
+}
+
+func (gs *Groups) newOp(g *group, now time.Time) *groupOp {
+	return &groupOp{
+		cfg:          &gs.cfg,
+		lookupConfig: gs.lookupConfig,
+		cluster:      gs.cluster,
+		group:        g,
+		now:          now,
+		confirms:     gs.Confirms,
+		out:          Output{After: g.lastRecord},
+	}
 }
 
 // getOrNew returns the group with the given ID, or a new group that is not yet registered in byID.
@@ -224,7 +228,9 @@ func (op *groupOp) handleTimeouts() {
 // arrives with a request.
 func (op *groupOp) hasMetadata() bool { return op.cluster.Offset() >= 0 }
 
-func (op *groupOp) groupConfig() config.Group { return op.lookupConfig(op.cluster, op.id) }
+func (op *groupOp) configOf(groupType config.GroupType) config.Group {
+	return op.lookupConfig(op.cluster, op.id, groupType)
+}
 
 // appendRecord adds r to the output. The record takes effect when it is replayed.
 func (op *groupOp) appendRecord(r Record) { op.out.Records = append(op.out.Records, r) }

@@ -3,8 +3,6 @@ package group
 import (
 	"slices"
 	"time"
-
-	"github.com/moldau/moldau/internal/proto/config"
 )
 
 // deadlineTable holds the deadlines of the members of a heartbeatMembership. Deadlines are not
@@ -115,12 +113,12 @@ func (op *groupOp) expiryOf(id string) memberExpiry {
 }
 
 // restartDeadlines gives the members of a group of any type new deadlines after a load.
-func (g *group) restartDeadlines(now time.Time, cfg config.Group) {
-	for _, m := range g.classicGroup.members {
-		m.renewSession(now)
+func (op *groupOp) restartDeadlines() {
+	for _, m := range op.classicGroup.members {
+		m.renewSession(op.now)
 	}
-	if g.heartbeatGroup != nil {
-		g.emptySince = now // the real time is not persisted
-		g.heartbeatGroup.restartDeadlines(&g.deadlines, now, cfg)
+	if op.heartbeatGroup != nil {
+		op.emptySince = op.now // the real time is not persisted
+		op.heartbeatGroup.restartDeadlines(op)
 	}
 }

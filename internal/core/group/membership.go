@@ -6,7 +6,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/rsm"
-	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
@@ -64,7 +63,7 @@ type heartbeatMembership interface {
 	// sessionTimeout returns the session timeout of a member.
 	sessionTimeout(op *groupOp, id string) time.Duration
 	// restartDeadlines gives every member new deadlines after a load.
-	restartDeadlines(deadlines *deadlineTable, now time.Time, cfg config.Group)
+	restartDeadlines(op *groupOp)
 	// removeExpired writes the records that remove the members with these IDs, which are sorted.
 	removeExpired(op *groupOp, ids []string)
 }

@@ -130,7 +130,9 @@ func newHarness(t rapid.TB) *harness {
 	return s
 }
 
-func (h *harness) lookupConfig(*metadata.Image, string) config.Group { return h.groupConfig }
+func (h *harness) lookupConfig(*metadata.Image, string, config.GroupType) config.Group {
+	return h.groupConfig
+}
 
 // commandArgs is a parsed script command: positional words and KEY=VALUE options.
 type commandArgs struct {

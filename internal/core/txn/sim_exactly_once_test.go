@@ -126,7 +126,7 @@ func newSimulation(t rapid.TB, c scenario) *simulation {
 				OffsetRetention:        7 * 24 * time.Hour,
 				OffsetRetentionCheck:   time.Hour,
 			},
-				func(*metadata.Image, string) config.Group { return config.Group{} })
+				func(*metadata.Image, string, config.GroupType) config.Group { return config.Group{} })
 		},
 	}
 	w.txns.load()

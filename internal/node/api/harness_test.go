@@ -115,7 +115,7 @@ func newHarness(t testing.TB) *harness {
 	e := env.Real()
 	settings := broker.Groups
 	settings.SessionTimeoutMin, settings.InitialDelay = 0, 0
-	groupConfig := func(*metadata.Image, string) config.Group {
+	groupConfig := func(*metadata.Image, string, config.GroupType) config.Group {
 		return config.Group{SessionTimeout: time.Hour, HeartbeatInterval: 5 * time.Second}
 	}
 	groups := coordinator.New(coordinator.Kind[*group.Groups, group.Record]{

@@ -111,6 +111,7 @@ type Groups struct {
 	OffsetRetentionCheck   time.Duration
 	OffsetsCodec           int32 // compression codec ID for __consumer_offsets
 	Consumers              Consumers
+	Shares                 Shares
 }
 
 // Transactions configures the transaction coordinator.
@@ -282,6 +283,7 @@ func (r *reader) readCoordinators(b *Broker) {
 		OffsetRetentionCheck:   r.ms("offsets.retention.check.interval.ms"),
 		OffsetsCodec:           r.i32("offsets.topic.compression.codec"),
 		Consumers:              r.consumers(),
+		Shares:                 r.shares(),
 	}
 	if c := b.Groups.OffsetsCodec; c < 0 || c > 4 {
 		r.fail("offsets.topic.compression.codec is %d: choose 0 (none), 1 (gzip), 2 (snappy), 3 (lz4) or 4 (zstd)", c)

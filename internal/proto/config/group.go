@@ -53,25 +53,50 @@ func (r *reader) consumers() Consumers {
 	return c
 }
 
-// Group holds the per-group configs that this broker implements.
+// Shares configures the membership of share groups (KIP-932).
+type Shares struct{ MembersMax int }
+
+func (r *reader) shares() Shares {
+	for _, name := range r.list("group.share.assignors") {
+		if name != "simple" && name != "org.apache.kafka.coordinator.group.assignor.SimpleAssignor" {
+			r.fail("group.share.assignors: unknown assignor %q; use simple", abbreviate(name))
+		}
+	}
+	return Shares{MembersMax: int(r.i32("group.share.max.size"))}
+}
+
+// GroupType is the prefix of the group configs of one type of group.
+type GroupType string
+
+// The types of groups whose coordinator assigns the partitions.
+const (
+	ConsumerGroup GroupType = "consumer"
+	ShareGroup    GroupType = "share"
+)
+
+// Group holds the per-group configs of the group coordinator.
 type Group struct {
 	SessionTimeout     time.Duration
 	HeartbeatInterval  time.Duration // sent to members in heartbeat responses
 	AssignmentInterval time.Duration // minimum time between assignments
 }
 
-// ResolveGroup builds the configuration of a consumer group from its overrides (l.Resource) and the
-// broker's layers. Overrides are clamped to the broker's minimum and maximum, which may have
+// ResolveGroup builds the configuration of a group of the given type from its overrides (l.Resource)
+// and the broker's layers. Overrides are clamped to the broker's minimum and maximum, which may have
 // changed since the override was set (C-35).
-func ResolveGroup(l Layers) Group {
+func ResolveGroup(l Layers, groupType GroupType) Group {
+	prefix := string(groupType) + "."
 	r := reader{layers: l, scope: ScopeGroup}
 	bounds := reader{layers: l, scope: ScopeBroker}
-	bounded := func(key string) time.Duration {
-		value := r.ms("consumer." + key)
-		if _, set := l.Resource["consumer."+key]; !set {
+	bounded := func(setting string) time.Duration {
+		key := prefix + setting
+		value := r.ms(key)
+		if _, set := l.Resource[key]; !set {
 			return value
 		}
-		return min(max(value, bounds.ms("group.consumer.min."+key)), bounds.ms("group.consumer.max."+key))
+		lowest := bounds.ms("group." + prefix + "min." + setting)
+		highest := bounds.ms("group." + prefix + "max." + setting)
+		return min(max(value, lowest), highest)
 	}
 	return Group{
 		SessionTimeout:     bounded("session.timeout.ms"),

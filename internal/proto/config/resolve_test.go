@@ -274,7 +274,7 @@ func TestResolveGroup(t *testing.T) {
 		HeartbeatInterval:  5 * time.Second,
 		AssignmentInterval: time.Second,
 	}
-	if got := ResolveGroup(Layers{}); got != defaults {
+	if got := ResolveGroup(Layers{}, ConsumerGroup); got != defaults {
 		t.Errorf("defaults: %+v", got)
 	}
 	got := ResolveGroup(Layers{
@@ -284,9 +284,18 @@ func TestResolveGroup(t *testing.T) {
 			"group.consumer.max.heartbeat.interval.ms": "8000",
 			"group.consumer.heartbeat.interval.ms":     "100",
 		},
-	})
+	}, ConsumerGroup)
 	if want := (Group{SessionTimeout: 50 * time.Second, HeartbeatInterval: 8 * time.Second}); got != want {
 		t.Errorf("%+v, want %+v", got, want)
+	}
+	got = ResolveGroup(Layers{
+		Resource: map[string]string{"share.session.timeout.ms": "90000", "consumer.heartbeat.interval.ms": "9000"},
+		Static:   map[string]string{"group.share.max.session.timeout.ms": "70000"},
+	}, ShareGroup)
+	want := defaults
+	want.SessionTimeout = 70 * time.Second
+	if got != want {
+		t.Errorf("share group: %+v, want %+v", got, want)
 	}
 }
 
