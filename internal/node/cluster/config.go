@@ -53,3 +53,10 @@ func (c Config) Group(im *metadata.Image, id string, groupType config.GroupType)
 	layers := controller.GroupConfig(im, id, controller.Env{Config: c.Static, Static: c.Properties})
 	return config.ResolveGroup(layers, groupType)
 }
+
+// ShareDelivery resolves the delivery config of a share group from its overrides and the broker
+// defaults.
+func (c Config) ShareDelivery(im *metadata.Image, id string) config.ShareDelivery {
+	layers := controller.GroupConfig(im, id, controller.Env{Config: c.Static, Static: c.Properties})
+	return config.ResolveShareDelivery(layers)
+}

@@ -123,7 +123,7 @@ var topicSynonyms = map[string]string{
 	"unclean.leader.election.enable":  "unclean.leader.election.enable",
 }
 
-// groupOnlyKeys are the group keys that have no broker synonym.
+// groupOnlyKeys are Kafka's group keys that have no broker synonym. Moldau's own have none either.
 var groupOnlyKeys = []string{"share.auto.offset.reset", "share.isolation.level", "share.renew.acknowledge.enable",
 	"errors.deadletterqueue.copy.record.enable", "errors.deadletterqueue.topic.name"}
 
@@ -138,7 +138,7 @@ func synonyms(scope Scope, name string) []Synonym {
 		}
 		name = broker
 	case ScopeGroup:
-		if slices.Contains(groupOnlyKeys, name) {
+		if slices.Contains(groupOnlyKeys, name) || strings.HasPrefix(name, "moldau.") {
 			return nil
 		}
 		if name == "streams.assignor.name" {

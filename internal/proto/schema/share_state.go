@@ -80,17 +80,33 @@ type ShareState struct {
 
 	// The remaining fields are Moldau's, and are tagged.
 
-	// LogEpoch is the leader epoch of the last record that the state refers to, or ident.NoEpoch.
-	// Offsets from the end of that epoch on hold other records, because the log was truncated.
-	LogEpoch ident.LeaderEpoch
+	// LogEpochs identifies the log that the state refers to by its latest leader epochs, newest first.
+	// Where the current log differs, it was truncated and has other records.
+	LogEpochs []LogEpoch
 	// Redriven holds the unfinished offsets that were made deliverable again. They may lie below
 	// Start.
 	Redriven []StateBatch
+	// Arrivals is ascending, and is kept only for a group with a delay before the first delivery.
+	Arrivals []Arrival
+	// ExpiredCount is the number of offsets that were deleted from the log before they were finished.
+	ExpiredCount int64
+}
+
+// LogEpoch is a leader epoch and the offset at which its records end.
+type LogEpoch struct {
+	Epoch ident.LeaderEpoch
+	End   moldau.Offset
+}
+
+// Arrival is the period in which the high watermark rose to End, by the leader's clock.
+type Arrival struct {
+	End           moldau.Offset
+	After, Before moldau.Timestamp // After is 0 if it is unknown
 }
 
 // NewShareState returns the state of a share partition that has delivered nothing.
 func NewShareState(start moldau.Offset) ShareState {
-	s := ShareState{Start: start, LogEpoch: ident.NoEpoch}
+	s := ShareState{Start: start}
 	if start == NoStartOffset {
 		s.CompleteCount = -1
 	}
@@ -121,11 +137,17 @@ const (
 
 	sequenceTag    = 10000
 	initializerTag = 10001
-	logEpochTag    = 10010
+	logEpochsTag   = 10010
 	redrivenTag    = 10011
+	arrivalsTag    = 10012
+	expiredTag     = 10013
 )
 
-const stateBatchSizeMin = 20
+const (
+	stateBatchSizeMin = 20
+	logEpochSize      = 12
+	arrivalSize       = 24
+)
 
 func (k *ShareKey) fields(c *codec) {
 	c.string(&k.Group)
@@ -152,19 +174,35 @@ func (c *codec) stateBatches(v *[]StateBatch) {
 	array(c, v, stateBatchSizeMin, func(b *StateBatch) { b.fields(c) })
 }
 
+func (c *codec) logEpochs(v *[]LogEpoch) {
+	array(c, v, logEpochSize, func(e *LogEpoch) {
+		int32Field(c, &e.Epoch)
+		int64Field(c, &e.End)
+	})
+}
+
+func (c *codec) arrivals(v *[]Arrival) {
+	array(c, v, arrivalSize, func(a *Arrival) {
+		int64Field(c, &a.End)
+		int64Field(c, &a.After)
+		int64Field(c, &a.Before)
+	})
+}
+
 // tags reads or writes the tagged fields of the state, together with two of the message that
 // contains it.
 func (s *ShareState) tags(c *codec, sequence, initializer tag) {
 	if !c.writing {
 		s.CompleteCount = -1
-		s.LogEpoch = ident.NoEpoch
 	}
 	c.tags(
 		tag{0, s.CompleteCount != -1, func(c *codec) { int32Field(c, &s.CompleteCount) }},
 		sequence,
 		initializer,
-		tag{logEpochTag, s.LogEpoch != ident.NoEpoch, func(c *codec) { int32Field(c, &s.LogEpoch) }},
-		tag{redrivenTag, len(s.Redriven) > 0, func(c *codec) { c.stateBatches(&s.Redriven) }})
+		tag{logEpochsTag, len(s.LogEpochs) > 0, func(c *codec) { c.logEpochs(&s.LogEpochs) }},
+		tag{redrivenTag, len(s.Redriven) > 0, func(c *codec) { c.stateBatches(&s.Redriven) }},
+		tag{arrivalsTag, len(s.Arrivals) > 0, func(c *codec) { c.arrivals(&s.Arrivals) }},
+		tag{expiredTag, s.ExpiredCount != 0, func(c *codec) { int64Field(c, &s.ExpiredCount) }})
 }
 
 func (s *ShareState) fields(c *codec) {

@@ -1,0 +1,186 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// The types of acknowledgement, as they appear in requests.
+const (
+	Gap     int8 = 0 // the client found no record at the offset
+	Accept  int8 = 1
+	Release int8 = 2
+	Reject  int8 = 3
+	Renew   int8 = 4 // KIP-1222
+)
+
+// An Acknowledgement has one type for a range of offsets, or one for each offset.
+type Acknowledgement struct {
+	First, Last moldau.Offset
+	Types       []int8
+}
+
+// Acknowledgements is what one request acknowledges in one partition.
+type Acknowledgements struct {
+	Batches  []Acknowledgement
+	MayRenew bool // the request has the renewal flag
+	// IsClosing is true for the last request of a session. Clients use it to release the records that
+	// they have not processed, so its releases have the effect of CloseMember.
+	IsClosing bool
+}
+
+// Check returns INVALID_REQUEST if the acknowledgements are malformed (G-54).
+func (a Acknowledgements) Check() errcode.Code {
+	highestType := Reject
+	if a.MayRenew {
+		highestType = Renew
+	}
+	previous := moldau.Offset(-1)
+	for _, b := range a.Batches {
+		isOrdered := previous <= b.First && b.First <= b.Last
+		hasTypePerOffset := int64(len(b.Types)-1) == int64(b.Last-b.First)
+		if !isOrdered || (len(b.Types) != 1 && !hasTypePerOffset) {
+			return errcode.InvalidRequest
+		}
+		for _, t := range b.Types {
+			if t < Gap || t > highestType {
+				return errcode.InvalidRequest
+			}
+		}
+		previous = b.Last
+	}
+	return errcode.None
+}
+
+// runs yields the parts of b that have one type each.
+func (b Acknowledgement) runs(yield func(Acknowledgement) bool) {
+	if len(b.Types) == 1 {
+		yield(b)
+		return
+	}
+	from := 0
+	for i, t := range b.Types {
+		if i+1 < len(b.Types) && b.Types[i+1] == t {
+			continue
+		}
+		run := Acknowledgement{
+			First: b.First + moldau.Offset(from),
+			Last:  b.First + moldau.Offset(i),
+			Types: b.Types[i : i+1],
+		}
+		if !yield(run) {
+			return
+		}
+		from = i + 1
+	}
+}
+
+// Acknowledge applies all of a member's acknowledgements, or none (G-54). The caller must not report
+// success before the returned version is written. The errors are:
+//
+//   - INVALID_REQUEST: they are malformed, or reach beyond the records in flight.
+//   - INVALID_RECORD_STATE: the member does not hold a lock, or the group allows no renewal.
+//
+// Finished offsets below the start offset are ignored, as are offsets without a record.
+func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements) (Version, errcode.Code) {
+	p.Tick(now)
+	if code := p.checkAcknowledgements(member, a); code != errcode.None {
+		return 0, code
+	}
+	e := p.edit()
+	for _, b := range a.Batches {
+		for run := range b.runs {
+			e.update(run.First, run.Last+1, func(s *span) {
+				if s.state == schema.Acquired {
+					p.acknowledge(s, run.Types[0], a.IsClosing)
+				}
+			})
+		}
+	}
+	p.commit(e)
+	p.settle()
+	return p.version, errcode.None // also a repeated acknowledgement waits for the write of the first
+}
+
+func (p *Partition) checkAcknowledgements(member Member, a Acknowledgements) errcode.Code {
+	if code := a.Check(); code != errcode.None {
+		return code
+	}
+	previous := moldau.Offset(-1)
+	for _, b := range a.Batches {
+		if b.Last >= p.trackedEnd() {
+			if p.trackedEnd() == p.start {
+				return errcode.InvalidRecordState
+			}
+			return errcode.InvalidRequest
+		}
+		for run := range b.runs {
+			isAllowed := run.Types[0] != Renew || p.config.MayRenew
+			for s := range p.within(run.First, run.Last+1) {
+				isRepeated := s.first == previous
+				isValid := isAllowed && !isRepeated && s.isHeldBy(member)
+				if !isValid && !s.isSkipped() {
+					return errcode.InvalidRecordState
+				}
+			}
+		}
+		previous = b.Last
+	}
+	return errcode.None
+}
+
+func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
+	p.version++
+	p.stats.Acknowledged[ackType] += s.size()
+	switch {
+	case ackType == Accept:
+		s.finish(schema.Acknowledged)
+	case ackType == Renew:
+		s.due = p.dueIn(p.config.LockDuration)
+	case ackType == Reject:
+		p.giveUp(s, Rejected)
+	case ackType == Gap: // only records are acquired, so this one must not vanish
+		p.giveUp(s, ReportedAsGap)
+	case isClosing:
+		p.handBack(s)
+	default:
+		p.fail(s)
+	}
+}
+
+// CloseMember releases the records of a member that has closed its session (G-53). They are
+// available at once, and keep at least one more delivery.
+func (p *Partition) CloseMember(now time.Time, member Member) {
+	p.releaseAll(now, member, p.handBack)
+}
+
+// DropMember releases the records of a member that has lost its session, for example with its
+// connection. One of them may have crashed the consumer, so their deliveries count as failed.
+func (p *Partition) DropMember(now time.Time, member Member) {
+	p.releaseAll(now, member, p.fail)
+}
+
+func (p *Partition) releaseAll(now time.Time, member Member, release func(*span)) {
+	p.Tick(now)
+	for i := range p.spans {
+		s := &p.spans[i]
+		switch {
+		case !s.isHeldBy(member):
+		case !p.IsWritten(s.version): // the records have not been sent
+			s.undoAcquisition()
+		default:
+			release(s)
+		}
+	}
+	p.settle()
+}
+
+// handBack ends a delivery without a verdict. It counts as in Kafka, unless it was the last one.
+func (p *Partition) handBack(s *span) {
+	p.version++
+	s.unlock()
+	s.count = min(s.count, p.config.DeliveryLimit-1)
+}

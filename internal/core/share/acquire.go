@@ -1,0 +1,159 @@
+package share
+
+import (
+	"iter"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Mode says how strictly a fetch limits its number of records (KIP-1206). The numbers are Kafka's.
+type Mode int8
+
+// The acquire modes.
+const (
+	BatchOptimized Mode = 0 // continues to the end of a batch
+	RecordLimit    Mode = 1
+)
+
+// An Acquisition is the records that one call of Acquire has locked. They must not be sent before
+// Version is written. If they are not sent, the caller must call Cancel.
+type Acquisition struct {
+	Version Version
+	Ranges  []Range // ascending; empty if nothing was acquired
+	Records int32   // in Ranges
+}
+
+// A Range is consecutive records with one delivery count, which includes the current delivery.
+type Range struct {
+	First, Last   moldau.Offset
+	DeliveryCount int16
+}
+
+// Acquire locks the lowest deliverable records of a scan for a member (G-52, G-55). The ranges hold
+// no markers, aborted records or compacted offsets (G-56). The locks run from the time at which the
+// acquisition is written.
+//
+// If the scan has a batch and the result is empty, the partition has changed, and NextRead gives
+// another read or none.
+func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) Acquisition {
+	p.Tick(now)
+	if sc.examination != examinationOf(p.config) {
+		return Acquisition{}
+	}
+	p.examine(sc)
+	a := p.choose(mode, sc)
+	if a.Records == 0 {
+		return a
+	}
+	p.version++
+	a.Version = p.version
+	e := p.edit()
+	for _, r := range a.Ranges {
+		e.update(r.First, r.Last+1, func(s *span) {
+			if s.count == 0 {
+				s.batchSize = a.Records
+			}
+			s.count++
+			s.state = schema.Acquired
+			s.member = member
+			s.version = a.Version
+		})
+	}
+	p.commit(e)
+	p.settle()
+	p.stats.Acquired += int64(a.Records)
+	return a
+}
+
+// choose returns the records to acquire. Records that have failed repeatedly are not mixed with
+// others.
+func (p *Partition) choose(mode Mode, sc *Scan) Acquisition {
+	var a Acquisition
+	var firstCount int16
+	var lastBatchEnd moldau.Offset
+	room := sc.wanted
+	for s, batchEnd := range p.deliverable(sc) {
+		if a.Records == 0 {
+			firstCount = s.count
+		}
+		if s.count != firstCount && p.isSuspect(max(s.count, firstCount)) {
+			break
+		}
+		if a.Records == 0 && p.isSuspect(s.count) {
+			mode = RecordLimit
+			room = min(room, p.suspectsMax(&s))
+		}
+		completesBatch := mode == BatchOptimized && batchEnd == lastBatchEnd
+		if room <= 0 && !completesBatch {
+			break
+		}
+		if mode != BatchOptimized {
+			s.end = s.first + moldau.Offset(min(s.size(), room))
+		}
+		a.add(&s)
+		room -= s.size()
+		lastBatchEnd = batchEnd
+	}
+	return a
+}
+
+// deliverable yields the spans of the scan that can be acquired, each with the end of its batch.
+func (p *Partition) deliverable(sc *Scan) iter.Seq2[span, moldau.Offset] {
+	return func(yield func(span, moldau.Offset) bool) {
+		for _, x := range sc.extents {
+			for s := range p.within(x.first, x.end) {
+				isDeliverable := x.hasRecords && s.isExamined && s.isReady()
+				if isDeliverable && !yield(s, x.batchEnd) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (a *Acquisition) add(s *span) {
+	a.Records += int32(s.size())
+	r := Range{First: s.first, Last: s.end - 1, DeliveryCount: s.count + 1}
+	if n := len(a.Ranges); n > 0 {
+		last := &a.Ranges[n-1]
+		if last.Last+1 == r.First && last.DeliveryCount == r.DeliveryCount {
+			last.Last = r.Last
+			return
+		}
+	}
+	a.Ranges = append(a.Ranges, r)
+}
+
+// suspectCount returns the number of failed deliveries from which records are split up, so that one
+// bad record does not take its neighbours to the limit (G-52).
+func (p *Partition) suspectCount() int16 { return max(2, (p.config.DeliveryLimit+1)/2) }
+
+func (p *Partition) isSuspect(count int16) bool { return count >= p.suspectCount() }
+
+// suspectsMax halves the first delivery with each further failure. The last delivery is alone.
+func (p *Partition) suspectsMax(s *span) int64 {
+	if s.count+1 >= p.config.DeliveryLimit {
+		return 1
+	}
+	return max(1, int64(s.batchSize)>>(s.count-p.suspectCount()+1))
+}
+
+// Cancel undoes an acquisition whose records were not sent, as far as they are still locked. It
+// spends no delivery.
+func (p *Partition) Cancel(now time.Time, a Acquisition) {
+	p.Tick(now)
+	for i := range p.spans {
+		if s := &p.spans[i]; s.state == schema.Acquired && s.version == a.Version {
+			s.undoAcquisition()
+		}
+	}
+	p.settle()
+}
+
+// undoAcquisition needs no write, because it restores the state in which a locked record is stored.
+func (s *status) undoAcquisition() {
+	s.unlock()
+	s.count--
+}

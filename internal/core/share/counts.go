@@ -1,0 +1,72 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Counts describes the unfinished records of a share partition. Where the log has not been examined
+// yet, it counts offsets, including those of markers and compacted records.
+type Counts struct {
+	Start  moldau.Offset
+	Oldest moldau.Offset // the lowest unfinished offset, which may be a redriven one, or -1
+
+	Ready              int64
+	InFlight           int64 // locked
+	Delayed            int64 // waiting for a backoff, the fixed delay or their key
+	AwaitingDeadLetter int64
+
+	Redriven int64 // those of the above that lie below Start
+	// Expired counts the offsets that were deleted from the log before they were finished, since the
+	// group's offsets were last set.
+	Expired int64
+}
+
+// Stats counts records since Load.
+type Stats struct {
+	Acquired     int64
+	Acknowledged [Renew + 1]int64 // by type
+	LocksExpired int64
+	DeadLettered int64
+	Discarded    int64 // archived because the group has no dead-letter topic
+	Expired      int64 // offsets that were deleted from the log before they were finished
+}
+
+// Stats returns the totals since Load.
+func (p *Partition) Stats() Stats { return p.stats }
+
+// Counts describes the partition as of the latest ObserveLog. end is the offset up to which the
+// group can read. Unexamined records count as delayed from delayedFrom on: that is the first offset
+// whose timestamp lies within the group's delay before now, or else end.
+func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts {
+	p.Tick(now)
+	c := Counts{
+		Start:    p.start,
+		Oldest:   -1,
+		Redriven: p.redriven(),
+		Expired:  p.expiredBefore + p.stats.Expired,
+	}
+	for s := range p.within(0, max(end, p.trackedEnd())) {
+		if c.Oldest < 0 && !s.isFinished() {
+			c.Oldest = s.first
+		}
+		switch {
+		case s.isFinished():
+		case s.state == schema.Acquired:
+			c.InFlight += s.size()
+		case s.state == schema.Archiving:
+			c.AwaitingDeadLetter += s.size()
+		case !s.isReady():
+			c.Delayed += s.size()
+		case !s.isExamined && s.count == 0 && p.config.Delay > 0:
+			readyEnd := min(max(delayedFrom, s.first), s.end)
+			c.Ready += int64(readyEnd - s.first)
+			c.Delayed += int64(s.end - readyEnd)
+		default:
+			c.Ready += s.size()
+		}
+	}
+	return c
+}

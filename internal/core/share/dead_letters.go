@@ -1,0 +1,91 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Cause says why a record becomes a dead letter. The numbers are stored.
+type Cause int8
+
+// The causes.
+const (
+	Rejected     Cause = 1
+	LimitReached Cause = 2
+	// ReportedAsGap means that a consumer acknowledged the offset of a record as having none.
+	ReportedAsGap Cause = 3
+)
+
+// A DeadLetter is a range of records that each await a dead letter (KIP-1191). They were in the log
+// when they were last delivered, and may have been deleted or compacted since.
+type DeadLetter struct {
+	First, Last   moldau.Offset
+	DeliveryCount int16
+	Cause         Cause
+}
+
+// giveUp ends the deliveries of records that were not accepted. If the group has a dead-letter
+// topic, they stay unfinished until their dead letters are written (INV-Q1).
+func (p *Partition) giveUp(s *span, cause Cause) {
+	p.version++
+	if !p.config.HasDeadLetterTopic {
+		p.stats.Discarded += s.size()
+		s.finish(schema.Archived)
+		return
+	}
+	s.unlock()
+	s.state = schema.Archiving
+	s.cause = cause
+	s.version = p.version
+}
+
+// awaitsDeadLetter is false until the decision is written. Before that, the next leader might
+// deliver the records again.
+func (s *status) awaitsDeadLetter() bool { return s.state == schema.Archiving && s.version == 0 }
+
+// DeadLetters returns all records whose dead letters are to be produced, in ascending order. It
+// returns them until DeadLettersWritten is called, also after a failover.
+func (p *Partition) DeadLetters() []DeadLetter {
+	var letters []DeadLetter
+	for i := range p.spans {
+		if s := &p.spans[i]; s.awaitsDeadLetter() {
+			letters = append(letters, DeadLetter{
+				First:         s.first,
+				Last:          s.end - 1,
+				DeliveryCount: s.count,
+				Cause:         s.cause,
+			})
+		}
+	}
+	return letters
+}
+
+// HasDeadLetters reports whether DeadLetters would return any.
+func (p *Partition) HasDeadLetters() bool {
+	for i := range p.spans {
+		if p.spans[i].awaitsDeadLetter() {
+			return true
+		}
+	}
+	return false
+}
+
+// DeadLettersWritten archives records whose dead letters are replicated. letters must be ascending,
+// and may be parts of those that DeadLetters returned. Offsets that no longer wait are ignored.
+func (p *Partition) DeadLettersWritten(now time.Time, letters []DeadLetter) {
+	p.Tick(now)
+	e := p.edit()
+	for _, l := range letters {
+		e.update(l.First, l.Last+1, func(s *span) {
+			if s.awaitsDeadLetter() {
+				p.version++
+				p.stats.DeadLettered += s.size()
+				s.finish(schema.Archived)
+			}
+		})
+	}
+	p.commit(e)
+	p.settle()
+}

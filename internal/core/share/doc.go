@@ -1,0 +1,29 @@
+// Package share holds the delivery state of one share partition, and makes all decisions about it:
+// which records a member acquires, what an acknowledgement does, when a record becomes a dead
+// letter, and what is stored (KIP-932, KIP-1191, ADR 0057). It does no I/O. The partition's leader
+// and the simulator drive a Partition in the same way:
+//
+//  1. Read the state from the share coordinator, which fences earlier leaders, and call Load.
+//  2. To fetch, call ObserveLog and NextRead, pass the batches from that offset to the Scan, and
+//     call Acquire. If that acquires nothing although the log had batches, repeat.
+//  3. After every call, send NextWrite to the coordinator unless a write is under way, set a timer
+//     for Deadline, produce the DeadLetters, and wake the waiting fetches if NextRead has a result.
+//
+// # Nothing is visible before it is stored
+//
+// A change takes effect in memory at once and is never rolled back. It gets a Version, and the
+// response that reveals it waits until IsWritten. Every write holds the whole state, so a write
+// with an unknown outcome is simply followed by another.
+//
+// Acquisitions and renewals wait too, although locks are not stored. Their write proves that no
+// newer leader has read the state. A deposed leader therefore cannot deliver a record that its
+// successor has locked or has seen accepted (INV-Q2, INV-Q3).
+//
+// # Spans
+//
+// The state is a sorted list of spans, which are ranges of offsets with equal state. It covers all
+// offsets, from the finished ones below the start offset to those that the log does not have yet.
+// A record must be examined before it is acquired: that skips transaction markers, aborted records
+// and compacted offsets, and finds its key and the end of its delay. Only records in the window are
+// examined, which bounds the number of spans. After a load, they are examined again.
+package share

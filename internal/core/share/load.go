@@ -1,0 +1,129 @@
+package share
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Log describes the leader's log at the time of Load.
+type Log struct {
+	LeaderEpoch ident.LeaderEpoch
+	Start       moldau.Offset // of both tiers
+	End         moldau.Offset // the log end offset, because a new leader's high watermark may lag
+	// EpochEnd returns the latest epoch of the log that is at most the given one, and its end offset,
+	// as OffsetForLeaderEpoch does. It returns ident.NoEpoch if the log has no such answer.
+	EpochEnd func(ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset)
+}
+
+// logEpochsMax limits the leader epochs that are stored to recognize the log.
+const logEpochsMax = 8
+
+// Load returns the partition for a stored state. If that has no start offset, the caller first sets
+// the one that c.OffsetReset selects. The new partition has a write pending, so the start offset is
+// stored before anything is delivered (G-51).
+//
+// What the state says about offsets that the log has lost is dropped, because other records take
+// their place. That happens after an unclean election or a restore.
+func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log Log) *Partition {
+	must.True(stored.Start >= 0, "a share partition is loaded with the start offset %d", stored.Start)
+	validEnd := max(log.commonEnd(stored.LogEpochs), log.Start)
+	p := &Partition{
+		config:        c,
+		start:         min(stored.Start, validEnd),
+		spans:         []span{{first: 0, end: endless}},
+		version:       1,
+		origin:        now,
+		logStart:      log.Start,
+		logEnd:        log.End,
+		logEpochs:     log.epochs(),
+		expiredBefore: stored.ExpiredCount,
+	}
+	p.Tick(now)
+	p.update(0, p.start, (*span).skip)
+	p.restore(stored.Redriven, 0, p.start)
+	p.restore(stored.Batches, p.start, validEnd)
+	p.arrivals = slices.Clone(stored.Arrivals)
+	for i := range p.arrivals {
+		p.arrivals[i].End = min(p.arrivals[i].End, validEnd)
+	}
+	p.noteArrivals()
+	p.settle()
+	return p
+}
+
+// restore applies the parts of the batches that lie from first to before end.
+func (p *Partition) restore(batches []schema.StateBatch, first, end moldau.Offset) {
+	e := p.edit()
+	for _, b := range batches {
+		e.update(min(max(b.First, first), end), min(b.Last, end-1)+1, func(s *span) {
+			s.status = p.restoredStatus(b)
+			p.applyConfig(s)
+		})
+	}
+	p.commit(e)
+}
+
+func (p *Partition) restoredStatus(b schema.StateBatch) status {
+	s := status{
+		count:     min(max(b.DeliveryCount, 0), math.MaxInt16-1),
+		batchSize: int32(min(b.Last-b.First, windowMax) + 1),
+	}
+	switch b.State {
+	case schema.Acknowledged, schema.Archived:
+		s = status{state: b.State, count: min(s.count, 1)}
+	case schema.Archiving:
+		s.state = schema.Archiving
+		s.cause = Cause(b.Cause)
+		if s.cause == 0 { // Apache Kafka stores no cause
+			s.cause = Rejected
+			if s.count >= p.config.DeliveryLimit {
+				s.cause = LimitReached
+			}
+		}
+	default:
+		if s.count > 0 && b.AvailableAt > p.wall {
+			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.wall), p.backoff(s.count)))
+		}
+	}
+	return s
+}
+
+// epochs returns the latest leader epochs of the log, newest first.
+func (l Log) epochs() []schema.LogEpoch {
+	epochs := []schema.LogEpoch{{Epoch: l.LeaderEpoch, End: endless}}
+	for len(epochs) < logEpochsMax {
+		last := epochs[len(epochs)-1]
+		epoch, end := l.EpochEnd(last.Epoch - 1)
+		if epoch == ident.NoEpoch || end == last.End {
+			break
+		}
+		epochs = append(epochs, schema.LogEpoch{Epoch: epoch, End: end})
+	}
+	return epochs
+}
+
+// commonEnd returns the offset up to which l has the same records as an earlier leader's log with
+// the given epochs. As for a follower, that is where the latest epoch of both ends first (KIP-279).
+// The log end offset alone would not tell, because the log may have grown again.
+func (l Log) commonEnd(earlier []schema.LogEpoch) moldau.Offset {
+	common := l.End
+	for _, e := range earlier {
+		common = min(common, e.End)
+		epoch, end := l.EpochEnd(e.Epoch)
+		if epoch != ident.NoEpoch {
+			common = min(common, end)
+		}
+		if epoch == e.Epoch {
+			break
+		}
+	}
+	return common
+}

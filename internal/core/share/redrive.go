@@ -1,0 +1,92 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// RedrivenMax is the number of unfinished records that may lie below the start offset.
+const RedrivenMax = 2000
+
+// RedriveStop says why Redrive ended.
+type RedriveStop int8
+
+// The reasons.
+const (
+	RedriveDone RedriveStop = iota
+	// RedriveGone means that the offset is outside the log.
+	RedriveGone
+	// RedriveLater means that too many redriven records are unfinished, or that the offset still
+	// awaits the confirmation of its dead letter.
+	RedriveLater
+)
+
+// Redriven is the result of Redrive.
+type Redriven struct {
+	// Count is the number of offsets, from the first on, that were handled. The caller must not
+	// report it before Version is written.
+	Count   int
+	Version Version
+	Stop    RedriveStop // applies to the next offset
+}
+
+// Redrive makes archived records deliverable again, with a delivery count of 0. It handles the
+// offsets in the given order, until one cannot be redriven. Each takes time in proportion to the
+// size of the state, so the caller should pass a few hundred at most.
+//
+// A record that is available or locked stays as it is, so the call can be repeated. So does an
+// accepted one from the start offset on. Below it, accepted and archived records look alike.
+func (p *Partition) Redrive(now time.Time, offsets []moldau.Offset) Redriven {
+	p.Tick(now)
+	var r Redriven
+	for _, offset := range offsets {
+		r.Stop = p.redrive(offset)
+		if r.Stop != RedriveDone {
+			break
+		}
+		r.Count++
+	}
+	p.settle()
+	p.version++ // also if nothing has changed, because a deposed leader may lack the changes
+	r.Version = p.version
+	return r
+}
+
+func (p *Partition) redrive(offset moldau.Offset) RedriveStop {
+	if offset < p.logStart || offset >= p.logEnd {
+		return RedriveGone
+	}
+	stop := RedriveDone
+	hasRoom := p.hasRoomToRedrive(offset)
+	p.update(offset, offset+1, func(s *span) {
+		switch {
+		case s.state == schema.Archiving, s.state == schema.Archived && !hasRoom:
+			stop = RedriveLater
+		case s.state == schema.Archived:
+			s.status = status{}
+		}
+	})
+	p.merge()
+	return stop
+}
+
+func (p *Partition) hasRoomToRedrive(offset moldau.Offset) bool {
+	if offset < p.start {
+		return p.redriven() < RedrivenMax
+	}
+	tracked := p.spans[:len(p.spans)-1]
+	return p.totalWeight(tracked) < windowMax
+}
+
+// redriven returns the number of unfinished records below the start offset.
+func (p *Partition) redriven() int64 {
+	var n int64
+	for s := range p.within(0, p.start) {
+		if !s.isFinished() {
+			n += s.size()
+		}
+	}
+	return n
+}

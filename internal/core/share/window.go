@@ -1,0 +1,152 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/saturate"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// windowMax is the hard limit of the window. The group's lock limit is soft, because a batch that
+// begins in the window is examined as a whole (G-51). Each record can be followed by a skipped span,
+// so a state has about twice as many spans at most, which the share coordinator accepts.
+const windowMax = 12_000
+
+// weight returns how much of the window a span takes up.
+//
+// As in Kafka, finished records count until the start offset passes them. With a backoff, one
+// failing record would then stop the partition for its whole wait, so a finished span counts as one.
+func (p *Partition) weight(s *span) int64 {
+	switch {
+	case s.first < p.start || s.isSkipped():
+		return 0
+	case s.isFinished() && p.config.Backoff > 0:
+		return 1
+	}
+	return min(s.size(), windowMax)
+}
+
+func (p *Partition) totalWeight(spans []span) int64 {
+	var sum int64
+	for i := range spans {
+		sum += p.weight(&spans[i])
+	}
+	return sum
+}
+
+// examination holds the settings on which the result of examining a record depends.
+type examination struct {
+	readCommitted bool
+	keyOrder      bool
+	delay         time.Duration
+}
+
+func examinationOf(c config.ShareDelivery) examination {
+	return examination{readCommitted: c.ReadCommitted, keyOrder: c.KeyOrder, delay: c.Delay}
+}
+
+func (s *status) forgetExamination() {
+	s.isExamined = false
+	s.isBlocked = false
+	s.key = 0
+	if s.state == schema.Available && s.count == 0 {
+		s.due = 0
+	}
+}
+
+// NextRead resets sc for a read that acquires about maxRecords. It returns false if no read can
+// acquire anything until the partition changes. The log may not have reached sc.Offset yet.
+func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
+	p.Tick(now)
+	*sc = Scan{
+		ReadCommitted: p.config.ReadCommitted,
+		Aborted:       sc.Aborted[:0],
+		examination:   examinationOf(p.config),
+		keysFrom:      endless,
+		extents:       sc.extents[:0],
+	}
+	room := int64(p.config.LocksMax)
+	for i := 0; i < len(p.spans) && sc.wanted < int64(maxRecords); i++ {
+		s := &p.spans[i]
+		n := min(p.worthReading(s, room), int64(maxRecords)-sc.wanted)
+		room -= p.weight(s)
+		if !s.isFinished() && !s.isExamined && p.config.KeyOrder {
+			sc.keysFrom = min(sc.keysFrom, s.first)
+		}
+		if n <= 0 {
+			continue
+		}
+		if sc.wanted == 0 {
+			sc.Offset = s.first
+			sc.next = s.first
+		}
+		sc.wanted += n
+		sc.until = saturate.Add(s.first, moldau.Offset(n))
+	}
+	return sc.wanted > 0
+}
+
+// worthReading returns how many offsets of s can be acquired or must be examined, given the room
+// that the spans before it leave in the window.
+func (p *Partition) worthReading(s *span, room int64) int64 {
+	hasUnknownKey := p.config.KeyOrder && !s.isFinished()
+	switch {
+	case s.isExamined && s.isReady():
+		return s.size()
+	case !s.isExamined && (s.isReady() || hasUnknownKey):
+		return min(s.size(), room)
+	}
+	return 0
+}
+
+// examine applies what the scan has found to the spans, as far as the window reaches.
+func (p *Partition) examine(sc *Scan) {
+	var weight int64           // of the spans before the extent
+	var weighed int            // the number of spans in weight
+	var batchEnd moldau.Offset // of the latest batch that began in the window
+	e := p.edit()
+	for _, x := range sc.extents {
+		e.passTo(x.first)
+		weight += p.totalWeight(e.done[weighed:])
+		weighed = len(e.done)
+		if weight < int64(p.config.LocksMax) {
+			batchEnd = max(x.batchEnd, x.end)
+		}
+		isInWindow := x.first < batchEnd && weight < windowMax
+		switch {
+		case !x.hasRecords:
+			e.update(x.first, x.end, func(s *span) { p.examineGap(s, isInWindow) })
+		case isInWindow && (x.isKeyRead || !p.config.KeyOrder):
+			n := min(x.end-x.first, moldau.Offset(windowMax-weight))
+			e.update(x.first, x.first+n, func(s *span) { p.examineRecords(s, x) })
+		}
+	}
+	p.commit(e)
+	p.settle()
+}
+
+// examineGap handles offsets without a record to deliver. Compaction may have removed the records
+// since they were last examined.
+func (p *Partition) examineGap(s *span, isInWindow bool) {
+	switch {
+	case s.isFinished(), !s.isExamined && !isInWindow:
+	case s.state == schema.Available:
+		p.version++
+		s.skip()
+	default:
+		s.isExamined = true
+	}
+}
+
+func (p *Partition) examineRecords(s *span, x extent) {
+	if s.isFinished() || s.isExamined {
+		return
+	}
+	s.isExamined = true
+	s.key = x.key
+	if s.state == schema.Available && s.count == 0 {
+		s.due = p.dueIn(p.remainingDelay(s.first, x.timestamp))
+	}
+}

@@ -1,0 +1,104 @@
+package share
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// A Write is the whole durable state of a partition, for schema.ReplaceShare (G-57).
+type Write struct {
+	Version Version
+	State   schema.ShareState // shares no memory with the partition
+}
+
+// NextWrite returns the state to store, or false if all changes are written. The coordinator must
+// not apply a write after a later one. If a write fails or its outcome is unknown, the caller calls
+// NextWrite again. If it is fenced, the caller discards the partition.
+func (p *Partition) NextWrite(now time.Time) (Write, bool) {
+	p.Tick(now)
+	if p.IsWritten(p.version) {
+		return Write{}, false
+	}
+	state := schema.ShareState{
+		Start:        p.start,
+		LogEpochs:    slices.Clone(p.logEpochs),
+		Arrivals:     slices.Clone(p.arrivals),
+		ExpiredCount: p.expiredBefore + p.stats.Expired,
+	}
+	var complete int64
+	for _, s := range p.spans {
+		b := p.storedForm(s)
+		isUndelivered := b.State == schema.Available && b.DeliveryCount == 0
+		switch {
+		case s.first < p.start && !s.isFinished():
+			state.Redriven = appendBatch(state.Redriven, b)
+		case s.first < p.start, isUndelivered:
+		default:
+			state.Batches = appendBatch(state.Batches, b)
+			if s.isFinished() {
+				complete += s.size()
+			}
+		}
+	}
+	state.CompleteCount = int32(min(complete, math.MaxInt32))
+	return Write{Version: p.version, State: state}, true
+}
+
+// storedForm leaves out a lock and its delivery, so that a failover spends no delivery.
+func (p *Partition) storedForm(s span) schema.StateBatch {
+	if s.state == schema.Acquired {
+		s.undoAcquisition()
+	}
+	b := schema.StateBatch{
+		First:         s.first,
+		Last:          s.end - 1,
+		State:         s.state,
+		DeliveryCount: s.count,
+		Cause:         int8(s.cause),
+	}
+	if s.due != 0 && s.count > 0 {
+		b.AvailableAt = p.wall + moldau.Timestamp((s.due - p.now).Milliseconds()) + 1 // never early
+	}
+	return b
+}
+
+func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.StateBatch {
+	if n := len(batches); n > 0 {
+		before := b
+		before.First = batches[n-1].First
+		before.Last = b.First - 1
+		if batches[n-1] == before {
+			batches[n-1].Last = b.Last
+			return batches
+		}
+	}
+	return append(batches, b)
+}
+
+// Written reports that the write of a version is replicated. It starts the locks that the write has
+// confirmed, and releases its dead letters.
+func (p *Partition) Written(now time.Time, v Version) {
+	p.Tick(now)
+	p.written = max(p.written, v)
+	for i := range p.spans {
+		s := &p.spans[i]
+		switch {
+		case !p.IsWritten(s.version):
+		case s.state == schema.Archiving:
+			s.version = 0
+		case s.state == schema.Acquired && s.due == 0:
+			s.due = p.dueIn(p.config.LockDuration)
+		}
+	}
+	p.settle()
+}
+
+// IsWritten reports whether a response that depends on the version may be sent.
+func (p *Partition) IsWritten(v Version) bool { return v <= p.written }
+
+// Version returns the version of the latest change. After Load, its write stores the start offset.
+func (p *Partition) Version() Version { return p.version }
