@@ -165,7 +165,7 @@ func (f *offsetFetchOp) shouldProveLeadership() bool {
 	if topic == nil {
 		return false
 	}
-	p, code := f.handlers.leaderPartition(topic, partitionOf(f.req.Group, len(topic.Partitions)))
+	p, code := f.handlers.leaderPartition(topic, coordinator.PartitionOf(f.req.Group, len(topic.Partitions)))
 	return code == errcode.None && len(p.Leadership().Replicas) > 1 && p.CanAppend()
 }
 

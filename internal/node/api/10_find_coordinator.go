@@ -2,10 +2,9 @@ package api
 
 // FindCoordinator (key 10), versions 0–6
 //
-// Behaviour: Returns the broker that coordinates a group or transactional ID. The first request
-// creates __consumer_offsets or __transaction_state and waits until its partitions are open (C-41).
-// Share groups are not supported yet: the broker returns COORDINATOR_NOT_AVAILABLE with an
-// explanation and logs the client.
+// Behaviour: Returns the broker that coordinates a group, a transactional ID or a share partition.
+// The first request creates __consumer_offsets, __transaction_state or __share_group_state and waits
+// until its partitions are open (C-41).
 // Version notes: v1 adds key types; v4 multiple keys per request (KIP-699); v6 share groups
 // (KIP-932).
 // Differs from Apache: The request that creates the internal topic succeeds, so the client does not
@@ -13,6 +12,7 @@ package api
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +20,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -36,7 +37,8 @@ const (
 // keyType describes the keys of one type of coordinator.
 type keyType struct {
 	topic string // the internal topic whose partition leaders are the coordinators
-	// The caller needs DESCRIBE permission on the resource that the key names.
+	// The caller needs this permission on the resource that the key names, or on the cluster.
+	operation     access.Operation
 	resource      access.Resource
 	deniedCode    errcode.Code
 	deniedMessage string
@@ -46,19 +48,34 @@ type keyType struct {
 var keyTypes = map[int8]keyType{
 	groupCoordinator: {
 		topic:         ident.OffsetsTopic,
+		operation:     access.Describe,
 		resource:      access.Group,
 		deniedCode:    errcode.GroupAuthorizationFailed,
 		deniedMessage: "DESCRIBE permission on the group is required",
 	},
 	txnCoordinator: {
 		topic:         ident.TransactionTopic,
+		operation:     access.Describe,
 		resource:      access.TransactionalID,
 		deniedCode:    errcode.TransactionalIDAuthorizationFailed,
 		deniedMessage: "DESCRIBE permission on the transactional ID is required",
 	},
+	shareCoordinator: {
+		topic:         ident.ShareTopic,
+		operation:     access.ClusterAction,
+		resource:      access.Cluster,
+		deniedCode:    errcode.ClusterAuthorizationFailed,
+		deniedMessage: "CLUSTER_ACTION permission is required",
+	},
 }
 
-const shareGroupsUnsupported = "this broker does not serve share groups yet"
+// resourceName returns the name of the resource on which the caller needs permission for key.
+func (t keyType) resourceName(key string) string {
+	if t.resource == access.Cluster {
+		return access.ClusterName
+	}
+	return key
+}
 
 func findCoordinator(h *Handlers, c *server.Call, req *kmsg.FindCoordinatorRequest) server.Pending {
 	resp := kmsg.NewPtrFindCoordinatorResponse()
@@ -87,7 +104,7 @@ func (h *Handlers) ensureOffsetsTopic(c *server.Call) {
 }
 
 // coordinatorTopic returns the internal topic for the request's key type. It returns "" if the type
-// has no topic or the caller may describe none of the keys.
+// has no topic or all keys will be rejected.
 func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorRequest) string {
 	if c.Version < 4 {
 		req.CoordinatorKeys = []string{req.CoordinatorKey}
@@ -96,8 +113,11 @@ func (h *Handlers) coordinatorTopic(c *server.Call, req *kmsg.FindCoordinatorReq
 	if !ok {
 		return ""
 	}
-	mayDescribe := func(key string) bool { return h.isAuthorized(c, access.Describe, keys.resource, key) }
-	if !slices.ContainsFunc(req.CoordinatorKeys, mayDescribe) {
+	isServed := func(key string) bool {
+		return h.isAuthorized(c, keys.operation, keys.resource, keys.resourceName(key)) &&
+			checkCoordinatorKey(req.CoordinatorType, c.Version, key) == nil
+	}
+	if !slices.ContainsFunc(req.CoordinatorKeys, isServed) {
 		return ""
 	}
 	return keys.topic
@@ -134,33 +154,38 @@ func (h *Handlers) findCoordinatorForKey(
 		out.ErrorCode, out.ErrorMessage = int16(code), &message
 		return out
 	}
-	if keys, ok := keyTypes[kind]; ok {
-		if !h.authorize(c, access.Describe, keys.resource, key) {
-			return reject(keys.deniedCode, keys.deniedMessage)
-		}
-		leader, endpoint, ok := h.coordinatorEndpoint(c, keys.topic, key)
-		if !ok {
-			return reject(errcode.CoordinatorNotAvailable,
-				"the partition of "+keys.topic+" that holds "+key+" has no leader")
-		}
-		out.NodeID = int32(leader.ID)
-		out.Host = endpoint.Host
-		out.Port = endpoint.Port
-		return out
-	}
-	switch {
-	case kind == shareCoordinator && !h.authorizeCluster(c, access.ClusterAction):
-		return reject(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
-	case kind != shareCoordinator || c.Version < 6:
+	keys, ok := keyTypes[kind]
+	if !ok {
 		return reject(errcode.InvalidRequest, "unknown type of coordinator")
+	}
+	if !h.authorize(c, keys.operation, keys.resource, keys.resourceName(key)) {
+		return reject(keys.deniedCode, keys.deniedMessage)
+	}
+	if err := checkCoordinatorKey(kind, c.Version, key); err != nil {
+		return reject(errcode.InvalidRequest, err.Error())
+	}
+	leader, endpoint, ok := h.coordinatorEndpoint(c, keys.topic, key)
+	if !ok {
+		return reject(errcode.CoordinatorNotAvailable,
+			"the partition of "+keys.topic+" that holds "+key+" has no leader")
+	}
+	out.NodeID = int32(leader.ID)
+	out.Host = endpoint.Host
+	out.Port = endpoint.Port
+	return out
+}
+
+// checkCoordinatorKey returns an error if a request of this version cannot ask for key.
+func checkCoordinatorKey(kind int8, version int16, key string) error {
+	switch {
+	case kind != shareCoordinator:
+		return nil
+	case version < 6:
+		return errors.New("finding a share coordinator needs version 6")
 	case !isSharePartitionKey(key):
-		return reject(errcode.InvalidRequest, "the key of a share partition is group:topicId:partition")
+		return errors.New("the key of a share partition is group:topicId:partition")
 	}
-	if h.shareWarnings.due(key, c.Arrived) { // clients retry silently, so only the log explains why they stall
-		h.Logger.Warn("rejected coordinator lookup, which the client will keep retrying: "+shareGroupsUnsupported,
-			"client", c.ClientID, "remote", c.Remote, "key", key)
-	}
-	return reject(errcode.CoordinatorNotAvailable, shareGroupsUnsupported)
+	return nil
 }
 
 // coordinatorEndpoint returns the leader of the internal topic partition that owns key, and its
@@ -168,19 +193,21 @@ func (h *Handlers) findCoordinatorForKey(
 func (h *Handlers) coordinatorEndpoint(c *server.Call, name, key string) (wire.CurrentLeader, wire.NodeEndpoint, bool) {
 	im := h.routingImage()
 	topic := im.Topic(name)
-	if topic == nil || h.abandonsPartition(topic.Partitions[partitionOf(key, len(topic.Partitions))]) {
+	if topic == nil || h.abandonsPartition(topic.Partitions[coordinator.PartitionOf(key, len(topic.Partitions))]) {
 		return wire.CurrentLeader{}, wire.NodeEndpoint{}, false
 	}
-	return leaderOf(im, c.Listener, topic, partitionOf(key, len(topic.Partitions)))
+	return leaderOf(im, c.Listener, topic, coordinator.PartitionOf(key, len(topic.Partitions)))
 }
 
-// isSharePartitionKey reports whether key has the form group:topicId:partition (KIP-932).
+// isSharePartitionKey reports whether key has the form group:topicId:partition (KIP-932). The group
+// ID may contain colons.
 func isSharePartitionKey(key string) bool {
 	parts := strings.Split(key, ":")
-	if len(parts) != 3 || strings.TrimSpace(parts[0]) == "" {
+	id := len(parts) - 2
+	if id < 1 || strings.TrimSpace(strings.Join(parts[:id], ":")) == "" {
 		return false
 	}
-	_, badID := ident.ParseUUID(parts[1])
-	_, badPartition := strconv.ParseInt(parts[2], 10, 32)
+	_, badID := ident.ParseUUID(parts[id])
+	_, badPartition := strconv.ParseInt(parts[id+1], 10, 32)
 	return badID == nil && badPartition == nil
 }

@@ -47,7 +47,7 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, g := range list {
-				if partitionOf(g.Group, partitions) != led[i] {
+				if coordinator.PartitionOf(g.Group, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable until it expires
 				}
 				if canDescribeAll || h.isAuthorized(&caller, access.Describe, access.Group, g.Group) {

@@ -40,7 +40,7 @@ func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnReque
 		ID:       req.TransactionalID,
 		Producer: producerOf(req.ProducerID, req.ProducerEpoch),
 		Partitions: []moldau.TopicPartition{
-			{Topic: ident.OffsetsTopic, Partition: partitionOf(req.Group, partitions)},
+			{Topic: ident.OffsetsTopic, Partition: coordinator.PartitionOf(req.Group, partitions)},
 		},
 	}
 	return startFanOut(1, func(_ int, done func()) func() {

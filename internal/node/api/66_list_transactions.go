@@ -56,7 +56,7 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 				resp.ErrorCode = int16(codes[i])
 			}
 			for _, x := range list {
-				if partitionOf(x.TransactionalID, partitions) != led[i] {
+				if coordinator.PartitionOf(x.TransactionalID, partitions) != led[i] {
 					continue // stored under an older partition mapping; unreachable
 				}
 				if h.isAuthorized(&caller, access.Describe, access.TransactionalID, x.TransactionalID) {

@@ -34,6 +34,7 @@ import (
 	"github.com/moldau/moldau/internal/node/regex"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/sharestate"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
 	"github.com/moldau/moldau/internal/proto/config"
@@ -110,6 +111,9 @@ type Options struct {
 	Backups      *backupsession.Manager
 	Remote       *remotereader.Reader // nil without tiered storage
 	Tier         *tier.Manager        // nil if the broker has no remote storage, and hence no tiered topics
+	// ShareCoordinator is that of this broker, and ShareState reaches those of all brokers.
+	ShareCoordinator *sharestate.Coordinator
+	ShareState       *sharestate.Client
 	// Journal returns the rebalance journal of a group as JSON.
 	Journal func(group string) []byte
 	// Warnings describes the problems of this node that its replicas do not show.
@@ -145,7 +149,7 @@ type Handlers struct {
 	sessions     *fetchsession.Cache
 	reads        logreader.Broker
 
-	shareWarnings, internalTopicWarnings warningLimiter
+	internalTopicWarnings warningLimiter
 
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver

@@ -1,10 +1,8 @@
 package api
 
 import (
-	"math"
 	"sync/atomic"
 	"time"
-	"unicode/utf16"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -31,25 +29,11 @@ func (h *Handlers) coordinatorPartition(name, key string) (int32, errcode.Code) 
 	if topic == nil {
 		return 0, errcode.CoordinatorNotAvailable
 	}
-	index := partitionOf(key, len(topic.Partitions))
+	index := coordinator.PartitionOf(key, len(topic.Partitions))
 	if topic.Partitions[index].Leader != h.Config.Self || h.hasLostLeadership(topic.ID, index) {
 		return 0, errcode.NotCoordinator
 	}
 	return index, errcode.None
-}
-
-// partitionOf maps a group ID or transactional ID to a partition of an internal topic. It uses the
-// absolute value of Java's String.hashCode, which matches external tools and log directories
-// written by Apache Kafka. The producer's partitioner differs: it masks the sign bit.
-func partitionOf(key string, partitions int) int32 {
-	var h int32
-	for _, unit := range utf16.Encode([]rune(key)) {
-		h = 31*h + int32(unit)
-	}
-	if h == math.MinInt32 { // has no absolute value; Kafka uses 0
-		return 0
-	}
-	return max(h, -h) % int32(partitions)
 }
 
 // fanOut tracks the concurrent operations, usually coordinator commands, that one response waits

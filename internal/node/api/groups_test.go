@@ -282,7 +282,7 @@ func TestOffsetDelete(t *testing.T) {
 	}
 }
 
-// TestPartitionOfGroup compares partitionOf with the partitions that Apache Kafka 4.3.1 uses. The
+// TestPartitionOfGroup compares coordinator.PartitionOf with the partitions that Apache Kafka 4.3.1 uses. The
 // hash of "my-group" is negative, and that of "polygenelubricants" is MinInt32, which has no
 // absolute value.
 func TestPartitionOfGroup(t *testing.T) {
@@ -295,7 +295,7 @@ func TestPartitionOfGroup(t *testing.T) {
 		strings.Repeat("z", 40): 30,
 		"polygenelubricants":    0,
 	} {
-		if got := partitionOf(key, 50); got != want {
+		if got := coordinator.PartitionOf(key, 50); got != want {
 			t.Errorf("group %q is in partition %d, want %d", key, got, want)
 		}
 	}
@@ -311,7 +311,7 @@ func TestMisplacedGroups(t *testing.T) {
 		t.Fatal(code)
 	}
 	written := make(chan error, 1)
-	h.submitToGroupPartition(1-partitionOf("g", 2), coordinator.Writes,
+	h.submitToGroupPartition(1-coordinator.PartitionOf("g", 2), coordinator.Writes,
 		func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
 			return g.CommitOffsets(now, ticket, &group.Commit{
 				Group:      "g",

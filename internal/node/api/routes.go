@@ -465,6 +465,7 @@ var privateRoutes = map[wire.Key]handler{
 	wire.QuorumRequest:        quorumRequest,
 	wire.CheckTxnParticipants: coordinatorQuery((*transactions.Cluster).ServeCheckParticipants),
 	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
+	wire.AccessShareState:     accessShareState,
 	wire.WakeFetch:            wakeFetch,
 	wire.VerifyLog:            verifyLog,
 }

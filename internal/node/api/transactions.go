@@ -79,7 +79,7 @@ func awaitTxnCommand[T any](
 // channel is closed first.
 func (h *Handlers) addToTransaction(add *txn.Add, closed, timeout <-chan struct{}) []errcode.Code {
 	if topic := h.Metadata.Image().Topic(ident.TransactionTopic); topic != nil {
-		leader := topic.Partitions[partitionOf(add.ID, len(topic.Partitions))].Leader
+		leader := topic.Partitions[coordinator.PartitionOf(add.ID, len(topic.Partitions))].Leader
 		if leader != h.Config.Self && leader != ident.NoBroker {
 			return h.TxnCluster.AddPartitions(leader, add, closed, timeout)
 		}

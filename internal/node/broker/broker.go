@@ -40,6 +40,7 @@ import (
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/sharestate"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
@@ -142,6 +143,8 @@ type Broker struct {
 	markers          *transactions.MarkerWriter
 	txnRecovery      *transactions.CrashRecovery
 	txnCluster       *transactions.Cluster
+	shareCoordinator *sharestate.Coordinator
+	shareState       *sharestate.Client
 	api              *api.Handlers
 	reporting        status.Components // those with metrics or warnings
 
@@ -420,6 +423,8 @@ func (b *Broker) createComponents(context.Context) error {
 		Groups:           b.groups,
 		Transactions:     b.transactions,
 		TxnCluster:       b.txnCluster,
+		ShareCoordinator: b.shareCoordinator,
+		ShareState:       b.shareState,
 		Markers:          b.markers,
 		ProducerIDs:      b.producerIDs,
 		Guard:            b.guard,

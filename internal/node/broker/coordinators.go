@@ -23,6 +23,7 @@ func (b *Broker) newCoordinators() {
 	b.transactions = b.newTxnCoordinator()
 	b.coordinators.Add(ident.OffsetsTopic, b.groups)
 	b.coordinators.Add(ident.TransactionTopic, b.transactions)
+	b.newShareState()
 	b.txnCluster = transactions.NewCluster(transactions.ClusterOptions{
 		Env:         b.env,
 		Logger:      b.logger,
@@ -49,6 +50,7 @@ func (b *Broker) newCoordinators() {
 func (b *Broker) stopCoordinators() {
 	b.transactions.Stop()
 	b.txnCluster.Stop()
+	b.shareState.Stop()
 	b.coordinators.Stop()
 }
 

@@ -22,7 +22,10 @@ func (l replicaListener) OnFollower(p *partition.Partition) {
 // there is one.
 func (l replicaListener) OnRemoved(topic string, index int32) { l.b.coordinators.Resign(topic, index) }
 
-func (l replicaListener) OnTopicsDeleted(im *metadata.Image) { l.b.deleteTopicOffsets(im) }
+func (l replicaListener) OnTopicsDeleted(im *metadata.Image) {
+	l.b.deleteTopicOffsets(im)
+	l.b.shareCoordinator.OnTopicsDeleted(im)
+}
 
 func (l replicaListener) OnBrokerConfig(c *config.Broker) {
 	l.b.server.SetConnectionLimits(connectionLimits(c))

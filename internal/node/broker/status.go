@@ -47,6 +47,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(status.MetricsFunc(b.writeFetchSessions))
 		c.Add(groupMetrics{b})
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
+		c.Add(b.shareState)
 	} else {
 		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
 	}

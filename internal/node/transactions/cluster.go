@@ -62,33 +62,6 @@ func (c *Cluster) Stop() {
 // Queued returns the numbers of verifications and of markers that wait to be sent to other brokers.
 func (c *Cluster) Queued() (verifications, markers int) { return c.adds.Len(), c.markers.Len() }
 
-const (
-	// requestTimeout limits a request to another broker. It exceeds the time for which that broker
-	// waits for a commit.
-	requestTimeout = 10 * time.Second
-	// fencingCheckInterval is how often a slow request checks whether its broker has been fenced.
-	fencingCheckInterval = 100 * time.Millisecond
-)
-
-// requestContext returns the context for one request to a broker. It also ends when the broker is
-// fenced, so that a silent host does not delay the retry on the next leader.
-func (c *Cluster) requestContext(to ident.BrokerID) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithCancel(c.ctx)
-	clock := c.opt.Env.Clock
-	deadline := clock.Now().Add(requestTimeout)
-	var check func()
-	check = func() {
-		if b := c.opt.Image().Broker(to); b == nil || b.Fenced || !clock.Now().Before(deadline) {
-			cancel()
-		}
-		if ctx.Err() == nil {
-			clock.AfterFunc(fencingCheckInterval, check)
-		}
-	}
-	first := clock.AfterFunc(fencingCheckInterval, check)
-	return ctx, func() { first.Stop(); cancel() }
-}
-
 // coordinatorPartitions returns the indexes of all partitions of __transaction_state.
 func coordinatorPartitions(im *metadata.Image) (indexes []int32) {
 	if topic := im.Topic(ident.TransactionTopic); topic != nil {
@@ -148,7 +121,7 @@ func (t queryType[T, R]) send(c *Cluster, to ident.BrokerID, q query[T]) (replie
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := c.requestContext(to)
+	ctx, cancel := c.opt.Brokers.RequestContext(c.ctx, c.opt.Env.Clock, to)
 	defer cancel()
 	if body, err = c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, t.key, 0, body); err != nil {
 		return nil, err

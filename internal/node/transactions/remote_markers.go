@@ -69,7 +69,7 @@ func (c *Cluster) sendMarkers(to ident.BrokerID, batch []queuedMarker) {
 // request sends req to a broker and returns nil if that fails. The callers retry, and report a
 // failure that persists.
 func (c *Cluster) request(to ident.BrokerID, req kmsg.Request) kmsg.Response {
-	ctx, cancel := c.requestContext(to)
+	ctx, cancel := c.opt.Brokers.RequestContext(c.ctx, c.opt.Env.Clock, to)
 	defer cancel()
 	resp, err := c.opt.Brokers.Request(ctx, to, req)
 	if err != nil {

@@ -56,6 +56,7 @@ type Broker struct {
 	OffsetsTopic             InternalTopic
 	TransactionTopic         InternalTopic
 	ShareTopic               InternalTopic
+	ShareCoordinatorLoops    int32 // share.coordinator.threads
 
 	Groups       Groups
 	Transactions Transactions
@@ -269,6 +270,7 @@ func (r *reader) readTopicDefaults(b *Broker) {
 	b.OffsetsTopic = r.internalTopic("offsets.topic.", "")
 	b.TransactionTopic = r.internalTopic("transaction.state.log.", "transaction.state.log.min.isr")
 	b.ShareTopic = r.internalTopic("share.coordinator.state.topic.", "share.coordinator.state.topic.min.isr")
+	b.ShareCoordinatorLoops = r.threads("share.coordinator.threads")
 }
 
 func (r *reader) readCoordinators(b *Broker) {

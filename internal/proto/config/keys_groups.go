@@ -168,7 +168,7 @@ var groupCoordinatorKeys = []keyDef{
 		"Replication factor of the share state topic; defaults to 3 or the number of brokers, whichever is lower."},
 	{"share.coordinator.state.topic.segment.bytes", TypeInt, "104857600", atLeast(1), static, implemented,
 		"Segment size of the share state topic, in bytes; values below 1 MiB are raised to 1 MiB."},
-	{"share.coordinator.threads", TypeInt, "1", atLeast(1), static, noEffect,
+	{"share.coordinator.threads", TypeInt, "1", atLeast(1), static, implemented,
 		"Number of threads that run share coordinators."},
 	{"share.coordinator.write.timeout.ms", TypeInt, "5000", atLeast(1), static, noEffect,
 		"Maximum time that a share coordinator waits for a write to be replicated, in milliseconds."},

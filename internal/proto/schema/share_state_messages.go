@@ -25,6 +25,8 @@ const (
 	// SummarizeShare returns the committed start offset and complete count, and changes nothing.
 	// Without state it returns NoStartOffset. It needs no token.
 	SummarizeShare
+	// CreateShare is like InitializeShare, but keeps any state that exists.
+	CreateShare
 )
 
 // ShareRequest is a request to the share coordinator.

@@ -43,12 +43,14 @@ type ShareValue struct {
 	Initializer          ShareInitializer
 }
 
-// ShareInitializer describes the request that initialized a share partition. Records of Apache
-// Kafka have the zero value.
+// ShareInitializer describes the request that initialized or deleted a share partition. Records of
+// Apache Kafka have the zero value.
 type ShareInitializer struct {
 	Token      FencingToken // of the group coordinator
 	GroupEpoch int32
 	Start      moldau.Offset
+	// Deleted means that the state does not exist. The record only holds the token for a while.
+	Deleted bool
 }
 
 func (v *ShareValue) fields(c *codec, kind ShareRecordKind) {
@@ -70,6 +72,7 @@ func (v *ShareValue) fields(c *codec, kind ShareRecordKind) {
 			v.Initializer.Token.fields(c)
 			int32Field(c, &v.Initializer.GroupEpoch)
 			int64Field(c, &v.Initializer.Start)
+			c.bool(&v.Initializer.Deleted)
 		}})
 }
 

@@ -34,6 +34,9 @@ const (
 	CheckTxnParticipants Key = 10030
 	// ReportDataLoss tells transaction coordinators that partitions may have lost records.
 	ReportDataLoss Key = 10031
+	// AccessShareState carries requests for any number of share groups to the share coordinators of a
+	// broker. Its bodies are schema.ShareRequests and schema.ShareResults.
+	AccessShareState Key = 10040
 )
 
 // privateKeyNames lists the private keys.
@@ -49,6 +52,7 @@ var privateKeyNames = map[Key]string{
 	VerifyLog:            "VerifyLog",
 	CheckTxnParticipants: "CheckTxnParticipants",
 	ReportDataLoss:       "ReportDataLoss",
+	AccessShareState:     "AccessShareState",
 }
 
 // Private reports whether k is one of the private keys.

@@ -1,0 +1,93 @@
+package sharestate
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// overlay returns the batches from start on, with each offset in the state that changes gives it,
+// and otherwise in that of base. Both must be ordered, and neither is modified.
+func overlay(base, changes []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
+	var merged []schema.StateBatch
+	next := start // the offsets below it are settled
+	add := func(b schema.StateBatch, last moldau.Offset) {
+		b.First = max(b.First, next)
+		b.Last = min(b.Last, last)
+		if b.First > b.Last {
+			return
+		}
+		if merged == nil {
+			merged = make([]schema.StateBatch, 0, len(base)+len(changes)+1)
+		}
+		merged = appendBatch(merged, b)
+		next = b.Last + 1
+	}
+	for _, change := range changes {
+		for len(base) > 0 && base[0].Last < change.First {
+			add(base[0], base[0].Last)
+			base = base[1:]
+		}
+		if len(base) > 0 {
+			add(base[0], change.First-1)
+		}
+		add(change, change.Last)
+	}
+	for _, b := range base {
+		add(b, b.Last)
+	}
+	return merged
+}
+
+// appendBatch appends b, or extends the last batch if b continues it in the same state.
+func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.StateBatch {
+	if len(batches) == 0 {
+		return append(batches, b)
+	}
+	last := &batches[len(batches)-1]
+	continuation := *last
+	continuation.First, continuation.Last = last.Last+1, b.Last
+	if b != continuation {
+		return append(batches, b)
+	}
+	last.Last = b.Last
+	return batches
+}
+
+// combine orders batches that may overlap, by Kafka's rule: an offset takes the highest delivery
+// count, and among equal counts the highest state. It reorders its argument.
+func combine(batches []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
+	slices.SortStableFunc(batches, func(a, b schema.StateBatch) int {
+		return cmp.Or(cmp.Compare(a.DeliveryCount, b.DeliveryCount), cmp.Compare(a.State, b.State))
+	})
+	return overlayAll(batches, start)
+}
+
+// overlayAll overlays each batch on those before it.
+func overlayAll(batches []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
+	if len(batches) <= 1 {
+		return overlay(nil, batches, start)
+	}
+	half := len(batches) / 2
+	return overlay(overlayAll(batches[:half], start), overlayAll(batches[half:], start), start)
+}
+
+// normalize returns the batches of a snapshot in order and from start on. Kafka's may overlap.
+func normalize(batches []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
+	if isOrdered(batches) {
+		return overlay(nil, batches, start)
+	}
+	return combine(slices.Clone(batches), start)
+}
+
+// isOrdered reports whether the batches are sorted and do not overlap.
+func isOrdered(batches []schema.StateBatch) bool {
+	for i := 1; i < len(batches); i++ {
+		if batches[i].First <= batches[i-1].Last {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,313 @@
+package sharestate
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// BatchesMax is the number of state batches, including redriven ones, that a share partition can
+// have. Its snapshot then fits into a record batch of the default maximum size.
+const BatchesMax = 25_000
+
+// noStateEpoch in a request of Kafka's API skips the check of the state epoch.
+const noStateEpoch = -1
+
+// command is a request that is being executed.
+type command struct {
+	*schema.ShareRequest
+	now   time.Time
+	state *schema.ShareValue // nil if the share partition has none
+	// initializer is the latest token of the group coordinator, also if that deleted the state.
+	initializer schema.FencingToken
+}
+
+// outcome is the result of a command, with the record that it writes.
+type outcome struct {
+	result schema.ShareResult
+	record *schema.ShareRecord
+	sync   bool
+}
+
+// Execute runs a request and replies to ticket with a schema.ShareResult. It retains the slices of
+// req. Every request that succeeds, other than a summary, writes a record, so a deposed coordinator
+// confirms nothing.
+func (s *States) Execute(now time.Time, ticket rsm.Ticket, im *metadata.Image, req *schema.ShareRequest) Output {
+	s.observe(im)
+	c := command{ShareRequest: req, now: now, initializer: schema.NoToken()}
+	if stored := s.byKey[req.Key]; stored != nil {
+		c.initializer = stored.Initializer.Token
+		if exists(stored) {
+			c.state = stored
+		}
+	}
+	o := s.execute(c)
+	out := Output{Sync: o.sync, After: s.end - 1, Replies: []rsm.Reply{{To: ticket, Response: o.result}}}
+	if o.record != nil {
+		out.Records = []schema.ShareRecord{*o.record}
+	}
+	if req.Op == schema.SummarizeShare {
+		out.After = -1
+	}
+	return out
+}
+
+func (s *States) execute(c command) outcome {
+	if err := validate(c.ShareRequest); err != nil {
+		return reject(errcode.InvalidRequest, "%v", err)
+	}
+	// The state of a deleted topic is deleted anyway, and the group must be able to forget it.
+	isOwnDeletion := c.Op == schema.DeleteShare && isSequenced(c.Token)
+	if !isOwnDeletion && !HasPartition(s.image, c.Key) {
+		return reject(errcode.UnknownTopicOrPartition, "partition %d of topic %v does not exist",
+			c.Key.Partition, c.Key.Topic)
+	}
+	switch c.Op {
+	case schema.InitializeShare, schema.CreateShare:
+		return c.initialize(s.end)
+	case schema.DeleteShare:
+		return c.delete()
+	case schema.ReadShare:
+		return c.read()
+	case schema.UpdateShare, schema.ReplaceShare:
+		return c.write()
+	case schema.SummarizeShare:
+		return outcome{result: s.committedSummary(c.Key).result()}
+	}
+	return reject(errcode.InvalidRequest, "unknown operation %d", c.Op)
+}
+
+// HasPartition reports whether the topic and partition of key exist.
+func HasPartition(im *metadata.Image, key schema.ShareKey) bool {
+	topic := im.TopicByID(key.Topic)
+	return topic != nil && key.Partition >= 0 && int(key.Partition) < len(topic.Partitions)
+}
+
+// validate checks what does not depend on the state.
+func validate(req *schema.ShareRequest) error {
+	switch {
+	case req.Key.Group == "" || len(req.Key.Group) > math.MaxInt16:
+		return fmt.Errorf("the group ID has %d bytes, and must have 1 to %d", len(req.Key.Group), math.MaxInt16)
+	case req.Key.Partition < 0:
+		return fmt.Errorf("the partition %d is negative", req.Key.Partition)
+	case req.State.Start < schema.NoStartOffset:
+		return fmt.Errorf("the start offset %d is negative", req.State.Start)
+	case isSequenced(req.Token) && !isOrdered(req.State.Batches):
+		return fmt.Errorf("the state batches overlap or are out of order")
+	}
+	for _, batches := range [...][]schema.StateBatch{req.State.Batches, req.State.Redriven} {
+		if i := slices.IndexFunc(batches, isMalformed); i >= 0 {
+			return fmt.Errorf("the state batch %+v is malformed", batches[i])
+		}
+	}
+	return nil
+}
+
+func isMalformed(b schema.StateBatch) bool {
+	isRange := b.First >= 0 && b.First <= b.Last && b.Last < math.MaxInt64
+	isStorable := b.State >= schema.Available && b.State <= schema.Archived && b.State != schema.Acquired
+	return !isRange || !isStorable || b.DeliveryCount < 0
+}
+
+// Failure returns the result of a request that failed.
+func Failure(code errcode.Code, message string) schema.ShareResult {
+	return schema.ShareResult{Code: code, Message: message}
+}
+
+func reject(code errcode.Code, format string, args ...any) outcome {
+	return outcome{result: Failure(code, fmt.Sprintf(format, args...))}
+}
+
+func (c command) rejectToken(latest schema.FencingToken) outcome {
+	return reject(errcode.FencedLeaderEpoch, "request %d of leader epoch %d arrived after request %d of epoch %d",
+		c.Token.Sequence, c.Token.Epoch, latest.Sequence, latest.Epoch)
+}
+
+func (c command) rejectStateEpoch() outcome {
+	return reject(errcode.FencedStateEpoch, "the state epoch is %d, not %d", c.state.StateEpoch, c.StateEpoch)
+}
+
+// precedes reports whether the request was made before the one with the token latest.
+func (c command) precedes(latest schema.FencingToken) bool {
+	if isSequenced(c.Token) {
+		return c.Token.Compare(latest) < 0
+	}
+	return c.Token.Epoch != ident.NoEpoch && c.Token.Epoch < latest.Epoch
+}
+
+// hasStaleStateEpoch reports whether the state has been initialized since the sender read it.
+func (c command) hasStaleStateEpoch() bool {
+	if isSequenced(c.Token) {
+		return c.StateEpoch != c.state.StateEpoch
+	}
+	return c.StateEpoch != noStateEpoch && c.StateEpoch < c.state.StateEpoch
+}
+
+// initialize creates or resets the state. logEnd is the offset that its record gets.
+//
+// The record is synced, because the group coordinator and the user rely on the new start offset.
+func (c command) initialize(logEnd moldau.Offset) outcome {
+	next := schema.ShareValue{
+		SnapshotEpoch: -1,
+		Leader:        schema.NoToken(),
+		State:         schema.NewShareState(c.State.Start),
+		StateEpoch:    c.StateEpoch,
+		CreatedAt:     moldau.Timestamp(c.now.UnixMilli()),
+	}
+	if isSequenced(c.Token) {
+		// Group epochs start over when a group is deleted, but log offsets do not.
+		next.StateEpoch = int32(logEnd & math.MaxInt32)
+		next.Initializer = schema.ShareInitializer{Token: c.Token, GroupEpoch: c.StateEpoch, Start: c.State.Start}
+	}
+	switch {
+	case isSequenced(c.Token) && c.precedes(c.initializer):
+		return c.rejectToken(c.initializer)
+	case c.state == nil:
+	case !isSequenced(c.Token) && c.hasStaleStateEpoch():
+		return c.rejectStateEpoch()
+	case isSequenced(c.Token) && c.keepsState():
+		next = *c.state
+		next.Initializer.Token = c.Token
+	default:
+		next.SnapshotEpoch = c.state.SnapshotEpoch
+	}
+	record := snapshot(c.now, c.Key, next)
+	return outcome{record: &record, sync: true}
+}
+
+// keepsState reports whether an initialization only asks for the state to exist, or repeats the one
+// that created it.
+func (c command) keepsState() bool {
+	previous := c.state.Initializer
+	isRepetition := previous.GroupEpoch == c.StateEpoch && previous.Start == c.State.Start
+	return isRepetition || c.Op == schema.CreateShare || c.State.Start == schema.NoStartOffset
+}
+
+// delete replaces the state with a record that only holds the token, so that a delayed initialization
+// cannot bring it back. It is synced, so that a new group of the same name inherits nothing.
+func (c command) delete() outcome {
+	if !isSequenced(c.Token) {
+		return outcome{record: &schema.ShareRecord{Key: c.Key}, sync: true}
+	}
+	if c.precedes(c.initializer) {
+		return c.rejectToken(c.initializer)
+	}
+	record := snapshot(c.now, c.Key, schema.ShareValue{
+		Leader:      schema.NoToken(),
+		State:       schema.NewShareState(schema.NoStartOffset),
+		CreatedAt:   moldau.Timestamp(c.now.UnixMilli()),
+		Initializer: schema.ShareInitializer{Token: c.Token, Deleted: true},
+	})
+	return outcome{record: &record, sync: true}
+}
+
+// read returns the state, and stores the reader's token.
+func (c command) read() outcome {
+	switch {
+	case c.state == nil:
+		return outcome{result: WithoutState(c.ShareRequest)}
+	case c.precedes(c.state.Leader):
+		return c.rejectToken(c.state.Leader)
+	}
+	unchanged := c.state.State
+	unchanged.Batches = nil
+	result := summarize(c.state).result()
+	result.State = c.state.State
+	result.State.Batches = slices.Clone(result.State.Batches)
+	result.State.Redriven = slices.Clone(result.State.Redriven)
+	return outcome{result: result, record: c.update(unchanged)}
+}
+
+func (c command) update(change schema.ShareState) *schema.ShareRecord {
+	value := &schema.ShareValue{SnapshotEpoch: c.state.SnapshotEpoch, Leader: c.Token, State: change}
+	return &schema.ShareRecord{Kind: schema.ShareUpdateKind, Key: c.Key, Value: value}
+}
+
+// write changes or replaces the state. A repetition of the latest write has the same effect again.
+func (c command) write() outcome {
+	switch {
+	case c.state == nil:
+		return outcome{result: WithoutState(c.ShareRequest)}
+	case c.precedes(c.state.Leader):
+		return c.rejectToken(c.state.Leader)
+	case c.hasStaleStateEpoch():
+		return c.rejectStateEpoch()
+	}
+	record := c.update(c.State)
+	if c.Op == schema.ReplaceShare {
+		next := *c.state
+		next.Leader = c.Token
+		next.State = c.State
+		*record = snapshot(c.now, c.Key, next)
+	}
+	if c.exceedsBatchesMax(record) {
+		return reject(errcode.InvalidRequest, "the state would have more than %d state batches", BatchesMax)
+	}
+	// If a crash lost the first start offset, the leader would choose a later one and skip records.
+	return outcome{record: record, sync: c.state.State.Start == schema.NoStartOffset}
+}
+
+func (c command) exceedsBatchesMax(record *schema.ShareRecord) bool {
+	count := func(s schema.ShareState) int { return len(s.Batches) + len(s.Redriven) }
+	if count(c.state.State)+2*count(c.State) <= BatchesMax { // a new batch splits at most one
+		return false
+	}
+	return count(c.State) > BatchesMax || count(apply(c.state, *record).State) > BatchesMax
+}
+
+// WithoutState returns the result of a read, write or summary of a share partition that has no
+// state.
+func WithoutState(req *schema.ShareRequest) schema.ShareResult {
+	const message = "the share partition has not been initialized, or its state was deleted"
+	switch {
+	case req.Op == schema.SummarizeShare:
+		return summarize(nil).result()
+	case !isSequenced(req.Token):
+		return Failure(errcode.InvalidRequest, message)
+	case req.Op == schema.ReadShare:
+		return Failure(errcode.GroupIDNotFound, message)
+	}
+	return Failure(errcode.FencedStateEpoch, message)
+}
+
+// summary is the part of a state that describes the progress of its group.
+type summary struct {
+	stateEpoch    int32
+	leaderEpoch   ident.LeaderEpoch
+	start         moldau.Offset
+	completeCount int32
+}
+
+func summarize(v *schema.ShareValue) summary {
+	if !exists(v) {
+		return summary{leaderEpoch: ident.NoEpoch, start: schema.NoStartOffset, completeCount: -1}
+	}
+	return summary{
+		stateEpoch:    v.StateEpoch,
+		leaderEpoch:   v.Leader.Epoch,
+		start:         v.State.Start,
+		completeCount: v.State.CompleteCount,
+	}
+}
+
+func (s summary) result() schema.ShareResult {
+	state := schema.NewShareState(s.start)
+	state.CompleteCount = s.completeCount
+	return schema.ShareResult{StateEpoch: s.stateEpoch, LeaderEpoch: s.leaderEpoch, State: state}
+}
+
+func (s *States) committedSummary(key schema.ShareKey) summary {
+	replaced := s.summaries.Replaced(func(k schema.ShareKey) bool { return k == key })
+	if committed, ok := replaced[key]; ok {
+		return committed
+	}
+	return summarize(s.byKey[key])
+}

@@ -1,0 +1,99 @@
+package sharestate
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Prune is the effect that deletes the log below End. The snapshots that replace those records are
+// committed and on the leader's disk.
+type Prune struct{ End moldau.Offset }
+
+// The log is pruned only while it is more than twice as large as its snapshots, so that snapshots
+// are at most half of all writes, and an idle log is not written at all.
+const (
+	// pruneInterval is the time between prunings of a log that grows slowly.
+	pruneInterval = 5 * time.Minute
+	// pruneBytes is the excess at which the log is pruned at once. It bounds the time of a load.
+	pruneBytes = 4 << 20
+)
+
+// deletedRetention is the least time for which the token of a deletion is kept. It far exceeds the
+// time for which a broker retries a request.
+const deletedRetention = 5 * time.Minute
+
+// pruning is the state of the pruning of a log. It is not persistent: a new coordinator starts over.
+type pruning struct {
+	logBytes  int // estimate for the records that the latest pruning keeps
+	liveBytes int // estimate for one snapshot of each share partition
+	last      time.Time
+
+	running bool
+	end     moldau.Offset     // of the records to delete
+	pending []schema.ShareKey // the share partitions that need a snapshot at or above end
+}
+
+// estimateBytes returns about the size of a record with the value v.
+func estimateBytes(v *schema.ShareValue) int {
+	const recordBytes, batchBytes = 100, 20
+	if v == nil {
+		return 0
+	}
+	return recordBytes + batchBytes*(len(v.State.Batches)+len(v.State.Redriven))
+}
+
+// liveBytes returns about the size of the snapshot that a state needs permanently.
+func liveBytes(v *schema.ShareValue) int {
+	if !exists(v) {
+		return 0
+	}
+	return estimateBytes(v)
+}
+
+func (p *pruning) deadline() (time.Time, bool) {
+	excess := p.logBytes - 2*p.liveBytes
+	if p.running || excess >= pruneBytes {
+		return p.last, true // in the past
+	}
+	return p.last.Add(pruneInterval), excess > 0
+}
+
+// prune takes the next step of a pruning, and starts one if it is due.
+func (s *States) prune(now time.Time) Output {
+	p := &s.pruning
+	if at, ok := p.deadline(); !ok || now.Before(at) {
+		return Output{After: -1}
+	}
+	if !p.running {
+		p.running = true
+		p.last = now
+		p.logBytes = 0
+		p.end = s.end
+		p.pending = s.sortedKeys()
+	}
+	for len(p.pending) > 0 {
+		key := p.pending[0]
+		p.pending = p.pending[1:]
+		state := s.byKey[key]
+		if state == nil {
+			continue
+		}
+		record := snapshot(now, key, *state)
+		if !exists(state) && now.Sub(time.UnixMilli(int64(state.CreatedAt))).Abs() >= deletedRetention {
+			record.Value = nil
+		}
+		return Output{Records: []schema.ShareRecord{record}, Sync: true, After: -1}
+	}
+	p.running = false
+	p.pending = nil
+	return Output{After: s.end - 1, Effects: []any{Prune{End: p.end}}}
+}
+
+// snapshot returns the record that replaces the state of key with next.
+func snapshot(now time.Time, key schema.ShareKey, next schema.ShareValue) schema.ShareRecord {
+	next.SnapshotEpoch++
+	next.WrittenAt = moldau.Timestamp(now.UnixMilli())
+	return schema.ShareRecord{Kind: schema.ShareSnapshotKind, Key: key, Value: &next}
+}

@@ -1,0 +1,179 @@
+// Package sharestate is the state machine of a share coordinator (KIP-932). It stores the delivery
+// state of the share partitions that hash to one partition of __share_group_state, and decides only
+// which requests may change it. What the state means is up to core/share. See ADR 0056.
+//
+// # Fencing
+//
+// A share partition has two writers. The group coordinator initializes and deletes it, and the
+// partition's leader reads and writes it. Each request carries a [schema.FencingToken], and the
+// state holds the latest token of each writer. A request with an earlier token is rejected, so a
+// delayed request cannot undo a later one, and a deposed leader cannot write once its successor has
+// read. An initialization changes the state epoch, which fences the leader until it reads again.
+//
+// Requests without a sequence number come from Kafka's public API, and follow Kafka's rules.
+//
+// # Pruning
+//
+// An update record only has meaning after the records that precede it, so the log cannot be
+// compacted. Once most of the log is obsolete, the machine writes a snapshot of each share
+// partition, and then has the log before them deleted (prune.go).
+package sharestate
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Output is the result of a command. Its only reply is a schema.ShareResult.
+type Output = rsm.Output[schema.ShareRecord]
+
+// States holds the share partitions of one partition of __share_group_state. It implements
+// rsm.Machine and is not safe for concurrent use.
+type States struct {
+	// byKey holds each state as a snapshot. Its slices are replaced and never modified.
+	byKey map[schema.ShareKey]*schema.ShareValue
+	// summaries holds what uncommitted records have replaced.
+	summaries rsm.UndoLog[schema.ShareKey, summary]
+	end       moldau.Offset   // of the replayed records
+	image     *metadata.Image // the newest that a command has passed, or nil
+	// orphans are the keys of deleted topics that await their tombstones.
+	orphans []schema.ShareKey
+	pruning pruning
+}
+
+// New returns an empty state machine.
+func New() *States {
+	return &States{byKey: map[schema.ShareKey]*schema.ShareValue{}}
+}
+
+// Replay implements rsm.Machine.
+func (s *States) Replay(at moldau.Offset, r schema.ShareRecord) {
+	before := s.byKey[r.Key]
+	after := apply(before, r)
+	if s.summaries.IsActive() {
+		s.summaries.Add(at, r.Key, summarize(before))
+	}
+	if after == nil {
+		delete(s.byKey, r.Key)
+	} else {
+		s.byKey[r.Key] = after
+	}
+	s.end = at + 1
+	s.pruning.logBytes += estimateBytes(r.Value)
+	s.pruning.liveBytes += liveBytes(after) - liveBytes(before)
+}
+
+// exists reports whether v is a state that has not been deleted.
+func exists(v *schema.ShareValue) bool { return v != nil && !v.Initializer.Deleted }
+
+// apply returns the state that results from a record. A nil state does not exist.
+func apply(state *schema.ShareValue, r schema.ShareRecord) *schema.ShareValue {
+	switch {
+	case r.Value == nil:
+		return nil
+	case r.Kind == schema.ShareSnapshotKind:
+		snapshot := *r.Value
+		snapshot.State.Batches = normalize(snapshot.State.Batches, snapshot.State.Start)
+		return &snapshot
+	case state == nil:
+		return nil // its snapshot was pruned, so a later snapshot or a tombstone follows
+	}
+	return applyUpdate(state, r.Value)
+}
+
+// applyUpdate returns a copy of state with the change applied.
+func applyUpdate(state, change *schema.ShareValue) *schema.ShareValue {
+	next := *state
+	if change.Leader.Compare(state.Leader) > 0 {
+		next.Leader = change.Leader
+	}
+	if isSequenced(change.Leader) {
+		next.State = change.State
+		next.State.Batches = overlay(state.State.Batches, change.State.Batches, next.State.Start)
+		return &next
+	}
+	if change.State.Start != schema.NoStartOffset {
+		next.State.Start = change.State.Start
+	}
+	next.State.CompleteCount = change.State.CompleteCount
+	next.State.Batches = combine(slices.Concat(state.State.Batches, change.State.Batches), next.State.Start)
+	return &next
+}
+
+// isSequenced reports whether a token is from a Moldau broker, which numbers its requests.
+func isSequenced(t schema.FencingToken) bool { return t.Sequence != 0 }
+
+// Committed implements rsm.Machine.
+func (s *States) Committed(end moldau.Offset) {
+	s.summaries.Commit(end)
+	s.end = max(s.end, end) // a pruned log can be empty
+}
+
+// Loaded implements rsm.Machine.
+func (s *States) Loaded(now time.Time) { s.pruning.last = now }
+
+// Deadline implements rsm.Machine.
+func (s *States) Deadline() (time.Time, bool) {
+	if len(s.orphans) > 0 {
+		return s.pruning.last, true // in the past
+	}
+	return s.pruning.deadline()
+}
+
+// Tick implements rsm.Machine. It returns at most one record, because the runtime does not split
+// its output into batches.
+func (s *States) Tick(now time.Time) Output {
+	if len(s.orphans) == 0 {
+		return s.prune(now)
+	}
+	key := s.orphans[0]
+	s.orphans = s.orphans[1:]
+	return Output{Records: []schema.ShareRecord{{Key: key}}, After: -1}
+}
+
+// DeleteOrphans schedules the deletion of the state of deleted topics (C-43). im must include the
+// election of this coordinator, and so every topic that its predecessors knew.
+func (s *States) DeleteOrphans(im *metadata.Image) {
+	s.observe(im)
+	s.orphans = slices.DeleteFunc(s.sortedKeys(), func(key schema.ShareKey) bool {
+		return s.image.TopicByID(key.Topic) != nil
+	})
+}
+
+func (s *States) observe(im *metadata.Image) {
+	if s.image == nil || im.Offset() > s.image.Offset() {
+		s.image = im
+	}
+}
+
+func (s *States) sortedKeys() []schema.ShareKey {
+	return slices.SortedFunc(maps.Keys(s.byKey), schema.ShareKey.Compare)
+}
+
+// Len returns the number of share partitions.
+func (s *States) Len() (n int) {
+	for _, v := range s.byKey {
+		if exists(v) {
+			n++
+		}
+	}
+	return n
+}
+
+// PendingDeadLetters returns the share partitions that have archiving records, in order.
+func (s *States) PendingDeadLetters() (keys []schema.ShareKey) {
+	isArchiving := func(b schema.StateBatch) bool { return b.State == schema.Archiving }
+	for key, v := range s.byKey {
+		if slices.ContainsFunc(v.State.Batches, isArchiving) || slices.ContainsFunc(v.State.Redriven, isArchiving) {
+			keys = append(keys, key)
+		}
+	}
+	slices.SortFunc(keys, schema.ShareKey.Compare)
+	return keys
+}

@@ -1,0 +1,37 @@
+package peer
+
+import (
+	"context"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+const (
+	// requestTimeout limits a request to another broker. It exceeds the time for which that broker
+	// waits for a commit.
+	requestTimeout = 10 * time.Second
+	// fencingCheckInterval is how often a slow request checks whether its broker has been fenced.
+	fencingCheckInterval = 100 * time.Millisecond
+)
+
+// RequestContext returns the context for one request to a broker. It also ends when the broker is
+// fenced, so that a silent host does not delay the retry on the next leader.
+func (b *Brokers) RequestContext(
+	parent context.Context, clock env.Clock, to ident.BrokerID,
+) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithCancel(parent)
+	deadline := clock.Now().Add(requestTimeout)
+	var check func()
+	check = func() {
+		if broker := b.Image().Broker(to); broker == nil || broker.Fenced || !clock.Now().Before(deadline) {
+			cancel()
+		}
+		if ctx.Err() == nil {
+			clock.AfterFunc(fencingCheckInterval, check)
+		}
+	}
+	first := clock.AfterFunc(fencingCheckInterval, check)
+	return ctx, func() { first.Stop(); cancel() }
+}
