@@ -86,23 +86,23 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	return replyNow(to, list)
 }
 
-// Delete deletes an empty group and its offsets. The reply is an errcode.Code.
+// Delete deletes an empty group and its offsets or delivery state. The reply is an errcode.Code, and
+// may come from a later operation.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
-		code := errcode.None
 		switch {
-		case !op.exists():
-			code = errcode.GroupIDNotFound
+		case !op.isVisible():
+			op.reply(to, errcode.GroupIDNotFound)
 		case op.membership().groupState() != Empty:
-			code = errcode.NonEmptyGroup
+			op.reply(to, errcode.NonEmptyGroup)
 		default:
 			op.out.NonAtomic = true // safe to split: the group's tombstone comes last
 			for _, tp := range op.offsets.allPartitions() {
 				op.appendRecord(&OffsetCommitRecord{ID: op.id, Partition: tp})
 			}
 			op.membership().writeTombstones(op)
+			op.replyAfterShareTasks(to, errcode.None)
 		}
-		op.reply(to, code)
 	})
 }
 
@@ -110,14 +110,22 @@ func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 type Counts struct {
 	ByState   map[State]int // classic groups
 	Consumers map[State]int // consumer groups
+	Shares    map[State]int // share groups
 	Offsets   int
 }
 
 // Count counts the groups, for metrics.
 func (gs *Groups) Count() Counts {
-	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}}
-	byType := map[groupType]map[State]int{groupTypeClassic: c.ByState, groupTypeConsumer: c.Consumers}
+	c := Counts{ByState: map[State]int{}, Consumers: map[State]int{}, Shares: map[State]int{}}
+	byType := map[groupType]map[State]int{
+		groupTypeClassic:  c.ByState,
+		groupTypeConsumer: c.Consumers,
+		groupTypeShare:    c.Shares,
+	}
 	for _, g := range gs.byID { // order does not matter: they are counted
+		if !g.isVisible() {
+			continue
+		}
 		m := g.membership()
 		byType[m.groupType()][m.groupState()]++
 		c.Offsets += len(g.offsets.byPartition)

@@ -83,7 +83,7 @@ func (c *classicGroup) snapshot() membership {
 	return &copied
 }
 
-func (c *classicGroup) isPersisted() bool { return c.persisted }
+func (c *classicGroup) expiresWhenUnused() bool { return c.persisted }
 
 // exists reports whether the group has a record, members or pending member IDs.
 func (c *classicGroup) exists() bool {

@@ -64,7 +64,7 @@ func (c *consumerGroup) groupType() groupType { return groupTypeConsumer }
 
 func (c *consumerGroup) memberProtocolType() string { return consumerProtocolType }
 
-func (c *consumerGroup) isPersisted() bool { return true }
+func (c *consumerGroup) expiresWhenUnused() bool { return true }
 
 func (c *consumerGroup) writeTombstones(op *groupOp) { op.consumerOp().deleteGroup() }
 
@@ -84,6 +84,9 @@ func (c *consumerGroup) staticMember(id *string) *consumer {
 // replayConsumerRecord applies r, creating or deleting the consumer group as necessary.
 func (g *group) replayConsumerRecord(r *ConsumerGroupRecord) {
 	c := g.consumerGroup()
+	if c == nil && r.Value == nil {
+		return // compaction has removed the records that the tombstone deletes
+	}
 	if c == nil {
 		c = newConsumerGroup()
 		g.heartbeatGroup = c

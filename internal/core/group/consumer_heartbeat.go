@@ -79,6 +79,8 @@ func (op *consumerOp) ensureConsumerGroup(joins bool) *rejection {
 	switch {
 	case op.hasConsumerRecords():
 		return nil
+	case op.shareGroup() != nil:
+		return rejectf(errcode.GroupIDNotFound, "group %s is a share group, not a consumer group", op.id)
 	case !joins:
 		return rejectf(errcode.GroupIDNotFound, "consumer group %s not found", op.id)
 	case len(op.classicGroup.members) > 0:

@@ -48,6 +48,13 @@
 // discarding its records. Groups can be converted between the two protocols while in use
 // (consumer_convert.go).
 //
+// # Share groups
+//
+// A share group (shareGroup, KIP-932) has the epochs of a consumer group. Its members share
+// partitions, so each receives its target assignment at once. The group has no committed offsets.
+// Instead the share coordinator holds delivery state for each partition, which the group initializes
+// before it assigns the partition, and resets or deletes for an administrator (share_tasks.go).
+//
 // # Offsets
 //
 // Committed offsets belong to the group regardless of its protocol. Transactional offset commits

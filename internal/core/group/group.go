@@ -40,6 +40,9 @@ type group struct {
 	offsets offsets
 	sweepAt time.Time // when to delete expired offsets; zero if not scheduled
 
+	sharePartitions sharePartitions // empty unless the ID is or was that of a share group
+	shareTasks      shareTasks
+
 	rebalance *activeRebalance // journal entry of the rebalance in progress, or nil
 
 	timer rsm.QueueEntry
@@ -50,8 +53,11 @@ func newGroup(id string) *group {
 }
 
 // exists reports whether the group has any state, including the deadlines that a rejected request
-// has left.
-func (g *group) exists() bool { return g.isVisible() || !g.deadlines.isEmpty() }
+// has left, and the delivery state of a deleted share group.
+func (g *group) exists() bool {
+	hasShareState := !g.sharePartitions.isEmpty() || g.shareTasks.isActive()
+	return g.isVisible() || !g.deadlines.isEmpty() || hasShareState
+}
 
 // isVisible reports whether clients can see the group: it has a record, members, pending member IDs
 // or offsets.
@@ -75,6 +81,7 @@ func (g *group) Due() (at time.Time, ok bool) {
 	}
 	consider(g.deadlines.earliest)
 	consider(g.sweepAt)
+	g.shareTasks.forEachDeadline(consider)
 	return at, ok
 }
 

@@ -95,6 +95,9 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 	case *ConsumerGroupRecord:
 		gs.saveMembership(at, g)
 		g.replayConsumerRecord(r)
+	case *ShareGroupRecord:
+		gs.saveMembership(at, g)
+		g.replayShareRecord(r)
 	case *OffsetCommitRecord:
 		before := g.view()
 		switch {
@@ -119,7 +122,9 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 func (gs *Groups) Loaded(now time.Time) {
 	gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 	for _, g := range gs.sorted() {
-		gs.newOp(g, now).restartDeadlines()
+		op := gs.newOp(g, now)
+		op.restartDeadlines()
+		op.restartShareTasks()
 		gs.timers.Schedule(g)
 	}
 }
@@ -142,7 +147,7 @@ func (gs *Groups) Tick(now time.Time) Output {
 		gs.nextExpiryCheck = now.Add(gs.cfg.OffsetRetentionCheck)
 		for _, g := range gs.sorted() {
 			at, ok := g.earliestExpiry(gs.cfg.OffsetRetention)
-			if (ok && !now.Before(at)) || g.offsets.hasDeletedTopic(gs.cluster) {
+			if (ok && !now.Before(at)) || g.hasDeletedTopic(gs.cluster) {
 				g.sweepAt = now
 				gs.timers.Schedule(g)
 			}
@@ -151,12 +156,13 @@ func (gs *Groups) Tick(now time.Time) Output {
 	return Output{After: noOffset}
 }
 
-// runOp runs fn on g. It then updates the rebalance journal, and registers and reschedules the
-// group, or removes it if it has no state left.
+// runOp runs fn on g. It then starts a share task that is due, updates the rebalance journal, and
+// registers and reschedules the group, or removes it if it has no state left.
 func (gs *Groups) runOp(g *group, now time.Time, fn func(*groupOp)) Output {
 	op := gs.newOp(g, now)
 	g.membershipSaved = false
 	fn(op)
+	op.advanceShareTasks()
 	op.updateConsumerJournal()
 	if g.exists() {
 		gs.byID[g.id] = g
@@ -212,6 +218,8 @@ type groupOp struct {
 	// out, by member ID.
 	updated *consumerGroup
 	expired map[string]memberExpiry
+	// updatedPartitions replaces group.sharePartitions, or is nil if this operation has not changed them.
+	updatedPartitions *sharePartitions
 }
 
 // handleTimeouts processes all of the group's deadlines that have passed.
@@ -221,6 +229,7 @@ func (op *groupOp) handleTimeouts() {
 	if !op.sweepAt.IsZero() && !op.now.Before(op.sweepAt) {
 		op.sweepAt = time.Time{}
 		op.deleteExpiredOffsets()
+		op.dropDeletedShareTopics()
 	}
 }
 

@@ -74,7 +74,7 @@ type joinOp struct {
 }
 
 func (j *joinOp) run(idSuffix string) errcode.Code {
-	if j.req.MemberID != "" && !j.group.exists() {
+	if j.req.MemberID != "" && !j.isVisible() {
 		return errcode.UnknownMemberID
 	}
 	if !j.hasRoom() {

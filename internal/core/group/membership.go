@@ -15,6 +15,7 @@ type groupType string
 const (
 	groupTypeClassic  groupType = "classic"
 	groupTypeConsumer groupType = "consumer"
+	groupTypeShare    groupType = "share"
 )
 
 // membership is the part of a group that depends on its type. Every type implements it. Listing,
@@ -24,8 +25,9 @@ type membership interface {
 	groupState() State
 	// memberProtocolType returns the protocol type of the members, such as "consumer" or "connect".
 	memberProtocolType() string
-	// isPersisted reports whether the log has a record of the group itself.
-	isPersisted() bool
+	// expiresWhenUnused reports whether the log has a record of the group itself that is deleted once
+	// the group has neither members nor offsets.
+	expiresWhenUnused() bool
 	// snapshot returns a copy for reading, which later records and operations do not change.
 	snapshot() membership
 
@@ -82,9 +84,13 @@ func (g *group) membership() membership {
 	return &g.classicGroup
 }
 
-// classicProtocol returns the handler of the group's classic requests. It panics if the group's
-// type has none, so the classic requests for such a type must be rejected first.
-func (g *group) classicProtocol() classicProtocol { return g.membership().(classicProtocol) }
+// classicProtocol returns the handler of the group's classic requests.
+func (g *group) classicProtocol() classicProtocol {
+	if handler, ok := g.membership().(classicProtocol); ok {
+		return handler
+	}
+	return noClassicProtocol{}
+}
 
 // consumerGroup returns the membership if the group is a consumer group, and otherwise nil.
 func (g *group) consumerGroup() *consumerGroup {

@@ -185,7 +185,7 @@ func (c *classicGroup) validateCommit(op *groupOp, commit *Commit) errcode.Code 
 }
 
 func (op classicOp) checkCommit(c *Commit) errcode.Code {
-	if !op.group.exists() {
+	if !op.isVisible() {
 		switch {
 		case c.Generation < 0:
 			return errcode.None // creates a group that only stores offsets
@@ -303,7 +303,7 @@ func (gs *Groups) DeleteOffsets(now time.Time, to rsm.Ticket, id string, partiti
 		subscribed, all := op.membership().subscribedTopics()
 		protocol := op.membership().memberProtocolType()
 		switch {
-		case !op.exists():
+		case !op.isVisible() || op.shareGroup() != nil:
 			op.reply(to, DeleteOffsetsResult{Code: errcode.GroupIDNotFound})
 			return
 		case op.membership().groupState() == Empty:
@@ -383,16 +383,16 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// isPersistedAndEmpty reports whether the group has a metadata record but no members.
-func (g *group) isPersistedAndEmpty() bool {
+// expiresWithLastOffset reports whether the group is empty and is deleted once it has no offsets.
+func (g *group) expiresWithLastOffset() bool {
 	m := g.membership()
-	return m.groupState() == Empty && m.isPersisted()
+	return m.groupState() == Empty && m.expiresWhenUnused()
 }
 
 // earliestExpiry returns the first time at which an offset, or the empty group itself, can be
 // deleted.
 func (g *group) earliestExpiry(retention time.Duration) (first time.Time, ok bool) {
-	if !g.offsets.hasAny() && g.isPersistedAndEmpty() {
+	if !g.offsets.hasAny() && g.expiresWithLastOffset() {
 		return g.emptySince, true
 	}
 	expires := g.expiryFunc(retention)
@@ -419,7 +419,7 @@ func (op *groupOp) deleteExpiredOffsets() {
 			remaining--
 		}
 	}
-	if remaining == 0 && op.isPersistedAndEmpty() && len(op.classicGroup.pendingMembers) == 0 {
+	if remaining == 0 && op.expiresWithLastOffset() && len(op.classicGroup.pendingMembers) == 0 {
 		op.membership().writeTombstones(op)
 	}
 }

@@ -13,7 +13,7 @@ import (
 )
 
 // Record is a record of __consumer_offsets: a *GroupMetadataRecord, *ConsumerGroupRecord,
-// *OffsetCommitRecord or *TxnMarker.
+// *ShareGroupRecord, *OffsetCommitRecord or *TxnMarker.
 type Record interface {
 	// Group returns the ID of the group that the record belongs to.
 	Group() string
@@ -34,6 +34,15 @@ type ConsumerGroupRecord struct {
 	Kind  schema.GroupKind
 	Name  string
 	Value schema.GroupValue
+}
+
+// ShareGroupRecord holds one part of a share group's state, selected by Kind. Member is the member
+// ID, for kinds that have one. A nil Value is a tombstone.
+type ShareGroupRecord struct {
+	ID     string
+	Kind   schema.GroupKind
+	Member string
+	Value  schema.GroupValue
 }
 
 // OffsetCommitRecord holds a group's committed offset for one partition. A nil Value is a
@@ -74,6 +83,9 @@ func (r *GroupMetadataRecord) Group() string { return r.ID }
 
 // Group implements Record.
 func (r *ConsumerGroupRecord) Group() string { return r.ID }
+
+// Group implements Record.
+func (r *ShareGroupRecord) Group() string { return r.ID }
 
 // Group implements Record.
 func (c *OffsetCommitRecord) Group() string { return c.ID }
@@ -130,6 +142,19 @@ func (r *ConsumerGroupRecord) AppendValue(dst []byte) []byte {
 }
 
 // AppendKey implements rsm.Record.
+func (r *ShareGroupRecord) AppendKey(dst []byte) []byte {
+	return schema.AppendGroupKey(dst, r.Kind, r.ID, r.Member)
+}
+
+// AppendValue implements rsm.Record.
+func (r *ShareGroupRecord) AppendValue(dst []byte) []byte {
+	if r.Value == nil {
+		return dst
+	}
+	return schema.AppendGroupValue(dst, r.Value)
+}
+
+// AppendKey implements rsm.Record.
 func (c *OffsetCommitRecord) AppendKey(dst []byte) []byte {
 	k := kmsg.OffsetCommitKey{
 		Version:   offsetKeyVersion,
@@ -163,23 +188,27 @@ func Decode(key, value []byte) (r Record, known bool, err error) {
 	case groupKeyVersion:
 		r, err = decodeGroupMetadata(key, value)
 	default:
-		return decodeConsumerGroupRecord(key, value)
+		return decodeHeartbeatGroupRecord(key, value)
 	}
 	return r, err == nil, err
 }
 
-func decodeConsumerGroupRecord(key, value []byte) (Record, bool, error) {
+func decodeHeartbeatGroupRecord(key, value []byte) (Record, bool, error) {
 	kind, group, name, known, err := schema.DecodeGroupKey(key)
 	if err != nil || !known {
 		return nil, false, err
 	}
-	r := &ConsumerGroupRecord{ID: group, Kind: kind, Name: name}
+	var v schema.GroupValue
 	if value != nil {
-		if r.Value, err = schema.DecodeGroupValue(kind, value); err != nil {
+		v, err = schema.DecodeGroupValue(kind, value)
+		if err != nil {
 			return nil, false, fmt.Errorf("group %q, %q: %w", group, name, err)
 		}
 	}
-	return r, true, nil
+	if kind.IsShare() {
+		return &ShareGroupRecord{ID: group, Kind: kind, Member: name, Value: v}, true, nil
+	}
+	return &ConsumerGroupRecord{ID: group, Kind: kind, Name: name, Value: v}, true, nil
 }
 
 func decodeOffsetCommit(key, value []byte) (Record, error) {

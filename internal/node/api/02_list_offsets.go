@@ -82,7 +82,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 		out := kmsg.NewListOffsetsResponseTopic()
 		out.Topic = t.Topic
 		out.Partitions = make([]kmsg.ListOffsetsResponseTopicPartition, len(t.Partitions))
-		authorized := h.authorizeTopic(c, access.Describe, t.Topic)
+		authorized := c.Internal() || h.authorizeTopic(c, access.Describe, t.Topic)
 		for i, rp := range t.Partitions {
 			lookup := offsetLookup{
 				handlers: h,

@@ -110,6 +110,23 @@ var requiredPermissions = map[wire.Key]struct {
 		r.Groups = []string{"g"}
 		return r
 	}, groupAction(access.Describe)},
+	wire.ShareGroupHeartbeat: {func() kmsg.Request {
+		return &kmsg.ShareGroupHeartbeatRequest{GroupID: "g", MemberID: "m", SubscribedTopicNames: []string{"t"}}
+	}, groupAction(access.Read)},
+	wire.ShareGroupDescribe: {func() kmsg.Request {
+		return &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{"g"}}
+	}, groupAction(access.Describe)},
+	wire.DescribeShareGroupOffsets: {func() kmsg.Request {
+		r := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+		r.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "g"}}
+		return r
+	}, groupAction(access.Describe)},
+	wire.AlterShareGroupOffsets: {func() kmsg.Request {
+		return &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g"}
+	}, groupAction(access.Read)},
+	wire.DeleteShareGroupOffsets: {func() kmsg.Request {
+		return &kmsg.DeleteShareGroupOffsetsRequest{GroupID: "g"}
+	}, groupAction(access.Delete)},
 	wire.SaslHandshake: {request: func() kmsg.Request { return kmsg.NewPtrSASLHandshakeRequest() }},
 	wire.ApiVersions: {request: func() kmsg.Request {
 		r := kmsg.NewPtrApiVersionsRequest()

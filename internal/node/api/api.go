@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/node/quota"
 	"github.com/moldau/moldau/internal/node/regex"
@@ -101,6 +102,7 @@ type Options struct {
 	Logger       *slog.Logger
 	Config       Config
 	Metadata     Metadata
+	Brokers      *peer.Brokers
 	Partitions   *partition.Table
 	Groups       *GroupCoordinator
 	Transactions *transactions.Coordinator
@@ -149,7 +151,7 @@ type Handlers struct {
 	sessions     *fetchsession.Cache
 	reads        logreader.Broker
 
-	internalTopicWarnings warningLimiter
+	internalTopicWarnings, shareTaskWarnings warningLimiter
 
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver

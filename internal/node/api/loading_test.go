@@ -24,7 +24,9 @@ func TestErrorCodesWhileCoordinatorsLoad(t *testing.T) {
 			wire.OffsetCommit, wire.OffsetFetch, wire.JoinGroup, wire.Heartbeat, wire.LeaveGroup, wire.SyncGroup,
 			wire.DescribeGroups, wire.ListGroups, wire.DeleteGroups, wire.OffsetDelete, wire.ConsumerGroupHeartbeat,
 			wire.ConsumerGroupDescribe, wire.InitProducerID, wire.AddPartitionsToTxn, wire.AddOffsetsToTxn, wire.EndTxn,
-			wire.TxnOffsetCommit, wire.DescribeTransactions, wire.ListTransactions,
+			wire.TxnOffsetCommit, wire.DescribeTransactions, wire.ListTransactions, wire.ShareGroupHeartbeat,
+			wire.ShareGroupDescribe, wire.DescribeShareGroupOffsets, wire.AlterShareGroupOffsets,
+			wire.DeleteShareGroupOffsets,
 		}
 		for _, key := range keys {
 			req := requiredPermissions[key].request()

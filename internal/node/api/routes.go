@@ -444,6 +444,20 @@ var routes = [...]Route{
 		handle:     syncHandler(describeTopicPartitions),
 	},
 	{
+		Key:        wire.ShareGroupHeartbeat,
+		Advertised: wire.Range{Min: 1, Max: 1},
+		ServedFrom: 1,
+		On:         onBroker,
+		handle:     asyncHandler(shareGroupHeartbeat),
+	},
+	{
+		Key:        wire.ShareGroupDescribe,
+		Advertised: wire.Range{Min: 1, Max: 1},
+		ServedFrom: 1,
+		On:         onBroker,
+		handle:     asyncHandler(shareGroupDescribe),
+	},
+	{
 		Key:        wire.AddRaftVoter,
 		Advertised: wire.Range{Min: 0, Max: 1},
 		On:         onBoth,
@@ -454,6 +468,24 @@ var routes = [...]Route{
 		Advertised: wire.Range{Min: 0, Max: 0},
 		On:         onBoth,
 		handle:     asyncHandler(removeRaftVoter),
+	},
+	{
+		Key:        wire.DescribeShareGroupOffsets,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(describeShareGroupOffsets),
+	},
+	{
+		Key:        wire.AlterShareGroupOffsets,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(alterShareGroupOffsets),
+	},
+	{
+		Key:        wire.DeleteShareGroupOffsets,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(deleteShareGroupOffsets),
 	},
 }
 

@@ -420,6 +420,7 @@ func (b *Broker) createComponents(context.Context) error {
 		Logger:           b.logger,
 		Metadata:         b.cluster,
 		Partitions:       b.partitions,
+		Brokers:          b.brokers,
 		Groups:           b.groups,
 		Transactions:     b.transactions,
 		TxnCluster:       b.txnCluster,

@@ -21,8 +21,9 @@ type groupMetrics struct{ b *Broker }
 type groupSnapshot struct {
 	classic     map[group.State]int
 	consumer    map[group.State]int // groups with the protocol of KIP-848
-	offsets     int                 // committed
-	positions   []group.Position    // in any order
+	share       map[group.State]int
+	offsets     int              // committed
+	positions   []group.Position // in any order
 	coordinator rsm.Stats
 	rebalances  rebalanceTotals
 
@@ -33,7 +34,11 @@ type groupSnapshot struct {
 func (m groupMetrics) WriteBlockingMetrics(w *metric.Writer) { m.collect().write(w) }
 
 func (m groupMetrics) collect() groupSnapshot {
-	g := groupSnapshot{classic: make(map[group.State]int), consumer: make(map[group.State]int)}
+	g := groupSnapshot{
+		classic:  make(map[group.State]int),
+		consumer: make(map[group.State]int),
+		share:    make(map[group.State]int),
+	}
 	g.coordinator = m.b.groups.Stats()
 	m.b.groups.Each(func(_ int32, machine *group.Groups) {
 		c := machine.Count()
@@ -42,6 +47,9 @@ func (m groupMetrics) collect() groupSnapshot {
 		}
 		for state, n := range c.Consumers {
 			g.consumer[state] += n
+		}
+		for state, n := range c.Shares {
+			g.share[state] += n
 		}
 		g.offsets += c.Offsets
 		g.positions = machine.AppendPositions(g.positions)
@@ -52,16 +60,11 @@ func (m groupMetrics) collect() groupSnapshot {
 }
 
 func (g groupSnapshot) write(w *metric.Writer) {
-	total := 0
-	for _, n := range g.classic {
-		total += n
-	}
-	classic := total
-	for _, n := range g.consumer {
-		total += n
-	}
+	classic := countGroups(g.classic)
+	consumer := countGroups(g.consumer)
+	share := countGroups(g.share)
 	const prefix = "kafka_coordinator_group_groupmetadatamanager_"
-	w.IntGauge(prefix+"numgroups", "Groups that this broker coordinates", total)
+	w.IntGauge(prefix+"numgroups", "Groups that this broker coordinates", classic+consumer+share)
 	w.IntGauge(prefix+"numoffsets", "Committed offsets stored for the groups that this broker coordinates", g.offsets)
 	w.IntGauge("moldau_group_regex_resolutions_pending",
 		"Regex subscriptions that are being resolved in the background, running or waiting", g.pendingRegexes)
@@ -77,14 +80,26 @@ func (g groupSnapshot) write(w *metric.Writer) {
 	}
 	const counts = "kafka_server_group_coordinator_metrics_"
 	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", classic, "protocol", "classic")
-	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", total-classic, "protocol", "consumer")
+	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", consumer, "protocol", "consumer")
+	w.IntGauge(counts+"group_count", "Groups by rebalance protocol", share, "protocol", "share")
 	for _, state := range [...]group.State{group.Empty, group.Assigning, group.Reconciling, group.Stable, group.Dead} {
 		w.IntGauge(counts+"consumer_group_count", "Consumer groups (KIP-848) by state", g.consumer[state],
+			"state", strings.ToLower(string(state)))
+	}
+	for _, state := range [...]group.State{group.Empty, group.Stable, group.Dead} {
+		w.IntGauge(counts+"share_group_count", "Share groups by state", g.share[state],
 			"state", strings.ToLower(string(state)))
 	}
 	coordinator.WriteStats(w, "group", counts+"num_partitions", ident.OffsetsTopic, g.coordinator)
 	g.rebalances.write(w)
 	writeCommittedOffsets(w, g.positions)
+}
+
+func countGroups(byState map[group.State]int) (total int) {
+	for _, n := range byState {
+		total += n
+	}
+	return total
 }
 
 // writeCommittedOffsets writes one side of consumer lag, with the name that kafka_exporter uses. A

@@ -27,12 +27,14 @@ func (b *Broker) newGroupCoordinator() *api.GroupCoordinator {
 		ResetTimeouts: (*group.Groups).Loaded,
 		Codec:         record.Codec(b.config.Groups.OffsetsCodec),
 		Prepare:       b.prepareGroups,
-		Effect: func(_ int32, _ ident.LeaderEpoch, effect any) {
+		Effect: func(index int32, epoch ident.LeaderEpoch, effect any) {
 			switch e := effect.(type) {
 			case group.Rebalance:
 				b.journal.add(e)
 			case *group.StaleRegex:
 				b.api.Regexes.Resolve(e)
+			case *group.ShareTask:
+				b.api.RunShareTask(index, epoch, e)
 			}
 		},
 	}, coordinator.Options{Env: b.env, Logger: b.logger, Loops: int(b.config.Groups.Loops)})

@@ -31,11 +31,15 @@ const (
 // hasName reports whether keys of this kind contain a member ID or a regular expression after the
 // group ID.
 func (k GroupKind) hasName() bool {
-	return k == ConsumerMemberKind || k == TargetAssignmentKind || k == CurrentAssignmentKind ||
-		k == RegularExpressionKind
+	switch k {
+	case ConsumerMemberKind, TargetAssignmentKind, CurrentAssignmentKind, RegularExpressionKind,
+		ShareMemberKind, ShareTargetKind, ShareAssignmentKind:
+		return true
+	}
+	return false
 }
 
-// GroupValue is the value of a consumer group record: a pointer to one of the structs below.
+// GroupValue is the value of a record of a consumer group or share group: a pointer to a struct.
 type GroupValue interface {
 	// Kind returns the record's type.
 	Kind() GroupKind
@@ -60,7 +64,7 @@ func newGroupValue(kind GroupKind) GroupValue {
 	case RegularExpressionKind:
 		return new(RegularExpression)
 	}
-	return nil
+	return newShareGroupValue(kind)
 }
 
 // AppendGroupKey appends a record key to dst. name is the member ID or regular expression, and is
@@ -80,7 +84,7 @@ func appendString16(dst []byte, s string) []byte {
 }
 
 // DecodeGroupKey decodes a record key. known is false, without an error, if it is not the key of a
-// consumer group record.
+// record of a consumer group or share group.
 func DecodeGroupKey(key []byte) (kind GroupKind, group, name string, known bool, err error) {
 	c := codec{buf: key}
 	c.int16((*int16)(&kind))
@@ -246,12 +250,16 @@ type TopicPartitions struct {
 func (*TargetAssignment) Kind() GroupKind { return TargetAssignmentKind }
 
 func (a *TargetAssignment) fields(c *codec) {
-	array(c, &a.Topics, partitionsSizeMin, func(t *TopicPartitions) {
+	c.topicPartitions(&a.Topics)
+	c.tags()
+}
+
+func (c *codec) topicPartitions(v *[]TopicPartitions) {
+	array(c, v, partitionsSizeMin, func(t *TopicPartitions) {
 		c.uuid(&t.Topic)
 		array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
 		c.tags()
 	})
-	c.tags()
 }
 
 // The states of a CurrentAssignment.

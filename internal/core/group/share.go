@@ -1,0 +1,176 @@
+package group
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/assignor"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// shareProtocolType is the protocol type that ListGroups reports for a share group.
+const shareProtocolType = "share"
+
+// shareGroup is the persistent membership of a share group (KIP-932). As in a consumerGroup, each
+// record sets an independent part of it.
+type shareGroup struct{ heartbeatState[*shareMember] }
+
+// shareMember is a member of a share group. It is immutable: replaying a record replaces it with a
+// modified copy.
+type shareMember struct {
+	id string
+	*schema.ShareMember
+	memberProgress
+	target, assigned assignor.Assignment // nil without a record
+}
+
+var _ heartbeatMembership = (*shareGroup)(nil)
+
+func newShareGroup() *shareGroup { return &shareGroup{newHeartbeatState[*shareMember]()} }
+
+// shareGroup returns the membership if the group is a share group, and otherwise nil.
+func (g *group) shareGroup() *shareGroup {
+	s, _ := g.heartbeatGroup.(*shareGroup)
+	return s
+}
+
+func (s *shareGroup) clone() *shareGroup { return &shareGroup{s.heartbeatState.clone()} }
+
+func (s *shareGroup) snapshot() membership { return s.clone() }
+
+func (s *shareGroup) groupType() groupType { return groupTypeShare }
+
+// groupState returns Empty or Stable. A share group has no other states, because its members never
+// wait for each other.
+func (s *shareGroup) groupState() State {
+	if len(s.members) == 0 {
+		return Empty
+	}
+	return Stable
+}
+
+func (s *shareGroup) memberProtocolType() string { return shareProtocolType }
+
+// expiresWhenUnused returns false: a queue keeps its position however long it has no consumer.
+func (s *shareGroup) expiresWhenUnused() bool { return false }
+
+func (s *shareGroup) subscribedTopics() (topics []string, all bool) {
+	names := map[string]bool{}
+	for _, m := range s.members { // order does not matter: the names are sorted below
+		for _, name := range m.Topics {
+			names[name] = true
+		}
+	}
+	return slices.Sorted(maps.Keys(names)), true
+}
+
+// A share group has no committed offsets, and rejects the requests for them (G-12).
+
+func (s *shareGroup) topicUsage(time.Time) func(topic string) (since time.Time, unused bool) {
+	return func(string) (time.Time, bool) { return time.Time{}, true }
+}
+
+func (s *shareGroup) validateCommit(*groupOp, *Commit) errcode.Code { return errcode.GroupIDNotFound }
+
+func (s *shareGroup) validateFetch(*Fetch) errcode.Code { return errcode.GroupIDNotFound }
+
+func (s *shareGroup) writeTombstones(op *groupOp) { op.shareOp().deleteGroup() }
+
+func (s *shareGroup) sessionTimeout(op *groupOp, _ string) time.Duration {
+	return op.configOf(config.ShareGroup).SessionTimeout
+}
+
+// restartDeadlines also drops the members that have assignment records but no member record.
+func (s *shareGroup) restartDeadlines(op *groupOp) {
+	maps.DeleteFunc(s.members, func(_ string, m *shareMember) bool { return m.ShareMember == nil })
+	for id := range s.members { // order does not matter: members are independent
+		op.deadlines.update(id, func(d *memberDeadlines) { d.session = op.now.Add(s.sessionTimeout(op, id)) })
+	}
+}
+
+func (s *shareGroup) removeExpired(op *groupOp, ids []string) { op.shareOp().removeMembers(ids) }
+
+// replayShareRecord applies r, creating or deleting the share group as necessary.
+func (g *group) replayShareRecord(r *ShareGroupRecord) {
+	if r.Kind == schema.SharePartitionsKind {
+		value, _ := r.Value.(*schema.SharePartitions)
+		g.sharePartitions = sharePartitionsOf(value)
+		return
+	}
+	s := g.shareGroup()
+	if s == nil && r.Value == nil {
+		return // compaction has removed the records that the tombstone deletes
+	}
+	if s == nil {
+		s = newShareGroup()
+		g.heartbeatGroup = s
+	}
+	if r.Kind == schema.ShareMemberKind && r.Value == nil {
+		g.deadlines.remove(r.Member)
+	}
+	s.replay(r)
+	if !s.hasRecords() {
+		g.heartbeatGroup = nil
+	}
+}
+
+func (s *shareGroup) replay(r *ShareGroupRecord) {
+	switch v := r.Value.(type) {
+	case nil:
+		s.replayTombstone(r)
+	case *schema.ShareGroup:
+		s.persisted = true
+		s.epoch = v.Epoch
+		s.topicsHash = v.TopicsHash
+	case *schema.ShareTargetEpoch:
+		s.target = v.TargetEpoch
+	case *schema.ShareMember:
+		s.updateMember(r.Member, func(m *shareMember) { m.ShareMember = v })
+	case *schema.ShareTarget:
+		s.updateMember(r.Member, func(m *shareMember) { m.target = assignmentOf(&v.TargetAssignment) })
+	case *schema.ShareAssignment:
+		s.updateMember(r.Member, func(m *shareMember) {
+			m.epoch = v.Epoch
+			m.previousEpoch = v.Previous
+			m.assigned = assignmentOf(&schema.TargetAssignment{Topics: v.Assigned})
+		})
+	}
+}
+
+func (s *shareGroup) replayTombstone(r *ShareGroupRecord) {
+	switch r.Kind {
+	case schema.ShareGroupKind:
+		s.persisted = false
+		s.epoch = initialGroupEpoch
+		s.topicsHash = 0
+	case schema.ShareTargetEpochKind:
+		s.target = schema.TargetEpoch{}
+	case schema.ShareMemberKind:
+		s.updateMember(r.Member, func(m *shareMember) { m.ShareMember = nil })
+	case schema.ShareTargetKind:
+		s.updateMember(r.Member, func(m *shareMember) { m.target = nil })
+	case schema.ShareAssignmentKind:
+		s.updateMember(r.Member, func(m *shareMember) {
+			m.memberProgress = memberProgress{}
+			m.assigned = nil
+		})
+	}
+}
+
+// updateMember replaces a member with a copy modified by fn. The member is deleted once all three
+// of its records have been tombstoned.
+func (s *shareGroup) updateMember(id string, fn func(*shareMember)) {
+	next := shareMember{id: id}
+	if m := s.members[id]; m != nil {
+		next = *m
+	}
+	fn(&next)
+	if next.ShareMember == nil && next.target == nil && next.assigned == nil {
+		delete(s.members, id)
+		return
+	}
+	s.members[id] = &next
+}

@@ -1,0 +1,216 @@
+package group
+
+import (
+	"maps"
+	"reflect"
+	"slices"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// sharePartitions lists the partitions for which a share group has delivery state, and the changes of
+// that state which the share coordinator has yet to confirm. It is stored in one record, which
+// outlives a deleted group until the state is deleted too. The zero value is empty.
+type sharePartitions struct {
+	topics map[ident.TopicID]*sharedTopic
+	// deleting holds the names of the topics whose state is being deleted. Such a topic can be in
+	// topics again, and its partitions are then initialized after the deletion.
+	deleting map[ident.TopicID]string
+}
+
+// sharedTopic holds a share group's partitions of one topic. No partition is in both maps.
+type sharedTopic struct {
+	name string
+	// originalPartitions is the number of partitions that existed before the group first used the topic.
+	originalPartitions int32
+	initializing       map[int32]schema.ShareStart
+	initialized        map[int32]bool
+}
+
+// currentSharePartitions returns the group's share partitions, including the changes of this
+// operation. The result must not be modified.
+func (op *groupOp) currentSharePartitions() *sharePartitions {
+	if op.updatedPartitions != nil {
+		return op.updatedPartitions
+	}
+	return &op.sharePartitions
+}
+
+// changeSharePartitions applies change to a copy of the group's share partitions, and writes their
+// record if it differs.
+func (op *groupOp) changeSharePartitions(change func(*sharePartitions)) {
+	before := op.currentSharePartitions().toRecord()
+	next := sharePartitionsOf(before)
+	change(&next)
+	after := next.toRecord()
+	if reflect.DeepEqual(before, after) {
+		return
+	}
+	r := &ShareGroupRecord{ID: op.id, Kind: schema.SharePartitionsKind}
+	if !next.isEmpty() {
+		r.Value = after
+	}
+	op.appendRecord(r)
+	op.updatedPartitions = &next
+}
+
+func (p *sharePartitions) isEmpty() bool { return len(p.topics) == 0 && len(p.deleting) == 0 }
+
+// isChanging reports whether any state is being initialized or deleted.
+func (p *sharePartitions) isChanging() bool {
+	for _, t := range p.topics { // order does not matter: any will do
+		if len(t.initializing) > 0 {
+			return true
+		}
+	}
+	return len(p.deleting) > 0
+}
+
+func (p *sharePartitions) isDeleting(topic ident.TopicID) bool {
+	_, ok := p.deleting[topic]
+	return ok
+}
+
+// initialized returns the ascending partitions of each topic that members may fetch from.
+func (p *sharePartitions) initialized() map[ident.TopicID][]int32 {
+	byTopic := make(map[ident.TopicID][]int32, len(p.topics))
+	for id, t := range p.topics { // order does not matter: into a map
+		byTopic[id] = slices.Sorted(maps.Keys(t.initialized))
+	}
+	return byTopic
+}
+
+// topicOrNew returns the entry of a topic. If there is none, it adds one with the given number of
+// original partitions.
+func (p *sharePartitions) topicOrNew(t *metadata.Topic, originalPartitions int) *sharedTopic {
+	if p.topics[t.ID] == nil {
+		p.topics[t.ID] = newSharedTopic(t.Name, int32(originalPartitions))
+	}
+	return p.topics[t.ID]
+}
+
+// startDeletion starts to delete the state of a topic that the group has.
+func (p *sharePartitions) startDeletion(topic ident.TopicID) {
+	p.deleting[topic] = p.topics[topic].name
+	delete(p.topics, topic)
+}
+
+// hasDeletedTopic reports whether im lacks one of the topics.
+func (p *sharePartitions) hasDeletedTopic(im *metadata.Image) bool {
+	ids := slices.Concat(sortedTopics(p.topics), sortedTopics(p.deleting))
+	return slices.ContainsFunc(ids, func(id ident.TopicID) bool { return im.TopicByID(id) == nil })
+}
+
+// dropDeletedTopics forgets the topics that im lacks. The share coordinator deletes their state by
+// itself (C-43).
+func (p *sharePartitions) dropDeletedTopics(im *metadata.Image) {
+	maps.DeleteFunc(p.topics, func(id ident.TopicID, _ *sharedTopic) bool { return im.TopicByID(id) == nil })
+	maps.DeleteFunc(p.deleting, func(id ident.TopicID, _ string) bool { return im.TopicByID(id) == nil })
+}
+
+func newSharedTopic(name string, originalPartitions int32) *sharedTopic {
+	return &sharedTopic{
+		name:               name,
+		originalPartitions: originalPartitions,
+		initializing:       map[int32]schema.ShareStart{},
+		initialized:        map[int32]bool{},
+	}
+}
+
+func (t *sharedTopic) has(partition int32) bool {
+	_, isInitializing := t.initializing[partition]
+	return isInitializing || t.initialized[partition]
+}
+
+// defaultStart returns the start of a partition for which no administrator has chosen one (G-51).
+// share.auto.offset.reset applies only to the original partitions. All records of a later one were
+// produced while the group was using the topic, so none of them may be skipped.
+func (t *sharedTopic) defaultStart(partition int32) schema.ShareStart {
+	if partition < t.originalPartitions {
+		return schema.ShareStart{Offset: schema.NoStartOffset}
+	}
+	return schema.ShareStart{Offset: 0}
+}
+
+// addMissing starts to initialize those of the first count partitions that have no state.
+func (t *sharedTopic) addMissing(count int) {
+	for partition := range int32(count) {
+		if !t.has(partition) {
+			t.initializing[partition] = t.defaultStart(partition)
+		}
+	}
+}
+
+// sharePartitionsOf converts a record's value, which is nil for a tombstone. The result shares no
+// memory with v.
+func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
+	if v == nil {
+		return sharePartitions{}
+	}
+	p := sharePartitions{topics: map[ident.TopicID]*sharedTopic{}, deleting: map[ident.TopicID]string{}}
+	for _, stored := range v.Initialized {
+		t := p.restoreTopic(stored)
+		for _, partition := range stored.Partitions {
+			t.initialized[partition] = true
+		}
+	}
+	for _, stored := range v.Initializing {
+		t := p.restoreTopic(stored)
+		for i, partition := range stored.Partitions {
+			start := schema.ShareStart{Offset: schema.NoStartOffset}
+			if i < len(stored.Starts) {
+				start = stored.Starts[i]
+			}
+			t.initializing[partition] = start
+			delete(t.initialized, partition) // Kafka lists a partition twice while it is reset
+		}
+	}
+	for _, t := range v.Deleting {
+		p.deleting[t.ID] = t.Name
+	}
+	return p
+}
+
+// restoreTopic returns the entry of a stored topic, adding it if necessary. Kafka does not store the
+// number of original partitions, so all that it lists count as original.
+func (p *sharePartitions) restoreTopic(stored schema.ShareTopic) *sharedTopic {
+	t := p.topics[stored.ID]
+	if t == nil {
+		t = newSharedTopic(stored.Name, 0)
+		p.topics[stored.ID] = t
+	}
+	original := stored.OriginalPartitions
+	if original < 0 && len(stored.Partitions) > 0 {
+		original = slices.Max(stored.Partitions) + 1
+	}
+	t.originalPartitions = max(t.originalPartitions, original)
+	return t
+}
+
+func (p *sharePartitions) toRecord() *schema.SharePartitions {
+	v := &schema.SharePartitions{}
+	for _, id := range sortedTopics(p.topics) {
+		t := p.topics[id]
+		stored := schema.ShareTopic{
+			NamedTopic:         schema.NamedTopic{ID: id, Name: t.name},
+			OriginalPartitions: t.originalPartitions,
+		}
+		if len(t.initialized) > 0 {
+			stored.Partitions = slices.Sorted(maps.Keys(t.initialized))
+			v.Initialized = append(v.Initialized, stored)
+		}
+		if len(t.initializing) > 0 {
+			stored.Partitions = slices.Sorted(maps.Keys(t.initializing))
+			for _, partition := range stored.Partitions {
+				stored.Starts = append(stored.Starts, t.initializing[partition])
+			}
+			v.Initializing = append(v.Initializing, stored)
+		}
+	}
+	for _, id := range sortedTopics(p.deleting) {
+		v.Deleting = append(v.Deleting, schema.NamedTopic{ID: id, Name: p.deleting[id]})
+	}
+	return v
+}

@@ -1,0 +1,100 @@
+package api
+
+import (
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/group"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// admitShareGroup checks that share groups are enabled (C-21), that the caller may perform op on the
+// group, and that its ID is valid.
+func (h *Handlers) admitShareGroup(c *server.Call, op access.Operation, id string) group.Outcome {
+	switch {
+	case !h.image().ShareGroupsEnabled():
+		return group.Outcome{
+			Code: errcode.UnsupportedVersion,
+			Message: "share groups are disabled: the feature share.version is 0, because an operator has " +
+				"lowered it or a broker runs a release without them",
+		}
+	case !h.authorize(c, op, access.Group, id):
+		return group.Outcome{Code: errcode.GroupAuthorizationFailed}
+	case id == "":
+		return group.Outcome{Code: errcode.InvalidGroupID, Message: "the group id is empty"}
+	}
+	return group.Outcome{}
+}
+
+// writeOutcome sets the error code and the error message of a response or of one of its entries.
+func writeOutcome(o group.Outcome, code *int16, message **string) {
+	*code = int16(o.Code)
+	if o.Message != "" {
+		*message = &o.Message
+	}
+}
+
+// changeShareOffsets runs a command that replies with a group.ShareOffsetsResult. result is valid once
+// pending is complete.
+func (h *Handlers) changeShareOffsets(
+	id string, command groupCommand,
+) (pending *fanOut, result *group.ShareOffsetsResult) {
+	result = new(group.ShareOffsetsResult)
+	pending = startFanOut(1, func(_ int, done func()) func() {
+		return submitGroupCommand(h, id, coordinator.Writes, command,
+			func(r group.ShareOffsetsResult, code errcode.Code) {
+				*result = r
+				if code != errcode.None {
+					result.Code = code
+				}
+				done()
+			})
+	})
+	return pending, result
+}
+
+// RunShareTask carries out an effect of the group coordinator that leads a partition of
+// __consumer_offsets in the given epoch, and reports the results to it. It does not block.
+func (h *Handlers) RunShareTask(index int32, epoch ident.LeaderEpoch, task *group.ShareTask) {
+	results := make([]schema.ShareResult, len(task.Requests))
+	var pending atomic.Int64
+	pending.Store(int64(len(results)))
+	for i, req := range task.Requests {
+		req.Token.Epoch = epoch
+		h.ShareState.Do(req, func(r schema.ShareResult) {
+			results[i] = r
+			if pending.Add(-1) == 0 {
+				h.finishShareTask(index, task, results)
+			}
+		})
+	}
+}
+
+func (h *Handlers) finishShareTask(index int32, task *group.ShareTask, results []schema.ShareResult) {
+	codes := make([]errcode.Code, len(results))
+	for i, r := range results {
+		codes[i] = r.Code
+	}
+	failed := slices.IndexFunc(codes, func(code errcode.Code) bool { return code != errcode.None })
+	if failed >= 0 && h.shareTaskWarnings.due(task.Group, h.Env.Clock.Now()) {
+		h.Logger.Warn("could not initialize or delete the delivery state of a share group; retrying",
+			"group", task.Group, "share_partition", task.Requests[failed].Key.String(),
+			"error", codes[failed], "cause", results[failed].Message)
+	}
+	im := h.image()
+	h.Groups.Do(index, coordinator.Command[*group.Groups, group.Record]{
+		Internal: true,
+		Execute: func(g *group.Groups, now time.Time, ticket rsm.Ticket) group.Output {
+			g.OnMetadataUpdate(now, im)
+			return g.FinishShareTask(now, ticket, task, codes)
+		},
+		Done: func(any, error) {}, // the coordinator, or its successor, repeats an unfinished task
+	})
+}
