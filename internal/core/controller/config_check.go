@@ -125,6 +125,11 @@ func (a *alteration) checkGroup() *apiError {
 		return apiErrorf(errcode.InvalidConfig, "%v", err)
 	}
 	layers := a.layers(a.after)
+	if slices.Contains(a.set, config.DeadLetterTopicKey) {
+		if err := config.ResolveDeadLetters(layers).CheckName(); err != nil {
+			return apiErrorf(errcode.InvalidConfig, "%s: %v", config.DeadLetterTopicKey, err)
+		}
+	}
 	for _, name := range slices.Sorted(slices.Values(a.set)) {
 		value, err := strconv.ParseInt(strings.TrimSpace(a.after[name]), 10, 64)
 		if err != nil {

@@ -4,6 +4,7 @@ package api
 //
 // Behaviour: Replaces all dynamic configs of a resource. Configs that the request omits revert to
 // their defaults. Newer clients use IncrementalAlterConfigs.
+// Differs from Apache: A group's dead-letter configs are checked as in IncrementalAlterConfigs.
 
 import (
 	"slices"
@@ -21,6 +22,11 @@ func alterConfigs(h *Handlers, c *server.Call, req *kmsg.AlterConfigsRequest) se
 	var rejected []kmsg.AlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.AlterConfigsRequestResource) bool {
 		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
+		for _, e := range r.Configs {
+			if rejection == nil {
+				rejection = h.checkDeadLetterConfig(c, r.ResourceType, r.ResourceName, e.Name, e.Value)
+			}
+		}
 		if rejection != nil {
 			rejected = append(rejected, *rejection)
 		}

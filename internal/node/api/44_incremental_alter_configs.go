@@ -4,6 +4,8 @@ package api
 //
 // Behaviour: Applies SET, DELETE, APPEND and SUBTRACT operations to individual configs (KIP-339).
 // Each resource succeeds or fails independently.
+// Differs from Apache: The name of a group's dead-letter topic must be a valid topic name with the
+// configured prefix. Setting it, or enabling copies, needs WRITE permission on that topic.
 
 import (
 	"slices"
@@ -21,6 +23,11 @@ func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalA
 	var rejected []kmsg.IncrementalAlterConfigsResponseResource
 	req.Resources = slices.DeleteFunc(req.Resources, func(r kmsg.IncrementalAlterConfigsRequestResource) bool {
 		rejection := h.checkAlterConfig(c, r.ResourceType, r.ResourceName)
+		for _, e := range r.Configs {
+			if rejection == nil && e.Op != kmsg.IncrementalAlterConfigOpDelete {
+				rejection = h.checkDeadLetterConfig(c, r.ResourceType, r.ResourceName, e.Name, e.Value)
+			}
+		}
 		if rejection != nil {
 			rejected = append(rejected, kmsg.IncrementalAlterConfigsResponseResource(*rejection))
 		}

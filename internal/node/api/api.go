@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/deadletter"
 	"github.com/moldau/moldau/internal/node/fetchsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
 	"github.com/moldau/moldau/internal/node/logreader"
@@ -156,6 +157,8 @@ type Handlers struct {
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
 	regexLanes *regex.Lanes
+	// DeadLetters appends the dead letters of all brokers to the partitions that this one leads.
+	DeadLetters *deadletter.Appender
 }
 
 var _ server.Router = (*Handlers)(nil)
@@ -180,6 +183,12 @@ func New(opt Options) *Handlers {
 		HasLostLeadership: h.hasLostLeadership,
 		MayBeDeposed:      h.mayBeDeposed,
 	}
+	h.DeadLetters = &deadletter.Appender{
+		Clock:             opt.Env.Clock,
+		Image:             h.image,
+		Leader:            h.leaderPartition,
+		ScheduleISRUpdate: opt.ScheduleISRUpdate,
+	}
 	h.bindRoutes(routes[:])
 	return h
 }
@@ -189,6 +198,9 @@ func New(opt Options) *Handlers {
 func (h *Handlers) FetchSessions() (count, partitions int, evictions int64) {
 	return h.sessions.Stats()
 }
+
+// Reads returns what a component needs to read partitions as the handlers do.
+func (h *Handlers) Reads() *logreader.Broker { return &h.reads }
 
 func (h *Handlers) image() *metadata.Image { return h.Metadata.Image() }
 

@@ -38,6 +38,17 @@ func (h *Handlers) createInternalTopic(ctx context.Context, name string) {
 func (h *Handlers) createWithDefaults(
 	ctx context.Context, c *server.Call, names []string,
 ) (rejected []kmsg.CreateTopicsResponseTopic) {
+	var topics []kmsg.CreateTopicsRequestTopic
+	for _, name := range names {
+		topics = append(topics, h.autoTopic(name))
+	}
+	return h.createAndAwait(ctx, c, topics)
+}
+
+// createAndAwait is createWithDefaults for topics with the given settings.
+func (h *Handlers) createAndAwait(
+	ctx context.Context, c *server.Call, topics []kmsg.CreateTopicsRequestTopic,
+) (rejected []kmsg.CreateTopicsResponseTopic) {
 	if !h.ControllerClient.HasController() {
 		return nil // waiting would withhold the rest of the response, which needs no controller
 	}
@@ -46,8 +57,10 @@ func (h *Handlers) createWithDefaults(
 	defer cancel()
 	req := kmsg.NewPtrCreateTopicsRequest()
 	req.Version = wire.CreateTopics.Apache().Max
-	for _, name := range names {
-		req.Topics = append(req.Topics, h.autoTopic(name))
+	req.Topics = topics
+	var names []string
+	for _, t := range topics {
+		names = append(names, t.Topic)
 	}
 	resp := h.sendEnvelope(ctx, h.newEnvelope(c, req), req).(*kmsg.CreateTopicsResponse)
 	h.awaitLogsLoaded(names, deadline, ctx.Done())

@@ -500,6 +500,7 @@ var privateRoutes = map[wire.Key]handler{
 	wire.AccessShareState:     accessShareState,
 	wire.WakeFetch:            wakeFetch,
 	wire.VerifyLog:            verifyLog,
+	wire.WriteDeadLetters:     writeDeadLetters,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.

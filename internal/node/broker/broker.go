@@ -29,6 +29,7 @@ import (
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/node/deadletter"
 	"github.com/moldau/moldau/internal/node/fetcher"
 	"github.com/moldau/moldau/internal/node/formation"
 	"github.com/moldau/moldau/internal/node/httpserver"
@@ -146,6 +147,7 @@ type Broker struct {
 	shareCoordinator *sharestate.Coordinator
 	shareState       *sharestate.Client
 	api              *api.Handlers
+	deadLetters      *deadletter.Writer
 	reporting        status.Components // those with metrics or warnings
 
 	// Set by StartContext after the steps.
@@ -463,6 +465,7 @@ func (b *Broker) createComponents(context.Context) error {
 		},
 	})
 	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
+	b.deadLetters = b.newDeadLetterWriter()
 	b.reporting = b.reportingComponents()
 	return nil
 }
@@ -488,6 +491,7 @@ func (b *Broker) serve(context.Context) error {
 	b.onStop(b.stopCoordinators) // before the logs close, because coordinators write to them
 	b.onStop(b.fetchers.Stop)
 	b.onStop(b.stopTier)
+	b.onStop(b.deadLetters.Stop) // before the logs and the remote reader, which it uses
 	b.onStop(b.cluster.Subscribe(b.onMetadata))
 	if b.logs.Unclean() {
 		b.logger.Warn("recovering logs after an unclean shutdown or a restore; partitions are unavailable until "+

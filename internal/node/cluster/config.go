@@ -60,3 +60,9 @@ func (c Config) ShareDelivery(im *metadata.Image, id string) config.ShareDeliver
 	layers := controller.GroupConfig(im, id, controller.Env{Config: c.Static, Static: c.Properties})
 	return config.ResolveShareDelivery(layers)
 }
+
+// DeadLetters resolves the dead-letter configs of a share group.
+func (c Config) DeadLetters(im *metadata.Image, group string) config.DeadLetters {
+	env := controller.Env{Config: c.Static, Static: c.Properties}
+	return config.ResolveDeadLetters(controller.GroupConfig(im, group, env))
+}

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"time"
 
@@ -68,7 +69,8 @@ func (c *conn) frameSize() (int, error) {
 	prefix := [4]byte(c.in[c.r:])
 	limit := c.srv.opt.Limits.FrameMax
 	if c.internal.Load() {
-		limit = max(limit, internalFrameMax)
+		// The dead letter of the largest record that a client may send is larger than that record.
+		limit = int32(min(max(2*int64(limit), internalFrameMax), math.MaxInt32))
 	}
 	size, err := wire.FrameSize(prefix, limit)
 	if limit := int(c.srv.opt.Limits.LoginFrameMax); err == nil && !c.peer.Authenticated() && limit > 0 &&

@@ -15,7 +15,7 @@ var topicKeys = []keyDef{
 		"Compression level when the broker compresses batches with zstd."},
 	{"delete.retention.ms", TypeLong, "86400000", atLeast(0), clusterWide, implemented,
 		"Time for which a compacted topic keeps tombstones, in milliseconds."},
-	{"errors.deadletterqueue.group.enable", TypeBoolean, "false", anyValue, clusterWide, noEffect,
+	{"errors.deadletterqueue.group.enable", TypeBoolean, "false", anyValue, clusterWide, implemented,
 		"Whether share groups may use this topic as their dead-letter topic."},
 	{"file.delete.delay.ms", TypeLong, "60000", atLeast(0), clusterWide, implemented,
 		"Delay before the files of a deleted segment are removed, in milliseconds."},

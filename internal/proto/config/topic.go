@@ -58,6 +58,7 @@ type Topic struct {
 	UncleanLeaderElection  bool
 	LeaderThrottled        ThrottledReplicas
 	FollowerThrottled      ThrottledReplicas
+	AcceptsDeadLetters     bool // errors.deadletterqueue.group.enable
 	Tier                   Tier
 }
 
@@ -93,6 +94,7 @@ func ResolveTopic(l Layers) (Topic, error) {
 		UncleanLeaderElection:  r.boolean("unclean.leader.election.enable"),
 		LeaderThrottled:        ThrottledReplicas(r.get("leader.replication.throttled.replicas")),
 		FollowerThrottled:      ThrottledReplicas(r.get("follower.replication.throttled.replicas")),
+		AcceptsDeadLetters:     r.boolean(DeadLetterEnableKey),
 	}
 	if r.get("message.timestamp.type") == "LogAppendTime" {
 		t.TimestampType = LogAppendTime

@@ -56,12 +56,17 @@ func (b *Builder) Add(r Record) {
 	b.records = appendNullable(b.records, r.Key)
 	b.records = appendNullable(b.records, r.Value)
 	b.records = appendVarint(b.records, int64(len(r.Headers)))
-	for _, h := range r.Headers {
-		b.records = appendVarint(b.records, int64(len(h.Key)))
-		b.records = append(b.records, h.Key...)
-		b.records = appendNullable(b.records, h.Value)
-	}
+	b.records = appendHeaders(b.records, r.Headers)
 	b.count++
+}
+
+func appendHeaders(b []byte, headers []moldau.Header) []byte {
+	for _, h := range headers {
+		b = appendVarint(b, int64(len(h.Key)))
+		b = append(b, h.Key...)
+		b = appendNullable(b, h.Value)
+	}
+	return b
 }
 
 // bodyLen returns the encoded size of r without its length field.

@@ -144,7 +144,12 @@ func (s *stream) skim(raw *rawRecord) error {
 		raw.value = []byte{}
 		s.copyTo(io.Discard, n)
 	}
-	headers := s.varint()
+	s.skipHeaders(s.varint())
+	return s.err
+}
+
+// skipHeaders validates the given number of headers, with which the current record must end.
+func (s *stream) skipHeaders(headers int32) {
 	if headers < 0 {
 		s.fail(errHeader)
 	}
@@ -159,7 +164,6 @@ func (s *stream) skim(raw *rawRecord) error {
 	if s.left > 0 {
 		s.fail(errLeftOver)
 	}
-	return s.err
 }
 
 // recordHead holds the fields of a record that precede its key.

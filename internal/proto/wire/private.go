@@ -37,6 +37,9 @@ const (
 	// AccessShareState carries requests for any number of share groups to the share coordinators of a
 	// broker. Its bodies are schema.ShareRequests and schema.ShareResults.
 	AccessShareState Key = 10040
+	// WriteDeadLetters appends a batch to a dead-letter topic. Its bodies are a [DeadLettersRequest] and a
+	// [DeadLettersResponse].
+	WriteDeadLetters Key = 10050
 )
 
 // privateKeyNames lists the private keys.
@@ -53,6 +56,7 @@ var privateKeyNames = map[Key]string{
 	CheckTxnParticipants: "CheckTxnParticipants",
 	ReportDataLoss:       "ReportDataLoss",
 	AccessShareState:     "AccessShareState",
+	WriteDeadLetters:     "WriteDeadLetters",
 }
 
 // Private reports whether k is one of the private keys.

@@ -1,0 +1,72 @@
+package api
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// writeDeadLetters appends dead letters for the leader of a share partition.
+func writeDeadLetters(h *Handlers, c *server.Call) server.Pending {
+	req, err := wire.ParseDeadLettersRequest(slices.Clone(c.Body))
+	if err != nil {
+		return server.CloseConnection(err)
+	}
+	var resp wire.DeadLettersResponse
+	return server.Poll(func(closed <-chan struct{}) {
+		resp = h.DeadLetters.Append(server.ContextUntil(closed), req)
+	}, func(r *server.Reply) {
+		r.Outcome(resp.Code)
+		r.Buf = resp.AppendTo(r.Buf)
+	}, nil)
+}
+
+// CreateDeadLetterTopic implements deadletter.Options.CreateTopic.
+func (h *Handlers) CreateDeadLetterTopic(ctx context.Context, name string, replicas int) error {
+	t := h.autoTopic(name)
+	if replicas > int(h.Config.Broker.DefaultReplicationFactor) {
+		t.ReplicationFactor = int16(replicas)
+	}
+	t.Configs = []kmsg.CreateTopicsRequestTopicConfig{
+		{Name: config.DeadLetterEnableKey, Value: new("true")},
+		{Name: "cleanup.policy", Value: new("delete")},
+		{Name: "message.timestamp.type", Value: new("CreateTime")},
+	}
+	if rejected := h.createAndAwait(ctx, nil, []kmsg.CreateTopicsRequestTopic{t}); len(rejected) > 0 {
+		return fmt.Errorf("%s: %s", errcode.Code(rejected[0].ErrorCode), *rejected[0].ErrorMessage)
+	}
+	return nil
+}
+
+// checkDeadLetterConfig returns an error result if setting the key of a resource to value would make the
+// brokers write to a topic that the caller may not write to. Otherwise it returns nil.
+func (h *Handlers) checkDeadLetterConfig(
+	c *server.Call, t kmsg.ConfigResourceType, name, key string, value *string,
+) *kmsg.AlterConfigsResponseResource {
+	if t != kmsg.ConfigResourceTypeGroupConfig || value == nil {
+		return nil
+	}
+	requested := config.ResolveDeadLetters(config.Layers{Resource: map[string]string{key: *value}})
+	topic := requested.Topic
+	if requested.Copy {
+		layers := controller.GroupConfig(h.Metadata.Committed(), name, h.controllerEnv())
+		topic = config.ResolveDeadLetters(layers).Topic
+	}
+	if topic == "" || h.authorizeTopic(c, access.Write, topic) {
+		return nil
+	}
+	out := kmsg.NewAlterConfigsResponseResource()
+	out.ResourceType, out.ResourceName = t, name
+	out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
+	out.ErrorMessage = messagef("setting %s requires WRITE permission on the dead-letter topic", key)
+	return &out
+}

@@ -1,0 +1,17 @@
+package broker
+
+import "github.com/moldau/moldau/internal/node/deadletter"
+
+// newDeadLetterWriter creates the writer of dead letters, which is idle until a share partition wakes it.
+func (b *Broker) newDeadLetterWriter() *deadletter.Writer {
+	return deadletter.NewWriter(deadletter.Options{
+		Env:         b.env,
+		Logger:      b.logger,
+		Config:      b.dynamic,
+		Committed:   b.cluster.Committed,
+		Reads:       b.api.Reads(),
+		Local:       b.api.DeadLetters,
+		Brokers:     b.brokers,
+		CreateTopic: b.api.CreateDeadLetterTopic,
+	})
+}

@@ -1,0 +1,86 @@
+package deadletter
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/node/logreader"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+const (
+	// readBytesMax limits one read of originals, except for its first batch.
+	readBytesMax = 256 << 10
+	// downloadTimeout limits the wait for the remote log.
+	downloadTimeout = 30 * time.Second
+)
+
+// read returns a copy of the batches from the one that has offset, or from the next one. If there are
+// none, the log has no records from offset up to gapEnd, which is exclusive and above offset.
+func (q *Queue) read(ctx context.Context, offset moldau.Offset) (batches []byte, gapEnd moldau.Offset, err error) {
+	result, err := q.locate(ctx, offset)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer result.Release()
+	isLocal := result.Remote == nil
+	switch {
+	case result.Code == errcode.OffsetOutOfRange && offset < q.partition.LogStart():
+		return nil, q.partition.LogStart(), nil
+	case result.Code != errcode.None && isLocal:
+		return nil, 0, errors.New(result.Code.String())
+	case result.Batches.Len() > 0:
+		err = result.Batches.Send(ctx, func(part []byte) error {
+			batches = append(batches, part...)
+			return nil
+		})
+		return batches, 0, err
+	case !isLocal:
+		return nil, 0, errors.New("they are in tiered storage, and the download has failed; check the object store")
+	case result.Region.Len > 0:
+		batches, err = result.Region.Append(nil)
+		return batches, 0, err
+	case offset < result.End: // compaction has removed the rest of the log
+		return nil, result.End, nil
+	}
+	return nil, 0, fmt.Errorf("the high watermark of the new leader has not reached offset %d", offset)
+}
+
+// locate finds the batches at offset, and waits for their download if they are in the remote log. The
+// caller must release the result.
+func (q *Queue) locate(ctx context.Context, offset moldau.Offset) (result logreader.Result, err error) {
+	now := q.writer.opt.Env.Clock.Now()
+	fetch := logreader.Fetch{
+		Broker:   q.writer.opt.Reads,
+		Ready:    new(partition.ReadyList),
+		MinBytes: 1,
+		MaxBytes: readBytesMax,
+		Arrived:  now,
+		Deadline: now.Add(downloadTimeout),
+	}
+	defer fetch.Close()
+	at := logreader.Position{
+		Offset:           offset,
+		LeaderEpoch:      ident.NoEpoch,
+		LastFetchedEpoch: ident.NoEpoch,
+		MaxBytes:         readBytesMax,
+	}
+	isFinal := false
+	fetch.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
+		fetch.Ready.Drain(nil)
+		fetch.BeginAttempt()
+		result, _ = fetch.Read(q.partition, at) // a log that is still loading fails the attempt
+		isDownloading := result.Remote != nil && result.Code == errcode.None && result.Batches == nil
+		isFinal = expired || !isDownloading
+		return isFinal, 1
+	})
+	if !isFinal {
+		return logreader.Result{}, ctx.Err()
+	}
+	return result, nil
+}
