@@ -44,6 +44,9 @@ var setups = []setup{
 	{"kafka-consumers", []string{
 		"group.initial.rebalance.delay.ms=0", "group.consumer.assignment.interval.ms=0",
 	}, []script{{"consumers", scriptConsumerGroups}}},
+	{"kafka-share-state", []string{"share.coordinator.state.topic.num.partitions=1"}, []script{
+		{"share state", scriptShareState},
+	}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},

@@ -55,6 +55,8 @@ var intended = []difference{
 	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
 		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "",
 		"Kafka returns a retriable error while it creates the internal topic; Moldau responds once the topic exists"},
+	{kmsg.ReadShareGroupStateSummary, "share state: summary initialized again", `.*\.LeaderEpoch`, "-", "4",
+		"Kafka does not store the epoch of a reader that it remembers from before the initialization"},
 	{kmsg.DescribeTransactions, "transactions: describe in the transaction", `.*\.Partitions`, `\[2,0\]`,
 		`\[0,2\]`, "Moldau sorts by partition number; Kafka uses hash order"},
 	{kmsg.TxnOffsetCommit, "transactions: offsets (for an unknown id|as another producer)",

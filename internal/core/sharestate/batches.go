@@ -74,14 +74,6 @@ func overlayAll(batches []schema.StateBatch, start moldau.Offset) []schema.State
 	return overlay(overlayAll(batches[:half], start), overlayAll(batches[half:], start), start)
 }
 
-// normalize returns the batches of a snapshot in order and from start on. Kafka's may overlap.
-func normalize(batches []schema.StateBatch, start moldau.Offset) []schema.StateBatch {
-	if isOrdered(batches) {
-		return overlay(nil, batches, start)
-	}
-	return combine(slices.Clone(batches), start)
-}
-
 // isOrdered reports whether the batches are sorted and do not overlap.
 func isOrdered(batches []schema.StateBatch) bool {
 	for i := 1; i < len(batches); i++ {

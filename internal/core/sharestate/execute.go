@@ -18,7 +18,7 @@ import (
 // have. Its snapshot then fits into a record batch of the default maximum size.
 const BatchesMax = 25_000
 
-// noStateEpoch in a request of Kafka's API skips the check of the state epoch.
+// noStateEpoch in an initialization through Kafka's API skips the check of the state epoch.
 const noStateEpoch = -1
 
 // command is a request that is being executed.
@@ -66,7 +66,9 @@ func (s *States) execute(c command) outcome {
 	}
 	// The state of a deleted topic is deleted anyway, and the group must be able to forget it.
 	isOwnDeletion := c.Op == schema.DeleteShare && isSequenced(c.Token)
-	if !isOwnDeletion && !HasPartition(s.image, c.Key) {
+	// Kafka's reads and writes report the missing state instead.
+	lacksState := !isSequenced(c.Token) && c.state == nil && (c.Op == schema.ReadShare || c.Op == schema.UpdateShare)
+	if !isOwnDeletion && !lacksState && !HasPartition(s.image, c.Key) {
 		return reject(errcode.UnknownTopicOrPartition, "partition %d of topic %v does not exist",
 			c.Key.Partition, c.Key.Topic)
 	}
@@ -93,14 +95,19 @@ func HasPartition(im *metadata.Image, key schema.ShareKey) bool {
 
 // validate checks what does not depend on the state.
 func validate(req *schema.ShareRequest) error {
+	isWrite := req.Op == schema.UpdateShare || req.Op == schema.ReplaceShare
 	switch {
 	case req.Key.Group == "" || len(req.Key.Group) > math.MaxInt16:
 		return fmt.Errorf("the group ID has %d bytes, and must have 1 to %d", len(req.Key.Group), math.MaxInt16)
 	case req.Key.Partition < 0:
 		return fmt.Errorf("the partition %d is negative", req.Key.Partition)
+	case (isWrite || req.Op == schema.ReadShare) && req.Token.Epoch < 0:
+		return fmt.Errorf("the leader epoch %d is negative", req.Token.Epoch)
+	case isWrite && req.StateEpoch < 0:
+		return fmt.Errorf("the state epoch %d is negative", req.StateEpoch)
 	case req.State.Start < schema.NoStartOffset:
 		return fmt.Errorf("the start offset %d is negative", req.State.Start)
-	case isSequenced(req.Token) && !isOrdered(req.State.Batches):
+	case req.Op == schema.ReplaceShare && !isOrdered(req.State.Batches):
 		return fmt.Errorf("the state batches overlap or are out of order")
 	}
 	for _, batches := range [...][]schema.StateBatch{req.State.Batches, req.State.Redriven} {
@@ -119,7 +126,7 @@ func isMalformed(b schema.StateBatch) bool {
 
 // Failure returns the result of a request that failed.
 func Failure(code errcode.Code, message string) schema.ShareResult {
-	return schema.ShareResult{Code: code, Message: message}
+	return schema.ShareResult{Code: code, Message: message, State: schema.ShareState{CompleteCount: -1}}
 }
 
 func reject(code errcode.Code, format string, args ...any) outcome {
@@ -140,7 +147,7 @@ func (c command) precedes(latest schema.FencingToken) bool {
 	if isSequenced(c.Token) {
 		return c.Token.Compare(latest) < 0
 	}
-	return c.Token.Epoch != ident.NoEpoch && c.Token.Epoch < latest.Epoch
+	return c.Token.Epoch < latest.Epoch
 }
 
 // hasStaleStateEpoch reports whether the state has been initialized since the sender read it.
@@ -188,7 +195,7 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
 	isRepetition := previous.GroupEpoch == c.StateEpoch && previous.Start == c.State.Start
-	return isRepetition || c.Op == schema.CreateShare || c.State.Start == schema.NoStartOffset
+	return isRepetition || c.Op == schema.CreateShare
 }
 
 // delete replaces the state with a record that only holds the token, so that a delayed initialization
@@ -217,12 +224,9 @@ func (c command) read() outcome {
 	case c.precedes(c.state.Leader):
 		return c.rejectToken(c.state.Leader)
 	}
-	unchanged := c.state.State
-	unchanged.Batches = nil
+	unchanged := schema.ShareState{Start: c.state.State.Start, CompleteCount: c.state.State.CompleteCount}
 	result := summarize(c.state).result()
-	result.State = c.state.State
-	result.State.Batches = slices.Clone(result.State.Batches)
-	result.State.Redriven = slices.Clone(result.State.Redriven)
+	result.State = c.state.State.Clone()
 	return outcome{result: result, record: c.update(unchanged)}
 }
 
@@ -241,27 +245,23 @@ func (c command) write() outcome {
 	case c.hasStaleStateEpoch():
 		return c.rejectStateEpoch()
 	}
-	record := c.update(c.State)
+	var record schema.ShareRecord
 	if c.Op == schema.ReplaceShare {
 		next := *c.state
 		next.Leader = c.Token
 		next.State = c.State
-		*record = snapshot(c.now, c.Key, next)
+		record = snapshot(c.now, c.Key, next)
+	} else {
+		record = *c.update(c.State)
 	}
-	if c.exceedsBatchesMax(record) {
+	if max(countBatches(c.State), countBatches(apply(c.state, record).State)) > BatchesMax {
 		return reject(errcode.InvalidRequest, "the state would have more than %d state batches", BatchesMax)
 	}
 	// If a crash lost the first start offset, the leader would choose a later one and skip records.
-	return outcome{record: record, sync: c.state.State.Start == schema.NoStartOffset}
+	return outcome{record: &record, sync: c.state.State.Start == schema.NoStartOffset}
 }
 
-func (c command) exceedsBatchesMax(record *schema.ShareRecord) bool {
-	count := func(s schema.ShareState) int { return len(s.Batches) + len(s.Redriven) }
-	if count(c.state.State)+2*count(c.State) <= BatchesMax { // a new batch splits at most one
-		return false
-	}
-	return count(c.State) > BatchesMax || count(apply(c.state, *record).State) > BatchesMax
-}
+func countBatches(s schema.ShareState) int { return len(s.Batches) + len(s.Redriven) }
 
 // WithoutState returns the result of a read, write or summary of a share partition that has no
 // state.
@@ -288,7 +288,7 @@ type summary struct {
 
 func summarize(v *schema.ShareValue) summary {
 	if !exists(v) {
-		return summary{leaderEpoch: ident.NoEpoch, start: schema.NoStartOffset, completeCount: -1}
+		return summary{start: schema.NoStartOffset, completeCount: -1}
 	}
 	return summary{
 		stateEpoch:    v.StateEpoch,

@@ -8,7 +8,7 @@ import (
 )
 
 // Prune is the effect that deletes the log below End. The snapshots that replace those records are
-// committed and on the leader's disk.
+// committed. Each replica must sync them before it makes the new log start offset durable.
 type Prune struct{ End moldau.Offset }
 
 // The log is pruned only while it is more than twice as large as its snapshots, so that snapshots
@@ -41,7 +41,7 @@ func estimateBytes(v *schema.ShareValue) int {
 	if v == nil {
 		return 0
 	}
-	return recordBytes + batchBytes*(len(v.State.Batches)+len(v.State.Redriven))
+	return recordBytes + batchBytes*(countBatches(v.State)+len(v.State.Arrivals))
 }
 
 // liveBytes returns about the size of the snapshot that a state needs permanently.
@@ -84,7 +84,7 @@ func (s *States) prune(now time.Time) Output {
 		if !exists(state) && now.Sub(time.UnixMilli(int64(state.CreatedAt))).Abs() >= deletedRetention {
 			record.Value = nil
 		}
-		return Output{Records: []schema.ShareRecord{record}, Sync: true, After: -1}
+		return Output{Records: []schema.ShareRecord{record}, After: -1}
 	}
 	p.running = false
 	p.pending = nil

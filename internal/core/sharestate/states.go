@@ -14,9 +14,10 @@
 //
 // # Pruning
 //
-// An update record only has meaning after the records that precede it, so the log cannot be
-// compacted. Once most of the log is obsolete, the machine writes a snapshot of each share
-// partition, and then has the log before them deleted (prune.go).
+// A leader writes the whole state each time, as a snapshot. Reads and Kafka's writes are update
+// records, which only have meaning after their predecessors, so the log cannot be compacted.
+// Once most of the log is obsolete, the machine writes a snapshot of each share partition, and then
+// has the log before them deleted (prune.go).
 package sharestate
 
 import (
@@ -36,7 +37,7 @@ type Output = rsm.Output[schema.ShareRecord]
 // States holds the share partitions of one partition of __share_group_state. It implements
 // rsm.Machine and is not safe for concurrent use.
 type States struct {
-	// byKey holds each state as a snapshot. Its slices are replaced and never modified.
+	// byKey holds each state as a snapshot. A state is replaced and never modified.
 	byKey map[schema.ShareKey]*schema.ShareValue
 	// summaries holds what uncommitted records have replaced.
 	summaries rsm.UndoLog[schema.ShareKey, summary]
@@ -77,9 +78,11 @@ func apply(state *schema.ShareValue, r schema.ShareRecord) *schema.ShareValue {
 	switch {
 	case r.Value == nil:
 		return nil
-	case r.Kind == schema.ShareSnapshotKind:
+	case r.Kind == schema.ShareSnapshotKind && isOrdered(r.Value.State.Batches):
+		return r.Value
+	case r.Kind == schema.ShareSnapshotKind: // Kafka does not promise an order
 		snapshot := *r.Value
-		snapshot.State.Batches = normalize(snapshot.State.Batches, snapshot.State.Start)
+		snapshot.State.Batches = combine(slices.Clone(snapshot.State.Batches), snapshot.State.Start)
 		return &snapshot
 	case state == nil:
 		return nil // its snapshot was pruned, so a later snapshot or a tombstone follows
@@ -93,16 +96,13 @@ func applyUpdate(state, change *schema.ShareValue) *schema.ShareValue {
 	if change.Leader.Compare(state.Leader) > 0 {
 		next.Leader = change.Leader
 	}
-	if isSequenced(change.Leader) {
-		next.State = change.State
-		next.State.Batches = overlay(state.State.Batches, change.State.Batches, next.State.Start)
-		return &next
-	}
 	if change.State.Start != schema.NoStartOffset {
 		next.State.Start = change.State.Start
 	}
 	next.State.CompleteCount = change.State.CompleteCount
-	next.State.Batches = combine(slices.Concat(state.State.Batches, change.State.Batches), next.State.Start)
+	if len(change.State.Batches) > 0 || next.State.Start != state.State.Start {
+		next.State.Batches = combine(slices.Concat(state.State.Batches, change.State.Batches), next.State.Start)
+	}
 	return &next
 }
 

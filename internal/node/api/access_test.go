@@ -47,6 +47,36 @@ var requiredPermissions = map[wire.Key]struct {
 		r.CoordinatorKeys, r.CoordinatorKey = []string{"g"}, "g"
 		return r
 	}, []access.Action{{Operation: access.Describe, Resource: access.Group, Name: "g"}}},
+	wire.InitializeShareGroupState: {func() kmsg.Request {
+		partitions := make([]kmsg.InitializeShareGroupStateRequestTopicPartition, 1)
+		return &kmsg.InitializeShareGroupStateRequest{
+			Topics: []kmsg.InitializeShareGroupStateRequestTopic{{Partitions: partitions}},
+		}
+	}, clusterAction(access.ClusterAction)},
+	wire.ReadShareGroupState: {func() kmsg.Request {
+		partitions := make([]kmsg.ReadShareGroupStateRequestTopicPartition, 1)
+		return &kmsg.ReadShareGroupStateRequest{
+			Topics: []kmsg.ReadShareGroupStateRequestTopic{{Partitions: partitions}},
+		}
+	}, clusterAction(access.ClusterAction)},
+	wire.WriteShareGroupState: {func() kmsg.Request {
+		partitions := make([]kmsg.WriteShareGroupStateRequestTopicPartition, 1)
+		return &kmsg.WriteShareGroupStateRequest{
+			Topics: []kmsg.WriteShareGroupStateRequestTopic{{Partitions: partitions}},
+		}
+	}, clusterAction(access.ClusterAction)},
+	wire.DeleteShareGroupState: {func() kmsg.Request {
+		partitions := make([]kmsg.DeleteShareGroupStateRequestTopicPartition, 1)
+		return &kmsg.DeleteShareGroupStateRequest{
+			Topics: []kmsg.DeleteShareGroupStateRequestTopic{{Partitions: partitions}},
+		}
+	}, clusterAction(access.ClusterAction)},
+	wire.ReadShareGroupStateSummary: {func() kmsg.Request {
+		partitions := make([]kmsg.ReadShareGroupStateSummaryRequestTopicPartition, 1)
+		return &kmsg.ReadShareGroupStateSummaryRequest{
+			Topics: []kmsg.ReadShareGroupStateSummaryRequestTopic{{Partitions: partitions}},
+		}
+	}, clusterAction(access.ClusterAction)},
 	wire.OffsetCommit: {func() kmsg.Request {
 		r := kmsg.NewPtrOffsetCommitRequest()
 		r.Group = "g"

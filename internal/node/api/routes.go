@@ -470,6 +470,36 @@ var routes = [...]Route{
 		handle:     asyncHandler(removeRaftVoter),
 	},
 	{
+		Key:        wire.InitializeShareGroupState,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(initializeShareGroupState),
+	},
+	{
+		Key:        wire.ReadShareGroupState,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(readShareGroupState),
+	},
+	{
+		Key:        wire.WriteShareGroupState,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(writeShareGroupState),
+	},
+	{
+		Key:        wire.DeleteShareGroupState,
+		Advertised: wire.Range{Min: 0, Max: 0},
+		On:         onBroker,
+		handle:     asyncHandler(deleteShareGroupState),
+	},
+	{
+		Key:        wire.ReadShareGroupStateSummary,
+		Advertised: wire.Range{Min: 0, Max: 1},
+		On:         onBroker,
+		handle:     asyncHandler(readShareGroupStateSummary),
+	},
+	{
 		Key:        wire.DescribeShareGroupOffsets,
 		Advertised: wire.Range{Min: 0, Max: 1},
 		On:         onBroker,

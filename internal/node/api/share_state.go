@@ -2,8 +2,14 @@ package api
 
 import (
 	"context"
+	"slices"
 
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/sharestate"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -19,6 +25,49 @@ func accessShareState(h *Handlers, c *server.Call) server.Pending {
 	return server.Later(commands.ready, func(r *server.Reply) {
 		r.Buf = append(r.Buf, schema.EncodeMessage(&results)...)
 	}, nil)
+}
+
+// shareTopicResults holds the results for consecutive partitions of one topic.
+type shareTopicResults struct {
+	id         ident.TopicID
+	partitions []sharePartitionResult
+}
+
+type sharePartitionResult struct {
+	index int32
+	schema.ShareResult
+}
+
+func (r sharePartitionResult) message() *string {
+	if r.Code == errcode.None {
+		return nil
+	}
+	return &r.Message
+}
+
+// serveShareState serves one of Kafka's requests to the share coordinator, which need CLUSTER_ACTION
+// permission. respond converts the results to the response.
+func (h *Handlers) serveShareState(
+	c *server.Call, reqs []schema.ShareRequest, respond func([]shareTopicResults) kmsg.Response,
+) server.Pending {
+	if !h.authorizeCluster(c, access.ClusterAction) {
+		denied := sharestate.Failure(errcode.ClusterAuthorizationFailed, "CLUSTER_ACTION permission is required")
+		results := slices.Repeat(schema.ShareResults{denied}, len(reqs))
+		return respondNow(respond(groupShareResults(reqs, results)), c.Version)
+	}
+	results, commands := h.executeShareState(reqs)
+	return commands.respond(c, func() kmsg.Response { return respond(groupShareResults(reqs, results)) })
+}
+
+func groupShareResults(reqs []schema.ShareRequest, results schema.ShareResults) (topics []shareTopicResults) {
+	for i, req := range reqs {
+		if i == 0 || req.Key.Topic != reqs[i-1].Key.Topic {
+			topics = append(topics, shareTopicResults{id: req.Key.Topic})
+		}
+		t := &topics[len(topics)-1]
+		t.partitions = append(t.partitions, sharePartitionResult{req.Key.Partition, results[i]})
+	}
+	return topics
 }
 
 // executeShareState runs requests on the share coordinators of this broker. The results are valid

@@ -55,7 +55,7 @@ type Stage int
 // The stages, in order.
 const (
 	StageTransactions Stage = iota // __transaction_state
-	StageOffsets                   // __consumer_offsets
+	StageOffsets                   // __consumer_offsets and __share_group_state
 	StageTopics                    // all other topics
 )
 
@@ -63,7 +63,7 @@ func stageOf(topic string) Stage {
 	switch topic {
 	case ident.TransactionTopic:
 		return StageTransactions
-	case ident.OffsetsTopic:
+	case ident.OffsetsTopic, ident.ShareTopic:
 		return StageOffsets
 	}
 	return StageTopics

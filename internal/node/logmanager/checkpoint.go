@@ -5,6 +5,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/logdir"
 )
@@ -32,15 +33,26 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 	highWatermarks: {logdir.HighWatermarks, func(p *partition.Partition, _ *commitlog.Log) moldau.Offset {
 		return p.HighWatermark()
 	}},
-	logStarts: {logdir.LogStarts, func(_ *partition.Partition, l *commitlog.Log) moldau.Offset {
-		return l.Start()
-	}},
+	logStarts: {logdir.LogStarts, durableStart},
 	firstDirty: {logdir.FirstDirty, func(p *partition.Partition, l *commitlog.Log) moldau.Offset {
 		if first := l.FirstDirty(); first > 0 || p.Settings().Log.CompactEnabled {
 			return first
 		}
 		return -1
 	}},
+}
+
+// durableStart returns the log start offset to checkpoint. In __share_group_state, later records
+// replace the deleted ones. It syncs those first, so that a power loss cannot take both.
+func durableStart(p *partition.Partition, l *commitlog.Log) moldau.Offset {
+	start, saved := l.Start(), p.Checkpointed[logStarts]
+	if p.Name.Topic != ident.ShareTopic || start <= max(saved, 0) {
+		return start
+	}
+	if err := p.FlushIfDirty(); err != nil { // the flusher retries, or the partition is offline
+		return saved
+	}
+	return start
 }
 
 // currentOffset returns the offset that the checkpoint should hold for p now, or a negative value

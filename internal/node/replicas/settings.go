@@ -93,6 +93,10 @@ func (rec *reconciler) reconfigure(r metadata.Resource) {
 // resolveSettings converts a topic's config into partition settings.
 func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config.Broker) *partition.Settings {
 	t := m.config.Topic(im, topic)
+	if topic == ident.ShareTopic { // only its coordinators know which records are obsolete
+		t.CleanupPolicy = config.CleanupDelete
+		t.RetentionMs, t.RetentionBytes = -1, -1
+	}
 	s := &partition.Settings{
 		Log: commitlog.Config{
 			SegmentBytes:         int64(t.SegmentBytes),

@@ -355,6 +355,8 @@ func (l *loader) warnAboutReplicationFactors() {
 		{"offsets.topic.replication.factor", "groups do not work unless __consumer_offsets already exists"},
 		{"transaction.state.log.replication.factor",
 			"transactions do not work unless __transaction_state already exists"},
+		{"share.coordinator.state.topic.replication.factor",
+			"share groups do not work unless __share_group_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
 			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",

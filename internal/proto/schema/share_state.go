@@ -3,6 +3,7 @@ package schema
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -68,8 +69,7 @@ type StateBatch struct {
 // NoStartOffset is the start offset of a share partition whose leader has yet to choose one.
 const NoStartOffset moldau.Offset = -1
 
-// ShareState is the durable state of a share partition, or a change of it. A change lists only the
-// changed Batches, and replaces all other fields.
+// ShareState is the durable state of a share partition.
 type ShareState struct {
 	// Start is the offset below which all records are finished, or NoStartOffset.
 	Start moldau.Offset
@@ -111,6 +111,16 @@ func NewShareState(start moldau.Offset) ShareState {
 		s.CompleteCount = -1
 	}
 	return s
+}
+
+// Clone returns a copy of s that shares no memory with it.
+func (s *ShareState) Clone() ShareState {
+	clone := *s
+	clone.Batches = slices.Clone(s.Batches)
+	clone.LogEpochs = slices.Clone(s.LogEpochs)
+	clone.Redriven = slices.Clone(s.Redriven)
+	clone.Arrivals = slices.Clone(s.Arrivals)
+	return clone
 }
 
 // FencingToken orders the requests of the successive leaders of a partition.

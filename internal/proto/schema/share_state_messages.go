@@ -11,16 +11,17 @@ type ShareOp int8
 // The operations. Each can be repeated or delayed without harm, provided that its token has a
 // sequence number.
 const (
-	// InitializeShare sets the start offset to State.Start, and discards all other state. With
-	// NoStartOffset it only creates the state if there is none. The group coordinator sends it.
+	// InitializeShare sets the start offset to State.Start, and discards all other state. The group
+	// coordinator sends it.
 	InitializeShare ShareOp = iota + 1
 	// DeleteShare deletes the state, if there is any. The group coordinator sends it.
 	DeleteShare
 	// ReadShare returns the state to the partition's leader, and fences all earlier writes.
 	ReadShare
-	// UpdateShare applies the change in State.
+	// UpdateShare is Kafka's write. It sets the start offset and the complete count, and merges the
+	// batches into the stored ones.
 	UpdateShare
-	// ReplaceShare is like UpdateShare, but State is the whole state.
+	// ReplaceShare is the write of the partition's leader. State is the whole state.
 	ReplaceShare
 	// SummarizeShare returns the committed start offset and complete count, and changes nothing.
 	// Without state it returns NoStartOffset. It needs no token.

@@ -120,8 +120,8 @@ func TestTopicWithoutInSyncReplicaIsSkipped(t *testing.T) {
 }
 
 // The plan does not warn about features that work after an import. The effective
-// min.insync.replicas is capped at the replica count (L-12), and Moldau has a transaction
-// coordinator.
+// min.insync.replicas is capped at the replica count (L-12), and Moldau has transaction and
+// share coordinators.
 func TestNoFalseWarnings(t *testing.T) {
 	plan := &Plan{Clean: true, Topics: []Topic{
 		{Name: "orders", Configs: map[string]string{"min.insync.replicas": "2"}},
@@ -131,7 +131,7 @@ func TestNoFalseWarnings(t *testing.T) {
 	plan.addWarnings(&sourceCluster{voters: 1})
 	all := strings.Join(plan.Warnings, "\n")
 	if strings.Contains(all, "orders") || strings.Contains(all, ident.TransactionTopic) ||
-		!strings.Contains(all, ident.ShareTopic) {
+		strings.Contains(all, ident.ShareTopic) {
 		t.Errorf("warned of:\n%s", all)
 	}
 }

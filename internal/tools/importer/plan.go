@@ -300,12 +300,6 @@ func (p *Plan) addWarnings(c *sourceCluster) {
 		warnf("the cluster had %d brokers, but the target is a single broker: each partition will have one replica",
 			len(c.brokers))
 	}
-	for _, t := range p.Topics {
-		if t.Name == ident.ShareTopic && t.SkipReason == "" {
-			warnf("the internal topic %s is imported unchanged, but this version has no coordinator that reads it",
-				t.Name)
-		}
-	}
 }
 
 func describeVoters(n int) string {
