@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau/bench/compare"
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/logins"
+	"github.com/moldau/moldau/bench/queues"
 	"github.com/moldau/moldau/bench/start"
 	"github.com/moldau/moldau/bench/streams"
 	"github.com/moldau/moldau/bench/tier"
@@ -45,6 +46,11 @@ func benchmarks() []benchmark {
 			name:    "groups",
 			summary: "rebalances and offset commits, against Apache Kafka",
 			run:     groups.Run,
+		},
+		{
+			name:    "queues",
+			summary: "a work queue, against Apache Kafka, RabbitMQ and ActiveMQ Artemis",
+			run:     queues.Run,
 		},
 		{
 			name:    "cold",

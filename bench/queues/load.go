@@ -1,0 +1,127 @@
+package queues
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/testkit/process"
+)
+
+// load is the running producer and consumers of one queue.
+type load struct {
+	broker  *broker
+	clients *subject.Process
+	pipe    *os.File
+	counts  *bufio.Scanner // of acknowledged records, one per line
+	errors  *process.Output
+}
+
+// round is what happened between two samples.
+type round struct {
+	records              int64
+	elapsed              time.Duration
+	brokerCPU, clientCPU time.Duration
+}
+
+func (r round) rate() float64 { return float64(r.records) / r.elapsed.Seconds() }
+
+func (r round) microsPerRecord(cpu time.Duration) float64 {
+	return cpu.Seconds() * 1e6 / float64(r.records)
+}
+
+func (s *session) clientCommand(ctx context.Context, b *broker, queue string, args ...string) *exec.Cmd {
+	common := []string{"-protocol", b.protocol, "-address", b.address, "-queue", queue}
+	return exec.CommandContext(ctx, s.clients, append(common, args...)...)
+}
+
+// startLoad starts the clients and waits for the first acknowledgement. The caller must stop them.
+func (s *session) startLoad(ctx context.Context, b *broker, queue string) (*load, error) {
+	reader, writer, err := os.Pipe()
+	if err != nil {
+		return nil, err
+	}
+	l := &load{broker: b, pipe: reader, counts: bufio.NewScanner(reader), errors: new(process.Output)}
+	command := s.clientCommand(ctx, b, queue, "-consumers", strconv.Itoa(s.consumers))
+	command.Stdout = writer
+	command.Stderr = l.errors
+	l.clients, err = subject.Run(command)
+	_ = writer.Close() // the process has its own descriptor
+	if err != nil {
+		return nil, errors.Join(err, reader.Close())
+	}
+	if err := l.awaitFirstRecord(); err != nil {
+		l.stop()
+		return nil, err
+	}
+	return l, nil
+}
+
+func (l *load) stop() {
+	l.clients.Kill()
+	_ = l.pipe.Close() // it was only read
+}
+
+func (l *load) awaitFirstRecord() error {
+	for deadline := time.Now().Add(subject.RecoveryTimeout); time.Now().Before(deadline); {
+		if count, err := l.nextCount(); err != nil || count > 0 {
+			return err
+		}
+	}
+	return errors.New("the consumers receive no records")
+}
+
+// nextCount waits for the next report of the clients.
+func (l *load) nextCount() (int64, error) {
+	if !l.counts.Scan() {
+		<-l.clients.Exited()
+		return 0, fmt.Errorf("the clients have stopped: %s", l.errors.Tail())
+	}
+	return strconv.ParseInt(l.counts.Text(), 10, 64)
+}
+
+// measure lets the load run for about d.
+func (l *load) measure(d time.Duration) (round, error) {
+	first, err := l.sample()
+	if err != nil {
+		return round{}, err
+	}
+	start := time.Now()
+	for time.Since(start) < d {
+		if _, err := l.nextCount(); err != nil {
+			return round{}, err
+		}
+	}
+	last, err := l.sample()
+	if err == nil && d > 0 && last.records == first.records {
+		err = fmt.Errorf("no record was acknowledged in %v", d)
+	}
+	return round{
+		records:   last.records - first.records,
+		elapsed:   time.Since(start),
+		brokerCPU: last.brokerCPU - first.brokerCPU,
+		clientCPU: last.clientCPU - first.clientCPU,
+	}, err
+}
+
+// sample returns the totals at the next report of the clients.
+func (l *load) sample() (total round, err error) {
+	if total.records, err = l.nextCount(); err != nil {
+		return total, err
+	}
+	for _, p := range l.broker.processes {
+		cpu, err := p.CPUTime()
+		if err != nil {
+			return total, err
+		}
+		total.brokerCPU += cpu
+	}
+	total.clientCPU, err = l.clients.CPUTime()
+	return total, err
+}

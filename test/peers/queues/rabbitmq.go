@@ -1,0 +1,72 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	amqp "github.com/rabbitmq/amqp091-go"
+)
+
+// rabbitQueue is a quorum queue of RabbitMQ, reached with AMQP 0-9-1.
+type rabbitQueue struct{ address, name string }
+
+// withChannel calls use with the only channel of a new connection.
+func (q rabbitQueue) withChannel(use func(*amqp.Channel) error) error {
+	conn, err := amqp.Dial("amqp://guest:guest@" + q.address)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	channel, err := conn.Channel()
+	if err != nil {
+		return err
+	}
+	return use(channel)
+}
+
+func (q rabbitQueue) prepare(context.Context) error {
+	return q.withChannel(func(channel *amqp.Channel) error {
+		const durable = true
+		_, err := channel.QueueDeclare(q.name, durable, false, false, false, amqp.Table{"x-queue-type": "quorum"})
+		return err
+	})
+}
+
+func (q rabbitQueue) produce(ctx context.Context, value []byte, more func() bool) error {
+	return q.withChannel(func(channel *amqp.Channel) error {
+		if err := channel.Confirm(false); err != nil {
+			return err
+		}
+		message := amqp.Publishing{DeliveryMode: amqp.Persistent, Body: value}
+		return confirmInOrder(more, func() (func() error, error) {
+			confirmation, err := channel.PublishWithDeferredConfirmWithContext(ctx, "", q.name, false, false, message)
+			await := func() error {
+				if !confirmation.Wait() {
+					return errors.New("the broker has rejected a record")
+				}
+				return nil
+			}
+			return await, err
+		})
+	})
+}
+
+func (q rabbitQueue) consume(ctx context.Context, acknowledged *atomic.Int64) error {
+	return q.withChannel(func(channel *amqp.Channel) error {
+		if err := channel.Qos(prefetch, 0, false); err != nil {
+			return err
+		}
+		deliveries, err := channel.ConsumeWithContext(ctx, q.name, "", false, false, false, false, nil)
+		if err != nil {
+			return err
+		}
+		for delivery := range deliveries {
+			if err := delivery.Ack(false); err != nil {
+				return err
+			}
+			acknowledged.Add(1)
+		}
+		return errors.New("the channel has closed")
+	})
+}
