@@ -146,6 +146,12 @@ var requiredPermissions = map[wire.Key]struct {
 	wire.ShareGroupDescribe: {func() kmsg.Request {
 		return &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{"g"}}
 	}, groupAction(access.Describe)},
+	wire.ShareFetch: {func() kmsg.Request {
+		return &kmsg.ShareFetchRequest{GroupID: new("g"), MemberID: new("m")}
+	}, groupAction(access.Read)},
+	wire.ShareAcknowledge: {func() kmsg.Request {
+		return &kmsg.ShareAcknowledgeRequest{GroupID: new("g"), MemberID: new("m"), ShareSessionEpoch: 1}
+	}, groupAction(access.Read)},
 	wire.DescribeShareGroupOffsets: {func() kmsg.Request {
 		r := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
 		r.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: "g"}}

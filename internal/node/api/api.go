@@ -36,6 +36,7 @@ import (
 	"github.com/moldau/moldau/internal/node/regex"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/share"
 	"github.com/moldau/moldau/internal/node/sharestate"
 	"github.com/moldau/moldau/internal/node/tier"
 	"github.com/moldau/moldau/internal/node/transactions"
@@ -154,6 +155,8 @@ type Handlers struct {
 
 	internalTopicWarnings, shareTaskWarnings warningLimiter
 
+	// Shares serves share sessions. It needs Reads, so the caller of New sets it before the first request.
+	Shares *share.Manager
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
 	regexLanes *regex.Lanes

@@ -3,6 +3,8 @@ package api
 import (
 	"slices"
 
+	"github.com/moldau/moldau/internal/node/logreader"
+	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -32,7 +34,8 @@ func (f *fetchOp) write(r *server.Reply) {
 	splice := 0
 	for i := range f.results {
 		if result := &f.results[i]; result.Bytes() > 0 {
-			r.SpliceAt(w.Splices[splice].At, result.records())
+			records := logreader.Records{Region: result.Region, Batches: result.Batches}
+			r.SpliceAt(w.Splices[splice].At, regionOf(records, result.source))
 			splice++
 		}
 	}
@@ -103,8 +106,9 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 	}
 }
 
-// records returns the records for the server to send and release. They must not be empty.
-func (r *partitionResult) records() server.Region {
+// regionOf returns records of the replica source for the server to send and release. They must not
+// be empty.
+func regionOf(r logreader.Records, source *partition.Partition) server.Region {
 	if r.Batches != nil {
 		return server.Region{Source: r.Batches, Len: r.Batches.Len(), Release: r.Batches.Release}
 	}
@@ -115,6 +119,6 @@ func (r *partitionResult) records() server.Region {
 		Len:     region.Len,
 		Reads:   region.ReadTracker(),
 		Release: region.Release,
-		Owner:   r.source,
+		Owner:   source,
 	}
 }

@@ -458,6 +458,22 @@ var routes = [...]Route{
 		handle:     asyncHandler(shareGroupDescribe),
 	},
 	{
+		Key:        wire.ShareFetch,
+		Advertised: wire.Range{Min: 1, Max: 2},
+		ServedFrom: 1,
+		On:         onBroker,
+		Overlap:    true,
+		handle:     asyncHandler(shareFetch),
+	},
+	{
+		Key:        wire.ShareAcknowledge,
+		Advertised: wire.Range{Min: 1, Max: 2},
+		ServedFrom: 1,
+		On:         onBroker,
+		Overlap:    true,
+		handle:     asyncHandler(shareAcknowledge),
+	},
+	{
 		Key:        wire.AddRaftVoter,
 		Advertised: wire.Range{Min: 0, Max: 1},
 		On:         onBoth,
@@ -529,6 +545,7 @@ var privateRoutes = map[wire.Key]handler{
 	wire.ReportDataLoss:       coordinatorQuery((*transactions.Cluster).ServeReportDataLoss),
 	wire.AccessShareState:     accessShareState,
 	wire.WakeFetch:            wakeFetch,
+	wire.LoadSharePartitions:  loadSharePartitions,
 	wire.VerifyLog:            verifyLog,
 	wire.WriteDeadLetters:     writeDeadLetters,
 }

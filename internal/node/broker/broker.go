@@ -41,6 +41,7 @@ import (
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/share"
 	"github.com/moldau/moldau/internal/node/sharestate"
 	"github.com/moldau/moldau/internal/node/status"
 	"github.com/moldau/moldau/internal/node/tier"
@@ -148,6 +149,7 @@ type Broker struct {
 	shareState       *sharestate.Client
 	api              *api.Handlers
 	deadLetters      *deadletter.Writer
+	shares           *share.Manager
 	reporting        status.Components // those with metrics or warnings
 
 	// Set by StartContext after the steps.
@@ -466,6 +468,8 @@ func (b *Broker) createComponents(context.Context) error {
 	})
 	b.onStop(b.api.Regexes.Stop) // runs after serve's cleanup has stopped the coordinators
 	b.deadLetters = b.newDeadLetterWriter()
+	b.shares = b.newShareManager()
+	b.api.Shares = b.shares
 	b.reporting = b.reportingComponents()
 	return nil
 }
@@ -507,6 +511,7 @@ func (b *Broker) serve(context.Context) error {
 	})
 	tasks.Every("producer expiry", b.config.ProducerExpiryCheckInterval, b.logs.ExpireProducers)
 	tasks.Every("hanging transactions", b.hangingTxnMargin(), b.abortHanging)
+	tasks.Every("resume dead letters", share.ResumeInterval, func() { b.shares.ResumeDeadLetters(tasks.Context()) })
 	tasks.Go("crash recovery", func(ctx context.Context) { b.txnRecovery.Run(ctx, b.markers) })
 	b.leaveOnStop() // before the logs close, so that clients see no storage errors
 	return nil

@@ -59,6 +59,7 @@ func (b *Broker) stopCoordinators() {
 func (b *Broker) onMetadata(delta *metadata.Delta) {
 	b.reconciling.Store(delta.New)
 	b.txnRecovery.Observe(delta, b.replicas.Reconcile)
+	b.shares.Observe(delta)
 	if b.tier != nil {
 		b.tier.Observe(delta)
 	}

@@ -149,6 +149,7 @@ func (b *Broker) leaveOnStop() {
 		if err := b.cluster.Raft().TransferLeadership(context.Background()); err != nil {
 			b.logger.Debug("no other voter has taken over as the active controller", "error", err)
 		}
+		b.shares.Stop() // first, so that the closed connections do not count as failed deliveries
 		b.server.Close()
 	})
 }

@@ -46,6 +46,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(b.fetchers)
 		c.Add(status.MetricsFunc(b.writeFetchSessions))
 		c.Add(groupMetrics{b})
+		c.Add(b.shares)
 		c.Add(b.deadLetters)
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
 		c.Add(b.shareState)

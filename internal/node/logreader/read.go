@@ -24,6 +24,8 @@ type Result struct {
 	Batches *remotereader.Batches
 	// PreferredReplica is the broker that the consumer should read from instead, or NoBroker.
 	PreferredReplica ident.BrokerID
+
+	remoteEnd moldau.Offset // the offset after Batches
 }
 
 // LocalResult returns the Result of a read of the local log.

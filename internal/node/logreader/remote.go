@@ -85,6 +85,7 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 	default:
 		slices.SortFunc(res.Aborted, func(a, b commitlog.AbortedTxn) int { return cmp.Compare(a.First, b.First) })
 		r.Batches = res.Batches
+		r.remoteEnd = res.Next
 		r.Aborted = res.Aborted
 	}
 }

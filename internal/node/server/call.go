@@ -80,11 +80,15 @@ func (c *Call) RemotePort() int {
 }
 
 // OnClose makes the connection call f once it has closed, after its last handler has returned. It
-// replaces the function of an earlier call. f must not block.
+// replaces the function of an earlier request with the same API key. f must not block.
 func (c *Call) OnClose(f func()) {
-	if c.conn != nil {
-		c.conn.onClose = f
+	if c.conn == nil {
+		return
 	}
+	if c.conn.onClose == nil {
+		c.conn.onClose = make(map[wire.Key]func())
+	}
+	c.conn.onClose[c.Key] = f
 }
 
 // PrepareToBlock must be called by a handler before it blocks. It flushes the buffered responses

@@ -44,9 +44,9 @@ type conn struct {
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
 	hadRequest     bool
-	isLargeLogin   bool    // the current request is in srv.mu.largeLogins
-	session        Session // nil without SASL
-	onClose        func()  // see Call.OnClose
+	isLargeLogin   bool                // the current request is in srv.mu.largeLogins
+	session        Session             // nil without SASL
+	onClose        map[wire.Key]func() // see Call.OnClose
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -147,8 +147,8 @@ func (c *conn) serve() {
 		}
 	}
 	c.closeWithError(err)
-	if c.onClose != nil {
-		c.onClose()
+	for _, f := range c.onClose {
+		f()
 	}
 	c.stopWriter()
 	c.out.releaseRegions()

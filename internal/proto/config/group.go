@@ -53,8 +53,11 @@ func (r *reader) consumers() Consumers {
 	return c
 }
 
-// Shares configures the membership of share groups (KIP-932).
-type Shares struct{ MembersMax int }
+// Shares limits the members of share groups (KIP-932).
+type Shares struct {
+	MembersMax  int // of one group
+	SessionsMax int // on one broker
+}
 
 func (r *reader) shares() Shares {
 	for _, name := range r.list("group.share.assignors") {
@@ -62,7 +65,10 @@ func (r *reader) shares() Shares {
 			r.fail("group.share.assignors: unknown assignor %q; use simple", abbreviate(name))
 		}
 	}
-	return Shares{MembersMax: int(r.i32("group.share.max.size"))}
+	return Shares{
+		MembersMax:  int(r.i32("group.share.max.size")),
+		SessionsMax: int(r.i32("group.share.max.share.sessions")),
+	}
 }
 
 // GroupType is the prefix of the group configs of one type of group.

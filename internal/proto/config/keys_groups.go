@@ -77,7 +77,7 @@ var groupCoordinatorKeys = []keyDef{
 		"Maximum lock duration that a share group may set, in milliseconds."},
 	{"group.share.max.session.timeout.ms", TypeInt, "60000", atLeast(1), static, implemented,
 		"Maximum session timeout that a share group may set, in milliseconds."},
-	{"group.share.max.share.sessions", TypeInt, "2000", atLeast(1), static, noEffect,
+	{"group.share.max.share.sessions", TypeInt, "2000", atLeast(1), static, implemented,
 		"Maximum number of share sessions per broker."},
 	{"group.share.max.size", TypeInt, "200", between(1, 1000), static, implemented,
 		"Maximum number of members of one share group."},

@@ -40,6 +40,9 @@ const (
 	// WriteDeadLetters appends a batch to a dead-letter topic. Its bodies are a [DeadLettersRequest] and a
 	// [DeadLettersResponse].
 	WriteDeadLetters Key = 10050
+	// LoadSharePartitions tells a leader of share partitions that have pending dead letters. node/share
+	// defines its JSON body, and its response is empty.
+	LoadSharePartitions Key = 10060
 )
 
 // privateKeyNames lists the private keys.
@@ -57,6 +60,7 @@ var privateKeyNames = map[Key]string{
 	ReportDataLoss:       "ReportDataLoss",
 	AccessShareState:     "AccessShareState",
 	WriteDeadLetters:     "WriteDeadLetters",
+	LoadSharePartitions:  "LoadSharePartitions",
 }
 
 // Private reports whether k is one of the private keys.

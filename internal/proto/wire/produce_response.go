@@ -153,12 +153,16 @@ func (a *appender) endpoints(supported bool, nodes []NodeEndpoint) {
 	a.tag(0, size)
 	a.count(len(nodes))
 	for _, n := range nodes {
-		a.int32(int32(n.ID))
-		a.string(n.Host)
-		a.int32(n.Port)
-		a.nullableString(n.Rack)
-		a.tagCount(0)
+		a.endpoint(n)
 	}
+}
+
+func (a *appender) endpoint(n NodeEndpoint) {
+	a.int32(int32(n.ID))
+	a.string(n.Host)
+	a.int32(n.Port)
+	a.nullableString(n.Rack)
+	a.tagCount(0)
 }
 
 // End finishes the response and returns the buffer. nodes are the endpoints of the leaders named in

@@ -1,0 +1,74 @@
+package api
+
+import (
+	"fmt"
+
+	"github.com/moldau/moldau/internal/core/access"
+	coreshare "github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/share"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	shareMemberIDMax = 36        // bytes (G-50)
+	shareGroupIDMax  = 1<<15 - 1 // bytes; the key of the group's records cannot hold more
+)
+
+// newShareRequest validates and authorizes the fields that ShareFetch and ShareAcknowledge have in common.
+func (h *Handlers) newShareRequest(
+	c *server.Call, group, member *string, epoch int32,
+) (request *share.Request, code errcode.Code, message string) {
+	if group == nil || len(*group) > shareGroupIDMax {
+		return nil, errcode.InvalidRequest, "the group ID is missing or too long"
+	}
+	if outcome := h.admitShareGroup(c, access.Read, *group); outcome.Code != errcode.None {
+		return nil, outcome.Code, outcome.Message
+	}
+	if member == nil || *member == "" || len(*member) > shareMemberIDMax {
+		return nil, errcode.InvalidRequest, fmt.Sprintf("the member ID must have 1 to %d characters", shareMemberIDMax)
+	}
+	action := actionOf(c.Peer, access.Read, access.Topic, "")
+	key := c.Key
+	return &share.Request{
+		Group:      *group,
+		Member:     *member,
+		Epoch:      epoch,
+		Connection: c.Peer,
+		MayRead: func(topic string) bool {
+			action.Name = topic
+			return h.authorizeAction(action, key)
+		},
+		Acknowledgements: make(map[share.PartitionID][]coreshare.Acknowledgement),
+	}, errcode.None, ""
+}
+
+// waitUntilClosed returns the wait of an operation for server.Poll.
+func waitUntilClosed(operation *share.Operation) func(closed <-chan struct{}) {
+	return func(closed <-chan struct{}) { operation.Wait(server.ContextUntil(closed)) }
+}
+
+// shareLeaderHint names the leader in a result that has NOT_LEADER_OR_FOLLOWER, and adds its endpoint
+// (KIP-951). Other results name none, because franz-go takes any leader for a move.
+func (h *Handlers) shareLeaderHint(
+	l *server.Listener, r *share.Result, endpoints []wire.NodeEndpoint,
+) (wire.CurrentLeader, []wire.NodeEndpoint) {
+	var leader *wire.CurrentLeader
+	if r.Code == errcode.NotLeaderOrFollower || r.AckCode == errcode.NotLeaderOrFollower {
+		leader, endpoints = h.leaderHint(l, r.Topic, r.Index, endpoints)
+	}
+	if leader == nil {
+		return wire.CurrentLeader{ID: ident.NoBroker, Epoch: ident.NoEpoch}, endpoints
+	}
+	return *leader, endpoints
+}
+
+// loadSharePartitions serves a share coordinator that has found pending dead letters.
+func loadSharePartitions(h *Handlers, c *server.Call) server.Pending {
+	if err := h.Shares.ServeLoad(c.Body); err != nil {
+		return server.CloseConnection(fmt.Errorf("malformed %s request: %w", c.Key, err))
+	}
+	return server.Now(func(*server.Reply) {})
+}

@@ -1,0 +1,79 @@
+package remotereader
+
+import (
+	"context"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/store/remote"
+)
+
+// Scan calls fn with each batch until fn returns false. A batch is valid during the call. Scan waits
+// like Send, and must precede it.
+func (b *Batches) Scan(ctx context.Context, fn func(record.Batch) bool) error {
+	for i := range b.pieces {
+		more, err := b.scanPiece(ctx, &b.pieces[i], fn)
+		if err != nil || !more {
+			return err
+		}
+	}
+	return nil
+}
+
+func (b *Batches) scanPiece(ctx context.Context, p *piece, fn func(record.Batch) bool) (more bool, err error) {
+	r := b.reader
+	data, err := r.borrowPiece(ctx, p)
+	if err != nil {
+		return false, err
+	}
+	defer func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.returnLocked(p.entry, lease)
+	}()
+	for rest := data[p.from:p.to]; len(rest) > 0; {
+		var batch record.Batch
+		batch, rest, err = record.Split(rest)
+		if err != nil || !fn(batch) {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// Slice returns the bytes [from, to) of b, which must be complete batches. The caller must release
+// both.
+func (b *Batches) Slice(from, to int) *Batches {
+	slice := &Batches{reader: b.reader, topic: b.topic}
+	b.reader.mu.Lock()
+	defer b.reader.mu.Unlock()
+	pos := 0 // of the piece in b
+	for _, p := range b.pieces {
+		size := p.to - p.from
+		begin := max(from-pos, 0)
+		end := min(to-pos, size)
+		if begin < end {
+			slice.addLocked(p.entry, p.from+begin, p.from+end)
+		}
+		pos += size
+	}
+	return slice
+}
+
+// ContinueAt tells the reader that the read of partition p which ended at offset end will be followed
+// by one at offset next. Without it, a caller that uses only a part of each read gets no read-ahead.
+func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	from := streamKey{p, end}
+	if _, exists := r.mu.streams[from]; !exists {
+		return
+	}
+	s := r.takeStreamLocked(from)
+	to := streamKey{p, next}
+	s.window = max(s.window, r.takeStreamLocked(to).window)
+	r.mu.streams[to] = s
+	if s.window > 0 {
+		r.mu.windows++
+	}
+}

@@ -1,0 +1,201 @@
+package share
+
+import (
+	"sync"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/node/logreader"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+const (
+	// readBytesMax limits one read of a partition, except for its first batch.
+	readBytesMax = 8 << 20
+	// readsMax limits the reads of a partition in one attempt that find nothing to deliver, such as those
+	// of aborted transactions.
+	readsMax = 16
+)
+
+// scratch is the memory for examining one read.
+type scratch struct {
+	scan    share.Scan
+	batches []batchBounds
+}
+
+// batchBounds locates one batch of a read.
+type batchBounds struct {
+	base, last moldau.Offset
+	from, to   int // bytes
+}
+
+// scratchPool recycles scratch values.
+type scratchPool struct{ pool sync.Pool }
+
+func (p *scratchPool) get() *scratch {
+	if s, ok := p.pool.Get().(*scratch); ok {
+		return s
+	}
+	return new(scratch)
+}
+
+func (p *scratchPool) put(s *scratch) { p.pool.Put(s) }
+
+// acquireFrom adds the available records of one partition to the response.
+func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
+	memory := f.op.manager.scratches.get()
+	defer f.op.manager.scratches.put(memory)
+	for range readsMax {
+		if !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords-f.records, &memory.scan) {
+			return errcode.None
+		}
+		again, code := f.readAndAcquire(s, memory)
+		if !again {
+			return code
+		}
+	}
+	f.ready.Interrupt() // the next attempt continues
+	return errcode.None
+}
+
+// read locates the batches for a scan. The caller must release them.
+func (f *fetch) read(sp *sharePartition, scan *share.Scan) logreader.Result {
+	f.reader.ReadCommitted = scan.ReadCommitted
+	result, _ := f.reader.Read(sp.replica, sp.positionAt(scan.Offset, readBytesMax)) // the log is not loading
+	return result
+}
+
+func (sp *sharePartition) positionAt(offset moldau.Offset, maxBytes int) logreader.Position {
+	return logreader.Position{
+		Offset:           offset,
+		LeaderEpoch:      sp.leadership.Epoch,
+		LastFetchedEpoch: ident.NoEpoch,
+		MaxBytes:         maxBytes,
+	}
+}
+
+// readAndAcquire makes one read. again is true if that acquired nothing, but another one may.
+func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code errcode.Code) {
+	sp := s.partition
+	read := f.read(sp, &memory.scan)
+	defer read.Release()
+	switch {
+	case read.Code == errcode.OffsetOutOfRange: // the records were deleted just now
+		return true, errcode.None
+	case read.Code != errcode.None || read.Bytes() == 0:
+		return false, sp.clientCode(read.Code)
+	}
+	if err := sp.examine(&read, memory); err != nil {
+		return false, sp.readFailed(err)
+	}
+	acquisition := sp.acquire(f.op.session.member, f.limits.Mode, &memory.scan)
+	sp.wake.Notify()
+	if acquisition.Records == 0 {
+		return true, errcode.None
+	}
+	r := f.op.result(s.entry.id)
+	r.Replica = sp.replica
+	r.Acquired = acquisition.Ranges
+	r.Records = sliceAcquired(&read, memory.batches, acquisition.Ranges)
+	r.partition = sp
+	r.acquisition = acquisition
+	f.records += acquisition.Records
+	for _, records := range r.Records {
+		f.reader.AddRecords(records)
+	}
+	f.reader.ContinueAt(sp.replica, &read, r.Acquired[len(r.Acquired)-1].Last+1)
+	f.op.session.noteCode(s.entry, errcode.None)
+	return false, errcode.None
+}
+
+// clientCode converts the error of a read. The leader epoch in it was not the client's.
+func (sp *sharePartition) clientCode(code errcode.Code) errcode.Code {
+	if code != errcode.None && !sp.isLed() {
+		return errcode.NotLeaderOrFollower
+	}
+	return code
+}
+
+// readFailed logs why batches that were located cannot be read, and returns the error for the client.
+func (sp *sharePartition) readFailed(err error) errcode.Code {
+	if sp.ctx.Err() != nil || !sp.isLed() {
+		return errcode.NotLeaderOrFollower
+	}
+	if sp.manager.failureLog.AllowN(sp.now(), 1) {
+		sp.manager.opt.Logger.Error("share partition cannot read its records",
+			"group", sp.key.Group, "partition", sp.replica.Name.String(), "error", err)
+	}
+	return errcode.KafkaStorageError
+}
+
+// examine passes the batches of a read to the scan until that has enough, and notes where they are.
+func (sp *sharePartition) examine(read *logreader.Result, memory *scratch) error {
+	scan := &memory.scan
+	scan.Aborted = scan.Aborted[:0]
+	for _, txn := range read.Aborted {
+		scan.Aborted = append(scan.Aborted, share.AbortedTxn{Producer: txn.Producer, First: txn.First, Last: txn.Last})
+	}
+	memory.batches = memory.batches[:0]
+	pos := 0
+	return read.Scan(sp.ctx, sp.replica, scan.NeedsRecords, func(b record.Batch) bool {
+		bounds := batchBounds{base: b.BaseOffset(), last: b.LastOffset(), from: pos, to: pos + b.Size()}
+		memory.batches = append(memory.batches, bounds)
+		pos = bounds.to
+		return scan.Add(b, &sp.manager.codecs)
+	})
+}
+
+// sliceAcquired returns the batches of a read that overlap the acquired ranges. Adjacent ones share an
+// element.
+func sliceAcquired(read *logreader.Result, batches []batchBounds, acquired []share.Range) []logreader.Records {
+	var records []logreader.Records
+	for _, run := range overlappingRuns(batches, acquired) {
+		records = append(records, read.Slice(run.from, run.to, run.last+1))
+	}
+	return records
+}
+
+// overlappingRuns merges the adjacent batches that overlap the ranges. Both lists are ascending.
+func overlappingRuns(batches []batchBounds, ranges []share.Range) (runs []batchBounds) {
+	for _, b := range batches {
+		for len(ranges) > 0 && ranges[0].Last < b.base {
+			ranges = ranges[1:]
+		}
+		last := len(runs) - 1
+		switch {
+		case len(ranges) == 0:
+			return runs
+		case b.last < ranges[0].First:
+		case last >= 0 && runs[last].to == b.from:
+			runs[last].to = b.to
+			runs[last].last = b.last
+		default:
+			runs = append(runs, b)
+		}
+	}
+	return runs
+}
+
+// hasMinBytes reports whether the partitions have MinBytes from their first available records on. It
+// acquires nothing, because locks would run while the fetch waits.
+func (f *fetch) hasMinBytes() bool {
+	memory := f.op.manager.scratches.get()
+	defer f.op.manager.scratches.put(memory)
+	f.reader.BeginAttempt()
+	for i := range f.entries {
+		s := f.source(i)
+		if !f.isUsable(s) || !s.partition.beginRead(s.waiter, true, f.limits.MaxRecords, &memory.scan) {
+			continue
+		}
+		read := f.read(s.partition, &memory.scan)
+		f.reader.Add(&read)
+		isCutShort := read.Region.Len > 0 && read.Region.Next < read.End // by a limit, or the end of a segment
+		read.Release()
+		if isCutShort || read.IsUrgent() || f.reader.Bytes() >= f.limits.MinBytes {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,221 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logreader"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// inspectTimeout limits Describe and Redrive, which may wait for the coordinator and for remote storage.
+const inspectTimeout = 8 * time.Second
+
+// Description is the state of a share group in one partition.
+type Description struct {
+	share.Counts
+	End moldau.Offset // up to which the group can read
+	// OldestTimestamp is the latest timestamp in the batch of the oldest unfinished record. It is
+	// NoTimestamp if there is no such batch, or if it cannot be read.
+	OldestTimestamp moldau.Timestamp
+}
+
+// Describe returns the state of a group in a partition that this broker leads, and loads it if necessary.
+// topic may be nil. The errors are those of a partition that this broker does not serve, REQUEST_TIMED_OUT,
+// and GROUP_ID_NOT_FOUND if the group has no start offset in the partition.
+func (m *Manager) Describe(
+	ctx context.Context, group string, topic *metadata.Topic, index int32,
+) (Description, errcode.Code) {
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, inspectTimeout)
+	defer cancel()
+	sp, code := m.openCurrent(ctx, group, topic, index)
+	if code != errcode.None {
+		return Description{}, code
+	}
+	settings := sp.settings()
+	d := Description{End: sp.readableEnd(settings.ReadCommitted), OldestTimestamp: moldau.NoTimestamp}
+	delayedFrom := sp.delayedFrom(ctx, settings, d.End)
+	isLoaded := sp.updateAndStore(func(state *share.Partition, now time.Time) {
+		sp.observeLog(state, now)
+		d.Counts = state.Counts(now, d.End, delayedFrom)
+	})
+	if !isLoaded {
+		return Description{}, errcode.NotLeaderOrFollower
+	}
+	if d.Oldest >= 0 {
+		// The counts matter most when something is wrong, so they do not depend on this read.
+		_ = sp.withBatch(ctx, d.Oldest, headerOnly, func(b record.Batch) { d.OldestTimestamp = b.MaxTimestamp() })
+	}
+	return d, errcode.None
+}
+
+// delayedFrom returns the first offset whose record is younger than the group's delay. It returns end if
+// there is none or if the lookup fails, so that the records count as ready.
+func (sp *sharePartition) delayedFrom(ctx context.Context, c config.ShareDelivery, end moldau.Offset) moldau.Offset {
+	if c.Delay == 0 {
+		return end
+	}
+	offset, err := sp.offsetSince(ctx, c.Delay, end)
+	if err != nil {
+		return end
+	}
+	return offset
+}
+
+// Redrive makes archived records deliverable again to one group; see share.Partition.Redrive. It stops at
+// the first offset that has no record in the log, and returns once the result is stored. The errors are
+// those of Describe and KAFKA_STORAGE_ERROR. After an error, any of the offsets may have been redriven.
+func (m *Manager) Redrive(
+	ctx context.Context, group string, topic *metadata.Topic, index int32, offsets []moldau.Offset,
+) (share.Redriven, errcode.Code) {
+	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, inspectTimeout)
+	defer cancel()
+	sp, code := m.openCurrent(ctx, group, topic, index)
+	if code != errcode.None {
+		return share.Redriven{}, code
+	}
+	// The lookups get half of the time. A slow object store then makes the call do less, and not fail.
+	lookups, cancelLookups := env.WithTimeout(ctx, m.opt.Env.Clock, inspectTimeout/2)
+	defer cancelLookups()
+	existing, err := sp.countExisting(lookups, offsets)
+	if err != nil && existing == 0 {
+		return share.Redriven{}, sp.readFailed(err)
+	}
+	var result share.Redriven
+	isLoaded := sp.updateAndStore(func(state *share.Partition, now time.Time) {
+		sp.observeLog(state, now)
+		result = state.Redrive(now, offsets[:existing])
+	})
+	switch {
+	case !isLoaded:
+		return share.Redriven{}, errcode.NotLeaderOrFollower
+	case result.Stop != share.RedriveDone || existing == len(offsets):
+	case err != nil:
+		result.Stop = share.RedriveLater
+	default:
+		result.Stop = share.RedriveGone
+	}
+	return result, sp.awaitWritten(ctx, result.Version)
+}
+
+// openCurrent returns a loaded share partition whose state has not been reset since.
+func (m *Manager) openCurrent(
+	ctx context.Context, group string, topic *metadata.Topic, index int32,
+) (*sharePartition, errcode.Code) {
+	for ctx.Err() == nil {
+		replica, code := m.leaderReplica(topic, index)
+		if code != errcode.None {
+			return nil, code
+		}
+		sp, code := m.open(group, replica, inspecting)
+		if code != errcode.None {
+			return nil, code
+		}
+		if code := sp.awaitWritten(ctx, firstVersion); code != errcode.None {
+			return nil, code
+		}
+		sp.checkNow(ctx)
+		if sp.closedCode() == errcode.None {
+			return sp, errcode.None
+		}
+	}
+	return nil, errcode.RequestTimedOut
+}
+
+func (sp *sharePartition) settings() config.ShareDelivery {
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	return sp.mu.config
+}
+
+// countExisting returns how many of the offsets, from the first on, are known to have a record. With an
+// error, the next one may have a record too.
+func (sp *sharePartition) countExisting(ctx context.Context, offsets []moldau.Offset) (int, error) {
+	exists := make(map[moldau.Offset]bool, len(offsets))
+	for _, offset := range offsets {
+		exists[offset] = false
+	}
+	markRecords := func(b record.Batch) {
+		if b.IsControl() {
+			return
+		}
+		mark := func(offset moldau.Offset) {
+			if _, isWanted := exists[offset]; isWanted {
+				exists[offset] = true
+			}
+		}
+		if isSparse(b) {
+			err := record.NewRecordFilter(&sp.manager.codecs).Each(b, func(r record.KeyInfo) bool {
+				mark(r.Offset)
+				return true
+			})
+			if err == nil { // a batch that cannot be decoded is delivered as a whole
+				return
+			}
+		}
+		for _, offset := range offsets {
+			if b.BaseOffset() <= offset && offset <= b.LastOffset() {
+				mark(offset)
+			}
+		}
+	}
+	for i, offset := range offsets {
+		if exists[offset] {
+			continue
+		}
+		if err := sp.withBatch(ctx, offset, isSparse, markRecords); err != nil || !exists[offset] {
+			return i, err
+		}
+	}
+	return len(offsets), nil
+}
+
+func headerOnly(record.Batch) bool { return false }
+
+// isSparse reports whether compaction has removed records from a batch.
+func isSparse(header record.Batch) bool { return header.Count() <= header.LastOffsetDelta() }
+
+// withBatch calls use with the batch that has an offset, or with the next one. It does not if the offset
+// is outside the log. The batch may be only a header unless needsRecords accepts that.
+func (sp *sharePartition) withBatch(
+	ctx context.Context, offset moldau.Offset, needsRecords func(header record.Batch) bool, use func(record.Batch),
+) error {
+	now := sp.now()
+	reader := logreader.Fetch{
+		Broker:   sp.manager.opt.Reads,
+		Ready:    new(partition.ReadyList),
+		Arrived:  now,
+		Deadline: now.Add(inspectTimeout),
+	}
+	defer reader.Close()
+	var read logreader.Result
+	isDownloading := false
+	reader.Wait(ctx.Done(), func(expired bool) (complete bool, missingBytes int) {
+		reader.Ready.Drain(nil)
+		reader.BeginAttempt()
+		read, _ = reader.Read(sp.replica, sp.positionAt(offset, 0)) // the log is not loading
+		isDownloading = read.Remote != nil && read.Code == errcode.None && read.Bytes() == 0
+		return expired || !isDownloading, 1
+	})
+	defer read.Release()
+	switch {
+	case isDownloading:
+		return errors.New("the download from remote storage has timed out")
+	case read.Code == errcode.OffsetOutOfRange:
+		return nil
+	case read.Code != errcode.None:
+		return errors.New(read.Code.String())
+	}
+	return read.Scan(ctx, sp.replica, needsRecords, func(b record.Batch) bool {
+		use(b)
+		return false
+	})
+}

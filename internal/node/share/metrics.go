@@ -1,0 +1,199 @@
+package share
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// warnAfter is how long a share partition may wait for its coordinator before health reports it.
+const warnAfter = 15 * time.Second
+
+// Warnings reports the share partitions that deliver nothing because they cannot load or store their
+// state.
+func (m *Manager) Warnings() []string {
+	now := m.opt.Env.Clock.Now()
+	var stalled []string
+	for _, sp := range m.sharePartitions() {
+		if cause := sp.stallCause(now); cause != "" {
+			stalled = append(stalled, fmt.Sprintf("group %.100q in %s: %s", sp.key.Group, sp.replica.Name, cause))
+		}
+	}
+	if len(stalled) == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("%d share partitions deliver nothing because they cannot load or store their "+
+		"state; check the partitions of __share_group_state (%s)", len(stalled), slices.Min(stalled))}
+}
+
+func (sp *sharePartition) stallCause(now time.Time) string {
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	if sp.mu.pendingSince.IsZero() || now.Sub(sp.mu.pendingSince) < warnAfter {
+		return ""
+	}
+	return cmp.Or(sp.mu.failure, "the coordinator does not respond")
+}
+
+func (sp *sharePartition) stats() share.Stats {
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	if sp.mu.state == nil {
+		return sp.mu.finalStats
+	}
+	return sp.mu.state.Stats()
+}
+
+func addStats(total *share.Stats, s share.Stats) {
+	total.Acquired += s.Acquired
+	for i, n := range s.Acknowledged {
+		total.Acknowledged[i] += n
+	}
+	total.LocksExpired += s.LocksExpired
+	total.DeadLettered += s.DeadLettered
+	total.Discarded += s.Discarded
+	total.Expired += s.Expired
+}
+
+// WriteMetrics writes the totals of this broker (O-24).
+func (m *Manager) WriteMetrics(w *metric.Writer) {
+	m.mu.Lock()
+	total := m.mu.unloaded
+	for sp := range m.mu.running {
+		addStats(&total, sp.stats())
+	}
+	loaded := len(m.mu.partitions)
+	sessions := len(m.mu.sessions)
+	inSessions := 0
+	for _, s := range m.mu.sessions {
+		inSessions += s.partitionCount()
+	}
+	m.mu.Unlock()
+
+	const cache = "kafka_server_sharesessioncache_"
+	w.IntGauge(cache+"sharesessionscount", "Open share sessions", sessions)
+	w.IntGauge(cache+"sharepartitionscount", "Partitions in all share sessions", inSessions)
+	w.Counter(cache+"sharesessionevictions_total", "Share sessions that ended because their connection closed",
+		m.droppedSessions.Load())
+	for t, name := range []string{"Gap", "Accept", "Release", "Reject", "Renew"} {
+		w.Counter("kafka_server_sharegroupmetrics_recordacknowledgements_total",
+			"Records that members of share groups have acknowledged", total.Acknowledged[t], "ackType", name)
+	}
+	w.Counter("kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total",
+		"Records whose lock expired before they were acknowledged", total.LocksExpired)
+	w.Counter("moldau_share_records_acquired_total", "Records that were locked for a member", total.Acquired)
+	w.Counter("moldau_share_records_dead_lettered_total", "Records that were archived after their dead letter",
+		total.DeadLettered)
+	w.Counter("moldau_share_records_discarded_total",
+		"Records that failed in a share group without a dead-letter topic", total.Discarded)
+	w.Counter("moldau_share_records_expired_total",
+		"Offsets that were deleted from the log before a share group had finished them", total.Expired)
+	w.Counter("moldau_share_partition_failed_writes_total",
+		"Writes of the state of a share partition that failed and are repeated", m.failedWrites.Load())
+	w.IntGauge("moldau_share_partitions_loaded", "Share partitions in memory", loaded)
+	w.IntGauge("moldau_share_partitions_loading", "Share partitions that wait for their state", int(m.loading.Load()))
+}
+
+func (s *session) partitionCount() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.mu.fetched)
+}
+
+// queueName identifies the share partitions of one group and topic.
+type queueName struct{ group, topic string }
+
+// queueGauges sums the loaded share partitions of one queue.
+type queueGauges struct {
+	share.Counts
+	oldestAge time.Duration
+}
+
+// WriteBlockingMetrics writes the gauges of each group and topic that has loaded share partitions. It
+// reads the local logs.
+func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
+	queues := make(map[queueName]queueGauges)
+	for _, sp := range m.sharePartitions() {
+		counts, ok := sp.counts()
+		if !ok {
+			continue
+		}
+		name := queueName{sp.key.Group, sp.replica.Name.Topic}
+		q := queues[name]
+		q.Ready += counts.Ready
+		q.InFlight += counts.InFlight
+		q.Delayed += counts.Delayed
+		q.AwaitingDeadLetter += counts.AwaitingDeadLetter
+		q.Expired += counts.Expired
+		q.oldestAge = max(q.oldestAge, sp.estimateAge(counts.Oldest))
+		queues[name] = q
+	}
+	names := slices.SortedFunc(maps.Keys(queues), func(a, b queueName) int {
+		return cmp.Or(cmp.Compare(a.group, b.group), cmp.Compare(a.topic, b.topic))
+	})
+	write := func(suffix, help string, value func(queueGauges) float64) {
+		for _, name := range names {
+			w.Gauge("moldau_queue_"+suffix, help, value(queues[name]), "group", name.group, "topic", name.topic)
+		}
+	}
+	write("ready_records", "Offsets that wait for a member",
+		func(q queueGauges) float64 { return float64(q.Ready) })
+	write("in_flight_records", "Records that are locked by a member",
+		func(q queueGauges) float64 { return float64(q.InFlight) })
+	write("delayed_records", "Records that wait for a backoff, for the group's delay or for their key",
+		func(q queueGauges) float64 { return float64(q.Delayed) })
+	write("awaiting_dead_letter_records", "Failed records whose dead letters are not written yet",
+		func(q queueGauges) float64 { return float64(q.AwaitingDeadLetter) })
+	write("expired_records", "Offsets that were deleted unfinished since the group's offsets were last set",
+		func(q queueGauges) float64 { return float64(q.Expired) })
+	write("oldest_record_age_seconds", "Age of the oldest unfinished record",
+		func(q queueGauges) float64 { return q.oldestAge.Seconds() })
+}
+
+// counts does not wait for remote storage. It returns false unless the share partition is loaded.
+func (sp *sharePartition) counts() (counts share.Counts, ok bool) {
+	settings := sp.settings()
+	end := sp.readableEnd(settings.ReadCommitted)
+	delayedFrom := sp.delayedFrom(endedContext(), settings, end)
+	ok = sp.updateAndStore(func(state *share.Partition, now time.Time) {
+		sp.observeLog(state, now)
+		counts = state.Counts(now, end, delayedFrom)
+	})
+	return counts, ok
+}
+
+// estimateAge returns a lower bound for the age of a record, or 0 if it is unknown. For a record in the
+// remote log it uses the metadata of its segment, so that a scrape starts no download.
+func (sp *sharePartition) estimateAge(offset moldau.Offset) time.Duration {
+	log := sp.replica.Log()
+	if log == nil || offset < 0 {
+		return 0
+	}
+	timestamp := moldau.NoTimestamp
+	tiers := sp.replica.Tiers(log)
+	offset = max(offset, tiers.Start)
+	if offset >= tiers.LocalStart {
+		_ = sp.withBatch(endedContext(), offset, headerOnly, func(b record.Batch) { timestamp = b.MaxTimestamp() })
+	} else if i := tiers.Remote.Find(offset); i < tiers.Remote.Len() {
+		timestamp = tiers.Remote.At(i).MaxTimestamp
+	}
+	if timestamp < 0 {
+		return 0
+	}
+	return max(sp.manager.opt.Env.ClusterClock().Now().Sub(time.UnixMilli(int64(timestamp))), 0)
+}
+
+// endedContext returns a context for calls that must not wait.
+func endedContext() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}

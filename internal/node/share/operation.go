@@ -1,0 +1,234 @@
+package share
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logreader"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/proto/errcode"
+)
+
+// writeTimeout limits how long a response waits for the share coordinator. franz-go drops a connection
+// five seconds after the wait that it asked for, which would count as a failed delivery.
+const writeTimeout = 4 * time.Second
+
+// Request is a ShareFetch or a ShareAcknowledge request. The Manager retains it.
+type Request struct {
+	Group, Member string
+	Epoch         int32 // of the session
+	// Connection identifies the client's connection for Manager.Disconnect. It must be comparable.
+	Connection any
+	// MayRead reports whether the client may read a topic. It is also called during Operation.Wait.
+	MayRead func(topic string) bool
+
+	Acknowledgements map[PartitionID][]share.Acknowledgement
+	MayRenew         bool
+
+	// Add and then Forget change the partitions from which the session fetches.
+	Add, Forget []PartitionID
+	// Fetch is nil if the request acquires no records.
+	Fetch *FetchLimits
+}
+
+// FetchLimits says how much a request acquires, and how long it waits.
+type FetchLimits struct {
+	Arrived time.Time
+	MaxWait time.Duration
+	// Only the first batch of the response may exceed MaxBytes (KIP-74).
+	MinBytes, MaxBytes int
+	MaxRecords         int32 // at least 1
+	Mode               share.Mode
+}
+
+// Result is the outcome of a request in one partition.
+type Result struct {
+	PartitionID
+	// Code is the error of the fetch. It is GROUP_ID_NOT_FOUND if the group has no state in the partition.
+	Code errcode.Code
+	// AckCode is the error of the acknowledgements. After REQUEST_TIMED_OUT or NOT_LEADER_OR_FOLLOWER they
+	// may still have taken effect.
+	AckCode errcode.Code
+	Replica *partition.Partition // nil unless this broker is the leader
+	// Records are the batches that hold the acquired records, in ascending order.
+	Records  []logreader.Records
+	Acquired []share.Range
+
+	partition   *sharePartition // that has the acquisition
+	acquisition share.Acquisition
+	// The acknowledgements have taken effect once ackVersion of ackPartition is written.
+	ackPartition *sharePartition
+	ackVersion   share.Version
+}
+
+// Operation is a request in progress. It is not safe for concurrent use.
+type Operation struct {
+	manager *Manager
+	session *session
+	request *Request
+	fetch   *fetch // nil if the request acquires no records
+	results map[PartitionID]*Result
+}
+
+// Begin starts a request. It waits neither for records nor for the coordinator. If it returns an error
+// of the session (G-53), it has acknowledged and acquired nothing. Otherwise the caller must call Wait
+// and Finish, or else Abandon.
+func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
+	s, code := m.findSession(req)
+	if code != errcode.None {
+		return nil, code
+	}
+	partitionsMax := m.opt.Reads.Image().PartitionCount() + unknownPartitionsMax
+	if code := s.advance(req, partitionsMax); code != errcode.None {
+		return nil, code
+	}
+	op := &Operation{manager: m, session: s, request: req, results: make(map[PartitionID]*Result)}
+	for id, batches := range req.Acknowledgements {
+		op.acknowledge(op.result(id), batches)
+	}
+	req.Acknowledgements = nil
+	switch {
+	case req.Epoch == FinalEpoch:
+		s.end((*share.Partition).CloseMember)
+	case req.Fetch != nil:
+		op.fetch = newFetch(op)
+		op.fetch.begin()
+	}
+	for _, r := range op.results { // only now, so that one write also stores the acquisition
+		if r.ackPartition != nil {
+			r.ackPartition.wake.Notify()
+		}
+	}
+	return op, errcode.None
+}
+
+// result returns the result of a partition, and adds it to the response if necessary.
+func (op *Operation) result(id PartitionID) *Result {
+	r := op.results[id]
+	if r == nil {
+		r = &Result{PartitionID: id}
+		op.results[id] = r
+	}
+	return r
+}
+
+// resolve authorizes the client for a partition, and returns the replica if this broker serves it.
+func (op *Operation) resolve(id PartitionID) (*partition.Partition, errcode.Code) {
+	topic := op.manager.opt.Reads.Image().TopicByID(id.Topic)
+	if topic != nil && !op.request.MayRead(topic.Name) {
+		return nil, errcode.TopicAuthorizationFailed
+	}
+	return op.manager.leaderReplica(topic, id.Index)
+}
+
+func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
+	acks := share.Acknowledgements{
+		Batches:   batches,
+		MayRenew:  op.request.MayRenew,
+		IsClosing: op.request.Epoch == FinalEpoch,
+	}
+	r.Replica, r.AckCode = op.resolve(r.PartitionID)
+	r.AckCode = cmp.Or(r.AckCode, acks.Check())
+	if r.AckCode != errcode.None || len(batches) == 0 {
+		return
+	}
+	r.AckCode = errcode.InvalidRecordState // nobody holds a lock in a share partition that is not loaded
+	sp := op.manager.lookUp(op.request.Group, r.Replica)
+	if sp == nil || !sp.markUsed(inspecting) {
+		return
+	}
+	r.ackPartition = sp
+	sp.update(func(state *share.Partition, now time.Time) {
+		r.ackVersion, r.AckCode = state.Acknowledge(now, op.session.member, acks)
+	})
+}
+
+// Wait waits until the results are final, or until ctx ends. In the second case the caller must call
+// Abandon.
+func (op *Operation) Wait(ctx context.Context) {
+	if op.fetch != nil {
+		op.fetch.wait(ctx)
+	}
+	if len(op.results) == 0 {
+		return
+	}
+	ctx, cancel := env.WithTimeout(ctx, op.manager.opt.Env.Clock, writeTimeout)
+	defer cancel()
+	for _, r := range op.results {
+		if r.ackPartition != nil && r.AckCode == errcode.None {
+			r.AckCode = r.ackPartition.awaitWritten(ctx, r.ackVersion)
+		}
+		if r.partition != nil && r.partition.awaitWritten(ctx, r.acquisition.Version) != errcode.None {
+			r.giveBack()
+		}
+	}
+	op.withholdStaleRecords()
+}
+
+// withholdStaleRecords gives back the records that the member could no longer acknowledge, because its
+// session or the share partition has ended during the wait.
+func (op *Operation) withholdStaleRecords() {
+	for _, r := range op.results {
+		if r.partition == nil {
+			continue
+		}
+		r.Code = r.partition.closedCode()
+		if r.Code != errcode.None || op.fetch.isInterrupted.Load() {
+			r.giveBack()
+		}
+	}
+}
+
+// giveBack removes the records from a result. They spend no delivery.
+func (r *Result) giveBack() {
+	if len(r.Acquired) == 0 {
+		return
+	}
+	r.partition.updateAndStore(func(state *share.Partition, now time.Time) { state.Cancel(now, r.acquisition) })
+	for _, records := range r.Records {
+		records.Release()
+	}
+	r.Records = nil
+	r.Acquired = nil
+}
+
+// Results returns the partitions that have records, acknowledgements or an error, sorted by topic ID and
+// index. The first response of a session also has its other partitions.
+func (op *Operation) Results() []*Result {
+	if op.request.Epoch == OpeningEpoch {
+		for _, id := range op.request.Add {
+			op.result(id)
+		}
+	}
+	results := make([]*Result, 0, len(op.results))
+	for _, r := range op.results {
+		results = append(results, r)
+	}
+	slices.SortFunc(results, func(a, b *Result) int {
+		return cmp.Or(bytes.Compare(a.Topic[:], b.Topic[:]), cmp.Compare(a.Index, b.Index))
+	})
+	return results
+}
+
+// LockDuration returns for how long the group's records are locked.
+func (op *Operation) LockDuration() time.Duration { return op.manager.lockDuration(op.session) }
+
+// Finish ends a request whose results are being sent. The caller must release their records.
+func (op *Operation) Finish() {
+	if op.fetch != nil {
+		op.fetch.finish()
+	}
+}
+
+// Abandon ends a request whose response is not sent. The acknowledgements keep their effect.
+func (op *Operation) Abandon() {
+	for _, r := range op.results {
+		r.giveBack()
+	}
+	op.Finish()
+}

@@ -1,0 +1,108 @@
+package share
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// ResumeInterval is how often a broker should call ResumeDeadLetters.
+const ResumeInterval = 10 * time.Second
+
+// resumeKeysMax limits the share partitions in one LoadSharePartitions request.
+const resumeKeysMax = 256
+
+// ResumeDeadLetters makes the leaders load the share partitions that this broker coordinates and that
+// have pending dead letters. A new leader does not know which groups consume its partitions, so those
+// would otherwise wait for the next fetch. Failures are left to the next call.
+func (m *Manager) ResumeDeadLetters(ctx context.Context) {
+	im := m.opt.Reads.Image()
+	if im.Topic(ident.ShareTopic) == nil {
+		return
+	}
+	byLeader := make(map[ident.BrokerID][]schema.ShareKey)
+	for _, key := range m.opt.State.PendingDeadLetters() {
+		topic := im.TopicByID(key.Topic)
+		if topic != nil && key.Partition >= 0 && int(key.Partition) < len(topic.Partitions) {
+			leader := im.Leader(topic.Partitions[key.Partition])
+			byLeader[leader] = append(byLeader[leader], key)
+		}
+	}
+	var requests sync.WaitGroup
+	for leader, keys := range byLeader {
+		m.opt.Env.Spawn(&requests, "resume dead letters", func() {
+			if err := m.requestLoad(ctx, leader, keys); err != nil {
+				m.opt.Logger.Debug("cannot tell a leader about pending dead letters", "broker", leader, "error", err)
+			}
+		})
+	}
+	requests.Wait()
+}
+
+func (m *Manager) requestLoad(ctx context.Context, leader ident.BrokerID, keys []schema.ShareKey) error {
+	if leader == m.opt.Config.Static.NodeID {
+		m.load(keys)
+		return nil
+	}
+	address, err := m.opt.Brokers.Address(leader)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := m.opt.Brokers.RequestContext(ctx, m.opt.Env.Clock, leader)
+	defer cancel()
+	for part := range slices.Chunk(keys, resumeKeysMax) {
+		body := encodeKeys(part)
+		if _, err := m.opt.Brokers.Pool.RoundTrip(ctx, address, leader, wire.LoadSharePartitions, 0, body); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// encodedKey is an element of the body of LoadSharePartitions, which is a JSON array.
+type encodedKey struct {
+	Group     []byte        `json:"group"` // a JSON string could not hold invalid UTF-8
+	Topic     ident.TopicID `json:"topic_id"`
+	Partition int32         `json:"partition"`
+}
+
+func encodeKeys(keys []schema.ShareKey) []byte {
+	encoded := make([]encodedKey, len(keys))
+	for i, key := range keys {
+		encoded[i] = encodedKey{Group: []byte(key.Group), Topic: key.Topic, Partition: key.Partition}
+	}
+	body, _ := json.Marshal(encoded) // bytes, integers and a UUID always encode
+	return body
+}
+
+// ServeLoad handles the body of a LoadSharePartitions request. It does not wait for the loads, and
+// returns an error only if the body is malformed.
+func (m *Manager) ServeLoad(body []byte) error {
+	var encoded []encodedKey
+	if err := json.Unmarshal(body, &encoded); err != nil {
+		return err
+	}
+	keys := make([]schema.ShareKey, len(encoded))
+	for i, key := range encoded {
+		keys[i] = schema.ShareKey{Group: string(key.Group), Topic: key.Topic, Partition: key.Partition}
+	}
+	m.load(keys)
+	return nil
+}
+
+// load starts to load those share partitions that this broker leads.
+func (m *Manager) load(keys []schema.ShareKey) {
+	im := m.opt.Reads.Image()
+	for _, key := range keys {
+		if replica, code := m.leaderReplica(im.TopicByID(key.Topic), key.Partition); code == errcode.None {
+			_, _ = m.open(key.Group, replica, inspecting) // the coordinator asks again
+		}
+	}
+}

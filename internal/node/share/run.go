@@ -1,0 +1,230 @@
+package share
+
+import (
+	"context"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/deadletter"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const (
+	// retryBackoff follows a request that the state client has given up, after retries of its own.
+	retryBackoff = 250 * time.Millisecond
+	// upkeepInterval is how often a share partition looks for what no event announces: deleted records,
+	// a reset of the group's offsets, and the end of its use.
+	upkeepInterval = 10 * time.Second
+	// unloadAfter is how long an idle share partition stays in memory.
+	unloadAfter = time.Minute
+)
+
+// runner is the state of the goroutine of a loaded share partition.
+type runner struct {
+	*sharePartition
+	letters *deadletter.Queue
+
+	// At most one write and one check are in flight, so their results never block the sender.
+	writeResults, checkResults chan schema.ShareResult
+	writing                    share.Version // 0 if no write is in flight
+	isChecking                 bool
+
+	retryAt    time.Time // no write starts before it
+	nextUpkeep time.Time
+}
+
+// run loads the share partition and maintains it. It returns when the share partition is closed.
+func (sp *sharePartition) run() {
+	sp.load()
+	sp.manager.loading.Add(-1)
+	if sp.closedCode() != errcode.None {
+		return
+	}
+	r := &runner{
+		sharePartition: sp,
+		letters:        sp.manager.opt.DeadLetters.NewQueue(sp.key.Group, sp.replica, sp),
+		writeResults:   make(chan schema.ShareResult, 1),
+		checkResults:   make(chan schema.ShareResult, 1),
+		nextUpkeep:     sp.now().Add(upkeepInterval),
+	}
+	defer r.letters.Close()
+	timer := sp.manager.opt.Env.Clock.NewTimer(upkeepInterval)
+	defer timer.Stop()
+	for {
+		timer.Reset(r.step().Sub(sp.now()))
+		select {
+		case <-sp.wake:
+		case <-timer.C():
+		case result := <-r.writeResults:
+			r.finishWrite(result)
+		case result := <-r.checkResults:
+			r.isChecking = false
+			sp.closeIfReplaced(result)
+		case <-sp.ctx.Done():
+			sp.close(errcode.NotLeaderOrFollower)
+			return
+		}
+	}
+}
+
+// step does what is due, and returns when it must be called again at the latest.
+func (r *runner) step() time.Time {
+	now := r.now()
+	if !now.Before(r.nextUpkeep) {
+		r.nextUpkeep = now.Add(upkeepInterval)
+		r.wantsCheck.Store(true)
+		r.closeIfUnused()
+		r.update(r.observeLog)
+	}
+	if r.wantsConfig.Swap(false) {
+		r.reconfigure()
+	}
+	if !r.isChecking && r.wantsCheck.Swap(false) {
+		r.startCheck()
+	}
+	next := r.nextUpkeep
+	if deadline, ok := r.tick(); ok && deadline.Before(next) {
+		next = deadline
+	}
+	switch {
+	case r.writing != 0:
+	case !now.Before(r.retryAt):
+		r.startWrite(now)
+	case r.retryAt.Before(next):
+		next = r.retryAt
+	}
+	return next
+}
+
+// tick ends the locks and waits that are due, and returns the time of the next one.
+func (sp *sharePartition) tick() (deadline time.Time, ok bool) {
+	sp.update(func(state *share.Partition, now time.Time) {
+		state.Tick(now)
+		deadline, ok = state.Deadline()
+	})
+	return deadline, ok
+}
+
+func (r *runner) reconfigure() {
+	settings := r.resolveConfig()
+	r.update(func(state *share.Partition, now time.Time) {
+		r.mu.config = settings
+		state.Configure(now, settings)
+	})
+}
+
+// closeIfUnused closes a share partition that has lost its leadership, or that nobody needs.
+func (sp *sharePartition) closeIfUnused() {
+	isLed := sp.isLed()
+	now := sp.now()
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	isUnused := len(sp.mu.waiters) == 0 && now.Sub(sp.mu.usedAt) >= unloadAfter
+	isIdle := sp.mu.state == nil || sp.mu.state.IsIdle()
+	if !isLed || (isUnused && isIdle) {
+		sp.closeLocked(errcode.NotLeaderOrFollower)
+	}
+}
+
+func (r *runner) startWrite(now time.Time) {
+	req, version := r.takeWrite(now)
+	if version == 0 {
+		return
+	}
+	r.writing = version
+	r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.writeResults <- result })
+}
+
+// takeWrite returns the version 0 if there is nothing to write.
+func (sp *sharePartition) takeWrite(now time.Time) (schema.ShareRequest, share.Version) {
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	if sp.mu.state == nil {
+		return schema.ShareRequest{}, 0
+	}
+	write, ok := sp.mu.state.NextWrite(now)
+	if !ok {
+		return schema.ShareRequest{}, 0
+	}
+	if sp.mu.pendingSince.IsZero() {
+		sp.mu.pendingSince = now
+	}
+	req := sp.newRequest(schema.ReplaceShare)
+	req.StateEpoch = sp.mu.stateEpoch
+	req.State = write.State
+	return req, write.Version
+}
+
+func (r *runner) finishWrite(result schema.ShareResult) {
+	version := r.writing
+	r.writing = 0
+	switch result.Code {
+	case errcode.None:
+		r.confirm(version)
+	case errcode.FencedLeaderEpoch, errcode.FencedStateEpoch, errcode.GroupIDNotFound:
+		r.close(errcode.NotLeaderOrFollower) // if this broker still leads, the next fetch loads the new state
+	default:
+		r.manager.failedWrites.Add(1)
+		r.noteFailure("write", describeResult(result))
+		r.retryAt = r.now().Add(retryBackoff)
+	}
+}
+
+// confirm releases the responses and the dead letters that have waited for a version.
+func (r *runner) confirm(version share.Version) {
+	hasDeadLetters := false
+	r.update(func(state *share.Partition, now time.Time) {
+		state.Written(now, version)
+		hasDeadLetters = state.HasDeadLetters()
+		r.mu.written = version
+		r.mu.pendingSince = time.Time{}
+		r.mu.failure = ""
+		r.announceProgressLocked()
+	})
+	if hasDeadLetters {
+		r.letters.Wake()
+	}
+}
+
+// noteFailure keeps the cause of a failed load or write for the health warning, and logs the first of a
+// series.
+func (sp *sharePartition) noteFailure(operation, cause string) {
+	sp.mu.Lock()
+	isFirst := sp.mu.failure == ""
+	sp.mu.failure = cause
+	sp.mu.Unlock()
+	if isFirst && sp.ctx.Err() == nil && sp.manager.failureLog.AllowN(sp.now(), 1) {
+		sp.manager.opt.Logger.Warn("share partition cannot access its state; retrying", "operation", operation,
+			"group", sp.key.Group, "partition", sp.replica.Name.String(), "error", cause)
+	}
+}
+
+// startCheck asks the coordinator for the state epoch. A write would also reveal a reset, but a share
+// partition that has nothing to deliver makes none.
+func (r *runner) startCheck() {
+	r.isChecking = true
+	req := r.newRequest(schema.SummarizeShare)
+	r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.checkResults <- result })
+}
+
+// checkNow is like startCheck, and waits for the result for a short time. Describing a queue must also
+// work while its coordinator is down.
+func (sp *sharePartition) checkNow(ctx context.Context) {
+	ctx, cancel := env.WithTimeout(ctx, sp.manager.opt.Env.Clock, stalledAfter)
+	defer cancel()
+	requests := []schema.ShareRequest{sp.newRequest(schema.SummarizeShare)}
+	sp.closeIfReplaced(sp.manager.opt.State.DoAll(ctx, requests)[0])
+}
+
+// closeIfReplaced closes the share partition if a summary shows that its state was reset or has another
+// leader. It ignores an error, because the next upkeep checks again.
+func (sp *sharePartition) closeIfReplaced(summary schema.ShareResult) {
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	isReplaced := summary.StateEpoch != sp.mu.stateEpoch || summary.LeaderEpoch > sp.leadership.Epoch
+	if summary.Code == errcode.None && isReplaced {
+		sp.closeLocked(errcode.NotLeaderOrFollower)
+	}
+}

@@ -1,0 +1,51 @@
+package commitlog
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/kit/must"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// ScanRegion calls fn with each batch of a region of this log until fn returns false. It reads and
+// passes only the header, unless needsRecords accepts that header. A batch is valid during the call.
+// ScanRegion returns ErrCorrupt for an invalid header. It may be called from any goroutine.
+func (l *Log) ScanRegion(r Region, needsRecords, fn func(record.Batch) bool) error {
+	if r.Len == 0 {
+		return nil
+	}
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
+	var whole []byte
+	var readErr error
+	end := boundary{r.Next, r.Pos + int64(r.Len)}
+	err := buf.walkHeaders(r.seg, r.Pos, end, func(pos int64, header record.Batch) bool {
+		if !needsRecords(header) {
+			return fn(header)
+		}
+		size := header.Size()
+		whole = slices.Grow(whole[:0], size)[:size]
+		if n, err := r.ReadAt(whole, pos-r.Pos); n < size {
+			readErr = fmt.Errorf("read segment %d at %d: %w", r.seg.base, pos, err)
+			return false
+		}
+		return fn(whole)
+	})
+	if err != nil {
+		return err
+	}
+	return readErr
+}
+
+// Slice returns the bytes [from, to) of the region, which must be complete batches that end at
+// offset next. The result has its own reference.
+func (r Region) Slice(from, to int, next moldau.Offset) Region {
+	must.True(0 <= from && from < to && to <= r.Len, "bytes %d to %d of a region of %d", from, to, r.Len)
+	r.Retain()
+	r.Pos += int64(from)
+	r.Len = to - from
+	r.Next = next
+	return r
+}
