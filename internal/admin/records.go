@@ -16,6 +16,8 @@ import (
 // It has at most RecordHeadersMax headers.
 const RecordBytesMax, RecordHeadersMax = 16 << 20, 1024
 
+var boundedRecords = record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax}
+
 // Record is a record of a partition. Its bytes are valid only during the call that receives it.
 type Record struct {
 	Partition int32
@@ -29,6 +31,13 @@ type Record struct {
 // It decodes one record at a time, because a batch of a few kilobytes can hold millions of records or
 // headers, and the caller may be a broker.
 func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Record) bool) (next int64, err error) {
+	return cl.visitRecordsWithin(ctx, q, boundedRecords, visit)
+}
+
+// visitRecordsWithin is visitRecords with other limits.
+func (cl *Client) visitRecordsWithin(
+	ctx context.Context, q fetchQuery, limits record.Limits, visit func(Record) bool,
+) (next int64, err error) {
 	next = q.offset
 	rp, err := cl.fetchPartition(ctx, q)
 	if rp == nil {
@@ -46,10 +55,7 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 			return next, fmt.Errorf("the batch at offset %d has a wrong checksum", batch.BaseOffset())
 		}
 		if filter.isVisible(batch) {
-			for r, err := range batch.Excerpts(&cl.codecs, record.Limits{
-				RecordBytes: RecordBytesMax,
-				Headers:     RecordHeadersMax,
-			}) {
+			for r, err := range batch.Excerpts(&cl.codecs, limits) {
 				err = cmp.Or(err, ctx.Err())
 				switch {
 				case err != nil:

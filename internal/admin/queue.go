@@ -1,0 +1,193 @@
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// The configs of a queue's group.
+const (
+	offsetResetKey     = "share.auto.offset.reset"
+	isolationKey       = "share.isolation.level"
+	attemptsKey        = "share.delivery.count.limit"
+	lockDurationKey    = "share.record.lock.duration.ms"
+	backoffKey         = "moldau.share.redelivery.backoff.ms"
+	backoffMaxKey      = "moldau.share.redelivery.backoff.max.ms"
+	delayKey           = "moldau.share.delivery.delay.ms"
+	orderKey           = "moldau.share.key.order.enable"
+	deadLetterTopicKey = "errors.deadletterqueue.topic.name"
+	deadLetterCopyKey  = "errors.deadletterqueue.copy.record.enable"
+)
+
+// Queue is a share group (KIP-932) with the topics that it consumes and its dead-letter topic
+// (KIP-1191). The cluster stores nothing else about a queue, so every share group is one.
+type Queue struct {
+	Name            string        `json:"name"` // of the group
+	State           string        `json:"state"`
+	Members         int           `json:"members"`
+	Topics          []string      `json:"topics"`
+	DeadLetterTopic string        `json:"deadLetterTopic,omitempty"`
+	Configs         []ConfigEntry `json:"configs"` // those set on the group
+}
+
+// FindQueue returns the queue of a share group, which must exist. It needs DESCRIBE and
+// DESCRIBE_CONFIGS on the group, and omits the topics that the user may not describe.
+func (cl *Client) FindQueue(ctx context.Context, name string) (Queue, error) {
+	group, err := cl.findShareGroup(ctx, name)
+	if err != nil {
+		return Queue{}, err
+	}
+	q := Queue{Name: name, State: group.State, Members: len(group.Members)}
+	q.Configs, err = cl.groupConfigs(ctx, name)
+	if err != nil {
+		return q, err
+	}
+	q.DeadLetterTopic = configValue(q.Configs, deadLetterTopicKey)
+	started, err := cl.startedPartitions(ctx, name)
+	if err != nil {
+		return q, err
+	}
+	q.Topics = append(group.SubscribedTopics(), sortedKeys(started)...)
+	slices.Sort(q.Topics)
+	q.Topics = slices.Compact(q.Topics)
+	if len(q.Topics) == 0 {
+		q.Topics = cl.impliedTopics(ctx, q)
+	}
+	return q, nil
+}
+
+// impliedTopics returns the topic with the name of a queue that has no topics. A group forgets a topic
+// that is deleted, and reads the whole of a new one if it starts at the earliest offset.
+func (cl *Client) impliedTopics(ctx context.Context, q Queue) []string {
+	if !q.startsAtEarliest() {
+		return []string{}
+	}
+	if _, err := cl.TopicDetails(ctx, q.Name); err != nil {
+		return []string{}
+	}
+	return []string{q.Name}
+}
+
+func (q Queue) startsAtEarliest() bool { return configValue(q.Configs, offsetResetKey) == "earliest" }
+
+func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.DescribedShareGroup, error) {
+	groups, err := cl.kadm.DescribeShareGroups(ctx, name)
+	if err == nil {
+		err = groups.Error()
+	}
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		return kadm.DescribedShareGroup{}, &Error{
+			Message: fmt.Sprintf("queue %s does not exist", name),
+			Hint:    "list queues with: moldau queue list",
+			Err:     err,
+		}
+	}
+	if err != nil {
+		return kadm.DescribedShareGroup{}, GroupError(name, err)
+	}
+	return groups[name], nil
+}
+
+// startedPartitions returns the partitions in which a share group has state, or may have it.
+func (cl *Client) startedPartitions(ctx context.Context, group string) (kadm.ShareOffsets, error) {
+	described, err := cl.kadm.DescribeShareGroupOffsets(ctx, group)
+	if err == nil {
+		err = described[group].Err
+	}
+	if err != nil {
+		return nil, GroupError(group, err)
+	}
+	return described[group].Offsets, nil
+}
+
+// groupConfigs returns the configs that are set on a group itself.
+func (cl *Client) groupConfigs(ctx context.Context, group string) ([]ConfigEntry, error) {
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeGroupConfig, group, nil, false)
+	isInherited := func(c ConfigEntry) bool { return c.Source != sourceNames[kmsg.ConfigSourceGroupConfig] }
+	return slices.DeleteFunc(configs, isInherited), err
+}
+
+// configValue returns the value of a key, or "" if it has none.
+func configValue(configs []ConfigEntry, key string) string {
+	for _, c := range configs {
+		if c.Key == key && c.Value != nil {
+			return *c.Value
+		}
+	}
+	return ""
+}
+
+// alterGroupConfigs sets the configs of a group in one step. A nil value deletes its key.
+func (cl *Client) alterGroupConfigs(ctx context.Context, group string, values map[string]*string) error {
+	resource := kmsg.NewIncrementalAlterConfigsRequestResource()
+	resource.ResourceType = kmsg.ConfigResourceTypeGroupConfig
+	resource.ResourceName = group
+	for _, key := range sortedKeys(values) {
+		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: values[key]}
+		if change.Value == nil {
+			change.Op = kmsg.IncrementalAlterConfigOpDelete
+		}
+		resource.Configs = append(resource.Configs, change)
+	}
+	req := kmsg.NewPtrIncrementalAlterConfigsRequest()
+	req.Resources = append(req.Resources, resource)
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return GroupError(group, err)
+	}
+	for _, r := range resp.Resources {
+		if err := TranslateConfigError(r.ErrorCode, r.ErrorMessage, r.ResourceType, group); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// findTopic returns the metadata of a topic, or nil if it does not exist.
+func (cl *Client) findTopic(ctx context.Context, name string) (*kadm.TopicDetail, error) {
+	details, err := cl.TopicDetails(ctx, name)
+	if errors.Is(err, kerr.UnknownTopicOrPartition) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	return new(details[name]), nil
+}
+
+var errNoLeader = &Error{Message: "the partition has no leader", Err: kerr.LeaderNotAvailable}
+
+// askLeader sends one of the requests of wire/queue.go, and decodes the result into response.
+func (cl *Client) askLeader(ctx context.Context, leader int32, tag uint32, request, response any) error {
+	if leader < 0 {
+		return errNoLeader
+	}
+	encoded, err := json.Marshal(request)
+	if err != nil {
+		return err
+	}
+	encoded, err = cl.requestLogDirsTag(ctx, leader, tag, encoded)
+	if err != nil {
+		return err
+	}
+	if encoded == nil {
+		return &Error{
+			Message: fmt.Sprintf("broker %d is not a release of Moldau that has queues", leader),
+			Err:     kerr.UnsupportedVersion,
+		}
+	}
+	return json.Unmarshal(encoded, response)
+}
+
+// isPermanent reports whether a broker has answered with an error that a retry will not change.
+func isPermanent(err error) bool {
+	code, ok := errors.AsType[*kerr.Error](err)
+	return ok && !code.Retriable
+}

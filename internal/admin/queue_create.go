@@ -1,0 +1,345 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// QueueSpec describes a queue to create. A zero field selects the broker's default unless it names another.
+type QueueSpec struct {
+	Name            string
+	Topic           string // default: Name
+	DeadLetterTopic string // default: "dlq." and Name
+	Partitions      int32  // of both topics
+	Replication     int16  // of both topics
+	TopicConfigs    map[string]*string
+
+	Attempts     int // deliveries of a record before it becomes a dead letter
+	LockDuration time.Duration
+	Backoff      time.Duration // before the second delivery; it grows with each further one
+	BackoffMax   time.Duration
+	Delay        time.Duration // before the first delivery
+	OrderByKey   bool
+
+	// UseExisting allows topics and a share group that exist already to become parts of the queue.
+	UseExisting bool
+}
+
+// CreatedQueue is the result of CreateQueue.
+type CreatedQueue struct {
+	Name            string `json:"name"`
+	Topic           string `json:"topic"`
+	Partitions      int    `json:"partitions"`
+	DeadLetterTopic string `json:"deadLetterTopic"`
+	Existed         bool   `json:"existed"` // all parts existed, so nothing was changed
+}
+
+const (
+	deadLetterEnableKey = "errors.deadletterqueue.group.enable"
+	// creationTimeout limits the wait for the leaders of a new topic and for the coordinators.
+	creationTimeout = 15 * time.Second
+	useExistingHint = "choose another name, or add --use-existing to make it a part of the queue"
+)
+
+// CreateQueue creates a topic, a dead-letter topic without a retention limit, and a share group that
+// starts at the earliest offset and copies its dead letters.
+//
+// It checks everything before its first change, and never alters an existing topic, a config that is
+// set or the position of a group. The group's configs are written first. They mark the queue as begun,
+// so that a repeated call completes it instead of taking its topics for someone else's.
+func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue, error) {
+	spec.Topic = cmp.Or(spec.Topic, spec.Name)
+	spec.DeadLetterTopic = cmp.Or(spec.DeadLetterTopic, "dlq."+spec.Name)
+	created := CreatedQueue{Name: spec.Name, Topic: spec.Topic, DeadLetterTopic: spec.DeadLetterTopic}
+	plan, err := cl.planQueue(ctx, spec)
+	if err != nil {
+		return created, err
+	}
+	if len(plan.configs) > 0 {
+		if err := cl.alterGroupConfigs(ctx, spec.Name, plan.configs); err != nil {
+			return created, err
+		}
+	}
+	for _, t := range plan.topics {
+		if err := cl.createTopic(ctx, t, cl.kadm.CreateTopics); err != nil {
+			return created, incomplete(spec.Name, err)
+		}
+	}
+	cl.AwaitPropagation(ctx)
+	topic, err := cl.awaitTopic(ctx, spec.Topic)
+	if err == nil && !plan.isStarted {
+		err = cl.startAtEarliest(ctx, spec.Name, topic)
+	}
+	if err != nil {
+		return created, incomplete(spec.Name, err)
+	}
+	created.Partitions = len(topic.Partitions)
+	created.Existed = len(plan.configs) == 0 && len(plan.topics) == 0 && plan.isStarted
+	return created, nil
+}
+
+func incomplete(queue string, err error) error {
+	return &Error{
+		Message: fmt.Sprintf("queue %s is incomplete: %v", queue, err),
+		Hint:    "repeat the command to complete it",
+		Err:     err,
+	}
+}
+
+// queuePlan holds the parts of a queue that do not exist yet.
+type queuePlan struct {
+	configs   map[string]*string
+	topics    []topicSpec
+	isStarted bool // the group has a position in the topic, or members that will get it one
+}
+
+type topicSpec struct {
+	name        string
+	partitions  int32 // 0: any
+	replication int16 // 0: any
+	configs     map[string]*string
+}
+
+func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan, err error) {
+	if err := spec.checkNames(); err != nil {
+		return plan, err
+	}
+	current, err := cl.groupConfigs(ctx, spec.Name)
+	if err != nil {
+		return plan, err
+	}
+	plan.configs, err = missingConfigs(spec, current)
+	if err != nil {
+		return plan, err
+	}
+	isBegun := configValue(current, deadLetterTopicKey) != ""
+	mayUseExisting := isBegun || spec.UseExisting
+	if isBegun && len(plan.configs) > 0 && !spec.UseExisting {
+		return plan, &Error{
+			Message: fmt.Sprintf("queue %s already exists, without %s",
+				spec.Name, strings.Join(sortedKeys(plan.configs), ", ")),
+			Hint: "add --use-existing to change it",
+		}
+	}
+	plan.isStarted, err = cl.checkQueueGroup(ctx, spec, mayUseExisting)
+	if err != nil {
+		return plan, err
+	}
+	plan.topics, err = cl.missingTopics(ctx, spec, mayUseExisting)
+	return plan, err
+}
+
+func (s QueueSpec) checkNames() error {
+	if s.Name == "" {
+		return errors.New("the name of the queue is empty")
+	}
+	if s.Topic == s.DeadLetterTopic {
+		return fmt.Errorf("topic %s cannot be its own dead-letter topic", s.Topic)
+	}
+	return cmp.Or(ident.CheckTopicName(s.Topic), ident.CheckTopicName(s.DeadLetterTopic))
+}
+
+func (s QueueSpec) groupConfigs() map[string]string {
+	configs := map[string]string{
+		offsetResetKey:     "earliest",
+		isolationKey:       "read_committed",
+		deadLetterTopicKey: s.DeadLetterTopic,
+		deadLetterCopyKey:  "true",
+	}
+	for key, n := range map[string]int64{
+		attemptsKey:     int64(s.Attempts),
+		lockDurationKey: s.LockDuration.Milliseconds(),
+		backoffKey:      s.Backoff.Milliseconds(),
+		backoffMaxKey:   s.BackoffMax.Milliseconds(),
+		delayKey:        s.Delay.Milliseconds(),
+	} {
+		if n != 0 {
+			configs[key] = strconv.FormatInt(n, 10)
+		}
+	}
+	if s.OrderByKey {
+		configs[orderKey] = "true"
+	}
+	return configs
+}
+
+// missingConfigs returns the configs that the group lacks. It fails if one has another value.
+func missingConfigs(spec QueueSpec, current []ConfigEntry) (map[string]*string, error) {
+	wanted := spec.groupConfigs()
+	missing := map[string]*string{}
+	for _, key := range sortedKeys(wanted) {
+		switch value := configValue(current, key); value {
+		case wanted[key]:
+		case "":
+			missing[key] = new(wanted[key])
+		default:
+			return nil, &Error{
+				Message: fmt.Sprintf("group %s already has %s=%s, not %s", spec.Name, key, value, wanted[key]),
+				Hint:    fmt.Sprintf("change it with: moldau config set group %s %s=%s", spec.Name, key, wanted[key]),
+			}
+		}
+	}
+	return missing, nil
+}
+
+// checkQueueGroup fails if a group of the queue's name is in the way, and returns queuePlan.isStarted.
+func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExisting bool) (bool, error) {
+	groups, err := cl.ListGroups(ctx, nil, nil)
+	if err != nil {
+		return false, err
+	}
+	i := slices.IndexFunc(groups, func(g GroupSummary) bool { return g.Name == spec.Name })
+	switch {
+	case i < 0:
+		return false, nil
+	case groups[i].Type != "share":
+		return false, &Error{
+			Message: fmt.Sprintf("%s is the name of a consumer group", spec.Name),
+			Hint:    "choose another name for the queue, and name its topic with --topic",
+		}
+	case !mayUseExisting:
+		return false, &Error{Message: fmt.Sprintf("share group %s already exists", spec.Name), Hint: useExistingHint}
+	}
+	started, err := cl.startedPartitions(ctx, spec.Name)
+	if err != nil {
+		return false, err
+	}
+	isStarted := len(started[spec.Topic]) > 0
+	if !isStarted && len(started) > 0 && !spec.UseExisting {
+		return false, &Error{
+			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
+				spec.Name, strings.Join(sortedKeys(started), ", "), spec.Topic),
+			Hint: "name its topic with --topic, or add --use-existing to consume both",
+		}
+	}
+	return isStarted || groups[i].State != "Empty", nil
+}
+
+// missingTopics returns the topics to create, after the broker has validated them. It fails if an
+// existing one does not fit.
+func (cl *Client) missingTopics(ctx context.Context, spec QueueSpec, mayUseExisting bool) ([]topicSpec, error) {
+	source := topicSpec{
+		name:        spec.Topic,
+		partitions:  spec.Partitions,
+		replication: spec.Replication,
+		configs:     spec.TopicConfigs,
+	}
+	deadLetters := topicSpec{
+		name:    spec.DeadLetterTopic,
+		configs: map[string]*string{deadLetterEnableKey: new("true"), "cleanup.policy": new("delete")},
+	}
+	var missing []topicSpec
+	existing, err := cl.checkTopic(ctx, source, mayUseExisting)
+	if err != nil {
+		return nil, err
+	}
+	if existing == nil {
+		missing = append(missing, source)
+	} else {
+		source.partitions = int32(len(existing.Partitions))
+		source.replication = int16(replicationOf(*existing).Min)
+	}
+	existing, err = cl.checkTopic(ctx, deadLetters, mayUseExisting)
+	if err != nil {
+		return nil, err
+	}
+	if existing == nil {
+		deadLetters.partitions = source.partitions
+		deadLetters.replication = source.replication
+		deadLetters.configs["retention.ms"] = new("-1")
+		deadLetters.configs["retention.bytes"] = new("-1")
+		missing = slices.Insert(missing, 0, deadLetters) // before any record can fail
+	}
+	for _, t := range missing {
+		if err := cl.createTopic(ctx, t, cl.kadm.ValidateCreateTopics); err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// checkTopic returns nil if a topic does not exist. It fails if the topic differs from t.
+func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*kadm.TopicDetail, error) {
+	existing, err := cl.findTopic(ctx, t.name)
+	if existing == nil {
+		return nil, err
+	}
+	if !mayExist {
+		return nil, &Error{
+			Message: fmt.Sprintf("topic %s already exists", t.name),
+			Hint:    useExistingHint,
+			Err:     kerr.TopicAlreadyExists,
+		}
+	}
+	differs := func(property string, has, wanted any) error {
+		return &Error{
+			Message: fmt.Sprintf("topic %s already exists with %s=%v, not %v", t.name, property, has, wanted),
+			Hint:    "existing topics are not changed; inspect it with: moldau topic describe " + t.name,
+		}
+	}
+	if n := len(existing.Partitions); t.partitions != 0 && n != int(t.partitions) {
+		return nil, differs("partitions", n, t.partitions)
+	}
+	if n := replicationOf(*existing).Min; t.replication != 0 && n != int(t.replication) {
+		return nil, differs("replication-factor", n, t.replication)
+	}
+	if len(t.configs) == 0 {
+		return existing, nil
+	}
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, sortedKeys(t.configs), true)
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range sortedKeys(t.configs) {
+		if value := configValue(configs, key); value != *t.configs[key] {
+			return nil, differs(key, value, *t.configs[key])
+		}
+	}
+	return existing, nil
+}
+
+// topicCreator is kadm's CreateTopics or ValidateCreateTopics.
+type topicCreator func(context.Context, int32, int16, map[string]*string, ...string) (kadm.CreateTopicResponses, error)
+
+func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) error {
+	responses, err := create(ctx, cmp.Or(t.partitions, -1), cmp.Or(t.replication, -1), t.configs, t.name)
+	r := responses[t.name]
+	return TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
+}
+
+// awaitTopic returns the metadata of a topic that may just have been created.
+func (cl *Client) awaitTopic(ctx context.Context, name string) (topic kadm.TopicDetail, err error) {
+	err = retryFor(ctx, creationTimeout, func() error {
+		details, err := cl.TopicDetails(ctx, name)
+		topic = details[name]
+		return err
+	})
+	return topic, err
+}
+
+// startAtEarliest creates the share group if necessary, and puts it at the start of a topic.
+func (cl *Client) startAtEarliest(ctx context.Context, group string, topic kadm.TopicDetail) error {
+	partitions := map[string][]int32{topic.Topic: topic.Partitions.Numbers()}
+	starts, err := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
+	if err != nil {
+		return err
+	}
+	responses, err := cl.kadm.AlterShareGroupOffsets(ctx, group, starts.toCommitOffsets())
+	err = cmp.Or(err, responses.Error())
+	if err == nil || errors.Is(err, kerr.NonEmptyGroup) { // a member has joined, and starts there too
+		return nil
+	}
+	return GroupError(group, err)
+}

@@ -1,0 +1,178 @@
+package admin
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/proto/dlq"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// The reasons why an original is gone. Each continues a sentence about its offset.
+const (
+	wasDeleted     = "has been removed by retention, compaction or a deletion"
+	isOtherRecord  = "now holds another record"
+	isOtherTopic   = "belongs to a topic that was deleted and created again"
+	isUnidentified = "may hold another record, because the dead letter has no topic ID"
+	isNotConsumed  = "is in a topic that the queue does not consume"
+)
+
+// markGone sets the reason in each letter whose original is no longer at its offset. The letters have
+// the same source.
+func (r *redrive) markGone(ctx context.Context, letters []deadLetter) error {
+	from := letters[0].source
+	reason, err := r.checkSource(ctx, from)
+	if err != nil {
+		return err
+	}
+	for i := range letters {
+		letters[i].gone = cmp.Or(reason, wasDeleted)
+	}
+	if reason != "" {
+		return nil
+	}
+	bounds, err := r.client.FetchOffsetBounds(ctx,
+		map[string][]int32{from.topic: {from.sourcePartition}}, ReadUncommitted)
+	if err != nil {
+		return err
+	}
+	start := bounds.Start[from.topic][from.sourcePartition]
+	end := bounds.End[from.topic][from.sourcePartition]
+	var inLog []*deadLetter
+	for i, l := range letters {
+		if start <= int64(l.sourceOffset) && int64(l.sourceOffset) < end {
+			inLog = append(inLog, &letters[i])
+		}
+	}
+	return r.findOriginals(ctx, inLog)
+}
+
+// checkSource returns the reason why all originals in a partition are gone, or "".
+func (r *redrive) checkSource(ctx context.Context, from source) (string, error) {
+	if !slices.Contains(r.queue.Topics, from.topic) {
+		// The queue's topics lack those that the user may not describe. Their originals are not gone.
+		_, err := r.client.findTopic(ctx, from.topic)
+		return isNotConsumed, err
+	}
+	topic, err := r.client.findTopic(ctx, from.topic)
+	switch {
+	case topic == nil:
+		return wasDeleted, err
+	case from.topicID.IsZero():
+		return isUnidentified, nil
+	case from.topicID != ident.TopicID(topic.ID):
+		return isOtherTopic, nil
+	case int(from.sourcePartition) >= len(topic.Partitions):
+		return wasDeleted, nil
+	}
+	return "", nil
+}
+
+// readAcrossMax is the largest distance between two originals for which the records between them are read.
+const readAcrossMax = 256
+
+// findOriginals reads the offsets that the letters name, and clears the reason of those whose originals
+// are there. A log that has lost records reuses their offsets, so it also compares the timestamps.
+func (r *redrive) findOriginals(ctx context.Context, letters []*deadLetter) error {
+	slices.SortFunc(letters, func(a, b *deadLetter) int { return cmp.Compare(a.sourceOffset, b.sourceOffset) })
+	for len(letters) > 0 {
+		n := 1
+		for n < len(letters) && letters[n].sourceOffset-letters[n-1].sourceOffset <= readAcrossMax {
+			n++
+		}
+		near := letters[:n]
+		letters = letters[n:]
+		from := near[0].source
+		span := OffsetRange{Start: int64(near[0].sourceOffset), End: int64(near[n-1].sourceOffset) + 1}
+		err := r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, func(found Record) bool {
+			for near[0].sourceOffset < found.Offset {
+				near = near[1:]
+			}
+			if near[0].sourceOffset == found.Offset {
+				near[0].compareWith(found)
+			}
+			return true
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (l *deadLetter) compareWith(found Record) {
+	l.gone = ""
+	if l.isCopy && l.timestamp != found.Timestamp {
+		l.gone = isOtherRecord
+	}
+}
+
+// republish produces the key, value and headers of a copy to the partition of its original. The record
+// gets the current time, because retention may already have passed the original timestamp.
+func (r *redrive) republish(ctx context.Context, l deadLetter) error {
+	if r.DryRun {
+		return nil
+	}
+	copied, err := r.readCopy(ctx, l)
+	if err != nil {
+		return err
+	}
+	details, err := r.client.TopicDetails(ctx, l.topic)
+	if err != nil {
+		return err
+	}
+	copied.Topic = l.topic
+	copied.Partition = l.sourcePartition % int32(len(details[l.topic].Partitions))
+	if err := r.openProducer(); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, r.producer.Close)() // a record in flight ignores its context
+	return TranslateError(r.producer.ProduceSync(ctx, copied).FirstErr(), l.topic, "")
+}
+
+func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Record, err error) {
+	at := OffsetRange{Start: l.offset, End: l.offset + 1}
+	err = r.client.readRange(ctx, r.queue.DeadLetterTopic, l.partition, &at, r.limits, func(found Record) bool {
+		_, headers, err := dlq.Parse(found.Headers)
+		if err != nil {
+			return true
+		}
+		copied = &kgo.Record{Key: bytes.Clone(found.Key), Value: bytes.Clone(found.Value)}
+		for _, h := range headers {
+			copied.Headers = append(copied.Headers, kgo.RecordHeader{Key: string(h.Key), Value: bytes.Clone(h.Value)})
+		}
+		return true
+	})
+	if err == nil && copied == nil {
+		err = fmt.Errorf("the dead letter at offset %d of %s-%d has disappeared",
+			l.offset, r.queue.DeadLetterTopic, l.partition)
+	}
+	return copied, err
+}
+
+// republishBytesMax is the most that the Kafka client can send. The topic's own limit still applies.
+const republishBytesMax = 1 << 30
+
+func (r *redrive) openProducer() (err error) {
+	if r.producer != nil {
+		return nil
+	}
+	r.producer, err = kgo.NewClient(append(slices.Clip(r.client.kafka.Opts()),
+		kgo.RecordPartitioner(kgo.ManualPartitioner()),
+		kgo.ProducerLinger(0),
+		kgo.RecordDeliveryTimeout(failoverTimeout),
+		kgo.ProducerBatchMaxBytes(republishBytesMax),
+		kgo.BrokerMaxWriteBytes(republishBytesMax))...)
+	return err
+}
+
+func (r *redrive) closeProducer() {
+	if r.producer != nil {
+		r.producer.Close()
+	}
+}

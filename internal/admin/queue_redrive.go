@@ -1,0 +1,345 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"golang.org/x/time/rate"
+
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+// RedriveOptions controls Redrive.
+type RedriveOptions struct {
+	Rate      float64 // records per second; 0: no limit
+	BatchSize int     // records per step, from 1 to wire.RedriveOffsetsMax
+	Max       int64   // records in all; 0: no limit
+	// Republish produces the copy of a record whose original is gone. Every group of the topic receives it.
+	Republish bool
+	// SkipGone passes over a record whose original is gone, unless it is republished.
+	SkipGone bool
+	DryRun   bool // only count
+	// Patience is how long to wait for the consumers while a partition takes no more redriven records.
+	Patience time.Duration
+	// BoundedMemory stops at a dead letter beyond the limits of Record, instead of reading it.
+	BoundedMemory bool
+	Progress      func(RedriveResult) // called after each step; may be nil
+}
+
+// RedriveResult counts the records of a redrive, or in a dry run those that it would affect.
+type RedriveResult struct {
+	Redriven    int64 `json:"redriven"`
+	Republished int64 `json:"republished"`
+	Skipped     int64 `json:"skipped"`
+	// Refused counts, in a dry run, the records at the first of which the redrive would stop.
+	Refused    int64 `json:"refused"`
+	Duplicates int64 `json:"duplicates"` // further dead letters of the same records
+	// Remaining is the number of dead letters that have not been reached, without those written since the
+	// start. For a long topic it includes offsets that have not been read.
+	Remaining int64 `json:"remaining"`
+	DryRun    bool  `json:"dryRun"`
+}
+
+// Handled returns the number of records that the redrive has passed.
+func (r RedriveResult) Handled() int64 { return r.Redriven + r.Republished + r.Skipped + r.Refused }
+
+// ErrOriginalGone is the cause of a redrive that stopped at a record that cannot be delivered again.
+var ErrOriginalGone = errors.New("the original record is gone")
+
+// Redrive makes the originals of a queue's dead letters deliverable again, to that queue alone. It
+// takes the dead letters that exist when it starts, so it ends even if the records fail again.
+//
+// After each batch it commits its position for the RedriveGroup, from which the next call continues. If
+// the process dies in between, that batch is redriven again, and those of its records that were accepted
+// meanwhile are delivered twice. The result is also valid with an error.
+//
+// It needs READ on the queue's group, the RedriveGroup and both topics, and WRITE on the topic to republish.
+func (cl *Client) Redrive(ctx context.Context, name string, o RedriveOptions) (RedriveResult, error) {
+	q, err := cl.FindQueue(ctx, name)
+	if err != nil {
+		return RedriveResult{}, err
+	}
+	r := newRedrive(cl, q, o)
+	defer r.closeProducer()
+	r.ranges, err = cl.FindDeadLetters(ctx, q)
+	if err == nil {
+		err = r.run(ctx)
+	}
+	return r.result, err
+}
+
+// redrive is the state of one call of Redrive.
+type redrive struct {
+	RedriveOptions
+	client   *Client
+	queue    Queue
+	ranges   DeadLetterRanges // each starts at the committed position
+	limits   record.Limits
+	limiter  *rate.Limiter
+	producer *kgo.Client // nil until a record is republished
+	result   RedriveResult
+}
+
+// batchesPerSecond is the least number of steps over which a second's records are spread.
+const batchesPerSecond = 10
+
+func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
+	r := &redrive{
+		RedriveOptions: o,
+		client:         cl,
+		queue:          q,
+		limits:         record.Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt32},
+		limiter:        rate.NewLimiter(rate.Inf, 0),
+		result:         RedriveResult{DryRun: o.DryRun},
+	}
+	if o.BoundedMemory {
+		r.limits = boundedRecords
+	}
+	if o.Rate > 0 && !o.DryRun {
+		r.BatchSize = int(min(float64(o.BatchSize), math.Ceil(o.Rate/batchesPerSecond)))
+		r.limiter = rate.NewLimiter(rate.Limit(o.Rate), r.BatchSize)
+	}
+	r.Max = cmp.Or(o.Max, math.MaxInt64)
+	return r
+}
+
+// run alternates between reading as many dead letters as it may hold, and redriving them.
+func (r *redrive) run(ctx context.Context) error {
+	for {
+		scan := newLetterScan(r.ranges, r.limits)
+		if err := scan.run(ctx, r.client); err != nil {
+			return err
+		}
+		letters := scan.letters()
+		r.result.Duplicates += scan.duplicates
+		r.result.Remaining = int64(len(letters)) + scan.unread()
+		for len(letters) > 0 {
+			if r.result.Handled() == r.Max {
+				return nil
+			}
+			batch := r.nextBatch(letters)
+			if err := r.redriveBatch(ctx, batch); err != nil {
+				return err
+			}
+			letters = letters[len(batch):]
+		}
+		for _, partition := range sortedKeys(scan.Offsets) { // pass the records of others at the end
+			if err := r.advance(ctx, partition, scan.Offsets[partition].Start); err != nil {
+				return err
+			}
+		}
+		if scan.unread() == 0 {
+			return nil
+		}
+	}
+}
+
+// nextBatch returns the leading letters that share their partition and the partition of their originals.
+// The broker handles a prefix of such a batch, so one position describes the progress exactly.
+func (r *redrive) nextBatch(letters []deadLetter) []deadLetter {
+	letters = letters[:min(int64(len(letters)), int64(r.BatchSize), r.Max-r.result.Handled())]
+	return leading(letters, func(l deadLetter) bool {
+		return l.partition == letters[0].partition && l.source == letters[0].source
+	})
+}
+
+// leading returns the longest prefix of letters that match.
+func leading(letters []deadLetter, matches func(deadLetter) bool) []deadLetter {
+	for i, l := range letters {
+		if !matches(l) {
+			return letters[:i]
+		}
+	}
+	return letters
+}
+
+func (r *redrive) redriveBatch(ctx context.Context, batch []deadLetter) error {
+	if err := r.awaitRate(ctx, len(batch)); err != nil {
+		return err
+	}
+	if err := r.markGone(ctx, batch); err != nil {
+		return err
+	}
+	lastProgress := time.Now()
+	for len(batch) > 0 && ctx.Err() == nil {
+		n, err := r.step(ctx, batch)
+		if err != nil {
+			return err
+		}
+		batch = batch[n:]
+		if r.Progress != nil {
+			r.Progress(r.result)
+		}
+		if n > 0 {
+			lastProgress = time.Now()
+		} else if batch[0].gone == "" {
+			if err := r.awaitConsumers(ctx, batch[0], lastProgress); err != nil {
+				return err
+			}
+		}
+	}
+	if len(batch) > 0 {
+		return ctx.Err()
+	}
+	return nil
+}
+
+func (r *redrive) awaitRate(ctx context.Context, records int) error {
+	return sleep(ctx, r.limiter.ReserveN(time.Now(), records).Delay())
+}
+
+func (r *redrive) awaitConsumers(ctx context.Context, next deadLetter, since time.Time) error {
+	if time.Since(since) < r.Patience {
+		return sleep(ctx, retryBackoff)
+	}
+	return &Error{
+		Message: fmt.Sprintf("partition %d of %s takes no more redriven records until the queue has finished some",
+			next.sourcePartition, next.topic),
+		Hint: "start the consumers and redrive again, which continues here",
+	}
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
+}
+
+// stepGrace is how long a step may continue after its context has ended. A step that is cut between its
+// change and its commit would be repeated.
+const stepGrace = 5 * time.Second
+
+// step handles some leading letters of a batch, commits the position after them and returns their number.
+func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err error) {
+	ctx, cancel := context.WithCancel(context.WithoutCancel(parent))
+	defer cancel()
+	defer context.AfterFunc(parent, func() { time.AfterFunc(stepGrace, cancel) })()
+	if err := r.checkPosition(ctx, batch[0].partition); err != nil {
+		return 0, err
+	}
+	if batch[0].gone == "" {
+		n, err = r.makeDeliverable(ctx, leading(batch, func(l deadLetter) bool { return l.gone == "" }))
+		r.result.Redriven += int64(n)
+	} else {
+		n, err = 1, r.handleGone(ctx, batch[0])
+	}
+	if err != nil || n == 0 {
+		return 0, err
+	}
+	r.result.Remaining -= int64(n)
+	return n, r.advance(ctx, batch[0].partition, batch[n-1].offset+1)
+}
+
+// checkPosition fails if another redrive has passed this one, which would repeat its records.
+func (r *redrive) checkPosition(ctx context.Context, partition int32) error {
+	if r.DryRun {
+		return nil
+	}
+	positions, err := r.client.redrivePositions(ctx, r.ranges)
+	if err != nil {
+		return err
+	}
+	rest := r.ranges.Offsets[partition]
+	if position := positions[partition]; position > rest.Start && position != r.ranges.ignored[partition] {
+		return &Error{
+			Message: fmt.Sprintf("another redrive of queue %s is running", r.queue.Name),
+			Hint:    "wait until it has ended",
+		}
+	}
+	return nil
+}
+
+// advance moves the position in a partition of the dead-letter topic forward to offset.
+func (r *redrive) advance(ctx context.Context, partition int32, offset int64) error {
+	rest := r.ranges.Offsets[partition]
+	if offset <= rest.Start {
+		return nil
+	}
+	rest.Start = offset
+	r.ranges.Offsets[partition] = rest
+	if r.DryRun {
+		return nil
+	}
+	return r.client.commitRedrivePosition(ctx, r.ranges, partition, offset)
+}
+
+// makeDeliverable returns the number of leading letters whose originals the broker has made deliverable.
+// It marks the next one if the broker finds its original gone.
+func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (int, error) {
+	if r.DryRun {
+		return len(letters), nil
+	}
+	from := letters[0].source
+	req := wire.RedriveRequest{
+		Group:          r.queue.Name,
+		QueuePartition: wire.QueuePartition{TopicID: from.topicID, Partition: from.sourcePartition},
+	}
+	for _, l := range letters {
+		req.Offsets = append(req.Offsets, l.sourceOffset)
+	}
+	var resp wire.RedriveResponse
+	err := retryUnlessPermanent(ctx, func() error {
+		ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
+		defer cancel()
+		details, err := r.client.TopicDetails(ctx, from.topic)
+		if err != nil {
+			return err
+		}
+		resp = wire.RedriveResponse{}
+		leader := details[from.topic].Partitions[from.sourcePartition].Leader
+		err = r.client.askLeader(ctx, leader, wire.RedriveTag, req, &resp)
+		return cmp.Or(err, kerr.ErrorForCode(int16(resp.Error)))
+	})
+	if err != nil {
+		return 0, GroupError(r.queue.Name, TranslateError(err, from.topic, ""))
+	}
+	if resp.Done < len(letters) && resp.IsGone {
+		letters[resp.Done].gone = wasDeleted
+	}
+	return min(resp.Done, len(letters)), nil
+}
+
+// handleGone republishes, skips or refuses a letter whose original is gone.
+func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
+	// Anyone who may write to the dead-letter topic can name any topic in a header.
+	isOwnTopic := slices.Contains(r.queue.Topics, l.topic)
+	canRepublish := l.isCopy && isOwnTopic
+	switch {
+	case r.Republish && canRepublish:
+		if err := r.republish(ctx, l); err != nil {
+			return err
+		}
+		r.result.Republished++
+	case r.SkipGone:
+		r.result.Skipped++
+	case r.DryRun:
+		r.result.Refused++
+	default:
+		return r.refusal(l, canRepublish)
+	}
+	return nil
+}
+
+func (r *redrive) refusal(l deadLetter, canRepublish bool) error {
+	const skip = "--skip-gone leaves it in the dead-letter topic and continues"
+	hint := "--republish produces its copy again, which every group of the topic receives; " + skip
+	if !canRepublish {
+		hint = "it cannot be republished, which needs a complete copy and a topic of the queue; " + skip
+	}
+	return &Error{
+		Message: fmt.Sprintf("the dead letter at offset %d of %s-%d cannot be redriven: offset %d of %s-%d %s",
+			l.offset, r.queue.DeadLetterTopic, l.partition, l.sourceOffset, l.topic, l.sourcePartition, l.gone),
+		Hint: hint,
+		Err:  ErrOriginalGone,
+	}
+}

@@ -1,0 +1,78 @@
+package wire
+
+import (
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+)
+
+// The tagged fields of DescribeLogDirs for `moldau queue`. A client sends them to the leader of the
+// partitions. Requests and responses are JSON.
+const (
+	// DescribeQueueTag holds a DescribeQueueRequest, and in the response an array with a
+	// QueuePartitionState for each requested partition.
+	DescribeQueueTag = 10090
+	// RedriveTag holds a RedriveRequest, and in the response a RedriveResponse.
+	RedriveTag = 10091
+)
+
+// The limits of one request.
+const (
+	QueuePartitionsMax = 32
+	RedriveOffsetsMax  = 500
+)
+
+// QueuePartition names a partition by the ID of its topic, so that a request cannot reach a later
+// topic of the same name.
+type QueuePartition struct {
+	TopicID   ident.TopicID `json:"topicId"`
+	Partition int32         `json:"partition"`
+}
+
+// DescribeQueueRequest asks for the state of a share group in some partitions.
+type DescribeQueueRequest struct {
+	Group      string           `json:"group"`
+	Partitions []QueuePartition `json:"partitions"`
+}
+
+// QueueCounts divides the unfinished offsets of a share group by their state.
+type QueueCounts struct {
+	// Ready also includes the offsets that the broker has not examined yet. Some of those may turn out to
+	// be delayed, or to hold no record.
+	Ready    int64 `json:"ready"`
+	InFlight int64 `json:"inFlight"` // locked by a member
+	// Delayed records wait for a backoff, for the group's delay, or for an earlier record of their key.
+	Delayed            int64 `json:"delayed"`
+	AwaitingDeadLetter int64 `json:"awaitingDeadLetter"` // failed, and their dead letters are not written yet
+	// ExpiredUnread counts the offsets that the log deleted before the group had finished them.
+	ExpiredUnread int64 `json:"expiredUnread"`
+}
+
+// QueuePartitionState is the state of a share group in one partition.
+type QueuePartitionState struct {
+	// Error is GROUP_ID_NOT_FOUND if the group has not started to consume the partition.
+	Error errcode.Code `json:"error,omitempty"`
+	QueueCounts
+	Start moldau.Offset `json:"startOffset"` // of the group
+	End   moldau.Offset `json:"endOffset"`
+	// Oldest is the timestamp of the unfinished record with the lowest offset, or negative if there is none.
+	Oldest moldau.Timestamp `json:"oldestTimestamp"`
+}
+
+// RedriveRequest makes finished offsets deliverable again to one share group. An offset that is still
+// deliverable stays as it is, so the request can be repeated.
+type RedriveRequest struct {
+	Group string `json:"group"`
+	QueuePartition
+	Offsets []moldau.Offset `json:"offsets"` // in any order
+}
+
+// RedriveResponse is the result of a RedriveRequest.
+type RedriveResponse struct {
+	Error errcode.Code `json:"error,omitempty"`
+	// Done is the number of leading offsets of the request that are deliverable, and stored as such.
+	Done int `json:"done"`
+	// IsGone means that the next offset is not in the log. Otherwise it can be redriven later, once the
+	// group has finished other records.
+	IsGone bool `json:"isGone,omitempty"`
+}
