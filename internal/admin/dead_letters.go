@@ -182,6 +182,7 @@ type letterScan struct {
 	DeadLetterRanges // advances past the records that have been read
 	limits           record.Limits
 	deadline         time.Time // zero: none
+	onRecord         func()    // may be nil
 	latest           map[original]deadLetter
 	duplicates       int64
 }
@@ -202,6 +203,9 @@ func (s *letterScan) run(ctx context.Context, cl *Client) error {
 		err := cl.readRange(ctx, s.Topic.Topic, partition, &rest, s.limits, func(r Record) bool {
 			if s.isOver() {
 				return false
+			}
+			if s.onRecord != nil {
+				s.onRecord()
 			}
 			failure = s.add(r)
 			return failure == nil

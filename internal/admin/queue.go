@@ -40,27 +40,34 @@ type Queue struct {
 // FindQueue returns the queue of a share group, which must exist. It needs DESCRIBE and
 // DESCRIBE_CONFIGS on the group, and omits the topics that the user may not describe.
 func (cl *Client) FindQueue(ctx context.Context, name string) (Queue, error) {
-	group, err := cl.findShareGroup(ctx, name)
+	q, err := cl.FindQueueTopics(ctx, name)
 	if err != nil {
-		return Queue{}, err
+		return q, err
 	}
-	q := Queue{Name: name, State: group.State, Members: len(group.Members)}
 	q.Configs, err = cl.groupConfigs(ctx, name)
 	if err != nil {
 		return q, err
 	}
 	q.DeadLetterTopic = configValue(q.Configs, deadLetterTopicKey)
-	started, err := cl.startedPartitions(ctx, name)
-	if err != nil {
-		return q, err
-	}
-	q.Topics = append(group.SubscribedTopics(), sortedKeys(started)...)
-	slices.Sort(q.Topics)
-	q.Topics = slices.Compact(q.Topics)
 	if len(q.Topics) == 0 {
 		q.Topics = cl.impliedTopics(ctx, q)
 	}
 	return q, nil
+}
+
+// FindQueueTopics is FindQueue without the configs, so that the permissions of a consumer suffice.
+func (cl *Client) FindQueueTopics(ctx context.Context, name string) (Queue, error) {
+	group, err := cl.findShareGroup(ctx, name)
+	if err != nil {
+		return Queue{}, err
+	}
+	started, err := cl.startedPartitions(ctx, name)
+	if err != nil {
+		return Queue{}, err
+	}
+	topics := append(group.SubscribedTopics(), sortedKeys(started)...)
+	slices.Sort(topics)
+	return Queue{Name: name, State: group.GroupState, Members: len(group.Members), Topics: slices.Compact(topics)}, nil
 }
 
 // impliedTopics returns the topic with the name of a queue that has no topics. A group forgets a topic

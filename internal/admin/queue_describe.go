@@ -19,7 +19,8 @@ import (
 type QueueDescription struct {
 	Queue
 	QueueBacklog                  // over the partitions without an error
-	Dead         *DeadLetterCount `json:"dead"` // nil if unknown, or if there is no dead-letter topic
+	IsPartial    bool             `json:"isPartial"` // the backlog lacks some partitions
+	Dead         *DeadLetterCount `json:"dead"`      // nil if unknown, or if there is no dead-letter topic
 	Partitions   []QueuePartition `json:"partitions"`
 	// Problems says what is missing from the description, and why. It is empty if nothing is.
 	Problems []string `json:"problems"`
@@ -91,6 +92,7 @@ func (cl *Client) DescribeQueue(
 		}
 		d.add(*p.QueueBacklog)
 	}
+	d.IsPartial = len(d.Problems) > 0
 	if q.DeadLetterTopic != "" {
 		d.Dead, err = cl.countDeadLetters(ctx, q, countBudget)
 	}
@@ -220,6 +222,7 @@ func (cl *Client) ListQueues(
 			if err != nil {
 				d.Name = g.Name
 				d.State = g.State
+				d.IsPartial = true
 				d.Problems = append(d.Problems, err.Error())
 			}
 			queues[i] = d

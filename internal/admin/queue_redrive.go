@@ -31,11 +31,12 @@ type RedriveOptions struct {
 	Patience time.Duration
 	// BoundedMemory stops at a dead letter beyond the limits of Record, instead of reading it.
 	BoundedMemory bool
-	Progress      func(RedriveResult) // called after each step; may be nil
+	Progress      func(RedriveResult) // called for each record read and after each step; may be nil
 }
 
 // RedriveResult counts the records of a redrive, or in a dry run those that it would affect.
 type RedriveResult struct {
+	Read        int64 `json:"read"` // from the dead-letter topic
 	Redriven    int64 `json:"redriven"`
 	Republished int64 `json:"republished"`
 	Skipped     int64 `json:"skipped"`
@@ -100,6 +101,9 @@ func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
 		limiter:        rate.NewLimiter(rate.Inf, 0),
 		result:         RedriveResult{DryRun: o.DryRun},
 	}
+	if o.Progress == nil {
+		r.Progress = func(RedriveResult) {}
+	}
 	if o.BoundedMemory {
 		r.limits = boundedRecords
 	}
@@ -115,6 +119,10 @@ func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
 func (r *redrive) run(ctx context.Context) error {
 	for {
 		scan := newLetterScan(r.ranges, r.limits)
+		scan.onRecord = func() {
+			r.result.Read++
+			r.Progress(r.result)
+		}
 		if err := scan.run(ctx, r.client); err != nil {
 			return err
 		}
@@ -131,15 +139,26 @@ func (r *redrive) run(ctx context.Context) error {
 			}
 			letters = letters[len(batch):]
 		}
-		for _, partition := range sortedKeys(scan.Offsets) { // pass the records of others at the end
-			if err := r.advance(ctx, partition, scan.Offsets[partition].Start); err != nil {
-				return err
-			}
-		}
-		if scan.unread() == 0 {
-			return nil
+		if err := r.passOthers(ctx, scan); err != nil || scan.unread() == 0 {
+			return err
 		}
 	}
+}
+
+// passOthers advances past the records that a scan has read after the last letter of each partition.
+func (r *redrive) passOthers(ctx context.Context, scan *letterScan) error {
+	for partition, rest := range scan.Offsets {
+		if rest.Start <= r.ranges.Offsets[partition].Start {
+			continue
+		}
+		if err := r.checkPosition(ctx, partition); err != nil {
+			return err
+		}
+		if err := r.advance(ctx, partition, rest.Start); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // nextBatch returns the leading letters that share their partition and the partition of their originals.
@@ -175,9 +194,7 @@ func (r *redrive) redriveBatch(ctx context.Context, batch []deadLetter) error {
 			return err
 		}
 		batch = batch[n:]
-		if r.Progress != nil {
-			r.Progress(r.result)
-		}
+		r.Progress(r.result)
 		if n > 0 {
 			lastProgress = time.Now()
 		} else if batch[0].gone == "" {
@@ -262,9 +279,6 @@ func (r *redrive) checkPosition(ctx context.Context, partition int32) error {
 // advance moves the position in a partition of the dead-letter topic forward to offset.
 func (r *redrive) advance(ctx context.Context, partition int32, offset int64) error {
 	rest := r.ranges.Offsets[partition]
-	if offset <= rest.Start {
-		return nil
-	}
 	rest.Start = offset
 	r.ranges.Offsets[partition] = rest
 	if r.DryRun {

@@ -1,0 +1,188 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+func newQueue(c *cli) *cobra.Command {
+	return newParentCommand("queue", "Manage work queues (share groups) and their dead letters", `  moldau queue create emails
+  moldau queue work emails -- ./send-email
+  moldau queue describe emails
+  moldau queue redrive emails --rate 50`,
+		newQueueCreate(c), newQueueList(c), newQueueDescribe(c), newQueueWork(c), newQueueRedrive(c),
+		newQueueDelete(c))
+}
+
+const (
+	defaultBackoff    = 5 * time.Second
+	defaultBackoffMax = 5 * time.Minute
+)
+
+func newQueueCreate(c *cli) *cobra.Command {
+	var spec admin.QueueSpec
+	var configs []string
+	cmd := &cobra.Command{
+		Use:   "create NAME",
+		Short: "Create a topic, a share group with backoff, and a dead-letter topic",
+		Long: `Creates the topic NAME, the share group NAME and the dead-letter topic dlq.NAME.
+The group starts at the earliest offset, skips aborted transactions, waits longer
+before each redelivery, and copies failed records to the dead-letter topic, which
+keeps them without a time limit.
+
+The command can be repeated, and then completes what is missing. It changes no
+config that is set, and uses existing topics or groups only with --use-existing.`,
+		Example: `  moldau queue create emails
+  moldau queue create payments -p 6 --order-by-key --attempts 8 --backoff 2s
+  moldau queue create invoices --topic orders --use-existing`,
+		Args: argsBetween(1, 1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			spec.Name = args[0]
+			spec.TopicConfigs, err = parseTopicConfigs(configs)
+			if err != nil {
+				return err
+			}
+			if !cmd.Flags().Changed("backoff-max") {
+				spec.BackoffMax = max(spec.BackoffMax, spec.Backoff)
+			}
+			if err := checkQueueFlags(cmd, spec); err != nil {
+				return err
+			}
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			created, err := cl.admin.CreateQueue(cmd.Context(), spec)
+			if err != nil {
+				return err
+			}
+			return c.print(created, func(w io.Writer) { writeCreatedQueue(w, created) })
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.Int32VarP(&spec.Partitions, "partitions", "p", 0, "number of partitions (default: the broker's)")
+	flags.Int16VarP(&spec.Replication, "replication-factor", "r", 0, "replicas per partition (default: the broker's)")
+	flags.StringArrayVarP(&configs, "config", "c", nil, "config of the topic as key=value (repeatable)")
+	flags.IntVar(&spec.Attempts, "attempts", 0,
+		"deliveries of a record before it becomes a dead letter (default: the broker's, usually 5)")
+	flags.DurationVar(&spec.Backoff, "backoff", defaultBackoff,
+		"wait before the second delivery, which doubles for each further one; 0 turns it off")
+	flags.DurationVar(&spec.BackoffMax, "backoff-max", defaultBackoffMax, "longest wait before a redelivery")
+	flags.DurationVar(&spec.LockDuration, "lock-duration", 0,
+		"time that a consumer has to acknowledge or renew a record (default: the broker's, usually 30s)")
+	flags.DurationVar(&spec.Delay, "delay", 0, "wait before the first delivery, from the record's timestamp")
+	flags.BoolVar(&spec.OrderByKey, "order-by-key", false,
+		"deliver a record only after the previous one with its key is finished")
+	flags.StringVar(&spec.Topic, "topic", "", "name of the topic (default NAME)")
+	flags.StringVar(&spec.DeadLetterTopic, "dead-letter-topic", "", "name of the dead-letter topic (default dlq.NAME)")
+	flags.BoolVar(&spec.UseExisting, "use-existing", false, "use topics and a share group that already exist")
+	return cmd
+}
+
+// checkQueueFlags rejects the values that a QueueSpec would take for a default.
+func checkQueueFlags(cmd *cobra.Command, spec admin.QueueSpec) error {
+	for name, value := range map[string]int64{
+		"partitions":         int64(spec.Partitions),
+		"replication-factor": int64(spec.Replication),
+		"attempts":           int64(spec.Attempts),
+	} {
+		if cmd.Flags().Changed(name) && value < 1 {
+			return usagef("--%s must be at least 1", name)
+		}
+	}
+	for name, value := range map[string]time.Duration{
+		"backoff":       spec.Backoff,
+		"backoff-max":   spec.BackoffMax,
+		"lock-duration": spec.LockDuration,
+		"delay":         spec.Delay,
+	} {
+		if value != 0 && value < time.Millisecond {
+			return usagef("--%s must be at least 1ms", name)
+		}
+	}
+	if spec.BackoffMax < spec.Backoff {
+		return usagef("--backoff-max must be at least --backoff, which is %v", spec.Backoff)
+	}
+	return nil
+}
+
+func writeCreatedQueue(w io.Writer, q admin.CreatedQueue) {
+	verb := "created"
+	if q.Existed {
+		verb = "already exists"
+	}
+	fmt.Fprintf(w, "%s %s: topic %s with %s, dead letters in %s\n",
+		q.Name, verb, q.Topic, plural(int64(q.Partitions), "partition"), q.DeadLetterTopic)
+}
+
+func newQueueDelete(c *cli) *cobra.Command {
+	var options admin.DeleteQueueOptions
+	var ifExists bool
+	cmd := &cobra.Command{
+		Use:   "delete NAME",
+		Short: "Delete a queue that has no consumers",
+		Long: `Deletes the share group with its delivery state and its configs. The topic and the
+dead-letter topic stay unless --delete-topics is given.`,
+		Example: `  moldau queue delete emails --delete-topics
+  moldau queue delete invoices --force`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeQueues,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			deleted, err := cl.admin.DeleteQueue(cmd.Context(), args[0], options)
+			if ifExists && errors.Is(err, kerr.GroupIDNotFound) {
+				return c.print(deleted, func(w io.Writer) { fmt.Fprintln(w, deleted.Name, "does not exist") })
+			}
+			if err != nil {
+				return err
+			}
+			return c.print(deleted, func(w io.Writer) { writeDeletedQueue(w, deleted) })
+		},
+	}
+	cmd.Flags().BoolVar(&options.Topics, "delete-topics", false,
+		"also delete the topic and the dead-letter topic; refused if another group uses one")
+	cmd.Flags().BoolVar(&options.Force, "force", false, "delete a queue that has unfinished records or dead letters")
+	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "do not fail if the queue does not exist")
+	return cmd
+}
+
+func writeDeletedQueue(w io.Writer, q admin.DeletedQueue) {
+	fmt.Fprintln(w, q.Name, "deleted")
+	if len(q.DeletedTopics) > 0 {
+		fmt.Fprintln(w, "deleted topics:", strings.Join(q.DeletedTopics, ", "))
+	}
+	if len(q.KeptTopics) > 0 {
+		fmt.Fprintln(w, "kept topics:", strings.Join(q.KeptTopics, ", "))
+	}
+}
+
+// completeQueues provides shell completion for the name of a queue.
+func (c *cli) completeQueues(cmd *cobra.Command, args []string, _ string) ([]string, cobra.ShellCompDirective) {
+	if len(args) > 0 {
+		return nil, cobra.ShellCompDirectiveDefault
+	}
+	cl, err := c.connect(cmd.Context())
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	defer cl.Close()
+	listed, err := cl.kadm.ListGroupsByType(cmd.Context(), []string{"share"})
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveError
+	}
+	return listed.Groups(), cobra.ShellCompDirectiveNoFileComp
+}

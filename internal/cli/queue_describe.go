@@ -1,0 +1,176 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// The time for which the commands read a dead-letter topic. Beyond that, they show an upper bound.
+const (
+	listCountBudget     = time.Second
+	describeCountBudget = 5 * time.Second
+)
+
+func newQueueList(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:     "list",
+		Short:   "List queues with the number of their records",
+		Example: "  moldau queue list\n  moldau queue list -o json",
+		Args:    argsBetween(0, 0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			queues, err := cl.admin.ListQueues(cmd.Context(), c.now(), listCountBudget)
+			if err != nil {
+				return err
+			}
+			err = c.print(queues, func(w io.Writer) { writeQueues(w, queues) })
+			return errors.Join(err, queueProblems(queues...))
+		},
+	}
+}
+
+func writeQueues(w io.Writer, queues []admin.QueueDescription) {
+	if len(queues) == 0 {
+		fmt.Fprintln(w, "no queues")
+		return
+	}
+	var rows [][]string
+	for _, q := range queues {
+		rows = append(rows, []string{
+			q.Name,
+			strconv.Itoa(q.Members),
+			formatTotal(q, q.Ready),
+			formatTotal(q, q.InFlight),
+			formatTotal(q, q.Delayed),
+			formatDead(q.Dead),
+			formatOldest(q.OldestSeconds),
+		})
+	}
+	writeTable(w, []string{"QUEUE", "MEMBERS", "READY", "IN-FLIGHT", "DELAYED", "DEAD", "OLDEST"}, rows)
+}
+
+// queueProblems returns an error for each part that is missing from the descriptions, so that a script
+// does not take a partial count for the whole.
+func queueProblems(queues ...admin.QueueDescription) error {
+	var errs []error
+	for _, q := range queues {
+		for _, problem := range q.Problems {
+			errs = append(errs, fmt.Errorf("queue %s: %s", q.Name, problem))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func newQueueDescribe(c *cli) *cobra.Command {
+	return &cobra.Command{
+		Use:   "describe NAME",
+		Short: "Show the ready, in-flight, delayed and dead records of a queue",
+		Long: `Shows how many records of a queue are in each state:
+
+  ready                 can be delivered now
+  in flight             locked by a consumer
+  delayed               waiting for a backoff, the queue's delay, or an earlier record of the key
+  awaiting dead letter  failed, but not yet written to the dead-letter topic
+  dead                  in the dead-letter topic, and not redriven
+  expired unread        deleted by retention before the queue had finished them
+
+If a partition cannot be asked, the command shows the others, names it, and fails.`,
+		Example:           "  moldau queue describe emails\n  moldau queue describe emails -o json",
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeQueues,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			cl, err := c.connect(cmd.Context())
+			if err != nil {
+				return err
+			}
+			defer cl.Close()
+			q, err := cl.admin.DescribeQueue(cmd.Context(), args[0], c.now(), describeCountBudget)
+			if err != nil {
+				return err
+			}
+			err = c.print(q, func(w io.Writer) { writeQueue(w, q) })
+			return errors.Join(err, queueProblems(q))
+		},
+	}
+}
+
+func writeQueue(w io.Writer, q admin.QueueDescription) {
+	writeFields(w,
+		"queue", q.Name,
+		"topics", orDash(strings.Join(q.Topics, ", ")),
+		"dead-letter topic", orDash(q.DeadLetterTopic),
+		"members", strconv.Itoa(q.Members),
+		"ready", formatTotal(q, q.Ready),
+		"in flight", formatTotal(q, q.InFlight),
+		"delayed", formatTotal(q, q.Delayed),
+		"awaiting dead letter", formatTotal(q, q.AwaitingDeadLetter),
+		"dead", formatDead(q.Dead),
+		"expired unread", formatTotal(q, q.ExpiredUnread),
+		"oldest", formatOldest(q.OldestSeconds))
+	var partitions, configs [][]string
+	for _, p := range q.Partitions {
+		partitions = append(partitions, queuePartitionCells(p))
+	}
+	for _, entry := range q.Configs {
+		if entry.Value != nil {
+			configs = append(configs, []string{entry.Key, *entry.Value})
+		}
+	}
+	if len(partitions) > 0 {
+		fmt.Fprintln(w)
+		header := "TOPIC PARTITION START END READY IN-FLIGHT DELAYED AWAITING EXPIRED OLDEST"
+		writeTable(w, strings.Fields(header), partitions)
+	}
+	if len(configs) > 0 {
+		fmt.Fprintln(w)
+		writeTable(w, []string{"CONFIG", "VALUE"}, configs)
+	}
+}
+
+func queuePartitionCells(p admin.QueuePartition) []string {
+	cells := []string{p.Topic, strconv.Itoa(int(p.Partition)), formatOptional(p.Start), formatOptional(p.End)}
+	if p.QueueBacklog == nil {
+		return append(cells, "?", "?", "?", "?", "?", "?")
+	}
+	for _, n := range []int64{p.Ready, p.InFlight, p.Delayed, p.AwaitingDeadLetter, p.ExpiredUnread} {
+		cells = append(cells, formatCount(n))
+	}
+	return append(cells, formatOldest(p.OldestSeconds))
+}
+
+// formatTotal formats a sum over the partitions of a queue.
+func formatTotal(q admin.QueueDescription, n int64) string {
+	if q.IsPartial {
+		return ">=" + formatCount(n)
+	}
+	return formatCount(n)
+}
+
+func formatDead(dead *admin.DeadLetterCount) string {
+	switch {
+	case dead == nil:
+		return "-"
+	case dead.IsUpperBound:
+		return "<=" + formatCount(dead.Records)
+	}
+	return formatCount(dead.Records)
+}
+
+func formatOldest(seconds *float64) string {
+	if seconds == nil {
+		return "-"
+	}
+	return (time.Duration(*seconds) * time.Second).String()
+}

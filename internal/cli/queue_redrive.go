@@ -1,0 +1,99 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+func newQueueRedrive(c *cli) *cobra.Command {
+	var options admin.RedriveOptions
+	cmd := &cobra.Command{
+		Use:   "redrive NAME",
+		Short: "Deliver the dead letters of a queue again",
+		Long: `Makes the original record of each dead letter deliverable again, with a new count
+of attempts. Only this queue receives it. Records that fail again are left for the
+next redrive.
+
+The cluster stores the progress, so the command continues where it was stopped or
+killed. It stops at a record whose original is gone, unless --republish or
+--skip-gone says what to do with it.`,
+		Example: `  moldau queue redrive emails --dry-run
+  moldau queue redrive emails --max 10
+  moldau queue redrive emails --rate 50 --republish`,
+		Args:              argsBetween(1, 1),
+		ValidArgsFunction: c.completeQueues,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case !(options.Rate >= 0):
+				return usagef("--rate must be at least 0")
+			case cmd.Flags().Changed("max") && options.Max < 1:
+				return usagef("--max must be at least 1")
+			case options.BatchSize < 1 || options.BatchSize > wire.RedriveOffsetsMax:
+				return usagef("--batch must be between 1 and %d", wire.RedriveOffsetsMax)
+			}
+			return c.redrive(cmd, args[0], options)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.BoolVar(&options.DryRun, "dry-run", false, "count what would happen, and change nothing")
+	flags.Float64Var(&options.Rate, "rate", 1000, "records per second; 0 removes the limit")
+	flags.Int64Var(&options.Max, "max", 0, "stop after this many records (default: all)")
+	flags.IntVar(&options.BatchSize, "batch", 100, "most records between two saves of the progress")
+	flags.BoolVar(&options.Republish, "republish", false,
+		"produce the copy of a record whose original is gone; every group of the topic receives it")
+	flags.BoolVar(&options.SkipGone, "skip-gone", false,
+		"pass over a record whose original is gone and that is not republished")
+	flags.DurationVar(&options.Patience, "wait", time.Minute,
+		"how long to wait for the consumers when a partition takes no more redriven records")
+	return cmd
+}
+
+func (c *cli) redrive(cmd *cobra.Command, name string, options admin.RedriveOptions) error {
+	cl, err := c.connect(cmd.Context())
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	progress := c.newThrottledProgress()
+	options.Progress = func(r admin.RedriveResult) {
+		progress.show(func() string {
+			return fmt.Sprintf("%s read, %s done, %s remaining",
+				formatCount(r.Read), formatCount(r.Handled()), formatCount(r.Remaining))
+		})
+	}
+	result, err := cl.admin.Redrive(cmd.Context(), name, options)
+	progress.clear()
+	if err != nil && cmd.Context().Err() != nil {
+		err = &admin.Error{Message: "the redrive was interrupted", Hint: "repeat the command to continue", Err: err}
+	}
+	if err != nil && result.Read == 0 {
+		return err
+	}
+	return errors.Join(c.print(result, func(w io.Writer) { writeRedrive(w, name, result) }), err)
+}
+
+func writeRedrive(w io.Writer, name string, r admin.RedriveResult) {
+	verb := "redrove"
+	if r.DryRun {
+		verb = "would redrive"
+	}
+	fmt.Fprintf(w, "%s: %s %s\n", name, verb, plural(r.Redriven, "record"))
+	writeCount := func(n int64, text string) {
+		if n > 0 {
+			fmt.Fprintf(w, "  %s: %s\n", text, formatCount(n))
+		}
+	}
+	writeCount(r.Republished, "original gone, republished to every group")
+	writeCount(r.Skipped, "original gone, skipped")
+	writeCount(r.Refused, "original gone, needs --republish or --skip-gone")
+	writeCount(r.Duplicates, "duplicate dead letters ignored")
+	writeCount(r.Remaining, "remaining")
+}

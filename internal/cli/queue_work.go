@@ -1,0 +1,143 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os/exec"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/cli/worker"
+)
+
+// exitDataError is EX_DATAERR of sysexits.h.
+const exitDataError = 65
+
+// concurrencyMax is the largest size that a broker can allow for a share group.
+const concurrencyMax = 1000
+
+func newQueueWork(c *cli) *cobra.Command {
+	var options worker.Options
+	cmd := &cobra.Command{
+		Use:   "work NAME -- COMMAND [ARG...]",
+		Short: "Run a command for each record of a queue",
+		Long: `Runs COMMAND once per delivery, with the record's value on standard input, and renews
+the record's lock while it runs. Its exit status decides what happens to the record:
+
+  0         accepted
+  65        rejected: it becomes a dead letter at once (see --reject-status)
+  126, 127  the command could not be run: the record stays in the queue, and work fails
+  other     released: it is delivered again after the backoff, up to the limit of attempts
+
+The environment has MOLDAU_QUEUE, and MOLDAU_RECORD_ followed by TOPIC, PARTITION,
+OFFSET, TIMESTAMP (Unix milliseconds), ATTEMPT, KEY, KEY_BASE64 and HEADERS (JSON).
+
+On SIGINT or SIGTERM, work takes no more records and lets the running commands finish.`,
+		Example: `  moldau queue work emails -- ./send-email
+  moldau queue work thumbnails --concurrency 8 --command-timeout 2m -- python3 resize.py
+  moldau queue work emails --idle 5s -- cat`,
+		Args:              argsBetween(2, unlimitedArgs),
+		ValidArgsFunction: c.completeQueues,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.ArgsLenAtDash() != 1 {
+				return usagef("expected NAME -- COMMAND [ARG...]")
+			}
+			options.Queue = args[0]
+			options.Command = args[1:]
+			if err := checkWorkFlags(cmd, options); err != nil {
+				return err
+			}
+			return c.work(cmd.Context(), options)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.IntVarP(&options.Concurrency, "concurrency", "j", 1, "number of commands that run at once")
+	flags.DurationVar(&options.Timeout, "command-timeout", 0,
+		"stop a command after this time, and release its record (default: no limit)")
+	flags.IntSliceVar(&options.RejectStatuses, "reject-status", []int{exitDataError},
+		"exit statuses that make the record a dead letter at once")
+	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
+		"time that running commands have to finish after a signal")
+	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
+	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has arrived for this long (default: never)")
+	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
+	return cmd
+}
+
+func checkWorkFlags(cmd *cobra.Command, o worker.Options) error {
+	switch {
+	case o.Concurrency < 1 || o.Concurrency > concurrencyMax:
+		return usagef("--concurrency must be between 1 and %d", concurrencyMax)
+	case cmd.Flags().Changed("max") && o.Max < 1:
+		return usagef("--max must be at least 1")
+	case min(o.Timeout, o.Grace, o.Idle) < 0:
+		return usagef("--command-timeout, --grace and --idle must not be negative")
+	}
+	for _, status := range o.RejectStatuses {
+		if status < 1 || status > 255 || worker.CannotRun(status) {
+			return usagef("--reject-status must be between 1 and 255, and not 126 or 127")
+		}
+	}
+	return nil
+}
+
+func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
+	if _, err := exec.LookPath(options.Command[0]); err != nil {
+		return fmt.Errorf("cannot run the command: %w", err)
+	}
+	options.Topics, err = c.topicsToWork(ctx, options)
+	if err != nil {
+		return err
+	}
+	options.Env = c.env
+	options.Stdout = c.stdout
+	options.Stderr = c.stderr
+	if c.output == "json" {
+		options.Stdout = c.stderr // standard output has only the result
+	}
+	options.Connect = func(ctx context.Context, warnings io.Writer, opts ...kgo.Opt) (*kgo.Client, error) {
+		cl, err := c.connectQuietly(ctx, append(opts, kgo.WithHooks(&connectWarner{w: warnings}))...)
+		if err != nil {
+			return nil, err
+		}
+		return cl.Client, nil
+	}
+	result, err := worker.Run(ctx, options)
+	if c.output == "json" {
+		return errors.Join(c.print(result, nil), err)
+	}
+	fmt.Fprintf(c.stderr, "%s: %s accepted, %s released, %s rejected\n", options.Queue,
+		formatCount(result.Accepted), formatCount(result.Released), formatCount(result.Rejected))
+	return err
+}
+
+// topicsToWork fails if the queue does not exist. Joining would create a group without dead letters.
+func (c *cli) topicsToWork(ctx context.Context, options worker.Options) ([]string, error) {
+	cl, err := c.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	q, err := cl.admin.FindQueueTopics(ctx, options.Queue)
+	if err != nil {
+		return nil, err
+	}
+	topics := options.Topics
+	if len(topics) == 0 {
+		topics = q.Topics
+	}
+	if len(topics) == 0 {
+		return nil, &admin.Error{
+			Message: fmt.Sprintf("queue %s has no topic that you may describe", options.Queue),
+			Hint:    "name it with --topic",
+		}
+	}
+	_, err = cl.admin.TopicDetails(ctx, topics...)
+	return topics, err
+}

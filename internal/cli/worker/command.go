@@ -1,0 +1,106 @@
+package worker
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"os"
+	"os/exec"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+)
+
+// killDelay is the time between asking a command to stop and killing it. It also limits the wait for
+// processes that a command has left behind with its standard input or output.
+const killDelay = 3 * time.Second
+
+// runCommand runs the command for a record, and stops it with its child processes if ctx ends. An
+// error means that it has not run.
+func (w *worker) runCommand(ctx context.Context, r *kgo.Record) (*os.ProcessState, error) {
+	// Linux sends the parent-death signal when the thread ends that has started the process.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
+	cmd := exec.CommandContext(ctx, w.Command[0], w.Command[1:]...)
+	cmd.Env = environment(w.Env, w.Queue, r)
+	cmd.Stdin = bytes.NewReader(r.Value)
+	cmd.Stdout = w.Stdout
+	cmd.Stderr = w.Stderr
+	cmd.SysProcAttr = processAttributes()
+	cmd.Cancel = func() error { return terminate(cmd.Process) }
+	cmd.WaitDelay = killDelay
+	err := cmd.Run()
+	if cmd.ProcessState == nil && ctx.Err() == nil {
+		return nil, err
+	}
+	if cmd.Process != nil && ctx.Err() != nil {
+		killRemaining(cmd.Process)
+	}
+	return cmd.ProcessState, nil
+}
+
+const (
+	recordPrefix = "MOLDAU_RECORD_"
+	// variableBytesMax is within the limits of all systems. A command whose environment exceeded them
+	// could not start, so that one record would stop the worker.
+	variableBytesMax = 30 << 10
+)
+
+// environment returns inherited with the metadata of a record. A null key leaves its variables unset.
+// A variable that cannot hold its value is unset too, and listed in MOLDAU_RECORD_OMITTED.
+func environment(inherited []string, queue string, r *kgo.Record) []string {
+	env := slices.DeleteFunc(slices.Clone(inherited), func(v string) bool { return strings.HasPrefix(v, recordPrefix) })
+	env = append(env, "MOLDAU_QUEUE="+queue)
+	var omitted []string
+	set := func(name, value string) {
+		if len(value) > variableBytesMax || !utf8.ValidString(value) || strings.Contains(value, "\x00") {
+			omitted = append(omitted, name)
+			return
+		}
+		env = append(env, recordPrefix+name+"="+value)
+	}
+	set("TOPIC", r.Topic)
+	set("PARTITION", strconv.Itoa(int(r.Partition)))
+	set("OFFSET", strconv.FormatInt(r.Offset, 10))
+	set("TIMESTAMP", strconv.FormatInt(r.Timestamp.UnixMilli(), 10))
+	set("ATTEMPT", strconv.Itoa(int(r.DeliveryCount())))
+	set("HEADERS", encodeHeaders(r.Headers))
+	if r.Key != nil {
+		set("KEY", string(r.Key))
+		set("KEY_BASE64", base64.StdEncoding.EncodeToString(r.Key))
+	}
+	if r.Value == nil {
+		set("NULL_VALUE", "true")
+	}
+	if len(omitted) > 0 {
+		set("OMITTED", strings.Join(omitted, " "))
+	}
+	return env
+}
+
+// encodeHeaders returns a JSON array, because names may repeat. A value that is not text is in
+// "valueBase64", and a null one has neither field.
+func encodeHeaders(headers []kgo.RecordHeader) string {
+	type header struct {
+		Key         string  `json:"key"`
+		Value       *string `json:"value,omitempty"`
+		ValueBase64 []byte  `json:"valueBase64,omitempty"`
+	}
+	list := make([]header, len(headers))
+	for i, h := range headers {
+		list[i].Key = h.Key
+		if !utf8.Valid(h.Value) {
+			list[i].ValueBase64 = h.Value
+		} else if h.Value != nil {
+			list[i].Value = new(string(h.Value))
+		}
+	}
+	encoded, _ := json.Marshal(list) // cannot fail for this type
+	return string(encoded)
+}
