@@ -224,7 +224,7 @@ func (s *letterScan) isOver() bool {
 }
 
 func (s *letterScan) add(r Record) error {
-	if r.TooLarge || len(r.Headers) == s.limits.Headers {
+	if !r.isWithin(s.limits) {
 		return fmt.Errorf("offset %d of %s-%d: %w", r.Offset, s.Topic.Topic, r.Partition, errOversized)
 	}
 	origin, ok := DeadLetterOrigin(r, s.Queue)

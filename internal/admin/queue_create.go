@@ -170,7 +170,7 @@ func (s QueueSpec) groupConfigs() map[string]string {
 		}
 	}
 	if s.OrderByKey {
-		configs[orderKey] = "true"
+		configs[orderKey] = "key"
 	}
 	return configs
 }

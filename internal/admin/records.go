@@ -24,6 +24,13 @@ type Record struct {
 	record.Excerpt
 }
 
+// IsComplete reports whether r is within RecordBytesMax and RecordHeadersMax.
+func (r Record) IsComplete() bool { return r.isWithin(boundedRecords) }
+
+func (r Record) isWithin(limits record.Limits) bool {
+	return !r.TooLarge && len(r.Headers) < limits.Headers
+}
+
 // visitRecords sends one Fetch request, and calls visit for each record from q.offset on that is
 // visible at the isolation level. It returns the offset at which to continue: that of the record for
 // which visit returns false, or else the offset after the fetched data. That also holds after an error.

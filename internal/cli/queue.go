@@ -80,7 +80,7 @@ config that is set, and uses existing topics or groups only with --use-existing.
 	flags.DurationVar(&spec.BackoffMax, "backoff-max", defaultBackoffMax, "longest wait before a redelivery")
 	flags.DurationVar(&spec.LockDuration, "lock-duration", 0,
 		"time that a consumer has to acknowledge or renew a record (default: the broker's, usually 30s)")
-	flags.DurationVar(&spec.Delay, "delay", 0, "wait before the first delivery, from the record's timestamp")
+	flags.DurationVar(&spec.Delay, "delay", 0, "wait before the first delivery of each record")
 	flags.BoolVar(&spec.OrderByKey, "order-by-key", false,
 		"deliver a record only after the previous one with its key is finished")
 	flags.StringVar(&spec.Topic, "topic", "", "name of the topic (default NAME)")

@@ -43,6 +43,7 @@ func (w *worker) runMember() (err error) {
 		kgo.ShareMaxRecords(1),
 		kgo.ShareMaxRecordsStrict(),
 		kgo.FetchMaxWait(fetchWait),
+		kgo.WithHooks(w),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			m.ackErr.Store(new(results.Error()))
 		}))

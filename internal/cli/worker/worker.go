@@ -19,6 +19,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 // Options configures Run. A zero limit means none.
@@ -57,7 +59,6 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
 	w.Stderr = serialized(o.Stderr, &output)
-	w.mu.lastActive = time.Now()
 
 	// Stopping ends the polls. Interrupting also ends the commands, after the grace period.
 	interrupted, interrupt := context.WithCancel(ctx)
@@ -102,7 +103,8 @@ type worker struct {
 		result     Result
 		started    int64
 		running    int
-		lastActive time.Time
+		lastActive time.Time // the end of a command, or of an outage
+		lastAnswer time.Time // to a fetch
 	}
 }
 
@@ -139,11 +141,29 @@ func (w *worker) end(status kgo.AckStatus) {
 	}
 }
 
-// stopIfIdle stops the worker if no command has run for Options.Idle.
+// outageMin is the shortest time without an answer to a fetch that counts as an outage.
+const outageMin = 2 * time.Second
+
+// OnBrokerE2E implements kgo.HookBrokerE2E.
+func (w *worker) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, exchange kgo.BrokerE2E) {
+	if wire.Key(key) != wire.ShareFetch || exchange.Err() != nil {
+		return
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if now.Sub(w.mu.lastAnswer) >= outageMin {
+		w.mu.lastActive = now
+	}
+	w.mu.lastAnswer = now
+}
+
+// stopIfIdle stops the worker if the brokers have answered its fetches without a record for
+// Options.Idle. A worker that cannot reach them must not suggest that the queue is empty.
 func (w *worker) stopIfIdle() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.Idle > 0 && w.mu.running == 0 && time.Since(w.mu.lastActive) >= w.Idle {
+	if w.Idle > 0 && w.mu.running == 0 && w.mu.lastAnswer.Sub(w.mu.lastActive) >= w.Idle {
 		w.stop()
 	}
 }

@@ -1,0 +1,263 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/internal/testkit/poll"
+)
+
+// queueShell is a shell connected to a cluster of its own.
+type queueShell struct {
+	shell
+	cluster *cluster.Cluster
+}
+
+func newQueueShell(t *testing.T, brokers int, configs ...string) queueShell {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("takes a second")
+	}
+	t.Parallel()
+	c, err := cluster.New(cluster.Options{Brokers: brokers, Configs: append(configs,
+		"offsets.topic.num.partitions=1",
+		"share.coordinator.state.topic.num.partitions=1",
+		"group.share.min.record.lock.duration.ms=1000",
+		"group.share.min.heartbeat.interval.ms=100",
+		"group.share.heartbeat.interval.ms=100",
+		"group.share.assignment.interval.ms=0")})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(c.Close)
+	return queueShell{newShell(t, "MOLDAU_BOOTSTRAP="+strings.Join(c.Addrs(), ","), "PATH=/usr/bin:/bin"), c}
+}
+
+// do runs a command line without quoted arguments, which must succeed.
+func (s queueShell) do(line string) string {
+	s.t.Helper()
+	return s.mustRun("", strings.Fields(line)...)
+}
+
+// refuses runs a command line, which must fail with a message that contains want.
+func (s queueShell) refuses(line, want string) result {
+	s.t.Helper()
+	r := s.run("", strings.Fields(line)...)
+	if r.code != exitFailed || !strings.Contains(r.stderr, want) {
+		s.t.Errorf("moldau %s: exit code %d, want a failure with %q:\n%s%s", line, r.code, want, r.stdout, r.stderr)
+	}
+	return r
+}
+
+func decodeJSON[T any](t *testing.T, text string) (value T) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(text), &value); err != nil {
+		t.Fatalf("%v in %q", err, text)
+	}
+	return value
+}
+
+func (s queueShell) describe(queue string) admin.QueueDescription {
+	s.t.Helper()
+	return decodeJSON[admin.QueueDescription](s.t, s.run("", "queue", "describe", queue, "-o", "json").stdout)
+}
+
+// awaitCounts waits until the nonzero counts of a queue are want, such as "ready=1 dead=2".
+func (s queueShell) awaitCounts(queue, want string) {
+	s.t.Helper()
+	poll.Every(20*time.Millisecond).UntilNoError(s.t, "queue "+queue+" has "+want, func() error {
+		q := s.describe(queue)
+		if len(q.Problems) > 0 {
+			return fmt.Errorf("%q", q.Problems)
+		}
+		var counts []string
+		names := strings.Fields("ready inFlight delayed awaiting dead expired")
+		for i, n := range []int64{q.Ready, q.InFlight, q.Delayed, q.AwaitingDeadLetter, q.Dead.Records, q.ExpiredUnread} {
+			if n != 0 {
+				counts = append(counts, fmt.Sprintf("%s=%d", names[i], n))
+			}
+		}
+		if got := strings.Join(counts, " "); got != want {
+			return fmt.Errorf("it has %q", got)
+		}
+		return nil
+	})
+}
+
+func (s queueShell) client(opts ...kgo.Opt) *kgo.Client {
+	s.t.Helper()
+	client, err := s.cluster.NewClient(opts...)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(client.Close)
+	return client
+}
+
+func (s queueShell) consumer(queue, topic string, maxRecords int) *kgo.Client {
+	s.t.Helper()
+	return s.client(kgo.ShareGroup(queue), kgo.ConsumeTopics(topic), kgo.FetchMaxWait(20*time.Millisecond),
+		kgo.ShareMaxRecords(int32(maxRecords)), kgo.ShareMaxRecordsStrict())
+}
+
+// settle acknowledges the next n records of a queue with status, and returns them.
+func (s queueShell) settle(queue, topic string, n int, status kgo.AckStatus) (records []*kgo.Record) {
+	s.t.Helper()
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
+	defer cancel()
+	consumer := s.consumer(queue, topic, n)
+	defer consumer.Close()
+	for len(records) < n {
+		records = append(records, consumer.PollRecords(ctx, n-len(records)).Records()...)
+		consumer.MarkAcks(status)
+		if err := consumer.FlushAcks(ctx); err != nil || ctx.Err() != nil {
+			s.t.Fatalf("received %d of %d records: %v", len(records), n, err)
+		}
+	}
+	return records
+}
+
+func values(records []*kgo.Record) string {
+	var list []string
+	for _, r := range records {
+		list = append(list, string(r.Value))
+	}
+	return strings.Join(list, " ")
+}
+
+func TestQueueCreate(t *testing.T) {
+	s := newQueueShell(t, 1)
+	const create = "queue create jobs -p 2 --attempts 3 --backoff 2s --delay 1h --order-by-key --lock-duration 20s"
+	if got := s.do(create); got != "jobs created: topic jobs with 2 partitions, dead letters in dlq.jobs\n" {
+		t.Errorf("created: %s", got)
+	}
+	configs := strings.Join(strings.Fields(s.do("queue describe jobs")+s.do("config describe topic dlq.jobs")), " ")
+	for _, want := range []string{
+		"share.auto.offset.reset earliest", "share.delivery.count.limit 3", "moldau.share.backoff.ms 2000",
+		"moldau.share.delay.ms 3600000", "moldau.share.order key", "share.record.lock.duration.ms 20000",
+		"errors.deadletterqueue.copy.record.enable true", "retention.ms -1",
+	} {
+		if !strings.Contains(configs, want) {
+			t.Errorf("no %q in %s", want, configs)
+		}
+	}
+	s.mustRun("a\nb\n", "produce", "jobs")
+	s.awaitCounts("jobs", "delayed=2")
+	if got := s.do(create); !strings.Contains(got, "already exists") {
+		t.Errorf("repeated: %s", got)
+	}
+
+	s.do("topic create taken dlq.plain")
+	s.do("group seek readers --topic taken --to start")
+	topics := s.do("topic list")
+	for line, want := range map[string]string{
+		"jobs":                                 "moldau config set group jobs moldau.share.backoff.ms=5000",
+		"jobs --backoff 2s -p 3":               "partitions=2, not 3",
+		"jobs --backoff 2s -c retention.ms=5":  "retention.ms=604800000, not 5",
+		"jobs --backoff 2s --topic taken":      "consumes jobs instead of taken",
+		"taken":                                "topic taken already exists",
+		"readers --use-existing":               "name of a consumer group",
+		"plain --use-existing":                 "errors.deadletterqueue.group.enable=false",
+		"other --dead-letter-topic dlq.jobs":   "topic dlq.jobs already exists",
+		"other --dead-letter-topic other":      "its own dead-letter topic",
+		"other --dead-letter-topic unprefixed": "dlq.",
+		"other --attempts 1000":                "share.delivery.count.limit",
+		"other -r 5":                           "replication factor",
+		"a/b":                                  "a character other than",
+	} {
+		s.refuses("queue create "+line, want)
+	}
+	if got := s.do("topic list"); got != topics || strings.Contains(s.do("config describe group other"), "dlq") {
+		t.Errorf("a refused command has created something:\n%s", got)
+	}
+}
+
+func TestQueueCreateCompletesAndKeepsThePosition(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.mustRun("a\nb\n", "produce", "jobs")
+	s.settle("jobs", "jobs", 1, kgo.AckAccept)
+	s.do("topic delete dlq.jobs")
+	s.refuses("queue describe jobs", "dead letters are not counted")
+	s.refuses("queue create jobs --delay 1s", "without moldau.share.delay.ms")
+	s.do("queue create jobs")
+	s.awaitCounts("jobs", "ready=1")
+
+	s.do("group delete jobs") // as if the first attempt had failed at its last step
+	s.do("queue create jobs")
+	s.awaitCounts("jobs", "ready=2")
+}
+
+func TestQueueDescribe(t *testing.T) {
+	s := newQueueShell(t, 3)
+	s.refuses("queue describe jobs", "queue jobs does not exist")
+	s.do("queue create jobs -r 1 --backoff 1h")
+	hourAgo := time.Now().Add(-time.Hour).UnixMilli()
+	s.mustRun(strings.Repeat(fmt.Sprintf("{\"timestamp\":%d}\n", hourAgo), 10), "produce", "jobs", "--json")
+	s.awaitCounts("jobs", "ready=10")
+	s.do("topic trim-prefix jobs --before 1")
+	s.awaitCounts("jobs", "ready=9 expired=1")
+	s.settle("jobs", "jobs", 2, kgo.AckReject)
+	s.settle("jobs", "jobs", 3, kgo.AckRelease)
+	s.consumer("jobs", "jobs", 1).PollRecords(t.Context(), 1)
+	s.awaitCounts("jobs", "ready=3 inFlight=1 delayed=3 dead=2 expired=1")
+	if oldest := s.describe("jobs").OldestSeconds; oldest == nil || *oldest < 3600 || *oldest > 7200 {
+		t.Errorf("the oldest record is %v seconds old, want an hour", oldest)
+	}
+	if got := strings.Join(strings.Fields(s.do("queue list")), " "); !strings.Contains(got, "jobs 1 3 1 3 2 1h") {
+		t.Errorf("list: %s", got)
+	}
+
+	s.do("queue create wide -p 3 -r 1")
+	s.do("topic alter wide -p 4") // no consumer has seen this partition
+	for partition := range 4 {
+		s.mustRun("x\n", "produce", "wide", "-p", fmt.Sprint(partition))
+	}
+	s.awaitCounts("wide", "ready=4")
+	leader, err := s.cluster.Leader("wide", 1)
+	if err == nil {
+		err = s.cluster.Stop(leader)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	r := s.refuses("queue describe wide --timeout 2s", "partition 1 of wide is not counted")
+	if !strings.Contains(r.stdout, ">=") {
+		t.Errorf("the totals look complete:\n%s", r.stdout)
+	}
+}
+
+func TestQueueDelete(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs")
+	s.do("queue create audit --topic jobs --use-existing")
+	s.mustRun("a\n", "produce", "jobs")
+	s.refuses("queue delete jobs", "1 unfinished record")
+	s.settle("jobs", "jobs", 1, kgo.AckReject)
+	s.awaitCounts("jobs", "dead=1")
+	s.refuses("queue delete jobs", "1 dead letter")
+	s.do("queue redrive jobs")
+	s.refuses("queue delete jobs --force --delete-topics", "group audit also uses topic jobs")
+	consumer := s.consumer("audit", "jobs", 1)
+	consumer.PollRecords(t.Context(), 1)
+	s.refuses("queue delete audit --force", "1 member")
+	consumer.Close()
+	if got := s.do("queue delete audit --force"); got != "audit deleted\nkept topics: jobs, dlq.audit\n" {
+		t.Errorf("deleted: %s", got)
+	}
+	s.do("queue delete jobs --force --delete-topics")
+	s.refuses("queue delete jobs", "queue jobs does not exist")
+	s.do("queue delete jobs --if-exists")
+	left := s.do("group list") + s.do("topic list") + s.do("config describe group jobs")
+	if strings.Contains(left, "jobs") {
+		t.Errorf("left behind:\n%s", left)
+	}
+}

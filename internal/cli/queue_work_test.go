@@ -1,0 +1,143 @@
+//go:build unix
+
+package cli
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/moldau/moldau/internal/testkit/poll"
+)
+
+// workArgs returns the command line that works on the queue "jobs" with a shell script.
+func workArgs(flags, script string) []string {
+	return append(strings.Fields("queue work jobs "+flags+" -- sh -c"), script)
+}
+
+func (s queueShell) work(flags, script string) result {
+	s.t.Helper()
+	return s.run("", workArgs(flags, script)...)
+}
+
+func awaitFile(t *testing.T, path string) {
+	t.Helper()
+	poll.Until(t, path+" exists", func() bool {
+		_, err := os.Stat(path)
+		return err == nil
+	})
+}
+
+func TestWorkAcknowledgesByExitStatus(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.refuses("queue work jobs -- true", "queue jobs does not exist")
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("exit 0\nexit 65\nexit 1\nkill -9 $$\nsleep 600 & wait\n", "produce", "jobs")
+	r := s.work("--max 6", `echo $MOLDAU_RECORD_OFFSET.$MOLDAU_RECORD_ATTEMPT; eval "$(cat)"`)
+	if r.code != exitOK || r.stdout != "0.1\n1.1\n2.1\n2.2\n3.1\n3.2\n" ||
+		!strings.Contains(r.stderr, "jobs: 1 accepted, 4 released, 1 rejected") {
+		t.Errorf("%+v", r)
+	}
+	// A command that exits with 0 because it was told to stop has not done its work.
+	r = s.work("--max 2 --command-timeout 50ms", `trap 'exit 0' TERM; eval "$(cat)"`)
+	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 {
+		t.Errorf("%+v", r)
+	}
+	s.awaitCounts("jobs", "dead=4")
+	if r := s.work("--idle 1ms -o json", "true"); r.code != exitOK || !strings.Contains(r.stdout, `"accepted": 0`) {
+		t.Errorf("an empty queue: %+v", r)
+	}
+}
+
+func TestWorkPassesAnyRecord(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.env = append(s.env, "MOLDAU_RECORD_KEY=inherited")
+	s.do("queue create jobs")
+	s.mustRun(strings.Join([]string{
+		`{"key":"$(k)","value":"v","headers":{"h":"1"}}`,
+		`{"key":"\u0000"}`,
+		fmt.Sprintf(`{"key":%q,"value":%[1]q}`, strings.Repeat("x", 200<<10)), // more than a pipe holds
+		`{"value":""}`,
+	}, "\n"), "produce", "jobs", "--json")
+	r := s.work("--max 4", `echo "$(head -c 1)|$MOLDAU_RECORD_KEY|$MOLDAU_RECORD_KEY_BASE64|$MOLDAU_RECORD_HEADERS|`+
+		`$MOLDAU_RECORD_NULL_VALUE|$MOLDAU_RECORD_OMITTED"`)
+	want := `v|$(k)|JChrKQ==|[{"key":"h","value":"1"}]||` + "\n||AA==|[]|true|KEY\nx|||[]||KEY KEY_BASE64\n|||[]||\n"
+	if r.code != exitOK || r.stdout != want {
+		t.Errorf("%+v, want the output %q", r, want)
+	}
+	s.awaitCounts("jobs", "")
+}
+
+// A service manager restarts a worker that fails, so no number of starts may produce a dead letter.
+func TestWorkKeepsRecordsIfTheCommandCannotRun(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("a\nb\n", "produce", "jobs")
+	script := filepath.Join(t.TempDir(), "script")
+	if err := os.WriteFile(script, []byte("#!/no/such/interpreter\n"), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for range 3 {
+		s.refuses("queue work jobs -- /no/such/program", "cannot run the command")
+		s.refuses("queue work jobs -j 2 -- "+script, "stays in the queue")
+		s.refuses("queue work jobs -- sh -c /no/such/program", "stays in the queue")
+	}
+	s.awaitCounts("jobs", "ready=2")
+}
+
+func TestWorkRenewsLocksOfConcurrentCommands(t *testing.T) {
+	s := newQueueShell(t, 3)
+	s.do("queue create jobs -p 3 --lock-duration 2s")
+	for partition := range 3 {
+		s.mustRun("x\nx\n", "produce", "jobs", "-p", fmt.Sprint(partition))
+	}
+	// The first three commands wait for each other, and then for longer than a lock lasts.
+	r := s.work("-j 3 --max 6", "cd "+t.TempDir()+`; echo $MOLDAU_RECORD_ATTEMPT; [ -e done ] && exit
+		touch $$; until [ $(ls | wc -l) -ge 3 ]; do sleep 0.05; done; sleep 2.5; touch done`)
+	if r.code != exitOK || r.stdout != strings.Repeat("1\n", 6) || !strings.Contains(r.stderr, "6 accepted") {
+		t.Errorf("%+v", r)
+	}
+}
+
+func TestWorkStopsCleanly(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --attempts 2 --backoff 0")
+	s.mustRun("a\nb\n", "produce", "jobs")
+	interruptDuring := func(flags, script string) result {
+		dir := t.TempDir()
+		ctx, interrupt := context.WithCancel(t.Context())
+		wait := s.start(ctx, workArgs(flags, "cd "+dir+"; touch started; until [ -e go ]; do sleep 0.02; done; "+script)...)
+		awaitFile(t, filepath.Join(dir, "started"))
+		interrupt()
+		if err := os.WriteFile(filepath.Join(dir, "go"), nil, 0o600); err != nil {
+			t.Error(err)
+		}
+		return wait()
+	}
+	if r := interruptDuring("", "cat"); r.code != exitOK || r.stdout != "a" {
+		t.Errorf("a command that finishes: %+v", r)
+	}
+	for range 2 {
+		if r := interruptDuring("--grace 0", "sleep 600"); !strings.Contains(r.stderr, "grace period") {
+			t.Errorf("a command that takes too long: %+v", r)
+		}
+		if r := interruptDuring("", "kill $$"); !strings.Contains(r.stderr, "returned to the queue") {
+			t.Errorf("a command that gets the signal too: %+v", r)
+		}
+	}
+	s.awaitCounts("jobs", "ready=1")
+}
+
+func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs --lock-duration 1s --backoff 0")
+	s.do("config set group jobs share.renew.acknowledge.enable=false")
+	s.mustRun("a\n", "produce", "jobs")
+	if r := s.work("--max 1", "sleep 600"); !strings.Contains(r.stderr, "could not be renewed") {
+		t.Errorf("%+v", r)
+	}
+	s.awaitCounts("jobs", "ready=1")
+}
