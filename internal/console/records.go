@@ -36,6 +36,8 @@ type recordQuery struct {
 	Filter      string // a part of the key, the value or a header, in any case
 	Uncommitted bool   // also show open and aborted transactions
 	Full        bool   // return one record, and more of it
+	// Queue, if set, selects only the dead letters of that queue that have not been redriven.
+	Queue string
 	// Remaining continues the query from the page that returned it.
 	Remaining map[int32]admin.OffsetRange
 	// After, with From "end", selects the records from these offsets on. A live tail passes the Ends of
@@ -59,6 +61,8 @@ type record struct {
 	Value     *field   `json:"value"`
 	Headers   []header `json:"headers"`
 	Truncated bool     `json:"truncated"`
+
+	Origin *letterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
 
 type header struct {
@@ -101,6 +105,11 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 	maps.Copy(page.Ends, q.After)
 	if scan.Ranges, err = selectRanges(ctx, s.admin, q, from, scan.Backward, scan.Isolation, &page); err != nil {
 		return nil, err
+	}
+	if q.Queue != "" {
+		if err := restrictToDeadLetters(ctx, s.admin, q.Queue, &scan); err != nil {
+			return nil, err
+		}
 	}
 	result := admin.ScanRecords(ctx, s.admin, scan)
 	for _, partition := range slices.Sorted(maps.Keys(result.Errors)) {

@@ -19,8 +19,8 @@ import (
 // ".." or "a/b". A GET changes nothing in the cluster.
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
-	for _, page := range strings.Fields("{$} brokers broker topics topic groups group transactions applications " +
-		"application users acls quotas") {
+	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
+		"applications application users acls quotas") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
 	}
 	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) {
@@ -52,6 +52,10 @@ func (c *Console) routes() http.Handler {
 		"POST /api/group/preview": withBody(previewReset),
 		"POST /api/group/reset":   withBody(resetOffsets),
 		"POST /api/group/delete":  withBody(deleteGroup),
+
+		"GET /api/queues":         c.listQueues,
+		"GET /api/queue":          c.describeQueue,
+		"POST /api/queue/redrive": withBody(c.redrive),
 
 		"GET /api/transactions":       listTransactions,
 		"POST /api/transaction/abort": withBody(abortTransaction),

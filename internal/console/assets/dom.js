@@ -39,6 +39,7 @@ const iconPaths = {
   brokers: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01',
   topics: 'M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5',
   groups: 'M9 11a3.5 3.5 0 100-7 3.5 3.5 0 000 7zM2 20c0-7 14-7 14 0M16 4.5a3.5 3.5 0 010 6.5M18.5 15c2 .7 3.5 2.4 3.5 5',
+  queues: 'M3 7v10M8 7v10M13 7v10M16.5 12H22M19.5 9l3 3-3 3',
   transactions: 'M4 8h16l-4-4M20 16H4l4 4',
   applications: 'M3 9h5v6H3zM16 3h5v6h-5zM16 15h5v6h-5zM8 12h4M16 6h-4v12h4',
   users: 'M12 11a4 4 0 100-8 4 4 0 000 8zM4 21c0-8 16-8 16 0',

@@ -6,7 +6,7 @@ import { positionFields } from './records.js';
 import { actions, badge, button, confirm, dialog, field, input, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
 
 // topicList links the first few topics.
-function topicList(topics) {
+export function topicList(topics) {
   return [topics.slice(0, 3).map((name, i) => [i > 0 && ', ', topicLink(name)]), topics.length > 3 && muted(` and ${number(topics.length - 3)} more`)];
 }
 

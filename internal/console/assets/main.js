@@ -5,6 +5,7 @@ import { brokerPage, brokersPage, overviewPage } from './cluster.js';
 import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
 import { Page } from './page.js';
+import { queuePage, queuesPage } from './queues.js';
 import { aclsPage, quotasPage, usersPage } from './security.js';
 import { topicPage, topicsPage } from './topics.js';
 import { button, errorNotice, field, form, input, notice, select } from './widgets.js';
@@ -12,12 +13,13 @@ import { button, errorNotice, field, form, input, notice, select } from './widge
 // Each path is also listed in routes.go.
 const pages = {
   '': overviewPage, brokers: brokersPage, broker: brokerPage, topics: topicsPage, topic: topicPage, groups: groupsPage, group: groupPage,
+  queues: queuesPage, queue: queuePage,
   transactions: transactionsPage, applications: applicationsPage, application: applicationPage, users: usersPage, acls: aclsPage, quotas: quotasPage,
 };
 
 const menu = [
   ['Cluster', [['', 'Overview'], ['brokers', 'Brokers']]],
-  ['Data', [['topics', 'Topics'], ['groups', 'Consumer groups'], ['transactions', 'Transactions'], ['applications', 'Streams']]],
+  ['Data', [['topics', 'Topics'], ['groups', 'Consumer groups'], ['queues', 'Queues'], ['transactions', 'Transactions'], ['applications', 'Streams']]],
   ['Security', [['users', 'Users'], ['acls', 'ACLs'], ['quotas', 'Quotas']]],
 ];
 

@@ -16,17 +16,19 @@ export function positionFields(label, choices) {
   return [[field(label, kind), extra], position];
 }
 
-export function recordBrowser(page, name) {
+// recordBrowser shows the records of a topic. With a queue, it shows only the current dead letters of that queue.
+export function recordBrowser(page, name, queue) {
   const [from, position] = positionFields('Start from', [['end', 'Newest'], ['start', 'Oldest'], ['offset', 'Offset'], ['time', 'Time']]);
   const tailButton = button('Live tail', () => restart(!view.tail));
   const controls = h('form.toolbar', { onsubmit: (event) => { event.preventDefault(); restart(view.tail); } },
     from, field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' })),
     field('Filter', input('filter', { type: 'search', placeholder: 'Text in the key, value or headers' })),
-    checkbox('Uncommitted', { name: 'uncommitted', title: 'Also show records of open and aborted transactions' }),
+    !queue && checkbox('Uncommitted', { name: 'uncommitted', title: 'Also show records of open and aborted transactions' }),
     h('button', { type: 'submit' }, 'Search'), tailButton);
   controls.addEventListener('change', (event) => event.target.matches('select, [type=checkbox]') && restart(false));
   const rows = h('tbody');
-  const list = h('div.scroll', h('table.records', h('thead', h('tr', ['Time', 'Partition', 'Offset', 'Key', 'Value'].map((text) => h('th', text)))), rows));
+  const headings = ['Time', ...(queue ? ['Original', 'Cause'] : ['Partition', 'Offset']), 'Key', 'Value'];
+  const list = h('div.scroll', h(queue ? 'table.records.dead' : 'table.records', h('thead', h('tr', headings.map((text) => h('th', text)))), rows));
   const [messages, footer] = [h('div.slot'), h('div.slot')];
   const downloadButton = button('Download', () => download(`${name}.json`, [...rows.querySelectorAll('.record')].map((row) => row.record)));
   let view; // the current query and its progress
@@ -34,7 +36,7 @@ export function recordBrowser(page, name) {
   function restart(tail) {
     const values = Object.fromEntries(new FormData(controls));
     if (!controls.reportValidity()) return;
-    const query = { name, from: tail ? 'end' : position(), partition: values.partition ? +values.partition : null, filter: values.filter, uncommitted: !!values.uncommitted };
+    const query = { name, queue, from: tail ? 'end' : position(), partition: values.partition ? +values.partition : null, filter: values.filter, uncommitted: !!(queue || values.uncommitted) };
     const paused = view?.tail && !tail && JSON.stringify(query) === JSON.stringify(view.query);
     tailButton.ariaPressed = String(tail);
     if (paused) {
@@ -70,6 +72,8 @@ export function recordBrowser(page, name) {
     fill(messages, result.warnings.length > 0 && notice('warn', 'Some partitions cannot be read', h('ul', result.warnings.slice(0, 5).map((text) => h('li', text)))));
     if (own.tail) {
       fill(footer, h('footer', h('span.live'), muted(own.skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…')));
+    } else if (!count && !more && queue && !own.query.filter) {
+      fill(footer, empty('No dead letters', 'Those that have been redriven are not shown.'));
     } else if (!count && !more) {
       fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.`
         : `There are no ${own.query.uncommitted ? '' : 'committed '}records in this range.`));
@@ -81,7 +85,7 @@ export function recordBrowser(page, name) {
 
   restart(false);
   page.poll(() => view.tail && load(view, view.ends ? { after: view.ends } : {}), 1000);
-  page.listen('produced', () => view.tail || restart(false));
+  for (const event of ['produced', 'redriven']) page.listen(event, () => view.tail || restart(false));
   return h('section.card', controls, messages, list, footer);
 }
 
@@ -97,6 +101,9 @@ function preview(f) {
   return [f.format !== 'text' && badge(f.format), h('code', f.text.slice(0, 300))];
 }
 
+const originCells = ({ topic, partition, offset, attempts, rejected }) =>
+  [`${topic}-${partition} at ${offset}`, rejected ? 'Rejected' : `Failed ${plural(attempts, 'time')}`];
+
 function recordRow(query, record) {
   let details;
   const toggle = () => {
@@ -106,7 +113,8 @@ function recordRow(query, record) {
   };
   const row = h('tr.record', { tabindex: 0, 'aria-expanded': 'false', onclick: toggle, onkeydown: (event) => event.key === 'Enter' && toggle() },
     h('td', record.timestamp === -1 ? muted('No timestamp') : time(record.timestamp, true)),
-    h('td', record.partition), h('td', record.offset), h('td', preview(record.key)), h('td', preview(record.value)));
+    (record.origin ? originCells(record.origin) : [record.partition, record.offset]).map((cell) => h('td', cell)),
+    h('td', preview(record.key)), h('td', preview(record.value)));
   return Object.assign(row, { record });
 }
 

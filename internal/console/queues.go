@@ -1,0 +1,127 @@
+package console
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/dlq"
+)
+
+// The time for which a page reads a dead-letter topic. Beyond that, it shows an upper bound.
+const (
+	listCountBudget     = 100 * time.Millisecond
+	describeCountBudget = time.Second
+)
+
+func (c *Console) listQueues(s *session, r *http.Request) (any, error) {
+	release, err := acquire(r.Context(), c.scans, s.user)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return s.admin.ListQueues(r.Context(), time.Now(), listCountBudget)
+}
+
+func (c *Console) describeQueue(s *session, r *http.Request) (any, error) {
+	release, err := acquire(r.Context(), c.scans, s.user)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	return s.admin.DescribeQueue(r.Context(), r.FormValue("name"), time.Now(), describeCountBudget)
+}
+
+// restrictToDeadLetters limits a scan of a dead-letter topic to the current dead letters of a queue.
+func restrictToDeadLetters(ctx context.Context, cl *admin.Client, queue string, scan *admin.Scan[record]) error {
+	current, err := cl.FindDeadLetters(ctx, admin.Queue{Name: queue, DeadLetterTopic: scan.Topic})
+	if err != nil {
+		return err
+	}
+	for partition, r := range scan.Ranges {
+		r.Start = max(r.Start, current.Offsets[partition].Start)
+		scan.Ranges[partition] = r
+	}
+	match := scan.Match
+	scan.Match = func(r admin.Record) (record, bool) {
+		origin, isOwn := admin.DeadLetterOrigin(r, queue)
+		if !isOwn && r.IsComplete() { // an incomplete one may be a dead letter of the queue
+			return record{}, false
+		}
+		out, ok := match(r)
+		if isOwn {
+			out.Origin = &letterOrigin{
+				Topic:     origin.Topic,
+				Partition: origin.Partition,
+				Offset:    int64(origin.Offset),
+				Attempts:  origin.DeliveryCount,
+				Rejected:  origin.Message == dlq.Rejected,
+			}
+		}
+		return out, ok
+	}
+	return nil
+}
+
+// letterOrigin says where a dead letter came from, and why.
+type letterOrigin struct {
+	Topic     string `json:"topic"`
+	Partition int32  `json:"partition"`
+	Offset    int64  `json:"offset"`
+	Attempts  int16  `json:"attempts"`
+	Rejected  bool   `json:"rejected"` // otherwise it has used up its attempts
+}
+
+type redriveQuery struct {
+	Name      string
+	Max       int64   // 0: all
+	Rate      float64 // 0: no limit
+	Republish bool
+	SkipGone  bool
+	DryRun    bool
+}
+
+// redriveOutcome has the progress of a redrive also if it has failed.
+type redriveOutcome struct {
+	admin.RedriveResult
+	Error *problem `json:"error,omitempty"`
+}
+
+const (
+	// redriveTime leaves time within requestTimeout to finish the last batch.
+	redriveTime  = 10 * time.Second
+	redriveBatch = 100
+)
+
+// redrive works for at most redriveTime. The next request continues where it has stopped.
+func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any, error) {
+	if q.Max < 0 || q.Rate < 0 {
+		return nil, invalidf("the number of records and the rate must not be negative")
+	}
+	ctx, cancel := context.WithTimeout(ctx, redriveTime)
+	defer cancel()
+	release, err := acquire(ctx, c.scans, s.user)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	result, err := s.admin.Redrive(ctx, q.Name, admin.RedriveOptions{
+		Rate:          q.Rate,
+		BatchSize:     redriveBatch,
+		Max:           q.Max,
+		Republish:     q.Republish,
+		SkipGone:      q.SkipGone,
+		DryRun:        q.DryRun,
+		Patience:      2 * time.Second,
+		BoundedMemory: true,
+	})
+	if err != nil && result.Handled() == 0 {
+		return nil, err
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		err = nil // Remaining says how far it has come
+	}
+	return redriveOutcome{RedriveResult: result, Error: describeError(err)}, nil
+}
