@@ -139,7 +139,7 @@ func failAll(partitions []*QueuePartition, err error) {
 }
 
 // leaderTimeout limits the wait for a leader, which may have to load the state from a coordinator.
-const leaderTimeout = 8 * time.Second
+const leaderTimeout = 10 * time.Second
 
 // describeOnLeader fills in partitions, which have the same leader.
 func (cl *Client) describeOnLeader(

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/time/rate"
 
@@ -309,13 +308,11 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 		if err != nil {
 			return err
 		}
-		resp = wire.RedriveResponse{}
 		leader := details[from.topic].Partitions[from.sourcePartition].Leader
-		err = r.client.askLeader(ctx, leader, wire.RedriveTag, req, &resp)
-		return cmp.Or(err, kerr.ErrorForCode(int16(resp.Error)))
+		return r.client.askLeader(ctx, leader, wire.RedriveTag, req, &resp)
 	})
 	if err != nil {
-		return 0, GroupError(r.queue.Name, TranslateError(err, from.topic, ""))
+		return 0, GroupError(r.queue.Name, fmt.Errorf("%s-%d: %w", from.topic, from.sourcePartition, err))
 	}
 	if resp.Done < len(letters) && resp.IsGone {
 		letters[resp.Done].gone = wasDeleted

@@ -12,7 +12,9 @@ package api
 // With tagged field 10003, it holds only the broker's warnings for `moldau cluster health`. With tagged
 // field 10010, it lists the records that the broker has set aside. Tagged field 10011 reads or deletes
 // them, which needs ALTER on the cluster and READ or DELETE on the topic. Tagged field 10080 uploads a
-// lost remote segment again, which needs ALTER on the cluster.
+// lost remote segment again, which needs ALTER on the cluster. Tagged field 10090 counts the records of a
+// share group by state, which needs DESCRIBE on the group and the topics. Tagged field 10091 makes
+// finished records deliverable to it again, which needs READ on both.
 
 import (
 	"encoding/json"
@@ -49,6 +51,12 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.RemoteRepairTag); request != nil {
 		return h.serveRemoteRepair(c, request)
+	}
+	if request := wire.TaggedField(&req.UnknownTags, wire.DescribeQueueTag); request != nil {
+		return serveQueueRequest(h, c, wire.DescribeQueueTag, request, h.describeQueue)
+	}
+	if request := wire.TaggedField(&req.UnknownTags, wire.RedriveTag); request != nil {
+		return serveQueueRequest(h, c, wire.RedriveTag, request, h.redrive)
 	}
 	isBackup := backupsession.IsRequest(req)
 	authorized := h.authorizeCluster(c, access.Describe)

@@ -7,7 +7,7 @@ import (
 )
 
 // The tagged fields of DescribeLogDirs for `moldau queue`. A client sends them to the leader of the
-// partitions. Requests and responses are JSON.
+// partitions. Requests and responses are JSON. An error of the whole request is in the response's error code.
 const (
 	// DescribeQueueTag holds a DescribeQueueRequest, and in the response an array with a
 	// QueuePartitionState for each requested partition.
@@ -67,9 +67,8 @@ type RedriveRequest struct {
 	Offsets []moldau.Offset `json:"offsets"` // in any order
 }
 
-// RedriveResponse is the result of a RedriveRequest.
+// RedriveResponse is the result of a RedriveRequest. After an error, any of the offsets may have been redriven.
 type RedriveResponse struct {
-	Error errcode.Code `json:"error,omitempty"`
 	// Done is the number of leading offsets of the request that are deliverable, and stored as such.
 	Done int `json:"done"`
 	// IsGone means that the next offset is not in the log. Otherwise it can be redriven later, once the

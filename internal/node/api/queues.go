@@ -1,0 +1,128 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/wire"
+)
+
+const (
+	// queueRequestBytesMax limits the memory for decoding. It admits the longest group ID, fully escaped.
+	queueRequestBytesMax = 256 << 10
+	// describeQueueWait is shorter than the timeouts of clients, so that they learn which partitions are stuck.
+	describeQueueWait = 4 * time.Second
+)
+
+// serveQueueRequest decodes the request in a tagged field of DescribeLogDirs, and responds in the same
+// field. serve returns the result, or an error of the whole request.
+func serveQueueRequest[Q, R any](
+	h *Handlers, c *server.Call, tag uint32, encoded []byte, serve func(*server.Call, Q) (R, errcode.Code),
+) kmsg.Response {
+	resp := kmsg.NewPtrDescribeLogDirsResponse()
+	var req Q
+	switch {
+	case !h.image().ShareGroupsEnabled():
+		resp.ErrorCode = int16(errcode.UnsupportedVersion)
+	case len(encoded) > queueRequestBytesMax || json.Unmarshal(encoded, &req) != nil:
+		resp.ErrorCode = int16(errcode.InvalidRequest)
+	default:
+		result, code := serve(c, req)
+		resp.ErrorCode = int16(code)
+		encoded, _ = json.Marshal(result) // cannot fail for these types
+		resp.UnknownTags.Set(tag, encoded)
+	}
+	return resp
+}
+
+// describeQueue needs DESCRIBE on the group and the topics, as DescribeShareGroupOffsets does.
+func (h *Handlers) describeQueue(
+	c *server.Call, req wire.DescribeQueueRequest,
+) ([]wire.QueuePartitionState, errcode.Code) {
+	if code := h.authorizeGroup(c, access.Describe, req.Group); code != errcode.None {
+		return nil, code
+	}
+	if len(req.Partitions) > wire.QueuePartitionsMax {
+		return nil, errcode.InvalidRequest
+	}
+	ctx, cancel := context.WithCancel(server.ContextUntil(c.PrepareToBlock()))
+	defer cancel()
+	defer h.Env.Clock.AfterFunc(describeQueueWait, cancel).Stop()
+	states := make([]wire.QueuePartitionState, len(req.Partitions))
+	var running sync.WaitGroup
+	for i, p := range req.Partitions {
+		topic, code := h.resolveQueueTopic(c, access.Describe, p)
+		if code != errcode.None {
+			states[i].Error = code
+			continue
+		}
+		h.Env.Spawn(&running, "describe queue", func() {
+			states[i] = h.describeQueuePartition(ctx, req.Group, topic, p.Partition)
+		})
+	}
+	running.Wait()
+	return states, errcode.None
+}
+
+func (h *Handlers) describeQueuePartition(
+	ctx context.Context, group string, topic *metadata.Topic, index int32,
+) wire.QueuePartitionState {
+	d, code := h.Shares.Describe(ctx, group, topic, index)
+	return wire.QueuePartitionState{
+		Error: code,
+		QueueCounts: wire.QueueCounts{
+			Ready:              d.Ready,
+			InFlight:           d.InFlight,
+			Delayed:            d.Delayed,
+			AwaitingDeadLetter: d.AwaitingDeadLetter,
+			ExpiredUnread:      d.Expired,
+		},
+		Start:  d.Start,
+		End:    d.End,
+		Oldest: d.OldestTimestamp,
+	}
+}
+
+// redrive needs READ on the group and the topic, as AlterShareGroupOffsets does.
+func (h *Handlers) redrive(c *server.Call, req wire.RedriveRequest) (resp wire.RedriveResponse, code errcode.Code) {
+	if code := h.authorizeGroup(c, access.Read, req.Group); code != errcode.None {
+		return resp, code
+	}
+	topic, code := h.resolveQueueTopic(c, access.Read, req.QueuePartition)
+	if code != errcode.None {
+		return resp, code
+	}
+	if len(req.Offsets) == 0 || len(req.Offsets) > wire.RedriveOffsetsMax {
+		return resp, errcode.InvalidRequest
+	}
+	h.auditRequest(c, "group", req.Group, "redrive %d offsets of %s-%d, beginning with %d",
+		len(req.Offsets), topic.Name, req.Partition, req.Offsets[0])
+	ctx := server.ContextUntil(c.PrepareToBlock())
+	result, code := h.Shares.Redrive(ctx, req.Group, topic, req.Partition, req.Offsets)
+	if code != errcode.None {
+		return resp, code
+	}
+	return wire.RedriveResponse{Done: result.Count, IsGone: result.Stop == share.RedriveGone}, errcode.None
+}
+
+func (h *Handlers) resolveQueueTopic(
+	c *server.Call, op access.Operation, p wire.QueuePartition,
+) (*metadata.Topic, errcode.Code) {
+	topic := h.image().TopicByID(p.TopicID)
+	switch {
+	case topic == nil:
+		return nil, errcode.UnknownTopicID
+	case !h.authorizeTopic(c, op, topic.Name):
+		return nil, errcode.TopicAuthorizationFailed
+	}
+	return topic, errcode.None
+}
