@@ -24,6 +24,14 @@ groups:
                   max by (job, consumergroup, topic, partition) (kafka_consumergroup_current_offset{job=~"moldau.*"})
               ),
             0)
+      # From a queue's oldest unfinished record to the end. It is known also while no consumer runs.
+      - record: moldau_queue_backlog
+        expr: |
+          clamp_min(
+              max by (job, topic, partition) (kafka_topic_partition_current_offset{job=~"moldau.*"})
+            - on (job, topic, partition) group_right
+              max by (job, group, topic, partition) (moldau_queue_oldest_offset{job=~"moldau.*"}),
+            0)
 
   - name: moldau-alerts
     rules:
@@ -224,7 +232,7 @@ groups:
         # ends of many idle partitions add up.
         expr: |
           sum by (job, consumergroup, topic) (
-            kafka_consumergroup_lag{job=~"moldau.*"} > 100
+            kafka_consumergroup_lag{job=~"moldau.*", consumergroup!~".*[.]moldau-redrive"} > 100
             and
             sum by (job, consumergroup, topic, partition) (changes(kafka_consumergroup_current_offset{job=~"moldau.*"}[10m])) == 0)
         for: 15m
@@ -246,6 +254,58 @@ groups:
         annotations:
           summary: "{{ $value }} records of {{ $labels.topic }} were deleted before group {{ $labels.consumergroup }} read them"
           runbook: docs/operate/runbook.md#moldaurecordsdeletedunread
+      - alert: MoldauQueueStalled
+        # A long job or a delay also keeps the oldest record in place. Only a queue in use reports those.
+        expr: |
+          sum by (job, group, topic) (
+            moldau_queue_backlog{job=~"moldau.*"} > 0
+            and
+            sum by (job, group, topic, partition) (changes(moldau_queue_oldest_offset{job=~"moldau.*"}[10m])) == 0)
+          unless
+            sum by (job, group, topic) (moldau_queue_in_flight_records{job=~"moldau.*"}) > 0
+          unless
+            sum by (job, group, topic) (moldau_queue_ready_records{job=~"moldau.*"}) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Queue {{ $labels.group }} has up to {{ $value }} records in {{ $labels.topic }} that nobody works on"
+          runbook: docs/operate/runbook.md#moldauqueuestalled
+      - alert: MoldauQueueRecordsExpired
+        # A leader counts them only for a queue in use. For the others, the offsets show the deletion.
+        expr: |
+          sum by (job) (increase(moldau_share_records_expired_total{job=~"moldau.*"}[15m])) > 0
+          or
+          sum by (job, group, topic) (
+              max by (job, topic, partition) (kafka_topic_partition_oldest_offset{job=~"moldau.*"} offset 1m)
+            - on (job, topic, partition) group_right
+              max by (job, group, topic, partition) (moldau_queue_oldest_offset{job=~"moldau.*"}) > 0)
+        labels: {severity: critical}
+        annotations:
+          summary: "Records of {{ $labels.job }} were deleted before a queue had finished them"
+          runbook: docs/operate/runbook.md#moldauqueuerecordsexpired
+      - alert: MoldauQueueRecordsFailing
+        expr: |
+          sum by (job) (increase(moldau_share_records_dead_lettered_total{job=~"moldau.*"}[15m]))
+          + sum by (job) (increase(moldau_share_records_discarded_total{job=~"moldau.*"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "The queues of {{ $labels.job }} gave up on {{ $value | humanize }} records in 15 minutes"
+          runbook: docs/operate/runbook.md#moldauqueuerecordsfailing
+      - alert: MoldauDeadLettersBlocked
+        expr: moldau_dead_letters_blocked_partitions{job=~"moldau.*"} > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write the dead letters of {{ $value }} partitions"
+          runbook: docs/operate/runbook.md#moldaudeadlettersblocked
+      - alert: MoldauQueueStateNotStored
+        # A failed write takes the timeout of its retries, hence the wide range.
+        expr: increase(moldau_share_partition_failed_writes_total{job=~"moldau.*"}[2m]) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot store the state of some queues, which deliver nothing"
+          runbook: docs/operate/runbook.md#moldauqueuestatenotstored
       - alert: MoldauProduceLatencyHigh
         expr: histogram_quantile(0.99, sum by (job, instance, le) (rate(moldau_request_duration_seconds_bucket{job=~"moldau.*", request="Produce"}[5m]))) > 0.5
         for: 10m

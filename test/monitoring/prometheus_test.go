@@ -70,9 +70,10 @@ func TestDashboardAndAlerts(t *testing.T) {
 		"moldau.remote.storage.url=file://"+bucket, "remote.log.manager.task.interval.ms=200",
 		"log.retention.check.interval.ms=200",
 		"offsets.topic.num.partitions=3", "transaction.state.log.num.partitions=3",
-		"group.initial.rebalance.delay.ms=0")
+		"share.coordinator.state.topic.num.partitions=3", "group.initial.rebalance.delay.ms=0")
 	p := startPrometheus(t, nodes)
 	generateLoad(t, nodes)
+	consumeQueue(t, nodes)
 	tierRecord(t, nodes, p, "archive").AddConsumeTopics("archive")
 	p.await(`kafka_consumergroup_lag{consumergroup="behind"} == 7`, true)
 
@@ -168,6 +169,14 @@ func generateLoad(t *testing.T, nodes []*subject.Node) {
 			time.Sleep(100 * time.Millisecond)
 		}
 	}()
+}
+
+// consumeQueue keeps a member in an empty queue until the test ends.
+func consumeQueue(t *testing.T, nodes []*subject.Node) {
+	if _, stderr, code := subject.RunCommand(t, "queue", "create", "jobs", "-b", nodes[0].Address); code != 0 {
+		t.Fatal(stderr)
+	}
+	newClient(t, nodes, kgo.ShareGroup("jobs"), kgo.ConsumeTopics("jobs"))
 }
 
 type prometheus struct {

@@ -64,3 +64,60 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: '{job="moldau-old"}', value: 1}
+  - name: queues that are abandoned, stuck, busy with a long job, delayed, advancing and empty
+    interval: 1m
+    input_series:
+      - {series: 'kafka_topic_partition_current_offset{job="moldau", topic="t", partition="0"}', values: 500x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="abandoned", topic="t", partition="0"}', values: 499x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="stuck", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_ready_records{job="moldau", group="stuck", topic="t"}', values: 500x30}
+      - {series: 'moldau_queue_in_flight_records{job="moldau", group="stuck", topic="t"}', values: 0x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="busy", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_ready_records{job="moldau", group="busy", topic="t"}', values: 499x30}
+      - {series: 'moldau_queue_in_flight_records{job="moldau", group="busy", topic="t"}', values: 1x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="delayed", topic="t", partition="0"}', values: 0x30}
+      - {series: 'moldau_queue_ready_records{job="moldau", group="delayed", topic="t"}', values: 0x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="advancing", topic="t", partition="0"}', values: 0+1x30}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="empty", topic="t", partition="0"}', values: 500x30}
+      - {series: 'kafka_consumergroup_current_offset{job="moldau", consumergroup="q.moldau-redrive", topic="t", partition="0"}', values: 0x30}
+    promql_expr_test:
+      - expr: count by (alertname, group) (ALERTS{alertname=~".*Stalled", alertstate="firing"})
+        eval_time: 30m
+        exp_samples:
+          - {labels: '{alertname="MoldauQueueStalled", group="abandoned"}', value: 1}
+          - {labels: '{alertname="MoldauQueueStalled", group="stuck"}', value: 1}
+  - name: records expire in a queue in use and in an abandoned one, and after they were finished
+    interval: 1m
+    input_series:
+      - {series: 'moldau_share_records_expired_total{job="moldau-used", instance="a"}', values: 0x5 7x5}
+      - {series: 'moldau_share_records_expired_total{job="moldau-earlier", instance="a"}', values: 7x10}
+      - {series: 'kafka_topic_partition_oldest_offset{job="moldau", topic="t", partition="0"}', values: 0+10x10}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="abandoned", topic="t", partition="0"}', values: 5x10}
+      - {series: 'moldau_queue_oldest_offset{job="moldau", group="finished", topic="t", partition="0"}', values: 0+10x10}
+    promql_expr_test:
+      - expr: count by (job, group) (ALERTS{alertname="MoldauQueueRecordsExpired", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{job="moldau-used"}', value: 1}
+          - {labels: '{job="moldau", group="abandoned"}', value: 1}
+  - name: records fail, and dead letters and state cannot be written, briefly or for long
+    interval: 1m
+    input_series:
+      - {series: 'moldau_share_records_dead_lettered_total{job="moldau-dead"}', values: 0x5 1x5}
+      - {series: 'moldau_share_records_discarded_total{job="moldau-dead"}', values: 0x10}
+      - {series: 'moldau_share_records_dead_lettered_total{job="moldau-dropped"}', values: 0x10}
+      - {series: 'moldau_share_records_discarded_total{job="moldau-dropped"}', values: 0x5 1x5}
+      - {series: 'moldau_share_records_dead_lettered_total{job="moldau-brief"}', values: 3x10}
+      - {series: 'moldau_share_records_discarded_total{job="moldau-brief"}', values: 3x10}
+      - {series: 'moldau_dead_letters_blocked_partitions{job="moldau-long"}', values: 1x10}
+      - {series: 'moldau_dead_letters_blocked_partitions{job="moldau-brief"}', values: 0x8 1x1}
+      - {series: 'moldau_share_partition_failed_writes_total{job="moldau-long"}', values: 0+6x10}
+      - {series: 'moldau_share_partition_failed_writes_total{job="moldau-brief"}', values: 0x8 6x1}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertname=~"MoldauQueue.*|MoldauDead.*", alertstate="firing"})
+        eval_time: 10m
+        exp_samples:
+          - {labels: '{alertname="MoldauQueueRecordsFailing", job="moldau-dead"}', value: 1}
+          - {labels: '{alertname="MoldauQueueRecordsFailing", job="moldau-dropped"}', value: 1}
+          - {labels: '{alertname="MoldauDeadLettersBlocked", job="moldau-long"}', value: 1}
+          - {labels: '{alertname="MoldauQueueStateNotStored", job="moldau-long"}', value: 1}
