@@ -200,6 +200,9 @@ func TestExamplesUseValidCommandsAndFlags(t *testing.T) {
 					continue
 				}
 				for _, word := range rest {
+					if word == "--" { // another program's arguments follow
+						break
+					}
 					name, _, _ := strings.Cut(strings.TrimLeft(word, "-"), "=")
 					if strings.HasPrefix(word, "--") && target.Flag(name) == nil {
 						t.Errorf("%s: example %q uses the unknown flag %s", cmd.CommandPath(), part, word)

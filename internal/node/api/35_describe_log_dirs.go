@@ -53,10 +53,10 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 		return h.serveRemoteRepair(c, request)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.DescribeQueueTag); request != nil {
-		return serveQueueRequest(h, c, wire.DescribeQueueTag, request, h.describeQueue)
+		return serveQueueRequest(c, wire.DescribeQueueTag, request, h.describeQueue)
 	}
 	if request := wire.TaggedField(&req.UnknownTags, wire.RedriveTag); request != nil {
-		return serveQueueRequest(h, c, wire.RedriveTag, request, h.redrive)
+		return serveQueueRequest(c, wire.RedriveTag, request, h.redrive)
 	}
 	isBackup := backupsession.IsRequest(req)
 	authorized := h.authorizeCluster(c, access.Describe)

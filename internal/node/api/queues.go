@@ -26,21 +26,18 @@ const (
 // serveQueueRequest decodes the request in a tagged field of DescribeLogDirs, and responds in the same
 // field. serve returns the result, or an error of the whole request.
 func serveQueueRequest[Q, R any](
-	h *Handlers, c *server.Call, tag uint32, encoded []byte, serve func(*server.Call, Q) (R, errcode.Code),
+	c *server.Call, tag uint32, encoded []byte, serve func(*server.Call, Q) (R, errcode.Code),
 ) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	var req Q
-	switch {
-	case !h.image().ShareGroupsEnabled():
-		resp.ErrorCode = int16(errcode.UnsupportedVersion)
-	case len(encoded) > queueRequestBytesMax || json.Unmarshal(encoded, &req) != nil:
+	if len(encoded) > queueRequestBytesMax || json.Unmarshal(encoded, &req) != nil {
 		resp.ErrorCode = int16(errcode.InvalidRequest)
-	default:
-		result, code := serve(c, req)
-		resp.ErrorCode = int16(code)
-		encoded, _ = json.Marshal(result) // cannot fail for these types
-		resp.UnknownTags.Set(tag, encoded)
+		return resp
 	}
+	result, code := serve(c, req)
+	resp.ErrorCode = int16(code)
+	encoded, _ = json.Marshal(result) // cannot fail for these types
+	resp.UnknownTags.Set(tag, encoded)
 	return resp
 }
 
@@ -48,7 +45,7 @@ func serveQueueRequest[Q, R any](
 func (h *Handlers) describeQueue(
 	c *server.Call, req wire.DescribeQueueRequest,
 ) ([]wire.QueuePartitionState, errcode.Code) {
-	if code := h.authorizeGroup(c, access.Describe, req.Group); code != errcode.None {
+	if code := h.admitShareGroup(c, access.Describe, req.Group).Code; code != errcode.None {
 		return nil, code
 	}
 	if len(req.Partitions) > wire.QueuePartitionsMax {
@@ -94,7 +91,7 @@ func (h *Handlers) describeQueuePartition(
 
 // redrive needs READ on the group and the topic, as AlterShareGroupOffsets does.
 func (h *Handlers) redrive(c *server.Call, req wire.RedriveRequest) (resp wire.RedriveResponse, code errcode.Code) {
-	if code := h.authorizeGroup(c, access.Read, req.Group); code != errcode.None {
+	if code := h.admitShareGroup(c, access.Read, req.Group).Code; code != errcode.None {
 		return resp, code
 	}
 	topic, code := h.resolveQueueTopic(c, access.Read, req.QueuePartition)
