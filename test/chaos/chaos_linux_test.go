@@ -135,16 +135,19 @@ type round struct {
 	dir     string
 	history *history.History
 	clients []*client
+	queue   *queueWorkload
 	unclean *uncleanWorkload // nil unless the topics are tiered
 }
 
 func (r *round) run(random *rand.Rand) {
 	start := time.Now()
 	r.startClients()
+	r.queue = r.startQueue(r.topicConfig())
 	stopReader := r.readCopies()
 	defer stopReader()
 	injected := r.injectFaults(random)
 	r.awaitHealthy()
+	r.finishQueue()
 	r.finishClients()
 	stopReader()
 	acknowledged, compared := r.check()
@@ -156,7 +159,7 @@ func (r *round) run(random *rand.Rand) {
 }
 
 func (r *round) deleteTopics() {
-	topics := r.topics()
+	topics := append(r.topics(), r.queue.DeadLetterTopic())
 	if r.store != nil {
 		topics = append(topics, r.unclean.kept, r.unclean.expiring)
 	}
@@ -206,8 +209,7 @@ func (r *round) injectFaults(random *rand.Rand) (injected int) {
 	return injected
 }
 
-// startClients creates the topics and waits until each client has copied a record.
-func (r *round) startClients() {
+func (r *round) topicConfig() map[string]*string {
 	config := map[string]*string{"segment.bytes": kadm.StringPtr("1048576")}
 	if r.store != nil {
 		maps.Copy(config, tieredTopicConfig())
@@ -215,6 +217,12 @@ func (r *round) startClients() {
 	if r.synced {
 		config["flush.messages"] = kadm.StringPtr("1")
 	}
+	return config
+}
+
+// startClients creates the topics and waits until each client has copied a record.
+func (r *round) startClients() {
+	config := r.topicConfig()
 	for library, command := range clientCommands() {
 		c := &client{name: fmt.Sprintf("%s-%d", library, r.number)}
 		for _, topic := range []string{c.input(), c.output()} {
@@ -235,6 +243,9 @@ func (r *round) startClients() {
 func (r *round) topics() (names []string) {
 	for _, c := range r.clients {
 		names = append(names, c.input(), c.output())
+	}
+	if r.queue != nil {
+		names = append(names, r.queue.Name)
 	}
 	return names
 }
@@ -352,7 +363,7 @@ func (r *round) check() (acknowledged int64, comparedBytes int) {
 	}
 	r.await("the replicas are identical", func(ctx context.Context) (err error) {
 		comparedBytes, err = r.compareReplicas(ctx, slices.Concat(r.topics(), []string{
-			"__consumer_offsets", "__transaction_state",
+			"__consumer_offsets", "__transaction_state", r.queue.DeadLetterTopic(),
 		})...)
 		return err
 	})

@@ -18,6 +18,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/testkit/history"
 	"github.com/moldau/moldau/internal/testkit/poll"
 	"github.com/moldau/moldau/internal/testkit/process"
 	"github.com/moldau/moldau/test/subject"
@@ -98,6 +99,7 @@ func startCluster(t *testing.T, dir string) *cluster {
 		if c.certificates != nil {
 			config = c.certificates.nodeConfig(id)
 		}
+		config += strings.Join(history.QueueBrokerConfig(), "\n") + "\n"
 		if c.store != nil {
 			config += c.store.nodeConfig(id)
 		}

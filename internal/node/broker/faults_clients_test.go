@@ -79,22 +79,29 @@ func startFaultClients(r *faultRun) *faultClients {
 		}
 		r.createTopic(topic, faultPartitions, 3, append(configs, "segment.ms=3000")...)
 	}
-	w := &faultClients{r: r, history: newFaultHistory()}
-	for _, id := range r.brokers {
-		w.seeds = append(w.seeds, r.node(id).host+":9092")
-	}
-	w.ctx, w.cancel = context.WithCancel(context.Background())
-	start := func(g *taskGroup, tasks ...func(*rand.Rand)) {
-		g.ctx, g.cancel = context.WithCancel(w.ctx)
-		for _, task := range tasks {
-			rng := rand.New(rand.NewPCG(r.seed, r.rand.Uint64()))
-			g.tasks.Go(func() { task(rng) })
-		}
-	}
-	start(&w.admin, w.administer)
-	start(&w.writers, w.produce, w.transact, w.commitOffsets)
-	start(&w.readers, w.read, w.consumeInGroup, w.consumeInGroup, w.copyRecords)
+	w := newFaultClients(r)
+	w.start(&w.admin, w.administer)
+	w.start(&w.writers, w.produce, w.transact, w.commitOffsets)
+	w.start(&w.readers, w.read, w.consumeInGroup, w.consumeInGroup, w.copyRecords)
 	return w
+}
+
+// newFaultClients starts no application. The caller must start each task group.
+func newFaultClients(r *faultRun) *faultClients {
+	c := &faultClients{r: r, history: newFaultHistory()}
+	for _, id := range r.brokers {
+		c.seeds = append(c.seeds, r.node(id).host+":9092")
+	}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	return c
+}
+
+func (c *faultClients) start(g *taskGroup, tasks ...func(*rand.Rand)) {
+	g.ctx, g.cancel = context.WithCancel(c.ctx)
+	for _, task := range tasks {
+		rng := rand.New(rand.NewPCG(c.r.seed, c.r.rand.Uint64()))
+		g.tasks.Go(func() { task(rng) })
+	}
 }
 
 func (c *faultClients) stopAdmin() { c.admin.stop() }

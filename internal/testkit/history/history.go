@@ -42,6 +42,15 @@ const (
 	Bounds   Kind = "bounds"   // Location has the last stable offset, Until the high watermark
 	Batch    Kind = "batch"    // a batch in the final log: Location, Until (exclusive end offset), Producer
 	Stable   Kind = "calm"     // faults have stopped and every partition should have an owner: Group
+
+	// The events of share groups. All have Group and Location, and all but Drained have Value.
+
+	Deliver    Kind = "deliver"     // a member received a record from a fetch that it sent at From or later: Attempt
+	Accept     Kind = "accept"      // a member accepted a record: Attempt, Result
+	Release    Kind = "release"     // a member released a record: Attempt, Result
+	Reject     Kind = "reject"      // a member rejected a record: Attempt, Result
+	DeadLetter Kind = "dead-letter" // the final dead-letter topic has a copy of the record
+	Drained    Kind = "drained"     // the group has no unfinished records in the topic
 )
 
 // Result is the outcome of a request as known to the client. A missing response, or an error that
@@ -85,6 +94,7 @@ type Event struct {
 	Abort      bool          `json:"abort,omitempty"`
 	Group      string        `json:"group,omitempty"`
 	Generation int32         `json:"generation,omitempty"` // 0 if unknown
+	Attempt    int32         `json:"attempt,omitempty"`    // the delivery count
 	Until      int64         `json:"until,omitempty"`
 	Producer   *ProducerInfo `json:"producer,omitempty"`
 }

@@ -77,10 +77,41 @@ func validHistory() []Event {
 			Producer: &ProducerInfo{ID: 7, Epoch: 1, Marker: true, Sequence: -1},
 		},
 	}
+	events = append(events, validQueueHistory()...)
 	for i := range events {
 		events[i].From, events[i].To = int64(10*i+1), int64(10*i+5)
 	}
 	return events
+}
+
+// validQueueHistory returns what a share group does with the producer's records. Member m1 loses its
+// locks, and its late acceptance is confirmed because the record is below the start offset.
+func validQueueHistory() []Event {
+	return []Event{
+		queueEvent(Deliver, "m1", "a", Unknown),
+		queueEvent(Deliver, "m1", "b", Unknown),
+		queueEvent(Deliver, "m2", "a", Unknown),
+		queueEvent(Deliver, "m2", "b", Unknown),
+		queueEvent(Deliver, "m2", "c", Unknown),
+		queueEvent(Release, "m1", "a", Unknown),
+		queueEvent(Accept, "m2", "a", OK),
+		queueEvent(Accept, "m2", "b", OK),
+		queueEvent(Accept, "m1", "b", OK),
+		queueEvent(Reject, "m2", "c", OK),
+		queueEvent(DeadLetter, "end", "c", Unknown),
+		{Kind: Drained, Client: "end", Group: "q", Location: Location{Topic: "in"}},
+	}
+}
+
+func queueEvent(kind Kind, client, value string, result Result) Event {
+	return Event{
+		Kind:     kind,
+		Client:   client,
+		Group:    "q",
+		Location: Location{"in", 0, int64(value[0] - 'a')},
+		Value:    value,
+		Result:   result,
+	}
 }
 
 // mutations lists changes to the valid history, each with the rule that it violates.
@@ -208,6 +239,14 @@ var mutations = []struct {
 		})
 	}},
 	{"INV-G4", "an offset is committed past an unread record", func(s *editableHistory) { s.drop(Read, "a") }},
+	{"INV-Q1", "a record is skipped", func(s *editableHistory) { s.drop(Accept, "a") }},
+	{"INV-Q1", "a rejected record has no dead letter", func(s *editableHistory) { s.drop(DeadLetter, "c") }},
+	{"INV-Q1", "a dead letter has no content", func(s *editableHistory) { s.find(DeadLetter, "c").Value = "" }},
+	{"INV-Q2", "a lost lock is honoured", func(s *editableHistory) { s.find(Release, "a").Result = OK }},
+	{"INV-Q2", "two members accept above the start offset", func(s *editableHistory) {
+		s.find(Accept, "a").From, s.find(Accept, "a").To = 1e6, 1e6
+	}},
+	{"INV-Q3", "an accepted record returns", func(s *editableHistory) { s.add(queueEvent(Deliver, "m1", "b", OK)) }},
 }
 
 // editableHistory is a list of events with helpers for mutating it.

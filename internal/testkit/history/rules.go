@@ -28,6 +28,9 @@ const (
 	EveryPartitionOwned     = "INV-G2"
 	GenerationFencing       = "INV-G3"
 	NoSkippedRecords        = "INV-G4"
+	NoLostDeliveries        = "INV-Q1"
+	SingleLock              = "INV-Q2"
+	FinalAcceptance         = "INV-Q3"
 )
 
 // Rule is an invariant that every history must satisfy.
@@ -41,7 +44,7 @@ type Rule struct {
 type reportFunc func(message string, evidence ...*Event)
 
 // Rules returns all rules.
-func Rules() []Rule { return slices.Concat(recordRules, transactionRules, groupRules) }
+func Rules() []Rule { return slices.Concat(recordRules, transactionRules, groupRules, queueRules) }
 
 // maxViolationsPerRule limits the output, because one bug can cause thousands of violations.
 const maxViolationsPerRule = 5

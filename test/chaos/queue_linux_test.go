@@ -1,0 +1,72 @@
+package chaos
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/testkit/history"
+)
+
+// queueWorkload is a producer and the unreliable members of a share group. They run in the test's
+// process, with franz-go.
+type queueWorkload struct {
+	history.Queue
+	stopProducer, stopWorkers func()
+}
+
+// startQueue creates a queue whose topic has the given config, and starts its clients.
+func (r *round) startQueue(config map[string]*string) *queueWorkload {
+	const workers = 3
+	q := &queueWorkload{Queue: history.Queue{Name: fmt.Sprint("queue-", r.number), Partitions: partitions}}
+	admin := r.newClient()
+	defer admin.Close()
+	r.await("the queue exists", func(ctx context.Context) error { return q.Create(ctx, admin, config) })
+	q.stopProducer = r.startTasks(1, func(ctx context.Context, _ int) error {
+		client := r.newClient(kgo.WithContext(r.t.Context()), kgo.UnknownTopicRetries(-1))
+		defer client.Close()
+		return r.history.Produce(ctx, q.Queue, client, 20*time.Millisecond)
+	})
+	q.stopWorkers = r.startTasks(workers, func(ctx context.Context, i int) error {
+		random := rand.New(rand.NewPCG(uint64(r.number), uint64(i)))
+		name := fmt.Sprintf("%s-worker-%d", q.Name, i)
+		return r.history.Work(ctx, q.Queue, name, random, clientOptions(r.bootstrap(), clientUser)...)
+	})
+	return q
+}
+
+// startTasks runs n tasks until stop is called or the test ends.
+func (r *round) startTasks(n int, task func(ctx context.Context, i int) error) (stop func()) {
+	ctx, cancel := context.WithCancel(r.t.Context())
+	var tasks sync.WaitGroup
+	for i := range n {
+		tasks.Go(func() {
+			if err := task(ctx, i); err != nil && r.t.Context().Err() == nil {
+				r.t.Error(err)
+			}
+		})
+	}
+	stop = func() {
+		cancel()
+		tasks.Wait()
+	}
+	r.t.Cleanup(stop)
+	return stop
+}
+
+// finishQueue stops the producer, and waits until the group has finished all records.
+func (r *round) finishQueue() {
+	r.queue.stopProducer()
+	r.await("the queue is drained", func(ctx context.Context) error {
+		return r.history.RecordDrained(ctx, r.queue.Queue, clientOptions(r.bootstrap(), adminUser)...)
+	})
+	r.queue.stopWorkers()
+	h := r.history
+	r.t.Logf("round %d: the queue had %d deliveries, %d confirmed acceptances and %d dead letters", r.number,
+		h.Count(history.Deliver, history.Unknown), h.Count(history.Accept, history.OK),
+		h.Count(history.DeadLetter, history.Unknown))
+}
