@@ -27,7 +27,9 @@ func TestMain(m *testing.M) { os.Exit(subject.Main(m)) }
 var properties = []string{
 	"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS",
 	"offsets.topic.num.partitions=2", "transaction.state.log.num.partitions=2", "log.cleaner.backoff.ms=100",
-	"log.cleaner.dedupe.buffer.size=4194304",
+	"log.cleaner.dedupe.buffer.size=4194304", "share.coordinator.state.topic.num.partitions=2",
+	"group.share.min.heartbeat.interval.ms=100", "group.share.heartbeat.interval.ms=100",
+	"group.share.assignment.interval.ms=0",
 }
 
 func startKafka(t *testing.T, dir string) *peers.Broker {
@@ -54,6 +56,8 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("import while Apache Kafka is running: exit code %d, %s", code, errs)
 	}
 	commitOffset(t, k.Address, 11)
+	createQueue(t, k.Address, "a", "b", "c", "d", "e")
+	work(t, k.Address, []string{"a/1", "b/1", "c/1", "d/1", "e/1"}, "b", "d")
 	raw := readAll(t, k.Address, false)
 	committed := readAll(t, k.Address, true)
 	wantProducers := activeProducers(t, k.Address, "plain", 0)
@@ -79,6 +83,7 @@ func TestRoundTrip(t *testing.T) {
 		t.Errorf("the group has committed %d, want 11", got)
 	}
 	commitOffset(t, b.Address, 12)
+	work(t, b.Address, []string{"b/2", "d/2"}, "b")
 	writeRecords(t, b.Address, 2, false)
 	deleteRecords(t, b.Address, 30)
 	raw, committed = readAll(t, b.Address, false), readAll(t, b.Address, true)
@@ -94,6 +99,7 @@ func TestRoundTrip(t *testing.T) {
 	if got := committedOffset(t, k.Address); got != 12 {
 		t.Errorf("after export, the group has committed %d, want 12", got)
 	}
+	work(t, k.Address, []string{"b/3"})
 	for line := range strings.Lines(k.Log()) {
 		// Kafka always recovers its metadata log
 		recovers := strings.Contains(line, "Recovering unflushed segment") &&
@@ -154,8 +160,8 @@ func importDir(t *testing.T, from, to string) {
 	if _, err := os.Stat(to); err == nil {
 		t.Error("the dry run created the target directory")
 	}
-	want := 3 + 2 + 1 + 1 + 2 + 2 + 2
-	if plan.Partitions != want { // including __transaction_state and __consumer_offsets
+	want := 3 + 2 + 1 + 1 + 2 + 1 + 2 + 2 + 2
+	if plan.Partitions != want { // including the three internal topics
 		t.Errorf("the plan has %d partitions, want %d", plan.Partitions, want)
 	}
 	for _, l := range plan.Skipped {

@@ -82,7 +82,7 @@ func (s *States) execute(c command) outcome {
 	case schema.UpdateShare, schema.ReplaceShare:
 		return c.write()
 	case schema.SummarizeShare:
-		return outcome{result: s.committedSummary(c.Key).result()}
+		return outcome{result: s.committedSummary(c.Key).result(c.Token)}
 	}
 	return reject(errcode.InvalidRequest, "unknown operation %d", c.Op)
 }
@@ -139,7 +139,7 @@ func (c command) rejectToken(latest schema.FencingToken) outcome {
 }
 
 func (c command) rejectStateEpoch() outcome {
-	return reject(errcode.FencedStateEpoch, "the state epoch is %d, not %d", c.state.StateEpoch, c.StateEpoch)
+	return reject(errcode.FencedStateEpoch, "the state was initialized again after epoch %d", c.StateEpoch)
 }
 
 // precedes reports whether the request was made before the one with the token latest.
@@ -153,7 +153,7 @@ func (c command) precedes(latest schema.FencingToken) bool {
 // hasStaleStateEpoch reports whether the state has been initialized since the sender read it.
 func (c command) hasStaleStateEpoch() bool {
 	if isSequenced(c.Token) {
-		return c.StateEpoch != c.state.StateEpoch
+		return c.StateEpoch != c.state.Initializer.Generation
 	}
 	return c.StateEpoch != noStateEpoch && c.StateEpoch < c.state.StateEpoch
 }
@@ -168,11 +168,12 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 		State:         schema.NewShareState(c.State.Start),
 		StateEpoch:    c.StateEpoch,
 		CreatedAt:     moldau.Timestamp(c.now.UnixMilli()),
-	}
-	if isSequenced(c.Token) {
-		// Group epochs start over when a group is deleted, but log offsets do not.
-		next.StateEpoch = int32(logEnd & math.MaxInt32)
-		next.Initializer = schema.ShareInitializer{Token: c.Token, GroupEpoch: c.StateEpoch, Start: c.State.Start}
+		Initializer: schema.ShareInitializer{
+			Token: c.Token,
+			// Group epochs start over when a group is deleted, but log offsets do not.
+			Generation: int32(logEnd%math.MaxInt32) + 1,
+			Start:      c.State.Start,
+		},
 	}
 	switch {
 	case isSequenced(c.Token) && c.precedes(c.initializer):
@@ -194,7 +195,7 @@ func (c command) initialize(logEnd moldau.Offset) outcome {
 // that created it.
 func (c command) keepsState() bool {
 	previous := c.state.Initializer
-	isRepetition := previous.GroupEpoch == c.StateEpoch && previous.Start == c.State.Start
+	isRepetition := previous.Generation != 0 && c.state.StateEpoch == c.StateEpoch && previous.Start == c.State.Start
 	return isRepetition || c.Op == schema.CreateShare
 }
 
@@ -225,7 +226,7 @@ func (c command) read() outcome {
 		return c.rejectToken(c.state.Leader)
 	}
 	unchanged := schema.ShareState{Start: c.state.State.Start, CompleteCount: c.state.State.CompleteCount}
-	result := summarize(c.state).result()
+	result := summarize(c.state).result(c.Token)
 	result.State = c.state.State.Clone()
 	return outcome{result: result, record: c.update(unchanged)}
 }
@@ -269,7 +270,7 @@ func WithoutState(req *schema.ShareRequest) schema.ShareResult {
 	const message = "the share partition has not been initialized, or its state was deleted"
 	switch {
 	case req.Op == schema.SummarizeShare:
-		return summarize(nil).result()
+		return summarize(nil).result(req.Token)
 	case !isSequenced(req.Token):
 		return Failure(errcode.InvalidRequest, message)
 	case req.Op == schema.ReadShare:
@@ -281,6 +282,7 @@ func WithoutState(req *schema.ShareRequest) schema.ShareResult {
 // summary is the part of a state that describes the progress of its group.
 type summary struct {
 	stateEpoch    int32
+	generation    int32
 	leaderEpoch   ident.LeaderEpoch
 	start         moldau.Offset
 	completeCount int32
@@ -292,16 +294,21 @@ func summarize(v *schema.ShareValue) summary {
 	}
 	return summary{
 		stateEpoch:    v.StateEpoch,
+		generation:    v.Initializer.Generation,
 		leaderEpoch:   v.Leader.Epoch,
 		start:         v.State.Start,
 		completeCount: v.State.CompleteCount,
 	}
 }
 
-func (s summary) result() schema.ShareResult {
-	state := schema.NewShareState(s.start)
-	state.CompleteCount = s.completeCount
-	return schema.ShareResult{StateEpoch: s.stateEpoch, LeaderEpoch: s.leaderEpoch, State: state}
+// result returns the summary as the sender of a token expects it.
+func (s summary) result(sender schema.FencingToken) schema.ShareResult {
+	r := schema.ShareResult{StateEpoch: s.stateEpoch, LeaderEpoch: s.leaderEpoch}
+	r.State = schema.ShareState{Start: s.start, CompleteCount: s.completeCount}
+	if isSequenced(sender) {
+		r.StateEpoch = s.generation
+	}
+	return r
 }
 
 func (s *States) committedSummary(key schema.ShareKey) summary {

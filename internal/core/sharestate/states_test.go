@@ -174,6 +174,18 @@ func TestLeaderIsFencedByEachInitialization(t *testing.T) {
 	h.expectStart(3)
 }
 
+func TestResetOfAStateThatKafkaWrote(t *testing.T) {
+	h := newHarness(t)
+	value := &schema.ShareValue{StateEpoch: 1, State: schema.NewShareState(8)}
+	h.apply(Output{Records: []schema.ShareRecord{{Key: testKey, Value: value}}})
+	epoch := h.open(1)
+	reset := h.request(schema.InitializeShare, 0, 0)
+	reset.StateEpoch = 1
+	h.expect(errcode.None, reset)
+	h.expect(errcode.FencedStateEpoch, h.write(1, epoch, 10))
+	h.expectStart(0)
+}
+
 func TestRepeatedInitializationKeepsProgress(t *testing.T) {
 	h := newHarness(t)
 	h.expect(errcode.None, h.request(schema.InitializeShare, 0, 3))

@@ -57,8 +57,8 @@ type ShareResult struct {
 
 	// The remaining fields are the result of ReadShare and SummarizeShare.
 
-	// StateEpoch differs after each initialization, also if the state was deleted in between. State
-	// epochs have no order.
+	// StateEpoch is the ShareInitializer.Generation, which never repeats and has no order. A request
+	// without a sequence number gets Kafka's state epoch instead.
 	StateEpoch  int32
 	LeaderEpoch ident.LeaderEpoch
 	State       ShareState

@@ -37,7 +37,7 @@ type ShareValue struct {
 
 	// The remaining fields are only in snapshots.
 
-	// StateEpoch changes each time that the share partition is initialized.
+	// StateEpoch is the group epoch of the latest initialization.
 	StateEpoch           int32
 	CreatedAt, WrittenAt moldau.Timestamp
 	Initializer          ShareInitializer
@@ -46,8 +46,9 @@ type ShareValue struct {
 // ShareInitializer describes the request that initialized or deleted a share partition. Records of
 // Apache Kafka have the zero value.
 type ShareInitializer struct {
-	Token      FencingToken // of the group coordinator
-	GroupEpoch int32
+	Token FencingToken // of the group coordinator
+	// Generation differs for each initialization, even of a group that was deleted and created again.
+	Generation int32
 	Start      moldau.Offset
 	// Deleted means that the state does not exist. The record only holds the token for a while.
 	Deleted bool
@@ -70,7 +71,7 @@ func (v *ShareValue) fields(c *codec, kind ShareRecordKind) {
 		tag{sequenceTag, v.Leader.Sequence != 0, func(c *codec) { int64Field(c, &v.Leader.Sequence) }},
 		tag{initializerTag, isSnapshot && v.Initializer != ShareInitializer{}, func(c *codec) {
 			v.Initializer.Token.fields(c)
-			int32Field(c, &v.Initializer.GroupEpoch)
+			int32Field(c, &v.Initializer.Generation)
 			int64Field(c, &v.Initializer.Start)
 			c.bool(&v.Initializer.Deleted)
 		}})

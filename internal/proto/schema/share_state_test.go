@@ -37,7 +37,7 @@ func shareRecords() []ShareRecord {
 			StateEpoch:    2,
 			CreatedAt:     100,
 			WrittenAt:     200,
-			Initializer:   ShareInitializer{Token: leader, GroupEpoch: 4, Start: 1, Deleted: true},
+			Initializer:   ShareInitializer{Token: leader, Generation: 4, Start: 1, Deleted: true},
 		}},
 	}
 }
