@@ -213,7 +213,8 @@ func exportToKafka(t *testing.T, from, to string) {
 		}
 	}
 	offsets := topicSpec{"__consumer_offsets", 2, nil} // committed group offsets
-	for _, topic := range append(slices.Clone(topics), offsets) {
+	shareState := topicSpec{"__share_group_state", 2, nil}
+	for _, topic := range append(slices.Clone(topics), offsets, shareState) {
 		for p := range topic.partitions {
 			name := fmt.Sprintf("%s-%d", topic.name, p)
 			if err := os.RemoveAll(filepath.Join(to, name)); err != nil {
