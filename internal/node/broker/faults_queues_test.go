@@ -20,7 +20,10 @@ import (
 // TestFaultsWithQueues is TestFaults for a share group, whose members have faults too. The queue's
 // topic is tiered in every other run.
 func TestFaultsWithQueues(t *testing.T) {
-	forEachSeed(t, soak.Seeds{Short: 1, Regular: 2, Soak: 8}, func(t *testing.T, seed uint64) {
+	if testing.Short() {
+		t.Skip("runs whole clusters for seconds")
+	}
+	forEachSeed(t, soak.Seeds{Regular: 2, Soak: 8}, func(t *testing.T, seed uint64) {
 		r := newFaultRun(t, seed)
 		for _, n := range r.nodes {
 			n.config = append(n.config, history.QueueBrokerConfig()...)
@@ -28,6 +31,7 @@ func TestFaultsWithQueues(t *testing.T) {
 		r.repair()
 		r.awaitHealth()
 		q := startQueueClients(r)
+		r.clients = q.faultClients
 		defer q.close()
 		r.pause(3 * time.Second)
 		for range 6 {

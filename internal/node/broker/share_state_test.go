@@ -101,6 +101,9 @@ func TestShareStateFollowsAFailover(t *testing.T) {
 
 // Followers make a new log start offset durable at once, but sync their records only later.
 func TestPrunedShareStateSurvivesAPowerLoss(t *testing.T) {
+	if testing.Short() {
+		t.Skip("writes megabytes of state")
+	}
 	runShareStateTest(t, 3, func(c *shareStateTest) {
 		c.create(42)
 		idle := c.key
