@@ -13,7 +13,8 @@ type mutant struct {
 	tests []string
 }
 
-var mutants = slices.Concat(brokerMutants, clockMutants, replicationMutants, tierMutants, simulatedTierMutants)
+var mutants = slices.Concat(
+	brokerMutants, clockMutants, replicationMutants, tierMutants, simulatedTierMutants, shareStateMutants)
 
 // brokerMutants are bugs that a single broker can show.
 var brokerMutants = []mutant{
