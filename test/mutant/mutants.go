@@ -14,7 +14,14 @@ type mutant struct {
 }
 
 var mutants = slices.Concat(
-	brokerMutants, clockMutants, replicationMutants, tierMutants, simulatedTierMutants, shareStateMutants)
+	brokerMutants,
+	clockMutants,
+	replicationMutants,
+	tierMutants,
+	simulatedTierMutants,
+	shareStateMutants,
+	shareGroupMutants,
+)
 
 // brokerMutants are bugs that a single broker can show.
 var brokerMutants = []mutant{

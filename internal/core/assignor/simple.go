@@ -9,13 +9,13 @@ import (
 )
 
 // Simple is the assignor of share groups (KIP-932, G-50), in which members may share a partition.
-// members must be sorted by ID, and assignable holds the ascending partitions of each subscribed topic
-// that may be assigned. The result is parallel to members.
+// members must be sorted by ID, and assignable holds the ascending partitions of each subscribed
+// topic that may be assigned. The result is parallel to members.
 //
 // Topics with the same subscribers form a pool. In a pool of m members and p partitions, every
 // partition gets ceil(m/p) members, so that none drains more slowly than another and no member is
-// idle. The members' partition counts in a pool differ by at most one, and within that limit a member
-// keeps its partitions.
+// idle. The members' partition counts in a pool differ by at most one, and within that limit a
+// member keeps its partitions.
 func Simple(members []Member, assignable map[ident.TopicID][]int32) []Assignment {
 	result := make([]Assignment, len(members))
 	for i := range result {
@@ -71,8 +71,8 @@ func (p *sharePool) holdersPerPartition() int {
 	return (len(p.members) + len(p.partitions) - 1) / len(p.partitions)
 }
 
-// keepOwned gives members their previous partitions, as far as the balance allows. Every member gets
-// its even share before any gets one of the remainder.
+// keepOwned gives members their previous partitions, as far as the balance allows. Every member
+// gets its even share before any gets one of the remainder.
 func (p *sharePool) keepOwned(members []Member) {
 	total := p.holdersPerPartition() * len(p.partitions)
 	share := total / len(p.members)

@@ -86,8 +86,8 @@ func (gs *Groups) List(to rsm.Ticket, f Filter) Output {
 	return replyNow(to, list)
 }
 
-// Delete deletes an empty group and its offsets or delivery state. The reply is an errcode.Code, and
-// may come from a later operation.
+// Delete deletes an empty group and its offsets or delivery state. The reply is an errcode.Code,
+// and may come from a later operation.
 func (gs *Groups) Delete(now time.Time, to rsm.Ticket, id string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		switch {

@@ -52,8 +52,9 @@
 //
 // A share group (shareGroup, KIP-932) has the epochs of a consumer group. Its members share
 // partitions, so each receives its target assignment at once. The group has no committed offsets.
-// Instead the share coordinator holds delivery state for each partition, which the group initializes
-// before it assigns the partition, and resets or deletes for an administrator (share_tasks.go).
+// Instead the share coordinator holds delivery state for each partition, which the group
+// initializes before it assigns the partition, and resets or deletes for an administrator
+// (share_tasks.go).
 //
 // # Offsets
 //

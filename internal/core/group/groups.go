@@ -218,7 +218,8 @@ type groupOp struct {
 	// out, by member ID.
 	updated *consumerGroup
 	expired map[string]memberExpiry
-	// updatedPartitions replaces group.sharePartitions, or is nil if this operation has not changed them.
+	// updatedPartitions replaces group.sharePartitions, or is nil if this operation has not changed
+	// them.
 	updatedPartitions *sharePartitions
 }
 

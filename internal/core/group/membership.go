@@ -25,8 +25,8 @@ type membership interface {
 	groupState() State
 	// memberProtocolType returns the protocol type of the members, such as "consumer" or "connect".
 	memberProtocolType() string
-	// expiresWhenUnused reports whether the log has a record of the group itself that is deleted once
-	// the group has neither members nor offsets.
+	// expiresWhenUnused reports whether the log has a record of the group itself that is deleted
+	// once the group has neither members nor offsets.
 	expiresWhenUnused() bool
 	// snapshot returns a copy for reading, which later records and operations do not change.
 	snapshot() membership

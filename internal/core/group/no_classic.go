@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// noClassicProtocol rejects the classic requests for a group whose type has no classic members (G-12).
+// noClassicProtocol rejects the classic requests for a group whose type has no classic members
+// (G-12).
 type noClassicProtocol struct{}
 
 func (noClassicProtocol) join(op *groupOp, to rsm.Ticket, _ Client, req *kmsg.JoinGroupRequest, _ string) {

@@ -57,6 +57,8 @@ import (
 //	reload
 //	    Discard the state machine and load it from the log.
 //
+// harness.shareRequest lists the commands for share groups. Their tasks follow "!".
+//
 // A request prints its ticket number N. Replies follow "N ←" and records follow "+". After each
 // command, the state machine is compared with one loaded from the log (INV-O4, KAFKA-20254).
 //
@@ -98,6 +100,7 @@ type harness struct {
 	tickets       rsm.Ticket
 	ids           int
 	journal       []Rebalance
+	shareTasks    []*ShareTask
 	txnProducer   *rsm.Producer // set while running a transactional command
 	cluster       *metadata.Image
 	groupConfig   config.Group
@@ -125,6 +128,7 @@ func newHarness(t rapid.TB) *harness {
 		Downgrade:            true,
 		RegexRefreshInterval: 10 * time.Minute,
 	}
+	s.cfg.Shares.MembersMax = 3
 	s.m = New(s.cfg, s.lookupConfig)
 	s.m.Loaded(s.now)
 	return s
@@ -328,8 +332,7 @@ func (h *harness) request(w commandArgs, to rsm.Ticket) Output {
 	case "consumer-describe":
 		return h.m.DescribeConsumerGroup(h.now, to, group)
 	}
-	h.t.Fatalf("no command %q", w.positional)
-	return Output{}
+	return h.shareRequest(w, to)
 }
 
 func (h *harness) join(w commandArgs, to rsm.Ticket) Output {
@@ -432,11 +435,15 @@ func (h *harness) applyOutput(o Output) string {
 		h.t.Errorf("replies wait for offset %d of a log of %d records", o.After, len(h.log))
 	}
 	for _, e := range o.Effects {
-		if stale, ok := e.(*StaleRegex); ok {
-			fmt.Fprintf(&out, "! %s resolve %q\n", stale.Group, stale.Expression)
-			continue
+		switch e := e.(type) {
+		case *StaleRegex:
+			fmt.Fprintf(&out, "! %s resolve %q\n", e.Group, e.Expression)
+		case *ShareTask:
+			h.shareTasks = append(h.shareTasks, e)
+			fmt.Fprintf(&out, "! %s task %d: %s\n", e.Group, len(h.shareTasks), h.formatShareTask(e))
+		default:
+			h.journal = append(h.journal, e.(Rebalance))
 		}
-		h.journal = append(h.journal, e.(Rebalance))
 	}
 	for _, r := range o.Replies {
 		fmt.Fprintf(&out, "%d ← %s\n", r.To, h.formatReply(r.Response))
@@ -584,6 +591,7 @@ func (h *harness) formatPersistentState(g *group, generation bool) string {
 	if g.consumerGroup() != nil {
 		out.WriteString(h.formatConsumerGroup(g.consumerGroup()))
 	}
+	out.WriteString(formatShareGroup(g))
 	if c := g.classicGroup; generation && c.persisted {
 		fmt.Fprintf(&out, "%s %d %s %q %q\n", c.state, c.generation, c.protocolType, c.protocol, c.leader)
 		for _, m := range c.members {
@@ -598,6 +606,8 @@ func (h *harness) formatRecord(r Record) string {
 	switch r := r.(type) {
 	case *ConsumerGroupRecord:
 		return h.formatConsumerRecord(r)
+	case *ShareGroupRecord:
+		return h.formatShareRecord(r)
 	case *OffsetCommitRecord:
 		if r.Value == nil {
 			return fmt.Sprintf("%s %v deleted", r.ID, r.Partition)
@@ -628,6 +638,14 @@ func (h *harness) formatReply(response any) string {
 		return h.formatHeartbeatResponse(r)
 	case kmsg.ConsumerGroupDescribeResponseGroup:
 		return h.formatConsumerDescribe(r)
+	case *kmsg.ShareGroupHeartbeatResponse:
+		return h.formatShareHeartbeat(r)
+	case kmsg.ShareGroupDescribeResponseGroup:
+		return formatShareDescribe(r)
+	case []SharePartition:
+		return formatSharePartitions(r)
+	case ShareOffsetsResult:
+		return formatShareOffsetsResult(r)
 	case *kmsg.JoinGroupResponse:
 		return formatJoinResponse(r)
 	case *kmsg.SyncGroupResponse:

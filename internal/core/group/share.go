@@ -67,7 +67,7 @@ func (s *shareGroup) subscribedTopics() (topics []string, all bool) {
 	return slices.Sorted(maps.Keys(names)), true
 }
 
-// A share group has no committed offsets, and rejects the requests for them (G-12).
+// A share group has no committed offsets, and accepts none (G-12).
 
 func (s *shareGroup) topicUsage(time.Time) func(topic string) (since time.Time, unused bool) {
 	return func(string) (time.Time, bool) { return time.Time{}, true }
@@ -75,7 +75,7 @@ func (s *shareGroup) topicUsage(time.Time) func(topic string) (since time.Time, 
 
 func (s *shareGroup) validateCommit(*groupOp, *Commit) errcode.Code { return errcode.GroupIDNotFound }
 
-func (s *shareGroup) validateFetch(*Fetch) errcode.Code { return errcode.GroupIDNotFound }
+func (s *shareGroup) validateFetch(*Fetch) errcode.Code { return errcode.None }
 
 func (s *shareGroup) writeTombstones(op *groupOp) { op.shareOp().deleteGroup() }
 

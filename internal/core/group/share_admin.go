@@ -18,8 +18,8 @@ import (
 // simpleAssignor is Kafka's name for assignor.Simple.
 const simpleAssignor = "simple"
 
-// DescribeShareGroup handles ShareGroupDescribe for one group, from the committed state. The reply is
-// a kmsg.ShareGroupDescribeResponseGroup.
+// DescribeShareGroup handles ShareGroupDescribe for one group, from the committed state. The reply
+// is a kmsg.ShareGroupDescribeResponseGroup.
 func (gs *Groups) DescribeShareGroup(to rsm.Ticket, id string) Output {
 	r := kmsg.NewShareGroupDescribeResponseGroup()
 	r.GroupID = id
@@ -67,9 +67,9 @@ type SharePartition struct {
 	Start       moldau.Offset
 }
 
-// SharePartitions lists the partitions that a share group uses, including those that were added to its
-// topics while it had no member. The reply is a []SharePartition ordered by topic name and partition.
-// It is empty for any other group.
+// SharePartitions lists the partitions that a share group uses, including those that were added to
+// its topics while it had no member. The reply is a []SharePartition ordered by topic name and
+// partition. It is empty for any other group.
 func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 	g := gs.getOrNew(id)
 	var list []SharePartition
@@ -79,16 +79,12 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 			continue
 		}
 		for index := range int32(len(topic.Partitions)) {
-			start, isInitializing := t.initializing[index]
-			if !isInitializing {
-				start = t.defaultStart(index)
-			}
-			if t.has(index) || start.Offset != schema.NoStartOffset {
+			if t.has(index) || index >= t.originalPartitions {
 				list = append(list, SharePartition{
 					TopicPartition: moldau.TopicPartition{Topic: topic.Name, Partition: index},
 					TopicID:        topicID,
 					Initialized:    t.initialized[index],
-					Start:          start.Offset,
+					Start:          t.initializing[index].Offset, // 0 for an added partition
 				})
 			}
 		}
@@ -102,7 +98,7 @@ func (gs *Groups) SharePartitions(to rsm.Ticket, id string) Output {
 // ShareOffset is the start offset to set in one partition.
 type ShareOffset struct {
 	moldau.TopicPartition
-	Start moldau.Offset
+	Start moldau.Offset // with schema.NoStartOffset, share.auto.offset.reset applies again
 }
 
 // Outcome is an error code with its explanation. The zero value means success.
@@ -111,16 +107,16 @@ type Outcome struct {
 	Message string
 }
 
-// ShareOffsetsResult is the reply to a change of a share group's offsets: either an error of the whole
-// request, or one outcome for each of its items.
+// ShareOffsetsResult is the reply to a change of a share group's offsets: either an error of the
+// whole request, or one outcome for each of its items.
 type ShareOffsetsResult struct {
 	Outcome
 	Items []Outcome
 }
 
-// AlterShareOffsets handles AlterShareGroupOffsets (G-58). It sets the start offsets of an empty share
-// group, which it creates if necessary, and discards the delivery state of those partitions. The reply
-// is a [ShareOffsetsResult], and may come from a later operation.
+// AlterShareOffsets handles AlterShareGroupOffsets (G-58). It sets the start offsets of an empty
+// share group, which it creates if necessary, and discards the delivery state of those partitions.
+// The reply is a [ShareOffsetsResult], and may come from a later operation.
 func (gs *Groups) AlterShareOffsets(now time.Time, to rsm.Ticket, id string, offsets []ShareOffset) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		shares := op.shareOp()
@@ -128,13 +124,17 @@ func (gs *Groups) AlterShareOffsets(now time.Time, to rsm.Ticket, id string, off
 			op.reply(to, ShareOffsetsResult{Outcome: Outcome{rej.code, rej.message}})
 			return
 		}
-		shares.maybeBumpEpoch(true) // the epoch tells a new reset from the repetition of an earlier one
 		outcomes := make([]Outcome, len(offsets))
-		op.changeSharePartitions(func(p *sharePartitions) {
-			for i, o := range offsets {
-				outcomes[i] = shares.startReset(p, o)
+		var valid []ShareOffset
+		for i, o := range offsets {
+			outcomes[i] = checkShareOffset(op.cluster, o)
+			if outcomes[i].Code == errcode.None {
+				valid = append(valid, o)
 			}
-		})
+		}
+		if len(valid) > 0 {
+			shares.startResets(valid)
+		}
 		op.replyAfterShareTasks(to, ShareOffsetsResult{Items: outcomes})
 	})
 }
@@ -146,23 +146,33 @@ func (op *shareOp) checkEmpty() *rejection {
 	return nil
 }
 
-func (op *shareOp) startReset(p *sharePartitions, o ShareOffset) Outcome {
-	topic := op.cluster.Topic(o.Topic)
+func checkShareOffset(im *metadata.Image, o ShareOffset) Outcome {
+	topic := im.Topic(o.Topic)
 	switch {
 	case topic == nil || o.Partition < 0 || int(o.Partition) >= len(topic.Partitions):
 		return Outcome{errcode.UnknownTopicOrPartition, "the partition does not exist"}
-	case o.Start < 0:
-		return Outcome{errcode.InvalidRequest, "the start offset is negative"}
+	case o.Start < schema.NoStartOffset:
+		return Outcome{errcode.InvalidRequest, "the start offset is below -1"}
 	}
-	t := p.topicOrNew(topic, len(topic.Partitions))
-	delete(t.initialized, o.Partition)
-	t.initializing[o.Partition] = schema.ShareStart{Offset: o.Start, ResetEpoch: op.working.epoch}
 	return Outcome{}
 }
 
-// DeleteShareOffsets handles DeleteShareGroupOffsets (G-58). It deletes the delivery state that an empty
-// share group has for the named topics. The reply is a [ShareOffsetsResult], and may come from a later
-// operation.
+// startResets starts to replace the state of partitions. It bumps the group epoch, by which the
+// share coordinator tells a new reset from the repetition of an earlier one.
+func (op *shareOp) startResets(offsets []ShareOffset) {
+	op.maybeBumpEpoch(true)
+	op.changeSharePartitions(func(p *sharePartitions) {
+		for _, o := range offsets {
+			t := p.topicOrNew(op.cluster.Topic(o.Topic))
+			delete(t.initialized, o.Partition)
+			t.initializing[o.Partition] = schema.ShareStart{Offset: o.Start, ResetEpoch: op.working.epoch}
+		}
+	})
+}
+
+// DeleteShareOffsets handles DeleteShareGroupOffsets (G-58). It deletes the delivery state that an
+// empty share group has for the named topics. The reply is a [ShareOffsetsResult], and may come
+// from a later operation.
 func (gs *Groups) DeleteShareOffsets(now time.Time, to rsm.Ticket, id string, topics []string) Output {
 	return gs.runOp(gs.getOrNew(id), now, func(op *groupOp) {
 		shares := op.shareOp()

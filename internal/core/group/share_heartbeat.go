@@ -40,8 +40,8 @@ func (gs *Groups) ShareHeartbeat(now time.Time, to rsm.Ticket, c Client, req *km
 	})
 }
 
-// shareOp is an operation on a share group. Like a consumerOp, it replays each record that it writes
-// on a working copy of the group. It validates a request before it writes.
+// shareOp is an operation on a share group. Like a consumerOp, it replays each record that it
+// writes on a working copy of the group. It validates a request before it writes.
 type shareOp struct {
 	*groupOp
 	working *shareGroup // the group itself until the first write
@@ -66,7 +66,8 @@ func (op *shareOp) write(kind schema.GroupKind, member string, v schema.GroupVal
 	op.working.replay(r)
 }
 
-// checkType rejects a group of another type (G-12), and a missing group unless the request creates it.
+// checkType rejects a group of another type (G-12), and a missing group unless the request creates
+// it.
 func (op *shareOp) checkType(creates bool) *rejection {
 	switch {
 	case op.shareGroup() != nil:
@@ -188,11 +189,12 @@ func (op *shareOp) maybeBumpEpoch(changed bool) {
 	op.addSubscribedPartitions()
 }
 
-// addSubscribedPartitions starts to initialize the subscribed partitions that have no delivery state.
+// addSubscribedPartitions starts to initialize the subscribed partitions that have no delivery
+// state.
 //
-// A subscription to an existing topic adds that topic in the same operation. A topic that is missing
-// although an earlier operation subscribed to it was therefore created during the subscription, and
-// the group must receive all of its records.
+// A subscription to an existing topic adds that topic in the same operation. A topic that is
+// missing although an earlier operation subscribed to it was therefore created during the
+// subscription, and the group must receive all of its records.
 func (op *shareOp) addSubscribedPartitions() {
 	var earlier []string
 	if s := op.shareGroup(); s != nil {
@@ -202,12 +204,12 @@ func (op *shareOp) addSubscribedPartitions() {
 	op.changeSharePartitions(func(p *sharePartitions) {
 		for _, name := range earlier {
 			if t := op.cluster.Topic(name); t != nil {
-				p.topicOrNew(t, 0).addMissing(len(t.Partitions))
+				p.addMissing(t, 0)
 			}
 		}
 		for _, name := range current {
 			if t := op.cluster.Topic(name); t != nil {
-				p.topicOrNew(t, len(t.Partitions)).addMissing(len(t.Partitions))
+				p.addMissing(t, schema.NoStartOffset)
 			}
 		}
 	})
@@ -235,8 +237,8 @@ func (op *shareOp) writeTargetEpoch(computedAt moldau.Timestamp) {
 	op.write(schema.ShareTargetEpochKind, "", &schema.ShareTargetEpoch{TargetEpoch: target})
 }
 
-// reconcile gives a member its target assignment at once, without the topics that it has unsubscribed
-// from since the assignor ran.
+// reconcile gives a member its target assignment at once, without the topics that it has
+// unsubscribed from since the assignor ran.
 func (op *shareOp) reconcile(id string, subscriptionChanged bool) {
 	m := op.working.members[id]
 	epoch := op.working.target.Epoch

@@ -5,13 +5,14 @@ import (
 	"reflect"
 	"slices"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// sharePartitions lists the partitions for which a share group has delivery state, and the changes of
-// that state which the share coordinator has yet to confirm. It is stored in one record, which
+// sharePartitions lists the partitions for which a share group has delivery state, and the changes
+// of that state which the share coordinator has yet to confirm. It is stored in one record, which
 // outlives a deleted group until the state is deleted too. The zero value is empty.
 type sharePartitions struct {
 	topics map[ident.TopicID]*sharedTopic
@@ -23,7 +24,8 @@ type sharePartitions struct {
 // sharedTopic holds a share group's partitions of one topic. No partition is in both maps.
 type sharedTopic struct {
 	name string
-	// originalPartitions is the number of partitions that existed before the group first used the topic.
+	// originalPartitions is the number of partitions that the topic had when the group first used
+	// it.
 	originalPartitions int32
 	initializing       map[int32]schema.ShareStart
 	initialized        map[int32]bool
@@ -82,13 +84,28 @@ func (p *sharePartitions) initialized() map[ident.TopicID][]int32 {
 	return byTopic
 }
 
-// topicOrNew returns the entry of a topic. If there is none, it adds one with the given number of
-// original partitions.
-func (p *sharePartitions) topicOrNew(t *metadata.Topic, originalPartitions int) *sharedTopic {
+// topicOrNew returns the entry of a topic, adding it if necessary.
+func (p *sharePartitions) topicOrNew(t *metadata.Topic) *sharedTopic {
 	if p.topics[t.ID] == nil {
-		p.topics[t.ID] = newSharedTopic(t.Name, int32(originalPartitions))
+		p.topics[t.ID] = newSharedTopic(t.Name, int32(len(t.Partitions)))
 	}
 	return p.topics[t.ID]
+}
+
+// addMissing starts to initialize the partitions of a topic that have no state. They get the start
+// offset first if the topic is new to the group. Otherwise they start at 0, so that none of the
+// records that were produced since they were added is skipped (G-50).
+func (p *sharePartitions) addMissing(topic *metadata.Topic, first moldau.Offset) {
+	start := schema.ShareStart{Offset: 0}
+	if p.topics[topic.ID] == nil {
+		start.Offset = first
+	}
+	t := p.topicOrNew(topic)
+	for partition := range int32(len(topic.Partitions)) {
+		if !t.has(partition) {
+			t.initializing[partition] = start
+		}
+	}
 }
 
 // startDeletion starts to delete the state of a topic that the group has.
@@ -124,25 +141,6 @@ func (t *sharedTopic) has(partition int32) bool {
 	return isInitializing || t.initialized[partition]
 }
 
-// defaultStart returns the start of a partition for which no administrator has chosen one (G-51).
-// share.auto.offset.reset applies only to the original partitions. All records of a later one were
-// produced while the group was using the topic, so none of them may be skipped.
-func (t *sharedTopic) defaultStart(partition int32) schema.ShareStart {
-	if partition < t.originalPartitions {
-		return schema.ShareStart{Offset: schema.NoStartOffset}
-	}
-	return schema.ShareStart{Offset: 0}
-}
-
-// addMissing starts to initialize those of the first count partitions that have no state.
-func (t *sharedTopic) addMissing(count int) {
-	for partition := range int32(count) {
-		if !t.has(partition) {
-			t.initializing[partition] = t.defaultStart(partition)
-		}
-	}
-}
-
 // sharePartitionsOf converts a record's value, which is nil for a tombstone. The result shares no
 // memory with v.
 func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
@@ -150,7 +148,13 @@ func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
 		return sharePartitions{}
 	}
 	p := sharePartitions{topics: map[ident.TopicID]*sharedTopic{}, deleting: map[ident.TopicID]string{}}
+	for _, t := range v.Deleting {
+		p.deleting[t.ID] = t.Name
+	}
 	for _, stored := range v.Initialized {
+		if p.isDeleting(stored.ID) {
+			continue // whoever wrote the record, this state will be gone
+		}
 		t := p.restoreTopic(stored)
 		for _, partition := range stored.Partitions {
 			t.initialized[partition] = true
@@ -167,14 +171,11 @@ func sharePartitionsOf(v *schema.SharePartitions) sharePartitions {
 			delete(t.initialized, partition) // Kafka lists a partition twice while it is reset
 		}
 	}
-	for _, t := range v.Deleting {
-		p.deleting[t.ID] = t.Name
-	}
 	return p
 }
 
-// restoreTopic returns the entry of a stored topic, adding it if necessary. Kafka does not store the
-// number of original partitions, so all that it lists count as original.
+// restoreTopic returns the entry of a stored topic, adding it if necessary. Kafka does not store
+// the number of original partitions, so all that it lists count as original.
 func (p *sharePartitions) restoreTopic(stored schema.ShareTopic) *sharedTopic {
 	t := p.topics[stored.ID]
 	if t == nil {

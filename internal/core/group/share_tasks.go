@@ -23,8 +23,8 @@ import (
 // The share coordinator rejects the delayed requests of a deposed group coordinator.
 
 // ShareTask is an effect: requests for the share coordinator. Its handler sets the epoch of their
-// tokens to the leader epoch of the group's coordinator, submits them before those of any later task,
-// and passes their error codes to [Groups.FinishShareTask]. It must not modify Requests.
+// tokens to the leader epoch of the group's coordinator, submits them before those of any later
+// task, and passes their error codes to [Groups.FinishShareTask]. It must not modify Requests.
 type ShareTask struct {
 	Group    string
 	Requests []schema.ShareRequest
@@ -37,8 +37,9 @@ const (
 	shareRetryMin = 50 * time.Millisecond
 	shareRetryMax = 5 * time.Second
 	// shareReplyWait is how long the reply to an administrator waits for the share coordinator. The
-	// change is already durable, so the reply reports success either way.
-	shareReplyWait = 10 * time.Second
+	// change is already durable, so the reply reports success either way. Clients commonly give up
+	// after ten seconds.
+	shareReplyWait = 5 * time.Second
 )
 
 // shareTasks schedules the tasks of one group, one at a time. Nothing in it is persisted.
@@ -46,8 +47,8 @@ type shareTasks struct {
 	running *ShareTask
 	nextAt  time.Time     // when to start the next task; zero if none is scheduled
 	backoff time.Duration // before nextAt; 0 if the latest task succeeded
-	// unverified means that the state of the initialized partitions may be missing. It is set after a
-	// load, because a restore or an import need not have copied both logs at the same instant.
+	// unverified means that the state of the initialized partitions may be missing. It is set after
+	// a load, because a restore or an import need not have copied both logs at the same instant.
 	unverified bool
 	waiting    []waitingReply // ordered by deadline
 }
@@ -169,8 +170,8 @@ func (op *groupOp) shareRequests() (requests []schema.ShareRequest) {
 	return requests
 }
 
-// lostStateStart is the start offset of an initialized partition whose state turns out to be missing.
-// It is unknown which records were accepted, so all are delivered again.
+// lostStateStart is the start offset of an initialized partition whose state turns out to be
+// missing. It is unknown which records were accepted, so all are delivered again.
 const lostStateStart moldau.Offset = 0
 
 // initializationOf returns the operation that gives a partition its start. Only an administrator's
@@ -182,8 +183,9 @@ func initializationOf(start schema.ShareStart) schema.ShareOp {
 	return schema.CreateShare
 }
 
-// FinishShareTask records the results of a task. codes is parallel to task.Requests. The requests that
-// failed are repeated later. A task that has been replaced is ignored. The reply is errcode.None.
+// FinishShareTask records the results of a task. codes is parallel to task.Requests. The requests
+// that failed are repeated later. A task that has been replaced is ignored. The reply is
+// errcode.None.
 func (gs *Groups) FinishShareTask(now time.Time, to rsm.Ticket, task *ShareTask, codes []errcode.Code) Output {
 	return gs.runOp(gs.getOrNew(task.Group), now, func(op *groupOp) {
 		if op.shareTasks.running == task {
@@ -215,8 +217,8 @@ func (op *shareOp) finishTask(task *ShareTask, codes []errcode.Code) {
 	tasks.nextAt = op.now.Add(tasks.backoff)
 }
 
-// confirmInitializations marks the partitions that a task has initialized, and reports whether there
-// are any. It skips those that were reset or deleted while the task ran.
+// confirmInitializations marks the partitions that a task has initialized, and reports whether
+// there are any. It skips those that were reset or deleted while the task ran.
 func (p *sharePartitions) confirmInitializations(task *ShareTask, codes []errcode.Code) (confirmed bool) {
 	for i, r := range task.Requests {
 		t := p.topics[r.Key.Topic]

@@ -2,8 +2,8 @@ package api
 
 // DeleteGroups (key 42), versions 0–3
 //
-// Behaviour: Deletes empty groups with their offsets, or with their delivery state if they are share
-// groups.
+// Behaviour: Deletes empty groups with their offsets, or with their delivery state if they are
+// share groups.
 // Version notes: v3 adds an error message for each group. It is null, because Kafka sets it only
 // when its topology description plugin fails to delete a streams group.
 

@@ -4,14 +4,14 @@ package api
 //
 // Behaviour: A share group member uses this request to join, receive its assignment and leave
 // (KIP-932, G-50). Omitted fields keep their previous values. A partition is assigned once its
-// delivery state has been initialized, so the first response of a new group has no partitions. If the
-// feature share.version is 0, the response is UNSUPPORTED_VERSION.
+// delivery state has been initialized, so the first response of a new group has no partitions. If
+// the feature share.version is 0, the response is UNSUPPORTED_VERSION.
 // Version notes: v0 belonged to the early access of Kafka 4.0, and is not advertised.
-// Differs from Apache: A member that is waiting for partitions receives a shorter heartbeat interval,
-// and newly initialized partitions are assigned without waiting for the assignment interval. The group
-// receives all records of a partition that is added to one of its topics, and of a topic that is
-// created while a member subscribes to it, whatever share.auto.offset.reset says (G-51). A heartbeat
-// with the member's previous epoch receives the assignment again.
+// Differs from Apache: A member that is waiting for partitions receives a shorter heartbeat
+// interval, and newly initialized partitions are assigned without waiting for the assignment
+// interval. The group receives all records of a topic that is created while a member subscribes to
+// it, whatever share.auto.offset.reset says (G-50). A heartbeat with the member's previous epoch
+// receives the assignment again.
 
 import (
 	"time"

@@ -2,8 +2,8 @@ package api
 
 // ShareGroupDescribe (key 77), version 1
 //
-// Behaviour: Describes share groups with each member's subscription and assignment (G-58). A group of
-// another type is reported as not found.
+// Behaviour: Describes share groups with each member's subscription and assignment (G-58). A group
+// of another type is reported as not found.
 // Differs from Apache: A group that a request repeats is described once.
 
 import (

@@ -3,14 +3,14 @@ package api
 // DescribeShareGroupOffsets (key 90), versions 0–1
 //
 // Behaviour: Returns the start offsets of share groups, for the named partitions or for all that a
-// group uses and the caller may describe (G-58). The start offset is -1 for a partition that the group
-// does not use, or in which it has yet to fetch.
+// group uses and the caller may describe (G-58). The start offset is -1 for a partition that the
+// group does not use, or in which it has yet to fetch.
 // Version notes: v1 adds the lag: the number of offsets below the high watermark that are neither
 // accepted nor archived (KIP-1226), or -1 if unknown.
-// Differs from Apache: The lag is never negative, and never exceeds the number of offsets that the log
-// still has. It is -1, without an error, while the partition's leader cannot be reached. Partitions that
-// were added to a topic while the group had no member are listed. Only the group's coordinator answers.
-// A group or partition that a request repeats is described once.
+// Differs from Apache: The lag is never negative, and never exceeds the number of offsets that the
+// log still has. It is -1, without an error, while the partition's leader cannot be reached.
+// Partitions that were added to a topic while the group had no member are listed. Only the group's
+// coordinator answers. A group or partition that a request repeats is described once.
 
 import (
 	"context"
@@ -22,6 +22,7 @@ import (
 	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/server"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -45,7 +46,8 @@ func describeShareGroupOffsets(h *Handlers, c *server.Call, req *kmsg.DescribeSh
 	pending := startFanOut(len(groups), func(i int, done func()) func() {
 		out := &resp.Groups[i]
 		out.GroupID = groups[i].GroupID
-		if o := h.admitShareGroup(c, access.Describe, out.GroupID); o.Code != errcode.None {
+		o := h.admitShareGroup(c, access.Describe, out.GroupID)
+		if o.Code != errcode.None && o.Code != errcode.InvalidGroupID { // as in Kafka, an empty ID has no offsets
 			writeOutcome(o, &out.ErrorCode, &out.ErrorMessage)
 			done()
 			return nil
@@ -149,8 +151,14 @@ func (d *shareOffsetsDescription) describeTopics(
 	return described
 }
 
+// shareSummariesTimeout leaves time for the lags before a client commonly gives up, after ten
+// seconds.
+const shareSummariesTimeout = 5 * time.Second
+
 // readSummaries gets the progress of the initialized partitions from their share coordinators.
 func (d *shareOffsetsDescription) readSummaries(ctx context.Context) {
+	ctx, cancel := env.WithTimeout(ctx, d.handlers.Env.Clock, shareSummariesTimeout)
+	defer cancel()
 	var requests []schema.ShareRequest
 	var entries []*shareOffsetsEntry // parallel to requests
 	for i := range d.entries {

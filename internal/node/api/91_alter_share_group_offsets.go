@@ -3,10 +3,12 @@ package api
 // AlterShareGroupOffsets (key 91), version 0
 //
 // Behaviour: Sets the start offsets of a share group that has no members, and discards the delivery
-// state of those partitions (G-58). A missing group is created.
-// Differs from Apache: The change is complete once the group coordinator has stored it. The response
-// waits up to ten seconds for the share coordinator, and the partitions are not assigned until that has
-// the new offsets. A negative start offset is rejected with INVALID_REQUEST.
+// state of those partitions (G-58). A missing group is created. With start offset -1,
+// share.auto.offset.reset applies again.
+// Differs from Apache: The change is complete once the group coordinator has stored it. The
+// response waits up to five seconds for the share coordinator, and the partitions are not assigned
+// until that has the new offsets. A start offset below -1 is rejected with INVALID_REQUEST. The
+// group epoch is bumped.
 
 import (
 	"time"

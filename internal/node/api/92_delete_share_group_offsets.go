@@ -2,10 +2,12 @@ package api
 
 // DeleteShareGroupOffsets (key 92), version 0
 //
-// Behaviour: Deletes the start offsets and the delivery state that a share group without members has
-// for whole topics (G-58). share.auto.offset.reset applies when the group next subscribes to them.
-// Differs from Apache: The deletion is complete once the group coordinator has stored it. The response
-// waits up to ten seconds for the share coordinator. A topic that a request repeats is reported once.
+// Behaviour: Deletes the start offsets and the delivery state that a share group without members
+// has for whole topics (G-58). share.auto.offset.reset applies when the group next subscribes to
+// them.
+// Differs from Apache: The deletion is complete once the group coordinator has stored it. The
+// response waits up to five seconds for the share coordinator. A topic that a request repeats is
+// reported once.
 
 import (
 	"time"

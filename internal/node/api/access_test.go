@@ -426,7 +426,7 @@ func reportsDenial(resp kmsg.Response) bool {
 }
 
 // TestRoutesMatchKafka checks that each route advertises the versions of Apache Kafka and, except
-// for Fetch and AlterPartition, the older ones that Kafka 4.0 removed.
+// for Fetch, AlterPartition and the early access of share groups, the older ones that Kafka removed.
 func TestRoutesMatchKafka(t *testing.T) {
 	last := wire.Key(-1)
 	for _, r := range Routes() {
@@ -435,7 +435,8 @@ func TestRoutesMatchKafka(t *testing.T) {
 		}
 		last = r.Key
 		want := r.Key.Apache()
-		if r.Key != wire.Fetch && r.Key != wire.AlterPartition {
+		isShareKey := r.Key >= wire.ShareGroupHeartbeat && r.Key <= wire.ShareAcknowledge
+		if r.Key != wire.Fetch && r.Key != wire.AlterPartition && !isShareKey {
 			want.Min = 0
 		}
 		if r.Advertised != want {

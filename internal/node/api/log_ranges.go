@@ -16,7 +16,7 @@ import (
 
 const (
 	// logRangesTimeout is how long logRanges waits for a leader.
-	logRangesTimeout = 5 * time.Second
+	logRangesTimeout = 3 * time.Second
 	// logRangesVersion is the version of its ListOffsets requests.
 	logRangesVersion = 7
 )
@@ -24,9 +24,11 @@ const (
 // logRange holds the log start offset and the high watermark of a partition.
 type logRange struct{ start, end int64 }
 
-// logRanges asks the leaders of distinct partitions for their ranges. The result lacks the partitions
-// whose leader fails to answer in time.
-func (h *Handlers) logRanges(ctx context.Context, partitions []moldau.TopicPartition) map[moldau.TopicPartition]logRange {
+// logRanges asks the leaders of distinct partitions for their ranges. The result lacks the
+// partitions whose leader fails to answer in time.
+func (h *Handlers) logRanges(
+	ctx context.Context, partitions []moldau.TopicPartition,
+) map[moldau.TopicPartition]logRange {
 	ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, logRangesTimeout)
 	defer cancel()
 	im := h.image()
@@ -102,8 +104,8 @@ func offsetsRequest(partitions []moldau.TopicPartition, timestamp int64) *kmsg.L
 	return req
 }
 
-// localOffset looks up an offset without a connection, because a broker need not be able to reach the
-// address that it advertises. It returns false if this broker cannot answer as the leader now.
+// localOffset looks up an offset without a connection, because a broker need not be able to reach
+// the address that it advertises. It returns false if this broker cannot answer as the leader now.
 func (h *Handlers) localOffset(ctx context.Context, tp moldau.TopicPartition, timestamp int64) (int64, bool) {
 	p, code := h.Partitions.Hosted(h.image().Topic(tp.Topic), tp.Partition)
 	if code != errcode.None || p.Loading() {

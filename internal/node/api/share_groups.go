@@ -15,8 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// admitShareGroup checks that share groups are enabled (C-21), that the caller may perform op on the
-// group, and that its ID is valid.
+// admitShareGroup checks that share groups are enabled (C-21), that the caller may perform op on
+// the group, and that its ID is valid.
 func (h *Handlers) admitShareGroup(c *server.Call, op access.Operation, id string) group.Outcome {
 	switch {
 	case !h.image().ShareGroupsEnabled():
@@ -26,7 +26,8 @@ func (h *Handlers) admitShareGroup(c *server.Call, op access.Operation, id strin
 				"lowered it or a broker runs a release without them",
 		}
 	case !h.authorize(c, op, access.Group, id):
-		return group.Outcome{Code: errcode.GroupAuthorizationFailed}
+		message := op.String() + " permission on the group is required"
+		return group.Outcome{Code: errcode.GroupAuthorizationFailed, Message: message}
 	case id == "":
 		return group.Outcome{Code: errcode.InvalidGroupID, Message: "the group id is empty"}
 	}
@@ -41,8 +42,8 @@ func writeOutcome(o group.Outcome, code *int16, message **string) {
 	}
 }
 
-// changeShareOffsets runs a command that replies with a group.ShareOffsetsResult. result is valid once
-// pending is complete.
+// changeShareOffsets runs a command that replies with a group.ShareOffsetsResult. result is valid
+// once pending is complete.
 func (h *Handlers) changeShareOffsets(
 	id string, command groupCommand,
 ) (pending *fanOut, result *group.ShareOffsetsResult) {

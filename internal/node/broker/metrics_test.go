@@ -14,6 +14,7 @@ func TestGroupMetrics(t *testing.T) {
 	t.Parallel()
 	g := groupSnapshot{
 		classic:  map[group.State]int{group.Stable: 3, group.Empty: 1},
+		share:    map[group.State]int{group.Stable: 4},
 		consumer: map[group.State]int{group.Reconciling: 2},
 		offsets:  12,
 		coordinator: rsm.Stats{
@@ -35,8 +36,9 @@ func TestGroupMetrics(t *testing.T) {
 		},
 	}
 	metrictest.Expect(t, g.write, map[string]string{
-		`kafka_coordinator_group_groupmetadatamanager_numgroups`:                           "6",
+		`kafka_coordinator_group_groupmetadatamanager_numgroups`:                           "10",
 		`kafka_server_group_coordinator_metrics_consumer_group_count{state="reconciling"}`: "2",
+		`kafka_server_group_coordinator_metrics_share_group_count{state="stable"}`:         "4",
 		`kafka_coordinator_group_groupmetadatamanager_numgroupsstable`:                     "3",
 		`kafka_server_group_coordinator_metrics_num_partitions{state="failed"}`:            "2",
 		`kafka_coordinator_group_groupmetadatamanager_numoffsets`:                          "12",

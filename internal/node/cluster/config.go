@@ -48,7 +48,8 @@ func (c Config) Topic(im *metadata.Image, topic string) config.Topic {
 	return t
 }
 
-// Group resolves the config of a group of the given type from its overrides and the broker defaults.
+// Group resolves the config of a group of the given type from its overrides and the broker
+// defaults.
 func (c Config) Group(im *metadata.Image, id string, groupType config.GroupType) config.Group {
 	layers := controller.GroupConfig(im, id, controller.Env{Config: c.Static, Static: c.Properties})
 	return config.ResolveGroup(layers, groupType)

@@ -87,9 +87,9 @@ type Group struct {
 	AssignmentInterval time.Duration // minimum time between assignments
 }
 
-// ResolveGroup builds the configuration of a group of the given type from its overrides (l.Resource)
-// and the broker's layers. Overrides are clamped to the broker's minimum and maximum, which may have
-// changed since the override was set (C-35).
+// ResolveGroup builds the configuration of a group of the given type from its overrides
+// (l.Resource) and the broker's layers. Overrides are clamped to the broker's minimum and maximum,
+// which may have changed since the override was set (C-35).
 func ResolveGroup(l Layers, groupType GroupType) Group {
 	prefix := string(groupType) + "."
 	r := reader{layers: l, scope: ScopeGroup}

@@ -35,7 +35,18 @@ func groupSamples() map[string]GroupValue {
 	current := old
 	current.Assigned = []OwnedPartitions{{idA, []int32{0, 1}, []int32{3, 5}}}
 	current.Revoking = []OwnedPartitions{{idB, []int32{2}, []int32{4}}}
+	shared := []TopicPartitions{{idA, []int32{0, 300}}}
+	shareTopic := func(partitions ...int32) []ShareTopic {
+		return []ShareTopic{{NamedTopic: NamedTopic{idA, "a"}, Partitions: partitions, OriginalPartitions: -1}}
+	}
 	return map[string]GroupValue{
+		"share-member":       &ShareMember{ptr("r"), "c", "/127.0.0.1", []string{"a", "b"}},
+		"share-group":        &ShareGroup{300, -2},
+		"share-target-epoch": &ShareTargetEpoch{TargetEpoch{7, 1234567890123}},
+		"share-target":       &ShareTarget{TargetAssignment{shared}},
+		"share-current":      &ShareAssignment{Epoch: 5, Previous: 4, Assigned: shared},
+		"share-partitions":   &SharePartitions{shareTopic(2), shareTopic(0, 1), []NamedTopic{{idB, "b"}}},
+
 		"group-without-topics": &ConsumerGroup{Epoch: 3}, "group": &ConsumerGroup{300, -2},
 		"member": &member, "member-with-all": &all,
 		"member-classic": &classic, "target-epoch-old": &TargetEpoch{Epoch: 7},
@@ -47,7 +58,7 @@ func groupSamples() map[string]GroupValue {
 	}
 }
 
-// C-2: consumer group records encode to the same bytes as in Kafka, and Kafka's bytes decode to the
+// C-2: the records of groups encode to the same bytes as in Kafka, and Kafka's bytes decode to the
 // same values.
 func TestKafkaGroupBytes(t *testing.T) {
 	text, err := os.ReadFile("testdata/groups.txt")

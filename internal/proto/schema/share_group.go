@@ -120,8 +120,8 @@ type ShareTopic struct {
 
 	// The remaining fields are Moldau's, and are tagged.
 
-	// OriginalPartitions is the number of partitions that existed before the group first subscribed to
-	// the topic, or -1 if unknown.
+	// OriginalPartitions is the number of partitions that the topic had when the group first used
+	// it, or -1 if unknown.
 	OriginalPartitions int32
 	// Starts is parallel to Partitions while they are initializing. It is empty in Kafka's records.
 	Starts []ShareStart
