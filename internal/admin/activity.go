@@ -15,6 +15,8 @@ type Activity struct {
 	OffsetBounds
 	Sizes     map[int32]Offsets  // bytes of each replica, by broker
 	Committed map[string]Offsets // by group; nil if the groups cannot be listed
+	// ShareLags holds the lag of each share group, whose start offsets are in Committed.
+	ShareLags map[string]Offsets
 }
 
 // ReadActivity returns the current Activity. It fails only if there is no metadata.
@@ -32,7 +34,7 @@ func (cl *Client) ReadActivity(ctx context.Context) (a Activity, err error) {
 	wg.Go(func() { a.Sizes = cl.allReplicaSizes(ctx) })
 	// The start offsets come first, or records that are deleted once committed would seem unread.
 	a.Start, _ = cl.ListOffsets(ctx, withLeader, TimestampEarliest, ReadUncommitted)
-	wg.Go(func() { a.Committed = cl.allCommittedOffsets(ctx) })
+	wg.Go(func() { a.Committed, a.ShareLags = cl.allCommittedOffsets(ctx) })
 	a.End, _ = cl.ListOffsets(ctx, withLeader, TimestampLatest, ReadUncommitted)
 	wg.Wait()
 	return a, nil
@@ -54,16 +56,24 @@ func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
 	return sizes
 }
 
-func (cl *Client) allCommittedOffsets(ctx context.Context) map[string]Offsets {
+func (cl *Client) allCommittedOffsets(ctx context.Context) (committed, shareLags map[string]Offsets) {
 	groups, err := cl.ListGroups(ctx, nil, nil)
 	if err != nil {
-		return nil
+		return nil, nil
 	}
-	names := make([]string, len(groups))
-	for i, g := range groups {
-		names[i] = g.Name
+	committed = map[string]Offsets{}
+	shareLags = map[string]Offsets{}
+	var names []string
+	for _, g := range groups {
+		if g.Type != ShareGroupType {
+			names = append(names, g.Name)
+			continue
+		}
+		if progress, err := cl.fetchShareProgress(ctx, g.Name); err == nil {
+			committed[g.Name] = progress.starts
+			shareLags[g.Name] = progress.lags
+		}
 	}
-	committed := map[string]Offsets{}
 	for name, r := range cl.kadm.FetchManyOffsets(ctx, names...) {
 		if r.Err != nil {
 			continue
@@ -75,7 +85,7 @@ func (cl *Client) allCommittedOffsets(ctx context.Context) map[string]Offsets {
 			}
 		})
 	}
-	return committed
+	return committed, shareLags
 }
 
 // Lag returns the numbers of records that are waiting for a group, and that were deleted before it
@@ -87,6 +97,9 @@ func (a Activity) Lag(group string) (waiting, deletedUnread int64, ok bool) {
 		for p, offset := range partitions {
 			if end := a.End.Lookup(topic, p); end != nil {
 				records, deleted := splitLag(offset, a.Start.Lookup(topic, p), *end)
+				if lag := a.ShareLags[group].Lookup(topic, p); lag != nil {
+					records = *lag // without the finished records after the start offset
+				}
 				waiting += records
 				deletedUnread += deleted
 			} else if _, exists := a.Topics[topic].Partitions[p]; exists {

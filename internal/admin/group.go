@@ -23,7 +23,7 @@ import (
 type GroupDescription struct {
 	Name          string           `json:"name"`
 	State         string           `json:"state"`
-	Type          string           `json:"type"` // "classic" or "consumer" (KIP-848)
+	Type          string           `json:"type"` // "classic", "consumer" (KIP-848) or "share" (KIP-932)
 	ProtocolType  string           `json:"protocolType"`
 	Protocol      string           `json:"protocol"`
 	Coordinator   int32            `json:"coordinator"`
@@ -46,7 +46,7 @@ type GroupMember struct {
 type GroupPartition struct {
 	Topic     string `json:"topic"`
 	Partition int32  `json:"partition"`
-	Offset    *int64 `json:"offset"` // committed
+	Offset    *int64 `json:"offset"` // committed, or the start offset of a share group
 	End       *int64 `json:"endOffset"`
 	// Lag is the number of records that are waiting. DeletedUnread is the number between the committed
 	// offset and the log start offset, which the group can no longer consume.
@@ -55,6 +55,7 @@ type GroupPartition struct {
 	// LagSeconds is the age, by its timestamp, of the next record that the group will consume.
 	LagSeconds *float64 `json:"lagSeconds"`
 	Member     string   `json:"member,omitempty"`
+	Members    []string `json:"members,omitempty"` // replaces Member in a share group
 }
 
 // IsBeyondEnd reports whether the committed offset exceeds the end offset, which means that the log
@@ -86,18 +87,23 @@ func (cl *Client) DescribeGroup(ctx context.Context, name string, now time.Time)
 // describeConsumed is like DescribeGroup but omits partitions without a member or committed offset.
 func (cl *Client) describeConsumed(ctx context.Context, name string, now time.Time) (GroupDescription, error) {
 	g, assigned, err := cl.DescribeMembers(ctx, name)
-	if err == nil {
+	switch {
+	case err != nil:
+	case g.Type == ShareGroupType:
+		err = cl.measureShareLag(ctx, &g, now)
+	default:
 		err = cl.measureLag(ctx, &g, assigned, now)
 	}
 	return g, err
 }
 
-// DescribeMembers returns a group's description, without lag, and its partition assignments.
+// DescribeMembers returns a group's description, without lag, and its partition assignments. Those
+// of a share group are in the description instead, because a partition can have several members.
 func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescription, Assignments, error) {
 	described, err := cl.kadm.DescribeGroups(ctx, name)
 	d := described[name]
 	if err == nil && (d.State == "Dead" || errors.Is(d.Err, kerr.GroupIDNotFound)) {
-		return cl.describeConsumerProtocolGroup(ctx, name)
+		return cl.describeHeartbeatGroup(ctx, name)
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
 		return GroupDescription{}, nil, GroupError(name, err)
@@ -130,22 +136,37 @@ func (cl *Client) DescribeMembers(ctx context.Context, name string) (GroupDescri
 	return g, assigned, nil
 }
 
-// describeConsumerProtocolGroup is DescribeMembers for a group that uses the consumer protocol
-// (KIP-848). Older brokers have no such groups.
+// describeHeartbeatGroup is DescribeMembers for a name that is not that of a classic group.
+func (cl *Client) describeHeartbeatGroup(ctx context.Context, name string) (GroupDescription, Assignments, error) {
+	g, assigned, err := cl.describeConsumerProtocolGroup(ctx, name)
+	if errors.Is(err, kerr.GroupIDNotFound) {
+		g, err = cl.describeShareMembers(ctx, name)
+	}
+	switch {
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return g, nil, &Error{
+			Message: fmt.Sprintf("group %s does not exist", name),
+			Hint:    "list groups with: moldau group list",
+			Err:     kerr.GroupIDNotFound,
+		}
+	case err != nil:
+		return g, nil, GroupError(name, err)
+	}
+	return g, assigned, nil
+}
+
+// describeConsumerProtocolGroup describes a group that uses the consumer protocol (KIP-848). Older
+// brokers have no such groups.
 func (cl *Client) describeConsumerProtocolGroup(
 	ctx context.Context, name string,
 ) (GroupDescription, Assignments, error) {
 	described, err := cl.kadm.DescribeConsumerGroups(ctx, name)
 	d, known := described[name]
-	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) {
-		return GroupDescription{}, nil, &Error{
-			Message: fmt.Sprintf("group %s does not exist", name),
-			Hint:    "list groups with: moldau group list",
-			Err:     kerr.GroupIDNotFound,
-		}
+	if !known || errors.Is(d.Err, kerr.GroupIDNotFound) || errors.Is(d.Err, kerr.UnsupportedVersion) {
+		return GroupDescription{}, nil, kerr.GroupIDNotFound
 	}
 	if err = cmp.Or(err, d.Err); err != nil {
-		return GroupDescription{}, nil, GroupError(name, err)
+		return GroupDescription{}, nil, err
 	}
 	g := GroupDescription{
 		Name:         name,
@@ -253,10 +274,12 @@ func (cl *Client) addUnconsumedPartitions(ctx context.Context, g *GroupDescripti
 			g.Partitions = append(g.Partitions, GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p)})
 		}
 	}
-	slices.SortFunc(g.Partitions, func(a, b GroupPartition) int {
-		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
-	})
+	slices.SortFunc(g.Partitions, compareGroupPartitions)
 	return nil
+}
+
+func compareGroupPartitions(a, b GroupPartition) int {
+	return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 }
 
 // union returns the set of keys that are in a or b.
@@ -301,7 +324,7 @@ func (cl *Client) lagSeconds(
 type GroupSummary struct {
 	Name         string `json:"name"`
 	State        string `json:"state"`
-	Type         string `json:"type"` // "classic" or "consumer" (KIP-848)
+	Type         string `json:"type"` // "classic", "consumer" (KIP-848) or "share" (KIP-932)
 	ProtocolType string `json:"protocolType"`
 	Coordinator  int32  `json:"coordinator"`
 }

@@ -21,8 +21,8 @@ type SeekOptions struct {
 	DryRun bool // compute the changes without committing them
 }
 
-// SeekGroup sets the committed offsets of a group that has no active members. It returns the
-// changes, sorted by topic and partition.
+// SeekGroup sets the committed offsets of a group that has no active members, or the start offsets
+// of a share group. It returns the changes, sorted by topic and partition.
 func (cl *Client) SeekGroup(ctx context.Context, group string, o SeekOptions) ([]OffsetChange, error) {
 	before, err := cl.FetchCommittedOffsets(ctx, group)
 	hasNoOffsets := errors.Is(err, errNoOffsets) || errors.Is(err, kerr.GroupIDNotFound)
@@ -69,6 +69,9 @@ type OffsetChange struct {
 
 // commitOffsets commits offsets for a group that has no active members.
 func (cl *Client) commitOffsets(ctx context.Context, group string, at Offsets) error {
+	if cl.IsShareGroup(ctx, group) {
+		return cl.alterShareOffsets(ctx, group, at)
+	}
 	responses, err := cl.kadm.CommitOffsets(ctx, group, at.toCommitOffsets())
 	if err == nil {
 		err = responses.Error()
@@ -136,8 +139,25 @@ func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source
 // errNoOffsets means that a group has no committed offsets.
 var errNoOffsets = errors.New("no committed offsets")
 
-// FetchCommittedOffsets returns a group's committed offsets. It returns an error if there are none.
+// FetchCommittedOffsets returns a group's committed offsets, or the start offsets of a share group.
+// It returns an error if there are none.
 func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offsets, error) {
+	found, err := cl.fetchGroupOffsets(ctx, name)
+	if err == nil && len(found) == 0 {
+		return nil, &Error{
+			Message: fmt.Sprintf("group %s has committed no offsets", name),
+			Hint:    "list groups with: moldau group list",
+			Err:     errNoOffsets,
+		}
+	}
+	return found, err
+}
+
+func (cl *Client) fetchGroupOffsets(ctx context.Context, name string) (Offsets, error) {
+	if cl.IsShareGroup(ctx, name) {
+		progress, err := cl.fetchShareProgress(ctx, name)
+		return progress.starts, err
+	}
 	responses, err := cl.kadm.FetchOffsets(ctx, name)
 	if err != nil {
 		return nil, GroupError(name, err)
@@ -149,13 +169,6 @@ func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offse
 				return nil, GroupError(name, TranslateError(r.Err, topic, ""))
 			}
 			found.Set(topic, p, r.At)
-		}
-	}
-	if len(found) == 0 {
-		return nil, &Error{
-			Message: fmt.Sprintf("group %s has committed no offsets", name),
-			Hint:    "list groups with: moldau group list",
-			Err:     errNoOffsets,
 		}
 	}
 	return found, nil

@@ -14,7 +14,7 @@ import (
 )
 
 func newConsumerGroup(c *cli) *cobra.Command {
-	return newParentCommand("group", "Manage consumer groups and their offsets", `  moldau group list
+	return newParentCommand("group", "Manage consumer groups and share groups, and their offsets", `  moldau group list
   moldau group describe billing
   moldau group seek billing --to @-1h --topic orders --dry-run`,
 		newGroupList(c), newGroupDescribe(c), newGroupJournal(c), newGroupOffsets(c), newGroupSeek(c),
@@ -25,7 +25,7 @@ func newGroupList(c *cli) *cobra.Command {
 	var states, types []string
 	cmd := &cobra.Command{
 		Use:   "list",
-		Short: "List consumer groups",
+		Short: "List consumer groups and share groups",
 		Example: `  moldau group list
   moldau group list --type consumer
   moldau group list --state Empty -o json`,
@@ -60,7 +60,7 @@ func newGroupList(c *cli) *cobra.Command {
 		"filter by state: Empty, Stable, PreparingRebalance, CompletingRebalance (classic groups), "+
 			"Assigning, Reconciling (consumer groups)")
 	cmd.Flags().Var(newEnumListFlag(&types, "classic", "consumer", "share", "streams"), "type",
-		"filter by group type: classic, consumer")
+		"filter by group type: classic, consumer, share")
 	return cmd
 }
 
@@ -120,6 +120,12 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 	var errs []error
 	deleted := []admin.GroupOffset{}
 	for _, name := range groups {
+		if cl.admin.IsShareGroup(ctx, name) {
+			offsets, err := cl.admin.DeleteShareOffsets(ctx, name, topics)
+			deleted = append(deleted, offsets...)
+			errs = append(errs, err)
+			continue
+		}
 		committed, err := cl.admin.FetchCommittedOffsets(ctx, name)
 		if err != nil {
 			errs = append(errs, err)
@@ -128,10 +134,7 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 		var partitions kadm.TopicsSet
 		for _, topic := range topics {
 			if len(committed[topic]) == 0 {
-				errs = append(errs, &admin.Error{
-					Message: fmt.Sprintf("group %s has no offsets for topic %s", name, topic),
-					Hint:    "list its offsets with: moldau group offsets " + name,
-				})
+				errs = append(errs, admin.NoOffsetsForTopic(name, topic))
 			}
 			for p := range committed[topic] {
 				partitions.Add(topic, p)

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -27,7 +28,10 @@ log start offset if that is later, to the end. It includes transaction markers a
 aborted records, although consumers do not see them. DELETED UNREAD appears if retention
 or trim-prefix has removed records after the committed offset: the group has lost them.
 LAG TIME is the age of the first unconsumed record. The lag is unknown if no offset
-is committed, or if the offset is beyond the end, as in a corrupt partition.`,
+is committed, or if the offset is beyond the end, as in a corrupt partition.
+
+For a share group, OFFSET is the start offset, below which all records are finished,
+and LAG omits the finished records above it.`,
 		Example: `  moldau group describe billing
   moldau group describe billing -o json`,
 		Args:              argsBetween(1, unlimitedArgs),
@@ -139,7 +143,8 @@ func writeGroup(w io.Writer, g admin.GroupDescription) {
 		var rows [][]string
 		for _, p := range g.Partitions {
 			row := []string{p.Topic, strconv.Itoa(int(p.Partition))}
-			rows = append(rows, slices.Concat(row, lagCells(p, g.DeletedUnread), []string{orDash(p.Member)}))
+			members := cmp.Or(p.Member, strings.Join(p.Members, ","))
+			rows = append(rows, slices.Concat(row, lagCells(p, g.DeletedUnread), []string{orDash(members)}))
 		}
 		header := slices.Concat([]string{"TOPIC", "PARTITION"}, lagHeader(g.DeletedUnread), []string{"MEMBER"})
 		writeTable(w, header, rows)

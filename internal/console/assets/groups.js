@@ -52,6 +52,9 @@ export const memberColumns = [
   { name: 'Host', value: (m) => m.host.replace(/^\//, '') },
 ];
 
+// membersOf returns the IDs of a partition's members. Only a share group has several.
+const membersOf = (p) => p.members ?? (p.member ? [p.member] : []);
+
 export function groupPage(page) {
   const { name = '' } = page.params;
   const status = slot(stateBadge);
@@ -70,7 +73,9 @@ export function groupPage(page) {
   });
   const remove = () => confirm({
     title: 'Delete group?', action: 'Delete group', name,
-    text: 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
+    text: group?.type === 'share'
+      ? 'Its start offsets and delivery state are deleted. Consumers that join it later start according to share.auto.offset.reset.'
+      : 'Its committed offsets are deleted. Consumers that join it later start according to auto.offset.reset.',
     async submit() {
       await post('group/delete', { name });
       page.navigate(url('groups'));
@@ -91,9 +96,9 @@ export function groupPage(page) {
     const consumers = new Map(group.members?.map((m) => [m.id, m.instanceId || m.clientId]));
     status.update(group.state);
     totals.update(consumers.size, totalLag(group), group.type, group.protocol, group.coordinator);
-    partitions.update(group.partitions?.map((p) => ({ ...p, consumer: consumers.get(p.member) })));
-    const assigned = Map.groupBy(group.partitions ?? [], (p) => p.member);
-    members.update(group.members?.map((m) => ({ ...m, assigned: assigned.get(m.id) ?? [] })));
+    partitions.update(group.partitions?.map((p) => ({ ...p, consumer: membersOf(p).map((id) => consumers.get(id)).join(', ') || null })));
+    const assignedTo = (m) => group.partitions?.filter((p) => membersOf(p).includes(m.id)) ?? [];
+    members.update(group.members?.map((m) => ({ ...m, assigned: assignedTo(m) })));
   });
 }
 

@@ -1,0 +1,234 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+)
+
+// ShareGroupType is the type of a share group (KIP-932) in a GroupDescription or GroupSummary.
+const ShareGroupType = "share"
+
+// IsShareGroup reports whether a share group of that name is known to exist.
+func (cl *Client) IsShareGroup(ctx context.Context, name string) bool {
+	_, err := cl.describeShareMembers(ctx, name)
+	return err == nil
+}
+
+// describeShareMembers returns a share group's description with the assigned partitions, but
+// without their offsets. The error is kerr.GroupIDNotFound if the brokers have no such group, or do
+// not serve share groups.
+func (cl *Client) describeShareMembers(ctx context.Context, name string) (GroupDescription, error) {
+	shard := cl.kafka.RequestSharded(ctx, &kmsg.ShareGroupDescribeRequest{GroupIDs: []string{name}})[0]
+	if shard.Err != nil && cl.lacksShareGroups(ctx) {
+		return GroupDescription{}, kerr.GroupIDNotFound
+	}
+	if shard.Err != nil {
+		return GroupDescription{}, shard.Err
+	}
+	groups := shard.Resp.(*kmsg.ShareGroupDescribeResponse).Groups
+	if len(groups) == 0 || groups[0].ErrorCode == kerr.UnsupportedVersion.Code {
+		return GroupDescription{}, kerr.GroupIDNotFound
+	}
+	d := groups[0]
+	if err := kerr.ErrorForCode(d.ErrorCode); err != nil {
+		return GroupDescription{}, err
+	}
+	g := GroupDescription{
+		Name:         name,
+		State:        d.GroupState,
+		Type:         ShareGroupType,
+		ProtocolType: ShareGroupType,
+		Protocol:     d.Assignor,
+		Coordinator:  shard.Meta.NodeID,
+		Members:      []GroupMember{},
+		Partitions:   []GroupPartition{},
+	}
+	for _, m := range d.Members {
+		member := GroupMember{ID: m.MemberID, ClientID: m.ClientID, Host: m.ClientHost}
+		for _, t := range m.Assignment.TopicPartitions {
+			for _, index := range t.Partitions {
+				p := g.partitionOrNew(t.Topic, index)
+				p.Members = append(p.Members, m.MemberID)
+				member.Partitions++
+			}
+		}
+		g.Members = append(g.Members, member)
+	}
+	return g, nil
+}
+
+// lacksShareGroups reports whether a broker is known to run a release without share groups.
+func (cl *Client) lacksShareGroups(ctx context.Context) bool {
+	brokers, _ := cl.kadm.ApiVersions(ctx) // after an error, nothing is known
+	for _, b := range brokers {
+		if b.Err != nil {
+			continue
+		}
+		if _, ok := b.KeyMaxVersion(kmsg.ShareGroupDescribe.Int16()); !ok {
+			return true
+		}
+	}
+	return false
+}
+
+// partitionOrNew returns an element of g.Partitions, which it keeps sorted. The pointer is valid
+// until the next call.
+func (g *GroupDescription) partitionOrNew(topic string, index int32) *GroupPartition {
+	wanted := GroupPartition{Topic: topic, Partition: index}
+	at, found := slices.BinarySearchFunc(g.Partitions, wanted, compareGroupPartitions)
+	if !found {
+		g.Partitions = slices.Insert(g.Partitions, at, wanted)
+	}
+	return &g.Partitions[at]
+}
+
+// shareProgress holds the start offsets and the lags of a share group, where they are known.
+type shareProgress struct{ starts, lags Offsets }
+
+func (cl *Client) fetchShareProgress(ctx context.Context, name string) (shareProgress, error) {
+	req := kmsg.NewPtrDescribeShareGroupOffsetsRequest()
+	req.Groups = []kmsg.DescribeShareGroupOffsetsRequestGroup{{GroupID: name}}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return shareProgress{}, GroupError(name, err)
+	}
+	progress := shareProgress{starts: Offsets{}, lags: Offsets{}}
+	for _, g := range resp.Groups {
+		if err := kerr.ErrorForCode(g.ErrorCode); err != nil {
+			return shareProgress{}, GroupError(name, err)
+		}
+		for _, t := range g.Topics {
+			if err := progress.add(t); err != nil {
+				return shareProgress{}, GroupError(name, TranslateError(err, t.Topic, ""))
+			}
+		}
+	}
+	return progress, nil
+}
+
+func (s shareProgress) add(t kmsg.DescribeShareGroupOffsetsResponseGroupTopic) error {
+	for _, p := range t.Partitions {
+		if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+			return err
+		}
+		if p.StartOffset >= 0 {
+			s.starts.Set(t.Topic, p.Partition, p.StartOffset)
+		}
+		if p.Lag >= 0 {
+			s.lags.Set(t.Topic, p.Partition, p.Lag)
+		}
+	}
+	return nil
+}
+
+// measureShareLag is measureLag for a share group. The offset of a partition is its start offset.
+func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now time.Time) error {
+	progress, err := cl.fetchShareProgress(ctx, g.Name)
+	if err != nil {
+		return err
+	}
+	for _, start := range progress.starts.ToSortedList(g.Name) {
+		g.partitionOrNew(start.Topic, start.Partition).Offset = &start.Offset
+	}
+	partitions := make(map[string][]int32)
+	for _, p := range g.Partitions {
+		partitions[p.Topic] = append(partitions[p.Topic], p.Partition)
+	}
+	// After an error, the values of the affected partitions are unknown.
+	logStarts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
+	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
+	metadata, _ := cl.TopicDetails(ctx, sortedKeys(partitions)...)
+	for i := range g.Partitions {
+		p := &g.Partitions[i]
+		p.End = ends.Lookup(p.Topic, p.Partition)
+		lag := progress.lags.Lookup(p.Topic, p.Partition)
+		if lag == nil || p.Offset == nil || p.End == nil || p.IsBeyondEnd() {
+			continue
+		}
+		p.Lag = lag
+		_, p.DeletedUnread = splitLag(*p.Offset, logStarts.Lookup(p.Topic, p.Partition), *p.End)
+		p.LagSeconds = cl.lagSeconds(ctx, metadata, *p, *p.Offset+p.DeletedUnread, now)
+		g.LagRecords += *lag
+		g.DeletedUnread += p.DeletedUnread
+	}
+	return ctx.Err()
+}
+
+// alterShareOffsets sets the start offsets of a share group that has no members.
+func (cl *Client) alterShareOffsets(ctx context.Context, name string, starts Offsets) error {
+	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: name}
+	for _, topic := range sortedKeys(starts) {
+		t := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: topic}
+		for _, p := range sortedKeys(starts[topic]) {
+			t.Partitions = append(t.Partitions,
+				kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: p, StartOffset: starts[topic][p]})
+		}
+		req.Topics = append(req.Topics, t)
+	}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return GroupError(name, err)
+	}
+	var errs []error
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			if err := kerr.ErrorForCode(p.ErrorCode); err != nil {
+				place := fmt.Sprintf("partition %d", p.Partition)
+				errs = append(errs, GroupError(name, TranslateError(err, t.Topic, place)))
+			}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// DeleteShareOffsets deletes the start offsets and the delivery state that a share group without
+// members has for the given topics. It returns the deleted start offsets, also with an error about
+// other topics.
+func (cl *Client) DeleteShareOffsets(ctx context.Context, name string, topics []string) ([]GroupOffset, error) {
+	progress, err := cl.fetchShareProgress(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	req := &kmsg.DeleteShareGroupOffsetsRequest{GroupID: name}
+	for _, topic := range topics {
+		req.Topics = append(req.Topics, kmsg.DeleteShareGroupOffsetsRequestTopic{Topic: topic})
+	}
+	resp, err := req.RequestWith(ctx, cl.kafka)
+	if err == nil {
+		err = kerr.ErrorForCode(resp.ErrorCode)
+	}
+	if err != nil {
+		return nil, GroupError(name, err)
+	}
+	deleted := Offsets{}
+	var errs []error
+	for _, t := range resp.Topics {
+		err := kerr.ErrorForCode(t.ErrorCode)
+		switch {
+		case err == nil:
+			deleted[t.Topic] = progress.starts[t.Topic]
+		case errors.Is(err, kerr.UnknownTopicOrPartition):
+			errs = append(errs, NoOffsetsForTopic(name, t.Topic))
+		default:
+			errs = append(errs, GroupError(name, TranslateError(err, t.Topic, "")))
+		}
+	}
+	return deleted.ToSortedList(name), errors.Join(errs...)
+}
+
+// NoOffsetsForTopic returns the error for deleting offsets that a group does not have.
+func NoOffsetsForTopic(group, topic string) error {
+	return &Error{
+		Message: fmt.Sprintf("group %s has no offsets for topic %s", group, topic),
+		Hint:    "list its offsets with: moldau group offsets " + group,
+	}
+}
