@@ -110,6 +110,7 @@ func authorizationConfigs() []string {
 		"listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
 		"sasl.enabled.mechanisms=PLAIN", "listener.name.client.plain.sasl.jaas.config=" + jaas + ";",
 		"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+		"share.coordinator.state.topic.num.partitions=1",
 		"group.initial.rebalance.delay.ms=0",
 	}
 }
@@ -160,6 +161,7 @@ func scriptAuthorization(r *runner) {
 	m.clusterRequests()
 	m.recordRequests(w)
 	m.topicRequests(w)
+	m.shareRequests()
 	if *record {
 		return // Apache Kafka has more APIs
 	}

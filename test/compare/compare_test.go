@@ -47,6 +47,7 @@ var setups = []setup{
 	{"kafka-share-state", []string{"share.coordinator.state.topic.num.partitions=1"}, []script{
 		{"share state", scriptShareState},
 	}},
+	{"kafka-share-groups", shareGroupConfigs, []script{{"share groups", scriptShareGroups}}},
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},

@@ -37,22 +37,24 @@ const (
 		"fails internally on an unknown level"
 )
 
+const reasonResetEpoch = "each reset bumps the group epoch, so that a repeated reset discards nothing"
+
 const reasonOldVersions = "the versions that Kafka 4.0 removed (KIP-896) are served, unless they need a conversion of records"
 
 // intended lists all intentional differences. An entry that no longer matches any deviation fails
 // the test.
 var intended = []difference{
 	// Features that are not implemented yet.
-	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|7[6-9]|8[3-9]|9[0-4])\]`, "", "nothing",
-		"share and streams groups and separate controllers are " +
-			"not implemented yet, so their APIs are not advertised"},
-	{kmsg.ApiVersions, "", `FinalizedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
-		"share and streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
+	{kmsg.ApiVersions, "", `ApiKeys\[(64|67|8[89]|9[34])\]`, "", "nothing",
+		"streams groups and separate controllers are not implemented yet, so their APIs are not advertised"},
+	{kmsg.ApiVersions, "", `FinalizedFeatures\[(streams|eligible.leader.replicas)\.version\]`, "", "nothing",
+		"streams groups are not implemented (X-58); eligible leader replicas are always on and have no feature level"},
 	{kmsg.ApiVersions, "", `(Finalized|Supported)Features\[moldau\.version\]`, "nothing", "",
 		"Moldau's own feature level"},
-	{kmsg.ApiVersions, "", `SupportedFeatures\[(share|streams|eligible.leader.replicas)\.version\]`, "", "nothing",
+	{kmsg.ApiVersions, "", `SupportedFeatures\[(streams|eligible.leader.replicas)\.version\]`, "", "nothing",
 		"a feature that cannot be enabled is not listed as supported"},
-	{kmsg.FindCoordinator, "coordinators: coordinator (of type (group|transaction)|without a type|of an empty group)",
+	{kmsg.FindCoordinator,
+		"coordinators: coordinator (of type (group|transaction)|without a type|of an empty group|of a bad share key)",
 		`(Coordinators\[.*\]\.)?(NodeID|Host|Port|ErrorCode)`, "", "",
 		"Kafka returns a retriable error while it creates the internal topic; Moldau responds once the topic exists"},
 	{kmsg.ReadShareGroupStateSummary, "share state: summary initialized again", `.*\.LeaderEpoch`, "-", "4",
@@ -73,6 +75,22 @@ var intended = []difference{
 	{kmsg.DescribeGroups, "consumers: migration: a classic group", `.*\.MemberAssignment`, "31 bytes", "10 bytes",
 		"after a downgrade to the classic protocol, Moldau reports each member's current " +
 			"assignment; Kafka reports the target assignment, which other members may still be consuming"},
+
+	// Share groups.
+	{kmsg.ShareGroupHeartbeat, "share groups: .*", "HeartbeatIntervalMillis", "5000", "100",
+		"members get a shorter heartbeat interval while the assignment changes"},
+	{kmsg.ShareGroupHeartbeat, "share groups: life: the previous epoch", "Assignment.*", "-|nothing", "",
+		"the lost response may have carried the assignment, so Moldau repeats it"},
+	{kmsg.ShareGroupHeartbeat, "share groups: offsets: a member joins", "MemberEpoch", "2", "", reasonResetEpoch},
+	{kmsg.ShareGroupDescribe, "share groups: offsets: the created group", `.*\.GroupEpoch`, "1", "2", reasonResetEpoch},
+	{kmsg.ShareGroupDescribe, "share groups: generated .*", `.*\.SubscribedTopicNames`, `\[grouped,few\]`,
+		`\[few,grouped\]`, "Moldau sorts by name; Kafka uses hash order"},
+	{kmsg.DescribeShareGroupOffsets, "share groups: offsets: beyond the end", `.*\.Lag`, "-5", "0",
+		"the lag is never negative"},
+	{kmsg.DescribeShareGroupOffsets, "share groups: added partitions", `.*\[late\].*\.(StartOffset|Lag)`, "-1|-", "-|0",
+		"a topic that is created during the subscription starts at 0; Kafka skips its first records"},
+	{kmsg.AlterShareGroupOffsets, "share groups: offsets: minus two", `.*\.ErrorCode`, unset, "42",
+		"no fetch could start at such an offset"},
 
 	// Old request versions.
 	{kmsg.ApiVersions, "", `ApiKeys\[(2|8|9|19|20|23|27|29|30|31|32|34|35|38|39|40|41)\]\.MinVersion`,
@@ -154,7 +172,7 @@ var intended = []difference{
 		"Moldau defaults to node ID 1 and ./moldau-data, so that it needs no configuration and keeps no data in /tmp"},
 	{kmsg.DescribeConfigs, "configs: a broker", `.*\[socket\.receive\.buffer\.bytes\].*`, "102400", "-1",
 		"the kernel's buffer auto-tuning reduced the CPU time per GB produced by an eighth"},
-	{kmsg.DescribeConfigs, "configs: a broker", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
+	{kmsg.DescribeConfigs, "configs: a (broker|group)", `.*\[moldau\..*\]`, "nothing", "", "Moldau-specific configs"},
 	{kmsg.DescribeConfigs, "configs: a broker",
 		`.*\[(super\.users|allow\.everyone\.if\.no\.acl\.found)\]`, "nothing", "",
 		"Kafka treats the authorizer's keys as unknown; Moldau describes them, so that tools can explain decisions"},

@@ -142,7 +142,7 @@ func (fl *flattener) addList(path, name string, v reflect.Value) {
 var identityFields = [][]string{
 	{"ResourceType", "ResourceName"}, {"Type", "Name"}, {"Topic", "TopicID"}, {"TopicID"}, {"Topic"},
 	{"Partition"}, {"ApiKey"}, {"Key"}, {"NodeID"}, {"ReplicaID"},
-	{"Name"}, {"User"}, {"Dir"}, {"Group"}, {"MemberID"}, {"Feature"}, {"RelativeOffset"},
+	{"Name"}, {"User"}, {"Dir"}, {"Group"}, {"GroupID"}, {"MemberID"}, {"Feature"}, {"RelativeOffset"},
 	{"TransactionalID"}, {"ProducerID"},
 }
 

@@ -117,6 +117,9 @@ func commonVersions(key kmsg.Key) []int16 {
 		kmsg.WriteTxnMarkers: {1, 2}, kmsg.TxnOffsetCommit: {0, 6},
 		kmsg.ConsumerGroupHeartbeat: {0, 1}, kmsg.ConsumerGroupDescribe: {0, 1}, kmsg.DescribeTransactions: {0, 0},
 		kmsg.ListTransactions: {0, 2}, kmsg.ListConfigResources: {0, 1}, kmsg.DescribeTopicPartitions: {0, 0},
+		kmsg.ShareGroupHeartbeat: {1, 1}, kmsg.ShareGroupDescribe: {1, 1},
+		kmsg.ShareFetch: {1, 2}, kmsg.ShareAcknowledge: {1, 2}, kmsg.DescribeShareGroupOffsets: {0, 1},
+		kmsg.AlterShareGroupOffsets: {0, 0}, kmsg.DeleteShareGroupOffsets: {0, 0},
 	}[key]
 	if !ok {
 		panic(fmt.Sprintf("no versions of key %d", key))

@@ -37,7 +37,13 @@ var toolClasses = map[string]string{
 	"kafka-metadata-quorum":     "org.apache.kafka.tools.MetadataQuorumCommand",
 	"kafka-cluster":             "org.apache.kafka.tools.ClusterTool",
 	"kafka-features":            "org.apache.kafka.tools.FeatureCommand",
+
+	"kafka-share-groups":           "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+	"kafka-console-share-consumer": "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
 }
+
+// ToolClass returns the main class of a tool that Tool can run, or "" for any other name.
+func ToolClass(name string) string { return toolClasses[name] }
 
 // Tool runs a Kafka command-line tool, named like its script without ".sh", with in as standard
 // input. It returns the tool's standard output and standard error.
