@@ -48,6 +48,7 @@ var setups = []setup{
 		{"share state", scriptShareState},
 	}},
 	{"kafka-share-groups", shareGroupConfigs, []script{{"share groups", scriptShareGroups}}},
+	shareFetchSetup,
 	{"kafka-downgrade", nil, []script{{"downgrade", scriptTransactionDowngrade}}},
 	{"kafka-quotas", nil, []script{{"users", scriptUsers}, {"quotas", scriptAlterQuotas}}},
 	{"kafka-moves", []string{"log.dirs=<dir>,<dir>" + secondDirSuffix}, []script{{"moves", scriptMoves}}},

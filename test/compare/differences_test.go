@@ -223,4 +223,12 @@ var intended = []difference{
 		"Moldau does not create a session without partitions"},
 	{kmsg.Fetch, "fetch sessions: topic recreated(, from the start)?", `.*\.Partitions\[1\]\.ErrorCode`, "3", "103",
 		"the topic was recreated, so its ID is inconsistent even for partitions that the new topic lacks"},
+
+	// Share fetches and dead letters.
+	{kmsg.ShareFetch, "share fetch: close 005", "Step", ".* -> ok", ".* -> ok 0-1#2",
+		"closing a session never uses up the last delivery of a record"},
+	{kmsg.IncrementalAlterConfigs, "dead letters: name [34]", `.*\.ErrorCode`, unset, "40",
+		"Kafka accepts the name of a dead-letter topic that cannot work, and then drops the records"},
+	{kmsg.Fetch, "dead letters: .*", "OtherHeaders", `\[\]`, `\[__dlq.moldau.topic.id( __dlq.moldau.timestamp)?\]`,
+		"a dead letter also has the ID of its source topic, and a copy has the original timestamp"},
 }

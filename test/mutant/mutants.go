@@ -21,6 +21,7 @@ var mutants = slices.Concat(
 	simulatedTierMutants,
 	shareStateMutants,
 	shareGroupMutants,
+	deadLetterMutants,
 )
 
 // brokerMutants are bugs that a single broker can show.

@@ -316,6 +316,20 @@ func TestDeadLetterSurvivesTheLossOfItsLeaderDuringTheWrite(t *testing.T) {
 	})
 }
 
+func TestDeadLetterSurvivesAPowerLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		c.createTopic("t", 1, 1)
+		c.createTopic("dlq.t", 1, 1, acceptsDeadLetters)
+		c.produce("t", "a")
+		c.useDeadLetters()
+		c.awaitArchived(c.rejectOffsets(1))
+		c.powerOff(1)
+		c.start(1)
+		c.expectDeadLetters("0=a")
+	})
+}
+
 func TestDeadLetterTopicIsCreatedAsDurableAsItsSource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, 3, config.DeadLetterAutoCreateKey+"=true", "default.replication.factor=1",

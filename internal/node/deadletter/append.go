@@ -57,7 +57,8 @@ func (a *Appender) Append(ctx context.Context, req wire.DeadLettersRequest) wire
 
 func appendAndWait(ctx context.Context, p *partition.Partition, batch record.Batch) wire.DeadLettersResponse {
 	outcome := make(commitWaiter, 1)
-	appended, code, err := p.Append(batch, true, outcome, 0)
+	// Without the sync, a power loss could keep the state that archives a record and lose its dead letter.
+	appended, code, err := p.AppendWith(partition.AppendOptions{Sync: true}, batch, true, outcome, 0)
 	if err != nil {
 		return wire.DeadLettersResponse{Code: code, Message: err.Error()}
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/logreader"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/dlq"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -45,6 +46,13 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) error {
 	if err != nil {
 		return err
 	}
+	var originals logreader.Result
+	if settings.Copy { // without a slot, so that a slow object store delays no other queue
+		if originals, err = q.locate(ctx, waiting[0].First); err != nil {
+			return err
+		}
+		defer originals.Release()
+	}
 	select {
 	case w.slots <- struct{}{}:
 		defer func() { <-w.slots }()
@@ -67,7 +75,7 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) error {
 	if !settings.Copy {
 		return builder.BuildReferences()
 	}
-	batches, gapEnd, err := q.read(ctx, waiting[0].First)
+	batches, gapEnd, err := q.read(ctx, &originals, waiting[0].First)
 	if err != nil {
 		return fmt.Errorf("the original records cannot be read: %w", err)
 	}

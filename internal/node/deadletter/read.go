@@ -20,14 +20,11 @@ const (
 	downloadTimeout = 30 * time.Second
 )
 
-// read returns a copy of the batches from the one that has offset, or from the next one. If there are
-// none, the log has no records from offset up to gapEnd, which is exclusive and above offset.
-func (q *Queue) read(ctx context.Context, offset moldau.Offset) (batches []byte, gapEnd moldau.Offset, err error) {
-	result, err := q.locate(ctx, offset)
-	if err != nil {
-		return nil, 0, err
-	}
-	defer result.Release()
+// read copies the batches that locate has found for offset. If there are none, the log has no records from
+// offset up to gapEnd, which is exclusive and above offset.
+func (q *Queue) read(
+	ctx context.Context, result *logreader.Result, offset moldau.Offset,
+) (batches []byte, gapEnd moldau.Offset, err error) {
 	isLocal := result.Remote == nil
 	switch {
 	case result.Code == errcode.OffsetOutOfRange && offset < q.partition.LogStart():

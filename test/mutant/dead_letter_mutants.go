@@ -1,0 +1,19 @@
+package main
+
+// deadLetterMutants are bugs that lose dead letters.
+var deadLetterMutants = []mutant{
+	{
+		name:    "dead-letter-not-replicated",
+		bug:     "a record is archived before the followers have its dead letter",
+		oldText: "if appended.Pending {\n\t\tselect {",
+		newText: "if appended.Pending && false {\n\t\tselect {",
+		tests:   []string{"TestRecordIsArchivedOnlyOnceItsDeadLetterIsReplicated"},
+	},
+	{
+		name:    "dead-letter-not-synced",
+		bug:     "a record is archived before its dead letter is on disk",
+		oldText: "partition.AppendOptions{Sync: true}, batch, true,",
+		newText: "partition.AppendOptions{}, batch, true,",
+		tests:   []string{"TestDeadLetterSurvivesAPowerLoss"},
+	},
+}
