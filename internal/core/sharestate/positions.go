@@ -16,7 +16,7 @@ type Position struct {
 // Positions returns the position of each share partition that has a start offset, in order. It lies below
 // the start offset while a redriven record is unfinished.
 func (s *States) Positions() (positions []Position) {
-	for key, v := range s.byKey {
+	for key, v := range s.byKey { // order does not matter: the result is sorted
 		offset := v.State.Start
 		if len(v.State.Redriven) > 0 {
 			offset = min(offset, v.State.Redriven[0].First)

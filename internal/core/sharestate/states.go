@@ -158,7 +158,7 @@ func (s *States) sortedKeys() []schema.ShareKey {
 
 // Len returns the number of share partitions.
 func (s *States) Len() (n int) {
-	for _, v := range s.byKey {
+	for _, v := range s.byKey { // order does not matter: it only counts
 		if exists(v) {
 			n++
 		}
@@ -169,7 +169,7 @@ func (s *States) Len() (n int) {
 // PendingDeadLetters returns the share partitions that have archiving records, in order.
 func (s *States) PendingDeadLetters() (keys []schema.ShareKey) {
 	isArchiving := func(b schema.StateBatch) bool { return b.State == schema.Archiving }
-	for key, v := range s.byKey {
+	for key, v := range s.byKey { // order does not matter: the result is sorted
 		if slices.ContainsFunc(v.State.Batches, isArchiving) || slices.ContainsFunc(v.State.Redriven, isArchiving) {
 			keys = append(keys, key)
 		}
