@@ -25,6 +25,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 	}
 	state := schema.ShareState{
 		Start:        p.start,
+		Batches:      make([]schema.StateBatch, 0, len(p.spans)-1),
 		LogEpochs:    slices.Clone(p.logEpochs),
 		Arrivals:     slices.Clone(p.arrivals),
 		ExpiredCount: p.expiredBefore + p.stats.Expired,

@@ -1,0 +1,92 @@
+package share
+
+import (
+	"testing"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/sharestate"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// TestLargestStateCanBeStored builds the most fragmented state that consumers, compaction and
+// redrives can cause under the highest lock limit.
+func TestLargestStateCanBeStored(t *testing.T) {
+	t.Parallel()
+	now := time.Unix(1_000_000_000, 0)
+	c := defaultConfig()
+	c.LocksMax = 10_000
+	c.Backoff = time.Hour
+	c.BackoffMax = time.Hour
+	var log testLog
+	log.appendPlain(0, make([][]byte, 60_000))
+	log.compactIf(func(offset moldau.Offset) bool { return offset%2 == 1 })
+	p := Load(now, c, schema.NewShareState(2*RedrivenMax), log.lead(1))
+	for offset := range moldau.Offset(RedrivenMax) {
+		p.Redrive(now, []moldau.Offset{2 * offset})
+	}
+	f := fetcher{maxRecords: 1 << 30, batchesMax: 1}
+	for a := f.fetch(t, now, p, &log); a.Records > 0; a = f.fetch(t, now, p, &log) {
+		flush(now, p)
+		p.DropMember(now, f.member)
+	}
+	state, _ := flush(now, p)
+	if n := len(state.Batches); n < windowMax || n > sharestate.BatchesMax {
+		t.Errorf("the state has %d batches", n)
+	}
+	r := schema.ShareRecord{Value: &schema.ShareValue{State: state}}
+	if size := len(r.AppendValue(nil)); size > 900<<10 {
+		t.Errorf("the state has %d bytes, which may not fit into a batch", size)
+	}
+}
+
+// acknowledgeOneByOne returns a function that accepts one record, as one of 20 consumers with 100
+// records each, and writes the state.
+func acknowledgeOneByOne(t testing.TB, records int) func() {
+	const consumers, perFetch = 20, 100
+	now := time.Unix(1_000_000_000, 0)
+	var log testLog
+	for range records/10 + consumers*perFetch {
+		log.appendPlain(0, make([][]byte, 10))
+	}
+	p := Load(now, defaultConfig(), schema.NewShareState(0), log.lead(1))
+	var locked [consumers]Acquisition
+	f := fetcher{maxRecords: perFetch, batchesMax: perFetch}
+	acks := Acknowledgements{Batches: []Acknowledgement{{Types: []int8{Accept}}}}
+	return func() {
+		for {
+			f.member = (f.member + 1) % consumers
+			if locked[f.member].Records == 0 {
+				locked[f.member] = f.fetch(t, now, p, &log)
+			}
+			if locked[f.member].Records > 0 {
+				break
+			}
+		}
+		a := &locked[f.member]
+		acks.Batches[0].First = a.Ranges[0].First
+		acks.Batches[0].Last = a.Ranges[0].First
+		a.Ranges[0].First++
+		a.Records--
+		if _, code := p.Acknowledge(now, f.member, acks); code != errcode.None {
+			t.Fatal(code)
+		}
+		flush(now, p)
+	}
+}
+
+func TestAllocations(t *testing.T) {
+	acknowledge := acknowledgeOneByOne(t, 5000)
+	if n := testing.AllocsPerRun(4000, acknowledge); n > 2 {
+		t.Errorf("an acknowledgement and its write allocate %v times", n)
+	}
+}
+
+func BenchmarkAcknowledgeOneByOne(b *testing.B) {
+	acknowledge := acknowledgeOneByOne(b, b.N)
+	b.ResetTimer()
+	for range b.N {
+		acknowledge()
+	}
+}
