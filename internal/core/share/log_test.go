@@ -20,6 +20,7 @@ type testLog struct {
 	epochs     []epochStart
 	aborted    []AbortedTxn
 	producers  ident.ProducerID
+	codecs     record.Codecs
 }
 
 type epochStart struct {
@@ -75,7 +76,7 @@ func (l *testLog) compact(first, last moldau.Offset) {
 func (l *testLog) compactIf(isRemoved func(moldau.Offset) bool) {
 	var kept []record.Batch
 	for _, b := range l.batches {
-		filter := record.NewRecordFilter(nil)
+		filter := record.NewRecordFilter(&l.codecs)
 		options := record.FilterOptions{Horizon: moldau.NoTimestamp, MaxBytes: 1 << 30}
 		result, err := filter.Filter(b, options, func(r record.KeyInfo) bool {
 			return b.IsControl() || !isRemoved(r.Offset)
@@ -97,6 +98,9 @@ func (l *testLog) truncate(end moldau.Offset) {
 	l.batches = slices.DeleteFunc(l.batches, func(b record.Batch) bool { return b.LastOffset() >= end })
 	l.epochs = slices.DeleteFunc(l.epochs, func(e epochStart) bool { return e.start >= end })
 	l.aborted = slices.DeleteFunc(l.aborted, func(a AbortedTxn) bool { return a.First >= end })
+	for i := range l.aborted {
+		l.aborted[i].Last = min(l.aborted[i].Last, end-1)
+	}
 }
 
 // lead begins a leader epoch, which replaces an empty one.
@@ -132,7 +136,7 @@ func (l *testLog) read(sc *Scan, batchesMax int) bool {
 		if header := b[:record.HeaderLen:record.HeaderLen]; !sc.NeedsRecords(header) {
 			b = header
 		}
-		if !sc.Add(b, nil) {
+		if !sc.Add(b, &l.codecs) {
 			break
 		}
 	}

@@ -14,6 +14,9 @@ import (
 // redrives can cause under the highest lock limit.
 func TestLargestStateCanBeStored(t *testing.T) {
 	t.Parallel()
+	if testing.Short() {
+		t.Skip("builds a state with 24,000 batches")
+	}
 	now := time.Unix(1_000_000_000, 0)
 	c := defaultConfig()
 	c.LocksMax = 10_000
@@ -32,7 +35,7 @@ func TestLargestStateCanBeStored(t *testing.T) {
 		p.DropMember(now, f.member)
 	}
 	state, _ := flush(now, p)
-	if n := len(state.Batches); n < windowMax || n > sharestate.BatchesMax {
+	if n := len(state.Batches) + len(state.Redriven); n < 2*windowMax || n > sharestate.BatchesMax {
 		t.Errorf("the state has %d batches", n)
 	}
 	r := schema.ShareRecord{Value: &schema.ShareValue{State: state}}

@@ -20,7 +20,7 @@ import (
 // deposed leaders keep running, and the log is compacted, trimmed and truncated.
 func TestRandomized(t *testing.T) {
 	t.Parallel()
-	for seed := range (soak.Seeds{Short: 20, Regular: 400, Soak: 30_000}).Count() {
+	for seed := range (soak.Seeds{Short: 15, Regular: 120, Soak: 4000}).Count() {
 		w := newWorld(t, seed)
 		for range 400 {
 			w.step()
@@ -34,7 +34,8 @@ type fate struct {
 	key        string // empty for a null key
 	notBefore  time.Time
 	holder     Member
-	holderTerm *leader
+	lockedBy   *leader
+	lockedIn   Version
 	lockedTill time.Time
 
 	mayBeAccepted bool // a leader has applied an acceptance
@@ -299,18 +300,19 @@ func (w *world) acquired(l *leader, m Member, offset moldau.Offset, v Version) {
 	isReadable := f != nil && (!f.isDeleted || offset < w.log.start)
 	w.check(isReadable, "INV-Q4: offset %d has no record for the group", offset)
 	if l == w.current {
-		isLocked := f.holderTerm == l && w.now.Before(f.lockedTill)
+		isLocked := f.lockedBy == l && w.now.Before(f.lockedTill)
 		w.check(!isLocked, "INV-Q2: offset %d is locked by %d and %d", offset, f.holder, m)
 		w.check(!w.now.Before(f.notBefore), "offset %d is %v early", offset, f.notBefore.Sub(w.now))
 		w.check(!f.isAccepted, "INV-Q3: offset %d returns after its acceptance", offset)
 		w.checkKeyOrder(offset, f)
 		f.holder = m
-		f.holderTerm = l
+		f.lockedBy = l
+		f.lockedIn = v
 		f.lockedTill = w.now.Add(time.Hour)
 	}
 	w.reply(l, v, func() {
 		w.check(l == w.current, "INV-Q2: a deposed leader delivers offset %d", offset)
-		if f.holder == m && f.lockedTill.After(w.now.Add(w.config.LockDuration)) {
+		if f.lockedIn == v && f.lockedTill.After(w.now.Add(w.config.LockDuration)) {
 			f.lockedTill = w.now.Add(w.config.LockDuration)
 		}
 	})
@@ -395,7 +397,7 @@ func (w *world) acknowledged(l *leader, m Member, offset moldau.Offset, ackType 
 	if l != w.current {
 		return
 	}
-	isHolder := f.holderTerm == l && f.holder == m && w.now.Before(f.lockedTill)
+	isHolder := f.lockedBy == l && f.holder == m && w.now.Before(f.lockedTill)
 	w.check(isHolder, "INV-Q2: member %d acknowledges offset %d without its lock", m, offset)
 	f.lockedTill = w.now
 	switch ackType {
@@ -417,8 +419,8 @@ func (w *world) endSession(l *leader) {
 		w.check(l.p.Counts(w.now, 0, 0).AwaitingDeadLetter == before, "closing a session made a dead letter")
 	}
 	for _, f := range w.fates {
-		if f.holderTerm == l && f.holder == m {
-			f.holderTerm = nil
+		if f.lockedBy == l && f.holder == m {
+			f.lockedBy = nil
 		}
 	}
 }

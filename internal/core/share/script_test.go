@@ -129,11 +129,13 @@ func (s *script) changeLog(command string, args []string) {
 	case "truncate":
 		s.log.truncate(s.offset(args[0]))
 	case "save-log":
-		s.savedLog = s.log
+		s.savedLog.end = s.log.end
 		s.savedLog.batches = slices.Clone(s.log.batches)
 		s.savedLog.epochs = slices.Clone(s.log.epochs)
 	case "restore-log":
-		s.log = s.savedLog
+		s.log.end = s.savedLog.end
+		s.log.batches = s.savedLog.batches
+		s.log.epochs = s.savedLog.epochs
 	}
 }
 

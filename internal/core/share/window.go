@@ -12,7 +12,7 @@ import (
 // windowMax is the hard limit of the window. The group's lock limit is soft, because a batch that
 // begins in the window is examined as a whole (G-51). Each record can be followed by a skipped span,
 // so a state has about twice as many spans at most, which the share coordinator accepts.
-const windowMax = 12_000
+const windowMax = 11_000
 
 // weight returns how much of the window a span takes up.
 //
