@@ -10,6 +10,7 @@ import (
 	"github.com/moldau/moldau/internal/core/controller"
 	"github.com/moldau/moldau/internal/core/group"
 	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/sharestate"
 	"github.com/moldau/moldau/internal/core/txn"
 	"github.com/moldau/moldau/internal/node/coordinator"
 	"github.com/moldau/moldau/internal/node/partition"
@@ -33,9 +34,11 @@ type broker struct {
 	replicas []*localReplica
 	monitor  monitor
 
-	coordinators coordinator.Table
-	groups       *coordinator.Coordinator[*group.Groups, group.Record]
-	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
+	coordinators  coordinator.Table
+	groups        *coordinator.Coordinator[*group.Groups, group.Record]
+	transactions  *coordinator.Coordinator[*txn.Transactions, txn.Record]
+	shareStates   *coordinator.Coordinator[*sharestate.States, schema.ShareRecord]
+	shareSequence int64 // of its latest request to the share coordinator
 
 	directory *partition.Directory
 	flusher   *partition.Flusher // never run; see localReplica.runPendingWork
@@ -86,6 +89,14 @@ func (b *broker) replica(tp moldau.TopicPartition) *localReplica {
 		}
 	}
 	return nil
+}
+
+// leaderOf returns the leader of tp according to the broker's metadata, or NoBroker.
+func (b *broker) leaderOf(tp moldau.TopicPartition) ident.BrokerID {
+	if p := b.image.Partition(tp); p != nil {
+		return p.Leader
+	}
+	return ident.NoBroker
 }
 
 // runPendingWork does the work that the last event has made possible.

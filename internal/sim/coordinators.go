@@ -56,6 +56,7 @@ func (b *broker) startCoordinators() {
 	}, options)
 	b.coordinators.Add(ident.TransactionTopic, b.transactions)
 	b.coordinators.Add(ident.OffsetsTopic, b.groups)
+	b.startShareCoordinator(options)
 }
 
 func (b *broker) stepCoordinators() {
@@ -142,10 +143,7 @@ func (b *broker) addToTransaction(id string, producer rsm.Producer, tp moldau.To
 		Partitions: []moldau.TopicPartition{tp},
 		Version:    transactionVersion,
 	}
-	leader := ident.NoBroker
-	if p := b.image.Partition(coordinatorPartition(ident.TransactionTopic)); p != nil {
-		leader = p.Leader
-	}
+	leader := b.leaderOf(coordinatorPartition(ident.TransactionTopic))
 	send(b.sim, b.process, leader, func(to *broker, respond func([]errcode.Code, errcode.Code)) {
 		runTxnCommand(to, func(ts *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return ts.AddPartitions(now, ticket, request)

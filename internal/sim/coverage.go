@@ -80,6 +80,16 @@ const (
 	ownersGivingUp
 	gracePeriodsEnded
 
+	recordsAccepted // the first counter of the share group
+	deadLettersCommitted
+	deadLettersResumed
+	staleAcknowledgements
+	shareStatesLoaded
+	shareWritesFailed
+	shareWritesFenced
+	deposedAcquisitions
+	leaderIsolationFault
+
 	numCounters
 )
 
@@ -155,6 +165,16 @@ func (c counter) String() string {
 		ownersChanged:                "changes of the bucket's owner",
 		ownersGivingUp:               "clusters that became read-only",
 		gracePeriodsEnded:            "deletions after a grace period",
+
+		recordsAccepted:       "records accepted",
+		deadLettersCommitted:  "dead letters committed",
+		deadLettersResumed:    "loads with pending dead letters",
+		staleAcknowledgements: "stale acknowledgements",
+		shareStatesLoaded:     "share states loaded",
+		shareWritesFailed:     "share state writes failed",
+		shareWritesFenced:     "share state writes fenced",
+		deposedAcquisitions:   "records acquired on a deposed leader",
+		leaderIsolationFault:  "isolation of a leader",
 	}[c]
 }
 
@@ -180,6 +200,8 @@ func (c *Coverage) String() string {
 			b.WriteString("faults:\n")
 		case segmentsUploaded:
 			b.WriteString("tiered storage:\n")
+		case recordsAccepted:
+			b.WriteString("share group:\n")
 		}
 		fmt.Fprintf(&b, "%12d  %v\n", n, counter(i))
 	}

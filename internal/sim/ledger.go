@@ -35,6 +35,7 @@ type committedBatch struct {
 	epoch       ident.LeaderEpoch
 	crc         uint32
 	size        int
+	isMarker    bool
 	id          batchID      // zero for markers, without a producer ID and in internal topics
 	transaction *transaction // nil for markers and outside transactions
 }
@@ -104,6 +105,7 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 	l.batches = append(l.batches, c)
 	l.end = c.last + 1
 	if b.IsControl() {
+		c.isMarker = true
 		sim.recordMarker(l, b)
 		return
 	}
@@ -119,6 +121,8 @@ func (sim *simulation) recordCommitted(l *ledger, broker ident.BrokerID, b recor
 	switch {
 	case l.name.Topic == compactedTopic:
 		l.values.apply(b)
+	case l.name.Topic == deadLetterTopic:
+		sim.recordDeadLetters(b)
 	case b.HasProducer() && !ident.IsInternalTopic(l.name.Topic):
 		sim.recordProduced(l, c, b)
 	}

@@ -135,6 +135,10 @@ func (sim *simulation) createTopics() {
 		add(ident.OffsetsTopic, 1)
 		add(ident.TransactionTopic, 1)
 	}
+	if p.shareGroup {
+		add(ident.ShareTopic, 1)
+		add(deadLetterTopic, 1)
+	}
 	sim.submit(request)
 }
 

@@ -3,6 +3,8 @@ package sim
 import (
 	"fmt"
 	"time"
+
+	"github.com/moldau/moldau/internal/proto/config"
 )
 
 // plan is the configuration of one run. Each seed draws its own, including a random subset of the
@@ -20,11 +22,14 @@ type plan struct {
 	synced            bool // flush.messages=1
 	// lossy lets the faults exceed what the configuration tolerates, and enables unclean elections.
 	// Committed records may then be lost, but the replicas must still converge.
-	lossy        bool
-	coordinators bool // clients use transactions and commit offsets
-	compaction   bool // the topic compactedTopic exists
-	retention    bool // the topic trimmedTopic exists
-	tiering      tieringPlan
+	lossy         bool
+	coordinators  bool // clients use transactions and commit offsets
+	compaction    bool // the topic compactedTopic exists
+	retention     bool // the topic trimmedTopic exists
+	tiering       tieringPlan
+	shareGroup    bool // share consumers read dataTopic, with the settings in delivery
+	delivery      config.ShareDelivery
+	sharePauseMax time.Duration // between the polls of a share consumer
 
 	segmentBytes, fetchBytes          int
 	snapshotBytes, snapshotChunkBytes int
@@ -131,7 +136,8 @@ func (p *plan) String() string {
 	}
 	return fmt.Sprintf("voters=%d dedicated=%t brokers=%d partitions=%d replication_factor=%d min_isr=%d "+
 		"synced=%t lossy=%t "+
-		"coordinators=%t retention=%t compaction=%t tiering=%+v loss_rate=%g delay_rate=%g faults=%q",
+		"coordinators=%t retention=%t compaction=%t tiering=%+v delivery=%+v "+
+		"loss_rate=%g delay_rate=%g faults=%q",
 		p.voters, p.dedicated, p.brokers, p.partitions, p.replicationFactor, p.minISR, p.synced, p.lossy,
-		p.coordinators, p.retention, p.compaction, p.tiering, p.lossRate, p.delayRate, faults)
+		p.coordinators, p.retention, p.compaction, p.tiering, p.delivery, p.lossRate, p.delayRate, faults)
 }

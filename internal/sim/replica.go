@@ -30,6 +30,8 @@ type localReplica struct {
 	responseDue time.Duration     // of the oldest fetch without a response, or 0
 	waiting     []*waitingFetch   // long polls of its followers
 
+	share *sharePartition // of its latest leadership, or nil
+
 	ledger *ledger
 	// verified is the offset below which the checker has compared the log with the ledger, and
 	// checkedEnd the log end offset at the last check.
@@ -207,8 +209,8 @@ func (r *localReplica) delete() {
 // runPendingWork does the work that the last event has made possible.
 func (r *localReplica) runPendingWork() {
 	r.serveWaitingFetches()
-	// The transaction coordinator syncs some of its records in every topic configuration.
-	mustSync := r.broker.sim.plan.synced || r.Name.Topic == ident.TransactionTopic
+	// The transaction and share coordinators sync some of their records in every topic configuration.
+	mustSync := r.broker.sim.plan.synced || r.Name.Topic == ident.TransactionTopic || r.Name.Topic == ident.ShareTopic
 	hasUnsynced := r.log != nil && r.log.RecoveryPoint() < r.log.End()
 	if r.syncing || !mustSync || !hasUnsynced {
 		return

@@ -31,6 +31,7 @@ import (
 	"github.com/moldau/moldau/internal/node/quorum"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/store/commitlog"
 	"github.com/moldau/moldau/internal/store/objectstore/memstore"
 )
@@ -43,6 +44,9 @@ func Run(seed uint64, trace io.Writer) (Coverage, error) {
 	p := drawPlan(s)
 	if isTiered(seed) {
 		p.addTiering(s)
+	}
+	if hasShareGroup(seed) {
+		p.addShareGroup(s)
 	}
 	sim := newSimulation(s, p)
 	err := sim.execute(sim.runWithFaults)
@@ -60,6 +64,7 @@ type simulation struct {
 	operator *process // injects faults and administers the cluster
 
 	wrongClock *machine // the only machine whose clock may be wrong by days, or nil
+	isolated   *machine // by isolateLeader, or nil
 	coverage   Coverage
 
 	machines []*machine // by node ID
@@ -67,6 +72,7 @@ type simulation struct {
 	founders []quorum.Voter
 	config   controller.Env
 	pools    commitlog.Pools
+	codecs   record.Codecs
 	bucket   *memstore.Store // has no faults; each broker has its own client
 
 	clients   []*client
@@ -84,9 +90,10 @@ type simulation struct {
 	transactions map[rsm.Producer]*transaction
 	controllers  map[ident.LeaderEpoch]*node
 	producerIDs  map[ident.ProducerID]bool
+	queues       []*queue // by partition of dataTopic; nil without a share group
 }
 
-// The topics of a run, besides the two internal ones.
+// The topics of a run, besides the internal ones and that for dead letters.
 const (
 	dataTopic      = "data"
 	compactedTopic = "compacted" // has a short delete.retention.ms, so that followers miss tombstones
@@ -95,7 +102,7 @@ const (
 
 const (
 	clusterID  = "c2ltdWxhdGVkLWNsdXN0ZQ"
-	clientsMax = 9
+	clientsMax = 9 + shareConsumers
 	// convergenceTimeout is how long the cluster may take to recover once all faults are repaired.
 	convergenceTimeout = 40 * time.Second
 )
@@ -229,5 +236,8 @@ func (sim *simulation) startWorkload() {
 		for i := range pick(sim.scheduler, 1, 2) {
 			sim.startClient(fmt.Sprintf("txn-%d", i+1), func(c *client) { runTransactionalProducer(c, data) })
 		}
+	}
+	if sim.plan.shareGroup {
+		sim.startShareConsumers(data)
 	}
 }

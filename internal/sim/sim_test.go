@@ -35,7 +35,15 @@ func TestSeeds(t *testing.T) {
 //   - Stuck uploads or retention, and visible aborted records: Redpanda 26052, 29831 and 7955.
 func TestTieredSeeds(t *testing.T) {
 	t.Parallel()
-	runSeeds(t, firstTieredSeed, soak.Seeds{Short: 10, Regular: 30, Soak: 100}.Count(), segmentsUploaded, numCounters)
+	count := soak.Seeds{Short: 10, Regular: 30, Soak: 100}.Count()
+	runSeeds(t, firstTieredSeed, count, segmentsUploaded, recordsAccepted)
+}
+
+// TestShareGroupSeeds is TestSeeds for the seeds with a share group.
+func TestShareGroupSeeds(t *testing.T) {
+	t.Parallel()
+	count := soak.Seeds{Short: 4, Regular: 40, Soak: 200}.Count()
+	runSeeds(t, firstShareSeed, count, recordsAccepted, numCounters)
 }
 
 // runSeeds runs count seeds from first, which must cover the counters from one up to end.

@@ -21,6 +21,7 @@ var mutants = slices.Concat(
 	simulatedTierMutants,
 	shareStateMutants,
 	shareGroupMutants,
+	shareDeliveryMutants,
 	deadLetterMutants,
 )
 

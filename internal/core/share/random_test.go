@@ -15,10 +15,10 @@ import (
 	"github.com/moldau/moldau/internal/testkit/soak"
 )
 
-// TestRandomized checks INV-Q1 to INV-Q5 against a model that has one entry per record and knows
+// TestDeliveryRandomized checks INV-Q1 to INV-Q5 against a model that has one entry per record and knows
 // only what consumers were told. Consumers misbehave, writes are lost or have unknown outcomes,
 // deposed leaders keep running, and the log is compacted, trimmed and truncated.
-func TestRandomized(t *testing.T) {
+func TestDeliveryRandomized(t *testing.T) {
 	t.Parallel()
 	for seed := range (soak.Seeds{Short: 15, Regular: 120, Soak: 4000}).Count() {
 		w := newWorld(t, seed)

@@ -1,0 +1,304 @@
+package sim
+
+import (
+	"encoding/binary"
+	"time"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/core/sharestate"
+	"github.com/moldau/moldau/internal/node/coordinator"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// sharePartition drives the delivery state of the share group on the leader of a data partition.
+type sharePartition struct {
+	*share.Partition // nil until the state has been read
+	replica          *localReplica
+	broker           *broker
+	queue            *queue
+	leaderEpoch      ident.LeaderEpoch
+	stateEpoch       int32
+
+	isWriting, isProducing bool
+	replies                []shareReply
+	timer                  *event
+}
+
+// shareReply is a response that waits for a write.
+type shareReply struct {
+	version share.Version
+	send    func(errcode.Code)
+}
+
+// shareRequest is a ShareFetch request for one partition. Without maxRecords, it is a ShareAcknowledge
+// request.
+type shareRequest struct {
+	partition  moldau.TopicPartition
+	member     share.Member
+	acks       share.Acknowledgements
+	mode       share.Mode
+	maxRecords int32
+	isDropped  bool // stands for the loss of the member's connection
+}
+
+// shareResponse is the response to a shareRequest.
+type shareResponse struct {
+	ackCode errcode.Code
+	ranges  []share.Range
+}
+
+func (b *broker) startShareCoordinator(options coordinator.Options) {
+	b.shareStates = coordinator.NewStepped(coordinator.Kind[*sharestate.States, schema.ShareRecord]{
+		Name:   "share coordinator",
+		Decode: schema.DecodeShareRecord,
+		New:    sharestate.New,
+		Effect: func(int32, ident.LeaderEpoch, any) {},
+	}, options)
+	b.coordinators.Add(ident.ShareTopic, b.shareStates)
+}
+
+// executeShareState runs a request on this broker's share coordinator.
+func (b *broker) executeShareState(request schema.ShareRequest, respond func(schema.ShareResult, errcode.Code)) {
+	b.shareStates.Do(0, coordinator.Command[*sharestate.States, schema.ShareRecord]{
+		Execute: func(s *sharestate.States, now time.Time, ticket rsm.Ticket) sharestate.Output {
+			return s.Execute(now, ticket, b.image, &request)
+		},
+		Done: responder(func(result schema.ShareResult, code errcode.Code) {
+			if code == errcode.None {
+				code = result.Code
+			}
+			respond(result, code)
+		}),
+	})
+}
+
+// serveShare acknowledges and acquires records. The first request of a leader epoch loads the state.
+func (b *broker) serveShare(request shareRequest, respond func(shareResponse, errcode.Code)) {
+	r := b.replica(request.partition)
+	if r == nil || !r.IsLeader() || !r.Online() {
+		respond(shareResponse{}, errcode.NotLeaderOrFollower)
+		return
+	}
+	if r.share == nil || !r.share.isCurrent() {
+		r.share = &sharePartition{
+			replica:     r,
+			broker:      b,
+			queue:       b.sim.queues[r.Name.Partition],
+			leaderEpoch: r.Epoch(),
+		}
+		r.share.load()
+	}
+	if r.share.Partition == nil {
+		respond(shareResponse{}, errcode.CoordinatorLoadInProgress)
+		return
+	}
+	r.share.serve(request, respond)
+	r.share.proceed()
+}
+
+func (sp *sharePartition) isCurrent() bool {
+	r := sp.replica
+	return r.share == sp && r.IsLeader() && r.Online() && r.Epoch() == sp.leaderEpoch
+}
+
+// askCoordinator sends one request. done is not called if the partition is no longer current.
+func (sp *sharePartition) askCoordinator(
+	op schema.ShareOp, state schema.ShareState, done func(schema.ShareResult, errcode.Code),
+) {
+	b := sp.broker
+	b.shareSequence++
+	request := schema.ShareRequest{
+		Op:         op,
+		Key:        schema.ShareKey{Group: shareGroup, Topic: sp.replica.ID, Partition: sp.replica.Name.Partition},
+		Token:      schema.FencingToken{Epoch: sp.leaderEpoch, Sequence: b.shareSequence},
+		StateEpoch: sp.stateEpoch,
+		State:      state,
+	}
+	serve := func(to *broker, respond func(schema.ShareResult, errcode.Code)) {
+		to.executeShareState(request, respond)
+	}
+	to := b.leaderOf(coordinatorPartition(ident.ShareTopic))
+	send(b.sim, b.process, to, serve, func(result schema.ShareResult, code errcode.Code) {
+		if sp.isCurrent() {
+			done(result, code)
+		}
+	})
+}
+
+func (sp *sharePartition) load() {
+	sp.askCoordinator(schema.ReadShare, schema.ShareState{}, func(result schema.ShareResult, code errcode.Code) {
+		b, r := sp.broker, sp.replica
+		if code != errcode.None {
+			r.share = nil
+			return
+		}
+		b.tracef("loads the share state of %v: %+v", r.Name, result.State)
+		b.sim.count(shareStatesLoaded)
+		if result.State.Start == schema.NoStartOffset {
+			result.State.Start = r.HighWatermark()
+		}
+		sp.stateEpoch = result.StateEpoch
+		sp.Partition = share.Load(b.Now(), b.sim.plan.delivery, result.State, share.Log{
+			LeaderEpoch: sp.leaderEpoch,
+			Start:       r.LogStart(),
+			End:         r.log.End(),
+			EpochEnd:    r.log.EpochEnd,
+		})
+		if sp.HasDeadLetters() {
+			b.sim.count(deadLettersResumed)
+		}
+		sp.proceed()
+	})
+}
+
+func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse, errcode.Code)) {
+	now := sp.broker.Now()
+	var response shareResponse
+	var version share.Version
+	version, response.ackCode = sp.Acknowledge(now, request.member, request.acks)
+	if response.ackCode == errcode.None {
+		sp.queue.acknowledged(sp, request.member, request.acks)
+	}
+	checkDelivery := func() {}
+	switch {
+	case request.isDropped:
+		sp.DropMember(now, request.member)
+		sp.queue.sessionEnded(sp, request.member)
+	case request.acks.IsClosing:
+		sp.CloseMember(now, request.member)
+		sp.queue.sessionEnded(sp, request.member)
+	case request.maxRecords > 0:
+		a := sp.acquire(request)
+		response.ranges = a.Ranges
+		version = max(version, a.Version)
+		checkDelivery = sp.queue.acquired(sp, request.member, a.Ranges)
+	}
+	sp.replies = append(sp.replies, shareReply{version, func(code errcode.Code) {
+		if code == errcode.None {
+			checkDelivery()
+		}
+		respond(response, code)
+	}})
+}
+
+func (sp *sharePartition) acquire(request shareRequest) share.Acquisition {
+	b, r := sp.broker, sp.replica
+	sp.ObserveLog(b.Now(), r.LogStart(), r.HighWatermark())
+	var scan share.Scan
+	for sp.NextRead(b.Now(), request.maxRecords, &scan) {
+		result, code := b.consume(r.Name, scan.Offset, scan.ReadCommitted)
+		if code != errcode.None || len(result.records) == 0 {
+			break
+		}
+		for _, a := range result.aborted {
+			scan.Aborted = append(scan.Aborted, share.AbortedTxn{Producer: a.Producer, First: a.First, Last: a.Last})
+		}
+		for batch := range batches(result.records) {
+			if !scan.Add(batch, &b.sim.codecs) {
+				break
+			}
+		}
+		if a := sp.Acquire(b.Now(), request.member, request.mode, &scan); a.Records > 0 {
+			return a
+		}
+	}
+	return share.Acquisition{}
+}
+
+// proceed does what the latest change has made possible.
+func (sp *sharePartition) proceed() {
+	if !sp.isCurrent() {
+		return
+	}
+	sp.write()
+	sp.produceDeadLetters()
+	var waiting []shareReply
+	for _, reply := range sp.replies {
+		if sp.IsWritten(reply.version) {
+			reply.send(errcode.None)
+		} else {
+			waiting = append(waiting, reply)
+		}
+	}
+	sp.replies = waiting
+	sp.timer.cancel()
+	if deadline, ok := sp.Deadline(); ok {
+		sp.timer = sp.broker.after(deadline.Sub(sp.broker.Now()), func() {
+			sp.Tick(sp.broker.Now())
+			sp.proceed()
+		})
+	}
+}
+
+func (sp *sharePartition) write() {
+	if sp.isWriting {
+		return
+	}
+	b := sp.broker
+	w, ok := sp.NextWrite(b.Now())
+	if !ok {
+		return
+	}
+	sp.isWriting = true
+	sp.askCoordinator(schema.ReplaceShare, w.State, func(_ schema.ShareResult, code errcode.Code) {
+		switch code {
+		case errcode.None:
+			sp.queue.stored(w.State)
+			sp.Written(b.Now(), w.Version)
+		case errcode.FencedLeaderEpoch, errcode.FencedStateEpoch:
+			b.sim.count(shareWritesFenced)
+			sp.replica.share = nil
+			for _, reply := range sp.replies {
+				reply.send(errcode.NotLeaderOrFollower)
+			}
+		default:
+			b.sim.count(shareWritesFailed)
+		}
+		sp.proceedAfter(code, &sp.isWriting)
+	})
+}
+
+// proceedAfter clears the flag of an operation that has ended, after a backoff if it has failed.
+func (sp *sharePartition) proceedAfter(code errcode.Code, isRunning *bool) {
+	var backoff time.Duration
+	if code != errcode.None {
+		backoff = sp.broker.scheduler.between(0, retryBackoff)
+	}
+	sp.broker.after(backoff, func() {
+		*isRunning = false
+		sp.proceed()
+	})
+}
+
+// produceDeadLetters writes one batch whose records hold the partition and offset of the originals.
+func (sp *sharePartition) produceDeadLetters() {
+	if sp.isProducing || !sp.HasDeadLetters() {
+		return
+	}
+	b := sp.broker
+	letters := sp.DeadLetters()
+	builder := record.NewBuilder(0)
+	for _, l := range letters {
+		for offset := l.First; offset <= l.Last; offset++ {
+			builder.Add(record.Record{
+				Timestamp: moldau.Timestamp(b.sim.operator.Now().UnixMilli()), // for retention
+				Key:       []byte{byte(sp.replica.Name.Partition)},
+				Value:     binary.BigEndian.AppendUint64(nil, uint64(offset)),
+			})
+		}
+	}
+	request := produceRequest{partition: moldau.TopicPartition{Topic: deadLetterTopic}, batch: mustBuild(builder)}
+	serve := func(to *broker, respond func(moldau.Offset, errcode.Code)) { to.produce(request, respond) }
+	sp.isProducing = true
+	send(b.sim, b.process, b.leaderOf(request.partition), serve, func(_ moldau.Offset, code errcode.Code) {
+		if code == errcode.None {
+			sp.DeadLettersWritten(b.Now(), letters)
+		}
+		sp.proceedAfter(code, &sp.isProducing)
+	})
+}
