@@ -93,11 +93,12 @@ func (p *Partition) Acknowledge(now time.Time, member Member, a Acknowledgements
 	e := p.edit()
 	for _, b := range a.Batches {
 		for run := range b.runs {
-			e.update(run.First, run.Last+1, func(s *span) {
-				if s.state == schema.Acquired {
-					p.acknowledge(s, run.Types[0], a.IsClosing)
+			apply := func(s *span) { p.acknowledge(s, run.Types[0], a.IsClosing) }
+			for s := range p.within(run.First, run.Last+1) {
+				if s.state == schema.Acquired { // a request could split a finished span without limit
+					e.update(s.first, s.end, apply)
 				}
-			})
+			}
 		}
 	}
 	p.commit(e)

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -41,6 +42,19 @@ func TestLargestStateCanBeStored(t *testing.T) {
 	r := schema.ShareRecord{Value: &schema.ShareValue{State: state}}
 	if size := len(r.AppendValue(nil)); size > 900<<10 {
 		t.Errorf("the state has %d bytes, which may not fit into a batch", size)
+	}
+}
+
+func TestHugeAcknowledgementTakesNoMemory(t *testing.T) {
+	t.Parallel()
+	const offsets = 100_000
+	now := time.Unix(1_000_000_000, 0)
+	log := testLog{end: offsets}
+	p := Load(now, defaultConfig(), schema.NewShareState(offsets), log.lead(1))
+	batch := Acknowledgement{Last: offsets - 1, Types: slices.Repeat([]int8{Accept, Reject}, offsets/2)}
+	_, code := p.Acknowledge(now, 1, Acknowledgements{Batches: []Acknowledgement{batch}})
+	if n := cap(p.spans) + cap(p.spare); code != errcode.None || n > 20 {
+		t.Errorf("got %v, and memory for %d spans", code, n)
 	}
 }
 

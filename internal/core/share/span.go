@@ -81,7 +81,8 @@ func (p *Partition) within(first, end moldau.Offset) iter.Seq[span] {
 }
 
 // An edit changes ranges of offsets in ascending order. It copies the spans once, however many
-// ranges it splits. The partition's spans must not be used until commit.
+// ranges it splits. Until commit, the partition's spans are valid only for the offsets that the edit
+// has not passed.
 type edit struct {
 	done []span
 	rest []span

@@ -31,7 +31,8 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 		ExpiredCount: p.expiredBefore + p.stats.Expired,
 	}
 	var complete int64
-	for _, s := range p.spans {
+	for i := range p.spans {
+		s := &p.spans[i]
 		b := p.storedForm(s)
 		isUndelivered := b.State == schema.Available && b.DeliveryCount == 0
 		switch {
@@ -50,10 +51,7 @@ func (p *Partition) NextWrite(now time.Time) (Write, bool) {
 }
 
 // storedForm leaves out a lock and its delivery, so that a failover spends no delivery.
-func (p *Partition) storedForm(s span) schema.StateBatch {
-	if s.state == schema.Acquired {
-		s.undoAcquisition()
-	}
+func (p *Partition) storedForm(s *span) schema.StateBatch {
 	b := schema.StateBatch{
 		First:         s.first,
 		Last:          s.end - 1,
@@ -61,17 +59,21 @@ func (p *Partition) storedForm(s span) schema.StateBatch {
 		DeliveryCount: s.count,
 		Cause:         int8(s.cause),
 	}
-	if s.due != 0 && s.count > 0 {
+	switch {
+	case s.state == schema.Acquired:
+		b.State = schema.Available
+		b.DeliveryCount--
+	case s.due != 0 && s.count > 0:
 		b.AvailableAt = p.wall + moldau.Timestamp((s.due - p.now).Milliseconds()) + 1 // never early
 	}
 	return b
 }
 
 func appendBatch(batches []schema.StateBatch, b schema.StateBatch) []schema.StateBatch {
-	if n := len(batches); n > 0 {
+	if n := len(batches); n > 0 && batches[n-1].Last+1 == b.First {
 		before := b
 		before.First = batches[n-1].First
-		before.Last = b.First - 1
+		before.Last = batches[n-1].Last
 		if batches[n-1] == before {
 			batches[n-1].Last = b.Last
 			return batches
