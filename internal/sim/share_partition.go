@@ -160,7 +160,9 @@ func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse
 	now := sp.broker.Now()
 	var response shareResponse
 	var version share.Version
-	version, response.ackCode = sp.Acknowledge(now, request.member, request.acks)
+	if len(request.acks.Batches) > 0 {
+		version, response.ackCode = sp.Acknowledge(now, request.member, request.acks)
+	}
 	if response.ackCode == errcode.None {
 		sp.queue.acknowledged(sp, request.member, request.acks)
 	}
