@@ -5,12 +5,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/access"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
@@ -32,6 +34,7 @@ func TestShareSessionEpochs(t *testing.T) {
 
 		b := c.member("b")
 		c.expectDuration(time.Second, func() { b.expectFetch("SHARE_SESSION_LIMIT_REACHED") })
+		c.expectPage(1, "/healthz", "raise group.share.max.share.sessions")
 
 		// The member keeps its locks in a new session, which outlives the connection of the old one.
 		again := c.member("a")
@@ -70,7 +73,9 @@ func TestShareSessionLimitsUnknownPartitions(t *testing.T) {
 	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
 		a := c.member("a")
 		a.partitions = 1000
-		a.send(a.newFetch(0))
+		req := a.newFetch(0)
+		req.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{{Partitions: make([]int32, 1000)}}
+		a.send(req)
 		a.expectResponse("SHARE_SESSION_LIMIT_REACHED")
 		a.epoch = 0
 		a.partitions = 2
@@ -369,5 +374,103 @@ func TestShareFetchReadsTieredStorage(t *testing.T) {
 		if got := a.batchOffsets(resp); !slices.Equal(got, []moldau.Offset{1, 3}) {
 			c.t.Errorf("after the redrive, got %q in the batches %v", describeShareFetch(resp), got)
 		}
+	})
+}
+
+func TestShareFetchReadsACompactedTopic(t *testing.T) {
+	withShareFetch(t, 1, []string{"log.cleaner.backoff.ms=100"}, func(c *shareFetchTest) {
+		c.node(1).disk.Now = time.Now
+		c.createTopic("compacted", 1, 1, "cleanup.policy=compact", "segment.ms=100", "min.cleanable.dirty.ratio=0")
+		c.resetGroup("compacted", 0)
+		producer := c.client(kgo.DefaultProduceTopic("compacted"))
+		for _, keys := range []string{"abc", "d", "bd", "e"} {
+			var batch []*kgo.Record
+			for key := range strings.SplitSeq(keys, "") {
+				batch = append(batch, kgo.KeyStringRecord(key, "value"))
+			}
+			if err := producer.ProduceSync(c.context(), batch...).FirstErr(); err != nil {
+				c.t.Fatal(err)
+			}
+			time.Sleep(5 * time.Second)
+		}
+		a := c.memberAt(1, "compacted", "a")
+		var got []string
+		for acquired := "?"; acquired != ""; got = append(got, acquired) {
+			a.send(a.newFetch(time.Second))
+			acquired = a.receive()
+		}
+		want := "p0 0-0 #1, p0 2-2 #1, p0 4-5 #1, p0 6-6 #1, "
+		if strings.ReplaceAll(strings.Join(got, ", "), "4-6", "4-5 #1, p0 6-6") != want {
+			c.t.Fatalf("got %q, want %q", got, want)
+		}
+		a.expectAcknowledge(errcode.None, ackRange(0, 6, share.Reject))
+		for offset, want := range map[moldau.Offset]int{1: 0, 2: 1, 3: 0} {
+			redriven, code := c.broker(1).shares.Redrive(c.context(), "g", c.topic("compacted"), 0, []moldau.Offset{offset})
+			if code != errcode.None || redriven.Count != want {
+				c.t.Errorf("redrive of offset %d: %+v, %v", offset, redriven, code)
+			}
+		}
+		a.expectFetch("p0 2-2 #1")
+	})
+}
+
+// A permission that is revoked while a fetch waits applies to that fetch.
+func TestShareFetchNeedsPermissions(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		acls := startACLCluster(t, 1, shareFetchConfigs...)
+		c := &shareFetchTest{testCluster: acls.testCluster}
+		c.resetGroup("orders", 0)
+		a := c.memberAt(1, "orders", "a")
+		mustRequest[*kmsg.SASLHandshakeResponse](a.conn, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: "PLAIN"})
+		login := &kmsg.SASLAuthenticateRequest{SASLAuthBytes: []byte("\x00alice\x00alice-" + canary)}
+		mustRequest[*kmsg.SASLAuthenticateResponse](a.conn, login)
+		produce := func() {
+			if err := acls.admin.ProduceSync(c.context(), &kgo.Record{Topic: "orders"}).FirstErr(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		produce()
+
+		a.expectFetch("GROUP_AUTHORIZATION_FAILED")
+		acls.addACL(access.Allow, "alice", access.Read, access.Group, "g", "*")
+		a.epoch = 0
+		a.expectFetch("TOPIC_AUTHORIZATION_FAILED")
+		acls.addACL(access.Allow, "alice", access.Read, access.Topic, "orders", "*")
+		a.expectFetch("p0 0-0 #1")
+
+		a.send(a.newFetch(time.Minute))
+		acls.addACL(access.Deny, "alice", access.Read, access.Topic, "orders", "*")
+		produce()
+		a.expectResponse("TOPIC_AUTHORIZATION_FAILED")
+		a.expectAcknowledge(errcode.TopicAuthorizationFailed, ackRange(0, 0, share.Accept))
+		c.await("the denials are audited", func() bool {
+			return strings.Contains(acls.logs(), "ShareFetch") && strings.Contains(acls.logs(), "ShareAcknowledge")
+		})
+	})
+}
+
+// A request that arrives while a fetch of its session waits takes effect at once.
+func TestShareRequestsOverlapAWaitingFetch(t *testing.T) {
+	withShareFetch(t, 1, nil, func(c *shareFetchTest) {
+		c.produceBatch("t", 0, 2, 1)
+		a := c.member("a")
+		a.expectFetch("p0 0-1 #1")
+		a.send(a.newFetch(time.Minute))
+		release := a.newFetch(0, ackRange(0, 0, share.Release))
+		release.MaxRecords = 0
+		a.send(release)
+		c.expectDuration(0, func() {
+			a.expectResponse("p0 0-0 #2")
+			a.expectResponse("")
+		})
+
+		a.send(a.newFetch(time.Minute))
+		a.epoch = -1
+		a.send(a.newFetch(time.Minute))
+		c.expectDuration(0, func() {
+			a.expectResponse("")
+			a.expectResponse("")
+		})
+		c.member("b").expectFetch("p0 0-0 #3, p0 1-1 #2")
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"io"
-	"net"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -106,7 +105,7 @@ func (c *shareFetchTest) adminClient() *kadm.Client { return kadm.NewClient(c.cl
 // sessionMember sends the requests of one share session, on a connection of its own.
 type sessionMember struct {
 	*shareFetchTest
-	conn       net.Conn
+	conn       *rawConn
 	group, id  string
 	epoch      int32 // of the next request
 	topicID    ident.TopicID

@@ -102,9 +102,12 @@ func (r *RequestMetrics) observe(p *pendingResponse, now time.Time) {
 	}
 }
 
-// Transfers returns the number of completed Produce and Fetch requests.
-func (m *Metrics) Transfers() int64 {
-	return m.Request(wire.Produce).TotalTime.Count() + m.Request(wire.Fetch).TotalTime.Count()
+// Transfers returns the number of completed Produce, Fetch and ShareFetch requests.
+func (m *Metrics) Transfers() (n int64) {
+	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch, wire.ShareFetch} {
+		n += m.Request(key).TotalTime.Count()
+	}
+	return n
 }
 
 func (m *Metrics) addBudget(listener string, b *Budget) {

@@ -159,7 +159,7 @@ func (m *Metrics) writeClients(w *metric.Writer) {
 
 // writeResourceUsage writes the usage and limits of connections and request memory.
 func (m *Metrics) writeResourceUsage(w *metric.Writer) {
-	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch} {
+	for _, key := range [...]wire.Key{wire.Produce, wire.Fetch, wire.ShareFetch} {
 		w.IntGauge("kafka_server_delayedoperationpurgatory_purgatorysize",
 			"Delayed requests waiting for completion or timeout",
 			int(m.Request(key).Parked.Load()), "delayedOperation", key.String())

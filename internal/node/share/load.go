@@ -22,6 +22,7 @@ var errLogChanged = errors.New("the log changed during the lookup")
 // load reads the state from the coordinator, and retries until that works or nobody needs it any more.
 // The share partition is loaded or closed afterwards.
 func (sp *sharePartition) load() {
+	defer sp.manager.loading.Add(-1)
 	for sp.ctx.Err() == nil {
 		err := sp.tryLoad()
 		if err == nil {

@@ -17,9 +17,21 @@ import (
 // warnAfter is how long a share partition may wait for its coordinator before health reports it.
 const warnAfter = 15 * time.Second
 
-// Warnings reports the share partitions that deliver nothing because they cannot load or store their
-// state.
-func (m *Manager) Warnings() []string {
+// Warnings says why members of share groups receive nothing from this broker.
+func (m *Manager) Warnings() []string { return append(m.sessionWarnings(), m.stateWarnings()...) }
+
+func (m *Manager) sessionWarnings() []string {
+	m.mu.Lock()
+	sessions := len(m.mu.sessions)
+	m.mu.Unlock()
+	if sessions < m.opt.Config.Static.Groups.Shares.SessionsMax {
+		return nil
+	}
+	return []string{fmt.Sprintf("all %d share sessions are in use, so further members of share groups "+
+		"receive nothing; raise group.share.max.share.sessions", sessions)}
+}
+
+func (m *Manager) stateWarnings() []string {
 	now := m.opt.Env.Clock.Now()
 	var stalled []string
 	for _, sp := range m.sharePartitions() {

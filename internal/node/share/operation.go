@@ -18,7 +18,7 @@ import (
 // five seconds after the wait that it asked for, which would count as a failed delivery.
 const writeTimeout = 4 * time.Second
 
-// Request is a ShareFetch or a ShareAcknowledge request. The Manager retains it.
+// Request is a ShareFetch or a ShareAcknowledge request. Begin takes ownership of it.
 type Request struct {
 	Group, Member string
 	Epoch         int32 // of the session
@@ -76,14 +76,17 @@ type Operation struct {
 }
 
 // Begin starts a request. It waits neither for records nor for the coordinator. If it returns an error
-// of the session (G-53), it has acknowledged and acquired nothing. Otherwise the caller must call Wait
-// and Finish, or else Abandon.
+// of the session (G-53) or INVALID_REQUEST, it has acknowledged and acquired nothing. Otherwise the caller
+// must call Wait and Finish, or else Abandon.
 func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
+	partitionsMax := m.opt.Reads.Image().PartitionCount() + unknownPartitionsMax
+	if len(req.Acknowledgements) > partitionsMax {
+		return nil, errcode.InvalidRequest
+	}
 	s, code := m.findSession(req)
 	if code != errcode.None {
 		return nil, code
 	}
-	partitionsMax := m.opt.Reads.Image().PartitionCount() + unknownPartitionsMax
 	if code := s.advance(req, partitionsMax); code != errcode.None {
 		return nil, code
 	}
@@ -91,7 +94,14 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 	for id, batches := range req.Acknowledgements {
 		op.acknowledge(op.result(id), batches)
 	}
+	if req.Epoch == OpeningEpoch {
+		for _, id := range req.Add {
+			op.result(id)
+		}
+	}
+	// A waiting request must not hold memory in proportion to its size.
 	req.Acknowledgements = nil
+	req.Add, req.Forget = nil, nil
 	switch {
 	case req.Epoch == FinalEpoch:
 		s.end((*share.Partition).CloseMember)
@@ -200,11 +210,6 @@ func (r *Result) giveBack() {
 // Results returns the partitions that have records, acknowledgements or an error, sorted by topic ID and
 // index. The first response of a session also has its other partitions.
 func (op *Operation) Results() []*Result {
-	if op.request.Epoch == OpeningEpoch {
-		for _, id := range op.request.Add {
-			op.result(id)
-		}
-	}
 	results := make([]*Result, 0, len(op.results))
 	for _, r := range op.results {
 		results = append(results, r)

@@ -130,18 +130,33 @@ func (sp *sharePartition) closedCode() errcode.Code {
 	return sp.mu.closedWith
 }
 
-// update calls change under the mutex, and wakes a fetch if records have become available. It returns
-// false if the share partition is not loaded. The caller must notify sp.wake soon afterwards.
-func (sp *sharePartition) update(change func(state *share.Partition, now time.Time)) bool {
+// withState calls use under the mutex, and returns false instead if the share partition is not loaded.
+// If use panics, the state is discarded, so that a partial change is never stored.
+func (sp *sharePartition) withState(use func(state *share.Partition, now time.Time)) bool {
 	now := sp.now()
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
 	if sp.mu.state == nil {
 		return false
 	}
-	change(sp.mu.state, now)
-	sp.wakeWaitersLocked(now)
+	hasReturned := false
+	defer func() {
+		if !hasReturned {
+			sp.closeLocked(errcode.UnknownServerError)
+		}
+	}()
+	use(sp.mu.state, now)
+	hasReturned = true
 	return true
+}
+
+// update is like withState, and wakes a fetch if records have become available. The caller must notify
+// sp.wake soon afterwards.
+func (sp *sharePartition) update(change func(state *share.Partition, now time.Time)) bool {
+	return sp.withState(func(state *share.Partition, now time.Time) {
+		change(state, now)
+		sp.wakeWaitersLocked(now)
+	})
 }
 
 // updateAndStore is update for a caller that makes no further change.
@@ -204,13 +219,9 @@ func (sp *sharePartition) announceProgressLocked() {
 }
 
 // DeadLetters implements deadletter.Source.
-func (sp *sharePartition) DeadLetters() []share.DeadLetter {
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	if sp.mu.state == nil {
-		return nil
-	}
-	return sp.mu.state.DeadLetters()
+func (sp *sharePartition) DeadLetters() (letters []share.DeadLetter) {
+	sp.withState(func(state *share.Partition, _ time.Time) { letters = state.DeadLetters() })
+	return letters
 }
 
 // DeadLettersWritten implements deadletter.Source.

@@ -2,6 +2,8 @@ package share
 
 import (
 	"context"
+	"fmt"
+	"runtime/debug"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/share"
@@ -37,8 +39,8 @@ type runner struct {
 
 // run loads the share partition and maintains it. It returns when the share partition is closed.
 func (sp *sharePartition) run() {
+	defer sp.recoverPanic()
 	sp.load()
-	sp.manager.loading.Add(-1)
 	if sp.closedCode() != errcode.None {
 		return
 	}
@@ -69,6 +71,16 @@ func (sp *sharePartition) run() {
 	}
 }
 
+// recoverPanic confines a bug to one share partition. Otherwise a stored state that triggers it would
+// crash one leader after another.
+func (sp *sharePartition) recoverPanic() {
+	if recovered := recover(); recovered != nil {
+		sp.close(errcode.UnknownServerError)
+		sp.manager.opt.Logger.Error("share partition panicked; please report this bug", "group", sp.key.Group,
+			"partition", sp.replica.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
+	}
+}
+
 // step does what is due, and returns when it must be called again at the latest.
 func (r *runner) step() time.Time {
 	now := r.now()
@@ -91,7 +103,7 @@ func (r *runner) step() time.Time {
 	switch {
 	case r.writing != 0:
 	case !now.Before(r.retryAt):
-		r.startWrite(now)
+		r.startWrite()
 	case r.retryAt.Before(next):
 		next = r.retryAt
 	}
@@ -128,33 +140,24 @@ func (sp *sharePartition) closeIfUnused() {
 	}
 }
 
-func (r *runner) startWrite(now time.Time) {
-	req, version := r.takeWrite(now)
-	if version == 0 {
-		return
+// startWrite stores the state, unless it has not changed.
+func (r *runner) startWrite() {
+	req := r.newRequest(schema.ReplaceShare)
+	r.withState(func(state *share.Partition, now time.Time) {
+		write, ok := state.NextWrite(now)
+		if !ok {
+			return
+		}
+		r.writing = write.Version
+		req.StateEpoch = r.mu.stateEpoch
+		req.State = write.State
+		if r.mu.pendingSince.IsZero() {
+			r.mu.pendingSince = now
+		}
+	})
+	if r.writing != 0 {
+		r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.writeResults <- result })
 	}
-	r.writing = version
-	r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.writeResults <- result })
-}
-
-// takeWrite returns the version 0 if there is nothing to write.
-func (sp *sharePartition) takeWrite(now time.Time) (schema.ShareRequest, share.Version) {
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	if sp.mu.state == nil {
-		return schema.ShareRequest{}, 0
-	}
-	write, ok := sp.mu.state.NextWrite(now)
-	if !ok {
-		return schema.ShareRequest{}, 0
-	}
-	if sp.mu.pendingSince.IsZero() {
-		sp.mu.pendingSince = now
-	}
-	req := sp.newRequest(schema.ReplaceShare)
-	req.StateEpoch = sp.mu.stateEpoch
-	req.State = write.State
-	return req, write.Version
 }
 
 func (r *runner) finishWrite(result schema.ShareResult) {

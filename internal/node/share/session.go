@@ -159,7 +159,7 @@ func (s *session) changePartitionsLocked(add, forget []PartitionID, partitionsMa
 			continue
 		}
 		e := s.mu.entries[id]
-		if e == nil && len(s.mu.entries) >= partitionsMax+len(forget) {
+		if e == nil && len(s.mu.entries) >= partitionsMax {
 			fits = false
 			break
 		}

@@ -85,28 +85,23 @@ func (sp *sharePartition) nextReadLocked(now time.Time, maxRecords int32, scan *
 // beginRead prepares scan for a fetch, and reports whether that should read the log. w is the fetch's
 // waiter, or nil if it does not wait yet. With ignoresTurn, it may overtake the fetches that wait.
 func (sp *sharePartition) beginRead(w *waiter, ignoresTurn bool, maxRecords int32, scan *share.Scan) bool {
-	now := sp.now()
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	hasTurn := ignoresTurn || sp.mu.first == nil || sp.mu.first == w
-	if !hasTurn || sp.mu.state == nil {
-		return false
-	}
-	version := sp.mu.state.Version()
-	shouldRead := sp.nextReadLocked(now, maxRecords, scan)
-	if sp.mu.state.Version() != version { // locks have expired, or records were deleted
-		sp.wake.Notify()
-	}
+	shouldRead := false
+	sp.withState(func(state *share.Partition, now time.Time) {
+		hasTurn := ignoresTurn || sp.mu.first == nil || sp.mu.first == w
+		if !hasTurn {
+			return
+		}
+		version := state.Version()
+		shouldRead = sp.nextReadLocked(now, maxRecords, scan)
+		if state.Version() != version { // locks have expired, or records were deleted
+			sp.wake.Notify()
+		}
+	})
 	return shouldRead
 }
 
 // acquire locks the deliverable records of a scan. The caller must notify sp.wake soon afterwards.
-func (sp *sharePartition) acquire(member share.Member, mode share.Mode, scan *share.Scan) share.Acquisition {
-	now := sp.now()
-	sp.mu.Lock()
-	defer sp.mu.Unlock()
-	if sp.mu.state == nil {
-		return share.Acquisition{}
-	}
-	return sp.mu.state.Acquire(now, member, mode, scan)
+func (sp *sharePartition) acquire(member share.Member, mode share.Mode, scan *share.Scan) (a share.Acquisition) {
+	sp.withState(func(state *share.Partition, now time.Time) { a = state.Acquire(now, member, mode, scan) })
+	return a
 }
