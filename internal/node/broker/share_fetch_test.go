@@ -443,9 +443,9 @@ func TestShareFetchNeedsPermissions(t *testing.T) {
 		produce()
 		a.expectResponse("TOPIC_AUTHORIZATION_FAILED")
 		a.expectAcknowledge(errcode.TopicAuthorizationFailed, ackRange(0, 0, share.Accept))
-		c.await("the denials are audited", func() bool {
-			return strings.Contains(acls.logs(), "ShareFetch") && strings.Contains(acls.logs(), "ShareAcknowledge")
-		})
+		acls.expectLogged(
+			"request=ShareFetch operation=READ resource_type=group resource=g",
+			"request=ShareFetch operation=READ resource_type=topic resource=orders")
 	})
 }
 
