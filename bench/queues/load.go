@@ -56,7 +56,7 @@ func (s *session) startLoad(ctx context.Context, b *broker, queue string) (*load
 	if err != nil {
 		return nil, errors.Join(err, reader.Close())
 	}
-	if err := l.awaitFirstRecord(); err != nil {
+	if err := l.awaitMoreThan(0); err != nil {
 		l.stop()
 		return nil, err
 	}
@@ -68,9 +68,10 @@ func (l *load) stop() {
 	_ = l.pipe.Close() // it was only read
 }
 
-func (l *load) awaitFirstRecord() error {
+// awaitMoreThan waits until the consumers have acknowledged more than n records in all.
+func (l *load) awaitMoreThan(n int64) error {
 	for deadline := time.Now().Add(subject.RecoveryTimeout); time.Now().Before(deadline); {
-		if count, err := l.nextCount(); err != nil || count > 0 {
+		if count, err := l.nextCount(); err != nil || count > n {
 			return err
 		}
 	}
@@ -86,7 +87,7 @@ func (l *load) nextCount() (int64, error) {
 	return strconv.ParseInt(l.counts.Text(), 10, 64)
 }
 
-// measure lets the load run for about d.
+// measure lets the load run for about d, or until a broker that has stalled makes progress.
 func (l *load) measure(d time.Duration) (round, error) {
 	first, err := l.sample()
 	if err != nil {
@@ -98,10 +99,10 @@ func (l *load) measure(d time.Duration) (round, error) {
 			return round{}, err
 		}
 	}
-	last, err := l.sample()
-	if err == nil && d > 0 && last.records == first.records {
-		err = fmt.Errorf("no record was acknowledged in %v", d)
+	if err := l.awaitMoreThan(first.records); err != nil {
+		return round{}, err
 	}
+	last, err := l.sample()
 	return round{
 		records:   last.records - first.records,
 		elapsed:   time.Since(start),

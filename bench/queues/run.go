@@ -1,7 +1,7 @@
 // Package queues benchmarks a work queue: one producer, and many consumers that acknowledge each
-// record. It compares Moldau's share groups with Apache Kafka's on three nodes, and with RabbitMQ and
-// ActiveMQ Artemis on one node that syncs before it confirms. The brokers run one after another. The
-// clients are in test/peers/queues.
+// record. It compares Moldau's share groups with Apache Kafka's on three nodes, and with RabbitMQ
+// and ActiveMQ Artemis on one node that syncs before it confirms. The brokers run one after
+// another. The clients are in test/peers/queues.
 package queues
 
 import (
@@ -80,6 +80,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 
 func (o *options) subjects() []string { return strings.Split(o.Only, ",") }
 
+func (o *options) excludes(name string) bool { return !slices.Contains(o.subjects(), name) }
+
 // session is one run of the benchmark.
 type session struct {
 	*options
@@ -103,7 +105,7 @@ func measure(ctx context.Context, o *options, progress io.Writer) (*result, erro
 		if o.nodes != 0 && o.nodes != c.Nodes {
 			continue
 		}
-		c.Subjects = slices.DeleteFunc(c.Subjects, func(name string) bool { return !slices.Contains(o.subjects(), name) })
+		c.Subjects = slices.DeleteFunc(c.Subjects, o.excludes)
 		for _, name := range c.Subjects {
 			if err := s.measureSubject(ctx, c, name); err != nil {
 				return nil, fmt.Errorf("%s on %d nodes: %w", name, c.Nodes, err)

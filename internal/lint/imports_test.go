@@ -102,6 +102,12 @@ var importRules = []importRule{
 		reason:    "logreader knows neither connections nor sessions, so that any kind of request can use it",
 	},
 	{
+		layer: "internal/node/share",
+		mayImport: upToCore + " internal/node/cluster internal/node/deadletter internal/node/logreader " +
+			"internal/node/partition internal/node/peer internal/node/sharestate",
+		reason: "share sessions know neither connections nor messages; the handlers authorize and encode",
+	},
+	{
 		layer:     "internal/node/fetchsession",
 		mayImport: upToProto + " internal/node/partition",
 		reason:    "a fetch session remembers partitions; the handler authorizes and reads them",

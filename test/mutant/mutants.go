@@ -23,6 +23,7 @@ var mutants = slices.Concat(
 	shareGroupMutants,
 	shareDeliveryMutants,
 	deadLetterMutants,
+	shareFetchMutants,
 )
 
 // brokerMutants are bugs that a single broker can show.

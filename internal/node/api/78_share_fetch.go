@@ -2,17 +2,18 @@ package api
 
 // ShareFetch (key 78), versions 1–2
 //
-// Behaviour: Applies the acknowledgements of the request, and locks available records of the session's
-// partitions for the member (KIP-932, G-52). The response holds the batches of those records, and is
-// sent once the share coordinator has stored the state. Without records, the request waits for its turn
-// among the members. Epoch 0 opens a session and -1 closes it. A session also ends with its connection,
-// and its records are then released (G-53).
-// Version notes: v2 adds the strict limit of records (KIP-1206) and the renewal of locks (KIP-1222).
-// Differs from Apache: A consumer over its byte quota acquires nothing, so throttling spends no delivery,
-// and its throttle time is at most a second. The records of a response that is not sent spend none
-// either. Acquired ranges exclude transaction markers, aborted records and compacted offsets, and are not
-// split by batch_size. An acknowledgement at a former leader gets NOT_LEADER_OR_FOLLOWER. A session
-// cannot have many more partitions than the cluster.
+// Behaviour: Applies the acknowledgements of the request, and locks available records of the
+// session's partitions for the member (KIP-932, G-52). The response holds the batches of those
+// records, and is sent once the share coordinator has stored the state. Without records, the
+// request waits for its turn among the members. Epoch 0 opens a session and -1 closes it. A session
+// also ends with its connection, and its records are then released (G-53).
+// Version notes: v2 adds the strict limit of records (KIP-1206) and the renewal of locks
+// (KIP-1222).
+// Differs from Apache: A consumer over its byte quota acquires nothing, so throttling spends no
+// delivery, and its throttle time is at most a second. The records of a response that is not sent
+// spend none either. Acquired ranges exclude transaction markers, aborted records and compacted
+// offsets, and are not split by batch_size. An acknowledgement at a former leader gets
+// NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster.
 
 import (
 	"time"
@@ -30,8 +31,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// shareThrottleMax limits the throttle time of a ShareFetch. A muted consumer cannot acknowledge, so
-// its locks would expire. It acquires nothing until its debt is paid, however often it asks.
+// shareThrottleMax limits the throttle time of a ShareFetch. A muted consumer cannot acknowledge,
+// so its locks would expire. It acquires nothing until its debt is paid, however often it asks.
 const shareThrottleMax = time.Second
 
 // shareFetchOp is the state of one ShareFetch request.
@@ -128,8 +129,8 @@ func (h *Handlers) shareFetchLimits(c *server.Call, req *kmsg.ShareFetchRequest)
 	}
 }
 
-// applyQuota limits the response to one window of the consumer's quota. If the consumer is in debt, the
-// request only acknowledges, and applyQuota returns the throttle time.
+// applyQuota limits the response to one window of the consumer's quota. If the consumer is in debt,
+// the request only acknowledges, and applyQuota returns the throttle time.
 func (f *shareFetchOp) applyQuota(c *server.Call, request *share.Request) time.Duration {
 	quotas := f.handlers.Quotas
 	client, ok := f.handlers.quotaClient(c)

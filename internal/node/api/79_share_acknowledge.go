@@ -7,8 +7,8 @@ package api
 // coordinator has stored them. REQUEST_TIMED_OUT means that they may still be stored. The request
 // continues the session that ShareFetch has opened, or closes it with epoch -1.
 // Version notes: v2 adds the renewal of locks (KIP-1222).
-// Differs from Apache: A former leader answers NOT_LEADER_OR_FOLLOWER and names the current one. Closing
-// a session never uses up the last delivery of a record.
+// Differs from Apache: A former leader answers NOT_LEADER_OR_FOLLOWER and names the current one.
+// Closing a session never uses up the last delivery of a record.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

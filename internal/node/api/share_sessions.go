@@ -17,7 +17,8 @@ const (
 	shareGroupIDMax  = 1<<15 - 1 // bytes; the key of the group's records cannot hold more
 )
 
-// newShareRequest validates and authorizes the fields that ShareFetch and ShareAcknowledge have in common.
+// newShareRequest validates and authorizes the fields that ShareFetch and ShareAcknowledge have in
+// common.
 func (h *Handlers) newShareRequest(
 	c *server.Call, group, member *string, epoch int32,
 ) (request *share.Request, code errcode.Code, message string) {
@@ -50,8 +51,8 @@ func waitUntilClosed(operation *share.Operation) func(closed <-chan struct{}) {
 	return func(closed <-chan struct{}) { operation.Wait(server.ContextUntil(closed)) }
 }
 
-// shareLeaderHint names the leader in a result that has NOT_LEADER_OR_FOLLOWER, and adds its endpoint
-// (KIP-951). Other results name none, because franz-go takes any leader for a move.
+// shareLeaderHint names the leader in a result that has NOT_LEADER_OR_FOLLOWER, and adds its
+// endpoint (KIP-951). Other results name none, because franz-go takes any leader for a move.
 func (h *Handlers) shareLeaderHint(
 	l *server.Listener, r *share.Result, endpoints []wire.NodeEndpoint,
 ) (wire.CurrentLeader, []wire.NodeEndpoint) {

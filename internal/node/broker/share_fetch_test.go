@@ -36,7 +36,8 @@ func TestShareSessionEpochs(t *testing.T) {
 		c.expectDuration(time.Second, func() { b.expectFetch("SHARE_SESSION_LIMIT_REACHED") })
 		c.expectPage(1, "/healthz", "raise group.share.max.share.sessions")
 
-		// The member keeps its locks in a new session, which outlives the connection of the old one.
+		// The member keeps its locks in a new session, which outlives the connection of the old
+		// one.
 		again := c.member("a")
 		again.expectFetch("")
 		a.disconnect()
@@ -58,7 +59,9 @@ func TestShareSessionEndsWithItsConnection(t *testing.T) {
 		a.expectFetch("p0 0-1 #1")
 		forget := a.newFetch(time.Minute)
 		forget.Topics = nil
-		forget.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{{TopicID: a.topicID, Partitions: []int32{0}}}
+		forget.ForgottenTopicsData = []kmsg.ShareFetchRequestForgottenTopicsData{
+			{TopicID: a.topicID, Partitions: []int32{0}},
+		}
 		a.send(forget)
 		c.expectDuration(0, func() { a.expectResponse("") }) // a session without partitions does not wait
 		b.send(b.newFetch(time.Minute))
@@ -110,8 +113,8 @@ func TestShareFetchWakesWithoutPolling(t *testing.T) {
 	})
 }
 
-// A member that acknowledges and fetches in one request must not take the window back from those that
-// wait, and one that disconnects must pass its turn on.
+// A member that acknowledges and fetches in one request must not take the window back from those
+// that wait, and one that disconnects must pass its turn on.
 func TestShareMembersTakeTurns(t *testing.T) {
 	withShareFetch(t, 1, []string{"group.share.partition.max.record.locks=100"}, func(c *shareFetchTest) {
 		for range 7 {
@@ -253,7 +256,8 @@ func TestShareStartOffsetIsStoredBeforeAnyDelivery(t *testing.T) {
 		c.createTopic("new", 1, 1)
 		c.resetGroup("new", -1)
 		c.produceBatch("new", 0, 2, 1)
-		if _, code := c.broker(1).shares.Describe(c.context(), "g", c.topic("new"), 0); code != errcode.GroupIDNotFound {
+		_, code := c.broker(1).shares.Describe(c.context(), "g", c.topic("new"), 0)
+		if code != errcode.GroupIDNotFound {
 			c.t.Errorf("describing a group without a start offset gave %v", code)
 		}
 		c.produceBatch("new", 0, 1, 1)
@@ -394,18 +398,19 @@ func TestShareFetchReadsACompactedTopic(t *testing.T) {
 			time.Sleep(5 * time.Second)
 		}
 		a := c.memberAt(1, "compacted", "a")
-		var got []string
-		for acquired := "?"; acquired != ""; got = append(got, acquired) {
+		want := []int64{0, 2, 4, 5, 6}
+		var got []int64
+		for range want { // a response ends with its segment
 			a.send(a.newFetch(time.Second))
-			acquired = a.receive()
+			got = append(got, acquiredOffsets(a.receiveResponse().(*kmsg.ShareFetchResponse))...)
 		}
-		want := "p0 0-0 #1, p0 2-2 #1, p0 4-5 #1, p0 6-6 #1, "
-		if strings.ReplaceAll(strings.Join(got, ", "), "4-6", "4-5 #1, p0 6-6") != want {
-			c.t.Fatalf("got %q, want %q", got, want)
+		if !slices.Equal(got, want) {
+			c.t.Fatalf("acquired the offsets %v, want %v", got, want)
 		}
 		a.expectAcknowledge(errcode.None, ackRange(0, 6, share.Reject))
 		for offset, want := range map[moldau.Offset]int{1: 0, 2: 1, 3: 0} {
-			redriven, code := c.broker(1).shares.Redrive(c.context(), "g", c.topic("compacted"), 0, []moldau.Offset{offset})
+			offsets := []moldau.Offset{offset}
+			redriven, code := c.broker(1).shares.Redrive(c.context(), "g", c.topic("compacted"), 0, offsets)
 			if code != errcode.None || redriven.Count != want {
 				c.t.Errorf("redrive of offset %d: %+v, %v", offset, redriven, code)
 			}

@@ -21,7 +21,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// shareFetchTest has the topic "t", and the share group "g" with the start offset 0 in its partitions.
+// shareFetchTest has the topic "t", and the share group "g" with the start offset 0 in its
+// partitions.
 type shareFetchTest struct {
 	*testCluster
 	resets int32
@@ -93,7 +94,8 @@ func (c *shareFetchTest) produceBatch(topic string, index int32, n, bytes int) {
 	defer client.Close()
 	var first kgo.FirstErrPromise
 	for range n {
-		client.Produce(c.context(), &kgo.Record{Topic: topic, Partition: index, Value: make([]byte, bytes)}, first.Promise())
+		r := &kgo.Record{Topic: topic, Partition: index, Value: make([]byte, bytes)}
+		client.Produce(c.context(), r, first.Promise())
 	}
 	if err := client.Flush(c.context()); err != nil || first.Err() != nil {
 		c.t.Fatal(err, first.Err())
@@ -188,7 +190,8 @@ func (m *sessionMember) receiveResponse() kmsg.Response {
 	return resp
 }
 
-// receive describes the next response: its errors, and its acquired ranges with their delivery counts.
+// receive describes the next response: its errors, and its acquired ranges with their delivery
+// counts.
 func (m *sessionMember) receive() string {
 	m.t.Helper()
 	return describeShareFetch(m.receiveResponse().(*kmsg.ShareFetchResponse))
@@ -207,11 +210,24 @@ func describeShareFetch(resp *kmsg.ShareFetchResponse) string {
 			addError("ack ", p.AcknowledgeErrorCode)
 			addError("", p.ErrorCode)
 			for _, r := range p.AcquiredRecords {
-				parts = append(parts, fmt.Sprintf("p%d %d-%d #%d", p.Partition, r.FirstOffset, r.LastOffset, r.DeliveryCount))
+				text := fmt.Sprintf("p%d %d-%d #%d", p.Partition, r.FirstOffset, r.LastOffset, r.DeliveryCount)
+				parts = append(parts, text)
 			}
 		}
 	}
 	return strings.Join(parts, ", ")
+}
+
+// acquiredOffsets lists the acquired offsets of a response that has at most one partition.
+func acquiredOffsets(resp *kmsg.ShareFetchResponse) (offsets []int64) {
+	for _, topic := range resp.Topics {
+		for _, r := range topic.Partitions[0].AcquiredRecords {
+			for offset := r.FirstOffset; offset <= r.LastOffset; offset++ {
+				offsets = append(offsets, offset)
+			}
+		}
+	}
+	return offsets
 }
 
 // batchOffsets returns the base offsets of the batches in a response.
@@ -242,7 +258,8 @@ func (m *sessionMember) expectFetch(want string, acks ...shareAck) {
 	m.expectResponse(want)
 }
 
-// acknowledge sends a ShareAcknowledge, and returns the top-level error or else that of the partition.
+// acknowledge sends a ShareAcknowledge, and returns the top-level error or else that of the
+// partition.
 func (m *sessionMember) acknowledge(acks ...shareAck) errcode.Code {
 	m.t.Helper()
 	var p kmsg.ShareAcknowledgeRequestTopicPartition

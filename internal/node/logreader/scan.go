@@ -27,9 +27,9 @@ func (r Records) Release() {
 	r.Batches.Release()
 }
 
-// Scan calls fn with each batch of a result that was read from p, until fn returns false. A batch is
-// valid during the call, and may be only a header unless needsRecords accepts that header. Scan waits
-// only if a part of the remote log has left the cache since the read.
+// Scan calls fn with each batch of a result that was read from p, until fn returns false. A batch
+// is valid during the call, and may be only a header unless needsRecords accepts that header. Scan
+// waits only if a part of the remote log has left the cache since the read.
 func (r *Result) Scan(ctx context.Context, p *partition.Partition, needsRecords, fn func(record.Batch) bool) error {
 	if r.Batches != nil {
 		return r.Batches.Scan(ctx, fn)
@@ -45,8 +45,8 @@ func (r *Result) Scan(ctx context.Context, p *partition.Partition, needsRecords,
 	return err
 }
 
-// Slice returns the bytes [from, to) of the result, which must be complete batches that end at offset
-// next. The caller must release both.
+// Slice returns the bytes [from, to) of the result, which must be complete batches that end at
+// offset next. The caller must release both.
 func (r *Result) Slice(from, to int, next moldau.Offset) Records {
 	if r.Batches != nil {
 		return Records{Batches: r.Batches.Slice(from, to)}
@@ -57,8 +57,8 @@ func (r *Result) Slice(from, to int, next moldau.Offset) Records {
 // AddRecords is like Add, for a caller that returns only slices of its results.
 func (f *Fetch) AddRecords(r Records) { f.bytes += r.Len() }
 
-// ContinueAt keeps the read-ahead of the remote log going for a caller that has used the result r of
-// partition p only up to offset next.
+// ContinueAt keeps the read-ahead of the remote log going for a caller that has used the result r
+// of partition p only up to offset next.
 func (f *Fetch) ContinueAt(p *partition.Partition, r *Result, next moldau.Offset) {
 	if r.Batches != nil {
 		f.Broker.Remote.ContinueAt(remote.Partition{Topic: p.ID, Index: p.Name.Partition}, r.remoteEnd, next)

@@ -8,8 +8,8 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// Scan calls fn with each batch until fn returns false. A batch is valid during the call. Scan waits
-// like Send, and must precede it.
+// Scan calls fn with each batch until fn returns false. A batch is valid during the call. Scan
+// waits like Send, and must precede it.
 func (b *Batches) Scan(ctx context.Context, fn func(record.Batch) bool) error {
 	for i := range b.pieces {
 		more, err := b.scanPiece(ctx, &b.pieces[i], fn)
@@ -60,8 +60,9 @@ func (b *Batches) Slice(from, to int) *Batches {
 	return slice
 }
 
-// ContinueAt tells the reader that the read of partition p which ended at offset end will be followed
-// by one at offset next. Without it, a caller that uses only a part of each read gets no read-ahead.
+// ContinueAt tells the reader that the read of partition p which ended at offset end will be
+// followed by one at offset next. Without it, a caller that uses only a part of each read gets no
+// read-ahead.
 func (r *Reader) ContinueAt(p remote.Partition, end, next moldau.Offset) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

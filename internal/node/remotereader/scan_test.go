@@ -24,7 +24,8 @@ func TestPartialReadsGetReadAhead(t *testing.T) {
 	})
 }
 
-// sendFirstBatches reads from an offset, sends at most n batches, and returns the offset after them.
+// sendFirstBatches reads from an offset, sends at most n batches, and returns the offset after
+// them.
 func (f *fixture) sendFirstBatches(l *testLog, at moldau.Offset, n int) (next moldau.Offset) {
 	res, err := f.fetch(l, at, 8*mib)
 	if err != nil || res.Batches == nil {

@@ -14,8 +14,8 @@ import (
 const (
 	// readBytesMax limits one read of a partition, except for its first batch.
 	readBytesMax = 8 << 20
-	// readsMax limits the reads of a partition in one attempt that find nothing to deliver, such as those
-	// of aborted transactions.
+	// readsMax limits the reads of a partition in one attempt that find nothing to deliver, such as
+	// those of aborted transactions.
 	readsMax = 16
 )
 
@@ -118,7 +118,8 @@ func (sp *sharePartition) clientCode(code errcode.Code) errcode.Code {
 	return code
 }
 
-// readFailed logs why batches that were located cannot be read, and returns the error for the client.
+// readFailed logs why batches that were located cannot be read, and returns the error for the
+// client.
 func (sp *sharePartition) readFailed(err error) errcode.Code {
 	if sp.ctx.Err() != nil || !sp.isLed() {
 		return errcode.NotLeaderOrFollower
@@ -147,8 +148,8 @@ func (sp *sharePartition) examine(read *logreader.Result, memory *scratch) error
 	})
 }
 
-// sliceAcquired returns the batches of a read that overlap the acquired ranges. Adjacent ones share an
-// element.
+// sliceAcquired returns the batches of a read that overlap the acquired ranges. Adjacent ones share
+// an element.
 func sliceAcquired(read *logreader.Result, batches []batchBounds, acquired []share.Range) []logreader.Records {
 	var records []logreader.Records
 	for _, run := range overlappingRuns(batches, acquired) {
@@ -178,8 +179,8 @@ func overlappingRuns(batches []batchBounds, ranges []share.Range) (runs []batchB
 	return runs
 }
 
-// hasMinBytes reports whether the partitions have MinBytes from their first available records on. It
-// acquires nothing, because locks would run while the fetch waits.
+// hasMinBytes reports whether the partitions have MinBytes from their first available records on.
+// It acquires nothing, because locks would run while the fetch waits.
 func (f *fetch) hasMinBytes() bool {
 	memory := f.op.manager.scratches.get()
 	defer f.op.manager.scratches.put(memory)

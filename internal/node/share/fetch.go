@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// fetch is the part of an Operation that acquires records. An attempt visits the partitions of the session
-// until it has enough. The next fetch begins with the partition after the last one that had records, so
-// that a long backlog does not starve the others.
+// fetch is the part of an Operation that acquires records. An attempt visits the partitions of the
+// session until it has enough. The next fetch begins with the partition after the last one that had
+// records, so that a long backlog does not starve the others.
 type fetch struct {
 	op     *Operation
 	limits *FetchLimits
@@ -57,8 +57,8 @@ func (f *fetch) begin() {
 	f.isComplete = len(f.entries) == 0 || f.attempt(f.limits.MaxWait == 0)
 }
 
-// wait makes further attempts until one is complete or ctx ends. Only now does the fetch line up for its
-// turns. Until then it may be stuck behind an earlier response of its connection.
+// wait makes further attempts until one is complete or ctx ends. Only now does the fetch line up
+// for its turns. Until then it may be stuck behind an earlier response of its connection.
 func (f *fetch) wait(ctx context.Context) {
 	if f.isComplete {
 		return
@@ -129,8 +129,8 @@ func (f *fetch) attempt(expired bool) bool {
 	return f.hasNews || f.reader.IsComplete(expired)
 }
 
-// source returns the i-th partition from the first on, and opens it on the first visit. The result is
-// valid until the next call.
+// source returns the i-th partition from the first on, and opens it on the first visit. The result
+// is valid until the next call.
 func (f *fetch) source(i int) *source {
 	if i < len(f.sources) {
 		return &f.sources[i]
@@ -164,8 +164,8 @@ func (f *fetch) isUsable(s *source) bool {
 	return code == errcode.None
 }
 
-// fail reports an error for a partition, and excludes it from further attempts. An error that the client
-// already knows does not end the wait, because it would retry at once.
+// fail reports an error for a partition, and excludes it from further attempts. An error that the
+// client already knows does not end the wait, because it would retry at once.
 func (f *fetch) fail(s *source, code errcode.Code) {
 	s.stopWaiting()
 	s.partition = nil

@@ -16,7 +16,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
-// inspectTimeout limits Describe and Redrive, which may wait for the coordinator and for remote storage.
+// inspectTimeout limits Describe and Redrive, which may wait for the coordinator and for remote
+// storage.
 const inspectTimeout = 8 * time.Second
 
 // Description is the state of a share group in one partition.
@@ -28,9 +29,9 @@ type Description struct {
 	OldestTimestamp moldau.Timestamp
 }
 
-// Describe returns the state of a group in a partition that this broker leads, and loads it if necessary.
-// topic may be nil. The errors are those of a partition that this broker does not serve, REQUEST_TIMED_OUT,
-// and GROUP_ID_NOT_FOUND if the group has no start offset in the partition.
+// Describe returns the state of a group in a partition that this broker leads, and loads it if
+// necessary. topic may be nil. The errors are those of a partition that this broker does not serve,
+// REQUEST_TIMED_OUT, and GROUP_ID_NOT_FOUND if the group has no start offset in the partition.
 func (m *Manager) Describe(
 	ctx context.Context, group string, topic *metadata.Topic, index int32,
 ) (Description, errcode.Code) {
@@ -57,8 +58,8 @@ func (m *Manager) Describe(
 	return d, errcode.None
 }
 
-// delayedFrom returns the first offset whose record is younger than the group's delay. It returns end if
-// there is none or if the lookup fails, so that the records count as ready.
+// delayedFrom returns the first offset whose record is younger than the group's delay. It returns
+// end if there is none or if the lookup fails, so that the records count as ready.
 func (sp *sharePartition) delayedFrom(ctx context.Context, c config.ShareDelivery, end moldau.Offset) moldau.Offset {
 	if c.Delay == 0 {
 		return end
@@ -70,9 +71,10 @@ func (sp *sharePartition) delayedFrom(ctx context.Context, c config.ShareDeliver
 	return offset
 }
 
-// Redrive makes archived records deliverable again to one group; see share.Partition.Redrive. It stops at
-// the first offset that has no record in the log, and returns once the result is stored. The errors are
-// those of Describe and KAFKA_STORAGE_ERROR. After an error, any of the offsets may have been redriven.
+// Redrive makes archived records deliverable again to one group; see share.Partition.Redrive. It
+// stops at the first offset that has no record in the log, and returns once the result is stored.
+// The errors are those of Describe and KAFKA_STORAGE_ERROR. After an error, any of the offsets may
+// have been redriven.
 func (m *Manager) Redrive(
 	ctx context.Context, group string, topic *metadata.Topic, index int32, offsets []moldau.Offset,
 ) (share.Redriven, errcode.Code) {
@@ -82,7 +84,8 @@ func (m *Manager) Redrive(
 	if code != errcode.None {
 		return share.Redriven{}, code
 	}
-	// The lookups get half of the time. A slow object store then makes the call do less, and not fail.
+	// The lookups get half of the time. A slow object store then makes the call do less, and not
+	// fail.
 	lookups, cancelLookups := env.WithTimeout(ctx, m.opt.Env.Clock, inspectTimeout/2)
 	defer cancelLookups()
 	existing, err := sp.countExisting(lookups, offsets)
@@ -136,25 +139,22 @@ func (sp *sharePartition) settings() config.ShareDelivery {
 	return sp.mu.config
 }
 
-// countExisting returns how many of the offsets, from the first on, are known to have a record. With an
-// error, the next one may have a record too.
+// countExisting returns how many of the offsets, from the first on, are known to have a record.
+// With an error, the next one may have a record too.
 func (sp *sharePartition) countExisting(ctx context.Context, offsets []moldau.Offset) (int, error) {
 	exists := make(map[moldau.Offset]bool, len(offsets))
 	for _, offset := range offsets {
 		exists[offset] = false
 	}
 	markRecords := func(b record.Batch) {
-		if b.IsControl() {
+		if b.IsControl() || b.Count() == 0 {
 			return
-		}
-		mark := func(offset moldau.Offset) {
-			if _, isWanted := exists[offset]; isWanted {
-				exists[offset] = true
-			}
 		}
 		if isSparse(b) {
 			err := record.NewRecordFilter(&sp.manager.codecs).Each(b, func(r record.KeyInfo) bool {
-				mark(r.Offset)
+				if _, isWanted := exists[r.Offset]; isWanted {
+					exists[r.Offset] = true
+				}
 				return true
 			})
 			if err == nil { // a batch that cannot be decoded is delivered as a whole
@@ -163,7 +163,7 @@ func (sp *sharePartition) countExisting(ctx context.Context, offsets []moldau.Of
 		}
 		for _, offset := range offsets {
 			if b.BaseOffset() <= offset && offset <= b.LastOffset() {
-				mark(offset)
+				exists[offset] = true
 			}
 		}
 	}
@@ -171,7 +171,8 @@ func (sp *sharePartition) countExisting(ctx context.Context, offsets []moldau.Of
 		if exists[offset] {
 			continue
 		}
-		if err := sp.withBatch(ctx, offset, isSparse, markRecords); err != nil || !exists[offset] {
+		err := sp.withBatch(ctx, offset, isSparse, markRecords)
+		if err != nil || !exists[offset] {
 			return i, err
 		}
 	}
@@ -183,8 +184,8 @@ func headerOnly(record.Batch) bool { return false }
 // isSparse reports whether compaction has removed records from a batch.
 func isSparse(header record.Batch) bool { return header.Count() <= header.LastOffsetDelta() }
 
-// withBatch calls use with the batch that has an offset, or with the next one. It does not if the offset
-// is outside the log. The batch may be only a header unless needsRecords accepts that.
+// withBatch calls use with the batch that has an offset, or with the next one. It does not if the
+// offset is outside the log. The batch may be only a header unless needsRecords accepts that.
 func (sp *sharePartition) withBatch(
 	ctx context.Context, offset moldau.Offset, needsRecords func(header record.Batch) bool, use func(record.Batch),
 ) error {

@@ -19,8 +19,8 @@ import (
 // errLogChanged means that a lookup in the log must be repeated.
 var errLogChanged = errors.New("the log changed during the lookup")
 
-// load reads the state from the coordinator, and retries until that works or nobody needs it any more.
-// The share partition is loaded or closed afterwards.
+// load reads the state from the coordinator, and retries until that works or nobody needs it any
+// more. The share partition is loaded or closed afterwards.
 func (sp *sharePartition) load() {
 	defer sp.manager.loading.Add(-1)
 	for sp.ctx.Err() == nil {
@@ -69,7 +69,8 @@ func (sp *sharePartition) resolveConfig() config.ShareDelivery {
 	return opt.Config.ShareDelivery(opt.Committed(), sp.key.Group)
 }
 
-// closeUnlessConsumed closes a share partition that no member has asked for, and reports whether it did.
+// closeUnlessConsumed closes a share partition that no member has asked for, and reports whether it
+// did.
 func (sp *sharePartition) closeUnlessConsumed() bool {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -79,8 +80,8 @@ func (sp *sharePartition) closeUnlessConsumed() bool {
 	return !sp.mu.isConsumed
 }
 
-// chooseStart applies share.auto.offset.reset (G-51). A new leader's high watermark may lag, and the
-// group then starts a little early. That repeats no delivery, and loses nothing.
+// chooseStart applies share.auto.offset.reset (G-51). A new leader's high watermark may lag, and
+// the group then starts a little early. That repeats no delivery, and loses nothing.
 func (sp *sharePartition) chooseStart(settings config.ShareDelivery) (moldau.Offset, error) {
 	end := sp.readableEnd(settings.ReadCommitted) // an open transaction has yet to deliver its records
 	switch reset := settings.OffsetReset; {
@@ -92,8 +93,11 @@ func (sp *sharePartition) chooseStart(settings config.ShareDelivery) (moldau.Off
 	return end, nil
 }
 
-// offsetSince returns the first offset below end whose record has at most the given age, or else end.
-func (sp *sharePartition) offsetSince(ctx context.Context, age time.Duration, end moldau.Offset) (moldau.Offset, error) {
+// offsetSince returns the first offset below end whose record has at most the given age, or else
+// end.
+func (sp *sharePartition) offsetSince(
+	ctx context.Context, age time.Duration, end moldau.Offset,
+) (moldau.Offset, error) {
 	log := sp.replica.Log()
 	if log == nil {
 		return 0, partition.ErrOffline
@@ -102,7 +106,8 @@ func (sp *sharePartition) offsetSince(ctx context.Context, age time.Duration, en
 	since := moldau.Timestamp(max(opt.Env.ClusterClock().Now().Add(-age).UnixMilli(), 0))
 	tiers := sp.replica.Tiers(log)
 	if tiers.Start < tiers.LocalStart {
-		match, found, err := opt.Reads.Remote.OffsetForTimestamp(ctx, logreader.RemoteLog(sp.replica, tiers), since, end)
+		remote := logreader.RemoteLog(sp.replica, tiers)
+		match, found, err := opt.Reads.Remote.OffsetForTimestamp(ctx, remote, since, end)
 		if found || err != nil {
 			return match.Offset, err
 		}
@@ -117,7 +122,8 @@ func (sp *sharePartition) offsetSince(ctx context.Context, age time.Duration, en
 	return end, nil
 }
 
-// install makes a stored state that of the share partition, or closes it if the leadership has ended.
+// install makes a stored state that of the share partition, or closes it if the leadership has
+// ended.
 func (sp *sharePartition) install(settings config.ShareDelivery, stored schema.ShareState, stateEpoch int32) {
 	log := sp.replica.Log()
 	if log == nil {

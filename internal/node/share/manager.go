@@ -1,21 +1,22 @@
-// Package share serves the members of share groups on the leader of a partition (KIP-932). core/share
-// decides what is delivered. This package keeps the sessions, reads the log, runs the timers and stores
-// the state with the share coordinator.
+// Package share serves the members of share groups on the leader of a partition (KIP-932).
+// core/share decides what is delivered. This package keeps the sessions, reads the log, runs the
+// timers and stores the state with the share coordinator.
 //
-// A share partition is loaded when it is first used, lives for one leader epoch, and is unloaded when it
-// has been idle for a minute. Requests change its state under a mutex, and read the log without it. Its
-// goroutine does everything that waits: it loads the state, ends locks and backoffs, and keeps one write
-// in flight, which stores all changes since the previous one.
+// A share partition is loaded when it is first used, lives for one leader epoch, and is unloaded
+// when it has been idle for a minute. Requests change its state under a mutex, and read the log
+// without it. Its goroutine does everything that waits: it loads the state, ends locks and
+// backoffs, and keeps one write in flight, which stores all changes since the previous one.
 //
 // A request has these steps:
 //
-//  1. [Manager.Begin] checks the session, applies the acknowledgements and tries to acquire records.
+//  1. [Manager.Begin] checks the session, applies the acknowledgements and tries to acquire
+//     records.
 //  2. [Operation.Wait] waits for records if there were none, and then for the writes.
 //  3. The caller sends [Operation.Results] and calls Finish, or else calls Abandon, which gives the
 //     records back without spending a delivery.
 //
-// Fetches that wait for the same share partition take turns. Only the one that has waited longest is
-// woken, and it wakes the next when it leaves.
+// Fetches that wait for the same share partition take turns. Only the one that has waited longest
+// is woken, and it wakes the next when it leaves.
 package share
 
 import (
@@ -44,8 +45,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// loadingMax limits the share partitions that wait for their state. Clients choose the group names, and
-// only the coordinator knows which of them exist.
+// loadingMax limits the share partitions that wait for their state. Clients choose the group names,
+// and only the coordinator knows which of them exist.
 const loadingMax = 4096
 
 // Options holds the dependencies of a Manager.
@@ -62,14 +63,15 @@ type Options struct {
 	Brokers     *peer.Brokers
 }
 
-// Manager holds the share sessions and the share partitions of one broker. It is safe for concurrent
-// use.
+// Manager holds the share sessions and the share partitions of one broker. It is safe for
+// concurrent use.
 type Manager struct {
 	opt       Options
 	tasks     *env.Tasks
 	codecs    record.Codecs
 	scratches scratchPool
-	// failureLog limits the log messages, because all share partitions of a coordinator fail together.
+	// failureLog limits the log messages, because all share partitions of a coordinator fail
+	// together.
 	failureLog *rate.Limiter
 
 	loading                       atomic.Int64
@@ -102,8 +104,8 @@ func NewManager(opt Options) *Manager {
 }
 
 // Stop discards the share partitions and waits for their goroutines. Later requests get
-// NOT_LEADER_OR_FOLLOWER. It must precede the closing of the connections, which would otherwise count
-// as failed deliveries. It is idempotent.
+// NOT_LEADER_OR_FOLLOWER. It must precede the closing of the connections, which would otherwise
+// count as failed deliveries. It is idempotent.
 func (m *Manager) Stop() {
 	m.mu.Lock()
 	m.mu.stopped = true

@@ -129,8 +129,8 @@ type queueGauges struct {
 	oldestAge time.Duration
 }
 
-// WriteBlockingMetrics writes the gauges of each group and topic that has loaded share partitions. It
-// reads the local logs.
+// WriteBlockingMetrics writes the gauges of each group and topic that has loaded share partitions.
+// It reads the local logs.
 func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 	queues := make(map[queueName]queueGauges)
 	for _, sp := range m.sharePartitions() {
@@ -182,8 +182,8 @@ func (sp *sharePartition) counts() (counts share.Counts, ok bool) {
 	return counts, ok
 }
 
-// estimateAge returns a lower bound for the age of a record, or 0 if it is unknown. For a record in the
-// remote log it uses the metadata of its segment, so that a scrape starts no download.
+// estimateAge returns a lower bound for the age of a record, or 0 if it is unknown. For a record in
+// the remote log it uses the metadata of its segment, so that a scrape starts no download.
 func (sp *sharePartition) estimateAge(offset moldau.Offset) time.Duration {
 	log := sp.replica.Log()
 	if log == nil || offset < 0 {

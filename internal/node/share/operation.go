@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// writeTimeout limits how long a response waits for the share coordinator. franz-go drops a connection
-// five seconds after the wait that it asked for, which would count as a failed delivery.
+// writeTimeout limits how long a response waits for the share coordinator. franz-go drops a
+// connection five seconds after the wait that it asked for, which would count as a failed delivery.
 const writeTimeout = 4 * time.Second
 
 // Request is a ShareFetch or a ShareAcknowledge request. Begin takes ownership of it.
@@ -49,10 +49,11 @@ type FetchLimits struct {
 // Result is the outcome of a request in one partition.
 type Result struct {
 	PartitionID
-	// Code is the error of the fetch. It is GROUP_ID_NOT_FOUND if the group has no state in the partition.
+	// Code is the error of the fetch. It is GROUP_ID_NOT_FOUND if the group has no state in the
+	// partition.
 	Code errcode.Code
-	// AckCode is the error of the acknowledgements. After REQUEST_TIMED_OUT or NOT_LEADER_OR_FOLLOWER they
-	// may still have taken effect.
+	// AckCode is the error of the acknowledgements. After REQUEST_TIMED_OUT or
+	// NOT_LEADER_OR_FOLLOWER they may still have taken effect.
 	AckCode errcode.Code
 	Replica *partition.Partition // nil unless this broker is the leader
 	// Records are the batches that hold the acquired records, in ascending order.
@@ -75,9 +76,9 @@ type Operation struct {
 	results map[PartitionID]*Result
 }
 
-// Begin starts a request. It waits neither for records nor for the coordinator. If it returns an error
-// of the session (G-53) or INVALID_REQUEST, it has acknowledged and acquired nothing. Otherwise the caller
-// must call Wait and Finish, or else Abandon.
+// Begin starts a request. It waits neither for records nor for the coordinator. If it returns an
+// error of the session (G-53) or INVALID_REQUEST, it has acknowledged and acquired nothing.
+// Otherwise the caller must call Wait and Finish, or else Abandon.
 func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 	partitionsMax := m.opt.Reads.Image().PartitionCount() + unknownPartitionsMax
 	if len(req.Acknowledgements) > partitionsMax {
@@ -158,8 +159,8 @@ func (op *Operation) acknowledge(r *Result, batches []share.Acknowledgement) {
 	})
 }
 
-// Wait waits until the results are final, or until ctx ends. In the second case the caller must call
-// Abandon.
+// Wait waits until the results are final, or until ctx ends. In the second case the caller must
+// call Abandon.
 func (op *Operation) Wait(ctx context.Context) {
 	if op.fetch != nil {
 		op.fetch.wait(ctx)
@@ -180,8 +181,8 @@ func (op *Operation) Wait(ctx context.Context) {
 	op.withholdStaleRecords()
 }
 
-// withholdStaleRecords gives back the records that the member could no longer acknowledge, because its
-// session or the share partition has ended during the wait.
+// withholdStaleRecords gives back the records that the member could no longer acknowledge, because
+// its session or the share partition has ended during the wait.
 func (op *Operation) withholdStaleRecords() {
 	for _, r := range op.results {
 		if r.partition == nil {
@@ -207,8 +208,8 @@ func (r *Result) giveBack() {
 	r.Acquired = nil
 }
 
-// Results returns the partitions that have records, acknowledgements or an error, sorted by topic ID and
-// index. The first response of a session also has its other partitions.
+// Results returns the partitions that have records, acknowledgements or an error, sorted by topic
+// ID and index. The first response of a session also has its other partitions.
 func (op *Operation) Results() []*Result {
 	results := make([]*Result, 0, len(op.results))
 	for _, r := range op.results {

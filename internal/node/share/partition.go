@@ -15,8 +15,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// sharePartition is one partition as one share group consumes it, during one leader epoch. It is first
-// loading, then loaded, and finally closed. It may skip the second stage.
+// sharePartition is one partition as one share group consumes it, during one leader epoch. It is
+// first loading, then loaded, and finally closed. It may skip the second stage.
 type sharePartition struct {
 	manager    *Manager
 	key        schema.ShareKey
@@ -27,8 +27,8 @@ type sharePartition struct {
 	cancel context.CancelFunc
 	// wake makes the goroutine start a write and reset its timer. Every change needs it.
 	wake env.Signal
-	// wantsConfig asks the goroutine to resolve the group's config again, and wantsCheck to find out
-	// whether the group's offsets were reset.
+	// wantsConfig asks the goroutine to resolve the group's config again, and wantsCheck to find
+	// out whether the group's offsets were reset.
 	wantsConfig, wantsCheck atomic.Bool
 
 	mu struct {
@@ -100,7 +100,8 @@ func (sp *sharePartition) markUsed(u use) bool {
 	return sp.mu.closedWith == errcode.None
 }
 
-// close discards the state, and fails the waiting requests with code. Only the first call has an effect.
+// close discards the state, and fails the waiting requests with code. Only the first call has an
+// effect.
 func (sp *sharePartition) close(code errcode.Code) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -130,8 +131,8 @@ func (sp *sharePartition) closedCode() errcode.Code {
 	return sp.mu.closedWith
 }
 
-// withState calls use under the mutex, and returns false instead if the share partition is not loaded.
-// If use panics, the state is discarded, so that a partial change is never stored.
+// withState calls use under the mutex, and returns false instead if the share partition is not
+// loaded. If use panics, the state is discarded, so that a partial change is never stored.
 func (sp *sharePartition) withState(use func(state *share.Partition, now time.Time)) bool {
 	now := sp.now()
 	sp.mu.Lock()
@@ -150,8 +151,8 @@ func (sp *sharePartition) withState(use func(state *share.Partition, now time.Ti
 	return true
 }
 
-// update is like withState, and wakes a fetch if records have become available. The caller must notify
-// sp.wake soon afterwards.
+// update is like withState, and wakes a fetch if records have become available. The caller must
+// notify sp.wake soon afterwards.
 func (sp *sharePartition) update(change func(state *share.Partition, now time.Time)) bool {
 	return sp.withState(func(state *share.Partition, now time.Time) {
 		change(state, now)
@@ -180,8 +181,9 @@ func (sp *sharePartition) readableEnd(readCommitted bool) moldau.Offset {
 // firstVersion is written before a share partition delivers anything.
 const firstVersion share.Version = 1
 
-// awaitWritten waits until a version of the state is stored. It returns REQUEST_TIMED_OUT if ctx ends
-// first, and the error of the share partition if that closes first. The outcome is then unknown.
+// awaitWritten waits until a version of the state is stored. It returns REQUEST_TIMED_OUT if ctx
+// ends first, and the error of the share partition if that closes first. The outcome is then
+// unknown.
 func (sp *sharePartition) awaitWritten(ctx context.Context, v share.Version) errcode.Code {
 	for {
 		progress, code := sp.watchWrite(v)

@@ -19,9 +19,9 @@ const ResumeInterval = 10 * time.Second
 // resumeKeysMax limits the share partitions in one LoadSharePartitions request.
 const resumeKeysMax = 256
 
-// ResumeDeadLetters makes the leaders load the share partitions that this broker coordinates and that
-// have pending dead letters. A new leader does not know which groups consume its partitions, so those
-// would otherwise wait for the next fetch. Failures are left to the next call.
+// ResumeDeadLetters makes the leaders load the share partitions that this broker coordinates and
+// that have pending dead letters. A new leader does not know which groups consume its partitions,
+// so those would otherwise wait for the next fetch. Failures are left to the next call.
 func (m *Manager) ResumeDeadLetters(ctx context.Context) {
 	im := m.opt.Reads.Image()
 	if im.Topic(ident.ShareTopic) == nil {

@@ -16,8 +16,8 @@ import (
 const (
 	// retryBackoff follows a request that the state client has given up, after retries of its own.
 	retryBackoff = 250 * time.Millisecond
-	// upkeepInterval is how often a share partition looks for what no event announces: deleted records,
-	// a reset of the group's offsets, and the end of its use.
+	// upkeepInterval is how often a share partition looks for what no event announces: deleted
+	// records, a reset of the group's offsets, and the end of its use.
 	upkeepInterval = 10 * time.Second
 	// unloadAfter is how long an idle share partition stays in memory.
 	unloadAfter = time.Minute
@@ -71,8 +71,8 @@ func (sp *sharePartition) run() {
 	}
 }
 
-// recoverPanic confines a bug to one share partition. Otherwise a stored state that triggers it would
-// crash one leader after another.
+// recoverPanic confines a bug to one share partition. Otherwise a stored state that triggers it
+// would crash one leader after another.
 func (sp *sharePartition) recoverPanic() {
 	if recovered := recover(); recovered != nil {
 		sp.close(errcode.UnknownServerError)
@@ -191,8 +191,8 @@ func (r *runner) confirm(version share.Version) {
 	}
 }
 
-// noteFailure keeps the cause of a failed load or write for the health warning, and logs the first of a
-// series.
+// noteFailure keeps the cause of a failed load or write for the health warning, and logs the first
+// of a series.
 func (sp *sharePartition) noteFailure(operation, cause string) {
 	sp.mu.Lock()
 	isFirst := sp.mu.failure == ""
@@ -204,16 +204,16 @@ func (sp *sharePartition) noteFailure(operation, cause string) {
 	}
 }
 
-// startCheck asks the coordinator for the state epoch. A write would also reveal a reset, but a share
-// partition that has nothing to deliver makes none.
+// startCheck asks the coordinator for the state epoch. A write would also reveal a reset, but a
+// share partition that has nothing to deliver makes none.
 func (r *runner) startCheck() {
 	r.isChecking = true
 	req := r.newRequest(schema.SummarizeShare)
 	r.manager.opt.State.Do(req, func(result schema.ShareResult) { r.checkResults <- result })
 }
 
-// checkNow is like startCheck, and waits for the result for a short time. Describing a queue must also
-// work while its coordinator is down.
+// checkNow is like startCheck, and waits for the result for a short time. Describing a queue must
+// also work while its coordinator is down.
 func (sp *sharePartition) checkNow(ctx context.Context) {
 	ctx, cancel := env.WithTimeout(ctx, sp.manager.opt.Env.Clock, stalledAfter)
 	defer cancel()
@@ -221,8 +221,8 @@ func (sp *sharePartition) checkNow(ctx context.Context) {
 	sp.closeIfReplaced(sp.manager.opt.State.DoAll(ctx, requests)[0])
 }
 
-// closeIfReplaced closes the share partition if a summary shows that its state was reset or has another
-// leader. It ignores an error, because the next upkeep checks again.
+// closeIfReplaced closes the share partition if a summary shows that its state was reset or has
+// another leader. It ignores an error, because the next upkeep checks again.
 func (sp *sharePartition) closeIfReplaced(summary schema.ShareResult) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()

@@ -18,8 +18,8 @@ const (
 	FinalEpoch   int32 = -1
 )
 
-// unknownPartitionsMax is by how many partitions a session may exceed those of the cluster. It must keep
-// partitions that this broker does not know yet, because the client will not name them again.
+// unknownPartitionsMax is by how many partitions a session may exceed those of the cluster. It must
+// keep partitions that this broker does not know yet, because the client will not name them again.
 const unknownPartitionsMax = 256
 
 // PartitionID identifies a partition of a topic.
@@ -30,7 +30,8 @@ type PartitionID struct {
 
 type sessionKey struct{ group, member string }
 
-// session is the share session of one member (G-53). It belongs to the connection that last opened it.
+// session is the share session of one member (G-53). It belongs to the connection that last opened
+// it.
 type session struct {
 	group  string
 	member share.Member
@@ -46,8 +47,8 @@ type session struct {
 		cursor  int      // where in fetched the next fetch begins
 		fetches []*fetch // that have not finished
 
-		// release is how the member's records are released once the session has ended and its fetches
-		// have finished. It is nil while the session is open.
+		// release is how the member's records are released once the session has ended and its
+		// fetches have finished. It is nil while the session is open.
 		release func(*share.Partition, time.Time, share.Member)
 
 		lockDuration time.Duration
@@ -59,8 +60,8 @@ type session struct {
 type entry struct {
 	id        PartitionID
 	isFetched bool
-	// isNew is true until a fetch has used the partition. Members add a partition when they join, so the
-	// group's offsets may have been reset since it was last used.
+	// isNew is true until a fetch has used the partition. Members add a partition when they join,
+	// so the group's offsets may have been reset since it was last used.
 	isNew     bool
 	partition *sharePartition // that was used last, or nil
 	lastCode  errcode.Code    // in the last response
@@ -93,8 +94,8 @@ func (m *Manager) findSession(req *Request) (*session, errcode.Code) {
 	return s, errcode.None
 }
 
-// Disconnect ends the sessions of a connection that has closed, and releases their records (G-53). It
-// does not block.
+// Disconnect ends the sessions of a connection that has closed, and releases their records (G-53).
+// It does not block.
 func (m *Manager) Disconnect(connection any) {
 	var dropped []*session
 	m.mu.Lock()
@@ -111,8 +112,8 @@ func (m *Manager) Disconnect(connection any) {
 	}
 }
 
-// advance checks the epoch of a request, and applies its changes to the partitions. partitionsMax limits
-// their number.
+// advance checks the epoch of a request, and applies its changes to the partitions. partitionsMax
+// limits their number.
 func (s *session) advance(req *Request, partitionsMax int) errcode.Code {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -194,7 +195,8 @@ func (s *session) pruneLocked() {
 	}
 }
 
-// addFetch registers a fetch. It returns the session's partitions and the index of the one to begin with.
+// addFetch registers a fetch. It returns the session's partitions and the index of the one to begin
+// with.
 func (s *session) addFetch(f *fetch) (entries []*entry, first int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -205,7 +207,8 @@ func (s *session) addFetch(f *fetch) (entries []*entry, first int) {
 	return s.mu.fetched, s.mu.cursor % len(s.mu.fetched)
 }
 
-// removeFetch unregisters a fetch whose records were sent or given back. The next fetch begins at cursor.
+// removeFetch unregisters a fetch whose records were sent or given back. The next fetch begins at
+// cursor.
 func (s *session) removeFetch(f *fetch, cursor int) {
 	s.mu.Lock()
 	s.mu.fetches = slices.DeleteFunc(s.mu.fetches, func(other *fetch) bool { return other == f })
@@ -229,8 +232,8 @@ func (s *session) end(release func(*share.Partition, time.Time, share.Member)) {
 	s.releaseIfEnded()
 }
 
-// releaseIfEnded waits for the last fetch, which must first give back the records that it did not send.
-// Otherwise they would count as delivered.
+// releaseIfEnded waits for the last fetch, which must first give back the records that it did not
+// send. Otherwise they would count as delivered.
 func (s *session) releaseIfEnded() {
 	var used []*sharePartition
 	s.mu.Lock()

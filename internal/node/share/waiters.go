@@ -8,22 +8,23 @@ import (
 	"github.com/moldau/moldau/internal/node/partition"
 )
 
-// stalledAfter is how long a write may be pending before the share partition stops acquiring. Records
-// that cannot be sent would otherwise hold up those of other partitions in the same response.
+// stalledAfter is how long a write may be pending before the share partition stops acquiring.
+// Records that cannot be sent would otherwise hold up those of other partitions in the same
+// response.
 const stalledAfter = time.Second
 
 // waiter is a fetch that waits for the records of one share partition.
 type waiter struct {
 	watch *partition.Watch // on the fetch's ready list
-	// takesTurns is false for a fetch that waits for more than one byte. It would hold up those behind it,
-	// so it is woken for every change instead.
+	// takesTurns is false for a fetch that waits for more than one byte. It would hold up those
+	// behind it, so it is woken for every change instead.
 	takesTurns bool
 }
 
 func (w *waiter) wake() { w.watch.Mark(-1) }
 
-// addWaiter makes w the last to get its turn. The caller must try to acquire afterwards, and must call
-// removeWaiter in the end.
+// addWaiter makes w the last to get its turn. The caller must try to acquire afterwards, and must
+// call removeWaiter in the end.
 func (sp *sharePartition) addWaiter(w *waiter) {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -82,8 +83,9 @@ func (sp *sharePartition) nextReadLocked(now time.Time, maxRecords int32, scan *
 	return state.NextRead(now, maxRecords, scan) && scan.Offset < sp.readableEnd(scan.ReadCommitted)
 }
 
-// beginRead prepares scan for a fetch, and reports whether that should read the log. w is the fetch's
-// waiter, or nil if it does not wait yet. With ignoresTurn, it may overtake the fetches that wait.
+// beginRead prepares scan for a fetch, and reports whether that should read the log. w is the
+// fetch's waiter, or nil if it does not wait yet. With ignoresTurn, it may overtake the fetches
+// that wait.
 func (sp *sharePartition) beginRead(w *waiter, ignoresTurn bool, maxRecords int32, scan *share.Scan) bool {
 	shouldRead := false
 	sp.withState(func(state *share.Partition, now time.Time) {

@@ -10,8 +10,8 @@ import (
 )
 
 // ScanRegion calls fn with each batch of a region of this log until fn returns false. It reads and
-// passes only the header, unless needsRecords accepts that header. A batch is valid during the call.
-// ScanRegion returns ErrCorrupt for an invalid header. It may be called from any goroutine.
+// passes only the header, unless needsRecords accepts that header. A batch is valid during the
+// call. ScanRegion returns ErrCorrupt for an invalid header. It may be called from any goroutine.
 func (l *Log) ScanRegion(r Region, needsRecords, fn func(record.Batch) bool) error {
 	if r.Len == 0 {
 		return nil

@@ -34,7 +34,8 @@ func (q artemisQueue) prepare(ctx context.Context) error {
 
 func (q artemisQueue) produce(ctx context.Context, value []byte, more func() bool) error {
 	return q.withSession(ctx, func(session *amqp.Session) error {
-		sender, err := session.NewSender(ctx, q.name, &amqp.SenderOptions{TargetCapabilities: []string{queueCapability}})
+		options := &amqp.SenderOptions{TargetCapabilities: []string{queueCapability}}
+		sender, err := session.NewSender(ctx, q.name, options)
 		if err != nil {
 			return err
 		}

@@ -13,7 +13,8 @@ const (
 	artemisVersion = "2.40.0"
 )
 
-// install downloads a broker into the cache on first use, and returns the directory of its programs.
+// install downloads a broker into the cache on first use, and returns the directory of its
+// programs.
 func install(broker string) (string, error) {
 	switch broker {
 	case "rabbitmq":
@@ -33,7 +34,8 @@ func installRabbit(dir string) error {
 
 func installArtemis(dir string) error {
 	artifact := "org.apache.activemq:apache-artemis:" + artemisVersion + ":tar.gz:bin"
-	if err := runIn(dir, "mvn", "-B", "-q", "dependency:copy", "-DoutputDirectory=.", "-Dartifact="+artifact); err != nil {
+	err := runIn(dir, "mvn", "-B", "-q", "dependency:copy", "-DoutputDirectory=.", "-Dartifact="+artifact)
+	if err != nil {
 		return err
 	}
 	return runIn(dir, "tar", "xzf", "apache-artemis-"+artemisVersion+"-bin.tar.gz")

@@ -16,8 +16,8 @@ const (
 	prefetch = 500
 	// unconfirmedMax limits the records that the broker has not yet confirmed to the producer.
 	unconfirmedMax = 5000
-	// backlogMax limits the records that are produced but not yet acknowledged, so that the producer
-	// cannot take the machine from the consumers.
+	// backlogMax limits the records that are produced but not yet acknowledged, so that the
+	// producer cannot take the machine from the consumers.
 	backlogMax = 30_000
 
 	reportInterval = 100 * time.Millisecond
