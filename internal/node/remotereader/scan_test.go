@@ -10,14 +10,17 @@ import (
 
 // A share group examines a long read and sends only some batches of it, which may span chunks.
 func TestPartialReadsGetReadAhead(t *testing.T) {
+	if testing.Short() {
+		t.Skip("reads 96 MB")
+	}
 	withReader(t, nil, func(f *fixture) {
-		l := f.upload(0, 1, 240, 100_000)
+		l := f.upload(0, 2, 480, 100_000)
 		took := elapsed(func() {
 			for at := moldau.Offset(0); at < l.End; {
 				at = f.sendFirstBatches(l, at, 3)
 			}
 		})
-		const roundTripsMax = 12 // half of the chunks
+		const roundTripsMax = 12 // as for a reader that uses all of each read
 		if got := int(took / latency); got > roundTripsMax {
 			f.t.Errorf("took %d round trips, want at most %d", got, roundTripsMax)
 		}
