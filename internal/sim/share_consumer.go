@@ -113,10 +113,11 @@ func (sim *simulation) startShareConsumers(partitions []moldau.TopicPartition) {
 
 // initializeState does what the group coordinator does when a member joins.
 func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
+	topic := c.sim.committed.Topic(dataTopic).ID
 	for _, tp := range partitions {
 		request := schema.ShareRequest{
 			Op:    schema.InitializeShare,
-			Key:   schema.ShareKey{Group: shareGroup, Topic: c.sim.committed.Topic(tp.Topic).ID, Partition: tp.Partition},
+			Key:   schema.ShareKey{Group: shareGroup, Topic: topic, Partition: tp.Partition},
 			Token: schema.FencingToken{Sequence: 1},
 			State: schema.NewShareState(schema.NoStartOffset),
 		}
@@ -129,10 +130,11 @@ func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
 }
 
 // poll fetches from one partition, and acknowledges with the following fetches, until one is empty.
-// While faults are injected, the consumer may misbehave.
+// While faults are injected, the consumer may misbehave or stop early.
 func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	to := c.leader(tp)
-	if p := c.sim.committed.Partition(tp); c.misbehaves(0.6) { // its metadata is brand new, or old
+	if c.misbehaves(0.6) { // its metadata is the newest, or names the first leader
+		p := c.sim.committed.Partition(tp)
 		to = pick(c.scheduler, p.Leader, p.Leader, p.Replicas[0])
 	}
 	request := shareRequest{partition: tp, member: c.member}

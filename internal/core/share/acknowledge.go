@@ -55,21 +55,21 @@ func (a Acknowledgements) Check() errcode.Code {
 	return errcode.None
 }
 
-// runs yields the parts of b that have one type each.
-func (b Acknowledgement) runs(yield func(Acknowledgement) bool) {
-	if len(b.Types) == 1 {
-		yield(b)
+// runs yields the parts of a that have one type each.
+func (a Acknowledgement) runs(yield func(Acknowledgement) bool) {
+	if len(a.Types) == 1 {
+		yield(a)
 		return
 	}
 	from := 0
-	for i, t := range b.Types {
-		if i+1 < len(b.Types) && b.Types[i+1] == t {
+	for i, t := range a.Types {
+		if i+1 < len(a.Types) && a.Types[i+1] == t {
 			continue
 		}
 		run := Acknowledgement{
-			First: b.First + moldau.Offset(from),
-			Last:  b.First + moldau.Offset(i),
-			Types: b.Types[i : i+1],
+			First: a.First + moldau.Offset(from),
+			Last:  a.First + moldau.Offset(i),
+			Types: a.Types[i : i+1],
 		}
 		if !yield(run) {
 			return
