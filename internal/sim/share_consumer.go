@@ -58,6 +58,9 @@ func (p *plan) addShareGroup(s *scheduler) {
 		KeyOrder:           s.chance(0.3),
 	}
 	p.sharePauseMax = pick(s, thinkTime, 2*time.Second)
+	if s.chance(0.3) { // other faults usually stop the isolated leader, or its replacement
+		p.faults = nil
+	}
 	p.faults = append(p.faults, fault{leaderIsolationFault, (*simulation).isolateLeader})
 }
 
@@ -133,9 +136,12 @@ func (c *shareConsumer) initializeState(partitions []moldau.TopicPartition) {
 // While faults are injected, the consumer may misbehave or stop early.
 func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 	to := c.leader(tp)
-	if c.misbehaves(0.6) { // its metadata is the newest, or names the first leader
-		p := c.sim.committed.Partition(tp)
-		to = pick(c.scheduler, p.Leader, p.Leader, p.Replicas[0])
+	if c.sim.isolated != nil && c.misbehaves(0.9) { // it waits for the successor
+		to = c.sim.committed.Partition(tp).Leader
+		if to == c.sim.isolated.id {
+			c.sleep(thinkTime)
+			return
+		}
 	}
 	request := shareRequest{partition: tp, member: c.member}
 	for isLast := false; ; {
@@ -152,6 +158,10 @@ func (c *shareConsumer) poll(tp moldau.TopicPartition) {
 		if len(ranges) == 0 {
 			c.sleep(thinkTime)
 			return
+		}
+		if former := c.sim.isolated; former != nil && former.id != to && c.misbehaves(0.5) {
+			// Another member, which has old metadata, asks for the same records.
+			c.send(former.id, shareRequest{partition: tp, member: ^c.member, maxRecords: 20})
 		}
 		c.sleep(thinkTime / 10)
 		request.acks = c.work(ranges)
