@@ -40,7 +40,7 @@ func (cl *Client) FindDeadLetters(ctx context.Context, q Queue) (DeadLetterRange
 	if name == "" {
 		return d, &Error{
 			Message: fmt.Sprintf("queue %s has no dead-letter topic", q.Name),
-			Hint:    fmt.Sprintf("add one with: moldau queue create %s --use-existing", q.Name),
+			Hint:    fmt.Sprintf("add one with: moldau queue create %s --topic TOPIC --use-existing", q.Name),
 		}
 	}
 	details, err := cl.TopicDetails(ctx, name)
@@ -184,6 +184,7 @@ type letterScan struct {
 	deadline         time.Time // zero: none
 	onRecord         func()    // may be nil
 	latest           map[original]deadLetter
+	read             int64
 	duplicates       int64
 }
 
@@ -204,6 +205,7 @@ func (s *letterScan) run(ctx context.Context, cl *Client) error {
 			if s.isOver() {
 				return false
 			}
+			s.read++
 			if s.onRecord != nil {
 				s.onRecord()
 			}
@@ -218,8 +220,11 @@ func (s *letterScan) run(ctx context.Context, cl *Client) error {
 	return nil
 }
 
+// scanRecordsMin are read whatever the deadline, so that a small count is exact also on a busy cluster.
+const scanRecordsMin = 1000
+
 func (s *letterScan) isOver() bool {
-	isLate := !s.deadline.IsZero() && time.Now().After(s.deadline)
+	isLate := s.read >= scanRecordsMin && !s.deadline.IsZero() && time.Now().After(s.deadline)
 	return isLate || len(s.latest) == lettersMax
 }
 

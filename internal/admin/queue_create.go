@@ -217,11 +217,12 @@ func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExi
 		return false, err
 	}
 	isStarted := len(started[spec.Topic]) > 0
-	if !isStarted && len(started) > 0 && !spec.UseExisting {
+	addsTopicOnPurpose := spec.UseExisting && spec.Topic != spec.Name
+	if !isStarted && len(started) > 0 && !addsTopicOnPurpose {
 		return false, &Error{
 			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
 				spec.Name, strings.Join(sortedKeys(started), ", "), spec.Topic),
-			Hint: "name its topic with --topic, or add --use-existing to consume both",
+			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
 		}
 	}
 	return isStarted || groups[i].State != "Empty", nil

@@ -32,7 +32,7 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
 	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second)
 	if errors.Is(err, kerr.GroupIDNotFound) {
-		return deleted, cl.deleteLeftoverConfigs(ctx, name, err)
+		return deleted, cl.deleteLeftovers(ctx, name, err)
 	}
 	if err != nil {
 		return deleted, err
@@ -53,13 +53,18 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 	if err != nil {
 		return deleted, err
 	}
-	for _, group := range []string{name, RedriveGroup(name)} {
-		_, err := cl.kadm.DeleteGroup(ctx, group)
-		if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
-			return deleted, GroupError(group, err)
-		}
+	if err := cl.deleteGroupIfExists(ctx, name); err != nil {
+		return deleted, err
 	}
-	return deleted, cl.deleteQueueConfigs(ctx, name, d.Configs)
+	return deleted, cl.deletePositionAndConfigs(ctx, name, d.Configs)
+}
+
+func (cl *Client) deleteGroupIfExists(ctx context.Context, group string) error {
+	_, err := cl.kadm.DeleteGroup(ctx, group)
+	if err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+		return GroupError(group, err)
+	}
+	return nil
 }
 
 // existingTopics returns the topics of a queue, and then its dead-letter topic.
@@ -150,18 +155,21 @@ func (cl *Client) topicsOfGroup(ctx context.Context, g GroupSummary) ([]string, 
 	return sortedKeys(union(committed, assigned)), err
 }
 
-// deleteLeftoverConfigs deletes the configs that an interrupted creation or deletion has left without a
-// group. It returns notFound if there are none.
-func (cl *Client) deleteLeftoverConfigs(ctx context.Context, name string, notFound error) error {
+// deleteLeftovers deletes what an interrupted creation or deletion has left without a
+// group. It returns notFound if there is nothing.
+func (cl *Client) deleteLeftovers(ctx context.Context, name string, notFound error) error {
 	configs, err := cl.groupConfigs(ctx, name)
 	if err != nil || configValue(configs, deadLetterTopicKey) == "" {
 		return cmp.Or(err, notFound)
 	}
-	return cl.deleteQueueConfigs(ctx, name, configs)
+	return cl.deletePositionAndConfigs(ctx, name, configs)
 }
 
-// deleteQueueConfigs deletes those of a group's configs that apply to share groups.
-func (cl *Client) deleteQueueConfigs(ctx context.Context, name string, configs []ConfigEntry) error {
+// deletePositionAndConfigs deletes the RedriveGroup, and those configs that apply to share groups.
+func (cl *Client) deletePositionAndConfigs(ctx context.Context, name string, configs []ConfigEntry) error {
+	if err := cl.deleteGroupIfExists(ctx, RedriveGroup(name)); err != nil {
+		return err
+	}
 	deletions := map[string]*string{}
 	for _, c := range configs {
 		if strings.Contains(c.Key, "share.") || strings.HasPrefix(c.Key, "errors.deadletterqueue.") {

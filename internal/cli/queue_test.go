@@ -239,6 +239,7 @@ func TestQueueDelete(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.do("queue create jobs")
 	s.do("queue create audit --topic jobs --use-existing")
+	s.refuses("queue create audit --use-existing", "consumes jobs instead of audit")
 	s.mustRun("a\n", "produce", "jobs")
 	s.refuses("queue delete jobs", "1 unfinished record")
 	s.settle("jobs", "jobs", 1, kgo.AckReject)
@@ -256,6 +257,8 @@ func TestQueueDelete(t *testing.T) {
 	s.do("queue delete jobs --force --delete-topics")
 	s.refuses("queue delete jobs", "queue jobs does not exist")
 	s.do("queue delete jobs --if-exists")
+	s.do("config set group jobs errors.deadletterqueue.topic.name=dlq.jobs") // as after an interrupted creation
+	s.do("queue delete jobs")
 	left := s.do("group list") + s.do("topic list") + s.do("config describe group jobs")
 	if strings.Contains(left, "jobs") {
 		t.Errorf("left behind:\n%s", left)

@@ -16,13 +16,14 @@ import (
 )
 
 const (
-	// fetchWait is short because a member asks one broker at a time, so that it never locks two records.
-	fetchWait = 100 * time.Millisecond
+	// fetchWait is short because a member asks one broker at a time, so that it locks only one record.
+	fetchWait = 50 * time.Millisecond
 	// idleCheckInterval limits a poll, so that a member notices that the worker is idle.
 	idleCheckInterval = 250 * time.Millisecond
 	ackTimeout        = 15 * time.Second
 	// renewalsPerLock leaves time to repeat a renewal that fails.
-	renewalsPerLock = 4
+	renewalsPerLock    = 4
+	renewalIntervalMin = 20 * time.Millisecond
 
 	noAck kgo.AckStatus = 0
 )
@@ -30,9 +31,10 @@ const (
 // member is one member of the share group.
 type member struct {
 	*worker
-	client      *kgo.Client
-	ackErr      atomic.Pointer[error] // of the latest acknowledgement
-	lastWarning string
+	client       *kgo.Client
+	lockDuration atomic.Int64          // of the latest record, as a time.Duration
+	ackErr       atomic.Pointer[error] // of the latest acknowledgement
+	lastWarning  string
 }
 
 func (w *worker) runMember() (err error) {
@@ -43,7 +45,7 @@ func (w *worker) runMember() (err error) {
 		kgo.ShareMaxRecords(1),
 		kgo.ShareMaxRecordsStrict(),
 		kgo.FetchMaxWait(fetchWait),
-		kgo.WithHooks(w),
+		kgo.WithHooks(m),
 		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
 			m.ackErr.Store(new(results.Error()))
 		}))
@@ -74,6 +76,13 @@ func (w *worker) runMember() (err error) {
 	return nil
 }
 
+// OnFetchRecordBuffered implements kgo.HookFetchRecordBuffered. The client sometimes starts another fetch
+// just as a poll returns. That record then waits for the running command, so its remaining time is no
+// measure of the lock duration.
+func (m *member) OnFetchRecordBuffered(r *kgo.Record) {
+	m.lockDuration.Store(int64(time.Until(r.AcquisitionDeadline())))
+}
+
 func (m *member) close() {
 	ctx, cancel := context.WithTimeout(context.Background(), ackTimeout)
 	defer cancel()
@@ -102,7 +111,10 @@ func (m *member) poll() (*kgo.Record, error) {
 		}
 	}
 	for r := range fetches.RecordsAll() {
-		return r, nil
+		if time.Now().Before(r.AcquisitionDeadline()) {
+			return r, nil
+		}
+		r.Ack(kgo.AckRelease) // another member may have it by now, and the next poll would accept it
 	}
 	return nil, nil
 }
@@ -195,12 +207,12 @@ func (m *member) awaitLimit(ctx context.Context) error {
 // another consumer may then be working on the record.
 func (m *member) holdLock(ctx context.Context, r *kgo.Record) error {
 	expiry := r.AcquisitionDeadline()
-	duration := time.Until(expiry)
+	duration := time.Duration(m.lockDuration.Load())
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
-		case <-time.After(min(duration/renewalsPerLock, time.Until(expiry))):
+		case <-time.After(max(min(duration/renewalsPerLock, time.Until(expiry)/2), renewalIntervalMin)):
 		}
 		sent := time.Now()
 		if !sent.Before(expiry) {
