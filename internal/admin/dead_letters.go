@@ -134,7 +134,7 @@ func (cl *Client) commitRedrivePosition(ctx context.Context, d DeadLetterRanges,
 	return nil
 }
 
-// failoverTimeout limits the retries of a step of a redrive. It outlasts the session of a failed broker.
+// failoverTimeout limits the retries of one step. It outlasts the session of a failed broker.
 const failoverTimeout = 30 * time.Second
 
 func retryUnlessPermanent(ctx context.Context, try func() error) error {

@@ -48,7 +48,7 @@ type CreatedQueue struct {
 
 const (
 	deadLetterEnableKey = "errors.deadletterqueue.group.enable"
-	// creationTimeout limits the wait for the leaders of a new topic and for the coordinators.
+	// creationTimeout limits the wait until a new topic is in the metadata.
 	creationTimeout = 15 * time.Second
 	useExistingHint = "choose another name, or add --use-existing to make it a part of the queue"
 )
@@ -337,8 +337,14 @@ func (cl *Client) startAtEarliest(ctx context.Context, group string, topic kadm.
 	if err != nil {
 		return err
 	}
-	responses, err := cl.kadm.AlterShareGroupOffsets(ctx, group, starts.toCommitOffsets())
-	err = cmp.Or(err, responses.Error())
+	err = retryUnlessPermanent(ctx, func() error {
+		// For AlterShareGroupOffsets, the client neither waits for the coordinator nor notices that it has moved.
+		if _, err := cl.findShareGroup(ctx, group); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
+			return err
+		}
+		responses, err := cl.kadm.AlterShareGroupOffsets(ctx, group, starts.toCommitOffsets())
+		return cmp.Or(err, responses.Error())
+	})
 	if err == nil || errors.Is(err, kerr.NonEmptyGroup) { // a member has joined, and starts there too
 		return nil
 	}

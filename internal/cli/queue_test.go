@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -67,17 +68,18 @@ func decodeJSON[T any](t *testing.T, text string) (value T) {
 
 func (s queueShell) describe(queue string) admin.QueueDescription {
 	s.t.Helper()
-	return decodeJSON[admin.QueueDescription](s.t, s.run("", "queue", "describe", queue, "-o", "json").stdout)
+	return decodeJSON[admin.QueueDescription](s.t, s.do("queue describe -o json "+queue))
 }
 
 // awaitCounts waits until the nonzero counts of a queue are want, such as "ready=1 dead=2".
 func (s queueShell) awaitCounts(queue, want string) {
 	s.t.Helper()
 	poll.Every(20*time.Millisecond).UntilNoError(s.t, "queue "+queue+" has "+want, func() error {
-		q := s.describe(queue)
-		if len(q.Problems) > 0 {
-			return fmt.Errorf("%q", q.Problems)
+		r := s.run("", "queue", "describe", queue, "-o", "json")
+		if r.code != exitOK {
+			return errors.New(r.stderr)
 		}
+		q := decodeJSON[admin.QueueDescription](s.t, r.stdout)
 		var counts []string
 		names := strings.Fields("ready inFlight delayed awaiting dead expired")
 		for i, n := range []int64{q.Ready, q.InFlight, q.Delayed, q.AwaitingDeadLetter, q.Dead.Records, q.ExpiredUnread} {

@@ -3,7 +3,7 @@ import { get, post } from './api.js';
 import { capitalize, duration, h, link, number, plural, topicLink } from './dom.js';
 import { topicList } from './groups.js';
 import { recordBrowser } from './records.js';
-import { badge, button, card, dialog, empty, field, input, muted, notice, numeric, select, slot, stateBadge, stats, table } from './widgets.js';
+import { badge, button, card, dialog, empty, field, input, muted, notice, numeric, select, slot, stats, table } from './widgets.js';
 
 // total formats a sum over the partitions, some of which may be missing.
 const total = (queue, key) => `${queue.isPartial ? '≥ ' : ''}${number(queue[key])}`;
@@ -30,7 +30,7 @@ export function queuesPage(page) {
 
 export function queuePage(page) {
   const { name = '' } = page.params;
-  const status = slot(stateBadge);
+  const status = slot((isIdle) => isIdle && badge('No consumers'));
   const problems = slot((texts) => texts.length > 0 && notice('warn', 'The numbers are incomplete',
     h('ul', texts.slice(0, 5).map((text) => h('li', capitalize(text))), texts.length > 5 && h('li', `And ${number(texts.length - 5)} more`))));
   const totals = slot((pairs) => stats(...pairs));
@@ -57,7 +57,7 @@ export function queuePage(page) {
     ['configs', 'Configs', () => configs]));
   page.poll(async () => {
     const queue = await get('queue', { name });
-    status.update(queue.state);
+    status.update(queue.members === 0);
     problems.update(queue.problems);
     totals.update([
       ['Members', number(queue.members)], ...counts.map(([title, key]) => [title, total(queue, key)]), ['Dead', dead(queue)],
