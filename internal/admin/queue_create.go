@@ -338,7 +338,8 @@ func (cl *Client) startAtEarliest(ctx context.Context, group string, topic kadm.
 		return err
 	}
 	err = retryUnlessPermanent(ctx, func() error {
-		// For AlterShareGroupOffsets, the client neither waits for the coordinator nor notices that it has moved.
+		// For AlterShareGroupOffsets, the client neither waits for the coordinator nor notices that it has moved
+		// (findings/franz-go-does-not-retry-alter-share-group-offsets.sh).
 		if _, err := cl.findShareGroup(ctx, group); err != nil && !errors.Is(err, kerr.GroupIDNotFound) {
 			return err
 		}

@@ -89,7 +89,7 @@ func (r *redrive) findOriginals(ctx context.Context, letters []*deadLetter) erro
 		letters = letters[n:]
 		from := near[0].source
 		span := OffsetRange{Start: int64(near[0].sourceOffset), End: int64(near[n-1].sourceOffset) + 1}
-		err := r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, func(found Record) bool {
+		visit := func(found Record) bool {
 			for near[0].sourceOffset < found.Offset {
 				near = near[1:]
 			}
@@ -97,8 +97,8 @@ func (r *redrive) findOriginals(ctx context.Context, letters []*deadLetter) erro
 				near[0].compareWith(found)
 			}
 			return true
-		})
-		if err != nil {
+		}
+		if err := r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, visit); err != nil {
 			return err
 		}
 	}

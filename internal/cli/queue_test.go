@@ -1,15 +1,19 @@
 package cli
 
 import (
-	"context"
+	"cmp"
+	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/testkit/cluster"
@@ -28,6 +32,8 @@ func newQueueShell(t *testing.T, brokers int, configs ...string) queueShell {
 		t.Skip("takes a second")
 	}
 	t.Parallel()
+	t0 := time.Now()
+	defer func() { t.Log("TIMING start", time.Since(t0)) }()
 	c, err := cluster.New(cluster.Options{Brokers: brokers, Configs: append(configs,
 		"offsets.topic.num.partitions=1",
 		"share.coordinator.state.topic.num.partitions=1",
@@ -110,21 +116,87 @@ func (s queueShell) consumer(queue, topic string, maxRecords int) *kgo.Client {
 		kgo.ShareMaxRecords(int32(maxRecords)), kgo.ShareMaxRecordsStrict())
 }
 
-// settle acknowledges the next n records of a queue with status, and returns them.
-func (s queueShell) settle(queue, topic string, n int, status kgo.AckStatus) (records []*kgo.Record) {
+// acquire locks the next n records of a queue in partition 0, and returns them with a function that
+// acknowledges them. It sends its own requests, because a consumer sometimes fetches ahead.
+func (s queueShell) acquire(queue, topic string, n int) (records []*kgo.Record, ack func(kgo.AckStatus)) {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), time.Minute)
-	defer cancel()
-	consumer := s.consumer(queue, topic, n)
-	defer consumer.Close()
-	for len(records) < n {
-		records = append(records, consumer.PollRecords(ctx, n-len(records)).Records()...)
-		consumer.MarkAcks(status)
-		if err := consumer.FlushAcks(ctx); err != nil || ctx.Err() != nil {
-			s.t.Fatalf("received %d of %d records: %v", len(records), n, err)
-		}
+	client := s.client()
+	details, err := admin.NewClient(client).TopicDetails(s.t.Context(), topic)
+	s.check(err)
+	leader := client.Broker(int(details[topic].Partitions[0].Leader))
+	member := rand.Text()
+	fetch := kmsg.NewPtrShareFetchRequest()
+	fetch.GroupID = &queue
+	fetch.MemberID = &member
+	fetch.MaxWaitMillis = 100
+	fetch.MinBytes = 1
+	fetch.MaxBytes = 1 << 20
+	fetch.ShareAcquireMode = 1 // record limit
+	fetch.Topics = []kmsg.ShareFetchRequestTopic{
+		{TopicID: details[topic].ID, Partitions: make([]kmsg.ShareFetchRequestTopicPartition, 1)},
 	}
-	return records
+	poll.Every(time.Millisecond).Until(s.t, fmt.Sprintf("%d records are acquired", n), func() bool {
+		fetch.MaxRecords = int32(n - len(records))
+		fetch.BatchSize = fetch.MaxRecords
+		resp, err := fetch.RequestWith(s.t.Context(), leader)
+		s.check(err)
+		s.check(kerr.ErrorForCode(resp.ErrorCode))
+		fetch.ShareSessionEpoch++
+		for _, t := range resp.Topics {
+			for _, p := range t.Partitions {
+				records = append(records, acquiredRecords(p)...)
+			}
+		}
+		return len(records) == n
+	})
+	slices.SortFunc(records, func(a, b *kgo.Record) int { return cmp.Compare(a.Offset, b.Offset) })
+	return records, func(status kgo.AckStatus) {
+		fetch.ShareSessionEpoch = -1
+		acks := &fetch.Topics[0].Partitions[0].AcknowledgementBatches
+		for _, r := range records {
+			*acks = append(*acks, kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
+				FirstOffset:      r.Offset,
+				LastOffset:       r.Offset,
+				AcknowledgeTypes: []int8{int8(status)},
+			})
+		}
+		resp, err := fetch.RequestWith(s.t.Context(), leader)
+		s.check(err)
+		s.check(kerr.ErrorForCode(resp.ErrorCode))
+		s.check(kerr.ErrorForCode(resp.Topics[0].Partitions[0].AcknowledgeErrorCode))
+	}
+}
+
+func acquiredRecords(p kmsg.ShareFetchResponseTopicPartition) []*kgo.Record {
+	fetched, _ := kgo.ProcessFetchPartition(kgo.ProcessFetchPartitionOpts{},
+		&kmsg.FetchResponseTopicPartition{RecordBatches: p.Records}, kgo.DefaultDecompressor(), nil)
+	return slices.DeleteFunc(fetched.Records, func(r *kgo.Record) bool {
+		for _, a := range p.AcquiredRecords {
+			if a.FirstOffset <= r.Offset && r.Offset <= a.LastOffset {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+// settle acknowledges the next n records of a queue with status, and returns them in the order of the log.
+func (s queueShell) settle(queue, topic string, n int, status kgo.AckStatus) (all []*kgo.Record) {
+	s.t.Helper()
+	const perSession = 1000 // within the limit of locks
+	for len(all) < n {
+		records, ack := s.acquire(queue, topic, min(n-len(all), perSession))
+		ack(status)
+		all = append(all, records...)
+	}
+	return all
+}
+
+func (s queueShell) check(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
 }
 
 func values(records []*kgo.Record) string {
@@ -209,12 +281,12 @@ func TestQueueDescribe(t *testing.T) {
 	s.awaitCounts("jobs", "ready=9 expired=1")
 	s.settle("jobs", "jobs", 2, kgo.AckReject)
 	s.settle("jobs", "jobs", 3, kgo.AckRelease)
-	s.consumer("jobs", "jobs", 1).PollRecords(t.Context(), 1)
+	s.acquire("jobs", "jobs", 1)
 	s.awaitCounts("jobs", "ready=3 inFlight=1 delayed=3 dead=2 expired=1")
 	if oldest := s.describe("jobs").OldestSeconds; oldest == nil || *oldest < 3600 || *oldest > 7200 {
 		t.Errorf("the oldest record is %v seconds old, want an hour", oldest)
 	}
-	if got := strings.Join(strings.Fields(s.do("queue list")), " "); !strings.Contains(got, "jobs 1 3 1 3 2 1h") {
+	if got := strings.Join(strings.Fields(s.do("queue list")), " "); !strings.Contains(got, "jobs 0 3 1 3 2 1h") {
 		t.Errorf("list: %s", got)
 	}
 
@@ -231,10 +303,14 @@ func TestQueueDescribe(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := s.refuses("queue describe wide --timeout 2s", "partition 1 of wide is not counted")
-	if !strings.Contains(r.stdout, ">=") {
-		t.Errorf("the totals look complete:\n%s", r.stdout)
-	}
+	poll.Every(20*time.Millisecond).UntilNoError(t, "the partition is reported as missing", func() error {
+		r := s.run("", "queue", "describe", "wide", "--timeout", "200ms")
+		isNamed := strings.Contains(r.stderr, "partition 1 of wide is not counted")
+		if r.code != exitFailed || !isNamed || !strings.Contains(r.stdout, ">=") {
+			return fmt.Errorf("%+v", r)
+		}
+		return nil
+	})
 }
 
 func TestQueueDelete(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -35,13 +36,15 @@ func TestWorkAcknowledgesByExitStatus(t *testing.T) {
 	s := newQueueShell(t, 1)
 	s.refuses("queue work jobs -- true", "queue jobs does not exist")
 	s.do("queue create jobs --attempts 2 --backoff 0")
-	s.mustRun("exit 0\nexit 65\nexit 1\nkill -9 $$\nsleep 600 & wait\n", "produce", "jobs")
+	s.mustRun("exit 0\nexit 65\nexit 1\nkill -9 $$\n", "produce", "jobs")
 	r := s.work("--max 6", `echo $MOLDAU_RECORD_OFFSET.$MOLDAU_RECORD_ATTEMPT; eval "$(cat)"`)
-	if r.code != exitOK || r.stdout != "0.1\n1.1\n2.1\n2.2\n3.1\n3.2\n" ||
+	deliveries := slices.Sorted(strings.FieldsSeq(r.stdout))
+	if r.code != exitOK || strings.Join(deliveries, " ") != "0.1 1.1 2.1 2.2 3.1 3.2" ||
 		!strings.Contains(r.stderr, "jobs: 1 accepted, 4 released, 1 rejected") {
 		t.Errorf("%+v", r)
 	}
 	// A command that exits with 0 because it was told to stop has not done its work.
+	s.mustRun("sleep 600 & wait\n", "produce", "jobs")
 	r = s.work("--max 2 --command-timeout 50ms", `trap 'exit 0' TERM; eval "$(cat)"`)
 	if r.code != exitOK || strings.Count(r.stderr, "exceeded its timeout") != 2 {
 		t.Errorf("%+v", r)

@@ -21,9 +21,6 @@ const (
 	// idleCheckInterval limits a poll, so that a member notices that the worker is idle.
 	idleCheckInterval = 250 * time.Millisecond
 	ackTimeout        = 15 * time.Second
-	// renewalsPerLock leaves time to repeat a renewal that fails.
-	renewalsPerLock    = 4
-	renewalIntervalMin = 20 * time.Millisecond
 
 	noAck kgo.AckStatus = 0
 )
@@ -31,10 +28,10 @@ const (
 // member is one member of the share group.
 type member struct {
 	*worker
-	client       *kgo.Client
-	lockDuration atomic.Int64          // of the latest record, as a time.Duration
-	ackErr       atomic.Pointer[error] // of the latest acknowledgement
-	lastWarning  string
+	client      *kgo.Client
+	locks       sync.Map              // from *kgo.Record to lock, for each record that the client has received
+	ackErr      atomic.Pointer[error] // of the latest acknowledgement
+	lastWarning string
 }
 
 func (w *worker) runMember() (err error) {
@@ -46,9 +43,7 @@ func (w *worker) runMember() (err error) {
 		kgo.ShareMaxRecordsStrict(),
 		kgo.FetchMaxWait(fetchWait),
 		kgo.WithHooks(m),
-		kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
-			m.ackErr.Store(new(results.Error()))
-		}))
+		kgo.ShareAckCallback(m.onAcknowledged))
 	if err != nil {
 		return err
 	}
@@ -74,13 +69,6 @@ func (w *worker) runMember() (err error) {
 		w.end(m.settle(r, status))
 	}
 	return nil
-}
-
-// OnFetchRecordBuffered implements kgo.HookFetchRecordBuffered. The client sometimes starts another fetch
-// just as a poll returns. That record then waits for the running command, so its remaining time is no
-// measure of the lock duration.
-func (m *member) OnFetchRecordBuffered(r *kgo.Record) {
-	m.lockDuration.Store(int64(time.Until(r.AcquisitionDeadline())))
 }
 
 func (m *member) close() {
@@ -111,9 +99,10 @@ func (m *member) poll() (*kgo.Record, error) {
 		}
 	}
 	for r := range fetches.RecordsAll() {
-		if time.Now().Before(r.AcquisitionDeadline()) {
+		if m.isLocked(r) {
 			return r, nil
 		}
+		m.locks.Delete(r)
 		r.Ack(kgo.AckRelease) // another member may have it by now, and the next poll would accept it
 	}
 	return nil, nil
@@ -142,12 +131,13 @@ var (
 func (m *member) process(r *kgo.Record) (kgo.AckStatus, error) {
 	ctx, stop := context.WithCancelCause(context.Background())
 	var watchers sync.WaitGroup
-	watchers.Go(func() { stop(m.holdLock(ctx, r)) })
+	watchers.Go(func() { stop(m.holdLocks(ctx, r)) })
 	watchers.Go(func() { stop(m.awaitLimit(ctx)) })
 	exit, err := m.runCommand(ctx, r)
 	stopped := context.Cause(ctx)
 	stop(nil)
 	watchers.Wait()
+	m.locks.Delete(r)
 
 	switch {
 	case err != nil:
@@ -203,28 +193,6 @@ func (m *member) awaitLimit(ctx context.Context) error {
 	}
 }
 
-// holdLock renews the lock of a record until ctx ends. It fails once the lock has expired, because
-// another consumer may then be working on the record.
-func (m *member) holdLock(ctx context.Context, r *kgo.Record) error {
-	expiry := r.AcquisitionDeadline()
-	duration := time.Duration(m.lockDuration.Load())
-	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-time.After(max(min(duration/renewalsPerLock, time.Until(expiry)/2), renewalIntervalMin)):
-		}
-		sent := time.Now()
-		if !sent.Before(expiry) {
-			return errLockExpired
-		}
-		// The wait outlasts ctx, so that the result is not taken for that of the final acknowledgement.
-		if m.acknowledge(r, kgo.AckRenew, time.Until(expiry)) == nil {
-			expiry = sent.Add(duration)
-		}
-	}
-}
-
 // settle sends the final acknowledgement. It returns status if the broker confirms it, and else noAck.
 func (m *member) settle(r *kgo.Record, status kgo.AckStatus) kgo.AckStatus {
 	if err := m.acknowledge(r, status, ackTimeout); err != nil {
@@ -246,4 +214,13 @@ func (m *member) acknowledge(r *kgo.Record, status kgo.AckStatus, timeout time.D
 		return err
 	}
 	return *m.ackErr.Load()
+}
+
+// onAcknowledged keeps an error, because the client also acknowledges gaps, with callbacks of their own.
+func (m *member) onAcknowledged(_ *kgo.Client, results kgo.ShareAckResults) {
+	if err := results.Error(); err != nil {
+		m.ackErr.Store(&err)
+		return
+	}
+	m.ackErr.CompareAndSwap(&errNotSent, new(error))
 }
