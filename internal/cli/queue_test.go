@@ -32,8 +32,6 @@ func newQueueShell(t *testing.T, brokers int, configs ...string) queueShell {
 		t.Skip("takes a second")
 	}
 	t.Parallel()
-	t0 := time.Now()
-	defer func() { t.Log("TIMING start", time.Since(t0)) }()
 	c, err := cluster.New(cluster.Options{Brokers: brokers, Configs: append(configs,
 		"offsets.topic.num.partitions=1",
 		"share.coordinator.state.topic.num.partitions=1",
@@ -151,19 +149,24 @@ func (s queueShell) acquire(queue, topic string, n int) (records []*kgo.Record, 
 	})
 	slices.SortFunc(records, func(a, b *kgo.Record) int { return cmp.Compare(a.Offset, b.Offset) })
 	return records, func(status kgo.AckStatus) {
-		fetch.ShareSessionEpoch = -1
-		acks := &fetch.Topics[0].Partitions[0].AcknowledgementBatches
+		var acks kmsg.ShareAcknowledgeRequestTopicPartition
 		for _, r := range records {
-			*acks = append(*acks, kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
-				FirstOffset:      r.Offset,
-				LastOffset:       r.Offset,
-				AcknowledgeTypes: []int8{int8(status)},
-			})
+			acks.AcknowledgementBatches = append(acks.AcknowledgementBatches,
+				kmsg.ShareAcknowledgeRequestTopicPartitionAcknowledgementBatch{
+					FirstOffset:      r.Offset,
+					LastOffset:       r.Offset,
+					AcknowledgeTypes: []int8{int8(status)},
+				})
 		}
-		resp, err := fetch.RequestWith(s.t.Context(), leader)
+		req := kmsg.ShareAcknowledgeRequest{GroupID: &queue, MemberID: &member}
+		req.ShareSessionEpoch = fetch.ShareSessionEpoch
+		req.Topics = []kmsg.ShareAcknowledgeRequestTopic{
+			{TopicID: details[topic].ID, Partitions: []kmsg.ShareAcknowledgeRequestTopicPartition{acks}},
+		}
+		resp, err := req.RequestWith(s.t.Context(), leader)
 		s.check(err)
 		s.check(kerr.ErrorForCode(resp.ErrorCode))
-		s.check(kerr.ErrorForCode(resp.Topics[0].Partitions[0].AcknowledgeErrorCode))
+		s.check(kerr.ErrorForCode(resp.Topics[0].Partitions[0].ErrorCode))
 	}
 }
 
