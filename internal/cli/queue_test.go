@@ -33,6 +33,7 @@ func newQueueShell(t *testing.T, brokers int, configs ...string) queueShell {
 	}
 	t.Parallel()
 	c, err := cluster.New(cluster.Options{Brokers: brokers, Configs: append(configs,
+		"controlled.shutdown.enable=false", // or Close would wait for a controller
 		"offsets.topic.num.partitions=1",
 		"share.coordinator.state.topic.num.partitions=1",
 		"group.share.min.record.lock.duration.ms=1000",
