@@ -171,12 +171,16 @@ func generateLoad(t *testing.T, nodes []*subject.Node) {
 	}()
 }
 
-// consumeQueue keeps a member in an empty queue until the test ends.
+// consumeQueue accepts the only record of a queue, and keeps a member in it until the test ends.
 func consumeQueue(t *testing.T, nodes []*subject.Node) {
 	if _, stderr, code := subject.RunCommand(t, "queue", "create", "jobs", "-b", nodes[0].Address); code != 0 {
 		t.Fatal(stderr)
 	}
-	newClient(t, nodes, kgo.ShareGroup("jobs"), kgo.ConsumeTopics("jobs"))
+	client := newClient(t, nodes, kgo.ShareGroup("jobs"), kgo.ConsumeTopics("jobs"))
+	must(t, client.ProduceSync(t.Context(), &kgo.Record{Topic: "jobs"}).FirstErr())
+	must(t, client.PollFetches(t.Context()).Err())
+	client.MarkAcks(kgo.AckAccept)
+	must(t, client.FlushAcks(t.Context()))
 }
 
 type prometheus struct {
