@@ -192,13 +192,19 @@ func (f *fetchOp) markLostLeaderships() {
 }
 
 // addResult reads one partition. A full response includes every partition, and an incremental one
-// only those that changed (W-41).
+// only those that changed (W-41). force means that the request cannot wait any longer.
 func (f *fetchOp) addResult(entry *fetchsession.Partition, force bool) {
 	if entry.IsForgotten() {
 		return
 	}
 	r, ready := f.readPartition(entry)
-	if !ready && !force {
+	if !ready {
+		// The error may pass, so it does not end the wait. But clients discard a full response that
+		// lacks a partition, and they must learn of an error that outlasts the wait.
+		f.unfinished = append(f.unfinished, unfinishedPartition{entry: entry})
+		if f.session.IsFull() || force {
+			f.results = append(f.results, r)
+		}
 		return
 	}
 	f.reader.Add(&r.Result)
@@ -258,14 +264,17 @@ func (f *fetchOp) commitResults() {
 	}
 }
 
-// discardResults releases the records of the results. For an incremental fetch it puts unfinished
-// partitions back on the ready list.
+// discardResults releases the records of the results. For an incremental fetch it puts the
+// partitions that have something to return back on the ready list, for the next attempt.
 func (f *fetchOp) discardResults() {
 	for i := range f.results {
 		r := &f.results[i]
 		r.Release()
-		if f.fromFollower() && f.offsetsAreNew(r) {
-			r.entry.MarkOffsets()
+		switch {
+		case f.fromFollower() && f.offsetsAreNew(r):
+			r.entry.MarkOffsets() // also shortens the wait
+		case !f.session.IsFull():
+			r.entry.MarkReady(0) // it may have only new offsets, and then is not among the unfinished
 		}
 	}
 	clear(f.results)
