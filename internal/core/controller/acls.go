@@ -17,7 +17,7 @@ func CreateACLs(
 ) (*kmsg.CreateACLsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.CreateACLsResponse)
 	resp.Results = make([]kmsg.CreateACLsResponseResult, len(req.Creations))
-	requestErr := checkSecurityRecords(im, voters)
+	requestErr := checkSecurityRecords(im, voters) // fails while a node's release cannot read ACLs
 	var recs []schema.Record
 	created := map[access.ACL]bool{}
 	for i, c := range req.Creations {
@@ -35,7 +35,8 @@ func CreateACLs(
 			apiErrorf(errcode.InvalidRequest, "%v", err).writeTo(&resp.Results[i].ErrorCode,
 				&resp.Results[i].ErrorMessage)
 		} else if _, exists := im.ACLID(a); !exists && !created[a] {
-			r.ID, created[a] = newID(), true
+			r.ID = newID()
+			created[a] = true
 			recs = append(recs, r)
 		}
 	}

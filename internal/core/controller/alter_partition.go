@@ -20,7 +20,7 @@ import (
 // proposed a subset of the ISR without itself to give up the leadership. Apache Kafka rejects that.
 // OPERATION_NOT_ATTEMPTED means that the batch was full. s may be nil.
 //
-// A request from RemoteCommitRequest changes remote logs instead; see CommitRemoteLogs.
+// A request with the tagged field schema.RemoteTag changes remote logs instead.
 func AlterPartition(
 	im *metadata.Image, req *kmsg.AlterPartitionRequest, s *Sessions, voters VoterVersions,
 ) (*kmsg.AlterPartitionResponse, []schema.Record) {
@@ -88,7 +88,7 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 		return errcode.InvalidUpdateVersion
 	}
 	members := req.NewEpochISR
-	if len(members) == 0 {
+	if len(members) == 0 { // version 2 has no broker epochs
 		for _, id := range req.NewISR {
 			members = append(members, kmsg.AlterPartitionRequestTopicPartitionNewEpochISR{
 				BrokerID:    id,
@@ -104,7 +104,7 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 			return errcode.InvalidRequest
 		}
 		isr = append(isr, id)
-		if !slices.Contains(p.ISR, id) && !c.mayJoin(id) {
+		if !slices.Contains(p.ISR, id) && !c.mayJoin(id) { // the controller suspects its health
 			eligible = false
 		}
 		// The broker epoch shows that the follower has not restarted since it caught up (KIP-903).
@@ -114,7 +114,7 @@ func (c *partitionChange) alterISR(sender ident.BrokerID, req *kmsg.AlterPartiti
 	recovering := req.LeaderRecoveryState != 0
 	leaderLeaves := !slices.Contains(isr, sender)
 	onlyShrinks := len(isr) > 0 && len(without(isr, p.ISR)) == 0
-	mayBeRecovering := p.Recovering && len(isr) <= 1
+	mayBeRecovering := p.Recovering && len(isr) <= 1 // a leader recovers before it has followers (KIP-704)
 	switch {
 	case leaderLeaves && !onlyShrinks:
 		return errcode.InvalidRequest

@@ -2,6 +2,7 @@ package controller
 
 import (
 	"encoding/binary"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,7 +44,7 @@ func RegisterBroker(
 		resp.BrokerEpoch = int64(before.Epoch)
 		return resp, nil
 	}
-	if s.defersRegistration(im, before) {
+	if s.defersRegistration(im, before) { // a new controller first fences all dead brokers together
 		resp.ErrorCode = int16(errcode.RequestTimedOut)
 		return resp, nil
 	}
@@ -71,9 +72,9 @@ func RegisterBroker(
 	return resp, append(batch.recs, rec)
 }
 
-// lostInRestart returns the changeBatch.lostRecords function for a broker that replaces its
-// registration before, which may be nil. previous is the last epoch of which the broker believes to
-// have kept all writes.
+// lostInRestart returns a function that reports whether a replica may have lost records in the
+// restart of the broker that registers with rec. before is its old registration, or nil. previous
+// is the last epoch of which the broker believes to have kept all writes.
 func lostInRestart(
 	before *metadata.Broker, rec *schema.RegisterBroker, previous ident.BrokerEpoch,
 ) func(*partitionChange, ident.BrokerID) bool {
@@ -180,7 +181,7 @@ func UnregisterBroker(
 			&resp.ErrorMessage)
 		return resp, nil
 	}
-	batch := newChangeBatch(im, nil)
+	batch := newChangeBatch(im, nil /* sessions */)
 	batch.changeBroker(b.ID, &schema.UnregisterBroker{Broker: b.ID, Epoch: b.Epoch})
 	batch.reconcile()
 	// A drained broker is cordoned. A new node that is given its ID must not inherit that.
@@ -214,7 +215,7 @@ const (
 
 // AllocateProducerIDs allocates the next block of producer IDs to a broker. It returns
 // STALE_BROKER_EPOCH if the epoch is not current, and UNKNOWN_SERVER_ERROR if the IDs are exhausted.
-// The block starts at floor or above; see ProducerIDFloor.
+// The block starts at floor or above, with which a new controller skips IDs that may be in use.
 func AllocateProducerIDs(
 	im *metadata.Image, req *kmsg.AllocateProducerIDsRequest, floor ident.ProducerID,
 ) (*kmsg.AllocateProducerIDsResponse, []schema.Record) {
@@ -225,11 +226,12 @@ func AllocateProducerIDs(
 	case b == nil:
 		resp.ErrorCode = int16(errcode.StaleBrokerEpoch)
 		return resp, nil
-	case first > 1<<63-1-producerIDBlockSize:
+	case first > math.MaxInt64-producerIDBlockSize:
 		resp.ErrorCode = int16(errcode.UnknownServerError)
 		return resp, nil
 	case first < producerIDRange && hasRemoteStorage(b.Settings):
-		first = producerIDRange * (1 + ident.ProducerID(binary.BigEndian.Uint32(b.Incarnation[:])%producerIDRanges))
+		random := binary.BigEndian.Uint32(b.Incarnation[:]) // an incarnation is a random UUID
+		first = producerIDRange * (1 + ident.ProducerID(random%producerIDRanges))
 	}
 	resp.ProducerIDStart = int64(first)
 	resp.ProducerIDLen = producerIDBlockSize

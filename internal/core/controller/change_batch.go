@@ -24,9 +24,9 @@ type changeBatch struct {
 	// lostRecords reports whether a replica may have lost records in a restart. It may be nil.
 	lostRecords func(c *partitionChange, replica ident.BrokerID) bool
 	defaults    map[brokerSetting]string // cache for setting
-	claimed     map[partitionKey]bool
+	claimed     map[partitionKey]bool    // the partitions that the request has named
 	recs        []schema.Record
-	bytes       int
+	bytes       int // an upper bound of the encoded partition changes
 }
 
 type partitionKey struct {
@@ -96,10 +96,10 @@ func (b *changeBatch) reconcile() {
 
 // isSettled reports, without allocating, that reconcile certainly has nothing to change in p.
 func (b *changeBatch) isSettled(p *metadata.Partition) bool {
-	if len(p.Replicas) == 1 && p.Leader == p.Replicas[0] {
+	if len(p.Replicas) == 1 && p.Leader == p.Replicas[0] { // a sole replica always stays the leader
 		return true
 	}
-	extra := p.ReassignmentAndELR()
+	extra := p.ReassignmentAndELR() // Original has the replicas from before a running reassignment
 	if p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR)+len(extra.Original) > 0 {
 		return false
 	}

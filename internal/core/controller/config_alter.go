@@ -120,8 +120,8 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 		return nil, true
 	}
 	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
-	before := newChangeBatch(im, nil)
-	after := newChangeBatch(next, nil)
+	before := newChangeBatch(im, nil /* sessions */)
+	after := newChangeBatch(next, nil /* sessions */)
 	for t, n := range after.partitions() {
 		p := t.Partitions[n]
 		if extra := p.ReassignmentAndELR(); p.Leader == ident.NoBroker || len(extra.ELR)+len(extra.LastKnownELR) == 0 {
@@ -129,7 +129,8 @@ func clearELRs(im *metadata.Image, recs []schema.Record) (changes []schema.Recor
 		}
 		if before.configuredMinISR(t, p.Replicas) != after.configuredMinISR(t, p.Replicas) {
 			c := after.change(t, n)
-			c.ELR, c.LastKnownELR = nil, union(c.LastKnownELR, c.ELR)
+			c.LastKnownELR = union(c.LastKnownELR, c.ELR)
+			c.ELR = nil
 			c.commit()
 		}
 	}
@@ -269,7 +270,7 @@ func (a *alteration) layers(overrides map[string]string) config.Layers {
 		return l
 	}
 	l.Resource = nil
-	if a.res.Name == "" {
+	if a.res.Name == "" { // the default for all brokers
 		l.Default = overrides
 	} else {
 		l.Broker = overrides

@@ -69,9 +69,11 @@ func (a *alteration) checkBrokerEntries() *apiError {
 			return apiErr
 		}
 	}
+	// A request that only deletes entries is accepted even if the rest is invalid.
 	if _, err := config.ResolveBrokerLayers(a.layers(a.after)); err != nil && len(a.set) > 0 {
 		return apiErrorf(errcode.InvalidRequest, "%v", err)
 	}
+	// Only a conflict that this change introduces is rejected.
 	err := config.CheckLocalRetentionDefaults(a.layers(a.after))
 	if err != nil && config.CheckLocalRetentionDefaults(a.layers(a.before)) == nil {
 		return apiErrorf(errcode.InvalidRequest, "%v", err)

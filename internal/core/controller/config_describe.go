@@ -24,11 +24,11 @@ func DescribeConfigs(
 		env:      env,
 		loggers:  loggers,
 		synonyms: req.IncludeSynonyms,
-		docs:     req.IncludeDocumentation && req.Version >= 3,
+		docs:     req.IncludeDocumentation && req.Version >= 3, // KIP-569
 	}
 	var unknown *apiError
 	for _, r := range req.Resources {
-		if d.entries(resource(r.ResourceType, r.ResourceName)) == nil {
+		if d.describeFunc(resource(r.ResourceType, r.ResourceName)) == nil {
 			unknown = apiErrorf(errcode.InvalidRequest, "unknown resource type %d", r.ResourceType)
 		}
 	}
@@ -69,7 +69,7 @@ func (d *configDescriber) isRequested(key string) bool {
 
 // describeFunc returns the method that describes resources of res's type, or nil if the type is
 // unknown.
-func (d *configDescriber) entries(
+func (d *configDescriber) describeFunc(
 	res metadata.Resource,
 ) func(metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	switch res.Type {
@@ -80,7 +80,7 @@ func (d *configDescriber) entries(
 	case schema.BrokerLoggerResource:
 		return d.logger
 	case schema.ClientMetricsResource, schema.GroupResource:
-		return d.named
+		return d.groupOrClientMetrics
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (d *configDescriber) describe(
 	res metadata.Resource, only []string,
 ) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	d.only = only
-	return d.entries(res)(res)
+	return d.describeFunc(res)(res)
 }
 
 func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
@@ -102,7 +102,9 @@ func (d *configDescriber) topic(res metadata.Resource) ([]kmsg.DescribeConfigsRe
 
 // groupOrClientMetrics describes a group or client metrics resource. It need not exist; without
 // overrides it has the defaults.
-func (d *configDescriber) named(res metadata.Resource) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
+func (d *configDescriber) groupOrClientMetrics(
+	res metadata.Resource,
+) ([]kmsg.DescribeConfigsResponseResourceConfig, *apiError) {
 	scope := config.Scope(res.Type)
 	if res.Name == "" {
 		return nil, apiErrorf(errcode.InvalidRequest, "the %s resource has no name", scope)

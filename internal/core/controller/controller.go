@@ -35,8 +35,9 @@ type Env struct {
 	Sessions   *Sessions            // of the active controller; nil elsewhere
 	// VoterVersions tell which levels of moldau.version the controllers support.
 	VoterVersions VoterVersions
-	// StaticUsers are the users in the static config of the active controller. ConfirmedUsers is the
-	// result of ConfirmStaticPasswords on the node ConfirmedBy, which received the request.
+	// StaticUsers are the users in the static config of the active controller. ConfirmedUsers are
+	// those whose password the request sets to the one in the static config of the node
+	// ConfirmedBy, which received it.
 	StaticUsers    []config.StaticUser
 	ConfirmedUsers []string
 	ConfirmedBy    ident.BrokerID

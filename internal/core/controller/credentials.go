@@ -43,7 +43,7 @@ func AlterUserScramCredentials(
 			}
 		}
 	}
-	static := findStaticUsers(im, env)
+	static := findStaticUsers(im, env) // a password in a node's static config must not outlive a change
 	for _, d := range req.Deletions {
 		err := checkCredentialName(d.Name, d.Mechanism)
 		if err == nil && im.ScramCredential(d.Name, d.Mechanism) == nil {
@@ -57,7 +57,8 @@ func AlterUserScramCredentials(
 	for _, u := range req.Upsertions {
 		record, err := newCredential(u)
 		if err == nil {
-			err = static.checkNewPassword(u.Name, im.ScramCredential(u.Name, u.Mechanism) != nil, env)
+			replaces := im.ScramCredential(u.Name, u.Mechanism) != nil
+			err = static.checkNewPassword(u.Name, replaces, env)
 		}
 		add(u.Name, record, err)
 	}
@@ -92,6 +93,8 @@ func AlterUserScramCredentials(
 		}
 		resp.Results = append(resp.Results, result)
 	}
+	// Replaced credentials are recorded as revoked, so that a node whose static config still has
+	// such a password refuses it.
 	if former := formerCredentials(im, recs); len(former) > 0 {
 		recs = append(recs, im.RevocationRecords(former, static.has)...)
 	}

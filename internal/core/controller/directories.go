@@ -20,7 +20,8 @@ import (
 //   - From there to an online directory, the replica starts empty and may catch up again.
 //
 // The last two raise the leader epoch, so that the leader forgets the replica's progress. The request
-// may instead carry a LostHistory.
+// may instead carry a LostHistory: producer IDs and leader epochs that the broker's logs have used,
+// but the metadata has forgotten.
 func AssignReplicasToDirs(
 	im *metadata.Image, req *kmsg.AssignReplicasToDirsRequest,
 ) (*kmsg.AssignReplicasToDirsResponse, []schema.Record) {
@@ -35,7 +36,7 @@ func AssignReplicasToDirs(
 		resp.ErrorCode = int16(code)
 		return resp, recs
 	}
-	batch := newChangeBatch(im, nil)
+	batch := newChangeBatch(im, nil /* sessions */)
 	for _, dir := range req.Directories {
 		rd := kmsg.AssignReplicasToDirsResponseDirectory{ID: dir.ID}
 		for _, topic := range dir.Topics {
@@ -69,9 +70,11 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.Director
 	wasOnline := c.isOnline(b.ID)
 	online := b.DirectoryOnline(dir)
 	if !wasOnline {
-		c.settle() // in case a full batch has left the replica in the ISR or ELR
+		// Remove the replica from the ISR and ELR, in case an earlier change was too large to do
+		// that.
+		c.settle()
 	}
-	if !wasOnline && online {
+	if !wasOnline && online { // the replica starts empty
 		c.LastKnownELR = without(c.LastKnownELR, []ident.BrokerID{b.ID})
 	}
 	dirs := make([]ident.DirectoryID, len(c.replicas))
@@ -83,7 +86,7 @@ func (c *partitionChange) assignDirectory(b *metadata.Broker, dir ident.Director
 	}
 	c.directories = dirs
 	c.bumpLeaderEpoch = c.bumpLeaderEpoch || !wasOnline || !online
-	if wasOnline {
+	if wasOnline { // if the new directory is offline, this removes the replica and elects a leader
 		c.settle()
 	}
 	hasNewLeader := c.leader != b.ID && c.leader != ident.NoBroker

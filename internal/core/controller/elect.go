@@ -80,7 +80,7 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 	switch {
 	case kind == electPreferred && leader == p.Replicas[0]:
 		return apiErrorf(errcode.ElectionNotNeeded, "preferred leader %d is already the leader", leader)
-	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]):
+	case kind == electPreferred && !c.isFitToLead(p.Replicas[0]): // the controller suspects its health
 		return apiErrorf(errcode.PreferredLeaderNotAvailable, "%v", batch.sessions.Verdict().Suspect(p.Replicas[0]))
 	case kind == electPreferred && !c.electPreferred():
 		return apiErrorf(errcode.PreferredLeaderNotAvailable,
@@ -91,13 +91,13 @@ func electOne(batch *changeBatch, tp moldau.TopicPartition, kind int8) *apiError
 		return tooLarge(len(batch.recs)+1, "elections")
 	}
 	c.forceUnclean = kind == electUnclean
-	c.settle()
+	c.settle() // elects a leader if there is none
 	if !c.isAvailable(c.leader) {
 		return apiErrorf(errcode.EligibleLeadersNotAvailable,
 			"none of the replicas %v is readable and on an active broker, "+
 				"or one that was in sync is still opening its log; try again, or stop that broker", p.Replicas)
 	}
-	if batch.claim(t, tp.Partition) {
+	if batch.claim(t, tp.Partition) { // the request may repeat a partition
 		c.addRecord()
 	}
 	return nil
@@ -123,7 +123,8 @@ func ElectPreferred(im *metadata.Image, s *Sessions) []schema.Record {
 		if p := t.Partitions[n]; len(p.Replicas) < 2 || p.Leader == p.Replicas[0] {
 			continue
 		}
-		if c := batch.change(t, n); c.electPreferred() {
+		c := batch.change(t, n)
+		if c.electPreferred() {
 			c.commit()
 		}
 		if len(batch.recs) == preferredElectionsMax {

@@ -22,7 +22,8 @@ import (
 //   - A broker that wants to shut down loses its leaderships. It is fenced and told to proceed once
 //     all running brokers have seen that, so that none of them directs clients to it any more.
 //   - Leaderless partitions recover once the log ends of their replicas are known.
-//   - The broker's health report is stored for ReviewHealth, and the response carries the verdict.
+//   - The broker's health report is stored for ReviewHealth, and the response carries the verdict:
+//     the brokers that the controller regards as unhealthy.
 func BrokerHeartbeat(
 	im *metadata.Image, req *kmsg.BrokerHeartbeatRequest, s *Sessions, now time.Time,
 ) (*kmsg.BrokerHeartbeatResponse, []schema.Record) {
@@ -35,6 +36,8 @@ func BrokerHeartbeat(
 		return resp, nil
 	}
 	hasNews := s.detector.Reported(b.ID, b.Epoch, wire.TaggedField(&req.UnknownTags, healthTag), s.clock)
+	// A new controller holds back its fencing until it has heard from the brokers, so each
+	// heartbeat may end that wait.
 	s.reviewDue = s.reviewDue || hasNews || s.isHolding(im)
 	if v := s.Verdict(); len(v.Suspects) > 0 || v.WantsProbe {
 		resp.UnknownTags.Set(healthTag, health.Encode(v))
@@ -47,7 +50,7 @@ func BrokerHeartbeat(
 		shutdownOffset: s.brokers[b.ID].shutdownOffset,
 		logReports:     logReports,
 	}
-	resp.IsCaughtUp = req.CurrentMetadataOffset >= int64(b.Epoch)
+	resp.IsCaughtUp = req.CurrentMetadataOffset >= int64(b.Epoch) // the epoch is the offset of its registration
 
 	batch := newChangeBatch(im, s)
 	hasDirs := updateLogDirs(batch, b, req)
@@ -112,14 +115,14 @@ func advanceShutdown(batch *changeBatch, b *metadata.Broker) bool {
 		session.shutdownOffset = batch.im.Offset() + 1
 		s.brokers[b.ID] = session
 	}
-	others, seen := false, true
+	hasOthers, allHaveSeen := false, true
 	for other := range batch.im.Brokers() {
 		if other.Active() && !s.Verdict().IsSick(other.ID) {
-			others = true
-			seen = seen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
+			hasOthers = true
+			allHaveSeen = allHaveSeen && s.brokers[other.ID].metadataOffset >= session.shutdownOffset
 		}
 	}
-	if others && (!seen || session.metadataOffset < session.shutdownOffset) {
+	if hasOthers && (!allHaveSeen || session.metadataOffset < session.shutdownOffset) {
 		return false
 	}
 	batch.changeBroker(b.ID, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})

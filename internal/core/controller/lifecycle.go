@@ -37,7 +37,7 @@ type Lifecycle struct {
 	deadline time.Time
 	backoff  time.Duration // nonzero if the last request failed
 	sent     heartbeatNews // as of the last heartbeat
-	reported health.Report // likewise
+	reported health.Report // in the last heartbeat
 	// incomplete is set if the last heartbeat lacked a log end that recovery may be waiting for.
 	incomplete bool
 	// duplicateSince is when the current series of DUPLICATE_BROKER_REGISTRATION began, or zero.
@@ -219,7 +219,7 @@ func (l *Lifecycle) news(status BrokerStatus, self *metadata.Broker) heartbeatNe
 
 func (l *Lifecycle) heartbeat(status BrokerStatus) *kmsg.BrokerHeartbeatRequest {
 	req := kmsg.NewPtrBrokerHeartbeatRequest()
-	req.Version = 2
+	req.Version = 2 // the first with cordoned log directories (KIP-1066)
 	req.BrokerID = int32(l.registration.Broker)
 	req.BrokerEpoch = int64(l.epoch)
 	req.CurrentMetadataOffset = int64(status.Image.Offset())
@@ -290,8 +290,8 @@ func (l *Lifecycle) HandleResponse(now time.Time, resp kmsg.Response) {
 	l.deadline = now.Add(l.backoff)
 }
 
-// suspicionInterval is the time between heartbeats while a broker is suspected or about to be, so
-// that the brokers learn the verdict soon.
+// suspicionInterval is the time between heartbeats while the controller regards a broker as
+// unhealthy or is about to, so that the brokers learn its verdict soon.
 const suspicionInterval = 500 * time.Millisecond
 
 // HeartbeatVerdict returns the controller's verdict on the brokers' health. ok is false unless resp,
@@ -326,6 +326,7 @@ func (l *Lifecycle) handleRegistration(now time.Time, resp *kmsg.BrokerRegistrat
 		if l.duplicateSince.IsZero() {
 			l.duplicateSince = now
 		}
+		// The wait is halved because twice the timeout could overflow.
 		if timeout := l.registration.SessionTimeout; timeout > 0 && now.Sub(l.duplicateSince)/2 >= timeout {
 			l.state = Failed // the session of a dead process would have expired
 		}
@@ -365,7 +366,7 @@ func (l *Lifecycle) handleHeartbeat(resp *kmsg.BrokerHeartbeatResponse) bool {
 // Request returns the BrokerRegistration request, with the features that this release supports.
 func (r Registration) Request() *kmsg.BrokerRegistrationRequest {
 	req := kmsg.NewPtrBrokerRegistrationRequest()
-	req.Version = 4
+	req.Version = 4 // the latest
 	req.BrokerID = int32(r.Broker)
 	req.ClusterID = r.ClusterID
 	req.IncarnationID = r.Incarnation

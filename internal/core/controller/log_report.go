@@ -51,7 +51,7 @@ func ReportLog(log ReportedLog, highWatermark moldau.Offset, damaged bool) LogRe
 		Committed: LogPosition{Epoch: log.EpochAt(highWatermark - 1), End: highWatermark},
 		Damaged:   damaged,
 	}
-	if r.Last.Epoch > 0 {
+	if r.Last.Epoch > 0 { // an epoch starts where the previous one ends
 		_, r.LastEpochStart = log.EpochEnd(r.Last.Epoch - 1)
 	}
 	return r
@@ -71,7 +71,7 @@ func (r LogReport) lacks(p LogPosition) bool {
 		return true
 	case p.End == 0, p.Epoch == ident.NoEpoch, r.Last.Epoch == ident.NoEpoch:
 		return false // retention or DeleteRecords has removed the records that could differ
-	case r.Last.Epoch > p.Epoch:
+	case r.Last.Epoch > p.Epoch: // the prefix cannot contain a record of that later epoch
 		return r.LastEpochStart < p.End
 	}
 	return r.Last.Epoch < p.Epoch
@@ -125,7 +125,7 @@ const (
 	logDetailsTag   = 10060
 	logDetailsBytes = 8 + positionBytes + 1
 
-	positionBytes = 4 + 8
+	positionBytes = 4 + 8 // the epoch and the offset of a LogPosition
 
 	damagedFlag    = 1 << 0
 	unverifiedFlag = 1 << 1
@@ -174,7 +174,7 @@ func parseLogReports(req *kmsg.BrokerHeartbeatRequest) (map[partitionKey]partiti
 		r.key.index = int32(binary.BigEndian.Uint32(ends[16:]))
 		r.leaderEpoch = ident.LeaderEpoch(binary.BigEndian.Uint32(ends[20:]))
 		r.Last = parsePosition(ends[24:])
-		r.LastEpochStart = r.Last.End // rules out nothing
+		r.LastEpochStart = r.Last.End // without details, the value with which lacks concludes least
 		if len(details) >= logDetailsBytes {
 			r.LastEpochStart = moldau.Offset(binary.BigEndian.Uint64(details))
 			r.Committed = parsePosition(details[8:])

@@ -60,7 +60,7 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 		raise := schema.NewPartitionChange()
 		raise.TopicID = t.ID
 		raise.Partition = used.Partition
-		raise.Leader = p.Leader
+		raise.Leader = p.Leader // naming a leader raises the epoch, even if it is the same one
 		for epoch := p.LeaderEpoch; epoch <= used.Epoch; epoch++ {
 			if len(recs) == operationRecordsMax {
 				return errcode.RequestTimedOut, recs

@@ -15,7 +15,8 @@ import (
 // again at once if it returns records. In this order, it
 //
 //  1. finalizes the features of this release, once all nodes support them,
-//  2. makes the partition changes that did not fit into the batch of an earlier command, and
+//  2. raises the leader epochs and makes the other partition changes that did not fit into the
+//     batch of an earlier command, and
 //  3. adds replicas to the internal topics.
 //
 // It returns at once if it has already found nothing to do in im.
@@ -58,7 +59,7 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 	}
 	placer := newReplicaPlacer(batch.im)
 	factor := int(cmp.Or(settings.ReplicationFactor, defaultInternalFactor))
-	from, to := 0, 0
+	from, to := 0, 0 // the old and the new replica count of the last reassigned partition
 	for n, p := range t.Partitions {
 		if batch.full() || len(p.Replicas) >= factor {
 			continue
@@ -79,8 +80,9 @@ func growInternalTopic(batch *changeBatch, t *metadata.Topic, settings config.In
 		c.commit()
 		from, to = len(p.Replicas), len(target)
 	}
-	// Raise a min ISR that AutoTopic lowered. For each partition, it takes effect when the
-	// reassignment completes; see metadata.Partition.MinISR.
+	// Raise a min ISR that was lowered because the topic was created with too few brokers. For each
+	// partition, it takes effect when the reassignment completes. The offsets topic has none of its
+	// own.
 	current := batch.im.Config(metadata.Resource{Type: schema.TopicResource, Name: t.Name})[minISRKey]
 	usesDefaultMinISR := t.Name != ident.OffsetsTopic && settings.MinInSyncReplicas == 0
 	wasLowered := from < defaultInternalMinISR && current == strconv.Itoa(from)

@@ -32,7 +32,7 @@ type partitionChange struct {
 	directories []ident.DirectoryID // one per replica, or empty
 	isr         []ident.BrokerID
 	leader      ident.BrokerID
-	recovering  bool
+	recovering  bool // the leader may lack committed records, and has not completed its recovery (KIP-704)
 	unclean     bool // the leader was elected with the operator's consent to a loss of records
 
 	forceUnclean       bool // elect any available replica if there is no other candidate
@@ -73,14 +73,15 @@ func (c *partitionChange) settle() {
 	c.elect()
 	eligible := intersect(c.ELR, c.old.ReassignmentAndELR().ELR)
 	c.trimELR() // by the min ISR that applied so far, which completing a reassignment can raise
-	if c.completeReassignment() {
+	isCompleted := c.completeReassignment()
+	if isCompleted {
 		// No leader has seen the larger ISR that included the removed replicas, so the high watermark
 		// has not passed the replicas that were eligible before this change.
 		c.ELR = union(c.ELR, intersect(eligible, c.replicas))
 		c.elect()
 		c.trimELR()
 	}
-	c.avoidSuspects()
+	c.avoidSuspects() // the brokers that the controller regards as unhealthy
 }
 
 // removeUnavailable shrinks the ISR to the available replicas. Former members move to the last known
@@ -126,7 +127,8 @@ func (c *partitionChange) trimELR() {
 	}
 }
 
-// minISR is the counterpart of metadata.Partition.MinISR for the next state.
+// minISR returns min.insync.replicas, limited to the replication factor. During a reassignment,
+// that is the factor from before it.
 func (c *partitionChange) minISR() int {
 	factor := len(c.replicas)
 	if c.Original != nil {
@@ -191,20 +193,21 @@ func (c *partitionChange) changesLeaderEpoch() bool {
 // addRecord adds the difference between the old and the next state to the batch.
 func (c *partitionChange) addRecord() {
 	old, extra := c.old, c.old.ReassignmentAndELR()
+	const brokerIDBytes, directoryIDBytes = 4, 16
 	size := 0 // an upper bound of the encoded lists
 	r := schema.PartitionChange{
 		TopicID:      c.topic.ID,
 		Partition:    c.index,
 		Leader:       schema.NoLeaderChange,
 		Recovering:   schema.NoRecoveryChange,
-		Replicas:     ifChanged(old.Replicas, c.replicas, 4, &size),
-		Directories:  ifChanged(old.Directories, c.directories, 16, &size),
-		ISR:          ifChanged(old.ISR, c.isr, 4, &size),
-		ELR:          ifChanged(extra.ELR, c.ELR, 4, &size),
-		LastKnownELR: ifChanged(extra.LastKnownELR, c.LastKnownELR, 4, &size),
-		Adding:       ifChanged(extra.Adding, c.Adding, 4, &size),
-		Removing:     ifChanged(extra.Removing, c.Removing, 4, &size),
-		Original:     ifChanged(extra.Original, c.Original, 4, &size),
+		Replicas:     ifChanged(old.Replicas, c.replicas, brokerIDBytes, &size),
+		Directories:  ifChanged(old.Directories, c.directories, directoryIDBytes, &size),
+		ISR:          ifChanged(old.ISR, c.isr, brokerIDBytes, &size),
+		ELR:          ifChanged(extra.ELR, c.ELR, brokerIDBytes, &size),
+		LastKnownELR: ifChanged(extra.LastKnownELR, c.LastKnownELR, brokerIDBytes, &size),
+		Adding:       ifChanged(extra.Adding, c.Adding, brokerIDBytes, &size),
+		Removing:     ifChanged(extra.Removing, c.Removing, brokerIDBytes, &size),
+		Original:     ifChanged(extra.Original, c.Original, brokerIDBytes, &size),
 	}
 	isUnchanged := size == 0 && c.recovering == old.Recovering && !c.changesLeaderEpoch()
 	if isUnchanged && !c.bumpPartitionEpoch {
@@ -217,9 +220,9 @@ func (c *partitionChange) addRecord() {
 	if c.recovering != old.Recovering {
 		r.Recovering = recoveryState(c.recovering)
 	}
-	const fixedBytes = 40
+	const fixedBytes = 40 // of a record without its lists
 	c.batch.recs = append(c.batch.recs, &r)
-	c.batch.bytes = c.batch.bytes + fixedBytes + size
+	c.batch.bytes += fixedBytes + size
 }
 
 // recoveryState returns the leader recovery state as records and requests encode it.

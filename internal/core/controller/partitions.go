@@ -19,15 +19,12 @@ func CreatePartitions(
 	var recs []schema.Record
 	placer := newReplicaPlacer(im)
 	for i, t := range req.Topics {
-		if slices.ContainsFunc(req.Topics[:i], func(o kmsg.CreatePartitionsRequestTopic) bool {
-			return o.Topic == t.Topic
-		}) {
-			continue
+		isSameTopic := func(o kmsg.CreatePartitionsRequestTopic) bool { return o.Topic == t.Topic }
+		if slices.ContainsFunc(req.Topics[:i], isSameTopic) {
+			continue // a duplicate name gets only one result
 		}
 		topicRecs, apiErr := addPartitions(im, placer, &t, env)
-		if slices.ContainsFunc(req.Topics[i+1:], func(o kmsg.CreatePartitionsRequestTopic) bool {
-			return o.Topic == t.Topic
-		}) {
+		if slices.ContainsFunc(req.Topics[i+1:], isSameTopic) {
 			apiErr = apiErrorf(errcode.InvalidRequest, "the topic %.260q is in the request more than once", t.Topic)
 		}
 		if apiErr == nil {
@@ -148,7 +145,8 @@ func directoryFor(b *metadata.Broker, topic ident.TopicID, partition int32) iden
 	if len(dirs) == 0 {
 		return ident.DirectoryID{}
 	}
-	return dirs[(int(binary.BigEndian.Uint16(topic[len(topic)-2:]))+int(partition))%len(dirs)]
+	start := int(binary.BigEndian.Uint16(topic[len(topic)-2:]))
+	return dirs[(start+int(partition))%len(dirs)]
 }
 
 // newPartition returns the record for a new partition. The active replicas form the ISR, and the

@@ -20,8 +20,9 @@ func AlterClientQuotas(
 		recs []schema.Record
 		err  *apiError
 	}
-	var changes []change // parallel to resp.Entries
-	seen, operations := map[metadata.QuotaEntity]int{}, 0
+	var changes []change                   // parallel to resp.Entries
+	seen := map[metadata.QuotaEntity]int{} // indexes into changes
+	operations := 0
 	for _, entry := range req.Entries {
 		var result kmsg.AlterClientQuotasResponseEntry
 		var components []schema.QuotaEntity
@@ -43,7 +44,7 @@ func AlterClientQuotas(
 		}
 		changes = append(changes, c)
 		resp.Entries = append(resp.Entries, result)
-		operations = operations + len(c.recs)
+		operations += len(c.recs)
 	}
 	requestErr := checkSecurityRecords(im, voters)
 	if operations > operationRecordsMax {
@@ -88,7 +89,7 @@ func alterQuotas(
 }
 
 func checkQuota(entity metadata.QuotaEntity, key string, value float64) *apiError {
-	limit, whole := math.MaxFloat64, false
+	limit, whole := math.MaxFloat64, false // whole: the value must be an integer
 	switch ip := entity.IP.Present; {
 	case ip && key == metadata.ConnectionCreationRate:
 		limit, whole = math.MaxInt32, true

@@ -22,7 +22,7 @@ func AlterPartitionReassignments(
 ) (*kmsg.AlterPartitionAssignmentsResponse, []schema.Record) {
 	resp := req.ResponseKind().(*kmsg.AlterPartitionAssignmentsResponse)
 	resp.AllowReplicationFactorChange = req.AllowReplicationFactorChange
-	batch := newChangeBatch(im, nil)
+	batch := newChangeBatch(im, nil /* sessions */)
 	for _, topic := range req.Topics {
 		rt := kmsg.NewAlterPartitionAssignmentsResponseTopic()
 		rt.Topic = topic.Topic
@@ -57,7 +57,7 @@ func alterReassignment(
 			return apiErr
 		}
 	} else {
-		target, apiErr := checkAssignment(batch.im, tp.Partition, brokers, 0)
+		target, apiErr := checkAssignment(batch.im, tp.Partition, brokers, 0 /* any factor */)
 		if apiErr != nil {
 			return apiErr
 		}
@@ -75,7 +75,8 @@ func alterReassignment(
 	return nil
 }
 
-// reassign starts a reassignment to target, or redirects the running one.
+// reassign starts a reassignment to target, or redirects the running one. c.Original keeps the
+// replicas from before the reassignment, and is nil without one.
 func (c *partitionChange) reassign(target []ident.BrokerID) {
 	if c.Original == nil {
 		c.Original = c.replicas

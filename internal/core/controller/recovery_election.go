@@ -34,8 +34,8 @@ func (c *partitionChange) electFromReports() {
 	}
 	mayBeUnclean := c.forceUnclean || c.batch.allowsUnclean(c.topic, leader)
 	switch {
-	case e.hasSecondOpinion():
-	case e.expectsReport(c.replicas) && !c.forceUnclean:
+	case e.hasSecondOpinion(): // the best log is complete
+	case e.expectsReport(c.replicas) && !c.forceUnclean: // forceUnclean is an operator's request
 		return
 	case e.expectsReport(e.lastInSync) && e.hasReported(leader):
 		return // even by request, the first report must not beat a running replica that was in sync
@@ -90,7 +90,7 @@ func (e recoveryElection) awaitsReplica() bool {
 		awaited = filter(c.replicas, c.isOnline)
 	}
 	unknown := without(awaited, filter(awaited, e.isReadable))
-	if len(unknown) == len(awaited) {
+	if len(unknown) == len(awaited) { // none has a readable log
 		return len(unknown) > 0
 	}
 	// A power loss can leave a log unreadable. That log is not worth waiting for: if the replica is
@@ -104,7 +104,7 @@ func (e recoveryElection) awaitsReplica() bool {
 // A replica that was not in sync may have records that were never committed in place of some that
 // were. It is therefore chosen only if its log extends the best one of those that were in sync.
 // Among equal logs those come first too, because only they can tell from their own disk that nothing
-// was lost (txn.SuspectReplicas).
+// was lost. The transaction coordinators need to know that.
 func (e recoveryElection) bestReplica() ident.BrokerID {
 	inSync, inSyncLog := e.bestOf(e.lastInSync)
 	others := without(e.change.replicas, e.lastInSync)
@@ -150,7 +150,9 @@ func (e recoveryElection) report(id ident.BrokerID) (LogReport, bool) {
 		return LogReport{}, false
 	}
 	r, ok := c.batch.sessions.brokers[id].logReports[partitionKey{c.topic.ID, c.index}]
-	if r.Last.Epoch > c.old.LeaderEpoch { // no leader has had that epoch, and no CRC covers it
+	// No leader has had a higher epoch, so it is corrupt. The CRC of a batch does not cover its
+	// epoch.
+	if r.Last.Epoch > c.old.LeaderEpoch {
 		r.Damaged = true
 	}
 	return r.LogReport, ok && r.leaderEpoch == c.old.LeaderEpoch
@@ -192,14 +194,16 @@ type Elections struct {
 func CountElections(im *metadata.Image, recs []schema.Record) (n Elections, firstUnclean moldau.TopicPartition) {
 	for _, r := range recs {
 		c, ok := r.(*schema.PartitionChange)
-		if !ok || c.Leader < 0 {
+		if !ok || c.Leader < 0 { // the record elects nobody
 			continue
 		}
 		t := im.TopicByID(c.TopicID)
 		p := t.Partitions[c.Partition]
-		if len(p.ISR) > 0 {
+		if len(p.ISR) > 0 { // the leader is from the ISR
 			continue
 		}
+		// A leader that may lack committed records is marked as recovering (KIP-704). The record
+		// does not repeat a mark that the partition has already.
 		startsRecovery := c.Recovering == recoveryState(true)
 		repeatsRecovery := p.Recovering && !slices.Contains(p.ReassignmentAndELR().ELR, c.Leader)
 		if !startsRecovery && !repeatsRecovery {

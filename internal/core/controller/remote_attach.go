@@ -13,8 +13,8 @@ import (
 )
 
 // AttachVersionStep is added to the version of a remote log that is taken over. The cluster that wrote
-// the log may return with a release that reads no claims, and must find a version that its own commits
-// never reach.
+// the log may return with a release that ignores the takeover. It stops only if it finds a version
+// that its own commits never reach.
 const AttachVersionStep = 1 << 40
 
 // restoredEpochGap separates the leader epochs of a read-only topic from those that its owner uses
@@ -22,7 +22,8 @@ const AttachVersionStep = 1 << 40
 const restoredEpochGap = 10_000
 
 // AttachRemoteLogs performs one step of `moldau tier restore` (ADR 0040). It stages the pages in
-// attach. If attach is the last step, it also creates the topic with its old ID and the staged
+// attach: it stores their lists of segments in the metadata, where no topic uses them yet.
+// If attach is the last step, it also creates the topic with its old ID and the staged
 // remote logs, or replaces the remote logs of an existing topic. The topic is read-only, unless the
 // step is a takeover (ADR 0050). A step without pages and partitions only discards what was staged.
 func AttachRemoteLogs(
@@ -36,7 +37,7 @@ func AttachRemoteLogs(
 	if apiErr := a.run(); apiErr != nil {
 		return notCreated(topic.Topic, apiErr), nil
 	}
-	rt := notCreated(topic.Topic, nil)
+	rt := notCreated(topic.Topic, nil /* apiErr */) // a success without counts and configs
 	rt.TopicID = attach.TopicID
 	if attach.DryRun {
 		return rt, nil
@@ -58,7 +59,7 @@ func (a *attacher) add(recs ...schema.Record) {
 
 func (a *attacher) run() *apiError {
 	if a.req.Restart && a.im.HasStagedRemoteLogs(a.req.TopicID) {
-		a.add(&schema.AttachRemoteLogs{TopicID: a.req.TopicID})
+		a.add(&schema.AttachRemoteLogs{TopicID: a.req.TopicID}) // without partitions, it discards them
 	}
 	if len(a.req.Pages)+len(a.req.Partitions) == 0 {
 		return nil
@@ -115,7 +116,7 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	default:
 		return nil, nil
 	}
-	if apiErr := a.checkName(name, 1); apiErr != nil {
+	if apiErr := a.checkName(name, 1 /* occurrences */); apiErr != nil {
 		return nil, apiErr
 	}
 	configs, apiErr := a.parseConfigs(&a.topic)
@@ -126,6 +127,8 @@ func (a *attacher) check() (map[string]string, *apiError) {
 	return configs, apiErr
 }
 
+// takesOver reports whether the cluster becomes the owner of the objects. The generation counts the
+// takeovers of a topic.
 func (a *attacher) takesOver() bool { return a.req.Takeover.Generation > 0 }
 
 func (a *attacher) stage(page metadata.RemoteLogChange) *apiError {
@@ -186,7 +189,7 @@ func (a *attacher) attach() *apiError {
 			return apiErrorf(errcode.InvalidRequest,
 				"partition %d has %d staged segments instead of %d: is another restore of this topic running?",
 				n, staged.Len(), p.Segments)
-		case p.Version < 0 || p.Version > math.MaxInt64/2 || p.LeaderEpoch > math.MaxInt32/2:
+		case p.Version < 0 || p.Version > math.MaxInt64/2 || p.LeaderEpoch > math.MaxInt32/2: // room to grow
 			return apiErrorf(errcode.InvalidRequest,
 				"the version %d or leader epoch %d of partition %d is out of range", p.Version, p.LeaderEpoch, n)
 		}
@@ -210,10 +213,12 @@ func (a *attacher) attach() *apiError {
 	if a.takesOver() {
 		ownership = a.req.Takeover
 		a.add(releaseUntieredTopics(a.im, ownership.Former)...)
-		a.add(RestartGrace(a.im))
+		a.add(RestartGrace(a.im)) // deletions wait, in case the former owner returns
 	}
 	a.add(rec, metadata.SetOwnership(rec.TopicID, ownership))
-	if a.req.NextProducerID > a.im.NextProducerID() { // and leave room for the cluster that wrote the logs
+	// Skip the producer IDs in the logs, and those that the cluster that wrote them may still
+	// allocate.
+	if a.req.NextProducerID > a.im.NextProducerID() {
 		a.add(&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: a.req.NextProducerID + producerIDRange})
 	}
 	return nil

@@ -14,8 +14,9 @@ import (
 )
 
 // CommitRemoteLogs applies a leader's changes to remote logs, each one atomically and in order, and
-// removes the tombstones of the cleaned topics (ADR 0040). The caller has checked the broker epoch
-// of sender. Repeating a committed change succeeds. The error codes of a change are:
+// removes the tombstones of deleted topics whose objects are gone (ADR 0040). The caller has
+// checked the broker epoch of sender. Repeating a committed change succeeds. The error codes of a
+// change are:
 //
 //   - UNKNOWN_TOPIC_ID and UNKNOWN_TOPIC_OR_PARTITION
 //   - FENCED_LEADER_EPOCH or NOT_LEADER_OR_FOLLOWER if the sender does not lead in that epoch
@@ -77,8 +78,9 @@ func changeRemoteLog(
 	return []schema.Record{&schema.RemoteLog{RemoteLogChange: c, Version: log.Version() + 1}}, errcode.None
 }
 
-// reindexSegment returns the records that change the index of one segment. They rewrite the whole
-// log, which is costly but rare, and needs no record type that an earlier release lacks.
+// reindexSegment returns the records for a segment whose object was uploaded again with the same
+// batches but another index. They rewrite the whole log, which is costly but rare, and needs no
+// record type that an earlier release lacks.
 func reindexSegment(log *metadata.RemoteLog, c metadata.RemoteLogChange) ([]schema.Record, errcode.Code) {
 	if len(c.Append) != 1 {
 		return nil, errcode.InvalidRequest
@@ -161,7 +163,7 @@ func RemoteCommitRequest(
 	broker ident.BrokerID, epoch ident.BrokerEpoch, commit *schema.RemoteCommit,
 ) *kmsg.AlterPartitionRequest {
 	req := kmsg.NewPtrAlterPartitionRequest()
-	req.Version = 3
+	req.Version = 3 // the latest
 	req.BrokerID = int32(broker)
 	req.BrokerEpoch = int64(epoch)
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(commit))
@@ -182,7 +184,8 @@ func RemoteCommitResults(resp *kmsg.AlterPartitionResponse, n int) (results []sc
 	return m.Results, err == nil && len(m.Results) == n
 }
 
-// KnowsOwners reports whether the controller that sent resp has considered RemoteCommit.Owner.
+// KnowsOwners reports whether the controller that sent resp has considered RemoteCommit.Owner, the
+// change of the cluster's ownership of objects. An earlier release ignores that field.
 func KnowsOwners(resp *kmsg.AlterPartitionResponse) bool {
 	var m schema.RemoteCommitResponse
 	err := schema.DecodeMessage(wire.TaggedField(&resp.UnknownTags, schema.RemoteTag), &m)

@@ -36,7 +36,7 @@ func DescribeRemoteLogs(
 		if t.Name == req.From.Topic {
 			at = req.From
 		}
-		for ; int(at.Partition) < len(t.Partitions); at.Partition, at.Segment = at.Partition+1, 0 {
+		for int(at.Partition) < len(t.Partitions) {
 			if len(resp.Logs) == limit || segmentsLeft == 0 {
 				resp.Next = at
 				return resp
@@ -47,12 +47,14 @@ func DescribeRemoteLogs(
 			}
 			d := describeRemoteLog(im, t, at, n)
 			resp.Logs = append(resp.Logs, d)
-			segmentsLeft = segmentsLeft - len(d.Page.Append)
+			segmentsLeft -= len(d.Page.Append)
 			at.Segment += int32(len(d.Page.Append))
 			if req.WithSegments && at.Segment < d.Segments {
 				resp.Next = at
 				return resp
 			}
+			at.Partition++
+			at.Segment = 0
 		}
 	}
 	return resp
@@ -79,9 +81,9 @@ func describeRemoteLog(
 	d.Page.LeaderEpoch = t.Partitions[at.Partition].LeaderEpoch
 	if o := im.Ownership(t.ID); o.ReadOnly {
 		d.ReadOnly = true
-		d.Original = o.Former.Owner
+		d.Original = o.Former.Owner // the cluster of which this one is a copy, if that is known
 	}
-	d.Owner = im.Heartbeat().Owner
+	d.Owner = im.Heartbeat().Owner // the ID under which this cluster claims objects
 	if log.Len() > 0 {
 		d.FirstTimestamp = log.At(0).MaxTimestamp
 		d.LastTimestamp = log.At(log.Len() - 1).MaxTimestamp

@@ -13,6 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// Clusters that share a bucket write marker objects to it, under an owner ID:
+//
+//   - A claim names the owner of a topic's objects. Each takeover raises its generation.
+//   - Heartbeats, with rising sequence numbers, show that the owner is running.
+//   - A dispute tells a cluster that has displaced another one to delete nothing.
+//
+// After a gap in its heartbeats or a takeover, a cluster deletes nothing for a grace period.
+
 // ChangeOwner returns the records for what a broker has found in the bucket (ADR 0050). It commits at
 // most one heartbeat for each sequence number, and makes topics read-only that another cluster uses. The
 // dispute with that cluster is pending until a broker reports that it has written it.

@@ -86,8 +86,8 @@ func (a *alteration) checkTieredTopics() *apiError {
 	return nil
 }
 
-// withTieringLevel returns recs, preceded by tieringLevel if they are the first to enable tiered
-// storage for a topic.
+// withTieringLevel returns recs. If they are the first to enable tiered storage for a topic, they
+// are preceded by the feature level that keeps releases without it out of the cluster.
 func withTieringLevel(im *metadata.Image, recs []schema.Record) []schema.Record {
 	enables := func(r schema.Record) bool {
 		c, ok := r.(*schema.Config)
@@ -117,7 +117,7 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 		return nil, true
 	}
 	next, _ := im.Apply(im.Offset(), im.Epoch(), recs)
-	batch := newChangeBatch(next, nil)
+	batch := newChangeBatch(next, nil /* sessions */)
 	for _, name := range candidates {
 		if !im.Tiered(name) || next.Tiered(name) {
 			continue
@@ -137,8 +137,9 @@ func clearRemoteLogs(im *metadata.Image, recs []schema.Record) (changes []schema
 	return batch.recs, !batch.full()
 }
 
-// remoteTombstone returns the record that must accompany the deletion of t, or nil if t has never
-// used tiered storage or is read-only. A tiered topic can have objects before its first commit.
+// remoteTombstone returns the record that makes a broker remove the objects of the deleted topic t,
+// or nil if t has never used tiered storage or another cluster owns its objects. A tiered topic can
+// have objects before its first commit.
 func remoteTombstone(im *metadata.Image, t *metadata.Topic) *schema.RemoteTombstone {
 	if !im.Owns(t.ID) {
 		return nil

@@ -28,7 +28,7 @@ func newReplicaPlacer(im *metadata.Image) replicaPlacer {
 		case isCordoned(b):
 		case b.Fenced: // also once its controlled shutdown has ended
 			placer.fenced = append(placer.fenced, b)
-		case b.ShuttingDown:
+		case b.ShuttingDown: // gets no replicas
 		default:
 			rack := rackOf(b)
 			if byRack[rack] == nil {
@@ -98,7 +98,8 @@ func (p replicaPlacer) place(n uint64, factor int) []ident.BrokerID {
 	racks := []string{rackOf(p.active[lead])}
 	for pass := 0; pass < 2; pass++ { // the first pass accepts only unused racks
 		for i := uint64(0); i+1 < count && len(replicas) < factor; i++ {
-			b := p.active[(lead+1+(shift+i)%(count-1))%count]
+			distance := 1 + (shift+i)%(count-1) // from the leader; it takes each value from 1 to count-1
+			b := p.active[(lead+distance)%count]
 			newRack := !slices.Contains(racks, rackOf(b))
 			if slices.Contains(replicas, b.ID) || (pass == 0 && !newRack) {
 				continue

@@ -26,14 +26,14 @@ type Sessions struct {
 	clock    time.Duration
 	lastCall time.Time
 	brokers  map[ident.BrokerID]session
-	local    ident.UUID // see SetLocal
+	local    ident.UUID // the incarnation of the process in which the controller runs
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
 	maintained moldau.Offset
-	holdUntil  time.Duration // on clock; see AwaitBrokers
+	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
 	detector  health.Detector
-	reviewAt  time.Duration // on clock; zero before the first ReviewHealth
-	reviewDue bool          // see IsReviewDue
+	reviewAt  time.Duration // of the next ReviewHealth, on clock; zero before the first
+	reviewDue bool          // a request has brought news that should not wait until then
 }
 
 // session is the state of one broker. The zero value describes a broker that this controller has
@@ -47,7 +47,7 @@ type session struct {
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
 	logReports     map[partitionKey]partitionReport // from the last heartbeat
-	contact        health.Contact                   // as of the last ReviewHealth
+	contact        health.Contact                   // its traffic in the metadata quorum, at the last ReviewHealth
 }
 
 // NewSessions returns the sessions of a controller that became active at now. timeout is

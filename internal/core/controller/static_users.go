@@ -22,8 +22,8 @@ import (
 // static config, so that the controller can refuse a change that would leave one of their passwords
 // valid. They have one setting per user, whose value is the quoted name.
 const (
-	yieldingUserSetting    = "static.user" // see config.StaticUser.YieldsToStored
-	independentUserSetting = "static.plain.user"
+	yieldingUserSetting    = "static.user"       // a stored SCRAM user of that name takes its place
+	independentUserSetting = "static.plain.user" // its PLAIN password stays valid beside a stored one
 )
 
 // userSettings returns the settings that describe the users in a node's static config.
@@ -115,7 +115,9 @@ func (s staticUsers) checkDeletion(name string) *apiError {
 		name, s[name][0].node, nodeLoginAdvice)
 }
 
-// checkNewPassword returns an error if a static password would contradict a user's new one.
+// checkNewPassword returns an error if a static password would contradict a user's new one. A node
+// confirms a user if the new password equals its static one. replaces means that the user has a
+// stored credential already.
 //
 // A stored user takes the place of a yielding one on all nodes, so one node's confirmation is enough.
 // A PLAIN list stays in force, and a node can confirm only its own. A first SCRAM credential for a

@@ -18,9 +18,10 @@ const healthTag = 10030
 // SessionTimeoutKey is the broker config whose presence turns off the suspicion of silent brokers.
 const SessionTimeoutKey = "broker.session.timeout.ms"
 
-// ReviewHealth updates the verdict on the brokers (ADR 0043). Call it before FenceExpired and
-// Maintain, which act on the result. contact describes the traffic from a node's replica of the
-// metadata quorum.
+// ReviewHealth updates the verdict, which lists the suspects (ADR 0043). A suspect is not fenced
+// yet, but is silent, has a disk that hangs, or cannot be reached by its followers. Call
+// ReviewHealth before FenceExpired and Maintain, which act on the result. contact describes the
+// traffic from a node's replica of the metadata quorum.
 func ReviewHealth(
 	im *metadata.Image, s *Sessions, contact func(ident.BrokerID) health.Contact, now time.Time, env Env,
 ) {
@@ -40,7 +41,7 @@ func ReviewHealth(
 	s.reviewAt = s.clock + s.detector.Review(brokers, s.clock)
 	s.reviewDue = false
 	if !reflect.DeepEqual(before.Suspects, s.Verdict().Suspects) {
-		s.maintained = -1
+		s.maintained = -1 // Maintain must look at the partitions again
 	}
 }
 

@@ -186,7 +186,7 @@ func (c *topicCreator) parseConfigs(req *kmsg.CreateTopicsRequestTopic) (map[str
 		}
 		configs[e.Name] = *e.Value
 	}
-	return configs, checkTopicConfig(c.im, c.env, req.Topic, nil, configLayers(c.im, c.env, configs))
+	return configs, checkTopicConfig(c.im, c.env, req.Topic, nil /* before */, configLayers(c.im, c.env, configs))
 }
 
 // assignReplicas returns the replicas of each partition of a new topic.
@@ -240,7 +240,7 @@ func (c *topicCreator) manualAssignment(req *kmsg.CreateTopicsRequestTopic) ([][
 		return nil, tooLarge(c.partitions, "partitions")
 	}
 	replicas := make([][]ident.BrokerID, len(req.ReplicaAssignment))
-	factor := 0
+	factor := 0 // any, until the first assignment sets it
 	for _, a := range req.ReplicaAssignment {
 		brokers, apiErr := checkAssignment(c.im, a.Partition, a.Replicas, factor)
 		switch {
@@ -267,38 +267,38 @@ func AutoTopic(im *metadata.Image, name string, env Env) kmsg.CreateTopicsReques
 	t.Topic = name
 	t.NumPartitions = -1
 	t.ReplicationFactor = -1
-	var in config.InternalTopic
+	var settings config.InternalTopic
 	entries := [][2]string{{"cleanup.policy", "compact"}, {"compression.type", "producer"}}
 	switch name {
 	case ident.OffsetsTopic:
-		in = env.Config.OffsetsTopic
+		settings = env.Config.OffsetsTopic
 	case ident.TransactionTopic:
-		in = env.Config.TransactionTopic
+		settings = env.Config.TransactionTopic
 		entries = [][2]string{
 			{"cleanup.policy", "compact"},
 			{"compression.type", "uncompressed"},
 			{"unclean.leader.election.enable", "false"},
 		}
 	case ident.ShareTopic:
-		in = env.Config.ShareTopic
+		settings = env.Config.ShareTopic
 		entries = [][2]string{{"cleanup.policy", "delete"}, {"compression.type", "producer"}, {"retention.ms", "-1"}}
 	default:
 		return t
 	}
-	t.NumPartitions = in.NumPartitions
-	t.ReplicationFactor = in.ReplicationFactor
-	if t.ReplicationFactor == 0 {
+	t.NumPartitions = settings.NumPartitions
+	t.ReplicationFactor = settings.ReplicationFactor
+	if t.ReplicationFactor == 0 { // not configured
 		placer := newReplicaPlacer(im)
 		t.ReplicationFactor = int16(min(defaultInternalFactor, max(1, len(placer.active)+len(placer.fenced))))
 	}
 	if name != ident.OffsetsTopic {
-		minISR := in.MinInSyncReplicas
+		minISR := settings.MinInSyncReplicas
 		if minISR == 0 {
 			minISR = min(defaultInternalMinISR, int32(t.ReplicationFactor))
 		}
 		entries = append(entries, [2]string{"min.insync.replicas", strconv.Itoa(int(minISR))})
 	}
-	entries = append(entries, [2]string{"segment.bytes", strconv.Itoa(int(in.SegmentBytes))})
+	entries = append(entries, [2]string{"segment.bytes", strconv.Itoa(int(settings.SegmentBytes))})
 	for _, e := range entries {
 		c := kmsg.NewCreateTopicsRequestTopicConfig()
 		c.Name, c.Value = e[0], &e[1]

@@ -19,7 +19,8 @@ func DeleteTopics(
 	for _, v := range targets {
 		seen[v]++
 	}
-	var recs, tombstones []schema.Record
+	var recs []schema.Record
+	var tombstones []schema.Record // they settle what becomes of the topics' objects in remote storage
 	for _, v := range targets {
 		occurrences := seen[v]
 		if occurrences == 0 {
@@ -31,7 +32,7 @@ func DeleteTopics(
 		rt := kmsg.NewDeleteTopicsResponseTopic()
 		apiErr := v.check(im, occurrences, req.Version, env)
 		if apiErr == nil {
-			apiErr = env.chargeMutation(len(im.TopicByID(v.id).Partitions), false)
+			apiErr = env.chargeMutation(len(im.TopicByID(v.id).Partitions), false /* validateOnly */)
 		}
 		if v.named {
 			rt.Topic = &v.name
@@ -75,13 +76,13 @@ func deleteTargets(im *metadata.Image, req *kmsg.DeleteTopicsRequest) []deleteTa
 		id := ident.TopicID(t.TopicID)
 		switch topic := im.TopicByID(id); {
 		case t.Topic != nil && !id.IsZero():
-			all = append(all, deleteTarget{*t.Topic, true, id, i + 1})
+			all = append(all, deleteTarget{name: *t.Topic, named: true, id: id, malformed: i + 1})
 		case t.Topic != nil:
 			all = append(all, deleteTargetByName(im, *t.Topic))
 		case id.IsZero():
 			all = append(all, deleteTarget{malformed: i + 1})
 		case topic != nil:
-			all = append(all, deleteTarget{topic.Name, true, id, 0})
+			all = append(all, deleteTarget{name: topic.Name, named: true, id: id})
 		default:
 			all = append(all, deleteTarget{id: id})
 		}
@@ -99,7 +100,7 @@ func deleteTargetByName(im *metadata.Image, name string) deleteTarget {
 
 func (t deleteTarget) check(im *metadata.Image, occurrences int, version int16, env Env) *apiError {
 	switch {
-	case !env.Config.DeleteTopicEnable && version >= 3:
+	case !env.Config.DeleteTopicEnable && version >= 3: // older versions do not know this code
 		return apiErrorf(errcode.TopicDeletionDisabled, "topics cannot be deleted while delete.topic.enable=false")
 	case !env.Config.DeleteTopicEnable:
 		return apiErrorf(errcode.InvalidRequest, "topics cannot be deleted while delete.topic.enable=false")

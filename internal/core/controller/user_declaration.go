@@ -13,12 +13,14 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// A UserDeclaration names the static users of a dedicated controller, which has no registration. It
-// is sent as a tagged field of an empty AlterUserScramCredentials request, which an earlier release
-// executes without effect.
+// A UserDeclaration names the SASL users in the static config of a dedicated controller, which has
+// no registration. With it the controller refuses changes that would leave their passwords valid.
+// It is sent as a tagged field of an empty AlterUserScramCredentials request, which an earlier
+// release executes without effect.
 type UserDeclaration struct {
 	Node ident.BrokerID `json:"node"`
-	// Users holds the settings of userSettings as JSON. It is empty if there are none.
+	// Users is a JSON list of schema.Setting, as a broker would register it, or empty without
+	// users.
 	Users string `json:"users"`
 }
 

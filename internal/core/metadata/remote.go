@@ -102,7 +102,7 @@ func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 		t := ib.mutableTopic(key.topic)
 		p := *t.Partitions[key.partition]
 		p.LeaderEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch)
-		p.PartitionEpoch = p.PartitionEpoch + 1
+		p.PartitionEpoch++
 		t.Partitions[key.partition] = &p
 	}
 	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, r.TopicID)

@@ -330,7 +330,7 @@ func CheckBatches(records []byte, minEpoch, maxEpoch ident.LeaderEpoch) (BatchRu
 			run.Base, run.End = b.BaseOffset(), b.BaseOffset()
 		}
 		run.Gaps = run.Gaps || b.BaseOffset() > run.End || b.Count() <= b.LastOffsetDelta()
-		run.Bytes = run.Bytes + len(b)
+		run.Bytes += len(b)
 		run.End = b.LastOffset() + 1
 		minEpoch = max(minEpoch, b.LeaderEpoch())
 	}

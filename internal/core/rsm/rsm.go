@@ -41,7 +41,7 @@ type Producer struct {
 }
 
 // NoProducer returns the Producer value used outside transactions.
-func NoProducer() Producer { return Producer{ident.NoProducer, -1} }
+func NoProducer() Producer { return Producer{ID: ident.NoProducer, Epoch: -1} }
 
 // Record is a state change that is persisted as a key and value in the log.
 type Record interface {

@@ -4,14 +4,15 @@ import "time"
 
 // Stats describes the state machines of one internal topic, as reported by their runtime.
 type Stats struct {
-	Loops                   int
+	Loops                   int // event loops over which the state machines are spread
 	Active, Loading, Failed int // state machines by status; Failed ones could not be loaded
 
-	Waiting, WaitingMax           int // queued commands
+	// Each pair is a current count and its limit.
+	Waiting, WaitingMax           int // commands queued for the event loops
 	AwaitingLoad, AwaitingLoadMax int // commands waiting for their state machine to load
 	Uncommitted, UncommittedMax   int // outputs awaiting commit, in the state machine with the most
 
-	// Cumulative since process start:
+	// The remaining fields cover the time since the process started.
 	LoadTimeMax time.Duration // longest time from becoming leader to finishing the load
 	Reloads     int           // state machines discarded after a failure
 	Unreadable  int           // undecodable records, counted on every load

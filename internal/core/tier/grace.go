@@ -8,6 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
+// A cluster writes periodic heartbeats to the object store, and a claim for each topic that it
+// owns.
+//
 // A copy of a stopped cluster looks like a restart, and an owner that cannot write looks like a stopped
 // one. So a cluster that begins to use objects after a gap in the heartbeats may have displaced their
 // rightful owner. It uploads, which destroys nothing, but deletes no segment for a grace period
@@ -18,8 +21,8 @@ import (
 // another cluster may need them. It is final only while Permits is true. graceMs is the configured length
 // of the grace period, which does not count during a dispute.
 //
-// A broker that is not confirmed only gets this far while its controller is of a release without
-// heartbeats, and then cannot know whether it belongs to a copy.
+// A broker is confirmed once a listing has shown that it does not belong to a copy. Without that,
+// it only gets this far while its controller is of a release without heartbeats.
 func (k *Keeper) DefersDeletions(im *metadata.Image, graceMs int64) bool {
 	if im.Grace().Disputed {
 		return true
@@ -65,8 +68,9 @@ func winningClaims(listing *schema.Owners, lost []schema.Claim) (winners []schem
 	return winners
 }
 
-// HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. Outside a grace
-// period, it comes from a copy that has found its original running. im must be as recent as for Obsolete.
+// HasObsoleteDispute reports whether the cluster can delete the dispute for its owner ID. Outside a
+// grace period, it comes from a copy that has found its original running. im must include a
+// heartbeat that was proposed after the listing.
 func HasObsoleteDispute(im *metadata.Image, listing *schema.Owners) bool {
 	return !im.Grace().Active && slices.Contains(listing.Disputes, im.Heartbeat().Owner)
 }

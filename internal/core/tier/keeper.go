@@ -12,7 +12,9 @@ import (
 )
 
 // Keeper decides for one run of a broker whether it may change the objects of a topic, and what it must
-// do to keep them (ADR 0050). It relies on four rules:
+// do to keep them (ADR 0050). Clusters that share a bucket write marker objects to it: a claim for
+// each topic that they own, and periodic heartbeats with rising sequence numbers. A rival is a
+// heartbeat that a copy of this cluster has written. The Keeper relies on four rules:
 //
 //  1. A heartbeat is committed before it is written. One that the metadata lacks therefore comes from a
 //     copy of this cluster.
@@ -35,6 +37,7 @@ type Keeper struct {
 	// inheritsObjects is set if the cluster had objects at the start, which an original would share.
 	inheritsObjects bool
 
+	// last is the newest heartbeat in the metadata, and lastAt is when the broker saw it.
 	last   schema.Heartbeat
 	lastAt time.Time
 	// confirmed is the owner of a heartbeat that was committed after the start and has passed rule 2.
@@ -100,7 +103,7 @@ func (k *Keeper) Plan(im *metadata.Image, listing *schema.Owners, now time.Time)
 	case report.Rival.Sequence > 0 || len(report.Lost) > 0:
 		report.LostTo = winningClaims(listing, report.Lost)
 		return Plan{Report: &report}
-	case own.Sequence == 0:
+	case own.Sequence == 0: // the cluster has never had a heartbeat
 		return Plan{Advance: true}
 	case own == k.inherited && now.Before(k.trustedAt):
 		return Plan{Wait: min(k.trustedAt.Sub(now), k.interval)}
@@ -135,6 +138,8 @@ func (k *Keeper) observeFirstListing(last schema.Heartbeat, now time.Time) {
 // rival returns a heartbeat of the own owner ID that another cluster has written, or zero. appeared is
 // set for one that is behind own: this cluster has then got ahead by running with another bucket.
 func (k *Keeper) rival(own schema.Heartbeat, listing *schema.Owners) (rival schema.Heartbeat, appeared bool) {
+	// The broker is in the wait of rule 3, and the bucket has the cluster's heartbeats but not its
+	// last.
 	isWatching := own == k.inherited && k.firstListed > 0 && !slices.Contains(listing.Heartbeats, own)
 	// A cluster commits a heartbeat only after it has listed the previous one.
 	last := LastHeartbeat(listing, own.Owner)
@@ -163,7 +168,7 @@ func (k *Keeper) Next(
 	next := schema.Heartbeat{
 		Owner:      own.Owner,
 		Sequence:   own.Sequence + 1,
-		Nonce:      binary.BigEndian.Uint64(random[8:]),
+		Nonce:      binary.BigEndian.Uint64(random[8:]), // any 8 random bytes
 		IntervalMs: (k.interval + writeTime).Milliseconds(),
 	}
 	if own.Owner.IsZero() {
@@ -214,8 +219,9 @@ const (
 	claimLost
 )
 
-// ownClaim returns the claim that the cluster needs for a topic. Two claims of one generation are both
-// lost, because either cluster may have been the first to start writing.
+// ownClaim returns the claim that the cluster needs for a topic. Each takeover raises the
+// generation of the claim, and the highest one wins. Two claims of one generation are both lost,
+// because either cluster may have been the first to start writing.
 func ownClaim(im *metadata.Image, listing *schema.Owners, topic ident.TopicID) (schema.Claim, claimState) {
 	o := im.Ownership(topic)
 	own := schema.Claim{Topic: topic, Generation: o.Generation, Owner: im.Heartbeat().Owner}

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// The limits of the time between heartbeats.
+// The limits of the time between heartbeats. A cluster writes these objects to the bucket to show
+// that it is running, and each announces the interval until the next (ADR 0050).
 const (
 	heartbeatIntervalMin = 250 * time.Millisecond
 	heartbeatIntervalMax = 10 * time.Second
@@ -25,7 +26,8 @@ func intervalAfter(h schema.Heartbeat) time.Duration {
 	return time.Duration(min(h.IntervalMs, announcedIntervalMax.Milliseconds())) * time.Millisecond
 }
 
-// startDelay returns how long a broker that has started with the heartbeat h waits for a rival.
+// startDelay returns how long a broker that has started with the heartbeat h waits for one from a
+// copy of its cluster. That is two intervals, with a margin for slow writes.
 func startDelay(h schema.Heartbeat) time.Duration { return 2*intervalAfter(h) + 2*time.Second }
 
 // Silence returns how long an observer must see no heartbeat after h before it regards the owner as
@@ -45,8 +47,9 @@ func LastHeartbeat(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	return last
 }
 
-// Holder returns the claim with the highest generation for a topic. Its Owner is zero if several
-// clusters have that generation, because all of them give up. ok is false if there is no claim.
+// Holder returns the claim to a topic with the highest generation, a number that each takeover
+// raises. Its Owner is zero if several clusters have that generation, because all of them give up.
+// ok is false if there is no claim.
 func Holder(listing *schema.Owners, topic ident.TopicID) (holder schema.Claim, ok bool) {
 	for _, c := range listing.Claims[topic] {
 		switch {
@@ -74,7 +77,8 @@ func Takeover(listing *schema.Owners, topic ident.TopicID, self ident.UUID) (o s
 	return o, o.Former.Sequence > 0
 }
 
-// Former returns Ownership.Former for a takeover from owner. Its Sequence is 0 if no heartbeat is listed.
+// Former returns the last heartbeat of an owner from which a topic is to be taken. Its Sequence is
+// 0 if none is listed.
 func Former(listing *schema.Owners, owner ident.UUID) schema.Heartbeat {
 	h := LastHeartbeat(listing, owner)
 	h.Owner = owner

@@ -29,6 +29,9 @@ func NewTasks(parent context.Context, e Env) *Tasks {
 func (t *Tasks) Context() context.Context { return t.ctx }
 
 // Go calls run on a new goroutine. run must return when its context is done.
+//
+// After Stop has returned, run is still called, with a context that is already done. Only another
+// call of Stop waits for it.
 func (t *Tasks) Go(name string, run func(context.Context)) {
 	t.env.Spawn(&t.running, name, func() { run(t.ctx) })
 }

@@ -211,7 +211,7 @@ func (p *produceOp) resolveTopic(t wire.ProduceTopic) (*metadata.Topic, errcode.
 		return nil, p.requestCode
 	}
 	var topic *metadata.Topic
-	if p.version >= 13 {
+	if p.version >= 13 { // the request has topic IDs instead of names
 		topic = p.im.TopicByID(t.ID)
 		if topic == nil {
 			return nil, errcode.UnknownTopicID
@@ -254,7 +254,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 	}
 	part, code := p.handlers.leaderPartition(topic, req.Index)
 	if code != errcode.None {
-		p.reject(res, topic, code, "")
+		p.reject(res, topic, code, "" /* message */)
 		return
 	}
 	stats := part.Stats()
@@ -290,14 +290,21 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 	}
 	var opts partition.AppendOptions
 	if batch.IsTransactional() {
-		// A new leader epoch invalidates the guard. The client must then see a leader change, which
-		// it retries, instead of the fatal INVALID_TXN_STATE.
+		// The verification guard makes the append fail if the transaction ends while its
+		// coordinator is being asked (KIP-890). A new leader epoch invalidates it too. The client
+		// must then see a leader change, which it retries, instead of the fatal INVALID_TXN_STATE.
 		opts.ExpectedEpoch = &part.Leadership().Epoch
 		addsImplicitly := p.version >= implicitAddPartitionsVersion
 		needed := false
 		opts.Guard, needed = part.StartVerification(batch, addsImplicitly)
 		if needed && (addsImplicitly || !part.Settings().SkipTxnVerification) {
-			p.unverified = append(p.unverified, unverifiedBatch{len(p.results) - 1, topic, part, batch, opts})
+			p.unverified = append(p.unverified, unverifiedBatch{
+				index: len(p.results) - 1,
+				topic: topic,
+				part:  part,
+				batch: batch,
+				opts:  opts,
+			})
 			return
 		}
 	}
@@ -315,7 +322,7 @@ func (p *produceOp) writable(part *partition.Partition) <-chan struct{} {
 			topic, _ := p.resolveTopic(t)
 			for reqPartition := range t.Partitions() {
 				if other, code := p.handlers.leaderPartition(topic, reqPartition.Index); code == errcode.None {
-					other.Writable()
+					other.Writable() // starts the creation
 				}
 			}
 		}
@@ -335,7 +342,8 @@ func (p *produceOp) appendBatch(
 	stats := part.Stats()
 	var waiter partition.Waiter
 	if p.acks != acksNone {
-		waiter, p.waiting[index].code = p, errcode.RequestTimedOut
+		waiter = p
+		p.waiting[index].code = errcode.RequestTimedOut
 		p.pending.Add(1) // first, because Committed may run before the append returns
 	}
 	appended, code, err := part.AppendWith(opts, batch, p.acks == acksAll, waiter, index)
@@ -448,6 +456,7 @@ func (p *produceOp) reject(res *wire.ProduceResult, topic *metadata.Topic, code 
 	if topic == nil {
 		return
 	}
+	// If another broker may have led the partition meanwhile, the gap may exist only in this log.
 	if code == errcode.OutOfOrderSequenceNumber && p.handlers.mayBeDeposed(topic.ID, res.Index) {
 		res.Code = errcode.NotLeaderOrFollower
 		res.ErrorMessage = "another broker may have received the producer's previous batch"

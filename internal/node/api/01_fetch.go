@@ -61,13 +61,20 @@ func (h *Handlers) fetch(c *server.Call) server.Pending {
 	}
 	pending := server.Poll(f.wait, f.write, f.abandon)
 	if c.Internal() {
-		return pending.Overlapping() // so that the connection can receive a WakeFetch
+		// A follower ends its long poll with a private WakeFetch request on the same connection.
+		return pending.Overlapping()
 	}
 	return pending
 }
 
+// readCommitted is the isolation level of a consumer that reads only committed transactions.
+const readCommitted = 1
+
 // fetchOp is the state of one Fetch request. The session says which partitions to read, and the
 // reader reads them and decides how long to wait.
+//
+// An incremental fetch reads only the partitions on the session's ready list. A partition joins
+// that list when its replica changes, and leaves it when an attempt drains the list.
 type fetchOp struct {
 	handlers     *Handlers
 	version      int16
@@ -121,10 +128,11 @@ func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
 			MaxBytes:      min(int(max(req.MaxBytes, 0)), h.Config.FetchMaxBytes),
 			Arrived:       c.Arrived,
 			Deadline:      c.Arrived.Add(wait),
-			ReadCommitted: req.Isolation == 1,
+			ReadCommitted: req.Isolation == readCommitted,
 		},
 	}
-	if f.fromFollower() && !h.authorizeCluster(c, access.ClusterAction) { // CVE-2018-1288
+	// A client that posed as a follower could advance the high watermark (CVE-2018-1288).
+	if f.fromFollower() && !h.authorizeCluster(c, access.ClusterAction) {
 		f.replica = ident.NoBroker
 		f.isUnauthorizedFollower = true
 	}
@@ -132,7 +140,8 @@ func (h *Handlers) newFetchOp(c *server.Call, req *wire.FetchRequest) *fetchOp {
 		f.reader.OffsetsDelay = h.offsetsDelay()
 		return f
 	}
-	canBeRedirected := c.Version >= 11 && h.rackAwareReads()
+	knowsReadReplicas := c.Version >= 11 // KIP-392
+	canBeRedirected := knowsReadReplicas && h.rackAwareReads()
 	f.reader.AnyReplica = canBeRedirected || f.replica == debuggingReplica
 	if canBeRedirected {
 		f.reader.Rack = string(req.Rack)
@@ -181,7 +190,8 @@ func (f *fetchOp) addIncrementalResults(force bool) {
 }
 
 // markLostLeaderships makes an incremental fetch read the partitions that this broker no longer
-// serves. Nothing else would, because their replicas do not change.
+// serves, because it is cut off or its disk hangs. Nothing else would, because their replicas do
+// not change.
 func (f *fetchOp) markLostLeaderships() {
 	for _, entry := range f.session.Partitions() {
 		p := entry.Replica()
@@ -296,7 +306,8 @@ func (f *fetchOp) wait(closed <-chan struct{}) {
 	f.reader.Wait(closed, f.attempt)
 }
 
-// attempt is one attempt of a waiting fetch; see logreader.Fetch.Wait.
+// attempt reads the partitions of a waiting fetch. If the response is not complete, it returns how
+// many bytes the ready list must count before the next attempt.
 func (f *fetchOp) attempt(expired bool) (complete bool, missingBytes int) {
 	if f.session.IsFull() {
 		// A full fetch reads in request order, and uses the ready list only to wake up.
@@ -306,7 +317,7 @@ func (f *fetchOp) attempt(expired bool) (complete bool, missingBytes int) {
 		return true, 0
 	}
 	// This check must follow the drain, which clears the interrupt of a WakeFetch.
-	if f.session.IsWoken() && f.tryComplete(true) {
+	if f.session.IsWoken() && f.tryComplete(true /* force */) {
 		return true, 0
 	}
 	if f.session.IsFull() {

@@ -115,7 +115,7 @@ func listOffsets(h *Handlers, c *server.Call, req *kmsg.ListOffsetsRequest) serv
 		return respondNow(resp, c.Version)
 	}
 	timeout := h.Remote.Settings().ListOffsetsTimeout
-	if c.Version >= 10 && req.TimeoutMillis > 0 {
+	if c.Version >= 10 && req.TimeoutMillis > 0 { // older versions have no timeout
 		timeout = time.Duration(req.TimeoutMillis) * time.Millisecond
 	}
 	deadline := c.Arrived.Add(timeout)
@@ -170,8 +170,8 @@ func (ol *offsetLookup) open(
 	}
 	replica := ident.BrokerID(whole.ReplicaID)
 	deadline := c.Arrived.Add(ol.handlers.Config.RequestTimeout)
-	log, l, code := ol.handlers.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch),
-		replica != debuggingReplica, deadline)
+	leaderOnly := replica != debuggingReplica
+	log, l, code := ol.handlers.openLog(c, ol.part, ident.LeaderEpoch(ol.req.CurrentLeaderEpoch), leaderOnly, deadline)
 	if code != errcode.None {
 		return code
 	}
@@ -182,7 +182,7 @@ func (ol *offsetLookup) open(
 	switch {
 	case replica != ident.NoBroker:
 		ol.caughtUp, ol.end = true, log.End()
-	case whole.IsolationLevel == 1:
+	case whole.IsolationLevel == readCommitted:
 		ol.end = ol.part.LastStableOffset()
 	}
 	return errcode.None
@@ -235,7 +235,8 @@ func (ol *offsetLookup) run(ctx context.Context) kmsg.ListOffsetsResponseTopicPa
 	}
 }
 
-// findOffset looks up the timestamp among the records below ol.end.
+// findOffset looks up the timestamp among the records below ol.end, and reports whether one
+// matches. The offsets from t.Start to t.LocalStart are only in remote storage.
 func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (commitlog.TimestampAndOffset, bool, error) {
 	resultAt := func(o moldau.Offset, exists bool) (commitlog.TimestampAndOffset, bool, error) {
 		return commitlog.TimestampAndOffset{Offset: o, Timestamp: moldau.NoTimestamp, Epoch: t.EpochAt(o)}, exists, nil
@@ -248,9 +249,9 @@ func (ol *offsetLookup) findOffset(ctx context.Context, t partition.Tiers) (comm
 			Epoch:     ol.leadership.Epoch,
 		}, true, nil
 	case earliestTimestamp:
-		return resultAt(t.Start, true)
+		return resultAt(t.Start, true /* exists */)
 	case earliestLocalTimestamp:
-		return resultAt(max(t.Start, t.LocalStart), true)
+		return resultAt(max(t.Start, t.LocalStart), true /* exists */)
 	case latestTieredTimestamp:
 		return resultAt(t.Remote.End()-1, t.Remote.Len() > 0)
 	case earliestPendingUpload:

@@ -30,7 +30,7 @@ import (
 const operationsOmitted = -1 << 31
 
 func describeMetadata(h *Handlers, c *server.Call, req *kmsg.MetadataRequest) server.Pending {
-	if bad := hasUnsupportedTopicIDs(req, c.Version); bad {
+	if hasUnsupportedTopicIDs(req, c.Version) {
 		return respondNow(invalidMetadataResponse(req), c.Version)
 	}
 	missing, codes := h.topicsToAutoCreate(c, req)
@@ -46,7 +46,7 @@ func describeMetadata(h *Handlers, c *server.Call, req *kmsg.MetadataRequest) se
 
 // hasUnsupportedTopicIDs reports whether a request uses topic IDs or null names. v10 and v11 can
 // encode them, but only v12 and later support them.
-func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) (bad bool) {
+func hasUnsupportedTopicIDs(req *kmsg.MetadataRequest, version int16) bool {
 	if version >= 12 {
 		return false
 	}
@@ -72,7 +72,7 @@ func invalidMetadataResponse(req *kmsg.MetadataRequest) *kmsg.MetadataResponse {
 func (h *Handlers) topicsToAutoCreate(
 	c *server.Call, req *kmsg.MetadataRequest,
 ) (missing []string, denied map[string]errcode.Code) {
-	clientAllows := c.Version < 4 || req.AllowAutoTopicCreation
+	clientAllows := c.Version < 4 || req.AllowAutoTopicCreation // older versions cannot refuse
 	if !h.Config.AutoCreateTopics || !clientAllows {
 		return nil, nil
 	}
@@ -208,8 +208,8 @@ func (h *Handlers) metadataByName(
 		return h.metadataTopic(c, req, im, t)
 	}
 	code := errcode.UnknownTopicOrPartition
-	if r, ok := createErrors[name]; ok {
-		code = r
+	if createCode, ok := createErrors[name]; ok {
+		code = createCode
 	} else if ident.CheckTopicName(name) != nil {
 		code = errcode.InvalidTopicException
 	}

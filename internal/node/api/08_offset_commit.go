@@ -32,14 +32,15 @@ func offsetCommit(h *Handlers, c *server.Call, req *kmsg.OffsetCommitRequest) se
 	op := &offsetCommitOp{commit: commitOf(req), resp: kmsg.NewPtrOffsetCommitResponse()}
 	im := h.Metadata.Image()
 	groupCode := h.authorizeGroup(c, access.Read, req.Group)
+	usesTopicIDs := c.Version >= 10
 	for _, t := range req.Topics {
-		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 10)
+		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, usesTopicIDs)
 		op.addTopic(topic, t, cmp.Or(groupCode, code))
 	}
 	if len(op.commit.Offsets) == 0 {
 		return respondNow(op.resp, c.Version)
 	}
-	if c.Version == 0 {
+	if c.Version == 0 { // the client has sent no FindCoordinator, which would create the topic
 		h.ensureOffsetsTopic(c)
 	}
 	return startFanOut(1, func(_ int, done func()) func() {
@@ -59,7 +60,7 @@ func commitOf(req *kmsg.OffsetCommitRequest) group.Commit {
 		Instance:   req.InstanceID,
 		Generation: req.Generation,
 		Version:    req.Version,
-		Retention:  -1,
+		Retention:  -1, // the broker's default
 	}
 	if req.RetentionTimeMillis >= 0 {
 		commit.Retention = saturate.Millis(req.RetentionTimeMillis)

@@ -29,7 +29,7 @@ import (
 )
 
 func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) server.Pending {
-	if c.Version < 8 {
+	if c.Version < 8 { // convert the single group to the list of later versions
 		reqGroup := kmsg.NewOffsetFetchRequestGroup()
 		reqGroup.Group = req.Group
 		for _, t := range req.Topics {
@@ -38,7 +38,7 @@ func offsetFetch(h *Handlers, c *server.Call, req *kmsg.OffsetFetchRequest) serv
 			reqGroup.Topics = append(reqGroup.Topics, gt)
 		}
 		if req.Topics != nil && reqGroup.Topics == nil {
-			reqGroup.Topics = []kmsg.OffsetFetchRequestGroupTopic{}
+			reqGroup.Topics = []kmsg.OffsetFetchRequestGroupTopic{} // nil would request all topics
 		}
 		req.Groups = []kmsg.OffsetFetchRequestGroup{reqGroup}
 	}
@@ -135,7 +135,7 @@ func (f *offsetFetchOp) start(done func()) (cancel func()) {
 		done()
 		return nil
 	}
-	if f.version == 0 {
+	if f.version == 0 { // the client has sent no FindCoordinator, which would create the topic
 		f.handlers.ensureOffsetsTopic(f.call)
 	}
 	f.fetch = group.Fetch{
@@ -175,7 +175,7 @@ func (f *offsetFetchOp) addTopic(t kmsg.OffsetFetchRequestGroupTopic, code errco
 	out := kmsg.NewOffsetFetchResponseGroupTopic()
 	out.Topic, out.TopicID = t.Topic, t.TopicID
 	name := t.Topic
-	if f.version >= 10 {
+	if f.version >= 10 { // the request has topic IDs instead of names
 		if topic := f.im.TopicByID(t.TopicID); topic != nil {
 			name = topic.Name
 		} else {

@@ -55,8 +55,8 @@ func listGroups(h *Handlers, c *server.Call, req *kmsg.ListGroupsRequest) server
 				}
 			}
 		}
-		slices.SortFunc(resp.Groups, func(a, h kmsg.ListGroupsResponseGroup) int {
-			return cmp.Compare(a.Group, h.Group)
+		slices.SortFunc(resp.Groups, func(a, b kmsg.ListGroupsResponseGroup) int {
+			return cmp.Compare(a.Group, b.Group)
 		})
 		return resp
 	})

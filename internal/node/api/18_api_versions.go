@@ -30,7 +30,7 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{
 			{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max},
 		}
-		return respondNow(resp, 0)
+		return respondNow(resp, 0 /* version */)
 	}
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
@@ -77,7 +77,7 @@ func (h *Handlers) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode
 
 func (h *Handlers) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 	for _, f := range controller.SupportedFeatures() {
-		if f.Min == 0 && version < 4 {
+		if f.Min == 0 && version < 4 { // older versions cannot list a minimum level of 0 (W-32)
 			continue
 		}
 		resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{

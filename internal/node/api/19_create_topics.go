@@ -47,7 +47,8 @@ func createTopics(h *Handlers, c *server.Call, req *kmsg.CreateTopicsRequest) se
 		})
 	}
 	env := h.controllerEnv()
-	mutations := h.newMutationMeter(c, 6)
+	const quotaErrorVersion = 6 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreateTopicsResponse, []schema.Record) {
 		resp, recs := controller.CreateTopics(head, req, env)

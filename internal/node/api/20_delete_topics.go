@@ -40,7 +40,8 @@ func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) se
 		req.Topics = slices.DeleteFunc(req.Topics, reject)
 	}
 	env := h.controllerEnv()
-	mutations := h.newMutationMeter(c, 5)
+	const quotaErrorVersion = 5 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	originals := c.OriginalTopics
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.DeleteTopicsResponse, []schema.Record) {
@@ -52,8 +53,9 @@ func deleteTopics(h *Handlers, c *server.Call, req *kmsg.DeleteTopicsRequest) se
 	})
 }
 
-// spareRecreatedTopics removes from a repeated request the names that now belong to another topic
-// than at its first attempt, and returns their results.
+// spareRecreatedTopics removes the names that now belong to another topic than at the request's
+// first attempt, and returns their results. originals has the topic IDs at that attempt. It is
+// empty unless the forwarding broker repeats the request after an unknown outcome.
 func spareRecreatedTopics(
 	im *metadata.Image, req *kmsg.DeleteTopicsRequest, originals map[string]ident.TopicID,
 ) (spared []kmsg.DeleteTopicsResponseTopic) {

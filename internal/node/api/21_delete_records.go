@@ -94,7 +94,7 @@ func deleteRecords(h *Handlers, c *server.Call, req *kmsg.DeleteRecordsRequest) 
 				return
 			}
 		}
-	}, func(r *server.Reply) { encodeResponse(r, resp) }, nil)
+	}, func(r *server.Reply) { encodeResponse(r, resp) }, nil /* cancel */)
 }
 
 // lowWatermarkPollInterval is how often a waiting DeleteRecords request checks the low watermarks.
@@ -169,7 +169,7 @@ func (h *Handlers) deletePartitionRecords(
 	switch {
 	case err == nil:
 		return int64(low), nil, errcode.None
-	case errors.As(err, &uncommitted) && h.Tier != nil:
+	case errors.As(err, &uncommitted) && h.Tier != nil: // the topic is tiered
 		return int64(uncommitted.Change.Start), &uncommitted.Change, errcode.None
 	case errors.Is(err, partition.ErrAboveHighWatermark):
 		return -1, nil, errcode.OffsetOutOfRange

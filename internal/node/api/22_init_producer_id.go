@@ -26,10 +26,11 @@ import (
 )
 
 func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest) server.Pending {
+	const producerFencedVersion = 4 // the first that knows PRODUCER_FENCED
 	version := c.Version
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrInitProducerIDResponse()
-		resp.ErrorCode = int16(fencedCode(reply.Code, version, 4))
+		resp.ErrorCode = int16(fencedCode(reply.Code, version, producerFencedVersion))
 		resp.ProducerID = int64(reply.Producer.ID)
 		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
@@ -41,12 +42,13 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 	if version >= 3 {
 		expected = producerOf(req.ProducerID, req.ProducerEpoch)
 	}
+	hasOnlyIDOrEpoch := (expected.ID == ident.NoProducer) != (expected.Epoch == -1)
 	if req.TransactionalID != nil {
 		code := h.checkTransactionalID(c, *req.TransactionalID)
 		switch {
 		case code != errcode.None:
 			return reject(code)
-		case (expected.ID == ident.NoProducer) != (expected.Epoch == -1):
+		case hasOnlyIDOrEpoch:
 			return reject(errcode.InvalidRequest)
 		}
 		return h.respondWithProducer(c, *req.TransactionalID, func(newID ident.ProducerID) txnCommand {
@@ -67,7 +69,7 @@ func initProducerID(h *Handlers, c *server.Call, req *kmsg.InitProducerIDRequest
 	if !h.isAuthorizedOnCluster(c, access.IdempotentWrite) && !h.authorizeAction(writeAnyTopic, c.Key) {
 		return reject(errcode.ClusterAuthorizationFailed)
 	}
-	if (expected.ID == ident.NoProducer) != (expected.Epoch == -1) {
+	if hasOnlyIDOrEpoch {
 		return reject(errcode.InvalidRequest)
 	}
 	id, err := h.ProducerIDs.Allocate(c.PrepareToBlock())

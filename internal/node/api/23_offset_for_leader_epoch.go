@@ -60,7 +60,7 @@ func (h *Handlers) fillEpochEnd(
 	if code != errcode.None {
 		return code
 	}
-	log, l, code := h.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true, deadline)
+	log, l, code := h.openLog(c, p, ident.LeaderEpoch(req.CurrentLeaderEpoch), true /* leaderOnly */, deadline)
 	if code != errcode.None {
 		return code
 	}

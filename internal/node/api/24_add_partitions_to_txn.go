@@ -32,7 +32,7 @@ import (
 func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTxnRequest) server.Pending {
 	resp := kmsg.NewPtrAddPartitionsToTxnResponse()
 	txnVersion := int16(0)
-	if c.Version >= 4 {
+	if c.Version >= addPartitionsBrokerVersion {
 		if !h.authorizeCluster(c, access.ClusterAction) {
 			resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 			return respondNow(resp, c.Version)
@@ -65,6 +65,10 @@ func addPartitionsToTxn(h *Handlers, c *server.Call, req *kmsg.AddPartitionsToTx
 	})
 }
 
+// addPartitionsBrokerVersion is the first version that only brokers send, on behalf of clients that
+// they have authorized.
+const addPartitionsBrokerVersion = 4
+
 // addPartitionsOp is the state of an AddPartitionsToTxn request for one transaction.
 type addPartitionsOp struct {
 	req   *kmsg.AddPartitionsToTxnRequestTransaction
@@ -89,10 +93,11 @@ func (h *Handlers) newAddPartitionsOp(
 			Version:    txnVersion,
 		},
 	}
-	if c.Internal() {
+	if c.Internal() { // one waiting transaction must not hold up the others in a broker's request
 		op.add.MaxMarkerWait = transactions.BatchedMarkerWait
 	}
-	if c.Version < 4 {
+	fromBroker := c.Version >= addPartitionsBrokerVersion
+	if !fromBroker {
 		op.code = h.checkTransactionalID(c, req.TransactionalID)
 	} else if req.TransactionalID == "" {
 		op.code = errcode.InvalidRequest
@@ -102,9 +107,9 @@ func (h *Handlers) newAddPartitionsOp(
 	}
 	for _, t := range req.Topics {
 		topic := im.Topic(t.Topic)
-		authorized := c.Version >= 4 && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
+		authorized := fromBroker && t.Topic == ident.OffsetsTopic // no other internal topic accepts markers
 		if !ident.IsInternalTopic(t.Topic) {
-			authorized = c.Version >= 4 || h.authorizeTopic(c, access.Write, t.Topic)
+			authorized = fromBroker || h.authorizeTopic(c, access.Write, t.Topic)
 		}
 		for _, index := range t.Partitions {
 			tp := moldau.TopicPartition{Topic: t.Topic, Partition: index}
@@ -151,7 +156,8 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 			if !ok {
 				code = op.code
 			}
-			code = fencedCode(code, version, 2)
+			const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
+			code = fencedCode(code, version, producerFencedVersion)
 			topic.Partitions = append(topic.Partitions, kmsg.AddPartitionsToTxnResponseTransactionTopicPartition{
 				Partition: index,
 				ErrorCode: int16(code),
@@ -159,7 +165,7 @@ func (op *addPartitionsOp) appendResults(resp *kmsg.AddPartitionsToTxnResponse, 
 		}
 		out.Topics = append(out.Topics, topic)
 	}
-	if version >= 4 {
+	if version >= addPartitionsBrokerVersion {
 		resp.Transactions = append(resp.Transactions, out)
 		return
 	}

@@ -51,7 +51,8 @@ func addOffsetsToTxn(h *Handlers, c *server.Call, req *kmsg.AddOffsetsToTxnReque
 				if code == errcode.None {
 					code = codes[0]
 				}
-				resp.ErrorCode = int16(fencedCode(code, req.Version, 2))
+				const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
+				resp.ErrorCode = int16(fencedCode(code, req.Version, producerFencedVersion))
 				done()
 			})
 	}).respond(c, func() kmsg.Response { return resp })

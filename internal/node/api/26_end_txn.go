@@ -25,10 +25,11 @@ import (
 )
 
 func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending {
+	const producerFencedVersion = 2 // the first that knows PRODUCER_FENCED
 	version := c.Version
 	write := func(reply txn.ProducerReply) kmsg.Response {
 		resp := kmsg.NewPtrEndTxnResponse()
-		resp.ErrorCode = int16(fencedCode(reply.Code, version, 2))
+		resp.ErrorCode = int16(fencedCode(reply.Code, version, producerFencedVersion))
 		resp.ProducerID = int64(reply.Producer.ID)
 		resp.ProducerEpoch = int16(reply.Producer.Epoch)
 		return resp
@@ -37,17 +38,20 @@ func endTxn(h *Handlers, c *server.Call, req *kmsg.EndTxnRequest) server.Pending
 		return respondNow(write(txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}), version)
 	}
 	txnVersion := int16(0)
-	if version >= 5 {
+	if version >= 5 { // the client expects the epoch bump of transaction version 2
 		txnVersion = transactions.V2
 	}
 	return h.respondWithProducer(c, req.TransactionalID, func(newID ident.ProducerID) txnCommand {
+		// librdkafka sends InitProducerId when its abort is rejected. It is recognized by
+		// its request version: Java clients have used v2 or later since 2.7.
+		isLibrdkafka := version < 2
 		endReq := &txn.End{
 			ID:                  req.TransactionalID,
 			Producer:            producerOf(req.ProducerID, req.ProducerEpoch),
 			Commit:              req.Commit,
 			Version:             txnVersion,
 			NewProducerID:       newID,
-			ReinitsOnAbortError: version < 2, // librdkafka; Java clients have used v2 or later since 2.7
+			ReinitsOnAbortError: isLibrdkafka,
 		}
 		return func(s *txn.Transactions, now time.Time, ticket rsm.Ticket) txn.Output {
 			return s.EndTransaction(now, ticket, endReq)

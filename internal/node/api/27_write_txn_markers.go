@@ -36,7 +36,9 @@ func writeTxnMarkers(h *Handlers, c *server.Call, req *kmsg.WriteTxnMarkersReque
 			return len(t.Partitions) > 0
 		})
 	})
-	if authorized && !c.Internal() { // a coordinator retries, and one partition must not delay its batch
+	// Only an operator's request is audited and waits for its partitions. A coordinator retries,
+	// and one partition must not delay its other markers.
+	if authorized && !c.Internal() {
 		for _, m := range req.Markers {
 			for _, t := range m.Topics {
 				h.auditRequest(c, "topic", t.Topic, "end the transaction of producer %d in partitions %v, commit=%t",

@@ -45,7 +45,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 		Member:        "",
 		Generation:    -1,
 		Version:       c.Version,
-		Retention:     -1,
+		Retention:     -1, // the broker's default
 		Transactional: true,
 	}
 	if c.Version >= 3 {
@@ -61,8 +61,9 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 		requestCode = errcode.InvalidGroupID
 	}
 	im := h.Metadata.Image()
+	usesTopicIDs := c.Version >= 6
 	for _, t := range req.Topics {
-		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, c.Version >= 6)
+		topic, code := h.resolveCommitTopic(c, im, t.Topic, t.TopicID, usesTopicIDs)
 		op.addTopic(topic, t, cmp.Or(requestCode, code))
 	}
 	if len(op.commit.Offsets) == 0 {
@@ -74,7 +75,7 @@ func txnOffsetCommit(h *Handlers, c *server.Call, req *kmsg.TxnOffsetCommitReque
 	}, func(r *server.Reply) {
 		op.resp.SetVersion(version)
 		encodeResponse(r, op.resp)
-	}, nil)
+	}, nil /* cancel */)
 }
 
 // txnOffsetCommitOp is the state of one TxnOffsetCommit request.
@@ -124,21 +125,25 @@ func (op *txnOffsetCommitOp) addTopic(
 // the transaction itself. Older clients send AddOffsetsToTxn first (T-7).
 const implicitAddOffsetsVersion = 5
 
+// abortableOffsetsVersion is the first TxnOffsetCommit version that knows TRANSACTION_ABORTABLE.
+const abortableOffsetsVersion = 4
+
 // run verifies the partition with the transaction coordinator if needed, and then commits the
-// offsets through the group coordinator.
+// offsets through the group coordinator. The verification guard makes that commit fail if the
+// transaction ends between the two steps (KIP-890).
 func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 	index, code := op.handlers.coordinatorPartition(ident.OffsetsTopic, op.commit.Group)
 	if code != errcode.None {
-		op.setResults(nil, code)
+		op.setError(code)
 		return
 	}
 	p, code := op.handlers.leaderPartition(op.handlers.Metadata.Image().Topic(ident.OffsetsTopic), index)
 	if code != errcode.None {
-		op.setResults(nil, errcode.NotCoordinator)
+		op.setError(errcode.NotCoordinator)
 		return
 	}
 	if p.Loading() {
-		op.setResults(nil, errcode.CoordinatorLoadInProgress)
+		op.setError(errcode.CoordinatorLoadInProgress)
 		return
 	}
 	epoch := p.Epoch()
@@ -148,7 +153,7 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 		code = op.addOrVerifyPartition(moldau.TopicPartition{Topic: ident.OffsetsTopic, Partition: index}, closed)
 	}
 	if code != errcode.None {
-		op.setResults(nil, code)
+		op.setError(code)
 		return
 	}
 	codes, code := op.commitOffsets(index, guard, closed)
@@ -161,6 +166,8 @@ func (op *txnOffsetCommitOp) run(closed <-chan struct{}) {
 // addOrVerifyPartition adds the offsets partition to the transaction or, for older clients,
 // verifies that it was added.
 func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, closed <-chan struct{}) errcode.Code {
+	// The transaction version takes effect only when a partition is added. The requests of older
+	// clients only verify, so V2 does not change their transactions.
 	add := &txn.Add{
 		ID:         op.req.TransactionalID,
 		Producer:   op.producer,
@@ -168,7 +175,8 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 		VerifyOnly: op.version < implicitAddOffsetsVersion,
 		Version:    transactions.V2,
 	}
-	code := op.handlers.addToTransaction(add, closed, nil)[0]
+	codes := op.handlers.addToTransaction(add, closed, nil /* timeout */)
+	code := codes[0] // there is one for each partition
 	switch code {
 	case errcode.None, errcode.TransactionAbortable, errcode.InvalidTxnState, errcode.InvalidRequest:
 	case errcode.CoordinatorLoadInProgress: // the client retries here, whichever coordinator is loading
@@ -178,7 +186,7 @@ func (op *txnOffsetCommitOp) addOrVerifyPartition(tp moldau.TopicPartition, clos
 		// The coordinator knew the producer at AddOffsetsToTxn, so a power loss has occurred since.
 		// Clients treat this code as fatal, but recover from the codes below by aborting.
 		switch {
-		case op.version < 4:
+		case op.version < abortableOffsetsVersion:
 			return errcode.IllegalGeneration
 		case op.version < implicitAddOffsetsVersion:
 			return errcode.TransactionAbortable
@@ -237,6 +245,9 @@ func txnCommitErrorCode(err error) errcode.Code {
 	return rejection.Code
 }
 
+// setError stores the same error for all offsets in the response.
+func (op *txnOffsetCommitOp) setError(code errcode.Code) { op.setResults(nil /* codes */, code) }
+
 // setResults stores one code per offset in the response. If code is an error, it applies to all
 // offsets.
 func (op *txnOffsetCommitOp) setResults(codes []errcode.Code, code errcode.Code) {
@@ -248,6 +259,7 @@ func (op *txnOffsetCommitOp) setResults(codes []errcode.Code, code errcode.Code)
 		if partitionCode == errcode.CoordinatorLoadInProgress && op.version < 2 {
 			partitionCode = errcode.CoordinatorNotAvailable // older producers retry only this code (W-11, KAFKA-7296)
 		}
-		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(abortableCode(partitionCode, op.version, 4))
+		partitionCode = abortableCode(partitionCode, op.version, abortableOffsetsVersion)
+		op.resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(partitionCode)
 	}
 }

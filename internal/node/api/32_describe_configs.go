@@ -37,7 +37,7 @@ func describeConfigs(h *Handlers, c *server.Call, req *kmsg.DescribeConfigsReque
 		rejected = append(rejected, out)
 		return true
 	})
-	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), nil)
+	resp := controller.DescribeConfigs(h.Metadata.Image(), req, h.controllerEnv(), nil /* loggers */)
 	resp.Resources = append(resp.Resources, rejected...)
 	return resp
 }

@@ -26,7 +26,7 @@ func alterConfigs(h *Handlers, c *server.Call, req *kmsg.AlterConfigsRequest) se
 		}
 		return rejection != nil
 	})
-	env, err := h.forwarderEnv(c)
+	env, err := h.forwarderEnv(c) // with the static config of the broker that received the request
 	if err != nil {
 		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}

@@ -65,5 +65,5 @@ func (h *Handlers) alterReplicaLogDir(
 	if p != nil && p.LogDir().Path != dir && slices.Contains(cordoned, dir) {
 		return errcode.InvalidReplicaAssignment
 	}
-	return h.Logs.MoveReplica(p, dir)
+	return h.Logs.MoveReplica(p, dir) // rejects an invalid directory first, and then a nil p
 }

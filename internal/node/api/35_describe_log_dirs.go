@@ -112,12 +112,12 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 				continue
 			}
 			if log := p.Log(); log != nil {
-				addLogDirPartition(&out, p.Name, logmanager.FutureReplica{Size: log.Size()}, false)
+				addLogDirPartition(&out, p.Name, logmanager.FutureReplica{Size: log.Size()}, false /* future */)
 			}
 		}
 		for _, f := range dir.Futures {
 			if wanted(f.Partition) {
-				addLogDirPartition(&out, f.Partition, f, true)
+				addLogDirPartition(&out, f.Partition, f, true /* future */)
 			}
 		}
 		resp.Dirs = append(resp.Dirs, out)
@@ -127,7 +127,7 @@ func describeLogDirs(h *Handlers, c *server.Call, req *kmsg.DescribeLogDirsReque
 
 // replicaFaults returns the offline and corrupt replicas of the topics that the caller may describe.
 func (h *Handlers) replicaFaults(c *server.Call) (faults []wire.ReplicaFault) {
-	scrubbed := h.Logs.ScrubStatus().ReasonByPartition()
+	scrubbed := h.Logs.ScrubStatus().ReasonByPartition() // what the background check of the logs has found
 	showsReasons := h.isAuthorizedOnCluster(c, access.Describe)
 	for _, p := range h.Partitions.All() {
 		f := wire.ReplicaFault{

@@ -34,7 +34,8 @@ func createPartitions(h *Handlers, c *server.Call, req *kmsg.CreatePartitionsReq
 		return true
 	})
 	env := h.controllerEnv()
-	mutations := h.newMutationMeter(c, 3)
+	const quotaErrorVersion = 3 // the first that knows THROTTLING_QUOTA_EXCEEDED (KIP-599)
+	mutations := h.newMutationMeter(c, quotaErrorVersion)
 	env.AdmitMutation = mutations.admit
 	return changeMetadata(h, c, func(head *metadata.Image) (*kmsg.CreatePartitionsResponse, []schema.Record) {
 		resp, recs := controller.CreatePartitions(head, req, env)

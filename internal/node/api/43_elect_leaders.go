@@ -18,13 +18,13 @@ func electLeaders(h *Handlers, c *server.Call, req *kmsg.ElectLeadersRequest) se
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	}
+	const uncleanElection = 1
+	isUnclean := req.ElectionType == uncleanElection
 	if req.Topics == nil {
-		h.auditRequest(c, "cluster", access.ClusterName,
-			"elect the leaders of all partitions, unclean=%t", req.ElectionType == 1)
+		h.auditRequest(c, "cluster", access.ClusterName, "elect the leaders of all partitions, unclean=%t", isUnclean)
 	}
 	for _, t := range req.Topics {
-		h.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t",
-			t.Partitions, req.ElectionType == 1)
+		h.auditRequest(c, "topic", t.Topic, "elect the leaders of partitions %v, unclean=%t", t.Partitions, isUnclean)
 	}
 	return h.askController(c, req, (*server.Reply).Fail)
 }

@@ -26,7 +26,7 @@ func incrementalAlterConfigs(h *Handlers, c *server.Call, req *kmsg.IncrementalA
 		}
 		return rejection != nil
 	})
-	env, err := h.forwarderEnv(c)
+	env, err := h.forwarderEnv(c) // with the static config of the broker that received the request
 	if err != nil {
 		return respondNow(errorResponse(req, errcode.InvalidRequest, err.Error()), c.Version)
 	}

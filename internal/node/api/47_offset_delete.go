@@ -27,7 +27,7 @@ func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) se
 	}
 	im := h.Metadata.Image()
 	var partitions []moldau.TopicPartition
-	var responseIndexes [][2]int
+	var responseIndexes [][2]int // topic and partition index in resp, per entry of partitions
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic

@@ -52,7 +52,7 @@ func describeClientQuotas(h *Handlers, c *server.Call, req *kmsg.DescribeClientQ
 }
 
 func checkQuotaFilter(components []kmsg.DescribeClientQuotasRequestComponent) (errcode.Code, *string) {
-	var seen metadata.QuotaEntity
+	var seen metadata.QuotaEntity // marks the entity types that the filter has named so far
 	for _, f := range components {
 		component := seen.Component(f.EntityType)
 		switch {

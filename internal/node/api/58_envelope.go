@@ -41,7 +41,7 @@ const envelopeTag = 10000
 
 // repeatTag is a private tagged field of Envelope. In a response it means that the controller has
 // lost its leadership without knowing the outcome. In a request that is sent again after an unknown
-// outcome, it holds server.Peer.OriginalTopics as JSON.
+// outcome, it holds as JSON the IDs that the topics of a DeleteTopics had at the first attempt.
 const repeatTag = 10051
 
 func isInterrupted(resp *kmsg.EnvelopeResponse) bool {
@@ -56,12 +56,13 @@ func markRepeated(req *kmsg.EnvelopeRequest, originalTopics map[string]ident.Top
 // origin describes where a forwarded request was received.
 type origin struct {
 	Listener string            `json:"listener"`
-	Config   map[string]string `json:"config,omitempty"` // see server.Peer.ForwarderConfig
-	// Rejection is server.Peer.ForwarderRejection.
+	Config   map[string]string `json:"config,omitempty"` // the node's static config, for a config change
+	// Rejection is why the node cannot apply the requested change of its own config, or "".
 	Rejection string `json:"rejection,omitempty"`
-	// ConfirmedUsers is server.Peer.ForwarderConfirmedUsers.
+	// ConfirmedUsers are the users whose password the request sets to the one in the node's static
+	// config.
 	ConfirmedUsers []string `json:"confirmed_users,omitempty"`
-	// NodeID is server.Peer.ForwarderID.
+	// NodeID names the node that has confirmed them.
 	NodeID ident.BrokerID `json:"node_id,omitempty"`
 	// EnforcesACLs is set if the forwarding node has an authorizer. It relies on the controller's.
 	EnforcesACLs bool `json:"enforces_acls,omitempty"`
@@ -85,7 +86,7 @@ func envelope(h *Handlers, c *server.Call, req *kmsg.EnvelopeRequest) server.Pen
 		if errors.Is(err, quorum.ErrUnknownOutcome) {
 			resp.UnknownTags.Set(repeatTag, []byte{1})
 		}
-		if errors.Is(err, net.ErrClosed) {
+		if errors.Is(err, net.ErrClosed) { // ctx has ended before the commit
 			err = fmt.Errorf("a majority of the metadata quorum has not responded in time: %w",
 				quorum.ErrUnknownOutcome)
 		}
@@ -161,26 +162,28 @@ func (h *Handlers) openEnvelope(c *server.Call, req *kmsg.EnvelopeRequest) (*enc
 	if host, ok := netip.AddrFromSlice(req.ClientHostAddress); ok {
 		client.Remote = host.String()
 	}
-	return &enclosedCall{server.Call{
+	call := server.Call{
 		Key:      header.Key,
 		Version:  header.Version,
 		ClientID: string(header.ClientID),
 		Body:     body,
 		Arrived:  c.Arrived,
 		Peer:     client,
-	}, header.CorrelationID}, errcode.None
+	}
+	return &enclosedCall{Call: call, correlation: header.CorrelationID}, errcode.None
 }
 
 // newEnvelope encloses req, whose version is set. c is the client's call, or nil if the request is
 // this node's own.
 func (h *Handlers) newEnvelope(c *server.Call, req kmsg.Request) *kmsg.EnvelopeRequest {
 	e := kmsg.NewPtrEnvelopeRequest()
-	const sizeLen = 4
+	const sizeLen = 4   // of the frame's size prefix, which an Envelope omits
 	var clientID string // for the client's quotas
 	if c != nil {
 		clientID = c.ClientID
 	}
-	e.RequestData = kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID)).AppendRequest(nil, req, 0)[sizeLen:]
+	formatter := kmsg.NewRequestFormatter(kmsg.FormatterClientID(clientID))
+	e.RequestData = formatter.AppendRequest(nil, req, 0 /* correlationID */)[sizeLen:]
 	if c == nil || c.Principal == selfPrincipal {
 		return e
 	}

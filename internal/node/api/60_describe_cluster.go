@@ -30,7 +30,7 @@ func describeCluster(h *Handlers, c *server.Call, req *kmsg.DescribeClusterReque
 	if c.Listener.Kind&server.ForBrokers == 0 {
 		kind, other = other, kind
 	}
-	if kind == controllerEndpoints && !h.authorizeCluster(c, access.Alter) {
+	if kind == controllerEndpoints && !h.authorizeCluster(c, access.Alter) { // as KIP-919 requires
 		resp.ErrorCode = int16(errcode.ClusterAuthorizationFailed)
 		resp.ErrorMessage = messagef("ALTER permission on the cluster is required")
 		return resp

@@ -64,8 +64,8 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 				}
 			}
 		}
-		slices.SortFunc(resp.TransactionStates, func(a, h kmsg.ListTransactionsResponseTransactionState) int {
-			return cmp.Compare(a.TransactionalID, h.TransactionalID)
+		slices.SortFunc(resp.TransactionStates, func(a, b kmsg.ListTransactionsResponseTransactionState) int {
+			return cmp.Compare(a.TransactionalID, b.TransactionalID)
 		})
 		if pattern := req.TransactionalIDPattern; pattern != nil && *pattern != "" {
 			h.filterTransactionalIDs(resp, *pattern, closed)
@@ -79,7 +79,7 @@ func listTransactions(h *Handlers, c *server.Call, req *kmsg.ListTransactionsReq
 
 // transactionFilter converts the request's filters and lists unknown states in resp.
 func transactionFilter(req *kmsg.ListTransactionsRequest, resp *kmsg.ListTransactionsResponse) *txn.Filter {
-	f := &txn.Filter{Producers: req.ProducerIDFilters, MinDuration: -1}
+	f := &txn.Filter{Producers: req.ProducerIDFilters, MinDuration: -1} // -1 admits any duration
 	if req.Version >= 1 && req.DurationFilterMillis >= 0 {
 		f.MinDuration = saturate.Millis(req.DurationFilterMillis)
 	}

@@ -69,8 +69,8 @@ func consumerGroupHeartbeat(h *Handlers, c *server.Call, req *kmsg.ConsumerGroup
 	if !hasRegex || isLeaving {
 		return respondFromGroup(h, c, req.Group, coordinator.MostlyReads, reject, command)
 	}
-	// The response must report an invalid expression, so the first time slice of the match (see
-	// package regex) runs before the heartbeat is submitted.
+	// The response must report an invalid expression, so the match starts before the heartbeat is
+	// submitted. A match that takes long is finished in the background.
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		var err error
 		heartbeatReq.Regex, err = h.Regexes.TryResolve(*req.SubscribedTopicRegex, heartbeatReq.CanDescribe, closed)

@@ -63,7 +63,7 @@ func consumerGroupDescribe(h *Handlers, c *server.Call, req *kmsg.ConsumerGroupD
 }
 
 // redactUnauthorizedGroup replaces the description with TOPIC_AUTHORIZATION_FAILED if the
-// caller may not describe one of their assigned topics.
+// caller may not describe a topic that is assigned to one of the group's members.
 func (h *Handlers) redactUnauthorizedGroup(c *server.Call, g *kmsg.ConsumerGroupDescribeResponseGroup) {
 	for _, m := range g.Members {
 		for _, topics := range [][]kmsg.AssignmentTopicPartition{

@@ -30,7 +30,7 @@ func describeTopicPartitions(h *Handlers, c *server.Call, req *kmsg.DescribeTopi
 	}
 	resp := kmsg.NewPtrDescribeTopicPartitionsResponse()
 	im := h.routingImage()
-	from, first := "", int32(0)
+	from, first := "", int32(0) // the topic and the partition at which the page starts
 	if req.Cursor != nil {
 		if !hasValidCursor(req) {
 			return invalidCursorResponse(req)
@@ -102,7 +102,7 @@ type topicPage struct {
 	c         *server.Call
 	im        *metadata.Image
 	resp      *kmsg.DescribeTopicPartitionsResponse
-	remaining int
+	remaining int // partitions that still fit into the page
 }
 
 // add adds a topic's partitions, beginning at start. If the page is full, it sets the cursor and

@@ -50,7 +50,7 @@ func (h *Handlers) changeVoters(c *server.Call, req kmsg.Request, clusterID *str
 	h.auditRequest(c, "cluster", access.ClusterName, "change voter %d with directory %s", v.ID, v.Directory)
 	// The forwarding node must still be waiting when the reason for a timeout is sent.
 	timeout := h.forwardTimeout(req) * 9 / 10
-	repeated := c.Repeated
+	repeated := c.Repeated // the forwarding node has sent the request before, with an unknown outcome
 	var failure error
 	var interrupted bool // by a loss of leadership
 	return server.Poll(func(closed <-chan struct{}) {
@@ -73,7 +73,7 @@ func (h *Handlers) changeVoters(c *server.Call, req kmsg.Request, clusterID *str
 		}
 		resp.SetVersion(version)
 		encodeResponse(r, resp)
-	}, nil)
+	}, nil /* cancel */)
 }
 
 func voterChangeCode(err error) errcode.Code {

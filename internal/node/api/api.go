@@ -118,10 +118,11 @@ type Options struct {
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
 	Raft func() *quorum.Quorum
-	// RemoveVoter is cluster.Metadata.RemoveVoter.
+	// RemoveVoter removes a voter from the metadata quorum, and keeps it from being promoted again.
 	RemoveVoter func(context.Context, quorum.Voter) error
 	NewUUID     func() ident.UUID
-	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
+	// ScheduleISRUpdate has the partition's pending ISR change sent to the controller. It does not
+	// block.
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
@@ -149,7 +150,7 @@ type Handlers struct {
 
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
-	regexLanes *regex.Lanes
+	regexLanes *regex.Lanes // limits how many regular expressions run at once
 }
 
 var _ server.Router = (*Handlers)(nil)
@@ -308,8 +309,8 @@ func (h *Handlers) controllerEnv() controller.Env {
 	}
 }
 
-// leaderPartition returns the local replica of a partition that this broker leads; see
-// partition.Table.Led.
+// leaderPartition returns the local replica of a partition that this broker leads. Otherwise it
+// returns UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
 func (h *Handlers) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code) {
 	p, code := h.Partitions.Led(topic, index, h.Config.Self)
 	if code == errcode.None && h.hasLostLeadership(topic.ID, index) {

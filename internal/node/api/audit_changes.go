@@ -79,7 +79,7 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 		case *schema.RemoveTopic:
 			add(access.Topic, topicName(r.TopicID), "delete")
 		case *schema.Partition:
-			if !startsWithPartitionOf(recs[i+1:], r.TopicID) {
+			if !startsWithPartitionOf(recs[i+1:], r.TopicID) { // one entry, for the topic's last partition
 				add(access.Topic, topicName(r.TopicID), "set the partition count to "+strconv.Itoa(int(r.Partition)+1))
 			}
 		case *schema.PartitionChange:
@@ -88,7 +88,9 @@ func describeChanges(im *metadata.Image, recs []schema.Record) (changes []audit.
 					fmt.Sprintf("reassign partition %d: replicas %v, removing %v", r.Partition, r.Replicas, r.Removing))
 			}
 		case *schema.RemoteLog:
-			if r.Clear && r.Partition == 0 { // the others belong to the same change, or are only staged
+			// All partitions are cleared together, so one entry is enough. A record without Clear
+			// prepares a restore, which is described when its logs are attached.
+			if r.Clear && r.Partition == 0 {
 				add(access.Topic, topicName(r.Topic), "delete the remote logs")
 			}
 		case *schema.RemoteTombstone:

@@ -24,7 +24,7 @@ func (h *Handlers) autoCreateTopics(ctx context.Context, c *server.Call, names [
 
 // createInternalTopic creates a coordinator's topic, for which the client needs no permission.
 func (h *Handlers) createInternalTopic(ctx context.Context, name string) {
-	for _, t := range h.createWithDefaults(ctx, nil, []string{name}) {
+	for _, t := range h.createWithDefaults(ctx, nil /* c */, []string{name}) {
 		if h.internalTopicWarnings.due(name, h.Env.Clock.Now()) {
 			h.Logger.Error("failed to create internal topic",
 				"topic", name, "code", errcode.Code(t.ErrorCode).String(), "reason", *t.ErrorMessage)

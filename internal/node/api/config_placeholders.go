@@ -9,8 +9,10 @@ import (
 	"github.com/moldau/moldau/internal/node/server"
 )
 
-// resolvePublicPlaceholders replaces the placeholders of public config providers in a request that
-// changes this broker's config or the default of all brokers. The controller rejects any that remain.
+// resolvePublicPlaceholders replaces placeholders such as ${file:path:key} (KIP-297) in a request
+// that changes this broker's config or the default of all brokers. It uses only the config
+// providers that are declared to hold no secrets. The controller rejects any placeholders that
+// remain.
 func (h *Handlers) resolvePublicPlaceholders(c *server.Call, req kmsg.Request) {
 	resolve := func(t kmsg.ConfigResourceType, resource, name string, value *string) {
 		namesThisBroker := resource == "" || resource == strconv.Itoa(int(h.Config.Self)) // "" is all brokers

@@ -9,7 +9,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/errcode"
 )
 
-// Controller is this node's controller, which may not be the active one; see cluster.Controller.
+// Controller is this node's controller, which may not be the active one.
 type Controller interface {
 	Handle(req kmsg.Request, done func(kmsg.Response, error))
 }
@@ -47,5 +47,5 @@ func respondWhenDone(
 		}
 		resp.SetVersion(version)
 		encodeResponse(r, resp)
-	}, nil)
+	}, nil /* cancel */)
 }

@@ -16,6 +16,7 @@ type errorCodeLayout struct {
 	lists     []listLayout
 }
 
+// listLayout is a list of structs that contain error codes. field is its index in the outer struct.
 type listLayout struct {
 	field int
 	elem  *errorCodeLayout
@@ -42,7 +43,7 @@ func errorCodeLayoutOf(t reflect.Type) *errorCodeLayout {
 	return c
 }
 
-// each calls fn with each code in v.
+// each calls fn with each code in v. The layout may be nil.
 func (c *errorCodeLayout) each(v reflect.Value, fn func(errcode.Code)) {
 	if c == nil {
 		return

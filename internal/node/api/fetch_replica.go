@@ -11,8 +11,8 @@ import (
 )
 
 // A follower's fetch that has only a new high watermark or log start offset to return waits this
-// long for records; see partition.ReadyList.ShortenOnOffsets. The delay is shorter if consumers may
-// be waiting for that high watermark on the follower.
+// long for records, so that under load one response carries both. The delay is shorter if consumers
+// may be waiting for that high watermark on the follower.
 const (
 	offsetsDelay          = 10 * time.Millisecond
 	offsetsDelayRackAware = time.Millisecond
@@ -35,7 +35,10 @@ func (h *Handlers) offsetsDelay() time.Duration {
 
 // readForFollower reads from p, records the follower's progress and applies the leader's
 // replication throttle. The bytes sent to an in-sync follower count towards the limit but are never
-// withheld. For ready, see readPartition.
+// withheld.
+//
+// If ready is false, the result is an error that is worth waiting out: the leader is still loading
+// its log, or the follower has learned of an election before this broker.
 func (f *fetchOp) readForFollower(
 	p *partition.Partition, entry *fetchsession.Partition,
 ) (r logreader.Result, ready bool) {
@@ -47,7 +50,7 @@ func (f *fetchOp) readForFollower(
 		BrokerEpoch: f.replicaEpoch,
 		LogStart:    entry.LogStart,
 		Brokers:     f.handlers.Metadata.Image(),
-		DiskFull:    entry.MaxBytes == 0,
+		DiskFull:    entry.MaxBytes == 0, // that is how a follower reports it
 		Suspected:   f.handlers.isSuspectedFollower(f.replica),
 	}
 	req := f.reader.ReadRequest(positionOf(entry))
@@ -58,6 +61,7 @@ func (f *fetchOp) readForFollower(
 		now = f.handlers.Env.Clock.Now()
 		delay := f.handlers.LeaderThrottle.Delay(now)
 		from.Throttled = delay > 0
+		// Nothing wakes the fetch when the throttle ends, so it must not wait beyond that time.
 		if from.Throttled && now.Add(delay).Before(f.reader.Deadline) {
 			f.reader.Deadline = now.Add(delay)
 		}

@@ -29,6 +29,7 @@ func (f *fetchOp) write(r *server.Reply) {
 		rest = rest[n:]
 	}
 	r.Buf = w.End(endpoints)
+	// The records are not copied into the buffer. The server inserts them while it sends.
 	splice := 0
 	for i := range f.results {
 		if result := &f.results[i]; result.Bytes() > 0 {
@@ -51,7 +52,7 @@ func countTopics(results []partitionResult) int {
 }
 
 // writePartition encodes one result without its records. If it names the current leader, it adds
-// that broker to endpoints (KIP-951).
+// that broker to endpoints, which responses have since v16 (KIP-951).
 func (f *fetchOp) writePartition(
 	w *wire.FetchResponse, r *partitionResult, endpoints []wire.NodeEndpoint,
 ) []wire.NodeEndpoint {
@@ -105,7 +106,7 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 
 // records returns the records for the server to send and release. They must not be empty.
 func (r *partitionResult) records() server.Region {
-	if r.Batches != nil {
+	if r.Batches != nil { // from the remote log
 		return server.Region{Source: r.Batches, Len: r.Batches.Len(), Release: r.Batches.Release}
 	}
 	region := r.Region

@@ -27,7 +27,7 @@ func forward(h *Handlers, c *server.Call, req kmsg.Request) server.Pending {
 	h.resolvePublicPlaceholders(c, req)
 	e := h.newEnvelope(c, req)
 	timeout := h.forwardTimeout(req)
-	logDeadline := c.Arrived.Add(min(clientTimeout(req), maxNewLogWait))
+	logDeadline := c.Arrived.Add(min(clientTimeout(req), maxNewLogWait)) // for the logs of new partitions to open
 	return respondAfterContext(c, func(ctx context.Context) kmsg.Response {
 		ctx, cancel := env.WithTimeout(ctx, h.Env.Clock, timeout)
 		defer cancel()
@@ -204,5 +204,6 @@ func (h *Handlers) ServeLocal(ctx context.Context, req kmsg.Request) (kmsg.Respo
 		return nil, errors.Join(context.Cause(ctx), err)
 	}
 	resp := req.ResponseKind()
-	return resp, resp.ReadFrom(body)
+	err = resp.ReadFrom(body)
+	return resp, err
 }

@@ -63,20 +63,20 @@ type fanOut struct {
 // startFanOut starts n operations. start begins operation i and returns a function that cancels it,
 // or nil. Each operation must call done exactly once, from any goroutine.
 func startFanOut(n int, start func(i int, done func()) (cancel func())) *fanOut {
-	q := &fanOut{ready: make(chan struct{})}
-	q.pending.Store(int32(n) + 1)
+	o := &fanOut{ready: make(chan struct{})}
+	o.pending.Store(int32(n) + 1) // one more for this function, in case n is 0
 	done := func() {
-		if q.pending.Add(-1) == 0 {
-			close(q.ready)
+		if o.pending.Add(-1) == 0 {
+			close(o.ready)
 		}
 	}
 	for i := range n {
 		if cancel := start(i, done); cancel != nil {
-			q.cancels = append(q.cancels, cancel)
+			o.cancels = append(o.cancels, cancel)
 		}
 	}
 	done()
-	return q
+	return o
 }
 
 // respond sends the response that build returns once all operations are complete.
@@ -114,7 +114,7 @@ func respondAfter(c *server.Call, work func(closed <-chan struct{}) kmsg.Respons
 	return server.Poll(func(closed <-chan struct{}) { resp = work(closed) }, func(r *server.Reply) {
 		resp.SetVersion(version)
 		encodeResponse(r, resp)
-	}, nil)
+	}, nil /* cancel */)
 }
 
 // submitGroupCommand runs a command on the group's coordinator. done receives either the result or
@@ -196,7 +196,7 @@ func startGroupCommand[T kmsg.Response](
 	command groupCommand,
 ) (q *fanOut, response func() kmsg.Response) {
 	var resp T
-	return startFanOut(1, func(_ int, done func()) func() {
+	q = startFanOut(1, func(_ int, done func()) func() {
 		return submitGroupCommand(h, id, mode, command, func(r T, code errcode.Code) {
 			resp = r
 			if code != errcode.None {
@@ -204,7 +204,8 @@ func startGroupCommand[T kmsg.Response](
 			}
 			done()
 		})
-	}), func() kmsg.Response { return resp }
+	})
+	return q, func() kmsg.Response { return resp }
 }
 
 func (h *Handlers) authorizeGroup(c *server.Call, op access.Operation, id string) errcode.Code {

@@ -13,20 +13,26 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// Health is the broker's view of its own health; see cluster.Health.
+// Health is the broker's view of its own health (ADR 0043).
 type Health interface {
 	Status() *health.Status
+	// Fetched records a follower's fetch, which may wait until the time end.
 	Fetched(follower ident.BrokerID, end time.Time)
+	// MayBeDeposed reports whether another replica may have led p without this broker's knowledge.
 	MayBeDeposed(p *metadata.Partition) bool
 }
 
+// isTroubled reports whether the replicas may lag behind the controller's decisions, because this
+// broker gets no metadata or cannot apply it.
 func (h *Handlers) isTroubled() bool { return h.Health != nil && h.Health.Status().IsTroubled() }
 
+// isSuspectedFollower reports whether the controller regards a broker as unfit to follow this one.
 func (h *Handlers) isSuspectedFollower(id ident.BrokerID) bool {
 	return h.Health != nil && !h.Health.Status().Verdict.CanFollow(id, h.Config.Self)
 }
 
-// suspects lists the suspects of the controller, and this broker if its disk hangs.
+// suspects lists the brokers that the controller regards as unhealthy, and this one if its disk
+// hangs.
 func (h *Handlers) suspects() (all []wire.Suspect) {
 	if h.Health == nil {
 		return nil
@@ -70,9 +76,9 @@ func (h *Handlers) hasLostLeadership(id ident.TopicID, index int32) bool {
 	return p == nil || p.Leader != h.Config.Self || h.abandonsPartition(p)
 }
 
-// mayBeDeposed is Health.MayBeDeposed by ID. While it holds, a client that is ahead
-// of the log gets NOT_LEADER_OR_FOLLOWER. The usual errors would make it reset its offset or its
-// sequence numbers, and so repeat or skip records.
+// mayBeDeposed reports whether another replica may have led the partition without this broker's
+// knowledge. A client that is ahead of the log then gets NOT_LEADER_OR_FOLLOWER. The usual errors
+// would make it reset its offset or its sequence numbers, and so repeat or skip records.
 func (h *Handlers) mayBeDeposed(id ident.TopicID, index int32) bool {
 	p := partitionByID(h.Metadata.Image(), id, index)
 	if p == nil || h.Health == nil {
@@ -81,7 +87,8 @@ func (h *Handlers) mayBeDeposed(id ident.TopicID, index int32) bool {
 	return h.Health.MayBeDeposed(p)
 }
 
-// abandonsPartition is health.Status.Abandons for this broker. p may be nil.
+// abandonsPartition reports whether the metadata names this broker as the leader of p, although
+// another in-sync replica has probably taken over. p may be nil.
 func (h *Handlers) abandonsPartition(p *metadata.Partition) bool {
 	return h.Health != nil && p != nil && h.Health.Status().Abandons(h.Config.Self, p)
 }

@@ -6,9 +6,9 @@ import (
 )
 
 // Hello responds with self, the identity of this node. If the caller is authorized to act as a node
-// of this cluster, its connection becomes internal and its message is passed to onNode. A caller from
-// another cluster detects that from the response, and is passed to onWrongCluster. A node serves
-// Hello before it has Handlers, and even before it has a cluster.
+// of this cluster, its connection may send private requests from now on, and its message is passed
+// to onNode. A caller from another cluster detects that from the response, and is passed to
+// onWrongCluster. A node serves Hello before it has Handlers, and even before it has a cluster.
 func Hello(
 	c *server.Call,
 	self wire.Identity,
@@ -30,7 +30,7 @@ func Hello(
 		resp.Rejected = "it has not joined a cluster yet"
 	case !self.SameCluster(caller.Identity):
 		onWrongCluster(caller.Identity)
-	case self.ClusterID != "":
+	case self.ClusterID != "": // two nodes without a cluster only exchange their identities
 		c.SetInternal(caller.Identity)
 		onNode(caller)
 	}

@@ -13,8 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// openLog waits until p has loaded and validates the client's current leader epoch. The caller
-// reads the log and then confirms with p.InEpoch that the leadership still holds.
+// openLog waits until a leader's log has loaded and validates the client's current leader epoch.
+// With leaderOnly it rejects a follower. The caller reads the log and then confirms with p.InEpoch
+// that the leadership still holds.
 func (h *Handlers) openLog(
 	c *server.Call,
 	p *partition.Partition,
@@ -68,7 +69,7 @@ func (h *Handlers) leaderHint(
 	l *server.Listener, id ident.TopicID, index int32, endpoints []wire.NodeEndpoint,
 ) (*wire.CurrentLeader, []wire.NodeEndpoint) {
 	im := h.routingImage()
-	if h.abandonsPartition(partitionByID(im, id, index)) {
+	if h.abandonsPartition(partitionByID(im, id, index)) { // im names this broker, but is probably out of date
 		return nil, endpoints
 	}
 	leader, endpoint, ok := leaderOf(im, l, im.TopicByID(id), index)
@@ -97,7 +98,7 @@ func (h *Handlers) leaderCode(im *metadata.Image, c *server.Call, p *metadata.Pa
 	if _, ok := leader.Endpoint(c.Listener.Name); ok {
 		return errcode.None
 	}
-	if c.Version < 6 {
+	if c.Version < 6 { // older Metadata versions do not know LISTENER_NOT_FOUND
 		return errcode.LeaderNotAvailable
 	}
 	return errcode.ListenerNotFound

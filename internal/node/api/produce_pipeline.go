@@ -50,7 +50,8 @@ func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceReque
 	results := p.results
 	for t := range req.Topics() {
 		for part := range t.Partitions() {
-			res, b := &results[0], record.Batch(part.Records)
+			b := record.Batch(part.Records)
+			res := &results[0] // the results are in the order of the request
 			results = results[1:]
 			if res.Code == errcode.None || len(b) < record.HeaderLen || b.ProducerID() < 0 {
 				continue
@@ -69,8 +70,9 @@ func (p *produceOp) repeatRetriableErrors(c *server.Call, req *wire.ProduceReque
 					rejected = rejectedBatches{}
 					c.ProduceState = rejected
 				}
-				start.sequence = ident.Sequence((int64(b.LastSequence()) + 1) & math.MaxInt32)
-				rejected[key] = rejectedBatch{start, res.Code}
+				successor := start
+				successor.sequence = ident.Sequence((int64(b.LastSequence()) + 1) & math.MaxInt32) // wraps to 0
+				rejected[key] = rejectedBatch{successor: successor, code: res.Code}
 			}
 		}
 	}

@@ -24,7 +24,7 @@ type unverifiedBatch struct {
 	topic *metadata.Topic
 	part  *partition.Partition
 	batch record.Batch
-	opts  partition.AppendOptions // with the guard
+	opts  partition.AppendOptions // its guard fails the append if the transaction ends meanwhile
 }
 
 // verifyAndAppend asks the transaction coordinator to add the partitions of the unverified batches,
@@ -35,6 +35,8 @@ func (p *produceOp) verifyAndAppend(c *server.Call) {
 		return
 	}
 	first := p.unverified[0].batch // all batches have the same producer
+	// The transaction version takes effect only when a partition is added. The requests of older
+	// clients only verify, so V2 does not change their transactions.
 	add := &txn.Add{
 		ID:         string(p.txnID),
 		Producer:   rsm.Producer{ID: first.ProducerID(), Epoch: first.ProducerEpoch()},
@@ -77,7 +79,8 @@ func (p *produceOp) finishVerification(u unverifiedBatch, code errcode.Code) {
 		// A Produce response never has PRODUCER_FENCED (L-22).
 		code = errcode.InvalidProducerEpoch
 	case errcode.TransactionAbortable:
-		code = abortableCode(code, p.version, 11)
+		const abortableVersion = 11 // the first that knows TRANSACTION_ABORTABLE
+		code = abortableCode(code, p.version, abortableVersion)
 	case errcode.InvalidProducerIDMapping, errcode.InvalidTxnState, errcode.InvalidRequest:
 	default:
 		u.part.Stats().CountFailed(errcode.NotEnoughReplicas)

@@ -6,7 +6,7 @@ import "github.com/moldau/moldau/internal/node/server"
 // is open, the message is dropped; Raft retransmits.
 func quorumMessage(h *Handlers, c *server.Call) server.Pending {
 	if q := h.Raft(); q != nil {
-		if err := q.Receive(c.Body, nil); err != nil {
+		if err := q.Receive(c.Body, nil /* respond */); err != nil {
 			return server.CloseConnection(err)
 		}
 	}
@@ -14,7 +14,7 @@ func quorumMessage(h *Handlers, c *server.Call) server.Pending {
 }
 
 // quorumRequest passes a request to this node's replica of the metadata log, which may hold it until
-// there is a new commit or leader.
+// there is a new commit or leader. Before the replica is open, the response is empty.
 func quorumRequest(h *Handlers, c *server.Call) server.Pending {
 	q := h.Raft()
 	if q == nil || len(c.Body) == 0 {
@@ -29,5 +29,5 @@ func quorumRequest(h *Handlers, c *server.Call) server.Pending {
 	if err != nil {
 		return server.CloseConnection(err)
 	}
-	return server.Later(ready, func(r *server.Reply) { r.Buf = append(r.Buf, response...) }, nil)
+	return server.Later(ready, func(r *server.Reply) { r.Buf = append(r.Buf, response...) }, nil /* cancel */)
 }

@@ -35,7 +35,7 @@ func (h *Handlers) meterRequest(c *server.Call, handle handler) server.Pending {
 		return p
 	}
 	end := c.BlockedAt
-	if end.Before(start) {
+	if end.Before(start) { // this handler has not blocked
 		end = h.Env.Clock.Now()
 	}
 	return p.Throttled(h.Quotas.Charge(quota.Request, client, end.Sub(start).Seconds())).
@@ -54,9 +54,10 @@ func (h *Handlers) chargeProduce(c *server.Call) time.Duration {
 // applyQuota limits the response to one window of the consumer's quota, which keeps throttle times
 // short. If it returns a throttle time, the response must be empty.
 //
-// A consumer in debt is served, because its connection has been muted until its previous response
-// was paid for. That is not true of a new connection, so the first fetch on it only receives the
-// throttle time. Otherwise a consumer could escape its quota by reconnecting.
+// A consumer that has exceeded its quota is served, because its connection has been muted for the
+// throttle time of its previous response. That is not true of a new connection, so the first fetch
+// on it only receives the throttle time. Otherwise a consumer could escape its quota by
+// reconnecting.
 func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
 	client, ok := f.handlers.quotaClient(c)
 	if !ok || f.fromFollower() {
@@ -68,7 +69,7 @@ func (f *fetchOp) applyQuota(c *server.Call) (throttle time.Duration) {
 	}
 	if !c.FetchedUnderQuota {
 		c.FetchedUnderQuota = true
-		throttle = f.handlers.Quotas.Charge(quota.Fetch, client, 0)
+		throttle = f.handlers.Quotas.Charge(quota.Fetch, client, 0) // only asks for the throttle time
 	}
 	f.metered = throttle == 0
 	f.reader.MaxBytes = int(min(float64(f.reader.MaxBytes), max(perWindow, 1)))
@@ -89,8 +90,8 @@ func (f *fetchOp) chargeFetch() time.Duration {
 type mutationMeter struct {
 	quotas *quota.Manager // nil if no quota applies
 	client quota.Client
-	// strict rejects topics while the client is in debt. Older request versions lack the error code, so
-	// their topics are admitted and the connection is muted.
+	// strict rejects topics while the client is over its quota. Older request versions lack the
+	// error code, so their topics are admitted and the connection is muted.
 	strict   bool
 	throttle time.Duration
 }
@@ -104,7 +105,7 @@ func (h *Handlers) newMutationMeter(c *server.Call, strictFrom int16) *mutationM
 	return &mutationMeter{quotas: h.Quotas, client: client, strict: c.Version >= strictFrom}
 }
 
-// admit implements controller.Env.AdmitMutation.
+// admit charges the partitions of one topic, and reports whether they may be created or deleted.
 func (m *mutationMeter) admit(partitions int) (ok bool) {
 	if !m.strict {
 		m.throttle = m.quotas.Charge(quota.Mutation, m.client, float64(partitions))

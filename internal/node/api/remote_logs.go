@@ -21,7 +21,7 @@ func (h *Handlers) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Respo
 	page := &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
 	if schema.DecodeMessage(encoded, &req) == nil {
 		page = controller.DescribeRemoteLogs(h.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
-			if req.Topic == "" {
+			if req.Topic == "" { // a listing of all topics omits the denied ones without auditing them
 				return h.isAuthorized(c, access.Describe, access.Topic, topic)
 			}
 			return h.authorizeTopic(c, access.Describe, topic)
@@ -55,7 +55,7 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 		result, recs := controller.AttachRemoteLogs(head, &req.Topics[0], &attach, env)
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		resp.Topics = append(resp.Topics, result)
-		resp.UnknownTags.Set(schema.RemoteTag, []byte{1})
+		resp.UnknownTags.Set(schema.RemoteTag, []byte{1}) // shows that this server knows the tag
 		return resp, recs
 	})
 }

@@ -13,7 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// serveRemoteRepair answers a wire.RemoteRepairRequest.
+// serveRemoteRepair answers the request of `moldau tier verify --repair`, a tagged field of
+// DescribeLogDirs, to upload a lost or corrupt remote segment again. The client repeats it until
+// the response says that the repair has finished.
 func (h *Handlers) serveRemoteRepair(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	if !h.authorizeCluster(c, access.Alter) {

@@ -22,7 +22,8 @@ const setAsidePageBytes = 1 << 20
 
 var errSetAsideDenied = errors.New("not authorized")
 
-// StrayLogs gives access to the records that the broker has set aside; see logmanager.Manager.
+// StrayLogs gives access to the records that the broker has set aside. It has moved them out of a
+// replica, into a stray directory, instead of deleting them, because they may be the last copy.
 type StrayLogs interface {
 	Strays() []logdir.Stray
 	FindStray(name string) (logdir.Stray, error)
@@ -51,7 +52,8 @@ func (h *Handlers) listSetAside() []wire.SetAside {
 	return all
 }
 
-// serveSetAside answers a wire.SetAsideRequest.
+// serveSetAside answers a request, in a tagged field of DescribeLogDirs, to read or delete records
+// that were set aside.
 func (h *Handlers) serveSetAside(c *server.Call, encoded []byte) kmsg.Response {
 	resp := kmsg.NewPtrDescribeLogDirsResponse()
 	result, err := h.operateOnSetAside(c, encoded)

@@ -111,7 +111,7 @@ func coordinatorQuery(serve func(*transactions.Cluster, []byte) (func() []byte, 
 		var body []byte
 		return server.Poll(func(<-chan struct{}) { body = respond() }, func(r *server.Reply) {
 			r.Buf = append(r.Buf, body...)
-		}, nil)
+		}, nil /* cancel */)
 	}
 }
 
@@ -127,7 +127,7 @@ func (h *Handlers) respondWithProducer(
 	return respondAfter(c, func(closed <-chan struct{}) kmsg.Response {
 		for newID := ident.NoProducer; ; {
 			granted, code := awaitTxnCommand[txn.ProducerReply](h, id, coordinator.Writes,
-				newCommand(newID), closed, nil)
+				newCommand(newID), closed, nil /* timeout */)
 			if code != errcode.None {
 				granted = txn.ProducerReply{Code: code, Producer: rsm.NoProducer()}
 			}

@@ -46,7 +46,7 @@ func loadImage(s quorum.Snapshot) (*metadata.Image, error) {
 			return nil, err
 		}
 		batch = append(batch, r)
-		size = size + len(value)
+		size += len(value)
 		if size >= batchBytes {
 			im, _ = im.Apply(s.End-1, s.Epoch, batch)
 			batch, size = nil, 0

@@ -40,7 +40,7 @@ type fetcher struct {
 	manager    *Manager
 	id         fetcherID
 	cancel     context.CancelFunc
-	partitions int // guarded by m.mu
+	partitions int // how many are assigned to it; guarded by manager.mu
 	inbox      inbox
 	wait       responseWait
 
@@ -103,7 +103,7 @@ func (f *fetcher) connectAndFetch(ctx context.Context) error {
 	timeout := c.SocketTimeout + max(c.FetchWaitMax, 0)
 	watchdog := f.clock.AfterFunc(timeout, func() { cancel(errTimeout) })
 	defer watchdog.Stop()
-	f.wait.begin(nil, f.clock.Now())
+	f.wait.begin(nil /* conn */, f.clock.Now())
 	conn, err := f.manager.opt.Dialer.Dial(ctx, addr, f.id.source)
 	if err != nil {
 		return err
@@ -168,7 +168,7 @@ func (f *fetcher) applyChange(c change, now time.Time) {
 		e.resume = func() { f.inbox.add(change{key: e.key}) }
 		f.session.entries[c.key] = e
 	}
-	if c.assign {
+	if c.replace {
 		e.partition = c.partition
 		e.epoch = c.epoch
 		e.retryAt = time.Time{}
@@ -240,15 +240,17 @@ func (f *fetcher) fetch(ctx context.Context, conn *peer.Conn) error {
 	c, q := f.manager.config.Load(), &f.request
 	f.session.fill(q, max(c.FetchMaxBytes, 1))
 	wait := f.untilRetry(max(c.FetchWaitMax, time.Millisecond))
-	switch {
-	case q.SessionEpoch == 0:
+	if q.SessionEpoch == 0 {
 		wait = min(wait, fullFetchWait)
-	case !f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch}):
-		wait = 0
+	} else {
+		mayWait := f.inbox.beginPoll(conn, wire.WakeFetchRequest{SessionID: q.SessionID, SessionEpoch: q.SessionEpoch})
+		if !mayWait { // changes are pending
+			wait = 0
+		}
 	}
 	q.Replica = f.manager.opt.Self
 	q.ReplicaEpoch = f.manager.opt.BrokerEpoch()
-	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds())
+	q.MaxWaitMs = int32((wait + time.Millisecond - 1).Milliseconds()) // rounded up
 	q.MinBytes = max(c.FetchMinBytes, 1)
 	q.MaxBytes = max(c.FetchResponseMaxBytes, 1)
 	f.body = q.AppendTo(f.body[:0])
@@ -328,7 +330,8 @@ func (f *fetcher) handleResponse(ctx context.Context, conn *peer.Conn) {
 	report.publish(f)
 }
 
-// backOff delays the next fetch of e after the Retry a.
+// backOff delays the next fetch of e as a asks. After a corrupt batch, it also asks the leader to
+// check its own copy.
 func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a replica.Action, now time.Time) {
 	f.delay(e, now, f.limitBackoff(a.Delay))
 	if errors.Is(a.Err, replica.ErrCorruptBatch) {
@@ -338,7 +341,7 @@ func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a repl
 			Offset:   e.pos.Offset,
 			MaxBytes: f.manager.config.Load().FetchMaxBytes,
 		}
-		_ = conn.Send(ctx, wire.VerifyLog, 0, q.AppendTo(nil)) // a broken connection fails the next fetch
+		_ = conn.Send(ctx, wire.VerifyLog, 0 /* version */, q.AppendTo(nil)) // a broken connection fails the next fetch
 	}
 	if f.shouldWarn(a.Delay) {
 		f.logger.Warn("cannot replicate a partition; it falls behind until the cause is removed, and others may too",
@@ -346,11 +349,12 @@ func (f *fetcher) backOff(ctx context.Context, conn *peer.Conn, e *entry, a repl
 	}
 }
 
-// truncationReport collects the truncations and restarts that one response causes, to log them once.
+// truncationReport collects the truncations and restarts that one response causes, to log them
+// once. A restart discards the whole log, to copy it from the leader again.
 type truncationReport struct {
 	truncations, restarts int64
 	example               *entry
-	from                  moldau.Offset
+	from                  moldau.Offset // the example's log end offset before action
 	action                replica.Action
 }
 

@@ -11,11 +11,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// change asks a fetcher to look at a partition again. With assign, it first replaces the replica
-// and its leader epoch; a nil partition removes it.
+// change asks a fetcher to look at a partition again.
 type change struct {
-	key       key
-	assign    bool
+	key key
+	// replace makes the fetcher take the partition and the leader epoch below. A nil partition
+	// removes the key from the fetcher.
+	replace   bool
 	partition *partition.Partition
 	epoch     ident.LeaderEpoch
 }
@@ -74,8 +75,8 @@ func (in *inbox) endPoll() (*peer.Conn, wire.WakeFetchRequest) {
 	return conn, in.mu.poll
 }
 
-// interruptPolls sends a WakeFetch for each long poll during which a change arrives, until ctx is
-// done. The request names the session epoch, so it may overtake its fetch.
+// interruptPolls ends each long poll during which a change arrives, until ctx is done. It sends the
+// leader a private WakeFetch request, which names the session epoch and so may overtake its fetch.
 func (in *inbox) interruptPolls(ctx context.Context) {
 	var body []byte
 	for {
@@ -86,7 +87,7 @@ func (in *inbox) interruptPolls(ctx context.Context) {
 		}
 		if conn, poll := in.endPoll(); conn != nil {
 			body = poll.AppendTo(body[:0])
-			_ = conn.Send(ctx, wire.WakeFetch, 0, body) // a broken connection fails the fetch too
+			_ = conn.Send(ctx, wire.WakeFetch, 0 /* version */, body) // a broken connection fails the fetch too
 		}
 	}
 }

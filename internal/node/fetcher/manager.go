@@ -49,7 +49,7 @@ type Manager struct {
 	throttle throttle.Limiter
 	running  sync.WaitGroup
 
-	bytes, reassignmentBytes, truncations, restarts atomic.Int64
+	bytes, reassignmentBytes, truncations, restarts atomic.Int64 // the counters of Stats
 
 	mu struct {
 		sync.Mutex
@@ -60,8 +60,8 @@ type Manager struct {
 }
 
 type fetcherID struct {
-	source ident.BrokerID
-	index  int
+	source ident.BrokerID // the leader from which it fetches
+	index  int            // below num.replica.fetchers
 }
 
 // assignment is the fetcher that copies a partition, and the leader epoch in which it does.
@@ -93,19 +93,26 @@ func (m *Manager) followLocked(p *partition.Partition) {
 		m.unfollowLocked(p)
 		return
 	}
-	hash := binary.BigEndian.Uint32(p.ID[12:]) + uint32(p.Name.Partition)
-	id := fetcherID{l.Leader, int(hash % uint32(min(m.config.Load().Fetchers, fetchersMax)))}
+	id := fetcherID{source: l.Leader, index: m.fetcherIndex(p)}
 	a := m.mu.assigned[p]
 	switch {
 	case a.fetcher == nil || a.fetcher.id != id:
 		m.unfollowLocked(p)
 		a.fetcher = m.fetcherLocked(id)
 		a.fetcher.partitions++
-	case a.epoch == l.Epoch:
+	case a.epoch == l.Epoch: // nothing has changed
 		return
 	}
 	m.mu.assigned[p] = assignment{a.fetcher, l.Epoch}
-	a.fetcher.inbox.add(change{key: keyOf(p), assign: true, partition: p, epoch: l.Epoch})
+	a.fetcher.inbox.add(change{key: keyOf(p), replace: true, partition: p, epoch: l.Epoch})
+}
+
+// fetcherIndex spreads the partitions over the fetchers of one leader. Topic IDs are random, so
+// their last four bytes serve as a hash.
+func (m *Manager) fetcherIndex(p *partition.Partition) int {
+	hash := binary.BigEndian.Uint32(p.ID[len(p.ID)-4:]) + uint32(p.Name.Partition)
+	fetchers := min(m.config.Load().Fetchers, fetchersMax)
+	return int(hash % uint32(fetchers))
 }
 
 // Unfollow stops fetching p. A response that is in flight may still be applied, unless p has left
@@ -124,7 +131,7 @@ func (m *Manager) unfollowLocked(p *partition.Partition) {
 	delete(m.mu.assigned, p)
 	f.partitions--
 	if f.partitions > 0 {
-		f.inbox.add(change{key: keyOf(p), assign: true})
+		f.inbox.add(change{key: keyOf(p), replace: true, partition: nil}) // nil removes it
 		return
 	}
 	delete(m.mu.fetchers, f.id)
@@ -139,10 +146,11 @@ func (m *Manager) fetcherLocked(id fetcherID) *fetcher {
 	ctx, cancel := context.WithCancel(context.Background())
 	f := newFetcher(m, id, cancel)
 	m.mu.fetchers[id] = f
-	m.opt.Env.Spawn(&m.running, "replica fetcher", func() { // ends with its last partition, or with Stop
+	// Both goroutines end when the fetcher loses its last partition, or with Stop.
+	m.opt.Env.Spawn(&m.running, "replica fetcher", func() {
 		f.run(ctx)
 	})
-	m.opt.Env.Spawn(&m.running, "replica fetcher wake-ups", func() { // likewise
+	m.opt.Env.Spawn(&m.running, "replica fetcher wake-ups", func() {
 		f.inbox.interruptPolls(ctx)
 	})
 	return f
@@ -152,8 +160,9 @@ func (m *Manager) fetcherLocked(id fetcherID) *fetcher {
 func (m *Manager) Reconfigure(c config.Replication) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.throttle.SetRate(max(c.FollowerThrottledRate, 1))
-	if old := m.config.Swap(&c); old != nil && old.Fetchers != c.Fetchers {
+	m.throttle.SetRate(max(c.FollowerThrottledRate, 1)) // bytes per second
+	old := m.config.Swap(&c)
+	if old != nil && old.Fetchers != c.Fetchers { // the partitions must be spread anew
 		for p := range m.mu.assigned {
 			m.followLocked(p)
 		}

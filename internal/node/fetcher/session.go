@@ -22,7 +22,7 @@ type entry struct {
 	key       key
 	partition *partition.Partition // nil once removed
 	epoch     ident.LeaderEpoch
-	resume    func()    // for Partition.NextFetch
+	resume    func()    // called by the partition when it can be fetched again
 	retryAt   time.Time // the partition is not fetched before this time
 	// recheckAt is when the partition is looked at again while its disk is full.
 	recheckAt time.Time
@@ -87,7 +87,7 @@ func (s *session) fill(q *wire.ReplicaFetch, partitionMaxBytes int32) {
 			p.MaxBytes = partitionMaxBytes
 			p.HighWatermark = e.partition.HighWatermark()
 			if e.pos.DiskFull {
-				p.MaxBytes = 0
+				p.MaxBytes = 0 // tells the leader that the disk is full
 			}
 			q.Partitions = append(q.Partitions, p)
 		case e.inSession:

@@ -2,6 +2,7 @@ package fetchsession
 
 import (
 	"cmp"
+	"encoding/binary"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -88,7 +89,7 @@ func (c *Cache) create(set *partitionSet, usesTopicIDs bool, owner Owner, now in
 	for s.id == 0 || c.byID[s.id] != nil {
 		var raw [4]byte
 		c.random(raw[:])
-		s.id = int32(raw[0])<<23 | int32(raw[1])<<15 | int32(raw[2])<<7 | int32(raw[3])>>1
+		s.id = int32(binary.BigEndian.Uint32(raw[:]) >> 1) // not negative
 	}
 	c.byID[s.id] = s
 	return s
@@ -119,7 +120,7 @@ func (c *Cache) evictLocked(size int, owner Owner, now int64) bool {
 			held[s.owner.Principal]++
 		}
 	}
-	var idle, small, surplus *session
+	var idle, small, surplus *session // the best victim of each kind, in order of preference
 	for _, s := range c.byID {
 		if s.owner.isFollower() && !owner.isFollower() {
 			continue
@@ -160,6 +161,7 @@ func (c *Cache) acquire(
 	defer c.mu.Unlock()
 	s := c.byID[id]
 	switch {
+	// A session serves only the follower that created it. All negative IDs mean a consumer.
 	case s == nil || max(s.owner.Replica, ident.NoBroker) != max(replica, ident.NoBroker):
 		return nil, errcode.FetchSessionIDNotFound
 	case s.usesTopicIDs != usesTopicIDs:
@@ -170,7 +172,7 @@ func (c *Cache) acquire(
 	s.busy = true
 	s.usedAt = now
 	s.epoch++
-	if s.epoch < 0 {
+	if s.epoch < 0 { // wraps to 1, because 0 asks for a new session
 		s.epoch = 1
 	}
 	return s, errcode.None

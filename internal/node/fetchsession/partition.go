@@ -11,7 +11,8 @@ import (
 )
 
 // Partition is one partition of a fetch, like Kafka's CachedPartition: the client's parameters and
-// the offsets last sent to the client.
+// the offsets last sent to the client. While it may have something new to return, its watch is on
+// the ready list of its session, from which an incremental fetch reads.
 type Partition struct {
 	wire.FetchPartition
 	// The topic as the request names it: by name up to v12, and by ID since v13.
@@ -69,7 +70,8 @@ func (p *Partition) SameTopic(other *Partition) bool {
 // MarkReady puts the partition on the ready list, with the number of bytes that it has to return.
 func (p *Partition) MarkReady(bytes int) { p.watch.Mark(bytes) }
 
-// MarkOffsets puts the partition of a follower on the ready list; see partition.Watch.MarkOffsets.
+// MarkOffsets puts the partition on the ready list because its follower lacks the current high
+// watermark or log start offset. That shortens the wait of the fetch.
 func (p *Partition) MarkOffsets() { p.watch.MarkOffsets() }
 
 // OffsetsChanged reports whether res has another high watermark or log start offset than was last

@@ -56,7 +56,7 @@ type Fetch struct {
 	// Deadline ends the wait. Reads of the remote log may move it in either direction.
 	Deadline time.Time
 	// OffsetsDelay, unless it is 0, shortens the wait once there is a new high watermark or log
-	// start offset to return; see partition.ReadyList.ShortenOnOffsets. Only followers need that.
+	// start offset to return: the fetch then waits only this long for records. Followers need that.
 	OffsetsDelay time.Duration
 
 	// ReadCommitted reads up to the last stable offset, and lists the aborted transactions.
@@ -69,7 +69,7 @@ type Fetch struct {
 
 	// The results that the current attempt has added.
 	bytes     int
-	hasUrgent bool
+	hasUrgent bool // one of them, such as an error, must be returned without waiting
 
 	remote *remoteState // nil until a partition is read from the remote log
 }

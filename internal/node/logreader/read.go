@@ -47,7 +47,7 @@ func (r *Result) Release() {
 // true for records from the remote log, because more of them exist. It is false for a failed
 // download: clients retry at once, and would flood the broker during an outage of the store.
 func (r *Result) IsUrgent() bool {
-	hasLocalError := r.Code != errcode.None && r.Remote == nil
+	hasLocalError := r.Code != errcode.None && r.Remote == nil // Remote is set for an offset in the remote log
 	isRedirect := r.PreferredReplica != ident.NoBroker
 	return hasLocalError || r.Diverging || isRedirect || r.Batches != nil
 }
@@ -85,7 +85,8 @@ func (f *Fetch) ReadRequest(at Position) partition.ReadRequest {
 // read sets r to the result of req.
 func (f *Fetch) read(r *Result, p *partition.Partition, req partition.ReadRequest) {
 	*r = LocalResult(p.Read(req))
-	// The usual errors would make the consumer reset an offset that the next leader may have.
+	// This broker may have been replaced as the leader without knowing it. The usual errors would
+	// make the consumer reset an offset that the next leader may have.
 	if isAheadOfLog(p, req.Offset, r) && f.Broker.MayBeDeposed(p.ID, p.Name.Partition) {
 		*r = ErrorResult(errcode.NotLeaderOrFollower)
 		return

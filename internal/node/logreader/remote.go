@@ -50,7 +50,7 @@ func (f *Fetch) readRemote(r *Result, p *partition.Partition, req partition.Read
 		MinOneBatch: req.MinOneBatch,
 		Committed:   req.Committed,
 	}
-	if f.remote.pending < f.MaxBytes/remote.ChunkBytes+extraDownloads {
+	if f.remote.pending < f.MaxBytes/remote.ChunkBytes+extraDownloads { // without a waiter, only the cache is read
 		read.Waiter = &f.remote.waiter
 	}
 	res, err := f.Broker.Remote.Read(RemoteLog(p, tiers), read)

@@ -148,7 +148,7 @@ func (r *Reader) Stats(exists func(topic string) bool) Stats {
 }
 
 func (t *TopicStats) add(other *TopicStats) {
-	t.Bytes = t.Bytes + other.Bytes
-	t.Requests = t.Requests + other.Requests
-	t.Errors = t.Errors + other.Errors
+	t.Bytes += other.Bytes
+	t.Requests += other.Requests
+	t.Errors += other.Errors
 }

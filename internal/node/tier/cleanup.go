@@ -19,9 +19,10 @@ import (
 )
 
 const (
-	// A sweep follows the start of a leadership and a failed upload. Further sweeps find the objects
-	// of requests that arrived late. The gap between them grows by sweepGapFactor, up to sweepGapMax
-	// pass intervals: by default it is 6 minutes, 72 minutes and then 6 hours.
+	// A sweep lists a partition's objects and deletes those that can never be in its remote log.
+	// One follows the start of a leadership and a failed upload. Further sweeps find the objects of
+	// requests that arrived late. The gap between them grows by sweepGapFactor, up to sweepGapMax
+	// task intervals: by default it is 6 minutes, 72 minutes and then 6 hours.
 	sweepGapFactor, sweepGapMax = 12, 720
 	// manifestPausePerSegment limits how often the manifest of a long remote log is rewritten.
 	manifestPausePerSegment = time.Millisecond
@@ -33,13 +34,14 @@ const (
 type cleanupState struct {
 	described description // by the last run that succeeded
 	written   description // by the last manifest
-	notBefore time.Time
-	manifests uint32 // written in this leadership
+	notBefore time.Time   // of the next run, which would rewrite the manifest
+	manifests uint32      // written in this leadership
 }
 
-// description is the part of the metadata whose change needs a new manifest.
+// description is the part of the metadata whose change needs a new manifest, the object from which
+// another cluster can restore the partition.
 type description struct {
-	version              int64
+	version              int64 // of the remote log; each change of that raises it
 	partitions, replicas int
 	overrides            map[string]string
 	// The effective retention is recorded even if it is the broker's default. A cluster with a shorter
@@ -93,7 +95,8 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	d := m.describe(im, topic, l.keys.Index)
 	first := l.cleanup.described.partitions == 0
 	cleaned := l.cleaned.Load()
-	// If the log start has passed the end of cleaned, segments may have come and gone in between.
+	// cleaned is the remote log as of the last deletions. If the log start has passed its end,
+	// segments may have come and gone in between, and only a sweep finds their objects.
 	hasUnseenSegments := log.Start() > cleaned.End() && !l.hasDeferredDeletions.Load()
 	sweep := first || l.isSweepDue(now) || hasUnseenSegments
 	switch {
@@ -105,7 +108,7 @@ func (m *Manager) cleanUp(l *leadership) (again time.Duration, err error) {
 	if err := m.replaceManifests(l, im, d); err != nil {
 		return done, err
 	}
-	isDeferred := m.guard.defersDeletions()
+	isDeferred := m.guard.defersDeletions() // for a grace period, in case another cluster needs the objects
 	switch {
 	case isDeferred:
 		l.planNextSweep(now, m.interval)
@@ -211,7 +214,7 @@ func droppedKeys(keys remote.Partition, old, later *metadata.RemoteLog) iter.Seq
 // sweep lists the partition's segment objects and deletes those that are garbage with respect to log.
 func (m *Manager) sweep(l *leadership, stats *partition.TopicStats, log *metadata.RemoteLog) error {
 	l.planNextSweep(m.Env.Clock.Now(), m.interval) // before the listing, so that a concurrent sweepBy is kept
-	orphans := 0
+	orphans := 0                                   // garbage that the last cleaned remote log does not list either
 	cleaned := l.cleaned.Load()
 	err := m.deleteObjects(l.ctx, stats, m.listKeys(l.ctx, l.keys.SegmentsPrefix(), func(k remote.Key) bool {
 		uploaded := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}

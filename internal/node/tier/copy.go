@@ -49,14 +49,17 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 		if len(due) == 0 {
 			return m.nextPoll(l, &log), nil
 		}
-		if _, err := m.checkOwnership(l); err != nil { // a new owner would delete the objects as garbage
+		// Another cluster that has taken the partition over would delete the objects as garbage.
+		if _, err := m.checkOwnership(l); err != nil {
 			return done, err
 		}
-		// An upload would wait for the guard too, but with its files open.
+		// Wait until the guard confirms that this cluster owns the topic. An upload would wait for
+		// that too, but with its files open.
 		if err := m.guard.await(l.ctx, l.keys.Topic, m.guard.interval); err != nil {
 			return done, err
 		}
-		if err := m.uploadSegments(l, due); len(l.copy.uncommitted.Append) == 0 {
+		err = m.uploadSegments(l, due)
+		if len(l.copy.uncommitted.Append) == 0 { // otherwise the uploads that succeeded are committed first
 			return m.unlessOvertaken(l, due[0].Base, err)
 		}
 		if end := log.Remote.End(); log.Remote.Len() > 0 && due[0].Base > end {
@@ -70,7 +73,8 @@ func (m *Manager) copySegments(l *leadership) (again time.Duration, err error) {
 }
 
 // nextPoll returns when to look again at a partition that has no upload due. The last stable offset
-// usually passes a segment within milliseconds after it was sealed. Longer waits are left to the pass.
+// usually passes a segment within milliseconds after it was sealed. Longer waits are left to the
+// manager's periodic pass.
 func (m *Manager) nextPoll(l *leadership, log *tier.Log) time.Duration {
 	l.copy.pollDelay = max(2*l.copy.pollDelay, firstPollDelay)
 	awaitsLastStable := len(log.Sealed) > 0 && log.Sealed[0].End > log.LastStable
@@ -97,7 +101,7 @@ func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err er
 	if p == nil {
 		return partition.ErrGone
 	}
-	extra := m.copies.borrow(min(len(due), parallelUploadsMax) - 1)
+	extra := m.copies.borrow(min(len(due), parallelUploadsMax) - 1) // idle slots of the queue
 	defer m.copies.release(extra)
 	uploads := make([]upload, 1+extra)
 	var running sync.WaitGroup
@@ -107,7 +111,7 @@ func (m *Manager) uploadSegments(l *leadership, due []tier.LocalSegment) (err er
 		})
 	}
 	running.Wait()
-	change := l.change(0)
+	change := l.change(0) // leaves the log start offset as it is
 	for _, u := range uploads {
 		if u.err != nil && l.ctx.Err() == nil {
 			p.Stats().RemoteCopyErrors.Add(1)
@@ -218,11 +222,11 @@ func (m *Manager) awaitCopyQuota(ctx context.Context, bytes int64) error {
 }
 
 // discard deletes an object that was never sent to the controller. It also does so after the end of
-// the leadership, because the new leader may have swept already.
+// the leadership, because the new leader may have listed the leftover objects already.
 func (m *Manager) discard(keys remote.Partition, s metadata.RemoteSegment) {
 	ctx, cancel := env.WithTimeout(m.ctx, m.Env.Clock, discardTimeout)
 	defer cancel()
-	_ = m.Store.Delete(ctx, keys.SegmentKey(s)) // otherwise a sweep deletes it
+	_ = m.Store.Delete(ctx, keys.SegmentKey(s)) // after a failure, a later cleanup deletes it
 }
 
 // commitUploads commits l.copy.uncommitted.
@@ -234,7 +238,9 @@ func (m *Manager) commitUploads(l *leadership) (again time.Duration, err error) 
 			change.Append[0].Base, err)
 	}
 	rejected := codes[0] != errcode.None
-	if l.copy.leftOrphans || rejected { // they become garbage when the remote log passes their base offset
+	// Objects that were never committed become garbage when the remote log passes their base
+	// offset. A sweep lists the objects to find them.
+	if l.copy.leftOrphans || rejected {
 		l.sweepBy(m.Env.Clock.Now().Add(m.interval))
 	}
 	l.copy = copyState{leftOrphans: rejected}

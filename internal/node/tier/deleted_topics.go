@@ -11,13 +11,16 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// deletedTopic is a tombstone whose objects this broker deletes.
+// deletedTopic is a deleted topic whose objects this broker removes. Its tombstone stays in the
+// metadata until they are gone.
 type deletedTopic struct {
 	*schema.RemoteTombstone
 	// emptied is true if the previous run deleted all that it found while no broker was fenced. It is
 	// owned by the task.
 	emptied bool
-	// sequence is that of the last heartbeat in an image that has the tombstone.
+	// sequence is the number of the cluster's last heartbeat when this broker first saw the
+	// tombstone. Heartbeats are objects that the cluster writes periodically to show that it is
+	// running.
 	sequence int64
 }
 
@@ -43,7 +46,7 @@ func (m *Manager) updateDeletedTopics(im *metadata.Image) {
 			continue
 		}
 		if !m.deletes(im, tombstone.TopicID) {
-			return
+			return // one broker deletes all topics
 		}
 		t := &deletedTopic{RemoteTombstone: tombstone, sequence: im.Heartbeat().Sequence}
 		m.mu.deleted[t.TopicID] = t
@@ -79,10 +82,10 @@ func (m *Manager) deleteTopic(t *deletedTopic) (again time.Duration, err error) 
 	if m.guard.defersDeletions() { // the manifests stay too, so that the topic can be restored
 		return m.interval, nil
 	}
-	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence)
+	isKnownToAll := !hasFencedBroker(im) && m.guard.hasFencedOthers(t.sequence) // no former leader still writes
 	prefix := remote.TopicPrefix(t.TopicID)
 	found := false
-	isForeign := false
+	isForeign := false // another cluster has written a manifest
 	var manifests []string
 	for key, err := range m.listKeys(m.ctx, prefix, func(k remote.Key) bool {
 		found = true

@@ -12,7 +12,9 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// errDeferred is the error of a deletion in a grace period (ADR 0050). The tasks ask before they try.
+// errDeferred is the error of a deletion in a grace period (ADR 0050). That period follows a gap in
+// the heartbeats that the cluster writes to the store. The cluster may then be a copy whose
+// original still needs the objects. Tasks avoid the error by calling defersDeletions first.
 var errDeferred = errors.New("deletions wait for the end of the grace period")
 
 // defersDeletions reports whether a deletion would now be refused, or wait for the first heartbeat.
@@ -26,9 +28,9 @@ func (g *guard) defersDeletions() bool {
 // that the store has refused.
 const refusedDisputeIntervals = 6
 
-// writeDispute tells a cluster that has displaced this one to keep the objects. It reports whether the
-// heartbeat task must run again for that. A failure is not reported, because a rehearsal may have
-// read-only credentials.
+// writeDispute writes an object that tells a cluster that has displaced this one to delete nothing.
+// It reports whether the heartbeat task must run again for that. A failure is not reported, because
+// a cluster that only rehearses a restore may have read-only credentials.
 func (g *guard) writeDispute() (isPending bool) {
 	g.mu.Lock()
 	isStarted := g.mu.keeper != nil
@@ -84,7 +86,9 @@ func (m *Manager) hasPendingDeletions(im *metadata.Image) bool {
 		if !im.Tiered(l.name.Topic) && l.hasDeferredDeletions.Load() { // tiered storage was turned off
 			return true
 		}
-		cleaned := l.cleaned.Load() // before the image, which must not be older
+		// cleaned is the remote log as of the last deletions. It is loaded before the image, which
+		// must not be older.
+		cleaned := l.cleaned.Load()
 		current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
 		for range droppedSegments(cleaned, current) {
 			return true

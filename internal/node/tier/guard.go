@@ -20,23 +20,28 @@ var errReadOnly = errors.New("this cluster does not own the objects of the topic
 
 // guard is the store of all tasks. It lets them change only the objects that the cluster owns (ADR 0050).
 //
-// The deletion of a segment waits for a listing of the owners that begins after the call, because the
-// clock of a suspended machine may stand still. The other changes destroy no records, and accept a
-// listing from the last heartbeat interval. No segment is deleted in a grace period.
+// Each cluster keeps marker objects in the store: a claim for each of its topics, and periodic
+// heartbeats that show that it is running. A listing of them tells who owns a topic.
+//
+// The deletion of a segment waits for a listing that begins after the call, because the clock of a
+// suspended machine may stand still. The other changes destroy no records, and accept a listing
+// from the last heartbeat interval. No segment is deleted in the grace period after a gap in the
+// heartbeats.
 type guard struct {
 	objectstore.Store
 	m        *Manager
 	interval time.Duration // between heartbeats
 	// writeTime is the duration of the last write of a heartbeat. The heartbeat task owns it.
 	writeTime time.Duration
-	// nextDisputeAt is the earliest time to repeat a refused dispute. The heartbeat task owns it.
+	// nextDisputeAt is the earliest time to write a dispute again that the store has refused. A
+	// dispute objects to another cluster's takeover. The heartbeat task owns the field.
 	nextDisputeAt time.Time
 
 	listingTurn chan struct{} // one slot, held during a listing
 
 	mu struct {
 		sync.Mutex
-		keeper  *tier.Keeper // nil until Manager.Start
+		keeper  *tier.Keeper // judges the listings; nil until Manager.Start
 		listing listing      // the last one that succeeded
 		begun   int64        // the number of listings
 		// isUnsupported is set while the active controller is of a release without heartbeats. The
@@ -50,7 +55,7 @@ type guard struct {
 // listing is a result of remote.ListOwners.
 type listing struct {
 	*schema.Owners
-	number int64
+	number int64 // counts the listings, in the order in which they began
 	begun  time.Time
 }
 
@@ -68,6 +73,8 @@ func (g *guard) Put(ctx context.Context, key string, r io.ReaderAt, size int64) 
 	}
 	owner := g.m.image.Load().Heartbeat().Owner
 	err := g.Store.Put(ctx, key, r, size)
+	// A failed write may still take effect, and a topic may be deleted during a write. Either can
+	// leave an object behind that no cleanup looks for.
 	if err != nil || g.m.image.Load().TopicByID(k.Partition.Topic) == nil {
 		g.m.watchLateWrite(k, owner)
 	}

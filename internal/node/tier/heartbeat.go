@@ -14,6 +14,11 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
+// A cluster shows with marker objects in the store which objects are its own (ADR 0050). A claim
+// names the owner of a topic, and periodic heartbeats show that the owner is running. A dispute
+// objects to another cluster's takeover. tier.Keeper decides from a listing of these markers what
+// to write, and this file carries that out.
+
 const (
 	// reportPause is the time that the metadata gets to catch up with a listing.
 	reportPause = 100 * time.Millisecond
@@ -68,7 +73,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	if keeper == nil || !needsHeartbeats(g.m.image.Load()) {
 		return done, nil
 	}
-	owners, err := g.list(g.m.ctx, 0)
+	owners, err := g.list(g.m.ctx, 0 /* maxAge */)
 	if err != nil {
 		return done, err
 	}
@@ -79,13 +84,13 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 	isConfirmed := keeper.IsConfirmed(im)
 	g.mu.Unlock()
 
-	if plan.Report != nil {
+	if plan.Report != nil { // the listing shows another cluster
 		if isSupported, err := g.changeOwner(plan.Report); !isSupported {
 			return g.interval, err
 		}
 		return reportPause, nil
 	}
-	if plan.Heartbeat.Sequence > 0 {
+	if plan.Heartbeat.Sequence > 0 { // it is committed, but missing in the store
 		if err := g.putHeartbeat(plan.Heartbeat); err != nil {
 			return done, err
 		}
@@ -108,7 +113,7 @@ func (g *guard) runPlan() (again time.Duration, err error) {
 		return confirmationPause, nil
 	case plan.Advance:
 		return max(g.interval-g.writeTime, 0), nil
-	case plan.Wait == 0:
+	case plan.Wait == 0: // no topic needs heartbeats
 		return done, nil
 	}
 	return plan.Wait, nil
@@ -150,6 +155,8 @@ func (g *guard) advance(change *schema.OwnerChange, owners listing) (isSupported
 	return true, nil
 }
 
+// changeOwner sends change to the controller. isSupported is false after an error, and if the
+// controller is of a release without heartbeats.
 func (g *guard) changeOwner(change *schema.OwnerChange) (isSupported bool, err error) {
 	err = g.m.Controller.ChangeOwner(g.m.ctx, change)
 	if err != nil && !errors.Is(err, errors.ErrUnsupported) {
@@ -186,7 +193,7 @@ func (g *guard) hasFencedOthers(sequence int64) bool {
 // observeOwnership handles a new heartbeat, grace period or dispute, or a change of a topic's ownership.
 func (m *Manager) observeOwnership(im *metadata.Image, r metadata.Resource) {
 	id, err := ident.ParseUUID(r.Name)
-	if err != nil {
+	if err != nil { // only the resource of a topic's ownership is named by an ID
 		m.guard.observeHeartbeat(im)
 		return
 	}

@@ -10,12 +10,13 @@ import (
 // lateWritesMax limits the number of watched writes.
 const lateWritesMax = 4096
 
-// lateWrite is a write that may take effect after its request has ended. The leader's sweeps find such
-// an object while the topic exists. Once a deleted topic has lost its tombstone, only the writer knows
-// where to look, and a manifest that stayed would offer the topic to a restore.
+// lateWrite is a write that may take effect after its request has ended. While the topic exists,
+// the leader's periodic listings find such an object. Once the metadata has forgotten a deleted
+// topic, only the writer knows where to look, and a manifest that stayed would offer the topic to a
+// restore.
 type lateWrite struct {
 	key   remote.Key
-	owner ident.UUID    // of the cluster at the time of the request
+	owner ident.UUID    // the ID under which the cluster claimed its objects at the time of the request
 	gap   time.Duration // between the last run and the next; owned by the task
 }
 
@@ -27,8 +28,8 @@ func (m *Manager) watchLateWrite(key remote.Key, owner ident.UUID) {
 	m.lateWrites.schedule(&lateWrite{key: key, owner: owner, gap: m.interval}, m.interval)
 }
 
-// deleteLateWrite deletes the object if its topic is gone. It runs at doubling gaps, for as long as a
-// leader's sweeps are apart at most.
+// deleteLateWrite deletes the object if its topic is gone. It runs at doubling gaps, until they
+// exceed the longest gap between a leader's listings.
 func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error) {
 	im, topic := m.image.Load(), w.key.Partition.Topic
 	isGone := im.TopicByID(topic) == nil && im.RemoteTombstone(topic) == nil
@@ -43,10 +44,10 @@ func (m *Manager) deleteLateWrite(w *lateWrite) (again time.Duration, err error)
 	return w.gap, nil
 }
 
-// isAbandoned reports whether the cluster is still owner, and no other one uses a topic that it has
-// deleted.
+// isAbandoned reports whether the cluster still has the given owner ID, and no other cluster uses a
+// topic that it has deleted.
 func (g *guard) isAbandoned(topic ident.TopicID, owner ident.UUID) bool {
-	owners, err := g.list(g.m.ctx, 0)
+	owners, err := g.list(g.m.ctx, 0 /* maxAge */)
 	if err != nil {
 		return false
 	}

@@ -35,10 +35,11 @@ type leadership struct {
 	cleanup cleanupState // owned by the cleanup task
 	// blockedAt is the end of the segment that warnAboutFutureTimestamp reported last. The pass owns it.
 	blockedAt moldau.Offset
-	// cleaned is a remote log such that the segments that were dropped before it have been deleted, or
-	// are left to a sweep.
+	// cleaned is the remote log as of the last deletions. The segments that were dropped before it
+	// are deleted, or left to a sweep: a listing of the objects that deletes the unreferenced ones.
 	cleaned atomic.Pointer[metadata.RemoteLog]
-	// hasDeferredDeletions is set if a sweep is due at the end of the grace period.
+	// hasDeferredDeletions is set if deletions were skipped in a grace period, in which another
+	// cluster may need the objects. A sweep is then due at its end.
 	hasDeferredDeletions atomic.Bool
 
 	mu struct {
@@ -51,14 +52,15 @@ type leadership struct {
 	}
 }
 
-// ownership is the result of the last look at a partition's manifests.
+// ownership is the result of the last look at a partition's manifests. A manifest lists the objects
+// of one version of the remote log.
 type ownership int
 
 const (
 	unchecked   ownership = iota
 	unreachable           // every attempt has failed
-	owned
-	foreign
+	owned                 // this cluster can have written all of them
+	foreign               // one has a version that this cluster has not reached
 )
 
 // errForeign is the error of all tasks of a partition whose objects another cluster has taken over.
@@ -170,7 +172,7 @@ func (m *Manager) checkOwnership(l *leadership) ([]remote.Key, error) {
 	defer l.mu.Unlock()
 	switch {
 	case err != nil:
-		l.mu.ownership = max(l.mu.ownership, unreachable)
+		l.mu.ownership = max(l.mu.ownership, unreachable) // keeps an earlier result
 		return nil, err
 	case len(manifests) > 0 && manifests[0].Version > l.mu.ownVersion:
 		l.mu.ownership = foreign

@@ -96,8 +96,8 @@ type Manager struct {
 	writeFailure    atomic.Pointer[error] // the store can be read, but has rejected objectstore.Check
 	orphansDeleted  atomic.Int64
 	objectsRepaired atomic.Int64
-	verifyRecords   atomic.Bool
-	graceMs         atomic.Int64
+	verifyRecords   atomic.Bool  // moldau.remote.storage.verify.records
+	graceMs         atomic.Int64 // moldau.remote.storage.deletion.grace.ms
 
 	// mu is taken with a partition's mutex held; see Notify.
 	mu struct {
@@ -133,10 +133,10 @@ func New(opt Options) *Manager {
 	initQueue(m, &m.verifications, "verify", m.unlessReadOnly(m.applyLocalRetention), verificationProblem)
 	initQueue(m, &m.snapshots, "snapshot", m.downloadSnapshot, snapshotProblem)
 	initQueue(m, &m.topicDeletions, "topic_deletion", m.deleteTopic, topicDeletionProblem)
-	initQueue(m, &m.probes, "probe", m.probeStore, nil)
-	initQueue(m, &m.repairs, "repair", m.runRepair, nil)
+	initQueue(m, &m.probes, "probe", m.probeStore, nil /* describe */)
+	initQueue(m, &m.repairs, "repair", m.runRepair, nil /* describe */)
 	initQueue(m, &m.heartbeats, "heartbeat", m.guard.keepOwnership, heartbeatProblem)
-	initQueue(m, &m.lateWrites, "late_write", m.deleteLateWrite, nil)
+	initQueue(m, &m.lateWrites, "late_write", m.deleteLateWrite, nil /* describe */)
 	m.heartbeats.config.RetryBackoffMax = min(m.heartbeats.config.RetryBackoffMax, m.guard.interval)
 	m.heartbeats.setLimit(1)
 	m.lateWrites.setLimit(1)
@@ -278,7 +278,7 @@ func (m *Manager) runPass() {
 	mayDelete := !m.guard.defersDeletions()
 	for _, l := range m.leaderships() {
 		if mayDelete && l.hasDeferredDeletions.Load() {
-			l.sweepBy(m.Env.Clock.Now())
+			l.sweepBy(m.Env.Clock.Now()) // list the objects, to find what the grace period has kept
 		}
 		if l.isSweepDue(m.Env.Clock.Now()) {
 			m.cleanups.schedule(l, 0)
@@ -290,7 +290,8 @@ func (m *Manager) runPass() {
 		if !ok {
 			continue
 		}
-		if start := log.RetentionStart(now, m.Env.ClusterClock().Confirms(now)); start > log.Start && m.mayExpire(l) {
+		isTimeConfirmed := m.Env.ClusterClock().Confirms(now) // by the clock of another node
+		if start := log.RetentionStart(now, isTimeConfirmed); start > log.Start && m.mayExpire(l) {
 			expired = append(expired, l.change(start))
 		}
 		m.warnAboutFutureTimestamp(l, &log, now)

@@ -37,7 +37,7 @@ type queue[K comparable] struct {
 
 // task is the state of a key that has work. It is ready unless it is running or has a timer.
 type task struct {
-	running, rerun bool
+	running, rerun bool // rerun: it was scheduled again while it was running
 	timer          env.Timer
 	due            time.Time // of the timer
 	failures       int       // consecutive
@@ -114,7 +114,8 @@ func (q *queue[K]) dispatchLocked() {
 		q.mu.busy++
 		q.env.Spawn(&q.workers, "tier "+q.name, func() { // close waits for it
 			again, err := q.run(key)
-			if q.finish(key, t, again, err) {
+			isFirstFailure := q.finish(key, t, again, err)
+			if isFirstFailure {
 				q.onFailure(key, err)
 			}
 		})
@@ -151,7 +152,8 @@ func (q *queue[K]) backoff(failures int) time.Duration {
 	const longest = 24 * time.Hour // avoids an overflow
 	c := q.config
 	d := min(float64(c.RetryBackoff)*math.Exp2(float64(failures-1)), float64(min(c.RetryBackoffMax, longest)))
-	return time.Duration(d * (1 + c.RetryJitter*(2*float64(randomUint64(q.env))/math.MaxUint64-1)))
+	spread := 2*float64(randomUint64(q.env))/math.MaxUint64 - 1 // uniform from -1 to 1
+	return time.Duration(d * (1 + c.RetryJitter*spread))
 }
 
 func randomUint64(e env.Env) uint64 {

@@ -118,7 +118,7 @@ func (m *Manager) rebuildObject(
 	}
 	keys := keysOf(p)
 	err = remote.Upload(m.ctx, store, keys, object)
-	if m.image.Load().TopicByID(keys.Topic) == nil { // no sweep would find the object
+	if m.image.Load().TopicByID(keys.Topic) == nil { // no cleanup looks at a deleted topic
 		m.discard(keys, s)
 	}
 	if err != nil {
@@ -159,7 +159,7 @@ func (m *Manager) commitIndex(p *partition.Partition, s metadata.RemoteSegment) 
 	if _, err := m.checkOwnership(l); err != nil {
 		return err
 	}
-	change := l.change(0)
+	change := l.change(0) // leaves the log start offset as it is
 	change.Append = []metadata.RemoteSegment{s}
 	change.Reindex = true
 	codes, err := m.Controller.CommitRemoteLogs(l.ctx, []metadata.RemoteLogChange{change})
@@ -207,7 +207,8 @@ func (m *Manager) Repair(id string, p *partition.Partition, offset moldau.Offset
 	return false, nil
 }
 
-// runRepair needs no manifest, because the operator vouches for the store.
+// runRepair performs an operator's repair. Unlike checkOrRepair, it does not require that a
+// manifest lists the object, because the operator vouches for the store.
 func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 	defer close(job.finished)
 	p := job.partition
@@ -229,8 +230,9 @@ func (m *Manager) runRepair(job *repairJob) (again time.Duration, err error) {
 	return done, nil
 }
 
-// repairForOwner repairs an object of a read-only topic, whose last copy may be in a restored backup.
-// It bypasses the guard, because it writes only the bytes that the owner's newest manifest describes.
+// repairForOwner repairs an object of a read-only topic, whose last copy may be in a restored
+// backup. It bypasses the ownership check, because it writes only the bytes that the owner's newest
+// manifest describes.
 func (m *Manager) repairForOwner(p *partition.Partition, offset moldau.Offset) error {
 	manifest, err := m.newestManifest(keysOf(p))
 	if err != nil {

@@ -13,17 +13,25 @@ import (
 // changesPerCommit limits the size of a request to the controller.
 const changesPerCommit = 1000
 
-// mayExpire reports whether total retention may raise the log start offset. Each commit raises the
-// version, which could hide a foreign manifest from the next leader. So the ownership is checked
-// first, unless the store is down: the disks would then fill with expired records.
+// mayExpire reports whether retention.ms and retention.bytes may raise the log start offset.
 //
-// A read-only topic writes no manifests and deletes no objects, so its retention affects nobody else.
+// A manifest lists a partition's objects in the store, and carries the version that the remote log
+// had in the metadata. A manifest with a higher version than this cluster has reached is foreign:
+// another cluster has taken the objects over. Each new log start offset raises this cluster's
+// version, and so could hide such a manifest from the next leader. Retention therefore waits until
+// the manifests have been checked, unless the store is down: the disks would then fill with expired
+// records.
+//
+// A read-only topic, whose objects this cluster does not own, writes no manifests and deletes no
+// objects. Its retention affects nobody else.
 func (m *Manager) mayExpire(l *leadership) bool {
 	if m.isReadOnly(l.keys.Topic) {
 		return true
 	}
 	o := l.ownership()
 	if o == unchecked {
+		// The cleanup task checks the manifests. A listing of the objects that is due now keeps it
+		// from returning early for lack of work.
 		l.sweepBy(m.Env.Clock.Now())
 		m.cleanups.schedule(l, 0)
 		return m.storeFailure.Load() != nil
@@ -61,8 +69,8 @@ func (m *Manager) commitRetention(changes []metadata.RemoteLogChange) {
 
 // DeleteRecords commits new log start offsets for partitions that this broker leads, and returns a
 // code for each change. It is REQUEST_TIMED_OUT if the outcome is unknown, and KAFKA_STORAGE_ERROR if
-// the partition has a foreign manifest. The objects are deleted in the background, unless the topic is
-// read-only.
+// another cluster has taken over the partition's objects. The objects are deleted in the
+// background, unless the topic is read-only.
 func (m *Manager) DeleteRecords(changes []metadata.RemoteLogChange) []errcode.Code {
 	codes := make([]errcode.Code, len(changes))
 	var allowed []int // indexes into changes

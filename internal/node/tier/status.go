@@ -44,8 +44,9 @@ func (m *Manager) checkListing(ctx context.Context) error {
 	return nil
 }
 
-// checkWriting uses a random name, because a copy of this broker may run the same test. The
-// store limits the time of a write, which may be long.
+// checkWriting tests that the store accepts an object. It uses a random name, because a copy of
+// this broker may run the same test. It sets no timeout: a write may be slow, and the store limits
+// its time.
 func (m *Manager) checkWriting(ctx context.Context) error {
 	name := fmt.Sprintf("%d-%016x", m.Config.Static.NodeID, randomUint64(m.Env))
 	return objectstore.Check(ctx, m.guard.Store, name)
@@ -53,7 +54,8 @@ func (m *Manager) checkWriting(ctx context.Context) error {
 
 // probeStore tells an outage of the store from the failures of single tasks. It also tests writing
 // until that has succeeded once, unless the cluster has read-only topics. A failure of that test is
-// only a warning, because a rehearsal may begin with an empty cluster and read-only credentials.
+// only a warning, because the rehearsal of a restore may begin with an empty cluster and read-only
+// credentials.
 func (m *Manager) probeStore(struct{}) (again time.Duration, err error) {
 	err = m.checkListing(m.ctx)
 	if m.ctx.Err() != nil {
@@ -193,10 +195,10 @@ func appendProblems[K comparable](problems []string, q *queue[K], describe func(
 // Status holds the metrics of a Manager.
 type Status struct {
 	StoreUp           bool
-	FailingPartitions int // whose last upload, cleanup, verification or snapshot download failed
-	ForeignPartitions int // whose objects another cluster owns
-	DeletedTopics     int // whose objects this broker is deleting
-	OrphansDeleted    int64
+	FailingPartitions int   // whose last upload, cleanup, verification or snapshot download failed
+	ForeignPartitions int   // whose objects another cluster owns
+	DeletedTopics     int   // whose objects this broker is deleting
+	OrphansDeleted    int64 // unreferenced objects that only a listing has found
 	ObjectsRepaired   int64
 	Queues            []QueueStatus
 	Topics            map[string]*TopicStatus // tiered topics that have a replica on this broker
@@ -258,21 +260,23 @@ func (m *Manager) Status() Status {
 }
 
 func (m *Manager) addLeadership(t *TopicStatus, l *leadership) {
-	cleaned := l.cleaned.Load() // before the image, which must not be older
+	// cleaned is the remote log as of the last deletions. It is loaded before the image, which must
+	// not be older.
+	cleaned := l.cleaned.Load()
 	current := m.image.Load().RemoteLog(l.keys.Topic, l.keys.Index)
-	t.RemoteBytes = t.RemoteBytes + current.Bytes()
-	t.RemoteSegments = t.RemoteSegments + int64(current.Len())
+	t.RemoteBytes += current.Bytes()
+	t.RemoteSegments += int64(current.Len())
 	if m.isReadOnly(l.keys.Topic) { // it neither deletes nor uploads, so it does not lag
 		return
 	}
 	for s := range droppedSegments(cleaned, current) {
-		t.DeleteLagBytes = t.DeleteLagBytes + int64(s.Bytes)
-		t.DeleteLagSegments = t.DeleteLagSegments + 1
+		t.DeleteLagBytes += int64(s.Bytes)
+		t.DeleteLagSegments++
 	}
 	if log, ok, _ := m.tierLog(l); ok && !log.CopyDisabled { // the copy task reports an error
 		for _, s := range log.Sealed {
-			t.CopyLagBytes = t.CopyLagBytes + s.Bytes
-			t.CopyLagSegments = t.CopyLagSegments + 1
+			t.CopyLagBytes += s.Bytes
+			t.CopyLagSegments++
 		}
 		for _, s := range log.Uploads(m.Env.ClusterClock().Now()) {
 			t.DueBytes += s.Bytes
