@@ -251,6 +251,7 @@ func TestRunningObserverOfLostHistoryRejoins(t *testing.T) {
 		c := startCluster(t, 3)
 		observer := c.addBroker(4)
 		c.start(observer)
+		before := c.broker(observer).incarnation
 		c.loseHistory(func() {
 			c.createTopic("new", 1, 3)
 			c.produce("new", "a")
@@ -259,7 +260,7 @@ func TestRunningObserverOfLostHistoryRejoins(t *testing.T) {
 		c.expectSetAside(observer, "new", "lost-history: a")
 		c.await("the observer serves again", func() bool {
 			b := c.activeController().cluster.Image().Broker(observer)
-			return b.Active() && b.Incarnation != c.broker(observer).incarnation
+			return b.Active() && b.Incarnation != before
 		})
 	})
 }
