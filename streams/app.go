@@ -250,16 +250,16 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 		return err
 	}
 	defer brokers.Close()
-	// rand.Read never fails
-	process, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, func(b []byte) { _, _ = rand.Read(b) })
+	fillRandom := func(b []byte) { _, _ = rand.Read(b) } // rand.Read never fails
+	instanceID, previousWorkers, err := taskrunner.LoadIdentity(c.State, c.Workers, fillRandom)
 	if err != nil {
 		return err
 	}
-	process = cmp.Or(c.InstanceID, process)
+	instanceID = cmp.Or(c.InstanceID, instanceID)
 	codec, _ := record.ParseCodec(c.Compression) // validated by New
 	instance := taskrunner.New(brokers, a.topology.Plan(), taskrunner.Config{
 		Application:        c.ApplicationID,
-		InstanceID:         process,
+		InstanceID:         instanceID,
 		Static:             true,
 		RemainInGroup:      c.RemainInGroup,
 		Workers:            c.Workers,
@@ -301,8 +301,11 @@ func (a *App) run(ctx context.Context, mode runMode) error {
 	}
 	a.instance.Store(instance)
 	defer a.instance.Store(nil) // the caller may close the engine after Run
-	if err := instance.Run(ctx); err != nil || !bounded || instance.HasReachedEnd() {
+	if err := instance.Run(ctx); err != nil {
 		return err
+	}
+	if !bounded || instance.HasReachedEnd() {
+		return nil
 	}
 	return fmt.Errorf("stopped before the end of the input: %w", ctx.Err())
 }

@@ -99,7 +99,8 @@ func (b *Builder) addError(format string, args ...any) {
 func callerPosition() string {
 	const pkgPrefix = "github.com/moldau/moldau/streams."
 	var callers [16]uintptr
-	frames := runtime.CallersFrames(callers[:runtime.Callers(2, callers[:])])
+	const skipped = 2 // runtime.Callers and this function
+	frames := runtime.CallersFrames(callers[:runtime.Callers(skipped, callers[:])])
 	for {
 		f, more := frames.Next()
 		if !strings.HasPrefix(f.Function, pkgPrefix) || strings.HasSuffix(f.File, "_test.go") {

@@ -76,11 +76,13 @@ func (t *Topology) describeOrder() (sizes map[*node]int, predecessors, successor
 
 // javaHashOrder returns items in the iteration order of a Java HashMap keyed by their names.
 func javaHashOrder[T any](items []T, name func(T) string) []T {
+	// A HashMap starts with 16 buckets, and doubles them when it is more than three quarters full.
 	buckets := uint32(16)
 	for len(items) > int(buckets)*3/4 {
 		buckets *= 2
 	}
 	bucket := func(item T) uint32 {
+		// This is String.hashCode, followed by HashMap's spreading of the high bits.
 		var h uint32
 		for _, c := range utf16.Encode([]rune(name(item))) {
 			h = 31*h + uint32(c)

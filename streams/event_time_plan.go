@@ -8,7 +8,8 @@ import (
 )
 
 // flowGraph is the operator graph with its repartition topics as edges. It derives what the runtime
-// needs to know to process records in event-time order; see taskrunner.Flow.
+// needs to know to process records in event-time order: a Flow for each source, which says whose
+// records it waits for.
 type flowGraph struct {
 	nodes   []*node // without those of global tables, in creation order
 	sources []*node
@@ -16,7 +17,7 @@ type flowGraph struct {
 	subOf   map[*node]int
 	meets   map[*node][]*node           // by source, those of its task with which it must stay in order
 	sinks   map[*node]*taskrunner.Sink  // by sink node
-	outputs map[string]*taskrunner.Sink // see taskrunner.Plan
+	outputs map[string]*taskrunner.Sink // by output topic; "" is for topics chosen per record
 }
 
 func newFlowGraph(subs [][]*node) *flowGraph {
@@ -228,9 +229,11 @@ func (g *flowGraph) observesEachUpdate(n, table *node) bool {
 		return len(n.joinedWith) > 0 || hasTimers(n)
 	case !g.receivesChanges(n):
 		return n.table || len(n.stores) > 0
-	case n.maxDelay > 0 && table.grace != nil: // caches emit fixed windows in order, but not spans
+	case n.maxDelay > 0 && table.grace != nil: // caches emit only fixed windows in order
 		return n.parents[0].mayReorderWindows() || len(table.stores) == 0 || table.stores[0].segmentInterval > 0
 	}
+	// A lookup in a table that is derived through a repartition topic would see the cached updates
+	// late.
 	return g.isLookedUp(n) && slices.ContainsFunc(taskSources(n), func(s *node) bool {
 		return s.internal && slices.Contains(g.downstream(table), s)
 	})

@@ -49,8 +49,11 @@ type globalTableCache[K, V any] struct {
 func (t GlobalTable[K, V]) open(task *taskrunner.Task) *globalTableCache[K, V] {
 	return taskrunner.Once(task, t.store, func() *globalTableCache[K, V] {
 		table, store := task.Global(t.store.name)
-		cache := &globalTableCache[K, V]{entryCache: newEntryCache(store, t.keys, t.values, false), table: table}
-		task.RegisterCache(0, store, cache)
+		cache := &globalTableCache[K, V]{
+			entryCache: newEntryCache(store, t.keys, t.values, false /* trackOldValues */),
+			table:      table,
+		}
+		task.RegisterCache(0 /* order */, store, cache)
 		return cache
 	})
 }

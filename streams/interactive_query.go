@@ -57,7 +57,7 @@ type KeyValueQuery[K, V any] struct{ q *storeQuery }
 // VersionedStore. Name the store of a table with Materialized. QueryKeyValue returns an error if
 // the topology has no such store with keys of type K and values of type V.
 func QueryKeyValue[K, V any](app *App, store string, opts ...QueryOption) (KeyValueQuery[K, V], error) {
-	q, err := findStoreQuery[K, V](app, store, false, opts)
+	q, err := findStoreQuery[K, V](app, store, false /* windowed */, opts)
 	return KeyValueQuery[K, V]{q}, err
 }
 
@@ -111,7 +111,7 @@ type WindowQuery[K, V any] struct{ q *storeQuery }
 // a SessionStore. K is the key type without Windowed. QueryWindows returns an error if the topology
 // has no such store with keys of type K and values of type V.
 func QueryWindows[K, V any](app *App, store string, opts ...QueryOption) (WindowQuery[K, V], error) {
-	q, err := findStoreQuery[K, V](app, store, true, opts)
+	q, err := findStoreQuery[K, V](app, store, true /* windowed */, opts)
 	return WindowQuery[K, V]{q}, err
 }
 

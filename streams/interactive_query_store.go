@@ -126,10 +126,10 @@ func (f *queryFormat) bind(app *App, spec *storeSpec, o queryOptions) *storeQuer
 			Usage: serde.Store,
 		}
 	}
-	q.keys = f.keys.bind(contextOf(spec, true))
-	q.values = f.values.bind(contextOf(spec, false))
+	q.keys = f.keys.bind(contextOf(spec, true /* key */))
+	q.values = f.values.bind(contextOf(spec, false /* key */))
 	if spec.history != nil {
-		q.versions = optSerde{f.values.bind(contextOf(spec.history, false))}
+		q.versions = optSerde{f.values.bind(contextOf(spec.history, false /* key */))}
 	}
 	owner := app.topology.nodes[slices.IndexFunc(app.topology.nodes, func(n *node) bool {
 		return slices.Contains(n.stores, spec)
@@ -169,7 +169,7 @@ type storeRow struct {
 	key, value any
 	start, end moldau.Timestamp // of a window, or the validity of a version
 	timestamp  moldau.Timestamp
-	position   []byte // see taskrunner.Entry; valid until the iteration continues
+	position   []byte // its place in the store's order; valid until the iteration continues
 }
 
 // partitionOf returns the partition that holds key. It repeats what the producers of the source
@@ -181,7 +181,7 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 	case q.global:
 		return 0, nil
 	case q.source == nil:
-		n, err := i.PartitionCount(q.spec.name, "")
+		n, err := i.PartitionCount(q.spec.name, "" /* topic */)
 		if err == nil && n > 1 {
 			err = fmt.Errorf("%w: the keys of store %s are not those of an input topic, "+
 				"so the query must name the partition", storequery.ErrInvalid, q.spec.name)
@@ -211,7 +211,7 @@ func (q *storeQuery) partitionOf(i *taskrunner.Instance, key any) (int32, error)
 
 // checkPartition validates the InPartition option.
 func (q *storeQuery) checkPartition(i *taskrunner.Instance) error {
-	n, err := i.PartitionCount(q.spec.name, "")
+	n, err := i.PartitionCount(q.spec.name, "" /* topic */)
 	if p := q.partition.value; err == nil && (p < 0 || p >= n) {
 		return fmt.Errorf("%w: store %s has %d partitions, so there is no partition %d",
 			storequery.ErrInvalid, q.spec.name, n, p)
@@ -322,8 +322,11 @@ func (q *storeQuery) mergePartitions(r storeRequest, yield func(storeRow) bool) 
 		inputs = append(inputs, q.read(snapshot, r, selection))
 	}
 	for row, err := range mergeRows(inputs, r.keys.reverse) {
-		if err != nil || !yield(row) {
+		if err != nil {
 			return err
+		}
+		if !yield(row) {
+			return nil
 		}
 	}
 	return nil
@@ -377,9 +380,10 @@ func (q *storeQuery) read(
 				continue
 			}
 			if err == nil {
-				if row.key, err = q.keys.Decode(e.Key); err == nil {
-					row.value, err = q.values.Decode(e.Value)
-				}
+				row.key, err = q.keys.Decode(e.Key)
+			}
+			if err == nil {
+				row.value, err = q.values.Decode(e.Value)
 			}
 			if !yield(row, q.wrapReadError(err)) || r.asOf.ok {
 				return
@@ -391,7 +395,8 @@ func (q *storeQuery) read(
 	}
 }
 
-// readHistory yields the earlier version that r asks for, if there is one.
+// readHistory yields the earlier version that r asks for, if there is one. The history is ordered
+// by the end of each version's validity, so only the first one that ends after that time can match.
 func (q *storeQuery) readHistory(
 	snapshot *taskrunner.Snapshot, r storeRequest, key []byte, yield func(storeRow, error) bool,
 ) {

@@ -80,7 +80,7 @@ func (q *untypedQuery) Partitions() ([]int32, error) {
 	if ok {
 		return partitions, err
 	}
-	n, err := q.instance.PartitionCount(q.store.spec.name, "")
+	n, err := q.instance.PartitionCount(q.store.spec.name, "" /* topic */)
 	for partition := range n {
 		partitions = append(partitions, partition)
 	}
@@ -102,8 +102,11 @@ func (q *untypedQuery) Read(partition int32, bound []byte, yield func(storequery
 		selection.End = bound
 	}
 	for row, err := range q.store.read(snapshot, q.request, selection) {
-		if err != nil || !yield(q.export(row)) {
+		if err != nil {
 			return snapshot.Stale, err
+		}
+		if !yield(q.export(row)) {
+			break
 		}
 	}
 	return snapshot.Stale, nil
@@ -113,7 +116,7 @@ func (q *untypedQuery) export(row storeRow) storequery.Row {
 	r := storequery.Row{Key: row.key, Value: row.value, Position: row.position}
 	if q.store.window != nil {
 		r.Start, r.End = &row.start, &row.end
-	} else if row.end != latestEnd {
+	} else if row.end != latestEnd { // a later version has replaced it
 		r.ValidTo = &row.end
 	}
 	if q.store.spec.timestamped {

@@ -105,17 +105,17 @@ type keyChecker struct {
 	isStrict, compares bool
 	topics             map[string]*checkedTopic   // shared by the task's checkers of the group
 	sample             *partitioning.Sample       // shared by the instance's; nil unless compares is set
-	reported           map[*checkedTopic]struct{} // queries know of its misplaced keys
+	reported           map[*checkedTopic]struct{} // the topics whose misplaced keys make queries fail
 }
 
 // checkedTopic is the task's partition of a topic.
 type checkedTopic struct {
 	partitioning.Place
-	source        *node // nil if the keys are not checked
-	locator       any   // a *keyLocator for the source's key type; nil until it is needed
-	transientKeys boxedSerde
-	fit           partitioning.Fit
-	checked       int // keys of a repartition topic
+	source        *node            // nil if the keys are not checked
+	locator       any              // a *keyLocator for the source's key type; nil until it is needed
+	transientKeys boxedSerde       // encodes keys only for comparisons in this process
+	fit           partitioning.Fit // which hashes explain the keys seen so far
+	checked       int              // keys of a repartition topic
 }
 
 // takeTurn reports whether the next key is to be checked.
@@ -169,6 +169,8 @@ func (c *keyChecker) addTopic(name string, source *node) *checkedTopic {
 	place := partitioning.Place{Topic: name, Partition: c.task.ID.Partition, Partitions: c.task.InputPartitions(name)}
 	topic := &checkedTopic{Place: place, fit: partitioning.NewFit(place.Partition, place.Partitions)}
 	c.topics[name] = topic
+	// A key cannot be misplaced in a single partition, but it may be compared with other input
+	// topics.
 	hasChoice := place.Partitions > 1 || (place.Partitions == 1 && !c.group.isComputed && len(c.group.sources) > 1)
 	if source != nil && hasChoice && !source.source.skipKeyCheck {
 		topic.source = source

@@ -22,7 +22,7 @@ type misplacedKey struct {
 	topic    *checkedTopic
 	key      any
 	encoded  []byte
-	offset   moldau.Offset // or storedKey
+	offset   moldau.Offset // storedKey if the key was found in a store
 	expected int32
 	err      error // why the partition cannot be computed; expected is then meaningless
 }

@@ -54,13 +54,9 @@ func (n *node) needsCopartitioning() bool {
 	if len(n.joinedWith) > 0 {
 		return true
 	}
-	sources := selectNodes(n.ancestors(nil), func(n *node) bool { return n.source != nil })
+	sources := filterNodes(n.ancestors(nil), func(n *node) bool { return n.source != nil })
 	hasInternal := slices.ContainsFunc(sources, func(n *node) bool { return n.internal })
 	return n.isKeyed() && len(n.stores) > 0 && len(sources) > 1 && hasInternal
-}
-
-func selectNodes(nodes []*node, keep func(*node) bool) []*node {
-	return slices.DeleteFunc(slices.Clone(nodes), func(n *node) bool { return !keep(n) })
 }
 
 // upstream returns n and the nodes whose records it receives or looks up, without crossing a topic
@@ -80,7 +76,7 @@ func (n *node) upstream() []*node {
 // planKeyChecks chooses the key encoding of each source of a sub-topology, and the nodes that check
 // their keys.
 func planKeyChecks(nodes []*node) {
-	sources := selectNodes(nodes, func(n *node) bool { return n.kind == sourceNode })
+	sources := filterNodes(nodes, func(n *node) bool { return n.kind == sourceNode })
 	groupOf := make(map[*node]*keyGroup)
 	meets := func(n *node) bool {
 		keepsStateByKey := n.isKeyed() && len(n.stores) > 0
@@ -128,6 +124,7 @@ func storesByOwner(nodes []*node) map[*node][]*storeSpec {
 
 // chooseEncodings gives the sources of each key type one encoding.
 func (g *keyGroup) chooseEncodings() {
+	// The encoding is that of the source with the lowest rank: an input topic if there is one.
 	rank := func(n *node) int {
 		switch {
 		case n.internal:
@@ -159,7 +156,7 @@ func addKeyChecks(n *node, stores []*storeSpec, groupOf map[*node]*keyGroup) {
 		return
 	}
 	upstream := n.upstream()
-	sources := selectNodes(upstream, (*node).isPlacedByKey)
+	sources := filterNodes(upstream, (*node).isPlacedByKey)
 	hasSeveralTopics := len(sources) > 1 || (len(sources) == 1 && sources[0].source.pattern != nil)
 	for _, site := range upstream[1:] {
 		feedsState := slices.ContainsFunc(site.children, func(child *node) bool {
@@ -205,7 +202,7 @@ func (n *node) findUncheckedSource() *node {
 		case at.isPlacedByKey():
 			return at
 		case !at.isKeyed() && !at.rekeyed:
-			pending = append(pending, selectNodes(at.parents, func(p *node) bool {
+			pending = append(pending, filterNodes(at.parents, func(p *node) bool {
 				return !slices.Contains(pending, p)
 			})...)
 		}

@@ -62,7 +62,8 @@ func dynamicKeyType(key any) reflect.Type {
 // newKeyLocator returns a locator for one goroutine. shared is the result of Instance.Shared.
 func newKeyLocator[K any](source *node, application string, shared *sync.Map) *keyLocator[K] {
 	bind := func(n *node) boxedSerde {
-		c := topicContext(taskrunner.TopicName(application, n.topic, n.internal), n.internal, true, new([]Header))
+		topic := taskrunner.TopicName(application, n.topic, n.internal)
+		c := topicContext(topic, n.internal, true /* key */, new([]Header))
 		c.Locating = !n.internal
 		return n.source.keys.bind(c)
 	}

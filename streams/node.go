@@ -39,7 +39,7 @@ type node struct {
 	custom      bool                     // runs a user's Processor
 	anyOrder    bool                     // its final result does not depend on the order of its input
 	async       bool                     // AsyncMapValues
-	synchronous bool                     // its calls must not overlap; see orderAsyncNodes
+	synchronous bool                     // its asynchronous calls must not overlap, because order matters downstream
 
 	// Its keys.
 	rekeyed  bool      // the keys that it emits may not be those by which its input was partitioned
@@ -54,7 +54,8 @@ type node struct {
 	awaitsWindows   bool              // it holds each row until the row's window closes
 	expiresRows     bool              // a table that deletes its rows by event time
 
-	// Its part in a delayedView.
+	// Its part in a delayedView, through which a join reads a table as it was before its latest
+	// updates.
 	addView        func()     // gives a join a delayedView of its table; nil for other nodes
 	viewStore      *storeSpec // of that view; nil if the join reads the table itself
 	recordsForView bool       // it writes the updates of its parent to a delayedView

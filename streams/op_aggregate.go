@@ -82,9 +82,9 @@ func aggregate[K, V, A any](
 	requireSerde(b, t.keys, "keys")
 	t.requireValueSerde(t.describeKeyValueStore)
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
-		u := t.openWriter(task, o)
+		writer := t.openWriter(task, o)
 		for _, in := range a.inputs {
-			u.cache.enablePrefetch(task, in.stream.out.node)
+			writer.cache.enablePrefetch(task, in.stream.out.node)
 		}
 		dropped := task.DropCounters(t.out.node.name)
 		return func(r *Record[K, V]) {
@@ -92,7 +92,7 @@ func aggregate[K, V, A any](
 				dropped.Null(r.NullKey)
 				return
 			}
-			row := u.beginUpdateAt(r.Key, r.Timestamp)
+			row := writer.beginUpdateAt(r.Key, r.Timestamp)
 			if row == nil {
 				return
 			}
@@ -100,7 +100,7 @@ func aggregate[K, V, A any](
 			if row.present {
 				ts = max(ts, row.time)
 			}
-			u.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts)
+			writer.set(row, f(r.Key, r.Value, Opt[A]{row.value, row.present}), ts)
 		}
 	})
 	return t

@@ -26,7 +26,7 @@ func Cogroup[K, V, A any](g GroupedStream[K, V], f func(K, V, A) A) CogroupedStr
 		b: g.stream.b,
 		inputs: []func(string) Stream[K, boundAggregator[K, A]]{
 			func(name string) Stream[K, boundAggregator[K, A]] {
-				return bindAggregator(g.maybeRepartition(name, false), f)
+				return bindAggregator(g.maybeRepartition(name, false /* generated */), f)
 			},
 		},
 	}
@@ -52,7 +52,7 @@ func (c CogroupedStream[K, A]) Aggregate(initializer func() A, opts ...Aggregate
 func (c CogroupedStream[K, A]) AggregateWindows(
 	w Windows, initializer func() A, opts ...WindowCogroupOption,
 ) Table[Windowed[K], A] {
-	return aggregateWindows(c, w, cogroupPrefix, nil, false,
+	return aggregateWindows(c, w, cogroupPrefix, nil, false, /* countNulls */
 		aggregator(initializer, applyAggregator[K, A]), parseOptions(opts))
 }
 
@@ -61,7 +61,7 @@ func (c CogroupedStream[K, A]) AggregateWindows(
 func (c CogroupedStream[K, A]) AggregateSessions(
 	w SessionWindows, initializer func() A, merge func(K, A, A) A, opts ...WindowCogroupOption,
 ) Table[Windowed[K], A] {
-	return aggregateSessions(c, w, cogroupPrefix, nil, false,
+	return aggregateSessions(c, w, cogroupPrefix, nil, false, /* countNulls */
 		aggregator(initializer, applyAggregator[K, A]), sessionMerger(initializer, merge), parseOptions(opts))
 }
 

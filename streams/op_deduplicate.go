@@ -20,7 +20,7 @@ func (s Stream[K, V]) DeduplicateByKey(within time.Duration, opts ...Deduplicate
 	o := parseOptions(opts)
 	name, generated := s.b.deduplicateName(o)
 	if s.repartitionRequired {
-		s = s.repartition(name, generated, 0)
+		s = s.repartition(name, generated, 0 /* partitions */)
 		s.out.node.keepNullKeys = true
 	}
 	return deduplicate(s, name, requireSerde(s.b, s.keys, "keys"),
@@ -49,10 +49,13 @@ func Deduplicate[K, V, I any](
 		return func(r *Record[K, V], to *taskrunner.Topic, raw *record.Record) (err error) {
 			if r.NullValue {
 				to.Send(raw)
-			} else if buf, err = ids.Append(buf[:0], id(r.Key, r.Value)); err == nil {
-				to.SendBy(partitioning.Murmur2, buf, raw)
+				return nil
 			}
-			return err
+			if buf, err = ids.Append(buf[:0], id(r.Key, r.Value)); err != nil {
+				return err
+			}
+			to.SendBy(partitioning.Murmur2, buf, raw)
+			return nil
 		}
 	}
 	return deduplicate(s, name, ids, func(r *Record[K, V]) Opt[I] {
@@ -109,7 +112,9 @@ func deduplicate[K, V, I any](
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		closeTime := t.Clock(n.name, spec.name, grace)
-		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime) // by encoded ID
+		// seen has an entry (a span of zero length) at the timestamp of each forwarded record, by
+		// ID.
+		seen := openJoinBuffer(t, spec, serde.String, serde.Bool, within, closeTime)
 		ids := storeKeys(seen.store, ids)
 		encoded := []byte(nil)
 		seen.register(t, n)
@@ -142,7 +147,7 @@ func deduplicate[K, V, I any](
 				seen.store.TrackWriteOnce(int(sp.size))
 				seen.markDirty(sp)
 				next(r)
-			case lateOutput == nil:
+			case lateOutput == nil: // its original may have expired
 				dropped.PartlyLate()
 				next(r)
 			default:

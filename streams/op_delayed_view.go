@@ -40,11 +40,11 @@ func (v delayedView[K, V]) add() {
 	t := v.table
 	b := t.b
 	name := v.reader.name + "-pending"
-	hasSerdes := t.keys != nil && *t.values != nil && checkSerdeType(*t.values, false) == nil
+	hasSerdes := t.keys != nil && *t.values != nil && checkSerdeType(*t.values, false /* key */) == nil
 	if !hasSerdes || ident.CheckTopicName(name+"-changelog") != nil {
 		return
 	}
-	if !t.hasExactOldValues() || !t.enableOldValues(false) {
+	if !t.hasExactOldValues() || !t.enableOldValues(false /* force */) {
 		return
 	}
 	spec := &storeSpec{name: name, changelog: true, timestamped: true, ofView: true}

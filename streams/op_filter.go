@@ -24,8 +24,8 @@ func (s Stream[K, V]) Filter(f func(K, V) bool, opts ...FilterOption) Stream[K, 
 					next(r)
 				}
 			case o.skipNullValues:
-				dropped.Null(false)
-			case o.passNullValues || testTombstone(f, r.Key, true):
+				dropped.NullValue.Add(1)
+			case o.passNullValues || testTombstone(f, r.Key, true /* undecided */):
 				next(r)
 			}
 		}

@@ -58,8 +58,8 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 	if g.name == "" {
 		return g.stream.repartition(name, generated, g.partitions)
 	}
-	if g.repartitioned.b == nil {
-		*g.repartitioned = g.stream.repartition(g.name, false, g.partitions)
+	if g.repartitioned.b == nil { // this is the first aggregation of the grouping
+		*g.repartitioned = g.stream.repartition(g.name, false /* generated */, g.partitions)
 	} else {
 		g.stream.b.skipRepartitionNames()
 	}
@@ -75,19 +75,21 @@ func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"
-	names := [3]string{
-		b.generateName("KSTREAM-SINK-"), b.generateName("KSTREAM-FILTER-"), b.generateName("KSTREAM-SOURCE-"),
-	}
+	sinkName := b.generateName("KSTREAM-SINK-")
+	filterName := b.generateName("KSTREAM-FILTER-")
+	sourceName := b.generateName("KSTREAM-SOURCE-")
 	if !generated {
-		names = [3]string{topic + "-sink", topic + "-filter", topic + "-source"}
+		sinkName = topic + "-sink"
+		filterName = topic + "-filter"
+		sourceName = topic + "-source"
 	}
 	s.keys = requireSerde(b, s.keys, "keys")
 	s.values = requireSerde(b, s.values, "values")
 	var source *node
-	withKey := newStream(b, b.addNamedNode(processorNode, names[1]), s.keys, s.values, true)
+	withKey := newStream(b, b.addNamedNode(processorNode, filterName), s.keys, s.values, true /* repartitionRequired */)
 	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := withKey.out.open(t)
-		dropped := t.DropCounters(names[1])
+		dropped := t.DropCounters(filterName)
 		if source.keepNullKeys {
 			return next
 		}
@@ -99,10 +101,10 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 			next(r)
 		}
 	})
-	sink := b.addNamedNode(sinkNode, names[0])
+	sink := b.addNamedNode(sinkNode, sinkName)
 	sink.internal = true
 	withKey.addSink(sink, topic)
-	source = b.addNamedNode(sourceNode, names[2])
+	source = b.addNamedNode(sourceNode, sourceName)
 	source.internal = true
 	source.partitions = partitions
 	return newSourceStream(b, source, topic, s.keys, s.values, &options{})

@@ -127,9 +127,9 @@ func aggregateTable[K, V, A any](
 	})
 	t.materialize()
 	repartitioned.addChild(t.out.node, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
-		u := t.openWriter(task, o)
+		writer := t.openWriter(task, o)
 		return func(r *Record[K, Change[V]]) {
-			row := u.beginUpdate(r.Key)
+			row := writer.beginUpdate(r.Key)
 			if row == nil {
 				return
 			}
@@ -144,7 +144,7 @@ func aggregateTable[K, V, A any](
 			if updated := r.Value.New; updated.ok {
 				agg = add(r.Key, updated.value, agg)
 			}
-			u.set(row, agg, ts)
+			writer.set(row, agg, ts)
 		}
 	})
 	return t

@@ -30,7 +30,7 @@ func JoinForeignKey[K, L, F, R, O any](
 	opts ...ForeignKeyJoinOption,
 ) Table[K, O] {
 	f = isolate2(f)
-	return joinForeignKey(left, right, false, foreignKey, func(l L, r Opt[R]) Opt[O] {
+	return joinForeignKey(left, right, false /* leftJoin */, foreignKey, func(l L, r Opt[R]) Opt[O] {
 		if !r.ok {
 			return None[O]()
 		}
@@ -48,7 +48,8 @@ func LeftJoinForeignKey[K, L, F, R, O any](
 	opts ...ForeignKeyJoinOption,
 ) Table[K, O] {
 	f = isolate2(f)
-	return joinForeignKey(left, right, true, foreignKey, func(l L, r Opt[R]) Opt[O] { return Some(f(l, r)) }, opts)
+	join := func(l L, r Opt[R]) Opt[O] { return Some(f(l, r)) }
+	return joinForeignKey(left, right, true /* leftJoin */, foreignKey, join, opts)
 }
 
 // foreignKeyJoin describes a foreign-key join. It has the nodes, topics and formats of Kafka
@@ -71,7 +72,7 @@ type foreignKeyJoin[K, L, F, R, O any] struct {
 	foreignKey    func(K, L) Opt[F]
 	join          func(L, Opt[R]) Opt[O]
 	subscriptions *storeSpec
-	leftView      delayedView[K, L] // for step 3
+	leftView      delayedView[K, L] // lets step 3 read the left row as of the response's timestamp
 	responseTopic string
 	name          string // from the Named option
 }
@@ -95,7 +96,7 @@ func joinForeignKey[K, L, F, R, O any](
 	right.keys = requireSerde(b, right.keys, "keys")
 	*right.values = requireSerde(b, *right.values, "values")
 	left.requireExactOldValues()
-	right.enableOldValues(true)
+	right.enableOldValues(true /* force */)
 	j := &foreignKeyJoin[K, L, F, R, O]{
 		left:     left,
 		right:    right,
@@ -110,7 +111,7 @@ func joinForeignKey[K, L, F, R, O any](
 	responses := j.addResponders(j.addSubscriber())
 	resolver := j.addNode(processorNode, "SUBSCRIPTION-RESPONSE-RESOLVER-PROCESSOR-", "-subscription-response-resolver")
 	j.leftView = left.offerDelayedView(resolver)
-	resolved := newStream[K, O](b, resolver, left.keys, nil, false)
+	resolved := newStream[K, O](b, resolver, left.keys, nil, false /* repartitionRequired */)
 	output := j.addNode(processorNode, "OUTPUT-", "-result")
 	spec := &storeSpec{name: o.store, changelog: !o.loggingDisabled, timestamped: true}
 	if o.store == "" {
@@ -161,7 +162,8 @@ func (j *foreignKeyJoin[K, L, F, R, O]) addSubscriber() *nodeOutput[F, subscript
 			next:            sent.open(t),
 			dropped:         t.DropCounters(n.name),
 		}
-		// Only the response to an update is certain to find that update in a view.
+		// If the join reads the left table as of each response's timestamp, only the response to an
+		// update is certain to see that update.
 		s.needsResponse = j.leftJoin || j.leftView.exists()
 		return failOnError(t, n, s.process)
 	})
@@ -236,7 +238,7 @@ func failOnError[K, V any](t *taskrunner.Task, n *node, process func(*Record[K, 
 // responseValues returns the serde for the right values in responses.
 func (j *foreignKeyJoin[K, L, F, R, O]) responseValues(t *taskrunner.Task) serde.Serde[R] {
 	return serde.Bind(*j.right.values, serde.Context{
-		Topic: t.TopicName(j.responseTopic, true),
+		Topic: t.TopicName(j.responseTopic, true /* internal */),
 		Usage: serde.Repartition,
 	})
 }
@@ -250,12 +252,13 @@ type foreignKeyCodec[K, L, F any] struct {
 }
 
 func (j *foreignKeyJoin[K, L, F, R, O]) openCodec(t *taskrunner.Task) foreignKeyCodec[K, L, F] {
-	c := serde.Context{Topic: t.TopicName(j.subscriptions.name+"-changelog", true), Key: true, Usage: serde.Store}
+	changelog := t.TopicName(j.subscriptions.name+"-changelog", true /* internal */)
+	c := serde.Context{Topic: changelog, Key: true, Usage: serde.Store}
 	return foreignKeyCodec[K, L, F]{j.foreignKey, serde.Bind(j.left.keys, c), serde.Bind(j.right.keys, c)}
 }
 
-// foreignKeyOf returns the foreign key of a row, and sets *prefix to its subscription prefix. The
-// prefix is empty if the row is absent or has no foreign key.
+// foreignKeyOf returns the foreign key of a row, and sets *prefix to the prefix that the store keys
+// of its subscriptions share. The prefix is empty if the row is absent or has no foreign key.
 func (c *foreignKeyCodec[K, L, F]) foreignKeyOf(key K, row Opt[L], prefix *[]byte) (foreign Opt[F], err error) {
 	*prefix = (*prefix)[:0]
 	if row.ok {
@@ -334,7 +337,7 @@ func (s *subscriber[K, L, F]) process(r *Record[K, Change[L]]) error {
 
 // hashValue returns the hash by which Kafka Streams recognizes a left value.
 func hashValue(value []byte) Opt[valueHash] {
-	const seed = 104729
+	const seed = 104729 // the default seed of Kafka's Murmur3
 	high, low := murmur3.SeedSum128(seed, seed, value)
 	return Some(valueHash{high, low})
 }
@@ -366,7 +369,7 @@ func (res *responder[F, R]) subscribe(r *Record[F, subscription]) (err error) {
 		if r.Value.instruction == unsubscribe {
 			return nil
 		}
-		found, rowTime, err := res.rows.get(r.Key, true)
+		found, rowTime, err := res.rows.get(r.Key, true /* emitted */)
 		if err != nil {
 			return err
 		}
@@ -449,7 +452,7 @@ func (j *foreignKeyJoin[K, L, F, R, O]) openResolver(
 ) *responseResolver[K, L, F, R, O] {
 	rows := j.left.openReader(t)
 	emittedRow := func(key K, _ moldau.Timestamp) (Opt[L], error) {
-		row, _, err := rows.get(key, true)
+		row, _, err := rows.get(key, true /* emitted */)
 		return row, err
 	}
 	s := &responseResolver[K, L, F, R, O]{
@@ -479,8 +482,12 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		return err
 	}
 	headers, prefix, hasValue := splitResponseHeaders(r)
-	if current, err := rr.isCurrent(key, left, prefix, r.Value.hash); !current {
+	current, err := rr.isCurrent(key, left, prefix, r.Value.hash)
+	if err != nil {
 		return err
+	}
+	if !current {
+		return nil
 	}
 	var result Opt[O]
 	if left.ok {
@@ -493,8 +500,12 @@ func (rr *responseResolver[K, L, F, R, O]) resolve(r *Record[[]byte, subscriptio
 		result = rr.join(left.value, right)
 	}
 	if !result.ok && rr.results != nil {
-		if previous, _, err := rr.results.get(key, false); !previous.ok {
+		previous, _, err := rr.results.get(key, false /* emitted */)
+		if err != nil {
 			return err
+		}
+		if !previous.ok {
+			return nil // there is no row to delete
 		}
 	}
 	rr.out = Record[K, O]{

@@ -7,7 +7,7 @@ import "github.com/moldau/moldau/streams/internal/taskrunner"
 // task, which processes its input topics in timestamp order. If t is Versioned, the lookup sees the
 // row as of the record's timestamp; see also Grace (ST-74, ST-75).
 func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, opts ...JoinTableOption) Stream[K, R] {
-	return joinTable(s, t, false, func(v V, row Opt[T]) Opt[R] {
+	return joinTable(s, t, false /* left */, func(v V, row Opt[T]) Opt[R] {
 		if !row.ok {
 			return None[R]()
 		}
@@ -20,7 +20,7 @@ func JoinTable[K, V, T, R any](s Stream[K, V], t Table[K, T], f func(V, T) R, op
 func LeftJoinTable[K, V, T, R any](
 	s Stream[K, V], t Table[K, T], f func(V, Opt[T]) R, opts ...JoinTableOption,
 ) Stream[K, R] {
-	return joinTable(s, t, true, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
+	return joinTable(s, t, true /* left */, func(v V, row Opt[T]) Opt[R] { return Some(f(v, row)) }, opts)
 }
 
 func joinTable[K, V, T, R any](
@@ -36,7 +36,7 @@ func joinTable[K, V, T, R any](
 	}
 	n := b.addNode(processorNode, prefix, o)
 	to := newStream[K, R](b, n, s.keys, nil, s.repartitionRequired)
-	view := t.offerDelayedView(n)
+	view := t.offerDelayedView(n) // lets the table run ahead if the stream derives from it
 	open := func(task *taskrunner.Task) func(*Record[K, V]) {
 		lookup := view.openLookup(task, t.openLookup(task))
 		next, out := to.out.open(task), new(Record[K, R])
@@ -90,9 +90,9 @@ func (s Stream[K, V]) repartitionForJoin(name string, keepNullKeys bool) Stream[
 	to, ok := s.b.joinRepartitions[from].(Stream[K, V])
 	switch {
 	case name != "":
-		to = s.repartition(name, false, 0)
+		to = s.repartition(name, false /* generated */, 0 /* partitions */)
 	case !ok:
-		to = s.repartition(from.name, true, 0)
+		to = s.repartition(from.name, true /* generated */, 0 /* partitions */)
 	default:
 		s.b.skipRepartitionNames()
 	}

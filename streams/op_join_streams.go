@@ -20,12 +20,12 @@ func Within(d time.Duration, opts ...WindowOption) JoinWindows { return Between(
 // Between returns JoinWindows that match a left record with timestamp t to the right records in
 // [t-before, t+after].
 func Between(before, after time.Duration, opts ...WindowOption) JoinWindows {
-	r := JoinWindows{before: milliseconds(before), after: milliseconds(after)}
-	r.grace, r.err = parseOptions(opts).windowGrace()
-	if r.before+r.after < 0 {
-		r.err = "join window is empty: from " + before.String() + " before to " + after.String() + " after"
+	w := JoinWindows{before: milliseconds(before), after: milliseconds(after)}
+	w.grace, w.err = parseOptions(opts).windowGrace()
+	if w.before+w.after < 0 {
+		w.err = "join window is empty: from " + before.String() + " before to " + after.String() + " after"
 	}
-	return r
+	return w
 }
 
 // spansBySide returns, for each side, how far its join window extends past a record's timestamp.
@@ -41,8 +41,8 @@ func Join[K, L, R, O any](
 ) Stream[K, O] {
 	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{
-		this:  [2]string{"KSTREAM-JOINTHIS-", "-this-join"},
-		other: [2]string{"KSTREAM-JOINOTHER-", "-other-join"},
+		this:  joinSideName{"KSTREAM-JOINTHIS-", "-this-join"},
+		other: joinSideName{"KSTREAM-JOINOTHER-", "-other-join"},
 	},
 		f, nil, nil, parseOptions(opts))
 }
@@ -58,8 +58,8 @@ func LeftJoin[K, L, R, O any](
 ) Stream[K, O] {
 	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{
-		this:         [2]string{"KSTREAM-JOINTHIS-", "-this-join"},
-		other:        [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
+		this:         joinSideName{"KSTREAM-JOINTHIS-", "-this-join"},
+		other:        joinSideName{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
 		sharedSuffix: "-left-shared-join-store",
 	},
 		func(l L, r R) O { return f(l, Some(r)) }, func(l L) O { return f(l, None[R]()) }, nil, parseOptions(opts))
@@ -75,8 +75,8 @@ func OuterJoin[K, L, R, O any](
 ) Stream[K, O] {
 	f = isolate2(f)
 	return joinStreams(left, right, windows, joinPlan{
-		this:         [2]string{"KSTREAM-OUTERTHIS-", "-outer-this-join"},
-		other:        [2]string{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
+		this:         joinSideName{"KSTREAM-OUTERTHIS-", "-outer-this-join"},
+		other:        joinSideName{"KSTREAM-OUTEROTHER-", "-outer-other-join"},
 		sharedSuffix: "-outer-shared-join-store",
 	},
 		func(l L, r R) O { return f(Some(l), Some(r)) }, func(l L) O { return f(Some(l), None[R]()) },
@@ -100,12 +100,12 @@ func joinStreams[K, L, R, O any](
 		b.addError("%s", windows.err)
 	}
 	repartitionRequired := left.repartitionRequired || right.repartitionRequired
-	names := [2]string{o.name, o.name}
+	var leftName, rightName string
 	if o.name != "" {
-		names = [2]string{o.name + "-left", o.name + "-right"}
+		leftName, rightName = o.name+"-left", o.name+"-right"
 	}
-	left = left.repartitionForJoin(names[0], leftOnly != nil)
-	right = right.repartitionForJoin(names[1], rightOnly != nil)
+	left = left.repartitionForJoin(leftName, leftOnly != nil)
+	right = right.repartitionForJoin(rightName, rightOnly != nil)
 	p.addNodes(b, o, windows)
 	keys := requireSerde(b, left.keys, "keys")
 	leftValues := requireSerde(b, left.values, "values")
@@ -132,7 +132,7 @@ func joinStreams[K, L, R, O any](
 				node:      p.merge.name,
 			}
 			if o.emitUnmatchedEarly {
-				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0)
+				m.streamTime = t.Clock(p.merge.name, p.merge.name, 0 /* lag */)
 			}
 			j := &streamJoin[K, L, R, O]{
 				left: joinMatcher[K, L, R, O]{
@@ -205,10 +205,10 @@ func connectJoinSide[K, V any](
 	})
 }
 
-// joinPlan holds the nodes and stores of a stream-stream join, named as in Kafka Streams. this and
-// other each hold the prefix for generated names and the suffix for user-provided names.
+// joinPlan holds the nodes and stores of a stream-stream join, named as in Kafka Streams. "this" is
+// the left side and has index 0 in the arrays, and "other" is the right side.
 type joinPlan struct {
-	this, other  [2]string
+	this, other  joinSideName
 	sharedSuffix string // of the store of unmatched records; empty for an inner join
 
 	windowed, joins [2]*node
@@ -216,6 +216,9 @@ type joinPlan struct {
 	stores          [2]*storeSpec
 	unmatched       *storeSpec
 }
+
+// joinSideName has the prefix for generated names and the suffix for user-provided names.
+type joinSideName struct{ prefix, suffix string }
 
 func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 	nodeName := func(generated, suffix string) string {
@@ -230,20 +233,21 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 		}
 		return generated + "-store"
 	}
-	names := [5]string{
-		b.generateName("KSTREAM-WINDOWED-"), b.generateName("KSTREAM-WINDOWED-"),
-		b.generateName(p.this[0]), b.generateName(p.other[0]), b.generateName("KSTREAM-MERGE-"),
-	}
+	thisWindowed := b.generateName("KSTREAM-WINDOWED-")
+	otherWindowed := b.generateName("KSTREAM-WINDOWED-")
+	thisJoin := b.generateName(p.this.prefix)
+	otherJoin := b.generateName(p.other.prefix)
+	merge := b.generateName("KSTREAM-MERGE-")
 	p.windowed = [2]*node{
-		b.addNamedNode(processorNode, nodeName(names[0], "-this-windowed")),
-		b.addNamedNode(processorNode, nodeName(names[1], "-other-windowed")),
+		b.addNamedNode(processorNode, nodeName(thisWindowed, "-this-windowed")),
+		b.addNamedNode(processorNode, nodeName(otherWindowed, "-other-windowed")),
 	}
 	p.joins = [2]*node{
-		b.addNamedNode(processorNode, nodeName(names[2], p.this[1])),
-		b.addNamedNode(processorNode, nodeName(names[3], p.other[1])),
+		b.addNamedNode(processorNode, nodeName(thisJoin, p.this.suffix)),
+		b.addNamedNode(processorNode, nodeName(otherJoin, p.other.suffix)),
 	}
-	p.merge = b.addNamedNode(processorNode, nodeName(names[4], "-merge"))
-	for i, name := range []string{storeName(names[2], p.this[1]), storeName(names[3], p.other[1])} {
+	p.merge = b.addNamedNode(processorNode, nodeName(merge, "-merge"))
+	for i, name := range []string{storeName(thisJoin, p.this.suffix), storeName(otherJoin, p.other.suffix)} {
 		p.stores[i] = &storeSpec{
 			name:            name,
 			changelog:       !o.loggingDisabled,
@@ -256,7 +260,7 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 	p.joins[0].stores = append(p.joins[0].stores, p.stores[1])
 	p.joins[1].stores = append(p.joins[1].stores, p.stores[0])
 	if p.sharedSuffix != "" {
-		name := "KSTREAM-OUTERSHARED-" + names[2][len(p.this[0]):] + "-store"
+		name := "KSTREAM-OUTERSHARED-" + thisJoin[len(p.this.prefix):] + "-store"
 		if o.store != "" {
 			name = o.store + p.sharedSuffix
 		}
@@ -273,8 +277,9 @@ func (p *joinPlan) addNodes(b *Builder, o *options, windows JoinWindows) {
 	p.joins[0].joinedWith = []*node{p.joins[1]}
 }
 
-// openJoinBuffer returns the window store of one join side. Each record is a span whose start
-// equals its end, and is retained for retention after the close time passes it.
+// openJoinBuffer returns the window store of one join side. Each record is a span (a time interval
+// with a value) whose start equals its end, and is retained for retention after the close time
+// passes it.
 func openJoinBuffer[K, V any](
 	t *taskrunner.Task,
 	s *storeSpec,

@@ -56,7 +56,7 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		return err
 	}
 	closeTime := m.closeTime.Observe(ts)
-	late := false
+	late := false // only with EmitUnmatchedEarly: the stream time has passed the record's window
 	if m.streamTime != nil {
 		late = ts+m.lookAhead < m.streamTime.Observe(ts)
 	}
@@ -70,7 +70,7 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		m.dropped.Null(r.NullKey)
 		return nil
 	case r.NullKey:
-		m.emit(r.Key, true, m.joinUnmatched(r.Value), ts, r.Headers)
+		m.emit(r.Key, true /* nullKey */, m.joinUnmatched(r.Value), ts, r.Headers)
 		return nil
 	}
 	own, err := m.own.spansFor(r.Key, ts, ts)
@@ -84,17 +84,18 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 	}
 	if others != nil {
 		for _, o := range others.list[others.search(ts-m.lookBack):others.search(ts+m.lookAhead+1)] {
-			if o.start+m.lookBack < closeTime {
+			if o.start+m.lookBack < closeTime { // the other record's own window has closed
 				continue
 			}
 			matched = true
 			value := m.joiner(r.Value, o.value) // if this panics, the other record stays unmatched
 			if m.unmatched != nil {
-				if err := m.unmatched.markMatched(1-m.side, o.start, own.rawKey, ts); err != nil {
+				otherSide := leftSide + rightSide - m.side
+				if err := m.unmatched.markMatched(otherSide, o.start, own.rawKey, ts); err != nil {
 					return err
 				}
 			}
-			m.emit(r.Key, false, value, max(ts, o.start), r.Headers)
+			m.emit(r.Key, false /* nullKey */, value, max(ts, o.start), r.Headers)
 		}
 	}
 	windowOpen := ts+m.lookAhead >= closeTime
@@ -117,11 +118,13 @@ func (m *joinMatcher[K, A, B, O]) process(r *Record[K, A]) error {
 		}
 		return m.unmatched.add(m.side, ts, own.rawKey, value)
 	default:
-		m.emit(r.Key, false, m.joinUnmatched(r.Value), ts, r.Headers)
+		m.emit(r.Key, false /* nullKey */, m.joinUnmatched(r.Value), ts, r.Headers)
 	}
 	return nil
 }
 
+// bufferRecord stores r as a span, a time interval with a value, of zero length. Records with the
+// same key and timestamp get increasing sequence numbers.
 func (m *joinMatcher[K, A, B, O]) bufferRecord(spans *keySpans[K, A], r *Record[K, A]) {
 	sp := &span[K, A]{start: r.Timestamp, end: r.Timestamp, time: r.Timestamp, value: r.Value, seq: 1}
 	if i := spans.search(sp.start + 1); i > 0 && spans.list[i-1].start == sp.start {
@@ -141,7 +144,7 @@ func (m *joinMatcher[K, A, B, O]) emitUnmatched(key, value []byte, ts moldau.Tim
 			m.task.Fail(m.node, err)
 			return
 		}
-		m.emit(k, false, m.joinUnmatched(v), ts, nil)
+		m.emit(k, false /* nullKey */, m.joinUnmatched(v), ts, nil)
 	})
 }
 

@@ -27,7 +27,7 @@ import (
 func JoinTables[K, L, R, O any](
 	left Table[K, L], right Table[K, R], f func(L, R) O, opts ...DerivedTableOption,
 ) Table[K, O] {
-	return joinTables(left, right, [2]bool{true, true}, func(l Opt[L], r Opt[R]) Opt[O] {
+	return joinTables(left, right, needsMatch{left: true, right: true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok || !r.ok {
 			return None[O]()
 		}
@@ -39,8 +39,8 @@ func JoinTables[K, L, R, O any](
 func LeftJoinTables[K, L, R, O any](
 	left Table[K, L], right Table[K, R], f func(L, Opt[R]) O, opts ...DerivedTableOption,
 ) Table[K, O] {
-	left.enableOldValues(true)
-	return joinTables(left, right, [2]bool{false, true}, func(l Opt[L], r Opt[R]) Opt[O] {
+	left.enableOldValues(true /* force */)
+	return joinTables(left, right, needsMatch{right: true}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok {
 			return None[O]()
 		}
@@ -52,9 +52,9 @@ func LeftJoinTables[K, L, R, O any](
 func OuterJoinTables[K, L, R, O any](
 	left Table[K, L], right Table[K, R], f func(Opt[L], Opt[R]) O, opts ...DerivedTableOption,
 ) Table[K, O] {
-	left.enableOldValues(true)
-	right.enableOldValues(true)
-	return joinTables(left, right, [2]bool{}, func(l Opt[L], r Opt[R]) Opt[O] {
+	left.enableOldValues(true /* force */)
+	right.enableOldValues(true /* force */)
+	return joinTables(left, right, needsMatch{}, func(l Opt[L], r Opt[R]) Opt[O] {
 		if !l.ok && !r.ok {
 			return None[O]()
 		}
@@ -62,21 +62,24 @@ func OuterJoinTables[K, L, R, O any](
 	}, opts)
 }
 
+// needsMatch says, per side, whether a change matters only if the other table has the key.
+type needsMatch struct{ left, right bool }
+
 // joinTables adds one node per side, which looks up the other table on each change, and a merge
-// node. needsMatch says, per side, whether a change matters only if the other table has the key.
+// node.
 func joinTables[K, L, R, O any](
 	left Table[K, L],
 	right Table[K, R],
-	needsMatch [2]bool,
+	needs needsMatch,
 	f func(Opt[L], Opt[R]) Opt[O],
 	opts []DerivedTableOption,
 ) Table[K, O] {
 	f = isolate2(f)
 	b := left.b
 	o := parseOptions(opts)
-	l := isSessionSerde(left.keys)
-	r := isSessionSerde(right.keys)
-	if l.ok && r.ok && l != r {
+	leftHasSessions := isSessionSerde(left.keys) // None unless the table is windowed
+	rightHasSessions := isSessionSerde(right.keys)
+	if leftHasSessions.ok && rightHasSessions.ok && leftHasSessions != rightHasSessions {
 		b.addError("cannot join a time-windowed table with a session table: " +
 			"use the same windows or sessions on both sides")
 	}
@@ -101,11 +104,12 @@ func joinTables[K, L, R, O any](
 	left.trackEmittedValues() // both sides may change in one commit; each joins the other's emitted value
 	right.trackEmittedValues()
 	if sharedUpstream {
-		left.enableOldValues(true) // to distinguish a deleted row from an absent one
-		right.enableOldValues(true)
+		left.enableOldValues(true /* force */) // to distinguish a deleted row from an absent one
+		right.enableOldValues(true /* force */)
 	}
 	for _, s := range left.backingStores() {
-		if s.segmentInterval > 0 && slices.Contains(right.backingStores(), s) {
+		hasSessionsOrSlidingWindows := s.segmentInterval > 0
+		if hasSessionsOrSlidingWindows && slices.Contains(right.backingStores(), s) {
 			s.emitEach = true // each side must see the effect of the same update on the other
 		}
 	}
@@ -121,11 +125,13 @@ func joinTables[K, L, R, O any](
 		return sendOldValues
 	}
 	openOutput := func(t *taskrunner.Task) func(*Record[K, Change[O]]) {
-		return taskrunner.Once(t, merge, func() func(*Record[K, Change[O]]) { return to.openForwarder(t, false) })
+		return taskrunner.Once(t, merge, func() func(*Record[K, Change[O]]) {
+			return to.openForwarder(t, false /* skipNoOps */)
+		})
 	}
-	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needsMatch[0],
+	addTableJoinSide(left, right, merge, b.generateName("KTABLE-JOINTHIS-"), needs.left,
 		&sendOldValues, f, openOutput)
-	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needsMatch[1],
+	addTableJoinSide(right, left, merge, b.generateName("KTABLE-JOINOTHER-"), needs.right,
 		&sendOldValues, func(r Opt[R], l Opt[L]) Opt[O] { return f(l, r) }, openOutput)
 	return to
 }
@@ -166,7 +172,7 @@ func addTableJoinSide[K, V, W, O any](
 		next := openOutput(t)
 		out := new(Record[K, Change[O]])
 		return func(r *Record[K, Change[V]]) {
-			other, otherTime, err := rows.get(r.Key, true)
+			other, otherTime, err := rows.get(r.Key, true /* emitted */)
 			if err != nil {
 				t.Fail(name, err)
 				return
@@ -179,7 +185,7 @@ func addTableJoinSide[K, V, W, O any](
 				}
 			case needsMatch && !sharedUpstream: // with a shared upstream, one update may delete both rows
 				return
-			case exact && !r.Value.Old.ok:
+			case exact && !r.Value.Old.ok: // neither side had the row, so there is nothing to delete
 				return
 			}
 			*out = Record[K, Change[O]]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers}

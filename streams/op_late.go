@@ -57,7 +57,7 @@ func LateRight[K, V any](to *Stream[K, V]) interface {
 // *s even if the operator has recorded a build error instead of setting it.
 func ensureUsable[K, V any](s *Stream[K, V]) {
 	if s.b == nil {
-		*s = newStream[K, V](NewBuilder(), &node{}, nil, nil, false)
+		*s = newStream[K, V](NewBuilder(), &node{}, nil, nil, false /* repartitionRequired */)
 	}
 }
 

@@ -40,13 +40,13 @@ func MapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) W, opts ...Optio
 func Map[K, V, L, W any](s Stream[K, V], f func(K, V) (L, W), opts ...Option) Stream[L, W] {
 	f = isolatePair(f)
 	n := s.b.addNode(processorNode, "KSTREAM-MAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil, nil, true)
+	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.Null(false)
+				dropped.NullValue.Add(1)
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -64,7 +64,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 	copyKey := copier[L]()
 	copyValue := copier[W]()
 	n := s.b.addNode(processorNode, "KSTREAM-FLATMAP-", parseOptions(opts))
-	to := newStream[L, W](s.b, n, nil, nil, true)
+	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, W])
 		yield := func(k L, v W) bool {
@@ -75,7 +75,7 @@ func FlatMap[K, V, L, W any](s Stream[K, V], f func(K, V) iter.Seq2[L, W], opts 
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.Null(false)
+				dropped.NullValue.Add(1)
 				return
 			}
 			*out = Record[L, W]{Timestamp: r.Timestamp, Headers: r.Headers}
@@ -106,7 +106,7 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.Null(false)
+				dropped.NullValue.Add(1)
 				return
 			}
 			*out = Record[K, W]{Key: r.Key, Timestamp: r.Timestamp, Headers: r.Headers, NullKey: r.NullKey}
@@ -121,13 +121,13 @@ func FlatMapValuesWithKey[K, V, W any](s Stream[K, V], f func(K, V) iter.Seq[W],
 func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stream[L, V] {
 	f = isolate2(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil, s.values, true)
+	to := newStream[L, V](s.b, n, nil, s.values, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		dropped := t.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullValue {
-				dropped.Null(false)
+				dropped.NullValue.Add(1)
 				return
 			}
 			*out = Record[L, V]{Key: f(r.Key, r.Value), Value: r.Value, Timestamp: r.Timestamp, Headers: r.Headers}
@@ -142,7 +142,7 @@ func SelectKey[K, V, L any](s Stream[K, V], f func(K, V) L, opts ...Option) Stre
 func MapKeys[K, V, L any](s Stream[K, V], f func(K) L, opts ...Option) Stream[L, V] {
 	f = isolate1(f)
 	n := s.b.addNode(processorNode, "KSTREAM-KEY-SELECT-", parseOptions(opts))
-	to := newStream[L, V](s.b, n, nil, s.values, true)
+	to := newStream[L, V](s.b, n, nil, s.values, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next, out := to.out.open(t), new(Record[L, V])
 		return func(r *Record[K, V]) {

@@ -145,7 +145,7 @@ func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
-	to := newStream[L, W](s.b, n, nil, nil, true)
+	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)

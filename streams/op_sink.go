@@ -31,10 +31,12 @@ func (s Stream[K, V]) ToFunc(f func(*Record[K, V]) (topic string), opts ...SinkO
 		return func(r *Record[K, V]) {
 			*copied = copyRecord(r)
 			name := f(copied)
-			w, err := writers[name], error(nil)
+			var err error
+			w := writers[name]
 			if w == nil {
-				if err = ident.CheckTopicName(name); err == nil {
-					w = newSinkWriter(t, name, false, keys, values)
+				err = ident.CheckTopicName(name)
+				if err == nil {
+					w = newSinkWriter(t, name, false /* internal */, keys, values)
 					w.setPartitioner(t, s.b, n)
 				}
 			}
@@ -110,7 +112,7 @@ type keyPartitioner interface {
 // writeOrFail writes r for the sink n. A failed write has no effect, so it may be retried in place.
 func (w *sinkWriter[K, V]) writeOrFail(t *taskrunner.Task, n *node, r *Record[K, V]) {
 	if err := w.write(r); err != nil && !t.Failed() {
-		if err = t.Retrier(n.name, 0).Retry(err, func() error { return w.write(r) }); err != nil {
+		if err = t.Retrier(n.name, 0 /* retries */).Retry(err, func() error { return w.write(r) }); err != nil {
 			t.Fail(n.name, err)
 		}
 	}

@@ -16,9 +16,9 @@ type source struct {
 	keys         boxedSerde
 	encoding     *keyEncoding // nil unless the records are placed by key
 	skipKeyCheck bool
-	latest       bool
-	extractTime  any // a timestampExtractor, or nil
-	// its records must not overtake suspended ones; see orderAsyncNodes
+	latest       bool // without a committed offset, it starts at the end of the topic
+	extractTime  any  // a timestampExtractor, or nil
+	// its records must not overtake those that an asynchronous operator still works on
 	drainFirst bool
 	// nil if the node reads a single topic
 	pattern *regexp.Regexp
@@ -61,7 +61,7 @@ func newSourceStream[K, V any](
 }
 
 // newSourceOutput makes n the source node of topic and returns its output. Operators use it for
-// internal record types, for which the methods of Stream need not be compiled; see boxedSerde.
+// internal record types, for which the methods of Stream need not be compiled.
 func newSourceOutput[K, V any](
 	b *Builder, n *node, topic string, keys serde.Serde[K], values serde.Serde[V], o *options,
 ) *nodeOutput[K, V] {

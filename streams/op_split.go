@@ -49,7 +49,7 @@ func (b *branch[K, V]) matches(r *Record[K, V], o *options) bool {
 	case b.predicate == nil:
 		return true
 	case r.NullValue:
-		return !o.passNullValues && testTombstone(b.predicate, r.Key, false)
+		return !o.passNullValues && testTombstone(b.predicate, r.Key, false /* undecided */)
 	}
 	return b.predicate(r.Key, r.Value)
 }

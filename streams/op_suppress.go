@@ -47,11 +47,14 @@ func SuppressUntilWindowCloses[K, V any](t Table[Windowed[K], V], opts ...Suppre
 	return suppress(t, grace, open, Windowed[K].end, o)
 }
 
-// neverCloses is the grace period of Unlimited windows.
-const neverCloses moldau.Timestamp = -2
+// These values stand in for a grace period.
+const (
+	noWindows   moldau.Timestamp = -1
+	neverCloses moldau.Timestamp = -2 // of Unlimited windows
+)
 
 // upstreamGrace returns the longest grace period of the windows that reach n, and how long those
-// windows stay open. grace is -1 if there are none, and neverCloses if any never closes.
+// windows stay open. grace is noWindows if there are none, and neverCloses if any never closes.
 func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	if n.grace != nil && n.hasInclusiveEnd { // a record at the last moment still changes the window
 		return *n.grace + 1, n.openFor + 1
@@ -59,7 +62,7 @@ func (n *node) upstreamGrace() (grace, open moldau.Timestamp) {
 	if n.grace != nil {
 		return *n.grace, n.openFor
 	}
-	grace = -1
+	grace = noWindows
 	for _, from := range n.parents {
 		g, o := from.upstreamGrace()
 		if g == neverCloses {
@@ -135,25 +138,26 @@ func suppress[K, V any](
 		timestamped: true,
 	})
 	to.supplier = suppressedSupplier(t, to, spec)
-	t.enableOldValues(true)
+	t.enableOldValues(true /* force */)
 	// always has old values; never emits early for readers
 	to.enableParentOldValues = func(bool) bool { return true }
 	to.enableParentEmitEach = func() {}
 	t.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		s := taskSuppressBuffer[K, V](task, spec)
+		store := task.Store(storeName)
 		*s = suppressBuffer[K, V]{
-			cache:          newEntryCache(task.Store(storeName), keys, suppressedRecordSerde{}, false),
-			expiry:         openExpiryIndex(task.Store(storeName), ""),
-			values:         storeValues(task.Store(storeName), values),
+			cache:          newEntryCache(store, keys, suppressedRecordSerde{}, false /* trackOldValues */),
+			expiry:         openExpiryIndex(store, "" /* from */),
+			values:         storeValues(store, values),
 			wait:           wait,
 			windowEnd:      windowEnd,
 			mayReorder:     windowEnd != nil && t.out.node.mayReorderWindows(),
 			exactOldValues: t.hasExactOldValues(),
 			maxRecords:     o.maxRecords,
-			streamTime:     task.Clock(n.name, storeName, 0),
+			streamTime:     task.Clock(n.name, storeName, 0 /* lag */),
 			task:           task,
 			node:           n.name,
-			next:           to.openForwarder(task, false),
+			next:           to.openForwarder(task, false /* skipNoOps */),
 		}
 		if interval, ok := o.earlyInterval.Get(); ok {
 			s.early = earlyResults{interval: milliseconds(interval), grace: wait}
@@ -247,18 +251,18 @@ func (r suppressedReader[K, V]) get(key K, _ bool) (value Opt[V], at moldau.Time
 		value, err = r.buffer.decode(row.value.prior)
 		return value, row.value.time, err
 	}
-	return r.parent.get(key, true)
+	return r.parent.get(key, true /* emitted */)
 }
 
 func (r suppressedReader[K, V]) all(yield func(KeyValue[K, V], error) bool) {
-	r.union(r.parent.all, r.buffer.cache.all, false, r.asEmitted(yield))
+	r.union(r.parent.all, r.buffer.cache.all, false /* reverse */, r.asEmitted(yield))
 }
 
 func (r suppressedReader[K, V]) fetch(key K, from, to moldau.Timestamp, yield func(KeyValue[K, V], error) bool) {
 	yieldSortedByStart(func(yield func(KeyValue[K, V], error) bool) {
 		r.union(func(yield func(KeyValue[K, V], error) bool) { fetchFromReader(r.parent, key, from, to, yield) },
 			func(yield func(KeyValue[K, suppressedRecord], error) bool) { r.buffer.fetch(key, from, to, yield) },
-			false, yield)
+			false /* reverse */, yield)
 	}, r.asEmitted(yield))
 }
 
@@ -298,7 +302,7 @@ func (r suppressedReader[K, V]) asEmitted(yield func(KeyValue[K, V], error) bool
 	return func(row KeyValue[K, V], err error) bool {
 		var value Opt[V]
 		if err == nil {
-			value, _, err = r.get(row.Key, true)
+			value, _, err = r.get(row.Key, true /* emitted */)
 		}
 		if err == nil && !value.ok {
 			return true // the row is absent downstream
@@ -321,7 +325,7 @@ func (s *suppressBuffer[K, V]) fetch(
 		yield(KeyValue[K, suppressedRecord]{}, err)
 		return
 	}
-	size, suffixSize := len(b), 8 // the window start
+	size, suffixSize := len(b), timestampBytes // the window start
 	if sessions.value {
 		suffixSize = sessionLayout.size
 	}
@@ -348,8 +352,11 @@ func (s *suppressBuffer[K, V]) fetch(
 
 func (s *suppressBuffer[K, V]) preload() (err error) {
 	err = s.cache.preload()
-	if err != nil || s.maxRecords == 0 {
+	if err != nil {
 		return err
+	}
+	if s.maxRecords == 0 {
+		return nil // only the limit needs the count
 	}
 	return s.cache.store.Each(nil, nil, func(_, _ []byte, _ moldau.Timestamp) (bool, error) {
 		s.count++
@@ -384,7 +391,8 @@ func (s *suppressBuffer[K, V]) process(r *Record[K, Change[V]]) error {
 		}
 	}
 	deletesUnbuffered := !row.present && updated == nil && (old != nil || !s.exactOldValues)
-	if s.mayReorder && !emitsEarly && deletesUnbuffered && s.windowEnd(r.Key) <= s.streamTime.Now()-s.wait {
+	hasClosed := func() bool { return s.windowEnd(r.Key) <= s.streamTime.Now()-s.wait }
+	if s.mayReorder && !emitsEarly && deletesUnbuffered && hasClosed() {
 		s.emitChange(r.Key, suppressedRecord{prior: old, time: r.Timestamp}) // deletes a row that was already emitted
 		return s.emitExpired()
 	}
@@ -422,14 +430,17 @@ func (s *suppressBuffer[K, V]) emitExpired() error {
 			limit = expiryPrefix(math.MaxInt64)
 		}
 		expiryKey, ok, err := s.expiry.popBefore(limit)
-		if err != nil || !ok {
-			return err
-		}
-		row, err := s.cache.lookupBytes([]byte(expiryKey[8:]))
 		if err != nil {
 			return err
 		}
-		if !row.present || expiryPrefix(row.value.bufferTime) != expiryKey[:8] {
+		if !ok {
+			return nil
+		}
+		row, err := s.cache.lookupBytes([]byte(expiryKey[expiryTimeBytes:]))
+		if err != nil {
+			return err
+		}
+		if !row.present || expiryPrefix(row.value.bufferTime) != expiryKey[:expiryTimeBytes] { // it was emitted already
 			continue
 		}
 		s.release(row)

@@ -9,7 +9,7 @@ import (
 // deleted from the result (ST-62).
 func (t Table[K, V]) Filter(f func(K, V) bool, opts ...DerivedTableOption) Table[K, V] {
 	f = isolate2(f)
-	return transformTable(t, "KTABLE-FILTER-", *t.values, true, func(k K, v V) Opt[V] {
+	return transformTable(t, "KTABLE-FILTER-", *t.values, true /* filter */, func(k K, v V) Opt[V] {
 		if !f(k, v) {
 			return None[V]()
 		}
@@ -31,7 +31,8 @@ func MapTable[K, V, W any](t Table[K, V], f func(V) W, opts ...DerivedTableOptio
 // MapTableWithKey is like MapTable, but f also receives the key.
 func MapTableWithKey[K, V, W any](t Table[K, V], f func(K, V) W, opts ...DerivedTableOption) Table[K, W] {
 	f = isolate2(f)
-	return transformTable(t, "KTABLE-MAPVALUES-", nil, false, func(k K, v V) Opt[W] { return Some(f(k, v)) }, opts)
+	mapRow := func(k K, v V) Opt[W] { return Some(f(k, v)) }
+	return transformTable(t, "KTABLE-MAPVALUES-", nil, false /* filter */, mapRow, opts)
 }
 
 // transformTable returns a table whose rows f computes from those of t. It is materialized only if
@@ -66,7 +67,7 @@ func transformTable[K, V, W any](
 	} else if parent.joinsExpiring {
 		to.computed = mappedSupplier(parent, transform)
 	}
-	sendOldValues := filter && t.enableOldValues(false)
+	sendOldValues := filter && t.enableOldValues(false /* force */)
 	to.materializeIfNamed(o.store)
 	to.enableParentOldValues = func(force bool) bool {
 		sendOldValues = sendOldValues || to.isMaterialized() || t.enableOldValues(force)

@@ -34,7 +34,8 @@ type tableVersions[K, V any] struct {
 	outOfOrder *nodeOutput[K, Change[V]]
 }
 
-// versionReader reads the history of a table in one task. See versionCache for the methods.
+// versionReader reads the history of a table in one task. onExpiry registers f to be called before
+// the history of the times before until expires.
 type versionReader[K, V any] interface {
 	getAsOf(key K, ts moldau.Timestamp) (version[V], error)
 	onExpiry(f func(until moldau.Timestamp) error)
@@ -64,9 +65,9 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 	}
 	lateOutput := addLateOutput(n, s, o.late[leftSide])
 	s.out.addChild(n, func(task *taskrunner.Task) func(*Record[K, V]) {
-		u := t.openWriter(task, o)
+		writer := t.openWriter(task, o)
 		versions := openVersionCache(task, n, spec, t.keys, *t.values)
-		u.cache.enablePrefetch(task, s.out.node)
+		writer.cache.enablePrefetch(task, s.out.node)
 		outOfOrder := t.versions.outOfOrder.open(task)
 		out := new(Record[K, Change[V]])
 		late := lateOutput.open(task)
@@ -76,21 +77,23 @@ func versionedTableFromStream[K, V any](s Stream[K, V], n *node, latest *storeSp
 				dropped.NullKey.Add(1)
 				return nil
 			}
-			if ok, err := versions.admit(r.Timestamp); err != nil {
+			isWithinRetention, err := versions.admit(r.Timestamp)
+			if err != nil {
 				return err
-			} else if !ok {
+			}
+			if !isWithinRetention {
 				dropped.Late()
 				late(r)
 				return nil
 			}
-			row := u.beginUpdate(r.Key)
+			row := writer.beginUpdate(r.Key)
 			value := Opt[V]{r.Value, !r.NullValue}
 			if row == nil {
 				return nil
 			}
 			isLatest, err := versions.updateHistory(row, value, r.Timestamp)
 			if isLatest {
-				u.set(row, value, r.Timestamp)
+				writer.set(row, value, r.Timestamp)
 			} else if err == nil {
 				*out = Record[K, Change[V]]{Key: r.Key, Value: Change[V]{New: value}, Timestamp: r.Timestamp}
 				outOfOrder(out)
@@ -162,7 +165,7 @@ func (t Table[K, V]) openLookup(task *taskrunner.Task) func(K, moldau.Timestamp)
 	readTime := taskReadTime(task)
 	return func(key K, ts moldau.Timestamp) (Opt[V], error) {
 		*readTime = ts
-		found, _, err := rows.get(key, false)
+		found, _, err := rows.get(key, false /* emitted */)
 		return found, err
 	}
 }

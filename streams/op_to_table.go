@@ -18,7 +18,7 @@ func (s Stream[K, V]) ToTable(opts ...ToTableOption) Table[K, V] {
 		storeName = b.generateName("KSTREAM-TOTABLE-STATE-STORE-")
 	}
 	if s.repartitionRequired {
-		s = s.repartition(name, generated, 0)
+		s = s.repartition(name, generated, 0 /* partitions */)
 	}
 	return tableFromStream(s, b.addNamedNode(processorNode, name), &storeSpec{
 		name:        storeName,
@@ -47,16 +47,16 @@ func tableFromStream[K, V any](s Stream[K, V], n *node, spec *storeSpec, o *opti
 		if !t.isMaterialized() {
 			return t.openPassThrough(task)
 		}
-		u := t.openWriter(task, o)
-		u.cache.enablePrefetch(task, s.out.node)
+		writer := t.openWriter(task, o)
+		writer.cache.enablePrefetch(task, s.out.node)
 		dropped := task.DropCounters(n.name)
 		return func(r *Record[K, V]) {
 			if r.NullKey {
 				dropped.NullKey.Add(1)
 				return
 			}
-			if row := u.beginUpdateAt(r.Key, r.Timestamp); row != nil {
-				u.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp)
+			if row := writer.beginUpdateAt(r.Key, r.Timestamp); row != nil {
+				writer.set(row, Opt[V]{r.Value, !r.NullValue}, r.Timestamp)
 			}
 		}
 	})

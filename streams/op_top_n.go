@@ -50,7 +50,7 @@ func TopNWindows[K, V any, G comparable, S Score](
 	b := t.b
 	keys, hasTimeWindows := t.keys.(timeWindowedSerde[K])
 	grace, open := t.out.node.upstreamGrace()
-	if !hasTimeWindows || grace == -1 {
+	if !hasTimeWindows || grace == noWindows {
 		b.addError("TopNWindows requires time windows that are aggregated in this topology; sessions differ " +
 			"from key to key, so they cannot be ranked")
 	}
@@ -166,7 +166,7 @@ func (t *topN[G, K, V]) open(task *taskrunner.Task, o *options) *ranker[G, K, V]
 	}
 	if t.retention > 0 {
 		ttl := timeToLive{length: t.retention}
-		r.clock = task.Clock(n.name, t.result.store.name, 0)
+		r.clock = task.Clock(n.name, t.result.store.name, 0 /* lag */)
 		r.topExpiry = openRowExpiry(task, n, r.top.cache, ttl, r.clock, r.top.cache.remove)
 		r.allExpiry = openRowExpiry(task, n, r.all, ttl, r.clock, r.all.remove)
 		r.clock.OnAdvance(r.removeExpired)
@@ -249,9 +249,12 @@ func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefi
 	}
 	if len(entry.value) == r.n {
 		last, err := r.rankKey(prefix, Some(entry.value[r.n-1]))
-		isBelowTop := func(key string) bool { return key == "" || key > last }
-		if err != nil || (isBelowTop(oldKey) && isBelowTop(newKey)) {
+		if err != nil {
 			return err
+		}
+		isBelowTop := func(key string) bool { return key == "" || key > last }
+		if isBelowTop(oldKey) && isBelowTop(newKey) {
+			return nil
 		}
 	}
 	var top []KeyValue[K, V]
@@ -261,8 +264,11 @@ func (r *ranker[G, K, V]) updateTop(in *Record[G, Change[KeyValue[K, V]]], prefi
 		top = append(top, row.Value)
 		return len(top) < r.n
 	})
-	if failed != nil || (len(top) == 0 && !entry.present) {
+	if failed != nil {
 		return failed
+	}
+	if len(top) == 0 && !entry.present {
+		return nil
 	}
 	ts := in.Timestamp
 	if entry.present {

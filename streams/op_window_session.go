@@ -14,7 +14,7 @@ func CountSessions[K, V any](
 	g GroupedStream[K, V], w SessionWindows, opts ...WindowCountOption,
 ) Table[Windowed[K], int64] {
 	sum := func(_ K, a, b int64) int64 { return a + b }
-	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V],
+	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true /* countNulls */, counter[K, V],
 		sessionMerger(func() int64 { return 0 }, sum), parseOptions(opts))
 }
 
@@ -27,7 +27,8 @@ func ReduceSessions[K, V any](
 	merge := func(k K, sum, next Opt[V]) Opt[V] {
 		return reducer[K](f)(k, next.value, sum)
 	}
-	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), merge, parseOptions(opts))
+	return aggregateSessions(g, w, "KSTREAM-REDUCE-", g.stream.values, false /* countNulls */, reducer[K](f),
+		merge, parseOptions(opts))
 }
 
 // AggregateSessions folds the values per key and session into an aggregate that starts as
@@ -41,7 +42,7 @@ func AggregateSessions[K, V, A any](
 	merge func(K, A, A) A,
 	opts ...WindowAggregateOption,
 ) Table[Windowed[K], A] {
-	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f),
+	return aggregateSessions(g, w, "KSTREAM-AGGREGATE-", nil, false /* countNulls */, aggregator(initializer, f),
 		sessionMerger(initializer, merge), parseOptions(opts))
 }
 
@@ -139,7 +140,8 @@ func aggregateSessions[K, V, A any](
 	return t
 }
 
-// sessionAggregator runs a session aggregation in one task.
+// sessionAggregator runs a session aggregation in one task. The cache holds each session as a span:
+// its bounds with its aggregate.
 type sessionAggregator[K, V, A any] struct {
 	SessionWindows
 	*spanCache[K, A]
@@ -168,6 +170,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	if err != nil {
 		return err
 	}
+	// sessions.list[i:n] are the sessions that r merges.
 	i := sessions.searchEnd(max(ts-a.gap, closeTime-a.mergeableFor))
 	n := i
 	start, end := ts, ts
@@ -194,7 +197,7 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 	for _, sp := range overlapping {
 		a.trackResize(sp, start, end)
 		a.markDirty(sp)
-		if a.emitEach && start != end {
+		if a.emitEach && start != end { // as in Kafka Streams, a session of one instant is not retracted
 			a.emitTombstone(sp, sp.start, sp.end)
 		}
 	}
@@ -226,10 +229,14 @@ func (a *sessionAggregator[K, V, A]) process(r *Record[K, V]) error {
 
 // sessionLayout is the key suffix of session stores: the end, then the start (section 1.9 of
 // docs/internals/streams-contract.md).
-var sessionLayout = spanLayout{size: 16,
+var sessionLayout = spanLayout{
+	size: 2 * timestampBytes,
 	append: func(dst []byte, start, end moldau.Timestamp, _ uint32) []byte {
 		return appendSessionSuffix(dst, start, end)
 	},
 	parse: func(b []byte) (start, end moldau.Timestamp, _ uint32) {
-		return moldau.Timestamp(binary.BigEndian.Uint64(b[8:])), moldau.Timestamp(binary.BigEndian.Uint64(b)), 0
-	}}
+		end = moldau.Timestamp(binary.BigEndian.Uint64(b))
+		start = moldau.Timestamp(binary.BigEndian.Uint64(b[timestampBytes:]))
+		return start, end, 0
+	},
+}

@@ -24,7 +24,9 @@ func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 }
 
 // slidingAggregator runs a sliding window aggregation in one task. It does not store records: a new
-// window starts from the aggregate of an existing window that contains the same records.
+// window starts from the aggregate of an existing window that contains the same records. That
+// aggregate is the new window's seed. The cache holds each window as a span: its bounds, its
+// aggregate and its highest timestamp.
 type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
@@ -127,6 +129,7 @@ func (a *slidingAggregator[K, V, A]) process(r *Record[K, V]) error {
 			a.set(a.newWindow(windows, ts+1), value, rightSeed.time)
 		}
 	}
+	// The order of the updates is that of Kafka Streams.
 	switch {
 	case early:
 		createRightWindow()

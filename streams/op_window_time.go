@@ -8,7 +8,8 @@ import (
 // CountWindows counts the records per key and window. As in Kafka Streams, records with a null
 // value are counted, except in Sliding windows; see SkipNullValues (ST-10).
 func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...WindowCountOption) Table[Windowed[K], int64] {
-	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true, counter[K, V], parseOptions(opts))
+	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", serde.Int64, true /* countNulls */, counter[K, V],
+		parseOptions(opts))
 }
 
 // ReduceWindows is like GroupedStream.Reduce, per key and window. Records with a null value are
@@ -16,7 +17,8 @@ func CountWindows[K, V any](g GroupedStream[K, V], w Windows, opts ...WindowCoun
 func ReduceWindows[K, V any](
 	g GroupedStream[K, V], w Windows, f func(sum, next V) V, opts ...WindowAggregateOption,
 ) Table[Windowed[K], V] {
-	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false, reducer[K](f), parseOptions(opts))
+	return aggregateWindows(g, w, "KSTREAM-REDUCE-", g.stream.values, false /* countNulls */, reducer[K](f),
+		parseOptions(opts))
 }
 
 // AggregateWindows folds the values per key and window into an aggregate that starts as
@@ -28,7 +30,8 @@ func AggregateWindows[K, V, A any](
 	f func(K, V, A) A,
 	opts ...WindowAggregateOption,
 ) Table[Windowed[K], A] {
-	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", nil, false, aggregator(initializer, f), parseOptions(opts))
+	return aggregateWindows(g, w, "KSTREAM-AGGREGATE-", nil, false /* countNulls */, aggregator(initializer, f),
+		parseOptions(opts))
 }
 
 // aggregateWindows builds an aggregation with one row per key and window.
@@ -36,12 +39,12 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	f func(K, V, Opt[A]) Opt[A], o *options) Table[Windowed[K], A] {
 	b := g.builder()
 	f = isolateAggregator(f, o)
-	countNulls = countNulls && !o.skipNullValues && w.advance > 0
+	countNulls = countNulls && !o.skipNullValues && !w.isSliding()
 	a := g.addAggregation(prefix, o)
 	n := a.node
 	inner := requireSerde(b, a.keys, "keys")
 	spec := &storeSpec{name: a.store, changelog: !o.loggingDisabled, timestamped: true, keySuffixSize: windowSuffixSize}
-	if w.advance == 0 {
+	if w.isSliding() {
 		spec.segmentInterval = 2*w.size + w.grace // the retention of sliding windows (ST-48)
 		if o.emitFinal {
 			spec.appendExpiryKey = slidingLayout(w.size).appendExpiryKey
@@ -55,7 +58,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 		emitFinal: o.emitFinal,
 		prepare:   spec.prepareWindowReader,
 		open: func(task *taskrunner.Task) tableReader[Windowed[K], A] {
-			if w.advance > 0 {
+			if !w.isSliding() {
 				return taskWindowCache[K, A](task, spec)
 			}
 			return taskSpanCache[K, A](task, spec)
@@ -68,7 +71,7 @@ func aggregateWindows[K, V, A any](g aggregable[K, V], w Windows, prefix string,
 	})
 	a.connectInputs(spec, func(task *taskrunner.Task) func(*Record[K, V]) {
 		open := openWindowAggregator[K, V, A]
-		if w.advance == 0 {
+		if w.isSliding() {
 			open = openSlidingAggregator
 		}
 		process := open(task, t, w, inner, f, late.open(task), o)
@@ -96,7 +99,7 @@ func (w Windows) configure(b *Builder, n *node, spec *storeSpec, o *options) {
 	case !w.unlimited:
 		n.grace = &w.grace
 		n.openFor = w.size + w.grace
-		n.hasInclusiveEnd = w.advance == 0
+		n.hasInclusiveEnd = w.isSliding()
 		spec.setRetention(b, n.openFor, o)
 		if spec.retention > 0 {
 			spec.retention += w.maxShortfall()
@@ -222,10 +225,10 @@ func (a *windowAggregator[K, V, A]) process(r *Record[K, V]) (err error) {
 
 // emitWindow emits all rows of a closed window.
 func (a *windowAggregator[K, V, A]) emitWindow(w *window[K, A]) error {
-	return w.forEachEntry(func(r *cacheEntry[K, A]) bool {
-		if r.present {
-			w.store.NameRow(r.rawKey)
-			a.emit(w, r)
+	return w.forEachEntry(func(entry *cacheEntry[K, A]) bool {
+		if entry.present {
+			w.store.NameRow(entry.rawKey)
+			a.emit(w, entry)
 		}
 		return true
 	})
@@ -238,9 +241,9 @@ func openWindowEmitter[K, V any](
 ) func(*window[K, V], *cacheEntry[K, V]) {
 	next := t.out.open(task)
 	out := new(Record[Windowed[K], Change[V]])
-	return func(w *window[K, V], r *cacheEntry[K, V]) {
-		*out = Record[Windowed[K], Change[V]]{Key: newWindowed(r.key, w.start, w.end), Timestamp: r.time}
-		out.Value = Change[V]{New: Opt[V]{r.value, r.present}, Old: w.popOldValue(r)}
+	return func(w *window[K, V], entry *cacheEntry[K, V]) {
+		*out = Record[Windowed[K], Change[V]]{Key: newWindowed(entry.key, w.start, w.end), Timestamp: entry.time}
+		out.Value = Change[V]{New: Opt[V]{entry.value, entry.present}, Old: w.popOldValue(entry)}
 		next(out)
 	}
 }

@@ -167,7 +167,7 @@ func checkPartitionRange(partition, n int) error {
 
 // declaredPartition implements taskrunner.Source.PartitionOf for the source n.
 func (n *node) declaredPartition(topic string, key []byte, partitions int32) (int32, error) {
-	keys := n.source.keys.bind(topicContext(topic, false, true, new([]Header)))
+	keys := n.source.keys.bind(topicContext(topic, false /* internal */, true /* key */, new([]Header)))
 	windowed, isWindowed := keys.unwrap().(keyPartitioner)
 	if !n.partitioner.isFunction() && !isWindowed {
 		return n.partitioner.keyHash().Partition(key, partitions), nil

@@ -69,10 +69,10 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 	readTime := c.currentReadTime()
 	more := true // false once yield has stopped the iteration
 	yieldSlot := func(slot int32) {
-		r := &c.slots[slot]
-		r.referenced = true
-		if r.present && !c.timeToLive.hasExpired(r.time, readTime) {
-			more = yield(KeyValue[K, V]{r.key, r.value}, nil)
+		entry := &c.slots[slot]
+		entry.referenced = true
+		if entry.present && !c.timeToLive.hasExpired(entry.time, readTime) {
+			more = yield(KeyValue[K, V]{entry.key, entry.value}, nil)
 		}
 	}
 	visit := func(key, value []byte, ts moldau.Timestamp) (_ bool, err error) {
@@ -93,12 +93,12 @@ func (c *entryCache[K, V]) scan(keys rawRange, yield func(KeyValue[K, V], error)
 		if c.timeToLive.hasExpired(ts, readTime) {
 			return true, nil
 		}
-		var r KeyValue[K, V]
-		if r.Key, err = c.keys.Decode(key); err == nil {
-			r.Value, err = c.values.Decode(value)
+		var entry KeyValue[K, V]
+		if entry.Key, err = c.keys.Decode(key); err == nil {
+			entry.Value, err = c.values.Decode(value)
 		}
 		if err == nil {
-			more = yield(r, nil)
+			more = yield(entry, nil)
 		}
 		return more, err
 	}
@@ -128,7 +128,8 @@ func (c *entryCache[K, V]) dirtyInRange(low, high string) []int32 {
 		for i, slot := range slices.Backward(added) { // merge from the back, moving each slot once
 			at, _ := slices.BinarySearchFunc(c.sorted[:unmoved], slot, c.compareKeys)
 			copy(c.sorted[at+i+1:], c.sorted[at:unmoved])
-			c.sorted[at+i], unmoved = slot, at
+			c.sorted[at+i] = slot
+			unmoved = at
 		}
 	}
 	from, to := find(low), len(c.sorted)

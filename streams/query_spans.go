@@ -8,6 +8,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
+// This file reads a cache of spans. A span is a session or a window with its value, and ks holds
+// the spans of one key, ordered by start.
+
+// get returns the current value of a window or, if emitted is set, the value last emitted
+// downstream.
 func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
 	start, end := key.start(), key.end()
 	if s.layout.timestamped { // fixed-size windows: the start determines the end
@@ -31,7 +36,8 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 	if s.layout.timestamped {
 		ts = sp.time
 	}
-	if emitted && !s.emitFinal && (!sp.emitted || sp.old.ok) {
+	hasUnemittedChange := !sp.emitted || sp.old.ok
+	if emitted && !s.emitFinal && hasUnemittedChange {
 		return sp.old, ts, nil
 	}
 	return Some(sp.value), ts, nil
@@ -116,7 +122,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 	cached := slices.Clone(s.ring)
 	slices.SortFunc(cached, func(a, b *keySpans[K, V]) int { return strings.Compare(a.rawKey, b.rawKey) })
 	for _, ks := range cached {
-		if err := s.load(ks, s.visibleFrom(), latestEnd, 0); err != nil {
+		if err := s.load(ks, s.visibleFrom(), latestEnd, 0 /* readAhead */); err != nil {
 			yield(KeyValue[Windowed[K], V]{}, err)
 			return
 		}
@@ -146,7 +152,7 @@ func (s *spanCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool) 
 		present := true
 		if ks != nil { // loaded during the iteration, and possibly modified
 			var current Opt[V]
-			current, _, err = s.get(r.Key, false)
+			current, _, err = s.get(r.Key, false /* emitted */)
 			r.Value = current.value
 			present = current.ok
 		} else if r.Value, err = s.values.Decode(value); err != nil {

@@ -123,7 +123,7 @@ func (t Table[K, V]) requireCurrentRows() {
 		t.enableParentEmitEach()
 	}
 	if t.computed != nil {
-		t.computed.prepare(false)
+		t.computed.prepare(false /* emitted */)
 	}
 }
 
@@ -139,17 +139,17 @@ func (t Table[K, V]) openReader(task *taskrunner.Task) tableReader[K, V] {
 }
 
 func (c *entryCache[K, V]) get(key K, emitted bool) (value Opt[V], ts moldau.Timestamp, err error) {
-	r, err := c.find(key)
+	entry, err := c.find(key)
 	if err != nil {
 		return value, 0, err
 	}
 	if emitted {
-		return c.emittedValue(r), r.time, nil
+		return c.emittedValue(entry), entry.time, nil
 	}
-	if c.timeToLive.hasExpired(r.time, c.currentReadTime()) {
-		return None[V](), r.time, nil
+	if c.timeToLive.hasExpired(entry.time, c.currentReadTime()) {
+		return None[V](), entry.time, nil
 	}
-	return Opt[V]{r.value, r.present}, r.time, nil
+	return Opt[V]{entry.value, entry.present}, entry.time, nil
 }
 
 func (c *entryCache[K, V]) all(yield func(KeyValue[K, V], error) bool) { c.scan(rawRange{}, yield) }
@@ -251,7 +251,7 @@ type mergeJoinReader[K, L, R, O any] struct {
 }
 
 func (j mergeJoinReader[K, L, R, O]) all(yield func(KeyValue[K, O], error) bool) {
-	j.merge(j.left.all, j.right.all, false, yield)
+	j.merge(j.left.all, j.right.all, false /* reverse */, yield)
 }
 
 func (j mergeJoinReader[K, L, R, O]) scanRange(keys keyRange[K], yield func(KeyValue[K, O], error) bool) {
@@ -358,7 +358,7 @@ func (j joinedReader[K, L, R, O]) join(
 	for row, err := range lefts {
 		var r Opt[R]
 		if err == nil {
-			r, _, err = j.right.get(row.Key, false)
+			r, _, err = j.right.get(row.Key, false /* emitted */)
 		}
 		if !j.joinRow(row.Key, Some(row.Value), r, err, yield) {
 			return
@@ -367,7 +367,7 @@ func (j joinedReader[K, L, R, O]) join(
 	for row, err := range rights {
 		var l Opt[L]
 		if err == nil {
-			l, _, err = j.left.get(row.Key, false)
+			l, _, err = j.left.get(row.Key, false /* emitted */)
 		}
 		if !l.ok && !j.joinRow(row.Key, l, Some(row.Value), err, yield) {
 			return

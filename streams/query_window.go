@@ -75,14 +75,14 @@ func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 	}
 	if i, found := c.search(start); found {
 		w := c.open[i]
-		r, err := c.lookupIn(w, c.readKey, key.Key)
+		entry, err := c.lookupIn(w, c.readKey, key.Key)
 		if err != nil {
 			return value, 0, err
 		}
 		if emitted {
-			return w.emittedValue(r), r.time, nil
+			return w.emittedValue(entry), entry.time, nil
 		}
-		return Opt[V]{r.value, r.present}, r.time, nil
+		return Opt[V]{entry.value, entry.present}, entry.time, nil
 	}
 	if c.endOf(start) > c.closeTime.Now() {
 		return value, 0, nil // an open window that is not cached is empty
@@ -125,8 +125,8 @@ func (c *windowCache[K, V]) all(yield func(KeyValue[Windowed[K], V], error) bool
 	})
 	for _, w := range open {
 		if more && err == nil && w.start >= from {
-			err = w.forEachEntry(func(r *cacheEntry[K, V]) bool {
-				return !r.present || yieldRow(r.key, w.start, r.value)
+			err = w.forEachEntry(func(entry *cacheEntry[K, V]) bool {
+				return !entry.present || yieldRow(entry.key, w.start, entry.value)
 			})
 		}
 	}
@@ -149,7 +149,7 @@ func (c *windowCache[K, V]) fetch(
 	}
 	for start := c.firstStartFrom(from); start <= last; start = c.nextStart(start) {
 		key = newWindowed(key.Key, start, c.endOf(start))
-		value, _, err := c.get(key, false)
+		value, _, err := c.get(key, false /* emitted */)
 		if !value.ok && err == nil {
 			continue
 		}

@@ -69,7 +69,7 @@ func (o Opt[T]) MarshalJSON() ([]byte, error) {
 
 // UnmarshalJSON decodes null as None, and any other value as Some.
 func (o *Opt[T]) UnmarshalJSON(b []byte) error {
-	*o = (Opt[T]{ok: string(b) != "null"})
+	*o = Opt[T]{ok: string(b) != "null"}
 	if !o.ok {
 		return nil
 	}

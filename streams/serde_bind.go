@@ -6,7 +6,8 @@ import (
 )
 
 // The serdes of a Stream or Table are unbound. An operator binds them, with one of the functions in
-// this file, before it encodes or decodes anything; see serde.Binder.
+// this file, before it encodes or decodes anything. Binding tells a serde the topic and whether it
+// handles keys, for example to choose a schema subject.
 
 // storeKeys returns the serde for the keys of s.
 func storeKeys[K any](s *taskrunner.Store, keys serde.Serde[K]) serde.Serde[K] {
@@ -28,8 +29,9 @@ func transient[T any](s serde.Serde[T]) serde.Serde[T] {
 func topicSerdes[K, V any](
 	topic string, internal bool, headers *[]Header, keys serde.Serde[K], values serde.Serde[V],
 ) (serde.Serde[K], serde.Serde[V]) {
-	return serde.Bind(keys,
-		topicContext(topic, internal, true, headers)), serde.Bind(values, topicContext(topic, internal, false, headers))
+	keys = serde.Bind(keys, topicContext(topic, internal, true /* key */, headers))
+	values = serde.Bind(values, topicContext(topic, internal, false /* key */, headers))
+	return keys, values
 }
 
 func topicContext(topic string, internal, key bool, headers *[]Header) serde.Context {

@@ -32,8 +32,11 @@ type verifyingSerde[V any] struct {
 
 func (s verifyingSerde[V]) Append(dst []byte, v V) ([]byte, error) {
 	b, err := s.Serde.Append(dst, v)
-	if err != nil || !s.store.SampleWrite() {
+	if err != nil {
 		return b, err
+	}
+	if !s.store.SampleWrite() {
+		return b, nil
 	}
 	decoded, err := s.Decode(b[len(dst):])
 	switch {

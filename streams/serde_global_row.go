@@ -26,7 +26,7 @@ func globalSerdes[K, V any](topic string, keys serde.Serde[K], values serde.Serd
 func globalRowConverter[K, V any](topic string, keys serde.Serde[K], values serde.Serde[V]) func(*record.Record) error {
 	rowKeys, _ := globalSerdes(topic, keys, values)
 	return func(r *record.Record) error {
-		recordKeys, recordValues := topicSerdes(topic, false, &r.Headers, keys, values)
+		recordKeys, recordValues := topicSerdes(topic, false /* internal */, &r.Headers, keys, values)
 		if isBinder(keys) {
 			key, err := recordKeys.Decode(r.Key)
 			if err == nil {

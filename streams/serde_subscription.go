@@ -22,7 +22,10 @@ type subscription struct {
 // unknownPartition is the partition of a subscription that Kafka Streams wrote before version 3.4.
 const unknownPartition = -1
 
+// valueHash is a 128-bit Murmur3 hash.
 type valueHash [2]uint64
+
+const hashBytes = 16
 
 // instruction says what to do with a subscription.
 type instruction byte
@@ -54,8 +57,8 @@ func splitResponseHeaders(
 	if last := len(r.Headers) - 1; last >= 0 {
 		h := r.Headers[last]
 		if bytes.Equal(h.Key, foreignKeyHeader) || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue) {
-			return r.Headers[:last], Some(h.Value), len(r.Value.value) > 0 ||
-				bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
+			hasValue = len(r.Value.value) > 0 || bytes.Equal(h.Key, foreignKeyHeaderEmptyValue)
+			return r.Headers[:last], Some(h.Value), hasValue
 		}
 	}
 	return r.Headers, prefix, len(r.Value.value) > 0
@@ -89,10 +92,10 @@ func cutHash(first byte, b []byte) (hash Opt[valueHash], rest []byte, err error)
 	switch {
 	case first&noHashFlag != 0:
 		return hash, b, nil
-	case len(b) < 16:
+	case len(b) < hashBytes:
 		return hash, nil, errInvalidSubscription
 	}
-	return Some(valueHash{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}), b[16:], nil
+	return Some(valueHash{binary.BigEndian.Uint64(b), binary.BigEndian.Uint64(b[8:])}), b[hashBytes:], nil
 }
 
 type subscriptionSerde struct{}
@@ -113,8 +116,11 @@ func (subscriptionSerde) Decode(b []byte) (s subscription, err error) {
 	s.instruction = instruction(b[1])
 	s.partition = unknownPartition
 	s.hash, s.primaryKey, err = cutHash(b[0], b[2:])
-	if err != nil || b[0]&^noHashFlag == 0 {
+	if err != nil {
 		return s, err
+	}
+	if version := b[0] &^ noHashFlag; version == 0 {
+		return s, nil // only version 1 ends with the 4-byte partition
 	}
 	end := len(s.primaryKey) - 4
 	if end < 0 {
@@ -150,7 +156,7 @@ func (borrowedBytes) Decode(b []byte) ([]byte, error)      { return b, nil }
 // docs/internals/streams-contract.md).
 func appendSubscriptionPrefix[F any](dst []byte, keys serde.Serde[F], key F) ([]byte, error) {
 	at := len(dst)
-	all, err := keys.Append(append(dst, 0, 0, 0, 0), key)
+	all, err := keys.Append(append(dst, 0, 0, 0, 0), key) // leaves room for the 4-byte length
 	if err != nil {
 		return dst, err
 	}

@@ -45,10 +45,10 @@ func (suppressedRecordSerde) Decode(b []byte) (suppressedRecord, error) {
 
 // appendSuppressExpiryKey appends the expiry key of a store entry: its buffer time and its key.
 func appendSuppressExpiryKey(dst, key, value []byte) []byte {
-	if len(value) < 8 {
+	if len(value) < timestampBytes {
 		return dst // malformed entry
 	}
-	return append(append(dst, value[len(value)-8:]...), key...)
+	return append(append(dst, value[len(value)-timestampBytes:]...), key...)
 }
 
 func (r *suppressedRecord) append(b []byte) []byte {
@@ -110,7 +110,7 @@ func (d *fieldDecoder) readBytes(n int) []byte {
 	if n < 0 || n > len(d.rest) {
 		d.truncated = true
 		d.rest = nil
-		return make([]byte, 8)[:max(0, min(n, 8))]
+		return make([]byte, 8)[:max(0, min(n, 8))] // enough for the widest integer
 	}
 	b := d.rest[:n:n]
 	d.rest = d.rest[n:]

@@ -8,6 +8,9 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
+// timestampBytes is the size of an encoded timestamp.
+const timestampBytes = 8
+
 // TimeWindowedSerde returns a serde for the keys of the windows w in Kafka Streams' format: the key,
 // then the window start as eight big-endian bytes. The end is not encoded, but computed from w
 // (ST-90a). For a WindowStore, pass Tumbling windows of its size.
@@ -30,7 +33,7 @@ func (s timeWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, error) 
 }
 
 func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
-	inner := len(b) - 8
+	inner := len(b) - timestampBytes
 	if inner < 0 {
 		return w, fmt.Errorf("windowed key of %d bytes is too short for a timestamp", len(b))
 	}
@@ -40,7 +43,7 @@ func (s timeWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 }
 
 // partitionKey returns the inner key, so that all windows of a key go to its partition (ST-90d).
-func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-8] }
+func (s timeWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-timestampBytes] }
 
 // SessionWindowedSerde returns a serde for session keys in Kafka Streams' format: the key, then the
 // end and the start as eight big-endian bytes each (ST-90a).
@@ -60,7 +63,7 @@ func (s sessionWindowedSerde[K]) Append(dst []byte, w Windowed[K]) ([]byte, erro
 }
 
 func (s sessionWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
-	inner := len(b) - 16
+	inner := len(b) - 2*timestampBytes
 	if inner < 0 {
 		return w, fmt.Errorf("session key of %d bytes is too short for two timestamps", len(b))
 	}
@@ -69,7 +72,7 @@ func (s sessionWindowedSerde[K]) Decode(b []byte) (w Windowed[K], err error) {
 	return newWindowed(key, start, end), err
 }
 
-func (s sessionWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-16] }
+func (s sessionWindowedSerde[K]) partitionKey(b []byte) []byte { return b[:len(b)-2*timestampBytes] }
 
 func (timeWindowedSerde[K]) isSession() bool    { return false }
 func (sessionWindowedSerde[K]) isSession() bool { return true }

@@ -25,7 +25,7 @@ type entryCache[K, V any] struct {
 	copyValue func(V) V
 
 	timeToLive timeToLive
-	readTime   *moldau.Timestamp // see taskReadTime; nil without a time to live
+	readTime   *moldau.Timestamp // event time of the current read; nil without a time to live
 
 	keySuffix []byte // appended to each store key if the cache belongs to a window
 	complete  bool   // the store has no entries besides the cached ones
@@ -38,7 +38,7 @@ type entryCache[K, V any] struct {
 	dirty []int32 // modified slots, in order of first modification
 	// sorted holds the first len(sorted) slots of dirty in key order, for range scans.
 	sorted        []int32
-	clockHand     int    // next position of CLOCK eviction in slots
+	clockHand     int    // the slot that eviction has examined last
 	size          int    // estimated bytes of all entries
 	entryOverhead int    // fixed bytes per entry
 	maxSize       int    // limit on size, enforced after a commit
@@ -53,11 +53,11 @@ type cacheEntry[K, V any] struct {
 	value      V
 	time       moldau.Timestamp
 	slot       int32 // index in entryCache.slots
-	size       int32 // contribution to entryCache.size
+	size       int32 // contribution to entryCache.size; 0 for an unused slot
 	present    bool  // the key has a value
 	stored     bool  // the underlying store has the key
 	dirty      bool
-	referenced bool // CLOCK reference bit
+	referenced bool // it was used since eviction last examined it
 }
 
 // openCache returns the cache of the table's store in task. The operator that writes the table and
@@ -72,24 +72,24 @@ func openEntryCache[K, V any](
 	task *taskrunner.Task, s *storeSpec, keys serde.Serde[K], values serde.Serde[V], order int,
 ) *entryCache[K, V] {
 	return taskrunner.Once(task, s, func() *entryCache[K, V] {
-		r := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
+		cache := newEntryCache(task.Store(s.name), keys, values, s.sendOldValues)
 		if s.timeToLive.length > 0 {
-			r.timeToLive = s.timeToLive
-			r.readTime = taskReadTime(task)
+			cache.timeToLive = s.timeToLive
+			cache.readTime = taskReadTime(task)
 		}
 		var err error
-		if r.complete, err = r.store.Empty(); err != nil {
+		if cache.complete, err = cache.store.Empty(); err != nil {
 			task.Fail("store "+s.name, err)
 		}
-		task.RegisterCache(order, r.store, &r)
-		return &r
+		task.RegisterCache(order, cache.store, &cache)
+		return &cache
 	})
 }
 
 func newEntryCache[K, V any](
 	store *taskrunner.Store, keys serde.Serde[K], values serde.Serde[V], trackOldValues bool,
 ) entryCache[K, V] {
-	r := entryCache[K, V]{
+	cache := entryCache[K, V]{
 		store:     store,
 		keys:      storeKeys(store, keys),
 		values:    storeValues(store, values),
@@ -97,12 +97,12 @@ func newEntryCache[K, V any](
 		copyValue: copier[V](),
 		index:     make(map[string]int32),
 	}
-	r.maxSize = store.CacheBytes()
-	r.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
+	cache.maxSize = store.CacheBytes()
+	cache.entryOverhead = int(unsafe.Sizeof(cacheEntry[K, V]{})) + indexOverhead
 	if trackOldValues {
-		r.oldValues = make(map[int32]Opt[V])
+		cache.oldValues = make(map[int32]Opt[V])
 	}
-	return r
+	return cache
 }
 
 // find returns the entry for key, with present unset if the key is absent. The pointer is valid
@@ -126,9 +126,9 @@ func (c *entryCache[K, V]) currentReadTime() moldau.Timestamp {
 // lookup is like find, but c.key must already hold the serialized key.
 func (c *entryCache[K, V]) lookup(key K) (*cacheEntry[K, V], error) {
 	if slot, ok := c.index[string(c.key)]; ok {
-		r := &c.slots[slot]
-		r.referenced = true
-		return r, nil
+		entry := &c.slots[slot]
+		entry.referenced = true
+		return entry, nil
 	}
 	return c.load(key)
 }
@@ -138,7 +138,7 @@ func (c *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
 	c.key = append(c.key[:0], b...)
 	if _, ok := c.index[string(c.key)]; ok {
 		var none K
-		return c.lookup(none)
+		return c.lookup(none) // a hit does not need the decoded key
 	}
 	key, err := c.keys.Decode(b)
 	if err != nil {
@@ -147,24 +147,25 @@ func (c *entryCache[K, V]) lookupBytes(b []byte) (*cacheEntry[K, V], error) {
 	return c.load(key)
 }
 
+// load adds the entry of a key that is not cached. c.key must hold the serialized key.
 func (c *entryCache[K, V]) load(key K) (*cacheEntry[K, V], error) {
-	r := cacheEntry[K, V]{rawKey: string(c.key), key: key}
+	entry := cacheEntry[K, V]{rawKey: string(c.key), key: key}
 	if c.complete {
 		c.value = c.value[:0]
-		return c.add(r), nil
+		return c.add(entry), nil
 	}
 	var err error
 	c.key = append(c.key, c.keySuffix...)
-	if c.value, r.time, r.present, err = c.store.Get(c.key, c.value[:0]); err != nil {
+	if c.value, entry.time, entry.present, err = c.store.Get(c.key, c.value[:0]); err != nil {
 		return nil, err
 	}
-	r.stored = r.present
-	if r.present {
-		if r.value, err = c.values.Decode(c.value); err != nil {
-			return nil, c.store.DecodeError(fmt.Errorf("key %.100q: %w", r.rawKey, err))
+	entry.stored = entry.present
+	if entry.present {
+		if entry.value, err = c.values.Decode(c.value); err != nil {
+			return nil, c.store.DecodeError(fmt.Errorf("key %.100q: %w", entry.rawKey, err))
 		}
 	}
-	return c.add(r), nil
+	return c.add(entry), nil
 }
 
 // enablePrefetch arranges for the keys of source's records to be loaded in batches before the
@@ -175,6 +176,8 @@ func (c *entryCache[K, V]) enablePrefetch(task *taskrunner.Task, source *node) {
 	}
 }
 
+// prefetch loads those of the serialized keys that are not cached, with one store lookup. Keys that
+// the store lacks are cached as absent. It modifies keys.
 func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 	if c.complete {
 		return nil
@@ -187,26 +190,27 @@ func (c *entryCache[K, V]) prefetch(keys [][]byte) error {
 	keys = slices.CompactFunc(keys, bytes.Equal)
 	loaded := 0 // keys[:loaded] have been handled
 	insert := func(n int, value []byte, ts moldau.Timestamp, present bool) {
-		r := cacheEntry[K, V]{rawKey: string(keys[n]), time: ts, present: present, stored: present}
+		entry := cacheEntry[K, V]{rawKey: string(keys[n]), time: ts, present: present, stored: present}
 		var err error
-		r.key, err = c.keys.Decode(keys[n])
+		entry.key, err = c.keys.Decode(keys[n])
 		if err == nil && present {
-			r.value, err = c.values.Decode(value)
+			entry.value, err = c.values.Decode(value)
 		}
 		if err == nil { // otherwise the error is reported when the record is processed
 			c.value = append(c.value[:0], value...)
-			c.add(r)
+			c.add(entry)
 		}
 		loaded = n + 1
 	}
+	insertAbsent := func() { insert(loaded, nil, 0, false /* present */) }
 	err := c.store.GetMany(keys, func(n int, value []byte, ts moldau.Timestamp) {
 		for loaded < n {
-			insert(loaded, nil, 0, false)
+			insertAbsent()
 		}
-		insert(n, value, ts, true)
+		insert(n, value, ts, true /* present */)
 	})
 	for err == nil && loaded < len(keys) {
-		insert(loaded, nil, 0, false)
+		insertAbsent()
 	}
 	return err
 }
@@ -220,169 +224,176 @@ func (c *entryCache[K, V]) preload() error {
 		if !c.complete {
 			return false, nil
 		}
-		r := cacheEntry[K, V]{rawKey: string(key), time: ts, present: true, stored: true}
-		if r.key, err = c.keys.Decode(key); err == nil {
-			r.value, err = c.values.Decode(value)
+		entry := cacheEntry[K, V]{rawKey: string(key), time: ts, present: true, stored: true}
+		if entry.key, err = c.keys.Decode(key); err == nil {
+			entry.value, err = c.values.Decode(value)
 		}
 		if err != nil {
 			return false, c.store.DecodeError(fmt.Errorf("key %.100q: %w", key, err))
 		}
 		c.value = append(c.value[:0], value...)
-		c.add(r)
+		c.add(entry)
 		return true, nil
 	})
 }
 
-// add inserts r. c.value must hold its serialized value.
-func (c *entryCache[K, V]) add(r cacheEntry[K, V]) *cacheEntry[K, V] {
+// add inserts entry. c.value must hold its serialized value.
+func (c *entryCache[K, V]) add(entry cacheEntry[K, V]) *cacheEntry[K, V] {
 	if n := len(c.free); n > 0 {
-		r.slot = c.free[n-1]
+		entry.slot = c.free[n-1]
 		c.free = c.free[:n-1]
 	} else {
-		r.slot = int32(len(c.slots))
-		c.slots = append(c.slots, r)
+		entry.slot = int32(len(c.slots))
+		c.slots = append(c.slots, entry)
 	}
-	c.index[r.rawKey] = r.slot
-	c.slots[r.slot] = r
-	c.updateSize(&c.slots[r.slot])
-	if c.size > 2*c.maxSize {
+	c.index[entry.rawKey] = entry.slot
+	c.slots[entry.slot] = entry
+	c.updateSize(&c.slots[entry.slot])
+	if c.size > overshootFactor*c.maxSize {
 		c.store.RequestCommit() // dirty entries can be evicted only after a commit
 	}
-	return &c.slots[r.slot]
+	return &c.slots[entry.slot]
 }
+
+// overshootFactor is how many times its limit a cache may grow before it requests an early commit.
+const overshootFactor = 2
 
 // indexOverhead estimates the bytes per entry for its index slot and allocation headers.
 const indexOverhead = 48
 
-// updateSize recomputes the size of r. c.value must hold its serialized value.
-func (c *entryCache[K, V]) updateSize(r *cacheEntry[K, V]) {
-	size := int32(c.entryOverhead + 2*len(r.rawKey) + len(c.value))
-	c.size += int(size - r.size)
-	r.size = size
+// updateSize recomputes the size of entry. c.value must hold its serialized value.
+func (c *entryCache[K, V]) updateSize(entry *cacheEntry[K, V]) {
+	keyBytes := 2 * len(entry.rawKey) // the key is held both serialized and decoded
+	size := int32(c.entryOverhead + keyBytes + len(c.value))
+	c.size += int(size - entry.size)
+	entry.size = size
 }
 
 // evictToSize evicts clean entries with the CLOCK algorithm until the cache fits in maxSize or only
-// dirty entries remain.
+// dirty entries remain. The hand goes around the slots at most twice: an entry that was used
+// recently only loses its reference bit in the first round.
 func (c *entryCache[K, V]) evictToSize(maxSize int) {
 	c.maxSize = maxSize
 	for n := 2 * len(c.slots); c.size > c.maxSize && n > 0; n-- {
 		c.clockHand = (c.clockHand + 1) % len(c.slots)
-		r := &c.slots[c.clockHand]
-		if r.size == 0 || r.dirty || r.referenced {
-			r.referenced = false
+		entry := &c.slots[c.clockHand]
+		if entry.size == 0 || entry.dirty || entry.referenced {
+			entry.referenced = false
 			continue
 		}
-		c.evict(r)
+		c.evict(entry)
 	}
 }
 
 // evict removes a clean entry from the cache.
-func (c *entryCache[K, V]) evict(r *cacheEntry[K, V]) {
-	c.complete = c.complete && !r.present
-	c.freeSlot(r)
+func (c *entryCache[K, V]) evict(entry *cacheEntry[K, V]) {
+	c.complete = c.complete && !entry.present // a miss may now be an entry that only the store has
+	c.freeSlot(entry)
 }
 
-func (c *entryCache[K, V]) freeSlot(r *cacheEntry[K, V]) {
-	delete(c.index, r.rawKey)
-	delete(c.oldValues, r.slot)
-	c.size -= int(r.size)
-	c.free = append(c.free, r.slot)
-	*r = cacheEntry[K, V]{}
+func (c *entryCache[K, V]) freeSlot(entry *cacheEntry[K, V]) {
+	delete(c.index, entry.rawKey)
+	delete(c.oldValues, entry.slot)
+	c.size -= int(entry.size)
+	c.free = append(c.free, entry.slot)
+	*entry = cacheEntry[K, V]{}
 }
 
 // replace sets the value of key and returns the previous one. It stores a copy, because value
 // may be an aggregate that another table updates InPlace.
 func (c *entryCache[K, V]) replace(key K, value Opt[V], ts moldau.Timestamp) (previous Opt[V], err error) {
-	r, err := c.find(key)
+	entry, err := c.find(key)
 	if err != nil {
 		return previous, err
 	}
-	previous = Opt[V]{r.value, r.present}
+	previous = Opt[V]{entry.value, entry.present}
 	if value.ok {
 		value.value = c.copyValue(value.value)
 	}
-	c.markDirty(r)
-	r.value = value.value
-	r.present = value.ok
-	r.time = ts
+	c.markDirty(entry)
+	entry.value = value.value
+	entry.present = value.ok
+	entry.time = ts
 	return previous, nil
 }
 
-// markDirty must be called before r is modified.
-func (c *entryCache[K, V]) markDirty(r *cacheEntry[K, V]) {
-	c.saveOldValue(r)
-	if !r.dirty {
-		r.dirty = true
-		c.dirty = append(c.dirty, r.slot)
+// markDirty must be called before entry is modified.
+func (c *entryCache[K, V]) markDirty(entry *cacheEntry[K, V]) {
+	c.saveOldValue(entry)
+	if !entry.dirty {
+		entry.dirty = true
+		c.dirty = append(c.dirty, entry.slot)
 	}
 }
 
-// saveOldValue copies r's value for the next emitted change, if old values are needed. It must run
-// before user functions, which may modify the value in place. It does not mark r dirty, so a panic
-// in such a function leaves r clean.
-func (c *entryCache[K, V]) saveOldValue(r *cacheEntry[K, V]) {
+// saveOldValue copies entry's value for the next emitted change, if old values are needed. It must
+// run before user functions, which may modify the value in place. It does not mark entry dirty, so
+// a panic in such a function leaves entry clean.
+func (c *entryCache[K, V]) saveOldValue(entry *cacheEntry[K, V]) {
 	if c.oldValues == nil {
 		return
 	}
-	if _, ok := c.oldValues[r.slot]; ok {
+	if _, ok := c.oldValues[entry.slot]; ok {
 		return
 	}
-	c.oldValues[r.slot] = None[V]()
-	if r.present {
-		c.oldValues[r.slot] = Some(c.copyValue(r.value))
+	c.oldValues[entry.slot] = None[V]()
+	if entry.present {
+		c.oldValues[entry.slot] = Some(c.copyValue(entry.value))
 	}
 }
 
-// emittedValue returns the value of r that downstream operators last received. Tables emit one
+// emittedValue returns the value of entry that downstream operators last received. Tables emit one
 // after another during a commit, so a join must use the other side's emitted value. Otherwise it
 // would report an old result that it never emitted (KAFKA-4609).
-func (c *entryCache[K, V]) emittedValue(r *cacheEntry[K, V]) Opt[V] {
-	if old, ok := c.oldValues[r.slot]; ok {
+func (c *entryCache[K, V]) emittedValue(entry *cacheEntry[K, V]) Opt[V] {
+	if old, ok := c.oldValues[entry.slot]; ok {
 		return old
 	}
-	return Opt[V]{r.value, r.present}
+	return Opt[V]{entry.value, entry.present}
 }
 
-// popOldValue returns and clears the saved old value of r. It returns None if old values are not
-// tracked.
-func (c *entryCache[K, V]) popOldValue(r *cacheEntry[K, V]) Opt[V] {
+// popOldValue returns and clears the saved old value of entry. It returns None if old values are
+// not tracked.
+func (c *entryCache[K, V]) popOldValue(entry *cacheEntry[K, V]) Opt[V] {
 	if c.oldValues == nil {
 		return None[V]()
 	}
-	old := c.oldValues[r.slot]
-	delete(c.oldValues, r.slot)
+	old := c.oldValues[entry.slot]
+	delete(c.oldValues, entry.slot)
 	return old
 }
 
+// Emit is the first step of a commit. It forwards the modified entries downstream.
 func (c *entryCache[K, V]) Emit() {
 	if c.emit == nil {
 		return
 	}
 	for _, slot := range c.dirty {
-		c.store.NameRow(c.slots[slot].rawKey)
+		c.store.NameRow(c.slots[slot].rawKey) // so that a downstream failure can name the key
 		c.emit(&c.slots[slot])
 	}
 }
 
+// Save is the second step of a commit. It writes the modified entries to the store, in key order.
 func (c *entryCache[K, V]) Save() error {
 	slices.SortFunc(c.dirty, c.compareKeys)
 	for _, slot := range c.dirty {
-		r := &c.slots[slot]
-		c.key = append(append(c.key[:0], r.rawKey...), c.keySuffix...)
-		if !r.present {
-			if r.stored {
-				c.store.Delete(c.key, r.time)
+		entry := &c.slots[slot]
+		c.key = append(append(c.key[:0], entry.rawKey...), c.keySuffix...)
+		if !entry.present {
+			if entry.stored {
+				c.store.Delete(c.key, entry.time)
 			}
 			c.value = c.value[:0]
-			c.updateSize(r)
+			c.updateSize(entry)
 			continue
 		}
 		var err error
-		if c.value, err = c.values.Append(c.value[:0], r.value); err != nil {
-			return serializeError(r.rawKey, err)
+		if c.value, err = c.values.Append(c.value[:0], entry.value); err != nil {
+			return serializeError(entry.rawKey, err)
 		}
-		c.store.Set(c.key, c.value, r.time)
-		c.updateSize(r)
+		c.store.Set(c.key, c.value, entry.time)
+		c.updateSize(entry)
 	}
 	return nil
 }
@@ -392,18 +403,20 @@ func serializeError(key string, err error) error {
 	return fmt.Errorf("serialize value of key %.100q: %w", key, err)
 }
 
+// Committed is the last step of a commit. The saved entries are now clean, and can be evicted.
 func (c *entryCache[K, V]) Committed() {
 	c.markClean()
 	c.evictToSize(c.store.CacheLimit(c.size))
 }
 
+// markClean records that the store has the modified entries, and drops those that were deleted.
 func (c *entryCache[K, V]) markClean() {
 	for _, slot := range c.dirty {
-		r := &c.slots[slot]
-		r.dirty = false
-		r.stored = r.present
-		if !r.present {
-			c.freeSlot(r)
+		entry := &c.slots[slot]
+		entry.dirty = false
+		entry.stored = entry.present
+		if !entry.present {
+			c.freeSlot(entry)
 		}
 	}
 	c.dirty, c.sorted = c.dirty[:0], c.sorted[:0]

@@ -26,6 +26,9 @@ type expiryIndex struct {
 	lastPopped   string // highest key popped
 }
 
+// expiryTimeBytes is the size of the timestamp that starts an expiry key.
+const expiryTimeBytes = 8
+
 // expiryKeyOverhead is the memory, in bytes, that an expiry key uses in addition to its contents.
 const expiryKeyOverhead = 16
 
@@ -46,7 +49,7 @@ func expiryPrefix(ts moldau.Timestamp) string {
 
 // expiryTime returns the timestamp of an expiry key.
 func expiryTime(expiryKey string) moldau.Timestamp {
-	return moldau.Timestamp(binary.BigEndian.Uint64([]byte(expiryKey[:8])))
+	return moldau.Timestamp(binary.BigEndian.Uint64([]byte(expiryKey[:expiryTimeBytes])))
 }
 
 // add inserts an expiry key in memory. The store derives its own copy when the entry is written.
@@ -79,7 +82,7 @@ func (e *expiryIndex) popBefore(limit string) (key string, ok bool, err error) {
 	}
 	key = heap.Pop(&e.keys).(string)
 	e.size -= expiryKeyOverhead + len(key)
-	e.popped = e.popped + 1
+	e.popped++
 	e.lastPopped = max(e.lastPopped, key)
 	return key, true, nil
 }
@@ -90,7 +93,7 @@ func (e *expiryIndex) loadMore() error {
 	e.hasUnloaded = false
 	var parseErr error
 	err := e.store.ScanExpiryIndex([]byte(e.unloadedFrom), func(key []byte) bool {
-		if len(key) < 8 {
+		if len(key) < expiryTimeBytes {
 			parseErr = errors.New("corrupt expiry index key: shorter than its 8-byte timestamp")
 			return false
 		}
@@ -114,7 +117,7 @@ func (e *expiryIndex) Save() {
 	if e.popped < expiryPurgeThreshold {
 		return
 	}
-	until := e.lastPopped + "\x00"
+	until := e.lastPopped + "\x00" // the next key in byte order
 	if len(e.keys) > 0 {
 		until = min(until, e.keys[0])
 	}
@@ -134,8 +137,9 @@ func (e *expiryIndex) Committed() {
 	slices.Sort(e.keys)
 	e.size = 0
 	for i, key := range e.keys {
-		if (e.hasUnloaded && key >= e.unloadedFrom) || e.size > e.maxBytes()/2 {
-			if !e.hasUnloaded || key < e.unloadedFrom {
+		willBeReloaded := e.hasUnloaded && key >= e.unloadedFrom
+		if willBeReloaded || e.size > e.maxBytes()/2 {
+			if !willBeReloaded {
 				e.unloadedFrom = key
 				e.hasUnloaded = true
 			}

@@ -34,7 +34,7 @@ func (w Windows) layoutName() string {
 	switch {
 	case w.unlimited:
 		return fmt.Sprintf("an unlimited window from %d ms", w.from)
-	case w.advance == 0:
+	case w.isSliding():
 		return fmt.Sprintf("sliding windows of %d ms", w.size)
 	}
 	name := fmt.Sprintf("windows of %d ms every %d ms", w.size, w.advance)
@@ -54,7 +54,7 @@ func (w Windows) layoutName() string {
 // without its window.
 func setStoreFormat[K, V any](s *storeSpec, layout string, keys serde.Serde[K], values serde.Serde[V]) *storeSpec {
 	s.format = taskrunner.StoreFormat{Layout: layout, Keys: encodingOf(keys), Values: encodingOf(values)}
-	if err := errors.Join(checkSerdeType(keys, true), checkSerdeType(values, false)); err != nil {
+	if err := errors.Join(checkSerdeType(keys, true /* key */), checkSerdeType(values, false /* key */)); err != nil {
 		s.declErr = err.Error()
 	}
 	s.format.CheckRow = func(store *taskrunner.Store, key, value []byte) error {

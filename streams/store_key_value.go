@@ -84,7 +84,7 @@ func (h *KeyValueHandle[K, V]) setReadTime() {
 // Get returns a copy of the value of key. ok is false if the key is absent.
 func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	h.setReadTime()
-	found, _, err := h.cache.get(h.cache.copyKey(key), false)
+	found, _, err := h.cache.get(h.cache.copyKey(key), false /* emitted */)
 	if err != nil || !found.ok {
 		return value, false, err
 	}
@@ -93,33 +93,33 @@ func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 
 // Put sets the value of key to a copy of value.
 func (h *KeyValueHandle[K, V]) Put(key K, value V) error {
-	return h.set(key, h.cache.copyValue(value), true)
+	return h.set(key, h.cache.copyValue(value), true /* present */)
 }
 
 // Delete removes a key.
 func (h *KeyValueHandle[K, V]) Delete(key K) error {
 	var none V
-	return h.set(key, none, false)
+	return h.set(key, none, false /* present */)
 }
 
-func (h *KeyValueHandle[K, V]) set(key K, value V, has bool) error {
-	r, err := h.cache.find(h.cache.copyKey(key))
+func (h *KeyValueHandle[K, V]) set(key K, value V, present bool) error {
+	entry, err := h.cache.find(h.cache.copyKey(key))
 	if err != nil {
 		return err
 	}
 	ts := changelogTimestamp(h.task)
-	expires := h.expiry != nil && has
+	expires := h.expiry != nil && present
 	if expires {
 		ts = h.context.eventTime()
-		if r.present {
-			ts = max(ts, r.time)
+		if entry.present {
+			ts = max(ts, entry.time)
 		}
-		h.expiry.beforeWrite(r, ts)
+		h.expiry.beforeWrite(entry, ts)
 	}
-	h.cache.markDirty(r)
-	r.value = value
-	r.present = has
-	r.time = ts
+	h.cache.markDirty(entry)
+	entry.value = value
+	entry.present = present
+	entry.time = ts
 	if !expires {
 		return nil
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/moldau/moldau/streams/serde"
 )
 
-// pendingUpdates is the store of a delayedView in one task. For each key of the table, it has a queue
-// of updates with increasing timestamps. Each update is a row of its own, because a hot key can have
-// more of them than fit in one record.
+// pendingUpdates holds, in one task, the updates of a table that a join must not see yet. For each
+// key of the table, it has a queue of updates with increasing timestamps. Each update is a row of
+// its own, because a hot key can have more of them than fit in one record.
 //
 // A store key is a number of eight bytes, followed by the table's key. The row with number 0 has the
 // range of the numbers in the queue. The others have the time of an update and the value that it
@@ -27,6 +27,7 @@ type updateRange struct{ first, end uint64 }
 const (
 	rangeRow    = 0
 	firstUpdate = 1
+	numberBytes = 8
 )
 
 func openPendingUpdates(t *taskrunner.Task, reader *node) *pendingUpdates {
@@ -45,7 +46,7 @@ func (p *pendingUpdates) add(key []byte, at moldau.Timestamp, replaced string) e
 		if err != nil {
 			return err
 		}
-		if !last.present { // see advance
+		if !last.present { // without transactions, a restore may find only some rows of a commit
 			continue
 		}
 		if last.time < at {
@@ -91,14 +92,17 @@ func (p *pendingUpdates) advance(key []byte, to moldau.Timestamp) (replaced stri
 
 func (p *pendingUpdates) loadRange(key []byte) (updateRange, error) {
 	row, err := p.find(key, rangeRow)
-	if err != nil || !row.present {
-		return updateRange{firstUpdate, firstUpdate}, err
+	if err != nil {
+		return updateRange{}, err
 	}
-	if len(row.value) != 16 {
+	if !row.present {
+		return updateRange{first: firstUpdate, end: firstUpdate}, nil
+	}
+	if len(row.value) != 2*numberBytes {
 		return updateRange{}, p.cache.store.DecodeError(errors.New("invalid range of pending updates"))
 	}
 	encoded := []byte(row.value)
-	return updateRange{binary.BigEndian.Uint64(encoded), binary.BigEndian.Uint64(encoded[8:])}, nil
+	return updateRange{binary.BigEndian.Uint64(encoded), binary.BigEndian.Uint64(encoded[numberBytes:])}, nil
 }
 
 func (p *pendingUpdates) saveRange(key []byte, queue updateRange, at moldau.Timestamp) error {

@@ -42,12 +42,12 @@ func openRowExpiry[K, V any](
 	e := &rowExpiry[K, V]{
 		task:   task,
 		cache:  cache,
-		index:  openExpiryIndex(cache.store, ""),
+		index:  openExpiryIndex(cache.store, "" /* from */),
 		ttl:    ttl,
 		clock:  clock,
 		remove: remove,
 	}
-	e.resume = task.NewAlarm(n.name, true, func(moldau.Timestamp) error { return e.removeDue() })
+	e.resume = task.NewAlarm(n.name, true /* wallClock */, func(moldau.Timestamp) error { return e.removeDue() })
 	task.RegisterCache(n.index, cache.store, e)
 	if err := e.findNextDue(); err != nil {
 		task.Fail(n.name, err)
@@ -58,10 +58,10 @@ func openRowExpiry[K, V any](
 	return e
 }
 
-// beforeWrite must be called before r gets a value with the timestamp ts.
-func (e *rowExpiry[K, V]) beforeWrite(r *cacheEntry[K, V], ts moldau.Timestamp) {
-	if !r.present || ts < r.time {
-		e.schedule(r.rawKey, ts)
+// beforeWrite must be called before entry gets a value with the timestamp ts.
+func (e *rowExpiry[K, V]) beforeWrite(entry *cacheEntry[K, V], ts moldau.Timestamp) {
+	if !entry.present || ts < entry.time {
+		e.schedule(entry.rawKey, ts)
 	}
 }
 
@@ -118,24 +118,25 @@ const maxRemovalLead = 60_000
 // a wrong clock has moved into the future never returns, and would otherwise remove every row at once.
 func (e *rowExpiry[K, V]) earliestRemoval() moldau.Timestamp {
 	if rowTime := e.nextDue - e.ttl.length; rowTime > e.task.Now()+taskrunner.UnrelatedClockLead {
-		return 0
+		return 0 // the row is so far ahead that the input has a time of its own, as in a simulation
 	}
 	return saturate.Add(e.nextDue, e.ttl.grace) - maxRemovalLead
 }
 
 // removeOrPostpone handles a key of the index that is due.
 func (e *rowExpiry[K, V]) removeOrPostpone(key string, now moldau.Timestamp) error {
-	r, err := e.cache.lookupBytes([]byte(key[8:]))
+	entry, err := e.cache.lookupBytes([]byte(key[expiryTimeBytes:]))
 	switch {
-	case err != nil || !r.present:
-	case r.time < 0: // written before there was an event time, so its life starts now
-		e.cache.markDirty(r)
-		r.time = now
-		e.schedule(r.rawKey, now)
-	case r.time > expiryTime(key):
-		e.schedule(r.rawKey, r.time)
+	case err != nil:
+	case !entry.present: // it was deleted already
+	case entry.time < 0: // written before there was an event time, so its life starts now
+		e.cache.markDirty(entry)
+		entry.time = now
+		e.schedule(entry.rawKey, now)
+	case entry.time > expiryTime(key): // it was updated since it was scheduled
+		e.schedule(entry.rawKey, entry.time)
 	default:
-		e.remove(r)
+		e.remove(entry)
 	}
 	return err
 }
@@ -153,9 +154,9 @@ func (e *rowExpiry[K, V]) Committed() {
 }
 
 // remove deletes an entry without emitting anything. The cache must not emit at commit.
-func (c *entryCache[K, V]) remove(r *cacheEntry[K, V]) {
+func (c *entryCache[K, V]) remove(entry *cacheEntry[K, V]) {
 	var none V
-	c.markDirty(r)
-	r.value = none
-	r.present = false
+	c.markDirty(entry)
+	entry.value = none
+	entry.present = false
 }

@@ -180,8 +180,11 @@ func (s *spanCache[K, V]) preload() error {
 		ks.insert(sp)
 		return s.memBytes <= limit, nil
 	})
-	if err != nil || s.memBytes <= limit {
+	if err != nil {
 		return err
+	}
+	if s.memBytes <= limit {
+		return nil
 	}
 	clear(s.index) // the loaded keys may be incomplete
 	s.ring = nil
@@ -199,12 +202,17 @@ func (s *spanCache[K, V]) newKeySpans(key string) *keySpans[K, V] {
 	return ks
 }
 
+// size estimates the memory of ks without its spans. It holds the key both serialized and decoded.
+func (ks *keySpans[K, V]) size() int {
+	return int(unsafe.Sizeof(*ks)) + 2*len(ks.rawKey) + indexOverhead
+}
+
 // addKey adds ks to the cache.
 func (s *spanCache[K, V]) addKey(ks *keySpans[K, V]) {
 	ks.ringIndex = len(s.ring)
 	s.ring = append(s.ring, ks)
 	s.index[ks.rawKey] = ks
-	s.memBytes += int(unsafe.Sizeof(*ks)) + 2*len(ks.rawKey) + indexOverhead
+	s.memBytes += ks.size()
 }
 
 // evictKey removes ks from the cache.
@@ -218,7 +226,7 @@ func (s *spanCache[K, V]) evictKey(ks *keySpans[K, V]) {
 	s.ring[len(s.ring)-1] = nil
 	s.ring = s.ring[:len(s.ring)-1]
 	delete(s.index, ks.rawKey)
-	s.memBytes -= int(unsafe.Sizeof(*ks)) + 2*len(ks.rawKey) + indexOverhead
+	s.memBytes -= ks.size()
 }
 
 // updateSize recomputes the size of sp for a serialized value of valueSize bytes.
@@ -230,7 +238,8 @@ func (s *spanCache[K, V]) updateSize(sp *span[K, V], valueSize int) {
 
 // sizeWith estimates the memory of sp, in bytes, with a serialized value of valueSize bytes.
 func (sp *span[K, V]) sizeWith(valueSize int) int32 {
-	return int32(int(unsafe.Sizeof(*sp)) + 16 + valueSize)
+	const listOverhead = 16 // the pointer to sp, in a list that is half empty
+	return int32(int(unsafe.Sizeof(*sp)) + listOverhead + valueSize)
 }
 
 func (s *spanCache[K, V]) releaseSize(sp *span[K, V]) {
@@ -271,7 +280,7 @@ func (s *spanCache[K, V]) insert(ks *keySpans[K, V], sp *span[K, V]) {
 	sp.owner = ks
 	ks.insert(sp)
 	s.updateSize(sp, s.avgValueSize)
-	if s.memBytes > 2*s.store.CacheBytes() {
+	if s.memBytes > overshootFactor*s.store.CacheBytes() {
 		s.store.RequestCommit() // dirty spans can be evicted only after a commit
 	}
 }
@@ -343,8 +352,11 @@ func (s *spanCache[K, V]) emitClosed() error {
 	}
 	for limit := s.closedLimit(); ; {
 		expiryKey, ok, err := s.expiry.popBefore(limit)
-		if err != nil || !ok {
+		if err != nil {
 			return err
+		}
+		if !ok {
+			return nil
 		}
 		if expiryKey == s.lastExpired {
 			continue
@@ -358,7 +370,7 @@ func (s *spanCache[K, V]) emitClosed() error {
 				return err
 			}
 		}
-		if err := s.load(ks, end, end, 0); err != nil {
+		if err := s.load(ks, end, end, 0 /* readAhead */); err != nil {
 			return err
 		}
 		if i := ks.search(start); i < len(ks.list) && ks.list[i].start == start && ks.list[i].end == end {

@@ -8,14 +8,18 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// spanList holds the cached spans of one key, ordered by start.
+// spanList holds the cached spans of one key, ordered by start. A span is a time interval with a
+// value: a session, a sliding window, a buffered join record or a version of a row.
 //
 // A hot key can have very many spans. They expire at the front, and a lagging input inserts near
 // the front too, so the list keeps free space at both ends. An insertion moves the shorter side.
 type spanList[K, V any] struct {
-	list   []*span[K, V] // a slice of buf that extends to its capacity
-	buf    []*span[K, V]
-	nested bool // the ends are not in order, which only a processor's sessions can cause
+	list []*span[K, V] // a slice of buf that extends to its capacity
+	buf  []*span[K, V]
+	// nested is set once a span lies within another, so that the ends are not in order. That
+	// happens only in a SessionStore, to which a user's processor can write sessions with any
+	// bounds.
+	nested bool
 }
 
 // search returns the index of the first span that starts at or after start.
@@ -61,11 +65,15 @@ func (l *spanList[K, V]) insert(sp *span[K, V]) {
 	l.list[i] = sp
 }
 
-// center moves the spans to the middle of a buffer that is more than twice their number.
+// center moves the spans to the middle of a buffer that is more than twice their number. It
+// replaces a buffer that is too small for that, or that is mostly empty.
 func (l *spanList[K, V]) center() {
 	n := len(l.list)
-	if len(l.buf) <= 2*n || len(l.buf) > 8*(n+1) {
-		l.buf = make([]*span[K, V], 2*n+2)
+	wanted := 2*n + 2
+	isTooSmall := len(l.buf) <= 2*n
+	isMostlyEmpty := len(l.buf) > 4*wanted // a buffer is reused up to this size, so shrinking is rare
+	if isTooSmall || isMostlyEmpty {
+		l.buf = make([]*span[K, V], wanted)
 	}
 	first := (len(l.buf) - n) / 2
 	if n < 2 {
@@ -77,7 +85,7 @@ func (l *spanList[K, V]) center() {
 	l.list = l.buf[first : first+n]
 }
 
-// remove deletes the spans with indexes in [from, end).
+// remove deletes the spans with indexes in [from, end). It moves the shorter side.
 func (l *spanList[K, V]) remove(from, end int) {
 	if from >= len(l.list)-end {
 		l.list = slices.Delete(l.list, from, end)

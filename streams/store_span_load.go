@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// A key that is not cached is loaded only around the times that an operator asks for. The cost of
-// a miss is therefore independent of how many spans the key has, and a key may exceed the cache.
+// A span is a time interval with a value, such as a session, and ks holds the spans of one key. A
+// key that is not cached is loaded only around the times that an operator asks for. The cost of a
+// miss is therefore independent of how many spans the key has, and a key may exceed the cache.
 
 // The bounds of all span ends.
 const (
@@ -131,6 +132,7 @@ func (s *spanCache[K, V]) read(
 		err := s.store.ScanKey(segment, []byte(ks.rawKey), from,
 			func(key, value []byte, ts moldau.Timestamp) (bool, error) {
 				_, spanEnd, _ := s.layout.parse(key[len(ks.rawKey):])
+				// Spans with the same end are read together, so they count once.
 				if spanEnd > last && (len(spans) == 0 || spans[len(spans)-1].end < spanEnd) {
 					readAhead--
 					if readAhead < 0 {

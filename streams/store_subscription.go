@@ -15,7 +15,8 @@ type subscriptionStore struct {
 
 func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, order int) *subscriptionStore {
 	return taskrunner.Once(t, spec, func() *subscriptionStore {
-		s := &subscriptionStore{newEntryCache(t.Store(spec.name), serde.String, serde.String, false)}
+		store := t.Store(spec.name)
+		s := &subscriptionStore{newEntryCache(store, serde.String, serde.String, false /* trackOldValues */)}
 		t.RegisterCache(order, s.store, s)
 		return s
 	})
@@ -23,7 +24,7 @@ func openSubscriptionStore(t *taskrunner.Task, spec *storeSpec, order int) *subs
 
 // apply stores or deletes a subscription to the foreign key with the given prefix.
 func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau.Timestamp) {
-	present := message.instruction >= subscribe
+	present := message.instruction >= subscribe // subscribe or subscribeIfPresent
 	s.value = s.value[:0]
 	if present {
 		s.value = message.appendTo(s.value)
@@ -32,6 +33,8 @@ func (s *subscriptionStore) apply(prefix []byte, message subscription, ts moldau
 	slot, ok := s.index[string(s.key)]
 	if !ok {
 		key := string(s.key)
+		// The store is not read, so assume that it has the key, and that a deletion needs a
+		// tombstone.
 		slot = s.add(cacheEntry[string, string]{rawKey: key, key: key, stored: true}).slot
 	}
 	row := &s.slots[slot]

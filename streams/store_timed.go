@@ -9,7 +9,8 @@ import (
 )
 
 // timedStore implements WindowStore and SessionStore in one task. An entry expires when its end is
-// more than the retention before stream time (ST-48, ST-91).
+// more than the retention before stream time (ST-48, ST-91). The cache holds each entry as a span:
+// its bounds with its value.
 type timedStore[K, V any] struct {
 	spanCache[K, V]
 	copyKey func(K) K
@@ -52,7 +53,7 @@ func openTimedStore[K, V any](
 // lookup returns a copy of the value of a window.
 func (s *timedStore[K, V]) lookup(w Windowed[K]) (value V, ok bool, err error) {
 	w.Key = s.copyKey(w.Key)
-	found, _, err := s.get(w, false)
+	found, _, err := s.get(w, false /* emitted */)
 	return s.copyValue(found.value), found.ok, err
 }
 
@@ -62,8 +63,11 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 			start, end)
 	}
 	ks, i, found, err := s.find(s.copyKey(key), start, end)
-	if err != nil || end < s.visibleFrom() {
+	if err != nil {
 		return err
+	}
+	if end < s.visibleFrom() {
+		return nil // the window has expired
 	}
 	if !found {
 		s.insert(ks, &span[K, V]{start: start, end: end})
@@ -78,8 +82,11 @@ func (s *timedStore[K, V]) put(key K, start, end moldau.Timestamp, value V) erro
 
 func (s *timedStore[K, V]) remove(key K, start, end moldau.Timestamp) error {
 	ks, i, found, err := s.find(s.copyKey(key), start, end)
-	if !found {
+	if err != nil {
 		return err
+	}
+	if !found {
+		return nil
 	}
 	sp := ks.list[i]
 	s.markDirty(sp)

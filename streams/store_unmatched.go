@@ -12,7 +12,7 @@ import (
 
 // unmatchedStore holds the records of a left or outer join that have no match yet. An entry's key
 // is a timestamp, a side and a record key, and its value lists the values of those records (section
-// 1.9).
+// 1.9 of docs/internals/streams-contract.md).
 type unmatchedStore struct {
 	entryCache[string, [][]byte]
 	expiry     expiryIndex // ordered by the end of the join window
@@ -25,20 +25,23 @@ type joinLookAhead [2]moldau.Timestamp
 
 // appendExpiryKey appends the expiry key of an entry: the end of its join window, then its key.
 func (a joinLookAhead) appendExpiryKey(dst, key, _ []byte) []byte {
-	if len(key) < unmatchedPrefixSize || key[8] > leftSide {
+	if len(key) < unmatchedPrefixSize || key[sideIndex] > leftSide {
 		return dst // malformed entry
 	}
-	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + a[key[8]]
+	at := moldau.Timestamp(binary.BigEndian.Uint64(key)) + a[key[sideIndex]]
 	return append(append(dst, expiryPrefix(at)...), key...)
 }
 
-// unmatchedPrefixSize is the size of the timestamp and the side that precede the record key.
-const unmatchedPrefixSize = 8 + 1
+// In an entry's key, the timestamp and the side precede the record key.
+const (
+	sideIndex           = timestampBytes
+	unmatchedPrefixSize = sideIndex + 1
+)
 
 func openUnmatchedStore(store *taskrunner.Store, lookAhead joinLookAhead) (*unmatchedStore, error) {
 	u := &unmatchedStore{
-		entryCache: newEntryCache(store, serde.String, valueListSerde{}, false),
-		expiry:     openExpiryIndex(store, ""),
+		entryCache: newEntryCache(store, serde.String, valueListSerde{}, false /* trackOldValues */),
+		expiry:     openExpiryIndex(store, "" /* from */),
 		lookAhead:  lookAhead,
 	}
 	return u, u.preload()
@@ -88,10 +91,13 @@ func (u *unmatchedStore) remove(row *cacheEntry[string, [][]byte], now moldau.Ti
 func (u *unmatchedStore) emitExpired(closeTime moldau.Timestamp) error {
 	for limit := expiryPrefix(closeTime); ; {
 		expiryKey, ok, err := u.expiry.popBefore(limit)
-		if err != nil || !ok {
+		if err != nil {
 			return err
 		}
-		row, err := u.lookupBytes([]byte(expiryKey[8:]))
+		if !ok {
+			return nil
+		}
+		row, err := u.lookupBytes([]byte(expiryKey[expiryTimeBytes:]))
 		if err != nil {
 			return err
 		}
@@ -102,7 +108,7 @@ func (u *unmatchedStore) emitExpired(closeTime moldau.Timestamp) error {
 		u.remove(row, closeTime)
 		ts := moldau.Timestamp(binary.BigEndian.Uint64([]byte(key)))
 		for _, v := range values {
-			u.emitBySide[key[8]]([]byte(key[unmatchedPrefixSize:]), v[1:], ts)
+			u.emitBySide[key[sideIndex]]([]byte(key[unmatchedPrefixSize:]), v[1:], ts) // v[0] repeats the side
 		}
 	}
 }
@@ -139,11 +145,12 @@ func appendValues(dst []byte, values [][]byte) []byte {
 
 func parseValues(b []byte) (values [][]byte, err error) {
 	errInvalid := fmt.Errorf("invalid value list of %d bytes", len(b))
-	if len(b) < 5 || b[0] != variableSize {
+	const headerBytes = 1 + 4 // the flag and the count; each value then has a 4-byte length
+	if len(b) < headerBytes || b[0] != variableSize {
 		return nil, errInvalid
 	}
 	n := binary.BigEndian.Uint32(b[1:])
-	for b = b[5:]; n > 0; n-- {
+	for b = b[headerBytes:]; n > 0; n-- {
 		if len(b) < 4 {
 			return nil, errInvalid
 		}

@@ -89,7 +89,8 @@ func (h *VersionedHandle[K, V]) put(key K, value Opt[V], ts moldau.Timestamp) (o
 	h.task.AssertOpen()
 	if ok, err = h.cache.admit(ts); err != nil {
 		return false, err
-	} else if !ok {
+	}
+	if !ok {
 		h.task.DropCounters(h.node.name).Late()
 		return false, nil
 	}
@@ -132,15 +133,15 @@ func newVersionedSpec(latest *storeSpec, historyRetention time.Duration) version
 // versionCache is a task's cache of a versioned store.
 //
 // The latest values are in an ordinary key-value store, which everything that reads a table can
-// use. Each earlier version is a span from its timestamp to that of the next version, and expires
-// by that end. A deletion is an empty span at its timestamp, which ends the validity of an older
-// version that arrives later.
+// use. Each earlier version is a span, a time interval with a value, from its timestamp to that of
+// the next version, and expires by that end. A deletion is an empty span at its timestamp, which
+// ends the validity of an older version that arrives later.
 //
 // Kafka Streams logs all versions under the record key, and relies on min.compaction.lag.ms to keep
 // them. That would lose the history of an application that processes old data; compare ST-J10.
 type versionCache[K, V any] struct {
 	latest  *entryCache[K, V]
-	history *spanCache[string, Opt[any]] // by the encoded keys of latest; see boxedSerde
+	history *spanCache[string, Opt[any]] // by the encoded keys of latest; untyped, to compile it once
 	// due is the highest timestamp minus the retention. The history's clock follows it, but only
 	// after beforeExpiry has run.
 	due          *taskrunner.Clock
@@ -179,7 +180,7 @@ func openVersionCache[K, V any](
 				keys:      serde.String,
 				values:    optSerde{boxSerde(storeValues(store, values))},
 				layout:    sessionLayout,
-				closeTime: t.LocalClock(n.name, s.history.name, 0),
+				closeTime: t.LocalClock(n.name, s.history.name, 0 /* lag */),
 			},
 		}
 		c.history.register(t, n)
@@ -241,14 +242,14 @@ func (c *versionCache[K, V]) updateHistory(
 			c.history.releaseSize(sp)
 			ks.remove(i, i+1)
 		}
-	case i < len(ks.list):
+	case i < len(ks.list): // it lasts until the next version in the history
 		end = ks.list[i].start
-	case row.present && ts < row.time:
+	case row.present && ts < row.time: // it lasts until the latest version
 		end = row.time
-		if err := c.history.load(ks, end, end, 0); err != nil {
+		if err := c.history.load(ks, end, end, 0 /* readAhead */); err != nil {
 			return false, err
 		}
-	case row.present && row.time < ts:
+	case row.present && row.time < ts: // it moves the latest version to the history
 		c.addSpan(ks, row.time, ts, Some(row.value))
 	}
 	if value.ok && end != latestEnd {
@@ -277,8 +278,11 @@ func (c *versionCache[K, V]) getAsOf(key K, ts moldau.Timestamp) (v version[V], 
 		return v, nil
 	}
 	ks, i, err := c.spansAround(row.rawKey, ts)
-	if err != nil || i == len(ks.list) || ks.list[i].start > ts {
+	if err != nil {
 		return v, err
+	}
+	if i == len(ks.list) || ks.list[i].start > ts {
+		return v, nil
 	}
 	sp := ks.list[i]
 	return version[V]{Opt[V]{unbox[V](sp.value.value), sp.value.ok}, sp.start, sp.end}, nil

@@ -63,8 +63,11 @@ func (c *windowCache[K, V]) loadOpenWindows() error {
 			found = true
 			return false, nil
 		})
-		if err != nil || !found {
+		if err != nil {
 			return err
+		}
+		if !found {
+			return nil
 		}
 		c.windowAt(from).complete = false
 		from++
@@ -88,7 +91,7 @@ func (c *windowCache[K, V]) windowAt(start moldau.Timestamp) *window[K, V] {
 	w.keySuffix = appendWindowSuffix(nil, start)
 	w.complete = true
 	if c.emit != nil {
-		w.emit = func(r *cacheEntry[K, V]) { c.emit(w, r) }
+		w.emit = func(entry *cacheEntry[K, V]) { c.emit(w, entry) }
 	}
 	c.open = slices.Insert(c.open, i, w)
 	return w
@@ -105,8 +108,8 @@ func (c *windowCache[K, V]) search(start moldau.Timestamp) (int, bool) {
 // serialized key.
 func (c *windowCache[K, V]) findEntry(start moldau.Timestamp, key K) (*window[K, V], *cacheEntry[K, V], error) {
 	w := c.windowAt(start)
-	r, err := c.lookupIn(w, c.key, key)
-	return w, r, err
+	entry, err := c.lookupIn(w, c.key, key)
+	return w, entry, err
 }
 
 // lookupIn returns the entry of w for key, whose serialized form is rawKey.
@@ -116,14 +119,14 @@ func (c *windowCache[K, V]) lookupIn(w *window[K, V], rawKey []byte, key K) (*ca
 		c.used = append(c.used, w)
 	}
 	w.key = append(w.key[:0], rawKey...)
-	r, err := w.lookup(key)
+	entry, err := w.lookup(key)
 	if w.size != w.counted {
 		c.recount(w)
-		if c.memBytes > 2*c.store.CacheBytes() {
+		if c.memBytes > overshootFactor*c.store.CacheBytes() {
 			c.store.RequestCommit() // dirty entries can be evicted only after a commit
 		}
 	}
-	return r, err
+	return entry, err
 }
 
 // recount updates memBytes after the size of w has changed.
@@ -167,12 +170,12 @@ func (w *window[K, V]) forEachEntry(f func(*cacheEntry[K, V]) (more bool)) error
 				if !more || (len(cached) > 0 && cached[0].rawKey == inner) {
 					return more, nil // the cached entry may be newer
 				}
-				r := cacheEntry[K, V]{rawKey: inner, time: at, present: true}
-				if r.key, err = w.keys.Decode([]byte(inner)); err == nil {
-					r.value, err = w.values.Decode(value)
+				entry := cacheEntry[K, V]{rawKey: inner, time: at, present: true}
+				if entry.key, err = w.keys.Decode([]byte(inner)); err == nil {
+					entry.value, err = w.values.Decode(value)
 				}
 				if err == nil {
-					more = f(&r)
+					more = f(&entry)
 				}
 				return more, err
 			})
@@ -208,7 +211,9 @@ func (c *windowCache[K, V]) Save() error {
 	if err := c.closeWindows(nil); err != nil {
 		return err
 	}
-	if until := c.oldestRetained(); until > c.deletedBefore && (c.numClosed > 0 || c.deletedBefore == 0) {
+	until := c.oldestRetained()
+	isFirstDeletion := c.deletedBefore == 0
+	if until > c.deletedBefore && (c.numClosed > 0 || isFirstDeletion) {
 		c.store.Expire(appendWindowSuffix(nil, c.deletedBefore), appendWindowSuffix(nil, until))
 		c.deletedBefore = until
 	}

@@ -60,7 +60,8 @@ func serdeOrDefault[T any](b *Builder, s serde.Serde[T]) serde.Serde[T] {
 		return s
 	}
 	s, _ = serde.For[T]()
-	if _, isInt := any(s).(serde.Serde[int]); b.defaultJSON && (s == nil || isInt) { // see UseJSON
+	_, isInt := any(s).(serde.Serde[int])
+	if b.defaultJSON && (s == nil || isInt) { // UseJSON also overrides the built-in serde of int
 		return serde.JSON[T]()
 	}
 	return s

@@ -20,7 +20,7 @@ type Table[K, V any] struct {
 	enableParentOldValues func(force bool) bool // overrides enableOldValues; nil unless the table is derived
 	enableParentEmitEach  func()                // overrides enableEmitEach; nil unless the table is derived
 	supplier              *readerSupplier[K, V] // nil if the rows are read from store
-	computed              *readerSupplier[K, V] // replaces store for lookups; see readByParts
+	computed              *readerSupplier[K, V] // replaces store for lookups if joined rows can expire
 	versions              *tableVersions[K, V]  // nil unless the table is versioned
 }
 
@@ -35,19 +35,19 @@ type storeSpec struct {
 	hasReaders        bool                                // joins or processors read it, which extends retention
 	openFor           moldau.Timestamp                    // how long a window is open; 0 means forever
 	retention         moldau.Timestamp                    // total window retention; 0 if not set
-	ofView            bool                                // holds the pendingUpdates of a delayedView
+	ofView            bool                                // holds table updates that a join must not see yet
 	timers            bool                                // holds a processor's Timers
 	timeToLive        timeToLive                          // readers do not see rows that have expired
-	indexesTimestamps bool                                // its expiry index has each row by timestamp; see rowExpiry
-	segmentInterval   moldau.Timestamp                    // time range per segment of a span store
+	indexesTimestamps bool                                // its expiry index has each row by timestamp
+	segmentInterval   moldau.Timestamp                    // time range per segment; 0 if it has no segments
 	appendExpiryKey   func(dst, key, value []byte) []byte // nil if the store has no expiry index
 	headers           []Header                            // added to changelog records
 	onConnectReader   func(reader *node)                  // optional; called for each node that reads the table
-	convertRow        func(*record.Record) error          // of a global table; see taskrunner.Global
+	convertRow        func(*record.Record) error          // turns a record of a global table into its row
 	query             *queryFormat                        // nil unless interactive queries can read the store
 	joinKeys          boxedSerde                          // nil unless it buffers one side of a stream-stream join
 	history           *storeSpec                          // has the earlier versions of a versioned store
-	format            taskrunner.StoreFormat              // see setStoreFormat
+	format            taskrunner.StoreFormat              // its layout and encodings, which later runs must keep
 	declErr           string                              // error in the declaration, reported by Build
 }
 
@@ -85,7 +85,7 @@ func (t Table[K, V]) describeKeyValueStore(values serde.Serde[V]) {
 // supplier.
 func (t Table[K, V]) materialize() {
 	if t.supplier != nil {
-		t.supplier.prepare(false)
+		t.supplier.prepare(false /* emitted */)
 		return
 	}
 	t.materializeOwnStore()
@@ -104,7 +104,7 @@ func (t Table[K, V]) materializeOwnStore() {
 // receives one update twice, and its first result already reflects both, so it needs its own store
 // to know what it emitted.
 func (t Table[K, V]) requireExactOldValues() {
-	t.enableOldValues(true)
+	t.enableOldValues(true /* force */)
 	switch {
 	case t.hasExactOldValues():
 	case t.supplier.windowed:
@@ -149,7 +149,7 @@ func (t Table[K, V]) enableEmitEach() {
 // trackEmittedValues makes the table's store remember the last emitted value of each modified row.
 func (t Table[K, V]) trackEmittedValues() {
 	if t.supplier != nil {
-		t.supplier.prepare(true)
+		t.supplier.prepare(true /* emitted */)
 		return
 	}
 	if t.enableParentOldValues == nil { // the store of a derived table already holds the emitted values
@@ -192,7 +192,7 @@ func (b *Builder) addStore(n *node, s *storeSpec) {
 func (t Table[K, V]) ToStream(opts ...Option) Stream[K, V] {
 	n := t.b.addNode(processorNode, "KTABLE-TOSTREAM-", parseOptions(opts))
 	n.toStream = true
-	to := newStream(t.b, n, t.keys, *t.values, false)
+	to := newStream(t.b, n, t.keys, *t.values, false /* repartitionRequired */)
 	open := oncePerTask(n, func(task *taskrunner.Task) func(*Record[K, Change[V]]) {
 		next := to.out.open(task)
 		out := new(Record[K, V])
@@ -229,47 +229,47 @@ func (t Table[K, V]) openWriter(task *taskrunner.Task, o *options) *tableWriter[
 	cache := t.openCache(task)
 	next := t.out.open(task)
 	out := new(Record[K, Change[V]])
-	u := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache}
-	emit := func(r *cacheEntry[K, V]) {
-		*out = Record[K, Change[V]]{Key: r.key, Timestamp: r.time}
-		out.Value = Change[V]{New: Opt[V]{r.value, r.present}, Old: cache.popOldValue(r)}
+	w := &tableWriter[K, V]{task: task, node: t.out.node, cache: cache}
+	emit := func(entry *cacheEntry[K, V]) {
+		*out = Record[K, Change[V]]{Key: entry.key, Timestamp: entry.time}
+		out.Value = Change[V]{New: Opt[V]{entry.value, entry.present}, Old: cache.popOldValue(entry)}
 		next(out)
 	}
 	if o.emitEach || t.store.emitEach {
-		u.emit = emit
+		w.emit = emit
 	} else {
-		cache.emit = func(r *cacheEntry[K, V]) { task.RunIsolated(u.node.name, func() { emit(r) }) }
+		cache.emit = func(entry *cacheEntry[K, V]) { task.RunIsolated(w.node.name, func() { emit(entry) }) }
 	}
 	if o.timeToLive.ok {
-		u.openExpiry(t.store)
+		w.openExpiry(t.store)
 	}
-	return u
+	return w
 }
 
 // beginUpdate returns the entry for key with its old value saved, ready for user functions. On
 // error it fails the task and returns nil.
 func (w *tableWriter[K, V]) beginUpdate(key K) *cacheEntry[K, V] {
-	r, err := w.cache.find(key)
+	entry, err := w.cache.find(key)
 	if err != nil {
 		w.task.Fail(w.node.name, err)
 		return nil
 	}
-	w.cache.saveOldValue(r)
-	return r
+	w.cache.saveOldValue(entry)
+	return entry
 }
 
-// set stores the new value of r and, with EmitEach, emits it.
-func (w *tableWriter[K, V]) set(r *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
+// set stores the new value of entry and, with EmitEach, emits it.
+func (w *tableWriter[K, V]) set(entry *cacheEntry[K, V], value Opt[V], ts moldau.Timestamp) {
 	expires := w.expiry != nil && value.ok
 	if expires {
-		w.expiry.beforeWrite(r, ts)
+		w.expiry.beforeWrite(entry, ts)
 	}
-	w.cache.markDirty(r)
-	r.value = value.value
-	r.present = value.ok
-	r.time = ts
+	w.cache.markDirty(entry)
+	entry.value = value.value
+	entry.present = value.ok
+	entry.time = ts
 	if w.emit != nil {
-		w.emit(r)
+		w.emit(entry)
 	}
 	if expires { // an old update may have expired already
 		w.removeDueRows()

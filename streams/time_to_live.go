@@ -86,9 +86,9 @@ func (w *tableWriter[K, V]) openExpiry(spec *storeSpec) {
 }
 
 // expire deletes a row and emits its tombstone.
-func (w *tableWriter[K, V]) expire(r *cacheEntry[K, V]) {
-	w.cache.store.NameRow(r.rawKey)
-	w.task.RunIsolated(w.node.name, func() { w.set(r, None[V](), w.expiry.ttl.expiryOf(r.time)) })
+func (w *tableWriter[K, V]) expire(entry *cacheEntry[K, V]) {
+	w.cache.store.NameRow(entry.rawKey)
+	w.task.RunIsolated(w.node.name, func() { w.set(entry, None[V](), w.expiry.ttl.expiryOf(entry.time)) })
 }
 
 // beginUpdateAt is like beginUpdate for a record with timestamp ts. If the row has expired by then,
@@ -99,11 +99,11 @@ func (w *tableWriter[K, V]) beginUpdateAt(key K, ts moldau.Timestamp) *cacheEntr
 	}
 	w.expiry.clock.Observe(ts)
 	w.removeDueRows()
-	r := w.beginUpdate(key)
-	if r == nil || !r.present || !w.expiry.ttl.hasExpired(r.time, ts) {
-		return r
+	entry := w.beginUpdate(key)
+	if entry == nil || !entry.present || !w.expiry.ttl.hasExpired(entry.time, ts) {
+		return entry
 	}
-	w.expire(r)
+	w.expire(entry)
 	return w.beginUpdate(key)
 }
 
@@ -158,9 +158,9 @@ type readByParts[K, V any] struct {
 
 func (r readByParts[K, V]) get(key K, emitted bool) (Opt[V], moldau.Timestamp, error) {
 	if emitted {
-		return r.stored.get(key, true)
+		return r.stored.get(key, true /* emitted */)
 	}
-	return r.tableReader.get(key, false)
+	return r.tableReader.get(key, false /* emitted */)
 }
 
 func (r readByParts[K, V]) scanRange(keys keyRange[K], yield func(KeyValue[K, V], error) bool) {

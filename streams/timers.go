@@ -45,30 +45,30 @@ func (t Timers[K]) Open(c AnyContext, f func(key K, at time.Time) error) *Timers
 	if !ok {
 		return nil
 	}
-	k := &TimersHandle[K]{
+	handle := &TimersHandle[K]{
 		deadlines: KeyValueHandle[K, int64]{
 			task:  task,
 			cache: openEntryCache(task, t.store, t.keys, serde.Int64, n.index),
 		},
 	}
-	k.f = func(key K, at time.Time) error {
+	handle.f = func(key K, at time.Time) error {
 		c.setTimestamp(timestamp(at))
 		return f(key, at)
 	}
-	k.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
-		a := openExpiryIndex(k.deadlines.cache.store, "")
-		task.RegisterCache(n.index, a.store, timerIndexCommitter{&a})
-		return &a
+	handle.expiry = taskrunner.Once(task, timerIndexKey{t.store}, func() *expiryIndex {
+		index := openExpiryIndex(handle.deadlines.cache.store, "" /* from */)
+		task.RegisterCache(n.index, index.store, timerIndexCommitter{&index})
+		return &index
 	})
-	k.alarm = task.NewAlarm(n.name, t.wallClock, k.fireExpired)
-	k.alarm.Last = k.lastDeadline
+	handle.alarm = task.NewAlarm(n.name, t.wallClock, handle.fireExpired)
+	handle.alarm.Last = handle.lastDeadline
 	if !t.wallClock {
-		c.addTimers(k)
+		c.addTimers(handle)
 	}
-	if err := k.resetAlarm(); err != nil {
+	if err := handle.resetAlarm(); err != nil {
 		task.Fail(n.name, err)
 	}
-	return k
+	return handle
 }
 
 // timerIndexKey is the key under which a task holds the expiry index of a timer store.
@@ -139,11 +139,12 @@ func (t *TimersHandle[K]) fireExpired(now moldau.Timestamp) (err error) {
 		if !ok {
 			return nil
 		}
-		row, err := t.deadlines.cache.lookupBytes([]byte(expiryKey[8:]))
+		row, err := t.deadlines.cache.lookupBytes([]byte(expiryKey[expiryTimeBytes:]))
 		if err != nil {
 			return err
 		}
-		if !row.present || expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:8] { // canceled or rescheduled
+		isRescheduled := expiryPrefix(moldau.Timestamp(row.value)) != expiryKey[:expiryTimeBytes]
+		if !row.present || isRescheduled {
 			continue
 		}
 		key, at := t.deadlines.cache.copyKey(row.key), row.value

@@ -93,14 +93,14 @@ func (t *Topology) buildPlan() *taskrunner.Plan {
 			}
 			if n.kind == sourceNode {
 				sub.Sources = append(sub.Sources, taskrunner.Source{
-					Topic:      n.topic,
-					Pattern:    n.source.pattern,
-					Internal:   n.internal,
-					Partitions: n.partitions,
-					Latest:     n.source.latest,
-					Flow:       graph.flows[n],
+					Topic:       n.topic,
+					Pattern:     n.source.pattern,
+					Internal:    n.internal,
+					Partitions:  n.partitions,
+					Latest:      n.source.latest,
+					Flow:        graph.flows[n],
+					PartitionOf: n.declaredPartition,
 				})
-				sub.Sources[len(sources)].PartitionOf = n.declaredPartition
 				sources = append(sources, n.source)
 			}
 			if n.kind == sinkNode && n.topic == "" {

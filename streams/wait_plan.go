@@ -4,7 +4,9 @@ import "slices"
 
 // A task processes its inputs in timestamp order, so each of them waits for the others. If one input
 // results from another, they would take turns, with a commit for each turn. This file decides which
-// sources need not wait, and which joins get a delayedView so that their table need not.
+// sources need not wait, and which joins get a delayedView so that their table need not. Such a
+// view lets a join read its table as it was before the latest updates. The feeders of a source are
+// the sources whose records are written to its repartition topic.
 
 // addDelayedViews gives a view to each join that needs one.
 func (b *Builder) addDelayedViews() {
@@ -63,7 +65,8 @@ func (g *flowGraph) orderedPeers(source *node) []*node {
 	})
 }
 
-// findMeetingSources sets g.meets.
+// findMeetingSources sets g.meets: for each source, those of its task with which it must stay in
+// order.
 func (g *flowGraph) findMeetingSources() {
 	g.meets = make(map[*node][]*node)
 	for _, n := range g.sources {

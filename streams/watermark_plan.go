@@ -149,7 +149,8 @@ func (g *flowGraph) sinksFedBy(nodes []*node) []*taskrunner.Sink {
 	return all
 }
 
-// groupSources sets the Group of each source.
+// groupSources sets the Group of each source. Sources whose records meet in a clock or in an output
+// topic share a group, and an idle source follows the watermark of its group.
 func (g *flowGraph) groupSources() {
 	for group, n := range g.sources {
 		g.flows[n].Group = group

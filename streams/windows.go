@@ -23,6 +23,8 @@ type Windows struct {
 	err        string
 }
 
+func (w Windows) isSliding() bool { return w.advance == 0 }
+
 // SessionWindows specifies sessions: runs of a key's records that are each within an inactivity gap
 // of the previous one. See Session.
 type SessionWindows struct {

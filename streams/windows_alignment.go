@@ -66,7 +66,10 @@ func (w Windows) firstStartContaining(ts moldau.Timestamp) moldau.Timestamp {
 	case w.isEpochAligned():
 		return max(0, ts-w.size+w.advance) / w.advance * w.advance
 	}
-	start := max(0, w.boundaryAfter(max(0, ts), -(w.size-1)/w.advance*w.advance))
+	// Go back by as many advances as fit within one window, and skip the windows that end too
+	// early.
+	lookBack := (w.size - 1) / w.advance * w.advance
+	start := max(0, w.boundaryAfter(max(0, ts), -lookBack))
 	for w.endOf(start) <= ts {
 		start = w.nextStart(start)
 	}

@@ -29,8 +29,8 @@ type params struct {
 	values    url.Values
 	request   storequery.Request
 	limit     int
-	after     *cursor
-	forwarded bool
+	after     *cursor // where the previous page ended; nil for the first page
+	forwarded bool    // another instance has sent the request
 }
 
 // parseParams rejects unknown parameters, because a misspelled "key" would select all rows.

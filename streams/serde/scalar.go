@@ -102,7 +102,7 @@ type float32Serde struct{}
 
 func (float32Serde) Append(dst []byte, v float32) ([]byte, error) {
 	bits := math.Float32bits(v)
-	if v != v {
+	if math.IsNaN(float64(v)) {
 		bits = 0x7fc00000 // Java's canonical NaN
 	}
 	return binary.BigEndian.AppendUint32(dst, bits), nil
@@ -119,7 +119,7 @@ type float64Serde struct{}
 
 func (float64Serde) Append(dst []byte, v float64) ([]byte, error) {
 	bits := math.Float64bits(v)
-	if v != v {
+	if math.IsNaN(v) {
 		bits = 0x7ff8000000000000 // Java's canonical NaN; Go's ends in 1
 	}
 	return binary.BigEndian.AppendUint64(dst, bits), nil

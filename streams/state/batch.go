@@ -14,7 +14,7 @@ import (
 type Batch struct {
 	changes []change
 	bytes   []byte // all keys and values, concatenated
-	ranges  bool
+	ranges  bool   // it has a DeleteRange
 }
 
 // Op is the kind of a change.
@@ -139,8 +139,10 @@ func (b *Batch) appendSorted(step []Change, from, end int) []Change {
 		})
 	}
 	for i, p := range order {
-		if i+1 == len(order) || p.abbreviation != order[i+1].abbreviation ||
-			!bytes.Equal(b.key(int(p.index)), b.key(int(order[i+1].index))) {
+		isLastOfKey := i+1 == len(order) ||
+			p.abbreviation != order[i+1].abbreviation ||
+			!bytes.Equal(b.key(int(p.index)), b.key(int(order[i+1].index)))
+		if isLastOfKey {
 			step = append(step, b.at(int(p.index)))
 		}
 	}

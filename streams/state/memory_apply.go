@@ -62,6 +62,7 @@ func (n *node) deleteRange(low, high []byte, w *leafWriter) []*node {
 		bounded := i+1 < len(n.keys)
 		switch {
 		case bounded && bytes.Compare(n.keys[i+1], low) <= 0, bytes.Compare(n.keys[i], high) >= 0:
+			// the child lies entirely outside the range
 			all.add(child, n.keys[i])
 		case bounded && bytes.Compare(low, n.keys[i]) <= 0 && bytes.Compare(n.keys[i+1], high) <= 0:
 			// the child lies entirely within the range

@@ -119,8 +119,8 @@ func New(t testing.TB, topology *streams.Topology, opts ...Option) *Driver {
 		SessionTimeout:   forever,
 		RebalanceTimeout: forever,
 		VerifySerdes:     true,
+		UnrelatedClock:   true,
 	}
-	d.config.UnrelatedClock = true
 	for _, o := range opts {
 		o(d)
 	}
@@ -257,7 +257,8 @@ func (c *autoCreateCluster) Partitions(ctx context.Context, names []string) (map
 
 // append writes a batch as an external, non-transactional producer.
 func (c *autoCreateCluster) append(at moldau.TopicPartition, b record.Batch) error {
-	results, err := c.Produce(context.Background(), "", []cluster.Batch{{TopicPartition: at, Records: b}})
+	batches := []cluster.Batch{{TopicPartition: at, Records: b}}
+	results, err := c.Produce(context.Background(), "" /* transactionalID */, batches)
 	if err != nil {
 		return err
 	}

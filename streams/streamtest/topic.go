@@ -289,7 +289,9 @@ func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values se
 	d.t.Helper()
 	out := Output(d, application+"-"+name+"-changelog", keys, values)
 	for _, sub := range d.plan.Subs {
-		hasSequenceSuffix := func(s taskrunner.StoreSpec) bool { return s.Name == name && s.TimeSuffixLen == 8+seqSize }
+		hasSequenceSuffix := func(s taskrunner.StoreSpec) bool {
+			return s.Name == name && s.TimeSuffixLen == windowSuffixSize
+		}
 		if slices.ContainsFunc(sub.Stores, hasSequenceSuffix) {
 			out.keySuffix = seqSize
 		}
@@ -300,6 +302,9 @@ func StoreTopic[K, V any](d *Driver, name string, keys serde.Serde[K], values se
 // seqSize is the size of the sequence number at the end of a window store key, which distinguishes
 // duplicates.
 const seqSize = 4
+
+// windowSuffixSize is the size of the window's start and the sequence number.
+const windowSuffixSize = 8 + seqSize
 
 // checkTopic fails the test unless topic is in known or is an internal topic.
 func (d *Driver) checkTopic(topic, verb string, known []string) {

@@ -109,9 +109,9 @@ func ErrorFor(code errcode.Code, format string, args ...any) error {
 
 // CodeOf returns the code of the BrokerError in err's chain, or None if there is none.
 func CodeOf(err error) errcode.Code {
-	var r BrokerError
-	if errors.As(err, &r) {
-		return r.Code
+	var brokerErr BrokerError
+	if errors.As(err, &brokerErr) {
+		return brokerErr.Code
 	}
 	return errcode.None
 }
@@ -122,11 +122,12 @@ func IsRetriable(err error) bool {
 	if err == nil || errors.Is(err, context.Canceled) || errors.As(err, new(interface{ Permanent() })) {
 		return false
 	}
-	var r BrokerError
-	if errors.As(err, &r) {
+	var brokerErr BrokerError
+	if errors.As(err, &brokerErr) {
 		// An overloaded Apache Kafka can respond to EndTxn with UNKNOWN_SERVER_ERROR after a
 		// failover. The outcome is then unknown, as it is without a response.
-		return r.Code.Retriable() || r.Code == errcode.ConcurrentTransactions || r.Code == errcode.UnknownServerError
+		code := brokerErr.Code
+		return code.Retriable() || code == errcode.ConcurrentTransactions || code == errcode.UnknownServerError
 	}
 	return true
 }

@@ -69,7 +69,9 @@ func (f *Fetched) IsCompacted(start, end moldau.Offset) bool {
 		if b.LastOffset() < start {
 			continue
 		}
-		if b.BaseOffset() > start || moldau.Offset(b.Count()) <= b.LastOffset()-b.BaseOffset() {
+		hasGapBefore := b.BaseOffset() > start
+		hasGapWithin := moldau.Offset(b.Count()) <= b.LastOffset()-b.BaseOffset()
+		if hasGapBefore || hasGapWithin {
 			return true
 		}
 		start = b.LastOffset() + 1

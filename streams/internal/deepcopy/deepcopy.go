@@ -79,7 +79,7 @@ func (c compiler) compile(t reflect.Type) detacher {
 		return d
 	}
 	var d detacher
-	c[t] = func(p unsafe.Pointer, seen *visited) { d.each(p, 1, 0, seen) } // for recursive references
+	c[t] = func(p unsafe.Pointer, seen *visited) { d.one(p, seen) } // for recursive references
 	d = c.compileKind(t)
 	c[t] = d
 	return d
@@ -170,6 +170,13 @@ func (c compiler) compileArray(t reflect.Type) detacher {
 	return func(p unsafe.Pointer, seen *visited) { elem.each(p, n, size, seen) }
 }
 
+// one calls d, unless it is nil, for the value at p.
+func (d detacher) one(p unsafe.Pointer, seen *visited) {
+	if d != nil {
+		d(p, seen)
+	}
+}
+
 // each calls d, unless it is nil, for n adjacent values of the given size.
 func (d detacher) each(first unsafe.Pointer, n int, size uintptr, seen *visited) {
 	for i := 0; d != nil && i < n; i++ {
@@ -193,7 +200,7 @@ func (c compiler) compilePointer(t reflect.Type) detacher {
 		if cyclic {
 			seen.add(t, original, *at)
 		}
-		elem.each(*at, 1, 0, seen)
+		elem.one(*at, seen)
 	}
 }
 
@@ -269,7 +276,7 @@ func (c compiler) compileMap(t reflect.Type) detacher {
 		for entries := v.MapRange(); entries.Next(); {
 			key.SetIterKey(entries)
 			value.SetIterValue(entries)
-			elem.each(value.Addr().UnsafePointer(), 1, 0, seen)
+			elem.one(value.Addr().UnsafePointer(), seen)
 			copied.SetMapIndex(key, value)
 		}
 		v.Set(copied)

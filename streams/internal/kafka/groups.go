@@ -50,12 +50,12 @@ func (c *Cluster) Offsets(
 		}
 		groupReq.Topics = append(groupReq.Topics, t)
 	})
-	return c.fetchOffsets(ctx, group, groupReq, true)
+	return c.fetchOffsets(ctx, group, groupReq, true /* stable */)
 }
 
 // AllOffsets does not wait for transactions that are open.
 func (c *Cluster) AllOffsets(ctx context.Context, group string) ([]cluster.Offset, error) {
-	return c.fetchOffsets(ctx, group, kmsg.NewOffsetFetchRequestGroup(), false)
+	return c.fetchOffsets(ctx, group, kmsg.NewOffsetFetchRequestGroup(), false /* stable */)
 }
 
 func (c *Cluster) fetchOffsets(
@@ -150,7 +150,7 @@ func (c *Cluster) Join(ctx context.Context, j cluster.JoinRequest) (cluster.Join
 // encodeSubscription encodes j in the consumer protocol's subscription format.
 func encodeSubscription(j cluster.JoinRequest) []byte {
 	m := kmsg.NewConsumerMemberMetadata()
-	m.Version = 3
+	m.Version = 3 // version 1 adds the owned partitions, and version 2 the generation
 	m.Topics = j.Topics
 	m.Generation = j.Generation
 	m.UserData = j.UserData

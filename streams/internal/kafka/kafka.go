@@ -28,8 +28,8 @@ type Cluster struct {
 	client *kgo.Client
 	// for long-polling fetches, which would block other requests on a shared connection
 	pollClient *kgo.Client
-	version    int            // transaction version
-	hedged     sync.WaitGroup // attempts of requestAny
+	version    int            // transaction version; 2 adds partitions implicitly and bumps the epoch (KIP-890)
+	hedged     sync.WaitGroup // requests that were sent to several brokers and may outlive their call
 
 	mu struct {
 		sync.Mutex
@@ -51,7 +51,8 @@ func Dial(ctx context.Context, options ...kgo.Opt) (*Cluster, error) {
 		c := newCluster(client, version)
 		has, err := c.fetchTransactionVersion(ctx)
 		if err == nil && has >= version {
-			if c.pollClient, err = kgo.NewClient(client.Opts()...); err == nil {
+			c.pollClient, err = kgo.NewClient(client.Opts()...)
+			if err == nil {
 				return c, nil
 			}
 		}
@@ -115,11 +116,11 @@ func isAuthenticationFailure(err error) bool {
 // (KIP-890).
 func versions(transaction int) *kversion.Versions {
 	v := kversion.Stable()
-	v.SetMaxKeyVersion(int16(wire.Fetch), 13)
+	v.SetMaxKeyVersion(int16(wire.Fetch), 13) // the first version with topic IDs
 	v.SetMaxKeyVersion(int16(wire.Produce), 12)
 	v.SetMaxKeyVersion(int16(wire.OffsetCommit), 9)
 	v.SetMaxKeyVersion(int16(wire.OffsetFetch), 9)
-	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3)
+	v.SetMaxKeyVersion(int16(wire.AddPartitionsToTxn), 3) // later versions are for brokers
 	v.SetMaxKeyVersion(int16(wire.TxnOffsetCommit), 5)
 	if transaction < 2 {
 		v.SetMaxKeyVersion(int16(wire.Produce), 11)

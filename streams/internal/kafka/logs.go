@@ -135,7 +135,7 @@ func (c *Cluster) Produce(
 	err := fanOut(ctx, c, batches, partitionOf, func(to route, led []cluster.Batch) error {
 		r := kmsg.NewPtrProduceRequest()
 		r.TransactionID = nullable(transactionalID)
-		r.Acks = -1
+		r.Acks = -1 // all in-sync replicas
 		r.TimeoutMillis = int32(produceTimeout.Milliseconds())
 		byTopic(led, partitionOf, func(topic string, all []cluster.Batch) {
 			t := kmsg.NewProduceRequestTopic()
@@ -282,7 +282,8 @@ func (c *Cluster) listOffsets(
 
 func newListOffsetsRequest(partitions []moldau.TopicPartition, at int64, isolation int8) *kmsg.ListOffsetsRequest {
 	r := kmsg.NewPtrListOffsetsRequest()
-	r.ReplicaID, r.IsolationLevel = -1, isolation
+	r.ReplicaID = -1 // a consumer
+	r.IsolationLevel = isolation
 	byTopic(partitions, identity, func(topic string, all []moldau.TopicPartition) {
 		t := kmsg.NewListOffsetsRequestTopic()
 		t.Topic = topic

@@ -203,7 +203,7 @@ func fanOut[T any](
 	wg.Wait()
 	close(errs)
 	for one := range errs {
-		if one != nil && (err == nil || cluster.IsRetriable(err)) {
+		if one != nil && (err == nil || cluster.IsRetriable(err)) { // keep the first permanent error
 			err = one
 		}
 	}
@@ -216,8 +216,14 @@ type coordinatorKey struct {
 	name string
 }
 
-func groupKey(group string) coordinatorKey    { return coordinatorKey{0, group} }
-func transactionKey(id string) coordinatorKey { return coordinatorKey{1, id} }
+// The key types of FindCoordinator.
+const (
+	groupKeyType       = 0
+	transactionKeyType = 1
+)
+
+func groupKey(group string) coordinatorKey    { return coordinatorKey{groupKeyType, group} }
+func transactionKey(id string) coordinatorKey { return coordinatorKey{transactionKeyType, id} }
 
 // findCoordinator asks the cluster for the coordinator of key and caches it.
 func (c *Cluster) findCoordinator(ctx context.Context, key coordinatorKey) (ident.BrokerID, error) {

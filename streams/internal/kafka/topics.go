@@ -65,7 +65,7 @@ func (c *Cluster) applyMetadata(resp *kmsg.MetadataResponse) (map[string]int32, 
 		counts[name] = int32(len(t.Partitions))
 		c.mu.ids[name] = t.TopicID
 		for _, p := range t.Partitions {
-			key := (leaderEpochKey{t.TopicID, p.Partition})
+			key := leaderEpochKey{t.TopicID, p.Partition}
 			epoch := ident.LeaderEpoch(p.LeaderEpoch)
 			if key.topic != (ident.TopicID{}) && epoch >= 0 {
 				if epoch < c.mu.leaderEpochs[key] {
@@ -195,8 +195,11 @@ func (c *Cluster) raiseDefaultReplication(ctx context.Context, r *kmsg.CreateTop
 	brokers := kmsg.NewPtrMetadataRequest()
 	brokers.Topics = []kmsg.MetadataRequestTopic{} // nil would mean all topics
 	metadata, err := requestAny[*kmsg.MetadataResponse](ctx, c, brokers)
-	if err != nil || len(metadata.Brokers) < 2 {
+	if err != nil {
 		return err
+	}
+	if len(metadata.Brokers) < 2 {
+		return nil // no default can be too low
 	}
 	dryRun := *r
 	dryRun.ValidateOnly = true

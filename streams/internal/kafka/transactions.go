@@ -22,7 +22,7 @@ func (c *Cluster) InitProducer(
 	r := kmsg.NewPtrInitProducerIDRequest()
 	r.TransactionalID = nullable(transactionalID)
 	r.TransactionTimeoutMillis = saturate.Int32Millis(timeout)
-	r.ProducerID, r.ProducerEpoch = -1, -1
+	r.ProducerID, r.ProducerEpoch = -1, -1 // no previous identity
 	var id cluster.Identity
 	check := func(resp *kmsg.InitProducerIDResponse) error {
 		id = cluster.Identity{ID: ident.ProducerID(resp.ProducerID), Epoch: ident.ProducerEpoch(resp.ProducerEpoch)}

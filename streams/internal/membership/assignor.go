@@ -15,7 +15,8 @@ type Assignment struct {
 	// WarmUp lists standby tasks that another member is waiting to hand over. The member rejoins
 	// the group when one of them has caught up.
 	WarmUp []TaskID `json:"warmUp,omitempty"`
-	// Peers has the producers of a few other members; see departure.go.
+	// Peers has the producers of a few other members. If one of those leaves the group, the leader
+	// aborts its open transactions.
 	Peers []Producers `json:"peers,omitempty"`
 }
 
@@ -153,10 +154,13 @@ func (a *assignor) placeOnCaughtUpMembers() {
 // Among equal moves it chooses the cheapest, which also continues the warm-ups that are running.
 func (a *assignor) moveOneTask() bool {
 	type move struct {
-		task                *placement
-		to                  *candidate
-		subExcess, excess   int
-		lag, exactLag, owns moldau.Offset
+		task *placement
+		to   *candidate
+		// How many more tasks the old target has than the new one: of the sub-topology, and in all.
+		subExcess, excess int
+		// The cost: the lag unless it is acceptable, 1 if the task would leave its owner, and the
+		// whole lag.
+		lag, owns, exactLag moldau.Offset
 	}
 	best := move{subExcess: 1, excess: 1, lag: math.MinInt64} // only better moves reduce the imbalance
 	for _, t := range a.tasks {
@@ -206,6 +210,7 @@ func (a *assignor) placeStandbys() {
 		}
 	}
 	share := (total + len(a.members) - 1) / len(a.members)
+	// The first pass places only the standbys whose members already have the state.
 	for _, keepOnly := range []bool{true, false} {
 		for _, t := range a.tasks {
 			if !t.logged {
@@ -213,6 +218,8 @@ func (a *assignor) placeStandbys() {
 			}
 			free := a.membersWithout(t)
 			for len(t.standbys) < a.standbyReplicas && len(free) > 0 {
+				// Prefer a member that is below its share, then the lowest lag, then one that has
+				// any state of the task, and then the fewest standbys.
 				m := slices.MinFunc(free, func(x, y *candidate) int {
 					return cmp.Or(
 						min(x.standby/share, 1)-min(y.standby/share, 1),

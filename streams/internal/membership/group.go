@@ -93,7 +93,7 @@ type Config struct {
 type Group struct {
 	config    Config
 	retrier   cluster.Retrier
-	applied   chan struct{} // see NotifyApplied
+	applied   chan struct{} // signaled when the runner may have closed its revoked tasks
 	lastCheck time.Time     // of NeedsRebalance
 	fencing   sync.WaitGroup
 	isLeader  bool
@@ -102,7 +102,7 @@ type Group struct {
 	// static member gets them without a rebalance, although their standbys could take over.
 	lostState bool
 
-	refreshRequested atomic.Bool // see RequestRefresh
+	refreshRequested atomic.Bool // the inputs seem to have changed
 
 	// Rebalances counts the generations that the member has joined.
 	Rebalances atomic.Int64

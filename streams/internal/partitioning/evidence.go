@@ -116,10 +116,13 @@ func everPlaced(sum uint32, at Place) bool {
 	return false
 }
 
+// maxCountFactor limits the partition counts that FindOtherCount tries, relative to the actual one.
+const maxCountFactor = 4
+
 // FindOtherCount returns a partition count other than n with which h places the first key in
 // partition, and all other keys that it does not place there with n. It returns 0 if there is none.
 func (h Hash) FindOtherCount(keys [][]byte, partition, n int32) int32 {
-	for count := max(2, partition+1); count <= 4*n; count++ {
+	for count := max(2, partition+1); count <= maxCountFactor*n; count++ {
 		isMisplaced := func(key []byte) bool {
 			return h.Partition(key, count) != partition && h.Partition(key, n) != partition
 		}

@@ -93,7 +93,7 @@ type Buffer struct {
 	moldau.TopicPartition
 	producer      *Producer
 	builder       *record.Builder
-	writer        any            // of the last run; see StartRun
+	writer        any            // who added the last record; its consecutive records form a run
 	batchBytes    int            // current batch size limit
 	buildSequence ident.Sequence // of the next batch that is built
 	sendSequence  ident.Sequence // of the next batch sent; lower after rejected records
@@ -102,7 +102,7 @@ type Buffer struct {
 	shrink        bool           // halve batchBytes at the next flush; guarded by the producer's mu
 	written       *atomic.Int64  // records
 	end           moldau.Offset  // one past the last acknowledged record; read only after a flush
-	overwrote     bool           // read only after a flush
+	overwrote     bool           // a batch was appended before end; read only after a flush
 }
 
 // New returns a producer that needs a call of Init. Its requests end with ctx.
@@ -163,7 +163,7 @@ func (p *Producer) Abort() {
 	p.mu.Unlock()
 	if p.inTransaction && p.id != "" {
 		_ = p.retrier.Retry(p.ctx, func() error { // a rejection means that no transaction of ours is open
-			_, err := p.cluster.EndTransaction(p.ctx, p.transaction(), false)
+			_, err := p.cluster.EndTransaction(p.ctx, p.transaction(), false /* commit */)
 			return err
 		})
 	}
@@ -227,8 +227,9 @@ func (b *Buffer) Overwrote() bool { return b.overwrote }
 
 // makeRoom starts a new batch if r does not fit into the open one.
 func (b *Buffer) makeRoom(r *record.Record) {
-	if b.builder.Count() > 0 && b.builder.Size()+len(r.Key)+len(r.Value)+32 > b.batchBytes {
-		b.sealBatch(true)
+	const recordOverhead = 32 // an estimate for the lengths, deltas and attributes
+	if b.builder.Count() > 0 && b.builder.Size()+len(r.Key)+len(r.Value)+recordOverhead > b.batchBytes {
+		b.sealBatch(true /* send */)
 	}
 }
 
@@ -405,7 +406,7 @@ func (p *Producer) transaction() cluster.Transaction {
 func (p *Producer) Flush() ([]Rejected, error) {
 	for _, b := range p.order {
 		if b.builder.Count() > 0 {
-			b.sealBatch(false) // sent together below, in one request per leader
+			b.sealBatch(false /* send */) // sent together below, in one request per leader
 		}
 	}
 	p.mu.Lock()
@@ -436,7 +437,7 @@ func (p *Producer) Commit(currentMember func() (cluster.Member, error), offsets 
 		if err != nil {
 			return err
 		}
-		if p.id != "" && p.cluster.TransactionVersion() < 2 {
+		if p.id != "" && p.cluster.TransactionVersion() < 2 { // version 2 adds the group implicitly
 			if err := p.cluster.AddOffsets(p.ctx, p.transaction(), member.Group); err != nil {
 				return err
 			}
@@ -452,11 +453,14 @@ func (p *Producer) Commit(currentMember func() (cluster.Member, error), offsets 
 		}
 		return err
 	})
-	if err != nil || p.id == "" {
+	if err != nil {
 		return err
 	}
+	if p.id == "" {
+		return nil // there is no transaction to end
+	}
 	err = p.retrier.Retry(p.ctx, func() error {
-		next, err := p.cluster.EndTransaction(p.ctx, p.transaction(), true)
+		next, err := p.cluster.EndTransaction(p.ctx, p.transaction(), true /* commit */)
 		if err == nil && next != p.identity { // sequence numbers restart with each epoch
 			p.identity = next
 			for _, b := range p.order {

@@ -18,6 +18,9 @@ type anchor struct {
 	hash uint32        // 0 if the record is unknown; odd for a tombstone
 }
 
+// isKnown reports whether a has the hash of its record. Otherwise it cannot be compared with one.
+func (a anchor) isKnown() bool { return a.hash != 0 }
+
 func (a anchor) isTombstone() bool { return a.hash&1 == 1 }
 
 // recentRecord holds a copy of a record, so that only the last one of many has to be hashed.
@@ -36,6 +39,7 @@ func (r *recentRecord) set(key, value []byte) {
 // take returns the anchor of the record, which precedes offset end, and forgets the record.
 func (r *recentRecord) take(end moldau.Offset) anchor {
 	r.isSet = false
+	// The lowest bit marks a tombstone, and the other bits must not all be 0, which means unknown.
 	hash := max(crc32.ChecksumIEEE(r.content)&^1, 2)
 	if r.isTombstone {
 		hash |= 1
@@ -52,10 +56,11 @@ const (
 	anchorReplaced                      // another record, an aborted one or a marker
 )
 
-// find looks for the record of a, which must be below the high watermark.
+// find fetches the offset of a, which must be below the high watermark, and compares the record
+// there with a. A record that is unknown or below the log start offset counts as intact.
 func (s *Store) find(ctx context.Context, a anchor, bounds cluster.Bounds) (anchorStatus, error) {
 	at := a.end - 1
-	if a.hash == 0 || at < bounds.LogStart || a == s.intact {
+	if !a.isKnown() || at < bounds.LogStart || a == s.verified {
 		return anchorIntact, nil
 	}
 	for {
@@ -87,13 +92,15 @@ func (s *Store) find(ctx context.Context, a anchor, bounds cluster.Bounds) (anch
 		case !found.isSet || found.take(a.end) != a:
 			return anchorReplaced, nil
 		}
-		s.intact = a
+		s.verified = a
 		return anchorIntact, nil
 	}
 }
 
-// anchorBytes is the size of the position, last and rebuiltTo in the engine. Their row is separate
-// from that of the position, which earlier versions must be able to read.
+// anchorBytes is the size of the engine row that holds Store.position, the offset and the hash of
+// Store.last, and Store.endWhenEmpty. It is separate from the row of the position, which earlier
+// versions must be able to read. They update only that row, so this one repeats the position and is
+// ignored if the two differ.
 const anchorBytes = 8 + 8 + 4 + 8
 
 func (s *Store) anchorKey() []byte { return append(slices.Clip(s.positionKey), 'a') }
@@ -103,11 +110,11 @@ func (s *Store) loadAnchor() error {
 	row, _, err := s.engine.Get(s.anchorKey(), nil)
 	s.recent.isSet = false
 	s.last = anchor{end: s.position}
-	s.rebuiltTo = 0
+	s.endWhenEmpty = 0
 	if len(row) == anchorBytes && moldau.Offset(binary.BigEndian.Uint64(row)) == s.position {
 		s.last.end = moldau.Offset(binary.BigEndian.Uint64(row[8:]))
 		s.last.hash = binary.BigEndian.Uint32(row[16:])
-		s.rebuiltTo = moldau.Offset(binary.BigEndian.Uint64(row[20:]))
+		s.endWhenEmpty = moldau.Offset(binary.BigEndian.Uint64(row[20:]))
 	}
 	return err
 }
@@ -120,5 +127,5 @@ func (s *Store) setAnchor() {
 	row := binary.BigEndian.AppendUint64(make([]byte, 0, anchorBytes), uint64(s.position))
 	row = binary.BigEndian.AppendUint64(row, uint64(s.last.end))
 	row = binary.BigEndian.AppendUint32(row, s.last.hash)
-	s.batch.Set(s.anchorKey(), binary.BigEndian.AppendUint64(row, uint64(s.rebuiltTo)))
+	s.batch.Set(s.anchorKey(), binary.BigEndian.AppendUint64(row, uint64(s.endWhenEmpty)))
 }

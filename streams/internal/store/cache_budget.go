@@ -13,7 +13,8 @@ type cacheBudget struct {
 
 func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }
 
-// cacheLoan is the number of bytes that a store lends, or borrowing.
+// cacheLoan is the number of bytes that a store lends, or the constant borrowing if the store has
+// used up its share.
 type cacheLoan struct{ atomic.Int64 }
 
 const borrowing = -1
@@ -33,5 +34,9 @@ func (c *cacheBudget) limitFor(loan *cacheLoan, used int) int {
 func (c *cacheBudget) setLoan(loan *cacheLoan, bytes int64) {
 	previous := loan.Swap(bytes)
 	c.lentBytes.Add(max(bytes, 0) - max(previous, 0))
-	c.borrowers.Add(min(previous, 0) - min(bytes, 0))
+	if previous == borrowing && bytes != borrowing {
+		c.borrowers.Add(-1)
+	} else if previous != borrowing && bytes == borrowing {
+		c.borrowers.Add(1)
+	}
 }

@@ -47,7 +47,8 @@ func (s *Store) PopExpiredPrefix() moldau.Offset {
 	return s.start
 }
 
-// dropExpiredPrefixes advances s.start past the prefixes whose entries have all expired.
+// dropExpiredPrefixes advances s.start, the first offset that the store still needs, past the
+// prefixes whose entries have all expired.
 func (s *Store) dropExpiredPrefixes() {
 	for len(s.prefixes) > 0 && s.prefixes[0].latest < s.expiredBefore {
 		s.start = max(s.start, s.prefixes[0].end)
@@ -61,10 +62,11 @@ func (s *Store) loadLatestTimestamp() error {
 	if s.spec.TimeSuffixLen == 0 {
 		return nil
 	}
-	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), true)
+	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), true /* backward */)
 	if rows.Next() {
 		at := moldau.Timestamp(binary.BigEndian.Uint64(rows.Key()[len(s.prefix):]))
 		if s.spec.SegmentInterval > 0 {
+			// The key starts with the number of a segment, so take the last time in that segment.
 			at = (at+1)*s.spec.SegmentInterval - 1
 		}
 		s.latest = max(s.latest, at)

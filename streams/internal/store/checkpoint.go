@@ -36,14 +36,14 @@ type CommittedEntry struct {
 
 // checkpoint is the content of a store's entries.
 type checkpoint struct {
-	last          anchor
-	format        string
-	hasStart      bool
+	last          anchor        // the offset and hash of the changelog's last record
+	format        string        // the hashes of the store's Format; empty if there is no checkpoint
+	hasStart      bool          // false if an earlier version committed it
 	start         moldau.Offset // the task itself has given up the records below it
 	transactional bool          // no record can have been committed after last
-	isAccepted    bool          // the operator has accepted any mismatch, so only a refill uses it
+	isAccepted    bool          // `moldau streams accept` has allowed any mismatch with the changelog
 	topicHash     uint32        // of the changelog's topic ID; 0 if unknown
-	generation    uint32        // see nextGeneration; 0 if unknown
+	generation    uint32        // orders checkpoints whose end has moved back; 0 if unknown
 }
 
 // hashTopicID returns 0 for an unknown ID.
@@ -58,8 +58,9 @@ func hashTopicID(id ident.TopicID) uint32 {
 func areDifferentTopics(a, b uint32) bool { return a != 0 && b != 0 && a != b }
 
 // nextGeneration returns the generation of the checkpoints that follow c if the changelog's end may
-// have moved back: after a refill, after an accepted mismatch, or if there is no checkpoint. It is at
-// least the Unix time in seconds, so that it also exceeds those of inputs that the task now lacks.
+// have moved back: after a refill (the changelog was written again from the local rows), after an
+// accepted mismatch, or if there is no checkpoint. It is at least the Unix time in seconds, so that
+// it also exceeds those of inputs that the task now lacks.
 func (c checkpoint) nextGeneration(now moldau.Timestamp) uint32 {
 	return max(c.generation+1, uint32(max(now, 0)/1000))
 }
@@ -109,6 +110,9 @@ func (s *Store) Checkpoint() ([3]CommittedEntry, error) {
 // NeedsCheckpoint reports whether the changelog was written since the last call of Checkpoint.
 func (s *Store) NeedsCheckpoint() bool { return s.recent.isSet }
 
+// hashDigits is the length of a 32-bit hash in hexadecimal.
+const hashDigits = 8
+
 // findCheckpoint returns the store's checkpoint among the entries of a task's inputs. The offset of
 // an input that the topology did not have for a while has an older one.
 func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
@@ -122,12 +126,12 @@ func (s *Store) findCheckpoint(byInput [][]CommittedEntry) (newest checkpoint) {
 				c.format = format
 				c.last.end = moldau.Offset(e.Value)
 			}
-			if rest, ok := strings.CutPrefix(name, ofStart); ok && len(rest) == 9 {
-				hash, _ := strconv.ParseUint(rest[:8], 16, 32) // 0 means unknown
+			if rest, ok := strings.CutPrefix(name, ofStart); ok && len(rest) == hashDigits+1 {
+				hash, _ := strconv.ParseUint(rest[:hashDigits], 16, 32) // 0 means unknown
 				c.last.hash = uint32(hash)
 				c.hasStart = true
 				c.start = moldau.Offset(e.Value)
-				c.transactional = rest[8] == 'x'
+				c.transactional = rest[hashDigits] == 'x'
 			}
 			if name == ofTopic {
 				c.generation = uint32(e.Value >> 32)
@@ -192,7 +196,7 @@ func (s *Store) expectsNoLaterRecords(c checkpoint) bool {
 // checkRestored returns an error if the restore has found updates that c does not include. The
 // records below c.start do not count, because the owner that committed c may never have seen them.
 func (s *Store) checkRestored(c checkpoint) error {
-	if !s.expectsNoLaterRecords(c) || s.last.hash == 0 || s.last.end <= max(c.last.end, c.start) {
+	if !s.expectsNoLaterRecords(c) || !s.last.isKnown() || s.last.end <= max(c.last.end, c.start) {
 		return nil
 	}
 	return Mismatch(s.manager.config.Application, "store %s is ahead of the input offsets: changelog %v has "+

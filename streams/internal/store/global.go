@@ -122,6 +122,7 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	if next.Offset >= f.LastStable {
 		s.caughtUpAt = now
 	}
+	// The engine gets the offset at which the next run starts, while this run reads on from next.
 	s.setPosition(c.ResumeOffset(next.Offset))
 	s.position = next.Offset
 	return s.flush(ctx)

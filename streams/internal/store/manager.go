@@ -56,7 +56,7 @@ type Config struct {
 	ChangelogTopic func(store string) string
 	ExactlyOnce    bool
 	CacheBytes     int64 // memory for the cached committed entries of all stores
-	VerifySerdes   bool  // see Store.SampleWrite
+	VerifySerdes   bool  // decode and compare every value that is written, not only a sample
 }
 
 // Manager holds what the stores of an instance share. It is safe for concurrent use.
@@ -64,7 +64,7 @@ type Manager struct {
 	config  Config
 	retrier cluster.Retrier
 	caches  cacheBudget
-	warned  sync.Map // messages; see Store.Warn
+	warned  sync.Map // the set of warnings that have been logged
 
 	// The changelog records that restores and standbys have applied.
 	RestoredRecords, StandbyRecords atomic.Int64
@@ -72,7 +72,7 @@ type Manager struct {
 	mu struct {
 		sync.Mutex
 		described map[string]cluster.Description
-		remaining map[moldau.TopicPartition]int64 // see RestoresRemaining
+		remaining map[moldau.TopicPartition]int64 // offsets that each running restore has yet to read
 	}
 }
 
@@ -88,6 +88,7 @@ func NewManager(c Config) *Manager {
 // Store returns a partition of a store, which can be read at once. To write to it, the caller must
 // call Restore and Open, and ensure that nothing else writes to the same partition.
 func (m *Manager) Store(spec Spec, partition int32) *Store {
+	// The store's engine keys start with a hash of the changelog's name and the partition number.
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(m.config.ChangelogTopic(spec.Name))) // never fails
 	id := binary.BigEndian.AppendUint32(h.Sum(nil), uint32(partition))
@@ -125,9 +126,9 @@ func (m *Manager) now() time.Time { return m.config.Clock.Now() }
 // Pending is what the open stores of one worker have written since its last commit.
 type Pending struct {
 	batch           state.Batch
-	writeOnceBytes  int // see Store.TrackWriteOnce
+	writeOnceBytes  int // the size of the entries that will never be updated
 	commitRequested bool
-	rowName         string
+	rowName         string // the serialized key that identifies the next buffered update
 }
 
 // Reset discards the writes.

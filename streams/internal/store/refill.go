@@ -14,7 +14,8 @@ import (
 
 // The engine holds only committed rows, together with the last changelog record that they include.
 // If that is the record of the committed checkpoint, the rows are the state that belongs to the input
-// offsets, whatever has happened to the changelog. The task then writes them to it again.
+// offsets, whatever has happened to the changelog. The task then writes them to it again. That is
+// called a refill.
 
 // refill is the work that Restore leaves for Refill.
 type refill struct {
@@ -27,6 +28,9 @@ type refill struct {
 // refillCommitBytes limits a transaction of a refill, which must not exceed the transaction timeout.
 const refillCommitBytes = 4 << 20
 
+// recordOverheadBytes estimates what a record takes in a batch besides its key and value.
+const recordOverheadBytes = 16
+
 // MatchesCheckpoint reports whether the local rows are the state that was committed with entries.
 // The store's position must be loaded, as it is when Config.IsCommitted is called.
 func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
@@ -35,7 +39,7 @@ func (s *Store) MatchesCheckpoint(entries [][]CommittedEntry) bool {
 
 // hasRowsOf reports whether the local rows end with the last record of c, in the same topic.
 func (s *Store) hasRowsOf(c checkpoint) bool {
-	hasLastRecord := c.last.hash != 0 && c.last == s.last
+	hasLastRecord := c.last.isKnown() && c.last == s.last
 	return hasLastRecord && !areDifferentTopics(c.topicHash, hashTopicID(s.changelogID))
 }
 
@@ -76,13 +80,14 @@ func (s *Store) prepareRefill(ctx context.Context, bounds cluster.Bounds, r *ref
 	s.position = bounds.HighWatermark
 	s.start = bounds.LogStart
 	s.purged = bounds.LogStart
-	s.rebuiltTo = 0
+	s.endWhenEmpty = 0
 	s.caughtUpAt = r.now
 	s.refill = r
 	return s.loadLatestTimestamp()
 }
 
-// noteRemaining handles a record that the changelog still has.
+// noteRemaining handles a record that the changelog still has: its key needs a tombstone if the
+// store has no such row.
 func (s *Store) noteRemaining(r *refill, found *record.Record) error {
 	s.recent.set(found.Key, found.Value)
 	s.last.end = found.Offset + 1
@@ -119,7 +124,7 @@ func (s *Store) Refill(commit func() error) error {
 	write := func(out *record.Record) error {
 		s.changelog.Add(out)
 		s.recent.set(out.Key, out.Value)
-		uncommittedBytes += len(out.Key) + len(out.Value) + 16
+		uncommittedBytes += len(out.Key) + len(out.Value) + recordOverheadBytes
 		if uncommittedBytes < refillCommitBytes {
 			return nil
 		}

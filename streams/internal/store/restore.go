@@ -13,10 +13,14 @@ import (
 	"github.com/moldau/moldau/streams/state"
 )
 
-// Restore replays the rest of the store's changelog into the engine. It returns a MismatchError
-// unless the result is the state that belongs to the task's committed offsets, of which entries has
-// the metadata. bounds must have been fetched after those offsets, and not before now. If only the
-// local rows are that state, Restore keeps them, and NeedsRefill is true.
+// Restore replays the rest of the store's changelog into the engine. entries has the metadata of
+// the task's committed offsets, which includes a checkpoint: the offset and hash of the changelog's
+// last record at that commit. Restore returns a MismatchError unless the result is the state of
+// that checkpoint. bounds must have been fetched after the offsets, and not before now.
+//
+// If the changelog has lost records but the local rows are still that state, Restore keeps the
+// rows. NeedsRefill is then true, and the task must write the rows to the changelog again (a
+// refill).
 func (s *Store) Restore(
 	ctx context.Context, entries [][]CommittedEntry, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
@@ -36,7 +40,7 @@ func (s *Store) Restore(
 			if err := m.findLeaders(ctx, bounds.Topic); err != nil {
 				return err
 			}
-		case errors.Is(err, errCompacted):
+		case errors.Is(err, errCompacted): // the store was cleared, and the replay starts again
 		case cluster.CodeOf(err) == errcode.OffsetOutOfRange: // the bounds have changed meanwhile
 		default:
 			return err
@@ -49,11 +53,12 @@ func (s *Store) Restore(
 	}
 }
 
+// restoreOnce makes one attempt to restore the store, with the given bounds of its changelog.
 func (s *Store) restoreOnce(
 	ctx context.Context, committed checkpoint, bounds cluster.Bounds, now moldau.Timestamp,
 ) error {
 	s.batch = &state.Batch{}
-	s.intact = anchor{}
+	s.verified = anchor{} // the changelog may have changed since a record was last found in it
 	if err := s.loadPosition(); err != nil {
 		return err
 	}
@@ -64,32 +69,45 @@ func (s *Store) restoreOnce(
 	if err != nil {
 		return err
 	}
-	lost := s.checkChangelog(ctx, committed, bounds, log.ID)
-	refills := IsLostState(lost) && s.canRefill(committed, bounds, log.ID)
-	hasCheckpoint := committed.format != ""
+	err = s.checkChangelog(ctx, committed, bounds, log.ID)
+	hasLostRecords := IsLostState(err)
+
+	// A checkpoint with a higher generation is newer, even if its changelog ends at a lower offset.
+	// So the next checkpoints get a new generation whenever the end may have moved back.
 	s.generation = committed.generation
-	if refills || committed.isAccepted || !hasCheckpoint {
+	hasCheckpoint := committed.format != ""
+	switch {
+	case hasLostRecords && s.canRefill(committed, bounds, log.ID):
+		s.generation = committed.nextGeneration(now)
+		s.changelogID = log.ID
+		return s.prepareRefill(ctx, bounds, &refill{cause: err.(*MismatchError).cause, now: now})
+	case committed.isAccepted && (err == nil || hasLostRecords):
+		// The operator has run `moldau streams accept`, so the changelog counts as it is.
+		s.generation = committed.nextGeneration(now)
+		committed = checkpoint{}
+	case err != nil:
+		return err
+	case !hasCheckpoint:
 		s.generation = committed.nextGeneration(now)
 	}
-	if refills {
-		s.changelogID = log.ID
-		return s.prepareRefill(ctx, bounds, &refill{cause: lost.(*MismatchError).cause, now: now})
-	}
-	if committed.isAccepted && (lost == nil || IsLostState(lost)) {
-		committed = checkpoint{}
-	} else if lost != nil {
-		return lost
-	}
+	return s.replayAndCheck(ctx, committed, bounds, now)
+}
+
+// replayAndCheck replays the changelog, and returns an error if it has updates that the committed
+// checkpoint does not include.
+func (s *Store) replayAndCheck(
+	ctx context.Context, committed checkpoint, bounds cluster.Bounds, now moldau.Timestamp,
+) error {
 	if err := s.replayChangelog(ctx, bounds, now); err != nil {
 		return err
 	}
-	s.start = max(committed.start, bounds.LogStart)
-	s.purged = bounds.LogStart
+	s.start = max(committed.start, bounds.LogStart) // the first offset that the store needs
+	s.purged = bounds.LogStart                      // the records below it need no DeleteRecords
 	if err := s.checkRestored(committed); err != nil {
 		return err
 	}
 	// The replay does not see a last record that was purged or compacted, but other instances have.
-	if committed.last.hash != 0 && committed.last.end > s.last.end {
+	if committed.last.isKnown() && committed.last.end > s.last.end {
 		s.last = committed.last
 	}
 	return s.loadLatestTimestamp()
@@ -127,6 +145,8 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 	reason := s.staleReason(bounds, log, now)
 	losesRows := s.changelogID != log.ID || s.position > bounds.HighWatermark
 	if reason == "" {
+		// s.last is an anchor: the offset and hash of the last record that the store has read. A
+		// changelog that was truncated and has grown again has another record at that offset.
 		found, err := s.find(ctx, s.last, bounds)
 		if err != nil {
 			return err
@@ -151,7 +171,8 @@ func (s *Store) prepareReplay(ctx context.Context, bounds cluster.Bounds, now mo
 		// An interrupted replay can resume: the tombstone of a record that is read after now is
 		// retained for the full time from now on.
 		s.caughtUpAt = now
-		s.rebuiltTo = bounds.HighWatermark
+		// The store is empty, so it misses nothing that compaction removes below the current end.
+		s.endWhenEmpty = bounds.HighWatermark
 	}
 	return nil
 }
@@ -197,6 +218,7 @@ func (s *Store) replayChangelog(ctx context.Context, bounds cluster.Bounds, now 
 			}
 			continue
 		}
+		// A record that compaction has removed may have been the tombstone of a local row.
 		if s.missedCompacted(&got.fetched[0], at, next) {
 			s.batch.Reset()
 			return cmp.Or(s.rebuild(ctx, errCompacted.Error()), errCompacted)
@@ -239,7 +261,7 @@ type fetchResult struct {
 func (s *Store) fetchAsync(ctx context.Context, from cluster.Position) <-chan fetchResult {
 	c := make(chan fetchResult, 1)
 	go func() { // exits with the response or with ctx
-		fetched, err := s.manager.config.Cluster.Fetch(ctx, []cluster.Position{from}, 0)
+		fetched, err := s.manager.config.Cluster.Fetch(ctx, []cluster.Position{from}, 0 /* wait */)
 		c <- fetchResult{fetched, err}
 	}()
 	return c
@@ -280,8 +302,11 @@ func (br *batchReader) read(b record.Batch, from moldau.Offset, f func(*record.R
 	var r record.Record
 	for {
 		more, err := br.cursor.Next(&r)
-		if err != nil || !more {
+		if err != nil {
 			return err
+		}
+		if !more {
+			return nil
 		}
 		if r.Offset >= from {
 			if err := f(&r); err != nil {
@@ -299,7 +324,7 @@ func (m *Manager) WithRecords(ctx context.Context, changelogs []cluster.Bounds) 
 		}
 		from := []cluster.Position{cluster.At(b.TopicPartition, b.LogStart)}
 		var got fetchResult
-		got.fetched, got.err = m.config.Cluster.Fetch(ctx, from, 0)
+		got.fetched, got.err = m.config.Cluster.Fetch(ctx, from, 0 /* wait */)
 		if batches, _, err := got.batches(b.LogStart); err == nil && len(batches) > 0 {
 			with = append(with, b.TopicPartition)
 		}

@@ -30,14 +30,17 @@ func (s *Store) segmentKey(segment Segment, key []byte) []byte {
 // Segments returns the segments that have committed entries, in ascending order.
 func (s *Store) Segments() (all []Segment, err error) {
 	for from := s.prefix; ; {
-		rows := s.engine.Scan(from, prefixEnd(s.prefix), false)
+		rows := s.engine.Scan(from, prefixEnd(s.prefix), false /* backward */)
 		found := rows.Next()
 		var segment Segment
 		if found {
 			segment = Segment(binary.BigEndian.Uint64(rows.Key()[len(s.prefix):]))
 		}
-		if err := errors.Join(rows.Err(), rows.Close()); err != nil || !found {
+		if err := errors.Join(rows.Err(), rows.Close()); err != nil {
 			return all, err
+		}
+		if !found {
+			return all, nil
 		}
 		all = append(all, segment)
 		from = s.segmentKey(segment+1, nil)
@@ -55,7 +58,7 @@ func (s *Store) ScanKey(
 	prefix := slices.Clip(s.segmentKey(segment, key))
 	low := binary.BigEndian.AppendUint64(prefix, uint64(from))
 	high := binary.BigEndian.AppendUint64(prefix, uint64(s.SegmentStart(segment+1)))
-	return s.scan(low, high, false, func(row, value []byte, at moldau.Timestamp) (bool, error) {
+	return s.scan(low, high, false /* backward */, func(row, value []byte, at moldau.Timestamp) (bool, error) {
 		if len(row) != len(key)+s.spec.TimeSuffixLen {
 			return true, nil // a longer key with the same prefix
 		}

@@ -30,7 +30,7 @@ func (m *Manager) Snapshot(partition int32, specOf func(store string) Spec, onCl
 		specOf:    specOf,
 		onClose:   onClose,
 		partition: partition,
-		rows:      m.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false),
+		rows:      m.config.Engine.Scan([]byte{rowSpace}, []byte{rowSpace + 1}, false /* backward */),
 	}
 }
 
@@ -67,7 +67,12 @@ type Entry struct {
 func (s *Snapshot) Scan(store string, selection Selection) iter.Seq2[Entry, error] {
 	return func(yield func(Entry, error) bool) {
 		spec := s.specOf(store)
-		scan := &snapshotScan{s.manager.Store(spec, s.partition), selection, s.rows, yield}
+		scan := &snapshotScan{
+			store:     s.manager.Store(spec, s.partition),
+			Selection: selection,
+			rows:      s.rows,
+			yield:     yield,
+		}
 		switch {
 		case spec.TimeSuffixLen > 0:
 			scan.scanBuckets()
@@ -90,8 +95,12 @@ type snapshotScan struct {
 	yield func(Entry, error) bool
 }
 
-// bucketOf returns the first eight bytes, after the prefix, of the engine keys for time at: the
-// segment, or the time itself if the store is not segmented.
+// bucketBytes is the size of a bucket, the number that follows the store's prefix in an engine key
+// if the store has a time suffix.
+const bucketBytes = 8
+
+// bucketOf returns the bucket for time at: the segment, or the time itself if the store is not
+// segmented.
 func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 	if s.spec.SegmentInterval > 0 {
 		return uint64(s.Segment(at))
@@ -104,7 +113,7 @@ func (s *Store) bucketOf(at moldau.Timestamp) uint64 {
 func (s *snapshotScan) scanBuckets() {
 	bucket := s.store.bucketOf(s.First)
 	last := s.store.bucketOf(s.Last)
-	if len(s.Start) >= 8 {
+	if len(s.Start) >= bucketBytes {
 		bucket = max(bucket, binary.BigEndian.Uint64(s.Start))
 	}
 	for ; bucket <= last; bucket++ {
@@ -131,7 +140,7 @@ func (s *snapshotScan) rangeIn(bucket uint64) (start, end []byte) {
 	case s.Key == nil:
 		return start, binary.BigEndian.AppendUint64(nil, bucket+1)
 	case s.store.spec.SegmentInterval == 0: // the rest of the suffix is a sequence number of 0
-		start = slices.Concat(start, make([]byte, s.store.spec.TimeSuffixLen-8), s.Key)
+		start = slices.Concat(start, make([]byte, s.store.spec.TimeSuffixLen-bucketBytes), s.Key)
 		return start, successor(start)
 	}
 	key := slices.Clip(append(start, s.Key...))
@@ -207,7 +216,7 @@ func (s *snapshotScan) selects(e Entry) bool {
 func (s *Store) splitPosition(position []byte) (key, suffix []byte) {
 	n := s.spec.TimeSuffixLen
 	if s.spec.SegmentInterval > 0 {
-		return position[8 : len(position)-n], position[len(position)-n:]
+		return position[bucketBytes : len(position)-n], position[len(position)-n:]
 	}
 	return position[n:], position[:n]
 }

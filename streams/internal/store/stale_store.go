@@ -43,10 +43,10 @@ func (s *Store) staleReason(log cluster.Bounds, topic cluster.Description, now m
 
 // missedCompacted reports whether compaction has removed records of f, which was fetched for the
 // offsets [start, end), that the store has not read. They may have been tombstones, whatever the
-// clocks and delete.retention.ms say now. What was removed before the store's first record was read
-// does not matter.
+// clocks and delete.retention.ms say now. Records below s.endWhenEmpty, the changelog's end when the
+// store was last empty, do not matter.
 func (s *Store) missedCompacted(f *cluster.Fetched, start, end moldau.Offset) bool {
-	return f.IsCompacted(max(start, s.rebuiltTo), end)
+	return f.IsCompacted(max(start, s.endWhenEmpty), end)
 }
 
 // errCompacted ends a replay after missedCompacted, once the store has been cleared.
@@ -82,9 +82,13 @@ func (m *Manager) describe(ctx context.Context, topic string) (cluster.Descripti
 }
 
 // LocalPosition returns how far the engine has the store's changelog. It is 0 if the store would
-// have to be rebuilt because the changelog was recreated, unless the store can refill it.
+// have to be rebuilt because the changelog was recreated, unless its rows are the committed state
+// and can be written to the changelog again.
 func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
-	if s.loadPosition() != nil || s.position == 0 { // a restore reports the error
+	if s.loadPosition() != nil {
+		return 0, nil // a restore reports the error
+	}
+	if s.position == 0 {
 		return 0, nil
 	}
 	topic, err := s.manager.describe(ctx, s.ChangelogTopic())

@@ -225,7 +225,7 @@ func (s *Standbys) poll(ctx context.Context, stores []*standbyStore) error {
 	for n, store := range stores {
 		from[n] = cluster.At(store.changelog, store.position)
 	}
-	fetched, err := s.manager.config.Cluster.Fetch(ctx, from, 0)
+	fetched, err := s.manager.config.Cluster.Fetch(ctx, from, 0 /* wait */)
 	if err != nil {
 		return markRetriable(err)
 	}
@@ -286,7 +286,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		if err := store.loadPosition(); err != nil {
 			return err
 		}
-		store.intact = anchor{}
+		store.verified = anchor{} // the changelog may have changed since a record was last found in it
 		isLastCopy, err := store.isLastCopy(ctx, bounds[n])
 		if cluster.CodeOf(err) == errcode.OffsetOutOfRange {
 			return errStandbyRetry
@@ -294,7 +294,7 @@ func (s *Standbys) check(ctx context.Context, stores []*standbyStore, now moldau
 		if err != nil {
 			return err
 		}
-		if isLastCopy {
+		if isLastCopy { // the changelog has lost these rows, so they must not be cleared
 			return errStandbyRetry
 		}
 		if store.isStale {
@@ -328,6 +328,7 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	if err != nil {
 		return err
 	}
+	// A record that compaction has removed may have been the tombstone of a local row.
 	if s.missedCompacted(f, s.position, next.Offset) {
 		s.isStale = true
 		s.checkAt = time.Time{}
@@ -351,8 +352,10 @@ func (s *standbyStore) apply(reader *batchReader, f *cluster.Fetched, now moldau
 	s.lag.Store(int64(lag))
 	advanced := next.Offset > s.position
 	if lag > 0 && len(f.Records) > 0 {
-		s.pollAt = time.Time{}
+		s.pollAt = time.Time{} // fetch the rest at once
 	}
+	// caughtUpAt is stored with the position, and an old value makes the store stale. So an idle
+	// store writes its position again from time to time.
 	isRefreshDue := now-s.caughtUpAt > moldau.Timestamp(standbyCheckInterval.Milliseconds())
 	if lag == 0 && (advanced || isRefreshDue) {
 		s.caughtUpAt = now
@@ -370,7 +373,7 @@ func (s *standbyStore) updateCaughtUp(acceptableLag moldau.Offset) {
 	if !s.isStale && s.lag.Load() <= int64(acceptableLag) {
 		now := s.manager.now()
 		s.withinAt.Store(&now)
-		s.manager.config.Observer.SetReadable(s.ID(), false)
+		s.manager.config.Observer.SetReadable(s.ID(), false /* running */)
 	}
 }
 

@@ -35,8 +35,8 @@ type Store struct {
 	prefix       []byte // engine key prefix of the entries
 	expiryPrefix []byte // engine key prefix of the expiry index
 	positionKey  []byte // engine key of position, caughtUpAt, changelogID and layout
-	layout       uint32 // see Spec.engineLayout
-	storedLayout uint32 // that the entries in the engine have
+	layout       uint32 // a hash of the settings that determine the engine's keys and values
+	storedLayout uint32 // the layout with which the entries in the engine were written
 
 	// Where writes go. Those of a running task reach the engine only after its commit.
 	batch     *state.Batch     // that of pending while the task is running
@@ -50,12 +50,12 @@ type Store struct {
 	changelogID ident.TopicID    // detects a recreated changelog
 
 	// Evidence that the entries belong to the changelog's current history.
-	generation uint32        // of its checkpoints; see checkpoint.nextGeneration
-	last       anchor        // the last changelog record below position
-	recent     recentRecord  // replaces last once its offset is final
-	intact     anchor        // was found in the changelog by the current restore
-	rebuiltTo  moldau.Offset // where the changelog ended when the store was empty; see missedCompacted
-	refill     *refill       // nil unless Refill is due
+	generation   uint32        // orders its checkpoints; it grows when the changelog's end may move back
+	last         anchor        // the offset and hash of the last changelog record below position
+	recent       recentRecord  // replaces last once its offset is final
+	verified     anchor        // a record that the current restore has found in the changelog
+	endWhenEmpty moldau.Offset // where the changelog ended when the store was last empty
+	refill       *refill       // nil unless the entries must be written to the changelog again
 
 	// Expiry of the entries, by event time.
 	firstSegment  Segment          // earlier segments have been deleted
@@ -65,12 +65,12 @@ type Store struct {
 	// Expiry of the changelog.
 	prefixes []changelogPrefix
 	start    moldau.Offset // the changelog is needed from this offset, as of the last checkpoint
-	purged   moldau.Offset // the last result of PopExpiredPrefix
+	purged   moldau.Offset // the deletion of the records below it has been requested
 
-	loan   cacheLoan
-	writes int    // see SampleWrite
-	key    []byte // scratch
-	value  []byte // scratch
+	loan   cacheLoan // the cache memory that the store lends to other stores
+	writes int       // counts the writes, of which a sample is verified
+	key    []byte    // scratch
+	value  []byte    // scratch
 }
 
 // ChangelogTopic returns the name of the store's changelog, whether or not logging is enabled.
@@ -135,7 +135,8 @@ func (s *Store) Close() {
 }
 
 // AdvancePosition adds the store's new position to the pending batch, once the transaction has
-// committed. consumed is the position of a store without a changelog; see ClearIfStale.
+// committed. consumed is the position of a store without a changelog: a number that grows with each
+// committed input record.
 func (s *Store) AdvancePosition(now moldau.Timestamp, consumed moldau.Offset) {
 	switch {
 	case s.globalTopic != "": // a task only reads it
@@ -147,6 +148,8 @@ func (s *Store) AdvancePosition(now moldau.Timestamp, consumed moldau.Offset) {
 	}
 }
 
+// rowKey returns the engine key of key, which is valid until s.key is used again. After the store's
+// prefix comes the segment if the store has segments, and otherwise the key's time suffix.
 func (s *Store) rowKey(key []byte) []byte {
 	times := len(key) - s.spec.TimeSuffixLen
 	s.key = append(s.key[:0], s.prefix...)
@@ -168,7 +171,7 @@ func (s *Store) timeOf(key []byte) moldau.Timestamp {
 // or an error. The bounds are encoded times if the keys have a time suffix. A nil high means no
 // upper bound. The slices passed to f are valid only during the call.
 func (s *Store) Each(low, high []byte, f Visitor) error {
-	return s.EachInDirection(low, high, false, f)
+	return s.EachInDirection(low, high, false /* backward */, f)
 }
 
 // Visitor receives an entry of a store.
@@ -193,7 +196,8 @@ func (s *Store) scan(low, high []byte, backward bool, f Visitor) error {
 		key = append(append(key[:0], inner...), suffix...)
 		var value []byte
 		var at moldau.Timestamp
-		if value, at, err = s.splitTimestamp(rows.Value()); err == nil {
+		value, at, err = s.splitTimestamp(rows.Value())
+		if err == nil {
 			more, err = f(key, value, at)
 		}
 	}
@@ -222,7 +226,7 @@ func (s *Store) Get(key, dst []byte) (value []byte, at moldau.Timestamp, found b
 // ScanExpiryIndex calls f for the committed expiry keys starting at from, in order, until f returns
 // false. The key is valid only during the call.
 func (s *Store) ScanExpiryIndex(from []byte, f func(key []byte) bool) error {
-	rows := s.engine.Scan(slices.Concat(s.expiryPrefix, from), prefixEnd(s.expiryPrefix), false)
+	rows := s.engine.Scan(slices.Concat(s.expiryPrefix, from), prefixEnd(s.expiryPrefix), false /* backward */)
 	for rows.Next() && f(rows.Key()[len(s.expiryPrefix):]) {
 	}
 	return errors.Join(rows.Err(), rows.Close())
@@ -253,7 +257,7 @@ func (s *Store) clear() {
 
 // Empty reports whether the store has no committed entries.
 func (s *Store) Empty() (bool, error) {
-	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), false)
+	rows := s.engine.Scan(s.prefix, prefixEnd(s.prefix), false /* backward */)
 	found := rows.Next()
 	return !found, errors.Join(rows.Err(), rows.Close())
 }
@@ -309,14 +313,17 @@ func (e *DecodeError) Error() string {
 
 func (e *DecodeError) Unwrap() error { return e.err }
 
+// timestampBytes is the size of the timestamp that precedes each value of a timestamped store.
+const timestampBytes = 8
+
 func (s *Store) splitTimestamp(row []byte) (value []byte, at moldau.Timestamp, err error) {
 	if !s.spec.Timestamped {
 		return row, 0, nil
 	}
-	if len(row) < 8 {
+	if len(row) < timestampBytes {
 		return nil, 0, fmt.Errorf("store %s has a value of %d bytes, too short for a timestamp", s.spec.Name, len(row))
 	}
-	return row[8:], moldau.Timestamp(binary.BigEndian.Uint64(row)), nil
+	return row[timestampBytes:], moldau.Timestamp(binary.BigEndian.Uint64(row)), nil
 }
 
 // Set writes an entry to the changelog and to the pending engine batch.
@@ -389,7 +396,7 @@ func (s *Store) timestampIndexKey(key []byte, at moldau.Timestamp) []byte {
 func (s *Store) unindex(key []byte) {
 	row, found, err := s.engine.Get(s.rowKey(key), s.value[:0])
 	s.value = row
-	if err == nil && found && len(row) >= 8 {
+	if err == nil && found && len(row) >= timestampBytes {
 		s.batch.Delete(s.timestampIndexKey(key, moldau.Timestamp(binary.BigEndian.Uint64(row))))
 	}
 }
@@ -412,15 +419,17 @@ func (s *Store) restoreRecord(r *record.Record) error {
 }
 
 // positionBytes is the size of the position, caughtUpAt, changelogID and layout in the engine.
-const positionBytes = 8 + 8 + 16 + 4
+const positionBytes = 8 + 8 + 16 + layoutBytes
+
+const layoutBytes = 4
 
 // loadPosition reads the store's changelog position from the engine.
 func (s *Store) loadPosition() error {
 	row, found, err := s.engine.Get(s.positionKey, nil)
 	s.storedLayout = s.layout
 	if len(row) == positionBytes { // earlier versions wrote no layout
-		s.storedLayout = binary.BigEndian.Uint32(row[positionBytes-4:])
-		row = row[:positionBytes-4]
+		s.storedLayout = binary.BigEndian.Uint32(row[positionBytes-layoutBytes:])
+		row = row[:positionBytes-layoutBytes]
 	}
 	switch {
 	case err != nil:
@@ -429,7 +438,7 @@ func (s *Store) loadPosition() error {
 		s.position = 0
 		s.caughtUpAt = 0
 		s.changelogID = ident.TopicID{}
-	case len(row) != positionBytes-4:
+	case len(row) != positionBytes-layoutBytes:
 		return fmt.Errorf("store %s has a corrupt changelog position of %d bytes; delete the state directory to "+
 			"rebuild it from the changelog", s.spec.Name, len(row))
 	default:
@@ -449,6 +458,6 @@ func (s *Store) setPosition(position moldau.Offset) {
 	row = binary.BigEndian.AppendUint64(row, uint64(s.caughtUpAt))
 	s.batch.Set(s.positionKey, binary.BigEndian.AppendUint32(append(row, s.changelogID[:]...), s.layout))
 	if s.spec.Changelog {
-		s.setAnchor()
+		s.setAnchor() // stores s.last
 	}
 }

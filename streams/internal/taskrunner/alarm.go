@@ -13,7 +13,7 @@ type Alarm struct {
 	// Last, if set, returns the latest time to which the operator is going to set the alarm, or
 	// NoTimestamp. The end of a bounded run fires the alarm up to that time.
 	Last       func() (moldau.Timestamp, error)
-	flushedRun int64
+	flushedRun int64 // the number of the last bounded run whose end has fired the alarm
 }
 
 // NewAlarm returns an unset alarm that calls f on behalf of the named operator.

@@ -14,7 +14,7 @@ import (
 //  1. Runs are numbered. An instance joins the newest run if that is unfinished, and otherwise
 //     starts the next one.
 //  2. A task records the end offset of each partition of an input topic, and stops there.
-//  3. A repartition partition is drained when its feeders have finished and it has been read to the
+//  3. A repartition partition is drained when the partitions that feed it have finished and it has been read to the
 //     end.
 //  4. When all sources of an operator are drained, its clock jumps far enough to emit everything,
 //     unless Config.KeepOpen is set. The drained partitions are then committed as finished.
@@ -135,13 +135,16 @@ func (t *Task) syncRun() {
 		if !ok || !bounds.hasEnd() { // the partition is newer than the snapshot, or its leader is down
 			continue
 		}
-		p.run = (runState{number: s.run, end: maxOffset})
+		p.run = runState{number: s.run, end: maxOffset}
 		if !p.source.Internal {
 			p.run.end = bounds.LastStable
 			if p.position < p.run.end || p.clock.activeAt == moldau.NoTimestamp {
 				p.clock.activeAt = t.worker.now
 			}
 		}
+		// What the previous run has learned about the end of the input no longer holds, neither for
+		// the lanes (the partition's records, by writer) nor for the grant (those that need not
+		// wait).
 		for _, in := range p.lanes {
 			in.known = nil
 			in.awaited = nil

@@ -23,7 +23,7 @@ import (
 const (
 	offsetEntry  = store.EntryPrefix + "o" // the offset itself, for tools that copy the metadata
 	topicIDEntry = store.EntryPrefix + "t" // a hash of the ID of the offset's topic
-	// initialEndEntry has positionGuard.initialEnd.
+	// initialEndEntry has the partition's end offset at the time of its first checkpoint.
 	initialEndEntry = store.EntryPrefix + "i"
 	// topicEntryPrefix is followed by a hash of the name of a topic that feeds state. The value is the
 	// number of its partitions, which have all been committed by tasks. Partition 0 of each stateful
@@ -35,7 +35,8 @@ func topicEntry(topic string) string {
 	return fmt.Sprintf("%s%08x", topicEntryPrefix, crc32.ChecksumIEEE([]byte(topic)))
 }
 
-// hashTopicID returns 0 for an unknown ID.
+// hashTopicID returns 0 for an unknown ID. Like all metadata values, the result has the type of a
+// timestamp.
 func hashTopicID(id ident.TopicID) moldau.Timestamp {
 	if id == (ident.TopicID{}) {
 		return 0
@@ -177,7 +178,8 @@ func (t *Task) guardInput(in *inputPartition) error {
 	in.queue.mu.topic = t.bounds[p].ID
 	before := found[topicIDEntry]
 	now := hashTopicID(t.bounds[p].ID)
-	if before != 0 && now != 0 && before != now && in.position > 0 {
+	isRecreated := before != 0 && now != 0 && before != now
+	if isRecreated && in.position > 0 {
 		return store.Mismatch(t.worker.instance.config.Application, "the state does not match the input: topic %s "+
 			"was deleted and recreated after offset %d of %v was committed", p.Topic, in.position, p)
 	}

@@ -18,14 +18,14 @@ import (
 type Clock struct {
 	*OperatorTime
 	node      string
-	highEntry string
+	highEntry string // the name of the metadata entry for high
 	lag       moldau.Timestamp
 	now       *moldau.Timestamp
 	high      *moldau.Timestamp // the highest timestamp that the operator has seen
 	watermark watermark
-	jump      clockJump    // see moveTo
+	jump      clockJump    // the last large step, which may explain late records
 	onAdvance func() error // nil if the operator has no time-driven work
-	local     bool         // see LocalClock
+	local     bool         // it advances only with the operator's own records
 	retimed   bool         // the timestamps of the records may be any distance behind the watermark
 }
 
@@ -42,7 +42,7 @@ func (t *Task) Clock(node, name string, lag moldau.Timestamp) *Clock {
 	c.retimed = len(c.Processors) > 0
 	_, hasHigh := t.metadata[c.highEntry]
 	c.high = t.metadataEntry(c.highEntry)
-	if !hasHigh && *c.now != moldau.NoTimestamp {
+	if !hasHigh && *c.now != moldau.NoTimestamp { // an earlier version or Kafka Streams has committed
 		*c.high = *c.now + lag
 		if limit := t.metadata[legacyWatermarkEntry]; limit != nil {
 			*c.now = max(min(*c.now, *limit-lag), moldau.NoTimestamp)

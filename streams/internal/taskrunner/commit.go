@@ -63,12 +63,13 @@ func (w *Worker) commit() error {
 	if err := w.flush(); err != nil {
 		return err
 	}
-	for _, k := range w.caches {
+	for _, cache := range w.caches {
 		// A task may write without processing anything, for example in a processor's Init.
-		if k.store.NeedsCheckpoint() {
-			k.task.commitNeeded = true
+		if cache.store.NeedsCheckpoint() {
+			cache.task.commitNeeded = true
 		}
 	}
+	// The read positions of a partition with very many writers do not fit into the offset metadata.
 	if err := w.saveLanePositions(); err != nil {
 		return err
 	}
@@ -91,17 +92,17 @@ func (w *Worker) commit() error {
 	if err := w.producer.Commit(w.committingMember, offsets); err != nil {
 		return err
 	}
-	for _, k := range w.caches {
-		if k.task.commitNeeded || k.store.Spec().Changelog {
-			k.store.AdvancePosition(w.now, k.task.inputOffsetSum())
+	for _, cache := range w.caches {
+		if cache.task.commitNeeded || cache.store.Spec().Changelog {
+			cache.store.AdvancePosition(w.now, cache.task.inputOffsetSum())
 		}
 	}
 	if err := w.instance.stores.Apply(w.ctx, &w.pending); err != nil {
 		return err
 	}
 	for _, t := range w.tasks {
-		for _, k := range t.caches {
-			k.Committed()
+		for _, cache := range t.caches {
+			cache.Committed()
 		}
 		for _, in := range t.inputs {
 			in.queue.committed.Store(int64(in.position))
@@ -149,10 +150,10 @@ func (w *Worker) flushCaches() error {
 		}
 		slices.SortFunc(w.caches, func(a, b registeredCache) int { return a.store.Compare(b.store) })
 	}
-	for _, k := range w.caches {
-		w.activity.enter(k.task)
-		if err := Try(k.Save); err != nil {
-			return &storeCommitError{k.task, k.store.Spec().Name, err}
+	for _, cache := range w.caches {
+		w.activity.enter(cache.task)
+		if err := Try(cache.Save); err != nil {
+			return &storeCommitError{cache.task, cache.store.Spec().Name, err}
 		}
 	}
 	return nil

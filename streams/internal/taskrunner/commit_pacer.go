@@ -91,9 +91,11 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 		defer time.AfterFunc(p.slack(), func() { p.overdue.Store(true) }).Stop()
 	}
 	took, err := emit()
+	// Aim for an emit that takes one interval, or a tenth of the slack if that is longer. After an
+	// abandoned commit, try a tenth of the updates that fitted, and at most half the records.
 	target := max(p.interval, p.slack()/10)
 	switch {
-	case p.timer == nil:
+	case p.timer == nil: // a test controls the time
 	case errors.Is(err, errSlowCommit):
 		p.limit = max(1, min(p.records/2, p.emitted/10))
 	case took > target:

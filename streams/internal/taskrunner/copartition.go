@@ -24,7 +24,7 @@ func (i *Instance) repartitionCount(topic string, ignoreUnknown bool) int32 {
 			}
 			for _, at := range group {
 				other := sub.Sources[at]
-				known, isKnown := i.cachedPartitionCount(i.topicName(other.Topic, true))
+				known, isKnown := i.cachedPartitionCount(i.topicName(other.Topic, true /* internal */))
 				switch {
 				case !other.Internal:
 					n, _ := i.cachedPartitionCount(i.topicsOf(other)[0])

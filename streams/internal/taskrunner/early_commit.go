@@ -20,7 +20,7 @@ type earlyCommits struct {
 // observe accounts for a commit.
 func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 	took := min(ended.Sub(begun), c.CommitInterval) // so that an outage is soon forgotten
-	e.cost += (took - e.cost) / 4
+	e.cost += (took - e.cost) / 4                   // the newest commit has a weight of a quarter
 	e.notBefore = ended.Add(max(c.MinCommitInterval-took, e.cost))
 }
 

@@ -36,7 +36,7 @@ type Fetcher struct {
 	wake     chan struct{} // a queue has drained or was added
 	brokers  map[ident.BrokerID]*brokerFetchState
 	inFlight map[moldau.TopicPartition]bool
-	activeAt time.Time // see idleAfter
+	activeAt time.Time // when there was last a record, an error or a new task
 
 	mu struct {
 		sync.Mutex
@@ -73,11 +73,11 @@ func (r *fetchRequest) foundNothing() bool {
 }
 
 func newFetcher(i *Instance) *Fetcher {
-	r := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
-	r.brokers = make(map[ident.BrokerID]*brokerFetchState)
-	r.inFlight = make(map[moldau.TopicPartition]bool)
-	r.mu.owners = make(map[*queue]*Worker)
-	return r
+	ft := &Fetcher{instance: i, wake: make(chan struct{}, 1)}
+	ft.brokers = make(map[ident.BrokerID]*brokerFetchState)
+	ft.inFlight = make(map[moldau.TopicPartition]bool)
+	ft.mu.owners = make(map[*queue]*Worker)
+	return ft
 }
 
 func (ft *Fetcher) add(q *queue, w *Worker) {
@@ -289,7 +289,7 @@ func (ft *Fetcher) handleResponse(ctx context.Context, request *fetchRequest) er
 		} else {
 			failed = ft.instance.globals.handleFetch(ctx, f)
 		}
-		if err == nil || (cluster.IsRetriable(err) && failed != nil) {
+		if err == nil || (cluster.IsRetriable(err) && failed != nil) { // keep the first permanent error
 			err = failed
 		}
 	}
@@ -302,6 +302,7 @@ func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Posit
 		if errors.Is(err, errDeposedLeader) {
 			return ft.awaitLeader(ctx, q, from, err)
 		}
+		// An input that feeds a state store must not skip or repeat records.
 		if err == nil && !q.guard.allowsReset(from.Offset, to.Offset, recreated) {
 			return ft.refuseReset(ctx, q, from, reason)
 		}
@@ -320,7 +321,7 @@ func (ft *Fetcher) handleFetch(ctx context.Context, q *queue, from cluster.Posit
 	if err != nil {
 		return err
 	}
-	q.guard.isArmed = q.guard.feedsState
+	q.guard.isArmed = q.guard.feedsState // the position has proved valid, so it may no longer be reset
 	added, err := q.push(from, f)
 	if added || len(f.Records) > 0 { // transaction markers advance the position too
 		ft.mu.Lock()

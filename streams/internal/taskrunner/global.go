@@ -21,10 +21,10 @@ import (
 type GlobalTable struct {
 	topic   string
 	spec    StoreSpec
-	convert func(*record.Record) error // see Global.Convert
+	convert func(*record.Record) error // validates a record and turns it into a row; may be nil
 	rows    *store.Global
-	failed  map[string]*globalRecordError // by key; see globals.convert
-	count   atomic.Int64
+	failed  map[string]*globalRecordError // by key, the records that the initial load could not convert
+	count   atomic.Int64                  // of all changes so far
 	mu      struct {
 		sync.Mutex
 		changed []string // the most recent of the count keys changed so far
@@ -71,7 +71,7 @@ func (g *GlobalTable) publishChanges(keys []string) {
 type globals struct {
 	instance *Instance
 	tables   []*GlobalTable
-	loaded   bool
+	loaded   bool // the initial load is complete
 }
 
 // load opens the tables and reads their topics to the end.
@@ -86,7 +86,7 @@ func (g *globals) load(ctx context.Context, now moldau.Timestamp) error {
 			return fmt.Errorf("global table of topic %s: %w", t.topic, err)
 		}
 		g.tables = append(g.tables, t)
-		g.instance.queries.SetReadable(storeID{Name: spec.Store.Name}, true)
+		g.instance.queries.SetReadable(storeID{Name: spec.Store.Name}, true /* running */)
 	}
 	g.loaded = true
 	return nil

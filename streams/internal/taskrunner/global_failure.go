@@ -35,7 +35,7 @@ func (g *globals) convert(
 ) (ok bool, err error) {
 	raw := *r
 	if r.Key == nil {
-		g.instance.dropCounters(t.spec.Name).Null(true)
+		g.instance.dropCounters(t.spec.Name).NullKey.Add(1)
 		return false, nil
 	}
 	for attempt := 1; t.convert != nil; attempt++ {
@@ -95,8 +95,9 @@ func (g *globals) sendDeadLetter(ctx context.Context, topic string, letter *reco
 		return err
 	}
 	to := moldau.TopicPartition{Topic: topic, Partition: PartitionOf(letter.Key, n)}
+	batches := []cluster.Batch{{TopicPartition: to, Records: batch}}
 	return g.instance.retry(ctx, func() error {
-		appended, err := g.instance.cluster.Produce(ctx, "", []cluster.Batch{{TopicPartition: to, Records: batch}})
+		appended, err := g.instance.cluster.Produce(ctx, "" /* transactionalID */, batches)
 		if err != nil {
 			return err
 		}

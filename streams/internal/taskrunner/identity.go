@@ -14,6 +14,11 @@ import (
 // count.
 const identitySpace = 'i'
 
+const (
+	instanceIDBytes = 8
+	identityBytes   = instanceIDBytes + 4
+)
+
 // LoadIdentity returns the instance ID stored in e. For a new engine it generates one with fill. It
 // also stores the current number of workers and returns the previous one.
 //
@@ -26,16 +31,16 @@ func LoadIdentity(e state.Engine, workers int, fill func([]byte)) (name string, 
 	case err != nil:
 		return "", 0, err
 	case !found:
-		row = make([]byte, 12)
-		fill(row[:8])
-	case len(row) != 12:
-		return "", 0, fmt.Errorf("stored instance ID has %d bytes, want 12", len(row))
+		row = make([]byte, identityBytes)
+		fill(row[:instanceIDBytes])
+	case len(row) != identityBytes:
+		return "", 0, fmt.Errorf("stored instance ID has %d bytes, want %d", len(row), identityBytes)
 	}
-	previousWorkers = int(binary.BigEndian.Uint32(row[8:]))
-	binary.BigEndian.PutUint32(row[8:], uint32(workers))
+	previousWorkers = int(binary.BigEndian.Uint32(row[instanceIDBytes:]))
+	binary.BigEndian.PutUint32(row[instanceIDBytes:], uint32(workers))
 	var b state.Batch
 	b.Set(key, row)
-	return hex.EncodeToString(row[:8]), previousWorkers, e.Apply(&b)
+	return hex.EncodeToString(row[:instanceIDBytes]), previousWorkers, e.Apply(&b)
 }
 
 // fenceRemovedWorkers aborts the open transactions of workers that the previous run had and this

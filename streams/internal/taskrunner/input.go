@@ -19,23 +19,23 @@ type inputPartition struct {
 	position   moldau.Offset // the offset to commit: all earlier records are processed
 	// epoch is committed with position. It is the leader epoch of the last processed record, or of a
 	// later record. A broker with a lower epoch is a deposed leader.
-	epoch     ident.LeaderEpoch
-	purged    moldau.Offset       // records below this offset have been deleted
-	time      moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
-	recent    [2]moldau.Timestamp // of the last two records; see floor
-	published inputProgress       // as of the last commit
-	run       runState
+	epoch        ident.LeaderEpoch
+	purged       moldau.Offset       // records below this offset have been deleted
+	time         moldau.Timestamp    // partition time: the highest timestamp processed (ST-4)
+	recent       [2]moldau.Timestamp // the timestamps of the last two records
+	published    inputProgress       // as of the last commit
+	run          runState            // of a bounded run
+	watermark    moldau.Timestamp    // the lowest timestamp that is still expected
+	lanesChanged bool                // watermark must be derived again from those of the lanes
+	clock        sourceClock         // of a partition of an input topic
+	saved        savedLanes          // the lanes' positions, if they are too many for the offset metadata
 
-	watermark    moldau.Timestamp // see currentWatermark
-	lanesChanged bool             // watermark must be derived again from those of the lanes
-	clock        sourceClock      // of a partition of an input topic
-	saved        savedLanes
-
-	// lanes[0] has the records that name no writer, which are all records unless split is set.
-	// lanes[1+n] has those of writer n.
+	// A lane is the sequence of records that one upstream task (a writer) has put into a
+	// repartition partition. lanes[0] has the records that name no writer, which are all records
+	// unless split is set. lanes[1+n] has those of writer n.
 	lanes []*Input
-	split *splitter
-	grant grant
+	split *splitter // nil unless the partition is split into lanes
+	grant grant     // which records need not wait for other inputs
 }
 
 // Input is a sequence of records in one partition, positioned at its next record. It is either the
@@ -54,7 +54,7 @@ type Input struct {
 	raw       record.Record
 	ready     bool          // the next record is decoded
 	next      moldau.Offset // earlier records are processed, and are skipped if they are read again
-	suspended bool          // this is a copy; see Task.Suspend
+	suspended bool          // this is a copy that an asynchronous operator holds
 }
 
 // loadNext decodes the input's next record, unless one is ready or none has been fetched. A corrupt
@@ -113,7 +113,7 @@ func (t *Task) decode(in *Input) error {
 		return err
 	}
 	if err := call(); err != nil {
-		return t.Retrier("the source", 0).Retry(err, call)
+		return t.Retrier("the source", 0 /* retries */).Retry(err, call)
 	}
 	return nil
 }
@@ -127,8 +127,12 @@ func (in *Input) readRecord() (bool, error) {
 		return in.readFromRuns()
 	}
 	for {
-		if more, err := in.cursor.Next(&in.raw); more || err != nil {
+		more, err := in.cursor.Next(&in.raw)
+		if err != nil {
 			return more, err
+		}
+		if more {
+			return true, nil
 		}
 		b, from := in.queue.pop()
 		if b == nil { // skip trailing markers, or an idle group would report lag
@@ -152,8 +156,11 @@ func (in *Input) readRecord() (bool, error) {
 
 // openBatch positions c at the start of b, and lets the operators prefetch the batch's keys.
 func (p *inputPartition) openBatch(c *record.Cursor, b record.Batch) error {
-	if err := c.Open(&p.codecs, b); err != nil || p.prefetch == nil {
+	if err := c.Open(&p.codecs, b); err != nil {
 		return err
+	}
+	if p.prefetch == nil {
+		return nil
 	}
 	p.keys = c.Keys(p.keys[:0])
 	return p.prefetch(p.keys)
@@ -188,7 +195,7 @@ func (p *inputPartition) writersFloor() moldau.Timestamp {
 	}
 	lowest := maxTimestamp
 	for _, in := range p.writerLanes() {
-		if in.known == nil {
+		if in.known == nil { // the lane has not caught up with any poll of its writer's progress
 			return moldau.NoTimestamp
 		}
 		floors := in.known.laneFloors[p.source.Flow]
@@ -206,21 +213,26 @@ func (p *inputPartition) writersFloor() moldau.Timestamp {
 
 // progress returns what the task tells other tasks, and its next owner, about the partition.
 func (p *inputPartition) progress() inputProgress {
-	r := inputProgress{head: maxTimestamp, floor: max(p.floor(), p.writersFloor()), scanned: maxOffset, run: p.run}
+	progress := inputProgress{
+		head:    maxTimestamp,
+		floor:   max(p.floor(), p.writersFloor()),
+		scanned: maxOffset,
+		run:     p.run,
+	}
 	for _, in := range p.lanes {
 		switch {
 		case in.ready:
-			r.head = min(r.head, in.Time)
+			progress.head = min(progress.head, in.Time)
 		case p.split == nil:
-			r.scanned = p.position
+			progress.scanned = p.position
 		case !in.isEmpty():
-			r.scanned = -1
+			progress.scanned = -1 // unknown, because the lane has records that are not decoded
 		case in.index > 0 || in.isBehind(): // no task writes to lane 0, so it is not searched for
-			r.scanned = min(r.scanned, in.scanned)
+			progress.scanned = min(progress.scanned, in.scanned)
 		}
 		if p.split != nil && !p.hasManyLanes() {
-			r.lanes = append(r.lanes, in.resumeOffset()-p.position)
+			progress.lanes = append(progress.lanes, in.resumeOffset()-p.position)
 		}
 	}
-	return r
+	return progress
 }

@@ -36,7 +36,7 @@ type Config struct {
 	// AcceptableRecoveryLag is how many changelog offsets a member may be behind to take over a
 	// task without a warm-up.
 	AcceptableRecoveryLag moldau.Offset
-	// QueryEndpoint is published to the other members; see Locate.
+	// QueryEndpoint is published to the other members, which route queries to it.
 	QueryEndpoint string
 
 	// Workers and commits.
@@ -44,7 +44,8 @@ type Config struct {
 	PreviousWorkers int // number of workers in the previous run
 	ExactlyOnce     bool
 	CommitInterval  time.Duration
-	// MinCommitInterval, if not 0, lets a worker commit early, but no more often; see early_commit.go.
+	// MinCommitInterval, if not 0, lets a worker commit early, once it has processed all its input,
+	// but no more often than this.
 	MinCommitInterval  time.Duration
 	TransactionTimeout time.Duration // must exceed CommitInterval; 0 means 10 s more
 	DrainTimeout       time.Duration // limit for the final commits; 0 means defaultDrainTimeout
@@ -66,14 +67,14 @@ type Config struct {
 	// AdvanceWhenIdle lets the watermark follow the wall clock while all partitions are idle.
 	AdvanceWhenIdle bool
 	// MaxTimestampLead, if not 0, limits how far a timestamp may be ahead of the wall clock, and how far
-	// a few records can move the watermark; see producer_time.go.
+	// a few records can move the watermark.
 	MaxTimestampLead time.Duration
 	// UnrelatedClock means that the clock is simulated, and does not tell which timestamps lie in the
 	// future.
 	UnrelatedClock bool
 
-	// Bounded stops the instance at the end of the input; see bounded_run.go. KeepOpen leaves the
-	// windows at that end open.
+	// Bounded stops the instance at the end of the input that exists when it starts. KeepOpen
+	// leaves the windows at that end open.
 	Bounded  bool
 	KeepOpen bool
 
@@ -103,7 +104,7 @@ type Instance struct {
 
 	// These are set before the goroutines start.
 	ctx     context.Context // of the workers; it outlives the context of Run
-	manual  bool            // see StartManual
+	manual  bool            // a test drives the instance and controls the time
 	workers []*Worker
 
 	// The components that the workers share.
@@ -119,16 +120,16 @@ type Instance struct {
 
 	// What the group goroutine knows about the input topics.
 	tasks        []TaskID         // of the whole application; only the group goroutine modifies it
-	loggedCounts map[string]int32 // by topic; see logOncePerCount
+	loggedCounts map[string]int32 // by topic, the partition count that was last warned about
 
 	// These are safe for concurrent use.
-	stuck           []atomic.Pointer[Task] // by worker; see Worker.watch
-	lostTasks       sync.Map               // by TaskID; see awaitRefills
-	splitPartitions atomic.Int64           // open input partitions that have lanes
+	stuck           []atomic.Pointer[Task] // by worker, the task whose user code does not return
+	lostTasks       sync.Map               // the set of TaskIDs whose changelogs have lost records
+	splitPartitions atomic.Int64           // open input partitions whose records are separated by writer
 	hasStarted      atomic.Bool            // the partition counts of all inputs are known
 	// outputGrowths counts the times that an output topic has gained partitions.
 	outputGrowths atomic.Int64
-	shared        sync.Map // see Shared
+	shared        sync.Map // values that tasks and queries share
 	watermarks    watermarkBoard
 	stats         stats
 
@@ -224,10 +225,13 @@ func (i *Instance) Run(ctx context.Context) error {
 		}
 	}
 	i.standbys.Fail = fail
-	loops.Go(func() { fail(i.fetcher.run(ctx)) })           // ends with ctx
-	loops.Go(func() { fail(i.group.Run(workCtx)) })         // ends after the workers
-	loops.Go(func() { fail(i.topicWatch.run(workCtx)) })    // ends after the workers
-	loops.Go(func() { fail(i.poller.run(ctx)); stop(nil) }) // ends with ctx, or with a bounded run
+	loops.Go(func() { fail(i.fetcher.run(ctx)) })        // ends with ctx
+	loops.Go(func() { fail(i.group.Run(workCtx)) })      // ends after the workers
+	loops.Go(func() { fail(i.topicWatch.run(workCtx)) }) // ends after the workers
+	loops.Go(func() {                                    // ends with ctx, or with a bounded run
+		fail(i.poller.run(ctx))
+		stop(nil)
+	})
 	for n, w := range i.workers {
 		loops.Go(func() { w.watch(workCtx, &i.stuck[n]) }) // ends after the workers
 		workers.Go(func() { fail(w.run(ctx)) })            // ends after ctx, with a last commit
@@ -236,7 +240,7 @@ func (i *Instance) Run(ctx context.Context) error {
 	fail(i.drain(&workers, func() { cancelWork(nil) }))
 	cancelWork(nil)
 	loops.Wait()
-	i.standbys.StopUnless(nil)
+	i.standbys.StopUnless(nil) // stops all
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	if !i.config.RemainInGroup {
@@ -308,7 +312,8 @@ func (i *Instance) inputs(tasks []TaskID) (all []moldau.TopicPartition) {
 func (i *Instance) tasksOf(partitions []moldau.TopicPartition) (tasks []TaskID) {
 	for _, p := range partitions {
 		for n := range i.plan.Subs {
-			if sub := &i.plan.Subs[n]; i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub, false) {
+			sub := &i.plan.Subs[n]
+			if i.reads(sub, p.Topic) && p.Partition < i.taskCount(sub, false /* ignoreUnknown */) {
 				tasks = append(tasks, TaskID{Sub: n, Partition: p.Partition})
 			}
 		}

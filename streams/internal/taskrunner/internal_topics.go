@@ -22,7 +22,7 @@ func TopicName(application, name string, internal bool) string {
 
 // ChangelogName returns the name of a store's changelog topic.
 func ChangelogName(application, store string) string {
-	return TopicName(application, store+changelogSuffix, true)
+	return TopicName(application, store+changelogSuffix, true /* internal */)
 }
 
 func (i *Instance) topicName(name string, internal bool) string {
@@ -102,7 +102,7 @@ func (i *Instance) ensureSourceTopics(ctx context.Context) error {
 // createChangelogs creates the missing changelog topics, with one partition per task (ST-93).
 func (i *Instance) createChangelogs(ctx context.Context) error {
 	for _, sub := range i.plan.Subs {
-		tasks := i.taskCount(&sub, false)
+		tasks := i.taskCount(&sub, false /* ignoreUnknown */)
 		for _, s := range sub.Stores {
 			if !s.Changelog {
 				continue
@@ -156,8 +156,11 @@ func (i *Instance) awaitTopics(
 			return err
 		})
 		isMissing := func(name string) bool { return counts[name] == 0 }
-		if err != nil || waited >= wait || !slices.ContainsFunc(names, isMissing) {
+		if err != nil {
 			return counts, err
+		}
+		if waited >= wait || !slices.ContainsFunc(names, isMissing) {
+			return counts, nil
 		}
 		if err := backoff(ctx); err != nil {
 			return nil, err
@@ -221,28 +224,28 @@ func (i *Instance) ensureSourceTopic(ctx context.Context, name string, source So
 // createInternalTopic creates t if it is missing; t.Config has only defaults. It rejects an existing
 // topic with a different partition count, which would send keys to the wrong tasks.
 func (i *Instance) createInternalTopic(ctx context.Context, t cluster.Topic) error {
-	t.Replicas = cmp.Or(i.config.Replicas, -1)
+	t.Replicas = cmp.Or(i.config.Replicas, -1) // -1 asks for the default
 	defaults := t.Config
 	t.Config = make(map[string]string)
 	maps.Copy(t.Config, defaults)
 	maps.Copy(t.Config, i.wantedConfigs()[t.Name])
-	counts, err := i.fetchPartitionCount(ctx, t.Name)
-	for err == nil && counts == 0 { // metadata for a new topic can reach the brokers late
+	count, err := i.fetchPartitionCount(ctx, t.Name)
+	for err == nil && count == 0 { // metadata for a new topic can reach the brokers late
 		if err = i.retry(ctx, func() error { return i.cluster.CreateTopics(ctx, []cluster.Topic{t}) }); err != nil {
 			break
 		}
-		counts, err = i.fetchPartitionCount(ctx, t.Name)
-		if err == nil && counts == 0 {
+		count, err = i.fetchPartitionCount(ctx, t.Name)
+		if err == nil && count == 0 {
 			err = backoff(ctx)
 		}
 	}
 	if err != nil {
 		return err
 	}
-	if counts != t.Partitions {
-		return i.partitionMismatchError(t.Name, counts, t.Partitions)
+	if count != t.Partitions {
+		return i.partitionMismatchError(t.Name, count, t.Partitions)
 	}
-	i.setPartitionCount(t.Name, counts)
+	i.setPartitionCount(t.Name, count)
 	return nil
 }
 
@@ -261,7 +264,7 @@ func (i *Instance) partitionMismatchError(topic string, has, want int32) error {
 }
 
 func (i *Instance) fetchPartitionCount(ctx context.Context, topic string) (int32, error) {
-	counts, err := i.awaitTopics(ctx, []string{topic}, 0)
+	counts, err := i.awaitTopics(ctx, []string{topic}, 0 /* wait */)
 	return counts[topic], err
 }
 
@@ -274,7 +277,9 @@ func (i *Instance) cachedPartitionCount(topic string) (int32, bool) {
 
 // partitions returns the partition count of a topic that a record is sent to. It does not wait for a
 // missing topic, because any number of records may name one.
-func (i *Instance) partitions(topic string) (int32, error) { return i.countPartitions(i.ctx, topic, 0) }
+func (i *Instance) partitions(topic string) (int32, error) {
+	return i.countPartitions(i.ctx, topic, 0 /* wait */)
+}
 
 // countPartitions returns the partition count of a topic. It fails if the topic is missing after wait.
 func (i *Instance) countPartitions(ctx context.Context, topic string, wait time.Duration) (int32, error) {

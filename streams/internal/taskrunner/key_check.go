@@ -57,7 +57,7 @@ func (t *Task) FetchKeys(topic string, offset moldau.Offset) (keys [][]byte) {
 	defer cancel()
 	p := moldau.TopicPartition{Topic: topic, Partition: t.ID.Partition}
 	from := cluster.At(p, max(offset, t.bounds[p].LogStart))
-	fetched, err := t.worker.instance.cluster.Fetch(ctx, []cluster.Position{from}, 0)
+	fetched, err := t.worker.instance.cluster.Fetch(ctx, []cluster.Position{from}, 0 /* wait */)
 	if err != nil || len(fetched) == 0 {
 		return nil
 	}

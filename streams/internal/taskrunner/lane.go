@@ -36,8 +36,9 @@ type lane struct {
 
 	// writerWatermark is the lowest timestamp that is still expected from the lane's writer.
 	writerWatermark moldau.Timestamp
-	// known is the newest snapshot whose records the lane has all processed. awaited is the next
-	// one. It is kept, because a newer one could be even further ahead.
+	// A snapshot has the committed progress of all tasks and the end offsets at one poll. known is
+	// the newest snapshot whose records the lane has all processed. awaited is the next one. It is
+	// kept, because a newer one could be even further ahead.
 	known, awaited *progressSnapshot
 }
 
@@ -152,6 +153,8 @@ func (t *Task) fillLanes(p *inputPartition) (bool, error) {
 		return false, nil
 	}
 	s := p.split
+	// Move the fetch position if the lane needs earlier records, or later ones that are not
+	// fetched.
 	if from < s.offset || (from > s.offset && !p.queue.hasFetched(from)) {
 		s.full = false
 		for n := p.queue.batchCount(); n > 0 && !s.full; n-- { // otherwise each batch could need a fetch
@@ -282,6 +285,7 @@ func (t *Task) appendRun(in *Input, run recordRun, batch moldau.Offset, batchByt
 	run.bytes = runOverhead
 	if in.lastBatch != batch {
 		limit := t.worker.instance.perSplitPartition()
+		// A lane is full if the partition is above its limit and the lane has more than its share.
 		if in.split.bytes > limit && in.bytes > limit/len(in.lanes) && !in.isEmpty() {
 			in.scanned = max(in.scanned, run.first)
 			in.skipping = true

@@ -14,13 +14,16 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
+// A lane is the sequence of records that one upstream task has put into a repartition partition.
+// The reader has a position in each lane.
+//
 // Brokers limit the size of offset metadata, so it has room for the positions of only maxInlineLanes.
 // With more lanes, it has just the highest position. If some lanes are behind that, the reader lists
 // them in a record that it appends to the repartition partition itself, in the transaction of the
 // commit, and the metadata refers to that record. The record follows the committed offset, so it is
 // not purged while it is needed.
 
-const maxInlineLanes = 1 + 256
+const maxInlineLanes = 1 + 256 // the lane of the records that name no writer, and 256 writers
 
 // lanePositionsHeaderKey marks such a record. Its value is a sequence of unsigned varints: a lane, its
 // position, the next lane, and so on.
@@ -163,8 +166,12 @@ func (i *Instance) fetchLanePositions(ctx context.Context, o committedOffset) ([
 		if err != nil {
 			return nil, err
 		}
-		if behind, err := findLanePositions(batches, o.entries[laneChecksumEntry]); behind != nil || err != nil {
-			return behind, err
+		behind, err := findLanePositions(batches, o.entries[laneChecksumEntry])
+		if err != nil {
+			return nil, err
+		}
+		if behind != nil {
+			return behind, nil
 		}
 	}
 	return nil, errLanePositionsLost

@@ -93,8 +93,12 @@ func (w *Worker) findWork(now time.Time) (busy bool, err error) {
 			return false, err
 		}
 		commits := i.stats.commits.Count()
-		if busy, err := w.runOnce(now); busy || err != nil || i.stats.commits.Count() != commits {
+		busy, err := w.runOnce(now)
+		if err != nil {
 			return true, err
+		}
+		if busy || i.stats.commits.Count() != commits {
+			return true, nil
 		}
 	}
 	return w.needsCommit(), nil

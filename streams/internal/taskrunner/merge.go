@@ -8,12 +8,14 @@ import (
 )
 
 // merge chooses a task's next record among its inputs and their lanes: the one with the lowest
-// timestamp, once no empty lane can still receive an earlier one (ST-7).
+// timestamp, once no empty lane can still receive an earlier one (ST-7). A lane is the sequence of
+// records that one upstream task has put into a repartition partition.
 type merge struct {
 	heads []*Input // a min-heap of the inputs that have a record; only the root may be processed
 	empty []*Input
-	// parked has the lagging inputs whose record waits. They stay out of the heap until the next
-	// round, so that they do not block the sources that run ahead of them.
+	// A source is lagging if it trails another one, which therefore does not wait for it. parked
+	// has the lagging inputs whose record waits. They stay out of the heap until the next round, so
+	// that they do not block the sources that run ahead of them.
 	parked  []*Input
 	awaited *Input // the empty input for which the oldest record waits, or nil
 }
@@ -48,8 +50,11 @@ func (t *Task) nextInput() (*Input, error) {
 	m := &t.merge
 	if len(m.heads) > 0 {
 		if in := m.heads[0]; !in.ready {
-			if err := t.loadNext(in); err != nil || t.uncommitted.poisonHandled {
+			if err := t.loadNext(in); err != nil {
 				return nil, err
+			}
+			if t.uncommitted.poisonHandled { // a record was skipped, which must be committed first
+				return nil, nil
 			}
 			if !in.ready {
 				m.removeRoot()
@@ -68,8 +73,11 @@ func (t *Task) nextInput() (*Input, error) {
 func (t *Task) searchNextInput() (*Input, error) {
 	m := &t.merge
 	for range maxFillSteps {
-		if err := t.loadEmptyInputs(); err != nil || t.uncommitted.poisonHandled {
+		if err := t.loadEmptyInputs(); err != nil {
 			return nil, err
+		}
+		if t.uncommitted.poisonHandled {
+			return nil, nil
 		}
 		if len(m.parked) == 0 {
 			m.awaited = nil
@@ -82,8 +90,11 @@ func (t *Task) searchNextInput() (*Input, error) {
 			m.awaited = cmp.Or(m.awaited, awaited)
 		}
 		changed, err := t.fillInputs(func(*Flow) bool { return true })
-		if err != nil || (!changed && !m.parkLagging(t)) {
+		if err != nil {
 			return nil, err
+		}
+		if !changed && !m.parkLagging(t) {
+			return nil, nil
 		}
 	}
 	return nil, nil
@@ -207,7 +218,7 @@ func (m *merge) siftDown() {
 // renewGrant computes the grant for the partition of head. It returns the empty or parked input that
 // is furthest behind, or nil if the grant covers head.
 func (t *Task) renewGrant(head *Input) (awaited *Input) {
-	g := grant{maxOffset, mergeKey{maxTimestamp, 1}}
+	g := grant{offset: maxOffset, key: mergeKey{time: maxTimestamp, order: 1}} // no limit so far
 	if t.worker.instance.config.ArrivalOrder {
 		head.grant = g
 		return nil
@@ -240,7 +251,9 @@ func (t *Task) renewGrant(head *Input) (awaited *Input) {
 }
 
 // bound returns the lowest timestamp that an empty input may still deliver, according to the best
-// of the accepted cuts, and that cut. The cut is nil if the result does not depend on one.
+// of the accepted cuts, and that cut. The cut is nil if the result does not depend on one. A cut is
+// the input that existed at one moment; records that were appended later do not delay those of the
+// cut.
 func (in *Input) bound(latest *progressSnapshot, accept func(*cut) bool) (best moldau.Timestamp, by *cut) {
 	const unknown = moldau.NoTimestamp
 	if in.split != nil && in.index == 0 { // no task writes to this lane

@@ -33,11 +33,11 @@ func (m *metrics) add(name, help string, counter bool, value float64, labels ...
 }
 
 func (m *metrics) counter(name, help string, value *atomic.Int64, labels ...string) {
-	m.add(name, help, true, float64(value.Load()), labels...)
+	m.add(name, help, true /* counter */, float64(value.Load()), labels...)
 }
 
 func (m *metrics) gauge(name, help string, value float64, labels ...string) {
-	m.add(name, help, false, value, labels...)
+	m.add(name, help, false /* counter */, value, labels...)
 }
 
 // Metrics returns the current value of every metric.
@@ -62,8 +62,9 @@ func (i *Instance) Metrics() []Metric {
 }
 
 func (s *stats) collect(all *metrics) {
-	all.add("commits_total", "Number of non-empty commits.", true, float64(s.commits.Count()))
-	all.add("commit_seconds_total", "Time that workers spent in commits.", true, s.commits.Sum().Seconds())
+	all.add("commits_total", "Number of non-empty commits.", true /* counter */, float64(s.commits.Count()))
+	all.add("commit_seconds_total", "Time that workers spent in commits.", true, /* counter */
+		s.commits.Sum().Seconds())
 	for _, q := range []float64{0.5, 0.99, 1} {
 		all.gauge("commit_seconds", "Commit latency since startup.", s.commits.Quantile(q).Seconds(),
 			"quantile", strconv.FormatFloat(q, 'g', -1, 64))
@@ -84,20 +85,23 @@ func (s *stats) collect(all *metrics) {
 	}
 	const dropped = "Records dropped by an operator, by reason."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
-		l := s.mu.drops[operator]
-		all.counter("dropped_records_total", dropped, &l.late, "operator", operator, "reason", "late")
-		all.counter("dropped_records_total", dropped, &l.NullKey, "operator", operator, "reason", "null_key")
-		all.counter("dropped_records_total", dropped, &l.NullValue, "operator", operator, "reason", "null_value")
-		all.counter("dropped_records_total", dropped, &l.noMatch, "operator", operator, "reason", "no_match")
-		all.counter("dropped_records_total", dropped, &l.NoBranch, "operator", operator, "reason", "no_branch")
-		all.counter("dropped_records_total", dropped, &l.Duplicate, "operator", operator, "reason", "duplicate")
-		all.counter("dropped_records_total", dropped, &l.Failed, "operator", operator, "reason", "failed")
+		drops := s.mu.drops[operator]
+		addDropped := func(reason string, value *atomic.Int64) {
+			all.counter("dropped_records_total", dropped, value, "operator", operator, "reason", reason)
+		}
+		addDropped("late", &drops.late)
+		addDropped("null_key", &drops.NullKey)
+		addDropped("null_value", &drops.NullValue)
+		addDropped("no_match", &drops.noMatch)
+		addDropped("no_branch", &drops.NoBranch)
+		addDropped("duplicate", &drops.Duplicate)
+		addDropped("failed", &drops.Failed)
 	}
 	const late = "Records that came too late for some or all of their results, by cause."
 	for _, operator := range slices.Sorted(maps.Keys(s.mu.drops)) {
-		l := s.mu.drops[operator]
-		all.counter("late_records_total", late, &l.lateAfterJump, "operator", operator, "cause", "watermark_jump")
-		all.counter("late_records_total", late, &l.lateOtherwise, "operator", operator, "cause", "other")
+		drops := s.mu.drops[operator]
+		all.counter("late_records_total", late, &drops.lateAfterJump, "operator", operator, "cause", "watermark_jump")
+		all.counter("late_records_total", late, &drops.lateOtherwise, "operator", operator, "cause", "other")
 	}
 }
 

@@ -12,6 +12,10 @@ import (
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
+// An input feeds state if its records can reach a store with a changelog. Its tasks commit a
+// checkpoint in the offset metadata, which repeats the offset and counts the partitions of such
+// topics.
+
 // checkOffsets returns an error if something other than a task has changed offsets that feed state.
 // It checks the whole application before any task opens. A task upstream of a repartition topic has
 // no state of its own, and would otherwise pass on its input again before the error is noticed.
@@ -28,7 +32,7 @@ func (i *Instance) checkOffsets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	own := make(map[moldau.TopicPartition]bool) // has the partitions with an offset
+	own := make(map[moldau.TopicPartition]bool) // for each partition with an offset, whether a task has set it
 	committed := make(map[string]moldau.Timestamp)
 	for _, o := range offsets {
 		if o.Offset < 0 || topics[o.Topic] == 0 {

@@ -20,29 +20,38 @@ import (
 // ignores it.
 const metadataVersion = 2
 
+// The sizes of the fields of the metadata.
+const (
+	mapOffset   = 1 + 8 // the map follows the version and the partition time
+	lengthBytes = 4     // of the number of entries, and of the length of a name
+	valueBytes  = 8
+)
+
 // maxMetadataBytes is the size limit before base64 encoding. Brokers accept 4096 characters by
 // default.
 const maxMetadataBytes = 3072
 
 // metadataBytes returns the size of the metadata for clocks before base64 encoding.
 func metadataBytes(clocks map[string]*moldau.Timestamp) int {
-	n := 1 + 8 + 4
+	n := mapOffset + lengthBytes
 	for name := range clocks {
 		n += entryBytes(name)
 	}
 	return n
 }
 
-func entryBytes(name string) int { return 4 + len(name) + 8 }
+func entryBytes(name string) int { return lengthBytes + len(name) + valueBytes }
 
 // inputProgress is the part of the offset metadata that orders records across tasks.
 type inputProgress struct {
 	head  moldau.Timestamp // of the oldest decoded record, or maxTimestamp
-	floor moldau.Timestamp // see inputPartition.floor and writersFloor
+	floor moldau.Timestamp // the time from which unread records are expected
 	// scanned is the offset below which no record is older than head, or -1 if that is not known.
 	scanned moldau.Offset
-	run     runState
-	lanes   []moldau.Offset // how far each lane is ahead of the committed offset
+	run     runState // of a bounded run
+	// lanes says how far the reader is ahead of the committed offset in the records of each
+	// upstream task.
+	lanes []moldau.Offset
 }
 
 // noProgress returns the progress of a partition that has none committed.
@@ -59,12 +68,16 @@ func (p inputProgress) equal(other inputProgress) bool {
 // possible length of a name.
 const progressMarker = "\xff\xff\xff\xff"
 
+// progressFields is the number of varints of an inputProgress that precede its lanes.
+const progressFields = 6
+
 // maxPartitionBytes returns the space to reserve for the inputProgress and the entries of p.
 func (p *inputPartition) maxPartitionBytes() int {
-	const smallEntries = 5
-	n := len(progressMarker) + 6*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
+	const smallEntries = 5 // those with a name as short as confirmedTimeEntry
+	const laneBytes = 5    // a varint with the position of one lane
+	n := len(progressMarker) + progressFields*binary.MaxVarintLen64 + smallEntries*entryBytes(confirmedTimeEntry)
 	if p.source.Internal {
-		return n + 5*min(len(p.lanes), maxInlineLanes)
+		return n + laneBytes*min(len(p.lanes), maxInlineLanes)
 	}
 	return n + maxCommittedProducers*(entryBytes(producerEntryPrefix)+maxUpstreamSinkBytes)
 }
@@ -104,7 +117,7 @@ func parseProgress(b []byte) (inputProgress, bool) {
 			b = b[size:]
 		}
 	}
-	if !ok || len(numbers) < 6 {
+	if !ok || len(numbers) < progressFields {
 		return noProgress(), false
 	}
 	return inputProgress{
@@ -112,7 +125,7 @@ func parseProgress(b []byte) (inputProgress, bool) {
 		floor:   moldau.Timestamp(numbers[1]),
 		scanned: numbers[2],
 		run:     runState{number: int64(numbers[3]), end: numbers[4], finished: numbers[5] == 1},
-		lanes:   numbers[6:],
+		lanes:   numbers[progressFields:],
 	}, true
 }
 
@@ -197,6 +210,8 @@ func (p *inputPartition) publish(ofTask map[string]*moldau.Timestamp) string {
 // encodeMetadata returns the offset metadata.
 func encodeMetadata(partitionTime moldau.Timestamp, all entries, progress inputProgress) string {
 	b := binary.BigEndian.AppendUint64([]byte{metadataVersion}, uint64(partitionTime))
+	// The entries of the checkpoint come last and are left out of the count. Kafka Streams
+	// therefore does not read them, and does not commit them again with other offsets.
 	var counted, uncounted []string
 	for _, name := range slices.Sorted(maps.Keys(all)) {
 		if strings.HasPrefix(name, offsetmeta.CheckpointPrefix) {
@@ -223,17 +238,22 @@ func decodeMetadata(s string, entry func(name string, at moldau.Timestamp)) mold
 // parseMetadata is like decodeMetadata, and also returns the bytes that follow the map.
 func parseMetadata(s string, entry func(name string, at moldau.Timestamp)) (_ moldau.Timestamp, rest []byte) {
 	b, err := base64.StdEncoding.DecodeString(s)
-	if err != nil || len(b) < 9 || b[0] < 1 || b[0] > metadataVersion {
+	if err != nil || len(b) < mapOffset {
+		return moldau.NoTimestamp, nil
+	}
+	if version := b[0]; version < 1 || version > metadataVersion {
 		return moldau.NoTimestamp, nil
 	}
 	partitionTime := moldau.Timestamp(binary.BigEndian.Uint64(b[1:]))
-	for b = b[min(len(b), 9+4):]; len(b) >= 4; {
-		size := int64(binary.BigEndian.Uint32(b))
-		if size > int64(len(b)-4-8) {
+	// The count is skipped: the entries end where no further one fits.
+	b = b[min(len(b), mapOffset+lengthBytes):]
+	for len(b) >= lengthBytes {
+		nameEnd := lengthBytes + int64(binary.BigEndian.Uint32(b))
+		if nameEnd+valueBytes > int64(len(b)) {
 			break
 		}
-		entry(string(b[4:4+size]), moldau.Timestamp(binary.BigEndian.Uint64(b[4+size:])))
-		b = b[4+size+8:]
+		entry(string(b[lengthBytes:nameEnd]), moldau.Timestamp(binary.BigEndian.Uint64(b[nameEnd:])))
+		b = b[nameEnd+valueBytes:]
 	}
 	return partitionTime, b
 }

@@ -128,7 +128,7 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	case !i.config.Bounded:
 		p.run = noProgress().run
 	case p.run.number == 0:
-		p.run.end = 0 // until syncRun
+		p.run.end = 0 // nothing is read until the task has joined a bounded run
 	}
 	if !p.source.Internal {
 		t.restoreClock(p, committed)
@@ -136,8 +136,10 @@ func (t *Task) seek(p *inputPartition, bounds cluster.Bounds) {
 	t.openLanes(p)
 }
 
-// openLanes creates the lanes of p at their committed positions. A partition that is no longer
-// ordered is still split if it was before, because its lanes may be at different offsets.
+// openLanes creates the lanes of p at their committed positions. A repartition partition whose
+// order matters is split into one lane per upstream task, after lane 0 for the records that name no
+// writer. A partition that is no longer ordered is still split if it was before, because its lanes
+// may be at different offsets.
 func (t *Task) openLanes(p *inputPartition) {
 	positions := p.published.lanes
 	if saved, ok := t.savedLanes[p.queue.TopicPartition]; ok {

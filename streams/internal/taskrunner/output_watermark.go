@@ -39,9 +39,10 @@ type upstreamSink struct {
 	application string
 	id          string // Sink.ID
 	partitions  int    // the number of offsets that have the watermark
-	retimed     bool   // see Sink
+	retimed     bool   // an upstream processor may have changed the timestamps
 }
 
+// String returns the fields separated by slashes, with "t" or "f" for retimed.
 func (s upstreamSink) String() string {
 	return fmt.Sprintf("%s/%d/%.1s/%s", s.id, s.partitions, strconv.FormatBool(s.retimed), s.application)
 }
@@ -142,7 +143,7 @@ func (t *Task) stripWatermarkHeader(in *Input) {
 func (p *Plan) feedsItself(source *Flow) bool {
 	upstream := []*Flow{source}
 	for n := 0; n < len(upstream); n++ {
-		sink := cmp.Or(upstream[n].Sink, p.Outputs[upstream[n].Topic], p.Outputs[""])
+		sink := cmp.Or(upstream[n].Sink, p.Outputs[upstream[n].Topic], p.Outputs[dynamicTopics])
 		if sink == nil {
 			continue
 		}

@@ -113,7 +113,8 @@ func (i *Instance) adoptTopic(name string, n int32) bool {
 	}
 	i.setPattern(name, p)
 	for _, sub := range i.plan.Subs {
-		if want := i.taskCount(&sub, true); len(sub.Stores) > 0 && i.reads(&sub, name) && n != want {
+		want := i.taskCount(&sub, true /* ignoreUnknown */)
+		if len(sub.Stores) > 0 && i.reads(&sub, name) && n != want {
 			i.setPattern(name, nil)
 			i.logOncePerCount(name, n, "ignoring a topic that matches a pattern",
 				errors.New("the topic is not co-partitioned with the state stores"), "partitions", n, "expected", want)
@@ -176,7 +177,7 @@ func (i *Instance) isAddedPartition(p moldau.TopicPartition) bool {
 // allTasks returns the tasks of all sub-topologies.
 func (i *Instance) allTasks() (tasks []TaskID) {
 	for n, sub := range i.plan.Subs {
-		for p := range i.taskCount(&sub, false) {
+		for p := range i.taskCount(&sub, false /* ignoreUnknown */) {
 			tasks = append(tasks, TaskID{Sub: n, Partition: p})
 		}
 	}

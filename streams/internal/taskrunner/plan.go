@@ -38,6 +38,9 @@ type Plan struct {
 	AdaptFailureHandler func(any) func(Failure) FailureAction
 }
 
+// dynamicTopics is the key in Plan.Outputs for the topics that are chosen per record.
+const dynamicTopics = ""
+
 // Plan returns p. It gives access to a Plan that is embedded in another type.
 func (p *Plan) Plan() *Plan { return p }
 

@@ -11,8 +11,8 @@ import (
 // A record is therefore compared with the time that is expected of its producer: the confirmed time
 // plus the wall-clock time that has passed since. If it is further ahead, it is a jump, and moves the
 // watermark only when one of these confirms it:
-//   - The next record. Beyond Config.MaxTimestampLead, it takes a run of records; see jumpRun.
-//   - The same jump in all other active partitions, or idle input; see commonJump and idleJump.
+//   - The next record. Beyond Config.MaxTimestampLead, it takes a run of records.
+//   - The same jump in all other active partitions, or input that has become idle.
 
 const (
 	// maxClockSkew is how far an unconfirmed time may be ahead of the expected time and the wall clock.
@@ -58,6 +58,7 @@ func (t *producerTime) confirm(next, maxLead moldau.Timestamp) {
 		}
 		if reached > t.expected+maxLead {
 			t.run.add(reached)
+			// The run counts pairs of consecutive records, so it has one record more.
 			if t.run.records+1 < minJumpRecords || reached-t.run.start < maxLead {
 				return
 			}

@@ -10,17 +10,21 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// progressSnapshot is the result of one poll. It is immutable once it is published.
+// progressSnapshot is the result of one poll of the group's committed offsets and of the end
+// offsets of its inputs. A lane is the sequence of records that one upstream task has put into a
+// repartition partition, and a feeder is a source whose records reach such a partition.
+//
+// A snapshot is immutable once it is published.
 type progressSnapshot struct {
 	at      time.Time
-	present moldau.Timestamp // see Config.present
+	present moldau.Timestamp // the latest timestamp that is not in the future
 	// observedSince is the start of the period in which this instance has seen all partitions without
 	// an interruption.
 	observedSince  time.Time
 	sources        []trackedSource
 	partitions     map[moldau.TopicPartition]partitionProgress
 	groups         map[int]groupProgress    // by Flow.Group
-	origins        map[*Flow]inputWatermark // see originOf
+	origins        map[*Flow]inputWatermark // of each source; for a repartition topic, the lowest upstream
 	sinks          map[*Sink]sinkProgress
 	upstream       map[string]upstreamProgress  // by upstreamSink
 	highestEntries map[int]entries              // by sub-topology, the highest committed value of each entry
@@ -52,7 +56,7 @@ type partitionProgress struct {
 	idle       bool
 }
 
-// hasEnd reports whether the partition's leader has responded; see progressPoller.fetchBounds.
+// hasEnd reports whether the partition's leader has responded to the poll.
 func (p partitionProgress) hasEnd() bool { return p.HighWatermark != maxOffset }
 
 func newProgressSnapshot(now time.Time, sources []trackedSource, offsets []committedOffset,
@@ -249,20 +253,22 @@ func (c *cutTracker) laneBounds(s *progressSnapshot, run int64) map[*Flow][]mold
 // deriveLaneFloors sets s.laneFloors. They are the bounds of a cut whose input never ends.
 func (s *progressSnapshot) deriveLaneFloors() {
 	endless := cutTracker{repartitionEnds: make(map[moldau.TopicPartition]moldau.Offset)}
-	s.laneFloors = endless.laneBounds(s, 0)
+	s.laneFloors = endless.laneBounds(s, 0 /* run */)
 }
 
 // pendingInput returns the lowest timestamp that a partition of an input topic may still deliver to
 // its task, or maxTimestamp if it is exhausted.
 func (c *cutTracker) pendingInput(p partitionProgress, run int64) moldau.Timestamp {
 	end, known := c.inputEnds[p.TopicPartition]
+	isExhausted := known && p.offset >= min(end, p.HighWatermark)
+	isAtRunEnd := run != 0 && p.run.number == run && p.offset >= p.run.end
 	switch {
-	case known && p.offset >= min(end, p.HighWatermark), run != 0 && p.run.number == run && p.offset >= p.run.end:
+	case isExhausted || isAtRunEnd:
 		return maxTimestamp
 	case p.head != maxTimestamp:
-		return p.head
+		return p.head // the oldest record that the task has decoded
 	}
-	return p.floor
+	return p.floor // the time from which the task expects further records
 }
 
 // pendingRepartitioned is like pendingInput for a repartition topic. upstream is the lowest

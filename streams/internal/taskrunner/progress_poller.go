@@ -36,15 +36,17 @@ type progressPoller struct {
 	committed chan struct{} // a worker of this instance has committed
 	latest    atomic.Pointer[progressSnapshot]
 
-	changedAt      time.Time        // when a task was last seen to commit something new
-	interrupted    bool             // the input could not be observed since the latest snapshot
-	counts         map[string]int32 // see countInputPartitions
-	countedAt      time.Time
-	logStartsAt    time.Time // see logStartInterval
+	changedAt   time.Time        // when a task was last seen to commit something new
+	interrupted bool             // the input could not be observed since the latest snapshot
+	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
+	countedAt   time.Time
+	logStartsAt time.Time // when the log start offsets were last fetched
+	// A cut is the input that existed at one moment. Each level keeps its cut four times as long as
+	// the level below.
 	cuts           [cutLevels]*cutTracker
-	sequence       int64
-	loggedOlder    bool
-	loggedUpstream bool
+	sequence       int64 // numbers the cuts
+	loggedOlder    bool  // offsets of an older version have been reported
+	loggedUpstream bool  // a failed request about an upstream application has been reported
 }
 
 func (pp *progressPoller) init(i *Instance) {
@@ -196,7 +198,7 @@ func (pp *progressPoller) fetchSnapshot(ctx context.Context, now time.Time) (*pr
 	upstream := pp.fetchUpstreamProgress(ctx, offsets, present)
 	previous := pp.latest.Load()
 	if now.Sub(pp.logStartsAt) >= logStartInterval {
-		previous = nil
+		previous = nil // fetch the log start offsets too
 	}
 	bounds, err := pp.fetchBounds(ctx, partitions, previous)
 	if err != nil {
@@ -315,7 +317,7 @@ func (pp *progressPoller) advanceCuts(snapshot *progressSnapshot) {
 	pp.sequence++
 	var fresh *cutTracker
 	for level, c := range pp.cuts {
-		if c == nil || c.polls >= 1<<(2*level) {
+		if c == nil || c.polls >= 1<<(2*level) { // 4^level
 			if fresh == nil {
 				fresh = newCutTracker(snapshot, pp.sequence)
 			}
@@ -381,7 +383,8 @@ func (i *Instance) trackedSources(counts map[string]int32) (sources []trackedSou
 	return sources, all
 }
 
-// writerLanes returns the number of lanes that the writers of a repartition topic need.
+// writerLanes returns the number of lanes of a repartition topic: one for each partition number of
+// the tasks that write it.
 func (i *Instance) writerLanes(source Source) (n int) {
 	for _, t := range i.allTasks() {
 		if i.plan.Subs[t.Sub].WritesTo(source) {

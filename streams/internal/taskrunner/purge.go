@@ -33,9 +33,9 @@ func (w *Worker) maybePurge() {
 		}
 	}
 	if w.pending.IsEmpty() { // otherwise an expiry may yet be rolled back
-		for _, k := range w.caches {
-			if offset := k.store.PopExpiredPrefix(); offset > 0 {
-				before = append(before, cluster.At(k.store.Changelog(), offset))
+		for _, cache := range w.caches {
+			if offset := cache.store.PopExpiredPrefix(); offset > 0 {
+				before = append(before, cluster.At(cache.store.Changelog(), offset))
 			}
 		}
 	}

@@ -186,7 +186,7 @@ func (i *Instance) PartitionCount(store, topic string) (int32, error) {
 	if n, ok := i.cachedPartitionCount(topic); ok {
 		return n, nil
 	}
-	if n := i.taskCount(&i.plan.Subs[sub], false); n > 0 && i.hasStarted.Load() {
+	if n := i.taskCount(&i.plan.Subs[sub], false /* ignoreUnknown */); n > 0 && i.hasStarted.Load() {
 		return n, nil
 	}
 	return 0, fmt.Errorf("query store %s: %w: the instance is starting", store, ErrStoreUnavailable)

@@ -25,11 +25,11 @@ type queue struct {
 	// The task's committed offset and partition time, for metrics.
 	committed, time atomic.Int64
 	waited          atomic.Int64 // nanoseconds for which the task has been waiting for this partition
-	laneBytes       atomic.Int64 // of the records that have moved on to lanes
+	laneBytes       atomic.Int64 // of the records that have left the queue and wait, separated by writer, in the task
 
 	drained      chan struct{}     // wakes the fetcher when the queue has drained to mu.half
 	awaitedEpoch ident.LeaderEpoch // of the last wait for a leader that the fetcher has logged
-	guard        positionGuard
+	guard        positionGuard     // forbids a reset of the position if the partition feeds state
 
 	mu struct {
 		sync.Mutex
@@ -130,9 +130,9 @@ func (q *queue) pop() (record.Batch, cluster.Position) {
 	b := q.mu.batches[0]
 	q.mu.batches[0] = queuedBatch{} // release the batch's memory
 	q.mu.batches = q.mu.batches[1:]
-	more := q.mu.bytes > q.mu.half
+	wasAboveHalf := q.mu.bytes > q.mu.half
 	q.mu.bytes -= len(b.Batch)
-	if more && q.mu.bytes <= q.mu.half {
+	if wasAboveHalf && q.mu.bytes <= q.mu.half {
 		signal(q.drained)
 	}
 	b.from.Epoch = b.LeaderEpoch()

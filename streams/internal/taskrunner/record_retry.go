@@ -29,16 +29,19 @@ const (
 // manualAttempts is the number of attempts that need no backoff if a test controls the time.
 const manualAttempts = 10
 
+// hasManualTime reports whether a test controls the time.
+func (w *Worker) hasManualTime() bool { return w.pacer.timer == nil }
+
 // backoffAfter returns how long to wait after the given attempt, which counts from 1.
 func (w *Worker) backoffAfter(attempt int) time.Duration {
-	if w.pacer.timer == nil && attempt < manualAttempts {
+	if w.hasManualTime() && attempt < manualAttempts {
 		return 0
 	}
 	return exponentialBackoff(attempt)
 }
 
 func exponentialBackoff(attempt int) time.Duration {
-	return min(maxBackoff, minBackoff<<min(attempt-1, 10))
+	return min(maxBackoff, minBackoff<<min(attempt-1, 10)) // a larger shift could overflow
 }
 
 // Retrier repeats a failed call in place. Unlike its task, it may be used on another goroutine.
@@ -60,7 +63,7 @@ func (t *Task) Retrier(node string, retries int) Retrier {
 func (t *Task) RetrierFor(s SuspendedRecord, node string, retries int) Retrier {
 	f := t.newFailure(node, s.blamed())
 	f.Row = s.update.row
-	return Retrier{t.worker, t.ctx, f, retries, t.worker.pacer.waitDeadline()}
+	return Retrier{worker: t.worker, ctx: t.ctx, failure: f, retries: retries, deadline: t.worker.pacer.waitDeadline()}
 }
 
 // Retry handles err, which call has returned. It returns nil once call succeeds. Otherwise the
@@ -143,7 +146,7 @@ func (w *Worker) scheduleRetry(e *retryError) {
 		attempts: f.Attempt,
 		resumeAt: w.now + moldau.Timestamp(backoff.Milliseconds()),
 	}
-	if w.pacer.timer != nil {
+	if !w.hasManualTime() {
 		// The failed call may have been slow.
 		r.resumeAt = moldau.Timestamp(w.instance.now().Add(backoff).UnixMilli())
 	}
@@ -200,7 +203,7 @@ func (t *Task) advanceRetry() {
 
 // awaitSerde waits after a serde failed temporarily while a task was being opened.
 func (w *Worker) awaitSerde(err error) error {
-	if w.pacer.timer == nil {
+	if w.hasManualTime() {
 		return err
 	}
 	w.instance.log("failed to open a task; retrying", err)

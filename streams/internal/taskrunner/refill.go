@@ -9,6 +9,9 @@ import (
 	"github.com/moldau/moldau/streams/internal/store"
 )
 
+// A changelog that has lost records is refilled: an instance whose local rows are the committed
+// state writes them to it again.
+
 func (t *Task) needsRefill() bool { return slices.ContainsFunc(t.stores, (*Store).NeedsRefill) }
 
 // refillChangelogs writes the rows of the task's open stores to the changelogs that have lost them.

@@ -41,12 +41,12 @@ func (w *Worker) checkChangelogRejection(r *producer.Rejected) error {
 	if r.IsTooLarge() {
 		err = fmt.Errorf("%w: store smaller values or raise max.message.bytes of topic %s", err, r.To.Topic)
 	}
-	for _, k := range w.caches {
-		if k.store.Changelog() == r.To {
-			return &storeCommitError{k.task, k.store.Spec().Name, err}
+	for _, cache := range w.caches {
+		if cache.store.Changelog() == r.To {
+			return &storeCommitError{cache.task, cache.store.Spec().Name, err}
 		}
 	}
-	return err // of a refill, for which no input record is at fault
+	return err // the store is rewriting a lost changelog, so no input record is at fault
 }
 
 // isChangelog reports whether topic is the changelog of one of the application's stores.

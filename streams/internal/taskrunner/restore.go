@@ -107,7 +107,7 @@ func (r *restoreJob) restoreGroup(ctx context.Context, w *Worker, ids []TaskID, 
 		w.wakeUp()
 	}
 	if lostState != nil {
-		i.awaitRefills(ctx)
+		i.awaitRefills(ctx) // the other tasks may still repair their changelogs from the local rows
 	}
 	return lostState
 }
@@ -144,7 +144,8 @@ func (w *Worker) openRestored() error {
 	return nil
 }
 
-// addTask opens a restored task. A refill has transactions of its own.
+// addTask opens a restored task. If its changelog has lost records, the task refills it from the
+// local rows, in transactions of its own.
 func (w *Worker) addTask(t *Task) error {
 	refills := t.needsRefill()
 	if refills {
@@ -154,8 +155,11 @@ func (w *Worker) addTask(t *Task) error {
 	}
 	w.tasks = append(w.tasks, t) // added first, so that it is closed even if openTask fails
 	w.caches = nil
-	if err := w.openTask(t); err != nil || !refills {
+	if err := w.openTask(t); err != nil {
 		return err
+	}
+	if !refills {
+		return nil
 	}
 	return w.commit()
 }
@@ -205,6 +209,8 @@ func (w *Worker) restoreTask(
 			return nil, t.confirmMismatch(ctx, fmt.Errorf("restore store %s of task %v: %w", spec.Name, id, err))
 		}
 		if !spec.Changelog {
+			// The position of such a store is the sum of the input offsets, which reveals missed
+			// updates.
 			var consumed moldau.Offset
 			for _, o := range t.committed {
 				progress, _ := decodeProgress(o.Metadata)

@@ -12,8 +12,9 @@ import (
 )
 
 // Watermarks start at the input topics:
-//  1. The task that reads a partition tracks its time, and commits that with the offset. See
-//     producer_time.go for how it treats outliers.
+//  1. The task that reads a partition tracks its time, and commits that with the offset. A record
+//     far ahead of the expected time (a jump) counts only once it is confirmed, for example by the
+//     next record.
 //  2. Each instance derives the watermark of each source from the committed times. It is the lowest
 //     time among the source's partitions that are not idle, or the highest time if all are idle. A
 //     source that is idle also follows the watermark of its Flow.Group, which is defined likewise.
@@ -35,10 +36,13 @@ type sourceClock struct {
 	producers []*producerTime
 	current   *producerTime // of the current batch; nil until it is known
 	alone     bool          // in its group
-	backlog   bool          // see minBacklog
+	backlog   bool          // at least minBacklog offsets are unread
 	// activeAt is the wall-clock time of the last bounded run that found new records.
 	activeAt moldau.Timestamp
 }
+
+// ordinaryProducers is the name that all producers other than upstream applications share.
+const ordinaryProducers = ""
 
 // producer returns the time of the named producer, and creates it if necessary.
 func (p *inputPartition) producer(name string, now moldau.Timestamp) *producerTime {
@@ -77,7 +81,7 @@ func (p *inputPartition) times() partitionTimes {
 	}
 	lowest := partitionTimes{confirmed: limit, latest: limit, jump: limit}
 	for _, t := range p.clock.producers {
-		if t.capped {
+		if t.capped { // its watermark may be ahead of its records
 			limit = min(limit, p.time)
 		}
 		lowest.confirmed = min(lowest.confirmed, limit, t.confirmed)
@@ -107,9 +111,9 @@ func (t *Task) checkTimestamp(in *Input) error {
 // confirmTime is called when the next record of a partition of an input topic has been decoded.
 func (t *Task) confirmTime(in *Input) {
 	if in.clock.current == nil {
-		in.clock.current = in.producer("", t.worker.now)
+		in.clock.current = in.producer(ordinaryProducers, t.worker.now)
 	}
-	if p := in.clock.current; p.name == "" && in.Time <= maxWatermark {
+	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
 		p.confirm(in.Time, in.clock.config.maxLead())
 	}
 }
@@ -117,10 +121,10 @@ func (t *Task) confirmTime(in *Input) {
 // advanceSource is called when a record of an input topic is about to be processed.
 func (t *Task) advanceSource(in *Input) {
 	config := &t.worker.instance.config
-	if p := in.clock.current; p.name == "" && in.Time <= maxWatermark {
+	if p := in.clock.current; p.name == ordinaryProducers && in.Time <= maxWatermark {
 		p.advance(in.Time, in.watermark, t.worker.now)
 	}
-	if in.clock.alone && config.IdleTimeout == 0 { // see Config.isJump
+	if in.clock.alone && config.IdleTimeout == 0 { // the input is idle after each record
 		times := in.times()
 		in.watermark = max(in.watermark, plausibleTime(times.confirmed, times.latest, config.present(t.worker.now)))
 	} else if in.clock.alone || in.clock.backlog || config.ArrivalOrder {
@@ -171,7 +175,7 @@ const (
 	confirmedTimeEntry  = partitionEntryPrefix + "c"
 	latestTimeEntry     = partitionEntryPrefix + "l"
 	jumpTimeEntry       = partitionEntryPrefix + "j"  // only if it is after the latest time
-	jumpStartEntry      = partitionEntryPrefix + "js" // this and the next are a jumpRun, if there is one
+	jumpStartEntry      = partitionEntryPrefix + "js" // the start and the size of an unconfirmed run of jumps
 	jumpRecordsEntry    = partitionEntryPrefix + "jn"
 	activeAtEntry       = partitionEntryPrefix + "a"
 	producerEntryPrefix = partitionEntryPrefix + "@" // followed by the producer's name
@@ -194,7 +198,7 @@ func (p *inputPartition) addClockEntries(to entries) {
 	if times.jump > times.latest {
 		to[jumpTimeEntry] = times.jump
 	}
-	if only := p.clock.producers[0]; len(p.clock.producers) == 1 && only.name == "" {
+	if only := p.clock.producers[0]; len(p.clock.producers) == 1 && only.name == ordinaryProducers {
 		if only.run.records > 0 {
 			to[jumpStartEntry] = only.run.start
 			to[jumpRecordsEntry] = moldau.Timestamp(only.run.records)
@@ -212,9 +216,8 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 	now := t.worker.now
 	p.clock.config = &t.worker.instance.config
 	p.clock.activeAt = from.get(activeAtEntry)
-	p.clock.alone = t.worker.instance.countPartitionsOf(func(f *Flow) bool {
-		return f.Sink == nil && f.Group == p.source.Flow.Group
-	}) == 1
+	isInputOfGroup := func(f *Flow) bool { return f.Sink == nil && f.Group == p.source.Flow.Group }
+	p.clock.alone = t.worker.instance.countPartitionsOf(isInputOfGroup) == 1
 	for name, at := range from.withPrefix(producerEntryPrefix) {
 		p.producer(name, now).confirmed = at
 	}
@@ -224,7 +227,7 @@ func (t *Task) restoreClock(p *inputPartition, from entries) {
 			seenAt = p.clock.activeAt
 		}
 		times := committedTimes(from, p.time)
-		ordinary := p.producer("", now)
+		ordinary := p.producer(ordinaryProducers, now)
 		ordinary.confirmed = times.confirmed
 		ordinary.last = times.jump
 		ordinary.expected = times.latest

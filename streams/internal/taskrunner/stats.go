@@ -103,9 +103,9 @@ func formatTime(t moldau.Timestamp) string {
 
 // NoMatch counts a record whose key has no row in the table of a join. The log message for the
 // first one includes the lookup key and the record's timestamp.
-func NoMatch[K any](l *DropCounters, key K, timestamp moldau.Timestamp) {
-	if l.noMatch.Add(1) == 1 {
-		l.logFirst("no matching row in the table",
+func NoMatch[K any](counters *DropCounters, key K, timestamp moldau.Timestamp) {
+	if counters.noMatch.Add(1) == 1 {
+		counters.logFirst("no matching row in the table",
 			fmt.Errorf("key %.200q at %s: %w", fmt.Sprint(key), formatTime(timestamp), errNoMatch))
 	}
 }
@@ -127,13 +127,13 @@ func (t *Task) DropCounters(node string) *DropCounters {
 func (i *Instance) dropCounters(node string) *dropCounters {
 	i.stats.mu.Lock()
 	defer i.stats.mu.Unlock()
-	l := getOrCreate(&i.stats.mu.drops, node)
-	if l.logFirst == nil {
-		l.logFirst = func(reason string, cause error) {
+	counters := getOrCreate(&i.stats.mu.drops, node)
+	if counters.logFirst == nil {
+		counters.logFirst = func(reason string, cause error) {
 			i.log("operator is dropping records", cause, "operator", node, "reason", reason)
 		}
 	}
-	return l
+	return counters
 }
 
 var (

@@ -35,8 +35,8 @@ func (i *Instance) newStoreManager() *store.Manager {
 	})
 }
 
-// perSplitPartition returns the limit for the records in the lanes of one partition. All lanes
-// together may use half as much again as the caches.
+// perSplitPartition returns the limit for the records that wait, separated by writer, in one
+// repartition partition. All such partitions together may use half as much again as the caches.
 func (i *Instance) perSplitPartition() int {
 	return int(i.config.CacheBytes / 2 / max(i.splitPartitions.Load(), 1))
 }

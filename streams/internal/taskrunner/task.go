@@ -24,7 +24,7 @@ type Task struct {
 	// What the restore found. The inputs start from here, and commits do not update these fields.
 	committed  []cluster.Offset                          // the group's offsets of the inputs
 	bounds     partitionBounds                           // of the inputs, at the end of the restore
-	savedLanes map[moldau.TopicPartition][]moldau.Offset // see loadLanePositions
+	savedLanes map[moldau.TopicPartition][]moldau.Offset // per upstream task, how far reading is ahead
 
 	// The inputs and outputs.
 	inputs []*inputPartition
@@ -58,7 +58,7 @@ type Task struct {
 	// The rest of the current record. Resume and RunIsolated process other work in the middle of a
 	// record, and put back the fields that they replace.
 	update           bufferedUpdate
-	emittingBuffered bool // see EmittingBuffered
+	emittingBuffered bool // the update was buffered until a commit or until a clock advanced
 	failure          operatorFailure
 
 	// The work since the last commit. A commit includes the task's offsets only if commitNeeded is
@@ -76,11 +76,11 @@ type Task struct {
 
 	// What operators have registered. close cancels ctx, waits for the goroutines, sets closed and
 	// then runs the closers.
-	singletons map[any]any     // see Once
-	drainers   []drainer       // sorted by order; see Drain
-	ctx        context.Context // see Context
+	singletons map[any]any     // values that are created once per task
+	drainers   []drainer       // complete the records of asynchronous operators, upstream first
+	ctx        context.Context // of the calls that operators make
 	cancel     context.CancelFunc
-	goroutines sync.WaitGroup // see Go
+	goroutines sync.WaitGroup // that operators have started
 	closers    []closer
 	closed     bool
 }
@@ -118,8 +118,8 @@ type registeredCache struct {
 
 // RegisterCache registers the single cache of store s. An upstream cache must have a lower order
 // than a downstream one. A processor may open its store at any time, also after commits.
-func (t *Task) RegisterCache(order int, s *Store, k StoreCache) {
-	t.caches = append(t.caches, registeredCache{k, s, t, order})
+func (t *Task) RegisterCache(order int, s *Store, cache StoreCache) {
+	t.caches = append(t.caches, registeredCache{cache, s, t, order})
 	t.worker.caches = nil // the next commit collects them again
 }
 
@@ -176,8 +176,11 @@ func (t *Task) runRound() (n int, err error) {
 		n += done
 		t.commitNeeded = t.commitNeeded || done > 0
 		stoppedEarly := failed == nil && done < chunkLimit
-		if err != nil || stoppedEarly {
+		if err != nil {
 			return n, err
+		}
+		if stoppedEarly {
+			return n, nil
 		}
 		if failed != nil { // partway through the operators
 			if err := t.handleFailure(failed); err != nil {
@@ -207,14 +210,20 @@ func (t *Task) process(limit int, startsRound bool) (failed *Input, n int, err e
 		t.In = nil
 	}()
 	if startsRound {
-		if err := t.startRound(); err != nil || t.uncommitted.poisonHandled {
+		if err := t.startRound(); err != nil {
 			return nil, 0, err
+		}
+		if t.uncommitted.poisonHandled { // the skipped record must be committed first
+			return nil, 0, nil
 		}
 	}
 	for ; n < limit && (n == 0 || !t.worker.pacer.due.Load()); n++ {
 		in, err := t.nextInput()
-		if in == nil || err != nil {
+		if err != nil {
 			return nil, n, err
+		}
+		if in == nil {
+			return nil, n, nil
 		}
 		if err := t.advanceToRecord(in); err != nil {
 			return nil, n, err
@@ -252,17 +261,17 @@ func (t *Task) advanceToRecord(in *Input) error {
 		t.updateWatermarks()
 	}
 	if c := t.processorClock; c != nil && c.Observe(in.Time) >= t.nextAlarm {
-		return t.fireAlarms(false, c.Now())
+		return t.fireAlarms(false /* wallClock */, c.Now())
 	}
 	return nil
 }
 
 // fireStreamTime fires the alarms and timers that the processors' clock has reached.
 func (t *Task) fireStreamTime() error {
-	if err := t.fireAlarms(false, t.processorClock.Now()); err != nil {
+	if err := t.fireAlarms(false /* wallClock */, t.processorClock.Now()); err != nil {
 		return err
 	}
-	return t.fireTimers(false, t.processorClock.Now())
+	return t.fireTimers(false /* wallClock */, t.processorClock.Now())
 }
 
 // EmittingBuffered reports whether the task is emitting updates that were buffered until a commit
@@ -281,9 +290,9 @@ func (t *Task) emitBuffered() (took time.Duration, err error) {
 	}
 	t.emittingBuffered = true
 	defer func() { t.emittingBuffered = false }()
-	for _, k := range t.caches {
+	for _, cache := range t.caches {
 		begun := t.worker.instance.now()
-		k.Emit()
+		cache.Emit()
 		took += t.worker.instance.now().Sub(begun)
 		if err := t.Drain(); err != nil {
 			return took, err
@@ -311,7 +320,7 @@ func (t *Task) RunIsolated(node string, send func()) {
 		send()
 		return nil
 	}
-	fatal := t.runCallback(node, callback, 0)
+	fatal := t.runCallback(node, callback, 0 /* now */)
 	if t.fatal == nil {
 		t.fatal = fatal
 	}

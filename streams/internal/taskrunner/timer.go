@@ -74,6 +74,7 @@ func (t *Task) fireTimers(wallClock bool, now moldau.Timestamp) error {
 			continue
 		}
 		t.uncommitted.wallClockFired = t.uncommitted.wallClockFired || wallClock
+		// Skip the deadlines that were missed, and keep the phase.
 		timer.next = saturate.Add(now-(now-timer.next)%timer.interval, timer.interval)
 		if err := t.runCallback(timer.node, timer.f, now); err != nil {
 			return err
@@ -96,10 +97,10 @@ func (t *Task) fireWallClock() error {
 	if t.isTimeSuspended() {
 		return nil
 	}
-	if err := t.fireTimers(true, t.worker.now); err != nil {
+	if err := t.fireTimers(true /* wallClock */, t.worker.now); err != nil {
 		return err
 	}
-	return t.fireAlarms(true, t.worker.now)
+	return t.fireAlarms(true /* wallClock */, t.worker.now)
 }
 
 // isTimeSuspended reports whether the task may do no work without a record, because it searches for

@@ -32,7 +32,7 @@ func (t *Task) Topic(name string, internal bool) *Topic {
 		outputs := t.worker.instance.plan.Outputs
 		return &Topic{
 			topicBuffers: topic.topicBuffers,
-			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[""])),
+			writer:       t.newOutputWriter(name, cmp.Or(outputs[name], outputs[dynamicTopics])),
 		}
 	}
 	if f := t.sub.RepartitionSinks[name]; f != nil && f.Ordered {
@@ -58,15 +58,17 @@ func (t *Task) TopicName(name string, internal bool) string {
 	return t.worker.instance.topicName(name, internal)
 }
 
+const stickyRecords = 4096
+
 // Send copies r to the partition that Java's default partitioner chooses for its key. Records with
-// a null key stick to one partition for 4096 records (ST-27).
+// a null key stick to one partition for stickyRecords records (ST-27).
 func (t *Topic) Send(r *record.Record) {
 	if r.Key != nil {
 		t.SendBy(partitioning.Murmur2, r.Key, r)
 		return
 	}
 	t.keyless++
-	t.add(t.keyless>>12%len(t.buffers), r)
+	t.add(t.keyless/stickyRecords%len(t.buffers), r)
 }
 
 // SendBy is like Send, but partitions by the given hash of key.

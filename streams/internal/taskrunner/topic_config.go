@@ -123,7 +123,7 @@ func (i *Instance) wantedConfigs() map[string]map[string]string {
 	for name, required := range i.plan.requiredConfigs() {
 		configs := i.config.TopicConfigs.forTopic(name)
 		maps.Copy(configs, required)
-		wanted[i.topicName(name, true)] = configs
+		wanted[i.topicName(name, true /* internal */)] = configs
 	}
 	return wanted
 }

@@ -24,7 +24,7 @@ func (i *Instance) summarizeTopology() (summary membership.Summary) {
 			entry.Stores = append(entry.Stores, described)
 		}
 		for topic := range sub.RepartitionSinks {
-			entry.Writes = append(entry.Writes, i.topicName(topic, true))
+			entry.Writes = append(entry.Writes, i.topicName(topic, true /* internal */))
 		}
 		entry.Writes = append(entry.Writes, sub.Sinks...)
 		slices.Sort(entry.Writes)

@@ -28,7 +28,7 @@ func (i *Instance) logUnusedTopics(ctx context.Context) {
 	for _, topic := range topics {
 		hint := errors.New("if the topology has changed, its remaining records will not be processed; " +
 			"otherwise it can be deleted")
-		if store, ok := strings.CutSuffix(strings.TrimPrefix(topic, i.topicName("", true)), changelogSuffix); ok {
+		if store, ok := strings.CutSuffix(strings.TrimPrefix(topic, i.config.Application+"-"), changelogSuffix); ok {
 			hint = fmt.Errorf("if the topology has changed, use streams.Materialized(%q) to keep its state; "+
 				"otherwise it can be deleted", store)
 		}
@@ -56,7 +56,7 @@ func (i *Instance) unusedTopics(ctx context.Context) ([]string, error) {
 	}
 	topics = slices.DeleteFunc(topics, func(t string) bool {
 		return slices.ContainsFunc(groups, func(g string) bool {
-			return strings.HasPrefix(g, i.topicName("", true)) && isInternalTopicOf(g, t)
+			return strings.HasPrefix(g, i.config.Application+"-") && isInternalTopicOf(g, t)
 		})
 	})
 	slices.Sort(topics)

@@ -10,7 +10,8 @@ import (
 	"github.com/moldau/moldau/streams/internal/cluster"
 )
 
-// upstreamProgress is what the committed offsets of an application say about an upstreamSink.
+// upstreamProgress is what the committed offsets of an application say about one of its sinks,
+// which writes an input topic of this application.
 type upstreamProgress struct {
 	watermark moldau.Timestamp // NoTimestamp if it is unavailable; readers then have only the headers
 	// pending is set unless the application is known to have nothing left to write. Its silence then

@@ -63,6 +63,8 @@ func (i *Instance) explainWait(in *Input) error {
 	const brokers = "the group coordinator and the partition leaders are reachable"
 	var writers []string
 	for _, id := range i.allTasks() {
+		// Input 1+n of a repartition partition has the records of the upstream tasks of partition
+		// n.
 		if i.plan.Subs[id.Sub].WritesTo(in.source) && 1+int(id.Partition) == in.index {
 			writers = append(writers, id.String())
 		}

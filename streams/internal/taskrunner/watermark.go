@@ -14,7 +14,7 @@ type watermark struct {
 	time      moldau.Timestamp
 	inputs    []*inputPartition
 	operators []*Clock // that delay records
-	timers    bool
+	timers    bool     // stream-time timers may emit records too
 }
 
 // newWatermark finds the given inputs in the task.
@@ -132,7 +132,8 @@ func (p *inputPartition) currentWatermark() moldau.Timestamp {
 	return p.watermark
 }
 
-// writerLanes returns the lanes that have the watermarks of a repartition partition's writers.
+// writerLanes returns the lanes that have the watermarks of a repartition partition's writers. A
+// split partition has one lane per upstream task, after lane 0 for the records that name no writer.
 func (p *inputPartition) writerLanes() []*Input {
 	if p.split == nil {
 		return p.lanes

@@ -117,9 +117,11 @@ func signal(c chan struct{}) {
 // run processes records until ctx is done, and then commits a last time.
 func (w *Worker) run(ctx context.Context) error {
 	w.stop = ctx.Done()
-	defer w.pacer.start()()
-	defer context.AfterFunc(ctx, func() { w.pacer.due.Store(true) })()
-	timer := time.NewTimer(time.Hour)
+	stopPacer := w.pacer.start()
+	defer stopPacer()
+	stopWatching := context.AfterFunc(ctx, func() { w.pacer.due.Store(true) })
+	defer stopWatching()
+	timer := time.NewTimer(time.Hour) // awaitWork resets it before each wait
 	defer timer.Stop()
 	for {
 		busy, err := w.runOnce(w.instance.now())
@@ -170,7 +172,7 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 		return false, err
 	}
 	busy = w.takeProgressed() || busy
-	if !busy && w.instance.plan.takesTurns() { // the other tasks wait for this commit
+	if !busy && w.instance.plan.takesTurns() { // tasks wait for records that result from this commit
 		w.commitAt = time.Time{}
 	}
 	if !busy {
@@ -186,7 +188,8 @@ func (w *Worker) runOnce(now time.Time) (busy bool, err error) {
 	}
 	w.commitAt = now.Add(w.instance.config.CommitInterval)
 	begun := w.instance.now()
-	if err = w.commit(); err == nil {
+	err = w.commit()
+	if err == nil {
 		err = w.advanceTime()
 	}
 	if err == nil {
@@ -356,7 +359,7 @@ func (w *Worker) recoverFrom(err error) error {
 		err = nil
 		w.scheduleRetry(&retryError{storeErr.task, f})
 	case storeErr != nil:
-		err = w.narrowSearch(storeErr)
+		err = w.narrowSearch(storeErr) // bisect for the record that made the commit fail
 	case isTemporary(err):
 		err = w.awaitSerde(err)
 	case isAbortable(err):

@@ -20,7 +20,8 @@ type writerTag struct {
 	watermark moldau.Timestamp
 }
 
-// runWriter adds records to the buffers of a topic, and a header to those that start a run.
+// runWriter adds records to the buffers of a topic, and a header to those that start a run: a
+// sequence of consecutive records of one writer in a batch.
 type runWriter interface {
 	addTo(*producer.Buffer, *record.Record)
 }
@@ -71,7 +72,7 @@ func lastHeader(headers []moldau.Header, key string) ([]byte, bool) {
 func parseWriterHeader(headers []moldau.Header) (writerTag, bool) {
 	value, _ := lastHeader(headers, writerHeaderKey)
 	partition, n := binary.Uvarint(value)
-	if n <= 0 || partition >= maxLanes-1 {
+	if n <= 0 || partition >= maxLanes-1 { // more than a topic can have
 		return writerTag{}, false
 	}
 	watermark, n := binary.Varint(value[n:])

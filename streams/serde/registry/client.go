@@ -73,8 +73,13 @@ func NewClient(c Config) (*Client, error) {
 			return nil, fmt.Errorf("invalid schema registry config: URLs[%d] must look like https://host:8081", i)
 		}
 	}
-	opts := []sr.ClientOpt{sr.URLs(c.URLs...), sr.UserAgent("moldau-streams"), sr.DefaultSchemaContext(c.Context),
-		sr.HTTPClient(&http.Client{Timeout: cmp.Or(c.Timeout, 5*time.Second)}), sr.DialTLSConfig(c.TLS)}
+	opts := []sr.ClientOpt{
+		sr.URLs(c.URLs...),
+		sr.UserAgent("moldau-streams"),
+		sr.DefaultSchemaContext(c.Context),
+		sr.HTTPClient(&http.Client{Timeout: cmp.Or(c.Timeout, 5*time.Second)}),
+		sr.DialTLSConfig(c.TLS),
+	}
 	if c.Username != "" {
 		opts = append(opts, sr.BasicAuth(c.Username, c.Password))
 	}
@@ -119,7 +124,7 @@ func (c *Client) resolveID(ctx context.Context, subject string, s Schema, how re
 }
 
 func (c *Client) register(ctx context.Context, subject string, s sr.Schema) (int, error) {
-	id, err := c.api.RegisterSchema(ctx, subject, s, -1, -1)
+	id, err := c.api.RegisterSchema(ctx, subject, s, -1 /* id */, -1 /* version */)
 	return id, requestError(err, "register the schema in subject %s", subject)
 }
 

@@ -118,7 +118,7 @@ var errUnbound = errors.New("a schema registry serde needs to know its topic: us
 func (*unboundSerde[T]) Append(dst []byte, _ T) ([]byte, error) { return dst, errUnbound }
 func (*unboundSerde[T]) Decode([]byte) (v T, err error)         { return v, errUnbound }
 
-func (u *unboundSerde[T]) Bind(c serde.Context) serde.Serde[T] { return u.bind(c, false) }
+func (u *unboundSerde[T]) Bind(c serde.Context) serde.Serde[T] { return u.bind(c, false /* inUnion */) }
 
 func (u *unboundSerde[T]) bind(c serde.Context, inUnion bool) serde.Serde[T] {
 	if u.isBare(c) {
@@ -184,7 +184,7 @@ func (u *unboundSerde[T]) newLocatingWriter(subject string) (*writer[T], error) 
 	}
 	w := &writer[T]{id: v.id}
 	if err == nil {
-		w.encode, err = u.format.Encoder(v.schema, false)
+		w.encode, err = u.format.Encoder(v.schema, false /* external */)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: %v", serde.ErrUnknownEncoding, err) // a denial is not temporary here
@@ -205,8 +205,11 @@ func (u *unboundSerde[T]) chooseVersion(c serde.Context, subject string) (versio
 	}
 	how := resolution{kind: u.kind, register: isOwn || !u.lookUpOnly, normalize: u.normalize}
 	id, err := u.client.resolveID(ctx, subject, u.schema, how)
-	if err != nil || !c.Key || !isOwn {
-		return version{id: id, schema: u.schema}, err
+	if err != nil {
+		return version{}, err
+	}
+	if !c.Key || !isOwn {
+		return version{id: id, schema: u.schema}, nil
 	}
 	// A new ID would move every key to another partition, away from its state.
 	first, err := u.client.firstVersion(ctx, subject)

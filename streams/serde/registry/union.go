@@ -84,7 +84,7 @@ type member interface {
 func (*unboundSerde[T]) goType() reflect.Type { return reflect.TypeFor[T]() }
 
 func (u *unboundSerde[T]) bindAsMember(c serde.Context) (_ serde.Serde[any], bare bool) {
-	bound := u.bind(c, true)
+	bound := u.bind(c, true /* inUnion */)
 	appendTo := func(dst []byte, v any) ([]byte, error) { return bound.Append(dst, v.(T)) }
 	decode := func(b []byte) (any, error) { return bound.Decode(b) }
 	return serde.Of(appendTo, decode), u.isBare(c)

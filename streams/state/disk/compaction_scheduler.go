@@ -22,8 +22,8 @@ type compactionScheduler struct {
 		burstTimer *time.Timer // ends the burst; nil before the first ingestion
 		running    bool        // a compaction is running or being granted
 		denied     bool        // TrySchedule failed since the last call to Schedule began
-		granting   bool
-		idle       sync.Cond // signaled when granting becomes false
+		granting   bool        // a call to Schedule is in progress
+		idle       sync.Cond   // signaled when granting becomes false
 	}
 }
 

@@ -141,9 +141,9 @@ type rows struct {
 	err               error
 }
 
-func (r *rows) Seek(key []byte) { r.seek(key, false) }
+func (r *rows) Seek(key []byte) { r.seek(key, false /* backward */) }
 
-func (r *rows) SeekBackward(end []byte) { r.seek(end, true) }
+func (r *rows) SeekBackward(end []byte) { r.seek(end, true /* backward */) }
 
 func (r *rows) seek(key []byte, backward bool) {
 	r.start = append(r.start[:0], key...)
@@ -214,7 +214,7 @@ func (e *Engine) Apply(b *state.Batch) (err error) {
 			return e.wrap(err)
 		}
 	}
-	return e.wrap(changes.Commit(pebble.Sync)) // waits only for the write; see walFS
+	return e.wrap(changes.Commit(pebble.Sync)) // waits only for the write, as e.files skips the sync
 }
 
 // Size returns the engine's disk usage in bytes.

@@ -37,8 +37,11 @@ func (fs *walFS) Unwrap() vfs.FS { return fs.FS }
 
 func (fs *walFS) wrap(category vfs.DiskWriteCategory) func(vfs.File, error) (vfs.File, error) {
 	return func(f vfs.File, err error) (vfs.File, error) {
-		if err != nil || category != walCategory {
+		if err != nil {
 			return f, err
+		}
+		if category != walCategory {
+			return f, nil
 		}
 		fs.mu.Lock()
 		defer fs.mu.Unlock()

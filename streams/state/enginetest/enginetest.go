@@ -38,9 +38,9 @@ func (m Model) Clone() Model { return maps.Clone(m) }
 // Check fails the test unless e has exactly the model's rows.
 func (m Model) Check(t rapid.TB, e state.Engine) {
 	t.Helper()
-	if have := read(t, e.Scan(nil, nil, false)); !slices.Equal(have, m.rows("", "", false)) {
+	if have := read(t, e.Scan(nil, nil, false /* backward */)); !slices.Equal(have, m.rows("", "", false)) {
 		t.Fatalf("the engine has %d rows, the model %d:\n%.2000q\n%.2000q",
-			len(have), len(m), have, m.rows("", "", false))
+			len(have), len(m), have, m.rows("", "", false /* backward */))
 	}
 }
 
@@ -167,12 +167,12 @@ func testModel(t *rapid.T, e state.Engine, reopen func(rapid.TB, state.Engine) s
 
 // checkSeeks moves one iterator to random keys, also after it has reached its end.
 func checkSeeks(t *rapid.T, e state.Engine, model Model) {
-	rows := e.Scan(nil, nil, false)
+	rows := e.Scan(nil, nil, false /* backward */)
 	for _, key := range rapid.SliceOfN(Keys(), 0, 4).Draw(t, "seeks") {
-		want := model.rows(key, "", false)
+		want := model.rows(key, "", false /* backward */)
 		if key != "" && rapid.Bool().Draw(t, "backward") {
 			rows.SeekBackward([]byte(key))
-			want = model.rows("", key, true)
+			want = model.rows("", key, true /* backward */)
 		} else {
 			rows.Seek([]byte(key))
 		}
@@ -241,7 +241,7 @@ func testAtomicBatches(t *testing.T, e state.Engine) {
 	defer writer.Wait()
 	for running := true; running; {
 		running = !done.Load()
-		rows := read(t, e.Scan(nil, nil, false))
+		rows := read(t, e.Scan(nil, nil, false /* backward */))
 		if len(rows) != 0 && len(rows) != keys {
 			t.Fatalf("%d rows, want all %d or none", len(rows), keys)
 		}

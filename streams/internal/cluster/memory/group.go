@@ -16,7 +16,7 @@ type group struct {
 	offsets    map[moldau.TopicPartition]cluster.Offset
 	member     string
 	generation int32
-	members    int
+	members    int // that have ever joined; it numbers their IDs
 	described  cluster.MemberDescription
 }
 

@@ -40,7 +40,7 @@ type Cluster struct {
 		described     map[string]cluster.Description
 		configs       map[string]map[string]string // by topic
 		producers     map[string]*producer         // by transactional id
-		ids           ident.ProducerID
+		ids           ident.ProducerID             // counts the producer IDs that were assigned
 		groups        map[string]*group
 	}
 }
@@ -62,7 +62,7 @@ func (c *Cluster) serve(ctx context.Context, request string, do func() error) er
 		return err
 	}
 	if c.Fail != nil {
-		if err := c.Fail(request, false); err != nil {
+		if err := c.Fail(request, false /* done */); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func (c *Cluster) serve(ctx context.Context, request string, do func() error) er
 	err := do()
 	c.mu.Unlock()
 	if err == nil && c.Fail != nil {
-		return c.Fail(request, true)
+		return c.Fail(request, true /* done */)
 	}
 	return err
 }

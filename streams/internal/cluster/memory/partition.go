@@ -45,14 +45,18 @@ type producerState struct {
 func (p *partition) append(b record.Batch) (moldau.Offset, errcode.Code) {
 	b = slices.Clone(b)
 	before, known := p.producers[b.ProducerID()]
+	isSameEpoch := known && b.ProducerEpoch() == before.epoch
+	nextSequence := ident.Sequence(0)
+	if isSameEpoch {
+		nextSequence = (before.last + 1) & 0x7fffffff // it wraps from the largest int32 to 0
+	}
 	switch {
 	case !b.HasProducer():
 	case known && b.ProducerEpoch() < before.epoch:
 		return -1, errcode.InvalidProducerEpoch
-	case known && b.ProducerEpoch() == before.epoch && b.LastSequence() == before.last:
+	case isSameEpoch && b.LastSequence() == before.last:
 		return before.base, errcode.None
-	case known && b.ProducerEpoch() == before.epoch && b.BaseSequence() != (before.last+1)&0x7fffffff,
-		(!known || b.ProducerEpoch() > before.epoch) && b.BaseSequence() != 0:
+	case b.BaseSequence() != nextSequence:
 		return -1, errcode.OutOfOrderSequenceNumber
 	}
 	b.SetBaseOffset(p.end)
@@ -165,9 +169,11 @@ func (p *partition) compact() error {
 		}
 		for {
 			var r record.Record
-			if more, err := cursor.Next(&r); err != nil {
+			more, err := cursor.Next(&r)
+			if err != nil {
 				return err
-			} else if !more {
+			}
+			if !more {
 				break
 			}
 			delete(last, string(r.Key))

@@ -23,7 +23,7 @@ type producer struct {
 	}
 }
 
-// TransactionVersion is 2.
+// TransactionVersion is 2, in which each transaction bumps the producer epoch (KIP-890).
 func (c *Cluster) TransactionVersion() int { return 2 }
 
 // InitProducer aborts any open transaction and bumps the epoch.
@@ -40,7 +40,7 @@ func (c *Cluster) InitProducer(
 		if p.pendingMarkers > 0 {
 			return cluster.ErrorFor(errcode.ConcurrentTransactions, "init producer %s", transactionalID)
 		}
-		c.completeTxn(p, false)
+		c.completeTxn(p, false /* commit */)
 		identity = p.Identity
 		return nil
 	})
@@ -59,7 +59,7 @@ func (c *Cluster) completeTxn(p *producer, commit bool) {
 		})
 	}
 	for name, offsets := range p.offsets {
-		c.scheduleMarker(p, "", func() {
+		c.scheduleMarker(p, "" /* topic */, func() {
 			if commit {
 				c.group(name).commit(offsets)
 			}
@@ -90,11 +90,11 @@ func (c *Cluster) scheduleMarker(p *producer, topic string, write func()) {
 
 // writeDueMarkers writes the pending markers whose delay has passed.
 func (c *Cluster) writeDueMarkers() {
-	c.mu.pending = slices.DeleteFunc(c.mu.pending, func(l pendingMarker) bool {
-		if l.request > c.mu.requests {
+	c.mu.pending = slices.DeleteFunc(c.mu.pending, func(marker pendingMarker) bool {
+		if marker.request > c.mu.requests {
 			return false
 		}
-		l.write()
+		marker.write()
 		return true
 	})
 }

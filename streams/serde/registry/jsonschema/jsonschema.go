@@ -24,12 +24,12 @@ import (
 // Documents in external topics are validated against the schema, both when they are written and when
 // they are read. A property that a document lacks is left at its zero value.
 func Serde[T any](c *registry.Client, schema string, opts ...registry.Option) (serde.Serde[T], error) {
-	return newSerde[T](c, schema, true, opts)
+	return newSerde[T](c, schema, true /* validate */, opts)
 }
 
 // Unvalidated is like [Serde], but does not validate documents, which is several times faster.
 func Unvalidated[T any](c *registry.Client, schema string, opts ...registry.Option) (serde.Serde[T], error) {
-	return newSerde[T](c, schema, false, opts)
+	return newSerde[T](c, schema, false /* validate */, opts)
 }
 
 func newSerde[T any](c *registry.Client, schema string, validate bool, opts []registry.Option) (serde.Serde[T], error) {

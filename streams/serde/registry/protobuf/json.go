@@ -34,9 +34,9 @@ func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 			if err != nil {
 				return nil, err
 			}
-			descriptor := messageAt(file, path, false)
+			descriptor := messageAt(file, path, false /* countEntries */)
 			if descriptor == nil {
-				descriptor = messageAt(file, path, true)
+				descriptor = messageAt(file, path, true /* countEntries */)
 			}
 			if descriptor == nil {
 				return nil, fmt.Errorf("the schema has no message %v", path)

@@ -76,9 +76,9 @@ func (format[T]) Namer(s registry.Schema) (func([]byte) (string, error), error) 
 		if err != nil {
 			return "", err
 		}
-		name := nameAt(file, path, false)
+		name := nameAt(file, path, false /* countEntries */)
 		if name == "" {
-			name = nameAt(file, path, true)
+			name = nameAt(file, path, true /* countEntries */)
 		}
 		if name == "" {
 			return "", fmt.Errorf("the schema has no message %v", path)
@@ -93,11 +93,12 @@ func (format[T]) Append(dst []byte, v T) ([]byte, error) {
 
 func (f format[T]) Decode(b []byte) (T, error) {
 	v := f.message.New().Interface().(T)
-	return v, proto.Unmarshal(b, v)
+	err := proto.Unmarshal(b, v)
+	return v, err
 }
 
 func (f format[T]) CanWrite(s registry.Schema) bool {
-	_, err := f.Encoder(s, false)
+	_, err := f.Encoder(s, false /* external */)
 	return err == nil
 }
 
@@ -121,6 +122,8 @@ func (f format[T]) Decoder(s registry.Schema, _ bool) (func([]byte) (T, error), 
 		if err != nil {
 			return v, err
 		}
+		// The two paths count the messages without and with the entry types of maps. Clients use
+		// both.
 		if !slices.Equal(path, paths[0]) && !slices.Equal(path, paths[1]) {
 			return v, fmt.Errorf("%w: the data is message %v of its schema, but %s is message %v",
 				registry.ErrUnknownType, slices.Clone(path), f.descriptor.FullName(), paths[0])

@@ -134,7 +134,7 @@ func parse(text string) (*descriptorpb.FileDescriptorProto, error) {
 	if err != nil {
 		return nil, err
 	}
-	result, err := parser.ResultFromAST(tree, false, errs)
+	result, err := parser.ResultFromAST(tree, false /* validate */, errs)
 	if err != nil {
 		return nil, err
 	}
