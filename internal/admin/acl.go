@@ -28,8 +28,15 @@ type ACL struct {
 
 // DescribeACL spells out the values of a.
 func DescribeACL(a access.ACL) ACL {
-	return ACL{a.Permission.String(), a.Principal, a.Operation.String(), a.Resource.String(),
-		a.Pattern.String(), a.Name, a.Host}
+	return ACL{
+		Permission:   a.Permission.String(),
+		Principal:    a.Principal,
+		Operation:    a.Operation.String(),
+		ResourceType: a.Resource.String(),
+		Pattern:      a.Pattern.String(),
+		Name:         a.Name,
+		Host:         a.Host,
+	}
 }
 
 // ListACLs returns all ACLs in the order of access.Compare.
@@ -41,7 +48,7 @@ func (cl *Client) ListACLs(ctx context.Context) ([]access.ACL, error) {
 		PermissionType:      kmsg.ACLPermissionTypeAny,
 	}).RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	if err := aclError(resp.ErrorCode, resp.ErrorMessage); err != nil {
 		return nil, err
@@ -85,7 +92,7 @@ func (cl *Client) CreateACLs(ctx context.Context, acls []access.ACL) error {
 		}
 		resp, err := req.RequestWith(ctx, cl.kafka)
 		if err != nil {
-			return TranslateError(err, "", "")
+			return Translate(err)
 		}
 		for _, r := range resp.Results {
 			if err := aclError(r.ErrorCode, r.ErrorMessage); err != nil {
@@ -114,7 +121,7 @@ func (cl *Client) DeleteACLs(ctx context.Context, acls []access.ACL) error {
 		}
 		resp, err := req.RequestWith(ctx, cl.kafka)
 		if err != nil {
-			return TranslateError(err, "", "")
+			return Translate(err)
 		}
 		for _, r := range resp.Results {
 			if err := aclError(r.ErrorCode, r.ErrorMessage); err != nil {
@@ -141,9 +148,9 @@ func aclError(code int16, message *string) error {
 			Err:     err,
 		}
 	case err != nil && message != nil:
-		return TranslateError(err, "", *message)
+		return TranslateError(err, "" /* topic */, *message)
 	default:
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 }
 
@@ -252,10 +259,10 @@ func hostNotes(acls []access.ACL, a access.Action, d access.Decision) (notes []s
 func (cl *Client) authorizerPolicy(ctx context.Context) (p access.Policy, err error) {
 	brokers, err := cl.kadm.BrokerMetadata(ctx)
 	if err != nil {
-		return p, TranslateError(err, "", "")
+		return p, Translate(err)
 	}
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers.Controller)), nil, false)
+		strconv.Itoa(int(brokers.Controller)), nil, false /* all */)
 	if err != nil {
 		return p, err
 	}

@@ -55,7 +55,7 @@ func (cl *Client) allReplicaSizes(ctx context.Context) map[int32]Offsets {
 }
 
 func (cl *Client) allCommittedOffsets(ctx context.Context) map[string]Offsets {
-	groups, err := cl.ListGroups(ctx, nil, nil)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
 		return nil
 	}

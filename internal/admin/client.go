@@ -12,10 +12,7 @@
 package admin
 
 import (
-	"cmp"
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -41,8 +38,6 @@ func (cl *Client) seed() *kgo.Broker { return cl.kafka.SeedBrokers()[0] }
 
 // retryBackoff is the delay between retries. It is short because a user is waiting.
 const retryBackoff = 250 * time.Millisecond
-
-func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
 // retryFor calls try until it succeeds, limit has passed or ctx ends, and returns its last error.
 func retryFor(ctx context.Context, limit time.Duration, try func() error) error {

@@ -36,7 +36,7 @@ func (cl *Client) DescribeConfigs(
 	req.Resources = append(req.Resources, resource)
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return nil, TranslateError(err, name, "")
+		return nil, TranslateFor(err, name)
 	}
 	configs := []ConfigEntry{}
 	for _, r := range resp.Resources {
@@ -85,7 +85,7 @@ func (cl *Client) topicConfigs(
 	resp, err := req.RequestWith(ctx, cl.seed())
 	if err != nil { // the seed may have stopped during a long operation
 		if resp, err = req.RequestWith(ctx, cl.kafka); err != nil {
-			return nil, TranslateError(err, "", "")
+			return nil, Translate(err)
 		}
 	}
 	configs := map[string]map[string]string{}

@@ -54,8 +54,11 @@ func (c Connector) Dial(ctx context.Context, network, address string) (net.Conn,
 		target = c.Redirect(address)
 	}
 	conn, err := Dial(ctx, network, target)
-	if err != nil || c.TLS == nil {
-		return conn, err
+	if err != nil {
+		return nil, err
+	}
+	if c.TLS == nil {
+		return conn, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, handshakeTimeout)
 	defer cancel()
@@ -133,6 +136,7 @@ func (c Connector) Login(ctx context.Context, conn net.Conn, address string) err
 
 func (c Connector) authenticate(ctx context.Context, conn net.Conn, address string) error {
 	session, message, err := c.SASL.Authenticate(ctx, address)
+	// A mechanism may be done although it still has a last message to send.
 	for done := false; err == nil && (!done || len(message) > 0); {
 		r, requestErr := Request(ctx, conn, &kmsg.SASLAuthenticateRequest{Version: 1, SASLAuthBytes: message})
 		if requestErr != nil {
@@ -142,8 +146,10 @@ func (c Connector) authenticate(ctx context.Context, conn net.Conn, address stri
 		switch cause := kerr.ErrorForCode(resp.ErrorCode); {
 		case cause != nil && resp.ErrorMessage != nil:
 			return &Error{Message: *resp.ErrorMessage, Err: cause}
-		case cause != nil || done:
+		case cause != nil:
 			return cause
+		case done:
+			return nil
 		}
 		done, message, err = session.Challenge(resp.SASLAuthBytes)
 	}
@@ -153,6 +159,7 @@ func (c Connector) authenticate(ctx context.Context, conn net.Conn, address stri
 // Handshake proposes a SASL mechanism and returns the broker's response: its error code and the
 // mechanisms that it accepts.
 func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code errcode.Code, enabled []string, err error) {
+	// With version 1, the exchange continues in SaslAuthenticate requests instead of raw tokens.
 	r, err := Request(ctx, conn, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanism})
 	if err != nil {
 		return 0, nil, err
@@ -164,6 +171,7 @@ func Handshake(ctx context.Context, conn net.Conn, mechanism string) (code errco
 // Request sends req, in a version without tagged fields, on an idle connection and returns the
 // response. If ctx ends first, the connection becomes unusable.
 func Request(ctx context.Context, conn net.Conn, req kmsg.Request) (kmsg.Response, error) {
+	// A deadline in the past interrupts the write or read below.
 	defer context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })()
 	_, err := conn.Write(kmsg.NewRequestFormatter(kmsg.FormatterClientID("moldau-cli")).AppendRequest(nil, req, 0))
 	if err != nil {
@@ -173,7 +181,7 @@ func Request(ctx context.Context, conn net.Conn, req kmsg.Request) (kmsg.Respons
 	if _, err := io.ReadFull(conn, header[:]); err != nil {
 		return nil, tlsconfig.Explain(err)
 	}
-	size := binary.BigEndian.Uint32(header[:]) - 4
+	size := binary.BigEndian.Uint32(header[:]) - 4 // the size includes the correlation ID
 	if size > responseBytesMax {
 		return nil, fmt.Errorf("unexpected response of %d bytes", size)
 	}

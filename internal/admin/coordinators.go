@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -49,7 +50,7 @@ func askCoordinatorsOnce[T any](
 ) ([]T, error) {
 	brokers, isAbsent, err := cl.coordinatorsOf(ctx, topic)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	lists := make([][]T, len(brokers))
 	errs := make([]error, len(brokers))
@@ -61,7 +62,7 @@ func askCoordinatorsOnce[T any](
 				errs[i] = nil
 			}
 			if errs[i] != nil {
-				errs[i] = fmt.Errorf("broker %d: %w", id, TranslateError(errs[i], "", ""))
+				errs[i] = fmt.Errorf("broker %d: %w", id, Translate(errs[i]))
 			}
 		})
 	}
@@ -126,5 +127,5 @@ func (cl *Client) coordinatorsOf(ctx context.Context, topic string) (brokers []i
 			leaders[b.NodeID] = true
 		}
 	}
-	return sortedKeys(leaders), isAbsent, nil
+	return slices.Sorted(maps.Keys(leaders)), isAbsent, nil
 }

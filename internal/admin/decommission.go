@@ -32,7 +32,7 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	}
 	live, err := cl.kadm.ListBrokers(ctx)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	fenced, err := cl.fencedBrokers(ctx)
 	if err != nil {
@@ -58,7 +58,8 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 	if d.Plan, err = cl.PlanDrain(ctx, brokers); err != nil {
 		return nil, err
 	}
-	var unwanted []int32
+	// A broker cannot become a voter if it is being drained or lacks the controller role.
+	var ineligible []int32
 	for _, b := range d.Brokers {
 		eligible := !b.Draining
 		if eligible && !q.hasVoter(b.ID) {
@@ -67,17 +68,17 @@ func (cl *Client) PlanDecommission(ctx context.Context, nodes []int32) (*Decommi
 			}
 		}
 		if !eligible {
-			unwanted = append(unwanted, b.ID)
+			ineligible = append(ineligible, b.ID)
 		}
 	}
-	d.AddVoters, d.RemoveVoters, err = replaceVoters(q, nodes, unwanted)
+	d.AddVoters, d.RemoveVoters, err = replaceVoters(q, nodes, ineligible)
 	return d, err
 }
 
 // hasControllerRole reports whether the process.roles of a live broker allow it to become a voter.
 func (cl *Client) hasControllerRole(ctx context.Context, broker int32) (bool, error) {
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(broker)),
-		[]string{"process.roles"}, true)
+		[]string{"process.roles"}, true /* all */)
 	return slices.ContainsFunc(entries, func(e ConfigEntry) bool {
 		return e.Value != nil && strings.Contains(*e.Value, "controller")
 	}), err
@@ -86,32 +87,35 @@ func (cl *Client) hasControllerRole(ctx context.Context, broker int32) (bool, er
 // votersMin is the smallest quorum that tolerates a failure.
 const votersMin = 3
 
-// replaceVoters chooses a live observer for each leaving voter, as far as there are any. It does not
-// choose those in unwanted.
-func replaceVoters(q Quorum, leaving, unwanted []int32) (add, remove []int32, err error) {
+// replaceVoters chooses a live observer for each leaving voter, as far as there are any. It does
+// not choose the nodes in ineligible, which cannot become voters.
+func replaceVoters(q Quorum, leaving, ineligible []int32) (add, remove []int32, err error) {
 	add, remove = []int32{}, []int32{}
-	before := 0
-	after := 0
-	live := 0
+	before := 0                   // the voters now
+	after := 0                    // the voters after the change
+	live := 0                     // those of them that respond
 	for _, m := range q.Members { // voters come first
 		leaves := slices.Contains(leaving, m.Node)
+		isCandidate := !leaves && m.isLive() && !slices.Contains(ineligible, m.Node)
 		switch {
 		case m.IsVoter() && leaves:
-			before = before + 1
+			before++
 			remove = append(remove, m.Node)
 		case m.IsVoter():
-			before, after = before+1, after+1
+			before++
+			after++
 			if m.isLive() {
 				live++
 			}
-		case !leaves && m.isLive() && !slices.Contains(unwanted, m.Node) && after+len(add) < wantedVoters(before):
+		case isCandidate && after+len(add) < wantedVoters(before):
 			add = append(add, m.Node)
 		}
 	}
 	if len(remove) == 0 {
 		return []int32{}, remove, nil
 	}
-	after, live = after+len(add), live+len(add)
+	after += len(add)
+	live += len(add)
 	switch {
 	case after < min(before, votersMin):
 		return nil, nil, &Error{
@@ -146,12 +150,12 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 	// Alternate, so that the quorum never differs from its final size by more than one.
 	for i := range max(len(d.AddVoters), len(d.RemoveVoters)) {
 		if i < len(d.AddVoters) {
-			if err := cl.ensureVoter(ctx, d.AddVoters[i], true); err != nil {
+			if err := cl.ensureVoter(ctx, d.AddVoters[i], true /* wantVoter */); err != nil {
 				return err
 			}
 		}
 		if i < len(d.RemoveVoters) {
-			if err := cl.ensureVoter(ctx, d.RemoveVoters[i], false); err != nil {
+			if err := cl.ensureVoter(ctx, d.RemoveVoters[i], false /* wantVoter */); err != nil {
 				return err
 			}
 		}
@@ -161,7 +165,7 @@ func (cl *Client) Decommission(ctx context.Context, d *Decommission, o ApplyOpti
 	}
 	for _, id := range d.Unregister {
 		// The broker that is asked may not yet know that the last moves have finished.
-		err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false) })
+		err := retryFor(ctx, metadataDelayMax, func() error { return cl.UnregisterBroker(ctx, id, false /* force */) })
 		if err != nil {
 			return err
 		}
@@ -175,13 +179,15 @@ const voterChangeRetryMax = 20 * time.Second
 // ensureVoter adds a node to the voters or removes it, unless that has happened. It retries, because
 // the previous change may have removed the leader, and a new leader knows an observer only after
 // that has fetched from it.
-func (cl *Client) ensureVoter(ctx context.Context, node int32, voter bool) error {
+func (cl *Client) ensureVoter(ctx context.Context, node int32, wantVoter bool) error {
 	return retryFor(ctx, voterChangeRetryMax, func() error {
 		q, err := cl.Quorum(ctx)
 		switch {
-		case err != nil || q.hasVoter(node) == voter:
+		case err != nil:
 			return err
-		case voter:
+		case q.hasVoter(node) == wantVoter:
+			return nil // an earlier attempt or run has made the change
+		case wantVoter:
 			return cl.AddVoter(ctx, node)
 		}
 		return cl.RemoveVoter(ctx, node)

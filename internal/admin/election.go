@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -88,7 +89,7 @@ func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]de
 		}
 		resp, err := req.RequestWith(ctx, cl.seed())
 		if err != nil {
-			return nil, TranslateError(err, "", "")
+			return nil, Translate(err)
 		}
 		for _, t := range resp.Topics {
 			if t.ErrorCode == 0 && t.Topic != nil { // it may have been deleted meanwhile
@@ -111,7 +112,7 @@ func electionAdvice(pending []PendingElection) (advice []string) {
 		key := joinIDs(e.Awaited)
 		groups[key] = append(groups[key], e)
 	}
-	for _, ids := range sortedKeys(groups) {
+	for _, ids := range slices.Sorted(maps.Keys(groups)) {
 		first := groups[ids][0]
 		count := plural(int64(len(groups[ids])), "partition")
 		subject := fmt.Sprintf("the election of %s, such as %s-%d,", count, first.Topic, first.Partition)
@@ -164,11 +165,11 @@ type Election struct {
 func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error) {
 	meta, err := cl.kadm.Metadata(ctx, o.Topics...)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	for _, t := range meta.Topics.Sorted() {
 		if t.Err != nil {
-			return nil, TranslateError(t.Err, t.Topic, "")
+			return nil, TranslateFor(t.Err, t.Topic)
 		}
 	}
 	kind := kadm.ElectPreferredReplica
@@ -235,12 +236,12 @@ func (cl *Client) runElections(ctx context.Context, kind kadm.ElectLeadersHow, e
 	}
 	results, err := cl.kadm.ElectLeaders(ctx, kind, partitions)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	for i, e := range elections {
 		r := results[e.Topic][e.Partition]
 		if r.Err != nil && !errors.Is(r.Err, kerr.ElectionNotNeeded) {
-			elections[i].Error = TranslateError(r.Err, "", r.ErrMessage).Error()
+			elections[i].Error = TranslateError(r.Err, "" /* topic */, r.ErrMessage).Error()
 		}
 	}
 	cl.AwaitPropagation(ctx)

@@ -22,6 +22,14 @@ func (e *Error) Error() string { return e.Message }
 
 func (e *Error) Unwrap() error { return e.Err }
 
+// Translate is TranslateError for an error that concerns no topic and has no message from a broker.
+func Translate(err error) error { return TranslateFor(err, "" /* topic */) }
+
+// TranslateFor is TranslateError for an error that has no message from a broker.
+func TranslateFor(err error, topic string) error { return TranslateError(err, topic, noMessage) }
+
+const noMessage = ""
+
 // TranslateError converts a Kafka or network error into an Error. topic names the affected
 // topic, and message is the error message from the broker's response; either may be empty. Nil,
 // unrecognized errors and errors that already wrap an Error are returned unchanged.
@@ -29,8 +37,8 @@ func TranslateError(err error, topic, message string) error {
 	if err == nil {
 		return nil
 	}
-	var f *Error
-	if errors.As(err, &f) {
+	var translated *Error
+	if errors.As(err, &translated) {
 		return err
 	}
 	if err.Error() == unknownBroker {
@@ -55,27 +63,27 @@ func TranslateError(err error, topic, message string) error {
 			Err: err,
 		}
 	}
-	var ke *kerr.Error
-	if !errors.As(err, &ke) {
+	var kafkaErr *kerr.Error
+	if !errors.As(err, &kafkaErr) {
 		return translateNetError(err)
 	}
-	s, known := errorTexts[errcode.Code(ke.Code)]
+	wording, known := errorTexts[errcode.Code(kafkaErr.Code)]
 	text := ""
 	switch {
-	case known && strings.Contains(s.message, "%s"):
-		text = fmt.Sprintf(s.message, topic)
+	case known && strings.Contains(wording.message, "%s"):
+		text = fmt.Sprintf(wording.message, topic)
 	case known:
-		text = s.message
+		text = wording.message
 	default:
-		text = topicPrefix(topic) + strings.TrimSuffix(ke.Description, ".")
+		text = topicPrefix(topic) + strings.TrimSuffix(kafkaErr.Description, ".")
 	}
 	message = strings.TrimSuffix(message, ".")
-	if message != "" && message != strings.TrimSuffix(ke.Description, ".") {
+	if message != "" && message != strings.TrimSuffix(kafkaErr.Description, ".") {
 		text += ": " + message
 	}
 	return &Error{
-		Message: fmt.Sprintf("%s (%s)", text, ke.Message),
-		Hint:    strings.ReplaceAll(hintFor(errcode.Code(ke.Code), message), "%s", topic),
+		Message: fmt.Sprintf("%s (%s)", text, kafkaErr.Message),
+		Hint:    strings.ReplaceAll(hintFor(errcode.Code(kafkaErr.Code), message), "%s", topic),
 		Err:     err,
 	}
 }
@@ -180,13 +188,13 @@ func topicPrefix(topic string) string {
 
 // GroupError translates err and prefixes it with the group name, preserving the hint.
 func GroupError(name string, err error) error {
-	err = TranslateError(err, "", "")
-	f := &Error{Message: fmt.Sprintf("group %s: %v", name, err), Err: err}
+	err = Translate(err)
+	wrapped := &Error{Message: fmt.Sprintf("group %s: %v", name, err), Err: err}
 	var inner *Error
 	if errors.As(err, &inner) {
-		f.Hint = inner.Hint
+		wrapped.Hint = inner.Hint
 	}
-	return f
+	return wrapped
 }
 
 // plural formats a count and its noun: "1 member", "2 members".

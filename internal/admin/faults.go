@@ -57,6 +57,7 @@ func collectReports[T any](ctx context.Context, cl *Client, brokers []int32, tag
 	for i, id := range brokers {
 		wg.Go(func() {
 			req := &kmsg.DescribeLogDirsRequest{Topics: []kmsg.DescribeLogDirsRequestTopic{}} // nil would list all
+			// The presence of the tag is the request, whatever its value.
 			req.UnknownTags.Set(tag, []byte{1})
 			resp, err := req.RequestWith(ctx, cl.kafka.Broker(int(id)))
 			if err != nil || json.Unmarshal(wire.TaggedField(&resp.UnknownTags, tag), &reports[i]) != nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -31,8 +33,11 @@ func (cl *Client) VisibleOffsets(
 	var visible []int64
 	for at < end {
 		records, next, err := cl.fetchRecords(ctx, topic, partition, at, level)
-		if err != nil || next <= at {
+		if err != nil {
 			return visible, err
+		}
+		if next <= at {
+			break // the leader has returned no data
 		}
 		for _, r := range records {
 			if r.Offset < end {
@@ -53,7 +58,13 @@ const fetchBytesMax = 1 << 20
 func (cl *Client) fetchRecords(
 	ctx context.Context, topic string, partition int32, at int64, level int8,
 ) ([]*kgo.Record, int64, error) {
-	rp, err := cl.fetchPartition(ctx, fetchQuery{topic, partition, at, level, fetchBytesMax, nil})
+	rp, err := cl.fetchPartition(ctx, fetchQuery{
+		topic:     topic,
+		partition: partition,
+		offset:    at,
+		isolation: level,
+		bytesMax:  fetchBytesMax,
+	})
 	if rp == nil {
 		return nil, at, err
 	}
@@ -69,7 +80,7 @@ func (cl *Client) fetchRecords(
 	fetched, next := kgo.ProcessFetchPartition(opts, rp,
 		cl.kafka.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
 	if fetched.Err != nil {
-		return nil, at, TranslateError(fetched.Err, topic, "")
+		return nil, at, TranslateFor(fetched.Err, topic)
 	}
 	return fetched.Records, next, nil
 }
@@ -113,8 +124,11 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 	if err == nil {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
-	if err != nil || len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
-		return nil, TranslateError(err, q.topic, "")
+	if err != nil {
+		return nil, TranslateFor(err, q.topic)
+	}
+	if len(resp.Topics) == 0 || len(resp.Topics[0].Partitions) == 0 {
+		return nil, nil // a throttled response is empty
 	}
 	rp := &resp.Topics[0].Partitions[0]
 	switch err := kerr.ErrorForCode(rp.ErrorCode); {
@@ -132,7 +146,7 @@ func (cl *Client) fetchPartition(ctx context.Context, q fetchQuery) (*kmsg.Fetch
 	case kerr.IsRetriable(err):
 		return nil, nil
 	default:
-		return nil, TranslateError(err, q.topic, "")
+		return nil, TranslateFor(err, q.topic)
 	}
 }
 
@@ -143,8 +157,8 @@ func (cl *Client) CheckEnds(ctx context.Context, partitions map[string][]int32) 
 	// a transaction's marker may come after the corruption
 	ends, err := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
 	errs := []error{err}
-	for _, topic := range sortedKeys(ends) {
-		for _, p := range sortedKeys(ends[topic]) {
+	for _, topic := range slices.Sorted(maps.Keys(ends)) {
+		for _, p := range slices.Sorted(maps.Keys(ends[topic])) {
 			_, _, err := cl.fetchRecords(ctx, topic, p, ends[topic][p], ReadUncommitted)
 			errs = append(errs, err)
 			if err != nil && !errors.Is(err, kerr.KafkaStorageError) {

@@ -205,7 +205,7 @@ func (cl *Client) measureLag(ctx context.Context, g *GroupDescription, assigned 
 		return cmp.Or(err, ctx.Err())
 	}
 	g.Partitions = []GroupPartition{}
-	for _, topic := range sortedKeys(partitions) {
+	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
 		metadata, _ := cl.TopicDetails(ctx, topic) // after an error, the time behind is unknown
 		for _, p := range partitions[topic] {
 			at := GroupPartition{Topic: topic, Partition: p, End: ends.Lookup(topic, p), Member: assigned[topic][p]}
@@ -282,11 +282,18 @@ func (cl *Client) lagSeconds(
 	// The first batch is usually enough, unless it is a transaction marker.
 	for _, bytesMax := range []int32{1, fetchBytesMax} {
 		var timestamp *moldau.Timestamp
-		after, err := cl.visitRecords(ctx,
-			fetchQuery{at.Topic, at.Partition, next, ReadUncommitted, bytesMax, metadata}, func(r Record) bool {
-				timestamp = &r.Timestamp
-				return false
-			})
+		query := fetchQuery{
+			topic:     at.Topic,
+			partition: at.Partition,
+			offset:    next,
+			isolation: ReadUncommitted,
+			bytesMax:  bytesMax,
+			metadata:  metadata,
+		}
+		after, err := cl.visitRecords(ctx, query, func(r Record) bool {
+			timestamp = &r.Timestamp
+			return false
+		})
 		if timestamp != nil && *timestamp >= 0 {
 			return new(max(now.Sub(time.UnixMilli(int64(*timestamp))).Seconds(), 0))
 		}

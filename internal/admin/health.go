@@ -121,7 +121,7 @@ func (s *survey) brokerProblems() (problems []string) {
 // and the partition is then reported as under-replicated.
 type replicaDetails struct {
 	faults Faults
-	adding map[string]map[int32][]int32 // see addingReplicas
+	adding map[string]map[int32][]int32 // by topic and partition, the replicas that a reassignment adds
 	minISR map[string]int
 }
 
@@ -150,7 +150,7 @@ func (cl *Client) brokerWarnings(ctx context.Context, brokers []int32) []string 
 // degraded returns the partitions that may have a problem.
 func degraded(topics kadm.TopicDetails, down map[int32]string, faults Faults) (set kadm.TopicsSet) {
 	topics.EachPartition(func(p kadm.PartitionDetail) {
-		if _, ok := diagnose(p, down, faults, nil, 0); ok {
+		if _, ok := diagnose(p, down, faults, nil /* adding */, 0 /* minISR */); ok {
 			set.Add(p.Topic, p.Partition)
 		}
 	})
@@ -200,7 +200,7 @@ type ProblemCounts struct {
 // add counts the problems that diagnose finds in a topic.
 func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Faults, adding map[int32][]int32) {
 	for _, p := range t.Partitions {
-		switch problem, ok := diagnose(p, down, faults, adding[p.Partition], 0); {
+		switch problem, ok := diagnose(p, down, faults, adding[p.Partition], 0 /* minISR */); {
 		case problem.Condition == Offline:
 			c.Offline++
 		case problem.Condition == Corrupt:
@@ -212,7 +212,8 @@ func (c *ProblemCounts) add(t kadm.TopicDetail, down map[int32]string, faults Fa
 }
 
 // diagnose reports whether a partition has a problem. It does not trust the ISR alone, because the
-// ISR cannot change while the quorum has no leader. down is survey.down.
+// ISR cannot change while the quorum has no leader. down says, for each broker that does not count
+// as in sync, what is wrong with it.
 func diagnose(
 	p kadm.PartitionDetail, down map[int32]string, faults Faults, adding []int32, minISR int,
 ) (PartitionProblem, bool) {
@@ -240,8 +241,16 @@ func diagnose(
 		}
 	}
 	leaderFault, leaderIsFaulty := faults.of(p, p.Leader)
-	problem := PartitionProblem{p.Topic, p.Partition, UnderReplicated, strings.Join(causes, "; "),
-		leaderFault.Reason, p.Leader, p.Replicas, p.ISR}
+	problem := PartitionProblem{
+		Topic:       p.Topic,
+		Partition:   p.Partition,
+		Condition:   UnderReplicated,
+		Cause:       strings.Join(causes, "; "),
+		LeaderError: leaderFault.Reason,
+		Leader:      p.Leader,
+		Replicas:    p.Replicas,
+		ISR:         p.ISR,
+	}
 	leaderIsDown := p.Leader < 0 || down[p.Leader] != ""
 	leaderLogIsOffline := slices.Contains(p.OfflineReplicas, p.Leader) || leaderFault.Offline
 	switch {

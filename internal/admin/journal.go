@@ -56,15 +56,17 @@ func (cl *Client) GroupJournal(ctx context.Context, name string) (j Journal, err
 		return j, GroupError(name, coordinator.Err)
 	}
 	req := &kmsg.DescribeGroupsRequest{Groups: []string{name}}
-	req.UnknownTags.Set(wire.JournalTag, []byte{1})
-	// sharding would drop the tag
+	req.UnknownTags.Set(wire.JournalTag, []byte{1}) // this tagged field asks for the journal
+	// The request goes straight to the coordinator. Otherwise franz-go would split it into a new
+	// request per coordinator, without the tagged field.
 	resp, err := req.RequestWith(ctx, retryingBroker{cl.kafka.Broker(int(coordinator.NodeID))})
 	if err != nil {
 		return j, GroupError(name, err)
 	}
 	for _, g := range resp.Groups {
 		if encoded := wire.TaggedField(&g.UnknownTags, wire.JournalTag); encoded != nil {
-			return j, json.Unmarshal(encoded, &j)
+			err := json.Unmarshal(encoded, &j)
+			return j, err
 		}
 		if g.ErrorCode != 0 {
 			return j, GroupError(name, kerr.ErrorForCode(g.ErrorCode))

@@ -68,7 +68,7 @@ func (cl *Client) ListOffsets(
 	var errs []error
 	for _, shard := range cl.requestOffsets(ctx, req) {
 		if shard.Err != nil {
-			errs = append(errs, TranslateError(shard.Err, firstTopic(shard.Req), ""))
+			errs = append(errs, TranslateFor(shard.Err, firstTopic(shard.Req)))
 			continue
 		}
 		for _, t := range shard.Resp.(*kmsg.ListOffsetsResponse).Topics {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -73,7 +74,7 @@ func (cl *Client) PlanBalance(ctx context.Context, tolerance float64) (*Plan, er
 		return nil, err
 	}
 	targets, err := placement.Balance(s.brokers, s.partitions, tolerance)
-	return s.plan(targets, err, true)
+	return s.plan(targets, err, true /* electAll */)
 }
 
 // PlanDrain plans moves that take all replicas off the given brokers, which may be down. Applying
@@ -88,7 +89,7 @@ func (cl *Client) PlanDrain(ctx context.Context, brokers []int32) (*Plan, error)
 		return nil, err
 	}
 	targets, err := placement.Repair(s.brokers, s.partitions)
-	plan, err := s.plan(targets, err, false)
+	plan, err := s.plan(targets, err, false /* electAll */)
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +150,7 @@ func (cl *Client) PlanReplicationFactor(ctx context.Context, topics []string, fa
 			targets[i] = s.partitions[i].Replicas
 		}
 	}
-	return s.plan(targets, err, false)
+	return s.plan(targets, err, false /* electAll */)
 }
 
 // assignment is the state that a plan starts from.
@@ -158,7 +159,7 @@ type assignment struct {
 	partitions []placement.Partition // with the targets of the running reassignments
 	topics     kadm.TopicDetails
 	running    reassignmentSet
-	down       map[int32]string
+	down       map[int32]string // by broker, what is wrong with it
 }
 
 // readAssignment describes the cluster. Only the brokers in draining may be down.
@@ -178,11 +179,11 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 	// This must follow the list: a reassignment that ends in between then has its final replicas.
 	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	s := &assignment{topics: meta.Topics, running: running, down: nodes.down}
 	sizes, err := cl.replicaSizes(ctx, nil)
-	if err != nil && len(s.down) == 0 {
+	if err != nil && len(s.down) == 0 { // a broker that is down cannot report its sizes
 		return nil, err
 	}
 	for _, b := range meta.Brokers {
@@ -193,7 +194,7 @@ func (cl *Client) readAssignment(ctx context.Context, draining []int32) (*assign
 			Draining: sizes.cordoned[b.NodeID] || slices.Contains(draining, b.NodeID),
 		})
 	}
-	known := slices.Concat(meta.Brokers.NodeIDs(), sortedKeys(s.down))
+	known := slices.Concat(meta.Brokers.NodeIDs(), slices.Sorted(maps.Keys(s.down)))
 	for _, t := range meta.Topics.Sorted() {
 		for _, p := range t.Partitions.Sorted() {
 			tp := moldau.TopicPartition{Topic: p.Topic, Partition: p.Partition}
@@ -279,18 +280,25 @@ func (a *assignment) plan(targets [][]int32, err error, electAll bool) (*Plan, e
 				}
 			}
 			plan.Moves = append(plan.Moves, m)
-			plan.Bytes = plan.Bytes + m.Bytes
+			plan.Bytes += m.Bytes
 			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)
 		case electAll && leader != m.To[0] && !slices.Contains(p.Lagging, m.To[0]):
-			plan.Elections, leader = plan.Elections+1, m.To[0]
+			plan.Elections++
+			leader = m.To[0]
 			plan.elect.Add(p.Topic, p.Index)
 		}
 		after.add(m.To, leader, p.Bytes)
 	}
 	for _, b := range a.brokers {
-		plan.Brokers = append(plan.Brokers,
-			PlannedBroker{b.ID, b.Rack, b.Draining, a.down[b.ID] != "", before[b.ID], after[b.ID]})
+		plan.Brokers = append(plan.Brokers, PlannedBroker{
+			ID:       b.ID,
+			Rack:     b.Rack,
+			Draining: b.Draining,
+			Down:     a.down[b.ID] != "",
+			Before:   before[b.ID],
+			After:    after[b.ID],
+		})
 	}
 	return plan, nil
 }

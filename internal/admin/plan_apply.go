@@ -88,9 +88,11 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		}
 		p := a.progress()
 		if p.MovesDone > last.MovesDone || p.Bytes-p.BytesDone < last.Bytes-last.BytesDone {
-			last, advanced = p, time.Now()
+			last = p
+			advanced = time.Now()
 		}
-		p.Stalled, p.Err = time.Since(advanced), err
+		p.Stalled = time.Since(advanced)
+		p.Err = err
 		if o.OnProgress != nil {
 			o.OnProgress(p)
 		}
@@ -101,8 +103,11 @@ func (cl *Client) Apply(ctx context.Context, plan *Plan, o ApplyOptions) error {
 		}
 	}
 	err := errors.Join(cl.removeThrottles(ctx), cl.electPreferred(ctx, plan.elect))
-	if err != nil || len(plan.drain) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(plan.drain) == 0 {
+		return nil
 	}
 	return cl.checkDrained(ctx, plan.drain)
 }
@@ -121,7 +126,7 @@ func (cl *Client) checkDrained(ctx context.Context, brokers []int32) error {
 				}
 			}
 		})
-		return TranslateError(err, "", "")
+		return Translate(err)
 	})
 }
 
@@ -169,8 +174,11 @@ func (m Move) isComplete(p kadm.PartitionDetail, isCurrent bool) bool {
 // step notices finished moves and starts further ones. It can be repeated after an error.
 func (a *applier) step(ctx context.Context) error {
 	settled, err := a.observe(ctx)
-	if err != nil || !settled {
+	if err != nil {
 		return err
+	}
+	if !settled {
+		return nil
 	}
 	next := a.nextMoves()
 	if err := a.throttle(ctx, next); err != nil {
@@ -194,7 +202,7 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 	}
 	meta, err := a.cl.kadm.Metadata(ctx, partitions.Topics()...)
 	if err != nil {
-		return false, TranslateError(err, "", "")
+		return false, Translate(err)
 	}
 	sizing, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -213,7 +221,8 @@ func (a *applier) observe(ctx context.Context) (settled bool, err error) {
 		case errors.Is(topic.Err, kerr.UnknownTopicOrPartition): // the topic was deleted
 			a.finish(m.Move)
 		case m.unlisted.IsZero():
-			m.unlisted, settled = time.Now(), false
+			m.unlisted = time.Now()
+			settled = false
 		case !isCurrent:
 			settled = false
 		default:
@@ -242,7 +251,7 @@ func (a *applier) nextMoves() (next []Move) {
 		}
 		return m.To[:1] // this limits the size of a request
 	}
-	add := func(m Move) { receiving.add(receivers(m), -1, m.Bytes/int64(len(receivers(m)))) }
+	add := func(m Move) { receiving.add(receivers(m), -1 /* leader */, m.Bytes/int64(len(receivers(m)))) }
 	for _, m := range a.running {
 		add(m.Move)
 	}
@@ -286,7 +295,7 @@ func (a *applier) start(ctx context.Context, moves []Move) error {
 			err = kerr.ErrorForCode(resp.ErrorCode)
 		}
 		if err != nil {
-			return TranslateError(err, "", "")
+			return Translate(err)
 		}
 		if err := a.recordStarts(resp, submitted); err != nil {
 			return err
@@ -353,7 +362,7 @@ func (cl *Client) electPreferred(ctx context.Context, partitions kadm.TopicsSet)
 		}
 		results, err := cl.kadm.ElectLeaders(ctx, kadm.ElectPreferredReplica, set)
 		if err != nil {
-			return TranslateError(err, "", "")
+			return Translate(err)
 		}
 		for _, tp := range chunk {
 			r := results[tp.Topic][tp.Partition]

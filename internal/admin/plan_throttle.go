@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,18 +37,17 @@ func (a *applier) throttle(ctx context.Context, next []Move) error {
 	wanted := throttleLists(moves)
 	if len(wanted) > 0 && !a.rateIsSet {
 		rate := new(strconv.FormatInt(a.rate, 10))
-		err := a.cl.alterLiveBrokers(ctx, kadm.AlterConfig{Name: leaderRateKey, Value: rate}, kadm.AlterConfig{
-			Name:  followerRateKey,
-			Value: rate,
-		})
+		err := a.cl.alterLiveBrokers(ctx,
+			kadm.AlterConfig{Name: leaderRateKey, Value: rate},
+			kadm.AlterConfig{Name: followerRateKey, Value: rate},
+		)
 		if err != nil {
 			return err
 		}
 		a.rateIsSet = true
 	}
 	changed := map[throttledReplicas][]string{} // topics that need the same change share a request
-	for _, topic := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(sortedKeys(wanted),
-		sortedKeys(a.throttled))))) {
+	for _, topic := range slices.Sorted(maps.Keys(union(wanted, a.throttled))) {
 		if wanted[topic] != a.throttled[topic] {
 			changed[wanted[topic]] = append(changed[wanted[topic]], topic)
 		}
@@ -106,7 +106,7 @@ func (cl *Client) setThrottledReplicas(ctx context.Context, lists throttledRepli
 func (cl *Client) removeThrottles(ctx context.Context) error {
 	topics, err := cl.kadm.ListTopicsWithInternal(ctx)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	configs, err := cl.topicConfigs(ctx, topics.Names(), leaderReplicasKey, followerReplicasKey)
 	if err != nil {
@@ -121,19 +121,22 @@ func (cl *Client) removeThrottles(ctx context.Context) error {
 			throttled = append(throttled, topic)
 		}
 	}
-	if err := cl.setThrottledReplicas(ctx, throttledReplicas{}, throttled); err != nil || permanent {
+	if err := cl.setThrottledReplicas(ctx, throttledReplicas{}, throttled); err != nil {
 		return err
 	}
-	return cl.alterLiveBrokers(ctx, kadm.AlterConfig{Op: kadm.DeleteConfig, Name: leaderRateKey}, kadm.AlterConfig{
-		Op:   kadm.DeleteConfig,
-		Name: followerRateKey,
-	})
+	if permanent {
+		return nil
+	}
+	return cl.alterLiveBrokers(ctx,
+		kadm.AlterConfig{Op: kadm.DeleteConfig, Name: leaderRateKey},
+		kadm.AlterConfig{Op: kadm.DeleteConfig, Name: followerRateKey},
+	)
 }
 
 func (cl *Client) alterLiveBrokers(ctx context.Context, changes ...kadm.AlterConfig) error {
 	brokers, err := cl.kadm.ListBrokers(ctx)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return firstAlterError(cl.kadm.AlterBrokerConfigs(ctx, changes, brokers.NodeIDs()...))
 }
@@ -155,5 +158,5 @@ func firstAlterError(results kadm.AlterConfigsResponses, err error) error {
 			return TranslateError(r.Err, r.Name, r.ErrMessage)
 		}
 	}
-	return TranslateError(err, "", "")
+	return Translate(err)
 }

@@ -71,7 +71,8 @@ var timeLayouts = []string{
 // duration relative to now.
 func parseTime(s string, now time.Time) (time.Time, error) {
 	if n, err := strconv.ParseUint(s, 10, 63); err == nil {
-		if len(s) <= 11 {
+		const secondsDigitsMax = 11
+		if len(s) <= secondsDigitsMax {
 			return time.Unix(int64(n), 0), nil
 		}
 		return time.UnixMilli(int64(n)), nil

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -105,7 +106,7 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 		}
 	}
 	if err != nil {
-		return Quorum{}, TranslateError(err, "", "")
+		return Quorum{}, Translate(err)
 	}
 	return newQuorum(resp), nil
 }
@@ -178,7 +179,7 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 // AddVoter makes a running observer a voter (KIP-853). The request names no listeners, because Moldau
 // uses the address that the node advertises. Apache Kafka rejects such a request.
 func (cl *Client) AddVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, false)
+	m, err := cl.findMember(ctx, node, false /* voter */)
 	if err != nil {
 		return err
 	}
@@ -186,14 +187,14 @@ func (cl *Client) AddVoter(ctx context.Context, node int32) error {
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("add voter", node, resp.ErrorCode, resp.ErrorMessage)
 }
 
 // RemoveVoter removes a node from the voters (KIP-853). If it is running, it becomes an observer.
 func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, true)
+	m, err := cl.findMember(ctx, node, true /* voter */)
 	if err != nil {
 		return err
 	}
@@ -201,7 +202,7 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("remove voter", node, resp.ErrorCode, resp.ErrorMessage)
 }
@@ -215,7 +216,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	}
 	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
 		return &Error{
@@ -232,7 +233,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	req.BrokerID = broker
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("unregister broker", broker, resp.ErrorCode, resp.ErrorMessage)
 }
@@ -250,7 +251,7 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 	var reasons, remedies []string
 	if replicas > 0 {
 		const namedMax = 5
-		names := sortedKeys(held)
+		names := slices.Sorted(maps.Keys(held))
 		if len(names) > namedMax {
 			names = append(names[:namedMax], "…")
 		}

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -17,7 +18,7 @@ type QuotaEntity map[string]*string
 // String returns a description such as "user=alice, client-id=<default>".
 func (e QuotaEntity) String() string {
 	var parts []string
-	for _, entityType := range slices.Backward(sortedKeys(e)) {
+	for _, entityType := range slices.Backward(slices.Sorted(maps.Keys(e))) {
 		name := "<default>"
 		if e[entityType] != nil {
 			name = *e[entityType]
@@ -46,7 +47,7 @@ func (cl *Client) ListQuotas(ctx context.Context, filter QuotaEntity, exact bool
 	}
 	described, err := cl.kadm.DescribeClientQuotas(ctx, exact, components)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	all := []Quotas{}
 	for _, d := range described {
@@ -69,15 +70,18 @@ func (cl *Client) AlterQuotas(ctx context.Context, entity QuotaEntity, set map[s
 	for entityType, name := range entity {
 		entry.Entity = append(entry.Entity, kadm.ClientQuotaEntityComponent{Type: entityType, Name: name})
 	}
-	for _, key := range sortedKeys(set) {
+	for _, key := range slices.Sorted(maps.Keys(set)) {
 		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: key, Value: set[key]})
 	}
 	for _, key := range remove {
 		entry.Ops = append(entry.Ops, kadm.AlterClientQuotaOp{Key: key, Remove: true})
 	}
 	altered, err := cl.kadm.AlterClientQuotas(ctx, []kadm.AlterClientQuotaEntry{entry})
-	if err != nil || len(altered) == 0 {
-		return TranslateError(err, "", "")
+	if err != nil {
+		return Translate(err)
+	}
+	if len(altered) == 0 {
+		return nil
 	}
 	if altered[0].Err == nil {
 		cl.AwaitPropagation(ctx)

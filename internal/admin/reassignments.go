@@ -30,8 +30,11 @@ type Reassignment struct {
 // Reassignments returns the reassignments in progress, sorted by topic and partition.
 func (cl *Client) Reassignments(ctx context.Context) ([]Reassignment, error) {
 	running, err := cl.listReassignments(ctx)
-	if err != nil || len(running) == 0 {
+	if err != nil {
 		return []Reassignment{}, err
+	}
+	if len(running) == 0 {
+		return []Reassignment{}, nil
 	}
 	sizes, _ := cl.replicaSizes(ctx, running.partitions()) // partial results are acceptable
 	var list []Reassignment
@@ -61,7 +64,7 @@ func (cl *Client) listReassignments(ctx context.Context) (reassignmentSet, error
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	running := reassignmentSet{}
 	for _, t := range resp.Topics {
@@ -93,7 +96,7 @@ func (cl *Client) CancelReassignments(ctx context.Context) ([]Reassignment, erro
 	}
 	results, err := cl.kadm.AlterPartitionAssignments(ctx, req)
 	if err != nil {
-		return cancelled, TranslateError(err, "", "")
+		return cancelled, Translate(err)
 	}
 	var errs []error
 	for _, r := range running {
@@ -113,7 +116,7 @@ func (cl *Client) CancelReassignments(ctx context.Context) ([]Reassignment, erro
 // logSizeSet holds what brokers report about their log directories.
 type logSizeSet struct {
 	bytes    map[moldau.TopicPartition]map[int32]int64 // by broker
-	cordoned map[int32]bool                            // all directories of the broker are (KIP-1066)
+	cordoned map[int32]bool                            // by broker: all its directories are cordoned (KIP-1066)
 }
 
 // replicaSizes asks the brokers for the sizes of the given partitions, or of all if it is nil. After
@@ -132,7 +135,7 @@ func (cl *Client) replicaSizes(ctx context.Context, partitions kadm.TopicsSet) (
 		}
 		if shard.Err != nil {
 			firstErr = cmp.Or(firstErr, fmt.Errorf("cannot read the log sizes of broker %d: %w",
-				shard.Meta.NodeID, TranslateError(shard.Err, "", "")))
+				shard.Meta.NodeID, Translate(shard.Err)))
 			continue
 		}
 		sizes.add(shard.Meta.NodeID, resp.Dirs)

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -12,7 +13,6 @@ import (
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau"
-	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
@@ -70,7 +70,8 @@ func (cl *Client) RemoteLogs(ctx context.Context, topic string, withSegments boo
 							last.Topic, last.Partition),
 					}
 				}
-				logs, describe.From.Segment = logs[:len(logs)-1], 0
+				logs = logs[:len(logs)-1]
+				describe.From.Segment = 0
 				continue
 			}
 			page.Logs = page.Logs[1:]
@@ -121,16 +122,16 @@ func (cl *Client) describeRemoteLogs(
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(describe))
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return page, TranslateError(err, describe.Topic, "")
+		return page, TranslateFor(err, describe.Topic)
 	}
 	encoded := wire.TaggedField(&resp.UnknownTags, schema.RemoteTag)
 	if encoded == nil {
 		return page, errNoTieredStorage()
 	}
-	if err := schema.DecodeMessage(encoded, &page); err != nil || page.Code == errcode.None {
+	if err := schema.DecodeMessage(encoded, &page); err != nil {
 		return page, err
 	}
-	return page, TranslateError(kerr.ErrorForCode(int16(page.Code)), describe.Topic, "")
+	return page, TranslateFor(kerr.ErrorForCode(int16(page.Code)), describe.Topic)
 }
 
 // AttachRequest describes a topic whose records are in remote storage, as its manifests do.
@@ -219,7 +220,7 @@ func (a AttachRequest) steps() []*schema.RemoteAttach {
 				end = rest[n-1].End
 			}
 			rest = rest[n:]
-			room = room - max(n, 1)
+			room -= max(n, 1) // an empty partition takes room too
 		}
 		partitions = append(partitions, schema.RemoteAttachPartition{
 			LeaderEpoch: p.LeaderEpoch,
@@ -242,7 +243,7 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.
 		NumPartitions:     int32(len(a.Partitions)),
 		ReplicationFactor: a.ReplicationFactor,
 	}
-	for _, key := range sortedKeys(a.Configs) {
+	for _, key := range slices.Sorted(maps.Keys(a.Configs)) {
 		topic.Configs = append(topic.Configs, kmsg.CreateTopicsRequestTopicConfig{
 			Name:  key,
 			Value: new(a.Configs[key]),
@@ -255,7 +256,7 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.
 	req.UnknownTags.Set(schema.RemoteTag, schema.EncodeMessage(step))
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, a.Name, "")
+		return TranslateFor(err, a.Name)
 	}
 	for _, t := range resp.Topics {
 		if t.ErrorCode != 0 {

@@ -24,7 +24,7 @@ func (cl *Client) RepairRemoteSegment(ctx context.Context, topic string, partiti
 		err = topics.Error()
 	}
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	p, ok := topics[topic].Partitions[partition]
 	if !ok {

@@ -90,7 +90,7 @@ func ScanRecords[T any](ctx context.Context, cl *Client, s Scan[T]) ScanResult[T
 		wg.Wait()
 	}()
 	for p := range finished {
-		result.Scanned = result.Scanned + p.scanned
+		result.Scanned += p.scanned
 		result.Remaining[p.partition] = p.rest
 		if p.err != nil {
 			result.Errors[p.partition] = p.err
@@ -188,7 +188,8 @@ func (p *partitionScan[T]) readWindow(ctx context.Context, size int64) error {
 		err := p.fetch(ctx, &window, func(r Record) bool {
 			found = p.appendIfMatch(found, r)
 			if len(found) > wanted {
-				end, found = found[0].offset+1, found[1:]
+				end = found[0].offset + 1 // the next scan reads the dropped match again
+				found = found[1:]
 			}
 			return true
 		})
@@ -213,7 +214,14 @@ func (p *partitionScan[T]) appendIfMatch(matches []match[T], r Record) []match[T
 // fetch visits the records of one Fetch response that are within r, until visit returns false. It
 // advances r.Start past the visited ones. A response without data is retried until the deadline.
 func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func(Record) bool) (err error) {
-	q := fetchQuery{p.Topic, p.partition, r.Start, p.Isolation, p.fetchBytes, p.metadata}
+	q := fetchQuery{
+		topic:     p.Topic,
+		partition: p.partition,
+		offset:    r.Start,
+		isolation: p.Isolation,
+		bytesMax:  p.fetchBytes,
+		metadata:  p.metadata,
+	}
 	p.fetchBytes = min(2*p.fetchBytes, fetchBytesMax)
 	noData := retryFor(ctx, time.Until(p.deadline), func() error {
 		var next int64
@@ -222,7 +230,7 @@ func (p *partitionScan[T]) fetch(ctx context.Context, r *OffsetRange, visit func
 		})
 		r.Start = min(next, r.End)
 		if err != nil || next > q.offset {
-			return nil
+			return nil // ends the retries; err is returned below
 		}
 		p.metadata, q.metadata = nil, nil
 		return fmt.Errorf("the leader returned no data at offset %d; it may be changing, or a quota may be exceeded",

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -83,7 +85,7 @@ func (cl *Client) commitOffsets(ctx context.Context, group string, at Offsets) e
 // topics in before. It returns an error if an offset is out of range.
 func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before Offsets) (Offsets, error) {
 	if len(o.Topics) == 0 {
-		o.Topics = sortedKeys(before)
+		o.Topics = slices.Sorted(maps.Keys(before))
 	}
 	partitions, err := cl.SelectPartitions(ctx, o.Topics, o.Partitions)
 	if err != nil {
@@ -105,12 +107,12 @@ func (cl *Client) resolveSeekOffsets(ctx context.Context, o SeekOptions, before 
 // any offset below the log start offset is raised to it.
 func (cl *Client) validateSeekOffsets(ctx context.Context, saved Offsets, source string) (Offsets, error) {
 	partitions := make(map[string][]int32)
-	details, err := cl.TopicDetails(ctx, sortedKeys(saved)...)
+	details, err := cl.TopicDetails(ctx, slices.Sorted(maps.Keys(saved))...)
 	if err != nil {
 		return nil, err
 	}
 	for topic := range saved {
-		partitions[topic] = sortedKeys(saved[topic])
+		partitions[topic] = slices.Sorted(maps.Keys(saved[topic]))
 		for _, p := range partitions[topic] {
 			if _, ok := details[topic].Partitions[p]; !ok {
 				return nil, &Error{
@@ -146,7 +148,7 @@ func (cl *Client) FetchCommittedOffsets(ctx context.Context, name string) (Offse
 	for topic, partitions := range responses {
 		for p, r := range partitions {
 			if r.Err != nil {
-				return nil, GroupError(name, TranslateError(r.Err, topic, ""))
+				return nil, GroupError(name, TranslateFor(r.Err, topic))
 			}
 			found.Set(topic, p, r.At)
 		}
@@ -172,8 +174,8 @@ type GroupOffset struct {
 // ToSortedList returns the offsets sorted by topic and partition.
 func (o Offsets) ToSortedList(group string) []GroupOffset {
 	list := []GroupOffset{}
-	for _, topic := range sortedKeys(o) {
-		for _, p := range sortedKeys(o[topic]) {
+	for _, topic := range slices.Sorted(maps.Keys(o)) {
+		for _, p := range slices.Sorted(maps.Keys(o[topic])) {
 			list = append(list, GroupOffset{group, topic, p, o[topic][p]})
 		}
 	}
@@ -185,7 +187,7 @@ func (o Offsets) toCommitOffsets() kadm.Offsets {
 	var out kadm.Offsets
 	for topic, partitions := range o {
 		for p, at := range partitions {
-			out.AddOffset(topic, p, at, -1)
+			out.AddOffset(topic, p, at, -1 /* leaderEpoch */)
 		}
 	}
 	return out

@@ -58,7 +58,7 @@ func (cl *Client) requestLogDirsTag(ctx context.Context, broker int32, tag uint3
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("broker %d: %w", broker, TranslateError(err, "", ""))
+		return nil, fmt.Errorf("broker %d: %w", broker, Translate(err))
 	}
 	return wire.TaggedField(&resp.UnknownTags, tag), nil
 }

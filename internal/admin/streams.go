@@ -75,11 +75,11 @@ func (cl *Client) LoadApplication(ctx context.Context, name string, now time.Tim
 func (cl *Client) listInternalTopics(ctx context.Context, name string) (kadm.TopicDetails, error) {
 	all, err := cl.kadm.ListTopics(ctx)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
-	groups, err := cl.ListGroups(ctx, nil, nil)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	internal := make(kadm.TopicDetails)
 	for topic, d := range all {

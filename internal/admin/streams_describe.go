@@ -2,6 +2,7 @@ package admin
 
 import (
 	"context"
+	"maps"
 	"slices"
 )
 
@@ -60,7 +61,7 @@ func (cl *Client) DescribeApplication(ctx context.Context, a *Application) Appli
 		slices.Sort(tasks[m.ID])
 		d.Members = append(d.Members, StreamsMember{m, append([]string{}, tasks[m.ID]...)})
 	}
-	for _, name := range sortedKeys(a.topics) {
+	for _, name := range slices.Sorted(maps.Keys(a.topics)) {
 		t := InternalTopic{Name: name, Kind: topicKind(a.Group.Name, name), Partitions: len(a.topics[name].Partitions)}
 		for _, size := range cl.logSizes(ctx, a.topics[name])[name] {
 			t.Bytes += size

@@ -1,6 +1,10 @@
 package admin
 
-import "fmt"
+import (
+	"fmt"
+	"maps"
+	"slices"
+)
 
 // IgnoredPartitions are the partitions of an input topic that no task reads, because they were added
 // after the application had started.
@@ -27,7 +31,7 @@ func (a *Application) ignoredPartitions() []IgnoredPartitions {
 	remedy := fmt.Sprintf("Added partitions are assigned within seconds, unless a task with state reads the topic. "+
 		"In that case, stop the application and reprocess the input with: moldau streams reset %s", g.Name)
 	var all []IgnoredPartitions
-	for _, topic := range sortedKeys(isRead) {
+	for _, topic := range slices.Sorted(maps.Keys(isRead)) {
 		ignored := IgnoredPartitions{Topic: topic, Remedy: remedy}
 		for _, p := range g.Partitions {
 			// A partition with an offset is only on its way to another member.

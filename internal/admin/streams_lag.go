@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 )
@@ -63,7 +64,7 @@ func (cl *Client) StreamsLag(ctx context.Context, a *Application) (StreamsLag, e
 	if err != nil {
 		return lag, err
 	}
-	for _, topic := range sortedKeys(partitions) {
+	for _, topic := range slices.Sorted(maps.Keys(partitions)) {
 		sizes := cl.logSizes(ctx, a.topics[topic])[topic]
 		for _, p := range partitions[topic] {
 			c := ChangelogPartition{
@@ -131,9 +132,9 @@ func (cl *Client) addUnassignedPartitions(ctx context.Context, a *Application) e
 	if len(topics) == 0 {
 		return nil
 	}
-	details, err := cl.kadm.ListTopics(ctx, sortedKeys(topics)...)
+	details, err := cl.kadm.ListTopics(ctx, slices.Sorted(maps.Keys(topics))...)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	for topic, d := range details { // a deleted topic has no partitions
 		for _, p := range d.Partitions.Numbers() {

@@ -20,13 +20,13 @@ type ApplicationSummary struct {
 // ListApplications returns the streams applications, sorted by name. It recognizes a running
 // application by its assignor, and a stopped or rebalancing one by its internal topics.
 func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, error) {
-	groups, err := cl.ListGroups(ctx, nil, nil)
+	groups, err := cl.ListGroups(ctx, nil /* states */, nil /* types */)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	topics, err := cl.kadm.ListTopics(ctx)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	var active []string // only classic groups with members have an assignor to describe
 	for _, g := range groups {
@@ -37,7 +37,7 @@ func (cl *Client) ListApplications(ctx context.Context) ([]ApplicationSummary, e
 	var described kadm.DescribedGroups
 	if len(active) > 0 {
 		if described, err = cl.kadm.DescribeGroups(ctx, active...); err != nil {
-			return nil, TranslateError(err, "", "")
+			return nil, Translate(err)
 		}
 	}
 	for name, d := range described {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -31,7 +32,7 @@ type ResetResult struct {
 // this order, a retry after an interruption finds the same input topics.
 func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetOptions) (ResetResult, error) {
 	name := a.Group.Name
-	result := ResetResult{Offsets: []OffsetChange{}, Topics: append([]string{}, sortedKeys(a.topics)...)}
+	result := ResetResult{Offsets: []OffsetChange{}, Topics: append([]string{}, slices.Sorted(maps.Keys(a.topics))...)}
 	result.Topics = slices.DeleteFunc(result.Topics, func(t string) bool { return slices.Contains(o.Keep, t) })
 	for _, m := range a.Group.Members {
 		result.Members = append(result.Members, m.ID)
@@ -77,7 +78,7 @@ func (cl *Client) ResetApplication(ctx context.Context, a *Application, o ResetO
 	}
 	responses, err := cl.kadm.DeleteTopics(ctx, result.Topics...)
 	if err != nil {
-		return result, TranslateError(err, "", "")
+		return result, Translate(err)
 	}
 	for _, r := range responses.Sorted() {
 		if r.Err != nil {

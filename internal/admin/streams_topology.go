@@ -117,7 +117,7 @@ func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 		return int(n)
 	}
 	version := next()
-	_ = next()
+	_ = next() // the latest version that the leader supports
 	count := next()
 	if count != len(partitions) {
 		return // unknown format: the tasks remain unknown
@@ -125,7 +125,8 @@ func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 	for _, p := range partitions {
 		sub, number := next(), next()
 		if version >= 10 {
-			b = b[min(len(b), 2*max(next(), 0)):]
+			nameBytes := 2 * max(next(), 0) // the topology's name has two bytes per character
+			b = b[min(len(b), nameBytes):]
 		}
 		if _, known := a.tasks[p.topic]; !known && number == int(p.number) {
 			a.tasks[p.topic] = sub

@@ -86,7 +86,7 @@ func parseOffsetEntries(metadata string) map[string]int64 {
 	count := binary.BigEndian.Uint32(b[headerBytes-4:])
 	for b = b[headerBytes:]; count > 0 && len(b) >= 4; count-- {
 		size := int64(binary.BigEndian.Uint32(b))
-		if size > int64(len(b)-4-8) {
+		if size > int64(len(b)-4-8) { // an entry is a 4-byte length, the name and an 8-byte value
 			break
 		}
 		entries[string(b[4:4+size])] = int64(binary.BigEndian.Uint64(b[4+size:]))

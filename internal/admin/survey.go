@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -44,7 +45,8 @@ type survey struct {
 	quorum    Quorum
 	quorumErr error
 
-	// down holds the brokers whose replicas do not count as in sync, each with a predicate.
+	// down holds the brokers whose replicas do not count as in sync, each with the words that
+	// describe it: isDown or isUnanswered.
 	down map[int32]string
 }
 
@@ -61,8 +63,11 @@ type surveyedBroker struct {
 func (cl *Client) survey(ctx context.Context) (*survey, error) {
 	seed := cl.kafka.OptValue(kgo.SeedBrokers).([]string)[0]
 	s, err := cl.surveyThrough(ctx, seed)
-	if err != nil || !errors.Is(s.quorumErr, ErrNoQuorum) {
-		return s, err
+	if err != nil {
+		return nil, err
+	}
+	if !errors.Is(s.quorumErr, ErrNoQuorum) {
+		return s, nil
 	}
 	connected := slices.IndexFunc(s.brokers, func(b surveyedBroker) bool { return b.quorum != nil })
 	if connected < 0 {
@@ -94,7 +99,7 @@ func (s *survey) readMetadata(ctx context.Context) (err error) {
 	start := time.Now()
 	s.meta, err = s.client.kadm.Metadata(ctx) // a new client asks its seed
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	s.timeout = min(max(4*time.Since(start), probeTimeout), probeTimeoutMax)
 	fenced, _ := s.client.fencedBrokers(ctx) // not every Kafka-compatible broker serves DescribeCluster
@@ -105,7 +110,7 @@ func (s *survey) readMetadata(ctx context.Context) (err error) {
 	for _, b := range fenced {
 		byID[b.ID] = b
 	}
-	for _, id := range sortedKeys(byID) {
+	for _, id := range slices.Sorted(maps.Keys(byID)) {
 		s.brokers = append(s.brokers, surveyedBroker{BrokerInfo: byID[id]})
 	}
 	return nil
@@ -171,7 +176,7 @@ func findDown(brokers []surveyedBroker, q Quorum, quorumErr error) map[int32]str
 	return down
 }
 
-// problem returns what is wrong with b as a predicate, or "".
+// problem returns what is wrong with b, as the words that follow "broker N" in a sentence, or "".
 func (s *survey) problem(b surveyedBroker) string {
 	if b.Fenced {
 		return fmt.Sprintf("(%s) is down: it is stopped, starting, or cut off from the controller", b.Address)
@@ -179,7 +184,7 @@ func (s *survey) problem(b surveyedBroker) string {
 	if !b.Unreachable {
 		return ""
 	}
-	text := fmt.Sprintf("is unreachable at its advertised address %s: %v", b.Address, TranslateError(b.err, "", ""))
+	text := fmt.Sprintf("is unreachable at its advertised address %s: %v", b.Address, Translate(b.err))
 	switch {
 	case s.down[b.ID] == isDown:
 		text += "; the active controller does not hear from it either"
@@ -219,7 +224,7 @@ func (cl *Client) fencedBrokers(ctx context.Context) ([]BrokerInfo, error) {
 		err = kerr.ErrorForCode(resp.ErrorCode)
 	}
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	var fenced []BrokerInfo
 	for _, b := range resp.Brokers {

@@ -8,8 +8,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// suspectProblems returns a sentence for each broker that is not down but sick. disabled is
-// survey.down plus those of them that cannot serve their replicas.
+// suspectProblems returns a sentence for each suspect: a broker that is not down, but that the
+// active controller regards as sick, or whose disk hangs. disabled has the brokers that are down,
+// and the suspects that cannot serve their replicas, each with what is wrong with it.
 func (s *survey) suspectProblems(ctx context.Context) (problems []string, disabled map[int32]string) {
 	disabled = make(map[int32]string)
 	maps.Copy(disabled, s.down)

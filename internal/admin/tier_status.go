@@ -43,10 +43,13 @@ type TierStatus struct {
 // TierStatuses describes the partitions of a tiered topic, or with an empty name those of all tiered
 // topics, in the order of topic and partition. The result is empty for a topic that is not tiered.
 func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus, error) {
-	logs, err := cl.RemoteLogs(ctx, topic, false)
+	logs, err := cl.RemoteLogs(ctx, topic, false /* withSegments */)
 	logs = slices.DeleteFunc(logs, func(l RemoteLogInfo) bool { return !l.Tiered })
-	if err != nil || len(logs) == 0 {
+	if err != nil {
 		return []TierStatus{}, err
+	}
+	if len(logs) == 0 {
+		return []TierStatus{}, nil
 	}
 	var names []string
 	for _, l := range logs {
@@ -54,7 +57,7 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 	}
 	details, err := cl.topicMetadata(ctx, slices.Compact(names)...)
 	if err != nil {
-		return nil, TranslateError(err, topic, "")
+		return nil, TranslateFor(err, topic)
 	}
 	// The status is needed most when some leaders are unavailable, so their errors are ignored.
 	led, _ := partitionsWithLeader(details)
@@ -78,8 +81,8 @@ func (cl *Client) TierStatuses(ctx context.Context, topic string) ([]TierStatus,
 			End:                   ends.Lookup(l.Topic, l.Partition),
 			LocalBytes:            sizes.Lookup(l.Topic, l.Partition),
 			NewestRemoteTimestamp: l.LastTimestamp,
+			ReadOnly:              l.ReadOnly,
 		}
-		s.ReadOnly = l.ReadOnly
 		if s.Start != nil && s.End != nil {
 			s.Unuploaded = new(max(*s.End-max(s.RemoteEnd, *s.Start), 0))
 		}
@@ -103,13 +106,13 @@ type RemoteStorage struct {
 func (cl *Client) DescribeRemoteStorage(ctx context.Context) (RemoteStorage, error) {
 	brokers, err := cl.kadm.ListBrokers(ctx)
 	if err != nil {
-		return RemoteStorage{}, TranslateError(err, "", "")
+		return RemoteStorage{}, Translate(err)
 	}
 	if len(brokers) == 0 {
 		return RemoteStorage{}, &Error{Message: "the cluster has no active broker", Hint: "moldau cluster health"}
 	}
 	entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker,
-		strconv.Itoa(int(brokers[0].NodeID)), nil, false)
+		strconv.Itoa(int(brokers[0].NodeID)), nil, false /* all */)
 	values := map[string]string{}
 	for _, e := range entries {
 		if e.Value != nil {
@@ -141,7 +144,7 @@ func (cl *Client) FinishAttach(ctx context.Context, topic string, timeout time.D
 	}
 	var errs []error
 	for _, o := range open {
-		_, err := cl.AbortInPartition(ctx, o.Topic, o.Partition, o.Producer, false)
+		_, err := cl.AbortInPartition(ctx, o.Topic, o.Partition, o.Producer, false /* force */)
 		errs = append(errs, err)
 	}
 	return open, errors.Join(errs...)
@@ -149,7 +152,7 @@ func (cl *Client) FinishAttach(ctx context.Context, topic string, timeout time.D
 
 // findAttachedTxns returns the hanging transactions that began in the remote part of a topic.
 func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn, error) {
-	logs, err := cl.RemoteLogs(ctx, topic, false)
+	logs, err := cl.RemoteLogs(ctx, topic, false /* withSegments */)
 	if err != nil {
 		return nil, err
 	}
@@ -162,8 +165,11 @@ func (cl *Client) findAttachedTxns(ctx context.Context, topic string) ([]OpenTxn
 	}
 	open, err := cl.listOpenTxns(ctx, partitions)
 	open = slices.DeleteFunc(open, func(o OpenTxn) bool { return o.Start >= int64(logs[o.Partition].End) })
-	if err != nil || len(open) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(open) == 0 {
+		return nil, nil
 	}
 	known, err := cl.describeProducerTxns(ctx, open...)
 	return slices.DeleteFunc(open, func(o OpenTxn) bool { return slices.ContainsFunc(known, o.isPartOf) }), err

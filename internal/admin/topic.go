@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -135,7 +136,7 @@ func (cl *Client) TopicDetails(ctx context.Context, names ...string) (kadm.Topic
 			return nil, fmt.Errorf("topic %s is missing from the Metadata response", name)
 		}
 		if d.Err != nil {
-			errs = append(errs, TranslateError(d.Err, name, ""))
+			errs = append(errs, TranslateFor(d.Err, name))
 		}
 	}
 	return details, errors.Join(errs...)
@@ -148,11 +149,11 @@ func (cl *Client) topicMetadata(ctx context.Context, names ...string) (kadm.Topi
 	if errors.Is(err, kerr.TopicAuthorizationFailed) { // kadm does not say for which topic
 		for _, name := range names {
 			if _, err := cl.kadm.ListTopicsWithInternal(ctx, name); errors.Is(err, kerr.TopicAuthorizationFailed) {
-				return nil, TranslateError(err, name, "")
+				return nil, TranslateFor(err, name)
 			}
 		}
 	}
-	return details, TranslateError(err, "", "")
+	return details, Translate(err)
 }
 
 // checkAllTopicsVisible returns an error unless the user may describe every topic. Metadata omits
@@ -174,14 +175,14 @@ func (cl *Client) checkAllTopicsVisible(ctx context.Context) error {
 		}
 	}
 	const namesPerRequest = 1000
-	for chunk := range slices.Chunk(sortedKeys(names), namesPerRequest) {
+	for chunk := range slices.Chunk(slices.Sorted(maps.Keys(names)), namesPerRequest) {
 		req := kmsg.NewPtrMetadataRequest()
 		for _, name := range chunk {
 			req.Topics = append(req.Topics, kmsg.MetadataRequestTopic{Topic: &name})
 		}
 		resp, err := req.RequestWith(ctx, cl.kafka)
 		if err != nil {
-			return TranslateError(err, "", "")
+			return Translate(err)
 		}
 		for _, t := range resp.Topics {
 			if t.ErrorCode == kerr.TopicAuthorizationFailed.Code && t.Topic != nil {
@@ -243,6 +244,6 @@ func SummarizeTopic(d kadm.TopicDetail, faults Faults) TopicSummary {
 		Replication: replicationOf(d),
 		Internal:    d.IsInternal,
 	}
-	t.add(d, nil, faults, nil)
+	t.add(d, nil /* down */, faults, nil /* adding */)
 	return t
 }

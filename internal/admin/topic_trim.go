@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -42,10 +44,15 @@ func (cl *Client) PlanTrim(
 		return nil, err
 	}
 	var plan []TrimmedPartition
-	for _, p := range sortedKeys(starts[topic]) {
+	for _, p := range slices.Sorted(maps.Keys(starts[topic])) {
 		// An offset whose records are already deleted is not an error, so the command can be repeated.
 		starts.Set(topic, p, max(starts[topic][p], b.Start[topic][p]))
-		plan = append(plan, TrimmedPartition{topic, p, b.Start[topic][p], starts[topic][p]})
+		plan = append(plan, TrimmedPartition{
+			Topic:     topic,
+			Partition: p,
+			OldStart:  b.Start[topic][p],
+			NewStart:  starts[topic][p],
+		})
 	}
 	return plan, b.CheckInRange(starts, "select partitions with --partition, or use --before end")
 }
@@ -53,7 +60,8 @@ func (cl *Client) PlanTrim(
 // CheckTrimPolicy returns the error that DeleteRecords would meet because of the topic's cleanup.policy.
 // It returns nil if the caller may not read that config.
 func (cl *Client) CheckTrimPolicy(ctx context.Context, topic string) error {
-	entries, _ := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, []string{"cleanup.policy"}, true)
+	keys := []string{"cleanup.policy"}
+	entries, _ := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, topic, keys, true /* all */)
 	for _, e := range entries {
 		if e.Value != nil && strings.Contains(*e.Value, "compact") && !strings.Contains(*e.Value, "delete") {
 			return compactedTopicError(topic)
@@ -76,10 +84,10 @@ func compactedTopicError(topic string) error {
 func (cl *Client) DeleteRecords(ctx context.Context, plan []TrimmedPartition) ([]TrimmedPartition, error) {
 	var starts kadm.Offsets
 	for _, t := range plan {
-		starts.AddOffset(t.Topic, t.Partition, t.NewStart, -1)
+		starts.AddOffset(t.Topic, t.Partition, t.NewStart, -1 /* leaderEpoch */)
 	}
 	responses, err := cl.kadm.DeleteRecords(ctx, starts)
-	errs := []error{TranslateError(err, "", "")}
+	errs := []error{Translate(err)}
 	var trimmed []TrimmedPartition
 	for _, t := range plan {
 		switch r, ok := responses.Lookup(t.Topic, t.Partition); {

@@ -35,12 +35,12 @@ func (cl *Client) DescribeTxns(ctx context.Context, ids []string) ([]TxnDescript
 	}
 	described, err := cl.kadm.DescribeTransactions(ctx, ids...)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	var list []TxnDescription
 	for _, d := range described.Sorted() {
 		if d.Err != nil {
-			return nil, TranslateError(d.Err, d.TxnID, "")
+			return nil, TranslateFor(d.Err, d.TxnID)
 		}
 		t := TxnDescription{
 			ID:             d.TxnID,
@@ -94,7 +94,7 @@ func (cl *Client) AbortTxn(ctx context.Context, id string, timeout time.Duration
 	if err := cl.fenceProducer(ctx, d); err != nil {
 		return AbortedTxn{}, &Error{
 			Message: fmt.Sprintf("could not confirm that the transaction of %s was aborted: %v",
-				id, TranslateError(err, "", "")),
+				id, Translate(err)),
 			Hint: "check its state with: moldau txn describe " + id,
 			Err:  err,
 		}

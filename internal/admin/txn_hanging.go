@@ -28,7 +28,7 @@ type OpenTxn struct {
 func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]OpenTxn, error) {
 	described, err := cl.kadm.DescribeProducers(ctx, topics)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	var open []OpenTxn
 	for _, p := range described.SortedPartitions() {
@@ -37,9 +37,15 @@ func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]Op
 		}
 		for _, d := range p.ActiveProducers.Sorted() {
 			if d.CurrentTxnStartOffset >= 0 {
-				open = append(open, OpenTxn{d.Topic, d.Partition, d.ProducerID, d.ProducerEpoch,
-					d.CoordinatorEpoch, d.CurrentTxnStartOffset,
-					time.UnixMilli(d.LastTimestamp)})
+				open = append(open, OpenTxn{
+					Topic:            d.Topic,
+					Partition:        d.Partition,
+					Producer:         d.ProducerID,
+					Epoch:            d.ProducerEpoch,
+					CoordinatorEpoch: d.CoordinatorEpoch,
+					Start:            d.CurrentTxnStartOffset,
+					LastWrite:        time.UnixMilli(d.LastTimestamp),
+				})
 			}
 		}
 	}
@@ -52,11 +58,11 @@ func (cl *Client) listOpenTxns(ctx context.Context, topics kadm.TopicsSet) ([]Op
 func (cl *Client) FindHangingTxns(ctx context.Context, topics []string, before time.Time) ([]OpenTxn, error) {
 	details, err := cl.topicMetadata(ctx, topics...)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	for _, d := range details.Sorted() {
 		if d.Err != nil {
-			return nil, TranslateError(d.Err, d.Topic, "")
+			return nil, TranslateFor(d.Err, d.Topic)
 		}
 	}
 	led, skipped := partitionsWithLeader(details)
@@ -105,7 +111,7 @@ func (cl *Client) describeProducerTxns(ctx context.Context, open ...OpenTxn) ([]
 	}
 	listed, err := cl.kadm.ListTransactions(ctx, producers, nil)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	return cl.DescribeTxns(ctx, listed.TransactionalIDs())
 }
@@ -168,11 +174,11 @@ func (cl *Client) AbortInPartition(
 		Topics:           set,
 	})
 	if err != nil {
-		return OpenTxn{}, TranslateError(err, topic, "")
+		return OpenTxn{}, TranslateFor(err, topic)
 	}
 	errs := []error{}
 	responses.EachPartition(func(p kadm.TxnMarkersPartitionResponse) {
-		errs = append(errs, TranslateError(p.Err, topic, ""))
+		errs = append(errs, TranslateFor(p.Err, topic))
 	})
 	return o, errors.Join(errs...)
 }

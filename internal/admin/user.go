@@ -34,12 +34,12 @@ var ErrUnknownUser = errors.New("unknown user")
 func (cl *Client) ListUsers(ctx context.Context) ([]User, error) {
 	described, err := cl.kadm.DescribeUserSCRAMs(ctx)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	users := []User{}
 	for _, d := range described.Sorted() {
 		if d.Err != nil {
-			return nil, TranslateError(d.Err, "", d.ErrMessage)
+			return nil, TranslateError(d.Err, "" /* topic */, d.ErrMessage)
 		}
 		users = append(users, newUser(d))
 	}
@@ -51,7 +51,7 @@ func (cl *Client) DescribeUser(ctx context.Context, name string) (User, error) {
 	described, err := cl.kadm.DescribeUserSCRAMs(ctx, name)
 	switch d := described[name]; {
 	case err != nil:
-		return User{}, TranslateError(err, "", "")
+		return User{}, Translate(err)
 	case errors.Is(d.Err, kerr.ResourceNotFound):
 		return User{}, &Error{
 			Message: fmt.Sprintf("user %s does not exist", name),
@@ -59,7 +59,7 @@ func (cl *Client) DescribeUser(ctx context.Context, name string) (User, error) {
 			Err:     ErrUnknownUser,
 		}
 	default:
-		return newUser(d), TranslateError(d.Err, "", d.ErrMessage)
+		return newUser(d), TranslateError(d.Err, "" /* topic */, d.ErrMessage)
 	}
 }
 
@@ -110,7 +110,7 @@ func (cl *Client) alterUser(
 ) error {
 	altered, err := cl.kadm.AlterUserSCRAMs(ctx, deletions, upserts)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return translateAlterError(altered[name].Err, altered[name].ErrMessage)
 }
@@ -120,5 +120,5 @@ func translateAlterError(err error, message string) error {
 	if code, ok := errors.AsType[*kerr.Error](err); ok && message != "" && code != kerr.ClusterAuthorizationFailed {
 		return &Error{Message: fmt.Sprintf("%s (%s)", message, code.Message), Err: err}
 	}
-	return TranslateError(err, "", "")
+	return Translate(err)
 }

@@ -151,7 +151,7 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 			return cl.Broker(int(broker)).Request(ctx, req)
 		}
 		resp, err := cl.Request(ctx, req)
-		return resp, admin.TranslateError(err, "", "")
+		return resp, admin.Translate(err)
 	}
 	status := c.newThrottledProgress()
 	o.OnRestart = func(cause error) {

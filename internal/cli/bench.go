@@ -112,7 +112,7 @@ func (c *cli) ensureBenchTopic(
 	if name != "" {
 		details, err := cl.kadm.ListTopicsWithInternal(ctx, name)
 		if err != nil {
-			return name, discard, admin.TranslateError(err, name, "")
+			return name, discard, admin.TranslateFor(err, name)
 		}
 		o.existed = details.Has(name)
 		if o.existed {
@@ -201,7 +201,7 @@ func benchError(err error, topic string) error {
 		moved = moved || errors.Is(err, code)
 	}
 	if !moved {
-		return admin.TranslateError(err, topic, "")
+		return admin.TranslateFor(err, topic)
 	}
 	return &admin.Error{
 		Message: "the benchmark stopped because a broker went down or a partition's leader changed: " + err.Error(),
@@ -225,7 +225,7 @@ func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topi
 	// Bootstrap from a leader, because some of the configured addresses may be unreachable.
 	brokers, err := cl.kadm.ListBrokers(ctx)
 	if err != nil {
-		return b, admin.TranslateError(err, topic, "")
+		return b, admin.TranslateFor(err, topic)
 	}
 	for _, broker := range brokers {
 		if b.cluster.Address == "" || broker.NodeID == detail.Partitions[0].Leader {

@@ -217,7 +217,7 @@ func (w *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 	label := fmt.Sprintf("broker %d, advertised as %s",
 		meta.NodeID, net.JoinHostPort(meta.Host, strconv.Itoa(int(meta.Port))))
 	if err != nil {
-		fmt.Fprintf(w.w, "moldau: %s: %v; retrying\n", label, admin.TranslateError(err, "", ""))
+		fmt.Fprintf(w.w, "moldau: %s: %v; retrying\n", label, admin.Translate(err))
 		return
 	}
 	fmt.Fprintf(w.w, "moldau: %s: reconnected\n", label)

@@ -232,7 +232,7 @@ func (cl *client) alterConfigs(
 	}
 	resp, err := req.RequestWith(ctx, cl.Client)
 	if err != nil {
-		return admin.TranslateError(err, names[0], "")
+		return admin.TranslateFor(err, names[0])
 	}
 	cl.admin.AwaitPropagation(ctx)
 	var errs []error
@@ -257,7 +257,7 @@ func (cl *client) validateDeletedKeys(
 	if kind != resourceTopic || deleted == nil {
 		return nil
 	}
-	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true)
+	_, err := cl.admin.DescribeConfigs(ctx, kind, name, deleted, true /* all */)
 	return err
 }
 

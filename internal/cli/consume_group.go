@@ -220,7 +220,7 @@ func (c *groupConsumer) commit(ctx context.Context, printed []*kgo.Record) error
 	defer cancel()
 	if err := c.client.CommitRecords(ctx, printed...); err != nil {
 		return fmt.Errorf("records were printed, but committing their offsets failed: %w",
-			admin.TranslateError(err, "", ""))
+			admin.Translate(err))
 	}
 	return nil
 }

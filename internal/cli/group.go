@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -38,7 +40,7 @@ func newGroupList(c *cli) *cobra.Command {
 			defer cl.Close()
 			groups, err := cl.admin.ListGroups(cmd.Context(), states, types)
 			if err != nil {
-				return admin.TranslateError(err, "", "")
+				return admin.Translate(err)
 			}
 			return c.print(groups, func(w io.Writer) {
 				if len(groups) == 0 {
@@ -91,7 +93,7 @@ func newGroupDelete(c *cli) *cobra.Command {
 			}
 			responses, err := cl.kadm.DeleteGroups(cmd.Context(), args...)
 			if err != nil {
-				return admin.TranslateError(err, "", "")
+				return admin.Translate(err)
 			}
 			deleted := []string{}
 			var errs []error
@@ -142,10 +144,10 @@ func (c *cli) deleteOffsets(ctx context.Context, cl *client, groups, topics []st
 			errs = append(errs, admin.GroupError(name, err))
 			continue
 		}
-		for _, topic := range sortedKeys(partitions) {
-			for _, p := range sortedKeys(partitions[topic]) {
+		for _, topic := range slices.Sorted(maps.Keys(partitions)) {
+			for _, p := range slices.Sorted(maps.Keys(partitions[topic])) {
 				if err := responses[topic][p]; err != nil {
-					errs = append(errs, admin.GroupError(name, admin.TranslateError(err, topic, "")))
+					errs = append(errs, admin.GroupError(name, admin.TranslateFor(err, topic)))
 					continue
 				}
 				deleted = append(deleted, admin.GroupOffset{

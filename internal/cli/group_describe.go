@@ -1,11 +1,9 @@
 package cli
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"slices"
 	"strconv"
 	"time"
@@ -97,8 +95,6 @@ func formatWaiting(g admin.GroupDescription) string {
 	return plural(g.LagRecords,
 		"record") + ", not counting " + plural(unknown, "partition") + " without a committed offset or a known end"
 }
-
-func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K { return slices.Sorted(maps.Keys(m)) }
 
 func formatLagTime(p admin.GroupPartition) string {
 	if p.LagSeconds == nil {

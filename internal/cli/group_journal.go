@@ -91,7 +91,7 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	unreachable := func(err error) error {
 		return &admin.Error{
 			Message: fmt.Sprintf("cannot fetch the journal from broker %d at %s: %v",
-				coordinator.NodeID, address, admin.TranslateError(err, "", "")),
+				coordinator.NodeID, address, admin.Translate(err)),
 			Hint: "run this command on the broker's host, or specify a reachable address with --http host:port",
 			Err:  err,
 		}
@@ -103,7 +103,7 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 	var journal admin.Journal
 	meta, err := cl.kadm.BrokerMetadata(ctx)
 	if err != nil {
-		return nil, admin.TranslateError(err, "", "")
+		return nil, admin.Translate(err)
 	}
 	if json.Unmarshal(raw, &journal) != nil || journal.Cluster != meta.Cluster {
 		return nil, unreachable(errors.New("the server at this address does not belong to this cluster"))

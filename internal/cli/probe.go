@@ -55,7 +55,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 		return ctx.Err()
 	}
 	if conn == nil {
-		return admin.TranslateError(err, "", "")
+		return admin.Translate(err)
 	}
 	if tlsconfig.IsRejection(err) { // a TLS 1.3 server rejects a client after the client's handshake
 		return admin.TLSError(address, err)
@@ -100,7 +100,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 			Err:  err,
 		}
 	}
-	return admin.TranslateError(err, "", "")
+	return admin.Translate(err)
 }
 
 // probeLogin logs in if the connector has credentials, and otherwise checks that none are needed. A
@@ -131,7 +131,7 @@ func probeLogin(
 	}
 	conn, err := connector.Dial(ctx, "tcp", address)
 	if err != nil {
-		return admin.TranslateError(err, "", "")
+		return admin.Translate(err)
 	}
 	defer conn.Close()
 	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == errcode.UnsupportedSaslMechanism {

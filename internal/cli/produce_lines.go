@@ -235,7 +235,7 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 		p.mu.failed++
 	}
 	if p.mu.err == nil {
-		err = admin.TranslateError(err, p.topic, "")
+		err = admin.TranslateFor(err, p.topic)
 		var f *admin.Error
 		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
 			f.Hint = admin.KeyRequiredHint // kgo does not expose the broker's error message

@@ -59,7 +59,7 @@ func withEntityFlags(
 }
 
 func newQuotaSet(c *cli) *cobra.Command {
-	return withEntityFlags(true, &cobra.Command{
+	return withEntityFlags(true /* required */, &cobra.Command{
 		Use:   "set KEY=VALUE...",
 		Short: "Set quotas of a user, a client ID or an IP address",
 		Long: `Set quotas. Each broker enforces them separately. Other quotas of the entity are kept.
@@ -134,7 +134,7 @@ func parseQuota(arg string) (key string, value float64, err error) {
 }
 
 func newQuotaList(c *cli) *cobra.Command {
-	return withEntityFlags(false, &cobra.Command{
+	return withEntityFlags(false /* required */, &cobra.Command{
 		Use:   "list",
 		Short: "List quotas",
 		Example: `  moldau quota list
@@ -146,7 +146,7 @@ func newQuotaList(c *cli) *cobra.Command {
 			return err
 		}
 		defer cl.Close()
-		all, err := cl.admin.ListQuotas(ctx, filter, false)
+		all, err := cl.admin.ListQuotas(ctx, filter, false /* exact */)
 		if err != nil {
 			return err
 		}
@@ -171,7 +171,7 @@ func newQuotaList(c *cli) *cobra.Command {
 }
 
 func newQuotaDelete(c *cli) *cobra.Command {
-	return withEntityFlags(true, &cobra.Command{
+	return withEntityFlags(true /* required */, &cobra.Command{
 		Use:   "delete [KEY...]",
 		Short: "Delete some or all quotas of a user, a client ID or an IP address",
 		Example: `  moldau quota delete --user alice
@@ -183,7 +183,7 @@ func newQuotaDelete(c *cli) *cobra.Command {
 			return err
 		}
 		defer cl.Close()
-		found, err := cl.admin.ListQuotas(ctx, entity, true)
+		found, err := cl.admin.ListQuotas(ctx, entity, true /* exact */)
 		if err != nil {
 			return err
 		}

@@ -43,7 +43,7 @@ func (t *restoredTopic) refuse(message, hint string) {
 // The inventory is older than the description of the cluster, so the cluster's own manifests are never
 // ahead of its remote logs.
 func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, names []string) error {
-	logs, err := r.cl.admin.RemoteLogs(ctx, "", true)
+	logs, err := r.cl.admin.RemoteLogs(ctx, "", true /* withSegments */)
 	if err != nil {
 		return err
 	}
@@ -101,7 +101,7 @@ func (r *tierRestorer) selectTopics(
 	}
 	existing, err := r.cl.kadm.ListTopics(ctx)
 	if err != nil {
-		return admin.TranslateError(err, "", "")
+		return admin.Translate(err)
 	}
 	for _, stored := range selected {
 		t := &restoredTopic{stored: stored, current: current[stored.ID]}

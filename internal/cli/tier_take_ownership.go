@@ -209,7 +209,7 @@ func (r *tierRestorer) checkClaims(ctx context.Context) (isSettled bool, err err
 	if err != nil {
 		return false, err
 	}
-	logs, err := r.cl.admin.RemoteLogs(ctx, "", false)
+	logs, err := r.cl.admin.RemoteLogs(ctx, "", false /* withSegments */)
 	if err != nil {
 		return false, err
 	}

@@ -138,7 +138,7 @@ func committedLogs(ctx context.Context, cl *client, topics []string) ([]tiertool
 	}
 	var logs []tiertool.Log
 	for _, topic := range topics {
-		infos, err := cl.admin.RemoteLogs(ctx, topic, true)
+		infos, err := cl.admin.RemoteLogs(ctx, topic, true /* withSegments */)
 		if err != nil {
 			return nil, err
 		}

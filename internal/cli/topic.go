@@ -108,7 +108,7 @@ func (c *cli) createTopics(
 	defer cl.Close()
 	responses, err := cl.kadm.CreateTopics(ctx, partitions, replication, configs, names...)
 	if err != nil {
-		return admin.TranslateError(err, names[0], "")
+		return admin.TranslateFor(err, names[0])
 	}
 	cl.admin.AwaitPropagation(ctx)
 	created := []createdTopic{}
@@ -200,7 +200,7 @@ func newTopicList(c *cli) *cobra.Command {
 			defer cl.Close()
 			details, err := cl.kadm.ListTopicsWithInternal(cmd.Context())
 			if err != nil {
-				return admin.TranslateError(err, "", "")
+				return admin.Translate(err)
 			}
 			topics := []admin.TopicSummary{}
 			faults := cl.admin.Faults(cmd.Context(), details)
@@ -323,7 +323,7 @@ waits until that has finished. It cannot be combined with other changes.`,
 func (cl *client) setPartitions(ctx context.Context, n int, topics []string) error {
 	responses, err := cl.kadm.UpdatePartitions(ctx, n, topics...)
 	if err != nil {
-		return admin.TranslateError(err, topics[0], "")
+		return admin.TranslateFor(err, topics[0])
 	}
 	cl.admin.AwaitPropagation(ctx)
 	var errs []error
@@ -357,7 +357,7 @@ func newTopicDelete(c *cli) *cobra.Command {
 			defer cl.Close()
 			responses, err := cl.kadm.DeleteTopics(cmd.Context(), args...)
 			if err != nil {
-				return admin.TranslateError(err, args[0], "")
+				return admin.TranslateFor(err, args[0])
 			}
 			cl.admin.AwaitPropagation(cmd.Context())
 			deleted := []string{}

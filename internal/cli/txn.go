@@ -45,7 +45,7 @@ func newTxnList(c *cli) *cobra.Command {
 			defer cl.Close()
 			listed, err := cl.admin.ListTransactions(cmd.Context(), states)
 			if err != nil {
-				return admin.TranslateError(err, "", "")
+				return admin.Translate(err)
 			}
 			txns := []listedTxn{}
 			for _, t := range listed.Sorted() {

@@ -44,7 +44,7 @@ The password is read from the terminal, or from the first line of standard input
 provides it. Only a salted hash is sent to the broker.`
 
 func newUserCreate(c *cli) *cobra.Command {
-	return withPasswordFlags(c, true, &cobra.Command{
+	return withPasswordFlags(c, true /* create */, &cobra.Command{
 		Use:   "create NAME",
 		Short: "Create a user",
 		Long:  "Create a user with credentials for SCRAM-SHA-256 and SCRAM-SHA-512." + passwordHelp,
@@ -55,7 +55,7 @@ func newUserCreate(c *cli) *cobra.Command {
 }
 
 func newUserSetPassword(c *cli) *cobra.Command {
-	return withPasswordFlags(c, false, &cobra.Command{
+	return withPasswordFlags(c, false /* create */, &cobra.Command{
 		Use:   "set-password NAME",
 		Short: "Change a user's password",
 		Long: `Replace all credentials of a user. The user keeps its mechanisms unless --mechanism is given.

@@ -91,7 +91,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 	expired := max(len(h.mu.times)+1-samplesMax, 0)
 	for key, series := range h.mu.series {
 		value := values[key]
-		if math.IsNaN(values[seriesKey{key.metric, ""}]) {
+		if math.IsNaN(values[seriesKey{metric: key.metric, name: ""}]) {
 			value = math.NaN()
 		}
 		h.mu.series[key] = append(slices.Delete(series, 0, expired), float32(value))
@@ -103,7 +103,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 // backfillLocked returns the past of a new series: zero where that is certain.
 func (h *history) backfillLocked(m metric) []float32 {
 	series := make([]float32, len(h.mu.times))
-	for i, total := range h.mu.series[seriesKey{m, ""}] {
+	for i, total := range h.mu.series[seriesKey{metric: m, name: ""}] {
 		if h.mu.overflowed || math.IsNaN(float64(total)) {
 			series[i] = float32(math.NaN())
 		}
@@ -117,7 +117,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 	add := func(m metric, name string, value float64) {
 		if value > 0 { // offsets are reset, and logs shrink
 			values[seriesKey{m, name}] += value
-			values[seriesKey{m, ""}] += value
+			values[seriesKey{metric: m, name: ""}] += value
 		}
 	}
 	addRate := func(m metric, topic string, partition int32, before, after admin.Offsets) {
@@ -155,7 +155,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 		lag:      after.Committed != nil,
 	} {
 		if !known {
-			values[seriesKey{m, ""}] = math.NaN()
+			values[seriesKey{metric: m, name: ""}] = math.NaN()
 		}
 	}
 	return values
@@ -182,7 +182,7 @@ func (h *history) latest(ctx context.Context) snapshot {
 // value returns nil if the value is unknown.
 func (s snapshot) value(m metric, name string) *float64 {
 	v := s.values[seriesKey{m, name}]
-	if s.values == nil || math.IsNaN(v) || math.IsNaN(s.values[seriesKey{m, ""}]) {
+	if s.values == nil || math.IsNaN(v) || math.IsNaN(s.values[seriesKey{metric: m, name: ""}]) {
 		return nil
 	}
 	return &v

@@ -164,7 +164,7 @@ func describeError(err error) *problem {
 	if err == nil {
 		return nil
 	}
-	err = admin.TranslateError(err, "", "")
+	err = admin.Translate(err)
 	p := &problem{Message: err.Error()}
 	e, ok := errors.AsType[*admin.Error](err)
 	if ok && !strings.Contains(e.Hint, "--") && !strings.Contains(e.Hint, "moldau ") {

@@ -115,7 +115,7 @@ func parseEnum[T interface {
 }
 
 func listQuotas(s *session, r *http.Request) (any, error) {
-	return s.admin.ListQuotas(r.Context(), nil, false)
+	return s.admin.ListQuotas(r.Context(), nil, false /* exact */)
 }
 
 type quotaChange struct {

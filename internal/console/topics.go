@@ -32,7 +32,7 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	}
 	latest := s.history.latest(r.Context())
 	remoteBytes := map[string]int64{}
-	logs, _ := s.admin.RemoteLogs(r.Context(), "", false) // the list is useful without them
+	logs, _ := s.admin.RemoteLogs(r.Context(), "", false /* withSegments */) // the list is useful without them
 	for _, l := range logs {
 		if l.Tiered {
 			remoteBytes[l.Topic] += l.Bytes
@@ -73,7 +73,7 @@ func describeTopic(s *session, r *http.Request) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	topic, err := s.admin.DescribeTopic(r.Context(), details[name], true) // only the configs can fail
+	topic, err := s.admin.DescribeTopic(r.Context(), details[name], true /* allConfigs */) // only the configs can fail
 	configs := partOf(documentConfigs(config.ScopeTopic, topic.Configs), err)
 	topic.Configs = nil
 	tiers, _ := s.admin.TierStatuses(r.Context(), name) // the page is useful without them

@@ -63,7 +63,7 @@ func (sim *simulation) compareReplicas(r, leader *localReplica) {
 	}
 	values := make(keyValues)
 	for offset := r.LogStart(); offset < r.log.Start() && sim.failure == nil; {
-		result, code := r.broker.consume(r.Name, offset, false)
+		result, code := r.broker.consume(r.Name, offset, false /* readCommitted */)
 		if code != errcode.None || len(result.records) == 0 {
 			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.broker.id, offset, r.Name, code)
 		}

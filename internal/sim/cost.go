@@ -105,8 +105,8 @@ func (sim *simulation) measureCosts() []cost {
 	}
 
 	costs = append(costs, sim.measure("Creating a topic", sim.createOneTopic),
-		sim.measureBrokerFailure("Failover after `kill -9` of a broker", sim.brokers[0], true),
-		sim.measureBrokerFailure("Fencing after a broker falls silent", sim.brokers[1], false))
+		sim.measureBrokerFailure("Failover after `kill -9` of a broker", sim.brokers[0], true /* announced */),
+		sim.measureBrokerFailure("Fencing after a broker falls silent", sim.brokers[1], false /* announced */))
 	return append(costs, sim.measure("Creating a topic during `kill -9` of the active controller", func() {
 		n := sim.activeController()
 		n.exit()

@@ -132,19 +132,19 @@ func (b *broker) serveFetch(f *waitingFetch, respond func(replica.FetchResponse)
 	}
 	b.monitor.Fetched(f.read.Replica.ID, b.Now().Add(b.sim.plan.timeouts.fetchWait))
 	f.respond = respond
-	if r.tryRespond(f, false) {
+	if r.tryRespond(f, false /* expired */) {
 		return
 	}
 	r.waiting = append(r.waiting, f)
 	f.timeout = b.after(b.sim.plan.timeouts.fetchWait, func() {
 		r.waiting = slices.DeleteFunc(r.waiting, func(other *waitingFetch) bool { return other == f })
-		r.tryRespond(f, true)
+		r.tryRespond(f, true /* expired */)
 	})
 }
 
 func (r *localReplica) serveWaitingFetches() {
 	for i := 0; i < len(r.waiting); i++ {
-		if f := r.waiting[i]; f.readAt != r.state() && r.tryRespond(f, false) {
+		if f := r.waiting[i]; f.readAt != r.state() && r.tryRespond(f, false /* expired */) {
 			f.timeout.cancel()
 			r.waiting = slices.Delete(r.waiting, i, i+1)
 			i = -1 // the read may have advanced the high watermark

@@ -248,7 +248,7 @@ func (sim *simulation) verifyCommitted(r *localReplica) {
 // readLog returns the batches of the replica in the offset range [from, end).
 func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
 	for from < end {
-		region, err := r.log.Read(from, 1<<20, end, true)
+		region, err := r.log.Read(from, 1<<20, end, true /* minOne */)
 		if r.failOn(err, "read") || region.Len == 0 {
 			break
 		}

@@ -28,7 +28,7 @@ func (b *broker) produce(request produceRequest, respond func(moldau.Offset, err
 	var options partition.AppendOptions
 	verify := false
 	if batch.IsTransactional() {
-		options.Guard, verify = r.StartVerification(batch, true)
+		options.Guard, verify = r.StartVerification(batch, true /* transactionV2 */)
 	}
 	if !verify {
 		r.append(options, batch, respond)
@@ -64,7 +64,7 @@ func (r *localReplica) append(
 ) {
 	r.broker.onDisk(func() {
 		w := &appendWaiter{respond: respond}
-		result, code, _ := r.AppendWith(options, batch, true, w, 0) // the code describes the error
+		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, 0) // the code describes the error
 		w.base = result.Base
 		if !result.Pending {
 			respond(result.Base, code)

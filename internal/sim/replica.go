@@ -308,7 +308,7 @@ func (r *localReplica) scheduleTruncation() {
 		}
 		r.failOn(r.SetAside(r.setAside), "set aside records of")
 		r.checkpoint()
-		r.failOn(r.FinishCheckpoint(true), "truncate")
+		r.failOn(r.FinishCheckpoint(true /* written */), "truncate")
 	})
 }
 

@@ -298,7 +298,7 @@ func (r *localReplica) readRemote(
 			var chunk []byte
 			chunk, err = remote.ReadChunk(ctx, store, r.keys(), s, index.Chunks[index.FindChunk(next)])
 			var from, to int
-			from, to, next = remote.SelectBatches(chunk, next, upTo, request.MaxBytes, true)
+			from, to, next = remote.SelectBatches(chunk, next, upTo, request.MaxBytes, true /* minOne */)
 			c.records, found = chunk[from:to], true
 		}
 		if err != nil {

@@ -250,12 +250,12 @@ func (sim *simulation) auditTiers(r *localReplica) {
 	sim.compareWithArchive(r)
 	last := make(map[ident.ProducerID]record.Batch)
 	for offset := moldau.Offset(0); offset < r.log.End() && sim.failure == nil; {
-		result, code := r.broker.consume(r.Name, offset, true)
+		result, code := r.broker.consume(r.Name, offset, true /* readCommitted */)
 		if code != errcode.None || len(result.records) == 0 {
 			sim.failf("INV-S1: broker %d returns no records at offset %d of %v: %v", r.broker.id, offset, r.Name, code)
 		}
 		if !sim.plan.lossy {
-			sim.clients[0].checkConsumed(r.Name, offset, result, true)
+			sim.clients[0].checkConsumed(r.Name, offset, result, true /* readCommitted */)
 		}
 		for b := range batches(result.records) {
 			if b.BaseOffset() != offset {

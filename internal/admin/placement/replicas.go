@@ -72,7 +72,9 @@ func (c *cluster) balanceReplicas() {
 	smallestFirst := slices.Clone(c.bySize)
 	slices.Reverse(smallestFirst)
 	// Evening out the replica counts is not worth making the bytes less even.
-	keepsBytesEven := func(p *partition, from, to *broker) bool { return c.gain(from, to, p.Bytes, 0) >= 0 }
+	keepsBytesEven := func(p *partition, from, to *broker) bool {
+		return c.gain(from, to, p.Bytes, 0 /* replicas */) >= 0
+	}
 	// improve tries the kinds of change in order of preference, and stops at the first that helps.
 	improve := func() bool {
 		return c.moveReplicas(c.bySize, spreadsTopic) ||
@@ -157,7 +159,7 @@ func (c *cluster) swap(full, empty *broker, large, small []*partition) bool {
 			if difference <= 0 || copied > swapWasteMax*difference || !s.canMove(empty, full) {
 				continue
 			}
-			gain := c.gain(full, empty, difference, 0)
+			gain := c.gain(full, empty, difference, 0 /* replicas */)
 			if gain > gainMin && gain/float64(max(copied, difference)) > best {
 				bestLarge = l
 				bestSmall = s

@@ -57,7 +57,7 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	producing.Go(func() { d.produceLog(ctx, client, stages) })
-	for next := stages; counts.total < d.total; board.show(counts, false) {
+	for next := stages; counts.total < d.total; board.show(counts, false /* last */) {
 		if len(next) > 0 && counts.total >= next[0].views {
 			if err := next[0].inject(); err != nil {
 				return nil, err
@@ -72,7 +72,7 @@ func (d *demo) countLive(ctx context.Context) (map[string]int, error) {
 		return nil, err
 	}
 	board.logf("broker %d was restarted and rejoined the cluster", d.cluster.brokers[killed].info.NodeID)
-	board.show(counts, true)
+	board.show(counts, true /* last */)
 	return counts.views, nil
 }
 

@@ -103,7 +103,7 @@ func (t *DiskTimer) begin(s *timerShard, name string, allowance time.Duration) r
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.running = append(s.mu.running, op)
-	return runningOp{op, t, s}
+	return runningOp{timedOp: op, timer: t, shard: s}
 }
 
 func (op runningOp) end() {

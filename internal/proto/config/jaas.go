@@ -18,7 +18,7 @@ type JAAS struct {
 // string in single or double quotes with backslash escapes. A word does not start with a digit, and
 // its only punctuation is "._-$". Errors never quote the input, because it contains passwords.
 func ParseJAAS(line string) (JAAS, error) {
-	s := newJAASScanner(line, false)
+	s := newJAASScanner(line, false /* isFile */)
 	module, err := s.module()
 	if err != nil {
 		return JAAS{}, err

@@ -30,7 +30,7 @@ type JAASEntry struct {
 // line and never quote it.
 func ParseJAASFile(content string, properties map[string]string) (map[string]JAASEntry, error) {
 	entries := map[string]JAASEntry{}
-	s := newJAASScanner(content, true)
+	s := newJAASScanner(content, true /* isFile */)
 	for s.token.kind != jaasEnd {
 		line := s.lineNumber()
 		name, modules, err := s.entry()
@@ -139,7 +139,7 @@ func (l *loader) applyJAASFile(files Files) {
 			}
 			module, err := entry.moduleFor(mechanism)
 			if err != nil {
-				l.report(s, true, "%w", err)
+				l.report(s, true /* fatal */, "%w", err)
 				break
 			}
 			s.Value = module.line()

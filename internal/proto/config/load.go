@@ -70,7 +70,7 @@ func LoadClientProperties(src Sources) (map[string]string, error) {
 	for _, s := range l.All() {
 		value, err := providers.resolve(s.Value)
 		if err != nil {
-			l.report(s, true, unresolvedMessage, s.Key)
+			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 		}
 		properties[s.Key] = trim(value)
 	}
@@ -118,7 +118,7 @@ func (l *loader) flagSettings(flags []string) []Setting {
 		key, value, ok := strings.Cut(flag, "=")
 		s := Setting{Key: strings.TrimSpace(key), Value: value, From: FromFlag}
 		if !ok || s.Key == "" {
-			l.report(s, true, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
+			l.report(s, true /* fatal */, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
 			continue
 		}
 		settings = append(settings, s)
@@ -142,7 +142,7 @@ func (l *loader) add(s Setting) {
 	hasEffect := k.Effect && (!prefixed || hasListenerEffect(s.Key))
 	ignored := !isProtection && !hasEffect
 	if ignored {
-		l.report(s, false, "%s has no effect here", s.Key)
+		l.report(s, false /* fatal */, "%s has no effect here", s.Key)
 	}
 	if !ignored {
 		l.reportLiteralText(s, k)
@@ -156,9 +156,9 @@ func (l *loader) add(s Setting) {
 			case strings.HasPrefix(k.Name, "ssl.") || strings.HasPrefix(k.Name, "sasl."):
 				l.unresolved = append(l.unresolved, s)
 			case k.Sensitive():
-				l.report(s, true, unresolvedMessage, s.Key)
+				l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 			default:
-				l.report(s, true, "%s: %w", s.Key, err)
+				l.report(s, true /* fatal */, "%s: %w", s.Key, err)
 			}
 			return
 		}
@@ -177,7 +177,7 @@ func (l *loader) add(s Setting) {
 	case s.Template != "": // err quotes the resolved value, which may be a secret
 		l.report(s, true, "%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
 	default:
-		l.report(s, true, "%w", err)
+		l.report(s, true /* fatal */, "%w", err)
 	}
 }
 
@@ -239,13 +239,13 @@ func (l *loader) checkUnusedSecurity() {
 			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything",
 				authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
-			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
+			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses TLS", s.Key)
 		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
-			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
+			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses SASL", s.Key)
 		case slices.Contains(l.unresolved, s):
-			l.report(s, true, unresolvedMessage, s.Key)
+			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 		case checksPrefix && !b.hasListenerOfKey(s.Key):
-			l.report(s, false,
+			l.report(s, false, /* fatal */
 				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		case checksPrefix && b.hasUnknownMechanism(s.Key):
 			l.report(s, false, "%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
@@ -278,15 +278,15 @@ func (l *loader) reportUnknown(s Setting) {
 	isFlag := s.From == FromFlag
 	switch err := CheckProtection(s.Key, s.Value); {
 	case err != nil:
-		l.report(s, true, "%w", err)
+		l.report(s, true /* fatal */, "%w", err)
 	case isRemoved:
 		l.report(s, isFlag, "%s no longer exists in Kafka 4 and has no effect", s.Key)
 	case isPlugin && !isFlag:
-		l.report(s, false, "%s belongs to a Java plug-in and has no effect", s.Key)
+		l.report(s, false /* fatal */, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
-		l.report(s, true, "%s", describeUnknown(s.Key))
+		l.report(s, true /* fatal */, "%s", describeUnknown(s.Key))
 	case isMisspelledProtection(s):
-		l.report(s, true, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
+		l.report(s, true /* fatal */, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	case isStrayLine(s):
 		l.unknown = append(l.unknown, s.Where()+": "+strayLineMessage)
 	default:

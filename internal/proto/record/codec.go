@@ -147,7 +147,7 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	d := c.decompressor(codec, src)
 	defer c.releaseDecompressor(d)
 	start := len(dst)
-	err := d.reset(codec, src, false)
+	err := d.reset(codec, src, false /* strict */)
 	for err == nil {
 		var chunk []byte
 		chunk, err = d.next()

@@ -42,7 +42,7 @@ func (f *RecordFilter) Each(b Batch, fn func(KeyInfo) bool) error {
 	if _, err := b.CheckRecords(f.codecs); err != nil {
 		return err
 	}
-	return b.forEach(f.codecs, false, func(it rawRecord) bool {
+	return b.forEach(f.codecs, false /* whole */, func(it rawRecord) bool {
 		return fn(KeyInfo{b.BaseOffset() + moldau.Offset(it.offsetDelta), it.key, it.value == nil})
 	})
 }

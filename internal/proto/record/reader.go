@@ -43,7 +43,7 @@ func (r Record) Clone() Record {
 // with the error and stops. It does not check the CRC.
 func (b Batch) Records(c *Codecs) iter.Seq2[Record, error] {
 	return func(yield func(Record, error) bool) {
-		err := b.forEach(c, true, func(it rawRecord) bool { return yield(b.record(&it), nil) })
+		err := b.forEach(c, true /* whole */, func(it rawRecord) bool { return yield(b.record(&it), nil) })
 		if err != nil {
 			yield(Record{}, err)
 		}
@@ -66,7 +66,7 @@ type Excerpt struct {
 func (b Batch) Excerpts(c *Codecs, limits Limits) iter.Seq2[Excerpt, error] {
 	return func(yield func(Excerpt, error) bool) {
 		var s stream
-		s.open(c, b, false)
+		s.open(c, b, false /* strict */)
 		defer s.close()
 		var it rawRecord
 		for i := range b.Count() {
@@ -91,7 +91,7 @@ func (b Batch) FindTimestamp(
 	if b.Codec() != Uncompressed {
 		defer c.admit(b).release()
 	}
-	err = b.forEach(c, false, func(it rawRecord) bool {
+	err = b.forEach(c, false /* whole */, func(it rawRecord) bool {
 		if r := b.record(&it); r.Timestamp >= ts && r.Offset >= from && r.Offset < end {
 			found = Record{Offset: r.Offset, Timestamp: r.Timestamp}
 			ok = true
@@ -118,7 +118,7 @@ func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 	var orderErr error
 	previous := int32(-1)
-	err := b.forEach(c, false, func(it rawRecord) bool {
+	err := b.forEach(c, false /* whole */, func(it rawRecord) bool {
 		if it.offsetDelta <= previous || it.offsetDelta > b.LastOffsetDelta() {
 			orderErr = fmt.Errorf("%w: %v: offset delta %d is out of order or range", ErrUnreadable, b, it.offsetDelta)
 			return false
@@ -134,7 +134,7 @@ func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 // are only skimmed; see stream.skim.
 func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
-	s.open(c, b, false)
+	s.open(c, b, false /* strict */)
 	defer s.close()
 	var it rawRecord
 	for i := range b.Count() {

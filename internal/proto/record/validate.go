@@ -228,7 +228,7 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 // again so that every consumer can read it.
 func (p *Policy) validateRecords(b Batch, w *recordValidator) (reencode bool, err error) {
 	var s stream
-	s.open(p.Codecs, b, true)
+	s.open(p.Codecs, b, true /* strict */)
 	defer s.close()
 	if b.Codec() == Uncompressed {
 		return false, w.checkAll(&s, b.Count())

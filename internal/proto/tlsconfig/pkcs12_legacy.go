@@ -60,7 +60,7 @@ func readPackedPart(pack packer, part tagged, algorithm pkix.AlgorithmIdentifier
 	// This succeeds if all certificates are marked as trusted.
 	certs, err := pkcs12.DecodeTrustStore(pack(part), open.store)
 	if err == nil {
-		return certificateBags(certs, true), nil
+		return certificateBags(certs, true /* trusted */), nil
 	}
 	if errors.As(err, new(pkcs12.NotImplementedError)) {
 		return nil, unsupportedCipher(algorithm)
@@ -101,7 +101,7 @@ func readPackedPart(pack packer, part tagged, algorithm pkix.AlgorithmIdentifier
 	if err != nil {
 		return nil, fmt.Errorf("a certificate cannot be read: %w", err)
 	}
-	return certificateBags(append([]*x509.Certificate{first}, others...), false), nil
+	return certificateBags(append([]*x509.Certificate{first}, others...), false /* trusted */), nil
 }
 
 func certificateBags(certs []*x509.Certificate, trusted bool) []bag {

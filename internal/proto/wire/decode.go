@@ -158,7 +158,7 @@ func (v *validator) checkValue(f *field) {
 // checkElements validates the n elements of an array.
 func (v *validator) checkElements(f *field, n int) {
 	if f.kind == kindFixedArray {
-		v.readSized(n*f.width, false)
+		v.readSized(n*f.width, false /* nullable */)
 		return
 	}
 	for range n {

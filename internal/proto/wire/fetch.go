@@ -103,7 +103,7 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 }
 
 func (f *FetchRequest) readTopics(r *reader) {
-	f.TopicCount = r.arrayLen(false)
+	f.TopicCount = r.arrayLen(false /* nullable */)
 	from := r.pos
 	for n := f.TopicCount; n > 0 && r.ok(); n-- {
 		t := readFetchTopic(r, f.version)
@@ -115,7 +115,7 @@ func (f *FetchRequest) readTopics(r *reader) {
 }
 
 func (f *FetchRequest) readForgotten(r *reader) {
-	f.ForgottenCount = r.arrayLen(false)
+	f.ForgottenCount = r.arrayLen(false /* nullable */)
 	from := r.pos
 	for n := f.ForgottenCount; n > 0 && r.ok(); n-- {
 		readForgottenTopic(r, f.version)
@@ -148,7 +148,7 @@ func readFetchTopic(r *reader, version int16) FetchTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.arrayLen(false)
+	t.PartitionCount = r.arrayLen(false /* nullable */)
 	from := r.pos
 	for n := t.PartitionCount; n > 0 && r.ok(); n-- {
 		readFetchPartition(r, version)
@@ -199,7 +199,7 @@ func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.arrayLen(false)
+	t.PartitionCount = r.arrayLen(false /* nullable */)
 	t.partitions = r.readBytes(4 * t.PartitionCount)
 	r.skipTags()
 	return t

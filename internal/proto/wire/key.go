@@ -262,7 +262,7 @@ func (k Key) Flexible(version int16) bool {
 // an unknown key. The router decides which versions this broker serves.
 func (k Key) Apache() Range {
 	if !k.Known() {
-		return Range{0, -1}
+		return Range{Min: 0, Max: -1}
 	}
 	return keyInfo[k].apache
 }

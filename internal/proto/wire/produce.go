@@ -56,7 +56,7 @@ func ParseProduce(version int16, body []byte) (ProduceRequest, error) {
 	q.TransactionalID = r.nullableString()
 	q.Acks = r.int16()
 	q.TimeoutMs = r.int32()
-	q.TopicCount = r.arrayLen(false)
+	q.TopicCount = r.arrayLen(false /* nullable */)
 	from := r.pos
 	for n := q.TopicCount; n > 0 && r.ok(); n-- {
 		t := readProduceTopic(&r, version)
@@ -81,7 +81,7 @@ func readProduceTopic(r *reader, version int16) ProduceTopic {
 	} else {
 		t.Name = r.string()
 	}
-	t.PartitionCount = r.arrayLen(false)
+	t.PartitionCount = r.arrayLen(false /* nullable */)
 	from := r.pos
 	for n := t.PartitionCount; n > 0 && r.ok(); n-- {
 		readProducePartition(r, version)

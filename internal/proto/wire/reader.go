@@ -177,9 +177,9 @@ func (r *reader) readSized(n int, nullable bool) []byte {
 	return r.readBytes(n)
 }
 
-func (r *reader) string() []byte         { return r.readSized(r.stringLen(), false) }
-func (r *reader) nullableString() []byte { return r.readSized(r.stringLen(), true) }
-func (r *reader) nullableBytes() []byte  { return r.readSized(r.count(), true) }
+func (r *reader) string() []byte         { return r.readSized(r.stringLen(), false /* nullable */) }
+func (r *reader) nullableString() []byte { return r.readSized(r.stringLen(), true /* nullable */) }
+func (r *reader) nullableBytes() []byte  { return r.readSized(r.count(), true /* nullable */) }
 
 // arrayLen reads an array's element count; -1 means null. Every element takes at least one byte, so
 // a count above the number of remaining bytes is rejected.
@@ -242,6 +242,6 @@ func (r *reader) closeTag(outer int, known bool) {
 func (r *reader) skipTags() {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		_, outer := r.openTag()
-		r.closeTag(outer, false)
+		r.closeTag(outer, false /* known */)
 	}
 }

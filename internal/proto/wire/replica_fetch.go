@@ -38,8 +38,8 @@ func (f *ReplicaFetch) AppendTo(dst []byte) []byte {
 	a.buf = append(a.buf, 0) // read_uncommitted
 	a.int32(f.SessionID)
 	a.int32(f.SessionEpoch)
-	a.fetchTopics(f.Partitions, true)
-	a.fetchTopics(f.Forgotten, false)
+	a.fetchTopics(f.Partitions, true /* positions */)
+	a.fetchTopics(f.Forgotten, false /* positions */)
 	a.string("") // rack
 	a.tagCount(1)
 	a.tag(1, 4+8+1)
@@ -118,9 +118,9 @@ func (resp *ReplicaFetchResponse) Parse(body []byte) error {
 	resp.Code = errcode.Code(r.int16())
 	resp.SessionID = r.int32()
 	resp.Partitions = resp.Partitions[:0]
-	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
+	for topics := r.arrayLen(false /* nullable */); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
-		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
+		for n := r.arrayLen(false /* nullable */); n > 0 && r.ok(); n-- {
 			resp.Partitions = append(resp.Partitions, readFetchedPartition(&r, topic))
 		}
 		r.skipTags()
@@ -141,8 +141,8 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	}
 	r.int64() // last stable offset
 	p.LogStart = moldau.Offset(r.int64())
-	p.Diverging = EpochEndOffset{ident.NoEpoch, -1}
-	for n := r.arrayLen(true); n > 0 && r.ok(); n-- { // aborted transactions
+	p.Diverging = EpochEndOffset{Epoch: ident.NoEpoch, EndOffset: -1}
+	for n := r.arrayLen(true /* nullable */); n > 0 && r.ok(); n-- { // aborted transactions
 		r.advance(8 + 8)
 		r.skipTags()
 	}
@@ -203,7 +203,7 @@ func (r VerifyLogRequest) AppendTo(dst []byte) []byte {
 // ParseVerifyLog decodes a request body. It returns ErrMalformed if the body is too short.
 func ParseVerifyLog(body []byte) (VerifyLogRequest, error) {
 	r := reader{src: body}
-	q := VerifyLogRequest{r.uuid(), r.int32(), moldau.Offset(r.int64()), r.int32()}
+	q := VerifyLogRequest{Topic: r.uuid(), Index: r.int32(), Offset: moldau.Offset(r.int64()), MaxBytes: r.int32()}
 	if !r.ok() {
 		return q, fmt.Errorf("%w: %s: %s", ErrMalformed, VerifyLog, r.failure)
 	}

@@ -24,8 +24,8 @@ const (
 // bucket is a Repository in an S3 bucket, with one object per file.
 //
 // A bucket has no locks and no renames. A backup is finished once its manifest exists. Until then a
-// marker object reserves its ID, and tells it from a backup that has lost its manifest; see
-// bucketDraft. Backups share no objects, so several may be written at once, and an operator or a
+// marker object reserves its ID, and distinguishes this draft from a backup that has lost its
+// manifest. Backups share no objects, so several may be written at once, and an operator or a
 // lifecycle rule can delete any of them.
 type bucket struct {
 	env     env.Env
@@ -75,11 +75,19 @@ func (b *bucket) hasManifest(ctx context.Context, id string) (bool, error) {
 
 // hasLostManifest reports whether a backup without a manifest has files and is not a draft.
 func (b *bucket) hasLostManifest(ctx context.Context, id string) (bool, error) {
-	if markers, err := b.count(ctx, markerPrefix+id+"/", 1); markers > 0 || err != nil {
+	isDraft, err := b.hasObjects(ctx, markerPrefix+id+"/")
+	if err != nil {
 		return false, err
 	}
-	files, err := b.count(ctx, id+"/", 1)
-	return files > 0, err
+	if isDraft {
+		return false, nil
+	}
+	return b.hasObjects(ctx, id+"/")
+}
+
+func (b *bucket) hasObjects(ctx context.Context, prefix string) (bool, error) {
+	n, err := b.count(ctx, prefix, 1 /* limit */)
+	return n > 0, err
 }
 
 // count returns the number of objects below prefix, up to limit.
@@ -123,7 +131,7 @@ func (b *bucket) deleteAll(ctx context.Context, prefix string, keep ...string) e
 
 // prepare reports a wrong bucket or wrong credentials before the brokers are asked for a snapshot.
 func (b *bucket) prepare(ctx context.Context, _ []string) (release func(), err error) {
-	_, err = b.count(ctx, markerPrefix, 1)
+	_, err = b.hasObjects(ctx, markerPrefix)
 	return func() {}, err
 }
 
@@ -189,7 +197,8 @@ func (r *objectReader) Read(p []byte) (n int, err error) {
 
 func (r *objectReader) Close() (err error) {
 	if r.body != nil {
-		err, r.body = r.body.Close(), nil
+		err = r.body.Close()
+		r.body = nil
 	}
 	return err
 }

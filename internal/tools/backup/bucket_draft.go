@@ -25,7 +25,8 @@ const (
 	abortTimeout = 30 * time.Second
 )
 
-// bucketDraft writes a backup to its final keys.
+// bucketDraft is an unfinished backup in a bucket. It writes the files to their final keys, and
+// keeps a marker object that reserves the ID and shows that the writer is alive.
 type bucketDraft struct {
 	*bucket
 	id, marker string
@@ -43,9 +44,11 @@ func (b *bucket) begin(ctx context.Context, id string) (draft, string, error) {
 			marker: markerPrefix + id + "/" + b.randomName(),
 			dirs:   make(map[string]bool),
 		}
-		if reserved, err := d.reserveID(ctx); err != nil {
+		reserved, err := d.reserveID(ctx)
+		if err != nil {
 			return nil, "", err
-		} else if reserved {
+		}
+		if reserved {
 			return d, id, nil
 		}
 		id = nextID(id)
@@ -65,13 +68,16 @@ func (d *bucketDraft) reserveID(ctx context.Context) (bool, error) {
 	if err := d.renewMarker(ctx); err != nil {
 		return false, err
 	}
-	markers, err := d.count(ctx, markerPrefix+d.id+"/", 2)
+	markers, err := d.count(ctx, markerPrefix+d.id+"/", 2 /* limit */)
 	if err != nil {
 		return false, err
 	}
-	files, err := d.count(ctx, d.id+"/", 1)
-	if err != nil || (markers == 1 && files == 0) {
-		return err == nil, err
+	hasFiles, err := d.hasObjects(ctx, d.id+"/")
+	if err != nil {
+		return false, err
+	}
+	if isOnlyWriter := markers == 1 && !hasFiles; isOnlyWriter {
+		return true, nil
 	}
 	return false, d.store.Delete(ctx, d.marker)
 }

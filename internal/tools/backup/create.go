@@ -102,19 +102,19 @@ type sealedFile struct {
 
 func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, error) {
 	for attempt := 1; ; attempt++ {
-		src, err := openSource(ctx, o, attempt > 1)
+		src, err := openSource(ctx, o, attempt > 1 /* reached */)
 		if err != nil {
 			return CreateResult{}, err
 		}
-		t := &creator{work: w, opt: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
-		err = t.create(ctx)
+		c := &creator{work: w, opt: o, src: src, snapshot: *src.snapshot(), reuse: make(map[string]File)}
+		err = c.create(ctx)
 		src.close()
 		switch {
 		case err == nil:
-			return CreateResult{&t.manifest, t.copied + t.copiedBefore, t.shared}, nil
+			return CreateResult{&c.manifest, c.copied + c.copiedBefore, c.shared}, nil
 		case !isInterrupted(err) || ctx.Err() != nil:
 			return CreateResult{}, err
-		case attempt >= attemptsMax(len(t.snapshot.brokers)):
+		case attempt >= attemptsMax(len(c.snapshot.brokers)):
 			return CreateResult{}, fmt.Errorf("the backup was interrupted %d times: %w; "+
 				"run it again when the cluster is stable", attempt, err)
 		case o.OnRestart != nil:
@@ -123,8 +123,8 @@ func (w *work) attemptUntilDone(ctx context.Context, o Options) (CreateResult, e
 	}
 }
 
-// openSource opens the stopped broker in o.From, or else the running cluster. See openRunning for
-// reached.
+// openSource opens the stopped broker in o.From, or else the running cluster. reached reports that
+// the cluster has responded before, so that a failed request is worth repeating.
 func openSource(ctx context.Context, o Options, reached bool) (source, error) {
 	if len(o.From) == 0 {
 		return openRunning(ctx, o, reached)
@@ -164,7 +164,7 @@ type creator struct {
 	reuse      map[string]File // the previous backup's sealed segments, by topic ID and name
 
 	started           time.Time
-	copied, shared    int64
+	copied, shared    int64 // bytes read from the source; bytes reused from the previous backup
 	copiedBefore      int64 // bytes kept from earlier attempts
 	done, reportedMiB int   // partitions finished; MiB copied at the last progress report
 }
@@ -225,7 +225,7 @@ func (c *creator) removeUnlistedDirs(ctx context.Context) error {
 		delete(c.sealed, p.topicPartition().String())
 	}
 	for dir := range c.sealed {
-		if err := c.draft.removeDir(ctx, dir, nil); err != nil {
+		if err := c.draft.removeDir(ctx, dir, nil /* keep */); err != nil {
 			return err
 		}
 	}
@@ -280,7 +280,7 @@ func (c *creator) copyPartitions(ctx context.Context) error {
 // continue.
 func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 	if c.snapshot.image.TopicByID(l.ID.Topic) == nil {
-		return nil // see dropDeletedTopics
+		return nil // the topic was deleted during the backup
 	}
 	p, err := c.copyPartition(ctx, l)
 	var fatal *fatalError
@@ -290,6 +290,7 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 	case errors.As(err, &fatal):
 		return err
 	case isInterrupted(err):
+		// Losing the log is harmless if its topic has been deleted.
 		if c.dropDeletedTopics(ctx) != nil || c.snapshot.image.TopicByID(l.ID.Topic) != nil {
 			return fmt.Errorf("copy partition %v: %w", l.name, err)
 		}
@@ -298,9 +299,14 @@ func (c *creator) addPartition(ctx context.Context, l sourceLog) error {
 	c.src.release(ctx, l, p.Corruption)
 	if err != nil {
 		c.manifest.Missing = append(c.manifest.Missing,
-			Missing{l.name.Topic, l.name.Partition, l.ID.Topic.String(), err.Error()})
+			Missing{
+				Topic:     l.name.Topic,
+				Partition: l.name.Partition,
+				TopicID:   l.ID.Topic.String(),
+				Reason:    err.Error(),
+			})
 		delete(c.sealed, l.name.String())
-		return c.draft.removeDir(ctx, l.name.String(), nil)
+		return c.draft.removeDir(ctx, l.name.String(), nil /* keep */)
 	}
 	c.manifest.Partitions = append(c.manifest.Partitions, p)
 	return nil

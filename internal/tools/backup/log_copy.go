@@ -135,7 +135,9 @@ func (l *logCopy) copyValidated(ctx context.Context) (err error) {
 		if i+1 < len(segments) {
 			err = l.copySealed(ctx, f, segments[i+1].Base)
 		} else {
-			err = l.writeSegment(ctx, f, nil, func(w *segmentWriter) error { return l.copyBatches(ctx, f, false, w) })
+			err = l.writeSegment(ctx, f, nil /* source */, func(w *segmentWriter) error {
+				return l.copyBatches(ctx, f, false /* whole */, w)
+			})
 		}
 		if err != nil {
 			return err
@@ -194,15 +196,15 @@ func (l *logCopy) checkEmpty() error {
 func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end moldau.Offset) error {
 	source := &Source{f.Bytes, f.ModifiedNs, end}
 	name := l.path(f.Name)
-	kept, ok := l.sealed[name]
-	old, has := l.creator.reuse[l.partition.TopicID+" "+name]
-	isReusable := !ok && has && *old.Source == *source
+	kept, isKept := l.sealed[name]
+	old, isInPrevious := l.creator.reuse[l.partition.TopicID+" "+name]
+	isReusable := !isKept && isInPrevious && *old.Source == *source
 	if isReusable && l.creator.draft.reuse(ctx, l.creator.previousID, old) {
-		kept = sealedFile{old, true}
-		ok = true
+		kept = sealedFile{File: old, shared: true}
+		isKept = true
 		l.sealed[name] = kept
 	}
-	if ok {
+	if isKept {
 		if kept.shared {
 			l.creator.shared += kept.Bytes
 		} else {
@@ -212,7 +214,9 @@ func (l *logCopy) copySealed(ctx context.Context, f backupsession.File, end mold
 		l.next = max(l.next, f.Base)
 		return nil
 	}
-	err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error { return l.copyBatches(ctx, f, true, w) })
+	err := l.writeSegment(ctx, f, source, func(w *segmentWriter) error {
+		return l.copyBatches(ctx, f, true /* whole */, w)
+	})
 	if err != nil {
 		return err
 	}
@@ -233,7 +237,8 @@ func (l *logCopy) writeSegment(
 		return wrapRepoError(err)
 	}
 	w := &segmentWriter{out: out, sum: sha256.New()}
-	if err = fill(w); err == nil {
+	err = fill(w)
+	if err == nil {
 		err = wrapRepoError(w.flush())
 	}
 	if err != nil {
@@ -244,7 +249,12 @@ func (l *logCopy) writeSegment(
 		return wrapRepoError(err)
 	}
 	checksum := hex.EncodeToString(w.sum.Sum(nil))
-	l.partition.Files = append(l.partition.Files, File{l.path(f.Name), w.at, checksum, source})
+	l.partition.Files = append(l.partition.Files, File{
+		Name:   l.path(f.Name),
+		Bytes:  w.at,
+		SHA256: checksum,
+		Source: source,
+	})
 	return nil
 }
 
@@ -320,8 +330,11 @@ func (l *logCopy) readAuxFile(ctx context.Context, name string) (content []byte,
 	for len(content) <= auxFileBytesMax {
 		piece, err := l.creator.src.read(ctx, l.from, name, int64(len(content)))
 		content = append(content, piece...)
-		if err != nil || len(piece) < backupsession.ReadBytesMax {
+		if err != nil {
 			return content, err
+		}
+		if isLast := len(piece) < backupsession.ReadBytesMax; isLast {
+			return content, nil
 		}
 	}
 	return nil, fmt.Errorf("%s has more than %d bytes", l.path(name), auxFileBytesMax)

@@ -128,7 +128,7 @@ func (m *Manifest) newRestorer(ctx context.Context, o RestoreOptions) (*restorer
 // withReadOnlyTopics makes the tiered topics read-only, because the original cluster may still use
 // their objects (ADR 0050). It also returns the names of these topics.
 func withReadOnlyTopics(recs []schema.Record) (changed []schema.Record, topics []string) {
-	im, _ := metadata.Empty().Apply(0, 0, recs)
+	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
 	for t := range im.TieredTopics() {
 		topics = append(topics, t.Name)
 	}

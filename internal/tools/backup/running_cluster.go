@@ -33,12 +33,13 @@ const (
 )
 
 // runningCluster is a source that reads each partition from the broker that led it at the time of
-// the snapshot. It has a session on every broker; see package backupsession.
+// the snapshot. It has a session on every broker, which keeps the files of these logs from being
+// deleted or compacted.
 type runningCluster struct {
 	env       env.Env
 	transport Transport
 	state     snapshot
-	responded bool                          // to discover
+	responded bool                          // the cluster has answered the request of discover
 	brokers   []ident.BrokerID              // those that were running
 	sessions  map[ident.BrokerID]ident.UUID // not modified after openSessions
 	// stopKeepAlive, if not nil, ends the goroutines that extend the sessions and waits for them.
@@ -104,7 +105,7 @@ func (c *runningCluster) close() {
 	if len(c.sessions) > 0 {
 		ctx, cancel := env.WithTimeout(context.Background(), c.env.Clock, closeTimeout)
 		defer cancel()
-		_, _ = c.callAll(ctx, backupsession.Request{Op: backupsession.OpClose}) // see closeTimeout
+		_, _ = c.callAll(ctx, backupsession.Request{Op: backupsession.OpClose}) // or the sessions expire
 	}
 }
 
@@ -186,7 +187,7 @@ func (c *runningCluster) release(ctx context.Context, l sourceLog, corruption st
 }
 
 func (c *runningCluster) currentMetadata(ctx context.Context) (*metadata.Image, error) {
-	return c.fetchMetadata(ctx, 0)
+	return c.fetchMetadata(ctx, 0 /* end */)
 }
 
 // fetchMetadata returns an image that includes the entries below end and all that the active
@@ -213,7 +214,7 @@ func (c *runningCluster) fetchMetadata(ctx context.Context, end moldau.Offset) (
 	if err != nil {
 		return nil, fmt.Errorf("decode the cluster's metadata: %w; use the same release as the brokers", err)
 	}
-	im, _ := metadata.Empty().Apply(resp.MetadataEnd-1, 0, recs)
+	im, _ := metadata.Empty().Apply(resp.MetadataEnd-1, 0 /* epoch */, recs)
 	return im, nil
 }
 
@@ -232,7 +233,8 @@ func (c *runningCluster) committedMetadataEnd(ctx context.Context) (moldau.Offse
 	code := errcode.Code(resp.ErrorCode)
 	if code == errcode.None && len(resp.Topics) == 1 && len(resp.Topics[0].Partitions) == 1 {
 		p := resp.Topics[0].Partitions[0]
-		if code = errcode.Code(p.ErrorCode); code == errcode.None {
+		code = errcode.Code(p.ErrorCode)
+		if code == errcode.None {
 			return moldau.Offset(p.HighWatermark), nil
 		}
 	}

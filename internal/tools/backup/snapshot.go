@@ -115,11 +115,15 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 		for i, p := range topic.Partitions {
 			id := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}
 			leader := im.Leader(p)
-			l := sourceLog{backupsession.Log{ID: id},
-				moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
+			l := sourceLog{
+				Log:    backupsession.Log{ID: id},
+				name:   moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)},
+				broker: ident.NoBroker,
+			}
 			switch report, ok := reported[replicaID{id, leader}]; {
 			case leader == ident.NoBroker:
-				l.Error, l.Temporary = "the partition has no leader", true
+				l.Error = "the partition has no leader"
+				l.Temporary = true
 			case ok && report.LeaderEpoch == p.LeaderEpoch:
 				l.Log = report
 				if !report.Temporary {

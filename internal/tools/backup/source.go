@@ -31,7 +31,7 @@ type snapshot struct {
 	brokers   []int32 // ascending, not empty
 	image     *metadata.Image
 	logs      []sourceLog    // one for each partition in image
-	member    *StoppedMember // nil unless the source is one
+	member    *StoppedMember // nil unless the source is one stopped node of a larger cluster
 }
 
 // sourceLog is a partition of a snapshot. End is math.MaxInt64 for a stopped broker, so that all

@@ -127,7 +127,7 @@ func (s *stoppedBroker) open() error {
 				log.Error = fmt.Sprintf("these directories of node %d have no replica; the brokers %v had one",
 					self, p.Replicas)
 			}
-			s.state.logs = append(s.state.logs, sourceLog{log, tp, self})
+			s.state.logs = append(s.state.logs, sourceLog{Log: log, name: tp, broker: self})
 		}
 	}
 	return nil

@@ -61,7 +61,7 @@ func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 		return nil, err
 	}
 	if snapshot != "" {
-		if err := c.readFile(fsys, filepath.Join(dir, snapshot), 0); err != nil {
+		if err := c.readFile(fsys, filepath.Join(dir, snapshot), 0 /* from */); err != nil {
 			return nil, err
 		}
 		c.end = end
@@ -72,6 +72,7 @@ func readCluster(fsys env.FS, dir string, clean bool) (*sourceCluster, error) {
 // newestSnapshot finds the snapshot with the highest end: <end, 20 digits>-<epoch, 10
 // digits>.checkpoint.
 func newestSnapshot(fsys env.FS, dir string) (name string, end moldau.Offset, err error) {
+	const endDigits, epochDigits = 20, 10
 	entries, err := fsys.ReadDir(dir)
 	if err != nil {
 		return "", 0, err
@@ -79,10 +80,10 @@ func newestSnapshot(fsys env.FS, dir string) (name string, end moldau.Offset, er
 	end = -1
 	for _, e := range entries {
 		stem, ok := strings.CutSuffix(e.Name(), checkpointSuffix)
-		if !ok || len(stem) != 31 || stem[20] != '-' {
+		if !ok || len(stem) != endDigits+len("-")+epochDigits || stem[endDigits] != '-' {
 			continue
 		}
-		at, err := strconv.ParseInt(stem[:20], 10, 64)
+		at, err := strconv.ParseInt(stem[:endDigits], 10, 64)
 		if err == nil && moldau.Offset(at) > end {
 			name, end = e.Name(), moldau.Offset(at)
 		}
@@ -176,10 +177,12 @@ const votersRecord = 6
 
 // readControl extracts the number of voters from a voters record and ignores other control records.
 func (c *sourceCluster) readControl(r record.Record) {
+	// The key is an int16 version and an int16 type. The value is an int16 version and a compact
+	// array, whose length plus one is a varint: a single byte if it is below 0x80.
 	if len(r.Key) < 4 || r.Key[3] != votersRecord || len(r.Value) < 3 {
 		return
 	}
-	if n := int(r.Value[2]); n > 0 && n < 0x80 { // compact array length, after the 2-byte version
+	if n := int(r.Value[2]); n > 0 && n < 0x80 {
 		c.voters = n - 1
 	}
 }

@@ -83,6 +83,9 @@ type Resource struct {
 	values   map[string]string
 }
 
+// currentMagic is the version of the record batch format since Kafka 0.11.
+const currentMagic = 2
+
 // NewPlan reads the log directories of one Apache Kafka node and plans their import without
 // modifying them. The directories stay locked until Close, so that Kafka cannot start on them.
 //
@@ -251,7 +254,12 @@ func (p *Plan) build(fsys env.FS, c *sourceCluster, s sourceLogs) error {
 			supported, skipped := c.splitConfigs(r)
 			p.Skipped = append(p.Skipped, skipped...)
 			if len(supported) > 0 {
-				p.Configs = append(p.Configs, Resource{resourceName(r), redactConfigs(r, supported), r, supported})
+				p.Configs = append(p.Configs, Resource{
+					Name:     resourceName(r),
+					Set:      redactConfigs(r, supported),
+					resource: r,
+					values:   supported,
+				})
 			}
 		}
 	}
@@ -271,7 +279,7 @@ func (s sourceLogs) strays(c *sourceCluster) (list []Skipped) {
 		if isSameTopic && found.Err == nil {
 			continue
 		}
-		list = append(list, Skipped{"directory", found.Dir, strayReason(found, t)})
+		list = append(list, Skipped{Kind: "directory", Name: found.Dir, Reason: strayReason(found, t)})
 	}
 	slices.SortFunc(list, func(a, b Skipped) int { return strings.Compare(a.Name, b.Name) })
 	return list
@@ -343,7 +351,7 @@ func (p *Plan) planTopic(fsys env.FS, c *sourceCluster, t *metadata.Topic, s sou
 		if err != nil {
 			return topic, fmt.Errorf("inspect %s: %w", s.found[tp].Dir, err)
 		}
-		if magic < 2 {
+		if magic < currentMagic {
 			topic.SkipReason = fmt.Sprintf("partition %d has records in message format v%d, "+
 				"from before Apache Kafka 0.11: "+
 				"copy the topic with a client, or wait until its retention has deleted them", i, magic)
@@ -466,7 +474,7 @@ func (p *Partition) magic(fsys env.FS) (int8, error) {
 			break
 		}
 	}
-	return 2, nil
+	return currentMagic, nil
 }
 
 // activeAndEmpty returns the base offsets of the active segment and of the empty sealed segments.

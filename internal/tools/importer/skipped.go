@@ -26,8 +26,11 @@ type Skipped struct {
 func (c *sourceCluster) unsupportedMetadata() []Skipped {
 	var list []Skipped
 	for _, t := range c.tokens {
-		list = append(list, Skipped{"token", fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner),
-			"delegation tokens are not supported"})
+		list = append(list, Skipped{
+			Kind:   "token",
+			Name:   fmt.Sprintf("delegation token %s of %s", t.ID, t.Owner),
+			Reason: "delegation tokens are not supported",
+		})
 	}
 	for name, level := range c.image.Features() {
 		if !slices.ContainsFunc(controller.SupportedFeatures(), func(f schema.Feature) bool { return f.Name == name }) {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -123,7 +124,7 @@ type Content []byte
 func (t *Target) Dump(o DumpOptions, emit func(Item) error) error {
 	d := &dumper{Target: t, opt: o, emit: emit}
 	if t.File {
-		return d.dumpFile(t.Path, true)
+		return d.dumpFile(t.Path, true /* explicit */)
 	}
 	return d.dumpDir(t.Path)
 }
@@ -147,7 +148,7 @@ func (d *dumper) dumpDir(dir string) error {
 		path := filepath.Join(dir, e.Name())
 		switch _, isLog := partitionOf(path); {
 		case !e.IsDir():
-			err = d.dumpFile(path, false)
+			err = d.dumpFile(path, false /* explicit */)
 		case dir == d.Root && (isLog || e.Name() == metadataDir):
 			logs = append(logs, path)
 		}
@@ -184,7 +185,13 @@ func (d *dumper) dumpFile(path string, explicit bool) error {
 	if err == nil || errors.As(err, &stop) || explicit {
 		return err
 	}
-	return d.emit(CorruptItem{-1, -1, -1, -1, err.Error()}) // report the unreadable file and continue with the others
+	return d.emit(CorruptItem{
+		Byte:   -1,
+		End:    -1,
+		Offset: -1,
+		Next:   -1,
+		Reason: err.Error(),
+	}) // report the unreadable file and continue with the others
 }
 
 // StopError wraps an error from the emit callback to abort the dump.
@@ -268,8 +275,8 @@ func (d *dumper) dumpSegment(path string) error {
 				return d.dumpRecords(b)
 			}
 			return nil
-		}, func(st commitlog.CorruptRange) error {
-			return d.emit(CorruptItem{st.From, st.To, st.Offset, st.Next, st.Reason})
+		}, func(bad commitlog.CorruptRange) error {
+			return d.emit(CorruptItem{bad.From, bad.To, bad.Offset, bad.Next, bad.Reason})
 		})
 }
 
@@ -298,8 +305,13 @@ func batchItem(pos int64, b record.Batch) BatchItem {
 func (d *dumper) dumpRecords(b record.Batch) error {
 	for r, err := range b.Records(&d.codecs) {
 		if err != nil {
-			return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1,
-				"cannot decode records: " + err.Error()})
+			return d.emit(CorruptItem{
+				Byte:   -1,
+				End:    -1,
+				Offset: b.BaseOffset(),
+				Next:   b.LastOffset() + 1,
+				Reason: "cannot decode records: " + err.Error(),
+			})
 		}
 		it := RecordItem{Offset: r.Offset, Timestamp: r.Timestamp, KeyBytes: length(r.Key), Bytes: length(r.Value)}
 		if d.opt.Keys || d.opt.Records {
@@ -336,7 +348,13 @@ func content(b []byte) *Content {
 func (d *dumper) dumpMetadataEntry(b record.Batch) error {
 	e, err := quorum.ViewEntry(b)
 	if err != nil {
-		return d.emit(CorruptItem{-1, -1, b.BaseOffset(), b.LastOffset() + 1, err.Error()})
+		return d.emit(CorruptItem{
+			Byte:   -1,
+			End:    -1,
+			Offset: b.BaseOffset(),
+			Next:   b.LastOffset() + 1,
+			Reason: err.Error(),
+		})
 	}
 	if e.Voters {
 		return d.emit(row("voters", "changed", "durable", e.Durable))
@@ -462,7 +480,7 @@ func (d *dumper) dumpManifest(path string) error {
 
 func (d *dumper) dumpProperties(path string) error {
 	m, err := logdir.ReadProperties(d.fsys, filepath.Dir(path))
-	for _, key := range sortedKeys(m) {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
 		if err := d.emit(row(key, m[key])); err != nil {
 			return err
 		}

@@ -81,13 +81,13 @@ func (p *RepairPlan) Apply() error {
 // PlanLogRepair plans the repair of the findings in report. If mode is empty, it plans only the
 // steps that lose no records.
 func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
-	m := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
-	m.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }
-	m.epochs, _ = commitlog.ReadEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
+	p := &repairPlanner{fsys: fsys, dir: report.Dir, plan: new(RepairPlan)}
+	p.plan.prepare = func() error { return commitlog.RemoveResumePoints(fsys, report.Dir) }
+	p.epochs, _ = commitlog.ReadEpochs(fsys, report.Dir) // treat an unreadable checkpoint as missing
 	var lost, other []Finding
 	for _, f := range report.Findings {
 		if f.Kind == BadEpochs {
-			m.epochs = nil
+			p.epochs = nil
 		}
 		if f.Kind.IsDataLoss() {
 			lost = append(lost, f)
@@ -101,17 +101,17 @@ func PlanLogRepair(fsys env.FS, report LogReport, mode RepairMode) *RepairPlan {
 	switch {
 	case len(lost) == 0:
 	case mode == RepairTruncate:
-		m.planTruncate(lost, report)
+		p.planTruncate(lost, report)
 	case mode == RepairSkipCorrupt:
-		m.planSkipCorrupt(lost)
+		p.planSkipCorrupt(lost)
 	default:
-		m.plan.NeedsMode = true
+		p.plan.NeedsMode = true
 	}
-	m.planRebuild(other, len(lost) == 0)
-	if !m.plan.NeedsMode {
-		m.planRemoveMarker()
+	p.planRebuild(other, len(lost) == 0)
+	if !p.plan.NeedsMode {
+		p.planRemoveMarker()
 	}
-	return m.plan
+	return p.plan
 }
 
 type repairPlanner struct {
@@ -274,7 +274,7 @@ func (p *repairPlanner) saveAside(f io.ReaderAt, name string, from, to int64) er
 	}
 	w := newCopier(p.fsys, p.dir, name)
 	w.copy(f, from, to)
-	return w.finish(true)
+	return w.finish(true /* commit */)
 }
 
 // setAside renames the files of the segment at base to backup names.
@@ -368,8 +368,11 @@ func (p *repairPlanner) correctMaxTimestamps(file string) error {
 	copied := int64(0)
 	_, _, err = new(commitlog.Inspector).Segment(old, size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
 		highest, err := b.CheckRecords(&codecs)
-		if err != nil || highest == b.MaxTimestamp() {
+		if err != nil {
 			return err
+		}
+		if highest == b.MaxTimestamp() {
+			return nil
 		}
 		corrected := slices.Clone(b)
 		corrected.SetMaxTimestamp(highest)

@@ -14,5 +14,3 @@ func sortedPartitions[V any](m map[moldau.TopicPartition]V) []moldau.TopicPartit
 		return cmp.Or(cmp.Compare(a.Topic, b.Topic), cmp.Compare(a.Partition, b.Partition))
 	})
 }
-
-func sortedKeys(m map[string]string) []string { return slices.Sorted(maps.Keys(m)) }

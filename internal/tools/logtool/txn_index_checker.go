@@ -60,7 +60,13 @@ func (c *txnIndexChecker) observe(b record.Batch) {
 		return // not a transaction marker
 	}
 	if !end.Commit {
-		m := abortMarker{id, b.LastOffset(), noOffset, noOffset, c.contiguousFrom}
+		m := abortMarker{
+			producer:       id,
+			offset:         b.LastOffset(),
+			first:          noOffset,
+			prevMarker:     noOffset,
+			contiguousFrom: c.contiguousFrom,
+		}
 		if first, seen := c.open[id]; seen {
 			m.first = first
 		}
@@ -83,6 +89,10 @@ func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
 	for _, m := range c.markers {
 		a, ok := indexed[m.offset]
 		delete(indexed, m.offset)
+		startsAfterItsData := m.first != noOffset && a.First > m.first
+		overlapsPreviousTxn := a.First <= m.prevMarker
+		// Where no batch is missing, the first offset must be exactly the observed one.
+		contradictsLog := a.First >= m.contiguousFrom && a.First != m.first
 		switch {
 		case !ok && m.first == noOffset: // an empty transaction needs no entry
 		case !ok:
@@ -91,8 +101,7 @@ func (c *txnIndexChecker) findMismatch(list []commitlog.AbortedTxn) string {
 		case a.Producer != m.producer:
 			return fmt.Sprintf("entry names producer %d at offset %d, but the marker belongs to producer %d",
 				a.Producer, m.offset, m.producer)
-		case m.first != noOffset &&
-			a.First > m.first, a.First <= m.prevMarker, a.First >= m.contiguousFrom && a.First != m.first:
+		case startsAfterItsData, overlapsPreviousTxn, contradictsLog:
 			return fmt.Sprintf("entry for producer %d with abort marker at offset %d has first offset %d, "+
 				"where no transaction begins", m.producer, m.offset, a.First)
 		}

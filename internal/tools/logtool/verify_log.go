@@ -145,7 +145,11 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 			misdated++
 		}
 		return nil
-	}, func(st commitlog.CorruptRange) error { bad = append(bad, st); v.aborted.reset(); return nil })
+	}, func(damage commitlog.CorruptRange) error {
+		bad = append(bad, damage)
+		v.aborted.reset()
+		return nil
+	})
 	if err != nil {
 		return err
 	}
@@ -155,19 +159,28 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	}
 	v.epoch, v.end = epoch, end
 	v.report.End = max(v.report.End, end)
-	for i, st := range bad {
-		kind, err := v.classifyRange(st, f, s, last, i == len(bad)-1)
+	for i, damage := range bad {
+		kind, err := v.classifyRange(damage, f, s, last, i == len(bad)-1)
 		if err != nil {
 			return err
 		}
 		switch {
-		case st.Next >= 0:
+		case damage.Next >= 0:
 		case !last:
-			st.Next = next
-		case v.opt.RecoveryPoint > st.Offset:
-			st.Next = v.opt.RecoveryPoint
+			damage.Next = next
+		case v.opt.RecoveryPoint > damage.Offset:
+			damage.Next = v.opt.RecoveryPoint
 		}
-		v.add(Finding{kind, s.Path, st.From, st.To, st.Offset, st.Next, st.Reason, st.Epoch})
+		v.add(Finding{
+			Kind:        kind,
+			File:        s.Path,
+			From:        damage.From,
+			To:          damage.To,
+			Offset:      damage.Offset,
+			Next:        damage.Next,
+			Description: damage.Reason,
+			epoch:       damage.Epoch,
+		})
 	}
 	endsInDamage := len(bad) > 0 && bad[len(bad)-1].To >= s.Size
 	// Compaction leaves gaps, and so does a roll for an offset that does not fit the segment's index.
@@ -175,11 +188,27 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 	switch {
 	case last:
 	case end > next:
-		v.add(Finding{CorruptData, s.Path, s.Size, s.Size, next, next,
-			fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next), v.epoch})
+		v.add(Finding{
+			Kind:        CorruptData,
+			File:        s.Path,
+			From:        s.Size,
+			To:          s.Size,
+			Offset:      next,
+			Next:        next,
+			Description: fmt.Sprintf("segment ends at offset %d, above the next segment's base offset %d", end, next),
+			epoch:       v.epoch,
+		})
 	case end < next && !endsInDamage && !mayHaveGap:
-		v.add(Finding{Gap, s.Path, s.Size, s.Size, end, next,
-			fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next), v.epoch})
+		v.add(Finding{
+			Kind:        Gap,
+			File:        s.Path,
+			From:        s.Size,
+			To:          s.Size,
+			Offset:      end,
+			Next:        next,
+			Description: fmt.Sprintf("segment ends at offset %d, but the next one begins at %d", end, next),
+			epoch:       v.epoch,
+		})
 	}
 	if len(bad) == 0 && v.isTrusted(min(next, end+1)) && (!last || v.opt.Clean) {
 		v.verifyIndexes(s, check)
@@ -192,19 +221,28 @@ func (v *logVerifier) verifySegment(s commitlog.SegmentFile, next moldau.Offset)
 func (v *logVerifier) checkRecords(s commitlog.SegmentFile, pos int64, b record.Batch) bool {
 	highest, err := b.CheckRecords(&v.codecs)
 	if err != nil {
-		v.add(Finding{Unreadable, s.Path, pos, pos + int64(len(b)), b.BaseOffset(), b.LastOffset() + 1,
-			err.Error(), b.LeaderEpoch()})
+		v.add(Finding{
+			Kind:        Unreadable,
+			File:        s.Path,
+			From:        pos,
+			To:          pos + int64(len(b)),
+			Offset:      b.BaseOffset(),
+			Next:        b.LastOffset() + 1,
+			Description: err.Error(),
+			epoch:       b.LeaderEpoch(),
+		})
+		return true // the maximum timestamp is not known to be wrong
 	}
-	return err != nil || highest == b.MaxTimestamp()
+	return highest == b.MaxTimestamp()
 }
 
 // classifyRange distinguishes a torn write, which recovery would truncate, from corruption.
 func (v *logVerifier) classifyRange(
-	st commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool,
+	damage commitlog.CorruptRange, f env.File, s commitlog.SegmentFile, lastSegment, lastRange bool,
 ) (Kind, error) {
 	c := commitlog.RangeContext{
 		ShutdownKind: v.opt.ShutdownKind,
-		Synced:       v.isTrusted(st.Offset + 1),
+		Synced:       v.isTrusted(damage.Offset + 1),
 		LastSegment:  lastSegment,
 		LastRange:    lastRange,
 		DurableAt:    v.opt.DurableAt,
@@ -212,9 +250,12 @@ func (v *logVerifier) classifyRange(
 	if v.markedCorrupt { // recovery does not reclassify recorded corruption after a reboot
 		c.ShutdownKind = commitlog.ShutdownKilled
 	}
-	torn, err := v.inspector.IsTornWrite(f, s, st, c)
-	if err != nil || !torn {
+	torn, err := v.inspector.IsTornWrite(f, s, damage, c)
+	if err != nil {
 		return CorruptData, err
+	}
+	if !torn {
+		return CorruptData, nil
 	}
 	return TornTail, nil
 }
@@ -276,9 +317,17 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 		file = segments[n-1].Path
 		size = segments[n-1].Size
 		if v.opt.LogStartKnown && segments[0].Base > v.opt.LogStart {
-			v.add(Finding{MissingStart, v.opt.Dir, -1, -1, v.opt.LogStart, segments[0].Base,
-				fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)",
-					segments[0].Base, v.opt.LogStart, logdir.LogStarts), v.epoch})
+			v.add(Finding{
+				Kind:   MissingStart,
+				File:   v.opt.Dir,
+				From:   -1,
+				To:     -1,
+				Offset: v.opt.LogStart,
+				Next:   segments[0].Base,
+				Description: fmt.Sprintf("first segment begins at offset %d, above log start offset %d (%s)",
+					segments[0].Base, v.opt.LogStart, logdir.LogStarts),
+				epoch: v.epoch,
+			})
 		}
 	}
 	covered := false // a CorruptData finding already explains the missing end
@@ -288,13 +337,29 @@ func (v *logVerifier) verifyBounds(segments []commitlog.SegmentFile) {
 	switch {
 	case covered:
 	case end < v.opt.RecoveryPoint:
-		v.add(Finding{MissingEnd, file, size, size, end, v.opt.RecoveryPoint,
-			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", end, v.opt.RecoveryPoint),
-			v.epoch})
+		v.add(Finding{
+			Kind:   MissingEnd,
+			File:   file,
+			From:   size,
+			To:     size,
+			Offset: end,
+			Next:   v.opt.RecoveryPoint,
+			Description: fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d",
+				end, v.opt.RecoveryPoint),
+			epoch: v.epoch,
+		})
 	case v.opt.Clean && end < v.opt.LogStart:
-		v.add(Finding{MissingEnd, file, size, size, end, v.opt.LogStart,
-			fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)",
-				end, v.opt.LogStart, logdir.LogStarts), v.epoch})
+		v.add(Finding{
+			Kind:   MissingEnd,
+			File:   file,
+			From:   size,
+			To:     size,
+			Offset: end,
+			Next:   v.opt.LogStart,
+			Description: fmt.Sprintf("the log ends at offset %d, below log start offset %d (%s)",
+				end, v.opt.LogStart, logdir.LogStarts),
+			epoch: v.epoch,
+		})
 	}
 }
 

@@ -24,14 +24,15 @@ var (
 		"earlier releases and clusters without tiered topics write none")
 )
 
-// Takeover is the attempt to make a cluster the owner of a topic's objects (ADR 0050).
+// Takeover is the attempt to make a cluster the owner of a topic's objects (ADR 0050). An owner
+// writes a claim for each of its topics to the store, and heartbeats with sequence numbers from 1.
 type Takeover struct {
 	Ownership schema.Ownership
 	// Err is nil, ErrOwnerAlive or ErrOwnerUnknown.
 	Err error
 
 	topic   *Topic
-	silence time.Duration
+	silence time.Duration // how long the former owner must show no sign of life
 }
 
 // Claimant describes the cluster that takes a topic over.
@@ -44,6 +45,7 @@ type Claimant struct {
 
 // PlanTakeover prepares the takeover of t. force accepts an owner without heartbeats.
 func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Takeover {
+	// The former owner is observable if it writes heartbeats, so that silence means it has stopped.
 	ownership, isObservable := tier.Takeover(owners, t.ID, c.Owner)
 	switch holder, isClaimed := tier.Holder(owners, t.ID); {
 	case !isClaimed: // the original may tier the topic later, or an earlier release has written it
@@ -52,14 +54,14 @@ func (t *Topic) PlanTakeover(owners *schema.Owners, c Claimant, force bool) *Tak
 	case holder.Owner == c.Owner && !c.ReadOnly:
 		isObservable = false // somebody has written manifests without a claim
 	}
-	o := &Takeover{Ownership: ownership, topic: t}
+	takeover := &Takeover{Ownership: ownership, topic: t}
 	isAtRisk := !isObservable && (c.ReadOnly || len(t.Partitions) > 0)
 	if isAtRisk && !force {
-		o.Err = ErrOwnerUnknown
+		takeover.Err = ErrOwnerUnknown
 	} else if isAtRisk || ownership.Former.Sequence > 0 {
-		o.silence = tier.Silence(ownership.Former)
+		takeover.silence = tier.Silence(ownership.Former)
 	}
-	return o
+	return takeover
 }
 
 // watchInterval is the time between two listings of WatchOwners.
@@ -78,12 +80,12 @@ func WatchOwners(
 			return err
 		}
 		var left time.Duration
-		for _, o := range takeovers {
-			if tier.IsDisturbed(o.Ownership, owners, o.topic.ID) {
-				o.Err = ErrOwnerAlive
+		for _, takeover := range takeovers {
+			if tier.IsDisturbed(takeover.Ownership, owners, takeover.topic.ID) {
+				takeover.Err = ErrOwnerAlive
 			}
-			if o.Err == nil {
-				left = max(left, o.silence-elapsed)
+			if takeover.Err == nil {
+				left = max(left, takeover.silence-elapsed)
 			}
 		}
 		if left == 0 {
@@ -102,9 +104,9 @@ func checkManifests(ctx context.Context, store objectstore.Store, takeovers []*T
 	if err != nil {
 		return err
 	}
-	for _, o := range takeovers {
-		if !slices.Equal(o.topic.manifestKeys(), cmp.Or(current[o.topic.ID], &Topic{}).manifestKeys()) {
-			o.Err = ErrOwnerAlive
+	for _, takeover := range takeovers {
+		if !slices.Equal(takeover.topic.manifestKeys(), cmp.Or(current[takeover.topic.ID], &Topic{}).manifestKeys()) {
+			takeover.Err = ErrOwnerAlive
 		}
 	}
 	return nil

@@ -265,7 +265,8 @@ func (p *Partition) unreferenced(l Log) (objects int, bytes int64) {
 			return cmp.Compare(s.Base, base)
 		})
 		if !found || !k.Names(l.Segments[i]) {
-			objects, bytes = objects+1, bytes+size
+			objects++
+			bytes += size
 		}
 	}
 	return objects, bytes

@@ -119,7 +119,7 @@ type registeredCache struct {
 // RegisterCache registers the single cache of store s. An upstream cache must have a lower order
 // than a downstream one. A processor may open its store at any time, also after commits.
 func (t *Task) RegisterCache(order int, s *Store, cache StoreCache) {
-	t.caches = append(t.caches, registeredCache{cache, s, t, order})
+	t.caches = append(t.caches, registeredCache{StoreCache: cache, store: s, task: t, order: order})
 	t.worker.caches = nil // the next commit collects them again
 }
 

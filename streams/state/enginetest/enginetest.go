@@ -38,9 +38,9 @@ func (m Model) Clone() Model { return maps.Clone(m) }
 // Check fails the test unless e has exactly the model's rows.
 func (m Model) Check(t rapid.TB, e state.Engine) {
 	t.Helper()
-	if have := read(t, e.Scan(nil, nil, false /* backward */)); !slices.Equal(have, m.rows("", "", false)) {
-		t.Fatalf("the engine has %d rows, the model %d:\n%.2000q\n%.2000q",
-			len(have), len(m), have, m.rows("", "", false /* backward */))
+	have := read(t, e.Scan(nil, nil, false /* backward */))
+	if want := m.rows("", "", false /* backward */); !slices.Equal(have, want) {
+		t.Fatalf("the engine has %d rows, the model %d:\n%.2000q\n%.2000q", len(have), len(m), have, want)
 	}
 }
 
