@@ -490,6 +490,7 @@ func (c *cli) restoreBackup(
 ) error {
 	open := []string{}
 	o.OnOpenTransaction = func(line string) { open = append(open, line) }
+	// share is the part of the backup that this node gets.
 	share, err := m.Check(cmd.Context(), o)
 	if err == nil && !dryRun {
 		status := c.newThrottledProgress()
@@ -508,9 +509,18 @@ func (c *cli) restoreBackup(
 		return err
 	}
 	out := restoredBackup{
-		m.ID, o.To, plan.Node, plan.Brokers, plan.Controller, dryRun, len(share.Partitions), share.Bytes(),
-		missingPartitions(m.Missing), share.CorruptPartitions(), slices.Sorted(slices.Values(open)),
-		append([]string{}, share.ReadOnlyTopics...),
+		ID:         m.ID,
+		To:         o.To,
+		NodeID:     plan.Node,
+		Brokers:    plan.Brokers,
+		Controller: plan.Controller,
+		DryRun:     dryRun,
+		Partitions: len(share.Partitions),
+		Bytes:      share.Bytes(),
+		Missing:    missingPartitions(m.Missing),
+		Corrupt:    share.CorruptPartitions(),
+		Open:       slices.Sorted(slices.Values(open)),
+		ReadOnly:   append([]string{}, share.ReadOnlyTopics...),
 	}
 	err = c.print(out, func(w io.Writer) {
 		summary := fmt.Sprintf("node %d of cluster %s from backup %s, %s, %s", plan.Node, m.ClusterID, m.ID,

@@ -232,8 +232,11 @@ func (c *cli) newBenchmark(ctx context.Context, cl *client, o benchOptions, topi
 			b.cluster.Address = net.JoinHostPort(broker.Host, strconv.Itoa(int(broker.Port)))
 		}
 	}
-	if err := b.cluster.AwaitLeaders(ctx, topic, len(detail.Partitions)); err != nil || !o.fill {
+	if err := b.cluster.AwaitLeaders(ctx, topic, len(detail.Partitions)); err != nil {
 		return b, err
+	}
+	if !o.fill {
+		return b, nil
 	}
 	bounds, err := cl.admin.FetchOffsetBounds(ctx, map[string][]int32{topic: detail.Partitions.Numbers()},
 		admin.ReadUncommitted)

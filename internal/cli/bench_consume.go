@@ -24,7 +24,7 @@ fetched, without being decompressed.`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBench(cmd.Context(), &o, benchConsume) },
 	}
-	o.addTopicFlags(cmd, 6)
+	o.addTopicFlags(cmd, 6 /* partitions */)
 	o.addRecordFlags(cmd)
 	cmd.Flags().Int64VarP(&o.records, "records", "n", 1_000_000, "total number of records to read")
 	return cmd
@@ -73,7 +73,7 @@ stall counts against every record that it delays (no coordinated omission).`,
 			return c.runBench(cmd.Context(), &o, benchE2E)
 		},
 	}
-	o.addTopicFlags(cmd, 1)
+	o.addTopicFlags(cmd, 1 /* partitions */)
 	f := cmd.Flags()
 	f.IntVar(&o.size, "size", 1024, "record value size in bytes")
 	f.Float64Var(&o.rate, "rate", 1000, "records per second")

@@ -30,7 +30,7 @@ as fast as the cluster acknowledges them.
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBench(cmd.Context(), &o, benchProduce) },
 	}
-	o.addTopicFlags(cmd, 6)
+	o.addTopicFlags(cmd, 6 /* partitions */)
 	o.addRecordFlags(cmd)
 	o.addLimitFlags(cmd, "records")
 	f := cmd.Flags()
@@ -59,7 +59,8 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 		Meter:                b.meter,
 	}
 	if b.acks == "all" {
-		spec.Acks, spec.Idempotent = -1, true
+		spec.Acks = -1
+		spec.Idempotent = true
 	}
 	if b.inflight > 0 {
 		spec.InFlight = min(b.inflight/batch.Records, maxRequestsInFlight)
@@ -79,7 +80,7 @@ func benchProduce(ctx context.Context, b benchmark) (benchReport, error) {
 // newBatch returns the largest batch that --batch-bytes, --records, --inflight and --rate allow.
 func (o *benchOptions) newBatch() (loadgen.Batch, error) {
 	payload := loadgen.Payload(o.payload, int(o.batchBytes))
-	full, err := loadgen.NewBatch(0, o.size, int(o.batchBytes), o.compression, payload)
+	full, err := loadgen.NewBatch(0 /* as many records as fit */, o.size, int(o.batchBytes), o.compression, payload)
 	if err != nil {
 		return full, err
 	}
@@ -90,5 +91,5 @@ func (o *benchOptions) newBatch() (loadgen.Batch, error) {
 			records = min(records, limit)
 		}
 	}
-	return loadgen.NewBatch(int(records), o.size, 0, o.compression, payload)
+	return loadgen.NewBatch(int(records), o.size, 0 /* no byte limit */, o.compression, payload)
 }

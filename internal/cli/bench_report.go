@@ -123,8 +123,8 @@ func showThroughput(ctx context.Context, p *progress, meter *loadgen.Meter) {
 			newBytes := meter.Bytes() - size
 			p.show(fmt.Sprintf("%3.0f s  %s records/s  %.1f MiB/s", now.Sub(start).Seconds(),
 				formatCount(int64(float64(newRecords)/seconds)), float64(newBytes)/seconds/(1<<20)))
-			records = records + newRecords
-			size = size + newBytes
+			records += newRecords
+			size += newBytes
 			previous = now
 		}
 	}

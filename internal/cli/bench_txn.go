@@ -23,7 +23,7 @@ one record and commits. Latency is measured until the commit is acknowledged.`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.runBench(cmd.Context(), &o, benchTxn) },
 	}
-	o.addTopicFlags(cmd, 6)
+	o.addTopicFlags(cmd, 6 /* partitions */)
 	cmd.Flags().IntVar(&o.clients, "clients", 1, "number of transactional producers")
 	cmd.Flags().IntVar(&o.size, "size", 100, "record value size in bytes")
 	o.addLimitFlags(cmd, "transactions")

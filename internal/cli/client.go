@@ -85,8 +85,11 @@ func (c *cli) chooseContext() (namedContext, error) {
 	}
 	contexts, err := c.readContexts()
 	name = cmp.Or(name, contexts.Current)
-	if err != nil || name == "" {
+	if err != nil {
 		return namedContext{}, err
+	}
+	if name == "" {
+		return namedContext{}, nil
 	}
 	chosen, ok := contexts.Contexts[name]
 	if !ok {
@@ -205,13 +208,13 @@ func (w *connectWarner) OnBrokerConnect(meta kgo.BrokerMetadata, _ time.Duration
 		return // seed brokers have negative IDs and need not all be reachable
 	}
 	w.mu.Lock()
-	warned := w.mu.warned[meta.NodeID]
+	wasDown, isDown := w.mu.warned[meta.NodeID], err != nil
 	if w.mu.warned == nil {
 		w.mu.warned = make(map[int32]bool)
 	}
-	w.mu.warned[meta.NodeID] = err != nil
+	w.mu.warned[meta.NodeID] = isDown
 	w.mu.Unlock()
-	if warned == (err != nil) {
+	if wasDown == isDown {
 		return
 	}
 	label := fmt.Sprintf("broker %d, advertised as %s",

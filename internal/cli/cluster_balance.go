@@ -31,7 +31,7 @@ partition over the racks. Run it after adding a broker. Cordoned brokers are emp
   moldau cluster balance --throttle 200`,
 		Args: argsBetween(0, 0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !(tolerance >= 0 && tolerance < 100) {
+			if !(tolerance >= 0 && tolerance < 100) { // negated to reject NaN too
 				return usagef("--tolerance must be at least 0 and less than 100")
 			}
 			return c.moveReplicas(cmd.Context(), o, func(cl *admin.Client) (*admin.Plan, error) {
@@ -111,8 +111,11 @@ func (c *cli) decommission(ctx context.Context, nodes []int32, o moveOptions) er
 	}
 	if err := c.applyMoves(ctx, o, func(a admin.ApplyOptions) error {
 		return cl.admin.Decommission(ctx, d, a)
-	}); err != nil || o.dryRun {
+	}); err != nil {
 		return err
+	}
+	if o.dryRun {
+		return nil
 	}
 	for _, id := range d.Unregister {
 		fmt.Fprintf(c.stderr, "node %d is removed from the cluster\n", id)

@@ -43,8 +43,11 @@ Warnings, such as those about tiered storage or certificates, do not change the 
 			if err != nil {
 				return err
 			}
-			if err := c.print(h, func(w io.Writer) { writeHealth(w, h) }); err != nil || h.Healthy {
+			if err := c.print(h, func(w io.Writer) { writeHealth(w, h) }); err != nil {
 				return err
+			}
+			if h.Healthy {
+				return nil
 			}
 			return errors.New("the cluster is not healthy")
 		},

@@ -35,8 +35,11 @@ even in a healthy cluster. Waiting does not help there; --accept-downtime allows
 				return err
 			}
 			check.Safe = check.Safe && (acceptDowntime || len(check.Unavoidable) == 0)
-			if err := c.print(check, func(w io.Writer) { writeRestartCheck(w, check) }); err != nil || check.Safe {
+			if err := c.print(check, func(w io.Writer) { writeRestartCheck(w, check) }); err != nil {
 				return err
+			}
+			if check.Safe {
+				return nil
 			}
 			hint := "wait until the other nodes have recovered; see: moldau cluster health"
 			if len(check.Reasons) == 0 {

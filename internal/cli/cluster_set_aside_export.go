@@ -48,7 +48,8 @@ is given. The exit code is 1 if a part of the files is damaged; the rest is stil
 	return cmd
 }
 
-// setAsideExport writes the records of one wire.SetAside.
+// setAsideExport writes the records that a broker has set aside: removed from a partition, but kept
+// on disk because they may have been acknowledged.
 type setAsideExport struct {
 	source wire.SetAside
 	out    *bufio.Writer

@@ -40,8 +40,11 @@ The command reads the key stores and trust stores, but opens no ports and no log
 		Args: argsBetween(0, 0),
 		RunE: func(*cobra.Command, []string) error {
 			report := checkConfig(&flags, c.env)
-			if err := c.print(report, report.write); err != nil || report.Valid {
+			if err := c.print(report, report.write); err != nil {
 				return err
+			}
+			if report.Valid {
+				return nil
 			}
 			return fmt.Errorf("the configuration has %s", plural(int64(len(report.Errors)), "error"))
 		},

@@ -113,17 +113,17 @@ func keysContaining(word string) (keys []documentedKey) {
 }
 
 func unknownKey(name string) error {
-	f := &admin.Error{
+	err := &admin.Error{
 		Message: fmt.Sprintf("unknown config key %q", name),
 		Hint:    "list all keys with: moldau config docs",
 	}
 	for _, scope := range documentedScopes {
 		if near := config.Nearest(scope, name); near != "" {
-			f.Hint = "moldau config docs " + near
+			err.Hint = "moldau config docs " + near
 			break
 		}
 	}
-	return f
+	return err
 }
 
 func newDocumentedKey(k *config.Key) documentedKey {

@@ -129,8 +129,11 @@ func (d *drain) checkProgress(ctx context.Context, cl *client) error {
 			}
 			for at < end {
 				next, err := cl.admin.NextRecordOffset(ctx, topic, p, at, d.isolation)
-				if err != nil || next <= at {
-					return err // a record is available or still to come
+				if err != nil {
+					return err
+				}
+				if next <= at {
+					return nil // a record is available or still to come
 				}
 				at = next
 			}

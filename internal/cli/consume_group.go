@@ -43,7 +43,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	level := admin.ReadUncommitted
 	isolation := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
-		level, isolation = admin.ReadCommitted, kgo.ReadCommitted()
+		level = admin.ReadCommitted
+		isolation = kgo.ReadCommitted()
 	}
 	// Catch SIGPIPE so that a write to a closed pipe fails with EPIPE. A member killed by the
 	// signal would keep its partitions until its session timed out.

@@ -126,7 +126,7 @@ func (cs credentials) connector(properties map[string]string, env environ) (c ad
 }
 
 func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
-	// librdkafka writes none
+	// librdkafka turns the host name check off with "none", and Java with an empty value.
 	if strings.EqualFold(p["ssl.endpoint.identification.algorithm"], "none") || cs.SkipHostname {
 		p["ssl.endpoint.identification.algorithm"] = ""
 	}
@@ -214,7 +214,7 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 	if err != nil {
 		return nil, err
 	}
-	return saslclient.New(saslclient.Config(login), nil)
+	return saslclient.New(saslclient.Config(login), nil /* HTTP client */)
 }
 
 // readLimited reads a file with a key, certificates or a password. It may be a pipe.

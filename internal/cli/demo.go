@@ -110,7 +110,7 @@ func newDemoBroker(c *cli) *cobra.Command {
 		Args:    argsBetween(1, unlimitedArgs),
 		Hidden:  true,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			settings, err := config.Merge(nil, nil, args)
+			settings, err := config.Merge(nil /* file */, nil /* environ */, args)
 			if err != nil {
 				return usagef("%v", err)
 			}

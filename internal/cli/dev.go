@@ -85,7 +85,7 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 	}
 	listeners, err := listenLocally(ctx, o.brokers, o.port)
 	if isAddressInUse(err) && !o.portSet {
-		listeners, err = listenLocally(ctx, o.brokers, 0)
+		listeners, err = listenLocally(ctx, o.brokers, 0 /* any free ports */)
 	}
 	if err != nil {
 		return &admin.Error{
@@ -116,7 +116,7 @@ func (c *cli) runDev(ctx context.Context, o devOptions) (err error) {
 				c.printDevReady(infos, o.dir, temporary)
 			}
 		case failure := <-ended:
-			running = running - 1
+			running--
 			err = errors.Join(err, failure)
 			cancel()
 		}
@@ -209,8 +209,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
-		settings, err := config.Merge(nil, nil,
-			slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set))
+		flags := slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set)
+		settings, err := config.Merge(nil /* file */, nil /* environ */, flags)
 		if err != nil {
 			return nil, err
 		}

@@ -20,12 +20,12 @@ func usagef(format string, args ...any) error {
 
 // withLocation prefixes err with a location such as "file:line" and preserves its hint.
 func withLocation(location string, err error) error {
-	f := &admin.Error{Message: fmt.Sprintf("%s: %v", location, err), Err: err}
+	located := &admin.Error{Message: fmt.Sprintf("%s: %v", location, err), Err: err}
 	var inner *admin.Error
 	if errors.As(err, &inner) {
-		f.Hint = inner.Hint
+		located.Hint = inner.Hint
 	}
-	return f
+	return located
 }
 
 // printError writes err and its hint to w. Joined errors are printed one by one.
@@ -37,8 +37,8 @@ func printError(w io.Writer, err error) {
 		return
 	}
 	fmt.Fprintf(w, "moldau: %v\n", err)
-	var f *admin.Error
-	if errors.As(err, &f) && f.Hint != "" {
-		fmt.Fprintf(w, "  hint: %s\n", f.Hint)
+	var hinted *admin.Error
+	if errors.As(err, &hinted) && hinted.Hint != "" {
+		fmt.Fprintf(w, "  hint: %s\n", hinted.Hint)
 	}
 }

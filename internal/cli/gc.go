@@ -10,14 +10,15 @@ import (
 // The heap may grow by between gcPercentMin and gcPercentMax before the next collection.
 const (
 	gcPercentMin, gcPercentMax = 50, 200
-	// gcHeadroomBytes is growth that is never worth saving.
+	// gcHeadroomBytes is the growth that the heap is allowed however few pointers it has, up to
+	// gcPercentMax.
 	gcHeadroomBytes = 64 << 20
 )
 
 // tuneGC chooses the frequency of garbage collection until ctx ends, unless GOGC is set.
 func (c *cli) tuneGC(ctx context.Context) {
 	if c.env.get("GOGC") == "" {
-		setGCPercent(ctx, 0)
+		setGCPercent(ctx, 0 /* current */)
 	}
 }
 
@@ -32,6 +33,7 @@ func setGCPercent(ctx context.Context, current int) {
 	if percent != current { // the call stops the world
 		debug.SetGCPercent(percent)
 	}
+	// The new object is garbage at once, so its cleanup runs after the next collection.
 	runtime.AddCleanup(new(*byte), func(int) { setGCPercent(ctx, percent) }, 0)
 }
 

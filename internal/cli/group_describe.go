@@ -85,15 +85,15 @@ func formatWaiting(g admin.GroupDescription) string {
 	}
 	switch {
 	case beyond > 0:
-		return "unknown, the offset is beyond the end in " + plural(beyond,
-			"partition") + ": records may be lost or corrupt; check the broker logs"
+		return "unknown, the offset is beyond the end in " + plural(beyond, "partition") +
+			": records may be lost or corrupt; check the broker logs"
 	case unknown == 0:
 		return plural(g.LagRecords, "record")
 	case unknown == int64(len(g.Partitions)):
 		return "unknown (no committed offsets or end offsets)"
 	}
-	return plural(g.LagRecords,
-		"record") + ", not counting " + plural(unknown, "partition") + " without a committed offset or a known end"
+	return plural(g.LagRecords, "record") + ", not counting " + plural(unknown, "partition") +
+		" without a committed offset or a known end"
 }
 
 func formatLagTime(p admin.GroupPartition) string {

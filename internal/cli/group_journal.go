@@ -115,7 +115,8 @@ func (cl *client) fetchGroupJournal(ctx context.Context, group, address string) 
 // wildcard address.
 func (cl *client) httpListenerAddress(ctx context.Context, node int32, host string) (string, error) {
 	const key = "moldau.http.listener"
-	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, strconv.Itoa(int(node)), nil, true)
+	name := strconv.Itoa(int(node))
+	configs, err := cl.admin.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, name, nil /* keys */, true /* all */)
 	if err != nil {
 		return "", err
 	}
@@ -187,25 +188,26 @@ func writeJournal(w io.Writer, j admin.Journal, group string) {
 }
 
 func rebalanceRow(r admin.Rebalance) []string {
-	row := []string{r.Began.Local().Format(time.DateTime), "in progress", "-", "-", "-", "-", describeCause(r)}
+	began := r.Began.Local().Format(time.DateTime)
 	if r.Seconds == nil {
-		return row
+		return []string{began, "in progress", "-", "-", "-", "-", describeCause(r)}
 	}
-	row[1] = formatSecondsAsDuration(*r.Seconds)
-	row[2] = strconv.Itoa(int(r.Generation))
-	row[3] = strconv.Itoa(r.Members)
+	moved, stops := "-", "-"
 	if r.Moved != nil {
-		row[4] = strconv.Itoa(*r.Moved)
+		moved = strconv.Itoa(*r.Moved)
 	}
 	stopped, longest := 0, 0.0
 	for _, s := range r.Stops {
-		stopped = stopped + s.Partitions
+		stopped += s.Partitions
 		longest = max(longest, s.Seconds)
 	}
 	if stopped > 0 {
-		row[5] = fmt.Sprintf("%d for %s", stopped, formatSecondsAsDuration(longest))
+		stops = fmt.Sprintf("%d for %s", stopped, formatSecondsAsDuration(longest))
 	}
-	return row
+	return []string{
+		began, formatSecondsAsDuration(*r.Seconds), strconv.Itoa(int(r.Generation)), strconv.Itoa(r.Members),
+		moved, stops, describeCause(r),
+	}
 }
 
 // describeCause describes the first trigger of a rebalance and counts the others.

@@ -37,7 +37,7 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 			return nil, err
 		}
 	}
-	p, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
+	opened, err := logtool.Open(fsys, resolveIntoLogDir(fsys, path), env.Real().BootID())
 	switch {
 	case errors.Is(err, env.ErrLocked):
 		return nil, &admin.Error{
@@ -52,7 +52,7 @@ func openLogPath(fsys env.FS, path string) (*logtool.Target, error) {
 			Err:     err,
 		}
 	}
-	return p, err
+	return opened, err
 }
 
 // resolveIntoLogDir returns the symlink target of path if only the target reveals the enclosing log

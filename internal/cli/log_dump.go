@@ -188,7 +188,11 @@ func writeRowJSON(w io.Writer, r logtool.RowItem) error {
 		if err != nil {
 			return err
 		}
-		line.WriteByte("{,"[min(i, 1)])
+		if i == 0 {
+			line.WriteByte('{')
+		} else {
+			line.WriteByte(',')
+		}
 		line.Write(name)
 		line.WriteByte(':')
 		line.Write(value)

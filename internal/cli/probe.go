@@ -26,6 +26,10 @@ import (
 // respond instead of waiting for more input.
 const probeCorrelationID = 0x0d0a0d0a
 
+// A response begins with its size and the correlation ID, which have four bytes each. The size
+// includes the correlation ID.
+const frameHeaderBytes = 8
+
 // maxProbeResponseBytes limits the response that the probe reads. A broker's is about 500 bytes.
 const maxProbeResponseBytes = 64 << 10
 
@@ -49,7 +53,7 @@ func probe(ctx context.Context, connector admin.Connector, address string, timeo
 		if err := checkProbeResponse(address, response); err != nil {
 			return err
 		}
-		return probeLogin(ctx, connector, conn, address, response[8:])
+		return probeLogin(ctx, connector, conn, address, response[frameHeaderBytes:])
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return ctx.Err()
@@ -134,6 +138,7 @@ func probeLogin(
 		return admin.Translate(err)
 	}
 	defer conn.Close()
+	// A SASL listener answers an unknown mechanism with the list of those that it has.
 	if code, enabled, _ := admin.Handshake(ctx, conn, "NONE"); code == errcode.UnsupportedSaslMechanism {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s requires a SASL login (%s), but no credentials are configured",
@@ -151,6 +156,8 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 	defer stop()
 
 	const clientID = "moldau"
+	// The request is only a header: API key, version, correlation ID, and the client ID after its
+	// length.
 	request := binary.BigEndian.AppendUint32(nil, uint32(2+2+4+2+len(clientID)))
 	request = binary.BigEndian.AppendUint16(request, uint16(kmsg.ApiVersions.Int16()))
 	request = binary.BigEndian.AppendUint16(request, 0)
@@ -160,7 +167,7 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 	if _, err := conn.Write(request); err != nil {
 		return nil, err
 	}
-	response := make([]byte, 8, 512)
+	response := make([]byte, frameHeaderBytes, 512)
 	n, err := io.ReadFull(conn, response)
 	if err != nil {
 		return response[:n], err
@@ -171,15 +178,15 @@ func sendProbe(ctx context.Context, conn net.Conn) ([]byte, error) {
 		return response, nil
 	}
 	response = append(response, make([]byte, size-4)...)
-	n, err = io.ReadFull(conn, response[8:])
-	return response[:8+n], err
+	n, err = io.ReadFull(conn, response[frameHeaderBytes:])
+	return response[:frameHeaderBytes+n], err
 }
 
 // checkProbeResponse returns nil if response comes from a Kafka broker. Otherwise it tries to
 // identify the server.
 func checkProbeResponse(address string, response []byte) error {
-	if len(response) > 8 && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
-		return checkAPIKeys(address, response[8:])
+	if len(response) > frameHeaderBytes && binary.BigEndian.Uint32(response[4:]) == probeCorrelationID {
+		return checkAPIKeys(address, response[frameHeaderBytes:])
 	}
 	isTLSAlert := bytes.HasPrefix(response, []byte{0x15, 3})
 	isTLSHandshake := bytes.HasPrefix(response, []byte{0x16, 3})

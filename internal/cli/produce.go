@@ -185,9 +185,9 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 
 // withCreateTopicHint replaces the hint of an unknown-topic error with how to create the topic.
 func withCreateTopicHint(err error, topic string) error {
-	var f *admin.Error
-	if errors.As(err, &f) && errors.Is(err, kerr.UnknownTopicOrPartition) {
-		f.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
+	var hinted *admin.Error
+	if errors.As(err, &hinted) && errors.Is(err, kerr.UnknownTopicOrPartition) {
+		hinted.Hint = "create it with: moldau topic create " + topic + ", or use --auto-create"
 	}
 	return err
 }

@@ -210,10 +210,11 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 
 // recordSize estimates the size in bytes of a batch that contains only r.
 func recordSize(r *kgo.Record) int {
-	const batchHeader = 61 // of a v2 batch
-	size := batchHeader + 10 + len(r.Key) + len(r.Value)
+	const batchHeader = 61  // of a v2 batch
+	const recordFields = 10 // roughly: the attributes, and the varints for lengths and deltas
+	size := batchHeader + recordFields + len(r.Key) + len(r.Value)
 	for _, h := range r.Headers {
-		size += len(h.Key) + len(h.Value) + 2
+		size += len(h.Key) + len(h.Value) + 2 // and a byte for each length
 	}
 	return size
 }
@@ -236,9 +237,9 @@ func (p *lineProducer) onDelivery(ctx context.Context, l line, r *kgo.Record, er
 	}
 	if p.mu.err == nil {
 		err = admin.TranslateFor(err, p.topic)
-		var f *admin.Error
-		if errors.As(err, &f) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
-			f.Hint = admin.KeyRequiredHint // kgo does not expose the broker's error message
+		var hinted *admin.Error
+		if errors.As(err, &hinted) && errors.Is(err, kerr.InvalidRecord) && r.Key == nil {
+			hinted.Hint = admin.KeyRequiredHint // kgo does not expose the broker's error message
 		}
 		p.mu.err = withLocation(l.location(), err)
 	}

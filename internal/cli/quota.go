@@ -27,23 +27,24 @@ func newQuota(c *cli) *cobra.Command {
 func withEntityFlags(
 	required bool, cmd *cobra.Command, run func(context.Context, admin.QuotaEntity, []string) error,
 ) *cobra.Command {
-	nouns := [][2]string{{"user", "user"}, {"client-id", "client ID"}, {"ip", "IP address"}}
-	for _, n := range nouns {
-		cmd.Flags().String(n[0], "", "select this "+n[1])
-		cmd.Flags().Bool("default-"+n[0], false, "select the default for each "+n[1]+" that has no quota of its own")
-		cmd.MarkFlagsMutuallyExclusive(n[0], "default-"+n[0])
+	kinds := []struct{ flag, noun string }{{"user", "user"}, {"client-id", "client ID"}, {"ip", "IP address"}}
+	for _, k := range kinds {
+		cmd.Flags().String(k.flag, "", "select this "+k.noun)
+		cmd.Flags().Bool("default-"+k.flag, false,
+			"select the default for each "+k.noun+" that has no quota of its own")
+		cmd.MarkFlagsMutuallyExclusive(k.flag, "default-"+k.flag)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		entity := admin.QuotaEntity{}
-		for _, n := range nouns {
-			name := cmd.Flag(n[0]).Value.String()
+		for _, k := range kinds {
+			name := cmd.Flag(k.flag).Value.String()
 			switch {
 			case name != "":
-				entity[n[0]] = &name
-			case cmd.Flag(n[0]).Changed:
-				return usagef("--%s is empty; select the default entity with --default-%[1]s", n[0])
-			case cmd.Flag("default-"+n[0]).Value.String() == "true":
-				entity[n[0]] = nil
+				entity[k.flag] = &name
+			case cmd.Flag(k.flag).Changed:
+				return usagef("--%s is empty; select the default entity with --default-%[1]s", k.flag)
+			case cmd.Flag("default-"+k.flag).Value.String() == "true":
+				entity[k.flag] = nil
 			}
 		}
 		if _, ip := entity["ip"]; ip && len(entity) > 1 {
@@ -94,7 +95,7 @@ For an IP address:
 			return err
 		}
 		defer cl.Close()
-		if err := cl.admin.AlterQuotas(ctx, entity, values, nil); err != nil {
+		if err := cl.admin.AlterQuotas(ctx, entity, values, nil /* deleted keys */); err != nil {
 			return err
 		}
 		return c.print(admin.Quotas{Entity: entity, Values: values}, func(w io.Writer) {
@@ -202,7 +203,7 @@ func newQuotaDelete(c *cli) *cobra.Command {
 				return &admin.Error{Message: fmt.Sprintf("%s has no quota %s", entity, key), Hint: hint}
 			}
 		}
-		if err := cl.admin.AlterQuotas(ctx, entity, nil, keys); err != nil {
+		if err := cl.admin.AlterQuotas(ctx, entity, nil /* values */, keys); err != nil {
 			return err
 		}
 		return c.print(deleted, func(w io.Writer) {

@@ -228,7 +228,7 @@ func (c *cli) initHelpAndCompletion(root *cobra.Command) {
 	root.InitDefaultCompletionCmd()
 	c.registerFlagCompletions(root)
 	if completion, _, err := root.Find([]string{"completion"}); err == nil && completion != root {
-		group := newParentCommand("", "", "")
+		group := newParentCommand("", "", "") // only its RunE is used
 		completion.Args, completion.RunE = nil, group.RunE
 	}
 	root.SetHelpCommand(&cobra.Command{

@@ -177,8 +177,11 @@ func (a *authority) issueOrRenew(name string, hosts []string, env environ) (issu
 		}
 	}
 	issued, err = a.issue(name, hosts)
-	if err != nil || len(hosts) > 0 {
+	if err != nil {
 		return issued, err
+	}
+	if isNode := len(hosts) > 0; isNode {
+		return issued, nil
 	}
 	if _, err := os.Stat(issued.Config); err == nil {
 		return issued, nil

@@ -169,7 +169,7 @@ func (a *authority) initCluster(nodes []securedNode) (cluster securedCluster, er
 	if err := os.MkdirAll(a.dir, 0o700); err != nil {
 		return cluster, err
 	}
-	if cluster.Admin, err = a.issue(adminName, nil); err != nil {
+	if cluster.Admin, err = a.issue(adminName, nil /* hosts */); err != nil {
 		return cluster, err
 	}
 	for _, n := range nodes {

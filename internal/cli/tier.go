@@ -76,8 +76,8 @@ func writeTieredTopics(w io.Writer, statuses []admin.TierStatus) {
 		sum, n := statuses[0], 1
 		for ; n < len(statuses) && statuses[n].Topic == sum.Topic; n++ {
 			s := statuses[n]
-			sum.RemoteSegments = sum.RemoteSegments + s.RemoteSegments
-			sum.RemoteBytes = sum.RemoteBytes + s.RemoteBytes
+			sum.RemoteSegments += s.RemoteSegments
+			sum.RemoteBytes += s.RemoteBytes
 			sum.LocalBytes = addOptional(sum.LocalBytes, s.LocalBytes)
 			sum.Unuploaded = addOptional(sum.Unuploaded, s.Unuploaded)
 			sum.NewestRemoteTimestamp = max(sum.NewestRemoteTimestamp, s.NewestRemoteTimestamp)

@@ -126,7 +126,8 @@ func (c *cli) restoreTier(ctx context.Context, o tierRestoreOptions, names []str
 	return errors.Join(c.print(r.topics, r.write), err)
 }
 
-// attach creates all topics before it waits for any, so that the brokers load them together.
+// attach creates or updates the topics from the bucket's records. It does so for all before it
+// waits for any, so that the brokers load them together.
 func (r *tierRestorer) attach(ctx context.Context) error {
 	status := r.c.newThrottledProgress()
 	defer status.clear()

@@ -22,7 +22,7 @@ type restoredTopic struct {
 	DiscardedLocal  int64 `json:"discardedLocalRecords"`
 	DiscardedRemote int64 `json:"discardedRemoteRecords"`
 
-	stored   *tiertool.Topic
+	stored   *tiertool.Topic       // the topic as the bucket has it
 	current  []admin.RemoteLogInfo // of an existing topic, by partition
 	local    []admin.TierStatus    // of an existing topic, by partition
 	changes  bool                  // the command is to create or update the topic
@@ -43,7 +43,7 @@ func (t *restoredTopic) refuse(message, hint string) {
 // The inventory is older than the description of the cluster, so the cluster's own manifests are never
 // ahead of its remote logs.
 func (r *tierRestorer) plan(ctx context.Context, inventory []*tiertool.Topic, names []string) error {
-	logs, err := r.cl.admin.RemoteLogs(ctx, "", true /* withSegments */)
+	logs, err := r.cl.admin.RemoteLogs(ctx, "" /* all topics */, true /* withSegments */)
 	if err != nil {
 		return err
 	}

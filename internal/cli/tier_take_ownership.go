@@ -154,6 +154,8 @@ func (t *restoredTopic) refuseTakeover(cause error, hint string) {
 	t.refuse(fmt.Sprintf("cannot take ownership of topic %s: %v", t.Name, cause), hint)
 }
 
+// hasForeignManifest reports whether another cluster has written a manifest of the topic: one that
+// is newer than this cluster's remote log, or for a partition that it lacks.
 func (t *restoredTopic) hasForeignManifest() bool {
 	for i, p := range t.stored.Partitions {
 		if p.Manifest != nil && (i >= len(t.current) || p.Manifest.Version > t.current[i].Version) {
@@ -163,7 +165,9 @@ func (t *restoredTopic) hasForeignManifest() bool {
 	return false
 }
 
-// claimPollInterval is also the time for which a claim must have no rival before the command succeeds.
+// A claim is an object with which a cluster declares itself the owner of a topic. claimPollInterval
+// is the time between two checks of the claims, and so also the time for which a claim must have no
+// rival before the command succeeds.
 const claimPollInterval = 500 * time.Millisecond
 
 // awaitClaims waits until the brokers have written the claims of the takeovers, or have given up.
@@ -209,7 +213,7 @@ func (r *tierRestorer) checkClaims(ctx context.Context) (isSettled bool, err err
 	if err != nil {
 		return false, err
 	}
-	logs, err := r.cl.admin.RemoteLogs(ctx, "", false /* withSegments */)
+	logs, err := r.cl.admin.RemoteLogs(ctx, "" /* all topics */, false /* withSegments */)
 	if err != nil {
 		return false, err
 	}
@@ -221,7 +225,8 @@ func (r *tierRestorer) checkClaims(ctx context.Context) (isSettled bool, err err
 	for _, t := range r.topics {
 		if l := byTopic[t.stored.ID]; t.takeover != nil {
 			t.ReadOnly = l.ReadOnly || !tiertool.IsHeld(owners, l.TopicID, l.Owner)
-			isSettled = isSettled && (l.ReadOnly || !t.ReadOnly)
+			hasFailed, hasSucceeded := l.ReadOnly, !t.ReadOnly
+			isSettled = isSettled && (hasFailed || hasSucceeded)
 		}
 	}
 	return isSettled, nil

@@ -116,8 +116,11 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 			out.UnknownTopics = append(out.UnknownTopics, t.Name())
 		}
 	}
-	if err := c.print(out, out.write); err != nil || len(out.Problems) == 0 {
+	if err := c.print(out, out.write); err != nil {
 		return err
+	}
+	if len(out.Problems) == 0 {
+		return nil
 	}
 	var remedies []string
 	for _, p := range out.Problems {
@@ -134,7 +137,7 @@ func (c *cli) verifyTier(ctx context.Context, o tierVerifyOptions, topics []stri
 // committedLogs returns the remote logs of the given tiered topics, or of all.
 func committedLogs(ctx context.Context, cl *client, topics []string) ([]tiertool.Log, error) {
 	if len(topics) == 0 {
-		topics = []string{""}
+		topics = []string{""} // the empty name selects all
 	}
 	var logs []tiertool.Log
 	for _, topic := range topics {

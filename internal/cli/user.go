@@ -275,7 +275,7 @@ authenticated until connections.max.reauth.ms has passed.`,
 			for _, name := range names {
 				user, err := cl.admin.DescribeUser(cmd.Context(), name)
 				if err == nil {
-					err = cl.admin.ReplaceCredentials(cmd.Context(), user, nil, "")
+					err = cl.admin.ReplaceCredentials(cmd.Context(), user, nil /* credentials */, "" /* password */)
 				}
 				errs = append(errs, err)
 				if err == nil {

@@ -25,7 +25,7 @@ type accessLog struct {
 func generatedLog(lines int) accessLog {
 	return accessLog{"a generated access log", func() (io.ReadCloser, error) {
 		r, w := io.Pipe()
-		go func() { w.CloseWithError(pageviews.Generate(w, 1, lines)) }() // exits when r is closed
+		go func() { w.CloseWithError(pageviews.Generate(w, 1 /* seed */, lines)) }() // exits when r is closed
 		return r, nil
 	}}
 }
@@ -42,7 +42,8 @@ func fileLog(f *os.File) (accessLog, error) {
 	}
 	return accessLog{f.Name(), func() (io.ReadCloser, error) {
 		r := bufio.NewReader(io.NewSectionReader(f, 0, info.Size()))
-		if magic, _ := r.Peek(2); string(magic) == "\x1f\x8b" {
+		const gzipMagic = "\x1f\x8b"
+		if magic, _ := r.Peek(2); string(magic) == gzipMagic {
 			return gzip.NewReader(r)
 		}
 		return io.NopCloser(r), nil

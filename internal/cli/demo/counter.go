@@ -41,7 +41,8 @@ func CountViews(ctx context.Context, brokers []string) error {
 
 // startCounter runs CountViews in a child process.
 func (d *demo) startCounter() error {
-	p, err := startProcess("the counter", nil, d.fail, append([]string{"count"}, d.cluster.addresses()...)...)
+	args := append([]string{"count"}, d.cluster.addresses()...)
+	p, err := startProcess("the counter", nil /* stdout */, d.fail, args...)
 	if err == nil {
 		d.counter = p
 	}

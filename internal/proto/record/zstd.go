@@ -71,9 +71,9 @@ func measureZstd(src []byte) (content, window int64, err error) {
 			if h.HasFCS && h.FrameContentSize < uint64(maxContent) {
 				maxContent = int64(h.FrameContentSize)
 			}
-			content = content + maxContent
+			content += maxContent
 			window = max(window, int64(h.WindowSize))
-			size = size + blockBytes
+			size += blockBytes
 			if h.HasCheckSum {
 				size += 4
 			}

@@ -33,8 +33,8 @@ const (
 )
 
 // runningCluster is a source that reads each partition from the broker that led it at the time of
-// the snapshot. It has a session on every broker, which keeps the files of these logs from being
-// deleted or compacted.
+// the snapshot. It has a session on every broker, which keeps compaction and retention away from
+// the files of these logs.
 type runningCluster struct {
 	env       env.Env
 	transport Transport

@@ -125,8 +125,8 @@ func (c *conn) Write(b []byte) (written int, err error) {
 		}
 		data := bytes.Clone(b[written:min(len(b), written+windowBytes-p.buffered)])
 		p.segments = append(p.segments, segment{data, time.Now().Add(n.delays[p.link])})
-		p.buffered = p.buffered + len(data)
-		written = written + len(data)
+		p.buffered += len(data)
+		written += len(data)
 		p.changed.Broadcast()
 	}
 	return written, nil
