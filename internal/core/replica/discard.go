@@ -75,12 +75,16 @@ func TailOf(log Log, from moldau.Offset) Tail {
 // The high watermark proves only that records are committed, never that they are not. That proof
 // comes from the elections since they were written: a leader from the ISR has been running, so it
 // has every committed record whatever its disk would say after a restart.
+//
+// l.Elections has the last leader epoch of each kind of election from outside the ISR. One counts
+// if it is later than the epoch of the records. An unclean one has the operator's consent to a
+// loss.
 func JudgeTail(t Tail, l Local) Discard {
 	var cause Cause
 	switch {
 	case t.From >= t.End:
 		return Discard{}
-	case l.Unverified:
+	case l.Unverified: // the log was written under lost metadata
 		cause = LostHistory
 	case l.Elections.Unclean > max(t.LastEpoch, 0):
 		return Discard{}

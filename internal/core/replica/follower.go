@@ -62,7 +62,7 @@ type Local struct {
 	DiskFull bool
 	// Remote is the remote log in this broker's metadata, which may be older than the leader's.
 	Remote *metadata.RemoteLog
-	// Elections are those of the partition in this broker's metadata.
+	// Elections are the partition's last elections from outside the ISR, in this broker's metadata.
 	Elections schema.Elections
 	// Unverified reports that the log was written under metadata that the cluster has lost, and has
 	// not been compared with a leader's since.
@@ -112,7 +112,7 @@ func (f *Follower) fetchOffset(log Log) moldau.Offset {
 	if f.isRestarted(log) {
 		return f.restartedFor
 	}
-	if f.isVerifying(log) {
+	if f.isVerifying(log) { // an unverified log fetches its own last batch, to compare it
 		return log.End() - 1
 	}
 	return log.End()
@@ -127,7 +127,7 @@ func (f *Follower) isRestarted(log Log) bool {
 type FetchResponse struct {
 	Code errcode.Code
 	// HighWatermark and LogStart are the leader's. They are also set with OffsetOutOfRange and
-	// OffsetMovedToTieredStorage; see RejectFetch.
+	// OffsetMovedToTieredStorage. With the latter, LogStart is that of the leader's local log.
 	HighWatermark, LogStart moldau.Offset
 	// Diverging reports that the follower's last record is not in the leader's log, where
 	// DivergingEpoch ends at DivergingEnd.
@@ -156,7 +156,7 @@ const (
 	// AwaitSnapshot is a Retry during which the caller gets the producer snapshot of Action.Segment.
 	// It then restarts the log at the end of that segment and calls RestartedFromRemote.
 	AwaitSnapshot
-	// Verified leaves the log unchanged, and ends Local.Unverified.
+	// Verified leaves the log unchanged. It matches the leader's, which ends Local.Unverified.
 	Verified
 )
 
@@ -169,7 +169,7 @@ type Action struct {
 	HighWatermark, LogStart moldau.Offset
 	Delay                   time.Duration
 	Err                     error   // the reason for a Retry or Restart
-	Discard                 Discard // of a Truncate or Restart
+	Discard                 Discard // the records that a Truncate or Restart must set aside first
 }
 
 // ErrCorruptBatch means that a batch from the leader has a wrong CRC, size, offset or epoch.
@@ -257,7 +257,7 @@ func (f *Follower) append(log Log, r FetchResponse) Action {
 	if run.Bytes > 0 {
 		switch contiguous := run.Base == end && !run.Gaps; {
 		case contiguous, acceptsGaps && run.Base >= end:
-		case restarted && run.Base < r.LogStart:
+		case restarted && run.Base < r.LogStart: // the leader's log start offset lies inside a batch
 			return f.restart(run.Base, r.LogStart, errBehindLogStart)
 		case acceptsGaps, isComplete:
 			// Compaction never passes the end of a complete replica. The CRC does not cover the

@@ -74,6 +74,7 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	var removed []ident.BrokerID
 	withdraw := false
 	for i := range l.followers {
+		// A new member needs all committed records, which may reach up to the start of the epoch.
 		switch f := &l.followers[i]; {
 		case f.membership == outOfSync:
 		case f.membership == inSync:
@@ -96,12 +97,12 @@ func (l *Leader) Propose(brokers Brokers, now time.Time) (Proposal, bool) {
 	p := Proposal{LeaderEpoch: l.cfg.Epoch, PartitionEpoch: l.cfg.PartitionEpoch}
 	for _, id := range l.cfg.InSync {
 		if !slices.Contains(removed, id) {
-			p.InSync = append(p.InSync, Member{id, -1})
+			p.InSync = append(p.InSync, Member{ID: id, Epoch: -1})
 		}
 	}
 	for _, f := range added {
 		f.membership = proposed
-		p.InSync = append(p.InSync, Member{f.id, f.brokerEpoch})
+		p.InSync = append(p.InSync, Member{ID: f.id, Epoch: f.brokerEpoch})
 	}
 	l.proposal.inFlight = true
 	return p, true
@@ -122,7 +123,7 @@ func (l *Leader) proposeHandover() (Proposal, bool) {
 	p := Proposal{LeaderEpoch: l.cfg.Epoch, PartitionEpoch: l.cfg.PartitionEpoch}
 	for i := range l.followers {
 		if f := &l.followers[i]; f.membership == inSync && f.end == l.end && !f.diskFull {
-			p.InSync = append(p.InSync, Member{f.id, -1})
+			p.InSync = append(p.InSync, Member{ID: f.id, Epoch: -1})
 		}
 	}
 	l.proposal.inFlight = len(p.InSync) >= max(l.minInSync(), 1)
@@ -198,7 +199,7 @@ func (l *Leader) dropStalledJoiners(brokers Brokers, now time.Time) {
 // isEligible reports whether f has free space, and whether its broker may join an ISR (KIP-841) and
 // is still the incarnation that fetched (KIP-903).
 func (l *Leader) isEligible(f *progress, brokers Brokers) bool {
-	if f.suspected && l.EnoughInSync() {
+	if f.suspected && l.EnoughInSync() { // the controller regards it as unhealthy, and it is not needed
 		return false
 	}
 	b := brokers.Broker(f.id)

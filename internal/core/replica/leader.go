@@ -56,13 +56,13 @@ type Leader struct {
 	highWatermark moldau.Offset
 	followers     []progress // sorted by ID
 	proposal      proposalState
-	wantsHandover bool // see RequestHandover
+	wantsHandover bool // its disk is full, so the next proposal tries to give up the leadership
 }
 
 // progress is what the leader knows about one follower.
 type progress struct {
 	id          ident.BrokerID
-	membership  membership
+	membership  membership        // all but outOfSync count towards the maximal ISR
 	diskFull    bool              // as of the last fetch
 	suspected   bool              // as of the last fetch
 	brokerEpoch ident.BrokerEpoch // of the last fetch; -1 if unknown
@@ -187,7 +187,8 @@ type Fetch struct {
 	LogStart moldau.Offset
 	// DiskFull keeps the follower out of the ISR, or removes it as soon as it lacks a record.
 	DiskFull bool
-	// Suspected keeps the follower from joining an ISR that is large enough; see health.Verdict.
+	// Suspected keeps the follower from joining an ISR that is large enough. The controller regards
+	// it as unhealthy.
 	Suspected bool
 }
 
@@ -231,7 +232,7 @@ const copyStallMax = 10 * time.Minute
 
 // IsCopiedBelow reports whether a follower is working its way through the log below offset end.
 // Compaction then keeps tombstones and markers, so that the copy can finish. Safety does not depend
-// on this; see Follower.
+// on this: a follower that may have missed one copies the log again.
 func (l *Leader) IsCopiedBelow(end moldau.Offset, now time.Time) bool {
 	return slices.ContainsFunc(l.followers, func(f progress) bool {
 		return f.end >= 0 && f.end < end && now.Sub(f.movedAt) < copyStallMax

@@ -82,6 +82,6 @@ func (f *Follower) awaitSnapshot(leaderLocalStart moldau.Offset) Action {
 func (f *Follower) RestartedFromRemote(at moldau.Offset) {
 	f.restartedAt = at
 	f.restartedFor = at
-	f.copying = false
+	f.copying = false // the next response begins a new copy of the leader's log
 	f.failures = 0
 }

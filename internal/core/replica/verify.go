@@ -59,7 +59,8 @@ func (f *Follower) verify(log Log, r FetchResponse) Action {
 	return f.truncate(log, start, r)
 }
 
-// discardAll is restart for a log of which the leader may have no record.
+// discardAll restarts the log at the leader's log start offset. The leader may have none of its
+// records, so JudgeTail decides whether to set them aside.
 func (f *Follower) discardAll(log Log, leaderStart moldau.Offset, reason error) Action {
 	a := f.restart(leaderStart, leaderStart, reason)
 	a.Discard = JudgeTail(TailOf(log, 0), f.Local)

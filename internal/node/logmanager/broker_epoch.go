@@ -24,7 +24,7 @@ func (lm *Manager) findPreviousEpoch() ident.BrokerEpoch {
 		own := ident.BrokerEpoch(-1)
 		switch {
 		case d.previousRun.clean:
-			own = lm.previousRun.takenMarkers[d]
+			own = lm.previousRun.takenMarkers[d] // from its clean shutdown marker
 		case d.previousRun.formatted && d.previousRun.shutdown == commitlog.ShutdownKilled:
 			own = d.ReadBrokerEpoch()
 		}

@@ -46,7 +46,9 @@ var checkpointFiles = [partition.NumCheckpoints]struct {
 // currentOffset returns the offset that the checkpoint should hold for p now, or a negative value
 // for no entry.
 func (c checkpointKind) currentOffset(p *partition.Partition) moldau.Offset {
-	request := p.CheckpointRequest() // before the offsets: it is cleared after the truncation
+	// A pending truncation limits the offsets. Its request is read first, because it is cleared
+	// after the truncation.
+	request := p.CheckpointRequest()
 	switch log := p.Log(); {
 	case log != nil && log.NeedsCreate():
 		return -1 // any saved entry belongs to a deleted topic of the same name
@@ -138,7 +140,7 @@ func (d *logDir) writeCheckpointLocked(
 	offsetOf func(checkpointKind, *partition.Partition) moldau.Offset,
 ) error {
 	offsets := make(map[moldau.TopicPartition]moldau.Offset)
-	for tp, saved := range d.unclaimed {
+	for tp, saved := range d.unclaimed { // the entries of partitions that are not registered yet
 		if saved[c] >= 0 {
 			offsets[tp] = saved[c]
 		}
@@ -163,7 +165,7 @@ func (d *logDir) writeCheckpointLocked(
 			p.Checkpointed[c] = -1
 		}
 	}
-	for tp, kinds := range d.stale {
+	for tp, kinds := range d.stale { // one bit for each file that may have an obsolete entry
 		kinds &^= 1 << c
 		if kinds == 0 {
 			delete(d.stale, tp)

@@ -97,7 +97,7 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 		if c.mu.active[p] || c.mu.failed[p] != nil {
 			continue
 		}
-		d, ok, err := p.CleanableRange(now, math.MaxInt64)
+		cleanable, ok, err := p.CleanableRange(now, math.MaxInt64)
 		if err != nil && !p.IsGone() && !errors.Is(err, commitlog.ErrClosed) {
 			c.mu.unmeasurable[p] = err
 			if reported[p] == nil {
@@ -106,15 +106,16 @@ func (c *cleaner) selectDirtiestLog(cfg config.Cleaner) *partition.Partition {
 					"partition", p.Name.String(), "error", err)
 			}
 		}
-		if !ok || d.DirtyBytes == 0 {
+		if !ok || cleanable.DirtyBytes == 0 {
 			continue
 		}
 		s := p.Settings()
-		ratio := d.Ratio()
-		overdue := d.Overdue(now, s.Log.MaxCompactionLagMs)
+		ratio := cleanable.Ratio()
+		overdue := cleanable.Overdue(now, s.Log.MaxCompactionLagMs)
 		c.mu.status.DirtyRatioMax = max(c.mu.status.DirtyRatioMax, ratio)
 		if overdue {
-			delay = max(delay, now.Sub(time.UnixMilli(int64(d.Oldest)))-saturate.Millis(s.Log.MaxCompactionLagMs))
+			age := now.Sub(time.UnixMilli(int64(cleanable.Oldest)))
+			delay = max(delay, age-saturate.Millis(s.Log.MaxCompactionLagMs))
 		}
 		needsCleaning := overdue || ratio > s.DirtyRatioMin
 		isDirtiest := best == nil || ratio > highest
@@ -162,7 +163,7 @@ func (c *cleaner) runPass(ctx context.Context, p *partition.Partition, cfg confi
 	case errors.Is(err, partition.ErrNotCompacted) || errors.Is(err, commitlog.ErrTruncated): // the pass is obsolete
 	case errors.Is(err, commitlog.ErrPinned): // it is selected again after the backup
 	case errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrClosed):
-		// or it moved to another directory
+		// The partition has failed, or has moved to another directory.
 	case isRetriableCompaction(err):
 		c.lm.logger.Warn("log compaction failed; will retry", "partition", p.Name.String(), "error", err)
 		c.mu.failed[p] = err // back off, or it would be selected again immediately
@@ -229,7 +230,7 @@ func (c *cleaner) compact(
 		Now:         now,
 		MapBytes:    min(cfg.MapBytes/threads, math.MaxInt32),
 		MapLoad:     cfg.MapLoad,
-		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2),
+		BufferBytes: int(int64(cfg.BufferBytes) / threads / 2), // a pass has one to read and one to write
 		Secret:      c.secret,
 		Yield:       yielder.Yield,
 	}, func(ioBytes int64) error {
@@ -261,7 +262,7 @@ type CleanerStatus struct {
 	LastDuration   time.Duration
 	MapFillLast    float64       // utilization of the last pass's offset map, 0 to 1
 	RecopyLast     float64       // bytes written per byte read in the last pass
-	DirtyRatioMax  float64       // among logs waiting to be cleaned
+	DirtyRatioMax  float64       // the highest among the logs that wait to be cleaned
 	DelayMax       time.Duration // compaction delay of the most overdue log
 	Uncleanable    map[*partition.Partition]error
 	// Incomplete holds the partitions that cannot be fully compacted until an operator intervenes.

@@ -23,6 +23,8 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	if !isServed || p.Corruption() != nil {
 		return Integrity{Restored: true}
 	}
+	// syncedTopics lists the topics that had flush.messages=1. A broker always leaves that list, so
+	// it is nil only if something else has written the directory.
 	existedAtStart := lm.atStart.image.TopicByID(p.ID) != nil
 	mayLackWrites := d.lostPower() && existedAtStart && !d.previousRun.syncedTopics[p.ID]
 	intact := !p.DiscardedTail() && !mayLackWrites

@@ -20,7 +20,7 @@ func (lm *Manager) createLogs(d *logDir, partitions []*partition.Partition) {
 	}
 	err := lm.purgeStaleCheckpoints(d, ids)
 	if err == nil {
-		_, err = lm.saveMark(d)
+		_, err = lm.saveMark(d) // records the metadata on which the new logs depend
 	}
 	if err == nil {
 		d.manifestMu.Lock()
@@ -64,7 +64,7 @@ const maxParallelLogOps = 64
 func (lm *Manager) purgeStaleCheckpoints(d *logDir, partitions map[moldau.TopicPartition]ident.TopicID) error {
 	lm.checkpointMu.Lock()
 	defer lm.checkpointMu.Unlock()
-	var stale uint8
+	var stale uint8 // one bit for each checkpointKind
 	for tp := range partitions {
 		stale |= d.stale[tp]
 	}

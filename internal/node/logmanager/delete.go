@@ -36,8 +36,9 @@ func (lm *Manager) deleteLog(p *partition.Partition) {
 	})
 }
 
-// setAsideUnverified keeps the log of a removed replica that no leader has confirmed: whoever has
-// deleted or moved it did not know its records. It reports whether the rest may be removed.
+// setAsideUnverified keeps the log of a removed replica that was written under metadata that the
+// cluster has lost, and has not been compared with a leader's since. Whoever has deleted or moved
+// it did not know its records. It reports whether the rest may be removed.
 func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	path := d.PartitionDir(p.Name)
 	if !logdir.HasRecords(d.fs, path) {
@@ -45,7 +46,7 @@ func (lm *Manager) setAsideUnverified(d *logDir, p *partition.Partition) bool {
 	}
 	err := lm.setAsideDir(d.fs, path, lm.noteFor(p.Name, p.ID, replica.Discard{Cause: replica.LostHistory}))
 	if err != nil {
-		d.history.unjudged.Add(1)
+		d.history.unjudged.Add(1) // keeps the evidence of the lost metadata on disk
 		lm.logger.Error("failed to set aside a log; the next startup retries", "directory", path, "error", err)
 	}
 	return err == nil

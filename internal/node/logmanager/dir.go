@@ -60,7 +60,8 @@ type logDir struct {
 	futures        []logdir.PartitionDir // the unfinished future logs that the previous run left here
 	partitionCount int                   // number of assigned partitions, for balancing new ones
 
-	// manifestMu serializes the workers' changes to the manifest, and guards moves.
+	// manifestMu serializes the workers' changes to the manifest, the file that lists the
+	// directory's partitions. It also guards moves.
 	manifestMu sync.Mutex
 	moves      []logdir.Move // of the partitions that moved from this directory to another
 
@@ -99,10 +100,12 @@ func (lm *Manager) openDir(path string) (*logDir, error) {
 	d.undecided = make(map[moldau.TopicPartition]logdir.Move)
 	d.shared.Create = func(p *partition.Partition) { d.workerOf(p.Name).add(task{create: p}) }
 	d.shared.Checkpoint = lm.checkpointRequests.add
-	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, func(err error) { // shared by all logs in the directory
+	onFailure := func(err error) {
 		d.shared.Fail(err)
 		lm.wakeMonitor()
-	}, func(error) { lm.wakeMonitor() }))
+	}
+	onNoSpace := func(error) { lm.wakeMonitor() }
+	d.fs = lm.files.Wrap(env.Watch(lm.env.FS, onFailure, onNoSpace)) // shared by all logs in the directory
 	var err error
 	if d.Directory, err = logdir.Open(d.fs, path); err != nil {
 		return nil, err
@@ -146,7 +149,7 @@ func (d *logDir) load() (err error) {
 	}
 	d.history.atStart = d.ReadHistoryMark()
 	d.history.saved = d.history.atStart
-	d.history.unjudged.Store(1)
+	d.history.unjudged.Store(1) // released after the first Update
 	parts, err := d.Partitions()
 	if err != nil {
 		return err

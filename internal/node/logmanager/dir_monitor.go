@@ -33,15 +33,18 @@ func (lm *Manager) monitorLogDirs(ctx context.Context) {
 			}
 		}
 		lm.resubmitNoSpaceJobs()
-		wait := [...]time.Duration{partition.SpaceOK: time.Second,
-			partition.SpaceLow: 200 * time.Millisecond, partition.SpaceThrottled: 50 * time.Millisecond,
-			partition.SpaceFull: 50 * time.Millisecond}[worst]
+		wait := [...]time.Duration{
+			partition.SpaceOK:        time.Second,
+			partition.SpaceLow:       200 * time.Millisecond,
+			partition.SpaceThrottled: 50 * time.Millisecond,
+			partition.SpaceFull:      50 * time.Millisecond,
+		}[worst]
 		timer := lm.env.Clock.NewTimer(env.UntilTick(lm.env.Clock, wait))
 		select {
 		case <-ctx.Done():
 		case <-timer.C():
 		case <-lm.monitor.wake:
-			// rate limit: on a full disk every write wakes the monitor
+			// On a full disk every write wakes the monitor, so it pauses.
 			_ = env.Sleep(ctx, lm.env.Clock, 10*time.Millisecond)
 		}
 		timer.Stop()
@@ -59,7 +62,7 @@ func (lm *Manager) checkDiskSpace(d *logDir) partition.SpaceLevel {
 		return d.shared.Space().Level // keep the last known level
 	}
 	reserve := lm.config.DiskReserve
-	if reserve < 0 {
+	if reserve < 0 { // not configured
 		reserve = partition.DefaultReserve(total)
 	}
 	before, space := d.shared.UpdateSpace(total, free, reserve)
@@ -130,7 +133,7 @@ func (lm *Manager) handleLogDirFailure(d *logDir, cause error) {
 			p.Fail(cause)
 		}
 	}
-	lm.recordEpoch(-1) // unsynced writes may be lost
+	lm.recordEpoch(-1) // unsynced writes may be lost, so the next start must not claim this broker epoch
 	lm.broker.controller.ReportOfflineDir(d.id)
 	switch {
 	case d.path == lm.metadataLogDirPath():

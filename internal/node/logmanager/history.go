@@ -13,9 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/store/logdir"
 )
 
-// Each log directory records the newest metadata change on which its logs depend. The next startup
-// learns from it whether the cluster still has that change, whatever has happened to the node's own
-// metadata log in between.
+// Each log directory has a mark, which names the newest metadata change on which its logs depend.
+// The next startup learns from it whether the cluster still has that change, whatever has happened
+// to the node's own metadata log in between.
 
 // markInterval is the shortest time between two writes of the marks that no new log waits for.
 const markInterval = 100 * time.Millisecond
@@ -39,14 +39,15 @@ func (lm *Manager) saveMarks(ctx context.Context) {
 			return
 		case <-lm.history.due:
 		}
-		if !lm.saveAllMarks() {
+		allSaved := lm.saveAllMarks()
+		if !allSaved {
 			lm.scheduleMarks()
 		}
 		_ = env.Sleep(ctx, lm.env.Clock, markInterval) // fails only if ctx is done
 	}
 }
 
-// saveAllMarks reports whether the marks of all online directories are current.
+// saveAllMarks writes the marks of all online directories, and reports whether all are current.
 func (lm *Manager) saveAllMarks() bool {
 	current := true
 	for _, d := range lm.dirs {

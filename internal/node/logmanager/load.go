@@ -13,8 +13,8 @@ import (
 )
 
 // loadBatch holds the partitions with existing files that one metadata delta adds to one directory.
-// Those that the manifest does not list yet are added to it in one write, before the first log is
-// opened.
+// Those that the directory's manifest of partitions does not list yet are added to it in one write,
+// before the first log is opened.
 type loadBatch struct {
 	partitions      []*partition.Partition
 	unlisted        map[moldau.TopicPartition]ident.TopicID
@@ -73,7 +73,7 @@ func (lm *Manager) loadLog(d *logDir, batch *loadBatch, p *partition.Partition, 
 		err = lm.openLog(d, p, clean)
 	}
 	if env.NoSpace(err) && d.shared.Failure() == nil {
-		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, batch, p, false) })
+		lm.retryOnNoSpace(d, p.Name, err, func() { lm.loadLog(d, batch, p, false /* clean */) })
 		return
 	}
 	if err != nil && !errors.Is(err, partition.ErrGone) {
@@ -126,7 +126,7 @@ func (lm *Manager) openLog(d *logDir, p *partition.Partition, clean bool) error 
 	o.LogStartKnown = saved[logStarts] >= 0
 	o.FirstDirty = max(saved[firstDirty], 0)
 	o.Progress = progress
-	linked, err := lm.linkedSegments(d, p)
+	linked, err := lm.linkedSegments(d, p) // whose files also hold records that were set aside
 	if err != nil {
 		return err
 	}
@@ -158,7 +158,7 @@ func (lm *Manager) openFutureLog(d *logDir, p *partition.Partition, dir string, 
 	o.Dir, o.Clean = dir, clean
 	if clean {
 		lm.checkpointMu.Lock()
-		saved := d.unclaimed[p.Name]
+		saved := d.unclaimed[p.Name] // the move has written them before p belongs to d
 		o.LogStart = saved[logStarts]
 		o.LogStartKnown = true
 		o.RecoveryPoint = saved[recoveryPoints]

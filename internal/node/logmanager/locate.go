@@ -15,6 +15,9 @@ import (
 // It prefers the directory that holds the log, then the one that the metadata assigns, and then the
 // one with the fewest partitions.
 //
+// Each directory has a manifest that lists its partitions. d.listed mirrors it, and d.found has the
+// partition directories that were on disk at startup.
+//
 // It returns an error if the manifest lists a log that is missing, if the log's identity is
 // corrupt, or if the log may be in an offline directory. Such a partition must go offline rather
 // than restart empty. If the directory is known, it is returned with the error, so that its
@@ -119,7 +122,7 @@ func (d *logDir) checkFound(found logdir.PartitionDir, ok bool, id ident.TopicID
 // removeUnused removes an empty partition directory that a crash left before it was added to the
 // manifest, and reports whether it did.
 func (d *logDir) removeUnused(found logdir.PartitionDir) bool {
-	// Remove fails unless it is empty
+	// Remove fails unless the directory is empty.
 	return found.Err == nil && found.TopicID.IsZero() && d.fs.Remove(found.Dir) == nil
 }
 
@@ -166,7 +169,8 @@ func (lm *Manager) removeLeftovers() {
 }
 
 // judgeLeftover decides what becomes of a log that the metadata does not assign to this broker. The
-// directory's mark says nothing about a log that its manifest does not list, which came from elsewhere.
+// directory's mark names the metadata on which its logs depend. It says nothing about a log that
+// the manifest does not list, which came from elsewhere. Only an Explained log may be deleted.
 func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.Cause {
 	id, listed := d.listed[found.Partition]
 	if !listed || (id != found.TopicID && !found.TopicID.IsZero()) {
@@ -182,7 +186,7 @@ func (lm *Manager) judgeLeftover(d *logDir, found logdir.PartitionDir) replica.C
 // removeLeftover deletes a log in the background, before a new one of the same name is created.
 func (lm *Manager) removeLeftover(d *logDir, tp moldau.TopicPartition) {
 	delete(d.listed, tp)
-	d.submit(tp, func() { lm.removeFiles(d, tp, 0) })
+	d.submit(tp, func() { lm.removeFiles(d, tp, 0 /* delay */) })
 }
 
 // setAsideLeftover turns an unassigned log into a stray directory. If that fails, the directory keeps

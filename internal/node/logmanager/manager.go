@@ -75,7 +75,7 @@ type Manager struct {
 	locked      []*logDir // dirs, and the directories that were locked but failed to load
 	previousRun previousRun
 
-	// These fields are set by Start. See StartOptions for the first two.
+	// These fields are set by Start. The first two hold the StartOptions.
 	broker struct {
 		controller Controller
 		liveConfig func() *config.Broker
@@ -112,7 +112,7 @@ type Manager struct {
 	moves        *moveQueue
 	retentionDue env.Signal // triggers retention ahead of schedule
 	history      struct {
-		mark atomic.Pointer[logdir.HistoryMark] // see Update.DependOn
+		mark atomic.Pointer[logdir.HistoryMark] // the newest metadata on which the logs may depend
 		due  env.Signal                         // the directories' marks may be older
 	}
 	monitor struct {
@@ -131,7 +131,7 @@ type Manager struct {
 type previousRun struct {
 	identity *logdir.Identity  // nil if all directories are new
 	clean    bool              // every directory had a clean shutdown marker
-	epoch    ident.BrokerEpoch // see Manager.PreviousEpoch
+	epoch    ident.BrokerEpoch // its broker epoch if none of its writes can be lost, or else -1
 	// takenMarkers holds the broker epochs of the clean shutdown markers that Load has removed. Start
 	// clears it, because logs may be opened from then on.
 	takenMarkers map[*logDir]ident.BrokerEpoch
@@ -192,10 +192,11 @@ type StartOptions struct {
 	// Requests returns a counter that grows while requests are served. Compaction yields the CPU
 	// while it does.
 	Requests func() int64
-	// Faulted receives the partitions that get a fault; see partition.Directory. It may be nil.
+	// Faulted receives the partitions that go offline or are found corrupt. It must not block or
+	// use the partition, and may be nil.
 	Faulted func(*partition.Partition)
-	// Tier receives the partitions that have work for tiered storage; see partition.Directory. It
-	// may be nil.
+	// Tier receives the partitions that have work for tiered storage, with the same
+	// restrictions. It may be nil.
 	Tier func(*partition.Partition)
 }
 
@@ -211,8 +212,8 @@ func (lm *Manager) Start(opt StartOptions) {
 		d.shared.Faulted, d.shared.Tier = opt.Faulted, opt.Tier
 		d.history.lost = opt.Image.Lineage(d.history.atStart.Position) == metadata.Contradicts
 	}
-	clear(lm.previousRun.takenMarkers) // from now on, closeLogs writes the markers
-	lm.recordEpoch(opt.Controller.Epoch())
+	clear(lm.previousRun.takenMarkers)     // from now on, closeLogs writes the markers
+	lm.recordEpoch(opt.Controller.Epoch()) // the next start may claim it if this process is killed
 	lm.syncedTopics = newSyncedTopics(lm, opt.Image)
 	lm.startWorkers(int(lm.config.RecoveryThreadsPerDir))
 	lm.tasks = env.NewTasks(context.Background(), lm.env)
@@ -266,7 +267,8 @@ func (lm *Manager) closeLogs(epoch ident.BrokerEpoch) map[*partition.Directory]e
 		if err == nil {
 			return
 		}
-		known := errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrCorrupt) // or never opened
+		// These were reported before. A log that was never opened counts as offline.
+		known := errors.Is(err, partition.ErrOffline) || errors.Is(err, commitlog.ErrCorrupt)
 		if !known {
 			lm.logger.Error("failed to close log; it will be recovered at the next startup",
 				"partition", p.Name.String(), "error", err)

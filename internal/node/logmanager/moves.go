@@ -63,7 +63,7 @@ func (lm *Manager) MoveReplica(p *partition.Partition, path string) errcode.Code
 		return errcode.KafkaStorageError
 	case len(logdir.FutureName(p.Name, ident.UUID{})) > logdir.FileNameMax:
 		return errcode.InvalidTopicException
-	case lm.moveHidesCrash(p, lm.dirs[i]):
+	case lm.moveHidesCrash(p, lm.dirs[i]): // in that directory, p would look as if it had lost nothing
 		return errcode.ReplicaNotAvailable
 	}
 	lm.moves.enqueue(p, lm.dirs[i], lm.env.Clock.Now())
@@ -198,7 +198,7 @@ func (lm *Manager) executeMove(ctx context.Context, m *move) (err error) {
 	}
 	from := lm.dirOf(m.partition.LogDir())
 	dir := filepath.Join(m.to.path, logdir.FutureName(m.partition.Name, ident.NewUUID(lm.env.Rand)))
-	future, err := lm.openFutureLog(m.to, m.partition, dir, false)
+	future, err := lm.openFutureLog(m.to, m.partition, dir, false /* clean */)
 	if err != nil {
 		return fmt.Errorf("create future log: %w", errors.Join(err, m.to.fs.RemoveAll(dir)))
 	}
@@ -244,7 +244,7 @@ func (lm *Manager) awaitPreviousMove(ctx context.Context, m *move) error {
 		switch {
 		case err != nil && !errors.Is(err, fs.ErrNotExist):
 			return err
-		case err != nil && !listed:
+		case err != nil && !listed: // the old files are gone too
 			return nil
 		case listed && backoff == time.Second: // retry the metadata update
 			lm.assignDirectory(m.partition, lm.dirOf(m.partition.LogDir()))
@@ -305,7 +305,7 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 	p := m.partition
 	entry := logdir.Move{Partition: p.Name, TopicID: p.ID, To: m.to.id}
 	replaced := make(chan struct{})
-	err := p.Move(m.to.shared, func(old *commitlog.Log) error {
+	prepare := func(old *commitlog.Log) error {
 		if m.cancelled.Load() {
 			return errCancelled
 		}
@@ -329,7 +329,8 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 			err = from.shared.Failure()
 		}
 		return err
-	}, func(old *commitlog.Log) (*commitlog.Log, error) {
+	}
+	finish := func(old *commitlog.Log) (*commitlog.Log, error) {
 		err := m.to.fs.Rename(dir, m.to.PartitionDir(p.Name))
 		if err == nil {
 			err = m.to.fs.SyncDir(m.to.path)
@@ -344,10 +345,11 @@ func (lm *Manager) promoteFutureLog(m *move, from *logDir, future *commitlog.Log
 			old.Discard()
 			lm.removeFiles(from, p.Name, deleteDelay(p))
 		})
-		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true)
-	})
+		return lm.openFutureLog(m.to, p, m.to.PartitionDir(p.Name), true /* clean */)
+	}
+	err := p.Move(m.to.shared, prepare, finish)
 	close(replaced)
-	lm.claimCheckpoints(m.to, p, err == nil)
+	lm.claimCheckpoints(m.to, p, err == nil /* hasLog */)
 	if err != nil {
 		return fmt.Errorf("promote future log: %w", errors.Join(err, lm.rollBackMove(from, entry, m.to)))
 	}

@@ -117,7 +117,8 @@ func (lm *Manager) loadDir(d *logDir) error {
 	if err != nil {
 		return err
 	}
-	if clean || !d.previousRun.formatted {
+	hasLostNothing := clean || !d.previousRun.formatted
+	if hasLostNothing {
 		lm.previousRun.takenMarkers[d] = epoch
 	}
 	d.previousRun.clean = clean
@@ -127,7 +128,7 @@ func (lm *Manager) loadDir(d *logDir) error {
 			"checkpoint lists it",
 			"directory", d.path)
 	}
-	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), clean || !d.previousRun.formatted); err != nil {
+	if d.previousRun.shutdown, err = d.BeginBoot(lm.env.BootID(), hasLostNothing); err != nil {
 		return err
 	}
 	if err := d.load(); err != nil {
@@ -147,11 +148,11 @@ func (lm *Manager) loadDir(d *logDir) error {
 // descriptor limit. Logs get half of the limit, because connections need the other half. The result
 // is capped at the number of partitions that one broker can keep busy.
 func maxOpenLogFiles(processMax int) int {
-	const limit = 64 << 10
-	if processMax <= 0 {
+	const limit, minimum = 64 << 10, 16
+	if processMax <= 0 { // unknown
 		return limit
 	}
-	return max(min(processMax/2, limit), 16)
+	return max(min(processMax/2, limit), minimum)
 }
 
 // metadataLogDirPath returns the log directory that holds the metadata log, or the first log

@@ -85,7 +85,8 @@ func (lm *Manager) SpaceWarnings() (all []string) {
 	return all
 }
 
-// undecidedStrays returns the records that were set aside and wait for an operator.
+// undecidedStrays returns the records that were set aside, because they may be the last copy, and
+// wait for an operator.
 func (lm *Manager) undecidedStrays() []logdir.Stray {
 	return slices.DeleteFunc(lm.Strays(), func(s logdir.Stray) bool { return !replica.Cause(s.Cause).NeedsOperator() })
 }
@@ -110,14 +111,14 @@ func (lm *Manager) RecoveryProgress() string { return formatRecovery(lm.Recovery
 
 func formatRecovery(r RecoveryStatus) string {
 	done := r.Read
-	for _, u := range r.Active {
-		done += u.Done
+	for _, recovery := range r.Active {
+		done += recovery.Done
 	}
 	if done == 0 {
 		return ""
 	}
 	text := fmt.Sprintf(", %s verified", mebibytes(done))
-	for i, u := range r.Active {
+	for i, recovery := range r.Active {
 		if i == listedRecoveriesMax {
 			return text + fmt.Sprintf(" and of %d more logs", len(r.Active)-i)
 		}
@@ -125,7 +126,7 @@ func formatRecovery(r RecoveryStatus) string {
 		if i == 0 {
 			sep = "; now "
 		}
-		text += fmt.Sprintf("%s%s of %s of %s", sep, mebibytes(u.Done), mebibytes(u.Total), u.Partition)
+		text += fmt.Sprintf("%s%s of %s of %s", sep, mebibytes(recovery.Done), mebibytes(recovery.Total), recovery.Partition)
 	}
 	return text
 }

@@ -1,6 +1,7 @@
 package logmanager
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -65,7 +66,7 @@ func (r *recoveryTracker) state() RecoveryStatus {
 			})
 		}
 	}
-	slices.SortFunc(state.Active, func(a, b LogRecovery) int { return int(min(max(b.Total-a.Total, -1), 1)) })
+	slices.SortFunc(state.Active, func(a, b LogRecovery) int { return cmp.Compare(b.Total, a.Total) })
 	return state
 }
 

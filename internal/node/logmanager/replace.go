@@ -81,8 +81,8 @@ func (lm *Manager) startEmptyLog(d *logDir, p *partition.Partition) {
 			"partition", p.Name.String(), "directory", d.path, "error", err)
 		p.Fail(err)
 	default:
-		// fails only if p is gone or offline, and there are no files to close
-		_ = p.FinishLoading(commitlog.New(lm.logOptions(d, p)), 0)
+		// This fails only if p is gone or offline, and there are no files to close.
+		_ = p.FinishLoading(commitlog.New(lm.logOptions(d, p)), 0 /* high watermark */)
 	}
 }
 
@@ -180,7 +180,7 @@ func (c *damagedCopies) add(d *logDir, found logdir.DamagedCopy) {
 		c.mu.byReplica = make(map[replicaID][]damagedCopy)
 	}
 	id := replicaID{found.TopicID, found.Partition.Partition}
-	added := damagedCopy{d, found.Dir, found.Partition, found.TopicID}
+	added := damagedCopy{dir: d, path: found.Dir, partition: found.Partition, topic: found.TopicID}
 	if !slices.Contains(c.mu.byReplica[id], added) {
 		c.mu.byReplica[id] = append(c.mu.byReplica[id], added)
 	}
@@ -211,7 +211,7 @@ func (lm *Manager) ReleaseDamagedCopies(p *partition.Partition) {
 				end = 0 // nothing can be read from it
 			}
 			local := p.Local(log)
-			local.Unverified = c.dir.history.lost
+			local.Unverified = c.dir.history.lost // the copy is from metadata that the cluster has lost
 			lm.disposeDamaged(c, lm.noteFor(p.Name, p.ID, replica.JudgeReplaced(log, epoch, end, local)))
 		})
 	}
@@ -238,6 +238,7 @@ func (lm *Manager) removeUnhostedDamagedCopies() {
 			isDeleted := lm.atStart.deletedTopics[id.topic]
 			cause := replica.JudgeUnassigned(lm.atStart.image, c.dir.history.atStart.Position, isDeleted)
 			note := lm.noteFor(c.partition, id.topic, replica.Discard{Cause: cause})
+			// Until the copy is gone, the directory must remember on which metadata it depended.
 			c.dir.history.unjudged.Add(1)
 			c.dir.submit(c.partition, func() {
 				if lm.disposeDamaged(c, note) {
@@ -264,8 +265,9 @@ func (c damagedCopy) foreignTopic() (ident.TopicID, bool) {
 	return id, err == nil && id != c.topic && logdir.HasRecords(c.dir.fs, c.path)
 }
 
-// disposeDamaged sets a copy aside if note has a cause, and otherwise deletes it. The note is about
-// the replica, so it cannot explain a log of another topic. It reports whether that has succeeded.
+// disposeDamaged keeps a copy as a stray directory if note has a cause, and otherwise deletes it.
+// The note is about the replica, so it cannot explain a log of another topic. It reports whether
+// that has succeeded.
 func (lm *Manager) disposeDamaged(c damagedCopy, note logdir.StrayNote) bool {
 	if id, foreign := c.foreignTopic(); foreign {
 		note = lm.noteFor(c.partition, id, replica.Discard{Cause: replica.UnknownLog})

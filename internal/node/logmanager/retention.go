@@ -54,7 +54,7 @@ func (lm *Manager) ApplyRetention() {
 		if p.LogDir().Space().Level >= partition.SpaceThrottled { // skip the delay; readers hold their files open
 			due = now.Add(saturate.Millis(p.Settings().Log.FileDeleteDelayMs))
 			if log := p.Log(); log != nil {
-				log.RevokePins() // a backup must not fill the disk
+				log.RevokePins() // a backup keeps deleted segments, but must not fill the disk
 			}
 		}
 		err := p.DeleteObsoleteFiles(due, lm.savedOffset(logStarts, p))

@@ -84,7 +84,7 @@ func (s *scrubber) run(ctx context.Context) {
 	for _, p := range corrupt {
 		for _, part := range s.partitionsFrom(scrubPosition{partition: p.partition}) {
 			if part.Name == p.partition {
-				// unthrottled: consumers get corrupt data until it is found
+				// This is not throttled, because consumers get corrupt data until it is found.
 				s.scrubSegment(ctx, part, p.base, s.countRead)
 			}
 		}
@@ -95,7 +95,7 @@ func (s *scrubber) run(ctx context.Context) {
 		position = scrubPosition{}
 		if ctx.Err() == nil {
 			s.save(position)
-			// fails only if ctx is done
+			// The sleep fails only if ctx is done.
 			_ = env.Sleep(ctx, s.lm.env.Clock, minScrubInterval-s.lm.env.Clock.Now().Sub(start))
 		}
 	}
@@ -104,10 +104,10 @@ func (s *scrubber) run(ctx context.Context) {
 // partitionsFrom returns the directory's partitions at or after from, in order.
 func (s *scrubber) partitionsFrom(from scrubPosition) []*partition.Partition {
 	all := slices.DeleteFunc(s.lm.partitions.All(), func(p *partition.Partition) bool {
-		return p.LogDir() != s.dir.shared || scrubPosition{p.Name, from.base}.compare(from) < 0
+		return p.LogDir() != s.dir.shared || scrubPosition{partition: p.Name, base: from.base}.compare(from) < 0
 	})
 	slices.SortFunc(all, func(a, b *partition.Partition) int {
-		return scrubPosition{a.Name, 0}.compare(scrubPosition{b.Name, 0})
+		return scrubPosition{partition: a.Name, base: 0}.compare(scrubPosition{partition: b.Name, base: 0})
 	})
 	return all
 }
@@ -128,7 +128,7 @@ func (s *scrubber) runRound(ctx context.Context, from scrubPosition) {
 			s.pending += scrubSegmentCost
 			if now := s.lm.env.Clock.Now(); now.Sub(s.lastSave) >= scrubSaveInterval {
 				s.lastSave = now
-				s.save(scrubPosition{p.Name, base})
+				s.save(scrubPosition{partition: p.Name, base: base})
 			}
 		}
 	}
@@ -200,30 +200,30 @@ func (s *scrubber) recordFindings(p *partition.Partition, res commitlog.ScrubRes
 		}
 		return false
 	})
-	for _, d := range res.Corruptions {
+	for _, corruption := range res.Corruptions {
 		if len(s.mu.findings) < maxScrubFindings {
-			s.mu.findings = append(s.mu.findings, scrubFinding{p, res.Base, d})
+			s.mu.findings = append(s.mu.findings, scrubFinding{p, res.Base, corruption})
 		}
 	}
 	s.mu.Unlock()
-	for _, d := range res.Corruptions {
-		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == d }) {
+	for _, corruption := range res.Corruptions {
+		if !slices.ContainsFunc(before, func(f scrubFinding) bool { return f.corruption == corruption }) {
 			s.lm.logger.Error("found corruption in a segment; consumers can read only up to it",
-				"partition", p.Name.String(), "offset", int64(d.Offset),
-				"file", d.File, "byte", d.Byte, "reason", d.Reason,
+				"partition", p.Name.String(), "offset", int64(corruption.Offset),
+				"file", corruption.File, "byte", corruption.Byte, "reason", corruption.Reason,
 				"remedy", automaticRepair+"stop the broker, then restore the file from a backup or run: "+
-					"moldau log repair "+logDirOf(p, d))
+					"moldau log repair "+logDirOf(p, corruption))
 		}
 	}
 	if len(before) != len(res.Corruptions) {
-		s.save(scrubPosition{p.Name, res.Base + 1})
+		s.save(scrubPosition{partition: p.Name, base: res.Base + 1})
 	}
 }
 
 // logDirOf returns the directory of p's log, for use in a message.
-func logDirOf(p *partition.Partition, d commitlog.Corruption) string {
-	if strings.HasSuffix(d.File, ".log") {
-		return filepath.Dir(d.File)
+func logDirOf(p *partition.Partition, corruption commitlog.Corruption) string {
+	if strings.HasSuffix(corruption.File, ".log") {
+		return filepath.Dir(corruption.File)
 	}
 	return filepath.Join(p.LogDir().Path, p.Name.String())
 }
@@ -248,7 +248,7 @@ func (s *scrubber) currentFindings() []scrubFinding {
 func (s *scrubber) save(position scrubPosition) {
 	var corrupt []scrubPosition
 	for _, f := range s.currentFindings() {
-		if p := (scrubPosition{f.partition.Name, f.base}); !slices.Contains(corrupt, p) {
+		if p := (scrubPosition{partition: f.partition.Name, base: f.base}); !slices.Contains(corrupt, p) {
 			corrupt = append(corrupt, p)
 		}
 	}
@@ -273,7 +273,8 @@ func (p scrubPosition) String() string { return fmt.Sprintf("%s %d", p.partition
 // load reads the state that save wrote. If the file is missing or unreadable, scrubbing starts from
 // the beginning.
 func (s *scrubber) load() (position scrubPosition, corrupt []scrubPosition) {
-	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), 1<<20)
+	const fileBytesMax = 1 << 20
+	b, err := env.ReadFile(s.dir.fs, filepath.Join(s.dir.path, scrubFileName), fileBytesMax)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		s.lm.logger.Warn("failed to read scrub position; starting from the beginning",
 			"directory", s.dir.path, "error", err)
@@ -300,7 +301,7 @@ func parseScrubPosition(text string) (scrubPosition, bool) {
 	name, base, _ := strings.Cut(text, " ")
 	tp, err := ident.ParseTopicPartition(name)
 	n, nerr := strconv.ParseInt(base, 10, 64)
-	return scrubPosition{tp, moldau.Offset(n)}, err == nil && nerr == nil
+	return scrubPosition{partition: tp, base: moldau.Offset(n)}, err == nil && nerr == nil
 }
 
 // startScrubbers starts one scrubber per log directory, unless scrubbing is disabled.

@@ -30,7 +30,8 @@ const (
 // ErrNoSuchStray means that a name belongs to no records that the node has set aside.
 var ErrNoSuchStray = errors.New("the node has set aside no records under this name")
 
-// strayList holds the records that were set aside instead of being discarded; see replica.Cause. It
+// strayList holds the stray directories. They have the records that were set aside instead of being
+// discarded, because they may be the last copy of committed ones. The list
 // mirrors the directories, so that reports need no I/O.
 type strayList struct {
 	mu struct {

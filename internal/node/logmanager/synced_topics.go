@@ -94,7 +94,8 @@ func (t *syncedTopics) finishRecovery() {
 func (t *syncedTopics) saveLocked() {
 	for _, d := range t.dirs {
 		old := t.mu.listed[d]
-		// The absence of the file is itself information that recovery needs; see Integrity.
+		// The absence of the file tells recovery that the directory was restored, imported or
+		// repaired.
 		mustStayAbsent := old == nil && d.lostPower() && t.mu.recovering != nil
 		if d.shared.Failure() != nil || mustStayAbsent {
 			continue
@@ -120,7 +121,8 @@ func (t *syncedTopics) saveLocked() {
 // flushUnlistedLocked flushes the wanted topics that are missing from listed, and returns the
 // wanted topics that satisfy the invariant.
 func (t *syncedTopics) flushUnlistedLocked(listed map[ident.TopicID]bool) map[ident.TopicID]bool {
-	next, missing := maps.Clone(t.mu.wanted), false
+	next := maps.Clone(t.mu.wanted)
+	missing := false
 	for id := range next {
 		missing = missing || !listed[id]
 	}

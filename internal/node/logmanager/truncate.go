@@ -15,7 +15,9 @@ import (
 // checkpointRetryInterval is the pause after a checkpoint that followers wait for has failed.
 const checkpointRetryInterval = 200 * time.Millisecond
 
-// checkpointQueue holds the followers that have a partition.CheckpointRequest, each at most once.
+// checkpointQueue holds the followers that wait for the checkpoint files to be written, each at
+// most once. The files must allow for a truncation before it begins, because a crash may interrupt
+// it.
 type checkpointQueue struct {
 	mu struct {
 		sync.Mutex
@@ -49,7 +51,8 @@ func (lm *Manager) serveCheckpointRequests(ctx context.Context) {
 			return
 		case <-lm.checkpointRequests.wake:
 		}
-		if !lm.checkpointAndTruncate(lm.checkpointRequests.takeAll()) {
+		ok := lm.checkpointAndTruncate(lm.checkpointRequests.takeAll())
+		if !ok {
 			_ = env.Sleep(ctx, lm.env.Clock, checkpointRetryInterval) // fails only if ctx is done
 		}
 	}
@@ -67,7 +70,7 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 		needed[recoveryPoints] = needed[recoveryPoints] || r.Truncates
 		needed[highWatermarks] = needed[highWatermarks] || r.Committed
 		needed[firstDirty] = needed[firstDirty] || r.Committed
-		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates
+		needed[logStarts] = needed[logStarts] || r.Restarts || !r.Truncates // the latter has a new log start
 	}
 	failed := make(checkpointErrors)
 	for c, write := range needed {
@@ -90,8 +93,9 @@ func (lm *Manager) checkpointAndTruncate(partitions []*partition.Partition) (ok 
 	return ok
 }
 
-// setAsideTails calls setAsideTail for the partitions, and reports whether all calls succeeded. Any
-// other follower keeps its log, and stays out of sync until a later attempt succeeds.
+// setAsideTails copies the records that the truncations must not destroy, and reports whether all
+// copies succeeded. A follower whose copy failed keeps its log, and stays out of sync until a later
+// attempt succeeds.
 func (lm *Manager) setAsideTails(partitions []*partition.Partition) bool {
 	errs := make([]error, len(partitions))
 	lm.forEachParallel(len(partitions), func(i int) { errs[i] = lm.setAsideTail(partitions[i]) })
@@ -109,11 +113,11 @@ func (lm *Manager) setAsideTails(partitions []*partition.Partition) bool {
 // nil.
 func (c checkpointKind) limit(o moldau.Offset, r *partition.CheckpointRequest) moldau.Offset {
 	switch {
-	case r == nil || r.AwaitsSetAside():
+	case r == nil || r.AwaitsSetAside(): // until its records are copied, the old offsets protect them
 	case c == recoveryPoints && r.Truncates, c == highWatermarks && r.Committed:
 		return min(o, r.Floor)
 	case c == firstDirty && r.Committed, c == logStarts && r.Restarts:
-		return -1
+		return -1 // no entry
 	}
 	return o
 }

@@ -41,7 +41,7 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 ) *partition.Partition {
 	lm := u.lm
 	dir, hasLog, err := lm.locatePartition(tp, id, assigned)
-	// placeholders for a partition without a directory
+	// A partition without a directory gets placeholders.
 	shared := partition.NewDirectory("")
 	flusher := lm.dirs[0].flusher
 	if dir != nil {
@@ -68,12 +68,12 @@ func (u *Update) AddPartition(tp moldau.TopicPartition, id ident.TopicID, assign
 		return p
 	}
 	if !hasLog {
-		if err := p.FinishLoading(commitlog.New(lm.logOptions(dir, p)), 0); err != nil {
+		if err := p.FinishLoading(commitlog.New(lm.logOptions(dir, p)), 0 /* high watermark */); err != nil {
 			must.True(false, "cannot attach an empty log to new partition %v: %v", tp, err)
 		}
 		return p
 	}
-	if dir.history.lost {
+	if dir.history.lost { // the cluster has lost the metadata under which the log was written
 		p.MarkUnverified()
 	}
 	lm.maybeAssignDirectory(p, dir, assigned)
@@ -120,7 +120,7 @@ func (u *Update) Commit() {
 			lm.pruneManifest(d)
 			lm.shrinkStartupMaps(d)
 			lm.finishLoad(d)
-			d.history.unjudged.Add(-1)
+			d.history.unjudged.Add(-1) // the directory may now record newer metadata
 		}
 	})
 	lm.scheduleMarks()

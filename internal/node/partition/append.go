@@ -35,14 +35,14 @@ type Waiter interface {
 // Append assigns offsets to b in place and appends it to the log. b must be one batch that has been
 // validated against the topic config.
 //
-// If acksAll is set or the topic is durable, and the high watermark has not yet passed the batch,
-// the append is pending: w is later called with index and the outcome. w may be nil. Such a batch
-// is rejected while the ISR is smaller than min.insync.replicas (L-12).
+// If acksAll is set or the topic is durable (flush.messages=1), and the high watermark has not yet
+// passed the batch, the append is pending: w is later called with index and the outcome. w may be
+// nil. Such a batch is rejected while the ISR is smaller than min.insync.replicas (L-12).
 //
 // An I/O error takes the partition offline; a full disk does not. A corrupt log rejects every
 // append with commitlog.ErrCorrupt, whose message may be sent to the client.
 //
-// The first batch of a transaction needs a verification guard; see AppendWith.
+// The first batch of a transaction needs AppendWith and a verification guard (KIP-890).
 func (p *Partition) Append(b record.Batch, acksAll bool, w Waiter, index int) (AppendResult, errcode.Code, error) {
 	return p.AppendWith(AppendOptions{}, b, acksAll, w, index)
 }
@@ -52,7 +52,7 @@ func (p *Partition) AppendWith(
 	opts AppendOptions, b record.Batch, acksAll bool, w Waiter, index int,
 ) (AppendResult, errcode.Code, error) {
 	res, n, code, err := p.appendAndAddWaiter(opts, b, acksAll, w, index)
-	if code == errcode.OutOfOrderSequenceNumber {
+	if code == errcode.OutOfOrderSequenceNumber { // it may repeat a batch that the producer state has forgotten
 		res, n, code, err = p.appendLateRetry(opts, b, acksAll, w, index)
 	}
 	if err != nil && code == errcode.KafkaStorageError && n.stateChanged { // this append took the partition offline
@@ -80,7 +80,7 @@ func (p *Partition) appendAndAddWaiter(
 	res, n, code, err := p.appendLocked(opts, b, acksAll, w != nil)
 	res.Pending = res.Pending && w != nil
 	if res.Pending {
-		p.mu.waiting.add(waiter{res.Last + 1, w, index})
+		p.mu.waiting.add(waiter{end: res.Last + 1, Waiter: w, index: index})
 	}
 	return res, n, code, err
 }
@@ -93,6 +93,7 @@ func (p *Partition) CanAppend() bool {
 	return p.unavailableCode() == errcode.None && p.mu.leader != nil && p.mu.leader.EnoughInSync()
 }
 
+// appendLocked checks and writes b. awaited means that the producer expects a response.
 func (p *Partition) appendLocked(
 	opts AppendOptions, b record.Batch, acksAll, awaited bool,
 ) (AppendResult, notifications, errcode.Code, error) {
@@ -126,6 +127,8 @@ func (p *Partition) appendLocked(
 		}
 		leader.Appended(res.Last+1, p.flusher.env.Clock.Now())
 		n = p.publishHighWatermarkLocked()
+		// If exactly this batch was committed, consumers can count its size towards
+		// fetch.min.bytes.
 		if n.committed != 0 && before == res.Base {
 			n.committed = len(b)
 		}
@@ -178,7 +181,8 @@ func (p *Partition) writeLocked(
 // flush.messages and flush.ms. Only appends to durable topics wait for that flush.
 func (p *Partition) requestFlushLocked(bytes, records int64, s *Settings) {
 	p.logDir.Load().written.Add(bytes)
-	if p.flusher.unsynced.Add(bytes) > p.flusher.unsyncedMax {
+	unsynced := p.flusher.unsynced.Add(bytes)
+	if unsynced > p.flusher.unsyncedMax {
 		p.flusher.wakeBackground()
 	}
 	p.mu.unsynced.bytes += bytes
@@ -248,8 +252,9 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.resumeFetchesLocked()
 		}
 		remaining := log.UnsyncedBytes()
-		if p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsynced.bytes-remaining, 0)) >= p.flusher.unsyncedMax {
-			p.flusher.wakeBackground()
+		synced := p.flusher.syncedSinceCheckpoint.Add(max(p.mu.unsynced.bytes-remaining, 0))
+		if synced >= p.flusher.unsyncedMax {
+			p.flusher.wakeBackground() // to checkpoint the recovery points
 		}
 		p.setUnsyncedLocked(remaining)
 		switch {
@@ -261,7 +266,8 @@ func (p *Partition) finishFlush(log *commitlog.Log, err error) error {
 			p.mu.unsynced.flushScheduled = false
 			p.flusher.unschedule(p)
 		}
-		n.restart = p.mu.restart != nil // see FinishCreate
+		// A restart from the remote log that could not create its files is retried by this timer.
+		n.restart = p.mu.restart != nil
 	}
 	p.mu.Unlock()
 	p.notify(n)

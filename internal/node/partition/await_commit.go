@@ -26,7 +26,7 @@ func (p *Partition) AwaitCommit(
 	if p.HighWatermark() >= end {
 		return false, errcode.None
 	}
-	p.mu.waiting.add(waiter{end, w, 0})
+	p.mu.waiting.add(waiter{end: end, Waiter: w, index: 0})
 	return true, errcode.None
 }
 

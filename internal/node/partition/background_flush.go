@@ -21,7 +21,8 @@ const unsyncedMax = 256 << 20
 // of the volume.
 const defaultFlushInterval = 10 * time.Second
 
-// resumePointIntervalBytes is the minimum number of bytes appended between two resume points.
+// resumePointIntervalBytes is the minimum number of bytes appended between two resume points, the
+// saved states from which recovery may start to scan the active segment.
 const resumePointIntervalBytes = 1 << 20
 
 // SaveResumePoint saves the log's current state so that recovery after a process crash need not
@@ -71,7 +72,7 @@ func (s *flushSchedule) Pop() any {
 func (f *Flusher) schedule(p *Partition, due time.Time) {
 	f.mu.Lock()
 	p.flushState.due = due.Sub(f.startTime)
-	if p.flushState.slot == 0 {
+	if p.flushState.slot == 0 { // slot is the heap index plus one, and 0 outside the heap
 		heap.Push(&f.mu.due, p)
 	} else {
 		heap.Fix(&f.mu.due, p.flushState.slot-1)
@@ -161,19 +162,19 @@ func (f *Flusher) popLargestLocked(n int64) (ps []*Partition) {
 		}
 	}
 	slices.SortFunc(candidates, func(a, b candidate) int { return cmp.Compare(b.bytes, a.bytes) })
-	for _, l := range candidates {
+	for _, c := range candidates {
 		if n <= 0 {
 			break
 		}
-		n -= l.bytes
-		heap.Remove(&f.mu.due, l.p.flushState.slot-1)
-		ps = append(ps, l.p)
+		n -= c.bytes
+		heap.Remove(&f.mu.due, c.p.flushState.slot-1)
+		ps = append(ps, c.p)
 	}
 	return ps
 }
 
-// flushInBackground syncs logs that no append is waiting for. It uses one round if it can start
-// one, and otherwise syncs the logs one at a time.
+// flushInBackground syncs logs that no append is waiting for. It uses a round, one sync of
+// the whole volume, if it can start one. Otherwise it syncs the logs one at a time.
 func (f *Flusher) flushInBackground(ps []*Partition) {
 	if len(ps) > 1 {
 		f.mu.Lock()

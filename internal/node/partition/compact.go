@@ -13,7 +13,7 @@ var ErrNotCompacted = errors.New("topic's cleanup.policy does not include compac
 
 // CleanableRange returns the range that a compaction would clean below limit or the last stable
 // offset, whichever is lower. It returns false if the topic is not compacted or the log is offline,
-// corrupt or pinned by a backup, or if the cluster does not confirm the time now.
+// corrupt or pinned by a backup, or if no other node's clock confirms the time now.
 func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlog.CleanableRange, bool, error) {
 	log := p.Log()
 	canRewrite := log != nil && log.Corruption() == nil && !log.Pinned()
@@ -23,8 +23,8 @@ func (p *Partition) CleanableRange(now time.Time, limit moldau.Offset) (commitlo
 	if !p.clusterClock().Confirms(now) {
 		return commitlog.CleanableRange{}, false, nil
 	}
-	d, err := log.CleanableRange(now, min(limit, p.LastStableOffset()))
-	return d, err == nil, err
+	r, err := log.CleanableRange(now, min(limit, p.LastStableOffset()))
+	return r, err == nil, err
 }
 
 // Compact runs one compaction pass over the log (L-60 to L-64). It holds the mutex to begin the
@@ -50,8 +50,11 @@ func (p *Partition) Compact(
 		}
 		return err
 	})
-	if err != nil || c == nil {
+	if err != nil {
 		return commitlog.CompactionStats{}, err
+	}
+	if c == nil { // there is nothing to clean
+		return commitlog.CompactionStats{}, nil
 	}
 	defer c.Abandon()
 	if err = p.compact(c, throttle); err != nil {
@@ -86,7 +89,8 @@ func (p *Partition) compact(c *commitlog.Compaction, throttle func(bytes int64) 
 }
 
 // commitCompactionLocked swaps in the cleaned segment, and lets followers know if it lacks
-// tombstones or markers. The count changes on both sides of the swap, because reads take no lock.
+// tombstones or markers. They get a count of such removals with each fetch. It changes
+// on both sides of the swap, because reads take no lock.
 func (p *Partition) commitCompactionLocked(c *commitlog.Compaction) error {
 	if end := c.RemovedDeletionsEnd(); end > 0 {
 		p.raiseRemovalsEndLocked(end)

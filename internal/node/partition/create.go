@@ -38,7 +38,7 @@ func (p *Partition) FinishCreate(err error) {
 	switch {
 	case err != nil && !commitlog.IsTransient(err):
 		n = p.failLocked(err)
-	case p.mu.restart == nil:
+	case p.mu.restart == nil: // no restart of the log from the remote log waits for the files
 	case err == nil:
 		n.restart = true
 	default: // no append retries for a restarting leader, so the flusher's timer does

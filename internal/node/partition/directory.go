@@ -11,14 +11,16 @@ type Directory struct {
 	// Create starts creating the files of a partition that has never been written. It must not
 	// block, and calls Partition.FinishCreate when it is done.
 	Create func(*Partition)
-	// Checkpoint starts writing the checkpoints for a partition's CheckpointRequest. It must not
-	// block, and calls Partition.FinishCheckpoint when it is done.
+	// Checkpoint starts writing the directory's checkpoint files, because a partition waits for
+	// them before it truncates or fetches again. It must not block, and calls
+	// Partition.FinishCheckpoint when it is done.
 	Checkpoint func(*Partition)
-	// Faulted, if not nil, is called when a partition gets a Fault. The partition's mutex may be
-	// held, so it must neither block nor use the partition.
+	// Faulted, if not nil, is called when a replica goes offline or is found corrupt. The
+	// partition's mutex may be held, so it must neither block nor use the partition.
 	Faulted func(*Partition)
 	// Tier, if not nil, is called when the leader of a tiered partition has sealed a segment, and
-	// when a replica has a new WantedSnapshot. It has the same restrictions as Faulted.
+	// when a replica needs a producer snapshot from the remote log. It has the same restrictions as
+	// Faulted.
 	Tier    func(*Partition)
 	failure atomic.Pointer[error]
 	space   atomic.Pointer[Space] // latest measurement

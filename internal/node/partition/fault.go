@@ -44,7 +44,7 @@ func (p *Partition) Verify(offset moldau.Offset, maxBytes int) {
 	if log == nil || !l.isLeader() || p.Corruption() != nil {
 		return
 	}
-	region, err := log.Read(offset, maxBytes, log.End(), true)
+	region, err := log.Read(offset, maxBytes, log.End(), true /* minOne */)
 	if err != nil {
 		return // the follower's next fetch meets the same error
 	}

@@ -50,8 +50,8 @@ type Flusher struct {
 		noRoundsUntil time.Time     // logs are synced individually until this time
 		stopped       bool
 	}
-	wake                  env.Signal // wakes runBackground
-	unsyncedMax           int64
+	wake                  env.Signal   // wakes runBackground
+	unsyncedMax           int64        // beyond this many unsynced bytes, the largest logs are synced early
 	unsynced              atomic.Int64 // total bytes over all logs
 	syncedSinceCheckpoint atomic.Int64 // bytes synced since the last recovery point checkpoint
 
@@ -99,11 +99,11 @@ func (f *Flusher) enqueue(p *Partition) {
 }
 
 func (f *Flusher) enqueueLocked(p *Partition) {
-	switch b := &p.flushState; {
-	case b.syncing:
-		b.requeue = true
-	case !b.queued:
-		b.queued = true
+	switch state := &p.flushState; {
+	case state.syncing:
+		state.requeue = true
+	case !state.queued:
+		state.queued = true
 		f.mu.queue = append(f.mu.queue, p)
 	}
 }

@@ -32,7 +32,7 @@ func (p *Partition) NextFetch(epoch ident.LeaderEpoch, resume func()) (replica.F
 			return replica.FetchPosition{}, err
 		}
 		switch pos, ok := f.NextFetch(log, p.settings.Load().durable()); {
-		case !ok:
+		case !ok: // a durable topic must sync its records before it reports them
 			p.flusher.enqueue(p)
 		case p.mu.creating == nil && p.checkpointRequest.Load() == nil:
 			return pos, nil
@@ -87,7 +87,7 @@ func (p *Partition) HandleFetch(pos replica.FetchPosition, r replica.FetchRespon
 	case requested:
 		p.logDir.Load().Checkpoint(p)
 	case errors.Is(a.Err, commitlog.ErrNotCreated):
-		p.Writable()
+		p.Writable() // starts to create the files
 	}
 	return a
 }
@@ -106,10 +106,10 @@ func (p *Partition) handleFetchLocked(
 	switch {
 	case a.Kind == replica.Retry:
 		return a, notifications{}
-	case a.Kind == replica.Verified:
+	case a.Kind == replica.Verified: // a log from lost metadata has turned out to match the leader's
 		p.unverified.Store(false)
 		return a, notifications{}
-	case a.Kind == replica.AwaitSnapshot:
+	case a.Kind == replica.AwaitSnapshot: // the next records are only in the remote log
 		p.beginRestartLocked(remoteRestart{at: a.Segment.End, segment: a.Segment})
 		return a, notifications{}
 	}
@@ -125,7 +125,7 @@ func (p *Partition) handleFetchLocked(
 		p.requestTruncationLocked(log, pos.Epoch, a)
 		return a, notifications{}
 	}
-	if p.unverified.Load() { // the log is empty
+	if p.unverified.Load() { // only an empty log gets here without having been compared
 		p.unverified.Store(false)
 	}
 	p.raiseRemovalsEndLocked(r.CompactionRemovals.End) // a copy lacks what its source lacks
@@ -136,7 +136,8 @@ func (p *Partition) handleFetchLocked(
 	case err == nil:
 		f.Appended()
 	case commitlog.IsTransient(err):
-		a, err = f.Fail(err), nil // the offsets still advance, so that deletions can free a full disk
+		a = f.Fail(err)
+		err = nil // the offsets still advance, so that deletions can free a full disk
 	}
 	if err == nil && start > pos.LogStart {
 		// DeleteRecords waits for the log start offset of the next fetch, so that must be durable.
@@ -207,7 +208,7 @@ type CheckpointRequest struct {
 	log     *commitlog.Log
 	epoch   ident.LeaderEpoch
 	to      moldau.Offset
-	discard replica.Discard // zero once the records are set aside
+	discard replica.Discard // the records to copy to a safe place first; zero once that is done
 	restart *remoteRestart  // nil unless the log restarts from the remote log
 }
 

@@ -20,7 +20,7 @@ func (p *Partition) appendLateRetry(
 	var windowStart moldau.Offset
 	late := p.Online() && p.leadsLocked(opts)
 	if late {
-		windowStart, late = log.PrecedesWindow(b)
+		windowStart, late = log.PrecedesWindow(b) // older than the five batches that the producer state has
 		epoch := p.mu.leader.Epoch()
 		opts.ExpectedEpoch = &epoch // the log is not truncated while this epoch lasts
 	}

@@ -25,7 +25,7 @@ func (e *UncommittedStartError) Error() string {
 }
 
 // DeleteRecords advances the log start offset to before, or to the high watermark if before is -1,
-// and returns the new log start offset (L-54). Followers learn of it by fetching; see LowWatermark.
+// and returns the new log start offset (L-54). Followers learn of it by fetching.
 // For a tiered topic it changes nothing, and returns an *UncommittedStartError unless the records
 // are deleted already.
 func (p *Partition) DeleteRecords(before moldau.Offset) (moldau.Offset, error) {
@@ -57,7 +57,7 @@ func (p *Partition) deleteLocked(before moldau.Offset) (moldau.Offset, error) {
 	if !p.Online() {
 		return 0, ErrOffline
 	}
-	if p.mu.leader == nil || !p.Serving() {
+	if p.mu.leader == nil || !p.Serving() { // a leader does not serve until its log continues the remote log
 		return 0, ErrNotLeader
 	}
 	hw := p.HighWatermark()

@@ -90,16 +90,18 @@ type Partition struct {
 	settings          atomic.Pointer[Settings]
 	checkpointRequest atomic.Pointer[CheckpointRequest] // nil unless one is unfinished
 	offsets           publishedOffsets
-	removals          struct{ count, end atomic.Int64 } // of tombstones and markers; see replica.Removals
+	// removals tells followers about the tombstones and markers that compaction has removed. count
+	// changes with each removal, and none was removed at or above the offset end.
+	removals struct{ count, end atomic.Int64 }
 
 	// These fields need no mutex.
 	stats      *TopicStats
 	watchers   watchers
-	unverified atomic.Bool // see MarkUnverified
+	unverified atomic.Bool // the log is from lost metadata, and has not been compared with a leader's
 	// faults holds damage that leaves the partition online.
 	faults struct {
 		foundByRead atomic.Pointer[error] // the most recent corruption
-		reported    atomic.Pointer[error] // see ReportFault
+		reported    atomic.Pointer[error] // found by a background task
 	}
 
 	// A partition keeps its flusher when it moves to another directory.
@@ -113,20 +115,20 @@ type Partition struct {
 		// These fields describe the log's files.
 		loaded   chan struct{}  // closed when loading ends; created by the first waiter
 		creating chan struct{}  // non-nil while the files are being created; closed when done
-		restart  *remoteRestart // nil unless one is pending
+		restart  *remoteRestart // a pending restart of the log at the end of the remote log, or nil
 		failure  error          // why the partition is offline
 		unsynced unsyncedWrites
 
 		// These fields belong to the role of leader.
 		leader        *replica.Leader
 		waiting       waitlist
-		verifications map[ident.ProducerID][]verification // see StartVerification
+		verifications map[ident.ProducerID][]verification // transactions that await the coordinator's word
 		lastGuard     VerificationGuard                   // most recently issued guard
-		discardedTail bool                                // see DiscardedTail
+		discardedTail bool                                // its log did not continue the remote log
 
 		// These fields belong to the role of follower.
 		follower        *replica.Follower // of the epoch that was fetched last; nil before the first fetch
-		deferredFetches []func()          // see NextFetch
+		deferredFetches []func()          // called when the follower may fetch again
 	}
 }
 
@@ -202,6 +204,7 @@ func (p *Partition) FinishLoading(log *commitlog.Log, hw moldau.Offset) error {
 		p.notify(n)
 		return cause
 	}
+	// A log with a leader epoch that the metadata has not reached was written under lost metadata.
 	if l := p.Leadership(); l.Self != ident.NoBroker && replica.IsEpochUsed(l.Epoch+1, log.EpochAt(log.End()-1)) {
 		p.MarkUnverified()
 	}
@@ -460,8 +463,9 @@ func (p *Partition) publishOffsetsLocked(hw moldau.Offset) notifications {
 		must.True(false, "partition %v: local log start %d ≤ high watermark %d ≤ log end %d (INV-R8)",
 			p.Name, start, hw, end)
 	}
-	moved := p.offsets.highWatermark.Swap(int64(hw)) != int64(hw)
-	moved = p.offsets.lastStable.Swap(int64(stable)) != int64(stable) || moved
+	oldHW := p.offsets.highWatermark.Swap(int64(hw))
+	oldStable := p.offsets.lastStable.Swap(int64(stable))
+	moved := oldHW != int64(hw) || oldStable != int64(stable)
 	n := notifications{done: p.mu.waiting.popCommitted(hw)}
 	if moved {
 		n.committed = -1

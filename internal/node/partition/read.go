@@ -48,7 +48,7 @@ type ReadResult struct {
 	OutOfSync bool
 	// ISRUnsettled is true if the caller must arrange for ProposeISR to be called.
 	ISRUnsettled bool
-	// CompactionRemovals is set only for a follower.
+	// CompactionRemovals tells a follower which tombstones and markers this log may lack.
 	CompactionRemovals replica.CompactionRemovals
 }
 
@@ -120,7 +120,8 @@ func checkPosition(t Tiers, r ReadRequest) (res ReadResult) {
 }
 
 func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (ReadResult, error) {
-	if code := l.Check(r.Epoch, r.Replica != nil || !r.FromFollower); code != errcode.None {
+	leaderOnly := r.Replica != nil || !r.FromFollower
+	if code := l.Check(r.Epoch, leaderOnly); code != errcode.None {
 		return ErrorResult(code), nil
 	}
 	tiers := p.Tiers(log)
@@ -130,6 +131,7 @@ func (p *Partition) readFrom(log *commitlog.Log, l *Leadership, r ReadRequest) (
 	case res.Diverging && !l.isLeader(): // this follower may merely be behind the consumer
 		return ErrorResult(errcode.NotLeaderOrFollower), nil
 	case res.Code == errcode.None && !res.Diverging && r.Replica != nil:
+		// A follower for which the high watermark waits is never throttled.
 		waitsFor, code := p.recordFetch(l.Epoch, r, &res)
 		res.Code = code
 		withheld = r.Replica.DiskFull || (r.Replica.Throttled && !waitsFor)
@@ -218,7 +220,7 @@ func (p *Partition) handleReadError(err error) ReadResult {
 	return ErrorResult(p.unavailableCode())
 }
 
-// ReportCorruption records that a reader of the log found corrupt data; see Corruption.
+// ReportCorruption records that a reader of the log found corrupt data. The partition stays online.
 func (p *Partition) ReportCorruption(err error) {
 	before := p.faults.foundByRead.Swap(&err)
 	if before == nil || (*before).Error() != err.Error() { // log once, although clients retry

@@ -129,7 +129,7 @@ func (p *Partition) continueRestart() {
 	if hasFiles {
 		p.logDir.Load().Checkpoint(p)
 	} else {
-		p.Writable()
+		p.Writable() // starts to create the files
 	}
 }
 

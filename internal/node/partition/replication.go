@@ -17,13 +17,16 @@ type ReplicaRead struct {
 	Brokers     replica.Brokers
 	// Throttled returns no records unless the high watermark waits for the follower.
 	Throttled bool
-	// DiskFull returns no records; see replica.Fetch.
-	DiskFull  bool
-	Suspected bool // see replica.Fetch
+	// DiskFull returns no records. The follower leaves the ISR as soon as it lacks one.
+	DiskFull bool
+	// Suspected means that the controller regards the follower as unhealthy. It then cannot join an
+	// ISR that is large enough.
+	Suspected bool
 }
 
 // recordFetch records that a follower has all records below r.Offset, and updates res. The caller
-// has validated r against the log in the given leader epoch.
+// has validated r against the log in the given leader epoch. waitsFor reports whether the high
+// watermark waits for this follower.
 func (p *Partition) recordFetch(
 	epoch ident.LeaderEpoch, r ReadRequest, res *ReadResult,
 ) (waitsFor bool, code errcode.Code) {
@@ -49,7 +52,7 @@ func (p *Partition) recordFetch(
 		if leader.FollowerEnd(from.ID) < before {
 			// This may be a late request from an abandoned connection. The follower's current
 			// session does not repeat an unchanged position, so it must be read again.
-			n.appended = -1
+			n.appended = -1 // wakes the followers' fetches
 		}
 		waitsFor = leader.WaitsFor(from.ID)
 		res.OutOfSync = !slices.Contains(leader.InSync(), from.ID)
@@ -80,7 +83,7 @@ func (p *Partition) withLeader(fn func(*replica.Leader)) bool {
 }
 
 // ProposeISR returns the ISR change to send to the controller, if one is due. The caller passes its
-// outcome to ISRAnswered. See replica.Leader.Propose.
+// outcome to ISRAnswered.
 func (p *Partition) ProposeISR(brokers replica.Brokers) (proposal replica.Proposal, ok bool) {
 	p.withLeader(func(l *replica.Leader) { proposal, ok = l.Propose(brokers, p.flusher.env.Clock.Now()) })
 	return proposal, ok
@@ -101,7 +104,7 @@ func (p *Partition) ISRAnswered(proposal replica.Proposal, code errcode.Code) {
 // ISRUnsettled reports whether ProposeISR should be called again soon.
 func (p *Partition) ISRUnsettled() (unsettled bool) {
 	if l := p.Leadership(); p.Loading() || (l.Restarting && p.Online()) {
-		return l.isLeader() && l.Recovering
+		return l.isLeader() && l.Recovering // it must report its recovery once it serves (KIP-704)
 	}
 	p.withLeader(func(l *replica.Leader) { unsettled = l.Unsettled() })
 	return unsettled

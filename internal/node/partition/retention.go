@@ -22,7 +22,7 @@ func (p *Partition) retentionLocked(now time.Time) commitlog.Retention {
 	r := p.Settings().Log.Retention()
 	r.UndatedSince = p.undatedSince()
 	if !p.clusterClock().Confirms(now) {
-		r.Ms = -1
+		r.Ms = -1 // nothing expires by age until another node's clock agrees
 	}
 	return r
 }

@@ -19,10 +19,10 @@ type Leadership struct {
 	Replicas       []ident.BrokerID
 	InSync         []ident.BrokerID
 	NewReplicas    []ident.BrokerID // that a reassignment is adding; only for metrics
-	Adding         int              // see replica.Config
+	Adding         int              // how many more replicas there are than before the reassignment
 	Recovering     bool             // the leader was elected uncleanly and has not reported its recovery (KIP-704)
 	InELR          bool             // Self is an eligible leader replica (KIP-966)
-	Elections      schema.Elections
+	Elections      schema.Elections // the last epochs whose leaders came from outside the ISR
 	// Restarting is not from the metadata. It is true while the leader rejects requests, because its
 	// log does not continue the remote log yet, or has a leader epoch that the metadata has not reached.
 	Restarting bool
@@ -79,7 +79,8 @@ func (p *Partition) BecomeLeader(l Leadership, s *Settings) error {
 // served in it. That costs no I/O.
 func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	if p.Unverified() && replica.IsEpochUsed(l.Epoch, p.log.Load().LatestEpoch()) {
-		// The broker asks the controller for a higher epoch.
+		// Metadata that the cluster has lost gave out this epoch before. The replica does not serve
+		// until the broker has got a higher one from the controller.
 		l.Restarting = true
 		p.leadership.Store(&l)
 		return notifications{}, nil
@@ -102,7 +103,8 @@ func (p *Partition) becomeLeaderLocked(l Leadership) (notifications, error) {
 	}
 	n := p.configureLeaderLocked(&l)
 	p.applyRemoteStartLocked()
-	n.appended = -1 // a follower that has left the ISR can only return by a new read
+	// Wake the followers' fetches. One that has left the ISR can only return by a new read.
+	n.appended = -1
 	if newEpoch {
 		n.stateChanged = true // wake fetches in the old epoch so that they are fenced (W-45)
 	}
@@ -158,7 +160,8 @@ func (p *Partition) configureLeaderLocked(l *Leadership) notifications {
 func (p *Partition) BecomeFollower(l Leadership) {
 	p.mu.Lock()
 	n := notifications{done: p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}
-	if old := p.leadership.Swap(&l); old.Epoch != l.Epoch || old.Leader != l.Leader {
+	old := p.leadership.Swap(&l)
+	if old.Epoch != l.Epoch || old.Leader != l.Leader {
 		n.stateChanged = true
 		p.mu.restart = nil
 	}

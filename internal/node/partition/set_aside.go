@@ -7,9 +7,10 @@ import (
 	"github.com/moldau/moldau/internal/store/commitlog"
 )
 
-// SetAside is the first step for a CheckpointRequest. If its truncation removes records that must not
-// be destroyed, SetAside calls keep to copy them, with the mutex held. FinishCheckpoint truncates
-// only if that has succeeded.
+// SetAside is the first step of a pending truncation, which a CheckpointRequest describes. If it
+// removes records that must not be destroyed, because they may be the last copy of committed ones,
+// SetAside calls keep to copy them, with the mutex held. FinishCheckpoint truncates only if that
+// has succeeded.
 func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -28,7 +29,9 @@ func (p *Partition) SetAside(keep func(*commitlog.Log, replica.Discard) error) e
 
 // AwaitsSetAside reports whether the request still needs SetAside. Until then it does not limit the
 // checkpoints: after a crash, a lowered high watermark would no longer protect the records.
-func (r *CheckpointRequest) AwaitsSetAside() bool { return r.discard.Cause != replica.Explained }
+func (r *CheckpointRequest) AwaitsSetAside() bool {
+	return r.discard.Cause != replica.Explained // records whose removal is explained need no copy
+}
 
 // isCurrentLocked reports whether the truncation of r is still wanted.
 func (p *Partition) isCurrentLocked(r *CheckpointRequest) bool {
@@ -53,8 +56,8 @@ func (p *Partition) Local(log *commitlog.Log) replica.Local {
 	}
 }
 
-// MarkUnverified records that the log was written under metadata that the cluster has lost; see
-// replica.Local. The log must not be online yet.
+// MarkUnverified records that the log was written under metadata that the cluster has lost. Its
+// leader epochs then do not prove that it agrees with other logs. The log must not be online yet.
 func (p *Partition) MarkUnverified() { p.unverified.Store(true) }
 
 // Unverified reports whether the replica has neither led nor matched a leader since MarkUnverified.

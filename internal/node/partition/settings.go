@@ -13,11 +13,11 @@ import (
 type Settings struct {
 	Log           commitlog.Config
 	DirtyRatioMin float64 // min.cleanable.dirty.ratio
-	MinInSync     int
-	LogAppendTime bool
-	FlushMessages int64
-	FlushMs       int64
-	DeleteAllowed bool // DeleteRecords is allowed: cleanup.policy is not just compact
+	MinInSync     int     // min.insync.replicas
+	LogAppendTime bool    // message.timestamp.type
+	FlushMessages int64   // flush.messages
+	FlushMs       int64   // flush.ms
+	DeleteAllowed bool    // DeleteRecords is allowed: cleanup.policy is not just compact
 	// SkipTxnVerification lets a client that sends AddPartitionsToTxn itself start a transaction on
 	// this partition without verification by the coordinator.
 	SkipTxnVerification bool

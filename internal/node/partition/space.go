@@ -27,9 +27,9 @@ type Space struct {
 }
 
 const (
-	reserveMin, reserveMax = 16 << 20, 512 << 20
-	lowThresholdMax        = 10 << 30
-	delayMax               = time.Second
+	reserveMin, reserveMax = 16 << 20, 512 << 20 // bytes, for DefaultReserve
+	lowThresholdMax        = 10 << 30            // limits the tenth of a volume below which space is low
+	delayMax               = time.Second         // the throttle time when only the reserve is free
 )
 
 // DefaultReserve returns the default reserve for a volume of total bytes: 1%, clamped so that it

@@ -33,7 +33,7 @@ func (p *Partition) SetRemoteLog(remote *metadata.RemoteLog) {
 	var n notifications
 	switch r := p.mu.restart; {
 	case !p.Online():
-	case p.Leadership().Restarting:
+	case p.Leadership().Restarting: // the leader waits for a log that continues the remote log, which has changed
 		n, _ = p.becomeLeaderLocked(*p.Leadership()) // an error has taken the partition offline
 	case p.LogStart() != before:
 		p.applyRemoteStartLocked()
@@ -112,11 +112,11 @@ func (p *Partition) localRetentionEndLocked(now time.Time, limit moldau.Offset) 
 		return 0, false
 	}
 	end, err := log.StartAfterDeletion(now, min(limit, p.HighWatermark()), s.localRetention())
-	// the next pass retries after an error
+	// After an error, the next retention check tries again.
 	return end, err == nil && end > log.Start() && replica.MatchesRemote(log, remote, end)
 }
 
-// notifyTier calls Directory.Tier.
+// notifyTier tells the tiered storage manager, if there is one, that the partition has work for it.
 func (p *Partition) notifyTier() {
 	if tier := p.logDir.Load().Tier; tier != nil {
 		tier(p)

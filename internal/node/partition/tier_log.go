@@ -11,7 +11,7 @@ import (
 
 // TierLog returns the state from which the leader decides what to upload and what has expired, and
 // the leader epoch in which that state holds. ok is false unless the topic is tiered and this replica
-// is Serving. It takes no lock, and may read the disk.
+// serves as its leader. It takes no lock, and may read the disk.
 func (p *Partition) TierLog() (l tier.Log, epoch ident.LeaderEpoch, ok bool, err error) {
 	for {
 		leadership := p.Leadership()
@@ -69,11 +69,11 @@ func describeLocalPart(l *tier.Log, log *commitlog.Log, undatedSince moldau.Time
 		})
 		total -= s.Bytes
 	}
-	var skipped int64
+	var skipped int64 // bytes of the first segment that lie before from
 	startsInSealed := len(sealed) > 0 && sealed[0].Base < from
 	needsActiveSize := len(sealed) == 0 && l.RetentionBytes >= 0
 	if startsInSealed || needsActiveSize {
-		first, err := log.Read(from, 0, log.End(), true)
+		first, err := log.Read(from, 0 /* maxBytes */, log.End(), true /* minOne */)
 		if err != nil && !errors.Is(err, commitlog.ErrOutOfRange) { // out of range: deleted meanwhile
 			return err
 		}

@@ -21,7 +21,7 @@ type Tiers struct {
 
 // Tiers returns the current view of log, the partition's local log.
 func (p *Partition) Tiers(log *commitlog.Log) Tiers {
-	// first, because a segment is committed before it is deleted locally
+	// The local start is read first, because a segment is committed before it is deleted locally.
 	t := Tiers{Local: log, LocalStart: log.Start()}
 	t.Remote = p.RemoteLog()
 	t.Start = logStart(t.Remote, t.LocalStart)
@@ -47,7 +47,8 @@ func (t Tiers) EpochAt(o moldau.Offset) ident.LeaderEpoch {
 	return t.Local.EpochAt(o)
 }
 
-// EpochEnd is commitlog.Log.EpochEnd for both tiers.
+// EpochEnd answers OffsetForLeaderEpoch from both tiers. It returns the largest known epoch that is
+// at most requested, and its end offset. The offset is negative if requested is above all of them.
 func (t Tiers) EpochEnd(requested ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset) {
 	epoch, end := t.Local.EpochEnd(requested)
 	remote := t.Remote.Epochs()

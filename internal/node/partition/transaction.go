@@ -99,7 +99,7 @@ func (p *Partition) StartCoordinatorVerification(
 	if p.touchOpenTxnLocked(id, epoch) {
 		return NoGuard, false
 	}
-	return p.startVerificationLocked(id, epoch, 0, false), true
+	return p.startVerificationLocked(id, epoch, 0 /* first */, false /* transactionV2 */), true
 }
 
 // touchOpenTxnLocked reports whether the producer has an open transaction, and if so marks the
@@ -117,29 +117,29 @@ func (p *Partition) startVerificationLocked(
 	id ident.ProducerID, epoch ident.ProducerEpoch, first ident.Sequence, transactionV2 bool,
 ) VerificationGuard {
 	list := p.mu.verifications[id]
-	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
+	i := slices.IndexFunc(list, func(v verification) bool { return v.epoch == epoch })
 	if i < 0 {
 		p.evictVerificationLocked(id)
 		p.mu.lastGuard++
 		list = append(p.mu.verifications[id], verification{guard: p.mu.lastGuard, epoch: epoch, lowestSequence: first})
 		i = len(list) - 1
 	}
-	e := &list[i]
-	e.lowestSequence = min(e.lowestSequence, first)
-	e.transactionV2 = transactionV2
-	e.updatedAt = p.flusher.env.Clock.Now()
+	v := &list[i]
+	v.lowestSequence = min(v.lowestSequence, first)
+	v.transactionV2 = transactionV2
+	v.updatedAt = p.flusher.env.Clock.Now()
 	if p.mu.verifications == nil {
 		p.mu.verifications = make(map[ident.ProducerID][]verification)
 	}
 	p.mu.verifications[id] = list
-	return e.guard
+	return v.guard
 }
 
 // findVerificationLocked returns the pending verification for a producer epoch. Epochs are tracked
 // separately, so a request that claims a later epoch does not invalidate it.
 func (p *Partition) findVerificationLocked(id ident.ProducerID, epoch ident.ProducerEpoch) (verification, bool) {
 	list := p.mu.verifications[id]
-	i := slices.IndexFunc(list, func(e verification) bool { return e.epoch == epoch })
+	i := slices.IndexFunc(list, func(v verification) bool { return v.epoch == epoch })
 	if i < 0 {
 		return verification{}, false
 	}
@@ -155,8 +155,8 @@ func (p *Partition) clearVerificationsLocked(opts AppendOptions, b record.Batch)
 		return
 	}
 	hasNextEpoch := b.IsControl() && opts.EpochBumped
-	remaining := slices.DeleteFunc(p.mu.verifications[id], func(e verification) bool {
-		return e.epoch < epoch || (e.epoch == epoch && !hasNextEpoch)
+	remaining := slices.DeleteFunc(p.mu.verifications[id], func(v verification) bool {
+		return v.epoch < epoch || (v.epoch == epoch && !hasNextEpoch)
 	})
 	p.mu.verifications[id] = remaining
 	if len(remaining) == 0 {
@@ -205,9 +205,10 @@ func (p *Partition) CheckAppend(opts AppendOptions, b record.Batch) (errcode.Cod
 // original append if b is a duplicate.
 func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *commitlog.AppendInfo, err error) {
 	log := p.log.Load()
-	if !opts.IdleSince.IsZero() && !slices.ContainsFunc(log.OpenTransactions(), func(o commitlog.OpenTransaction) bool {
+	isIdleTxn := func(o commitlog.OpenTransaction) bool {
 		return o.ID == b.ProducerID() && o.Epoch == b.ProducerEpoch() && o.IsIdleSince(opts.IdleSince)
-	}) {
+	}
+	if !opts.IdleSince.IsZero() && !slices.ContainsFunc(log.OpenTransactions(), isIdleTxn) {
 		return nil, fmt.Errorf("producer %d in %v: %w: no idle transaction is open",
 			b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
 	}
@@ -219,24 +220,27 @@ func (p *Partition) checkAppendLocked(opts AppendOptions, b record.Batch) (dup *
 	if opts.original != nil && !errors.Is(err, commitlog.ErrStaleProducerEpoch) {
 		return opts.original, nil
 	}
-	if err != nil || dup != nil || !b.IsTransactional() || b.IsControl() {
-		return dup, err
+	if err != nil {
+		return nil, err
+	}
+	if dup != nil || !b.IsTransactional() || b.IsControl() { // only new transactional data needs a guard
+		return dup, nil
 	}
 	open, known := log.InTransaction(b.ProducerID(), b.ProducerEpoch())
 	if open {
 		return nil, nil
 	}
-	e, ok := p.findVerificationLocked(b.ProducerID(), b.ProducerEpoch())
+	v, ok := p.findVerificationLocked(b.ProducerID(), b.ProducerEpoch())
 	switch {
-	case !ok || e.guard != opts.Guard:
+	case !ok || v.guard != opts.Guard:
 		return nil, fmt.Errorf("producer %d in %v: %w: batch is not part of an ongoing transaction",
 			b.ProducerID(), p.Name, commitlog.ErrInvalidTxnState)
-	case opts.FromCoordinator:
-	case b.BaseSequence() > e.lowestSequence:
+	case opts.FromCoordinator: // its batches have no sequence numbers
+	case b.BaseSequence() > v.lowestSequence:
 		return nil, fmt.Errorf("producer %d in %v: %w: got sequence %d while sequence %d is awaiting verification",
 			b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
-			b.BaseSequence(), e.lowestSequence)
-	case e.transactionV2 && !known && b.BaseSequence() != 0:
+			b.BaseSequence(), v.lowestSequence)
+	case v.transactionV2 && !known && b.BaseSequence() != 0:
 		return nil, fmt.Errorf("producer %d in %v: %w: transaction starts at sequence %d instead of 0",
 			b.ProducerID(), p.Name, commitlog.ErrOutOfOrderSequence,
 			b.BaseSequence())

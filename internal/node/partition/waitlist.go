@@ -8,7 +8,7 @@ import (
 type waiter struct {
 	end moldau.Offset // required high watermark
 	Waiter
-	index int
+	index int // passed back to the Waiter
 }
 
 // waitlist holds a partition's waiters in ascending order of end. Waiters arrive in this order,

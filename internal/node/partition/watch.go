@@ -47,8 +47,8 @@ type ReadyList struct {
 
 	mu    sync.Mutex
 	list  []*Watch
-	bytes int64
-	want  int64
+	bytes int64 // marked since the last Drain
+	want  int64 // by the last Wait
 	// urgent is true if a watch was marked with a negative byte count.
 	urgent bool
 	wake   chan struct{} // closed when bytes reaches want; nil if there is no waiter

@@ -42,11 +42,12 @@ func (e entryID) name() string {
 
 func parseCheckpointName(name string) (entryID, bool) {
 	stem, ok := strings.CutSuffix(name, checkpointSuffix)
-	if !ok || len(stem) != 31 || stem[20] != '-' {
+	const indexDigits, termDigits = 20, 10
+	if !ok || len(stem) != indexDigits+1+termDigits || stem[indexDigits] != '-' {
 		return entryID{}, false
 	}
-	index, err1 := strconv.ParseUint(stem[:20], 10, 63)
-	term, err2 := strconv.ParseUint(stem[21:], 10, 31)
+	index, err1 := strconv.ParseUint(stem[:indexDigits], 10, 63)
+	term, err2 := strconv.ParseUint(stem[indexDigits+1:], 10, 31)
 	return entryID{index, term}, err1 == nil && err2 == nil && index > 0
 }
 
@@ -81,8 +82,11 @@ func openCheckpoint(fsys env.FS, dir string) (checkpoint, error) {
 		}
 	}
 	newest, err := newestCheckpoint(fsys, dir)
-	if err != nil || newest.index == 0 {
+	if err != nil {
 		return checkpoint{}, err
+	}
+	if newest.index == 0 {
+		return checkpoint{}, nil
 	}
 	return readCheckpoint(fsys, dir, newest)
 }
@@ -170,6 +174,7 @@ func (q *Quorum) maybeSnapshot() {
 	if !isDue || !hasNewEntries || q.snapshotting || isBackingOff {
 		return
 	}
+	// q.state.index is the entry that established q.state.voters.
 	if len(q.state.voters) == 0 || q.state.index > q.applied.index {
 		return // the voters as of the applied entry are unknown
 	}
@@ -187,20 +192,20 @@ func (q *Quorum) maybeSnapshot() {
 }
 
 // finishSnapshot handles the result of a background snapshot and compacts the log on success.
-func (q *Quorum) finishSnapshot(w snapshotResult) error {
+func (q *Quorum) finishSnapshot(result snapshotResult) error {
 	q.snapshotting = false
-	if env.NoSpace(w.err) { // not fatal: the log still has the entries
-		q.o.Logger.Warn("no disk space for metadata snapshot; will retry", "error", w.err)
+	if env.NoSpace(result.err) { // not fatal: the log still has the entries
+		q.o.Logger.Warn("no disk space for metadata snapshot; will retry", "error", result.err)
 		q.snapshotWanted = true
 		q.snapshotNotBefore = q.o.Env.Clock.Now().Add(snapshotRetryBackoff)
 		return nil
 	}
-	if w.err != nil {
-		return w.err
+	if result.err != nil {
+		return result.err
 	}
-	if w.index > q.storage.snap.index { // the leader may have sent a newer one
-		q.storage.snap = w.entryID
-		q.o.Logger.Debug("metadata snapshot taken", "end", w.end(), "epoch", w.term, "bytes", w.bytes)
+	if result.index > q.storage.snap.index { // the leader may have sent a newer one
+		q.storage.snap = result.entryID
+		q.o.Logger.Debug("metadata snapshot taken", "end", result.end(), "epoch", result.term, "bytes", result.bytes)
 	}
 	return q.compact()
 }

@@ -27,7 +27,7 @@ func (c checkpoint) appendPrefix(b []byte) []byte {
 }
 
 // writeCheckpoint durably writes c with the given records, and returns the file size. It iterates
-// over the records twice, because the checksum begins with the size.
+// over the records twice, because the checksum covers the header, which has the size.
 func writeCheckpoint(o Options, c checkpoint, records iter.Seq[[]byte]) (size int64, err error) {
 	prefix := c.appendPrefix(nil)
 	size = int64(fileHeaderLen + len(prefix))
@@ -73,7 +73,8 @@ func decodeCheckpoint(b []byte) (checkpoint, error) {
 
 // parseCheckpointBody parses the body of a checkpoint, or its first part.
 func parseCheckpointBody(b []byte, version uint32) (c checkpoint, err error) {
-	if len(b) < 12 {
+	const entryIDLen = 8 + 4 // the index and the term
+	if len(b) < entryIDLen {
 		return c, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))
 	}
 	c.index = binary.BigEndian.Uint64(b)
@@ -81,7 +82,7 @@ func parseCheckpointBody(b []byte, version uint32) (c checkpoint, err error) {
 	if c.index == 0 || c.index > math.MaxInt64 || c.term > math.MaxInt32 {
 		return c, fmt.Errorf("%w: invalid offset %d or epoch %d", errCorrupt, c.index, c.term)
 	}
-	c.voters, c.data, err = readVoters(b[12:], version)
+	c.voters, c.data, err = readVoters(b[entryIDLen:], version)
 	return c, err
 }
 

@@ -40,6 +40,10 @@ type proposal struct {
 	operate func(proposal)
 }
 
+// finish completes a proposal that has no entry in the log. err is nil for an operation that has
+// succeeded without one.
+func (p proposal) finish(err error) { p.done(0 /* at */, err) }
+
 func (p proposal) done(at moldau.Offset, err error) {
 	if p.Done != nil {
 		p.Done(at, err)
@@ -139,7 +143,7 @@ func (q *Quorum) Submit(c Command) error { return q.inbox.putProposal(proposal{C
 
 // submitOperation queues an operation on the quorum. done is called exactly once.
 func (q *Quorum) submitOperation(operate func(proposal), done func(error)) {
-	p := proposal{Command{Done: func(_ moldau.Offset, err error) { done(err) }}, operate}
+	p := proposal{Command: Command{Done: func(_ moldau.Offset, err error) { done(err) }}, operate: operate}
 	if err := q.inbox.putProposal(p); err != nil {
 		done(err)
 	}
@@ -178,7 +182,7 @@ func (q *Quorum) processProposals() {
 		}
 		switch {
 		case !q.leading:
-			p.done(0, ErrNotLeader)
+			p.finish(ErrNotLeader)
 		case p.operate != nil:
 			p.operate(p)
 		default:
@@ -198,11 +202,11 @@ func (q *Quorum) proposeCommand(p proposal) {
 		return
 	}
 	if len(data) > EntryBytesMax {
-		p.done(0, fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, len(data), EntryBytesMax))
+		p.finish(fmt.Errorf("%w: %d bytes, more than %d", ErrTooLarge, len(data), EntryBytesMax))
 		return
 	}
 	if err := q.node.Propose(data); err != nil {
-		p.done(0, fmt.Errorf("%w: %w", ErrNotLeader, err))
+		p.finish(fmt.Errorf("%w: %w", ErrNotLeader, err))
 		return
 	}
 	q.addPending(p, len(data))
@@ -213,7 +217,7 @@ func (q *Quorum) proposeCommand(p proposal) {
 
 // addPending tracks a proposal that Raft has accepted until its entry is applied.
 func (q *Quorum) addPending(p proposal, bytes int) {
-	q.pending = append(q.pending, pendingProposal{p, q.nextIndex, bytes + entryOverhead})
+	q.pending = append(q.pending, pendingProposal{proposal: p, index: q.nextIndex, bytes: bytes + entryOverhead})
 	q.pendingBytes += bytes + entryOverhead
 	q.nextIndex++
 }

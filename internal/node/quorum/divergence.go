@@ -52,8 +52,9 @@ func (q *Quorum) lastApplied() (index uint64) {
 	return index
 }
 
-// compareHistory updates c.diverged from a message of that replica. Keepalives, chunks and the Raft
-// messages of older releases state no applied entry, and change nothing.
+// compareHistory updates c.diverged from a message of that replica. Repeated heartbeats, the chunks
+// of a checkpoint and the Raft messages of older releases state no applied entry, and change
+// nothing.
 func (q *Quorum) compareHistory(c *contact, m *message) {
 	if m.applied.index == 0 {
 		return
@@ -94,7 +95,7 @@ func (q *Quorum) hasAgreeingMajority() bool {
 	for _, v := range q.state.voters {
 		id := raftID(v.Directory)
 		c := q.contacts[id]
-		sharesHistory := c != nil && c.followedIn == q.epoch && !c.diverged
+		sharesHistory := c != nil && c.followedIn == q.epoch && !c.diverged // it has responded in this term
 		if id == q.id || (sharesHistory && q.isAlive(id)) {
 			agreeing++
 		}
@@ -108,7 +109,7 @@ func (q *Quorum) rejectResponse(from Voter) {
 	f := &q.fetcher
 	if id := raftID(from.Directory); f.contradicted != id {
 		f.contradicted = id
-		f.next = max(f.next-1, 0)
+		f.next = max(f.next-1, 0) // steps back in the rotation over the replicas
 	}
 	f.leader = nil
 	f.lastError = fmt.Errorf("the metadata history of %s contradicts this node's; start the other voters", from)

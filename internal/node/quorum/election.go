@@ -43,7 +43,8 @@ func (q *Quorum) runElectionTimers() error {
 		e.tickAt = q.now + q.heartbeat
 		q.node.Tick()
 	default:
-		// A failed pre-vote writes nothing and disturbs nobody, so it is repeated soon.
+		// A failed pre-vote writes nothing and disturbs nobody, so it is repeated soon. The delay
+		// starts at a twentieth of the election timeout, and doubles three times.
 		e.campaignAt = q.now + q.randomize(q.o.ElectionTimeout/20<<min(e.preVotes, 3))
 		e.preVotes++
 		return q.node.Campaign()
@@ -51,7 +52,8 @@ func (q *Quorum) runElectionTimers() error {
 	return nil
 }
 
-// electionDeadline returns the value of q.now at which runElectionTimers has work.
+// electionDeadline returns the value of q.now, the running time of the loop, at which
+// runElectionTimers has work.
 func (q *Quorum) electionDeadline() time.Duration {
 	switch e := &q.election; {
 	case e.lead == q.id:
@@ -115,7 +117,7 @@ func (q *Quorum) randomize(d time.Duration) time.Duration {
 func (q *Quorum) forgetLeader() {
 	_ = q.node.ForgetLeader() // never fails
 	if f := &q.fetcher; q.isVoter() && f.leader != nil {
-		f.suspect = f.leader
+		f.suspect = f.leader // the next fetch asks the other replicas for a new leader
 		f.leader = nil
 	}
 	q.observeRole()
@@ -158,9 +160,9 @@ func (q *Quorum) SubmitTransfer(done func(error)) {
 func (q *Quorum) startTransfer(p proposal) {
 	switch successor := q.successor(); {
 	case q.transfer != nil:
-		p.done(0, errors.New("leadership of the metadata quorum is already being transferred"))
+		p.finish(errors.New("leadership of the metadata quorum is already being transferred"))
 	case successor == raft.None:
-		p.done(0, nil)
+		p.finish(nil)
 	default:
 		q.transfer = &transfer{p, q.now + q.o.ElectionTimeout}
 		q.node.TransferLeader(successor)
@@ -182,7 +184,7 @@ func (q *Quorum) finishTransfer(err error) {
 	if t := q.transfer; t != nil {
 		q.transfer = nil
 		q.publishStatus()
-		t.done(0, err)
+		t.finish(err)
 	}
 }
 

@@ -50,7 +50,7 @@ func offsetHeader(b record.Batch, key string) moldau.Offset {
 	if b.Codec() != record.Uncompressed {
 		return 0
 	}
-	for r, err := range b.Records(nil) {
+	for r, err := range b.Records(nil /* codecs */) {
 		if err != nil {
 			return 0
 		}
@@ -95,7 +95,7 @@ func encodeEntry(e *pb.Entry, now moldau.Timestamp, durable, committed moldau.Of
 		r.Value = e.GetData()
 	}
 	b.Add(r)
-	return b.Build(nil)
+	return b.Build(nil /* codecs */)
 }
 
 // decodeEntry decodes the batch expected at the given offset. The entry's data aliases b.
@@ -109,7 +109,7 @@ func decodeEntry(b record.Batch, at moldau.Offset) (*pb.Entry, error) {
 		return nil, fmt.Errorf("batch at offset %d is not a Raft entry: %d records, codec %v, epoch %d",
 			at, b.Count(), b.Codec(), b.LeaderEpoch())
 	}
-	for r, err := range b.Records(nil) {
+	for r, err := range b.Records(nil /* codecs */) {
 		if err != nil {
 			return nil, err
 		}

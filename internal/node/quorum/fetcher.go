@@ -54,7 +54,7 @@ func (q *Quorum) runFetcher() {
 		q.cancelCall()
 	case f.call != nil || q.now < f.notBefore:
 	case f.download != nil:
-		q.startCall(f.download.from, true, &message{
+		q.startCall(f.download.from, true /* toLeader */, &message{
 			kind:       chunkRequest,
 			checkpoint: f.download.entryID,
 			position:   uint64(len(f.download.data)),
@@ -79,7 +79,7 @@ func (q *Quorum) fetchDeadline() time.Duration {
 	} else if q.needsFetch() {
 		deadline = f.notBefore
 	}
-	if len(q.parked) > 0 {
+	if len(q.parked) > 0 { // the fetches of other replicas that wait for news
 		deadline = min(deadline, q.parked[0].deadline)
 	}
 	return deadline
@@ -93,7 +93,7 @@ func (q *Quorum) sendFetch() {
 	m.contradicted = f.contradicted
 	if f.leader != nil && f.suspect == nil {
 		m.leader = f.leader
-		q.startCall(*f.leader, true, m)
+		q.startCall(*f.leader, true /* toLeader */, m)
 		return
 	}
 	candidates := q.candidates()
@@ -106,7 +106,7 @@ func (q *Quorum) sendFetch() {
 	if f.suspect != nil && to.Address != f.suspect.Address {
 		m.leader = f.suspect // the response waits for another leader
 	}
-	q.startCall(to, false, m)
+	q.startCall(to, false /* toLeader */, m)
 }
 
 // candidates returns the replicas that can be asked for the leader, each address once.
@@ -198,7 +198,8 @@ func (q *Quorum) failCall(err error) {
 	q.backOff()
 }
 
-// backOff delays the next request once a few in a row have not reached a leader.
+// backOff delays the next request once three in a row have not reached a leader. The delay starts
+// at a hundredth of the election timeout, and doubles three times.
 func (q *Quorum) backOff() {
 	f := &q.fetcher
 	f.failures++
@@ -207,7 +208,8 @@ func (q *Quorum) backOff() {
 	}
 }
 
-// learnLeader records that leader leads in term, unless a later term is known.
+// learnLeader records that leader leads in term, unless a later term is known. It reports whether
+// it did.
 func (q *Quorum) learnLeader(leader Voter, term uint64) bool {
 	f := &q.fetcher
 	isStale := term < max(f.term, q.node.BasicStatus().GetTerm())
@@ -252,6 +254,7 @@ func (q *Quorum) handleResponse(c *call, m *message) error {
 		m.raft.To = &q.id // the leader sends the same bytes to all observers
 		return q.stepMessage(m.from, m.raft)
 	case m.leader != nil && m.leader.Directory != m.from.Directory && q.learnLeader(*m.leader, m.term):
+		// The sender has named the leader, to which the next fetch goes.
 	default:
 		f.leader = nil
 		f.lastError = fmt.Errorf("%s knows no leader", m.from)
@@ -273,7 +276,8 @@ func (q *Quorum) learnCommit(m *message) error {
 	st := q.node.BasicStatus()
 	hasLeader := st.Lead != raft.None
 	isKnownCommit := m.applied.index <= st.GetCommit()
-	if hasLeader || isKnownCommit || !q.hasEntry(m.applied) || q.stalled != nil {
+	isDiskFull := q.stalled != nil
+	if hasLeader || isKnownCommit || !q.hasEntry(m.applied) || isDiskFull {
 		return nil
 	}
 	defer q.forgetLeader()

@@ -112,7 +112,8 @@ func readVoters(b []byte, version uint32) (voters []Voter, rest []byte, err erro
 				return nil, nil, fmt.Errorf("%w: the address of voter %d is truncated", errCorrupt, v.ID)
 			}
 			end := 2 + int(binary.BigEndian.Uint16(b))
-			v.Address, b = string(b[2:end]), b[end:]
+			v.Address = string(b[2:end])
+			b = b[end:]
 		}
 		voters = append(voters, v)
 	}

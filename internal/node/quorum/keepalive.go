@@ -14,9 +14,9 @@ import (
 // stuckTimeouts is the number of election timeouts after which a blocked loop counts as stuck.
 const stuckTimeouts = 5
 
-// keepalive repeats the leader's heartbeat, or a follower's response to it, while a step is blocked
-// by a slow sync or a large entry. The other voters would otherwise elect a new leader. It gives up
-// if the loop is stuck.
+// keepalive repeats the leader's heartbeat, or a follower's response to it, while a step of the Run
+// loop is blocked by a slow sync or a large entry. The other voters would otherwise elect a new
+// leader. It gives up if the loop is stuck.
 //
 // The messages state a term that is already durable and nothing else, so Raft takes them for
 // duplicates.
@@ -36,13 +36,16 @@ func (k *keepalive) set(message *pb.Message, to []Voter) {
 	k.mu.message, k.mu.to = message, to
 }
 
+// clear leaves nothing to send.
+func (k *keepalive) clear() { k.set(nil /* message */, nil /* to */) }
+
 // updateKeepalive chooses the message for the replica's current role.
 func (q *Quorum) updateKeepalive() {
 	e := &q.election
 	m := &pb.Message{From: &q.id, Term: new(e.term)}
 	switch leader, _ := q.replica(e.lead); {
-	case e.lead == raft.None || e.term != q.saved.term || q.stalled != nil:
-		q.keepalive.set(nil, nil)
+	case e.lead == raft.None || e.term != q.saved.term || q.stalled != nil: // stalled: the disk is full
+		q.keepalive.clear()
 	case e.lead == q.id:
 		m.Type = pb.MsgHeartbeat.Enum()
 		q.keepalive.set(m, q.otherVoters())
@@ -50,7 +53,7 @@ func (q *Quorum) updateKeepalive() {
 		m.Type = pb.MsgHeartbeatResp.Enum()
 		q.keepalive.set(m, []Voter{leader})
 	default:
-		q.keepalive.set(nil, nil)
+		q.keepalive.clear()
 	}
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// listening measures for how long the leader has not heard from the other replicas.
+// listening measures for how long the leader has not heard from the other replicas. Quorum.now is
+// the running time of the loop, and a contact's steppedAt is its value at the last message.
 type listening struct {
 	// clock advances only while this replica runs, leads and hears from a majority of the voters. At
 	// other times, silence says more about this replica than about the others.
@@ -46,7 +47,8 @@ func (q *Quorum) hearsMajority() bool {
 	return 2*heard > len(q.state.voters)
 }
 
-// expectsObserver reports whether a sole voter must keep stepping, to measure a silence.
+// expectsObserver reports whether an observer has sent a message lately. A sole voter must then
+// keep its loop running, to notice if that observer falls silent.
 func (q *Quorum) expectsObserver() bool {
 	for _, c := range q.contacts {
 		if q.now-c.steppedAt < stuckTimeouts*q.o.ElectionTimeout {
@@ -56,8 +58,8 @@ func (q *Quorum) expectsObserver() bool {
 	return false
 }
 
-// Contact describes the messages that the leader gets from a node. It may be called only from
-// Command.Decide.
+// Contact returns for how long the leader has not heard from a node, and how often it expects to.
+// It may be called only from Command.Decide.
 func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	l := &q.listening
 	// An observer needs some time to give up on the previous leader and to find this one.
@@ -82,7 +84,7 @@ func (q *Quorum) Contact(node ident.BrokerID) health.Contact {
 	switch {
 	case latest == nil:
 		return unheard
-	case indexOfVoter(q.state.voters, raftID(latest.Directory)) < 0:
+	case indexOfVoter(q.state.voters, raftID(latest.Directory)) < 0: // an observer, whose fetches wait that long
 		return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.o.ElectionTimeout / 2}
 	}
 	return health.Contact{Silence: l.clock - latest.listenedAt, Interval: q.heartbeat}

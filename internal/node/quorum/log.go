@@ -28,7 +28,7 @@ type CommitLog struct {
 // everything after the newest checkpoint. A tail torn by the last unclean shutdown was never
 // acknowledged and is truncated. Any other corruption is an error, because the affected entries may
 // have been committed.
-func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, error) {
+func OpenLog(e env.Env, dir string, shutdown commitlog.ShutdownKind) (*CommitLog, error) {
 	newest, err := newestCheckpoint(e.FS, dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("open the metadata log: %w", err)
@@ -41,7 +41,7 @@ func OpenLog(e env.Env, dir string, outage commitlog.ShutdownKind) (*CommitLog, 
 		Config:    logConfig(),
 		// Entries covered by a checkpoint were committed and therefore synced.
 		RecoveryPoint: newest.end(),
-		ShutdownKind:  outage,
+		ShutdownKind:  shutdown,
 		DurableAt:     DurableAt,
 	})
 	if err != nil {
@@ -94,7 +94,7 @@ func (l *CommitLog) Append(b record.Batch) error {
 
 // Read implements Log.
 func (l *CommitLog) Read(at moldau.Offset, bytesMax int) ([]byte, error) {
-	r, err := l.log.Read(at, bytesMax, l.log.End(), true)
+	r, err := l.log.Read(at, bytesMax, l.log.End(), true /* minOne */)
 	if err != nil {
 		return nil, err
 	}
@@ -105,7 +105,7 @@ func (l *CommitLog) Read(at moldau.Offset, bytesMax int) ([]byte, error) {
 // Truncate implements Log. Only uncommitted entries are truncated, so the recovery point, which is
 // the end of the newest checkpoint, never has to be lowered.
 func (l *CommitLog) Truncate(to moldau.Offset) error {
-	end, err := l.log.TruncateTo(to, nil)
+	end, err := l.log.TruncateTo(to, nil /* checkpoint */)
 	if err == nil && end != to {
 		err = fmt.Errorf("the log ends at offset %d after it was truncated to %d", end, to)
 	}

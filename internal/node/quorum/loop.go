@@ -63,10 +63,10 @@ func (q *Quorum) stop() {
 		}
 	}
 	for _, p := range q.inbox.close() {
-		p.done(0, ErrStopped)
+		p.finish(ErrStopped)
 	}
 	q.cancelCall()
-	for _, f := range q.parked {
+	for _, f := range q.parked { // the fetches that wait for news get an empty response
 		f.respond(q.encode(&message{kind: fetchResponse}))
 	}
 	if q.network != nil {
@@ -85,7 +85,8 @@ const idleWait = 10 * 365 * 24 * time.Hour
 //
 // Step handles the inbound messages, the timers and the queued commands, and processes Raft's Ready
 // (write, sync, send, apply) after each phase. Commands proposed in one step share one sync. Step
-// waits for nothing but the disk. It fails if storage fails, except on a full disk; see stall.
+// waits for nothing but the disk. It fails if storage fails, except on a full disk. The
+// replica is then stalled: it rejects commands and retries the write.
 func (q *Quorum) Step() (wait time.Duration, err error) {
 	q.advanceTime()
 	if err := q.runPhases(); err != nil {
@@ -256,8 +257,11 @@ func (q *Quorum) persist(rd *raft.Ready) error {
 	mustFlush := hasWork || isRetry
 	var err error
 	rd.Entries, err = q.storage.append(rd.Entries, q.node.BasicStatus().GetCommit())
-	if err != nil || !mustFlush {
+	if err != nil {
 		return err
+	}
+	if !mustFlush {
+		return nil
 	}
 	return q.storage.flush()
 }

@@ -52,7 +52,8 @@ type message struct {
 	leader *Voter
 	// In a fetch request: the sender's last entry.
 	last entryID
-	// In all but chunk messages and keepalives: the sender's last applied entry and its History.
+	// In all but chunk messages and keepalives: the sender's last applied entry, and a position
+	// that tells apart histories with the same indexes and terms.
 	applied entryID
 	history schema.Position
 	// In a fetch request: the Raft ID of a replica whose history contradicts the sender's.
@@ -108,7 +109,8 @@ func (m *message) unpackHistory() {
 
 // encode returns: kind (1) | numbers | list of the sender and the leader | list of voters | data.
 func (m *message) encode() []byte {
-	b := append(make([]byte, 0, 128+len(m.data)), byte(m.kind))
+	const typicalHeaderBytes = 128
+	b := append(make([]byte, 0, typicalHeaderBytes+len(m.data)), byte(m.kind))
 	for _, n := range m.packHistory().numbers() {
 		b = binary.AppendUvarint(b, *n)
 	}

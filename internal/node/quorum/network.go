@@ -70,7 +70,7 @@ func (n *network) Call(to Voter, request []byte, done func([]byte, error)) (canc
 	ctx, cancel := context.WithCancel(n.ctx)
 	n.dialer.Env.Spawn(&n.goroutines, "quorum-call", func() {
 		defer cancel()
-		done(n.pool.RoundTrip(ctx, to.Address, to.ID, wire.QuorumRequest, 0, request))
+		done(n.pool.RoundTrip(ctx, to.Address, to.ID, wire.QuorumRequest, 0 /* version */, request))
 	})
 	return cancel
 }
@@ -144,7 +144,7 @@ func (n *network) write(ctx context.Context, l *link, conn *peer.Conn) bool {
 		return false
 	}
 	for _, message := range n.take(l) {
-		if conn.Send(ctx, wire.QuorumMessage, 0, message) != nil {
+		if conn.Send(ctx, wire.QuorumMessage, 0 /* version */, message) != nil {
 			return false
 		}
 	}
@@ -157,7 +157,7 @@ func (n *network) checkLink(ctx context.Context, conn *peer.Conn) {
 	clock := n.dialer.Env.Clock
 	for env.Sleep(ctx, clock, linkCheckInterval) == nil {
 		overdue := clock.AfterFunc(linkCheckTimeout, conn.Close)
-		_, err := conn.RoundTrip(ctx, wire.QuorumRequest, 0, nil, nil)
+		_, err := conn.RoundTrip(ctx, wire.QuorumRequest, 0 /* version */, nil /* body */, nil /* buffer */)
 		overdue.Stop()
 		if err != nil {
 			return

@@ -52,7 +52,7 @@ func (q *Quorum) stall(rd raft.Ready, cause error) {
 		q.send([]*pb.Message{{Type: pb.MsgTimeoutNow.Enum(), From: &q.id, To: &successor, Term: new(q.saved.term)}})
 	}
 	q.stepDown()
-	q.keepalive.set(nil, nil)
+	q.keepalive.clear()
 }
 
 // resume ends a stall.
@@ -75,6 +75,6 @@ func (q *Quorum) rejectProposals() {
 		err = fmt.Errorf("%w: %w", ErrNotLeader, ErrNoSpace)
 	}
 	for _, p := range q.inbox.takeProposals() {
-		p.done(0, err)
+		p.finish(err)
 	}
 }

@@ -191,18 +191,19 @@ type Quorum struct {
 	applied entryID
 	stalled *stalledReady // nil unless the disk is full
 
-	// now is the time for which the loop has been running; see advanceTime. Timeouts refer to it.
+	// now is the time for which the loop has been running, without its pauses. Timeouts refer to
+	// it.
 	now       time.Duration
-	steppedAt time.Time
+	steppedAt time.Time // when now was last advanced
 	election  election
 	listening listening
 	fetcher   fetcher
-	parked    []parkedFetch
+	parked    []parkedFetch       // fetches of other replicas that wait for news
 	contacts  map[uint64]*contact // by Raft ID
 
-	leaderLog          leaderLog
-	warnedMisaddressed bool
-	replayed           bool // the entries that were known to be committed at Open have been applied
+	leaderLog          leaderLog // what has been logged about the leader
+	warnedMisaddressed bool      // a message for an earlier disk of this node has been logged
+	replayed           bool      // the entries that were known to be committed at Open have been applied
 
 	leading          bool
 	epoch            uint64 // the term in which this replica leads
@@ -355,7 +356,7 @@ func (q *Quorum) startNode() (err error) {
 	if err != nil {
 		return err
 	}
-	// A sole voter does not persist its vote for itself (see persist), so recover the term from the
+	// A sole voter does not persist its vote for itself, so recover the term from the
 	// last entry. With several voters, any vote is persisted before the entries of its term.
 	if last > q.state.term {
 		q.state.term, q.state.vote = last, 0

@@ -64,11 +64,15 @@ func (q *Quorum) serveFetches() (err error) {
 	leads := leader != nil && leader.Directory == q.o.Self.Directory
 	responses := make(map[[2]entryID][]byte) // most observers are at the same position
 	q.parked = slices.DeleteFunc(q.parked, func(f parkedFetch) bool {
+		// f.leader is the leader that the fetching replica knows, or has failed to reach.
 		news := leader != nil && (f.leader == nil || (*f.leader != *leader && !leads))
 		if leads {
 			news = news || f.term != term || f.applied.index < q.applied.index
 		}
-		if err != nil || (!news && q.now < f.deadline && !q.isSidelined()) {
+		if err != nil {
+			return false
+		}
+		if !news && q.now < f.deadline && !q.isSidelined() { // a replica with a full disk will have no news
 			return false
 		}
 		if !leads || f.term > term {
@@ -108,7 +112,7 @@ func (q *Quorum) readForFetch(request *message, term uint64) ([]byte, error) {
 		m.Type = pb.MsgSnap.Enum()
 		m.Snapshot, err = q.storage.Snapshot()
 	default:
-		return q.encode(&message{kind: fetchResponse}), nil // its next fetch meets rejectFetch
+		return q.encode(&message{kind: fetchResponse}), nil // it has another history, which its next fetch reveals
 	}
 	if err != nil {
 		return nil, err
@@ -152,8 +156,11 @@ func (q *Quorum) readChunk(path string, m *message) error {
 	}
 	defer f.Close() // read-only
 	size, err := f.Size()
-	if err != nil || m.position >= uint64(size) {
+	if err != nil {
 		return err
+	}
+	if m.position >= uint64(size) {
+		return nil
 	}
 	m.size = uint64(size)
 	m.data = make([]byte, min(m.size-m.position, uint64(min(q.o.SnapshotChunkBytes, EntryBytesMax))))

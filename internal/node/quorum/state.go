@@ -31,8 +31,8 @@ const (
 type state struct {
 	self   ident.DirectoryID
 	term   uint64
-	vote   uint64 // Raft ID, or 0 for no vote
-	index  uint64
+	vote   uint64  // Raft ID, or 0 for no vote
+	index  uint64  // of the entry that established voters
 	voters []Voter // replaced, never modified
 	// applied is the index of an entry that is committed and durable in the local log. A change of
 	// this field alone is written only on shutdown.
@@ -60,9 +60,9 @@ func decodeState(b []byte) (s state, err error) {
 	if err != nil {
 		return s, err
 	}
-	fixedLen := 48
+	fixedLen := 16 + 4*8 // the directory ID, term, vote, index and applied
 	if version == 1 {
-		fixedLen = 40
+		fixedLen -= 8 // it lacks applied
 	}
 	if len(b) < fixedLen {
 		return s, fmt.Errorf("%w: body is only %d bytes", errCorrupt, len(b))

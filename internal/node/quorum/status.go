@@ -29,7 +29,7 @@ type Status struct {
 
 	Voters []VoterStatus // sorted by node and directory
 
-	CommandsWaiting, CommandsMax int
+	CommandsWaiting, CommandsMax int // the queued commands, and their limit
 }
 
 // Responding returns the number of voters that respond to this replica, which must be the leader.
@@ -158,7 +158,7 @@ func (p *published) setLocked(s Status) {
 func (q *Quorum) knownLeader() (*Voter, uint64) {
 	st := q.node.BasicStatus()
 	switch leader, ok := q.replica(st.Lead); {
-	case q.isSidelined():
+	case q.isSidelined(): // a full disk keeps it from following anyone
 	case !q.isVoter():
 		return q.fetcher.leader, max(q.fetcher.term, st.GetTerm())
 	case ok:

@@ -49,7 +49,7 @@ type storage struct {
 	clock  env.Clock
 	hard   *pb.HardState // as of Open
 	conf   *pb.ConfState // as of Open
-	commit uint64        // as the last entry recorded it, as of Open
+	commit uint64        // the commit index that the last entry recorded, as of Open
 	snap   entryID
 
 	tail      []*pb.Entry // cache of the last entries, contiguous

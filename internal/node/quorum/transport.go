@@ -47,8 +47,11 @@ func (q *Quorum) Receive(message []byte, respond func(response []byte)) error {
 
 // validate rejects messages that no replica sends and that would make Raft panic.
 func (m *message) validate() error {
-	if err := checkIDs(m.from, m.voters); err != nil || m.raft == nil {
+	if err := checkIDs(m.from, m.voters); err != nil {
 		return err
+	}
+	if m.raft == nil {
+		return nil
 	}
 	t := m.raft.GetType()
 	isFromSender := m.raft.GetFrom() == raftID(m.from.Directory)
@@ -117,7 +120,7 @@ const localContext = "local"
 
 // stepMessage passes a message from another replica to Raft.
 func (q *Quorum) stepMessage(from Voter, m *pb.Message) error {
-	if q.stalled != nil {
+	if q.stalled != nil { // the disk is full
 		return nil
 	}
 	st := q.node.BasicStatus()
@@ -196,7 +199,8 @@ type contact struct {
 	followedIn  uint64    // the term of its last response to a Raft message
 	// diverged is true while its history contradicts this replica's, and reportedDiverged once it has.
 	diverged, reportedDiverged bool
-	// The time of its last message, on Quorum.now and on listening.clock.
+	// The time of its last message, on the clock of the loop and on the one that stops while this
+	// replica does not lead a live majority.
 	steppedAt, listenedAt time.Duration
 
 	// On the leader, for an observer.

@@ -32,7 +32,14 @@ func ViewState(fsys env.FS, path string) (StateView, error) {
 		return StateView{}, err
 	}
 	s, err := decodeState(b)
-	return StateView{s.self, s.term, s.vote, s.index, s.voters, moldau.Offset(s.applied)}, err
+	return StateView{
+		Directory: s.self,
+		Term:      s.term,
+		Vote:      s.vote,
+		VotersAt:  s.index,
+		Voters:    s.voters,
+		Committed: moldau.Offset(s.applied),
+	}, err
 }
 
 // CheckpointView is a decoded metadata checkpoint, for inspection tools.
@@ -50,7 +57,7 @@ func ViewCheckpoint(fsys env.FS, path string) (CheckpointView, error) {
 		return CheckpointView{}, err
 	}
 	c, err := decodeCheckpoint(b)
-	return CheckpointView{c.end(), ident.LeaderEpoch(c.term), c.voters, c.data}, err
+	return CheckpointView{End: c.end(), Epoch: ident.LeaderEpoch(c.term), Voters: c.voters, Data: c.data}, err
 }
 
 // IsStateFile reports whether path names a quorum-state file.

@@ -27,7 +27,7 @@ func (q *Quorum) AddVoter(ctx context.Context, v Voter) error {
 // AwaitReady waits until the observer v has caught up and answers at its address, so that AddVoter
 // would not have to wait for it. It changes nothing, and returns the errors of AddVoter.
 func (q *Quorum) AwaitReady(ctx context.Context, v Voter) error {
-	check := func(p proposal) { p.done(0, q.checkReady(v)) }
+	check := func(p proposal) { p.finish(q.checkReady(v)) }
 	return q.retryUntilReady(ctx, func(done func(error)) { q.submitOperation(check, done) })
 }
 
@@ -48,7 +48,7 @@ func (q *Quorum) retryUntilReady(ctx context.Context, submit func(done func(erro
 func (q *Quorum) SubmitAddVoter(v Voter, done func(error)) {
 	q.submitOperation(func(p proposal) {
 		if err := q.checkNewVoter(v); err != nil {
-			p.done(0, err)
+			p.finish(err)
 			return
 		}
 		v, _ := q.replica(raftID(v.Directory))
@@ -127,9 +127,9 @@ func (q *Quorum) SubmitRemoveVoter(directory ident.DirectoryID, done func(error)
 		voters := slices.DeleteFunc(q.currentVoters(), func(v Voter) bool { return v.Directory == directory })
 		switch len(voters) {
 		case len(q.state.voters):
-			p.done(0, fmt.Errorf("%w: %s", ErrVoterNotFound, directory))
+			p.finish(fmt.Errorf("%w: %s", ErrVoterNotFound, directory))
 		case 0:
-			p.done(0, fmt.Errorf("%w: %s is the last voter", ErrInvalidVoterChange, directory))
+			p.finish(fmt.Errorf("%w: %s is the last voter", ErrInvalidVoterChange, directory))
 		default:
 			q.proposeVoters(p, pb.ConfChangeRemoveNode, Voter{Directory: directory}, voters)
 		}
@@ -169,11 +169,11 @@ func (q *Quorum) proposeVoters(p proposal, changeType pb.ConfChangeType, v Voter
 		}
 	}
 	if err != nil {
-		p.done(0, err)
+		p.finish(err)
 		return
 	}
 	q.pendingConfIndex = q.nextIndex
-	q.addPending(p, voterLen)
+	q.addPending(p, voterLen) // a nominal size
 }
 
 // applyConfChange applies a committed voter change; handleReady persists it. During log replay it

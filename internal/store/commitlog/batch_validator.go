@@ -11,9 +11,9 @@ import (
 // batchValidator checks that each batch is consistent with its segment and with the preceding
 // batch.
 type batchValidator struct {
-	base  moldau.Offset // of the segment
-	next  moldau.Offset // minimum base offset of the next batch
-	epoch ident.LeaderEpoch
+	base  moldau.Offset     // of the segment
+	next  moldau.Offset     // minimum base offset of the next batch
+	epoch ident.LeaderEpoch // the highest so far; a batch without an epoch has a negative one
 }
 
 // checkOrder returns an invalidBatchError if the batch with header h cannot follow the preceding
@@ -30,7 +30,8 @@ func (v batchValidator) checkOrder(h record.Batch) error {
 	return nil
 }
 
-// isImplausible is a cheap filter for byte-by-byte searches. It never rejects a valid header.
+// isImplausible is a cheap filter for the byte-by-byte search for a batch after corrupt data. It
+// never rejects a valid header.
 func (v batchValidator) isImplausible(h record.Batch) bool {
 	return h.BaseOffset() < v.next || h.BaseOffset()-v.base > MaxRelativeOffset || h.Size() < record.HeaderLen
 }
@@ -45,8 +46,11 @@ func (v batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch,
 	if err == nil {
 		err = v.checkOrder(h)
 	}
-	if err != nil || h.LastOffset() < crcFrom {
+	if err != nil {
 		return h, err
+	}
+	if h.LastOffset() < crcFrom {
+		return h, nil
 	}
 	b, err := sc.readBatch(h)
 	if err == nil && !b.CRCValid() {

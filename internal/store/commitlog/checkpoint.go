@@ -64,7 +64,7 @@ func parseCheckpoint(b []byte, fields int, row func(fields []string) error) erro
 		return fmt.Errorf("the version is %.20q, want %q", line, checkpointVersion)
 	}
 	line, rest, terminated = bytes.Cut(rest, []byte{'\n'})
-	count, err := strconv.ParseUint(string(line), 10, 31)
+	count, err := strconv.ParseUint(string(line), 10, 31) // fits an int32
 	if err != nil || !terminated {
 		return fmt.Errorf("invalid row count %.20q", line)
 	}

@@ -71,51 +71,51 @@ func (l *Log) publishFirstOpenTxn() {
 func (l *Log) CleanableRange(now time.Time, limit moldau.Offset) (CleanableRange, error) {
 	for {
 		v := l.view.Load()
-		d, err := l.cleanableRangeOf(v, now, limit)
+		r, err := l.cleanableRangeOf(v, now, limit)
 		if err == nil {
-			return d, nil
+			return r, nil
 		}
-		if v == l.view.Load() {
+		if v == l.view.Load() { // otherwise a segment may have been deleted meanwhile, so try again
 			return CleanableRange{}, fmt.Errorf("compute the cleanable range of log %v: %w", l.partition, err)
 		}
 	}
 }
 
 func (l *Log) cleanableRangeOf(v *view, now time.Time, limit moldau.Offset) (CleanableRange, error) {
-	d := CleanableRange{From: l.dirtyFrom(v), Oldest: moldau.NoTimestamp}
-	d.To = d.From
+	r := CleanableRange{From: l.dirtyFrom(v), Oldest: moldau.NoTimestamp}
+	r.To = r.From
 	cfg := l.cfg.Load()
-	limit = min(limit, moldau.Offset(l.durableTxnEnd.Load()))
+	limit = min(limit, moldau.Offset(l.durableTxnEnd.Load())) // earlier transactions have durable markers
 	cleanable := true
 	for i, s := range v.segs[:len(v.segs)-1] {
-		if s.next <= d.From {
-			d.CleanBytes += s.size
+		if s.next <= r.From {
+			r.CleanBytes += s.size
 			continue
 		}
 		first, err := v.firstTimestamp(i)
 		if err != nil {
-			return d, err
+			return r, err
 		}
-		if first > 0 && (d.Oldest < 0 || first < d.Oldest) {
-			d.Oldest = first
+		if first > 0 && (r.Oldest < 0 || first < r.Oldest) {
+			r.Oldest = first
 		}
 		if cleanable && cfg.MinCompactionLagMs > 0 {
 			youngest, err := v.largestTimestamp(i)
 			if err != nil {
-				return d, err
+				return r, err
 			}
-			if youngest < 0 {
+			if youngest < 0 { // no record has a timestamp
 				youngest = moldau.Timestamp(s.modifiedMs)
 			}
 			cleanable = int64(youngest) <= now.UnixMilli()-cfg.MinCompactionLagMs
 		}
 		cleanable = cleanable && s.next <= limit
 		if cleanable {
-			d.To = s.next
-			d.DirtyBytes += s.size
+			r.To = s.next
+			r.DirtyBytes += s.size
 		}
 	}
-	return d, nil
+	return r, nil
 }
 
 // dirtyFrom returns the first dirty offset, or the log start offset if the former lies outside the

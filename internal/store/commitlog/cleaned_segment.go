@@ -16,19 +16,19 @@ import (
 // the output differs from the input, so an unchanged segment is not copied.
 type cleanedSegment struct {
 	log         *Log
-	old         []*segment
-	seg         *segment
-	created     bool  // the log file exists
-	size        int64 // bytes of batches added so far
-	written     int64 // bytes written to the file
-	synced      int64
+	old         []*segment // the input
+	seg         *segment   // the output
+	created     bool       // the log file exists
+	size        int64      // bytes of batches added so far
+	written     int64      // bytes written to the file
+	synced      int64      // the value of written at the last sync
 	buf         []byte
-	bufferBytes int // buf is written once it reaches this size
-	yield       func()
+	bufferBytes int    // buf is written once it reaches this size
+	yield       func() // lets other work use the CPU
 	aborted     []AbortedTxn
 
-	pinned   bool
-	swapStep int // completed steps of swapFiles
+	pinned   bool // the files are held open until they have their final names
+	swapStep int  // completed steps of swapFiles
 }
 
 // cleanedSyncBytes is the number of bytes between syncs of a cleaned segment. One large sync would
@@ -36,19 +36,19 @@ type cleanedSegment struct {
 const cleanedSyncBytes = 16 << 20
 
 func newCleanedSegment(l *Log, old []*segment, buffer int, yield func()) *cleanedSegment {
-	w := &cleanedSegment{
+	c := &cleanedSegment{
 		log:         l,
 		old:         old,
 		bufferBytes: buffer,
 		yield:       yield,
 		seg:         newSegment(l.fsys, l.dir, old[0].base),
 	}
-	w.seg.clearIndexes()
+	c.seg.clearIndexes()
 	for _, s := range old {
-		w.seg.createdMs = max(w.seg.createdMs, s.createdMs)
-		w.seg.modifiedMs = max(w.seg.modifiedMs, s.modifiedMs)
+		c.seg.createdMs = max(c.seg.createdMs, s.createdMs)
+		c.seg.modifiedMs = max(c.seg.modifiedMs, s.modifiedMs)
 	}
-	return w
+	return c
 }
 
 // isUnchanged reports whether the output is identical to its single input segment.
@@ -59,7 +59,7 @@ func (c *cleanedSegment) isUnchanged() bool {
 // add appends kept, the retained part of original. kept may be nil.
 func (c *cleanedSegment) add(kept, original record.Batch) error {
 	// A group of one segment needs no new file until a batch changes.
-	isUnchanged := len(kept) == len(original) && &kept[0] == &original[0]
+	isUnchanged := len(kept) == len(original) && &kept[0] == &original[0] // the same slice
 	needsFile := len(c.old) != 1 || !isUnchanged
 	if needsFile && !c.created {
 		if err := c.create(); err != nil {
@@ -100,7 +100,8 @@ func (c *cleanedSegment) create() error {
 	for _, s := range c.old {
 		inputBytes += s.size
 	}
-	c.buf = make([]byte, 0, min(inputBytes, int64(c.bufferBytes)+64<<10))
+	const slackBytes = 64 << 10 // for the batch that takes buf beyond bufferBytes
+	c.buf = make([]byte, 0, min(inputBytes, int64(c.bufferBytes)+slackBytes))
 	for c.written < c.size {
 		c.buf = c.buf[:min(c.size-c.written, int64(cap(c.buf)))]
 		if n, err := c.old[0].file.ReadAt(c.buf, c.written); n < len(c.buf) {
@@ -235,7 +236,8 @@ func (c *cleanedSegment) unpin() {
 	}
 	c.pinned = false
 	for _, f := range c.files() {
-		if f.Release() && f == c.seg.file {
+		wasLastReference := f.Release()
+		if wasLastReference && f == c.seg.file {
 			c.seg.closeIndexes()
 		}
 	}
@@ -253,19 +255,19 @@ func (c *cleanedSegment) discard() {
 	}
 }
 
-// replaceSegments replaces the input segments of w with its output in the view, and queues the file
-// renames. It returns false if an input segment has left the view.
-func (l *Log) replaceSegments(w *cleanedSegment) bool {
+// replaceSegments replaces the input segments of c with its output in the readers' view, and queues
+// the file renames. It returns false if an input segment has left the view.
+func (l *Log) replaceSegments(c *cleanedSegment) bool {
 	v := l.view.Load()
-	i := slices.Index(v.segs, w.old[0])
-	n := i + len(w.old)
-	if i < 0 || n > len(v.segs) || !slices.Equal(v.segs[i:n], w.old) {
+	i := slices.Index(v.segs, c.old[0])
+	n := i + len(c.old)
+	if i < 0 || n > len(v.segs) || !slices.Equal(v.segs[i:n], c.old) {
 		return false
 	}
-	segs := slices.Concat(v.segs[:i:i], []*segment{w.seg}, v.segs[n:])
-	l.view.Store(&view{v.start, segs, v.tail})
-	l.deletionQueue().markObsolete(obsoleteSegment{replacedBy: w})
-	l.txnSizesStale.Store(true)
+	segs := slices.Concat(v.segs[:i:i], []*segment{c.seg}, v.segs[n:])
+	l.view.Store(&view{start: v.start, segs: segs, tail: v.tail})
+	l.deletionQueue().markObsolete(obsoleteSegment{replacedBy: c})
+	l.txnSizesStale.Store(true) // the next flush saves the sizes of the transaction indexes
 	return true
 }
 

@@ -16,7 +16,7 @@ type txnTracker struct {
 	upcoming       []AbortedTxn // aborted transactions not reached yet, by first offset
 	aborted        map[ident.ProducerID]*ongoingAbortedTxn
 	committed      map[ident.ProducerID]struct{} // producers with unaborted data that awaits its marker
-	skippedBatches bool                          // any transaction may have data in skipped batches
+	skippedBatches bool                          // the pass has left batches unread, so any transaction may have data
 	index          []AbortedTxn                  // transaction index of the segment being written
 }
 

@@ -19,7 +19,8 @@ var ErrTruncated = errors.New("the log was truncated")
 
 // CompactionOptions configures a compaction pass.
 type CompactionOptions struct {
-	// Limit is the offset below which the log may be compacted; see Log.CleanableRange.
+	// Limit is the offset below which the log may be compacted: the lower of the last stable offset
+	// and the checkpointed recovery point.
 	Limit moldau.Offset
 	Now   time.Time
 	// MapBytes is the maximum size of the offset map, and MapLoad its maximum load factor. If the
@@ -139,12 +140,12 @@ type Compaction struct {
 	remaining           []*segment // the segments after group
 	out                 *cleanedSegment
 	unread              int64         // bytes of the group from the current batch on
-	removedDeletionsEnd moldau.Offset // of the group; see RemovedDeletionsEnd
+	removedDeletionsEnd moldau.Offset // follows the last tombstone or marker that the group has lost
 	skippedDirty        bool          // a group in the dirty range was skipped
 	// keepTombstones is set once the pass has left records in place without looking at them. Any
 	// later tombstone may delete one of them, and removing it would resurrect the key.
 	keepTombstones bool
-	keepMarkers    bool // see KeepDeletions
+	keepMarkers    bool // expired transaction markers are kept too
 }
 
 // lastBatch identifies the batch that must be kept to preserve a producer's state: the data batch
@@ -178,8 +179,11 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 		return nil, err
 	}
 	cleanable, err := l.CleanableRange(o.Now, o.Limit)
-	if err != nil || cleanable.From >= cleanable.To {
+	if err != nil {
 		return nil, err
+	}
+	if cleanable.From >= cleanable.To {
+		return nil, nil
 	}
 	o.BufferBytes = max(o.BufferBytes, bufferMin)
 	if o.Yield == nil {
@@ -198,7 +202,7 @@ func (l *Log) BeginCompaction(o CompactionOptions) (*Compaction, error) {
 	}
 	for id, p := range l.producers.byID {
 		last := lastBatch{noOffset, p.epoch}
-		if p.n > 0 {
+		if p.n > 0 { // it has data batches in its current epoch
 			last.data = p.window[p.n-1].last
 		}
 		c.lastBatches[id] = last
@@ -264,7 +268,9 @@ func (c *Compaction) beginKeys() (Stage, error) {
 	}
 	c.txns = newTxnTracker(aborted)
 	c.keys = newOffsetMap(c.opt.MapBytes, c.opt.MapLoad, int64(c.cleanable.To-c.cleanable.From), c.opt.Secret)
-	for c.at = 0; c.segs[c.at].next <= c.cleanable.From; c.at++ {
+	c.at = 0
+	for c.segs[c.at].next <= c.cleanable.From { // skip the clean segments
+		c.at++
 	}
 	c.stage = c.collectKeys
 	return Working, nil
@@ -387,7 +393,8 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 		c.txns.onControlBatch(b)
 		return false, nil
 	}
-	if c.txns.onDataBatch(b) {
+	isAborted := c.txns.onDataBatch(b)
+	if isAborted {
 		return false, nil
 	}
 	err = c.recordFilter.Each(b, func(it record.KeyInfo) bool {
@@ -403,7 +410,7 @@ func (c *Compaction) addKeys(b record.Batch) (full bool, err error) {
 		return !full
 	})
 	if errors.Is(err, record.ErrUnreadable) {
-		return false, nil // it supersedes nothing; sift reports it
+		return false, nil // it supersedes nothing; the second phase reports it
 	}
 	return full, err
 }
@@ -571,7 +578,7 @@ func (c *Compaction) filterBatch(b record.Batch) (record.Batch, error) {
 			return b, nil
 		}
 		return nil, nil
-	case !discard && b.IsControl() && (!emptyTxnMarker || b.HasDeleteHorizon()):
+	case !discard && b.IsControl() && (!emptyTxnMarker || b.HasDeleteHorizon()): // it needs no new horizon
 		return b, nil
 	}
 	var filtered record.FilterResult
@@ -610,12 +617,12 @@ func (c *Compaction) filter(b record.Batch, marker bool) (record.FilterResult, e
 		c.countRecord()
 		return b.IsControl() || c.shouldRetainRecord(b, it)
 	}
-	sifted, err := c.recordFilter.Filter(b, o, keep)
+	filtered, err := c.recordFilter.Filter(b, o, keep)
 	if errors.Is(err, record.ErrTooLarge) {
 		o.Horizon = moldau.NoTimestamp
 		return c.recordFilter.Filter(b, o, keep)
 	}
-	return sifted, err
+	return filtered, err
 }
 
 // classifyBatch reports in discard whether all records of b can be dropped: they were aborted, or b
@@ -625,7 +632,8 @@ func (c *Compaction) classifyBatch(b record.Batch) (discard, emptyTxnMarker bool
 	if !b.IsControl() {
 		return c.txns.onDataBatch(b), false
 	}
-	if !c.txns.onControlBatch(b) {
+	noDataLeft := c.txns.onControlBatch(b)
+	if !noDataLeft {
 		return false, false
 	}
 	isExpired := b.HasDeleteHorizon() && c.horizonPassed(b)
@@ -708,7 +716,8 @@ func (c *Compaction) endGroup() (Stage, error) {
 // other changes to the log. It writes no data; the next Step renames the files. If retention has
 // deleted a segment of the group, Commit discards the new segment.
 //
-// Commit returns ErrClosed, ErrPoisoned or ErrTruncated. The caller must then call Abandon.
+// Commit returns ErrClosed, ErrPoisoned, ErrTruncated or, during a backup, ErrPinned. The caller
+// must then call Abandon.
 func (c *Compaction) Commit() error {
 	if err := c.log.checkWritable(); err != nil {
 		return fmt.Errorf("compact: %w", err)
@@ -719,7 +728,8 @@ func (c *Compaction) Commit() error {
 	if c.log.Pinned() {
 		return fmt.Errorf("compact log %v: %w", c.log.partition, ErrPinned)
 	}
-	if !c.log.replaceSegments(c.out) {
+	isReplaced := c.log.replaceSegments(c.out)
+	if !isReplaced {
 		c.out.discard()
 		c.recordSkippedGroup()
 	}

@@ -98,7 +98,7 @@ func (c Config) jitter(tp moldau.TopicPartition, base moldau.Offset) int64 {
 	h := fnv.New64a()
 	h.Write([]byte(logName(base)))
 	h.Write([]byte(tp.String()))
-	return int64(h.Sum64()>>1) % limit
+	return int64(h.Sum64()>>1) % limit // the shift keeps it from being negative
 }
 
 // Options identifies the log to open and carries its checkpointed state.
@@ -131,8 +131,9 @@ type Options struct {
 	// Compacted allows offset gaps between any two segments. Set it for a log compacted by Apache
 	// Kafka, which also compacts above the recovery point. This package compacts only below it.
 	Compacted bool
-	// Linked holds the base offsets of the segments whose files still have a hard link that CopyTail
-	// made in an earlier run. A truncation replaces such a file instead of shrinking it.
+	// Linked holds the base offsets of the segments whose files still have a hard link from an
+	// earlier run, which set their records aside. A truncation replaces such a file instead of
+	// shrinking it.
 	Linked []moldau.Offset
 	// ShutdownKind classifies the last shutdown if it was unclean.
 	ShutdownKind ShutdownKind

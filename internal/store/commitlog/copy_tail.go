@@ -66,13 +66,15 @@ func (l *Log) copySegmentTail(v *view, i int, from moldau.Offset, dir string) er
 			return err
 		})
 	}
-	// A truncation that finds the disk full poisons the log.
+	// The truncation will copy the part before the cut, and would poison the log if the disk is
+	// full.
 	if _, free, err := l.fsys.Space(dir); err == nil && free < cut.pos {
 		return ErrNoSpace
 	}
 	return l.linkSegment(s, dir)
 }
 
+// markLinked records that a segment's file has a second name, so that no truncation shrinks it.
 func (l *Log) markLinked(base moldau.Offset) {
 	if l.linked == nil {
 		l.linked = make(map[moldau.Offset]bool)
@@ -96,7 +98,7 @@ func (l *Log) linkSegment(s *segment, dir string) error {
 // HeaderAt returns the header of the batch that contains offset o, or of the next one if compaction
 // has removed it. It may be called from any goroutine.
 func (l *Log) HeaderAt(o moldau.Offset) (record.Batch, error) {
-	r, err := l.Read(o, 0, l.End(), true)
+	r, err := l.Read(o, 0 /* maxBytes */, l.End(), true /* minOne */)
 	if err != nil {
 		return nil, err
 	}

@@ -89,8 +89,8 @@ func (r *recoverer) handleInvalidBatch(i int) error {
 // isTorn reports whether the data in s from byte at onward can be a write torn by the last
 // shutdown.
 func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bool, error) {
-	if !mayBeTorn(r.shutdownKind, r.clean || (r.requireComplete &&
-		s.next < r.recoveryPoint), following.found) || following.durable {
+	wasSynced := r.clean || (r.requireComplete && s.next < r.recoveryPoint)
+	if !mayBeTorn(r.shutdownKind, wasSynced, following.found) || following.durable {
 		return false, nil
 	}
 	if r.shutdownKind != ShutdownKilled {
@@ -106,8 +106,8 @@ func (r *recoverer) isTorn(s *segment, at int64, following followingBatches) (bo
 // leaves at most a prefix of its last write, so a valid batch after the data proves corruption. A
 // reboot may lose one page and keep a later one, and neither was durable. If the kind is unknown,
 // the data counts as torn only if no valid batch follows.
-func mayBeTorn(o ShutdownKind, synced, hasLaterBatches bool) bool {
-	return !synced && (!hasLaterBatches || o == ShutdownRebooted)
+func mayBeTorn(kind ShutdownKind, synced, hasLaterBatches bool) bool {
+	return !synced && (!hasLaterBatches || kind == ShutdownRebooted)
 }
 
 // isBatchPrefixOrZeros reports whether f, from byte at to size, holds only zeros or the prefix of a
@@ -116,8 +116,12 @@ func isBatchPrefixOrZeros(sc *scanner, f io.ReaderAt, at, size int64, validator 
 	if size-at < record.HeaderLen {
 		return true, nil // too short to contain a batch
 	}
-	if _, ok, err := partialBatchHeader(sc, f, at, size, validator); ok || err != nil {
-		return ok, err
+	_, isPrefix, err := partialBatchHeader(sc, f, at, size, validator)
+	if err != nil {
+		return false, err
+	}
+	if isPrefix {
+		return true, nil
 	}
 	sc.reset(f, at, size)
 	return onlyZeros(sc)
@@ -152,7 +156,9 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 	fn := func(batch record.Batch) bool {
 		b.found = true
 		b.later = b.later || batch.BaseOffset() > lost
+		// durableAt tells how far the log had been synced when the batch was written.
 		b.durable = r.durableAt != nil && r.durableAt(batch) > lost
+		// Go on while a further batch could change the result.
 		return !b.later || (r.durableAt != nil && !b.durable)
 	}
 	for j, s := range r.segs[i:] {
@@ -165,19 +171,24 @@ func (r *recoverer) findFollowingBatches(i int, at int64) (b followingBatches, e
 				epoch: ident.NoEpoch,
 			}, fn)
 		}
-		if err != nil || (b.later && r.durableAt == nil) || b.durable {
+		if err != nil {
 			return b, err
+		}
+		if (b.later && r.durableAt == nil) || b.durable {
+			return b, nil
 		}
 	}
 	return b, nil
 }
 
 // forEachBatchAfter calls fn with each valid batch of f from byte at to size, until fn returns
-// false. c is the validator state at that position. Its offset and epoch may themselves be corrupt,
+// false. validator has the state at that position. Its offset and epoch may themselves be corrupt,
 // so any valid batch counts, including an out-of-order batch that starts exactly at the position.
-func forEachBatchAfter(sc *scanner, f io.ReaderAt, at, size int64, c batchValidator, fn func(record.Batch) bool) error {
-	lenient := batchValidator{base: c.base, next: c.base, epoch: ident.NoEpoch}
-	h, ok, err := partialBatchHeader(sc, f, at, size, c)
+func forEachBatchAfter(
+	sc *scanner, f io.ReaderAt, at, size int64, validator batchValidator, fn func(record.Batch) bool,
+) error {
+	lenient := batchValidator{base: validator.base, next: validator.base, epoch: ident.NoEpoch}
+	h, ok, err := partialBatchHeader(sc, f, at, size, validator)
 	if err != nil {
 		return err
 	}
@@ -217,8 +228,11 @@ func forEachValidBatch(
 ) error {
 	for from < end {
 		b, pos, err := findBatch(sc, file, from, end, validator)
-		if err != nil || b == nil {
+		if err != nil {
 			return err
+		}
+		if b == nil {
+			return nil
 		}
 		validator.next = b.LastOffset() + 1
 		validator.epoch = max(validator.epoch, b.LeaderEpoch())
@@ -235,7 +249,7 @@ func forEachValidBatch(
 // with its position, or nil. It checks the header with the validator and verifies the CRC, to skip
 // bytes that merely resemble a header. The batch is valid until the scanner is used again.
 func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchValidator) (record.Batch, int64, error) {
-	const magicAt, magic = 16, 2
+	const magicAt, magic = 16, 2 // the position and the value of the magic byte in a batch header
 	for sc.reset(file, from, end); sc.end-sc.pos >= record.HeaderLen; sc.pos++ {
 		if _, err := sc.peek(record.HeaderLen); err != nil {
 			return nil, 0, err
@@ -276,7 +290,7 @@ func findBatch(sc *scanner, file io.ReaderAt, from, end int64, validator batchVa
 // corruption for a torn write.
 func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 	l, s := r.log, r.segs[i]
-	d := &Corruption{
+	corruption := &Corruption{
 		Offset:          s.next,
 		File:            s.path + logExt,
 		Byte:            at,
@@ -284,26 +298,26 @@ func (r *recoverer) markCorrupt(i int, at int64, hasLaterBatches bool) error {
 		HasLaterBatches: hasLaterBatches,
 	}
 	for _, later := range r.segs[i+1:] {
-		d.HasLaterBatches = d.HasLaterBatches || later.size > 0
+		corruption.HasLaterBatches = corruption.HasLaterBatches || later.size > 0
 	}
 	for _, s := range r.segs[i:] {
 		if err := s.file.Sync(); err != nil {
 			return err
 		}
 	}
-	if err := env.WriteFile(l.fsys, l.dir, corruptionMarkerName, []byte(d.Error()+"\n")); err != nil {
+	if err := env.WriteFile(l.fsys, l.dir, corruptionMarkerName, []byte(corruption.Error()+"\n")); err != nil {
 		return fmt.Errorf("write corruption marker: %w", err)
 	}
 	if s.next <= r.logStart {
-		// the partition must go offline, not appear empty
-		return fmt.Errorf("%w: no readable records precede the corruption", d)
+		// The partition must go offline instead of appearing empty.
+		return fmt.Errorf("%w: no readable records precede the corruption", corruption)
 	}
 	for _, later := range r.segs[i+1:] {
 		later.drop()
 	}
 	r.segs = slices.Clip(r.segs[:i+1])
 	s.size = at
-	l.corruption = d
+	l.corruption = corruption
 	return nil
 }
 

@@ -21,8 +21,8 @@ func New(o Options) *Log {
 	l.publishFirstOpenTxn()
 	l.snapshotDurable = noOffset
 	l.epochsSaved = l.epochs.Load()
-	l.view.Store(&view{0, []*segment{s}, newTail(1, boundary{})})
-	l.sharePath()
+	l.view.Store(&view{start: 0, segs: []*segment{s}, tail: newTail(1 /* slots */, boundary{})})
+	l.sharePath() // saves memory
 	l.needsCreate.Store(true)
 	return l
 }
@@ -38,8 +38,11 @@ func (l *Log) NeedsCreate() bool { return l.needsCreate.Load() }
 func (l *Log) Create(id ident.TopicID) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
-	if err := l.checkWritable(); err != nil || !l.NeedsCreate() {
+	if err := l.checkWritable(); err != nil {
 		return err
+	}
+	if !l.NeedsCreate() {
+		return nil
 	}
 	if err := l.createFiles(id); err != nil {
 		return l.poisonUnlessTransient(fmt.Errorf("create log %v in %s: %w", l.partition, l.dir, WrapTransient(err)))

@@ -12,11 +12,11 @@ import (
 	"github.com/moldau/moldau/internal/kit/saturate"
 )
 
-// deletionQueue tracks segments that have left the view but whose files still exist. Deletion has
-// up to three stages:
+// deletionQueue tracks segments that have left the view, the list that readers use, but whose files
+// still exist. Deletion has up to three stages:
 //
 //  1. A segment deleted by retention is retired until the new log start offset is checkpointed.
-//     Otherwise recovery would report its records as lost. A Pin prolongs this stage.
+//     Otherwise recovery would report its records as lost. A backup's Pin prolongs this stage.
 //  2. An obsolete segment waits for its files to be renamed to *.deleted.
 //  3. A renamed file is removed after file.delete.delay.ms.
 type deletionQueue struct {
@@ -70,11 +70,11 @@ func (q *deletionQueue) retire(segs []*segment) {
 // firstBaseOnDisk returns the base offset of the segment from which recovery would start.
 func (l *Log) firstBaseOnDisk() moldau.Offset {
 	first := l.view.Load().segs[0].base
-	if g := l.deletions.Load(); g != nil {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		if g.mu.onDisk != nil {
-			first = min(first, g.mu.onDisk.base)
+	if q := l.deletions.Load(); q != nil {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		if q.mu.onDisk != nil {
+			first = min(first, q.mu.onDisk.base)
 		}
 	}
 	return first
@@ -90,11 +90,11 @@ func (q *deletionQueue) noteObsoleteRenamed() {
 	}
 }
 
-// markObsolete queues d for the next renameObsoleteLocked.
-func (q *deletionQueue) markObsolete(d obsoleteSegment) {
+// markObsolete queues o for the next renameObsoleteLocked.
+func (q *deletionQueue) markObsolete(o obsoleteSegment) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	q.mu.obsolete = append(q.mu.obsolete, d)
+	q.mu.obsolete = append(q.mu.obsolete, o)
 }
 
 // markRetiredObsolete marks the retired segments that end at or below start as obsolete, unless
@@ -152,18 +152,18 @@ func (q *deletionQueue) requeue(segs []obsoleteSegment) {
 func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 	l.flushMu.Lock()
 	defer l.flushMu.Unlock()
-	g := l.deletions.Load()
-	if l.closed.Load() || g == nil {
+	q := l.deletions.Load()
+	if l.closed.Load() || q == nil {
 		return nil
 	}
-	g.markRetiredObsolete(start)
+	q.markRetiredObsolete(start)
 	if err := l.renameObsoleteLocked(); err != nil {
 		return l.poisonUnlessTransient(fmt.Errorf("log %v: %w", l.partition, err))
 	}
-	g.noteObsoleteRenamed()
-	kept := g.files[:0]
+	q.noteObsoleteRenamed()
+	kept := q.files[:0]
 	var errs []error
-	for _, f := range g.files {
+	for _, f := range q.files {
 		if now.Before(f.due) {
 			kept = append(kept, f)
 			continue
@@ -172,9 +172,9 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 			errs = append(errs, fmt.Errorf("remove a deleted file of log %v: %w", l.partition, err))
 		}
 	}
-	g.files = kept
+	q.files = kept
 	if len(kept) == 0 {
-		g.files = nil
+		q.files = nil
 	}
 	return errors.Join(errs...)
 }
@@ -183,10 +183,10 @@ func (l *Log) DeleteObsoleteFiles(now time.Time, start moldau.Offset) error {
 // error the remaining segments stay queued. The caller must hold flushMu.
 func (l *Log) renameObsoleteLocked() error {
 	segs := l.deletions.Load().takeObsolete()
-	for i, d := range segs {
-		rename := func() error { return l.renameForDeletion(d.seg) }
-		if d.replacedBy != nil {
-			rename = d.replacedBy.swapFiles
+	for i, o := range segs {
+		rename := func() error { return l.renameForDeletion(o.seg) }
+		if o.replacedBy != nil {
+			rename = o.replacedBy.swapFiles
 		}
 		if err := rename(); err != nil {
 			if IsTransient(err) {
@@ -207,7 +207,7 @@ func (l *Log) renameObsoleteLocked() error {
 // leaves no gap between segments.
 func (l *Log) renameForDeletion(s *segment) error {
 	var err error
-	if s.base == 0 {
+	if s.base == 0 { // first remove the file that promises recovery a segment at offset 0
 		err = wrapNoFiles(l.unmarkUntrimmed())
 	}
 	if err == nil {
@@ -230,11 +230,11 @@ func (l *Log) renameFiles(s *segment) error {
 	if err := s.keepOpen(); err != nil {
 		return wrapNoFiles(err)
 	}
-	g := l.deletionQueue()
+	q := l.deletionQueue()
 	due := l.now().Add(saturate.Millis(l.cfg.Load().FileDeleteDelayMs))
 	for _, ext := range [...]string{logExt, indexExt, timeExt, txnExt} {
-		g.renameCount++
-		to := fmt.Sprintf("%s%s.%d%s", s.path, ext, g.renameCount, deletedExt)
+		q.renameCount++
+		to := fmt.Sprintf("%s%s.%d%s", s.path, ext, q.renameCount, deletedExt)
 		err := l.fsys.Rename(s.path+ext, to)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -242,7 +242,7 @@ func (l *Log) renameFiles(s *segment) error {
 		if err != nil {
 			return WrapTransient(err)
 		}
-		g.files = append(g.files, obsoleteFile{to, due})
+		q.files = append(q.files, obsoleteFile{to, due})
 	}
 	return nil
 }

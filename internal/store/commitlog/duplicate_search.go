@@ -25,7 +25,7 @@ func (l *Log) PrecedesWindow(b record.Batch) (windowStart moldau.Offset, ok bool
 	if p == nil || p.n == 0 || p.epoch != b.ProducerEpoch() {
 		return 0, false
 	}
-	oldest := p.window[0]
+	oldest := p.window[0] // the window holds the producer's last p.n batches
 	return oldest.last - moldau.Offset(oldest.delta), sequenceBefore(b.LastSequence(), oldest.lastSequence)
 }
 
@@ -71,11 +71,15 @@ func (l *Log) readHeaders(from, upTo moldau.Offset, fn func(h record.Batch)) err
 	buf := l.pools.readBuffers.get()
 	defer l.pools.readBuffers.put(buf)
 	for from < upTo {
-		r, err := l.Read(from, math.MaxInt32, upTo, true)
-		if err != nil || r.Len == 0 {
+		r, err := l.Read(from, math.MaxInt32, upTo, true /* minOne */)
+		if err != nil {
 			return err
 		}
-		err = buf.walkHeaders(r.seg, r.Pos, boundary{r.Next, r.Pos + int64(r.Len)}, func(_ int64, h record.Batch) bool {
+		if r.Len == 0 {
+			return nil
+		}
+		end := boundary{next: r.Next, pos: r.Pos + int64(r.Len)}
+		err = buf.walkHeaders(r.seg, r.Pos, end, func(_ int64, h record.Batch) bool {
 			fn(h)
 			return true
 		})

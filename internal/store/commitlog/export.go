@@ -14,7 +14,7 @@ import (
 // batches and a replica that continues after them need (KIP-405). The caller must release it.
 type Export struct {
 	// Region begins with the batch that contains Base. It is empty if compaction has removed all
-	// batches from there on. Its CRCs have not been checked; see Walk.
+	// batches from there on. Its CRCs have not been checked.
 	Region
 	Base, End moldau.Offset // End is exclusive
 	// FirstOpen is the first offset of the oldest transaction that is open at End, or End.
@@ -48,7 +48,7 @@ func (l *Log) Export(from moldau.Offset) (*Export, error) {
 			e.Release() // the log has changed between the two loads
 		case !errors.Is(err, errDropped):
 			return nil, fmt.Errorf("export log %v from offset %d: %w", l.partition, from, wrapNoFiles(err))
-		case v == l.view.Load():
+		case v == l.view.Load(): // only closing the log drops a segment without a new view
 			return nil, fmt.Errorf("export log %v: %w", l.partition, ErrClosed)
 		}
 	}
@@ -70,7 +70,8 @@ func (l *Log) exportSegment(v *view, i int, from moldau.Offset) (*Export, error)
 	if err != nil {
 		return nil, err
 	}
-	e.Snapshot, e.FirstOpen = producers.encode(), e.End
+	e.Snapshot = producers.encode()
+	e.FirstOpen = e.End
 	if len(producers.open) > 0 {
 		e.FirstOpen = producers.open[0].first
 	}
@@ -107,6 +108,8 @@ func (l *Log) producersAt(v *view, at moldau.Offset) (t producerTable, err error
 			return t, err
 		}
 	}
+	// Compaction never passes an open transaction, but may have removed the markers of those it
+	// passed.
 	if dirty := l.FirstDirty(); at < dirty {
 		t.endTxnsBelow(dirty)
 	}
@@ -165,7 +168,13 @@ func (l *Log) SealedSegments(from moldau.Offset) (list []SealedSegment, err erro
 		if err != nil {
 			return nil, fmt.Errorf("list the segments of log %v: %w", l.partition, wrapNoFiles(err))
 		}
-		list = append(list, SealedSegment{s.base, v.segs[i+1].base, s.size, ts, moldau.Timestamp(s.modifiedMs)})
+		list = append(list, SealedSegment{
+			Base:         s.base,
+			End:          v.segs[i+1].base,
+			Bytes:        s.size,
+			MaxTimestamp: ts,
+			Modified:     moldau.Timestamp(s.modifiedMs),
+		})
 	}
 	return list, nil
 }

@@ -9,8 +9,9 @@ import (
 	"github.com/moldau/moldau"
 )
 
-// Range is like Export for offsets that need not coincide with a segment, because another replica
-// has chosen them. The caller must release it.
+// Range holds the batches and the state from which a remote segment is uploaded again. Its offsets
+// need not coincide with a local segment, because another replica has chosen them. The caller must
+// release it.
 type Range struct {
 	regions []Region
 	// Size is the number of bytes, from the batch that contains the first offset.
@@ -38,7 +39,7 @@ func (l *Log) ExportRange(from, end moldau.Offset) (*Range, error) {
 		if !errors.Is(err, errDropped) {
 			return nil, fmt.Errorf("export offsets %d to %d of log %v: %w", from, end, l.partition, wrapNoFiles(err))
 		}
-		if v == l.view.Load() {
+		if v == l.view.Load() { // only closing the log drops a segment without a new view
 			return nil, fmt.Errorf("export log %v: %w", l.partition, ErrClosed)
 		}
 	}
@@ -49,7 +50,7 @@ func (l *Log) fillRange(r *Range, v *view, from, end moldau.Offset) error {
 		return ErrOutOfRange
 	}
 	for at := from; at < end; {
-		region, err := l.readView(v, at, math.MaxInt32, end, true)
+		region, err := l.readView(v, at, math.MaxInt32, end, true /* minOne */)
 		if err != nil {
 			return err
 		}

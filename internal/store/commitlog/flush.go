@@ -74,7 +74,8 @@ func FlushTogether(volume env.Volume, logs []*Log) []error {
 				flushes[i] = pendingFlush{}
 				continue
 			}
-			l.epochsSaved, renamed = f.stagedEpochs, true
+			l.epochsSaved = f.stagedEpochs
+			renamed = true
 		}
 	}
 	if renamed {
@@ -104,7 +105,7 @@ func (l *Log) failStagedEpochs(f pendingFlush, err error) error {
 type pendingFlush struct {
 	view          *view
 	end           moldau.Offset // later records are not covered by the flush
-	durableTxnEnd moldau.Offset // new value of Log.durableTxnEnd
+	durableTxnEnd moldau.Offset // transactions that began below it will have durable markers
 	bytesAppended int64         // Log.bytesAppended when the flush began
 	dirDirty      bool          // the directory must be synced
 	stagedEpochs  *epochTable   // written to the temporary checkpoint by FlushTogether, or nil
@@ -119,7 +120,9 @@ func (l *Log) flushLocked() (err error) {
 	}()
 	durable := l.RecoveryPoint()
 	for i, s := range f.view.segs {
-		if sealed := i < len(f.view.segs)-1; f.view.bounds(i).next > durable || (sealed && !s.indexesSynced()) {
+		sealed := i < len(f.view.segs)-1
+		hasUnsyncedRecords := f.view.bounds(i).next > durable
+		if hasUnsyncedRecords || (sealed && !s.indexesSynced()) {
 			if sealed {
 				if err := l.syncSnapshotFile(f.view.segs[i+1].base); err != nil {
 					return wrapNoFiles(err)
@@ -174,7 +177,8 @@ func (l *Log) endFlush(f pendingFlush) {
 	l.durableTxnEnd.Store(int64(f.durableTxnEnd))
 }
 
-// markIndexesSynced marks the indexes of the sealed segments as durable after a volume sync.
+// markIndexesSynced marks the indexes of the sealed segments as durable after a volume sync, unless
+// they are still only in memory.
 func (f pendingFlush) markIndexesSynced() {
 	for _, s := range f.view.segs[:len(f.view.segs)-1] {
 		if !s.indexesSynced() && s.offsets.mem.Load() == nil && s.times.mem.Load() == nil {

@@ -27,7 +27,7 @@ func (l *Log) CopyFrom(old *Log, bytesMax int) (n int, err error) {
 		if *to < l.Start() {
 			err = l.restartLike(old, old.Start())
 		} else {
-			_, err = l.TruncateTo(*to, nil)
+			_, err = l.TruncateTo(*to, nil /* checkpoint */)
 		}
 		if err != nil {
 			old.noteTruncation(*to)
@@ -61,7 +61,7 @@ func (l *Log) readCopy(at moldau.Offset, bytesMax int) ([]byte, error) {
 	if at >= end {
 		return nil, nil
 	}
-	r, err := l.Read(at, bytesMax, end, true)
+	r, err := l.Read(at, bytesMax, end, true /* minOne */)
 	if err != nil {
 		return nil, err
 	}
@@ -122,10 +122,10 @@ func (l *Log) FinishCopy(old *Log) error {
 	}
 	l.producers = old.producers.clone()
 	l.publishFirstOpenTxn()
-	l.snapshotAt = noOffset
+	l.snapshotAt = noOffset // no snapshot has this state yet
 	end := l.view.Load().tail.end()
 	var err error
-	if end.pos > 0 {
+	if end.pos > 0 { // the active segment has batches
 		err = l.roll(end.next, l.now()) // recovery loads the snapshot at the last segment's base offset
 	} else {
 		err = l.writeSnapshot(end.next)

@@ -198,7 +198,7 @@ func searchFile[E entry[E]](
 			return e, false, fmt.Errorf("read index %s: %w", f.Name(), err)
 		}
 		n := len(page) / width
-		i := 0
+		i := 0 // becomes the number of entries in the page that satisfy atMost
 		for j := n; i < j; {
 			if m := (i + j) / 2; atMost(e.parse(page[m*width:])) {
 				i = m + 1
@@ -300,8 +300,8 @@ func (ix *index[E]) encode() []byte {
 	return b
 }
 
-// load reads the index file of the active segment into memory. It calls valid with each entry and
-// its predecessor.
+// load reads the index file of the active segment, of at most limit bytes, into memory. It calls
+// valid with each entry and its predecessor.
 func (ix *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first bool) bool) (*entryList[E], error) {
 	b, err := env.ReadFile(fsys, ix.name(), limit)
 	if err != nil {
@@ -311,14 +311,14 @@ func (ix *index[E]) load(fsys env.FS, limit int64, valid func(before, e E, first
 	if len(b)%e.size() != 0 {
 		return nil, fmt.Errorf("index %s has %d bytes, not a multiple of %d", ix.name(), len(b), e.size())
 	}
-	c := new(entryList[E])
+	entries := new(entryList[E])
 	for i := 0; i < len(b); i += e.size() {
 		e = e.parse(b[i:])
 		if !valid(before, e, i == 0) {
 			return nil, fmt.Errorf("index %s has invalid entry %d", ix.name(), i/e.size())
 		}
-		c.add(e)
+		entries.add(e)
 		before = e
 	}
-	return c, nil
+	return entries, nil
 }

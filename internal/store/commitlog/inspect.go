@@ -44,17 +44,17 @@ func (in *Inspector) Segment(
 	fn func(pos int64, b record.Batch) error,
 	onCorrupt func(CorruptRange) error,
 ) (moldau.Offset, ident.LeaderEpoch, error) {
-	c := batchValidator{base: base, next: base, epoch: epoch}
+	validator := batchValidator{base: base, next: base, epoch: epoch}
 	sc := &in.scanner
 	for sc.reset(f, 0, size); ; {
-		b, err := in.checkWithLookahead(c)
+		b, err := in.checkWithLookahead(validator)
 		if errors.Is(err, io.EOF) {
-			return c.next, c.epoch, nil
+			return validator.next, validator.epoch, nil
 		}
 		if reason := (invalidBatchError{}); errors.As(err, &reason) {
-			at, err := in.skipCorruptRange(f, size, &c, reason.reason, onCorrupt)
+			at, err := in.skipCorruptRange(f, size, &validator, reason.reason, onCorrupt)
 			if err != nil {
-				return c.next, c.epoch, err
+				return validator.next, validator.epoch, err
 			}
 			sc.reset(f, at, size)
 			continue
@@ -62,14 +62,14 @@ func (in *Inspector) Segment(
 		if err == nil {
 			pos := sc.pos
 			sc.skip(b.Size())
-			c.advance(b)
+			validator.advance(b)
 			err = fn(pos, b)
 			if err == nil && in.Read != nil {
 				err = in.Read(int64(b.Size()))
 			}
 		}
 		if err != nil {
-			return c.next, c.epoch, err
+			return validator.next, validator.epoch, err
 		}
 	}
 }
@@ -77,11 +77,14 @@ func (in *Inspector) Segment(
 // checkWithLookahead extends batchValidator.check. The CRC does not cover the base offset and
 // epoch. If one of them jumps up and the next batch continues from the old value, this batch is
 // corrupt rather than all the following ones.
-func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) {
+func (in *Inspector) checkWithLookahead(validator batchValidator) (record.Batch, error) {
 	sc := &in.scanner
-	b, err := c.check(sc, 0)
-	if err != nil || (b.BaseOffset() == c.next && b.LeaderEpoch() <= c.epoch) {
+	b, err := validator.check(sc, 0 /* crcFrom */)
+	if err != nil {
 		return b, err
+	}
+	if b.BaseOffset() == validator.next && b.LeaderEpoch() <= validator.epoch {
+		return b, nil
 	}
 	base := b.BaseOffset()
 	epoch := b.LeaderEpoch()
@@ -90,41 +93,41 @@ func (in *Inspector) checkWithLookahead(c batchValidator) (record.Batch, error) 
 	sc.skip(size)
 	h, err := sc.header()
 	sc.pos = at
-	if err == nil && c.checkOrder(h) == nil {
+	if err == nil && validator.checkOrder(h) == nil {
 		switch {
 		case h.BaseOffset() < base:
 			return nil, invalidBatchError{fmt.Sprintf("offset %d is above offset %d of the next batch",
 				base, h.BaseOffset())}
-		case c.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
+		case validator.epoch >= 0 && h.LeaderEpoch() >= 0 && h.LeaderEpoch() < epoch:
 			return nil, invalidBatchError{fmt.Sprintf("leader epoch %d is above epoch %d of the next batch",
 				epoch, h.LeaderEpoch())}
 		}
 	}
-	return c.check(sc, 0)
+	return validator.check(sc, 0 /* crcFrom */)
 }
 
 // skipCorruptRange finds the next valid batch, reports the bytes before it to onCorrupt and returns
 // its position.
 func (in *Inspector) skipCorruptRange(
-	f io.ReaderAt, size int64, c *batchValidator, reason string, onCorrupt func(CorruptRange) error,
+	f io.ReaderAt, size int64, validator *batchValidator, reason string, onCorrupt func(CorruptRange) error,
 ) (int64, error) {
-	st := CorruptRange{
+	bad := CorruptRange{
 		From:   in.scanner.pos,
 		To:     size,
-		Offset: c.next,
+		Offset: validator.next,
 		Next:   -1,
-		Epoch:  c.epoch,
+		Epoch:  validator.epoch,
 		Reason: reason,
 	}
-	b, pos, err := findBatch(&in.scanner, f, st.From+1, size, *c)
+	b, pos, err := findBatch(&in.scanner, f, bad.From+1, size, *validator)
 	if err != nil {
 		return 0, err
 	}
 	if b != nil {
-		st.To, st.Next = pos, b.BaseOffset()
-		c.next = st.Next // the offsets before it are reported as lost
+		bad.To, bad.Next = pos, b.BaseOffset()
+		validator.next = bad.Next // the offsets before it are reported as lost
 	}
-	return st.To, onCorrupt(st)
+	return bad.To, onCorrupt(bad)
 }
 
 // RangeContext is what Inspector.IsTornWrite must know about a corrupt range and its log.
@@ -133,7 +136,8 @@ type RangeContext struct {
 	Synced       bool // the range begins below the recovery point, or the shutdown was clean
 	LastSegment  bool // the segment is the last of its log
 	LastRange    bool // the range is the last corrupt one of its segment
-	// DurableAt is as in Options.
+	// DurableAt, if not nil, returns the offset up to which the log was synced when a batch was
+	// written.
 	DurableAt func(record.Batch) moldau.Offset
 }
 
@@ -243,7 +247,7 @@ func ReadTimeIndex(fsys env.FS, path string) ([]TimeEntry, error) {
 func readEntries[E interface {
 	entry[E]
 	comparable
-}, T any](fsys env.FS, path string, make func(moldau.Offset, E) T) (list []T, err error) {
+}, T any](fsys env.FS, path string, convert func(moldau.Offset, E) T) (list []T, err error) {
 	base, _, ok := BaseOf(path)
 	if !ok {
 		return nil, fmt.Errorf("%s is not a valid segment file name", path)
@@ -261,7 +265,7 @@ func readEntries[E interface {
 		if e == zero && i > 0 {
 			break
 		}
-		list = append(list, make(base, e))
+		list = append(list, convert(base, e))
 	}
 	if len(list) == 1 && e == zero && len(b) > e.size() {
 		list = nil

@@ -148,7 +148,7 @@ func (t epochTable) parseEpochStart(f []string) (epochStart, error) {
 
 func readEpochs(fsys env.FS, dir string) (epochTable, error) {
 	var t epochTable
-	err := ReadCheckpoint(fsys, dir, epochsName, 2, func(f []string) error {
+	err := ReadCheckpoint(fsys, dir, epochsName, 2 /* fields */, func(f []string) error {
 		e, err := t.parseEpochStart(f)
 		t = append(t, e)
 		return err
@@ -174,6 +174,7 @@ func (l *Log) AssignEpoch(e ident.LeaderEpoch) error {
 	return nil
 }
 
+// setEpochs publishes t, unless it is the same slice as the current table.
 func (l *Log) setEpochs(t epochTable) {
 	if old := *l.epochs.Load(); len(old) != len(t) || (len(t) > 0 && &old[0] != &t[0]) {
 		l.epochs.Store(&t)

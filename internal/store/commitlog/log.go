@@ -52,10 +52,10 @@ type Log struct {
 	pools      *Pools
 	recovery   *Recovery // nil if Open did no recovery work
 	corruption *Corruption
-	repaired   bool
+	repaired   bool // an offline repair has discarded records
 
 	// The atomic fields may be read from any goroutine. These describe the log as a whole.
-	view        atomic.Pointer[view]
+	view        atomic.Pointer[view] // the segments and offsets that readers see
 	epochs      atomic.Pointer[epochTable]
 	cfg         atomic.Pointer[Config]
 	failure     atomic.Pointer[error]         // what has poisoned the log, or nil
@@ -68,7 +68,7 @@ type Log struct {
 	durableTxnEnd atomic.Int64                 // transactions that began below it have durable markers
 	bytesAppended atomic.Int64                 // bytes appended since Open
 	bytesSynced   atomic.Int64                 // bytesAppended when the last completed flush began
-	resumeExtent  atomic.Pointer[resumeExtent] // nil if there are no resume points
+	resumeExtent  atomic.Pointer[resumeExtent] // how much of the active segment recovery may skip, or nil
 	dirDirty      atomic.Bool                  // the directory has unsynced entries
 	txnSizesStale atomic.Bool                  // the sealed segments have changed since txnSizesName was written
 
@@ -149,7 +149,7 @@ func (l *Log) AppendReplicated(batches []byte) (rolled bool, err error) {
 
 func (l *Log) appendBatch(b record.Batch, end boundary) (AppendInfo, error) {
 	if len(b) < record.HeaderLen || len(b) != b.Size() || b.LastOffsetDelta() < 0 {
-		// guarded by the if, because boxing the arguments allocates
+		// The assertion is inside the if, because boxing its arguments allocates.
 		must.True(false, "append to log %v: %d bytes are not a valid batch: %v", l.partition, len(b), b)
 	}
 	_, rolled, err := l.appendRun(b, end)
@@ -184,7 +184,8 @@ func (l *Log) appendRun(batches []byte, end boundary) (n int, rolled bool, err e
 	}
 	for n = len(b); n < len(batches); n += len(b) {
 		b = firstBatch(batches[n:])
-		if isAbortMarker(b) || l.shouldRoll(v, boundary{b.BaseOffset(), end.pos + int64(n)}, b, now) {
+		// A write adds a transaction index entry only for its first batch.
+		if isAbortMarker(b) || l.shouldRoll(v, boundary{next: b.BaseOffset(), pos: end.pos + int64(n)}, b, now) {
 			break
 		}
 	}
@@ -219,6 +220,7 @@ func (l *Log) checkAppend(b record.Batch, end boundary) error {
 		return fmt.Errorf("append to log %v: %w", l.partition, ErrNotCreated)
 	}
 	epochs := *l.epochs.Load()
+	// The latest epoch may have no records, so the epoch of the last record decides.
 	if epoch := b.LeaderEpoch(); epoch >= 0 && epoch < epochs.latest() && epoch < epochs.at(end.next-1) {
 		return fmt.Errorf("append %v to log %v: %w: its last epoch is %d",
 			b, l.partition, ErrOutOfOrder, epochs.at(end.next-1))
@@ -230,8 +232,8 @@ func (l *Log) checkAppend(b record.Batch, end boundary) error {
 // pos of the active segment, and makes it readable.
 func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 	v := l.view.Load()
-	if v.tail.shouldGrow() {
-		v = &view{v.start, v.segs, v.tail.grown()}
+	if v.tail.shouldGrow() { // the tail remembers where the latest batches end
+		v = &view{start: v.start, segs: v.segs, tail: v.tail.grown()}
 		l.view.Store(v)
 	}
 	s := v.active()
@@ -248,7 +250,7 @@ func (l *Log) publishBatch(b record.Batch, pos int64, now time.Time) {
 	}
 	next := b.LastOffset() + 1
 	l.producers.end = next
-	v.tail.add(boundary{next, pos + int64(len(b))})
+	v.tail.add(boundary{next: next, pos: pos + int64(len(b))})
 	if b.IsControl() {
 		l.publishFirstOpenTxn() // after readers can see the marker
 	}
@@ -341,7 +343,7 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 			return wrapNoFiles(err)
 		}
 	}
-	if old.base == 0 && end.pos > 0 {
+	if old.base == 0 && end.pos > 0 { // a marker file lets recovery notice the loss of this first segment
 		if err := l.markUntrimmed(); err != nil {
 			return WrapTransient(err)
 		}
@@ -372,7 +374,11 @@ func (l *Log) roll(base moldau.Offset, now time.Time) error {
 		old.markSealed(end.next, end.pos)
 	}
 	l.dirDirty.Store(true)
-	l.view.Store(&view{v.start, append(segs[:len(segs):len(segs)], s), newTail(tailLen, boundary{base, 0})})
+	l.view.Store(&view{
+		start: v.start,
+		segs:  append(segs[:len(segs):len(segs)], s),
+		tail:  newTail(tailLen, boundary{next: base, pos: 0}),
+	})
 	l.txnSizesStale.Store(true)
 	if end.pos == 0 {
 		l.deletionQueue().markObsolete(obsoleteSegment{seg: old})

@@ -67,7 +67,7 @@ func (m *offsetMap) hash(key []byte) (hi, lo uint64) {
 
 // find returns the slot that holds the hash, or the slot where it would be inserted.
 func (m *offsetMap) find(hi, lo uint64) (at uint64, found bool) {
-	at, _ = bits.Mul64(hi, m.homeSlots)
+	at, _ = bits.Mul64(hi, m.homeSlots) // the home slot: hi * homeSlots / 2⁶⁴
 	for ; at < uint64(len(m.slots)); at++ {
 		switch s := &m.slots[at]; {
 		case s.offset == 0 || s.hi > hi || (s.hi == hi && s.lo > lo):

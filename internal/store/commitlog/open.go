@@ -123,11 +123,12 @@ func (l *Log) open(o Options) error {
 		hasResumeFile:   files.names[resumeName],
 	}
 	if files.names[untrimmedName] {
-		r.startKnown = true
+		r.startKnown = true // no segment has been deleted
 	}
 	r.markedCorrupt = files.names[corruptionMarkerName]
 	if r.markedCorrupt {
-		r.shutdownKind = ShutdownKilled // the earlier recovery synced the corrupt segments
+		// The earlier recovery synced the corrupt segments, so no power loss can have torn them.
+		r.shutdownKind = ShutdownKilled
 	}
 	if err = r.openSegments(files); err == nil {
 		err = r.run()
@@ -312,7 +313,7 @@ func parseName(name string) (base moldau.Offset, ext string, ok bool) {
 		return 0, "", false
 	}
 	n, err := strconv.ParseInt(digits, 10, 64)
-	if err != nil || n < 0 || len(digits) != 20 {
+	if err != nil || n < 0 || len(digits) != 20 { // offsets are padded with zeros
 		return 0, "", false
 	}
 	return moldau.Offset(n), ext, true

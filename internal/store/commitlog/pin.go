@@ -28,38 +28,39 @@ type Pin struct {
 
 	log *Log
 	// These fields are guarded by deletionQueue.mu.
-	truncatedTo moldau.Offset
+	truncatedTo moldau.Offset // the lowest truncation since the pin was taken, or MaxInt64
 	revoked     bool
 }
 
 // Pin pins the log until Release is called. The caller must serialize it with the log's writes.
 func (l *Log) Pin() *Pin {
 	p := &Pin{Start: l.Start(), log: l, truncatedTo: math.MaxInt64}
-	g := l.deletionQueue()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.pins = append(g.mu.pins, p)
+	q := l.deletionQueue()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.pins = append(q.mu.pins, p)
 	return p
 }
 
 // Release removes the pin. It is idempotent.
 func (p *Pin) Release() {
-	g := p.log.deletionQueue()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.pins = slices.DeleteFunc(g.mu.pins, func(other *Pin) bool { return other == p })
+	q := p.log.deletionQueue()
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.pins = slices.DeleteFunc(q.mu.pins, func(other *Pin) bool { return other == p })
 }
 
 // FinishRenames completes the swap of a compaction that was committed before the pin was taken.
-// Call it before listing the files.
+// Call it before listing the files. With the zero time and start offset, no file is due for
+// removal.
 func (p *Pin) FinishRenames() error { return p.log.DeleteObsoleteFiles(time.Time{}, 0) }
 
 // Check returns an error if the files may have lost or changed records from Start up to end
 // (exclusive). Call it after reading them.
 func (p *Pin) Check(end moldau.Offset) error {
-	g := p.log.deletionQueue()
-	g.mu.Lock()
-	defer g.mu.Unlock()
+	q := p.log.deletionQueue()
+	q.mu.Lock()
+	defer q.mu.Unlock()
 	switch {
 	case p.log.closed.Load():
 		return errors.New("the log was closed, or moved to another directory or broker")
@@ -73,25 +74,25 @@ func (p *Pin) Check(end moldau.Offset) error {
 
 // Pinned reports whether the log has a pin.
 func (l *Log) Pinned() bool {
-	g := l.deletions.Load()
-	if g == nil {
+	q := l.deletions.Load()
+	if q == nil {
 		return false
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return len(g.mu.pins) > 0
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return len(q.mu.pins) > 0
 }
 
 // RevokePins removes the pins that keep the files of deleted segments, because the space is needed.
 func (l *Log) RevokePins() {
-	g := l.deletions.Load()
-	if g == nil {
+	q := l.deletions.Load()
+	if q == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.mu.pins = slices.DeleteFunc(g.mu.pins, func(p *Pin) bool {
-		p.revoked = slices.ContainsFunc(g.mu.retired, func(s *segment) bool { return s.next > p.Start })
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.mu.pins = slices.DeleteFunc(q.mu.pins, func(p *Pin) bool {
+		p.revoked = slices.ContainsFunc(q.mu.retired, func(s *segment) bool { return s.next > p.Start })
 		return p.revoked
 	})
 }
@@ -100,13 +101,13 @@ func (l *Log) RevokePins() {
 // be removed.
 func (l *Log) beginTruncation(to moldau.Offset) {
 	l.truncations.Add(1)
-	g := l.deletions.Load()
-	if g == nil {
+	q := l.deletions.Load()
+	if q == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, p := range g.mu.pins {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, p := range q.mu.pins {
 		p.truncatedTo = min(p.truncatedTo, to)
 	}
 }

@@ -18,9 +18,9 @@ import (
 
 // A snapshot file holds the producer state at the offset in its name: a version, a CRC-32C of the
 // rest, an entry count and the entries, all big-endian. Kafka writes one entry per producer, and
-// lets a later entry with the same ID win. Moldau writes one entry per batch in the window, newest
-// last. That is compatible with Kafka's tools and preserves duplicate detection for all five
-// batches across a restart.
+// lets a later entry with the same ID win. Moldau writes one entry for each of a producer's last
+// five batches, newest last. That is compatible with Kafka's tools and preserves duplicate
+// detection for all five batches across a restart.
 const (
 	snapshotVersion  = 1
 	snapshotCRCAt    = 2
@@ -123,16 +123,18 @@ func (t *producerTable) encode() []byte {
 	binary.BigEndian.PutUint16(b, snapshotVersion)
 	count := 0
 	for _, p := range t.sorted() {
-		if p.n == 0 {
+		if p.n == 0 { // no batch in its current epoch
 			b = p.appendEntry(b, batchMetadata{lastSequence: -1, last: noOffset, timestamp: p.timestamp}, p.txnStart)
 			count++
 		}
 		for i := range p.n {
-			s, txnStart := p.window[i], noOffset
+			batch := p.window[i]
+			txnStart := noOffset
 			if i == p.n-1 {
-				s.timestamp, txnStart = p.timestamp, p.txnStart
+				batch.timestamp = p.timestamp
+				txnStart = p.txnStart
 			}
-			b = p.appendEntry(b, s, txnStart)
+			b = p.appendEntry(b, batch, txnStart)
 			count++
 		}
 	}
@@ -141,13 +143,13 @@ func (t *producerTable) encode() []byte {
 	return b
 }
 
-func (p *producer) appendEntry(b []byte, s batchMetadata, txnStart moldau.Offset) []byte {
+func (p *producer) appendEntry(b []byte, batch batchMetadata, txnStart moldau.Offset) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(p.id))
 	b = binary.BigEndian.AppendUint16(b, uint16(p.epoch))
-	b = binary.BigEndian.AppendUint32(b, uint32(s.lastSequence))
-	b = binary.BigEndian.AppendUint64(b, uint64(s.last))
-	b = binary.BigEndian.AppendUint32(b, uint32(s.delta))
-	b = binary.BigEndian.AppendUint64(b, uint64(s.timestamp))
+	b = binary.BigEndian.AppendUint32(b, uint32(batch.lastSequence))
+	b = binary.BigEndian.AppendUint64(b, uint64(batch.last))
+	b = binary.BigEndian.AppendUint32(b, uint32(batch.delta))
+	b = binary.BigEndian.AppendUint64(b, uint64(batch.timestamp))
 	b = binary.BigEndian.AppendUint32(b, uint32(p.coordinatorEpoch))
 	return binary.BigEndian.AppendUint64(b, uint64(txnStart))
 }
@@ -183,6 +185,7 @@ func decodeSnapshot(b []byte, end moldau.Offset, now time.Time) (producerTable, 
 	return t, nil
 }
 
+// decodeEntry adds an entry with the layout that appendEntry writes.
 func (t *producerTable) decodeEntry(b []byte, now time.Time) {
 	id := ident.ProducerID(binary.BigEndian.Uint64(b))
 	p := t.byID[id]
@@ -191,16 +194,16 @@ func (t *producerTable) decodeEntry(b []byte, now time.Time) {
 		t.put(p)
 	}
 	p.setEpoch(ident.ProducerEpoch(binary.BigEndian.Uint16(b[8:])))
-	s := batchMetadata{
+	batch := batchMetadata{
 		lastSequence: ident.Sequence(binary.BigEndian.Uint32(b[10:])),
 		last:         moldau.Offset(binary.BigEndian.Uint64(b[14:])),
 		delta:        int32(binary.BigEndian.Uint32(b[22:])),
 		timestamp:    moldau.Timestamp(binary.BigEndian.Uint64(b[26:])),
 	}
-	if s.last >= 0 {
-		p.push(s)
+	if batch.last >= 0 {
+		p.push(batch)
 	}
-	p.timestamp = s.timestamp
+	p.timestamp = batch.timestamp
 	p.coordinatorEpoch = int32(binary.BigEndian.Uint32(b[34:]))
 	p.txnStart = max(moldau.Offset(binary.BigEndian.Uint64(b[38:])), noOffset)
 	p.lastActiveMs = now.UnixMilli()

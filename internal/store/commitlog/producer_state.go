@@ -55,12 +55,12 @@ func (p *producer) lastSequence() ident.Sequence {
 	return p.window[p.n-1].lastSequence
 }
 
-func (p *producer) push(s batchMetadata) {
+func (p *producer) push(batch batchMetadata) {
 	if p.n == producerWindow {
 		copy(p.window[:], p.window[1:])
 		p.n--
 	}
-	p.window[p.n] = s
+	p.window[p.n] = batch
 	p.n++
 }
 
@@ -77,9 +77,9 @@ func (p *producer) findDuplicate(b record.Batch) *batchMetadata {
 		return nil
 	}
 	for i := range p.n {
-		s := &p.window[i]
-		if s.lastSequence == b.LastSequence() && s.delta == b.LastOffsetDelta() {
-			return s
+		batch := &p.window[i]
+		if batch.lastSequence == b.LastSequence() && batch.delta == b.LastOffsetDelta() {
+			return batch
 		}
 	}
 	return nil
@@ -131,10 +131,11 @@ func (l *Log) CheckProducer(b record.Batch) (dup *AppendInfo, err error) {
 	case p == nil:
 		return nil, nil // a new or expired producer may start at any sequence
 	case b.IsControl():
-		err = p.checkMarker(b, false)
+		err = p.checkMarker(b, false /* transactionV2 */)
 	default:
-		if s := p.findDuplicate(b); s != nil {
-			return &AppendInfo{Base: s.last - moldau.Offset(s.delta), Last: s.last, Timestamp: s.timestamp}, nil
+		if batch := p.findDuplicate(b); batch != nil {
+			base := batch.last - moldau.Offset(batch.delta)
+			return &AppendInfo{Base: base, Last: batch.last, Timestamp: batch.timestamp}, nil
 		}
 		err = p.check(b)
 	}
@@ -232,7 +233,7 @@ func (t *producerTable) abortedBy(b record.Batch) (aborted AbortedTxn, ok bool) 
 	if m, err := b.Marker(); err != nil || m.Commit {
 		return AbortedTxn{}, false
 	}
-	stable := b.LastOffset() + 1
+	stable := b.LastOffset() + 1 // the last stable offset, unless another transaction is open
 	for _, o := range t.open {
 		if o.id != p.id {
 			stable = o.first
@@ -258,7 +259,12 @@ func (t *producerTable) apply(b record.Batch, now time.Time) {
 		t.applyMarker(p, b)
 		return
 	}
-	p.push(batchMetadata{b.LastSequence(), b.LastOffset(), b.LastOffsetDelta(), b.MaxTimestamp()})
+	p.push(batchMetadata{
+		lastSequence: b.LastSequence(),
+		last:         b.LastOffset(),
+		delta:        b.LastOffsetDelta(),
+		timestamp:    b.MaxTimestamp(),
+	})
 	if b.IsTransactional() && p.txnStart == noOffset {
 		p.txnStart = b.BaseOffset()
 		t.begin(transaction{id: id, first: b.BaseOffset()})
@@ -349,7 +355,14 @@ func (t *producerTable) list() []Producer {
 }
 
 func (p *producer) describe() Producer {
-	return Producer{p.id, p.epoch, p.lastSequence(), p.timestamp, p.coordinatorEpoch, p.txnStart}
+	return Producer{
+		ID:               p.id,
+		Epoch:            p.epoch,
+		LastSequence:     p.lastSequence(),
+		LastTimestamp:    p.timestamp,
+		CoordinatorEpoch: p.coordinatorEpoch,
+		TxnStart:         p.txnStart,
+	}
 }
 
 func (t *producerTable) sorted() []*producer {

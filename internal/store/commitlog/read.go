@@ -130,6 +130,8 @@ func (l *Log) Read(at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bo
 // closed.
 var errDropped = errors.New("the segment has been dropped")
 
+// readView implements Read for v, a snapshot of the log's segments. Its helpers describe positions
+// as a boundary: the byte position between two batches, and the offset that follows it.
 func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offset, minOne bool) (Region, error) {
 	for i := v.find(at); i < len(v.segs); i++ {
 		s := v.segs[i]
@@ -143,8 +145,11 @@ func (l *Log) readView(v *view, at moldau.Offset, maxBytes int, upTo moldau.Offs
 		if err != nil || r.Len == 0 {
 			s.release()
 		}
-		if err != nil || r.Len > 0 || r.Next < v.bounds(i).next {
+		if err != nil {
 			return r, err
+		}
+		if r.Len > 0 || r.Next < v.bounds(i).next {
+			return r, nil
 		}
 		// Compaction removed the rest of this segment, so continue with the next one.
 	}
@@ -196,11 +201,12 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 		return end, nil
 	}
 	if at <= s.base {
-		return boundary{s.base, 0}, nil
+		return boundary{next: s.base, pos: 0}, nil
 	}
 	if i == len(v.segs)-1 {
+		// The tail has the boundaries of the latest batches in memory.
 		if b, ok := v.tail.find(end.next, func(b boundary) bool { return b.next <= at }); ok {
-			return boundary{at, b.pos}, nil
+			return boundary{next: at, pos: b.pos}, nil
 		}
 	}
 	rel := int32(at - s.base)
@@ -209,7 +215,7 @@ func (l *Log) locate(v *view, i int, at moldau.Offset, end boundary, buf *readBu
 	if err != nil {
 		return boundary{}, err
 	}
-	b := boundary{at, int64(e.pos)}
+	b := boundary{next: at, pos: int64(e.pos)}
 	indexMatches := true
 	err = buf.walkHeaders(s, b.pos, end, func(pos int64, h record.Batch) bool {
 		if indexed && pos == int64(e.pos) && h.LastOffset() > s.base+moldau.Offset(e.rel) {
@@ -255,12 +261,12 @@ func (l *Log) lastBoundaryWithin(
 			indexMatches = false
 			return false
 		}
-		after := boundary{h.LastOffset() + 1, pos + int64(h.Size())}
+		after := boundary{next: h.LastOffset() + 1, pos: pos + int64(h.Size())}
 		if after.pos > limit && !(minOne && pos == from.pos) {
 			// If the walk skipped the previous batch, derive the boundary from this batch's base
 			// offset.
 			if b.pos < pos {
-				b = boundary{h.BaseOffset(), pos}
+				b = boundary{next: h.BaseOffset(), pos: pos}
 			}
 			return false
 		}

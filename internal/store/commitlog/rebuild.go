@@ -18,7 +18,7 @@ import (
 // all be valid. The log must be closed.
 func RebuildIndexes(fsys env.FS, file string) error {
 	base, _, _ := parseName(filepath.Base(file))
-	s, err := openSegment(filecache.New(0).Wrap(fsys), filepath.Dir(file), base)
+	s, err := openSegment(filecache.New(0 /* no limit */).Wrap(fsys), filepath.Dir(file), base)
 	if err != nil {
 		return err
 	}
@@ -28,8 +28,8 @@ func RebuildIndexes(fsys env.FS, file string) error {
 	_, _, err = in.Segment(s.file, s.size, base, ident.NoEpoch, func(pos int64, b record.Batch) error {
 		s.indexBatch(b, pos, DefaultConfig().IndexIntervalBytes)
 		return nil
-	}, func(st CorruptRange) error {
-		return fmt.Errorf("at byte %d: %s", st.From, st.Reason)
+	}, func(bad CorruptRange) error {
+		return fmt.Errorf("at byte %d: %s", bad.From, bad.Reason)
 	})
 	if err != nil {
 		return err
@@ -42,15 +42,18 @@ func RebuildIndexes(fsys env.FS, file string) error {
 // directory dir from their batches. The log must be closed.
 func RebuildTxnIndexes(fsys env.FS, dir string) error {
 	l := &Log{
-		fsys:  filecache.New(0).Wrap(fsys),
+		fsys:  filecache.New(0 /* no limit */).Wrap(fsys),
 		pools: new(Pools),
 		now:   func() time.Time { return time.Time{} },
 		dir:   dir,
 	}
 	l.Reconfigure(DefaultConfig())
 	files, _, err := SegmentFiles(fsys, dir)
-	if err != nil || len(files) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(files) == 0 {
+		return nil
 	}
 	var segs []*segment
 	defer func() {
@@ -68,8 +71,10 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 	if _, err := l.readSnapshot(segs[0].base); err == nil {
 		l.snapshots = append(l.snapshots, segs[0].base) // transactions may have begun in the remote log
 	}
-	if err := l.loadProducers(new(scanner), segs, segs[0].base, math.MaxInt64, nil,
-		func(string, ...any) {}); err != nil {
+	// Replaying the producer state from the first segment on rewrites the transaction indexes.
+	ignoreNote := func(string, ...any) {}
+	err = l.loadProducers(new(scanner), segs, segs[0].base, math.MaxInt64, nil /* resume */, ignoreNote)
+	if err != nil {
 		return err
 	}
 	for _, s := range segs {
@@ -81,7 +86,8 @@ func RebuildTxnIndexes(fsys env.FS, dir string) error {
 }
 
 // RemoveResumePoints durably removes the resume file in the partition directory dir. Call it before
-// changing the segments of a closed log, because resume points refer to byte positions.
+// changing the segments of a closed log: the file holds the byte positions from which recovery may
+// resume its scan.
 func RemoveResumePoints(fsys env.FS, dir string) error {
 	err := fsys.Remove(filepath.Join(dir, resumeName))
 	if errors.Is(err, fs.ErrNotExist) {

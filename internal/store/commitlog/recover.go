@@ -58,7 +58,8 @@ func (l *Log) Recovery() Recovery {
 //  2. Load each sealed segment that ends below the recovery point, checking only the end of its
 //     indexes and its last batches (loadSealedSegment).
 //  3. Scan the other segments and rebuild their indexes, checking CRCs from the recovery point
-//     onward. The scan of the active segment starts at its resume point, if it has one. After a
+//     onward. The scan of the active segment starts at its resume point, a saved
+//     state of an earlier scan, if it has one. After a
 //     clean shutdown the saved indexes are loaded instead.
 //  4. At the first invalid batch, truncate the log or mark it corrupt (handleInvalidBatch).
 //  5. Check the log against the checkpointed log start offset and recovery point (checkBounds).
@@ -81,9 +82,9 @@ func (l *Log) Recovery() Recovery {
 // the records before the corruption and rejects all changes.
 type recoverer struct {
 	log             *Log
-	clean           bool
-	requireComplete bool          // see Options.RequireComplete
-	compacted       bool          // see Options.Compacted
+	clean           bool          // the last shutdown was clean
+	requireComplete bool          // records that are missing below recoveryPoint are corruption
+	compacted       bool          // offsets may have gaps between any two segments
 	recoveryPoint   moldau.Offset // all records below it were synced
 	logStart        moldau.Offset
 	startKnown      bool // logStart comes from a checkpoint
@@ -183,7 +184,7 @@ func (r *recoverer) run() error {
 		l.durableTxnEnd.Store(min(l.firstOpenTxn.Load(), int64(end)))
 	}
 	active := r.segs[len(r.segs)-1]
-	l.view.Store(&view{start, r.segs, newTail(1, boundary{end, active.size})})
+	l.view.Store(&view{start: start, segs: r.segs, tail: newTail(1 /* slots */, boundary{next: end, pos: active.size})})
 	return nil
 }
 
@@ -212,7 +213,7 @@ func (r *recoverer) checkBounds() error {
 	case hasSyncedRecords && last.next < r.recoveryPoint:
 		r.setReason("",
 			fmt.Sprintf("the log ends at offset %d, but was synced up to offset %d", last.next, r.recoveryPoint))
-		return r.markCorrupt(n-1, last.size, false)
+		return r.markCorrupt(n-1, last.size, false /* hasLaterBatches */)
 	case r.clean && last.next < r.logStart:
 		return fmt.Errorf("the log ends at offset %d, below the checkpointed log start offset %d: %w",
 			last.next, r.logStart, ErrIncomplete)
@@ -281,8 +282,12 @@ func (r *recoverer) recoverSegments() error {
 		last := i == len(r.segs)-1
 		switch {
 		case !last && next < trusted:
-			if valid, err := r.loadSealedSegment(i, next); err != nil || !valid {
+			valid, err := r.loadSealedSegment(i, next)
+			if err != nil {
 				return err
+			}
+			if !valid {
+				return nil // the log is marked corrupt
 			}
 			continue
 		case last && r.clean:
@@ -305,7 +310,7 @@ func (r *recoverer) recoverSegments() error {
 		}
 		if gap := next - s.next; gap < 0 || (gap > 0 && gap <= MaxRelativeOffset && !r.compacted) {
 			// Adjacent segments have contiguous offsets here, because only synced data is
-			// compacted.
+			// compacted. A gap beyond the range of relative offsets forces a roll, and so is valid.
 			r.setReason("", discontinuityReason(s, next))
 			return r.handleInvalidBatch(i)
 		}
@@ -351,8 +356,11 @@ func (r *recoverer) reconcileResumePoints() error {
 	err := r.log.keepResumePointsIfValid(r.resumePoints, r.segs[len(r.segs)-1])
 	wereRemoved := r.log.resumeExtent.Load() == nil
 	mayHaveLostPower := !r.clean && r.shutdownKind != ShutdownKilled
-	if err != nil || !wereRemoved || !mayHaveLostPower {
+	if err != nil {
 		return err
+	}
+	if !wereRemoved || !mayHaveLostPower {
+		return nil
 	}
 	return r.log.fsys.SyncDir(r.log.dir)
 }
@@ -392,7 +400,7 @@ func (r *recoverer) loadSealedSegment(i int, next moldau.Offset) (bool, error) {
 		return true, nil
 	}
 	known := len(r.epochs)
-	valid, scanErr := r.scanWithCRCFallback(s, math.MaxInt64)
+	valid, scanErr := r.scanWithCRCFallback(s, math.MaxInt64 /* crcFrom */)
 	r.epochs = r.epochs[:known] // the epoch checkpoint is as durable as the segment
 	if scanErr != nil {
 		return false, scanErr
@@ -484,7 +492,7 @@ func (r *recoverer) scanWithCRCFallback(s *segment, crcFrom moldau.Offset) (vali
 		return valid, err
 	}
 	r.epochs, r.epoch = r.epochs[:known], epoch
-	return r.scan(s, 0)
+	return r.scan(s, 0 /* crcFrom */)
 }
 
 // scan reads s, from its resume point if it has one, and rebuilds its indexes in memory. It checks

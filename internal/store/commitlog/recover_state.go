@@ -98,7 +98,7 @@ func (r *recoverer) collectEpochs() ([]epochStart, error) {
 	var list []epochStart
 	epoch := ident.NoEpoch
 	for _, s := range r.segs {
-		err := r.forEachHeader(s, 0, func(h record.Batch) error {
+		err := r.forEachHeader(s, 0 /* pos */, func(h record.Batch) error {
 			if e := h.LeaderEpoch(); e >= 0 && e != epoch {
 				list = append(list, epochStart{e, h.BaseOffset()})
 				epoch = e
@@ -139,6 +139,7 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 		if l.corruption != nil {
 			break // delete nothing in a corrupt log
 		}
+		// Keep the snapshots at the base offsets of segments, and the newest one.
 		isBase := slices.ContainsFunc(r.segs, func(s *segment) bool { return s.base == at })
 		if at > end || (!isBase && at != l.snapshots[len(l.snapshots)-1]) {
 			if err := l.removeSnapshot(at); err != nil {
@@ -160,9 +161,9 @@ func (r *recoverer) recoverProducers(start, end moldau.Offset) error {
 }
 
 // loadProducers rebuilds the producer state at offset end. It loads the newest valid snapshot at or
-// below from and replays the later batches, skipping ahead to the resume point if resume is not
-// nil. It writes a snapshot for each segment start that it passes, and rebuilds the transaction
-// indexes of segments whose base offset is >= from.
+// below from and replays the later batches, or skips ahead to resume, the saved state in the middle
+// of the active segment, if that is not nil. It writes a snapshot for each segment start that it
+// passes, and rebuilds the transaction indexes of segments whose base offset is >= from.
 func (l *Log) loadProducers(
 	sc *scanner,
 	segs []*segment,
@@ -216,7 +217,7 @@ func (l *Log) loadProducers(
 		}
 		aborted = append(known, aborted...)
 		if rebuild && l.corruption != nil {
-			s.aborted.Store(&aborted)
+			s.aborted.Store(&aborted) // the files of a corrupt log stay as they are
 		} else if rebuild {
 			if err := s.setAborted(aborted); err != nil {
 				return err
@@ -246,10 +247,11 @@ func (l *Log) floorPosition(s *segment, at moldau.Offset) (int64, error) {
 	if at <= s.base {
 		return 0, nil
 	}
-	pg := l.pools.readBuffers.get()
-	defer l.pools.readBuffers.put(pg)
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
 	rel := int32(min(at-s.base, MaxRelativeOffset))
-	e, _, err := s.offsets.search(s.fsys, pg.index[:], 1, func(e offsetEntry) bool { return e.rel <= rel })
+	const guess = 1 // the entry is probably at the end of the index
+	e, _, err := s.offsets.search(s.fsys, buf.index[:], guess, func(e offsetEntry) bool { return e.rel <= rel })
 	return int64(e.pos), err
 }
 

@@ -28,10 +28,10 @@ import (
 // Resume points are only an optimization. Recovery ignores invalid ones and scans more of the
 // segment.
 type ResumePoint struct {
-	truncations int64
-	prev        *resumeExtent
-	from        resumeExtent // *prev, or zero if prev belongs to another segment
-	covered     resumeExtent
+	truncations int64         // of the log, when the point was captured
+	prev        *resumeExtent // what the file covered then
+	from        resumeExtent  // *prev, or zero if prev belongs to another segment
+	covered     resumeExtent  // what it covers with this point
 	section     []byte
 }
 
@@ -41,7 +41,7 @@ const (
 	resumeVersion        = 1
 	resumeFrameLen       = 8 // length and CRC
 	resumeHeadLen        = 74
-	producersPerInterval = 64 // their state is at most 1.4% of a MiB
+	producersPerInterval = 64 // their snapshot takes at most 1.4% of an interval of 1 MiB
 )
 
 // resumeExtent describes how much of the active segment the resume file covers.
@@ -180,18 +180,24 @@ func (l *Log) keepResumePointsIfValid(found *resumeState, s *segment) error {
 	if !indexesMatch {
 		return l.removeResumePoints()
 	}
-	l.resumeExtent.Store(&resumeExtent{found.base, found.pos, len(found.offsets), len(found.times),
-		len(found.aborted), found.size})
+	l.resumeExtent.Store(&resumeExtent{
+		base:    found.base,
+		pos:     found.pos,
+		offsets: len(found.offsets),
+		times:   len(found.times),
+		aborted: len(found.aborted),
+		size:    found.size,
+	})
 	return nil
 }
 
-// hasPrefix reports whether c starts with entries.
-func hasPrefix[E comparable](c *entryList[E], entries []E) bool {
-	if c.len() < len(entries) {
+// hasPrefix reports whether list starts with entries.
+func hasPrefix[E comparable](list *entryList[E], entries []E) bool {
+	if list.len() < len(entries) {
 		return false
 	}
 	for i, e := range entries {
-		if c.at(i) != e {
+		if list.at(i) != e {
 			return false
 		}
 	}
@@ -220,8 +226,8 @@ type resumeState struct {
 	pos                          int64
 	epoch                        ident.LeaderEpoch
 	firstTimestamp, maxTimestamp moldau.Timestamp
-	maxRel                       int32
-	sinceIndex                   int64
+	maxRel                       int32 // relative last offset of the batch with maxTimestamp
+	sinceIndex                   int64 // bytes after the last index entry
 	offsets                      []offsetEntry
 	times                        []timeEntry
 	aborted                      []AbortedTxn
@@ -270,7 +276,8 @@ func cutResumeSection(b []byte) (section, rest []byte, ok bool) {
 	return section, rest, crc32.Checksum(section, castagnoli) == binary.BigEndian.Uint32(b[4:])
 }
 
-// applySection decodes a section and adds it to r.
+// applySection decodes a section, whose fields are in the order in which Log.ResumePoint appends
+// them, and adds it to r.
 func (r *resumeState) applySection(b []byte) error {
 	if v := binary.BigEndian.Uint16(b); v != resumeVersion {
 		return fmt.Errorf("unknown resume point version %d", v)

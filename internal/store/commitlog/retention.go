@@ -22,7 +22,7 @@ func (l *Log) AdvanceStart(to moldau.Offset) error {
 		return fmt.Errorf("advance the start of log %v to %d: %w", l.partition, to, ErrOutOfRange)
 	}
 	if to > v.start {
-		l.view.Store(&view{to, v.segs, v.tail})
+		l.view.Store(&view{start: to, segs: v.segs, tail: v.tail})
 		l.setEpochs(l.epochs.Load().advanceTo(to))
 	}
 	return nil
@@ -65,12 +65,12 @@ func (l *Log) ApplyLimits(now time.Time, highWatermark moldau.Offset, r Retentio
 }
 
 // DeleteSegments deletes the oldest segments that exceed r or lie below the log start offset, but
-// never a segment that extends above limit. See ApplyRetention.
+// never a segment that extends above limit.
 func (l *Log) DeleteSegments(now time.Time, limit moldau.Offset, r Retention) (RetentionResult, error) {
 	if err := l.checkWritable(); err != nil {
 		return RetentionResult{Start: l.Start()}, err
 	}
-	l.shrinkTailIfIdle()
+	l.shrinkTailIfIdle() // frees memory; it is here only because this method runs periodically
 	res, err := l.deleteOldSegments(now, limit, r)
 	if err != nil {
 		return res, l.poisonUnlessTransient(fmt.Errorf("delete old segments of log %v: %w", l.partition, err))
@@ -82,8 +82,11 @@ func (l *Log) DeleteSegments(now time.Time, limit moldau.Offset, r Retention) (R
 func (l *Log) StartAfterDeletion(now time.Time, limit moldau.Offset, r Retention) (moldau.Offset, error) {
 	v := l.view.Load()
 	n, _, err := l.countDeletable(v, now, limit, r, new(RetentionResult))
-	if n == 0 || err != nil {
+	if err != nil {
 		return v.start, err
+	}
+	if n == 0 {
+		return v.start, nil
 	}
 	return max(v.start, v.bounds(n-1).next), nil
 }
@@ -93,8 +96,11 @@ func (l *Log) StartAfterDeletion(now time.Time, limit moldau.Offset, r Retention
 // caller should flush the log if rolled is true.
 func (l *Log) RollIfDue(now time.Time, r Retention) (rolled bool, err error) {
 	v, cfg := l.view.Load(), l.cfg.Load()
-	if err := l.checkWritable(); err != nil || v.tail.end().pos == 0 {
+	if err := l.checkWritable(); err != nil {
 		return false, err
+	}
+	if v.tail.end().pos == 0 { // the active segment is empty
+		return false, nil
 	}
 	s := v.active()
 	expired, err := r.isExpired(s, now)
@@ -189,7 +195,7 @@ func (l *Log) syncBeforeDelete(n int) error {
 	}
 	for i, s := range segs[:n] {
 		if v.bounds(i).next > l.RecoveryPoint() {
-			if err := l.syncSegment(s, false); err != nil {
+			if err := l.syncSegment(s, false /* its indexes are not needed */); err != nil {
 				return err
 			}
 		}
@@ -241,7 +247,7 @@ func (l *Log) deleteOldest(n int, res *RetentionResult) {
 		res.Bytes += v.bounds(i).pos
 	}
 	res.Start = max(v.start, v.segs[n].base)
-	l.view.Store(&view{res.Start, v.segs[n:], v.tail})
+	l.view.Store(&view{start: res.Start, segs: v.segs[n:], tail: v.tail})
 	l.setEpochs(l.epochs.Load().advanceTo(res.Start))
 	l.deletionQueue().retire(deleted)
 }

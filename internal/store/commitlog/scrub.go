@@ -42,17 +42,17 @@ func (l *Log) Scrub(in *Inspector, from moldau.Offset) (ScrubResult, bool, error
 		if l.closed.Load() || !slices.Contains(l.view.Load().segs, s) {
 			bad, err = nil, nil // f may be another file, or may have been truncated
 		}
-		// an aborted scrub does not clear earlier findings
+		// An aborted scrub does not clear earlier findings.
 		if err == nil || s.corruptRanges.Load() == nil || len(bad) > len(*s.corruptRanges.Load()) {
 			s.corruptRanges.Store(&bad)
 		}
-		for _, st := range bad {
+		for _, corrupt := range bad {
 			res.Corruptions = append(res.Corruptions, Corruption{
-				Offset:          st.Offset,
+				Offset:          corrupt.Offset,
 				File:            s.path + logExt,
-				Byte:            st.From,
-				Reason:          st.Reason,
-				HasLaterBatches: st.Next >= 0,
+				Byte:            corrupt.From,
+				Reason:          corrupt.Reason,
+				HasLaterBatches: corrupt.Next >= 0,
 			})
 		}
 		return res, true, errors.Join(err, f.Close())
@@ -65,8 +65,8 @@ func scrubFile(in *Inspector, f env.File, s *segment, size int64) (found []Corru
 	if err != nil {
 		return nil, err
 	}
-	bad := func(st CorruptRange) error {
-		found = append(found, st)
+	bad := func(corrupt CorruptRange) error {
+		found = append(found, corrupt)
 		return nil
 	}
 	next, _, err := in.Segment(env.DirectReader(f), min(fileSize, size), s.base, ident.NoEpoch,
@@ -92,14 +92,14 @@ func (r Region) TrimAtCorruption() (Region, error) {
 	if r.seg == nil || r.seg.corruptRanges.Load() == nil {
 		return r, nil
 	}
-	for _, st := range *r.seg.corruptRanges.Load() {
+	for _, corrupt := range *r.seg.corruptRanges.Load() {
 		switch {
-		case st.To <= r.Pos || st.From >= r.Pos+int64(r.Len):
-		case st.From > r.Pos:
-			r.Len, r.Next = int(st.From-r.Pos), st.Offset
+		case corrupt.To <= r.Pos || corrupt.From >= r.Pos+int64(r.Len): // no overlap
+		case corrupt.From > r.Pos:
+			r.Len, r.Next = int(corrupt.From-r.Pos), corrupt.Offset
 		default:
 			r.Release()
-			return Region{}, wrapSegmentError(r.seg, st.From, fmt.Errorf("%w: %s", ErrCorrupt, st.Reason))
+			return Region{}, wrapSegmentError(r.seg, corrupt.From, fmt.Errorf("%w: %s", ErrCorrupt, corrupt.Reason))
 		}
 	}
 	return r, nil

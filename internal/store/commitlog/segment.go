@@ -152,7 +152,8 @@ func (s *segment) acquire() error {
 
 // release releases a reference taken by acquire.
 func (s *segment) release() {
-	if s.file.Release() {
+	wasLastReference := s.file.Release()
+	if wasLastReference {
 		s.closeIndexes()
 	}
 }

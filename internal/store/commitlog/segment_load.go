@@ -11,8 +11,8 @@ import (
 )
 
 // checkIndexes does a cheap sanity check of a sealed segment's index files: they must exist,
-// consist of complete entries and end within the segment. It returns the last offset index entry,
-// or the zero entry if that index is empty.
+// consist of complete entries and end within the segment, whose base offset their offsets (rel) are
+// relative to. It returns the last offset index entry, or the zero entry if that index is empty.
 func (s *segment) checkIndexes() (offsetEntry, error) {
 	e, ok, err := s.offsets.lastOnDisk(s.fsys)
 	if err != nil {
@@ -41,8 +41,11 @@ func (ix *index[E]) lastOnDisk(fsys env.FS) (e E, ok bool, err error) {
 	}
 	defer f.Close()
 	size, err := f.Size()
-	if err != nil || size == 0 {
+	if err != nil {
 		return e, false, err
+	}
+	if size == 0 {
+		return e, false, nil
 	}
 	if size%int64(e.size()) != 0 {
 		return e, false, fmt.Errorf("index %s has %d bytes, not a multiple of %d", ix.name(), size, e.size())
@@ -57,7 +60,7 @@ func (s *segment) loadActive(sc *scanner) error {
 		s.clearIndexes() // it may have no index files yet
 		return nil
 	}
-	const indexLimit = math.MaxInt32
+	const indexLimit = math.MaxInt32 // bytes
 	offsets, err := s.offsets.load(s.fsys, indexLimit, func(before, e offsetEntry, first bool) bool {
 		isInSegment := e.pos > 0 && int64(e.pos) < s.size && e.rel >= 0
 		ascends := first || (e.rel > before.rel && e.pos > before.pos)

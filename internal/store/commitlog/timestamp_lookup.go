@@ -21,9 +21,9 @@ type TimestampAndOffset struct {
 func (l *Log) OffsetForTimestamp(ts moldau.Timestamp, upTo moldau.Offset) (TimestampAndOffset, bool, error) {
 	return l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
 		for i := v.find(v.start); i < len(v.segs) && v.segs[i].base < upTo; i++ {
-			st, ok, err := l.searchSegment(v, i, ts, upTo)
+			match, ok, err := l.searchSegment(v, i, ts, upTo)
 			if ok || err != nil {
-				return st, ok, err
+				return match, ok, err
 			}
 		}
 		return TimestampAndOffset{}, false, nil
@@ -47,26 +47,26 @@ func (l *Log) MaxTimestamp() (TimestampAndOffset, bool, error) {
 		if highest == moldau.NoTimestamp {
 			return TimestampAndOffset{}, false, nil
 		}
-		st, ok, err := l.searchSegment(v, best, highest, v.tail.end().next)
+		match, ok, err := l.searchSegment(v, best, highest, v.tail.end().next)
 		if ok || err != nil {
-			return st, ok, err
+			return match, ok, err
 		}
 		return l.scanForMaxTimestamp(v) // that record was removed, for example by compaction
 	})
 }
 
 // scanForMaxTimestamp implements MaxTimestamp by examining every non-empty batch.
-func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err error) {
-	pg := l.pools.readBuffers.get()
-	defer l.pools.readBuffers.put(pg)
+func (l *Log) scanForMaxTimestamp(v *view) (match TimestampAndOffset, ok bool, err error) {
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
 	highest := moldau.NoTimestamp
 	for i := v.find(v.start); i < len(v.segs); i++ {
 		s := v.segs[i]
 		if err := s.acquire(); err != nil {
-			return st, false, err
+			return match, false, err
 		}
 		var searchErr error
-		err := pg.walkHeaders(s, 0, v.bounds(i), func(pos int64, h record.Batch) bool {
+		err := buf.walkHeaders(s, 0, v.bounds(i), func(pos int64, h record.Batch) bool {
 			if h.Count() == 0 || h.LastOffset() < v.start || h.MaxTimestamp() <= highest {
 				return true
 			}
@@ -74,7 +74,7 @@ func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err 
 			var matched bool
 			found, matched, searchErr = l.searchBatch(s, pos, h, h.MaxTimestamp(), v.start, v.tail.end().next)
 			if matched {
-				st = found
+				match = found
 				ok = true
 				highest = found.Timestamp
 			}
@@ -82,27 +82,27 @@ func (l *Log) scanForMaxTimestamp(v *view) (st TimestampAndOffset, ok bool, err 
 		})
 		s.release()
 		if err = errors.Join(err, searchErr); err != nil {
-			return st, false, err
+			return match, false, err
 		}
 	}
-	return st, ok, nil
+	return match, ok, nil
 }
 
 // LastTimestamp returns the maximum timestamp in the log, or NoTimestamp. It may be called from any
 // goroutine.
 func (l *Log) LastTimestamp() (moldau.Timestamp, error) {
-	st, _, err := l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
-		st := TimestampAndOffset{Timestamp: moldau.NoTimestamp}
+	match, _, err := l.lookupTimestamp(func(v *view) (TimestampAndOffset, bool, error) {
+		match := TimestampAndOffset{Timestamp: moldau.NoTimestamp}
 		for i := range v.segs {
 			ts, err := v.largestTimestamp(i)
 			if err != nil {
-				return st, false, err
+				return match, false, err
 			}
-			st.Timestamp = max(st.Timestamp, ts)
+			match.Timestamp = max(match.Timestamp, ts)
 		}
-		return st, true, nil
+		return match, true, nil
 	})
-	return st.Timestamp, err
+	return match.Timestamp, err
 }
 
 // lookupTimestamp runs fn on the current view, and retries if one of its segments was dropped
@@ -113,15 +113,15 @@ func (l *Log) lookupTimestamp(fn func(v *view) (TimestampAndOffset, bool, error)
 	}
 	for {
 		v := l.view.Load()
-		st, ok, err := fn(v)
+		match, ok, err := fn(v)
 		if err == nil {
-			return st, ok, nil
+			return match, ok, nil
 		}
 		if !errors.Is(err, errDropped) {
-			return st, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, wrapNoFiles(err))
+			return match, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, wrapNoFiles(err))
 		}
-		if v == l.view.Load() {
-			return st, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, ErrClosed)
+		if v == l.view.Load() { // only closing the log drops a segment without a new view
+			return match, false, fmt.Errorf("look up a timestamp in log %v: %w", l.partition, ErrClosed)
 		}
 	}
 }
@@ -139,42 +139,46 @@ func (v *view) largestTimestamp(i int) (moldau.Timestamp, error) {
 // timestamp is >= ts.
 func (l *Log) searchSegment(
 	v *view, i int, ts moldau.Timestamp, upTo moldau.Offset,
-) (st TimestampAndOffset, ok bool, err error) {
+) (match TimestampAndOffset, ok bool, err error) {
 	s := v.segs[i]
 	if err := s.acquire(); err != nil {
-		return st, false, err
+		return match, false, err
 	}
 	defer s.release()
-	if highest, err := s.largestTimestamp(); err != nil || highest < ts {
-		return st, false, err
+	highest, err := s.largestTimestamp()
+	if err != nil {
+		return match, false, err
 	}
-	pg := l.pools.readBuffers.get()
-	defer l.pools.readBuffers.put(pg)
+	if highest < ts {
+		return match, false, nil
+	}
+	buf := l.pools.readBuffers.get()
+	defer l.pools.readBuffers.put(buf)
 	end := v.bounds(i)
 	// Skip the batches up to the last time index entry below ts, which are all older.
-	e, older, err := s.times.search(s.fsys, pg.index[:], 0.5, func(e timeEntry) bool { return e.ts < ts })
+	e, older, err := s.times.search(s.fsys, buf.index[:], 0.5 /* guess */, func(e timeEntry) bool { return e.ts < ts })
 	if err != nil {
-		return st, false, err
+		return match, false, err
 	}
 	from := max(v.start, s.base)
 	if older {
 		from = max(from, s.base+moldau.Offset(e.rel)+1)
 	}
-	at, err := l.locate(v, i, from, end, pg)
+	at, err := l.locate(v, i, from, end, buf)
 	if err != nil {
-		return st, false, err
+		return match, false, err
 	}
 	var searchErr error
-	err = pg.walkHeaders(s, at.pos, end, func(pos int64, h record.Batch) bool {
+	err = buf.walkHeaders(s, at.pos, end, func(pos int64, h record.Batch) bool {
 		if h.BaseOffset() >= upTo {
 			return false
 		}
 		if h.MaxTimestamp() >= ts {
-			st, ok, searchErr = l.searchBatch(s, pos, h, ts, max(v.start, s.base), upTo)
+			match, ok, searchErr = l.searchBatch(s, pos, h, ts, max(v.start, s.base), upTo)
 		}
 		return !ok && searchErr == nil
 	})
-	return st, ok, errors.Join(err, searchErr)
+	return match, ok, errors.Join(err, searchErr)
 }
 
 // searchBatch returns the first record in [from, upTo) with a timestamp >= ts in the batch at pos,
@@ -186,7 +190,7 @@ func (l *Log) searchBatch(
 	if n, err := s.file.ReadAt(b, pos); n < len(b) {
 		return TimestampAndOffset{}, false, fmt.Errorf("read segment %d at byte %d: %w", s.base, pos, err)
 	}
-	if !b.CRCValid() {
+	if !b.CRCValid() { // a corrupt batch is an error only if it cannot be decoded
 		if _, _, err := b.FindTimestamp(&l.pools.codecs, ts, from, upTo); err != nil {
 			return TimestampAndOffset{}, false, fmt.Errorf("segment %d at byte %d: %w", s.base, pos, err)
 		}

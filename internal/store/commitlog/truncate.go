@@ -41,7 +41,7 @@ func (l *Log) TruncateTo(to moldau.Offset, checkpoint func() error) (moldau.Offs
 		return l.End(), fmt.Errorf("truncate log %v to offset %d: %w", l.partition, to, err)
 	}
 	l.beginTruncation(to)
-	err = l.removeResumePoints()
+	err = l.removeResumePoints() // they would let recovery skip to byte positions that no longer hold
 	switch {
 	case err != nil:
 	case to < v.segs[0].base:
@@ -124,6 +124,7 @@ func (l *Log) restart(producers producerTable) error {
 	return nil
 }
 
+// resetTo deletes all segments, and continues with an empty one at producers.end.
 func (l *Log) resetTo(producers producerTable) error {
 	at, old := producers.end, l.view.Load().segs
 	for _, s := range old {
@@ -158,7 +159,7 @@ func (l *Log) resetTo(producers producerTable) error {
 	if err != nil {
 		return err
 	}
-	l.view.Store(&view{at, []*segment{s}, newTail(tailLen, boundary{at, 0})})
+	l.view.Store(&view{start: at, segs: []*segment{s}, tail: newTail(tailLen, boundary{next: at, pos: 0})})
 	l.producers = producers
 	l.snapshotAt = at
 	l.linked = nil
@@ -196,9 +197,9 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 	if err := old.keepOpen(); err != nil {
 		return err
 	}
-	pg := l.pools.readBuffers.get()
-	newEnd, err := l.locate(v, i, to, v.bounds(i), pg)
-	l.pools.readBuffers.put(pg)
+	buf := l.pools.readBuffers.get()
+	newEnd, err := l.locate(v, i, to, v.bounds(i), buf)
+	l.pools.readBuffers.put(buf)
 	if err != nil {
 		return err
 	}
@@ -208,20 +209,25 @@ func (l *Log) truncate(v *view, to moldau.Offset, inPlace bool) error {
 	}
 	publish := func(s *segment) {
 		start := min(v.start, s.next)
-		l.view.Store(&view{start, append(v.segs[:i:i], s), newTail(tailLen, boundary{s.next, s.size})})
+		l.view.Store(&view{
+			start: start,
+			segs:  append(v.segs[:i:i], s),
+			tail:  newTail(tailLen, boundary{next: s.next, pos: s.size}),
+		})
 	}
 	publish(s)
 	l.noteTruncation(s.next)
-	for _, g := range slices.Backward(deleted) {
-		if err := l.renameForDeletion(g); err != nil {
+	for _, later := range slices.Backward(deleted) {
+		if err := l.renameForDeletion(later); err != nil {
 			return err
 		}
 	}
-	isLinked := l.linked[old.base]
-	for _, g := range v.segs[i:] {
-		delete(l.linked, g.base)
+	isLinked := l.linked[old.base] // a hard link keeps the records that were set aside
+	for _, later := range v.segs[i:] {
+		delete(l.linked, later.base)
 	}
-	if lastRef := old.drop(); lastRef && inPlace && !isLinked {
+	wasLastReference := old.drop()
+	if wasLastReference && inPlace && !isLinked {
 		// No reader holds or can acquire the old segment, so its bytes may be overwritten.
 		if err := s.file.Truncate(s.size); err != nil {
 			return err
@@ -249,7 +255,8 @@ func (l *Log) truncateDerivedState(s *segment) error {
 	}
 	l.setEpochs(l.epochs.Load().truncateTo(s.next))
 	segs := l.view.Load().segs
-	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil, func(string, ...any) {}); err != nil {
+	ignoreNote := func(string, ...any) {}
+	if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil /* resume */, ignoreNote); err != nil {
 		return err
 	}
 	return l.syncTruncation(s.next)

@@ -174,7 +174,7 @@ func (l *Log) AbortedIn(from, upTo moldau.Offset) ([]AbortedTxn, error) {
 			return list, nil
 		}
 		if v == l.view.Load() && errors.Is(err, errDropped) {
-			err = ErrClosed
+			err = ErrClosed // otherwise a newer view replaces the dropped segment
 		}
 		if !errors.Is(err, errDropped) {
 			return nil, fmt.Errorf("list aborted transactions of log %v: %w", l.partition, wrapNoFiles(err))

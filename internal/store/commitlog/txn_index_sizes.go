@@ -49,7 +49,7 @@ func (l *Log) saveTxnIndexSizes(v *view, count int) error {
 			return err
 		}
 		if n > 0 {
-			rows = append(rows, txnIndexSize{s.base, v.bounds(i).pos, n})
+			rows = append(rows, txnIndexSize{base: s.base, logBytes: v.bounds(i).pos, indexBytes: n})
 		}
 	}
 	if len(rows) == 0 && !l.hasTxnSizes {
@@ -94,7 +94,7 @@ func (s *segment) txnIndexBytes() (int64, error) {
 // readTxnIndexSizes returns the saved sizes, by base offset.
 func (l *Log) readTxnIndexSizes() (map[moldau.Offset]txnIndexSize, error) {
 	sizes := make(map[moldau.Offset]txnIndexSize)
-	err := ReadCheckpoint(l.fsys, l.dir, txnSizesName, 3, func(f []string) error {
+	err := ReadCheckpoint(l.fsys, l.dir, txnSizesName, 3 /* fields */, func(f []string) error {
 		var n [3]int64
 		for i := range n {
 			var err error
@@ -102,7 +102,7 @@ func (l *Log) readTxnIndexSizes() (map[moldau.Offset]txnIndexSize, error) {
 				return err
 			}
 		}
-		sizes[moldau.Offset(n[0])] = txnIndexSize{moldau.Offset(n[0]), n[1], n[2]}
+		sizes[moldau.Offset(n[0])] = txnIndexSize{base: moldau.Offset(n[0]), logBytes: n[1], indexBytes: n[2]}
 		return nil
 	})
 	return sizes, err

@@ -55,7 +55,7 @@ func (t *tail) grown() *tail {
 func (l *Log) shrinkTailIfIdle() {
 	v, written := l.view.Load(), l.bytesAppended.Load()
 	if written == l.bytesAtIdleCheck && len(v.tail.slots) > 1 {
-		l.view.Store(&view{v.start, v.segs, newTail(1, v.tail.end())})
+		l.view.Store(&view{start: v.start, segs: v.segs, tail: newTail(1 /* slots */, v.tail.end())})
 	}
 	l.bytesAtIdleCheck = written
 }
@@ -71,8 +71,9 @@ func (t *tail) add(b boundary) {
 // at returns boundary i, or false if its slot has been reused.
 func (t *tail) at(i int64) (boundary, bool) {
 	s := &t.slots[i%int64(len(t.slots))]
-	b := boundary{moldau.Offset(s.next.Load()), s.pos.Load()}
-	// Slot i is reused by boundary i+len, written while count is i+len.
+	b := boundary{next: moldau.Offset(s.next.Load()), pos: s.pos.Load()}
+	// Slot i is reused by boundary i+len, written while count is i+len. A tail with one slot is
+	// never written again: the next append replaces it with a longer one.
 	return b, t.count.Load() < i+int64(len(t.slots)) || len(t.slots) == 1
 }
 
@@ -115,7 +116,7 @@ func (v *view) bounds(i int) boundary {
 	if i == len(v.segs)-1 {
 		return v.tail.end()
 	}
-	return boundary{v.segs[i].next, v.segs[i].size}
+	return boundary{next: v.segs[i].next, pos: v.segs[i].size}
 }
 
 // find returns the index of the last segment whose base offset is <= at, or 0 if there is none.

@@ -78,7 +78,8 @@ const (
 // ReadCorruptionMarker returns the location and cause of the corruption that recovery recorded in
 // dir, without the repair advice. It returns "" if there is no marker file.
 func ReadCorruptionMarker(fsys env.FS, dir string) (string, error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, corruptionMarkerName), 1<<16)
+	const markerBytesMax = 64 << 10
+	b, err := env.ReadFile(fsys, filepath.Join(dir, corruptionMarkerName), markerBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", nil
 	}
@@ -111,7 +112,7 @@ func LogFiles(fsys env.FS, dir string) ([]LogFile, error) {
 		}
 		list = append(list, LogFile{e.Name(), base, ext, info})
 	}
-	slices.SortStableFunc(list, func(a, b LogFile) int { return int(min(max(a.Base-b.Base, -1), 1)) })
+	slices.SortStableFunc(list, func(a, b LogFile) int { return cmp.Compare(a.Base, b.Base) })
 	return list, nil
 }
 
