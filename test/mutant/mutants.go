@@ -55,14 +55,14 @@ var brokerMutants = []mutant{
 	{
 		name:    "crc-unchecked",
 		bug:     "recovery accepts batches without checking their CRC",
-		oldText: "return h, err\n\t}\n\tb, err := sc.readBatch(h)\n\tif err == nil && !b.CRCValid() {",
-		newText: "return h, err\n\t}\n\tb, err := sc.readBatch(h)\n\tif false {",
+		oldText: "return h, nil\n\t}\n\tb, err := sc.readBatch(h)\n\tif err == nil && !b.CRCValid() {",
+		newText: "return h, nil\n\t}\n\tb, err := sc.readBatch(h)\n\tif false {",
 		tests:   []string{"TestCrashAtEveryChange"},
 	},
 	{
 		name:    "deleted-by-old-name",
 		bug:     "an obsolete file keeps its name until it is deleted",
-		oldText: `to := fmt.Sprintf("%s%s.%d%s", s.path, ext, g.renameCount, deletedExt)`,
+		oldText: `to := fmt.Sprintf("%s%s.%d%s", s.path, ext, q.renameCount, deletedExt)`,
 		newText: `to := fmt.Sprintf("%s%s", s.path, ext)`,
 		tests:   []string{"TestCrashAtEveryChange", "TestModel"},
 	},
@@ -132,8 +132,8 @@ var brokerMutants = []mutant{
 	{
 		name:    "marker-removed-early",
 		bug:     "compaction removes the marker of a transaction that still has data",
-		oldText: "if !c.txns.onControlBatch(b) {",
-		newText: "if !c.txns.onControlBatch(b) && false {",
+		oldText: "if !noDataLeft {",
+		newText: "if !noDataLeft && false {",
 		tests:   []string{"TestCompactionModel"},
 	},
 	{
@@ -239,9 +239,9 @@ var brokerMutants = []mutant{
 	{
 		name:    "truncation-keeps-producers",
 		bug:     "producer state still reflects truncated batches",
-		oldText: "if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
+		oldText: "if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil",
 		newText: "if true { return l.syncTruncation(s.next) }; " +
-			"if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil,",
+			"if err := l.loadProducers(new(scanner), segs, s.base, s.next, nil",
 		tests: []string{"TestCrashAtEveryChange", "TestModel"},
 	},
 	{

@@ -99,8 +99,8 @@ var replicationMutants = []mutant{
 	{
 		name:    "deposed-leader-acknowledges",
 		bug:     "a leader that steps down acknowledges its pending appends",
-		oldText: "p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}\n\tif old",
-		newText: "p.mu.waiting.popAll(), code: errcode.None}\n\tif old",
+		oldText: "p.mu.waiting.popAll(), code: errcode.NotLeaderOrFollower}\n\told :=",
+		newText: "p.mu.waiting.popAll(), code: errcode.None}\n\told :=",
 		tests:   simulated,
 	},
 	{

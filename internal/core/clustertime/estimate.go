@@ -129,6 +129,7 @@ func (e Estimate) Observe(sent, local time.Time, resp kmsg.Response) Estimate {
 	case local.Sub(sent) > roundTripMax:
 		return e
 	case v.isConfirmed():
+		// v.latest is the median, or the later of the middle two clocks.
 		e.confirm(v.latest)
 	case e.state != confirmed:
 		// Records that are stamped with the later of two times cannot expire early.
@@ -153,7 +154,7 @@ func (e *Estimate) confirm(median time.Time) {
 		e.value = e.local
 	case e.state != confirmed:
 		e.value = median
-	case agree(e.value, median):
+	case agree(e.value, median): // the local clock is wrong, but the estimate is right
 	case e.disputedSince.IsZero():
 		e.disputedSince = e.value
 		return

@@ -25,8 +25,9 @@ type reading struct {
 	received time.Time // on the controller's clock
 }
 
-// Answer records the reading in a registration or heartbeat that the controller self has accepted, and
-// adds the verdict to resp. It ignores other requests. local is the time of the controller's clock.
+// Answer records the reading in a registration or heartbeat that the controller self has accepted,
+// and adds the verdict, which is the median of the clocks, to resp. It ignores other requests.
+// local is the time of the controller's clock.
 func (r *Readings) Answer(im *metadata.Image, self ident.BrokerID, local time.Time,
 	req kmsg.Request, resp kmsg.Response) {
 	out := acceptedTags(resp)

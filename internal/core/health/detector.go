@@ -48,8 +48,8 @@ type Broker struct {
 	Tolerance time.Duration
 }
 
-// Detector is the active controller's part of the model. The zero value is ready to use. Times are
-// on any clock of the caller that does not go back.
+// Detector decides on the active controller which unfenced brokers are unable to do their work. The
+// zero value is ready to use. Times are on any clock of the caller that does not go back.
 type Detector struct {
 	records map[ident.BrokerID]*record
 	verdict Verdict
@@ -59,16 +59,18 @@ type Detector struct {
 type record struct {
 	Broker
 	report Report
-	// outdated is set if the broker's release sends no reports.
-	outdated bool
+	// sendsNoReports is set if the broker runs an earlier release.
+	sendsNoReports bool
 	// troubledAt is when the broker was last fenced, silent or slow, which explains why followers get
 	// no response.
 	troubledAt time.Duration
 	// slowest is the highest disk latency that the broker has reported. It counts until slowUntil.
 	slowest, slowUntil time.Duration
 	cause              Cause // of the latest symptom
-	probation          probation
-	links              map[ident.BrokerID]*probation // by follower
+	// probation keeps a broker suspected for a while after repeated failures. links does the same
+	// for each follower's connection to it.
+	probation probation
+	links     map[ident.BrokerID]*probation
 }
 
 // Verdict returns the result of the last Review. The caller must not modify it.
@@ -80,7 +82,7 @@ func (d *Detector) Reported(id ident.BrokerID, epoch ident.BrokerEpoch, encoded 
 	r := d.record(id, epoch, now)
 	report, ok := Decode[Report](encoded)
 	r.report = report
-	r.outdated = !ok
+	r.sendsNoReports = !ok
 	if now >= r.slowUntil {
 		r.slowest = 0
 	}
@@ -115,6 +117,7 @@ func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Durati
 	// If most brokers fall silent together, the fault is likely the controller's.
 	late := count(unfenced, func(r *record) bool { return r.Contact.overdue() >= silenceMax/2 })
 	trustsSilence := 2*late <= len(unfenced)
+	// The witnesses are the brokers whose reports are current, and so count as evidence.
 	witnesses := slices.DeleteFunc(slices.Clone(unfenced), func(r *record) bool { return r.Contact.IsSilent() })
 
 	wait = reviewIntervalMax
@@ -133,7 +136,7 @@ func (d *Detector) Review(brokers []Broker, now time.Duration) (wait time.Durati
 			continue
 		}
 		if r.report.Disk.For > 0 && cause == "" && len(witnesses) > 1 {
-			d.verdict.WantsProbe = true
+			d.verdict.WantsProbe = true // a disk is slow; measure the others for a comparison
 		}
 		wait = min(wait, max(silenceMax-r.Contact.overdue(), reviewIntervalMin))
 	}
@@ -181,7 +184,7 @@ func (r *record) isSlowerThan(witnesses []*record) bool {
 	others := count(witnesses, func(w *record) bool { return w != r })
 	faster := count(witnesses, func(w *record) bool {
 		isFaster := w.report.Probe > 0 && max(w.report.Probe, w.slowest) <= r.report.Disk.Latency/slowerFactor
-		return w != r && w.report.Disk.For == 0 && (w.outdated || isFaster)
+		return w != r && w.report.Disk.For == 0 && (w.sendsNoReports || isFaster)
 	})
 	return faster > 0 && 2*faster >= others
 }
@@ -211,6 +214,8 @@ func (r *record) reviewLinks(witnesses []*record, now time.Duration) {
 	}
 }
 
+// suspicion returns the suspicion against the broker itself or else against its links, if there is
+// one.
 func (r *record) suspicion(unfenced []*record, now time.Duration) (Suspect, bool) {
 	if r.probation.isSuspected(now) {
 		return Suspect{Broker: r.ID, Cause: r.cause, Recovering: !r.probation.symptom}, true

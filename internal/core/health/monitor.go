@@ -26,16 +26,17 @@ const (
 	fetchLateAfter = 400 * time.Millisecond
 )
 
-// Monitor is a broker's part of the model. It is not safe for concurrent use.
+// Monitor turns what a broker sees of its disks, its leaders and the controller into its Status. It
+// is not safe for concurrent use.
 type Monitor struct {
 	sessionTimeout time.Duration
 
 	observedAt   time.Time
-	runningSince time.Time // the end of the last pause
-	slowSince    time.Time // zero unless the disk is slow
-	outages      map[ident.BrokerID]time.Time
+	runningSince time.Time                    // the end of the last pause
+	slowSince    time.Time                    // zero unless the disk is slow
+	outages      map[ident.BrokerID]time.Time // by leader: since when it has not responded
 	fetchEnds    map[ident.BrokerID]time.Time // by follower
-	answeredAt   time.Time
+	answeredAt   time.Time                    // when the controller last accepted a heartbeat
 	probing      bool
 	probedAt     time.Time // the start of the latest probe
 	probe        probeResult
@@ -193,7 +194,8 @@ func (m *Monitor) Answered(v Verdict, now time.Time) (probe bool) {
 // Probed records the end of the probe.
 func (m *Monitor) Probed(now time.Time) {
 	m.probing = false
-	m.probe = probeResult{begun: m.probedAt, latency: max(now.Sub(m.probedAt), 1)}
+	latency := max(now.Sub(m.probedAt), time.Nanosecond) // zero would mean that there was no probe
+	m.probe = probeResult{begun: m.probedAt, latency: latency}
 	m.status.Report.Probe = m.recentProbe(now)
 }
 

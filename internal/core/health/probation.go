@@ -13,8 +13,8 @@ const (
 
 // probation turns a symptom that comes and goes into a suspicion that lasts.
 type probation struct {
-	symptom  bool
-	failures int
+	symptom  bool          // present at the last update
+	failures int           // how often the symptom has begun without a pause of forgetAfter
 	endedAt  time.Duration // when the symptom last ended
 }
 
@@ -35,6 +35,6 @@ func (p *probation) isSuspected(now time.Duration) bool {
 	if p.symptom || p.failures < 2 {
 		return p.symptom
 	}
-	const doublingsMax = 8
+	const doublingsMax = 8 // keeps the shift from overflowing
 	return now-p.endedAt < min(probationMin<<min(p.failures-2, doublingsMax), probationMax)
 }

@@ -94,7 +94,7 @@ func Bootstrap(e env.Env, logger *slog.Logger, dir *logdir.Directory, state Boot
 		}
 	}
 	if state.Clean {
-		if err := dir.WriteCleanMarker(-1); err != nil {
+		if err := dir.WriteCleanMarker(-1 /* broker epoch */); err != nil {
 			return err
 		}
 	}
@@ -112,8 +112,8 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	self := quorum.Voter{ID: id.NodeID, Directory: id.DirectoryID}
 	ctx, fail := context.WithCancelCause(context.Background())
 	defer fail(nil)
-	c := NewMetadata()
-	stop, err := c.Start(quorum.Options{
+	md := NewMetadata()
+	stop, err := md.Start(quorum.Options{
 		Env:    e,
 		Dir:    path,
 		Self:   self,
@@ -124,10 +124,10 @@ func bootstrapMetadata(e env.Env, logger *slog.Logger, dir *logdir.Directory, re
 	if err != nil {
 		return errors.Join(err, log.Close())
 	}
-	err = c.AwaitActive(ctx)
+	err = md.AwaitActive(ctx)
 	for recs = append(controller.Bootstrap(), recs...); len(recs) > 0 && err == nil; {
 		entry := firstBatch(recs)
-		err = c.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
+		err = md.changeAndWait(func(*metadata.Image) []schema.Record { return entry })
 		recs = recs[len(entry):]
 	}
 	stop()

@@ -72,7 +72,8 @@ func (c *Controller) newBrokerWatch(b *metadata.Broker) *brokerWatch {
 		plaintext.Security = peer.Security{}
 		e = b.Endpoints[0]
 		w.dialer = &plaintext
-		w.portOnly = e.SecurityProtocol != 0
+		const plaintextProtocol = 0
+		w.portOnly = e.SecurityProtocol != plaintextProtocol
 	}
 	w.addr = net.JoinHostPort(e.Host, strconv.Itoa(int(e.Port)))
 	return w
@@ -100,14 +101,14 @@ const (
 func (w *brokerWatch) reportExits(ctx context.Context) {
 	for w.awaitExit(ctx) == nil {
 		reported := make(chan struct{})
-		// after an error, the session expires
+		// If the report fails, the broker is still fenced when its session expires.
 		w.c.ProcessExited(w.broker.ID, w.broker.Incarnation, func(error) { close(reported) })
 		select {
 		case <-reported:
 		case <-ctx.Done():
 		}
 		if w.reached.Swap(false) {
-			_ = w.c.o.Metadata.committed.await(ctx, w.isUnfenced) // AwaitExit notices the end of ctx
+			_ = w.c.o.Metadata.committed.await(ctx, w.isUnfenced) // awaitExit notices the end of ctx
 		} else {
 			w.awaitReachable(ctx)
 		}
@@ -115,7 +116,8 @@ func (w *brokerWatch) reportExits(ctx context.Context) {
 }
 
 // awaitReachable returns once the broker is unfenced and answers at its address, or ctx ends. It
-// logs an error if the broker outlasts its session timeout, and so is alive, but does not answer.
+// logs an error if the broker stays unfenced for two session timeouts, and so is alive, but does
+// not answer.
 func (w *brokerWatch) awaitReachable(ctx context.Context) {
 	o := w.c.o
 	var failingSince time.Time

@@ -15,13 +15,14 @@ import (
 // unconfirmedWarnAfter is how long a broker that has just started may wait for a second clock.
 const unconfirmedWarnAfter = 30 * time.Second
 
-// Clock is a broker's env.ClusterClock. Only the sender of the heartbeats may call Send. The other
-// methods are safe for concurrent use.
+// Clock is a broker's env.ClusterClock. It shows the cluster's time, which is the median of the
+// nodes' clocks that the active controller returns in its heartbeat responses. Only the sender of
+// the heartbeats may call Send. The other methods are safe for concurrent use.
 type Clock struct {
 	env.Clock // the node's own
 	logger    *slog.Logger
 	estimate  atomic.Pointer[clustertime.Estimate]
-	warned    bool
+	warned    bool // the current warnings have been logged
 }
 
 // NewClock returns a clock that shows the time of own until the controller has responded.
@@ -47,8 +48,8 @@ func (c *Clock) IsConfirmed() bool { return c.estimate.Load().IsConfirmed() }
 // Skew returns how far the node's own clock is ahead of the cluster's time, or 0 if they agree.
 func (c *Clock) Skew() time.Duration { return c.estimate.Load().Skew() }
 
-// Send adds a reading to a registration or heartbeat that is about to be sent. The caller passes the
-// response to the returned function, or nil if the request has failed.
+// Send adds the time of the node's own clock to a registration or heartbeat that is about to be
+// sent. The caller passes the response to the returned function, or nil if the request has failed.
 func (c *Clock) Send(req kmsg.Request) (receive func(kmsg.Response)) {
 	sent := c.Clock.Now()
 	clustertime.AddReading(req, sent)

@@ -26,7 +26,7 @@ func (c Config) Broker(im *metadata.Image) *config.Broker {
 	}
 	live, err := config.ResolveBrokerLayers(config.Layers{
 		Broker:  overrides(strconv.Itoa(int(c.Static.NodeID))),
-		Default: overrides(""),
+		Default: overrides(""), // the empty name is the cluster-wide default
 		Static:  c.Properties,
 	})
 	if err != nil {

@@ -33,11 +33,11 @@ type Controller struct {
 	// The quorum's loop owns these fields, which start anew whenever this node becomes active.
 	epoch           ident.LeaderEpoch
 	sessions        *controller.Sessions
-	producerIDFloor ident.ProducerID
-	rebalanceAt     time.Time // of the next preferred leader election
-	clocks          clustertime.Readings
+	producerIDFloor ident.ProducerID     // the lowest ID to allocate; it skips IDs whose allocation may have been lost
+	rebalanceAt     time.Time            // of the next preferred leader election
+	clocks          clustertime.Readings // the brokers' clocks, from their heartbeats
 
-	// These counters are described at ControllerStats.
+	// Stats returns these counters.
 	uncleanElections, elrElections             atomic.Int64
 	expiredSessions, exits, timedOutHeartbeats atomic.Int64
 	suspicions                                 suspicionLog
@@ -97,7 +97,7 @@ func (c *Controller) runTicks(ctx context.Context) {
 // maintenance that is due. done receives the time of the next call.
 func (c *Controller) Tick(done func(next time.Time)) {
 	c.bootstrap()
-	c.fenceExpired(func() {}, func(error) {})
+	c.fenceExpired(func() {} /* updateSessions */, func(error) {}) // the next Tick retries after a failure
 	var next time.Time
 	c.change(func(head *metadata.Image, now time.Time) []schema.Record {
 		recs := c.maintain(head, now)
@@ -117,6 +117,7 @@ func (c *Controller) Tick(done func(next time.Time)) {
 	})
 }
 
+// maintain returns the records of the next background change that is due, or none.
 func (c *Controller) maintain(head *metadata.Image, now time.Time) []schema.Record {
 	commandEnv := c.commandEnv()
 	commandEnv.VoterVersions = c.o.Metadata.VoterVersions()
@@ -286,7 +287,7 @@ type ControllerStats struct {
 	// those that were fenced because their process had ended.
 	ExpiredSessions, Exits int64
 	TimedOutHeartbeats     int64 // answered with REQUEST_TIMED_OUT
-	// Suspicions counts how often a broker came under suspicion, by cause.
+	// Suspicions counts how often an unfenced broker was found unable to do its work, by cause.
 	Suspicions map[health.Cause]int64
 }
 

@@ -60,7 +60,7 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 	var previous <-chan struct{}
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
 		leader, changed := c.o.Metadata.Raft().WatchLeader()
-		if changed != previous {
+		if changed != previous { // each change of the leader brings a new channel
 			previous = changed
 			backoff = retryBackoffMin
 		}

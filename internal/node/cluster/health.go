@@ -33,16 +33,19 @@ type HealthOptions struct {
 	Logger   *slog.Logger
 	Config   Config
 	Metadata *Metadata
-	// SlowestFile and Overdue provide the fields of a health.Sample.
+	// SlowestFile returns the slowest file operation that is in progress or has ended since the
+	// last call.
 	SlowestFile func() (name string, latency time.Duration)
-	Overdue     func() []health.Outage
+	// Overdue returns the leaders from which a response to a fetch is overdue.
+	Overdue func() []health.Outage
 	// ProbeDisks writes to and syncs each disk.
 	ProbeDisks func()
 	// Dial returns nil if a broker answers on a new connection to its inter-broker listener.
 	Dial func(context.Context, ident.BrokerID) error
 	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
 	ReleaseClients func()
-	// ReleaseWrites is called after each sample for each partition that the broker has abandoned.
+	// ReleaseWrites is called after each sample for each partition that the broker still leads in
+	// its own metadata, but that another replica has probably taken over.
 	ReleaseWrites func(topic ident.TopicID, index int32)
 }
 
@@ -77,10 +80,11 @@ func (h *Health) MayBeDeposed(p *metadata.Partition) bool {
 	return h.mu.monitor.MayBeDeposed(p, leader != nil, h.o.Env.Clock.Now())
 }
 
-// answered records that the controller has accepted a heartbeat.
+// answered records that the controller has accepted a heartbeat. v lists the brokers that it
+// suspects of being unable to work.
 func (h *Health) answered(v health.Verdict) {
 	h.update(func(m *health.Monitor, now time.Time) {
-		if m.Answered(v, now) {
+		if wantsProbe := m.Answered(v, now); wantsProbe {
 			h.probeWanted.Notify()
 		}
 	})
@@ -103,8 +107,8 @@ func (h *Health) update(change func(m *health.Monitor, now time.Time)) {
 func (h *Health) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	var dialing sync.Map // has the brokers to which a connection attempt is in progress
-	h.answered(h.Status().Verdict)
+	var dialing sync.Map           // has the brokers to which a connection attempt is in progress
+	h.answered(h.Status().Verdict) // the time without a response from the controller counts from here
 	timer := h.o.Env.Clock.NewTimer(env.UntilTick(h.o.Env.Clock, health.SampleInterval))
 	defer timer.Stop()
 	for {

@@ -13,7 +13,9 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// ReportLostHistory waits until the controller has processed h, or returns the cause of ctx.
+// ReportLostHistory tells the controller which producer IDs and leader epochs this broker's logs
+// have from metadata that the cluster has lost, so that it does not give them out again. It waits
+// until the controller has processed h, or returns the cause of ctx.
 func (m *Member) ReportLostHistory(ctx context.Context, h controller.LostHistory) error {
 	ctx, cancel := m.join(ctx)
 	defer cancel()
@@ -37,7 +39,7 @@ type deletions struct {
 	mu struct {
 		sync.Mutex
 		topics map[ident.TopicID]bool
-		taken  bool
+		taken  bool // TakeDeletedTopics has been called
 	}
 }
 

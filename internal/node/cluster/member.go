@@ -33,7 +33,7 @@ type Member struct {
 
 	mu struct {
 		sync.Mutex
-		ready, stopping bool
+		ready, stopping bool // Unfence or ShutDown has been called
 		offlineDirs     []ident.DirectoryID
 		assignments     []assignment // not yet sent
 		assigning       bool         // a goroutine is sending assignments
@@ -54,7 +54,8 @@ type MemberOptions struct {
 	Metadata   *Metadata
 	Controller *ControllerClient
 	Clock      *Clock // learns the cluster's time from the heartbeats
-	// ReportLog describes a local replica; see controller.BrokerStatus.
+	// ReportLog describes the local replica of a partition that has no leader. It returns false
+	// while the log is loading.
 	ReportLog func(topic *metadata.Topic, partition int32) (controller.LogReport, bool)
 	// CordonedDirs returns the log directories that get no new replicas under the config in an image.
 	CordonedDirs func(*metadata.Image) []ident.DirectoryID
@@ -114,6 +115,7 @@ func (m *Member) Register(ctx context.Context, r controller.Registration) error 
 	if err := m.status.await(ctx, func(s memberStatus) bool { return s.epoch >= 0 }); err != nil {
 		return err
 	}
+	// A broker epoch is the offset of the registration in the metadata log.
 	return m.o.Metadata.Await(ctx, func(im *metadata.Image) bool { return im.Offset() >= moldau.Offset(m.Epoch()) })
 }
 
@@ -213,7 +215,7 @@ func (m *Member) sendHeartbeats(l *controller.Lifecycle) error {
 		im, imageChanged := m.o.Metadata.publisher.published.watch()
 		_, controllerChanged := m.o.Metadata.Raft().WatchLeader()
 		req := m.poll(l, im)
-		m.status.store(memberStatus{l.State(), l.Epoch(), failure})
+		m.status.store(memberStatus{state: l.State(), epoch: l.Epoch(), err: failure})
 		switch {
 		case l.State() == controller.Failed:
 			return l.Err()

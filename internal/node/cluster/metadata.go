@@ -52,7 +52,7 @@ type Metadata struct {
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
 	activeEpoch  watched[ident.LeaderEpoch]
 	head         *metadata.Image // accessed only by the quorum's loop; nil unless leader
-	nodeVersions sync.Map        // node ID to int16; see RecordHello
+	nodeVersions sync.Map        // node ID to the highest level of moldau.version that the node supports (int16)
 }
 
 const notActive ident.LeaderEpoch = -1
@@ -60,11 +60,11 @@ const notActive ident.LeaderEpoch = -1
 // NewMetadata returns empty metadata. Only Image, Committed and Await may be called before Open or
 // Start.
 func NewMetadata() *Metadata {
-	c, empty := new(Metadata), metadata.Empty()
-	c.committed.store(empty)
-	c.publisher.published.store(empty)
-	c.activeEpoch.store(notActive)
-	return c
+	md, empty := new(Metadata), metadata.Empty()
+	md.committed.store(empty)
+	md.publisher.published.store(empty)
+	md.activeEpoch.store(notActive)
+	return md
 }
 
 // Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
@@ -159,6 +159,8 @@ func (md *Metadata) Change(decide func(head *metadata.Image) []schema.Record, do
 			if md.head.Offset() < offset-1 {
 				md.head, _ = md.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
+			// WithSpan may add a record with a random ID, which tells this history of the metadata
+			// from others.
 			recs = md.head.WithSpan(decide(md.head), epoch, md.random)
 			return EncodeRecords(slices.Values(recs))
 		},

@@ -101,9 +101,10 @@ func (r *logReader) read(fsys env.FS, path string) error {
 	files = slices.DeleteFunc(files, func(f commitlog.LogFile) bool { return f.Ext != commitlog.SegmentExt })
 	for i, f := range files {
 		if i+1 < len(files) && files[i+1].Base <= r.end() {
-			continue
+			continue // the checkpoint covers the whole segment
 		}
-		if err := r.readSegment(fsys, filepath.Join(path, f.Name), i == len(files)-1); err != nil {
+		isActive := i == len(files)-1
+		if err := r.readSegment(fsys, filepath.Join(path, f.Name), isActive); err != nil {
 			return fmt.Errorf("%s: %w", f.Name, err)
 		}
 	}
@@ -158,7 +159,7 @@ func (r *logReader) add(b record.Batch) error {
 		return err
 	}
 	var recs []schema.Record
-	if !e.Voters {
+	if !e.Voters { // an entry that changes the voter set has no metadata records
 		if recs, err = DecodeRecords(e.Data); err != nil {
 			return err
 		}
@@ -170,6 +171,7 @@ func (r *logReader) add(b record.Batch) error {
 }
 
 // ReadSurvivor lists the logs in the formatted directories of a stopped node, whose metadata is im.
+// If two directories have a log of the same name, the one with the topic's current ID counts.
 func ReadSurvivor(id ident.BrokerID, im *metadata.Image, dirs []*logdir.Directory) (*formation.Survivor, error) {
 	s := &formation.Survivor{ID: id, Image: im, Logs: make(map[moldau.TopicPartition]formation.LocalLog)}
 	for _, d := range dirs {

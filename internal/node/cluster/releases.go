@@ -5,12 +5,13 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// RecordHello notes the release of a node of this cluster that has connected to this one.
+// RecordHello notes the highest level of the feature moldau.version that another node of this
+// cluster supports. m is the first message of its connection to this node.
 func (md *Metadata) RecordHello(m wire.HelloMessage) {
 	md.nodeVersions.Store(m.NodeID, m.Version)
 }
 
-// VoterVersions returns the version that each voter announced when it last connected to this node.
+// VoterVersions returns the level that each voter announced when it last connected to this node.
 func (md *Metadata) VoterVersions() controller.VoterVersions {
 	versions := controller.VoterVersions{}
 	for _, v := range md.Quorum().Voters {

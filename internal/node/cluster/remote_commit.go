@@ -17,8 +17,8 @@ import (
 )
 
 // CommitRemoteLogs asks the active controller to apply changes to remote logs, and returns a code
-// for each one; see controller.CommitRemoteLogs. When it returns, Metadata.Image includes the
-// accepted changes. It waits for a few seconds at most.
+// for each one. When it returns, Metadata.Image includes the accepted changes. It waits for a few
+// seconds at most.
 //
 // After an error the outcome is unknown, and the changes may even be committed later. Sending them
 // again is safe.
@@ -42,7 +42,8 @@ func (m *Member) CommitRemoteLogs(ctx context.Context, changes []metadata.Remote
 }
 
 // RemoveRemoteTombstones tells the active controller that the deleted topics have no objects left,
-// and waits until Metadata.Image has no tombstone for them, for a few seconds at most.
+// and waits until Metadata.Image has no tombstone for them, for a few seconds at most. A tombstone
+// keeps a deleted topic in the metadata until its objects are gone.
 func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.TopicID) error {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()
@@ -54,9 +55,11 @@ func (m *Member) RemoveRemoteTombstones(ctx context.Context, topics []ident.Topi
 	})
 }
 
-// ChangeOwner sends change to the active controller; see controller.ChangeOwner. If change proposes a
-// heartbeat, Metadata.Image then has it or a competing one. It waits for a few seconds at most, and
-// returns errors.ErrUnsupported if the controller is of an earlier release.
+// ChangeOwner tells the active controller what this broker has found in the bucket about the
+// clusters that use it. A cluster shows that it uses the bucket by writing numbered heartbeats to
+// it. If change proposes the next heartbeat, Metadata.Image then has it or a competing one.
+// ChangeOwner waits for a few seconds at most, and returns errors.ErrUnsupported if the controller
+// is of an earlier release.
 func (m *Member) ChangeOwner(ctx context.Context, change *schema.OwnerChange) error {
 	ctx, cancel := m.joinWithTimeout(ctx)
 	defer cancel()

@@ -9,7 +9,8 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 )
 
-// suspicionLog logs and counts the changes of the active controller's verdict.
+// suspicionLog logs and counts the changes of the active controller's verdict, which lists the
+// unfenced brokers that seem unable to do their work.
 type suspicionLog struct {
 	last health.Verdict // owned by the quorum's loop
 	mu   struct {
@@ -22,6 +23,8 @@ func (l *suspicionLog) record(logger *slog.Logger, v health.Verdict, im *metadat
 	for _, s := range v.Suspects {
 		old := l.last.Suspect(s.Broker)
 		wasSuspected := old != nil && !old.Recovering
+		// From lists the followers that cannot reach the broker; a longer list is logged again. A
+		// recovering broker has no symptom any more, but is not trusted yet.
 		isKnown := wasSuspected && old.Cause == s.Cause && len(old.From) >= len(s.From)
 		if isKnown || s.Recovering {
 			continue

@@ -15,7 +15,8 @@ import (
 // Self returns this node's replica of the metadata log. It is set by Open.
 func (md *Metadata) Self() quorum.Voter { return md.self }
 
-// Membership returns the voters and their seats as this node knows them.
+// Membership returns the voters and their seats as this node knows them. A seat records whether a
+// node ID is promoted to a voter while no voter has that ID.
 func (md *Metadata) Membership() formation.Quorum {
 	q := formation.Quorum{Seats: formation.Seats(md.Committed())}
 	for _, v := range md.Quorum().Voters {
@@ -46,7 +47,8 @@ func (md *Metadata) RemoveVoter(ctx context.Context, v quorum.Voter) error {
 	if i < 0 {
 		return fmt.Errorf("%w: node %d with directory %s", quorum.ErrVoterNotFound, v.ID, v.Directory)
 	}
-	if err := md.SetSeat(ctx, v.ID, formation.SeatAfterRemoval(!voters[i].Responding)); err != nil {
+	isSilent := !voters[i].Responding
+	if err := md.SetSeat(ctx, v.ID, formation.SeatAfterRemoval(isSilent)); err != nil {
 		return err
 	}
 	return md.Raft().RemoveVoter(ctx, v.Directory)

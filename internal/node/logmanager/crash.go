@@ -23,8 +23,8 @@ func (lm *Manager) Integrity(p *partition.Partition) Integrity {
 	if !isServed || p.Corruption() != nil {
 		return Integrity{Restored: true}
 	}
-	// syncedTopics lists the topics that had flush.messages=1. A broker always leaves that list, so
-	// it is nil only if something else has written the directory.
+	// syncedTopics lists the topics that had flush.messages=1. It is nil if the file with that list
+	// is absent or malformed, as after a restore, an import or a repair.
 	existedAtStart := lm.atStart.image.TopicByID(p.ID) != nil
 	mayLackWrites := d.lostPower() && existedAtStart && !d.previousRun.syncedTopics[p.ID]
 	intact := !p.DiscardedTail() && !mayLackWrites

@@ -126,7 +126,8 @@ func formatRecovery(r RecoveryStatus) string {
 		if i == 0 {
 			sep = "; now "
 		}
-		text += fmt.Sprintf("%s%s of %s of %s", sep, mebibytes(recovery.Done), mebibytes(recovery.Total), recovery.Partition)
+		text += fmt.Sprintf("%s%s of %s of %s",
+			sep, mebibytes(recovery.Done), mebibytes(recovery.Total), recovery.Partition)
 	}
 	return text
 }

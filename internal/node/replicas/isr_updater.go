@@ -62,9 +62,10 @@ func NewISRUpdater(opt ISROptions) *ISRUpdater {
 	return &ISRUpdater{opt: opt, wake: env.NewSignal()}
 }
 
-// Schedule makes the updater ask p for proposals until its ISR is settled. It does not block.
+// Schedule makes the updater ask p for proposals until its ISR needs no further change. It does not
+// block.
 func (u *ISRUpdater) Schedule(p *partition.Partition) {
-	if u.enqueue(p) {
+	if added := u.enqueue(p); added {
 		u.wake.Notify()
 	}
 }
@@ -154,7 +155,7 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	if err == nil {
 		resp = raw.(*kmsg.AlterPartitionResponse)
 	}
-	var shrunk, handedOver []*partition.Partition
+	var shrunk, handedOver []*partition.Partition // a leader hands over by leaving the ISR itself
 	for i, code := range AnswerISRChanges(batch, resp) {
 		if code != errcode.None && code != errcode.NewLeaderElected {
 			u.Failures.Add(1)
@@ -193,7 +194,8 @@ func (u *ISRUpdater) send(ctx context.Context, batch []ISRChange) {
 	u.failing = err != nil
 }
 
-// AlterPartitionRequest returns the version 3 request that proposes changes.
+// AlterPartitionRequest returns the request that proposes changes. It uses version 3, which names
+// the broker epoch of each ISR member (KIP-903).
 func AlterPartitionRequest(
 	self ident.BrokerID, epoch ident.BrokerEpoch, changes []ISRChange,
 ) *kmsg.AlterPartitionRequest {
@@ -233,7 +235,7 @@ func AnswerISRChanges(changes []ISRChange, resp *kmsg.AlterPartitionResponse) []
 		index int32
 	}
 	answers := make(map[key]errcode.Code)
-	fallback := errcode.RequestTimedOut
+	fallback := errcode.RequestTimedOut // for a partition that the response does not list
 	switch {
 	case resp == nil:
 	case resp.ErrorCode != 0:

@@ -17,7 +17,7 @@ func (m *Manager) Reconcile(delta *metadata.Delta) {
 	defer func() { <-m.updating }()
 	m.image = delta.New
 	rec := m.newReconciler(delta.New)
-	rec.logs.DependOn(delta.New)
+	rec.logs.DependOn(delta.New) // the log directories record the newest metadata that their logs reflect
 	flushingChanged := m.trackFlushingTopics(delta)
 	topicsDeleted := false
 	for _, step := range delta.Steps(m.self) {
@@ -91,7 +91,7 @@ func (rec *reconciler) lead(p *partition.Partition) {
 		return
 	}
 	if p.Leadership().Recovering {
-		rec.manager.isr.Schedule(p)
+		rec.manager.isr.Schedule(p) // after an unclean election, the leader reports that it has recovered
 	}
 	rec.manager.listener.OnLeader(p)
 }
@@ -116,8 +116,8 @@ func (rec *reconciler) replica(
 		return p
 	}
 	tp := moldau.TopicPartition{Topic: topic, Partition: index}
-	sole := len(rec.image.TopicByID(id).Partitions[index].Replicas) == 1
-	p := rec.logs.AddPartition(tp, id, dir, sole, rec.manager.stats.forTopic(topic), rec.topicSettings(topic))
+	isOnlyReplica := len(rec.image.TopicByID(id).Partitions[index].Replicas) == 1
+	p := rec.logs.AddPartition(tp, id, dir, isOnlyReplica, rec.manager.stats.forTopic(topic), rec.topicSettings(topic))
 	p.SetRemoteLog(rec.image.RemoteLog(id, index))
 	return p
 }

@@ -22,6 +22,8 @@ const (
 	repairRetryInterval = 250 * time.Millisecond
 	// replacePauseMax is the longest pause between two passes that replace logs.
 	replacePauseMax = 5 * time.Second
+	// notRequested is the value in repairQueue.requested of a replica that has no request.
+	notRequested = -1
 )
 
 // repairQueue holds the replicas that may need a step of replica.PlanRepair.
@@ -29,16 +31,16 @@ type repairQueue struct {
 	mu struct {
 		sync.Mutex
 		// requested gives the partition epoch for which a request to the controller is in flight or
-		// has succeeded, or -1.
+		// has succeeded, or notRequested.
 		requested map[*partition.Partition]int32
 	}
 	wake     env.Signal
-	reported chan struct{} // see AwaitLostReports
+	reported chan struct{} // closed once the controller has answered the requests of the first pass
 
 	// copying holds the replacements that have not joined the ISR yet. Manager.updating guards it.
 	copying map[*partition.Partition]bool
 
-	unfinished, replaced atomic.Int64 // see RepairStats
+	unfinished, replaced atomic.Int64 // replicas that await a step; logs replaced since startup
 }
 
 // RepairStats returns the number of replicas that await a step of their repair, and the number of
@@ -52,7 +54,7 @@ func (m *Manager) ScheduleRepair(p *partition.Partition) {
 	q := &m.repairs
 	q.mu.Lock()
 	if _, known := q.mu.requested[p]; !known {
-		q.mu.requested[p] = -1
+		q.mu.requested[p] = notRequested
 	}
 	q.mu.Unlock()
 	q.wake.Notify()
@@ -103,7 +105,7 @@ func (m *Manager) RunRepairs(ctx context.Context) {
 				replacements = 1
 			}
 			replacedAt = now
-			// fails only if ctx is done
+			// Sleep fails only if ctx is done, which the next iteration notices.
 			_ = env.Sleep(ctx, m.clock, min(replica.Backoff(replacements), replacePauseMax))
 		}
 		if pass.unfinished > 0 {
@@ -131,7 +133,8 @@ type repairPass struct {
 	requests   int
 	answered   chan struct{} // receives one value per request
 
-	lost, replace []*partition.Partition
+	lost    []*partition.Partition // reported to the controller as lost in this pass
+	replace []*partition.Partition // to get an empty log in this pass
 }
 
 func (m *Manager) repair() *repairPass {
@@ -164,7 +167,7 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 	loading, condition := p.Loading(), conditionOf(p) // in this order, because loading may find a fault
 	step := replica.PlanRepair(m.image, state, m.self, condition)
 	switch {
-	case loading:
+	case loading: // look again in the next pass
 	case step == replica.ReplaceLog:
 		r.replace = append(r.replace, p)
 		return
@@ -175,13 +178,13 @@ func (r *repairPass) step(p *partition.Partition, requested int32) {
 		}
 		return // Reconcile schedules p again when the partition changes
 	case step == replica.NoRepair && len(state.Replicas) == 1:
-		return
-	case step == replica.NoRepair || requested == state.PartitionEpoch:
+		return // there is no other replica to copy from
+	case step == replica.NoRepair || requested == state.PartitionEpoch: // wait for the metadata to change
 	case step == replica.ReportLost:
 		r.lost = append(r.lost, p)
 		r.assign(p, state, metadata.LostDirectory())
 		return
-	default:
+	default: // the log can serve again, so the controller must learn its directory
 		r.assign(p, state, m.logs.DirectoryID(p))
 		return
 	}
@@ -212,7 +215,7 @@ func (r *repairPass) assign(p *partition.Partition, state *metadata.Partition, d
 	r.requests++
 	r.manager.assignDirectory(p.ID, p.Name.Partition, dir, func(err error) {
 		if err != nil {
-			r.manager.repairs.put(p, -1)
+			r.manager.repairs.put(p, notRequested)
 		}
 		r.answered <- struct{}{}
 	})
@@ -247,7 +250,7 @@ func (r *repairPass) replaceLogs() {
 			p.BecomeFollower(l)
 			m.listener.OnFollower(p)
 		}
-		r.keep(p, -1)
+		r.keep(p, notRequested)
 	}
 	rec.logs.Commit()
 }
