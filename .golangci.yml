@@ -7,7 +7,6 @@ version: "2"
 run:
   relative-path-mode: cfg
   allow-parallel-runners: true
-  build-tags: [synctests]
 
 output:
   show-stats: false
@@ -43,10 +42,10 @@ linters:
       # Deferred cleanup is for what was only read or is temporary. A writer checks its Close.
       - source: ^\s*defer \S+\.(Close|RemoveAll)\(
         linters: [errcheck]
-      # Only the broker must use kit/env. Clients use the real clock and operating system.
+      # Only the broker must use kit/env. Clients and test helpers use the real clock and operating system.
       - path-except: ^internal/
         linters: [forbidigo]
-      - path: ^internal/(admin|cli|console|loadgen)/
+      - path: ^internal/(admin|cli|console|loadgen|testkit)/
         linters: [forbidigo]
       # The simulator's command reports its progress in real time.
       - path: ^internal/sim/simulate/

@@ -52,8 +52,11 @@ release: ## build an archive for each of PLATFORMS, and their checksums, in bin/
 demo: ## start a broker and count page views from a sample access log
 	$(GO) run ./cmd/moldau demo
 
+# Only the broker has tests with a build tag. Setting it for all packages would compile them again.
+UNTAGGED = $(shell $(GO) list -f '{{.Dir}}' ./... | grep -v '/internal/node/broker$$')
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
-	"$(GOLANGCI)" run ./...
+	@"$(GOLANGCI)" run $(UNTAGGED)
+	"$(GOLANGCI)" run --build-tags synctests ./internal/node/broker
 	cd test && "$(GOLANGCI)" run ./...
 	$(TEST) ./internal/lint
 
@@ -98,10 +101,12 @@ test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and A
 test-console: ## test every flow of the web console in headless Chromium
 	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
+# The tests of streams instantiate so many generic types that optimizing them takes minutes.
+UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	CGO_ENABLED=1 $(TEST) -race $(RACEFLAGS) -timeout 30m ./...
+	CGO_ENABLED=1 $(TEST) -race $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m ./...
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))
