@@ -145,8 +145,11 @@ func (l *keyLocator[K]) encodeWith(keys serde.Serde[K], key K) (_ []byte, err er
 		}
 	}()
 	l.buf, err = keys.Append(l.buf[:0], key)
-	if err != nil || l.windowed == nil {
+	if err != nil {
 		return l.buf, err
+	}
+	if l.windowed == nil {
+		return l.buf, nil
 	}
 	return l.windowed.partitionKey(l.buf), nil
 }

@@ -19,8 +19,11 @@ func (s *spanCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts m
 		end = start + s.layout.endOffset
 	}
 	ks, i, found, err := s.find(key.Key, start, end)
-	if err != nil || end < s.visibleFrom() {
+	if err != nil {
 		return value, 0, err
+	}
+	if end < s.visibleFrom() {
+		return value, 0, nil
 	}
 	var sp *span[K, V]
 	if found {

@@ -90,8 +90,11 @@ func (c *windowCache[K, V]) get(key Windowed[K], emitted bool) (value Opt[V], ts
 	c.readKey = appendWindowSuffix(c.readKey, start)
 	var found bool
 	c.value, ts, found, err = c.store.Get(c.readKey, c.value[:0])
-	if err != nil || !found {
+	if err != nil {
 		return value, 0, err
+	}
+	if !found {
+		return value, 0, nil
 	}
 	v, err := c.values.Decode(c.value)
 	if err != nil {

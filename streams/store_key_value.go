@@ -85,8 +85,11 @@ func (h *KeyValueHandle[K, V]) setReadTime() {
 func (h *KeyValueHandle[K, V]) Get(key K) (value V, ok bool, err error) {
 	h.setReadTime()
 	found, _, err := h.cache.get(h.cache.copyKey(key), false /* emitted */)
-	if err != nil || !found.ok {
+	if err != nil {
 		return value, false, err
+	}
+	if !found.ok {
+		return value, false, nil
 	}
 	return h.cache.copyValue(found.value), true, nil
 }

@@ -105,8 +105,11 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	}
 	s := g.parts[f.Partition]
 	batches, next, err := f.CommittedBatches(cluster.At(f.TopicPartition, s.position))
-	if err != nil || next.Offset == s.position {
+	if err != nil {
 		return err
+	}
+	if next.Offset == s.position {
+		return nil
 	}
 	for _, b := range batches {
 		err := g.reader.read(b, s.position, func(r *record.Record) error {

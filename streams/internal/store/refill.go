@@ -166,8 +166,11 @@ func (s *Store) isLastCopy(ctx context.Context, bounds cluster.Bounds) (bool, er
 		return false, nil
 	}
 	isLost, err := s.hasReadLostRecords(ctx, bounds)
-	if err != nil || !isLost {
+	if err != nil {
 		return false, err
+	}
+	if !isLost {
+		return false, nil
 	}
 	return s.manager.config.IsCommitted(ctx, s)
 }

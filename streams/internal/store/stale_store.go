@@ -97,8 +97,11 @@ func (s *Store) LocalPosition(ctx context.Context) (moldau.Offset, error) {
 	}
 	if topic.ID != s.changelogID {
 		isCommitted, err := s.manager.config.IsCommitted(ctx, s)
-		if err != nil || !isCommitted {
+		if err != nil {
 			return 0, err
+		}
+		if !isCommitted {
+			return 0, nil
 		}
 	}
 	return s.position, nil

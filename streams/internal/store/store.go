@@ -216,8 +216,11 @@ func (s *Store) Expire(low, high []byte) {
 // timestamped.
 func (s *Store) Get(key, dst []byte) (value []byte, at moldau.Timestamp, found bool, err error) {
 	s.value, found, err = s.engine.Get(s.rowKey(key), s.value[:0])
-	if err != nil || !found {
+	if err != nil {
 		return dst, 0, false, err
+	}
+	if !found {
+		return dst, 0, false, nil
 	}
 	value, at, err = s.splitTimestamp(s.value)
 	return append(dst, value...), at, true, err

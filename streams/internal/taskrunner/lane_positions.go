@@ -154,8 +154,11 @@ func (i *Instance) fetchLanePositions(ctx context.Context, o committedOffset) ([
 		var batches []record.Batch
 		err := i.retry(ctx, func() error {
 			fetched, err := i.cluster.Fetch(ctx, []cluster.Position{at}, fetchWait)
-			if err != nil || len(fetched) == 0 {
+			if err != nil {
 				return err
+			}
+			if len(fetched) == 0 {
+				return nil
 			}
 			if err := cluster.ErrorFor(fetched[0].Code, "read %v", o.TopicPartition); err != nil {
 				return err

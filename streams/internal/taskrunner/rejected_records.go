@@ -13,8 +13,11 @@ import (
 func (w *Worker) flush() error {
 	for {
 		rejected, err := w.producer.Flush()
-		if err != nil || len(rejected) == 0 {
+		if err != nil {
 			return err
+		}
+		if len(rejected) == 0 {
+			return nil
 		}
 		for i := range rejected {
 			err := w.checkChangelogRejection(&rejected[i])

@@ -14,14 +14,15 @@ import (
 // open.
 //
 // A task is restored, opened and closed once each. A rollback closes it and creates another Task
-// from the last commit, so nothing here is ever undone. What must survive a rollback belongs to the
-// Worker.
+// from the last commit, so nothing here is ever undone. State that must survive a rollback belongs
+// to the Worker.
 type Task struct {
 	ID     TaskID
 	sub    *Subtopology
 	worker *Worker
 
-	// What the restore found. The inputs start from here, and commits do not update these fields.
+	// The results of the restore. The inputs start from here, and commits do not update these
+	// fields.
 	committed  []cluster.Offset                          // the group's offsets of the inputs
 	bounds     partitionBounds                           // of the inputs, at the end of the restore
 	savedLanes map[moldau.TopicPartition][]moldau.Offset // per upstream task, how far reading is ahead
@@ -62,7 +63,7 @@ type Task struct {
 	failure          operatorFailure
 
 	// The work since the last commit. A commit includes the task's offsets only if commitNeeded is
-	// set, so whatever changes its positions, output or metadata must set it.
+	// set, so any code that changes its positions, output or metadata must set it.
 	commitNeeded bool
 	uncommitted  uncommittedWork
 	lastInput    *Input        // of the record that was processed last
@@ -74,8 +75,8 @@ type Task struct {
 	search *poisonRecordSearch // nil if no search is in progress
 	fatal  error
 
-	// What operators have registered. close cancels ctx, waits for the goroutines, sets closed and
-	// then runs the closers.
+	// The registrations of the operators. close cancels ctx, waits for the goroutines, sets closed
+	// and then runs the closers.
 	singletons map[any]any     // values that are created once per task
 	drainers   []drainer       // complete the records of asynchronous operators, upstream first
 	ctx        context.Context // of the calls that operators make
@@ -85,7 +86,7 @@ type Task struct {
 	closed     bool
 }
 
-// uncommittedWork describes what a task has done since its last commit.
+// uncommittedWork describes the work of a task since its last commit.
 type uncommittedWork struct {
 	records        int
 	wallClockFired bool // a wall-clock timer or alarm has fired
