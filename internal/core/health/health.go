@@ -1,10 +1,10 @@
 // Package health decides which brokers are sick: registered and unfenced, but unable to do their
 // work (ADR 0043).
 //
-// Each broker runs a [Monitor], which turns what the broker sees of its disks and of its leaders into
-// a [Report] for its heartbeats. The active controller runs a [Detector], which combines the reports
-// with the traffic of the metadata quorum into a [Verdict]. The controller moves work away from the
-// suspects, and returns the verdict in its heartbeat responses.
+// Each broker runs a [Monitor], which turns the broker's observations of its disks and of its
+// leaders into a [Report] for its heartbeats. The active controller runs a [Detector], which
+// combines the reports with the traffic of the metadata quorum into a [Verdict]. The controller
+// moves work away from the suspects, and returns the verdict in its heartbeat responses.
 //
 // Suspicion is a hint. It is not replicated, and no guarantee about data depends on it. The package
 // is pure: the caller passes in the time and performs all I/O.
@@ -29,7 +29,7 @@ const (
 	stuckAfter = 4 * time.Second
 )
 
-// Report is what a broker says about itself and its leaders. The zero value reports no problem.
+// Report is a broker's assessment of itself and its leaders. The zero value reports no problem.
 // Durations are encoded in nanoseconds.
 type Report struct {
 	Disk SlowDisk `json:"disk,omitzero"`
@@ -57,7 +57,7 @@ func (d SlowDisk) IsHung() bool { return min(d.Latency, d.For) >= stuckAfter }
 // IsStuck reports whether the disk has been slow for long enough to be suspected.
 func (d SlowDisk) IsStuck() bool { return d.For >= stuckAfter }
 
-// String describes the problem and what to check.
+// String describes the problem and suggests checks.
 func (d SlowDisk) String() string {
 	return fmt.Sprintf("a disk hangs or is very slow: an operation on %s has taken %s; "+
 		"check the device and its file system", d.File, d.Latency.Round(time.Second))
@@ -92,7 +92,7 @@ type Suspect struct {
 	Recovering bool `json:"recovering,omitempty"`
 }
 
-// String describes the problem and what to check.
+// String describes the problem and suggests checks.
 func (s Suspect) String() string {
 	if s.Recovering {
 		return fmt.Sprintf("broker %d has failed repeatedly (%s), and gets its work back once it has stayed healthy",
@@ -109,7 +109,8 @@ func (s Suspect) String() string {
 		"advertised.listeners and the network", s.Broker, s.From)
 }
 
-// Verdict is the active controller's view of the unfenced brokers. The zero value suspects nobody.
+// Verdict is the active controller's view of the unfenced brokers. The zero value suspects no
+// broker.
 type Verdict struct {
 	Suspects []Suspect `json:"suspects,omitempty"` // sorted by broker
 	// WantsProbe asks the brokers to probe their disks, for a comparison with a slow one.
@@ -156,7 +157,7 @@ func Decode[T Report | Verdict](b []byte) (message T, ok bool) {
 	return decoded, true
 }
 
-// Refusal is what a node knows when a connection to another node is refused.
+// Refusal describes a refused connection to another node.
 type Refusal struct {
 	// Proxied is set if earlier connections to the other node went through a proxy, which may be the
 	// one that refuses.
