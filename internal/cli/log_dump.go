@@ -202,8 +202,8 @@ func writeRowJSON(w io.Writer, r logtool.RowItem) error {
 	return err
 }
 
-// dumpedRecord is a record in the output of `log dump -o json`. See jsonContent for the encoding of
-// keys and values.
+// dumpedRecord is a record in the output of `log dump -o json`. A key or value is a string if it is
+// valid UTF-8, and otherwise an object with its base64 form.
 type dumpedRecord struct {
 	logtool.RecordItem
 	Key     any            `json:"key,omitempty"`

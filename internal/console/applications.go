@@ -148,6 +148,7 @@ func layOutTopology(t admin.Topology, lag admin.StreamsLag) (graph, error) {
 	in.MarginX = 8
 	in.MarginY = 8
 	for i, n := range g.Nodes {
+		// A node is as wide as its padding and 15 to 24 characters of its name.
 		in.Nodes = append(in.Nodes, dagro.LayoutNode{
 			ID:     fmt.Sprint("n", i),
 			Parent: -1,

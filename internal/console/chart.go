@@ -143,7 +143,7 @@ func splitAtGaps(times []int64, values []*float32, class string) (lines []chartd
 func timeTicks(from, to time.Time, width int, zone *time.Location) []chartdraw.Tick {
 	step, layout := 15*time.Second, time.TimeOnly
 	for _, minutes := range []float64{0.5, 1, 2, 5, 10, 15, 30, 60, 120, 360} {
-		if int(to.Sub(from)/step) > width/110 {
+		if int(to.Sub(from)/step) > width/110 { // a label needs about 110 pixels
 			step = time.Duration(minutes * float64(time.Minute))
 		}
 	}

@@ -75,7 +75,7 @@ func describeBroker(s *session, r *http.Request) (any, error) {
 		return nil, invalidf("invalid broker ID")
 	}
 	configs, err := s.admin.DescribeConfigs(r.Context(), kmsg.ConfigResourceTypeBroker,
-		strconv.FormatInt(id, 10), nil, true /* all */)
+		strconv.FormatInt(id, 10), nil /* keys */, true /* all */)
 	return map[string]any{
 		"configs": partOf(documentConfigs(config.ScopeBroker, configs), err),
 		"restart": partOf(s.admin.CheckRestart(r.Context(), int32(id))),
@@ -95,13 +95,12 @@ type logDir struct {
 }
 
 func describeLogDirs(ctx context.Context, s *session, broker int32) (dirs []logDir, err error) {
-	described, err := s.kadm.DescribeBrokerLogDirs(ctx, broker, nil)
+	described, err := s.kadm.DescribeBrokerLogDirs(ctx, broker, nil /* all topics */)
 	for _, d := range described.Sorted() {
 		dir := logDir{
 			Path:        d.Dir,
 			Error:       describeError(d.Err),
 			Cordoned:    d.IsCordoned,
-			Replicas:    0,
 			Bytes:       d.Size(),
 			TotalBytes:  d.TotalBytes,
 			UsableBytes: d.UsableBytes,

@@ -52,7 +52,7 @@ type decoder struct {
 	largeDecodes *fair.Turns
 	user         string
 	filter       filter
-	full         bool // see recordQuery
+	full         bool // show one record at length instead of a preview
 
 	mu struct {
 		sync.Mutex
@@ -86,10 +86,9 @@ func (d *decoder) match(ctx context.Context, r admin.Record) (record, bool) {
 	headerLimit := previewBytes / 16
 	headersMax := previewHeaders
 	if d.full {
-		// so that omitted ones are noticed
 		limit = fullBytes
 		headerLimit = fullBytes
-		headersMax = admin.RecordHeadersMax - 1
+		headersMax = admin.RecordHeadersMax - 1 // one less than is read, so that omitted ones are noticed
 	}
 	show := func(c content, limit int) *field {
 		f := c.toField(limit)
@@ -154,8 +153,11 @@ func (d *decoder) transcode(
 func (d *decoder) earlierFailure(id string) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if err := d.mu.failed[id]; err != nil || d.mu.loaded[id] {
+	if err := d.mu.failed[id]; err != nil {
 		return err
+	}
+	if d.mu.loaded[id] {
+		return nil
 	}
 	return d.mu.fatal
 }

@@ -28,7 +28,7 @@ func newGroupRow(g admin.GroupSummary, a admin.Activity) groupRow {
 }
 
 func listGroups(s *session, r *http.Request) (any, error) {
-	groups, err := s.admin.ListGroups(r.Context(), nil, nil)
+	groups, err := s.admin.ListGroups(r.Context(), nil /* states */, nil /* types */)
 	latest := s.history.latest(r.Context())
 	rows := make([]groupRow, len(groups))
 	for i, g := range groups {

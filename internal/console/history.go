@@ -32,6 +32,8 @@ type seriesKey struct {
 	name   string
 }
 
+func totalOf(m metric) seriesKey { return seriesKey{metric: m} }
+
 // history holds a session's samples of the last hour. An unknown value is NaN.
 type history struct {
 	ready chan struct{} // closed after the first attempt to sample
@@ -51,7 +53,12 @@ type history struct {
 func newHistory() *history {
 	h := &history{ready: make(chan struct{})}
 	h.mu.viewedAt = map[seriesKey]time.Time{}
-	h.mu.series = map[seriesKey][]float32{{produced, ""}: nil, {consumed, ""}: nil, {written, ""}: nil, {lag, ""}: nil}
+	h.mu.series = map[seriesKey][]float32{
+		totalOf(produced): nil,
+		totalOf(consumed): nil,
+		totalOf(written):  nil,
+		totalOf(lag):      nil,
+	}
 	return h
 }
 
@@ -91,7 +98,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 	expired := max(len(h.mu.times)+1-samplesMax, 0)
 	for key, series := range h.mu.series {
 		value := values[key]
-		if math.IsNaN(values[seriesKey{metric: key.metric, name: ""}]) {
+		if math.IsNaN(values[totalOf(key.metric)]) {
 			value = math.NaN()
 		}
 		h.mu.series[key] = append(slices.Delete(series, 0, expired), float32(value))
@@ -103,7 +110,7 @@ func (h *history) recordLocked(at time.Time, a admin.Activity) {
 // backfillLocked returns the past of a new series: zero where that is certain.
 func (h *history) backfillLocked(m metric) []float32 {
 	series := make([]float32, len(h.mu.times))
-	for i, total := range h.mu.series[seriesKey{metric: m, name: ""}] {
+	for i, total := range h.mu.series[totalOf(m)] {
 		if h.mu.overflowed || math.IsNaN(float64(total)) {
 			series[i] = float32(math.NaN())
 		}
@@ -117,7 +124,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 	add := func(m metric, name string, value float64) {
 		if value > 0 { // offsets are reset, and logs shrink
 			values[seriesKey{m, name}] += value
-			values[seriesKey{metric: m, name: ""}] += value
+			values[totalOf(m)] += value
 		}
 	}
 	addRate := func(m metric, topic string, partition int32, before, after admin.Offsets) {
@@ -155,7 +162,7 @@ func measure(before, after admin.Activity, seconds float64) map[seriesKey]float6
 		lag:      after.Committed != nil,
 	} {
 		if !known {
-			values[seriesKey{metric: m, name: ""}] = math.NaN()
+			values[totalOf(m)] = math.NaN()
 		}
 	}
 	return values
@@ -182,7 +189,7 @@ func (h *history) latest(ctx context.Context) snapshot {
 // value returns nil if the value is unknown.
 func (s snapshot) value(m metric, name string) *float64 {
 	v := s.values[seriesKey{m, name}]
-	if s.values == nil || math.IsNaN(v) || math.IsNaN(s.values[seriesKey{metric: m, name: ""}]) {
+	if s.values == nil || math.IsNaN(v) || math.IsNaN(s.values[totalOf(m)]) {
 		return nil
 	}
 	return &v

@@ -226,7 +226,7 @@ func (c *Console) readLogin(w http.ResponseWriter, r *http.Request) (*login, err
 	if credentials.Password == "" && credentials.Token == "" {
 		return nil, invalidf("enter a password or token")
 	}
-	mechanism, err := saslclient.New(credentials, nil)
+	mechanism, err := saslclient.New(credentials, nil /* HTTP client */)
 	if err != nil {
 		return nil, invalidf("%v", err)
 	}

@@ -46,7 +46,7 @@ func deleteUser(ctx context.Context, s *session, req named) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.admin.ReplaceCredentials(ctx, user, nil, "")
+	return nil, s.admin.ReplaceCredentials(ctx, user, nil /* credentials */, "" /* password */)
 }
 
 // listACLs returns the ACLs, and the operations of each resource type for the form that adds one.
@@ -115,7 +115,7 @@ func parseEnum[T interface {
 }
 
 func listQuotas(s *session, r *http.Request) (any, error) {
-	return s.admin.ListQuotas(r.Context(), nil, false /* exact */)
+	return s.admin.ListQuotas(r.Context(), nil /* filter */, false /* exact */)
 }
 
 type quotaChange struct {

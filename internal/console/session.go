@@ -50,7 +50,7 @@ func (c *Console) sessionOf(r *http.Request) (*session, error) {
 	}
 	s := l.session
 	s.requests.Add(1)
-	c.mu.active.Add(l, l.user, 1)
+	c.mu.active.Add(l, l.user, 1 /* size */)
 	for _, victim := range c.mu.active.Shrink(sessionsMax) {
 		c.endSessionLocked(victim)
 	}

@@ -32,7 +32,8 @@ func listTopics(s *session, r *http.Request) (any, error) {
 	}
 	latest := s.history.latest(r.Context())
 	remoteBytes := map[string]int64{}
-	logs, _ := s.admin.RemoteLogs(r.Context(), "", false /* withSegments */) // the list is useful without them
+	// The list is useful without the remote logs, so an error is ignored.
+	logs, _ := s.admin.RemoteLogs(r.Context(), "" /* all topics */, false /* withSegments */)
 	for _, l := range logs {
 		if l.Tiered {
 			remoteBytes[l.Topic] += l.Bytes
@@ -158,7 +159,7 @@ func addPartitions(ctx context.Context, s *session, req newTopic) (any, error) {
 
 // trimTopic deletes all records of a topic.
 func trimTopic(ctx context.Context, s *session, req named) (any, error) {
-	plan, err := s.admin.PlanTrim(ctx, req.Name, nil, admin.Position{Kind: admin.PositionEnd})
+	plan, err := s.admin.PlanTrim(ctx, req.Name, nil /* all partitions */, admin.Position{Kind: admin.PositionEnd})
 	if err != nil {
 		return nil, err
 	}

@@ -38,7 +38,7 @@ type broker struct {
 	transactions *coordinator.Coordinator[*txn.Transactions, txn.Record]
 
 	directory *partition.Directory
-	flusher   *partition.Flusher // never run; see localReplica.runPendingWork
+	flusher   *partition.Flusher // never run: each replica schedules its own syncs as events
 	stats     partition.TopicStats
 	store     *memstore.Store // nil without tiered storage
 
@@ -51,7 +51,7 @@ func newBroker(n *node) *broker {
 		node:      n,
 		id:        n.machine.id,
 		directory: partition.NewDirectory("/"),
-		flusher:   partition.NewFlusher(n.env, n.logger, nil),
+		flusher:   partition.NewFlusher(n.env, n.logger, nil /* volume */),
 	}
 	static := make(map[string]string)
 	if n.sim.plan.tiering.enabled {
@@ -220,8 +220,8 @@ func (b *broker) proposeISRChanges() {
 				r.ledger.caughtUp[m] = true
 			}
 			changes = append(changes, replicas.ISRChange{Partition: r.Partition, Proposal: proposal})
-			// a new member comes last
-			b.sim.maybeTriggerFault(b.sim.machines[proposal.InSync[len(proposal.InSync)-1].ID])
+			newest := proposal.InSync[len(proposal.InSync)-1] // a new member comes last
+			b.sim.maybeTriggerFault(b.sim.machines[newest.ID])
 		}
 	}
 	finish := func() {

@@ -11,7 +11,7 @@ import (
 )
 
 // runConsumer reads the partitions from random replicas (KIP-392) until the workload ends, and
-// checks each response against the ledger.
+// checks each response against the ledger, the checker's record of all committed batches.
 func runConsumer(c *client, partitions []moldau.TopicPartition) {
 	positions := make([]moldau.Offset, len(partitions))
 	for !c.sim.finishing {

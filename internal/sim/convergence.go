@@ -27,7 +27,7 @@ func (sim *simulation) awaitConvergence() {
 		}
 		sim.runFor(200 * time.Millisecond)
 	}
-	if missing := controller.Upgrade(sim.committed, nil); missing != nil {
+	if missing := controller.Upgrade(sim.committed, nil /* voters */); missing != nil {
 		sim.failf("INV-V2: %d features were never finalized", len(missing))
 	}
 	want := cluster.EncodeRecords(sim.committed.Records())
@@ -157,7 +157,7 @@ func (sim *simulation) checkPartitionRecovered(tp moldau.TopicPartition, p *meta
 		if r == nil || !r.Online() {
 			return fmt.Errorf("%v is not online on broker %d", tp, id)
 		}
-		if i == 0 && sim.plan.lossy { // there is no ledger
+		if i == 0 && sim.plan.lossy { // a lossy run does not track the committed batches
 			end = r.log.End()
 		}
 		if r.log.End() != end || r.LastStableOffset() != end {

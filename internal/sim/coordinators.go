@@ -79,7 +79,8 @@ func runTxnCommand[T any](
 	execute func(*txn.Transactions, time.Time, rsm.Ticket) txn.Output,
 	respond func(T, errcode.Code),
 ) {
-	b.transactions.Do(0, coordinator.Command[*txn.Transactions, txn.Record]{Execute: execute, Done: responder(respond)})
+	command := coordinator.Command[*txn.Transactions, txn.Record]{Execute: execute, Done: responder(respond)}
+	b.transactions.Do(0 /* the only partition */, command)
 }
 
 // responder adapts respond to coordinator.Command.Done.
@@ -167,7 +168,7 @@ func (b *broker) sendMarkers(index int32, epoch ident.LeaderEpoch, m *txn.Marker
 		CoordinatorEpoch: int32(epoch),
 		EpochBumped:      m.Version >= transactionVersion,
 	}
-	pending := 1
+	pending := 1 // until all markers are sent, so that the report is made even if there are none
 	finishOne := func() {
 		pending--
 		if pending == 0 {

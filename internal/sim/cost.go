@@ -55,7 +55,7 @@ type cost struct{ name, value string }
 func WriteCosts(w io.Writer, sizes ...int) error {
 	rows := []string{"| Brokers |", "|---|"}
 	for column, brokers := range sizes {
-		sim := newSimulation(newScheduler(1, nil), costPlan(brokers))
+		sim := newSimulation(newScheduler(1 /* seed */, nil /* trace */), costPlan(brokers))
 		var costs []cost
 		if err := sim.execute(func() { costs = sim.measureCosts() }); err != nil {
 			return fmt.Errorf("the cluster of %d brokers failed %w", brokers, err)
@@ -95,12 +95,12 @@ func (sim *simulation) measureCosts() []cost {
 	const idleSeconds = 20
 	sim.net.traffic = make(map[string]*traffic)
 	sim.runFor(idleSeconds * time.Second)
-	for _, kind := range [][2]string{
+	for _, kind := range []struct{ label, name string }{
 		{"broker heartbeats", kmsg.BrokerHeartbeat.Name()},
 		{"metadata fetches of the brokers", observerTraffic}, {"Raft between the voters", raftTraffic},
 	} {
-		t := sim.net.traffic[kind[1]]
-		costs = append(costs, cost{"Idle, per second: " + kind[0], fmt.Sprintf("%.0f messages, %s",
+		t := sim.net.traffic[kind.name]
+		costs = append(costs, cost{"Idle, per second: " + kind.label, fmt.Sprintf("%.0f messages, %s",
 			float64(t.messages)/idleSeconds, formatBytes(float64(t.bytes)/idleSeconds))})
 	}
 
@@ -139,8 +139,9 @@ func (sim *simulation) createOneTopic() {
 	sim.awaitAllBrokers(func(im *metadata.Image) bool { return im.Topic(name) != nil })
 }
 
-// measureBrokerFailure measures the time until all other brokers know the new leaders. The broker is
-// restarted afterwards.
+// measureBrokerFailure measures the time until all other brokers know the new leaders. If announced
+// is set, only the process dies and its peers see their connections reset; otherwise the machine
+// falls silent. The broker is restarted afterwards.
 func (sim *simulation) measureBrokerFailure(name string, m *machine, announced bool) cost {
 	c := sim.measure(name, func() {
 		n := m.node

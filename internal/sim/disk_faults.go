@@ -23,7 +23,8 @@ import (
 // ID may still say that nothing was lost.
 
 // toleratesBadDisk reports whether the disk of m may silently lose records now. No other broker may
-// be degraded, and records must be committed on at least two replicas.
+// be degraded, that is, still recovering from such a loss, and records must be committed on at
+// least two replicas.
 func (sim *simulation) toleratesBadDisk(m *machine) bool {
 	otherIsDegraded := slices.ContainsFunc(sim.brokers, func(b *machine) bool { return b != m && b.degraded })
 	return m.isBroker && sim.plan.minISR >= 2 && !sim.plan.lossy && !otherIsDegraded
@@ -86,7 +87,7 @@ func (sim *simulation) stopOtherBrokers(except *machine) {
 // clone returns a copy of the disk, as a snapshot of a running volume does.
 func (d *disk) clone() *disk {
 	clone := *d
-	clone.fs = d.fs.Crash(memfs.All, 0)
+	clone.fs = d.fs.Crash(memfs.All, 0 /* seed */)
 	clone.logs = make(map[moldau.TopicPartition]*storedLog, len(d.logs))
 	for tp, stored := range d.logs {
 		copied := *stored
@@ -102,7 +103,7 @@ func (m *machine) restoreCopy() {
 	old := m.copy
 	must.True(old.fs.RemoveAll(metadataDir) == nil, "remove the old metadata log")
 	copyDir(m.disk.fs, old.fs, metadataDir)
-	old.fs = old.fs.Crash(memfs.All, 0)
+	old.fs = old.fs.Crash(memfs.All, 0 /* seed */)
 	old.created = m.disk.created
 	old.lastShutdown = m.disk.lastShutdown
 	old.intactEpoch = pick(m.sim.scheduler, old.intactEpoch, m.disk.intactEpoch, -1)
@@ -165,7 +166,7 @@ func (sim *simulation) electWithoutUnreadableReplicas() {
 			return
 		}
 		request := &kmsg.ElectLeadersRequest{
-			ElectionType: 1,
+			ElectionType: 1, // unclean
 			Topics:       []kmsg.ElectLeadersRequestTopic{{Topic: tp.Topic, Partitions: []int32{tp.Partition}}},
 		}
 		sim.operator.tracef("requests an unclean election for %v", tp)

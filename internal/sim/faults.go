@@ -105,7 +105,8 @@ func (sim *simulation) kill(m *machine) bool {
 
 // toleratesLoss reports whether m may lose committed records now. That is the promise which the
 // checker enforces: a record is committed on at least min.insync.replicas replicas, so it survives
-// if fewer brokers than that are degraded at the same time (KIP-966).
+// if fewer brokers than that are degraded at the same time (KIP-966). A broker is degraded from a
+// fault that may lose records until it is back in all its ISRs.
 func (sim *simulation) toleratesLoss(m *machine) bool {
 	degraded := 0
 	for _, b := range sim.brokers {
@@ -165,9 +166,9 @@ func (sim *simulation) damageReplica(m *machine) bool {
 }
 
 // emptyDisk replaces the disk of m. A voter's disk is replaced only while the other voters keep a
-// majority; see administer for the repair.
+// majority. The simulated operator then makes the new disk a voter.
 func (sim *simulation) emptyDisk(m *machine) bool {
-	isSeed := int(m.id) < sim.plan.seeds()
+	isSeed := int(m.id) < sim.plan.seeds() // it is or may become a voter
 	if !sim.toleratesLoss(m) || (isSeed && !sim.toleratesVoterLoss()) {
 		return false
 	}
@@ -335,7 +336,7 @@ func (sim *simulation) changeVoters(m *machine) bool {
 		if slices.Contains(c.voters(), voter) {
 			c.quorum.SubmitRemoveVoter(voter.Directory, c.onVoterChange)
 		} else {
-			c.addVoter(voter, 3)
+			c.addVoter(voter, 3 /* attempts */)
 		}
 		c.wakeQuorum()
 	})

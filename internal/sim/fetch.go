@@ -26,7 +26,7 @@ func (r *localReplica) startFetching(l partition.Leadership) {
 	if l.Leader != ident.NoBroker && l.Epoch != r.fetchEpoch {
 		r.fetchEpoch = l.Epoch
 		r.responseDue = 0
-		r.broker.after(0, func() { r.fetch(r.broker.sim.machines[l.Leader], l.Epoch, 0) })
+		r.broker.after(0, func() { r.fetch(r.broker.sim.machines[l.Leader], l.Epoch, 0 /* failures */) })
 	}
 }
 
@@ -36,7 +36,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 	again := func(delay time.Duration, failures int) {
 		b.after(min(delay, fetchBackoffMax), func() { r.fetch(leader, epoch, failures) })
 	}
-	position, err := r.NextFetch(epoch, func() { again(0, 0) })
+	position, err := r.NextFetch(epoch, func() { again(0 /* delay */, 0 /* failures */) })
 	if err != nil {
 		isExpected := errors.Is(err, partition.ErrFetchDeferred) || errors.Is(err, partition.ErrNotFollower)
 		if !isExpected && !r.IsGone() && !r.IsOffline() {
@@ -70,10 +70,10 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 			b.tracef("restarts %v at %d: %v", r.Name, action.Offset, action.Err)
 			b.sim.count(logRestarts)
 		case replica.Retry, replica.AwaitSnapshot:
-			again(8*action.Delay, 0) // fewer retries make a run cheaper
+			again(8*action.Delay, 0 /* failures */) // fewer retries make a run cheaper
 			return
 		}
-		r.fetch(leader, epoch, 0)
+		r.fetch(leader, epoch, 0 /* failures */)
 	}
 	if failures == 0 {
 		r.responseDue = b.scheduler.now + b.sim.plan.timeouts.fetchWait
@@ -84,7 +84,7 @@ func (r *localReplica) fetch(leader *machine, epoch ident.LeaderEpoch, failures 
 		serve:       func(n *node, respond func(replica.FetchResponse)) { n.broker.serveFetch(request, respond) },
 		done: func(response replica.FetchResponse, err error) {
 			if err != nil {
-				again(replica.Backoff(failures+5), failures+1)
+				again(replica.Backoff(failures+5), failures+1) // a longer backoff makes a run cheaper
 				return
 			}
 			if epoch == r.fetchEpoch {

@@ -91,7 +91,8 @@ func (n *node) announceRefusal(r health.Refusal) {
 	}
 	for _, m := range n.sim.machines {
 		if peer := m.node; peer != nil && peer != n {
-			n.sim.net.send(n.machine.kernel, peer.process, "", nil, func() { peer.onPeerExited(n) })
+			notify := func() { peer.onPeerExited(n) }
+			n.sim.net.send(n.machine.kernel, peer.process, "" /* kind */, nil /* size */, notify)
 		}
 	}
 }

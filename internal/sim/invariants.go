@@ -188,8 +188,8 @@ func (sim *simulation) checkSoleLeader(r *localReplica) {
 	r.ledger.leaders[r.Epoch()] = r.broker
 }
 
-// checkReplicas compares the replicas of a broker with the ledgers. It runs after each of the
-// broker's events.
+// checkReplicas compares the replicas of a broker with the ledgers, which record all committed
+// batches. It runs after each of the broker's events.
 func (sim *simulation) checkReplicas(b *broker) {
 	for _, r := range b.replicas {
 		if r.log == nil || r.stored.closed || (b.dead && !r.IsLeader()) { // a crash may interrupt a truncation

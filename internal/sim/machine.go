@@ -26,7 +26,8 @@ type machine struct {
 	previous *node
 
 	// degraded is set from a fault that may remove committed records until the broker is back in
-	// the ISR of all its partitions. See simulation.toleratesLoss.
+	// the ISR of all its partitions. Unless the plan is lossy, fewer than min.insync.replicas
+	// brokers are degraded at a time.
 	degraded bool
 	// lossUnreported is set from such a fault until the broker has registered again. The controller
 	// cannot know of the loss before that.
@@ -37,7 +38,7 @@ type machine struct {
 
 	sickness
 
-	clockError     time.Duration // of the next process; see simulation.breakClock
+	clockError     time.Duration // how wrong the clock of the next process is
 	storeDownUntil time.Duration // the object store is unreachable from this machine
 }
 

@@ -120,7 +120,7 @@ type rpc[T any] struct {
 	serve func(n *node, respond func(T))
 	// done runs on the caller, exactly once unless the caller dies.
 	done         func(T, error)
-	requestSize  func() int // see network.send
+	requestSize  func() int // called only if the traffic is measured; may be nil
 	responseSize func(T) int
 }
 

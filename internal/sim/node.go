@@ -181,7 +181,7 @@ func (n *node) onPeerExited(peer *node) {
 type transport struct{ n *node }
 
 func (t transport) machine(v quorum.Voter) *machine {
-	id, _ := strconv.Atoi(v.Address) // see machine.voter
+	id, _ := strconv.Atoi(v.Address) // a simulated voter's address is its node ID
 	return t.n.sim.machines[id]
 }
 
@@ -194,7 +194,7 @@ func (t transport) Send(to quorum.Voter, message []byte) {
 	for range copies {
 		if peer := m.node; peer != nil && !m.isBehindStoppedProxy(t.n.process) {
 			sim.net.send(t.n.process, peer.process, raftTraffic, func() int { return len(message) }, func() {
-				peer.receive(message, nil)
+				peer.receive(message, nil /* respond */)
 			})
 		}
 	}

@@ -167,7 +167,9 @@ func (sim *simulation) replaceVoter() {
 }
 
 // promote takes one step for a controller that is not a voter. It has no promotion of its own, so
-// only the voter set or a reserved seat can bring it in, whichever leader took the previous step.
+// only the voter set or a reserved seat can bring it in, whichever leader took the previous step. A
+// reserved seat is a note in the metadata that the node becomes a voter again with whichever disk
+// it has.
 func (n *node) promote(v quorum.Voter) {
 	membership := n.metadata.Membership()
 	candidate := formation.Candidate{Replica: formation.Replica(v), PredecessorSilence: formation.VoterSilenceMax}
@@ -180,7 +182,7 @@ func (n *node) promote(v quorum.Voter) {
 	case change.Replace != nil:
 		n.quorum.SubmitRemoveVoter(change.Replace.Directory, n.onVoterChange)
 	case change.Add:
-		n.addVoter(v, 1)
+		n.addVoter(v, 1 /* attempts */)
 	}
 }
 

@@ -54,7 +54,8 @@ func (b *broker) leads(tp moldau.TopicPartition) bool {
 // produceWithoutAck appends a batch with acks=0, if the broker is the leader.
 func (b *broker) produceWithoutAck(tp moldau.TopicPartition, batch record.Batch) {
 	if r := b.replica(tp); r != nil {
-		_, _, _ = r.Append(slices.Clone(batch), false, nil, 0) // the producer does not learn of errors
+		// The producer does not learn of errors.
+		_, _, _ = r.Append(slices.Clone(batch), false /* acksAll */, nil /* waiter */, 0 /* index */)
 	}
 }
 
@@ -64,7 +65,8 @@ func (r *localReplica) append(
 ) {
 	r.broker.onDisk(func() {
 		w := &appendWaiter{respond: respond}
-		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, 0) // the code describes the error
+		// The code describes the error.
+		result, code, _ := r.AppendWith(options, batch, true /* acksAll */, w, 0 /* index */)
 		w.base = result.Base
 		if !result.Pending {
 			respond(result.Base, code)

@@ -79,7 +79,8 @@ func runPlainProducer(c *client, partitions []moldau.TopicPartition) {
 		tp := pick(c.scheduler, partitions...)
 		for _, m := range c.sim.brokers {
 			if n := m.node; n != nil && n.broker.leads(tp) {
-				c.sim.net.send(c.process, n.process, "", nil, func() { n.broker.produceWithoutAck(tp, batch) })
+				deliver := func() { n.broker.produceWithoutAck(tp, batch) }
+				c.sim.net.send(c.process, n.process, "" /* kind */, nil /* size */, deliver)
 			}
 		}
 		c.sleep(thinkTime / time.Duration(len(partitions)))

@@ -80,7 +80,7 @@ func runSharedBucket(seed uint64, trace io.Writer, coverage *Coverage) error {
 	s.operator = &process{scheduler: s.scheduler, name: "operator"}
 	s.topic = ident.NewUUID(s.fill)
 	s.isCalm = s.chance(0.3)
-	im, _ := metadata.Empty().Apply(0, 0, []schema.Record{
+	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, []schema.Record{
 		&schema.Topic{Name: dataTopic, ID: s.topic},
 		&schema.Partition{TopicID: s.topic},
 		&schema.Config{
@@ -135,7 +135,7 @@ func (s *sharedBucket) disturb() {
 func (s *sharedBucket) startCopy(c *tenant) {
 	im := pick(s.scheduler, c.image(), pick(s.scheduler, c.history...))
 	if s.chance(0.3) {
-		im, _ = im.Apply(0, 0, controller.DisownAsCopy(im, nil))
+		im, _ = im.Apply(0 /* offset */, 0 /* epoch */, controller.DisownAsCopy(im, nil /* voters */))
 	}
 	s.coverage[copiesStarted]++
 	s.startCluster(im)
@@ -212,7 +212,7 @@ func (t *tenant) commit(recs ...schema.Record) {
 	if len(recs) == 0 {
 		return
 	}
-	im, _ := t.image().Apply(0, 0, recs)
+	im, _ := t.image().Apply(0 /* offset */, 0 /* epoch */, recs)
 	if t.image().Owns(t.s.topic) && !im.Owns(t.s.topic) {
 		t.s.operator.tracef("%s becomes read-only", t.name)
 		t.s.coverage[ownersGivingUp]++
@@ -312,7 +312,7 @@ func (b *tenantBroker) put(key string, next func()) {
 func (b *tenantBroker) changeOwner(change *schema.OwnerChange, next func()) {
 	c, index := b.cluster, 0
 	b.request(func() {
-		c.commit(controller.ChangeOwner(c.image(), change, nil)...)
+		c.commit(controller.ChangeOwner(c.image(), change, nil /* voters */)...)
 		index = len(c.history) - 1
 	}, func() {
 		b.apply(index)
@@ -381,7 +381,7 @@ func (b *tenantBroker) keepOwnership() {
 
 func (b *tenantBroker) advance(owners *schema.Owners) {
 	s := b.cluster.s
-	change := b.keeper.Next(b.image(), owners, ident.NewUUID(s.fill), 0, sharedGrace.Milliseconds())
+	change := b.keeper.Next(b.image(), owners, ident.NewUUID(s.fill), 0 /* writeTime */, sharedGrace.Milliseconds())
 	b.changeOwner(change, func() {
 		if b.image().Heartbeat() != change.Next {
 			b.keepOwnership()

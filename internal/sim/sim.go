@@ -137,7 +137,7 @@ func newSimulation(s *scheduler, p plan) *simulation {
 	sim.net = newNetwork(s, len(sim.machines)+clientsMax)
 	sim.net.latencyMin = p.latencyMin
 	sim.net.latencyMax = p.latencyMax
-	sim.operator = sim.newProcess("operator", -1)
+	sim.operator = sim.newProcess("operator", -1 /* no address */)
 	return sim
 }
 

@@ -139,7 +139,7 @@ func (r *localReplica) uploadNext(due []tier.LocalSegment, change metadata.Remot
 		b.tracef("uploads offsets %d to %d of %v in epoch %d: %v", e.Base, e.End, r.Name, change.LeaderEpoch, err)
 		if err != nil {
 			b.sim.count(uploadsFailed)
-			r.uploadNext(nil, change)
+			r.uploadNext(nil /* due */, change)
 			return
 		}
 		change.Append = append(change.Append, object.Segment)
@@ -159,7 +159,7 @@ func (r *localReplica) commit(change metadata.RemoteLogChange, done func(errcode
 	b.askController(request, func(raw kmsg.Response) {
 		code := errcode.RequestTimedOut
 		if response, ok := raw.(*kmsg.AlterPartitionResponse); ok {
-			if results, known := controller.RemoteCommitResults(response, 1); known {
+			if results, known := controller.RemoteCommitResults(response, 1 /* changes */); known {
 				code = results[0].Code
 			}
 		}
@@ -239,9 +239,8 @@ func (r *localReplica) sweep() {
 		var garbage []string
 		for o, err := range b.store.List(ctx, r.keys().SegmentsPrefix()) {
 			k, _ := remote.ParseKey(o.Key)
-			if err == nil &&
-				tier.IsGarbage(log, epoch,
-					metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}) {
+			segment := metadata.RemoteSegment{Base: k.Base, End: k.End, Epoch: k.Epoch, Nonce: k.Nonce}
+			if err == nil && tier.IsGarbage(log, epoch, segment) {
 				garbage = append(garbage, o.Key)
 			}
 		}

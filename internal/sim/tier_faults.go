@@ -19,7 +19,7 @@ type tieringPlan struct {
 	enabled                               bool
 	late                                  bool // dataTopic already has records when it becomes tiered
 	localRetentionBytes, localRetentionMs int
-	copyLagBytes                          int
+	copyLagBytes                          int           // 0 or -1, so it also serves as remote.copy.lag.ms
 	latencyMax                            time.Duration // of a request to the store
 	errorRate                             float64       // probability that a request fails
 }
@@ -36,7 +36,7 @@ func (p *plan) addTiering(s *scheduler) {
 		enabled:             true,
 		late:                s.chance(0.2),
 		localRetentionBytes: pick(s, 0, 256, 1024),
-		localRetentionMs:    pick(s, -2, -2, 500),
+		localRetentionMs:    pick(s, -2, -2, 500), // -2: the same as retention.ms
 		copyLagBytes:        pick(s, 0, 0, 0, -1),
 		latencyMax:          pick(s, 5*time.Millisecond, 100*time.Millisecond),
 		errorRate:           pick(s, 0, 0.02, 0.2),

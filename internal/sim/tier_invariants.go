@@ -17,8 +17,8 @@ import (
 	"github.com/moldau/moldau/internal/store/remote"
 )
 
-// archive is the checker's record of a partition's remote log. Unlike the rest of the ledger, it is
-// also valid in a lossy run, because no election may discard a remote record.
+// archive is the checker's record of a partition's remote log. It is valid even in a lossy run,
+// whose faults may lose committed records, because no election may discard a remote record.
 type archive struct {
 	batches   []record.Batch                     // of dataTopic, from offset 0
 	producers map[ident.ProducerID]moldau.Offset // of dataTopic: the first offset of each

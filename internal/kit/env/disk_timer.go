@@ -24,16 +24,16 @@ var errSpaceBlocked = errors.New("the file system does not respond")
 type DiskTimer struct {
 	FS
 	clock  Clock
-	origin time.Time // of the durations that stand for times
+	origin time.Time // points in time are stored as durations since then
 	// Files are spread over the shards, so that the writers of different logs rarely share a lock.
 	shards    [16]timerShard
 	nextShard atomic.Uint32
 
 	mu struct {
 		sync.Mutex
-		syncs    int           // in progress
-		syncsDue time.Duration // when the allowance of the last of them ends
-		spaceAt  map[string]time.Duration
+		syncs    int                      // in progress
+		syncsDue time.Duration            // when the allowance of the last of them ends
+		spaceAt  map[string]time.Duration // the start of the running call of Space, by directory
 	}
 }
 
@@ -210,7 +210,7 @@ func (t *DiskTimer) Stat(name string) (fs.FileInfo, error) {
 
 // SyncDir implements FS.
 func (t *DiskTimer) SyncDir(dir string) error {
-	return t.timeSync(dir, 0, func() error { return t.FS.SyncDir(dir) })
+	return t.timeSync(dir, 0 /* bytes */, func() error { return t.FS.SyncDir(dir) })
 }
 
 // Space implements FS. It fails at once if an earlier call for dir has been blocked for a second, so
@@ -268,12 +268,12 @@ type timedFile struct {
 }
 
 func (f *timedFile) ReadAt(p []byte, off int64) (int, error) {
-	defer f.timer.begin(f.shard, f.name, 0).end()
+	defer f.timer.begin(f.shard, f.name, 0 /* allowance */).end()
 	return f.File.ReadAt(p, off)
 }
 
 func (f *timedFile) WriteAt(p []byte, off int64) (int, error) {
-	defer f.timer.begin(f.shard, f.name, 0).end()
+	defer f.timer.begin(f.shard, f.name, 0 /* allowance */).end()
 	f.unsynced.Add(int64(len(p)))
 	f.shard.written.Add(int64(len(p)))
 	return f.File.WriteAt(p, off)

@@ -85,7 +85,7 @@ func (d *Diagram) decode(b []byte, unsigned ...string) map[string]any {
 			n = n<<8 | int64(c)
 		}
 		if shift := 64 - 8*f.Len; shift > 0 && !strings.Contains(strings.Join(unsigned, "|"), f.Name) {
-			n = n << shift >> shift
+			n = n << shift >> shift // extend the sign
 		}
 		values[f.Name] = n
 		if f.Len > 8 || (f.Name == "magic" && f.Len == 8) {

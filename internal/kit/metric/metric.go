@@ -64,7 +64,7 @@ func (h *Histogram) Count() int64 { return h.count.Load() }
 func (h *Histogram) Sum() time.Duration { return time.Duration(h.sum.Load()) }
 
 // Quantile returns an upper bound on the q-quantile (0 to 1), or 0 if h is empty.
-func (h *Histogram) Quantile(q float64) time.Duration { return h.snapshot(0).quantile(q) }
+func (h *Histogram) Quantile(q float64) time.Duration { return h.snapshot(0 /* count */).quantile(q) }
 
 // Writer writes metrics in the Prometheus text format. Samples with the same name must be written
 // consecutively.
@@ -74,7 +74,7 @@ type Writer struct {
 	Now time.Time
 
 	w    io.Writer
-	last string
+	last string // the family of the previous sample
 	text []byte // reusable line buffer
 	err  error
 }
@@ -173,7 +173,11 @@ func (w *Writer) writeSample(family, kind, help, name, value string, labels []st
 	}
 	b := append(w.text[:0], name...)
 	for i := 0; i+1 < len(labels); i += 2 {
-		b = append(b, "{,"[min(i, 1)])
+		if i == 0 {
+			b = append(b, '{')
+		} else {
+			b = append(b, ',')
+		}
 		b = append(b, labels[i]...)
 		b = append(b, `="`...)
 		b = append(b, labelEscaper.Replace(labels[i+1])...)

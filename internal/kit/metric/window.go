@@ -21,7 +21,8 @@ type window struct {
 	newerAt      time.Time
 }
 
-// snapshot returns the current counts. count is as in SparseSummary.
+// snapshot returns the current counts. If count exceeds the number of observed durations, the
+// others are taken to be 0.
 func (h *Histogram) snapshot(count int64) *snapshot {
 	s := &snapshot{zeros: max(count-h.Count(), 0)}
 	for i := range h.buckets {

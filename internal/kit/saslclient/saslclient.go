@@ -24,7 +24,9 @@ import (
 // Mechanism starts SASL exchanges. It is safe for concurrent use.
 type Mechanism = sasl.Mechanism
 
-// Config holds a client's credentials. config.SASLLogin converts to it and documents the fields.
+// Config holds a client's credentials. PLAIN and SCRAM use Username and Password. OAUTHBEARER uses
+// Token, or else gets tokens from TokenEndpoint, which may be a file: URL. config.SASLLogin
+// converts to it.
 type Config struct {
 	Mechanism          string
 	Username, Password string

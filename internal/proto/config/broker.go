@@ -265,7 +265,7 @@ func (r *reader) readTopicDefaults(b *Broker) {
 	b.DefaultReplicationFactor = r.replicationFactor("default.replication.factor")
 	b.AutoCreateTopics = r.boolean("auto.create.topics.enable")
 	b.DeleteTopicEnable = r.boolean("delete.topic.enable")
-	b.OffsetsTopic = r.internalTopic("offsets.topic.", "")
+	b.OffsetsTopic = r.internalTopic("offsets.topic.", "" /* minISR */)
 	b.TransactionTopic = r.internalTopic("transaction.state.log.", "transaction.state.log.min.isr")
 	b.ShareTopic = r.internalTopic("share.coordinator.state.topic.", "share.coordinator.state.topic.min.isr")
 }

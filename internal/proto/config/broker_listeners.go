@@ -77,7 +77,7 @@ func (r *reader) protocolOf(name string, controllers []string) string {
 	case r.isSet(protocolMapKey) || !slices.Contains(controllers, name):
 		r.fail("listeners: the protocol of %s is not known; "+
 			"add %[1]s:PLAINTEXT to %s, or one of %s instead of PLAINTEXT",
-			name, protocolMapKey, strings.Join(protocols[1:], ", "))
+			name, protocolMapKey, strings.Join(securedProtocols, ", "))
 	case r.hasSecuredListenerName(controllers):
 		r.fail("listeners: the controller listener %s would accept everybody, although another listener is secured; "+
 			"give the protocol of every listener in %s, such as %[1]s:SSL", name, protocolMapKey)
@@ -88,7 +88,7 @@ func (r *reader) protocolOf(name string, controllers []string) string {
 // hasSecuredListenerName reports whether a listener is named after a protocol with TLS or SASL.
 func (r *reader) hasSecuredListenerName(controllers []string) bool {
 	listeners, _ := parseEndpoints(r.get("listeners")) // readListeners reports the error
-	return slices.ContainsFunc(protocols[1:], func(protocol string) bool {
+	return slices.ContainsFunc(securedProtocols, func(protocol string) bool {
 		return hasListener(listeners, protocol) || slices.Contains(controllers, protocol)
 	})
 }

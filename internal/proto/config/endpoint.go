@@ -22,6 +22,9 @@ const (
 // protocols lists the security protocols in the order of their IDs.
 var protocols = []string{PLAINTEXT, SSL, SASLPlaintext, SASLSSL}
 
+// securedProtocols are all but PLAINTEXT.
+var securedProtocols = protocols[1:]
+
 // A Listener is a named network endpoint of the broker.
 type Listener struct {
 	Name     string // in upper case, unique in the broker

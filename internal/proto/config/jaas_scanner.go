@@ -132,6 +132,7 @@ func (s *jaasScanner) scanEscape(b *strings.Builder) {
 		return
 	}
 	var code rune
+	// Another digit would take a code of 0o40 or more beyond 0o377.
 	for digits := 0; digits < 3 && code < 0o40 && s.startsWithOctalDigit(); digits++ {
 		code = code*8 + rune(s.takeByte()-'0')
 	}

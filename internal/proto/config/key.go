@@ -225,6 +225,7 @@ func editDistance(a, b string, limit int) int {
 	if diff := len(a) - len(b); diff >= limit || -diff >= limit {
 		return limit
 	}
+	// These are three consecutive rows of the table of distances between the prefixes of a and b.
 	before := make([]int, len(b)+1)
 	prev := make([]int, len(b)+1)
 	row := make([]int, len(b)+1)
@@ -249,7 +250,7 @@ func editDistance(a, b string, limit int) int {
 			return limit
 		}
 		before, prev = prev, before
-		prev, row = row, prev
+		prev, row = row, prev // the oldest row is reused
 	}
 	return min(prev[len(b)], limit)
 }

@@ -148,7 +148,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 	switch {
 	case k.Scope == ScopeGroup && len(k.Synonyms) == 0:
 		return []Contribution{{Name: k.Name, Value: k.Default, Null: k.NoDefault, Source: SourceDefault}}
-	case k.Scope == ScopeBroker:
+	case k.Scope == ScopeBroker: // as in Kafka, the list starts at the key's own name
 		for i, c := range all {
 			if c.Name == k.Name {
 				return all[i:]
@@ -159,7 +159,7 @@ func (l Layers) contributions(k *Key) []Contribution {
 		}
 		return nil
 	case len(set) == 0 && len(defaults) > 0 && defaults[0].Name != k.Synonyms[0].Name:
-		return nil
+		return nil // there are only defaults, and the primary name has none
 	}
 	return all
 }

@@ -134,7 +134,8 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
-		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
+		l.report(s, true, /* fatal */
+			"%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
 			s.Key, authorizerKey)
 		return
 	}
@@ -175,7 +176,8 @@ func (l *loader) add(s Setting) {
 	case err == nil:
 		l.byKey[s.Key] = s
 	case s.Template != "": // err quotes the resolved value, which may be a secret
-		l.report(s, true, "%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
+		l.report(s, true, /* fatal */
+			"%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
 	default:
 		l.report(s, true /* fatal */, "%w", err)
 	}
@@ -187,8 +189,9 @@ var directoryKeys = []string{"log.dirs", "log.dir", "metadata.log.dir"}
 // reportLiteralText warns about the parts of a value that may not mean what their author thinks.
 func (l *loader) reportLiteralText(s Setting, k *Key) {
 	if s.isUTF8 {
-		l.report(s, false, `%s has characters outside ASCII, which are read as UTF-8 here and as ISO 8859-1 by Kafka; `+
-			`write them as \uXXXX`, s.Key)
+		l.report(s, false, /* fatal */
+			`%s has characters outside ASCII, which are read as UTF-8 here and as ISO 8859-1 by Kafka; `+
+				`write them as \uXXXX`, s.Key)
 	}
 	// In a mapping rule, ${name} refers to a group of the pattern.
 	if k.Name == "ssl.principal.mapping.rules" || !l.resolver.providers.leavesReference(s.Value) {
@@ -236,7 +239,8 @@ func (l *loader) checkUnusedSecurity() {
 		switch {
 		case !k.Effect: // add has warned
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
-			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything",
+			l.report(s, false, /* fatal */
+				"super.users has no effect here, because %s is not set: every client may do everything",
 				authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
 			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses TLS", s.Key)
@@ -248,7 +252,8 @@ func (l *loader) checkUnusedSecurity() {
 			l.report(s, false, /* fatal */
 				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		case checksPrefix && b.hasUnknownMechanism(s.Key):
-			l.report(s, false, "%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
+			l.report(s, false, /* fatal */
+				"%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
 		}
 	}
 }
@@ -357,7 +362,8 @@ func (l *loader) warnAboutReplicationFactors() {
 			"transactions do not work unless __transaction_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
-			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
+			l.report(s, false, /* fatal */
+				"%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
 				s.Key, s.Shown(), f.consequence)
 		}
 	}

@@ -219,8 +219,11 @@ func (p providerFiles) checkAllowed(path string) (string, error) {
 		return "", errNoFiles
 	}
 	path, err := p.files.RealPath(path)
-	if err != nil || len(p.allowed) == 0 {
+	if err != nil {
 		return path, err
+	}
+	if len(p.allowed) == 0 {
+		return path, nil
 	}
 	for _, root := range p.allowed {
 		if !filepath.IsAbs(root) {

@@ -15,7 +15,7 @@ type reader struct {
 	layers Layers
 	scope  Scope
 	errs   []error
-	// prefixes are tried in front of every broker key, the last one first; see withPrefix.
+	// prefixes are tried in front of every broker key, the last one first.
 	prefixes []string
 }
 

@@ -105,6 +105,7 @@ func (r *Resolver) currentValue(origin storeOrigin, value string) (resolved stri
 }
 
 func (r *Resolver) resolveDynamic(value string) (string, error) {
+	// In each match, group 1 is the name of the provider.
 	references := placeholder.FindAllStringSubmatch(value, -1)
 	hasText := trim(placeholder.ReplaceAllString(value, "")) != ""
 	for _, reference := range references {

@@ -111,7 +111,7 @@ func (r *reader) forListener(listener, mechanism string, read func()) {
 }
 
 func (r *reader) enabledMechanisms(listener string) (names []string) {
-	r.forListener(listener, "", func() { names = r.list("sasl.enabled.mechanisms") })
+	r.forListener(listener, "" /* mechanism */, func() { names = r.list("sasl.enabled.mechanisms") })
 	return names
 }
 
@@ -214,9 +214,10 @@ func (r *reader) readNodeLogin(s *SASL, b *Broker, listener, mechanismKey string
 		return
 	}
 	q := b.Quorum
+	// A node that is alone connects to no other, so it needs no working login.
 	alone := b.IsController() && len(q.Voters)+len(q.BootstrapServers) <= 1 && len(q.Join) == 0
 	mechanism := r.nodeMechanism(listener, mechanismKey)
-	own, bound := s.Listeners[listener]
+	own, bound := s.Listeners[listener] // bound: this node serves the listener too
 	at := slices.IndexFunc(own, func(m SASLMechanism) bool { return m.Name == mechanism })
 	if bound && at < 0 {
 		switch {

@@ -134,7 +134,8 @@ func (l *loader) warnAboutRemoteStorage() {
 	s := l.byKey[systemEnableKey]
 	if strings.EqualFold(strings.TrimSpace(s.Value), "true") &&
 		strings.TrimSpace(l.byKey[RemoteStorageURLKey].Value) == "" {
-		l.report(s, false, "%s has no effect without %s: tiered storage is built in and loads no Java plug-in",
+		l.report(s, false, /* fatal */
+			"%s has no effect without %s: tiered storage is built in and loads no Java plug-in",
 			s.Key, RemoteStorageURLKey)
 	}
 }

@@ -60,8 +60,8 @@ func NewUUID(read func([]byte)) UUID {
 	for {
 		var id UUID
 		read(id[:])
-		id[6] = id[6]&0x0f | 0x40
-		id[8] = id[8]&0x3f | 0x80
+		id[6] = id[6]&0x0f | 0x40 // version 4
+		id[8] = id[8]&0x3f | 0x80 // the variant of RFC 9562
 		if s := id.String(); s[0] != '-' {
 			return id
 		}

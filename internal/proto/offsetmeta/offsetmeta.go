@@ -24,14 +24,19 @@ const CheckpointPrefix = "="
 const MarkerEntry = CheckpointPrefix + "p"
 
 const (
-	headerBytes = 1 + 8
-	countBytes  = 4
+	headerBytes     = 1 + 8
+	countBytes      = 4
+	nameLengthBytes = 4
+	valueBytes      = 8
 )
 
 // decode returns nil if metadata has another format.
 func decode(metadata string) []byte {
 	b, err := base64.StdEncoding.DecodeString(metadata)
-	if err != nil || len(b) < headerBytes || b[0] < 1 || b[0] > 2 {
+	if err != nil || len(b) < headerBytes {
+		return nil
+	}
+	if version := b[0]; version != 1 && version != 2 {
 		return nil
 	}
 	return b
@@ -57,7 +62,7 @@ func BeforeAccept(name string) (original string, isAccepted bool) {
 func Accept(metadata string) string {
 	b := decode(metadata)
 	if b == nil {
-		b = binary.BigEndian.AppendUint64([]byte{1}, math.MaxUint64) // the time is unknown
+		b = binary.BigEndian.AppendUint64([]byte{1}, math.MaxUint64) // version 1, with the time unknown
 	}
 	if len(b) < headerBytes+countBytes {
 		return base64.StdEncoding.EncodeToString(b)
@@ -65,19 +70,19 @@ func Accept(metadata string) string {
 	kept := append([]byte(nil), b[:headerBytes+countBytes]...)
 	rest := b[len(kept):]
 	count := uint32(0)
-	for len(rest) >= 4 {
-		size := 4 + int64(binary.BigEndian.Uint32(rest)) + 8
+	for len(rest) >= nameLengthBytes {
+		size := nameLengthBytes + int64(binary.BigEndian.Uint32(rest)) + valueBytes
 		if size > int64(len(rest)) {
 			break
 		}
-		switch name := string(rest[4 : size-8]); {
+		switch name := string(rest[nameLengthBytes : size-valueBytes]); {
 		case name == MarkerEntry || strings.HasPrefix(name, acceptedPrefix):
 			kept = append(kept, rest[:size]...)
 		case strings.HasPrefix(name, CheckpointPrefix):
 			renamed := acceptedPrefix + name[len(CheckpointPrefix):]
 			kept = binary.BigEndian.AppendUint32(kept, uint32(len(renamed)))
 			kept = append(kept, renamed...)
-			kept = append(kept, rest[size-8:size]...)
+			kept = append(kept, rest[size-valueBytes:size]...)
 		default:
 			kept = append(kept, rest[:size]...)
 			count++

@@ -86,7 +86,8 @@ type Codecs struct {
 	// batches reuses its memory, and the next garbage collection frees it.
 	largeDecompressor atomic.Pointer[weak.Pointer[decompressor]]
 
-	// These fields limit how many batches are decompressed concurrently; see admit.
+	// These fields limit how many batches are decompressed concurrently: slotCount ordinary ones,
+	// and one that needs more than pooledBytesMax.
 	slots, largeSlots semaphore
 	slotCountOnce     sync.Once
 	slotCount         int

@@ -76,7 +76,7 @@ func (c *Codecs) compressTo(out io.Writer, compression Compression, write func(i
 	case Uncompressed:
 		return write(out)
 	case Snappy:
-		if _, err := out.Write(appendXerial(nil, nil)); err != nil {
+		if _, err := out.Write(appendXerial(nil, nil)); err != nil { // only the header
 			return err
 		}
 		return write(&xerialWriter{out: out})

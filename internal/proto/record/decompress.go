@@ -16,8 +16,7 @@ import (
 const chunkBytes = 64 << 10
 
 // decompressor returns the payload of a batch as a sequence of decompressed chunks. Its memory use
-// depends on the block or window size of the frame, not on the decompressed size; see
-// decompressionMemory.
+// depends on the block or window size of the frame, not on the decompressed size.
 type decompressor struct {
 	codec Codec
 	src   []byte // the input that has not been consumed
@@ -34,7 +33,7 @@ type decompressor struct {
 	gzip   gzip.Reader
 	zstd   *zstd.Decoder
 	lz4    lz4Frame
-	xerial bool
+	xerial bool // snappy has the framing of snappy-java
 	large  bool // its buffers are too large for the pool
 }
 
@@ -138,7 +137,8 @@ func (d *decompressor) readChunk() ([]byte, error) {
 // ignores trailing bytes that do not start like one, so Apache Kafka stores such batches.
 func (d *decompressor) hasGzipMember() bool {
 	rest := d.src[len(d.src)-d.source.Len():]
-	return (d.strict && len(rest) > 0) || bytes.HasPrefix(rest, []byte{0x1f, 0x8b})
+	gzipMagic := []byte{0x1f, 0x8b}
+	return (d.strict && len(rest) > 0) || bytes.HasPrefix(rest, gzipMagic)
 }
 
 func (d *decompressor) beginGzipMember() error {

@@ -50,6 +50,8 @@ type lz4Frame struct {
 
 // begin parses the frame header and returns the bytes after it.
 func (f *lz4Frame) begin(src []byte, strict bool) ([]byte, error) {
+	// The header has four bytes of magic, the flags, the block descriptor, an optional content size
+	// of eight bytes, and one byte of checksum.
 	if len(src) < 7 || binary.LittleEndian.Uint32(src) != lz4Magic {
 		return nil, errLZ4Header
 	}
@@ -64,8 +66,12 @@ func (f *lz4Frame) begin(src []byte, strict bool) ([]byte, error) {
 		}
 		f.declared = binary.LittleEndian.Uint64(src[6:])
 	}
+	// Bits 4 to 6 of the descriptor hold the block size, from 4 (64 KiB) to 7 (4 MiB). The others
+	// are reserved.
+	isValidDescriptor := descriptor&0xcf == 0x40
+	checksum := byte(sumXXH32(src[4:end]) >> 8)
 	switch {
-	case flags&lz4FixedFlags != lz4Version1, descriptor&0xcf != 0x40, byte(sumXXH32(src[4:end])>>8) != src[end]:
+	case flags&lz4FixedFlags != lz4Version1, !isValidDescriptor, checksum != src[end]:
 		return nil, errLZ4Header
 	case strict && flags&lz4Independent == 0:
 		return nil, errLZ4Linked

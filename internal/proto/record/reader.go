@@ -113,8 +113,8 @@ func (b Batch) CheckRecords(c *Codecs) (moldau.Timestamp, error) {
 	return highest, err
 }
 
-// forEachOrdered calls fn for each record of b, without decoding values or headers (see
-// stream.skim). It fails at a record whose offset is out of order or outside the batch's range.
+// forEachOrdered calls fn for each record of b, without decoding values or headers. It fails at a
+// record whose offset is out of order or outside the batch's range.
 func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 	var orderErr error
 	previous := int32(-1)
@@ -131,7 +131,7 @@ func (b Batch) forEachOrdered(c *Codecs, fn func(Record)) error {
 }
 
 // forEach calls fn for each record of b until it returns false. Unless whole is set, the records
-// are only skimmed; see stream.skim.
+// are only skimmed: values and headers may be left undecoded, and very long keys are shortened.
 func (b Batch) forEach(c *Codecs, whole bool, fn func(rawRecord) bool) error {
 	var s stream
 	s.open(c, b, false /* strict */)

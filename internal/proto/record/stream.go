@@ -2,6 +2,7 @@ package record
 
 import (
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -31,7 +32,7 @@ type stream struct {
 }
 
 // open starts to read the records of b. The caller must call close. An error is reported by the
-// first read. See decompressor for strict.
+// first read. strict rejects compressed frames that some mainstream consumer could not read.
 func (s *stream) open(c *Codecs, b Batch, strict bool) {
 	*s = stream{codecs: c, recordBytesMax: math.MaxInt32, budget: math.MaxInt64}
 	if b.Codec() == Uncompressed {
@@ -181,7 +182,7 @@ func (s *stream) readHeadFields() recordHead {
 	if p := s.consume(1); len(p) > 0 {
 		h.attributes = p[0]
 	}
-	u := s.uvarint(10)
+	u := s.uvarint(binary.MaxVarintLen64)
 	h.timestampDelta = int64(u>>1) ^ -int64(u&1)
 	h.offsetDelta = s.varint()
 	return h
@@ -259,7 +260,7 @@ func (s *stream) copyTo(w io.Writer, n int) {
 }
 
 func (s *stream) varint() int32 {
-	u := uint32(s.uvarint(5))
+	u := uint32(s.uvarint(binary.MaxVarintLen32))
 	return int32(u>>1) ^ -int32(u&1)
 }
 

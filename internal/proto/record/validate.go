@@ -201,41 +201,41 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	if b.Codec() != Uncompressed || target.Codec != Uncompressed {
 		defer p.Codecs.admit(b).release()
 	}
-	w := recordValidator{bounds: p.bounds(now), base: b.BaseTimestamp(), requireKey: p.Compacted}
-	reencode, err := p.validateRecords(b, &w)
+	validator := recordValidator{bounds: p.bounds(now), base: b.BaseTimestamp(), requireKey: p.Compacted}
+	reencode, err := p.validateRecords(b, &validator)
 	switch {
 	case errors.Is(err, ErrTooLarge): // producers split the batch on this code
 		return nil, reject(errcode.MessageTooLarge, "the record batch of %d bytes exceeds %d bytes when decompressed",
 			len(b), MaxDecompressedBytes)
 	case err != nil:
-		return nil, reject(errcode.InvalidRecord, "record %d of %d: %v", w.count, b.Count(), err)
-	case w.failed > 0:
-		return nil, w.rejection()
-	case !w.inOrder && b.Codec() != Uncompressed && b.Codec() == target.Codec: // as in Apache Kafka
+		return nil, reject(errcode.InvalidRecord, "record %d of %d: %v", validator.count, b.Count(), err)
+	case validator.failed > 0:
+		return nil, validator.rejection()
+	case !validator.inOrder && b.Codec() != Uncompressed && b.Codec() == target.Codec: // as in Apache Kafka
 		return nil, reject(errcode.InvalidRecord, "the offset deltas of the compressed records do not run from 0 to %d",
 			b.Count()-1)
 	}
-	if !p.LogAppendTime && w.max != b.MaxTimestamp() {
-		b.SetMaxTimestamp(w.max)
+	if !p.LogAppendTime && validator.max != b.MaxTimestamp() {
+		b.SetMaxTimestamp(validator.max)
 	}
-	if w.inOrder && target.Codec == b.Codec() && !reencode {
+	if validator.inOrder && target.Codec == b.Codec() && !reencode {
 		return b, nil
 	}
 	return p.reencode(b, target)
 }
 
-// validateRecords runs w over the records of b, and reports whether the frame has to be encoded
+// validateRecords runs v over the records of b, and reports whether the frame has to be encoded
 // again so that every consumer can read it.
-func (p *Policy) validateRecords(b Batch, w *recordValidator) (reencode bool, err error) {
+func (p *Policy) validateRecords(b Batch, v *recordValidator) (reencode bool, err error) {
 	var s stream
 	s.open(p.Codecs, b, true /* strict */)
 	defer s.close()
 	if b.Codec() == Uncompressed {
-		return false, w.checkAll(&s, b.Count())
+		return false, v.checkAll(&s, b.Count())
 	}
 	s.budget = MaxDecompressedBytes
 	s.recordBytesMax = cmp.Or(p.RecordBytesMax, MaxDecompressedBytes)
-	err = w.checkAll(&s, b.Count())
+	err = v.checkAll(&s, b.Count())
 	return s.source.reencode, err
 }
 

@@ -75,7 +75,7 @@ func measureZstd(src []byte) (content, window int64, err error) {
 			window = max(window, int64(h.WindowSize))
 			size += blockBytes
 			if h.HasCheckSum {
-				size += 4
+				size += 4 // the checksum
 			}
 		}
 		if size > int64(len(src)) {
@@ -90,7 +90,7 @@ func measureZstd(src []byte) (content, window int64, err error) {
 // encoded size. The size exceeds len(src) if the frame is truncated.
 func measureZstdBlocks(src []byte) (content, size int64) {
 	for last := false; !last; {
-		size += 3
+		size += 3 // the header: one bit for the last block, two for the type, and the length
 		if size > int64(len(src)) {
 			break
 		}
@@ -99,11 +99,14 @@ func measureZstdBlocks(src []byte) (content, size int64) {
 		length := header >> 3
 		switch header >> 1 & 3 {
 		case 0: // raw
-			content, size = content+length, size+length
+			content += length
+			size += length
 		case 1: // one repeated byte
-			content, size = content+length, size+1
+			content += length
+			size++
 		default: // compressed; the decoder rejects the reserved type
-			content, size = content+zstdBlockMax, size+length
+			content += zstdBlockMax
+			size += length
 		}
 	}
 	return content, size

@@ -81,7 +81,7 @@ func (t *DelegationToken) fields(c *codec) {
 	var requester string
 	c.string(&requester)
 	var renewers []string
-	array(c, &renewers, 1, c.string)
+	array(c, &renewers, 1 /* minBytes */, c.string)
 	var times [3]int64 // issue, maximum and expiry timestamps
 	for i := range times {
 		int64Field(c, &times[i])

@@ -39,15 +39,15 @@ func (c *codec) uvarint() uint64 {
 }
 
 // length reads or writes the compact length of a string or array, which is n+1, or 0 for null (n =
-// -1). size is the minimum size of an element in bytes. A length that exceeds the remaining input
-// fails before anything is allocated.
-func (c *codec) length(n, size int) int {
+// -1). minBytes is the minimum size of an element in bytes. A length that exceeds the remaining
+// input fails before anything is allocated.
+func (c *codec) length(n, minBytes int) int {
 	if c.writing {
 		c.buf = binary.AppendUvarint(c.buf, uint64(n+1))
 		return n
 	}
 	n = int(c.uvarint()) - 1
-	if n > 0 && n > len(c.buf)/size {
+	if n > 0 && n > len(c.buf)/minBytes {
 		c.failed, c.buf = true, nil
 		return 0
 	}
@@ -55,8 +55,8 @@ func (c *codec) length(n, size int) int {
 }
 
 // nonNullLength is like length but fails on null.
-func (c *codec) nonNullLength(n, size int) int {
-	n = c.length(n, size)
+func (c *codec) nonNullLength(n, minBytes int) int {
+	n = c.length(n, minBytes)
 	if n < 0 {
 		c.failed, n = true, 0
 	}
@@ -158,10 +158,10 @@ func (c *codec) nullableString(v **string) {
 	}
 }
 
-// array reads or writes a non-nullable array whose elements take at least size bytes. An empty
+// array reads or writes a non-nullable array whose elements take at least minBytes each. An empty
 // array is read as nil.
-func array[T any](c *codec, v *[]T, size int, element func(*T)) {
-	n := c.nonNullLength(len(*v), size)
+func array[T any](c *codec, v *[]T, minBytes int, element func(*T)) {
+	n := c.nonNullLength(len(*v), minBytes)
 	if !c.writing && n > 0 {
 		*v = make([]T, n)
 	}
@@ -171,12 +171,12 @@ func array[T any](c *codec, v *[]T, size int, element func(*T)) {
 }
 
 // nullableArray is like array, but distinguishes null (nil) from empty.
-func nullableArray[T any](c *codec, v *[]T, size int, element func(*T)) {
+func nullableArray[T any](c *codec, v *[]T, minBytes int, element func(*T)) {
 	n := len(*v)
 	if *v == nil {
 		n = -1
 	}
-	n = c.length(n, size)
+	n = c.length(n, minBytes)
 	if !c.writing && n >= 0 {
 		*v = make([]T, n)
 	}
@@ -186,16 +186,16 @@ func nullableArray[T any](c *codec, v *[]T, size int, element func(*T)) {
 }
 
 func (c *codec) brokers(v *[]ident.BrokerID) {
-	array(c, v, 4, func(b *ident.BrokerID) { int32Field(c, b) })
+	array(c, v, 4 /* minBytes */, func(b *ident.BrokerID) { int32Field(c, b) })
 }
 
 func (c *codec) nullableBrokers(v *[]ident.BrokerID) {
-	nullableArray(c, v, 4, func(b *ident.BrokerID) { int32Field(c, b) })
+	nullableArray(c, v, 4 /* minBytes */, func(b *ident.BrokerID) { int32Field(c, b) })
 }
 
-func (c *codec) uuids(v *[]ident.UUID) { array(c, v, 16, c.uuid) }
+func (c *codec) uuids(v *[]ident.UUID) { array(c, v, 16 /* minBytes */, c.uuid) }
 
-func (c *codec) nullableUUIDs(v *[]ident.UUID) { nullableArray(c, v, 16, c.uuid) }
+func (c *codec) nullableUUIDs(v *[]ident.UUID) { nullableArray(c, v, 16 /* minBytes */, c.uuid) }
 
 // tag is a tagged field. It is written only if present, which means that its value is not the
 // default.

@@ -194,7 +194,7 @@ func (m *ConsumerMember) fields(c *codec) {
 	c.nullableString(&m.Rack)
 	c.string(&m.ClientID)
 	c.string(&m.ClientHost)
-	array(c, &m.Topics, 1, c.string)
+	array(c, &m.Topics, 1 /* minBytes */, c.string)
 	c.nullableString(&m.Expression)
 	int32Field(c, &m.RebalanceTimeoutMs)
 	c.nullableString(&m.Assignor)
@@ -211,7 +211,7 @@ func (m *ConsumerMember) classicFields(c *codec) {
 		m.Classic = new(ClassicMember)
 	}
 	int32Field(c, &m.Classic.SessionTimeoutMs)
-	array(c, &m.Classic.Protocols, 3, func(p *ClassicProtocol) {
+	array(c, &m.Classic.Protocols, 3 /* minBytes */, func(p *ClassicProtocol) {
 		c.string(&p.Name)
 		c.bytes(&p.Metadata)
 		c.tags()
@@ -248,7 +248,7 @@ func (*TargetAssignment) Kind() GroupKind { return TargetAssignmentKind }
 func (a *TargetAssignment) fields(c *codec) {
 	array(c, &a.Topics, partitionsSizeMin, func(t *TopicPartitions) {
 		c.uuid(&t.Topic)
-		array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
+		array(c, &t.Partitions, 4 /* minBytes */, func(p *int32) { int32Field(c, p) })
 		c.tags()
 	})
 	c.tags()
@@ -288,9 +288,9 @@ func (a *CurrentAssignment) fields(c *codec) {
 	for _, list := range []*[]OwnedPartitions{&a.Assigned, &a.Revoking} {
 		array(c, list, partitionsSizeMin, func(t *OwnedPartitions) {
 			c.uuid(&t.Topic)
-			array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
+			array(c, &t.Partitions, 4 /* minBytes */, func(p *int32) { int32Field(c, p) })
 			c.tags(tag{0, len(t.AssignmentEpochs) > 0, func(c *codec) {
-				nullableArray(c, &t.AssignmentEpochs, 4, func(e *int32) { int32Field(c, e) })
+				nullableArray(c, &t.AssignmentEpochs, 4 /* minBytes */, func(e *int32) { int32Field(c, e) })
 			}})
 		})
 	}
@@ -308,7 +308,7 @@ type RegularExpression struct {
 func (*RegularExpression) Kind() GroupKind { return RegularExpressionKind }
 
 func (e *RegularExpression) fields(c *codec) {
-	array(c, &e.Topics, 1, c.string)
+	array(c, &e.Topics, 1 /* minBytes */, c.string)
 	int64Field(c, &e.MetadataOffset)
 	int64Field(c, &e.ResolvedAt)
 	c.tags()

@@ -5,12 +5,12 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// The tagged fields of NoOp, Partition and PartitionChange that this file describes.
+// Tagged fields that only Moldau has. Each type of record numbers its own.
 const (
-	newSpanTag   = 10010
-	historyTag   = 10011
-	electionsTag = 10010
-	uncleanTag   = 10010
+	newSpanTag   = 10010 // of NoOp
+	historyTag   = 10011 // of NoOp
+	electionsTag = 10010 // of Partition
+	uncleanTag   = 10010 // of PartitionChange
 )
 
 // Position identifies a change of the metadata, and with it all earlier ones. An offset and an epoch
@@ -68,7 +68,7 @@ func (o *NoOp) newSpanField(c *codec) {
 }
 
 func (o *NoOp) historyField(c *codec) {
-	array(c, &o.History, 28, func(s *HistorySpan) {
+	array(c, &o.History, 28 /* minBytes */, func(s *HistorySpan) {
 		int64Field(c, &s.ID)
 		int32Field(c, &s.Epoch)
 		int64Field(c, &s.First)

@@ -25,7 +25,7 @@ type ClientQuota struct {
 func (*ClientQuota) Type() Type { return ClientQuotaType }
 
 func (q *ClientQuota) fields(c *codec) {
-	array(c, &q.Entity, 3, func(e *QuotaEntity) {
+	array(c, &q.Entity, 3 /* minBytes */, func(e *QuotaEntity) {
 		c.string(&e.Type)
 		c.nullableString(&e.Name)
 		c.tags()

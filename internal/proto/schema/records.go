@@ -54,14 +54,14 @@ func (r *RegisterBroker) fields(c *codec) {
 	}
 	c.uuid(&r.Incarnation)
 	int64Field(c, &r.Epoch)
-	array(c, &r.Endpoints, 7, func(e *Endpoint) {
+	array(c, &r.Endpoints, 7 /* minBytes */, func(e *Endpoint) {
 		c.string(&e.Name)
 		c.string(&e.Host)
 		c.uint16(&e.Port)
 		c.int16(&e.SecurityProtocol)
 		c.tags()
 	})
-	array(c, &r.Features, 6, func(f *Feature) {
+	array(c, &r.Features, 6 /* minBytes */, func(f *Feature) {
 		c.string(&f.Name)
 		c.int16(&f.Min)
 		c.int16(&f.Max)
@@ -81,7 +81,7 @@ func (r *RegisterBroker) fields(c *codec) {
 			c.nullableUUIDs(&r.CordonedLogDirs)
 		}},
 			tag{moldauTag, len(r.Settings) > 0, func(c *codec) {
-				array(c, &r.Settings, 2, func(s *Setting) {
+				array(c, &r.Settings, 2 /* minBytes */, func(s *Setting) {
 					c.string(&s.Name)
 					c.string(&s.Value)
 				})
@@ -177,13 +177,16 @@ const (
 	BrokerLoggerResource  ResourceType = 8 // never stored
 	ClientMetricsResource ResourceType = 16
 	GroupResource         ResourceType = 32
-	// QuorumResource is private to Moldau, and no request can name it. See formation.Seat.
+
+	// The remaining types are private to Moldau, and no request can name them.
+
+	// QuorumResource records why former voters are missing from the metadata quorum.
 	QuorumResource ResourceType = 100
-	// OwnerResource is private too. See metadata.Image.Ownership.
+	// OwnerResource records the cluster's ownership of objects in remote storage.
 	OwnerResource ResourceType = 101
-	// StaticUsersResource is private too. See controller.UserDeclaration.
+	// StaticUsersResource names the SASL users in the static config of a dedicated controller.
 	StaticUsersResource ResourceType = 110
-	// RevokedResource is private too, and its values are secret. See metadata.Image.RevokedCredentials.
+	// RevokedResource holds the former SCRAM credentials of users. Its values are secret.
 	RevokedResource ResourceType = 111
 )
 
@@ -227,7 +230,7 @@ type PartitionChange struct {
 	LastKnownELR []ident.BrokerID    // version 2
 	Directories  []ident.DirectoryID // version 1
 	Original     []ident.BrokerID    // version 2, Moldau only
-	Unclean      bool                // see Elections.Unclean; version 2, Moldau only
+	Unclean      bool                // an unclean election that an operator has allowed; version 2, Moldau only
 	// SkippedEpochs is added to the leader epoch, if Leader bumps it. It needs version 2, and level 4 of
 	// moldau.version.
 	SkippedEpochs ident.LeaderEpoch

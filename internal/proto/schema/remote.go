@@ -59,7 +59,7 @@ func (r *RemoteLogChange) fields(c *codec) {
 	int32Field(c, &r.Partition)
 	int32Field(c, &r.LeaderEpoch)
 	int64Field(c, &r.Start)
-	array(c, &r.Append, 65, func(s *RemoteSegment) {
+	array(c, &r.Append, 65 /* minBytes */, func(s *RemoteSegment) {
 		int64Field(c, &s.Base)
 		int64Field(c, &s.End)
 		int64Field(c, &s.FirstOpen)
@@ -72,7 +72,7 @@ func (r *RemoteLogChange) fields(c *codec) {
 		int32Field(c, &s.IndexCRC)
 		c.tags()
 	})
-	array(c, &r.Epochs, 12, func(e *EpochStart) {
+	array(c, &r.Epochs, 12 /* minBytes */, func(e *EpochStart) {
 		int32Field(c, &e.Epoch)
 		int64Field(c, &e.Start)
 	})
@@ -83,7 +83,7 @@ type RemoteLog struct {
 	RemoteLogChange
 	Version int64 // of the remote log after the change
 	Clear   bool  // drop all segments before the change, and keep the log start offset
-	Staged  bool  // change the staged remote log, whose topic need not exist
+	Staged  bool  // change the staged remote log, which a restore builds up before its topic need exist
 }
 
 // Type is RemoteLogType.
@@ -116,7 +116,7 @@ func (*AttachRemoteLogs) Type() Type { return AttachRemoteLogsType }
 
 func (r *AttachRemoteLogs) fields(c *codec) {
 	c.uuid(&r.TopicID)
-	array(c, &r.Partitions, 16, func(p *AttachedPartition) {
+	array(c, &r.Partitions, 16 /* minBytes */, func(p *AttachedPartition) {
 		int32Field(c, &p.Partition)
 		int32Field(c, &p.MinLeaderEpoch)
 		int64Field(c, &p.Version)
@@ -137,7 +137,7 @@ func (*RemoteTombstone) Type() Type { return RemoteTombstoneType }
 func (r *RemoteTombstone) fields(c *codec) {
 	c.uuid(&r.TopicID)
 	c.string(&r.Name)
-	array(c, &r.Versions, 8, func(v *int64) { int64Field(c, v) })
+	array(c, &r.Versions, 8 /* minBytes */, func(v *int64) { int64Field(c, v) })
 	c.tags()
 }
 

@@ -53,7 +53,7 @@ func (r *RemoteCommit) fields(c *codec) {
 }
 
 func changes(c *codec, v *[]RemoteLogChange) {
-	array(c, v, 35, func(r *RemoteLogChange) {
+	array(c, v, 35 /* minBytes */, func(r *RemoteLogChange) {
 		r.fields(c)
 		c.tags(tag{0, r.Reindex, func(c *codec) { c.bool(&r.Reindex) }})
 	})
@@ -73,7 +73,7 @@ type RemoteCommitResult struct {
 }
 
 func (rcr *RemoteCommitResponse) fields(c *codec) {
-	array(c, &rcr.Results, 10, func(r *RemoteCommitResult) {
+	array(c, &rcr.Results, 10 /* minBytes */, func(r *RemoteCommitResult) {
 		c.int16((*int16)(&r.Code))
 		int64Field(c, &r.Version)
 	})
@@ -112,7 +112,7 @@ func (a *RemoteAttach) fields(c *codec) {
 	c.bool(&a.Replace)
 	c.bool(&a.Restart)
 	changes(c, &a.Pages)
-	array(c, &a.Partitions, 24, func(p *RemoteAttachPartition) {
+	array(c, &a.Partitions, 24 /* minBytes */, func(p *RemoteAttachPartition) {
 		int32Field(c, &p.LeaderEpoch)
 		int64Field(c, &p.Version)
 		int32Field(c, &p.Segments)
@@ -178,7 +178,7 @@ type RemoteLogDescription struct {
 
 func (r *RemoteDescribeResponse) fields(c *codec) {
 	c.int16((*int16)(&r.Code))
-	array(c, &r.Logs, 81, func(d *RemoteLogDescription) {
+	array(c, &r.Logs, 81 /* minBytes */, func(d *RemoteLogDescription) {
 		d.Page.fields(c)
 		c.string(&d.Name)
 		c.bool(&d.Tiered)

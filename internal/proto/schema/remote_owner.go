@@ -27,7 +27,8 @@ type Claim struct {
 	Owner      ident.UUID
 }
 
-// Owners lists the heartbeats, claims and disputes in a bucket.
+// Owners lists the heartbeats, claims and disputes in a bucket. A dispute is written by a cluster
+// that has lost objects to another one.
 type Owners struct {
 	Heartbeats []Heartbeat
 	Claims     map[ident.TopicID][]Claim
@@ -110,7 +111,7 @@ func (o *OwnerChange) fields(c *codec) {
 }
 
 func claimsField(c *codec, claims *[]Claim) {
-	array(c, claims, 40, func(l *Claim) {
+	array(c, claims, 40 /* minBytes */, func(l *Claim) {
 		c.uuid(&l.Topic)
 		int64Field(c, &l.Generation)
 		c.uuid(&l.Owner)

@@ -131,8 +131,11 @@ func (c *Context) Client(address string) *tls.Config {
 	cfg.InsecureSkipVerify = true
 	cfg.VerifyConnection = func(s tls.ConnectionState) error {
 		chains, err := c.verify(s.PeerCertificates, x509.ExtKeyUsageServerAuth)
-		if err != nil || !c.settings.VerifyHostname {
+		if err != nil {
 			return err
+		}
+		if !c.settings.VerifyHostname {
+			return nil
 		}
 		if err := verifyHostname(chains[0], cfg.ServerName); err != nil {
 			return &tls.CertificateVerificationError{UnverifiedCertificates: s.PeerCertificates, Err: err}

@@ -57,7 +57,10 @@ func compileJavaPattern(pattern string) (*javaPattern, error) {
 	if repeatsEmpty(parsed) {
 		return nil, errors.New("it repeats a group that can be empty, as in (.*)*, which Java matches differently")
 	}
-	p := &javaPattern{ambiguous: regexp.MustCompile("[" + t.ambiguous + "]"), repeated: repeatedGroups(parsed, false)}
+	p := &javaPattern{
+		ambiguous: regexp.MustCompile("[" + t.ambiguous + "]"),
+		repeated:  repeatedGroups(parsed, false /* inLoop */),
+	}
 	var errs [3]error
 	p.whole, errs[0] = regexp.Compile(`\A(?:` + translated + `)\z`)
 	p.first, errs[1] = regexp.Compile(`(` + translated + `)`)
@@ -288,5 +291,5 @@ func (p *javaPattern) find(name string, from int) []int {
 			positions[i] += offset
 		}
 	}
-	return positions[2:]
+	return positions[2:] // group 1 of first and next is the whole match of the pattern
 }

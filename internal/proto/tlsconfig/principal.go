@@ -52,19 +52,22 @@ func parsePrincipalRules(text string) (principalRules, error) {
 			return nil, fmt.Errorf("%.100q is neither DEFAULT nor of the form RULE:pattern/replacement/[LU]", text)
 		}
 		text = text[len(m[0]):]
+		isDefault, isRule := m[1] != "", m[2] != ""
+		patternText, replacementText := m[3], m[4]
+		toCase := m[5]
 		switch {
-		case m[1] == "DEFAULT":
+		case isDefault:
 			rules = append(rules, principalRule{})
-		case m[2] == "RULE":
-			pattern, err := compileJavaPattern(m[3])
+		case isRule:
+			pattern, err := compileJavaPattern(patternText)
 			if err != nil {
-				return nil, fmt.Errorf("the pattern %.100q: %w", m[3], err)
+				return nil, fmt.Errorf("the pattern %.100q: %w", patternText, err)
 			}
-			replacement, err := pattern.parseReplacement(escapeMissingGroups(m[4], pattern.groupCount()))
+			replacement, err := pattern.parseReplacement(escapeMissingGroups(replacementText, pattern.groupCount()))
 			if err != nil {
-				return nil, fmt.Errorf("the replacement %.100q: %w", m[4], err)
+				return nil, fmt.Errorf("the replacement %.100q: %w", replacementText, err)
 			}
-			rules = append(rules, principalRule{pattern, replacement, m[5]})
+			rules = append(rules, principalRule{pattern, replacement, toCase})
 		}
 	}
 	if len(rules) == 0 {

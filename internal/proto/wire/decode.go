@@ -37,15 +37,15 @@ func Decode(key Key, version int16, body []byte, budget int64) (kmsg.Request, er
 	case version < 0 || version > s.maxVersion:
 		return nil, fmt.Errorf("%w: %s v%d, known versions are 0 to %d", ErrUnknownVersion, key, version, s.maxVersion)
 	}
-	w := validator{
+	v := validator{
 		reader:  reader{src: body, flexible: key.Flexible(version)},
 		version: version,
 		budget:  budget,
 	}
-	w.charge(s.size)
-	w.checkStruct(s.root)
-	if !w.ok() {
-		return nil, w.err(key)
+	v.charge(s.size)
+	v.checkStruct(s.root)
+	if !v.ok() {
+		return nil, v.err(key)
 	}
 	request := kmsg.RequestForKey(int16(key))
 	request.SetVersion(version)

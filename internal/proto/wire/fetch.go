@@ -77,18 +77,19 @@ func ParseFetch(version int16, body []byte) (FetchRequest, error) {
 	}
 	r := reader{src: body, flexible: Fetch.Flexible(version)}
 	q := FetchRequest{version: version, Replica: ident.NoBroker, ReplicaEpoch: -1, SessionEpoch: -1}
-	if version <= 14 {
+	if version <= 14 { // later versions have it in a tagged field
 		q.Replica = ident.BrokerID(r.int32())
 	}
 	q.MaxWaitMs = r.int32()
 	q.MinBytes = r.int32()
 	q.MaxBytes = r.int32()
 	q.Isolation = r.int8()
-	if version >= 7 {
+	hasSessions := version >= 7 // KIP-227
+	if hasSessions {
 		q.SessionID, q.SessionEpoch = r.int32(), r.int32()
 	}
 	q.readTopics(&r)
-	if version >= 7 {
+	if hasSessions {
 		q.readForgotten(&r)
 	}
 	if version >= 11 {
@@ -131,12 +132,12 @@ func (f *FetchRequest) readTags(r *reader) {
 		switch tag {
 		case 0:
 			f.ClusterID = r.nullableString()
-		case 1:
+		case 1: // ReplicaState
 			f.Replica = ident.BrokerID(r.int32())
 			f.ReplicaEpoch = ident.BrokerEpoch(r.int64())
 			r.skipTags()
 		}
-		r.closeTag(outer, tag <= 1)
+		r.closeTag(outer, tag <= 1 /* known */)
 	}
 }
 
@@ -187,7 +188,7 @@ func readFetchPartition(r *reader, version int16) FetchPartition {
 		case 1:
 			p.HighWatermark = moldau.Offset(r.int64())
 		}
-		r.closeTag(outer, tag <= 1)
+		r.closeTag(outer, tag <= 1 /* known */)
 	}
 	return p
 }
@@ -200,7 +201,7 @@ func readForgottenTopic(r *reader, version int16) ForgottenTopic {
 		t.Name = r.string()
 	}
 	t.PartitionCount = r.arrayLen(false /* nullable */)
-	t.partitions = r.readBytes(4 * t.PartitionCount)
+	t.partitions = r.readBytes(4 * t.PartitionCount) // an int32 each
 	r.skipTags()
 	return t
 }

@@ -95,7 +95,7 @@ func (r *FetchResponse) Begin(dst []byte, version int16, throttleMs int32, code 
 // Topic starts the next topic and declares its number of partitions. It encodes name up to v12 and
 // id since v13.
 func (r *FetchResponse) Topic(name []byte, id ident.TopicID, partitions int) {
-	r.beginTopic(&r.appender, r.version >= 13, name, id, partitions)
+	r.beginTopic(&r.appender, r.version >= 13 /* byID */, name, id, partitions)
 }
 
 // Partition appends the next partition's result, with a splice for recordBytes bytes of record
@@ -145,6 +145,8 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 		}
 	}
 	r.tagCount(n)
+	// The size of a field is the sum of its integers, plus one byte if it ends with a count of
+	// tags.
 	if d := p.Diverging; d != nil {
 		r.tag(0, 4+8+1)
 		r.int32(int32(d.Epoch))
@@ -152,7 +154,7 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 		r.tagCount(0)
 	}
 	if p.Leader != nil {
-		r.leader(1, *p.Leader)
+		r.leader(1 /* tag */, *p.Leader)
 	}
 	if s := p.Snapshot; s != nil {
 		r.tag(2, 8+4+1)
@@ -172,6 +174,6 @@ func (r *FetchResponse) partitionTags(p *FetchResult) {
 func (r *FetchResponse) End(nodes []NodeEndpoint) []byte {
 	must.True(r.topics == 0 && r.partitions == 0, "a Fetch response lacks %d topics and %d partitions", r.topics,
 		r.partitions)
-	r.endpoints(r.version >= 16, nodes)
+	r.endpoints(r.version >= 16 /* supported */, nodes)
 	return r.buf
 }

@@ -37,11 +37,12 @@ var (
 // invalid sizes come from clients of another protocol, so FrameSize tries to identify that
 // protocol. It returns ErrTLS, ErrHTTP or ErrFrameSize.
 func FrameSize(prefix [4]byte, limit int32) (int, error) {
+	const tlsAlert, tlsHandshake, tlsMajorVersion = 0x15, 0x16, 3 // how a TLS record begins
 	size := int32(binary.BigEndian.Uint32(prefix[:]))
 	switch {
 	case 0 <= size && size <= limit:
 		return int(size), nil
-	case (prefix[0] == 0x15 || prefix[0] == 0x16) && prefix[1] == 3:
+	case (prefix[0] == tlsAlert || prefix[0] == tlsHandshake) && prefix[1] == tlsMajorVersion:
 		return 0, ErrTLS
 	case size < 0:
 		return 0, fmt.Errorf("%w: %d is negative; the peer does not use the Kafka protocol or has lost the "+

@@ -56,7 +56,7 @@ func ParseHeader(frame []byte) (h Header, body []byte, err error) {
 func AppendResponseHeader(dst []byte, key Key, version int16, correlation int32) []byte {
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
 	if key.Flexible(version) && key != ApiVersions {
-		dst = append(dst, 0)
+		dst = append(dst, 0) // no tagged fields
 	}
 	return dst
 }
@@ -67,6 +67,6 @@ func AppendResponse(dst []byte, response kmsg.Response, correlation int32) []byt
 	at := len(dst)
 	dst = BeginFrame(dst, Header{Key: Key(response.Key()), Version: response.GetVersion(), CorrelationID: correlation})
 	dst = response.AppendTo(dst)
-	EndFrame(dst[at:], 0)
+	EndFrame(dst[at:], 0 /* omitted */)
 	return dst
 }

@@ -42,7 +42,7 @@ func (f *ReplicaFetch) AppendTo(dst []byte) []byte {
 	a.fetchTopics(f.Forgotten, false /* positions */)
 	a.string("") // rack
 	a.tagCount(1)
-	a.tag(1, 4+8+1)
+	a.tag(1, 4+8+1) // ReplicaState: the ID, the epoch and no tags
 	a.int32(int32(f.Replica))
 	a.int64(int64(f.ReplicaEpoch))
 	a.tagCount(0)
@@ -87,7 +87,7 @@ func (a *appender) fetchPosition(p *FetchPartition) {
 	a.int64(int64(p.LogStart))
 	a.int32(p.MaxBytes)
 	a.tagCount(1)
-	a.tag(1, 8)
+	a.tag(1, 8) // HighWatermark
 	a.int64(int64(p.HighWatermark))
 }
 
@@ -99,7 +99,8 @@ type ReplicaFetchResponse struct {
 	Partitions []FetchedPartition
 }
 
-// FetchedPartition is the result for one partition. See FetchResult for the fields.
+// FetchedPartition is the result for one partition. CompactionRemovals describes the tombstones and
+// markers that compaction has removed from the leader's log.
 type FetchedPartition struct {
 	Topic                   ident.TopicID
 	Index                   int32
@@ -143,7 +144,7 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	p.LogStart = moldau.Offset(r.int64())
 	p.Diverging = EpochEndOffset{Epoch: ident.NoEpoch, EndOffset: -1}
 	for n := r.arrayLen(true /* nullable */); n > 0 && r.ok(); n-- { // aborted transactions
-		r.advance(8 + 8)
+		r.advance(8 + 8) // the producer ID and the first offset
 		r.skipTags()
 	}
 	r.int32() // preferred read replica
@@ -151,7 +152,7 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag()
 		switch tag {
-		case 0:
+		case 0: // DivergingEpoch
 			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:

@@ -169,6 +169,8 @@ const block = 512
 func (c *crash) randomBlocks(n *node) []byte {
 	flip := c.biasedCoin()
 	data, out := slices.Clone(n.synced), slices.Clone(n.synced)
+	// Reservoir sampling: the nth version of the length, or of a block, replaces the choice so far
+	// with probability 1/n.
 	size, sizes := len(data), 1
 	versions := map[int]int{}
 	for _, w := range n.writes {

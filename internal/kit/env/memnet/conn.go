@@ -78,7 +78,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, opError("read", c.remote, syscall.ECONNRESET)
 		case expired(c.readDeadline):
 			return 0, opError("read", c.remote, os.ErrDeadlineExceeded)
-		case n.blocked[p.link]:
+		case n.blocked[p.link]: // nothing arrives, not even the end of the stream
 		case len(p.segments) == 0:
 			if p.writerClosed {
 				return 0, io.EOF
@@ -97,7 +97,8 @@ func (p *pipe) takeLocked(b []byte) (taken int) {
 	for taken < len(b) && len(p.segments) > 0 && expired(p.segments[0].arrival) {
 		s := &p.segments[0]
 		n := copy(b[taken:], s.data)
-		taken, s.data = taken+n, s.data[n:]
+		taken += n
+		s.data = s.data[n:]
 		if len(s.data) == 0 {
 			p.segments = p.segments[1:]
 		}
