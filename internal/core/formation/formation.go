@@ -69,8 +69,8 @@ type Report struct {
 	Leader   *Replica  `json:"leader,omitempty"`
 	Brokers  []Broker  `json:"brokers,omitempty"`
 
-	Seats    map[ident.BrokerID]Seat `json:"seats,omitempty"`
-	Recovery *Recovery               `json:"recovery,omitempty"` // the latest, if there was one
+	Seats    map[ident.BrokerID]Seat `json:"seats,omitempty"`    // why former voters are missing
+	Recovery *Recovery               `json:"recovery,omitempty"` // the latest from a lost majority, if any
 	// MetadataEnd is the end offset of the node's metadata log, or 0 while that is not open.
 	MetadataEnd moldau.Offset `json:"metadata_end,omitempty"`
 
@@ -151,7 +151,7 @@ type Decision struct {
 // probes, with one element per seed. mayFound is false if the seeds are not the initial controllers
 // but arbitrary members. An error is a configuration mistake that waiting cannot resolve.
 func Decide(self Report, results []Result, mayFound bool) (Decision, error) {
-	var member *Result
+	var member *Result // a seed that belongs to a cluster, preferably one that knows the leader
 	for i, r := range results {
 		if r.Report == nil || r.Report.Incarnation == self.Incarnation || isSuperseded(r.Report, results) {
 			continue
@@ -314,7 +314,8 @@ func CheckCluster(self wire.Identity, results []Result) error {
 			return true
 		}
 		other := r.Report.Identity()
-		return self.SameCluster(other) || self.DiffersByRecovery(other) // see CheckGeneration
+		// CheckGeneration handles nodes that a recovery of the quorum has separated.
+		return self.SameCluster(other) || self.DiffersByRecovery(other)
 	})
 	if len(foreign) > len(results)/2 {
 		return wrongClusterError(self, foreign[0])

@@ -75,7 +75,8 @@ func staysRemoved(id ident.BrokerID, leader *Report) bool {
 // Quorum is the membership of the metadata quorum, as one replica knows it.
 type Quorum struct {
 	Voters []Replica
-	Seats  map[ident.BrokerID]Seat
+	// Seats says why former voters are missing. A node with a reserved seat becomes a voter again.
+	Seats map[ident.BrokerID]Seat
 }
 
 // Expects reports whether a controller should be a voter but is not: a voter has its node ID and

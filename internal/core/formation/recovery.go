@@ -15,7 +15,7 @@ import (
 // exchange metadata or records.
 type Recovery struct {
 	Generation int               `json:"generation"`
-	Origin     ident.DirectoryID `json:"origin,omitzero"` // see wire.Identity
+	Origin     ident.DirectoryID `json:"origin,omitzero"` // the founder before the first recovery
 
 	// The survivor's cluster before the recovery, and the end of its metadata log.
 	FormerGeneration int               `json:"former_generation"`

@@ -106,13 +106,14 @@ func (r *Recovery) strides() int64 { return int64(r.Generation - r.FormerGenerat
 // skip returns how far to advance a number. It depends on the new founder, which is random, so that
 // rival recoveries do not use the same numbers for different records.
 func (r *Recovery) skip(stride int64, founder ident.DirectoryID) int64 {
-	random := int64(binary.BigEndian.Uint64(founder[8:]) % uint64(stride/2))
+	lastHalf := founder[8:]
+	random := int64(binary.BigEndian.Uint64(lastHalf) % uint64(stride/2))
 	return r.strides()*stride - random
 }
 
 // Records returns the metadata of the new generation, whose founder has the given directory ID:
 //
-//   - The seats of the former voters are reserved, and all brokers are fenced.
+//   - The former voters become voters again when they return, and all brokers are fenced.
 //   - Leader epochs and producer IDs continue beyond those that the lost entries may have used.
 //   - Tiered topics are read-only. The lost entries may have committed objects, which would look like
 //     garbage, and the former voters may still be running (ADR 0050).
@@ -129,7 +130,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	for b := range s.Image.Brokers() {
 		changes = append(changes, &schema.FenceBroker{Broker: b.ID, Epoch: b.Epoch})
 	}
-	changes = append(changes, controller.Disown(s.Image, nil)...)
+	changes = append(changes, controller.Disown(s.Image, nil /* voters */)...)
 	start := r.Start()
 	im, _ := s.Image.Apply(start.Offset-1, start.Epoch, changes)
 	return func(yield func(schema.Record) bool) {
@@ -170,5 +171,5 @@ func reopenElection(p *schema.Partition) {
 	p.ISR = nil
 	p.ELR = nil
 	p.LastKnownELR = p.Replicas
-	p.Recovering = 1
+	p.Recovering = 1 // RECOVERING in Kafka's LeaderRecoveryState
 }

@@ -17,13 +17,10 @@ type acls struct {
 }
 
 func emptyACLs() *acls {
+	compareIDs := func(a, b ident.UUID) int { return bytes.Compare(a[:], b[:]) }
 	return &acls{
-		byID: tree[ident.UUID, *schema.AccessControl]{compare: func(
-			a, b ident.UUID,
-		) int {
-			return bytes.Compare(a[:], b[:])
-		}},
-		ids: tree[access.ACL, ident.UUID]{compare: access.Compare},
+		byID: tree[ident.UUID, *schema.AccessControl]{compare: compareIDs},
+		ids:  tree[access.ACL, ident.UUID]{compare: access.Compare},
 	}
 }
 

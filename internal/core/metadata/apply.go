@@ -33,6 +33,9 @@ func (im *Image) Apply(offset moldau.Offset, epoch ident.LeaderEpoch, recs []sch
 	}
 }
 
+// leaderRecovering is the value of Kafka's LeaderRecoveryState after an unclean election (KIP-704).
+const leaderRecovering = 1
+
 // imageBuilder builds the next Image by copy-on-write. It modifies its own copies in place until
 // the Image is published.
 type imageBuilder struct {
@@ -140,6 +143,7 @@ func (ib *imageBuilder) changeBroker(id ident.BrokerID, epoch ident.BrokerEpoch,
 }
 
 func changeRegistration(b *Broker, r *schema.BrokerRegistrationChange) {
+	// In Kafka's encoding of these fields, 1 sets the flag, -1 clears it and 0 leaves it unchanged.
 	switch r.Fenced {
 	case 1:
 		b.Fenced = true
@@ -177,6 +181,7 @@ func (ib *imageBuilder) setTopic(t *Topic) {
 	ib.im.topicsByID = ib.im.topicsByID.set(t.ID, t)
 }
 
+// touchTopic records that the topic has changed to t, which is nil if it was removed.
 func (ib *imageBuilder) touchTopic(id ident.TopicID, t *Topic) {
 	if _, ok := ib.topics[id]; !ok {
 		ib.topicOrder = append(ib.topicOrder, id)
@@ -226,11 +231,16 @@ func (ib *imageBuilder) addPartition(r *schema.Partition) {
 		Replicas:       nilIfEmpty(r.Replicas),
 		ISR:            nilIfEmpty(r.ISR),
 		Directories:    nilIfEmpty(r.Directories),
-		Recovering:     r.Recovering == 1,
+		Recovering:     r.Recovering == leaderRecovering,
 		Elections:      r.Elections,
 	}
-	p.setReassignmentAndELR(ReassignmentAndELR{nilIfEmpty(r.Removing), nilIfEmpty(r.Adding),
-		nilIfEmpty(r.ELR), nilIfEmpty(r.LastKnownELR), nilIfEmpty(r.Original)})
+	p.setReassignmentAndELR(ReassignmentAndELR{
+		Removing:     nilIfEmpty(r.Removing),
+		Adding:       nilIfEmpty(r.Adding),
+		ELR:          nilIfEmpty(r.ELR),
+		LastKnownELR: nilIfEmpty(r.LastKnownELR),
+		Original:     nilIfEmpty(r.Original),
+	})
 	t.Partitions = append(t.Partitions, p)
 	ib.im.partitions++
 	ib.countLeaderless(p, 1)
@@ -247,10 +257,10 @@ func (ib *imageBuilder) changePartition(r *schema.PartitionChange) {
 		ib.countLeaderless(&p, -1)
 		p.Leader = r.Leader
 		ib.countLeaderless(&p, 1)
-		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0)
+		p.LeaderEpoch += 1 + max(r.SkippedEpochs, 0) // skips epochs that lost metadata has used
 	}
 	if r.Recovering != schema.NoRecoveryChange {
-		p.Recovering = r.Recovering == 1
+		p.Recovering = r.Recovering == leaderRecovering
 	}
 	p.recordElection(t.Partitions[r.Partition], r)
 	replace(&p.Replicas, r.Replicas)
@@ -314,6 +324,7 @@ func (ib *imageBuilder) setConfig(r Resource, key string, value *string) {
 	}
 }
 
+// touchConfig records that the config of r has changed to m, which is nil if it was removed.
 func (ib *imageBuilder) touchConfig(r Resource, m map[string]string) {
 	if _, ok := ib.configs[r]; !ok {
 		ib.configOrder = append(ib.configOrder, r)

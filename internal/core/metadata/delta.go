@@ -232,11 +232,28 @@ func (c topicChange) appendTransitions(steps []Step, self ident.BrokerID) []Step
 		switch {
 		case same || !p.HasReplica(self):
 		case p.Leader == self:
-			steps = append(steps, BecomeLeader{c.id, c.name, int32(i), p.LeaderEpoch, p.PartitionEpoch,
-				p.ISR, p.Replicas, p.Directory(self)})
+			steps = append(steps, BecomeLeader{
+				TopicID:        c.id,
+				Topic:          c.name,
+				Partition:      int32(i),
+				LeaderEpoch:    p.LeaderEpoch,
+				PartitionEpoch: p.PartitionEpoch,
+				ISR:            p.ISR,
+				Replicas:       p.Replicas,
+				Directory:      p.Directory(self),
+			})
 		default:
-			steps = append(steps, BecomeFollower{c.id, c.name, int32(i), p.Leader, p.LeaderEpoch,
-				p.PartitionEpoch, p.ISR, p.Replicas, p.Directory(self)})
+			steps = append(steps, BecomeFollower{
+				TopicID:        c.id,
+				Topic:          c.name,
+				Partition:      int32(i),
+				Leader:         p.Leader,
+				LeaderEpoch:    p.LeaderEpoch,
+				PartitionEpoch: p.PartitionEpoch,
+				ISR:            p.ISR,
+				Replicas:       p.Replicas,
+				Directory:      p.Directory(self),
+			})
 		}
 	}
 	return steps

@@ -20,8 +20,8 @@ const (
 	Contradicts
 )
 
-// historySpansMax limits the history. A span begins with each new active controller and each start
-// of a broker.
+// historySpansMax limits the history. A span is a run of consecutive changes with a random ID. One
+// begins with each new active controller and each start of a broker.
 const historySpansMax = 16384
 
 // history lists the spans that have led to an Image, like the timeline history of PostgreSQL. It
@@ -52,13 +52,13 @@ func (h *history) add(r schema.Record, epoch ident.LeaderEpoch, at moldau.Offset
 	switch {
 	case noOp != nil && noOp.NewSpan != nil:
 		h.begin(noOp.NewSpan.ID, epoch, at)
-	case noOp != nil && len(noOp.History) > 0:
+	case noOp != nil && len(noOp.History) > 0: // the last record of a snapshot
 		last := len(noOp.History) - 1
 		h.past = nilIfEmpty(noOp.History[:last])
 		h.current = noOp.History[last]
 	case h.isEmpty():
 	case h.current.Epoch != epoch:
-		h.begin(0, epoch, at)
+		h.begin(0 /* id */, epoch, at) // the new controller runs a release that writes no spans
 	default:
 		h.current.Last = at
 	}

@@ -33,13 +33,13 @@ type Image struct {
 	quotas            tree[QuotaEntity, map[string]float64]
 	acls              *acls
 	remoteLogs        tree[partitionKey, *RemoteLog]
-	stagedLogs        tree[partitionKey, *RemoteLog]
-	tombstones        tree[ident.TopicID, *schema.RemoteTombstone]
-	partitions        int
-	leaderless        int
+	stagedLogs        tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
+	tombstones        tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
+	partitions        int                                          // in all topics
+	leaderless        int                                          // partitions without a leader
 	lastTopicCreation moldau.Offset
 	nextProducerID    ident.ProducerID
-	history           history
+	history           history // identifies the changes that have led to this Image
 }
 
 // Empty returns the Image before the first record. Its offset is -1.
@@ -73,7 +73,7 @@ type Partition struct {
 	LeaderEpoch        ident.LeaderEpoch // increases with every leader change
 	PartitionEpoch     int32             // increases with every change
 	Recovering         bool              // the leader is recovering from an unclean election
-	Elections          schema.Elections
+	Elections          schema.Elections  // leader epochs of the latest elections from outside the ISR
 	Replicas           []ident.BrokerID
 	ISR                []ident.BrokerID
 	Directories        []ident.DirectoryID // one per replica, or empty if unassigned
@@ -158,8 +158,8 @@ type Broker struct {
 	Fenced          bool
 	ShuttingDown    bool // in controlled shutdown
 	LogDirs         []ident.DirectoryID
-	CordonedLogDirs []ident.DirectoryID
-	Settings        []schema.Setting // static configs that the controller needs
+	CordonedLogDirs []ident.DirectoryID // get no new replicas (KIP-1066)
+	Settings        []schema.Setting    // static configs that the controller needs
 }
 
 // LostDirectory returns the directory ID of a replica whose data is corrupt or gone (KIP-858).

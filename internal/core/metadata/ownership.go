@@ -13,6 +13,10 @@ import (
 // which earlier releases replicate without reading. The heartbeat belongs to the resource without a
 // name, the grace period to graceName, and the pending disputes to disputesName. The other resources are
 // named by topic ID, because they outlive a deleted topic.
+//
+// A cluster shows that it uses a bucket by writing numbered heartbeats to it. After a gap in them
+// or a takeover, it deletes no objects for a grace period. A dispute is a note in the bucket that
+// tells a cluster which has displaced another one to delete nothing.
 const (
 	ownerKey     = "state"
 	graceName    = "grace"
@@ -23,6 +27,8 @@ func ownerValue(im *Image, name string) string {
 	return im.Config(Resource{schema.OwnerResource, name})[ownerKey]
 }
 
+// ownerRecord returns the record that stores value under name, or deletes the entry if value is
+// zero.
 func ownerRecord[T comparable](name string, value T) schema.Record {
 	r := &schema.Config{ResourceType: schema.OwnerResource, ResourceName: name, Name: ownerKey}
 	var zero T

@@ -87,6 +87,7 @@ func (ib *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
 	}
 }
 
+// attachRemoteLogs makes the staged logs of a topic its remote logs, and raises the leader epochs.
 func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 	for _, attached := range r.Partitions {
 		key := partitionKey{r.TopicID, attached.Partition}

@@ -241,7 +241,7 @@ func (r *RemoteLog) raiseStart(start moldau.Offset) {
 	r.dropped += n
 	if chunks := r.dropped / remoteChunkLen; chunks > 0 {
 		r.chunks = slices.Clone(r.chunks[chunks:])
-		r.dropped = r.dropped % remoteChunkLen
+		r.dropped %= remoteChunkLen
 	}
 	if len(r.epochs) > 0 && r.epochs[0].Start < r.start {
 		r.epochs = slices.Clone(r.epochs[epochsUpTo(r.epochs, r.start)-1:])

@@ -21,8 +21,8 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			yieldAll(im.ScramCredentials(), yield) &&
 			yieldAll(im.QuotaRecords(), yield) &&
 			yieldAll(im.ACLRecords(), yield) &&
-			remoteLogRecords(im.remoteLogs, false, yield) &&
-			remoteLogRecords(im.stagedLogs, true, yield) &&
+			remoteLogRecords(im.remoteLogs, false /* staged */, yield) &&
+			remoteLogRecords(im.stagedLogs, true /* staged */, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
 			im.producerIDsRecord(yield) &&
 			im.historyRecord(yield)
@@ -110,7 +110,7 @@ func (p *Partition) record(topic ident.TopicID, partition int32) *schema.Partiti
 		Elections:      p.Elections,
 	}
 	if p.Recovering {
-		r.Recovering = 1
+		r.Recovering = leaderRecovering
 	}
 	return r
 }

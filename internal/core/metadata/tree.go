@@ -90,6 +90,8 @@ func (t tree[K, V]) delete(n *node[K, V], key K) *node[K, V] {
 // join returns a balanced tree of left, mid's entry and right. The subtrees may be out of balance
 // with each other by at most one insertion or deletion.
 func join[K, V any](left, mid, right *node[K, V]) *node[K, V] {
+	// A subtree may weigh delta times as much as its sibling. gamma chooses between a single and a
+	// double rotation.
 	const delta, gamma = 3, 2
 	l, r := left.len()+1, right.len()+1
 	switch {
@@ -109,6 +111,7 @@ func join[K, V any](left, mid, right *node[K, V]) *node[K, V] {
 	return link(left, mid, right)
 }
 
+// link returns a new node with mid's entry and the two subtrees, without rebalancing.
 func link[K, V any](left, mid, right *node[K, V]) *node[K, V] {
 	return &node[K, V]{mid.key, mid.value, left.len() + right.len() + 1, left, right}
 }

@@ -18,7 +18,7 @@ type Add struct {
 	Partitions []moldau.TopicPartition
 	// VerifyOnly checks that the partitions are in the transaction without adding them.
 	VerifyOnly bool
-	Version    int16 // the client's transaction version
+	Version    int16 // the client's transaction version; 2 bumps the epoch with every transaction (KIP-890)
 	// MaxMarkerWait, if not zero, replaces Config.MaxMarkerWait.
 	MaxMarkerWait time.Duration
 }
@@ -28,8 +28,9 @@ type Add struct {
 func (ts *Transactions) AddPartitions(now time.Time, ticket rsm.Ticket, req *Add) Output {
 	return ts.step(ts.find(req.ID), now, func(t *txnOp) {
 		t.add(ticket, req)
-		// Every version 1 transaction is verified, so success must stay free of writes. An outdated
-		// success can admit a late batch, which only version 2 rules out.
+		// proveLeadership makes a reply wait for a write, which a deposed coordinator cannot
+		// commit. A successful verification skips it, because every version 1 transaction needs
+		// one. An outdated success can admit a late batch, which only version 2 rules out.
 		if !req.VerifyOnly || !t.isVerified(req) {
 			t.proveLeadership()
 		}
@@ -60,7 +61,7 @@ func (t *txnOp) add(ticket rsm.Ticket, req *Add) {
 
 // checkProducer returns None if the request's producer may use the transaction. It returns
 // ConcurrentTransactions if the producer must first wait for the markers of the previous
-// transaction.
+// transaction. A producer is fenced by recovery if a crash may have lost some of its writes.
 func (t *txnOp) checkProducer(req *Add) errcode.Code {
 	switch p := req.Producer; {
 	case t.isNextProducer(p):

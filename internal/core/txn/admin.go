@@ -89,7 +89,7 @@ type Participant struct {
 // ongoing or has markers pending. The reply is a []bool.
 //
 // A coordinator that has been replaced, and does not know it yet, would miss the transactions of
-// its successor. The reply therefore waits for a leadershipProof.
+// its successor. The reply therefore waits for the commit of a record that changes nothing.
 func (ts *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list []Participant) Output {
 	out := Output{After: noOffset, Records: []Record{leadershipProof()}, ProofOnly: true}
 	known := make([]bool, len(list))
@@ -97,8 +97,10 @@ func (ts *Transactions) CheckParticipants(_ time.Time, ticket rsm.Ticket, list [
 		if tx.state != Ongoing && !tx.isPreparing() {
 			continue
 		}
-		for i, o := range list {
-			known[i] = known[i] || (tx.producer.ID == o.Producer && tx.hasPartitions(o.Partition))
+		for i, participant := range list {
+			if tx.producer.ID == participant.Producer && tx.hasPartitions(participant.Partition) {
+				known[i] = true
+			}
 		}
 	}
 	out.Replies = []rsm.Reply{{To: ticket, Response: known}}

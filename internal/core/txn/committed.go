@@ -21,8 +21,8 @@ func (ts *Transactions) saveState(at moldau.Offset, tx *txn) {
 // findCommitted returns the committed state of a transactional ID, which must not be modified.
 func (ts *Transactions) findCommitted(id string) *txn {
 	replaced := ts.undo.Replaced(func(key string) bool { return key == id })
-	if x, ok := replaced[id]; ok {
-		return &x
+	if before, ok := replaced[id]; ok {
+		return &before
 	}
 	return ts.find(id)
 }
@@ -36,9 +36,9 @@ func (ts *Transactions) allCommitted() []*txn {
 			list = append(list, tx)
 		}
 	}
-	for _, x := range replaced { // order does not matter: they are sorted below
-		if x.stored {
-			list = append(list, &x)
+	for _, before := range replaced { // order does not matter: they are sorted below
+		if before.stored {
+			list = append(list, &before)
 		}
 	}
 	slices.SortFunc(list, func(a, b *txn) int { return cmp.Compare(a.id, b.id) })

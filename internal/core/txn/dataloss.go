@@ -73,14 +73,14 @@ func (ts *Transactions) Recover(now time.Time, ticket rsm.Ticket, loss *DataLoss
 			continue
 		}
 		after := *tx
-		after.previous = ident.NoProducer
+		after.previous = ident.NoProducer // this is how the record marks the producer as fenced
 		switch {
 		case tx.state == Ongoing:
 			after.state = PrepareAbort
-			after.version = 0
+			after.version = 0 // the markers keep the producer's epoch
 			after.next = ident.NoProducer
 		case commitLost:
-			after.started = time.Time{} // see confirmsCommit
+			after.started = time.Time{} // a repeated commit no longer succeeds
 			after.partitions = slices.DeleteFunc(slices.Clone(tx.partitions), func(tp moldau.TopicPartition) bool {
 				// A commit marker would end an older transaction there, which may have been
 				// aborted.
@@ -114,11 +114,11 @@ func (l *DataLoss) openProducers() (open map[ident.ProducerID]bool, unreadable b
 	return open, unreadable
 }
 
-// affectsCommit reports whether the loss may include records or markers of x's committed
+// affectsCommit reports whether the loss may include records or markers of tx's committed
 // transaction. A retried commit must then not be acknowledged.
 func (l *DataLoss) affectsCommit(tx *txn, now time.Time) bool {
 	if l.Restored && tx.version < transactionV2 {
-		return true // possibly a later transaction at the same epoch; see addToTransaction
+		return true // the lost records may have begun a later transaction at the same epoch
 	}
 	return slices.ContainsFunc(tx.commit.partitions, func(tp moldau.TopicPartition) bool {
 		producers := l.Partitions[tp]
@@ -127,7 +127,7 @@ func (l *DataLoss) affectsCommit(tx *txn, now time.Time) bool {
 		}
 		p, ok := producers[tx.commit.marker.ID]
 		switch {
-		case !ok:
+		case !ok: // the partition has lost the producer, unless it is old enough to have expired
 			return now.Sub(tx.started) < l.ProducerExpiration
 		case p.Open && p.Epoch == tx.commit.dataEpoch():
 			return tx.state == CompleteCommit // the marker was lost, and is not written again

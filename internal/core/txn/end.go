@@ -14,7 +14,7 @@ type End struct {
 	Producer      rsm.Producer
 	Commit        bool
 	Version       int16            // the client's transaction version
-	NewProducerID ident.ProducerID // see Init.NewProducerID
+	NewProducerID ident.ProducerID // an unused producer ID, or NoProducer if none is allocated yet
 	// ReinitsOnAbortError is true for a version 1 client that calls InitProducerId when its abort
 	// is rejected, as librdkafka does. The Java client fails instead, so its abort must succeed; it
 	// reinitializes later.
@@ -40,7 +40,7 @@ func (ts *Transactions) EndTransaction(now time.Time, ticket rsm.Ticket, req *En
 // endV1 handles EndTxn under transaction version 1, in which the client keeps its epoch (T-5).
 func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	code := t.repeatedEndCode(req.Commit)
-	fencedByRecovery := t.isFencedByRecovery(req.Producer)
+	fencedByRecovery := t.isFencedByRecovery(req.Producer) // a crash may have lost some of its writes
 	// Flink commits with EndTxn v5, and repeats the commit with v4 when it restores a checkpoint.
 	committedWithV2 := t.version >= transactionV2 && t.isCommitted() && t.isRetryOfEpochBump(req.Producer)
 	committedWithV1 := t.version < transactionV2 && t.confirmsCommit() && req.Producer == t.producer
@@ -53,7 +53,7 @@ func (t *txnOp) endV1(ticket rsm.Ticket, req *End) {
 	case fencedByRecovery && (req.Commit || req.ReinitsOnAbortError):
 		t.reply(ticket, errorReply(errcode.InvalidProducerIDMapping))
 	case fencedByRecovery:
-		// already aborted; the client's next transaction gets the error
+		// Recovery has already aborted the transaction. The client's next one gets the error.
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case !t.isCurrentProducer(req.Producer):
 		t.reply(ticket, errorReply(errcode.ProducerFenced))
@@ -84,7 +84,7 @@ func (t *txnOp) endV2(ticket rsm.Ticket, req *End) {
 	case t.state != Empty && t.isRetryOfEpochBump(req.Producer):
 		t.handleRepeatedEnd(ticket, req)
 	case t.isRetryOfEpochBump(req.Producer) && req.Producer.ID != t.producer.ID && !req.Commit:
-		// a retry of the abort that gave this client a new producer id
+		// This is a retry of the abort that gave the client a new producer ID.
 		t.reply(ticket, ProducerReply{Producer: t.producer})
 	case t.isFencedByRecovery(req.Producer) && req.Commit:
 		t.reply(ticket, errorReply(errcode.TransactionAbortable))
@@ -112,8 +112,8 @@ func (t *txnOp) handleRepeatedEnd(ticket rsm.Ticket, req *End) {
 		t.reply(ticket, errorReply(errcode.InvalidTxnState))
 		return
 	}
-	// A repeated commit changes nothing, so that it can be repeated again after any restart.
-	// a timeout or recovery could not allocate a new producer ID
+	// A repeated commit changes nothing, so that it can be repeated again after any restart. An
+	// abort by a timeout or by recovery could not allocate a new producer ID, so that happens here.
 	if !req.Commit && (p.Epoch > maxClientEpoch || t.needsNewProducerID()) {
 		if req.NewProducerID == ident.NoProducer {
 			t.reply(ticket, needsProducerIDReply())
@@ -160,7 +160,8 @@ func (t *txnOp) endAndBumpEpoch(ticket rsm.Ticket, req *End) {
 // (T-3, T-8). It bumps the epoch regardless of the client's transaction version.
 func (t *txnOp) abortAndFence() { t.prepare(PrepareAbort, transactionV2, ident.NoProducer) }
 
-// prepare emits a Prepare record with the next epoch.
+// prepare emits a Prepare record with the next epoch. next is the producer ID that takes effect
+// once the markers are written, or NoProducer.
 func (t *txnOp) prepare(state State, version int16, next ident.ProducerID) {
 	t.emitRecord(func(tx *txn) {
 		if tx.state != Ongoing {

@@ -63,8 +63,8 @@ func (m *Markers) Route(
 // further attempt. That includes a partition with a newer producer epoch: while a transaction is
 // open there, it accepts a newer epoch only from the coordinator.
 //
-// UNKNOWN_TOPIC_OR_PARTITION is retried; see Route. So is TRANSACTION_COORDINATOR_FENCED, until the
-// coordinator learns that it has a successor and resigns.
+// UNKNOWN_TOPIC_OR_PARTITION is retried, because the leader may not know the topic yet. So is
+// TRANSACTION_COORDINATOR_FENCED, until the coordinator learns that it has a successor and resigns.
 func IsMarkerWritten(code errcode.Code) bool {
 	return code == errcode.None || code == errcode.InvalidProducerEpoch
 }
@@ -73,6 +73,7 @@ func IsMarkerWritten(code errcode.Code) bool {
 const (
 	minMarkerBackoff = 10 * time.Millisecond
 	maxMarkerBackoff = time.Second
+	maxDoublings     = 10 // keeps the shift from overflowing
 )
 
 // sendMarkers emits a Markers effect for the partitions that still need a marker. If there are
@@ -129,7 +130,7 @@ func (ts *Transactions) OnMarkersWritten(
 			return
 		}
 		t.inFlight = nil
-		t.retryAt = t.now.Add(min(minMarkerBackoff<<min(t.attempts, 10), maxMarkerBackoff))
+		t.retryAt = t.now.Add(min(minMarkerBackoff<<min(t.attempts, maxDoublings), maxMarkerBackoff))
 		t.attempts++
 	})
 }

@@ -19,14 +19,15 @@ type SuspectReplica struct {
 }
 
 // SuspectReplicas returns the replicas of broker self for which delta calls for
-// [Transactions.Recover], unless they turn out to be complete. lostPower reports whether the
-// broker's machine crashed before this start. There are two kinds:
+// [Transactions.Recover], which fences the producers that may have lost writes, unless they turn
+// out to be complete. lostPower reports whether the broker's machine crashed before this start.
+// There are two kinds:
 //   - At startup after such a crash, the only replica of a partition. A tiered one is always a
 //     suspect, because it may continue from the remote log if its files are gone.
 //   - A replica that was elected without evidence that its log is complete (KIP-704).
 //
-// A crash alone makes no other replica a suspect. The controller removes it from both sets, and it
-// returns to them only after it has fetched all committed records.
+// A crash alone makes no other replica a suspect. The controller removes it from the ISR and the
+// ELR, and it returns to them only after it has fetched all committed records.
 func SuspectReplicas(delta *metadata.Delta, self ident.BrokerID, lostPower bool) (suspects []SuspectReplica) {
 	starting := delta.Old.Offset() == noOffset
 	for _, step := range delta.Steps(self) {

@@ -38,8 +38,8 @@ type Transactions struct {
 	// lastRemoval is the offset of the latest tombstone. A reply that says that a transactional ID
 	// does not exist depends on it.
 	lastRemoval moldau.Offset
-	recovered   map[ident.UUID]bool // the IDs of the losses that Recover has handled
-	undo        rsm.UndoLog[string, txn]
+	recovered   map[ident.UUID]bool      // the IDs of the losses that Recover has handled
+	undo        rsm.UndoLog[string, txn] // the states that uncommitted records have replaced
 }
 
 var _ rsm.Machine[Record] = (*Transactions)(nil)
@@ -110,9 +110,9 @@ func (ts *Transactions) find(id string) *txn {
 	if tx := ts.byID[id]; tx != nil {
 		return tx
 	}
-	x := newTxn(id)
-	x.lastOffset = ts.lastRemoval
-	return x
+	tx := newTxn(id)
+	tx.lastOffset = ts.lastRemoval
+	return tx
 }
 
 // lastOffset returns the offset of the latest record.
@@ -152,7 +152,9 @@ func (t *txnOp) reply(ticket rsm.Ticket, response any) {
 // The state itself changes only when the record is replayed.
 func (t *txnOp) emitRecord(change func(*txn)) {
 	after := *t.txn
-	if !t.needsNewProducerID() { // keep the flag until a client gets a new producer ID
+	// Recover marks a fenced producer by clearing previous. Keep that until a client gets a new
+	// producer ID.
+	if !t.needsNewProducerID() {
 		after.previous = t.producer.ID
 	}
 	change(&after)
@@ -206,10 +208,10 @@ func (t *txnOp) handleDeadline() {
 		if !t.now.Before(t.timeoutAt()) {
 			t.abortAndFence()
 		}
-	case t.now.Before(t.expiryAt(t.cfg.Expiration)):
+	case t.now.Before(t.expiryAt(t.cfg.Expiration)): // nothing is due
 	case t.cfg.Confirms != nil && !t.cfg.Confirms(t.now):
 		t.expiryRetryAt = t.now.Add(expiryRetryInterval)
 	default:
-		t.out.Records = append(t.out.Records, Record{ID: t.id})
+		t.out.Records = append(t.out.Records, Record{ID: t.id}) // a tombstone
 	}
 }

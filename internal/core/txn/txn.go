@@ -86,7 +86,7 @@ const (
 // txn is the state of one transactional ID.
 type txn struct {
 	loadedAt      time.Time // zero unless the transaction was loaded before the time at which it started
-	expiryRetryAt time.Time // see expiryRetryInterval
+	expiryRetryAt time.Time // when to try again to expire the ID, if no second clock confirmed the time
 
 	id         string
 	lastOffset moldau.Offset // offset of its latest record
@@ -94,7 +94,7 @@ type txn struct {
 	// These fields mirror the latest record. stored is false if there is none.
 	stored     bool
 	producer   rsm.Producer
-	previous   ident.ProducerID // ID before the last transition; see needsNewProducerID
+	previous   ident.ProducerID // ID before the last transition; NoProducer if Recover has fenced it
 	next       ident.ProducerID // ID that takes effect once the markers are written
 	timeout    time.Duration
 	state      State
@@ -215,7 +215,7 @@ func (s scheduledTxn) Due() (at time.Time, ok bool) {
 		return at, false
 	case tx.isPreparing() && tx.inFlight == nil:
 		sooner(tx.retryAt)
-	case tx.isPreparing():
+	case tx.isPreparing(): // the markers are in flight
 	case len(tx.deferred) > 0:
 		sooner(tx.deferred[0].since) // the markers are written, so it is due now
 	case tx.state == Ongoing:
@@ -278,10 +278,11 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 		tx.unmarked = slices.Clone(tx.partitions)
 	}
 	if tx.state == PrepareCommit {
-		tx.commit = commit{tx.producer, tx.version >= transactionV2, tx.partitions}
+		tx.commit = commit{marker: tx.producer, bumped: tx.version >= transactionV2, partitions: tx.partitions}
 	} else if tx.state != CompleteCommit {
 		tx.commit = commit{}
 	}
+	// Under version 2, the record of an ended transaction implies the epoch bump that ended it.
 	switch {
 	case tx.state == Ongoing:
 		tx.bumpedFrom = rsm.NoProducer() // the client has used its new epoch
@@ -289,7 +290,7 @@ func (tx *txn) replay(v *kmsg.TxnMetadataValue) {
 	case tx.producer.Epoch > 0:
 		tx.bumpedFrom = rsm.Producer{ID: tx.producer.ID, Epoch: tx.producer.Epoch - 1}
 		tx.bumpedTo = tx.producer
-	case tx.bumpedTo != tx.producer: // otherwise bumpedFrom is already set
+	case tx.bumpedTo != tx.producer: // epoch 0: the previous ID ran out of epochs, and that is not noted yet
 		tx.bumpedFrom = rsm.Producer{ID: tx.previous, Epoch: maxClientEpoch}
 		tx.bumpedTo = tx.producer
 	}

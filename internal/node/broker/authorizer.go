@@ -41,7 +41,7 @@ type aclAuthorizer struct {
 func (aa *aclAuthorizer) Authorize(a access.Action) access.Decision {
 	if !aa.loaded.Load() {
 		if !aa.metadata.IsActive() { // the active controller has applied the whole log
-			return aa.policy.Decide(nil, a)
+			return aa.policy.Decide(nil /* acls */, a)
 		}
 		aa.loaded.Store(true)
 	}

@@ -83,7 +83,7 @@ type Broker struct {
 	static        map[string]string  // form may replace it, to add the node ID
 	dynamic       cluster.Config     // resolves dynamic configs
 	resolver      *config.Resolver   // may be nil
-	lostRetention []retentionSetting // see Options
+	lostRetention []retentionSetting // retention configs in metadata that the cluster has lost
 	startedAt     time.Time
 	clock         *cluster.Clock    // env.Cluster; unused on a dedicated controller
 	cluster       *cluster.Metadata // has no quorum until startQuorum
@@ -151,11 +151,11 @@ type Broker struct {
 
 	// These change while the node runs, and any goroutine may use them.
 	stage       atomic.Int32                   // a status.Stage
-	waitingFor  atomic.Pointer[func() string]  // see setWaiting
+	waitingFor  atomic.Pointer[func() string]  // says what the startup is waiting for
 	statusPages atomic.Pointer[http.Handler]   // set by bind, and replaced by startQuorum
-	reconciling atomic.Pointer[metadata.Image] // see onMetadata; nil until serve
-	foreign     foreignClusters
-	journal     groupJournal // recent group rebalances
+	reconciling atomic.Pointer[metadata.Image] // the newest given to the replicas; nil until serve
+	foreign     foreignClusters                // other clusters whose nodes have contacted this one
+	journal     groupJournal                   // recent group rebalances
 	// running ends with the first fatal error as its cause, which is passed to fail.
 	running context.Context
 	fail    context.CancelCauseFunc

@@ -90,7 +90,7 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	return nil
 }
 
-// passwordVersion implements ConsoleOptions.PasswordVersion.
+// passwordVersion returns an opaque value that changes with the user's stored SCRAM credentials.
 func (b *Broker) passwordVersion(user string) string {
 	im := b.cluster.Committed()
 	hash := sha256.New()

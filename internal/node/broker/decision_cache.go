@@ -44,6 +44,8 @@ func (c *decisionCache) decide(a *access.Action) access.Decision {
 	if !isReadOrWrite || !hasShortNames {
 		return c.policy.Decide(&c.acls, *a)
 	}
+	// The factors and shifts are arbitrary. They keep equal values in different fields from
+	// colliding.
 	hash := maphash.String(c.seed, a.Principal) + 3*maphash.String(c.seed, a.Host) + 5*maphash.String(c.seed, a.Name) +
 		uint64(len(a.Listener))<<8 + uint64(a.Resource)<<4 + uint64(a.Operation)
 	slot := &c.slots[hash%cachedDecisionsMax]

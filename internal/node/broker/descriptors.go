@@ -11,9 +11,9 @@ func (b *Broker) descriptorsForClients() int {
 	return descriptorsForConnections(b.env.FilesMax(), b.logs.FileStats())
 }
 
-// descriptorsForLogins returns the number of file descriptors for the connections that have not logged
-// in. They get what the clients leave. If that is little, they borrow from the reserve, so that probes
-// and other nodes still get in.
+// descriptorsForLogins returns the number of file descriptors for the connections that have not
+// logged in. They get what the clients leave. If that is little, they borrow a sixteenth of the
+// process's limit from the reserve, so that probes and other nodes still get in.
 func (b *Broker) descriptorsForLogins() int {
 	return max(b.descriptorsForClients()-b.server.Clients(), b.env.FilesMax()/16)
 }

@@ -43,7 +43,7 @@ type foreignContact struct {
 }
 
 // meetForeignNode handles a contact with a node of another cluster that may act as a node. It stops
-// this node if a recovery has superseded it.
+// this node if the metadata quorum has been recovered without it.
 func (b *Broker) meetForeignNode(address string, other peer.Identity) {
 	if err := b.formation.ObserveNode(other); err != nil {
 		b.fail(err)

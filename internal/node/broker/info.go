@@ -88,7 +88,7 @@ func (b *Broker) Info() Info {
 
 // localHost returns the host at which this machine reaches a listener that is bound to host.
 func localHost(host string) string {
-	if strings.Trim(host, "0:.") == "" {
+	if isWildcard := strings.Trim(host, "0:.") == ""; isWildcard { // "", "0.0.0.0" or "::"
 		return "127.0.0.1"
 	}
 	return host

@@ -90,7 +90,7 @@ func connectionLimits(c *config.Broker) server.ConnectionLimits {
 		ListenerConnectionRate: make(map[string]int),
 	}
 	if c.MaxConnectionsPerIP == 0 {
-		l.ConnectionsPerIP = -1
+		l.ConnectionsPerIP = -1 // allows none; to the server, 0 means no limit
 	}
 	for address, n := range c.MaxConnectionsPerIPOverrides {
 		l.ConnectionsOf[address] = int(n)

@@ -100,6 +100,7 @@ func (b *Broker) reportLostEpochs(ctx context.Context) error {
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
+		// An unverified log may have records from lost metadata.
 		log := p.Log()
 		if log == nil || !p.Unverified() || !replica.IsEpochUsed(p.Epoch(), log.LatestEpoch()) {
 			continue

@@ -106,7 +106,7 @@ func (b *Broker) unfence(ctx context.Context) error {
 	return b.member.Unfence(ctx)
 }
 
-// reportLog implements controller.BrokerStatus.ReportLog.
+// reportLog describes a local replica for an election. It returns false while the log is loading.
 func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogReport, bool) {
 	p := b.partitions.Get(topic.ID, index)
 	if p == nil || p.Loading() {
@@ -116,7 +116,8 @@ func (b *Broker) reportLog(topic *metadata.Topic, index int32) (controller.LogRe
 	if log == nil {
 		return controller.ReportUnreadableLog(), true
 	}
-	report := controller.ReportLog(log, p.HighWatermark(), p.Fault() != nil)
+	isFaulty := p.Fault() != nil
+	report := controller.ReportLog(log, p.HighWatermark(), isFaulty)
 	report.Unverified = p.Unverified()
 	return report, true
 }

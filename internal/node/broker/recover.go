@@ -16,8 +16,8 @@ import (
 // Assessment is the result of Recover.
 type Assessment = formation.Assessment
 
-// Recover makes the stopped node that opt configures the only voter of its cluster; see
-// formation.Manager.Recover. It fails if the node is running.
+// Recover makes the stopped node that opt configures the only voter of its cluster, whose metadata
+// quorum has lost its majority. With dryRun it changes nothing. It fails if the node is running.
 func Recover(ctx context.Context, opt Options, dryRun bool) (_ *Assessment, err error) {
 	n, err := openStopped(ctx, opt)
 	if err != nil {
@@ -27,8 +27,8 @@ func Recover(ctx context.Context, opt Options, dryRun bool) (_ *Assessment, err 
 	return n.formation.Recover(ctx, n.dirs, dryRun)
 }
 
-// Rejoin prepares the stopped node that opt configures to join a recovered cluster; see
-// formation.Manager.Rejoin. It fails if the node is running.
+// Rejoin prepares the stopped node that opt configures to join a cluster that was recovered without
+// it. It renames the node's metadata log and returns the new path. It fails if the node is running.
 func Rejoin(ctx context.Context, opt Options) (kept string, err error) {
 	n, err := openStopped(ctx, opt)
 	if err != nil {

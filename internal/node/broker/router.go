@@ -59,7 +59,7 @@ func rejectAnonymous(handle server.Handler) server.Handler {
 }
 
 func (r *router) findRoute(key wire.Key, version int16, kind server.Kind) (server.Route, error) {
-	if key.Private() && version == 0 {
+	if key.Private() && version == 0 { // Moldau's own requests; those below have only this version
 		if key == wire.Hello {
 			return server.Route{Handle: r.hello}, nil
 		}

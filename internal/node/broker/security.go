@@ -35,8 +35,11 @@ func (b *Broker) loadSecurity() (err error) {
 		return err
 	}
 	b.certs, err = certs.Load(b.env, b.logger, &b.config, b.resolver)
-	if err != nil || !b.certs.Enabled() {
+	if err != nil {
 		return err
+	}
+	if !b.certs.Enabled() {
+		return nil
 	}
 	static := b.config // form changes the node ID in b.config
 	b.runTask("TLS reload", func(ctx context.Context) {

@@ -11,8 +11,9 @@ import (
 // declarationInterval is the time between two attempts to declare the node's static users.
 const declarationInterval = 5 * time.Second
 
-// declareUsers tells the active controller which static users a dedicated controller has. A broker's
-// are in its registration, so it only withdraws what it has declared in an earlier role.
+// declareUsers tells the active controller which static users, those in its own config, a dedicated
+// controller has. A broker's are in its registration, so it only withdraws what it has declared in
+// an earlier role.
 func (b *Broker) declareUsers(ctx context.Context) error {
 	declaration := controller.UserDeclaration{Node: b.config.NodeID}
 	if !b.config.IsBroker() {

@@ -103,8 +103,9 @@ type Kind[M rsm.Machine[R], R rsm.Record] struct {
 	// Prepare, if set, is called after the log of p was read, and may block until canceled is
 	// closed. The command that it returns, if any, runs before any other. It cannot be rejected.
 	Prepare func(p *partition.Partition, canceled <-chan struct{}) func(m M, now time.Time) rsm.Output[R]
-	// ResetTimeouts, if not nil, is called when a stall ends. Clients could not reach the machine
-	// during the stall, so it must not expire them for their silence.
+	// ResetTimeouts, if not nil, is called when the log accepts appends again after a stall.
+	// Clients could not reach the machine during the stall, so it must not expire them for their
+	// silence.
 	ResetTimeouts func(m M, now time.Time)
 	// Codec is the compression codec for appended batches.
 	Codec record.Codec

@@ -29,7 +29,12 @@ func (l *loop[M, R]) deferOrFail(partition int32, w *waiter, cause error, retry 
 		w.complete(nil, cause)
 		return
 	}
-	l.deferred = append(l.deferred, deferredCommand{partition, l.now().Add(deferTimeout), w, retry})
+	l.deferred = append(l.deferred, deferredCommand{
+		partition: partition,
+		deadline:  l.now().Add(deferTimeout),
+		waiter:    w,
+		retry:     retry,
+	})
 	l.timer.fireBy(l.deferred[0].deadline)
 }
 

@@ -16,7 +16,7 @@ func (l *loop[M, R]) lead(p *partition.Partition, epoch ident.LeaderEpoch) {
 	case s == nil:
 	case s.partition != p || s.epoch != epoch || s.failed:
 		l.discard(s, ErrNotCoordinator)
-	case s.isStalled():
+	case s.isStalled(): // its appends were being rejected, and the ISR may have grown
 		l.markDirty(s)
 		l.retryStalled(s)
 		return

@@ -74,7 +74,7 @@ func (ld *loader[M, R]) read(log *commitlog.Log) (m M, end moldau.Offset, err er
 			return m, 0, ErrNotCoordinator
 		default:
 		}
-		region, err := log.Read(offset, loadChunkBytes, end, true)
+		region, err := log.Read(offset, loadChunkBytes, end, true /* minOne */)
 		if err != nil {
 			return m, 0, err
 		}

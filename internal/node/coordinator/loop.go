@@ -29,7 +29,7 @@ type loop[M rsm.Machine[R], R rsm.Record] struct {
 	dirty       []*shard[M, R]    // shards to flush at the end of this round
 	deferred    []deferredCommand // commands that wait for a load, ordered by deadline
 	stopped     bool
-	lastRound   time.Time
+	lastRound   time.Time // the cluster's time at the start of the previous round
 
 	// For rsm.Stats.
 	reloads, rejectedAppends int
@@ -97,7 +97,9 @@ func (l *loop[M, R]) execute(partition int32, w *waiter, cmd *Command[M, R]) {
 	ticket := l.tickets.issue(partition, w)
 	defer l.recoverPanic(s)
 	out := cmd.Execute(s.machine, l.now(), ticket)
-	if out.ProofOnly && s.isStalled() { // the clients' retries would fill the open batch
+	// The only record of a ProofOnly output proves that this broker still leads. While the log
+	// rejects appends, the clients' retries would fill the open batch with such records.
+	if out.ProofOnly && s.isStalled() {
 		l.failOutput(ticket, out.Replies, ErrAppendFailed)
 		return
 	}
@@ -121,7 +123,7 @@ func (l *loop[M, R]) readyShard(partition int32, access Access) (*shard[M, R], e
 		return nil, ErrNotLoaded
 	case !s.active:
 		return nil, ErrLoading
-	case l.checkAppendable(s):
+	case l.checkAppendable(s): // ready
 	case l.shards[partition] != s:
 		return nil, ErrNotCoordinator // checkAppendable has resigned
 	case access == Writes || !s.partition.Online() || s.batch.Size() >= batchFlushBytes:

@@ -48,7 +48,8 @@ type shard[M rsm.Machine[R], R rsm.Record] struct {
 	unappended  []pendingOutput // outputs whose records are in batch
 	uncommitted []pendingOutput // outputs that wait for the high watermark
 	codecs      record.Codecs
-	// retryAt is when a stalled shard retries. It is zero if the shard is not stalled.
+	// retryAt is when a stalled shard retries. A shard is stalled while its partition rejects
+	// appends for a transient reason. retryAt is zero otherwise.
 	retryAt time.Time
 }
 
@@ -144,8 +145,8 @@ func (s *shard[M, R]) appendBatch(l *loop[M, R]) error {
 // wraps an *AppendError.
 func (s *shard[M, R]) write(l *loop[M, R], b record.Batch, opts partition.AppendOptions) error {
 	opts.ExpectedEpoch = &s.epoch
-	appended, code, err := s.partition.AppendWith(opts, b, true,
-		commitWaiter[M, R]{l, s, s.next + moldau.Offset(b.Count())}, 0)
+	waiter := commitWaiter[M, R]{loop: l, shard: s, end: s.next + moldau.Offset(b.Count())}
+	appended, code, err := s.partition.AppendWith(opts, b, true /* acksAll */, waiter, 0 /* index */)
 	if code != errcode.None {
 		return fmt.Errorf("append to %v: %w", s.partition.Name, &AppendError{code, err})
 	}

@@ -12,8 +12,8 @@ import (
 // not help: the machine would lose its unpersisted state and produce the same records again.
 //
 // A stalled shard runs no Tick, so no group member expires and no transaction times out. It
-// executes only MostlyReads commands, whose records, if any, join the open batch. A leadership proof
-// is discarded instead, because it is useless once its reply has failed.
+// executes only MostlyReads commands, whose records, if any, join the open batch. A record that
+// only proves the leadership is discarded instead, because it is useless once its reply has failed.
 
 // stallRetryBackoff is the delay between the attempts to end a stall.
 const stallRetryBackoff = time.Second

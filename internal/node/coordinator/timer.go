@@ -34,8 +34,9 @@ const sleepMax = time.Minute
 // clockStepMax is the largest step back of the clock that may delay the deadlines.
 const clockStepMax = 30 * time.Second
 
-// reloadIfClockWentBack reloads the shards once a clock that was ahead has been overruled. Their
-// sessions and timeouts would otherwise last until the clock has reached that time again.
+// reloadIfClockWentBack reloads the shards if the cluster's time has gone back, as when the other
+// nodes' clocks correct one that was ahead. Their sessions and timeouts would otherwise last until
+// the clock has reached that time again.
 func (l *loop[M, R]) reloadIfClockWentBack() {
 	now := l.now()
 	step := l.lastRound.Sub(now)

@@ -25,10 +25,10 @@ func (s *shard[M, R]) buildTxnBatch(
 ) (txnBatch[R], error) {
 	txn := txnBatch[R]{opts: partition.AppendOptions{FromCoordinator: true, Guard: guard}}
 	b := s.newBuilder(s.next)
-	// sequence 0, as in Kafka; it is not checked
+
 	b.ProducerID = producer.ID
 	b.ProducerEpoch = producer.Epoch
-	b.BaseSequence = 0
+	b.BaseSequence = 0 // as in Kafka; it is not checked
 	b.Transactional = true
 	for _, r := range out.Records {
 		key, value := rsm.Encode(r)

@@ -54,7 +54,7 @@ type Options struct {
 // Manager takes a node from its start to its membership in a cluster.
 type Manager struct {
 	opt   Options
-	seeds []formation.Seed
+	seeds []formation.Seed // the configured controllers, or the addresses of --join
 	// The dialers state no cluster ID, so that nodes of any cluster answer.
 	brokers, controllers *peer.Dialer
 	// changing is held while this node, as the quorum's leader, promotes a candidate.
@@ -67,8 +67,8 @@ type Manager struct {
 		sync.Mutex
 		record      record
 		state       formation.State
-		controllers []ident.BrokerID // see formation.Report
-		waiting     string
+		controllers []ident.BrokerID  // the seeds' node IDs, once this empty node has heard from all
+		waiting     string            // what Resolve is waiting for
 		metadata    *cluster.Metadata // nil until Attach
 	}
 }
@@ -199,11 +199,12 @@ func (m *Manager) discover(ctx context.Context) error {
 		return err
 	}
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
-		results := m.probeSeeds(ctx, true)
+		results := m.probeSeeds(ctx, true /* dialBack */)
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}
-		d, err := formation.Decide(m.report(), results, len(m.opt.Config.Quorum.Join) == 0)
+		mayFound := len(m.opt.Config.Quorum.Join) == 0
+		d, err := formation.Decide(m.report(), results, mayFound)
 		switch {
 		case err != nil:
 			return err
@@ -211,8 +212,11 @@ func (m *Manager) discover(ctx context.Context) error {
 			return m.found(d.Found)
 		case d.Adopt != nil:
 			d.Wait, err = m.adopt(ctx, d.Adopt, results)
-			if d.Wait == "" || err != nil {
+			if err != nil {
 				return err
+			}
+			if d.Wait == "" {
+				return nil
 			}
 		}
 		m.mu.Lock()
@@ -264,7 +268,7 @@ func (m *Manager) checkNewSeeds(ctx context.Context) error {
 	if !m.hasOtherSeeds() || slices.Equal(r.Seeds, m.seedAddresses()) {
 		return nil
 	}
-	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false))
+	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false /* dialBack */))
 }
 
 // checkNewAddress verifies that a node with a new address has moved. If the node still runs at the
@@ -278,10 +282,10 @@ func (m *Manager) checkNewAddress(ctx context.Context) error {
 	ctx, cancel := env.WithTimeout(ctx, m.opt.Env.Clock, dialBackTimeout)
 	defer cancel()
 	dialer := m.brokers
-	if len(m.opt.ControllerListeners) > 0 { // see ownAddress
+	if len(m.opt.ControllerListeners) > 0 { // the recorded address is then that of a controller listener
 		dialer = m.controllers
 	}
-	old := m.probe(ctx, dialer, formation.Seed{ID: r.NodeID, Address: r.Address}, false).Report
+	old := m.probe(ctx, dialer, formation.Seed{ID: r.NodeID, Address: r.Address}, false /* dialBack */).Report
 	originalRuns := old != nil && old.ClusterID == r.ClusterID && old.Incarnation != m.opt.Incarnation
 	if originalRuns && !old.IsAlone() {
 		return formation.DuplicateError(r.Address)
@@ -298,7 +302,7 @@ func (m *Manager) CheckControllers(ctx context.Context) error {
 	if len(m.opt.Config.Quorum.Join) > 0 {
 		return nil
 	}
-	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false))
+	return formation.CheckCluster(m.Identity(), m.probeSeeds(ctx, false /* dialBack */))
 }
 
 // store writes the record of a member and then publishes it.

@@ -18,9 +18,10 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 )
 
-// After a recovery, the old voters may return with their disks and be a majority of the old quorum.
-// Only a node of the new generation can tell them. They ask before they open their logs, every Hello
-// states the generation, and the new leader keeps calling their addresses.
+// A recovery makes one node the only voter of a quorum that has lost its majority, and begins a new
+// generation of the cluster. The old voters may return with their disks and be a majority of the
+// old quorum. Only a node of the new generation can tell them. They ask before they open their
+// logs, every Hello states the generation, and the new leader keeps calling their addresses.
 
 const (
 	// generationTimeout limits how long a silent node delays the start of another.
@@ -42,13 +43,16 @@ func (m *Manager) checkGeneration(ctx context.Context) error {
 	}
 	voters := m.storedVoters()
 	for {
-		results := m.probeKnown(ctx, generationTimeout, voters, nil)
-		successor, err := formation.CheckGeneration(m.Identity(), len(voters) == 1, results)
+		results := m.probeKnown(ctx, generationTimeout, voters, nil /* brokers */)
+		isSoleVoter := len(voters) == 1
+		successor, err := formation.CheckGeneration(m.Identity(), isSoleVoter, results)
 		switch {
 		case successor != nil:
 			return m.yieldTo(successor)
-		case err != nil, r.SupersededBy == 0:
+		case err != nil:
 			return err
+		case r.SupersededBy == 0: // the node has never met a later generation
+			return nil
 		}
 		m.mu.Lock()
 		m.mu.waiting = "the metadata quorum was recovered without this node; waiting for a node of the recovered " +
@@ -187,7 +191,8 @@ func (m *Manager) probeKnown(
 	var probes sync.WaitGroup
 	for i, address := range addresses {
 		m.opt.Env.Spawn(&probes, "probe", func() {
-			results[i] = m.probe(ctx, dialers[address], formation.Seed{ID: ident.NoBroker, Address: address}, false)
+			seed := formation.Seed{ID: ident.NoBroker, Address: address}
+			results[i] = m.probe(ctx, dialers[address], seed, false /* dialBack */)
 		})
 	}
 	probes.Wait()

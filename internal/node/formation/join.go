@@ -73,7 +73,8 @@ func (m *Manager) checkAdmission(
 		return nil, fmt.Sprintf("waiting for the metadata quorum of cluster %s to elect a leader; %s",
 			member.ClusterID, quorum.RecoveryAdvice), nil
 	}
-	result := m.probe(ctx, m.controllers, formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}, true)
+	leaderSeed := formation.Seed{ID: ident.NoBroker, Address: member.Leader.Address}
+	result := m.probe(ctx, m.controllers, leaderSeed, true /* dialBack */)
 	leader = result.Report
 	if leader == nil || !isLeaderOf(leader, member) {
 		return nil, m.describeUnreachableLeader(*member.Leader, result), m.checkLeaderAddress(*member.Leader)
@@ -88,7 +89,7 @@ func (m *Manager) checkAdmission(
 		i := slices.IndexFunc(leader.Brokers, func(b formation.Broker) bool { return b.Active && b.ID != m.self().ID })
 		if i >= 0 {
 			broker := formation.Seed{ID: leader.Brokers[i].ID, Address: leader.Brokers[i].Address}
-			result = m.probe(ctx, m.brokers, broker, true)
+			result = m.probe(ctx, m.brokers, broker, true /* dialBack */)
 			if wait, err := formation.CheckConnectivity(m.report(), result); wait != "" || err != nil {
 				return nil, wait, err
 			}
@@ -180,18 +181,18 @@ func (m *Manager) assignRequest(r record) assignRequest {
 // never get the same ID. The registration's incarnation is the requester's directory ID, so a node
 // that repeats the request, even after a crash, gets the same ID again.
 func (m *Manager) handleAssignNodeID(ctx context.Context, req assignRequest) (ident.BrokerID, error) {
-	cluster := m.attached()
-	if cluster == nil {
+	md := m.attached()
+	if md == nil {
 		return 0, errStarting
 	}
 	var highest ident.BrokerID
-	for _, r := range slices.Concat(cluster.Quorum().Voters, cluster.Raft().Observers()) {
+	for _, r := range slices.Concat(md.Quorum().Voters, md.Raft().Observers()) {
 		highest = max(highest, r.ID)
 	}
 	var id ident.BrokerID
 	var rejected error
 	done := make(chan error, 1)
-	cluster.Change(func(head *metadata.Image) []schema.Record {
+	md.Change(func(head *metadata.Image) []schema.Record {
 		for b := range head.Brokers() {
 			if b.Incarnation == req.Directory {
 				id = b.ID

@@ -37,7 +37,8 @@ type probeRequest struct {
 	QuorumAddress string `json:"quorum_address,omitempty"`
 }
 
-// probeSeeds probes all seeds concurrently.
+// probeSeeds probes all seeds concurrently. The seeds are the configured controllers or the
+// addresses of --join.
 func (m *Manager) probeSeeds(ctx context.Context, dialBack bool) []formation.Result {
 	results := make([]formation.Result, len(m.seeds))
 	dialer := m.seedDialer()
@@ -217,7 +218,7 @@ func (m *Manager) call(
 	defer conn.Close()
 	body, err := json.Marshal(request)
 	if err == nil {
-		body, err = conn.RoundTrip(ctx, key, 0, body, nil)
+		body, err = conn.RoundTrip(ctx, key, 0 /* version */, body, nil /* buf */)
 	}
 	resp := envelope[any]{Result: result}
 	if err == nil {

@@ -83,8 +83,8 @@ func (m *Manager) joiner(id ident.BrokerID) formation.Joiner {
 // isCandidate reports whether this node has a reason to ask for a promotion.
 func (m *Manager) isCandidate() bool {
 	r, _ := m.current()
-	cluster := m.attached()
-	return r.Promotion != formation.Never || cluster.Membership().Expects(formation.Replica(cluster.Self()))
+	md := m.attached()
+	return r.Promotion != formation.Never || md.Membership().Expects(formation.Replica(md.Self()))
 }
 
 // askUntilSettled repeats the request until the leader has settled it or ctx ends.
@@ -108,15 +108,15 @@ func (m *Manager) askUntilSettled(ctx context.Context) {
 
 // askLeader sends one PromoteVoter request, if there is a leader.
 func (m *Manager) askLeader(ctx context.Context) (settled bool, err error) {
-	cluster := m.attached()
-	leader := cluster.Quorum().Leader
+	md := m.attached()
+	leader := md.Quorum().Leader
 	if leader == nil {
 		return false, nil
 	}
 	r, _ := m.current()
 	req := promoteRequest{
 		Sender:    m.Identity(),
-		Candidate: formation.Replica(cluster.Self()),
+		Candidate: formation.Replica(md.Self()),
 		Promotion: r.Promotion,
 	}
 	err = m.call(ctx, m.controllers, seedOf(formation.Replica(*leader)), wire.PromoteVoter, req, &settled)
@@ -145,18 +145,18 @@ func (m *Manager) recordSettled() {
 // handlePromote changes the voters for one candidate at a time, so that concurrent candidates do not
 // overfill the quorum.
 func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settled bool, err error) {
-	cluster := m.attached()
+	md := m.attached()
 	switch {
-	case cluster == nil:
+	case md == nil:
 		return false, errStarting
 	case !req.Sender.SameCluster(m.Identity()):
 		return false, errors.New("wrong cluster ID")
-	case !cluster.Quorum().Leading:
+	case !md.Quorum().Leading:
 		return false, quorum.ErrNotLeader
 	}
 	// A candidate that cannot be reached must neither displace a voter nor delay other candidates.
-	if !formation.HasDirectory(cluster.Membership().Voters, req.Candidate.Directory) {
-		if err := cluster.Raft().AwaitReady(ctx, quorum.Voter(req.Candidate)); err != nil {
+	if !formation.HasDirectory(md.Membership().Voters, req.Candidate.Directory) {
+		if err := md.Raft().AwaitReady(ctx, quorum.Voter(req.Candidate)); err != nil {
 			return false, err
 		}
 	}
@@ -166,18 +166,18 @@ func (m *Manager) handlePromote(ctx context.Context, req promoteRequest) (settle
 	case <-ctx.Done():
 		return false, context.Cause(ctx)
 	}
-	status := cluster.Quorum()
+	status := md.Quorum()
 	if !status.Leading {
 		return false, quorum.ErrNotLeader
 	}
-	switch change := formation.NextVoterChange(cluster.Membership(), m.noteCandidate(req, status)); {
+	switch change := formation.NextVoterChange(md.Membership(), m.noteCandidate(req, status)); {
 	case change.Replace != nil:
 		return false, m.removePredecessor(ctx, *change.Replace, req.Candidate)
 	case change.Add:
-		if err := cluster.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
+		if err := md.Raft().AddVoter(ctx, quorum.Voter(req.Candidate)); err != nil {
 			return false, err
 		}
-		if err := cluster.SetSeat(ctx, req.Candidate.ID, formation.Unrecorded); err != nil {
+		if err := md.SetSeat(ctx, req.Candidate.ID, formation.Unrecorded); err != nil { // ends a reservation
 			return false, err
 		}
 	case !change.Settled:
@@ -215,14 +215,15 @@ func (m *Manager) noteCandidate(req promoteRequest, status quorum.Status) format
 	}
 }
 
-// removePredecessor removes the voter that has the candidate's node ID. The seat is reserved first,
-// so that the node gets it even if the candidate or this leader fails before the addition.
+// removePredecessor removes the voter that has the candidate's node ID. The metadata first reserves
+// a seat for that ID, so that the node becomes a voter even if the candidate or this leader fails
+// before the addition.
 func (m *Manager) removePredecessor(ctx context.Context, old, candidate formation.Replica) error {
-	cluster := m.attached()
+	md := m.attached()
 	m.opt.Logger.Warn("replacing a voter of the metadata quorum whose node runs with another disk",
 		"node_id", candidate.ID, "old_directory_id", old.Directory, "directory_id", candidate.Directory)
-	if err := cluster.SetSeat(ctx, candidate.ID, formation.Reserved); err != nil {
+	if err := md.SetSeat(ctx, candidate.ID, formation.Reserved); err != nil {
 		return fmt.Errorf("reserve the seat of node %d: %w", candidate.ID, err)
 	}
-	return cluster.Raft().RemoveVoter(ctx, old.Directory)
+	return md.Raft().RemoveVoter(ctx, old.Directory)
 }

@@ -34,7 +34,9 @@ type Assessment struct {
 	FormerVoters []ident.BrokerID `json:"former_voters"` // without this node
 	Peers        []Peer           `json:"other_nodes"`
 
-	// Partitions is the number of partitions in the metadata. The lists are those of formation.Gaps.
+	// Partitions is the number of partitions in the metadata. Absent ones have no replica on this
+	// node, and OutOfSync ones a replica that may lack records. Unknown logs are on this node but
+	// not in its metadata.
 	Partitions int      `json:"partitions"`
 	Absent     []string `json:"absent_partitions"`
 	OutOfSync  []string `json:"out_of_sync_partitions"`
@@ -214,7 +216,7 @@ func (m *Manager) Rejoin(ctx context.Context) (kept string, err error) {
 	isDestination := func(r formation.Result) bool {
 		return r.Report != nil && r.Report.Leader != nil && r.Report.Identity().DiffersByRecovery(m.Identity())
 	}
-	if !slices.ContainsFunc(m.probeKnown(ctx, requestTimeout, m.storedVoters(), nil), isDestination) {
+	if !slices.ContainsFunc(m.probeKnown(ctx, requestTimeout, m.storedVoters(), nil /* brokers */), isDestination) {
 		return "", errors.New("no node of a recovered cluster with an active controller answers, so this node's " +
 			"metadata may be the last copy; start the recovered node first, and name it in this node's configuration")
 	}

@@ -11,27 +11,27 @@ import (
 // Warnings describes how the voters differ from the configured, running controllers, as far as this
 // node knows. Each line says how many failures the quorum can take and what to do.
 func (m *Manager) Warnings() []string {
-	cluster := m.attached()
-	if cluster == nil {
+	md := m.attached()
+	if md == nil {
 		return nil
 	}
-	status := cluster.Quorum()
+	status := md.Quorum()
 	switch {
 	case status.Leader == nil:
 		return nil
 	case status.Leading:
-		return describeQuorum(cluster.Membership(), status.Responding())
+		return describeQuorum(md.Membership(), status.Responding())
 	case status.IsVoter:
 		return nil
-	case !m.opt.Config.IsController() && cluster.Committed().Broker(status.Leader.ID) == nil:
+	case !m.opt.Config.IsController() && md.Committed().Broker(status.Leader.ID) == nil:
 		// 'cluster health' gets its warnings from the brokers, and the leader is none.
-		return describeQuorum(cluster.Membership(), len(status.Voters))
+		return describeQuorum(md.Membership(), len(status.Voters))
 	case !m.opt.Config.IsController():
 		return nil
 	}
-	self := formation.Replica(cluster.Self())
+	self := formation.Replica(md.Self())
 	voters := len(status.Voters)
-	if cluster.Membership().Expects(self) {
+	if md.Membership().Expects(self) {
 		others := slices.DeleteFunc(status.Voters, func(v quorum.VoterStatus) bool { return v.ID == self.ID })
 		return []string{fmt.Sprintf("this node should be a voter of the metadata quorum, but its disk (directory %s) "+
 			"is not one yet, so %s; it becomes a voter by itself, unless another process runs with node.id=%d or "+
@@ -47,7 +47,7 @@ func (m *Manager) Warnings() []string {
 	return nil
 }
 
-// describeQuorum names the nodes whose seats are vacant.
+// describeQuorum names the nodes that should be voters and are not.
 func describeQuorum(q formation.Quorum, responding int) (all []string) {
 	voters := len(q.Voters)
 	if voters >= formation.AutoVoters && voters%2 == 1 && responding == voters {

@@ -39,7 +39,7 @@ type Conn struct {
 	remote   Identity
 	verified bool // both nodes knew their cluster ID when the connection was opened
 
-	reads atomic.Uint64 // see Reads
+	reads atomic.Uint64 // the number of reads from stream that returned bytes
 
 	writing chan struct{} // one slot; held while a request is written
 	header  []byte        // guarded by writing
@@ -123,7 +123,7 @@ func (c *Conn) fail(cause error) {
 // Request sends req, whose version the caller has set, and returns the response. Errors are as for
 // RoundTrip.
 func (c *Conn) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
-	body, err := c.RoundTrip(ctx, wire.Key(req.Key()), req.GetVersion(), req.AppendTo(nil), nil)
+	body, err := c.RoundTrip(ctx, wire.Key(req.Key()), req.GetVersion(), req.AppendTo(nil), nil /* buf */)
 	if err != nil {
 		return nil, err
 	}
@@ -145,6 +145,7 @@ func decodeResponse(req kmsg.Request, body []byte, addr string) (kmsg.Response, 
 // If ctx ends first, the connection is closed, which also fails the other requests in flight. An
 // error that does not wrap ErrNotSent leaves the outcome of the request unknown.
 func (c *Conn) RoundTrip(ctx context.Context, key wire.Key, version int16, body, buf []byte) ([]byte, error) {
+	// The response header of ApiVersions has no tagged fields in any version.
 	r := &call{flexible: key.Flexible(version) && key != wire.ApiVersions, body: buf, done: make(chan struct{})}
 	if err := c.send(ctx, key, version, body, r); err != nil {
 		return nil, err
@@ -161,7 +162,7 @@ func (c *Conn) RoundTrip(ctx context.Context, key wire.Key, version int16, body,
 // Send sends a request that has no response. A nil error means only that the operating system has
 // accepted the bytes.
 func (c *Conn) Send(ctx context.Context, key wire.Key, version int16, body []byte) error {
-	return c.send(ctx, key, version, body, nil)
+	return c.send(ctx, key, version, body, nil /* call */)
 }
 
 // send writes one request. If r is not nil, it is queued for the reader, which then also reports a
@@ -218,7 +219,7 @@ func (c *Conn) enqueue(r *call) (correlation int32, err error) {
 func appendRequestHeader(
 	dst []byte, key wire.Key, version int16, correlation int32, clientID string, bodyLen int,
 ) []byte {
-	dst = append(dst, 0, 0, 0, 0)
+	dst = append(dst, 0, 0, 0, 0) // the length, which is filled in below
 	dst = binary.BigEndian.AppendUint16(dst, uint16(key))
 	dst = binary.BigEndian.AppendUint16(dst, uint16(version))
 	dst = binary.BigEndian.AppendUint32(dst, uint32(correlation))
@@ -254,13 +255,14 @@ func (c *Conn) readLoop() {
 
 // readResponse reads the response to the oldest call and completes that call.
 func (c *Conn) readResponse(in *bufio.Reader) error {
-	head, err := in.Peek(8)
+	const headBytes = 8 // the length, and the correlation ID, which the length includes
+	head, err := in.Peek(headBytes)
 	if err != nil {
 		return err
 	}
 	size := int(int32(binary.BigEndian.Uint32(head))) - 4
 	correlation := int32(binary.BigEndian.Uint32(head[4:]))
-	_, _ = in.Discard(8) // the bytes are buffered
+	_, _ = in.Discard(headBytes) // the bytes are buffered
 	r := c.oldestCall()
 	isExpected := r != nil && r.correlation == correlation
 	if !isExpected || size < 0 || size > responseBytesMax {

@@ -31,7 +31,7 @@ func (b *Batches) addLocked(e *entry, from, to int) {
 }
 
 // Send passes the batches to write without copying them. It waits for a download only if a chunk was
-// evicted because its lease had expired. Call it at most once.
+// evicted because its lease, the time for which it is protected, had expired. Call it at most once.
 func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 	r := b.reader
 	for len(b.pieces) > 0 {
@@ -46,7 +46,7 @@ func (b *Batches) Send(ctx context.Context, write func([]byte) error) error {
 		if p.to < len(data) {
 			r.returnLocked(p.entry, partialLease)
 		} else {
-			r.returnLocked(p.entry, 0)
+			r.returnLocked(p.entry, 0 /* leaseLeft */) // the reader is done with this chunk
 		}
 		if err == nil {
 			r.topicLocked(b.topic).Bytes += int64(p.to - p.from)

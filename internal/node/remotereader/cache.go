@@ -199,6 +199,8 @@ func (r *Reader) freeLocked(e *entry) {
 // from processing every byte that is read.
 type chunkBuffer [remote.ChunkBytes]byte
 
+// bufferBytes returns the size of the buffer for c. A chunk that nearly fills a chunkBuffer gets
+// one.
 func bufferBytes(c remote.Chunk) int64 {
 	if c.Len > remote.ChunkBytes/4*3 {
 		return max(int64(c.Len), remote.ChunkBytes)

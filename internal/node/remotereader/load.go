@@ -57,8 +57,8 @@ func (e *entry) wakeWaiters() {
 	e.waiters = nil
 }
 
-// requestLocked returns the loaded entry of it, or the error of a recent download. Otherwise it
-// returns neither, and wakes w after the download. With a nil w it starts no download.
+// requestLocked returns the loaded entry of the item, or the error of a recent download. Otherwise
+// it returns neither, and wakes w after the download. With a nil w it starts no download.
 func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error) {
 	e := r.findLocked(it.key(), now)
 	queue := &r.mu.chunkQueue
@@ -88,7 +88,7 @@ func (r *Reader) requestLocked(it item, w *Waiter, now time.Time) (*entry, error
 	return nil, nil
 }
 
-// await waits until it is loaded, and calls useLocked with its entry.
+// await waits until the item is loaded, and calls useLocked with its entry.
 func (r *Reader) await(ctx context.Context, it item, useLocked func(*entry)) error {
 	woken := env.NewSignal()
 	w := &Waiter{
@@ -135,7 +135,7 @@ func (r *Reader) dispatchLocked(now time.Time) {
 		case r.quota.Delay(now) > 0:
 			r.retryLocked(r.quota.Delay(now))
 			return
-		case !r.makeRoomLocked(chunkCharge(e.chunk), true, now):
+		case !r.makeRoomLocked(chunkCharge(e.chunk), true /* requested */, now):
 			r.mu.needsMemory = true
 			r.retryLocked(retryInterval)
 			return
@@ -189,16 +189,16 @@ func (r *Reader) startLocked(entries []*entry, now time.Time) {
 }
 
 func (r *Reader) loadIndex(e *entry) error {
-	x, err := remote.ReadIndex(r.ctx, r.opt.Store, e.partition, e.segment)
+	ix, err := remote.ReadIndex(r.ctx, r.opt.Store, e.partition, e.segment)
 	if err != nil {
 		return err
 	}
-	x.Snapshot = nil
+	ix.Snapshot = nil // readers do not need the producer state
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	e.index = x
-	e.bytes = entryOverhead + int64(len(x.Chunks))*int64(unsafe.Sizeof(remote.Chunk{})) +
-		int64(len(x.Aborted))*int64(unsafe.Sizeof(commitlog.AbortedTxn{}))
+	e.index = ix
+	e.bytes = entryOverhead + int64(len(ix.Chunks))*int64(unsafe.Sizeof(remote.Chunk{})) +
+		int64(len(ix.Aborted))*int64(unsafe.Sizeof(commitlog.AbortedTxn{}))
 	r.mu.indexBytes += e.bytes
 	r.publishLocked(e, e.segment.IndexBytes)
 	r.trimIndexesLocked(e.usedAt)

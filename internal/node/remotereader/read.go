@@ -118,7 +118,8 @@ func (r *Reader) selectLocked(l *Log, req Request, b *Batches, now time.Time) (R
 			if to > from {
 				b.addLocked(e, from, to)
 			}
-			res.Next, req.Waiter = next, nil
+			res.Next = next
+			req.Waiter = nil // later chunks are read only if they are cached
 			if to < len(e.data) || next >= min(l.End, req.UpTo) || b.Len() >= req.MaxBytes {
 				return res, nil
 			}
@@ -145,7 +146,7 @@ func (r *Reader) collectAbortedLocked(l *Log, req Request, res *Result, now time
 		default:
 			res.Aborted = e.index.AppendAborted(res.Aborted, req.Offset, res.Next)
 		}
-		if s.FirstOpen >= res.Next {
+		if s.FirstOpen >= res.Next { // no transaction of the batches is open at the end of s
 			return nil
 		}
 		resume := l.End

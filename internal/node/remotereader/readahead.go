@@ -117,7 +117,7 @@ func (r *Reader) fillSegmentLocked(
 		if n == 0 {
 			window, chunks = window-chunkCharge(chunks[0]), chunks[1:]
 		} else {
-			if bytes > window || !r.canReadAheadLocked(now) || !r.makeRoomLocked(bytes, false, now) {
+			if bytes > window || !r.canReadAheadLocked(now) || !r.makeRoomLocked(bytes, false /* requested */, now) {
 				return 0, false
 			}
 			entries := make([]*entry, n)

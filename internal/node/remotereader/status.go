@@ -17,8 +17,8 @@ const (
 	warningsMax     = 10
 )
 
-// failureKey identifies the object that is missing or corrupt. It is zero for a failure of the
-// store.
+// failureKey identifies the object that is missing or corrupt, by the key of its position 0. It is
+// zero for a failure of the store.
 type failureKey = entryKey
 
 type failure struct {
@@ -48,8 +48,11 @@ func (r *Reader) recordFailure(it *item, err error) {
 	_, known := r.mu.failures[key]
 	isNew := !known && len(r.mu.failures) < failuresMax
 	if known || isNew {
-		r.mu.failures[key] = failure{*it,
-			fmt.Sprintf("tiered storage: cannot read %v: %v; %s", it.name, err, remedy), now}
+		r.mu.failures[key] = failure{
+			item:    *it,
+			warning: fmt.Sprintf("tiered storage: cannot read %v: %v; %s", it.name, err, remedy),
+			at:      now,
+		}
 	}
 	r.mu.Unlock()
 	if isNew {

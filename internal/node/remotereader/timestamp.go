@@ -137,7 +137,8 @@ func (r *Reader) forEachBatch(ctx context.Context, chunk item, fn func(record.Ba
 	defer func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		r.returnLocked(borrowed, 0) // a lookup in many partitions must not fill the cache with leases
+		// A lookup in many partitions must not fill the cache with chunks that cannot be evicted.
+		r.returnLocked(borrowed, 0 /* leaseLeft */)
 	}()
 	for len(rest) > 0 {
 		b, after, err := record.Split(rest)

@@ -91,7 +91,7 @@ func (s *Server) addClient(c *conn) {
 	s.mu.Lock()
 	if err := cmp.Or(s.checkAddressLocked(c), s.checkListenerLocked(c)); err != nil {
 		s.mu.Unlock()
-		c.closeWithError(nil)
+		c.closeWithError(nil) // reportRefusal logs the cause
 		s.reportRefusal(c, err)
 		return
 	}
@@ -101,7 +101,8 @@ func (s *Server) addClient(c *conn) {
 		s.removeClientLocked(victim)
 		victims = append(victims, victim)
 	}
-	s.mu.clients.Add(c, c.ip+" "+c.peer.Principal, 1)
+	owner := c.ip + " " + c.peer.Principal
+	s.mu.clients.Add(c, owner, 1 /* size */)
 	s.mu.perIP[c.ip]++
 	s.mu.perListener[c.listener.Name]++
 	s.mu.Unlock()

@@ -20,7 +20,7 @@ type Call struct {
 	BlockedAt time.Time
 	*Peer
 
-	conn *conn
+	conn *conn // nil if the handler is called without a connection
 }
 
 // Peer describes the client of a connection.
@@ -100,6 +100,9 @@ func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	return c.conn.closed
 }
 
+// clientSoftware is what a client has reported in ApiVersions.
+type clientSoftware struct{ name, version string }
+
 // softwareMax limits the length of the client software name and version in metrics.
 const softwareMax = 64
 
@@ -107,6 +110,9 @@ const softwareMax = 64
 func (c *Call) SetClientSoftware(name, version string) {
 	c.Peer.Software, c.Peer.SoftwareVersion = name, version
 	if c.conn != nil {
-		c.conn.software.Store(&[2]string{name[:min(len(name), softwareMax)], version[:min(len(version), softwareMax)]})
+		c.conn.software.Store(&clientSoftware{
+			name:    name[:min(len(name), softwareMax)],
+			version: version[:min(len(version), softwareMax)],
+		})
 	}
 }

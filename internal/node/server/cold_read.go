@@ -26,45 +26,49 @@ const (
 	ColdBuffersMax = 16
 )
 
-// isColdRead reports whether g belongs to a lone consumer catching up on old data: the file beyond
-// the readahead window is not cached, and no other consumer has read the region recently. Caching
-// such data would evict pages that other consumers need (ADR 0014).
-func (c *conn) isColdRead(g Region) bool {
-	if g.Reads == nil || g.Len < coldReadMinBytes {
+// isColdRead reports whether region belongs to a lone consumer catching up on old data: the file
+// beyond the readahead window is not cached, and no other consumer has read the region recently.
+// Caching such data would evict pages that other consumers need (ADR 0014).
+func (c *conn) isColdRead(region Region) bool {
+	if region.Reads == nil || region.Len < coldReadMinBytes {
 		return false
 	}
-	size, err := g.File.Size()
-	if err != nil || env.Resident(g.File, max(min(g.Pos+readAheadMax, size-int64(g.Len)), 0), g.Len) {
+	size, err := region.File.Size()
+	if err != nil {
 		return false
 	}
-	return g.Reads.RecordRead(g.Pos, g.Len, c.srv.opt.Env.Clock.Now())
+	beyondReadAhead := max(min(region.Pos+readAheadMax, size-int64(region.Len)), 0)
+	if env.Resident(region.File, beyondReadAhead, region.Len) {
+		return false
+	}
+	return region.Reads.RecordRead(region.Pos, region.Len, c.srv.opt.Env.Clock.Now())
 }
 
-// sendCold passes as much of g as it can to write while bypassing the page cache, and returns the
-// remainder. It returns only the errors of write; a file error recurs when the caller sends the
+// sendCold passes as much of region as it can to write while bypassing the page cache, and returns
+// the remainder. It returns only the errors of write; a file error recurs when the caller sends the
 // remainder.
-func (c *conn) sendCold(g Region, write func([]byte) error) (left Region, err error) {
+func (c *conn) sendCold(region Region, write func([]byte) error) (left Region, err error) {
 	buffer := c.srv.coldBuffers.get()
 	if buffer == nil {
-		return g, nil
+		return region, nil
 	}
 	defer c.srv.coldBuffers.put(buffer)
-	for g.Len > 0 {
-		b, err := buffer.Load(g.File, g.Pos, g.Len)
+	for region.Len > 0 {
+		b, err := buffer.Load(region.File, region.Pos, region.Len)
 		if err != nil {
-			return g, nil
+			return region, nil
 		}
 		for piece := range slices.Chunk(b, coldWriteChunkBytes) {
 			if err := write(piece); err != nil {
-				return g, err
+				return region, err
 			}
 			env.YieldProcessor()
 		}
-		g.Pos, g.Len = g.Pos+int64(len(b)), g.Len-len(b)
+		region.Pos, region.Len = region.Pos+int64(len(b)), region.Len-len(b)
 		c.srv.metrics.ColdBytesOut.Add(int64(len(b)))
 		c.throttleColdRead(len(b))
 	}
-	return g, nil
+	return region, nil
 }
 
 // coldBurst tracks the cold bytes that a connection has sent since it last considered pausing.
@@ -82,7 +86,7 @@ func (c *conn) throttleColdRead(bytes int) {
 		return
 	}
 	before := c.coldBurst.produced
-	c.coldBurst = (coldBurst{produced: c.srv.metrics.Request(wire.Produce).TotalTime.Count()})
+	c.coldBurst = coldBurst{produced: c.srv.metrics.Request(wire.Produce).TotalTime.Count()}
 	if c.coldBurst.produced != before {
 		_ = env.Sleep(c.srv.ctx, c.srv.opt.Env.Clock, coldPause) // on shutdown, the next write fails
 	}

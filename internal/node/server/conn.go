@@ -19,6 +19,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// conn is an accepted connection. Its reader is the goroutine that runs serve and the handlers.
 type conn struct {
 	srv      *Server
 	nc       net.Conn        // the socket; closing it never blocks, unlike closing tls
@@ -27,10 +28,10 @@ type conn struct {
 	listener Listener
 	ip       string
 	peer     Peer
-	budget   *Budget                       // for request frames; owned by the reader
-	internal atomic.Bool                   // the caller is another node
-	node     atomic.Pointer[wire.Identity] // copy of Peer.Node
-	software atomic.Pointer[[2]string]     // copy of Peer's software name and version, for metrics
+	budget   *Budget                        // for request frames; owned by the reader
+	internal atomic.Bool                    // the caller is another node
+	node     atomic.Pointer[wire.Identity]  // copy of Peer.Node
+	software atomic.Pointer[clientSoftware] // copy of Peer's software name and version, for metrics
 
 	prelogin *prelogin.Conn // nil on a listener without a login
 
@@ -43,10 +44,10 @@ type conn struct {
 	r, w           int
 	largestRequest int           // capped at framePreallocMax
 	memoryWait     time.Duration // time the current request waited for the budget
-	hadRequest     bool
-	isLargeLogin   bool    // the current request is in srv.mu.largeLogins
-	session        Session // nil without SASL
-	onClose        func()  // see Call.OnClose
+	hadRequest     bool          // other than those of a login
+	isLargeLogin   bool          // the current request is large, and precedes the login
+	session        Session       // nil without SASL
+	onClose        func()        // set by a handler; called once the connection has closed
 	call           Call
 	clientID       []byte
 	out            Reply // finished responses that are not written yet; empty while the writer has any
@@ -60,7 +61,7 @@ type conn struct {
 
 	usedAt        atomic.Int64 // Unix nanoseconds of the last request or response
 	mutedUntil    atomic.Int64 // Unix nanoseconds before which no further request is served; 0 for none
-	loggingIn     atomic.Bool  // see isLoggingIn
+	loggingIn     atomic.Bool  // the TLS handshake or the SASL login is incomplete
 	readDeadline  ioDeadline   // for receiving the rest of a request
 	writeDeadline ioDeadline   // for sending the current response
 	receivedData  atomic.Bool  // the client has sent something
@@ -133,7 +134,7 @@ func (c *conn) serve() {
 			_ = tcp.SetLinger(0) // on failure the connection is merely closed
 		}
 		err = nil
-	case errors.Is(err, io.ErrUnexpectedEOF):
+	case errors.Is(err, io.ErrUnexpectedEOF): // the client left in the middle of a request
 	default:
 		// The server is closing the connection. First send the responses to earlier requests, as if
 		// they had been served one at a time (W-5). Otherwise a producer would resend batches that
@@ -206,7 +207,7 @@ func (c *conn) stopWriter() {
 }
 
 func (c *conn) readLoop() error {
-	if err := c.waitUntilUnmuted(); err != nil { // the connection rate of the address
+	if err := c.waitUntilUnmuted(); err != nil { // the address may be over its connection rate quota
 		return err
 	}
 	if c.listener.TLS != nil {
@@ -247,7 +248,7 @@ func (c *conn) handle(f *Frame) error {
 	}
 	if !c.hadRequest && !isLoginRequest(head.Key) {
 		c.hadRequest = true
-		if head.Key != wire.Hello {
+		if head.Key != wire.Hello { // other nodes begin with Hello
 			c.setSocketBuffers()
 		}
 	}
@@ -292,7 +293,7 @@ func (c *conn) handle(f *Frame) error {
 	if p.isReady() && c.waiting.Load() == 0 {
 		return cmp.Or(c.respondInline(p), p.closeErr)
 	}
-	return cmp.Or(c.park(p), p.closeErr)
+	return cmp.Or(c.park(p), p.closeErr) // the writer goroutine sends it
 }
 
 // parseHeader splits a frame into header and body. A raw SASL token has no header.

@@ -99,7 +99,8 @@ func classFor(n int) int {
 // classOf returns the size class of a buffer with capacity c, if it can be pooled.
 func classOf(c int) (class int, ok bool) {
 	class = bits.Len(uint(c)) - 1 - minBufferBits
-	return class, c&(c-1) == 0 && class >= 0 && class <= maxBufferBits-minBufferBits
+	isPowerOfTwo := c&(c-1) == 0
+	return class, isPowerOfTwo && class >= 0 && class <= maxBufferBits-minBufferBits
 }
 
 type bufferPool pools

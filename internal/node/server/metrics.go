@@ -70,6 +70,7 @@ type RequestMetrics struct {
 func (r *RequestMetrics) CodeCount(code errcode.Code) int64 { return r.codeCounter(code).Load() }
 
 func (r *RequestMetrics) codeCounter(code errcode.Code) *atomic.Int64 {
+	// The index is the code plus 1, because the codes begin with UNKNOWN_SERVER_ERROR, which is -1.
 	return &r.byCode[min(max(int(code), -1)+1, codesMax-1)]
 }
 
@@ -148,7 +149,7 @@ func (s *Server) countClients() []Clients {
 	for c := range s.mu.conns {
 		group := Clients{Listener: c.listener.Name}
 		if software := c.software.Load(); software != nil {
-			group.Software, group.Version = software[0], software[1]
+			group.Software, group.Version = software.name, software.version
 		}
 		counts[group]++
 	}

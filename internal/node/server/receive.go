@@ -19,6 +19,8 @@ const (
 	frameInitialBytes = 128 << 10
 	// framePreallocMax caps that initial allocation regardless of earlier requests.
 	framePreallocMax = 2 << 20
+	// lengthBytes is the size of the length that precedes each request and response.
+	lengthBytes = 4
 )
 
 // internalFrameMax is the request size that other nodes may always send, so that a low limit for
@@ -28,7 +30,7 @@ const internalFrameMax = 64 << 20
 // readFrame reads the next request. It validates the size first, acquires budget before each
 // allocation, and grows the buffer only as bytes arrive.
 func (c *conn) readFrame() (*Frame, error) {
-	if err := c.fill(4); err != nil {
+	if err := c.fill(lengthBytes); err != nil {
 		return nil, err
 	}
 	if err := c.waitUntilUnmuted(); err != nil {
@@ -38,19 +40,19 @@ func (c *conn) readFrame() (*Frame, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.r += 4
-	first := min(size, max(frameInitialBytes, c.largestRequest))
+	c.r += lengthBytes
+	initialBytes := min(size, max(frameInitialBytes, c.largestRequest))
 	if !c.peer.Authenticated() {
-		first = min(size, readAhead)
+		initialBytes = min(size, readAhead)
 		c.budget = c.srv.loginBudget
 		if size > loginFrameBytes {
 			c.srv.addLargeLogin(c, size)
 		}
 	}
-	if err := c.acquireMemory(capacity(first)); err != nil {
+	if err := c.acquireMemory(capacity(initialBytes)); err != nil {
 		return nil, err
 	}
-	f := newFrame(first, c.budget)
+	f := newFrame(initialBytes, c.budget)
 	got := copy(f.bytes, c.in[c.r:c.w])
 	c.r += got
 	if got < size {
@@ -65,16 +67,17 @@ func (c *conn) readFrame() (*Frame, error) {
 
 // frameSize returns the size of the next request, if the connection may send that much.
 func (c *conn) frameSize() (int, error) {
-	prefix := [4]byte(c.in[c.r:])
+	prefix := [lengthBytes]byte(c.in[c.r:])
 	limit := c.srv.opt.Limits.FrameMax
 	if c.internal.Load() {
 		limit = max(limit, internalFrameMax)
 	}
 	size, err := wire.FrameSize(prefix, limit)
-	if limit := int(c.srv.opt.Limits.LoginFrameMax); err == nil && !c.peer.Authenticated() && limit > 0 &&
-		size > limit {
+	loginLimit := int(c.srv.opt.Limits.LoginFrameMax)
+	exceedsLoginLimit := !c.peer.Authenticated() && loginLimit > 0 && size > loginLimit
+	if err == nil && exceedsLoginLimit {
 		err = fmt.Errorf("%w: %d bytes announced before the SASL login, and sasl.server.max.receive.size is %d",
-			wire.ErrFrameSize, size, limit)
+			wire.ErrFrameSize, size, loginLimit)
 	}
 	return size, err
 }
@@ -167,9 +170,9 @@ func (c *conn) fill(n int) error {
 			c.w, c.r = c.w-c.r, 0
 		}
 		if c.w > 0 && !c.readDeadline.isArmed() {
-			c.readDeadline.arm(0)
+			c.readDeadline.arm(0 /* bytes */) // a request has begun
 		}
-		m, err := c.read(c.in[c.w:], 0)
+		m, err := c.read(c.in[c.w:], 0 /* missing */)
 		c.w += m
 		if m > 0 && !c.receivedData.Load() {
 			c.receivedData.Store(true)
@@ -188,7 +191,7 @@ func (c *conn) fill(n int) error {
 // hasBufferedRequest reports whether the read buffer holds a complete request.
 func (c *conn) hasBufferedRequest() bool {
 	have := c.w - c.r
-	return have >= 4 && uint32(have-4) >= binary.BigEndian.Uint32(c.in[c.r:])
+	return have >= lengthBytes && uint32(have-lengthBytes) >= binary.BigEndian.Uint32(c.in[c.r:])
 }
 
 // mute makes the connection's next request wait until d has passed.

@@ -78,7 +78,7 @@ func (r *Reply) Size() int { return len(r.Buf) + r.regionBytes }
 
 // writeLength fills in the length of the frame that starts at Buf[start].
 func (r *Reply) writeLength(start int) {
-	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-4+r.regionBytes))
+	binary.BigEndian.PutUint32(r.Buf[start:], uint32(len(r.Buf)-start-lengthBytes+r.regionBytes))
 }
 
 func (r *Reply) releaseRegions() {
@@ -96,7 +96,7 @@ type Pending struct {
 	poll     func(closed <-chan struct{})
 	write    func(*Reply)
 	cancel   func()
-	overlap  bool  // see Overlapping
+	overlap  bool  // the next request may start before this response is ready
 	closeErr error // closes the connection, after the response if there is one
 
 	throttle time.Duration
@@ -126,8 +126,8 @@ func (p Pending) Overlapping() Pending {
 	return p
 }
 
-// Throttled returns p with a throttle time of at least d; see Reply.Mute. Without a response, the
-// connection is muted at once.
+// Throttled returns p with a throttle time of at least d, for which no request is served after the
+// response. Without a response, the connection is muted at once.
 func (p Pending) Throttled(d time.Duration) Pending {
 	p.throttle = max(p.throttle, d)
 	return p
@@ -194,11 +194,11 @@ func (p Pending) Await(closed <-chan struct{}) ([]byte, error) {
 	}
 	var body []byte
 	from := 0
-	for _, k := range r.splices {
-		body = append(body, r.Buf[from:k.at]...)
-		from = k.at
+	for _, splice := range r.splices {
+		body = append(body, r.Buf[from:splice.at]...)
+		from = splice.at
 		var err error
-		if body, err = k.region.appendTo(body, closed); err != nil {
+		if body, err = splice.region.appendTo(body, closed); err != nil {
 			return nil, err
 		}
 	}

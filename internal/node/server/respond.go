@@ -13,7 +13,8 @@ const (
 	parkedMax = 64
 	// flushThreshold is how many response bytes are buffered while further requests are ready to
 	// serve.
-	flushThreshold = 32 << 10
+	flushThreshold    = 32 << 10
+	replyInitialBytes = 4 << 10
 )
 
 // pendingResponse is a Pending with the header fields and timings of its request.
@@ -80,7 +81,7 @@ func (c *conn) await(p *pendingResponse) error {
 // while further requests are ready to serve.
 func (c *conn) respondInline(p pendingResponse) error {
 	if c.out.Buf == nil {
-		c.out.Buf = buffers.get(4 << 10)[:0]
+		c.out.Buf = buffers.get(replyInitialBytes)[:0]
 	}
 	start := len(c.out.Buf)
 	if err := c.encode(&p, &c.out); err != nil {
@@ -104,7 +105,7 @@ func (c *conn) respondInline(p pendingResponse) error {
 func (c *conn) encode(p *pendingResponse, r *Reply) error {
 	before := r.Buf
 	err := c.runWithRecover(p, func() {
-		r.Buf = append(r.Buf, 0, 0, 0, 0) // see writeLength
+		r.Buf = append(r.Buf, 0, 0, 0, 0) // the length, which writeLength fills in
 		if !p.raw {
 			r.Buf = wire.AppendResponseHeader(r.Buf, p.key, p.version, p.correlation)
 		}
@@ -193,7 +194,7 @@ func (c *conn) countParked(key wire.Key, by int32) {
 
 // writeLoop writes responses first in, first out, each when it is ready.
 func (c *conn) writeLoop(queue <-chan pendingResponse) {
-	reply := Reply{Buf: buffers.get(4 << 10)[:0]}
+	reply := Reply{Buf: buffers.get(replyInitialBytes)[:0]}
 	for p := range queue {
 		if err := c.writeParked(&reply, &p); isDisconnect(err) {
 			c.closeWithError(nil)

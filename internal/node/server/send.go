@@ -82,27 +82,30 @@ func (c *conn) send(r *Reply) error {
 	if from < len(r.Buf) {
 		batch.pieces = append(batch.pieces, r.Buf[from:])
 	}
-	return c.writev(batch, false)
+	return c.writev(batch, false /* more */)
 }
 
 // sendRegion either flushes the batch and sends the region directly from its file or source, or
 // copies the region into the batch.
 func (c *conn) sendRegion(batch *writeBatch, region Region) error {
 	if region.Source != nil {
-		if err := c.writev(batch, true); err != nil {
+		if err := c.writev(batch, true /* more */); err != nil {
 			return err
 		}
 		return region.Source.Send(ContextUntil(c.closed), c.write)
 	}
 	if region.Len >= sendfileMin && c.canSendfile(region) {
-		if err := c.writev(batch, true); err != nil {
+		if err := c.writev(batch, true /* more */); err != nil {
 			return err
 		}
-		if c.isColdRead(region) {
+		if c.isColdRead(region) { // old data, which should not displace the page cache
 			var err error
 			region, err = c.sendCold(region, c.write)
-			if err != nil || region.Len == 0 {
+			if err != nil {
 				return err
+			}
+			if region.Len == 0 {
+				return nil
 			}
 		}
 		if err := c.sendfile(region); !errors.Is(err, errors.ErrUnsupported) {
@@ -119,7 +122,7 @@ func (c *conn) sendRegion(batch *writeBatch, region Region) error {
 		batch.size += len(b)
 		at += len(b)
 		if batch.size >= gatherMax {
-			if err := c.writev(batch, true); err != nil {
+			if err := c.writev(batch, true /* more */); err != nil {
 				return err
 			}
 		}

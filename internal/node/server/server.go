@@ -143,7 +143,7 @@ type Server struct {
 
 	internalBudget *Budget       // request memory of the connections from other nodes
 	loginBudget    *Budget       // counts the request memory before logins, which largeLogins limits
-	sendBudget     *Budget       // see sendBudgetBytes
+	sendBudget     *Budget       // memory for encrypting responses in batches
 	loginLog       *rate.Limiter // for messages about connections that have not authenticated
 	clientLog      *rate.Limiter // for messages about the connections of clients
 
@@ -179,6 +179,7 @@ func New(opt Options) *Server {
 	s := &Server{opt: opt, internalBudget: NewBudget(max(opt.Limits.RequestMemory, 2*internalFrameMax))}
 	s.loginBudget = NewBudget(math.MaxInt64)
 	s.sendBudget = NewBudget(sendBudgetBytes)
+	// The arguments of the limiters are messages per second and the size of a burst.
 	s.loginLog = rate.NewLimiter(1, 20)
 	s.clientLog = rate.NewLimiter(10, 200)
 	s.metrics.SendBudget = s.sendBudget

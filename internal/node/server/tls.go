@@ -67,7 +67,7 @@ func (c *conn) handshake() error {
 		return err // this server has closed the connection
 	}
 	c.logFailedHandshake(err)
-	if !errors.As(err, new(tls.RecordHeaderError)) {
+	if speaksTLS := !errors.As(err, new(tls.RecordHeaderError)); speaksTLS {
 		c.awaitClientClose()
 	}
 	return errHandshake
@@ -115,14 +115,14 @@ func (c *conn) sendEncrypted(r *Reply) error {
 	e.plain = buffers.get(size)
 	defer buffers.put(e.plain)
 	from := 0
-	for _, k := range r.splices {
-		if err := e.addBytes(r.Buf[from:k.at]); err != nil {
+	for _, splice := range r.splices {
+		if err := e.addBytes(r.Buf[from:splice.at]); err != nil {
 			return err
 		}
-		if err := e.addRegion(k.region); err != nil {
-			return k.region.reportIfUnreadable(err)
+		if err := e.addRegion(splice.region); err != nil {
+			return splice.region.reportIfUnreadable(err)
 		}
-		from = k.at
+		from = splice.at
 	}
 	if err := e.addBytes(r.Buf[from:]); err != nil {
 		return err
@@ -148,18 +148,18 @@ func (e *encrypter) addBytes(b []byte) error {
 	return nil
 }
 
-func (e *encrypter) addRegion(g Region) (err error) {
-	if g.Source != nil {
-		return g.Source.Send(ContextUntil(e.c.closed), e.addBytes)
+func (e *encrypter) addRegion(region Region) (err error) {
+	if region.Source != nil {
+		return region.Source.Send(ContextUntil(e.c.closed), e.addBytes)
 	}
-	if _, onDisk := osFile(g.File); onDisk && e.c.isColdRead(g) {
-		if g, err = e.c.sendCold(g, e.addBytes); err != nil {
+	if _, onDisk := osFile(region.File); onDisk && e.c.isColdRead(region) {
+		if region, err = e.c.sendCold(region, e.addBytes); err != nil {
 			return err
 		}
 	}
-	for at := 0; at < g.Len; {
-		n := min(g.Len-at, len(e.plain)-e.used)
-		if err := g.read(e.plain[e.used:e.used+n], at); err != nil {
+	for at := 0; at < region.Len; {
+		n := min(region.Len-at, len(e.plain)-e.used)
+		if err := region.read(e.plain[e.used:e.used+n], at); err != nil {
 			return err
 		}
 		if err := e.advance(n); err != nil {

@@ -55,7 +55,7 @@ func (s *tlsSocket) releaseInput() {
 }
 
 // batchWrites announces that n bytes of plaintext, at most encryptBatchBytes, are about to be written
-// to the tls.Socket. A record is longer than its plaintext, so Write sends the batch with the last
+// to the tls.Conn. A record is longer than its plaintext, so Write sends the batch with the last
 // record at the latest. It thus runs under the tls.Conn's lock, in order with any alert.
 func (s *tlsSocket) batchWrites(n int) { s.toBatch.Store(int64(n)) }
 

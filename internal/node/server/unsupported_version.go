@@ -36,7 +36,7 @@ func (c *conn) logUnsupportedVersion(e *UnsupportedVersionError) {
 		"api", e.Key.String(), "version", e.Version, "min_version", e.Served.Min, "max_version", e.Served.Max,
 	}
 	if software := c.software.Load(); software != nil {
-		args = append(args, "software", software[0], "software_version", software[1])
+		args = append(args, "software", software.name, "software_version", software.version)
 	}
 	c.srv.opt.Logger.Warn("unsupported request version, connection closed: "+remedy, args...)
 }

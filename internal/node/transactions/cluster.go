@@ -150,7 +150,8 @@ func (t queryType[T, R]) send(c *Cluster, to ident.BrokerID, q query[T]) (replie
 	}
 	ctx, cancel := c.requestContext(to)
 	defer cancel()
-	if body, err = c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, t.key, 0, body); err != nil {
+	body, err = c.opt.Brokers.Pool.RoundTrip(ctx, addr, to, t.key, 0 /* version */, body)
+	if err != nil {
 		return nil, err
 	}
 	err = json.Unmarshal(body, &replies)

@@ -15,12 +15,14 @@ import (
 type lossReport struct {
 	ID         ident.UUID      `json:"id"`
 	Partitions []lostPartition `json:"partitions"`
-	// States holds the affected partitions of __transaction_state, with txn.DataLoss.Restored.
+	// States holds the affected partitions of __transaction_state. The value is true if even synced
+	// records may be missing, as after a restore.
 	States             map[int32]bool `json:"states"`
 	ProducerExpiration time.Duration  `json:"producer_expiration_ns"`
 }
 
-// lostPartition is an entry of txn.DataLoss.Partitions.
+// lostPartition is a partition that may have lost records, with the transactional producers that
+// its log still has. Producers is nil if the log cannot be read.
 type lostPartition struct {
 	Name      moldau.TopicPartition                  `json:"name"`
 	Producers map[ident.ProducerID]txn.ProducerState `json:"producers"`

@@ -27,9 +27,8 @@ import (
 //     epoch, so it does not fence the producer.
 //  4. Producer 7 appends.
 //
-// If the partition sees the producer before the marker, it rejects the marker (see
-// partition.AppendOptions). It also does so after a leader change, because the producer may have
-// written through another leader.
+// If the partition sees the producer before the marker, it rejects the marker. It also does so
+// after a leader change, because the producer may have written through another leader.
 func (w *MarkerWriter) AbortHanging(before time.Time) {
 	w.abortUnknown(before, func(p *partition.Partition) []commitlog.OpenTransaction {
 		return p.LateTransactions(before)
@@ -73,7 +72,7 @@ func (w *MarkerWriter) abortUnknown(
 			open = append(open, o)
 			markers = append(markers, coordinator.Marker{
 				Producer:         rsm.Producer{ID: o.ID, Epoch: o.Epoch},
-				CoordinatorEpoch: max(o.CoordinatorEpoch, 0),
+				CoordinatorEpoch: max(o.CoordinatorEpoch, 0), // -1 if the producer has no marker yet
 				IdleSince:        idleSince,
 				LeaderEpoch:      &role.Epoch,
 			})

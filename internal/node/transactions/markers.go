@@ -23,7 +23,7 @@ import (
 type MarkerWriter struct {
 	opt            MarkerOptions
 	barrier        *markerBarrier
-	hangingAborted atomic.Int64 // see HangingAborted
+	hangingAborted atomic.Int64 // transactions aborted because no coordinator knew them
 }
 
 // MarkerOptions holds the dependencies of a MarkerWriter.
@@ -68,7 +68,7 @@ func (w *MarkerWriter) writeMarkers(index int32, epoch ident.LeaderEpoch, m *txn
 	routes, deleted := m.Route(w.opt.Image(), index, epoch)
 	codes := make([][]errcode.Code, len(routes))
 	var pending atomic.Int32
-	pending.Store(int32(len(routes)) + 1)
+	pending.Store(int32(len(routes)) + 1) // one more for this function, in case there are no routes
 	completeOne := func() {
 		if pending.Add(-1) == 0 {
 			w.reportMarkersWritten(index, m, w.collectWritten(m, routes, codes, deleted))
@@ -112,8 +112,9 @@ func (w *MarkerWriter) collectWritten(
 	return written
 }
 
-// A marker is first reported after about ten seconds, which outlasts a leader change, and then
-// about once a minute.
+// A failing marker is first logged after firstMarkerWarning attempts, or about ten seconds, which
+// outlasts a leader change. It is then logged every markerWarnAttempts attempts, or about once a
+// minute.
 const (
 	firstMarkerWarning = 15
 	markerWarnAttempts = 60
@@ -155,7 +156,7 @@ func (w *MarkerWriter) AppendMarkers(
 	m coordinator.Marker, partitions []moldau.TopicPartition, done func([]errcode.Code),
 ) {
 	write := &markerWrite{codes: make([]errcode.Code, len(partitions)), done: done}
-	write.pending.Store(int32(len(partitions)) + 1)
+	write.pending.Store(int32(len(partitions)) + 1) // one more for this function, in case there are none
 	for i, tp := range partitions {
 		w.routeMarker(write, i, m, tp)
 	}
@@ -194,7 +195,7 @@ func (w *MarkerWriter) routeMarker(write *markerWrite, i int, m coordinator.Mark
 	write.Committed(i, code)
 }
 
-// appendMarker appends m to p. If it returns None, w receives the outcome through Committed.
+// appendMarker appends m to p. If it returns None, write receives the outcome through Committed.
 func (w *MarkerWriter) appendMarker(
 	write *markerWrite, i int, m coordinator.Marker, p *partition.Partition,
 ) errcode.Code {
@@ -203,10 +204,11 @@ func (w *MarkerWriter) appendMarker(
 	default:
 		return errcode.NotLeaderOrFollower
 	}
-	batch := record.BuildMarker(0, moldau.Timestamp(w.opt.Clock.Now().UnixMilli()), m.Producer.ID, m.Producer.Epoch,
+	now := moldau.Timestamp(w.opt.Clock.Now().UnixMilli())
+	batch := record.BuildMarker(0 /* base offset */, now, m.Producer.ID, m.Producer.Epoch,
 		record.Marker{Commit: m.Commit, CoordinatorEpoch: m.CoordinatorEpoch})
-	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true, write, i)
-	// otherwise the producer has become active again
+	appended, code, err := p.AppendWith(m.AppendOptions(), batch, true /* acksAll */, write, i)
+	// A marker with IdleSince is expected to be rejected if its producer has become active again.
 	if err != nil && code != errcode.KafkaStorageError && m.IdleSince.IsZero() {
 		w.opt.Logger.Warn("transaction marker rejected", "partition", p.Name.String(), "error", err)
 	}

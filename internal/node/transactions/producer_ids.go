@@ -31,7 +31,7 @@ type blockRequest struct {
 	err  error // valid once done is closed
 }
 
-// BlockSource reserves blocks of producer IDs; see cluster.Member.AllocateProducerIDs.
+// BlockSource reserves blocks of producer IDs at the controller. Its method does not block.
 type BlockSource interface {
 	AllocateProducerIDs(done func(first ident.ProducerID, count int32, err error))
 }
@@ -99,7 +99,7 @@ func (p *ProducerIDPool) finishRequest(first ident.ProducerID, count int32, err 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if err == nil {
-		p.mu.spare = block{first, first + ident.ProducerID(count), ident.ProducerID(count)}
+		p.mu.spare = block{next: first, end: first + ident.ProducerID(count), size: ident.ProducerID(count)}
 	}
 	p.mu.request.err = err
 	close(p.mu.request.done)

@@ -22,8 +22,9 @@ import (
 // CrashRecovery fences transactional producers when this broker leads a partition that may have
 // lost acknowledged records (ADR 0019, ADR 0028):
 //
-//  1. A metadata change names the suspect replicas; see txn.SuspectReplicas. Until their logs are
-//     open and assessed, this broker's transaction coordinators do not finish loading.
+//  1. A metadata change names the suspect replicas: a partition's only replica at startup, and a
+//     leader that was elected without evidence that its log is complete. Until their logs are open
+//     and assessed, this broker's transaction coordinators do not finish loading.
 //  2. The logs that are not intact go into a report. Every coordinator in the cluster runs
 //     txn.Transactions.Recover on it; one that is loading on this broker does so as its first
 //     command.
@@ -67,7 +68,8 @@ type RecoveryOptions struct {
 	ProducerExpiration func() time.Duration
 }
 
-// Logs reports the possible data loss after a crash. logmanager.Manager documents the methods.
+// Logs reports the possible data loss after a crash. LostPower reports whether the machine crashed
+// before this start, and ForgetCrash removes the evidence of that from the log directories.
 type Logs interface {
 	WaitLoaded(ctx context.Context) error
 	LostPower() bool
@@ -87,7 +89,12 @@ func NewCrashRecovery(opt RecoveryOptions) *CrashRecovery {
 func (r *CrashRecovery) Observe(delta *metadata.Delta, apply func(*metadata.Delta)) {
 	suspects := txn.SuspectReplicas(delta, r.opt.Self, r.opt.Logs.LostPower())
 	if len(suspects) > 0 {
-		batch := &suspectBatch{suspects, delta.New, make(chan struct{}), make(chan struct{})}
+		batch := &suspectBatch{
+			replicas: suspects,
+			image:    delta.New,
+			applied:  make(chan struct{}),
+			assessed: make(chan struct{}),
+		}
 		defer close(batch.applied)
 		r.mu.Lock()
 		r.mu.suspects = append(r.mu.suspects, batch)
@@ -112,8 +119,8 @@ func (r *CrashRecovery) Run(ctx context.Context, markers *MarkerWriter) {
 	if r.opt.Logs.WaitLoaded(ctx) != nil {
 		return
 	}
-	forgotten := false
-	orphans := false
+	forgotten := false // step 3 is done
+	orphans := false   // step 4 may still find open transactions
 	backoff := minRecoveryBackoff
 	for ctx.Err() == nil {
 		// A replica that waits for an election may still become a suspect, also after a restart.
@@ -190,7 +197,7 @@ func (r *CrashRecovery) assess(ctx context.Context, batch *suspectBatch) *pendin
 			return report
 		}
 		switch log := r.opt.Logs.Integrity(p); {
-		case log.Intact && s.HadAllRecords:
+		case log.Intact && s.HadAllRecords: // nothing is lost
 		case p.Name.Topic == ident.TransactionTopic:
 			// Output.Sync syncs only the leader's disk, so it does not help after an election.
 			report.States[s.Partition] = log.Restored || s.Elected
@@ -244,7 +251,8 @@ func (r *CrashRecovery) deliverReports(c *Cluster) bool {
 	return len(r.mu.reports)+len(r.mu.suspects) == 0
 }
 
-// Prepare implements coordinator.Kind.Prepare.
+// Prepare implements coordinator.Kind.Prepare. It waits until the suspects are assessed, and
+// returns the command that the coordinator of p must run first, or nil.
 func (r *CrashRecovery) Prepare(
 	p *partition.Partition, canceled <-chan struct{},
 ) func(*txn.Transactions, time.Time) txn.Output {
@@ -289,12 +297,10 @@ func (r *CrashRecovery) firstReport(index int32) (first *pendingReport) {
 // OnRecovered handles the effect txn.Recovered of one coordinator.
 func (r *CrashRecovery) OnRecovered(index int32, e txn.Recovered) {
 	if e.Fenced > 0 {
+		tp := moldau.TopicPartition{Topic: ident.TransactionTopic, Partition: index}
 		r.opt.Logger.Warn("fenced transactional producers whose writes may have been lost in a machine crash, "+
 			"an unclean election or a restore; "+
 			"their open transactions are aborted; flush.messages=1 on their topics lets transactions survive a crash",
-			"partition", moldau.TopicPartition{
-				Topic:     ident.TransactionTopic,
-				Partition: index,
-			}.String(), "transactional_ids", e.Fenced)
+			"partition", tp.String(), "transactional_ids", e.Fenced)
 	}
 }

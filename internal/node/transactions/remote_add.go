@@ -76,7 +76,7 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 	if len(batch) == 0 {
 		return
 	}
-	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}
+	req := &kmsg.AddPartitionsToTxnRequest{Version: 5} // since version 4, a request holds several transactions
 	for _, e := range batch {
 		transaction := kmsg.AddPartitionsToTxnRequestTransaction{
 			TransactionalID: e.ID,

@@ -33,7 +33,7 @@ func (c *Cluster) writeMarker(
 
 // sendMarkers sends one WriteTxnMarkers request.
 func (c *Cluster) sendMarkers(to ident.BrokerID, batch []queuedMarker) {
-	req := &kmsg.WriteTxnMarkersRequest{Version: 2}
+	req := &kmsg.WriteTxnMarkersRequest{Version: 2} // version 2 adds TransactionVersion
 	for _, e := range batch {
 		m := kmsg.WriteTxnMarkersRequestMarker{
 			ProducerID:       int64(e.Producer.ID),

@@ -57,8 +57,12 @@ func (d *Directory) ForgetEarlierBoots(boot string) error {
 	if boot == "" {
 		boot = unknownBoot
 	}
-	if before, err := d.readBoots(); err != nil || slices.Equal(before, []string{boot}) {
+	before, err := d.readBoots()
+	if err != nil {
 		return err
+	}
+	if slices.Equal(before, []string{boot}) {
+		return nil
 	}
 	return d.writeBoots([]string{boot})
 }
@@ -79,7 +83,7 @@ func classifyShutdown(boots []string, current string) commitlog.ShutdownKind {
 func (d *Directory) readBoots() ([]string, error) { return readBoots(d.fsys, d.path) }
 
 func readBoots(fsys env.FS, dir string) ([]string, error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, bootName), 1<<16)
+	b, err := env.ReadFile(fsys, filepath.Join(dir, bootName), 1<<16 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

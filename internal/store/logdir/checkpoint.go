@@ -53,7 +53,8 @@ func (d *Directory) ReadCheckpoint(c Checkpoint) (map[moldau.TopicPartition]mold
 func ReadOffsets(fsys env.FS, dir string, c Checkpoint) (map[moldau.TopicPartition]moldau.Offset, error) {
 	m := make(map[moldau.TopicPartition]moldau.Offset)
 	var sum uint32
-	err := commitlog.ReadCheckpoint(fsys, dir, string(c), 3, func(f []string) error {
+	const fields = 3 // topic, partition and offset
+	err := commitlog.ReadCheckpoint(fsys, dir, string(c), fields, func(f []string) error {
 		tp, o, err := parseOffsetRow(f)
 		switch {
 		case err != nil:

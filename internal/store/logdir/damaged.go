@@ -56,9 +56,14 @@ func (d *Directory) damagedDir(tp moldau.TopicPartition, id ident.TopicID) strin
 	return filepath.Join(d.path, tp.Topic[:min(len(tp.Topic), FileNameMax-len(suffix))]+suffix)
 }
 
-// KeepFutureLog turns one of the FutureLogs into a damaged copy. After a crash it may be either.
+// KeepFutureLog turns an unfinished copy from a move between log directories into a damaged copy.
+// After a crash it may be either.
 func (d *Directory) KeepFutureLog(future PartitionDir) (DamagedCopy, error) {
-	c := DamagedCopy{future.TopicID, future.Partition, d.damagedDir(future.Partition, future.TopicID)}
+	c := DamagedCopy{
+		TopicID:   future.TopicID,
+		Partition: future.Partition,
+		Dir:       d.damagedDir(future.Partition, future.TopicID),
+	}
 	return c, d.fsys.Rename(future.Dir, c.Dir)
 }
 
@@ -77,7 +82,11 @@ func (d *Directory) DamagedCopies() ([]DamagedCopy, error) {
 		}
 		tp, tpErr := ident.ParseTopicPartition(name[:dot])
 		if id, err := hex.DecodeString(name[dot+1:]); err == nil && tpErr == nil && len(id) == len(ident.TopicID{}) {
-			copies = append(copies, DamagedCopy{ident.TopicID(id), tp, filepath.Join(d.path, e.Name())})
+			copies = append(copies, DamagedCopy{
+				TopicID:   ident.TopicID(id),
+				Partition: tp,
+				Dir:       filepath.Join(d.path, e.Name()),
+			})
 		}
 	}
 	return copies, nil

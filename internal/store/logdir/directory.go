@@ -19,6 +19,9 @@ const (
 	deletedSuffix = "-delete" // marks a partition directory that awaits removal
 )
 
+// smallFileBytesMax limits the read of a file that holds only a few values.
+const smallFileBytesMax = 4096
+
 // Directory is one of the directories in log.dirs, locked by this process. The caller must
 // serialize method calls.
 type Directory struct {
@@ -28,7 +31,8 @@ type Directory struct {
 	identity  Identity
 	formatted bool
 	manifest  *manifest // nil until Claim
-	// manifestLost reports that Claim found the directory formatted but without a manifest.
+	// The manifest lists the partitions that have files here. manifestLost reports that Claim found
+	// the directory formatted but without a manifest.
 	manifestLost bool
 }
 
@@ -215,7 +219,7 @@ func (d *Directory) HasCleanMarker() (clean bool, err error) {
 // is the broker epoch of the previous run, or -1 if unknown.
 func (d *Directory) TakeCleanMarker() (epoch ident.BrokerEpoch, clean bool, err error) {
 	path := filepath.Join(d.path, cleanName)
-	b, err := env.ReadFile(d.fsys, path, 4096)
+	b, err := env.ReadFile(d.fsys, path, smallFileBytesMax)
 	if errors.Is(err, fs.ErrNotExist) {
 		return -1, false, nil
 	}

@@ -11,7 +11,8 @@ import (
 )
 
 // EpochName is the file of a log directory that holds the broker epoch of the running broker. It is
-// never synced, because it is trusted only while the page cache has survived; see BeginBoot.
+// never synced, because it is trusted only while the page cache has survived, that is, until the
+// machine reboots.
 const EpochName = "moldau.epoch"
 
 const epochFormat = "version: 0\nbroker.epoch: %d\n"
@@ -19,13 +20,14 @@ const epochFormat = "version: 0\nbroker.epoch: %d\n"
 // ReadBrokerEpoch returns the epoch that WriteBrokerEpoch recorded, or -1 if the file is missing,
 // incomplete or unreadable.
 func (d *Directory) ReadBrokerEpoch() ident.BrokerEpoch {
-	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, EpochName), 4096)
+	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, EpochName), smallFileBytesMax)
 	if err != nil {
 		return -1
 	}
 	var epoch ident.BrokerEpoch
-	if _, err := fmt.Sscanf(string(b), epochFormat, &epoch); err != nil ||
-		string(b) != fmt.Sprintf(epochFormat, epoch) {
+	_, err = fmt.Sscanf(string(b), epochFormat, &epoch)
+	isComplete := err == nil && string(b) == fmt.Sprintf(epochFormat, epoch)
+	if !isComplete {
 		return -1
 	}
 	return epoch

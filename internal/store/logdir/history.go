@@ -22,7 +22,7 @@ type HistoryMark struct {
 // ReadHistoryMark returns the zero mark, which proves nothing, if the file is missing or unreadable.
 func (d *Directory) ReadHistoryMark() HistoryMark {
 	var m HistoryMark
-	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, HistoryName), 4096)
+	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, HistoryName), smallFileBytesMax)
 	if err != nil || json.Unmarshal(b, &m) != nil {
 		return HistoryMark{}
 	}

@@ -46,7 +46,7 @@ func (id Identity) encode() []byte {
 // readIdentity reads the meta.properties of Moldau or Apache Kafka. If the file is missing,
 // formatted is false.
 func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
+	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return id, false, nil
 	}
@@ -62,7 +62,7 @@ func readIdentity(fsys env.FS, dir string) (id Identity, formatted bool, err err
 // ReadProperties reads the meta.properties of a Moldau or Kafka log directory without validating
 // it.
 func ReadProperties(fsys env.FS, dir string) (map[string]string, error) {
-	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20)
+	b, err := env.ReadFile(fsys, filepath.Join(dir, metaName), 1<<20 /* max bytes */)
 	if err != nil {
 		return nil, err
 	}

@@ -30,8 +30,8 @@ const (
 	manifestMax     = 256 << 20 // bytes
 
 	manifestHead  = len(manifestMagic) + 4
-	entryHead     = 8
-	entryFixed    = 1 + 4 + 16
+	entryHead     = 8          // length and CRC
+	entryFixed    = 1 + 4 + 16 // the payload without the topic name
 	entryMax      = entryFixed + ident.TopicNameMax
 	addOp         = 1
 	removeOp      = 2
@@ -46,9 +46,9 @@ type manifest struct {
 	dir     string
 	file    env.File
 	size    int64
-	entries int
+	entries int // in the file, including superseded ones
 	live    map[moldau.TopicPartition]ident.TopicID
-	failure error
+	failure error // of an earlier write; all later ones return it
 }
 
 func openManifest(fsys env.FS, dir string) (*manifest, error) {
@@ -123,7 +123,7 @@ func parseEntry(b []byte, fn func(op byte, tp moldau.TopicPartition, id ident.To
 	if n <= entryFixed || n > entryMax || int(n) > len(b)-entryHead {
 		return 0
 	}
-	p := b[entryHead : entryHead+int(n)]
+	p := b[entryHead : entryHead+int(n)] // the payload: op at 0, partition at 1, topic ID at 5
 	isKnownOp := p[0] == addOp || p[0] == removeOp
 	if crc32.Checksum(p, castagnoli) != binary.BigEndian.Uint32(b[4:]) || !isKnownOp {
 		return 0

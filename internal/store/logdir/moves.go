@@ -1,6 +1,7 @@
 package logdir
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -31,8 +32,9 @@ type Move struct {
 // ReadMoves reads the list of moves. A missing file is an empty list.
 func (d *Directory) ReadMoves() ([]Move, error) {
 	var moves []Move
-	err := commitlog.ReadCheckpoint(d.fsys, d.path, movesName, 4, func(f []string) error {
-		tp, _, err := parseOffsetRow([]string{f[0], f[1], "0"})
+	const fields = 4 // topic, partition, topic ID and destination
+	err := commitlog.ReadCheckpoint(d.fsys, d.path, movesName, fields, func(f []string) error {
+		tp, _, err := parseOffsetRow([]string{f[0], f[1], "0" /* offset */})
 		if err != nil {
 			return err
 		}
@@ -75,7 +77,7 @@ func (d *Directory) FutureLogs() ([]PartitionDir, error) {
 	for _, e := range entries {
 		name, ok := strings.CutSuffix(e.Name(), futureSuffix)
 		dot := strings.LastIndexByte(name, '.')
-		if !ok || !e.IsDir() || dot < 0 || len(name)-dot-1 != 2*len(ident.UUID{}) {
+		if !ok || !e.IsDir() || dot < 0 || len(name)-dot-1 != hex.EncodedLen(len(ident.UUID{})) {
 			continue
 		}
 		tp, err := ident.ParseTopicPartition(name[:dot])

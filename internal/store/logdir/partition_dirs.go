@@ -1,6 +1,7 @@
 package logdir
 
 import (
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -113,7 +114,7 @@ func IsDeletedDirOf(name string, tp moldau.TopicPartition) bool {
 func isDeletedName(name string) bool {
 	name, ok := strings.CutSuffix(name, deletedSuffix)
 	dot := strings.LastIndexByte(name, '.')
-	if !ok || dot < 0 || len(name)-dot-1 != 2*len(ident.UUID{}) {
+	if !ok || dot < 0 || len(name)-dot-1 != hex.EncodedLen(len(ident.UUID{})) {
 		return false
 	}
 	if strings.Trim(name[dot+1:], "0123456789abcdef") != "" {

@@ -21,7 +21,7 @@ var ErrNotEmpty = errors.New("the directory is not empty")
 // error messages. A directory left unfinished earlier is emptied first; any other non-empty
 // directory is rejected with ErrNotEmpty.
 func BeginPopulate(fsys env.FS, path, command string) (*Directory, error) {
-	// check first, to avoid creating a lock file in an unrelated directory
+	// Check first, to avoid creating a lock file in an unrelated directory.
 	if err := CheckCanPopulate(fsys, path); err != nil {
 		return nil, err
 	}
@@ -96,7 +96,7 @@ func (d *Directory) FinishPopulate() error {
 
 // checkNotUnfinished returns an error if an import or restore into the directory did not finish.
 func (d *Directory) checkNotUnfinished() error {
-	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, unfinishedName), 1<<16)
+	b, err := env.ReadFile(d.fsys, filepath.Join(d.path, unfinishedName), 1<<16 /* max bytes */)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

@@ -68,8 +68,8 @@ func RenameToStray(fsys env.FS, path string, n StrayNote, unique ident.UUID) (St
 }
 
 // CopyToStray durably makes a Stray in the log directory parent from the records of log from n.From
-// on; see commitlog.Log.CopyTail. It replaces an earlier Stray of the same records, so it may be
-// repeated after any error or crash.
+// on. It replaces an earlier Stray of the same records, so it may be repeated after any error or
+// crash.
 func CopyToStray(fsys env.FS, parent string, log *commitlog.Log, n StrayNote) (Stray, error) {
 	last, err := log.HeaderAt(log.End() - 1)
 	if err != nil {
@@ -148,7 +148,7 @@ func Strays(fsys env.FS, parent string) ([]Stray, error) {
 // readStrayNote returns the note in dir, or what the directory itself tells.
 func readStrayNote(fsys env.FS, dir string, tp moldau.TopicPartition) StrayNote {
 	var n StrayNote
-	b, err := env.ReadFile(fsys, filepath.Join(dir, strayNoteName), 4096)
+	b, err := env.ReadFile(fsys, filepath.Join(dir, strayNoteName), smallFileBytesMax)
 	if err == nil && json.Unmarshal(b, &n) == nil {
 		return n
 	}
@@ -267,7 +267,7 @@ func LastRecord(fsys env.FS, dir string) (epoch ident.LeaderEpoch, end moldau.Of
 		return 0, 0, err
 	}
 	for _, f := range slices.Backward(files) {
-		_, err := walkSegment(fsys, dir, f, 0, func(b record.Batch) error {
+		_, err := walkSegment(fsys, dir, f, 0 /* from */, func(b record.Batch) error {
 			epoch = b.LeaderEpoch()
 			end = b.LastOffset() + 1
 			return nil
@@ -282,7 +282,8 @@ func LastRecord(fsys env.FS, dir string) (epoch ident.LeaderEpoch, end moldau.Of
 	return epoch, end, nil
 }
 
-// walkSegment is commitlog.Walk for a file of dir.
+// walkSegment calls fn with each batch of the file s in dir from byte from on, and returns the
+// position at which it stopped.
 func walkSegment(fsys env.FS, dir string, s commitlog.LogFile, from int64, fn func(record.Batch) error) (int64, error) {
 	if from < 0 || from > s.Info.Size() {
 		return 0, fmt.Errorf("%s has no byte %d", s.Name, from)

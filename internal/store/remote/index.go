@@ -20,7 +20,8 @@ type Index struct {
 	Aborted []commitlog.AbortedTxn
 	// Snapshot is the producer snapshot file at the end of the segment.
 	Snapshot []byte
-	// FirstOpen repeats schema.RemoteSegment.FirstOpen.
+	// FirstOpen is the first offset of the oldest transaction that is open at the end of the
+	// segment, or that end.
 	FirstOpen moldau.Offset
 }
 
@@ -45,7 +46,7 @@ const (
 )
 
 // FindChunk returns the index of the first chunk that has a batch at or after offset at, or
-// len(x.Chunks) if there is none.
+// len(ix.Chunks) if there is none.
 func (ix *Index) FindChunk(at moldau.Offset) int {
 	return sort.Search(len(ix.Chunks), func(i int) bool { return ix.Chunks[i].End > at })
 }
@@ -97,6 +98,8 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	if len(b) < trailerLen || string(b[len(b)-len(indexMagic):]) != indexMagic {
 		return nil, fmt.Errorf("%w: the index has no trailer", ErrCorrupt)
 	}
+	// The trailer holds FirstOpen, the three sizes, the version and the magic; encode shows the
+	// layout.
 	b, trailer := b[:len(b)-trailerLen], b[len(b)-trailerLen:]
 	if v := be.Uint16(trailer[20:]); v != indexVersion {
 		return nil, fmt.Errorf("unknown index version %d; upgrade to the release that wrote it", v)
@@ -107,24 +110,24 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 	if chunks*chunkEntryLen+aborted*abortedEntryLen+snapshotBytes != int64(len(b)) {
 		return nil, fmt.Errorf("%w: the counts in the index do not match its size", ErrCorrupt)
 	}
-	x := &Index{
+	ix := &Index{
 		Chunks:    make([]Chunk, chunks),
 		Aborted:   make([]commitlog.AbortedTxn, aborted),
 		FirstOpen: moldau.Offset(be.Uint64(trailer)),
 	}
 	var pos uint32
-	for i := range x.Chunks {
-		x.Chunks[i] = Chunk{
+	for i := range ix.Chunks {
+		ix.Chunks[i] = Chunk{
 			Pos:          pos,
 			Len:          be.Uint32(b),
 			End:          moldau.Offset(be.Uint64(b[4:])),
 			MaxTimestamp: moldau.Timestamp(be.Uint64(b[12:])),
 			CRC:          be.Uint32(b[20:]),
 		}
-		pos, b = pos+x.Chunks[i].Len, b[chunkEntryLen:]
+		pos, b = pos+ix.Chunks[i].Len, b[chunkEntryLen:]
 	}
-	for i := range x.Aborted {
-		x.Aborted[i] = commitlog.AbortedTxn{
+	for i := range ix.Aborted {
+		ix.Aborted[i] = commitlog.AbortedTxn{
 			Producer:   ident.ProducerID(be.Uint64(b)),
 			First:      moldau.Offset(be.Uint64(b[8:])),
 			Last:       moldau.Offset(be.Uint64(b[16:])),
@@ -132,11 +135,11 @@ func decodeIndex(b []byte, s schema.RemoteSegment) (*Index, error) {
 		}
 		b = b[abortedEntryLen:]
 	}
-	x.Snapshot = b
-	if err := x.check(s); err != nil {
+	ix.Snapshot = b
+	if err := ix.check(s); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	return x, nil
+	return ix, nil
 }
 
 // check returns an error if the index is unordered or contradicts s.

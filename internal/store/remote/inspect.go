@@ -16,13 +16,13 @@ import (
 func Inspect(
 	ctx context.Context, store objectstore.Store, k Key, size int64,
 ) (schema.RemoteSegment, []schema.EpochStart, error) {
-	s, x, err := inspectIndex(ctx, store, k, size)
+	s, ix, err := inspectIndex(ctx, store, k, size)
 	if err != nil {
 		return s, nil, fmt.Errorf("read the index of object %v: %w", k, shortIsCorrupt(err))
 	}
 	var epochs []schema.EpochStart
 	order := batchOrder{base: s.Base, end: s.End}
-	for _, c := range x.Chunks {
+	for _, c := range ix.Chunks {
 		batches, err := ReadChunk(ctx, store, k.Partition, s, c)
 		if err != nil {
 			return s, nil, err
@@ -51,6 +51,8 @@ func inspectIndex(
 	if err := objectstore.ReadAt(ctx, store, k.String(), trailer, max(size-trailerLen, 0)); err != nil {
 		return s, nil, err
 	}
+	// The trailer holds FirstOpen at byte 0, the numbers of chunks and of aborted transactions at 8
+	// and 12, and the size of the snapshot at 16. A chunk's entry has its max timestamp at byte 12.
 	chunkBytes := int64(be.Uint32(trailer[8:])) * chunkEntryLen
 	abortedBytes := int64(be.Uint32(trailer[12:])) * abortedEntryLen
 	indexBytes := chunkBytes + abortedBytes + int64(be.Uint32(trailer[16:])) + trailerLen
@@ -69,6 +71,6 @@ func inspectIndex(
 	for entries := index[:chunkBytes]; len(entries) > 0; entries = entries[chunkEntryLen:] {
 		s.MaxTimestamp = max(s.MaxTimestamp, moldau.Timestamp(be.Uint64(entries[12:])))
 	}
-	x, err := decodeIndex(index, s)
-	return s, x, err
+	ix, err := decodeIndex(index, s)
+	return s, ix, err
 }

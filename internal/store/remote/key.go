@@ -46,7 +46,7 @@ func (p Partition) ManifestKey(version int64, nonce uint64) string {
 type Key struct {
 	Partition Partition
 	Manifest  bool
-	Nonce     uint64
+	Nonce     uint64 // tells apart objects whose other fields are equal
 
 	// These fields are set for a segment object.
 	Base, End moldau.Offset
@@ -73,7 +73,7 @@ func (k Key) Names(s schema.RemoteSegment) bool {
 // object in the bucket is never mistaken for garbage.
 func ParseKey(key string) (Key, bool) {
 	path := strings.Split(key, "/")
-	if len(path) != 5 {
+	if len(path) != 5 { // topics/<topic ID>/<partition>/<segments or manifests>/<name>
 		return Key{}, false
 	}
 	// A malformed part parses as some other value, which the final comparison rejects.
@@ -87,7 +87,7 @@ func ParseKey(key string) (Key, bool) {
 	k.Partition.Index = int32(number(path[2], 10, 31))
 	name := strings.Split(path[4], "-")
 	k.Nonce = number(name[len(name)-1], 16, 64)
-	if len(name) == 4 {
+	if len(name) == 4 { // <base>-<end>-<epoch>-<nonce>; a manifest has <version>-<nonce>
 		k.Base = moldau.Offset(number(name[0], 10, 63))
 		k.End = moldau.Offset(number(name[1], 10, 63))
 		k.Epoch = ident.LeaderEpoch(number(name[2], 10, 31))

@@ -47,7 +47,7 @@ func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 	if src.Size > math.MaxUint32 {
 		return nil, fmt.Errorf("offsets %d to %d have %d bytes, too many for one object", src.Base, src.End, src.Size)
 	}
-	x := Index{Aborted: src.Aborted, Snapshot: src.Snapshot, FirstOpen: src.FirstOpen}
+	ix := Index{Aborted: src.Aborted, Snapshot: src.Snapshot, FirstOpen: src.FirstOpen}
 	s := schema.RemoteSegment{
 		Base:         src.Base,
 		End:          src.End,
@@ -59,10 +59,10 @@ func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 	}
 	order := batchOrder{base: src.Base, end: src.End}
 	_, err := commitlog.Walk(src.Batches, 0, src.Size, func(pos int64, b record.Batch) error {
-		if n := len(x.Chunks); n == 0 || int(x.Chunks[n-1].Len)+len(b) > ChunkBytes {
-			x.Chunks = append(x.Chunks, Chunk{Pos: uint32(pos), MaxTimestamp: moldau.NoTimestamp})
+		if n := len(ix.Chunks); n == 0 || int(ix.Chunks[n-1].Len)+len(b) > ChunkBytes {
+			ix.Chunks = append(ix.Chunks, Chunk{Pos: uint32(pos), MaxTimestamp: moldau.NoTimestamp})
 		}
-		x.Chunks[len(x.Chunks)-1].add(b)
+		ix.Chunks[len(ix.Chunks)-1].add(b)
 		s.MaxTimestamp = max(s.MaxTimestamp, b.MaxTimestamp())
 		return order.check(b)
 	})
@@ -70,12 +70,12 @@ func Build(src Source, epoch ident.LeaderEpoch, nonce uint64) (*Object, error) {
 		err = fmt.Errorf("%w: %w", commitlog.ErrCorrupt, err)
 	}
 	if err == nil {
-		err = x.check(s)
+		err = ix.check(s)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("index offsets %d to %d of the local log: %w", src.Base, src.End, err)
 	}
-	index := x.encode()
+	index := ix.encode()
 	s.IndexBytes = uint32(len(index))
 	s.IndexCRC = checksum(index)
 	return &Object{Segment: s, batches: src.Batches, index: index}, nil

@@ -12,8 +12,9 @@ import (
 	"github.com/moldau/moldau/internal/store/objectstore"
 )
 
-// OwnersPrefix is the prefix of the keys of heartbeats, claims and disputes. Their keys say everything,
-// so one listing reads them all.
+// OwnersPrefix is the prefix of the keys of heartbeats, claims and disputes. A claim names the
+// cluster that owns a topic's objects, and heartbeats show that it is running. Their keys say
+// everything, so one listing reads them all.
 const OwnersPrefix = "owners/"
 
 // HeartbeatKey returns the key of the object of h.
@@ -40,19 +41,19 @@ func ListOwners(ctx context.Context, store objectstore.Store) (*schema.Owners, e
 		}
 		// A malformed part parses as some other value, which the comparison of the keys rejects.
 		switch parts := strings.Split(o.Key, "-"); len(parts) {
-		case 5:
+		case 5: // heartbeat-<owner>-<sequence>-<nonce>-<interval>
 			h := schema.Heartbeat{Owner: parseID(parts[1]), Sequence: parseCount(parts[2])}
 			h.IntervalMs = parseCount(parts[4])
 			h.Nonce, _ = strconv.ParseUint(parts[3], 16, 64)
 			if HeartbeatKey(h) == o.Key && !h.Owner.IsZero() {
 				owners.Heartbeats = append(owners.Heartbeats, h)
 			}
-		case 4:
+		case 4: // claim-<topic>-<generation>-<owner>
 			c := schema.Claim{Topic: parseID(parts[1]), Generation: parseCount(parts[2]), Owner: parseID(parts[3])}
 			if ClaimKey(c) == o.Key && !c.Owner.IsZero() {
 				owners.Claims[c.Topic] = append(owners.Claims[c.Topic], c)
 			}
-		case 2:
+		case 2: // dispute-<owner>
 			if owner := parseID(parts[1]); DisputeKey(owner) == o.Key {
 				owners.Disputes = append(owners.Disputes, owner)
 			}
@@ -67,7 +68,7 @@ func parseID(s string) (id ident.UUID) {
 	return id
 }
 
-// parseCount leaves room for an increment.
+// parseCount parses a decimal number of at most 62 bits, so that it can be incremented.
 func parseCount(s string) int64 {
 	n, _ := strconv.ParseUint(s, 10, 62)
 	return int64(n)

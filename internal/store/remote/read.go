@@ -47,25 +47,25 @@ func IsDamaged(err error) bool {
 // ReadIndex downloads and verifies the index of s.
 func ReadIndex(
 	ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment,
-) (x *Index, err error) {
+) (ix *Index, err error) {
 	key := p.SegmentKey(s)
 	b := make([]byte, s.IndexBytes)
 	if err = objectstore.ReadAt(ctx, store, key, b, int64(s.Bytes)); err == nil {
-		x, err = decodeIndex(b, s)
+		ix, err = decodeIndex(b, s)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("read the index of object %s: %w", key, shortIsCorrupt(err))
 	}
-	return x, nil
+	return ix, nil
 }
 
 // ReadSnapshot returns the producer snapshot file at s.End.
 func ReadSnapshot(ctx context.Context, store objectstore.Store, p Partition, s schema.RemoteSegment) ([]byte, error) {
-	x, err := ReadIndex(ctx, store, p, s)
+	ix, err := ReadIndex(ctx, store, p, s)
 	if err != nil {
 		return nil, err
 	}
-	return x.Snapshot, nil
+	return ix.Snapshot, nil
 }
 
 // shortIsCorrupt adds ErrCorrupt to the error for an object that lacks some committed bytes.
@@ -146,7 +146,7 @@ func SelectBatches(chunk []byte, at, upTo moldau.Offset, maxBytes int, minOne bo
 		case b.LastOffset() < at:
 			to += len(b)
 			from = to
-		case to+len(b)-from > maxBytes && !(minOne && to == from):
+		case to+len(b)-from > maxBytes && !(minOne && to == from): // to == from: this is the first batch
 			return from, to, next
 		default:
 			to, next = to+len(b), b.LastOffset()+1
@@ -160,18 +160,21 @@ func Verify(ctx context.Context, store objectstore.Store, p Partition, s schema.
 	if err := CheckSize(ctx, store, p, s); err != nil {
 		return err
 	}
-	x, err := ReadIndex(ctx, store, p, s)
-	if err != nil || len(x.Chunks) == 0 {
+	ix, err := ReadIndex(ctx, store, p, s)
+	if err != nil {
 		return err
 	}
-	r, err := OpenChunks(ctx, store, p, s, x.Chunks)
+	if len(ix.Chunks) == 0 {
+		return nil
+	}
+	r, err := OpenChunks(ctx, store, p, s, ix.Chunks)
 	if err != nil {
 		return err
 	}
 	defer r.Close()
 	var buf []byte
 	order := batchOrder{base: s.Base, end: s.End}
-	for _, c := range x.Chunks {
+	for _, c := range ix.Chunks {
 		if buf, err = r.Next(buf); err != nil {
 			return err
 		}
