@@ -106,7 +106,8 @@ func (a ACL) Check() error {
 func ParseHost(host string) netip.Prefix {
 	if p, err := netip.ParsePrefix(host); err == nil {
 		if p.Addr().Is4In6() { // clients are identified by their IPv4 address
-			return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-96)
+			const mappingBits = 96 // of the prefix ::ffff:0:0/96
+			return netip.PrefixFrom(p.Addr().Unmap(), p.Bits()-mappingBits)
 		}
 		return p
 	}

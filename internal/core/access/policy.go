@@ -79,7 +79,7 @@ func (p *Policy) decideName(acls *Index, a *Action, name string) Decision {
 				if !e.covers(a) {
 					continue
 				}
-				d = (Decision{Allowed: e.Permission == Allow, Reason: MatchingACL, ACL: &e.ACL})
+				d = Decision{Allowed: e.Permission == Allow, Reason: MatchingACL, ACL: &e.ACL}
 				if !d.Allowed {
 					return d
 				}

@@ -154,6 +154,8 @@ func (ab *assignmentBuilder) assignUnowned() {
 	}
 }
 
+// topicsByPartitionsPerSubscriber returns the topic indexes by descending ratio. It compares the
+// ratios by cross-multiplying.
 func (ab *assignmentBuilder) topicsByPartitionsPerSubscriber() []int {
 	order := make([]int, len(ab.topics))
 	for i := range order {
@@ -180,9 +182,11 @@ func (ab *assignmentBuilder) balance() {
 		return len(ab.topics[t].members) < 2
 	})
 	loads := loadIndex{load: ab.load}
+	// balanced counts the consecutive topics that have been visited since the last move, including
+	// its own.
 	for i, balanced := 0, 0; i < balanceRoundsMax*len(order) && balanced < len(order); i++ {
 		balanced++
-		if ab.balanceTopic(order[i%len(order)], &loads) {
+		if moved := ab.balanceTopic(order[i%len(order)], &loads); moved {
 			balanced = 1
 		}
 	}

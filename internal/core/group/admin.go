@@ -35,7 +35,7 @@ func (v groupView) describe(version int16) kmsg.DescribeGroupsResponseGroup {
 	c, isClassic := v.membership.(*classicGroup)
 	if !v.exists || !isClassic { // other types have their own describe request
 		r.State = string(Dead)
-		if version >= 6 {
+		if version >= 6 { // earlier versions report only the state Dead (KIP-1043)
 			message := "classic group not found: " + v.id
 			r.ErrorCode = int16(errcode.GroupIDNotFound)
 			r.ErrorMessage = &message

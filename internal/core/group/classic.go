@@ -32,10 +32,10 @@ type classicGroup struct {
 	// is zero if all have.
 	syncDeadline time.Time
 	// delayedAssignment is the leader's assignment while it is withheld for clients that are about
-	// to join. See assignOrDelay.
+	// to join.
 	delayedAssignment []kmsg.SyncGroupRequestGroupAssignment
 	delayedUntil      time.Time // zero if no assignment is delayed
-	handover          handover
+	handover          handover  // delays SyncGroup responses between the generations of a cooperative rebalance
 
 	unowned []pausedPartitions // left unassigned by the last rebalance; for the journal
 }

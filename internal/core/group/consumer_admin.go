@@ -112,12 +112,12 @@ func (gs *Groups) describeConsumerGroup(id string, c *consumerGroup) kmsg.Consum
 		d.SubscribedTopicRegex = m.Expression
 		owned := m.assigned.partitions()
 		for topic, partitions := range m.revoking.partitions() { // order does not matter: into a map
-			// owned until the revocation is acknowledged
+			// A partition is owned until its revocation is acknowledged.
 			owned[topic] = slices.Sorted(slices.Values(append(owned[topic], partitions...)))
 		}
 		d.Assignment = describeAssignment(owned, gs.cluster)
 		d.TargetAssignment = describeAssignment(m.target, gs.cluster)
-		d.MemberType = 1
+		d.MemberType = 1 // consumer protocol; 0 is classic (KIP-1099)
 		if m.isClassic() {
 			d.MemberType = 0
 		}

@@ -291,8 +291,8 @@ func (c *consumerGroup) leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.Le
 		}
 		return errcode.None
 	}
-	if req.Version < 3 {
-		r.ErrorCode = int16(leave(req.MemberID, nil))
+	if req.Version < 3 { // version 3 replaces the member ID with a list
+		r.ErrorCode = int16(leave(req.MemberID, nil /* instance */))
 	}
 	for _, m := range req.Members {
 		lm := kmsg.NewLeaveGroupResponseMember()

@@ -117,7 +117,7 @@ func (op *consumerOp) shouldDowngrade() bool {
 }
 
 // downgradeToClassic converts the group into a classic group without a leader. The missing leader
-// triggers an immediate rebalance; see isLeaderless.
+// triggers an immediate rebalance.
 func (op *consumerOp) downgradeToClassic() {
 	members := op.working.sortedMembers()
 	protocol := op.working.commonProtocol()
@@ -184,7 +184,7 @@ func (op classicOp) rebalanceAfterDowngrade() {
 		m.renewSession(op.now)
 	}
 	op.leader = op.members[0].id
-	op.recordTrigger(CauseProtocol, op.members[0], nil)
+	op.recordTrigger(CauseProtocol, op.members[0], nil /* reason */)
 	op.startOrAdvanceRebalance()
 }
 
@@ -199,7 +199,7 @@ func (m *member) toConsumerMember(
 	}
 	i := slices.IndexFunc(classic.Protocols, func(p schema.ClassicProtocol) bool { return p.Name == protocol })
 	if i > 0 {
-		// the group's selected protocol must come first
+		// The group's selected protocol must come first.
 		classic.Protocols[0], classic.Protocols[i] = classic.Protocols[i], classic.Protocols[0]
 	}
 	c, _, err := decodeClassicMember(classic, m.client)

@@ -44,7 +44,7 @@ func (gs *Groups) ConsumerHeartbeat(now time.Time, to rsm.Ticket, hb *Heartbeat)
 
 func (op *consumerOp) handleHeartbeat(hb *Heartbeat) (*kmsg.ConsumerGroupHeartbeatResponse, *rejection) {
 	req := hb.Request
-	if req.MemberEpoch < JoinEpoch {
+	if req.MemberEpoch < JoinEpoch { // -1 leaves, and -2 leaves with the intent to rejoin
 		return op.handleLeave(req)
 	}
 	if rej := op.ensureConsumerGroup(req.MemberEpoch == JoinEpoch); rej != nil {
@@ -139,7 +139,7 @@ func (op *consumerOp) replaceStaticMember(old *consumer, id string) {
 	})
 	if overwritten != nil {
 		op.maybeDeleteRegex(deref(overwritten.Expression))
-		op.maybeBumpEpoch(true)
+		op.maybeBumpEpoch(true /* changed */)
 		op.topicsHashedAt = noOffset // force a rehash, because the request may still be rejected
 	}
 }

@@ -23,7 +23,8 @@ func (op *groupOp) consumerOp() *consumerOp {
 	return &consumerOp{groupOp: op, working: newConsumerGroup(), cloned: true}
 }
 
-// write adds a record to the output and applies it to op.working. A nil v writes a tombstone.
+// write adds a record to the output and applies it to op.working. A nil v writes a tombstone. name
+// is the member ID or the regular expression, and empty for a record of the whole group.
 func (op *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupValue) {
 	if !op.cloned {
 		op.working, op.cloned = op.working.clone(), true
@@ -68,10 +69,10 @@ func (op *consumerOp) removeMembers(leaving []*consumer) {
 		op.downgradeToClassic()
 		return
 	}
-	op.maybeBumpEpoch(true)
+	op.maybeBumpEpoch(true /* changed */)
 	if len(op.working.members) == 0 {
 		op.emptySince = op.now
-		// an empty group needs no assignor run
+		// An empty group needs no assignor run.
 		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
 			Epoch:      op.working.epoch,
 			ComputedAt: op.working.target.ComputedAt,

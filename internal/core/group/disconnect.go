@@ -33,7 +33,7 @@ func (gs *Groups) HeartbeatWithWatch(now time.Time, to rsm.Ticket, req *kmsg.Hea
 // if the member has since sent a heartbeat on another connection. The reply is an empty struct.
 func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
 	return gs.runOp(gs.getOrNew(w.Group), now, func(op *groupOp) {
-		m, code := op.group.classicGroup.validateMember(w.Member, nil)
+		m, code := op.group.classicGroup.validateMember(w.Member, nil /* instance */)
 		expires := now.Add(w.Timeout)
 		if code == errcode.None && m.connection == w.Connection && expires.Before(m.expires) {
 			m.expires = expires
@@ -47,7 +47,7 @@ func (gs *Groups) Disconnect(now time.Time, to rsm.Ticket, w Watch) Output {
 // recordExpiry records the departure of a member whose session has ended.
 func (op classicOp) recordExpiry(m *member) {
 	if m.disconnectedAt.IsZero() {
-		op.recordDeparture(m, CauseSessionTimeout, nil, m.expires.Add(-m.sessionTimeout))
+		op.recordDeparture(m, CauseSessionTimeout, nil /* reason */, m.expires.Add(-m.sessionTimeout))
 		return
 	}
 	reason := "its connection closed"

@@ -71,7 +71,7 @@ func (g *group) Due() (at time.Time, ok bool) {
 	}
 	g.classicGroup.forEachDeadline(consider)
 	if g.classicGroup.isLeaderless() {
-		consider(g.emptySince)
+		consider(g.emptySince) // the time of the downgrade's record, so the rebalance is due at once
 	}
 	consider(g.deadlines.earliest)
 	consider(g.sweepAt)

@@ -78,7 +78,7 @@ func (gs *Groups) Replay(at moldau.Offset, r Record) {
 		return
 	}
 	if c, ok := r.(*OffsetCommitRecord); ok && *c == leadershipProof() {
-		return // it removes nothing, so no other reply has to wait for it
+		return // it only proves this broker's leadership, so no other reply has to wait for it
 	}
 	g := gs.byID[r.Group()]
 	if g == nil {

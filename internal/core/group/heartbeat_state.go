@@ -33,7 +33,7 @@ const initialGroupEpoch = 1
 type heartbeatState[M heartbeatMember] struct {
 	persisted  bool               // the group epoch record exists
 	epoch      int32              // the group epoch
-	topicsHash int64              // of the subscribed topics in that epoch; see hashTopics
+	topicsHash int64              // of the IDs and partition counts of the subscribed topics
 	target     schema.TargetEpoch // epoch and time of the target assignment
 	members    map[string]M       // by member ID
 }
@@ -184,5 +184,5 @@ func hashTopics(topics *metadata.Image, names []string) int64 {
 	if !found {
 		return 0
 	}
-	return int64(hash.Sum64() | 1)
+	return int64(hash.Sum64() | 1) // never 0
 }

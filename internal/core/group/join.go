@@ -80,7 +80,7 @@ func (j *joinOp) run(idSuffix string) errcode.Code {
 	if !j.hasRoom() {
 		j.removePendingMember(j.req.MemberID)
 		if m := j.member(j.req.MemberID); m != nil {
-			j.recordDeparture(m, CauseRemoval, nil, j.now)
+			j.recordDeparture(m, CauseRemoval, nil /* reason */, j.now)
 			j.removeMember(m, errcode.GroupMaxSizeReached)
 			j.startOrAdvanceRebalance()
 		}
@@ -236,7 +236,7 @@ func (j *joinOp) replaceStaticMember(m *member, id string) {
 // joinResponse builds m's response for the current generation. The leader's response also lists the
 // members and their metadata.
 func (op classicOp) joinResponse(m *member, asLeader bool) *kmsg.JoinGroupResponse {
-	// copies: the group may change before the response is encoded
+	// The response points to copies, because the group may change before it is encoded.
 	protocolType, protocol := op.protocolType, op.protocol
 	r := &kmsg.JoinGroupResponse{
 		Generation:   op.generation,
@@ -323,7 +323,7 @@ func (op classicOp) maybeCompleteJoin() {
 func (op classicOp) completeJoin() {
 	for _, m := range slices.Clone(op.members) {
 		if m.pendingJoin == rsm.NoTicket && !m.isStatic() {
-			op.recordDeparture(m, CauseRebalanceTimeout, nil, op.now)
+			op.recordDeparture(m, CauseRebalanceTimeout, nil /* reason */, op.now)
 			op.removeMember(m, errcode.UnknownMemberID)
 		}
 	}
@@ -342,7 +342,7 @@ func (op classicOp) completeJoin() {
 		op.leader = ""
 		op.emptySince = op.now
 		op.finishJournalEntry((*member).currentAssignment)
-		op.persistGroup(nil)
+		op.persistGroup(nil /* assignments */)
 		return
 	}
 	op.state, op.protocol = Completing, op.selectProtocol()

@@ -107,7 +107,7 @@ type pausedPartitions struct {
 	since      time.Time
 }
 
-// owners maps each partition to its owner's name; see MemberIdentity.name.
+// owners maps each partition to its owner's instance ID, or else its member ID.
 type owners map[moldau.TopicPartition]string
 
 // name returns the instance ID, which is stable across client restarts, or else the member ID.

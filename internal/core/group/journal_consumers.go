@@ -76,20 +76,20 @@ func (op *groupOp) recordEpochBump(before, after *consumerGroup, changed []strin
 		if len(op.classicGroup.members) > 0 { // the group is being upgraded from classic
 			owners = op.classicOp().decodeOwners((*member).currentAssignment)
 		}
-		op.rebalance = newActiveRebalance(op.id, op.now, owners, nil)
+		op.rebalance = newActiveRebalance(op.id, op.now, owners, nil /* paused */)
 	}
 	n := len(op.rebalance.entry.Triggers)
 	for _, id := range changed {
 		old, next := before.members[id], after.members[id]
 		switch {
 		case next == nil && op.expired[id].cause != "":
-			op.rebalance.addTrigger(Trigger{op.now, op.expired[id].cause, old.identity(), ""})
+			op.rebalance.addTrigger(Trigger{At: op.now, Cause: op.expired[id].cause, Member: old.identity()})
 		case next == nil:
-			op.rebalance.addTrigger(Trigger{op.now, CauseLeave, old.identity(), ""})
+			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseLeave, Member: old.identity()})
 		case old == nil && op.classicGroup.member(id) == nil:
-			op.rebalance.addTrigger(Trigger{op.now, CauseJoin, next.identity(), ""})
+			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseJoin, Member: next.identity()})
 		case old != nil && old.ConsumerMember != next.ConsumerMember:
-			op.rebalance.addTrigger(Trigger{op.now, CauseSubscription, next.identity(), ""})
+			op.rebalance.addTrigger(Trigger{At: op.now, Cause: CauseSubscription, Member: next.identity()})
 		}
 	}
 	if len(op.rebalance.entry.Triggers) == n {
@@ -113,7 +113,7 @@ func (op *groupOp) recordRevoked(old, next *consumer) {
 	}
 	old.forEachOwned(func(tp topicIDPartition) {
 		if !next.owns(tp) {
-			op.rebalance.unowned[tp] = pausedPartitions{old.identity(), 1, since}
+			op.rebalance.unowned[tp] = pausedPartitions{owner: old.identity(), partitions: 1, since: since}
 		}
 	})
 }

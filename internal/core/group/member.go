@@ -32,7 +32,7 @@ type member struct {
 	needsSync   bool       // has not sent SyncGroup in this generation
 	isNew       bool       // has not received its first JoinGroup response
 
-	connection     string    // of the last heartbeat that had a Watch
+	connection     string    // the member has asked to be removed soon after this one closes
 	disconnectedAt time.Time // when Disconnect shortened the session; zero if it is not shortened
 }
 

@@ -27,7 +27,7 @@ type Offset struct {
 	CommitTime time.Time
 	Expires    time.Time // zero unless the commit specified a retention time
 
-	topic        ident.TopicID // see deleted_topics.go; zero if unknown
+	topic        ident.TopicID // tells the topic from a later one with its name; zero if unknown
 	recordOffset moldau.Offset // position of the commit's record in __consumer_offsets
 }
 
@@ -139,7 +139,7 @@ func (gs *Groups) CommitOffsets(now time.Time, to rsm.Ticket, c *Commit) Output 
 		op.out.NonAtomic = true
 		codes := make([]errcode.Code, len(c.Offsets))
 		op.out.Records = slices.Grow(op.out.Records, len(c.Offsets))
-		// avoids two allocations per offset
+		// These two slices avoid two allocations per offset.
 		records := make([]OffsetCommitRecord, len(c.Offsets))
 		values := make([]kmsg.OffsetCommitValue, len(c.Offsets))
 		commitErr := cmp.Or(op.membership().validateCommit(op, c), c.checkSize())

@@ -158,7 +158,7 @@ func Decode(key, value []byte) (r Record, known bool, err error) {
 		return nil, false, fmt.Errorf("key of %d bytes is too short to hold a version", len(key))
 	}
 	switch binary.BigEndian.Uint16(key) {
-	case 0, offsetKeyVersion:
+	case 0, offsetKeyVersion: // the two versions have the same fields
 		r, err = decodeOffsetCommit(key, value)
 	case groupKeyVersion:
 		r, err = decodeGroupMetadata(key, value)

@@ -33,8 +33,8 @@ func (op classicOp) syncMember(to rsm.Ticket, req *kmsg.SyncGroupRequest) errcod
 		return code
 	case req.Generation != op.generation:
 		return errcode.IllegalGeneration
-	case req.ProtocolType != nil &&
-		*req.ProtocolType != op.protocolType, req.Protocol != nil && *req.Protocol != op.protocol:
+	case req.ProtocolType != nil && *req.ProtocolType != op.protocolType,
+		req.Protocol != nil && *req.Protocol != op.protocol:
 		return errcode.InconsistentGroupProtocol
 	}
 	switch op.state {
@@ -97,13 +97,14 @@ func (op classicOp) applyAssignment(list []kmsg.SyncGroupRequestGroupAssignment)
 	}
 }
 
-// sendAssignment responds to m's waiting SyncGroup, if it has one and no handover delays it.
+// sendAssignment responds to m's waiting SyncGroup, if it has one. In a handover, where partitions
+// are being revoked for other members, a member without partitions keeps waiting.
 func (op classicOp) sendAssignment(m *member, assignment []byte) {
 	if m.pendingSync == rsm.NoTicket || op.handover.unassigned[m] {
 		return
 	}
 	m.renewSession(op.now)
-	protocolType, protocol := op.protocolType, op.protocol // copies; see joinResponse
+	protocolType, protocol := op.protocolType, op.protocol // copies, because the group may change before encoding
 	op.reply(m.pendingSync, &kmsg.SyncGroupResponse{
 		ProtocolType:     &protocolType,
 		Protocol:         &protocol,
@@ -158,8 +159,8 @@ func (gs *Groups) Leave(now time.Time, to rsm.Ticket, req *kmsg.LeaveGroupReques
 
 func (c *classicGroup) leave(op *groupOp, req *kmsg.LeaveGroupRequest) *kmsg.LeaveGroupResponse {
 	r := &kmsg.LeaveGroupResponse{}
-	if req.Version < 3 {
-		r.ErrorCode = int16(op.classicOp().leaveMember(req.MemberID, nil, nil))
+	if req.Version < 3 { // version 3 replaces the member ID with a list
+		r.ErrorCode = int16(op.classicOp().leaveMember(req.MemberID, nil /* instance */, nil /* reason */))
 	}
 	for _, m := range req.Members {
 		lm := kmsg.NewLeaveGroupResponseMember()
@@ -249,7 +250,7 @@ func (op classicOp) handleTimeouts() {
 		op.syncDeadline = time.Time{}
 		for _, m := range slices.Clone(op.members) {
 			if m.needsSync && m.pendingSync == rsm.NoTicket {
-				op.recordDeparture(m, CauseRebalanceTimeout, nil, op.now)
+				op.recordDeparture(m, CauseRebalanceTimeout, nil /* reason */, op.now)
 				op.removeMember(m, errcode.UnknownMemberID)
 			}
 		}

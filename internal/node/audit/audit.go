@@ -79,7 +79,7 @@ func (l *Log) LoginFailed(c Client, mechanism string, cause error) {
 	// The client chooses the principal freely, so only its host identifies it.
 	c.Principal = truncate(c.Principal)
 	mechanism = truncate(mechanism)
-	if l.admit(source{LoginFailed, "", c.Host}, subject{c.Principal, mechanism}) {
+	if l.admit(source{event: LoginFailed, host: c.Host}, subject{c.Principal, mechanism}) {
 		l.write(LoginFailed, c, slog.String("mechanism", mechanism), slog.String("reason", truncate(cause.Error())))
 	}
 }
@@ -158,7 +158,7 @@ func (l *Log) write(e Event, c Client, attrs ...slog.Attr) {
 	if !l.handler.Enabled(context.Background(), events[e].level) {
 		return
 	}
-	r := slog.NewRecord(l.clock.Now(), events[e].level, "audit", 0)
+	r := slog.NewRecord(l.clock.Now(), events[e].level, "audit", 0 /* pc */)
 	r.AddAttrs(slog.String("event", e.String()), slog.String("principal", truncate(c.Principal)),
 		slog.String("host", c.Host))
 	if c.Listener != "" {

@@ -58,7 +58,8 @@ func (l *Log) admit(from source, about subject) bool {
 	if from.event == Changed {
 		limit = requestsPerSource
 	}
-	if u.source != from || len(u.written) == limit || slices.Contains(u.written, about) {
+	isShared := u.source != from // by the sources beyond sourcesMax
+	if isShared || len(u.written) == limit || slices.Contains(u.written, about) {
 		u.omitted++
 		l.omitted[from.event].Add(1)
 		return false

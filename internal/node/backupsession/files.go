@@ -76,8 +76,11 @@ func ReadFile(fsys env.FS, dir, name string, position int64) ([]byte, error) {
 	}
 	defer f.Close() // read-only
 	size, err := f.Size()
-	if err != nil || size <= position {
+	if err != nil {
 		return nil, err
+	}
+	if size <= position {
+		return nil, nil
 	}
 	b := make([]byte, min(size-position, ReadBytesMax))
 	n, err := f.ReadAt(b, position)

@@ -50,13 +50,14 @@ type Options struct {
 	Markers    Markers
 }
 
-// Metadata is the broker's view of the cluster. cluster.Metadata documents the methods.
+// Metadata is the broker's view of the cluster. Await waits until Image satisfies reached.
 type Metadata interface {
 	Image() *metadata.Image
 	Await(ctx context.Context, reached func(*metadata.Image) bool) error
 }
 
-// Markers pauses transaction markers. transactions.MarkerWriter documents the methods.
+// Markers pauses transaction markers. PauseMarkers waits for those in flight, and returns false if
+// timeout fires first.
 type Markers interface {
 	PauseMarkers(timeout <-chan time.Time) bool
 	ResumeMarkers()
@@ -135,7 +136,7 @@ func (m *Manager) serve(ctx context.Context, req Request) (resp Response, err er
 			s.reportCorruption(req.Log, req.Corruption)
 		}
 		s.release(req.Log)
-	case OpKeepAlive:
+	case OpKeepAlive: // the session has been extended above
 	case OpClose:
 		m.closeSession(req.Session)
 	default:

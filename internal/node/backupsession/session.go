@@ -31,7 +31,8 @@ type session struct {
 	}
 }
 
-// pinnedLog is a log that the session may serve.
+// pinnedLog is a log that the session may serve. The pin keeps compaction and retention from
+// changing its files.
 type pinnedLog struct {
 	part *partition.Partition
 	dir  string
@@ -254,8 +255,11 @@ func (s *session) list(id LogID) (listing Listing, err error) {
 			}
 		}
 		listing, err = ListFiles(s.opt.Env.FS, l.dir)
-		if err != nil || listing.Corruption == "" {
+		if err != nil {
 			return err
+		}
+		if listing.Corruption == "" {
+			return nil
 		}
 		return s.readCheckpoints(l.part, &listing)
 	})

@@ -99,8 +99,8 @@ func (d *Dialer) dial(ctx context.Context, addr string, want ident.BrokerID) (*C
 // hello exchanges identities and checks the one that it receives, which it also returns with
 // ErrWrongCluster.
 func hello(ctx context.Context, c *Conn, self Identity, want ident.BrokerID) (wire.HelloMessage, error) {
-	body, err := c.RoundTrip(ctx, wire.Hello, 0,
-		wire.HelloMessage{Identity: self, Version: wire.MoldauVersionMax}.AppendTo(nil), nil)
+	own := wire.HelloMessage{Identity: self, Version: wire.MoldauVersionMax}
+	body, err := c.RoundTrip(ctx, wire.Hello, 0 /* version */, own.AppendTo(nil), nil /* buf */)
 	if err != nil {
 		if ctx.Err() == nil && !tlsconfig.IsRejection(err) {
 			err = fmt.Errorf("%w; the node is stopping, or this is not a Moldau listener, "+
@@ -149,11 +149,11 @@ const (
 // returns ctx's error if ctx ends first. incarnation identifies the process; if it is zero, the
 // first process that answers is meant.
 //
-// AwaitExit keeps an idle connection to the node, which the operating system closes when the process
-// ends. The process is dead if a new connection is then answered by another process, or is refused
-// as described at ProvesExit. A silent host proves nothing and must be detected by timeouts. A
-// firewall that resets all connections looks like a dead process, so callers must not base safety on
-// the result.
+// AwaitExit keeps an idle connection to the node, which the operating system closes when the
+// process ends. The process is dead if a new connection is then answered by another process, or is
+// refused while there is neither a proxy in between nor an open connection from that node. A silent
+// host proves nothing and must be detected by timeouts. A firewall that resets all connections
+// looks like a dead process, so callers must not base safety on the result.
 func (d *Dialer) AwaitExit(ctx context.Context, addr string, id ident.BrokerID, incarnation ident.UUID) error {
 	for backoff := probeBackoffMin; ; backoff = min(2*backoff, probeBackoffMax) {
 		c, err := d.Dial(ctx, addr, id)

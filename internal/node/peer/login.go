@@ -26,6 +26,7 @@ func (c *Conn) login(ctx context.Context, mechanism saslclient.Mechanism) error 
 	if err != nil {
 		return err
 	}
+	// After version 1 of the handshake, the tokens are sent in SaslAuthenticate requests.
 	resp, err := c.Request(ctx, &kmsg.SASLHandshakeRequest{Version: 1, Mechanism: mechanism.Name()})
 	if err != nil {
 		return err

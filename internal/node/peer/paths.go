@@ -56,8 +56,9 @@ func (p *Paths) isProxied(id ident.BrokerID) bool {
 	return false
 }
 
-// ProvesExit reports whether err, the result of a connection attempt, shows that the process of node
-// id has ended; see health.Refusal.
+// ProvesExit reports whether err, the result of a connection attempt, shows that the process of
+// node id has ended. A refusal does, unless it may come from a proxy, or a connection that the node
+// has opened is still open.
 func (d *Dialer) ProvesExit(err error, id ident.BrokerID) bool {
 	if !env.Refused(err) {
 		return false

@@ -63,12 +63,13 @@ func (p *Pool) RoundTrip(
 	if err != nil {
 		return nil, err
 	}
-	resp, err := c.RoundTrip(ctx, key, version, body, nil)
+	resp, err := c.RoundTrip(ctx, key, version, body, nil /* buf */)
 	if err != nil && !errors.Is(err, ErrNotSent) {
 		// If the host has rebooted or is unreachable, its other connections are dead too.
 		closeAll(p.takeIdle(t))
 	}
-	p.release(t, c, err == nil)
+	reusable := err == nil
+	p.release(t, c, reusable)
 	return resp, err
 }
 

@@ -9,8 +9,9 @@ import (
 // Secret is what a client presents in a login.
 type Secret struct{ User, Password string }
 
-// Derive calls derive, which derives a key from secret, in the turn of origin. It returns the error of
-// ctx if that ends first.
+// Derive calls derive, which derives a key from secret, in the turn of origin: only a few
+// derivations run at once, and the waiting origins take turns. It returns the error of ctx if that
+// ends first.
 //
 // Secrets that were right the last time have turns of their own, so guesses from the same address or
 // for the same user cannot delay them. Those turns rotate among the users, so neither can a user who

@@ -69,7 +69,7 @@ func Identify(r *http.Request, user string) {
 	defer l.mu.Unlock()
 	if l.mu.conns.Has(c.place) {
 		c.place.user = user
-		l.mu.conns.Add(c.place, user, 1)
+		l.mu.conns.Add(c.place, user, 1 /* size */)
 	}
 }
 
@@ -110,7 +110,7 @@ type httpConnKey struct{}
 // httpConn is a connection of the HTTP listener, under TLS if there is any.
 type httpConn struct {
 	Socket
-	place  *Conn
+	place  *Conn           // its entry in the Limiter
 	ctx    context.Context // ends when the connection is closed
 	cancel context.CancelFunc
 }

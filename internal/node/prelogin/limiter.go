@@ -35,7 +35,7 @@ const (
 	// may open.
 	ConnectionsMax = 10_000
 	// A connection gets up to extraTimePerConn for each other connection, and at most extraTimeMax,
-	// beyond Timeout. See deadlineLocked.
+	// beyond Timeout, so that connections which arrived together are not closed together.
 	extraTimePerConn = time.Millisecond
 	extraTimeMax     = 3 * time.Second
 	// excessTimeout replaces Timeout for the connections beyond the configured limits.
@@ -97,7 +97,7 @@ type Limiter struct {
 // New returns a Limiter. room returns the number of file descriptors that its connections may use at
 // present. The caller must call Run.
 func New(e env.Env, room func() int) *Limiter {
-	turns := (runtime.GOMAXPROCS(0) + 1) / 2
+	turns := (runtime.GOMAXPROCS(0) + 1) / 2 // half of the CPUs, rounded up
 	l := &Limiter{
 		env:              e,
 		room:             room,
@@ -132,8 +132,8 @@ type Conn struct {
 
 	// Guarded by limiter.mu.
 	deadline time.Time // zero for none
-	user     string    // see Identify
-	isActive bool      // see MarkActive
+	user     string    // whom an HTTP request has proved to come from, or ""
+	isActive bool      // the client has sent a whole message
 }
 
 // Add registers a new connection, and closes others if there is no room for it. close closes the
@@ -148,7 +148,7 @@ func (l *Limiter) Add(origin Origin, close func(cause error)) *Conn {
 	owner := origin.Owner()
 	l.mu.Lock()
 	c.deadline = l.deadlineLocked(now)
-	l.mu.conns.Add(c, owner, 1)
+	l.mu.conns.Add(c, owner, 1 /* size */)
 	l.mu.Unlock()
 	l.evictExcess()
 	return c
@@ -175,7 +175,7 @@ func (c *Conn) setActiveLocked(isActive bool) {
 	if isActive {
 		owner += " active"
 	}
-	conns.Add(c, owner, 1)
+	conns.Add(c, owner, 1 /* size */)
 }
 
 // deadlineLocked returns the time at which a connection that begins to wait now is closed.
@@ -195,7 +195,7 @@ func (l *Limiter) randomDuration(end time.Duration) time.Duration {
 	}
 	var random [2]byte
 	l.env.Rand(random[:])
-	return end * time.Duration(binary.BigEndian.Uint16(random[:])) >> 16
+	return end * time.Duration(binary.BigEndian.Uint16(random[:])) >> 16 // end times a fraction below 1
 }
 
 // Remove ends the limits for the connection. It may be called more than once.
@@ -226,6 +226,7 @@ func (l *Limiter) Run(ctx context.Context) {
 		l.evictExcess() // log files or clients may need the room by now
 		start := clock.Now()
 		overdue := l.findOverdue(start)
+		// The closing is spread over 80% of the interval.
 		step := sweepInterval * 8 / 10 / time.Duration(max(len(overdue), 1))
 		for i, o := range overdue {
 			wait := start.Add(time.Duration(i) * step).Sub(clock.Now())
@@ -250,6 +251,7 @@ func (l *Limiter) findOverdue(now time.Time) (overdue []overdueConn) {
 		equalShare = l.mu.limits.Total / l.mu.conns.Owners()
 	}
 	for c, rank := range l.mu.conns.All() {
+		// rank counts c and the newer connections of its owner, so the oldest ones are the excess.
 		isExcess := c.user == "" && rank > shareMin && rank > min(equalShare, l.mu.limits.Of(c.origin))
 		switch {
 		case c.isLateLocked(now):

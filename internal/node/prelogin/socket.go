@@ -30,7 +30,7 @@ type handshake struct {
 	hasTurn bool
 	broken  bool   // the client has gone
 	unsent  []byte // sent before the next read, so that a final alert can be delayed
-	onWrite func() // see OnNextWrite
+	onWrite func() // called before the next write, or nil
 }
 
 const (
@@ -58,7 +58,8 @@ func holdsFirstRecord(b []byte) bool {
 	if len(b) < recordHeaderBytes {
 		return false
 	}
-	return b[0] != handshakeRecord || len(b)-recordHeaderBytes >= int(binary.BigEndian.Uint16(b[3:]))
+	length := int(binary.BigEndian.Uint16(b[3:])) // follows the type and the version
+	return b[0] != handshakeRecord || len(b)-recordHeaderBytes >= length
 }
 
 // Handshake calls run, which performs the server's side of the handshake on top of s, within the
@@ -74,7 +75,7 @@ func (s *Socket) Handshake(ctx context.Context, c *Conn, run func() error) error
 	s.handshake = nil
 	h.endTurn()
 	if err != nil && !h.broken && c != nil {
-		c.limiter.DelayFailure(ctx, c.limiter.env.Clock, 0)
+		c.limiter.DelayFailure(ctx, c.limiter.env.Clock, 0 /* usual delay */)
 	}
 	if sendErr := h.send(s.Conn); err == nil {
 		return sendErr

@@ -124,7 +124,7 @@ func (m *Manager) AdmitConnection(ip string) (delay time.Duration, ok bool) {
 	l := m.firstLimit(Connection, metadata.QuotaEntity{IP: named(ip)}, metadata.QuotaEntity{IP: named("")})
 	l.key.entity.IP.Name = ip
 	return m.charge(l, func(b *bucket) (time.Duration, bool) {
-		if b.debt(1) > m.windows.Size {
+		if b.debt(1 /* connection */) > m.windows.Size {
 			return 0, false
 		}
 		b.spend(1)
@@ -149,7 +149,7 @@ func (m *Manager) resolve(kind Kind, c Client) limit {
 	type entity = metadata.QuotaEntity
 	user := named(name)
 	client := named(c.ClientID)
-	def := named("")
+	def := named("") // the default entity
 	l := m.firstLimit(kind,
 		entity{User: user, ClientID: client}, entity{User: user, ClientID: def}, entity{User: user},
 		entity{User: def, ClientID: client}, entity{User: def, ClientID: def}, entity{User: def},
@@ -172,9 +172,9 @@ func (m *Manager) firstLimit(kind Kind, candidates ...metadata.QuotaEntity) limi
 	for _, e := range candidates {
 		if rate := im.Quotas(e)[key]; rate > 0 {
 			if kind == Request {
-				rate /= 100
+				rate /= 100 // from percent to seconds per second
 			}
-			return limit{rate, e, bucketKey{kind, e}}
+			return limit{rate: rate, configured: e, key: bucketKey{kind, e}}
 		}
 	}
 	return limit{}
@@ -210,7 +210,7 @@ func (m *Manager) bucketLocked(l limit, now time.Time) *bucket {
 	}
 	if len(m.mu.buckets) >= bucketsMax && now.Sub(m.mu.sweptAt) >= time.Second {
 		m.mu.sweptAt = now
-		m.dropFullBucketsLocked(now, 0)
+		m.dropFullBucketsLocked(now, 0 /* idle */)
 	}
 	key := l.key
 	if len(m.mu.buckets) >= bucketsMax {
@@ -219,8 +219,9 @@ func (m *Manager) bucketLocked(l limit, now time.Time) *bucket {
 			return m.mu.buckets[key]
 		}
 	}
-	key.entity.User.Name, key.entity.ClientID.Name = strings.Clone(
-		key.entity.User.Name), strings.Clone(key.entity.ClientID.Name)
+	// The names may be parts of much longer strings, which the key must not keep in memory.
+	key.entity.User.Name = strings.Clone(key.entity.User.Name)
+	key.entity.ClientID.Name = strings.Clone(key.entity.ClientID.Name)
 	m.mu.buckets[key] = newBucket(now)
 	return m.mu.buckets[key]
 }
@@ -249,7 +250,13 @@ func (m *Manager) Usage() (all []Usage) {
 	defer m.mu.Unlock()
 	m.dropFullBucketsLocked(m.clock.Now(), idleMax)
 	for key, b := range m.mu.buckets {
-		all = append(all, Usage{key.kind, key.entity, b.rate, b.used, b.throttled})
+		all = append(all, Usage{
+			Kind:             key.kind,
+			Entity:           key.entity,
+			Rate:             b.rate,
+			Used:             b.used,
+			ThrottledSeconds: b.throttled,
+		})
 	}
 	return all
 }

@@ -124,8 +124,11 @@ func (l *Lanes) runSlice(m *match, cancel <-chan struct{}) error {
 func (l *Lanes) MatchAll(expression string, names []string, cancel <-chan struct{}) ([]string, error) {
 	m := newMatch(expression, names)
 	for {
-		if err := l.runSlice(m, cancel); err != nil || m.isComplete() {
+		if err := l.runSlice(m, cancel); err != nil {
 			return m.matched, err
+		}
+		if m.isComplete() {
+			return m.matched, nil
 		}
 	}
 }

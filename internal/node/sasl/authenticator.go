@@ -85,7 +85,8 @@ type stepResult struct {
 	user      string // the user that the client claims to be, if known; also set with an error
 	done      bool   // the client has proved that it is user
 	expiry    time.Time
-	// isNodeLogin is true if the client has used the entry config.SASLMechanism.NodeUser.
+	// isNodeLogin is true if the client has used the static login in sasl.jaas.config, which only
+	// nodes may use.
 	isNodeLogin bool
 	// confirm is set if a static user has logged in before the metadata was current. It reports whether
 	// the login is valid according to the metadata too.

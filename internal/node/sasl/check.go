@@ -51,19 +51,21 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 	if c.Mechanism == config.OAuthBearer && c.Token == "" {
 		return stepResult{}, errors.New("the token is empty")
 	}
-	mechanism, err := saslclient.New(c, nil)
+	mechanism, err := saslclient.New(c, nil /* HTTP client */)
 	if err != nil {
 		return stepResult{}, err
 	}
-	client, token, err := mechanism.Authenticate(ctx, "")
+	client, token, err := mechanism.Authenticate(ctx, "" /* host */)
 	if err != nil {
 		return stepResult{}, err
 	}
 	exchange := m.begin(caller{origin: origin})
 	result, err := exchange.step(ctx, token)
 	switch {
-	case err != nil || result.done:
+	case err != nil:
 		return result, err
+	case result.done:
+		return result, nil
 	case result.rejected != nil:
 		return result, result.rejected
 	}
@@ -78,6 +80,7 @@ func (a *Authenticator) converse(ctx context.Context, origin prelogin.Origin, c 
 	if err == nil && !result.done {
 		err = errors.New("the exchange needs more than two steps")
 	}
-	a.opt.Prelogin.RecordVerdict(secret, err == nil)
+	isRight := err == nil
+	a.opt.Prelogin.RecordVerdict(secret, isRight)
 	return result, err
 }

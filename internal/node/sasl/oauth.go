@@ -43,7 +43,8 @@ func (o *oauth) step(ctx context.Context, message []byte) (stepResult, error) {
 	return result, nil
 }
 
-// parseOAuthMessage parses the client's first message. It ignores extensions.
+// parseOAuthMessage parses the client's first message, such as "n,a=user,\x01auth=Bearer
+// token\x01\x01", in which "a=user" is optional. It ignores extensions.
 func parseOAuthMessage(message string) (authorizationID, token string, err error) {
 	if len(message) > oauthTokenMax {
 		return "", "", fmt.Errorf("the token is longer than %d bytes", oauthTokenMax)
@@ -57,8 +58,8 @@ func parseOAuthMessage(message string) (authorizationID, token string, err error
 	if terminated && (named || header == "n,") {
 		for pair := range strings.SplitSeq(pairs, "\x01") {
 			if scheme, token, _ := strings.Cut(pair, " "); strings.EqualFold(scheme, "auth=Bearer") {
-				return strings.NewReplacer("=2C", ",", "=3D",
-					"=").Replace(authorizationID), strings.TrimSpace(token), nil
+				unescape := strings.NewReplacer("=2C", ",", "=3D", "=")
+				return unescape.Replace(authorizationID), strings.TrimSpace(token), nil
 			}
 		}
 	}

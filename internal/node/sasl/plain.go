@@ -59,7 +59,7 @@ func (p *plain) step(ctx context.Context, token []byte) (stepResult, error) {
 func (p *plain) verify(ctx context.Context, password string, result *stepResult) error {
 	user := result.user
 	want, isStatic := p.config.Users[user]
-	// hides the length of want
+	// Comparing hashes hides the length of want.
 	a := sha256.Sum256([]byte(password))
 	b := sha256.Sum256([]byte(want))
 	matchesStatic := subtle.ConstantTimeCompare(a[:], b[:]) == 1 && isStatic
@@ -68,7 +68,7 @@ func (p *plain) verify(ctx context.Context, password string, result *stepResult)
 	}
 	isNodeLogin := user == p.config.NodeUser
 	mayUseStatic := !isNodeLogin || p.from.claimsToBeNode
-	im := p.opt.CurrentImage()
+	im := p.opt.CurrentImage() // nil while the node starts
 	if im == nil && matchesStatic && mayUseStatic {
 		result.isNodeLogin = isNodeLogin
 		result.confirm = func(im *metadata.Image) bool {

@@ -32,7 +32,7 @@ type scramMechanism struct {
 	id        int8
 	passwords map[string]string        // of the static users
 	static    map[string]*scram.Client // by user; each caches the keys that it has derived
-	nodeUser  string                   // see config.SASLMechanism.NodeUser
+	nodeUser  string                   // the static user that only nodes may log in as
 }
 
 func newScram(opt Options, c config.SASLMechanism) *scramMechanism {
@@ -65,7 +65,7 @@ func hashOf(mechanism int8) scram.HashGeneratorFcn {
 
 // newKeyDeriver returns a client for deriving keys. Like Kafka, it does not normalize the password.
 func newKeyDeriver(mechanism int8, user, password string) *scram.Client {
-	client, _ := hashOf(mechanism).NewClientUnprepped(user, password, "") // it cannot fail
+	client, _ := hashOf(mechanism).NewClientUnprepped(user, password, "" /* authzID */) // it cannot fail
 	return client
 }
 
@@ -115,7 +115,7 @@ func NewCredentials(
 // proof matches.
 func (e *scramExchange) lookUp(ctx context.Context, user string) (scram.StoredCredentials, error) {
 	m := e.m
-	im := m.opt.CurrentImage()
+	im := m.opt.CurrentImage() // nil while the node starts
 	static := m.static[user]
 	mayUseStatic := static != nil && (user != m.nodeUser || e.from.claimsToBeNode)
 	if im == nil && !mayUseStatic {

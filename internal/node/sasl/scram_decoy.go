@@ -18,7 +18,7 @@ import (
 // tool that created the credential, so the decoy for an unknown user must imitate a stored one.
 type credentialShape struct {
 	iterations int
-	saltBytes  int // 0 for the salts of Kafka's Java client: 130 random bits in base 36
+	saltBytes  int // 0 for the salts of Kafka's Java client
 }
 
 const (
@@ -26,13 +26,17 @@ const (
 	shapeSamplesMax = 256
 	// decoySaltMax limits the salt of a decoy, in bytes.
 	decoySaltMax = 256
+	// A salt of Kafka's Java client is javaSaltBits random bits in base 36, without leading zeros.
+	javaSaltBits      = 130
+	javaSaltDigitsMin = 20
+	javaSaltDigitsMax = 26
 )
 
 func defaultShape() credentialShape { return credentialShape{iterations, saltBytes} }
 
 func shapeOf(c *schema.ScramCredential) credentialShape {
 	isBase36 := !slices.ContainsFunc(c.Salt, func(b byte) bool { return (b < '0' || b > '9') && (b < 'a' || b > 'z') })
-	if isBase36 && len(c.Salt) >= 20 && len(c.Salt) <= 26 {
+	if isBase36 && len(c.Salt) >= javaSaltDigitsMin && len(c.Salt) <= javaSaltDigitsMax {
 		return credentialShape{iterations: int(c.Iterations)}
 	}
 	return credentialShape{int(c.Iterations), min(max(len(c.Salt), 1), decoySaltMax)}
@@ -67,7 +71,8 @@ func (m *scramMechanism) derivedFactors(user string, shape credentialShape) scra
 	random := m.digest(user, "salt")
 	if shape.saltBytes == 0 {
 		number := new(big.Int).SetBytes(random)
-		return scram.KeyFactors{Salt: number.Rsh(number, 8*sha256.Size-130).Text(36), Iters: shape.iterations}
+		number.Rsh(number, 8*sha256.Size-javaSaltBits)
+		return scram.KeyFactors{Salt: number.Text(36), Iters: shape.iterations}
 	}
 	for len(random) < shape.saltBytes {
 		random = append(random, m.digest(user, fmt.Sprint("salt", len(random)))...)

@@ -36,14 +36,16 @@ type session struct {
 	exchange  exchange // nil if there is none
 	mechanism string
 	raw       bool  // the tokens have no request header (SaslHandshake v0)
-	rejected  error // see stepResult.rejected
+	rejected  error // the failure to report once the client has acknowledged the challenge
 
 	// The current login.
 	user, loginMechanism string    // empty before the first login
 	expiry               time.Time // zero if the login does not expire
 	reauthenticatedAt    time.Time
-	confirm              func(*metadata.Image) bool // see stepResult.confirm; nil once it has been called
-	isNodeLogin          bool                       // see stepResult.isNodeLogin
+	// confirm checks a login from before the metadata was current. It is nil if no such check is
+	// pending.
+	confirm     func(*metadata.Image) bool
+	isNodeLogin bool // it has used the static login that only nodes may use
 }
 
 // ExpectsRawToken implements server.Session.
@@ -102,7 +104,8 @@ func (s *session) confirmLogin(c *server.Call) (p server.Pending, handled bool) 
 // mayReauthenticate reports whether a SaslHandshake request starts a re-authentication. Otherwise its
 // handler responds with ILLEGAL_SASL_STATE.
 func (s *session) mayReauthenticate(c *server.Call) bool {
-	return !s.expiry.IsZero() && c.Version > 0 && c.Arrived.Sub(s.reauthenticatedAt) >= reauthIntervalMin
+	usesRawTokens := c.Version <= 0
+	return !s.expiry.IsZero() && !usesRawTokens && c.Arrived.Sub(s.reauthenticatedAt) >= reauthIntervalMin
 }
 
 func (s *session) handshake(c *server.Call) server.Pending {
@@ -118,12 +121,15 @@ func (s *session) handshake(c *server.Call) server.Pending {
 	if !ok {
 		err := fmt.Errorf("the SASL mechanism %.40q is not enabled; the listener has %s",
 			s.mechanism, strings.Join(s.a.names, ", "))
-		s.reportFailure(c, "", err)
-		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0)
+		s.reportFailure(c, "" /* user */, err)
+		s.a.opt.Prelogin.DelayFailure(server.ContextUntil(c.PrepareToBlock()), s.a.opt.Env.Clock, 0 /* usual delay */)
 		resp.ErrorCode = int16(errcode.UnsupportedSaslMechanism)
 		return respond(resp, errcode.UnsupportedSaslMechanism).ThenClose(err)
 	}
-	s.exchange = m.begin(caller{c.Origin(), strings.HasPrefix(c.ClientID, wire.NodeClientIDPrefix)})
+	s.exchange = m.begin(caller{
+		origin:         c.Origin(),
+		claimsToBeNode: strings.HasPrefix(c.ClientID, wire.NodeClientIDPrefix),
+	})
 	return respond(resp, errcode.None)
 }
 
@@ -239,7 +245,8 @@ func decode(c *server.Call) (kmsg.Request, error) {
 	if len(c.Body) > requestBytesMax {
 		return nil, fmt.Errorf("%s request of %d bytes exceeds the limit of %d", c.Key, len(c.Body), requestBytesMax)
 	}
-	req, err := wire.Decode(c.Key, c.Version, c.Body, 1<<10+2*int64(len(c.Body)))
+	memoryMax := 1<<10 + 2*int64(len(c.Body)) // that the decoded request may take
+	req, err := wire.Decode(c.Key, c.Version, c.Body, memoryMax)
 	if err != nil {
 		return nil, fmt.Errorf("malformed %s request, version %d: %w", c.Key, c.Version, err)
 	}

@@ -144,7 +144,7 @@ func (c *conn) serve() {
 		if errors.As(err, new(respondedError)) {
 			c.linger()
 		} else if c.isLoggingIn() {
-			c.srv.opt.Prelogin.DelayFailure(ContextUntil(c.closed), c.srv.opt.Env.Clock, 0)
+			c.srv.opt.Prelogin.DelayFailure(ContextUntil(c.closed), c.srv.opt.Env.Clock, 0 /* usual delay */)
 		}
 	}
 	c.closeWithError(err)

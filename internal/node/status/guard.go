@@ -22,7 +22,7 @@ func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Han
 		if group != "" {
 			resource = "the group"
 		}
-		if !authorize(r, group, false) {
+		if !authorize(r, group, false /* quiet */) {
 			writeResponse(w, http.StatusForbidden, "text/plain; charset=utf-8",
 				[]byte("DESCRIBE permission on "+resource+" is required\n"))
 			return
@@ -31,7 +31,7 @@ func Guard(next http.Handler, authorize AuthorizeFunc, clock env.Clock) http.Han
 	}
 	probe := func(cache *probeCache) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
-			if authorize(r, "", true) {
+			if authorize(r, "" /* group */, true /* quiet */) {
 				next.ServeHTTP(w, r)
 				return
 			}

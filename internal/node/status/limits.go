@@ -27,7 +27,7 @@ func limitResponses(handle http.HandlerFunc) http.Handler {
 		ctx, abort := context.WithCancel(context.WithoutCancel(r.Context()))
 		defer abort()
 		mu.Lock()
-		mu.responses.Add(&abort, owner, 1)
+		mu.responses.Add(&abort, owner, 1 /* size */)
 		victims := mu.responses.Shrink(responsesMax)
 		mu.Unlock()
 		defer func() {
@@ -53,7 +53,8 @@ func failWritesAfter(ctx context.Context, w http.ResponseWriter) (stop func()) {
 	done := make(chan struct{})
 	cancel := context.AfterFunc(ctx, func() {
 		defer close(done)
-		_ = http.NewResponseController(w).SetWriteDeadline(time.Unix(1, 0)) // fails if the connection is closed
+		longAgo := time.Unix(1, 0)
+		_ = http.NewResponseController(w).SetWriteDeadline(longAgo) // fails if the connection is closed
 	})
 	return func() {
 		if !cancel() {

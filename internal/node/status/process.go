@@ -20,15 +20,25 @@ type Process struct {
 }
 
 // unknownProcess returns a Process with every value unavailable.
-func unknownProcess() Process { return Process{-1, -1, -1, -1, -1, -1, -1} }
+func unknownProcess() Process {
+	return Process{
+		CPU:            -1,
+		ResidentBytes:  -1,
+		VirtualBytes:   -1,
+		OpenFiles:      -1,
+		OpenFilesMax:   -1,
+		DiskReadBytes:  -1,
+		DiskWriteBytes: -1,
+	}
+}
 
 // idleRatio measures the fraction of available CPU time that the process did not use recently, from
 // 0 to 1. Dashboards judge a broker's saturation by the idle ratios of Kafka's network and request
 // handler thread pools. Moldau has no such pools, so it reports idle CPU instead.
 type idleRatio struct {
 	mu    sync.Mutex
-	at    time.Time
-	cpu   time.Duration
+	at    time.Time     // of the last measurement
+	cpu   time.Duration // used up to then
 	ratio float64
 }
 

@@ -20,7 +20,7 @@ func ReadProcess() Process {
 	}
 	var files syscall.Rlimit
 	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files) == nil {
-		p.OpenFilesMax = int64(min(files.Cur, 1<<62))
+		p.OpenFilesMax = int64(min(files.Cur, 1<<62)) // "unlimited" would overflow
 	}
 	if open, err := os.ReadDir("/proc/self/fd"); err == nil {
 		p.OpenFiles = int64(len(open)) - 1 // excluding the descriptor of the directory itself

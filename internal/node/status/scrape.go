@@ -49,7 +49,7 @@ func sortedPartitionInfos(all []*partition.Partition) []partitionInfo {
 	infos := make([]partitionInfo, len(all))
 	for i, p := range all {
 		log := p.Log()
-		infos[i] = partitionInfo{p, log, log != nil && log.NeedsCreate()}
+		infos[i] = partitionInfo{Partition: p, log: log, unwritten: log != nil && log.NeedsCreate()}
 	}
 	slices.SortFunc(infos, func(a, b partitionInfo) int { return partition.CompareByName(a.Partition, b.Partition) })
 	return infos

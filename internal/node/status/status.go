@@ -95,13 +95,13 @@ func New(opt Options) http.Handler {
 	if opt.Health == nil {
 		opt.Health = func() *health.Status { return new(health.Status) }
 	}
-	p := &endpoints{Options: opt}
+	e := &endpoints{Options: opt}
 	mux := http.NewServeMux()
-	mux.HandleFunc("GET /{$}", p.index)
-	mux.Handle("GET /metrics", limitResponses(p.metrics))
-	mux.HandleFunc("GET /healthz", p.health)
-	mux.HandleFunc("GET /readyz", p.ready)
-	mux.Handle("GET /groups/{group}/journal", limitResponses(p.journal))
+	mux.HandleFunc("GET /{$}", e.index)
+	mux.Handle("GET /metrics", limitResponses(e.metrics))
+	mux.HandleFunc("GET /healthz", e.health)
+	mux.HandleFunc("GET /readyz", e.ready)
+	mux.Handle("GET /groups/{group}/journal", limitResponses(e.journal))
 	return mux
 }
 
@@ -111,15 +111,15 @@ func Serves(path string) bool {
 	return path == "/metrics" || path == "/healthz" || path == "/readyz" || isJournal
 }
 
-// NewStarting returns the handler for a node that has no components to report on yet. waiting is
-// as in Options.
+// NewStarting returns the handler for a node that has no components to report on yet. waiting says
+// what it is waiting for, and may be nil.
 func NewStarting(waiting func() string) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
-		writeHealth(w, nil, waitingWarnings(waiting))
+		writeHealth(w, nil /* problems */, waitingWarnings(waiting))
 	})
 	mux.HandleFunc("GET /", func(w http.ResponseWriter, _ *http.Request) {
-		writeCheckResult(w, "", startingReasons(waiting))
+		writeCheckResult(w, "" /* okText */, startingReasons(waiting))
 	})
 	return mux
 }
@@ -144,7 +144,7 @@ func waitingWarnings(waiting func() string) []string {
 type endpoints struct {
 	Options
 	idle     idleRatio
-	caughtUp atomic.Bool // see notReadyReasons
+	caughtUp atomic.Bool // /readyz has found the replicas in sync once, and no longer checks that
 }
 
 func (e *endpoints) index(w http.ResponseWriter, _ *http.Request) {

@@ -95,7 +95,7 @@ func (f *File) Drop() (last bool) {
 			after = n - ownedFlag - 1
 		}
 		switch {
-		case !f.refs.CompareAndSwap(n, after):
+		case !f.refs.CompareAndSwap(n, after): // try again
 		case after == 0:
 			f.closeDescriptor()
 			return true

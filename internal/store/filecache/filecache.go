@@ -48,7 +48,7 @@ type Stats struct {
 func (c *Cache) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Stats{len(c.mu.ring), c.limit, c.opens.Load(), c.evictions.Load()}
+	return Stats{Open: len(c.mu.ring), Limit: c.limit, Opens: c.opens.Load(), Evictions: c.evictions.Load()}
 }
 
 // FS is a file system with a descriptor cache. Its File method returns cached files. Its env.FS
@@ -109,6 +109,8 @@ func (c *Cache) evict() bool {
 func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	// The first round may only clear the used bits. In refs, a count of 1 is the owner alone, 2
+	// adds the reference of unsynced data, and 3 that of the caller.
 	for i := range 2 * len(c.mu.ring) {
 		if dirty != nil && i >= scanMax {
 			break
@@ -118,7 +120,7 @@ func (c *Cache) pickVictim() (victim env.File, dirty *File) {
 		}
 		f := c.mu.ring[c.mu.hand]
 		switch {
-		case f.used.Swap(false):
+		case f.used.Swap(false): // it gets a second chance
 		case f.refs.CompareAndSwap(ownedFlag|1, ownedFlag|notOpenFlag|1):
 			return c.removeLocked(f), nil // the hand stays: another file moves into this slot
 		case dirty == nil && f.unsynced.Load() && f.refs.Load() == ownedFlag|2:

@@ -136,7 +136,8 @@ func (s *fileStore) writeFile(ctx context.Context, name string, r io.ReaderAt, s
 // rename moves a file and creates its new directory. A concurrent Delete may remove that directory
 // while it is empty, so rename makes several attempts.
 func (s *fileStore) rename(from, to string) (err error) {
-	for range 10 {
+	const attempts = 10
+	for range attempts {
 		if err = s.env.FS.MkdirAll(filepath.Dir(to)); err == nil {
 			err = s.env.FS.Rename(from, to)
 		}
@@ -265,7 +266,7 @@ func (s *fileStore) wrap(operation, key string, err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case errors.As(err, &source):
+	case errors.As(err, &source): // it says nothing about the store
 	case errors.Is(err, fs.ErrPermission), errors.Is(err, syscall.EROFS):
 		err = fmt.Errorf("%w for directory %s: %w", ErrPermission, s.root, err)
 	case errors.Is(err, syscall.ENOTDIR):

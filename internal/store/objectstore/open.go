@@ -92,7 +92,7 @@ func checkPut(key string, size int64) error {
 }
 
 func checkGet(key string, offset, length int64) error {
-	if offset < 0 || length < 0 || offset+length < 0 {
+	if offset < 0 || length < 0 || offset+length < 0 { // the sum may overflow
 		return fmt.Errorf("invalid range of %d bytes at %d", length, offset)
 	}
 	return checkKey(key)

@@ -143,7 +143,7 @@ func (s *S3) upload(ctx context.Context, key string, r io.ReaderAt, size int64, 
 		ServerSideEncryption: s.encryption,
 		StorageClass:         s.storageClass,
 	}
-	_, err := s.client.PutObject(ctx, s.Bucket, s.Path+key, body, size, checksum, "", options)
+	_, err := s.client.PutObject(ctx, s.Bucket, s.Path+key, body, size, checksum, "" /* SHA-256 */, options)
 	return s.classifyWrite(ctx, "s3:PutObject", err)
 }
 
@@ -190,8 +190,8 @@ func (s *S3) Stat(ctx context.Context, key string) (int64, error) {
 	if err := checkKey(key); err != nil {
 		return 0, s.wrap("stat", key, err)
 	}
-	r, size, err := s.getRange(ctx, key, 0, 1)
-	if errors.Is(err, ErrRange) {
+	r, size, err := s.getRange(ctx, key, 0 /* offset */, 1 /* length */)
+	if errors.Is(err, ErrRange) { // the object is empty
 		return 0, nil
 	} else if err != nil {
 		return 0, s.wrap("stat", key, err)
@@ -286,7 +286,7 @@ func (s *S3) Copy(ctx context.Context, from, to string) error {
 
 func (s *S3) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
-		err := s.list(ctx, prefix, true, func(o Object) bool { return o.isFolder() || yield(o, nil) })
+		err := s.list(ctx, prefix, true /* recursive */, func(o Object) bool { return o.isFolder() || yield(o, nil) })
 		if err != nil {
 			yield(Object{}, err)
 		}
@@ -296,7 +296,7 @@ func (s *S3) List(ctx context.Context, prefix string) iter.Seq2[Object, error] {
 // Folders returns the first elements of the keys that have several, in no particular order. It may
 // include a folder whose objects have all been deleted.
 func (s *S3) Folders(ctx context.Context) (names []string, err error) {
-	err = s.list(ctx, "", false, func(o Object) bool {
+	err = s.list(ctx, "" /* prefix */, false /* recursive */, func(o Object) bool {
 		if o.isFolder() && o.Key != "" {
 			names = append(names, strings.TrimSuffix(o.Key, "/"))
 		}
@@ -316,7 +316,8 @@ func (s *S3) list(ctx context.Context, prefix string, recursive bool, visit func
 	}
 	options := minio.ListObjectsOptions{Prefix: s.Path + prefix, Recursive: recursive, FetchOwner: new(false)}
 	for info := range s.client.ListObjectsIter(ctx, s.Bucket, options) {
-		if err = info.Err; err != nil {
+		err = info.Err
+		if err != nil {
 			break
 		}
 		if !visit(Object{strings.TrimPrefix(info.Key, s.Path), info.Size}) {

@@ -23,7 +23,7 @@ type Options struct {
 	// "auto", uses the host name for the services of Amazon, Google and Alibaba.
 	AddressingStyle string
 	// Timeout ends a request during which the server neither accepts nor sends a byte. Writes get
-	// more time; see writeTimeout. The default is 20 seconds.
+	// more time after earlier ones have timed out. The default is 20 seconds.
 	Timeout time.Duration
 
 	// Encryption is the server-side encryption of new objects: "AES256", "aws:kms" or "aws:kms:dsse".

@@ -65,12 +65,12 @@ type stallTransport struct {
 	next    http.RoundTripper
 	clock   env.Clock
 	timeout time.Duration
-	writes  writeTimeout
+	writes  writeTimeout // the factor for the timeout of a PUT, which doubles whenever one times out
 }
 
 func (t *stallTransport) RoundTrip(request *http.Request) (*http.Response, error) {
 	if request.Method != http.MethodPut {
-		return t.send(request, 1)
+		return t.send(request, 1 /* factor */)
 	}
 	start := t.clock.Now()
 	factor := t.writes.factor(start)
