@@ -44,12 +44,12 @@ release: ## build an archive for each of PLATFORMS, and their checksums, in bin/
 	@set -e; for platform in $(PLATFORMS); do \
 		name=moldau-$(VERSION)-$${platform%/*}-$${platform#*/}; echo $$name; \
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/release/$$name/ ./cmd/moldau; \
-		cp -R LICENSE README.md CHANGELOG.md RELEASES.md SECURITY.md docs deploy bin/release/$$name; \
+		cp -R LICENSE *.md docs deploy bin/release/$$name; \
 		tar -C bin/release -czf bin/release/$$name.tar.gz $$name; rm -r bin/release/$$name; \
 	done
 	cd bin/release && { sha256sum *.tar.gz 2>/dev/null || shasum -a 256 *.tar.gz; } > SHA256SUMS
 
-demo: ## start a broker and count page views from a sample access log
+demo: ## start three brokers and count page views exactly once
 	$(GO) run ./cmd/moldau demo
 
 # Only the broker has tests with a build tag. Setting it for all packages would compile them again.

@@ -70,7 +70,7 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 			strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
 		})
 	}
-	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "VERSION"}, rows)
+	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "KAFKA API"}, rows)
 	if len(info.Features) == 0 {
 		return
 	}
