@@ -44,8 +44,9 @@ type HealthOptions struct {
 	Dial func(context.Context, ident.BrokerID) error
 	// ReleaseClients is called after each sample while a hung disk has cost the broker its leaderships.
 	ReleaseClients func()
-	// ReleaseWrites is called after each sample for each partition that the broker still leads in
-	// its own metadata, but that another replica has probably taken over.
+	// ReleaseWrites is called after each sample while the broker is cut off from the active controller,
+	// for each partition that it still leads in its own metadata, but that another replica has probably
+	// taken over. It is not called for internal topics.
 	ReleaseWrites func(topic ident.TopicID, index int32)
 }
 
@@ -150,8 +151,14 @@ func (h *Health) sample() {
 
 // releaseAbandonedWrites ends the writes that wait for followers which have stopped fetching. Their
 // producers would otherwise wait for their request timeout before they look for the new leader.
+//
+// It skips the internal topics. A coordinator has its own commit timeout, and failing its writes would
+// make its shard stall and resume every second for as long as the broker is cut off.
 func (h *Health) releaseAbandonedWrites(status *health.Status, im *metadata.Image) {
 	for topic := range im.Topics() {
+		if ident.IsInternalTopic(topic.Name) {
+			continue
+		}
 		for index, p := range topic.Partitions {
 			if status.Abandons(h.o.Config.Static.NodeID, p) {
 				h.o.ReleaseWrites(topic.ID, int32(index))
