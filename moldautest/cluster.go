@@ -49,6 +49,7 @@ func Config(configs ...string) Option {
 func TieredStorage() Option {
 	return func(o *options) {
 		o.ObjectStore = memstore.New()
+		// The URL enables tiered storage. ObjectStore replaces the store that it names.
 		o.Configs = append(o.Configs, "moldau.remote.storage.url=file:///moldautest",
 			"log.retention.check.interval.ms=100")
 	}

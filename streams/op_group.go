@@ -8,10 +8,12 @@ import (
 // GroupedStream is a stream grouped by key for aggregation, like KGroupedStream. It is
 // repartitioned if necessary, so that all records of a key reach the same task.
 type GroupedStream[K, V any] struct {
-	stream        Stream[K, V]
-	name          string // of the grouping and its repartition topic
+	stream Stream[K, V]
+	name   string // of the grouping and its repartition topic
+	// repartitioned is the stream behind the repartition topic of a named grouping. It is a pointer so
+	// that copies of the grouping share it, and points to a zero Stream until the first aggregation.
 	repartitioned *Stream[K, V]
-	partitions    int32
+	partitions    int32 // of the repartition topic; 0 unless the option Partitions sets it
 }
 
 // GroupByKey groups the records by their current key. Named and Partitions apply to the repartition
@@ -85,6 +87,8 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 	}
 	s.keys = requireSerde(b, s.keys, "keys")
 	s.values = requireSerde(b, s.values, "values")
+	// The filter reads source only when a task opens it. By then the topology is complete, and a join
+	// may have set keepNullKeys.
 	var source *node
 	withKey := newStream(b, b.addNamedNode(processorNode, filterName), s.keys, s.values, true /* repartitionRequired */)
 	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {

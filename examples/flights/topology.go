@@ -101,7 +101,7 @@ type delays struct {
 }
 
 // dailyDelays aggregates the result of a join behind a second repartition topic. Its windows are
-// local calendar days, two of which last 23 and 25 hours.
+// local calendar days, which last 23 or 25 hours when daylight saving time starts or ends.
 func dailyDelays(departures streams.Stream[string, departure], zone *time.Location) {
 	byCarrier := streams.GroupBy(departures, func(_ string, d departure) string { return d.Carrier })
 	days := streams.AggregateWindows(byCarrier, streams.Tumbling(24*time.Hour, streams.InZone(zone)),
@@ -115,8 +115,7 @@ func dailyDelays(departures streams.Stream[string, departure], zone *time.Locati
 			return sum
 		}, streams.Materialized("daily-delays"), streams.EmitFinal()).WithValueSerde(serde.JSON[delays]())
 	streams.Map(days.ToStream(), func(carrier streams.Windowed[string], sum delays) (string, delays) {
-		start := carrier.Start
-		sum.Day = start.In(zone).Format(time.DateOnly)
+		sum.Day = carrier.Start.In(zone).Format(time.DateOnly)
 		return carrier.Key, sum
 	}).To("daily-delays")
 }

@@ -40,6 +40,16 @@ type Market struct {
 const (
 	epoch = 1_767_225_600_000 // 2026-01-01 UTC
 	gap   = 10                // milliseconds between events
+
+	recentSellers  = 20  // a seller is one of this many latest persons
+	recentBidders  = 200 // a bidder is one of this many latest persons
+	recentAuctions = 60  // a bid is for one of this many latest auctions
+
+	firstCategory = 10
+	categories    = 5
+
+	auctionMinMs    = 2_000  // the shortest duration of an auction
+	auctionSpreadMs = 20_000 // bounds the random time that is added to it
 )
 
 var (
@@ -59,7 +69,7 @@ var (
 func Generate(seed uint64, events int) Market {
 	var m Market
 	r := rand.New(rand.NewPCG(seed, 0))
-	person := func(last int) int64 { return int64(len(m.Persons) - 1 - r.IntN(min(last, len(m.Persons)))) }
+	drawPerson := func(latest int) int64 { return int64(len(m.Persons) - 1 - r.IntN(min(latest, len(m.Persons)))) }
 	for i := range events {
 		at := epoch + int64(i)*gap
 		switch n := i % 50; {
@@ -75,17 +85,17 @@ func Generate(seed uint64, events int) Market {
 		case n < 4:
 			m.Auctions = append(m.Auctions, Auction{
 				ID:       int64(len(m.Auctions)),
-				Seller:   person(20),
-				Category: 10 + r.Int64N(5),
-				Expires:  at + 2_000 + r.Int64N(20_000),
+				Seller:   drawPerson(recentSellers),
+				Category: firstCategory + r.Int64N(categories),
+				Expires:  at + auctionMinMs + r.Int64N(auctionSpreadMs),
 				At:       at,
 			})
 		default:
-			recent := 1 + r.IntN(min(60, len(m.Auctions))) // recent auctions get more bids
+			recent := 1 + r.IntN(min(recentAuctions, len(m.Auctions))) // recent auctions get more bids
 			m.Bids = append(m.Bids, Bid{
 				Auction: int64(len(m.Auctions) - 1 - r.IntN(recent)),
-				Bidder:  person(200),
-				Price:   100 + r.Int64N(1_000)*r.Int64N(1_000),
+				Bidder:  drawPerson(recentBidders),
+				Price:   100 + r.Int64N(1_000)*r.Int64N(1_000), // at least a dollar; high prices are rare
 				At:      at,
 			})
 		}

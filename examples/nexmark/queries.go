@@ -46,7 +46,7 @@ func Build() (*streams.Topology, error) {
 // q0 passes bids through unchanged.
 func q0(m market) { m.bids.To("q0") }
 
-// q1 converts bid prices to another currency.
+// q1 converts bid prices from dollars to euros, at 0.908 euros per dollar.
 func q1(m market) {
 	streams.MapValues(m.bids, func(b Bid) Bid {
 		b.Price = b.Price * 908 / 1000
@@ -54,7 +54,7 @@ func q1(m market) {
 	}).To("q1")
 }
 
-// q2 selects the bid prices of a subset of auctions.
+// q2 selects the bid prices of every 123rd auction.
 func q2(m market) {
 	some := m.bids.Filter(func(auction int64, _ Bid) bool { return auction%123 == 0 })
 	streams.MapValues(some, func(b Bid) int64 { return b.Price }).To("q2")
@@ -69,8 +69,7 @@ type Offer struct {
 // q3 finds the auctions in category 10 whose sellers live in OR, ID or CA.
 func q3(m market) {
 	near := m.persons.Filter(func(_ int64, p Person) bool {
-		return p.State == "OR" || p.State == "ID" ||
-			p.State == "CA"
+		return p.State == "OR" || p.State == "ID" || p.State == "CA"
 	}).ToTable(streams.Materialized("near"))
 	auctions := m.auctions.Filter(func(_ int64, a Auction) bool { return a.Category == 10 })
 	bySeller := streams.SelectKey(auctions, func(_ int64, a Auction) int64 { return a.Seller })
@@ -90,7 +89,7 @@ func sales(m market) streams.Table[int64, sale] {
 	auctions := m.auctions.ToTable(streams.Materialized("auctions"))
 	bids := streams.JoinTable(m.bids, auctions, func(b Bid, a Auction) sale {
 		if b.At > a.Expires {
-			return sale{}
+			return sale{} // the filter below drops it
 		}
 		return sale{a, b.Price}
 	})
@@ -187,11 +186,11 @@ type Newcomer struct {
 // no latency, because an inner join emits matches immediately.
 func q8(m market) {
 	bySeller := streams.SelectKey(m.auctions, func(_ int64, a Auction) int64 { return a.Seller })
-	const window = 10_000
+	const windowMs = 10_000
 	pairs := streams.Join(m.persons, bySeller, streams.Within(10*time.Second, streams.Grace(time.Hour)),
 		func(p Person, a Auction) Newcomer {
-			if p.At/window != a.At/window {
-				return Newcomer{}
+			if p.At/windowMs != a.At/windowMs {
+				return Newcomer{} // the filter below drops it
 			}
 			return Newcomer{p.Name, a.ID}
 		}, streams.Materialized("newcomers"))

@@ -43,13 +43,16 @@ func Generate(w io.Writer, seed uint64, lines int) error {
 // visitorsMax is the number of concurrent visitors.
 const visitorsMax = 2048
 
+// noReferrer is logged for a visitor that sends no referrers.
+const noReferrer = "-"
+
 // visitor is one person or robot on the site.
 type visitor struct {
 	host  string
 	agent string
 	// from is the referrer of the next view: an external site at first, then the previous page.
 	from string
-	// seen holds the most recent pages, which are in the browser's cache.
+	// seen holds the ranks of the most recent pages, which are in the browser's cache, or -1.
 	seen [4]int32
 	left int // views until the visitor leaves
 }
@@ -59,13 +62,13 @@ type generator struct {
 	site     *site
 	visitors []visitor
 	now      time.Duration // since Epoch
-	second   int64         // the second that stamp shows
-	stamp    []byte
+	second   int64         // the second since Epoch that stamp shows; -1 before the first line
+	stamp    []byte        // now, in stampFormat
 }
 
 func newGenerator(seed uint64) *generator {
 	g := &generator{
-		rand:     rand.New(rand.NewPCG(seed, 0x7061676576696577)),
+		rand:     rand.New(rand.NewPCG(seed, 0x7061676576696577)), // "pageview" in ASCII
 		site:     newSite(),
 		visitors: make([]visitor, visitorsMax),
 		second:   -1,
@@ -83,14 +86,15 @@ func (g *generator) replaceVisitor(v *visitor) {
 	v.left = 1 + int(g.rand.Uint32N(uint32(a.views)))
 	v.from = referrers[pick(g.rand, referrerWeights)]
 	if a.robot {
-		v.from = "-"
+		v.from = noReferrer
 	}
 	v.seen = [4]int32{-1, -1, -1, -1}
 	v.host = g.host()
 }
 
-// host draws an address from the ranges that are set aside for benchmarks (RFC 2544) and
-// documentation (RFC 3849).
+// host draws an address from the ranges that are set aside for benchmarks (198.18.0.0/15, RFC
+// 2544) and documentation (2001:db8::/32, RFC 3849). One in five is an IPv6 address. The variable
+// parts are bit fields of one random number.
 func (g *generator) host() string {
 	n := g.rand.Uint32()
 	if n%5 == 0 {
@@ -109,14 +113,14 @@ func (g *generator) appendLine(b []byte) []byte {
 		g.replaceVisitor(v)
 	}
 	v.left--
-	at := g.site.draw(g.rand)
-	p := &g.site.pages[at]
+	rank := g.site.draw(g.rand)
+	p := &g.site.pages[rank]
 	cached := false
 	for _, s := range v.seen {
-		cached = cached || s == int32(at)
+		cached = cached || s == int32(rank)
 	}
 	copy(v.seen[1:], v.seen[:3])
-	v.seen[0] = int32(at)
+	v.seen[0] = int32(rank)
 	status, size := p.respond(g.rand, cached)
 
 	b = append(append(b, v.host...), " - - ["...)
@@ -131,7 +135,7 @@ func (g *generator) appendLine(b []byte) []byte {
 	}
 	b = append(append(b, ` "`...), v.from...)
 	b = append(append(append(b, `" "`...), v.agent...), '"', '\n')
-	if v.from != "-" {
+	if v.from != noReferrer {
 		v.from = p.url
 	}
 	return b

@@ -34,11 +34,11 @@ func Parse(s string) (Line, error) {
 		return before
 	}
 	l.Host = cut(" ")
-	cut("[")
+	cut("[") // skips the identity and the user
 	stamp := cut(`] "`)
 	l.Method = cut(" ")
 	l.Path = cut(" ")
-	cut(`" `)
+	cut(`" `) // skips the protocol
 	status, size := cut(" "), cut(` "`)
 	l.Referrer = cut(`" "`)
 	agent, ok := strings.CutSuffix(rest, `"`)
@@ -87,7 +87,7 @@ type Reader struct {
 	scanner *bufio.Scanner
 	line    Line
 	text    string
-	number  int
+	number  int // of the current line, from 1
 	err     error
 }
 

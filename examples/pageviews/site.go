@@ -25,26 +25,34 @@ const (
 	action // a POST, which is never cached
 )
 
-// respond draws the status and size of a response. Size 0 is logged as a dash.
+// respond draws the status and size of a response. Size 0 is logged as a dash. cached says that
+// the visitor's browser has the page. The fixed sizes are those of error and redirect bodies.
 func (p *page) respond(r *rand.Rand, cached bool) (status string, size uint32) {
+	// How many of 1000 requests fail, or are answered from the cache.
+	const (
+		serverErrors    = 2
+		unavailable     = 1
+		rejectedActions = 60  // includes the failures above
+		notModified     = 700 // includes the failures above
+	)
 	n := r.Uint32N(1000)
 	switch {
-	case n < 2:
+	case n < serverErrors:
 		return "500", 612
-	case n == 2:
+	case n < serverErrors+unavailable:
 		return "503", 0
 	case p.kind == moved:
 		return "301", 169
 	case p.kind == missing:
 		return "404", 1245
-	case p.kind == action && n < 60:
+	case p.kind == action && n < rejectedActions:
 		return "422", 233
 	case p.kind == action:
 		return "204", 0
-	case cached && n < 700:
+	case cached && n < notModified:
 		return "304", 0
 	}
-	return "200", p.size + r.Uint32N(p.size/8+1)
+	return "200", p.size + r.Uint32N(p.size/8+1) // up to an eighth above the base size
 }
 
 // site holds the pages and their popularity.
@@ -84,27 +92,35 @@ func newSite() *site {
 	add("GET", "/login", 5_100, found)
 	add("POST", "/api/v1/events", 0, action)
 	add("GET", "/wp-login.php", 0, missing)
+	// Multiples of two primes scatter the page sizes over a range without a random source.
+	const (
+		prime, otherPrime             = 7919, 104_729
+		articleBytesMin, articleRange = 6_000, 52_000
+		itemBytesMin, itemRange       = 11_000, 23_000
+	)
 	for i, subject := range subjects {
 		for j, angle := range angles {
 			section := sections[(i+j)%len(sections)]
-			size := uint32(6_000 + (i*7919+j*104_729)%52_000)
+			size := uint32(articleBytesMin + (i*prime+j*otherPrime)%articleRange)
 			add("GET", "/"+section+"/"+subject+"/"+angle, size, found)
-			if j%4 == 3 {
+			if j%4 == 3 { // every fourth article also has an old address
 				add("GET", "/"+section+"/"+subject+"/"+angle+".html", 0, moved)
 			}
 		}
 	}
-	for i := range 750 {
-		add("GET", "/shop/item/"+strconv.Itoa(1000+i*37), uint32(11_000+i*7919%23_000), found)
+	const items, firstItemID, itemIDStep = 750, 1000, 37
+	for i := range items {
+		add("GET", "/shop/item/"+strconv.Itoa(firstItemID+i*itemIDStep), uint32(itemBytesMin+i*prime%itemRange), found)
 	}
 	s.computeWeights()
 	return s
 }
 
 func (s *site) computeWeights() {
+	const scale = 1 << 24 // keeps the integer weights precise, and their sum within 32 bits
 	var sum uint32
 	for rank := range s.pages {
-		sum += 1 << 24 / uint32(rank+2)
+		sum += scale / uint32(rank+2)
 		s.cumulative = append(s.cumulative, sum)
 	}
 }

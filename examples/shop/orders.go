@@ -16,6 +16,7 @@ type order struct {
 
 const retryWindow = time.Hour // how long a checkout keeps resending
 
+// seen holds the recent order numbers. Its retention and its window size are both retryWindow.
 var seen = streams.NewWindowStore("seen", serde.String, serde.Bool, retryWindow, retryWindow)
 
 // orders removes duplicate orders.

@@ -18,6 +18,7 @@ func top(b *streams.Builder) {
 	byPage := streams.GroupBy(accessLog(b), func(_ string, l pageviews.Line) string { return l.Path })
 	perHour := streams.CountWindows(byPage, streams.Tumbling(time.Hour, streams.Grace(time.Minute)),
 		streams.Materialized("views-per-hour"))
+	// All pages are in one group, so there is one ranking per hour.
 	topTen := streams.TopNWindows(perHour, 10, func(_ string, views int64) (string, int64) { return "all", views },
 		streams.Materialized("top"))
 	format := func(hour streams.Windowed[string], pages []streams.KeyValue[string, int64]) (string, []ranked) {

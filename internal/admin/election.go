@@ -31,7 +31,8 @@ type (
 	describedPartition = kmsg.DescribeTopicPartitionsResponseTopicPartition
 )
 
-// pendingElections describes the leaderless partitions of meta that have a running replica.
+// pendingElections describes the leaderless partitions of meta that have a running replica. faults
+// holds the replicas that their own brokers report as offline or corrupt, which meta may not show.
 func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faults Faults) ([]PendingElection, error) {
 	var leaderless kadm.TopicsSet
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
@@ -66,11 +67,13 @@ func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faul
 func newPendingElection(topic string, p describedPartition, isRunning func(int32) bool) PendingElection {
 	e := PendingElection{Topic: topic, Partition: p.Partition, Awaited: []int32{}}
 	lastInSync := slices.Concat(p.EligibleLeaderReplicas, p.LastKnownELR)
+	// Both lists are empty if the last complete replica has lost its log. Any other may then be the best.
+	anyMayBeBest := len(lastInSync) == 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
 		switch {
 		case isRunning(id):
 			e.Running = append(e.Running, id)
-		case slices.Contains(lastInSync, id), len(lastInSync) == 0:
+		case slices.Contains(lastInSync, id), anyMayBeBest:
 			e.Awaited = append(e.Awaited, id)
 		}
 	}
@@ -206,6 +209,11 @@ func planPreferredElections(topics kadm.TopicDetails) []Election {
 	return elections
 }
 
+// planElectionsWithout plans an unclean election for each partition that waits only for the brokers
+// in without, and gives the others an Error.
+//
+// If no broker is awaited, the controller is waiting for a running one to open its log. That normally
+// ends by itself, so the election is requested only if the operator gives up a running replica.
 func planElectionsWithout(pending []PendingElection, without []int32) []Election {
 	isGivenUp := func(id int32) bool { return slices.Contains(without, id) }
 	elections := []Election{}

@@ -35,7 +35,8 @@ func (q Quorum) hasVoter(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
 }
 
-// hasRecentContact reports whether the leader has heard from a node within contactAgeMax.
+// hasRecentContact reports whether the leader has heard from a node within contactAgeMax. That is
+// stricter than isLive, because it serves to vouch for a broker that this client cannot reach.
 func (q Quorum) hasRecentContact(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool {
 		return m.Node == node && m.SilentMs != nil && *m.SilentMs <= contactAgeMax.Milliseconds()
@@ -57,7 +58,8 @@ type QuorumMember struct {
 // IsVoter reports whether the member takes part in elections.
 func (m QuorumMember) IsVoter() bool { return m.Role != "observer" }
 
-// isLive reports whether the leader has recently heard from the member.
+// isLive reports whether the leader has heard from the member within voterSilenceMax, after which
+// a member counts as down.
 func (m QuorumMember) isLive() bool {
 	return m.SilentMs != nil && *m.SilentMs <= voterSilenceMax.Milliseconds()
 }
@@ -165,9 +167,10 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 	if len(matches) > 0 {
 		return matches[0], nil
 	}
-	message := fmt.Sprintf("node %d is not a voter", node)
+	var message string
 	switch {
 	case voter:
+		message = fmt.Sprintf("node %d is not a voter", node)
 	case slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }):
 		message = fmt.Sprintf("node %d is already a voter", node)
 	default:

@@ -14,29 +14,42 @@ import (
 	"github.com/moldau/moldau/examples/nexmark"
 )
 
+// The parameters of the queries. Times are in milliseconds.
+const (
+	eurosPer1000Dollars = 908    // query 1 converts prices at this rate
+	auctionSampling     = 123    // query 2 selects the auctions whose ID is a multiple of it
+	wantedCategory      = 10     // query 3 selects the auctions of this category
+	salesPerSeller      = 10     // query 6 averages this many of a seller's latest sales
+	windowSize          = 10_000 // of queries 5, 7, 8 and 12
+	windowAdvance       = 2_000  // between the starts of the hopping windows of query 5
+	sessionGap          = 2_000  // the longest pause within a visit, which is a session of query 11
+)
+
 // Results returns each query's expected output as sorted "key value" lines. For query 12 it assumes
 // that bids are processed at their event time.
 func Results(m nexmark.Market) map[int][]string {
-	a := results{Market: m, lines: make(map[int][]string), best: make(map[int64]nexmark.Bid)}
+	r := results{Market: m, lines: make(map[int][]string), best: make(map[int64]nexmark.Bid)}
 	for _, b := range m.Bids {
-		if best, ok := a.best[b.Auction]; b.At <= m.Auctions[b.Auction].Expires && (!ok || b.Price > best.Price) {
-			a.best[b.Auction] = b
+		best, hasBid := r.best[b.Auction]
+		isInTime := b.At <= m.Auctions[b.Auction].Expires
+		if isInTime && (!hasBid || b.Price > best.Price) {
+			r.best[b.Auction] = b
 		}
 	}
-	a.perEvent()
-	a.averages()
-	a.windows()
-	a.bidders()
-	for _, lines := range a.lines {
+	r.perEvent()
+	r.averages()
+	r.windows()
+	r.bidders()
+	for _, lines := range r.lines {
 		slices.Sort(lines)
 	}
-	return a.lines
+	return r.lines
 }
 
 type results struct {
 	nexmark.Market
-	lines map[int][]string
-	best  map[int64]nexmark.Bid // of each auction
+	lines map[int][]string      // by query number
+	best  map[int64]nexmark.Bid // the winning bid, by auction ID
 }
 
 func (r *results) add(query int, key, value any) {
@@ -55,15 +68,15 @@ func (r *results) add(query int, key, value any) {
 func (r *results) perEvent() {
 	for _, b := range r.Bids {
 		r.add(0, b.Auction, b)
-		if b.Auction%123 == 0 {
+		if b.Auction%auctionSampling == 0 {
 			r.add(2, b.Auction, b.Price)
 		}
-		b.Price = b.Price * 908 / 1000
+		b.Price = b.Price * eurosPer1000Dollars / 1000
 		r.add(1, b.Auction, b)
 	}
 	for _, sold := range r.Auctions {
 		seller := r.Persons[sold.Seller]
-		if sold.Category == 10 && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
+		if sold.Category == wantedCategory && slices.Contains([]string{"OR", "ID", "CA"}, seller.State) {
 			r.add(3, seller.ID, nexmark.Offer{
 				Auction: sold.ID,
 				Name:    seller.Name,
@@ -71,22 +84,23 @@ func (r *results) perEvent() {
 				State:   seller.State,
 			})
 		}
-		if sold.At/10_000 == seller.At/10_000 {
+		if sold.At/windowSize == seller.At/windowSize {
 			r.add(8, seller.ID, nexmark.Newcomer{Name: seller.Name, Auction: sold.ID})
 		}
 	}
 }
 
+// averages computes the average winning bid per category (query 4) and per seller (query 6).
 func (r *results) averages() {
 	byCategory := make(map[int64][]int64)
 	bySeller := make(map[int64][]int64)
-	sold := slices.SortedFunc(maps.Keys(r.best), func(i, j int64) int {
+	latestFirst := slices.SortedFunc(maps.Keys(r.best), func(i, j int64) int {
 		return cmp.Or(cmp.Compare(r.Auctions[j].Expires, r.Auctions[i].Expires), cmp.Compare(i, j))
 	})
-	for _, id := range sold {
+	for _, id := range latestFirst {
 		price, auction := r.best[id].Price, r.Auctions[id]
 		byCategory[auction.Category] = append(byCategory[auction.Category], price)
-		if last := bySeller[auction.Seller]; len(last) < 10 {
+		if last := bySeller[auction.Seller]; len(last) < salesPerSeller {
 			bySeller[auction.Seller] = append(last, price)
 		}
 	}
@@ -101,15 +115,17 @@ func (r *results) averages() {
 	}
 }
 
+// windows finds the highest bid of each tumbling window (query 7), and the auction with the most
+// bids in each hopping window (query 5).
 func (r *results) windows() {
-	highest := make(map[int64]nexmark.Bid)
+	highest := make(map[int64]nexmark.Bid)    // by the start of the window
 	counts := make(map[int64]map[int64]int64) // by the start of the window and the auction
 	for _, b := range r.Bids {
-		start := b.At / 10_000 * 10_000
+		start := b.At / windowSize * windowSize
 		if b.Price > highest[start].Price {
 			highest[start] = b
 		}
-		for start := b.At / 2_000 * 2_000; start > b.At-10_000; start -= 2_000 {
+		for start := b.At / windowAdvance * windowAdvance; start > b.At-windowSize; start -= windowAdvance {
 			if counts[start] == nil {
 				counts[start] = make(map[int64]int64)
 			}
@@ -130,32 +146,34 @@ func (r *results) windows() {
 	}
 }
 
-// span is a time interval of one bidder.
+// span is a time interval of one bidder, whose ID is Key.
 type span struct{ Key, Start, End int64 }
 
+// bidders counts each bidder's bids per visit (query 11) and per tumbling window (query 12).
 func (r *results) bidders() {
-	visits, open := make(map[int64][]span), make(map[span]int64)
-	perWindow := make(map[span]int64)
+	visits := make(map[int64][]span) // by bidder, in time order
+	bidsPerVisit := make(map[span]int64)
+	bidsPerWindow := make(map[span]int64)
 	for _, b := range r.Bids {
-		start := b.At / 10_000 * 10_000
-		perWindow[span{b.Bidder, start, start + 10_000}]++
+		start := b.At / windowSize * windowSize
+		bidsPerWindow[span{b.Bidder, start, start + windowSize}]++
 		all := visits[b.Bidder]
 		n := int64(1)
-		if len(all) > 0 && b.At-all[len(all)-1].End <= 2_000 {
+		if len(all) > 0 && b.At-all[len(all)-1].End <= sessionGap {
 			last := all[len(all)-1]
-			n += open[last]
-			delete(open, last)
+			n += bidsPerVisit[last]
+			delete(bidsPerVisit, last)
 			all[len(all)-1].End = b.At
 		} else {
 			all = append(all, span{b.Bidder, b.At, b.At})
 		}
-		open[all[len(all)-1]] = n
+		bidsPerVisit[all[len(all)-1]] = n
 		visits[b.Bidder] = all
 	}
-	for visit, n := range open {
+	for visit, n := range bidsPerVisit {
 		r.add(11, visit, n)
 	}
-	for window, n := range perWindow {
+	for window, n := range bidsPerWindow {
 		r.add(12, window, n)
 	}
 }
@@ -189,7 +207,8 @@ func lines(query int, records []Record) (lines []string) {
 			delete(table, key)
 		}
 	}
-	if !slices.Contains([]int{0, 1, 2, 3, 8}, query) {
+	producesStream := slices.Contains([]int{0, 1, 2, 3, 8}, query)
+	if !producesStream {
 		lines = slices.Collect(maps.Values(table))
 	}
 	slices.Sort(lines)

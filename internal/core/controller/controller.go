@@ -35,12 +35,15 @@ type Env struct {
 	Sessions   *Sessions            // of the active controller; nil elsewhere
 	// VoterVersions tell which levels of moldau.version the controllers support.
 	VoterVersions VoterVersions
-	// StaticUsers are the users in the static config of the active controller. ConfirmedUsers are
-	// those whose password the request sets to the one in the static config of the node
-	// ConfirmedBy, which received it.
-	StaticUsers    []config.StaticUser
+	// StaticUsers are the users in the static config of the active controller.
+	StaticUsers []config.StaticUser
+	// ConfirmedUsers are the users to whom an AlterUserScramCredentials request gives the password that
+	// they already have in the static config of the node that received it. That node compares the
+	// passwords, because the controller may not have them. The controller needs the result to reject
+	// a change that would conflict with a node's static config.
 	ConfirmedUsers []string
-	ConfirmedBy    ident.BrokerID
+	// ConfirmedBy is the node that compared the passwords of ConfirmedUsers.
+	ConfirmedBy ident.BrokerID
 	// QuorumReplicas are the voters and the current observers of the metadata quorum.
 	QuorumReplicas []ident.BrokerID
 	// AdmitMutation, if not nil, charges the creation or deletion of a topic's partitions to the

@@ -16,12 +16,12 @@ package api
 // Differs from Apache: A fetch waits for a partition whose log is still being recovered after
 // startup. A follower serves consumers only if replica.selector.class enables that. A follower's
 // fetch waits up to 10 ms for records before it returns only a new high watermark, and waits for a
-// leader epoch that this broker has not seen yet. OFFSET_OUT_OF_RANGE tells a follower the log
-// start offset and the high watermark. A follower that asks for 0 bytes of a partition has a full
-// disk: it gets no records, and leaves the ISR as soon as it lacks one. A consumer over its quota
-// receives records together with the throttle time, except in the first fetch of a connection. A
-// fetch that waits for remote storage returns as soon as it has enough other records, and it may
-// read many partitions from there.
+// leader epoch that this broker has not seen yet, unless the fetch ends earlier.
+// OFFSET_OUT_OF_RANGE tells a follower the log start offset and the high watermark. A follower that
+// asks for 0 bytes of a partition has a full disk: it gets no records, and leaves the ISR as soon
+// as it lacks one. A consumer over its quota receives records together with the throttle time,
+// except in the first fetch of a connection. A fetch that waits for remote storage returns as soon
+// as it has enough other records, and it may read many partitions from there.
 
 import (
 	"time"

@@ -24,11 +24,11 @@ import (
 
 func apiVersions(h *Handlers, c *server.Call) server.Pending {
 	resp := kmsg.NewPtrApiVersionsResponse()
-	if c.Version < 0 || c.Version > wire.ApiVersions.Apache().Max {
+	supported := wire.ApiVersions.Apache() // this broker serves the same versions of it as Apache Kafka
+	if c.Version < 0 || c.Version > supported.Max {
 		resp.ErrorCode = int16(errcode.UnsupportedVersion)
-		own := wire.ApiVersions.Apache()
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{
-			{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max},
+			{ApiKey: int16(wire.ApiVersions), MinVersion: supported.Min, MaxVersion: supported.Max},
 		}
 		return respondNow(resp, 0 /* version */)
 	}
@@ -44,7 +44,9 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		c.SetClientSoftware(versionsReq.ClientSoftwareName, versionsReq.ClientSoftwareVersion)
 	}
 	for i := range h.routes {
-		if r := &h.routes[i]; r.On&c.Listener.Kind != 0 {
+		r := &h.routes[i]
+		isServedOnListener := r.On&c.Listener.Kind != 0 // On is a bit set of listener kinds
+		if isServedOnListener {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey:     int16(r.Key),
 				MinVersion: r.Advertised.Min,

@@ -27,7 +27,8 @@ func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) se
 	}
 	im := h.Metadata.Image()
 	var partitions []moldau.TopicPartition
-	var responseIndexes [][2]int // topic and partition index in resp, per entry of partitions
+	type responseIndex struct{ topic, partition int }
+	var responseIndexes []responseIndex // where each of partitions is in resp
 	for _, t := range req.Topics {
 		out := kmsg.NewOffsetDeleteResponseTopic()
 		out.Topic = t.Topic
@@ -43,7 +44,7 @@ func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) se
 			default:
 				h.auditRequest(c, "group", req.Group, "delete the offset of %s-%d", t.Topic, p.Partition)
 				partitions = append(partitions, moldau.TopicPartition{Topic: t.Topic, Partition: p.Partition})
-				responseIndexes = append(responseIndexes, [2]int{len(resp.Topics), len(out.Partitions)})
+				responseIndexes = append(responseIndexes, responseIndex{len(resp.Topics), len(out.Partitions)})
 			}
 			out.Partitions = append(out.Partitions, rp)
 		}
@@ -61,8 +62,10 @@ func offsetDelete(h *Handlers, c *server.Call, req *kmsg.OffsetDeleteRequest) se
 				if code != errcode.None {
 					resp.Topics = nil
 				}
-				for i, at := range responseIndexes[:len(r.Codes)] {
-					resp.Topics[at[0]].Partitions[at[1]].ErrorCode = int16(r.Codes[i])
+				// Codes has one entry for each of partitions, or none after an error of the whole group.
+				for i, partitionCode := range r.Codes {
+					at := responseIndexes[i]
+					resp.Topics[at.topic].Partitions[at.partition].ErrorCode = int16(partitionCode)
 				}
 				done()
 			})

@@ -61,7 +61,8 @@ func (f *fetchOp) readForFollower(
 		now = f.handlers.Env.Clock.Now()
 		delay := f.handlers.LeaderThrottle.Delay(now)
 		from.Throttled = delay > 0
-		// Nothing wakes the fetch when the throttle ends, so it must not wait beyond that time.
+		// Nothing wakes the fetch when the throttle ends, so the deadline moves up to that time. A fetch
+		// that is already waiting keeps its timer, and may wait until its original deadline.
 		if from.Throttled && now.Add(delay).Before(f.reader.Deadline) {
 			f.reader.Deadline = now.Add(delay)
 		}

@@ -43,12 +43,12 @@ const MetadataDir = "moldau-metadata"
 // controller bases its decisions on it. The committed image follows the log. The published image is
 // the last committed one that the subscriber has processed, and is visible to request handlers.
 type Metadata struct {
-	quorum    atomic.Pointer[quorum.Quorum]
-	self      quorum.Voter
-	rand      func([]byte)
-	publisher publisher
-	deletions deletions
-	committed watched[*metadata.Image]
+	quorum    atomic.Pointer[quorum.Quorum] // nil before Open
+	self      quorum.Voter                  // this node's identity in the quorum
+	rand      func([]byte)                  // fills a slice with random bytes
+	publisher publisher                     // calls the subscriber, and holds the published image
+	deletions deletions                     // the topics whose deletion the node applied while it was starting
+	committed watched[*metadata.Image]      // the committed image
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
 	activeEpoch  watched[ident.LeaderEpoch]
 	head         *metadata.Image // accessed only by the quorum's loop; nil unless leader
@@ -70,9 +70,9 @@ func NewMetadata() *Metadata {
 // Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine = md
+	o.History = md // lets the quorum tell apart diverged logs that have the same offsets and epochs
 	md.self = o.Self
 	md.publisher.env = o.Env
-	o.History = md
 	md.rand = o.Env.Rand
 	q, err := quorum.Open(o)
 	if err != nil {

@@ -66,6 +66,15 @@ func (c *contents) addKey(key crypto.PrivateKey, err error) {
 	c.keys = append(c.keys, key.(crypto.Signer))
 }
 
+// firstSkippedOr explains why a store has nothing usable. It returns the reason for the first
+// skipped entry, or fallback if none was skipped.
+func (c *contents) firstSkippedOr(fallback error) error {
+	if len(c.skipped) > 0 {
+		return c.skipped[0]
+	}
+	return fallback
+}
+
 // warnings describes the skipped entries. source names the store.
 func (c *contents) warnings(source string) []string {
 	var warnings []string
@@ -75,11 +84,12 @@ func (c *contents) warnings(source string) []string {
 	return warnings
 }
 
-// secrets opens a store.
+// secrets holds the passwords that open a store.
 type secrets struct {
-	store, key string
-	wantKey    bool // false for a trust store
-	isUnset    bool // a trust store has no password, not even the empty one
+	store   string // the password of the store
+	key     string // the password of its private keys; if it is empty, that of the store is used
+	wantKey bool   // the store is read as a key store, not as a trust store
+	isUnset bool   // ssl.truststore.password is not set, which differs from the empty password
 }
 
 var (
@@ -129,7 +139,7 @@ func loadKeyStore(settings config.TLS, file string) (identities []identity, warn
 	}
 	if len(identities) == 0 {
 		noKey := errors.New("there is no private key in it; a PEM key store holds the key and the certificate chain")
-		return nil, nil, fmt.Errorf("%s: %w", source, append(store.skipped, noKey)[0])
+		return nil, nil, fmt.Errorf("%s: %w", source, store.firstSkippedOr(noKey))
 	}
 	return identities, store.warnings(source), nil
 }
@@ -150,7 +160,7 @@ func loadTrustStore(settings config.TLS, file string) (trusted []*x509.Certifica
 	open.isUnset = open.store == "" && !settings.HasTrustStorePassword
 	store, err := decode(settings.TrustStoreType, file, open)
 	if err == nil && len(store.certs) == 0 {
-		err = append(store.skipped, errors.New("there is no certificate in it"))[0]
+		err = store.firstSkippedOr(errors.New("there is no certificate in it"))
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf("%s: %w", source, err)

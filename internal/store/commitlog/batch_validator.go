@@ -41,6 +41,7 @@ func (v batchValidator) isImplausible(h record.Batch) bool {
 // The result is valid until the scanner is used again. check returns io.EOF at the end and an
 // invalidBatchError for invalid data. Recovery, Scrub and the log tools all use this check.
 func (v batchValidator) check(sc *scanner, crcFrom moldau.Offset) (record.Batch, error) {
+	// This only tunes the read-ahead: the scanner reads less of large batches if headers are enough.
 	sc.needRecords = v.next >= crcFrom
 	h, err := sc.header()
 	if err == nil {

@@ -24,7 +24,8 @@ type Options struct {
 
 const (
 	defaultCacheBytes = 64 << 20
-	// at 4 MiB each 10,000-row commit became a file; at 64 MiB random writes miss the CPU caches
+	// memTableBytes is a measured compromise. With 4 MiB, every commit of 10,000 rows is flushed to a
+	// file of its own. With 64 MiB, random writes miss the CPU caches.
 	memTableBytes  = 12 << 20
 	memTables      = 2       // commits stall when this many are unflushed
 	minIngestBytes = 4 << 20 // larger batches are ingested as sstables
@@ -37,12 +38,13 @@ const (
 type Engine struct {
 	dir       string
 	db        *pebble.DB
-	files     *walFS
-	scheduler *compactionScheduler
-	fatal     atomic.Pointer[fatalError]
-	// held exclusively to ingest, so each Apply is either synced before it or ordered after it
+	files     *walFS                     // the file system, on which Pebble's syncs of the WAL do nothing
+	scheduler *compactionScheduler       // postpones compactions during Open and bursts of ingestions
+	fatal     atomic.Pointer[fatalError] // set once Pebble cannot go on, as after a failed WAL write
+	// ingestMu is held exclusively to ingest an sstable, and shared by the other calls of Apply. Each
+	// of those is thus either synced before the ingestion or ordered after it.
 	ingestMu  sync.RWMutex
-	ingestSeq atomic.Uint64
+	ingestSeq atomic.Uint64 // numbers the temporary files of ingestions
 }
 
 // Open opens the engine in dir and creates the directory if necessary. Only one process can have a
@@ -110,7 +112,7 @@ func (e *Engine) GetMany(keys [][]byte, found func(i int, value []byte)) error {
 	if len(keys) == 0 {
 		return nil
 	}
-	end := append(bytes.Clone(keys[len(keys)-1]), 0)
+	end := append(bytes.Clone(keys[len(keys)-1]), 0) // the first key after the last; keys is sorted
 	rows, err := e.db.NewIter(&pebble.IterOptions{LowerBound: keys[0], UpperBound: end})
 	if err != nil {
 		return e.wrap(err)
@@ -208,7 +210,8 @@ func (e *Engine) Apply(b *state.Batch) (err error) {
 		case state.Delete:
 			err = changes.Delete(c.Key, nil)
 		case state.DeleteRange:
-			err = changes.DeleteRange(c.Key, c.Value, nil)
+			start, end := c.Key, c.Value // a range deletion keeps its exclusive end in Value
+			err = changes.DeleteRange(start, end, nil)
 		}
 		if err != nil {
 			return e.wrap(err)
