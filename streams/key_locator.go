@@ -28,7 +28,7 @@ type keyLocator[K any] struct {
 	keys, fallback serde.Serde[K] // fallback may be nil
 	windowed       keyPartitioner // nil unless the keys have windows
 	unknown        *unknownEncodings
-	inTask         bool
+	inTask         bool             // a task uses it, so it records encoding errors in unknown
 	function       func(K, int) int // that of partitioner, if it has these types
 	buf            []byte
 }
@@ -37,8 +37,8 @@ type keyLocator[K any] struct {
 // fallback then stays in use, because keys would otherwise move. That concerns only keys of the same
 // dynamic type, because each member of a union has a subject of its own.
 type unknownEncodings struct {
-	hasAny atomic.Bool
-	byType sync.Map
+	hasAny atomic.Bool // byType is not empty; saves a lookup for each key
+	byType sync.Map    // the error, by the key's dynamic type
 }
 
 func (u *unknownEncodings) add(key any, err error) {

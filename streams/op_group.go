@@ -73,7 +73,7 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
 // repartition routes the stream through an internal repartition topic. Records with a null key are
-// dropped unless a downstream join needs them (ST-9, ST-26).
+// dropped unless a downstream join or deduplication needs them (ST-9, ST-26).
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"
@@ -87,8 +87,8 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 	}
 	s.keys = requireSerde(b, s.keys, "keys")
 	s.values = requireSerde(b, s.values, "values")
-	// The filter reads source only when a task opens it. By then the topology is complete, and a join
-	// may have set keepNullKeys.
+	// The filter reads source only when a task opens it. By then the topology is complete, and a
+	// downstream operator may have set keepNullKeys.
 	var source *node
 	withKey := newStream(b, b.addNamedNode(processorNode, filterName), s.keys, s.values, true /* repartitionRequired */)
 	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {

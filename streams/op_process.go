@@ -38,8 +38,8 @@ type ProcessorContext[K, V any] struct {
 	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
 	retiming   taskrunner.Retiming
 	fixedKey   bool // forwarded records keep the input record's key
-	key        K
-	nullKey    bool
+	key        K    // of the input record, for fixedKey
+	nullKey    bool // that key is null
 }
 
 // AnyContext is a ProcessorContext with any type arguments.

@@ -15,9 +15,9 @@ import (
 type source struct {
 	keys         boxedSerde
 	encoding     *keyEncoding // nil unless the records are placed by key
-	skipKeyCheck bool
-	latest       bool // without a committed offset, it starts at the end of the topic
-	extractTime  any  // a timestampExtractor, or nil
+	skipKeyCheck bool         // do not verify that keys are in the partitions that they map to
+	latest       bool         // without a committed offset, it starts at the end of the topic
+	extractTime  any          // a timestampExtractor, or nil
 	// its records must not overtake those that an asynchronous operator still works on
 	drainFirst bool
 	// nil if the node reads a single topic

@@ -145,11 +145,11 @@ func aggregateSessions[K, V, A any](
 type sessionAggregator[K, V, A any] struct {
 	SessionWindows
 	*spanCache[K, A]
-	f            func(K, V, Opt[A]) Opt[A]
+	f            func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
 	merge        func(K, Opt[A], Opt[A]) Opt[A]
-	late         func(*Record[K, V])
-	emitEach     bool
-	mergeableFor moldau.Timestamp // how long a closed session can still be merged
+	late         func(*Record[K, V]) // handles a record that is too late
+	emitEach     bool                // every update is emitted at once, not at the next commit
+	mergeableFor moldau.Timestamp    // how long a closed session can still be merged
 }
 
 // process merges r and all sessions within the gap into one session. It drops r as late if the

@@ -30,9 +30,9 @@ func Sliding(difference time.Duration, opts ...WindowOption) Windows {
 type slidingAggregator[K, V, A any] struct {
 	Windows
 	*spanCache[K, A]
-	f        func(K, V, Opt[A]) Opt[A]
-	late     func(*Record[K, V])
-	emitEach bool
+	f        func(K, V, Opt[A]) Opt[A] // adds a record to an aggregate
+	late     func(*Record[K, V])       // handles a record that is too late
+	emitEach bool                      // every update is emitted at once, not at the next commit
 }
 
 func openSlidingAggregator[K, V, A any](

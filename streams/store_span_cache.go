@@ -32,7 +32,7 @@ type spanCache[K, V any] struct {
 
 	// What is sent downstream.
 	forward       func(Windowed[K], Change[V], moldau.Timestamp)
-	emitOnCommit  bool
+	emitOnCommit  bool // each commit emits the spans that have changed
 	emitFinal     bool // each span is emitted once, when it closes
 	sendOldValues bool // a downstream operator needs old values
 	dropped       *taskrunner.DropCounters
@@ -41,11 +41,11 @@ type spanCache[K, V any] struct {
 	// evicted only after a commit, so a dirty span is always in memory.
 	index            map[string]*keySpans[K, V] // by serialized key
 	ring             []*keySpans[K, V]          // for CLOCK eviction
-	clockHand        int
-	dirty            []*span[K, V]        // in order of first modification
-	uncachedSegments []taskrunner.Segment // store segments that may hold uncached spans, ascending
-	memBytes         int                  // estimated bytes in memory
-	avgValueSize     int                  // in bytes, as of the last commit
+	clockHand        int                        // the index in ring of the next candidate for eviction
+	dirty            []*span[K, V]              // in order of first modification
+	uncachedSegments []taskrunner.Segment       // store segments that may hold uncached spans, ascending
+	memBytes         int                        // estimated bytes in memory
+	avgValueSize     int                        // in bytes, as of the last commit
 
 	key   []byte // scratch
 	value []byte // scratch
@@ -71,9 +71,9 @@ type span[K, V any] struct {
 	value      V
 	time       moldau.Timestamp // timestamp of the store entry
 	removed    bool             // deleted, or merged into another span
-	dirty      bool
-	emitted    bool   // emitted downstream and not retracted
-	old        Opt[V] // last emitted value, if saved
+	dirty      bool             // changed since the last commit
+	emitted    bool             // emitted downstream and not retracted
+	old        Opt[V]           // last emitted value, if saved
 	stored     struct {
 		start, end moldau.Timestamp
 		exists     bool

@@ -27,8 +27,8 @@ type Table[K, V any] struct {
 // storeSpec describes a state store in the topology.
 type storeSpec struct {
 	name              string
-	changelog         bool
-	timestamped       bool
+	changelog         bool                                // its changes are written to a changelog topic
+	timestamped       bool                                // each value is stored with a timestamp
 	sendOldValues     bool                                // a downstream operator needs old values (ST-12)
 	emitEach          bool                                // a derived table is read between commits
 	keySuffixSize     int                                 // bytes of window bounds at the end of each key

@@ -110,7 +110,8 @@ func newSite() *site {
 	}
 	const items, firstItemID, itemIDStep = 750, 1000, 37
 	for i := range items {
-		add("GET", "/shop/item/"+strconv.Itoa(firstItemID+i*itemIDStep), uint32(itemBytesMin+i*prime%itemRange), found)
+		size := uint32(itemBytesMin + i*prime%itemRange)
+		add("GET", "/shop/item/"+strconv.Itoa(firstItemID+i*itemIDStep), size, found)
 	}
 	s.computeWeights()
 	return s

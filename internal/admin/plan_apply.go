@@ -145,14 +145,14 @@ func isTransient(err error) bool {
 // applier is the state of one call of Apply.
 type applier struct {
 	cl        *Client
-	rate      int64
-	pending   []Move
+	rate      int64  // the replication throttle, in bytes per second; 0 for none
+	pending   []Move // not started yet
 	running   map[moldau.TopicPartition]*runningMove
 	throttled map[string]throttledReplicas // what has been set, by topic
-	rateIsSet bool
+	rateIsSet bool                         // the brokers have been given rate
 
-	movesDone int
-	bytesDone int64
+	movesDone int   // finished moves
+	bytesDone int64 // the size of the finished moves
 }
 
 type runningMove struct {

@@ -39,7 +39,7 @@ type history struct {
 	ready chan struct{} // closed after the first attempt to sample
 	mu    struct {
 		sync.Mutex
-		attempts int
+		attempts int                   // to take a sample, including those that failed
 		latest   admin.Activity        // immutable
 		values   map[seriesKey]float64 // of the latest sample; immutable; zeros are omitted
 		times    []time.Time

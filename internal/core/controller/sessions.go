@@ -24,7 +24,7 @@ type Sessions struct {
 	// clock is the time for which the controller has been active and running. It excludes pauses,
 	// during which heartbeats could not be processed.
 	clock    time.Duration
-	lastCall time.Time
+	lastCall time.Time // when clock was last advanced
 	brokers  map[ident.BrokerID]session
 	local    ident.UUID // the incarnation of the process in which the controller runs
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
@@ -39,7 +39,7 @@ type Sessions struct {
 // session is the state of one broker. The zero value describes a broker that this controller has
 // not heard from.
 type session struct {
-	contacted      bool
+	contacted      bool          // this controller has heard from the broker
 	lastContact    time.Duration // on Sessions.clock
 	exited         bool          // the process with exitedID is known to have ended
 	exitedID       ident.UUID

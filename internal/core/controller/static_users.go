@@ -84,8 +84,8 @@ func hasInitialUsers(im *metadata.Image, env Env) bool {
 type staticUsers map[string][]staticUser
 
 type staticUser struct {
-	node           ident.BrokerID
-	yieldsToStored bool
+	node           ident.BrokerID // whose static config has the user
+	yieldsToStored bool           // a credential in the metadata takes the place of this one
 }
 
 func findStaticUsers(im *metadata.Image, env Env) staticUsers {

@@ -62,7 +62,7 @@ func DeleteTopics(
 // topic exists.
 type deleteTarget struct {
 	name      string
-	named     bool
+	named     bool // name is set, from the request or from the metadata
 	id        ident.TopicID
 	malformed int // 1-based request position if both or neither of name and ID were given
 }

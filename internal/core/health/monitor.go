@@ -31,14 +31,14 @@ const (
 type Monitor struct {
 	sessionTimeout time.Duration
 
-	observedAt   time.Time
+	observedAt   time.Time                    // of the latest sample
 	runningSince time.Time                    // the end of the last pause
 	slowSince    time.Time                    // zero unless the disk is slow
 	outages      map[ident.BrokerID]time.Time // by leader: since when it has not responded
 	fetchEnds    map[ident.BrokerID]time.Time // by follower
 	answeredAt   time.Time                    // when the controller last accepted a heartbeat
-	probing      bool
-	probedAt     time.Time // the start of the latest probe
+	probing      bool                         // a probe of the disks is in progress
+	probedAt     time.Time                    // the start of the latest probe
 	probe        probeResult
 	status       Status
 }

@@ -22,21 +22,22 @@ import (
 // Image is the cluster state as of one metadata log offset. Values returned by its methods are
 // shared and must not be modified.
 type Image struct {
-	offset            moldau.Offset
-	epoch             ident.LeaderEpoch
-	brokers           tree[ident.BrokerID, *Broker]
-	topics            tree[string, *Topic]
-	topicsByID        tree[ident.TopicID, *Topic]
-	configs           tree[Resource, map[string]string]
-	features          tree[string, int16]
-	credentials       tree[credentialKey, *schema.ScramCredential]
-	quotas            tree[QuotaEntity, map[string]float64]
-	acls              *acls
-	remoteLogs        tree[partitionKey, *RemoteLog]
-	stagedLogs        tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
-	tombstones        tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
-	partitions        int                                          // in all topics
-	leaderless        int                                          // partitions without a leader
+	offset      moldau.Offset
+	epoch       ident.LeaderEpoch
+	brokers     tree[ident.BrokerID, *Broker]
+	topics      tree[string, *Topic]
+	topicsByID  tree[ident.TopicID, *Topic]
+	configs     tree[Resource, map[string]string]
+	features    tree[string, int16]
+	credentials tree[credentialKey, *schema.ScramCredential]
+	quotas      tree[QuotaEntity, map[string]float64]
+	acls        *acls
+	remoteLogs  tree[partitionKey, *RemoteLog]
+	stagedLogs  tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
+	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
+	partitions  int                                          // in all topics
+	leaderless  int                                          // partitions without a leader
+	// lastTopicCreation is the offset at which a topic was last created.
 	lastTopicCreation moldau.Offset
 	nextProducerID    ident.ProducerID
 	history           history // identifies the changes that have led to this Image

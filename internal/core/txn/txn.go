@@ -100,8 +100,8 @@ type txn struct {
 	state      State
 	partitions []moldau.TopicPartition // sorted
 	started    time.Time               // zero if no transaction has started
-	updated    time.Time
-	version    int16 // the client's transaction.version
+	updated    time.Time               // the last change, from which the expiration of the ID counts
+	version    int16                   // the client's transaction.version
 
 	// bumpedFrom and bumpedTo describe the last epoch bump. The client may have missed the
 	// response, so a request from bumpedFrom is a retry as long as bumpedTo is the current

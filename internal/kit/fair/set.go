@@ -12,9 +12,9 @@ import (
 // concurrent use.
 type Set[T comparable] struct {
 	items  map[T]*list.Element // the values are of type member[T]
-	shares map[string]*share
-	total  int
-	added  uint64
+	shares map[string]*share   // by owner
+	total  int                 // the sum of the sizes of all items
+	added  uint64              // counts the items ever added, which orders them by age
 }
 
 // share is what one owner holds.

@@ -79,8 +79,8 @@ type logDir struct {
 
 	// Only the directory monitor accesses these fields.
 	monitor struct {
-		failureHandled     bool
-		lastEarlyRetention time.Time
+		failureHandled     bool      // the monitor has reacted to the failure of the directory
+		lastEarlyRetention time.Time // when a lack of space last triggered retention
 	}
 }
 

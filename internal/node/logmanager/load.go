@@ -19,7 +19,7 @@ type loadBatch struct {
 	partitions      []*partition.Partition
 	unlisted        map[moldau.TopicPartition]ident.TopicID
 	mu              sync.Mutex
-	manifestWritten bool
+	manifestWritten bool  // the write has been attempted
 	err             error // result of the manifest write
 }
 

@@ -26,8 +26,8 @@ type Socket struct {
 
 type handshake struct {
 	ctx     context.Context
-	conn    *Conn // nil: no turns
-	hasTurn bool
+	conn    *Conn  // nil: no turns
+	hasTurn bool   // it holds one of the limiter's slots for concurrent handshakes
 	broken  bool   // the client has gone
 	unsent  []byte // sent before the next read, so that a final alert can be delayed
 	onWrite func() // called before the next write, or nil

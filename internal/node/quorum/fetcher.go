@@ -36,8 +36,8 @@ type fetcher struct {
 // call is a request in flight.
 type call struct {
 	to       Voter
-	toLeader bool
-	deadline time.Duration
+	toLeader bool          // the recipient is believed to be the leader
+	deadline time.Duration // on the clock of the quorum's loop
 	cancel   func()
 }
 

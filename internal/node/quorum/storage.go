@@ -50,11 +50,11 @@ type storage struct {
 	hard   *pb.HardState // as of Open
 	conf   *pb.ConfState // as of Open
 	commit uint64        // the commit index that the last entry recorded, as of Open
-	snap   entryID
+	snap   entryID       // the last entry that the snapshot covers
 
-	tail      []*pb.Entry // cache of the last entries, contiguous
-	tailBytes int
-	unsynced  bool
+	tail      []*pb.Entry   // cache of the last entries, contiguous
+	tailBytes int           // the estimated memory of tail
+	unsynced  bool          // the log may have entries that are not synced
 	durable   moldau.Offset // all lower offsets are synced
 	err       error
 }

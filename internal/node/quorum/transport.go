@@ -206,8 +206,8 @@ type contact struct {
 	// On the leader, for an observer.
 	endAtFetch  moldau.Offset // the high watermark at its previous fetch
 	probed      Voter         // the identity with which it last answered a probe
-	probedAt    time.Time
-	probeSentAt time.Time
+	probedAt    time.Time     // when it last answered a probe
+	probeSentAt time.Time     // when the latest probe was sent
 	cancelProbe func()
 }
 

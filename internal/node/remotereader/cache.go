@@ -46,9 +46,9 @@ type object struct {
 
 type entryKey struct {
 	partition remote.Partition
-	base      moldau.Offset
-	nonce     uint64
-	pos       int64 // of the chunk or the index in the object
+	base      moldau.Offset // the base offset of the segment
+	nonce     uint64        // tells apart uploads of segments with the same base offset
+	pos       int64         // of the chunk or the index in the object
 }
 
 func (o *object) key(pos uint32) entryKey {

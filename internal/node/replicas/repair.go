@@ -129,8 +129,8 @@ func (m *Manager) AwaitLostReports(ctx context.Context) error {
 // repairPass takes one step for each replica in the queue.
 type repairPass struct {
 	manager    *Manager
-	unfinished int
-	requests   int
+	unfinished int           // replicas that need another pass
+	requests   int           // sent to the controller in this pass
 	answered   chan struct{} // receives one value per request
 
 	lost    []*partition.Partition // reported to the controller as lost in this pass

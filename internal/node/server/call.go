@@ -51,7 +51,7 @@ type Peer struct {
 	Repeated       bool
 	OriginalTopics map[string]ident.TopicID
 
-	awaitsLogin bool
+	awaitsLogin bool // the listener requires a login, and the client has not completed its first
 }
 
 // Internal reports whether the caller is another node.

@@ -133,8 +133,8 @@ func (c *conn) sendEncrypted(r *Reply) error {
 // encrypter collects the plaintext of a reply and sends it whenever its buffer is full.
 type encrypter struct {
 	c     *conn
-	plain []byte
-	used  int
+	plain []byte // the buffer
+	used  int    // bytes of plain that are filled and not yet sent
 }
 
 func (e *encrypter) addBytes(b []byte) error {

@@ -28,7 +28,7 @@ const (
 type queuedAdd struct {
 	*txn.Add
 	codes     chan []errcode.Code // capacity 1
-	abandoned atomic.Bool
+	abandoned atomic.Bool         // its caller no longer waits, so it need not be sent
 }
 
 // AddPartitions adds partitions to a transaction, or verifies them, at the coordinator on another

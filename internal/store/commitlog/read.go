@@ -18,7 +18,7 @@ var ErrOutOfRange = errors.New("offset out of range")
 // is empty and holds no reference.
 type Region struct {
 	seg    *segment
-	sealed bool
+	sealed bool  // seg was not the active segment when the region was read
 	Pos    int64 // position of the first byte in File
 	Len    int   // in bytes; 0 if empty
 	// Next is the offset at which the next read should start.

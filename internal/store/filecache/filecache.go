@@ -24,12 +24,12 @@ var ErrClosed = fs.ErrClosed
 
 // Cache tracks the evictable open files of a process. It is safe for concurrent use.
 type Cache struct {
-	limit int
+	limit int // of the number of open files
 
 	mu struct {
 		sync.Mutex
 		ring []*File // open files, in CLOCK order
-		hand int
+		hand int     // the index in ring of the next candidate for eviction
 	}
 	opens, evictions atomic.Int64
 }

@@ -126,7 +126,7 @@ type requestBody struct {
 	responseTimeout time.Duration // after the last byte
 	mu              struct {
 		sync.Mutex
-		read     int64
+		read     int64 // bytes that the connection has taken
 		detached bool
 	}
 }

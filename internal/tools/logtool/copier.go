@@ -18,7 +18,7 @@ type copier struct {
 	fsys      env.FS
 	dir, name string
 	file      env.File
-	at        int64
+	at        int64 // the position in file of the next write
 	buf       []byte
 	err       error
 }

@@ -5,10 +5,10 @@ import "sync/atomic"
 // cacheBudget divides the instance's memory for cached committed entries evenly among its open
 // stores. Key-value stores lend each other the part of their shares that they do not use.
 type cacheBudget struct {
-	bytes      int64
+	bytes      int64 // for all stores together
 	openStores atomic.Int64
-	lentBytes  atomic.Int64
-	borrowers  atomic.Int64
+	lentBytes  atomic.Int64 // the unused parts of shares, which the borrowers divide evenly
+	borrowers  atomic.Int64 // the stores that want more than their share
 }
 
 func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }

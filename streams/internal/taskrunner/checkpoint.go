@@ -46,7 +46,7 @@ func hashTopicID(id ident.TopicID) moldau.Timestamp {
 
 // taskCheckpoint is what a running task needs to write its checkpoint.
 type taskCheckpoint struct {
-	feedsState bool
+	feedsState bool           // the task's input can reach a changelog
 	isFirst    bool           // an input was opened without a checkpoint
 	fitting    map[*Store]int // how many of each store's entries fit into the metadata
 	names      []string       // of those entries in Task.metadata

@@ -159,7 +159,7 @@ func (t *Task) confirmMismatch(ctx context.Context, err error) error {
 // positionGuard keeps the fetcher from moving the position of an input that feeds state. Once the
 // queue has been added, only the fetcher changes it, and only isArmed.
 type positionGuard struct {
-	feedsState bool
+	feedsState bool // the input can reach a changelog; otherwise the guard is never armed
 	isArmed    bool // the position comes from a checkpoint, or a fetch has shown it to be valid
 	// initialEnd is where the partition ended when its first checkpoint was made. A new application
 	// starts at the records that retention deletes next. It may miss any of those below initialEnd,

@@ -162,7 +162,7 @@ type committedOffset struct {
 	time        moldau.Timestamp // the partition time
 	entries     entries
 	progress    inputProgress
-	hasProgress bool
+	hasProgress bool // the metadata includes progress
 }
 
 func decodeOffset(o cluster.Offset) committedOffset {

@@ -51,9 +51,9 @@ type partitionProgress struct {
 	older   bool // the metadata has a partition time, but no inputProgress
 
 	// For a partition of an input topic:
-	quietSince time.Time
+	quietSince time.Time     // since when it has been seen unchanged
 	quiet      time.Duration // without records, also before a bounded run
-	idle       bool
+	idle       bool          // it has ended or timed out, and does not hold back the watermark
 }
 
 // hasEnd reports whether the partition's leader has responded to the poll.

@@ -15,8 +15,8 @@ import (
 type SuspendedRecord struct {
 	in               *Input // nil if there was no current record
 	update           bufferedUpdate
-	streamTime       moldau.Timestamp
-	emittingBuffered bool
+	streamTime       moldau.Timestamp // the task's stream time at the suspension
+	emittingBuffered bool             // the task was emitting the updates that its operators had buffered
 }
 
 // blamed returns the input record that is at fault for a failure, or nil.

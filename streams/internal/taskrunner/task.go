@@ -331,6 +331,6 @@ func (t *Task) RunIsolated(node string, send func()) {
 
 // bufferedUpdate describes the update that RunIsolated is emitting.
 type bufferedUpdate struct {
-	active bool
+	active bool   // false if no update is being emitted
 	row    string // serialized key, if known
 }

@@ -92,7 +92,7 @@ type unboundSerde[T any] struct {
 
 type writerKey struct {
 	context serde.Context // without headers
-	inUnion bool
+	inUnion bool          // the type is one of several that share the topic
 }
 
 // writer encodes values for one topic.
