@@ -75,5 +75,6 @@ func (w Windows) maxShortfall() moldau.Timestamp {
 	if w.months == 0 {
 		return 0
 	}
-	return w.size - moldau.Timestamp(w.months/12*365+w.months%12*28)*dayMillis + maxClockChange
+	minDays := w.months/12*365 + w.months%12*28 // no year or month is shorter
+	return w.size - moldau.Timestamp(minDays)*dayMillis + maxClockChange
 }

@@ -136,12 +136,12 @@ type partitionScan[T any] struct {
 	client    *Client
 	metadata  kadm.TopicDetails // nil once it may be stale
 	partition int32
-	deadline  time.Time
+	deadline  time.Time // after it, no further fetch starts
 
 	rest       OffsetRange // not read yet
-	fetchBytes int32
+	fetchBytes int32       // the size limit of a fetch, which doubles up to fetchBytesMax
 	matches    []match[T]
-	scanned    int64
+	scanned    int64 // records that have been tested for a match
 	err        error
 }
 

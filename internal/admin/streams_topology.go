@@ -107,7 +107,7 @@ func (a *Application) decodeAssignment(m *kmsg.ConsumerMemberAssignment) {
 		return cmp.Or(cmp.Compare(x.number, y.number), strings.Compare(x.topic, y.topic))
 	})
 	b := m.UserData
-	next := func() int {
+	next := func() int { // consumes an int32 of b; -1 once b is exhausted
 		if len(b) < 4 {
 			b = nil
 			return -1

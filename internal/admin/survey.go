@@ -132,7 +132,8 @@ func (s *survey) probe(ctx context.Context) {
 	case s.quorumErr == nil: // has the controller heard from them in the meantime?
 		s.quorum, s.quorumErr = describeQuorum(ctx, s.client.seed(), s.timeout)
 	case errors.Is(s.quorumErr, ErrNoQuorum): // a silent controller may have been replaced by now
-		if q, err := describeQuorum(ctx, s.client.seed(), s.timeout/5); err == nil {
+		briefly := s.timeout / 5 // the first request has already waited for a leader
+		if q, err := describeQuorum(ctx, s.client.seed(), briefly); err == nil {
 			s.quorum, s.quorumErr = q, nil
 		}
 	}

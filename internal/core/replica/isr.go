@@ -53,7 +53,7 @@ type Member struct {
 
 // proposalState tracks the proposals of the current partition epoch.
 type proposalState struct {
-	inFlight   bool
+	inFlight   bool      // a proposal awaits the response of the controller
 	ineligible bool      // the controller rejected a member of the last proposal
 	notBefore  time.Time // earliest time of the next proposal; zero if there was no proposal
 }

@@ -15,9 +15,9 @@ type UndoLog[K comparable, V any] struct {
 }
 
 type undoEntry[K comparable, V any] struct {
-	at     moldau.Offset
+	at     moldau.Offset // the offset of the record that made the change
 	key    K
-	before V
+	before V // the value to restore if that record is not committed
 }
 
 // IsActive reports whether Commit has been called. Add must not be called before that.

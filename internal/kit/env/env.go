@@ -81,7 +81,8 @@ func Sleep(ctx context.Context, clock Clock, d time.Duration) error {
 // that wait for it run together, so that an idle process wakes up only once for all of them.
 func UntilTick(clock Clock, interval time.Duration) time.Duration {
 	now := clock.Now()
-	return now.Add(interval / 10).Truncate(interval).Add(interval).Sub(now)
+	imminent := interval / 10
+	return now.Add(imminent).Truncate(interval).Add(interval).Sub(now)
 }
 
 // WithTimeout is like context.WithTimeout, but measures d on clock. After the timeout, the cause of

@@ -18,7 +18,7 @@ type snapshot struct {
 // thus needs no clock. It is immutable.
 type window struct {
 	older, newer *snapshot
-	newerAt      time.Time
+	newerAt      time.Time // when newer was taken
 }
 
 // snapshot returns the current counts. If count exceeds the number of observed durations, the

@@ -221,7 +221,8 @@ func enclosedResponse(req kmsg.Request, e *kmsg.EnvelopeResponse) (kmsg.Response
 	resp := req.ResponseKind()
 	offset := wire.TaggedField(&e.UnknownTags, envelopeTag)
 	headerLen := len(wire.AppendResponseHeader(nil, wire.Key(req.Key()), req.GetVersion(), 0))
-	isComplete := len(offset) == 8 && len(e.ResponseData) >= headerLen
+	const offsetBytes = 8
+	isComplete := len(offset) == offsetBytes && len(e.ResponseData) >= headerLen
 	if !isComplete || resp.ReadFrom(e.ResponseData[headerLen:]) != nil {
 		return nil, 0, errors.New("the response of the active controller is malformed")
 	}

@@ -55,8 +55,8 @@ func partitionOf(key string, partitions int) int32 {
 // fanOut tracks the concurrent operations, usually coordinator commands, that one response waits
 // for.
 type fanOut struct {
-	pending atomic.Int32
-	ready   chan struct{}
+	pending atomic.Int32  // unfinished operations, plus one while they are being started
+	ready   chan struct{} // closed when pending reaches zero
 	cancels []func()
 }
 

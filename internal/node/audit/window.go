@@ -39,7 +39,7 @@ type window struct {
 type usage struct {
 	source
 	written []subject
-	omitted int64
+	omitted int64 // events that were only counted, not written
 }
 
 // admit counts an event and reports whether it should be written.

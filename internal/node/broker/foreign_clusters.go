@@ -38,8 +38,8 @@ type foreignClusters struct {
 
 // foreignContact is the last contact with another cluster.
 type foreignContact struct {
-	warnUntil time.Time
-	remedy    string
+	warnUntil time.Time // when the warning about it ends
+	remedy    string    // the advice in that warning
 }
 
 // meetForeignNode handles a contact with a node of another cluster that may act as a node. It stops

@@ -69,8 +69,8 @@ func ReadMetadata(fsys env.FS, dir string) (*LocalCopy, error) {
 // logReader applies the entries of a metadata log.
 type logReader struct {
 	image     *metadata.Image
-	committed moldau.Offset
-	changedAt time.Time
+	committed moldau.Offset // all lower offsets are known to be committed
+	changedAt time.Time     // the time of the last batch read, or else of the checkpoint file
 	voters    []quorum.Voter
 }
 

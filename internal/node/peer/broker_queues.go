@@ -34,7 +34,7 @@ type BrokerQueues[T any] struct {
 
 type brokerQueue[T any] struct {
 	entries []T
-	senders int
+	senders int // goroutines that are sending its entries
 }
 
 // NewBrokerQueues returns empty queues for one type of request, whose name appears in goroutine

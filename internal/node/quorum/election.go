@@ -103,7 +103,8 @@ func (q *Quorum) scheduleCampaign(lost uint64) {
 			ahead++
 		}
 	}
-	q.election.campaignAt = q.now + time.Duration(ahead)*q.o.ElectionTimeout/40
+	const turnsPerTimeout = 40 // each voter with a lower Raft ID gets a head start of one turn
+	q.election.campaignAt = q.now + time.Duration(ahead)*q.o.ElectionTimeout/turnsPerTimeout
 }
 
 // randomize returns a random duration in [d, 2d).

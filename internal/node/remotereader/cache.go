@@ -95,9 +95,9 @@ type entry struct {
 
 	requested bool      // a reader has asked for it
 	usedAt    time.Time // of the last request, or of the end of the download
-	leaseEnd  time.Time
-	responses int // that refer to it
-	borrowers int // goroutines that are reading data
+	leaseEnd  time.Time // until then it is protected from eviction
+	responses int       // that refer to it
+	borrowers int       // goroutines that are reading data
 }
 
 func (e *entry) moveTo(l *list.List) {

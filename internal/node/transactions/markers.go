@@ -144,8 +144,8 @@ func (w *MarkerWriter) reportMarkersWritten(index int32, m *txn.Markers, written
 
 // markerWrite tracks the appends of one marker to several partitions.
 type markerWrite struct {
-	codes   []errcode.Code
-	pending atomic.Int32
+	codes   []errcode.Code // the result for each partition
+	pending atomic.Int32   // unfinished appends, plus one while they are being started
 	done    func([]errcode.Code)
 }
 

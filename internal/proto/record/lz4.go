@@ -40,7 +40,7 @@ var (
 // lz4Frame is the state of the frame that is being decoded.
 type lz4Frame struct {
 	flags    byte
-	blockMax int
+	blockMax int    // the limit of a block in bytes, from the header
 	declared uint64 // the content size in the header, 0 if it is unknown
 	decoded  uint64
 	checksum xxh32

@@ -29,7 +29,7 @@ type Pin struct {
 	log *Log
 	// These fields are guarded by deletionQueue.mu.
 	truncatedTo moldau.Offset // the lowest truncation since the pin was taken, or MaxInt64
-	revoked     bool
+	revoked     bool          // RevokePins has removed it, because disk space was needed
 }
 
 // Pin pins the log until Release is called. The caller must serialize it with the log's writes.

@@ -351,7 +351,8 @@ func (c *creator) throttle(ctx context.Context, n int64) error {
 		return ctx.Err()
 	}
 	due := c.started.Add(time.Duration(float64(c.copied) / float64(c.opt.BytesPerSecond) * float64(time.Second)))
-	if ahead := due.Sub(c.opt.Env.Clock.Now()); ahead > 10*time.Millisecond {
+	const sleepMin = 10 * time.Millisecond // a smaller lead carries over to the next call
+	if ahead := due.Sub(c.opt.Env.Clock.Now()); ahead > sleepMin {
 		return env.Sleep(ctx, c.opt.Env.Clock, ahead)
 	}
 	return ctx.Err()

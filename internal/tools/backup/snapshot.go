@@ -47,7 +47,8 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		}
 		var jitter [1]byte // two backups would otherwise keep each other from pausing all brokers
 		o.Env.Rand(jitter[:])
-		if err := env.Sleep(ctx, o.Env.Clock, backoff+backoff*time.Duration(jitter[0])/256); err != nil {
+		wait := backoff + backoff*time.Duration(jitter[0])/256 // between one and two backoffs
+		if err := env.Sleep(ctx, o.Env.Clock, wait); err != nil {
 			return nil, err
 		}
 	}

@@ -59,9 +59,9 @@ type standbyStore struct {
 	changelog moldau.TopicPartition
 	expiry    standbyExpiry
 	checkAt   time.Time // when to reload and validate the position; zero after an error
-	pollAt    time.Time
-	isStale   bool // the next check must clear it
-	polling   bool // a goroutine is using the store
+	pollAt    time.Time // when to fetch from the changelog next; zero means at once
+	isStale   bool      // the next check must clear it
+	polling   bool      // a goroutine is using the store
 
 	lag      atomic.Int64              // offsets behind the last stable offset
 	withinAt atomic.Pointer[time.Time] // when lag was last acceptable; nil if it never was

@@ -118,7 +118,7 @@ func (p *commitPacer) explainRollback(err error) error {
 	if p.records < p.limit {
 		p.limit = max(1, p.records-1) // the last record is the slow one
 	} else {
-		p.limit = max(1, p.records/4)
+		p.limit = max(1, p.records/4) // the batch was full, so any record may be the slow one
 	}
 	return fmt.Errorf("the transaction timed out after %v, because a function or a broker was slow; the limit is "+
 		"Config.TransactionTimeout, %v: %w", open.Round(time.Millisecond), p.timeout, err)

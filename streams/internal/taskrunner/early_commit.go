@@ -14,7 +14,7 @@ import (
 // earlyCommits limits the rate of a worker's early commits.
 type earlyCommits struct {
 	cost      time.Duration // moving average of the duration of a commit
-	notBefore time.Time
+	notBefore time.Time     // the earliest time of the next early commit
 }
 
 // observe accounts for a commit.

@@ -158,7 +158,7 @@ func (s *progressSnapshot) partitionsOf(flows []*Flow) iter.Seq[moldau.TopicPart
 // The poller keeps cuts of several ages, because a busy partition is never exhausted for the newest
 // one. The cut at level n is replaced after 4^n polls.
 type cut struct {
-	sequence int64
+	sequence int64 // higher for a newer cut
 	at       time.Time
 	offsets  map[moldau.TopicPartition]moldau.Offset // records below these offsets belong to the cut
 }

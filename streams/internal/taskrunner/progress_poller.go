@@ -39,8 +39,8 @@ type progressPoller struct {
 	changedAt   time.Time        // when a task was last seen to commit something new
 	interrupted bool             // the input could not be observed since the latest snapshot
 	counts      map[string]int32 // by input topic, with the partitions that are not yet assigned
-	countedAt   time.Time
-	logStartsAt time.Time // when the log start offsets were last fetched
+	countedAt   time.Time        // when counts was last requested
+	logStartsAt time.Time        // when the log start offsets were last fetched
 	// A cut is the input that existed at one moment. Each level keeps its cut four times as long as
 	// the level below.
 	cuts           [cutLevels]*cutTracker

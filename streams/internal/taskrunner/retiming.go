@@ -16,8 +16,8 @@ const (
 
 func retimingEntry(node string) string { return shortEntry("%", node) }
 
-// Retiming returns the state of the processor node. It is not committed if the metadata is getting
-// full, and the processor then counts as changing timestamps.
+// Retiming returns the state of the processor node. It is not committed if more than a quarter of
+// the offset metadata's size limit is used, and the processor then counts as changing timestamps.
 func (t *Task) Retiming(node string) Retiming {
 	name := retimingEntry(node)
 	if t.metadata[name] == nil && metadataBytes(t.metadata) > maxMetadataBytes/4 {

@@ -15,7 +15,7 @@ import (
 type inputWait struct {
 	since    moldau.Timestamp // wall-clock time
 	logAfter time.Duration    // 0 if the task is not waiting
-	logged   bool
+	logged   bool             // the wait has been logged, so its end is logged too
 }
 
 // longWait returns the time after which a wait is reported. Waits for MaxTaskIdle and for a few

@@ -109,7 +109,7 @@ type reader[T any] struct {
 
 type readerKey struct {
 	id       schemaID
-	external bool
+	external bool // another application may have written the data
 }
 
 var errUnbound = errors.New("a schema registry serde needs to know its topic: use serde.Bind, and " +
