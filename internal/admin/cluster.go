@@ -36,6 +36,9 @@ type BrokerInfo struct {
 	// Version is the Apache Kafka version guessed from the broker's ApiVersions response, or the
 	// number of supported APIs if no version matches.
 	Version string `json:"version"`
+	// MoldauVersionMax is the highest level of the feature moldau.version that the broker's build
+	// supports. It is 0 if the broker did not respond or does not know the feature.
+	MoldauVersionMax int16 `json:"moldauVersionMax,omitempty"`
 }
 
 // Feature is a finalized feature level of the cluster (KIP-584).
@@ -64,6 +67,7 @@ func (s *survey) info(r replicaDetails) ClusterInfo {
 	for _, b := range s.brokers {
 		if !b.Fenced {
 			b.Version = guessVersion(b.versions)
+			b.MoldauVersionMax = supportedMoldauVersion(b.versions)
 		}
 		info.Brokers = append(info.Brokers, b.BrokerInfo)
 		if b.versions != nil && len(info.Features) == 0 {

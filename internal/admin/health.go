@@ -21,7 +21,7 @@ type Health struct {
 	Healthy    bool               `json:"healthy"`
 	Nodes      []string           `json:"nodeProblems"` // one sentence each, about brokers and the quorum
 	Partitions []PartitionProblem `json:"partitionProblems"`
-	// Warnings are the brokers' problems with tiered storage, certificates and other clusters, one
+	// Warnings are about tiered storage, certificates, other clusters and outdated builds, one
 	// sentence each. They do not affect Healthy, which tells a script that it may restart a node.
 	Warnings []string `json:"warnings"`
 }
@@ -89,6 +89,7 @@ func (s *survey) health(ctx context.Context, r replicaDetails) (Health, error) {
 	h.Nodes = append(h.Nodes, electionAdvice(pending)...)
 	h.Nodes = append(h.Nodes, s.client.setAsideProblems(ctx, s.responding())...)
 	h.Warnings = s.client.brokerWarnings(ctx, s.responding())
+	h.Warnings = append(h.Warnings, s.buildWarnings()...)
 	h.Healthy = len(h.Nodes) == 0 && len(h.Partitions) == 0
 	return h, ctx.Err()
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"maps"
@@ -29,6 +30,9 @@ type Quorum struct {
 	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
 	// FailuresTolerated is the number of responding voters that may fail before the quorum stops.
 	FailuresTolerated int `json:"failuresTolerated"`
+
+	buildWarnings []string // about the nodes whose builds lack the cluster's level of moldau.version
+	checksBuilds  bool     // false if the leader's own build is too old to send buildWarnings
 }
 
 func (q Quorum) hasVoter(node int32) bool {
@@ -80,6 +84,7 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	wire.SetQuorumWait(req, timeout*2/3) // so that the broker's explanation arrives in time
+	req.UnknownTags.Set(wire.WarningsTag, []byte{1})
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{
 		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 	}
@@ -148,6 +153,8 @@ func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
 	add("voter", p.CurrentVoters)
 	add("observer", p.Observers)
 	q.FailuresTolerated = q.countFailuresTolerated()
+	warnings := wire.TaggedField(&resp.UnknownTags, wire.WarningsTag)
+	q.checksBuilds = json.Unmarshal(warnings, &q.buildWarnings) == nil
 	return q
 }
 

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -260,11 +261,23 @@ func (cl *Client) sendAttach(ctx context.Context, a AttachRequest, step *schema.
 	}
 	for _, t := range resp.Topics {
 		if t.ErrorCode != 0 {
-			return TranslateError(kerr.ErrorForCode(t.ErrorCode), a.Name, *cmp.Or(t.ErrorMessage, new("")))
+			return attachError(kerr.ErrorForCode(t.ErrorCode), a.Name, *cmp.Or(t.ErrorMessage, new("")))
 		}
 	}
 	if wire.TaggedField(&resp.UnknownTags, schema.RemoteTag) == nil {
 		return errNoTieredStorage()
 	}
 	return nil
+}
+
+// attachError translates the controller's rejection of a schema.RemoteAttach.
+func attachError(err error, topic, message string) error {
+	if !strings.HasPrefix(message, schema.MalformedAttach) {
+		return TranslateError(err, topic, message)
+	}
+	return &Error{
+		Message: "the active controller cannot read the request: it and this command are probably different builds",
+		Hint:    "finish the upgrade of the cluster, and use the command of the same build",
+		Err:     err,
+	}
 }

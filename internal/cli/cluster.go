@@ -65,12 +65,17 @@ func writeClusterInfo(w io.Writer, info admin.ClusterInfo) {
 		} else if b.Unreachable {
 			state = "unreachable"
 		}
+		level := "-"
+		if b.MoldauVersionMax > 0 {
+			level = strconv.Itoa(int(b.MoldauVersionMax))
+		}
 		rows = append(rows, []string{
 			strconv.Itoa(int(b.ID)), b.Address, cmp.Or(b.Rack, "-"), state, strconv.Itoa(b.Leaders),
-			strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"),
+			strconv.Itoa(b.Replicas), cmp.Or(b.Version, "-"), level,
 		})
 	}
-	writeTable(w, []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "KAFKA API"}, rows)
+	header := []string{"BROKER", "ADDRESS", "RACK", "STATE", "LEADERS", "REPLICAS", "KAFKA API", "MAX MOLDAU.VERSION"}
+	writeTable(w, header, rows)
 	if len(info.Features) == 0 {
 		return
 	}

@@ -24,6 +24,8 @@ func TestClusterCommandsOnASingleNode(t *testing.T) {
 		want string // a regular expression for stdout or stderr
 	}{
 		{"info", exitOK, `controller +1\n(?s:.*)health +ok`},
+		{"info", exitOK, `MAX MOLDAU.VERSION\n1 .* [1-9]\d*\n`},
+		{"info -o json", exitOK, `"moldauVersionMax": [1-9]`},
 		{"health", exitOK, `^healthy`},
 		{"health -o json", exitOK, `"healthy": true`},
 		{"quorum", exitOK, `(?m)^1 +leader `},

@@ -53,3 +53,15 @@ func nodeWithout(im *metadata.Image, voters VoterVersions, feature string, level
 	}
 	return nil
 }
+
+// OutdatedNodeWarning describes a node that runs although its build lacks the cluster's level of
+// moldau.version. announced is the level in its Hello. The result is empty for any other node.
+func OutdatedNodeWarning(im *metadata.Image, id ident.BrokerID, announced int16) string {
+	level := im.Feature(moldauVersionFeature)
+	supported := max(announced, moldauSecurityVersion) // builds below level 3 announce nothing
+	if level <= supported {
+		return ""
+	}
+	return fmt.Sprintf("node %d was started with a build that lacks level %d of %s, which the cluster uses; "+
+		"restart it with the current build", id, level, moldauVersionFeature)
+}

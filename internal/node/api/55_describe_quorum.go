@@ -8,8 +8,10 @@ package api
 // endpoints (KIP-853).
 // Differs from Apache: Without an active controller, the response is REQUEST_TIMED_OUT after 3 s, or
 // after the milliseconds in tagged field 10050, and names the voters that the broker cannot reach.
+// With tagged field 10003, the response names the nodes whose builds are too old for the cluster.
 
 import (
+	"encoding/json"
 	"net"
 	"slices"
 	"strconv"
@@ -22,6 +24,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/wire"
 )
 
 func describeQuorum(h *Handlers, c *server.Call, req *kmsg.DescribeQuorumRequest) kmsg.Response {
@@ -51,6 +54,10 @@ func describeQuorum(h *Handlers, c *server.Call, req *kmsg.DescribeQuorumRequest
 	}
 	if valid {
 		h.addQuorumNodes(resp, status)
+	}
+	if wire.TaggedField(&req.UnknownTags, wire.WarningsTag) != nil {
+		encoded, _ := json.Marshal(h.Metadata.BuildWarnings()) // cannot fail for this type
+		resp.UnknownTags.Set(wire.WarningsTag, encoded)
 	}
 	return resp
 }

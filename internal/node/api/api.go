@@ -60,6 +60,8 @@ type Metadata interface {
 	Quorum() quorum.Status
 	// VoterVersions returns the highest level of moldau.version that each voter supports.
 	VoterVersions() controller.VoterVersions
+	// BuildWarnings names the nodes whose builds lack the cluster's level of moldau.version.
+	BuildWarnings() []string
 	// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
 	Replicas() []ident.BrokerID
 }

@@ -345,6 +345,8 @@ func (h *harness) IsActive() bool { return true }
 
 func (h *harness) VoterVersions() controller.VoterVersions { return nil }
 
+func (h *harness) BuildWarnings() []string { return nil }
+
 func (h *harness) Replicas() []ident.BrokerID { return nil }
 
 // HasController implements ControllerClient.

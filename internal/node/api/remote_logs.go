@@ -44,8 +44,9 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
-		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"),
-			c.Version)
+		const message = schema.MalformedAttach + ": the command and the active controller are probably " +
+			"different builds; use the same build for both"
+		return respondNow(errorResponse(req, errcode.InvalidRequest, message), c.Version)
 	case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, req.Topics[0].Topic):
 		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed,
 			"CREATE permission on the topic is required"), c.Version)

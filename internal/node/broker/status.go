@@ -49,6 +49,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(transactions.Metrics{Markers: b.markers, LateAfter: b.config.Transactions.TimeoutMax + lateTxnMargin})
 	} else {
 		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
+		c.Add(status.WarningsFunc(b.cluster.BuildWarnings))
 	}
 	if b.config.IsController() {
 		c.Add(b.controller)

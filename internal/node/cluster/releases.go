@@ -1,7 +1,10 @@
 package cluster
 
 import (
+	"slices"
+
 	"github.com/moldau/moldau/internal/core/controller"
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -20,4 +23,27 @@ func (md *Metadata) VoterVersions() controller.VoterVersions {
 		}
 	}
 	return versions
+}
+
+// BuildWarnings names the nodes whose builds lack the cluster's level of moldau.version. The active
+// controller checks all replicas of the metadata log. Any other node checks only the active
+// controller, because the others need not connect to it again after their upgrade.
+func (md *Metadata) BuildWarnings() (all []string) {
+	var nodes []ident.BrokerID
+	switch status := md.Quorum(); {
+	case status.Leading:
+		nodes = slices.Sorted(slices.Values(md.Replicas()))
+	case status.Leader != nil:
+		nodes = append(nodes, status.Leader.ID)
+	}
+	for _, id := range slices.Compact(nodes) {
+		announced, ok := md.nodeVersions.Load(id)
+		if !ok {
+			continue
+		}
+		if warning := controller.OutdatedNodeWarning(md.Committed(), id, announced.(int16)); warning != "" {
+			all = append(all, warning)
+		}
+	}
+	return all
 }

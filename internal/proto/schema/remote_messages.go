@@ -98,6 +98,10 @@ type RemoteAttach struct {
 	DryRun   bool // only validate the request
 }
 
+// MalformedAttach starts the error message for a RemoteAttach that cannot be decoded. Clients
+// recognize it, and earlier builds send nothing else, so it must not change.
+const MalformedAttach = "the request to attach remote logs is malformed"
+
 // RemoteAttachPartition describes a remote log to attach, as of its manifest.
 type RemoteAttachPartition struct {
 	LeaderEpoch ident.LeaderEpoch

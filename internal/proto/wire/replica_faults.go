@@ -18,6 +18,7 @@ type ReplicaFault struct {
 // WarningsTag is the tagged field of DescribeLogDirs that requests the problems of a broker that
 // its replicas do not show, such as an unavailable remote store. In the response it holds a JSON
 // array of sentences.
+// In DescribeQuorum, it likewise requests the warnings about outdated builds.
 const WarningsTag = 10003
 
 // SuspectsTag is the tagged field of DescribeLogDirs that requests the brokers that are unfenced but
