@@ -44,16 +44,19 @@ release: ## build an archive for each of PLATFORMS, and their checksums, in bin/
 	@set -e; for platform in $(PLATFORMS); do \
 		name=moldau-$(VERSION)-$${platform%/*}-$${platform#*/}; echo $$name; \
 		GOOS=$${platform%/*} GOARCH=$${platform#*/} CGO_ENABLED=0 $(GO) build -trimpath -ldflags '$(LDFLAGS)' -o bin/release/$$name/ ./cmd/moldau; \
-		cp -R LICENSE README.md CHANGELOG.md RELEASES.md SECURITY.md docs deploy bin/release/$$name; \
+		cp -R LICENSE *.md docs deploy bin/release/$$name; \
 		tar -C bin/release -czf bin/release/$$name.tar.gz $$name; rm -r bin/release/$$name; \
 	done
 	cd bin/release && { sha256sum *.tar.gz 2>/dev/null || shasum -a 256 *.tar.gz; } > SHA256SUMS
 
-demo: ## start a broker and count page views from a sample access log
+demo: ## start three brokers and count page views exactly once
 	$(GO) run ./cmd/moldau demo
 
+# Only the broker has tests with a build tag. Setting it for all packages would compile them again.
+UNTAGGED = $(shell $(GO) list -f '{{.Dir}}' ./... | grep -v '/internal/node/broker$$')
 lint: $(GOLANGCI) ## run golangci-lint and the repository checks in internal/lint
-	"$(GOLANGCI)" run ./...
+	@"$(GOLANGCI)" run $(UNTAGGED)
+	"$(GOLANGCI)" run --build-tags synctests ./internal/node/broker
 	cd test && "$(GOLANGCI)" run ./...
 	$(TEST) ./internal/lint
 
@@ -98,10 +101,12 @@ test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and A
 test-console: ## test every flow of the web console in headless Chromium
 	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
+# The tests of streams instantiate so many generic types that optimizing them takes minutes.
+UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	CGO_ENABLED=1 $(TEST) -race $(RACEFLAGS) -timeout 30m ./...
+	CGO_ENABLED=1 $(TEST) -race $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m ./...
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))

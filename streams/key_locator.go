@@ -28,7 +28,7 @@ type keyLocator[K any] struct {
 	keys, fallback serde.Serde[K] // fallback may be nil
 	windowed       keyPartitioner // nil unless the keys have windows
 	unknown        *unknownEncodings
-	inTask         bool
+	inTask         bool             // a task uses it, so it records encoding errors in unknown
 	function       func(K, int) int // that of partitioner, if it has these types
 	buf            []byte
 }
@@ -37,8 +37,8 @@ type keyLocator[K any] struct {
 // fallback then stays in use, because keys would otherwise move. That concerns only keys of the same
 // dynamic type, because each member of a union has a subject of its own.
 type unknownEncodings struct {
-	hasAny atomic.Bool
-	byType sync.Map
+	hasAny atomic.Bool // byType is not empty; saves a lookup for each key
+	byType sync.Map    // the error, by the key's dynamic type
 }
 
 func (u *unknownEncodings) add(key any, err error) {
@@ -62,7 +62,8 @@ func dynamicKeyType(key any) reflect.Type {
 // newKeyLocator returns a locator for one goroutine. shared is the result of Instance.Shared.
 func newKeyLocator[K any](source *node, application string, shared *sync.Map) *keyLocator[K] {
 	bind := func(n *node) boxedSerde {
-		c := topicContext(taskrunner.TopicName(application, n.topic, n.internal), n.internal, true, new([]Header))
+		topic := taskrunner.TopicName(application, n.topic, n.internal)
+		c := topicContext(topic, n.internal, true /* key */, new([]Header))
 		c.Locating = !n.internal
 		return n.source.keys.bind(c)
 	}
@@ -144,8 +145,11 @@ func (l *keyLocator[K]) encodeWith(keys serde.Serde[K], key K) (_ []byte, err er
 		}
 	}()
 	l.buf, err = keys.Append(l.buf[:0], key)
-	if err != nil || l.windowed == nil {
+	if err != nil {
 		return l.buf, err
+	}
+	if l.windowed == nil {
+		return l.buf, nil
 	}
 	return l.windowed.partitionKey(l.buf), nil
 }

@@ -8,10 +8,12 @@ import (
 // GroupedStream is a stream grouped by key for aggregation, like KGroupedStream. It is
 // repartitioned if necessary, so that all records of a key reach the same task.
 type GroupedStream[K, V any] struct {
-	stream        Stream[K, V]
-	name          string // of the grouping and its repartition topic
+	stream Stream[K, V]
+	name   string // of the grouping and its repartition topic
+	// repartitioned is the stream behind the repartition topic of a named grouping. It is a pointer so
+	// that copies of the grouping share it, and points to a zero Stream until the first aggregation.
 	repartitioned *Stream[K, V]
-	partitions    int32
+	partitions    int32 // of the repartition topic; 0 unless the option Partitions sets it
 }
 
 // GroupByKey groups the records by their current key. Named and Partitions apply to the repartition
@@ -58,8 +60,8 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 	if g.name == "" {
 		return g.stream.repartition(name, generated, g.partitions)
 	}
-	if g.repartitioned.b == nil {
-		*g.repartitioned = g.stream.repartition(g.name, false, g.partitions)
+	if g.repartitioned.b == nil { // this is the first aggregation of the grouping
+		*g.repartitioned = g.stream.repartition(g.name, false /* generated */, g.partitions)
 	} else {
 		g.stream.b.skipRepartitionNames()
 	}
@@ -71,23 +73,27 @@ func (g GroupedStream[K, V]) maybeRepartition(name string, generated bool) Strea
 func (b *Builder) skipRepartitionNames() { b.nextNameIndex += 3 }
 
 // repartition routes the stream through an internal repartition topic. Records with a null key are
-// dropped unless a downstream join needs them (ST-9, ST-26).
+// dropped unless a downstream join or deduplication needs them (ST-9, ST-26).
 func (s Stream[K, V]) repartition(name string, generated bool, partitions int32) Stream[K, V] {
 	b := s.b
 	topic := name + "-repartition"
-	names := [3]string{
-		b.generateName("KSTREAM-SINK-"), b.generateName("KSTREAM-FILTER-"), b.generateName("KSTREAM-SOURCE-"),
-	}
+	sinkName := b.generateName("KSTREAM-SINK-")
+	filterName := b.generateName("KSTREAM-FILTER-")
+	sourceName := b.generateName("KSTREAM-SOURCE-")
 	if !generated {
-		names = [3]string{topic + "-sink", topic + "-filter", topic + "-source"}
+		sinkName = topic + "-sink"
+		filterName = topic + "-filter"
+		sourceName = topic + "-source"
 	}
 	s.keys = requireSerde(b, s.keys, "keys")
 	s.values = requireSerde(b, s.values, "values")
+	// The filter reads source only when a task opens it. By then the topology is complete, and a
+	// downstream operator may have set keepNullKeys.
 	var source *node
-	withKey := newStream(b, b.addNamedNode(processorNode, names[1]), s.keys, s.values, true)
+	withKey := newStream(b, b.addNamedNode(processorNode, filterName), s.keys, s.values, true /* repartitionRequired */)
 	s.out.addChild(withKey.out.node, func(t *taskrunner.Task) func(*Record[K, V]) {
 		next := withKey.out.open(t)
-		dropped := t.DropCounters(names[1])
+		dropped := t.DropCounters(filterName)
 		if source.keepNullKeys {
 			return next
 		}
@@ -99,10 +105,10 @@ func (s Stream[K, V]) repartition(name string, generated bool, partitions int32)
 			next(r)
 		}
 	})
-	sink := b.addNamedNode(sinkNode, names[0])
+	sink := b.addNamedNode(sinkNode, sinkName)
 	sink.internal = true
 	withKey.addSink(sink, topic)
-	source = b.addNamedNode(sourceNode, names[2])
+	source = b.addNamedNode(sourceNode, sourceName)
 	source.internal = true
 	source.partitions = partitions
 	return newSourceStream(b, source, topic, s.keys, s.values, &options{})

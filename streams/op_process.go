@@ -38,8 +38,8 @@ type ProcessorContext[K, V any] struct {
 	keyTimers  []any            // the *TimersHandle of each stream-time Timers that the processor has opened
 	retiming   taskrunner.Retiming
 	fixedKey   bool // forwarded records keep the input record's key
-	key        K
-	nullKey    bool
+	key        K    // of the input record, for fixedKey
+	nullKey    bool // that key is null
 }
 
 // AnyContext is a ProcessorContext with any type arguments.
@@ -145,7 +145,7 @@ func Process[K, V, L, W any](
 	s Stream[K, V], supplier func() Processor[K, V, L, W], opts ...ProcessOption,
 ) Stream[L, W] {
 	n, connectStores := s.addProcessorNode("KSTREAM-PROCESSOR-", opts)
-	to := newStream[L, W](s.b, n, nil, nil, true)
+	to := newStream[L, W](s.b, n, nil, nil, true /* repartitionRequired */)
 	s.out.addChild(n, func(t *taskrunner.Task) func(*Record[K, V]) {
 		c := &ProcessorContext[L, W]{task: t, node: n, next: to.out.open(t), copyRecord: recordCopier[L, W]()}
 		p := initProcessor(c, supplier)

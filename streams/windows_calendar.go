@@ -32,7 +32,7 @@ func Months(n int, opts ...MonthsOption) Windows {
 	default:
 		w.months = n
 		w.firstMonth = int(first-time.January) % n
-		w.size = moldau.Timestamp(n/12*366+n%12*31) * dayMillis
+		w.size = moldau.Timestamp(n/12*366+n%12*31) * dayMillis // an upper bound: leap years and long months
 		w.advance = w.size
 		w.offset = milliseconds(o.offset)
 		w.zone = o.zone.value
@@ -75,5 +75,6 @@ func (w Windows) maxShortfall() moldau.Timestamp {
 	if w.months == 0 {
 		return 0
 	}
-	return w.size - moldau.Timestamp(w.months/12*365+w.months%12*28)*dayMillis + maxClockChange
+	minDays := w.months/12*365 + w.months%12*28 // no year or month is shorter
+	return w.size - moldau.Timestamp(minDays)*dayMillis + maxClockChange
 }

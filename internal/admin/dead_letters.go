@@ -198,7 +198,7 @@ func newLetterScan(d DeadLetterRanges, limits record.Limits) *letterScan {
 // The broker can write a dead letter twice. The scan keeps the last one, so that the other is also
 // known to be a duplicate when an interrupted redrive continues between the two.
 func (s *letterScan) run(ctx context.Context, cl *Client) error {
-	for _, partition := range sortedKeys(s.Offsets) {
+	for _, partition := range slices.Sorted(maps.Keys(s.Offsets)) {
 		rest := s.Offsets[partition]
 		var failure error
 		err := cl.readRange(ctx, s.Topic.Topic, partition, &rest, s.limits, func(r Record) bool {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -30,7 +31,8 @@ type (
 	describedPartition = kmsg.DescribeTopicPartitionsResponseTopicPartition
 )
 
-// pendingElections describes the leaderless partitions of meta that have a running replica.
+// pendingElections describes the leaderless partitions of meta that have a running replica. faults
+// holds the replicas that their own brokers report as offline or corrupt, which meta may not show.
 func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faults Faults) ([]PendingElection, error) {
 	var leaderless kadm.TopicsSet
 	meta.Topics.EachPartition(func(p kadm.PartitionDetail) {
@@ -65,11 +67,13 @@ func (cl *Client) pendingElections(ctx context.Context, meta kadm.Metadata, faul
 func newPendingElection(topic string, p describedPartition, isRunning func(int32) bool) PendingElection {
 	e := PendingElection{Topic: topic, Partition: p.Partition, Awaited: []int32{}}
 	lastInSync := slices.Concat(p.EligibleLeaderReplicas, p.LastKnownELR)
+	// Both lists are empty if the last complete replica has lost its log. Any other may then be the best.
+	anyMayBeBest := len(lastInSync) == 0
 	for _, id := range slices.Sorted(slices.Values(p.Replicas)) {
 		switch {
 		case isRunning(id):
 			e.Running = append(e.Running, id)
-		case slices.Contains(lastInSync, id), len(lastInSync) == 0:
+		case slices.Contains(lastInSync, id), anyMayBeBest:
 			e.Awaited = append(e.Awaited, id)
 		}
 	}
@@ -88,7 +92,7 @@ func (cl *Client) describePartitions(ctx context.Context, topics []string) ([]de
 		}
 		resp, err := req.RequestWith(ctx, cl.seed())
 		if err != nil {
-			return nil, TranslateError(err, "", "")
+			return nil, Translate(err)
 		}
 		for _, t := range resp.Topics {
 			if t.ErrorCode == 0 && t.Topic != nil { // it may have been deleted meanwhile
@@ -111,7 +115,7 @@ func electionAdvice(pending []PendingElection) (advice []string) {
 		key := joinIDs(e.Awaited)
 		groups[key] = append(groups[key], e)
 	}
-	for _, ids := range sortedKeys(groups) {
+	for _, ids := range slices.Sorted(maps.Keys(groups)) {
 		first := groups[ids][0]
 		count := plural(int64(len(groups[ids])), "partition")
 		subject := fmt.Sprintf("the election of %s, such as %s-%d,", count, first.Topic, first.Partition)
@@ -164,11 +168,11 @@ type Election struct {
 func (cl *Client) Elect(ctx context.Context, o ElectOptions) ([]Election, error) {
 	meta, err := cl.kadm.Metadata(ctx, o.Topics...)
 	if err != nil {
-		return nil, TranslateError(err, "", "")
+		return nil, Translate(err)
 	}
 	for _, t := range meta.Topics.Sorted() {
 		if t.Err != nil {
-			return nil, TranslateError(t.Err, t.Topic, "")
+			return nil, TranslateFor(t.Err, t.Topic)
 		}
 	}
 	kind := kadm.ElectPreferredReplica
@@ -205,6 +209,11 @@ func planPreferredElections(topics kadm.TopicDetails) []Election {
 	return elections
 }
 
+// planElectionsWithout plans an unclean election for each partition that waits only for the brokers
+// in without, and gives the others an Error.
+//
+// If no broker is awaited, the controller is waiting for a running one to open its log. That normally
+// ends by itself, so the election is requested only if the operator gives up a running replica.
 func planElectionsWithout(pending []PendingElection, without []int32) []Election {
 	isGivenUp := func(id int32) bool { return slices.Contains(without, id) }
 	elections := []Election{}
@@ -235,12 +244,12 @@ func (cl *Client) runElections(ctx context.Context, kind kadm.ElectLeadersHow, e
 	}
 	results, err := cl.kadm.ElectLeaders(ctx, kind, partitions)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	for i, e := range elections {
 		r := results[e.Topic][e.Partition]
 		if r.Err != nil && !errors.Is(r.Err, kerr.ElectionNotNeeded) {
-			elections[i].Error = TranslateError(r.Err, "", r.ErrMessage).Error()
+			elections[i].Error = TranslateError(r.Err, "" /* topic */, r.ErrMessage).Error()
 		}
 	}
 	cl.AwaitPropagation(ctx)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kadm"
@@ -65,7 +66,7 @@ func (cl *Client) FindQueueTopics(ctx context.Context, name string) (Queue, erro
 	if err != nil {
 		return Queue{}, err
 	}
-	topics := append(group.SubscribedTopics(), sortedKeys(started)...)
+	topics := append(group.SubscribedTopics(), slices.Sorted(maps.Keys(started))...)
 	slices.Sort(topics)
 	return Queue{Name: name, State: group.GroupState, Members: len(group.Members), Topics: slices.Compact(topics)}, nil
 }
@@ -136,7 +137,7 @@ func (cl *Client) alterGroupConfigs(ctx context.Context, group string, values ma
 	resource := kmsg.NewIncrementalAlterConfigsRequestResource()
 	resource.ResourceType = kmsg.ConfigResourceTypeGroupConfig
 	resource.ResourceName = group
-	for _, key := range sortedKeys(values) {
+	for _, key := range slices.Sorted(maps.Keys(values)) {
 		change := kmsg.IncrementalAlterConfigsRequestResourceConfig{Name: key, Value: values[key]}
 		if change.Value == nil {
 			change.Op = kmsg.IncrementalAlterConfigOpDelete

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -129,7 +130,7 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 	if isBegun && len(plan.configs) > 0 && !spec.UseExisting {
 		return plan, &Error{
 			Message: fmt.Sprintf("queue %s already exists, without %s",
-				spec.Name, strings.Join(sortedKeys(plan.configs), ", ")),
+				spec.Name, strings.Join(slices.Sorted(maps.Keys(plan.configs)), ", ")),
 			Hint: "add --use-existing to change it",
 		}
 	}
@@ -179,7 +180,7 @@ func (s QueueSpec) groupConfigs() map[string]string {
 func missingConfigs(spec QueueSpec, current []ConfigEntry) (map[string]*string, error) {
 	wanted := spec.groupConfigs()
 	missing := map[string]*string{}
-	for _, key := range sortedKeys(wanted) {
+	for _, key := range slices.Sorted(maps.Keys(wanted)) {
 		switch value := configValue(current, key); value {
 		case wanted[key]:
 		case "":
@@ -221,7 +222,7 @@ func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExi
 	if !isStarted && len(started) > 0 && !addsTopicOnPurpose {
 		return false, &Error{
 			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
-				spec.Name, strings.Join(sortedKeys(started), ", "), spec.Topic),
+				spec.Name, strings.Join(slices.Sorted(maps.Keys(started)), ", "), spec.Topic),
 			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
 		}
 	}
@@ -299,11 +300,11 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 	if len(t.configs) == 0 {
 		return existing, nil
 	}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, sortedKeys(t.configs), true)
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, slices.Sorted(maps.Keys(t.configs)), true)
 	if err != nil {
 		return nil, err
 	}
-	for _, key := range sortedKeys(t.configs) {
+	for _, key := range slices.Sorted(maps.Keys(t.configs)) {
 		if value := configValue(configs, key); value != *t.configs[key] {
 			return nil, differs(key, value, *t.configs[key])
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -149,10 +150,10 @@ func (cl *Client) topicsOfGroup(ctx context.Context, g GroupSummary) ([]string, 
 		return nil, GroupError(g.Name, err)
 	}
 	if g.State == "Empty" {
-		return sortedKeys(committed), nil
+		return slices.Sorted(maps.Keys(committed)), nil
 	}
 	_, assigned, err := cl.DescribeMembers(ctx, g.Name)
-	return sortedKeys(union(committed, assigned)), err
+	return slices.Sorted(maps.Keys(union(committed, assigned))), err
 }
 
 // deleteLeftovers deletes what an interrupted creation or deletion has left without a

@@ -3,8 +3,10 @@ package admin
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"slices"
 	"strconv"
@@ -28,13 +30,17 @@ type Quorum struct {
 	Members       []QuorumMember `json:"members"` // voters first, each sorted by node ID
 	// FailuresTolerated is the number of responding voters that may fail before the quorum stops.
 	FailuresTolerated int `json:"failuresTolerated"`
+
+	buildWarnings []string // about the nodes whose builds lack the cluster's level of moldau.version
+	checksBuilds  bool     // false if the leader's own build is too old to send buildWarnings
 }
 
 func (q Quorum) hasVoter(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node && m.IsVoter() })
 }
 
-// hasRecentContact reports whether the leader has heard from a node within contactAgeMax.
+// hasRecentContact reports whether the leader has heard from a node within contactAgeMax. That is
+// stricter than isLive, because it serves to vouch for a broker that this client cannot reach.
 func (q Quorum) hasRecentContact(node int32) bool {
 	return slices.ContainsFunc(q.Members, func(m QuorumMember) bool {
 		return m.Node == node && m.SilentMs != nil && *m.SilentMs <= contactAgeMax.Milliseconds()
@@ -56,7 +62,8 @@ type QuorumMember struct {
 // IsVoter reports whether the member takes part in elections.
 func (m QuorumMember) IsVoter() bool { return m.Role != "observer" }
 
-// isLive reports whether the leader has recently heard from the member.
+// isLive reports whether the leader has heard from the member within voterSilenceMax, after which
+// a member counts as down.
 func (m QuorumMember) isLive() bool {
 	return m.SilentMs != nil && *m.SilentMs <= voterSilenceMax.Milliseconds()
 }
@@ -77,6 +84,7 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 	defer cancel()
 	req := kmsg.NewPtrDescribeQuorumRequest()
 	wire.SetQuorumWait(req, timeout*2/3) // so that the broker's explanation arrives in time
+	req.UnknownTags.Set(wire.WarningsTag, []byte{1})
 	req.Topics = []kmsg.DescribeQuorumRequestTopic{
 		{Topic: "__cluster_metadata", Partitions: make([]kmsg.DescribeQuorumRequestTopicPartition, 1)},
 	}
@@ -105,7 +113,7 @@ func describeQuorum(ctx context.Context, broker *kgo.Broker, timeout time.Durati
 		}
 	}
 	if err != nil {
-		return Quorum{}, TranslateError(err, "", "")
+		return Quorum{}, Translate(err)
 	}
 	return newQuorum(resp), nil
 }
@@ -145,6 +153,8 @@ func newQuorum(resp *kmsg.DescribeQuorumResponse) Quorum {
 	add("voter", p.CurrentVoters)
 	add("observer", p.Observers)
 	q.FailuresTolerated = q.countFailuresTolerated()
+	warnings := wire.TaggedField(&resp.UnknownTags, wire.WarningsTag)
+	q.checksBuilds = json.Unmarshal(warnings, &q.buildWarnings) == nil
 	return q
 }
 
@@ -164,9 +174,10 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 	if len(matches) > 0 {
 		return matches[0], nil
 	}
-	message := fmt.Sprintf("node %d is not a voter", node)
+	var message string
 	switch {
 	case voter:
+		message = fmt.Sprintf("node %d is not a voter", node)
 	case slices.ContainsFunc(q.Members, func(m QuorumMember) bool { return m.Node == node }):
 		message = fmt.Sprintf("node %d is already a voter", node)
 	default:
@@ -178,7 +189,7 @@ func (cl *Client) findMember(ctx context.Context, node int32, voter bool) (Quoru
 // AddVoter makes a running observer a voter (KIP-853). The request names no listeners, because Moldau
 // uses the address that the node advertises. Apache Kafka rejects such a request.
 func (cl *Client) AddVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, false)
+	m, err := cl.findMember(ctx, node, false /* voter */)
 	if err != nil {
 		return err
 	}
@@ -186,14 +197,14 @@ func (cl *Client) AddVoter(ctx context.Context, node int32) error {
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("add voter", node, resp.ErrorCode, resp.ErrorMessage)
 }
 
 // RemoveVoter removes a node from the voters (KIP-853). If it is running, it becomes an observer.
 func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
-	m, err := cl.findMember(ctx, node, true)
+	m, err := cl.findMember(ctx, node, true /* voter */)
 	if err != nil {
 		return err
 	}
@@ -201,7 +212,7 @@ func (cl *Client) RemoveVoter(ctx context.Context, node int32) error {
 	req.VoterID, req.VoterDirectoryID = node, m.Directory
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("remove voter", node, resp.ErrorCode, resp.ErrorMessage)
 }
@@ -215,7 +226,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	}
 	meta, err := cl.kadm.Metadata(ctx)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	if slices.Contains(meta.Brokers.NodeIDs(), broker) {
 		return &Error{
@@ -232,7 +243,7 @@ func (cl *Client) UnregisterBroker(ctx context.Context, broker int32, force bool
 	req.BrokerID = broker
 	resp, err := req.RequestWith(ctx, cl.kafka)
 	if err != nil {
-		return TranslateError(err, "", "")
+		return Translate(err)
 	}
 	return nodeError("unregister broker", broker, resp.ErrorCode, resp.ErrorMessage)
 }
@@ -250,7 +261,7 @@ func checkUnused(broker int32, topics kadm.TopicDetails, q Quorum) error {
 	var reasons, remedies []string
 	if replicas > 0 {
 		const namedMax = 5
-		names := sortedKeys(held)
+		names := slices.Sorted(maps.Keys(held))
 		if len(names) > namedMax {
 			names = append(names[:namedMax], "…")
 		}

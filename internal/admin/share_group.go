@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -143,7 +144,7 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 	// After an error, the values of the affected partitions are unknown.
 	logStarts, _ := cl.ListOffsets(ctx, partitions, TimestampEarliest, ReadUncommitted)
 	ends, _ := cl.ListOffsets(ctx, partitions, TimestampLatest, ReadUncommitted)
-	metadata, _ := cl.TopicDetails(ctx, sortedKeys(partitions)...)
+	metadata, _ := cl.TopicDetails(ctx, slices.Sorted(maps.Keys(partitions))...)
 	for i := range g.Partitions {
 		p := &g.Partitions[i]
 		p.End = ends.Lookup(p.Topic, p.Partition)
@@ -163,9 +164,9 @@ func (cl *Client) measureShareLag(ctx context.Context, g *GroupDescription, now 
 // alterShareOffsets sets the start offsets of a share group that has no members.
 func (cl *Client) alterShareOffsets(ctx context.Context, name string, starts Offsets) error {
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: name}
-	for _, topic := range sortedKeys(starts) {
+	for _, topic := range slices.Sorted(maps.Keys(starts)) {
 		t := kmsg.AlterShareGroupOffsetsRequestTopic{Topic: topic}
-		for _, p := range sortedKeys(starts[topic]) {
+		for _, p := range slices.Sorted(maps.Keys(starts[topic])) {
 			t.Partitions = append(t.Partitions,
 				kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: p, StartOffset: starts[topic][p]})
 		}

@@ -188,8 +188,8 @@ func (sim *simulation) checkSoleLeader(r *localReplica) {
 	r.ledger.leaders[r.Epoch()] = r.broker
 }
 
-// checkReplicas compares the replicas of a broker with the ledgers. It runs after each of the
-// broker's events.
+// checkReplicas compares the replicas of a broker with the ledgers, which record all committed
+// batches. It runs after each of the broker's events.
 func (sim *simulation) checkReplicas(b *broker) {
 	for _, r := range b.replicas {
 		if r.log == nil || r.stored.closed || (b.dead && !r.IsLeader()) { // a crash may interrupt a truncation
@@ -248,7 +248,7 @@ func (sim *simulation) verifyCommitted(r *localReplica) {
 // readLog returns the batches of the replica in the offset range [from, end).
 func (r *localReplica) readLog(from, end moldau.Offset) (data []byte) {
 	for from < end {
-		region, err := r.log.Read(from, 1<<20, end, true)
+		region, err := r.log.Read(from, 1<<20, end, true /* minOne */)
 		if r.failOn(err, "read") || region.Len == 0 {
 			break
 		}

@@ -24,22 +24,22 @@ type Sessions struct {
 	// clock is the time for which the controller has been active and running. It excludes pauses,
 	// during which heartbeats could not be processed.
 	clock    time.Duration
-	lastCall time.Time
+	lastCall time.Time // when clock was last advanced
 	brokers  map[ident.BrokerID]session
-	local    ident.UUID // see SetLocal
+	local    ident.UUID // the incarnation of the process in which the controller runs
 	// maintained is the offset of the last Image in which Maintain found nothing to do.
 	maintained moldau.Offset
-	holdUntil  time.Duration // on clock; see AwaitBrokers
+	holdUntil  time.Duration // on clock; until then a new controller may wait before it fences
 
 	detector  health.Detector
-	reviewAt  time.Duration // on clock; zero before the first ReviewHealth
-	reviewDue bool          // see IsReviewDue
+	reviewAt  time.Duration // of the next ReviewHealth, on clock; zero before the first
+	reviewDue bool          // a request has brought news that should not wait until then
 }
 
 // session is the state of one broker. The zero value describes a broker that this controller has
 // not heard from.
 type session struct {
-	contacted      bool
+	contacted      bool          // this controller has heard from the broker
 	lastContact    time.Duration // on Sessions.clock
 	exited         bool          // the process with exitedID is known to have ended
 	exitedID       ident.UUID
@@ -47,7 +47,7 @@ type session struct {
 	// shutdownOffset is the offset at which the broker's controlled shutdown last moved leaders, or 0.
 	shutdownOffset moldau.Offset
 	logReports     map[partitionKey]partitionReport // from the last heartbeat
-	contact        health.Contact                   // as of the last ReviewHealth
+	contact        health.Contact                   // its traffic in the metadata quorum, at the last ReviewHealth
 }
 
 // NewSessions returns the sessions of a controller that became active at now. timeout is

@@ -26,7 +26,8 @@ func (op *groupOp) consumerOp() *consumerOp {
 
 func (op *consumerOp) groupConfig() config.Group { return op.configOf(config.ConsumerGroup) }
 
-// write adds a record to the output and applies it to op.working. A nil v writes a tombstone.
+// write adds a record to the output and applies it to op.working. A nil v writes a tombstone. name
+// is the member ID or the regular expression, and empty for a record of the whole group.
 func (op *consumerOp) write(kind schema.GroupKind, name string, v schema.GroupValue) {
 	if !op.cloned {
 		op.working, op.cloned = op.working.clone(), true
@@ -71,10 +72,10 @@ func (op *consumerOp) removeMembers(leaving []*consumer) {
 		op.downgradeToClassic()
 		return
 	}
-	op.maybeBumpEpoch(true)
+	op.maybeBumpEpoch(true /* changed */)
 	if len(op.working.members) == 0 {
 		op.emptySince = op.now
-		// an empty group needs no assignor run
+		// An empty group needs no assignor run.
 		op.write(schema.TargetEpochKind, "", &schema.TargetEpoch{
 			Epoch:      op.working.epoch,
 			ComputedAt: op.working.target.ComputedAt,

@@ -87,6 +87,7 @@ func (ib *imageBuilder) changeRemoteLog(r *schema.RemoteLog) {
 	}
 }
 
+// attachRemoteLogs makes the staged logs of a topic its remote logs, and raises the leader epochs.
 func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 	for _, attached := range r.Partitions {
 		key := partitionKey{r.TopicID, attached.Partition}
@@ -102,7 +103,7 @@ func (ib *imageBuilder) attachRemoteLogs(r *schema.AttachRemoteLogs) {
 		t := ib.mutableTopic(key.topic)
 		p := *t.Partitions[key.partition]
 		p.LeaderEpoch = max(p.LeaderEpoch+1, attached.MinLeaderEpoch)
-		p.PartitionEpoch = p.PartitionEpoch + 1
+		p.PartitionEpoch++
 		t.Partitions[key.partition] = &p
 	}
 	ib.im.stagedLogs = withoutTopic(ib.im.stagedLogs, r.TopicID)

@@ -24,13 +24,13 @@ import (
 
 func apiVersions(h *Handlers, c *server.Call) server.Pending {
 	resp := kmsg.NewPtrApiVersionsResponse()
-	if c.Version < 0 || c.Version > wire.ApiVersions.Apache().Max {
+	supported := wire.ApiVersions.Apache() // this broker serves the same versions of it as Apache Kafka
+	if c.Version < 0 || c.Version > supported.Max {
 		resp.ErrorCode = int16(errcode.UnsupportedVersion)
-		own := wire.ApiVersions.Apache()
 		resp.ApiKeys = []kmsg.ApiVersionsResponseApiKey{
-			{ApiKey: int16(wire.ApiVersions), MinVersion: own.Min, MaxVersion: own.Max},
+			{ApiKey: int16(wire.ApiVersions), MinVersion: supported.Min, MaxVersion: supported.Max},
 		}
-		return respondNow(resp, 0)
+		return respondNow(resp, 0 /* version */)
 	}
 	req, err := wire.Decode(c.Key, c.Version, c.Body, decodeBudget(len(c.Body)))
 	if err != nil {
@@ -44,7 +44,9 @@ func apiVersions(h *Handlers, c *server.Call) server.Pending {
 		c.SetClientSoftware(versionsReq.ClientSoftwareName, versionsReq.ClientSoftwareVersion)
 	}
 	for i := range h.routes {
-		if r := &h.routes[i]; r.On&c.Listener.Kind != 0 {
+		r := &h.routes[i]
+		isServedOnListener := r.On&c.Listener.Kind != 0 // On is a bit set of listener kinds
+		if isServedOnListener {
 			resp.ApiKeys = append(resp.ApiKeys, kmsg.ApiVersionsResponseApiKey{
 				ApiKey:     int16(r.Key),
 				MinVersion: r.Advertised.Min,
@@ -77,7 +79,7 @@ func (h *Handlers) checkAPIVersionsRequest(req *kmsg.ApiVersionsRequest) errcode
 
 func (h *Handlers) addFeatures(resp *kmsg.ApiVersionsResponse, version int16) {
 	for _, f := range controller.SupportedFeatures() {
-		if f.Min == 0 && version < 4 {
+		if f.Min == 0 && version < 4 { // older versions cannot list a minimum level of 0 (W-32)
 			continue
 		}
 		resp.SupportedFeatures = append(resp.SupportedFeatures, kmsg.ApiVersionsResponseSupportedFeature{

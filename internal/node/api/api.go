@@ -64,6 +64,8 @@ type Metadata interface {
 	Quorum() quorum.Status
 	// VoterVersions returns the highest level of moldau.version that each voter supports.
 	VoterVersions() controller.VoterVersions
+	// BuildWarnings names the nodes whose builds lack the cluster's level of moldau.version.
+	BuildWarnings() []string
 	// Replicas returns the voters of the metadata quorum, and the observers that fetch from this node.
 	Replicas() []ident.BrokerID
 }
@@ -126,10 +128,11 @@ type Options struct {
 	Controllers func() []config.Listener
 	// Raft returns this node's replica of the metadata quorum, or nil until it is open.
 	Raft func() *quorum.Quorum
-	// RemoveVoter is cluster.Metadata.RemoveVoter.
+	// RemoveVoter removes a voter from the metadata quorum, and keeps it from being promoted again.
 	RemoveVoter func(context.Context, quorum.Voter) error
 	NewUUID     func() ident.UUID
-	// ScheduleISRUpdate is replicas.ISRUpdater.Schedule.
+	// ScheduleISRUpdate has the partition's pending ISR change sent to the controller. It does not
+	// block.
 	ScheduleISRUpdate func(*partition.Partition)
 	// LeaderThrottle has the rate leader.replication.throttled.rate.
 	LeaderThrottle *throttle.Limiter
@@ -159,7 +162,7 @@ type Handlers struct {
 	Shares *share.Manager
 	// Regexes resolves the regex subscriptions of consumer groups. The caller of New must stop it.
 	Regexes    *regex.Resolver
-	regexLanes *regex.Lanes
+	regexLanes *regex.Lanes // limits how many regular expressions run at once
 	// DeadLetters appends the dead letters of all brokers to the partitions that this one leads.
 	DeadLetters *deadletter.Appender
 }
@@ -329,8 +332,8 @@ func (h *Handlers) controllerEnv() controller.Env {
 	}
 }
 
-// leaderPartition returns the local replica of a partition that this broker leads; see
-// partition.Table.Led.
+// leaderPartition returns the local replica of a partition that this broker leads. Otherwise it
+// returns UNKNOWN_TOPIC_OR_PARTITION or NOT_LEADER_OR_FOLLOWER. topic may be nil.
 func (h *Handlers) leaderPartition(topic *metadata.Topic, index int32) (*partition.Partition, errcode.Code) {
 	p, code := h.Partitions.Led(topic, index, h.Config.Self)
 	if code == errcode.None && h.hasLostLeadership(topic.ID, index) {

@@ -31,6 +31,7 @@ func (f *fetchOp) write(r *server.Reply) {
 		rest = rest[n:]
 	}
 	r.Buf = w.End(endpoints)
+	// The records are not copied into the buffer. The server inserts them while it sends.
 	splice := 0
 	for i := range f.results {
 		if result := &f.results[i]; result.Bytes() > 0 {
@@ -54,7 +55,7 @@ func countTopics(results []partitionResult) int {
 }
 
 // writePartition encodes one result without its records. If it names the current leader, it adds
-// that broker to endpoints (KIP-951).
+// that broker to endpoints, which responses have since v16 (KIP-951).
 func (f *fetchOp) writePartition(
 	w *wire.FetchResponse, r *partitionResult, endpoints []wire.NodeEndpoint,
 ) []wire.NodeEndpoint {
@@ -109,7 +110,7 @@ func (f *fetchOp) recordStats(r *partitionResult) {
 // regionOf returns records of the replica source for the server to send and release. They must not
 // be empty.
 func regionOf(r logreader.Records, source *partition.Partition) server.Region {
-	if r.Batches != nil {
+	if r.Batches != nil { // from the remote log
 		return server.Region{Source: r.Batches, Len: r.Batches.Len(), Release: r.Batches.Release}
 	}
 	region := r.Region

@@ -21,7 +21,7 @@ func (h *Handlers) describeRemoteLogs(c *server.Call, encoded []byte) kmsg.Respo
 	page := &schema.RemoteDescribeResponse{Code: errcode.InvalidRequest}
 	if schema.DecodeMessage(encoded, &req) == nil {
 		page = controller.DescribeRemoteLogs(h.Metadata.Image(), &req, remotePageLen, func(topic string) bool {
-			if req.Topic == "" {
+			if req.Topic == "" { // a listing of all topics omits the denied ones without auditing them
 				return h.isAuthorized(c, access.Describe, access.Topic, topic)
 			}
 			return h.authorizeTopic(c, access.Describe, topic)
@@ -44,8 +44,9 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 		return respondNow(errorResponse(req, errcode.ClusterAuthorizationFailed,
 			"ALTER permission on the cluster is required"), c.Version)
 	case len(req.Topics) != 1 || schema.DecodeMessage(encoded, &attach) != nil:
-		return respondNow(errorResponse(req, errcode.InvalidRequest, "the request to attach remote logs is malformed"),
-			c.Version)
+		const message = schema.MalformedAttach + ": the command and the active controller are probably " +
+			"different builds; use the same build for both"
+		return respondNow(errorResponse(req, errcode.InvalidRequest, message), c.Version)
 	case !h.isAuthorizedOnCluster(c, access.Create) && !h.authorizeTopic(c, access.Create, req.Topics[0].Topic):
 		return respondNow(errorResponse(req, errcode.TopicAuthorizationFailed,
 			"CREATE permission on the topic is required"), c.Version)
@@ -55,7 +56,7 @@ func (h *Handlers) attachRemoteLogs(c *server.Call, req *kmsg.CreateTopicsReques
 		result, recs := controller.AttachRemoteLogs(head, &req.Topics[0], &attach, env)
 		resp := kmsg.NewPtrCreateTopicsResponse()
 		resp.Topics = append(resp.Topics, result)
-		resp.UnknownTags.Set(schema.RemoteTag, []byte{1})
+		resp.UnknownTags.Set(schema.RemoteTag, []byte{1}) // shows that this server knows the tag
 		return resp, recs
 	})
 }

@@ -39,7 +39,7 @@ type window struct {
 type usage struct {
 	source
 	written []subject
-	omitted int64
+	omitted int64 // events that were only counted, not written
 }
 
 // admit counts an event and reports whether it should be written.
@@ -58,7 +58,8 @@ func (l *Log) admit(from source, about subject) bool {
 	if from.event == Changed {
 		limit = requestsPerSource
 	}
-	if u.source != from || len(u.written) == limit || slices.Contains(u.written, about) {
+	isShared := u.source != from // by the sources beyond sourcesMax
+	if isShared || len(u.written) == limit || slices.Contains(u.written, about) {
 		u.omitted++
 		l.omitted[from.event].Add(1)
 		return false

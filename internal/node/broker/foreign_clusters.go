@@ -38,12 +38,12 @@ type foreignClusters struct {
 
 // foreignContact is the last contact with another cluster.
 type foreignContact struct {
-	warnUntil time.Time
-	remedy    string
+	warnUntil time.Time // when the warning about it ends
+	remedy    string    // the advice in that warning
 }
 
 // meetForeignNode handles a contact with a node of another cluster that may act as a node. It stops
-// this node if a recovery has superseded it.
+// this node if the metadata quorum has been recovered without it.
 func (b *Broker) meetForeignNode(address string, other peer.Identity) {
 	if err := b.formation.ObserveNode(other); err != nil {
 		b.fail(err)

@@ -43,16 +43,16 @@ const MetadataDir = "moldau-metadata"
 // controller bases its decisions on it. The committed image follows the log. The published image is
 // the last committed one that the subscriber has processed, and is visible to request handlers.
 type Metadata struct {
-	quorum    atomic.Pointer[quorum.Quorum]
-	self      quorum.Voter
-	rand      func([]byte)
-	publisher publisher
-	deletions deletions
-	committed watched[*metadata.Image]
+	quorum    atomic.Pointer[quorum.Quorum] // nil before Open
+	self      quorum.Voter                  // this node's identity in the quorum
+	rand      func([]byte)                  // fills a slice with random bytes
+	publisher publisher                     // calls the subscriber, and holds the published image
+	deletions deletions                     // the topics whose deletion the node applied while it was starting
+	committed watched[*metadata.Image]      // the committed image
 	// activeEpoch is the quorum epoch in which this node is the active controller, or notActive.
 	activeEpoch  watched[ident.LeaderEpoch]
 	head         *metadata.Image // accessed only by the quorum's loop; nil unless leader
-	nodeVersions sync.Map        // node ID to int16; see RecordHello
+	nodeVersions sync.Map        // node ID to the highest level of moldau.version that the node supports (int16)
 }
 
 const notActive ident.LeaderEpoch = -1
@@ -60,19 +60,19 @@ const notActive ident.LeaderEpoch = -1
 // NewMetadata returns empty metadata. Only Image, Committed and Await may be called before Open or
 // Start.
 func NewMetadata() *Metadata {
-	c, empty := new(Metadata), metadata.Empty()
-	c.committed.store(empty)
-	c.publisher.published.store(empty)
-	c.activeEpoch.store(notActive)
-	return c
+	md, empty := new(Metadata), metadata.Empty()
+	md.committed.store(empty)
+	md.publisher.published.store(empty)
+	md.activeEpoch.store(notActive)
+	return md
 }
 
 // Open opens a replica of the metadata quorum with md as its state machine. The caller must run it.
 func (md *Metadata) Open(o quorum.Options) (*quorum.Quorum, error) {
 	o.Machine = md
+	o.History = md // lets the quorum tell apart diverged logs that have the same offsets and epochs
 	md.self = o.Self
 	md.publisher.env = o.Env
-	o.History = md
 	md.rand = o.Env.Rand
 	q, err := quorum.Open(o)
 	if err != nil {
@@ -159,6 +159,8 @@ func (md *Metadata) Change(decide func(head *metadata.Image) []schema.Record, do
 			if md.head.Offset() < offset-1 {
 				md.head, _ = md.head.Apply(offset-1, epoch, nil) // skip the quorum's control entries
 			}
+			// WithSpan may add a record with a random ID, which tells this history of the metadata
+			// from others.
 			recs = md.head.WithSpan(decide(md.head), epoch, md.random)
 			return EncodeRecords(slices.Values(recs))
 		},

@@ -46,9 +46,9 @@ type object struct {
 
 type entryKey struct {
 	partition remote.Partition
-	base      moldau.Offset
-	nonce     uint64
-	pos       int64 // of the chunk or the index in the object
+	base      moldau.Offset // the base offset of the segment
+	nonce     uint64        // tells apart uploads of segments with the same base offset
+	pos       int64         // of the chunk or the index in the object
 }
 
 func (o *object) key(pos uint32) entryKey {
@@ -95,9 +95,9 @@ type entry struct {
 
 	requested bool      // a reader has asked for it
 	usedAt    time.Time // of the last request, or of the end of the download
-	leaseEnd  time.Time
-	responses int // that refer to it
-	borrowers int // goroutines that are reading data
+	leaseEnd  time.Time // until then it is protected from eviction
+	responses int       // that refer to it
+	borrowers int       // goroutines that are reading data
 }
 
 func (e *entry) moveTo(l *list.List) {
@@ -199,6 +199,8 @@ func (r *Reader) freeLocked(e *entry) {
 // from processing every byte that is read.
 type chunkBuffer [remote.ChunkBytes]byte
 
+// bufferBytes returns the size of the buffer for c. A chunk that nearly fills a chunkBuffer gets
+// one.
 func bufferBytes(c remote.Chunk) int64 {
 	if c.Len > remote.ChunkBytes/4*3 {
 		return max(int64(c.Len), remote.ChunkBytes)

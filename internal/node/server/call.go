@@ -20,7 +20,7 @@ type Call struct {
 	BlockedAt time.Time
 	*Peer
 
-	conn *conn
+	conn *conn // nil if the handler is called without a connection
 }
 
 // Peer describes the client of a connection.
@@ -51,7 +51,7 @@ type Peer struct {
 	Repeated       bool
 	OriginalTopics map[string]ident.TopicID
 
-	awaitsLogin bool
+	awaitsLogin bool // the listener requires a login, and the client has not completed its first
 }
 
 // Internal reports whether the caller is another node.
@@ -104,6 +104,9 @@ func (c *Call) PrepareToBlock() (closed <-chan struct{}) {
 	return c.conn.closed
 }
 
+// clientSoftware is what a client has reported in ApiVersions.
+type clientSoftware struct{ name, version string }
+
 // softwareMax limits the length of the client software name and version in metrics.
 const softwareMax = 64
 
@@ -111,6 +114,9 @@ const softwareMax = 64
 func (c *Call) SetClientSoftware(name, version string) {
 	c.Peer.Software, c.Peer.SoftwareVersion = name, version
 	if c.conn != nil {
-		c.conn.software.Store(&[2]string{name[:min(len(name), softwareMax)], version[:min(len(version), softwareMax)]})
+		c.conn.software.Store(&clientSoftware{
+			name:    name[:min(len(name), softwareMax)],
+			version: version[:min(len(version), softwareMax)],
+		})
 	}
 }

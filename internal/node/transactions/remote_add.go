@@ -28,7 +28,7 @@ const (
 type queuedAdd struct {
 	*txn.Add
 	codes     chan []errcode.Code // capacity 1
-	abandoned atomic.Bool
+	abandoned atomic.Bool         // its caller no longer waits, so it need not be sent
 }
 
 // AddPartitions adds partitions to a transaction, or verifies them, at the coordinator on another
@@ -76,7 +76,7 @@ func (c *Cluster) sendAdds(to ident.BrokerID, batch []*queuedAdd) {
 	if len(batch) == 0 {
 		return
 	}
-	req := &kmsg.AddPartitionsToTxnRequest{Version: 5}
+	req := &kmsg.AddPartitionsToTxnRequest{Version: 5} // since version 4, a request holds several transactions
 	for _, e := range batch {
 		transaction := kmsg.AddPartitionsToTxnRequestTransaction{
 			TransactionalID: e.ID,

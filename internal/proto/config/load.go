@@ -70,7 +70,7 @@ func LoadClientProperties(src Sources) (map[string]string, error) {
 	for _, s := range l.All() {
 		value, err := providers.resolve(s.Value)
 		if err != nil {
-			l.report(s, true, unresolvedMessage, s.Key)
+			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 		}
 		properties[s.Key] = trim(value)
 	}
@@ -118,7 +118,7 @@ func (l *loader) flagSettings(flags []string) []Setting {
 		key, value, ok := strings.Cut(flag, "=")
 		s := Setting{Key: strings.TrimSpace(key), Value: value, From: FromFlag}
 		if !ok || s.Key == "" {
-			l.report(s, true, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
+			l.report(s, true /* fatal */, "%q is not of the form key=value", abbreviate(redact.URL(flag)))
 			continue
 		}
 		settings = append(settings, s)
@@ -134,7 +134,8 @@ func (l *loader) add(s Setting) {
 		return
 	}
 	if prefixed && k.Name == authorizerKey && strings.TrimSpace(s.Value) == StandardAuthorizer {
-		l.report(s, true, "%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
+		l.report(s, true, /* fatal */
+			"%s would leave the node without ACLs, which cannot be limited to a listener; set %s",
 			s.Key, authorizerKey)
 		return
 	}
@@ -142,7 +143,7 @@ func (l *loader) add(s Setting) {
 	hasEffect := k.Effect && (!prefixed || hasListenerEffect(s.Key))
 	ignored := !isProtection && !hasEffect
 	if ignored {
-		l.report(s, false, "%s has no effect here", s.Key)
+		l.report(s, false /* fatal */, "%s has no effect here", s.Key)
 	}
 	if !ignored {
 		l.reportLiteralText(s, k)
@@ -156,9 +157,9 @@ func (l *loader) add(s Setting) {
 			case strings.HasPrefix(k.Name, "ssl.") || strings.HasPrefix(k.Name, "sasl."):
 				l.unresolved = append(l.unresolved, s)
 			case k.Sensitive():
-				l.report(s, true, unresolvedMessage, s.Key)
+				l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 			default:
-				l.report(s, true, "%s: %w", s.Key, err)
+				l.report(s, true /* fatal */, "%s: %w", s.Key, err)
 			}
 			return
 		}
@@ -175,9 +176,10 @@ func (l *loader) add(s Setting) {
 	case err == nil:
 		l.byKey[s.Key] = s
 	case s.Template != "": // err quotes the resolved value, which may be a secret
-		l.report(s, true, "%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
+		l.report(s, true, /* fatal */
+			"%s=%s resolves to an invalid value; see `moldau config docs %s`", s.Key, s.Shown(), k.Name)
 	default:
-		l.report(s, true, "%w", err)
+		l.report(s, true /* fatal */, "%w", err)
 	}
 }
 
@@ -187,8 +189,9 @@ var directoryKeys = []string{"log.dirs", "log.dir", "metadata.log.dir"}
 // reportLiteralText warns about the parts of a value that may not mean what their author thinks.
 func (l *loader) reportLiteralText(s Setting, k *Key) {
 	if s.isUTF8 {
-		l.report(s, false, `%s has characters outside ASCII, which are read as UTF-8 here and as ISO 8859-1 by Kafka; `+
-			`write them as \uXXXX`, s.Key)
+		l.report(s, false, /* fatal */
+			`%s has characters outside ASCII, which are read as UTF-8 here and as ISO 8859-1 by Kafka; `+
+				`write them as \uXXXX`, s.Key)
 	}
 	// In a mapping rule, ${name} refers to a group of the pattern.
 	if k.Name == "ssl.principal.mapping.rules" || !l.resolver.providers.leavesReference(s.Value) {
@@ -236,19 +239,21 @@ func (l *loader) checkUnusedSecurity() {
 		switch {
 		case !k.Effect: // add has warned
 		case s.Key == "super.users" && err == nil && !b.Authorization.Enabled:
-			l.report(s, false, "super.users has no effect here, because %s is not set: every client may do everything",
+			l.report(s, false, /* fatal */
+				"super.users has no effect here, because %s is not set: every client may do everything",
 				authorizerKey)
 		case strings.HasPrefix(k.Name, "ssl.") && !usesTLS:
-			l.report(s, false, "%s has no effect here, because no listener uses TLS", s.Key)
+			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses TLS", s.Key)
 		case strings.HasPrefix(k.Name, "sasl.") && !usesSASL:
-			l.report(s, false, "%s has no effect here, because no listener uses SASL", s.Key)
+			l.report(s, false /* fatal */, "%s has no effect here, because no listener uses SASL", s.Key)
 		case slices.Contains(l.unresolved, s):
-			l.report(s, true, unresolvedMessage, s.Key)
+			l.report(s, true /* fatal */, unresolvedMessage, s.Key)
 		case checksPrefix && !b.hasListenerOfKey(s.Key):
-			l.report(s, false,
+			l.report(s, false, /* fatal */
 				"%s has no effect here, because this node has no such listener; its name must be in lower case", s.Key)
 		case checksPrefix && b.hasUnknownMechanism(s.Key):
-			l.report(s, false, "%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
+			l.report(s, false, /* fatal */
+				"%s has no effect here, because its prefix names no SASL mechanism in lower case", s.Key)
 		}
 	}
 }
@@ -278,15 +283,15 @@ func (l *loader) reportUnknown(s Setting) {
 	isFlag := s.From == FromFlag
 	switch err := CheckProtection(s.Key, s.Value); {
 	case err != nil:
-		l.report(s, true, "%w", err)
+		l.report(s, true /* fatal */, "%w", err)
 	case isRemoved:
 		l.report(s, isFlag, "%s no longer exists in Kafka 4 and has no effect", s.Key)
 	case isPlugin && !isFlag:
-		l.report(s, false, "%s belongs to a Java plug-in and has no effect", s.Key)
+		l.report(s, false /* fatal */, "%s belongs to a Java plug-in and has no effect", s.Key)
 	case isFlag:
-		l.report(s, true, "%s", describeUnknown(s.Key))
+		l.report(s, true /* fatal */, "%s", describeUnknown(s.Key))
 	case isMisspelledProtection(s):
-		l.report(s, true, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
+		l.report(s, true /* fatal */, "ignoring this setting could leave the node open: %s", describeUnknown(s.Key))
 	case isStrayLine(s):
 		l.unknown = append(l.unknown, s.Where()+": "+strayLineMessage)
 	default:
@@ -359,7 +364,8 @@ func (l *loader) warnAboutReplicationFactors() {
 			"share groups do not work unless __share_group_state already exists"},
 	} {
 		if s, ok := l.byKey[f.key]; ok && strings.TrimSpace(s.Value) != "1" {
-			l.report(s, false, "%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
+			l.report(s, false, /* fatal */
+				"%s=%s needs as many brokers, and there is one: %s; set it to 1 or add brokers",
 				s.Key, s.Shown(), f.consequence)
 		}
 	}

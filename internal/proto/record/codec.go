@@ -86,7 +86,8 @@ type Codecs struct {
 	// batches reuses its memory, and the next garbage collection frees it.
 	largeDecompressor atomic.Pointer[weak.Pointer[decompressor]]
 
-	// These fields limit how many batches are decompressed concurrently; see admit.
+	// These fields limit how many batches are decompressed concurrently: slotCount ordinary ones,
+	// and one that needs more than pooledBytesMax.
 	slots, largeSlots semaphore
 	slotCountOnce     sync.Once
 	slotCount         int
@@ -147,7 +148,7 @@ func (c *Codecs) Decompress(dst []byte, codec Codec, src []byte, limit int64) ([
 	d := c.decompressor(codec, src)
 	defer c.releaseDecompressor(d)
 	start := len(dst)
-	err := d.reset(codec, src, false)
+	err := d.reset(codec, src, false /* strict */)
 	for err == nil {
 		var chunk []byte
 		chunk, err = d.next()

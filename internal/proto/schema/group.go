@@ -198,7 +198,7 @@ func (m *ConsumerMember) fields(c *codec) {
 	c.nullableString(&m.Rack)
 	c.string(&m.ClientID)
 	c.string(&m.ClientHost)
-	array(c, &m.Topics, 1, c.string)
+	array(c, &m.Topics, 1 /* minBytes */, c.string)
 	c.nullableString(&m.Expression)
 	int32Field(c, &m.RebalanceTimeoutMs)
 	c.nullableString(&m.Assignor)
@@ -215,7 +215,7 @@ func (m *ConsumerMember) classicFields(c *codec) {
 		m.Classic = new(ClassicMember)
 	}
 	int32Field(c, &m.Classic.SessionTimeoutMs)
-	array(c, &m.Classic.Protocols, 3, func(p *ClassicProtocol) {
+	array(c, &m.Classic.Protocols, 3 /* minBytes */, func(p *ClassicProtocol) {
 		c.string(&p.Name)
 		c.bytes(&p.Metadata)
 		c.tags()
@@ -257,7 +257,7 @@ func (a *TargetAssignment) fields(c *codec) {
 func (c *codec) topicPartitions(v *[]TopicPartitions) {
 	array(c, v, partitionsSizeMin, func(t *TopicPartitions) {
 		c.uuid(&t.Topic)
-		array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
+		array(c, &t.Partitions, 4 /* minBytes */, func(p *int32) { int32Field(c, p) })
 		c.tags()
 	})
 }
@@ -296,9 +296,9 @@ func (a *CurrentAssignment) fields(c *codec) {
 	for _, list := range []*[]OwnedPartitions{&a.Assigned, &a.Revoking} {
 		array(c, list, partitionsSizeMin, func(t *OwnedPartitions) {
 			c.uuid(&t.Topic)
-			array(c, &t.Partitions, 4, func(p *int32) { int32Field(c, p) })
+			array(c, &t.Partitions, 4 /* minBytes */, func(p *int32) { int32Field(c, p) })
 			c.tags(tag{0, len(t.AssignmentEpochs) > 0, func(c *codec) {
-				nullableArray(c, &t.AssignmentEpochs, 4, func(e *int32) { int32Field(c, e) })
+				nullableArray(c, &t.AssignmentEpochs, 4 /* minBytes */, func(e *int32) { int32Field(c, e) })
 			}})
 		})
 	}
@@ -316,7 +316,7 @@ type RegularExpression struct {
 func (*RegularExpression) Kind() GroupKind { return RegularExpressionKind }
 
 func (e *RegularExpression) fields(c *codec) {
-	array(c, &e.Topics, 1, c.string)
+	array(c, &e.Topics, 1 /* minBytes */, c.string)
 	int64Field(c, &e.MetadataOffset)
 	int64Field(c, &e.ResolvedAt)
 	c.tags()

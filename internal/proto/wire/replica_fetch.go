@@ -38,11 +38,11 @@ func (f *ReplicaFetch) AppendTo(dst []byte) []byte {
 	a.buf = append(a.buf, 0) // read_uncommitted
 	a.int32(f.SessionID)
 	a.int32(f.SessionEpoch)
-	a.fetchTopics(f.Partitions, true)
-	a.fetchTopics(f.Forgotten, false)
+	a.fetchTopics(f.Partitions, true /* positions */)
+	a.fetchTopics(f.Forgotten, false /* positions */)
 	a.string("") // rack
 	a.tagCount(1)
-	a.tag(1, 4+8+1)
+	a.tag(1, 4+8+1) // ReplicaState: the ID, the epoch and no tags
 	a.int32(int32(f.Replica))
 	a.int64(int64(f.ReplicaEpoch))
 	a.tagCount(0)
@@ -87,7 +87,7 @@ func (a *appender) fetchPosition(p *FetchPartition) {
 	a.int64(int64(p.LogStart))
 	a.int32(p.MaxBytes)
 	a.tagCount(1)
-	a.tag(1, 8)
+	a.tag(1, 8) // HighWatermark
 	a.int64(int64(p.HighWatermark))
 }
 
@@ -99,7 +99,8 @@ type ReplicaFetchResponse struct {
 	Partitions []FetchedPartition
 }
 
-// FetchedPartition is the result for one partition. See FetchResult for the fields.
+// FetchedPartition is the result for one partition. CompactionRemovals describes the tombstones and
+// markers that compaction has removed from the leader's log.
 type FetchedPartition struct {
 	Topic                   ident.TopicID
 	Index                   int32
@@ -118,9 +119,9 @@ func (resp *ReplicaFetchResponse) Parse(body []byte) error {
 	resp.Code = errcode.Code(r.int16())
 	resp.SessionID = r.int32()
 	resp.Partitions = resp.Partitions[:0]
-	for topics := r.arrayLen(false); topics > 0 && r.ok(); topics-- {
+	for topics := r.arrayLen(false /* nullable */); topics > 0 && r.ok(); topics-- {
 		topic := r.uuid()
-		for n := r.arrayLen(false); n > 0 && r.ok(); n-- {
+		for n := r.arrayLen(false /* nullable */); n > 0 && r.ok(); n-- {
 			resp.Partitions = append(resp.Partitions, readFetchedPartition(&r, topic))
 		}
 		r.skipTags()
@@ -141,9 +142,9 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	}
 	r.int64() // last stable offset
 	p.LogStart = moldau.Offset(r.int64())
-	p.Diverging = EpochEndOffset{ident.NoEpoch, -1}
-	for n := r.arrayLen(true); n > 0 && r.ok(); n-- { // aborted transactions
-		r.advance(8 + 8)
+	p.Diverging = EpochEndOffset{Epoch: ident.NoEpoch, EndOffset: -1}
+	for n := r.arrayLen(true /* nullable */); n > 0 && r.ok(); n-- { // aborted transactions
+		r.advance(8 + 8) // the producer ID and the first offset
 		r.skipTags()
 	}
 	r.int32() // preferred read replica
@@ -151,7 +152,7 @@ func readFetchedPartition(r *reader, topic ident.TopicID) FetchedPartition {
 	for n := r.tagCount(); n > 0 && r.ok(); n-- {
 		tag, outer := r.openTag()
 		switch tag {
-		case 0:
+		case 0: // DivergingEpoch
 			p.Diverging = EpochEndOffset{ident.LeaderEpoch(r.int32()), moldau.Offset(r.int64())}
 			r.skipTags()
 		case removalsTag:
@@ -203,7 +204,7 @@ func (r VerifyLogRequest) AppendTo(dst []byte) []byte {
 // ParseVerifyLog decodes a request body. It returns ErrMalformed if the body is too short.
 func ParseVerifyLog(body []byte) (VerifyLogRequest, error) {
 	r := reader{src: body}
-	q := VerifyLogRequest{r.uuid(), r.int32(), moldau.Offset(r.int64()), r.int32()}
+	q := VerifyLogRequest{Topic: r.uuid(), Index: r.int32(), Offset: moldau.Offset(r.int64()), MaxBytes: r.int32()}
 	if !r.ok() {
 		return q, fmt.Errorf("%w: %s: %s", ErrMalformed, VerifyLog, r.failure)
 	}

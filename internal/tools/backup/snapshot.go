@@ -47,7 +47,8 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 		}
 		var jitter [1]byte // two backups would otherwise keep each other from pausing all brokers
 		o.Env.Rand(jitter[:])
-		if err := env.Sleep(ctx, o.Env.Clock, backoff+backoff*time.Duration(jitter[0])/256); err != nil {
+		wait := backoff + backoff*time.Duration(jitter[0])/256 // between one and two backoffs
+		if err := env.Sleep(ctx, o.Env.Clock, wait); err != nil {
 			return nil, err
 		}
 	}
@@ -115,11 +116,15 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 		for i, p := range topic.Partitions {
 			id := backupsession.LogID{Topic: topic.ID, Partition: int32(i)}
 			leader := im.Leader(p)
-			l := sourceLog{backupsession.Log{ID: id},
-				moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)}, ident.NoBroker}
+			l := sourceLog{
+				Log:    backupsession.Log{ID: id},
+				name:   moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)},
+				broker: ident.NoBroker,
+			}
 			switch report, ok := reported[replicaID{id, leader}]; {
 			case leader == ident.NoBroker:
-				l.Error, l.Temporary = "the partition has no leader", true
+				l.Error = "the partition has no leader"
+				l.Temporary = true
 			case ok && report.LeaderEpoch == p.LeaderEpoch:
 				l.Log = report
 				if !report.Temporary {

@@ -5,15 +5,16 @@ import "sync/atomic"
 // cacheBudget divides the instance's memory for cached committed entries evenly among its open
 // stores. Key-value stores lend each other the part of their shares that they do not use.
 type cacheBudget struct {
-	bytes      int64
+	bytes      int64 // for all stores together
 	openStores atomic.Int64
-	lentBytes  atomic.Int64
-	borrowers  atomic.Int64
+	lentBytes  atomic.Int64 // the unused parts of shares, which the borrowers divide evenly
+	borrowers  atomic.Int64 // the stores that want more than their share
 }
 
 func (c *cacheBudget) perStore() int { return int(c.bytes / max(c.openStores.Load(), 1)) }
 
-// cacheLoan is the number of bytes that a store lends, or borrowing.
+// cacheLoan is the number of bytes that a store lends, or the constant borrowing if the store has
+// used up its share.
 type cacheLoan struct{ atomic.Int64 }
 
 const borrowing = -1
@@ -33,5 +34,9 @@ func (c *cacheBudget) limitFor(loan *cacheLoan, used int) int {
 func (c *cacheBudget) setLoan(loan *cacheLoan, bytes int64) {
 	previous := loan.Swap(bytes)
 	c.lentBytes.Add(max(bytes, 0) - max(previous, 0))
-	c.borrowers.Add(min(previous, 0) - min(bytes, 0))
+	if previous == borrowing && bytes != borrowing {
+		c.borrowers.Add(-1)
+	} else if previous != borrowing && bytes == borrowing {
+		c.borrowers.Add(1)
+	}
 }

@@ -105,8 +105,11 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	}
 	s := g.parts[f.Partition]
 	batches, next, err := f.CommittedBatches(cluster.At(f.TopicPartition, s.position))
-	if err != nil || next.Offset == s.position {
+	if err != nil {
 		return err
+	}
+	if next.Offset == s.position {
+		return nil
 	}
 	for _, b := range batches {
 		err := g.reader.read(b, s.position, func(r *record.Record) error {
@@ -122,6 +125,7 @@ func (g *Global) Apply(ctx context.Context, f *cluster.Fetched, c Converter, now
 	if next.Offset >= f.LastStable {
 		s.caughtUpAt = now
 	}
+	// The engine gets the offset at which the next run starts, while this run reads on from next.
 	s.setPosition(c.ResumeOffset(next.Offset))
 	s.position = next.Offset
 	return s.flush(ctx)

@@ -91,9 +91,11 @@ func (p *commitPacer) paceEmit(emit func() (time.Duration, error)) error {
 		defer time.AfterFunc(p.slack(), func() { p.overdue.Store(true) }).Stop()
 	}
 	took, err := emit()
+	// Aim for an emit that takes one interval, or a tenth of the slack if that is longer. After an
+	// abandoned commit, try a tenth of the updates that fitted, and at most half the records.
 	target := max(p.interval, p.slack()/10)
 	switch {
-	case p.timer == nil:
+	case p.timer == nil: // a test controls the time
 	case errors.Is(err, errSlowCommit):
 		p.limit = max(1, min(p.records/2, p.emitted/10))
 	case took > target:
@@ -116,7 +118,7 @@ func (p *commitPacer) explainRollback(err error) error {
 	if p.records < p.limit {
 		p.limit = max(1, p.records-1) // the last record is the slow one
 	} else {
-		p.limit = max(1, p.records/4)
+		p.limit = max(1, p.records/4) // the batch was full, so any record may be the slow one
 	}
 	return fmt.Errorf("the transaction timed out after %v, because a function or a broker was slow; the limit is "+
 		"Config.TransactionTimeout, %v: %w", open.Round(time.Millisecond), p.timeout, err)

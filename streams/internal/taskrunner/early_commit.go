@@ -14,13 +14,13 @@ import (
 // earlyCommits limits the rate of a worker's early commits.
 type earlyCommits struct {
 	cost      time.Duration // moving average of the duration of a commit
-	notBefore time.Time
+	notBefore time.Time     // the earliest time of the next early commit
 }
 
 // observe accounts for a commit.
 func (e *earlyCommits) observe(begun, ended time.Time, c *Config) {
 	took := min(ended.Sub(begun), c.CommitInterval) // so that an outage is soon forgotten
-	e.cost += (took - e.cost) / 4
+	e.cost += (took - e.cost) / 4                   // the newest commit has a weight of a quarter
 	e.notBefore = ended.Add(max(c.MinCommitInterval-took, e.cost))
 }
 

@@ -15,7 +15,7 @@ import (
 type inputWait struct {
 	since    moldau.Timestamp // wall-clock time
 	logAfter time.Duration    // 0 if the task is not waiting
-	logged   bool
+	logged   bool             // the wait has been logged, so its end is logged too
 }
 
 // longWait returns the time after which a wait is reported. Waits for MaxTaskIdle and for a few
@@ -63,6 +63,8 @@ func (i *Instance) explainWait(in *Input) error {
 	const brokers = "the group coordinator and the partition leaders are reachable"
 	var writers []string
 	for _, id := range i.allTasks() {
+		// Input 1+n of a repartition partition has the records of the upstream tasks of partition
+		// n.
 		if i.plan.Subs[id.Sub].WritesTo(in.source) && 1+int(id.Partition) == in.index {
 			writers = append(writers, id.String())
 		}
