@@ -115,7 +115,7 @@ func (m *machine) crash(after func()) {
 	if s.chance(0.5) {
 		delay = 100 * time.Millisecond
 		writesLeft := s.rand.IntN(6)
-		m.disk.fs.Hook = func(op memfs.Op) error {
+		m.disk.fs.SetHook(func(op memfs.Op) error {
 			if !op.Changes() {
 				return nil
 			}
@@ -129,7 +129,7 @@ func (m *machine) crash(after func()) {
 				m.sim.count(crashesInDiskWrite)
 			}
 			return syscall.EIO
-		}
+		})
 	}
 	m.kernel.after(delay, n.finishCrash)
 }
@@ -150,7 +150,7 @@ func (n *node) exit() {
 	n.dead = true
 	m.node = nil
 	m.previous = n
-	m.disk.fs.Hook = nil
+	m.disk.fs.SetHook(nil)
 }
 
 // announceExit does what the kernel does when a process ends: it resets the connections, from which

@@ -20,10 +20,10 @@ func slowFile(t *testing.T, size int, latency time.Duration) (*env.DiskTimer, en
 	if err != nil {
 		t.Fatal(err)
 	}
-	disk.Hook = func(memfs.Op) error {
+	disk.SetHook(func(memfs.Op) error {
 		<-time.After(latency)
 		return nil
-	}
+	})
 	return timer, f
 }
 

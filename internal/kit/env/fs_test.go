@@ -352,15 +352,15 @@ func TestWriteFileIsAtomic(t *testing.T) {
 			t.Fatal(err)
 		}
 		left := calls
-		fsys.Hook = func(memfs.Op) error {
+		fsys.SetHook(func(memfs.Op) error {
 			left--
 			if left < 0 {
 				return errInjected
 			}
 			return nil
-		}
+		})
 		err := env.WriteFile(fsys, "/", "a", next)
-		fsys.Hook = nil
+		fsys.SetHook(nil)
 		for _, keep := range memfs.Keeps {
 			for seed := range uint64(20) {
 				got, rerr := env.ReadFile(fsys.Crash(keep, seed), "/a", 1<<20)

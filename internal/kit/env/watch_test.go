@@ -49,7 +49,7 @@ func TestWatch(t *testing.T) {
 		{syscall.EMFILE, 0, 0, false}, {syscall.ENOENT, 0, 0, false},
 		{syscall.ENOTEMPTY, 0, 0, false}, {syscall.ENAMETOOLONG, 0, 0, false},
 	} {
-		inner.Hook = func(memfs.Op) error { return c.err }
+		inner.SetHook(func(memfs.Op) error { return c.err })
 		for kind, change := range changes {
 			failed, full = 0, 0
 			want := c.failed

@@ -28,12 +28,12 @@ func newFillableDisk(t *testing.T) (disk *memfs.FS, full *atomic.Value) {
 	t.Helper()
 	disk, full = memfs.New(), new(atomic.Value)
 	full.Store("none")
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if op.Kind == "write" && strings.HasPrefix(op.Name, "/data/"+full.Load().(string)) {
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	if err := errors.Join(disk.MkdirAll("/data"), disk.SyncDir("/")); err != nil {
 		t.Fatal(err)
 	}

@@ -283,7 +283,7 @@ func (c *crashTest) recoverAndRecord(overrides ...string) []*memfs.FS {
 	var mu sync.Mutex
 	var images []*memfs.FS
 	disk := c.disk.Crash(memfs.None, 1)
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if op.Kind == "sync" || op.Kind == "syncdir" {
 			image := disk.Crash(memfs.None, 1)
 			mu.Lock()
@@ -291,7 +291,7 @@ func (c *crashTest) recoverAndRecord(overrides ...string) []*memfs.FS {
 			images = append(images, image)
 		}
 		return nil
-	}
+	})
 	c.restartOn(disk, overrides...)
 	await(c.t, "the recovery has finished", c.b.logs.CrashForgotten)
 	c.stop()
@@ -349,12 +349,12 @@ func TestReplicaMoveDuringRecoveryDoesNotHideTheCrash(t *testing.T) {
 // result is set by the first such append.
 func rejectTransactionStateWrites(disk *memfs.FS) (attempted *atomic.Bool) {
 	attempted = new(atomic.Bool)
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if op.Kind == "write" && op.Name == "/data/__transaction_state-0/00000000000000000000.log" {
 			attempted.Store(true)
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	return attempted
 }

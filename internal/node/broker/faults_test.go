@@ -362,7 +362,7 @@ func (r *faultRun) launchIfStopped(id ident.BrokerID) {
 	}
 	r.logf("node %d: start", id)
 	r.disks[id] = &diskFaults{slow: r.slowDisks, blocked: make(chan chan struct{}), crashed: make(chan struct{})}
-	n.disk.Hook = r.disks[id].beforeOp
+	n.disk.SetHook(r.disks[id].beforeOp)
 	n.disk.Now = time.Now
 	r.launch(id)
 }

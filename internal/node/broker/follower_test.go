@@ -193,12 +193,12 @@ func TestFollowersDoNotWaitForLongPolls(t *testing.T) {
 func hookDisks(hook *atomic.Pointer[func(ident.BrokerID, memfs.Op) error]) func(*testCluster) {
 	return func(c *testCluster) {
 		for _, id := range c.ids() {
-			c.node(id).disk.Hook = func(op memfs.Op) error {
+			c.node(id).disk.SetHook(func(op memfs.Op) error {
 				if fn := hook.Load(); fn != nil {
 					return (*fn)(id, op)
 				}
 				return nil
-			}
+			})
 		}
 	}
 }

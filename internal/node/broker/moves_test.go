@@ -210,7 +210,7 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 	}
 	n := 0
 	for _, to := range []string{"/b", "/a"} {
-		disk.Hook = func(op memfs.Op) error {
+		disk.SetHook(func(op memfs.Op) error {
 			if op.Changes() {
 				mu.Lock()
 				defer mu.Unlock()
@@ -224,12 +224,12 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 				}
 			}
 			return nil
-		}
+		})
 		if err := requestMove(t, b, "t", to); err != nil {
 			t.Fatal(err)
 		}
 		awaitMove(t, b, p, to)
-		disk.Hook = nil
+		disk.SetHook(nil)
 	}
 	t.Logf("%d images", len(images))
 	for _, im := range images {
@@ -287,7 +287,7 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 		}
 		var once sync.Once
 		var requested atomic.Bool
-		disk.Hook = func(op memfs.Op) error {
+		disk.SetHook(func(op memfs.Op) error {
 			if op.Kind == "rename" && strings.HasSuffix(op.Name, "-future") {
 				once.Do(func() {
 					b.logs.MoveReplica(p, "/a")
@@ -298,7 +298,7 @@ func TestMoveRequestedDuringPromotion(t *testing.T) {
 				})
 			}
 			return nil
-		}
+		})
 		if err := requestMove(t, b, "t", "/b"); err != nil {
 			t.Fatal(err)
 		}

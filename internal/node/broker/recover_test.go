@@ -480,7 +480,7 @@ func (c *testCluster) electWithoutWaiting(topic string) {
 func (c *testCluster) recoverUntilCrash(id ident.BrokerID, n int) (finished bool) {
 	node := c.node(id)
 	changes := 0
-	node.disk.Hook = func(op memfs.Op) error {
+	node.disk.SetHook(func(op memfs.Op) error {
 		if op.Changes() {
 			changes++
 		}
@@ -488,7 +488,7 @@ func (c *testCluster) recoverUntilCrash(id ident.BrokerID, n int) (finished bool
 			return errors.New("the power is off")
 		}
 		return nil
-	}
+	})
 	_, err := Recover(c.context(), c.offline(id), false)
 	node.disk = node.disk.Crash(memfs.None, 0)
 	return err == nil

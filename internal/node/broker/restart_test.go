@@ -49,14 +49,14 @@ func TestCrashWhileACheckpointReplacesTheMetadataLog(t *testing.T) {
 		}
 		<-time.After(5 * time.Second) // the leader drops the messages that it has queued for the node
 		reached, killed := make(chan struct{}, 1), make(chan struct{})
-		c.node(3).disk.Hook = func(op memfs.Op) error {
+		c.node(3).disk.SetHook(func(op memfs.Op) error {
 			if len(reached) == 0 && op.Kind == "create" && strings.Contains(op.Name, cluster.MetadataDir) &&
 				strings.HasSuffix(op.Name, ".log") {
 				reached <- struct{}{} // the old segments are gone
 				<-killed
 			}
 			return nil
-		}
+		})
 		c.launch(3)
 		c.await("the node replaces its log", func() bool { return len(reached) > 0 })
 		c.kill(3)

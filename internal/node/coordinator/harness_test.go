@@ -121,7 +121,7 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 		effects: make(chan string, 10),
 		flusher: partition.NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil),
 	}
-	h.fs.Hook = func(op memfs.Op) error {
+	h.fs.SetHook(func(op memfs.Op) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if op.Kind == h.failOp {
@@ -129,7 +129,7 @@ func newHarnessWith(t *testing.T, codec record.Codec) *harness {
 			return h.failure
 		}
 		return nil
-	}
+	})
 	if err := h.fs.MkdirAll("/data"); err != nil {
 		t.Fatal(err)
 	}

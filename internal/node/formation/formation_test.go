@@ -111,12 +111,12 @@ func TestNewNodeRefusesToStart(t *testing.T) {
 		{
 			name: "failing disk",
 			prepare: func(_ *harness, n *node) {
-				n.disk.Hook = func(op memfs.Op) error {
+				n.disk.SetHook(func(op memfs.Op) error {
 					if op.Kind == "sync" {
 						return errors.New("I/O error")
 					}
 					return nil
-				}
+				})
 			},
 			err: "cannot write " + metadataDir,
 		},

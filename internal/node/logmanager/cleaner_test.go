@@ -94,13 +94,13 @@ func changeSettings(p *partition.Partition, change func(*partition.Settings)) {
 func TestCompactionNeedsOnlyItsOwnCheckpoints(t *testing.T) {
 	disk := memfs.New()
 	var full atomic.Bool
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if full.Load() && op.Kind == "write" && strings.HasPrefix(op.Name, "/bad") &&
 			strings.Contains(op.Name, "offset-checkpoint") {
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	h := newHarness(t, disk, "/good,/bad")
 	good, bad := h.addDirtyPartition("t", 8), h.addDirtyPartition("u", 8)
 	if good.LogDir().Path != "/good" || bad.LogDir().Path != "/bad" {

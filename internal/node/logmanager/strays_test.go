@@ -82,14 +82,14 @@ func crashesDuringDivergence(t *testing.T, from, end moldau.Offset, elections sc
 	var images []*memfs.FS
 	recording := false
 	disk := memfs.New()
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if recording && op.Kind == "rename" {
 			images = append(images, disk.Crash(memfs.All, 0))
 		}
 		return nil
-	}
+	})
 	setRecording := func(on bool) {
 		mu.Lock()
 		defer mu.Unlock()

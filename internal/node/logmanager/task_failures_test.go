@@ -18,12 +18,12 @@ import (
 func failingDisk(kind, part string, err error) (disk *memfs.FS, fails *atomic.Bool) {
 	disk = memfs.New()
 	fails = new(atomic.Bool)
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if fails.Load() && op.Kind == kind && strings.Contains(op.Name, part) {
 			return err
 		}
 		return nil
-	}
+	})
 	return disk, fails
 }
 

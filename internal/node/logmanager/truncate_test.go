@@ -108,14 +108,14 @@ func TestTruncationSurvivesPowerLoss(t *testing.T) {
 			var images []*memfs.FS
 			var recording atomic.Bool
 			disk := memfs.New()
-			disk.Hook = func(op memfs.Op) error {
+			disk.SetHook(func(op memfs.Op) error {
 				mu.Lock()
 				if recording.Load() && op.Kind != "read" && op.Kind != "open" {
 					images = append(images, disk.Crash(memfs.Some, uint64(len(images))), disk.Crash(memfs.All, 0))
 				}
 				mu.Unlock()
 				return nil
-			}
+			})
 			h := newHarness(t, disk, "/data")
 			p := h.addFollowers(1)[0]
 			h.replicate(p, 20, 5)
@@ -151,13 +151,13 @@ func TestTruncationsShareCheckpoints(t *testing.T) {
 	var writes atomic.Int32
 	var gate atomic.Pointer[chan struct{}]
 	disk := memfs.New()
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if open := gate.Load(); open != nil && op.To == "/data/recovery-point-offset-checkpoint" {
 			<-*open
 			writes.Add(1)
 		}
 		return nil
-	}
+	})
 	h := newHarness(t, disk, "/data")
 	all := h.addFollowers(20)
 	for _, p := range all {

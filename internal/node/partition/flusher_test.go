@@ -56,13 +56,16 @@ func newTestDir(t *testing.T, n int, s Settings) *testDir {
 	for i := range n {
 		d.add(i, s)
 	}
-	d.fs.Hook = func(op memfs.Op) error {
-		d.mu.Lock()
-		defer d.mu.Unlock()
-		d.calls[op.Kind]++
-		return d.fail[op.Kind]
-	}
+	d.fs.SetHook(d.countCall)
 	return d
+}
+
+// countCall counts a file system call, and returns the error that is injected for its kind.
+func (d *testDir) countCall(op memfs.Op) error {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.calls[op.Kind]++
+	return d.fail[op.Kind]
 }
 
 func (d *testDir) add(i int, s Settings) *harness {
@@ -117,14 +120,14 @@ func (d *testDir) run() (stop func()) {
 
 // blockVolumeSync blocks volume syncs until the returned function is called.
 func (d *testDir) blockVolumeSync() (release func()) {
-	count, released := d.fs.Hook, make(chan struct{})
-	d.fs.Hook = func(op memfs.Op) error {
-		err := count(op)
+	released := make(chan struct{})
+	d.fs.SetHook(func(op memfs.Op) error {
+		err := d.countCall(op)
 		if op.Kind == "syncvolume" {
 			<-released
 		}
 		return err
-	}
+	})
 	return func() { close(released) }
 }
 

@@ -40,14 +40,14 @@ var errDisk = errors.New("the disk has failed")
 func newHarness(t testing.TB, s Settings) *harness {
 	t.Helper()
 	h := &harness{t: t, fs: memfs.New(), flusher: NewFlusher(env.Real(), slog.New(slog.DiscardHandler), nil)}
-	h.fs.Hook = func(op memfs.Op) error {
+	h.fs.SetHook(func(op memfs.Op) error {
 		h.mu.Lock()
 		defer h.mu.Unlock()
 		if h.fail == nil {
 			return nil
 		}
 		return h.fail(op)
-	}
+	})
 	if s.Log == (commitlog.Config{}) {
 		s.Log = commitlog.DefaultConfig()
 	}

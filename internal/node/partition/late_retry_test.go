@@ -97,13 +97,13 @@ func TestLateRetryIsCheckedAgainAfterTheSearch(t *testing.T) {
 	} {
 		h := newLeader(t, defaultSettings())
 		h.appendSeries(0, 8, 1)
-		h.fs.Hook = func(op memfs.Op) error {
+		h.fs.SetHook(func(op memfs.Op) error {
 			if op.Kind == "read" {
-				h.fs.Hook = nil
+				h.fs.SetHook(nil)
 				meanwhile(h)
 			}
 			return nil
-		}
+		})
 		if _, code, _ := h.Append(h.sequenced(7, 0, 1, 1), true, nil, 0); code != want {
 			t.Errorf("retry: %v, want %v", code, want)
 		}

@@ -20,7 +20,7 @@ var errPowerLoss = errors.New("simulated power loss")
 // a write, it is torn. The result counts the modifications.
 func injectPowerLoss(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 	changes = new(atomic.Int64)
-	f.Hook = func(op memfs.Op) error {
+	f.SetHook(func(op memfs.Op) error {
 		switch n := int(changes.Load()) + 1; {
 		case !op.Changes():
 			return nil
@@ -33,13 +33,13 @@ func injectPowerLoss(f *memfs.FS, failAt int) (changes *atomic.Int64) {
 		}
 		changes.Add(1)
 		return nil
-	}
+	})
 	return changes
 }
 
 // crashStates returns possible states of f after a power loss, keyed by a description.
 func crashStates(f *memfs.FS, seed int) map[string]*memfs.FS {
-	f.Hook = nil
+	f.SetHook(nil)
 	after := map[string]*memfs.FS{}
 	for _, keep := range memfs.Keeps {
 		after[keep.String()] = f.Crash(keep, uint64(4*seed))

@@ -115,7 +115,7 @@ func (s *site) start(id int, voters ...int) *node {
 	n := s.nodes[id]
 	if n == nil {
 		n = &node{fs: memfs.New()}
-		n.fs.Hook = n.hook
+		n.fs.SetHook(n.hook)
 		s.nodes[id] = n
 		s.must(n.fs.MkdirAll("/m"))
 	}

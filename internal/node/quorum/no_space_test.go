@@ -23,12 +23,12 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 	}
 	var full atomic.Bool
 	var left atomic.Int64 // writes that still succeed on the full disk
-	fs.Hook = func(op memfs.Op) error {
+	fs.SetHook(func(op memfs.Op) error {
 		if full.Load() && (op.Kind == "write" || op.Kind == "create") && left.Add(-1) < 0 {
 			return memfs.ShortWrite{N: op.Len / 2, Err: syscall.ENOSPC}
 		}
 		return nil
-	}
+	})
 	e := env.Real()
 	e.FS = fs
 	log, err := OpenLog(e, "/data/m", 0)
@@ -77,7 +77,7 @@ func TestFullDiskRejectsCommands(t *testing.T) {
 		fs   *memfs.FS
 		want string
 	}{{fs, "a b d"}, {killed, "a"}} {
-		c.fs.Hook = nil
+		c.fs.SetHook(nil)
 		e.FS = c.fs
 		if log, err = OpenLog(e, "/data/m", 0); err != nil {
 			t.Fatal(err)
@@ -104,13 +104,13 @@ func TestSnapshotWithoutSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	var attempts atomic.Int64
-	fs.Hook = func(op memfs.Op) error {
+	fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "create" && strings.Contains(op.Name, checkpointSuffix) {
 			attempts.Add(1)
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	e := env.Real()
 	e.FS = fs
 	log, err := OpenLog(e, "/data/m", 0)

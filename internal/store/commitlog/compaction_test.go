@@ -126,12 +126,12 @@ func powerLossInPass(seed uint64, n int) (w *harness, more bool, err error) {
 		w.now = w.now.Add(time.Second)
 	}
 	hook, count := powerLoss(n)
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if w.limit == w.log.RecoveryPoint() || *count > 0 { // do not inject into the flush before the pass
 			return hook(op)
 		}
 		return nil
-	}
+	})
 	if err := w.flushAndCompact(pick); err != nil && !errors.Is(err, errPowerLoss) {
 		return nil, false, err
 	}

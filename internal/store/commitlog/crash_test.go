@@ -14,6 +14,13 @@ import (
 
 var errPowerLoss = errors.New("power lost")
 
+// losePowerAfter installs powerLoss(n) in fsys.
+func losePowerAfter(fsys *memfs.FS, n int) (count *int) {
+	hook, count := powerLoss(n)
+	fsys.SetHook(hook)
+	return count
+}
+
 // powerLoss returns a hook that lets n modifying calls succeed and fails all later ones.
 func powerLoss(n int) (hook func(memfs.Op) error, count *int) {
 	count = new(int)
@@ -57,7 +64,7 @@ func runUntilPowerLoss(seed uint64, steps, n int) (w *harness, changes int, err 
 	}
 	w = newHarness(c)
 	hook, count := powerLoss(n)
-	w.fs.Hook = hook
+	w.fs.SetHook(hook)
 	err = w.openLog(false)
 	for i := 0; i < steps && err == nil; i++ {
 		if i%7 == 3 && w.log.End() > 0 { // make a prefix durable
@@ -133,12 +140,11 @@ type doubleCrash struct {
 // modified.
 func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, crashOutcome) error) error {
 	once := w.crashedCopy(s)
-	var changes *int
-	once.fs.Hook, changes = powerLoss(1 << 30)
+	changes := losePowerAfter(once.fs, 1<<30)
 	if err := once.recover(s.keep == memfs.All); err != nil {
 		return fmt.Errorf("%v: %w", s, err)
 	}
-	once.fs.Hook = nil
+	once.fs.SetHook(nil)
 	want := once.recoveredState()
 	c.crashes++
 	if err := then(once, s); err != nil {
@@ -156,7 +162,7 @@ func (c *doubleCrash) crash(w *harness, s crashOutcome, then func(*harness, cras
 }
 
 func crashInRecovery(w *harness, first crashOutcome, m int, second crashOutcome, want string) error {
-	w.fs.Hook, _ = powerLoss(m)
+	losePowerAfter(w.fs, m)
 	killed := first.keep == memfs.All
 	if err := w.recover(killed); !errors.Is(err, errPowerLoss) {
 		return fmt.Errorf("no crash: %w", err)
@@ -255,13 +261,13 @@ func powerLossInTruncation(t *testing.T, back, n int, checkpointed bool) (w *har
 	if !checkpointed {
 		w.checkpointedRecoveryPoint, save = w.entries[0].last()+1, nil
 	}
-	w.fs.Hook, _ = powerLoss(n)
+	losePowerAfter(w.fs, n)
 	w.durable, w.truncating = to, true
 	_, err = w.log.TruncateTo(to, save)
 	if err != nil && !errors.Is(err, errPowerLoss) {
 		t.Fatal(err)
 	}
-	w.fs.Hook = nil
+	w.fs.SetHook(nil)
 	return w, err == nil
 }
 
@@ -290,7 +296,7 @@ func TestCrashInSegmentDeletion(t *testing.T) {
 			if r, err := w.log.ApplyRetention(w.now, w.end()); err != nil || r.ByStart < 3 {
 				t.Fatal(r, err)
 			}
-			w.fs.Hook, _ = powerLoss(n)
+			losePowerAfter(w.fs, n)
 			if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil && !errors.Is(err, errPowerLoss) {
 				t.Fatal(err)
 			}

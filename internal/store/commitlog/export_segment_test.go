@@ -105,7 +105,7 @@ func TestRestartAtSurvivesACrashAtEveryWrite(t *testing.T) {
 			t.Fatal(err)
 		}
 		left := writes
-		fsys.Hook = func(op memfs.Op) error {
+		fsys.SetHook(func(op memfs.Op) error {
 			if op.Changes() {
 				left--
 				if left < 0 {
@@ -113,7 +113,7 @@ func TestRestartAtSurvivesACrashAtEveryWrite(t *testing.T) {
 				}
 			}
 			return nil
-		}
+		})
 		finished = l.RestartAt(at, snapshot) == nil
 		for _, keep := range memfs.Keeps {
 			for seed := range uint64(4) {

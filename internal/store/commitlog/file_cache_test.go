@@ -139,15 +139,15 @@ func TestTooManyFilesIsTransient(t *testing.T) {
 		if err := other.Acquire(); err != nil { // evicts the log's open file
 			t.Fatal(err)
 		}
-		fsys.Hook = func(op memfs.Op) error {
+		fsys.SetHook(func(op memfs.Op) error {
 			if op.Kind == "open" || op.Kind == "create" || op.Kind == "syncdir" {
 				return &fs.PathError{Op: op.Kind, Path: op.Name, Err: syscall.EMFILE}
 			}
 			return nil
-		}
+		})
 	}
 	restoreDescriptors := func() {
-		fsys.Hook = nil
+		fsys.SetHook(nil)
 		other.Release()
 	}
 	for n := range 12 {

@@ -67,12 +67,12 @@ func (v *volumeLogs) append(i, n int) {
 // countCalls installs a hook that counts file system calls of one kind.
 func (v *volumeLogs) countCalls(kind string) *int {
 	n := new(int)
-	v.fs.Hook = func(op memfs.Op) error {
+	v.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == kind {
 			*n++
 		}
 		return nil
-	}
+	})
 	return n
 }
 
@@ -84,7 +84,7 @@ func TestFlushTogether(t *testing.T) {
 		s.append(i, 1+i%7) // some of them roll
 	}
 	calls := make(map[string]int)
-	s.fs.Hook = func(op memfs.Op) error { calls[op.Kind]++; return nil }
+	s.fs.SetHook(func(op memfs.Op) error { calls[op.Kind]++; return nil })
 	for i, err := range FlushTogether(s.volume, s.logs) {
 		l := s.logs[i]
 		if err != nil || l.RecoveryPoint() != l.End() || l.UnsyncedBytes() != 0 {
@@ -125,12 +125,12 @@ func TestFlushTogetherErrors(t *testing.T) {
 	if err := s.logs[3].Close(); err != nil {
 		t.Fatal(err)
 	}
-	s.fs.Hook = func(op memfs.Op) error {
+	s.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "create" && op.Name == "/data/t-0/leader-epoch-checkpoint.tmp" {
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	errs := FlushTogether(s.volume, s.logs)
 	if !errors.Is(errs[0], ErrNoSpace) || errs[1] != nil || errs[2] != nil || !errors.Is(errs[3], ErrClosed) {
 		t.Fatal(errs)
@@ -141,19 +141,19 @@ func TestFlushTogetherErrors(t *testing.T) {
 	}
 	s.append(2, 1)
 	errDisk := errors.New("the disk has failed")
-	s.fs.Hook = func(op memfs.Op) error {
+	s.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "syncvolume" {
 			return errDisk
 		}
 		return nil
-	}
+	})
 	for i, err := range FlushTogether(s.volume, s.logs[:3]) {
 		if l := s.logs[i]; !errors.Is(err, errDisk) || l.Poisoned() == nil || (l.RecoveryPoint() == l.End() && i != 1) {
 			t.Errorf("log %d: %v, poisoned: %v, recovery point %d of %d",
 				i, err, l.Poisoned(), l.RecoveryPoint(), l.End())
 		}
 	}
-	s.fs.Hook = nil
+	s.fs.SetHook(nil)
 	if _, err := s.logs[2].Flush(); !errors.Is(err, ErrPoisoned) {
 		t.Errorf("the next flush: %v", err)
 	}
@@ -168,13 +168,13 @@ func TestAppendDuringSync(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			s := newVolumeLogs(t, 1)
 			s.append(0, 2)
-			s.fs.Hook = func(op memfs.Op) error {
+			s.fs.SetHook(func(op memfs.Op) error {
 				if op.Kind == kind {
-					s.fs.Hook = nil
+					s.fs.SetHook(nil)
 					s.append(0, 1)
 				}
 				return nil
-			}
+			})
 			for _, durable := range []moldau.Offset{2, 3} {
 				if err := flush(s); err != nil {
 					t.Fatal(err)
@@ -266,10 +266,10 @@ func TestPowerLossWhileRecoveryResetsLog(t *testing.T) {
 	o.LogStartKnown = true
 	second := first.Crash(memfs.None, 1)
 	var states []*memfs.FS
-	second.Hook = func(memfs.Op) error {
+	second.SetHook(func(memfs.Op) error {
 		states = append(states, second.Crash(memfs.None, 1), second.Crash(memfs.All, 1))
 		return nil
-	}
+	})
 	o.FS = second
 	open(t, o)
 	for _, o.FS = range append(states, second.Crash(memfs.None, 1)) {

@@ -51,7 +51,7 @@ func TestKAFKA13315CloseDuringRetention(t *testing.T) {
 	closed := w.log
 	must(t, w.reopen(nil)) // fails unless the shutdown was clean
 	var ops []string
-	w.fs.Hook = func(op memfs.Op) error { ops = append(ops, op.String()); return nil }
+	w.fs.SetHook(func(op memfs.Op) error { ops = append(ops, op.String()); return nil })
 	if err := closed.DeleteObsoleteFiles(w.now.Add(time.Hour), closed.Start()); err != nil || len(ops) > 0 {
 		t.Errorf("DeleteObsoleteFiles after Close: %v, %q", err, ops)
 	}
@@ -94,7 +94,7 @@ func TestKAFKA12520FinishedCompactionIsNotReadAgain(t *testing.T) {
 		hook, count := powerLoss(n)
 		must(t, w.flush(nil))
 		w.checkpointedRecoveryPoint = w.log.RecoveryPoint()
-		w.fs.Hook = hook
+		w.fs.SetHook(hook)
 		err := w.runPass(w.checkpointedRecoveryPoint, 1000, func() error { return nil })
 		if *count <= n {
 			break

@@ -102,7 +102,7 @@ func runWithNoSpace(seed uint64, steps, n, calls int, failures map[string]int) (
 	if err := w.openLog(false); err != nil {
 		return false, err
 	}
-	w.fs.Hook = fullAt(n, calls)
+	w.fs.SetHook(fullAt(n, calls))
 	for i := range steps {
 		name, err := w.step(pick)
 		if i%9 == 8 && err == nil {
@@ -155,18 +155,18 @@ func TestAppendsResumeAfterSpaceIsFreed(t *testing.T) {
 		if err := w.log.AdvanceStart(w.start); err != nil {
 			t.Fatal(err)
 		}
-		w.fs.Hook = func(op memfs.Op) error { // at first, even a rename finds no space
+		w.fs.SetHook(func(op memfs.Op) error { // at first, even a rename finds no space
 			if op.Kind == "rename" {
 				return syscall.ENOSPC
 			}
 			return nil
-		}
+		})
 		if err := w.applyRetention(func(string, int) int {
 			return 1
 		}); !errors.Is(err, ErrNoSpace) || w.log.Poisoned() != nil {
 			t.Fatal(err)
 		}
-		w.fs.Hook = nil
+		w.fs.SetHook(nil)
 		if err := w.log.DeleteObsoleteFiles(w.now, w.log.Start()); err != nil {
 			t.Fatal(err)
 		}
@@ -185,7 +185,7 @@ func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		switch op.Kind {
 		case "write":
 			return memfs.ShortWrite{N: 10, Err: syscall.ENOSPC}
@@ -193,7 +193,7 @@ func TestNoSpaceThatCannotBeUndone(t *testing.T) {
 			return syscall.EIO
 		}
 		return nil
-	}
+	})
 	err := w.append(seeded(1))
 	if err == nil || errors.Is(err, ErrNoSpace) || !errors.Is(w.log.Poisoned(), ErrPoisoned) {
 		t.Errorf("%v, poisoned: %v", err, w.log.Poisoned())
@@ -209,12 +209,12 @@ func TestNoSpaceInSyncIsAFailure(t *testing.T) {
 	if err := w.append(seeded(1)); err != nil {
 		t.Fatal(err)
 	}
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "sync" {
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	if _, err := w.log.Flush(); err == nil || errors.Is(err, ErrNoSpace) || !errors.Is(w.log.Poisoned(), ErrPoisoned) {
 		t.Errorf("%v, poisoned: %v", err, w.log.Poisoned())
 	}
@@ -232,19 +232,19 @@ func TestNoSpaceForTheTransactionIndex(t *testing.T) {
 	}
 	end, before := w.log.End(), w.log.Producers()
 	marker := record.BuildMarker(0, 1, 100, 0, record.Marker{Commit: false})
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "write" && bytes.HasSuffix([]byte(op.Name), []byte(".txnindex")) {
 			return memfs.ShortWrite{N: 5, Err: syscall.ENOSPC}
 		}
 		return nil
-	}
+	})
 	if _, err := w.log.Append(marker, 0); !errors.Is(err, ErrNoSpace) {
 		t.Fatal(err)
 	}
 	if got := w.log.Producers(); w.log.End() != end || got[0] != before[0] {
 		t.Errorf("the log ends at %d, want %d; its producer is %+v, was %+v", w.log.End(), end, got[0], before[0])
 	}
-	w.fs.Hook = nil
+	w.fs.SetHook(nil)
 	if _, err := w.log.Append(marker, 0); err != nil {
 		t.Fatal(err)
 	}

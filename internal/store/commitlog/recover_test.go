@@ -317,7 +317,7 @@ func TestPoison(t *testing.T) {
 					t.Fatal(err)
 				}
 				n := 0
-				w.fs.Hook = func(op memfs.Op) error {
+				w.fs.SetHook(func(op memfs.Op) error {
 					if op.Kind != kind {
 						return nil
 					}
@@ -326,7 +326,7 @@ func TestPoison(t *testing.T) {
 						return memfs.ShortWrite{N: 30, Err: broken}
 					}
 					return nil
-				}
+				})
 				var err error
 				for i := 0; i < 100 && err == nil; i++ {
 					switch {
@@ -371,12 +371,12 @@ func TestShortWriteLeavesNothing(t *testing.T) {
 	if err := w.openLog(false); err != nil {
 		t.Fatal(err)
 	}
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "write" {
 			return memfs.ShortWrite{N: 70, Err: errors.New("no space left on device")}
 		}
 		return nil
-	}
+	})
 	if _, err := w.log.Append(batch(t, 2, 1000, 50), 0); err == nil {
 		t.Fatal("no error")
 	}
@@ -601,7 +601,7 @@ func TestTailReadWithoutIO(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	w.fs.Hook = func(op memfs.Op) error { return fmt.Errorf("%v during a tail read", op) }
+	w.fs.SetHook(func(op memfs.Op) error { return fmt.Errorf("%v during a tail read", op) })
 	for back := range moldau.Offset(30) {
 		r, err := w.log.Read(w.log.End()-3*back, 1<<20, w.log.End()-3*(back/2), true)
 		if err != nil {

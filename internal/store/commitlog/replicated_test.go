@@ -67,12 +67,12 @@ func TestAppendReplicatedMatchesSingleAppends(t *testing.T) {
 	writes := 0
 	c := DefaultConfig()
 	c.SegmentBytes = 1000
-	disk.Hook = func(op memfs.Op) error {
+	disk.SetHook(func(op memfs.Op) error {
 		if op.Kind == "write" && strings.HasPrefix(op.Name, "/together/") && strings.HasSuffix(op.Name, ".log") {
 			writes++
 		}
 		return nil
-	}
+	})
 	single, together := openReplica(t, disk, "/single", c), openReplica(t, disk, "/together", c)
 	var all []byte
 	for o := range moldau.Offset(40) {

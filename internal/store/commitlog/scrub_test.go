@@ -60,12 +60,12 @@ func TestScrub(t *testing.T) {
 	if _, _, err := w.log.Scrub(&Inspector{Read: func(int64) error { return stop }}, 0); !errors.Is(err, stop) {
 		t.Errorf("Scrub did not stop: %v", err)
 	}
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "read" {
 			return errors.New("input/output error")
 		}
 		return nil
-	}
+	})
 	if _, ok, err := w.log.Scrub(&Inspector{}, 0); !ok || err == nil {
 		t.Errorf("a device that cannot read: %v", err)
 	}

@@ -21,12 +21,12 @@ func TestTruncateFailsOnShortSegmentFile(t *testing.T) {
 	f, err := w.fs.Open(w.opt.Dir + "/00000000000000000000.log")
 	must(t, err)
 	defer f.Close()
-	w.fs.Hook = func(op memfs.Op) error {
+	w.fs.SetHook(func(op memfs.Op) error {
 		if op.Kind == "create" && strings.HasSuffix(op.Name, ".log.tmp") {
 			return f.Truncate(1_700_000) // within the second batch
 		}
 		return nil
-	}
+	})
 	if _, err := w.log.TruncateTo(2, nil); !errors.Is(err, io.ErrUnexpectedEOF) {
 		t.Errorf("got %v, want an unexpected EOF", err)
 	}

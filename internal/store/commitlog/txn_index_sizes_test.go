@@ -75,7 +75,7 @@ func TestPowerLossInTransactionIndexRebuild(t *testing.T) {
 			sizes, err := env.ReadFile(w.fs, dir+"moldau.txnsizes", 1000)
 			requireNoError(t, err)
 			requireNoError(t, env.WriteFile(w.fs, dir[:len(dir)-1], "moldau.txnsizes", sizes)) // syncs it
-			w.fs.Hook, _ = powerLoss(n)
+			losePowerAfter(w.fs, n)
 			done = w.openLog(true) == nil
 			w = w.crashedCopy(s)
 			requireNoError(t, w.openLog(false))

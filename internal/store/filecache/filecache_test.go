@@ -121,13 +121,13 @@ func TestUnsyncedIsSyncedFirst(t *testing.T) {
 	c, list := createFiles(t, fsys, 2, 3)
 	var synced []string
 	var failing error
-	fsys.Hook = func(op memfs.Op) error {
+	fsys.SetHook(func(op memfs.Op) error {
 		if op.Kind == "sync" {
 			synced = append(synced, op.Name)
 			return failing
 		}
 		return nil
-	}
+	})
 	write := func(f *File) error { _, err := f.WriteAt([]byte{9}, 0); return err }
 	for _, f := range list[:2] {
 		if err := write(f); err != nil {
@@ -164,12 +164,12 @@ func TestTooManyFiles(t *testing.T) {
 	fsys := memfs.New()
 	c, list := createFiles(t, fsys, 0, 6)
 	most := fsys.Opened()
-	fsys.Hook = func(op memfs.Op) error {
+	fsys.SetHook(func(op memfs.Op) error {
 		if (op.Kind == "open" || op.Kind == "create" || op.Kind == "syncdir") && c.cache.Stats().Open >= most {
 			return &fs.PathError{Op: op.Kind, Path: op.Name, Err: syscall.EMFILE}
 		}
 		return nil
-	}
+	})
 	f := c.File("/new")
 	if err := f.Create(); err != nil {
 		t.Fatal(err)
@@ -196,12 +196,12 @@ func TestTooManyFiles(t *testing.T) {
 func TestReadFileEvictsWhenOutOfDescriptors(t *testing.T) {
 	fsys := memfs.New()
 	c, list := createFiles(t, fsys, 0, 2)
-	fsys.Hook = func(op memfs.Op) error {
+	fsys.SetHook(func(op memfs.Op) error {
 		if op.Kind == "open" && c.cache.Stats().Open == len(list) {
 			return &fs.PathError{Op: op.Kind, Path: op.Name, Err: syscall.EMFILE}
 		}
 		return nil
-	}
+	})
 	if b, err := env.ReadFile(c, "/1", 1); err != nil || string(b) != "\x01" {
 		t.Errorf("read %q, %v", b, err)
 	}

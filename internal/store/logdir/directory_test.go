@@ -316,7 +316,7 @@ func TestManifestWithoutSpace(t *testing.T) {
 	one := map[moldau.TopicPartition]ident.TopicID{{Topic: "a"}: {1}}
 	two := map[moldau.TopicPartition]ident.TopicID{{Topic: "b"}: {2}}
 	writes := 0
-	fs.Hook = func(op memfs.Op) error {
+	fs.SetHook(func(op memfs.Op) error {
 		if op.Kind != "write" {
 			return nil
 		}
@@ -328,7 +328,7 @@ func TestManifestWithoutSpace(t *testing.T) {
 			return memfs.ShortWrite{N: op.Len / 2, Err: syscall.ENOSPC}
 		}
 		return nil
-	}
+	})
 	for range 2 {
 		if err := d.AddToManifest(one); !errors.Is(err, commitlog.ErrNoSpace) {
 			t.Fatal(err)

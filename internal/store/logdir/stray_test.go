@@ -81,12 +81,12 @@ func TestSetAsideTailSurvivesACrashAtEveryWrite(t *testing.T) {
 		fsys := memfs.New()
 		log := filledLog(t, fsys)
 		var crashes []*memfs.FS
-		fsys.Hook = func(op memfs.Op) error {
+		fsys.SetHook(func(op memfs.Op) error {
 			if op.Kind != "read" && op.Kind != "open" {
 				crashes = append(crashes, fsys.Crash(memfs.None, 0), fsys.Crash(memfs.All, 0))
 			}
 			return nil
-		}
+		})
 		for range 2 { // an attempt may be repeated
 			if _, err := CopyToStray(fsys, "/d", log, StrayNote{Topic: "t", From: from}); err != nil {
 				t.Fatal(err)
@@ -95,7 +95,7 @@ func TestSetAsideTailSurvivesACrashAtEveryWrite(t *testing.T) {
 		if _, err := log.TruncateTo(from, func() error { return nil }); err != nil {
 			t.Fatal(err)
 		}
-		fsys.Hook = nil
+		fsys.SetHook(nil)
 		appendRecord(t, log, 1)
 		for i, disk := range append(crashes, fsys) {
 			if got := originalOffsets(t, disk); len(got) != strayTestRecords {

@@ -40,7 +40,7 @@ func TestFileCrashAnywhere(t *testing.T) {
 		const root, key, content = "/new/root", "a/b/key", "content"
 		for at, done := 0, false; !done; at++ {
 			fsys, changes := memfs.New(), 0
-			fsys.Hook = func(op memfs.Op) error {
+			fsys.SetHook(func(op memfs.Op) error {
 				if op.Changes() {
 					changes++
 					if changes > at {
@@ -48,7 +48,7 @@ func TestFileCrashAnywhere(t *testing.T) {
 					}
 				}
 				return nil
-			}
+			})
 			done = objectstore.PutBytes(t.Context(), openFile(t, fsys, root), key, []byte(content)) == nil
 			time.Sleep(24 * time.Hour)
 			for _, keep := range memfs.Keeps {
@@ -91,7 +91,7 @@ func TestFileRootDisappears(t *testing.T) {
 
 func TestFilePermission(t *testing.T) {
 	fsys := memfs.New()
-	fsys.Hook = func(memfs.Op) error { return fs.ErrPermission }
+	fsys.SetHook(func(memfs.Op) error { return fs.ErrPermission })
 	err := objectstore.Check(t.Context(), openFile(t, fsys, "/root"), "1")
 	if !errors.Is(err, objectstore.ErrPermission) {
 		t.Error(err)

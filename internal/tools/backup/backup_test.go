@@ -210,7 +210,7 @@ func TestCrashAnywhere(t *testing.T) {
 		w.fs = before.Crash(memfs.All, 0)
 		w.env.FS = w.fs
 		n := 0
-		w.fs.Hook = func(op memfs.Op) error {
+		w.fs.SetHook(func(op memfs.Op) error {
 			if op.Changes() {
 				n++
 				if n > at {
@@ -218,9 +218,9 @@ func TestCrashAnywhere(t *testing.T) {
 				}
 			}
 			return nil
-		}
+		})
 		_, err := Create(t.Context(), w.options())
-		w.fs.Hook = nil
+		w.fs.SetHook(nil)
 		if err == nil {
 			if at < 30 {
 				t.Fatalf("backup made only %d writes: the hook is not intercepting them", n)
@@ -269,12 +269,12 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 	for at := 0; ; at += step {
 		fsys := before.Crash(memfs.All, 0)
 		var n atomic.Int64
-		fsys.Hook = func(op memfs.Op) error {
+		fsys.SetHook(func(op memfs.Op) error {
 			if op.Changes() && n.Add(1) > int64(at) {
 				return crashed
 			}
 			return nil
-		}
+		})
 		o := RestoreOptions{
 			Env:     w.env,
 			Logger:  slog.New(slog.DiscardHandler),
@@ -284,7 +284,7 @@ func TestRestoreCrashAnywhere(t *testing.T) {
 		}
 		o.Env.FS = fsys
 		err := result.Restore(t.Context(), o)
-		fsys.Hook = nil
+		fsys.SetHook(nil)
 		if err == nil {
 			if at < 50 {
 				t.Fatalf("restore made only %d writes: the hook is not intercepting them", n.Load())

@@ -57,12 +57,12 @@ func TestFailedBackupFreesItsSpace(t *testing.T) {
 	w.produce("orders", 0, 0, 1)
 	o, repo := w.options(), memfs.New()
 	o.From, o.Repo = nil, directory{repo, "/repo"}
-	repo.Hook = func(op memfs.Op) error {
+	repo.SetHook(func(op memfs.Op) error {
 		if op.Changes() && strings.Contains(op.Name, recordsName) {
 			return syscall.ENOSPC
 		}
 		return nil
-	}
+	})
 	if _, err := Create(t.Context(), o); err == nil {
 		t.Fatal("the backup succeeded on a full disk")
 	}

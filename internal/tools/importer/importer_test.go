@@ -248,14 +248,14 @@ func TestCrashAnywhere(t *testing.T) {
 		before := dumpTree(t, fsys, "/kafka")
 		p := mustPlan(t, fsys, "/kafka")
 		var n atomic.Int64
-		fsys.Hook = func(op memfs.Op) error {
+		fsys.SetHook(func(op memfs.Op) error {
 			if op.Changes() && n.Add(1) > int64(at) {
 				return crashed
 			}
 			return nil
-		}
+		})
 		_, err := p.Run(t.Context(), options(e, "/data/moldau"))
-		fsys.Hook = nil
+		fsys.SetHook(nil)
 		if err == nil {
 			if at < 100 {
 				t.Fatalf("import made only %d writes: the hook is not intercepting them", n.Load())
@@ -543,14 +543,14 @@ func TestLinks(t *testing.T) {
 	}
 	p := mustPlan(t, fsys, "/kafka")
 	linked, mu := []string{}, sync.Mutex{}
-	fsys.Hook = func(op memfs.Op) error {
+	fsys.SetHook(func(op memfs.Op) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if op.Kind == "link" {
 			linked = append(linked, op.Name)
 		}
 		return nil
-	}
+	})
 	o := options(e, "/moldau")
 	o.Link = true
 	if _, err := p.Run(t.Context(), o); err != nil {

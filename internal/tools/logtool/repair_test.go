@@ -70,7 +70,7 @@ func TestRepairSurvivesCrash(t *testing.T) {
 				w.fs = w.fs.Crash(memfs.All, 0) // make all files durable
 				plan := PlanLogRepair(w.fs, w.verify(t, false), mode)
 				changes := 0
-				w.fs.Hook = func(op memfs.Op) error {
+				w.fs.SetHook(func(op memfs.Op) error {
 					if !op.Changes() {
 						return nil
 					}
@@ -79,9 +79,9 @@ func TestRepairSurvivesCrash(t *testing.T) {
 						return errors.New("power loss")
 					}
 					return nil
-				}
+				})
 				err := plan.Apply()
-				w.fs.Hook = nil
+				w.fs.SetHook(nil)
 				if err == nil && changes <= n {
 					if n < 8 {
 						t.Errorf("%s made %d changes only", mode, n)

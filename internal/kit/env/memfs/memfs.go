@@ -15,13 +15,14 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
 	"github.com/moldau/moldau/internal/kit/env"
 )
 
-// Op describes a file system call, for FS.Hook.
+// Op describes a file system call, for FS.SetHook.
 type Op struct {
 	Kind string // create, open, link, rename, remove, mkdir, syncdir, syncvolume, write, truncate, sync, read
 	Name string
@@ -54,9 +55,6 @@ func (s ShortWrite) Unwrap() error { return s.Err }
 
 // FS implements env.FS. It may be used by many goroutines.
 type FS struct {
-	// Hook, if set, runs before each call. If it returns an error, the call fails with that error
-	// and has no effect, except as specified by ShortWrite.
-	Hook func(Op) error
 	// Capacity limits the total size of all files in bytes; 0 means no limit. A write that exceeds
 	// it is partial and fails with ENOSPC.
 	Capacity int64
@@ -65,6 +63,8 @@ type FS struct {
 	SyncTime time.Duration
 	// Now supplies modification times. If nil, they are the zero time.
 	Now func() time.Time
+
+	hook atomic.Pointer[func(Op) error] // nil without one
 
 	mu     sync.Mutex
 	root   *node
@@ -84,9 +84,19 @@ func (f *FS) Opened() int {
 	return f.opened
 }
 
+// SetHook makes hook run before each call, and nil removes it. If it returns an error, the call fails
+// with that error and has no effect, except as specified by ShortWrite. Calls may be in progress.
+func (f *FS) SetHook(hook func(Op) error) {
+	if hook == nil {
+		f.hook.Store(nil)
+		return
+	}
+	f.hook.Store(&hook)
+}
+
 func (f *FS) beforeOp(op Op) error {
-	if f.Hook != nil {
-		if err := f.Hook(op); err != nil {
+	if hook := f.hook.Load(); hook != nil {
+		if err := (*hook)(op); err != nil {
 			return err
 		}
 	}

@@ -144,12 +144,12 @@ func TestCrash(t *testing.T) {
 	if _, err := write("/d", "").WriteAt([]byte("x"), 0); err != nil {
 		t.Fatal(err)
 	}
-	f.Hook = func(op Op) error {
+	f.SetHook(func(op Op) error {
 		if op.Kind == "write" {
 			return ShortWrite{N: 2, Err: io.ErrShortWrite}
 		}
 		return nil
-	}
+	})
 	n, err := b.WriteAt([]byte("XYZ"), 0)
 	if n != 2 || !errors.Is(err, io.ErrShortWrite) || read(f, "/b")[:3] != "XYn" {
 		t.Errorf("a short write of %d bytes: %v, %q", n, err, read(f, "/b"))
@@ -193,7 +193,7 @@ func TestCrashAfterVolumeSync(t *testing.T) {
 	if _, err := after.Stat("/late"); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("a name that was not synced: %v", err)
 	}
-	f.Hook = func(Op) error { return errors.New("the disk has failed") }
+	f.SetHook(func(Op) error { return errors.New("the disk has failed") })
 	if v.Sync() == nil {
 		t.Error("the hook was not called")
 	}
