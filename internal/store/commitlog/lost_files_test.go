@@ -88,6 +88,29 @@ func TestOlderLeaderEpochCheckpointIsRebuiltAfterAKill(t *testing.T) {
 	}
 }
 
+// A former leader, whose epoch has no records, follows and copies more records of the epoch before.
+// It is killed while the checkpoint still has its own epoch.
+func TestCheckpointedEpochWithoutRecordsIsDroppedAfterAKill(t *testing.T) {
+	for _, copied := range [][]ident.LeaderEpoch{{4, 4}, {4, 4, 7}} {
+		w := newHarness(DefaultConfig())
+		requireNoError(t, w.openLog(false))
+		_, err := w.log.Append(batch(t, 1, 0, 10), 4)
+		requireNoError(t, err)
+		requireNoError(t, w.log.AssignEpoch(5))
+		_, err = w.log.Flush()
+		requireNoError(t, err)
+		for _, epoch := range copied {
+			_, err = w.log.Append(batch(t, 1, 0, 10), epoch)
+			requireNoError(t, err)
+		}
+		w.fs = w.fs.Crash(memfs.All, 0)
+		requireNoError(t, w.openLog(false))
+		if epoch, end := w.log.EpochEnd(4); epoch != 4 || end != 3 {
+			t.Errorf("after copying the epochs %v, epoch %d ends at offset %d; want 4 and 3", copied, epoch, end)
+		}
+	}
+}
+
 // The partitions of a topic have the same topic ID, and often the same epochs and lengths.
 func TestDirectoryOfAnotherPartitionIsRejected(t *testing.T) {
 	o := options(t)

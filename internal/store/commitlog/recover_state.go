@@ -13,8 +13,8 @@ import (
 )
 
 // recoverEpochs loads the leader epoch checkpoint and adds the epochs found by the scan. If the
-// checkpoint is missing, corrupt or does not cover the first or the last batch, it rebuilds the table from all
-// batch headers.
+// checkpoint is missing, corrupt, or wrong about the first batch or the last one of a scanned epoch, it
+// rebuilds the table from all batch headers.
 func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 	l := r.log
 	saved, err := readEpochs(l.fsys, l.dir)
@@ -23,13 +23,12 @@ func (r *recoverer) recoverEpochs(start, end moldau.Offset) error {
 		// A crash may have undone the deletion of segments whose epochs had left the checkpoint.
 		err = r.checkEpochAt(t, start)
 	}
-	// The file may be an older copy. It then lacks the last epoch before those that the scan has found.
-	savedEnd := end
-	if len(r.epochs) > 0 {
-		savedEnd = r.epochs[0].start
-	}
-	if err == nil && start < savedEnd {
-		err = r.checkEpochAt(t, savedEnd-1)
+	// The file may be an older copy, which lacks the last epoch before those that the scan has found.
+	// It may also have an epoch without records, in whose place the previous epoch has continued.
+	for _, next := range append(slices.Clone(r.epochs), epochStart{start: end}) {
+		if err == nil && start < next.start {
+			err = r.checkEpochAt(t, next.start-1)
+		}
 	}
 	if err != nil {
 		if !errors.Is(err, fs.ErrNotExist) {
