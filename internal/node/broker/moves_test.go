@@ -231,8 +231,11 @@ func TestCrashAtEveryStepOfAMove(t *testing.T) {
 		awaitMove(t, b, p, to)
 		disk.SetHook(nil)
 	}
-	t.Logf("%d images", len(images))
-	for _, im := range images {
+	mu.Lock() // a call may still be in the hook
+	taken := images
+	mu.Unlock()
+	t.Logf("%d images", len(taken))
+	for _, im := range taken {
 		for _, lost := range []bool{false, true} {
 			checkImage(t, faultyDisk{
 				FS:   im.fs.Crash(memfs.All, 0),
