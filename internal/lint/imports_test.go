@@ -312,18 +312,23 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/bufbuild/protocompile google.golang.org/protobuf",
-		onlyIn:  "internal/node/quorum streams/serde/protobuf streams/serde/registry/protobuf",
-		reason:  "only Raft messages and the protobuf serdes use protobuf",
+		onlyIn:  "internal/node/quorum internal/proto/schemaformat streams/serde/protobuf streams/serde/registry/protobuf",
+		reason:  "only Raft messages, schemas and the protobuf serdes use protobuf",
 	},
 	{
 		imports: "github.com/twmb/avro",
-		onlyIn:  "streams/serde/registry/avro",
+		onlyIn:  "internal/proto/schemaformat streams/serde/registry/avro",
 		reason:  "applications without Avro must not link it",
 	},
 	{
 		imports: "github.com/santhosh-tekuri/jsonschema",
 		onlyIn:  "streams/serde/registry/jsonschema",
 		reason:  "applications without JSON Schema must not link it",
+	},
+	{
+		imports: "github.com/rogpeppe/go-internal",
+		onlyIn:  "internal/proto/schemaformat",
+		reason:  "the command line and the console show the same diffs of schemas",
 	},
 	{
 		imports: "github.com/cockroachdb/pebble",

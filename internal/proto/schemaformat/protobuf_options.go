@@ -1,0 +1,207 @@
+package schemaformat
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+
+	"google.golang.org/protobuf/encoding/prototext"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/types/descriptorpb"
+)
+
+// protoOptions is a message such as FieldOptions. It may be a nil pointer.
+type protoOptions interface {
+	proto.Message
+	GetUninterpretedOption() []*descriptorpb.UninterpretedOption
+}
+
+type protoOption struct{ name, value string }
+
+func (p *protoPrinter) printOptions(options protoOptions) {
+	for _, o := range p.listOptions(options) {
+		p.linef("option %s = %s;", o.name, o.value)
+	}
+	p.endSection()
+}
+
+// compactOptions returns the options in brackets, after a space, or "" if there are none.
+func (p *protoPrinter) compactOptions(options protoOptions, first ...protoOption) string {
+	var texts []string
+	for _, o := range p.listOptions(options, first...) {
+		texts = append(texts, o.name+" = "+o.value)
+	}
+	if len(texts) == 0 {
+		return ""
+	}
+	return " [" + strings.Join(texts, ", ") + "]"
+}
+
+// listOptions returns the options of a descriptor, which are fields, and those of a text.
+func (p *protoPrinter) listOptions(options protoOptions, first ...protoOption) []protoOption {
+	if p.out.err != nil {
+		return nil
+	}
+	list := append(first, p.interpretedOptions(options.ProtoReflect())...)
+	for _, o := range options.GetUninterpretedOption() {
+		if !p.omitUnknown || p.isKnown(o, options.ProtoReflect().Descriptor()) {
+			list = append(list, protoOption{p.optionName(o), uninterpretedValue(o)})
+		}
+	}
+	return ordered(p, list, func(o protoOption) string { return o.name })
+}
+
+func (p *protoPrinter) isKnown(o *descriptorpb.UninterpretedOption, options protoreflect.MessageDescriptor) bool {
+	first := o.GetName()[0]
+	if first.GetIsExtension() {
+		return p.schema.fullNames[first.NamePart] != ""
+	}
+	name := protoreflect.Name(first.GetNamePart())
+	isPseudoOption := options.Name() == "FieldOptions" && (name == "default" || name == "json_name")
+	return isPseudoOption || options.Fields().ByName(name) != nil
+}
+
+func (p *protoPrinter) optionName(o *descriptorpb.UninterpretedOption) string {
+	var parts []string
+	for _, part := range o.GetName() {
+		if part.GetIsExtension() {
+			parts = append(parts, "("+p.typeName(part.NamePart)+")")
+		} else {
+			parts = append(parts, part.GetNamePart())
+		}
+	}
+	return strings.Join(parts, ".")
+}
+
+func uninterpretedValue(o *descriptorpb.UninterpretedOption) string {
+	switch {
+	case o.IdentifierValue != nil:
+		return o.GetIdentifierValue()
+	case o.PositiveIntValue != nil:
+		return strconv.FormatUint(o.GetPositiveIntValue(), 10)
+	case o.NegativeIntValue != nil:
+		return strconv.FormatInt(o.GetNegativeIntValue(), 10)
+	case o.DoubleValue != nil:
+		return formatProtoFloat(o.GetDoubleValue(), 64)
+	case o.AggregateValue != nil:
+		return "{ " + o.GetAggregateValue() + " }"
+	}
+	return quoteProto(string(o.GetStringValue()))
+}
+
+func (p *protoPrinter) interpretedOptions(options protoreflect.Message) (list []protoOption) {
+	var fields []protoreflect.FieldDescriptor
+	options.Range(func(field protoreflect.FieldDescriptor, _ protoreflect.Value) bool {
+		if field.IsExtension() || field.Name() != uninterpretedOption {
+			fields = append(fields, field)
+		}
+		return true
+	})
+	slices.SortFunc(fields, func(a, b protoreflect.FieldDescriptor) int { return cmp.Compare(a.Number(), b.Number()) })
+	for _, field := range fields {
+		name := string(field.Name())
+		if field.IsExtension() {
+			name = "(." + string(field.FullName()) + ")"
+		}
+		v := options.Get(field)
+		if !field.IsList() {
+			list = append(list, protoOption{name, p.optionValue(field, v)})
+			continue
+		}
+		// Each item repeats the name, so a list can print far longer than it was.
+		if v.List().Len()*len(name) > p.out.limit {
+			p.out.fail(fmt.Errorf("the option %s has too many values", name))
+			return nil
+		}
+		for i := range v.List().Len() {
+			list = append(list, protoOption{name, p.optionValue(field, v.List().Get(i))})
+		}
+	}
+	return list
+}
+
+func (p *protoPrinter) optionValue(field protoreflect.FieldDescriptor, v protoreflect.Value) string {
+	switch field.Kind() {
+	case protoreflect.StringKind:
+		return quoteProto(v.String())
+	case protoreflect.BytesKind:
+		return quoteProto(string(v.Bytes()))
+	case protoreflect.FloatKind:
+		return formatProtoFloat(v.Float(), 32)
+	case protoreflect.DoubleKind:
+		return formatProtoFloat(v.Float(), 64)
+	case protoreflect.EnumKind:
+		if value := field.Enum().Values().ByNumber(v.Enum()); value != nil {
+			return string(value.Name())
+		}
+	case protoreflect.MessageKind, protoreflect.GroupKind:
+		// Its whitespace varies, but only descriptors get here, and their text is parsed again.
+		text, err := prototext.Marshal(v.Message().Interface())
+		if err != nil {
+			p.out.fail(fmt.Errorf("option %s: %w", field.FullName(), err))
+		}
+		return "{" + string(text) + "}"
+	}
+	return v.String()
+}
+
+// pseudoOptions returns what a text spells as options, but a descriptor has in the field itself.
+func pseudoOptions(field *fieldProto) (list []protoOption) {
+	if field.DefaultValue != nil {
+		value := field.GetDefaultValue()
+		switch field.GetType() {
+		case descriptorpb.FieldDescriptorProto_TYPE_STRING:
+			value = quoteProto(value)
+		case descriptorpb.FieldDescriptorProto_TYPE_BYTES:
+			value = `"` + value + `"` // it is already escaped
+		}
+		list = append(list, protoOption{"default", value})
+	}
+	// Only some clients send the JSON names that are the default.
+	if name := field.GetJsonName(); name != "" && name != defaultJSONName(field) {
+		list = append(list, protoOption{"json_name", quoteProto(name)})
+	}
+	return list
+}
+
+func defaultJSONName(field *fieldProto) string {
+	words := strings.Split(field.GetName(), "_")
+	for i, word := range words {
+		if i > 0 && word != "" {
+			words[i] = strings.ToUpper(word[:1]) + word[1:]
+		}
+	}
+	return strings.Join(words, "")
+}
+
+func formatProtoFloat(f float64, bits int) string {
+	text := strconv.FormatFloat(f, 'g', -1, bits)
+	switch {
+	case math.IsNaN(f) || math.IsInf(f, 0):
+		return strings.ToLower(strings.TrimPrefix(text, "+"))
+	case strings.ContainsAny(text, ".e"):
+		return text
+	}
+	return text + ".0"
+}
+
+func quoteProto(s string) string {
+	isText := utf8.ValidString(s)
+	b := []byte{'"'}
+	for _, c := range []byte(s) {
+		switch {
+		case c == '"' || c == '\\':
+			b = append(b, '\\', c)
+		case c < ' ' || (c >= utf8.RuneSelf && !isText):
+			b = fmt.Appendf(b, `\%03o`, c)
+		default:
+			b = append(b, c)
+		}
+	}
+	return string(append(b, '"'))
+}
