@@ -45,6 +45,7 @@ func newDev(c *cli) *cobra.Command {
 		Short: "Run a local cluster for development",
 		Long: `Run a cluster of brokers in this process, on consecutive ports of 127.0.0.1. With three
 or more brokers, topics get three replicas and a write with acks=all needs two of them.
+The schema registry is on port 8081 and HTTP access on 8082, if those are free.
 
 The data is removed on exit unless --dir is given. The environment does not configure
 the brokers; use --set, which applies to all of them. Topics with
@@ -209,6 +210,8 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 	stderr := &lockedWriter{w: c.stderr}
 	var all []broker.Options
 	for i, own := range localClusterSettings(o.dir, listeners) {
+		hasUsualPorts := i == 0 && o.port != 0
+		own = append(own, devAPISettings(hasUsualPorts)...)
 		flags := slices.Concat(own, []string{config.RemoteStorageURLKey + "=" + storeURL.String()}, o.set)
 		settings, err := config.Merge(nil /* file */, nil /* environ */, flags)
 		if err != nil {
@@ -234,6 +237,27 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		})
 	}
 	return all, nil
+}
+
+// devAPISettings enables the schema registry and the HTTP access of one broker, on their usual ports if
+// those are wanted and free.
+func devAPISettings(wantsUsualPorts bool) []string {
+	address := func(usual string) string {
+		if !wantsUsualPorts {
+			return "127.0.0.1:0"
+		}
+		ln, err := env.Real().Net.Listen(context.Background(), usual)
+		if err != nil {
+			return "127.0.0.1:0"
+		}
+		closeListeners([]net.Listener{ln})
+		return usual
+	}
+	return []string{
+		config.RegistryListenerKey + "=" + address("127.0.0.1:8081"),
+		config.RESTListenerKey + "=" + address("127.0.0.1:8082"),
+		"moldau.http.login.listener.name=PLAINTEXT", // also if --set enables ACLs
+	}
 }
 
 // boundNet is a network on which one address is already bound.
@@ -274,7 +298,7 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the brokers keep running if this write fails
 			"ready": true, "cluster_id": infos[0].ClusterID, "bootstrap": addresses, "http": pages,
-			"console": infos[0].Console, "dir": dir,
+			"console": infos[0].Console, "schema_registry": infos[0].Registry, "rest": infos[0].REST, "dir": dir,
 			"ready_ms": float64(took.Microseconds()) / 1000,
 		})
 		return
@@ -287,9 +311,7 @@ func (c *cli) printDevReady(infos []broker.Info, dir string, temporary bool) {
 	for _, info := range infos {
 		fmt.Fprintf(c.stdout, "  broker %d  %s  metrics http://%s/metrics\n", info.NodeID, info.Bootstrap, info.HTTP)
 	}
-	if infos[0].Console != "" {
-		fmt.Fprintln(c.stdout, "web console at", infos[0].Console)
-	}
+	c.printURLs(infos[0])
 	fmt.Fprintln(c.stdout, "bootstrap servers:", strings.Join(addresses, ","))
 	fmt.Fprintln(c.stdout, "try:", quickStartCommand(c.program, addresses[0]))
 }

@@ -30,7 +30,8 @@ func newServe(c *cli) *cobra.Command {
 		Short: "Run a broker",
 		Long: `Run a broker. No configuration is needed: data goes to ./moldau-data, clients connect
 to 127.0.0.1:9092, and http://127.0.0.1:9644 serves the web console, /metrics, /healthz
-and /readyz.
+and /readyz. moldau.schema.registry.listener enables the schema registry, and
+moldau.rest.listener producing and consuming over HTTP.
 
 Settings have Apache Kafka's names. In order of precedence they come from --set, from
 MOLDAU_* variables (MOLDAU_LOG_RETENTION_MS for log.retention.ms), from the KAFKA_*
@@ -42,6 +43,7 @@ inter-broker listener of any member. The node is assigned a free ID unless node.
 all nodes the same controller.quorum.voters and start them in any order.`,
 		Example: `  moldau serve
   moldau serve --config server.properties
+  moldau serve --set moldau.schema.registry.listener=127.0.0.1:8081
   moldau serve --set listeners=PLAINTEXT://127.0.0.1:19092 --set log.dirs=/var/lib/moldau
   moldau serve --set listeners=PLAINTEXT://10.0.0.2:9092 --join 10.0.0.1:9092`,
 		Args: argsBetween(0, 0),
@@ -107,12 +109,26 @@ func newLogger(w io.Writer, format, level string) *slog.Logger {
 	return slog.New(slog.NewTextHandler(w, opt))
 }
 
+// printURLs lists the web console and the HTTP APIs of a broker.
+func (c *cli) printURLs(info broker.Info) {
+	if info.Console != "" {
+		fmt.Fprintln(c.stdout, "web console at", info.Console)
+	}
+	if info.Registry != "" {
+		fmt.Fprintln(c.stdout, "schema registry at", info.Registry)
+	}
+	if info.REST != "" {
+		fmt.Fprintln(c.stdout, "HTTP access at", info.REST)
+	}
+}
+
 // printReady announces that the broker is serving, with its addresses and a first command to try.
 func (c *cli) printReady(info broker.Info) {
 	if c.output == "json" {
 		_ = json.NewEncoder(c.stdout).Encode(map[string]any{ // the broker keeps running if this write fails
 			"ready": true, "cluster_id": info.ClusterID, "node_id": info.NodeID, "listeners": info.Listeners,
 			"http": info.HTTP, "console": info.Console, "log_dirs": info.LogDirs,
+			"schema_registry": info.Registry, "rest": info.REST,
 			"ready_ms": float64(info.StartupTime.Microseconds()) / 1000,
 		})
 		return
@@ -120,9 +136,7 @@ func (c *cli) printReady(info broker.Info) {
 	fmt.Fprintf(c.stdout, "ready in %s  listeners %s  data %s  cluster %s  node %d\n",
 		info.StartupTime.Round(100*time.Microsecond),
 		strings.Join(info.Listeners, ","), strings.Join(info.LogDirs, ","), info.ClusterID, info.NodeID)
-	if info.Console != "" {
-		fmt.Fprintln(c.stdout, "web console at", info.Console)
-	}
+	c.printURLs(info)
 	if info.HTTP != "" {
 		scheme := "http"
 		if info.HTTPS {
@@ -148,16 +162,16 @@ func withPortInUseHint(err error) error {
 		return err
 	}
 	hint := "use another port with --set listeners=PLAINTEXT://127.0.0.1:19092"
-	if isHTTPListenerError(err) {
-		hint = "use another port with --set moldau.http.listener=127.0.0.1:19644"
+	for _, setting := range []string{
+		"moldau.http.listener=127.0.0.1:19644",
+		config.RegistryListenerKey + "=127.0.0.1:18081",
+		config.RESTListenerKey + "=127.0.0.1:18082",
+	} {
+		if key, _, _ := strings.Cut(setting, "="); strings.Contains(err.Error(), key) {
+			hint = "use another port with --set " + setting
+		}
 	}
 	return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
-}
-
-// isHTTPListenerError reports whether a listen error concerns the HTTP listener for metrics and
-// health checks.
-func isHTTPListenerError(err error) bool {
-	return strings.Contains(err.Error(), "moldau.http.listener")
 }
 
 func isAddressInUse(err error) bool { return errors.Is(err, syscall.EADDRINUSE) }

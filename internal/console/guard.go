@@ -2,11 +2,10 @@ package console
 
 import (
 	"fmt"
-	"net"
 	"net/http"
-	"net/netip"
 	"slices"
-	"strings"
+
+	"github.com/moldau/moldau/internal/kit/hostname"
 )
 
 // contentSecurityPolicy allows only the console's own files. Trusted Types without a policy also
@@ -32,33 +31,12 @@ func (c *Console) guard(next http.Handler) http.Handler {
 		h.Set("Referrer-Policy", "same-origin")
 		h.Set("Cross-Origin-Resource-Policy", "same-origin")
 		h.Set("Cache-Control", "no-store")
-		if host := hostName(r.Host); !isAllowedHost(host, allowed) {
+		if host := hostname.FromHeader(r.Host); !hostname.IsAllowed(host, allowed) {
 			http.Error(w, fmt.Sprintf("the console is not served under the name %q; "+
 				"add it to moldau.console.allowed.hosts", host),
 				http.StatusMisdirectedRequest)
 			return
 		}
 		next.ServeHTTP(w, r)
-	})
-}
-
-// hostName returns the name in a Host header, without its port. Ports are not checked, because port
-// mappings change them and an attacker chooses only the name.
-func hostName(header string) string {
-	if host, _, err := net.SplitHostPort(header); err == nil {
-		header = host
-	}
-	return strings.ToLower(strings.TrimSuffix(strings.Trim(header, "[]"), "."))
-}
-
-// isAllowedHost reports whether host matches a pattern, or is an IP address, which cannot be rebound.
-func isAllowedHost(host string, patterns []string) bool {
-	if _, err := netip.ParseAddr(host); err == nil {
-		return true
-	}
-	return slices.ContainsFunc(patterns, func(pattern string) bool {
-		pattern = strings.ToLower(strings.TrimSuffix(pattern, "."))
-		suffix, isWildcard := strings.CutPrefix(pattern, "*")
-		return host == pattern || (isWildcard && strings.HasSuffix(host, suffix))
 	})
 }

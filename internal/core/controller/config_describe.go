@@ -122,7 +122,7 @@ func (d *configDescriber) groupOrClientMetrics(
 func (d *configDescriber) keys(scope config.Scope, layers config.Layers) []kmsg.DescribeConfigsResponseResourceConfig {
 	var entries []kmsg.DescribeConfigsResponseResourceConfig
 	for _, k := range config.Keys(scope) {
-		if d.isRequested(k.Name) {
+		if d.isRequested(k.Name) && k.IsListedFor(layers.Resource) {
 			entries = append(entries, d.entry(k, layers.Effective(k)))
 		}
 	}

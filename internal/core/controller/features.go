@@ -32,12 +32,14 @@ const (
 	// moldauVersionFeature versions Moldau's own rules for writing and replaying metadata. At level 1,
 	// partitions can have followers. At level 2, the log can hold ACLs, SCRAM credentials and quotas.
 	// At level 3, it can hold remote logs. At level 4, the objects of a topic can belong to another
-	// cluster. A release that lacks the finalized level cannot register.
+	// cluster. At level 5, it can hold the schema registry. A release that lacks the finalized level
+	// cannot register.
 	moldauVersionFeature   = "moldau.version"
 	moldauVersion          = 1
 	moldauSecurityVersion  = 2
 	moldauTieringVersion   = 3
 	moldauOwnershipVersion = 4
+	moldauRegistryVersion  = 5
 )
 
 // SupportedFeatures returns the supported features and their level ranges, sorted by name.

@@ -20,6 +20,8 @@ const lostHistoryTag = 10010
 type LostHistory struct {
 	NextProducerID ident.ProducerID `json:"next_producer_id"`
 	Epochs         []UsedEpoch      `json:"epochs"`
+	// SkipSchemaIDs is set because the lost metadata may have given out any number of schema IDs.
+	SkipSchemaIDs bool `json:"skip_schema_ids,omitempty"`
 }
 
 // UsedEpoch is the newest leader epoch in the log of a partition.
@@ -39,7 +41,7 @@ func (h LostHistory) Request(broker ident.BrokerID, epoch ident.BrokerEpoch) *km
 	return req
 }
 
-// skipLostHistory returns the records that move the producer IDs and leader epochs past an encoded
+// skipLostHistory returns the records that move the IDs and leader epochs past an encoded
 // LostHistory. A record raises an epoch by one, which every release understands. The code is
 // REQUEST_TIMED_OUT if more records are needed than fit into one entry.
 func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte) (errcode.Code, []schema.Record) {
@@ -50,6 +52,9 @@ func skipLostHistory(im *metadata.Image, sender *metadata.Broker, encoded []byte
 	var recs []schema.Record
 	if h.NextProducerID > im.NextProducerID() {
 		recs = append(recs, &schema.ProducerIDs{Broker: sender.ID, Epoch: sender.Epoch, Next: h.NextProducerID})
+	}
+	if h.SkipSchemaIDs {
+		recs = append(recs, im.SkipSchemaIDs(metadata.LostSchemaIDs))
 	}
 	for _, used := range h.Epochs {
 		t := im.TopicByID(used.Topic)

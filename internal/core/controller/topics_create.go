@@ -114,6 +114,9 @@ func (c *topicCreator) create(
 	rt.ReplicationFactor = int16(len(replicas[0]))
 	layers := configLayers(c.im, c.env, configs)
 	for _, k := range config.Keys(config.ScopeTopic) {
+		if !k.IsListedFor(configs) {
+			continue
+		}
 		e := layers.Effective(k)
 		rc := kmsg.NewCreateTopicsResponseTopicConfig()
 		rc.Name = k.Name

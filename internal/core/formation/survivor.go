@@ -89,6 +89,7 @@ const (
 	offsetStride      = 1 << 32 // broker epochs are offsets of the metadata log
 	leaderEpochStride = 1 << 18
 	producerIDStride  = 1 << 40
+	schemaIDStride    = 2 * metadata.LostSchemaIDs
 )
 
 // Start returns the end of the recovered metadata log before its first new entry.
@@ -114,7 +115,7 @@ func (r *Recovery) skip(stride int64, founder ident.DirectoryID) int64 {
 // Records returns the metadata of the new generation, whose founder has the given directory ID:
 //
 //   - The former voters become voters again when they return, and all brokers are fenced.
-//   - Leader epochs and producer IDs continue beyond those that the lost entries may have used.
+//   - Leader epochs, producer IDs and schema IDs continue beyond those that the lost entries may have used.
 //   - Tiered topics are read-only. The lost entries may have committed objects, which would look like
 //     garbage, and the former voters may still be running (ADR 0050).
 //   - A partition with several replicas has no leader. Any of them may have been the last in sync, so
@@ -123,6 +124,7 @@ func (r *Recovery) Records(s *Survivor, founder ident.DirectoryID) iter.Seq[sche
 	epochs := ident.LeaderEpoch(r.skip(leaderEpochStride, founder))
 	next := s.Image.NextProducerID() + ident.ProducerID(r.skip(producerIDStride, founder))
 	changes := []schema.Record{&schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: next}}
+	changes = append(changes, s.Image.SkipSchemaIDs(r.skip(schemaIDStride, founder)))
 	changes = append(changes, SetSeat(s.Image, s.ID, Unrecorded)...)
 	for _, v := range r.FormerVoters {
 		changes = append(changes, SetSeat(s.Image, v.ID, Reserved)...)

@@ -93,6 +93,8 @@ func (ib *imageBuilder) apply(r schema.Record) {
 		ib.im.tombstones = ib.im.tombstones.set(r.TopicID, r)
 	case *schema.RemoveRemoteTombstone:
 		ib.im.tombstones = ib.im.tombstones.remove(r.TopicID)
+	case *schema.RegistrySchema, *schema.RegistryVersion, *schema.RegistrySettings, *schema.RegistryContext:
+		ib.im.registry = ib.im.registry.apply(r)
 	}
 }
 

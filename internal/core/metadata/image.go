@@ -5,7 +5,8 @@
 // without locking and kept indefinitely. A Delta between two Images yields the steps that a broker
 // must take.
 //
-// The Image also holds the index of each partition's objects in remote storage; see [RemoteLog].
+// The Image also holds the index of each partition's objects in remote storage; see [RemoteLog]. It
+// holds the schema registry too; see [Registry].
 package metadata
 
 import (
@@ -32,6 +33,7 @@ type Image struct {
 	credentials tree[credentialKey, *schema.ScramCredential]
 	quotas      tree[QuotaEntity, map[string]float64]
 	acls        *acls
+	registry    *Registry
 	remoteLogs  tree[partitionKey, *RemoteLog]
 	stagedLogs  tree[partitionKey, *RemoteLog]               // sent by a restore and not yet in effect
 	tombstones  tree[ident.TopicID, *schema.RemoteTombstone] // deleted topics that may still have objects
@@ -55,6 +57,7 @@ func Empty() *Image {
 		credentials: tree[credentialKey, *schema.ScramCredential]{compare: compareCredentialKeys},
 		quotas:      tree[QuotaEntity, map[string]float64]{compare: compareQuotaEntities},
 		acls:        emptyACLs(),
+		registry:    emptyRegistry(),
 		remoteLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		stagedLogs:  tree[partitionKey, *RemoteLog]{compare: comparePartitionKeys},
 		tombstones:  tree[ident.TopicID, *schema.RemoteTombstone]{compare: compareTopicIDs},

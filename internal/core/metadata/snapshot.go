@@ -24,6 +24,7 @@ func (im *Image) Records() iter.Seq[schema.Record] {
 			remoteLogRecords(im.remoteLogs, false /* staged */, yield) &&
 			remoteLogRecords(im.stagedLogs, true /* staged */, yield) &&
 			yieldAll(im.RemoteTombstones(), yield) &&
+			im.registry.records(yield) &&
 			im.producerIDsRecord(yield) &&
 			im.historyRecord(yield)
 	}

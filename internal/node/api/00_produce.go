@@ -21,7 +21,8 @@ package api
 // one that exceeds 2 GiB when decompressed gets MESSAGE_TOO_LARGE (L-4). If the disk is nearly
 // full, the response carries a throttle time. If it is full, the response is NOT_ENOUGH_REPLICAS,
 // which every client retries; since v8 its message names the log directory and the remedy. The
-// leadership then moves if enough in-sync followers have space.
+// leadership then moves if enough in-sync followers have space. With confluent.key.schema.validation or
+// confluent.value.schema.validation, a record without a schema ID of the topic's subject gets INVALID_RECORD.
 
 import (
 	"errors"
@@ -281,8 +282,7 @@ func (p *produceOp) appendPartition(topic *metadata.Topic, code errcode.Code, re
 		stats.FailedProduce.Add(1)
 		return
 	}
-	now := moldau.Timestamp(p.handlers.Env.ClusterClock().Now().UnixMilli())
-	batch, rejection := record.Validate(req.Records, now, p.version, &part.Settings().Checks)
+	batch, rejection := p.validateBatch(topic, part.Settings(), req.Records)
 	if rejection != nil {
 		p.rejectBatch(res, rejection)
 		stats.CountRejected(rejection, len(req.Records))

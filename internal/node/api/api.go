@@ -25,6 +25,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/kit/throttle"
 	"github.com/moldau/moldau/internal/node/backupsession"
+	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/deadletter"
 	"github.com/moldau/moldau/internal/node/fetchsession"
 	"github.com/moldau/moldau/internal/node/logmanager"
@@ -130,7 +131,10 @@ type Options struct {
 	Raft func() *quorum.Quorum
 	// RemoveVoter removes a voter from the metadata quorum, and keeps it from being promoted again.
 	RemoveVoter func(context.Context, quorum.Voter) error
-	NewUUID     func() ident.UUID
+	// ServeRegistry is cluster.Metadata.ServeRegistry, and Registry calls it on the active controller.
+	ServeRegistry func(cluster.RegistryRequest, time.Time, func(cluster.RegistryResponse))
+	Registry      *cluster.RegistryClient
+	NewUUID       func() ident.UUID
 	// ScheduleISRUpdate has the partition's pending ISR change sent to the controller. It does not
 	// block.
 	ScheduleISRUpdate func(*partition.Partition)

@@ -548,6 +548,7 @@ var privateRoutes = map[wire.Key]handler{
 	wire.LoadSharePartitions:  loadSharePartitions,
 	wire.VerifyLog:            verifyLog,
 	wire.WriteDeadLetters:     writeDeadLetters,
+	wire.AccessRegistry:       accessRegistry,
 }
 
 // Routes returns the routing table, sorted by key. The caller must not modify it.

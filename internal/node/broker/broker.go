@@ -38,6 +38,7 @@ import (
 	"github.com/moldau/moldau/internal/node/peer"
 	"github.com/moldau/moldau/internal/node/prelogin"
 	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/node/registry"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/node/replicas"
 	"github.com/moldau/moldau/internal/node/server"
@@ -150,11 +151,15 @@ type Broker struct {
 	api              *api.Handlers
 	deadLetters      *deadletter.Writer
 	shares           *share.Manager
+	registryClient   *cluster.RegistryClient
+	registry         *registry.Server  // nil unless this node serves the schema registry
 	reporting        status.Components // those with metrics or warnings
 
 	// Set by StartContext after the steps.
-	hasConsole  bool
-	startupTime time.Duration // time from startup until the ports opened
+	hasConsole bool
+	// The addresses of the schema registry and of the HTTP access as bound, or "".
+	registryAddress, restAddress string
+	startupTime                  time.Duration // time from startup until the ports opened
 
 	// These change while the node runs, and any goroutine may use them.
 	stage       atomic.Int32                   // a status.Stage
@@ -261,6 +266,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 			b.logger.Error("the shutdown after a failed startup was not clean", "error", stopErr)
 		}
 		return nil, err
+	}
+	if err := b.serveRegistry(); err != nil {
+		return nil, errors.Join(err, b.Stop())
 	}
 	if err := b.startConsole(opt.NewConsole); err != nil {
 		return nil, errors.Join(err, b.Stop())
@@ -443,6 +451,8 @@ func (b *Broker) createComponents(context.Context) error {
 		Health:           b.health,
 		Resolver:         b.resolver,
 		RemoveVoter:      b.cluster.RemoveVoter,
+		ServeRegistry:    b.cluster.ServeRegistry,
+		Registry:         b.registryClient,
 		Journal: func(group string) []byte {
 			return status.EncodeJournal(statusSource{b}, b.startedAt, group)
 		},
@@ -470,6 +480,7 @@ func (b *Broker) createComponents(context.Context) error {
 	b.deadLetters = b.newDeadLetterWriter()
 	b.shares = b.newShareManager()
 	b.api.Shares = b.shares
+	b.registry = b.newRegistry()
 	b.reporting = b.reportingComponents()
 	return nil
 }

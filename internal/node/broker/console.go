@@ -107,11 +107,5 @@ func (b *Broker) consoleURL() string {
 	if !b.hasConsole {
 		return ""
 	}
-	scheme := "http"
-	if b.config.HTTPSecurity.UsesTLS() {
-		scheme = "https"
-	}
-	host, _, _ := net.SplitHostPort(b.config.HTTPListener) // a certificate may have only the name
-	_, port, _ := net.SplitHostPort(b.httpAddress)
-	return scheme + "://" + net.JoinHostPort(localHost(host), port) + "/"
+	return b.httpURL(b.config.HTTPListener, b.httpAddress) + "/"
 }

@@ -56,6 +56,8 @@ type Info struct {
 	HTTP        string   // host:port of /metrics; empty if disabled
 	HTTPS       bool     // the HTTP listener uses TLS
 	Console     string   // URL of the web console; empty if there is none
+	Registry    string   // URL of the schema registry; empty if there is none
+	REST        string   // URL of the HTTP access to records; empty if there is none
 	Protocol    string   // the security protocol at Bootstrap
 	LogDirs     []string
 	StartupTime time.Duration // time from startup until the ports opened
@@ -73,6 +75,8 @@ func (b *Broker) Info() Info {
 		StartupTime: b.startupTime,
 		Recovered:   b.logs.Unclean(),
 		Console:     b.consoleURL(),
+		Registry:    b.httpURL(b.config.HTTPAPIs.RegistryListener, b.registryAddress),
+		REST:        b.httpURL(b.config.HTTPAPIs.RESTListener, b.restAddress),
 	}
 	for _, l := range slices.Concat(b.config.Listeners, b.config.ControllerListeners) {
 		bound := b.boundListeners[l.Name]

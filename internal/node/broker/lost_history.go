@@ -68,7 +68,8 @@ func (e *rejoinError) withPeers(opt Options) Options {
 }
 
 // skipLostProducerIDs keeps the controller from giving out the producer IDs that the logs have from
-// lost metadata. A new producer's records could otherwise be taken for duplicates.
+// lost metadata. A new producer's records could otherwise be taken for duplicates. The same holds
+// for schema IDs, with which old records would be decoded wrongly.
 func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
 	next, lost := b.logs.LostHistory(b.cluster.Image())
 	if !lost {
@@ -76,7 +77,7 @@ func (b *Broker) skipLostProducerIDs(ctx context.Context) error {
 	}
 	b.logger.Warn("the logs were written under metadata that the cluster has lost; " +
 		"the broker compares them with the leaders' and sets aside the records that differ")
-	return b.member.ReportLostHistory(ctx, controller.LostHistory{NextProducerID: next})
+	return b.member.ReportLostHistory(ctx, controller.LostHistory{NextProducerID: next, SkipSchemaIDs: true})
 }
 
 // skipLostEpochs has the controller raise each partition's leader epoch above those that its log has

@@ -26,6 +26,7 @@ func (b *Broker) createMembership() {
 			return b.api.ServeLocal(ctx, req)
 		},
 	})
+	b.registryClient = cluster.NewRegistryClient(b.controllerClient)
 	b.controller = cluster.NewController(cluster.ControllerOptions{
 		Env:          b.env,
 		Logger:       b.logger,

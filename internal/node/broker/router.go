@@ -40,7 +40,7 @@ func (r *router) Route(key wire.Key, version int16, kind server.Kind) (server.Ro
 func isForControllers(key wire.Key) bool {
 	switch key {
 	case wire.QuorumMessage, wire.QuorumRequest, wire.AssignNodeID, wire.PromoteVoter, wire.Envelope,
-		wire.AlterPartition,
+		wire.AlterPartition, wire.AccessRegistry,
 		wire.BrokerRegistration, wire.BrokerHeartbeat, wire.AllocateProducerIDs, wire.AssignReplicasToDirs:
 		return true
 	}

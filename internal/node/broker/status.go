@@ -54,6 +54,9 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
 		c.Add(status.WarningsFunc(b.cluster.BuildWarnings))
 	}
+	if b.registry != nil {
+		c.Add(b.registry)
+	}
 	if b.config.IsController() {
 		c.Add(b.controller)
 	}

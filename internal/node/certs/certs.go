@@ -66,7 +66,8 @@ func settingsOf(cfg *config.Broker) map[string]config.TLS {
 			all[name] = s.TLS
 		}
 	}
-	if cfg.HTTPListener != "" && cfg.HTTPSecurity.UsesTLS() {
+	servesHTTP := cfg.HTTPListener != "" || cfg.HTTPAPIs.Enabled()
+	if servesHTTP && cfg.HTTPSecurity.UsesTLS() {
 		all[HTTP] = cfg.HTTPSecurity.TLS
 	}
 	return all

@@ -57,6 +57,28 @@ func (c *ControllerClient) HasController() bool {
 // then returns an error that wraps ErrNoController. After any other error, and after a response
 // with REQUEST_TIMED_OUT, the outcome is unknown.
 func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.Response, error) {
+	var resp kmsg.Response
+	err := c.retry(ctx, func(leader quorum.Voter) (repeat bool, err error) {
+		resp, err = c.send(ctx, leader, req)
+		switch {
+		case errors.Is(err, peer.ErrNotSent):
+			return true, err
+		case err != nil:
+			return false, fmt.Errorf("no response from controller %d: %w", leader.ID, err)
+		case isNotController(resp):
+			return true, fmt.Errorf("node %d does not lead the metadata quorum", leader.ID)
+		}
+		return false, nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	return resp, nil
+}
+
+// retry calls attempt with the leader of the quorum until it is not to be repeated, and returns its
+// error. If ctx ends first, the error wraps ErrNoController.
+func (c *ControllerClient) retry(ctx context.Context, attempt func(quorum.Voter) (repeat bool, err error)) error {
 	var previous <-chan struct{}
 	for backoff := retryBackoffMin; ; backoff = min(2*backoff, retryBackoffMax) {
 		leader, changed := c.o.Metadata.Raft().WatchLeader()
@@ -68,31 +90,37 @@ func (c *ControllerClient) Request(ctx context.Context, req kmsg.Request) (kmsg.
 		if leader == nil {
 			cause = cmp.Or(c.o.Metadata.Quorum().NoLeader, quorum.ErrNoLeader)
 		} else {
-			resp, err := c.send(ctx, *leader, req)
-			switch {
-			case errors.Is(err, peer.ErrNotSent):
-				cause = err
-			case err != nil:
-				return nil, fmt.Errorf("no response from controller %d: %w", leader.ID, err)
-			case isNotController(resp):
-				cause = fmt.Errorf("node %d does not lead the metadata quorum", leader.ID)
-			default:
-				return resp, nil
+			repeat, err := attempt(*leader)
+			if !repeat {
+				return err
 			}
+			cause = err
 		}
 		c.sleep(ctx, backoff, changed)
 		if ctx.Err() != nil {
-			return nil, fmt.Errorf("%w: %w", ErrNoController, cause)
+			return fmt.Errorf("%w: %w", ErrNoController, cause)
 		}
 	}
 }
 
-// send makes one attempt. It gives up when another node becomes the leader, because a controller
-// that was replaced for being silent would never respond.
+// send makes one attempt.
 func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req kmsg.Request) (kmsg.Response, error) {
-	if leader.Directory == c.o.Metadata.self.Directory { // not the node ID, which may be a duplicate
+	if c.isSelf(leader) {
 		return c.o.Local(ctx, req)
 	}
+	ctx, stop := c.whileLeading(ctx, leader)
+	defer stop()
+	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
+}
+
+// isSelf compares directories and not node IDs, which may be duplicates.
+func (c *ControllerClient) isSelf(v quorum.Voter) bool {
+	return v.Directory == c.o.Metadata.self.Directory
+}
+
+// whileLeading returns a context that ends when another node becomes the leader, because a controller
+// that was replaced for being silent would never respond. The caller must call stop.
+func (c *ControllerClient) whileLeading(ctx context.Context, leader quorum.Voter) (_ context.Context, stop func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	ended := make(chan struct{})
 	c.o.Env.Go("controller watch", func() { // ends with ctx
@@ -109,8 +137,10 @@ func (c *ControllerClient) send(ctx context.Context, leader quorum.Voter, req km
 			}
 		}
 	})
-	defer func() { cancel(nil); <-ended }()
-	return c.o.Pool.Request(ctx, leader.Address, leader.ID, req)
+	return ctx, func() {
+		cancel(nil)
+		<-ended
+	}
 }
 
 // awaitOutage returns ErrNoController once there has been no active controller for d, or the cause

@@ -16,13 +16,13 @@ import (
 //
 // An Authorization header with an enabled scheme decides alone: if it is wrong, the client is rejected
 // even if it has a certificate or could be anonymous. Other schemes are ignored. HTTP has no session,
-// so each request with such a header is one SASL login, with its cost, its limits and its entry in the
-// audit log. Without TLS the header is readable on the network.
+// so such a header is a SASL login, with its cost, its limits and its entry in the audit log. A valid
+// one is remembered as sasl.Authenticator.CheckRepeated says. Without TLS the header is readable on the network.
 type Login struct {
 	// Certificate accepts the principal of a client certificate.
 	Certificate bool
 	// BasicMechanism enables a user name and a password (RFC 7617), and names the SASL mechanism that
-	// checks them, such as SCRAM-SHA-256.
+	// checks them, such as SCRAM-SHA-256. Another takes its place for a user whom only that one knows.
 	BasicMechanism string
 	// Bearer enables OAuth tokens (RFC 6750), which the mechanism OAUTHBEARER checks.
 	Bearer bool
@@ -30,36 +30,51 @@ type Login struct {
 	SASL *sasl.Authenticator
 	// Anonymous admits a client without credentials as User:ANONYMOUS.
 	Anonymous bool
+	// JSONErrors makes a rejection a JSON object with error_code and message, instead of text.
+	JSONErrors bool
 }
 
 // errUnauthenticated means that the credentials are missing or wrong. Any other error of a login means
 // that they could not be checked.
 var errUnauthenticated = errors.New("valid credentials are required")
 
-type principalKey struct{}
+type clientKey struct{}
+
+// client is the authenticated sender of a request.
+type client struct {
+	principal   string
+	credentials saslclient.Config // zero unless it has logged in with Basic or Bearer
+}
 
 // Principal returns the client of a request that a Server has passed to a handler, such as User:alice.
 // It is User:ANONYMOUS for any other request.
 func Principal(r *http.Request) string {
-	if principal, ok := r.Context().Value(principalKey{}).(string); ok {
-		return principal
+	if c, ok := r.Context().Value(clientKey{}).(client); ok {
+		return c.principal
 	}
 	return tlsconfig.Anonymous
 }
 
-// authenticate returns the principal of r. The connection of a known user then counts as that user's
+// Credentials returns the Basic or Bearer credentials with which the client of a request has logged in,
+// and the SASL mechanism that has accepted them.
+func Credentials(r *http.Request) (credentials saslclient.Config, ok bool) {
+	c, _ := r.Context().Value(clientKey{}).(client)
+	return c.credentials, c.credentials.Mechanism != ""
+}
+
+// authenticate returns the client of r. The connection of a known user then counts as that user's
 // in the pre-login limits.
-func (s *Server) authenticate(r *http.Request, login Login) (string, error) {
+func (s *Server) authenticate(r *http.Request, login Login) (client, error) {
 	principal := tlsconfig.Anonymous
 	credentials, hasCredentials := login.credentialsOf(r)
 	switch {
 	case hasCredentials:
-		user, err := login.SASL.Check(r.Context(), prelogin.HTTPOrigin(r), credentials)
+		user, err := login.SASL.CheckRepeated(r.Context(), prelogin.HTTPOrigin(r), credentials)
 		if err != nil {
-			return "", err
+			return client{}, err
 		}
 		if user == "" {
-			return "", errUnauthenticated
+			return client{}, errUnauthenticated
 		}
 		principal = "User:" + user
 	case login.Certificate:
@@ -68,9 +83,9 @@ func (s *Server) authenticate(r *http.Request, login Login) (string, error) {
 	if principal != tlsconfig.Anonymous {
 		prelogin.Identify(r, principal)
 	} else if !login.Anonymous {
-		return "", errUnauthenticated
+		return client{}, errUnauthenticated
 	}
-	return principal, nil
+	return client{principal: principal, credentials: credentials}, nil
 }
 
 // credentialsOf returns the contents of r's Authorization header, if l enables its scheme. A malformed
@@ -80,7 +95,8 @@ func (l Login) credentialsOf(r *http.Request) (credentials saslclient.Config, ok
 	switch {
 	case l.BasicMechanism != "" && strings.EqualFold(scheme, "Basic"):
 		user, password, _ := r.BasicAuth()
-		return saslclient.Config{Mechanism: l.BasicMechanism, Username: user, Password: password}, true
+		mechanism := l.SASL.PasswordMechanism(user, l.BasicMechanism)
+		return saslclient.Config{Mechanism: mechanism, Username: user, Password: password}, true
 	case l.Bearer && strings.EqualFold(scheme, "Bearer"):
 		return saslclient.Config{Mechanism: config.OAuthBearer, Token: strings.TrimSpace(value)}, true
 	}
@@ -105,7 +121,7 @@ func (s *Server) certificatePrincipal(r *http.Request) string {
 func (l Login) reject(w http.ResponseWriter, cause error) {
 	if !errors.Is(cause, errUnauthenticated) {
 		w.Header().Set("Retry-After", "1")
-		http.Error(w, "the credentials cannot be checked now; try again", http.StatusServiceUnavailable)
+		l.writeError(w, http.StatusServiceUnavailable, "the credentials cannot be checked now; try again")
 		return
 	}
 	code := http.StatusForbidden // 401 requires a challenge, and certificates have none
@@ -117,5 +133,13 @@ func (l Login) reject(w http.ResponseWriter, cause error) {
 		w.Header().Add("WWW-Authenticate", `Bearer realm="moldau"`)
 		code = http.StatusUnauthorized
 	}
-	http.Error(w, cause.Error(), code)
+	l.writeError(w, code, cause.Error())
+}
+
+func (l Login) writeError(w http.ResponseWriter, status int, message string) {
+	if l.JSONErrors {
+		writeError(w, status, message)
+		return
+	}
+	http.Error(w, message, status)
 }

@@ -1,5 +1,5 @@
-// Package httpserver runs a node's HTTP listener. Components mount their handlers on it, each with its
-// own timeouts and its own ways to log in.
+// Package httpserver runs the HTTP listeners of a node. Components mount their handlers on one, each with
+// its own timeouts and its own ways to log in.
 //
 // All connections are subject to the limits of package prelogin (ADR 0049). A request passes these steps:
 //
@@ -97,7 +97,7 @@ func Start(ln net.Listener, opt Options) *Server {
 	}
 	opt.Env.Spawn(&s.serving, "http", func() { // ends with Close
 		if err := opt.Prelogin.Serve(s.http, ln, tlsConfig); !errors.Is(err, http.ErrServerClosed) {
-			opt.Logger.Error("the HTTP listener failed; metrics and health are not served",
+			opt.Logger.Error("an HTTP listener failed; its port is no longer served",
 				"address", ln.Addr().String(), "error", err)
 		}
 	})
@@ -140,13 +140,13 @@ func (s *Server) routeOf(path string) Route {
 
 func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request) {
 	route := s.routeOf(r.URL.Path)
-	principal, err := s.authenticate(r, route.Login)
+	client, err := s.authenticate(r, route.Login)
 	if err != nil {
 		route.Login.reject(w, err)
 		return
 	}
 	s.applyTimeouts(w, r, route)
-	route.Handler.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), principalKey{}, principal)))
+	route.Handler.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), clientKey{}, client)))
 }
 
 // applyTimeouts replaces the default deadlines of a request. That fails only on a closed connection,

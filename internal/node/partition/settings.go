@@ -32,6 +32,7 @@ type Settings struct {
 	Tier config.Tier
 	// UncleanElection is unclean.leader.election.enable, which allows the loss of committed records.
 	UncleanElection bool
+	Schemas         config.SchemaValidation
 }
 
 func (s *Settings) localRetention() commitlog.Retention {

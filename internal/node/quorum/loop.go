@@ -229,6 +229,7 @@ func (q *Quorum) handleReady(rd *raft.Ready) error {
 		}
 	}
 	q.completeApplied()
+	q.confirmations.confirm(rd.ReadStates)
 	return nil
 }
 
@@ -343,6 +344,7 @@ func (q *Quorum) stepDown() {
 	q.leading = false
 	q.publishStatus() // a failed caller must not find this replica leading
 	q.o.Machine.BecomeFollower()
+	q.confirmations.fail(ErrNotLeader)
 	q.failPending(fmt.Errorf("%w: leadership in epoch %d was lost before the entry committed",
 		ErrUnknownOutcome, q.epoch))
 }

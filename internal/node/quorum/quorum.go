@@ -211,6 +211,7 @@ type Quorum struct {
 	pendingConfIndex uint64 // index of the last proposed voter change
 	pending          []pendingProposal
 	pendingBytes     int
+	confirmations    confirmations
 	transfer         *transfer // nil unless leadership is being transferred
 
 	snapshotting      bool

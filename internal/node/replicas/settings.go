@@ -121,6 +121,7 @@ func (m *Manager) resolveSettings(im *metadata.Image, topic string, live *config
 		FlushMessages:       t.FlushMessages,
 		FlushMs:             t.FlushMs,
 		Tier:                t.Tier,
+		Schemas:             t.Schemas,
 		UncleanElection:     t.UncleanLeaderElection,
 		ReplicaLagMax:       live.Replication.LagTimeMax,
 		LeaderThrottled:     t.LeaderThrottled.On(m.self),

@@ -50,6 +50,7 @@ type Authenticator struct {
 	opt        Options
 	mechanisms map[string]mechanism
 	names      []string // of the mechanisms, in the configured order
+	remembered rememberedLogins
 	Counters
 }
 
@@ -108,6 +109,7 @@ var (
 // fails if it cannot.
 func New(ctx context.Context, opt Options) (*Authenticator, error) {
 	a := &Authenticator{opt: opt, mechanisms: map[string]mechanism{}}
+	opt.Env.Rand(a.remembered.salt[:])
 	for _, c := range opt.Mechanisms {
 		m := mechanism{sessionMax: c.SessionMax}
 		switch c.Name {

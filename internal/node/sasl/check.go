@@ -1,6 +1,7 @@
 package sasl
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +19,12 @@ import (
 // It returns the user's name, or "" if the credentials are not valid. An error means that they could
 // not be checked.
 func (a *Authenticator) Check(ctx context.Context, origin prelogin.Origin, c saslclient.Config) (string, error) {
+	result, err := a.check(ctx, origin, c)
+	return result.user, err
+}
+
+// check is Check with the whole result of a valid login, and the zero result otherwise.
+func (a *Authenticator) check(ctx context.Context, origin prelogin.Origin, c saslclient.Config) (stepResult, error) {
 	result, err := a.converse(ctx, origin, c)
 	if err == nil && !result.expiry.IsZero() && !result.expiry.After(a.opt.Env.Clock.Now()) {
 		err = errors.New("the token has expired") // within the clock skew, so its session would end at once
@@ -28,18 +35,39 @@ func (a *Authenticator) Check(ctx context.Context, origin prelogin.Origin, c sas
 	}
 	switch {
 	case errors.Is(err, errNotReady):
-		return "", err
+		return stepResult{}, err
 	case err != nil && ctx.Err() != nil:
-		return "", ctx.Err()
+		return stepResult{}, ctx.Err()
 	case err != nil:
 		a.Failures.Add(1)
 		a.opt.Audit.LoginFailed(client, c.Mechanism, err)
 		a.opt.Prelogin.DelayFailure(ctx, a.opt.Env.Clock, a.opt.FailureDelay)
-		return "", nil
+		return stepResult{}, nil
 	}
 	a.Logins.Add(1)
 	a.opt.Audit.Login(client, c.Mechanism)
-	return result.user, nil
+	return result, nil
+}
+
+// PasswordMechanism returns an enabled mechanism that has a password of user, for a client that cannot
+// choose one. It is preferred if that has one, or if none has.
+func (a *Authenticator) PasswordMechanism(user, preferred string) string {
+	im := a.opt.CurrentImage()
+	found := ""
+	for _, m := range a.opt.Mechanisms {
+		_, hasPassword := m.Users[user]
+		switch {
+		case hasPassword || im == nil:
+		case m.Name == config.Plain:
+			hasPassword = len(newPlain(a.opt, m, caller{}).storedCredentials(im, user)) > 0
+		case m.Name != config.OAuthBearer:
+			hasPassword = im.ScramCredential(user, scramID(m.Name)) != nil
+		}
+		if hasPassword && (found == "" || m.Name == preferred) {
+			found = m.Name
+		}
+	}
+	return cmp.Or(found, preferred)
 }
 
 // converse returns the server's last step of an exchange with the credentials c.

@@ -34,6 +34,7 @@ type Broker struct {
 	// Security has an entry for each of Listeners and ControllerListenerNames, by name.
 	Security     map[string]Security
 	HTTPSecurity Security // PLAINTEXT or SSL
+	HTTPAPIs     HTTPAPIs
 	// UnauthenticatedRequestMaxBytes is the maximum size of a request before a SASL login.
 	UnauthenticatedRequestMaxBytes int32
 
@@ -190,6 +191,7 @@ func ResolveBrokerLayers(l Layers) (Broker, error) {
 	r.readRemoteStorage(&b)
 	r.readAuthorization(&b)
 	r.readConsole(&b)
+	r.readHTTPAPIs(&b)
 	r.checkProtections(&b)
 	if _, err := ResolveTopic(l); err != nil {
 		r.fail("defaults of topics: %w", err)

@@ -64,22 +64,7 @@ func (r *reader) readConsole(b *Broker) {
 // chooseConsoleListener returns a listener through which the console gives nobody more access than
 // the Kafka ports do, or else the reason why there is none.
 func chooseConsoleListener(b *Broker) (name, reason string) {
-	secured := b.Authorization.Enabled
-	var internal Listener
-	for _, l := range b.Listeners {
-		s := b.Security[l.Name]
-		secured = secured || s.Authenticates()
-		if l.Name == b.InterBrokerListener {
-			internal = l
-		}
-		acceptsPasswords := s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired
-		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
-		hasBetterChoice := cmp.Or(name, b.InterBrokerListener) != b.InterBrokerListener
-		if acceptsPasswords && !hasBetterChoice {
-			name = l.Name
-		}
-	}
-	httpHost, _, _ := net.SplitHostPort(b.HTTPListener) // the key's validator has checked it
+	name, secured := passwordListener(b)
 	switch {
 	case name != "":
 		return name, ""
@@ -87,13 +72,41 @@ func chooseConsoleListener(b *Broker) (name, reason string) {
 		return "", "This cluster is secured, but the broker has no listener on which users can log in with a " +
 			"password or token. " +
 			"Add a SASL listener that does not require client certificates."
-	case !isLoopback(httpHost) && !slices.ContainsFunc(b.Listeners, func(l Listener) bool {
-		return !isLoopback(l.Host)
-	}):
+	case widensAccess(b, b.HTTPListener):
 		return "", "This broker accepts only local clients, but its HTTP listener is open to the network. " +
-			"To give everyone who reaches it full access, set " + consoleListenerKey + "=" + internal.Name + "."
+			"To give everyone who reaches it full access, set " + consoleListenerKey + "=" +
+			b.InterBrokerListener + "."
 	}
-	return internal.Name, "" // every broker can reach the addresses that it advertises
+	return b.InterBrokerListener, "" // every broker can reach the addresses that it advertises
+}
+
+// passwordListener returns a listener on which users can log in with a password or a token, or "". secured
+// is true if the broker authenticates or authorizes any client.
+func passwordListener(b *Broker) (name string, secured bool) {
+	secured = b.Authorization.Enabled
+	for _, l := range b.Listeners {
+		s := b.Security[l.Name]
+		secured = secured || s.Authenticates()
+		acceptsPasswords := s.UsesSASL() && s.TLS.ClientAuth != ClientAuthRequired
+		// The inter-broker listener is the last choice, because it may accept only the nodes' users.
+		hasBetterChoice := cmp.Or(name, b.InterBrokerListener) != b.InterBrokerListener
+		if acceptsPasswords && !hasBetterChoice {
+			name = l.Name
+		}
+	}
+	return name, secured
+}
+
+// widensAccess reports whether address is open to the network although no listener for clients is.
+func widensAccess(b *Broker, address string) bool {
+	isRemote := func(l Listener) bool { return !isLoopback(l.Host) }
+	return !IsLoopbackAddress(address) && !slices.ContainsFunc(b.Listeners, isRemote)
+}
+
+// IsLoopbackAddress reports whether only this machine can reach a listener on host:port.
+func IsLoopbackAddress(address string) bool {
+	host, _, _ := net.SplitHostPort(address) // a malformed address has no loopback host
+	return isLoopback(host)
 }
 
 func isLoopback(host string) bool {

@@ -183,6 +183,13 @@ func Keys(scope Scope) []*Key {
 	return slices.Clone(tables[scope].listed)
 }
 
+// IsListedFor reports whether DescribeConfigs lists k for a resource with the given overrides. The topic
+// keys that Apache Kafka lacks are listed only if they are set, because tools copy the whole list.
+func (k *Key) IsListedFor(overrides map[string]string) bool {
+	_, isSet := overrides[k.Name]
+	return isSet || !strings.HasPrefix(k.Name, "confluent.")
+}
+
 // AllKeys returns every key of scope, including the hidden ones, sorted by name.
 func AllKeys(scope Scope) []*Key {
 	return slices.SortedFunc(maps.Values(tables[scope].byName), func(a, b *Key) int {

@@ -88,12 +88,21 @@ var networkKeys = []keyDef{
 	{"moldau.http.listener", TypeString, "127.0.0.1:9644", httpAddress, static, implemented,
 		"Address of the HTTP listener for the web console, metrics and health checks, as host:port; " +
 			"empty disables it."},
+	{"moldau.http.login.listener.name", TypeString, "", anyValue, static, implemented,
+		"Listener whose logins the schema registry and the HTTP access accept; by default one with SASL if there " +
+			"is any."},
 	{"moldau.http.security.protocol", TypeString, "PLAINTEXT", oneOf("PLAINTEXT", "SSL"), static, implemented,
-		"Whether the HTTP listener uses TLS; the prefix listener.name.http. gives it ssl.* settings of its own."},
+		"Whether all HTTP ports use TLS; the prefix listener.name.http. gives them ssl.* settings of their own."},
 	{"moldau.log.format", TypeString, "text", oneOfFold("text", "json"), static, implemented,
 		"Format of the broker's log messages."},
 	{"moldau.log.level", TypeString, "info", oneOfFold("debug", "info", "warn", "error"), static, implemented,
 		"Minimum severity of the broker's log messages."},
+	{"moldau.rest.listener", TypeString, "", httpAddress, static, implemented,
+		"Address at which a broker lets clients produce and consume over HTTP, such as :8082; empty disables it."},
+	{"moldau.schema.registry.listener", TypeString, "", httpAddress, static, implemented,
+		"Address at which a broker serves the schema registry, such as :8081; empty disables it."},
+	{"moldau.schema.registry.max.bytes", TypeLong, "134217728", atLeast(0), static, implemented,
+		"Size beyond which the schema registry accepts no new schemas, in bytes; every node holds it in memory."},
 	{"moldau.scrub.bytes.per.second", TypeLong, "4194304", atLeast(0), static, implemented,
 		"Rate at which segments are reread to detect corruption, in bytes per second per " +
 			"log directory; 0 disables scrubbing."},

@@ -60,7 +60,11 @@ type Topic struct {
 	FollowerThrottled      ThrottledReplicas
 	AcceptsDeadLetters     bool // errors.deadletterqueue.group.enable
 	Tier                   Tier
+	Schemas                SchemaValidation
 }
+
+// SchemaValidation says which parts of a produced record must have a schema ID of the topic's subject.
+type SchemaValidation struct{ Keys, Values bool }
 
 // ResolveTopic builds the configuration of a topic from its overrides (l.Resource) and the broker's
 // layers. The error lists every invalid value. The Topic then holds the defaults for those keys, so
@@ -95,6 +99,10 @@ func ResolveTopic(l Layers) (Topic, error) {
 		LeaderThrottled:        ThrottledReplicas(r.get("leader.replication.throttled.replicas")),
 		FollowerThrottled:      ThrottledReplicas(r.get("follower.replication.throttled.replicas")),
 		AcceptsDeadLetters:     r.boolean(DeadLetterEnableKey),
+		Schemas: SchemaValidation{
+			Keys:   r.boolean("confluent.key.schema.validation"),
+			Values: r.boolean("confluent.value.schema.validation"),
+		},
 	}
 	if r.get("message.timestamp.type") == "LogAppendTime" {
 		t.TimestampType = LogAppendTime

@@ -38,7 +38,23 @@ type Policy struct {
 	RecordBytesMax int32
 	// Codecs decompress and compress; never nil.
 	Codecs *Codecs
+	// Inspector, if not nil, judges the contents of each record. The Policy can then be shared only if
+	// the Inspector can.
+	Inspector Inspector
 }
+
+// Inspector judges the contents of produced records.
+type Inspector interface {
+	// Inspect returns why a record is rejected, or "". Its arguments are valid until it returns.
+	Inspect(key, value []byte, headers []moldau.Header) string
+}
+
+// An Inspector sees whole records. A record that is too large to buffer, or has too many headers to
+// list, is therefore rejected.
+const (
+	inspectedBytesMax   = 16 << 20 // applies only to compressed batches
+	inspectedHeadersMax = 10_000
+)
 
 // minZstdProduceVersion is the first Produce version that may carry zstd batches (KIP-110).
 const minZstdProduceVersion = 7
@@ -201,7 +217,12 @@ func (p *Policy) checkRecords(b Batch, now moldau.Timestamp) (Batch, *Rejection)
 	if b.Codec() != Uncompressed || target.Codec != Uncompressed {
 		defer p.Codecs.admit(b).release()
 	}
-	validator := recordValidator{bounds: p.bounds(now), base: b.BaseTimestamp(), requireKey: p.Compacted}
+	validator := recordValidator{
+		bounds:     p.bounds(now),
+		base:       b.BaseTimestamp(),
+		requireKey: p.Compacted,
+		inspector:  p.Inspector,
+	}
 	reencode, err := p.validateRecords(b, &validator)
 	switch {
 	case errors.Is(err, ErrTooLarge): // producers split the batch on this code
@@ -296,7 +317,8 @@ func (b timestampBounds) describeViolation(at moldau.Timestamp) string {
 type recordValidator struct {
 	bounds     timestampBounds
 	base       moldau.Timestamp
-	requireKey bool // every record needs a key
+	requireKey bool      // every record needs a key
+	inspector  Inspector // may be nil
 
 	count        int32 // records seen; after an error the index of the bad one
 	inOrder      bool  // offset deltas are 0, 1, 2, ...
@@ -317,33 +339,62 @@ func (v *recordValidator) checkAll(s *stream, count int32) error {
 	var it rawRecord
 	for i := range count {
 		v.count = i
-		if err := s.skim(&it); err != nil {
+		var problem string
+		var err error
+		if v.inspector == nil {
+			err = s.skim(&it)
+		} else {
+			problem, err = v.inspectNext(s, &it)
+		}
+		if err != nil {
 			return err
 		}
 		at := v.base + moldau.Timestamp(it.timestampDelta)
 		v.max = max(v.max, at)
 		v.inOrder = v.inOrder && it.offsetDelta == i
-		if (v.requireKey && it.key == nil) || !v.bounds.contains(at) {
-			v.addFailure(i, at, it.key)
+		switch {
+		case problem != "":
+			v.addFailure(i, problem)
+		case v.requireKey && it.key == nil:
+			v.addFailure(i, "the topic is compacted: a record needs a key")
+		case !v.bounds.contains(at):
+			v.addTimestampFailure(i, at)
 		}
 	}
 	return s.end()
 }
 
-// addFailure records that record i violates the policy. A missing key takes precedence over an
-// invalid timestamp.
-func (v *recordValidator) addFailure(i int32, at moldau.Timestamp, key []byte) {
-	v.failed++
-	keyless := v.requireKey && key == nil
-	v.badTimestamp = v.badTimestamp || !keyless
-	if len(v.failures) == maxRecordErrors {
-		return
+// inspectNext reads the next record into it, and returns why the inspector rejects it, or "".
+func (v *recordValidator) inspectNext(s *stream, it *rawRecord) (problem string, err error) {
+	limits := Limits{RecordBytes: s.recordBytesMax, Headers: inspectedHeadersMax + 1}
+	if s.source != nil {
+		limits.RecordBytes = min(limits.RecordBytes, inspectedBytesMax)
 	}
-	message := "the topic is compacted: a record needs a key"
-	if !keyless {
+	tooLarge, err := s.readLimited(it, limits)
+	switch {
+	case err != nil:
+		return "", err
+	case tooLarge || len(it.headers) > inspectedHeadersMax:
+		return "the record is too large for the topic's validation, or has too many headers", nil
+	}
+	return v.inspector.Inspect(it.key, it.value, it.headers), nil
+}
+
+// addFailure records that record i violates the policy.
+func (v *recordValidator) addFailure(i int32, message string) {
+	v.failed++
+	if len(v.failures) < maxRecordErrors {
+		v.failures = append(v.failures, RecordError{Index: i, Message: message})
+	}
+}
+
+func (v *recordValidator) addTimestampFailure(i int32, at moldau.Timestamp) {
+	v.badTimestamp = true
+	message := ""
+	if len(v.failures) < maxRecordErrors { // otherwise it would be formatted in vain
 		message = v.bounds.describeViolation(at)
 	}
-	v.failures = append(v.failures, RecordError{Index: i, Message: message})
+	v.addFailure(i, message)
 }
 
 // rejection returns the result for a batch with invalid records. One invalid timestamp makes the

@@ -188,6 +188,8 @@ const (
 	StaticUsersResource ResourceType = 110
 	// RevokedResource holds the former SCRAM credentials of users. Its values are secret.
 	RevokedResource ResourceType = 111
+	// RegistryResource counts the schema IDs that were skipped after losses of metadata.
+	RegistryResource ResourceType = 120
 )
 
 // Config sets one configuration entry of a resource, or with a nil value removes it.

@@ -1,7 +1,8 @@
 // Package schema encodes and decodes the records of Apache Kafka's internal topics, byte for byte
 // as Kafka does (C-1). It covers the metadata log (records.go), the consumer group records of
 // __consumer_offsets (group.go), and metadata records that are only read from Apache Kafka's logs
-// (apache.go). The records of tiered storage (remote.go) are Moldau's own.
+// (apache.go). The records of tiered storage (remote.go) and of the schema registry (registry.go) are
+// Moldau's own.
 //
 // The value of a metadata record starts with three unsigned varints: the frame version (1), the
 // record type and the record version. A flexible message with tagged fields follows.
@@ -47,6 +48,10 @@ const (
 	RemoteTombstoneType       Type = 10001
 	RemoveRemoteTombstoneType Type = 10002
 	AttachRemoteLogsType      Type = 10003
+	RegistrySchemaType        Type = 10004
+	RegistryVersionType       Type = 10005
+	RegistrySettingsType      Type = 10006
+	RegistryContextType       Type = 10007
 )
 
 // Record is one metadata record: a pointer to one of the structs of this package.
@@ -94,6 +99,10 @@ var recordTypes = map[Type]struct {
 	RemoteTombstoneType:          {0, func() Record { return new(RemoteTombstone) }},
 	RemoveRemoteTombstoneType:    {0, func() Record { return new(RemoveRemoteTombstone) }},
 	AttachRemoteLogsType:         {0, func() Record { return new(AttachRemoteLogs) }},
+	RegistrySchemaType:           {0, func() Record { return new(RegistrySchema) }},
+	RegistryVersionType:          {0, func() Record { return new(RegistryVersion) }},
+	RegistrySettingsType:         {0, func() Record { return new(RegistrySettings) }},
+	RegistryContextType:          {0, func() Record { return new(RegistryContext) }},
 }
 
 // Append appends the encoding of r, in the newest version of its type, to dst and returns the

@@ -43,6 +43,9 @@ const (
 	// LoadSharePartitions tells a leader of share partitions that have pending dead letters. node/share
 	// defines its JSON body, and its response is empty.
 	LoadSharePartitions Key = 10060
+	// AccessRegistry carries a request of the schema registry to the active controller. node/cluster
+	// defines its JSON bodies.
+	AccessRegistry Key = 10070
 )
 
 // privateKeyNames lists the private keys.
@@ -61,6 +64,7 @@ var privateKeyNames = map[Key]string{
 	AccessShareState:     "AccessShareState",
 	WriteDeadLetters:     "WriteDeadLetters",
 	LoadSharePartitions:  "LoadSharePartitions",
+	AccessRegistry:       "AccessRegistry",
 }
 
 // Private reports whether k is one of the private keys.
@@ -158,7 +162,7 @@ type HelloMessage struct {
 
 const (
 	// MoldauVersionMax is the highest level of the feature moldau.version that this release supports.
-	MoldauVersionMax = 4
+	MoldauVersionMax = 5
 	// remoteLogsVersion is the level that encodedHello.ReadsRemoteLogs stands for.
 	remoteLogsVersion = 3
 )

@@ -8,6 +8,7 @@ import (
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/formation"
+	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 )
@@ -108,7 +109,7 @@ func (p Plan) assign(r *schema.Partition, n int) []ident.BrokerID {
 
 // rewrite returns the backup's metadata for a new run, and the partitions that p.Node hosts. It drops
 // the broker registrations and the throttles of reassignments, assigns the replicas, and advances
-// leader epochs and producer IDs.
+// leader epochs, producer IDs and schema IDs.
 func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hosted map[moldau.TopicPartition]bool) {
 	ids := &schema.ProducerIDs{Broker: ident.NoBroker, Epoch: -1, Next: s.producerIDs}
 	names, partitions := make(map[ident.TopicID]string), 0
@@ -139,7 +140,8 @@ func (p Plan) rewrite(recs []schema.Record, s skip) (kept []schema.Record, hoste
 		}
 		kept = append(kept, rec)
 	}
-	return append(kept, ids), hosted
+	im, _ := metadata.Empty().Apply(0 /* offset */, 0 /* epoch */, recs)
+	return append(kept, ids, im.SkipSchemaIDs(s.schemaIDs)), hosted
 }
 
 // listsThrottledReplicas reports whether c throttles the replicas of a reassignment. A restore ends

@@ -1,0 +1,278 @@
+package metadata
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"iter"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// DefaultContext is the context of the subjects that name none.
+const DefaultContext = "."
+
+// SplitSubject separates a subject such as ":.staging:orders-value" into its context and its name.
+func SplitSubject(subject string) (context, name string) {
+	if !strings.HasPrefix(subject, ":.") {
+		return DefaultContext, subject
+	}
+	context, name, _ = strings.Cut(subject[1:], ":")
+	return context, name
+}
+
+// JoinSubject is the inverse of SplitSubject. It leaves out the default context.
+func JoinSubject(context, name string) string {
+	if context == DefaultContext {
+		return name
+	}
+	return ":" + context + ":" + name
+}
+
+// ContextOf returns the context of a subject.
+func ContextOf(subject string) string {
+	context, _ := SplitSubject(subject)
+	return context
+}
+
+// ReferencedSubject returns the subject that a schema of the given context means by a reference.
+func ReferencedSubject(context string, r schema.SchemaReference) string {
+	if strings.HasPrefix(r.Subject, ":.") {
+		return JoinSubject(SplitSubject(r.Subject))
+	}
+	return JoinSubject(context, r.Subject)
+}
+
+// Registry is the state of the schema registry. Like its Image, it is immutable. Package core/registry
+// decides its changes.
+type Registry struct {
+	schemas  tree[schemaKey, *schema.RegistrySchema]
+	versions tree[versionKey, *schema.RegistryVersion]
+	settings tree[string, *schema.RegistrySettings]
+	counters tree[string, int64] // by context
+	bytes    int64
+
+	// Indexes.
+	byContent tree[indexKey[uint64], *schema.RegistrySchema]
+	byGUID    tree[indexKey[ident.UUID], *schema.RegistrySchema]
+	referrers tree[indexKey[versionKey], *schema.RegistrySchema]
+	uses      tree[indexKey[versionKey], *schema.RegistryVersion] // ordered by schema first
+}
+
+type schemaKey struct {
+	context string
+	id      int32
+}
+
+func (k schemaKey) compare(o schemaKey) int {
+	return cmp.Or(strings.Compare(k.context, o.context), cmp.Compare(k.id, o.id))
+}
+
+type versionKey struct {
+	subject string
+	version int32
+}
+
+func (k versionKey) compare(o versionKey) int {
+	return cmp.Or(strings.Compare(k.subject, o.subject), cmp.Compare(k.version, o.version))
+}
+
+// indexKey pairs a value that several schemas may share with one of them.
+type indexKey[T comparable] struct {
+	value  T
+	schema schemaKey
+}
+
+func newIndex[T comparable](compare func(a, b T) int) tree[indexKey[T], *schema.RegistrySchema] {
+	return tree[indexKey[T], *schema.RegistrySchema]{compare: func(a, b indexKey[T]) int {
+		return cmp.Or(compare(a.value, b.value), a.schema.compare(b.schema))
+	}}
+}
+
+func schemasWith[T comparable](
+	index tree[indexKey[T], *schema.RegistrySchema], value T,
+) iter.Seq[*schema.RegistrySchema] {
+	return valuesWhile(index.from(indexKey[T]{value: value}), func(k indexKey[T]) bool { return k.value == value })
+}
+
+func valuesWhile[K, V any](entries iter.Seq2[K, V], matches func(K) bool) iter.Seq[V] {
+	return func(yield func(V) bool) {
+		for k, v := range entries {
+			if !matches(k) || !yield(v) {
+				return
+			}
+		}
+	}
+}
+
+func emptyRegistry() *Registry {
+	compareUses := func(a, b indexKey[versionKey]) int {
+		return cmp.Or(a.schema.compare(b.schema), a.value.compare(b.value))
+	}
+	return &Registry{
+		schemas:   tree[schemaKey, *schema.RegistrySchema]{compare: schemaKey.compare},
+		versions:  tree[versionKey, *schema.RegistryVersion]{compare: versionKey.compare},
+		settings:  tree[string, *schema.RegistrySettings]{compare: strings.Compare},
+		counters:  tree[string, int64]{compare: strings.Compare},
+		byContent: newIndex(cmp.Compare[uint64]),
+		byGUID:    newIndex(func(a, b ident.UUID) int { return bytes.Compare(a[:], b[:]) }),
+		referrers: newIndex(versionKey.compare),
+		uses:      tree[indexKey[versionKey], *schema.RegistryVersion]{compare: compareUses},
+	}
+}
+
+// Registry returns the state of the schema registry.
+func (im *Image) Registry() *Registry { return im.registry }
+
+// Schema returns the schema with an ID, or nil.
+func (r *Registry) Schema(context string, id int32) *schema.RegistrySchema {
+	if s := r.SchemaOrTombstone(context, id); s != nil && s.Text != "" {
+		return s
+	}
+	return nil
+}
+
+// SchemaOrTombstone is like Schema, but also returns what is left of a permanently deleted schema.
+func (r *Registry) SchemaOrTombstone(context string, id int32) *schema.RegistrySchema {
+	s, _ := r.schemas.get(schemaKey{context, id})
+	return s
+}
+
+// SchemaOf returns the schema of a version.
+func (r *Registry) SchemaOf(v *schema.RegistryVersion) *schema.RegistrySchema {
+	return r.Schema(ContextOf(v.Subject), v.ID)
+}
+
+// SchemaWithContent returns the schema of a context that equals c and has the lowest ID, or nil.
+func (r *Registry) SchemaWithContent(context string, c *schema.SchemaContent) *schema.RegistrySchema {
+	for s := range schemasWith(r.byContent, contentHash(context, c)) {
+		if s.Context == context && EqualContent(&s.SchemaContent, c) {
+			return s
+		}
+	}
+	return nil
+}
+
+// EqualContent reports whether a and b are the same schema.
+func EqualContent(a, b *schema.SchemaContent) bool {
+	isSameText := a.Format == b.Format && a.Text == b.Text
+	return isSameText && a.Metadata == b.Metadata && slices.Equal(a.References, b.References)
+}
+
+// contentHash does not use the GUID, because an import chooses that, and MD5 collisions are easy to make.
+func contentHash(context string, c *schema.SchemaContent) uint64 {
+	sum := sha256.Sum256(append(schema.EncodeMessage(c), context...))
+	return binary.BigEndian.Uint64(sum[:])
+}
+
+// SchemasWithGUID iterates over the schemas with a GUID, by context and ID.
+func (r *Registry) SchemasWithGUID(guid ident.UUID) iter.Seq[*schema.RegistrySchema] {
+	return schemasWith(r.byGUID, guid)
+}
+
+// Referrers iterates over the schemas that refer to a version directly, by context and ID.
+func (r *Registry) Referrers(v *schema.RegistryVersion) iter.Seq[*schema.RegistrySchema] {
+	return schemasWith(r.referrers, versionKey{v.Subject, v.Version})
+}
+
+// Uses iterates over the versions that have the schema s, including the soft-deleted ones.
+func (r *Registry) Uses(s *schema.RegistrySchema) iter.Seq[*schema.RegistryVersion] {
+	key := schemaKey{s.Context, s.ID}
+	entries := r.uses.from(indexKey[versionKey]{schema: key})
+	return valuesWhile(entries, func(k indexKey[versionKey]) bool { return k.schema == key })
+}
+
+// VersionsWithID iterates over the versions of a subject that have a schema ID.
+func (r *Registry) VersionsWithID(subject string, id int32) iter.Seq[*schema.RegistryVersion] {
+	key := schemaKey{ContextOf(subject), id}
+	entries := r.uses.from(indexKey[versionKey]{value: versionKey{subject: subject}, schema: key})
+	return valuesWhile(entries, func(k indexKey[versionKey]) bool {
+		return k.schema == key && k.value.subject == subject
+	})
+}
+
+// Version returns a version of a subject, which may be soft-deleted, or nil.
+func (r *Registry) Version(subject string, version int32) *schema.RegistryVersion {
+	v, _ := r.versions.get(versionKey{subject, version})
+	return v
+}
+
+// Versions iterates in ascending order over the versions of a subject, including the soft-deleted ones.
+func (r *Registry) Versions(subject string) iter.Seq[*schema.RegistryVersion] {
+	entries := r.versions.from(versionKey{subject: subject})
+	return valuesWhile(entries, func(k versionKey) bool { return k.subject == subject })
+}
+
+// VersionsWithPrefix iterates over the versions of all subjects that start with prefix, in order.
+func (r *Registry) VersionsWithPrefix(prefix string) iter.Seq[*schema.RegistryVersion] {
+	entries := r.versions.from(versionKey{subject: prefix})
+	return valuesWhile(entries, func(k versionKey) bool { return strings.HasPrefix(k.subject, prefix) })
+}
+
+// Settings returns the settings that were made for exactly this scope. Both may be empty.
+func (r *Registry) Settings(scope string) schema.RegistrySettings {
+	if s, ok := r.settings.get(scope); ok {
+		return *s
+	}
+	return schema.RegistrySettings{Scope: scope}
+}
+
+// Contexts returns the contexts that have ever had a schema, and the default context, in order.
+func (r *Registry) Contexts() []string {
+	contexts := []string{DefaultContext}
+	for context := range r.counters.all() {
+		if context != DefaultContext {
+			contexts = append(contexts, context)
+		}
+	}
+	return contexts
+}
+
+// SchemaCount returns the number of schemas in all contexts.
+func (r *Registry) SchemaCount() int { return r.byGUID.len() }
+
+// VersionCount returns the number of versions of all subjects, including the soft-deleted ones.
+func (r *Registry) VersionCount() int { return r.versions.len() }
+
+// Bytes estimates the memory of the registry.
+func (r *Registry) Bytes() int64 { return r.bytes }
+
+// NextSchemaID returns the ID for the next new schema of a context. It may exceed an int32.
+func (im *Image) NextSchemaID(context string) int64 {
+	counter, ok := im.registry.counters.get(context)
+	if !ok {
+		counter = 1
+	}
+	return counter + im.skippedSchemaIDs()
+}
+
+// SetNextSchemaID returns the record after which NextSchemaID returns next.
+func (im *Image) SetNextSchemaID(context string, next int64) schema.Record {
+	return &schema.RegistryContext{Context: context, Counter: next - im.skippedSchemaIDs()}
+}
+
+// skippedIDsKey is a config of RegistryResource. Earlier releases replicate a config without reading
+// it, so any cluster can skip IDs, whether or not it knows of a registry.
+const skippedIDsKey = "skipped.ids"
+
+// LostSchemaIDs is the number of schema IDs to skip when metadata may have been lost. It is several times
+// what a registry of the default size holds, and an ID has room for two thousand such losses.
+const LostSchemaIDs = 1_000_000
+
+// SkipSchemaIDs returns the record that advances the next schema ID of every context by n. Records and
+// clients may still have the IDs from lost metadata, which must never get another meaning.
+func (im *Image) SkipSchemaIDs(n int64) schema.Record {
+	total := strconv.FormatInt(im.skippedSchemaIDs()+n, 10)
+	return &schema.Config{ResourceType: schema.RegistryResource, Name: skippedIDsKey, Value: &total}
+}
+
+func (im *Image) skippedSchemaIDs() int64 {
+	text := im.Config(Resource{Type: schema.RegistryResource})[skippedIDsKey]
+	n, _ := strconv.ParseInt(text, 10, 64) // 0 if it is not set
+	return n
+}

@@ -1,0 +1,110 @@
+package metadata
+
+import "github.com/moldau/moldau/internal/proto/schema"
+
+// registryEntryBytes is about the memory that a record or a reference takes in the trees.
+const registryEntryBytes = 200
+
+// RegistryBytes estimates the memory that a record of the registry takes.
+func RegistryBytes(rec schema.Record) int64 {
+	n := registryEntryBytes
+	switch rec := rec.(type) {
+	case *schema.RegistrySchema:
+		n += len(rec.Context) + len(rec.Text) + len(rec.Metadata)
+		for _, ref := range rec.References {
+			n += registryEntryBytes + len(ref.Name) + len(ref.Subject)
+		}
+	case *schema.RegistryVersion:
+		n += len(rec.Subject)
+	case *schema.RegistrySettings:
+		n += len(rec.Scope) + len(rec.Config)
+	}
+	return int64(n)
+}
+
+// apply returns the Registry after one of its records.
+func (r *Registry) apply(rec schema.Record) *Registry {
+	next := *r
+	switch rec := rec.(type) {
+	case *schema.RegistrySchema:
+		next.setSchema(rec)
+	case *schema.RegistryVersion:
+		next.setVersion(rec)
+	case *schema.RegistrySettings:
+		next.setSettings(rec)
+	case *schema.RegistryContext:
+		next.counters = next.counters.set(rec.Context, rec.Counter)
+	}
+	return &next
+}
+
+func (r *Registry) setSchema(s *schema.RegistrySchema) {
+	key := schemaKey{s.Context, s.ID}
+	if old, ok := r.schemas.get(key); ok {
+		r.bytes -= RegistryBytes(old)
+		r.index(old, nil /* value */)
+	}
+	r.schemas = r.schemas.set(key, s)
+	r.bytes += RegistryBytes(s)
+	if s.Text != "" {
+		r.index(s, s)
+	}
+}
+
+// index sets the entries of s in the indexes to value, or removes them if value is nil.
+func (r *Registry) index(s, value *schema.RegistrySchema) {
+	key := schemaKey{s.Context, s.ID}
+	updateIndex(&r.byContent, contentHash(s.Context, &s.SchemaContent), key, value)
+	updateIndex(&r.byGUID, s.GUID, key, value)
+	for _, ref := range s.References {
+		updateIndex(&r.referrers, versionKey{ReferencedSubject(s.Context, ref), ref.Version}, key, value)
+	}
+}
+
+func updateIndex[T comparable, V any](index *tree[indexKey[T], *V], indexed T, key schemaKey, value *V) {
+	if value == nil {
+		*index = index.remove(indexKey[T]{indexed, key})
+		return
+	}
+	*index = index.set(indexKey[T]{indexed, key}, value)
+}
+
+func (r *Registry) setVersion(v *schema.RegistryVersion) {
+	key := versionKey{v.Subject, v.Version}
+	context := ContextOf(v.Subject)
+	if old, ok := r.versions.get(key); ok {
+		r.bytes -= RegistryBytes(old)
+		r.versions = r.versions.remove(key)
+		updateIndex(&r.uses, key, schemaKey{context, old.ID}, nil /* value */)
+	}
+	if v.Remove {
+		return
+	}
+	r.bytes += RegistryBytes(v)
+	r.versions = r.versions.set(key, v)
+	updateIndex(&r.uses, key, schemaKey{context, v.ID}, v)
+}
+
+func (r *Registry) setSettings(s *schema.RegistrySettings) {
+	if old, ok := r.settings.get(s.Scope); ok {
+		r.bytes -= RegistryBytes(old)
+		r.settings = r.settings.remove(s.Scope)
+	}
+	if s.Config == "" && s.Mode == "" {
+		return
+	}
+	r.bytes += RegistryBytes(s)
+	r.settings = r.settings.set(s.Scope, s)
+}
+
+// records yields the records that rebuild r, and reports whether the iteration should continue.
+func (r *Registry) records(yield func(schema.Record) bool) bool {
+	for context, counter := range r.counters.all() {
+		if !yield(&schema.RegistryContext{Context: context, Counter: counter}) {
+			return false
+		}
+	}
+	return yieldAll(values(r.schemas.all()), yield) &&
+		yieldAll(values(r.versions.all()), yield) &&
+		yieldAll(values(r.settings.all()), yield)
+}

@@ -1,0 +1,126 @@
+package registry
+
+import (
+	"slices"
+
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// Delete deletes one version of a subject, or all. A version must be soft-deleted before it is deleted
+// permanently.
+type Delete struct {
+	Version   int32 `json:"version,omitempty"` // a number, Latest, or 0 for all
+	Permanent bool  `json:"permanent,omitempty"`
+}
+
+// versionSet is a set of versions of the command's subject.
+type versionSet map[*schema.RegistryVersion]bool
+
+func (d *decision) delete(c *Delete) *Error {
+	if EffectiveMode(d.state, d.subject).isReadOnly() {
+		return readOnly(d.subject)
+	}
+	versions, err := d.versionsToDelete(c)
+	if err != nil {
+		return err
+	}
+	deleted := make(versionSet)
+	for _, v := range versions {
+		deleted[v] = true
+	}
+	for _, v := range versions {
+		if user := d.referrer(v, c.Permanent, deleted); user != nil {
+			return Errorf(ReferenceExists, "version %d of subject %q refers to version %d of subject %q; "+
+				"delete it first, in the same way", user.Version, user.Subject, v.Version, v.Subject)
+		}
+		d.result.Deleted = append(d.result.Deleted, v.Version)
+	}
+	if c.Permanent {
+		d.remove(versions, deleted)
+		return nil
+	}
+	for _, v := range versions {
+		changed := *v
+		changed.Deleted = true
+		d.add(&changed)
+	}
+	return nil
+}
+
+func (d *decision) versionsToDelete(c *Delete) ([]*schema.RegistryVersion, *Error) {
+	all := Versions(d.state, d.subject, true /* withDeleted */)
+	live := Versions(d.state, d.subject, false /* withDeleted */)
+	switch {
+	case len(all) == 0:
+		return nil, NoSubject(d.subject)
+	case c.Version != 0:
+		return d.versionToDelete(c)
+	case c.Permanent && len(live) > 0:
+		return nil, Errorf(SubjectNotSoftDeleted, "subject %q must be soft-deleted before it is deleted permanently",
+			d.subject)
+	case c.Permanent:
+		return all, nil
+	case len(live) == 0:
+		return nil, Errorf(SubjectSoftDeleted, "subject %q is soft-deleted; add permanent=true to delete it for good",
+			d.subject)
+	}
+	return live, nil
+}
+
+func (d *decision) versionToDelete(c *Delete) ([]*schema.RegistryVersion, *Error) {
+	withDeleted := c.Permanent || c.Version != Latest
+	v, err := FindVersion(d.state, d.subject, c.Version, withDeleted)
+	switch {
+	case err != nil:
+		return nil, err
+	case c.Permanent && !v.Deleted:
+		return nil, Errorf(VersionNotSoftDeleted,
+			"version %d of subject %q must be soft-deleted before it is deleted permanently", v.Version, d.subject)
+	case !c.Permanent && v.Deleted:
+		return nil, Errorf(VersionSoftDeleted,
+			"version %d of subject %q is soft-deleted; add permanent=true to delete it for good", v.Version, d.subject)
+	}
+	return []*schema.RegistryVersion{v}, nil
+}
+
+// referrer returns a version that refers to v and is not among ignored, or nil.
+func (d *decision) referrer(v *schema.RegistryVersion, withDeleted bool, ignored versionSet) *schema.RegistryVersion {
+	for s := range d.state.Referrers(v) {
+		for user := range d.state.Uses(s) {
+			if !ignored[user] && (withDeleted || !user.Deleted) {
+				return user
+			}
+		}
+	}
+	return nil
+}
+
+// remove deletes versions permanently, and with them the schemas that no other version has. The settings
+// of the subject go with its last version.
+func (d *decision) remove(versions []*schema.RegistryVersion, removed versionSet) {
+	visited := make(map[int32]bool)
+	for _, v := range versions {
+		d.add(removalOf(v))
+		s := d.state.SchemaOf(v)
+		if !visited[s.ID] && !d.hasOtherUse(s, removed) {
+			d.add(&schema.RegistrySchema{Context: s.Context, ID: s.ID, GUID: s.GUID})
+		}
+		visited[s.ID] = true
+	}
+	if len(versions) == len(slices.Collect(d.state.Versions(d.subject))) {
+		d.add(&schema.RegistrySettings{Scope: d.subject})
+	}
+}
+
+func (d *decision) hasOtherUse(s *schema.RegistrySchema, ignored versionSet) bool {
+	for v := range d.state.Uses(s) {
+		if !ignored[v] {
+			return true
+		}
+	}
+	return false
+}
+
+func removalOf(v *schema.RegistryVersion) schema.Record {
+	return &schema.RegistryVersion{Subject: v.Subject, Version: v.Version, Remove: true}
+}

@@ -1,0 +1,31 @@
+// Package hostname checks the Host header of HTTP requests, which protects a port without logins against
+// web pages that rebind their own name to its address.
+package hostname
+
+import (
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// FromHeader returns the name in a Host header, without its port. Ports are not checked, because port
+// mappings change them and an attacker chooses only the name.
+func FromHeader(header string) string {
+	if host, _, err := net.SplitHostPort(header); err == nil {
+		header = host
+	}
+	return strings.ToLower(strings.TrimSuffix(strings.Trim(header, "[]"), "."))
+}
+
+// IsAllowed reports whether host matches a pattern, or is an IP address, which cannot be rebound.
+func IsAllowed(host string, patterns []string) bool {
+	if _, err := netip.ParseAddr(host); err == nil {
+		return true
+	}
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		pattern = strings.ToLower(strings.TrimSuffix(pattern, "."))
+		suffix, isWildcard := strings.CutPrefix(pattern, "*")
+		return host == pattern || (isWildcard && strings.HasSuffix(host, suffix))
+	})
+}

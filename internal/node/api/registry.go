@@ -1,0 +1,62 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/node/cluster"
+	"github.com/moldau/moldau/internal/node/partition"
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/proto/errcode"
+	"github.com/moldau/moldau/internal/proto/record"
+)
+
+// accessRegistry serves another node's request to the controller of the schema registry.
+func accessRegistry(h *Handlers, c *server.Call) server.Pending {
+	var req cluster.RegistryRequest
+	if err := json.Unmarshal(c.Body, &req); err != nil {
+		return server.CloseConnection(err)
+	}
+	var resp cluster.RegistryResponse
+	ready := make(chan struct{})
+	h.ServeRegistry(req, h.Env.ClusterClock().Now(), func(r cluster.RegistryResponse) {
+		resp = r
+		close(ready)
+	})
+	return server.Later(ready, func(r *server.Reply) {
+		encoded, _ := json.Marshal(resp) // strings and integers always encode
+		r.Outcome(resp.Code)
+		r.Buf = append(r.Buf, encoded...)
+	}, nil /* cancel */)
+}
+
+// validateBatch checks the records for one partition, and their schema IDs if the topic asks for it.
+func (p *produceOp) validateBatch(
+	topic *metadata.Topic, settings *partition.Settings, records []byte,
+) (record.Batch, *record.Rejection) {
+	now := moldau.Timestamp(p.handlers.Env.ClusterClock().Now().UnixMilli())
+	if !settings.Schemas.Keys && !settings.Schemas.Values {
+		return record.Validate(records, now, p.version, &settings.Checks)
+	}
+	validator := registry.NewValidator(p.im.Registry(), topic.Name, settings.Schemas)
+	checks := settings.Checks
+	checks.Inspector = validator
+	batch, rejection := record.Validate(records, now, p.version, &checks)
+	if rejection == nil || !validator.FoundUnknownID() {
+		return batch, rejection
+	}
+
+	// The producer may have registered the schema a moment ago, through another node.
+	im, err := p.handlers.Registry.Current(server.ContextUntil(p.call.PrepareToBlock()))
+	if err != nil {
+		return nil, &record.Rejection{
+			Code:    errcode.NotEnoughReplicas, // every client retries it
+			Message: fmt.Sprintf("the schema IDs cannot be checked now: %v", err),
+		}
+	}
+	checks.Inspector = registry.NewValidator(im.Registry(), topic.Name, settings.Schemas)
+	return record.Validate(records, now, p.version, &checks)
+}

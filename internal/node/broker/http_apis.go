@@ -1,0 +1,107 @@
+package broker
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+
+	"github.com/moldau/moldau/internal/node/httpserver"
+	"github.com/moldau/moldau/internal/node/registry"
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// newRegistry returns the schema registry, or nil if this node does not serve it.
+func (b *Broker) newRegistry() *registry.Server {
+	if b.config.HTTPAPIs.RegistryListener == "" {
+		return nil
+	}
+	return registry.New(registry.Options{
+		Clock:      b.env.Clock,
+		Store:      b.registryClient,
+		Authorizer: b.guard.Authorizer,
+		Require:    b.guard.Require,
+		Audit:      b.audit,
+		Quotas:     b.quotas,
+		BytesMax:   b.config.HTTPAPIs.RegistryBytesMax,
+	})
+}
+
+// serveRegistry opens the port of the schema registry, if there is one. The ACLs must be loaded.
+func (b *Broker) serveRegistry() (err error) {
+	if b.registry == nil {
+		return nil
+	}
+	route := httpserver.Route{Handler: b.registry, Login: b.apiLogin()}
+	b.registryAddress, err = b.serveAPI(config.RegistryListenerKey, b.config.HTTPAPIs.RegistryListener, route)
+	return err
+}
+
+// registryTransport returns a way to call this node's schema registry for a client that has logged in
+// elsewhere, or nil if the node serves none.
+func (b *Broker) registryTransport(principal, host string) http.RoundTripper {
+	if b.registry == nil {
+		return nil
+	}
+	return httpserver.Transport{Handler: b.registry, Principal: principal, Host: host}
+}
+
+// serveAPI serves a route at the address in a config key until the broker stops, and returns the address
+// as bound.
+func (b *Broker) serveAPI(key, address string, route httpserver.Route) (bound string, err error) {
+	ln, err := b.env.Net.Listen(context.Background(), address)
+	if err != nil {
+		return "", fmt.Errorf("%s: cannot listen on %s: %w", key, address, err)
+	}
+	// A port that is open to the network has names that the node cannot know, such as that of a container.
+	var hosts []string
+	if route.Login.Anonymous && config.IsLoopbackAddress(address) {
+		hosts = slices.Concat([]string{"localhost", "*.localhost", b.hostname()}, b.config.HTTPAPIs.AllowedHosts)
+	}
+	route.Handler = httpserver.GuardAgainstBrowsers(route.Handler, hosts)
+	server := httpserver.Start(ln, httpserver.Options{
+		Env:      b.env,
+		Logger:   b.logger,
+		Prelogin: b.prelogin,
+		TLS:      b.httpTLS(),
+		Default:  route,
+	})
+	b.onStop(server.Close)
+	return ln.Addr().String(), nil
+}
+
+// apiLogin returns the logins of the schema registry and of the HTTP access: those of a listener for clients.
+func (b *Broker) apiLogin() httpserver.Login {
+	listener := b.config.HTTPAPIs.Listener
+	login := httpserver.Login{
+		// Without ACLs, a certificate for the metrics must not replace the password that Kafka clients need.
+		Certificate: listener == "" || b.config.Authorization.Enabled,
+		JSONErrors:  true,
+		SASL:        b.sasl.authenticators[listener],
+		Anonymous:   listener != "" && !b.config.Security[listener].UsesSASL(),
+	}
+	for _, m := range b.sasl.config.Listeners[listener] {
+		if m.Name == config.OAuthBearer {
+			login.Bearer = true
+		} else if login.BasicMechanism == "" {
+			login.BasicMechanism = m.Name
+		}
+	}
+	return login
+}
+
+// httpURL returns the URL at which this machine reaches an HTTP port, or "" if it is not bound. It has
+// the configured host, because a certificate may have only that name.
+func (b *Broker) httpURL(configured, bound string) string {
+	if bound == "" {
+		return ""
+	}
+	scheme := "http"
+	if b.config.HTTPSecurity.UsesTLS() {
+		scheme = "https"
+	}
+	host, _, _ := net.SplitHostPort(configured)
+	_, port, _ := net.SplitHostPort(bound)
+	return scheme + "://" + net.JoinHostPort(localHost(host), port)
+}

@@ -1,0 +1,236 @@
+package registry
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"mime"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/node/audit"
+	"github.com/moldau/moldau/internal/node/httpserver"
+	"github.com/moldau/moldau/internal/node/prelogin"
+	"github.com/moldau/moldau/internal/node/quota"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+// call is the state of one request.
+type call struct {
+	*Server
+	request          *http.Request
+	query            url.Values
+	args             []string // the arguments in the path
+	context          string   // of the subjects that name none
+	hasContextPrefix bool     // the path starts with /contexts/NAME
+	principal        string
+	origin           prelogin.Origin
+	state            *metadata.Registry // this node's, and current after refresh
+
+	startedAt time.Time
+	waited    time.Duration // is not charged to the client's quota
+	ctx       context.Context
+	cancel    func() // nil until the first wait
+	heldBytes int64  // the call's part of Server.bodyBytes
+}
+
+func newCall(s *Server, r *http.Request) *call {
+	return &call{
+		Server:    s,
+		request:   r,
+		query:     r.URL.Query(),
+		context:   metadata.DefaultContext,
+		principal: httpserver.Principal(r),
+		origin:    prelogin.HTTPOrigin(r),
+		state:     s.opt.Store.Local().Registry(),
+		startedAt: s.opt.Clock.Now(),
+	}
+}
+
+// release frees the resources of the call, and charges its time to the client's request_percentage.
+func (c *call) release() {
+	if c.cancel != nil {
+		c.cancel()
+	}
+	c.bodyBytes.Add(-c.heldBytes)
+	if c.opt.Quotas.Enabled() {
+		used := c.opt.Clock.Now().Sub(c.startedAt) - c.waited
+		c.opt.Quotas.Charge(quota.Request, quota.Client{Principal: c.principal}, used.Seconds())
+	}
+}
+
+// awaitQuota delays a client that has exceeded its quota. Serializers would not retry a rejection.
+func (c *call) awaitQuota() {
+	throttle := c.opt.Quotas.Charge(quota.Request, quota.Client{Principal: c.principal}, 0 /* amount */)
+	if throttle > 0 {
+		// It fails only if the client has gone.
+		_ = c.wait(func(ctx context.Context) error { return env.Sleep(ctx, c.opt.Clock, throttle) })
+	}
+}
+
+// wait calls a function that blocks, with the context of the request. A request that never waits, such
+// as that for a known ID, needs no timer.
+func (c *call) wait(block func(context.Context) error) error {
+	if c.cancel == nil {
+		c.ctx, c.cancel = env.WithTimeout(c.request.Context(), c.opt.Clock, requestTimeout)
+	}
+	if c.ctx.Err() != nil {
+		return context.Cause(c.ctx)
+	}
+	start := c.opt.Clock.Now()
+	err := block(c.ctx)
+	c.waited += c.opt.Clock.Now().Sub(start)
+	return err
+}
+
+// inTurn calls work, which may take a second of CPU time, when it is the client's turn.
+func (c *call) inTurn(work func() error) error {
+	owner := c.principal
+	if owner == tlsconfig.Anonymous {
+		owner = c.origin.Owner()
+	}
+	if err := c.wait(func(ctx context.Context) error { return c.turns.Acquire(ctx, owner) }); err != nil {
+		return err
+	}
+	defer c.turns.Release()
+	return work()
+}
+
+// refresh makes c.state include every change that was acknowledged before the request.
+func (c *call) refresh() error {
+	return c.wait(func(ctx context.Context) error {
+		im, err := c.opt.Store.Current(ctx)
+		if err == nil {
+			c.state = im.Registry()
+		}
+		return err
+	})
+}
+
+// execute has the controller decide a command, and updates c.state. change describes it for the audit log.
+func (c *call) execute(command *registry.Command, change string) (result registry.Result, err error) {
+	command.BytesMax = c.opt.BytesMax
+	err = c.wait(func(ctx context.Context) (err error) {
+		result, err = c.opt.Store.Execute(ctx, command)
+		return err
+	})
+	c.state = c.opt.Store.Local().Registry()
+	if result.Error != nil {
+		return result, result.Error
+	}
+	outcome := audit.Committed
+	if err != nil {
+		outcome = audit.Unknown
+	}
+	client := audit.Client{Principal: c.principal, Host: c.origin.Host, Listener: c.origin.Listener}
+	c.opt.Audit.Changed(client, c.requestName(), outcome, audit.Change{
+		ResourceType: "subject",
+		Resource:     command.Subject,
+		Detail:       change,
+	})
+	return result, err
+}
+
+// requestName names the request in the audit log.
+func (c *call) requestName() string {
+	const pathMax = 300
+	path := c.request.URL.EscapedPath()
+	return c.request.Method + " " + path[:min(len(path), pathMax)]
+}
+
+// flag returns a boolean parameter. Python's client writes it as True.
+func (c *call) flag(name string) bool { return strings.EqualFold(c.query.Get(name), "true") }
+
+// paginate returns the part of items that the parameters offset and limit select. It is never nil.
+func paginate[T any](c *call, items []T) []T {
+	offset, _ := strconv.Atoi(c.query.Get("offset")) // 0 if it is missing
+	items = items[min(max(offset, 0), len(items)):]
+	if limit, _ := strconv.Atoi(c.query.Get("limit")); limit > 0 {
+		items = items[:min(limit, len(items))]
+	}
+	if items == nil {
+		return []T{}
+	}
+	return items
+}
+
+const (
+	// bodyBytesMax leaves room for the largest schema, escaped as a JSON string.
+	bodyBytesMax = 4 << 20
+	// allBodiesBytesMax limits the bodies of all requests, apart from the first chunk of each, so that large
+	// requests cannot keep out ordinary ones.
+	allBodiesBytesMax = 32 << 20
+	bodyChunkBytes    = 16 << 10
+)
+
+// decodeBody decodes the JSON body of the request into v.
+func (c *call) decodeBody(v any) error {
+	header := c.request.Header.Get("Content-Type")
+	mediaType, _, _ := mime.ParseMediaType(header) // empty if it is malformed
+	isJSON := mediaType == "application/json" || strings.HasSuffix(mediaType, "+json")
+	if header != "" && !isJSON && mediaType != "application/octet-stream" {
+		return registry.Errorf(registry.UnsupportedMediaType, "the Content-Type must be %s or application/json",
+			contentType)
+	}
+	body, err := c.readBody()
+	if err != nil {
+		return err
+	}
+	decode := func() error {
+		if !utf8.Valid(body) { // Unmarshal would change the text silently
+			return registry.Errorf(registry.BadRequest, "the request body is not valid UTF-8")
+		}
+		if err := json.Unmarshal(body, v); err != nil {
+			return registry.Errorf(registry.BadRequest, "the request body is not valid: %.300v", err)
+		}
+		return nil
+	}
+	if len(body) <= bodyChunkBytes {
+		return decode()
+	}
+	return c.inTurn(decode)
+}
+
+// readBody takes memory only as the bytes arrive, so a client that announces a large body holds none.
+func (c *call) readBody() ([]byte, error) {
+	tooLarge := registry.Errorf(registry.TooLarge, "the request body has more than %d bytes", bodyBytesMax)
+	if c.request.ContentLength > bodyBytesMax {
+		return nil, tooLarge
+	}
+	var chunks [][]byte
+	err := c.wait(func(context.Context) error {
+		for size := 0; size <= bodyBytesMax; size += len(chunks[len(chunks)-1]) {
+			if size > 0 && !c.holdChunk() {
+				return errors.New("too many large requests are in progress")
+			}
+			chunk, err := io.ReadAll(io.LimitReader(c.request.Body, bodyChunkBytes))
+			if err != nil {
+				return registry.Errorf(registry.BadRequest, "the request body is incomplete: %v", err)
+			}
+			chunks = append(chunks, chunk)
+			if len(chunk) < bodyChunkBytes && size+len(chunk) <= bodyBytesMax {
+				return nil
+			}
+		}
+		return tooLarge
+	})
+	if err != nil {
+		return nil, err
+	}
+	return slices.Concat(chunks...), nil
+}
+
+// holdChunk counts one more chunk of the body, and reports whether there is room for it.
+func (c *call) holdChunk() bool {
+	c.heldBytes += bodyChunkBytes
+	return c.bodyBytes.Add(bodyChunkBytes) <= allBodiesBytesMax
+}

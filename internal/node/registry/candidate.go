@@ -1,0 +1,227 @@
+package registry
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// schemaRequest is the body of the requests that carry a schema.
+type schemaRequest struct {
+	Schema     *string                  `json:"schema"`
+	SchemaType string                   `json:"schemaType"`
+	References []schema.SchemaReference `json:"references"`
+	Metadata   *registry.Metadata       `json:"metadata"`
+	RuleSet    ruleSet                  `json:"ruleSet"`
+	// Clients send 0 or -1 for no ID and no version.
+	ID      int32 `json:"id"`
+	Version int32 `json:"version"`
+	// These apply only to an import.
+	GUID    string `json:"guid"`
+	Deleted bool   `json:"deleted"`
+}
+
+const (
+	metadataBytesMax = 64 << 10
+	referencesMax    = 1000
+)
+
+// decodeSchemaRequest reads the body, and rejects what is wrong with it in any state of the registry.
+func (c *call) decodeSchemaRequest() (*schemaRequest, error) {
+	req := new(schemaRequest)
+	if err := c.decodeBody(req); err != nil {
+		return nil, err
+	}
+	req.ID = max(req.ID, 0)
+	req.Version = max(req.Version, 0)
+	req.SchemaType = cmp.Or(strings.ToUpper(req.SchemaType), string(schemaformat.Avro))
+	types := []schemaformat.Type{schemaformat.Avro, schemaformat.Protobuf, schemaformat.JSON}
+	switch {
+	case !slices.Contains(types, schemaformat.Type(req.SchemaType)):
+		return nil, registry.Errorf(registry.InvalidSchema, "unknown schema type %.40q: use AVRO, PROTOBUF or JSON",
+			req.SchemaType)
+	case req.Schema != nil && len(*req.Schema) > schemaformat.MaxTextBytes:
+		return nil, registry.Errorf(registry.InvalidSchema, "the schema has %d bytes, and the limit is %d",
+			len(*req.Schema), schemaformat.MaxTextBytes)
+	case len(req.References) > referencesMax:
+		return nil, registry.Errorf(registry.InvalidSchema, "the schema has more than %d references", referencesMax)
+	}
+	return req, req.RuleSet.check()
+}
+
+// candidate is a schema from a request, as it would be stored in a subject in one state of the registry.
+type candidate struct {
+	subject string
+	config  registry.Config
+	// content has the text of the request until parse replaces it with the one to store.
+	content schema.SchemaContent
+	// hasMetadata is false if the request has none, and then matches a version with any.
+	hasMetadata bool
+	normalize   bool
+	version     int32                // if not 0, no other version matches
+	parsed      *schemaformat.Schema // set by parse
+	normalized  string               // set by parse if the candidate is compared in that form
+}
+
+// newCandidate completes a request from the subject's latest version and its config.
+func (c *call) newCandidate(subject string, req *schemaRequest) (*candidate, error) {
+	config := registry.EffectiveConfig(c.state, subject)
+	n := &candidate{
+		subject:     subject,
+		config:      config,
+		hasMetadata: req.Metadata != nil,
+		normalize:   c.flag("normalize") || (config.Normalize != nil && *config.Normalize),
+		version:     req.Version,
+	}
+	if latest, _ := registry.FindVersion(c.state, subject, registry.Latest, false /* withDeleted */); latest != nil {
+		n.content = c.state.SchemaOf(latest).SchemaContent
+	}
+	own := cmp.Or(req.Metadata, registry.DecodeMetadata(n.content.Metadata))
+	n.content.Metadata = registry.MergeMetadata(config.DefaultMetadata, own, config.OverrideMetadata).Encode()
+	if req.Schema != nil {
+		references, err := c.pinReferences(subject, req.References)
+		if err != nil {
+			return nil, err
+		}
+		n.content.Format = req.SchemaType
+		n.content.Text = *req.Schema
+		n.content.References = references
+	}
+	return n, checkContent(&n.content)
+}
+
+func checkContent(content *schema.SchemaContent) error {
+	if content.Text == "" {
+		return registry.Errorf(registry.InvalidSchema, "the request has no schema")
+	}
+	if len(content.Metadata) > metadataBytesMax {
+		return registry.Errorf(registry.InvalidSchema, "the metadata has more than %d bytes", metadataBytesMax)
+	}
+	return nil
+}
+
+// pinReferences returns references with "latest" replaced by a number. The client must be allowed to
+// read them, because the schema can reveal them.
+func (c *call) pinReferences(subject string, references []schema.SchemaReference) ([]schema.SchemaReference, error) {
+	pinned := slices.Clone(references)
+	for i, ref := range pinned {
+		target, err := parseSubject(metadata.ContextOf(subject), ref.Subject)
+		if err != nil || ref.Name == "" || len(ref.Name) > subjectBytesMax {
+			return nil, registry.Errorf(registry.InvalidSchema, "reference %.100q needs a valid name and subject", ref.Name)
+		}
+		if err := c.require(access.Describe, target); err != nil {
+			return nil, err
+		}
+		withDeleted := ref.Version != registry.Latest
+		v, rejection := registry.FindVersion(c.state, target, ref.Version, withDeleted)
+		if rejection != nil {
+			return nil, registry.Errorf(registry.InvalidSchema, "reference %q: %v", ref.Name, rejection)
+		}
+		pinned[i].Version = v.Version
+	}
+	return pinned, nil
+}
+
+// parse replaces the candidate's text with the one to store. It tolerates the mistakes that an imported
+// schema may have, so that its producers can find it. It must be called in a turn.
+func (c *call) parse(n *candidate) error {
+	parsed, err := schemaformat.ParseStored(sourceOf(n.subject, &n.content), c.resolve)
+	if err != nil {
+		return invalidSchema(err)
+	}
+	n.parsed = parsed
+	n.content.Text = parsed.Text()
+	if n.normalize || parsed.IsFromDescriptor() {
+		if n.normalized, err = parsed.Normalized(); err != nil {
+			return invalidSchema(err)
+		}
+	}
+	if n.normalize {
+		n.content.Text = n.normalized
+		n.content.References = sortedReferences(n.content.References)
+	}
+	return nil
+}
+
+// validate rejects a parsed candidate that may not become a new version. It must be called in a turn.
+func (c *call) validate(n *candidate) error {
+	source := sourceOf(n.subject, &n.content)
+	for _, ref := range source.References {
+		if v := c.state.Version(ref.Subject, ref.Version); v == nil || v.Deleted {
+			return registry.Errorf(registry.InvalidSchema, "reference %q: version %d of subject %q is deleted",
+				ref.Name, ref.Version, ref.Subject)
+		}
+	}
+	_, err := schemaformat.Parse(source, c.resolve)
+	return invalidSchema(err)
+}
+
+// parseVersion parses a stored schema. It must be called in a turn.
+func (c *call) parseVersion(v *schema.RegistryVersion) (*schemaformat.Schema, error) {
+	parsed, err := schemaformat.ParseStored(sourceOf(v.Subject, &c.state.SchemaOf(v).SchemaContent), c.resolve)
+	if err != nil {
+		return nil, registry.Errorf(registry.InvalidSchema, "version %d of subject %q cannot be parsed: %v",
+			v.Version, v.Subject, err)
+	}
+	return parsed, nil
+}
+
+// resolve is a schemaformat.Resolver for the references that sourceOf returns.
+func (c *call) resolve(ref schemaformat.Reference) (schemaformat.Source, error) {
+	v := c.state.Version(ref.Subject, ref.Version)
+	if v == nil {
+		return schemaformat.Source{}, errors.New("it is not registered")
+	}
+	return sourceOf(v.Subject, &c.state.SchemaOf(v).SchemaContent), nil
+}
+
+// sourceOf returns a schema of a subject with references that name their contexts.
+func sourceOf(subject string, content *schema.SchemaContent) schemaformat.Source {
+	source := schemaformat.Source{Type: schemaformat.Type(content.Format), Text: content.Text}
+	for _, ref := range content.References {
+		ref.Subject = metadata.ReferencedSubject(metadata.ContextOf(subject), ref)
+		source.References = append(source.References, schemaformat.Reference(ref))
+	}
+	return source
+}
+
+func sortedReferences(references []schema.SchemaReference) []schema.SchemaReference {
+	return slices.SortedStableFunc(slices.Values(references), func(a, b schema.SchemaReference) int {
+		return strings.Compare(a.Name, b.Name)
+	})
+}
+
+func guidOf(content *schema.SchemaContent) ident.UUID {
+	var references []schemaformat.Reference
+	for _, ref := range content.References {
+		references = append(references, schemaformat.Reference(ref))
+	}
+	var words []string
+	if m := registry.DecodeMetadata(content.Metadata); m != nil {
+		for _, path := range slices.Sorted(maps.Keys(m.Tags)) {
+			words = append(append(words, path), m.Tags[path]...)
+		}
+		for _, name := range slices.Sorted(maps.Keys(m.Properties)) {
+			words = append(words, name, m.Properties[name])
+		}
+		words = append(words, m.Sensitive...)
+	}
+	return schemaformat.GUID(content.Text, references, words...)
+}
+
+// invalidSchema converts an error of schemaformat, which may be nil.
+func invalidSchema(err error) error {
+	if err == nil {
+		return nil
+	}
+	return registry.Errorf(registry.InvalidSchema, "%.2000v", err)
+}

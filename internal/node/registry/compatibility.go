@@ -1,0 +1,145 @@
+package registry
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// transitiveSuffix marks the levels that compare a new schema with all versions, and not only the latest.
+const transitiveSuffix = "_TRANSITIVE"
+
+// directionsOf returns the checks that a compatibility level requires, or false if it is unknown.
+func directionsOf(level string) ([]schemaformat.Direction, bool) {
+	switch strings.TrimSuffix(level, transitiveSuffix) {
+	case "BACKWARD":
+		return []schemaformat.Direction{schemaformat.Backward}, true
+	case "FORWARD":
+		return []schemaformat.Direction{schemaformat.Forward}, true
+	case "FULL":
+		return []schemaformat.Direction{schemaformat.Backward, schemaformat.Forward}, true
+	}
+	return nil, level == "NONE"
+}
+
+// predecessors returns the versions with which a candidate must be compatible, latest first.
+func (c *call) predecessors(n *candidate) []*schema.RegistryVersion {
+	versions := c.inGroupOf(n, registry.Versions(c.state, n.subject, false /* withDeleted */))
+	slices.Reverse(versions)
+	if strings.HasSuffix(n.config.Level, transitiveSuffix) {
+		return versions
+	}
+	return versions[:min(len(versions), 1)]
+}
+
+// inGroupOf removes the versions that are in another compatibility group than the candidate.
+func (c *call) inGroupOf(n *candidate, versions []*schema.RegistryVersion) []*schema.RegistryVersion {
+	if n.config.Group == nil {
+		return versions
+	}
+	group := propertiesOf(&n.content)[*n.config.Group]
+	return slices.DeleteFunc(versions, func(v *schema.RegistryVersion) bool {
+		return propertiesOf(&c.state.SchemaOf(v).SchemaContent)[*n.config.Group] != group
+	})
+}
+
+// check validates a parsed candidate, and returns what it breaks in the first of versions with which it is
+// incompatible. Each comparison takes a turn of its own, so that a long history does not delay other clients.
+func (c *call) check(n *candidate, versions []*schema.RegistryVersion) (problems []string, err error) {
+	if err := c.inTurn(func() error { return c.validate(n) }); err != nil {
+		return nil, err
+	}
+	directions, _ := directionsOf(n.config.Level) // putConfig has checked it
+	if len(directions) == 0 {
+		return nil, nil
+	}
+	for _, v := range versions {
+		err := c.inTurn(func() (err error) {
+			problems, err = c.compare(n, v, directions)
+			return err
+		})
+		if err != nil || len(problems) > 0 {
+			return problems, err
+		}
+	}
+	return nil, nil
+}
+
+func (c *call) compare(
+	n *candidate, v *schema.RegistryVersion, directions []schemaformat.Direction,
+) (problems []string, err error) {
+	previous, err := c.parseVersion(v)
+	if err != nil {
+		return nil, err
+	}
+	for _, direction := range directions {
+		found, err := schemaformat.Check(previous, n.parsed, direction, schemaformat.Policy(n.config.Policy))
+		if err != nil {
+			return nil, invalidSchema(err)
+		}
+		for _, problem := range found {
+			problems = append(problems, fmt.Sprintf("%s (version %d)", problem, v.Version))
+		}
+	}
+	return slices.Compact(problems), nil
+}
+
+type verdictJSON struct {
+	IsCompatible bool     `json:"is_compatible"`
+	Messages     []string `json:"messages,omitzero"`
+}
+
+// testCompatibility checks a schema against the version in the path, or else as a registration would.
+func (c *call) testCompatibility() (any, error) {
+	subject, err := c.openSubject(access.Describe)
+	if err != nil {
+		return nil, err
+	}
+	req, err := c.decodeSchemaRequest()
+	if err != nil {
+		return nil, err
+	}
+	problems, err := c.findProblems(subject, req)
+	if !c.flag("verbose") {
+		return verdictJSON{IsCompatible: len(problems) == 0}, err
+	}
+	var rejection *registry.Error
+	if errors.As(err, &rejection) && rejection.Code == registry.InvalidSchema {
+		return verdictJSON{Messages: []string{rejection.Message}}, nil
+	}
+	return verdictJSON{IsCompatible: len(problems) == 0, Messages: append([]string{}, problems...)}, err
+}
+
+func (c *call) findProblems(subject string, req *schemaRequest) ([]string, error) {
+	if len(c.args) == 1 {
+		n, known, err := c.findLive(subject, req)
+		if known != nil || err != nil {
+			return nil, err
+		}
+		return c.check(n, c.predecessors(n))
+	}
+	number, err := parseVersion(c.args[1])
+	if err != nil {
+		return nil, err
+	}
+	var versions []*schema.RegistryVersion
+	if v, _ := registry.FindVersion(c.state, subject, number, false /* withDeleted */); v != nil {
+		versions = append(versions, v)
+	} else if number != registry.Latest {
+		return nil, registry.Errorf(registry.VersionNotFound, "version %d of subject %q not found", number, subject)
+	}
+	n, err := c.newCandidate(subject, req)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
+		return nil, err
+	}
+	return c.check(n, c.inGroupOf(n, versions))
+}

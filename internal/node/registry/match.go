@@ -1,0 +1,150 @@
+package registry
+
+import (
+	"crypto/sha256"
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// lookUp returns the version of a subject that has the schema in the request.
+func (c *call) lookUp() (any, error) {
+	subject, err := c.openSubject(access.Describe)
+	if err != nil {
+		return nil, err
+	}
+	req, err := c.decodeSchemaRequest()
+	if err != nil {
+		return nil, err
+	}
+	withDeleted := c.flag("deleted")
+	if len(registry.Versions(c.state, subject, withDeleted)) == 0 {
+		return nil, registry.NoSubject(subject)
+	}
+	n, err := c.newCandidate(subject, req)
+	if err != nil {
+		return nil, err
+	}
+	v, err := c.findMatch(n, false /* deleted */)
+	if v == nil && err == nil && withDeleted {
+		v, err = c.findMatch(n, true /* deleted */)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if v == nil {
+		return nil, registry.Errorf(registry.SchemaNotFound, "subject %q does not have this schema", subject)
+	}
+	return c.describeInFormat(v)
+}
+
+// findMatch returns the latest version that has the candidate's schema, among those that are soft-deleted
+// or those that are not. If it returns nil, it has parsed the candidate. It tries the cheapest
+// comparison first:
+//
+//  1. The stored text is that of the request.
+//  2. The stored text is the one that would be stored.
+//  3. The two are equal once both are printed in the same way. Another registry has printed an imported
+//     text, and only some clients ask for normalization.
+func (c *call) findMatch(n *candidate, deleted bool) (*schema.RegistryVersion, error) {
+	versions := slices.DeleteFunc(slices.Collect(c.state.Versions(n.subject)), func(v *schema.RegistryVersion) bool {
+		return v.Deleted != deleted || !n.matchesApartFromText(v, c.state.SchemaOf(v))
+	})
+	slices.Reverse(versions)
+	hasText := func(v *schema.RegistryVersion) bool { return c.state.SchemaOf(v).Text == n.content.Text }
+	if n.parsed == nil && !slices.ContainsFunc(versions, hasText) {
+		if err := c.inTurn(func() error { return c.parse(n) }); err != nil {
+			return nil, err
+		}
+	}
+	if i := slices.IndexFunc(versions, hasText); i >= 0 {
+		return versions[i], nil
+	}
+	want := fingerprintOf(n.parsed.Text(), n.normalized)
+	for _, v := range versions {
+		got, err := c.fingerprintOfVersion(v)
+		if err != nil {
+			return nil, err
+		}
+		if got.text == want.text || (n.normalized != "" && got.normalized == want.normalized) {
+			return v, nil
+		}
+	}
+	return nil, nil
+}
+
+// matchesApartFromText ignores the order of the references, on which no client's data depends.
+func (n *candidate) matchesApartFromText(v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
+	hasVersion := n.version == 0 || n.version == v.Version
+	hasMetadata := !n.hasMetadata || n.content.Metadata == s.Metadata
+	if !hasVersion || !hasMetadata || s.Format != n.content.Format || len(s.References) != len(n.content.References) {
+		return false
+	}
+	ours := schema.SchemaContent{References: sortedReferences(n.content.References)}
+	theirs := schema.SchemaContent{References: sortedReferences(s.References)}
+	return slices.Equal(sourceOf(n.subject, &ours).References, sourceOf(n.subject, &theirs).References)
+}
+
+// fingerprint identifies the two printed forms of a schema. It is zero if the schema cannot be parsed.
+type fingerprint struct{ text, normalized [sha256.Size]byte }
+
+func fingerprintOf(text, normalized string) fingerprint {
+	return fingerprint{text: sha256.Sum256([]byte(text)), normalized: sha256.Sum256([]byte(normalized))}
+}
+
+// fingerprintOfVersion fails only if the request gets no turn.
+func (c *call) fingerprintOfVersion(v *schema.RegistryVersion) (fingerprint, error) {
+	s := c.state.SchemaOf(v)
+	key := fingerprintKey{context: s.Context, id: s.ID, guid: s.GUID}
+	f, ok := c.fingerprints.get(key)
+	if ok {
+		return f, nil
+	}
+	err := c.inTurn(func() error {
+		// A schema that cannot be parsed or normalized matches no other in that form.
+		if parsed, err := c.parseVersion(v); err == nil {
+			normalized, _ := parsed.Normalized()
+			f = fingerprintOf(parsed.Text(), normalized)
+			c.fingerprints.put(key, f)
+		}
+		return nil
+	})
+	return f, err
+}
+
+// fingerprintsMax lets the cache hold the longest subject, in about 3 MB.
+const fingerprintsMax = 1 << 14
+
+// fingerprintCache saves parsing all versions of a subject for each new one.
+type fingerprintCache struct {
+	mu struct {
+		sync.Mutex
+		entries map[fingerprintKey]fingerprint
+	}
+}
+
+type fingerprintKey struct {
+	context string
+	id      int32
+	guid    ident.UUID
+}
+
+func (fc *fingerprintCache) get(key fingerprintKey) (fingerprint, bool) {
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	f, ok := fc.mu.entries[key]
+	return f, ok
+}
+
+func (fc *fingerprintCache) put(key fingerprintKey, f fingerprint) {
+	fc.mu.Lock()
+	defer fc.mu.Unlock()
+	if fc.mu.entries == nil || len(fc.mu.entries) >= fingerprintsMax {
+		fc.mu.entries = make(map[fingerprintKey]fingerprint)
+	}
+	fc.mu.entries[key] = f
+}

@@ -1,0 +1,174 @@
+package registry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+func (c *call) register() (any, error) {
+	subject, err := c.openSubject(access.Write)
+	if err != nil {
+		return nil, err
+	}
+	req, err := c.decodeSchemaRequest()
+	if err != nil {
+		return nil, err
+	}
+	var v *schema.RegistryVersion
+	if req.ID != 0 {
+		v, err = c.importVersion(subject, req)
+	} else {
+		v, err = c.addVersion(subject, req)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if c.state.SchemaOf(v) == nil {
+		return nil, errors.New("the schema was deleted permanently while it was being registered")
+	}
+	return c.describeInFormat(v)
+}
+
+// addVersion returns the version that has the schema, and adds it if there is none. Most requests come
+// from serializers whose schema is known, and do not wait for the subject's lock.
+func (c *call) addVersion(subject string, req *schemaRequest) (*schema.RegistryVersion, error) {
+	n, v, err := c.findLive(subject, req)
+	if v != nil || err != nil {
+		return v, err
+	}
+	checked := c.state
+	if err := c.wait(func(ctx context.Context) error { return c.locks.acquire(ctx, subject) }); err != nil {
+		return nil, err
+	}
+	defer c.locks.release(subject)
+	for {
+		c.state = c.opt.Store.Local().Registry()
+		if c.state != checked {
+			checked = c.state
+			n, v, err = c.findLive(subject, req)
+			if v != nil || err != nil {
+				return v, err
+			}
+		}
+		v, err = c.checkAndAdd(n)
+		var rejection *registry.Error
+		if !errors.As(err, &rejection) || rejection.Code != registry.Stale {
+			return v, err
+		}
+		c.staleChecks.Add(1)
+	}
+}
+
+// findLive returns the candidate of a request, and the version that has it, if there is one.
+func (c *call) findLive(subject string, req *schemaRequest) (*candidate, *schema.RegistryVersion, error) {
+	n, err := c.newCandidate(subject, req)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, err := c.findMatch(n, false /* deleted */)
+	return n, v, err
+}
+
+// checkAndAdd makes a parsed candidate the next version, unless the state differs from c.state by then.
+func (c *call) checkAndAdd(n *candidate) (*schema.RegistryVersion, error) {
+	if err := registry.CheckRegisterMode(c.state, n.subject, 0 /* id */); err != nil {
+		return nil, err
+	}
+	problems, err := c.check(n, c.predecessors(n))
+	if err != nil {
+		return nil, err
+	}
+	if len(problems) > 0 {
+		return nil, registry.Errorf(registry.Incompatible, "the schema is incompatible with subject %q at level %s: %s",
+			n.subject, n.config.Level, strings.Join(problems, "; "))
+	}
+	command := &registry.Register{Content: n.content, GUID: guidOf(&n.content), Version: n.version}
+	former, err := c.findMatch(n, true /* deleted */)
+	if err != nil {
+		return nil, err
+	}
+	if former != nil && c.state.SchemaOf(former).Metadata == n.content.Metadata {
+		command.Content = c.state.SchemaOf(former).SchemaContent // keeps the ID, however the text is printed
+	}
+	command.Basis = registry.Basis(c.state, n.subject, command.Content.References)
+	change := "register schema " + registry.FormatGUID(command.GUID)
+	result, err := c.execute(&registry.Command{Subject: n.subject, Register: command}, change)
+	return result.Version, err
+}
+
+// importVersion stores a schema of another registry with its numbers, and with its text as it is. With
+// force=true the schema need not be one that this registry can parse, because its clients may.
+func (c *call) importVersion(subject string, req *schemaRequest) (*schema.RegistryVersion, error) {
+	// All subjects of a context share its IDs, so the owner of one must not choose them.
+	if err := c.requireOnCluster(access.Alter); err != nil {
+		return nil, err
+	}
+	if err := registry.CheckRegisterMode(c.state, subject, req.ID); err != nil {
+		return nil, err
+	}
+	references, err := c.pinReferences(subject, req.References)
+	if err != nil {
+		return nil, err
+	}
+	command := &registry.Register{
+		Content: schema.SchemaContent{Format: req.SchemaType, References: references, Metadata: req.Metadata.Encode()},
+		Version: req.Version,
+		ID:      req.ID,
+		Deleted: req.Deleted,
+		Force:   c.flag("force"),
+	}
+	if req.Schema != nil {
+		command.Content.Text = *req.Schema
+	}
+	if err := c.checkImport(subject, command); err != nil {
+		return nil, err
+	}
+	command.GUID = guidOf(&command.Content)
+	if req.GUID != "" {
+		guid, ok := parseGUID(req.GUID)
+		if !ok {
+			return nil, registry.Errorf(registry.InvalidSchema, "invalid guid %.40q", req.GUID)
+		}
+		command.GUID = guid
+	}
+	change := fmt.Sprintf("import schema %d as version %d", req.ID, req.Version)
+	result, err := c.execute(&registry.Command{Subject: subject, Register: command}, change)
+	return result.Version, err
+}
+
+// checkImport validates the content of an import. If the ID has the same schema in another spelling, as
+// when a client repeats an import, it puts that spelling into the command.
+func (c *call) checkImport(subject string, command *registry.Register) error {
+	content := &command.Content
+	if err := checkContent(content); err != nil {
+		return err
+	}
+	return c.inTurn(func() error {
+		parsed, err := schemaformat.ParseStored(sourceOf(subject, content), c.resolve)
+		if err != nil && command.Force {
+			return nil
+		}
+		if err != nil {
+			return invalidSchema(fmt.Errorf("%w; add force=true to import it anyway", err))
+		}
+		if parsed.IsFromDescriptor() {
+			content.Text = parsed.Text()
+		}
+		old := c.state.SchemaOf(&schema.RegistryVersion{Subject: subject, ID: command.ID})
+		if old == nil || old.Text == content.Text {
+			return nil
+		}
+		oldParsed, err := schemaformat.ParseStored(sourceOf(subject, &old.SchemaContent), c.resolve)
+		if err == nil && oldParsed.Text() == parsed.Text() {
+			content.Text = old.Text
+		}
+		return nil
+	})
+}

@@ -1,0 +1,317 @@
+package registry
+
+import (
+	"encoding/hex"
+	"encoding/json"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/schema"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// versionJSON is a version of a subject with its schema.
+type versionJSON struct {
+	Subject    string                   `json:"subject"`
+	Version    int32                    `json:"version"`
+	ID         int32                    `json:"id"`
+	GUID       string                   `json:"guid"`
+	SchemaType string                   `json:"schemaType"`
+	References []schema.SchemaReference `json:"references,omitempty"`
+	Metadata   json.RawMessage          `json:"metadata,omitempty"`
+	Schema     string                   `json:"schema"`
+	Timestamp  int64                    `json:"ts"`
+	Deleted    bool                     `json:"deleted"`
+}
+
+func (c *call) describe(v *schema.RegistryVersion) versionJSON {
+	s := c.state.SchemaOf(v)
+	return versionJSON{
+		Subject:    v.Subject,
+		Version:    v.Version,
+		ID:         v.ID,
+		GUID:       registry.FormatGUID(s.GUID),
+		SchemaType: s.Format,
+		References: s.References,
+		Metadata:   json.RawMessage(s.Metadata),
+		Schema:     s.Text,
+		Timestamp:  v.TimestampMs,
+		Deleted:    v.Deleted,
+	}
+}
+
+// describeInFormat is like describe, but applies the parameter "format".
+func (c *call) describeInFormat(v *schema.RegistryVersion) (versionJSON, error) {
+	out := c.describe(v)
+	format := strings.ToLower(c.query.Get("format"))
+	isSerialized := format == "serialized" && out.SchemaType == string(schemaformat.Protobuf)
+	isResolved := format == "resolved" && out.SchemaType == string(schemaformat.Avro)
+	if !isSerialized && !isResolved {
+		return out, nil
+	}
+	err := c.inTurn(func() error {
+		parsed, err := c.parseVersion(v)
+		if err != nil {
+			return err
+		}
+		out.Schema, err = parsed.Format(format)
+		return invalidSchema(err)
+	})
+	return out, err
+}
+
+// findByID returns the schema that the path and the parameter "subject" name.
+func (c *call) findByID() (*schema.RegistrySchema, error) {
+	id, err := strconv.ParseInt(c.args[0], 10, 32)
+	if err != nil {
+		return nil, registry.Errorf(registry.SchemaNotFound, "schema %.40q not found: an ID is a number", c.args[0])
+	}
+	hint, err := parseScope(c.context, c.query.Get("subject"))
+	if err != nil {
+		return nil, err
+	}
+	if s := c.schemaInScope(hint, int32(id)); s != nil {
+		return s, nil
+	}
+	// Contexts share IDs, so an outdated state could yield the wrong schema, and not only none.
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	context, name := metadata.SplitSubject(hint)
+	scopes := []string{hint}
+	if context == metadata.DefaultContext && name != "" {
+		for _, other := range c.state.Contexts()[1:] {
+			scopes = append(scopes, metadata.JoinSubject(other, name))
+		}
+	}
+	for _, scope := range append(scopes, metadata.JoinSubject(context, "")) {
+		if s := c.schemaInScope(scope, int32(id)); s != nil {
+			return s, nil
+		}
+	}
+	return nil, registry.Errorf(registry.SchemaNotFound, "schema %d not found", id)
+}
+
+// schemaInScope returns the schema with an ID if the subject or the context that scope names has it.
+func (c *call) schemaInScope(scope string, id int32) *schema.RegistrySchema {
+	context, name := metadata.SplitSubject(scope)
+	if name == "" {
+		return c.state.Schema(context, id)
+	}
+	for v := range c.state.VersionsWithID(registry.ResolveAlias(c.state, scope), id) {
+		return c.state.SchemaOf(v)
+	}
+	return nil
+}
+
+// visibleVersion returns a version that has one of the schemas and that the client may read. It prefers
+// the subject that the request names.
+func (c *call) visibleVersion(schemas ...*schema.RegistrySchema) (*schema.RegistryVersion, error) {
+	hint := registry.QualifySubject(c.context, c.query.Get("subject"))
+	var denied string
+	for _, s := range schemas {
+		for v := range c.state.VersionsWithID(hint, s.ID) {
+			if c.state.SchemaOf(v) == s && c.canSee(v.Subject) {
+				return v, nil
+			}
+		}
+		for v := range c.state.Uses(s) {
+			if c.canSee(v.Subject) {
+				return v, nil
+			}
+			denied = v.Subject
+		}
+	}
+	_ = c.require(access.Describe, denied) // audits the denial; its message would reveal the subject
+	return nil, registry.Errorf(registry.Forbidden, "%s needs the permission DESCRIBE on a topic that has this schema",
+		c.principal)
+}
+
+func (c *call) describeByID() (versionJSON, error) {
+	s, err := c.findByID()
+	if err != nil {
+		return versionJSON{}, err
+	}
+	v, err := c.visibleVersion(s)
+	if err != nil {
+		return versionJSON{}, err
+	}
+	return c.describeInFormat(v)
+}
+
+func (c *call) getSchema() (any, error) { return c.describeByID() }
+
+func (c *call) getSchemaText() (any, error) {
+	out, err := c.describeByID()
+	return rawBody(out.Schema), err
+}
+
+// usesOfSchema returns the current versions of the schema in the path that the client may see.
+func (c *call) usesOfSchema() ([]*schema.RegistryVersion, error) {
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	s, err := c.findByID()
+	if err != nil {
+		return nil, err
+	}
+	if _, err := c.visibleVersion(s); err != nil {
+		return nil, err
+	}
+	withDeleted := c.flag("deleted")
+	isHidden := func(v *schema.RegistryVersion) bool { return (v.Deleted && !withDeleted) || !c.canSee(v.Subject) }
+	return slices.DeleteFunc(slices.Collect(c.state.Uses(s)), isHidden), nil
+}
+
+func (c *call) listSubjectsOfSchema() (any, error) {
+	versions, err := c.usesOfSchema()
+	return paginate(c, subjectsOf(versions)), err
+}
+
+// subjectsOf returns the distinct subjects of versions, which are sorted by subject.
+func subjectsOf(versions []*schema.RegistryVersion) (subjects []string) {
+	for _, v := range versions {
+		subjects = append(subjects, v.Subject)
+	}
+	return slices.Compact(subjects)
+}
+
+func (c *call) listVersionsOfSchema() (any, error) {
+	type subjectVersion struct {
+		Subject string `json:"subject"`
+		Version int32  `json:"version"`
+	}
+	versions, err := c.usesOfSchema()
+	convert := func(v *schema.RegistryVersion) subjectVersion { return subjectVersion{v.Subject, v.Version} }
+	return streamList(paginate(c, versions), convert), err
+}
+
+func parseGUID(text string) (guid ident.UUID, ok bool) {
+	decoded, err := hex.DecodeString(strings.ReplaceAll(text, "-", ""))
+	if err != nil || len(decoded) != len(guid) {
+		return guid, false
+	}
+	return ident.UUID(decoded), true
+}
+
+// findByGUID returns the schemas with the GUID in the path. Unless mustBeCurrent is set, any is enough.
+func (c *call) findByGUID(mustBeCurrent bool) ([]*schema.RegistrySchema, error) {
+	notFound := registry.Errorf(registry.SchemaNotFound, "schema %.40q not found", c.args[0])
+	guid, ok := parseGUID(c.args[0])
+	if !ok {
+		return nil, notFound
+	}
+	schemas := slices.Collect(c.state.SchemasWithGUID(guid))
+	if mustBeCurrent || len(schemas) == 0 {
+		if err := c.refresh(); err != nil {
+			return nil, err
+		}
+		schemas = slices.Collect(c.state.SchemasWithGUID(guid))
+	}
+	if len(schemas) == 0 {
+		return nil, notFound
+	}
+	return schemas, nil
+}
+
+func (c *call) getSchemaByGUID() (any, error) {
+	schemas, err := c.findByGUID(false /* mustBeCurrent */)
+	if err != nil {
+		return nil, err
+	}
+	v, err := c.visibleVersion(schemas...)
+	if err != nil {
+		return nil, err
+	}
+	return c.describeInFormat(v)
+}
+
+func (c *call) listIDsOfGUID() (any, error) {
+	type contextID struct {
+		Context string `json:"context"`
+		ID      int32  `json:"id"`
+	}
+	schemas, err := c.findByGUID(true /* mustBeCurrent */)
+	if err != nil {
+		return nil, err
+	}
+	ids := []contextID{}
+	for _, s := range schemas {
+		for v := range c.state.Uses(s) {
+			if c.canSee(v.Subject) {
+				ids = append(ids, contextID{s.Context, s.ID})
+				break
+			}
+		}
+	}
+	return ids, nil
+}
+
+// versionsWithPrefix returns the current versions that the client may see, soft-deleted or not, of the
+// subjects that match the parameter "subjectPrefix" or else defaultPrefix.
+func (c *call) versionsWithPrefix(defaultPrefix string) (versions []*schema.RegistryVersion, err error) {
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	prefix := c.query.Get("subjectPrefix")
+	if !c.query.Has("subjectPrefix") && !c.hasContextPrefix {
+		prefix = defaultPrefix
+	}
+	namePrefix, inAnyContext := strings.CutPrefix(prefix, anyContext)
+	first := ""
+	if !inAnyContext {
+		first = registry.QualifySubject(c.context, prefix)
+		_, namePrefix = metadata.SplitSubject(first)
+	}
+	for v := range c.state.VersionsWithPrefix(first) {
+		context, name := metadata.SplitSubject(v.Subject)
+		isInContext := inAnyContext || context == metadata.ContextOf(first)
+		if isInContext && strings.HasPrefix(name, namePrefix) && c.canSee(v.Subject) {
+			versions = append(versions, v)
+		}
+	}
+	return versions, nil
+}
+
+func isDeleted(v *schema.RegistryVersion) bool { return v.Deleted }
+
+func (c *call) listSchemas() (any, error) {
+	versions, err := c.versionsWithPrefix("" /* defaultPrefix */)
+	if !c.flag("deleted") {
+		versions = slices.DeleteFunc(versions, isDeleted)
+	}
+	if c.flag("latestOnly") {
+		slices.Reverse(versions)
+		versions = slices.CompactFunc(versions, func(a, b *schema.RegistryVersion) bool { return a.Subject == b.Subject })
+		slices.Reverse(versions)
+	}
+	return streamList(paginate(c, versions), c.describe), err
+}
+
+func (c *call) listSubjects() (any, error) {
+	versions, err := c.versionsWithPrefix(anyContext)
+	all := subjectsOf(versions)
+	live := subjectsOf(slices.DeleteFunc(versions, isDeleted))
+	switch {
+	case c.flag("deletedOnly"):
+		all = slices.DeleteFunc(all, func(subject string) bool {
+			_, isLive := slices.BinarySearch(live, subject)
+			return isLive
+		})
+	case !c.flag("deleted"):
+		all = live
+	}
+	return paginate(c, all), err
+}
+
+func (c *call) listContexts() (any, error) {
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	return paginate(c, c.state.Contexts()), nil
+}

@@ -1,0 +1,140 @@
+package registry
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+func (c *call) listVersions() (any, error) {
+	subject, err := c.openSubject(access.Describe)
+	if err != nil {
+		return nil, err
+	}
+	deletedOnly := c.flag("deletedOnly")
+	var numbers []int32
+	for _, v := range registry.Versions(c.state, subject, deletedOnly || c.flag("deleted")) {
+		if v.Deleted || !deletedOnly {
+			numbers = append(numbers, v.Version)
+		}
+	}
+	if len(numbers) == 0 {
+		return nil, registry.NoSubject(subject)
+	}
+	return paginate(c, numbers), nil
+}
+
+// findVersion returns the version that the path names.
+func (c *call) findVersion(withDeleted bool) (*schema.RegistryVersion, error) {
+	number, err := parseVersion(c.args[1])
+	if err != nil {
+		return nil, err
+	}
+	subject, err := c.openSubject(access.Describe)
+	if err != nil {
+		return nil, err
+	}
+	if number == registry.Latest && withDeleted { // the latest is a deleted one only if all are
+		withDeleted = len(registry.Versions(c.state, subject, false /* withDeleted */)) == 0
+	}
+	v, rejection := registry.FindVersion(c.state, subject, number, withDeleted)
+	if rejection != nil {
+		return nil, rejection
+	}
+	return v, nil
+}
+
+func (c *call) describeVersion() (versionJSON, error) {
+	v, err := c.findVersion(c.flag("deleted"))
+	if err != nil {
+		return versionJSON{}, err
+	}
+	return c.describeInFormat(v)
+}
+
+func (c *call) getVersion() (any, error) { return c.describeVersion() }
+
+func (c *call) getVersionText() (any, error) {
+	out, err := c.describeVersion()
+	return rawBody(out.Schema), err
+}
+
+// getVersionByMetadata returns the latest version that has all the properties in the parameters "key"
+// and "value".
+func (c *call) getVersionByMetadata() (any, error) {
+	keys, values := c.query["key"], c.query["value"]
+	if len(keys) != len(values) {
+		return nil, registry.Errorf(registry.BadRequest, "the request has %d keys and %d values", len(keys), len(values))
+	}
+	subject, err := c.openSubject(access.Describe)
+	if err != nil {
+		return nil, err
+	}
+	versions := registry.Versions(c.state, subject, c.flag("deleted"))
+	if len(versions) == 0 {
+		return nil, registry.NoSubject(subject)
+	}
+	for _, v := range slices.Backward(versions) {
+		properties := propertiesOf(&c.state.SchemaOf(v).SchemaContent)
+		hasValue := func(key, want string) bool {
+			value, ok := properties[key]
+			return ok && value == want
+		}
+		if slices.EqualFunc(keys, values, hasValue) {
+			return c.describeInFormat(v)
+		}
+	}
+	return nil, registry.Errorf(registry.SchemaNotFound, "no version of subject %q has that metadata", subject)
+}
+
+func propertiesOf(content *schema.SchemaContent) map[string]string {
+	if m := registry.DecodeMetadata(content.Metadata); m != nil {
+		return m.Properties
+	}
+	return nil
+}
+
+func (c *call) listReferrers() (any, error) {
+	v, err := c.findVersion(true /* withDeleted */)
+	if err != nil {
+		return nil, err
+	}
+	var ids []int32
+	for s := range c.state.Referrers(v) {
+		for user := range c.state.Uses(s) {
+			if !user.Deleted && c.canSee(user.Subject) {
+				ids = append(ids, s.ID)
+				break
+			}
+		}
+	}
+	return paginate(c, ids), nil
+}
+
+func (c *call) deleteSubject() (any, error) { return c.deleteVersions(0 /* all */) }
+
+func (c *call) deleteVersion() (any, error) {
+	number, err := parseVersion(c.args[1])
+	if err != nil {
+		return nil, err
+	}
+	deleted, err := c.deleteVersions(number)
+	if err != nil {
+		return nil, err
+	}
+	return deleted[0], nil
+}
+
+func (c *call) deleteVersions(number int32) ([]int32, error) {
+	subject, err := c.openSubject(access.Delete)
+	if err != nil {
+		return nil, err
+	}
+	command := &registry.Delete{Version: number, Permanent: c.flag("permanent")}
+	change := fmt.Sprintf("delete, permanent=%t", command.Permanent)
+	result, err := c.execute(&registry.Command{Subject: subject, Delete: command}, change)
+	return result.Deleted, err
+}

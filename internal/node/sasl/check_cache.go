@@ -1,0 +1,105 @@
+package sasl
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/metadata"
+	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/node/prelogin"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+const (
+	// rememberedFor is how long a successful login stands for later ones. It bounds the time for which a
+	// token outlives its signing key, and the gaps in the audit log.
+	rememberedFor = time.Minute
+	rememberedMax = 10_000
+)
+
+// rememberedLogins holds successful logins, by a salted hash of their credentials and their origin.
+type rememberedLogins struct {
+	salt [32]byte
+	mu   struct {
+		sync.Mutex
+		logins map[[sha256.Size]byte]rememberedLogin
+	}
+}
+
+type rememberedLogin struct {
+	user  string
+	until time.Time
+	// stored identifies the user's stored credentials before the login, and offset the latest metadata in
+	// which they were the same.
+	stored [sha256.Size]byte
+	offset int64
+}
+
+// CheckRepeated is like Check, for a client that sends its credentials with every request. It accepts them
+// without a new login for up to a minute, but not after a token has expired, and not once this node knows
+// that the user's password has changed. Wrong credentials are checked every time.
+func (a *Authenticator) CheckRepeated(
+	ctx context.Context, origin prelogin.Origin, c saslclient.Config,
+) (user string, err error) {
+	im := a.opt.CurrentImage() // before the login, so that a change during it counts
+	if im == nil {
+		return a.Check(ctx, origin, c)
+	}
+	key := sha256.Sum256(fmt.Appendf(a.remembered.salt[:], "%q %q %q %q %q",
+		origin.Host, c.Mechanism, c.Username, c.Password, c.Token))
+	now := a.opt.Env.Clock.Now()
+	login, ok := a.remembered.get(key)
+	isValid := ok && now.Before(login.until)
+	if isValid && login.offset == int64(im.Offset()) {
+		return login.user, nil
+	}
+	stored := storedVersion(im, c.Username)
+	if !isValid || stored != login.stored {
+		result, err := a.check(ctx, origin, c)
+		if result.user == "" {
+			return "", err
+		}
+		login = rememberedLogin{user: result.user, until: now.Add(rememberedFor), stored: stored}
+		if !result.expiry.IsZero() && result.expiry.Before(login.until) {
+			login.until = result.expiry
+		}
+	}
+	login.offset = int64(im.Offset())
+	a.remembered.put(key, login)
+	return login.user, nil
+}
+
+// storedVersion returns a value that changes with the user's current and revoked credentials.
+func storedVersion(im *metadata.Image, user string) [sha256.Size]byte {
+	var data []byte
+	current := []*schema.ScramCredential{
+		im.ScramCredential(user, schema.ScramSHA256),
+		im.ScramCredential(user, schema.ScramSHA512),
+	}
+	for _, c := range append(current, im.RevokedCredentials(user)...) {
+		data = append(data, 0)
+		if c != nil {
+			data = schema.Append(data, c)
+		}
+	}
+	return sha256.Sum256(data)
+}
+
+func (r *rememberedLogins) get(key [sha256.Size]byte) (rememberedLogin, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	login, ok := r.mu.logins[key]
+	return login, ok
+}
+
+func (r *rememberedLogins) put(key [sha256.Size]byte, login rememberedLogin) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.logins == nil || len(r.mu.logins) >= rememberedMax { // most of them have expired by now
+		r.mu.logins = make(map[[sha256.Size]byte]rememberedLogin)
+	}
+	r.mu.logins[key] = login
+}

@@ -1,0 +1,82 @@
+package config
+
+import (
+	"slices"
+	"strings"
+)
+
+// The keys that enable the schema registry and the HTTP access to records.
+const (
+	RegistryListenerKey = "moldau.schema.registry.listener"
+	RESTListenerKey     = "moldau.rest.listener"
+)
+
+const loginListenerKey = "moldau.http.login.listener.name"
+
+// HTTPAPIs holds the settings of the schema registry and of the HTTP access to records. Both use the TLS
+// settings of the HTTP listener.
+type HTTPAPIs struct {
+	// RegistryListener and RESTListener are host:port, or empty if that API is off, as it is on a
+	// dedicated controller.
+	RegistryListener, RESTListener string
+	// Listener names the listener for clients whose logins the APIs accept. It is empty if they accept
+	// only client certificates.
+	Listener         string
+	RegistryBytesMax int64
+	AllowedHosts     []string // as for the console
+}
+
+// Enabled reports whether any of the APIs is served.
+func (a *HTTPAPIs) Enabled() bool { return a.RegistryListener != "" || a.RESTListener != "" }
+
+// readHTTPAPIs rejects settings with which an API would admit clients that the Kafka ports do not.
+func (r *reader) readHTTPAPIs(b *Broker) {
+	a := HTTPAPIs{
+		RegistryListener: r.get(RegistryListenerKey),
+		RESTListener:     r.get(RESTListenerKey),
+		Listener:         strings.ToUpper(r.get(loginListenerKey)),
+		RegistryBytesMax: r.i64("moldau.schema.registry.max.bytes"),
+		AllowedHosts:     r.list("moldau.console.allowed.hosts"),
+	}
+	if !a.Enabled() || len(b.Listeners) == 0 {
+		return
+	}
+	switch {
+	case a.Listener == "":
+		a.Listener = r.chooseLoginListener(b, &a)
+	case !slices.ContainsFunc(b.Listeners, func(l Listener) bool { return l.Name == a.Listener }):
+		r.fail("%s=%s is not among this broker's listeners for clients", loginListenerKey, abbreviate(a.Listener))
+	case b.Security[a.Listener].TLS.ClientAuth == ClientAuthRequired:
+		r.fail("%s=%s requires a client certificate; name a SASL listener", loginListenerKey, a.Listener)
+	}
+	b.HTTPAPIs = a
+}
+
+func (r *reader) chooseLoginListener(b *Broker, a *HTTPAPIs) string {
+	name, secured := passwordListener(b)
+	switch {
+	case name != "":
+		return name
+	case secured && !b.HTTPSecurity.UsesTLS():
+		r.fail("%s is set, but nobody could log in to it: add a SASL listener, accept client certificates with "+
+			"moldau.http.security.protocol=SSL, or name a listener without logins in %s",
+			a.firstKey(), loginListenerKey)
+		return ""
+	case secured:
+		return ""
+	}
+	for _, address := range []string{a.RegistryListener, a.RESTListener} {
+		if address != "" && widensAccess(b, address) {
+			r.fail("this broker accepts only local clients, but %s is open to the network; to give everyone who "+
+				"reaches it full access, set %s=%s", address, loginListenerKey, b.Listeners[0].Name)
+		}
+	}
+	return b.InterBrokerListener
+}
+
+func (a *HTTPAPIs) firstKey() string {
+	if a.RegistryListener != "" {
+		return RegistryListenerKey
+	}
+	return RESTListenerKey
+}
