@@ -19,6 +19,7 @@ import (
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/internal/kit/saslclient"
 )
 
 // defaultAddress is the bootstrap address used when none is configured.
@@ -40,6 +41,7 @@ type client struct {
 type target struct {
 	addresses []string
 	connector admin.Connector
+	login     saslclient.Config // from which the connector has its SASL mechanism
 }
 
 // target returns the seed brokers and the security settings. The flags override the credentials of
@@ -64,7 +66,7 @@ func (c *cli) target() (t target, err error) {
 	if t.addresses, err = normalizeAddresses(t.addresses); err != nil {
 		return t, err
 	}
-	t.connector, err = s.connector(properties, c.env)
+	t.connector, t.login, err = s.connector(properties, c.env)
 	return t, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 func newSetAsideExport(c *cli) *cobra.Command {
@@ -150,7 +151,7 @@ func (e *setAsideExport) writeRecord(r record.Record) error {
 	for _, h := range r.Headers {
 		converted.Headers = append(converted.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
 	}
-	line, err := appendJSONRecord(e.out.AvailableBuffer(), converted)
+	line, err := recordjson.Exact(converted).AppendLine(e.out.AvailableBuffer())
 	if err != nil {
 		return err
 	}

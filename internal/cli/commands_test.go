@@ -31,7 +31,8 @@ func brokerShell(t *testing.T) (shell, string) {
 func startTestBroker(t *testing.T) string {
 	t.Helper()
 	options := cluster.BrokerOptions(t, t.TempDir(),
-		"moldau.http.listener=127.0.0.1:0", "group.initial.rebalance.delay.ms=0")
+		"moldau.http.listener=127.0.0.1:0", "moldau.schema.registry.listener=127.0.0.1:0",
+		"group.initial.rebalance.delay.ms=0")
 	return cluster.StartBroker(t, options).Info().Bootstrap
 }
 

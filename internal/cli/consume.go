@@ -22,7 +22,7 @@ type consumeOptions struct {
 	from, until string
 	partitions  []string
 	max         int64
-	format      string
+	output      outputOptions
 	isolation   string
 	group       string
 }
@@ -55,21 +55,25 @@ if they are never read, so limit the output with --max rather than head.
 Timestamps of 2^57 ms (4.5 million years) or more, such as nanoseconds written by
 mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
 
+` + outputHelp + `
+
 --format accepts these verbs:
 ` + formatHelp,
 		Example: `  moldau consume orders
   moldau consume orders --from -10 -f '%t %p %o %k %v\n'
   moldau consume orders --from @-1h --until end -o json
+  moldau consume orders --decode -o json --filter '.value.total > 100 and .headers.region == "eu"'
   moldau consume orders --partition 0,2-4 --from end --max 100
   moldau consume orders --group billing
   moldau consume orders --group billing --until end`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeTopics,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if c.output == "json" && cmd.Flags().Changed("format") {
+			o.output.hasTemplate = cmd.Flags().Changed("format")
+			if c.output == "json" && o.output.hasTemplate {
 				return usagef("--format and -o json are mutually exclusive")
 			}
-			if o.format == "json" {
+			if o.output.template == "json" {
 				return usagef("--format is a template and would print the word json for each record; use -o json")
 			}
 			if o.max < 0 {
@@ -89,8 +93,7 @@ mistake, are printed incorrectly. 'moldau log dump' shows the stored value.
 	f.StringVar(&o.until, "until", "", "position to stop at, exclusive; by default, wait for new records")
 	f.StringSliceVarP(&o.partitions, "partition", "p", nil, "consume only these partitions, such as 0,2-4")
 	f.Int64VarP(&o.max, "max", "n", 0, "stop after this many records; 0 for no limit")
-	f.StringVarP(&o.format, "format", "f", `%v\n`, "output format for each record")
-	f.Lookup("format").DefValue = "%v\n" // the help quotes it, which would double the backslash
+	o.output.register(cmd)
 	f.StringVarP(&o.group, "group", "g", "", "join this consumer group and commit the offsets of printed records")
 	f.Var(newEnumFlag(&o.isolation, "read_committed", "read_committed", "read_uncommitted"), "isolation",
 		"isolation level for transactional records")
@@ -137,14 +140,11 @@ type directConsumer struct {
 	topics    []string
 	selected  []int32 // from --partition; nil means all, including partitions added later
 	isolation int8
-	max       int64 // 0 for no limit
-	printed   int64
+	max       int64              // 0 for no limit
 	next      admin.Offsets      // next offset to consume in each partition
 	until     admin.Offsets      // exclusive stop offset of each unfinished partition; nil without --until
 	toEnd     map[string][]int32 // partitions whose stop offset is the end offset reported by the broker
-	out       *bufio.Writer
-	write     func(dst []byte, r *kgo.Record) ([]byte, error)
-	line      []byte // reused
+	recordOutput
 }
 
 func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) error {
@@ -160,17 +160,16 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 	if err != nil {
 		return usagef("--partition: %v", err)
 	}
-	write, err := c.recordWriter(o.format)
+	write, err := c.recordWriter(ctx, o.output)
 	if err != nil {
 		return err
 	}
 	co := &directConsumer{
-		topics:    topics,
-		selected:  selected,
-		max:       o.max,
-		isolation: admin.ReadUncommitted,
-		out:       bufio.NewWriterSize(c.stdout, 64<<10),
-		write:     write,
+		topics:       topics,
+		selected:     selected,
+		max:          o.max,
+		isolation:    admin.ReadUncommitted,
+		recordOutput: recordOutput{out: bufio.NewWriterSize(c.stdout, 64<<10), write: write},
 	}
 	level := kgo.ReadUncommitted()
 	if o.isolation == "read_committed" {
@@ -188,21 +187,6 @@ func (c *cli) consume(ctx context.Context, o consumeOptions, topics []string) er
 		return ignoreIfInterrupted(ctx, err)
 	}
 	return errors.Join(ignoreIfInterrupted(ctx, co.run(ctx)), co.out.Flush())
-}
-
-// recordWriter returns the function that formats a record, as JSON or according to --format.
-func (c *cli) recordWriter(form string) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
-	format, err := parseFormat(form)
-	if err != nil {
-		return nil, usagef("--format: %v", err)
-	}
-	return func(dst []byte, r *kgo.Record) ([]byte, error) {
-		r.Timestamp = recoverTimestamp(r.Timestamp)
-		if c.output == "json" {
-			return appendJSONRecord(dst, r)
-		}
-		return format.append(dst, r), nil
-	}, nil
 }
 
 // recoverTimestamp undoes an overflow in franz-go, which converts a record's timestamp from
@@ -356,14 +340,9 @@ func (co *directConsumer) printFetches(fetches kgo.Fetches) error {
 			continue
 		}
 		if !r.Attrs.IsControl() {
-			var err error
-			if co.line, err = co.write(co.line[:0], r); err != nil {
-				return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)
-			}
-			if _, err = co.out.Write(co.line); err != nil {
+			if err := co.print(r); err != nil {
 				return err
 			}
-			co.printed++
 		}
 		co.advance(r.Topic, r.Partition, r.Offset+1)
 	}

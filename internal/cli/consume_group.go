@@ -36,7 +36,7 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	if err != nil {
 		return err
 	}
-	write, err := c.recordWriter(o.format)
+	write, err := c.recordWriter(ctx, o.output)
 	if err != nil {
 		return err
 	}
@@ -51,7 +51,8 @@ func (c *cli) consumeGroup(ctx context.Context, o consumeOptions, topics []strin
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
 	defer signal.Stop(brokenPipe)
-	m := &groupConsumer{group: o.group, max: o.max, out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
+	m := &groupConsumer{group: o.group, max: o.max}
+	m.recordOutput = recordOutput{out: bufio.NewWriterSize(c.stdout, 64<<10), write: write}
 	opts := []kgo.Opt{
 		kgo.ConsumerGroup(o.group), kgo.ConsumeResetOffset(reset), kgo.DisableAutoCommit(),
 		kgo.BlockRebalanceOnPoll(), kgo.FetchIsolationLevel(isolation),
@@ -107,14 +108,11 @@ func resetOffset(p admin.Position) (kgo.Offset, error) {
 
 // groupConsumer is the state of `consume --group`.
 type groupConsumer struct {
-	client  *client
-	group   string
-	max     int64 // 0 for no limit
-	printed int64
-	drain   *drain // nil without --until
-	out     *bufio.Writer
-	write   func(dst []byte, r *kgo.Record) ([]byte, error)
-	line    []byte // reused
+	client *client
+	group  string
+	max    int64  // 0 for no limit
+	drain  *drain // nil without --until
+	recordOutput
 }
 
 func (c *groupConsumer) run(ctx context.Context) error {
@@ -126,7 +124,7 @@ func (c *groupConsumer) run(ctx context.Context) error {
 		if ctx.Err() != nil {
 			return ctx.Err() // all printed records are already committed
 		}
-		err := c.print(records)
+		err := c.printAll(records)
 		if errors.Is(err, syscall.EPIPE) {
 			// the pipe was closed; commit nothing, since it is unknown which records were read
 			return nil
@@ -167,16 +165,11 @@ func (c *groupConsumer) poll(ctx context.Context) ([]*kgo.Record, error) {
 	return c.drain.filterRecords(c.client, fetches), c.firstFetchError(fetches)
 }
 
-func (c *groupConsumer) print(records []*kgo.Record) error {
+func (c *groupConsumer) printAll(records []*kgo.Record) error {
 	for _, r := range records {
-		var err error
-		if c.line, err = c.write(c.line[:0], r); err != nil {
-			return fmt.Errorf("record %d of partition %d of %s: %w", r.Offset, r.Partition, r.Topic, err)
-		}
-		if _, err = c.out.Write(c.line); err != nil {
+		if err := c.print(r); err != nil {
 			return err
 		}
-		c.printed++
 	}
 	return c.out.Flush()
 }

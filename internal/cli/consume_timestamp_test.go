@@ -11,7 +11,7 @@ import (
 
 func TestRecordWriterPrintsTimestampsAfter2262(t *testing.T) {
 	for _, output := range []string{"text", "json"} {
-		write, err := (&cli{output: output}).recordWriter(`"timestamp":%T,`)
+		write, err := (&cli{output: output}).recordWriter(t.Context(), outputOptions{template: `"timestamp":%T,`})
 		if err != nil {
 			t.Fatal(err)
 		}

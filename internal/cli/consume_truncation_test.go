@@ -25,10 +25,10 @@ func TestConsumeReportsOnlyRealTruncation(t *testing.T) {
 		{"the divergence was not located", 12, 5, true},
 	} {
 		co := &directConsumer{
-			next:  admin.Offsets{"t": {0: 10}},
-			out:   bufio.NewWriter(io.Discard),
-			write: func(dst []byte, _ *kgo.Record) ([]byte, error) { return dst, nil },
+			next: admin.Offsets{"t": {0: 10}},
 		}
+		co.out = bufio.NewWriter(io.Discard)
+		co.write = func(dst []byte, _ *kgo.Record) ([]byte, error) { return dst, nil }
 		err := co.printFetches(kgo.Fetches{{Topics: []kgo.FetchTopic{{Topic: "t", Partitions: []kgo.FetchPartition{
 			{Records: []*kgo.Record{{Topic: "t", Offset: 12}}}, // fetched after the rewind
 			{

@@ -104,25 +104,30 @@ func (cs credentials) readProperties(env environ) (map[string]string, error) {
 
 // connector combines the flags with the properties of a Java or librdkafka client, which it changes.
 // The flags take precedence, and add TLS or SASL to security.protocol.
-func (cs credentials) connector(properties map[string]string, env environ) (c admin.Connector, err error) {
+func (cs credentials) connector(
+	properties map[string]string, env environ,
+) (c admin.Connector, login saslclient.Config, err error) {
 	protocol := config.Security{Protocol: strings.ToUpper(cmp.Or(properties["security.protocol"], config.PLAINTEXT))}
 	if protocol.Protocol != config.PLAINTEXT && !protocol.UsesTLS() && !protocol.UsesSASL() {
-		return c, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
+		return c, login, fmt.Errorf("%s: security.protocol=%.40q: use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL",
 			cs.CommandConfig, protocol.Protocol)
 	}
 	hasTLSFile := cs.CA != "" || cs.Cert != "" || cs.Key != ""
 	hasTLSFlag := cs.TLS || cs.SkipHostname || hasTLSFile
 	if protocol.UsesTLS() || hasTLSFlag {
 		if c.TLS, err = cs.tlsContext(properties, env); err != nil {
-			return c, fmt.Errorf("invalid TLS settings: %w", err)
+			return c, login, fmt.Errorf("invalid TLS settings: %w", err)
 		}
 	}
 	if protocol.UsesSASL() || cs.Mechanism+cs.Username+cs.PasswordFile+cs.TokenFile != "" {
-		if c.SASL, err = cs.saslMechanism(properties, env); err != nil {
-			return c, fmt.Errorf("invalid SASL settings: %w", err)
+		if login, err = cs.saslLogin(properties, env); err == nil {
+			c.SASL, err = saslclient.New(login, nil /* HTTP client */)
+		}
+		if err != nil {
+			return c, login, fmt.Errorf("invalid SASL settings: %w", err)
 		}
 	}
-	return c, nil
+	return c, login, nil
 }
 
 func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.Context, error) {
@@ -174,7 +179,7 @@ func (cs credentials) tlsContext(p map[string]string, env environ) (*tlsconfig.C
 	return ctx, ctx.CheckValidity()
 }
 
-func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclient.Mechanism, error) {
+func (cs credentials) saslLogin(p map[string]string, env environ) (saslclient.Config, error) {
 	mechanism := cmp.Or(p["sasl.mechanism"], p["sasl.mechanisms"])
 	if cs.TokenFile != "" {
 		delete(p, "sasl.jaas.config")
@@ -193,7 +198,7 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 	if cs.PasswordFile != "" {
 		content, err := readLimited(cs.PasswordFile)
 		if err != nil {
-			return nil, err
+			return saslclient.Config{}, err
 		}
 		line, _, _ := strings.Cut(string(content), "\n")
 		p["sasl.password"] = strings.TrimSuffix(line, "\r")
@@ -207,14 +212,11 @@ func (cs credentials) saslMechanism(p map[string]string, env environ) (saslclien
 	needsPassword := !usesToken && !usesKerberos && p["sasl.jaas.config"] == ""
 	hasPassword := p["sasl.username"] != "" && p["sasl.password"] != ""
 	if needsPassword && !hasPassword {
-		return nil, errors.New("a login needs --sasl-username, and a password in --sasl-password-file or " +
-			"MOLDAU_SASL_PASSWORD")
+		return saslclient.Config{}, errors.New("a login needs --sasl-username, and a password in " +
+			"--sasl-password-file or MOLDAU_SASL_PASSWORD")
 	}
 	login, err := config.ReadSASLLogin(func(key string) string { return p[key] })
-	if err != nil {
-		return nil, err
-	}
-	return saslclient.New(saslclient.Config(login), nil /* HTTP client */)
+	return saslclient.Config(login), err
 }
 
 // readLimited reads a file with a key, certificates or a password. It may be a pipe.

@@ -7,15 +7,16 @@ import (
 	"fmt"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 // recordFormat is a compiled --format string. Each element appends one part of the output.
-type recordFormat []func(dst []byte, r *kgo.Record) []byte
+type recordFormat []func(dst []byte, r recordjson.Record) []byte
 
-func (f recordFormat) append(dst []byte, r *kgo.Record) []byte {
+func (f recordFormat) append(dst []byte, r recordjson.Record) []byte {
 	for _, piece := range f {
 		dst = piece(dst, r)
 	}
@@ -50,15 +51,14 @@ var formatVerbs = map[byte]func(dst []byte, r *kgo.Record) []byte{
 }
 
 // contentVerbs holds the verbs that print the key or the value and accept an encoding.
-var contentVerbs = map[byte]func(r *kgo.Record) []byte{
-	'k': func(r *kgo.Record) []byte { return r.Key },
-	'v': func(r *kgo.Record) []byte { return r.Value },
-	's': func(r *kgo.Record) []byte { return r.Value },
+var contentVerbs = map[byte]func(r recordjson.Record) recordjson.Field{
+	'k': func(r recordjson.Record) recordjson.Field { return r.Key },
+	'v': func(r recordjson.Record) recordjson.Field { return r.Value },
+	's': func(r recordjson.Record) recordjson.Field { return r.Value },
 }
 
 // encodings maps the name in %v{name} to its encoder.
 var encodings = map[string]func(dst, src []byte) []byte{
-	"":       func(dst, src []byte) []byte { return append(dst, src...) },
 	"hex":    hex.AppendEncode,
 	"base64": base64.StdEncoding.AppendEncode,
 	"quote":  appendQuoted,
@@ -92,7 +92,7 @@ func parseFormat(layout string) (recordFormat, error) {
 	flush := func() {
 		if len(literal) > 0 {
 			text := literal
-			format = append(format, func(dst []byte, _ *kgo.Record) []byte { return append(dst, text...) })
+			format = append(format, func(dst []byte, _ recordjson.Record) []byte { return append(dst, text...) })
 			literal = nil
 		}
 	}
@@ -123,31 +123,30 @@ func parseFormat(layout string) (recordFormat, error) {
 }
 
 // parseVerb parses the verb at the start of s and returns its formatter and its length in bytes.
-func parseVerb(s string) (func(dst []byte, r *kgo.Record) []byte, int, error) {
+func parseVerb(s string) (func(dst []byte, r recordjson.Record) []byte, int, error) {
 	if len(s) < 2 {
 		return nil, 0, fmt.Errorf("trailing %%; use %%%% for a literal percent sign")
 	}
 	if verb, ok := formatVerbs[s[1]]; ok {
-		return verb, 2, nil
+		return func(dst []byte, r recordjson.Record) []byte { return verb(dst, r.Source) }, 2, nil
 	}
 	content, ok := contentVerbs[s[1]]
 	if !ok {
 		return nil, 0, fmt.Errorf("unknown verb %%%c", s[1])
 	}
-	name, n := "", 2
-	if strings.HasPrefix(s[2:], "{") {
-		end := strings.IndexByte(s, '}')
-		if end < 0 {
-			return nil, 0, fmt.Errorf("%%%c{ has no closing brace; write \\x7b for a brace", s[1])
-		}
-		name, n = s[3:end], end+1
-		if encodings[name] == nil || name == "" {
-			return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, "+
-				"quote or int (use \\x7b for a literal brace)", name)
-		}
+	if !strings.HasPrefix(s[2:], "{") {
+		return func(dst []byte, r recordjson.Record) []byte { return append(dst, content(r).Readable()...) }, 2, nil
 	}
-	encode := encodings[name]
-	return func(dst []byte, r *kgo.Record) []byte { return encode(dst, content(r)) }, n, nil
+	end := strings.IndexByte(s, '}')
+	if end < 0 {
+		return nil, 0, fmt.Errorf("%%%c{ has no closing brace; write \\x7b for a brace", s[1])
+	}
+	encode := encodings[s[3:end]]
+	if encode == nil {
+		return nil, 0, fmt.Errorf("unknown encoding %q; must be hex, base64, "+
+			"quote or int (use \\x7b for a literal brace)", s[3:end])
+	}
+	return func(dst []byte, r recordjson.Record) []byte { return encode(dst, content(r).Bytes) }, end + 1, nil
 }
 
 // escapes holds the single-character escapes allowed in --format and --key-separator.
@@ -207,6 +206,3 @@ func appendHeaders(dst []byte, r *kgo.Record) []byte {
 	}
 	return dst
 }
-
-// timeFromMillis converts a Unix timestamp in milliseconds to a time.
-func timeFromMillis(ms int64) time.Time { return time.UnixMilli(ms) }

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 func testRecord() *kgo.Record {
@@ -42,7 +44,7 @@ func TestFormatVerbs(t *testing.T) {
 			t.Errorf("%q: %v", layout, err)
 			continue
 		}
-		if got := string(format.append(nil, testRecord())); got != want {
+		if got := string(format.append(nil, recordjson.Exact(testRecord()))); got != want {
 			t.Errorf("%q: %q, want %q", layout, got, want)
 		}
 	}
@@ -59,7 +61,7 @@ func TestFormatIntEncoding(t *testing.T) {
 		"\x00\x00\x00\x00\x00\x00\x00\x07": "7",
 		"\x80\x00\x00\x00\x00\x00\x00\x00": "-9223372036854775808", "abc": `"abc"`,
 	} {
-		if got := string(format.append(nil, &kgo.Record{Value: []byte(value)})); got != want {
+		if got := string(format.append(nil, recordjson.Exact(&kgo.Record{Value: []byte(value)}))); got != want {
 			t.Errorf("%q: %s, want %s", value, got, want)
 		}
 	}
@@ -70,7 +72,7 @@ func TestFormatDistinguishesNullFromEmpty(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := string(format.append(nil, &kgo.Record{Value: []byte{}})); got != "-1 0" {
+	if got := string(format.append(nil, recordjson.Exact(&kgo.Record{Value: []byte{}}))); got != "-1 0" {
 		t.Errorf("lengths of a null key and an empty value: %q, want \"-1 0\"", got)
 	}
 }
@@ -100,7 +102,7 @@ func FuzzParseFormat(f *testing.F) {
 	f.Add(`\x`)
 	f.Fuzz(func(t *testing.T, layout string) {
 		if format, err := parseFormat(layout); err == nil {
-			format.append(nil, testRecord())
+			format.append(nil, recordjson.Exact(testRecord()))
 		}
 	})
 }

@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 // anyPartition, as a record's partition, lets the partitioner choose.
-const anyPartition int32 = -1
+const anyPartition int32 = recordjson.AnyPartition
 
 // maxLineBytes limits the length of an input line. No broker accepts a record this large.
 const maxLineBytes = 256 << 20

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 // collectLines returns each line of in or files, prefixed with its location.
@@ -100,7 +102,11 @@ func TestTextParser(t *testing.T) {
 
 func TestProduceOptions(t *testing.T) {
 	o := produceOptions{separator: `\t`, headers: []string{"a=1", "b=", "c=x=y"}, partition: 3}
-	parse, err := o.parser(false)
+	cmd := newProduce(&cli{})
+	if err := cmd.Flags().Set("partition", "3"); err != nil {
+		t.Fatal(err)
+	}
+	parse, err := o.parser(cmd, &recordjson.Encoder{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,10 +120,14 @@ func TestProduceOptions(t *testing.T) {
 		t.Errorf("%v, %v; want headers %v, partition 3, key k", r, err, want)
 	}
 	for _, bad := range []produceOptions{{separator: `\q`}, {headers: []string{"novalue"}}} {
-		if _, err := bad.parser(false); err == nil {
+		if _, err := bad.parser(cmd, &recordjson.Encoder{}); err == nil {
 			t.Errorf("%+v: no error", bad)
 		}
 	}
+}
+
+func parseJSONRecord(line []byte) (*kgo.Record, error) {
+	return jsonParser(context.Background(), &recordjson.Encoder{})(line)
 }
 
 func TestParseJSONRecord(t *testing.T) {
@@ -182,7 +192,7 @@ func TestJSONRecordRoundTrip(t *testing.T) {
 			Headers:   []kgo.RecordHeader{{Key: "x", Value: []byte{}}, {Key: "x"}, {Key: "", Value: []byte{0x80}}},
 		},
 	} {
-		text, err := appendJSONRecord(nil, r)
+		text, err := recordjson.Exact(r).AppendLine(nil)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -210,7 +220,7 @@ func FuzzParseJSONRecord(f *testing.F) {
 		if err != nil {
 			return
 		}
-		text, err := appendJSONRecord(nil, r)
+		text, err := recordjson.Exact(r).AppendLine(nil)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 // produceOptions are the flags of `produce`.
@@ -26,6 +27,7 @@ type produceOptions struct {
 	linger         time.Duration
 	maxBatchBytes  int32
 	autoCreate     bool
+	keys, values   encodingFlags
 }
 
 func newProduce(c *cli) *cobra.Command {
@@ -38,13 +40,17 @@ func newProduce(c *cli) *cobra.Command {
 With --json, each line is an object with the optional fields key, value, headers,
 partition and timestamp. A value that is not a string is produced as its JSON
 text. The output of 'moldau consume -o json' is valid input. To produce lines
-that are themselves JSON values, omit --json.
+that are themselves JSON values, omit --json. --partition overrides the partition
+of a line; use -p -1 to copy records to a topic with another number of partitions.
+
+` + encodingHelp + `
 
 The command stops at the first line that fails and reports its line number. On
 exit it prints the number of acknowledged records.`,
 		Example: `  echo 'hello' | moldau produce orders
   moldau produce pageviews access.log --compression zstd
   moldau produce users --key-separator : users.txt -H origin=import
+  echo '{"id":7,"total":9.50}' | moldau produce orders --value-schema latest
   echo '{"key":"7","value":{"total":9.5},"headers":{"v":"1"}}' | moldau produce orders --json`,
 		Args:              argsBetween(1, unlimitedArgs),
 		ValidArgsFunction: c.completeProduce,
@@ -69,6 +75,8 @@ exit it prints the number of acknowledged records.`,
 	f.Int32Var(&o.maxBatchBytes, "max-message-bytes", 1<<20,
 		"maximum size of a batch, and therefore of a record, in bytes")
 	f.BoolVar(&o.autoCreate, "auto-create", false, "allow the broker to create the topic if it does not exist")
+	o.keys.register(cmd, "key")
+	o.values.register(cmd, "value")
 	cmd.MarkFlagsMutuallyExclusive("key", "key-separator", "json")
 	return cmd
 }
@@ -100,14 +108,20 @@ func acksOptions(acks string) []kgo.Opt {
 	return []kgo.Opt{kgo.RequiredAcks(kgo.AllISRAcks())}
 }
 
-// parser returns a recordParser that applies the key, header and partition flags.
-func (o produceOptions) parser(keySet bool) (recordParser, error) {
+// parser returns a recordParser that applies the key, header, partition and encoding flags.
+func (o produceOptions) parser(cmd *cobra.Command, encoder *recordjson.Encoder) (_ recordParser, err error) {
+	if encoder.Key, err = o.keys.encoding(); err != nil {
+		return nil, err
+	}
+	if encoder.Value, err = o.values.encoding(); err != nil {
+		return nil, err
+	}
 	separator, err := unescape(o.separator)
 	if err != nil {
 		return nil, usagef("--key-separator: %v", err)
 	}
 	text := textParser{separator: separator, tombstone: o.tombstone}
-	if keySet {
+	if cmd.Flags().Changed("key") {
 		text.key = &o.key
 	}
 	var headers []kgo.RecordHeader
@@ -118,17 +132,18 @@ func (o produceOptions) parser(keySet bool) (recordParser, error) {
 		}
 		headers = append(headers, kgo.RecordHeader{Key: name, Value: []byte(value)})
 	}
-	parse := text.parse
+	parse := encodingParser(cmd.Context(), encoder, text.parse)
 	if o.json {
-		parse = parseJSONRecord
+		parse = jsonParser(cmd.Context(), encoder)
 	}
+	hasPartition := cmd.Flags().Changed("partition")
 	return func(line []byte) (*kgo.Record, error) {
 		r, err := parse(line)
 		if err != nil {
 			return nil, err
 		}
 		r.Headers = append(r.Headers, headers...)
-		if r.Partition == anyPartition {
+		if hasPartition {
 			r.Partition = o.partition
 		}
 		return r, nil
@@ -136,7 +151,7 @@ func (o produceOptions) parser(keySet bool) (recordParser, error) {
 }
 
 func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files []string) error {
-	parse, err := o.parser(cmd.Flags().Changed("key"))
+	parse, err := o.parser(cmd, &recordjson.Encoder{Topic: topic, Schemas: c.schemas(cmd.Context())})
 	if err != nil {
 		return err
 	}
@@ -171,6 +186,9 @@ func (c *cli) produce(cmd *cobra.Command, o produceOptions, topic string, files 
 	}
 	if err == nil {
 		p.partitions = int32(len(details[topic].Partitions))
+	}
+	if o.json && !cmd.Flags().Changed("partition") {
+		p.warnings = c.stderr
 	}
 	if len(files) == 0 && isTerminal(c.stdin) {
 		fmt.Fprintln(c.stderr, "reading one record per line; press Ctrl-D to finish")

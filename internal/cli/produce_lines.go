@@ -23,6 +23,7 @@ type lineProducer struct {
 	parse         recordParser
 	started       time.Time
 	progress      *progress
+	warnings      io.Writer // for checkKeyPartition; nil if there is nothing to say, or no more
 
 	mu struct {
 		sync.Mutex
@@ -181,10 +182,11 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s: partition %d does not exist: %s has %s",
 				l.location(), r.Partition, p.topic, plural(int64(p.partitions), "partition")),
-			Hint: fmt.Sprintf("use 0 to %d, or add partitions with: moldau topic alter %s --partitions %d",
-				p.partitions-1, p.topic, r.Partition+1),
+			Hint: fmt.Sprintf("use 0 to %d, partition by key with -p -1, or add partitions with: "+
+				"moldau topic alter %s --partitions %d", p.partitions-1, p.topic, r.Partition+1),
 		}
 	}
+	p.checkKeyPartition(l, r)
 	if size := recordSize(r); size > int(p.maxBatchBytes) {
 		return &admin.Error{
 			Message: fmt.Sprintf("%s: record size of %s bytes exceeds --max-message-bytes %d",
@@ -206,6 +208,20 @@ func (p *lineProducer) produceLine(ctx context.Context, l line) error {
 	}
 	p.client.Produce(ctx, r, func(r *kgo.Record, err error) { p.onDelivery(ctx, l, r, err) })
 	return nil
+}
+
+// checkKeyPartition warns once if a line names another partition than the hash of its key, as after a
+// copy to a topic with more partitions.
+func (p *lineProducer) checkKeyPartition(l line, r *kgo.Record) {
+	if p.warnings == nil || p.partitions == 0 || r.Key == nil || r.Partition == anyPartition {
+		return
+	}
+	byKey := kgo.StickyKeyPartitioner(nil).ForTopic(p.topic).Partition(r, int(p.partitions))
+	if byKey != int(r.Partition) {
+		fmt.Fprintf(p.warnings, "moldau: %s goes to partition %d as it says, but other producers would put its key "+
+			"in partition %d; to partition by key, use -p -1\n", l.location(), r.Partition, byKey)
+		p.warnings = nil
+	}
 }
 
 // recordSize estimates the size in bytes of a batch that contains only r.

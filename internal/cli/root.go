@@ -59,6 +59,7 @@ type cli struct {
 
 	bootstrap   []string      // --bootstrap-server
 	context     string        // --context
+	registry    string        // --registry
 	credentials credentials   // --command-config, --tls* and --sasl*
 	output      string        // --output: text or json
 	timeout     time.Duration // --timeout: limit for a single operation
@@ -133,6 +134,8 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 	flags.StringVar(&c.context, "context", "", "name of the context to use (env MOLDAU_CONTEXT; see 'moldau context')")
 	flags.VarP(newEnumFlag(&c.output, "text", "text", "json"), "output", "o", "output format: text or json")
 	flags.DurationVar(&c.timeout, "timeout", 15*time.Second, "timeout for each operation, including retries")
+	flags.StringVar(&c.registry, "registry", "",
+		"URL of the schema registry (env MOLDAU_REGISTRY; default: the one that the brokers serve)")
 	c.credentials.register(root)
 	root.AddCommand(
 		withoutClientFlags(newDemo(c)),
@@ -165,7 +168,7 @@ contains the broker and tools that work with any Kafka-compatible cluster.`,
 // withoutClientFlags marks a command that does not connect to a broker. It hides the connection
 // flags from the command's help and rejects them if they are set.
 func withoutClientFlags(cmd *cobra.Command) *cobra.Command {
-	clientFlags := append([]string{"bootstrap-server", "context", "timeout"}, credentialFlags...)
+	clientFlags := append([]string{"bootstrap-server", "context", "registry", "timeout"}, credentialFlags...)
 	cmd.SetHelpFunc(func(cmd *cobra.Command, args []string) {
 		for _, name := range clientFlags {
 			cmd.Flag(name).Hidden = true

@@ -23,8 +23,6 @@ import (
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/streams/serde/registry"
-	"github.com/moldau/moldau/streams/serde/registry/avro"
-	"github.com/moldau/moldau/streams/serde/registry/protobuf"
 )
 
 // Options describes the broker that serves the console.
@@ -46,13 +44,16 @@ type Options struct {
 	PasswordVersion func(user string) string
 	// Identify tells the HTTP listener whose request r is, such as "User:alice".
 	Identify func(r *http.Request, principal string)
+	// Registry returns the way to the broker's schema registry for a principal at an IP address, or nil
+	// if it is off.
+	Registry func(principal, host string) http.RoundTripper
 }
 
 // Console is an http.Handler. It is safe for concurrent use.
 type Console struct {
 	opt      Options
-	handler  func() http.Handler  // created on first use
-	registry *registry.Transcoder // nil if none is configured
+	handler  func() http.Handler // created on first use
+	external *schemaAccess       // to the registry that the config names; nil if there is none
 
 	running context.Context
 	stop    context.CancelFunc
@@ -75,11 +76,11 @@ func New(opt Options) (*Console, error) {
 	c := &Console{opt: opt, scans: fair.NewTurns(scansMax), largeDecodes: fair.NewTurns(1)}
 	if urls := opt.Config.RegistryURLs; len(urls) > 0 {
 		user, password, _ := strings.Cut(opt.Config.RegistryUserInfo, ":")
-		client, err := registry.NewClient(registry.Config{URLs: urls, Username: user, Password: password})
+		var err error
+		c.external, err = newSchemaAccess(registry.Config{URLs: urls, Username: user, Password: password})
 		if err != nil {
 			return nil, err
 		}
-		c.registry = &registry.Transcoder{Client: client, Avro: avro.NewJSONCodec, Protobuf: protobuf.NewJSONCodec}
 	}
 	c.mu.logins = map[string]*login{}
 	c.mu.byUser = map[string][]*login{}

@@ -1,20 +1,14 @@
 package console
 
 import (
-	"cmp"
 	"context"
-	"encoding/hex"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
-	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/admin"
 )
@@ -32,10 +26,13 @@ type recordQuery struct {
 	Name      string
 	Partition *int32 // nil: all
 	// From is a position as admin.ParsePosition reads it. "end" reads backward, the others forward.
-	From        string
-	Filter      string // a part of the key, the value or a header, in any case
-	Uncommitted bool   // also show open and aborted transactions
-	Full        bool   // return one record, and more of it
+	From                   string
+	Search                 string   // a part of the key, the value or a header, in any case
+	Filter                 string   // an expression, as for recordjson.NewFilter
+	Columns                []string // expressions
+	KeyFormat, ValueFormat string
+	Uncommitted            bool // also show open and aborted transactions
+	Full                   bool // return one record, and more of it
 	// Queue, if set, selects only the dead letters of that queue that have not been redriven.
 	Queue string
 	// Remaining continues the query from the page that returned it.
@@ -61,6 +58,9 @@ type record struct {
 	Value     *field   `json:"value"`
 	Headers   []header `json:"headers"`
 	Truncated bool     `json:"truncated"`
+	Unchecked bool     `json:"unchecked,omitempty"` // it is too large for the filter
+	Columns   []string `json:"columns,omitempty"`
+	Line      string   `json:"line,omitempty"` // the JSON form of the record, unless it is truncated
 
 	Origin *letterOrigin `json:"origin,omitempty"` // only with recordQuery.Queue
 }
@@ -80,20 +80,25 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		return nil, err
 	}
 	defer release()
-	d := &decoder{
-		registry:     c.registry,
-		largeDecodes: c.largeDecodes,
-		user:         s.user,
-		filter:       newFilter(q.Filter),
-		full:         q.Full,
+	viewer, err := c.newRecordViewer(s, q)
+	if err != nil {
+		return nil, invalidf("%v", err)
 	}
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
 	scan := admin.Scan[record]{
 		Topic:     q.Name,
 		Backward:  from == admin.Position{Kind: admin.PositionEnd},
 		Isolation: admin.ReadCommitted,
 		Limit:     pageRecords,
 		Budget:    scanBudget,
-		Match:     func(r admin.Record) (record, bool) { return d.match(ctx, r) },
+		Match: func(r admin.Record) (record, bool) {
+			out, passes, err := viewer.match(ctx, r)
+			if err != nil {
+				abort(invalidf("cannot filter offset %d of partition %d: %v", r.Offset, r.Partition, err))
+			}
+			return out, passes
+		},
 	}
 	if q.Uncommitted {
 		scan.Isolation = admin.ReadUncommitted
@@ -112,6 +117,9 @@ func (c *Console) readRecords(ctx context.Context, s *session, q recordQuery) (a
 		}
 	}
 	result := admin.ScanRecords(ctx, s.admin, scan)
+	if ctx.Err() != nil { // a record that was not checked must not count as read
+		return nil, context.Cause(ctx)
+	}
 	for _, partition := range slices.Sorted(maps.Keys(result.Errors)) {
 		err := result.Errors[partition]
 		if statusOf(err) == http.StatusForbidden {
@@ -181,77 +189,4 @@ func checkPartition(topic kadm.TopicDetail, partition *int32) error {
 		return invalidf("topic %s has no partition %d", topic.Topic, *partition)
 	}
 	return nil
-}
-
-// newRecord is a record to produce.
-type newRecord struct {
-	Name       string
-	Partition  *int32 // nil: by key
-	Key, Value input
-	Headers    []struct{ Key, Value string }
-}
-
-// input is a key or value as the user has entered it.
-type input struct {
-	Format string // null, text, json, hex or registry
-	Text   string
-}
-
-func (c *Console) produce(ctx context.Context, s *session, req newRecord) (any, error) {
-	details, err := s.admin.TopicDetails(ctx, req.Name)
-	if err != nil {
-		return nil, err
-	}
-	if err := checkPartition(details[req.Name], req.Partition); err != nil {
-		return nil, err
-	}
-	options := append(slices.Clip(s.options), kgo.RecordDeliveryTimeout(requestTimeout/2),
-		kgo.ProducerBatchMaxBytes(2*bodyBytesMax), kgo.ProducerLinger(0))
-	r := &kgo.Record{Topic: req.Name}
-	if req.Partition != nil {
-		r.Partition = *req.Partition
-		options = append(options, kgo.RecordPartitioner(kgo.ManualPartitioner()))
-	}
-	var keyErr, valueErr error
-	r.Key, keyErr = c.encode(ctx, req.Key, req.Name+"-key")
-	r.Value, valueErr = c.encode(ctx, req.Value, req.Name+"-value")
-	if keyErr != nil {
-		return nil, invalidf("invalid key: %v", keyErr)
-	} else if valueErr != nil {
-		return nil, invalidf("invalid value: %v", valueErr)
-	}
-	for _, h := range req.Headers {
-		r.Headers = append(r.Headers, kgo.RecordHeader{Key: h.Key, Value: []byte(h.Value)})
-	}
-	producer, err := kgo.NewClient(options...)
-	if err != nil {
-		return nil, err
-	}
-	defer producer.Close()
-	defer context.AfterFunc(ctx, producer.Close)() // a record in flight ignores its context
-	if err := producer.ProduceSync(ctx, r).FirstErr(); ctx.Err() != nil && err != nil {
-		return nil, errors.New("the broker has not responded; the record may or may not have been written")
-	} else if err != nil {
-		return nil, admin.TranslateFor(err, req.Name)
-	}
-	return map[string]any{"partition": r.Partition, "offset": r.Offset}, nil
-}
-
-func (c *Console) encode(ctx context.Context, in input, subject string) ([]byte, error) {
-	switch cmp.Or(in.Format, "null") {
-	case "null":
-		return nil, nil
-	case "text":
-		return []byte(in.Text), nil
-	case "json":
-		return []byte(in.Text), json.Unmarshal([]byte(in.Text), new(json.RawMessage))
-	case "hex":
-		return hex.AppendDecode([]byte{}, []byte(strings.Join(strings.Fields(in.Text), "")))
-	case "registry":
-		if c.registry == nil {
-			return nil, errors.New("no schema registry is configured; set moldau.console.schema.registry.url")
-		}
-		return c.registry.FromJSON(ctx, subject, []byte(in.Text))
-	}
-	return nil, fmt.Errorf("unknown format %q", in.Format)
 }

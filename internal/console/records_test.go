@@ -57,12 +57,12 @@ func TestPaging(t *testing.T) {
 	for _, q := range []recordQuery{
 		{From: "start"},
 		{From: "end"},
-		{From: "start", Filter: "vALUE-3"},
-		{From: "end", Filter: "e-3"},
+		{From: "start", Search: "vALUE-3"},
+		{From: "end", Search: "e-3"},
 	} {
 		want := map[int32][]int64{}
 		for _, r := range records {
-			if q.Filter == "" || string(r.Value) == "Value-3" {
+			if q.Search == "" || string(r.Value) == "Value-3" {
 				want[r.Partition] = append(want[r.Partition], r.Offset)
 			}
 		}
@@ -87,7 +87,7 @@ func TestLargeRecords(t *testing.T) {
 		records = append(records, &kgo.Record{Topic: "t", Value: []byte(strings.Repeat("é", 400_000) + "needle")})
 	}
 	b.produce(records...)
-	if found := b.readAll(recordQuery{Name: "t", From: "start", Filter: "needle"}); len(found[0]) != len(records) {
+	if found := b.readAll(recordQuery{Name: "t", From: "start", Search: "needle"}); len(found[0]) != len(records) {
 		t.Errorf("found the offsets %v, want %d", found, len(records))
 	}
 	for full, want := range map[bool]int{false: previewBytes, true: len(records[0].Value)} {

@@ -20,7 +20,7 @@ import (
 func (c *Console) routes() http.Handler {
 	mux := http.NewServeMux()
 	for _, page := range strings.Fields("{$} brokers broker topics topic groups group queues queue transactions " +
-		"applications application users acls quotas") {
+		"applications application schemas schema users acls quotas") {
 		mux.HandleFunc("GET /"+page, func(w http.ResponseWriter, r *http.Request) { serveAsset(w, r, "index.html") })
 	}
 	mux.HandleFunc("GET /assets/{file}", func(w http.ResponseWriter, r *http.Request) {
@@ -45,6 +45,10 @@ func (c *Console) routes() http.Handler {
 		"POST /api/topic/trim":       withBody(trimTopic),
 		"POST /api/topic/records":    withBody(c.readRecords), // a cursor is too long for a URL
 		"POST /api/topic/produce":    withBody(c.produce),
+
+		"GET /api/schemas":          c.listSubjects,
+		"GET /api/schema":           describeSubject,
+		"POST /api/schema/register": withBody(registerSchema),
 
 		"GET /api/groups":         listGroups,
 		"GET /api/group":          describeGroup,

@@ -162,7 +162,7 @@ func TestBinaryData(t *testing.T) {
 		Value: append(bytes.Repeat([]byte{0xff}, 9000), "Needle"...),
 	})
 	for _, filter := range []string{"nEEDLE", "00CAFE", "ca fe"} {
-		if got := b.readAll(recordQuery{Name: "t", From: "start", Filter: filter})[0]; !slices.Equal(got, []int64{1}) {
+		if got := b.readAll(recordQuery{Name: "t", From: "start", Search: filter})[0]; !slices.Equal(got, []int64{1}) {
 			t.Errorf("the filter %q finds the offsets %v, want 1", filter, got)
 		}
 	}

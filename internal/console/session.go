@@ -10,9 +10,11 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sr"
 
 	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/recordjson"
 )
 
 // sessionsMax limits the sessions, which have connections and up to 3 MiB of samples each. Beyond it,
@@ -28,7 +30,9 @@ type session struct {
 	kadm     *kadm.Client
 	admin    *admin.Client
 	history  *history
-	requests sync.WaitGroup // in progress; the client stays open for them
+	schemas  recordjson.Schemas // nil without a registry
+	subjects *sr.Client         // nil if the user cannot browse a registry
+	requests sync.WaitGroup     // in progress; the client stays open for them
 	end      context.CancelFunc
 }
 
@@ -76,6 +80,9 @@ func (c *Console) connector(mechanism saslclient.Mechanism) admin.Connector {
 
 func (c *Console) startSessionLocked(l *login) (_ *session, err error) {
 	s := &session{user: l.user, history: newHistory()}
+	if err := c.connectRegistry(s, l); err != nil {
+		return nil, err
+	}
 	s.options = append(c.connector(l.mechanism).Options(),
 		kgo.Dialer(func(ctx context.Context, network, address string) (net.Conn, error) {
 			ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
@@ -130,6 +137,7 @@ func (c *Console) describeSession(_ http.ResponseWriter, r *http.Request) (any, 
 		"clusterId": c.opt.ClusterID,
 		"nodeId":    c.opt.NodeID,
 		"version":   c.opt.Version,
-		"registry":  c.registry != nil,
+		"registry":  s.schemas != nil,
+		"subjects":  s.subjects != nil,
 	}, nil
 }

@@ -145,8 +145,13 @@ var importRules = []importRule{
 		reason:         "admin is a Kafka client and returns values, so that any front end can use it",
 	},
 	{
+		layer:     "internal/recordjson",
+		mayImport: upToProto + " streams/serde",
+		reason:    "the command line, the console and HTTP access share the JSON form of a record",
+	},
+	{
 		layer:          "internal/console",
-		mayImport:      upToProto + " internal/admin internal/core/access streams/serde",
+		mayImport:      upToProto + " internal/admin internal/core/access internal/recordjson streams/serde",
 		testsMayImport: anywhere,
 		reason:         "the console is a Kafka client, so that it cannot bypass the ACLs",
 	},
@@ -158,7 +163,7 @@ var importRules = []importRule{
 	{
 		layer: "internal/cli",
 		mayImport: upToStore + " examples/pageviews internal/admin internal/console internal/core/access " +
-			"internal/loadgen internal/node/broker internal/tools streams",
+			"internal/loadgen internal/node/broker internal/recordjson internal/tools streams",
 		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
 	},
 	{
@@ -287,7 +292,8 @@ var importRules = []importRule{
 		onlyIn: clients + " internal/core/clustertime internal/core/controller internal/core/group " +
 			"internal/core/txn internal/node/api internal/node/backupsession internal/node/broker " +
 			"internal/node/cluster internal/node/peer internal/node/replicas internal/node/sasl " +
-			"internal/node/transactions internal/proto/wire internal/sim internal/tools/backup streams/internal/kafka",
+			"internal/node/transactions internal/proto/wire internal/recordjson internal/sim " +
+			"internal/tools/backup streams/internal/kafka",
 		reason: "only code that sends or handles requests uses the message structs",
 	},
 	{
@@ -297,7 +303,7 @@ var importRules = []importRule{
 	},
 	{
 		imports: "github.com/twmb/franz-go",
-		onlyIn:  clients + " streams",
+		onlyIn:  clients + " internal/recordjson streams",
 		reason:  "the broker is not a Kafka client",
 	},
 	{
@@ -329,6 +335,11 @@ var importRules = []importRule{
 		imports: "github.com/rogpeppe/go-internal",
 		onlyIn:  "internal/proto/schemaformat",
 		reason:  "the command line and the console show the same diffs of schemas",
+	},
+	{
+		imports: "github.com/itchyny/gojq",
+		onlyIn:  "internal/recordjson$",
+		reason:  "recordjson restricts the expressions, so that a broker can run them",
 	},
 	{
 		imports: "github.com/cockroachdb/pebble",

@@ -22,7 +22,7 @@ export function recordBrowser(page, name, queue) {
   const tailButton = button('Live tail', () => restart(!view.tail));
   const controls = h('form.toolbar', { onsubmit: (event) => { event.preventDefault(); restart(view.tail); } },
     from, field('Partition', input('partition', { type: 'number', min: 0, placeholder: 'All' })),
-    field('Filter', input('filter', { type: 'search', placeholder: 'Text in the key, value or headers' })),
+    field('Filter', input('search', { type: 'search', placeholder: 'Text in the key, value or headers' })),
     !queue && checkbox('Uncommitted', { name: 'uncommitted', title: 'Also show records of open and aborted transactions' }),
     h('button', { type: 'submit' }, 'Search'), tailButton);
   controls.addEventListener('change', (event) => event.target.matches('select, [type=checkbox]') && restart(false));
@@ -36,7 +36,7 @@ export function recordBrowser(page, name, queue) {
   function restart(tail) {
     const values = Object.fromEntries(new FormData(controls));
     if (!controls.reportValidity()) return;
-    const query = { name, queue, from: tail ? 'end' : position(), partition: values.partition ? +values.partition : null, filter: values.filter, uncommitted: !!(queue || values.uncommitted) };
+    const query = { name, queue, from: tail ? 'end' : position(), partition: values.partition ? +values.partition : null, search: values.search, uncommitted: !!(queue || values.uncommitted) };
     const paused = view?.tail && !tail && JSON.stringify(query) === JSON.stringify(view.query);
     tailButton.ariaPressed = String(tail);
     if (paused) {
@@ -72,14 +72,14 @@ export function recordBrowser(page, name, queue) {
     fill(messages, result.warnings.length > 0 && notice('warn', 'Some partitions cannot be read', h('ul', result.warnings.slice(0, 5).map((text) => h('li', text)))));
     if (own.tail) {
       fill(footer, h('footer', h('span.live'), muted(own.skipped ? 'Live. Records arrive too fast to show all of them.' : 'Live. Waiting for new records…')));
-    } else if (!count && !more && queue && !own.query.filter) {
+    } else if (!count && !more && queue && !own.query.search) {
       fill(footer, empty('No dead letters', 'Those that have been redriven are not shown.'));
     } else if (!count && !more) {
       fill(footer, empty('No records', own.scanned ? `None of ${plural(own.scanned, 'record')} matches the filter.`
         : `There are no ${own.query.uncommitted ? '' : 'committed '}records in this range.`));
     } else {
-      fill(footer, h('footer', muted(plural(count, 'record'), own.query.filter && ` found in ${number(own.scanned)} read`), count > 0 && downloadButton,
-        more && button(own.query.filter ? 'Search further' : 'Load more', () => load(own, { remaining: result.remaining }))));
+      fill(footer, h('footer', muted(plural(count, 'record'), own.query.search && ` found in ${number(own.scanned)} read`), count > 0 && downloadButton,
+        more && button(own.query.search ? 'Search further' : 'Load more', () => load(own, { remaining: result.remaining }))));
     }
   }
 
@@ -122,7 +122,7 @@ function recordDetails(query, record, isFull) {
   if (record.value?.format === 'omitted') return h('p', muted(record.value.text));
   const loadFull = async () => {
     try {
-      const { records } = await post('topic/records', { ...query, filter: '', from: String(record.offset), partition: record.partition, full: true });
+      const { records } = await post('topic/records', { ...query, search: '', from: String(record.offset), partition: record.partition, full: true });
       if (records[0]?.offset !== record.offset) throw new Error('the record no longer exists');
       element.replaceWith(recordDetails(query, records[0], true));
     } catch (error) {

@@ -67,6 +67,21 @@ func New(c Config, client *http.Client) (Mechanism, error) {
 		c.Mechanism)
 }
 
+// Tokens returns the source of the bearer tokens of an OAUTHBEARER login, and otherwise nil.
+func (c Config) Tokens() func(context.Context) (string, error) {
+	if c.Mechanism != "OAUTHBEARER" {
+		return nil
+	}
+	getToken := c.tokenSource(nil /* client */)
+	return func(context.Context) (string, error) {
+		token, err := getToken()
+		if err != nil {
+			return "", fmt.Errorf("cannot get an OAuth token: %w", redact.WithoutURL(err))
+		}
+		return token, nil
+	}
+}
+
 func (c Config) tokenSource(client *http.Client) func() (string, error) {
 	if c.Token != "" {
 		return func() (string, error) { return c.Token, nil }

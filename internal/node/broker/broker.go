@@ -17,6 +17,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -158,6 +159,7 @@ type Broker struct {
 	// Set by StartContext after the steps.
 	hasConsole bool
 	// The addresses of the schema registry and of the HTTP access as bound, or "".
+	registryListener             net.Listener
 	registryAddress, restAddress string
 	startupTime                  time.Duration // time from startup until the ports opened
 
@@ -267,9 +269,7 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		}
 		return nil, err
 	}
-	if err := b.serveRegistry(); err != nil {
-		return nil, errors.Join(err, b.Stop())
-	}
+	b.serveRegistry()
 	if err := b.startConsole(opt.NewConsole); err != nil {
 		return nil, errors.Join(err, b.Stop())
 	}
@@ -427,6 +427,9 @@ func (b *Broker) createComponents(context.Context) error {
 		Markers:    b.markers,
 	})
 	b.onStop(backups.Stop)
+	if err := b.bindRegistry(); err != nil {
+		return err
+	}
 	b.api = api.New(api.Options{
 		Env:              b.env,
 		Logger:           b.logger,

@@ -38,6 +38,7 @@ type ConsoleOptions struct {
 	CheckLogin        func(ctx context.Context, host string, c saslclient.Config) (user string, err error)
 	PasswordVersion   func(user string) string
 	Identify          func(r *http.Request, principal string)
+	Registry          func(principal, host string) http.RoundTripper
 }
 
 // startConsole creates the web console, if it is enabled and newConsole is not nil.
@@ -55,6 +56,7 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 		Hosts:           []string{b.hostname(), httpHost},
 		Identify:        prelogin.Identify,
 		PasswordVersion: b.passwordVersion,
+		Registry:        b.registryTransport,
 	}
 	o.CheckLogin = func(ctx context.Context, host string, credentials saslclient.Config) (string, error) {
 		origin := prelogin.Origin{Listener: prelogin.HTTPListener, Host: host}

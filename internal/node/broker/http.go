@@ -7,11 +7,13 @@ import (
 	"maps"
 	"net"
 	"net/http"
+	"strings"
 	"syscall"
 
 	"github.com/moldau/moldau/internal/node/certs"
 	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/node/status"
+	"github.com/moldau/moldau/internal/proto/config"
 )
 
 // httpListenerKey is the config key for the address of the HTTP listener.
@@ -73,14 +75,16 @@ func (b *Broker) listenHTTP() (net.Listener, error) {
 	return ln, err
 }
 
-// reportedStaticConfig returns the static config as reported to clients. The address of the HTTP
-// listener is replaced with the bound address, so that tools can find it.
+// reportedStaticConfig returns the static config as reported to clients. The addresses of the HTTP
+// listener and the schema registry are replaced with the bound ones, so that tools can find them.
 func (b *Broker) reportedStaticConfig() map[string]string {
-	if b.http == nil || b.httpAddress == b.config.HTTPListener {
-		return b.static
-	}
 	reported := map[string]string{}
 	maps.Copy(reported, b.static)
-	reported[httpListenerKey] = b.httpAddress
+	if b.http != nil && b.httpAddress != b.config.HTTPListener {
+		reported[httpListenerKey] = b.httpAddress
+	}
+	if strings.HasSuffix(b.config.HTTPAPIs.RegistryListener, ":0") {
+		reported[config.RegistryListenerKey] = b.registryAddress
+	}
 	return reported
 }

@@ -28,14 +28,26 @@ func (b *Broker) newRegistry() *registry.Server {
 	})
 }
 
-// serveRegistry opens the port of the schema registry, if there is one. The ACLs must be loaded.
-func (b *Broker) serveRegistry() (err error) {
-	if b.registry == nil {
+// bindRegistry binds the port of the schema registry, if there is one, so that the broker can report it.
+func (b *Broker) bindRegistry() (err error) {
+	address := b.config.HTTPAPIs.RegistryListener
+	if address == "" {
 		return nil
 	}
-	route := httpserver.Route{Handler: b.registry, Login: b.apiLogin()}
-	b.registryAddress, err = b.serveAPI(config.RegistryListenerKey, b.config.HTTPAPIs.RegistryListener, route)
-	return err
+	if b.registryListener, err = b.bindAPI(config.RegistryListenerKey, address); err != nil {
+		return err
+	}
+	b.registryAddress = b.registryListener.Addr().String()
+	b.onStop(func() { _ = b.registryListener.Close() }) // its server may have closed it
+	return nil
+}
+
+// serveRegistry serves the port of the schema registry, if there is one. The ACLs must be loaded.
+func (b *Broker) serveRegistry() {
+	if b.registry != nil {
+		route := httpserver.Route{Handler: b.registry, Login: b.apiLogin()}
+		b.serveBoundAPI(b.registryListener, b.config.HTTPAPIs.RegistryListener, route)
+	}
 }
 
 // registryTransport returns a way to call this node's schema registry for a client that has logged in
@@ -50,10 +62,23 @@ func (b *Broker) registryTransport(principal, host string) http.RoundTripper {
 // serveAPI serves a route at the address in a config key until the broker stops, and returns the address
 // as bound.
 func (b *Broker) serveAPI(key, address string, route httpserver.Route) (bound string, err error) {
+	ln, err := b.bindAPI(key, address)
+	if err != nil {
+		return "", err
+	}
+	b.serveBoundAPI(ln, address, route)
+	return ln.Addr().String(), nil
+}
+
+func (b *Broker) bindAPI(key, address string) (net.Listener, error) {
 	ln, err := b.env.Net.Listen(context.Background(), address)
 	if err != nil {
-		return "", fmt.Errorf("%s: cannot listen on %s: %w", key, address, err)
+		return nil, fmt.Errorf("%s: cannot listen on %s: %w", key, address, err)
 	}
+	return ln, nil
+}
+
+func (b *Broker) serveBoundAPI(ln net.Listener, address string, route httpserver.Route) {
 	// A port that is open to the network has names that the node cannot know, such as that of a container.
 	var hosts []string
 	if route.Login.Anonymous && config.IsLoopbackAddress(address) {
@@ -68,7 +93,6 @@ func (b *Broker) serveAPI(key, address string, route httpserver.Route) (bound st
 		Default:  route,
 	})
 	b.onStop(server.Close)
-	return ln.Addr().String(), nil
 }
 
 // apiLogin returns the logins of the schema registry and of the HTTP access: those of a listener for clients.

@@ -3,6 +3,7 @@ package schema
 import (
 	"encoding/binary"
 	"fmt"
+	"strings"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -37,6 +38,11 @@ func (k GroupKind) hasName() bool {
 		return true
 	}
 	return false
+}
+
+// Name returns the name of the type that values of this kind have, such as "ConsumerMember".
+func (k GroupKind) Name() string {
+	return strings.TrimPrefix(fmt.Sprintf("%T", newGroupValue(k)), "*schema.")
 }
 
 // GroupValue is the value of a record of a consumer group or share group: a pointer to a struct.

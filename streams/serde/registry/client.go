@@ -47,6 +47,8 @@ type Config struct {
 	Token func(context.Context) (string, error)
 	// TLS sets the trusted roots and the client certificate. By default, the system's roots are used.
 	TLS *tls.Config
+	// Transport sends the requests instead of the default transport. TLS must then be nil.
+	Transport http.RoundTripper
 	// Context is the schema context that holds the subjects. Empty means the default context.
 	Context string
 	// Timeout limits each request. The default is 5 seconds.
@@ -77,7 +79,7 @@ func NewClient(c Config) (*Client, error) {
 		sr.URLs(c.URLs...),
 		sr.UserAgent("moldau-streams"),
 		sr.DefaultSchemaContext(c.Context),
-		sr.HTTPClient(&http.Client{Timeout: cmp.Or(c.Timeout, 5*time.Second)}),
+		sr.HTTPClient(&http.Client{Transport: c.Transport, Timeout: cmp.Or(c.Timeout, 5*time.Second)}),
 		sr.DialTLSConfig(c.TLS),
 	}
 	if c.Username != "" {

@@ -25,6 +25,28 @@ func (id schemaID) String() string {
 	return strconv.FormatUint(uint64(id.number), 10)
 }
 
+// isValid reports whether a registry can have the ID. Its numbers are positive and signed.
+func (id schemaID) isValid() bool { return id.isGUID || int32(id.number) > 0 }
+
+// parseSchemaID is the inverse of String.
+func parseSchemaID(text string) (schemaID, error) {
+	if guid, err := serde.UUID[[16]byte]().Decode([]byte(text)); err == nil {
+		return schemaID{isGUID: true, guid: guid}, nil
+	}
+	number, err := strconv.ParseUint(text, 10, 31)
+	if err != nil || number == 0 {
+		return schemaID{}, fmt.Errorf("the schema ID %.40q is neither a positive number nor a GUID", text)
+	}
+	return schemaID{number: uint32(number)}, nil
+}
+
+func (id schemaID) appendPrefix(dst []byte) []byte {
+	if id.isGUID {
+		return append(append(dst, magicGUID), id.guid[:]...)
+	}
+	return appendPrefix(dst, int(id.number))
+}
+
 // The first byte of a prefix or header says which kind of ID follows.
 const (
 	magicNumber = 0

@@ -1,11 +1,13 @@
 package registry
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
+	"net/http"
+	"sync"
 
 	"github.com/twmb/franz-go/pkg/sr"
 
@@ -13,22 +15,31 @@ import (
 )
 
 // JSONCodec converts the payloads of one schema to and from JSON. The packages avro and protobuf
-// each have a NewJSONCodec function. Both conversions must be safe for concurrent use.
+// each have a NewJSONCodec function. The conversions must be safe for concurrent use.
 type JSONCodec struct {
-	ToJSON   func(payload []byte) ([]byte, error)
-	FromJSON func(text []byte) (payload []byte, err error)
+	// ToJSON also returns the full name of a Protobuf message.
+	ToJSON func(payload []byte) (text []byte, message string, err error)
+	// Writer returns the conversion from JSON, according to the Message and AvroJSON of s.
+	Writer func(s Selector) (func(text []byte) (payload []byte, err error), error)
 }
 
 // Transcoder converts keys and values of any registered schema to and from JSON. It is for tools that
 // have no Go type for the data. It is safe for concurrent use.
-//
-// The payload of a JSON Schema is JSON already. It is not validated against the schema.
 type Transcoder struct {
 	// Client is required. Avro and Protobuf may be nil, which makes that format an error.
 	Client         *Client
 	Avro, Protobuf func(Schema) (JSONCodec, error)
+	// JSONValidator returns the check for documents that are written with a JSON schema. If it is nil,
+	// any JSON is written. Documents are not validated when they are read.
+	JSONValidator func(Schema) (func(document []byte) error, error)
 
-	codecs cache[schemaID, typedCodec]
+	codecs        cache[schemaID, typedCodec]
+	subjectCodecs cache[subjectSchema, typedCodec]
+}
+
+type subjectSchema struct {
+	subject string
+	id      int
 }
 
 type typedCodec struct {
@@ -41,6 +52,7 @@ type Transcoded struct {
 	JSON     []byte
 	Type     string // AVRO, PROTOBUF or JSON
 	SchemaID string // a number or a GUID
+	Message  string // the full name of a Protobuf message
 }
 
 // SchemaIDOf returns the number or GUID of the schema that a key or value refers to. It reports false
@@ -48,7 +60,16 @@ type Transcoded struct {
 // can appear to have one.
 func SchemaIDOf(c serde.Context, b []byte) (string, bool) {
 	id, _, err := cutSchemaID(c, b)
-	return id.String(), err == nil && (id.isGUID || id.number > 0)
+	if err != nil || !id.isValid() {
+		return "", false
+	}
+	return id.String(), true
+}
+
+// IsForbidden reports whether err means that the registry has denied the user a schema or subject.
+func IsForbidden(err error) bool {
+	response, ok := errors.AsType[*sr.ResponseError](err)
+	return ok && response.StatusCode == http.StatusForbidden
 }
 
 // ToJSON decodes a key or value with the schema that it refers to. If the schema cannot be loaded,
@@ -58,61 +79,133 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 	if err != nil {
 		return Transcoded{}, err
 	}
-	codec, err := t.codecs.get(id, func() (*typedCodec, error) {
-		found, err := t.Client.schemaByID(ctx, id)
-		if err != nil {
-			return nil, err
-		}
-		return t.newCodec(found.kind, found.schema, id.String())
-	})
+	codec, err := t.codecByID(ctx, id)
 	if err != nil {
 		return Transcoded{}, err
 	}
 	result := Transcoded{Type: codec.kind.String(), SchemaID: id.String()}
-	if result.JSON, err = codec.ToJSON(payload); err != nil {
+	if result.JSON, result.Message, err = codec.ToJSON(payload); err != nil {
 		return result, fmt.Errorf("read data of schema %v: %w", id, err)
 	}
 	return result, nil
 }
 
-// FromJSON encodes text with the latest schema of subject, in Confluent's wire format.
-func (t *Transcoder) FromJSON(ctx context.Context, subject string, text []byte) ([]byte, error) {
-	v, err := t.Client.version(ctx, subject, latestVersion)
+// Selector chooses a schema to write with, by ID or else by subject and version.
+type Selector struct {
+	ID      string // a number or a GUID
+	Subject string
+	Version int // 0 means the latest
+	// Message is the name of a Protobuf message, with or without its package. The default is the first.
+	Message string
+	// AvroJSON selects the JSON encoding of Avro's specification instead of the form that ToJSON
+	// returns. They differ in bytes and logical types.
+	AvroJSON bool
+}
+
+// JSONWriter encodes JSON with one schema. It is safe for concurrent use.
+type JSONWriter struct {
+	ID      int    // 0 if the schema was selected by GUID
+	Version int    // 0 unless the schema was selected by subject
+	Type    string // AVRO, PROTOBUF or JSON
+
+	id     schemaID
+	encode func(text []byte) ([]byte, error)
+}
+
+// Writer looks up a schema. A subject costs a request each time, so keep the result for many records.
+// The error wraps [serde.ErrTemporary] if the registry is unavailable or denies access.
+func (t *Transcoder) Writer(ctx context.Context, s Selector) (*JSONWriter, error) {
+	w := &JSONWriter{}
+	var codec *typedCodec
+	var err error
+	if s.ID == "" {
+		codec, err = t.codecBySubject(ctx, s, w)
+	} else if w.id, err = parseSchemaID(s.ID); err == nil {
+		codec, err = t.codecByID(ctx, w.id)
+	}
 	if err != nil {
 		return nil, err
 	}
-	codec, err := t.newCodec(v.kind, v.schema, strconv.Itoa(v.id))
-	if err != nil {
-		return nil, err
+	w.ID = int(w.id.number)
+	w.Type = codec.kind.String()
+	if w.encode, err = codec.Writer(s); err != nil {
+		return nil, fmt.Errorf("write with schema %v: %w", w.id, err)
 	}
-	payload, err := codec.FromJSON(text)
-	if err != nil {
-		return nil, fmt.Errorf("write with schema %d of subject %s: %w", v.id, subject, err)
-	}
-	return append(appendPrefix(nil, v.id), payload...), nil
+	return w, nil
 }
 
-func (t *Transcoder) newCodec(kind sr.SchemaType, s Schema, id string) (_ *typedCodec, err error) {
-	codec := &typedCodec{kind: kind}
-	switch {
-	case kind == sr.TypeJSON:
-		codec.JSONCodec = JSONCodec{checkJSON, checkJSON}
-	case kind == sr.TypeAvro && t.Avro != nil:
-		codec.JSONCodec, err = t.Avro(s)
-	case kind == sr.TypeProtobuf && t.Protobuf != nil:
-		codec.JSONCodec, err = t.Protobuf(s)
-	default:
-		err = fmt.Errorf("the type %v is not supported", kind)
-	}
+// FromJSON encodes text in Confluent's wire format.
+func (w *JSONWriter) FromJSON(text []byte) ([]byte, error) {
+	payload, err := w.encode(text)
 	if err != nil {
-		return nil, fmt.Errorf("load schema %s: %w", id, err)
+		return nil, fmt.Errorf("write with schema %v: %w", w.id, err)
 	}
-	return codec, nil
+	return append(w.id.appendPrefix(nil), payload...), nil
 }
 
-func checkJSON(b []byte) ([]byte, error) {
+func (t *Transcoder) codecByID(ctx context.Context, id schemaID) (*typedCodec, error) {
+	return t.codecs.get(id, func() (*typedCodec, error) {
+		found, err := t.Client.schemaByID(ctx, id)
+		if err != nil {
+			return nil, err
+		}
+		return t.newCodec(found.kind, found.schema, id)
+	})
+}
+
+// codecBySubject also sets the ID and the version of w.
+func (t *Transcoder) codecBySubject(ctx context.Context, s Selector, w *JSONWriter) (*typedCodec, error) {
+	found, err := t.Client.api.SchemaByVersion(ctx, s.Subject, cmp.Or(s.Version, latestVersion))
+	if err != nil {
+		return nil, requestError(err, "get a schema of subject %s", s.Subject)
+	}
+	w.id = schemaID{number: uint32(found.ID)}
+	w.Version = found.Version
+	// Each context of the registry has its own IDs, so the ID alone may name another schema.
+	return t.subjectCodecs.get(subjectSchema{s.Subject, found.ID}, func() (*typedCodec, error) {
+		schema, err := t.Client.withReferences(ctx, found.Schema)
+		if err != nil {
+			return nil, err
+		}
+		return t.newCodec(found.Type, schema, w.id)
+	})
+}
+
+func (t *Transcoder) newCodec(kind sr.SchemaType, s Schema, id schemaID) (*typedCodec, error) {
+	constructors := map[sr.SchemaType]func(Schema) (JSONCodec, error){
+		sr.TypeAvro:     t.Avro,
+		sr.TypeProtobuf: t.Protobuf,
+		sr.TypeJSON:     t.newJSONSchemaCodec,
+	}
+	if constructors[kind] == nil {
+		return nil, fmt.Errorf("load schema %v: the type %v is not supported", id, kind)
+	}
+	codec, err := constructors[kind](s)
+	if err != nil {
+		return nil, fmt.Errorf("load schema %v: %w", id, err)
+	}
+	return &typedCodec{codec, kind}, nil
+}
+
+func (t *Transcoder) newJSONSchemaCodec(s Schema) (JSONCodec, error) {
+	newValidator := sync.OnceValues(func() (func([]byte) error, error) {
+		if t.JSONValidator == nil {
+			return checkJSON, nil
+		}
+		return t.JSONValidator(s)
+	})
+	return JSONCodec{
+		ToJSON: func(payload []byte) ([]byte, string, error) { return payload, "", checkJSON(payload) },
+		Writer: func(Selector) (func([]byte) ([]byte, error), error) {
+			validate, err := newValidator()
+			return func(text []byte) ([]byte, error) { return text, validate(text) }, err
+		},
+	}, nil
+}
+
+func checkJSON(b []byte) error {
 	if !json.Valid(b) {
-		return nil, errors.New("the data is not valid JSON")
+		return errors.New("the data is not valid JSON")
 	}
-	return b, nil
+	return nil
 }

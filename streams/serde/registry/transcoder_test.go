@@ -30,6 +30,13 @@ func TestTranscoder(t *testing.T) {
 		}
 		return strings.ReplaceAll(string(decoded.JSON), " ", "")
 	}
+	fromJSON := func(s registry.Selector, text string) ([]byte, error) {
+		w, err := transcoder.Writer(t.Context(), s)
+		if err != nil {
+			return nil, err
+		}
+		return w.FromJSON([]byte(text))
+	}
 	server.SeedSchema("money", 1, 100, sr.Schema{
 		Type:   sr.TypeProtobuf,
 		Schema: `syntax = "proto3"; message Money { int32 cents = 1; }`,
@@ -39,8 +46,8 @@ func TestTranscoder(t *testing.T) {
 		text, invalid string
 	}{
 		{sr.Schema{Schema: `{"type":"record","name":"R","fields":[{"name":"a","type":["null","long"]},
-			{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}`}, `{"a":9007199254740993,"at":1700000000000}`, `{"a":1,"at":1,"typo":1}`},
-		{sr.Schema{Schema: `"bytes"`}, `"abc"`, `1`},
+			{"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}`}, `{"a":9007199254740993,"at":"2023-11-14T22:13:20.000Z"}`, `{"a":1,"at":1,"typo":1}`},
+		{sr.Schema{Schema: `"bytes"`}, `"YWJj"`, `1`},
 		{sr.Schema{Type: sr.TypeJSON, Schema: `{}`}, `{"a":1}`, `{`},
 		{sr.Schema{
 			Type:       sr.TypeProtobuf,
@@ -51,11 +58,11 @@ func TestTranscoder(t *testing.T) {
 			`{"total":{"cents":5},"placed_at":"2026-01-01T00:00:00Z"}`, `{"typo":1}`},
 	} {
 		server.SeedSchema("subject", 1+i, 101+i, c.schema)
-		b, err := transcoder.FromJSON(t.Context(), "subject", []byte(c.text))
+		b, err := fromJSON(registry.Selector{Subject: "subject"}, c.text)
 		if got := toJSON(b); err != nil || got != c.text {
 			t.Errorf("%s came back as %s, %v", c.text, got, err)
 		}
-		if _, err := transcoder.FromJSON(t.Context(), "subject", []byte(c.invalid)); err == nil {
+		if _, err := fromJSON(registry.Selector{Subject: "subject"}, c.invalid); err == nil {
 			t.Errorf("%s was accepted", c.invalid)
 		}
 	}
@@ -68,5 +75,12 @@ func TestTranscoder(t *testing.T) {
 	b, err := serde.Bind(mixins, serde.Context{Topic: "t"}).Append(nil, &apipb.Mixin{Name: "n", Root: "r"})
 	if got := toJSON(b); err != nil || got != `{"name":"n","root":"r"}` {
 		t.Errorf("got %s, %v", got, err)
+	}
+	id, _ := registry.SchemaIDOf(serde.Context{}, b)
+	for _, name := range []string{"Mixin", "google.protobuf.Mixin"} {
+		again, err := fromJSON(registry.Selector{ID: id, Message: name}, toJSON(b))
+		if err != nil || string(again) != string(b) {
+			t.Errorf("message %s: wrote %q, %v, want %q", name, again, err, b)
+		}
 	}
 }

@@ -131,9 +131,10 @@ func TestUnionInOneSubject(t *testing.T) {
 	expectError(t, err, "would share subject events-value", false)
 
 	transcoder := &registry.Transcoder{Client: client, Avro: avro.NewJSONCodec}
-	b := must(transcoder.FromJSON(t.Context(), "events-value", []byte(`{"acme.Paid":{"n":5}}`)))
+	writer := must(transcoder.Writer(t.Context(), registry.Selector{Subject: "events-value"}))
+	b := must(writer.FromJSON([]byte(`{"acme.Paid":{"n":5}}`)))
 	text := must(transcoder.ToJSON(t.Context(), eventsTopic, b)).JSON
-	if hex.EncodeToString(b) != "0000000009040a" || string(text) != `{"n":5}` {
+	if hex.EncodeToString(b) != "0000000009040a" || string(text) != `{"acme.Paid":{"n":5}}` {
 		t.Errorf("the transcoder wrote %x and read %s", b, text)
 	}
 }

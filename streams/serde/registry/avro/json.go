@@ -1,40 +1,184 @@
 package avro
 
 import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
 	"github.com/twmb/avro"
 
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
-// NewJSONCodec returns the conversions of schema s for a [registry.Transcoder]. It writes the value
-// of a union without the name of its branch, and reads it with or without.
+// NewJSONCodec returns the conversions of schema s for a [registry.Transcoder]. Its JSON is meant for
+// people, and differs from the JSON encoding of Avro's specification:
+//   - A decimal is a number with all its digits. It is also read from a string.
+//   - Dates, times, timestamps and durations are strings in ISO 8601. All but durations are also read
+//     from their numbers.
+//   - A UUID is its usual string, and other bytes are in base64.
+//   - The value of a union has the name of its branch, as in {"long": 1}, only if it could belong to
+//     another branch. It is read with or without.
 func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	schema, err := parse(s)
 	if err != nil {
 		return registry.JSONCodec{}, err
 	}
-	binary := newFormat[any](schema)
-	return registry.JSONCodec{
-		ToJSON: func(payload []byte) ([]byte, error) {
-			if isBytes(schema) {
-				payload = withLength(payload)
-			}
-			v, err := binary.Decode(payload)
-			if err != nil {
-				return nil, err
-			}
-			return schema.EncodeJSON(v)
-		},
-		FromJSON: func(text []byte) ([]byte, error) {
-			var v any
-			if err := schema.DecodeJSON(text, &v, avro.TaggedUnions(), avro.RejectUnknownKeys()); err != nil {
-				return nil, err
-			}
-			payload, err := schema.Encode(v)
-			if err == nil && isBytes(schema) {
-				payload = withoutLength(payload)
-			}
-			return payload, err
-		},
+	root, err := newNode(schema.Root(), "", map[string]*node{})
+	if err != nil {
+		return registry.JSONCodec{}, err
+	}
+	c := jsonCodec{root}
+	return registry.JSONCodec{ToJSON: c.toJSON, Writer: c.writer}, nil
+}
+
+type jsonCodec struct{ root *node }
+
+// depthMax limits the nesting of a value.
+const depthMax = 500
+
+var errTooDeep = fmt.Errorf("the value is nested more than %d levels deep", depthMax)
+
+// outputBytesMax limits the result of a conversion. A few bytes can stand for billions of nulls, and
+// an empty object for a large default.
+func outputBytesMax(inputBytes int) int { return min(1<<20+64*inputBytes, 32<<20+8*inputBytes) }
+
+func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
+	if c.root.Type == "bytes" {
+		payload = withLength(payload)
+	}
+	p := printer{rest: payload, bytesMax: outputBytesMax(len(payload))}
+	p.print(c.root, 0)
+	if p.err == nil && len(p.rest) > 0 {
+		p.err = fmt.Errorf("%d bytes follow the Avro value, so it was written with another schema", len(p.rest))
+	}
+	return p.out, "", p.err
+}
+
+func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), error) {
+	return func(text []byte) ([]byte, error) {
+		decoder := json.NewDecoder(bytes.NewReader(text))
+		decoder.UseNumber()
+		var v any
+		if err := decoder.Decode(&v); err != nil {
+			return nil, fmt.Errorf("the data is not valid JSON: %w", err)
+		}
+		if len(bytes.TrimSpace(text[decoder.InputOffset():])) > 0 {
+			return nil, errors.New("the data is not valid JSON: text follows the value")
+		}
+		e := encoder{isAvroJSON: s.AvroJSON, budget: outputBytesMax(len(text))}
+		payload, err := e.append(nil, c.root, v, 0)
+		if err == nil && c.root.Type == "bytes" {
+			payload = withoutLength(payload)
+		}
+		return payload, err
 	}, nil
+}
+
+// node is a type of a schema, with its references resolved.
+type node struct {
+	*avro.SchemaNode
+	name     string  // as the branch of a union
+	logical  string  // empty unless the logical type is known and valid
+	children []*node // the fields, the branches, or the one type of the items or values
+}
+
+// newNode converts s, which is in the given namespace. named has the types that are defined so far.
+func newNode(s *avro.SchemaNode, namespace string, named map[string]*node) (*node, error) {
+	n := &node{SchemaNode: s, name: s.Type, logical: logicalTypeOf(s)}
+	var children []*avro.SchemaNode
+	switch s.Type {
+	case "null", "boolean", "int", "long", "float", "double", "bytes", "string":
+	case "record", "error", "enum", "fixed":
+		n.name = fullName(s)
+		named[n.name] = n
+		namespace = n.name[:strings.LastIndex(n.name, ".")+1]
+		for i := 0; isRecord(s) && i < len(s.Fields); i++ {
+			children = append(children, &s.Fields[i].Type)
+		}
+	case "array":
+		children = append(children, s.Items)
+	case "map":
+		children = append(children, s.Values)
+	case "union":
+		for i := range s.Branches {
+			children = append(children, &s.Branches[i])
+		}
+	default:
+		return findNamed(s.Type, namespace, named)
+	}
+	for _, child := range children {
+		converted, err := newNode(child, namespace, named)
+		if err != nil {
+			return nil, err
+		}
+		n.children = append(n.children, converted)
+	}
+	return n, nil
+}
+
+func findNamed(name, namespace string, named map[string]*node) (*node, error) {
+	if n := named[namespace+name]; n != nil && !strings.Contains(name, ".") {
+		return n, nil
+	}
+	if n := named[strings.TrimPrefix(name, ".")]; n != nil {
+		return n, nil
+	}
+	return nil, fmt.Errorf("invalid Avro schema: the type %s is used before its definition", name)
+}
+
+// jsonKind is a type of JSON.
+type jsonKind string
+
+const (
+	nullKind    jsonKind = "null"
+	booleanKind jsonKind = "a boolean"
+	numberKind  jsonKind = "a number"
+	stringKind  jsonKind = "a string"
+	arrayKind   jsonKind = "an array"
+	objectKind  jsonKind = "an object"
+)
+
+// kind returns the JSON type that values of n normally have.
+func (n *node) kind() jsonKind {
+	switch {
+	case n.logical == "decimal":
+		return numberKind
+	case n.logical != "":
+		return stringKind
+	}
+	return n.plainKind()
+}
+
+// plainKind is like kind, but ignores the logical type.
+func (n *node) plainKind() jsonKind {
+	switch n.Type {
+	case "null":
+		return nullKind
+	case "boolean":
+		return booleanKind
+	case "int", "long", "float", "double":
+		return numberKind
+	case "string", "bytes", "fixed", "enum":
+		return stringKind
+	case "array":
+		return arrayKind
+	}
+	return objectKind
+}
+
+// branchNamed returns the index of a union's branch, or -1.
+func (n *node) branchNamed(name string) int {
+	for i, branch := range n.children {
+		if branch.name == name {
+			return i
+		}
+	}
+	for i, branch := range n.children {
+		if strings.HasSuffix(branch.name, "."+name) {
+			return i
+		}
+	}
+	return -1
 }

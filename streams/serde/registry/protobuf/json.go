@@ -12,6 +12,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/reflect/protoreflect"
+	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
@@ -19,42 +20,124 @@ import (
 )
 
 // NewJSONCodec returns the conversions of schema s for a [registry.Transcoder], in Protobuf's JSON
-// mapping. It reads every message of the schema, and writes the first one.
+// mapping.
 func NewJSONCodec(s registry.Schema) (registry.JSONCodec, error) {
 	file, err := compile(s)
 	if err != nil {
 		return registry.JSONCodec{}, fmt.Errorf("invalid Protobuf schema: %w", err)
 	}
+	return NewFileJSONCodec(file)
+}
+
+// NewFileJSONCodec is like [NewJSONCodec] for a schema that has been linked.
+func NewFileJSONCodec(file protoreflect.FileDescriptor) (registry.JSONCodec, error) {
 	if file.Messages().Len() == 0 {
 		return registry.JSONCodec{}, errors.New("the Protobuf schema has no message")
 	}
-	return registry.JSONCodec{
-		ToJSON: func(payload []byte) ([]byte, error) {
-			path, payload, err := cutIndexes(nil, payload)
-			if err != nil {
-				return nil, err
-			}
-			descriptor := messageAt(file, path, false /* countEntries */)
-			if descriptor == nil {
-				descriptor = messageAt(file, path, true /* countEntries */)
-			}
-			if descriptor == nil {
-				return nil, fmt.Errorf("the schema has no message %v", path)
-			}
-			m := dynamicpb.NewMessage(descriptor)
-			if err := proto.Unmarshal(payload, m); err != nil {
-				return nil, err
-			}
-			return protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true}.Marshal(m)
-		},
-		FromJSON: func(text []byte) ([]byte, error) {
-			m := dynamicpb.NewMessage(file.Messages().Get(0))
-			if err := protojson.Unmarshal(text, m); err != nil {
-				return nil, err
-			}
-			return proto.MarshalOptions{Deterministic: true}.MarshalAppend(appendIndexes(nil, []int{0}), m)
-		},
+	files := new(protoregistry.Files)
+	if err := registerWithImports(files, file); err != nil {
+		return registry.JSONCodec{}, fmt.Errorf("invalid Protobuf schema: %w", err)
+	}
+	c := jsonCodec{file: file, types: dynamicpb.NewTypes(files)}
+	return registry.JSONCodec{ToJSON: c.toJSON, Writer: c.writer}, nil
+}
+
+func registerWithImports(files *protoregistry.Files, file protoreflect.FileDescriptor) error {
+	if _, err := files.FindFileByPath(file.Path()); err == nil {
+		return nil
+	}
+	for i := range file.Imports().Len() {
+		if err := registerWithImports(files, file.Imports().Get(i).FileDescriptor); err != nil {
+			return err
+		}
+	}
+	return files.RegisterFile(file)
+}
+
+type jsonCodec struct {
+	file  protoreflect.FileDescriptor
+	types *dynamicpb.Types // for extensions and the content of an Any
+}
+
+// depthMax limits the nesting of messages, as Protobuf's Java library does.
+const depthMax = 100
+
+func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err error) {
+	path, payload, err := cutIndexes(nil, payload)
+	if err != nil {
+		return nil, "", err
+	}
+	descriptor := messageAt(c.file, path, false /* countEntries */)
+	if descriptor == nil {
+		descriptor = messageAt(c.file, path, true /* countEntries */)
+	}
+	if descriptor == nil {
+		return nil, "", fmt.Errorf("the schema has no message %v", path[:min(len(path), 10)])
+	}
+	m := dynamicpb.NewMessage(descriptor)
+	unmarshal := proto.UnmarshalOptions{Resolver: c.types, RecursionLimit: depthMax}
+	if err := unmarshal.Unmarshal(payload, m); err != nil {
+		return nil, "", err
+	}
+	resolver := &limitedTypes{Types: c.types, remaining: anyBytesMax / (len(payload) + 1)}
+	text, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: resolver}.Marshal(m)
+	return text, string(descriptor.FullName()), err
+}
+
+// anyBytesMax limits the size of a payload times the number of its Any messages. Each is parsed and
+// copied separately, so nested ones take quadratic memory and escape depthMax.
+const anyBytesMax = 64 << 20
+
+// limitedTypes resolves a limited number of Any messages.
+type limitedTypes struct {
+	*dynamicpb.Types
+	remaining int
+}
+
+func (t *limitedTypes) FindMessageByURL(url string) (protoreflect.MessageType, error) {
+	if t.remaining == 0 {
+		return nil, errors.New("the data has too many Any messages for its size")
+	}
+	t.remaining--
+	return t.Types.FindMessageByURL(url)
+}
+
+func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), error) {
+	path := []int{0}
+	if s.Message != "" {
+		if path = pathOf(c.file, s.Message); path == nil {
+			return nil, fmt.Errorf("the schema has no message %s", s.Message)
+		}
+	}
+	descriptor := messageAt(c.file, path, false /* countEntries */)
+	unmarshal := protojson.UnmarshalOptions{Resolver: c.types, RecursionLimit: depthMax}
+	return func(text []byte) ([]byte, error) {
+		m := dynamicpb.NewMessage(descriptor)
+		if err := unmarshal.Unmarshal(text, m); err != nil {
+			return nil, err
+		}
+		return proto.MarshalOptions{Deterministic: true}.MarshalAppend(appendIndexes(nil, path), m)
 	}, nil
+}
+
+// pathOf returns the path of a message, without counting the entry types of maps, or nil.
+func pathOf(file protoreflect.FileDescriptor, name string) (path []int) {
+	messages := file.Messages()
+	for part := range strings.SplitSeq(strings.TrimPrefix(name, string(file.Package())+"."), ".") {
+		found := messages.ByName(protoreflect.Name(part))
+		if found == nil || found.IsMapEntry() {
+			return nil
+		}
+		index := 0
+		for i := range found.Index() {
+			if !messages.Get(i).IsMapEntry() {
+				index++
+			}
+		}
+		path = append(path, index)
+		messages = found.Messages()
+	}
+	return path
 }
 
 // compile links s with its references and the well-known types.

@@ -1,0 +1,63 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/http"
+	"strconv"
+
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/proto/config"
+)
+
+// registryURLsMax limits the brokers whose settings RegistryURLs returns.
+const registryURLsMax = 3
+
+// RegistryURLs returns the addresses at which some brokers serve the schema registry, according to
+// their configs. Reading those needs DescribeConfigs on the cluster. The error is that of the first
+// broker that could not be asked.
+func (cl *Client) RegistryURLs(ctx context.Context) (urls []string, firstErr error) {
+	req := kmsg.NewPtrMetadataRequest()
+	req.Topics = []kmsg.MetadataRequestTopic{}
+	metadata, err := req.RequestWith(ctx, cl.kafka)
+	if err != nil {
+		return nil, Translate(err)
+	}
+	for _, b := range metadata.Brokers {
+		id := strconv.Itoa(int(b.NodeID))
+		entries, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeBroker, id, nil /* keys */, false /* all */)
+		firstErr = cmp.Or(firstErr, err)
+		if url := registryURL(b.Host, entries); url != "" {
+			urls = append(urls, url)
+		}
+		if len(urls) == registryURLsMax {
+			break
+		}
+	}
+	return urls, firstErr
+}
+
+func registryURL(host string, entries []ConfigEntry) string {
+	values := map[string]string{}
+	for _, e := range entries {
+		if e.Value != nil {
+			values[e.Key] = *e.Value
+		}
+	}
+	_, port, err := net.SplitHostPort(values[config.RegistryListenerKey])
+	if err != nil {
+		return ""
+	}
+	if values["moldau.http.security.protocol"] == "SSL" {
+		return "https://" + net.JoinHostPort(host, port)
+	}
+	return "http://" + net.JoinHostPort(host, port)
+}
+
+// HTTPTransport returns a transport whose HTTPS connections have the connector's TLS settings, which
+// must not be nil.
+func (c Connector) HTTPTransport() *http.Transport {
+	return &http.Transport{DialTLSContext: Connector{TLS: c.TLS}.Dial}
+}

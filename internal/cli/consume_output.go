@@ -1,0 +1,175 @@
+package cli
+
+import (
+	"bufio"
+	"context"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/recordjson"
+)
+
+// defaultTemplate is the default of --format.
+const defaultTemplate = `%v\n`
+
+// outputOptions are the flags that say which records to print, and how.
+type outputOptions struct {
+	template               string
+	hasTemplate            bool
+	decode                 bool
+	keyFormat, valueFormat string
+	filter, search         string
+}
+
+const outputHelp = `By default, the command prints each value and decodes those that are not text: Avro,
+Protobuf and JSON Schema through the registry, integers, and the records of internal
+topics. --format and -o json keep the exact bytes, unless --decode, --key-format or
+--value-format is given. The formats are auto, raw, text, json, base64, hex, int16,
+int32, int64, float32, float64, uuid and registry. A windowed key has window:,
+session: or window-store: before the format of its inner key.
+
+--filter is a jq expression on .key, .value, .headers, .topic, .partition, .offset and
+.timestamp, which are always decoded for it. --max counts the records that pass. With
+--group, the offsets of the others are committed too.`
+
+func (o *outputOptions) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringVarP(&o.template, "format", "f", defaultTemplate, "output format for each record")
+	f.Lookup("format").DefValue = "%v\n" // the help quotes it, which would double the backslash
+	f.BoolVarP(&o.decode, "decode", "d", false, "decode keys and values also with --format or -o json")
+	f.StringVar(&o.keyFormat, "key-format", "", "decode keys in this format instead of detecting it")
+	f.StringVar(&o.valueFormat, "value-format", "", "decode values in this format instead of detecting it")
+	f.StringVar(&o.filter, "filter", "", "print only the records for which this jq expression is true")
+	f.StringVar(&o.search, "search", "", "print only the records that contain this text, in any case")
+}
+
+// errFilteredOut means that a record is not to be printed.
+var errFilteredOut = errors.New("the record does not pass the filter")
+
+// recordOutput prints and counts the records of a consumer.
+type recordOutput struct {
+	out     *bufio.Writer
+	write   func(dst []byte, r *kgo.Record) ([]byte, error)
+	line    []byte // reused
+	printed int64
+}
+
+func (o *recordOutput) print(r *kgo.Record) (err error) {
+	o.line, err = o.write(o.line[:0], r)
+	if errors.Is(err, errFilteredOut) {
+		return nil
+	}
+	if err != nil {
+		return withLocation(fmt.Sprintf("record %d of partition %d of %s", r.Offset, r.Partition, r.Topic), err)
+	}
+	if _, err = o.out.Write(o.line); err != nil {
+		return err
+	}
+	o.printed++
+	return nil
+}
+
+// recordPrinter decodes, filters and formats records.
+type recordPrinter struct {
+	decoder  recordjson.Decoder
+	filter   *recordjson.Filter
+	template recordFormat
+	isJSON   bool
+	// isRequested means that the user has asked for decoding, and isImplied that the output has the
+	// default form, which is decoded as far as possible.
+	isRequested, isImplied bool
+	warnings               io.Writer // nil after the first
+}
+
+// recordWriter returns the function that appends a record to dst, as JSON or according to --format. It
+// returns errFilteredOut for a record that is not to be printed.
+func (c *cli) recordWriter(
+	ctx context.Context, o outputOptions,
+) (func(dst []byte, r *kgo.Record) ([]byte, error), error) {
+	p := &recordPrinter{
+		isJSON:      c.output == "json",
+		isRequested: o.decode || o.keyFormat != "" || o.valueFormat != "",
+		isImplied:   c.output != "json" && !o.hasTemplate,
+		warnings:    c.stderr,
+	}
+	var err error
+	if p.template, err = parseFormat(o.template); err != nil {
+		return nil, usagef("--format: %v", err)
+	}
+	if p.decoder.Key, err = recordjson.ParseFormat(o.keyFormat); err != nil {
+		return nil, usagef("--key-format: %v", err)
+	}
+	if p.decoder.Value, err = recordjson.ParseFormat(o.valueFormat); err != nil {
+		return nil, usagef("--value-format: %v", err)
+	}
+	if p.filter, err = recordjson.NewFilter(o.filter, o.search); err != nil {
+		return nil, usagef("--filter: %v", err)
+	}
+	if p.isImplied && p.filter.IsEmpty() {
+		p.decoder.Key = recordjson.Base64 // it is not printed
+	}
+	ctx = context.WithoutCancel(ctx) // an interrupt takes effect between polls, whose records are committed
+	p.decoder.Schemas = c.schemas(ctx)
+	return func(dst []byte, r *kgo.Record) ([]byte, error) {
+		r.Timestamp = recoverTimestamp(r.Timestamp)
+		return p.append(ctx, dst, r)
+	}, nil
+}
+
+func (p *recordPrinter) append(ctx context.Context, dst []byte, r *kgo.Record) ([]byte, error) {
+	// A header can name the schema of data that looks like text.
+	isDecoded := p.isRequested || (p.isImplied && (len(r.Headers) > 0 || !recordjson.IsText(r.Value)))
+	var record recordjson.Record
+	if isDecoded || !p.filter.IsEmpty() {
+		var err error
+		if record, err = p.decodeAndFilter(ctx, r); err != nil {
+			return dst, err
+		}
+	}
+	if !isDecoded {
+		record = recordjson.Exact(r)
+	}
+	if p.isJSON {
+		return record.AppendLine(dst)
+	}
+	if p.decoder.Key == recordjson.Base64 && !p.isImplied {
+		record.Key.JSON = base64.StdEncoding.AppendEncode(nil, r.Key)
+	}
+	if p.decoder.Value == recordjson.Base64 {
+		record.Value.JSON = base64.StdEncoding.AppendEncode(nil, r.Value)
+	}
+	return p.template.append(dst, record), nil
+}
+
+func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (recordjson.Record, error) {
+	record := p.decoder.Decode(ctx, r)
+	if err := record.RegistryError(); err != nil && (p.isRequested || !p.filter.IsEmpty()) {
+		return record, &admin.Error{
+			Message: err.Error(),
+			Hint:    registryHint + ", or do without it with --key-format raw --value-format raw",
+			Err:     err,
+		}
+	}
+	p.warn(r, "key", record.Key.Err)
+	p.warn(r, "value", record.Value.Err)
+	passes, err := p.filter.Match(ctx, record)
+	if err == nil && !passes {
+		err = errFilteredOut
+	}
+	return record, err
+}
+
+func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {
+	if err == nil || p.warnings == nil {
+		return
+	}
+	fmt.Fprintf(p.warnings, "moldau: the %s at offset %d of partition %d of %s is not decoded: %v "+
+		"(further ones are not reported)\n", part, r.Offset, r.Partition, r.Topic, err)
+	p.warnings = nil
+}

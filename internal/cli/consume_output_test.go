@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/twmb/franz-go/pkg/sr"
+)
+
+func TestProduceAndConsumeWithSchemas(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a broker")
+	}
+	s := newShell(t, "MOLDAU_BOOTSTRAP="+startTestBroker(t))
+	c := &cli{env: s.env, timeout: probeTimeout}
+	config, err := c.registryConfig(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	registry, err := sr.NewClient(sr.URLs(config.URLs...))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = registry.CreateSchema(t.Context(), "t-value", sr.Schema{Schema: `{"type":"record","name":"Order","fields":[
+		{"name":"total","type":{"type":"bytes","logicalType":"decimal","precision":9,"scale":2}}]}`})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.mustRun("", "topic", "create", "t", "exact", "decoded", "-p", "1")
+	s.mustRun("1:{\"total\":5}\n2:{\"total\":270.07}\n3:{\"total\":300}\n",
+		"produce", "t", "-K", ":", "--key-format", "int64", "--value-schema", "latest")
+	consume := func(topic string, flags ...string) []string {
+		return append([]string{"consume", topic, "--until", "end"}, flags...)
+	}
+	for want, args := range map[string][]string{
+		"{\"total\":5.00}\n":               consume("t", "-n", "1"),
+		"\x00\x00\x00\x00\x01\x04\x01\xf4": consume("t", "-n", "1", "-f", "%v"),
+		"2 8 0000000000000002":             consume("t", "-n", "1", "-d", "-f", "%k %K %k{hex}", "--filter", ".value.total > 9"),
+		"{\"total\":300.00}\n":             consume("t", "--search", `"total": 300`),
+		"{\"total\":270.07}\n":             consume("t", "-g", "g", "-n", "1", "--filter", ".key >= 2"),
+	} {
+		if got := s.mustRun("", args...); got != want {
+			t.Errorf("%q printed %q, want %q", args, got, want)
+		}
+	}
+
+	// Without the registry, a filter fails rather than skip and commit the last record.
+	r := s.run("", consume("t", "-g", "g", "--filter", ".value.total > 9", "--registry", "http://"+deadAddress)...)
+	if r.code != exitFailed || !strings.Contains(r.stderr, "--registry") {
+		t.Errorf("without the registry: %+v", r)
+	}
+	if got := s.mustRun("", consume("t", "-g", "g")...); got != "{\"total\":300.00}\n" {
+		t.Errorf("the group continues with %q", got)
+	}
+
+	s.mustRun(s.mustRun("", consume("t", "-o", "json")...), "produce", "exact", "--json")
+	s.mustRun(s.mustRun("", consume("t", "-o", "json", "-d")...), "produce", "decoded", "--json")
+	want := s.mustRun("", consume("t", "-f", "%k %v %T")...)
+	for _, topic := range []string{"exact", "decoded"} {
+		if got := s.mustRun("", consume(topic, "-f", "%k %v %T")...); got != want {
+			t.Errorf("the %s copy is %q, want %q", topic, got, want)
+		}
+	}
+	r = s.run(`{"total":0.001}`, "produce", "t", "--value-schema", "t-value@1")
+	if r.code != exitFailed || !strings.Contains(r.stderr, "field .total") {
+		t.Errorf("a value that would be rounded: %+v", r)
+	}
+}
+
+func TestCopyToMorePartitions(t *testing.T) {
+	s, topic := brokerShell(t)
+	s.mustRun("", "topic", "create", topic, "-p", "50")
+	const line = `{"key":"k","partition":0}`
+	if r := s.run(line, "produce", topic, "--json"); r.code != exitOK || !strings.Contains(r.stderr, "-p -1") {
+		t.Errorf("no warning: %+v", r)
+	}
+	s.mustRun(line, "produce", topic, "--json", "-p", "-1")
+	s.mustRun("v", "produce", topic, "-k", "k")
+	partitions := strings.Fields(s.mustRun("", "consume", topic, "--until", "end", "-f", "%p "))
+	slices.Sort(partitions)
+	if len(partitions) != 3 || partitions[1] == "0" || partitions[1] != partitions[2] {
+		t.Errorf("the records are in the partitions %v", partitions)
+	}
+}
+
+func TestRegistryCredentials(t *testing.T) {
+	for _, c := range []struct {
+		url      string
+		usesTLS  bool
+		wantUser string
+	}{
+		{"http://broker:8081", false, "alice"},
+		{"https://broker:8081", true, "alice"},
+		{"http://broker:8081", true, ""},
+		{"https://other:8081", false, ""},
+		{"http://broker:8081,http://other:8081", false, ""},
+		{"https://bob:secret@other:8081", false, "bob"},
+	} {
+		command := &cli{
+			env:         environ{"MOLDAU_SASL_PASSWORD=secret", "MOLDAU_REGISTRY=" + c.url},
+			bootstrap:   []string{"broker:9092"},
+			credentials: credentials{Username: "alice", TLS: c.usesTLS},
+		}
+		config, err := command.registryConfig(t.Context())
+		if err != nil || config.Username != c.wantUser || strings.Contains(config.URLs[0], "secret") {
+			t.Errorf("%+v: got %+v, %v", c, config, err)
+		}
+	}
+}

@@ -1,0 +1,96 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// encodingFlags say how to encode the keys or the values.
+type encodingFlags struct {
+	part                    string // "key" or "value"
+	format, schema, message string
+}
+
+const encodingHelp = `--value-schema encodes JSON values with a registered Avro, Protobuf or JSON schema:
+  latest                 the latest version of the subject TOPIC-value
+  SUBJECT, SUBJECT@3     the latest or the third version of a subject
+  42                     a schema ID
+--value-format encodes them as one of the formats of 'moldau consume', such as int64.
+Keys have the same flags.`
+
+func (e *encodingFlags) register(cmd *cobra.Command, part string) {
+	e.part = part
+	f := cmd.Flags()
+	f.StringVar(&e.format, part+"-format", "", "encode "+part+"s in this format, such as int64, hex or json")
+	f.StringVar(&e.schema, part+"-schema", "", "encode "+part+"s with this schema: latest, SUBJECT[@VERSION] or an ID")
+	f.StringVar(&e.message, part+"-message", "", "Protobuf message of the "+part+"s (default: the schema's first)")
+}
+
+func (e encodingFlags) encoding() (recordjson.Encoding, error) {
+	format, err := recordjson.ParseFormat(e.format)
+	if err != nil {
+		return recordjson.Encoding{}, usagef("--%s-format: %v", e.part, err)
+	}
+	if e.schema != "" || e.message != "" {
+		format = cmp.Or(format, recordjson.Registry)
+		if !format.HasSchema() {
+			return recordjson.Encoding{}, usagef("--%s-format %s has no schema", e.part, format)
+		}
+	}
+	selector := parseSelector(e.schema)
+	selector.Message = e.message
+	return recordjson.Encoding{Format: format, Schema: selector}, nil
+}
+
+func parseSelector(text string) registry.Selector {
+	if _, err := strconv.ParseUint(text, 10, 64); err == nil {
+		return registry.Selector{ID: text}
+	}
+	if text == "latest" {
+		return registry.Selector{}
+	}
+	if at := strings.LastIndexByte(text, '@'); at >= 0 {
+		version, err := strconv.Atoi(text[at+1:])
+		if (err == nil && version > 0) || text[at+1:] == "latest" {
+			return registry.Selector{Subject: text[:at], Version: version}
+		}
+	}
+	return registry.Selector{Subject: text}
+}
+
+// jsonParser returns a parser for lines in the JSON form of a record.
+func jsonParser(ctx context.Context, encoder *recordjson.Encoder) recordParser {
+	return func(line []byte) (*kgo.Record, error) {
+		object, err := recordjson.ParseObject(line)
+		if err != nil {
+			return nil, &admin.Error{
+				Message: fmt.Sprintf("not a JSON record: %v", err),
+				Hint: "to produce each line as a value, even a JSON value, leave out --json; " +
+					`with --json, a line is {"key": …, "value": …}`,
+				Err: err,
+			}
+		}
+		return encoder.Encode(ctx, object)
+	}
+}
+
+// encodingParser encodes the keys and values that parse returns.
+func encodingParser(ctx context.Context, encoder *recordjson.Encoder, parse recordParser) recordParser {
+	return func(line []byte) (*kgo.Record, error) {
+		r, err := parse(line)
+		if err != nil {
+			return nil, err
+		}
+		return r, encoder.EncodeText(ctx, r)
+	}
+}

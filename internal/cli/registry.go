@@ -1,0 +1,128 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/url"
+	"slices"
+	"sync"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+const registryHint = "name the registry with --registry URL or MOLDAU_REGISTRY"
+
+// registryConfig returns how to reach the schema registry: at the URLs of --registry or
+// MOLDAU_REGISTRY, or else at the cluster's brokers. The error wraps recordjson.ErrNoRegistry if they
+// serve none.
+//
+// A URL may contain a user and a password. Without them, the credentials for the brokers are used, but
+// only for a broker's host, and only with TLS if the brokers have it.
+func (c *cli) registryConfig(ctx context.Context) (registry.Config, error) {
+	config := registry.Config{Timeout: c.timeout}
+	t, err := c.target()
+	if err != nil {
+		return config, err
+	}
+	urls := splitList(cmp.Or(c.registry, c.env.get("MOLDAU_REGISTRY")))
+	isDiscovered := len(urls) == 0
+	if isDiscovered {
+		if urls, err = c.discoverRegistry(ctx); err != nil {
+			return config, err
+		}
+	}
+	mayLogIn := true
+	for _, text := range urls {
+		u, err := url.Parse(text)
+		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+			return config, usagef("invalid registry URL %q; expected one like http://host:8081", redact.URL(text))
+		}
+		if u.User != nil {
+			config.Username = u.User.Username()
+			config.Password, _ = u.User.Password()
+			u.User = nil
+		}
+		isBroker := isDiscovered || t.hasHost(u.Hostname())
+		isDowngrade := t.connector.TLS != nil && u.Scheme == "http"
+		mayLogIn = mayLogIn && isBroker && !isDowngrade
+		config.URLs = append(config.URLs, u.String())
+	}
+	if t.connector.TLS != nil {
+		config.Transport = t.connector.HTTPTransport()
+	}
+	if mayLogIn && config.Username == "" {
+		config.Username, config.Password = t.login.Username, t.login.Password
+		config.Token = t.login.Tokens()
+	}
+	return config, nil
+}
+
+func (t target) hasHost(host string) bool {
+	isLocal := func(host string) bool { return host == "localhost" || net.ParseIP(host).IsLoopback() }
+	return slices.ContainsFunc(t.addresses, func(address string) bool {
+		own, _, _ := net.SplitHostPort(address) // it has been validated
+		return own == host || (isLocal(own) && isLocal(host))
+	})
+}
+
+func (c *cli) discoverRegistry(ctx context.Context) ([]string, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	cl, err := c.connectQuietly(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer cl.Close()
+	urls, err := cl.admin.RegistryURLs(ctx)
+	switch {
+	case len(urls) > 0:
+		return urls, nil
+	case err != nil:
+		message := fmt.Sprintf("cannot ask the brokers for their schema registry: %v", err)
+		return nil, &admin.Error{Message: message, Hint: registryHint, Err: err}
+	}
+	return nil, &admin.Error{
+		Message: "the brokers serve no schema registry",
+		Hint:    "enable it with moldau.schema.registry.listener=:8081, or " + registryHint,
+		Err:     recordjson.ErrNoRegistry,
+	}
+}
+
+// lazySchemas finds the registry when a record first needs it.
+type lazySchemas func() (recordjson.Schemas, error)
+
+func (c *cli) schemas(ctx context.Context) lazySchemas {
+	return sync.OnceValues(func() (recordjson.Schemas, error) {
+		config, err := c.registryConfig(ctx)
+		if err != nil {
+			return nil, err
+		}
+		return recordjson.NewSchemas(config)
+	})
+}
+
+func (l lazySchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (registry.Transcoded, error) {
+	schemas, err := l()
+	switch {
+	case err == nil:
+		return schemas.ToJSON(ctx, c, b)
+	case errors.Is(err, recordjson.ErrNoRegistry):
+		return registry.Transcoded{}, fmt.Errorf("the data seems to have a schema, but %w; %s", err, registryHint)
+	}
+	return registry.Transcoded{}, fmt.Errorf("%w: %w", serde.ErrTemporary, err)
+}
+
+func (l lazySchemas) Writer(ctx context.Context, s registry.Selector) (*registry.JSONWriter, error) {
+	schemas, err := l()
+	if err != nil {
+		return nil, err
+	}
+	return schemas.Writer(ctx, s)
+}

@@ -1,0 +1,206 @@
+package console
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/kit/fair"
+	"github.com/moldau/moldau/internal/recordjson"
+)
+
+// field is the part of a key or value that a page shows. A null one is a nil *field.
+type field struct {
+	Format    string `json:"format"` // a recordjson.Format, or omitted; binary data is hex
+	Text      string `json:"text"`
+	Truncated bool   `json:"truncated,omitempty"`
+	Bytes     int    `json:"bytes"` // in the record
+	Schema    string `json:"schema,omitempty"`
+	Message   string `json:"message,omitempty"` // of Protobuf
+	Note      string `json:"note,omitempty"`    // why the data is not decoded
+}
+
+const (
+	schemaFailuresMax = 8 // for one query
+	// Parsing JSON takes tens of times its memory. Expressions are therefore applied to JSON over
+	// largeBytes by one goroutine at a time, and to JSON over fullBytes not at all.
+	largeBytes  = 64 << 10
+	columnsMax  = 12
+	columnBytes = 300
+)
+
+// recordViewer filters the records of one query and prepares them for a page. It is safe for
+// concurrent use.
+type recordViewer struct {
+	query          recordQuery
+	decoder        recordjson.Decoder
+	search, filter *recordjson.Filter
+	columns        []*recordjson.Expression
+	largeDecodes   *fair.Turns
+	user           string
+}
+
+func (c *Console) newRecordViewer(s *session, q recordQuery) (_ *recordViewer, err error) {
+	v := &recordViewer{query: q, largeDecodes: c.largeDecodes, user: s.user}
+	v.decoder.Schemas = s.schemas
+	v.decoder.FailedLookupsMax = schemaFailuresMax
+	if v.decoder.Key, err = recordjson.ParseFormat(q.KeyFormat); err != nil {
+		return nil, err
+	}
+	if v.decoder.Value, err = recordjson.ParseFormat(q.ValueFormat); err != nil {
+		return nil, err
+	}
+	if v.search, err = recordjson.NewFilter("", q.Search); err != nil {
+		return nil, err
+	}
+	if v.filter, err = recordjson.NewFilter(q.Filter, ""); err != nil {
+		return nil, fmt.Errorf("invalid filter: %w", err)
+	}
+	if len(q.Columns) > columnsMax {
+		return nil, fmt.Errorf("a list can have at most %d columns", columnsMax)
+	}
+	for _, text := range q.Columns {
+		column, err := recordjson.NewExpression(text)
+		if err != nil {
+			return nil, fmt.Errorf("invalid column %.40s: %w", text, err)
+		}
+		v.columns = append(v.columns, column)
+	}
+	return v, nil
+}
+
+// toKafkaRecord returns r in the client's type, which borrows from it.
+func toKafkaRecord(topic string, r admin.Record) *kgo.Record {
+	out := &kgo.Record{
+		Topic:     topic,
+		Partition: r.Partition,
+		Offset:    int64(r.Offset),
+		Timestamp: time.UnixMilli(int64(r.Timestamp)),
+		Key:       r.Key,
+		Value:     r.Value,
+	}
+	for _, h := range r.Headers {
+		out.Headers = append(out.Headers, kgo.RecordHeader{Key: string(h.Key), Value: h.Value})
+	}
+	return out
+}
+
+// match converts r, and reports whether it passes the query's filters, which see all of it. A record
+// that is too large for a filter passes it, because it may match.
+func (v *recordViewer) match(ctx context.Context, r admin.Record) (record, bool, error) {
+	if err := ctx.Err(); err != nil {
+		return record{}, false, err
+	}
+	out := record{Partition: r.Partition, Offset: int64(r.Offset), Timestamp: int64(r.Timestamp), Headers: []header{}}
+	if r.TooLarge {
+		out.Key = &field{
+			Format: "omitted",
+			Text:   fmt.Sprintf("The record exceeds %d MiB. Read it with moldau consume.", admin.RecordBytesMax>>20),
+		}
+		out.Value = out.Key
+		out.Truncated = true
+		return out, true, nil
+	}
+	decoded := v.decoder.Decode(ctx, toKafkaRecord(v.query.Name, r))
+	passes, err := v.search.Match(ctx, decoded)
+	if passes {
+		passes, err = v.applyExpressions(ctx, decoded, &out)
+	}
+	if !passes || err != nil {
+		return record{}, false, err
+	}
+	return out, true, v.show(decoded, &out)
+}
+
+// applyExpressions evaluates the filter, and the columns of a record that passes it.
+func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record, out *record) (bool, error) {
+	if v.filter.IsEmpty() && len(v.columns) == 0 {
+		return true, nil
+	}
+	size := len(r.Key.JSON) + len(r.Value.JSON)
+	if size > fullBytes || r.IsTooLarge() {
+		out.Unchecked = !v.filter.IsEmpty()
+		return true, nil
+	}
+	if size > largeBytes {
+		release, err := acquire(ctx, v.largeDecodes, v.user)
+		if err != nil {
+			return false, err
+		}
+		defer release()
+	}
+	if passes, err := v.filter.Match(ctx, r); !passes {
+		return false, err
+	}
+	texts, err := recordjson.Evaluate(ctx, r, v.columns)
+	for _, text := range texts {
+		out.Columns = append(out.Columns, validPrefix([]byte(text), columnBytes))
+	}
+	return true, err
+}
+
+// show adds the content of r to out, without retaining it.
+func (v *recordViewer) show(r recordjson.Record, out *record) error {
+	limit := previewBytes
+	headerLimit := previewBytes / 16
+	headersMax := previewHeaders
+	if v.query.Full {
+		limit = fullBytes
+		headerLimit = fullBytes
+		headersMax = admin.RecordHeadersMax - 1 // one less than is read, so that omitted ones are noticed
+	}
+	headers := r.Source.Headers
+	out.Truncated = len(headers) > headersMax
+	show := func(decoded recordjson.Field, limit int) *field {
+		f := newField(decoded, limit)
+		out.Truncated = out.Truncated || (f != nil && f.Truncated)
+		return f
+	}
+	out.Key = show(r.Key, limit)
+	out.Value = show(r.Value, limit)
+	for _, h := range headers[:min(len(headers), headersMax)] {
+		key := show(recordjson.Detect([]byte(h.Key)), headerLimit)
+		out.Headers = append(out.Headers, header{key.Text, show(recordjson.Detect(h.Value), headerLimit)})
+	}
+	if out.Truncated {
+		return nil
+	}
+	line, err := r.AppendLine(nil)
+	out.Line = string(line)
+	return err
+}
+
+// newField returns a field with at most limit bytes of text.
+func newField(decoded recordjson.Field, limit int) *field {
+	if decoded.Bytes == nil {
+		return nil
+	}
+	f := &field{
+		Format:  string(decoded.Format),
+		Bytes:   len(decoded.Bytes),
+		Schema:  decoded.Schema,
+		Message: decoded.Message,
+	}
+	if decoded.Err != nil {
+		f.Note = validPrefix([]byte(decoded.Err.Error()), previewBytes)
+	}
+	data := decoded.Readable()
+	if decoded.Format == recordjson.Base64 {
+		f.Format = string(recordjson.Hex)
+		limit /= 2
+		f.Text = hex.EncodeToString(data[:min(len(data), limit)])
+	} else {
+		f.Text = validPrefix(data, limit)
+	}
+	f.Truncated = len(data) > limit
+	return f
+}
+
+func validPrefix(text []byte, limit int) string {
+	return strings.ToValidUTF8(string(text[:min(len(text), limit)]), "")
+}

@@ -1,0 +1,227 @@
+package console
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// schemaAccess is the way to a schema registry with one set of credentials.
+type schemaAccess struct {
+	schemas  recordjson.Schemas
+	subjects *sr.Client
+}
+
+func newSchemaAccess(c registry.Config) (*schemaAccess, error) {
+	schemas, err := recordjson.NewSchemas(c)
+	if err != nil {
+		return nil, err
+	}
+	options := []sr.ClientOpt{sr.URLs(c.URLs...), sr.HTTPClient(&http.Client{Transport: c.Transport})}
+	if c.Username != "" {
+		options = append(options, sr.BasicAuth(c.Username, c.Password))
+	}
+	subjects, err := sr.NewClient(options...)
+	return &schemaAccess{schemas, subjects}, err
+}
+
+// connectRegistry gives a session the registry that the config names, or else the broker's own with
+// the permissions of its user.
+func (c *Console) connectRegistry(s *session, l *login) (err error) {
+	access := c.external
+	if access == nil {
+		transport := c.opt.Registry("User:"+cmp.Or(l.user, "ANONYMOUS"), l.host)
+		if transport == nil {
+			return nil
+		}
+		access, err = newSchemaAccess(registry.Config{URLs: []string{"http://registry"}, Transport: transport})
+		if err != nil {
+			return err
+		}
+	}
+	s.schemas = recordjson.LimitSchemas(access.schemas, c.largeDecodes, s.user)
+	// Another registry sees the console's credentials, so nothing would limit what a user browses.
+	if c.external == nil || !c.requiresLogin() {
+		s.subjects = access.subjects
+	}
+	return nil
+}
+
+var errNoSubjects = statusError{http.StatusNotFound,
+	errors.New("this broker serves no schema registry; enable it with moldau.schema.registry.listener")}
+
+// registryError gives an error of the registry its status, except for one that would end the login.
+func registryError(err error) error {
+	response, ok := errors.AsType[*sr.ResponseError](err)
+	if !ok || response.StatusCode == http.StatusUnauthorized {
+		return err
+	}
+	return statusError{response.StatusCode, err}
+}
+
+// subjectSummary describes the latest version of a subject. It may have only the name.
+type subjectSummary struct {
+	Name    string `json:"name"`
+	Type    string `json:"type,omitempty"`
+	Version int    `json:"version,omitempty"`
+	ID      int    `json:"id,omitempty"`
+}
+
+// describedSubjectsMax limits the list for which all schemas are fetched.
+const describedSubjectsMax = 2000
+
+func (c *Console) listSubjects(s *session, r *http.Request) (any, error) {
+	if s.subjects == nil {
+		return nil, errNoSubjects
+	}
+	release, err := acquire(r.Context(), c.scans, s.user)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	names, err := s.subjects.Subjects(r.Context())
+	if err != nil {
+		return nil, registryError(err)
+	}
+	described := map[string]subjectSummary{}
+	if len(names) <= describedSubjectsMax {
+		latest, _ := s.subjects.AllSchemas(sr.WithParams(r.Context(), sr.LatestOnly)) // the names are enough
+		for _, v := range latest {
+			described[v.Subject] = subjectSummary{Name: v.Subject, Type: v.Type.String(), Version: v.Version, ID: v.ID}
+		}
+	}
+	list := []subjectSummary{}
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		list = append(list, cmp.Or(described[name], subjectSummary{Name: name}))
+	}
+	return list, nil
+}
+
+type subjectPage struct {
+	Name          string         `json:"name"`
+	Versions      []int          `json:"versions"`
+	Compatibility string         `json:"compatibility"` // empty if it cannot be read
+	Shown         *schemaVersion `json:"shown"`
+	Diff          string         `json:"diff"` // unified, from the compared version to the shown one
+}
+
+type schemaVersion struct {
+	Version    int                  `json:"version"`
+	ID         int                  `json:"id"`
+	Type       string               `json:"type"`
+	Text       string               `json:"text"` // on several lines
+	References []sr.SchemaReference `json:"references"`
+}
+
+// withReferences returns the text below a line for each reference. Versions can differ only in those.
+func (v *schemaVersion) withReferences() string {
+	var lines strings.Builder
+	for _, r := range v.References {
+		fmt.Fprintf(&lines, "// %s: version %d of %s\n", r.Name, r.Version, r.Subject)
+	}
+	return lines.String() + v.Text
+}
+
+// describeSubject takes a subject's name or the id of one of its schemas, and optionally a version and
+// another one to compare it with.
+func describeSubject(s *session, r *http.Request) (any, error) {
+	if s.subjects == nil {
+		return nil, errNoSubjects
+	}
+	ctx := r.Context()
+	page := subjectPage{Name: r.FormValue("name")}
+	version := r.FormValue("version")
+	if id := r.FormValue("id"); id != "" {
+		found, err := findSchema(ctx, s.subjects, id, page.Name)
+		if err != nil {
+			return nil, err
+		}
+		page.Name = found.Subject
+		version = strconv.Itoa(found.Version)
+	}
+	var err error
+	if page.Versions, err = s.subjects.SubjectVersions(ctx, page.Name); err != nil {
+		return nil, registryError(err)
+	}
+	if page.Shown, err = fetchVersion(ctx, s.subjects, page.Name, cmp.Or(version, "-1")); err != nil {
+		return nil, err
+	}
+	if compared := r.FormValue("compare"); compared != "" {
+		old, err := fetchVersion(ctx, s.subjects, page.Name, compared)
+		if err != nil {
+			return nil, err
+		}
+		page.Diff = schemaformat.Diff("old", old.withReferences(), "new", page.Shown.withReferences())
+	}
+	for _, result := range s.subjects.Compatibility(sr.WithParams(ctx, sr.DefaultToGlobal), page.Name) {
+		if result.Err == nil {
+			page.Compatibility = result.Level.String()
+		}
+	}
+	return page, nil
+}
+
+// findSchema returns a version that has a schema, if possible in the preferred subject.
+func findSchema(ctx context.Context, cl *sr.Client, id, preferred string) (sr.SubjectVersion, error) {
+	number, err := strconv.Atoi(id)
+	if err != nil {
+		return sr.SubjectVersion{}, invalidf("invalid schema ID %.40q", id)
+	}
+	versions, err := cl.SchemaVersionsByID(ctx, number)
+	if err != nil {
+		return sr.SubjectVersion{}, registryError(err)
+	}
+	if len(versions) == 0 {
+		return sr.SubjectVersion{}, invalidf("schema %d is in no subject any more", number)
+	}
+	at := slices.IndexFunc(versions, func(v sr.SubjectVersion) bool { return v.Subject == preferred })
+	return versions[max(at, 0)], nil
+}
+
+func fetchVersion(ctx context.Context, cl *sr.Client, subject, version string) (*schemaVersion, error) {
+	number, err := strconv.Atoi(version)
+	if err != nil {
+		return nil, invalidf("invalid version %.40q", version)
+	}
+	found, err := cl.SchemaByVersion(ctx, subject, number)
+	if err != nil {
+		return nil, registryError(err)
+	}
+	return &schemaVersion{
+		Version:    found.Version,
+		ID:         found.ID,
+		Type:       found.Type.String(),
+		Text:       schemaformat.Indent(schemaformat.Type(found.Type.String()), found.Schema.Schema),
+		References: found.References,
+	}, nil
+}
+
+type newSchema struct {
+	Name       string
+	Type       sr.SchemaType
+	Text       string
+	References []sr.SchemaReference
+}
+
+func registerSchema(ctx context.Context, s *session, req newSchema) (any, error) {
+	if s.subjects == nil {
+		return nil, errNoSubjects
+	}
+	schema := sr.Schema{Schema: req.Text, Type: req.Type, References: req.References}
+	id, err := s.subjects.RegisterSchema(ctx, req.Name, schema, -1 /* id */, -1 /* version */)
+	if err != nil {
+		return nil, registryError(err)
+	}
+	return map[string]int{"id": id}, nil
+}

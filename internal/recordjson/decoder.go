@@ -1,0 +1,205 @@
+package recordjson
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+// Decoder decodes the records of one command or request. It is safe for concurrent use, and its zero
+// value detects all formats that need no registry.
+type Decoder struct {
+	Key, Value Format
+	Schemas    Schemas // nil if there is no registry
+	// FailedLookupsMax limits the failed registry requests in half a minute, because binary data can
+	// look as if each record had another schema ID. 0 means no limit.
+	FailedLookupsMax int
+
+	lookups lookups
+}
+
+// Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
+// with the reason in Field.Err.
+func (d *Decoder) Decode(ctx context.Context, r *kgo.Record) Record {
+	headers := make(serde.Headers, len(r.Headers))
+	for i, h := range r.Headers {
+		headers[i] = moldau.Header{Key: []byte(h.Key), Value: h.Value}
+	}
+	out, isInternal := decodeInternal(r)
+	if !isInternal || !d.Key.isAuto() {
+		out.Key = d.decode(ctx, serde.Context{Topic: r.Topic, Key: true, Headers: &headers}, d.Key, r.Key)
+	}
+	if !isInternal || !d.Value.isAuto() {
+		out.Value = d.decode(ctx, serde.Context{Topic: r.Topic, Headers: &headers}, d.Value, r.Value)
+	}
+	return out
+}
+
+// RegistryError returns the error of a key or value that could not be decoded because the registry is
+// unavailable or denies access, or nil. Whether such a record passes a filter is unknown.
+func (r Record) RegistryError() error {
+	for _, err := range []error{r.Key.Err, r.Value.Err} {
+		if errors.Is(err, serde.ErrTemporary) {
+			return err
+		}
+	}
+	return nil
+}
+
+func (d *Decoder) decode(ctx context.Context, c serde.Context, format Format, b []byte) Field {
+	if b == nil {
+		return Field{}
+	}
+	if layout, inner, ok := format.cutWindow(); ok {
+		return d.decodeWindowed(ctx, c, layout, inner, b)
+	}
+	switch {
+	case format.isAuto():
+		return d.detect(ctx, c, b)
+	case format.HasSchema():
+		return d.decodeWithSchema(ctx, c, b)
+	}
+	return decodePlain(format, b)
+}
+
+// detect decodes b in the format that it most likely has.
+func (d *Decoder) detect(ctx context.Context, c serde.Context, b []byte) Field {
+	f := d.detectUnwindowed(ctx, c, b)
+	if f.Format != Base64 || !c.Key {
+		return f
+	}
+	if layout, ok := detectWindow(b); ok {
+		inner := d.detectUnwindowed(ctx, c, b[:len(b)-layout.suffixBytes()])
+		if inner.Format != Base64 {
+			return layout.wrap(inner, b)
+		}
+	}
+	return f
+}
+
+func (d *Decoder) detectUnwindowed(ctx context.Context, c serde.Context, b []byte) Field {
+	if _, ok := registry.SchemaIDOf(c, b); !ok || d.Schemas == nil {
+		return Detect(b)
+	}
+	f := d.decodeWithSchema(ctx, c, b)
+	if f.Err == nil || errors.Is(f.Err, serde.ErrTemporary) {
+		return f
+	}
+	// An integer also starts with a zero byte.
+	if plain := Detect(b); plain.Format != Base64 {
+		return plain
+	}
+	return f
+}
+
+// Detect decodes b as JSON, text or an integer if it looks like one.
+func Detect(b []byte) Field {
+	if b == nil {
+		return Field{}
+	}
+	if IsText(b) {
+		trimmed := bytes.TrimSpace(b)
+		if bytes.HasPrefix(trimmed, []byte("{")) || bytes.HasPrefix(trimmed, []byte("[")) {
+			if f := decodePlain(JSON, b); f.Err == nil {
+				return f
+			}
+		}
+		return Field{Bytes: b, Format: Text}
+	}
+	// Hashes and floating-point numbers have the sizes of integers, but use their first byte.
+	isSmall := b[0] == 0 || b[0] == 0xff
+	switch {
+	case isSmall && len(b) == 4:
+		return decodePlain(Int32, b)
+	case isSmall && len(b) == 8:
+		return decodePlain(Int64, b)
+	}
+	return Field{Bytes: b, Format: Base64}
+}
+
+// IsText reports whether b is UTF-8 without control characters other than white space.
+func IsText(b []byte) bool {
+	isControl := func(r rune) bool { return unicode.IsControl(r) && !unicode.IsSpace(r) }
+	return utf8.Valid(b) && !bytes.ContainsFunc(b, isControl)
+}
+
+func undecoded(b []byte, err error) Field { return Field{Bytes: b, Format: Base64, Err: err} }
+
+func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byte) Field {
+	id, ok := registry.SchemaIDOf(c, b)
+	if !ok {
+		return undecoded(b, errors.New("the data has no schema ID"))
+	}
+	if d.Schemas == nil {
+		return undecoded(b, ErrNoRegistry)
+	}
+	if err := d.lookups.earlierFailure(id, d.FailedLookupsMax); err != nil {
+		return undecoded(b, err)
+	}
+	t, err := d.Schemas.ToJSON(ctx, c, b)
+	d.lookups.note(id, t.Type != "", err)
+	if err != nil {
+		return undecoded(b, err)
+	}
+	text, err := compact(t.JSON)
+	if err != nil {
+		return undecoded(b, fmt.Errorf("read data of schema %s: %w", id, err))
+	}
+	return Field{
+		Bytes:   b,
+		Format:  formatOfSchema(t.Type),
+		JSON:    text,
+		Schema:  t.SchemaID,
+		Message: t.Message,
+	}
+}
+
+// depthMax limits the nesting of decoded JSON. Encoders and parsers fail at some depth, and the record
+// around the data adds to it.
+const depthMax = 1000
+
+// compact checks text and removes its white space.
+func compact(text []byte) ([]byte, error) {
+	if !utf8.Valid(text) {
+		return nil, errNotUTF8
+	}
+	var out bytes.Buffer
+	if err := json.Compact(&out, text); err != nil {
+		return nil, fmt.Errorf("the data is not valid JSON: %w", err)
+	}
+	if len(text) > depthMax && depthOf(text) > depthMax {
+		return nil, fmt.Errorf("the data is nested more than %d levels deep", depthMax)
+	}
+	return out.Bytes(), nil
+}
+
+// depthOf returns the nesting depth of valid JSON.
+func depthOf(text []byte) (deepest int) {
+	depth := 0
+	inString := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '[' || c == '{':
+			depth++
+			deepest = max(deepest, depth)
+		case c == ']' || c == '}':
+			depth--
+		}
+	}
+	return deepest
+}

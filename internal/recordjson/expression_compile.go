@@ -1,0 +1,295 @@
+package recordjson
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"regexp/syntax"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/itchyny/gojq"
+)
+
+const (
+	expressionBytesMax = 2000
+	regexpSizeMax      = 500 // instructions
+	numberBytesMax     = 200
+)
+
+// The functions of jq that an expression may call. Those of the second list need a constant argument,
+// because they could take quadratic time with two parts of a record.
+const (
+	functions = "abs all any arrays ascii_downcase ascii_upcase booleans ceil endswith first floor " +
+		"fromdate has IN keys last length ltrimstr max min not now nulls numbers objects round rtrimstr " +
+		"scalars select startswith strings todate tonumber tostring trim type values"
+	functionsOfConstants = "contains test"
+)
+
+// compileExpression compiles the part of jq that tests a value without building large ones, so that a
+// broker can run the expressions of its users: paths, constants, operators, conditionals and some
+// functions.
+//
+// Comparisons differ from jq, which orders values by their type first. There, a missing field is less
+// than every number, and a 64-bit integer of Protobuf, which is a string in JSON, is greater.
+func compileExpression(text string) (*gojq.Code, error) {
+	if len(text) > expressionBytesMax {
+		return nil, fmt.Errorf("it has more than %d bytes", expressionBytesMax)
+	}
+	query, err := gojq.Parse(text)
+	if e, ok := errors.AsType[*gojq.ParseError](err); ok {
+		return nil, fmt.Errorf("at %d: %w", e.Offset, err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := checkRoot(query); err != nil {
+		return nil, err
+	}
+	if err := restrict(query); err != nil {
+		return nil, err
+	}
+	return gojq.Compile(query,
+		gojq.WithFunction("_compare", 3, 3, compare),
+		gojq.WithFunction("_operand", 0, 0, operand))
+}
+
+// checkRoot rejects a path that no record has, such as .total for .value.total. It would silently be null.
+func checkRoot(q *gojq.Query) error {
+	if q == nil {
+		return nil
+	}
+	if q.Term == nil {
+		if err := checkRoot(q.Left); err != nil || q.Op == gojq.OpPipe {
+			return err
+		}
+		return checkRoot(q.Right)
+	}
+	if q.Term.Func != nil && q.Term.Func.Name == "select" && len(q.Term.Func.Args) == 1 {
+		return checkRoot(q.Term.Func.Args[0])
+	}
+	members := []string{"", "topic", "partition", "offset", "timestamp", "key", "value", "headers"}
+	if index := q.Term.Index; index != nil && !slices.Contains(members, index.Name) {
+		return fmt.Errorf("a record has no .%s; for a field of its value, write .value.%[1]s", index.Name)
+	}
+	return checkRoot(q.Term.Query)
+}
+
+func unsupported(what fmt.Stringer) error { return fmt.Errorf("a filter cannot contain %s", what) }
+
+// restrict checks queries, which may be nil, and replaces their operators.
+func restrict(queries ...*gojq.Query) error {
+	for _, q := range queries {
+		if q == nil {
+			continue
+		}
+		if q.Meta != nil || len(q.Imports)+len(q.FuncDefs)+len(q.Patterns) > 0 {
+			return errors.New("a filter cannot define functions or variables")
+		}
+		var err error
+		if q.Term != nil {
+			err = restrictTerm(q.Term)
+			tolerateErrors(q)
+		} else {
+			err = restrictOperator(q)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tolerateErrors makes a path or a call null if it does not apply to a record. An error would end the
+// whole expression, also if the other side of an "or" is true.
+func tolerateErrors(q *gojq.Query) {
+	if !isConstant(q) {
+		null := &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeNull}}
+		q.Term = &gojq.Term{Type: gojq.TermTypeTry, Try: &gojq.Try{Body: &gojq.Query{Term: q.Term}, Catch: null}}
+	}
+}
+
+func restrictOperator(q *gojq.Query) error {
+	if err := restrict(q.Left, q.Right); err != nil {
+		return err
+	}
+	switch q.Op {
+	case gojq.OpPipe, gojq.OpComma, gojq.OpAnd, gojq.OpOr, gojq.OpAlt:
+	case gojq.OpEq, gojq.OpNe, gojq.OpLt, gojq.OpLe, gojq.OpGt, gojq.OpGe:
+		operator := &gojq.Term{Type: gojq.TermTypeString, Str: &gojq.String{Str: q.Op.String()}}
+		*q = *call("_compare", q.Left, &gojq.Query{Term: operator}, q.Right)
+	case gojq.OpAdd, gojq.OpSub, gojq.OpMul, gojq.OpDiv, gojq.OpMod:
+		q.Left = &gojq.Query{Left: q.Left, Op: gojq.OpPipe, Right: call("_operand")}
+		q.Right = &gojq.Query{Left: q.Right, Op: gojq.OpPipe, Right: call("_operand")}
+		*q = gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeQuery, Query: new(*q)}}
+		tolerateErrors(q)
+	default:
+		return errors.New("a filter cannot assign; compare with ==")
+	}
+	return nil
+}
+
+func call(name string, args ...*gojq.Query) *gojq.Query {
+	return &gojq.Query{Term: &gojq.Term{Type: gojq.TermTypeFunc, Func: &gojq.Func{Name: name, Args: args}}}
+}
+
+func restrictTerm(t *gojq.Term) error {
+	for _, suffix := range t.SuffixList {
+		if !isConstantIndex(suffix.Index) {
+			return unsupported(t)
+		}
+	}
+	switch t.Type {
+	case gojq.TermTypeIdentity, gojq.TermTypeRecurse, gojq.TermTypeNull, gojq.TermTypeTrue, gojq.TermTypeFalse,
+		gojq.TermTypeNumber:
+		return nil
+	case gojq.TermTypeIndex:
+		if isConstantIndex(t.Index) {
+			return nil
+		}
+	case gojq.TermTypeString, gojq.TermTypeArray:
+		if isConstantTerm(t) {
+			return nil
+		}
+	case gojq.TermTypeUnary:
+		return restrictTerm(t.Unary.Term)
+	case gojq.TermTypeQuery:
+		return restrict(t.Query)
+	case gojq.TermTypeIf:
+		parts := []*gojq.Query{t.If.Cond, t.If.Then, t.If.Else}
+		for _, branch := range t.If.Elif {
+			parts = append(parts, branch.Cond, branch.Then)
+		}
+		return restrict(parts...)
+	case gojq.TermTypeFunc:
+		return restrictCall(t.Func)
+	default:
+	}
+	return unsupported(t)
+}
+
+func restrictCall(f *gojq.Func) error {
+	if slices.Contains(strings.Fields(functions), f.Name) {
+		return restrict(f.Args...)
+	}
+	if !slices.Contains(strings.Fields(functionsOfConstants), f.Name) {
+		return fmt.Errorf("%s is not a function of filters; a path starts with a dot, as in .value.total, "+
+			"and a string has double quotes", f.Name)
+	}
+	for _, arg := range f.Args {
+		if !isConstant(arg) {
+			return fmt.Errorf("the arguments of %s must be constants", f.Name)
+		}
+	}
+	if f.Name == "test" && len(f.Args) > 0 {
+		return checkRegexp(f.Args[0])
+	}
+	return nil
+}
+
+func checkRegexp(q *gojq.Query) error {
+	if q.Term == nil || q.Term.Str == nil {
+		return errors.New("the argument of test must be a string")
+	}
+	parsed, err := syntax.Parse(q.Term.Str.Str, syntax.Perl)
+	if err != nil {
+		return err
+	}
+	program, err := syntax.Compile(parsed.Simplify())
+	if err == nil && len(program.Inst) > regexpSizeMax {
+		return errors.New("the regular expression is too large")
+	}
+	return err
+}
+
+func isConstantIndex(i *gojq.Index) bool {
+	if i == nil {
+		return true
+	}
+	return (i.Str == nil || i.Str.Queries == nil) && isConstant(i.Start) && isConstant(i.End)
+}
+
+// isConstant reports whether q is nil or a list of literals.
+func isConstant(q *gojq.Query) bool {
+	switch {
+	case q == nil:
+		return true
+	case len(q.FuncDefs) > 0:
+		return false
+	case q.Term == nil:
+		return q.Op == gojq.OpComma && isConstant(q.Left) && isConstant(q.Right)
+	}
+	return len(q.Term.SuffixList) == 0 && isConstantTerm(q.Term)
+}
+
+func isConstantTerm(t *gojq.Term) bool {
+	switch t.Type {
+	case gojq.TermTypeNull, gojq.TermTypeTrue, gojq.TermTypeFalse, gojq.TermTypeNumber:
+		return true
+	case gojq.TermTypeString:
+		return t.Str.Queries == nil
+	case gojq.TermTypeUnary:
+		return isConstant(&gojq.Query{Term: t.Unary.Term})
+	case gojq.TermTypeArray:
+		return isConstant(t.Array.Query)
+	default:
+		return false
+	}
+}
+
+// compare applies the operator args[1] to args[0] and args[2]. A string that is compared with a number
+// is read as one. Otherwise, values of different types are unequal and have no order.
+func compare(_ any, args []any) any {
+	left, operator, right := args[0], args[1], args[2]
+	if gojq.TypeOf(left) == "number" || gojq.TypeOf(right) == "number" {
+		left, right = asNumber(left), asNumber(right)
+	}
+	if gojq.TypeOf(left) != gojq.TypeOf(right) {
+		return operator == "!="
+	}
+	order := gojq.Compare(left, right)
+	switch operator {
+	case "==":
+		return order == 0
+	case "!=":
+		return order != 0
+	case "<":
+		return order < 0
+	case "<=":
+		return order <= 0
+	case ">":
+		return order > 0
+	}
+	return order >= 0
+}
+
+// asNumber converts a string that holds a number, and returns other values as they are.
+func asNumber(v any) any {
+	text, ok := v.(string)
+	if !ok || len(text) > numberBytesMax {
+		return v
+	}
+	if _, err := strconv.ParseFloat(text, 64); err != nil || !json.Valid([]byte(text)) {
+		return v
+	}
+	return json.Number(text)
+}
+
+// operand limits arithmetic to numbers of a bounded size. In jq it also repeats and joins strings.
+func operand(v any, _ []any) any {
+	switch number := asNumber(v).(type) {
+	case int, float64:
+		return number
+	case json.Number:
+		if len(number) <= numberBytesMax {
+			return number
+		}
+	case *big.Int:
+		if number.BitLen() <= 4*numberBytesMax {
+			return number
+		}
+	}
+	return errors.New("the operand is not a number")
+}

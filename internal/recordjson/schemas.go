@@ -1,0 +1,92 @@
+package recordjson
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/recordjson/jsonvalidate"
+	"github.com/moldau/moldau/streams/serde"
+	"github.com/moldau/moldau/streams/serde/registry"
+	"github.com/moldau/moldau/streams/serde/registry/avro"
+)
+
+// Schemas converts data with the schemas of a registry, as a registry.Transcoder does.
+type Schemas interface {
+	ToJSON(ctx context.Context, c serde.Context, b []byte) (registry.Transcoded, error)
+	Writer(ctx context.Context, s registry.Selector) (*registry.JSONWriter, error)
+}
+
+// ErrNoRegistry means that data needs a schema, and there is no registry to ask.
+var ErrNoRegistry = errors.New("no schema registry is configured")
+
+// NewSchemas returns the schemas of a registry, in all three formats. It is cheap and sends no
+// request. The result has a bounded cache, so users with different permissions must not share it.
+func NewSchemas(c registry.Config) (Schemas, error) {
+	client, err := registry.NewClient(c)
+	if err != nil {
+		return nil, err
+	}
+	return &registry.Transcoder{
+		Client:        client,
+		Avro:          avro.NewJSONCodec,
+		Protobuf:      newProtobufCodec,
+		JSONValidator: jsonvalidate.New,
+	}, nil
+}
+
+const (
+	lookupsMaxAge  = 30 * time.Second
+	lookupsSizeMax = 10_000
+)
+
+var errTooManyFailures = errors.New("the schema was not looked up, because too many other lookups have failed")
+
+// lookups remembers the recent outcomes of asking for schemas, so that a failure is not repeated for
+// each record.
+type lookups struct {
+	mu struct {
+		sync.Mutex
+		since       time.Time
+		outcomes    map[string]error // by schema ID; nil if it was loaded
+		failures    int
+		unavailable error // why the registry is not asked for further schemas
+	}
+}
+
+// earlierFailure returns the reason not to ask the registry for a schema, or nil.
+func (l *lookups) earlierFailure(id string, failuresMax int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if time.Since(l.mu.since) > lookupsMaxAge || len(l.mu.outcomes) >= lookupsSizeMax {
+		l.mu.since = time.Now()
+		l.mu.outcomes = map[string]error{}
+		l.mu.failures = 0
+		l.mu.unavailable = nil
+	}
+	if err, ok := l.mu.outcomes[id]; ok {
+		return err
+	}
+	if l.mu.unavailable == nil && failuresMax > 0 && l.mu.failures >= failuresMax {
+		return errTooManyFailures
+	}
+	return l.mu.unavailable
+}
+
+func (l *lookups) note(id string, isLoaded bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if isLoaded {
+		l.mu.outcomes[id] = nil
+		return
+	}
+	if errors.Is(err, ErrTooLarge) {
+		return // other data of this schema can be decoded
+	}
+	l.mu.outcomes[id] = err
+	l.mu.failures++
+	if errors.Is(err, serde.ErrTemporary) && !registry.IsForbidden(err) {
+		l.mu.unavailable = err
+	}
+}
