@@ -30,7 +30,7 @@ export CGO_ENABLED ?= 0
 export GOFLAGS := $(shell $(GO) env GOFLAGS) -gcflags=all=-dwarf=false
 
 .DEFAULT_GOAL := help
-.PHONY: help build demo lint check test test-interop test-registry test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
+.PHONY: help build demo lint check test test-interop test-registry test-rest test-s3 test-flights test-keycloak test-deploy test-mirror test-console release race bench bench-streams fuzz soak topologies sim faults powerloss chaos mutate docs cross clean
 
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -78,8 +78,11 @@ test-interop: ## test against other clients, Apache Kafka and Flink, and run the
 	cd test && $(TEST) -v -p 2 -count=1 -timeout 30m ./...
 	MOLDAU_TEST_BENCH=1 $(TEST) -v -count=1 -run '^TestMoldauAlone$$' ./bench/cold ./bench/streams
 
-test-registry: ## test the schema registry serdes against Apicurio Registry and Python's serdes
-	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry
+test-registry: ## test the schema registry with four clients, and the serdes against Apicurio Registry
+	cd test && MOLDAU_TEST_REGISTRY=1 $(GO) test -v -count=1 ./registry ./serializers
+
+test-rest: ## check the REST proxy against its OpenAPI document with schemathesis
+	cd test && MOLDAU_TEST_REST=1 $(GO) test -v -count=1 -timeout 30m ./rest
 
 test-s3: ## test against the S3 servers SeaweedFS and MinIO (needs micromamba)
 	cd test && MOLDAU_TEST_S3=1 $(GO) test -v -p 1 -count=1 -timeout 30m ./s3

@@ -13,6 +13,7 @@ require (
 	github.com/d2lang/dagro v0.4.1
 	github.com/go-analyze/charts v0.6.4
 	github.com/go-jose/go-jose/v4 v4.1.8
+	github.com/go-json-experiment/json v1.27.2
 	github.com/golang/snappy v0.0.5-0.20231225225746-43d5d4cd4e0e
 	github.com/itchyny/gojq v0.12.20
 	github.com/klauspost/compress v1.20.3

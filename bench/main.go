@@ -14,6 +14,7 @@ import (
 	"github.com/moldau/moldau/bench/groups"
 	"github.com/moldau/moldau/bench/logins"
 	"github.com/moldau/moldau/bench/queues"
+	"github.com/moldau/moldau/bench/schemas"
 	"github.com/moldau/moldau/bench/start"
 	"github.com/moldau/moldau/bench/streams"
 	"github.com/moldau/moldau/bench/tier"
@@ -51,6 +52,11 @@ func benchmarks() []benchmark {
 			name:    "queues",
 			summary: "a work queue, against Apache Kafka, RabbitMQ and ActiveMQ Artemis",
 			run:     queues.Run,
+		},
+		{
+			name:    "schemas",
+			summary: "the schema registry against Apicurio, HTTP produce, and schema ID validation",
+			run:     schemas.Run,
 		},
 		{
 			name:    "cold",

@@ -45,11 +45,27 @@ func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Rec
 func (cl *Client) visitRecordsWithin(
 	ctx context.Context, q fetchQuery, limits record.Limits, visit func(Record) bool,
 ) (next int64, err error) {
-	next = q.offset
 	rp, err := cl.fetchPartition(ctx, q)
 	if rp == nil {
-		return next, err
+		return q.offset, err
 	}
+	return cl.visitFetchedWithin(ctx, rp, q.offset, limits, visit)
+}
+
+// VisitFetched calls visit for each visible record of a fetched partition, from an offset on. It decodes
+// one record at a time, and returns the offset at which to continue: that of the record for which visit
+// returns false, or else the offset after the fetched data. That also holds after an error.
+func (cl *Client) VisitFetched(
+	ctx context.Context, rp *kmsg.FetchResponseTopicPartition, from int64, visit func(Record) bool,
+) (next int64, err error) {
+	return cl.visitFetchedWithin(ctx, rp, from, boundedRecords, visit)
+}
+
+func (cl *Client) visitFetchedWithin(
+	ctx context.Context, rp *kmsg.FetchResponseTopicPartition, from int64, limits record.Limits,
+	visit func(Record) bool,
+) (next int64, err error) {
+	next = from
 	filter := newAbortFilter(rp.AbortedTransactions)
 	for rest := rp.RecordBatches; ; {
 		var batch record.Batch
@@ -68,7 +84,7 @@ func (cl *Client) visitRecordsWithin(
 				case err != nil:
 					return next, err
 				case int64(r.Offset) < next:
-				case visit(Record{q.partition, r}):
+				case visit(Record{rp.Partition, r}):
 					next = int64(r.Offset) + 1
 				default:
 					return int64(r.Offset), nil

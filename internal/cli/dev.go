@@ -228,12 +228,13 @@ func (c *cli) devBrokerOptions(o devOptions, listeners []net.Listener) ([]broker
 		e.FilesMax = func() int { return files }
 		logger := newLogger(stderr, resolved.LogFormat, resolved.LogLevel).With("node", i+1)
 		all = append(all, broker.Options{
-			Env:        e,
-			Logger:     logger,
-			Static:     static,
-			Resolver:   settings.Resolver(),
-			Version:    c.softwareVersion(),
-			NewConsole: newConsole,
+			Env:          e,
+			Logger:       logger,
+			Static:       static,
+			Resolver:     settings.Resolver(),
+			Version:      c.softwareVersion(),
+			NewConsole:   newConsole,
+			NewRESTProxy: newRESTProxy,
 		})
 	}
 	return all, nil

@@ -87,12 +87,13 @@ func (c *cli) serve(ctx context.Context, settings *config.Settings, ready func(*
 	}
 	c.tuneGC(ctx)
 	return broker.Run(ctx, broker.Options{
-		Env:        env.Real(),
-		Logger:     logger,
-		Static:     settings.Static(),
-		Resolver:   settings.Resolver(),
-		Version:    c.softwareVersion(),
-		NewConsole: newConsole,
+		Env:          env.Real(),
+		Logger:       logger,
+		Static:       settings.Static(),
+		Resolver:     settings.Resolver(),
+		Version:      c.softwareVersion(),
+		NewConsole:   newConsole,
+		NewRESTProxy: newRESTProxy,
 	}, ready)
 }
 

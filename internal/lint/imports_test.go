@@ -37,7 +37,8 @@ const (
 	upToCore  = upToStore + " internal/core"
 	pureCode  = ".$ internal/proto internal/kit/must internal/kit/redact internal/kit/saturate"
 	// clients are the directories whose code talks to brokers through the protocol.
-	clients = "bench internal/admin internal/cli internal/console internal/loadgen internal/testkit moldautest"
+	clients = "bench internal/admin internal/cli internal/console internal/loadgen internal/restproxy " +
+		"internal/testkit moldautest"
 	// testKit may be imported by the tests of every layer.
 	testKit = "internal/testkit"
 	// belowNode are the directories that only the broker and its tools use.
@@ -156,6 +157,12 @@ var importRules = []importRule{
 		reason:         "the console is a Kafka client, so that it cannot bypass the ACLs",
 	},
 	{
+		layer:          "internal/restproxy",
+		mayImport:      upToProto + " internal/admin internal/core/access internal/recordjson streams/serde",
+		testsMayImport: anywhere,
+		reason:         "the REST proxy is a Kafka client, so that it cannot bypass the ACLs and quotas",
+	},
+	{
 		layer:          "internal/loadgen",
 		testsMayImport: anywhere,
 		reason:         "a load generator must not share code with the broker that it measures",
@@ -163,7 +170,7 @@ var importRules = []importRule{
 	{
 		layer: "internal/cli",
 		mayImport: upToStore + " examples/pageviews internal/admin internal/console internal/core/access " +
-			"internal/loadgen internal/node/broker internal/recordjson internal/tools streams",
+			"internal/loadgen internal/node/broker internal/recordjson internal/restproxy internal/tools streams",
 		reason: "the CLI acts as a client, starts a whole broker or runs an offline tool",
 	},
 	{
@@ -350,6 +357,11 @@ var importRules = []importRule{
 		imports: "github.com/golang/snappy github.com/klauspost/compress github.com/pierrec/lz4",
 		onlyIn:  "internal/proto/record",
 		reason:  "only proto/record compresses and decompresses batches",
+	},
+	{
+		imports: "github.com/go-json-experiment/json",
+		onlyIn:  "internal/restproxy",
+		reason:  "only the REST proxy needs strict and fast JSON; Go 1.27 has this as encoding/json/v2",
 	},
 	{
 		imports: "github.com/spf13/cobra",

@@ -18,9 +18,9 @@ func StartApicurio(t testing.TB) string {
 	if err := CheckPrerequisites(); err != nil {
 		SkipOrFail(t, err)
 	}
-	dir, err := EnsureCached("apicurio-"+apicurioVersion, downloadApicurio)
+	jar, err := ApicurioJar()
 	if err != nil {
-		SkipOrFail(t, fmt.Errorf("get Apicurio Registry %s: %w", apicurioVersion, err))
+		SkipOrFail(t, err)
 	}
 	port, err := freePort(0)
 	if err != nil {
@@ -28,11 +28,19 @@ func StartApicurio(t testing.TB) string {
 	}
 	command := exec.Command("java", "-Xmx400m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC",
 		"-Dquarkus.http.host=127.0.0.1",
-		fmt.Sprint("-Dquarkus.http.port=", port), "-jar",
-		filepath.Join(dir, "apicurio-registry-app-"+apicurioVersion+"-runner.jar"))
+		fmt.Sprint("-Dquarkus.http.port=", port), "-jar", jar)
 	url := fmt.Sprintf("http://127.0.0.1:%d/apis/ccompat/v6", port)
 	runHTTPServer(t, "Apicurio Registry", command, url+"/subjects")
 	return url
+}
+
+// ApicurioJar returns the path of Apicurio Registry's executable jar, which it downloads on first use.
+func ApicurioJar() (string, error) {
+	dir, err := EnsureCached("apicurio-"+apicurioVersion, downloadApicurio)
+	if err != nil {
+		return "", fmt.Errorf("get Apicurio Registry %s: %w", apicurioVersion, err)
+	}
+	return filepath.Join(dir, "apicurio-registry-app-"+apicurioVersion+"-runner.jar"), nil
 }
 
 func downloadApicurio(dir string) error {

@@ -13,7 +13,8 @@ package api
 // delivery, and its throttle time is at most a second. The records of a response that is not sent
 // spend none either. Acquired ranges exclude transaction markers, aborted records and compacted
 // offsets, and are not split by batch_size. An acknowledgement at a former leader gets
-// NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster.
+// NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster. With the
+// epoch -2147483648 a request uses no session, and its locks outlive the connection.
 
 import (
 	"time"

@@ -8,7 +8,8 @@ package api
 // continues the session that ShareFetch has opened, or closes it with epoch -1.
 // Version notes: v2 adds the renewal of locks (KIP-1222).
 // Differs from Apache: A former leader answers NOT_LEADER_OR_FOLLOWER and names the current one.
-// Closing a session never uses up the last delivery of a record.
+// Closing a session never uses up the last delivery of a record. The epoch -2147483648 acknowledges
+// records that were fetched without a session.
 
 import (
 	"github.com/twmb/franz-go/pkg/kmsg"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"net"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -19,7 +18,6 @@ import (
 	"github.com/moldau/moldau/internal/node/api"
 	"github.com/moldau/moldau/internal/node/audit"
 	"github.com/moldau/moldau/internal/node/cluster"
-	"github.com/moldau/moldau/internal/node/httpserver"
 	"github.com/moldau/moldau/internal/proto/config"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -154,22 +152,10 @@ func (b *Broker) committedMetadataEnd(ctx context.Context) (moldau.Offset, error
 // authorizeHTTP authorizes an HTTP request to describe the cluster or, if group is not empty, that
 // group. A quiet denial is not audited.
 func (b *Broker) authorizeHTTP(r *http.Request, group string, quiet bool) bool {
-	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
-	a := access.Action{
-		Principal: httpserver.Principal(r),
-		Host:      host,
-		Listener:  "HTTP",
-		Operation: access.Describe,
-		Resource:  access.Cluster,
-		Name:      access.ClusterName,
-	}
 	if group != "" {
-		a.Resource, a.Name = access.Group, group
+		return b.authorizeRequest(r, access.Describe, access.Group, group, quiet)
 	}
-	if quiet {
-		return b.guard.Authorizer.Authorize(a).Allowed
-	}
-	return b.guard.Require(a, r.URL.Path)
+	return b.authorizeRequest(r, access.Describe, access.Cluster, access.ClusterName, quiet)
 }
 
 // warnAboutIgnoredACLs warns if the cluster has ACLs that this node does not enforce, as after an

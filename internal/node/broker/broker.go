@@ -65,6 +65,8 @@ type Options struct {
 	// NewConsole creates the web console once the broker serves clients. It may be nil. The console is
 	// a Kafka client, so the broker does not import it.
 	NewConsole func(ConsoleOptions) (Console, error)
+	// NewRESTProxy is the same for the HTTP access to records.
+	NewRESTProxy func(RESTOptions) RESTProxy
 	// ObjectStore, if not nil, takes the place of the store that moldau.remote.storage.url names. The
 	// broker does not close it.
 	ObjectStore objectstore.Store
@@ -165,6 +167,7 @@ type Broker struct {
 
 	// These change while the node runs, and any goroutine may use them.
 	stage       atomic.Int32                   // a status.Stage
+	restProxy   atomic.Pointer[RESTProxy]      // nil unless it is served
 	waitingFor  atomic.Pointer[func() string]  // says what the startup is waiting for
 	statusPages atomic.Pointer[http.Handler]   // set by bind, and replaced by startQuorum
 	reconciling atomic.Pointer[metadata.Image] // the newest given to the replicas; nil until serve
@@ -270,6 +273,9 @@ func StartContext(ctx context.Context, opt Options) (*Broker, error) {
 		return nil, err
 	}
 	b.serveRegistry()
+	if err := b.serveREST(opt.NewRESTProxy); err != nil {
+		return nil, errors.Join(err, b.Stop())
+	}
 	if err := b.startConsole(opt.NewConsole); err != nil {
 		return nil, errors.Join(err, b.Stop())
 	}

@@ -64,20 +64,12 @@ func (b *Broker) startConsole(newConsole func(ConsoleOptions) (Console, error)) 
 	}
 	for _, l := range b.advertised(b.config.AdvertisedListeners) {
 		o.Hosts = append(o.Hosts, l.Host)
-		if l.Name == c.Listener {
-			o.Advertised = l.Addr()
-		}
 	}
-	if bound, ok := b.boundListeners[c.Listener]; ok {
-		o.Local = config.Listener{Host: localHost(bound.listener.Host), Port: int32(bound.port)}.Addr()
-	}
+	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
 	for _, m := range b.sasl.config.Listeners[c.Listener] {
 		o.Mechanisms = append(o.Mechanisms, m.Name)
 	}
 	o.Hosts = slices.DeleteFunc(o.Hosts, func(host string) bool { return host == "" })
-	if current := b.certs.Source(c.Listener); current != nil {
-		o.TLS = func() *tlsconfig.Context { return current().WithoutIdentity() }
-	}
 	console, err := newConsole(o)
 	if err != nil {
 		return fmt.Errorf("cannot start the web console: %w", err)

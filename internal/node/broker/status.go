@@ -54,6 +54,7 @@ func (b *Broker) reportingComponents() (c status.Components) {
 		c.Add(status.MetricsFunc(b.clock.WriteMetrics)) // the brokers warn about a dedicated controller's clock
 		c.Add(status.WarningsFunc(b.cluster.BuildWarnings))
 	}
+	c.Add(status.MetricsFunc(b.writeRESTMetrics))
 	if b.registry != nil {
 		c.Add(b.registry)
 	}

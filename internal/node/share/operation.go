@@ -84,7 +84,7 @@ func (m *Manager) Begin(req *Request) (*Operation, errcode.Code) {
 	if len(req.Acknowledgements) > partitionsMax {
 		return nil, errcode.InvalidRequest
 	}
-	s, code := m.findSession(req)
+	s, code := m.sessionFor(req)
 	if code != errcode.None {
 		return nil, code
 	}

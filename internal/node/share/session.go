@@ -37,6 +37,8 @@ type session struct {
 	member share.Member
 	// connection is guarded by the Manager's mutex.
 	connection any
+	// skipsResetCheck is set if the first fetch of a partition need not look for a reset of the offsets.
+	skipsResetCheck bool
 
 	mu struct {
 		sync.Mutex
@@ -259,7 +261,7 @@ func (s *session) bind(e *entry, sp *sharePartition) {
 	e.isNew = false
 	e.partition = sp
 	s.mu.Unlock()
-	if isNew {
+	if isNew && !s.skipsResetCheck {
 		sp.wantsCheck.Store(true)
 		sp.wake.Notify()
 	}

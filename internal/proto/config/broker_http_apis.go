@@ -23,6 +23,7 @@ type HTTPAPIs struct {
 	// only client certificates.
 	Listener         string
 	RegistryBytesMax int64
+	RESTRequestsMax  int
 	AllowedHosts     []string // as for the console
 }
 
@@ -36,6 +37,7 @@ func (r *reader) readHTTPAPIs(b *Broker) {
 		RESTListener:     r.get(RESTListenerKey),
 		Listener:         strings.ToUpper(r.get(loginListenerKey)),
 		RegistryBytesMax: r.i64("moldau.schema.registry.max.bytes"),
+		RESTRequestsMax:  int(r.i32("moldau.rest.max.concurrent.requests")),
 		AllowedHosts:     r.list("moldau.console.allowed.hosts"),
 	}
 	if !a.Enabled() || len(b.Listeners) == 0 {
@@ -48,6 +50,10 @@ func (r *reader) readHTTPAPIs(b *Broker) {
 		r.fail("%s=%s is not among this broker's listeners for clients", loginListenerKey, abbreviate(a.Listener))
 	case b.Security[a.Listener].TLS.ClientAuth == ClientAuthRequired:
 		r.fail("%s=%s requires a client certificate; name a SASL listener", loginListenerKey, a.Listener)
+	}
+	if a.RESTListener != "" && a.Listener == "" {
+		r.fail("%s needs a SASL listener that does not require client certificates, because it connects to the "+
+			"brokers with the password or token of each user", RESTListenerKey)
 	}
 	b.HTTPAPIs = a
 }

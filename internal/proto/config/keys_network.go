@@ -99,6 +99,9 @@ var networkKeys = []keyDef{
 		"Minimum severity of the broker's log messages."},
 	{"moldau.rest.listener", TypeString, "", httpAddress, static, implemented,
 		"Address at which a broker lets clients produce and consume over HTTP, such as :8082; empty disables it."},
+	{"moldau.rest.max.concurrent.requests", TypeInt, "256", atLeast(2), static, implemented,
+		"Requests that a broker serves at once on moldau.rest.listener, each with its own Kafka client; " +
+			"three quarters may wait for records."},
 	{"moldau.schema.registry.listener", TypeString, "", httpAddress, static, implemented,
 		"Address at which a broker serves the schema registry, such as :8081; empty disables it."},
 	{"moldau.schema.registry.max.bytes", TypeLong, "134217728", atLeast(0), static, implemented,

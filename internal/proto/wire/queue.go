@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"math"
+
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
@@ -15,6 +17,11 @@ const (
 	// RedriveTag holds a RedriveRequest, and in the response a RedriveResponse.
 	RedriveTag = 10091
 )
+
+// NoShareSession is the session epoch of a ShareFetch or ShareAcknowledge request that uses no session
+// (G-53). Its locks belong to the member ID and outlive the connection, so any client that knows the ID
+// can acknowledge them. A broker without this extension answers SHARE_SESSION_NOT_FOUND.
+const NoShareSession int32 = math.MinInt32
 
 // The limits of one request.
 const (

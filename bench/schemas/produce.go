@@ -1,0 +1,138 @@
+package schemas
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"github.com/moldau/moldau/bench/subject"
+	"github.com/moldau/moldau/internal/loadgen"
+)
+
+const (
+	topic = "bench"
+	// A batch has about batchBytes of values. Each client has one request in flight.
+	batchBytes, produceClients = 512 << 10, 4
+)
+
+// valueSizes are the sizes of the values that are measured.
+func valueSizes() []int { return []int{1024, 100} }
+
+// A workload produces to the topic of a new broker, and returns the records per second.
+type workload struct {
+	name        string
+	topicConfig map[string]string
+	run         func(*node) (float64, error)
+}
+
+// alternate runs the workloads in turn, each on an empty log, and returns their rates by name.
+func (s *session) alternate(ctx context.Context, workloads ...workload) (rates subject.Runs, err error) {
+	for range s.Reps {
+		for _, w := range workloads {
+			n, err := s.startNode(ctx, s.Moldau, true /* servesAPIs */)
+			if err != nil {
+				return rates, err
+			}
+			var rate float64
+			if err = (loadgen.Cluster{Address: n.Address}).CreateTopic(ctx, topic, 1, w.topicConfig); err == nil {
+				rate, err = w.run(n)
+			}
+			n.close()
+			if err != nil {
+				return rates, fmt.Errorf("%s: %w", w.name, err)
+			}
+			rates.Add(w.name, rate)
+		}
+	}
+	return rates, nil
+}
+
+func (s *session) produceNatively(ctx context.Context, n *node, value []byte) (float64, error) {
+	batch, err := loadgen.NewBatch(batchBytes/len(value), len(value), 0, "none", value)
+	if err != nil {
+		return 0, err
+	}
+	report, err := loadgen.Cluster{Address: n.Address}.Produce(ctx, loadgen.ProduceSpec{
+		Topic:      topic,
+		Batch:      batch,
+		Clients:    produceClients,
+		Acks:       -1,
+		Idempotent: true,
+		Duration:   s.duration,
+	})
+	if err != nil {
+		return 0, err
+	}
+	return report.RecordsPerSecond(), nil
+}
+
+// produceOverHTTP uses REST v2 with binary values.
+func (s *session) produceOverHTTP(ctx context.Context, n *node, value []byte) (float64, error) {
+	count := batchBytes / len(value)
+	records := slices.Repeat([]map[string][]byte{{"value": value}}, count)
+	body, err := json.Marshal(map[string]any{"records": records})
+	if err != nil {
+		return 0, err
+	}
+	request := newRequest("POST", "/topics/"+topic, "application/vnd.kafka.binary.v2+json", body)
+	rate, err := repeat(ctx, n.rest, produceClients, s.duration, [][]byte{request})
+	return rate * float64(count), err
+}
+
+func (s *session) compareProduce(ctx context.Context) error {
+	for _, size := range valueSizes() {
+		value := bytes.Repeat([]byte("x"), size)
+		rates, err := s.alternate(ctx,
+			workload{name: "native", run: func(n *node) (float64, error) { return s.produceNatively(ctx, n, value) }},
+			workload{name: "HTTP", run: func(n *node) (float64, error) { return s.produceOverHTTP(ctx, n, value) }})
+		if err != nil {
+			return err
+		}
+		name := fmt.Sprintf("produce %d bytes, ", size)
+		s.metrics.Add(name+"Kafka protocol", rates.Median["native"], "records/s")
+		s.metrics.Add(name+"HTTP", rates.Median["HTTP"], "records/s")
+		s.metrics.AtLeast(produceRatioMin, name+"ratio", rates.Ratio("HTTP", "native"), "x")
+	}
+	return nil
+}
+
+func (s *session) measureValidation(ctx context.Context) error {
+	for _, size := range valueSizes() {
+		run := func(n *node) (float64, error) {
+			value, err := newFramedValue(ctx, n, size)
+			if err != nil {
+				return 0, err
+			}
+			return s.produceNatively(ctx, n, value)
+		}
+		validation := map[string]string{"confluent.value.schema.validation": "true"}
+		rates, err := s.alternate(ctx,
+			workload{name: "off", run: run},
+			workload{name: "on", topicConfig: validation, run: run})
+		if err != nil {
+			return err
+		}
+		name := fmt.Sprintf("validation of %d bytes, ", size)
+		s.metrics.Add(name+"off", rates.Median["off"], "records/s")
+		s.metrics.Add(name+"on", rates.Median["on"], "records/s")
+		s.metrics.AtMost(validationCostMax, name+"cost", 100*(1-rates.Ratio("on", "off")), "%")
+	}
+	return nil
+}
+
+// newFramedValue registers a schema for the topic, and returns a value that begins with its ID.
+func newFramedValue(ctx context.Context, n *node, size int) ([]byte, error) {
+	r := registry{address: n.registry}
+	c, err := r.await(ctx)
+	if err != nil {
+		return nil, err
+	}
+	defer c.Close()
+	id, err := r.register(c, topic+"-value", avroSchema(0))
+	value := make([]byte, size)
+	binary.BigEndian.PutUint32(value[1:], id)
+	return value, err
+}

@@ -1,0 +1,150 @@
+package schemas
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/moldau/moldau/bench/subject"
+)
+
+const (
+	registryMedia = "application/vnd.schemaregistry.v1+json"
+	lookupClients = 16
+)
+
+// registry is a running schema registry.
+type registry struct {
+	*subject.Process
+	address, prefix string // of the paths
+}
+
+// avroSchema returns a record of ten fields, whose name and first field depend on n.
+func avroSchema(n int) string {
+	fields := []string{fmt.Sprintf(`{"name":"id%d","type":"long"}`, n)}
+	for i := range 9 {
+		fields = append(fields, fmt.Sprintf(`{"name":"field%d","type":["null","string"],"default":null}`, i))
+	}
+	const format = `{"type":"record","name":"Event%d","namespace":"bench","fields":[%s]}`
+	return fmt.Sprintf(format, n, strings.Join(fields, ","))
+}
+
+func (r registry) register(c *connection, subjectName, schema string) (id uint32, err error) {
+	body, err := json.Marshal(map[string]string{"schema": schema})
+	if err != nil {
+		return 0, err
+	}
+	var text bytes.Buffer
+	path := r.prefix + "/subjects/" + subjectName + "/versions"
+	if err := c.exchange(newRequest("POST", path, registryMedia, body), &text); err != nil {
+		return 0, err
+	}
+	var registered struct{ ID uint32 }
+	err = json.Unmarshal(text.Bytes(), &registered)
+	return registered.ID, err
+}
+
+// await waits until the registry responds, and returns a connection to it.
+func (r registry) await(ctx context.Context) (c *connection, err error) {
+	err = subject.Retry(ctx, func() error {
+		if c, err = connect(r.address); err != nil {
+			return err
+		}
+		if err = c.exchange(newRequest("GET", r.prefix+"/subjects", registryMedia, nil), io.Discard); err != nil {
+			_ = c.Close() // the next attempt has a new one
+		}
+		return err
+	})
+	return c, err
+}
+
+type registryResult struct{ lookups, mebibytes float64 }
+
+// measureRegistry reads the memory of the whole process after the lookups.
+func (s *session) measureRegistry(ctx context.Context, r registry, warmup time.Duration) (registryResult, error) {
+	c, err := r.await(ctx)
+	if err != nil {
+		return registryResult{}, err
+	}
+	defer c.Close()
+	lookups := make([][]byte, s.schemas)
+	for n, i := range rand.Perm(s.schemas) {
+		id, err := r.register(c, fmt.Sprintf("topic%d-value", n), avroSchema(n))
+		if err != nil {
+			return registryResult{}, err
+		}
+		lookups[i] = newRequest("GET", fmt.Sprint(r.prefix, "/schemas/ids/", id), registryMedia, nil)
+	}
+	if _, err := repeat(ctx, r.address, lookupClients, warmup, lookups); err != nil {
+		return registryResult{}, err
+	}
+	var rates []float64
+	for range s.Reps {
+		rate, err := repeat(ctx, r.address, lookupClients, s.duration, lookups)
+		if err != nil {
+			return registryResult{}, err
+		}
+		rates = append(rates, rate)
+	}
+	memory, err := r.Memory()
+	return registryResult{subject.Median(rates), mebibytes(memory)}, err
+}
+
+func (s *session) compareRegistries(ctx context.Context) error {
+	n, err := s.startNode(ctx, s.Moldau, true /* servesAPIs */)
+	if err != nil {
+		return err
+	}
+	ours, err := s.measureRegistry(ctx, registry{Process: &n.Process, address: n.registry}, time.Second)
+	n.close()
+	if err != nil {
+		return err
+	}
+	apicurio, err := s.startApicurio(ctx)
+	if err != nil {
+		return err
+	}
+	defer apicurio.Kill()
+	theirs, err := s.measureRegistry(ctx, apicurio, s.warmup)
+	if err != nil {
+		return fmt.Errorf("measure Apicurio: %w", err)
+	}
+	s.metrics.Add("lookups by ID, Moldau", ours.lookups, "per second")
+	s.metrics.Add("lookups by ID, Apicurio", theirs.lookups, "per second")
+	s.metrics.AtLeast(lookupRatioMin, "lookups by ID, ratio", ours.lookups/theirs.lookups, "x")
+	memory := fmt.Sprintf("memory with %d schemas, ", s.schemas)
+	s.metrics.Add(memory+"the whole Moldau broker", ours.mebibytes, "MiB")
+	s.metrics.Add(memory+"Apicurio", theirs.mebibytes, "MiB")
+	s.metrics.AtMost(memoryRatioMax, memory+"ratio", ours.mebibytes/theirs.mebibytes, "x")
+	return nil
+}
+
+// startApicurio runs it with its in-memory storage.
+func (s *session) startApicurio(ctx context.Context) (registry, error) {
+	installer, err := subject.Build(filepath.Join(s.dir, "apicurio"), "test", "./peers/apicurio")
+	if err != nil {
+		return registry{}, err
+	}
+	install := exec.CommandContext(ctx, installer)
+	install.Stderr = s.progress
+	jar, err := install.Output()
+	if err != nil {
+		return registry{}, err
+	}
+	ports, err := subject.FreePorts(1)
+	if err != nil {
+		return registry{}, err
+	}
+	command := exec.Command("java", "-Xmx400m", "-Dquarkus.http.host=127.0.0.1", "-Dquarkus.http.port="+ports[0],
+		"-Dquarkus.log.level=WARN", "-jar", strings.TrimSpace(string(jar)))
+	command.Dir = s.dir
+	process, err := subject.Run(command)
+	return registry{Process: process, address: "127.0.0.1:" + ports[0], prefix: "/apis/ccompat/v6"}, err
+}

@@ -1,0 +1,114 @@
+package broker
+
+import (
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/kit/metric"
+	"github.com/moldau/moldau/internal/kit/saslclient"
+	"github.com/moldau/moldau/internal/node/httpserver"
+	"github.com/moldau/moldau/internal/node/prelogin"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+// The limits of a request to the REST proxy, which covers its longest wait for records. It extends both for
+// streams.
+const restReadTimeout, restWriteTimeout = 30 * time.Second, 2 * time.Minute
+
+// RESTProxy serves produce, consume and queues over HTTP.
+type RESTProxy interface {
+	http.Handler
+	WriteMetrics(*metric.Writer)
+	// Close ends the proxy's requests and connections.
+	Close()
+}
+
+// RESTOptions tells the REST proxy how to connect to this broker as a client. It contains none of the
+// node's credentials. It converts to restproxy.Options, which documents the fields.
+type RESTOptions struct {
+	ClusterID         string
+	Advertised, Local string
+	TLS               func() *tlsconfig.Context
+	RequestsMax       int
+	Login             func(*http.Request) (string, saslclient.Config)
+	Authorize         func(*http.Request, access.Operation, access.Resource, string, bool) bool
+	BatchBytesMax     func(topic string) int32
+	Registry          func(principal, host string) http.RoundTripper
+}
+
+// serveREST opens the port of the REST proxy, if it is enabled and newProxy is not nil.
+func (b *Broker) serveREST(newProxy func(RESTOptions) RESTProxy) (err error) {
+	c := b.config.HTTPAPIs
+	if newProxy == nil || c.RESTListener == "" {
+		return nil
+	}
+	o := RESTOptions{
+		ClusterID:   b.logs.ClusterID(),
+		RequestsMax: c.RESTRequestsMax,
+		Login: func(r *http.Request) (string, saslclient.Config) {
+			credentials, _ := httpserver.Credentials(r) // an anonymous client has none
+			return httpserver.Principal(r), credentials
+		},
+		Authorize:     b.authorizeRequest,
+		BatchBytesMax: func(topic string) int32 { return b.dynamic.Topic(b.cluster.Image(), topic).MaxMessageBytes },
+		Registry:      b.registryTransport,
+	}
+	o.Advertised, o.Local, o.TLS = b.accessTo(c.Listener)
+	proxy := newProxy(o)
+	b.restProxy.Store(&proxy)
+	b.onStop(proxy.Close)
+	route := httpserver.Route{
+		Handler:      proxy,
+		Login:        b.apiLogin(),
+		ReadTimeout:  restReadTimeout,
+		WriteTimeout: restWriteTimeout,
+	}
+	route.Login.Certificate = false // the proxy cannot log in with the key of a client
+	b.restAddress, err = b.serveAPI(config.RESTListenerKey, c.RESTListener, route)
+	return err
+}
+
+// accessTo tells a client in this process how to reach a listener: its advertised address, the address to
+// dial in its place, and its TLS settings without the node's certificate, or nil.
+func (b *Broker) accessTo(listener string) (advertised, local string, tls func() *tlsconfig.Context) {
+	for _, l := range b.advertised(b.config.AdvertisedListeners) {
+		if l.Name == listener {
+			advertised = l.Addr()
+		}
+	}
+	if bound, ok := b.boundListeners[listener]; ok {
+		local = config.Listener{Host: localHost(bound.listener.Host), Port: int32(bound.port)}.Addr()
+	}
+	if current := b.certs.Source(listener); current != nil {
+		tls = func() *tlsconfig.Context { return current().WithoutIdentity() }
+	}
+	return advertised, local, tls
+}
+
+// authorizeRequest checks the ACLs for the client of an HTTP request. A quiet denial is not audited.
+func (b *Broker) authorizeRequest(
+	r *http.Request, op access.Operation, resource access.Resource, name string, quiet bool,
+) bool {
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard
+	a := access.Action{
+		Principal: httpserver.Principal(r),
+		Host:      host,
+		Listener:  prelogin.HTTPListener,
+		Operation: op,
+		Resource:  resource,
+		Name:      name,
+	}
+	if quiet {
+		return b.guard.Authorizer.Authorize(a).Allowed
+	}
+	return b.guard.Require(a, r.URL.Path)
+}
+
+func (b *Broker) writeRESTMetrics(w *metric.Writer) {
+	if proxy := b.restProxy.Load(); proxy != nil {
+		(*proxy).WriteMetrics(w)
+	}
+}

@@ -1,0 +1,181 @@
+package restproxy
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"runtime"
+	"testing"
+	"time"
+
+	"github.com/go-jose/go-jose/v4"
+	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/pki"
+	"github.com/moldau/moldau/internal/node/broker"
+	"github.com/moldau/moldau/internal/proto/config"
+	"github.com/moldau/moldau/internal/testkit/cluster"
+)
+
+// startBroker runs a broker that serves the proxy and the schema registry itself.
+func startBroker(t *testing.T, configs ...string) (endpoint, broker.Info) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("starts a broker")
+	}
+	t.Parallel()
+	listeners := []string{config.RESTListenerKey + "=127.0.0.1:0", config.RegistryListenerKey + "=127.0.0.1:0"}
+	options := cluster.BrokerOptions(t, t.TempDir(), append(listeners, configs...)...)
+	options.NewRESTProxy = func(o broker.RESTOptions) broker.RESTProxy { return New(Options(o)) }
+	info := cluster.StartBroker(t, options).Info()
+	return endpoint{t: t, url: info.REST, client: &http.Client{Transport: &http.Transport{}}}, info
+}
+
+func writeFile(t *testing.T, content []byte) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "file")
+	must(t, os.WriteFile(path, content, 0o600))
+	return path
+}
+
+func TestProduceWithSchemas(t *testing.T) {
+	e, info := startBroker(t)
+	const schema = `{"type":"record","name":"User","fields":[{"name":"name","type":["null","string"]}]}`
+	avro := e.as("application/vnd.kafka.avro.v2+json")
+	avro.expect(200, "POST /topics/t",
+		fmt.Sprintf(`{"value_schema":%q,"records":[{"value":{"name":{"string":"a"}}},{"value":null}]}`, schema),
+		`"key_schema_id":null,"value_schema_id":1`)
+	avro.expect(422, "POST /topics/t", `{"value_schema_id":1,"records":[{"value":{"name":null}},{"value":{"name":1}}]}`,
+		"42203", "records[1]")
+	avro.expect(404, "POST /topics/t", `{"value_schema_id":9,"records":[{"value":1}]}`, "40403")
+	avro.expect(409, "POST /topics/t", `{"value_schema":"\"int\"","records":[{"value":1}]}`)
+	avro.expect(422, "POST /topics/t", `{"value_schema":"{","records":[{"value":1}]}`, "42205")
+	e.as("application/vnd.kafka.protobuf.v2+json").expect(422, "POST /topics/t",
+		`{"value_schema_id":1,"records":[{"value":{}}]}`, "AVRO")
+
+	v3 := "POST /v3/clusters/" + info.ClusterID + "/topics/t/records"
+	e.expect(200, v3, `{"value":{"data":{"name":{"string":"b"}}}}`,
+		`"offset":2,`, `{"type":"AVRO","size":8,"subject":"t-value","schema_id":1,"schema_version":1}`)
+	e.expect(404, v3, `{"value":{"schema_version":2,"data":{"name":null}}}`)
+	key := `{"key":{"type":"JSONSCHEMA","schema":"{\"type\":\"integer\"}","data":%s}}`
+	e.expect(422, v3, fmt.Sprintf(key, `"x"`))
+	e.expect(200, v3, fmt.Sprintf(key, `7`), `"subject":"t-key"`)
+	e.expect(200, "GET /topics/t/records", "",
+		`"value":{"name":"a"},"valueFormat":"avro","valueSchema":"1"`, `"key":null,"value":null`, `"key":7,`)
+	e.expect(200, "GET /topics/t/records?value_format=base64", "", `"valueBase64":"AAAAAAECAmE="`)
+	e.with("Sec-Fetch-Site", "cross-site").expect(403, "POST /queues/q/receive", "")
+}
+
+// securedBroker has TLS, SCRAM, OAuth and ACLs. Its PLAINTEXT listener is for the administrator.
+type securedBroker struct {
+	endpoint
+	admin  *kadm.Client
+	tls    *tls.Config
+	signer jose.Signer
+}
+
+func startSecuredBroker(t *testing.T) *securedBroker {
+	r := pki.Request{
+		Name:      "node",
+		Hosts:     []string{"127.0.0.1"},
+		NotBefore: time.Now().Add(-time.Hour),
+		NotAfter:  time.Now().Add(time.Hour),
+	}
+	ca, err := pki.NewCA(pki.Request{Name: "ca", NotBefore: r.NotBefore, NotAfter: r.NotAfter})
+	must(t, err)
+	node, err := ca.Issue(r)
+	must(t, err)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	keys, err := json.Marshal(jose.JSONWebKeySet{Keys: []jose.JSONWebKey{{Key: key.Public(), KeyID: "k"}}})
+	must(t, err)
+	e, info := startBroker(t,
+		"listeners=PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0",
+		"moldau.http.security.protocol=SSL",
+		"ssl.keystore.type=PEM",
+		"ssl.keystore.location="+writeFile(t, node.KeyStore()),
+		"sasl.enabled.mechanisms=SCRAM-SHA-256,OAUTHBEARER",
+		"sasl.oauthbearer.jwks.endpoint.url=file://"+writeFile(t, keys),
+		"sasl.oauthbearer.expected.issuer=issuer",
+		"sasl.oauthbearer.expected.audience=moldau",
+		"moldau.sasl.initial.users=alice:a,bob:b",
+		"authorizer.class.name="+config.StandardAuthorizer,
+		"super.users=User:ANONYMOUS")
+	b := &securedBroker{endpoint: e, tls: &tls.Config{RootCAs: x509.NewCertPool()}}
+	b.tls.RootCAs.AppendCertsFromPEM(ca.CertPEM)
+	b.client.Transport = &http.Transport{TLSClientConfig: b.tls}
+	signingKey := jose.SigningKey{Algorithm: jose.ES256, Key: jose.JSONWebKey{Key: key, KeyID: "k"}}
+	b.signer, err = jose.NewSigner(signingKey, nil)
+	must(t, err)
+	kafka, err := kgo.NewClient(kgo.SeedBrokers(info.Bootstrap))
+	must(t, err)
+	t.Cleanup(kafka.Close)
+	b.admin = kadm.NewClient(kafka)
+	return b
+}
+
+func (e endpoint) basic(user, password string) endpoint {
+	return e.with("Authorization", "Basic "+base64.StdEncoding.EncodeToString([]byte(user+":"+password)))
+}
+
+func (b *securedBroker) bearer(user string, validFor time.Duration) endpoint {
+	const claims = `{"sub":%q,"iss":"issuer","aud":"moldau","iat":0,"exp":%d}`
+	signed, err := b.signer.Sign(fmt.Appendf(nil, claims, user, time.Now().Add(validFor).Unix()))
+	must(b.t, err)
+	token, err := signed.CompactSerialize()
+	must(b.t, err)
+	return b.with("Authorization", "Bearer "+token)
+}
+
+func TestSecuredCluster(t *testing.T) {
+	b := startSecuredBroker(t)
+	_, err := b.admin.CreateTopic(t.Context(), 1, 1, nil, "t")
+	must(t, err)
+	_, err = b.admin.CreateACLs(t.Context(), kadm.NewACLs().Topics("t").ResourcePatternType(kadm.ACLPatternLiteral).
+		Allow("User:alice").AllowHosts("127.0.0.1").Operations(kadm.OpRead, kadm.OpWrite))
+	must(t, err)
+	const produce, body = "POST /topics/t", `{"records":[{"value":1}]}`
+	alice := b.basic("alice", "a")
+	alice.expect(200, produce, body)
+	b.bearer("alice", time.Hour).expect(200, "GET /topics/t/records", "", `"value":"1"`)
+	b.expect(401, produce, body)
+	b.bearer("alice", -time.Hour).expect(401, produce, body)
+	b.basic("bob", "b").expect(403, produce, body, "User:bob")
+	b.basic("bob", "b").expect(403, "GET /topics/t/records", "")
+	b.basic("bob", "b").expect(200, "GET /topics", "", "[]")
+	alice.expect(403, "POST /topics/new", body)
+	alice.expect(403, "POST /queues/q/receive", "")
+	alice.expect(403, "POST /groups/g/offsets", `{"offsets":[{"topic":"t","partition":0,"offset":1}]}`)
+	alice.expect(403, "POST /v3/clusters/"+alice.clusterID()+"/topics/t/records",
+		`{"value":{"type":"AVRO","schema":"\"int\"","subject":"other-value","data":1}}`)
+
+	if runtime.GOOS == "linux" { // the brokers see the proxy at 127.0.0.1, which the ACL allows
+		dialer := &net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
+		elsewhere := alice
+		elsewhere.client = &http.Client{Transport: &http.Transport{TLSClientConfig: b.tls, DialContext: dialer.DialContext}}
+		elsewhere.expect(403, produce, body)
+		elsewhere.expect(403, "GET /topics/t/records", "")
+	}
+
+	change := kadm.UpsertSCRAM{User: "alice", Mechanism: kadm.ScramSha256, Iterations: 4096, Password: "new"}
+	_, err = b.admin.AlterUserSCRAMs(t.Context(), nil, []kadm.UpsertSCRAM{change})
+	must(t, err)
+	alice.expect(401, produce, body)
+	b.basic("alice", "new").expect(200, produce, body)
+}
+
+func (e endpoint) clusterID() string {
+	var clusters struct{ Data []map[string]string }
+	must(e.t, json.Unmarshal([]byte(e.expect(200, "GET /v3/clusters", "")), &clusters))
+	return clusters.Data[0]["cluster_id"]
+}

@@ -1,0 +1,130 @@
+package restproxy
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/moldau/moldau/internal/kit/fair"
+	"github.com/moldau/moldau/internal/proto/tlsconfig"
+)
+
+const (
+	// memoryMax limits the memory that requests reserve. One user may have half of it.
+	memoryMax = 256 << 20
+	// throttleWaitMax is the longest that a request waits for its user's quota instead of failing.
+	throttleWaitMax = time.Second
+)
+
+// direction selects one of a user's quotas.
+type direction int32
+
+const (
+	unmetered direction = iota
+	producing
+	consuming
+)
+
+type quotaKey struct {
+	user      string
+	direction direction
+}
+
+// limits divides the proxy's resources among its users.
+type limits struct {
+	waitingMax int
+
+	mu struct {
+		sync.Mutex
+		waiting        fair.Set[*request]
+		memory         fair.Set[*request]
+		throttledUntil map[quotaKey]time.Time
+	}
+}
+
+// newLimits keeps a quarter of the clients for requests that do not wait for records. Otherwise long polls
+// could block the produce requests and acknowledgements that they are waiting for.
+func newLimits(requestsMax int) *limits {
+	l := &limits{waitingMax: requestsMax * 3 / 4}
+	l.mu.throttledUntil = map[quotaKey]time.Time{}
+	return l
+}
+
+// addWaiting counts a request that may wait for records. Beyond the limit, it ends the oldest one of the
+// user who has the most, so that no user can lock out the others.
+func (l *limits) addWaiting(rq *request) {
+	l.mu.Lock()
+	l.mu.waiting.Add(rq, rq.user, 1 /* size */)
+	victims := l.mu.waiting.Shrink(l.waitingMax)
+	l.mu.Unlock()
+	for _, victim := range victims {
+		victim.cancel(errorf(codeUnavailable, "too many requests are waiting for records on this node; "+
+			"use other nodes too, or raise moldau.rest.max.concurrent.requests"))
+	}
+}
+
+// reserve sets the memory of a request to a number of bytes. It does not wait for memory, because requests
+// that hold some would wait for each other.
+func (l *limits) reserve(rq *request, bytes int) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	growth := bytes - rq.reserved
+	isFull := l.mu.memory.Size()+growth > memoryMax
+	isOverShare := rq.user != tlsconfig.Anonymous && l.mu.memory.SizeOf(rq.user)+growth > memoryMax/2
+	if isFull || isOverShare {
+		return errorf(codeUnavailable, "other requests are using the memory of this node's REST proxy; try again")
+	}
+	l.mu.memory.Add(rq, rq.user, bytes)
+	rq.reserved = bytes
+	return nil
+}
+
+// remove frees all that a request holds.
+func (l *limits) remove(rq *request) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.mu.waiting.Remove(rq)
+	l.mu.memory.Remove(rq)
+}
+
+func (l *limits) usage() (waiting, bytes int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.mu.waiting.Size(), l.mu.memory.Size()
+}
+
+// noteThrottle records that a broker has throttled a user. The broker only pauses one connection, which
+// the user's next request may not use.
+func (l *limits) noteThrottle(key quotaKey, d time.Duration) {
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	maps.DeleteFunc(l.mu.throttledUntil, func(_ quotaKey, until time.Time) bool { return until.Before(now) })
+	if until := now.Add(d); until.After(l.mu.throttledUntil[key]) {
+		l.mu.throttledUntil[key] = until
+	}
+}
+
+// awaitQuota waits until the user is no longer throttled, or fails at once if that takes longer than limit.
+func (l *limits) awaitQuota(ctx context.Context, key quotaKey, limit time.Duration) error {
+	l.mu.Lock()
+	remaining := time.Until(l.mu.throttledUntil[key])
+	l.mu.Unlock()
+	if remaining > limit {
+		err := errorf(codeQuota, "%s has exceeded a quota; try again in %v", key.user, remaining.Round(time.Second))
+		err.retryAfter = remaining
+		return err
+	}
+	return sleep(ctx, remaining)
+}
+
+func sleep(ctx context.Context, d time.Duration) error {
+	if d > 0 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(d):
+		}
+	}
+	return ctx.Err()
+}

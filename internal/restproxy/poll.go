@@ -1,0 +1,122 @@
+package restproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+const (
+	waitDefault, waitMax = 5 * time.Second, time.Minute
+	// sharedWait is how long one of several leaders is asked to wait for records, and soleWait the only one.
+	sharedWait, soleWait = 50 * time.Millisecond, 5 * time.Second
+	// fetchBytesMax limits a fetch, except for its first batch.
+	fetchBytesMax = 1 << 20
+)
+
+// source is a partition to fetch from.
+type source struct {
+	topic     *topic
+	partition int32
+}
+
+func (s source) String() string { return fmt.Sprintf("partition %d of %s", s.partition, s.topic.name) }
+
+// failure returns the error for a code in the response to a fetch.
+func (s source) failure(code int16) error {
+	err := kerr.ErrorForCode(code)
+	if err == nil {
+		return nil
+	}
+	if kerr.IsRetriable(err) { // even an unknown topic, because the leader may be behind this node
+		return errorf(codeUnavailable, "%v is unavailable: %v", s, err)
+	}
+	return admin.TranslateFor(err, s.topic.name)
+}
+
+// A poller reads from partitions with several leaders.
+type poller interface {
+	// sources returns the partitions with their current leaders.
+	sources(ctx context.Context) ([]source, error)
+	// fetch asks one leader, and reports whether the request has something to respond with.
+	fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error)
+}
+
+// poll asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
+// a fetch from a queue locks records, and a fetch cannot be cancelled without closing its connection.
+//
+// An unavailable partition does not hold up the others. If it still fails at the end and there are no
+// records, poll returns its error, so that it is not taken for an empty one.
+func poll(ctx context.Context, p poller, wait time.Duration) error {
+	deadline := time.Now().Add(wait)
+	for isFirst := true; ; isFirst = false {
+		sources, err := p.sources(ctx)
+		if err != nil {
+			return err
+		}
+		leaders, byLeader, unavailable := groupByLeader(sources)
+		for _, leader := range leaders {
+			turn := soleWait
+			if len(leaders) > 1 || unavailable != nil {
+				turn = sharedWait
+			}
+			turn = max(min(turn, time.Until(deadline)), 0)
+			if isFirst {
+				turn = 0
+			}
+			isDone, err := p.fetch(ctx, leader, byLeader[leader], turn)
+			switch {
+			case isDone:
+				return nil
+			case err == nil:
+			case ctx.Err() != nil, toAPIError(err).Code != codeUnavailable:
+				return err
+			default:
+				unavailable = err
+			}
+		}
+		if !time.Now().Before(deadline) {
+			return unavailable
+		}
+		if unavailable != nil {
+			if err := sleep(ctx, retryBackoff); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// groupByLeader shuffles the leaders and their partitions, so that a backlog in one starves no other. It
+// returns an error as well if a partition has no leader.
+func groupByLeader(sources []source) (leaders []int32, byLeader map[int32][]source, err error) {
+	byLeader = map[int32][]source{}
+	for _, i := range rand.Perm(len(sources)) {
+		s := sources[i]
+		leader := s.topic.leaders[s.partition]
+		if leader < 0 {
+			err = errorf(codeUnavailable, "%v has no leader", s)
+			continue
+		}
+		if byLeader[leader] == nil {
+			leaders = append(leaders, leader)
+		}
+		byLeader[leader] = append(byLeader[leader], s)
+	}
+	return leaders, byLeader, err
+}
+
+// ask sends a request to a leader once.
+func (c *client) ask(ctx context.Context, leader int32, req kmsg.Request) (kmsg.Response, error) {
+	resp, err := c.kafka.Broker(int(leader)).Request(ctx, req)
+	if err == nil || ctx.Err() != nil || errors.Is(err, kerr.SaslAuthenticationFailed) {
+		return resp, err
+	}
+	return nil, errorf(codeUnavailable, "broker %d is unavailable: %v", leader, admin.Translate(err))
+}

@@ -1,0 +1,91 @@
+package restproxy
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+// position holds the next offset to read, by partition. Its text is like "0:17,1:4".
+type position map[int32]int64
+
+func parsePosition(text string) (position, error) {
+	p := position{}
+	for entry := range strings.SplitSeq(text, ",") {
+		before, after, _ := strings.Cut(entry, ":")
+		partition, partitionErr := strconv.ParseUint(before, 10, 31)
+		offset, offsetErr := strconv.ParseUint(after, 10, 63)
+		_, isRepeated := p[int32(partition)]
+		if partitionErr != nil || offsetErr != nil || isRepeated {
+			return nil, badRequest("the position %.100q is not a list of PARTITION:OFFSET, such as 0:17,1:4", text)
+		}
+		p[int32(partition)] = int64(offset)
+	}
+	return p, nil
+}
+
+func (p position) String() string {
+	var entries []string
+	for _, o := range p.offsets("" /* topic */) {
+		entries = append(entries, strconv.Itoa(int(*o.Partition))+":"+strconv.FormatInt(*o.Offset, 10))
+	}
+	return strings.Join(entries, ",")
+}
+
+// offsets returns the position in the form that a commit takes.
+func (p position) offsets(topic string) (offsets []groupOffset) {
+	for _, partition := range slices.Sorted(maps.Keys(p)) {
+		offsets = append(offsets, groupOffset{Topic: topic, Partition: &partition, Offset: new(p[partition])})
+	}
+	return offsets
+}
+
+func (p position) missing(partitions []int32) []int32 {
+	return slices.DeleteFunc(slices.Clone(partitions), func(partition int32) bool {
+		_, ok := p[partition]
+		return ok
+	})
+}
+
+// locate gives each partition an offset: the group's if it has one, or else the one for r.from.
+func (r *reader) locate(ctx context.Context, partitions []int32) error {
+	if r.group != "" && len(r.position.missing(partitions)) > 0 {
+		committed, err := r.rq.client.committedOffsets(ctx, r.group)
+		if err != nil {
+			return err
+		}
+		for _, o := range committed {
+			isWanted := o.Topic == r.name && slices.Contains(partitions, *o.Partition)
+			if _, isKnown := r.position[*o.Partition]; isWanted && !isKnown {
+				r.position[*o.Partition] = *o.Offset
+			}
+		}
+	}
+	// The end is the answer for a time after the last record. It is read first, so that no record that
+	// arrives in between is skipped.
+	var ends admin.Offsets
+	missing := map[string][]int32{r.name: r.position.missing(partitions)}
+	if len(missing[r.name]) == 0 {
+		return nil
+	}
+	if r.from >= 0 {
+		var err error
+		if ends, err = r.rq.client.admin.ListOffsets(ctx, missing, admin.TimestampLatest, r.isolation); err != nil {
+			return err
+		}
+	}
+	found, err := r.rq.client.admin.ListOffsets(ctx, missing, r.from, r.isolation)
+	if err != nil {
+		return err
+	}
+	maps.Copy(r.position, ends[r.name])
+	maps.Copy(r.position, found[r.name])
+	if len(r.position.missing(partitions)) > 0 {
+		return errorf(codeUnavailable, "the leaders have not reported an offset for all partitions of %s", r.name)
+	}
+	return nil
+}

@@ -1,0 +1,273 @@
+package restproxy
+
+import (
+	"bytes"
+	"context"
+	"encoding/base64"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+const (
+	// encodedBytesMax limits the records of a request in memory. The defaults of a schema, or empty headers,
+	// can make them much larger than their JSON.
+	encodedBytesMax = 2 * bodyBytesMax
+	// The memory of a record and of a header, apart from their contents.
+	recordOverhead, headerOverhead = 512, 64
+	// timestampMax is the last millisecond that the Kafka client can represent, in the year 2262.
+	timestampMax = math.MaxInt64 / int64(time.Millisecond)
+)
+
+// An encoder converts a JSON value other than null to the bytes of a key or value.
+type encoder func(jsontext.Value) ([]byte, error)
+
+func isNull(v jsontext.Value) bool { return len(v) == 0 || v.Kind() == 'n' }
+
+// encode returns nil for a null or absent value, and never for another one.
+func (e encoder) encode(v jsontext.Value) ([]byte, error) {
+	if isNull(v) {
+		return nil, nil
+	}
+	b, err := e(v)
+	if b == nil {
+		b = []byte{}
+	}
+	return b, err
+}
+
+// encodeJSON removes whitespace, so that equal keys are equal bytes. Numbers keep all their digits.
+func encodeJSON(v jsontext.Value) ([]byte, error) {
+	if v.Kind() == '"' || !bytes.ContainsAny(v, " \t\r\n") {
+		return v, nil
+	}
+	err := v.Compact()
+	return v, err
+}
+
+func encodeText(v jsontext.Value) ([]byte, error) {
+	if v.Kind() != '"' {
+		return nil, badRequest("a string is required")
+	}
+	if bytes.IndexByte(v, '\\') < 0 {
+		return v[1 : len(v)-1], nil
+	}
+	return jsontext.AppendUnquote(nil, v)
+}
+
+func encodeBinary(v jsontext.Value) ([]byte, error) {
+	text, err := encodeText(v)
+	if err != nil {
+		return nil, err
+	}
+	encoding := base64.StdEncoding
+	if !bytes.HasSuffix(text, []byte("=")) {
+		encoding = base64.RawStdEncoding
+	}
+	b, err := encoding.AppendDecode(nil, text)
+	if err != nil {
+		return nil, badRequest("%v", err)
+	}
+	return b, nil
+}
+
+// header is a record header. v2 calls its name "key", and v3 "name".
+type header struct {
+	Key   *string        `json:"key"`
+	Name  *string        `json:"name"`
+	Value jsontext.Value `json:"value"` // base64
+}
+
+func parseHeaders(text jsontext.Value) ([]kgo.RecordHeader, error) {
+	if isNull(text) {
+		return nil, nil
+	}
+	var headers list[header]
+	if err := unmarshal(text, &headers); err != nil {
+		return nil, err
+	}
+	if len(headers) >= admin.RecordHeadersMax {
+		return nil, errorf(codeTooLarge, "a record must have fewer than %d headers", admin.RecordHeadersMax)
+	}
+	parsed := make([]kgo.RecordHeader, len(headers))
+	for i, h := range headers {
+		switch {
+		case (h.Key == nil) == (h.Name == nil):
+			return nil, badRequest("a header needs either a key or a name")
+		case h.Key != nil:
+			parsed[i].Key = *h.Key
+		default:
+			parsed[i].Key = *h.Name
+		}
+		var err error
+		if parsed[i].Value, err = encoder(encodeBinary).encode(h.Value); err != nil {
+			return nil, err
+		}
+	}
+	return parsed, nil
+}
+
+// draft is a record as either version of the API describes it.
+type draft struct {
+	key, value, headers      jsontext.Value
+	keyEncoder, valueEncoder encoder
+	partition                *int32
+	timestamp                *int64 // Unix milliseconds
+}
+
+// producer converts the records of a request, and writes them to one topic.
+type producer struct {
+	rq          *request
+	topic       topic
+	partitioner kgo.TopicPartitioner
+	// keyless is the partition of all records without a key, which thus keep their order.
+	keyless int32
+	bytes   int // of the records in memory
+	formats map[formatChoice]resolution
+}
+
+func (rq *request) authorizeWrite() error {
+	return rq.authorize(access.Write, access.Topic, rq.r.PathValue("topic"))
+}
+
+// newProducer borrows a client, and creates the topic if the brokers and the ACLs allow that.
+func (rq *request) newProducer(ctx context.Context) (*producer, error) {
+	name := rq.r.PathValue("topic")
+	if err := rq.borrowClient(producing); err != nil {
+		return nil, err
+	}
+	mayCreate := rq.may(access.Create, access.Topic, name) || rq.may(access.Create, access.Cluster, access.ClusterName)
+	t, err := rq.client.findTopic(ctx, name, mayCreate)
+	if err != nil {
+		return nil, err
+	}
+	if err := rq.client.prepareToProduce(t); err != nil {
+		return nil, err
+	}
+	p := &producer{
+		rq:          rq,
+		topic:       t,
+		partitioner: kgo.StickyKeyPartitioner(nil /* Kafka's hash */).ForTopic(name),
+		formats:     map[formatChoice]resolution{},
+	}
+	first := rand.IntN(len(t.leaders))
+	for i := range t.leaders {
+		p.keyless = int32((first + i) % len(t.leaders))
+		if t.leaders[p.keyless] >= 0 {
+			break
+		}
+	}
+	return p, nil
+}
+
+// build converts a record, and chooses its partition.
+func (p *producer) build(ctx context.Context, d draft) (r *kgo.Record, err error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	if p.bytes > encodedBytesMax {
+		return nil, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
+	}
+	r = &kgo.Record{Topic: p.topic.name, Partition: p.keyless}
+	if r.Key, err = d.keyEncoder.encode(d.key); err != nil {
+		return nil, within("key", err)
+	}
+	if r.Value, err = d.valueEncoder.encode(d.value); err != nil {
+		return nil, within("value", err)
+	}
+	if r.Headers, err = parseHeaders(d.headers); err != nil {
+		return nil, within("headers", err)
+	}
+	if d.timestamp != nil {
+		if *d.timestamp < 0 || *d.timestamp > timestampMax {
+			return nil, badRequest("the timestamp must be in the years 1970 to 2262, and a number is milliseconds")
+		}
+		r.Timestamp = time.UnixMilli(*d.timestamp)
+	}
+	switch {
+	case d.partition != nil:
+		r.Partition = *d.partition
+	case r.Key != nil:
+		r.Partition = int32(p.partitioner.Partition(r, len(p.topic.leaders)))
+	}
+	p.bytes += recordOverhead + len(r.Key) + len(r.Value) + len(d.headers) + headerOverhead*len(r.Headers)
+	return r, p.topic.checkPartition(r.Partition)
+}
+
+// write produces records with acks=all, and returns the outcome of each. The others get their offsets.
+// Retries within a call neither repeat nor reorder records.
+func (p *producer) write(ctx context.Context, records []*kgo.Record) ([]*apiError, error) {
+	c := p.rq.client
+	if err := p.rq.reserve(max(p.rq.reserved, 2*p.bytes)); err != nil { // the records and their batches
+		return nil, err
+	}
+	var pending sync.WaitGroup
+	causes := map[*kgo.Record]error{}
+	finish := func(r *kgo.Record, err error) { // the client makes one call at a time
+		if err != nil {
+			causes[r] = err
+		}
+		pending.Done()
+	}
+	pending.Add(len(records))
+	for _, r := range records {
+		c.kafka.Produce(context.Background(), r, finish)
+	}
+	if err := c.kafka.Flush(ctx); err != nil {
+		c.disconnect()
+	}
+	pending.Wait()
+	p.rq.proxy.produced.Add(int64(len(records) - len(causes)))
+	failures := make([]*apiError, len(records))
+	if len(causes) == 0 {
+		return failures, nil
+	}
+	if c.kafka != nil {
+		c.disconnect() // its producer ID or its view of the topic may be unusable
+	}
+	for i, r := range records {
+		if cause := causes[r]; cause != nil {
+			failures[i] = produceFailure(r, cause)
+		}
+	}
+	return failures, nil
+}
+
+func produceFailure(r *kgo.Record, cause error) *apiError {
+	e := toAPIError(admin.TranslateFor(cause, r.Topic))
+	switch {
+	case e.Code == codeUnavailable:
+		return errorf(e.Code, "partition %d has not confirmed the record, which may still be written: %v",
+			r.Partition, e)
+	case e.Code == codeRejected:
+		return errorf(e.Code, "%v; this or another record for partition %d is the cause", e, r.Partition)
+	}
+	return e
+}
+
+// summarize returns the failure that decides the status of a request with several outcomes, or nil. A
+// client that checks only the status must not take a partial failure for a success.
+func summarize(failures []*apiError, noun string) *apiError {
+	var first *apiError
+	count := 0
+	for _, f := range failures {
+		if f != nil {
+			count++
+		}
+		if first == nil {
+			first = f
+		}
+	}
+	if first == nil {
+		return nil
+	}
+	return within(fmt.Sprintf("%d of %d %s failed", count, len(failures), noun), first)
+}

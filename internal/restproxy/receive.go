@@ -1,0 +1,314 @@
+package restproxy
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/core/access"
+	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/recordjson"
+)
+
+const (
+	receiveRecordsMax = 500
+	// receiveWaitMin gives a leader time to load the state of a queue that has been idle.
+	receiveWaitMin = 250 * time.Millisecond
+	// queueAgeMax is how long a client remembers the topics of a queue.
+	queueAgeMax = 5 * time.Second
+	// recordLimitMode makes a ShareFetch lock no more records than it asks for (KIP-1206).
+	recordLimitMode = 1
+)
+
+// knownQueue is the queue that a client has used last.
+type knownQueue struct {
+	name    string
+	topics  []string
+	foundAt time.Time
+}
+
+// queueTopics returns the topics of a queue as they were at most ageMax ago.
+func (c *client) queueTopics(ctx context.Context, name string, ageMax time.Duration) ([]string, error) {
+	if c.queue.name == name && time.Since(c.queue.foundAt) < ageMax {
+		return c.queue.topics, nil
+	}
+	c.queue = knownQueue{}
+	q, err := c.admin.FindQueueTopics(ctx, name)
+	switch {
+	case errors.Is(err, kerr.GroupIDNotFound):
+		return nil, errorf(codeUnknownGroup, "queue %.250q does not exist; create it with: moldau queue create", name)
+	case err != nil:
+		return nil, err
+	case len(q.Topics) == 0:
+		return nil, errorf(codeUnknownTopic, "queue %.250q has no topic that this user may read", name)
+	}
+	c.queue = knownQueue{name: name, topics: q.Topics, foundAt: time.Now()}
+	return q.Topics, nil
+}
+
+// member is the ID under which one request locks records. It is random, so that the receipt of an earlier
+// delivery cannot acknowledge a later one.
+type member [16]byte
+
+func (m member) id() *string { return new(base64.RawURLEncoding.EncodeToString(m[:])) }
+
+// receiver locks records of a queue. It is no member of the share group, and uses no share session.
+type receiver struct {
+	rq         *request
+	queue      string
+	member     member
+	recordsMax int32
+	decoder    *recordjson.Decoder
+	hasJoined  bool
+
+	locked       []lockedRecords
+	lockDuration int32 // in milliseconds
+}
+
+// lockedRecords is one partition of a ShareFetch response.
+type lockedRecords struct {
+	source
+	batches []byte
+	ranges  []kmsg.ShareFetchResponseTopicPartitionAcquiredRecord
+	next    int64 // the first offset that has not been converted
+}
+
+func (rq *request) receive() error {
+	q := rq.query()
+	r := &receiver{
+		rq:         rq,
+		queue:      rq.r.PathValue("queue"),
+		recordsMax: int32(q.integer("max_records", 1, 1, receiveRecordsMax)),
+		decoder:    rq.decoder(q),
+	}
+	wait := max(q.wait(), receiveWaitMin)
+	if err := q.finish(); err != nil {
+		return err
+	}
+	if n, _ := rq.r.Body.Read(make([]byte, 1)); n > 0 { // a failure to read shows in the context
+		return badRequest("this request takes its parameters from the URL, and must have no body")
+	}
+	if err := rq.authorize(access.Read, access.Group, r.queue); err != nil {
+		return err
+	}
+	rq.proxy.limits.addWaiting(rq)
+	if err := rq.borrowClient(consuming); err != nil {
+		return err
+	}
+	_, _ = rand.Read(r.member[:]) // it never fails
+	ctx, cancel := context.WithTimeout(rq.ctx, wait+operationTimeout)
+	defer cancel()
+	if err := poll(ctx, r, wait); err != nil {
+		return err
+	}
+	rq.proxy.limits.remove(rq) // ending the request now would spend a delivery of its records
+	return r.deliver(rq.ctx)
+}
+
+// sources implements poller.
+func (r *receiver) sources(ctx context.Context) (sources []source, err error) {
+	names, err := r.rq.client.queueTopics(ctx, r.queue, queueAgeMax)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		err = r.rq.authorize(access.Read, access.Topic, name)
+		if err != nil {
+			return nil, err
+		}
+		var t topic
+		t, err = r.rq.client.findTopic(ctx, name, false /* mayCreate */)
+		if err != nil && toAPIError(err).Code != codeUnknownTopic { // a member may subscribe to a missing topic
+			return nil, err
+		}
+		for _, partition := range t.partitions() {
+			sources = append(sources, source{&t, partition})
+		}
+	}
+	if len(sources) == 0 {
+		return nil, err
+	}
+	return sources, nil
+}
+
+// fetch implements poller. If ctx ends during the wait, the connection closes and the leader locks nothing.
+func (r *receiver) fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error) {
+	req := kmsg.NewPtrShareFetchRequest()
+	req.GroupID = &r.queue
+	req.MemberID = r.member.id()
+	req.ShareSessionEpoch = wire.NoShareSession
+	req.MaxWaitMillis = int32(wait.Milliseconds())
+	req.MinBytes = 1
+	req.MaxBytes = fetchBytesMax
+	req.MaxRecords = r.recordsMax
+	req.BatchSize = r.recordsMax
+	req.ShareAcquireMode = recordLimitMode
+	topics := map[[16]byte]*topic{}
+	for _, s := range sources {
+		topics[s.topic.id] = s.topic
+		req.Topics = append(req.Topics, kmsg.ShareFetchRequestTopic{
+			TopicID:    s.topic.id,
+			Partitions: []kmsg.ShareFetchRequestTopicPartition{{Partition: s.partition}},
+		})
+	}
+	answer, err := r.rq.client.ask(ctx, leader, req)
+	if err != nil {
+		return false, err
+	}
+	resp := answer.(*kmsg.ShareFetchResponse)
+	if err := shareFailure(r.queue, leader, resp.ErrorCode); err != nil {
+		return false, err
+	}
+	r.lockDuration = resp.AcquisitionLockTimeoutMillis
+	var failure error
+	lacksState := false
+	for _, t := range resp.Topics {
+		for _, p := range t.Partitions {
+			s := source{topics[t.TopicID], p.Partition}
+			if len(p.AcquiredRecords) > 0 {
+				r.locked = append(r.locked, lockedRecords{source: s, batches: p.Records, ranges: p.AcquiredRecords})
+			}
+			if err := s.failure(p.ErrorCode); err != nil {
+				failure = err
+			}
+			lacksState = lacksState || p.ErrorCode == kerr.UnknownServerError.Code
+		}
+	}
+	if lacksState && !r.hasJoined {
+		r.hasJoined = true
+		if err := r.joinAndLeave(ctx); err != nil {
+			failure = err
+		}
+	}
+	if len(r.locked) == 0 && failure == nil && resp.ThrottleMillis > 0 {
+		failure = r.rq.awaitConsumerQuota(ctx)
+	}
+	return len(r.locked) > 0, failure
+}
+
+// shareFailure returns the error for the code of a whole ShareFetch or ShareAcknowledge response.
+func shareFailure(queue string, leader int32, code int16) error {
+	switch code {
+	case 0:
+		return nil
+	case kerr.ShareSessionNotFound.Code:
+		return errorf(codeUnavailable, "broker %d must be upgraded before it can serve queues over HTTP", leader)
+	}
+	return admin.GroupError(queue, kerr.ErrorForCode(code))
+}
+
+// joinAndLeave makes the group start in partitions that were added to its topics, which only a heartbeat
+// does (G-50).
+func (r *receiver) joinAndLeave(ctx context.Context) error {
+	c := r.rq.client
+	topics, err := c.queueTopics(ctx, r.queue, 0 /* ageMax */) // joining would restore a deleted queue
+	if err != nil {
+		return err
+	}
+	const joinEpoch, leaveEpoch = 0, -1
+	for _, epoch := range []int32{joinEpoch, leaveEpoch} {
+		req := kmsg.NewPtrShareGroupHeartbeatRequest()
+		req.GroupID = r.queue
+		req.MemberID = *r.member.id()
+		req.MemberEpoch = epoch
+		req.SubscribedTopicNames = topics
+		resp, err := req.RequestWith(context.WithoutCancel(ctx), c.kafka) // a member must not stay behind
+		if err == nil {
+			err = kerr.ErrorForCode(resp.ErrorCode)
+		}
+		if err != nil {
+			return admin.GroupError(r.queue, err)
+		}
+	}
+	return nil
+}
+
+// deliver sends all locked records. It sends them in parts, because compressed ones can be of any size.
+func (r *receiver) deliver(ctx context.Context) error {
+	r.decoder.Schemas = r.rq.schemas()
+	p := page{text: []byte(`{"records":[`)}
+	hasBegun := false
+	for {
+		err := r.rq.compute(ctx, func() error { return r.fill(ctx, &p) })
+		if err == nil {
+			err = r.rq.reserve(len(p.text))
+		}
+		if err != nil && !hasBegun {
+			return err
+		}
+		if !hasBegun {
+			r.rq.writeHeader(http.StatusOK, mediaJSON)
+			hasBegun = true
+		}
+		if err != nil {
+			_ = r.rq.send([]byte("]}\n")) // the other records return to the queue when their locks expire
+			return nil
+		}
+		if len(r.locked) == 0 {
+			break
+		}
+		if r.rq.send(p.text) != nil {
+			return nil
+		}
+		p.text = p.text[:0]
+	}
+	r.rq.returnClient()
+	r.rq.proxy.consumed.Add(int64(p.count))
+	r.rq.extendWriteDeadline()
+	_, _ = r.rq.w.Write(append(p.text, "]}\n"...)) // the client has gone
+	return nil
+}
+
+// fill moves records from r.locked to the page until that is full.
+func (r *receiver) fill(ctx context.Context, p *page) error {
+	for len(r.locked) > 0 && len(p.text) < pageBytesMax {
+		l := &r.locked[0]
+		fetched := &kmsg.FetchResponseTopicPartition{Partition: l.partition, RecordBatches: l.batches}
+		isFull := false
+		var err error
+		l.next, err = r.rq.client.admin.VisitFetched(ctx, fetched, l.next, func(record admin.Record) bool {
+			offset := int64(record.Offset)
+			i := slices.IndexFunc(l.ranges, func(a kmsg.ShareFetchResponseTopicPartitionAcquiredRecord) bool {
+				return offset <= a.LastOffset
+			})
+			if i < 0 || offset < l.ranges[i].FirstOffset {
+				return i >= 0
+			}
+			isFull = len(p.text) >= pageBytesMax
+			if !isFull {
+				p.add(r.formatDelivery(ctx, l.topic, record, l.ranges[i].DeliveryCount))
+			}
+			return !isFull
+		})
+		if err != nil {
+			return fmt.Errorf("read %v: %w", l.source, err)
+		}
+		if !isFull {
+			r.locked = r.locked[1:]
+		}
+	}
+	return nil
+}
+
+// formatDelivery never fails, because the record has spent a delivery already.
+func (r *receiver) formatDelivery(ctx context.Context, t *topic, record admin.Record, count int16) []byte {
+	rc := receipt{
+		member:    r.member,
+		topicID:   t.id,
+		partition: record.Partition,
+		offset:    int64(record.Offset),
+		topic:     t.name,
+	}
+	text, _ := formatRecord(ctx, r.decoder, t.name, record) // the text then has the bytes and the error
+	return fmt.Appendf(nil, `{"receipt":"%s","delivery_count":%d,"lock_ms":%d,"record":%s}`,
+		rc, count, r.lockDuration, text)
+}

@@ -1,0 +1,252 @@
+package restproxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"math"
+	"mime"
+	"net"
+	"net/http"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/go-json-experiment/json"
+	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/moldau/moldau/internal/core/access"
+)
+
+const (
+	mediaJSON   = "application/json"
+	mediaV2     = "application/vnd.kafka.v2+json"
+	mediaEvents = "text/event-stream"
+
+	bodyBytesMax = 16 << 20
+	// bodyCopies is how many copies of a body exist at once: the text, its values and their batches.
+	bodyCopies = 3
+	// operationTimeout limits the work of a request, apart from its wait for records.
+	operationTimeout = 20 * time.Second
+	// transferTimeout limits the time to receive a body, and to send one part of a response.
+	transferTimeout = 30 * time.Second
+)
+
+// request is one HTTP request, with the resources that it holds.
+type request struct {
+	proxy  *Proxy
+	w      http.ResponseWriter
+	r      *http.Request
+	ctx    context.Context
+	cancel context.CancelCauseFunc
+	login
+
+	client   *client // nil unless borrowed
+	reserved int     // bytes of memory
+}
+
+func (p *Proxy) serve(h handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		p.serving.RLock()
+		defer p.serving.RUnlock()
+		rq := &request{proxy: p, w: w, r: r, login: p.loginOf(r)}
+		rq.ctx, rq.cancel = context.WithCancelCause(r.Context())
+		defer rq.cancel(nil)
+		stopWatching := context.AfterFunc(p.running, func() { rq.cancel(context.Cause(p.running)) })
+		defer stopWatching()
+		defer p.limits.remove(rq)
+		defer rq.returnClient()
+		err := context.Cause(p.running)
+		if err == nil {
+			err = h(rq)
+		}
+		if err != nil {
+			e := rq.explain(err)
+			rq.respondToFailure(e, e)
+		}
+	})
+}
+
+func (p *Proxy) loginOf(r *http.Request) login {
+	user, credentials := p.opt.Login(r)
+	host, _, _ := net.SplitHostPort(r.RemoteAddr) // an empty host matches only the wildcard of an ACL
+	return login{
+		user:      user,
+		host:      host,
+		mechanism: credentials.Mechanism,
+		username:  credentials.Username,
+		password:  credentials.Password,
+		token:     credentials.Token,
+	}
+}
+
+// explain prefers the reason for which the proxy has ended a request to the error that this has caused.
+func (rq *request) explain(err error) *apiError {
+	if cause, ok := errors.AsType[*apiError](context.Cause(rq.ctx)); ok {
+		return cause
+	}
+	return toAPIError(err)
+}
+
+// borrowClient sets rq.client, once the user is within the quota for the direction.
+func (rq *request) borrowClient(d direction) (err error) {
+	if d != unmetered {
+		if err := rq.proxy.limits.awaitQuota(rq.ctx, quotaKey{rq.user, d}, throttleWaitMax); err != nil {
+			return err
+		}
+	}
+	rq.client, err = rq.proxy.clients.get(rq.ctx, rq.login)
+	if err == nil {
+		rq.client.direction.Store(int32(d))
+	}
+	return err
+}
+
+func (rq *request) returnClient() {
+	if rq.client != nil {
+		rq.proxy.clients.put(rq.client)
+		rq.client = nil
+	}
+}
+
+// compute runs work that needs the CPU for a time in proportion to its input.
+func (rq *request) compute(ctx context.Context, work func() error) error {
+	if err := rq.proxy.cpu.Acquire(ctx, rq.user); err != nil {
+		return errorf(codeUnavailable, "this node's REST proxy is too busy; try again")
+	}
+	defer rq.proxy.cpu.Release()
+	return work()
+}
+
+func (rq *request) reserve(bytes int) error { return rq.proxy.limits.reserve(rq, bytes) }
+
+func (rq *request) authorize(op access.Operation, resource access.Resource, name string) error {
+	if rq.proxy.opt.Authorize(rq.r, op, resource, name, false /* quiet */) {
+		return nil
+	}
+	return errorf(codeForbidden, "%s lacks the permission %v on %v %.250q", rq.user, op, resource, name)
+}
+
+func (rq *request) may(op access.Operation, resource access.Resource, name string) bool {
+	return rq.proxy.opt.Authorize(rq.r, op, resource, name, true /* quiet */)
+}
+
+func (rq *request) contentType() string {
+	media, _, _ := mime.ParseMediaType(rq.r.Header.Get("Content-Type")) // the caller rejects an empty one
+	return media
+}
+
+func (rq *request) accepts(media string) bool {
+	return strings.Contains(strings.Join(rq.r.Header.Values("Accept"), ","), media)
+}
+
+func (rq *request) requireJSON() error {
+	if media := rq.contentType(); media != mediaJSON && media != mediaV2 {
+		return errorf(http.StatusUnsupportedMediaType, "the Content-Type must be %s", mediaJSON)
+	}
+	return nil
+}
+
+// decodeBody reads the body into v.
+func (rq *request) decodeBody(v any) error {
+	body, err := rq.readBody()
+	if err != nil {
+		return err
+	}
+	return rq.compute(rq.ctx, func() error { return unmarshal(body, v) })
+}
+
+// readBody reserves memory as the body arrives, so that a Content-Length alone takes little.
+func (rq *request) readBody() ([]byte, error) {
+	const firstBytes, growth = 256 << 10, 4
+	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bodyBytesMax)
+	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
+		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
+	}
+	if rq.r.ContentLength > bodyBytesMax {
+		return nil, tooLarge
+	}
+	capacityMax := bodyBytesMax + 1 // the last read finds the end
+	if rq.r.ContentLength >= 0 {
+		capacityMax = int(rq.r.ContentLength) + 1
+	}
+	var body []byte
+	for {
+		if len(body) == cap(body) {
+			capacity := min(max(growth*len(body), firstBytes), capacityMax)
+			if err := rq.reserve(bodyCopies * capacity); err != nil {
+				return nil, err
+			}
+			body = append(make([]byte, 0, capacity), body...)
+		}
+		n, err := rq.r.Body.Read(body[len(body):cap(body)])
+		body = body[:len(body)+n]
+		switch {
+		case len(body) > bodyBytesMax:
+			return nil, tooLarge
+		case errors.Is(err, io.EOF):
+			return body, nil
+		case err != nil:
+			return nil, badRequest("cannot read the body: %v", err)
+		}
+	}
+}
+
+// writeHeader begins the response.
+func (rq *request) writeHeader(status int, media string) {
+	rq.proxy.responses[status/100].Add(1)
+	rq.w.Header().Set("Content-Type", media)
+	rq.extendWriteDeadline()
+	rq.w.WriteHeader(status)
+}
+
+func (rq *request) extendWriteDeadline() {
+	// This fails only on a closed connection, which the next write notices.
+	_ = http.NewResponseController(rq.w).SetWriteDeadline(time.Now().Add(transferTimeout))
+}
+
+// send writes and flushes one part of a response.
+func (rq *request) send(part []byte) error {
+	rq.extendWriteDeadline()
+	if _, err := rq.w.Write(part); err != nil {
+		return err
+	}
+	return http.NewResponseController(rq.w).Flush()
+}
+
+// respond writes a whole response.
+func (rq *request) respond(status int, body any) {
+	rq.returnClient() // the HTTP client may be slow
+	media := mediaJSON
+	if rq.accepts(mediaV2) {
+		media = mediaV2
+	}
+	rq.writeHeader(status, media)
+	_, _ = rq.w.Write(append(appendJSON(nil, body), '\n')) // the client has gone
+}
+
+// respondToFailure responds with the status of failure, or with 200 if that is nil.
+func (rq *request) respondToFailure(failure *apiError, body any) {
+	rq.respond(rq.statusAfter(failure), body)
+}
+
+// statusAfter returns the status for a failure, which may be nil, and sets the headers that go with it.
+func (rq *request) statusAfter(failure *apiError) int {
+	if failure == nil {
+		return http.StatusOK
+	}
+	switch failure.status() {
+	case http.StatusTooManyRequests, http.StatusServiceUnavailable:
+		seconds := math.Ceil(cmp.Or(failure.retryAfter, time.Second).Seconds())
+		rq.w.Header().Set("Retry-After", strconv.Itoa(int(seconds)))
+	}
+	return failure.status()
+}
+
+// appendJSON encodes one of the proxy's response types, which cannot fail. A name or a message may hold
+// invalid UTF-8, which is replaced.
+func appendJSON(b []byte, v any) []byte {
+	text, _ := json.Marshal(v, jsontext.AllowInvalidUTF8(true))
+	return append(b, text...)
+}

@@ -1,0 +1,234 @@
+package restproxy
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/go-json-experiment/json/jsontext"
+	"github.com/twmb/franz-go/pkg/sr"
+
+	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+const (
+	// registryURL is only a name. The transport reaches the registry in this process.
+	registryURL = "http://registry"
+	// schemasAgeMax is how long a user can still use a schema after its deletion, or without its ACL.
+	schemasAgeMax   = 30 * time.Second
+	schemaCachesMax = 32
+	// choicesMax limits the schemas of one request.
+	choicesMax = 64
+	// schemaDataBytesMax limits JSON that is encoded with a schema, which takes many times its size.
+	schemaDataBytesMax = 2 << 20
+)
+
+// schemaCaches holds the compiled schemas of the recent users.
+type schemaCaches struct {
+	mu struct {
+		sync.Mutex
+		byUser map[[2]string]schemaCache // by principal and host
+	}
+}
+
+type schemaCache struct {
+	schemas recordjson.Schemas
+	since   time.Time
+}
+
+// schemas returns the registry as the user sees it, or nil if there is none.
+func (rq *request) schemas() recordjson.Schemas {
+	transport := rq.proxy.opt.Registry(rq.user, rq.host)
+	if transport == nil {
+		return nil
+	}
+	c := &rq.proxy.schemaCaches
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	maps.DeleteFunc(c.mu.byUser, func(_ [2]string, s schemaCache) bool { return time.Since(s.since) > schemasAgeMax })
+	key := [2]string{rq.user, rq.host}
+	if cached, ok := c.mu.byUser[key]; ok {
+		return cached.schemas
+	}
+	if c.mu.byUser == nil || len(c.mu.byUser) >= schemaCachesMax {
+		c.mu.byUser = map[[2]string]schemaCache{}
+	}
+	config := registry.Config{URLs: []string{registryURL}, Transport: transport}
+	schemas, _ := recordjson.NewSchemas(config) // it rejects only a bad URL
+	schemas = recordjson.LimitSchemas(schemas, rq.proxy.largeRecords, rq.user)
+	c.mu.byUser[key] = schemaCache{schemas, time.Now()}
+	return schemas
+}
+
+// formatChoice is how a request describes its keys or its values.
+type formatChoice struct {
+	part   string // "key" or "value"
+	format string // by its name in v3; empty for that of the schema
+
+	subject, strategy string
+	schema            string // the text of one to register
+	hasID             bool
+	id, version       int
+}
+
+// resolvedFormat encodes keys or values.
+type resolvedFormat struct {
+	name     string
+	encoder  encoder
+	schemaID *int // nil without a schema
+	subject  string
+	version  int // 0 if unknown
+}
+
+type resolution struct {
+	format resolvedFormat
+	err    error
+}
+
+func isSchemaFormat(name string) bool {
+	return name == "AVRO" || name == "PROTOBUF" || name == "JSONSCHEMA"
+}
+
+// resolve returns the encoder for a choice. It asks the registry once for each.
+func (p *producer) resolve(ctx context.Context, c formatChoice) (resolvedFormat, error) {
+	var plain encoder
+	switch c.format {
+	case "BINARY":
+		plain = encodeBinary
+	case "JSON":
+		plain = encodeJSON
+	case "STRING":
+		plain = encodeText
+	}
+	switch {
+	case plain != nil && c == formatChoice{part: c.part, format: c.format}:
+		return resolvedFormat{name: c.format, encoder: plain}, nil
+	case plain != nil:
+		return resolvedFormat{}, badRequest("%s: the format %s takes no schema", c.part, c.format)
+	case c.format != "" && !isSchemaFormat(c.format):
+		return resolvedFormat{}, badRequest("%s: the type must be BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA",
+			c.part)
+	}
+	r, ok := p.formats[c]
+	if !ok && len(p.formats) == choicesMax {
+		return resolvedFormat{}, errorf(codeTooLarge, "a request must not use more than %d schemas", choicesMax)
+	}
+	if !ok {
+		if r.format, r.err = p.resolveSchema(ctx, c); r.err != nil {
+			r.err = within(c.part, r.err)
+		}
+		p.formats[c] = r
+	}
+	return r.format, r.err
+}
+
+func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolvedFormat, err error) {
+	if err := c.check(); err != nil {
+		return f, err
+	}
+	schemas := p.rq.schemas()
+	if schemas == nil {
+		return f, errorf(codeUnknownSchema, "this node has no schema registry; "+
+			"choose a format without a schema, or set moldau.schema.registry.listener")
+	}
+	selector := registry.Selector{Version: c.version, AvroJSON: true}
+	if c.hasID {
+		selector.ID = strconv.Itoa(c.id)
+	} else {
+		selector.Subject = cmp.Or(c.subject, p.topic.name+"-"+c.part)
+	}
+	if c.schema != "" {
+		if selector.Version, err = p.rq.register(ctx, selector.Subject, c); err != nil {
+			return f, registryFailure(err)
+		}
+	}
+	w, err := schemas.Writer(ctx, selector)
+	if err != nil {
+		return f, registryFailure(err)
+	}
+	f = resolvedFormat{name: w.Type, schemaID: &w.ID, subject: selector.Subject, version: w.Version}
+	if f.name == "JSON" {
+		f.name = "JSONSCHEMA"
+	}
+	if c.format != "" && c.format != f.name {
+		return f, errorf(codeInvalidSchema, "schema %d has the type %s, not %s", w.ID, f.name, c.format)
+	}
+	f.encoder = func(v jsontext.Value) ([]byte, error) {
+		if len(v) > schemaDataBytesMax {
+			return nil, errorf(codeTooLarge, "data for a schema must not exceed %d bytes", schemaDataBytesMax)
+		}
+		b, err := encodeJSON(v)
+		if err == nil {
+			b, err = w.FromJSON(b)
+		}
+		if err != nil {
+			return nil, errorf(codeSchemaMismatch, "%v", err)
+		}
+		return b, nil
+	}
+	return f, nil
+}
+
+func (c formatChoice) check() error {
+	usesRecordName := c.strategy == "RECORD_NAME" || c.strategy == "TOPIC_RECORD_NAME"
+	switch {
+	case c.hasID && c.id < 1:
+		return errorf(codeUnknownSchema, "a schema ID is positive")
+	case c.hasID && (c.schema != "" || c.version != 0), c.schema != "" && c.version != 0:
+		return badRequest("schema, schema_id and schema_version exclude each other")
+	case c.schema != "" && c.format == "":
+		return badRequest("a schema needs a type")
+	case usesRecordName && c.subject == "" && !c.hasID:
+		return badRequest("the strategy %s needs the subject or the schema_id", c.strategy)
+	case !usesRecordName && c.strategy != "" && c.strategy != "TOPIC_NAME":
+		return badRequest("subject_name_strategy must be TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME")
+	}
+	return nil
+}
+
+// register returns the version of a schema in a subject, and adds it if necessary.
+func (rq *request) register(ctx context.Context, subject string, c formatChoice) (version int, err error) {
+	transport := rq.proxy.opt.Registry(rq.user, rq.host)
+	api, err := sr.NewClient(sr.URLs(registryURL), sr.HTTPClient(&http.Client{Transport: transport}))
+	if err != nil {
+		return 0, err
+	}
+	types := map[string]sr.SchemaType{"AVRO": sr.TypeAvro, "PROTOBUF": sr.TypeProtobuf, "JSONSCHEMA": sr.TypeJSON}
+	schema := sr.Schema{Schema: c.schema, Type: types[c.format]}
+	found, err := api.LookupSchema(ctx, subject, schema)
+	if e, ok := errors.AsType[*sr.ResponseError](err); !ok || e.StatusCode != http.StatusNotFound {
+		return found.Version, err
+	}
+	if _, err := api.RegisterSchema(ctx, subject, schema, -1 /* id */, -1 /* version */); err != nil {
+		return 0, err
+	}
+	found, err = api.LookupSchema(ctx, subject, schema)
+	return found.Version, err
+}
+
+func registryFailure(err error) *apiError {
+	response, isResponse := errors.AsType[*sr.ResponseError](err)
+	code := codeInvalidSchema
+	switch {
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		code = codeUnavailable
+	case !isResponse:
+	case response.StatusCode == http.StatusNotFound:
+		code = codeUnknownSchema
+	case response.StatusCode == http.StatusForbidden:
+		code = codeForbidden
+	case response.StatusCode == http.StatusConflict:
+		code = http.StatusConflict
+	case response.StatusCode == http.StatusTooManyRequests:
+		code = codeQuota
+	case response.StatusCode >= http.StatusInternalServerError:
+		code = codeUnavailable
+	}
+	return errorf(code, "%v", err)
+}
