@@ -29,13 +29,13 @@ func (s *avroSchema) print(out *textBuffer, normalize bool) {
 }
 
 func (s *avroSchema) printResolved() (string, error) {
-	out := &textBuffer{limit: maxTotalBytes}
+	out := &textBuffer{limit: maxExpandedBytes}
 	s.printWith(&avroPrinter{out: out, defines: anyAvroType}, s.root)
 	return out.result()
 }
 
 func (s *avroSchema) printStructure() (string, error) {
-	out := &textBuffer{limit: maxTotalBytes}
+	out := &textBuffer{limit: maxExpandedBytes}
 	s.printWith(&avroPrinter{out: out, defines: anyAvroType, structureOnly: true}, s.root)
 	return out.result()
 }
@@ -44,7 +44,7 @@ func (s *avroSchema) printStructure() (string, error) {
 func (s *avroSchema) haveSameStructure(a, b *avroType) bool {
 	var texts [2]textBuffer
 	for i, t := range []*avroType{a, b} {
-		texts[i].limit = maxTotalBytes
+		texts[i].limit = maxExpandedBytes
 		isRoot := func(other *avroType) bool { return other == t }
 		s.printWith(&avroPrinter{out: &texts[i], defines: isRoot, structureOnly: true}, t)
 	}

@@ -16,7 +16,7 @@ func Indent(schemaType Type, text string) string {
 	if err != nil {
 		return text
 	}
-	out := textBuffer{limit: maxTotalBytes}
+	out := textBuffer{limit: maxExpandedBytes}
 	jsonPrinter{indent: true}.print(&out, v)
 	out.write("\n")
 	indented, err := out.result()

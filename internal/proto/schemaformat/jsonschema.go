@@ -107,6 +107,14 @@ type number struct {
 	value *big.Rat
 }
 
+// steps returns the cost of computing with n, which may be nil.
+func (n *number) steps() int {
+	if n == nil {
+		return 0
+	}
+	return (n.value.Num().BitLen() + n.value.Denom().BitLen()) / 8
+}
+
 // parseNumber returns nil for a value that is not a number, or whose digits would take much time.
 func parseNumber(v *jsonValue) *number {
 	const maxDigits = 400 // a float64 has at most 309 before the point
@@ -214,7 +222,7 @@ func (b shapeBuilder) valueParts() (parts []*shape) {
 func newValueShape(kind shapeKind, values ...*jsonValue) *shape {
 	s := &shape{kind: kind, isValue: make(map[string]bool)}
 	for _, v := range values {
-		out := textBuffer{limit: 2 * maxTotalBytes} // which is enough for any respelling of its numbers
+		out := textBuffer{limit: 2 * maxExpandedBytes} // which is enough for any respelling of its numbers
 		jsonPrinter{sortKeys: true, number: plainNumber}.print(&out, v)
 		text := string(out.bytes)
 		s.values = append(s.values, text)

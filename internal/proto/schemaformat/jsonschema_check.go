@@ -236,6 +236,7 @@ func (c shapeChecker) compareLimits(reader, writer *shape, at *path) (problems [
 			continue
 		}
 		written := writer.limits[i].value
+		c.spend(written.steps() + l.value.steps())
 		excess := written.value.Cmp(l.value.value)
 		if strings.Contains(strings.ToLower(l.keyword), "min") {
 			excess = -excess
@@ -252,7 +253,7 @@ func (c shapeChecker) compareNumbers(reader, writer *shape, at *path) []problem 
 	if reader.isInteger && !writer.isInteger {
 		return c.mismatch(reader, writer, at)
 	}
-	if reader.multipleOf == nil {
+	if reader.multipleOf == nil || !c.spend(reader.multipleOf.steps()+writer.multipleOf.steps()) {
 		return nil
 	}
 	if writer.multipleOf != nil && new(big.Rat).Quo(writer.multipleOf.value, reader.multipleOf.value).IsInt() {

@@ -95,7 +95,7 @@ func (s *protoSchema) compile() (linker.File, error) {
 		if f == nil || f.isStandard {
 			return protocompile.SearchResult{}, fs.ErrNotExist
 		}
-		out := &textBuffer{limit: maxTotalBytes}
+		out := &textBuffer{limit: maxExpandedBytes}
 		(&protoPrinter{out: out, schema: s, omitUnknown: true}).printFile(f.descriptor)
 		text, err := out.result()
 		return protocompile.SearchResult{Source: strings.NewReader(text)}, err
@@ -145,7 +145,7 @@ func (s *protoSchema) linkedDescriptor() (*fileProto, error) {
 	if compiled, err := s.compile(); err == nil {
 		return protodesc.ToFileDescriptorProto(compiled), nil
 	}
-	out := &textBuffer{limit: maxTotalBytes}
+	out := &textBuffer{limit: maxExpandedBytes}
 	(&protoPrinter{out: out, schema: s, omitUnknown: true, qualify: true}).printFile(s.root.descriptor)
 	text, err := out.result()
 	if err != nil {

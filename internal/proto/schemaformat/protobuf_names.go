@@ -15,6 +15,9 @@ const (
 	maxImportPaths = 2 * maxReferences
 	// maxNameSearches limits the searches of one file for one candidate name, in the whole schema.
 	maxNameSearches = 4 << 20
+	// The compiler compares the members of a message with each other.
+	maxFields          = 10_000
+	maxExtensionRanges = 100
 )
 
 var errTooManyImports = errors.New("resolving the type names takes too long: use fewer imports, or qualify the names")
@@ -222,6 +225,9 @@ func (l *protoLoader) resolveMembers(scope string, messages []*messageProto, enu
 }
 
 func (l *protoLoader) resolveMessage(scope string, m *messageProto) {
+	if len(m.GetField()) > maxFields || len(m.GetExtensionRange()) > maxExtensionRanges {
+		l.fail(fmt.Errorf("%s has more than %d fields or %d extension ranges", scope, maxFields, maxExtensionRanges))
+	}
 	l.resolveOptions(scope, m.GetOptions())
 	l.resolveMembers(scope, m.GetNestedType(), m.GetEnumType(), m.GetField())
 	l.resolveMembers(scope, nil, nil, m.GetExtension())

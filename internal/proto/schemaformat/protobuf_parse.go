@@ -1,13 +1,13 @@
 package schemaformat
 
 import (
+	"cmp"
 	"encoding/base64"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"github.com/bufbuild/protocompile/ast"
 	"github.com/bufbuild/protocompile/parser"
 	"github.com/bufbuild/protocompile/reporter"
 	"google.golang.org/protobuf/proto"
@@ -59,6 +59,87 @@ func parseProtoText(path, text string) (file *fileProto, err error) {
 			file, err = nil, fmt.Errorf("the text cannot be parsed: %v", cause)
 		}
 	}()
+	prepared, err := prepareProtoText(text)
+	if err != nil {
+		return nil, err
+	}
+	file, err = descriptorOf(path, prepared)
+	if len(prepared) != len(text) {
+		err = withoutPosition(err)
+	}
+	return file, err
+}
+
+const (
+	// maxProtoElements limits the statements, list items and strings in a file. Each takes the
+	// compiler some kilobytes.
+	maxProtoElements = 60_000
+	maxColumn        = 2000
+)
+
+// prepareProtoText limits the size and the nesting of a text before the parser sees it. Dotted names
+// count as nesting. It also breaks long lines, because computing a column reads its whole line.
+func prepareProtoText(text string) (string, error) {
+	var prepared strings.Builder
+	var depth, dots, elements, column int
+	for text != "" {
+		piece := text[:protoPieceLength(text)]
+		text = text[len(piece):]
+		switch piece[0] {
+		case '{', '[', '<':
+			depth++
+		case '}', ']', '>':
+			depth = max(depth-1, 0)
+		case '.':
+			dots++
+		}
+		isElement := strings.IndexByte(`;,:{["'`, piece[0]) >= 0
+		if isElement {
+			elements++
+			dots = 0
+		}
+		if depth+dots > maxDepth {
+			return "", errTooDeep
+		}
+		if elements > maxProtoElements {
+			return "", fmt.Errorf("the file has more than %d statements and values", maxProtoElements)
+		}
+		if isElement && column > maxColumn {
+			prepared.WriteByte('\n')
+			column = 0
+		}
+		prepared.WriteString(piece)
+		column += len(piece)
+		if piece == "\n" {
+			column = 0
+		}
+	}
+	return prepared.String(), nil
+}
+
+// protoPieceLength returns the length of the comment or string at the start of text, or else 1.
+func protoPieceLength(text string) int {
+	quote := text[0]
+	if quote != '"' && quote != '\'' {
+		if strings.HasPrefix(text, "/*") {
+			return cmp.Or(commentLength(text), len(text))
+		}
+		return max(commentLength(text), 1)
+	}
+	for i := 1; i < len(text); i++ {
+		switch text[i] {
+		case '\\':
+			i++
+		case quote:
+			return i + 1
+		case '\n':
+			return i
+		}
+	}
+	return len(text)
+}
+
+func descriptorOf(path, text string) (*fileProto, error) {
 	tree, err := parser.Parse(path, strings.NewReader(text), reporter.NewHandler(nil))
 	if err != nil {
 		return nil, err
@@ -66,58 +147,6 @@ func parseProtoText(path, text string) (file *fileProto, err error) {
 	if tree.Edition != nil {
 		return nil, errEditions
 	}
-	tokens, err := tokensOf(tree)
-	if err != nil {
-		return nil, err
-	}
-	if !hasLongLine(text) {
-		return descriptorOf(tree)
-	}
-	// Computing a column takes time in proportion to it, so long lines are broken.
-	tree, err = parser.Parse(path, strings.NewReader(strings.Join(tokens, "\n")), reporter.NewHandler(nil))
-	if err == nil {
-		file, err = descriptorOf(tree)
-	}
-	return file, withoutPosition(err)
-}
-
-func hasLongLine(text string) bool {
-	for line := range strings.Lines(text) {
-		if len(line) > 4096 {
-			return true
-		}
-	}
-	return false
-}
-
-// tokensOf returns the text of each token. It limits the nesting of brackets and of dotted names,
-// which the later steps follow by recursion.
-func tokensOf(tree *ast.FileNode) (tokens []string, err error) {
-	depth, dots := 0, 0
-	sequence := tree.Tokens()
-	for token, ok := sequence.First(); ok; token, ok = sequence.Next(token) {
-		text := tree.TokenInfo(token).RawText()
-		switch text {
-		case "{", "[", "<":
-			depth++
-			dots = 0
-		case "}", "]", ">":
-			depth--
-			dots = 0
-		case "=", ";":
-			dots = 0
-		case ".":
-			dots++
-		}
-		if depth+dots > maxDepth {
-			return nil, errTooDeep
-		}
-		tokens = append(tokens, text)
-	}
-	return tokens, nil
-}
-
-func descriptorOf(tree *ast.FileNode) (*fileProto, error) {
 	result, err := parser.ResultFromAST(tree, false /* validate */, reporter.NewHandler(nil))
 	if err != nil {
 		return nil, err

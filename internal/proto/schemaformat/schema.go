@@ -33,7 +33,9 @@ const (
 	// MaxTextBytes limits the text of one schema, as given and as printed.
 	MaxTextBytes = 1 << 20
 	// maxTotalBytes limits a schema together with all that it refers to.
-	maxTotalBytes = 4 << 20
+	maxTotalBytes = 2 << 20
+	// maxExpandedBytes limits the texts that are printed for other uses than storing them.
+	maxExpandedBytes = 4 << 20
 	// maxReferences limits the schemas that one schema refers to, directly or not.
 	maxReferences = 1000
 	// maxDepth limits the nesting of brackets in a text.
