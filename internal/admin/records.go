@@ -121,3 +121,13 @@ func (f *abortFilter) isVisible(b record.Batch) bool {
 	}
 	return false
 }
+
+// ReadRecords calls visit for each record of a partition in a range, including uncommitted ones.
+func (cl *Client) ReadRecords(
+	ctx context.Context, topic string, partition int32, r OffsetRange, visit func(Record),
+) error {
+	return cl.readRange(ctx, topic, partition, &r, boundedRecords, func(found Record) bool {
+		visit(found)
+		return true
+	})
+}

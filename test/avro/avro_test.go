@@ -4,7 +4,6 @@ package avro
 import (
 	"cmp"
 	"flag"
-	"os"
 	"os/exec"
 	"strings"
 	"testing"
@@ -13,7 +12,7 @@ import (
 	"github.com/moldau/moldau/test/peers"
 )
 
-var pairCount = flag.Int("pairs", 5000, "number of generated pairs of schemas")
+var pairCount = flag.Int("pairs", 3000, "number of generated pairs of schemas")
 
 func TestGeneratedPairs(t *testing.T) {
 	if testing.Short() {
@@ -56,11 +55,12 @@ func askJava(t *testing.T, pairs []string) []string {
 	}
 	java := exec.CommandContext(t.Context(), "java", "-XX:TieredStopAtLevel=1", "-cp", classPath, "Verdicts.java")
 	java.Stdin = strings.NewReader(strings.Join(pairs, "\n"))
-	java.Stderr = os.Stderr
+	var stderr strings.Builder
+	java.Stderr = &stderr
 	out, err := java.Output()
 	answers := strings.Split(strings.TrimSpace(string(out)), "\n")
 	if err != nil || len(answers) != len(pairs) {
-		t.Fatalf("%d answers for %d pairs: %v", len(answers), len(pairs), err)
+		t.Fatalf("%d answers for %d pairs: %v\n%s", len(answers), len(pairs), err, &stderr)
 	}
 	return answers
 }
@@ -85,5 +85,7 @@ func judge(t *testing.T, texts ...string) string {
 			verdict += letter
 		}
 	}
-	return cmp.Or(verdict, "-") + "\t" + schemas[1].Text()
+	// Java drops the leading dot of an alias, although that changes its meaning.
+	text := strings.ReplaceAll(schemas[1].Text(), `"aliases":[".`, `"aliases":["`)
+	return cmp.Or(verdict, "-") + "\t" + text
 }

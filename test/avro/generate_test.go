@@ -56,9 +56,17 @@ func (g *generator) schema(seed uint64, namespace string, depth int) string {
 	case "record", "enum", "fixed":
 		return g.named(r, kind, namespace, depth)
 	case "name":
-		return `"` + g.pick(r, append([]string{"int"}, g.defined...)...) + `"`
+		return use(g.pick(r, append([]string{"int"}, g.defined...)...), namespace)
 	}
 	return g.simple(r)
+}
+
+// use refers to a type. Avro has no portable way to name one without a namespace from inside one.
+func use(fullName, namespace string) string {
+	if namespace != "" && !strings.Contains(fullName, ".") {
+		return `"int"`
+	}
+	return `"` + fullName + `"`
 }
 
 func (g *generator) simple(r *rand.Rand) string {
@@ -83,6 +91,7 @@ func joinPresent(texts []string) string {
 }
 
 func (g *generator) named(r *rand.Rand, kind, namespace string, depth int) string {
+	enclosing := namespace
 	original := fmt.Sprint("T", r.IntN(12))
 	name := g.pick(r, original, original, original, "Renamed"+original)
 	attributes := g.maybe(r, `,"aliases":["`+original+`"]`, `,"aliases":["x.`+original+`","Other"]`, `,"aliases":[".`+original+`"]`)
@@ -99,7 +108,7 @@ func (g *generator) named(r *rand.Rand, kind, namespace string, depth int) strin
 	}
 	fullName := strings.TrimPrefix(namespace+"."+name[strings.LastIndex(name, ".")+1:], ".")
 	if slices.Contains(g.defined, fullName) {
-		return `"` + fullName + `"`
+		return use(fullName, enclosing)
 	}
 	g.defined = append(g.defined, fullName)
 	switch kind {
@@ -124,6 +133,9 @@ func (g *generator) fields(r *rand.Rand, namespace string, depth int) string {
 		anyValue := g.pick(r, `null`, `1`, `1.0`, `"A"`, `"NaN"`, `[]`, `{}`, `3000000000`, `{"a":1,"b":null}`)
 		if name == "" {
 			continue
+		}
+		if strings.Contains(attributes, `"`+name+`"`) {
+			attributes = "" // Java gives no verdict on a field that is its own alias
 		}
 		fieldType := g.schema(seed, namespace, depth+1)
 		if fitting := fittingDefault(fieldType); defaultValue == "fitting" && fitting != "" {

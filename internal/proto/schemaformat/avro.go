@@ -208,7 +208,11 @@ func (t *avroType) parseName(namespace string) error {
 		return fmt.Errorf("%s: %w", t, err)
 	}
 	for _, alias := range aliases {
-		t.aliases = append(t.aliases, newAvroName(alias, t.name.namespace))
+		name := newAvroName(alias, t.name.namespace)
+		if strings.HasPrefix(alias, ".") {
+			name = avroName{t.name.namespace, alias} // which matches nothing, as in Avro for Java
+		}
+		t.aliases = append(t.aliases, name)
 	}
 	return nil
 }

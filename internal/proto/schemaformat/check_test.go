@@ -100,7 +100,7 @@ func TestAvroVerdicts(t *testing.T) {
 		{record("R", field("next", `["null","R"]`)), record("R", field("next", `["null","R","int"]`)), "B"},
 		{record("x.R"), `{"type":"record","name":"y.Q","aliases":["R"],"fields":[]}`, "-"},
 		{record("x.R"), `{"type":"record","name":"y.Q","aliases":["x.R"],"fields":[]}`, "B"},
-		{record("R"), `{"type":"record","name":"y.Q","aliases":[".R"],"fields":[]}`, "B"},
+		{record("R"), `{"type":"record","name":"y.Q","aliases":[".R"],"fields":[]}`, "-"},
 		{record("R", field("a", `"int"`), field("b", `"int"`)), record("R", field("a", `"int","aliases":["b"]`)), "-"},
 		{record("R", field("a", `"int"`)), `[` + record("x.R", field("z", `"int"`)) + `,` + record("y.R") + `]`, "B"},
 		{writer, `[` + firstFails + `,` + record("y.A", field("b", `"x.B"`)) + `]`, "-"},

@@ -93,9 +93,11 @@ func prepareProtoText(text string) (string, error) {
 		case '.':
 			dots++
 		}
-		isElement := strings.IndexByte(`;,:{["'`, piece[0]) >= 0
+		isElement := strings.IndexByte(`;,:{[<("'`, piece[0]) >= 0
 		if isElement {
 			elements++
+		}
+		if isElement && piece != "(" {
 			dots = 0
 		}
 		if depth+dots > maxDepth {

@@ -1,0 +1,326 @@
+package schemas
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+
+	"github.com/moldau/moldau/internal/admin"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// ImportOptions control an import.
+type ImportOptions struct {
+	DryRun bool
+	// DropRules imports versions and configs without their ruleSet. Otherwise they fail.
+	DropRules bool
+	// Progress gets the count of subjects that were read, and then of versions that were written.
+	Progress func(step string, done, total int)
+}
+
+// ImportResult says what an import did, or what a dry run would do.
+type ImportResult struct {
+	Imported int `json:"imported"` // versions
+	Present  int `json:"present"`  // versions that the target already had
+	// Settings lists the scopes whose config or mode was set. "" is the whole registry.
+	Settings []string `json:"settings"`
+	Warnings []string `json:"warnings"`
+	// Failures has the versions and settings that the target does not accept.
+	Failures []string `json:"failures"`
+}
+
+const (
+	importMode   = "IMPORT"
+	readOnlyMode = "READONLY"
+	// placeholderSubject holds an ID for a moment, so that the registry counts it as used.
+	placeholderSubject = "__moldau_import"
+)
+
+// Import copies a snapshot into the registry, with its IDs and version numbers. It changes nothing if
+// one of those has another meaning there. It skips what is present, so it can be repeated.
+//
+// The registry is in IMPORT mode meanwhile, because a new schema could take an ID that is still to
+// come. The error is nil if only single versions or settings have failed.
+func (c *Client) Import(ctx context.Context, source *Snapshot, opt ImportOptions) (ImportResult, error) {
+	target, err := c.ReadSnapshot(ctx, func(done, total int) { opt.Progress("comparing subjects", done, total) })
+	if err != nil {
+		return ImportResult{}, err
+	}
+	if err := checkConflicts(source, target); err != nil {
+		return ImportResult{}, err
+	}
+	im := &importer{client: c, opt: opt, source: source, target: target}
+	im.result = ImportResult{
+		Settings: []string{},
+		Warnings: append([]string{}, source.warnings...),
+		Failures: []string{},
+	}
+	err = im.inImportMode(ctx, func() error {
+		if err := im.copyVersions(ctx); err != nil {
+			return err
+		}
+		return im.reserveIDs(ctx)
+	})
+	if err == nil {
+		err = im.copySettings(ctx)
+	}
+	return im.result, err
+}
+
+type contextID struct {
+	context string
+	id      int32
+}
+
+func (v Version) contextID() contextID { return contextID{contextOf(v.Subject), v.ID} }
+
+func checkConflicts(source, target *Snapshot) error {
+	byID := make(map[contextID]Version)
+	for _, v := range target.sorted() {
+		byID[v.contextID()] = v
+	}
+	var conflicts []string
+	for _, v := range source.sorted() {
+		if own, exists := target.versions[v.key()]; exists && own.ID != v.ID {
+			conflicts = append(conflicts, fmt.Sprintf("version %d of subject %q has the ID %d here, but %d in the source",
+				v.Number, v.Subject, own.ID, v.ID))
+		} else if own, exists := byID[v.contextID()]; exists && !isSameSchema(source, v, target, own) {
+			conflicts = append(conflicts, fmt.Sprintf("ID %d is a schema of subject %q here, but another one of "+
+				"subject %q in the source", v.ID, own.Subject, v.Subject))
+		}
+	}
+	if len(conflicts) == 0 {
+		return nil
+	}
+	const shownMax = 10
+	return &admin.Error{
+		Message: fmt.Sprintf("nothing was imported, because the registries conflict in %d of the versions:\n  %s",
+			len(conflicts), strings.Join(conflicts[:min(len(conflicts), shownMax)], "\n  ")),
+		Hint: "import into a context with its own IDs: --to-context NAME",
+	}
+}
+
+func isSameSchema(source *Snapshot, a Version, target *Snapshot, b Version) bool {
+	isSameReference := func(x, y schemaformat.Reference) bool {
+		return x.Name == y.Name && targetOf(a.Subject, x) == targetOf(b.Subject, y)
+	}
+	if a.Language() != b.Language() || !slices.EqualFunc(a.References, b.References, isSameReference) {
+		return false
+	}
+	if a.Text == b.Text {
+		return true
+	}
+	parsedA, errA := source.parse(a)
+	parsedB, errB := target.parse(b)
+	return errA == nil && errB == nil && parsedA.Text() == parsedB.Text()
+}
+
+type importer struct {
+	client         *Client
+	opt            ImportOptions
+	source, target *Snapshot
+	result         ImportResult
+}
+
+// write sends a request that changes the registry, unless this is a dry run.
+func (im *importer) write(ctx context.Context, method, path string, body any) error {
+	if im.opt.DryRun {
+		return nil
+	}
+	return im.client.do(ctx, method, path, body, new(json.RawMessage))
+}
+
+func (im *importer) warnf(format string, args ...any) {
+	im.result.Warnings = append(im.result.Warnings, fmt.Sprintf(format, args...))
+}
+
+// record counts err as a failure of one item if it is about that item, and otherwise returns it.
+func (im *importer) record(item string, err error) error {
+	if err == nil {
+		return nil
+	}
+	isRejected := slices.Contains([]int{http.StatusUnprocessableEntity, http.StatusRequestEntityTooLarge}, statusOf(err))
+	if !isRejected && !errors.Is(err, errHasRules) {
+		return fmt.Errorf("%s: %w", item, err)
+	}
+	im.result.Failures = append(im.result.Failures, fmt.Sprintf("%s: %v", item, err))
+	return nil
+}
+
+// inImportMode restores the mode only if run succeeds. Until then, the source has IDs that the
+// registry would give to other schemas.
+func (im *importer) inImportMode(ctx context.Context, run func() error) error {
+	const resume = `PUT /mode with {"mode":"READWRITE"}`
+	previous := im.target.modes[""]
+	if err := im.write(ctx, http.MethodPut, "/mode?force=true", modeBody{importMode}); err != nil {
+		return fmt.Errorf("switch the registry to IMPORT mode: %w", err)
+	}
+	err := run()
+	if err == nil && previous == importMode {
+		im.warnf("the registry was in IMPORT mode and still is; to let it accept new schemas, send %s", resume)
+		return nil
+	}
+	if err == nil {
+		err = im.write(ctx, http.MethodPut, "/mode", modeBody{previous})
+	}
+	if err != nil {
+		hint := "the registry stays in IMPORT mode and accepts no new schemas; repeat the import, and then send " + resume
+		return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
+	}
+	return nil
+}
+
+func (im *importer) copyVersions(ctx context.Context) error {
+	versions := im.source.inDependencyOrder()
+	for i, v := range versions {
+		im.opt.Progress("importing versions", i, len(versions))
+		// A deletion is copied, but one in the target is never undone.
+		if own, exists := im.target.versions[v.key()]; exists && (own.Deleted || !v.Deleted) {
+			im.result.Present++
+			continue
+		}
+		item := fmt.Sprintf("version %d of subject %q", v.Number, v.Subject)
+		if err := im.record(item, im.copyVersion(ctx, v, item)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+var errHasRules = errors.New("it has a ruleSet, which this registry does not support; --drop-rules imports it without")
+
+func (im *importer) copyVersion(ctx context.Context, v Version, item string) error {
+	if err := im.dropRules(v.RuleSet, item); err != nil {
+		return err
+	}
+	v.RuleSet = nil
+	// The source's clients may understand what our parser does not.
+	_, parseErr := im.source.parse(v)
+	path := fmt.Sprintf("%s?force=%t", versionsPath(v.Subject), parseErr != nil)
+	if err := im.write(ctx, http.MethodPost, path, v); err != nil {
+		return err
+	}
+	if parseErr != nil {
+		im.warnf("%s cannot be compared with new versions: %v", item, parseErr)
+	}
+	im.result.Imported++
+	im.target.add(v)
+	return nil
+}
+
+// dropRules returns an error if a ruleSet has rules that may not be dropped.
+func (im *importer) dropRules(ruleSet json.RawMessage, item string) error {
+	var lists map[string][]json.RawMessage
+	isEmpty := len(ruleSet) == 0 || json.Unmarshal(ruleSet, &lists) == nil
+	for _, rules := range lists {
+		isEmpty = isEmpty && len(rules) == 0
+	}
+	if isEmpty {
+		return nil
+	}
+	if !im.opt.DropRules {
+		return errHasRules
+	}
+	im.warnf("%s loses its ruleSet", item)
+	return nil
+}
+
+// reserveIDs makes the registry continue above the highest ID that the source has used. Records may
+// still carry an ID whose schema was deleted permanently, and must not be read with another schema.
+func (im *importer) reserveIDs(ctx context.Context) error {
+	isInSource := make(map[contextID]bool)
+	for _, v := range im.source.versions {
+		isInSource[v.contextID()] = true
+	}
+	for _, context := range slices.Sorted(maps.Keys(im.source.highestIDs)) {
+		id := im.source.highestIDs[context]
+		if im.opt.DryRun || id <= im.target.highestIDs[context] {
+			continue
+		}
+		if isInSource[contextID{context, id}] && id < math.MaxInt32 {
+			id++ // that version has failed, and a later import needs its ID
+		}
+		subject := context + placeholderSubject
+		err := im.write(ctx, http.MethodPost, versionsPath(subject), Version{ID: id, Schema: Schema{Text: `"null"`}})
+		if err == nil {
+			_, err = im.client.Delete(ctx, subject, 0 /* number */, true /* permanent */)
+		}
+		if err := im.record(fmt.Sprintf("reserve the IDs up to %d", id), err); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func describeScope(scope string) string {
+	if scope == "" {
+		return "the registry"
+	}
+	return fmt.Sprintf("%q", scope)
+}
+
+// copySettings copies the configs, and the mode of read-only subjects. The mode of the whole source is
+// left out, because it is made read-only for the move.
+func (im *importer) copySettings(ctx context.Context) error {
+	for _, scope := range slices.Sorted(maps.Keys(im.source.configs)) {
+		item := "the config of " + describeScope(scope)
+		if err := im.record(item, im.copyConfig(ctx, scope, item)); err != nil {
+			return err
+		}
+	}
+	for _, scope := range slices.Sorted(maps.Keys(im.source.modes)) {
+		isSubject := scope != contextOf(scope)
+		if !isSubject || im.source.modes[scope] != readOnlyMode || im.target.modes[scope] != "" {
+			continue
+		}
+		if err := im.write(ctx, http.MethodPut, "/mode"+segment(scope), modeBody{readOnlyMode}); err != nil {
+			return fmt.Errorf("set the mode of %q: %w", scope, err)
+		}
+		im.result.Settings = append(im.result.Settings, scope)
+	}
+	slices.Sort(im.result.Settings)
+	im.result.Settings = slices.Compact(im.result.Settings)
+	return nil
+}
+
+func (im *importer) copyConfig(ctx context.Context, scope, item string) error {
+	wanted := im.source.configs[scope]
+	for _, field := range []string{"defaultRuleSet", "overrideRuleSet"} {
+		if err := im.dropRules(wanted[field], item); err != nil {
+			return err
+		}
+	}
+	changes := make(config)
+	for _, field := range []string{
+		"compatibilityLevel", "compatibilityPolicy", "compatibilityGroup", "normalize", "alias",
+		"defaultMetadata", "overrideMetadata",
+	} {
+		value := decode(wanted[field])
+		if value != nil && !reflect.DeepEqual(value, decode(im.target.configs[scope][field])) {
+			changes[strings.TrimSuffix(field, "Level")] = wanted[field] // PUT calls the level "compatibility"
+		}
+	}
+	if len(changes) == 0 {
+		return nil
+	}
+	if err := im.write(ctx, http.MethodPut, "/config"+segment(scope), changes); err != nil {
+		return err
+	}
+	im.result.Settings = append(im.result.Settings, scope)
+	return nil
+}
+
+// decode returns nil for a field that is missing or null.
+func decode(field json.RawMessage) (value any) {
+	if json.Unmarshal(field, &value) != nil {
+		return nil
+	}
+	return value
+}

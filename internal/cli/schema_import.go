@@ -1,0 +1,151 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/kit/redact"
+	"github.com/moldau/moldau/streams/serde/registry"
+)
+
+type schemaImportOptions struct {
+	schemas.ImportOptions
+	topic         string
+	bootstrap     []string
+	commandConfig string
+	toContext     string
+}
+
+func newSchemaImport(c *cli) *cobra.Command {
+	var o schemaImportOptions
+	cmd := &cobra.Command{
+		Use:   "import {URL | --topic TOPIC}",
+		Short: "Copy another registry, with its schema IDs",
+		Long: `Copy the subjects, versions, IDs and settings of another registry, from its URL or from the topic
+that holds its state. Nothing is changed if an ID or a version has another meaning here. The import
+can be repeated to copy what was registered since.
+
+This registry accepts no new schemas while the import runs. The source's credentials go into its
+URL, or into MOLDAU_SOURCE_REGISTRY_LOGIN as USER:PASSWORD.`,
+		Example: `  moldau schema import http://old-registry:8081 --dry-run
+  moldau schema import --topic _schemas
+  moldau schema import --topic _schemas --source-bootstrap-server old-kafka:9092 --to-context legacy`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if o.topic != "" {
+				return argsBetween(0, 0)(cmd, args)
+			}
+			if len(o.bootstrap) > 0 || o.commandConfig != "" {
+				return errors.New("the --source flags need --topic")
+			}
+			return argsBetween(1, 1)(cmd, args)
+		},
+		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
+			return c.importSchemas(ctx, cl, args, o)
+		}),
+	}
+	f := cmd.Flags()
+	f.StringVar(&o.topic, "topic", "", "read the source's topic, usually _schemas, instead of its URL")
+	f.StringSliceVar(&o.bootstrap, "source-bootstrap-server", nil, "the brokers with the topic (default: this cluster)")
+	f.StringVar(&o.commandConfig, "source-command-config", "", "Kafka client properties file for those brokers")
+	f.StringVar(&o.toContext, "to-context", "", "import into this schema context, which has IDs of its own")
+	f.BoolVar(&o.DropRules, "drop-rules", false, "import versions and configs without their ruleSet")
+	f.BoolVar(&o.DryRun, "dry-run", false, "look for conflicts and print what would be imported")
+	return cmd
+}
+
+func (c *cli) importSchemas(ctx context.Context, cl *schemas.Client, args []string, o schemaImportOptions) error {
+	progress := c.newThrottledProgress()
+	defer progress.clear()
+	o.Progress = func(step string, done, total int) {
+		progress.show(func() string { return fmt.Sprintf("%s: %d of %d", step, done, total) })
+	}
+	source, err := c.readSchemaSource(ctx, args, o)
+	if err == nil && o.toContext != "" {
+		source, err = source.InContext(o.toContext)
+	}
+	if err != nil {
+		return err
+	}
+	result, err := cl.Import(ctx, source, o.ImportOptions)
+	if err != nil {
+		return err
+	}
+	progress.clear()
+	errs := []error{c.print(result, func(w io.Writer) { writeSchemaImport(w, result, o.DryRun) })}
+	for _, failure := range result.Failures {
+		errs = append(errs, errors.New("not imported: "+failure))
+	}
+	return errors.Join(errs...)
+}
+
+func (c *cli) readSchemaSource(ctx context.Context, args []string, o schemaImportOptions) (*schemas.Snapshot, error) {
+	progress := func(done, total int) { o.Progress("reading the source", done, total) }
+	if o.topic != "" {
+		cl, err := c.forSourceCluster(o).connect(ctx)
+		if err != nil {
+			return nil, err
+		}
+		defer cl.Close()
+		return schemas.ReadTopic(ctx, cl.admin, o.topic, progress)
+	}
+	u, err := url.Parse(args[0])
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		return nil, usagef("invalid registry URL %q; expected one like http://host:8081", redact.URL(args[0]))
+	}
+	config := registry.Config{Timeout: c.timeout}
+	config.Username, config.Password, _ = strings.Cut(c.env.get("MOLDAU_SOURCE_REGISTRY_LOGIN"), ":")
+	if u.User != nil {
+		config.Username = u.User.Username()
+		config.Password, _ = u.User.Password()
+		u.User = nil
+	}
+	config.URLs = []string{u.String()}
+	cl, err := newSchemaClient(config)
+	if err != nil {
+		return nil, err
+	}
+	source, err := cl.ReadSnapshot(ctx, progress)
+	if err != nil {
+		return nil, fmt.Errorf("the source registry %s: %w", u, err)
+	}
+	return source, nil
+}
+
+// forSourceCluster returns the invocation that connects to the brokers with the source's topic. Other
+// brokers get none of this cluster's credentials.
+func (c *cli) forSourceCluster(o schemaImportOptions) *cli {
+	if len(o.bootstrap) == 0 && o.commandConfig == "" {
+		return c
+	}
+	source := *c
+	source.bootstrap = o.bootstrap
+	source.context = ""
+	source.credentials = credentials{CommandConfig: o.commandConfig}
+	source.env = slices.Concat(c.env, environ{
+		"MOLDAU_BOOTSTRAP=", "MOLDAU_COMMAND_CONFIG=", "MOLDAU_SASL_PASSWORD=", "MOLDAU_TLS_KEY_PASSWORD=",
+	})
+	return &source
+}
+
+func writeSchemaImport(w io.Writer, result schemas.ImportResult, isDryRun bool) {
+	for _, warning := range result.Warnings {
+		fmt.Fprintln(w, "warning:", warning)
+	}
+	verb := "imported"
+	if isDryRun {
+		verb = "would import"
+	}
+	if slices.Contains(result.Settings, "") {
+		fmt.Fprintln(w, verb, "the global config, which also applies to the subjects that were here before")
+	}
+	fmt.Fprintf(w, "%s %s and %s; already present: %s\n", verb, plural(int64(result.Imported), "version"),
+		plural(int64(len(result.Settings)), "config"), plural(int64(result.Present), "version"))
+}

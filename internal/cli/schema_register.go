@@ -1,0 +1,264 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/moldau/moldau/internal/admin/schemas"
+	"github.com/moldau/moldau/internal/proto/schemaformat"
+)
+
+// schemaFileOptions are the flags of the commands that read a schema from a file.
+type schemaFileOptions struct {
+	language   string
+	references []string
+	normalize  bool
+}
+
+func (o *schemaFileOptions) register(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.Var(newEnumFlag(&o.language, "", "avro", "protobuf", "json"), "type",
+		"the schema language (default: from the file's name and content)")
+	f.StringArrayVar(&o.references, "reference", nil,
+		"a registered schema that this one uses, as NAME=SUBJECT:VERSION; may be repeated")
+	f.BoolVar(&o.normalize, "normalize", false, "ignore the order of keys, fields and options")
+}
+
+func (c *cli) readSchemaFile(path string, o schemaFileOptions) (s schemas.Schema, err error) {
+	for _, text := range o.references {
+		r, err := parseSchemaReference(text)
+		if err != nil {
+			return s, err
+		}
+		s.References = append(s.References, r)
+	}
+	s.Text, err = c.readSchemaText(path)
+	if err != nil {
+		return s, err
+	}
+	s.Type = schemaformat.Type(strings.ToUpper(o.language))
+	if s.Type == "" {
+		s.Type, err = detectSchemaType(path, s.Text)
+	}
+	return s, err
+}
+
+func (c *cli) readSchemaText(path string) (string, error) {
+	in := c.stdin
+	if path != "-" {
+		file, err := os.Open(path)
+		if err != nil {
+			return "", err
+		}
+		defer file.Close()
+		in = file
+	}
+	b, err := io.ReadAll(io.LimitReader(in, schemaformat.MaxTextBytes+1))
+	if len(b) > schemaformat.MaxTextBytes {
+		err = fmt.Errorf("%s is larger than %s, the limit for a schema", path, formatBytes(schemaformat.MaxTextBytes))
+	}
+	return strings.TrimPrefix(string(b), "\uFEFF"), err
+}
+
+func parseSchemaReference(text string) (r schemaformat.Reference, err error) {
+	name, target, _ := strings.Cut(text, "=")
+	colon := strings.LastIndexByte(target, ':')
+	if name == "" || colon < 1 {
+		return r, usagef("--reference %q is not of the form NAME=SUBJECT:VERSION", text)
+	}
+	number, err := parseSchemaVersion(target[colon+1:])
+	return schemaformat.Reference{Name: name, Subject: target[:colon], Version: number}, err
+}
+
+// detectSchemaType refuses to guess where a text, such as {"type":"string"}, has two meanings.
+func detectSchemaType(path, text string) (schemaformat.Type, error) {
+	var root map[string]any
+	isObject := json.Unmarshal([]byte(text), &root) == nil
+	isJSON := json.Valid([]byte(text))
+	switch extension := strings.ToLower(filepath.Ext(path)); {
+	case extension == ".proto":
+		return schemaformat.Protobuf, nil
+	case extension == ".avsc":
+		return schemaformat.Avro, nil
+	case root["$schema"] != nil || root["type"] == "object":
+		return schemaformat.JSON, nil
+	case root["type"] == "record" || root["type"] == "enum" || (isJSON && !isObject):
+		return schemaformat.Avro, nil
+	case !isJSON && strings.Contains(text, "message "):
+		return schemaformat.Protobuf, nil
+	}
+	return "", usagef("cannot tell the language of %s; specify --type", path)
+}
+
+func newSchemaRegister(c *cli) *cobra.Command {
+	var o schemaFileOptions
+	cmd := &cobra.Command{
+		Use:   "register SUBJECT FILE",
+		Short: "Register a schema as the next version of a subject",
+		Long: `Register the schema in FILE, or in standard input for "-", unless the subject already has it.
+Serializers look for the schemas of a topic in the subjects TOPIC-key and TOPIC-value.`,
+		Example: `  moldau schema register orders-value order.avsc
+  moldau schema register orders-value order.proto --reference acme/money.proto=money:latest`,
+		Args: argsBetween(2, 2),
+		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
+			s, err := c.readSchemaFile(args[1], o)
+			if err != nil {
+				return err
+			}
+			v, err := cl.Register(ctx, args[0], s, o.normalize)
+			if err != nil {
+				return err
+			}
+			return c.print(v, func(w io.Writer) {
+				fmt.Fprintf(w, "the schema is version %d of subject %s, with ID %d\n", v.Number, v.Subject, v.ID)
+			})
+		}),
+	}
+	o.register(cmd)
+	return cmd
+}
+
+func newSchemaCheck(c *cli) *cobra.Command {
+	var o schemaFileOptions
+	cmd := &cobra.Command{
+		Use:   "check SUBJECT FILE",
+		Short: "Check whether a subject would accept a schema",
+		Long: `Check the schema in FILE, or in standard input for "-", against the subject's compatibility level
+without registering it. The exit code is 1 if it is invalid or incompatible.`,
+		Example: `  moldau schema check orders-value order.avsc
+  moldau schema check orders-value order.json --type json -o json`,
+		Args: argsBetween(2, 2),
+		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
+			s, err := c.readSchemaFile(args[1], o)
+			if err != nil {
+				return err
+			}
+			verdict, err := cl.Check(ctx, args[0], s, o.normalize)
+			if err != nil {
+				return err
+			}
+			err = c.print(verdict, func(w io.Writer) {
+				if verdict.IsCompatible {
+					fmt.Fprintf(w, "subject %s would accept the schema\n", args[0])
+				}
+				for _, message := range verdict.Messages {
+					fmt.Fprintln(w, message)
+				}
+			})
+			if !verdict.IsCompatible {
+				err = errors.Join(err, fmt.Errorf("subject %s would reject the schema", args[0]))
+			}
+			return err
+		}),
+	}
+	o.register(cmd)
+	return cmd
+}
+
+func newSchemaDiff(c *cli) *cobra.Command {
+	var path string
+	cmd := &cobra.Command{
+		Use:   "diff SUBJECT [OLD [NEW]]",
+		Short: "Show the changes between two versions of a subject",
+		Long: `Show the changes from version OLD to version NEW. NEW is by default the latest version, and OLD the
+one before it. With --file, the file takes the place of NEW, and OLD is by default the latest.`,
+		Example: `  moldau schema diff orders-value
+  moldau schema diff orders-value 1 4
+  moldau schema diff orders-value --file order.avsc`,
+		Args: argsBetween(1, 3),
+		RunE: c.withSchemaClient(func(ctx context.Context, cl *schemas.Client, args []string) error {
+			var d schemaDiff
+			var err error
+			if path == "" {
+				d, err = diffSchemaVersions(ctx, cl, args[0], args[1:])
+			} else {
+				d, err = c.diffSchemaFile(ctx, cl, args, path)
+			}
+			if err != nil {
+				return err
+			}
+			return c.print(d, func(w io.Writer) {
+				if d.Diff == "" {
+					fmt.Fprintf(w, "%s and %s do not differ\n", d.Old, d.New)
+				}
+				fmt.Fprint(w, d.Diff)
+			})
+		}),
+	}
+	cmd.Flags().StringVar(&path, "file", "", `compare with the schema in this file, or in standard input for "-"`)
+	return cmd
+}
+
+type schemaDiff struct {
+	Old  string `json:"old"`
+	New  string `json:"new"`
+	Diff string `json:"diff"` // in unified format; empty if there is no difference
+}
+
+func schemaVersionName(v schemas.Version) string {
+	return fmt.Sprintf("%s version %d", v.Subject, v.Number)
+}
+
+func diffSchemaVersions(ctx context.Context, cl *schemas.Client, subject string, numbers []string) (schemaDiff, error) {
+	if len(numbers) == 0 {
+		live, err := cl.VersionNumbers(ctx, subject, false /* withDeleted */)
+		if err != nil {
+			return schemaDiff{}, err
+		}
+		if len(live) < 2 {
+			return schemaDiff{}, fmt.Errorf("subject %s has only one version", subject)
+		}
+		numbers = []string{fmt.Sprint(live[len(live)-2])}
+	}
+	var names, texts [2]string
+	for i, number := range slices.Concat(numbers, []string{"latest"})[:2] {
+		v, err := findSchema(ctx, cl, 0 /* id */, []string{subject, number})
+		if err != nil {
+			return schemaDiff{}, err
+		}
+		names[i] = schemaVersionName(v)
+		for _, r := range v.References {
+			texts[i] += "reference " + formatSchemaReference(r) + "\n"
+		}
+		if len(v.Metadata) > 0 {
+			texts[i] += "metadata " + string(v.Metadata) + "\n"
+		}
+		texts[i] += comparableSchemaText(v.Language(), v.Text)
+	}
+	return schemaDiff{names[0], names[1], schemaformat.Diff(names[0], texts[0], names[1], texts[1])}, nil
+}
+
+func (c *cli) diffSchemaFile(ctx context.Context, cl *schemas.Client, args []string, path string) (schemaDiff, error) {
+	if len(args) == 3 {
+		return schemaDiff{}, usagef("--file takes the place of NEW; specify only one of them")
+	}
+	text, err := c.readSchemaText(path)
+	if err != nil {
+		return schemaDiff{}, err
+	}
+	v, err := findSchema(ctx, cl, 0 /* id */, args)
+	if err != nil {
+		return schemaDiff{}, err
+	}
+	name := schemaVersionName(v)
+	registered := comparableSchemaText(v.Language(), v.Text)
+	local := comparableSchemaText(v.Language(), text)
+	return schemaDiff{name, path, schemaformat.Diff(name, registered, path, local)}, nil
+}
+
+// comparableSchemaText removes differences in layout, as far as the text can be parsed on its own.
+func comparableSchemaText(language schemaformat.Type, text string) string {
+	if parsed, err := schemaformat.ParseStored(schemaformat.Source{Type: language, Text: text}, nil); err == nil {
+		text = parsed.Text()
+	}
+	return schemaformat.Indent(language, text)
+}
