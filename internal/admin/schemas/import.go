@@ -89,7 +89,8 @@ func checkConflicts(source, target *Snapshot) error {
 	var conflicts []string
 	for _, v := range source.sorted() {
 		if own, exists := target.versions[v.key()]; exists && own.ID != v.ID {
-			conflicts = append(conflicts, fmt.Sprintf("version %d of subject %q has the ID %d here, but %d in the source",
+			conflicts = append(conflicts, fmt.Sprintf("version %d of subject %q has the ID %d here, but %d in "+
+				"the source",
 				v.Number, v.Subject, own.ID, v.ID))
 		} else if own, exists := byID[v.contextID()]; exists && !isSameSchema(source, v, target, own) {
 			conflicts = append(conflicts, fmt.Sprintf("ID %d is a schema of subject %q here, but another one of "+
@@ -146,7 +147,8 @@ func (im *importer) record(item string, err error) error {
 	if err == nil {
 		return nil
 	}
-	isRejected := slices.Contains([]int{http.StatusUnprocessableEntity, http.StatusRequestEntityTooLarge}, statusOf(err))
+	status := statusOf(err)
+	isRejected := status == http.StatusUnprocessableEntity || status == http.StatusRequestEntityTooLarge
 	if !isRejected && !errors.Is(err, errHasRules) {
 		return fmt.Errorf("%s: %w", item, err)
 	}
@@ -171,7 +173,8 @@ func (im *importer) inImportMode(ctx context.Context, run func() error) error {
 		err = im.write(ctx, http.MethodPut, "/mode", modeBody{previous})
 	}
 	if err != nil {
-		hint := "the registry stays in IMPORT mode and accepts no new schemas; repeat the import, and then send " + resume
+		hint := "the registry stays in IMPORT mode and accepts no new schemas; repeat the import, " +
+			"and then send " + resume
 		return &admin.Error{Message: err.Error(), Hint: hint, Err: err}
 	}
 	return nil

@@ -209,7 +209,7 @@ func (t *avroType) parseName(namespace string) error {
 	}
 	for _, alias := range aliases {
 		name := newAvroName(alias, t.name.namespace)
-		if strings.HasPrefix(alias, ".") {
+		if strings.HasPrefix(alias, ".") && t.name.namespace != "" {
 			name = avroName{t.name.namespace, alias} // which matches nothing, as in Avro for Java
 		}
 		t.aliases = append(t.aliases, name)
