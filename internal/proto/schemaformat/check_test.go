@@ -187,6 +187,7 @@ func TestJSONSchemaVerdicts(t *testing.T) {
 		{`{"oneOf":[{"type":"integer"},{"type":"number"}]}`, `{"oneOf":[{"type":"number"},{"type":"integer"}]}`, "BF"},
 		{`{"anyOf":[{"type":"integer"},{"type":"number"}]}`, `{"anyOf":[{"type":"number"},{"type":"string"}]}`, "-"},
 		{`{"type":"string"}`, `{"allOf":[{"type":"string"}]}`, "BF"},
+		{`{"type":"string","enum":["a"]}`, `{"anyOf":[{"type":"null"},{"type":"string","enum":["a"]}]}`, "B"},
 		{`{"type":["string"]}`, `{"type":"string"}`, "BF"},
 		{`{"type":"string"}`, `{"$ref":"#/definitions/a~1b","definitions":{"a/b":{"type":"string"}},"maxLength":1}`, "BF"},
 		{`{"type":"string"}`, `{` + modern + `"$ref":"#s","$defs":{"a":{"$anchor":"s","type":"string"}},"maxLength":1}`, "F"},

@@ -136,6 +136,11 @@ func (c shapeChecker) compareWithAny(readers, writers []*shape, at *path, reader
 
 func (c shapeChecker) compareCombinations(reader, writer *shape, at *path) []problem {
 	readers, writers := reader.children, writer.children
+	// An allOf, such as a type with an enum, can become one branch of an alternative.
+	isWrapped := writer.kind == allOfShape && reader.kind != allOfShape
+	if isWrapped && len(c.compareWithAny(readers, []*shape{writer}, at, reader, writer)) == 0 {
+		return nil
+	}
 	// A single branch means the same under each keyword.
 	isWider := reader.kind == writer.kind || reader.kind == anyOfShape ||
 		(len(writers) == 1 && reader.kind == oneOfShape) ||
