@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
 	"github.com/moldau/moldau/internal/admin"
@@ -135,7 +136,8 @@ func (c *cli) createBackup(cmd *cobra.Command, o backup.Options) error {
 	// The backup of a stopped broker must not connect, so the first request does.
 	var cl *client
 	connect := sync.OnceValue(func() (err error) {
-		cl, err = c.connectQuietly(cmd.Context())
+		const responseBytesMax = 1 << 30 // one response has all the metadata, including the schemas
+		cl, err = c.connectQuietly(cmd.Context(), kgo.BrokerMaxReadBytes(responseBytesMax))
 		return err
 	})
 	defer func() {

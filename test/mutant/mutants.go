@@ -23,6 +23,7 @@ var mutants = slices.Concat(
 	shareGroupMutants,
 	shareDeliveryMutants,
 	deadLetterMutants,
+	registryMutants,
 	shareFetchMutants,
 )
 

@@ -27,6 +27,13 @@ envFrom: []
 # An existing service account, such as one that is bound to an IAM role for tiered storage.
 serviceAccountName: ""
 
+# The schema registry on port 8081, and producing and consuming over HTTP on port 8082. With
+# security.secretName they use TLS, the SCRAM users and the ACLs.
+schemaRegistry:
+  enabled: false
+rest:
+  enabled: false
+
 security:
   # The name of a Secret with a PEM key store and CA certificate. If it is set, clients use SASL_SSL
   # with SCRAM on port 9092, nodes and administrators use mutual TLS on port 9093, the HTTP port uses

@@ -1,6 +1,7 @@
 package controller
 
 import (
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau/internal/core/metadata"
@@ -8,19 +9,52 @@ import (
 	"github.com/moldau/moldau/internal/proto/schema"
 )
 
-// ChangeRegistry decides a command of the schema registry. The first one raises moldau.version.
+// A cluster with the topic of Confluent's registry has records with its IDs. This registry leaves them
+// free, so that it decodes none of those records wrongly and can import them at any time.
+const (
+	foreignRegistryTopic = "_schemas"
+	foreignSchemaIDs     = 1_000_000
+)
+
+// ChangeRegistry decides a command of the schema registry. The first one raises moldau.version. If the
+// command needs a new schema ID, idGap IDs are skipped first.
 func ChangeRegistry(
-	im *metadata.Image, c *registry.Command, voters VoterVersions, now time.Time,
+	im *metadata.Image, c *registry.Command, voters VoterVersions, idGap int64, now time.Time,
 ) (registry.Result, []schema.Record) {
 	if err := CheckRegistryLevel(im, voters); err != nil {
 		return registry.Result{Error: err}, nil
 	}
+	if im.Topic(foreignRegistryTopic) != nil && im.NextSchemaID(metadata.ContextOf(c.Subject)) <= foreignSchemaIDs {
+		idGap += foreignSchemaIDs
+	}
 	result, recs := registry.Decide(im, c, now)
+	if idGap > 0 && AssignsSchemaID(c, recs) {
+		skip := []schema.Record{im.SkipSchemaIDs(idGap)}
+		skipped, _ := im.Apply(im.Offset(), im.Epoch(), skip)
+		result, recs = registry.Decide(skipped, c, now)
+		if result.Error == nil {
+			recs = append(skip, recs...)
+		}
+	}
 	if len(recs) == 0 || im.Feature(moldauVersionFeature) >= moldauRegistryVersion {
 		return result, recs
 	}
 	level := &schema.FeatureLevel{Name: moldauVersionFeature, Level: moldauRegistryVersion}
 	return result, append([]schema.Record{level}, recs...)
+}
+
+// AssignsSchemaID reports whether the records of a command give out the next schema ID.
+func AssignsSchemaID(c *registry.Command, recs []schema.Record) bool {
+	isSchema := func(r schema.Record) bool { return r.Type() == schema.RegistrySchemaType }
+	return c.Register != nil && c.Register.ID == 0 && slices.ContainsFunc(recs, isSchema)
+}
+
+// SchemaIDGap returns how many IDs a new active controller skips before it gives out its first, if a voter
+// does not respond. That voter may hold the only copy of further IDs, if the disk of another one was put
+// back to an earlier state. The gap is random, so that two such histories differ.
+func SchemaIDGap(random uint64) int64 {
+	const gapMin, gapMax = 1_000, 10_000
+	return gapMin + int64(random%(gapMax-gapMin))
 }
 
 // CheckRegistryLevel returns an error while a node cannot read the records of the schema registry.

@@ -103,6 +103,9 @@ type produceOp struct {
 	throttle       time.Duration       // nonzero if a disk is nearly full
 	reply          func(*server.Reply) // p.write, bound once to avoid an allocation per request
 
+	// hasCurrentSchemas is true once the node has every schema that was registered before the request.
+	hasCurrentSchemas bool
+
 	// Appends that wait for the high watermark report to Committed from other goroutines.
 	waiting []waitingAppend // parallel to results
 	waited  bool            // some append waits

@@ -3,10 +3,12 @@ package api
 import (
 	"encoding/json"
 	"fmt"
+	"time"
 
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/registry"
+	"github.com/moldau/moldau/internal/kit/env"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/server"
@@ -33,6 +35,9 @@ func accessRegistry(h *Handlers, c *server.Call) server.Pending {
 	}, nil /* cancel */)
 }
 
+// schemaWaitMin is added to the timeout of a request that waits for the current schemas, which may be 0.
+const schemaWaitMin = time.Second
+
 // validateBatch checks the records for one partition, and their schema IDs if the topic asks for it.
 func (p *produceOp) validateBatch(
 	topic *metadata.Topic, settings *partition.Settings, records []byte,
@@ -41,22 +46,25 @@ func (p *produceOp) validateBatch(
 	if !settings.Schemas.Keys && !settings.Schemas.Values {
 		return record.Validate(records, now, p.version, &settings.Checks)
 	}
-	validator := registry.NewValidator(p.im.Registry(), topic.Name, settings.Schemas)
+	validator := registry.NewValidator(p.handlers.Registry.Local().Registry(), topic.Name, settings.Schemas)
 	checks := settings.Checks
 	checks.Inspector = validator
 	batch, rejection := record.Validate(records, now, p.version, &checks)
-	if rejection == nil || !validator.FoundUnknownID() {
+	if rejection == nil || !validator.FoundUnknownID() || p.hasCurrentSchemas {
 		return batch, rejection
 	}
 
 	// The producer may have registered the schema a moment ago, through another node.
-	im, err := p.handlers.Registry.Current(server.ContextUntil(p.call.PrepareToBlock()))
-	if err != nil {
+	clock := p.handlers.Env.Clock
+	timeout := max(p.deadline.Add(schemaWaitMin).Sub(clock.Now()), 0)
+	ctx, cancel := env.WithTimeout(server.ContextUntil(p.call.PrepareToBlock()), clock, timeout)
+	defer cancel()
+	if _, err := p.handlers.Registry.Current(ctx); err != nil {
 		return nil, &record.Rejection{
 			Code:    errcode.NotEnoughReplicas, // every client retries it
 			Message: fmt.Sprintf("the schema IDs cannot be checked now: %v", err),
 		}
 	}
-	checks.Inspector = registry.NewValidator(im.Registry(), topic.Name, settings.Schemas)
-	return record.Validate(records, now, p.version, &checks)
+	p.hasCurrentSchemas = true
+	return p.validateBatch(topic, settings, records)
 }

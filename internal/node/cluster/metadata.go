@@ -53,6 +53,8 @@ type Metadata struct {
 	activeEpoch  watched[ident.LeaderEpoch]
 	head         *metadata.Image // accessed only by the quorum's loop; nil unless leader
 	nodeVersions sync.Map        // node ID to the highest level of moldau.version that the node supports (int16)
+	// schemaIDEpoch is the latest epoch in which this node has given out a schema ID. The quorum's loop owns it.
+	schemaIDEpoch ident.LeaderEpoch
 }
 
 const notActive ident.LeaderEpoch = -1

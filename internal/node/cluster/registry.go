@@ -51,7 +51,16 @@ func (md *Metadata) ServeRegistry(req RegistryRequest, now time.Time, done func(
 		return
 	}
 	md.Change(func(head *metadata.Image) (recs []schema.Record) {
-		result, recs = controller.ChangeRegistry(head, req.Command, md.VoterVersions(), now)
+		epoch := md.activeEpoch.load()
+		status := md.Quorum()
+		var idGap int64
+		if epoch != md.schemaIDEpoch && status.Responding() < len(status.Voters) {
+			idGap = controller.SchemaIDGap(md.random())
+		}
+		result, recs = controller.ChangeRegistry(head, req.Command, md.VoterVersions(), idGap, now)
+		if controller.AssignsSchemaID(req.Command, recs) {
+			md.schemaIDEpoch = epoch
+		}
 		return recs
 	}, respond)
 }

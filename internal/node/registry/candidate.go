@@ -116,7 +116,8 @@ func (c *call) pinReferences(subject string, references []schema.SchemaReference
 	for i, ref := range pinned {
 		target, err := parseSubject(metadata.ContextOf(subject), ref.Subject)
 		if err != nil || ref.Name == "" || len(ref.Name) > subjectBytesMax {
-			return nil, registry.Errorf(registry.InvalidSchema, "reference %.100q needs a valid name and subject", ref.Name)
+			return nil, registry.Errorf(registry.InvalidSchema, "reference %.100q needs a valid name and subject",
+				ref.Name)
 		}
 		if err := c.require(access.Describe, target); err != nil {
 			return nil, err

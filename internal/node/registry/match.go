@@ -52,7 +52,7 @@ func (c *call) lookUp() (any, error) {
 //     text, and only some clients ask for normalization.
 func (c *call) findMatch(n *candidate, deleted bool) (*schema.RegistryVersion, error) {
 	versions := slices.DeleteFunc(slices.Collect(c.state.Versions(n.subject)), func(v *schema.RegistryVersion) bool {
-		return v.Deleted != deleted || !n.matchesApartFromText(v, c.state.SchemaOf(v))
+		return v.Deleted != deleted || !matchesApartFromText(n, v, c.state.SchemaOf(v))
 	})
 	slices.Reverse(versions)
 	hasText := func(v *schema.RegistryVersion) bool { return c.state.SchemaOf(v).Text == n.content.Text }
@@ -78,7 +78,7 @@ func (c *call) findMatch(n *candidate, deleted bool) (*schema.RegistryVersion, e
 }
 
 // matchesApartFromText ignores the order of the references, on which no client's data depends.
-func (n *candidate) matchesApartFromText(v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
+func matchesApartFromText(n *candidate, v *schema.RegistryVersion, s *schema.RegistrySchema) bool {
 	hasVersion := n.version == 0 || n.version == v.Version
 	hasMetadata := !n.hasMetadata || n.content.Metadata == s.Metadata
 	if !hasVersion || !hasMetadata || s.Format != n.content.Format || len(s.References) != len(n.content.References) {

@@ -3,6 +3,7 @@ package registry
 import (
 	"encoding/hex"
 	"encoding/json"
+	"math"
 	"slices"
 	"strconv"
 	"strings"
@@ -27,6 +28,8 @@ type versionJSON struct {
 	Schema     string                   `json:"schema"`
 	Timestamp  int64                    `json:"ts"`
 	Deleted    bool                     `json:"deleted"`
+	// MaxID is the highest ID that the context may ever have given out. Only fetchMaxId=true sets it.
+	MaxID int64 `json:"maxId,omitempty"`
 }
 
 func (c *call) describe(v *schema.RegistryVersion) versionJSON {
@@ -144,7 +147,17 @@ func (c *call) describeByID() (versionJSON, error) {
 	return c.describeInFormat(v)
 }
 
-func (c *call) getSchema() (any, error) { return c.describeByID() }
+func (c *call) getSchema() (any, error) {
+	out, err := c.describeByID()
+	if err != nil || !c.flag("fetchMaxId") {
+		return out, err
+	}
+	if err := c.refresh(); err != nil {
+		return nil, err
+	}
+	out.MaxID = min(c.opt.Store.Local().NextSchemaID(metadata.ContextOf(out.Subject))-1, math.MaxInt32)
+	return out, nil
+}
 
 func (c *call) getSchemaText() (any, error) {
 	out, err := c.describeByID()
@@ -287,7 +300,8 @@ func (c *call) listSchemas() (any, error) {
 	}
 	if c.flag("latestOnly") {
 		slices.Reverse(versions)
-		versions = slices.CompactFunc(versions, func(a, b *schema.RegistryVersion) bool { return a.Subject == b.Subject })
+		haveSameSubject := func(a, b *schema.RegistryVersion) bool { return a.Subject == b.Subject }
+		versions = slices.CompactFunc(versions, haveSameSubject)
 		slices.Reverse(versions)
 	}
 	return streamList(paginate(c, versions), c.describe), err

@@ -29,7 +29,8 @@ func parseContext(text string) (string, error) {
 	}
 	if len(context) > contextBytesMax || strings.ContainsFunc(context, isInvalid) {
 		return "", registry.Errorf(registry.InvalidSubject,
-			"invalid context %.100q: use up to %d letters, digits, dots, hyphens and underscores", text, contextBytesMax)
+			"invalid context %.100q: use up to %d letters, digits, dots, hyphens and underscores",
+			text, contextBytesMax)
 	}
 	return context, nil
 }
@@ -65,7 +66,8 @@ func parseVersion(text string) (int32, error) {
 	}
 	n, err := strconv.ParseInt(text, 10, 32)
 	if err != nil || (n < 1 && n != registry.Latest) {
-		return 0, registry.Errorf(registry.InvalidVersion, `invalid version %.40q: use a positive number or "latest"`, text)
+		return 0, registry.Errorf(registry.InvalidVersion,
+			`invalid version %.40q: use a positive number or "latest"`, text)
 	}
 	return int32(n), nil
 }

@@ -67,7 +67,8 @@ func (c *call) getVersionText() (any, error) {
 func (c *call) getVersionByMetadata() (any, error) {
 	keys, values := c.query["key"], c.query["value"]
 	if len(keys) != len(values) {
-		return nil, registry.Errorf(registry.BadRequest, "the request has %d keys and %d values", len(keys), len(values))
+		return nil, registry.Errorf(registry.BadRequest, "the request has %d keys and %d values",
+			len(keys), len(values))
 	}
 	subject, err := c.openSubject(access.Describe)
 	if err != nil {

@@ -98,8 +98,8 @@ func TestTablesAgreeWithKafka(t *testing.T) {
 	for _, scope := range scopes {
 		for _, k := range Keys(scope) {
 			// Kafka defines these two in its authorizer, not in the broker.
-			if !strings.HasPrefix(k.Name, "moldau.") && k.Name != "super.users" &&
-				k.Name != "allow.everyone.if.no.acl.found" {
+			isOfAuthorizer := k.Name == "super.users" || k.Name == "allow.everyone.if.no.acl.found"
+			if !strings.HasPrefix(k.Name, "moldau.") && !isOfAuthorizer && k.IsListedFor(nil /* overrides */) {
 				seen[scope]--
 			}
 		}

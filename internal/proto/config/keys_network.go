@@ -104,7 +104,7 @@ var networkKeys = []keyDef{
 			"three quarters may wait for records."},
 	{"moldau.schema.registry.listener", TypeString, "", httpAddress, static, implemented,
 		"Address at which a broker serves the schema registry, such as :8081; empty disables it."},
-	{"moldau.schema.registry.max.bytes", TypeLong, "134217728", atLeast(0), static, implemented,
+	{"moldau.schema.registry.max.bytes", TypeLong, "67108864", between(0, 512<<20), static, implemented,
 		"Size beyond which the schema registry accepts no new schemas, in bytes; every node holds it in memory."},
 	{"moldau.scrub.bytes.per.second", TypeLong, "4194304", atLeast(0), static, implemented,
 		"Rate at which segments are reread to detect corruption, in bytes per second per " +

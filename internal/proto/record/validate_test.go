@@ -237,3 +237,30 @@ func FuzzValidate(f *testing.F) {
 		}
 	})
 }
+
+// inspectorFunc adapts a function to Inspector.
+type inspectorFunc func(key, value []byte, headers []moldau.Header) string
+
+func (f inspectorFunc) Inspect(key, value []byte, headers []moldau.Header) string {
+	return f(key, value, headers)
+}
+
+// An Inspector sees whole records, also those that span the chunks of a decompressor.
+func TestValidateInspectsWholeRecords(t *testing.T) {
+	records := sample(3)
+	records[1].Value = append(bytes.Repeat([]byte{'v'}, 300_000), '!')
+	records[1].Headers = []moldau.Header{{Key: []byte("h"), Value: []byte("bad")}}
+	for _, codec := range allCodecs {
+		p := lenientPolicy()
+		p.Inspector = inspectorFunc(func(_, value []byte, headers []moldau.Header) string {
+			if bytes.Equal(value, records[1].Value) {
+				return string(headers[0].Value)
+			}
+			return ""
+		})
+		_, rejection := Validate(build(t, Compression{Codec: codec}, records...), testNow, 9, p)
+		if rejection == nil || !slices.Equal(rejection.Records, []RecordError{{Index: 1, Message: "bad"}}) {
+			t.Errorf("%v: %+v", codec, rejection)
+		}
+	}
+}

@@ -38,6 +38,11 @@ func remoteSamples() []Message {
 			{change, "t", true, 1, 2, 3, 4, 5, 6, true, idA, idB},
 		}, cursor},
 		&RemoteDescribeResponse{Logs: make([]RemoteLogDescription, 50)},
+		&RegistrySchema{".c", 1, idA, SchemaContent{"AVRO", `"int"`, []SchemaReference{{"n", "s", 2}}, "{}"}},
+		&RegistrySchema{SchemaContent: SchemaContent{References: make([]SchemaReference, 50)}},
+		&RegistryVersion{"s", 1, 2, 3, true, false},
+		&RegistrySettings{"s", "{}", "IMPORT"},
+		&RegistryContext{".c", -5},
 	}
 }
 

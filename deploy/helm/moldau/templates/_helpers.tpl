@@ -27,6 +27,12 @@ advertised.listeners: CLIENT://$(POD_NAME).{{ $domain }}:9092,INTERNAL://$(POD_N
 inter.broker.listener.name: INTERNAL
 log.dirs: /var/lib/moldau/data
 moldau.http.listener: ":9644"
+{{- if .Values.schemaRegistry.enabled }}
+moldau.schema.registry.listener: ":8081"
+{{- end }}
+{{- if .Values.rest.enabled }}
+moldau.rest.listener: ":8082"
+{{- end }}
 {{- if ge (int .Values.voters) 3 }}
 default.replication.factor: "3"
 min.insync.replicas: "2"

@@ -1,4 +1,4 @@
-# The bootstrap address of clients. It has no HTTP port, because metrics and console sessions belong
+# The bootstrap address of clients. It lacks the port 9644, because metrics and console sessions belong
 # to one pod, and a pod that is scraped through both Services would be counted twice.
 apiVersion: v1
 kind: Service
@@ -9,6 +9,12 @@ spec:
   selector: {{- include "moldau.selector" . | nindent 4 }}
   ports:
     - {name: client, port: 9092, targetPort: client}
+    {{- if .Values.schemaRegistry.enabled }}
+    - {name: registry, port: 8081, targetPort: registry}
+    {{- end }}
+    {{- if .Values.rest.enabled }}
+    - {name: rest, port: 8082, targetPort: rest}
+    {{- end }}
 ---
 # The DNS names of the pods. Nodes must find each other before they are ready.
 apiVersion: v1

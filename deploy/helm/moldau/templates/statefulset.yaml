@@ -79,6 +79,12 @@ spec:
             - {name: client, containerPort: 9092}
             - {name: internal, containerPort: 9093}
             - {name: http, containerPort: 9644}
+            {{- if .Values.schemaRegistry.enabled }}
+            - {name: registry, containerPort: 8081}
+            {{- end }}
+            {{- if .Values.rest.enabled }}
+            - {name: rest, containerPort: 8082}
+            {{- end }}
           readinessProbe:
             httpGet: {path: /readyz, port: http, scheme: {{ .Values.security.secretName | empty | ternary "HTTP" "HTTPS" }}}
             periodSeconds: 2
