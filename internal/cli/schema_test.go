@@ -104,6 +104,8 @@ func TestSchemaImportFromURL(t *testing.T) {
 	source.expect(`syntax = "proto3"; message M {}`, "register :.staging:m -", exitOK)
 	source.request("POST", "/subjects/old/versions", `{"schema":"\"int\"","metadata":{"properties":{"owner":"me"}}}`, `"id":3`)
 	source.expect("", "delete old", exitOK)
+	source.expect(`"null"`, "register gone -", exitOK, "ID 4")
+	source.expect("", "delete gone --permanent", exitOK)
 	source.request("PUT", "/config/orders", `{"compatibility":"FULL"}`, "FULL")
 	source.request("PUT", "/mode/orders", `{"mode":"READONLY"}`, "READONLY")
 	source.request("PUT", "/mode", `{"mode":"READONLY"}`, "READONLY")
@@ -117,13 +119,13 @@ func TestSchemaImportFromURL(t *testing.T) {
 	target.request("GET", "/config/orders", "", "FULL")
 	target.request("GET", "/mode/orders", "", "READONLY")
 	target.expect("", "import "+source.url, exitOK, "imported 0 versions and 0 configs; already present: 4")
-	target.expect(`"long"`, "register new -", exitOK, "ID 4")
+	target.expect(`"long"`, "register new -", exitOK, "ID 5")
 
 	source.request("PUT", "/mode", `{"mode":"READWRITE"}`, "READWRITE")
-	source.expect(`"float"`, "register late -", exitOK, "ID 4")
-	source.expect(`"double"`, "register later -", exitOK, "ID 5")
-	target.expect("", "import "+source.url, exitFailed, "nothing was imported", "ID 4 is a schema of subject \"new\"")
-	target.expect("", "show --id 5", exitFailed)
+	source.expect(`"float"`, "register late -", exitOK, "ID 5")
+	source.expect(`"double"`, "register later -", exitOK, "ID 6")
+	target.expect("", "import "+source.url, exitFailed, "nothing was imported", "ID 5 is a schema of subject \"new\"")
+	target.expect("", "show --id 6", exitFailed)
 }
 
 // withShortPages returns the URL of a proxy that cuts each list off after two items.
