@@ -152,7 +152,7 @@ func (p *recordPrinter) decodeAndFilter(ctx context.Context, r *kgo.Record) (rec
 	if err := record.RegistryError(); err != nil && (p.isRequested || !p.filter.IsEmpty()) {
 		return record, &admin.Error{
 			Message: err.Error(),
-			Hint:    registryHint + ", or do without it with --key-format raw --value-format raw",
+			Hint:    registryHint + ", or choose formats without a schema, as in --key-format raw --value-format raw",
 			Err:     err,
 		}
 	}
@@ -171,5 +171,8 @@ func (p *recordPrinter) warn(r *kgo.Record, part string, err error) {
 	}
 	fmt.Fprintf(p.warnings, "moldau: the %s at offset %d of partition %d of %s is not decoded: %v "+
 		"(further ones are not reported)\n", part, r.Offset, r.Partition, r.Topic, err)
+	if hinted, ok := errors.AsType[*admin.Error](err); ok && hinted.Hint != "" {
+		fmt.Fprintf(p.warnings, "  hint: %s\n", hinted.Hint)
+	}
 	p.warnings = nil
 }

@@ -114,7 +114,7 @@ func (l lazySchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (reg
 	case err == nil:
 		return schemas.ToJSON(ctx, c, b)
 	case errors.Is(err, recordjson.ErrNoRegistry):
-		return registry.Transcoded{}, fmt.Errorf("the data seems to have a schema, but %w; %s", err, registryHint)
+		return registry.Transcoded{}, fmt.Errorf("the data seems to have a schema, but %w", err)
 	}
 	return registry.Transcoded{}, fmt.Errorf("%w: %w", serde.ErrTemporary, err)
 }

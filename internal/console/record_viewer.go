@@ -123,7 +123,7 @@ func (v *recordViewer) applyExpressions(ctx context.Context, r recordjson.Record
 		return true, nil
 	}
 	size := len(r.Key.JSON) + len(r.Value.JSON)
-	if size > fullBytes || r.IsTooLarge() {
+	if size > fullBytes || r.ExceedsLimits() {
 		out.Unchecked = !v.filter.IsEmpty()
 		return true, nil
 	}

@@ -25,7 +25,9 @@ type Decoder struct {
 	// look as if each record had another schema ID. 0 means no limit.
 	FailedLookupsMax int
 
-	lookups lookups
+	// Large integers look as if they had schema IDs. Their failures must not use up the lookups of other
+	// data.
+	lookups, integerLookups lookups
 }
 
 // Decode decodes the key and the value of r. Data that does not fit its format is left as Base64,
@@ -143,11 +145,16 @@ func (d *Decoder) decodeWithSchema(ctx context.Context, c serde.Context, b []byt
 	if d.Schemas == nil {
 		return undecoded(b, ErrNoRegistry)
 	}
-	if err := d.lookups.earlierFailure(id, d.FailedLookupsMax); err != nil {
+	lookups, failuresMax := &d.lookups, d.FailedLookupsMax
+	if len(b) == Int64.fixedBytes() {
+		lookups, failuresMax = &d.integerLookups, integerLookupsMax
+	}
+	key := lookupKey{topic: c.Topic, isKey: c.Key, id: id}
+	if err := lookups.earlierFailure(key, failuresMax); err != nil {
 		return undecoded(b, err)
 	}
 	t, err := d.Schemas.ToJSON(ctx, c, b)
-	d.lookups.note(id, t.Type != "", err)
+	lookups.note(key, t.Type != "", err)
 	if err != nil {
 		return undecoded(b, err)
 	}

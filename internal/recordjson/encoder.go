@@ -207,7 +207,7 @@ func (e *Encoder) writer(ctx context.Context, name string, s registry.Selector) 
 	if e.Schemas == nil {
 		return nil, ErrNoRegistry
 	}
-	if s.ID == "" && s.Subject == "" {
+	if s.Subject == "" {
 		s.Subject = e.Topic + "-" + name
 	}
 	if w, ok := e.writers[s]; ok {

@@ -242,7 +242,8 @@ func isConstantTerm(t *gojq.Term) bool {
 // compare applies the operator args[1] to args[0] and args[2]. A string that is compared with a number
 // is read as one. Otherwise, values of different types are unequal and have no order.
 func compare(_ any, args []any) any {
-	left, operator, right := args[0], args[1], args[2]
+	left, right := args[0], args[2]
+	operator := args[1]
 	if gojq.TypeOf(left) == "number" || gojq.TypeOf(right) == "number" {
 		left, right = asNumber(left), asNumber(right)
 	}

@@ -184,6 +184,33 @@ func TestFailedLookups(t *testing.T) {
 	}
 }
 
+func TestIntegersDoNotUseUpLookups(t *testing.T) {
+	schemas, _ := startRegistry(t)
+	decoder := Decoder{Schemas: schemas, FailedLookupsMax: 1}
+	for i := range int64(40) {
+		if r := decoder.Decode(t.Context(), &kgo.Record{Key: []byte(int64Bytes((i + 9) << 24))}); r.Key.Format != Int64 {
+			t.Fatalf("got %+v", r.Key)
+		}
+	}
+	if r := decoder.Decode(t.Context(), &kgo.Record{Key: []byte{0, 0, 0, 0, 1, 0}}); r.Key.Format != Avro {
+		t.Errorf("got %+v", r.Key)
+	}
+}
+
+func TestProtobufIsBounded(t *testing.T) {
+	schemas, server := startRegistry(t)
+	text := `syntax = "proto3"; message Wide { repeated Wide all = 1;`
+	for i := range 200 {
+		text += fmt.Sprintf(" int32 %s%d = %d;", strings.Repeat("f", 100), i, i+2)
+	}
+	server.SeedSchema("wide", 1, 9, sr.Schema{Type: sr.TypeProtobuf, Schema: text + "}"})
+	value := "\x00\x00\x00\x00\x09\x00" + strings.Repeat("\x0a\x00", 2000)
+	r := (&Decoder{Schemas: schemas}).Decode(t.Context(), &kgo.Record{Value: []byte(value)})
+	if !strings.Contains(fmt.Sprint(r.Value.Err), "bytes as JSON") {
+		t.Errorf("%d bytes became %d; error %v", len(value), len(r.Value.JSON), r.Value.Err)
+	}
+}
+
 func FuzzDecode(f *testing.F) {
 	f.Add("t", []byte("k"+int64Bytes(newYear)), []byte(`{"a": 1}`))
 	f.Add(ident.OffsetsTopic, []byte("\x00\x02\x00\x01g"), []byte{0, 3})

@@ -37,11 +37,19 @@ func NewSchemas(c registry.Config) (Schemas, error) {
 }
 
 const (
-	lookupsMaxAge  = 30 * time.Second
-	lookupsSizeMax = 10_000
+	lookupsMaxAge     = 30 * time.Second
+	lookupsSizeMax    = 10_000
+	integerLookupsMax = 16
 )
 
 var errTooManyFailures = errors.New("the schema was not looked up, because too many other lookups have failed")
+
+// lookupKey has the topic because the registry may find an ID in another context for each subject.
+type lookupKey struct {
+	topic string
+	isKey bool
+	id    string
+}
 
 // lookups remembers the recent outcomes of asking for schemas, so that a failure is not repeated for
 // each record.
@@ -49,23 +57,23 @@ type lookups struct {
 	mu struct {
 		sync.Mutex
 		since       time.Time
-		outcomes    map[string]error // by schema ID; nil if it was loaded
+		outcomes    map[lookupKey]error // nil if the schema was loaded
 		failures    int
 		unavailable error // why the registry is not asked for further schemas
 	}
 }
 
 // earlierFailure returns the reason not to ask the registry for a schema, or nil.
-func (l *lookups) earlierFailure(id string, failuresMax int) error {
+func (l *lookups) earlierFailure(key lookupKey, failuresMax int) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if time.Since(l.mu.since) > lookupsMaxAge || len(l.mu.outcomes) >= lookupsSizeMax {
 		l.mu.since = time.Now()
-		l.mu.outcomes = map[string]error{}
+		l.mu.outcomes = map[lookupKey]error{}
 		l.mu.failures = 0
 		l.mu.unavailable = nil
 	}
-	if err, ok := l.mu.outcomes[id]; ok {
+	if err, ok := l.mu.outcomes[key]; ok {
 		return err
 	}
 	if l.mu.unavailable == nil && failuresMax > 0 && l.mu.failures >= failuresMax {
@@ -74,17 +82,17 @@ func (l *lookups) earlierFailure(id string, failuresMax int) error {
 	return l.mu.unavailable
 }
 
-func (l *lookups) note(id string, isLoaded bool, err error) {
+func (l *lookups) note(key lookupKey, isLoaded bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if isLoaded {
-		l.mu.outcomes[id] = nil
+		l.mu.outcomes[key] = nil
 		return
 	}
-	if errors.Is(err, ErrTooLarge) {
+	if errors.Is(err, errTooLarge) {
 		return // other data of this schema can be decoded
 	}
-	l.mu.outcomes[id] = err
+	l.mu.outcomes[key] = err
 	l.mu.failures++
 	if errors.Is(err, serde.ErrTemporary) && !registry.IsForbidden(err) {
 		l.mu.unavailable = err

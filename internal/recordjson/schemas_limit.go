@@ -16,12 +16,13 @@ const (
 	schemaBytesMax = 2 << 20
 )
 
-// ErrTooLarge means that a broker does not decode data of this size with its schema.
-var ErrTooLarge = errors.New("data over 2 MiB is not decoded with its schema")
+var errTooLarge = errors.New("data over 2 MiB is not decoded with its schema")
 
-// IsTooLarge reports whether the key or the value has been left undecoded with ErrTooLarge.
-func (r Record) IsTooLarge() bool {
-	return errors.Is(r.Key.Err, ErrTooLarge) || errors.Is(r.Value.Err, ErrTooLarge)
+// ExceedsLimits reports whether the key or the value has been left undecoded because of LimitSchemas or
+// Decoder.FailedLookupsMax. A filter has then not seen its fields.
+func (r Record) ExceedsLimits() bool {
+	err := errors.Join(r.Key.Err, r.Value.Err)
+	return errors.Is(err, errTooLarge) || errors.Is(err, errTooManyFailures)
 }
 
 // LimitSchemas returns schemas for use inside a broker. They decode data over 64 KiB only in the
@@ -38,7 +39,7 @@ type limitedSchemas struct {
 
 func (l limitedSchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (registry.Transcoded, error) {
 	if len(b) > schemaBytesMax {
-		return registry.Transcoded{}, ErrTooLarge
+		return registry.Transcoded{}, errTooLarge
 	}
 	if len(b) > largeBytes {
 		if err := l.turns.Acquire(ctx, l.user); err != nil {

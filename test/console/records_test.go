@@ -152,14 +152,14 @@ func TestBrowse(t *testing.T) {
 	b.click("Search")
 	first("A-0200")
 
-	b.fill("from", "end", "partition", "", "filter", "the-end")
+	b.fill("from", "end", "partition", "", "search", "the-end")
 	b.click("Search")
 	b.see("1 record found")
 	b.clickOn(".record", "")
 	b.click("Show all")
 	b.see("THE-END")
 
-	b.fill("filter", "fresh")
+	b.fill("search", "fresh")
 	b.click("Live tail")
 	b.see("Live.")
 	cl.produce(&kgo.Record{Topic: "orders", Value: []byte("stale")}, &kgo.Record{
@@ -189,14 +189,14 @@ func TestUnusualRecords(t *testing.T) {
 	b := openTab(t, "http://"+node.HTTP)
 	b.visit("/topic?name=orders", "No timestamp 0 0 empty null")
 	b.clickOn(".record", "")
-	b.see("as an integer: -42", "..readable text")
+	b.see("int64 · 8 B", "-42", "..readable text")
 	b.screenshot("binary")
 
 	dir := t.TempDir()
 	wait := b.page.Browser().Timeout(patience).WaitDownload(dir)
 	b.click("Download")
 	saved, err := os.ReadFile(filepath.Join(dir, wait().GUID))
-	if err != nil || !strings.Contains(string(saved), `"text": "ffffffffffffffd6"`) {
+	if err != nil || !strings.Contains(string(saved), `"key":-42,"keyFormat":"int64"`) {
 		t.Errorf("the download is %s (%v)", saved, err)
 	}
 

@@ -30,6 +30,16 @@ export function url(path, params = {}) {
   return `./${path}${query && '?'}${query}`;
 }
 
+// setParams changes parameters of the current URL without showing it again. An empty one is removed.
+export function setParams(changes, method = 'replaceState') {
+  const address = new URL(location);
+  for (const [key, value] of Object.entries(changes)) {
+    if (value) address.searchParams.set(key, value);
+    else address.searchParams.delete(key);
+  }
+  if (address.href !== location.href) history[method](null, '', address);
+}
+
 export const link = (path, params, ...text) => h('a', { href: url(path, params) }, text);
 export const topicLink = (name) => link('topic', { name }, name);
 export const groupLink = (name) => link('group', { name }, name || '(no name)');
@@ -38,6 +48,7 @@ const iconPaths = {
   overview: 'M3 12h4l3-8 4 16 3-8h4',
   brokers: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01',
   topics: 'M12 3l9 5-9 5-9-5zM3 12.5l9 5 9-5M3 17l9 5 9-5',
+  schemas: 'M9 4C5 4 8 12 4 12c4 0 1 8 5 8M15 4c4 0 1 8 5 8-4 0-1 8-5 8',
   groups: 'M9 11a3.5 3.5 0 100-7 3.5 3.5 0 000 7zM2 20c0-7 14-7 14 0M16 4.5a3.5 3.5 0 010 6.5M18.5 15c2 .7 3.5 2.4 3.5 5',
   queues: 'M3 7v10M8 7v10M13 7v10M16.5 12H22M19.5 9l3 3-3 3',
   transactions: 'M4 8h16l-4-4M20 16H4l4 4',

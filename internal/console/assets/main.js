@@ -6,6 +6,7 @@ import { fill, h, icon, link } from './dom.js';
 import { groupPage, groupsPage, transactionsPage } from './groups.js';
 import { Page } from './page.js';
 import { queuePage, queuesPage } from './queues.js';
+import { schemaPage, schemasPage } from './schemas.js';
 import { aclsPage, quotasPage, usersPage } from './security.js';
 import { topicPage, topicsPage } from './topics.js';
 import { button, errorNotice, field, form, input, notice, select } from './widgets.js';
@@ -14,12 +15,13 @@ import { button, errorNotice, field, form, input, notice, select } from './widge
 const pages = {
   '': overviewPage, brokers: brokersPage, broker: brokerPage, topics: topicsPage, topic: topicPage, groups: groupsPage, group: groupPage,
   queues: queuesPage, queue: queuePage,
+  schemas: schemasPage, schema: schemaPage,
   transactions: transactionsPage, applications: applicationsPage, application: applicationPage, users: usersPage, acls: aclsPage, quotas: quotasPage,
 };
 
 const menu = [
   ['Cluster', [['', 'Overview'], ['brokers', 'Brokers']]],
-  ['Data', [['topics', 'Topics'], ['groups', 'Consumer groups'], ['queues', 'Queues'], ['transactions', 'Transactions'], ['applications', 'Streams']]],
+  ['Data', [['topics', 'Topics'], ['schemas', 'Schemas'], ['groups', 'Consumer groups'], ['queues', 'Queues'], ['transactions', 'Transactions'], ['applications', 'Streams']]],
   ['Security', [['users', 'Users'], ['acls', 'ACLs'], ['quotas', 'Quotas']]],
 ];
 
@@ -58,6 +60,7 @@ function showLogin(mechanisms) {
 function showPage() {
   const path = location.pathname.split('/').pop();
   const item = ([target, label]) => {
+    if (target === 'schemas' && !session.subjects) return null;
     const element = link(target, {}, icon(target || 'overview'), label);
     if (target === path || target === `${path}s`) element.ariaCurrent = 'page';
     return element;

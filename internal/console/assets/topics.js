@@ -4,7 +4,8 @@ import { chart } from './chart.js';
 import { configTable } from './configs.js';
 import { bytes, difference, groupLink, h, link, number, rate, sum, topicLink, url } from './dom.js';
 import { lagCell } from './groups.js';
-import { produceDialog, recordBrowser } from './records.js';
+import { produceDialog } from './record.js';
+import { recordBrowser } from './records.js';
 import { badge, button, card, checkbox, confirm, dialog, field, input, numeric, parsePairs, slot, stats, table } from './widgets.js';
 
 const replication = (t) => (t.maxReplicationFactor ? `${t.replicationFactor}–${t.maxReplicationFactor}` : t.replicationFactor);
@@ -67,7 +68,7 @@ export function topicPage(page) {
     ...(tiers.length ? [['Remote size', bytes(sum(tiers.map((p) => p.remoteBytes)))]] : [])));
   const partitions = partitionTable(), tiers = tierTable();
   const configs = configTable((entry) => editDialog(name, entry));
-  page.setHeader({ title: name, parent: ['topics', 'Topics'], status, actions: button('Produce record', () => produceDialog(page, name), 'primary') });
+  page.setHeader({ title: name, parent: ['topics', 'Topics'], status, actions: button('Produce record', () => produceDialog(name), 'primary') });
   page.show(totals, page.tabs(
     ['records', 'Records', () => recordBrowser(page, name)],
     ['partitions', 'Partitions', () => [partitions, tiers]],

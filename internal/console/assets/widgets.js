@@ -1,5 +1,5 @@
 // The building blocks of pages. A widget with an update method keeps its state across refreshes.
-import { capitalize, fill, h, icon, number, stringify } from './dom.js';
+import { capitalize, fill, h, icon, number, setParams, stringify } from './dom.js';
 
 export const badge = (text, tone = '') => h(`span.badge.${tone}`, text);
 export const button = (text, onclick, tone = '') => h(`button.${tone}`, { type: 'button', onclick }, text);
@@ -33,7 +33,13 @@ export function slot(render) {
 // filtering, and cell for display. Either may be missing.
 export function table({ title, columns, none, filter, tools, pageSize = 50 }) {
   const state = { rows: null, page: 0, column: null, sign: 1 };
-  const search = filter && h('input', { type: 'search', placeholder: filter, 'aria-label': filter, oninput: () => change({ page: 0 }) });
+  const search = filter && h('input', {
+    type: 'search', placeholder: filter, 'aria-label': filter, value: new URLSearchParams(location.search).get('q'),
+    oninput: () => {
+      change({ page: 0 });
+      setParams({ q: search.value });
+    },
+  });
   const body = slot((error, rows, total) => {
     if (error) return errorNotice(error);
     if (!rows.length) return state.rows.length ? empty('No matches', 'Nothing matches the filter.') : empty(...none);

@@ -160,19 +160,22 @@ func (c *Client) firstVersion(ctx context.Context, subject string) (version, err
 
 // schemaByID returns the schema that a record refers to.
 func (c *Client) schemaByID(ctx context.Context, id schemaID) (*version, error) {
-	return c.schemas.get(id, func() (_ *version, err error) {
-		var found sr.SubjectSchema
-		if id.isGUID {
-			found, err = c.api.SchemaByGUID(ctx, id.String())
-		} else {
-			found.Schema, err = c.api.SchemaByID(ctx, int(id.number))
-		}
-		if err != nil {
-			return nil, requestError(err, "get schema %v", id)
-		}
-		schema, err := c.withReferences(ctx, found.Schema)
-		return &version{int(id.number), schema, found.Type}, err
-	})
+	return c.schemas.get(id, func() (*version, error) { return c.fetchByID(ctx, id, "" /* subject */) })
+}
+
+// fetchByID prefers the context in which subject has the schema.
+func (c *Client) fetchByID(ctx context.Context, id schemaID, subject string) (_ *version, err error) {
+	var found sr.SubjectSchema
+	if id.isGUID {
+		found, err = c.api.SchemaByGUID(ctx, id.String())
+	} else {
+		found.Schema, err = c.api.SchemaByID(sr.WithParams(ctx, sr.Subject(subject)), int(id.number))
+	}
+	if err != nil {
+		return nil, requestError(err, "get schema %v", id)
+	}
+	schema, err := c.withReferences(ctx, found.Schema)
+	return &version{int(id.number), schema, found.Type}, err
 }
 
 // isDenied reports whether the registry has said that what a request names is absent or forbidden.

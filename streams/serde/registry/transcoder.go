@@ -33,13 +33,14 @@ type Transcoder struct {
 	// any JSON is written. Documents are not validated when they are read.
 	JSONValidator func(Schema) (func(document []byte) error, error)
 
-	codecs        cache[schemaID, typedCodec]
-	subjectCodecs cache[subjectSchema, typedCodec]
+	codecs cache[subjectSchema, typedCodec]
 }
 
+// subjectSchema identifies a schema. Each context of a registry has its own IDs, and the subject tells
+// the registry which context is meant.
 type subjectSchema struct {
 	subject string
-	id      int
+	id      schemaID
 }
 
 type typedCodec struct {
@@ -79,7 +80,11 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 	if err != nil {
 		return Transcoded{}, err
 	}
-	codec, err := t.codecByID(ctx, id)
+	key := subjectSchema{id: id}
+	if c.Topic != "" {
+		key.subject = TopicName(c, "")
+	}
+	codec, err := t.codecByID(ctx, key)
 	if err != nil {
 		return Transcoded{}, err
 	}
@@ -93,8 +98,8 @@ func (t *Transcoder) ToJSON(ctx context.Context, c serde.Context, b []byte) (Tra
 // Selector chooses a schema to write with, by ID or else by subject and version.
 type Selector struct {
 	ID      string // a number or a GUID
-	Subject string
-	Version int // 0 means the latest
+	Subject string // with an ID, it only chooses among the registry's contexts
+	Version int    // 0 means the latest
 	// Message is the name of a Protobuf message, with or without its package. The default is the first.
 	Message string
 	// AvroJSON selects the JSON encoding of Avro's specification instead of the form that ToJSON
@@ -121,7 +126,7 @@ func (t *Transcoder) Writer(ctx context.Context, s Selector) (*JSONWriter, error
 	if s.ID == "" {
 		codec, err = t.codecBySubject(ctx, s, w)
 	} else if w.id, err = parseSchemaID(s.ID); err == nil {
-		codec, err = t.codecByID(ctx, w.id)
+		codec, err = t.codecByID(ctx, subjectSchema{s.Subject, w.id})
 	}
 	if err != nil {
 		return nil, err
@@ -143,13 +148,13 @@ func (w *JSONWriter) FromJSON(text []byte) ([]byte, error) {
 	return append(w.id.appendPrefix(nil), payload...), nil
 }
 
-func (t *Transcoder) codecByID(ctx context.Context, id schemaID) (*typedCodec, error) {
-	return t.codecs.get(id, func() (*typedCodec, error) {
-		found, err := t.Client.schemaByID(ctx, id)
+func (t *Transcoder) codecByID(ctx context.Context, key subjectSchema) (*typedCodec, error) {
+	return t.codecs.get(key, func() (*typedCodec, error) {
+		found, err := t.Client.fetchByID(ctx, key.id, key.subject)
 		if err != nil {
 			return nil, err
 		}
-		return t.newCodec(found.kind, found.schema, id)
+		return t.newCodec(found.kind, found.schema, key.id)
 	})
 }
 
@@ -161,8 +166,7 @@ func (t *Transcoder) codecBySubject(ctx context.Context, s Selector, w *JSONWrit
 	}
 	w.id = schemaID{number: uint32(found.ID)}
 	w.Version = found.Version
-	// Each context of the registry has its own IDs, so the ID alone may name another schema.
-	return t.subjectCodecs.get(subjectSchema{s.Subject, found.ID}, func() (*typedCodec, error) {
+	return t.codecs.get(subjectSchema{s.Subject, w.id}, func() (*typedCodec, error) {
 		schema, err := t.Client.withReferences(ctx, found.Schema)
 		if err != nil {
 			return nil, err

@@ -39,6 +39,10 @@ func NewFileJSONCodec(file protoreflect.FileDescriptor) (registry.JSONCodec, err
 		return registry.JSONCodec{}, fmt.Errorf("invalid Protobuf schema: %w", err)
 	}
 	c := jsonCodec{file: file, types: dynamicpb.NewTypes(files)}
+	c.widths.byType = map[protoreflect.FullName]int{}
+	for linked := range files.RangeFiles {
+		c.widths.add(linked.Messages())
+	}
 	return registry.JSONCodec{ToJSON: c.toJSON, Writer: c.writer}, nil
 }
 
@@ -55,8 +59,9 @@ func registerWithImports(files *protoregistry.Files, file protoreflect.FileDescr
 }
 
 type jsonCodec struct {
-	file  protoreflect.FileDescriptor
-	types *dynamicpb.Types // for extensions and the content of an Any
+	file   protoreflect.FileDescriptor
+	types  *dynamicpb.Types // for extensions and the content of an Any
+	widths widths
 }
 
 // depthMax limits the nesting of messages, as Protobuf's Java library does.
@@ -78,6 +83,9 @@ func (c jsonCodec) toJSON(payload []byte) (text []byte, message string, err erro
 	unmarshal := proto.UnmarshalOptions{Resolver: c.types, RecursionLimit: depthMax}
 	if err := unmarshal.Unmarshal(payload, m); err != nil {
 		return nil, "", err
+	}
+	if limit := jsonBytesMax(len(payload)); c.widths.estimate(m) > limit {
+		return nil, "", fmt.Errorf("the message may have more than %d bytes as JSON", limit)
 	}
 	resolver := &limitedTypes{Types: c.types, remaining: anyBytesMax / (len(payload) + 1)}
 	text, err = protojson.MarshalOptions{UseProtoNames: true, EmitDefaultValues: true, Resolver: resolver}.Marshal(m)
@@ -105,7 +113,8 @@ func (t *limitedTypes) FindMessageByURL(url string) (protoreflect.MessageType, e
 func (c jsonCodec) writer(s registry.Selector) (func([]byte) ([]byte, error), error) {
 	path := []int{0}
 	if s.Message != "" {
-		if path = pathOf(c.file, s.Message); path == nil {
+		path = pathOf(c.file, s.Message)
+		if path == nil {
 			return nil, fmt.Errorf("the schema has no message %s", s.Message)
 		}
 	}
