@@ -171,10 +171,11 @@ func TestInterruptedSchemaImportGivesOutNoIDs(t *testing.T) {
 
 func TestSchemaImportFromTopic(t *testing.T) {
 	s := newSchemaShell(t)
-	s.mustRun("", "topic", "create", "_schemas", "-p", "1")
+	// A topic named _schemas makes the registry skip IDs by itself, which would hide a mistake here.
+	s.mustRun("", "topic", "create", "old_schemas", "-p", "1")
 	var records []*kgo.Record
 	add := func(key, value string) {
-		r := &kgo.Record{Topic: "_schemas", Key: []byte(key)}
+		r := &kgo.Record{Topic: "old_schemas", Key: []byte(key)}
 		if value != "" {
 			r.Value = []byte(value)
 		}
@@ -204,9 +205,9 @@ func TestSchemaImportFromTopic(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	s.expect("", "import --topic _schemas", exitFailed, "imported 4 versions and 2 configs", "offset 11",
+	s.expect("", "import --topic old_schemas", exitFailed, "imported 4 versions and 2 configs", "offset 11",
 		`"broken" cannot be compared`, `not imported: version 1 of subject "secret": it has a ruleSet`)
-	s.expect("", "import --topic _schemas --drop-rules", exitOK, "imported 1 version", "loses its ruleSet")
+	s.expect("", "import --topic old_schemas --drop-rules", exitOK, "imported 1 version", "loses its ruleSet")
 	var versions []schemas.Version
 	if err := json.Unmarshal([]byte(s.allVersions()), &versions); err != nil {
 		t.Fatal(err)
@@ -222,6 +223,6 @@ func TestSchemaImportFromTopic(t *testing.T) {
 	s.request("GET", "/config", "", "FULL")
 	s.expect(`"double"`, "register new -", exitOK, "ID 41")
 
-	s.expect("", "import --topic _schemas --drop-rules --to-context legacy --source-bootstrap-server "+s.bootstrap, exitOK)
+	s.expect("", "import --topic old_schemas --drop-rules --to-context legacy --source-bootstrap-server "+s.bootstrap, exitOK)
 	s.expect(`"double"`, "register :.legacy:new -", exitOK, "ID 41")
 }
