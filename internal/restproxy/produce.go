@@ -130,7 +130,8 @@ type producer struct {
 	partitioner kgo.TopicPartitioner
 	// keyless is the partition of all records without a key, which thus keep their order.
 	keyless int32
-	bytes   int // of the records in memory
+	now     time.Time // the default timestamp
+	bytes   int       // of the records in memory
 	formats map[formatChoice]resolution
 }
 
@@ -155,6 +156,7 @@ func (rq *request) newProducer(ctx context.Context) (*producer, error) {
 	p := &producer{
 		rq:          rq,
 		topic:       t,
+		now:         time.Now(),
 		partitioner: kgo.StickyKeyPartitioner(nil /* Kafka's hash */).ForTopic(name),
 		formats:     map[formatChoice]resolution{},
 	}
@@ -176,7 +178,7 @@ func (p *producer) build(ctx context.Context, d draft) (r *kgo.Record, err error
 	if p.bytes > encodedBytesMax {
 		return nil, errorf(codeTooLarge, "the encoded records exceed %d bytes; send fewer at a time", encodedBytesMax)
 	}
-	r = &kgo.Record{Topic: p.topic.name, Partition: p.keyless}
+	r = &kgo.Record{Topic: p.topic.name, Partition: p.keyless, Timestamp: p.now}
 	if r.Key, err = d.keyEncoder.encode(d.key); err != nil {
 		return nil, within("key", err)
 	}

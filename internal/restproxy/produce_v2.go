@@ -1,10 +1,12 @@
 package restproxy
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/go-json-experiment/json/jsontext"
@@ -17,29 +19,49 @@ type v2Request struct {
 	KeySchemaID   *int32         `json:"key_schema_id"`
 	ValueSchema   string         `json:"value_schema"`
 	ValueSchemaID *int32         `json:"value_schema_id"`
+
+	text []byte // the whole body
 }
 
 // v2Record has the headers and the timestamp of Strimzi's bridge, which Confluent's v2 lacks.
 type v2Record struct {
-	Key       jsontext.Value `json:"key"`
-	Value     jsontext.Value `json:"value"`
-	Headers   jsontext.Value `json:"headers"`
-	Partition *int32         `json:"partition"`
-	Timestamp *int64         `json:"timestamp"`
+	Key       span   `json:"key"`
+	Value     span   `json:"value"`
+	Headers   span   `json:"headers"`
+	Partition *int32 `json:"partition"`
+	Timestamp *int64 `json:"timestamp"`
 }
 
+// span locates a JSON value in the body, which saves copying it. It is empty for an absent value.
+type span struct{ start, end int32 }
+
+// UnmarshalJSONFrom implements json.UnmarshalerFrom.
+func (s *span) UnmarshalJSONFrom(d *jsontext.Decoder) error {
+	value, err := d.ReadValue()
+	s.end = int32(d.InputOffset())
+	s.start = s.end - int32(len(value))
+	return err
+}
+
+func (body *v2Request) at(s span) jsontext.Value { return body.text[s.start:s.end:s.end] }
+
+// v2Response is a response without its list of offsets.
 type v2Response struct {
-	Offsets       []v2Offset `json:"offsets"`
-	KeySchemaID   *int       `json:"key_schema_id"`
-	ValueSchemaID *int       `json:"value_schema_id"`
-	Failure       *apiError  `json:",embed"`
+	KeySchemaID   *int      `json:"key_schema_id"`
+	ValueSchemaID *int      `json:"value_schema_id"`
+	Failure       *apiError `json:",embed"`
 }
 
-type v2Offset struct {
-	Partition *int32  `json:"partition"`
-	Offset    *int64  `json:"offset"`
-	Code      *int    `json:"error_code"`
-	Error     *string `json:"error"`
+func (rq *request) readV2Request() (body *v2Request, err error) {
+	body = &v2Request{}
+	if body.text, err = rq.readBody(); err != nil {
+		return nil, err
+	}
+	return body, rq.compute(rq.ctx, func() error {
+		estimate := min(bytes.Count(body.text, []byte("{")), recordsMax)
+		body.Records = make(list[v2Record], 0, estimate)
+		return unmarshal(body.text, body)
+	})
 }
 
 // v2Format returns the format of keys and values that a media type selects, by its name in v3.
@@ -73,8 +95,8 @@ func (rq *request) produceV2() error {
 	if err != nil {
 		return err
 	}
-	var body v2Request
-	if err := rq.decodeBody(&body); err != nil {
+	body, err := rq.readV2Request()
+	if err != nil {
 		return err
 	}
 	if err := body.check(format, partition); err != nil {
@@ -107,12 +129,11 @@ func (rq *request) produceV2() error {
 		return err
 	}
 	resp := v2Response{
-		Offsets:       v2Offsets(records, failures),
 		KeySchemaID:   keys.schemaID,
 		ValueSchemaID: values.schemaID,
 		Failure:       summarize(failures, "records"),
 	}
-	rq.respondToFailure(resp.Failure, resp)
+	rq.respondWithText(rq.statusAfter(resp.Failure), resp.encode(records, failures))
 	return nil
 }
 
@@ -139,9 +160,9 @@ func (body *v2Request) check(format string, partition *int32) error {
 	lacksValueSchema := isSchemaFormat(format) && body.ValueSchema == "" && body.ValueSchemaID == nil
 	for i, r := range body.Records {
 		switch {
-		case lacksKeySchema && !isNull(r.Key):
+		case lacksKeySchema && !isNull(body.at(r.Key)):
 			return errorf(codeNoKeySchema, "records[%d] has a key, which needs key_schema or key_schema_id", i)
-		case lacksValueSchema && !isNull(r.Value):
+		case lacksValueSchema && !isNull(body.at(r.Value)):
 			return errorf(codeNoValueSchema, "records[%d] has a value, which needs value_schema or value_schema_id", i)
 		case partition != nil && r.Partition != nil && *r.Partition != *partition:
 			return badRequest("records[%d] names another partition than the path", i)
@@ -156,9 +177,9 @@ func (body *v2Request) build(
 	records = make([]*kgo.Record, len(body.Records))
 	for i, r := range body.Records {
 		records[i], err = p.build(ctx, draft{
-			key:          r.Key,
-			value:        r.Value,
-			headers:      r.Headers,
+			key:          body.at(r.Key),
+			value:        body.at(r.Value),
+			headers:      body.at(r.Headers),
 			keyEncoder:   keys,
 			valueEncoder: values,
 			partition:    cmp.Or(partition, r.Partition),
@@ -171,13 +192,23 @@ func (body *v2Request) build(
 	return records, nil
 }
 
-func v2Offsets(records []*kgo.Record, failures []*apiError) []v2Offset {
-	offsets := make([]v2Offset, len(records))
+// encode writes the offsets itself, because reflection would take a sixth of the time of a request.
+func (resp v2Response) encode(records []*kgo.Record, failures []*apiError) []byte {
+	const bytesPerRecord = 80
+	b := append(make([]byte, 0, bytesPerRecord*(len(records)+1)), `{"offsets":[`...)
 	for i, r := range records {
-		offsets[i] = v2Offset{Partition: &r.Partition, Offset: &r.Offset}
-		if f := failures[i]; f != nil {
-			offsets[i] = v2Offset{Code: &f.Code, Error: &f.Message}
+		if i > 0 {
+			b = append(b, ',')
 		}
+		if f := failures[i]; f != nil {
+			b = fmt.Appendf(b, `{"partition":null,"offset":null,"error_code":%d,"error":%s}`,
+				f.Code, appendJSON(nil, f.Message))
+			continue
+		}
+		b = strconv.AppendInt(append(b, `{"partition":`...), int64(r.Partition), 10)
+		b = strconv.AppendInt(append(b, `,"offset":`...), r.Offset, 10)
+		b = append(b, `,"error_code":null,"error":null}`...)
 	}
-	return offsets
+	otherMembers := appendJSON(nil, resp)[len("{"):]
+	return append(append(b, "],"...), otherMembers...)
 }

@@ -77,9 +77,7 @@ func (rq *request) read() error {
 	if err != nil {
 		return err
 	}
-	rq.returnClient()
-	rq.writeHeader(http.StatusOK, mediaJSON)
-	_, _ = rq.w.Write(append(body, '\n')) // the client has gone
+	rq.respondWithText(http.StatusOK, body)
 	return nil
 }
 

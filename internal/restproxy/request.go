@@ -159,7 +159,7 @@ func (rq *request) decodeBody(v any) error {
 
 // readBody reserves memory as the body arrives, so that a Content-Length alone takes little.
 func (rq *request) readBody() ([]byte, error) {
-	const firstBytes, growth = 256 << 10, 4
+	const firstBytes, growth = 64 << 10, 16
 	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bodyBytesMax)
 	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
@@ -216,14 +216,16 @@ func (rq *request) send(part []byte) error {
 }
 
 // respond writes a whole response.
-func (rq *request) respond(status int, body any) {
+func (rq *request) respond(status int, body any) { rq.respondWithText(status, appendJSON(nil, body)) }
+
+func (rq *request) respondWithText(status int, text []byte) {
 	rq.returnClient() // the HTTP client may be slow
 	media := mediaJSON
 	if rq.accepts(mediaV2) {
 		media = mediaV2
 	}
 	rq.writeHeader(status, media)
-	_, _ = rq.w.Write(append(appendJSON(nil, body), '\n')) // the client has gone
+	_, _ = rq.w.Write(append(text, '\n')) // the client has gone
 }
 
 // respondToFailure responds with the status of failure, or with 200 if that is nil.
