@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -102,9 +103,10 @@ func (s *session) compareRegistries(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	idle, memoryErr := n.Memory()
 	ours, err := s.measureRegistry(ctx, registry{Process: &n.Process, address: n.registry}, time.Second)
 	n.close()
-	if err != nil {
+	if err := errors.Join(err, memoryErr); err != nil {
 		return err
 	}
 	apicurio, err := s.startApicurio(ctx)
@@ -121,8 +123,11 @@ func (s *session) compareRegistries(ctx context.Context) error {
 	s.metrics.AtLeast(lookupRatioMin, "lookups by ID, ratio", ours.lookups/theirs.lookups, "x")
 	memory := fmt.Sprintf("memory with %d schemas, ", s.schemas)
 	s.metrics.Add(memory+"the whole Moldau broker", ours.mebibytes, "MiB")
+	added := ours.mebibytes - mebibytes(idle)
+	s.metrics.Add(memory+"added to an idle broker", added, "MiB")
 	s.metrics.Add(memory+"Apicurio", theirs.mebibytes, "MiB")
-	s.metrics.AtMost(memoryRatioMax, memory+"ratio", ours.mebibytes/theirs.mebibytes, "x")
+	s.metrics.AtMost(memoryRatioMax, memory+"ratio of the whole", ours.mebibytes/theirs.mebibytes, "x")
+	s.metrics.AtMost(memoryRatioMax, memory+"ratio of the added", added/theirs.mebibytes, "x")
 	return nil
 }
 

@@ -2,6 +2,7 @@ package restproxy
 
 import (
 	"context"
+	"encoding/hex"
 	"maps"
 	"slices"
 	"strconv"
@@ -10,9 +11,14 @@ import (
 	"github.com/moldau/moldau/internal/admin"
 )
 
-// position holds the next offset to read, by partition. Its text is like "0:17,1:4".
+// position holds the next offset to read, by partition. Its text is like "0:17,1:4@9f3a61c0", where the
+// optional suffix is the tag of the topic.
 type position map[int32]int64
 
+// topicTag tells a topic from an earlier one of its name, whose offsets would skip records.
+func topicTag(id [16]byte) string { return hex.EncodeToString(id[:4]) }
+
+// parsePosition takes the text without the tag.
 func parsePosition(text string) (position, error) {
 	p := position{}
 	for entry := range strings.SplitSeq(text, ",") {
@@ -28,12 +34,12 @@ func parsePosition(text string) (position, error) {
 	return p, nil
 }
 
-func (p position) String() string {
+func (p position) format(tag string) string {
 	var entries []string
 	for _, o := range p.offsets("" /* topic */) {
 		entries = append(entries, strconv.Itoa(int(*o.Partition))+":"+strconv.FormatInt(*o.Offset, 10))
 	}
-	return strings.Join(entries, ",")
+	return strings.Join(entries, ",") + "@" + tag
 }
 
 // offsets returns the position in the form that a commit takes.

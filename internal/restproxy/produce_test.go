@@ -198,9 +198,18 @@ func TestQuotasApplyAcrossConnections(t *testing.T) {
 	c.expectValues("/topics/t/partitions/0/records", "x")
 }
 
-func TestProduceDuringAFailoverRepeatsNothing(t *testing.T) {
+// TestThreeNodes runs its checks on one cluster, which takes seconds to start.
+func TestThreeNodes(t *testing.T) {
 	c := startCluster(t, 3)
-	leader, err := c.brokers.Leader("t", 0)
+	checkReadAndCommitOnAnyNode(t, c)
+	checkWorkersOnAllNodesGetEachRecordOnce(t, c)
+	checkProduceDuringAFailoverRepeatsNothing(t, c)
+	checkAnUnavailablePartitionIsNotTakenForEmpty(t, c)
+}
+
+func checkProduceDuringAFailoverRepeatsNothing(t *testing.T, c *testCluster) {
+	must(t, c.brokers.CreateTopics(cluster.Topic{Name: "f", Partitions: 1}))
+	leader, err := c.brokers.Leader("f", 0)
 	must(t, err)
 	node := c.nodes[leader%3]
 	var want []string
@@ -214,8 +223,11 @@ func TestProduceDuringAFailoverRepeatsNothing(t *testing.T) {
 				}
 			})
 		}
-		node.as(v2Text).expect(200, "POST /topics/t/partitions/0", fmt.Sprintf(`{"records":[{"value":"v%d"}]}`, i))
+		node.as(v2Text).expect(200, "POST /topics/f", fmt.Sprintf(`{"records":[{"value":"v%d"}]}`, i))
 		want = append(want, fmt.Sprint("v", i))
 	}
-	node.expectValues("/topics/t/partitions/0/records?wait_ms=30000", strings.Join(want, " "))
+	killing.Wait()
+	must(t, c.brokers.Restart(leader))
+	must(t, c.brokers.AwaitInSync())
+	node.expectValues("/topics/f/records?wait_ms=30000", strings.Join(want, " "))
 }

@@ -102,8 +102,7 @@ func TestReceiveFindsAddedPartitions(t *testing.T) {
 	c.expectDelivery("a", 1)
 }
 
-func TestWorkersOnAllNodesGetEachRecordOnce(t *testing.T) {
-	c := startCluster(t, 3)
+func checkWorkersOnAllNodesGetEachRecordOnce(t *testing.T, c *testCluster) {
 	c.createQueue(admin.QueueSpec{Name: "q", Partitions: 3, LockDuration: time.Minute})
 	const total = 90
 	for i := range total {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -36,7 +37,7 @@ type reader struct {
 	wait       time.Duration
 	decoder    *recordjson.Decoder
 
-	id       [16]byte // of the topic, once it has been found
+	tag      string // of the topic to which the position belongs; empty if unknown
 	position position
 	page     page
 }
@@ -118,6 +119,7 @@ func (rq *request) newReader() (r *reader, err error) {
 	}
 	if resumed != "" {
 		r.from = admin.TimestampEarliest // a partition that the position lacks has been added since
+		resumed, r.tag, _ = strings.Cut(resumed, "@")
 		r.position, err = parsePosition(resumed)
 	}
 	return r, err
@@ -146,7 +148,7 @@ func (r *reader) next(wait time.Duration) ([]byte, error) {
 		return nil, err
 	}
 	body := append(r.page.text, `],"position":`...)
-	body = appendJSON(body, r.position.String())
+	body = appendJSON(body, r.position.format(r.tag))
 	body = append(body, `,"offsets":`...)
 	body = appendJSON(body, r.position.offsets(r.name))
 	if err := r.rq.reserve(len(body)); err != nil {
@@ -166,7 +168,7 @@ func (r *reader) stream() error {
 	r.rq.w.Header().Set("X-Accel-Buffering", "no") // for nginx
 	r.rq.writeHeader(http.StatusOK, mediaEvents)
 	for end := time.Now().Add(eventStreamMax); err == nil; {
-		event := append([]byte("id: "+r.position.String()+"\ndata: "), body...)
+		event := append([]byte("id: "+r.position.format(r.tag)+"\ndata: "), body...)
 		if r.rq.send(append(event, "\n\n"...)) != nil || time.Now().After(end) {
 			return nil
 		}
@@ -186,10 +188,11 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.id != t.id && r.id != [16]byte{} {
-		return nil, errorf(codeUnknownTopic, "topic %s was deleted and created again", r.name)
+	if r.tag != "" && r.tag != topicTag(t.id) {
+		return nil, errorf(codeOutOfRange, "the position is that of another topic, or %s was deleted and "+
+			"created again; start without a position", r.name)
 	}
-	r.id = t.id
+	r.tag = topicTag(t.id)
 	partitions := t.partitions()
 	if r.partition != nil {
 		partitions = []int32{*r.partition}
@@ -214,7 +217,7 @@ func (r *reader) sources(ctx context.Context) (sources []source, err error) {
 
 // fetch implements poller.
 func (r *reader) fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error) {
-	fetched := kmsg.FetchRequestTopic{Topic: r.name, TopicID: r.id}
+	fetched := kmsg.FetchRequestTopic{Topic: r.name, TopicID: sources[0].topic.id}
 	for _, s := range sources {
 		p := kmsg.NewFetchRequestTopicPartition()
 		p.Partition = s.partition

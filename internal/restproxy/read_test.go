@@ -13,8 +13,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-func TestReadAndCommitOnAnyNode(t *testing.T) {
-	c := startCluster(t, 3)
+func checkReadAndCommitOnAnyNode(t *testing.T, c *testCluster) {
 	c.produce("t", 0, "a", "b", "c")
 	c.produce("t", 1, "d")
 	seen := map[any]int{}
@@ -39,7 +38,7 @@ func TestReadAndCommitOnAnyNode(t *testing.T) {
 	}()
 	c.awaitWaiting(1)
 	c.produce("t", 1, "e")
-	if text := <-polled; !strings.Contains(text, `"value":"e"}],"position":"0:3,1:2"`) {
+	if text := <-polled; !strings.Contains(text, `"value":"e"}],"position":"0:3,1:2@`) {
 		t.Errorf("the long poll returned %s", text)
 	}
 
@@ -59,7 +58,7 @@ func TestWhereAReadStarts(t *testing.T) {
 	c.expectValues(path+"offset=1&max_records=1", "b")
 	c.expectValues(path+"timestamp=1500", "b c")
 	for _, start := range []string{"from=latest", "timestamp=4000"} {
-		if p := c.expectValues(path+start, ""); p.Position != "0:3" {
+		if p := c.expectValues(path+start, ""); !strings.HasPrefix(p.Position, "0:3@") {
 			t.Errorf("%s gives the position %s", start, p.Position)
 		}
 	}
@@ -76,6 +75,16 @@ func TestWhereAReadStarts(t *testing.T) {
 	c.expect(409, "GET "+path+"offset=1", "", "40902")
 	c.produce("t", 1, "d")
 	c.expect(409, "GET /topics/t/records?position=0:1,1:0", "", "40902")
+}
+
+func TestPositionOfADeletedTopicIsRejected(t *testing.T) {
+	c := startCluster(t, 1)
+	c.produce("t", 0, "old")
+	old := c.read("/topics/t/partitions/0/records")
+	_, err := c.kadm.DeleteTopic(t.Context(), "t")
+	must(t, err)
+	c.expect(200, "POST /topics/t", `{"records":[{"value":1},{"value":2}]}`)
+	c.expect(409, "GET /topics/t/records?position="+old.Position, "", "created again")
 }
 
 func TestReadPassesAbortedUndecodableAndHugeRecords(t *testing.T) {
@@ -122,10 +131,10 @@ func TestEventStreamResumes(t *testing.T) {
 		}
 	}
 	expectEvents(c.endpoint,
-		func() string { return "id: 0:1,1:0\ndata: {\"records\":[]," },
+		func() string { return "id: 0:1,1:0@" },
 		func() string {
 			c.produce("t", 1, "a\n\nid: 9")
-			return `"value":"a\n\nid: 9"}],"position":"0:1,1:1"`
+			return `"value":"a\n\nid: 9"}],"position":"0:1,1:1@`
 		})
 	c.produce("t", 0, "missed")
 	expectEvents(c.with("Last-Event-ID", "0:1,1:1"),
@@ -161,8 +170,7 @@ func TestLongPollsLeaveRoomForProducers(t *testing.T) {
 	}
 }
 
-func TestAnUnavailablePartitionIsNotTakenForEmpty(t *testing.T) {
-	c := startCluster(t, 3)
+func checkAnUnavailablePartitionIsNotTakenForEmpty(t *testing.T, c *testCluster) {
 	_, err := c.kadm.CreateTopic(t.Context(), 3, 1, nil, "single")
 	must(t, err)
 	dead, err := c.brokers.Leader("single", 0)

@@ -159,7 +159,7 @@ func (rq *request) decodeBody(v any) error {
 
 // readBody reserves memory as the body arrives, so that a Content-Length alone takes little.
 func (rq *request) readBody() ([]byte, error) {
-	const firstBytes, growth = 64 << 10, 16
+	const firstBytes, growth = 64 << 10, 8
 	tooLarge := errorf(codeTooLarge, "the body exceeds %d bytes; send fewer records at a time", bodyBytesMax)
 	if encoding := rq.r.Header.Get("Content-Encoding"); encoding != "" && encoding != "identity" {
 		return nil, errorf(http.StatusUnsupportedMediaType, "the Content-Encoding %.40q is not supported", encoding)
@@ -175,7 +175,7 @@ func (rq *request) readBody() ([]byte, error) {
 	for {
 		if len(body) == cap(body) {
 			capacity := min(max(growth*len(body), firstBytes), capacityMax)
-			if err := rq.reserve(bodyCopies * capacity); err != nil {
+			if err := rq.reserve(capacity); err != nil {
 				return nil, err
 			}
 			body = append(make([]byte, 0, capacity), body...)
@@ -186,7 +186,7 @@ func (rq *request) readBody() ([]byte, error) {
 		case len(body) > bodyBytesMax:
 			return nil, tooLarge
 		case errors.Is(err, io.EOF):
-			return body, nil
+			return body, rq.reserve(bodyCopies * len(body))
 		case err != nil:
 			return nil, badRequest("cannot read the body: %v", err)
 		}
@@ -195,7 +195,9 @@ func (rq *request) readBody() ([]byte, error) {
 
 // writeHeader begins the response.
 func (rq *request) writeHeader(status int, media string) {
-	rq.proxy.responses[status/100].Add(1)
+	if rq.r.Context().Err() == nil { // a client that gives up a long poll is no failure
+		rq.proxy.responses[status/100].Add(1)
+	}
 	rq.w.Header().Set("Content-Type", media)
 	rq.extendWriteDeadline()
 	rq.w.WriteHeader(status)
