@@ -71,7 +71,8 @@ func Run(args []string, stdout, stderr io.Writer) int {
 		"start":      s.measureStart,
 	}
 	isValid := func() bool {
-		hasUnknownPart := slices.ContainsFunc(strings.Split(s.parts, ","), func(p string) bool { return parts[p] == nil })
+		isUnknown := func(part string) bool { return parts[part] == nil }
+		hasUnknownPart := slices.ContainsFunc(strings.Split(s.parts, ","), isUnknown)
 		return !hasUnknownPart && s.schemas > 0 && s.starts > 0 && s.duration > 0
 	}
 	const constraints = "parts must be known, and counts and durations positive"

@@ -77,8 +77,9 @@ type acknowledgeResponse struct {
 
 func (a *acknowledgement) parse() error {
 	var ok bool
-	if a.receipt, ok = parseReceipt(a.Receipt); !ok {
-		return badRequest("the receipt is not one that a queue has returned")
+	a.receipt, ok = parseReceipt(a.Receipt)
+	if !ok {
+		return unprocessable("the receipt is not one that a queue has returned")
 	}
 	actions := []string{"accept", "release", "reject", "renew"}
 	i := slices.Index(actions, a.Action)
@@ -136,7 +137,7 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 			return nil, within(fmt.Sprintf("acknowledgements[%d]", i), err)
 		}
 		if seen[a.receipt] {
-			return nil, badRequest("acknowledgements[%d] repeats a receipt", i)
+			return nil, unprocessable("acknowledgements[%d] repeats a receipt", i)
 		}
 		seen[a.receipt] = true
 		key := a.receipt
@@ -148,7 +149,9 @@ func groupAcknowledgements(all []acknowledgement) (groups [][]*acknowledgement, 
 		groups[indexes[key]] = append(groups[indexes[key]], a)
 	}
 	for _, group := range groups {
-		slices.SortFunc(group, func(a, b *acknowledgement) int { return cmp.Compare(a.receipt.offset, b.receipt.offset) })
+		slices.SortFunc(group, func(a, b *acknowledgement) int {
+			return cmp.Compare(a.receipt.offset, b.receipt.offset)
+		})
 	}
 	return groups, nil
 }

@@ -73,6 +73,12 @@ func TestProduceWithSchemas(t *testing.T) {
 	e.expect(200, "GET /topics/t/records", "",
 		`"value":{"name":"a"},"valueFormat":"avro","valueSchema":"1"`, `"key":null,"value":null`, `"key":7,`)
 	e.expect(200, "GET /topics/t/records?value_format=base64", "", `"valueBase64":"AAAAAAECAmE="`)
+	named := `{"value":{"type":%q,"subject_name_strategy":%q,"schema":%q,"data":{}}}`
+	e.expect(200, v3, fmt.Sprintf(named, "AVRO", "RECORD_NAME", `{"type":"record","name":"A","namespace":"n","fields":[]}`),
+		`"subject":"n.A"`)
+	e.expect(200, v3, fmt.Sprintf(named, "PROTOBUF", "TOPIC_RECORD_NAME", `syntax="proto3"; package p; message M {}`),
+		`"subject":"t-p.M"`)
+	e.expect(422, v3, fmt.Sprintf(named, "JSONSCHEMA", "RECORD_NAME", `{}`), "no record name")
 	e.with("Sec-Fetch-Site", "cross-site").expect(403, "POST /queues/q/receive", "")
 }
 

@@ -54,6 +54,11 @@ func errorf(code int, format string, args ...any) *apiError {
 	return &apiError{Code: code, Message: message}
 }
 
+// unprocessable is for a request that has the form that openapi.json describes, and cannot be carried out.
+func unprocessable(format string, args ...any) *apiError {
+	return errorf(http.StatusUnprocessableEntity, format, args...)
+}
+
 func badRequest(format string, args ...any) *apiError {
 	return errorf(http.StatusBadRequest, format, args...)
 }

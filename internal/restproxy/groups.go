@@ -17,10 +17,14 @@ import (
 
 // groupOffset is the next offset that a group reads in a partition.
 type groupOffset struct {
-	Topic     string `json:"topic"`
-	Partition *int32 `json:"partition"`
-	Offset    *int64 `json:"offset"`
-	Metadata  string `json:"metadata,omitzero"`
+	Topic     string     `json:"topic"`
+	Partition *jsonInt32 `json:"partition"`
+	Offset    *jsonInt64 `json:"offset"`
+	Metadata  string     `json:"metadata,omitzero"`
+}
+
+func newGroupOffset(topic string, partition int32, offset int64, metadata string) groupOffset {
+	return groupOffset{topic, new(jsonInt32(partition)), new(jsonInt64(offset)), metadata}
 }
 
 // committedOffsets waits for the offsets of open transactions, as a consumer does.
@@ -34,8 +38,7 @@ func (c *client) committedOffsets(ctx context.Context, group string) (offsets []
 	}
 	for _, o := range fetched.Sorted() {
 		if o.At >= 0 {
-			offsets = append(offsets,
-				groupOffset{Topic: o.Topic, Partition: &o.Partition, Offset: &o.At, Metadata: o.Metadata})
+			offsets = append(offsets, newGroupOffset(o.Topic, o.Partition, o.At, o.Metadata))
 		}
 	}
 	return offsets, nil
@@ -107,6 +110,7 @@ func (rq *request) checkOffsets(ctx context.Context, offsets []groupOffset) (che
 		if o.Topic == "" || o.Partition == nil || o.Offset == nil || *o.Offset < 0 {
 			return nil, badRequest("offsets[%d] needs a topic, a partition and an offset that is not negative", i)
 		}
+		partition := int32(*o.Partition)
 		if _, isKnown := topics[o.Topic]; !isKnown {
 			if err := rq.authorize(access.Read, access.Topic, o.Topic); err != nil {
 				return nil, err
@@ -115,16 +119,16 @@ func (rq *request) checkOffsets(ctx context.Context, offsets []groupOffset) (che
 				return nil, err
 			}
 		}
-		if err := topics[o.Topic].checkPartition(*o.Partition); err != nil {
+		if err := topics[o.Topic].checkPartition(partition); err != nil {
 			return nil, within(fmt.Sprintf("offsets[%d]", i), err)
 		}
-		if _, isRepeated := checked.Lookup(o.Topic, *o.Partition); isRepeated {
-			return nil, badRequest("offsets[%d] repeats a partition", i)
+		if _, isRepeated := checked.Lookup(o.Topic, partition); isRepeated {
+			return nil, unprocessable("offsets[%d] repeats a partition", i)
 		}
 		checked.Add(kadm.Offset{
 			Topic:       o.Topic,
-			Partition:   *o.Partition,
-			At:          *o.Offset,
+			Partition:   partition,
+			At:          int64(*o.Offset),
 			LeaderEpoch: -1,
 			Metadata:    o.Metadata,
 		})

@@ -20,6 +20,7 @@ import (
 	"github.com/moldau/moldau/internal/kit/saslclient"
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 const (
@@ -204,18 +205,9 @@ func (c *testCluster) createQueue(spec admin.QueueSpec) {
 	must(c.t, err)
 }
 
-func await(t *testing.T, what string, isTrue func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !isTrue(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func (e endpoint) awaitWaiting(n int) {
 	e.t.Helper()
-	await(e.t, fmt.Sprint(n, " requests wait"), func() bool {
+	poll.Until(e.t, fmt.Sprint(n, " requests wait"), func() bool {
 		waiting, _ := e.proxy.limits.usage()
 		return waiting == n
 	})

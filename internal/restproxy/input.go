@@ -3,6 +3,7 @@ package restproxy
 import (
 	"errors"
 	"maps"
+	"math/big"
 	"net/url"
 	"slices"
 	"strconv"
@@ -40,6 +41,47 @@ func syntaxError(err error) *apiError {
 		return badRequest("invalid JSON at byte %d: %v", e.ByteOffset, e.Err)
 	}
 	return badRequest("cannot read the body: %v", err)
+}
+
+// jsonInt32 and jsonInt64 also accept 3.0 and 3e2, which some languages write and JSON Schema counts as
+// integers.
+type (
+	jsonInt32 int32
+	jsonInt64 int64
+)
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (i *jsonInt32) UnmarshalJSON(text []byte) error {
+	n, err := parseInteger(string(text), 32)
+	*i = jsonInt32(n)
+	return err
+}
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (i *jsonInt64) UnmarshalJSON(text []byte) error {
+	n, err := parseInteger(string(text), 64)
+	*i = jsonInt64(n)
+	return err
+}
+
+func parseInteger(text string, bits int) (int64, error) {
+	const lengthMax = 40
+	n, err := strconv.ParseInt(text, 10, bits)
+	if err == nil || len(text) > lengthMax {
+		return n, err
+	}
+	// The rounded value bounds the exponent, and so the cost of the exact one.
+	switch rounded, floatErr := strconv.ParseFloat(text, 64); {
+	case floatErr != nil:
+		return 0, floatErr
+	case rounded == 0:
+		return 0, nil
+	}
+	exact, ok := new(big.Rat).SetString(text)
+	if !ok {
+		return 0, err
+	}
+	return strconv.ParseInt(exact.RatString(), 10, bits)
 }
 
 // list is a JSON array of at most recordsMax elements. Three bytes of JSON can decode to a large struct,

@@ -49,12 +49,12 @@ type poller interface {
 	fetch(ctx context.Context, leader int32, sources []source, wait time.Duration) (bool, error)
 }
 
-// poll asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
+// pollLeaders asks the leaders in turn until one has records or wait has passed. It asks one at a time, because
 // a fetch from a queue locks records, and a fetch cannot be cancelled without closing its connection.
 //
 // An unavailable partition does not hold up the others. If it still fails at the end and there are no
-// records, poll returns its error, so that it is not taken for an empty one.
-func poll(ctx context.Context, p poller, wait time.Duration) error {
+// records, it returns its error, so that it is not taken for an empty one.
+func pollLeaders(ctx context.Context, p poller, wait time.Duration) error {
 	deadline := time.Now().Add(wait)
 	for isFirst := true; ; isFirst = false {
 		sources, err := p.sources(ctx)

@@ -3,6 +3,7 @@ package restproxy
 import (
 	"context"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"slices"
 	"strconv"
@@ -27,7 +28,7 @@ func parsePosition(text string) (position, error) {
 		offset, offsetErr := strconv.ParseUint(after, 10, 63)
 		_, isRepeated := p[int32(partition)]
 		if partitionErr != nil || offsetErr != nil || isRepeated {
-			return nil, badRequest("the position %.100q is not a list of PARTITION:OFFSET, such as 0:17,1:4", text)
+			return nil, unprocessable("the position %.100q is not a list of PARTITION:OFFSET, such as 0:17,1:4", text)
 		}
 		p[int32(partition)] = int64(offset)
 	}
@@ -36,8 +37,8 @@ func parsePosition(text string) (position, error) {
 
 func (p position) format(tag string) string {
 	var entries []string
-	for _, o := range p.offsets("" /* topic */) {
-		entries = append(entries, strconv.Itoa(int(*o.Partition))+":"+strconv.FormatInt(*o.Offset, 10))
+	for _, partition := range slices.Sorted(maps.Keys(p)) {
+		entries = append(entries, fmt.Sprintf("%d:%d", partition, p[partition]))
 	}
 	return strings.Join(entries, ",") + "@" + tag
 }
@@ -45,7 +46,7 @@ func (p position) format(tag string) string {
 // offsets returns the position in the form that a commit takes.
 func (p position) offsets(topic string) (offsets []groupOffset) {
 	for _, partition := range slices.Sorted(maps.Keys(p)) {
-		offsets = append(offsets, groupOffset{Topic: topic, Partition: &partition, Offset: new(p[partition])})
+		offsets = append(offsets, newGroupOffset(topic, partition, p[partition], "" /* metadata */))
 	}
 	return offsets
 }
@@ -65,9 +66,10 @@ func (r *reader) locate(ctx context.Context, partitions []int32) error {
 			return err
 		}
 		for _, o := range committed {
-			isWanted := o.Topic == r.name && slices.Contains(partitions, *o.Partition)
-			if _, isKnown := r.position[*o.Partition]; isWanted && !isKnown {
-				r.position[*o.Partition] = *o.Offset
+			partition := int32(*o.Partition)
+			isWanted := o.Topic == r.name && slices.Contains(partitions, partition)
+			if _, isKnown := r.position[partition]; isWanted && !isKnown {
+				r.position[partition] = int64(*o.Offset)
 			}
 		}
 	}

@@ -55,7 +55,7 @@ func encodeJSON(v jsontext.Value) ([]byte, error) {
 
 func encodeText(v jsontext.Value) ([]byte, error) {
 	if v.Kind() != '"' {
-		return nil, badRequest("a string is required")
+		return nil, unprocessable("a string is required")
 	}
 	if bytes.IndexByte(v, '\\') < 0 {
 		return v[1 : len(v)-1], nil
@@ -74,7 +74,7 @@ func encodeBinary(v jsontext.Value) ([]byte, error) {
 	}
 	b, err := encoding.AppendDecode(nil, text)
 	if err != nil {
-		return nil, badRequest("%v", err)
+		return nil, unprocessable("%v", err)
 	}
 	return b, nil
 }
@@ -190,7 +190,7 @@ func (p *producer) build(ctx context.Context, d draft) (r *kgo.Record, err error
 	}
 	if d.timestamp != nil {
 		if *d.timestamp < 0 || *d.timestamp > timestampMax {
-			return nil, badRequest("the timestamp must be in the years 1970 to 2262, and a number is milliseconds")
+			return nil, unprocessable("the timestamp must be in the years 1970 to 2262, and a number is milliseconds")
 		}
 		r.Timestamp = time.UnixMilli(*d.timestamp)
 	}

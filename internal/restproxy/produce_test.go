@@ -16,6 +16,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/testkit/cluster"
+	"github.com/moldau/moldau/internal/testkit/poll"
 )
 
 const produceV3 = "POST /v3/clusters/c/topics/t/records"
@@ -51,6 +52,7 @@ func TestProduceKeepsEveryByte(t *testing.T) {
 		{v2JSON, `{"key":null,"value":null}`, `"key":null,"value":null`},
 		{v2Binary, `{"key":"","value":"\/w=="}`, `"key":"","valueBase64":"/w=="`},
 		{v2Text, `{"value":"\u00e9","timestamp":0}`, `"timestamp":0,"key":null,"value":"é"`},
+		{v2Text, `{"timestamp":1.5e3,"partition":1.0}`, `"timestamp":1500,`},
 		{v2Text, `{"headers":[{"key":"a","value":"eA"},{"key":"a","value":null},{"key":"","value":""}]}`,
 			`"headers":[{"key":"a","value":"x"},{"key":"a","value":null},{"key":"","value":""}]`},
 	}
@@ -61,9 +63,9 @@ func TestProduceKeepsEveryByte(t *testing.T) {
 	}
 	c.expect(200, produceV3, `{"partition_id":1,"timestamp":"2021-02-05T19:14:42.5+01:00",
 		"headers":[{"name":"h","value":"eA=="}],"key":{"type":"STRING","data":"k"},"value":{"type":"JSON","data":[1]}}`,
-		`{"error_code":200,"cluster_id":"c","topic_name":"t","partition_id":1,"offset":5,`+
+		`{"error_code":200,"cluster_id":"c","topic_name":"t","partition_id":1,"offset":6,`+
 			`"timestamp":"2021-02-05T18:14:42.5Z","key":{"type":"STRING","size":1},"value":{"type":"JSON","size":3}}`)
-	c.expect(200, raw+"5", "", `"timestamp":1612548882500,"key":"k","value":"[1]","headers":[{"key":"h","value":"x"}]`)
+	c.expect(200, raw+"6", "", `"timestamp":1612548882500,"key":"k","value":"[1]","headers":[{"key":"h","value":"x"}]`)
 }
 
 func TestBadRequestsWriteNothing(t *testing.T) {
@@ -75,11 +77,13 @@ func TestBadRequestsWriteNothing(t *testing.T) {
 	}{
 		{400, second(`{"vlaue":"eA=="}`), "unknown field /records/1/vlaue"},
 		{400, second(`{"key":"eA==","key":"eQ=="}`), "duplicate"},
-		{400, second(`{"value":"!"}`), "records[1]: value: illegal base64"},
+		{422, second(`{"value":"!"}`), "records[1]: value: illegal base64"},
 		{400, second(`{"value":"` + "\xff" + `"}`), "invalid UTF-8"},
 		{400, second(`null`), "null"},
 		{400, second(`{"partition":"0"}`), "/records/1/partition"},
-		{400, second(`{"timestamp":1767225600000000}`), "milliseconds"},
+		{400, second(`{"partition":0.5}`), "/records/1/partition"},
+		{400, second(`{"partition":1e999999999}`), "/records/1/partition"},
+		{422, second(`{"timestamp":1767225600000000}`), "milliseconds"},
 		{400, second(`{"headers":[{"value":""}]}`), "key or a name"},
 		{400, second(`{"value":` + strings.Repeat("[", 1<<20)), "depth"},
 		{400, second(`{}`) + second(`{}`), "after top-level value"},
@@ -99,13 +103,13 @@ func TestBadRequestsWriteNothing(t *testing.T) {
 	c.as("application/vnd.kafka.avro.v2+json").expect(422, "POST /topics/t", valid, "42202")
 	c.expect(404, "POST //topics/t", valid)
 	c.expect(404, "POST /topics/missing", valid, "40401")
-	c.expect(400, "POST /topics/t/partitions/0", second(`{"partition":1}`))
+	c.expect(422, "POST /topics/t/partitions/0", second(`{"partition":1}`))
 	c.expect(404, "POST /v3/clusters/other/topics/t/records", "{}", "is c")
 	c.expect(400, produceV3, `{} {"value":`)
 	c.expect(400, produceV3, `[{}]`, "without an array")
 	c.expect(501, "POST /consumers/g", "{}", "consumer instances")
 	c.expectValues("/topics/t/records?wait_ms=0", "")
-	await(t, "all memory is free", func() bool {
+	poll.Until(t, "all memory is free", func() bool {
 		_, bytes := c.proxy.limits.usage()
 		return bytes == 0
 	})
@@ -137,7 +141,7 @@ func TestAFailedRecordFailsItsRequestOnly(t *testing.T) {
 	c.expect(422, "POST /topics/k", `{"records":[{"key":1,"partition":0},{"value":1,"partition":1}]}`,
 		`{"partition":0,"offset":0,`, `{"partition":null,"offset":null,"error_code":42206,`, "1 of 2 records failed")
 	c.expect(413, "POST /topics/t", `{"records":[{"value":"`+strings.Repeat("x", 2<<20)+`"}]}`)
-	c.expect(400, produceV3, `{"value":{"type":"BINARY","data":1}} {"partition_id":0}`,
+	c.expect(422, produceV3, `{"value":{"type":"BINARY","data":1}} {"partition_id":0}`,
 		"string is required\"}\r\n{\"error_code\":200,")
 	var requests sync.WaitGroup
 	for i := range 20 {
@@ -174,7 +178,7 @@ func TestStreamAnswersEachRecordAsItArrives(t *testing.T) {
 	expectLine(`40402`)
 	expectLine(`"offset":1`)
 	send(`{"value":{"type":"STRING","data":"` + strings.Repeat("x", 2*bodyBytesMax+1024))
-	await(t, "the oversized record has ended the stream", func() bool { return !lines.Scan() })
+	poll.Until(t, "the oversized record has ended the stream", func() bool { return !lines.Scan() })
 
 	resp, err = c.open(t.Context(), produceV3, io.MultiReader(strings.NewReader(`{"partition_id":9}`)))
 	must(t, err)

@@ -16,20 +16,20 @@ import (
 type v2Request struct {
 	Records       list[v2Record] `json:"records"`
 	KeySchema     string         `json:"key_schema"`
-	KeySchemaID   *int32         `json:"key_schema_id"`
+	KeySchemaID   *jsonInt32     `json:"key_schema_id"`
 	ValueSchema   string         `json:"value_schema"`
-	ValueSchemaID *int32         `json:"value_schema_id"`
+	ValueSchemaID *jsonInt32     `json:"value_schema_id"`
 
 	text []byte // the whole body
 }
 
 // v2Record has the headers and the timestamp of Strimzi's bridge, which Confluent's v2 lacks.
 type v2Record struct {
-	Key       span   `json:"key"`
-	Value     span   `json:"value"`
-	Headers   span   `json:"headers"`
-	Partition *int32 `json:"partition"`
-	Timestamp *int64 `json:"timestamp"`
+	Key       span       `json:"key"`
+	Value     span       `json:"value"`
+	Headers   span       `json:"headers"`
+	Partition *jsonInt32 `json:"partition"`
+	Timestamp *jsonInt64 `json:"timestamp"`
 }
 
 // span locates a JSON value in the body, which saves copying it. It is empty for an absent value.
@@ -43,7 +43,7 @@ func (s *span) UnmarshalJSONFrom(d *jsontext.Decoder) error {
 	return err
 }
 
-func (body *v2Request) at(s span) jsontext.Value { return body.text[s.start:s.end:s.end] }
+func (req *v2Request) at(s span) jsontext.Value { return req.text[s.start:s.end:s.end] }
 
 // v2Response is a response without its list of offsets.
 type v2Response struct {
@@ -139,7 +139,7 @@ func (rq *request) produceV2() error {
 
 // newV2Choice treats a key or value without a schema as JSON. If the format needs a schema, check has
 // made sure that all of them are null.
-func newV2Choice(format, part, schema string, id *int32) formatChoice {
+func newV2Choice(format, part, schema string, id *jsonInt32) formatChoice {
 	if schema == "" && id == nil && isSchemaFormat(format) {
 		format = "JSON"
 	}
@@ -152,38 +152,38 @@ func newV2Choice(format, part, schema string, id *int32) formatChoice {
 	return choice
 }
 
-func (body *v2Request) check(format string, partition *int32) error {
-	if len(body.Records) == 0 {
-		return errorf(http.StatusUnprocessableEntity, "the body must have a list of records that is not empty")
+func (req *v2Request) check(format string, partition *int32) error {
+	if len(req.Records) == 0 {
+		return unprocessable("the body must have a list of records that is not empty")
 	}
-	lacksKeySchema := isSchemaFormat(format) && body.KeySchema == "" && body.KeySchemaID == nil
-	lacksValueSchema := isSchemaFormat(format) && body.ValueSchema == "" && body.ValueSchemaID == nil
-	for i, r := range body.Records {
+	lacksKeySchema := isSchemaFormat(format) && req.KeySchema == "" && req.KeySchemaID == nil
+	lacksValueSchema := isSchemaFormat(format) && req.ValueSchema == "" && req.ValueSchemaID == nil
+	for i, r := range req.Records {
 		switch {
-		case lacksKeySchema && !isNull(body.at(r.Key)):
+		case lacksKeySchema && !isNull(req.at(r.Key)):
 			return errorf(codeNoKeySchema, "records[%d] has a key, which needs key_schema or key_schema_id", i)
-		case lacksValueSchema && !isNull(body.at(r.Value)):
+		case lacksValueSchema && !isNull(req.at(r.Value)):
 			return errorf(codeNoValueSchema, "records[%d] has a value, which needs value_schema or value_schema_id", i)
-		case partition != nil && r.Partition != nil && *r.Partition != *partition:
-			return badRequest("records[%d] names another partition than the path", i)
+		case partition != nil && r.Partition != nil && int32(*r.Partition) != *partition:
+			return unprocessable("records[%d] names another partition than the path", i)
 		}
 	}
 	return nil
 }
 
-func (body *v2Request) build(
+func (req *v2Request) build(
 	ctx context.Context, p *producer, partition *int32, keys, values encoder,
 ) (records []*kgo.Record, err error) {
-	records = make([]*kgo.Record, len(body.Records))
-	for i, r := range body.Records {
+	records = make([]*kgo.Record, len(req.Records))
+	for i, r := range req.Records {
 		records[i], err = p.build(ctx, draft{
-			key:          body.at(r.Key),
-			value:        body.at(r.Value),
-			headers:      body.at(r.Headers),
+			key:          req.at(r.Key),
+			value:        req.at(r.Value),
+			headers:      req.at(r.Headers),
 			keyEncoder:   keys,
 			valueEncoder: values,
-			partition:    cmp.Or(partition, r.Partition),
-			timestamp:    r.Timestamp,
+			partition:    cmp.Or(partition, (*int32)(r.Partition)),
+			timestamp:    (*int64)(r.Timestamp),
 		})
 		if err != nil {
 			return nil, within(fmt.Sprintf("records[%d]", i), err)

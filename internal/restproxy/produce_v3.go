@@ -11,7 +11,7 @@ import (
 )
 
 type v3Record struct {
-	Partition *int32         `json:"partition_id"`
+	Partition *jsonInt32     `json:"partition_id"`
 	Headers   jsontext.Value `json:"headers"`
 	Key       v3Data         `json:"key"`
 	Value     v3Data         `json:"value"`
@@ -23,8 +23,8 @@ type v3Data struct {
 	Type     string         `json:"type"`
 	Subject  string         `json:"subject"`
 	Strategy string         `json:"subject_name_strategy"`
-	ID       *int32         `json:"schema_id"`
-	Version  *int32         `json:"schema_version"`
+	ID       *jsonInt32     `json:"schema_id"`
+	Version  *jsonInt32     `json:"schema_version"`
 	Schema   string         `json:"schema"`
 	Data     jsontext.Value `json:"data"`
 }
@@ -201,7 +201,7 @@ func (e *v3Entry) draft() draft {
 		headers:      e.parsed.Headers,
 		keyEncoder:   e.keys.encoder,
 		valueEncoder: e.values.encoder,
-		partition:    e.parsed.Partition,
+		partition:    (*int32)(e.parsed.Partition),
 	}
 	if e.parsed.Timestamp != nil {
 		d.timestamp = new(e.parsed.Timestamp.UnixMilli())

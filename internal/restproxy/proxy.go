@@ -56,6 +56,8 @@ type Proxy struct {
 	limits  *limits
 	// cpu leaves half of the CPUs to the Kafka clients, however much JSON there is to convert.
 	cpu *fair.Turns
+	// registryCalls limits the schemas that are being looked up and compiled.
+	registryCalls *fair.Turns
 	// largeRecords lets one large record at a time be decoded with a schema, which takes much memory.
 	largeRecords *fair.Turns
 	schemaCaches schemaCaches
@@ -73,10 +75,11 @@ type Proxy struct {
 // New returns a proxy, which connects to nothing before its first request. The caller must close it.
 func New(opt Options) *Proxy {
 	p := &Proxy{
-		opt:          opt,
-		limits:       newLimits(opt.RequestsMax),
-		cpu:          fair.NewTurns(max(runtime.GOMAXPROCS(0)/2, 1)),
-		largeRecords: fair.NewTurns(1),
+		opt:           opt,
+		limits:        newLimits(opt.RequestsMax),
+		cpu:           fair.NewTurns(max(runtime.GOMAXPROCS(0)/2, 1)),
+		registryCalls: fair.NewTurns(registryCallsMax),
+		largeRecords:  fair.NewTurns(1),
 	}
 	p.clients = newPool(&p.opt, p.limits)
 	p.running, p.stop = context.WithCancelCause(context.Background())

@@ -61,7 +61,7 @@ func TestLocksOutliveTheNodeThatReceived(t *testing.T) {
 	if got := c.receive("wait_ms=0"); len(got) > 0 {
 		t.Errorf("received %+v from an empty queue", got)
 	}
-	c.expect(400, acknowledgeQ, acknowledgements("accept", testDelivery{Receipt: "x"}))
+	c.expect(422, acknowledgeQ, acknowledgements("accept", testDelivery{Receipt: "x"}))
 	c.expect(400, "POST /queues/q/receive", `{"max_records":5}`)
 	c.expect(404, "POST /queues/missing/receive", "", "moldau queue create")
 }

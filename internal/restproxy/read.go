@@ -142,9 +142,9 @@ func (r *reader) authorize() error {
 func (r *reader) next(wait time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(r.rq.ctx, wait+operationTimeout)
 	defer cancel()
-	r.decoder.Schemas = r.rq.schemas()
+	r.decoder.Schemas = r.rq.schemasForDecoding()
 	r.page = page{text: []byte(`{"records":[`)}
-	if err := poll(ctx, r, wait); err != nil {
+	if err := pollLeaders(ctx, r, wait); err != nil {
 		return nil, err
 	}
 	body := append(r.page.text, `],"position":`...)

@@ -4,13 +4,17 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/kit/fair"
 )
 
 func checkReadAndCommitOnAnyNode(t *testing.T, c *testCluster) {
@@ -64,7 +68,7 @@ func TestWhereAReadStarts(t *testing.T) {
 	}
 	c.expectValues("/topics/t/records?from=latest&position=1:0", "a b c") // as if partition 0 were new
 	c.expect(400, "GET "+path+"ofset=1", "", "unknown parameter")
-	c.expect(400, "GET /topics/t/records?position=0:1,0:2", "")
+	c.expect(422, "GET /topics/t/records?position=0:1,0:2", "")
 	c.expect(404, "GET /topics/t/records?position=2:0", "")
 	c.expect(404, "GET /topics/missing/records", "")
 	c.expect(409, "GET "+path+"offset=4", "", "40902")
@@ -106,6 +110,35 @@ func TestReadPassesAbortedUndecodableAndHugeRecords(t *testing.T) {
 		t.Errorf("read %+v", records)
 	}
 	c.expectValues("/topics/t/records?isolation=read_uncommitted&max_records=1", "0")
+}
+
+// stuckRegistry reports each request, and fails it once it is released.
+type stuckRegistry struct{ asked, released chan struct{} }
+
+func (r stuckRegistry) RoundTrip(*http.Request) (*http.Response, error) {
+	r.asked <- struct{}{}
+	<-r.released
+	return nil, errors.New("no controller")
+}
+
+func TestAnUnavailableRegistryStopsOnlyRecordsWithSchemas(t *testing.T) {
+	c := startCluster(t, 1)
+	stuck := stuckRegistry{asked: make(chan struct{}, 100), released: make(chan struct{})}
+	c.proxy.opt.Registry = func(string, string) http.RoundTripper { return stuck }
+	c.proxy.cpu = fair.NewTurns(1)
+	c.produce("t", 0, "\x00\x00\x00\x00\x01\xff")
+	statuses := make(chan int, 1)
+	go func() {
+		status, _ := c.call("GET /topics/t/partitions/0/records?wait_ms=0", "")
+		statuses <- status
+	}()
+	<-stuck.asked
+	c.expect(200, "POST /topics/t/partitions/1", `{"records":[{"value":1}]}`)
+	c.expect(200, "GET /topics/t/partitions/0/records?value_format=base64", "", "AAAAAAH/")
+	close(stuck.released)
+	if status := <-statuses; status != 503 {
+		t.Errorf("the read has the status %d", status)
+	}
 }
 
 func TestEventStreamResumes(t *testing.T) {

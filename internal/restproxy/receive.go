@@ -107,7 +107,7 @@ func (rq *request) receive() error {
 	_, _ = rand.Read(r.member[:]) // it never fails
 	ctx, cancel := context.WithTimeout(rq.ctx, wait+operationTimeout)
 	defer cancel()
-	if err := poll(ctx, r, wait); err != nil {
+	if err := pollLeaders(ctx, r, wait); err != nil {
 		return err
 	}
 	rq.proxy.limits.remove(rq) // ending the request now would spend a delivery of its records
@@ -234,7 +234,7 @@ func (r *receiver) joinAndLeave(ctx context.Context) error {
 
 // deliver sends all locked records. It sends them in parts, because compressed ones can be of any size.
 func (r *receiver) deliver(ctx context.Context) error {
-	r.decoder.Schemas = r.rq.schemas()
+	r.decoder.Schemas = r.rq.schemasForDecoding()
 	p := page{text: []byte(`{"records":[`)}
 	hasBegun := false
 	for {

@@ -1,19 +1,23 @@
 package restproxy
 
 import (
-	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
+	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
 	"github.com/twmb/franz-go/pkg/sr"
 
+	"github.com/moldau/moldau/internal/proto/schemaformat"
 	"github.com/moldau/moldau/internal/recordjson"
+	"github.com/moldau/moldau/streams/serde"
 	"github.com/moldau/moldau/streams/serde/registry"
 )
 
@@ -21,8 +25,9 @@ const (
 	// registryURL is only a name. The transport reaches the registry in this process.
 	registryURL = "http://registry"
 	// schemasAgeMax is how long a user can still use a schema after its deletion, or without its ACL.
-	schemasAgeMax   = 30 * time.Second
-	schemaCachesMax = 32
+	schemasAgeMax    = 30 * time.Second
+	schemaCachesMax  = 32
+	registryCallsMax = 4
 	// choicesMax limits the schemas of one request.
 	choicesMax = 64
 	// schemaDataBytesMax limits JSON that is encoded with a schema, which takes many times its size.
@@ -64,6 +69,48 @@ func (rq *request) schemas() recordjson.Schemas {
 	schemas = recordjson.LimitSchemas(schemas, rq.proxy.largeRecords, rq.user)
 	c.mu.byUser[key] = schemaCache{schemas, time.Now()}
 	return schemas
+}
+
+// withRegistry runs work that may wait for the registry and compile a schema. It must not hold a turn of the
+// CPU, or else a registry that is unavailable would stop the requests without schemas too.
+func (rq *request) withRegistry(ctx context.Context, work func() error) error {
+	if err := rq.proxy.registryCalls.Acquire(ctx, rq.user); err != nil {
+		return fmt.Errorf("%w: too many requests are waiting for schemas", serde.ErrTemporary)
+	}
+	defer rq.proxy.registryCalls.Release()
+	return work()
+}
+
+// decodingSchemas is for use within compute. It gives up the CPU when it first meets a schema.
+type decodingSchemas struct {
+	recordjson.Schemas
+	rq     *request
+	loaded map[string]bool // by schema ID
+}
+
+// schemasForDecoding returns nil if there is no registry.
+func (rq *request) schemasForDecoding() recordjson.Schemas {
+	schemas := rq.schemas()
+	if schemas == nil {
+		return nil
+	}
+	return decodingSchemas{Schemas: schemas, rq: rq, loaded: map[string]bool{}}
+}
+
+// ToJSON implements recordjson.Schemas.
+func (s decodingSchemas) ToJSON(ctx context.Context, c serde.Context, b []byte) (t registry.Transcoded, err error) {
+	id, _ := registry.SchemaIDOf(c, b) // the decoder has found one
+	if s.loaded[id] {
+		return s.Schemas.ToJSON(ctx, c, b)
+	}
+	s.rq.proxy.cpu.Release()
+	defer func() { _ = s.rq.proxy.cpu.Acquire(context.WithoutCancel(ctx), s.rq.user) }() // only ctx can fail it
+	err = s.rq.withRegistry(ctx, func() (err error) {
+		t, err = s.Schemas.ToJSON(ctx, c, b)
+		return err
+	})
+	s.loaded[id] = t.Type != ""
+	return t, err
 }
 
 // formatChoice is how a request describes its keys or its values.
@@ -110,17 +157,21 @@ func (p *producer) resolve(ctx context.Context, c formatChoice) (resolvedFormat,
 	case plain != nil && c == formatChoice{part: c.part, format: c.format}:
 		return resolvedFormat{name: c.format, encoder: plain}, nil
 	case plain != nil:
-		return resolvedFormat{}, badRequest("%s: the format %s takes no schema", c.part, c.format)
+		return resolvedFormat{}, unprocessable("%s: the format %s takes no schema", c.part, c.format)
 	case c.format != "" && !isSchemaFormat(c.format):
-		return resolvedFormat{}, badRequest("%s: the type must be BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA",
-			c.part)
+		const types = "BINARY, JSON, STRING, AVRO, PROTOBUF or JSONSCHEMA"
+		return resolvedFormat{}, unprocessable("%s: the type must be %s", c.part, types)
 	}
 	r, ok := p.formats[c]
 	if !ok && len(p.formats) == choicesMax {
 		return resolvedFormat{}, errorf(codeTooLarge, "a request must not use more than %d schemas", choicesMax)
 	}
 	if !ok {
-		if r.format, r.err = p.resolveSchema(ctx, c); r.err != nil {
+		r.err = p.rq.withRegistry(ctx, func() (err error) {
+			r.format, err = p.resolveSchema(ctx, c)
+			return err
+		})
+		if r.err != nil {
 			r.err = within(c.part, r.err)
 		}
 		p.formats[c] = r
@@ -140,8 +191,8 @@ func (p *producer) resolveSchema(ctx context.Context, c formatChoice) (f resolve
 	selector := registry.Selector{Version: c.version, AvroJSON: true}
 	if c.hasID {
 		selector.ID = strconv.Itoa(c.id)
-	} else {
-		selector.Subject = cmp.Or(c.subject, p.topic.name+"-"+c.part)
+	} else if selector.Subject, err = c.subjectIn(p.topic.name); err != nil {
+		return f, err
 	}
 	if c.schema != "" {
 		if selector.Version, err = p.rq.register(ctx, selector.Subject, c); err != nil {
@@ -181,15 +232,62 @@ func (c formatChoice) check() error {
 	case c.hasID && c.id < 1:
 		return errorf(codeUnknownSchema, "a schema ID is positive")
 	case c.hasID && (c.schema != "" || c.version != 0), c.schema != "" && c.version != 0:
-		return badRequest("schema, schema_id and schema_version exclude each other")
+		return unprocessable("schema, schema_id and schema_version exclude each other")
 	case c.schema != "" && c.format == "":
-		return badRequest("a schema needs a type")
-	case usesRecordName && c.subject == "" && !c.hasID:
-		return badRequest("the strategy %s needs the subject or the schema_id", c.strategy)
+		return unprocessable("a schema needs a type")
+	case usesRecordName && c.subject == "" && c.schema == "" && !c.hasID:
+		return unprocessable("the strategy %s needs the schema, the subject or the schema_id", c.strategy)
 	case !usesRecordName && c.strategy != "" && c.strategy != "TOPIC_NAME":
-		return badRequest("subject_name_strategy must be TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME")
+		return unprocessable("subject_name_strategy must be TOPIC_NAME, RECORD_NAME or TOPIC_RECORD_NAME")
 	}
 	return nil
+}
+
+func (c formatChoice) subjectIn(topic string) (string, error) {
+	switch {
+	case c.subject != "":
+		return c.subject, nil
+	case c.strategy == "" || c.strategy == "TOPIC_NAME":
+		return topic + "-" + c.part, nil
+	}
+	name := recordName(c.format, c.schema)
+	switch {
+	case name == "":
+		return "", errorf(codeInvalidSchema, "the schema is invalid, or has no record name for %s", c.strategy)
+	case c.strategy == "TOPIC_RECORD_NAME":
+		return topic + "-" + name, nil
+	}
+	return name, nil
+}
+
+// recordName returns the full name of an Avro type or of the first Protobuf message, the title of a JSON
+// schema, or else "".
+func recordName(format, schema string) string {
+	if format == "PROTOBUF" {
+		parsed, err := schemaformat.Parse(schemaformat.Source{Type: schemaformat.Protobuf, Text: schema}, nil)
+		if err != nil {
+			return ""
+		}
+		file, err := parsed.Descriptor()
+		if err != nil || file.Messages().Len() == 0 {
+			return ""
+		}
+		return string(file.Messages().Get(0).FullName())
+	}
+	var top struct {
+		Name      string `json:"name"`
+		Namespace string `json:"namespace"`
+		Title     string `json:"title"`
+	}
+	switch err := json.Unmarshal([]byte(schema), &top); {
+	case err != nil:
+		return ""
+	case format == "JSONSCHEMA":
+		return top.Title
+	case top.Name == "" || top.Namespace == "" || strings.Contains(top.Name, "."):
+		return top.Name
+	}
+	return top.Namespace + "." + top.Name
 }
 
 // register returns the version of a schema in a subject, and adds it if necessary.
