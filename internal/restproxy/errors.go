@@ -86,6 +86,9 @@ func toAPIError(err error) *apiError {
 	if errors.Is(err, context.DeadlineExceeded) {
 		return errorf(codeUnavailable, "timed out waiting for the brokers")
 	}
+	if errors.Is(err, context.Canceled) {
+		return errorf(codeUnavailable, "the connection is closing, or this node is shutting down")
+	}
 	code := codeUnavailable
 	if e, ok := errors.AsType[*kerr.Error](err); ok {
 		code = codeOf(errcode.Code(e.Code))

@@ -14,8 +14,8 @@ import (
 	"github.com/moldau/moldau/internal/proto/tlsconfig"
 )
 
-// The limits of a request to the REST proxy, which covers its longest wait for records. It extends both for
-// streams.
+// The timeouts of a request to the REST proxy cover its longest wait for records. The proxy extends them
+// for streams.
 const restReadTimeout, restWriteTimeout = 30 * time.Second, 2 * time.Minute
 
 // RESTProxy serves produce, consume and queues over HTTP.
