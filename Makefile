@@ -101,12 +101,17 @@ test-flights: ## compare a year of examples/flights with DuckDB, on Moldau and A
 test-console: ## test every flow of the web console in headless Chromium
 	cd test && MOLDAU_TEST_CONSOLE=1 $(GO) test -v -count=1 -timeout 20m ./console
 
+# These packages start no goroutines, so the race detector would only slow them down.
+SEQUENTIAL = /internal/(core|sim|lint|admin/placement|proto/(config|schema|wire))($$|/)
+CONCURRENT = $(shell $(GO) list ./... | grep -Ev '$(SEQUENTIAL)')
 # The tests of streams instantiate so many generic types that optimizing them takes minutes.
 UNOPTIMIZED = -gcflags='./streams=-N -l -dwarf=false'
 RACEFLAGS ?= -short
+# With more than one thread, the race detector of Go 1.26 can crash in a test that uses virtual time
+# (golang.org/issue/78156). It compares happens-before relations, so it also finds races on one.
 race: export RAPID_SEED ?= 1
 race: ## run the short tests with the race detector, or all with RACEFLAGS= (needs a C compiler)
-	CGO_ENABLED=1 $(TEST) -race $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m ./...
+	@CGO_ENABLED=1 $(TEST) -race -cpu 1 $(UNOPTIMIZED) $(RACEFLAGS) -timeout 30m $(CONCURRENT)
 
 bench: ## benchmark Moldau against Apache Kafka and the hardware limit
 	$(GO) run ./bench start $(filter -quick,$(BENCHFLAGS))

@@ -106,6 +106,9 @@ var extremeOutcomes = map[string]extremeOutcome{
 // TestExtremeSettings runs a workload on a broker for the smallest and the largest valid value of
 // every numeric key. Broker keys are set statically and, if possible, dynamically.
 func TestExtremeSettings(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts hundreds of brokers")
+	}
 	inert := map[string][]string{}
 	for _, scope := range []config.Scope{config.ScopeBroker, config.ScopeTopic, config.ScopeGroup} {
 		for _, k := range config.AllKeys(scope) {
@@ -128,8 +131,9 @@ func TestExtremeSettings(t *testing.T) {
 				if want.staticOnly {
 					dynamic.fails = "IncrementalAlterConfigs"
 				}
-				if scope == config.ScopeGroup && !k.Effect {
-					dynamic.mayFail = "IncrementalAlterConfigs" // the broker's bounds apply
+				keepsDefaultBounds := !k.Effect || strings.HasPrefix(k.Name, "share.")
+				if scope == config.ScopeGroup && keepsDefaultBounds {
+					dynamic.mayFail = "IncrementalAlterConfigs"
 				}
 				t.Run(fmt.Sprintf("%s/%s/%s", scope, k.Name, end), func(t *testing.T) {
 					checkExtreme(t, dynamic, k, value)

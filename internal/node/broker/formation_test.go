@@ -164,6 +164,9 @@ func TestWaitingNode(t *testing.T) {
 // The machines lose power after each possible number of syncs during the first start.
 // This test covers KAFKA-20839.
 func TestFormationSurvivesPowerLoss(t *testing.T) {
+	if testing.Short() {
+		t.Skip("forms 27 clusters")
+	}
 	for _, victims := range [][]ident.BrokerID{{1}, {2, 3}, {1, 2, 3}} {
 		for syncs := range 9 {
 			t.Run(fmt.Sprint(victims, syncs), func(t *testing.T) {

@@ -289,6 +289,9 @@ func TestRecoverTwice(t *testing.T) {
 }
 
 func TestRecoverSurvivesACrashAtEveryWrite(t *testing.T) {
+	if testing.Short() {
+		t.Skip("starts a cluster for each write")
+	}
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithRecord(t)
 		c.killAll()

@@ -145,6 +145,9 @@ func TestSoleReplicasReturnWithTheVolume(t *testing.T) {
 
 // The node fails after its old disk was removed from the voters, and before the new one was added.
 func TestInterruptedReplacement(t *testing.T) {
+	if testing.Short() {
+		t.Skip("replaces a voter in many clusters")
+	}
 	for _, disk := range []string{"first", "third"} {
 		t.Run(disk, func(t *testing.T) {
 			forEachTopology(t, func(c *testCluster, voters []ident.BrokerID) {
