@@ -255,11 +255,14 @@ func (c command) write() outcome {
 	} else {
 		record = *c.update(c.State)
 	}
-	if max(countBatches(c.State), countBatches(apply(c.state, record).State)) > BatchesMax {
+	after := &apply(c.state, record).State
+	if max(countBatches(c.State), countBatches(*after)) > BatchesMax {
 		return reject(errcode.InvalidRequest, "the state would have more than %d state batches", BatchesMax)
 	}
 	// If a crash lost the first start offset, the leader would choose a later one and skip records.
-	return outcome{record: &record, sync: c.state.State.Start == schema.NoStartOffset}
+	isFirst := c.state.State.Start == schema.NoStartOffset
+	// If it lost a redrive, the records would be neither deliverable nor counted as dead.
+	return outcome{record: &record, sync: isFirst || reopens(&c.state.State, after)}
 }
 
 func countBatches(s schema.ShareState) int { return len(s.Batches) + len(s.Redriven) }

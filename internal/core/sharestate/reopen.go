@@ -1,0 +1,51 @@
+package sharestate
+
+import (
+	"math"
+
+	"github.com/moldau/moldau"
+	"github.com/moldau/moldau/internal/proto/schema"
+)
+
+// offsetRange is the offsets from first to before end.
+type offsetRange struct{ first, end moldau.Offset }
+
+// reopens reports whether an offset that is finished in before is unfinished in after.
+func reopens(before, after *schema.ShareState) bool {
+	var openMemory, wantedMemory [16]offsetRange
+	open := appendUnfinished(openMemory[:0], before)
+	for _, r := range appendUnfinished(wantedMemory[:0], after) {
+		for open[0].end < r.end { // the last range has no end
+			open = open[1:]
+		}
+		if r.first < open[0].first {
+			return true
+		}
+	}
+	return false
+}
+
+// appendUnfinished appends the unfinished offsets of a state as ascending ranges that do not touch.
+func appendUnfinished(ranges []offsetRange, state *schema.ShareState) []offsetRange {
+	for _, b := range state.Redriven {
+		ranges = appendRange(ranges, b.First, b.Last+1)
+	}
+	next := state.Start
+	for _, b := range state.Batches {
+		if b.State == schema.Acknowledged || b.State == schema.Archived {
+			if next < b.First {
+				ranges = appendRange(ranges, next, b.First)
+			}
+			next = max(next, b.Last+1)
+		}
+	}
+	return appendRange(ranges, next, math.MaxInt64)
+}
+
+func appendRange(ranges []offsetRange, first, end moldau.Offset) []offsetRange {
+	if last := len(ranges) - 1; last >= 0 && ranges[last].end == first {
+		ranges[last].end = end
+		return ranges
+	}
+	return append(ranges, offsetRange{first, end})
+}
