@@ -226,14 +226,17 @@ func (b *Builder) addCopy(source record.Batch, original record.Excerpt) error {
 	if err := b.add(letter); err != nil {
 		return err
 	}
-	if b.records.Size() <= b.bytesMax() {
-		return nil
+	// With the original's codec, a copy is about as large as the original. One that exceeds the limit gets
+	// it whatever the topic prescribes, and is alone in its batch.
+	isTooLarge := b.records.Size() > b.bytesMax()
+	inheritsCodec := isTooLarge || b.Destination.CompressionType == "producer"
+	if inheritsCodec && source.Codec() != record.Uncompressed {
+		b.records.Compression = record.Compression{Codec: source.Codec()}
 	}
-	// The dead letter is alone in its batch. With the original's codec it is about as large as the original.
-	if b.records.Compression.Codec == record.Uncompressed {
-		b.records.Compression.Codec = source.Codec()
+	if isTooLarge {
+		return b.flush()
 	}
-	return b.flush()
+	return nil
 }
 
 func (b *Builder) addStreamed(source record.Batch, o dlq.Origin) error {

@@ -308,6 +308,27 @@ func TestLargeRecordsAreCopiedCompressed(t *testing.T) {
 	}
 }
 
+func TestCopiesKeepTheirCodec(t *testing.T) {
+	for _, c := range []struct {
+		compressionType string
+		valueBytes      int
+		want            record.Codec
+	}{
+		{"producer", 1000, record.Zstd},
+		{"snappy", 1000, record.Snappy},
+		{"uncompressed", 1000, record.Uncompressed},
+		{"snappy", 100_000, record.Zstd},
+		{"uncompressed", 100_000, record.Zstd},
+	} {
+		f := newFixture(t, rejected(0, 0))
+		f.Destination.CompressionType = c.compressionType
+		f.copyAll(build(t, 0, record.Zstd, record.Record{Value: make([]byte, c.valueBytes)}))
+		if got := f.batches[0].Records.Codec(); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
+
 func TestCopyHasTheLogAppendTimeOfTheSource(t *testing.T) {
 	source := build(t, 0, record.Uncompressed, record.Record{Timestamp: 1})
 	source.SetLogAppendTime(99)
