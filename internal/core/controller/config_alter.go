@@ -198,7 +198,28 @@ func (a *alteration) replaceAll(entries []kmsg.AlterConfigsRequestResourceConfig
 		a.after[e.Name] = *e.Value
 		a.set = append(a.set, e.Name)
 	}
-	return nil
+	return a.checkOmissions()
+}
+
+// checkOmissions rejects a replacement that would make a share group drop its failed records, or their
+// content, only because the caller has not repeated a key.
+func (a *alteration) checkOmissions() *apiError {
+	if a.res.Type != schema.GroupResource {
+		return nil
+	}
+	before := config.ResolveDeadLetters(a.layers(a.before))
+	after := config.ResolveDeadLetters(a.layers(a.after))
+	var key, off string
+	switch {
+	case before.Topic != "" && !slices.Contains(a.set, config.DeadLetterTopicKey):
+		key, off = config.DeadLetterTopicKey, ""
+	case before.Copy && after.Topic != "" && !slices.Contains(a.set, config.DeadLetterCopyKey):
+		key, off = config.DeadLetterCopyKey, "false"
+	default:
+		return nil
+	}
+	return apiErrorf(errcode.InvalidConfig, "the request omits %s, without which the group's failed records are "+
+		"not kept; repeat its value, set it to %q, or use IncrementalAlterConfigs", key, off)
 }
 
 // applyIncremental applies the given operations and keeps all other entries.

@@ -5,6 +5,7 @@ package api
 // Behaviour: Replaces all dynamic configs of a resource. Configs that the request omits revert to
 // their defaults. Newer clients use IncrementalAlterConfigs.
 // Differs from Apache: A group's dead-letter configs are checked as in IncrementalAlterConfigs.
+// A request that omits one that is in effect is rejected, because failed records would be dropped.
 
 import (
 	"slices"

@@ -5,7 +5,8 @@ package api
 // Behaviour: Applies SET, DELETE, APPEND and SUBTRACT operations to individual configs (KIP-339).
 // Each resource succeeds or fails independently.
 // Differs from Apache: The name of a group's dead-letter topic must be a valid topic name with the
-// configured prefix. Setting it, or enabling copies, needs WRITE permission on that topic.
+// configured prefix. Setting it, or enabling copies, needs WRITE permission on that topic and READ
+// permission on the group.
 
 import (
 	"slices"

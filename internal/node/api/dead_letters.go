@@ -48,7 +48,8 @@ func (h *Handlers) CreateDeadLetterTopic(ctx context.Context, name string, repli
 }
 
 // checkDeadLetterConfig returns an error result if setting the key of a resource to value would make the
-// brokers write to a topic that the caller may not write to. Otherwise it returns nil.
+// brokers write to a topic that the caller may not write to, or disclose the records of a group that the
+// caller may not consume in. Otherwise it returns nil.
 func (h *Handlers) checkDeadLetterConfig(
 	c *server.Call, t kmsg.ConfigResourceType, name, key string, value *string,
 ) *kmsg.AlterConfigsResponseResource {
@@ -61,12 +62,19 @@ func (h *Handlers) checkDeadLetterConfig(
 		layers := controller.GroupConfig(h.Metadata.Committed(), name, h.controllerEnv())
 		topic = config.ResolveDeadLetters(layers).Topic
 	}
-	if topic == "" || h.authorizeTopic(c, access.Write, topic) {
-		return nil
-	}
 	out := kmsg.NewAlterConfigsResponseResource()
 	out.ResourceType, out.ResourceName = t, name
-	out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
-	out.ErrorMessage = messagef("setting %s requires WRITE permission on the dead-letter topic", key)
+	switch {
+	case topic == "" && !requested.Copy:
+		return nil
+	case !h.authorize(c, access.Read, access.Group, name):
+		out.ErrorCode = int16(errcode.GroupAuthorizationFailed)
+		out.ErrorMessage = messagef("setting %s requires READ permission on the group", key)
+	case topic != "" && !h.authorizeTopic(c, access.Write, topic):
+		out.ErrorCode = int16(errcode.TopicAuthorizationFailed)
+		out.ErrorMessage = messagef("setting %s requires WRITE permission on the dead-letter topic", key)
+	default:
+		return nil
+	}
 	return &out
 }
