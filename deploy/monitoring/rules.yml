@@ -291,6 +291,13 @@ groups:
         annotations:
           summary: "The queues of {{ $labels.job }} gave up on {{ $value | humanize }} records in 15 minutes"
           runbook: docs/operate/runbook.md#moldauqueuerecordsfailing
+      - alert: MoldauQueueRecordsStuck
+        expr: sum by (job, group, topic) (moldau_queue_stuck_records{job=~"moldau.*"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The consumers of queue {{ $labels.group }} keep closing instead of finishing {{ $value }} records"
+          runbook: docs/operate/runbook.md#moldauqueuerecordsstuck
       - alert: MoldauDeadLettersBlocked
         expr: moldau_dead_letters_blocked_partitions{job=~"moldau.*"} > 0
         for: 5m

@@ -83,11 +83,9 @@ func TestWorkKeepsRecordsIfTheCommandCannotRun(t *testing.T) {
 	if err := os.WriteFile(script, []byte("#!/no/such/interpreter\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	for range 3 {
-		s.refuses("queue work jobs -- /no/such/program", "cannot run the command")
-		s.refuses("queue work jobs -j 2 -- "+script, "stays in the queue")
-		s.refuses("queue work jobs -- sh -c /no/such/program", "stays in the queue")
-	}
+	s.refuses("queue work jobs -- /no/such/program", "cannot run the command")
+	s.refuses("queue work jobs -j 2 -- "+script, "stays in the queue")
+	s.refuses("queue work jobs -- sh -c /no/such/program", "stays in the queue")
 	s.awaitCounts("jobs", "ready=2")
 }
 

@@ -166,7 +166,7 @@ func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse
 	if response.ackCode == errcode.None {
 		sp.queue.acknowledged(sp, request.member, request.acks)
 	}
-	checkDelivery := func() {}
+	deliver := func() {}
 	switch {
 	case request.isDropped:
 		sp.DropMember(now, request.member)
@@ -176,13 +176,20 @@ func (sp *sharePartition) serve(request shareRequest, respond func(shareResponse
 		sp.queue.sessionEnded(sp, request.member)
 	case request.maxRecords > 0:
 		a := sp.acquire(request)
-		response.ranges = a.Ranges
 		version = max(version, a.Version)
-		checkDelivery = sp.queue.acquired(sp, request.member, a.Ranges)
+		checkDelivery := sp.queue.acquired(sp, request.member, a.Ranges)
+		deliver = func() {
+			if !sp.Send(sp.broker.Now(), a) {
+				sp.Cancel(sp.broker.Now(), a)
+				return
+			}
+			response.ranges = a.Ranges
+			checkDelivery()
+		}
 	}
 	sp.replies = append(sp.replies, shareReply{version, func(code errcode.Code) {
 		if code == errcode.None {
-			checkDelivery()
+			deliver()
 		}
 		respond(response, code)
 	}})

@@ -152,8 +152,8 @@ func (p *Partition) acknowledge(s *span, ackType int8, isClosing bool) {
 	}
 }
 
-// CloseMember releases the records of a member that has closed its session (G-53). They are
-// available at once, and keep at least one more delivery.
+// CloseMember releases the records of a member that has closed its session (G-53). They keep
+// at least one more delivery, and are available at once unless they are stuck.
 func (p *Partition) CloseMember(now time.Time, member Member) {
 	p.releaseAll(now, member, p.handBack)
 }
@@ -170,18 +170,11 @@ func (p *Partition) releaseAll(now time.Time, member Member, release func(*span)
 		s := &p.spans[i]
 		switch {
 		case !s.isHeldBy(member):
-		case !p.IsWritten(s.version): // the records have not been sent
+		case !s.isSent:
 			s.undoAcquisition()
 		default:
 			release(s)
 		}
 	}
 	p.settle()
-}
-
-// handBack ends a delivery without a verdict. It counts as in Kafka, unless it was the last one.
-func (p *Partition) handBack(s *span) {
-	p.version++
-	s.unlock()
-	s.count = min(s.count, p.config.DeliveryLimit-1)
 }

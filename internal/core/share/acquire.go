@@ -18,7 +18,7 @@ const (
 )
 
 // An Acquisition is the records that one call of Acquire has locked. They must not be sent before
-// Version is written. If they are not sent, the caller must call Cancel.
+// Version is written. The caller must then call Send, or else Cancel.
 type Acquisition struct {
 	Version Version
 	Ranges  []Range // ascending; empty if nothing was acquired
@@ -33,7 +33,7 @@ type Range struct {
 
 // Acquire locks the lowest deliverable records of a scan for a member (G-52, G-55). The ranges hold
 // no markers, aborted records or compacted offsets (G-56). The locks run from the time at which the
-// acquisition is written.
+// acquisition is written, and start again when it is sent.
 //
 // If the scan has a batch and the result is empty, the partition has changed, and NextRead gives
 // another read or none.
@@ -71,17 +71,18 @@ func (p *Partition) Acquire(now time.Time, member Member, mode Mode, sc *Scan) A
 // others.
 func (p *Partition) choose(mode Mode, sc *Scan) Acquisition {
 	var a Acquisition
-	var firstCount int16
+	var firstFailures int
 	var lastBatchEnd moldau.Offset
 	room := sc.wanted
 	for s, batchEnd := range p.deliverable(sc) {
+		failures := s.failures()
 		if a.Records == 0 {
-			firstCount = s.count
+			firstFailures = failures
 		}
-		if s.count != firstCount && p.isSuspect(max(s.count, firstCount)) {
+		if failures != firstFailures && p.isSuspect(max(failures, firstFailures)) {
 			break
 		}
-		if a.Records == 0 && p.isSuspect(s.count) {
+		if a.Records == 0 && p.isSuspect(failures) {
 			mode = RecordLimit
 			room = min(room, p.suspectsMax(&s))
 		}
@@ -128,16 +129,36 @@ func (a *Acquisition) add(s *span) {
 
 // suspectCount returns the number of failed deliveries from which records are split up, so that one
 // bad record does not take its neighbours to the limit (G-52).
-func (p *Partition) suspectCount() int16 { return max(2, (p.config.DeliveryLimit+1)/2) }
+func (p *Partition) suspectCount() int { return max(2, (int(p.config.DeliveryLimit)+1)/2) }
 
-func (p *Partition) isSuspect(count int16) bool { return count >= p.suspectCount() }
+func (p *Partition) isSuspect(failures int) bool { return failures >= p.suspectCount() }
 
 // suspectsMax halves the first delivery with each further failure. The last delivery is alone.
 func (p *Partition) suspectsMax(s *span) int64 {
 	if s.count+1 >= p.config.DeliveryLimit {
 		return 1
 	}
-	return max(1, int64(s.batchSize)>>(s.count-p.suspectCount()+1))
+	return max(1, int64(s.batchSize)>>(s.failures()-p.suspectCount()+1))
+}
+
+// Send is the last step before the records of a written acquisition are sent. It returns false if
+// one of the locks has ended while the response waited, so that the record may have been accepted
+// since. The caller must then call Cancel.
+func (p *Partition) Send(now time.Time, a Acquisition) bool {
+	p.Tick(now)
+	var locked int64
+	for i := range p.spans {
+		if s := &p.spans[i]; s.isLockedBy(a) {
+			locked += s.size()
+			s.isSent = true
+			s.due = p.dueIn(p.config.LockDuration) // an earlier p.deadline does no harm
+		}
+	}
+	return locked == int64(a.Records)
+}
+
+func (s *status) isLockedBy(a Acquisition) bool {
+	return s.state == schema.Acquired && s.version == a.Version
 }
 
 // Cancel undoes an acquisition whose records were not sent, as far as they are still locked. It
@@ -145,7 +166,7 @@ func (p *Partition) suspectsMax(s *span) int64 {
 func (p *Partition) Cancel(now time.Time, a Acquisition) {
 	p.Tick(now)
 	for i := range p.spans {
-		if s := &p.spans[i]; s.state == schema.Acquired && s.version == a.Version {
+		if s := &p.spans[i]; s.isLockedBy(a) {
 			s.undoAcquisition()
 		}
 	}

@@ -15,7 +15,7 @@ type Counts struct {
 
 	Ready              int64
 	InFlight           int64 // locked
-	Delayed            int64 // waiting for a backoff, the fixed delay or their key
+	Delayed            int64 // waiting for a backoff, the fixed delay, their key or an open transaction
 	AwaitingDeadLetter int64
 
 	Redriven int64 // those of the above that lie below Start
@@ -29,6 +29,7 @@ type Stats struct {
 	Acquired     int64
 	Acknowledged [Renew + 1]int64 // by type
 	LocksExpired int64
+	HandedBack   int64 // by members that closed their sessions
 	DeadLettered int64
 	Discarded    int64 // archived because the group has no dead-letter topic
 	Expired      int64 // offsets that were deleted from the log before they were finished
@@ -40,6 +41,9 @@ func (p *Partition) Stats() Stats { return p.stats }
 // Counts describes the partition as of the latest ObserveLog. end is the offset up to which the
 // group can read. Unexamined records count as delayed from delayedFrom on: that is the first offset
 // whose timestamp lies within the group's delay before now, or else end.
+//
+// The records from end on count too, because the group has not finished them. They follow an open
+// transaction, or the high watermark of a new leader has yet to reach them.
 func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts {
 	p.Tick(now)
 	c := Counts{
@@ -48,7 +52,14 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 		Redriven: p.redriven(),
 		Expired:  p.expiredBefore + p.stats.Expired,
 	}
-	for s := range p.within(0, max(end, p.trackedEnd())) {
+	readyEnd := p.logEnd
+	if p.config.Delay > 0 {
+		readyEnd = p.correctDelayedFrom(delayedFrom)
+	}
+	if p.config.ReadCommitted {
+		readyEnd = min(readyEnd, end)
+	}
+	for s := range p.within(0, max(p.logEnd, p.trackedEnd())) {
 		if c.Oldest < 0 && !s.isFinished() {
 			c.Oldest = s.first
 		}
@@ -60,10 +71,10 @@ func (p *Partition) Counts(now time.Time, end, delayedFrom moldau.Offset) Counts
 			c.AwaitingDeadLetter += s.size()
 		case !s.isReady():
 			c.Delayed += s.size()
-		case !s.isExamined && s.count == 0 && p.config.Delay > 0:
-			readyEnd := min(max(delayedFrom, s.first), s.end)
-			c.Ready += int64(readyEnd - s.first)
-			c.Delayed += int64(s.end - readyEnd)
+		case !s.isExamined && s.count == 0:
+			split := min(max(readyEnd, s.first), s.end)
+			c.Ready += int64(split - s.first)
+			c.Delayed += int64(s.end - split)
 		default:
 			c.Ready += s.size()
 		}

@@ -38,6 +38,7 @@ func (p *Partition) giveUp(s *span, cause Cause) {
 	s.unlock()
 	s.state = schema.Archiving
 	s.cause = cause
+	s.handBacks = 0
 	s.version = p.version
 }
 

@@ -12,11 +12,18 @@ import (
 // arrivalsPerDelay is the precision with which the partition remembers when records arrived.
 const arrivalsPerDelay = 16
 
+// ArrivalPrecision returns how often the leader of a group with a delay should call ObserveLog.
+func ArrivalPrecision(delay time.Duration) time.Duration { return delay / arrivalsPerDelay }
+
+func (p *Partition) arrivalPrecision() moldau.Timestamp {
+	return moldau.Timestamp(ArrivalPrecision(p.config.Delay).Milliseconds())
+}
+
 // remainingDelay returns how long a record must still wait for its first delivery.
 //
-// The delay runs from the timestamp of its batch. Producers choose timestamps, so the timestamp is
-// first moved into the period in which the leaders saw the offset arrive. A record from the future
-// then waits for about one delay, and one from the past does not pass early.
+// The delay runs from the timestamp of its batch. Producers choose timestamps, so one counts only if
+// it fits the period in which the leaders saw the offset arrive. Otherwise the delay runs from the
+// end of that period, which is never early.
 func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timestamp) time.Duration {
 	if p.config.Delay == 0 {
 		return 0
@@ -25,20 +32,41 @@ func (p *Partition) remainingDelay(offset moldau.Offset, timestamp moldau.Timest
 	if i := slices.IndexFunc(p.arrivals, func(a schema.Arrival) bool { return offset < a.End }); i >= 0 {
 		arrival = p.arrivals[i]
 	}
-	if timestamp < 0 {
+	earliest := max(arrival.After-p.arrivalPrecision(), 0) // a record takes time to reach the leader
+	if timestamp < earliest {
 		timestamp = arrival.Before
 	}
 	arrivedAt := min(max(timestamp, arrival.After), arrival.Before, p.wall)
 	return p.config.Delay - saturate.Millis(p.wall-max(arrivedAt, 0))
 }
 
+// correctDelayedFrom takes the first offset that is delayed by its timestamp, and moves it among
+// those that may be so by the time of their arrival.
+func (p *Partition) correctDelayedFrom(offset moldau.Offset) moldau.Offset {
+	cutoff := p.wall - moldau.Timestamp(p.config.Delay.Milliseconds())
+	var first moldau.Offset
+	for _, a := range p.arrivals {
+		switch {
+		case a.Before <= cutoff:
+			offset = max(offset, a.End)
+		case a.After > cutoff:
+			return min(offset, first)
+		}
+		first = a.End
+	}
+	return offset
+}
+
 // noteArrivals remembers that the offsets up to the log end exist by now.
 func (p *Partition) noteArrivals() {
 	if p.config.Delay == 0 {
+		if len(p.arrivals) > 0 {
+			p.version++
+		}
 		p.arrivals = nil
 		return
 	}
-	latest := p.wall + moldau.Timestamp(p.config.Delay.Milliseconds()/arrivalsPerDelay)
+	latest := p.wall + p.arrivalPrecision()
 	for i := range p.arrivals { // the clock may have been set back, or the last leader's was ahead
 		a := &p.arrivals[i]
 		a.After = min(a.After, p.wall)
@@ -50,7 +78,9 @@ func (p *Partition) noteArrivals() {
 		if p.logEnd <= last.End {
 			return
 		}
-		if p.wall <= last.Before {
+		isBacklog := last.After == 0 // it was there before the delay was, so any timestamp fits
+		if p.wall <= last.Before && !isBacklog {
+			p.version++ // the next leader would otherwise start their delay again
 			last.End = p.logEnd
 			return
 		}

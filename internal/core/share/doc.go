@@ -5,7 +5,8 @@
 //
 //  1. Read the state from the share coordinator, which fences earlier leaders, and call Load.
 //  2. To fetch, call ObserveLog and NextRead, pass the batches from that offset to the Scan, and
-//     call Acquire. If that acquires nothing although the log had batches, repeat.
+//     call Acquire. If that acquires nothing although the log had batches, repeat. Call Send once
+//     the acquisition is written, just before the response leaves.
 //  3. After every call, send NextWrite to the coordinator unless a write is under way, set a timer
 //     for Deadline, produce the DeadLetters, and wake the waiting fetches if NextRead has a result.
 //

@@ -18,6 +18,8 @@ type Log struct {
 	LeaderEpoch ident.LeaderEpoch
 	Start       moldau.Offset // of both tiers
 	End         moldau.Offset // the log end offset, because a new leader's high watermark may lag
+	// ClockOffset is the first value for SetClockOffset.
+	ClockOffset time.Duration
 	// EpochEnd returns the latest epoch of the log that is at most the given one, and its end offset,
 	// as OffsetForLeaderEpoch does. It returns ident.NoEpoch if the log has no such answer.
 	EpochEnd func(ident.LeaderEpoch) (ident.LeaderEpoch, moldau.Offset)
@@ -41,6 +43,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 		spans:         []span{{first: 0, end: endless}},
 		version:       1,
 		origin:        now,
+		clockOffset:   log.ClockOffset,
 		logStart:      log.Start,
 		logEnd:        log.End,
 		logEpochs:     log.epochs(),
@@ -54,6 +57,7 @@ func Load(now time.Time, c config.ShareDelivery, stored schema.ShareState, log L
 	for i := range p.arrivals {
 		p.arrivals[i].End = min(p.arrivals[i].End, validEnd)
 	}
+	p.observedAt = p.wall
 	p.noteArrivals()
 	p.settle()
 	return p
@@ -89,8 +93,9 @@ func (p *Partition) restoredStatus(b schema.StateBatch) status {
 			}
 		}
 	default:
+		s.handBacks = min(max(b.HandBacks, 0), handBacksMax)
 		if s.count > 0 && b.AvailableAt > p.wall {
-			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.wall), p.backoff(s.count)))
+			s.due = p.dueIn(min(saturate.Millis(b.AvailableAt-p.wall), p.retryWait(&s)))
 		}
 	}
 	return s
@@ -126,4 +131,17 @@ func (l Log) commonEnd(earlier []schema.LogEpoch) moldau.Offset {
 		}
 	}
 	return common
+}
+
+// NeedsLeader reports whether the leader must keep a stored state loaded although no member fetches.
+// It then writes the dead letters, reports the stuck records, and notes when records arrive.
+func NeedsLeader(state *schema.ShareState) bool {
+	for _, batches := range [...][]schema.StateBatch{state.Batches, state.Redriven} {
+		for _, b := range batches {
+			if b.State == schema.Archiving || b.HandBacks >= stuckAfter {
+				return true
+			}
+		}
+	}
+	return len(state.Arrivals) > 0
 }

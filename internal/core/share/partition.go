@@ -22,16 +22,18 @@ type Partition struct {
 	version Version // of the latest change
 	written Version
 
-	origin   time.Time
-	now      time.Duration    // since origin; never decreases
-	wall     moldau.Timestamp // now, for comparisons with record timestamps and stored times
-	deadline time.Duration    // the earliest due time of a span, or 0
+	clockOffset time.Duration
+	origin      time.Time
+	now         time.Duration    // since origin; never decreases
+	wall        moldau.Timestamp // now, for comparisons with record timestamps and stored times
+	deadline    time.Duration    // the earliest due time of a span, or 0
 
 	logStart, logEnd moldau.Offset
 	logEpochs        []schema.LogEpoch
 	arrivals         []schema.Arrival
-	observedAt       moldau.Timestamp // of the latest ObserveLog, or 0
+	observedAt       moldau.Timestamp // of the latest ObserveLog, or of Load
 
+	hasStuck      bool                // a record is stuck
 	busyKeys      map[uint64]struct{} // memory for blockKeys
 	expiredBefore int64               // Stats.Expired of all earlier loads
 	stats         Stats
@@ -69,7 +71,7 @@ func (p *Partition) applyConfig(s *span) {
 	case s.state == schema.Archiving && !p.config.HasDeadLetterTopic:
 		p.giveUp(s, s.cause)
 	case s.state == schema.Available && s.count > 0 && s.due != 0:
-		s.due = p.dueIn(min(s.due-p.now, p.backoff(s.count)))
+		s.due = p.dueIn(min(s.due-p.now, p.retryWait(&s.status)))
 	}
 }
 
@@ -86,6 +88,11 @@ func (p *Partition) ObserveLog(now time.Time, start, highWatermark moldau.Offset
 	}
 }
 
+// SetClockOffset says how far the cluster's time is ahead of the times that the caller passes. Times
+// that are stored or compared with timestamps are the cluster's, so that the wrong clock of one
+// leader does not shorten a wait.
+func (p *Partition) SetClockOffset(offset time.Duration) { p.clockOffset = offset }
+
 // Deadline returns the earliest time at which a lock, a backoff or a delay ends.
 func (p *Partition) Deadline() (time.Time, bool) {
 	return p.origin.Add(p.deadline), p.deadline != 0
@@ -94,7 +101,7 @@ func (p *Partition) Deadline() (time.Time, bool) {
 // Tick ends the locks, backoffs and delays that are due by now.
 func (p *Partition) Tick(now time.Time) {
 	p.now = max(p.now, now.Sub(p.origin))
-	p.wall = moldau.Timestamp(now.UnixMilli())
+	p.wall = moldau.Timestamp(now.Add(p.clockOffset).UnixMilli())
 	if p.deadline == 0 || p.deadline > p.now {
 		return
 	}
@@ -102,6 +109,8 @@ func (p *Partition) Tick(now time.Time) {
 		s := &p.spans[i]
 		switch {
 		case s.due == 0 || s.due > p.now:
+		case s.state == schema.Acquired && !s.isSent:
+			s.undoAcquisition()
 		case s.state == schema.Acquired:
 			p.stats.LocksExpired += s.size()
 			p.fail(s)
@@ -135,6 +144,7 @@ func (p *Partition) fail(s *span) {
 	}
 	p.version++
 	s.unlock()
+	s.handBacks = 0
 	s.due = p.dueIn(p.backoff(s.count))
 }
 
@@ -155,7 +165,9 @@ func (p *Partition) settle() {
 		p.blockKeys()
 	}
 	p.deadline = 0
+	p.hasStuck = false
 	for i := range p.spans {
+		p.hasStuck = p.hasStuck || p.spans[i].isStuck()
 		due := p.spans[i].due
 		if due != 0 && (p.deadline == 0 || due < p.deadline) {
 			p.deadline = due

@@ -33,6 +33,7 @@ func TestLargestStateCanBeStored(t *testing.T) {
 	f := fetcher{maxRecords: 1 << 30, batchesMax: 1}
 	for a := f.fetch(t, now, p, &log); a.Records > 0; a = f.fetch(t, now, p, &log) {
 		flush(now, p)
+		p.Send(now, a)
 		p.DropMember(now, f.member)
 	}
 	state, _ := flush(now, p)

@@ -286,6 +286,7 @@ func (w *world) fetch(l *leader) {
 		l.p.Cancel(w.now, a)
 		return
 	}
+	w.reply(l, a.Version, func() { l.p.Send(w.now, a) })
 	for _, r := range a.Ranges {
 		w.check(r.DeliveryCount <= w.config.DeliveryLimit, "%+v exceeds the limit", r)
 		for offset := r.First; offset <= r.Last; offset++ {
@@ -312,7 +313,7 @@ func (w *world) acquired(l *leader, m Member, offset moldau.Offset, v Version) {
 	}
 	w.reply(l, v, func() {
 		w.check(l == w.current, "INV-Q2: a deposed leader delivers offset %d", offset)
-		if f.lockedIn == v && f.lockedTill.After(w.now.Add(w.config.LockDuration)) {
+		if f.lockedIn == v && f.lockedTill.After(w.now) {
 			f.lockedTill = w.now.Add(w.config.LockDuration)
 		}
 	})

@@ -14,8 +14,13 @@ import (
 // not refer to its Partition, so the caller can read the log without holding a lock, and the
 // partition may change meanwhile. The zero value is ready for NextRead, and can be reused.
 type Scan struct {
+	// SkipBelow makes NextRead pass over lower offsets, which stay as they are. The caller sets it
+	// if it cannot read them at present.
+	SkipBelow moldau.Offset
 	// Offset is where the read must begin.
 	Offset moldau.Offset
+	// IsRedriven means that Offset lies below the start offset.
+	IsRedriven bool
 	// ReadCommitted means that the read must end at the last stable offset.
 	ReadCommitted bool
 	// Aborted lists the aborted transactions that overlap the read. If ReadCommitted is true, the

@@ -29,8 +29,8 @@ import (
 //	save-log, restore-log          switch to the log of another replica
 //	store START RANGE:STATE:COUNT… replace the stored state
 //	load                           elect a leader, which loads the stored state
-//	fetch MEMBER OPTION…           options: max=N, strict (record-limit mode)
-//	cancel                         cancel the last acquisition
+//	fetch MEMBER OPTION…           options: max=N, strict (record-limit mode), unsent, skip-below=OFFSET
+//	send, cancel                   send the last acquisition; cancel it
 //	ack MEMBER RANGE:TYPE,TYPE…    options: closing, no-renew
 //	close MEMBER, drop MEMBER      end a session
 //	release-all N                  fetch and release until N deliveries are made or nothing is left
@@ -38,7 +38,7 @@ import (
 //	redrive OFFSET…
 //	writes off|on                  hold back writes; by default one follows each command
 //	wait DURATION, set-clock DURATION
-//	stored, counts                 print the stored state; print Counts
+//	stored, counts, stuck          print the stored state; print Counts; print Stuck
 func TestScripts(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		var s *script
@@ -72,8 +72,9 @@ type script struct {
 	stored        schema.ShareState
 	holdsWrites   bool
 
-	p    *Partition
-	last Acquisition
+	p             *Partition
+	last          Acquisition
+	isLastPending bool // it is sent after the next write
 }
 
 func (s *script) write() {
@@ -82,6 +83,10 @@ func (s *script) write() {
 	}
 	if state, ok := flush(s.now, s.p); ok {
 		s.stored = state
+	}
+	if s.isLastPending {
+		s.isLastPending = false
+		s.p.Send(s.now, s.last)
 	}
 }
 
@@ -143,6 +148,10 @@ func (s *script) request(command string, args []string) string {
 	switch command {
 	case "fetch":
 		return s.fetch(args)
+	case "send":
+		return fmt.Sprint(s.p.Send(s.now, s.last))
+	case "stuck":
+		return fmt.Sprint(s.p.Stuck())
 	case "cancel":
 		s.p.Cancel(s.now, s.last)
 	case "ack":
@@ -230,10 +239,12 @@ func (s *script) fetch(args []string) string {
 	if slices.Contains(args, "strict") {
 		f.mode = RecordLimit
 	}
+	f.scan.SkipBelow = s.offset(option(args, "skip-below", "0"))
 	s.last = f.fetch(s.t, s.now, s.p, &s.log)
 	if s.last.Records == 0 {
 		return "nothing"
 	}
+	s.isLastPending = !slices.Contains(args, "unsent")
 	var parts []string
 	for _, r := range s.last.Ranges {
 		parts = append(parts, fmt.Sprintf("%s#%d", formatRange(r.First, r.Last), r.DeliveryCount))

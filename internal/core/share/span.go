@@ -34,6 +34,8 @@ type status struct {
 	count      int16 // deliveries, including the current one
 	state      schema.DeliveryState
 	cause      Cause // of Archiving
+	handBacks  int8  // how often a member has closed its session during the last delivery
+	isSent     bool  // the holder of the lock was told of it
 	isExamined bool
 	isBlocked  bool // waits for another record with its key
 }
@@ -64,6 +66,7 @@ func (s *status) unlock() {
 	s.member = 0
 	s.version = 0
 	s.due = 0
+	s.isSent = false
 }
 
 // within yields the spans that overlap the offsets from first to before end, cut to that range.

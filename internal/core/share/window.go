@@ -18,11 +18,12 @@ const windowMax = 11_000
 //
 // As in Kafka, finished records count until the start offset passes them. With a backoff, one
 // failing record would then stop the partition for its whole wait, so a finished span counts as one.
+// The same holds while a record is stuck.
 func (p *Partition) weight(s *span) int64 {
 	switch {
 	case s.first < p.start || s.isSkipped():
 		return 0
-	case s.isFinished() && p.config.Backoff > 0:
+	case s.isFinished() && (p.config.Backoff > 0 || p.hasStuck):
 		return 1
 	}
 	return min(s.size(), windowMax)
@@ -61,6 +62,7 @@ func (s *status) forgetExamination() {
 func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	p.Tick(now)
 	*sc = Scan{
+		SkipBelow:     sc.SkipBelow,
 		ReadCommitted: p.config.ReadCommitted,
 		Aborted:       sc.Aborted[:0],
 		examination:   examinationOf(p.config),
@@ -70,7 +72,8 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 	room := int64(p.config.LocksMax)
 	for i := 0; i < len(p.spans) && sc.wanted < int64(maxRecords); i++ {
 		s := &p.spans[i]
-		n := min(p.worthReading(s, room), int64(maxRecords)-sc.wanted)
+		first := min(max(s.first, sc.SkipBelow), s.end)
+		n := min(p.worthReading(s, room)-int64(first-s.first), int64(maxRecords)-sc.wanted)
 		room -= p.weight(s)
 		if !s.isFinished() && !s.isExamined && p.config.KeyOrder {
 			sc.keysFrom = min(sc.keysFrom, s.first)
@@ -79,11 +82,12 @@ func (p *Partition) NextRead(now time.Time, maxRecords int32, sc *Scan) bool {
 			continue
 		}
 		if sc.wanted == 0 {
-			sc.Offset = s.first
-			sc.next = s.first
+			sc.Offset = first
+			sc.IsRedriven = first < p.start
+			sc.next = first
 		}
 		sc.wanted += n
-		sc.until = saturate.Add(s.first, moldau.Offset(n))
+		sc.until = saturate.Add(first, moldau.Offset(n))
 	}
 	return sc.wanted > 0
 }

@@ -58,6 +58,7 @@ func (p *Partition) storedForm(s *span) schema.StateBatch {
 		State:         s.state,
 		DeliveryCount: s.count,
 		Cause:         int8(s.cause),
+		HandBacks:     s.handBacks,
 	}
 	switch {
 	case s.state == schema.Acquired:

@@ -166,11 +166,10 @@ func (s *States) Len() (n int) {
 	return n
 }
 
-// PendingDeadLetters returns the share partitions that have archiving records, in order.
-func (s *States) PendingDeadLetters() (keys []schema.ShareKey) {
-	isArchiving := func(b schema.StateBatch) bool { return b.State == schema.Archiving }
+// Find returns the share partitions whose state matches, in order. matches must not change it.
+func (s *States) Find(matches func(*schema.ShareState) bool) (keys []schema.ShareKey) {
 	for key, v := range s.byKey { // order does not matter: the result is sorted
-		if slices.ContainsFunc(v.State.Batches, isArchiving) || slices.ContainsFunc(v.State.Redriven, isArchiving) {
+		if matches(&v.State) {
 			keys = append(keys, key)
 		}
 	}

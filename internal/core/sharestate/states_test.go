@@ -13,6 +13,7 @@ import (
 	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/rsm"
+	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
@@ -229,6 +230,41 @@ func TestStartOffsetIsSyncedOnce(t *testing.T) {
 	}
 }
 
+func TestRedriveIsSynced(t *testing.T) {
+	h := newHarness(t)
+	epoch := h.open(1)
+	h.expect(errcode.None, h.write(1, epoch, 10))
+	failed := func(first, last moldau.Offset) schema.StateBatch {
+		return schema.StateBatch{First: first, Last: last, DeliveryCount: 1}
+	}
+	archived := func(first, last moldau.Offset) schema.StateBatch {
+		return schema.StateBatch{First: first, Last: last, State: schema.Archived}
+	}
+	type batches = []schema.StateBatch
+	for _, step := range []struct {
+		name              string
+		redriven, batches batches
+		want              bool
+	}{
+		{name: "below the start offset", redriven: batches{{First: 2, Last: 3}}, want: true},
+		{name: "a redriven record fails", redriven: batches{failed(2, 2), {First: 3, Last: 3}}},
+		{name: "its neighbour fails too", redriven: batches{failed(2, 3)}},
+		{name: "one is accepted", redriven: batches{failed(3, 3)}},
+		{name: "it is exchanged for another", redriven: batches{failed(4, 4)}, want: true},
+		{name: "records are archived", batches: batches{failed(10, 10), archived(11, 14)}},
+		{name: "above the start offset", batches: batches{archived(11, 11), archived(13, 14)}, want: true},
+		{name: "the last archived one", batches: batches{archived(11, 11), archived(13, 13)}, want: true},
+		{name: "all are archived", batches: batches{archived(11, 15)}},
+	} {
+		req := h.write(1, epoch, 10, step.batches...)
+		req.State.Redriven = step.redriven
+		h.expect(errcode.None, req)
+		if h.lastOutput.Sync != step.want {
+			t.Errorf("%s: Sync is %v", step.name, !step.want)
+		}
+	}
+}
+
 func TestSummaryShowsCommittedState(t *testing.T) {
 	h := newHarness(t)
 	epoch := h.open(1)
@@ -344,7 +380,7 @@ func TestLogStaysBounded(t *testing.T) {
 	}
 }
 
-func TestPendingDeadLetters(t *testing.T) {
+func TestStatesThatNeedTheirLeader(t *testing.T) {
 	h := newHarness(t)
 	epoch := h.open(1)
 	archiving := []schema.StateBatch{{State: schema.Archiving}}
@@ -353,13 +389,15 @@ func TestPendingDeadLetters(t *testing.T) {
 		want  int
 	}{
 		{schema.ShareState{Batches: archiving}, 1},
+		{schema.ShareState{Batches: []schema.StateBatch{{HandBacks: 3}}}, 1},
+		{schema.ShareState{Arrivals: []schema.Arrival{{End: 1}}}, 1},
 		{schema.ShareState{Start: 5, Redriven: archiving}, 1},
 		{schema.ShareState{Batches: []schema.StateBatch{{State: schema.Archived}}}, 0},
 	} {
 		req := h.write(1, epoch, 0)
 		req.State = c.state
 		h.expect(errcode.None, req)
-		if got := h.PendingDeadLetters(); len(got) != c.want {
+		if got := h.Find(share.NeedsLeader); len(got) != c.want {
 			t.Errorf("%+v: got %v", c.state, got)
 		}
 	}

@@ -13,7 +13,8 @@ package api
 // delivery, and its throttle time is at most a second. The records of a response that is not sent
 // spend none either. Acquired ranges exclude transaction markers, aborted records and compacted
 // offsets, and are not split by batch_size. An acknowledgement at a former leader gets
-// NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster.
+// NOT_LEADER_OR_FOLLOWER. A session cannot have many more partitions than the cluster. A connection
+// has at most 16 sessions. If all sessions are in use, the principal and address with the most lose one.
 
 import (
 	"time"
@@ -56,6 +57,7 @@ func shareFetch(h *Handlers, c *server.Call, req *kmsg.ShareFetchRequest) server
 	request.Fetch = h.shareFetchLimits(c, req)
 	throttle := f.applyQuota(c, request)
 	if request.Epoch == share.OpeningEpoch {
+		request.Owner = c.Peer.Principal + " " + c.Peer.Remote
 		connection := request.Connection
 		c.OnClose(func() { h.Shares.Disconnect(connection) })
 	}
@@ -191,7 +193,7 @@ func (f *shareFetchOp) write(r *server.Reply) {
 			continue
 		}
 		for _, records := range result.Records {
-			r.SpliceAt(splices[0].At, regionOf(records, result.Replica))
+			r.SpliceAt(splices[0].At, refundOnFailure(regionOf(records, result.Replica), f.operation))
 		}
 		splices = splices[1:]
 	}

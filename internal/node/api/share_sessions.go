@@ -66,7 +66,7 @@ func (h *Handlers) shareLeaderHint(
 	return *leader, endpoints
 }
 
-// loadSharePartitions serves a share coordinator that has found pending dead letters.
+// loadSharePartitions serves a share coordinator that has found share partitions with work to do.
 func loadSharePartitions(h *Handlers, c *server.Call) server.Pending {
 	if err := h.Shares.ServeLoad(c.Body); err != nil {
 		return server.CloseConnection(fmt.Errorf("malformed %s request: %w", c.Key, err))

@@ -44,7 +44,8 @@ func withClockCluster(t *testing.T, test func(clockCluster)) {
 		c := clockCluster{testCluster: newCluster(t, 3,
 			"log.retention.check.interval.ms=1000", "offsets.retention.check.interval.ms=1000",
 			"producer.id.expiration.check.interval.ms=1000", "log.message.timestamp.type=LogAppendTime",
-			"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1")}
+			"offsets.topic.num.partitions=1", "transaction.state.log.num.partitions=1",
+			"share.coordinator.state.topic.num.partitions=1")}
 		for _, n := range c.nodes {
 			clock := &skewedClock{Clock: env.Real().Clock}
 			c.clocks = append(c.clocks, clock)

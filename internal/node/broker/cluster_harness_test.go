@@ -54,6 +54,8 @@ type testNode struct {
 	log    process.Output
 	boots  int
 	run    *nodeRun // nil while the node is down
+
+	expectsPanic bool // the test makes the node recover from one
 }
 
 func (n *testNode) bootID() string { return fmt.Sprint("boot-", n.boots) }
@@ -117,8 +119,8 @@ func (c *testCluster) close() {
 	c.net.Heal()
 	c.runs.Wait()
 	for i, n := range c.nodes {
-		if strings.Contains(n.log.String(), "panicked") { // the server and the coordinators recover
-			c.t.Errorf("node %d has recovered from a panic", i+1)
+		if strings.Contains(n.log.String(), "panicked") != n.expectsPanic { // the server and the coordinators recover
+			c.t.Errorf("node %d has recovered from a panic: %v", i+1, !n.expectsPanic)
 		}
 	}
 	for i, n := range c.nodes {

@@ -273,6 +273,54 @@ func TestRemovingTheDeadLetterTopicFromTheGroupEndsTheWait(t *testing.T) {
 	})
 }
 
+func TestAlterConfigsDoesNotDropDeadLettersByOmission(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		c.useDeadLetters()
+		for _, step := range []struct {
+			configs []string
+			want    errcode.Code
+		}{
+			{configs: []string{"share.delivery.count.limit=3"}, want: errcode.InvalidConfig},
+			{configs: []string{namesDeadLetters}, want: errcode.InvalidConfig},
+			{configs: []string{namesDeadLetters, copiesDeadLetters}},
+			{configs: []string{config.DeadLetterTopicKey + "="}},
+			{configs: nil},
+		} {
+			group := kmsg.AlterConfigsRequestResource{ResourceType: kmsg.ConfigResourceTypeGroupConfig, ResourceName: "g"}
+			for _, pair := range step.configs {
+				key, value, _ := strings.Cut(pair, "=")
+				group.Configs = append(group.Configs, kmsg.AlterConfigsRequestResourceConfig{Name: key, Value: &value})
+			}
+			req := kmsg.AlterConfigsRequest{Resources: []kmsg.AlterConfigsRequestResource{group}}
+			resp, err := req.RequestWith(c.context(), c.client())
+			if err != nil || errcode.Code(resp.Resources[0].ErrorCode) != step.want {
+				t.Errorf("%q: got %+v, %v", step.configs, resp, err)
+			}
+		}
+	})
+}
+
+// panickingSource panics during each attempt.
+type panickingSource struct{ *rejectedOffsets }
+
+func (panickingSource) DeadLettersWritten([]share.DeadLetter) { panic("a bug") }
+
+func TestPanicBlocksOnlyTheDeadLettersOfItsPartition(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startCluster(t, 1)
+		c.createTopic("t", 1, 1)
+		c.createTopic("dlq.t", 1, 1, acceptsDeadLetters)
+		c.produce("t", "a")
+		c.useDeadLetters()
+		r := &rejectedOffsets{waiting: []share.DeadLetter{{DeliveryCount: 1}}}
+		c.broker(1).deadLetters.NewQueue("g", c.replicaOn(1, "t"), panickingSource{r}).Wake()
+		c.expectBlocked(r, 1, "please report this bug: a bug")
+		c.awaitArchived(c.rejectOffsets(1))
+		c.node(1).expectsPanic = true
+	})
+}
+
 func TestRecordIsArchivedOnlyOnceItsDeadLetterIsReplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startBrokersOnlyCluster(t)
@@ -381,6 +429,12 @@ func TestDeadLetterConfigIsChecked(t *testing.T) {
 		c.addACL(access.Allow, "alice", access.Write, access.Topic, "dlq.alice", "*")
 		alice := c.clientAs("alice")
 		name := config.DeadLetterTopicKey + "="
+		for _, setting := range []string{name + "dlq.alice", copiesDeadLetters} {
+			if got := c.alterDeadLetterGroup(alice, setting); got != errcode.GroupAuthorizationFailed {
+				t.Errorf("%s without permission to consume: got %v", setting, got)
+			}
+		}
+		c.addACL(access.Allow, "alice", access.Read, access.Group, "g", "*")
 		for _, step := range []struct {
 			client *kgo.Client
 			config string

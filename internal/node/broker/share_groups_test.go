@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kadm"
+	"github.com/twmb/franz-go/pkg/kerr"
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/kmsg"
 
@@ -31,14 +32,16 @@ func withShareGroup(t *testing.T, test func(shareGroupTest)) {
 	})
 }
 
-func (c shareGroupTest) request(req kmsg.Request) kmsg.Response {
+// request repeats what the client gives up because it has dialed a node that is down.
+func (c shareGroupTest) request(req kmsg.Request) (resp kmsg.Response) {
 	c.t.Helper()
 	client := c.client()
 	defer client.Close()
-	resp, err := client.Request(c.context(), req)
-	if err != nil {
-		c.t.Fatal(err)
-	}
+	c.await("a response", func() bool {
+		var err error
+		resp, err = client.Request(c.context(), req)
+		return err == nil
+	})
 	return resp
 }
 
@@ -51,9 +54,13 @@ func (c shareGroupTest) alterOffsets(start int64) {
 			kmsg.AlterShareGroupOffsetsRequestTopicPartition{Partition: partition, StartOffset: start})
 	}
 	req := &kmsg.AlterShareGroupOffsetsRequest{GroupID: "g", Topics: []kmsg.AlterShareGroupOffsetsRequestTopic{topic}}
-	if resp := c.request(req).(*kmsg.AlterShareGroupOffsetsResponse); resp.ErrorCode != 0 {
-		c.t.Fatalf("alter the offsets: %v", errcode.Code(resp.ErrorCode))
-	}
+	c.await("the coordinator has altered the offsets", func() bool { // the client does not retry this request
+		code := errcode.Code(c.request(req).(*kmsg.AlterShareGroupOffsetsResponse).ErrorCode)
+		if code != errcode.None && !kerr.IsRetriable(kerr.ErrorForCode(int16(code))) {
+			c.t.Fatalf("alter the offsets: %v", code)
+		}
+		return code == errcode.None
+	})
 }
 
 // awaitProgress waits until the partitions of "g" are described as "START+LAG".

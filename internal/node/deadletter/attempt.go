@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/debug"
+	"slices"
 	"time"
 
 	"github.com/moldau/moldau"
@@ -33,8 +35,51 @@ type destination struct {
 	leader   ident.BrokerID
 }
 
+// segmentError is a failure to read the remote segment that ends at end.
+type segmentError struct {
+	error
+	end moldau.Offset
+}
+
+// attemptReadable makes an attempt. If its originals are in a remote segment that cannot be read, it writes
+// the dead letters of the other waiting offsets, and then returns that error.
+func (q *Queue) attemptReadable(ctx context.Context, waiting []share.DeadLetter) error {
+	last := waiting[len(waiting)-1].Last // offsets that fail meanwhile must not postpone the report
+	var skipped error
+	var from moldau.Offset
+	for len(waiting) > 0 && waiting[0].First <= last {
+		err := q.attempt(ctx, waiting)
+		if unreadable, ok := errors.AsType[segmentError](err); ok {
+			skipped = err
+			from = unreadable.end
+		} else if err != nil || skipped == nil {
+			return err
+		}
+		waiting = slices.DeleteFunc(q.source.DeadLetters(), func(l share.DeadLetter) bool { return l.Last < from })
+		if len(waiting) > 0 {
+			waiting[0].First = max(waiting[0].First, from)
+		}
+	}
+	return skipped
+}
+
+// recoverPanic turns a panic into the error of an attempt. The offsets that caused it are stored, so it
+// would otherwise crash one leader after another.
+func (q *Queue) recoverPanic(err *error) {
+	recovered := recover()
+	if recovered == nil {
+		return
+	}
+	*err = configError{fmt.Errorf("the broker has panicked; please report this bug: %v", recovered)}
+	if !q.hasPanicked.Swap(true) {
+		q.writer.opt.Logger.Error("dead-letter writer panicked; please report this bug", "group", q.group,
+			"partition", q.partition.Name.String(), "panic", fmt.Sprint(recovered), "stack", string(debug.Stack()))
+	}
+}
+
 // attempt writes the dead letters of at least the first waiting offset, unless it returns an error.
-func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) error {
+func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) (err error) {
+	defer q.recoverPanic(&err)
 	w := q.writer
 	im := w.opt.Committed()
 	settings := w.opt.Config.DeadLetters(im, q.group)
@@ -77,7 +122,11 @@ func (q *Queue) attempt(ctx context.Context, waiting []share.DeadLetter) error {
 	}
 	batches, gapEnd, err := q.read(ctx, &originals, waiting[0].First)
 	if err != nil {
-		return fmt.Errorf("the original records cannot be read: %w", err)
+		err = fmt.Errorf("the original records cannot be read: %w", err)
+		if originals.Remote != nil {
+			return segmentError{err, originals.RemoteSegmentEnd(waiting[0].First)}
+		}
+		return err
 	}
 	return builder.BuildCopies(batches, gapEnd)
 }

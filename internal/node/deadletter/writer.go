@@ -10,6 +10,7 @@
 //  3. Pass each batch to the [Appender] of the broker that leads the dead-letter partition.
 //  4. When a batch is replicated, tell the share partition, which archives its offsets.
 //
+// Originals in a remote segment that cannot be read do not hold back later ones.
 // A failed attempt is repeated with backoff for as long as the queue is open. If the outcome of a write
 // is unknown, a dead letter can therefore appear twice.
 package deadletter
@@ -108,6 +109,8 @@ type Queue struct {
 	partition *partition.Partition
 	source    Source
 	closed    bool // guarded by writer.mu
+
+	hasPanicked atomic.Bool // the stack has been logged
 }
 
 // queueRun is the state of a Queue that has a goroutine. Its fields are guarded by Writer.mu.
@@ -168,7 +171,7 @@ func (q *Queue) drain(ctx context.Context, run *queueRun) {
 		if len(waiting) == 0 {
 			continue
 		}
-		err := q.attempt(ctx, waiting)
+		err := q.attemptReadable(ctx, waiting)
 		if ctx.Err() != nil {
 			return
 		}

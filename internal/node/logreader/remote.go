@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/moldau/moldau"
 	"github.com/moldau/moldau/internal/node/partition"
 	"github.com/moldau/moldau/internal/node/remotereader"
 	"github.com/moldau/moldau/internal/proto/errcode"
@@ -104,4 +105,14 @@ func (f *Fetch) extendWaitForRemote() bool {
 	f.Deadline = f.remote.deadline
 	f.MinBytes = 1
 	return true
+}
+
+// RemoteSegmentEnd returns the offset at which a reader can continue that does not get the remote
+// segment with offset. r must be the result of a read at that offset, with Remote set.
+func (r *Result) RemoteSegmentEnd(offset moldau.Offset) moldau.Offset {
+	segments := r.Remote.Remote
+	if i := segments.Find(offset); i < segments.Len() {
+		return min(segments.At(i).End, r.Remote.LocalStart)
+	}
+	return r.Remote.LocalStart
 }

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"sync"
 
 	"github.com/moldau/moldau"
@@ -36,6 +37,7 @@ type scratchPool struct{ pool sync.Pool }
 
 func (p *scratchPool) get() *scratch {
 	if s, ok := p.pool.Get().(*scratch); ok {
+		s.scan.SkipBelow = 0
 		return s
 	}
 	return new(scratch)
@@ -47,13 +49,22 @@ func (p *scratchPool) put(s *scratch) { p.pool.Put(s) }
 func (f *fetch) acquireFrom(s *source, ignoresTurn bool) errcode.Code {
 	memory := f.op.manager.scratches.get()
 	defer f.op.manager.scratches.put(memory)
-	for range readsMax {
+	before := f.records
+	firstError := errcode.None
+	for reads := 0; reads < readsMax; {
 		if !s.partition.beginRead(s.waiter, ignoresTurn, f.limits.MaxRecords-f.records, &memory.scan) {
-			return errcode.None
+			return firstError
 		}
+		skipBelow := memory.scan.SkipBelow
 		again, code := f.readAndAcquire(s, memory)
-		if !again {
-			return code
+		firstError = cmp.Or(firstError, code)
+		switch {
+		case f.records > before:
+			return errcode.None
+		case !again:
+			return firstError
+		case memory.scan.SkipBelow == skipBelow: // the window limits the number of skips
+			reads++
 		}
 	}
 	f.ready.Interrupt() // the next attempt continues
@@ -81,7 +92,12 @@ func (f *fetch) readAndAcquire(s *source, memory *scratch) (again bool, code err
 	sp := s.partition
 	read := f.read(sp, &memory.scan)
 	defer read.Release()
+	// Newer records wait for a download to keep their order, which a redriven record has lost anyway.
+	isUnavailable := read.Remote != nil && read.Bytes() == 0 && (read.Code != errcode.None || memory.scan.IsRedriven)
 	switch {
+	case isUnavailable:
+		memory.scan.SkipBelow = read.RemoteSegmentEnd(memory.scan.Offset)
+		return true, sp.clientCode(read.Code)
 	case read.Code == errcode.OffsetOutOfRange: // the records were deleted just now
 		return true, errcode.None
 	case read.Code != errcode.None || read.Bytes() == 0:

@@ -136,6 +136,7 @@ func (sp *sharePartition) install(settings config.ShareDelivery, stored schema.S
 		LeaderEpoch: sp.leadership.Epoch,
 		Start:       tiers.Start,
 		End:         log.End(),
+		ClockOffset: sp.clockOffset(now),
 		EpochEnd:    tiers.EpochEnd,
 	})
 	if !sp.isLed() { // the log may have been truncated while Load compared it with the state

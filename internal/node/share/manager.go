@@ -34,6 +34,7 @@ import (
 	"github.com/moldau/moldau/internal/core/metadata"
 	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/kit/env"
+	"github.com/moldau/moldau/internal/kit/fair"
 	"github.com/moldau/moldau/internal/node/cluster"
 	"github.com/moldau/moldau/internal/node/deadletter"
 	"github.com/moldau/moldau/internal/node/logreader"
@@ -82,6 +83,7 @@ type Manager struct {
 		sync.Mutex
 		stopped    bool
 		sessions   map[sessionKey]*session
+		owned      fair.Set[*session] // the same sessions, by Request.Owner
 		lastMember share.Member
 		partitions map[schema.ShareKey]*sharePartition
 		// running also has the closed share partitions whose goroutines have yet to return.

@@ -17,8 +17,10 @@ import (
 // warnAfter is how long a share partition may wait for its coordinator before health reports it.
 const warnAfter = 15 * time.Second
 
-// Warnings says why members of share groups receive nothing from this broker.
-func (m *Manager) Warnings() []string { return append(m.sessionWarnings(), m.stateWarnings()...) }
+// Warnings says why members of share groups do not receive records from this broker.
+func (m *Manager) Warnings() []string {
+	return slices.Concat(m.sessionWarnings(), m.stateWarnings(), m.stuckWarnings())
+}
 
 func (m *Manager) sessionWarnings() []string {
 	m.mu.Lock()
@@ -46,6 +48,28 @@ func (m *Manager) stateWarnings() []string {
 		"state; check the partitions of __share_group_state (%s)", len(stalled), slices.Min(stalled))}
 }
 
+func (m *Manager) stuckWarnings() []string {
+	var total int64
+	var places []string
+	for _, sp := range m.sharePartitions() {
+		if count, first := sp.stuck(); count > 0 {
+			total += count
+			place := fmt.Sprintf("group %.100q at offset %d of %s", sp.key.Group, first, sp.replica.Name)
+			places = append(places, place)
+		}
+	}
+	if total == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf("records of share groups whose consumers keep closing instead of acknowledging "+
+		"them: %d; fix the consumers, or let them reject the records (%s)", total, slices.Min(places))}
+}
+
+func (sp *sharePartition) stuck() (count int64, first moldau.Offset) {
+	sp.withState(func(state *share.Partition, _ time.Time) { count, first = state.Stuck() })
+	return count, first
+}
+
 func (sp *sharePartition) stallCause(now time.Time) string {
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
@@ -70,6 +94,7 @@ func addStats(total *share.Stats, s share.Stats) {
 		total.Acknowledged[i] += n
 	}
 	total.LocksExpired += s.LocksExpired
+	total.HandedBack += s.HandedBack
 	total.DeadLettered += s.DeadLettered
 	total.Discarded += s.Discarded
 	total.Expired += s.Expired
@@ -93,7 +118,7 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	const cache = "kafka_server_sharesessioncache_"
 	w.IntGauge(cache+"sharesessionscount", "Open share sessions", sessions)
 	w.IntGauge(cache+"sharepartitionscount", "Partitions in all share sessions", inSessions)
-	w.Counter(cache+"sharesessionevictions_total", "Share sessions that ended because their connection closed",
+	w.Counter(cache+"sharesessionevictions_total", "Share sessions that ended with their connection, or were evicted",
 		m.droppedSessions.Load())
 	for t, name := range []string{"Gap", "Accept", "Release", "Reject", "Renew"} {
 		w.Counter("kafka_server_sharegroupmetrics_recordacknowledgements_total",
@@ -102,6 +127,8 @@ func (m *Manager) WriteMetrics(w *metric.Writer) {
 	w.Counter("kafka_server_sharepartitionmetrics_acquisitionlocktimeout_total",
 		"Records whose lock expired before they were acknowledged", total.LocksExpired)
 	w.Counter("moldau_share_records_acquired_total", "Records that were locked for a member", total.Acquired)
+	w.Counter("moldau_share_records_handed_back_total", "Records that a member held when it closed its session",
+		total.HandedBack)
 	w.Counter("moldau_share_records_dead_lettered_total", "Records that were archived after their dead letter",
 		total.DeadLettered)
 	w.Counter("moldau_share_records_discarded_total",
@@ -126,6 +153,7 @@ type queueName struct{ group, topic string }
 // queueGauges sums the loaded share partitions of one queue.
 type queueGauges struct {
 	share.Counts
+	stuck     int64
 	oldestAge time.Duration
 }
 
@@ -145,6 +173,8 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		q.Delayed += counts.Delayed
 		q.AwaitingDeadLetter += counts.AwaitingDeadLetter
 		q.Expired += counts.Expired
+		stuck, _ := sp.stuck()
+		q.stuck += stuck
 		q.oldestAge = max(q.oldestAge, sp.estimateAge(counts.Oldest))
 		queues[name] = q
 	}
@@ -160,10 +190,12 @@ func (m *Manager) WriteBlockingMetrics(w *metric.Writer) {
 		func(q queueGauges) float64 { return float64(q.Ready) })
 	write("in_flight_records", "Records that are locked by a member",
 		func(q queueGauges) float64 { return float64(q.InFlight) })
-	write("delayed_records", "Records that wait for a backoff, for the group's delay or for their key",
+	write("delayed_records", "Records that wait for a backoff, the group's delay, their key or an open transaction",
 		func(q queueGauges) float64 { return float64(q.Delayed) })
 	write("awaiting_dead_letter_records", "Failed records whose dead letters are not written yet",
 		func(q queueGauges) float64 { return float64(q.AwaitingDeadLetter) })
+	write("stuck_records", "Records during whose last delivery members keep closing their sessions",
+		func(q queueGauges) float64 { return float64(q.stuck) })
 	write("expired_records", "Offsets that were deleted unfinished since the group's offsets were last set",
 		func(q queueGauges) float64 { return float64(q.Expired) })
 	write("oldest_record_age_seconds", "Age of the oldest unfinished record",

@@ -24,6 +24,8 @@ type Request struct {
 	Epoch         int32 // of the session
 	// Connection identifies the client's connection for Manager.Disconnect. It must be comparable.
 	Connection any
+	// Owner identifies the client's principal and address, among which the sessions are shared.
+	Owner string
 	// MayRead reports whether the client may read a topic. It is also called during Operation.Wait.
 	MayRead func(topic string) bool
 
@@ -182,17 +184,29 @@ func (op *Operation) Wait(ctx context.Context) {
 }
 
 // withholdStaleRecords gives back the records that the member could no longer acknowledge, because
-// its session or the share partition has ended during the wait.
+// its session, the share partition or one of the locks has ended during the wait. A response can
+// wait for long behind an earlier one of its connection.
 func (op *Operation) withholdStaleRecords() {
 	for _, r := range op.results {
 		if r.partition == nil {
 			continue
 		}
 		r.Code = r.partition.closedCode()
-		if r.Code != errcode.None || op.fetch.isInterrupted.Load() {
+		isStale := r.Code != errcode.None || op.fetch.isInterrupted.Load()
+		if isStale || !r.markSent() {
 			r.giveBack()
 		}
 	}
+}
+
+// markSent reports whether the member still holds all locks of a result, and starts them again.
+func (r *Result) markSent() (isLocked bool) {
+	r.partition.withState(func(state *share.Partition, now time.Time) { isLocked = state.Send(now, r.acquisition) })
+	return isLocked
+}
+
+func (r *Result) cancel() {
+	r.partition.updateAndStore(func(state *share.Partition, now time.Time) { state.Cancel(now, r.acquisition) })
 }
 
 // giveBack removes the records from a result. They spend no delivery.
@@ -200,7 +214,7 @@ func (r *Result) giveBack() {
 	if len(r.Acquired) == 0 {
 		return
 	}
-	r.partition.updateAndStore(func(state *share.Partition, now time.Time) { state.Cancel(now, r.acquisition) })
+	r.cancel()
 	for _, records := range r.Records {
 		records.Release()
 	}
@@ -228,6 +242,15 @@ func (op *Operation) LockDuration() time.Duration { return op.manager.lockDurati
 func (op *Operation) Finish() {
 	if op.fetch != nil {
 		op.fetch.finish()
+	}
+}
+
+// Refund follows Finish if the broker cannot complete the response. Its records spend no delivery.
+func (op *Operation) Refund() {
+	for _, r := range op.results {
+		if len(r.Acquired) > 0 {
+			r.cancel()
+		}
 	}
 }
 

@@ -82,6 +82,11 @@ func newSharePartition(m *Manager, key schema.ShareKey, replica *partition.Parti
 
 func (sp *sharePartition) now() time.Time { return sp.manager.opt.Env.Clock.Now() }
 
+// clockOffset returns how far the cluster's time is ahead of now, on the wall clock.
+func (sp *sharePartition) clockOffset(now time.Time) time.Duration {
+	return sp.manager.opt.Env.ClusterClock().Now().Sub(now.Round(0)) // Round strips the monotonic reading
+}
+
 // isLed reports whether the replica still leads in the epoch of the share partition.
 func (sp *sharePartition) isLed() bool {
 	return sp.replica.Serving() && sp.replica.InEpoch(sp.leadership)
@@ -132,9 +137,12 @@ func (sp *sharePartition) closedCode() errcode.Code {
 }
 
 // withState calls use under the mutex, and returns false instead if the share partition is not
-// loaded. If use panics, the state is discarded, so that a partial change is never stored.
+// loaded. If use panics, the state is discarded, so that a partial change is never stored, and
+// the result is false.
 func (sp *sharePartition) withState(use func(state *share.Partition, now time.Time)) bool {
+	defer sp.recoverPanic()
 	now := sp.now()
+	clockOffset := sp.clockOffset(now)
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
 	if sp.mu.state == nil {
@@ -146,6 +154,7 @@ func (sp *sharePartition) withState(use func(state *share.Partition, now time.Ti
 			sp.closeLocked(errcode.UnknownServerError)
 		}
 	}()
+	sp.mu.state.SetClockOffset(clockOffset)
 	use(sp.mu.state, now)
 	hasReturned = true
 	return true

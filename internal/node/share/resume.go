@@ -7,28 +7,30 @@ import (
 	"sync"
 	"time"
 
+	"github.com/moldau/moldau/internal/core/share"
 	"github.com/moldau/moldau/internal/proto/errcode"
 	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/schema"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
-// ResumeInterval is how often a broker should call ResumeDeadLetters.
+// ResumeInterval is how often a broker should call Resume.
 const ResumeInterval = 10 * time.Second
 
 // resumeKeysMax limits the share partitions in one LoadSharePartitions request.
 const resumeKeysMax = 256
 
-// ResumeDeadLetters makes the leaders load the share partitions that this broker coordinates and
-// that have pending dead letters. A new leader does not know which groups consume its partitions,
-// so those would otherwise wait for the next fetch. Failures are left to the next call.
-func (m *Manager) ResumeDeadLetters(ctx context.Context) {
+// Resume makes the leaders load and keep those share partitions that this broker coordinates and
+// that have work without a member; see share.NeedsLeader. A new leader does not know which groups
+// consume its partitions, so they would otherwise wait for the next fetch. Failures are left to the
+// next call.
+func (m *Manager) Resume(ctx context.Context) {
 	im := m.opt.Reads.Image()
 	if im.Topic(ident.ShareTopic) == nil {
 		return
 	}
 	byLeader := make(map[ident.BrokerID][]schema.ShareKey)
-	for _, key := range m.opt.State.PendingDeadLetters() {
+	for _, key := range m.opt.State.Find(share.NeedsLeader) {
 		topic := im.TopicByID(key.Topic)
 		if topic != nil && key.Partition >= 0 && int(key.Partition) < len(topic.Partitions) {
 			leader := im.Leader(topic.Partitions[key.Partition])
@@ -37,9 +39,9 @@ func (m *Manager) ResumeDeadLetters(ctx context.Context) {
 	}
 	var requests sync.WaitGroup
 	for leader, keys := range byLeader {
-		m.opt.Env.Spawn(&requests, "resume dead letters", func() {
+		m.opt.Env.Spawn(&requests, "resume share partitions", func() {
 			if err := m.requestLoad(ctx, leader, keys); err != nil {
-				m.opt.Logger.Debug("cannot tell a leader about pending dead letters", "broker", leader, "error", err)
+				m.opt.Logger.Debug("cannot tell a leader to load share partitions", "broker", leader, "error", err)
 			}
 		})
 	}

@@ -19,6 +19,8 @@ const (
 	// upkeepInterval is how often a share partition looks for what no event announces: deleted
 	// records, a reset of the group's offsets, and the end of its use.
 	upkeepInterval = 10 * time.Second
+	// observeIntervalMin limits how often a share partition with a delay looks for new records.
+	observeIntervalMin = 100 * time.Millisecond
 	// unloadAfter is how long an idle share partition stays in memory.
 	unloadAfter = time.Minute
 )
@@ -97,6 +99,9 @@ func (r *runner) step() time.Time {
 		r.startCheck()
 	}
 	next := r.nextUpkeep
+	if at, ok := r.observeArrivals(now); ok && at.Before(next) {
+		next = at
+	}
 	if deadline, ok := r.tick(); ok && deadline.Before(next) {
 		next = deadline
 	}
@@ -108,6 +113,17 @@ func (r *runner) step() time.Time {
 		next = r.retryAt
 	}
 	return next
+}
+
+// observeArrivals notes when records arrive, also while no member fetches, so that their delay does
+// not depend on their timestamps. It returns when to call it again, or false without a delay.
+func (r *runner) observeArrivals(now time.Time) (next time.Time, ok bool) {
+	delay := r.settings().Delay
+	if delay == 0 {
+		return time.Time{}, false
+	}
+	r.update(r.observeLog)
+	return now.Add(max(share.ArrivalPrecision(delay), observeIntervalMin)), true
 }
 
 // tick ends the locks and waits that are due, and returns the time of the next one.
@@ -123,6 +139,7 @@ func (r *runner) reconfigure() {
 	settings := r.resolveConfig()
 	r.update(func(state *share.Partition, now time.Time) {
 		r.mu.config = settings
+		r.observeLog(state, now)
 		state.Configure(now, settings)
 	})
 }

@@ -33,7 +33,7 @@ type sessionKey struct{ group, member string }
 // session is the share session of one member (G-53). It belongs to the connection that last opened
 // it.
 type session struct {
-	group  string
+	key    sessionKey
 	member share.Member
 	// connection is guarded by the Manager's mutex.
 	connection any
@@ -65,51 +65,6 @@ type entry struct {
 	isNew     bool
 	partition *sharePartition // that was used last, or nil
 	lastCode  errcode.Code    // in the last response
-}
-
-// findSession returns the session that a request continues or opens.
-func (m *Manager) findSession(req *Request) (*session, errcode.Code) {
-	key := sessionKey{req.Group, req.Member}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	s := m.mu.sessions[key]
-	switch {
-	case s != nil: // a member that opens its session again keeps its locks
-	case req.Epoch != OpeningEpoch:
-		return nil, errcode.ShareSessionNotFound
-	case len(m.mu.sessions) >= m.opt.Config.Static.Groups.Shares.SessionsMax:
-		return nil, errcode.ShareSessionLimitReached
-	default:
-		m.mu.lastMember++
-		s = &session{group: req.Group, member: m.mu.lastMember}
-		s.mu.entries = make(map[PartitionID]*entry)
-		m.mu.sessions[key] = s
-	}
-	switch req.Epoch {
-	case OpeningEpoch:
-		s.connection = req.Connection
-	case FinalEpoch:
-		delete(m.mu.sessions, key)
-	}
-	return s, errcode.None
-}
-
-// Disconnect ends the sessions of a connection that has closed, and releases their records (G-53).
-// It does not block.
-func (m *Manager) Disconnect(connection any) {
-	var dropped []*session
-	m.mu.Lock()
-	for key, s := range m.mu.sessions {
-		if s.connection == connection {
-			delete(m.mu.sessions, key)
-			dropped = append(dropped, s)
-		}
-	}
-	m.mu.Unlock()
-	m.droppedSessions.Add(int64(len(dropped)))
-	for _, s := range dropped {
-		s.end((*share.Partition).DropMember)
-	}
 }
 
 // advance checks the epoch of a request, and applies its changes to the partitions. partitionsMax
@@ -280,7 +235,7 @@ func (m *Manager) lockDuration(s *session) time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.lockDuration == 0 || s.mu.resolvedAt != im.Offset() {
-		s.mu.lockDuration = m.opt.Config.ShareDelivery(im, s.group).LockDuration
+		s.mu.lockDuration = m.opt.Config.ShareDelivery(im, s.key.group).LockDuration
 		s.mu.resolvedAt = im.Offset()
 	}
 	return s.mu.lockDuration

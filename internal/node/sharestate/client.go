@@ -122,10 +122,10 @@ func (c *Client) DoAll(ctx context.Context, reqs []schema.ShareRequest) []schema
 	return results
 }
 
-// PendingDeadLetters returns the share partitions that this broker coordinates and that have
-// archiving records. It waits for the coordinator's event loops.
-func (c *Client) PendingDeadLetters() (keys []schema.ShareKey) {
-	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { keys = append(keys, s.PendingDeadLetters()...) })
+// Find returns the share partitions that this broker coordinates and whose state matches. It
+// waits for the coordinator's event loops.
+func (c *Client) Find(matches func(*schema.ShareState) bool) (keys []schema.ShareKey) {
+	c.opt.Coordinator.Each(func(_ int32, s *sharestate.States) { keys = append(keys, s.Find(matches)...) })
 	return keys
 }
 

@@ -64,6 +64,8 @@ type StateBatch struct {
 	AvailableAt moldau.Timestamp
 	// Cause says why the records are archiving. core/share defines the values other than 0.
 	Cause int8
+	// HandBacks is how often a member has closed its session during the last delivery of the records.
+	HandBacks int8
 }
 
 // NoStartOffset is the start offset of a share partition whose leader has yet to choose one.
@@ -144,6 +146,7 @@ func (t FencingToken) Compare(other FencingToken) int {
 const (
 	availableAtTag = 10000
 	causeTag       = 10001
+	handBacksTag   = 10002
 
 	sequenceTag    = 10000
 	initializerTag = 10001
@@ -177,7 +180,8 @@ func (b *StateBatch) fields(c *codec) {
 	c.int16(&b.DeliveryCount)
 	c.tags(
 		tag{availableAtTag, b.AvailableAt != 0, func(c *codec) { int64Field(c, &b.AvailableAt) }},
-		tag{causeTag, b.Cause != 0, func(c *codec) { c.int8(&b.Cause) }})
+		tag{causeTag, b.Cause != 0, func(c *codec) { c.int8(&b.Cause) }},
+		tag{handBacksTag, b.HandBacks != 0, func(c *codec) { c.int8(&b.HandBacks) }})
 }
 
 func (c *codec) stateBatches(v *[]StateBatch) {

@@ -14,7 +14,7 @@ func fullShareState() ShareState {
 		Start:         5,
 		CompleteCount: 1,
 		Batches: []StateBatch{
-			{First: 5, Last: 6, DeliveryCount: 2, AvailableAt: 1000},
+			{First: 5, Last: 6, DeliveryCount: 2, AvailableAt: 1000, HandBacks: 3},
 			{First: 7, Last: 7, State: Archiving, DeliveryCount: 1, Cause: 2},
 		},
 		LogEpochs:    []LogEpoch{{Epoch: 3, End: 8}},

@@ -40,7 +40,7 @@ const (
 	// WriteDeadLetters appends a batch to a dead-letter topic. Its bodies are a [DeadLettersRequest] and a
 	// [DeadLettersResponse].
 	WriteDeadLetters Key = 10050
-	// LoadSharePartitions tells a leader of share partitions that have pending dead letters. node/share
+	// LoadSharePartitions tells a leader of share partitions that it must keep loaded. node/share
 	// defines its JSON body, and its response is empty.
 	LoadSharePartitions Key = 10060
 )

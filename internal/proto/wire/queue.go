@@ -41,7 +41,7 @@ type QueueCounts struct {
 	// be delayed, or to hold no record.
 	Ready    int64 `json:"ready"`
 	InFlight int64 `json:"inFlight"` // locked by a member
-	// Delayed records wait for a backoff, for the group's delay, or for an earlier record of their key.
+	// Delayed records wait for a backoff, the group's delay, an earlier record of their key or an open transaction.
 	Delayed            int64 `json:"delayed"`
 	AwaitingDeadLetter int64 `json:"awaitingDeadLetter"` // failed, and their dead letters are not written yet
 	// ExpiredUnread counts the offsets that the log deleted before the group had finished them.

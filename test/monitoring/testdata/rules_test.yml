@@ -109,6 +109,8 @@ tests:
       - {series: 'moldau_share_records_discarded_total{job="moldau-dropped"}', values: 0x5 1x5}
       - {series: 'moldau_share_records_dead_lettered_total{job="moldau-brief"}', values: 3x10}
       - {series: 'moldau_share_records_discarded_total{job="moldau-brief"}', values: 3x10}
+      - {series: 'moldau_queue_stuck_records{job="moldau-long", group="g", topic="t"}', values: 1x10}
+      - {series: 'moldau_queue_stuck_records{job="moldau-brief", group="g", topic="t"}', values: 0x8 1x1}
       - {series: 'moldau_dead_letters_blocked_partitions{job="moldau-long"}', values: 1x10}
       - {series: 'moldau_dead_letters_blocked_partitions{job="moldau-brief"}', values: 0x8 1x1}
       - {series: 'moldau_share_partition_failed_writes_total{job="moldau-long"}', values: 0+6x10}
@@ -119,5 +121,6 @@ tests:
         exp_samples:
           - {labels: '{alertname="MoldauQueueRecordsFailing", job="moldau-dead"}', value: 1}
           - {labels: '{alertname="MoldauQueueRecordsFailing", job="moldau-dropped"}', value: 1}
+          - {labels: '{alertname="MoldauQueueRecordsStuck", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauDeadLettersBlocked", job="moldau-long"}', value: 1}
           - {labels: '{alertname="MoldauQueueStateNotStored", job="moldau-long"}', value: 1}

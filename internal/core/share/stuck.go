@@ -1,0 +1,67 @@
+package share
+
+import (
+	"time"
+
+	"github.com/moldau/moldau"
+)
+
+// A record is stuck once members have closed their sessions during its last delivery stuckAfter
+// times. Either it makes its consumers shut down, or they fail for another reason. The leader cannot
+// tell, so the record never becomes a dead letter. It is delivered alone and after a growing wait,
+// it does not hold up the window, and Stuck reports it.
+const (
+	stuckAfter = 3
+
+	stuckWaitMin = time.Second
+	stuckWaitMax = 15 * time.Minute // above the delay with which supervisors restart a process
+	handBacksMax = 20               // enough to reach stuckWaitMax
+)
+
+func (s *status) isStuck() bool { return s.handBacks >= stuckAfter }
+
+// failures returns the number of deliveries that make the records suspect.
+func (s *status) failures() int {
+	if s.isStuck() {
+		return int(s.count) + int(s.handBacks)
+	}
+	return int(s.count)
+}
+
+// handBack ends a delivery without a verdict. It counts as in Kafka, unless it was the last one.
+func (p *Partition) handBack(s *span) {
+	p.version++
+	p.stats.HandedBack += s.size()
+	s.unlock()
+	if s.count < p.config.DeliveryLimit {
+		return
+	}
+	s.count = p.config.DeliveryLimit - 1
+	s.handBacks = min(s.handBacks+1, handBacksMax)
+	if s.isStuck() {
+		s.due = p.dueIn(p.retryWait(&s.status))
+	}
+}
+
+// retryWait returns how long records wait after a delivery that did not succeed.
+func (p *Partition) retryWait(s *status) time.Duration {
+	if s.isStuck() {
+		return min(stuckWaitMin<<(s.handBacks-stuckAfter), stuckWaitMax)
+	}
+	return p.backoff(s.count)
+}
+
+// Stuck returns the number of stuck records, and the lowest offset among them if there are any.
+func (p *Partition) Stuck() (count int64, first moldau.Offset) {
+	for i := range p.spans {
+		s := &p.spans[i]
+		if !s.isStuck() {
+			continue
+		}
+		if count == 0 {
+			first = s.first
+		}
+		count += s.size()
+	}
+	return count, first
+}

@@ -1,0 +1,46 @@
+package api
+
+import (
+	"context"
+
+	"github.com/moldau/moldau/internal/node/server"
+	"github.com/moldau/moldau/internal/node/share"
+)
+
+// refundOnFailure makes the records of a ShareFetch response spend no delivery if the broker cannot
+// read region while it sends them. If the client breaks off instead, the delivery counts, because a
+// record may be more than it can receive.
+func refundOnFailure(region server.Region, operation *share.Operation) server.Region {
+	r := &refundingRegion{source: region.Source, owner: region.Owner, operation: operation}
+	if region.Source != nil {
+		region.Source = r
+	} else {
+		region.Owner = r
+	}
+	return region
+}
+
+type refundingRegion struct {
+	source    server.Source
+	owner     interface{ ReportCorruption(error) }
+	operation *share.Operation
+}
+
+// ReportCorruption implements server.Region.Owner.
+func (r *refundingRegion) ReportCorruption(err error) {
+	r.operation.Refund()
+	r.owner.ReportCorruption(err)
+}
+
+// Send implements server.Source.
+func (r *refundingRegion) Send(ctx context.Context, write func([]byte) error) error {
+	var writeErr error
+	err := r.source.Send(ctx, func(b []byte) error {
+		writeErr = write(b)
+		return writeErr
+	})
+	if err != nil && writeErr == nil && ctx.Err() == nil {
+		r.operation.Refund()
+	}
+	return err
+}

@@ -1,0 +1,107 @@
+package share
+
+import (
+	"github.com/moldau/moldau/internal/core/share"
+	"github.com/moldau/moldau/internal/proto/errcode"
+)
+
+// sessionsPerConnectionMax keeps one client from taking all sessions. A consumer needs only one.
+const sessionsPerConnectionMax = 16
+
+// findSession returns the session that a request continues or opens.
+func (m *Manager) findSession(req *Request) (*session, errcode.Code) {
+	key := sessionKey{req.Group, req.Member}
+	if req.Epoch == OpeningEpoch {
+		return m.openSession(key, req)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	s := m.mu.sessions[key]
+	if s == nil {
+		return nil, errcode.ShareSessionNotFound
+	}
+	if req.Epoch == FinalEpoch {
+		m.removeSessionLocked(s)
+	}
+	return s, errcode.None
+}
+
+func (m *Manager) openSession(key sessionKey, req *Request) (*session, errcode.Code) {
+	m.mu.Lock()
+	s, evicted := m.openSessionLocked(key, req)
+	m.mu.Unlock()
+	if evicted != nil {
+		m.droppedSessions.Add(1)
+		evicted.end((*share.Partition).CloseMember) // its records are not at fault
+	}
+	if s == nil {
+		return nil, errcode.ShareSessionLimitReached
+	}
+	return s, errcode.None
+}
+
+// openSessionLocked returns nil if there is no room. A member that opens its session again keeps its
+// locks. The caller must end the evicted session, if there is one.
+func (m *Manager) openSessionLocked(key sessionKey, req *Request) (s, evicted *session) {
+	s = m.mu.sessions[key]
+	onConnection := 0
+	for _, other := range m.mu.sessions {
+		if other != s && other.connection == req.Connection {
+			onConnection++
+		}
+	}
+	if onConnection >= sessionsPerConnectionMax {
+		return nil, nil
+	}
+	if s == nil && len(m.mu.sessions) >= m.opt.Config.Static.Groups.Shares.SessionsMax {
+		evicted = m.chooseVictimLocked(req.Owner)
+		if evicted == nil {
+			return nil, nil
+		}
+		m.removeSessionLocked(evicted)
+	}
+	if s == nil {
+		m.mu.lastMember++
+		s = &session{key: key, member: m.mu.lastMember}
+		s.mu.entries = make(map[PartitionID]*entry)
+		m.mu.sessions[key] = s
+	}
+	s.connection = req.Connection
+	m.mu.owned.Add(s, req.Owner, 1 /* size */)
+	return s, evicted
+}
+
+// chooseVictimLocked returns the oldest session of the owner that has the most, or nil unless that
+// would keep at least as many as the newcomer. The victim can therefore not take its session back.
+func (m *Manager) chooseVictimLocked(newcomer string) (victim *session) {
+	most := m.mu.owned.SizeOf(newcomer) + 1
+	for s, count := range m.mu.owned.All() {
+		if count > most {
+			victim, most = s, count
+		}
+	}
+	return victim
+}
+
+func (m *Manager) removeSessionLocked(s *session) {
+	delete(m.mu.sessions, s.key)
+	m.mu.owned.Remove(s)
+}
+
+// Disconnect ends the sessions of a connection that has closed, and releases their records (G-53).
+// It does not block.
+func (m *Manager) Disconnect(connection any) {
+	var dropped []*session
+	m.mu.Lock()
+	for _, s := range m.mu.sessions {
+		if s.connection == connection {
+			m.removeSessionLocked(s)
+			dropped = append(dropped, s)
+		}
+	}
+	m.mu.Unlock()
+	m.droppedSessions.Add(int64(len(dropped)))
+	for _, s := range dropped {
+		s.end((*share.Partition).DropMember)
+	}
+}
