@@ -21,14 +21,7 @@ func TestQueueIsRestored(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restores two brokers")
 	}
-	h := newHarness(t, "share.coordinator.state.topic.num.partitions=1", "offsets.topic.num.partitions=1")
-	h.createTopic("jobs", 1)
-	var start kadm.Offsets
-	start.AddOffset("jobs", 0, 0, -1)
-	h.await("the group exists", func() bool {
-		altered, err := kadm.NewClient(h.cl).AlterShareGroupOffsets(t.Context(), "workers", start)
-		return err == nil && altered.Error() == nil
-	})
+	h := newQueueHarness(t)
 	h.enqueue(h.node, "a", "b", "c", "d", "e")
 	h.work(h.node, []string{"a/1", "b/1", "c/1", "d/1", "e/1"}, "b", "d")
 
@@ -55,6 +48,19 @@ func TestQueueIsRestored(t *testing.T) {
 	restored = h.restoreAndStart(shortened.Manifest, "/shortened")
 	h.enqueue(restored, "new") // at the offset of f, which was accepted
 	h.work(restored, []string{"b/3", "new/1"})
+}
+
+// newQueueHarness creates the topic "jobs", and the share group "workers" at its start.
+func newQueueHarness(t *testing.T) *harness {
+	h := newHarness(t, "share.coordinator.state.topic.num.partitions=1", "offsets.topic.num.partitions=1")
+	h.createTopic("jobs", 1)
+	var start kadm.Offsets
+	start.AddOffset("jobs", 0, 0, -1)
+	h.await("the group exists", func() bool {
+		altered, err := kadm.NewClient(h.cl).AlterShareGroupOffsets(t.Context(), "workers", start)
+		return err == nil && altered.Error() == nil
+	})
+	return h
 }
 
 func (h *harness) enqueue(b *broker.Broker, values ...string) {
@@ -92,4 +98,30 @@ func (h *harness) work(b *broker.Broker, want []string, released ...string) {
 	if err := client.FlushAcks(ctx); err != nil || !slices.Equal(got, want) {
 		h.Errorf("received %q, want %q (error: %v)", got, want, err)
 	}
+}
+
+// A backup must not have the state of a deleted group without that group. A later group of the same name
+// would inherit the state, and skip records. The groups are therefore read before the state.
+func TestQueueIsDeletedDuringABackup(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restores a broker")
+	}
+	h := newQueueHarness(t)
+	h.enqueue(h.node, "a")
+	h.work(h.node, []string{"a/1"})
+	reads := 0
+	isSecondRead := func(req backupsession.Request) bool {
+		if isStage(backupsession.StageOffsets)(req) {
+			reads++
+		}
+		return reads == 2
+	}
+	taken := h.backup(h.interceptedOptions(once(isSecondRead, func() {
+		if _, err := kadm.NewClient(h.cl).DeleteGroup(t.Context(), "workers"); err != nil {
+			t.Error(err)
+		}
+	})))
+	restored := h.restoreAndStart(taken.Manifest, "/restored")
+	h.enqueue(restored, "b")
+	h.work(restored, []string{"a/1", "b/1"})
 }

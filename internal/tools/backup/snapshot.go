@@ -58,7 +58,9 @@ func openRunning(ctx context.Context, o Options, reached bool) (*runningCluster,
 //
 //  1. Every broker pins the logs that it leads.
 //  2. Every broker pauses its transaction markers, so no transaction ends.
-//  3. All brokers report the end offsets of one stage after the other.
+//  3. All brokers report the end offsets of one stage after the other. They report the stage of the
+//     groups twice, and the share state counts from the second time. A share group that is missing from
+//     the backup because it was deleted has then no state either, which a later group would inherit.
 //  4. Every broker resumes its markers and confirms that the pause has not timed out.
 //  5. The current metadata must show that each offset came from the partition's leader, and that the
 //     leader has not changed since. Otherwise a deposed leader may have reported an old offset, or a
@@ -73,19 +75,9 @@ func (c *runningCluster) takeSnapshot(ctx context.Context) error {
 	if _, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpPause}); err != nil {
 		return err
 	}
-	reported := make(map[replicaID]backupsession.Log)
-	metadataEnd := moldau.Offset(0)
-	for stage := backupsession.StageTransactions; stage <= backupsession.StageTopics; stage++ {
-		responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOffsets, Stage: stage})
-		if err != nil {
-			return err
-		}
-		for i, resp := range responses {
-			metadataEnd = max(metadataEnd, resp.MetadataEnd)
-			for _, l := range resp.Logs {
-				reported[replicaID{l.ID, c.brokers[i]}] = l
-			}
-		}
+	reported, metadataEnd, err := c.readStages(ctx)
+	if err != nil {
+		return err
 	}
 	if _, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpResume}); err != nil {
 		return err
@@ -97,6 +89,44 @@ func (c *runningCluster) takeSnapshot(ctx context.Context) error {
 	return c.validate(im, reported)
 }
 
+// reports holds each replica's reports, in the order in which they were made.
+type reports map[replicaID][]backupsession.Log
+
+// of returns the report that counts: the last one for the share state, and else the first.
+func (r reports) of(topic string, id replicaID) (backupsession.Log, bool) {
+	logs := r[id]
+	switch {
+	case len(logs) == 0:
+		return backupsession.Log{}, false
+	case topic == ident.ShareTopic:
+		return logs[len(logs)-1], true
+	}
+	return logs[0], true
+}
+
+func (c *runningCluster) readStages(ctx context.Context) (reported reports, metadataEnd moldau.Offset, err error) {
+	reported = make(reports)
+	for _, stage := range []backupsession.Stage{
+		backupsession.StageTransactions,
+		backupsession.StageOffsets,
+		backupsession.StageOffsets,
+		backupsession.StageTopics,
+	} {
+		responses, err := c.callAll(ctx, backupsession.Request{Op: backupsession.OpOffsets, Stage: stage})
+		if err != nil {
+			return nil, 0, err
+		}
+		for i, resp := range responses {
+			metadataEnd = max(metadataEnd, resp.MetadataEnd)
+			for _, l := range resp.Logs {
+				id := replicaID{l.ID, c.brokers[i]}
+				reported[id] = append(reported[id], l)
+			}
+		}
+	}
+	return reported, metadataEnd, nil
+}
+
 // replicaID identifies a broker's replica of a partition.
 type replicaID struct {
 	log    backupsession.LogID
@@ -104,7 +134,7 @@ type replicaID struct {
 }
 
 // validate builds the snapshot from the reports of the brokers that lead the partitions in im.
-func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]backupsession.Log) error {
+func (c *runningCluster) validate(im *metadata.Image, reported reports) error {
 	c.state.image = im
 	for b := range im.Brokers() {
 		c.state.brokers = append(c.state.brokers, int32(b.ID))
@@ -121,7 +151,7 @@ func (c *runningCluster) validate(im *metadata.Image, reported map[replicaID]bac
 				name:   moldau.TopicPartition{Topic: topic.Name, Partition: int32(i)},
 				broker: ident.NoBroker,
 			}
-			switch report, ok := reported[replicaID{id, leader}]; {
+			switch report, ok := reported.of(topic.Name, replicaID{id, leader}); {
 			case leader == ident.NoBroker:
 				l.Error = "the partition has no leader"
 				l.Temporary = true

@@ -16,11 +16,11 @@ import (
 // Brokers 1 and 2 were paused, and broker 3 was not.
 func TestValidateSnapshot(t *testing.T) {
 	id := backupsession.LogID{Topic: ident.TopicID{1}}
-	reportOf1 := map[replicaID]backupsession.Log{{id, 1}: {ID: id, LeaderEpoch: 4, End: 10}}
+	reportOf1 := reports{{id, 1}: {{ID: id, LeaderEpoch: 4, End: 10}}}
 	for name, c := range map[string]struct {
 		leader   ident.BrokerID
 		epoch    ident.LeaderEpoch
-		reported map[replicaID]backupsession.Log
+		reported reports
 		want     string
 	}{
 		"unchanged":                     {1, 4, reportOf1, "end 10"},
