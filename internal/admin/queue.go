@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
@@ -25,39 +26,39 @@ const (
 	orderKey           = "moldau.share.order"
 	deadLetterTopicKey = "errors.deadletterqueue.topic.name"
 	deadLetterCopyKey  = "errors.deadletterqueue.copy.record.enable"
+	topicsKey          = "moldau.queue.topics"
+	createdTopicsKey   = "moldau.queue.created.topic.ids"
 )
 
 // Queue is a share group (KIP-932) with the topics that it consumes and its dead-letter topic
-// (KIP-1191). The cluster stores nothing else about a queue, so every share group is one.
+// (KIP-1191). Every share group is one.
+//
+// A member can subscribe to any topic, and the group then keeps state in it. Topics therefore says what
+// to count, and never what belongs to the queue. CreateQueue writes that to two configs of the group:
+// the names of the topics to consume, and the IDs of the topics that it has created.
 type Queue struct {
 	Name            string        `json:"name"` // of the group
 	State           string        `json:"state"`
 	Members         int           `json:"members"`
-	Topics          []string      `json:"topics"`
+	Topics          []string      `json:"topics"` // declared, subscribed to, or with state
 	DeadLetterTopic string        `json:"deadLetterTopic,omitempty"`
 	Configs         []ConfigEntry `json:"configs"` // those set on the group
 }
 
 // FindQueue returns the queue of a share group, which must exist. It needs DESCRIBE and
-// DESCRIBE_CONFIGS on the group, and omits the topics that the user may not describe.
+// DESCRIBE_CONFIGS on the group, and omits the undeclared topics that the user may not describe.
 func (cl *Client) FindQueue(ctx context.Context, name string) (Queue, error) {
-	q, err := cl.FindQueueTopics(ctx, name)
+	q, err := cl.findQueueWithoutConfigs(ctx, name)
 	if err != nil {
 		return q, err
 	}
 	q.Configs, err = cl.groupConfigs(ctx, name)
-	if err != nil {
-		return q, err
-	}
 	q.DeadLetterTopic = configValue(q.Configs, deadLetterTopicKey)
-	if len(q.Topics) == 0 {
-		q.Topics = cl.impliedTopics(ctx, q)
-	}
-	return q, nil
+	q.Topics = sortedSet(q.Topics, q.declaredTopics())
+	return q, err
 }
 
-// FindQueueTopics is FindQueue without the configs, so that the permissions of a consumer suffice.
-func (cl *Client) FindQueueTopics(ctx context.Context, name string) (Queue, error) {
+func (cl *Client) findQueueWithoutConfigs(ctx context.Context, name string) (Queue, error) {
 	group, err := cl.findShareGroup(ctx, name)
 	if err != nil {
 		return Queue{}, err
@@ -66,24 +67,38 @@ func (cl *Client) FindQueueTopics(ctx context.Context, name string) (Queue, erro
 	if err != nil {
 		return Queue{}, err
 	}
-	topics := append(group.SubscribedTopics(), slices.Sorted(maps.Keys(started))...)
-	slices.Sort(topics)
-	return Queue{Name: name, State: group.GroupState, Members: len(group.Members), Topics: slices.Compact(topics)}, nil
+	return Queue{
+		Name:    name,
+		State:   group.GroupState,
+		Members: len(group.Members),
+		Topics:  sortedSet(group.SubscribedTopics(), slices.Sorted(maps.Keys(started))),
+	}, nil
 }
 
-// impliedTopics returns the topic with the name of a queue that has no topics. A group forgets a topic
-// that is deleted, and reads the whole of a new one if it starts at the earliest offset.
-func (cl *Client) impliedTopics(ctx context.Context, q Queue) []string {
-	if !q.startsAtEarliest() {
-		return []string{}
+// sortedSet returns the distinct elements of the lists. The result is not nil.
+func sortedSet(a, b []string) []string {
+	all := append(append([]string{}, a...), b...)
+	slices.Sort(all)
+	return slices.Compact(all)
+}
+
+func (q Queue) declaredTopics() []string { return configList(q.Configs, topicsKey) }
+
+// mayConsume reports whether a topic is declared, or in use by a queue that declares none.
+func (q Queue) mayConsume(topic string) bool {
+	if declared := q.declaredTopics(); len(declared) > 0 {
+		return slices.Contains(declared, topic)
 	}
-	if _, err := cl.TopicDetails(ctx, q.Name); err != nil {
-		return []string{}
-	}
-	return []string{q.Name}
+	return slices.Contains(q.Topics, topic)
 }
 
 func (q Queue) startsAtEarliest() bool { return configValue(q.Configs, offsetResetKey) == "earliest" }
+
+var errQueuesDisabled = &Error{
+	Message: "queues are not enabled: a broker runs a release without them, or the feature share.version is 0",
+	Hint:    "upgrade all brokers, which enables them unless an operator has disabled the feature",
+	Err:     kerr.UnsupportedVersion,
+}
 
 func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.DescribedShareGroup, error) {
 	groups, err := cl.kadm.DescribeShareGroups(ctx, name)
@@ -96,6 +111,10 @@ func (cl *Client) findShareGroup(ctx context.Context, name string) (kadm.Describ
 			Hint:    "list queues with: moldau queue list",
 			Err:     err,
 		}
+	}
+	isUnsupported := errors.Is(err, kerr.UnsupportedVersion) || (err != nil && cl.lacksShareGroups(ctx))
+	if isUnsupported {
+		return kadm.DescribedShareGroup{}, errQueuesDisabled
 	}
 	if err != nil {
 		return kadm.DescribedShareGroup{}, GroupError(name, err)
@@ -130,6 +149,11 @@ func configValue(configs []ConfigEntry, key string) string {
 		}
 	}
 	return ""
+}
+
+// configList returns the elements of a key whose value is a list.
+func configList(configs []ConfigEntry, key string) []string {
+	return strings.FieldsFunc(configValue(configs, key), func(r rune) bool { return r == ',' || r == ' ' })
 }
 
 // alterGroupConfigs sets the configs of a group in one step. A nil value deletes its key.

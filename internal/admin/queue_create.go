@@ -45,6 +45,8 @@ type CreatedQueue struct {
 	Partitions      int    `json:"partitions"`
 	DeadLetterTopic string `json:"deadLetterTopic"`
 	Existed         bool   `json:"existed"` // all parts existed, so nothing was changed
+	// HasEarlierRecords means that a new group has got a dead-letter topic with records, which it ignores.
+	HasEarlierRecords bool `json:"hasEarlierRecords,omitempty"`
 }
 
 const (
@@ -58,8 +60,8 @@ const (
 // starts at the earliest offset and copies its dead letters.
 //
 // It checks everything before its first change, and never alters an existing topic, a config that is
-// set or the position of a group. The group's configs are written first. They mark the queue as begun,
-// so that a repeated call completes it instead of taking its topics for someone else's.
+// set or the position of a group. The group's configs are written before the topics. They mark the
+// queue as begun, so that a repeated call completes it instead of taking its topics for someone else's.
 func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue, error) {
 	spec.Topic = cmp.Or(spec.Topic, spec.Name)
 	spec.DeadLetterTopic = cmp.Or(spec.DeadLetterTopic, "dlq."+spec.Name)
@@ -68,15 +70,17 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	if err != nil {
 		return created, err
 	}
+	if err := cl.passDeadLetters(ctx, plan.earlier); err != nil {
+		return created, err
+	}
+	created.HasEarlierRecords = plan.earlier.unread() > 0
 	if len(plan.configs) > 0 {
 		if err := cl.alterGroupConfigs(ctx, spec.Name, plan.configs); err != nil {
 			return created, err
 		}
 	}
-	for _, t := range plan.topics {
-		if err := cl.createTopic(ctx, t, cl.kadm.CreateTopics); err != nil {
-			return created, incomplete(spec.Name, err)
-		}
+	if err := cl.createOwnTopics(ctx, spec.Name, plan); err != nil {
+		return created, incomplete(spec.Name, err)
 	}
 	cl.AwaitPropagation(ctx)
 	topic, err := cl.awaitTopic(ctx, spec.Topic)
@@ -89,6 +93,24 @@ func (cl *Client) CreateQueue(ctx context.Context, spec QueueSpec) (CreatedQueue
 	created.Partitions = len(topic.Partitions)
 	created.Existed = len(plan.configs) == 0 && len(plan.topics) == 0 && plan.isStarted
 	return created, nil
+}
+
+// createOwnTopics notes the ID of each topic after creating it. A failure in between leaves a topic
+// that DeleteQueue keeps.
+func (cl *Client) createOwnTopics(ctx context.Context, queue string, plan queuePlan) error {
+	ids := plan.createdTopics
+	for _, t := range plan.topics {
+		id, err := cl.createTopic(ctx, t, cl.kadm.CreateTopics)
+		if err != nil {
+			return err
+		}
+		ids = append(ids, id.String())
+		noted := map[string]*string{createdTopicsKey: new(strings.Join(ids, ","))}
+		if err := cl.alterGroupConfigs(ctx, queue, noted); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func incomplete(queue string, err error) error {
@@ -104,6 +126,10 @@ type queuePlan struct {
 	configs   map[string]*string
 	topics    []topicSpec
 	isStarted bool // the group has a position in the topic, or members that will get it one
+
+	createdTopics []string // the IDs from earlier calls
+	// earlier is what the dead-letter topic held before the group existed.
+	earlier DeadLetterRanges
 }
 
 type topicSpec struct {
@@ -115,6 +141,11 @@ type topicSpec struct {
 
 func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan, err error) {
 	if err := spec.checkNames(); err != nil {
+		return plan, err
+	}
+	_, err = cl.findShareGroup(ctx, spec.Name)
+	isNew := errors.Is(err, kerr.GroupIDNotFound)
+	if err != nil && !isNew {
 		return plan, err
 	}
 	current, err := cl.groupConfigs(ctx, spec.Name)
@@ -134,12 +165,64 @@ func (cl *Client) planQueue(ctx context.Context, spec QueueSpec) (plan queuePlan
 			Hint: "add --use-existing to change it",
 		}
 	}
-	plan.isStarted, err = cl.checkQueueGroup(ctx, spec, mayUseExisting)
+	hasMembers, err := cl.checkQueueGroup(ctx, spec, mayUseExisting)
 	if err != nil {
 		return plan, err
 	}
+	started, err := cl.startedPartitions(ctx, spec.Name)
+	if err != nil {
+		return plan, err
+	}
+	plan.isStarted = hasMembers || len(started[spec.Topic]) > 0
+	if err := plan.declareTopic(spec, configList(current, topicsKey), slices.Sorted(maps.Keys(started))); err != nil {
+		return plan, err
+	}
+	plan.createdTopics = configList(current, createdTopicsKey)
 	plan.topics, err = cl.missingTopics(ctx, spec, mayUseExisting)
+	if err == nil && isNew {
+		plan.earlier, err = cl.findEarlierLetters(ctx, spec)
+	}
 	return plan, err
+}
+
+// declareTopic adds the topic to those that the group declares. It fails if the queue consumes only
+// others, unless the topic was named in order to add it.
+func (p *queuePlan) declareTopic(spec QueueSpec, declared, started []string) error {
+	if slices.Contains(declared, spec.Topic) {
+		return nil
+	}
+	consumed := declared
+	if len(declared) == 0 {
+		consumed = started
+	}
+	isAddition := len(consumed) > 0 && !slices.Contains(consumed, spec.Topic)
+	isOnPurpose := spec.UseExisting && spec.Topic != spec.Name
+	if isAddition && !isOnPurpose {
+		return &Error{
+			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
+				spec.Name, strings.Join(consumed, ", "), spec.Topic),
+			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
+		}
+	}
+	p.configs[topicsKey] = new(strings.Join(append(declared, spec.Topic), ","))
+	return nil
+}
+
+// findEarlierLetters returns the ranges of the dead-letter topic, unless the group exists. It looks for
+// the group last, so that the ranges cannot hold a dead letter of a consumer that has just created it.
+func (cl *Client) findEarlierLetters(ctx context.Context, spec QueueSpec) (DeadLetterRanges, error) {
+	topic, err := cl.findTopic(ctx, spec.DeadLetterTopic)
+	if topic == nil {
+		return DeadLetterRanges{}, err
+	}
+	ranges, err := cl.FindDeadLetters(ctx, Queue{Name: spec.Name, DeadLetterTopic: spec.DeadLetterTopic})
+	if err != nil {
+		return DeadLetterRanges{}, err
+	}
+	if _, err := cl.findShareGroup(ctx, spec.Name); !errors.Is(err, kerr.GroupIDNotFound) {
+		return DeadLetterRanges{}, err
+	}
+	return ranges, nil
 }
 
 func (s QueueSpec) checkNames() error {
@@ -195,7 +278,7 @@ func missingConfigs(spec QueueSpec, current []ConfigEntry) (map[string]*string, 
 	return missing, nil
 }
 
-// checkQueueGroup fails if a group of the queue's name is in the way, and returns queuePlan.isStarted.
+// checkQueueGroup fails if a group of the queue's name is in the way, and reports whether it has members.
 func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExisting bool) (bool, error) {
 	groups, err := cl.ListGroups(ctx, nil, nil)
 	if err != nil {
@@ -213,20 +296,7 @@ func (cl *Client) checkQueueGroup(ctx context.Context, spec QueueSpec, mayUseExi
 	case !mayUseExisting:
 		return false, &Error{Message: fmt.Sprintf("share group %s already exists", spec.Name), Hint: useExistingHint}
 	}
-	started, err := cl.startedPartitions(ctx, spec.Name)
-	if err != nil {
-		return false, err
-	}
-	isStarted := len(started[spec.Topic]) > 0
-	addsTopicOnPurpose := spec.UseExisting && spec.Topic != spec.Name
-	if !isStarted && len(started) > 0 && !addsTopicOnPurpose {
-		return false, &Error{
-			Message: fmt.Sprintf("queue %s already exists, and consumes %s instead of %s",
-				spec.Name, strings.Join(slices.Sorted(maps.Keys(started)), ", "), spec.Topic),
-			Hint: "name its topic with --topic; with --use-existing, another topic is added to the queue",
-		}
-	}
-	return isStarted || groups[i].State != "Empty", nil
+	return groups[i].State != "Empty", nil
 }
 
 // missingTopics returns the topics to create, after the broker has validated them. It fails if an
@@ -265,7 +335,7 @@ func (cl *Client) missingTopics(ctx context.Context, spec QueueSpec, mayUseExist
 		missing = slices.Insert(missing, 0, deadLetters) // before any record can fail
 	}
 	for _, t := range missing {
-		if err := cl.createTopic(ctx, t, cl.kadm.ValidateCreateTopics); err != nil {
+		if _, err := cl.createTopic(ctx, t, cl.kadm.ValidateCreateTopics); err != nil {
 			return nil, err
 		}
 	}
@@ -300,11 +370,12 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 	if len(t.configs) == 0 {
 		return existing, nil
 	}
-	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, slices.Sorted(maps.Keys(t.configs)), true)
+	keys := slices.Sorted(maps.Keys(t.configs))
+	configs, err := cl.DescribeConfigs(ctx, kmsg.ConfigResourceTypeTopic, t.name, keys, true)
 	if err != nil {
 		return nil, err
 	}
-	for _, key := range slices.Sorted(maps.Keys(t.configs)) {
+	for _, key := range keys {
 		if value := configValue(configs, key); value != *t.configs[key] {
 			return nil, differs(key, value, *t.configs[key])
 		}
@@ -315,10 +386,10 @@ func (cl *Client) checkTopic(ctx context.Context, t topicSpec, mayExist bool) (*
 // topicCreator is kadm's CreateTopics or ValidateCreateTopics.
 type topicCreator func(context.Context, int32, int16, map[string]*string, ...string) (kadm.CreateTopicResponses, error)
 
-func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) error {
+func (cl *Client) createTopic(ctx context.Context, t topicSpec, create topicCreator) (ident.TopicID, error) {
 	responses, err := create(ctx, cmp.Or(t.partitions, -1), cmp.Or(t.replication, -1), t.configs, t.name)
 	r := responses[t.name]
-	return TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
+	return ident.TopicID(r.ID), TranslateError(cmp.Or(err, r.Err), t.name, r.ErrMessage)
 }
 
 // awaitTopic returns the metadata of a topic that may just have been created.

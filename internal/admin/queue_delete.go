@@ -10,12 +10,15 @@ import (
 	"strings"
 	"time"
 
+	"github.com/twmb/franz-go/pkg/kadm"
 	"github.com/twmb/franz-go/pkg/kerr"
+
+	"github.com/moldau/moldau/internal/proto/ident"
 )
 
 // DeleteQueueOptions controls DeleteQueue.
 type DeleteQueueOptions struct {
-	Topics bool // also delete the topics and the dead-letter topic, unless another group uses one
+	Topics bool // also delete the topics that CreateQueue has created, unless another group uses one
 	Force  bool // although the queue has unfinished or dead records
 }
 
@@ -26,9 +29,9 @@ type DeletedQueue struct {
 	KeptTopics    []string `json:"keptTopics"`
 }
 
-// DeleteQueue deletes a share group without members, with its configs and its redrive position. It
-// checks everything before its first change. The group and its configs name the other parts, so they
-// are deleted last, and a repeated call completes an interrupted one.
+// DeleteQueue deletes a share group without members, with its configs. It checks everything before its
+// first change. The group and its configs name the other parts, so they are deleted last, and a repeated
+// call completes an interrupted one.
 func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOptions) (DeletedQueue, error) {
 	deleted := DeletedQueue{Name: name, DeletedTopics: []string{}, KeptTopics: []string{}}
 	d, err := cl.DescribeQueue(ctx, name, time.Now(), time.Second)
@@ -45,19 +48,24 @@ func (cl *Client) DeleteQueue(ctx context.Context, name string, o DeleteQueueOpt
 	if err := checkDeletable(d, topics, o.Force); err != nil {
 		return deleted, err
 	}
-	if o.Topics {
-		deleted.DeletedTopics = topics
-		err = cl.deleteUnsharedTopics(ctx, name, topics)
-	} else {
-		deleted.KeptTopics = topics
+	created := configList(d.Configs, createdTopicsKey)
+	for _, t := range topics {
+		if o.Topics && slices.Contains(created, ident.TopicID(t.ID).String()) {
+			deleted.DeletedTopics = append(deleted.DeletedTopics, t.Topic)
+		} else {
+			deleted.KeptTopics = append(deleted.KeptTopics, t.Topic)
+		}
 	}
-	if err != nil {
+	if err := cl.deleteUnsharedTopics(ctx, name, deleted.DeletedTopics); err != nil {
 		return deleted, err
+	}
+	if !slices.Contains(deleted.KeptTopics, d.DeadLetterTopic) {
+		d.DeadLetterTopic = ""
 	}
 	if err := cl.deleteGroupIfExists(ctx, name); err != nil {
 		return deleted, err
 	}
-	return deleted, cl.deletePositionAndConfigs(ctx, name, d.Configs)
+	return deleted, cl.deleteSettings(ctx, d.Queue)
 }
 
 func (cl *Client) deleteGroupIfExists(ctx context.Context, group string) error {
@@ -69,8 +77,8 @@ func (cl *Client) deleteGroupIfExists(ctx context.Context, group string) error {
 }
 
 // existingTopics returns the topics of a queue, and then its dead-letter topic.
-func (cl *Client) existingTopics(ctx context.Context, q Queue) ([]string, error) {
-	existing := []string{}
+func (cl *Client) existingTopics(ctx context.Context, q Queue) ([]kadm.TopicDetail, error) {
+	var existing []kadm.TopicDetail
 	for _, name := range append(slices.Clip(q.Topics), q.DeadLetterTopic) {
 		if name == "" {
 			continue
@@ -80,13 +88,13 @@ func (cl *Client) existingTopics(ctx context.Context, q Queue) ([]string, error)
 			return nil, err
 		}
 		if topic != nil {
-			existing = append(existing, name)
+			existing = append(existing, *topic)
 		}
 	}
 	return existing, nil
 }
 
-func checkDeletable(d QueueDescription, topics []string, force bool) error {
+func checkDeletable(d QueueDescription, topics []kadm.TopicDetail, force bool) error {
 	if d.Members > 0 {
 		return &Error{
 			Message: fmt.Sprintf("queue %s has %s", d.Name, plural(int64(d.Members), "member")),
@@ -112,6 +120,9 @@ func checkDeletable(d QueueDescription, topics []string, force bool) error {
 
 // deleteUnsharedTopics deletes all topics, or none if a group other than the queue's uses one of them.
 func (cl *Client) deleteUnsharedTopics(ctx context.Context, queue string, topics []string) error {
+	if len(topics) == 0 {
+		return nil
+	}
 	groups, err := cl.ListGroups(ctx, nil, nil)
 	if err != nil {
 		return err
@@ -163,24 +174,45 @@ func (cl *Client) deleteLeftovers(ctx context.Context, name string, notFound err
 	if err != nil || configValue(configs, deadLetterTopicKey) == "" {
 		return cmp.Or(err, notFound)
 	}
-	return cl.deletePositionAndConfigs(ctx, name, configs)
+	q := Queue{Name: name, Configs: configs}
+	topic, err := cl.findTopic(ctx, configValue(configs, deadLetterTopicKey))
+	if err != nil {
+		return err
+	}
+	if topic != nil {
+		q.DeadLetterTopic = topic.Topic
+	}
+	return cl.deleteSettings(ctx, q)
 }
 
-// deletePositionAndConfigs deletes the RedriveGroup, and those configs that apply to share groups.
-func (cl *Client) deletePositionAndConfigs(ctx context.Context, name string, configs []ConfigEntry) error {
-	if err := cl.deleteGroupIfExists(ctx, RedriveGroup(name)); err != nil {
+// retirePosition leaves the position at the end of the queue's dead-letter topic, so that a
+// later group of that name does not inherit the dead letters. Without that topic, it deletes the position.
+func (cl *Client) retirePosition(ctx context.Context, q Queue) error {
+	if q.DeadLetterTopic == "" {
+		return cl.deleteGroupIfExists(ctx, RedriveGroup(q.Name))
+	}
+	ranges, err := cl.FindDeadLetters(ctx, q)
+	if err != nil {
+		return err
+	}
+	return cl.passDeadLetters(ctx, ranges)
+}
+
+// deleteSettings retires the position, and deletes those configs that apply to share groups.
+func (cl *Client) deleteSettings(ctx context.Context, q Queue) error {
+	if err := cl.retirePosition(ctx, q); err != nil {
 		return err
 	}
 	deletions := map[string]*string{}
-	for _, c := range configs {
-		if strings.Contains(c.Key, "share.") || strings.HasPrefix(c.Key, "errors.deadletterqueue.") {
+	for _, c := range q.Configs {
+		if strings.Contains(c.Key, "share.") || strings.Contains(c.Key, "queue.") {
 			deletions[c.Key] = nil
 		}
 	}
 	if len(deletions) == 0 {
 		return nil
 	}
-	err := cl.alterGroupConfigs(ctx, name, deletions)
+	err := cl.alterGroupConfigs(ctx, q.Name, deletions)
 	cl.AwaitPropagation(ctx)
 	return err
 }

@@ -5,12 +5,16 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"iter"
+	"math"
 	"slices"
+	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
 	"github.com/moldau/moldau/internal/proto/dlq"
 	"github.com/moldau/moldau/internal/proto/ident"
+	"github.com/moldau/moldau/internal/proto/record"
 )
 
 // The reasons why an original is gone. Each continues a sentence about its offset.
@@ -23,33 +27,43 @@ const (
 )
 
 // markGone sets the reason in each letter whose original is no longer at its offset. The letters have
-// the same source.
-func (r *redrive) markGone(ctx context.Context, letters []deadLetter) error {
+// the same source. It returns how many leading ones it has examined within ReadBudget, at least one.
+func (r *redrive) markGone(ctx context.Context, letters []deadLetter) (int, error) {
+	deadline := time.Now().Add(r.ReadBudget)
 	from := letters[0].source
 	reason, err := r.checkSource(ctx, from)
 	if err != nil {
-		return err
+		return 0, err
 	}
 	for i := range letters {
 		letters[i].gone = cmp.Or(reason, wasDeleted)
 	}
 	if reason != "" {
-		return nil
+		return len(letters), nil
 	}
 	bounds, err := r.client.FetchOffsetBounds(ctx,
 		map[string][]int32{from.topic: {from.sourcePartition}}, ReadUncommitted)
 	if err != nil {
-		return err
+		return 0, err
 	}
-	start := bounds.Start[from.topic][from.sourcePartition]
-	end := bounds.End[from.topic][from.sourcePartition]
-	var inLog []*deadLetter
-	for i, l := range letters {
-		if start <= int64(l.sourceOffset) && int64(l.sourceOffset) < end {
-			inLog = append(inLog, &letters[i])
+	log := OffsetRange{
+		Start: bounds.Start[from.topic][from.sourcePartition],
+		End:   bounds.End[from.topic][from.sourcePartition],
+	}
+	n := 0
+	for {
+		first := letters[n].sourceOffset
+		near := leading(letters[n:], func(l deadLetter) bool {
+			return max(l.sourceOffset-first, first-l.sourceOffset) <= readAcrossMax
+		})
+		if err := r.findOriginals(ctx, near, log); err != nil {
+			return 0, err
+		}
+		n += len(near)
+		if n == len(letters) || time.Now().After(deadline) {
+			return n, nil
 		}
 	}
-	return r.findOriginals(ctx, inLog)
 }
 
 // checkSource returns the reason why all originals in a partition are gone, or "".
@@ -78,31 +92,23 @@ const readAcrossMax = 256
 
 // findOriginals reads the offsets that the letters name, and clears the reason of those whose originals
 // are there. A log that has lost records reuses their offsets, so it also compares the timestamps.
-func (r *redrive) findOriginals(ctx context.Context, letters []*deadLetter) error {
-	slices.SortFunc(letters, func(a, b *deadLetter) int { return cmp.Compare(a.sourceOffset, b.sourceOffset) })
-	for len(letters) > 0 {
-		n := 1
-		for n < len(letters) && letters[n].sourceOffset-letters[n-1].sourceOffset <= readAcrossMax {
-			n++
-		}
-		near := letters[:n]
-		letters = letters[n:]
-		from := near[0].source
-		span := OffsetRange{Start: int64(near[0].sourceOffset), End: int64(near[n-1].sourceOffset) + 1}
-		visit := func(found Record) bool {
-			for near[0].sourceOffset < found.Offset {
-				near = near[1:]
-			}
-			if near[0].sourceOffset == found.Offset {
-				near[0].compareWith(found)
-			}
-			return true
-		}
-		if err := r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, visit); err != nil {
-			return err
+func (r *redrive) findOriginals(ctx context.Context, letters []deadLetter, log OffsetRange) error {
+	span := OffsetRange{Start: math.MaxInt64}
+	for _, l := range letters {
+		if offset := int64(l.sourceOffset); log.Start <= offset && offset < log.End {
+			span.Start = min(span.Start, offset)
+			span.End = max(span.End, offset+1)
 		}
 	}
-	return nil
+	from := letters[0].source
+	return r.client.readRange(ctx, from.topic, from.sourcePartition, &span, boundedRecords, func(found Record) bool {
+		for i := range letters {
+			if letters[i].sourceOffset == found.Offset {
+				letters[i].compareWith(found)
+			}
+		}
+		return true
+	})
 }
 
 func (l *deadLetter) compareWith(found Record) {
@@ -135,11 +141,24 @@ func (r *redrive) republish(ctx context.Context, l deadLetter) error {
 	return TranslateError(r.producer.ProduceSync(ctx, copied).FirstErr(), l.topic, "")
 }
 
+func wholeRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
+	return b.Excerpts(c, record.Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt32})
+}
+
 func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Record, err error) {
+	decode := wholeRecords
+	if r.BoundedMemory {
+		decode = boundedRecords
+	}
+	problem := "has disappeared"
 	at := OffsetRange{Start: l.offset, End: l.offset + 1}
-	err = r.client.readRange(ctx, r.queue.DeadLetterTopic, l.partition, &at, r.limits, func(found Record) bool {
+	err = r.client.readRange(ctx, r.queue.DeadLetterTopic, l.partition, &at, decode, func(found Record) bool {
+		if r.BoundedMemory && !found.IsComplete() {
+			problem = "is too large to be republished here; use the command line"
+			return true
+		}
 		_, headers, err := dlq.Parse(found.Headers)
-		if err != nil {
+		if err != nil || found.LeaderEpoch != l.epoch {
 			return true
 		}
 		copied = &kgo.Record{Key: bytes.Clone(found.Key), Value: bytes.Clone(found.Value)}
@@ -149,8 +168,8 @@ func (r *redrive) readCopy(ctx context.Context, l deadLetter) (copied *kgo.Recor
 		return true
 	})
 	if err == nil && copied == nil {
-		err = fmt.Errorf("the dead letter at offset %d of %s-%d has disappeared",
-			l.offset, r.queue.DeadLetterTopic, l.partition)
+		err = fmt.Errorf("the dead letter at offset %d of %s-%d %s",
+			l.offset, r.queue.DeadLetterTopic, l.partition, problem)
 	}
 	return copied, err
 }

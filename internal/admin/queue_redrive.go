@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 	"golang.org/x/time/rate"
 
-	"github.com/moldau/moldau/internal/proto/record"
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
@@ -28,7 +26,10 @@ type RedriveOptions struct {
 	DryRun   bool // only count
 	// Patience is how long to wait for the consumers while a partition takes no more redriven records.
 	Patience time.Duration
-	// BoundedMemory stops at a dead letter beyond the limits of Record, instead of reading it.
+	// ReadBudget is about the longest time for which the redrive reads before it acts and saves its
+	// position. It recognizes only the duplicates that it reads within that time.
+	ReadBudget time.Duration
+	// BoundedMemory stops at a copy beyond the limits of Record, instead of republishing it.
 	BoundedMemory bool
 	Progress      func(RedriveResult) // called for each record read and after each step; may be nil
 }
@@ -82,7 +83,6 @@ type redrive struct {
 	client   *Client
 	queue    Queue
 	ranges   DeadLetterRanges // each starts at the committed position
-	limits   record.Limits
 	limiter  *rate.Limiter
 	producer *kgo.Client // nil until a record is republished
 	result   RedriveResult
@@ -96,15 +96,11 @@ func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
 		RedriveOptions: o,
 		client:         cl,
 		queue:          q,
-		limits:         record.Limits{RecordBytes: math.MaxInt32, Headers: math.MaxInt32},
 		limiter:        rate.NewLimiter(rate.Inf, 0),
 		result:         RedriveResult{DryRun: o.DryRun},
 	}
 	if o.Progress == nil {
 		r.Progress = func(RedriveResult) {}
-	}
-	if o.BoundedMemory {
-		r.limits = boundedRecords
 	}
 	if o.Rate > 0 && !o.DryRun {
 		r.BatchSize = int(min(float64(o.BatchSize), math.Ceil(o.Rate/batchesPerSecond)))
@@ -114,49 +110,51 @@ func newRedrive(cl *Client, q Queue, o RedriveOptions) *redrive {
 	return r
 }
 
-// run alternates between reading as many dead letters as it may hold, and redriving them.
+// run alternates between reading as many dead letters as it may, and redriving them.
 func (r *redrive) run(ctx context.Context) error {
 	for {
-		scan := newLetterScan(r.ranges, r.limits)
+		scan := newLetterScan(r.ranges, r.ReadBudget, 1 /* recordsMin */)
 		scan.onRecord = func() {
 			r.result.Read++
 			r.Progress(r.result)
 		}
-		if err := scan.run(ctx, r.client); err != nil {
-			return err
-		}
+		readErr := scan.run(ctx, r.client) // the letters before a failure are still redriven
 		letters := scan.letters()
 		r.result.Duplicates += scan.duplicates
 		r.result.Remaining = int64(len(letters)) + scan.unread()
-		for len(letters) > 0 {
-			if r.result.Handled() == r.Max {
-				return nil
-			}
-			batch := r.nextBatch(letters)
-			if err := r.redriveBatch(ctx, batch); err != nil {
+		for len(letters) > 0 && r.result.Handled() < r.Max {
+			n, err := r.redriveBatch(ctx, r.nextBatch(letters))
+			if err != nil {
 				return err
 			}
-			letters = letters[len(batch):]
+			letters = letters[n:]
 		}
-		if err := r.passOthers(ctx, scan); err != nil || scan.unread() == 0 {
+		if len(letters) > 0 {
+			return nil
+		}
+		if err := cmp.Or(r.passOthers(ctx, scan), readErr); err != nil {
 			return err
+		}
+		if scan.unread() == 0 || r.result.Handled() == r.Max {
+			return nil
 		}
 	}
 }
 
 // passOthers advances past the records that a scan has read after the last letter of each partition.
 func (r *redrive) passOthers(ctx context.Context, scan *letterScan) error {
-	for partition, rest := range scan.Offsets {
-		if rest.Start <= r.ranges.Offsets[partition].Start {
+	for partition, reached := range scan.reached {
+		if reached.offset <= r.ranges.Offsets[partition].Start {
 			continue
 		}
 		if err := r.checkPosition(ctx, partition); err != nil {
 			return err
 		}
-		if err := r.advance(ctx, partition, rest.Start); err != nil {
+		if err := r.advance(ctx, partition, reached); err != nil {
 			return err
 		}
 	}
+	r.ranges.Offsets = scan.Offsets // also past the offsets without a record
 	return nil
 }
 
@@ -179,13 +177,19 @@ func leading(letters []deadLetter, matches func(deadLetter) bool) []deadLetter {
 	return letters
 }
 
-func (r *redrive) redriveBatch(ctx context.Context, batch []deadLetter) error {
+// redriveBatch handles at least one of the leading letters of a batch, and returns their number.
+func (r *redrive) redriveBatch(ctx context.Context, batch []deadLetter) (int, error) {
 	if err := r.awaitRate(ctx, len(batch)); err != nil {
-		return err
+		return 0, err
 	}
-	if err := r.markGone(ctx, batch); err != nil {
-		return err
+	n, err := r.markGone(ctx, batch)
+	if err != nil {
+		return 0, err
 	}
+	return n, r.redriveMarked(ctx, batch[:n])
+}
+
+func (r *redrive) redriveMarked(ctx context.Context, batch []deadLetter) error {
 	lastProgress := time.Now()
 	for len(batch) > 0 && ctx.Err() == nil {
 		n, err := r.step(ctx, batch)
@@ -253,10 +257,12 @@ func (r *redrive) step(parent context.Context, batch []deadLetter) (n int, err e
 		return 0, err
 	}
 	r.result.Remaining -= int64(n)
-	return n, r.advance(ctx, batch[0].partition, batch[n-1].offset+1)
+	last := batch[n-1]
+	return n, r.advance(ctx, last.partition, redrivePosition{offset: last.offset + 1, epoch: last.epoch})
 }
 
-// checkPosition fails if another redrive has passed this one, which would repeat its records.
+// checkPosition fails if another redrive has moved the position, so that this one would repeat records,
+// or if a truncation of the log has, so that it would skip some.
 func (r *redrive) checkPosition(ctx context.Context, partition int32) error {
 	if r.DryRun {
 		return nil
@@ -265,25 +271,26 @@ func (r *redrive) checkPosition(ctx context.Context, partition int32) error {
 	if err != nil {
 		return err
 	}
-	rest := r.ranges.Offsets[partition]
-	if position := positions[partition]; position > rest.Start && position != r.ranges.ignored[partition] {
+	if positions[partition] != r.ranges.positions[partition] {
 		return &Error{
-			Message: fmt.Sprintf("another redrive of queue %s is running", r.queue.Name),
-			Hint:    "wait until it has ended",
+			Message: fmt.Sprintf("another redrive of queue %s is running, or %s has lost records",
+				r.queue.Name, r.queue.DeadLetterTopic),
+			Hint: "redrive again once no other one is running",
 		}
 	}
 	return nil
 }
 
-// advance moves the position in a partition of the dead-letter topic forward to offset.
-func (r *redrive) advance(ctx context.Context, partition int32, offset int64) error {
+// advance moves the position in a partition of the dead-letter topic forward.
+func (r *redrive) advance(ctx context.Context, partition int32, to redrivePosition) error {
 	rest := r.ranges.Offsets[partition]
-	rest.Start = offset
+	rest.Start = to.offset
 	r.ranges.Offsets[partition] = rest
+	r.ranges.positions[partition] = to.offset
 	if r.DryRun {
 		return nil
 	}
-	return r.client.commitRedrivePosition(ctx, r.ranges, partition, offset)
+	return r.client.commitRedrivePosition(ctx, r.ranges, partition, to)
 }
 
 // makeDeliverable returns the number of leading letters whose originals the broker has made deliverable.
@@ -323,7 +330,7 @@ func (r *redrive) makeDeliverable(ctx context.Context, letters []deadLetter) (in
 // handleGone republishes, skips or refuses a letter whose original is gone.
 func (r *redrive) handleGone(ctx context.Context, l deadLetter) error {
 	// Anyone who may write to the dead-letter topic can name any topic in a header.
-	isOwnTopic := slices.Contains(r.queue.Topics, l.topic)
+	isOwnTopic := r.queue.mayConsume(l.topic)
 	canRepublish := l.isCopy && isOwnTopic
 	switch {
 	case r.Republish && canRepublish:

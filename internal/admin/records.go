@@ -5,10 +5,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"slices"
 
 	"github.com/twmb/franz-go/pkg/kmsg"
 
+	"github.com/moldau/moldau/internal/proto/ident"
 	"github.com/moldau/moldau/internal/proto/record"
 )
 
@@ -16,20 +18,22 @@ import (
 // It has at most RecordHeadersMax headers.
 const RecordBytesMax, RecordHeadersMax = 16 << 20, 1024
 
-var boundedRecords = record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax}
+// A decoder yields the parts of a batch's records that its user needs.
+type decoder func(record.Batch, *record.Codecs) iter.Seq2[record.Excerpt, error]
+
+func boundedRecords(b record.Batch, c *record.Codecs) iter.Seq2[record.Excerpt, error] {
+	return b.Excerpts(c, record.Limits{RecordBytes: RecordBytesMax, Headers: RecordHeadersMax})
+}
 
 // Record is a record of a partition. Its bytes are valid only during the call that receives it.
 type Record struct {
-	Partition int32
+	Partition   int32
+	LeaderEpoch ident.LeaderEpoch // of its batch
 	record.Excerpt
 }
 
 // IsComplete reports whether r is within RecordBytesMax and RecordHeadersMax.
-func (r Record) IsComplete() bool { return r.isWithin(boundedRecords) }
-
-func (r Record) isWithin(limits record.Limits) bool {
-	return !r.TooLarge && len(r.Headers) < limits.Headers
-}
+func (r Record) IsComplete() bool { return !r.TooLarge && len(r.Headers) < RecordHeadersMax }
 
 // visitRecords sends one Fetch request, and calls visit for each record from q.offset on that is
 // visible at the isolation level. It returns the offset at which to continue: that of the record for
@@ -38,12 +42,12 @@ func (r Record) isWithin(limits record.Limits) bool {
 // It decodes one record at a time, because a batch of a few kilobytes can hold millions of records or
 // headers, and the caller may be a broker.
 func (cl *Client) visitRecords(ctx context.Context, q fetchQuery, visit func(Record) bool) (next int64, err error) {
-	return cl.visitRecordsWithin(ctx, q, boundedRecords, visit)
+	return cl.visitDecoded(ctx, q, boundedRecords, visit)
 }
 
-// visitRecordsWithin is visitRecords with other limits.
-func (cl *Client) visitRecordsWithin(
-	ctx context.Context, q fetchQuery, limits record.Limits, visit func(Record) bool,
+// visitDecoded is visitRecords with another decoder.
+func (cl *Client) visitDecoded(
+	ctx context.Context, q fetchQuery, decode decoder, visit func(Record) bool,
 ) (next int64, err error) {
 	next = q.offset
 	rp, err := cl.fetchPartition(ctx, q)
@@ -62,13 +66,13 @@ func (cl *Client) visitRecordsWithin(
 			return next, fmt.Errorf("the batch at offset %d has a wrong checksum", batch.BaseOffset())
 		}
 		if filter.isVisible(batch) {
-			for r, err := range batch.Excerpts(&cl.codecs, limits) {
+			for r, err := range decode(batch, &cl.codecs) {
 				err = cmp.Or(err, ctx.Err())
 				switch {
 				case err != nil:
 					return next, err
 				case int64(r.Offset) < next:
-				case visit(Record{q.partition, r}):
+				case visit(Record{Partition: q.partition, LeaderEpoch: batch.LeaderEpoch(), Excerpt: r}):
 					next = int64(r.Offset) + 1
 				default:
 					return int64(r.Offset), nil

@@ -123,6 +123,10 @@ func writeCreatedQueue(w io.Writer, q admin.CreatedQueue) {
 	}
 	fmt.Fprintf(w, "%s %s: topic %s with %s, dead letters in %s\n",
 		q.Name, verb, q.Topic, plural(int64(q.Partitions), "partition"), q.DeadLetterTopic)
+	if q.HasEarlierRecords {
+		fmt.Fprintf(w, "the records that %s already has do not count as dead letters of this queue\n",
+			q.DeadLetterTopic)
+	}
 }
 
 func newQueueDelete(c *cli) *cobra.Command {
@@ -132,7 +136,8 @@ func newQueueDelete(c *cli) *cobra.Command {
 		Use:   "delete NAME",
 		Short: "Delete a queue that has no consumers",
 		Long: `Deletes the share group with its delivery state and its configs. The topic and the
-dead-letter topic stay unless --delete-topics is given.`,
+dead-letter topic stay unless --delete-topics is given. That deletes only topics which
+'moldau queue create' has created for this queue.`,
 		Example: `  moldau queue delete emails --delete-topics
   moldau queue delete invoices --force`,
 		Args:              argsBetween(1, 1),
@@ -154,7 +159,7 @@ dead-letter topic stay unless --delete-topics is given.`,
 		},
 	}
 	cmd.Flags().BoolVar(&options.Topics, "delete-topics", false,
-		"also delete the topic and the dead-letter topic; refused if another group uses one")
+		"also delete the topics that were created with the queue; refused if another group uses one")
 	cmd.Flags().BoolVar(&options.Force, "force", false, "delete a queue that has unfinished records or dead letters")
 	cmd.Flags().BoolVar(&ifExists, "if-exists", false, "do not fail if the queue does not exist")
 	return cmd

@@ -12,8 +12,11 @@ import (
 	"github.com/moldau/moldau/internal/proto/wire"
 )
 
+// redriveReadBudget limits the reading that an interrupted redrive has to repeat.
+const redriveReadBudget = 30 * time.Second
+
 func newQueueRedrive(c *cli) *cobra.Command {
-	var options admin.RedriveOptions
+	options := admin.RedriveOptions{ReadBudget: redriveReadBudget}
 	cmd := &cobra.Command{
 		Use:   "redrive NAME",
 		Short: "Deliver the dead letters of a queue again",

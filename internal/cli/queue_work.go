@@ -11,14 +11,13 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/admin"
 	"github.com/moldau/moldau/internal/cli/worker"
 )
 
 // exitDataError is EX_DATAERR of sysexits.h.
 const exitDataError = 65
 
-// concurrencyMax is the largest size that a broker can allow for a share group.
+// concurrencyMax is half of the share sessions that a broker allows by default.
 const concurrencyMax = 1000
 
 func newQueueWork(c *cli) *cobra.Command {
@@ -65,7 +64,7 @@ On SIGINT or SIGTERM, work takes no more records and lets the running commands f
 	flags.DurationVar(&options.Grace, "grace", 25*time.Second,
 		"time that running commands have to finish after a signal")
 	flags.Int64Var(&options.Max, "max", 0, "exit after this many deliveries (default: no limit)")
-	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has arrived for this long (default: never)")
+	flags.DurationVar(&options.Idle, "idle", 0, "exit once no record has been ready for this long (default: never)")
 	flags.StringSliceVar(&options.Topics, "topic", nil, "topics to consume (default: those of the queue)")
 	return cmd
 }
@@ -117,27 +116,11 @@ func (c *cli) work(ctx context.Context, options worker.Options) (err error) {
 	return err
 }
 
-// topicsToWork fails if the queue does not exist. Joining would create a group without dead letters.
 func (c *cli) topicsToWork(ctx context.Context, options worker.Options) ([]string, error) {
 	cl, err := c.connect(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer cl.Close()
-	q, err := cl.admin.FindQueueTopics(ctx, options.Queue)
-	if err != nil {
-		return nil, err
-	}
-	topics := options.Topics
-	if len(topics) == 0 {
-		topics = q.Topics
-	}
-	if len(topics) == 0 {
-		return nil, &admin.Error{
-			Message: fmt.Sprintf("queue %s has no topic that you may describe", options.Queue),
-			Hint:    "name it with --topic",
-		}
-	}
-	_, err = cl.admin.TopicDetails(ctx, topics...)
-	return topics, err
+	return cl.admin.TopicsToConsume(ctx, options.Queue, options.Topics)
 }

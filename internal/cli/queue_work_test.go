@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/moldau/moldau/internal/testkit/poll"
 )
@@ -141,4 +142,50 @@ func TestWorkStopsACommandWhoseLockIsLost(t *testing.T) {
 		t.Errorf("%+v", r)
 	}
 	s.awaitCounts("jobs", "ready=1")
+}
+
+func TestWorkConsumesOnlyDeclaredTopics(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("topic create payments")
+	s.do("queue create jobs")
+	s.strayInto("jobs", "payments")
+	s.mustRun("payment\n", "produce", "payments")
+	s.mustRun("job\n", "produce", "jobs")
+	if r := s.work("--idle 1ms", "cat"); r.code != exitOK || r.stdout != "job" {
+		t.Errorf("%+v", r)
+	}
+	s.do("config set group jobs --delete moldau.queue.topics")
+	s.refuses("queue work jobs -- true", "--topic")
+}
+
+// All commands run at once, although only one of the partitions has records.
+func TestWorkSpreadsOnePartitionOverAllCommands(t *testing.T) {
+	s := newQueueShell(t, 1)
+	s.do("queue create jobs -p 4 --backoff 0")
+	s.mustRun("x\nx\nx\nx\n", "produce", "jobs", "-p", "2")
+	r := s.work("-j 4 --max 4 --command-timeout 20s",
+		"cd "+t.TempDir()+`; touch $$; until [ $(ls | wc -l) -ge 4 ]; do sleep 0.02; done`)
+	if r.code != exitOK || !strings.Contains(r.stderr, "4 accepted") {
+		t.Errorf("%+v", r)
+	}
+}
+
+// The other brokers keep answering the worker's fetches without a record.
+func TestWorkIsNotIdleWhileAPartitionIsUnavailable(t *testing.T) {
+	s := newQueueShell(t, 3)
+	s.do("queue create jobs -p 3 -r 1")
+	s.mustRun("a\n", "produce", "jobs", "-p", "1")
+	leader, err := s.cluster.Leader("jobs", 1)
+	s.check(err)
+	s.check(s.cluster.Stop(leader))
+	poll.Until(t, "the other partitions are available", func() bool {
+		r := s.run("", "queue", "describe", "jobs", "--timeout", "200ms")
+		return strings.Count(r.stderr, "of jobs is not counted") == 1
+	})
+	wait := s.start(t.Context(), workArgs("--idle 1ms", "cat")...)
+	<-time.After(time.Second) // in which a worker that is wrong exits
+	s.check(s.cluster.Restart(leader))
+	if r := wait(); r.code != exitOK || !strings.HasPrefix(r.stdout, "a") {
+		t.Errorf("%+v", r)
+	}
 }

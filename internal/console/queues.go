@@ -93,6 +93,8 @@ const (
 	// redriveTime leaves time within requestTimeout to finish the last batch.
 	redriveTime  = 10 * time.Second
 	redriveBatch = 100
+	// redriveReadBudget lets each request save some progress, however long the dead-letter topic is.
+	redriveReadBudget = redriveTime / 5
 )
 
 // redrive works for at most redriveTime. The next request continues where it has stopped.
@@ -115,13 +117,14 @@ func (c *Console) redrive(ctx context.Context, s *session, q redriveQuery) (any,
 		SkipGone:      q.SkipGone,
 		DryRun:        q.DryRun,
 		Patience:      2 * time.Second,
+		ReadBudget:    redriveReadBudget,
 		BoundedMemory: true,
 	})
+	if errors.Is(err, context.DeadlineExceeded) && result.Read > 0 {
+		err = nil // Remaining says how far it has come
+	}
 	if err != nil && result.Handled() == 0 {
 		return nil, err
-	}
-	if errors.Is(err, context.DeadlineExceeded) {
-		err = nil // Remaining says how far it has come
 	}
 	return redriveOutcome{RedriveResult: result, Error: describeError(err)}, nil
 }

@@ -23,13 +23,13 @@ const killDelay = 3 * time.Second
 
 // runCommand runs the command for a record, and stops it with its child processes if ctx ends. An
 // error means that it has not run.
-func (w *worker) runCommand(ctx context.Context, r *kgo.Record) (*os.ProcessState, error) {
+func (w *worker) runCommand(ctx context.Context, d *delivery) (*os.ProcessState, error) {
 	// Linux sends the parent-death signal when the thread ends that has started the process.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	cmd := exec.CommandContext(ctx, w.Command[0], w.Command[1:]...)
-	cmd.Env = environment(w.Env, w.Queue, r)
-	cmd.Stdin = bytes.NewReader(r.Value)
+	cmd.Env = environment(w.Env, w.Queue, d)
+	cmd.Stdin = bytes.NewReader(d.Value)
 	cmd.Stdout = w.Stdout
 	cmd.Stderr = w.Stderr
 	cmd.SysProcAttr = processAttributes()
@@ -54,7 +54,7 @@ const (
 
 // environment returns inherited with the metadata of a record. A null key leaves its variables unset.
 // A variable that cannot hold its value is unset too, and listed in MOLDAU_RECORD_OMITTED.
-func environment(inherited []string, queue string, r *kgo.Record) []string {
+func environment(inherited []string, queue string, d *delivery) []string {
 	env := slices.DeleteFunc(slices.Clone(inherited), func(v string) bool { return strings.HasPrefix(v, recordPrefix) })
 	env = append(env, "MOLDAU_QUEUE="+queue)
 	var omitted []string
@@ -65,17 +65,17 @@ func environment(inherited []string, queue string, r *kgo.Record) []string {
 		}
 		env = append(env, recordPrefix+name+"="+value)
 	}
-	set("TOPIC", r.Topic)
-	set("PARTITION", strconv.Itoa(int(r.Partition)))
-	set("OFFSET", strconv.FormatInt(r.Offset, 10))
-	set("TIMESTAMP", strconv.FormatInt(r.Timestamp.UnixMilli(), 10))
-	set("ATTEMPT", strconv.Itoa(int(r.DeliveryCount())))
-	set("HEADERS", encodeHeaders(r.Headers))
-	if r.Key != nil {
-		set("KEY", string(r.Key))
-		set("KEY_BASE64", base64.StdEncoding.EncodeToString(r.Key))
+	set("TOPIC", d.Topic)
+	set("PARTITION", strconv.Itoa(int(d.Partition)))
+	set("OFFSET", strconv.FormatInt(d.Offset, 10))
+	set("TIMESTAMP", strconv.FormatInt(d.Timestamp.UnixMilli(), 10))
+	set("ATTEMPT", strconv.Itoa(int(d.attempt)))
+	set("HEADERS", encodeHeaders(d.Headers))
+	if d.Key != nil {
+		set("KEY", string(d.Key))
+		set("KEY_BASE64", base64.StdEncoding.EncodeToString(d.Key))
 	}
-	if r.Value == nil {
+	if d.Value == nil {
 		set("NULL_VALUE", "true")
 	}
 	if len(omitted) > 0 {

@@ -1,11 +1,13 @@
 // Package worker implements `moldau queue work`: it runs a command for each record of a share group
 // (KIP-932), and acknowledges the record according to the command's exit status.
 //
-// Each of the commands that may run at once has a member of the group to itself, which acquires one
-// record at a time. franz-go accepts the records of a poll at the next one, so a shared client could not
-// fetch while any command is running.
+// The worker is one member of the group. Each of the commands that may run at once has a runner, which
+// locks one record at a time, in any partition. The runners send their own fetches. A share consumer of
+// franz-go accepts the records of a poll at the next one, so each runner would need a member, and would
+// be idle whenever the few partitions assigned to it are. A broker serves a fetch whatever the
+// assignment (G-53).
 //
-// A record that has not failed by its own fault is never acknowledged. The member closes its session
+// A record that has not failed by its own fault is never acknowledged. The runner closes its session
 // instead, which returns the record and cannot make it a dead letter.
 package worker
 
@@ -14,13 +16,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
-	"github.com/moldau/moldau/internal/proto/wire"
+	"github.com/moldau/moldau/internal/admin"
 )
 
 // Options configures Run. A zero limit means none.
@@ -35,7 +39,7 @@ type Options struct {
 	Timeout        time.Duration // of one command
 	Grace          time.Duration // for the running commands, once the worker stops
 	Max            int64         // deliveries
-	Idle           time.Duration // without a running command
+	Idle           time.Duration // without a running command or a ready record
 
 	// The commands inherit Stdout and Stderr. Stderr also gets a line for each failure.
 	Stdout, Stderr io.Writer
@@ -56,6 +60,7 @@ type Result struct {
 // record. It then waits for the running commands. The result is also valid with an error.
 func Run(ctx context.Context, o Options) (Result, error) {
 	w := &worker{Options: o}
+	w.mu.warned = map[string]time.Time{}
 	var output sync.Mutex
 	w.Stdout = serialized(o.Stdout, &output)
 	w.Stderr = serialized(o.Stderr, &output)
@@ -66,22 +71,34 @@ func Run(ctx context.Context, o Options) (Result, error) {
 	w.interrupted = interrupted
 	w.polling, w.stop = context.WithCancel(interrupted)
 	defer w.stop()
+	w.joining, w.stopJoining = context.WithCancel(w.polling)
 
-	errs := make([]error, o.Concurrency)
-	var members sync.WaitGroup
-	for i := range errs {
-		members.Go(func() {
-			errs[i] = w.runMember()
+	member, err := w.join()
+	if err != nil {
+		return Result{}, firstError([]error{err})
+	}
+	defer w.leave(member)
+
+	tasks := slices.Repeat([]func() error{w.runCommands}, o.Concurrency)
+	tasks = append(tasks, func() error { return w.watchMembership(member) })
+	errs := make([]error, len(tasks))
+	var running sync.WaitGroup
+	for i, task := range tasks {
+		running.Go(func() {
+			errs[i] = task()
 			if errs[i] != nil {
 				interrupt()
 			}
 		})
 	}
-	members.Wait()
+	if o.Idle > 0 {
+		running.Go(func() { w.stopWhenIdle(admin.NewClient(member)) })
+	}
+	running.Wait()
 	return w.mu.result, firstError(errs)
 }
 
-// firstError returns one error, because the members usually fail for the same reason.
+// firstError returns one error, because the runners usually fail for the same reason.
 func firstError(errs []error) error {
 	for _, err := range errs {
 		if err != nil && !errors.Is(err, context.Canceled) {
@@ -91,20 +108,22 @@ func firstError(errs []error) error {
 	return nil
 }
 
-// worker is the state that the members share.
+// worker is the state that the runners share.
 type worker struct {
 	Options
 	interrupted context.Context
 	polling     context.Context
 	stop        context.CancelFunc // ends polling
+	joining     context.Context    // ends once the coordinator has answered
+	stopJoining context.CancelFunc
 
 	mu struct {
 		sync.Mutex
 		result     Result
 		started    int64
 		running    int
-		lastActive time.Time // the end of a command, or of an outage
-		lastAnswer time.Time // to a fetch
+		lastActive time.Time            // the end of a command
+		warned     map[string]time.Time // when each recent warning was written
 	}
 }
 
@@ -141,30 +160,43 @@ func (w *worker) end(status kgo.AckStatus) {
 	}
 }
 
-// outageMin is the shortest time without an answer to a fetch that counts as an outage.
-const outageMin = 2 * time.Second
-
-// OnBrokerE2E implements kgo.HookBrokerE2E.
-func (w *worker) OnBrokerE2E(_ kgo.BrokerMetadata, key int16, exchange kgo.BrokerE2E) {
-	if wire.Key(key) != wire.ShareFetch || exchange.Err() != nil {
-		return
-	}
+func (w *worker) isRunning() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	now := time.Now()
-	if now.Sub(w.mu.lastAnswer) >= outageMin {
-		w.mu.lastActive = now
-	}
-	w.mu.lastAnswer = now
+	return w.mu.running > 0
 }
 
-// stopIfIdle stops the worker if the brokers have answered its fetches without a record for
-// Options.Idle. A worker that cannot reach them must not suggest that the queue is empty.
-func (w *worker) stopIfIdle() {
+func (w *worker) stopIfInactiveFor(d time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.Idle > 0 && w.mu.running == 0 && w.mu.lastAnswer.Sub(w.mu.lastActive) >= w.Idle {
+	if w.mu.running == 0 && time.Since(w.mu.lastActive) >= d {
 		w.stop()
+	}
+}
+
+// warnUnlessFatal returns err if waiting cannot help, and otherwise reports it.
+func (w *worker) warnUnlessFatal(err error) error {
+	err = admin.GroupError(w.Queue, err)
+	if isFatal(err) {
+		return err
+	}
+	w.warnRetrying(err)
+	return nil
+}
+
+// warningInterval is the least time between two warnings with the same text.
+const warningInterval = time.Minute
+
+func (w *worker) warnRetrying(err error) {
+	w.mu.Lock()
+	maps.DeleteFunc(w.mu.warned, func(_ string, at time.Time) bool { return time.Since(at) >= warningInterval })
+	_, isRepeated := w.mu.warned[err.Error()]
+	if !isRepeated {
+		w.mu.warned[err.Error()] = time.Now()
+	}
+	w.mu.Unlock()
+	if !isRepeated && w.polling.Err() == nil {
+		w.warnf("%v; retrying", err)
 	}
 }
 

@@ -83,8 +83,9 @@ function redriveDialog(name) {
       const query = { name, max: +max, rate: +rate, republish: gone === 'republish', skipGone: gone === 'skip' };
       const preview = await post('queue/redrive', { ...query, dryRun: true });
       if (preview.error) throw new Error(preview.error.message);
-      if (handled(preview) === 0) throw new Error('the queue has no dead letters');
-      confirmRedrive({ ...query, max: handled(preview) }, preview);
+      if (handled(preview) > 0) confirmRedrive({ ...query, max: handled(preview) }, preview);
+      else if (preview.remaining > 0) confirmSearch(query, preview);
+      else throw new Error('the queue has no dead letters');
     },
   });
 }
@@ -94,6 +95,21 @@ const handled = (r) => r.redriven + r.republished + r.skipped + r.refused;
 function summary(r, redriven, republished, skipped) {
   return [`${redriven} ${plural(r.redriven, 'record')}`, r.republished > 0 && `${republished} ${number(r.republished)}`,
     r.skipped > 0 && `${skipped} ${number(r.skipped)}`].filter(Boolean).join(', ');
+}
+
+// confirmSearch gets past the records of other queues, which a preview would read again each time.
+function confirmSearch(query, preview) {
+  dialog({
+    title: 'Search for the first dead letter?', action: 'Search', danger: true,
+    content: [
+      h('p', `The preview has read ${plural(preview.read, 'record')} without reaching a dead letter of this queue. The search saves its position, and redrives the first one that it finds.`),
+    ],
+    async submit() {
+      const result = await post('queue/redrive', { name: query.name, max: 1, rate: query.rate });
+      dispatchEvent(new Event('redriven'));
+      return `Redrove ${plural(result.redriven, 'record')}; up to ${number(result.remaining)} remaining`;
+    },
+  });
 }
 
 // confirmRedrive redrives no more records than the preview has counted.

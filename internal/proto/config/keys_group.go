@@ -12,6 +12,11 @@ var groupKeys = []keyDef{
 		"Whether the dead letters of this share group include the key, value, headers and timestamp of the original."},
 	{"errors.deadletterqueue.topic.name", TypeString, "", deadLetterTopic, clusterWide, implemented,
 		"Dead-letter topic for the undeliverable records of this share group; empty disables it."},
+	{"moldau.queue.created.topic.ids", TypeList, "", anyValue, clusterWide, implemented,
+		"IDs of the topics that moldau queue create has created for this share group; moldau queue delete " +
+			"deletes no others."},
+	{"moldau.queue.topics", TypeList, "", anyValue, clusterWide, implemented,
+		"Topics that moldau queue work consumes for this share group; it does not restrict other consumers."},
 	{"moldau.share.backoff.max.ms", TypeInt, "300000", atLeast(0), clusterWide, implemented,
 		"Longest wait before this share group delivers a record again, in milliseconds; at least the first wait."},
 	{"moldau.share.backoff.ms", TypeInt, "0", atLeast(0), clusterWide, implemented,

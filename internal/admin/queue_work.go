@@ -1,0 +1,79 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+)
+
+// TopicsToConsume returns the requested topics of a queue, or all that it declares. It fails if the queue
+// or a topic does not exist, or if the queue declares other topics. Joining would create a group without
+// dead letters, or make it consume someone else's topic.
+//
+// Without DESCRIBE_CONFIGS on the group, the queue appears to declare none. The topics must then be
+// requested, unless the group uses only the topic of its own name.
+func (cl *Client) TopicsToConsume(ctx context.Context, queue string, requested []string) ([]string, error) {
+	q, err := cl.findQueueWithoutConfigs(ctx, queue)
+	if err != nil {
+		return nil, err
+	}
+	q.Configs, err = cl.groupConfigs(ctx, queue)
+	if err != nil && !errors.Is(err, kerr.GroupAuthorizationFailed) {
+		return nil, err
+	}
+	topics, err := q.selectTopics(requested)
+	if err != nil {
+		return nil, err
+	}
+	_, err = cl.TopicDetails(ctx, topics...)
+	return topics, err
+}
+
+func (q Queue) selectTopics(requested []string) ([]string, error) {
+	declared := q.declaredTopics()
+	for _, topic := range requested {
+		if len(declared) > 0 && !slices.Contains(declared, topic) {
+			return nil, &Error{
+				Message: fmt.Sprintf("queue %s consumes %s, not %s", q.Name, strings.Join(declared, ", "), topic),
+				Hint:    fmt.Sprintf("add it with: moldau queue create %s --topic %s --use-existing", q.Name, topic),
+			}
+		}
+	}
+	switch {
+	case len(requested) > 0:
+		return sortedSet(requested, nil), nil
+	case len(declared) > 0:
+		return declared, nil
+	case slices.Equal(q.Topics, []string{q.Name}):
+		return q.Topics, nil
+	}
+	return nil, &Error{
+		Message: fmt.Sprintf("queue %s has no config %s that you may describe", q.Name, topicsKey),
+		Hint:    "name its topics with --topic",
+	}
+}
+
+// HasReadyRecords reports whether a queue may have records to deliver now in the topics. It fails unless
+// the leader of every partition has answered. It needs DESCRIBE on the group and the topics.
+func (cl *Client) HasReadyRecords(ctx context.Context, queue string, topics []string) (bool, error) {
+	details, err := cl.TopicDetails(ctx, topics...)
+	if err != nil {
+		return false, err
+	}
+	hasReady := false
+	for _, topic := range topics {
+		for _, p := range cl.describeQueueTopic(ctx, Queue{Name: queue}, details[topic], time.Now()) {
+			if p.QueueBacklog == nil {
+				return false, fmt.Errorf("partition %d of %s: %s", p.Partition, p.Topic, p.Error)
+			}
+			isUnstarted := p.Start == nil && *p.End > 0
+			hasReady = hasReady || p.Ready > 0 || isUnstarted
+		}
+	}
+	return hasReady, nil
+}

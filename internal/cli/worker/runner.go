@@ -1,0 +1,182 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+const (
+	ackTimeout = 15 * time.Second
+
+	noAck kgo.AckStatus = -1
+)
+
+// runner locks one record at a time, and runs the command for it.
+type runner struct {
+	*worker
+	client    *kgo.Client
+	known     map[int32]*session // by broker, including former leaders
+	sessions  []*session         // with the current leaders
+	turn      int                // the index of the session that was used last
+	refreshAt time.Time          // when to find the leaders again
+}
+
+// runCommands runs one command after the other until the worker stops.
+func (w *worker) runCommands() error {
+	// A broker answers the requests of a connection in order, so each runner has its own.
+	client, err := w.Connect(w.polling, w.Stderr)
+	if err != nil {
+		return err
+	}
+	r := &runner{worker: w, client: client, known: map[int32]*session{}}
+	defer r.close()
+	<-w.joining.Done()
+	for {
+		d, err := r.poll()
+		if d == nil || err != nil {
+			return err
+		}
+		if time.Now().After(d.lockExpiry) { // the response was late, and another consumer may have the record
+			continue
+		}
+		if !w.begin() {
+			return nil
+		}
+		status, err := r.process(d)
+		if status == noAck {
+			w.end(noAck)
+			return err
+		}
+		w.end(r.settle(d, status))
+	}
+}
+
+func (r *runner) close() {
+	var closing sync.WaitGroup
+	for _, s := range r.known {
+		closing.Go(func() {
+			if err := s.close(); err != nil {
+				r.warnf("cannot close the session with broker %d: %v", s.broker, admin.Translate(err))
+			}
+		})
+	}
+	closing.Wait()
+	r.client.Close()
+}
+
+// The reasons for which a command is stopped.
+var (
+	errTimeout     = errors.New("the command exceeded its timeout")
+	errLockExpired = errors.New("the lock could not be renewed, so the command was stopped")
+	errShutdown    = errors.New("the command did not finish within the grace period")
+)
+
+// process runs the command for a record, and returns the acknowledgement to send. With noAck, the record
+// is not at fault and the runner must stop.
+func (r *runner) process(d *delivery) (kgo.AckStatus, error) {
+	ctx, stop := context.WithCancelCause(context.Background())
+	var watchers sync.WaitGroup
+	watchers.Go(func() { stop(d.holdLock(ctx)) })
+	watchers.Go(func() { stop(r.awaitLimit(ctx)) })
+	exit, err := r.runCommand(ctx, d)
+	stopped := context.Cause(ctx)
+	stop(nil)
+	watchers.Wait()
+
+	switch {
+	case err != nil:
+		return noAck, fmt.Errorf("cannot run the command, so %s stays in the queue: %w", describe(d), err)
+	case stopped != nil: // the exit status of a command that was told to stop does not mean that it is done
+		r.warnf("%s: %v", describe(d), stopped)
+		if errors.Is(stopped, errShutdown) {
+			return noAck, nil
+		}
+		return kgo.AckRelease, nil
+	case exit.Success():
+		return kgo.AckAccept, nil
+	case CannotRun(exit.ExitCode()):
+		return noAck, fmt.Errorf("the command cannot be run (%v), so %s stays in the queue", exit, describe(d))
+	case slices.Contains(r.RejectStatuses, exit.ExitCode()):
+		r.warnf("%s: %v; rejected", describe(d), exit)
+		return kgo.AckReject, nil
+	case r.interrupted.Err() != nil: // a service manager may have sent its signal to the command as well
+		r.warnf("%s: %v during the shutdown; returned to the queue", describe(d), exit)
+		return noAck, nil
+	}
+	r.warnf("%s: %v; released", describe(d), exit)
+	return kgo.AckRelease, nil
+}
+
+// CannotRun reports whether status is one with which a shell, env or docker says that a program is
+// missing or not executable.
+func CannotRun(status int) bool { return status == 126 || status == 127 }
+
+func describe(d *delivery) string {
+	return fmt.Sprintf("offset %d of %s-%d (attempt %d)", d.Offset, d.Topic, d.Partition, d.attempt)
+}
+
+// awaitLimit returns the reason to stop the command, or nil once ctx has ended.
+func (r *runner) awaitLimit(ctx context.Context) error {
+	var timeout, graceOver <-chan time.Time
+	if r.Timeout > 0 {
+		timeout = time.After(r.Timeout)
+	}
+	interrupted := r.interrupted.Done()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-timeout:
+			return errTimeout
+		case <-interrupted:
+			interrupted = nil
+			graceOver = time.After(r.Grace)
+		case <-graceOver:
+			return errShutdown
+		}
+	}
+}
+
+const (
+	// renewalsPerLock leaves time to repeat a renewal that fails. The attempts get closer towards the expiry.
+	renewalsPerLock    = 4
+	renewalIntervalMin = 50 * time.Millisecond
+	// renewalIntervalMax keeps the client from closing the connection as idle, which would end the session.
+	renewalIntervalMax = 10 * time.Second
+)
+
+// holdLock renews the lock until ctx ends. It fails once the lock has expired, because another consumer
+// may then be working on the record.
+func (d *delivery) holdLock(ctx context.Context) error {
+	for {
+		interval := min(d.lockDuration/renewalsPerLock, time.Until(d.lockExpiry)/2, renewalIntervalMax)
+		if !sleep(ctx, max(interval, renewalIntervalMin)) {
+			return nil
+		}
+		sent := time.Now()
+		if !sent.Before(d.lockExpiry) {
+			return errLockExpired
+		}
+		if d.session.acknowledge(d.from, d.Offset, kgo.AckRenew, d.lockExpiry.Sub(sent)) == nil {
+			d.lockExpiry = sent.Add(d.lockDuration)
+		}
+	}
+}
+
+// settle sends the final acknowledgement. It returns status if the broker confirms it, and else noAck.
+func (r *runner) settle(d *delivery, status kgo.AckStatus) kgo.AckStatus {
+	if err := d.session.acknowledge(d.from, d.Offset, status, ackTimeout); err != nil {
+		r.warnf("%s: the %v is not confirmed, so the record may be delivered again: %v",
+			describe(d), status, admin.TranslateFor(err, d.Topic))
+		return noAck
+	}
+	return status
+}

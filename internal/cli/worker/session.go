@@ -1,0 +1,214 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kerr"
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/kmsg"
+
+	"github.com/moldau/moldau/internal/admin"
+)
+
+const (
+	// fetchTimeout is how long a broker that hangs can hold up a runner.
+	fetchTimeout = 5 * time.Second
+	// fetchBytesMax does not apply to the first batch, which is the only one that a runner needs.
+	fetchBytesMax   = 1 << 20
+	recordLimitMode = 1 // KIP-1206
+	finalEpoch      = -1
+)
+
+// The acknowledgement type for an offset without a record, which kgo does not export.
+const ackGap kgo.AckStatus = 0
+
+// partition is a partition of one of the worker's topics.
+type partition struct {
+	topic   string
+	topicID [16]byte
+	index   int32
+}
+
+// delivery is a record that a session has locked.
+type delivery struct {
+	*kgo.Record
+	attempt int16
+	from    partition
+	session *session
+
+	lockDuration time.Duration
+	lockExpiry   time.Time // no later than the broker's
+}
+
+// session is a share session with one broker (KIP-932). It is not safe for concurrent use.
+//
+// No request is cancelled before its timeout. That would close the connection, and the broker would count
+// a record that it had just locked as a failed delivery.
+type session struct {
+	client     *kgo.Client
+	broker     int32
+	queue      string
+	member     string
+	epoch      int32       // of the next request; 0 opens the session
+	partitions []partition // that the broker leads
+	retryAt    time.Time   // after a failure
+}
+
+func newSession(client *kgo.Client, broker int32, queue string) *session {
+	return &session{client: client, broker: broker, queue: queue, member: rand.Text()}
+}
+
+// fetch locks one record. It returns nil if there is none within wait. With a delivery, the error is
+// that of another partition.
+func (s *session) fetch(wait time.Duration) (*delivery, error) {
+	req := kmsg.NewPtrShareFetchRequest()
+	req.MaxWaitMillis = int32(wait.Milliseconds())
+	req.MinBytes = 1
+	req.MaxBytes = fetchBytesMax
+	req.MaxRecords = 1
+	req.BatchSize = 1
+	req.ShareAcquireMode = recordLimitMode
+	if s.epoch == 0 {
+		for _, p := range s.partitions {
+			addPartition(req, p)
+		}
+	}
+	sent := time.Now()
+	resp, err := s.send(req, wait+fetchTimeout)
+	if err != nil {
+		s.epoch = 0
+		return nil, err
+	}
+	var locked *delivery
+	for _, p := range s.partitions {
+		result := resultOf(resp, p)
+		if result == nil {
+			continue
+		}
+		err = cmp.Or(err, partitionError(p, result.ErrorCode))
+		if len(result.AcquiredRecords) == 0 {
+			continue
+		}
+		d, decodeErr := s.decode(p, result)
+		err = cmp.Or(err, decodeErr)
+		locked = cmp.Or(locked, d)
+	}
+	if locked != nil {
+		locked.lockDuration = time.Duration(resp.AcquisitionLockTimeoutMillis) * time.Millisecond
+		locked.lockExpiry = sent.Add(locked.lockDuration)
+	}
+	return locked, err
+}
+
+func partitionError(p partition, code int16) error {
+	if code == kerr.UnknownServerError.Code { // G-53
+		return fmt.Errorf("the group has no state for partition %d of %s yet", p.index, p.topic)
+	}
+	return admin.TranslateFor(kerr.ErrorForCode(code), p.topic)
+}
+
+// decode returns the acquired record of a partition. If there is none, it gives the offset back.
+func (s *session) decode(p partition, result *kmsg.ShareFetchResponseTopicPartition) (*delivery, error) {
+	acquired := result.AcquiredRecords[0]
+	fetched, _ := kgo.ProcessFetchPartition(
+		kgo.ProcessFetchPartitionOpts{Offset: acquired.FirstOffset, Topic: p.topic, Partition: p.index},
+		&kmsg.FetchResponseTopicPartition{Partition: p.index, RecordBatches: result.Records},
+		s.client.OptValue(kgo.WithDecompressor).(kgo.Decompressor), nil)
+	if len(fetched.Records) > 0 && fetched.Records[0].Offset == acquired.FirstOffset {
+		return &delivery{Record: fetched.Records[0], attempt: acquired.DeliveryCount, from: p, session: s}, nil
+	}
+	status := ackGap
+	if fetched.Err != nil {
+		status = kgo.AckRelease
+	}
+	err := s.acknowledge(p, acquired.FirstOffset, status, ackTimeout)
+	return nil, admin.TranslateFor(cmp.Or(fetched.Err, err), p.topic)
+}
+
+var errSessionLost = errors.New("the connection to the broker was lost")
+
+// acknowledge returns nil once the broker has confirmed the acknowledgement.
+func (s *session) acknowledge(p partition, offset int64, status kgo.AckStatus, timeout time.Duration) error {
+	if s.epoch == 0 {
+		return errSessionLost
+	}
+	req := kmsg.NewPtrShareFetchRequest()
+	req.MaxBytes = 0
+	req.IsRenewAck = status == kgo.AckRenew
+	addPartition(req, p).AcknowledgementBatches = []kmsg.ShareFetchRequestTopicPartitionAcknowledgementBatch{
+		{FirstOffset: offset, LastOffset: offset, AcknowledgeTypes: []int8{int8(status)}},
+	}
+	resp, err := s.send(req, timeout)
+	if err != nil {
+		s.epoch = 0
+		return err
+	}
+	result := resultOf(resp, p)
+	if result == nil {
+		return errors.New("the response lacks the partition")
+	}
+	return kerr.ErrorForCode(result.AcknowledgeErrorCode)
+}
+
+// close ends the session, which returns a locked record without making it a dead letter.
+func (s *session) close() error {
+	if s.epoch == 0 {
+		return nil
+	}
+	s.epoch = finalEpoch
+	req := kmsg.NewPtrShareFetchRequest()
+	req.MaxBytes = 0
+	_, err := s.send(req, fetchTimeout)
+	s.epoch = 0
+	if isSessionLost(err) {
+		return nil
+	}
+	return err
+}
+
+// isSessionLost reports whether the broker has dropped a session, as it does with an idle connection.
+func isSessionLost(err error) bool {
+	return errors.Is(err, kerr.ShareSessionNotFound) || errors.Is(err, kerr.InvalidShareSessionEpoch)
+}
+
+func (s *session) send(req *kmsg.ShareFetchRequest, timeout time.Duration) (*kmsg.ShareFetchResponse, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	req.GroupID = &s.queue
+	req.MemberID = &s.member
+	req.ShareSessionEpoch = s.epoch
+	s.epoch = s.epoch%math.MaxInt32 + 1
+	resp, err := req.RequestWith(ctx, s.client.Broker(int(s.broker)))
+	if err != nil {
+		return nil, err
+	}
+	return resp, kerr.ErrorForCode(resp.ErrorCode)
+}
+
+// addPartition returns the new entry. The partitions of a topic must be added one after the other.
+func addPartition(req *kmsg.ShareFetchRequest, p partition) *kmsg.ShareFetchRequestTopicPartition {
+	if len(req.Topics) == 0 || req.Topics[len(req.Topics)-1].TopicID != p.topicID {
+		req.Topics = append(req.Topics, kmsg.ShareFetchRequestTopic{TopicID: p.topicID})
+	}
+	topic := &req.Topics[len(req.Topics)-1]
+	topic.Partitions = append(topic.Partitions, kmsg.ShareFetchRequestTopicPartition{Partition: p.index})
+	return &topic.Partitions[len(topic.Partitions)-1]
+}
+
+// resultOf returns nil if the response does not have the partition.
+func resultOf(resp *kmsg.ShareFetchResponse, p partition) *kmsg.ShareFetchResponseTopicPartition {
+	for _, t := range resp.Topics {
+		for i, result := range t.Partitions {
+			if t.TopicID == p.topicID && result.Partition == p.index {
+				return &t.Partitions[i]
+			}
+		}
+	}
+	return nil
+}
