@@ -31,7 +31,7 @@ const (
 
 // TestRollingUpgrade replaces three nodes of the previous build one by one, while clients write in
 // transactions and a group copies their records. In each mix of builds, every node leads partitions,
-// transactions commit and retention deletes records.
+// transactions commit and retention deletes records. Queues are refused until the last node is upgraded.
 //
 // MOLDAU_TEST_PREVIOUS_BINARY names a binary of previousCommit, which saves building it.
 func TestRollingUpgrade(t *testing.T) {
@@ -51,6 +51,7 @@ func TestRollingUpgrade(t *testing.T) {
 	// and is then the minority.
 	active := c.activeController()
 	for _, i := range []int{(active + 1) % 3, active, (active + 2) % 3} {
+		c.expectQueuesRefused()
 		t.Logf("upgrading node %d", i+1)
 		n := c.nodes[i]
 		n.Stop(t)
@@ -60,6 +61,7 @@ func TestRollingUpgrade(t *testing.T) {
 		c.expectProgress(load)
 	}
 
+	c.expectQueuesWork()
 	load.finish(c)
 	for _, n := range c.nodes {
 		c.await("a node without warnings", func(context.Context) error {
