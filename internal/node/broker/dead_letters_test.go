@@ -57,7 +57,8 @@ func (r *rejectedOffsets) DeadLettersWritten(written []share.DeadLetter) {
 	}
 }
 
-// rejectOffsets makes the first n offsets wait for a dead letter on the leader of t-0.
+// rejectOffsets makes the first n offsets wait for a dead letter on the leader of t-0. Unlike a share
+// partition, they do not follow its leadership, so a test with network faults gives t-0 one replica.
 func (c *testCluster) rejectOffsets(n moldau.Offset) *rejectedOffsets {
 	r := new(rejectedOffsets)
 	for offset := range n {
@@ -324,7 +325,7 @@ func TestPanicBlocksOnlyTheDeadLettersOfItsPartition(t *testing.T) {
 func TestRecordIsArchivedOnlyOnceItsDeadLetterIsReplicated(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startBrokersOnlyCluster(t)
-		c.createTopic("t", 1, 3)
+		c.createTopic("t", 1, 1)
 		c.produce("t", "a")
 		c.useDeadLetters()
 		leader, follower := c.createDeadLetterTopicAway("min.insync.replicas=2")
@@ -347,7 +348,7 @@ func TestRecordIsArchivedOnlyOnceItsDeadLetterIsReplicated(t *testing.T) {
 func TestDeadLetterSurvivesTheLossOfItsLeaderDuringTheWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := startBrokersOnlyCluster(t)
-		c.createTopic("t", 1, 3)
+		c.createTopic("t", 1, 1)
 		c.produce("t", "a")
 		c.useDeadLetters()
 		leader, follower := c.createDeadLetterTopicAway()
