@@ -171,7 +171,7 @@ func TestReferencesHaveKafkasHeaders(t *testing.T) {
 		expected(1, "9", "5", "Offset delivery count exceeded the threshold."),
 	}
 	if got := f.letters(); !reflect.DeepEqual(got, want) {
-		t.Errorf("got %q, want %q", got, want)
+		t.Errorf("got %v, want %v", got, want)
 	}
 }
 
